@@ -372,7 +372,7 @@ var hintCommand = regexp.MustCompile(`scstore [a-z]|chmod |dd |mkdir |mknod |mv 
 // TestHouse_HintsQuoteWhatACommandNames: a person pastes the command of a hint into a shell,
 // whatever the folder or the volume is called.
 func TestHouse_HintsQuoteWhatACommandNames(t *testing.T) {
-	plain := []string{"DefaultListen", "cmd.CommandPath()", "kindOf(e.Kind)", "tunDevice"} // never special to a shell
+	plain := []string{"DefaultListen", "cmd.CommandPath()", "KindOf(e.Kind)", "tunDevice"} // never special to a shell
 	commands := 0
 	for _, f := range goFiles(t) {
 		if f.test {

@@ -21,7 +21,7 @@ import (
 // killed before that.
 const patience = 20 * time.Second
 
-// Volumes creates and opens the volumes of files (internal/host).
+// Volumes creates and opens the volumes of files (internal/volumes).
 type Volumes interface {
 	// NewID returns an id for a new file, from which all hosts know that this one made the file.
 	NewID() scstore.VolumeID

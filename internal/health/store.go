@@ -27,9 +27,21 @@ type Store struct {
 	Blocks          *block.Store
 	Here            meta.DiskID
 	Dir             string
-	Segments, Index string                                     // names of folders in Dir
-	Names           func([]Volume) map[scstore.VolumeID]string // also of volumes without a record, if they are known
+	Segments, Index string                             // names of folders in Dir
+	Saved           func() map[scstore.VolumeID]string // names of volumes that may have no record; may be nil
 	Kind            func(meta.Kind) api.Kind
+}
+
+// Names returns names by id: the given ones, or else the saved ones.
+func (s Store) Names(all []Volume) map[scstore.VolumeID]string {
+	names := map[scstore.VolumeID]string{}
+	if s.Saved != nil {
+		names = s.Saved()
+	}
+	for _, v := range all {
+		names[v.ID] = v.Name
+	}
+	return names
 }
 
 // Examine verifies all stored blocks and checks names and space. It asks for the volumes when it has read

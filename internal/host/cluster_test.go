@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -13,8 +14,9 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/consensus/meta"
+	"scstore/fs/block/disk"
 	"scstore/internal/api"
+	"scstore/internal/peers"
 	"scstore/internal/retry"
 	"scstore/nbd"
 	"scstore/vmm"
@@ -122,7 +124,7 @@ func fill(b byte, n int) []byte { return bytes.Repeat([]byte{b}, n) }
 // mustGet describes a volume, once the host knows what was decided before the call.
 func (r running) mustGet(t *testing.T, name string) api.Volume {
 	t.Helper()
-	if _, err := r.ready(t.Context(), name); err != nil {
+	if _, err := r.Names.Ready(t.Context(), name); err != nil {
 		t.Fatal(err)
 	}
 	return mustGet(t, r.Host, name)
@@ -196,91 +198,21 @@ func TestCluster_OfOneHost(t *testing.T) {
 	eventually(t, "the data of what was removed are gone", func() bool { return a.blocks.Stats().Volumes == 0 })
 }
 
-func TestCluster_RecordsWithoutANameAreSwept(t *testing.T) {
-	a := serveHost(t, Options{Site: "ams", Name: "a"})
-	ctx := t.Context()
-	if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20}); err != nil {
-		t.Fatal(err)
-	}
-	g := a.cluster.log.PickGroup()
-	// Another host's clock says when it was made: here one that is a month behind.
-	op := meta.CreateVolume{ID: newID(), SizeBytes: 1 << 20, CreatedAtMs: time.Now().Add(-30 * 24 * time.Hour).UnixMilli()}
-	defer a.cluster.makes(op.ID)()
-	if err := a.cluster.replicas.Create(ctx, g, op); err != nil { // and no name follows
-		t.Fatal(err)
-	}
-	tables := func() int { return a.blocks.Stats().Volumes }
-	seen, began := &ages{}, time.Now()
-	for _, passed := range []time.Duration{0, orphanGrace - time.Minute} {
-		if err := a.cluster.removeNameless(ctx, g, seen, began.Add(passed)); err != nil || tables() != 2 {
-			t.Fatalf("%v after it was seen first: %v, %d tables", passed, err, tables())
-		}
-	}
-	if err := a.cluster.removeNameless(ctx, g, seen, began.Add(orphanGrace)); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the record without a name is gone", func() bool { return tables() == 1 })
-	a.mustGet(t, "v")
-	report, err := a.Doctor(ctx, func(int64, int64) {})
-	if err != nil || report.Worst() == api.SeverityError {
-		t.Errorf("doctor: got %+v, %v", report, err)
-	}
-}
-
-// What this host began to make before it died goes soon; what a command is making does not,
-// nor what another host writes.
-func TestCluster_OwnRecordsWithoutANameAreSweptSoon(t *testing.T) {
-	a := serveHost(t, Options{Site: "ams", Name: "a"})
-	ctx, g := t.Context(), a.cluster.log.PickGroup()
-	make := func() scstore.VolumeID {
-		t.Helper()
-		op := meta.CreateVolume{ID: newID(), SizeBytes: 1 << 20}
-		ended := a.cluster.makes(op.ID)
-		if err := a.cluster.replicas.Create(ctx, g, op); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(ended)
-		return op.ID
-	}
-	left, made := make(), make()
-	other := meta.CreateVolume{ID: newID(), SizeBytes: 1 << 20} // that nobody writes
-	if _, err := a.cluster.propose(ctx, g, other); err != nil {
-		t.Fatal(err)
-	}
-	a.cluster.makes(left)() // its command is over
-	known := func(id scstore.VolumeID) (yes bool) {
-		err := a.cluster.view(g, func(s *meta.State) {
-			r, ok := s.Get(id)
-			yes = ok && r.Life == meta.Live
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return yes
-	}
-	seen, began := &ages{}, time.Now()
-	for _, passed := range []time.Duration{0, ownGrace} {
-		if err := a.cluster.removeOwn(ctx, g, seen, began.Add(passed)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if known(left) || !known(made) || !known(other.ID) {
-		t.Errorf("left over: %v, being made: %v, of nobody: %v; want only the first gone", known(left), known(made), known(other.ID))
-	}
-	eventually(t, "its data are gone", func() bool { return a.blocks.Stats().Volumes == 1 })
-}
-
 func TestOpen_FolderOfAnotherFormatIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	if err := open(t, dir).Close(); err != nil {
 		t.Fatal(err)
 	}
-	m, err := readMark(dir)
+	mark := filepath.Join(dir, "store.json")
+	text, err := os.ReadFile(mark)
+	if err == nil {
+		text, err = disk.Unseal(text)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.Format++
-	if err := (&folder{path: dir}).writeMark(m); err != nil {
+	text = bytes.Replace(text, []byte(`"format": 1`), []byte(`"format": 2`), 1)
+	if err := disk.ReplacePath(mark, disk.Seal(text)); err != nil {
 		t.Fatal(err)
 	}
 	_, err = Open(t.Context(), Options{Dir: dir, Version: "test"})
@@ -467,7 +399,7 @@ func TestSites_VolumeIsPlacedReadAndMoved(t *testing.T) {
 		t.Errorf("the same snapshot again: %v", err)
 	}
 	// A call that was passed on is not passed on again.
-	_, err := c.cluster.send(ctx, b.disk(), call{Method: methodSnapshot, Name: "v@two"}, nil)
+	_, err := peers.Older{Cluster: c.cluster, Disk: b.disk()}.CreateSnapshot(ctx, "v@two", nil)
 	if !errors.Is(err, scstore.ErrBusy) {
 		t.Errorf("a call to who does not write: %v", err)
 	}
@@ -536,7 +468,7 @@ func TestSites_RemovalIsForTheOwnerToCarryOut(t *testing.T) {
 	}
 	for _, h := range []running{a, b, c} {
 		eventually(t, "host "+h.o.Name+" has nothing left", func() bool {
-			all, err := h.cluster.entries()
+			all, err := h.Census.Named()
 			return err == nil && len(all) == 0 && h.blocks.Stats().Volumes == 0
 		})
 	}
@@ -649,7 +581,7 @@ func TestSites_HostIsRemoved(t *testing.T) {
 	if _, err := a.RemoveHost(ctx, "c", api.RemoveOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "c fails", func() bool { return c.cluster.log.Failure() != nil })
+	eventually(t, "c fails", func() bool { return c.cluster.Failure() != nil })
 	eventually(t, "b knows that c was removed", func() bool {
 		st, err := b.Cluster(ctx)
 		for _, p := range st.Hosts {

@@ -31,7 +31,7 @@ func TestEvents_AreTheSameAtAllHosts(t *testing.T) {
 		_, err = clients["c"].Move(ctx, "prod/db", api.Move{To: "fra"}, nil)
 	}
 	if err == nil {
-		_, _, err = a.cluster.names.MakeFolders(ctx, "files/of/a/mount", scstore.Inode{})
+		_, _, err = a.names.MakeFolders(ctx, "files/of/a/mount", scstore.Inode{})
 	}
 	if err == nil {
 		_, err = clients["a"].Remove(ctx, api.KindVolume, "prod/db@s", api.RemoveOptions{})

@@ -197,9 +197,9 @@ func (p pair) make(t *testing.T, name string, size int64) fusefs.ID {
 	t.Helper()
 	made, err := p[0].fs.Make(t.Context(), scstore.RootFolder, name, fusefs.New{Mode: syscall.S_IFREG | 0o644})
 	if err == nil && size > 0 {
-		_, err = p[0].cluster.names.SetAttr(t.Context(), meta.SetAttr{ID: made.ID, Set: meta.AttrSize, SizeBytes: size}) // as hosts of release 1f40248 do
+		_, err = p[0].names.SetAttr(t.Context(), meta.SetAttr{ID: made.ID, Set: meta.AttrSize, SizeBytes: size}) // as hosts of release 1f40248 do
 	}
-	if err = errors.Join(err, p[1].cluster.names.CatchUp(t.Context())); err != nil {
+	if err = errors.Join(err, p[1].names.CatchUp(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	return made.ID
@@ -234,7 +234,7 @@ func (p pair) atOnce(t *testing.T, name string, before int64, calls [2]first) {
 	}
 	want := interleaved(make([]byte, before), steps[0], steps[1])
 	for who := range p {
-		if err := p[who].cluster.names.CatchUp(t.Context()); err != nil {
+		if err := p[who].names.CatchUp(t.Context()); err != nil {
 			t.Error(err)
 		}
 		if now, err := p[who].fs.Lookup(t.Context(), scstore.RootFolder, name); err != nil || now.ID != id {
@@ -254,7 +254,7 @@ func twoMounts(t *testing.T) pair {
 	a, _, c := three(t)
 	p := pair{{running: a}, {running: c}}
 	for who := range p {
-		fs, err := files.New(t.Context(), files.Options{Catalog: p[who].cluster.names, Volumes: fileVolumes{p[who].cluster}, Dir: t.TempDir(), Logger: p[who].log})
+		fs, err := files.New(t.Context(), files.Options{Catalog: p[who].names, Volumes: p[who].FileVolumes, Dir: t.TempDir(), Logger: p[who].log})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -264,9 +264,7 @@ func twoMounts(t *testing.T) pair {
 			}
 		})
 		p[who].fs = fs
-		p[who].mount.mu.Lock()
-		p[who].mount.files = fs
-		p[who].mount.mu.Unlock()
+		p[who].Attach(fs, "")
 	}
 	return p
 }
@@ -360,11 +358,12 @@ func TestCopy_OfAFileThatIsArriving(t *testing.T) {
 	if err := errors.Join(to.Close(), f.Close()); err != nil {
 		t.Error(err)
 	}
-	inode, err := p[1].cluster.names.Inode(copied)
+	inode, err := p[1].names.Inode(copied)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e, err := (fileVolumes{p[1].cluster}).entry(inode); err != nil || e.Base != id {
+	var e meta.Record
+	if err := p[1].cluster.View(inode.Group, func(s *meta.State) { e, _ = s.Get(copied) }); err != nil || e.Base != id {
 		t.Errorf("the copy is based on %s, %v; want the file", e.Base, err)
 	}
 }
@@ -372,11 +371,11 @@ func TestCopy_OfAFileThatIsArriving(t *testing.T) {
 // TestList_ShowsNewFiles: commands know the length of a file that has no volume yet.
 func TestList_ShowsNewFiles(t *testing.T) {
 	h := open(t, t.TempDir())
-	fs, err := files.New(t.Context(), files.Options{Catalog: h.cluster.names, Volumes: fileVolumes{h.cluster}, Dir: t.TempDir(), Logger: h.log})
+	fs, err := files.New(t.Context(), files.Options{Catalog: h.names, Volumes: h.FileVolumes, Dir: t.TempDir(), Logger: h.log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.mount.files = fs
+	h.Attach(fs, "")
 	made, err := fs.Make(t.Context(), scstore.RootFolder, "new", fusefs.New{Mode: syscall.S_IFREG | 0o644})
 	size := int64(7 << 30)
 	if err == nil {

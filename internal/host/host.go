@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -23,13 +22,25 @@ import (
 	"scstore/fs/block"
 	"scstore/fs/block/disk"
 	"scstore/internal/api"
+	"scstore/internal/catalog"
 	"scstore/internal/cluster"
 	"scstore/internal/events"
+	"scstore/internal/folder"
 	"scstore/internal/health"
+	"scstore/internal/ids"
 	"scstore/internal/job"
+	"scstore/internal/members"
+	"scstore/internal/mount"
 	"scstore/internal/peers"
+	"scstore/internal/replica"
+	"scstore/internal/volumes"
 	"scstore/nbd"
 )
+
+var _ api.Service = (*Host)(nil)
+
+// jobsName is the file with the host's jobs (package job).
+const jobsName = "jobs"
 
 // Host is one running store. Safe for concurrent use.
 type Host struct {
@@ -38,10 +49,13 @@ type Host struct {
 	started  time.Time
 	registry *prometheus.Registry
 
-	folder  *folder
-	blocks  *block.Store
-	cluster *clustered // nil if the store is only checked
-	stored  []entry    // in that case the records in its log, by name
+	folder   *folder.Folder
+	blocks   *block.Store
+	cluster  *cluster.Cluster // nil if the store is only checked
+	names    *catalog.Catalog
+	trail    *events.Trail // nil until it is open
+	replicas *replica.Set  // nil until it is open
+	lost     health.Losses
 
 	parts                    []part            // the open parts, in the order in which they were opened
 	entrances                []health.Entrance // both of them
@@ -51,21 +65,27 @@ type Host struct {
 	api                      *api.Server
 	peers                    *peers.Listener // the API for other hosts
 
-	mount      mount
-	*machines  // has the API's calls about them
-	*networks  // has those about networks
-	*condition // has those about the state of the host
+	// The rooms. Together they have the API's calls.
+	*volumes.Volumes
+	*machines
+	*networks
+	*condition
+	*members.Members
+	*mount.Point
+	*peers.Hosts
+	*ids.Resolver
 
-	mu    sync.Mutex // guards slots and conns
-	slots map[slotKey]*slot
-	conns int // of all slots
+	mu   sync.Mutex
+	life context.Context // of background tasks; nil before the cluster is open
+	stop context.CancelFunc
+	done sync.WaitGroup // Add only while mu is held and life is not over
 
 	closeOnce sync.Once
 	closeErr  error
 }
 
 // part is something that a host has open. The last one that was opened is closed first
-// (I4).
+// (I2).
 type part struct {
 	serve func(context.Context) error // returns once it is closed; nil if it is no door
 	close func() error                // may be called again
@@ -83,17 +103,16 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, fmt.Errorf("open host: %w", err)
 	}
 	h := newHost(o)
-	if h.folder, err = openFolder(o.Dir, true, o.Version, o.Logger); err != nil {
+	if err := h.openFolder(true); err != nil {
 		return nil, disk.Explain(err)
 	}
-	h.parts = append(h.parts, part{close: h.folder.close})
 	// The sockets come before the stores, so that their errors are reported immediately.
 	if err := h.openDoors(); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	err = h.openStores(ctx)
 	if err == nil {
-		err = h.folder.opened(h.blocks.Stats().Incarnation)
+		err = h.folder.Opened(h.blocks.Stats().Incarnation)
 	}
 	if err != nil {
 		return nil, errors.Join(disk.Explain(err), h.Close())
@@ -103,22 +122,22 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, errors.Join(err, h.Close())
 	}
 	h.condition = h.openHealth()
-	h.cluster.background(h.tellOfHost)
-	clients := h.folder.files / 4 // of each kind; the logs need the rest
+	h.background(h.tellOfHost)
+	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
 	h.nbd = nbd.NewServer(nbd.Options{
 		Exports: exports{h}, Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
-		Service: events.Record(h, h.cluster.trail.Tell), Gatherer: h.registry, Logger: h.log,
-		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: h.cluster.here(), Others: h.cluster.others,
+		Service: events.Record(h, h.trail.Tell), Gatherer: h.registry, Logger: h.log,
+		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
 	h.parts = append(h.parts,
 		part{serve: func(context.Context) error { return h.api.Serve(h.peers) }, close: h.peers.Close},
 		part{serve: func(context.Context) error { return h.api.Serve(h.apiListener) }, close: h.closeAPI},
 		// Connections of guests end before requests, because a removal may wait for them.
 		part{serve: func(ctx context.Context) error { return h.nbd.Serve(context.WithoutCancel(ctx), h.nbdListener) }, close: h.nbd.Close},
-		part{close: h.closeMount})
+		part{close: h.Point.Close})
 	if h.apiTLS != nil {
 		l := tls.NewListener(limited{h.apiTLS, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return h.api.Serve(l) }, close: h.closeAPI})
@@ -128,7 +147,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 			serve: func(ctx context.Context) error { return h.nbd.ServeTLS(context.WithoutCancel(ctx), h.nbdTLS, secure) }, close: h.nbd.Close,
 		})
 	}
-	if err := h.mountAgain(ctx); err != nil {
+	if err := h.MountAgain(ctx, o.Mount); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	return h, nil
@@ -136,7 +155,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 
 // newHost returns a host with nothing open.
 func newHost(o Options) *Host {
-	h := &Host{o: o, log: o.Logger, started: time.Now(), registry: prometheus.NewRegistry(), slots: map[slotKey]*slot{}, peers: peers.Listen()}
+	h := &Host{o: o, log: o.Logger, started: time.Now(), registry: prometheus.NewRegistry(), peers: peers.Listen()}
 	h.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return h
 }
@@ -184,7 +203,7 @@ func (h *Host) openStores(ctx context.Context) error {
 	var log *cluster.Cluster
 	var logErr, blocksErr error
 	var opening sync.WaitGroup
-	if h.folder.mark.Opened { // else no cluster is started before the segments are good
+	if h.folder.Used() { // else no cluster is started before the segments are good
 		opening.Go(func() { log, logErr = h.openLog(ctx) })
 	}
 	blocksErr = h.openBlocks(ctx, false)
@@ -203,35 +222,47 @@ func (h *Host) openStores(ctx context.Context) error {
 	return h.openCluster(ctx, log)
 }
 
-// openBlocks opens the log of the volumes. With rebuild, its index is rebuilt.
-func (h *Host) openBlocks(ctx context.Context, rebuild bool) error {
-	segments, err := disk.OpenDir(filepath.Join(h.o.Dir, segmentsName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return scstore.Hint(fmt.Errorf("folder %q has no %s: %w", h.o.Dir, segmentsName, scstore.ErrCorrupt),
-			"put %s back from a backup; nothing was changed", segmentsName)
+// Check examines the store in o.Dir, which must not be in use. It first examines the files
+// without changing them. Then it opens the store, verifies all data and closes it. If the
+// store cannot be opened, the reason is a finding too. With rebuild, the index of the log
+// is rebuilt first. Errors: ErrNotFound, ErrBusy, ErrVersion, ErrNoSpace, and those of
+// reading the folder.
+func Check(ctx context.Context, o Options, rebuild bool, progress func(done, total int64)) (report api.Report, err error) {
+	o, err = o.withDefaults()
+	if err != nil {
+		return api.Report{}, err
+	}
+	h := newHost(o)
+	defer func() { err = errors.Join(err, h.Close()) }()
+	found := folder.CheckFiles(ctx, o.Dir)
+	if err = h.openFolder(false); err == nil {
+		err = h.openBlocks(ctx, rebuild)
 	}
 	if err != nil {
-		return err
+		return found.Unopened(o.Dir, err)
 	}
-	h.blocks, err = block.Open(ctx, block.Options{
-		FS: segments, IndexDir: filepath.Join(h.o.Dir, indexName), StoreID: h.folder.id, MustExist: h.folder.mark.Opened,
-		Incarnation: h.folder.mark.Starts, OlderHint: hintOlder,
-		Logger: h.log, Registerer: h.registry, MapMemoryBytes: h.o.MapMemoryBytes, Rebuild: rebuild,
-	})
+	return found.Examine(ctx, h.folder, h.blocks, rebuild, progress)
+}
+
+// openFolder locks the store's folder.
+func (h *Host) openFolder(create bool) (err error) {
+	if h.folder, err = folder.Open(h.o.Dir, create, h.o.Version, h.log); err == nil {
+		h.parts = append(h.parts, part{close: h.folder.Close})
+	}
+	return err
+}
+
+// openBlocks opens the log of the volumes. With rebuild, its index is rebuilt.
+func (h *Host) openBlocks(ctx context.Context, rebuild bool) (err error) {
+	h.blocks, err = h.folder.OpenBlocks(ctx, block.Options{Registerer: h.registry, MapMemoryBytes: h.o.MapMemoryBytes, Rebuild: rebuild})
 	if err == nil {
 		h.parts = append(h.parts, part{close: h.blocks.Close})
 	}
 	return err
 }
 
-// closedWell reports whether the last start of this host ended with a clean stop, and no other
-// segments took the place of those that it left.
-func (h *Host) closedWell() bool {
-	return h.blocks.Recovery().Clean && h.folder.mark.Starts == h.blocks.Stats().Incarnation-1
-}
-
 // disk returns the id of this host's store in the records.
-func (h *Host) disk() meta.DiskID { return h.folder.id.Disk() }
+func (h *Host) disk() meta.DiskID { return h.folder.ID.Disk() }
 
 // SecureAddrs returns the addresses for clients with TLS, for those who want to show them. An
 // empty Address: there is none.
@@ -258,8 +289,8 @@ func (h *Host) Serve(ctx context.Context) error {
 		var fatal error
 		select {
 		case <-ctx.Done():
-		case <-h.cluster.log.Failed():
-			fatal = h.cluster.log.Failure()
+		case <-h.cluster.Failed():
+			fatal = h.cluster.Failure()
 		}
 		h.notify(daemon.SdNotifyStopping)
 		return errors.Join(fatal, h.closeParts(func(p part) bool { return p.serve != nil }))
@@ -295,7 +326,7 @@ func (h *Host) closeParts(which func(part) bool) (err error) {
 }
 
 // Close ends the connections of clients, flushes and closes the volumes, and closes the
-// stores (I4). It returns within closeTimeout, even if the disk does not respond or the
+// stores (I2). It returns within closeTimeout, even if the disk does not respond or the
 // folder is gone. Idempotent. It returns the first errors.
 func (h *Host) Close() error {
 	done := make(chan error, 1)

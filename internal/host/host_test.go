@@ -108,7 +108,7 @@ func TestHost_NamesAndDataAgreeWhateverRaces(t *testing.T) {
 			t.Errorf("actor %d did nothing", i)
 		}
 	}
-	all, err := h.cluster.entries()
+	all, err := h.Census.Named()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestHost_NamesAndDataAgreeWhateverRaces(t *testing.T) {
 
 func TestOpen_FirstStartThatWasCutOffIsNoObstacle(t *testing.T) {
 	dir := t.TempDir()
-	for _, name := range []string{lockName, markName + ".new"} {
+	for _, name := range []string{"LOCK", "store.json.new"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("12"), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/bind"
+	"scstore/internal/folder"
 )
 
 // dialTimeout is how long to wait for an answer on an existing socket file.
@@ -42,18 +43,18 @@ func listen(a api.Addr, access socketAccess) (net.Listener, error) {
 	}
 	tmp := a.Address + ".new"
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, refused(fmt.Errorf("listen on %s: %w", a, err))
+		return nil, folder.Refused(fmt.Errorf("listen on %s: %w", a, err))
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: tmp})
 	if err != nil {
-		return nil, refused(fmt.Errorf("listen on %s: %w", a, err))
+		return nil, folder.Refused(fmt.Errorf("listen on %s: %w", a, err))
 	}
 	l.SetUnlinkOnClose(false) // it would remove the temporary name
 	if err := access.give(tmp); err != nil {
-		return nil, errors.Join(refused(fmt.Errorf("listen on %s: %w", a, err)), l.Close(), os.Remove(tmp))
+		return nil, errors.Join(folder.Refused(fmt.Errorf("listen on %s: %w", a, err)), l.Close(), os.Remove(tmp))
 	}
 	if err := os.Rename(tmp, a.Address); err != nil {
-		return nil, errors.Join(refused(fmt.Errorf("listen on %s: %w", a, err)), l.Close())
+		return nil, errors.Join(folder.Refused(fmt.Errorf("listen on %s: %w", a, err)), l.Close())
 	}
 	return &socketListener{UnixListener: l, path: a.Address}, nil
 }
@@ -136,7 +137,7 @@ func checkSocket(a api.Addr) error {
 	case errors.Is(err, os.ErrNotExist):
 		return nil
 	case err != nil:
-		return refused(fmt.Errorf("listen on %s: %w", a, err))
+		return folder.Refused(fmt.Errorf("listen on %s: %w", a, err))
 	case info.Mode()&os.ModeSocket == 0:
 		return scstore.Hint(fmt.Errorf("listen on %s: the file exists and is not a socket: %w", a, scstore.ErrExists), "choose another path, or remove the file")
 	}

@@ -10,6 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/peers"
 )
 
 // echoing is a hypervisor whose guests repeat what is typed into their consoles.
@@ -45,7 +46,7 @@ func TestOlder_HostsUseMachinesOfEachOther(t *testing.T) {
 	_, err = b.VM(ctx, "m1") // so that b knows it
 	try(err)
 
-	host := older{b.cluster, a.disk()}
+	host := peers.Older{Cluster: b.cluster, Disk: a.disk()}
 	vm, err := host.StartVM(ctx, "m1")
 	if err != nil || vm.State != api.VMRunning {
 		t.Fatalf("started: %+v, %v", vm, err)

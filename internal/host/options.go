@@ -24,8 +24,6 @@ const (
 	// closeTimeout limits the duration of Close, except for I/O from which the kernel does
 	// not return.
 	closeTimeout = 60 * time.Second
-	// drainTimeout is how long a forced removal waits for connections to end.
-	drainTimeout = 15 * time.Second
 	// defaultSocketMode is the default mode of the sockets.
 	defaultSocketMode = 0o600
 )

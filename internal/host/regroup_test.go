@@ -9,6 +9,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/retry"
 )
 
 // A volume changes its group while a client writes it and another site has a copy. Whatever step
@@ -26,30 +27,30 @@ func TestRegroup_GoesOnWhereverItStops(t *testing.T) {
 	client := a.dial(t, "v")
 	groups := cluster.VolumeGroupIDs()
 	for n := range 5 { // the steps that were taken
-		p, err := a.findVolume(ctx, "v")
+		p, group, err := a.Disks.Find(ctx, "v")
 		if err != nil {
 			t.Fatal(err)
 		}
-		pass := meta.Passage{ID: p.ID, From: p.group, To: groups[(int(p.group-groups[0])+1)%len(groups)]}
-		_ = a.cluster.view(p.group, func(s *meta.State) { pass.N = s.NextPassage(p.ID) })
+		pass := meta.Passage{ID: p.ID, From: group, To: groups[(int(group-groups[0])+1)%len(groups)]}
+		_ = a.cluster.View(group, func(s *meta.State) { pass.N = s.NextPassage(p.ID) })
 		begin(t, a, pass, n)
 		write(t, client, fill(byte(n+1), 4096), int64(n)*4096)
 		if n == 0 {
-			if err := a.cluster.regroup(ctx, p, pass.To); err != nil {
+			if err := a.Groups.Regroup(ctx, p.ID, group, pass.To); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for _, h := range []running{a, b, c} { // the leader of each group completes what it knows
-			h.cluster.finishPassages(ctx, map[meta.Passage]bool{pass: true})
+			h.Groups.FinishPassages(ctx, map[meta.Passage]bool{pass: true})
 		}
 		for _, h := range []running{a, b, c} {
 			eventually(t, "the volume is in the new group for "+h.o.Name, func() bool {
-				p, err := h.findVolume(ctx, "v")
+				_, group, err := h.Disks.Find(ctx, "v")
 				left := 0
 				for _, g := range groups {
-					err = errors.Join(err, h.cluster.view(g, func(s *meta.State) { left += len(s.Passages()) }))
+					err = errors.Join(err, h.cluster.View(g, func(s *meta.State) { left += len(s.Passages()) }))
 				}
-				return err == nil && p.group == pass.To && left == 0
+				return err == nil && group == pass.To && left == 0
 			})
 		}
 		eventually(t, "the copy has what was written", func() bool {
@@ -77,20 +78,20 @@ func begin(t *testing.T, h running, p meta.Passage, steps int) {
 	record := ""
 	for _, step := range []func(ctx context.Context) error{
 		func(ctx context.Context) error {
-			_, err := h.cluster.propose(ctx, p.From, meta.Freeze{ID: p.ID, To: p.To, N: p.N})
-			_ = h.cluster.view(p.From, func(s *meta.State) { record, _ = s.Export(p.ID) })
+			_, err := h.cluster.Propose(retry.Ensure(ctx), p.From, meta.Freeze{ID: p.ID, To: p.To, N: p.N})
+			_ = h.cluster.View(p.From, func(s *meta.State) { record, _ = s.Export(p.ID) })
 			return err
 		},
 		func(ctx context.Context) error {
-			_, err := h.cluster.propose(ctx, p.To, meta.Import{From: p.From, N: p.N, Record: record})
+			_, err := h.cluster.Propose(retry.Ensure(ctx), p.To, meta.Import{From: p.From, N: p.N, Record: record})
 			return err
 		},
 		func(ctx context.Context) error {
-			_, err := h.cluster.propose(ctx, p.From, meta.Forward{ID: p.ID, N: p.N})
+			_, err := h.cluster.Propose(retry.Ensure(ctx), p.From, meta.Forward{ID: p.ID, N: p.N})
 			return err
 		},
 		func(ctx context.Context) error {
-			_, err := h.cluster.propose(ctx, meta.GroupNamespace, meta.Relink{ID: p.ID, From: p.From, To: p.To})
+			_, err := h.cluster.Propose(retry.Ensure(ctx), meta.GroupNamespace, meta.Relink{ID: p.ID, From: p.From, To: p.To})
 			return err
 		},
 	}[:steps] {
@@ -104,20 +105,21 @@ func begin(t *testing.T, h running, p meta.Passage, steps int) {
 func TestRegroup_ClonesStayWithTheirBase(t *testing.T) {
 	a := serveHost(t, Options{Site: "ams", Name: "a"})
 	ctx := t.Context()
-	find := func(name string) place {
+	find := func(name string) (scstore.VolumeID, meta.GroupID) {
 		t.Helper()
-		p, err := a.findVolume(ctx, name)
+		p, group, err := a.Disks.Find(ctx, name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return p
+		return p.ID, group
 	}
 	for i, name := range []string{"free", "base1", "base2"} {
 		if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 1 << 20}); err != nil {
 			t.Fatal(err)
 		}
-		if p, to := find(name), cluster.VolumeGroupIDs()[i]; p.group != to {
-			if err := a.cluster.regroup(ctx, p, to); err != nil {
+		to := cluster.VolumeGroupIDs()[i]
+		if id, group := find(name); group != to {
+			if err := a.Groups.Regroup(ctx, id, group, to); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -131,11 +133,12 @@ func TestRegroup_ClonesStayWithTheirBase(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := a.cluster.gather(ctx, []place{find("free"), find("base1clone"), find("base2")}); !errors.Is(err, scstore.ErrInvalid) {
+	if _, err := a.Disks.Gather(ctx, []string{"free", "base1clone", "base2"}); !errors.Is(err, scstore.ErrInvalid) {
 		t.Errorf("clones and bases of different groups: %v, want ErrInvalid", err)
 	}
-	g, err := a.cluster.gather(ctx, []place{find("free"), find("base1clone"), find("base1")})
-	if want := find("base1").group; err != nil || g != want || find("free").group != want {
-		t.Errorf("gathered in %d, %v, with the free one in %d, want %d", g, err, find("free").group, want)
+	g, err := a.Disks.Gather(ctx, []string{"free", "base1clone", "base1"})
+	_, free := find("free")
+	if _, want := find("base1"); err != nil || g != want || free != want {
+		t.Errorf("gathered in %d, %v, with the free one in %d, want %d", g, err, free, want)
 	}
 }

@@ -2,14 +2,12 @@ package host
 
 import (
 	"errors"
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/propagate/quicnet"
 )
 
 // What was written by a host that was removed is not lost to its name: copies are there,
@@ -54,7 +52,11 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 		_, err := a.RemoveHost(ctx, "c", api.RemoveOptions{Force: true})
 		return err == nil
 	})
-	eventually(t, "b knows that c was removed", func() bool { return b.cluster.removed(c.disk()) })
+	eventually(t, "b knows that c was removed", func() bool {
+		var known meta.Host
+		err := b.cluster.View(meta.GroupNamespace, func(s *meta.State) { known, _ = s.Host(c.disk()) })
+		return err == nil && known.State == meta.HostRemoved
+	})
 
 	w := a.mustGet(t, "promoted").Where
 	if !strings.Contains(w.Unknown, "removed") || len(w.CanSwitchOff) != 2 || copyAt(api.Volume{Where: w}, "c").Host != "" {
@@ -106,32 +108,6 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 		list, err := a.List(ctx, api.KindVolume)
 		return err == nil && len(list) == 0 && len(a.blocks.Tables()) == 0 && len(b.blocks.Tables()) == 0
 	})
-}
-
-// What a caller says of a volume's owner follows from the outcome, for every sentinel.
-func TestOwnerError_SaysWhatHappenedForEverySentinel(t *testing.T) {
-	for _, sentinel := range scstore.Sentinels() {
-		for _, answered := range []bool{false, true} {
-			cause := fmt.Errorf("as it came: %w", sentinel)
-			if answered {
-				cause = &quicnet.RemoteError{Text: "as it came", Err: sentinel}
-			}
-			err := ownerError("my disk", "c", cause)
-			if !errors.Is(err, sentinel) {
-				t.Errorf("%v, answered %v: got %v", sentinel, answered, err)
-			}
-			hint, _ := errors.AsType[*scstore.HintError](err)
-			promotes := hint != nil && strings.HasSuffix(hint.Hint, "scstore volume promote --to SITE 'my disk'")
-			outcome := quicnet.OutcomeOf(cause)
-			if gone := outcome == quicnet.OutcomeGone || outcome == quicnet.OutcomeRemoved; gone != promotes {
-				t.Errorf("%v, answered %v: the hint is %+v", sentinel, answered, hint)
-			}
-			lost := []quicnet.Outcome{quicnet.OutcomeGone, quicnet.OutcomeUndecided, quicnet.OutcomeRemoved}
-			if silent := strings.Contains(aloneUnknown("c", cause), "does not report"); silent == slices.Contains(lost, outcome) {
-				t.Errorf("%v, answered %v: %s", sentinel, answered, aloneUnknown("c", cause))
-			}
-		}
-	}
 }
 
 // A volume that was never placed is all at its owner: nobody goes on without it unless

@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/folder"
 )
 
 func createVolumes(t *testing.T, h *Host, prefix string, n int) {
@@ -62,14 +63,14 @@ func TestStart_OpensNoFileForAVolumeAfterACleanStop(t *testing.T) {
 	}
 	start := func() { h = open(t, dir) }
 	stop()
-	if n := filesOpened(t, filepath.Join(dir, replicasName), start); n != 0 {
+	if n := filesOpened(t, filepath.Join(dir, folder.Replicas), start); n != 0 {
 		t.Errorf("a start after a clean stop opened %d files, want 0", n)
 	}
 	stop()
 	if _, err := Check(t.Context(), Options{Dir: dir, Version: "test"}, false, func(int64, int64) {}); err != nil { // opens the store too
 		t.Fatal(err)
 	}
-	if n := filesOpened(t, filepath.Join(dir, replicasName), start); n != volumes {
+	if n := filesOpened(t, filepath.Join(dir, folder.Replicas), start); n != volumes {
 		t.Errorf("a start after another program had the store opened %d files, want %d", n, volumes)
 	}
 	if st, err := h.Status(t.Context()); err != nil || st.Volumes != volumes || st.Cluster.Problem != "" {
@@ -80,7 +81,7 @@ func TestStart_OpensNoFileForAVolumeAfterACleanStop(t *testing.T) {
 // wantCounts compares what status counts with a walk.
 func wantCounts(t *testing.T, h *Host) {
 	t.Helper()
-	all, err := h.cluster.entries()
+	all, err := h.Census.Named()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +97,7 @@ func wantCounts(t *testing.T, h *Host) {
 	if err != nil || st.Volumes != len(all)-images || st.Images != images {
 		t.Errorf("%d volumes and %d images are counted, a walk finds %d and %d; %v", st.Volumes, st.Images, len(all)-images, images, err)
 	}
-	if !h.cluster.allNamed() {
+	if !h.Census.AllNamed() {
 		t.Error("a volume has no name")
 	}
 	if c, err := h.Cluster(t.Context()); err != nil || c.Hosts[0].Volumes != written || c.Sites[0].Volumes != written {

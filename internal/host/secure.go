@@ -51,14 +51,14 @@ func (h *Host) secureDoors(ctx context.Context) (config *tls.Config, err error) 
 		_, err = own.get(nil)
 		return config, err
 	}
-	fingerprint := h.cluster.log.Net().Authority().Fingerprint()
+	fingerprint := h.cluster.Net().Authority().Fingerprint()
 	h.o.apiTLS.Authority = fingerprint.String()
 	issued := &issuedCertificate{h: h}
 	config.GetCertificate = issued.get
 	ctx, cancel := context.WithTimeout(ctx, firstCertificate)
 	defer cancel()
 	issued.keep(ctx)
-	h.cluster.background(issued.serve)
+	h.background(issued.serve)
 	return config, nil
 }
 
@@ -117,7 +117,7 @@ func (h *Host) issue(ctx context.Context, names []string) (*tls.Certificate, err
 	if err != nil {
 		return nil, err
 	}
-	net := h.cluster.log.Net()
+	net := h.cluster.Net()
 	der, err := net.Certify(ctx, request)
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (h *Host) issue(ctx context.Context, names []string) (*tls.Certificate, err
 
 // doorNames returns the names and addresses under which clients may reach this host, sorted.
 func (h *Host) doorNames() []string {
-	log := h.cluster.log
+	log := h.cluster
 	names := []string{"localhost", log.Host()}
 	if name, err := os.Hostname(); err == nil {
 		names = append(names, name)
@@ -142,7 +142,7 @@ func (h *Host) doorNames() []string {
 		addr, _ := api.ParseAddr(text) // checked at the start
 		given[i] = addr.Address
 	}
-	_ = h.cluster.view(meta.GroupNamespace, func(s *meta.State) { // without it the names above have to do
+	_ = h.cluster.View(meta.GroupNamespace, func(s *meta.State) { // without it the names above have to do
 		if own, ok := s.Host(log.Disk()); ok {
 			given = append(given, own.Addresses...)
 		}
@@ -173,7 +173,7 @@ func (h *Host) Known(ctx context.Context, client *tls.ConnectionState) (context.
 	err := fmt.Errorf("a client without a certificate: %w", scstore.ErrDenied)
 	if len(client.PeerCertificates) > 0 {
 		var account string
-		if account, err = h.cluster.log.Net().Authority().Account(client.PeerCertificates[0], wall.Now()); err == nil {
+		if account, err = h.cluster.Net().Authority().Account(client.PeerCertificates[0], wall.Now()); err == nil {
 			return asker.With(ctx, account), nil
 		}
 	}
@@ -188,7 +188,7 @@ func (h *Host) Certify(ctx context.Context, account string, req api.NewCertifica
 	}
 	var der []byte
 	if err == nil {
-		der, err = h.cluster.log.Net().Certify(ctx, req.Request)
+		der, err = h.cluster.Net().Certify(ctx, req.Request)
 	}
 	var cert *x509.Certificate
 	if err == nil {
@@ -199,7 +199,7 @@ func (h *Host) Certify(ctx context.Context, account string, req api.NewCertifica
 	}
 	h.log.Info("client certificate issued", "account", account, "by", asker.Of(ctx), "serial", hex.EncodeToString(cert.SerialNumber.Bytes()))
 	return api.Certificate{
-		Account: account, Certificate: certificatePEM(der), Authority: certificatePEM(h.cluster.log.Net().Authority().Certificate()), ExpiresAt: cert.NotAfter,
+		Account: account, Certificate: certificatePEM(der), Authority: certificatePEM(h.cluster.Net().Authority().Certificate()), ExpiresAt: cert.NotAfter,
 	}, nil
 }
 

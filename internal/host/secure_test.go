@@ -116,7 +116,7 @@ func enter(t *testing.T, h *Host, account string, signedAt time.Time) error {
 	must(t, err)
 	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: account}}, key)
 	must(t, err)
-	by := h.cluster.log.Net().Authority()
+	by := h.cluster.Net().Authority()
 	der, err := by.Certify(request, signedAt)
 	must(t, err)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)

@@ -12,13 +12,14 @@ import (
 	"scstore/fs/file"
 	"scstore/internal/api"
 	"scstore/internal/catalog"
+	"scstore/internal/retry"
 )
 
 // The commands and whoever uses the catalogue see one tree, and a feed tells of both.
 func TestCatalog_IsTheTreeOfTheCommands(t *testing.T) {
 	t.Parallel()
 	h := open(t, t.TempDir())
-	ctx, names := t.Context(), h.cluster.names
+	ctx, names := t.Context(), h.names
 	feed, err := names.Follow()
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +97,7 @@ func TestCatalog_TheContentOfARemovedFileGoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"image", "base"} {
-		if err := h.cluster.names.Unlink(t.Context(), scstore.RootFolder, name, false); err != nil {
+		if err := h.names.Unlink(t.Context(), scstore.RootFolder, name, false); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -110,7 +111,7 @@ func TestCatalog_TheContentOfARemovedFileGoes(t *testing.T) {
 func TestCatalog_AnOpenFileOutlivesItsName(t *testing.T) {
 	t.Parallel()
 	h := open(t, t.TempDir())
-	ctx, names := t.Context(), h.cluster.names
+	ctx, names := t.Context(), h.names
 	file, err := names.Make(ctx, scstore.RootFolder, "f", scstore.Inode{Type: scstore.FileRegular, Mode: 0o600, UID: 7})
 	if err != nil {
 		t.Fatal(err)
@@ -147,15 +148,15 @@ func TestCatalog_AnOpenFileOutlivesItsName(t *testing.T) {
 func TestMount_UsesNoVolumeThatIsBeingRemoved(t *testing.T) {
 	t.Parallel()
 	h := open(t, t.TempDir())
-	begun := meta.CreateVolume{ID: newID(), SizeBytes: file.Capacity, CreatedAtMs: 1}
-	g, err := h.cluster.reserve(begun.ID, begun.SizeBytes)
-	if err != nil {
+	begun := meta.CreateVolume{ID: h.FileVolumes.NewID(), SizeBytes: file.Capacity, CreatedAtMs: 1}
+	g := h.cluster.PickGroup()
+	if err := h.replicas.Reserve(g, begun.ID, begun.SizeBytes); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := h.cluster.propose(t.Context(), g, begun); err != nil {
+	if _, err := h.cluster.Propose(retry.Ensure(t.Context()), g, begun); err != nil {
 		t.Fatal(err)
 	}
-	if g, err := (fileVolumes{h.cluster}).Create(t.Context(), begun.ID); err == nil {
+	if g, err := h.FileVolumes.Create(t.Context(), begun.ID); err == nil {
 		t.Errorf("the incomplete volume in group %d is used", g)
 	}
 }

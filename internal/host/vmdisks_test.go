@@ -15,6 +15,8 @@ import (
 	"scstore/fs/fusefs"
 	"scstore/internal/api"
 	"scstore/internal/files"
+	"scstore/internal/mount"
+	"scstore/internal/retry"
 	"scstore/vmm"
 	"scstore/vmm/qemu"
 )
@@ -86,62 +88,62 @@ func (p *pretended) be(guest vmm.Process) {
 var uses = []struct {
 	name                   string
 	stopped, running, move string
-	do                     func(ctx context.Context, h running, m mountedFiles) error
+	do                     func(ctx context.Context, h running, m mount.Files) error
 }{
-	{"snapshot", "", "", "", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"snapshot", "", "", "", func(ctx context.Context, h running, _ mount.Files) error {
 		if _, err := h.CreateSnapshot(ctx, "disk@new", nil); err != nil {
 			return err
 		}
 		_, err := h.Remove(ctx, api.KindVolume, "disk@new", api.RemoveOptions{})
 		return err
 	}},
-	{"rollback", "", "vm stop m1", "has moved", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"rollback", "", "vm stop m1", "has moved", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Rollback(ctx, "disk@s", api.RemoveOptions{}, nil)
 		return err
 	}},
-	{"rollback --force", "", "vm stop m1", "has moved", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"rollback --force", "", "vm stop m1", "has moved", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Rollback(ctx, "disk@s", api.RemoveOptions{Force: true}, nil)
 		return err
 	}},
-	{"rm --force", "vm rm m1", "vm rm m1", "vm rm m1", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"rm --force", "vm rm m1", "vm rm m1", "vm rm m1", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Remove(ctx, api.KindVolume, "disk", api.RemoveOptions{Force: true})
 		return err
 	}},
-	{"shrink", "only grow", "only grow", "only grow", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"shrink", "only grow", "only grow", "only grow", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Resize(ctx, "disk", 1<<20)
 		return err
 	}},
-	{"grow", "", "", "another command moves it", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"grow", "", "", "another command moves it", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Resize(ctx, "disk", h.mustSize(ctx)+1<<20)
 		return err
 	}},
-	{"promote", "volume move", "vm migrate m1", "vm migrate m1", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"promote", "volume move", "vm migrate m1", "vm migrate m1", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Promote(ctx, "disk", api.Promote{To: "lon"})
 		return err
 	}},
-	{"move", "", "vm migrate m1", "vm migrate m1", func(ctx context.Context, h running, _ mountedFiles) error {
+	{"move", "", "vm migrate m1", "vm migrate m1", func(ctx context.Context, h running, _ mount.Files) error {
 		if _, err := h.Move(ctx, "disk", api.Move{To: "fra"}, nil); err != nil {
 			return err
 		}
 		_, err := h.Move(ctx, "disk", api.Move{To: "ams"}, nil)
 		return err
 	}},
-	{"write through the mount", "", "vm stop m1", "has moved", func(ctx context.Context, h running, m mountedFiles) error {
+	{"write through the mount", "", "vm stop m1", "has moved", func(ctx context.Context, h running, m mount.Files) error {
 		f, err := m.Open(ctx, h.diskID(), true)
 		if err != nil {
 			return h.handBack(ctx, err)
 		}
 		return f.Close()
 	}},
-	{"truncate in the mount", "", "vm stop m1", "has moved", func(ctx context.Context, h running, m mountedFiles) error {
+	{"truncate in the mount", "", "vm stop m1", "has moved", func(ctx context.Context, h running, m mount.Files) error {
 		size := h.mustSize(ctx)
 		_, err := m.Set(ctx, h.diskID(), fusefs.Change{Size: &size})
 		return h.handBack(ctx, err)
 	}},
-	{"rm in the mount", "vm rm m1", "vm rm m1", "vm rm m1", func(ctx context.Context, _ running, m mountedFiles) error {
+	{"rm in the mount", "vm rm m1", "vm rm m1", "vm rm m1", func(ctx context.Context, _ running, m mount.Files) error {
 		return m.Remove(ctx, scstore.RootFolder, "disk", false)
 	}},
-	{"replace in the mount", "vm rm m1", "vm rm m1", "vm rm m1", func(ctx context.Context, _ running, m mountedFiles) error {
+	{"replace in the mount", "vm rm m1", "vm rm m1", "vm rm m1", func(ctx context.Context, _ running, m mount.Files) error {
 		return m.Rename(ctx, scstore.RootFolder, "other", scstore.RootFolder, "disk", fusefs.RenameReplace)
 	}},
 }
@@ -150,15 +152,15 @@ var uses = []struct {
 // start; empty: it starts.
 var openedBefore = []struct {
 	name, words string
-	open        func(ctx context.Context, h running, m mountedFiles) (io.Closer, error)
+	open        func(ctx context.Context, h running, m mount.Files) (io.Closer, error)
 }{
-	{"NBD connection", "disk\" is open for writing by host.test (pid ", func(ctx context.Context, h running, _ mountedFiles) (io.Closer, error) {
+	{"NBD connection", "disk\" is open for writing by host.test (pid ", func(ctx context.Context, h running, _ mount.Files) (io.Closer, error) {
 		return h.tryDial(ctx, "disk")
 	}},
-	{"file of the mount", "disk\" is open for writing by a program that uses /mnt/test/disk", func(ctx context.Context, h running, m mountedFiles) (io.Closer, error) {
+	{"file of the mount", "disk\" is open for writing by a program that uses /mnt/test/disk", func(ctx context.Context, h running, m mount.Files) (io.Closer, error) {
 		return m.Open(ctx, h.diskID(), true)
 	}},
-	{"file of the mount, for reading", "", func(ctx context.Context, h running, m mountedFiles) (io.Closer, error) {
+	{"file of the mount, for reading", "", func(ctx context.Context, h running, m mount.Files) (io.Closer, error) {
 		return m.Open(ctx, h.diskID(), false)
 	}},
 }
@@ -181,7 +183,7 @@ func (r running) mustSize(ctx context.Context) int64 {
 }
 
 func (r running) diskID() scstore.VolumeID {
-	inode, _ := r.cluster.names.Lookup(scstore.RootFolder, "disk") // without an id the use fails
+	inode, _ := r.names.Lookup(scstore.RootFolder, "disk") // without an id the use fails
 	return inode.ID
 }
 
@@ -218,19 +220,16 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	vm, err := a.CreateVM(ctx, api.CreateVM{Name: "m1", Volumes: []string{"disk"}, CPUs: 1, MemoryBytes: 1 << 20})
 	try(err)
 
-	mounts := map[string]mountedFiles{}
+	mounts := map[string]mount.Files{}
 	for _, h := range []running{a, c} {
-		fs, err := files.New(ctx, files.Options{Catalog: h.cluster.names, Volumes: fileVolumes{h.cluster}, Dir: t.TempDir(), Logger: h.log})
+		fs, err := files.New(ctx, files.Options{Catalog: h.names, Volumes: h.FileVolumes, Dir: t.TempDir(), Logger: h.log})
 		try(err)
 		defer fs.Close()
-		h.mount.mu.Lock()
-		h.mount.files, h.mount.Dir = fs, "/mnt/test"
-		h.mount.mu.Unlock()
-		mounts[h.o.Name] = mountedFiles{files.NewWithPast(fs), h.cluster}
+		mounts[h.o.Name] = h.Attach(fs, "/mnt/test")
 	}
 	all := func(state string, want func(i int) string) {
 		for _, h := range []running{a, c} { // where the machine is, and at another host
-			_, err := h.ready(ctx, "disk")
+			_, err := h.Names.Ready(ctx, "disk")
 			try(err)
 			for i, use := range uses {
 				if err := use.do(ctx, h, mounts[h.o.Name]); !answered(err, want(i)) {
@@ -277,14 +276,14 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 		writable(string(state), false)
 	}
 
-	disk, err := a.findVolume(ctx, "disk")
+	disk, group, err := a.Disks.Find(ctx, "disk")
 	try(err)
-	machine, _ := a.MachineOf(disk.ID, disk.group)
+	machine, _ := a.MachineOf(disk.ID, group)
 	want := func(state meta.RunState) {
-		_, err := a.cluster.propose(ctx, disk.group, meta.SetVM{ID: machine.ID, Wanted: state})
+		_, err := a.cluster.Propose(retry.Ensure(ctx), group, meta.SetVM{ID: machine.ID, Wanted: state})
 		try(err)
 	}
-	try(a.ResizeDisk(ctx, disk.ID, disk.group, disk.SizeBytes, func() error { // keeps other commands away, as one that moves it does
+	try(a.ResizeDisk(ctx, disk.ID, group, disk.SizeBytes, func() error { // keeps other commands away, as one that moves it does
 		want(meta.VMMigrating)
 		all("moving", func(i int) string { return uses[i].move })
 		want(meta.VMRunning)

@@ -1,7 +1,8 @@
 // Package peers lets a host use the API of another one: HTTP on a stream of the connection that the
 // hosts of a cluster have anyway. So a host asks another one as a user does, and a new call of the
 // API is known to both. The server's end is a net.Listener for package api, which serves these
-// requests an allowlist of its routes.
+// requests an allowlist of its routes. Hosts is the asking end; it also speaks the calls of release
+// 1f40248 (older.go).
 package peers
 
 import (

@@ -1,5 +1,5 @@
 // Package shell quotes words so that users can paste commands from hints into a shell.
-// These contain paths, and names that users chose.
+// These contain paths, and names that users chose. It also names processes as a shell's user finds them.
 package shell
 
 import (

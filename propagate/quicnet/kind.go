@@ -1,6 +1,8 @@
 package quicnet
 
-import "strconv"
+import (
+	"strconv"
+)
 
 // Kind is the purpose of a request or a stream between hosts. All kinds are registered
 // here, so that no two packages use the same number. Numbers from 0xff00 on belong to this
@@ -24,9 +26,9 @@ const (
 	KindAlive   Kind = 20 // request: checks that the owner answers, and returns what only it has
 	KindNewest  Kind = 21 // request: the owner commits what was written, for a host that reads the volume
 
-	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/host)
-	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/host)
-	KindMemory  Kind = 34 // stream: the memory of a virtual machine that migrates (internal/host)
+	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/peers)
+	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/peers)
+	KindMemory  Kind = 34 // stream: the memory of a virtual machine that migrates (internal/machine)
 	KindAPI     Kind = 35 // stream: a request of the API (internal/peers), from wire version WireAPI on
 
 	KindFrame     Kind = 40 // datagram: a frame of a tenant's network, as VXLAN (net/overlay)

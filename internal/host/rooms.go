@@ -1,0 +1,120 @@
+package host
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/cluster"
+	"scstore/internal/health"
+	"scstore/internal/ids"
+	"scstore/internal/machine"
+	"scstore/internal/members"
+	"scstore/internal/mount"
+	"scstore/internal/network"
+	"scstore/internal/peers"
+	"scstore/internal/replica/core"
+	"scstore/internal/retry"
+	"scstore/internal/volumes"
+	"scstore/vmm/qemu"
+)
+
+// openRooms connects the rooms. Volumes and their users need each other, so the volumes reach the rooms
+// that are made after them through h.
+func (h *Host) openRooms() {
+	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
+	h.Volumes = volumes.New(volumes.Options{
+		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
+		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
+	})
+	h.Resolver.Volumes = h.Names
+	h.machines = h.openMachines()
+	h.Point = mount.New(mount.Options{Dir: h.o.Dir, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Logger: h.log})
+	h.Members = &members.Members{Log: h.cluster, Volumes: h.Census.NamesByID, Logger: h.log}
+}
+
+// vmsName is the folder with the processes of virtual machines.
+const vmsName = "vms"
+
+// machines gives the embedded field of Host a name of its own.
+type machines = machine.Machines
+
+// openMachines returns the virtual machines of this host.
+func (h *Host) openMachines() *machines {
+	hypervisor := h.o.hypervisor
+	if hypervisor == nil {
+		hypervisor = qemu.New(qemu.Options{Dir: filepath.Join(h.o.Dir, vmsName), NBDNetwork: h.o.nbdAddr.Network, NBDAddress: h.o.nbdAddr.Address, Logger: h.log})
+	}
+	return machine.New(machine.Options{
+		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Disks: h.Disks,
+		Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
+	})
+}
+
+// hostsOfMachines is what machines need of other hosts.
+type hostsOfMachines struct {
+	*peers.Hosts
+	*volumes.Owners
+}
+
+// At is that of machine.Hosts.
+func (o hostsOfMachines) At(ctx context.Context, host meta.DiskID) (api.VMHost, error) {
+	return o.Hosts.At(ctx, host)
+}
+
+// condition gives the embedded field of Host a name of its own.
+type condition = health.Health
+
+// openHealth returns what answers questions about the state of the host.
+func (h *Host) openHealth() *condition {
+	return health.New(health.Options{
+		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
+		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Losses: &h.lost, Logger: h.log,
+	})
+}
+
+// networks gives the embedded field of Host a name of its own.
+type networks = network.Networks
+
+// openNetworks returns the networks without devices.
+func (h *Host) openNetworks() *networks {
+	return network.New(network.Options{
+		Cluster: clusterOfNetworks{h.cluster, h}, Groups: cluster.VolumeGroupIDs(), Here: h.cluster.Disk(), Name: h.cluster.Host(), Site: h.cluster.Site(),
+		Dir: h.o.Dir, Net: h.cluster.Net(), Logger: h.log, Registerer: h.registry,
+	})
+}
+
+// clusterOfNetworks is what the networks need of the cluster.
+type clusterOfNetworks struct {
+	*cluster.Cluster
+	h *Host
+}
+
+// Propose is that of network.Cluster.
+func (c clusterOfNetworks) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+	return c.Cluster.Propose(retry.Ensure(ctx), g, op)
+}
+
+// Ready is that of network.Cluster.
+func (c clusterOfNetworks) Ready(ctx context.Context) (context.Context, error) {
+	return c.h.Names.Ready(ctx, "")
+}
+
+// Outdated is that of network.Cluster.
+func (c clusterOfNetworks) Outdated(ctx context.Context, g meta.GroupID) string {
+	return c.h.Names.Outdated(ctx, g)
+}
+
+// RoomForCard is that of network.Cluster.
+func (c clusterOfNetworks) RoomForCard(disk scstore.VolumeID, g meta.GroupID) error {
+	return c.h.RoomForCard(disk, g)
+}
+
+// Disk is that of network.Cluster.
+func (c clusterOfNetworks) Disk(ctx context.Context, name string) (scstore.VolumeID, meta.GroupID, error) {
+	v, g, err := c.h.Disks.Find(ctx, name)
+	return v.ID, g, err
+}

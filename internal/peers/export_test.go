@@ -1,0 +1,3 @@
+package peers
+
+var SeeToo = (*Hosts).seeToo
