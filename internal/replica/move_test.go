@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -482,7 +481,8 @@ func TestMove_WhoStopsWaitingIsTold(t *testing.T) {
 		for kind, want := range map[quicnet.Kind]error{quicnet.KindPrepare: context.DeadlineExceeded, 0: scstore.ErrIndeterminate} {
 			w.losing(func(_, _ meta.DiskID, k quicnet.Kind) bool { return k == kind })
 			w.refusing(func(_ meta.DiskID, op meta.Op) error {
-				if s := fmt.Sprintf("%T", op); kind == 0 && (s == "meta.HandOff" || s == "meta.Cancel") {
+				_, handOff := op.(meta.HandOff)
+				if _, cancel := op.(meta.Cancel); kind == 0 && (handOff || cancel) {
 					return scstore.ErrNoMajority
 				}
 				return nil
