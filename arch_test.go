@@ -29,7 +29,7 @@ var layers = map[string][]string{
 	"fs/file":                     {".", "fs/door"},
 	"fs/fusefs":                   {"."},
 	"fs/fusefs/fusefstest":        {".", "fs/door", "fs/file", "fs/fusefs"},
-	"consensus/meta":              {".", "internal/invariant"},
+	"consensus/meta":              {".", "consensus/meta/internal/subject", "consensus/meta/machines", "consensus/meta/members", "consensus/meta/names", "consensus/meta/networks", "consensus/meta/volumes", "internal/invariant"},
 	"consensus/handoff":           {"."},
 	"consensus":                   {".", "consensus/meta", "fs/block/disk", "internal/invariant"},
 	"nbd":                         {".", "fs/door", "internal/invariant"},
@@ -78,6 +78,14 @@ var layers = map[string][]string{
 	"internal/replica/propose":    {".", "consensus/meta"},
 	"internal/replica/transfer":   {".", "fs/volume", "internal/replica/table", "propagate", "propagate/quicnet", "propagate/wire"},
 	"sim":                         {".", "consensus/handoff", "consensus/meta", "fs/volume", "internal/replica/core", "propagate", "propagate/codec", "propagate/wire", "vmm"},
+
+	// The subjects of the replicated state. None imports another.
+	"consensus/meta/internal/subject": {".", "internal/invariant"},
+	"consensus/meta/machines":         {".", "consensus/meta/internal/subject"},
+	"consensus/meta/members":          {".", "consensus/meta/internal/subject"},
+	"consensus/meta/names":            {".", "consensus/meta/internal/subject"},
+	"consensus/meta/networks":         {".", "consensus/meta/internal/subject", "internal/invariant"},
+	"consensus/meta/volumes":          {".", "consensus/meta/internal/subject", "internal/invariant"},
 }
 
 // libraries names the packages that may import each library outside of tests; "*"
@@ -109,7 +117,7 @@ var libraries = map[string][]string{
 	"github.com/schollz/progressbar":          {"cmd/scstore"},
 	"github.com/spf13/cobra":                  {"cmd/scstore"},
 	"github.com/spf13/pflag":                  {"cmd/scstore"},
-	"github.com/tidwall/btree":                {"consensus/meta", "fs/block", "fs/volume"},
+	"github.com/tidwall/btree":                {"consensus/meta/names", "fs/block", "fs/volume"},
 	"github.com/vishvananda/netlink":          {"net/overlay", "sim/wan"},
 	"golang.org/x/crypto":                     {"internal/typed", "propagate/quicnet"},
 	"golang.org/x/net":                        {"propagate/quicnet"},

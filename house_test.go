@@ -341,27 +341,29 @@ func TestHouse_ArchitectureIsOneSitting(t *testing.T) {
 	}
 }
 
-// TestHouse_OperationsThatNobodyProposesSaySo: the table of operations names what will
+// TestHouse_OperationsThatNobodyProposesSaySo: the tables of operations name what will
 // propose each one that no code outside of the state machine and its simulation makes.
 func TestHouse_OperationsThatNobodyProposesSaySo(t *testing.T) {
-	table, err := os.ReadFile("consensus/meta/command.go")
-	if err != nil {
-		t.Fatal(err)
-	}
 	var code strings.Builder
+	var rows [][]string // package, operation, other columns
+	row := regexp.MustCompile(`(?m)^\t\{Op: (\w+)\{\}(.*)\},$`)
 	for _, f := range goFiles(t) {
+		if !f.test && strings.HasPrefix(f.pkg, "consensus/meta") {
+			for _, m := range row.FindAllStringSubmatch(f.text, -1) {
+				rows = append(rows, []string{path.Base(f.pkg), m[1], m[2]})
+			}
+		}
 		if !f.test && f.pkg != "sim" && !strings.HasPrefix(f.pkg, "consensus") {
 			code.WriteString(f.text)
 		}
 	}
-	rows := regexp.MustCompile(`(?m)^\tkind\w+: +\{(\w+)\{\}, .*, (""|later\w+)\},$`).FindAllStringSubmatch(string(table), -1)
 	if len(rows) < 50 {
 		t.Fatalf("%d rows of operations", len(rows))
 	}
 	for _, row := range rows {
-		proposed := strings.Contains(code.String(), "meta."+row[1]+"{")
-		if proposed != (row[2] == `""`) {
-			t.Errorf("%s: proposed by a host: %v, the column later has %s", row[1], proposed, row[2])
+		proposed := strings.Contains(code.String(), "meta."+row[1]+"{") || strings.Contains(code.String(), row[0]+"."+row[1]+"{")
+		if later := strings.Contains(row[2], "Later: "); proposed == later {
+			t.Errorf("%s: proposed by a host: %v, its row has Later: %v", row[1], proposed, later)
 		}
 	}
 }

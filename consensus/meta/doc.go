@@ -1,14 +1,20 @@
 // Package meta is the replicated state machine: the decisions of a cluster. One type,
 // State, serves every group. The namespace group has the tree of names, sites, hosts, join
 // tokens and the members of groups. A volume group has volumes: their owners, history,
-// replicas, and the positions to keep, and the virtual machines that use them (vm.go).
+// replicas, and the positions to keep, and the virtual machines that use them.
 // Commands of another kind of group are refused.
 //
-// The tree (tree.go) is that of a file system: folders, files, links and special files. The
-// id of a file is that of the volume with its content, which may be in any volume group, or
-// not exist yet. Operations on the tree follow POSIX.
+// The state consists of subjects: members, names, volumes, machines and networks. Each is a
+// package below this one with its records, operations, codec, queries, invariants and golden
+// files. No subject imports another: it declares a small interface, and the table in
+// subjects.go joins them. This package has the sessions, the level, and the operations that
+// span subjects.
 //
-// The package is pure: no goroutines, clock, randomness or I/O. Commands carry the ids and
+// A new subject has a State with its queries, a subject.Part and its subject.Ops; package
+// networks is a small example. Embed the State and add a row in subjects.go. Its level and its
+// codes are declared in package subject, and its sample commands join those in wire_test.go.
+//
+// All of it is pure: no goroutines, clock, randomness or I/O. Commands carry the ids and
 // times that they need. So all members of a group that apply the same commands in the same
 // order reach the same state, byte for byte. No host's wall clock decides anything:
 // whatever expires has a Lease, which the leader measures and Expire ends. Package
@@ -23,56 +29,12 @@
 // a late one cannot undo later ones.
 //
 // Invariants, checked after every command with the build tag invariants, and whenever a
-// state is read:
+// state is read (the subjects list the others):
 //
-//	I1  a name names one inode; an inode has as many names as links, a folder exactly one; an
-//	    inode without a name has a lease
-//	I2  every folder is a descendant of the root, and none of itself
-//	I3  the base of a record, if it is in this state, is an image, a branch or a snapshot at
-//	    the position in the record, and has a reference to the record; a base with references
-//	    is not removed
-//	I4  one history: fences increase by one; a grant names the exact position where the
-//	    previous fence ends, and no later position of that fence is in the history; at most
-//	    one disk holds a fence, and none between Revoke and Promote
-//	I5  the parent of a head is the head that it replaced, and is lower; a number identifies
-//	    only one position
-//	I6  an image or a branch never changes, except for its name and its removal
 //	I7  a command id is applied at most once as long as its session is kept
-//	I8  the position of every root is in the history or on a line that left it; the positions
-//	    of a replica are roots or its newest position
-//	I9  an owner is complete at the head, or a hand-off's position is kept
-//	I10 positions that left the history are after the fork of the revoked fence; a fork that
-//	    waits for its old owner is kept, and so is its volume
-//	I11 a volume is in at most one move, whose source is its owner; a hand-off is decided
-//	    once, and is not intended any more after that
-//	I12 a record that is moving between groups is changed only by removals of disks and by
-//	    the end of leases
 //	I13 every collection is bounded (the Max constants), and equal states have equal bytes
-//	I14 a volume is a disk of at most one VM, and is not removed while it is one
 //
-// Hand-off: of HandOff, Cancel and DropIntent (or Expire) with the same id, the first one
-// in the log decides. The others change nothing and return that decision, as long as it is
-// among the latest MaxDecided. After that there is no intent with this id, so even later
-// commands change nothing. Hosts act on the entry that their own state has applied.
-//
-// Known positions are the latest MaxRecent of the history, every root, and the reported
-// positions of replicas. For others, ancestry is unknown. A replica keeps a version as long
-// as a root refers to it (Roots), or until its Release is applied.
-//
-// A rollback creates a normal position: its parent is the head, its content that of a
-// snapshot. Point.Content tells replicas that have both that they need no data.
-//
-// A removed record stays as a tombstone until Forget confirms that its data are deleted. So
-// a crash in between leaves work to do, but never data without a record. A tombstone still
-// counts as a clone of its base. Across groups, references are created first and removed
-// last (create: volume, then Make; remove: Unlink, then Remove; clone: AddRef, then
-// CreateVolume; delete: clone, then DropRef). Orphans finds the remainders of a crash.
-//
-// A volume changes its group in numbered steps, which can be repeated (regroup.go): Freeze,
-// Import, Forward, Relink, Activate. Forward, in the old group, decides. At any time at
-// most one group allows changes of the volume.
-//
-// The formats of commands, results and states are in wire.go.
+// The formats of commands and states are in wire.go, that of results in package subject.
 //
 // Sources: D. Ongaro's thesis, section 6.3 (sessions).
 package meta

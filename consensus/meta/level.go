@@ -4,29 +4,14 @@ import (
 	"fmt"
 
 	"scstore"
-)
-
-// Level says which rules a group follows. Each host computes the same results, so rules may only
-// change once every host of the cluster knows the new ones. A group begins at LevelFirst. The host
-// that first needs more raises it with SetLevel, after it has asked all others (internal/cluster).
-// From then on earlier releases cannot read the group, and say so.
-type Level uint64
-
-// The levels; stored, never renumber.
-const (
-	LevelFirst  Level = 0 // release 1f40248
-	LevelXattrs Level = 1 // MaxXattrBytes is for one extended attribute, not for all of an inode
-
-	MaxLevel = LevelXattrs // what this release knows
+	"scstore/consensus/meta/internal/subject"
 )
 
 // Level returns the group's level.
-func (s *State) Level() Level { return s.level }
+func (s *State) Level() Level { return s.group.Level }
 
 // SetLevel raises the level of a group. A lower one than the group has changes nothing.
 type SetLevel struct{ Level Level }
-
-func (SetLevel) kind() opKind { return kindSetLevel }
 
 func (o SetLevel) validate() error {
 	if o.Level > MaxLevel {
@@ -36,17 +21,32 @@ func (o SetLevel) validate() error {
 }
 
 func (o SetLevel) apply(s *State) Result {
-	s.level = max(s.level, o.Level)
-	return Result{Code: CodeOK, Number: uint64(s.level)}
+	s.group.Level = max(s.group.Level, o.Level)
+	return Result{Code: CodeOK, Number: uint64(s.group.Level)}
 }
 
-func (o SetLevel) wire(c *codec) Op {
+func (o SetLevel) wire(c *subject.Codec) Op {
 	wireLevel(c, &o.Level)
 	return o
 }
 
-func wireLevel(c *codec, l *Level) {
-	if number(c, l); *l > MaxLevel {
-		c.failed, c.newer = true, true
+func wireLevel(c *subject.Codec, l *Level) {
+	if subject.Number(c, l); *l > MaxLevel {
+		c.Failed, c.Newer = true, true
 	}
 }
+
+var levelOps = subject.NewOps(op.validate, op.wire, []subject.Row{
+	{Op: SetLevel{}, Traits: subject.Repeatable, About: subject.NoVolume},
+})
+
+// Kind returns the number of the operation in the log.
+func (SetLevel) Kind() subject.OpKind { return 80 }
+
+// levelPart is the subject.Part of the level.
+type levelPart struct{ s *State }
+
+func (p levelPart) Apply(o Op) Result     { return o.(op).apply(p.s) }
+func (p levelPart) Wire(c *subject.Codec) { wireLevel(c, &p.s.group.Level) }
+func (p levelPart) Check() error          { return nil }
+func (p levelPart) Empty() bool           { return p.s.group.Level == LevelFirst }

@@ -7,6 +7,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io/fs"
 	"math/rand/v2"
 	"net/netip"
 	"path/filepath"
@@ -174,18 +175,24 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 }
 
 // walks lists the functions that may walk through a map of the state, with the reason why its
-// order has no effect. All others use sortedBy.
+// order has no effect. All others use SortedBy.
 var walks = map[string]string{
-	"ports": "a sum", "alone": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
+	"ports": "a sum", "Alone": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
 	"makeRoomForHost": "the lowest, and no two are equal", "makeRoomForDisk": "the lowest, and no two are equal", "decide": "the lowest, and no two are equal",
 	"RemoveSite.apply": "whether there is one", "AddHost.apply": "whether there is one", "CreateNetwork.apply": "whether there is one", "checkImported": "whether there is one",
-	"vmOf": "there is at most one (I14)", "removeHost": "each item on its own", "RemoveDisk.apply": "each item on its own",
-	"filter": "sorted after that", "Passages": "sorted after that", "leases": "sorted after that", "sortedBy": "sorted after that",
+	"vmOf": "there is at most one (I14)", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",
+	"filter": "sorted after that", "Passages": "sorted after that", "Leases": "sorted after that", "SortedBy": "sorted after that",
 	"Writers": "a copy",
 }
 
 func TestApply_WalksThroughNoMap(t *testing.T) {
-	files, err := filepath.Glob("*.go")
+	var files []string // of this package and all below it
+	err := filepath.WalkDir(".", func(name string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(name, ".go") {
+			files = append(files, name)
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,8 +244,8 @@ func TestApply_WalksThroughNoMap(t *testing.T) {
 		})
 	}
 	for name := range found {
-		if walks[name] == "" && !strings.HasPrefix(name, "check") && name != "verify" {
-			t.Errorf("%s walks through a map, whose order is another one at each host: use sortedBy", name)
+		if walks[name] == "" && !strings.HasPrefix(name, "check") && name != "Check" {
+			t.Errorf("%s walks through a map, whose order is another one at each host: use SortedBy", name)
 		}
 	}
 	for name := range walks {

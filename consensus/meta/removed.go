@@ -1,9 +1,33 @@
 package meta
 
 import (
-	"cmp"
-	"slices"
+	"scstore/consensus/meta/internal/subject"
+	"scstore/consensus/meta/volumes"
 )
+
+// RemoveDisk removes everything that depends on a disk, in every kind of group: its
+// replicas, memberships, pins and moves, and the wait for its report about a fork. Its id
+// is never used again. Volumes that it owns get a new owner by Revoke and Promote.
+// Result.Number is the number of records from which it was removed. Repeating it has no
+// effect.
+type RemoveDisk struct {
+	Disk DiskID
+}
+
+func (o RemoveDisk) validate() error { return subject.ValidateDisk(o.Disk) }
+
+func (o RemoveDisk) wire(c *subject.Codec) Op {
+	subject.WireDisk(c, &o.Disk)
+	return o
+}
+
+func (o RemoveDisk) apply(s *State) Result {
+	if subject.Takes(s.group.ID, subject.ScopeVolumes) {
+		return s.volumes().RemoveDisk(o.Disk)
+	}
+	s.members().RemoveHost(o.Disk)
+	return Result{Code: CodeOK}
+}
 
 // AfterRemovals returns what removed hosts will not propose any more, although others wait for
 // it. RemoveDisk ends everything else. Any other host may propose it, several times too.
@@ -13,31 +37,22 @@ import (
 //   - DetachPort, for the port through which the host reached exposed ports: until then it takes
 //     an address
 func (s *State) AfterRemovals() (list []Op) {
-	for _, name := range sortedBy(s.networks, cmp.Compare[string]) {
-		for _, p := range s.networks[name].Ports {
-			if h, _ := s.present(p.Host); h == nil && p.Kind == PortGateway {
-				list = append(list, DetachPort{Network: name, Name: p.Name})
-			}
-		}
-	}
-	gone := func(d DiskID) bool { return d == "" || s.removed(d) }
-	if !slices.ContainsFunc(sortedBy(s.disks, cmp.Compare[DiskID]), s.removed) {
-		return list
-	}
-	for _, r := range s.Tombstones() {
-		v := s.records[r.ID]
-		held := slices.ContainsFunc(v.replicas, func(r replica) bool { return len(r.Holds) > 0 })
-		if gone(v.Holder) && !held && len(v.refs) == 0 && !v.waiting() {
-			list = append(list, Forget{ID: r.ID})
-		}
-	}
-	for _, id := range sortedBy(s.vms, compareBytes[VMID]) {
-		v := s.vms[id]
-		at := s.vmDisk(v)
-		runs := v.Report.State == VMRunning || v.Wanted != VMRunning && v.Report.Run != v.Run
-		if at != "" && s.removed(at) && v.Run > 0 && runs {
-			list = append(list, ReportVM{ID: id, Report: VMReport{Run: v.Run, State: VMFailed, Disk: at, Detail: "its host was removed"}})
+	for _, part := range s.parts {
+		if heir, ok := part.(subject.Heir); ok {
+			list = append(list, heir.AfterRemovals()...)
 		}
 	}
 	return list
+}
+
+// Orphans compares a group of volumes with the namespace and the other groups, and returns
+// remainders by id: Remove the volumes, DropRef the references. Commands in progress look
+// the same. So the caller waits for a while, by its own clock, and calls it again before it
+// removes anything. others contains every group that may have clones.
+func Orphans(namespace, group *State, others map[GroupID]*State) []Orphan {
+	states := make(map[GroupID]*volumes.State, len(others))
+	for id, other := range others {
+		states[id] = &other.volumeState
+	}
+	return group.volumes().Orphans(namespace.Inode, states)
 }

@@ -3,6 +3,8 @@ package meta
 import (
 	"cmp"
 	"slices"
+
+	"scstore/consensus/meta/internal/subject"
 )
 
 // Limits of the stored results.
@@ -14,7 +16,7 @@ const (
 // session has the results of one client's latest commands.
 type session struct {
 	client   ClientID
-	lastUsed uint64          // State.applied at its last command; different for all sessions
+	lastUsed uint64          // State.Applied at its last command; different for all sessions
 	floor    uint64          // of sequence numbers up to this one, only those in results are known
 	results  []sessionResult // ascending by seq
 }
@@ -34,7 +36,7 @@ func (s *State) openSession(client ClientID) {
 		ses = &session{client: client}
 		s.sessions[client] = ses
 	}
-	ses.lastUsed = s.applied
+	ses.lastUsed = s.group.Applied
 }
 
 // expireSession removes the session that was idle for the longest time. If its commands are
@@ -80,13 +82,13 @@ func (ses *session) search(seq uint64) (int, bool) {
 }
 
 // wire encodes or decodes one session.
-func (ses *session) wire(c *codec) {
-	c.fixed(ses.client[:])
-	number(c, &ses.lastUsed)
-	number(c, &ses.floor)
-	list(c, &ses.results, MaxSessionResults, func(c *codec, r *sessionResult) {
-		number(c, &r.seq)
-		wireOutcome(c, &r.result)
+func (ses *session) wire(c *subject.Codec) {
+	c.Fixed(ses.client[:])
+	subject.Number(c, &ses.lastUsed)
+	subject.Number(c, &ses.floor)
+	subject.List(c, &ses.results, MaxSessionResults, func(c *subject.Codec, r *sessionResult) {
+		subject.Number(c, &r.seq)
+		subject.WireOutcome(c, &r.result)
 	})
 }
 
@@ -94,14 +96,14 @@ func (ses *session) wire(c *codec) {
 func (s *State) checkSessions() error {
 	used := map[uint64]bool{}
 	for client, ses := range s.sessions {
-		if client == (ClientID{}) || ses.lastUsed == 0 || ses.lastUsed > s.applied || used[ses.lastUsed] {
-			return corruptf("session %s, used at %d", client, ses.lastUsed)
+		if client == (ClientID{}) || ses.lastUsed == 0 || ses.lastUsed > s.group.Applied || used[ses.lastUsed] {
+			return subject.Corruptf("session %s, used at %d", client, ses.lastUsed)
 		}
 		used[ses.lastUsed] = true
 		last := ses.floor
 		for _, r := range ses.results {
 			if r.seq <= last {
-				return corruptf("session %s, result %d after %d", client, r.seq, last)
+				return subject.Corruptf("session %s, result %d after %d", client, r.seq, last)
 			}
 			last = r.seq
 		}

@@ -208,12 +208,26 @@ func volumesState(t testing.TB) *meta.State {
 // name has its version.
 func golden(t *testing.T, name string, b []byte) {
 	t.Helper()
-	path := filepath.Join("testdata", "golden", name+".hex")
+	goldenIn(t, ".", name, b)
+}
+
+// folderOf returns the folder of the package that declares an operation.
+func folderOf(op meta.Op) string {
+	return "." + strings.TrimPrefix(reflect.TypeOf(op).PkgPath(), "scstore/consensus/meta")
+}
+
+// goldenIn is golden for the files of a subject.
+func goldenIn(t *testing.T, folder, name string, b []byte) {
+	t.Helper()
+	path := filepath.Join(folder, "testdata", "golden", name+".hex")
 	var text strings.Builder
 	for line := range slices.Chunk(b, 32) {
 		text.WriteString(hex.EncodeToString(line) + "\n")
 	}
 	if *rewrite {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
 		if err := os.WriteFile(path, []byte(text.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -233,7 +247,7 @@ func TestGolden_Commands(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		b := c.AppendTo(nil)
-		golden(t, "v1/"+name, b)
+		goldenIn(t, folderOf(c.Op), "v1/"+name, b)
 		got, rest, err := meta.ParseCommand(append(b, "rest"...))
 		if err != nil || !reflect.DeepEqual(got, c) || string(rest) != "rest" {
 			t.Errorf("%s: parse: %+v, rest %q, %v", name, got, rest, err)
@@ -247,7 +261,7 @@ func TestGolden_ClusterCommands(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		b := c.AppendTo(nil)
-		golden(t, "v1/"+name, b)
+		goldenIn(t, folderOf(c.Op), "v1/"+name, b)
 		got, rest, err := meta.ParseCommand(append(b, "rest"...))
 		if err != nil || !reflect.DeepEqual(got, c) || string(rest) != "rest" {
 			t.Errorf("%s: parse: %+v, rest %q, %v", name, got, rest, err)

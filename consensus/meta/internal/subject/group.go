@@ -1,0 +1,66 @@
+package subject
+
+import "scstore"
+
+// Group is the part of a state that all subjects read. Only package meta changes it.
+type Group struct {
+	ID      scstore.GroupID
+	Applied uint64 // commands applied, including refused ones
+	Level   Level
+	Planted Bug // only set by tests of the checkers
+}
+
+// The groups. All others are volume groups.
+const (
+	GroupNamespace scstore.GroupID = 1 // names, sites, hosts
+	FirstVolumes   scstore.GroupID = 2 // this and above: volumes, each in one group
+)
+
+// Scope says to which groups a command belongs.
+type Scope uint8
+
+// The scopes.
+const (
+	ScopeAny     Scope = iota
+	ScopeNames         // GroupNamespace
+	ScopeVolumes       // volume groups
+)
+
+// Takes reports whether the group accepts commands of the scope.
+func Takes(g scstore.GroupID, s Scope) bool {
+	switch s {
+	case ScopeNames:
+		return g == GroupNamespace
+	case ScopeVolumes:
+		return g >= FirstVolumes
+	case ScopeAny:
+	}
+	return true
+}
+
+// Level says which rules a group follows. Each host computes the same results, so rules may only
+// change once every host of the cluster knows the new ones. A group begins at LevelFirst. The host
+// that first needs more raises it with SetLevel, after it has asked all others (internal/cluster).
+// From then on earlier releases cannot read the group, and say so.
+type Level uint64
+
+// The levels; stored, never renumber.
+const (
+	LevelFirst  Level = 0 // release 1f40248
+	LevelXattrs Level = 1 // MaxXattrBytes is for one extended attribute, not for all of an inode
+
+	MaxLevel = LevelXattrs // what this release knows
+)
+
+// Bug is a mistake that a test plants to check that the checkers find it.
+type Bug uint8
+
+// The bugs that tests plant; releases have none.
+const (
+	BugNone           Bug = iota
+	BugReusedEpoch        // an epoch number is used twice
+	BugRevokedCommits     // a commit under a revoked fence is accepted
+	BugBothWin            // Cancel wins after HandOff
+	BugDroppedPin         // a pin is confirmed but not kept
+	BugOtherRefusal       // a refusal names another port at each host, as in release 1f40248
+)

@@ -1,0 +1,117 @@
+package machines
+
+import (
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
+
+// Volumes are the volumes of the group, which machines have as disks.
+type Volumes interface {
+	// Writable returns CodeOK with the id, fence and head of a volume, or why it cannot be written.
+	Writable(scstore.VolumeID) subject.Result
+	// Owner returns the owner of a volume that exists; "" if it has none, as after Revoke.
+	Owner(scstore.VolumeID) scstore.DiskID
+	// Moving reports whether a hand-off of a volume that exists is intended.
+	Moving(scstore.VolumeID) bool
+	// Removed reports whether a disk was removed from the group.
+	Removed(scstore.DiskID) bool
+}
+
+// State has virtual machines, or their names. Its exported methods are queries, which meta.State promotes.
+type State struct {
+	group   *subject.Group
+	volumes Volumes
+
+	vmNames map[string]*VMName // in the namespace group
+	vms     map[VMID]*VM       // in a volume group
+}
+
+// Subject is a State with the methods that only package meta and other subjects call.
+type Subject struct{ *State }
+
+// Init makes s the state of a new group.
+func Init(s *State, group *subject.Group, volumes Volumes) Subject {
+	*s = State{
+		group:   group,
+		volumes: volumes,
+		vmNames: map[string]*VMName{},
+		vms:     map[VMID]*VM{},
+	}
+	return Subject{s}
+}
+
+// Apply implements subject.Part.
+func (s Subject) Apply(o subject.Op) subject.Result { return o.(op).apply(s.State) }
+
+// Empty implements subject.Part.
+func (s Subject) Empty() bool {
+	return len(s.vmNames)+len(s.vms) == 0
+}
+
+// Uses reports whether a volume is a disk of a VM.
+func (s Subject) Uses(id scstore.VolumeID) bool { return s.vmOf(id) != nil }
+
+// CheckMove checks a hand-off against the VMs that have its volumes: a VM does not run
+// during one unless it migrates, and all volumes of a VM that the source owns move together.
+func (s Subject) CheckMove(from scstore.DiskID, moved []scstore.VolumeID) subject.Result {
+	for _, id := range moved {
+		v := s.vmOf(id)
+		switch {
+		case v == nil:
+			continue
+		case v.Wanted == VMRunning || v.Wanted != VMMigrating && v.Report.State == VMRunning:
+			return subject.Result{Code: subject.CodeVMRuns, ID: id}
+		}
+		for _, other := range v.Volumes() {
+			if s.volumes.Owner(other) == from && !slices.Contains(moved, other) {
+				return subject.Result{Code: subject.CodeVMTogether, ID: other}
+			}
+		}
+	}
+	return subject.Result{Code: subject.CodeOK}
+}
+
+// Resume lets the VMs run whose hand-off is decided now: those that have stopped for it
+// begin their next run, and the others continue.
+func (s Subject) Resume(moved []scstore.VolumeID) {
+	for _, id := range moved {
+		v := s.vmOf(id)
+		switch {
+		case v == nil:
+		case v.Wanted == VMMigrating:
+			v.Wanted = VMRunning
+		case v.Wanted == VMMoving && v.Run < subject.MaxCounter-1:
+			v.Wanted = VMRunning
+			v.Run++
+		}
+	}
+}
+
+// EndRun ends the latest run of the VM that has a volume, because its owner loses the right to
+// write. Wherever that run has a process, it may know of writes that the volume will not have.
+func (s Subject) EndRun(id scstore.VolumeID) {
+	v := s.vmOf(id)
+	if v == nil || v.Run == 0 || v.ended() {
+		return
+	}
+	if at := s.vmDisk(v); at != "" {
+		v.report(VMReport{Run: v.Run, State: VMFailed, Disk: at, Detail: "a disk was promoted"})
+	}
+}
+
+var _ subject.Heir = Subject{}
+
+// AfterRemovals implements subject.Heir.
+func (s Subject) AfterRemovals() (list []subject.Op) {
+	for _, id := range subject.SortedBy(s.vms, subject.CompareBytes[VMID]) {
+		v := s.vms[id]
+		at := s.vmDisk(v)
+		runs := v.Report.State == VMRunning || v.Wanted != VMRunning && v.Report.Run != v.Run
+		if at != "" && s.volumes.Removed(at) && v.Run > 0 && runs {
+			list = append(list, ReportVM{ID: id, Report: VMReport{Run: v.Run, State: VMFailed, Disk: at, Detail: "its host was removed"}})
+		}
+	}
+	return list
+}

@@ -1,0 +1,132 @@
+package networks
+
+import (
+	"cmp"
+	"net/netip"
+
+	"scstore/consensus/meta/internal/subject"
+)
+
+// addr4 encodes or decodes an IPv4 address; zero for none.
+func addr4(c *subject.Codec, a *netip.Addr) {
+	var b [4]byte
+	if a.IsValid() {
+		b = a.As4()
+	}
+	c.Fixed(b[:])
+	if c.Mode == subject.Reading {
+		*a = netip.Addr{}
+		if b != [4]byte{} {
+			*a = netip.AddrFrom4(b)
+		}
+	}
+}
+
+// subnet encodes or decodes an IPv4 subnet.
+func subnet(c *subject.Codec, p *netip.Prefix) {
+	addr, bits := p.Addr(), uint8(max(0, p.Bits()))
+	addr4(c, &addr)
+	subject.Octet(c, &bits)
+	if c.Mode == subject.Reading {
+		*p = netip.PrefixFrom(addr, int(bits))
+		c.Failed = c.Failed || !p.IsValid()
+	}
+}
+
+func (o CreateNetwork) wire(c *subject.Codec) subject.Op {
+	subject.Text(c, &o.Name, MaxLabelBytes)
+	subnet(c, &o.Subnet)
+	subject.Short(c, &o.MTU)
+	c.Flag(&o.Kernel)
+	subject.Number(c, &o.CreatedAtMs)
+	return o
+}
+
+func (o RemoveNetwork) wire(c *subject.Codec) subject.Op {
+	subject.Text(c, &o.Name, MaxLabelBytes)
+	return o
+}
+
+func (o AttachPort) wire(c *subject.Codec) subject.Op {
+	subject.Text(c, &o.Network, MaxLabelBytes)
+	subject.Text(c, &o.Name, MaxLabelBytes)
+	addr4(c, &o.Addr)
+	o.Place.wire(c)
+	c.Flag(&o.Move)
+	return o
+}
+
+func (p *Place) wire(c *subject.Codec) {
+	subject.Octet(c, &p.Kind)
+	subject.WireDisk(c, &p.Host)
+	subject.Text(c, &p.Netns, MaxNetnsBytes)
+	c.Fixed(p.Volume[:])
+	subject.Number(c, &p.Group)
+}
+
+func (o DetachPort) wire(c *subject.Codec) subject.Op {
+	subject.Text(c, &o.Network, MaxLabelBytes)
+	subject.Text(c, &o.Name, MaxLabelBytes)
+	return o
+}
+
+func (n *Network) wire(c *subject.Codec) {
+	subject.Text(c, &n.Name, MaxLabelBytes)
+	subject.Word(c, &n.VNI)
+	subnet(c, &n.Subnet)
+	subject.Short(c, &n.MTU)
+	c.Flag(&n.Kernel)
+	subject.Number(c, &n.CreatedAtMs)
+	subject.List(c, &n.Ports, MaxPorts, func(c *subject.Codec, p *Port) {
+		subject.Text(c, &p.Name, MaxLabelBytes)
+		subject.Short(c, &p.Number)
+		p.wire(c)
+	})
+}
+
+// Wire implements subject.Part.
+func (s Subject) Wire(c *subject.Codec) {
+	subject.Word(c, &s.lastVNI)
+	c.Failed = c.Failed || s.lastVNI == 0
+	subject.Table(c, s.networks, MaxNetworks, cmp.Compare[string], func(n *Network) string { return n.Name }, func(c *subject.Codec, n *Network) { n.wire(c) })
+	subject.Table(c, s.exposed, MaxExposed, cmp.Compare[uint16], func(e *Exposed) uint16 { return e.Listen }, func(c *subject.Codec, e *Exposed) { e.wire(c) })
+}
+
+// Check checks the networks and their ports.
+func (s Subject) Check() error {
+	if s.lastVNI > maxVNI || s.ports() > MaxPorts {
+		return subject.Corruptf("%d ports, last network identifier %d", s.ports(), s.lastVNI)
+	}
+	identifiers := map[uint32]bool{}
+	for name, n := range s.networks {
+		create := CreateNetwork{Name: name, Subnet: n.Subnet, MTU: n.MTU, CreatedAtMs: n.CreatedAtMs}
+		if create.validate() != nil || n.VNI == 0 || n.VNI > s.lastVNI || identifiers[n.VNI] {
+			return subject.Corruptf("network %q with identifier %d", name, n.VNI)
+		}
+		identifiers[n.VNI] = true
+		for other, m := range s.networks {
+			if other != name && m.Subnet.Overlaps(n.Subnet) {
+				return subject.Corruptf("networks %q and %q overlap", name, other)
+			}
+		}
+		if err := n.checkPorts(); err != nil {
+			return err
+		}
+	}
+	return s.checkExposed()
+}
+
+func (n *Network) checkPorts() error {
+	if !subject.Rising(n.Ports, func(a, b Port) int { return cmp.Compare(a.Name, b.Name) }) {
+		return subject.Corruptf("ports of network %q are not in order", n.Name)
+	}
+	numbers := map[uint16]bool{}
+	for _, p := range n.Ports {
+		attach := AttachPort{Network: n.Name, Name: p.Name, Place: p.Place}
+		if attach.validate() != nil || p.Number < firstPortNumber || p.Number > n.last() || numbers[p.Number] {
+			return subject.Corruptf("port %q of network %q with number %d", p.Name, n.Name, p.Number)
+		}
+		numbers[p.Number] = true
+	}
+	return nil
+}

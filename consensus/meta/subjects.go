@@ -1,0 +1,105 @@
+package meta
+
+import (
+	"scstore/consensus/meta/internal/subject"
+	"scstore/consensus/meta/machines"
+	"scstore/consensus/meta/members"
+	"scstore/consensus/meta/names"
+	"scstore/consensus/meta/networks"
+	"scstore/consensus/meta/volumes"
+	"scstore/internal/invariant"
+)
+
+// State is the replicated state of one group. It has the queries of all subjects as its methods.
+// Not safe for concurrent use; its user orders the calls (package consensus).
+type State struct {
+	memberState
+	nameState
+	volumeState
+	machineState
+	networkState
+
+	group    subject.Group
+	sessions map[ClientID]*session
+	parts    []subject.Part // one for each row of subjects
+}
+
+// The subjects are embedded under names that are not exported, so only Apply can change them.
+type (
+	memberState  = members.State
+	nameState    = names.State
+	volumeState  = volumes.State
+	machineState = machines.State
+	networkState = networks.State
+)
+
+// subjects joins the subjects, in the order of their parts in a state snapshot. A new subject
+// gets the last row and a new level, which needs no new version of the format.
+var subjects = []struct {
+	ops     subject.Ops
+	scope   subject.Scope // the groups in which it has records
+	level   Level         // below it, its operations get CodeWrongGroup, and a snapshot lacks its part
+	version byte          // the first version of snapshots that has its part; 0: all
+	flagged bool          // in later versions a flag precedes its part, which is left out if it is empty
+	init    func(*State) subject.Part
+}{
+	{ops: members.Ops, scope: subject.ScopeNames, init: func(s *State) subject.Part {
+		return members.Init(&s.memberState, &s.group)
+	}},
+	{ops: names.Ops, scope: subject.ScopeNames, init: func(s *State) subject.Part {
+		return names.Init(&s.nameState, &s.group, s.members())
+	}},
+	{ops: volumes.Ops, scope: subject.ScopeVolumes, init: func(s *State) subject.Part {
+		return volumes.Init(&s.volumeState, &s.group, s.machines())
+	}},
+	{ops: ownOps, init: func(s *State) subject.Part { return ownPart{s} }},
+	{ops: levelOps, version: stateVersionLevel, init: func(s *State) subject.Part { return levelPart{s} }},
+	{ops: machines.Ops, version: stateVersionVMs, init: func(s *State) subject.Part {
+		return machines.Init(&s.machineState, &s.group, s.volumes())
+	}},
+	{ops: networks.Ops, scope: subject.ScopeNames, version: stateVersionNet, flagged: true, init: func(s *State) subject.Part {
+		return networks.Init(&s.networkState, &s.group, s.members())
+	}},
+}
+
+// The subjects on which others depend.
+
+func (s *State) members() members.Subject   { return members.Subject{State: &s.memberState} }
+func (s *State) volumes() volumes.Subject   { return volumes.Subject{State: &s.volumeState} }
+func (s *State) machines() machines.Subject { return machines.Subject{State: &s.machineState} }
+
+// opRow is a kind of operation with the index of its subject.
+type opRow struct {
+	subject.Row
+	part int
+}
+
+// ops has the operations of all subjects by kind. Op is nil for an unknown kind.
+var ops = func() (all [256]opRow) {
+	for i, sub := range subjects {
+		for _, row := range sub.ops.Rows {
+			known := &all[row.Op.Kind()]
+			invariant.Check(known.Op == nil, "%T and %T have the same kind", known.Op, row.Op)
+			*known = opRow{row, i}
+		}
+	}
+	return all
+}()
+
+func validateOp(o Op) error { return subjects[ops[o.Kind()].part].ops.Validate(o) }
+
+func wireOp(c *subject.Codec, o Op) Op { return subjects[ops[o.Kind()].part].ops.Wire(o, c) }
+
+// applyOp applies a valid operation that the group accepts.
+func (s *State) applyOp(o Op) Result { return s.parts[ops[o.Kind()].part].Apply(o) }
+
+// accepts reports whether the group accepts operations of this kind.
+func (s *State) accepts(o Op) bool {
+	row := &ops[o.Kind()]
+	return s.has(row.part) && subject.Takes(s.group.ID, row.Scope)
+}
+
+// has reports whether the group may have records of a subject.
+func (s *State) has(part int) bool {
+	return subject.Takes(s.group.ID, subjects[part].scope) && s.group.Level >= subjects[part].level
+}
