@@ -136,6 +136,7 @@ const (
 	FirstVolumes        = subject.FirstVolumes
 	LevelFirst          = subject.LevelFirst
 	LevelXattrs         = subject.LevelXattrs
+	LevelAccounts       = subject.LevelAccounts
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
 	BugReusedEpoch      = subject.BugReusedEpoch

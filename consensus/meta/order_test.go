@@ -17,6 +17,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/accounts"
 )
 
 // filler fills operations of any kind with values from small pools, so that many of them fit
@@ -59,6 +60,7 @@ var (
 		reflect.TypeFor[meta.Import]():       {meta.Import{From: 3, N: 1, Record: leaving(7)}, meta.Import{From: 3, N: 1}},
 		reflect.TypeFor[meta.Activate]():     {meta.Activate{ID: volumeID(7), N: 1}, meta.Activate{ID: volumeID(7), N: 2}},
 		reflect.TypeFor[scstore.GroupID]():   {scstore.GroupID(2), scstore.GroupID(2), scstore.GroupID(3)},
+		reflect.TypeFor[accounts.AddToken](): {tokenOfAnn(1, accounts.KindLogin, 9), tokenOfAnn(2, accounts.KindToken, 9)},
 		reflect.TypeFor[meta.TokenHash]():    {meta.TokenHash{1}, meta.TokenHash{2}},
 		reflect.TypeFor[meta.CreateVolume](): {volume(1), volume(2), volume(5), volume(6), clone(6, image(9))},
 	}
@@ -134,6 +136,9 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 	random := rand.New(rand.NewPCG(seed, 25))
 	begin := []func(testing.TB) *meta.State{networksState, volumesState, vmState}[seed%3]
 	a := begin(t)
+	if seed%6 == 0 {
+		a = made(t, withAccounts(t, a), accounts.AddUser{Name: "web1"}, accounts.AddUser{Name: "db"})
+	}
 	b := reopen(t, a)
 	other := &chaos{pick: random.IntN, s: a, peer: meta.NewGroup(3)}
 	var sent []meta.Command

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/internal/subject"
 	"scstore/consensus/meta/machines"
 	"scstore/consensus/meta/members"
@@ -18,6 +19,7 @@ type State struct {
 	volumeState
 	machineState
 	networkState
+	accounts accounts.State
 
 	group    subject.Group
 	sessions map[ClientID]*session
@@ -60,7 +62,13 @@ var subjects = []struct {
 	{ops: networks.Ops, scope: subject.ScopeNames, version: stateVersionNet, flagged: true, init: func(s *State) subject.Part {
 		return networks.Init(&s.networkState, &s.group, s.members())
 	}},
+	{ops: accounts.Ops, scope: subject.ScopeNames, level: LevelAccounts, init: func(s *State) subject.Part {
+		return accounts.Init(&s.accounts)
+	}},
 }
+
+// Accounts returns the queries about users and projects.
+func (s *State) Accounts() *accounts.State { return &s.accounts }
 
 // The subjects on which others depend.
 

@@ -46,10 +46,11 @@ type Level uint64
 
 // The levels; stored, never renumber.
 const (
-	LevelFirst  Level = 0 // release 1f40248
-	LevelXattrs Level = 1 // MaxXattrBytes is for one extended attribute, not for all of an inode
+	LevelFirst    Level = 0 // release 1f40248
+	LevelXattrs   Level = 1 // MaxXattrBytes is for one extended attribute, not for all of an inode
+	LevelAccounts Level = 2 // the namespace has users and projects
 
-	MaxLevel = LevelXattrs // what this release knows
+	MaxLevel = LevelAccounts // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

@@ -1,0 +1,42 @@
+package scstore
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Role says what an account may do in a project, or in the whole cluster. Each role includes the
+// lower ones.
+type Role uint8
+
+// The roles; stored, never renumber.
+const (
+	RoleNone     Role = 0
+	RoleReader   Role = 1 // lists, describes and reads, also the content of disks
+	RoleOperator Role = 2 // creates, writes, moves and removes volumes and machines
+	RoleAdmin    Role = 3 // gives roles; in the cluster, also manages accounts and hosts
+)
+
+var roleNames = []string{"none", "reader", "operator", "admin"}
+
+// String returns the role's name.
+func (r Role) String() string {
+	if r > RoleAdmin {
+		return fmt.Sprintf("role %d", uint8(r))
+	}
+	return roleNames[r]
+}
+
+// MarshalText returns the role's name.
+func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+
+// UnmarshalText reads the name of a role, in upper or lower case. Errors: ErrInvalid.
+func (r *Role) UnmarshalText(text []byte) error {
+	i := slices.Index(roleNames, strings.ToLower(string(text)))
+	if i < 0 {
+		return fmt.Errorf("role %.20q, want reader, operator, admin or none: %w", text, ErrInvalid)
+	}
+	*r = Role(i)
+	return nil
+}
