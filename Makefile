@@ -71,8 +71,8 @@ demo: ## show a tour: a guest survives kill -9 of its host, and its disk moves b
 
 .PHONY: golden
 golden: ## rewrite the golden files and show the differences
-	$(GO) test ./consensus/... ./internal/replica/message -run Golden -rewrite
-	git diff --stat -- '*/testdata/golden/*'
+	$(GO) test ./consensus ./consensus/meta ./internal/guard ./internal/replica/message -run Golden -rewrite
+	git diff --stat -- '*/testdata/golden/*' docs/roles.md
 
 .PHONY: release-data
 release-data: ## record what the release COMMIT leaves to later ones: folders, commands, fields

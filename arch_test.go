@@ -29,7 +29,7 @@ var layers = map[string][]string{
 	"fs/file":                     {".", "fs/door"},
 	"fs/fusefs":                   {"."},
 	"fs/fusefs/fusefstest":        {".", "fs/door", "fs/file", "fs/fusefs"},
-	"consensus/meta":              {".", "consensus/meta/internal/subject", "consensus/meta/machines", "consensus/meta/members", "consensus/meta/names", "consensus/meta/networks", "consensus/meta/volumes", "internal/invariant"},
+	"consensus/meta":              {".", "consensus/meta/accounts", "consensus/meta/internal/subject", "consensus/meta/machines", "consensus/meta/members", "consensus/meta/names", "consensus/meta/networks", "consensus/meta/volumes", "internal/invariant"},
 	"consensus/handoff":           {"."},
 	"consensus":                   {".", "consensus/meta", "fs/block/disk", "internal/invariant"},
 	"nbd":                         {".", "fs/door", "internal/invariant"},
@@ -60,6 +60,8 @@ var layers = map[string][]string{
 	"internal/volumes":            {".", "consensus/meta", "fs/block", "fs/block/disk", "fs/door", "fs/file", "fs/fusefs", "fs/volume", "internal/api", "internal/asker", "internal/catalog", "internal/cluster", "internal/files", "internal/health", "internal/job", "internal/machine", "internal/peers", "internal/replica", "internal/retry", "internal/shell", "internal/wall", "nbd", "propagate/quicnet", "vmm"},
 	"internal/mount":              {".", "consensus/meta", "fs/block/disk", "fs/fusefs", "internal/api", "internal/catalog", "internal/files", "internal/machine", "internal/shell", "vmm"},
 	"internal/members":            {".", "consensus/meta", "internal/api", "internal/cluster", "internal/shell", "propagate/quicnet/authority"},
+	"internal/account":            {".", "consensus/meta", "consensus/meta/accounts", "internal/api", "internal/asker", "internal/cluster", "internal/retry", "internal/shell", "internal/wall", "propagate/quicnet/authority"},
+	"internal/guard":              {".", "internal/api", "internal/asker", "internal/machine", "internal/seed", "nbd"},
 	"internal/ids":                {".", "consensus/meta", "internal/api", "internal/cluster"},
 	"internal/folder":             {".", "fs/block", "fs/block/disk", "internal/api", "internal/cluster", "internal/health", "internal/replica/facts", "internal/shell", "internal/volumes"},
 	"vmm":                         {".", "consensus/meta"},
@@ -86,6 +88,7 @@ var layers = map[string][]string{
 
 	// The subjects of the replicated state. None imports another.
 	"consensus/meta/internal/subject": {".", "internal/invariant"},
+	"consensus/meta/accounts":         {".", "consensus/meta/internal/subject"},
 	"consensus/meta/machines":         {".", "consensus/meta/internal/subject"},
 	"consensus/meta/members":          {".", "consensus/meta/internal/subject"},
 	"consensus/meta/names":            {".", "consensus/meta/internal/subject"},
@@ -110,7 +113,7 @@ var libraries = map[string][]string{
 	"github.com/pires/go-proxyproto":          {"net/relay"},
 	"github.com/pierrec/lz4":                  {"internal/diskfile", "propagate/codec", "propagate/stripe"},
 	"github.com/hanwen/go-fuse":               {"e2e/loopback", "fs/fusefs"},
-	"github.com/hashicorp/golang-lru":         {"fs/volume"},
+	"github.com/hashicorp/golang-lru":         {"fs/volume", "internal/account"},
 	"github.com/kdomanski/iso9660":            {"internal/seed"},
 	"github.com/klauspost/compress":           {"internal/diskfile", "propagate/codec"},
 	"github.com/mikelolasagasti/xz":           {"internal/diskfile"},
@@ -124,7 +127,7 @@ var libraries = map[string][]string{
 	"github.com/spf13/pflag":                  {"cmd/scstore"},
 	"github.com/tidwall/btree":                {"consensus/meta/names", "fs/block", "fs/volume"},
 	"github.com/vishvananda/netlink":          {"net/overlay", "sim/wan"},
-	"golang.org/x/crypto":                     {"internal/typed", "propagate/quicnet"},
+	"golang.org/x/crypto":                     {"internal/account", "internal/typed", "propagate/quicnet"},
 	"golang.org/x/net":                        {"propagate/quicnet"},
 	"golang.org/x/sync":                       {"*"},
 	"golang.org/x/sys":                        {"*"}, // files named *_linux.go only

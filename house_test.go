@@ -196,6 +196,21 @@ func TestHouse_CodeMapNamesEveryPackageAndExistingFoldersOnly(t *testing.T) {
 	}
 }
 
+var featureRow = regexp.MustCompile("(?m)^\\|[^|]+\\| `([^`]+)` \\| `([^`]+)` \\|$")
+
+// TestHouse_TheWayOfAFeatureIsThatOfTheCode: CONTRIBUTING.md shows what the code has.
+func TestHouse_TheWayOfAFeatureIsThatOfTheCode(t *testing.T) {
+	rows := featureRow.FindAllStringSubmatch(section(t, "CONTRIBUTING.md", "To add a feature"), -1)
+	if len(rows) < 8 {
+		t.Errorf("%d steps", len(rows))
+	}
+	for _, r := range rows {
+		if text, err := os.ReadFile(r[1]); err != nil || !strings.Contains(string(text), r[2]) {
+			t.Errorf("%s has no %q (%v)", r[1], r[2], err)
+		}
+	}
+}
+
 var (
 	stepWord = regexp.MustCompile(`\bsteps?\b`)
 	stepMark = regexp.MustCompile(`\b[WR][1-9]\b`)

@@ -30,29 +30,27 @@ Some of them may have the same content as before.
 
 volume export --since writes only these ranges.`,
 		Args: exactArgs("VOL@A", "VOL@B"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				out := difference{Since: args[0], Name: args[1], Ranges: []api.Range{}}
-				for next, more := int64(0), true; more; {
-					d, err := c.Diff(cmd.Context(), out.Name, out.Since, next)
-					if err != nil {
-						return err
-					}
-					for _, r := range d.Ranges {
-						out.ChangedBytes += r.LengthBytes
-					}
-					out.Ranges = append(out.Ranges, d.Ranges...)
-					next, more = d.NextBytes, d.NextBytes != 0
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			out := difference{Since: args[0], Name: args[1], Ranges: []api.Range{}}
+			for next, more := int64(0), true; more; {
+				d, err := c.Diff(cmd.Context(), out.Name, out.Since, next)
+				if err != nil {
+					return err
 				}
-				e.message("%s in %d ranges", humanSize(out.ChangedBytes), len(out.Ranges))
-				return e.print(out, func(w io.Writer) {
-					fmt.Fprintln(w, "OFFSET\tLENGTH")
-					for _, r := range out.Ranges {
-						fmt.Fprintf(w, "%d\t%d\n", r.OffsetBytes, r.LengthBytes)
-					}
-				})
+				for _, r := range d.Ranges {
+					out.ChangedBytes += r.LengthBytes
+				}
+				out.Ranges = append(out.Ranges, d.Ranges...)
+				next, more = d.NextBytes, d.NextBytes != 0
+			}
+			e.message("%s in %d ranges", humanSize(out.ChangedBytes), len(out.Ranges))
+			return e.print(out, func(w io.Writer) {
+				fmt.Fprintln(w, "OFFSET\tLENGTH")
+				for _, r := range out.Ranges {
+					fmt.Fprintf(w, "%d\t%d\n", r.OffsetBytes, r.LengthBytes)
+				}
 			})
-		},
+		}),
 	}
 }
 

@@ -78,7 +78,7 @@ func parseSince(text string, which *api.EventFilter) (err error) {
 func (e *environ) events(ctx context.Context, c *api.Client, which api.EventFilter) error {
 	begun := time.Now()
 	if which.Follow { // a host that is not there now may have another address
-		if _, err := c.Status(ctx); err != nil {
+		if _, err := c.Cluster(ctx); err != nil {
 			return err
 		}
 	}

@@ -19,17 +19,15 @@ status shows both as free for reuse. Guests need no gc, because they get that sp
 anyway; other programs on the same file system may. The host keeps serving meanwhile. It
 copies live blocks out of files that hold only few.`,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				freed, err := c.GC(cmd.Context())
-				if err != nil {
-					return err
-				}
-				return e.print(freed, func(w io.Writer) {
-					fmt.Fprintf(w, "freed\t%s\n", humanSize(freed.FreedBytes))
-					fmt.Fprintf(w, "disk\t%s free\n", humanSize(freed.DiskFreeBytes))
-				})
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			freed, err := c.GC(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(freed, func(w io.Writer) {
+				fmt.Fprintf(w, "freed\t%s\n", humanSize(freed.FreedBytes))
+				fmt.Fprintf(w, "disk\t%s free\n", humanSize(freed.DiskFreeBytes))
 			})
-		},
+		}),
 	}
 }

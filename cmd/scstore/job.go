@@ -22,27 +22,25 @@ func newJobList(e *environ) *cobra.Command {
 		Use:   "ls",
 		Short: "list the jobs of all hosts",
 		Long: `List the jobs of all hosts: imports, exports, snapshots, rollbacks, moves, promotes,
-migrations, doctor and gc. A job goes on when the command that began it is gone. Only an
-import or an export ends with its command. Each host keeps the jobs that have ended for a
-day, at most 1000.`,
+migrations, evacuations, doctor and gc. A job goes on when the command that began it is
+gone. Only an import or an export ends with its command. Each host keeps the jobs that have
+ended for a day, at most 1000.`,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				list, err := c.Jobs(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Jobs(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, host := range list.Silent {
+				e.message("host %s does not answer: its jobs are missing", host)
+			}
+			return e.print(list, func(w io.Writer) {
+				fmt.Fprintln(w, "ID\tKIND\tABOUT\tHOST\tASKER\tBEGUN\tSTATE")
+				for _, j := range list.Jobs {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.ID, j.Kind, orDash(j.About), j.Host, orDash(j.Asker), j.BegunAt.Local().Format(time.RFC3339), jobState(&j))
 				}
-				for _, host := range list.Silent {
-					e.message("host %s does not answer: its jobs are missing", host)
-				}
-				return e.print(list, func(w io.Writer) {
-					fmt.Fprintln(w, "ID\tKIND\tABOUT\tHOST\tASKER\tBEGUN\tSTATE")
-					for _, j := range list.Jobs {
-						fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.ID, j.Kind, orDash(j.About), j.Host, orDash(j.Asker), j.BegunAt.Local().Format(time.RFC3339), jobState(&j))
-					}
-				})
 			})
-		},
+		}),
 	}
 }
 
@@ -51,15 +49,13 @@ func newJobInfo(e *environ) *cobra.Command {
 		Use:   "info ID",
 		Short: "describe a job: its phases, its progress, its result",
 		Args:  exactArgs("ID"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				j, err := c.Job(cmd.Context(), args[0], 0)
-				if err != nil {
-					return err
-				}
-				return e.printJob(&j)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			j, err := c.Job(cmd.Context(), args[0], 0)
+			if err != nil {
+				return err
+			}
+			return e.printJob(&j)
+		}),
 	}
 }
 
@@ -70,18 +66,16 @@ func newJobWait(e *environ) *cobra.Command {
 		Long: `Wait for the end of a job, and print it with its result. If the job has failed, the command
 fails with the same error. Ctrl-C ends only the command.`,
 		Args: exactArgs("ID"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				j, err := e.await(cmd.Context(), c, args[0])
-				if err == nil {
-					err = j.Err()
-				}
-				if err != nil {
-					return err
-				}
-				return e.printJob(&j)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			j, err := e.await(cmd.Context(), c, args[0])
+			if err == nil {
+				err = j.Err()
+			}
+			if err != nil {
+				return err
+			}
+			return e.printJob(&j)
+		}),
 	}
 }
 
@@ -92,19 +86,17 @@ func newJobCancel(e *environ) *cobra.Command {
 		Long: `Cancel a job, and wait for its end. No partial results are left. A move or a migration that
 has passed the point of no return can no longer be cancelled.`,
 		Args: exactArgs("ID"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				j, err := c.CancelJob(cmd.Context(), args[0])
-				if err == nil {
-					j, err = e.await(cmd.Context(), c, args[0])
-				}
-				if err != nil {
-					return err
-				}
-				e.message("job %s: %s", j.ID, jobState(&j))
-				return e.print(j, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			j, err := c.CancelJob(cmd.Context(), args[0])
+			if err == nil {
+				j, err = e.await(cmd.Context(), c, args[0])
+			}
+			if err != nil {
+				return err
+			}
+			e.message("job %s: %s", j.ID, jobState(&j))
+			return e.print(j, nil)
+		}),
 	}
 }
 

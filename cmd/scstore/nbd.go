@@ -28,20 +28,18 @@ func newNBDList(e *environ) *cobra.Command {
 		Use:   "ls",
 		Short: "list the exports",
 		Args:  noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				n, err := c.NBD(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			n, err := c.NBD(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(n, func(w io.Writer) {
+				fmt.Fprintln(w, "NAME\tSIZE\tACCESS\tCONNECTIONS\tURL")
+				for _, x := range n.Exports {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", x.Name, humanSize(x.SizeBytes), access(x), x.Connections, x.URL)
 				}
-				return e.print(n, func(w io.Writer) {
-					fmt.Fprintln(w, "NAME\tSIZE\tACCESS\tCONNECTIONS\tURL")
-					for _, x := range n.Exports {
-						fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", x.Name, humanSize(x.SizeBytes), access(x), x.Connections, x.URL)
-					}
-				})
 			})
-		},
+		}),
 	}
 }
 
@@ -68,20 +66,18 @@ or have the shell read them:
 With --tls, they are for another machine, which has a client's certificate in that folder
 (scstore nbd certificate). qemu-img takes no nbds URL, but the same options as QEMU.`,
 		Args: exactArgs("NAME"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				n, err := c.NBD(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			n, err := c.NBD(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, x := range n.Exports {
+				if x.Name == args[0] || x.ID == args[0] {
+					return e.printURL(n, x, qemu, folder)
 				}
-				for _, x := range n.Exports {
-					if x.Name == args[0] || x.ID == args[0] {
-						return e.printURL(n, x, qemu, folder)
-					}
-				}
-				return scstore.Hint(fmt.Errorf("export %q: %w", args[0], scstore.ErrNotFound), "list the names with scstore nbd ls")
-			})
-		},
+			}
+			return scstore.Hint(fmt.Errorf("export %q: %w", args[0], scstore.ErrNotFound), "list the names with scstore nbd ls")
+		}),
 	}
 	cmd.Flags().BoolVar(&qemu, "qemu", false, "print the -blockdev and -device options of qemu instead")
 	cmd.Flags().StringVar(&folder, "tls", "", "folder with a client's certificate: connect with TLS")

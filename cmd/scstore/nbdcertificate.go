@@ -17,28 +17,27 @@ import (
 
 func newNBDCertificate(e *environ) *cobra.Command {
 	return &cobra.Command{
-		Use:   "certificate ACCOUNT DIR",
+		Use:   "certificate USER DIR",
 		Short: "write a client's certificate for TLS",
 		Long: `Write a folder with a client's certificate, its key, and the certificate of the cluster's
 authority: client-cert.pem, client-key.pem, ca-cert.pem. QEMU and libnbd use such folders
 (scstore nbd url --tls), and so does scstore: --host https://HOST:PORT#DIR.
 
-Who has the folder has the rights of the account, for a year. The key is made here and
-leaves this machine only if you copy the folder. Repeat the command for a new certificate.`,
-		Args: exactArgs("ACCOUNT", "DIR"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				cert, key, err := c.Certify(cmd.Context(), args[0])
-				if err == nil {
-					err = writeCertificate(args[1], cert, key)
-				}
-				if err != nil {
-					return err
-				}
-				e.message("%s is valid until %s", args[1], cert.ExpiresAt.Local().Format("2006-01-02"))
-				return e.print(cert, nil)
-			})
-		},
+Whoever has the folder has the roles of the user (scstore user add), for a year or until
+scstore token rm revokes it. The key is made here and leaves this machine only if you copy
+the folder. Repeat the command for a new certificate.`,
+		Args: exactArgs("USER", "DIR"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			cert, key, err := c.Certify(cmd.Context(), args[0])
+			if err == nil {
+				err = writeCertificate(args[1], cert, key)
+			}
+			if err != nil {
+				return err
+			}
+			e.message("%s is valid until %s", args[1], cert.ExpiresAt.Local().Format("2006-01-02"))
+			return e.print(cert, nil)
+		}),
 	}
 }
 

@@ -61,22 +61,20 @@ func newNetList(e *environ) *cobra.Command {
 		Use:   "ls",
 		Short: "list the networks",
 		Args:  noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				list, err := c.Networks(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Networks(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(struct {
+				Networks []api.Network `json:"networks"`
+			}{list}, func(w io.Writer) {
+				fmt.Fprintln(w, "NAME\tSUBNET\tMTU\tPORTS\tEXPOSED")
+				for _, n := range list {
+					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", n.Name, n.Subnet, n.MTU, len(n.Ports), exposedText(n.Exposed))
 				}
-				return e.print(struct {
-					Networks []api.Network `json:"networks"`
-				}{list}, func(w io.Writer) {
-					fmt.Fprintln(w, "NAME\tSUBNET\tMTU\tPORTS\tEXPOSED")
-					for _, n := range list {
-						fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", n.Name, n.Subnet, n.MTU, len(n.Ports), exposedText(n.Exposed))
-					}
-				})
 			})
-		},
+		}),
 	}
 }
 
@@ -85,26 +83,24 @@ func newNetInfo(e *environ) *cobra.Command {
 		Use:   "info NETWORK",
 		Short: "show a network and its ports",
 		Args:  exactArgs("NETWORK"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				n, err := c.Network(cmd.Context(), args[0])
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			n, err := c.Network(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d", n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
+			for _, p := range n.Paths {
+				if p.MTU < n.MTU {
+					e.message("warning: the path to host %s carries packets of %d bytes at most", p.Host, p.MTU)
 				}
-				e.message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d", n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
-				for _, p := range n.Paths {
-					if p.MTU < n.MTU {
-						e.message("warning: the path to host %s carries packets of %d bytes at most", p.Host, p.MTU)
-					}
+			}
+			for _, x := range n.Exposed {
+				if x.Problem != "" {
+					e.message("warning: port %d is not open at this host: %s", x.Listen, x.Problem)
 				}
-				for _, x := range n.Exposed {
-					if x.Problem != "" {
-						e.message("warning: port %d is not open at this host: %s", x.Listen, x.Problem)
-					}
-				}
-				return e.print(n, func(w io.Writer) { printPorts(w, n.Ports) })
-			})
-		},
+			}
+			return e.print(n, func(w io.Writer) { printPorts(w, n.Ports) })
+		}),
 	}
 }
 
@@ -150,15 +146,13 @@ With --move, a port that is elsewhere moves and keeps its address and its MAC ad
 device at the other host is removed, and open connections continue here if the program that
 has them moved too.`,
 		Args: exactArgs("NETWORK", "PORT"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				p, err := c.AttachPort(cmd.Context(), args[0], args[1], req)
-				if err != nil {
-					return err
-				}
-				return e.print(p, func(w io.Writer) { printPorts(w, []api.Port{p}) })
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			p, err := c.AttachPort(cmd.Context(), args[0], args[1], req)
+			if err != nil {
+				return err
+			}
+			return e.print(p, func(w io.Writer) { printPorts(w, []api.Port{p}) })
+		}),
 	}
 	cmd.Flags().StringVar(&req.Netns, "netns", "", "put the device into this network namespace: a name (ip netns), a process in it, or a path")
 	cmd.Flags().StringVar(&req.Disk, "disk", "", "the port is for the virtual machine with this volume")
@@ -185,24 +179,22 @@ func newNetQEMU(e *environ) *cobra.Command {
 		Long: `Print the options that connect a virtual machine with its port (scstore net attach --disk),
 quoted for a shell. Either may be restarted without the other.`,
 		Args: exactArgs("NETWORK", "PORT"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				n, err := c.Network(cmd.Context(), args[0])
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			n, err := c.Network(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			for _, p := range n.Ports {
+				if p.Name == args[1] && p.Machine {
+					options := qemuNetOptions(n, p)
+					return e.print(struct {
+						Options []string `json:"options"`
+					}{options}, func(w io.Writer) { fmt.Fprintln(w, strings.Join(shell.QuoteAll(options), " ")) })
 				}
-				for _, p := range n.Ports {
-					if p.Name == args[1] && p.Machine {
-						options := qemuNetOptions(n, p)
-						return e.print(struct {
-							Options []string `json:"options"`
-						}{options}, func(w io.Writer) { fmt.Fprintln(w, strings.Join(shell.QuoteAll(options), " ")) })
-					}
-				}
-				return scstore.Hint(fmt.Errorf("port %q of a virtual machine in network %q: %w", args[1], n.Name, scstore.ErrNotFound),
-					"create it with scstore net attach --disk VOLUME")
-			})
-		},
+			}
+			return scstore.Hint(fmt.Errorf("port %q of a virtual machine in network %q: %w", args[1], n.Name, scstore.ErrNotFound),
+				"create it with scstore net attach --disk VOLUME")
+		}),
 	}
 }
 
@@ -285,21 +277,19 @@ func newNetFlows(e *environ) *cobra.Command {
 		Long: `Show how much each port of this host has exchanged with the ports at each site, since its
 device was created.`,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				list, err := c.Flows(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Flows(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(struct {
+				Flows []api.Flow `json:"flows"`
+			}{list}, func(w io.Writer) {
+				fmt.Fprintln(w, "NETWORK\tPORT\tSITE\tSENT\tRECEIVED")
+				for _, f := range list {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", f.Network, f.Port, orDash(f.Site), humanSize(int64(f.SentBytes)), humanSize(int64(f.ReceivedBytes)))
 				}
-				return e.print(struct {
-					Flows []api.Flow `json:"flows"`
-				}{list}, func(w io.Writer) {
-					fmt.Fprintln(w, "NETWORK\tPORT\tSITE\tSENT\tRECEIVED")
-					for _, f := range list {
-						fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", f.Network, f.Port, orDash(f.Site), humanSize(int64(f.SentBytes)), humanSize(int64(f.ReceivedBytes)))
-					}
-				})
 			})
-		},
+		}),
 	}
 }

@@ -60,25 +60,23 @@ func newPlacementGet(e *environ) *cobra.Command {
 		Use:   "get VOL",
 		Short: "show the copies of a volume and their state",
 		Args:  exactArgs("VOL"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				p, err := c.Placement(cmd.Context(), args[0])
-				if err != nil {
-					return err
-				}
-				e.message("placement of %q: %s", args[0], placementText(p))
-				return e.print(p, func(w io.Writer) {
-					fmt.Fprintln(w, "HOST\tSITE\tPOSITION\tSTATE")
-					for _, c := range p.Copies {
-						state := strings.TrimPrefix(copyState(c), ", ")
-						if state == "" {
-							state = "behind"
-						}
-						fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", c.Host, c.Site, c.Position, state)
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			p, err := c.Placement(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("placement of %q: %s", args[0], placementText(p))
+			return e.print(p, func(w io.Writer) {
+				fmt.Fprintln(w, "HOST\tSITE\tPOSITION\tSTATE")
+				for _, c := range p.Copies {
+					state := strings.TrimPrefix(copyState(c), ", ")
+					if state == "" {
+						state = "behind"
 					}
-				})
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", c.Host, c.Site, c.Position, state)
+				}
 			})
-		},
+		}),
 	}
 }
 

@@ -84,8 +84,8 @@ func newRoot(e *environ) *cobra.Command {
                                      the same in several sites
   scstore volume move NAME --to SITE hand a volume over to another site
 
-A client command finds its host by --host, else by SCSTORE_API, else at
-unix:` + filepath.Join(defaultDir, apiSocket) + `.
+A client command finds its host by --host, else by SCSTORE_API, else by scstore login,
+else at unix:` + filepath.Join(defaultDir, apiSocket) + `.
 
 ` + exitHelp(),
 		Args:              noArgs,
@@ -104,7 +104,7 @@ unix:` + filepath.Join(defaultDir, apiSocket) + `.
 	root.AddCommand(
 		newServe(e), newStatus(e), newDoctor(e), newGC(e),
 		newImage(e), newVolume(e), newNBD(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newNet(e), newVM(e),
-		newJob(e), newEvents(e),
+		newJob(e), newEvents(e), newLogin(e), newLogout(e), newUser(e), newUserToken(e), newProject(e),
 		newBench(e), newBareLoop(), newVersion(e),
 	)
 	return root
@@ -148,16 +148,19 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
+// optionalArg takes this argument, or none.
+func optionalArg(name string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return exactArgs(name)(cmd, args)
+	}
+}
+
 // client returns a client for the host that the user has chosen.
 func (e *environ) client() (*api.Client, error) {
-	text := e.host
-	if text == "" {
-		text = e.getenv("SCSTORE_API")
-	}
-	if text == "" {
-		text = "unix:" + filepath.Join(defaultDir, apiSocket)
-	}
-	addr, err := api.ParseAddr(text)
+	addr, token, err := e.target()
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +168,7 @@ func (e *environ) client() (*api.Client, error) {
 		return nil, fmt.Errorf("--timeout %v, want %v to %v: %w", e.timeout, minTimeout, retry.MaxLimit, scstore.ErrInvalid)
 	}
 	c := api.NewClient(addr)
-	c.Limit = e.timeout
+	c.Limit, c.Token = e.timeout, token
 	c.Waiting = func(what string) { e.message("waiting for %s", what) }
 	return c, nil
 }
@@ -178,6 +181,13 @@ func (e *environ) withClient(f func(c *api.Client) error) error {
 	}
 	defer c.Close()
 	return f(c)
+}
+
+// calling returns the function of a command that needs a client.
+func (e *environ) calling(f func(cmd *cobra.Command, c *api.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		return e.withClient(func(c *api.Client) error { return f(cmd, c, args) })
+	}
 }
 
 // message prints a message on standard error, unless --quiet or --json suppresses it.

@@ -47,16 +47,14 @@ func newSiteRemove(e *environ) *cobra.Command {
 		Use:   "rm SITE",
 		Short: "remove a site without hosts",
 		Args:  exactArgs("SITE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				s, err := c.RemoveSite(cmd.Context(), args[0])
-				if err != nil {
-					return err
-				}
-				e.message("removed site %q", s.Name)
-				return e.print(s, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			s, err := c.RemoveSite(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("removed site %q", s.Name)
+			return e.print(s, nil)
+		}),
 	}
 }
 
@@ -144,22 +142,20 @@ func newTokenList(e *environ) *cobra.Command {
 		Long: `List the tokens that have not expired, without their secrets. USED BY is the host that
 joined with a token: no other host can use it.`,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				list, err := c.Tokens(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Tokens(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(struct {
+				Tokens []api.JoinToken `json:"tokens"`
+			}{list}, func(w io.Writer) {
+				fmt.Fprintln(w, "ID\tSITE\tEXPIRES WITHIN\tUSED BY")
+				for _, t := range list {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.ID, t.Site, time.Duration(t.LeftMs)*time.Millisecond, orDash(t.UsedBy))
 				}
-				return e.print(struct {
-					Tokens []api.JoinToken `json:"tokens"`
-				}{list}, func(w io.Writer) {
-					fmt.Fprintln(w, "ID\tSITE\tEXPIRES WITHIN\tUSED BY")
-					for _, t := range list {
-						fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.ID, t.Site, time.Duration(t.LeftMs)*time.Millisecond, orDash(t.UsedBy))
-					}
-				})
 			})
-		},
+		}),
 	}
 }
 
@@ -169,16 +165,14 @@ func newTokenRemove(e *environ) *cobra.Command {
 		Short: "make a token invalid",
 		Long:  "Make a token invalid. A host that has joined with it stays (host remove).",
 		Args:  exactArgs("ID"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				t, err := c.RemoveToken(cmd.Context(), args[0])
-				if err != nil {
-					return err
-				}
-				e.message("removed token %s for site %q", t.ID, t.Site)
-				return e.print(t, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			t, err := c.RemoveToken(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("removed token %s for site %q", t.ID, t.Site)
+			return e.print(t, nil)
+		}),
 	}
 }
 
@@ -195,23 +189,21 @@ removed: it catches up when it is started.
 A host is not removed while only it has the newest data of a volume: move or promote the
 volume first, or use --force, which loses that data.`,
 		Args: exactArgs("NAME"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				r, err := c.RemoveHost(cmd.Context(), args[0], o)
-				if err != nil {
-					return err
-				}
-				verb := "removed"
-				if r.DryRun {
-					verb = "would remove"
-				}
-				e.message("%s host %q, which has copies of %d volumes", verb, r.Host, r.Records)
-				if len(r.Only) > 0 {
-					e.message("it writes, or is the only host with the newest data of: %s", strings.Join(r.Only, ", "))
-				}
-				return e.print(r, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			r, err := c.RemoveHost(cmd.Context(), args[0], o)
+			if err != nil {
+				return err
+			}
+			verb := "removed"
+			if r.DryRun {
+				verb = "would remove"
+			}
+			e.message("%s host %q, which has copies of %d volumes", verb, r.Host, r.Records)
+			if len(r.Only) > 0 {
+				e.message("it writes, or is the only host with the newest data of: %s", strings.Join(r.Only, ", "))
+			}
+			return e.print(r, nil)
+		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "remove it even if only this host has some data")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")

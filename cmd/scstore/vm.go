@@ -23,20 +23,18 @@ func newVMList(e *environ) *cobra.Command {
 		Long: `List the virtual machines. The guest of one that is asleep has suspended itself: vm start
 wakes it. One that is paused waits for space on its host, and continues by itself.`,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				list, err := c.VMs(cmd.Context())
-				if err != nil {
-					return err
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.VMs(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(api.VMList{VMs: list}, func(w io.Writer) {
+				fmt.Fprintln(w, "NAME\tSTATE\tCPUS\tMEMORY\tHOST\tDISKS")
+				for _, vm := range list {
+					fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", vm.Name, vm.State, vm.CPUs, humanSize(vm.MemoryBytes), orDash(vm.Host), strings.Join(diskNames(vm), ", "))
 				}
-				return e.print(api.VMList{VMs: list}, func(w io.Writer) {
-					fmt.Fprintln(w, "NAME\tSTATE\tCPUS\tMEMORY\tHOST\tDISKS")
-					for _, vm := range list {
-						fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", vm.Name, vm.State, vm.CPUs, humanSize(vm.MemoryBytes), orDash(vm.Host), strings.Join(diskNames(vm), ", "))
-					}
-				})
 			})
-		},
+		}),
 	}
 }
 
@@ -58,18 +56,16 @@ func newVMInfo(e *environ) *cobra.Command {
 		Long: `Describe one virtual machine. With --history, list its latest moves to other hosts instead,
 with the time of each step. Each host remembers the moves from it until it restarts.`,
 		Args: exactArgs("VM"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				if history {
-					return e.vmHistory(cmd.Context(), c, args[0])
-				}
-				vm, err := c.VM(cmd.Context(), args[0])
-				if err != nil {
-					return err
-				}
-				return e.print(vm, func(w io.Writer) { printVM(w, vm) })
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if history {
+				return e.vmHistory(cmd.Context(), c, args[0])
+			}
+			vm, err := c.VM(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			return e.print(vm, func(w io.Writer) { printVM(w, vm) })
+		}),
 	}
 	cmd.Flags().BoolVar(&history, "history", false, "list its latest moves")
 	return cmd
@@ -157,23 +153,21 @@ it was given with --volume stay.
 
 A machine that runs is removed only with --force, which cuts its power.`,
 		Args: exactArgs("VM"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				r, err := c.RemoveVM(cmd.Context(), args[0], o)
-				if err != nil {
-					return err
-				}
-				verb := "removed"
-				if r.DryRun {
-					verb = "would remove"
-				}
-				e.message("%s virtual machine %q, and the volumes: %s", verb, r.VM.Name, orDash(strings.Join(r.Removed, ", ")))
-				if len(r.Kept) > 0 {
-					e.message("kept: %s", strings.Join(r.Kept, ", "))
-				}
-				return e.print(r, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			r, err := c.RemoveVM(cmd.Context(), args[0], o)
+			if err != nil {
+				return err
+			}
+			verb := "removed"
+			if r.DryRun {
+				verb = "would remove"
+			}
+			e.message("%s virtual machine %q, and the volumes: %s", verb, r.VM.Name, orDash(strings.Join(r.Removed, ", ")))
+			if len(r.Kept) > 0 {
+				e.message("kept: %s", strings.Join(r.Kept, ", "))
+			}
+			return e.print(r, nil)
+		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "cut the power of a machine that runs")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed, and change nothing")

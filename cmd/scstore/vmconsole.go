@@ -38,16 +38,14 @@ guest must use its serial line: console=ttyS0 for a Linux kernel.
 Without a terminal, standard input goes to the guest, and the output continues until the
 machine stops or the command is interrupted.`,
 		Args: exactArgs("VM"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				console, err := c.Console(cmd.Context(), args[0])
-				if err != nil {
-					return err
-				}
-				e.message("console of %q; leave it with Ctrl+]", args[0])
-				return e.talk(cmd.Context(), c, args[0], console)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			console, err := c.Console(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("console of %q; leave it with Ctrl+]", args[0])
+			return e.talk(cmd.Context(), c, args[0], console)
+		}),
 	}
 }
 

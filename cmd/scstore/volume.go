@@ -111,18 +111,16 @@ and it keeps the blocks that later writes replace. It can be exported (volume ex
 nbd url) and cloned (volume clone). volume info lists the snapshots of a volume, and
 volume rm VOL@SNAP removes one. A volume has at most 1024 of them.`,
 		Args: exactArgs("VOL@SNAP"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				p := e.progress("snapshot "+args[0], 0)
-				v, err := c.CreateSnapshot(cmd.Context(), args[0], p.set)
-				p.end()
-				if err != nil {
-					return err
-				}
-				e.message("snapshot %q: %s at position %s", v.Name, humanSize(v.SizeBytes), v.Position)
-				return e.print(v, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			p := e.progress("snapshot "+args[0], 0)
+			v, err := c.CreateSnapshot(cmd.Context(), args[0], p.set)
+			p.end()
+			if err != nil {
+				return err
+			}
+			e.message("snapshot %q: %s at position %s", v.Name, humanSize(v.SizeBytes), v.Position)
+			return e.print(v, nil)
+		}),
 	}
 }
 
@@ -149,18 +147,16 @@ func newList(e *environ, kind api.Kind) *cobra.Command {
 		Use:   "ls",
 		Short: fmt.Sprintf("list the %ss", kind),
 		Args:  noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withClient(func(c *api.Client) error {
-				if trash {
-					return e.listTrash(cmd.Context(), c)
-				}
-				list, err := c.List(cmd.Context(), kind)
-				if err != nil {
-					return err
-				}
-				return e.print(api.List{Volumes: list}, func(w io.Writer) { printList(w, kind, list) })
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			if trash {
+				return e.listTrash(cmd.Context(), c)
+			}
+			list, err := c.List(cmd.Context(), kind)
+			if err != nil {
+				return err
+			}
+			return e.print(api.List{Volumes: list}, func(w io.Writer) { printList(w, kind, list) })
+		}),
 	}
 	if kind == api.KindVolume {
 		cmd.Flags().BoolVar(&trash, "trash", false, "list the branches of removed volumes")
@@ -225,15 +221,13 @@ func newInfo(e *environ, kind api.Kind) *cobra.Command {
 		Use:   "info NAME",
 		Short: fmt.Sprintf("describe one %s", kind),
 		Args:  exactArgs("NAME"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				v, err := c.Get(cmd.Context(), kind, args[0])
-				if err != nil {
-					return err
-				}
-				return e.print(v, func(w io.Writer) { printInfo(w, v) })
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			v, err := c.Get(cmd.Context(), kind, args[0])
+			if err != nil {
+				return err
+			}
+			return e.print(v, func(w io.Writer) { printInfo(w, v) })
+		}),
 	}
 }
 
@@ -282,16 +276,14 @@ func newRename(e *environ, kind api.Kind) *cobra.Command {
 		Long: fmt.Sprintf(`Give one %s another name, or a folder with all that is in it. Nothing is copied, and
 guests that use it notice nothing. Folders of the new name that are missing are made.`, kind),
 		Args: exactArgs("NAME", "NEW"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				v, err := c.Rename(cmd.Context(), kind, args[0], args[1])
-				if err != nil {
-					return err
-				}
-				e.message("%s %q is %q now", v.Kind, args[0], v.Name)
-				return e.print(v, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			v, err := c.Rename(cmd.Context(), kind, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			e.message("%s %q is %q now", v.Kind, args[0], v.Name)
+			return e.print(v, nil)
+		}),
 	}
 }
 
@@ -306,27 +298,25 @@ empty folder removes that.
 The base of a volume is never removed, nor a volume that has snapshots. A disk with
 open NBD connections is removed only with --force, which closes them.`, kind),
 		Args: exactArgs("NAME"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				r, err := c.Remove(cmd.Context(), kind, args[0], o)
-				if err != nil {
-					return err
-				}
-				verb := "removed"
-				if r.DryRun {
-					verb = "would remove"
-				}
-				if r.Volume.Kind == api.KindSnapshot || r.Volume.Kind == api.KindFolder {
-					e.message("%s %s %q", verb, r.Volume.Kind, r.Volume.Name)
-				} else {
-					e.message("%s %s %q: %s of data", verb, kind, r.Volume.Name, dataSize(r.Volume.DataBytes))
-				}
-				if r.ClosedConns > 0 {
-					e.message("NBD connections closed: %d", r.ClosedConns)
-				}
-				return e.print(r, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			r, err := c.Remove(cmd.Context(), kind, args[0], o)
+			if err != nil {
+				return err
+			}
+			verb := "removed"
+			if r.DryRun {
+				verb = "would remove"
+			}
+			if r.Volume.Kind == api.KindSnapshot || r.Volume.Kind == api.KindFolder {
+				e.message("%s %s %q", verb, r.Volume.Kind, r.Volume.Name)
+			} else {
+				e.message("%s %s %q: %s of data", verb, kind, r.Volume.Name, dataSize(r.Volume.DataBytes))
+			}
+			if r.ClosedConns > 0 {
+				e.message("NBD connections closed: %d", r.ClosedConns)
+			}
+			return e.print(r, nil)
+		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "close open NBD connections first")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed, and change nothing")
@@ -345,22 +335,20 @@ Only the volume's latest snapshot can be used; remove later ones first. Open NBD
 connections prevent it, unless --force closes them. A virtual machine that uses the volume
 has to be stopped first, with or without --force.`,
 		Args: exactArgs("VOL@SNAP"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error {
-				p := e.progress("roll back to "+args[0], 0)
-				r, err := c.Rollback(cmd.Context(), args[0], o, p.set)
-				p.end()
-				if err != nil {
-					return err
-				}
-				verb := "rolled back to"
-				if r.DryRun {
-					verb = "would roll back to"
-				}
-				e.message("%s %q: %s were written since", verb, r.Snapshot, humanSize(r.LostBytes))
-				return e.print(r, nil)
-			})
-		},
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			p := e.progress("roll back to "+args[0], 0)
+			r, err := c.Rollback(cmd.Context(), args[0], o, p.set)
+			p.end()
+			if err != nil {
+				return err
+			}
+			verb := "rolled back to"
+			if r.DryRun {
+				verb = "would roll back to"
+			}
+			e.message("%s %q: %s were written since", verb, r.Snapshot, humanSize(r.LostBytes))
+			return e.print(r, nil)
+		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "close open NBD connections first")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")

@@ -42,6 +42,8 @@ type Client struct {
 	// LogEnds, if not nil, is called before a call of another host returns, with what that host has
 	// applied (Hosts.LogEnds).
 	LogEnds func(ends string)
+	// Token proves the account. It is sent only over TLS.
+	Token string
 
 	addr Addr
 	http *http.Client
@@ -293,7 +295,7 @@ func (c *Client) ImportImage(ctx context.Context, name string, sizeBytes int64, 
 	// Use a separate connection, so that its loss ends the body.
 	transport := newTransport(c.addr, func() { _ = pr.CloseWithError(io.ErrClosedPipe) })
 	defer transport.CloseIdleConnections()
-	own := &Client{Limit: c.Limit, Waiting: c.Waiting, addr: c.addr, base: c.base, http: &http.Client{Transport: transport}}
+	own := &Client{Limit: c.Limit, Waiting: c.Waiting, Token: c.Token, addr: c.addr, base: c.base, http: &http.Client{Transport: transport}}
 	resp, err := own.send(reqCtx, http.MethodPut, path+"/data", streamBody{pr})
 	v, err := decode[Volume](reqCtx, own, resp, err)
 	// If the host has answered early, either of these ends fill.
@@ -525,6 +527,9 @@ func (c *Client) sendWith(ctx context.Context, life *life, method, path string, 
 	}
 	if c.addr.Network == ofHost {
 		req.Header.Set(askerHeader, asker.Of(ctx))
+	}
+	if c.Token != "" && c.addr.Scheme != "" {
+		req.Header.Set("Authorization", "Bearer "+c.Token)
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {

@@ -34,7 +34,8 @@
 //	GET    /v1/jobs                         JobList, of all hosts
 //	GET    /v1/jobs/ID?wait=DURATION        Job, when it has ended or after that time
 //	POST   /v1/jobs/ID/cancel               Job
-//	POST   /v1/certificates/ACCOUNT         NewCertificate -> Certificate
+//	POST   /v1/evacuate                     Evacuate -> lines of Line, the last one holds the Evacuation
+//	POST   /v1/login                        Login -> UserToken; more for accounts in accounts.go
 //	GET    /metrics                         Prometheus text
 //	GET    /debug/pprof/...                 profiles of the process (go tool pprof)
 //
@@ -56,5 +57,6 @@
 //	   closed.
 //
 // On a unix socket, the mode of that file decides who may use the interface. With TLS, clients
-// need a certificate of an account (doors.go).
+// need the token ("Authorization: Bearer TOKEN") or the certificate of an account (doors.go), and the
+// role that rules.go lists for the route.
 package api

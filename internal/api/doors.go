@@ -10,18 +10,23 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
+	"net"
 	"net/http"
+	"path"
+	"strings"
 	"time"
 
 	"scstore"
+	"scstore/internal/asker"
 )
 
 // Doors decides who may enter over the network.
 type Doors interface {
-	// Known returns the context for what a client with TLS asks, with its account
-	// (internal/asker). Errors: ErrDenied.
-	Known(ctx context.Context, client *tls.ConnectionState) (context.Context, error)
-	// Certify signs a client's certificate for an account. Errors: ErrInvalid, ErrUnreachable.
+	// Known returns the context for a client with TLS: that of the account (internal/asker) of its
+	// token, or else of its certificate. The context ends soon after the account loses a right.
+	// Errors: ErrDenied.
+	Known(ctx context.Context, client *tls.ConnectionState, token string) (context.Context, error)
+	// Certify signs a client's certificate for an account. Errors: ErrNotFound, ErrInvalid, ErrUnreachable.
 	Certify(ctx context.Context, account string, req NewCertificate) (Certificate, error)
 }
 
@@ -32,6 +37,7 @@ type NewCertificate struct {
 
 // Certificate proves that a client belongs to an account.
 type Certificate struct {
+	ID          string    `json:"id"` // as in UserToken
 	Account     string    `json:"account"`
 	Certificate string    `json:"certificate"` // PEM
 	Authority   string    `json:"authority"`   // of the cluster, PEM
@@ -53,34 +59,35 @@ func (c *Client) Certify(ctx context.Context, account string) (cert Certificate,
 	if err != nil {
 		return cert, nil, fmt.Errorf("encode a key: %w", err)
 	}
-	cert, err = call[Certificate](ctx, c, http.MethodPost, "/v1/certificates/"+pathSegment(account), NewCertificate{Request: request})
+	cert, err = call[Certificate](ctx, c, http.MethodPost, userPath(account)+"/certificate", NewCertificate{Request: request})
 	return cert, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 
-// doorsRoutes adds the paths for Doors.
-func (s *Server) doorsRoutes(mux *http.ServeMux) {
-	mux.HandleFunc("POST /v1/certificates/{account}", func(w http.ResponseWriter, r *http.Request) {
-		var req NewCertificate
-		if err := decodeBody(w, r, &req); err != nil {
-			s.fail(w, r, err)
-			return
-		}
-		v, err := s.service.Certify(r.Context(), r.PathValue("account"), req)
-		s.reply(w, r, http.StatusCreated, v, err)
-	})
+// connContext marks the requests of a connection with the host, or the local user, that has opened it.
+func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+	if peer, ok := c.(interface{ Host() scstore.StoreID }); ok {
+		return asker.Via(ctx, peer.Host())
+	}
+	if user := localUser(c); user != "" {
+		return asker.With(ctx, user+"@"+path.Base(s.jobs.host))
+	}
+	return asker.With(ctx, c.RemoteAddr().String())
 }
 
-// known refuses requests over TLS from clients without an account.
-func (s *Server) known(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS != nil {
-			ctx, err := s.service.Known(r.Context(), r.TLS)
-			if err != nil {
-				s.fail(w, r, err)
-				return
-			}
-			r = r.WithContext(ctx)
-		}
-		next.ServeHTTP(w, r)
-	})
+// identify returns the context of a request with its asker. Errors: ErrDenied.
+func (s *Server) identify(r *http.Request, rule Rule) (context.Context, error) {
+	ctx := r.Context()
+	switch _, host := asker.Host(ctx); {
+	case host:
+		return asker.With(ctx, r.Header.Get(askerHeader)), nil
+	case r.TLS == nil: // the mode of the socket admits the client, or --insecure
+		return ctx, nil
+	case rule.In == InPublic:
+		return asker.As(ctx, r.RemoteAddr, asker.Rights{}), nil
+	}
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		token = ""
+	}
+	return s.service.Known(ctx, r.TLS, strings.TrimSpace(token))
 }

@@ -43,6 +43,7 @@ const (
 	EventAlert   = "alert"
 	EventJob     = "job"
 	EventAccount = "account"
+	EventProject = "project"
 	EventGap     = "gap" // events are missing here
 )
 

@@ -13,7 +13,7 @@ import (
 )
 
 // Hosts of a cluster ask each other by this API, too: the owner of a volume carries out what somebody
-// asked at another host. Such a request says who asked, and may have only the routes below.
+// asked at another host. Such a request says who asked, and may have only some routes (Rule.Hosts).
 
 const (
 	// MaxHostRequests is how many requests of other hosts are carried out at once; beyond it ErrBusy.
@@ -26,32 +26,6 @@ const (
 	// ofHost is the network in a client's address if it uses the connection of this host with another one.
 	ofHost = "host"
 )
-
-// forHosts has the routes that other hosts may use.
-var forHosts = map[string]bool{
-	"GET /v1/volumes/{name}":           true,
-	"GET /v1/images/{name}":            true,
-	"DELETE /v1/volumes/{name}":        true,
-	"DELETE /v1/images/{name}":         true,
-	"POST /v1/volumes/{name}/snapshot": true,
-	"POST /v1/volumes/{name}/rollback": true,
-	"POST /v1/volumes/{name}/resize":   true,
-	"POST /v1/volumes/{name}/move":     true,
-	"GET /v1/vms":                      true,
-	"GET /v1/vms/{name}":               true,
-	"DELETE /v1/vms/{name}":            true,
-	"POST /v1/vms/{name}/start":        true,
-	"POST /v1/vms/{name}/stop":         true,
-	"POST /v1/vms/{name}/migrate":      true,
-	"GET /v1/vms/{name}/history":       true,
-	"GET /v1/vms/{name}/console":       true,
-	"POST /v1/fit":                     true,
-	"GET /v1/jobs":                     true,
-	"GET /v1/jobs/{id}":                true,
-	"POST /v1/jobs/{id}/cancel":        true,
-	"POST /v1/files/{id}/claim":        true,
-	"POST /v1/files/{id}/publish":      true,
-}
 
 // Files is the content that a mount at another host needs. A file is named by the id of its volume.
 type Files interface {
@@ -78,7 +52,7 @@ type Published struct {
 }
 
 // hostRoutes adds the paths for Files.
-func (s *Server) hostRoutes(mux *http.ServeMux) {
+func (s *Server) hostRoutes(mux router) {
 	mux.HandleFunc("POST /v1/files/{id}/claim", func(w http.ResponseWriter, r *http.Request) {
 		id, err := fileID(r)
 		if err == nil {
@@ -113,30 +87,6 @@ func fileID(r *http.Request) (id scstore.VolumeID, err error) {
 		return id, fmt.Errorf("only hosts of the cluster ask for this: %w", scstore.ErrInvalid)
 	}
 	return id, id.UnmarshalText([]byte(r.PathValue("id")))
-}
-
-// connContext marks the requests of a connection that another host has opened.
-func connContext(ctx context.Context, c net.Conn) context.Context {
-	if peer, ok := c.(interface{ Host() scstore.StoreID }); ok {
-		return asker.Via(ctx, peer.Host())
-	}
-	return ctx
-}
-
-// fromHost serves a request of another host for whoever asked there, if its route is in forHosts.
-func (s *Server) fromHost(mux *http.ServeMux) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if _, host := asker.Host(r.Context()); host {
-			if _, route := mux.Handler(r); !forHosts[route] {
-				s.fail(w, r, fmt.Errorf("%s %q is not for other hosts: %w", r.Method, r.URL.Path, scstore.ErrVersion))
-				return
-			}
-			r = r.WithContext(asker.With(r.Context(), r.Header.Get(askerHeader)))
-			w.Header().Set("Trailer", logHeader)
-			defer func() { trailer(w).Set(logHeader, s.service.LogEnds()) }()
-		}
-		mux.ServeHTTP(w, r)
-	})
 }
 
 // NewHostClient returns a client for another host of the cluster. Each request has a connection of its

@@ -3,7 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
-	"net/url"
+	"path"
 	"reflect"
 	"strings"
 )
@@ -17,51 +17,39 @@ const (
 	RecordVM      Record = "vm"
 	RecordNetwork Record = "network"
 	RecordHost    Record = "host"
+	RecordUser    Record = "user"
+	RecordProject Record = "project"
 	RecordPlace   Record = "place" // a host as SITE/HOST
 )
 
 // recordsByPath are the kinds of the names that follow these path segments.
 var recordsByPath = map[string]Record{
 	"volumes": RecordVolume, "images": RecordVolume, "vms": RecordVM, "networks": RecordNetwork, "hosts": RecordHost,
+	"users": RecordUser, "projects": RecordProject,
 }
 
 // Names finds records by their ids.
 type Names interface {
 	// NameOf returns the name of the record with an id. It returns the text itself if a record
-	// has it as its name, or if there is no such id.
+	// has it as its name, or if there is no such id. If ctx has ended, it asks no other host.
 	NameOf(ctx context.Context, kind Record, id string) string
 }
 
 // byName replaces the id in a request's path with the name, so that nothing behind it knows
 // of ids. Names in the body follow when it is decoded.
-func (s *Server) byName(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r = r.WithContext(context.WithValue(r.Context(), namesKey{}, s.service))
-		parts := strings.SplitN(r.URL.EscapedPath(), "/", 5) // "", v1, volumes, NAME, the rest
-		if len(parts) > 3 {
-			if kind, ok := recordsByPath[parts[2]]; ok {
-				r.URL = s.nameIn(r, parts, kind)
-			}
-		}
-		next.ServeHTTP(w, r)
-	})
-}
-
-// nameIn returns the URL of a request with the name of the record in it.
-func (s *Server) nameIn(r *http.Request, parts []string, kind Record) *url.URL {
-	u := *r.URL
-	if given, err := url.PathUnescape(parts[3]); err == nil {
-		if name := s.service.NameOf(r.Context(), kind, given); name != given {
-			parts[3] = pathSegment(name)
-			u.RawPath = strings.Join(parts, "/")
-			u.Path, _ = url.PathUnescape(u.RawPath) // escaped here
-		}
+func (s *Server) byName(r *http.Request) *http.Request {
+	r = r.WithContext(context.WithValue(r.Context(), namesKey{}, s.service))
+	before, _, named := strings.Cut(r.Pattern, "/{name}")
+	kind, hasIDs := recordsByPath[path.Base(before)]
+	if !named || !hasIDs {
+		return r
 	}
-	if q := u.Query(); kind == RecordVolume && q.Has("since") { // another snapshot of the volume
+	r.SetPathValue("name", s.service.NameOf(r.Context(), kind, r.PathValue("name")))
+	if q := r.URL.Query(); kind == RecordVolume && q.Has("since") { // another snapshot of the volume
 		q.Set("since", s.service.NameOf(r.Context(), kind, q.Get("since")))
-		u.RawQuery = q.Encode()
+		r.URL.RawQuery = q.Encode()
 	}
-	return &u
+	return r
 }
 
 // namesKey marks the Names in the context of a request.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,10 +29,12 @@ type jobs struct {
 	here   *job.Registry
 	host   string
 	others func() []Other
+	tell   func(context.Context, Event)
+	show   func(context.Context, Job) Job
 }
 
 // jobsRoutes adds the paths for jobs.
-func (s *Server) jobsRoutes(mux *http.ServeMux) {
+func (s *Server) jobsRoutes(mux router) {
 	mux.HandleFunc("GET /v1/jobs", s.listJobs)
 	mux.HandleFunc("GET /v1/jobs/{id}", s.job)
 	mux.HandleFunc("POST /v1/jobs/{id}/cancel", s.cancelJob)
@@ -65,7 +68,14 @@ func (s *Server) carryOut(ctx context.Context, r *http.Request, kind string, wor
 	if _, host := asker.Host(ctx); host && errors.Is(err, scstore.ErrFenced) {
 		j.Elsewhere(true) // that host finds the owner
 	}
-	j.End(outcomeOf(result, err))
+	state, kept := outcomeOf(result, err)
+	if j.End(state, kept) {
+		about := r.PathValue("name")
+		s.jobs.tell(ctx, Event{
+			Kind: EventJob, Subject: about, Text: fmt.Sprintf("job %s (%s) has ended: %s", j.ID(), strings.TrimSpace(kind+" "+about), state),
+			Fields: map[string]string{"job": j.ID(), "kind": kind, "state": string(state)},
+		})
+	}
 	return err
 }
 
@@ -78,8 +88,13 @@ type outcome struct {
 func outcomeOf(result Result, err error) (job.State, json.RawMessage) {
 	state, o := job.Done, outcome{Result: &result}
 	if err != nil {
+		o.Result = nil
+	} else if result.Evacuation != nil {
+		err = result.Evacuation.Err()
+	}
+	if err != nil {
 		e, _ := NewError(err)
-		state, o = job.Failed, outcome{Error: &e}
+		state, o.Error = job.Failed, &e
 		if e.Code == CodeCancelled {
 			state = job.Cancelled
 		}
@@ -129,6 +144,10 @@ func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) {
 			list.Silent = append(list.Silent, a.host)
 		}
 	}
+	list.Jobs = slices.DeleteFunc(list.Jobs, func(j Job) bool { return !asker.RightsOf(ctx).Sees(j.About) })
+	for i, j := range list.Jobs {
+		list.Jobs[i] = s.jobs.show(ctx, j)
+	}
 	slices.SortStableFunc(list.Jobs, func(a, b Job) int { return a.BegunAt.Compare(b.BegunAt) })
 	writeJSON(w, http.StatusOK, list)
 }
@@ -143,14 +162,45 @@ func (s *Server) job(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	v, err := s.jobs.find(r.Context(), id, wait, s.jobs.here.Wait, func(ctx context.Context, c *Client) (Job, error) { return c.Job(ctx, id, wait) })
-	s.reply(w, r, http.StatusOK, v, err)
+	var v Job
+	err := s.jobs.allow(r.Context(), id, reader)
+	if err == nil {
+		v, err = s.jobs.get(r.Context(), id, wait)
+	}
+	s.reply(w, r, http.StatusOK, s.jobs.show(r.Context(), v), err)
 }
 
 func (s *Server) cancelJob(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
-	v, err := s.jobs.find(r.Context(), id, 0, s.jobs.here.Cancel, func(ctx context.Context, c *Client) (Job, error) { return c.CancelJob(ctx, id) })
-	s.reply(w, r, http.StatusOK, v, err)
+	var v Job
+	err := s.jobs.allow(r.Context(), id, operator)
+	if err == nil {
+		v, err = s.jobs.find(r.Context(), id, 0, s.jobs.here.Cancel, func(ctx context.Context, c *Client) (Job, error) { return c.CancelJob(ctx, id) })
+	}
+	s.reply(w, r, http.StatusOK, s.jobs.show(r.Context(), v), err)
+}
+
+// allow checks the asker's role for the subject of a job. Errors: ErrDenied; those of find.
+func (s *jobs) allow(ctx context.Context, id string, want scstore.Role) error {
+	rights := asker.RightsOf(ctx)
+	if rights.Cluster >= want {
+		return nil
+	}
+	j, err := s.get(ctx, id, 0)
+	switch {
+	case err != nil:
+		return err
+	case !rights.Sees(j.About):
+		return job.NotFound(id)
+	case j.About == "":
+		return asker.NeedCluster(ctx, want)
+	}
+	return asker.Need(ctx, want, j.About)
+}
+
+// get returns a job of any host when it has ended, or after wait.
+func (s *jobs) get(ctx context.Context, id string, wait time.Duration) (Job, error) {
+	return s.find(ctx, id, wait, s.here.Wait, func(ctx context.Context, c *Client) (Job, error) { return c.Job(ctx, id, wait) })
 }
 
 // find calls here for a job of this host, or there for one of another host. Both may take as long as

@@ -118,6 +118,7 @@ func TestJobs_GoOnWithoutTheirClients(t *testing.T) {
 		{"move", "POST", "/v1/volumes/web1/move", "web1", `"move":{"volume":"web1"`},
 		{"promote", "POST", "/v1/volumes/web1/promote", "web1", `"promote":{"volume":"web1"`},
 		{"migrate", "POST", "/v1/vms/web1/migrate", "web1", `"migration":{"vm":"web1"`},
+		{"evacuate", "POST", "/v1/evacuate", "", `"evacuation":{`},
 		{"doctor", "GET", "/v1/doctor", "", `"report":{"online":false,"verified_bytes":7`},
 		{"gc", "POST", "/v1/gc", "", `"gc":{"freed_bytes":7`},
 	} {
@@ -383,5 +384,27 @@ func TestJobs_OnlyTheHostThatCarriesItOutHasAJob(t *testing.T) {
 	list, err = c.Jobs(t.Context())
 	if err != nil || len(list.Jobs) != 2 || list.Jobs[1].Host != "front" || list.Jobs[1].State != job.Done {
 		t.Errorf("got %+v, %v; want the second one here", list, err)
+	}
+}
+
+// The client of a refused import gets the whole answer, although its stream is still open.
+func TestImport_ARefusalHasALength(t *testing.T) {
+	m := newMemory()
+	m.fail = scstore.ErrExists
+	c, _ := serveService(t, m)
+	var stream strings.Builder
+	w, err := api.NewStreamWriter(&stream, 1<<20)
+	if err != nil || w.End() != nil {
+		t.Fatal(err)
+	}
+	conn := request(t, c, "PUT", "/v1/images/i/data", job.NewID(), stream.String()[:stream.Len()-1], stream.Len())
+	defer kill(t, conn)
+	in := bufio.NewReader(conn)
+	answer, err := http.ReadResponse(in, nil)
+	for err == nil && answer.StatusCode == http.StatusProcessing {
+		answer, err = http.ReadResponse(in, nil)
+	}
+	if err != nil || answer.StatusCode != http.StatusConflict || answer.ContentLength <= 0 {
+		t.Errorf("got %+v, %v", answer, err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 // If fail is set, every method returns it.
 type memory struct {
 	api.Machines // nil: the tests of the host have real ones
+	api.Accounts // nil, too
 	api.Trail    // nil: those that need events have their own
 
 	mu      sync.Mutex
@@ -290,7 +291,7 @@ func (m *memory) NameOf(_ context.Context, _ api.Record, id string) string {
 }
 
 // Known knows clients whose certificate is for bob.
-func (m *memory) Known(ctx context.Context, client *tls.ConnectionState) (context.Context, error) {
+func (m *memory) Known(ctx context.Context, client *tls.ConnectionState, _ string) (context.Context, error) {
 	if len(client.PeerCertificates) == 0 || client.PeerCertificates[0].Subject.CommonName != "bob" {
 		return ctx, fmt.Errorf("who is it: %w", scstore.ErrDenied)
 	}

@@ -174,58 +174,29 @@ func (c *Client) Flows(ctx context.Context) ([]Flow, error) {
 }
 
 // networksRoutes adds the paths for Networks.
-func (s *Server) networksRoutes(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/networks", func(w http.ResponseWriter, r *http.Request) {
-		v, err := s.service.Networks(r.Context())
-		s.reply(w, r, http.StatusOK, v, err)
+func (s *Server) networksRoutes(mux router) {
+	n := s.service
+	serveCall(mux, "GET /v1/networks", func(r *http.Request) ([]Network, error) { return n.Networks(r.Context()) })
+	serveCall(mux, "GET /v1/networks/{name}", func(r *http.Request) (Network, error) { return n.Network(r.Context(), r.PathValue("name")) })
+	serveBody(mux, "POST /v1/networks", http.StatusCreated, func(r *http.Request, req CreateNetwork) (Network, error) {
+		return n.CreateNetwork(r.Context(), req)
 	})
-	mux.HandleFunc("GET /v1/networks/{name}", func(w http.ResponseWriter, r *http.Request) {
-		v, err := s.service.Network(r.Context(), r.PathValue("name"))
-		s.reply(w, r, http.StatusOK, v, err)
+	serveCall(mux, "DELETE /v1/networks/{name}", func(r *http.Request) (struct{}, error) {
+		return struct{}{}, n.RemoveNetwork(r.Context(), r.PathValue("name"))
 	})
-	mux.HandleFunc("POST /v1/networks", func(w http.ResponseWriter, r *http.Request) {
-		var req CreateNetwork
-		if err := decodeBody(w, r, &req); err != nil {
-			s.fail(w, r, err)
-			return
-		}
-		v, err := s.service.CreateNetwork(r.Context(), req)
-		s.reply(w, r, http.StatusCreated, v, err)
+	serveBody(mux, "PUT /v1/networks/{name}/ports/{port}", http.StatusOK, func(r *http.Request, req AttachPort) (Port, error) {
+		return n.AttachPort(r.Context(), r.PathValue("name"), r.PathValue("port"), req)
 	})
-	mux.HandleFunc("DELETE /v1/networks/{name}", func(w http.ResponseWriter, r *http.Request) {
-		s.reply(w, r, http.StatusOK, struct{}{}, s.service.RemoveNetwork(r.Context(), r.PathValue("name")))
+	serveCall(mux, "DELETE /v1/networks/{name}/ports/{port}", func(r *http.Request) (struct{}, error) {
+		return struct{}{}, n.DetachPort(r.Context(), r.PathValue("name"), r.PathValue("port"))
 	})
-	mux.HandleFunc("PUT /v1/networks/{name}/ports/{port}", func(w http.ResponseWriter, r *http.Request) {
-		var req AttachPort
-		if err := decodeBody(w, r, &req); err != nil {
-			s.fail(w, r, err)
-			return
-		}
-		v, err := s.service.AttachPort(r.Context(), r.PathValue("name"), r.PathValue("port"), req)
-		s.reply(w, r, http.StatusOK, v, err)
-	})
-	mux.HandleFunc("DELETE /v1/networks/{name}/ports/{port}", func(w http.ResponseWriter, r *http.Request) {
-		s.reply(w, r, http.StatusOK, struct{}{}, s.service.DetachPort(r.Context(), r.PathValue("name"), r.PathValue("port")))
-	})
-	mux.HandleFunc("POST /v1/exposed", func(w http.ResponseWriter, r *http.Request) {
-		var req Exposed
-		if err := decodeBody(w, r, &req); err != nil {
-			s.fail(w, r, err)
-			return
-		}
-		v, err := s.service.Expose(r.Context(), req)
-		s.reply(w, r, http.StatusCreated, v, err)
-	})
-	mux.HandleFunc("DELETE /v1/exposed/{listen}", func(w http.ResponseWriter, r *http.Request) {
+	serveBody(mux, "POST /v1/exposed", http.StatusCreated, func(r *http.Request, req Exposed) (Exposed, error) { return n.Expose(r.Context(), req) })
+	serveCall(mux, "DELETE /v1/exposed/{listen}", func(r *http.Request) (struct{}, error) {
 		listen, err := strconv.ParseUint(r.PathValue("listen"), 10, 16)
 		if err != nil {
-			s.fail(w, r, fmt.Errorf("port %q: %w", r.PathValue("listen"), scstore.ErrInvalid))
-			return
+			return struct{}{}, fmt.Errorf("port %q: %w", r.PathValue("listen"), scstore.ErrInvalid)
 		}
-		s.reply(w, r, http.StatusOK, struct{}{}, s.service.Unexpose(r.Context(), uint16(listen)))
+		return struct{}{}, n.Unexpose(r.Context(), uint16(listen))
 	})
-	mux.HandleFunc("GET /v1/flows", func(w http.ResponseWriter, r *http.Request) {
-		v, err := s.service.Flows(r.Context())
-		s.reply(w, r, http.StatusOK, v, err)
-	})
+	serveCall(mux, "GET /v1/flows", func(r *http.Request) ([]Flow, error) { return n.Flows(r.Context()) })
 }

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +45,10 @@ type Options struct {
 	Jobs   *job.Registry  // nil: they are kept in memory only
 	Host   string         // this host as SITE/HOST
 	Others func() []Other // the other hosts, which have jobs, too; nil: there are none
+	// Tell gets an event for the end of each job; it may be nil.
+	Tell func(context.Context, Event)
+	// Show returns a job without the parts that its reader may not see; nil: there are none.
+	Show func(context.Context, Job) Job
 }
 
 // Server serves the API. Safe for concurrent use.
@@ -55,6 +60,7 @@ type Server struct {
 	life      context.Context // of all requests
 	cancel    context.CancelCauseFunc
 	inflight  atomic.Int64    // requests, for MaxRequests
+	withTLS   atomic.Int64    // counted apart, so that strangers cannot block the local socket
 	ofHosts   atomic.Int64    // requests of other hosts, for MaxHostRequests
 	streams   chan struct{}   // a token for each import or export
 	followers chan struct{}   // a token for each reader of events
@@ -75,16 +81,22 @@ func NewServer(o Options) *Server {
 	if o.Jobs == nil {
 		o.Jobs = job.NewRegistry("", o.Logger)
 	}
+	if o.Tell == nil {
+		o.Tell = func(context.Context, Event) {}
+	}
+	if o.Show == nil {
+		o.Show = func(_ context.Context, j Job) Job { return j }
+	}
 	s := &Server{
-		service: o.Service, jobs: jobs{o.Jobs, o.Host, o.Others}, log: o.Logger,
+		service: o.Service, jobs: jobs{o.Jobs, o.Host, o.Others, o.Tell, o.Show}, log: o.Logger,
 		life: ctx, cancel: cancel, streams: make(chan struct{}, MaxStreams), followers: make(chan struct{}, MaxFollowers),
 	}
 	stopping, stop := context.WithCancel(ctx)
 	s.stopping = stopping
 	s.http = &http.Server{
-		Handler:           s.limit(s.known(s.byName(s.routes(o.Gatherer)))),
+		Handler:           s.limit(s.routes(o.Gatherer)),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ConnContext:       connContext,
+		ConnContext:       s.connContext,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    MaxHeaderBytes,
@@ -143,6 +155,8 @@ func (s *Server) limit(next http.Handler) http.Handler {
 		inflight, most := &s.inflight, int64(MaxRequests)
 		if _, host := asker.Host(r.Context()); host {
 			inflight, most = &s.ofHosts, MaxHostRequests
+		} else if r.TLS != nil {
+			inflight = &s.withTLS
 		}
 		defer inflight.Add(-1)
 		if inflight.Add(1) > most {
@@ -155,7 +169,7 @@ func (s *Server) limit(next http.Handler) http.Handler {
 
 // routes returns the handler of all paths.
 func (s *Server) routes(g prometheus.Gatherer) http.Handler {
-	mux := http.NewServeMux()
+	mux := router{s, http.NewServeMux()}
 	mux.HandleFunc("GET /v1/status", s.status)
 	mux.HandleFunc("GET /v1/events", s.events)
 	mux.HandleFunc("GET /v1/nbd", s.nbd)
@@ -182,17 +196,17 @@ func (s *Server) routes(g prometheus.Gatherer) http.Handler {
 	s.networksRoutes(mux)
 	s.vmsRoutes(mux)
 	s.jobsRoutes(mux)
-	s.doorsRoutes(mux)
+	s.accountsRoutes(mux)
 	s.hostRoutes(mux)
 	profileRoutes(mux)
 	if g != nil {
-		mux.Handle("GET /metrics", promhttp.HandlerFor(g, promhttp.HandlerOpts{}))
+		mux.HandleFunc("GET /metrics", promhttp.HandlerFor(g, promhttp.HandlerOpts{}).ServeHTTP)
 	}
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+	mux.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, scstore.Hint(fmt.Errorf("%s %q: %w", r.Method, r.URL.Path, scstore.ErrNotFound),
 			"the client and the host may be of different versions: compare scstore version and scstore status"))
 	})
-	return s.fromHost(mux)
+	return mux.mux
 }
 
 func (s *Server) status(w http.ResponseWriter, r *http.Request) {
@@ -410,7 +424,12 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 
 // writeJSON writes v as the response. It ignores errors: the client has gone.
 func writeJSON(w http.ResponseWriter, status int, v any) {
+	var text bytes.Buffer
+	_ = json.NewEncoder(&text).Encode(v)
 	w.Header().Set("Content-Type", "application/json")
+	if w.Header().Get("Trailer") == "" { // with its length, the answer is complete while an import's handler still reads
+		w.Header().Set("Content-Length", strconv.Itoa(text.Len()))
+	}
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v)
+	_, _ = text.WriteTo(w)
 }

@@ -17,6 +17,7 @@ type Service interface {
 	Networks
 	Machines
 	Doors
+	Accounts
 	Names
 	Trail
 	Hosts

@@ -8,7 +8,7 @@ import (
 )
 
 // sitesRoutes adds the paths for Sites.
-func (s *Server) sitesRoutes(mux *http.ServeMux) {
+func (s *Server) sitesRoutes(mux router) {
 	mux.HandleFunc("GET /v1/cluster", s.cluster)
 	mux.HandleFunc("DELETE /v1/sites/{name}", s.removeSite)
 	mux.HandleFunc("GET /v1/tokens", s.tokens)

@@ -259,13 +259,14 @@ type Line struct {
 
 // Result is the result of a job: one of these, or none.
 type Result struct {
-	Report    *Report        `json:"report,omitempty"` // of doctor
-	GC        *GC            `json:"gc,omitempty"`
-	Volume    *Volume        `json:"volume,omitempty"` // of a snapshot or an import
-	Rollback  *Rollback      `json:"rollback,omitempty"`
-	Move      *MoveReport    `json:"move,omitempty"`
-	Migration *Migration     `json:"migration,omitempty"`
-	Promote   *PromoteReport `json:"promote,omitempty"`
+	Report     *Report        `json:"report,omitempty"` // of doctor
+	GC         *GC            `json:"gc,omitempty"`
+	Volume     *Volume        `json:"volume,omitempty"` // of a snapshot or an import
+	Rollback   *Rollback      `json:"rollback,omitempty"`
+	Move       *MoveReport    `json:"move,omitempty"`
+	Migration  *Migration     `json:"migration,omitempty"`
+	Promote    *PromoteReport `json:"promote,omitempty"`
+	Evacuation *Evacuation    `json:"evacuation,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"unicode/utf8"
 
 	"scstore"
@@ -91,9 +90,17 @@ func (c *Client) FitVM(ctx context.Context, needs VMNeeds) error {
 	return err
 }
 
-// Evacuation chooses new hosts for the virtual machines at a place.
-func (c *Client) Evacuation(ctx context.Context, from, to string) (Evacuation, error) {
-	return call[Evacuation](ctx, c, http.MethodGet, "/v1/evacuation?"+url.Values{"from": {from}, "to": {to}}.Encode(), nil)
+// Evacuate moves the virtual machines away from a place. Those that stay are no error of the call: see
+// Evacuation.Err. progress, in bytes, may be nil.
+func (c *Client) Evacuate(ctx context.Context, req Evacuate, progress func(done, total int64)) (Evacuation, error) {
+	l, err := c.follow(ctx, http.MethodPost, "/v1/evacuate", req, progress)
+	if err != nil {
+		return Evacuation{}, err
+	}
+	if l.Evacuation == nil {
+		return Evacuation{}, c.broken(ctx, io.ErrUnexpectedEOF)
+	}
+	return *l.Evacuation, nil
 }
 
 // vmPath returns the URL path of a virtual machine.

@@ -11,7 +11,7 @@ import (
 const consoleProtocol = "scstore-console"
 
 // vmsRoutes adds the paths for Machines.
-func (s *Server) vmsRoutes(mux *http.ServeMux) {
+func (s *Server) vmsRoutes(mux router) {
 	mux.HandleFunc("GET /v1/vms", s.vms)
 	mux.HandleFunc("POST /v1/vms", s.createVM)
 	mux.HandleFunc("GET /v1/vms/{name}", s.vm)
@@ -22,7 +22,7 @@ func (s *Server) vmsRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/vms/{name}/history", s.vmHistory)
 	mux.HandleFunc("GET /v1/vms/{name}/console", s.console)
 	mux.HandleFunc("POST /v1/fit", s.fitVM)
-	mux.HandleFunc("GET /v1/evacuation", s.evacuation)
+	mux.HandleFunc("POST /v1/evacuate", s.evacuate)
 }
 
 func (s *Server) vms(w http.ResponseWriter, r *http.Request) {
@@ -92,12 +92,6 @@ func (s *Server) fitVM(w http.ResponseWriter, r *http.Request) {
 		err = s.service.FitVM(r.Context(), needs)
 	}
 	s.reply(w, r, http.StatusOK, struct{}{}, err)
-}
-
-func (s *Server) evacuation(w http.ResponseWriter, r *http.Request) {
-	place := func(key string) string { return s.service.NameOf(r.Context(), RecordPlace, r.URL.Query().Get(key)) }
-	v, err := s.service.Evacuation(r.Context(), place("from"), place("to"))
-	s.reply(w, r, http.StatusOK, v, err)
 }
 
 // console upgrades the connection to the bytes of the console. It ends with the connection,

@@ -21,7 +21,7 @@ func (m *memory) FitVM(_ context.Context, needs api.VMNeeds) error {
 }
 
 func (m *memory) Evacuation(_ context.Context, from, to string) (api.Evacuation, error) {
-	return api.Evacuation{VMs: []api.Leaving{{VM: "web1", From: from, To: []string{to}, MemoryBytes: 1}}}, m.fail
+	return api.Evacuation{VMs: []api.Leaving{{VM: "web1", From: from, To: []string{to, "c"}, MemoryBytes: 1}}}, m.fail
 }
 
 func TestVMs_ChoiceOfAHostCrossesTheInterface(t *testing.T) {
@@ -33,13 +33,42 @@ func TestVMs_ChoiceOfAHostCrossesTheInterface(t *testing.T) {
 	if err := c.FitVM(t.Context(), api.VMNeeds{}); !errors.Is(err, scstore.ErrNoSpace) {
 		t.Errorf("a machine that does not fit: %v", err)
 	}
-	if _, err := c.Evacuation(t.Context(), "a", "b"); !errors.Is(err, scstore.ErrVersion) {
+	if _, err := c.Evacuate(t.Context(), api.Evacuate{From: "a"}, nil); !errors.Is(err, scstore.ErrVersion) {
 		t.Errorf("a host plans for another one: %v", err)
 	}
-	c, _ = serve(t, newMemory())
-	want := api.Evacuation{VMs: []api.Leaving{{VM: "web1", From: "a/a1", To: []string{"b & c"}, MemoryBytes: 1}}}
-	if got, err := c.Evacuation(t.Context(), "a/a1", "b & c"); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v", got, err)
+}
+
+// choosy is a service in which host b refuses machines.
+type choosy struct {
+	*memory
+	refusal error
+}
+
+func (s choosy) MigrateVM(_ context.Context, name string, req api.Migrate, _ func(done, total int64)) (api.Migration, error) {
+	if req.To == "b" {
+		return api.Migration{}, s.refusal
+	}
+	return api.Migration{VM: name, To: req.To, BytesPerSecond: req.BytesPerSecond}, nil
+}
+
+func TestEvacuate_TriesTheNextHostIfTheReasonIsTheHost(t *testing.T) {
+	for _, refusal := range scstore.Sentinels() {
+		c, _ := serveOptions(t, api.Options{Service: choosy{newMemory(), refusal}})
+		got, err := c.Evacuate(t.Context(), api.Evacuate{From: "a", To: "b", Parallel: 2, BytesPerSecond: 10}, nil)
+		jobs, listed := c.Jobs(t.Context())
+		if err != nil || listed != nil {
+			t.Fatal(err, listed)
+		}
+		switch refusal {
+		case scstore.ErrNoSpace, scstore.ErrUnreachable, scstore.ErrNotFound, scstore.ErrVersion:
+			if want := (&api.Migration{VM: "web1", To: "c", BytesPerSecond: 5}); !reflect.DeepEqual(got.VMs[0].Migration, want) || jobs.Jobs[0].Err() != nil {
+				t.Errorf("%v: got %+v, jobs %+v", refusal, got, jobs)
+			}
+		default:
+			if !errors.Is(got.Err(), refusal) || !errors.Is(jobs.Jobs[0].Err(), refusal) {
+				t.Errorf("%v: got %+v, jobs %+v", refusal, got, jobs)
+			}
+		}
 	}
 }
 
@@ -51,7 +80,7 @@ func TestClient_NamesTheReleaseIfTheHostDoesNotKnowACall(t *testing.T) {
 	}))
 	defer old.Close()
 	c := api.NewClient(api.Addr{Network: "tcp", Address: old.Listener.Addr().String()})
-	_, err := c.Evacuation(t.Context(), "a", "")
+	_, err := c.Evacuate(t.Context(), api.Evacuate{From: "a"}, nil)
 	if hint, ok := errors.AsType[*scstore.HintError](err); !errors.Is(err, scstore.ErrVersion) || !ok || hint.Hint == "compare" {
 		t.Errorf("got %v, want ErrVersion and a hint", err)
 	}

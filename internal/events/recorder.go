@@ -112,7 +112,7 @@ func (i recordedImport) Commit(ctx context.Context) (api.Volume, error) {
 
 func (r recorder) Certify(ctx context.Context, account string, req api.NewCertificate) (api.Certificate, error) {
 	v, err := r.Service.Certify(ctx, account, req)
-	r.did(ctx, err, api.EventAccount, account, "got a client certificate")
+	r.did(ctx, err, api.EventAccount, account, "got a client certificate", "token", v.ID)
 	return v, err
 }
 
@@ -244,4 +244,77 @@ func (r recorder) MigrateVM(ctx context.Context, name string, req api.Migrate, p
 		r.did(ctx, err, api.EventMachine, name, "was moved to "+v.To, "from", v.From, "to", v.To)
 	}
 	return v, err
+}
+
+func (r recorder) Login(ctx context.Context, req api.Login, address string) (api.UserToken, error) {
+	v, err := r.Service.Login(ctx, req, address)
+	r.did(ctx, err, api.EventAccount, req.User, "has logged in", "token", v.ID)
+	return v, err
+}
+
+func (r recorder) AddUser(ctx context.Context, req api.AddUser) (api.User, error) {
+	v, err := r.Service.AddUser(ctx, req)
+	r.did(ctx, err, api.EventAccount, req.Name, "was added", "role", req.Role.String(), "project", req.Project)
+	return v, err
+}
+
+func (r recorder) RemoveUser(ctx context.Context, name string, dryRun bool) (api.User, error) {
+	v, err := r.Service.RemoveUser(ctx, name, dryRun)
+	if !dryRun {
+		r.did(ctx, err, api.EventAccount, name, "was removed")
+	}
+	return v, err
+}
+
+func (r recorder) SetPassword(ctx context.Context, name string, req api.Password) error {
+	err := r.Service.SetPassword(ctx, name, req)
+	r.did(ctx, err, api.EventAccount, name, "has a new password")
+	return err
+}
+
+func (r recorder) SetRole(ctx context.Context, name string, req api.Membership) error {
+	err := r.Service.SetRole(ctx, name, req)
+	r.did(ctx, err, api.EventAccount, name, fmt.Sprintf("has the role %s in %s", req.Role, cmp.Or(req.Project, "the cluster")), "role", req.Role.String(), "project", req.Project)
+	return err
+}
+
+func (r recorder) NewUserToken(ctx context.Context, req api.NewUserToken) (api.UserToken, error) {
+	v, err := r.Service.NewUserToken(ctx, req)
+	r.did(ctx, err, api.EventAccount, req.User, "got a token", "token", v.ID)
+	return v, err
+}
+
+func (r recorder) RemoveUserToken(ctx context.Context, id string) (api.UserToken, error) {
+	v, err := r.Service.RemoveUserToken(ctx, id)
+	r.did(ctx, err, api.EventAccount, v.User, "can no longer use "+v.Kind+" "+id, "token", id)
+	return v, err
+}
+
+func (r recorder) CreateProject(ctx context.Context, req api.SetProject) (api.Project, error) {
+	v, err := r.Service.CreateProject(ctx, req)
+	r.did(ctx, err, api.EventProject, req.Name, "was created", settings(req)...)
+	return v, err
+}
+
+func (r recorder) SetProject(ctx context.Context, req api.SetProject) (api.Project, error) {
+	v, err := r.Service.SetProject(ctx, req)
+	r.did(ctx, err, api.EventProject, req.Name, "was changed", settings(req)...)
+	return v, err
+}
+
+func (r recorder) RemoveProject(ctx context.Context, name string, dryRun bool) (api.Project, error) {
+	v, err := r.Service.RemoveProject(ctx, name, dryRun)
+	if !dryRun {
+		r.did(ctx, err, api.EventProject, name, "was removed")
+	}
+	return v, err
+}
+
+// settings returns the fields of a project's event.
+func settings(p api.SetProject) []string {
+	q := p.Quota
+	return []string{
+		"networks", strings.Join(p.Networks, ","), "volumes", number(q.Volumes), "bytes", number(q.Bytes),
+		"machines", number(q.Machines), "memory_bytes", number(q.MemoryBytes), "cpus", number(q.CPUs),
+	}
 }

@@ -15,7 +15,7 @@ import (
 // reads are the methods of the service that change nothing that people want to know of.
 var reads = []string{
 	"Claim", "Cluster", "Console", "Diff", "Doctor", "Events", "Flows", "GC", "Get", "Known", "List", "LogEnds", "NBD", "NameOf", "Network", "Networks",
-	"OpenSource", "Placement", "Publish", "Status", "Tokens", "VM", "VMHistory", "VMs",
+	"OpenSource", "Placement", "Publish", "Status", "Tokens", "VM", "VMHistory", "VMs", "Evacuation", "FitVM", "Users", "UserTokens", "Projects",
 }
 
 // A new method of the service has to tell what it changes, or to be in the list above.

@@ -241,7 +241,7 @@ func TestCluster_OneHostBecomesTwoSites(t *testing.T) {
 	if _, err := alone.CreateVolume(t.Context(), api.CreateVolume{Name: "v", SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	x, err := exports{alone}.Open(t.Context(), "v")
+	x, err := alone.Exports.Open(t.Context(), "v")
 	if err != nil {
 		t.Fatal(err)
 	}

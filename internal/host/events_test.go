@@ -43,7 +43,7 @@ func TestEvents_AreTheSameAtAllHosts(t *testing.T) {
 	enough := errors.New("enough")
 	read := func(host string) (list []string) {
 		err := clients[host].Events(ctx, api.EventFilter{Follow: true}, func(e api.Event) error {
-			if e.Kind == api.EventHost || e.Kind == api.EventSite || e.Kind == api.EventAlert {
+			if e.Kind == api.EventHost || e.Kind == api.EventSite || e.Kind == api.EventAlert || e.Kind == api.EventJob {
 				return nil
 			}
 			if list = append(list, fmt.Sprintf("%s: %s %d", e.Host, e.Text, e.Number)); len(list) == len(want) {

@@ -21,11 +21,13 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/fs/block/disk"
+	"scstore/internal/account"
 	"scstore/internal/api"
 	"scstore/internal/catalog"
 	"scstore/internal/cluster"
 	"scstore/internal/events"
 	"scstore/internal/folder"
+	"scstore/internal/guard"
 	"scstore/internal/health"
 	"scstore/internal/ids"
 	"scstore/internal/job"
@@ -74,6 +76,7 @@ type Host struct {
 	*mount.Point
 	*peers.Hosts
 	*ids.Resolver
+	*account.Accounts
 
 	mu   sync.Mutex
 	life context.Context // of background tasks; nil before the cluster is open
@@ -124,12 +127,13 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	h.condition = h.openHealth()
 	h.background(h.tellOfHost)
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
+	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts)
 	h.nbd = nbd.NewServer(nbd.Options{
-		Exports: exports{h}, Logger: h.log, Registerer: h.registry,
+		Exports: service.Exports(h.Exports, h.o.NBDDefault), Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
-		Service: events.Record(h, h.trail.Tell), Gatherer: h.registry, Logger: h.log,
+		Service: service, Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
 	h.parts = append(h.parts,

@@ -62,7 +62,7 @@ func TestHost_NamesAndDataAgreeWhateverRaces(t *testing.T) {
 			return err
 		},
 		func() error {
-			x, err := exports{h}.Open(ctx, "clone")
+			x, err := h.Exports.Open(ctx, "clone")
 			if err != nil {
 				return err
 			}
@@ -160,7 +160,7 @@ func TestList_CountsTheDataOfTheLargestVolume(t *testing.T) {
 	if _, err := h.CreateVolume(t.Context(), api.CreateVolume{Name: "v", SizeBytes: scstore.MaxVolumeBytes}); err != nil {
 		t.Fatal(err)
 	}
-	x, err := exports{h}.Open(t.Context(), "v")
+	x, err := h.Exports.Open(t.Context(), "v")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,7 +193,7 @@ func TestSource_IsTheVolumeAtOneMoment(t *testing.T) {
 	if _, err := h.CreateVolume(t.Context(), api.CreateVolume{Name: "v", SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	x, err := exports{h}.Open(t.Context(), "v")
+	x, err := h.Exports.Open(t.Context(), "v")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -291,7 +291,7 @@ func TestExports_CompareSnapshotsOfAnIdleVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	x, err := exports{h}.Open(t.Context(), "v@tuesday")
+	x, err := h.Exports.Open(t.Context(), "v@tuesday")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -323,7 +323,7 @@ func TestExports_CompareSnapshotsOfAnIdleVolume(t *testing.T) {
 	if x.Revoked.Err() == nil {
 		t.Error("the connection continues without the snapshot")
 	}
-	if x, err = (exports{h}).Open(t.Context(), "v@tuesday"); err != nil || len(x.Since) != 0 {
+	if x, err = h.Exports.Open(t.Context(), "v@tuesday"); err != nil || len(x.Since) != 0 {
 		t.Fatalf("the other snapshot: since %q, %v", x.Since, err)
 	}
 	if err := x.Close(); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/account"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/internal/health"
@@ -34,7 +35,11 @@ func (h *Host) openRooms() {
 	h.machines = h.openMachines()
 	h.Point = mount.New(mount.Options{Dir: h.o.Dir, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Logger: h.log})
 	h.Members = &members.Members{Log: h.cluster, Volumes: h.Census.NamesByID, Logger: h.log}
+	h.Accounts = account.New(h.cluster, h.cluster.Net())
 }
+
+// NBD lists the exports with their URLs.
+func (h *Host) NBD(ctx context.Context) (api.NBD, error) { return h.Exports.NBD(ctx) }
 
 // vmsName is the folder with the processes of virtual machines.
 const vmsName = "vms"

@@ -7,8 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/hex"
-	"encoding/pem"
 	"fmt"
 	"net"
 	"os"
@@ -21,7 +19,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/asker"
 	"scstore/internal/wall"
 	"scstore/propagate/quicnet/authority"
 )
@@ -162,49 +159,6 @@ func (h *Host) doorNames() []string {
 	names = names[:min(len(names), maxDoorNames)]
 	slices.Sort(names)
 	return slices.Compact(names)
-}
-
-// Known returns the context for a client with TLS: that of the account in its certificate.
-// Clients without TLS are those of a socket whose mode admits them, or of --insecure.
-func (h *Host) Known(ctx context.Context, client *tls.ConnectionState) (context.Context, error) {
-	if client == nil {
-		return ctx, nil
-	}
-	err := fmt.Errorf("a client without a certificate: %w", scstore.ErrDenied)
-	if len(client.PeerCertificates) > 0 {
-		var account string
-		if account, err = h.cluster.Net().Authority().Account(client.PeerCertificates[0], wall.Now()); err == nil {
-			return asker.With(ctx, account), nil
-		}
-	}
-	return ctx, scstore.Hint(err, "get one at a host of the cluster: scstore nbd certificate ACCOUNT FOLDER")
-}
-
-// Certify signs a client's certificate.
-func (h *Host) Certify(ctx context.Context, account string, req api.NewCertificate) (api.Certificate, error) {
-	named, err := authority.RequestedAccount(req.Request)
-	if err == nil && named != account {
-		err = fmt.Errorf("the request names %q: %w", named, scstore.ErrInvalid)
-	}
-	var der []byte
-	if err == nil {
-		der, err = h.cluster.Net().Certify(ctx, req.Request)
-	}
-	var cert *x509.Certificate
-	if err == nil {
-		cert, err = x509.ParseCertificate(der)
-	}
-	if err != nil {
-		return api.Certificate{}, fmt.Errorf("make a certificate for %q: %w", account, err)
-	}
-	h.log.Info("client certificate issued", "account", account, "by", asker.Of(ctx), "serial", hex.EncodeToString(cert.SerialNumber.Bytes()))
-	return api.Certificate{
-		Account: account, Certificate: certificatePEM(der), Authority: certificatePEM(h.cluster.Net().Authority().Certificate()), ExpiresAt: cert.NotAfter,
-	}, nil
-}
-
-func certificatePEM(der []byte) string {
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
 // limited accepts a limited number of connections at the same time. Others wait in the

@@ -109,7 +109,8 @@ func openSecure(t *testing.T, o Options) *Host {
 	return h
 }
 
-// enter asks the API with a certificate for an account that was signed at some time.
+// enter asks the API with a certificate for an account that was signed at some time, or for the zero time
+// with one that the host issues.
 func enter(t *testing.T, h *Host, account string, signedAt time.Time) error {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -119,6 +120,15 @@ func enter(t *testing.T, h *Host, account string, signedAt time.Time) error {
 	by := h.cluster.Net().Authority()
 	der, err := by.Certify(request, signedAt)
 	must(t, err)
+	if signedAt.IsZero() {
+		cert, err := h.Certify(t.Context(), account, api.NewCertificate{Request: request})
+		must(t, err)
+		block, _ := pem.Decode([]byte(cert.Certificate))
+		der = block.Bytes
+		if _, err := h.Known(t.Context(), nil, string(der)); !errors.Is(err, scstore.ErrDenied) {
+			t.Errorf("a certificate as a token: %v", err)
+		}
+	}
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
 	dir := t.TempDir()
 	must(t, err,
@@ -135,8 +145,10 @@ func enter(t *testing.T, h *Host, account string, signedAt time.Time) error {
 
 func TestHost_KnowsAccountsByTheirCertificates(t *testing.T) {
 	h := openSecure(t, Options{})
-	if err := enter(t, h, "bob", wall.Now()); err != nil {
-		t.Error(err)
+	_, err := h.AddUser(t.Context(), api.AddUser{Name: "bob", Role: scstore.RoleReader})
+	must(t, err, enter(t, h, "bob", time.Time{}))
+	if err := enter(t, h, "bob", wall.Now()); !errors.Is(err, scstore.ErrDenied) {
+		t.Errorf("with a certificate that the state does not list: %v", err)
 	}
 	if err := enter(t, h, "bob", wall.Now().Add(-authority.AccountLifetime-time.Hour)); !errors.Is(err, scstore.ErrDenied) {
 		t.Errorf("with a certificate that has ended: %v", err)
@@ -146,7 +158,7 @@ func TestHost_KnowsAccountsByTheirCertificates(t *testing.T) {
 	if _, err := c.Status(t.Context()); !errors.Is(err, scstore.ErrDenied) {
 		t.Errorf("without a certificate: %v", err)
 	}
-	if _, err := h.Certify(t.Context(), "eve", api.NewCertificate{Request: []byte("x")}); !errors.Is(err, scstore.ErrInvalid) {
+	if _, err := h.Certify(t.Context(), "bob", api.NewCertificate{Request: []byte("x")}); !errors.Is(err, scstore.ErrInvalid) {
 		t.Errorf("a request that is none: %v", err)
 	}
 }
@@ -207,4 +219,8 @@ func TestHost_FindsRecordsByTheirIDs(t *testing.T) {
 	}
 	check(api.RecordVolume, id, id)
 	check(api.RecordVolume, id+"@monday", id+"@monday")
+}
+
+func certificatePEM(der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }

@@ -31,7 +31,7 @@ func TestSeed_ConfiguresEveryCard(t *testing.T) {
 	if len(vm.Nets) != 2 || len(vm.Disks) != 2 || !vm.Disks[1].Seed {
 		t.Errorf("the machine has %+v and %+v", vm.Nets, vm.Disks)
 	}
-	x, err := exports{h.Host}.Open(ctx, "web1.seed")
+	x, err := h.Exports.Open(ctx, "web1.seed")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package ids finds the names of volumes, machines, networks and hosts that are addressed by their ids.
+// Package ids finds the names of volumes, machines, networks, hosts and accounts that are addressed by their ids.
 package ids
 
 import (
@@ -33,7 +33,7 @@ func (r *Resolver) NameOf(ctx context.Context, kind api.Record, id string) strin
 		return id
 	}
 	name, known := r.nameHere(kind, id)
-	if !known && r.Volumes.Refresh(ctx, "") {
+	if !known && ctx.Err() == nil && r.Volumes.Refresh(ctx, "") {
 		name, known = r.nameHere(kind, id)
 	}
 	if !known {
@@ -61,12 +61,17 @@ func (r *Resolver) nameHere(kind api.Record, id string) (name string, known bool
 		return r.Volumes.NameHere(id)
 	case api.RecordVM:
 		return r.machineNameHere(id)
-	case api.RecordNetwork, api.RecordHost, api.RecordPlace:
+	default:
 	}
 	err := r.View(meta.GroupNamespace, func(s *meta.State) {
-		if kind == api.RecordNetwork {
+		switch kind {
+		case api.RecordNetwork:
 			name, known = networkName(s.Networks(), id)
-		} else {
+		case api.RecordUser:
+			name, known = s.Accounts().UserName(id)
+		case api.RecordProject:
+			name, known = s.Accounts().ProjectName(id)
+		default:
 			name, known = hostName(s.Hosts(), id, kind == api.RecordPlace)
 		}
 	})

@@ -132,22 +132,24 @@ func (j *Job) Elsewhere(yes bool) {
 func (j *Job) Stop(why error) { j.cancel(why) }
 
 // End ends a job and keeps its outcome, unless that has more than MaxOutcomeBytes. Only the first
-// call has an effect.
-func (j *Job) End(s State, outcome json.RawMessage) {
-	if !j.finish(s, outcome) {
-		return
+// call has an effect. It reports whether it ended a job that this host lists.
+func (j *Job) End(s State, outcome json.RawMessage) bool {
+	first, listed := j.finish(s, outcome)
+	if !first {
+		return false
 	}
 	j.all.save(j)
 	j.cancel(nil)
 	close(j.ended)
+	return listed
 }
 
-func (j *Job) finish(s State, outcome json.RawMessage) (first bool) {
+func (j *Job) finish(s State, outcome json.RawMessage) (first, listed bool) {
 	j.all.mu.Lock()
 	defer j.all.mu.Unlock()
 	i := &j.info
 	if i.EndedAt != nil {
-		return false
+		return false, false
 	}
 	i.Waiting, i.EndedAt = "", new(wall.Now().UTC())
 	if i.State == Running {
@@ -157,7 +159,7 @@ func (j *Job) finish(s State, outcome json.RawMessage) (first bool) {
 		i.Outcome = outcome
 	}
 	j.all.forgetLocked()
-	return true
+	return true, i.State != elsewhere
 }
 
 // forgetLocked removes jobs beyond the limits. Precondition: mu is held.
@@ -217,7 +219,12 @@ func (r *Registry) find(id string) (*Job, error) {
 			return j, nil
 		}
 	}
-	return nil, scstore.Hint(fmt.Errorf("job %.20q: %w", id, scstore.ErrNotFound), "list them with scstore job ls: they are kept for a day")
+	return nil, NotFound(id)
+}
+
+// NotFound returns the error for an unknown id.
+func NotFound(id string) error {
+	return scstore.Hint(fmt.Errorf("job %.20q: %w", id, scstore.ErrNotFound), "list them with scstore job ls: they are kept for a day")
 }
 
 // Wait returns a job once it has ended, or as it is when ctx ends. Errors: ErrNotFound.

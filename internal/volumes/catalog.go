@@ -204,7 +204,7 @@ func (c *Catalog) rename(ctx context.Context, kind api.Kind, name, to string) er
 		}
 	}
 	if err := meta.ValidateName(to); err != nil {
-		return scstore.Hint(err, "write a name like web1 or prod/web1, without @")
+		return scstore.Hint(err, "write a name like web1 or FOLDER/web1, without @")
 	}
 	folder, last, err := names.MakeFolders(ctx, to, inode)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"scstore/fs/door"
 	"scstore/fs/file"
 	"scstore/internal/api"
+	"scstore/internal/asker"
 	"scstore/internal/cluster"
 	"scstore/internal/machine"
 	"scstore/internal/shell"
@@ -56,10 +57,10 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	if err != nil {
 		return nbd.Export{}, fmt.Errorf("open export %q: %w", name, err)
 	}
-	if shown := e.shown(p, name, u.device); !shown.ReadOnly() && !strings.HasPrefix(name, byID) {
+	if shown := e.shown(ctx, p, name, u.device); !shown.ReadOnly() && !strings.HasPrefix(name, byID) {
 		u.writes(nbdClient(ctx)) // then shown once more: either its machine sees this writer, or this writer sees the machine
 	}
-	device, err := fileSize(e.shown(p, name, u.device))
+	device, err := fileSize(e.shown(ctx, p, name, u.device))
 	if err != nil {
 		return nbd.Export{}, errors.Join(fmt.Errorf("open export %q: %w", name, err), u.release())
 	}
@@ -122,9 +123,12 @@ func fileSize(d door.Device) (door.Device, error) {
 }
 
 // shown returns a volume as the clients of an export see it: while a machine uses it, only that machine
-// can write it.
-func (e *Exports) shown(p place, export string, d door.Device) door.Device {
-	if vm, ok := e.Machines.MachineOf(p.ID, p.group); ok && !strings.HasPrefix(export, byID) && vmm.UsesDisks(&vm) {
+// can write it. An account needs the role operator for that.
+func (e *Exports) shown(ctx context.Context, p place, export string, d door.Device) door.Device {
+	if strings.HasPrefix(export, byID) {
+		return d
+	}
+	if vm, ok := e.Machines.MachineOf(p.ID, p.group); ok && vmm.UsesDisks(&vm) || asker.Need(ctx, scstore.RoleOperator, export) != nil {
 		return readOnly{d}
 	}
 	return d

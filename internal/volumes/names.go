@@ -162,7 +162,7 @@ func (n *Names) cut(name string) (vol, snap string, isSnapshot bool) {
 // checkNewName checks a new name before the work, not only at its end.
 func (n *Names) checkNewName(kind api.Kind, name string) error {
 	if err := meta.ValidateName(name); err != nil {
-		return scstore.Hint(fmt.Errorf("%s: %w", kind, err), "write a name like web1 or prod/web1, without @")
+		return scstore.Hint(fmt.Errorf("%s: %w", kind, err), "write a name like web1 or FOLDER/web1, without @")
 	}
 	taken, ok, err := n.records.resolve(name)
 	if err != nil {

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/term"
+
+	"scstore"
+	"scstore/internal/typed"
+)
+
+// maxSecretsBytes bounds the passwords on standard input.
+const maxSecretsBytes = 8 << 10
+
+// terminal returns the file descriptor of standard input, if that is a terminal.
+func (e *environ) terminal() (fd int, ok bool) {
+	f, ok := e.stdin.(*os.File)
+	if !ok {
+		return 0, false
+	}
+	return int(f.Fd()), term.IsTerminal(int(f.Fd()))
+}
+
+// ask reads a line from the terminal; a secret is not shown.
+func (e *environ) ask(fd int, prompt string, secret bool) (line string, err error) {
+	before, err := term.MakeRaw(fd) // so that Ctrl-C ends the reading
+	if err != nil {
+		return "", fmt.Errorf("use the terminal: %w", err)
+	}
+	defer func() { err = errors.Join(err, term.Restore(fd, before)) }()
+	t := term.NewTerminal(struct {
+		io.Reader
+		io.Writer
+	}{e.stdin, e.stderr}, prompt)
+	if secret {
+		line, err = t.ReadPassword(prompt)
+	} else {
+		line, err = t.ReadLine()
+	}
+	if errors.Is(err, io.EOF) {
+		err = errInterrupted
+	}
+	return line, err
+}
+
+// newPassword is the name of the password that a person types twice.
+const newPassword = "new password"
+
+// passwords asks for passwords, or reads them from the lines of standard input if that is no terminal.
+func (e *environ) passwords(names ...string) ([]string, error) {
+	fd, ok := e.terminal()
+	if !ok {
+		return e.passwordLines(names)
+	}
+	var list []string
+	for _, name := range names {
+		line, err := e.ask(fd, name+": ", true)
+		again := line
+		if err == nil && name == newPassword {
+			again, err = e.ask(fd, "once more: ", true)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if line == "" || again != line {
+			return nil, fmt.Errorf("the %s is empty, or was not typed the same twice: %w", name, scstore.ErrInvalid)
+		}
+		list = append(list, line)
+	}
+	return list, nil
+}
+
+func (e *environ) passwordLines(names []string) ([]string, error) {
+	b, err := io.ReadAll(io.LimitReader(e.stdin, maxSecretsBytes))
+	text := ""
+	if err == nil {
+		text, err = typed.Text(b)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read standard input: %w", err)
+	}
+	lines := strings.FieldsFunc(text, isLineEnd)
+	if len(lines) != len(names) {
+		return nil, scstore.Hint(fmt.Errorf("standard input has %d lines: %w", len(lines), scstore.ErrInvalid), "use a terminal, or give one line each for: %s", strings.Join(names, ", "))
+	}
+	return lines, nil
+}

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"scstore/internal/api"
+)
+
+func newProject(e *environ) *cobra.Command {
+	return group("project", "folders with members and a quota", newProjectCreate(e), newProjectSet(e), newProjectList(e), newProjectRemove(e))
+}
+
+// projectName also takes a project as people write a folder: "prod/".
+func projectName(text string) string { return strings.TrimSuffix(text, "/") }
+
+func defineProjectFlags(f *pflag.FlagSet) {
+	f.Int64("volumes", 0, "at most so many volumes and images; 0 is no limit, for all limits")
+	f.String("bytes", "", "the limit for the sum of their sizes, such as 2T")
+	f.Int64("machines", 0, "at most so many virtual machines")
+	f.String("memory", "", "the limit for their memory, such as 64G")
+	f.Int64("cpus", 0, "the limit for their processors")
+	f.StringSlice("networks", nil, "the networks that its members see and use, with commas")
+}
+
+// applyProjectFlags changes the settings whose flags were given.
+func (e *environ) applyProjectFlags(f *pflag.FlagSet, p *api.SetProject) (err error) {
+	q := &p.Quota
+	limits := map[string]*int64{"volumes": &q.Volumes, "bytes": &q.Bytes, "machines": &q.Machines, "memory": &q.MemoryBytes, "cpus": &q.CPUs}
+	f.Visit(func(given *pflag.Flag) {
+		var wrong error
+		switch given.Name {
+		case "networks":
+			p.Networks, wrong = f.GetStringSlice(given.Name)
+		case "bytes", "memory":
+			if *limits[given.Name] = 0; given.Value.String() != "0" {
+				*limits[given.Name], wrong = e.size("--"+given.Name, given.Value.String(), 1)
+			}
+		case "volumes", "machines", "cpus":
+			*limits[given.Name], wrong = f.GetInt64(given.Name)
+		}
+		err = cmp.Or(err, wrong)
+	})
+	return err
+}
+
+// saveProject sends settings, changed by the flags, and prints the project.
+func (e *environ) saveProject(cmd *cobra.Command, req api.SetProject, send func(context.Context, api.SetProject) (api.Project, error)) error {
+	if err := e.applyProjectFlags(cmd.Flags(), &req); err != nil {
+		return err
+	}
+	p, err := send(cmd.Context(), req)
+	if err != nil {
+		return err
+	}
+	return e.print(p, func(w io.Writer) { printProjects(w, p) })
+}
+
+func newProjectCreate(e *environ) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "make a folder a project",
+		Long: `Make a folder a project. All volumes, images and machines whose names begin with NAME/
+belong to it, also those that exist. scstore user role adds members.`,
+		Args: exactArgs("NAME"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			return e.saveProject(cmd, api.SetProject{Name: projectName(args[0])}, c.CreateProject)
+		}),
+	}
+	defineProjectFlags(cmd.Flags())
+	return cmd
+}
+
+func newProjectSet(e *environ) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "set NAME",
+		Short: "change the quota or the networks of a project",
+		Long:  "Change the settings that you name. A project above its quota keeps everything, and cannot grow.",
+		Args:  exactArgs("NAME"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			list, err := c.Projects(cmd.Context())
+			if err != nil {
+				return err
+			}
+			req := api.SetProject{Name: projectName(args[0])}
+			if i := slices.IndexFunc(list, func(p api.Project) bool { return p.Name == req.Name || p.ID == req.Name }); i >= 0 {
+				req.Networks, req.Quota = list[i].Networks, list[i].Quota
+			}
+			return e.saveProject(cmd, req, c.SetProject)
+		}),
+	}
+	defineProjectFlags(cmd.Flags())
+	return cmd
+}
+
+func newProjectList(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "ls",
+		Short: "list your projects with their members, use and quotas",
+		Args:  noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Projects(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(list, func(w io.Writer) { printProjects(w, list...) })
+		}),
+	}
+}
+
+func newProjectRemove(e *environ) *cobra.Command {
+	dryRun := false
+	cmd := &cobra.Command{
+		Use:   "rm NAME",
+		Short: "remove a project and the roles in it; its volumes and machines stay",
+		Args:  exactArgs("NAME"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			p, err := c.RemoveProject(cmd.Context(), projectName(args[0]), dryRun)
+			if err != nil {
+				return err
+			}
+			e.message("%s project %s and the roles of %d members; its %d volumes and %d machines stay", removedText(dryRun), p.Name, len(p.Members), p.Used.Volumes, p.Used.Machines)
+			return e.print(p, nil)
+		}),
+	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be removed")
+	return cmd
+}
+
+func printProjects(w io.Writer, list ...api.Project) {
+	count := func(n int64) string { return strconv.FormatInt(n, 10) }
+	of := func(text func(int64) string, used, limit int64) string {
+		if limit == 0 {
+			return text(used)
+		}
+		return text(used) + " of " + text(limit)
+	}
+	fmt.Fprintln(w, "NAME\tVOLUMES\tBYTES\tMACHINES\tMEMORY\tCPUS\tNETWORKS\tMEMBERS")
+	for _, p := range list {
+		var members []string
+		for _, name := range slices.Sorted(maps.Keys(p.Members)) {
+			members = append(members, fmt.Sprintf("%s (%s)", name, p.Members[name]))
+		}
+		u, q := p.Used, p.Quota
+		fmt.Fprintln(w, strings.Join([]string{
+			p.Name, of(count, u.Volumes, q.Volumes), of(humanSize, u.Bytes, q.Bytes), of(count, u.Machines, q.Machines), of(humanSize, u.MemoryBytes, q.MemoryBytes),
+			of(count, u.CPUs, q.CPUs), orDash(strings.Join(p.Networks, ", ")), orDash(strings.Join(members, ", ")),
+		}, "\t"))
+	}
+}

@@ -1,0 +1,132 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"scstore"
+	"scstore/internal/job"
+)
+
+// MaxParallelMoves is how many machines of an evacuation move at once, at most.
+const MaxParallelMoves = 32
+
+// Evacuate is a request to move all machines away from a place.
+type Evacuate struct {
+	From           string `json:"from" names:"place"`         // SITE or SITE/HOST
+	To             string `json:"to,omitempty" names:"place"` // empty: all others
+	Parallel       int    `json:"parallel,omitempty"`         // machines that move at once; 0: one
+	BytesPerSecond int64  `json:"bytes_per_second,omitempty"` // of memory, for all machines together; 0: no limit
+	DryRun         bool   `json:"dry_run"`
+}
+
+// Err returns the reason of the first machine that stayed, or nil.
+func (e *Evacuation) Err() error {
+	stayed := slices.DeleteFunc(slices.Clone(e.VMs), func(l Leaving) bool { return l.Error == nil })
+	if len(stayed) == 0 {
+		return nil
+	}
+	return scstore.Hint(fmt.Errorf("%d of %d virtual machines stay at %s: virtual machine %q: %w", len(stayed), len(e.VMs), e.From, stayed[0].VM, stayed[0].Error.Err()),
+		"repeat the command once the reasons are gone: it moves the others")
+}
+
+// evacuate is a job that begins a job for each move.
+func (s *Server) evacuate(w http.ResponseWriter, r *http.Request) {
+	var req Evacuate
+	if err := decodeBody(w, r, &req); err != nil {
+		s.fail(w, r, err)
+		return
+	}
+	parallel, each := min(max(1, req.Parallel), MaxParallelMoves), Migrate{DryRun: req.DryRun}
+	if req.BytesPerSecond > 0 {
+		each.BytesPerSecond = max(1, req.BytesPerSecond/int64(parallel))
+	}
+	s.lines(w, r, "evacuate", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
+		all, err := s.service.Evacuation(ctx, req.From, req.To)
+		if err != nil {
+			return err
+		}
+		all.DryRun, l.Evacuation = req.DryRun, &all
+		sum := sharedProgress{report: progress}
+		for _, vm := range all.VMs {
+			sum.total += vm.MemoryBytes
+		}
+		var moves errgroup.Group
+		moves.SetLimit(parallel)
+		for i := range all.VMs {
+			vm := &all.VMs[i]
+			moves.Go(func() error {
+				s.moveAway(ctx, r, vm, each, sum.part(vm.MemoryBytes))
+				return nil
+			})
+		}
+		return moves.Wait()
+	})
+}
+
+// moveAway moves a machine to the first host that takes it, and records the outcome in vm.
+func (s *Server) moveAway(ctx context.Context, r *http.Request, vm *Leaving, req Migrate, progress func(done, total int64)) {
+	r = r.Clone(r.Context())
+	r.Header.Del(jobHeader)
+	r.SetPathValue("name", vm.VM)
+	var reasons error
+	for _, req.To = range vm.To {
+		var m Migration
+		err := context.Cause(ctx)
+		if err == nil {
+			err = s.carryOut(ctx, r, "migrate", func(ctx context.Context, j *job.Job) (_ Result, err error) {
+				m, err = s.service.MigrateVM(ctx, vm.VM, req, func(done, total int64) {
+					j.Progress(done, total)
+					progress(done, total)
+				})
+				return Result{Migration: &m}, err
+			})
+		}
+		if err == nil {
+			vm.Migration = &m
+			return
+		}
+		if reasons = errors.Join(reasons, err); !isOfHost(err) {
+			break
+		}
+	}
+	if reasons == nil {
+		reasons = fmt.Errorf("another host: %w", scstore.ErrNotFound)
+	}
+	e, _ := NewError(reasons)
+	vm.Error = &e
+}
+
+// isOfHost reports whether another host may take a machine that one has refused: it lacks space, does not
+// answer, has no QEMU, or another processor or version.
+func isOfHost(refused error) bool {
+	return slices.ContainsFunc([]error{scstore.ErrNoSpace, scstore.ErrUnreachable, scstore.ErrNotFound, scstore.ErrVersion},
+		func(kind error) bool { return errors.Is(refused, kind) })
+}
+
+// sharedProgress adds up the progress of several machines.
+type sharedProgress struct {
+	report func(done, total int64)
+	total  int64
+
+	mu   sync.Mutex // also held during report
+	done int64
+}
+
+// part returns the progress function for a machine that counts for so many bytes.
+func (p *sharedProgress) part(bytes int64) func(done, total int64) {
+	var counted int64
+	return func(done, total int64) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		now := int64(float64(bytes) * float64(done) / float64(max(total, 1)))
+		p.done, counted = p.done+now-counted, now
+		p.report(p.done, p.total)
+	}
+}

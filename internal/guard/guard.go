@@ -1,0 +1,115 @@
+// Package guard stands between the doors and a host's service. It refuses what the asker's roles do not
+// allow (internal/asker), keeps projects within their quotas, and removes from answers what belongs to other
+// projects. Every door gets the guarded service.
+//
+// Invariants:
+//
+//	I1 No type here embeds the service. So a new call of api.Service does not compile until it has
+//	   its check.
+//	I2 Roles are checked on the text of a name, before any record is looked up.
+//	I3 An asker without a role in the cluster gets no name, text or count of another project.
+package guard
+
+import (
+	"context"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/asker"
+)
+
+const (
+	reader   = scstore.RoleReader
+	operator = scstore.RoleOperator
+	admin    = scstore.RoleAdmin
+)
+
+// Projects knows the projects; see account.Accounts.
+type Projects interface {
+	IsProject(name string) bool
+	Spend(ctx context.Context, name string, more func() (api.Amount, error), work func() error) error
+	Stored(ctx context.Context, name string) (api.Amount, error)
+}
+
+// Guard is an api.Service. Safe for concurrent use.
+type Guard struct {
+	volumes
+	machines
+	networks
+	cluster
+	accounts
+}
+
+var _ api.Service = Guard{}
+
+// behind is what the parts of a Guard guard.
+type behind struct {
+	s        api.Service
+	projects Projects
+}
+
+// New guards a service.
+func New(s api.Service, projects Projects) Guard {
+	b := behind{s, projects}
+	return Guard{volumes{b}, machines{b}, networks{b}, cluster{b}, accounts{b}}
+}
+
+// pass returns the refusal, or if there is none, the part of a call's answer that the asker may see.
+func pass[T any](ctx context.Context, b behind, refusal error, call func() (T, error)) (v T, err error) {
+	if refusal != nil {
+		return v, refusal
+	}
+	v, err = call()
+	err = b.sight(ctx).answer(&v, err)
+	return v, err
+}
+
+// do is pass for a call without a result.
+func do(ctx context.Context, b behind, refusal error, call func() error) error {
+	if refusal != nil {
+		return refusal
+	}
+	return b.sight(ctx).answer(nil, call())
+}
+
+// spend is pass for a call that adds to the project of a name.
+func spend[T any](ctx context.Context, b behind, refusal error, name string, more func() (api.Amount, error), call func() (T, error)) (T, error) {
+	return pass(ctx, b, refusal, func() (v T, err error) {
+		err = b.projects.Spend(ctx, name, more, func() (err error) {
+			v, err = call()
+			return err
+		})
+		return v, err
+	})
+}
+
+// NameOf treats the id of a hidden record like an unknown one. For an asker from whom records are hidden
+// it asks no other host, because that would take longer for an unknown id.
+func (g Guard) NameOf(ctx context.Context, kind api.Record, id string) string {
+	s, rights := g.cluster.s, asker.RightsOf(ctx)
+	if !rights.SeesAll() {
+		var end context.CancelFunc
+		ctx, end = context.WithCancel(ctx)
+		end()
+	}
+	name, seen := s.NameOf(ctx, kind, id), true
+	switch kind {
+	case api.RecordVolume, api.RecordVM:
+		seen = rights.Sees(name)
+	case api.RecordNetwork:
+		seen = rights.SeesNetwork(name)
+	case api.RecordProject:
+		seen = rights.In(name) >= reader
+	case api.RecordHost, api.RecordPlace, api.RecordUser:
+	}
+	if !seen {
+		return id
+	}
+	return name
+}
+
+// ShowJob returns a job without the parts that the asker may not see.
+func (g Guard) ShowJob(ctx context.Context, j api.Job) api.Job {
+	_ = g.cluster.sight(ctx).answer(&j, nil) // it returns the error that it gets
+	return j
+}

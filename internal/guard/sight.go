@@ -1,0 +1,175 @@
+package guard
+
+import (
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"scstore/internal/api"
+	"scstore/internal/asker"
+)
+
+// concealed replaces a text that names something of another project.
+const concealed = "the reason is in another project"
+
+// sight removes from answers what an asker may not see (I3). Records of two projects meet where one is
+// based on the other, or where somebody with roles in both has joined them.
+type sight struct {
+	asker.Rights
+	user     string
+	projects Projects
+}
+
+func (b behind) sight(ctx context.Context) sight {
+	return sight{asker.RightsOf(ctx), asker.Of(ctx), b.projects}
+}
+
+// answer changes the result to which v points, and returns the error to show.
+func (s sight) answer(v any, err error) error {
+	if s.SeesAll() {
+		return err
+	}
+	s.result(v)
+	if err == nil {
+		return nil
+	}
+	e, _ := api.NewError(err)
+	if shown := s.failure(e); shown != e {
+		return shown.Err()
+	}
+	return err
+}
+
+// keep removes the hidden items of a list, and the hidden parts of the others.
+func keep[T any](s sight, list *[]T, seen func(T) bool) {
+	*list = slices.DeleteFunc(slices.Clone(*list), func(item T) bool { return !seen(item) })
+	for i := range *list {
+		s.result(&(*list)[i])
+	}
+}
+
+func (s sight) result(v any) {
+	switch v := v.(type) {
+	case *[]api.Volume:
+		keep(s, v, func(v api.Volume) bool { return s.Sees(v.Name) })
+	case *[]api.VM:
+		keep(s, v, func(v api.VM) bool { return s.Sees(v.Name) })
+	case *[]api.Network:
+		keep(s, v, func(n api.Network) bool { return s.SeesNetwork(n.Name) })
+	case *[]api.Flow:
+		keep(s, v, func(f api.Flow) bool { return s.SeesNetwork(f.Network) })
+	case *[]api.User:
+		keep(s, v, func(u api.User) bool { return u.Name == s.user })
+	case *api.NBD:
+		keep(s, &v.Exports, func(e api.NBDExport) bool { return s.Sees(e.Name) })
+	case *api.Volume:
+		s.volume(v)
+	case *api.Removal:
+		s.volume(&v.Volume)
+	case *api.VM:
+		v.Detail = s.text(v.Detail)
+		keep(s, &v.Disks, func(d api.VMDisk) bool { return d.Volume == "" || s.Sees(d.Volume) })
+		keep(s, &v.Nets, func(n api.VMNet) bool { return s.SeesNetwork(n.Network) })
+	case *api.VMRemoval:
+		s.result(&v.VM)
+		keep(s, &v.Kept, s.Sees)
+	case *api.VMHistory:
+		for i := range v.Migrations {
+			v.Migrations[i].Error = s.text(v.Migrations[i].Error)
+		}
+	case *api.Cluster:
+		*v = places(v)
+	case *api.Job:
+		if v.Failure != nil {
+			v.Failure = new(s.failure(*v.Failure))
+		}
+		if v.Result != nil && v.Result.Volume != nil {
+			s.volume(v.Result.Volume)
+		}
+	}
+}
+
+func (s sight) volume(v *api.Volume) {
+	if !s.Sees(v.Base) {
+		v.Base = ""
+	}
+	keep(s, &v.Clones, s.Sees)
+	for i := range v.Snapshots {
+		keep(s, &v.Snapshots[i].Clones, s.Sees)
+	}
+	if w := v.Where; w != nil {
+		keep(s, &w.Depends, func(d api.Dependency) bool { return s.Sees(d.Volume) })
+		for i := range w.CanSwitchOff {
+			w.CanSwitchOff[i].Reason = s.text(w.CanSwitchOff[i].Reason)
+		}
+	}
+}
+
+// places returns only the sites and hosts of a cluster, to which members of a project move things.
+func places(c *api.Cluster) api.Cluster {
+	out := api.Cluster{ID: c.ID, Site: c.Site, Host: c.Host, Majority: c.Majority, Groups: []api.Group{}}
+	for _, site := range c.Sites {
+		out.Sites = append(out.Sites, api.Site{Name: site.Name, ID: site.ID, Hosts: site.Hosts})
+	}
+	for _, h := range c.Hosts {
+		out.Hosts = append(out.Hosts, api.Peer{Name: h.Name, ID: h.ID, Site: h.Site, State: h.State, Here: h.Here, Reachable: h.Reachable, RTTMs: h.RTTMs})
+	}
+	return out
+}
+
+// event reports whether the asker may see an event, and removes its hidden parts.
+func (s sight) event(e *api.Event) (seen bool) {
+	if s.SeesAll() {
+		return true
+	}
+	switch e.Kind {
+	case api.EventGap:
+		e.Text, seen = "events may be missing here", true
+	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventMachine, api.EventJob:
+		seen = s.Sees(e.Subject)
+	case api.EventNetwork, api.EventPort:
+		network, _, _ := strings.Cut(e.Subject, "/")
+		return s.SeesNetwork(network)
+	case api.EventProject:
+		seen = s.In(e.Subject) >= reader
+	case api.EventAccount:
+		seen = e.Subject == s.user
+	}
+	if !seen {
+		return false
+	}
+	if s.foreign(e.Text) {
+		e.Text = e.Kind + " " + e.Subject + " was changed"
+	}
+	e.Fields = maps.Clone(e.Fields)
+	maps.DeleteFunc(e.Fields, func(_, value string) bool { return s.foreign(value) })
+	return true
+}
+
+func (s sight) failure(e api.Error) api.Error {
+	if s.foreign(e.Message) || s.foreign(e.Hint) {
+		e.Message, e.Hint = e.Code+": "+concealed, "ask an admin of the cluster"
+	}
+	return e
+}
+
+func (s sight) text(text string) string {
+	if s.foreign(text) {
+		return concealed
+	}
+	return text
+}
+
+// words finds the words of a text. A quoted name is one word.
+var words = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'[^']*'|[^\s,(]+`)
+
+// foreign reports whether a text names something of a hidden project. Texts are searched, because the host
+// that writes one does not know who will read it.
+func (s sight) foreign(text string) bool {
+	return slices.ContainsFunc(words.FindAllString(text, -1), func(word string) bool {
+		name := strings.TrimLeft(word, `"'`)
+		return strings.Contains(name, "/") && !s.Sees(name) && s.projects.IsProject(asker.ProjectOf(name))
+	})
+}
