@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
+	"slices"
 	"testing"
 
 	"scstore"
@@ -59,8 +60,8 @@ func TestEvacuate_TriesTheNextHostIfTheReasonIsTheHost(t *testing.T) {
 		if err != nil || listed != nil {
 			t.Fatal(err, listed)
 		}
-		switch refusal {
-		case scstore.ErrNoSpace, scstore.ErrUnreachable, scstore.ErrNotFound, scstore.ErrVersion:
+		switch {
+		case slices.Contains([]error{scstore.ErrNoSpace, scstore.ErrUnreachable, scstore.ErrNotFound, scstore.ErrVersion}, refusal):
 			if want := (&api.Migration{VM: "web1", To: "c", BytesPerSecond: 5}); !reflect.DeepEqual(got.VMs[0].Migration, want) || jobs.Jobs[0].Err() != nil {
 				t.Errorf("%v: got %+v, jobs %+v", refusal, got, jobs)
 			}
