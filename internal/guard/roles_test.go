@@ -29,20 +29,21 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 	must(h.CreateNetwork(ctx, api.CreateNetwork{Name: "blue", Subnet: "10.99.0.0/24"}))
 	must(h.CreateProject(ctx, api.SetProject{Name: "prod", Networks: []string{"blue"}}))
 	must(h.CreateProject(ctx, api.SetProject{Name: "other"}))
-	table := "| route | no account | no role | admin of another project |"
+	var table strings.Builder
+	table.WriteString("| route | no account | no role | admin of another project |")
 	tokens := []string{"", h.user(t, "idle", "", scstore.RoleNone), h.user(t, "stranger", "other", scstore.RoleAdmin)}
 	for _, project := range []string{"prod", ""} {
 		for role := scstore.RoleReader; role <= scstore.RoleAdmin; role++ {
 			tokens = append(tokens, h.user(t, project+role.String(), project, role))
-			table += fmt.Sprintf(" %s%s |", map[string]string{"": "cluster "}[project], role)
+			fmt.Fprintf(&table, " %s%s |", map[string]string{"": "cluster "}[project], role)
 		}
 	}
-	table += "\n|" + strings.Repeat("---|", len(tokens)+1) + "\n"
+	table.WriteString("\n|" + strings.Repeat("---|", len(tokens)+1) + "\n")
 	fill := strings.NewReplacer("networks/{name}", "networks/blue", "{name}", "prod%2Fnone", "{dir}", url.PathEscape(t.TempDir()+"/no/folder"), "{", "", "}", "")
 	routes := slices.Sorted(maps.Keys(api.Rules()))
 	slices.SortStableFunc(routes, func(a, b string) int { return strings.Compare(strings.Fields(a)[1], strings.Fields(b)[1]) })
 	for _, route := range routes {
-		table += "| `" + route + "` |"
+		table.WriteString("| `" + route + "` |")
 		body := ""
 		if route[0] == 'P' {
 			body = "{"
@@ -53,20 +54,20 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 			case strings.Contains(answer, "of different versions"):
 				t.Errorf("%s has a rule, and no handler", route)
 			case strings.Contains(answer, `"code":"denied"`), strings.Contains(answer, "outside of your projects"):
-				table += " |"
+				table.WriteString(" |")
 			default:
-				table += " yes |"
+				table.WriteString(" yes |")
 			}
 		}
-		table += "\n"
+		table.WriteString("\n")
 	}
 	const path = "../../docs/roles.md"
 	page := string(must(os.ReadFile(path)))
 	text, _, _ := strings.Cut(page, "| route")
 	if *rewrite {
-		check(t, os.WriteFile(path, []byte(text+table), 0o644))
-	} else if page != text+table {
-		t.Errorf("%s differs from the answers; if they are right, run make golden:\n%s", path, table)
+		check(t, os.WriteFile(path, []byte(text+table.String()), 0o644))
+	} else if page != text+table.String() {
+		t.Errorf("%s differs from the answers; if they are right, run make golden:\n%s", path, table.String())
 	}
 }
 
