@@ -53,7 +53,7 @@ var layers = map[string][]string{
 	"internal/catalog":            {".", "consensus", "consensus/meta", "internal/retry", "internal/wall"},
 	"internal/events":             {".", "consensus", "consensus/meta", "internal/api", "internal/asker", "internal/wall"},
 	"internal/files":              {".", "consensus/meta", "fs/door", "fs/file", "fs/fusefs", "internal/catalog", "internal/retry", "internal/wall"},
-	"internal/health":             {".", "consensus/meta", "fs/block", "internal/api", "internal/cluster", "internal/shell", "propagate/quicnet"},
+	"internal/health":             {".", "consensus/meta", "fs/block", "internal/api", "internal/cluster", "internal/retry", "internal/shell", "propagate/quicnet"},
 	"internal/seed":               {".", "consensus/meta", "internal/api", "internal/typed", "vmm"},
 	"internal/network":            {".", "consensus", "consensus/meta", "internal/api", "internal/cluster", "internal/typed", "internal/wall", "net/overlay", "net/relay", "net/vswitch"},
 	"internal/machine":            {".", "consensus", "consensus/meta", "fs/door", "internal/api", "internal/asker", "internal/cluster", "internal/failpoint", "internal/job", "internal/network", "internal/replica", "internal/replica/core", "internal/retry", "internal/seed", "internal/shell", "internal/wall", "nbd", "propagate/quicnet", "propagate/stripe", "vmm"},

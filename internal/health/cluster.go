@@ -11,6 +11,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/retry"
 )
 
 // Losses records since when this host has seen groups without a majority. The zero value is ready.
@@ -178,4 +179,17 @@ func (h *Health) doubtProblems() (list []string) {
 		list = append(list, fmt.Sprintf("volume %s is not served by this host: %v", d.Name, d.Err))
 	}
 	return list
+}
+
+// electionLimit is how long doctor waits for a group without a leader. An election takes 2 to 4 s.
+const electionLimit = 10 * time.Second
+
+// afterElections returns the status once every group has a leader. The leader follows a volume that moves,
+// and until the next one is known a group looks as if it had no majority.
+func (h *Health) afterElections(ctx context.Context) (st cluster.Status) {
+	retry.Until(ctx, electionLimit, func() bool {
+		st = h.o.Cluster.Status()
+		return !slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool { return !g.Majority && g.Err == nil })
+	})
+	return st
 }

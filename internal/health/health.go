@@ -99,7 +99,7 @@ func (h *Health) Doctor(ctx context.Context, progress func(done, total int64)) (
 	for _, d := range h.o.Entrances {
 		report.Findings = append(report.Findings, d.check()...)
 	}
-	st := h.o.Cluster.Status()
+	st := h.afterElections(ctx)
 	report.Findings = slices.Concat(report.Findings, h.check(st), checkPasts(st), checkClocks(st), checkHosts(st), h.o.Machines(ctx))
 	return report, nil
 }

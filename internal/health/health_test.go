@@ -3,6 +3,7 @@ package health
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"scstore"
@@ -86,4 +87,25 @@ func TestSpace_WarnsByWhatTheDiskIs(t *testing.T) {
 			t.Errorf("%d of %d: %v", c.free, c.total, got)
 		}
 	}
+}
+
+// electing is a cluster that has no leader until some time.
+type electing struct {
+	Cluster
+	until time.Time
+}
+
+func (e electing) Status() cluster.Status {
+	return cluster.Status{Groups: []cluster.GroupStatus{{Majority: time.Now().After(e.until)}}}
+}
+
+func TestDoctor_AnElectionIsNoLostMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for lasts, want := range map[time.Duration]bool{4 * time.Second: true, time.Minute: false} {
+			h := New(Options{Cluster: electing{until: time.Now().Add(lasts)}})
+			if got := h.afterElections(t.Context()).Groups[0].Majority; got != want {
+				t.Errorf("no leader for %s: majority %v", lasts, got)
+			}
+		}
+	})
 }
