@@ -1,6 +1,10 @@
 package host
 
 import (
+	"bufio"
+	"fmt"
+	"net"
+	"strings"
 	"testing"
 
 	"scstore/internal/api"
@@ -35,5 +39,43 @@ func TestJobs_BelongToTheOwnerOfTheVolume(t *testing.T) {
 	}
 	if j, err := atC.Job(ctx, list.Jobs[1].ID, 0); err != nil || j.Result.Move.To != "b" {
 		t.Errorf("got %+v, %v", j, err)
+	}
+}
+
+// Each client goes away when it has the id of its job.
+func TestJobs_EndWithoutTheirClients(t *testing.T) {
+	t.Parallel()
+	a, b, c := three(t)
+	ctx := t.Context()
+	for _, name := range []string{"v", "disk"} {
+		_, err := a.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 1 << 20})
+		must(t, err)
+	}
+	_, err := a.CreateVM(ctx, api.CreateVM{Name: "m", CPUs: 1, MemoryBytes: 128 << 20, Volumes: []string{"disk"}})
+	must(t, err)
+	atC := api.NewClient(c.o.apiAddr)
+	defer atC.Close()
+	for _, request := range [][2]string{
+		{"POST /v1/volumes/v@s/snapshot"}, {"POST /v1/volumes/v@s/rollback"}, {"POST /v1/volumes/v/move", `{"to":"lon"}`},
+		{"POST /v1/vms/m/migrate", `{"to":"fra"}`}, {"POST /v1/evacuate", `{"from":"fra"}`}, {"GET /v1/doctor"}, {"POST /v1/gc"},
+	} {
+		id := job.NewID()
+		conn, err := net.Dial("unix", b.o.apiAddr.Address)
+		must(t, err)
+		fmt.Fprintf(conn, "%s HTTP/1.0\r\nScstore-Job: %s\r\nContent-Length: %d\r\n\r\n%s", request[0], id, len(request[1]), request[1])
+		for lines := bufio.NewScanner(conn); !strings.Contains(lines.Text(), id); {
+			if !lines.Scan() {
+				t.Fatalf("%s: no job", request[0])
+			}
+		}
+		must(t, conn.Close())
+		var j api.Job
+		eventually(t, request[0]+" ends", func() bool {
+			j, err = atC.Job(ctx, id, 0)
+			return err == nil && j.Ended()
+		})
+		if j.State != job.Done || *j.Result == (api.Result{}) {
+			t.Fatalf("%s: %+v, %v", request[0], j, j.Err())
+		}
 	}
 }

@@ -211,3 +211,21 @@ func FuzzNewRegistry(f *testing.F) {
 		t.Error("the job is not there")
 	})
 }
+
+// A waiter is sent on to the host that takes the job over meanwhile.
+func TestWait_ForAJobThatGoesElsewhere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := job.NewRegistry("", slog.New(slog.DiscardHandler))
+		_, j, err := r.Begin(t.Context(), "", "move", "v")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(time.Second, func() {
+			j.Elsewhere(true)
+			j.End(job.Done, nil)
+		})
+		if i, err := r.Wait(t.Context(), j.ID()); !errors.Is(err, scstore.ErrNotFound) {
+			t.Errorf("got %+v, %v, want ErrNotFound", i, err)
+		}
+	})
+}

@@ -239,6 +239,9 @@ func (r *Registry) Wait(ctx context.Context, id string) (Info, error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if j.info.State == elsewhere {
+		return Info{}, NotFound(id)
+	}
 	return j.describeLocked(), nil
 }
 
