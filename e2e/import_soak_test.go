@@ -3,10 +3,12 @@
 package e2e_test
 
 import (
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -50,4 +52,22 @@ func TestAlone_ImportAndExport(t *testing.T) {
 		check(t, os.Remove(to))
 	}
 	t.Logf("%d GiB of random bytes, %d rounds in turns\n%s", copiedBytes>>30, copyRounds, &speeds)
+}
+
+// TestAlone_AFillWritesEachByteOnce compares a first fill with the bytes that the host writes to its device.
+func TestAlone_AFillWritesEachByteOnce(t *testing.T) {
+	const filled = 4 << 30
+	s := serve(t, t.TempDir())
+	run(t, s, "volume", "create", "v", "--size", fmt.Sprint(filled))
+	tool(t, "fio", "--name=fill", "--ioengine=nbd", "--uri="+strings.TrimSpace(run(t, s, "nbd", "url", "v")), "--rw=write", "--bs=1M", "--iodepth=8", "--end_fsync=1")
+	counts, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", s.PID()))
+	check(t, err)
+	_, text, _ := strings.Cut(string(counts), "\nwrite_bytes:")
+	var written float64
+	_, err = fmt.Sscan(text, &written)
+	check(t, err)
+	t.Logf("%.3f bytes for each byte", written/filled)
+	if written < filled || written > 1.05*filled {
+		t.Error("want 1 to 1.05")
+	}
 }

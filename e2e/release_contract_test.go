@@ -270,6 +270,12 @@ func (u *user) door(t testing.TB, host, socket string) {
 			r.Header.Set("Connection", "Upgrade")
 			r.Header.Set("Upgrade", "scstore-console")
 		}
+		// An early answer would close the body while the proxy still reads its end.
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return // the client is gone
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		proxy.ServeHTTP(w, r)
 	})}
 	go func() { _ = server.Serve(l) }() // until it is closed
