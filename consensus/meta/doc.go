@@ -4,22 +4,22 @@
 // replicas, and the positions to keep, and the virtual machines that use them.
 // Commands of another kind of group are refused.
 //
-// The state consists of subjects: members, names, volumes, machines, networks and accounts. Each
-// is a package below this one with its records, operations, codec, queries, invariants and golden
-// files. No subject imports another: it declares a small interface, and the table in
+// The state consists of subjects: members, names, volumes, machines, networks and accounts.
+// Each is a package below this one with its records, operations, codec, queries, invariants and
+// golden files. No subject imports another: it declares a small interface, and the table in
 // subjects.go joins them. This package has the sessions, the level, and the operations that
 // span subjects.
 //
 // A new subject has a State with its queries, a subject.Part and its subject.Ops; package
-// networks is a small example. Embed the State and add a row in subjects.go. Its level and its
+// networks is a small example. Add its State and a row to subjects.go. Its level and its
 // codes are declared in package subject, and its sample commands join those in wire_test.go.
 //
-// All of it is pure: no goroutines, clock, randomness or I/O. Commands carry the ids and
-// times that they need. So all members of a group that apply the same commands in the same
-// order reach the same state, byte for byte. No host's wall clock decides anything:
-// whatever expires has a Lease, which the leader measures and Expire ends. Only the
-// tokens and reservations of accounts end by the clock of the host that reads them.
-// Package consensus orders the commands and makes them durable.
+// All of it is pure: no goroutines, clock, randomness or I/O. Commands carry the ids and times
+// that they need. So all members of a group that apply the same commands in the same order
+// reach the same state, byte for byte. No host's wall clock decides anything: whatever expires
+// has a Lease, which the leader measures and Expire ends. Only the tokens and reservations of
+// accounts end by the clock of the host that reads them. Package consensus orders the commands
+// and makes them durable.
 //
 // In the write path this is step W7: a sealed epoch is part of the history once its
 // CommitEpoch is applied. No volume data pass through this package.
