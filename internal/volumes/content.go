@@ -14,6 +14,7 @@ import (
 	"scstore/fs/file"
 	"scstore/fs/volume"
 	"scstore/internal/api"
+	"scstore/internal/replica/table"
 	"scstore/internal/shell"
 	"scstore/internal/wall"
 )
@@ -64,7 +65,7 @@ func (c *Content) BeginImport(ctx context.Context, name string, sizeBytes int64)
 	}
 	var v *volume.Volume
 	if err = t.Mark(unfinished); err == nil {
-		v, err = volume.Open(volume.Options{ID: id, Table: table{t}, Fence: importFence})
+		v, err = volume.Open(volume.Options{ID: id, Table: table.Tagged{Table: t}, Fence: importFence})
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("import %q: %w", name, err), c.abandon(id))
@@ -219,7 +220,7 @@ func (c *Content) source(p place, u *use) (api.Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, err := volume.Open(volume.Options{ID: p.ID, View: pin, Base: baseChain(t)})
+	v, err := volume.Open(volume.Options{ID: p.ID, View: pin, Base: table.Bases(t)})
 	if err != nil {
 		pin.Release()
 		return nil, err
@@ -235,23 +236,3 @@ type deviceSource struct {
 
 // Close releases the device.
 func (s deviceSource) Close() error { return s.u.release() }
-
-// table adapts a table of the store to package volume.
-type table struct{ *block.Table }
-
-// At returns a view of a mark.
-func (t table) At(tag scstore.Tag) (volume.View, error) {
-	pin, err := t.Table.At(tag)
-	if err != nil {
-		return nil, err
-	}
-	return pin, nil
-}
-
-// baseChain returns the bases of a table, nearest first.
-func baseChain(t *block.Table) (chain []volume.Reader) {
-	for ; t.Base() != nil; t = t.Base() {
-		chain = append(chain, t.BaseView())
-	}
-	return chain
-}

@@ -10,6 +10,7 @@ import (
 	"scstore/fs/block"
 	"scstore/fs/file"
 	"scstore/fs/volume"
+	"scstore/internal/replica/table"
 )
 
 // sizes reads from the content of a volume how large it is.
@@ -80,26 +81,13 @@ func (sz *sizes) dataBytes(id scstore.VolumeID, deadline time.Time) *int64 {
 }
 
 // eachPiece calls f with all pieces of a table or view, in order, until f returns an error.
-func eachPiece(r volume.Reader, f func(scstore.Piece) error) (err error) {
-	var pieces []scstore.Piece
-	for e := (scstore.Extent{Count: uint64(r.SizeBytes()) / scstore.BlockSize}); e.Count > 0; {
-		if pieces, err = r.Status(e, pieces[:0]); err != nil {
-			return err
-		}
-		for _, p := range pieces {
-			if err := f(p); err != nil {
-				return err
-			}
-		}
-		end := pieces[len(pieces)-1].End()
-		e = scstore.Extent{First: end, Count: uint64(e.End() - end)}
-	}
-	return nil
+func eachPiece(r volume.Reader, f func(scstore.Piece) error) error {
+	return table.EachPiece(r, scstore.Extent{Count: uint64(r.SizeBytes()) / scstore.BlockSize}, f)
 }
 
 // remoteBytes counts the missing bytes of a table and its bases.
 func remoteBytes(t *block.Table) (bytes int64, err error) {
-	readers := append([]volume.Reader{t}, baseChain(t)...)
+	readers := append([]volume.Reader{t}, table.Bases(t)...)
 	for _, r := range readers {
 		if err := eachPiece(r, func(p scstore.Piece) error {
 			if p.State == scstore.PieceRemote {

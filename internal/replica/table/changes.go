@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"scstore"
-	"scstore/fs/block"
 	"scstore/fs/volume"
 	"scstore/propagate"
 )
@@ -150,7 +149,7 @@ func (t *Table) pieces(at scstore.Position, state scstore.PieceState, extents []
 	}
 	defer pin.Release()
 	for _, e := range extents {
-		if err := eachPiece(pin, e.Clamp(t.Blocks()), func(p scstore.Piece) error {
+		if err := EachPiece(pin, e.Clamp(t.Blocks()), func(p scstore.Piece) error {
 			if p.State == state {
 				list = append(list, p.Extent)
 			}
@@ -162,11 +161,11 @@ func (t *Table) pieces(at scstore.Position, state scstore.PieceState, extents []
 	return list, nil
 }
 
-// eachPiece calls f with the pieces of an extent, in order, until f returns an error.
-func eachPiece(pin *block.Pin, e scstore.Extent, f func(scstore.Piece) error) (err error) {
+// EachPiece calls f with the pieces of an extent, in order, until f returns an error.
+func EachPiece(r volume.Reader, e scstore.Extent, f func(scstore.Piece) error) (err error) {
 	var pieces []scstore.Piece
 	for e.Count > 0 {
-		if pieces, err = pin.Status(e, pieces[:0]); err != nil {
+		if pieces, err = r.Status(e, pieces[:0]); err != nil {
 			return err
 		}
 		for _, p := range pieces {

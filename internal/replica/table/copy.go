@@ -97,7 +97,7 @@ func (t *Table) CopyFrom(ctx context.Context, from *Table, at scstore.Position, 
 	defer pin.Release()
 	buf := make([]byte, copySpan*scstore.BlockSize)
 	for _, e := range extents {
-		if err := eachPiece(pin, e, func(p scstore.Piece) error { return t.copyPiece(ctx, pin, p, buf) }); err != nil {
+		if err := EachPiece(pin, e, func(p scstore.Piece) error { return t.copyPiece(ctx, pin, p, buf) }); err != nil {
 			return err
 		}
 	}

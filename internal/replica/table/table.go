@@ -100,7 +100,7 @@ func (t *Table) Open(at scstore.Position) (v *volume.Volume, release func(), err
 	if err != nil {
 		return nil, nil, err
 	}
-	v, err = volume.Open(volume.Options{ID: t.ID(), View: pin, Base: t.bases()})
+	v, err = volume.Open(volume.Options{ID: t.ID(), View: pin, Base: Bases(t.Table)})
 	if err != nil {
 		pin.Release()
 		return nil, nil, err
@@ -110,18 +110,19 @@ func (t *Table) Open(at scstore.Position) (v *volume.Volume, release func(), err
 
 // OpenHead opens the volume as the head shows it, for reading.
 func (t *Table) OpenHead() (*volume.Volume, error) {
-	return volume.Open(volume.Options{ID: t.ID(), View: t, Base: t.bases()})
+	return volume.Open(volume.Options{ID: t.ID(), View: t, Base: Bases(t.Table)})
 }
 
 // OpenToWrite opens the volume for writing under a fence. head is its newest position.
 func (t *Table) OpenToWrite(fence scstore.Fence, head scstore.Position) (*volume.Volume, error) {
-	return volume.Open(volume.Options{ID: t.ID(), Table: tagged{t.Table}, Base: t.bases(), Fence: fence, Head: head})
+	return volume.Open(volume.Options{ID: t.ID(), Table: Tagged{t.Table}, Base: Bases(t.Table), Fence: fence, Head: head})
 }
 
-// tagged adapts a table's views to package volume.
-type tagged struct{ *block.Table }
+// Tagged adapts a table's views to package volume.
+type Tagged struct{ *block.Table }
 
-func (t tagged) At(tag scstore.Tag) (volume.View, error) {
+// At returns a view of a mark.
+func (t Tagged) At(tag scstore.Tag) (volume.View, error) {
 	pin, err := t.Table.At(tag)
 	if err != nil {
 		return nil, err
@@ -129,9 +130,9 @@ func (t tagged) At(tag scstore.Tag) (volume.View, error) {
 	return pin, nil
 }
 
-// bases returns the table's base chain, the nearest base first.
-func (t *Table) bases() (chain []volume.Reader) {
-	for b := t.Table; b.Base() != nil; b = b.Base() {
+// Bases returns a table's base chain, the nearest base first.
+func Bases(t *block.Table) (chain []volume.Reader) {
+	for b := t; b.Base() != nil; b = b.Base() {
 		chain = append(chain, b.BaseView())
 	}
 	return chain
@@ -144,7 +145,7 @@ func (t *Table) Digest(ctx context.Context, at scstore.Position, extents []scsto
 		return scstore.Digest{}, err
 	}
 	defer pin.Release()
-	return volume.DigestExtents(ctx, append([]volume.Reader{pin}, t.bases()...), t.SizeBytes(), extents)
+	return volume.DigestExtents(ctx, append([]volume.Reader{pin}, Bases(t.Table)...), t.SizeBytes(), extents)
 }
 
 // Restored reports whether the head shows a position again after Restore, with nothing staged
