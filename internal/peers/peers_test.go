@@ -73,7 +73,9 @@ func TestClient_AHostThatStopsHasDoneNothing(t *testing.T) {
 	if err := server.Close(); err != nil {
 		t.Error(err)
 	}
-	<-served
+	if err := <-served; !errors.Is(err, http.ErrServerClosed) {
+		t.Errorf("the server ends with %v", err)
+	}
 	if err := peers.Client(a, b).Claim(t.Context(), scstore.VolumeID{1}); !errors.Is(err, scstore.ErrBusy) || errors.Is(err, scstore.ErrIndeterminate) {
 		t.Errorf("after its end: %v", err)
 	}
