@@ -182,6 +182,7 @@ func (c *contract) words(args []string) (command []string) {
 // sees.
 type user struct {
 	*contract
+	tooNew []string // commands that may ask for a host of a newer release
 	binary string
 	doors  map[string]string // sockets between it and the hosts
 	called map[string]bool
@@ -199,6 +200,9 @@ func (u *user) run(ctx context.Context, host string, args ...string) (string, er
 		stop := context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })
 		defer stop()
 		err = cmd.Wait()
+	}
+	if err != nil && slices.Contains(u.tooNew, command) && strings.Contains(stdout.String()+stderr.String(), needsRelease) {
+		return "", nil
 	}
 	if err != nil {
 		return "", fmt.Errorf("%v: %w: %s%s", args, err, stdout.String(), stderr.String())
@@ -228,6 +232,9 @@ func (u *user) fails(t testing.TB, host string, args ...string) {
 	u.add("fails %d %s %s", exitCode(err), said.Error.Code, strings.Join(args, " "))
 	u.document("error", []byte(text))
 }
+
+// needsRelease is in the hint of a command that the host does not know.
+const needsRelease = "it needs a host of the release of this program"
 
 // maxRecorded is how much of an answer is recorded.
 const maxRecorded = 1 << 20

@@ -96,10 +96,10 @@ func recordContract(t *testing.T, commit string) {
 }
 
 // callEverything calls every command of a program at hosts that run another one.
-func callEverything(t *testing.T, server, client string) *user {
+func callEverything(t *testing.T, server, client string, tooNew ...string) *user {
 	m := newMachine(t, "programs")
 	c := found(t, m, m.install(t, server, "scstore"), "a1", "b1", "c1")
-	u := &user{contract: newContract(), binary: client, doors: map[string]string{}, called: map[string]bool{}}
+	u := &user{contract: newContract(), binary: client, tooNew: tooNew, doors: map[string]string{}, called: map[string]bool{}}
 	u.commands(t, client)
 	for _, host := range c.names {
 		u.door(t, host, filepath.Join(c.folder(host), "api.sock"))
