@@ -87,12 +87,12 @@ func (s *Set) unmake(r *Replica, g meta.GroupID) {
 	until := s.now() + createTimeout
 	s.spawn(func(ctx context.Context) {
 		for ; ctx.Err() == nil; pause(ctx, time.Second) {
-			_, err := s.o.Log.Propose(ctx, g, meta.Remove{ID: r.id})
+			err := s.removeOwn(ctx, g, r.id)
 			if err == nil {
 				r.nudge()
 				return
 			}
-			if !errors.Is(err, scstore.ErrNotFound) || s.now() < until {
+			if !errors.Is(err, scstore.ErrExists) && (!errors.Is(err, scstore.ErrNotFound) || s.now() < until) {
 				continue
 			}
 			r.mu.Lock()
@@ -105,6 +105,22 @@ func (s *Set) unmake(r *Replica, g meta.GroupID) {
 			return
 		}
 	})
+}
+
+// removeOwn removes the record of an unfinished volume. Two hosts that write one new file create volumes with
+// the same id, so the record may be that of the other one. Errors: ErrExists if it is; ErrNotFound.
+func (s *Set) removeOwn(ctx context.Context, g meta.GroupID, id scstore.VolumeID) error {
+	var rec meta.Record
+	switch err := s.o.Log.Read(ctx, g, func(st *meta.State) { rec, _ = st.Get(id) }); {
+	case err != nil:
+		return err
+	case rec.Life != meta.Live:
+		return scstore.ErrNotFound
+	case rec.Holder != "" && rec.Holder != s.o.Disk:
+		return scstore.ErrExists
+	}
+	_, err := s.o.Log.Propose(ctx, g, meta.Remove{ID: id})
+	return err
 }
 
 // begin records in the facts that this host is creating the volume.

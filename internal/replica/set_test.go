@@ -396,6 +396,27 @@ func TestSet_PruneKeepsWhatIsNeededAndNoMore(t *testing.T) {
 	}
 }
 
+// Host A does not learn that its proposal was refused, because B has made a volume with that id.
+func TestSet_AFailedCreationLeavesTheVolumeOfAnotherHost(t *testing.T) {
+	w := newWorld(t, "A", "B")
+	a, id := w.hosts["A"], w.create("B", testSize)
+	r := a.set.replica(id)
+	if err := r.begin(testGroup, testSize, scstore.VolumeID{}, scstore.Position{}); err != nil {
+		t.Fatal(err)
+	}
+	a.set.unmake(r, testGroup)
+	w.eventually("A has given up", func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return !r.facts.Creating
+	})
+	a.view(func(st *meta.State) {
+		if rec, _ := st.Get(id); rec.Life != meta.Live {
+			t.Errorf("the volume of B is %+v", rec)
+		}
+	})
+}
+
 func TestSet_RemovedVolumeGoesEverywhereAndIsForgotten(t *testing.T) {
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
