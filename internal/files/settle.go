@@ -3,7 +3,9 @@ package files
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -28,8 +30,9 @@ const (
 // staging is a file whose volume does not exist yet.
 type staging struct {
 	once  sync.Once
-	hurry chan struct{} // closed once a caller waits
-	done  chan struct{} // closed when the content is in its volume, or is abandoned
+	hurry chan struct{}         // closed once a caller waits
+	done  chan struct{}         // closed when the content is in its volume, or is abandoned
+	last  atomic.Pointer[error] // why the latest attempt to create the volume failed
 	merging
 }
 
@@ -74,8 +77,11 @@ func (c *content) wait(ctx context.Context) error {
 	case <-s.done:
 		return nil
 	case <-waiting.Done():
-		return context.Cause(waiting)
 	}
+	if last := s.last.Load(); last != nil {
+		return fmt.Errorf("%v: %w", *last, context.Cause(waiting))
+	}
+	return context.Cause(waiting)
 }
 
 // Settle waits until the content of a new file is in its volume. Errors: ErrNoMajority,
@@ -147,6 +153,7 @@ func (c *content) settle(ctx context.Context) {
 	}
 	again := func(err error) bool {
 		c.fs.o.Logger.Debug("a new file has no volume yet", "file", c.id.String(), "err", err)
+		s.last.Store(&err)
 		return !c.removed()
 	}
 	err := persist(ctx, again, c.makeVolume)
