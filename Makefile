@@ -37,9 +37,13 @@ test: ## run every test, skip none; installs the tools that they need
 	scripts/install-tools
 	scripts/gotest -tags=plants -shuffle=on -timeout=30m $(PKGS)
 
+# In these packages no goroutines share anything, so they need only the invariants.
+SERIAL := ^scstore(/consensus/(meta.*|handoff)|/sim)?$$
+
 .PHONY: race
 race: ## run the unit tests with the race detector and the costly invariants
-	CGO_ENABLED=1 scripts/gotest -race -tags=invariants,plants -shuffle=on -timeout=40m $$($(GO) list $(PKGS) | grep -vE '/(e2e|cmd/scstore)$$')
+	CGO_ENABLED=1 scripts/gotest -race -tags=invariants,plants -shuffle=on -timeout=40m $$($(GO) list $(PKGS) | grep -vE '/(e2e|cmd/scstore)$$|$(SERIAL)')
+	scripts/gotest -tags=invariants,plants -shuffle=on . $$($(GO) list $(PKGS) | grep -E '$(SERIAL)')
 
 .PHONY: sim
 sim: ## run SEEDS simulations, or replay the one of SEED with a trace

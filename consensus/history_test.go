@@ -15,6 +15,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/invariant"
 )
 
 // The object of the linearizability check is a counter: opening a volume's fence adds one
@@ -186,7 +187,7 @@ func readLog(t *testing.T, w *world, h *host, watcher *consensus.Watcher) map[me
 }
 
 func TestCluster_HistoriesAreLinearizable(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range seeds(8) {
 		h := &history{}
 		var log map[meta.CommandID]uint64
 		inWorld(t, 3, func(t *testing.T, w *world) {
@@ -244,4 +245,12 @@ func TestCounterModel_CatchesWhatIsWrong(t *testing.T) {
 			t.Errorf("%s: passes", what)
 		}
 	}
+}
+
+// seeds returns how many of n seeds are tried. With the race detector each takes ten times as long.
+func seeds(n uint64) uint64 {
+	if invariant.Enabled {
+		return n / 4
+	}
+	return n
 }

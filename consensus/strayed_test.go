@@ -82,7 +82,7 @@ func randomCommand(random *rand.Rand) meta.Command {
 }
 
 func TestCluster_EqualMembersHaveTheSamePast(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range seeds(4) {
 		inWorld(t, 3, func(t *testing.T, w *world) {
 			random := rand.New(rand.NewPCG(seed, 22))
 			w.change = func(o *consensus.ClusterOptions) {

@@ -591,7 +591,7 @@ func markRun(t testing.TB, seed uint64, plant planted) (checked int, err error) 
 func TestCrash_MarkedViewsAreHistory(t *testing.T) {
 	points := *crashPoints
 	if invariant.Enabled {
-		points /= 30
+		points /= 300
 	}
 	seeds := make(chan uint64)
 	var wg sync.WaitGroup

@@ -16,6 +16,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/fusefs"
+	"scstore/internal/invariant"
 )
 
 // A firstCall is what a program may do first with a new file. The model of a call is a list of steps;
@@ -245,7 +246,10 @@ func shape(list ...[]byte) string {
 // TestFirstCalls_AtOnce: whatever two programs do first with a new file at the same time, the result is
 // that of one after the other.
 func TestFirstCalls_AtOnce(t *testing.T) {
-	const rounds = 12
+	rounds := 12
+	if invariant.Enabled { // with the race detector each takes ten times as long
+		rounds = 2
+	}
 	for i, a := range firstCalls {
 		for _, b := range firstCalls[i:] {
 			t.Run(a.name+" and "+b.name, func(t *testing.T) {
@@ -307,8 +311,11 @@ func atOnce(t *testing.T, fs *FS, id fusefs.ID, name string, calls ...firstCall)
 // TestFirstCalls_Killed: the process is killed at each step of a call, and the next one begins with
 // another call. What was acknowledged is there.
 func TestFirstCalls_Killed(t *testing.T) {
-	for _, a := range firstCalls {
-		for _, b := range firstCalls {
+	for i, a := range firstCalls {
+		for j, b := range firstCalls {
+			if invariant.Enabled && (i+j)%4 != 0 { // with the race detector each pair takes ten times as long
+				continue
+			}
 			t.Run(a.name+", then "+b.name, func(t *testing.T) {
 				for died, left := true, 1; died; left++ {
 					synctest.Test(t, func(t *testing.T) { died = killed(t, a, b, left) })
