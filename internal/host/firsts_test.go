@@ -205,9 +205,8 @@ func (p pair) make(t *testing.T, name string, size int64) fusefs.ID {
 	return made.ID
 }
 
-// settleLimit is how long a host may take to agree with the other one. If an election swallows its proposal of a
-// volume, it waits 40 s for that.
-const settleLimit = 3 * time.Minute
+// settleLimit is how long a host may take to agree with the other one.
+const settleLimit = 20 * time.Second
 
 // atOnce makes two calls and compares the file at both hosts with the model.
 func (p pair) atOnce(t *testing.T, name string, before int64, calls [2]first) {

@@ -81,8 +81,8 @@ func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) 
 }
 
 // unmake removes a volume that may have a record, in the background. It ends when the record is
-// removed, or when no proposal that creates it can still be applied. If this process ends first,
-// the next one removes the volume (sweep).
+// removed or is another host's, or when no proposal that creates it can still be applied. If this
+// process ends first, the next one removes the volume (sweep).
 func (s *Set) unmake(r *Replica, g meta.GroupID) {
 	until := s.now() + createTimeout
 	s.spawn(func(ctx context.Context) {
