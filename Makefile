@@ -65,9 +65,9 @@ soak: ## run the long tests (build tag soak), at most for SOAK
 	scripts/gotest -tags=soak,invariants,failpoints,plants -count=1 -timeout=$(SOAK) $(PKGS)
 
 .PHONY: bench
-bench: build ## compare the performance with other NBD servers on this machine
+bench: build ## compare the performance with other NBD servers on this machine; BENCH has flags
 	scripts/install-tools
-	bin/scstore bench
+	bin/scstore bench $(BENCH)
 
 .PHONY: demo
 demo: ## show a tour: a guest survives kill -9 of its host, and its disk moves between three sites

@@ -62,6 +62,7 @@ acknowledged write is lost.`,
 	f.BoolVar(&kill, "kill", false, "kill a host under load and check for lost writes")
 	f.IntVar(&o.Rounds, "rounds", 0, "how often each load runs, or how many kills (default: 5, or 10)")
 	f.StringSliceVar(&o.Peers, "peer", nil, "compare only with these: "+strings.Join(bench.KnownPeers(), ", "))
+	f.StringVar(&o.Other, "other", "", "compare also with this scstore program, such as an earlier release")
 	f.StringSliceVar(&o.Metrics, "metric", nil, "measure only these: "+strings.Join(bench.MetricNames(), ", "))
 	f.StringVar(&workingSet, "working-set", "", "size of the written data (default 8G, with --quick 1G)")
 	durationFlag(f, &o.WriteTime, "write-time", "length of the random writes (default 1m, with --quick 5s)")

@@ -75,7 +75,7 @@ type Sample struct {
 // measured with one tool. Goals apply to our load. Ratios with fio are only for comparison,
 // because fio needs more CPU time itself, which moves them towards 1.
 type Figure struct {
-	ID      string  `json:"id"` // of DESIGN.md: P1 to P4
+	ID      string  `json:"id"` // P1 to P4, or "kept" beside another build
 	Metric  string  `json:"metric"`
 	Tool    string  `json:"tool"`
 	Against string  `json:"against"`
@@ -138,7 +138,7 @@ func median(values []float64) float64 {
 	return (sorted[n/2-1] + sorted[n/2]) / 2
 }
 
-// figures compares scstore with the best peer, and reads also with the bare loop.
+// figures compares scstore with the best peer, reads also with the bare loop, and all with another build.
 func (r *Report) figures() {
 	for _, f := range []Figure{
 		{ID: "P1", Metric: "randwrite-4k-qd32", Must: 1.5},
@@ -152,6 +152,9 @@ func (r *Report) figures() {
 		for _, f.Tool = range []string{ToolLoad, ToolFio} {
 			r.figure(f)
 		}
+	}
+	for _, metric := range MetricNames() {
+		r.figure(Figure{ID: "kept", Metric: metric, Tool: ToolLoad, Against: OtherName, Must: 0.95})
 	}
 }
 

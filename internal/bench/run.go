@@ -43,6 +43,7 @@ const (
 type Options struct {
 	Dir    string   // an existing folder on the file system to measure; files that the run creates there are removed
 	Binary string   // the scstore program; empty: measure only the peers
+	Other  string   // another scstore program, such as an earlier release, to compare with; empty: none
 	Peers  []string // default DefaultPeers; see KnownPeers
 	// BareCommand starts a program that calls ServeBare. A socket's path and a size in
 	// bytes are appended. If it is empty, the bare loop runs in this process and competes
@@ -247,8 +248,10 @@ func Run(ctx context.Context, o Options) (Report, error) {
 func checkSpace(o Options, m Machine) error {
 	volume := o.ReadSetBytes + o.WorkingSetBytes
 	need := volume * int64(len(o.Peers))
-	if o.Binary != "" {
-		need += volume * spaceFactor
+	for _, binary := range []string{o.Binary, o.Other} {
+		if binary != "" {
+			need += volume * spaceFactor
+		}
 	}
 	if uint64(need) > m.FreeBytes {
 		return scstore.Hint(fmt.Errorf("measure in %q: %d bytes free, %d needed: %w", o.Dir, m.FreeBytes, need, scstore.ErrNoSpace),
@@ -310,6 +313,11 @@ func (r *run) startAll(ctx context.Context, dir, runDir string) error {
 	}
 	if r.o.Binary != "" {
 		if err := add(startStore(ctx, r.o.Binary, dir, runDir, size)); err != nil {
+			return err
+		}
+	}
+	if r.o.Other != "" {
+		if err := add(startBuild(ctx, Target{Name: OtherName, Kind: KindOther}, r.o.Other, dir, runDir, size)); err != nil {
 			return err
 		}
 	}

@@ -23,12 +23,14 @@ const (
 	KindStore Kind = "store" // scstore itself
 	KindPeer  Kind = "peer"  // compared with scstore
 	KindLimit Kind = "limit" // a bare loop over memory
+	KindOther Kind = "other" // another build of scstore
 )
 
 // The names of the targets.
 const (
 	StoreName = "scstore"
 	BareName  = "bare"
+	OtherName = "other-scstore"
 )
 
 // exportName is the name of the export at every server.
@@ -165,14 +167,19 @@ func firstLine(ctx context.Context, argv ...string) (string, error) {
 
 // startStore starts scstore in dir/scstore and creates the volume if necessary.
 func startStore(ctx context.Context, binary, dir, runDir string, sizeBytes int64) (*target, error) {
-	apiAddr := "unix:" + filepath.Join(runDir, "api.sock")
+	return startBuild(ctx, Target{Name: StoreName, Kind: KindStore}, binary, dir, runDir, sizeBytes)
+}
+
+// startBuild is startStore for any build of scstore. The target's name is that of its folder.
+func startBuild(ctx context.Context, as Target, binary, dir, runDir string, sizeBytes int64) (*target, error) {
+	apiAddr := "unix:" + filepath.Join(runDir, as.Name+"-api.sock")
 	client := func(ctx context.Context, args ...string) (string, error) {
 		return output(ctx, append([]string{binary, "--host", apiAddr}, args...)...)
 	}
-	t := &target{Target: Target{Name: StoreName, Kind: KindStore}}
+	t := &target{Target: as}
 	t.Command = []string{
-		binary, "serve", "--dir", filepath.Join(dir, StoreName),
-		"--api", apiAddr, "--nbd", "unix:" + filepath.Join(runDir, "nbd.sock"),
+		binary, "serve", "--dir", filepath.Join(dir, as.Name),
+		"--api", apiAddr, "--nbd", "unix:" + filepath.Join(runDir, as.Name+".sock"),
 	}
 	var err error
 	if t.Version, err = firstLine(ctx, binary, "version"); err != nil {
