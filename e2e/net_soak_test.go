@@ -4,9 +4,13 @@ package e2e_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,7 +23,7 @@ import (
 const netTime = "8"
 
 // TestNet_Speed prints the speed between two machines at two hosts that a cable connects, and
-// that of the kernel's own VXLAN over the same cable. Everything shares this machine's cores.
+// that of the kernel's own VXLAN over the same cable, alone and through WireGuard. Everything shares this machine's cores.
 func TestNet_Speed(t *testing.T) {
 	left, right, a, b := cabled(t, "a", "a")
 	web, db := netns(t, "web"), netns(t, "db")
@@ -28,24 +32,59 @@ func TestNet_Speed(t *testing.T) {
 	run(t, b, "net", "attach", "blue", "db", "--netns", db)
 	t.Logf("| path | ping | TCP | UDP, offered 500 Mbit/s | CPU time of both hosts for each Gbit of TCP |")
 	t.Logf("|---|---|---|---|---|")
-	measureNet(t, "scstore net, encrypted", web, db, "10.20.0.3", a, b)
+	measureNet(t, "scstore net, encrypted", web, db, "10.20.0.3", a.PID(), b.PID())
 	fastWeb, fastDB := netns(t, "fweb"), netns(t, "fdb")
 	run(t, a, "net", "create", "green", "--subnet", "10.21.0.0/24", "--overlay", "kernel")
 	run(t, a, "net", "attach", "green", "web", "--netns", fastWeb)
 	run(t, b, "net", "attach", "green", "db", "--netns", fastDB)
-	measureNet(t, "scstore net, --overlay kernel", fastWeb, fastDB, "10.21.0.3", a, b)
+	measureNet(t, "scstore net, --overlay kernel", fastWeb, fastDB, "10.21.0.3", a.PID(), b.PID())
 	check(t, a.Stop()) // its VXLAN device has the port that the next one needs
 	check(t, b.Stop())
 
-	for ns, ends := range map[string][3]string{left: {"192.0.2.1", "192.0.2.2", "10.30.0.1/24"}, right: {"192.0.2.2", "192.0.2.1", "10.30.0.2/24"}} {
+	ends := [2]string{left, right}
+	kernelVXLAN(t, ends, "30", "192.0.2.", 1450)
+	measureNet(t, "VXLAN of the kernel, not encrypted", left, right, "10.30.0.2")
+	pids := wireGuard(t, ends)
+	kernelVXLAN(t, ends, "31", "10.40.0.", 1370)
+	measureNet(t, "VXLAN of the kernel through wireguard-go", left, right, "10.31.0.2", pids...)
+}
+
+// kernelVXLAN connects two namespaces, whose addresses end with 1 and 2, by the network 10.ID.0.0/24.
+func kernelVXLAN(t *testing.T, ends [2]string, id, below string, mtu int) {
+	t.Helper()
+	for i, ns := range ends {
 		eventually(t, time.Minute, "the UDP port is free", func() bool {
-			_, err := toolError(t, "ip", "-n", ns, "link", "add", "vx", "type", "vxlan", "id", "9", "dstport", "4789", "local", ends[0], "remote", ends[1])
+			_, err := toolError(t, "ip", "-n", ns, "link", "add", "vx"+id, "type", "vxlan", "id", id, "dstport", "4789", "local", fmt.Sprint(below, 1+i), "remote", fmt.Sprint(below, 2-i))
 			return err == nil
 		})
-		tool(t, "ip", "-n", ns, "addr", "add", ends[2], "dev", "vx")
-		tool(t, "ip", "-n", ns, "link", "set", "vx", "up")
+		tool(t, "ip", "-n", ns, "addr", "add", fmt.Sprintf("10.%s.0.%d/24", id, 1+i), "dev", "vx"+id)
+		tool(t, "ip", "-n", ns, "link", "set", "vx"+id, "up", "mtu", fmt.Sprint(mtu))
 	}
-	measureNet(t, "VXLAN of the kernel, not encrypted", left, right, "10.30.0.2")
+}
+
+// wireGuard connects the ends of the cable by the network 10.40.0.0/24, and returns the two processes. It uses
+// WireGuard's implementation in Go, which needs no module of the kernel.
+func wireGuard(t *testing.T, ends [2]string) (pids []int) {
+	t.Helper()
+	keys := [2]string{filepath.Join(t.TempDir(), "key"), filepath.Join(t.TempDir(), "key")}
+	for _, key := range keys {
+		check(t, os.WriteFile(key, []byte(tool(t, "wg", "genkey")), 0o600))
+	}
+	for i, ns := range ends {
+		device := fmt.Sprint("wg", os.Getpid(), "-", i) // its control socket is outside the namespace
+		cmd := exec.Command("ip", "netns", "exec", ns, "wireguard-go", "--foreground", device)
+		check(t, e2e.StartChild(cmd))
+		t.Cleanup(func() { check(t, errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait())) })
+		peer := strings.TrimSpace(tool(t, "sh", "-c", `wg pubkey <"$0"`, keys[1-i]))
+		eventually(t, time.Minute, "WireGuard has started", func() bool {
+			_, err := within(t, ns, "wg", "set", device, "listen-port", "51820", "private-key", keys[i], "peer", peer, "allowed-ips", "10.40.0.0/24", "endpoint", fmt.Sprintf("192.0.2.%d:51820", 2-i))
+			return err == nil
+		})
+		tool(t, "ip", "-n", ns, "addr", "add", fmt.Sprintf("10.40.0.%d/24", 1+i), "dev", device)
+		tool(t, "ip", "-n", ns, "link", "set", device, "up")
+		pids = append(pids, cmd.Process.Pid)
+	}
+	return pids
 }
 
 // TestNet_SpeedOfALongPathThatLosesPackets compares two machines at two sites with TCP between the sites.
@@ -141,12 +180,12 @@ func iperf(t *testing.T, from, to, address string, args ...string) float64 {
 	return report.End.Sum.Rate * (1 - report.End.Sum.Lost/100)
 }
 
-// measureNet prints the figures of one path.
-func measureNet(t *testing.T, name, from, to, address string, hosts ...*e2e.Server) {
+// measureNet prints the figures of one path. hosts are the processes that carry its packets.
+func measureNet(t *testing.T, name, from, to, address string, hosts ...int) {
 	t.Helper()
 	used := func() (sum time.Duration) {
-		for _, h := range hosts {
-			cpu, _ := processUsage(t, h.PID())
+		for _, pid := range hosts {
+			cpu, _ := processUsage(t, pid)
 			sum += cpu
 		}
 		return sum
