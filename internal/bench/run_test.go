@@ -138,8 +138,9 @@ func TestReport_Figures(t *testing.T) {
 	add("slow", KindPeer, 50, 50, 50)
 	add("fast", KindPeer, 80, 100, 90)
 	add(BareName, KindLimit, 200, 160, 150)
+	add(OtherName, KindOther, 130, 130, 130)
 	r.finish()
-	if len(r.Figures) != 2 {
+	if len(r.Figures) != 3 {
 		t.Fatalf("figures %+v", r.Figures)
 	}
 	best, bare := r.Figures[0], r.Figures[1]
@@ -148,6 +149,9 @@ func TestReport_Figures(t *testing.T) {
 	}
 	if bare.Against != BareName || bare.Ratio != 0.75 || bare.OK {
 		t.Errorf("against the bare loop: %+v", bare)
+	}
+	if other := r.Figures[2]; other.Against != OtherName || other.Ratio != 120.0/130 || other.OK {
+		t.Errorf("against another build: %+v", other)
 	}
 	if got := median([]float64{4, 1, 3, 2}); got != 2.5 {
 		t.Errorf("median %v, want 2.5", got)
