@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"scstore"
 	"scstore/internal/api"
@@ -101,6 +102,35 @@ func TestProjects_SeeNothingOfEachOther(t *testing.T) {
 		if !errors.Is(err, scstore.ErrNotFound) {
 			t.Errorf("%s: got %v, want ErrNotFound", what, err)
 		}
+	}
+}
+
+// BenchmarkNotFound_OfAHiddenRecord asks in turns for a record of another project and for one that does not
+// exist, and reports the median time of each answer.
+func BenchmarkNotFound_OfAHiddenRecord(b *testing.B) {
+	first, second := two(b)
+	ctx := b.Context()
+	must(first.CreateProject(ctx, api.SetProject{Name: "mine"}))
+	must(first.CreateProject(ctx, api.SetProject{Name: "secret"}))
+	hidden := must(first.CreateVolume(ctx, api.CreateVolume{Name: "secret/v", SizeBytes: mib}))
+	ann := second.with(b, first.user(b, "ann", "mine", scstore.RoleAdmin))
+	for by, names := range map[string][2]string{"name": {hidden.Name, "nobody/v"}, "id": {hidden.ID.String(), scstore.VolumeID{7}.String()}} {
+		b.Run(by, func(b *testing.B) {
+			var took [2][]time.Duration
+			for n := 0; b.Loop(); n++ {
+				for _, i := range []int{n % 2, 1 - n%2} {
+					began := time.Now()
+					if _, err := ann.Get(ctx, api.KindVolume, names[i]); !errors.Is(err, scstore.ErrNotFound) {
+						b.Fatal(err)
+					}
+					took[i] = append(took[i], time.Since(began))
+				}
+			}
+			for i, unit := range []string{"hidden-ns", "missing-ns"} {
+				slices.Sort(took[i])
+				b.ReportMetric(float64(took[i][len(took[i])/2]), unit)
+			}
+		})
 	}
 }
 
