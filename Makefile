@@ -61,7 +61,7 @@ e2e: build ## run the tests of whole hosts with qemu, libnbd and fio
 .PHONY: soak
 soak: ## run the long tests (build tag soak), at most for SOAK
 	scripts/install-tools
-	scripts/install-tools stress-ng wg wireguard-go
+	scripts/install-tools stress-ng wg wireguard-go mmdebstrap ssh syslinux /usr/lib/syslinux/mbr /usr/lib/ISOLINUX mcopy sfdisk xorriso
 	scripts/gotest -tags=soak,invariants,failpoints,plants -count=1 -timeout=$(SOAK) $(PKGS)
 
 .PHONY: bench

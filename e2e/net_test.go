@@ -56,15 +56,7 @@ func attach(t *testing.T, s *e2e.Sites, site string, args ...string) (p api.Port
 // what it reads.
 func echo(t *testing.T, ns, address string) {
 	t.Helper()
-	n, err := overlay.OpenNamespace(ns)
-	check(t, err)
-	defer func() { check(t, n.Close()) }()
-	var l net.Listener
-	check(t, n.Do(func() (err error) {
-		l, err = new(net.ListenConfig).Listen(t.Context(), "tcp4", address)
-		return err
-	}))
-	t.Cleanup(func() { check(t, l.Close()) })
+	l := listenIn(t, ns, address)
 	go func() {
 		for {
 			conn, err := l.Accept()

@@ -10,12 +10,14 @@ import (
 // Guest is what a machine uses at its host, and needs at the next one. The zero value of a field needs
 // nothing: older releases do not send it.
 type Guest struct {
-	MemoryBytes int64  // which only the host can judge
-	Model       string // Spec.CPUModel
-	Cards       bool   // it has network cards
-	Accel       string // Accel.Name, if its memory moves
-	Vendor      string // Accel.Vendor, if its memory moves
-	PostCopy    bool   // its memory shall follow it
+	MemoryBytes    int64  // which only the host can judge
+	Model          string // Spec.CPUModel
+	Cards          bool   // it has network cards
+	Accel          string // Accel.Name, if its memory moves
+	Vendor         string // Accel.Vendor, if its memory moves
+	PostCopy       bool   // its memory shall follow it
+	VariablesBytes int64  // of its UEFI, which only the hypervisor can judge
+	CD             string // as in Spec
 }
 
 // Fits returns an error if the guest cannot run, or continue, at a host. Errors: ErrVersion.

@@ -11,6 +11,7 @@ const (
 	MaxCPUs        = 255
 	MaxMemoryBytes = 1008 << 30
 	MaxCards       = 29 // disks, the seed among them, and network cards together
+	MaxSATA        = 6  // disks on that bus
 )
 
 // CheckSize returns an error if no hypervisor could start such a machine. Errors: ErrInvalid.

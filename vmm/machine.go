@@ -12,42 +12,8 @@ import (
 // are the same at every host, so that the machine can move. Accel has the names that a host offers.
 const CPUModel = "x86-64-v2"
 
-// Spec describes a process.
-type Spec struct {
-	ID          meta.VMID
-	Name        string // for people who list processes
-	Run         uint64
-	CPUs        uint32
-	CPUModel    string
-	MemoryBytes int64
-	Disks       []Disk // in the guest's order
-	Nets        []Net
-	Kernel      *Kernel
-	Arriving    bool // it waits for the memory of a running machine, and touches no disk before
-	PostCopy    bool // with Arriving: memory still arrives while the guest runs
-}
-
-// Disk is a disk of a process.
-type Disk struct {
-	Export   string // the name of the NBD export
-	ReadOnly bool
-}
-
-// Net is a network card of a process. Each frame is a datagram. Those that the host does not take are
-// lost, as on any network, so the guest never waits for the host.
-type Net struct {
-	Socket string // path at which the hypervisor receives
-	Host   string // path at which the host does, while the machine's disks are here
-	MAC    string
-	MTU    int // bytes
-}
-
-// Kernel is a kernel that a guest boots instead of its first disk. The hypervisor reads both parts
-// before Start returns.
-type Kernel struct {
-	Image, Initrd io.Reader // Initrd may be nil
-	Arguments     string
-}
+// PlainModel is the last one that is not Equipped.
+const PlainModel = "x86-64-v2-pc7.2"
 
 // Accel describes how a hypervisor runs guests on this host.
 type Accel struct {
@@ -83,8 +49,12 @@ type Sending interface {
 
 // Hypervisor runs machines on this host. Processes outlive the one that started them, and
 // are found again. Safe for concurrent use; calls for one machine must not overlap, except
-// for Console.
+// for those that only read, and Console.
 type Hypervisor interface {
+	Devices
+	Guests
+	// AfterBoot calls f if the host was booted since it last ran machines, until f has returned nil once.
+	AfterBoot(f func() error) error
 	// Installed returns an error if a program is missing. Errors: ErrNotFound.
 	Installed() error
 	// Check returns how machines run here. The first call runs a test guest. Errors: those of
@@ -117,13 +87,56 @@ type Hypervisor interface {
 	Continue(ctx context.Context, id meta.VMID) error
 	// Wake wakes a guest that is asleep. It has no effect on others.
 	Wake(ctx context.Context, id meta.VMID) error
-	// PowerDown asks the guest to shut down, as the power button does. A guest that is asleep wakes up,
+	// PowerDown asks the guest to shut down, by its agent and its power button. A guest that is asleep wakes up,
 	// and may miss it.
 	PowerDown(ctx context.Context, id meta.VMID) error
-	// ResizeDisk shows the guest that a disk, counted from 0, has grown. It can be repeated.
-	ResizeDisk(ctx context.Context, id meta.VMID, disk int, export string, sizeBytes int64) error
 	// Console attaches to the guest's serial console. The recent output comes first.
 	Console(id meta.VMID) (io.ReadWriteCloser, error)
 	// Close releases the resources of this process. Machines continue to run.
 	Close() error
+}
+
+// Devices is the part of a Hypervisor about the hardware of processes.
+type Devices interface {
+	// Spec returns what a process has now. Errors: ErrNotFound if it has ended, or was started by a release
+	// that could change nothing: then its record describes it.
+	Spec(ctx context.Context, id meta.VMID) (Spec, error)
+	// Change makes a process that is as now says into next, which is a result of now.Without or now.With.
+	// Errors: ErrBusy if the guest keeps a device; it may still give it up later. Spec tells how far it got.
+	Change(ctx context.Context, now, next Spec) error
+	// ResizeDisk shows the guest that the disk with a Number has grown. It can be repeated.
+	ResizeDisk(ctx context.Context, id meta.VMID, disk int, export string, sizeBytes int64) error
+	// Variables returns new variables for UEFI, of a certain size unless that is 0. Errors: ErrNotFound if
+	// no such firmware is installed.
+	Variables(sizeBytes int64) ([]byte, error)
+	// Seed returns Spec.Seed of a process; nil if it has none.
+	Seed(id meta.VMID) ([]byte, error)
+	// Screen connects to the VNC server of a process. Errors: ErrNotFound.
+	Screen(id meta.VMID) (io.ReadWriteCloser, error)
+}
+
+// Guests is the part of a Hypervisor that looks into guests.
+type Guests interface {
+	// Still calls f while the guest writes nothing. With quiesce, its agent first freezes its file systems.
+	// The guest goes on afterwards, even if scstore ends meanwhile. Errors: ErrUnreachable without an agent.
+	Still(ctx context.Context, id meta.VMID, quiesce bool, f func() error) error
+	// Identity asks the guest's agent. Errors: ErrUnreachable without one.
+	Identity(ctx context.Context, id meta.VMID) (Identity, error)
+	// Counters returns what a process has used since its start.
+	Counters(ctx context.Context, id meta.VMID) (Counters, error)
+}
+
+// Identity is what a guest says about itself. It is printable and short, but need not be true.
+type Identity struct {
+	Name      string
+	Addresses []string // without those of loopback and of one link
+}
+
+// Counters is what a process has used. The sums lose the part of a disk that is detached.
+type Counters struct {
+	CPU                     time.Duration
+	MemoryBytes             int64 // in use now, as the guest says; else as the host sees it
+	ReadBytes, WrittenBytes int64
+	Requests                int64         // reads, writes and flushes
+	Waited                  time.Duration // for them
 }

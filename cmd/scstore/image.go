@@ -23,6 +23,7 @@ type importOptions struct {
 	size     string
 	disk     string
 	external bool
+	beside   string
 }
 
 func newImport(e *environ) *cobra.Command {
@@ -52,39 +53,44 @@ A file that refers to other files (a backing file, an extent beside it) is read
 only with --allow-external: whoever made the file chose what it refers to.`,
 		Args: exactArgs("FILE", "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.importImage(cmd.Context(), args[0], args[1], o)
+			v, err := e.importImage(cmd.Context(), args[0], args[1], o)
+			if err != nil {
+				return err
+			}
+			return e.print(v, nil)
 		},
 	}
 	cmd.Flags().StringVar(&o.format, "format", "", "format of the disk: "+strings.Join(qemuFormats, ", ")+" (default: detected from the content)")
 	cmd.Flags().StringVar(&o.size, "size", "", "exact size of the disk, for raw bytes from a pipe")
 	cmd.Flags().StringVar(&o.disk, "disk", "", "the file in an archive that is the disk")
 	cmd.Flags().BoolVar(&o.external, "allow-external", false, "also read the other files that FILE refers to")
+	cmd.Flags().StringVar(&o.beside, "beside", "", "an image or a volume: clones of both can then be disks of one machine")
 	return cmd
 }
 
 // importImage imports one file.
-func (e *environ) importImage(ctx context.Context, file, name string, o importOptions) error {
+func (e *environ) importImage(ctx context.Context, file, name string, o importOptions) (v api.Volume, err error) {
 	if err := checkFormat(o.format); err != nil {
-		return fmt.Errorf("import %q: %w", file, err)
+		return v, fmt.Errorf("import %q: %w", file, err)
 	}
 	src, err := e.openSource(ctx, file, o)
 	if err != nil {
-		return fmt.Errorf("import %q: %w", file, err)
+		return v, fmt.Errorf("import %q: %w", file, err)
 	}
 	defer src.close()
 	if err := e.checkSizeFlag(o.size, src.sizeBytes); err != nil {
-		return fmt.Errorf("import %q: %w", file, err)
+		return v, fmt.Errorf("import %q: %w", file, err)
 	}
 	padded, err := checkSize(src.sizeBytes)
 	if err != nil {
-		return fmt.Errorf("import %q: %w", file, err)
+		return v, fmt.Errorf("import %q: %w", file, err)
 	}
 	if n := padded - src.sizeBytes; n > 0 {
 		e.message("import %q: %d bytes, padded by %d zeros to a multiple of %d", file, src.sizeBytes, n, scstore.BlockSize)
 	}
-	return e.withClient(func(c *api.Client) error {
+	err = e.withClient(func(c *api.Client) (err error) {
 		p := e.progress("import "+name, src.sizeBytes)
-		v, err := c.ImportImage(ctx, name, padded, func(ctx context.Context, out *api.StreamWriter) error {
+		v, err = c.ImportBeside(ctx, name, o.beside, padded, func(ctx context.Context, out *api.StreamWriter) error {
 			return src.fill(ctx, out, p.at)
 		})
 		p.end()
@@ -93,8 +99,9 @@ func (e *environ) importImage(ctx context.Context, file, name string, o importOp
 		}
 		v.PaddedBytes = padded - src.sizeBytes
 		e.message("image %q: %s, %s of data", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes))
-		return e.print(v, nil)
+		return nil
 	})
+	return v, err
 }
 
 // checkSizeFlag compares the --size flag with the size of the disk.

@@ -54,25 +54,25 @@ func meant(err error, cmd *cobra.Command, suggestion string) error {
 }
 
 // nearestCommand returns the command that a person probably meant by a word after cmd: a
-// subcommand, or else one that is a level below. It returns "" if there is none.
+// subcommand, or else the first few that are a level below. It returns "" if there is none.
 func nearestCommand(cmd *cobra.Command, word string) string {
-	var names []string
-	below := ""
+	const few = 3
+	var names, below []string
 	for _, c := range cmd.Commands() {
 		if !c.IsAvailableCommand() {
 			continue
 		}
 		names = append(names, c.Name())
 		for _, d := range c.Commands() {
-			if below == "" && d.IsAvailableCommand() && d.Name() == word {
-				below = d.CommandPath()
+			if len(below) < few && d.IsAvailableCommand() && d.Name() == word {
+				below = append(below, d.CommandPath())
 			}
 		}
 	}
 	if near := nearest(word, names); near != "" {
 		return cmd.CommandPath() + " " + near
 	}
-	return below
+	return strings.Join(below, " or ")
 }
 
 // nearest returns the name that a word is a synonym of, or a slip of the pen away from: at most one

@@ -19,7 +19,7 @@ func TestUsage_NamesWhatWasMeant(t *testing.T) {
 		"volume migrate v --to a":      "scstore volume move",
 		"volme ls":                     "scstore volume",
 		"host token lss":               "scstore host token ls",
-		"snapshot v@s":                 "scstore volume snapshot",
+		"snapshot v@s":                 "scstore vm snapshot or scstore volume snapshot",
 		"host rm b1":                   "scstore host remove",
 		"volume create v --sise 1G":    "--size",
 		"volume create v -size 1G":     "--size",

@@ -12,24 +12,30 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/shell"
+	"scstore/internal/typed"
 )
 
 func newNet(e *environ) *cobra.Command {
 	return group("net", "networks of virtual machines and containers across sites",
 		newNetCreate(e), newNetList(e), newNetInfo(e), newNetRemove(e), newNetAttach(e), newNetDetach(e),
-		newNetQEMU(e), newNetExpose(e), newNetUnexpose(e), newNetFlows(e))
+		newNetQEMU(e), newNetExpose(e), newNetUnexpose(e), newNetFlows(e), newNetSet(e), newNetRule(e), newNetAddress(e))
 }
 
 func newNetCreate(e *environ) *cobra.Command {
 	var req api.CreateNetwork
 	cmd := &cobra.Command{
-		Use:   "create NETWORK --subnet CIDR",
+		Use:   "create NETWORK --subnet CIDR [--gateway]",
 		Short: "create a network",
 		Long: `Create a network that all hosts of the cluster share. Its ports reach each other as if they
 were on one switch, wherever they are, and no port of another network.
 
 Each port gets an address of the subnet, which it keeps when it moves to another host. The
 first address is that of the network's service: DHCP, DNS for PORT.NETWORK.internal, pings.
+
+With --gateway, that address is also the ports' router: each host leads the ports that it has
+to the internet, and answers for all names and for the time (NTP). They never reach hosts or
+private ranges, unless a rule opens them. The network "default" is created in this way when
+it gets its first port.
 
 With --overlay kernel, the kernel carries frames between network devices of hosts at one
 site. That is many times faster, but not encrypted: use it only where nobody else can reach
@@ -46,11 +52,13 @@ UDP port 4789 of the hosts. Between sites, frames are always encrypted.`,
 					return err
 				}
 				e.message("network %q: %s, MTU %d", n.Name, n.Subnet, n.MTU)
+				e.tellExit(n)
 				return e.print(n, nil)
 			})
 		},
 	}
 	cmd.Flags().StringVar(&req.Subnet, "subnet", "", "IPv4 subnet of the ports, such as 10.20.0.0/24")
+	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "lead its ports to the internet")
 	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC, "how frames travel inside a site: quic or kernel")
 	cmd.Flags().IntVar(&req.MTU, "mtu", 0, "largest packet of the ports in bytes (default 1350, which fits paths of 1460 bytes)")
 	return cmd
@@ -89,6 +97,7 @@ func newNetInfo(e *environ) *cobra.Command {
 				return err
 			}
 			e.message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d", n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
+			e.tellExit(n)
 			for _, p := range n.Paths {
 				if p.MTU < n.MTU {
 					e.message("warning: the path to host %s carries packets of %d bytes at most", p.Host, p.MTU)
@@ -209,14 +218,20 @@ func qemuNetOptions(n api.Network, p api.Port) []string {
 
 func newNetExpose(e *environ) *cobra.Command {
 	var req api.Exposed
+	keyFile := ""
 	cmd := &cobra.Command{
 		Use:   "expose [NETWORK/]PORT:TCPPORT --port N",
 		Short: "make a TCP port reachable from outside",
 		Long: `Listen on a TCP port at every host of the cluster, and relay connections to a port of a
 network, wherever it is. Connections stay open when the port moves.
 
-Anybody who can reach a host can connect. With --proxy-protocol each connection begins with
-the client's address, for servers that understand it (PROXY protocol, version 2).`,
+Anybody who can reach a host can connect, unless --from names the clients. With
+--proxy-protocol each connection begins with the client's address, for servers that
+understand it (PROXY protocol, version 2).
+
+With --name, that name in the DNS points at the hosts of the port's site that answer, or at
+all others if none does. It needs the primary server of its zone, and a key for updates
+(RFC 2136). Repeat the command to change --from or the name.`,
 		Args: exactArgs("PORT:TCPPORT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, target, found := strings.Cut(args[0], ":")
@@ -227,6 +242,14 @@ the client's address, for servers that understand it (PROXY protocol, version 2)
 			req.Port, req.Target = name, uint16(n)
 			if network, port, inNetwork := strings.Cut(name, "/"); inNetwork {
 				req.Network, req.Port = network, port
+			}
+			if (req.Name == "") != (req.Server == "") || (req.Name == "") != (keyFile == "") {
+				return usageError(cmd, "--name, --dns-server and --dns-key belong together")
+			}
+			if keyFile != "" {
+				if req.Key, err = typed.TextFile(keyFile, maxKeysBytes); err != nil {
+					return fmt.Errorf("--dns-key: %w", err)
+				}
 			}
 			return e.withClient(func(c *api.Client) error {
 				x, err := c.Expose(cmd.Context(), req)
@@ -242,6 +265,10 @@ the client's address, for servers that understand it (PROXY protocol, version 2)
 		},
 	}
 	cmd.Flags().Uint16Var(&req.Listen, "port", 0, "TCP port on which the hosts listen")
+	cmd.Flags().StringSliceVar(&req.From, "from", nil, "an address or subnet of clients that may connect; repeat it for more (default all)")
+	cmd.Flags().StringVar(&req.Name, "name", "", "a name in the DNS to keep pointing at the hosts")
+	cmd.Flags().StringVar(&req.Server, "dns-server", "", "HOST[:PORT] that takes updates of that name")
+	cmd.Flags().StringVar(&keyFile, "dns-key", "", "file with the key for them, as tsig-keygen prints it")
 	cmd.Flags().BoolVar(&req.Proxy, "proxy-protocol", false, "begin each connection with the client's address")
 	return cmd
 }
@@ -265,7 +292,14 @@ func newNetUnexpose(e *environ) *cobra.Command {
 func exposedText(list []api.Exposed) string {
 	var parts []string
 	for _, x := range list {
-		parts = append(parts, fmt.Sprintf("%d to %s:%d", x.Listen, x.Port, x.Target))
+		text := fmt.Sprintf("%d to %s:%d", x.Listen, x.Port, x.Target)
+		if x.Name != "" {
+			text += " as " + x.Name
+		}
+		if len(x.From) > 0 {
+			text += " from " + strings.Join(x.From, " ")
+		}
+		parts = append(parts, text)
 	}
 	return orDash(strings.Join(parts, ", "))
 }

@@ -13,39 +13,23 @@ import (
 
 func newVM(e *environ) *cobra.Command {
 	return group("vm", "virtual machines",
-		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e))
+		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
+		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), newVMRollback(e), newVMClone(e), newVMImport(e))
 }
 
-func newVMList(e *environ) *cobra.Command {
-	return &cobra.Command{
-		Use:   "ls",
-		Short: "list the virtual machines",
-		Long: `List the virtual machines. The guest of one that is asleep has suspended itself: vm start
-wakes it. One that is paused waits for space on its host, and continues by itself.`,
-		Args: noArgs,
-		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			list, err := c.VMs(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return e.print(api.VMList{VMs: list}, func(w io.Writer) {
-				fmt.Fprintln(w, "NAME\tSTATE\tCPUS\tMEMORY\tHOST\tDISKS")
-				for _, vm := range list {
-					fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", vm.Name, vm.State, vm.CPUs, humanSize(vm.MemoryBytes), orDash(vm.Host), strings.Join(diskNames(vm), ", "))
-				}
-			})
-		}),
-	}
-}
-
-// diskNames returns the names of a machine's disks, without its seed.
+// diskNames returns the names of a machine's disks, without its seed and variables.
 func diskNames(vm api.VM) (names []string) {
 	for _, d := range vm.Disks {
-		if !d.Seed {
+		if !d.Seed && !d.Variables {
 			names = append(names, orDash(d.Volume))
 		}
 	}
 	return names
+}
+
+// outline says what a machine consists of.
+func (e *environ) outline(vm api.VM) {
+	e.message("virtual machine %q: %d CPUs, %s of memory, disks %s", vm.Name, vm.CPUs, humanSize(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
 }
 
 func newVMInfo(e *environ) *cobra.Command {
@@ -73,26 +57,52 @@ with the time of each step. Each host remembers the moves from it until it resta
 
 func printVM(w io.Writer, vm api.VM) {
 	line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
+	some := func(key string, values ...string) {
+		if text := strings.Join(values, ", "); text != "" {
+			line(key, "%s", oneLine(text))
+		}
+	}
 	line("name", "%s", vm.Name)
 	line("id", "%s", vm.ID)
+	some("description", vm.Description)
+	some("tags", vm.Tags...)
 	line("state", "%s", vm.State)
-	if vm.Detail != "" {
-		line("problem", "%s", oneLine(vm.Detail))
-	}
+	some("problem", vm.Detail)
+	some("at its next start", vm.Pending...)
 	line("host", "%s", orDash(vm.Host))
 	line("cpus", "%d, %s", vm.CPUs, vm.CPUModel)
 	line("memory", "%s", humanSize(vm.MemoryBytes))
-	for _, d := range vm.Disks {
-		what := "disk"
-		if d.Seed {
-			what = "seed"
-		}
-		line(what, "%s, %s", orDash(d.Volume), humanSize(d.SizeBytes))
+	if vm.Firmware != "" { // hosts of release 1f40248 have no settings
+		line("devices", "firmware %s, disks %s, network cards %s, boots from the %s", vm.Firmware, vm.DiskBus, vm.NIC, vm.Boot)
 	}
+	for _, d := range vm.Disks {
+		switch volume := orDash(d.Volume) + ", " + humanSize(d.SizeBytes); {
+		case d.Seed:
+			some("seed", volume)
+		case d.Variables:
+			some("uefi", volume)
+		case d.Serial != "":
+			some("disk", volume, "serial "+d.Serial)
+		default:
+			some("disk", volume)
+		}
+	}
+	some("cdrom", vm.CDROM)
+	some("snapshots", vm.Snapshots...)
 	for _, n := range vm.Nets {
 		line("network", "%s, port %s with address %s", n.Network, n.Port, n.Address)
+		some("public address", n.Public)
+		if n.Exit != nil {
+			some("way out", n.Exit.Kind+": "+n.Exit.Why)
+		}
+	}
+	if g := vm.Guest; g != nil {
+		some("its agent says", append([]string{g.Name}, g.Addresses...)...)
 	}
 	line("restart", "%s, %d times since it was started", vm.Restart, vm.Restarts)
+	if vm.Autostart > 0 {
+		line("autostart", "order %d", vm.Autostart)
+	}
 	if vm.Accel != "" {
 		line("runs on", "%s: %s", vm.Accel, vm.AccelWhy)
 	}
@@ -119,9 +129,9 @@ func newVMStop(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop VM [--force]",
 		Short: "shut a virtual machine down",
-		Long: `Shut a virtual machine down: press its power button, again and again, and wait up to a
-minute until the guest has switched itself off. --force cuts the power: writes that the
-guest has not flushed are lost.`,
+		Long: `Shut a virtual machine down: ask its agent and press its power button, again and again,
+and wait up to a minute until the guest has switched itself off. --force cuts the power:
+writes that the guest has not flushed are lost.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StopVM(cmd.Context(), args[0], force) })
@@ -146,14 +156,19 @@ func (e *environ) changeVM(change func(c *api.Client) (api.VM, error)) error {
 func newVMRemove(e *environ) *cobra.Command {
 	var o api.RemoveOptions
 	cmd := &cobra.Command{
-		Use:   "rm VM",
-		Short: "remove a virtual machine",
+		Use:   "rm VM[@SNAP]",
+		Short: "remove a virtual machine, or one of its snapshots",
 		Long: `Remove a virtual machine, for good, with the disk that was created with it. Volumes that
 it was given with --volume stay.
 
-A machine that runs is removed only with --force, which cuts its power.`,
+A machine that runs is removed only with --force, which cuts its power.
+
+With VM@SNAP, remove that snapshot from each of its disks instead.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if name, snapshot, ok := strings.Cut(args[0], "@"); ok {
+				return e.removeVMSnapshot(cmd.Context(), c, name, snapshot, o)
+			}
 			r, err := c.RemoveVM(cmd.Context(), args[0], o)
 			if err != nil {
 				return err

@@ -27,18 +27,28 @@ const (
 )
 
 func newVMConsole(e *environ) *cobra.Command {
-	return &cobra.Command{
-		Use:   "console VM",
-		Short: "attach to the serial console of a virtual machine",
+	var screen screenOptions
+	cmd := &cobra.Command{
+		Use:   "console VM [--graphical]",
+		Short: "attach to the serial console of a virtual machine, or to its screen",
 		Long: `Attach to the serial console of a virtual machine that runs. It begins with the recent
 output. Every key goes to the guest, except for Ctrl+], which leaves the console; the
 machine continues. If the machine moves or starts again, its new console follows. The
 guest must use its serial line: console=ttyS0 for a Linux kernel.
 
 Without a terminal, standard input goes to the guest, and the output continues until the
-machine stops or the command is interrupted.`,
+machine stops or the command is interrupted.
+
+With --graphical, offer its screen to VNC viewers until the command is interrupted, and
+print how to open it. The picture follows the machine too. The viewers need no password:
+the socket is only for you, but any user of this computer can reach a port of --listen.
+With --ticket, print an address for a viewer in a web page (noVNC) instead. It works once,
+within a minute.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if screen != (screenOptions{}) {
+				return e.showScreen(cmd, c, args[0], screen)
+			}
 			console, err := c.Console(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -47,6 +57,10 @@ machine stops or the command is interrupted.`,
 			return e.talk(cmd.Context(), c, args[0], console)
 		}),
 	}
+	cmd.Flags().BoolVar(&screen.graphical, "graphical", false, "offer its screen by VNC")
+	cmd.Flags().StringVar(&screen.listen, "listen", "", "offer the screen at this port of 127.0.0.1, not at a socket; 0: any")
+	cmd.Flags().BoolVar(&screen.ticket, "ticket", false, "print an address at which a web page can open the screen once")
+	return cmd
 }
 
 // talk connects standard input and output with a machine's console, until the user leaves it or the

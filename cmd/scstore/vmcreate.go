@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -18,6 +17,7 @@ import (
 type createVM struct {
 	size, memory                     string
 	kernel, initrd, userData, sshKey string // files
+	settings                         vmSettings
 	req                              api.CreateVM
 }
 
@@ -33,28 +33,29 @@ which copies nothing. With --volume, its disks are volumes that exist; it boots 
 first one. With --kernel, it boots that kernel instead, and --size alone gives it an empty
 disk.
 
+To install a system, name an empty disk and the installer: --size 20G --cdrom IMAGE. Then
+use its screen: vm console --graphical. Guests without drivers for virtio, such as Windows,
+need --disk-bus sata --nic e1000e.
+
 --user-data and --ssh-key configure guests that have cloud-init: the machine gets a small
 read-only disk for its data source NoCloud, VM.seed.
 
 With --net, it gets a port in that network, which moves with it, and asks for its address by
-DHCP. scstore net attach --disk adds ports later, for the next start.
+DHCP. --net default leads to the internet, and needs no preparation. vm set changes all this later.
 
 The machine runs at the host that owns its disks, on a processor that is the same at every
 host. --restart on-failure starts it again when it fails, after a pause that grows.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.req.Name = args[0]
-			if err := o.complete(e); err != nil {
+			err := o.complete(e)
+			if err == nil {
+				o.req.VMSettings, err = o.settings.read(cmd)
+			}
+			if err != nil {
 				return err
 			}
-			return e.withClient(func(c *api.Client) error {
-				vm, err := c.CreateVM(cmd.Context(), o.req)
-				if err != nil {
-					return err
-				}
-				e.message("virtual machine %q: %d CPUs, %s of memory, disks %s", vm.Name, vm.CPUs, humanSize(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
-				return e.print(vm, nil)
-			})
+			return e.withClient(func(c *api.Client) error { return e.created(c.CreateVM(cmd.Context(), o.req)) })
 		},
 	}
 	f := cmd.Flags()
@@ -70,7 +71,17 @@ host. --restart on-failure starts it again when it fails, after a pause that gro
 	f.StringVar(&o.req.Arguments, "append", "", "the kernel's command line")
 	f.StringVar(&o.userData, "user-data", "", "file with cloud-init's user data")
 	f.StringVar(&o.sshKey, "ssh-key", "", "file with public keys for the guest's default user")
+	o.settings.declare(f)
 	return cmd
+}
+
+// created prints a new machine.
+func (e *environ) created(vm api.VM, err error) error {
+	if err != nil {
+		return err
+	}
+	e.outline(vm)
+	return e.print(vm, nil)
 }
 
 // complete fills in the request from the flags and the files that they name.
@@ -91,7 +102,7 @@ func (o *createVM) complete(e *environ) (err error) {
 		{"--kernel", o.kernel, func(b []byte) error { o.req.Kernel = b; return nil }},
 		{"--initrd", o.initrd, func(b []byte) error { o.req.Initrd = b; return nil }},
 		{"--user-data", o.userData, func(b []byte) (err error) { o.req.UserData, err = typed.UserData(b); return err }},
-		{"--ssh-key", o.sshKey, o.useKeys},
+		{"--ssh-key", o.sshKey, func(b []byte) (err error) { o.req.SSHKeys, err = publicKeys(o.sshKey, b); return err }},
 	} {
 		if file.path == "" {
 			continue
@@ -110,19 +121,19 @@ func (o *createVM) complete(e *environ) (err error) {
 	return nil
 }
 
-// useKeys puts the public keys of the file into the request. Errors: ErrInvalid.
-func (o *createVM) useKeys(content []byte) error {
+// publicKeys returns the keys in the content of a file. Errors: ErrInvalid.
+func publicKeys(path string, content []byte) ([]string, error) {
 	text, err := typed.Text(content)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	o.req.SSHKeys, err = typed.SSHKeys(text)
+	keys, err := typed.SSHKeys(text)
 	if errors.Is(err, typed.ErrPrivateKey) {
-		public := o.sshKey + ".pub"
+		public := path + ".pub"
 		if _, missing := os.Stat(public); missing != nil {
-			return scstore.Hint(err, "make the public key from it with ssh-keygen -y, and name that file")
+			return nil, scstore.Hint(err, "make the public key from it with ssh-keygen -y, and name that file")
 		}
-		return scstore.Hint(err, "name the public key: --ssh-key %s", shell.Quote(public))
+		return nil, scstore.Hint(err, "name the public key: --ssh-key %s", shell.Quote(public))
 	}
-	return err
+	return keys, err
 }

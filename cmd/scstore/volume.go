@@ -342,15 +342,19 @@ has to be stopped first, with or without --force.`,
 			if err != nil {
 				return err
 			}
-			verb := "rolled back to"
-			if r.DryRun {
-				verb = "would roll back to"
-			}
-			e.message("%s %q: %s were written since", verb, r.Snapshot, humanSize(r.LostBytes))
+			e.rolledBack(r)
 			return e.print(r, nil)
 		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "close open NBD connections first")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")
 	return cmd
+}
+
+func (e *environ) rolledBack(r api.Rollback) {
+	verb := "rolled back to"
+	if r.DryRun {
+		verb = "would roll back to"
+	}
+	e.message("%s %q: %s were written since", verb, r.Snapshot, humanSize(r.LostBytes))
 }

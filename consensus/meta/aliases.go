@@ -127,6 +127,13 @@ const (
 	CodeVMDisk          = subject.CodeVMDisk
 	CodeVMApart         = subject.CodeVMApart
 	CodeVMTogether      = subject.CodeVMTogether
+	CodeNoRule          = subject.CodeNoRule
+	CodeNoGroup         = subject.CodeNoGroup
+	CodeUnfiltered      = subject.CodeUnfiltered
+	CodeNoGateway       = subject.CodeNoGateway
+	CodeNoPublic        = subject.CodeNoPublic
+	CodePublicTaken     = subject.CodePublicTaken
+	CodePublicUsed      = subject.CodePublicUsed
 	OutcomeHandedOff    = subject.OutcomeHandedOff
 	OutcomeCancelled    = subject.OutcomeCancelled
 	OutcomeDropped      = subject.OutcomeDropped
@@ -137,6 +144,8 @@ const (
 	LevelFirst          = subject.LevelFirst
 	LevelXattrs         = subject.LevelXattrs
 	LevelAccounts       = subject.LevelAccounts
+	LevelDevices        = subject.LevelDevices
+	LevelGateways       = subject.LevelGateways
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
 	BugReusedEpoch      = subject.BugReusedEpoch
@@ -375,6 +384,15 @@ type (
 	Exposed       = networks.Exposed
 	Expose        = networks.Expose
 	Unexpose      = networks.Unexpose
+	ExposeWith    = networks.ExposeWith
+	Terms         = networks.Terms
+	SetGateway    = networks.SetGateway
+	Rule          = networks.Rule
+	SetRule       = networks.SetRule
+	Public        = networks.Public
+	AddPublic     = networks.AddPublic
+	AttachPublic  = networks.AttachPublic
+	RemovePublic  = networks.RemovePublic
 )
 
 // The constants of package networks.
@@ -391,26 +409,31 @@ const (
 	PortSocket    = networks.PortSocket
 	PortGateway   = networks.PortGateway
 	MaxExposed    = networks.MaxExposed
+	ICMP          = networks.ICMP
+	TCP           = networks.TCP
+	UDP           = networks.UDP
 )
 
 // The types of package machines.
 //
 //nolint:revive // documented there
 type (
-	VMID      = machines.VMID
-	RunState  = machines.RunState
-	VMRestart = machines.VMRestart
-	VMDisk    = machines.VMDisk
-	VMReport  = machines.VMReport
-	VM        = machines.VM
-	CreateVM  = machines.CreateVM
-	RemoveVM  = machines.RemoveVM
-	SetVM     = machines.SetVM
-	ReportVM  = machines.ReportVM
-	PlacedVM  = machines.PlacedVM
-	VMName    = machines.VMName
-	NameVM    = machines.NameVM
-	UnnameVM  = machines.UnnameVM
+	VMID       = machines.VMID
+	RunState   = machines.RunState
+	VMRestart  = machines.VMRestart
+	VMDisk     = machines.VMDisk
+	VMReport   = machines.VMReport
+	VM         = machines.VM
+	CreateVM   = machines.CreateVM
+	ChangeVM   = machines.ChangeVM
+	VMSettings = machines.Settings
+	RemoveVM   = machines.RemoveVM
+	SetVM      = machines.SetVM
+	ReportVM   = machines.ReportVM
+	PlacedVM   = machines.PlacedVM
+	VMName     = machines.VMName
+	NameVM     = machines.NameVM
+	UnnameVM   = machines.UnnameVM
 )
 
 // The constants of package machines.
@@ -422,6 +445,12 @@ const (
 	MaxVMMemory      = machines.MaxVMMemory
 	MaxVMArguments   = machines.MaxVMArguments
 	MaxVMDetail      = machines.MaxVMDetail
+	MaxAutostart     = machines.MaxAutostart
+	VMUEFI           = machines.UEFI
+	VMSCSI           = machines.SCSI
+	VMSATA           = machines.SATA
+	VME1000E         = machines.E1000E
+	VMCDROM          = machines.CDROM
 	VMStopped        = machines.VMStopped
 	VMRunning        = machines.VMRunning
 	VMMoving         = machines.VMMoving

@@ -55,6 +55,12 @@ var (
 		reflect.TypeFor[meta.Expose]():       {expose(1), expose(2), expose(3), expose(8080)},
 		reflect.TypeFor[meta.Unexpose]():     {meta.Unexpose{Listen: 1}, meta.Unexpose{Listen: 8080}},
 		reflect.TypeFor[meta.CreateVM]():     {machine(1, 2), machine(2, 4), machine(2, 5, 6)},
+		reflect.TypeFor[meta.ChangeVM]():     {changed(0, 1), changed(0, 2), changed(1, 1, 4), changed(1, 2, 5)},
+		reflect.TypeFor[meta.SetRule]():      {rule("web1", ""), rule("db", ""), rule("", "web"), meta.SetRule{Network: "blue", Rule: meta.Rule{Port: "web1", Group: "web"}}, without(rule("web1", ""))},
+		reflect.TypeFor[meta.AddPublic]():    {meta.AddPublic{Addr: public, Host: diskA}, meta.AddPublic{Addr: public, Host: diskB}},
+		reflect.TypeFor[meta.AttachPublic](): {meta.AttachPublic{Addr: public}, meta.AttachPublic{Addr: public, Network: "blue", Port: "web1"}},
+		reflect.TypeFor[meta.RemovePublic](): {meta.RemovePublic{Addr: public}},
+		reflect.TypeFor[meta.ExposeWith]():   {exposeWith(1, "192.0.2.0/24"), exposeWith(2, ""), exposeWith(8080, "nothing")},
 		reflect.TypeFor[meta.Freeze]():       {meta.Freeze{ID: volumeID(4), To: 3, N: 1}, meta.Freeze{ID: volumeID(5), To: 3, N: 1}},
 		reflect.TypeFor[meta.Unfreeze]():     {meta.Unfreeze{ID: volumeID(4), N: 1}, meta.Unfreeze{ID: volumeID(5), N: 1}},
 		reflect.TypeFor[meta.Import]():       {meta.Import{From: 3, N: 1, Record: leaving(7)}, meta.Import{From: 3, N: 1}},
@@ -83,7 +89,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(100)))
+		zero := meta.NewOp(uint8(1 + f.pick(120)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -139,6 +145,9 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 	if seed%6 == 0 {
 		a = made(t, withAccounts(t, a), accounts.AddUser{Name: "web1"}, accounts.AddUser{Name: "db"})
 	}
+	if seed%2 == 0 {
+		a = made(t, a, meta.SetLevel{Level: meta.MaxLevel})
+	}
 	b := reopen(t, a)
 	other := &chaos{pick: random.IntN, s: a, peer: meta.NewGroup(3)}
 	var sent []meta.Command
@@ -182,7 +191,7 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 // walks lists the functions that may walk through a map of the state, with the reason why its
 // order has no effect. All others use SortedBy.
 var walks = map[string]string{
-	"ports": "a sum", "Alone": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
+	"ports": "a sum", "rules": "a sum", "Alone": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
 	"makeRoomForHost": "the lowest, and no two are equal", "makeRoomForDisk": "the lowest, and no two are equal", "decide": "the lowest, and no two are equal",
 	"RemoveSite.apply": "whether there is one", "AddHost.apply": "whether there is one", "CreateNetwork.apply": "whether there is one", "checkImported": "whether there is one",
 	"vmOf": "there is at most one (I14)", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",

@@ -104,7 +104,7 @@ func (s *State) applyOp(o Op) Result { return s.parts[ops[o.Kind()].part].Apply(
 // accepts reports whether the group accepts operations of this kind.
 func (s *State) accepts(o Op) bool {
 	row := &ops[o.Kind()]
-	return s.has(row.part) && subject.Takes(s.group.ID, row.Scope)
+	return s.has(row.part) && subject.Takes(s.group.ID, row.Scope) && s.group.Level >= row.Level
 }
 
 // has reports whether the group may have records of a subject.

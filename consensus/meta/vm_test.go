@@ -32,8 +32,19 @@ func vmReport(run uint64, state meta.RunState, disk meta.DiskID) meta.ReportVM {
 	return meta.ReportVM{ID: vmID(1), Report: meta.VMReport{Run: run, State: state, Disk: disk, Detail: "killed"}}
 }
 
+// changed returns the change of machine 1 to these disks, with every setting.
+func changed(revision uint64, volumes ...byte) meta.ChangeVM {
+	vm := machine(1, volumes...).VM
+	vm.Wanted, vm.Revision, vm.Settings = 0, revision, meta.VMSettings{
+		Bus: meta.VMSCSI, NIC: meta.VME1000E, Boot: meta.VMCDROM, CD: volumeID(9), Cards: []string{"", "blue"}, Keys: "ssh-ed25519 AAAA",
+		Description: "the shop", Tags: []string{"a", "b"}, Autostart: 3,
+	}
+	return meta.ChangeVM{VM: vm}
+}
+
 func vmCommands() map[string]meta.Op {
 	return map[string]meta.Op{
+		"change_vm": changed(7, 1, 2),
 		"name_vm":   meta.NameVM{VMName: meta.VMName{Name: "prod/web1", ID: vmID(1), Group: 2}},
 		"unname_vm": meta.UnnameVM{Name: "prod/web1", ID: vmID(1)},
 		"create_vm": withSeed(machine(1, 3), 4),
@@ -208,4 +219,37 @@ func TestVM_NamesAreUnique(t *testing.T) {
 	if _, ok := s.VMName("prod/web1"); ok {
 		t.Error("a removed name is there")
 	}
+}
+
+func TestGolden_AVMChangesFromItsLevelOn(t *testing.T) {
+	s := volumeGroup(t)
+	addVolume(t, s, 2)
+	addVolume(t, s, 3)
+	other := machine(2, 3)
+	made(t, s, machine(1, 1), other, meta.SetVM{ID: vmID(1), Wanted: meta.VMRunning}, vmReport(1, meta.VMRunning, diskA))
+	apply(t, s, changed(0, 1, 2), meta.CodeWrongGroup)
+	made(t, s, meta.SetLevel{Level: meta.LevelDevices})
+	apply(t, s, changed(0, 1, 3), meta.CodeVMDisk)
+	apply(t, s, changed(0, 1, 8), meta.CodeNoVolume)
+	smaller := changed(0, 1, 2)
+	smaller.CPUs = 1
+	apply(t, s, smaller, meta.CodeOK)
+	apply(t, s, smaller, meta.CodeStale)
+	golden(t, "v1/state_changed_vm", s.AppendTo(nil))
+	s = reopen(t, s)
+	wantVM(t, s, diskA, meta.VMRunning, 1)
+	apply(t, s, meta.Remove{ID: volumeID(2)}, meta.CodeVMDisk)
+	uses := func(want uint32) {
+		t.Helper()
+		vm, _ := s.VM(vmID(1))
+		if cpus, _ := vm.Uses(); cpus != want || vm.Description != "the shop" {
+			t.Errorf("it uses %d processors, want %d: %+v", cpus, want, vm)
+		}
+	}
+	uses(2) // its process still has them
+	made(t, s, meta.SetVM{ID: vmID(1), Wanted: meta.VMMigrating})
+	apply(t, s, changed(1, 1), meta.CodeMoving)
+	made(t, s, vmReport(1, meta.VMStopped, diskA))
+	uses(1)
+	made(t, s, changed(1, 1), meta.Remove{ID: volumeID(2)})
 }

@@ -391,6 +391,7 @@ func FuzzParseState(f *testing.F) {
 	f.Add(vmState(f).AppendTo(nil))
 	f.Add(accountsState(f).AppendTo(nil))
 	f.Add(vmNames(f).AppendTo(nil))
+	f.Add(gatewayState(f).AppendTo(nil))
 	f.Add(made(f, networksState(f), meta.SetLevel{Level: meta.MaxLevel}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := meta.ParseState(b)

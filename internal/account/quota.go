@@ -65,7 +65,7 @@ func (q quotas) fits(ctx context.Context, project string, own accounts.Reservati
 	if err := q.view(func(s *accounts.State) { p, _ = s.Project(project) }); err != nil {
 		return err
 	}
-	if own.Machines > 0 { // the names of volumes are in the same group as the reservations
+	if own.Machines+own.CPUs+own.MemoryBytes > 0 { // the names of volumes are in the same group as the reservations
 		var all errgroup.Group
 		for _, g := range cluster.VolumeGroupIDs() {
 			all.Go(func() error { return q.log.Read(ctx, g, func(*meta.State) {}) })
@@ -104,7 +104,8 @@ func (r records) used(project string) (sum accounts.Amount, err error) {
 		err = errors.Join(err, r.log.View(g, func(s *meta.State) {
 			for _, vm := range s.VMs() {
 				if asker.ProjectOf(vm.Name) == project {
-					sum = sum.Plus(accounts.Amount{Machines: 1, MemoryBytes: vm.MemoryBytes, CPUs: int64(vm.CPUs)})
+					cpus, memory := vm.Uses()
+					sum = sum.Plus(accounts.Amount{Machines: 1, MemoryBytes: memory, CPUs: int64(cpus)})
 				}
 			}
 		}))

@@ -267,6 +267,11 @@ func (b streamBody) WriteTo(w io.Writer) (int64, error) {
 // fails; fill must then return soon, with that error. fill is called at most once, and not
 // at all if the host does not answer.
 func (c *Client) ImportImage(ctx context.Context, name string, sizeBytes int64, fill func(context.Context, *StreamWriter) error) (Volume, error) {
+	return c.ImportBeside(ctx, name, "", sizeBytes, fill)
+}
+
+// ImportBeside is ImportImage for an image whose clones can be in one machine with those of another one.
+func (c *Client) ImportBeside(ctx context.Context, name, beside string, sizeBytes int64, fill func(context.Context, *StreamWriter) error) (Volume, error) {
 	path, err := namePath(KindImage, name)
 	if err != nil {
 		return Volume{}, err
@@ -296,7 +301,7 @@ func (c *Client) ImportImage(ctx context.Context, name string, sizeBytes int64, 
 	transport := newTransport(c.addr, func() { _ = pr.CloseWithError(io.ErrClosedPipe) })
 	defer transport.CloseIdleConnections()
 	own := &Client{Limit: c.Limit, Waiting: c.Waiting, Token: c.Token, addr: c.addr, base: c.base, http: &http.Client{Transport: transport}}
-	resp, err := own.send(reqCtx, http.MethodPut, path+"/data", streamBody{pr})
+	resp, err := own.send(reqCtx, http.MethodPut, path+"/data?beside="+url.QueryEscape(beside), streamBody{pr})
 	v, err := decode[Volume](reqCtx, own, resp, err)
 	// If the host has answered early, either of these ends fill.
 	_ = pr.CloseWithError(io.ErrClosedPipe)

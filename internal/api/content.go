@@ -49,7 +49,7 @@ func (s *Server) importImage(w http.ResponseWriter, r *http.Request) {
 	parts := readAhead(in)
 	var v Volume
 	err = s.attached(r, "import", func(ctx context.Context, j *job.Job) (_ Result, err error) {
-		v, err = s.receive(ctx, r.PathValue("name"), in.Size(), parts, j.Progress)
+		v, err = s.receive(ctx, r.PathValue("name"), r.URL.Query().Get("beside"), in.Size(), parts, j.Progress)
 		return Result{Volume: &v}, err
 	})
 	if err != nil {
@@ -62,8 +62,8 @@ func (s *Server) importImage(w http.ResponseWriter, r *http.Request) {
 }
 
 // receive writes a stream to an image. Invariant I1.
-func (s *Server) receive(ctx context.Context, name string, sizeBytes int64, parts *ahead, progress func(done, total int64)) (v Volume, err error) {
-	imp, err := s.service.BeginImport(ctx, name, sizeBytes)
+func (s *Server) receive(ctx context.Context, name, beside string, sizeBytes int64, parts *ahead, progress func(done, total int64)) (v Volume, err error) {
+	imp, err := s.service.BeginImport(ctx, name, beside, sizeBytes)
 	if err != nil {
 		return Volume{}, err
 	}

@@ -37,6 +37,7 @@ const (
 	EventNetwork = "network"
 	EventPort    = "port"         // of a network
 	EventExposed = "exposed-port" // reachable from outside
+	EventAddress = "address"      // a public one
 	EventMount   = "mount"        // of the tree of names
 	EventHost    = "host"
 	EventSite    = "site"

@@ -64,8 +64,10 @@ func replaceIDs(ctx context.Context, req any) {
 	}
 	for field, value := range v.Fields() {
 		kind := Record(field.Tag.Get("names"))
-		switch {
-		case kind == "":
+		switch value = reflect.Indirect(value); {
+		case field.Anonymous && field.IsExported():
+			replaceIDs(ctx, value.Addr().Interface())
+		case kind == "", !value.IsValid():
 		case value.Kind() == reflect.Slice:
 			for i := range value.Len() {
 				value.Index(i).SetString(names.NameOf(ctx, kind, value.Index(i).String()))

@@ -19,6 +19,7 @@ import (
 type memory struct {
 	api.Machines // nil: the tests of the host have real ones
 	api.Accounts // nil, too
+	api.Outside  // as well
 	api.Trail    // nil: those that need events have their own
 
 	mu      sync.Mutex
@@ -141,7 +142,7 @@ func (m *memory) Remove(ctx context.Context, kind api.Kind, name string, o api.R
 	return api.Removal{Volume: v, DryRun: o.DryRun, ClosedConns: closed}, nil
 }
 
-func (m *memory) BeginImport(_ context.Context, name string, size int64) (api.Import, error) {
+func (m *memory) BeginImport(_ context.Context, name, _ string, size int64) (api.Import, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.fail != nil {

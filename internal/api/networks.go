@@ -49,7 +49,10 @@ type Network struct {
 	Domain  string    `json:"domain"`  // the name of a port is PORT.DOMAIN
 	Ports   []Port    `json:"ports"`
 	Exposed []Exposed `json:"exposed,omitempty"`
-	Paths   []Path    `json:"paths,omitempty"` // to hosts with ports, if there was traffic
+	Paths   []Path    `json:"paths,omitempty"`   // to hosts with ports, if there was traffic
+	Gateway bool      `json:"gateway,omitempty"` // the hosts lead it to the outside
+	Exit    *Exit     `json:"exit,omitempty"`    // how the host that answers does
+	Rules   []NetRule `json:"rules,omitempty"`
 }
 
 // Port is a port of a network.
@@ -75,6 +78,12 @@ type Exposed struct {
 	Target  uint16 `json:"target"`                  // its TCP port
 	Proxy   bool   `json:"proxy"`                   // begin with the client's address (PROXY protocol, version 2)
 	Problem string `json:"problem,omitempty"`       // why the host that answers does not listen
+
+	From []string `json:"from,omitempty"` // addresses and subnets of those who may connect; empty: all
+	// Name is kept pointing at the hosts, by updates at the name server Server that Key signs. Answers have no Key.
+	Name   string `json:"name,omitempty"`
+	Server string `json:"server,omitempty"`
+	Key    string `json:"key,omitempty"`
 }
 
 // Path is the way from the host that answers to another one.
@@ -89,6 +98,7 @@ type CreateNetwork struct {
 	Subnet  string `json:"subnet"`            // IPv4, such as 10.20.0.0/24
 	MTU     int    `json:"mtu,omitempty"`     // 0: what paths of 1460 bytes and more carry
 	Overlay string `json:"overlay,omitempty"` // OverlayQUIC or OverlayKernel; empty: the first
+	Gateway bool   `json:"gateway,omitempty"` // the hosts lead it to the outside
 }
 
 // AttachPort is a request for a port.

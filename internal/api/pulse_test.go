@@ -31,7 +31,7 @@ func (leaderless) Rollback(ctx context.Context, _ string, _ api.RemoveOptions, p
 	return api.Rollback{}, wait(ctx)
 }
 
-func (leaderless) BeginImport(ctx context.Context, _ string, _ int64) (api.Import, error) {
+func (leaderless) BeginImport(ctx context.Context, _, _ string, _ int64) (api.Import, error) {
 	return nil, wait(ctx)
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"net/http"
 
 	"scstore/internal/asker"
@@ -57,5 +58,20 @@ func serveBody[R, T any](m router, route string, status int, f func(*http.Reques
 		}
 		v, err := f(r, req)
 		m.s.reply(w, r, status, v, err)
+	})
+}
+
+// serveJob serves a route whose request is one JSON value, as a job of a kind.
+func serveJob[R any](m router, route, kind string, f func(ctx context.Context, name string, req R) (Result, error)) {
+	m.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+		var req R
+		if err := decodeBody(w, r, &req); err != nil {
+			m.s.fail(w, r, err)
+			return
+		}
+		m.s.lines(w, r, kind, func(ctx context.Context, l *Line, _ func(done, total int64)) (err error) {
+			l.Result, err = f(ctx, r.PathValue("name"), req)
+			return err
+		})
 	})
 }

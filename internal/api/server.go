@@ -66,6 +66,7 @@ type Server struct {
 	followers chan struct{}   // a token for each reader of events
 	stopping  context.Context // ends when Close begins
 	boots     sync.Mutex      // held while a request with a kernel is read
+	tickets   tickets
 
 	mu       sync.Mutex
 	closed   bool
@@ -194,6 +195,7 @@ func (s *Server) routes(g prometheus.Gatherer) http.Handler {
 	mux.HandleFunc("DELETE /v1/mounts/{dir}", s.unmount)
 	s.sitesRoutes(mux)
 	s.networksRoutes(mux)
+	s.outsideRoutes(mux)
 	s.vmsRoutes(mux)
 	s.jobsRoutes(mux)
 	s.accountsRoutes(mux)

@@ -15,6 +15,7 @@ type Service interface {
 	Sites
 	Mounts
 	Networks
+	Outside
 	Machines
 	Doors
 	Accounts
@@ -66,9 +67,10 @@ type Catalog interface {
 
 // Content reads and writes the content of volumes.
 type Content interface {
-	// BeginImport starts an image, which stays invisible until Commit. Errors: ErrExists,
+	// BeginImport starts an image, which stays invisible until Commit. If beside names an image or a volume,
+	// clones of both can be disks of one machine. Errors: ErrNotFound, ErrExists,
 	// ErrInvalid (name, size), ErrNoSpace.
-	BeginImport(ctx context.Context, name string, sizeBytes int64) (Import, error)
+	BeginImport(ctx context.Context, name, beside string, sizeBytes int64) (Import, error)
 	// OpenSource opens the current content of a volume or an image for reading.
 	OpenSource(ctx context.Context, kind Kind, name string) (Source, error)
 }

@@ -267,6 +267,8 @@ type Result struct {
 	Migration  *Migration     `json:"migration,omitempty"`
 	Promote    *PromoteReport `json:"promote,omitempty"`
 	Evacuation *Evacuation    `json:"evacuation,omitempty"`
+	VMSnapshot *VMSnapshot    `json:"vm_snapshot,omitempty"`
+	VMRollback *VMRollback    `json:"vm_rollback,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

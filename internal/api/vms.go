@@ -44,6 +44,20 @@ type VMHost interface {
 	MigrateVM(ctx context.Context, name string, req Migrate, progress func(done, total int64)) (Migration, error)
 	// Console attaches to the serial console. Errors: ErrNotFound, ErrBusy.
 	Console(ctx context.Context, name string) (io.ReadWriteCloser, error)
+	// Screen connects to the machine's screen by VNC, without a password. The connection follows the machine when
+	// it moves or starts again, and ends with ctx. Errors: ErrNotFound; ErrVersion if its hardware has none.
+	Screen(ctx context.Context, name string) (io.ReadWriteCloser, error)
+	// ChangeVM changes a machine. VM.Pending names the parts that wait for its next start. It can be repeated.
+	// Errors: as CreateVM; ErrBusy while it moves, or if its guest keeps a device.
+	ChangeVM(ctx context.Context, name string, req ChangeVM) (VM, error)
+	// SnapshotVM creates a snapshot of each disk, all of one instant. Errors: ErrNotFound, ErrExists, ErrBusy;
+	// ErrUnreachable if Quiesce finds no agent. Then no snapshot is left.
+	SnapshotVM(ctx context.Context, name string, req SnapshotVM) (VMSnapshot, error)
+	// RollbackVM returns the disks of a stopped machine to a snapshot. If it is interrupted, some may have
+	// returned: repeat it. Errors: ErrNotFound, ErrBusy.
+	RollbackVM(ctx context.Context, name string, req RollbackVM) (VMRollback, error)
+	// VMUsage measures the machines that run, for a second. Those of hosts that do not answer are missing.
+	VMUsage(ctx context.Context) ([]VMUsage, error)
 	// FitVM returns an error if a machine could not run at this host now. Errors: ErrVersion,
 	// ErrNoSpace, ErrNotFound (QEMU).
 	FitVM(ctx context.Context, needs VMNeeds) error
@@ -54,7 +68,8 @@ type VMHost interface {
 const MaxBootBytes = 128 << 20
 
 // CreateVM is a request for a new machine. Its disk is a new volume of its name: a clone of
-// Image, or empty with SizeBytes alone. Or its disks are Volumes, which exist.
+// Image, or empty with SizeBytes alone. Or its disks are Volumes, which exist. Or it is a clone of
+// the machine From.
 type CreateVM struct {
 	Name        string   `json:"name"`
 	CPUs        int      `json:"cpus"`
@@ -64,6 +79,15 @@ type CreateVM struct {
 	Volumes     []string `json:"volumes,omitempty" names:"volume"`
 	Networks    []string `json:"networks,omitempty" names:"network"` // in which it gets a port
 	Restart     string   `json:"restart,omitempty"`                  // "no" or "on-failure"; empty: no
+	VMSettings
+
+	// MoreImages are the bases of further disks after that of Image: NAME.disk2 and so on.
+	MoreImages []string `json:"more_images,omitempty" names:"volume"`
+
+	// From is a machine whose disks are cloned at its Snapshot. The new one gets its size, networks and settings,
+	// unless the request names others.
+	From     string `json:"from,omitempty" names:"vm"`
+	Snapshot string `json:"snapshot,omitempty"`
 
 	// Kernel and Initrd boot the guest instead of its first disk.
 	Kernel    []byte `json:"kernel,omitempty"`
@@ -72,6 +96,19 @@ type CreateVM struct {
 
 	UserData []byte   `json:"user_data,omitempty"` // for cloud-init
 	SSHKeys  []string `json:"ssh_keys,omitempty"`  // public keys for the guest's default user
+}
+
+// VMSettings are the optional parts of a machine's definition. An empty field means its first value.
+type VMSettings struct {
+	Firmware    string   `json:"firmware,omitempty"`             // "bios" or "uefi"
+	DiskBus     string   `json:"disk_bus,omitempty"`             // "virtio", "scsi" or "sata"
+	NIC         string   `json:"nic,omitempty"`                  // "virtio" or "e1000e"
+	Boot        string   `json:"boot,omitempty"`                 // what is tried first: "disk" or "cdrom"
+	CDROM       string   `json:"cdrom,omitempty" names:"volume"` // the image in its drive
+	Description string   `json:"description,omitempty"`
+	Tags        []string `json:"tags,omitempty"`
+	// Autostart, if not 0, starts it again after a restart of its host. Lower numbers start first.
+	Autostart int `json:"autostart,omitempty"`
 }
 
 // VM describes a machine.
@@ -91,6 +128,18 @@ type VM struct {
 	Accel       string     `json:"accel,omitempty"`
 	AccelWhy    string     `json:"accel_why,omitempty"`
 	CreatedAt   *time.Time `json:"created_at,omitempty"`
+	VMSettings
+
+	// Lists leave these out.
+	Snapshots []string `json:"snapshots,omitempty"` // of its first disk
+	Pending   []string `json:"pending,omitempty"`   // changed parts that take effect at its next start
+	Guest     *VMGuest `json:"guest,omitempty"`     // nil without an agent
+}
+
+// VMGuest is what a guest's agent says. It need not be true.
+type VMGuest struct {
+	Name      string   `json:"name"`
+	Addresses []string `json:"addresses"`
 }
 
 // VMState is the state of a machine.
@@ -113,8 +162,10 @@ type VMDisk struct {
 	Volume    string           `json:"volume"` // its name; empty if it was removed through a mount
 	ID        scstore.VolumeID `json:"id"`
 	SizeBytes int64            `json:"size_bytes"`
-	Made      bool             `json:"made"` // created with the machine, and removed with it
-	Seed      bool             `json:"seed"` // the guest's configuration; read-only
+	Made      bool             `json:"made"`                // created with the machine, and removed with it
+	Seed      bool             `json:"seed"`                // the guest's configuration; read-only
+	Variables bool             `json:"variables,omitempty"` // of UEFI; the guest sees no disk
+	Serial    string           `json:"serial,omitempty"`    // that the guest sees
 }
 
 // VMNet is a network card of a machine: its port in a network.
@@ -122,6 +173,8 @@ type VMNet struct {
 	Network string `json:"network"`
 	Port    string `json:"port"`
 	Address string `json:"address"`
+	Public  string `json:"public,omitempty"` // its public address
+	Exit    *Exit  `json:"exit,omitempty"`   // of the machine's host, while it runs
 }
 
 // VMList is the response to a listing, sorted by name.
@@ -190,12 +243,14 @@ type VMHistory struct {
 
 // VMNeeds is what a machine needs of a host. An empty field needs nothing.
 type VMNeeds struct {
-	MemoryBytes int64  `json:"memory_bytes"`
-	Model       string `json:"cpu_model"`
-	Cards       bool   `json:"cards,omitempty"`     // it has network cards
-	Accel       string `json:"accel,omitempty"`     // as VM.Accel, if its memory moves
-	Vendor      string `json:"vendor,omitempty"`    // of the processor, if its memory moves
-	PostCopy    bool   `json:"post_copy,omitempty"` // its memory shall follow it
+	MemoryBytes    int64  `json:"memory_bytes"`
+	Model          string `json:"cpu_model"`
+	Cards          bool   `json:"cards,omitempty"`           // it has network cards
+	Accel          string `json:"accel,omitempty"`           // as VM.Accel, if its memory moves
+	Vendor         string `json:"vendor,omitempty"`          // of the processor, if its memory moves
+	PostCopy       bool   `json:"post_copy,omitempty"`       // its memory shall follow it
+	VariablesBytes int64  `json:"variables_bytes,omitempty"` // of its UEFI
+	CD             string `json:"cd,omitempty"`              // the NBD export in its drive
 }
 
 // Evacuation is a plan for the machines at a place, or what became of it.

@@ -49,27 +49,37 @@ func (c *Client) RemoveVM(ctx context.Context, name string, o RemoveOptions) (VM
 // MigrateVM moves a virtual machine with its disks to another host. progress, in bytes, may
 // be nil.
 func (c *Client) MigrateVM(ctx context.Context, name string, req Migrate, progress func(done, total int64)) (Migration, error) {
+	return followVM(ctx, c, name, "/migrate", req, progress, func(l Line) *Migration { return l.Migration })
+}
+
+// followVM runs a job for a virtual machine, and returns its result.
+func followVM[T any](ctx context.Context, c *Client, name, rest string, req any, progress func(done, total int64), result func(Line) *T) (none T, err error) {
 	path, err := vmPath(name)
 	if err != nil {
-		return Migration{}, err
+		return none, err
 	}
-	l, err := c.follow(ctx, http.MethodPost, path+"/migrate", req, progress)
+	l, err := c.follow(ctx, http.MethodPost, path+rest, req, progress)
 	if err != nil {
-		return Migration{}, err
+		return none, err
 	}
-	if l.Migration == nil {
-		return Migration{}, c.broken(ctx, io.ErrUnexpectedEOF)
+	if result(l) == nil {
+		return none, c.broken(ctx, io.ErrUnexpectedEOF)
 	}
-	return *l.Migration, nil
+	return *result(l), nil
 }
 
 // Console attaches to the serial console of a virtual machine. Its recent output comes first.
 func (c *Client) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
+	return c.upgrade(ctx, name, "/console")
+}
+
+// upgrade returns the connection of a request for a path below that of a virtual machine.
+func (c *Client) upgrade(ctx context.Context, name, rest string) (io.ReadWriteCloser, error) {
 	path, err := vmPath(name)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.send(ctx, http.MethodGet, path+"/console", nil)
+	resp, err := c.send(ctx, http.MethodGet, path+rest, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -2,13 +2,8 @@ package api
 
 import (
 	"context"
-	"io"
 	"net/http"
 )
-
-// consoleProtocol is the protocol to which a request for a console upgrades: the bytes of the
-// serial line, both ways.
-const consoleProtocol = "scstore-console"
 
 // vmsRoutes adds the paths for Machines.
 func (s *Server) vmsRoutes(mux router) {
@@ -20,9 +15,10 @@ func (s *Server) vmsRoutes(mux router) {
 	mux.HandleFunc("POST /v1/vms/{name}/stop", s.stopVM)
 	mux.HandleFunc("POST /v1/vms/{name}/migrate", s.migrateVM)
 	mux.HandleFunc("GET /v1/vms/{name}/history", s.vmHistory)
-	mux.HandleFunc("GET /v1/vms/{name}/console", s.console)
 	mux.HandleFunc("POST /v1/fit", s.fitVM)
 	mux.HandleFunc("POST /v1/evacuate", s.evacuate)
+	s.consoleRoutes(mux)
+	s.changeRoutes(mux)
 }
 
 func (s *Server) vms(w http.ResponseWriter, r *http.Request) {
@@ -92,39 +88,4 @@ func (s *Server) fitVM(w http.ResponseWriter, r *http.Request) {
 		err = s.service.FitVM(r.Context(), needs)
 	}
 	s.reply(w, r, http.StatusOK, struct{}{}, err)
-}
-
-// console upgrades the connection to the bytes of the console. It ends with the connection,
-// the console or the server.
-func (s *Server) console(w http.ResponseWriter, r *http.Request) {
-	console, err := s.service.Console(r.Context(), r.PathValue("name"))
-	if err != nil {
-		s.fail(w, r, err)
-		return
-	}
-	defer console.Close()
-	w.Header().Set("Connection", "Upgrade")
-	w.Header().Set("Upgrade", consoleProtocol)
-	w.WriteHeader(http.StatusSwitchingProtocols)
-	conn, typed, err := http.NewResponseController(w).Hijack()
-	if err != nil {
-		return // the client is gone
-	}
-	defer conn.Close()
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		_, _ = io.Copy(conn, console) // either end may go away at any time
-		_ = conn.Close()
-	}()
-	go func() {
-		select {
-		case <-s.life.Done():
-			_ = conn.Close()
-		case <-ended:
-		}
-	}()
-	_, _ = io.Copy(console, typed) // as above
-	_ = console.Close()
-	<-ended
 }

@@ -89,8 +89,8 @@ func (r recorder) Remove(ctx context.Context, kind api.Kind, name string, o api.
 	return v, err
 }
 
-func (r recorder) BeginImport(ctx context.Context, name string, sizeBytes int64) (api.Import, error) {
-	i, err := r.Service.BeginImport(ctx, name, sizeBytes)
+func (r recorder) BeginImport(ctx context.Context, name, beside string, sizeBytes int64) (api.Import, error) {
+	i, err := r.Service.BeginImport(ctx, name, beside, sizeBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -206,6 +206,41 @@ func (r recorder) Expose(ctx context.Context, req api.Exposed) (api.Exposed, err
 	return v, err
 }
 
+func (r recorder) SetGateway(ctx context.Context, network string, on bool) (api.Network, error) {
+	v, err := r.Service.SetGateway(ctx, network, on)
+	r.did(ctx, err, api.EventNetwork, network, map[bool]string{true: "has a gateway", false: "has no gateway"}[on], "gateway", strconv.FormatBool(on))
+	return v, err
+}
+
+func (r recorder) SetRule(ctx context.Context, network string, rule api.NetRule, remove bool) (api.NetRule, error) {
+	v, err := r.Service.SetRule(ctx, network, rule, remove)
+	r.did(ctx, err, api.EventNetwork, network, map[bool]string{true: "has lost a rule", false: "has a new rule"}[remove],
+		"port", v.Port, "group", v.Group, "direction", v.Direction, "traffic", v.Traffic, "peer", v.Peer, "deny", strconv.FormatBool(v.Deny))
+	return v, err
+}
+
+func (r recorder) AddAddress(ctx context.Context, address, host string) (api.Address, error) {
+	v, err := r.Service.AddAddress(ctx, address, host)
+	r.did(ctx, err, api.EventAddress, address, "was added at host "+v.Host, "host", v.Host)
+	return v, err
+}
+
+func (r recorder) AttachAddress(ctx context.Context, address string, to api.PortName) (api.Address, error) {
+	v, err := r.Service.AttachAddress(ctx, address, to)
+	what := "was detached"
+	if to.Port != "" {
+		what = "was attached to " + to.Network + "/" + to.Port
+	}
+	r.did(ctx, err, api.EventAddress, address, what, "network", to.Network, "port", to.Port)
+	return v, err
+}
+
+func (r recorder) RemoveAddress(ctx context.Context, address string) error {
+	err := r.Service.RemoveAddress(ctx, address)
+	r.did(ctx, err, api.EventAddress, address, "was removed")
+	return err
+}
+
 func (r recorder) Unexpose(ctx context.Context, listen uint16) error {
 	err := r.Service.Unexpose(ctx, listen)
 	r.did(ctx, err, api.EventExposed, number(int64(listen)), "was closed")
@@ -214,7 +249,28 @@ func (r recorder) Unexpose(ctx context.Context, listen uint16) error {
 
 func (r recorder) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
 	v, err := r.Service.CreateVM(ctx, req)
-	r.did(ctx, err, api.EventMachine, req.Name, "was created", "image", req.Image, "volumes", strings.Join(req.Volumes, ","))
+	r.did(ctx, err, api.EventMachine, req.Name, "was created", "image", req.Image, "volumes", strings.Join(req.Volumes, ","), "from", req.From, "snapshot", req.Snapshot)
+	return v, err
+}
+
+func (r recorder) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
+	v, err := r.Service.ChangeVM(ctx, name, req)
+	r.did(ctx, err, api.EventMachine, name, "was changed", "cpus", number(int64(v.CPUs)), "memory_bytes", number(v.MemoryBytes),
+		"attached", strings.Join(req.Attach, ","), "detached", strings.Join(req.Detach, ","), "pending", strings.Join(v.Pending, ","))
+	return v, err
+}
+
+func (r recorder) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
+	v, err := r.Service.SnapshotVM(ctx, name, req)
+	r.did(ctx, err, api.EventMachine, name, "has the snapshot "+req.Snapshot, "snapshot", req.Snapshot)
+	return v, err
+}
+
+func (r recorder) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
+	v, err := r.Service.RollbackVM(ctx, name, req)
+	if !req.DryRun {
+		r.did(ctx, err, api.EventMachine, name, "was rolled back to "+req.Snapshot, "snapshot", req.Snapshot)
+	}
 	return v, err
 }
 

@@ -50,44 +50,117 @@ func (g machines) Evacuation(ctx context.Context, from, to string) (api.Evacuati
 
 // RemoveVM also needs the role for the disks that go with the machine: they may have been renamed.
 func (g machines) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
-	return pass(ctx, g.behind, asker.Need(ctx, operator, name), func() (api.VMRemoval, error) {
-		if asker.RightsOf(ctx).Cluster < operator {
-			vm, err := g.s.VM(ctx, name)
-			if slices.ContainsFunc(vm.Disks, func(d api.VMDisk) bool { return (d.Made || d.Seed) && asker.Need(ctx, operator, d.Volume) != nil }) {
-				err = fmt.Errorf("remove virtual machine %q: one of its disks is in another project: %w", name, scstore.ErrDenied)
-			}
-			if err != nil {
-				return api.VMRemoval{}, err
-			}
-		}
-		return g.s.RemoveVM(ctx, name, o)
-	})
+	refusal := g.needDisks(ctx, operator, name, func(d api.VMDisk) bool { return d.Made })
+	return pass(ctx, g.behind, refusal, func() (api.VMRemoval, error) { return g.s.RemoveVM(ctx, name, o) })
 }
 
-// Console closes the console of an account that loses a right.
 func (g machines) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
-	console, err := pass(ctx, g.behind, asker.Need(ctx, operator, name), func() (io.ReadWriteCloser, error) { return g.s.Console(ctx, name) })
-	if err == nil && asker.IsAccount(ctx) {
-		context.AfterFunc(ctx, func() { console.Close() })
-	}
-	return console, err
+	return g.connect(ctx, name, func() (io.ReadWriteCloser, error) { return g.s.Console(ctx, name) })
 }
 
-// seedExtraBytes is more than a seed has beside the files of the request.
-const seedExtraBytes = 1 << 20
+func (g machines) Screen(ctx context.Context, name string) (io.ReadWriteCloser, error) {
+	return g.connect(ctx, name, func() (io.ReadWriteCloser, error) { return g.s.Screen(ctx, name) })
+}
+
+// connect closes the connection of an account that loses a right.
+func (g machines) connect(ctx context.Context, name string, open func() (io.ReadWriteCloser, error)) (io.ReadWriteCloser, error) {
+	conn, err := pass(ctx, g.behind, asker.Need(ctx, operator, name), open)
+	if err == nil && asker.IsAccount(ctx) {
+		context.AfterFunc(ctx, func() { conn.Close() })
+	}
+	return conn, err
+}
+
+func (g machines) VMUsage(ctx context.Context) ([]api.VMUsage, error) {
+	return pass(ctx, g.behind, asker.NeedSomewhere(ctx, reader), func() ([]api.VMUsage, error) { return g.s.VMUsage(ctx) })
+}
+
+func (g machines) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
+	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (api.VMSnapshot, error) { return g.s.SnapshotVM(ctx, name, req) })
+}
+
+func (g machines) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
+	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (api.VMRollback, error) { return g.s.RollbackVM(ctx, name, req) })
+}
+
+func anyDisk(api.VMDisk) bool { return true }
+
+// needDisks checks the role for a machine, and for some of its disks: they may be in another project.
+func (g machines) needDisks(ctx context.Context, role scstore.Role, name string, which func(api.VMDisk) bool) error {
+	if err := asker.Need(ctx, role, name); err != nil || asker.RightsOf(ctx).Cluster >= role {
+		return err
+	}
+	vm, err := g.s.VM(ctx, name)
+	if slices.ContainsFunc(vm.Disks, func(d api.VMDisk) bool { return which(d) && asker.Need(ctx, role, d.Volume) != nil }) {
+		return fmt.Errorf("virtual machine %q: one of its disks is in another project: %w", name, scstore.ErrDenied)
+	}
+	return g.sight(ctx).answer(nil, err)
+}
+
+// smallBytes is more than the variables of UEFI have, and than a seed has beside the files of the request.
+const smallBytes = 1 << 20
+
+const uefi = "uefi"
 
 func (g machines) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
-	refusal := cmp.Or(asker.Need(ctx, operator, req.Name), asker.Need(ctx, operator, req.Volumes...),
-		asker.Need(ctx, reader, req.Image), asker.NeedNetwork(ctx, operator, req.Networks...))
-	return spend(ctx, g.behind, refusal, req.Name, func() (more api.Amount, err error) {
-		if len(req.Volumes) == 0 {
-			more, err = g.newDisk(ctx, req.Image, req.SizeBytes)
-		}
-		if seed.Needed(&req) {
-			more.Volumes++
-			more.Bytes += int64(len(req.Kernel) + len(req.Initrd) + len(req.UserData) + seedExtraBytes)
-		}
-		more.Machines, more.MemoryBytes, more.CPUs = 1, req.MemoryBytes, int64(req.CPUs)
+	refusal := cmp.Or(asker.Need(ctx, operator, req.Name), asker.Need(ctx, operator, req.Volumes...), asker.Need(ctx, reader, req.Image, req.CDROM, req.From),
+		asker.Need(ctx, reader, req.MoreImages...), asker.NeedNetwork(ctx, operator, req.Networks...))
+	more := func() (api.Amount, error) { return g.newMachine(ctx, &req) }
+	if refusal == nil && req.From != "" {
+		amount, err := g.clone(ctx, &req)
+		refusal, more = err, func() (api.Amount, error) { return amount, nil }
+	}
+	return spend(ctx, g.behind, refusal, req.Name, more, func() (api.VM, error) { return g.s.CreateVM(ctx, req) })
+}
+
+// newMachine returns the amount of a new machine.
+func (g machines) newMachine(ctx context.Context, req *api.CreateVM) (more api.Amount, err error) {
+	if len(req.Volumes) == 0 {
+		more, err = g.newDisk(ctx, req.Image, req.SizeBytes)
+	}
+	for _, image := range req.MoreImages {
+		disk, failed := g.newDisk(ctx, image, 0)
+		more.Volumes, more.Bytes, err = more.Volumes+1, more.Bytes+disk.Bytes, cmp.Or(err, failed)
+	}
+	if seed.Needed(req) {
+		more.Volumes++
+		more.Bytes += int64(len(req.Kernel) + len(req.Initrd) + len(req.UserData) + smallBytes)
+	}
+	if req.Firmware == uefi {
+		more.Volumes, more.Bytes = more.Volumes+1, more.Bytes+smallBytes
+	}
+	more.Machines, more.MemoryBytes, more.CPUs = 1, req.MemoryBytes, int64(req.CPUs)
+	return more, err
+}
+
+// clone checks the roles for all that a clone gets from its source, and returns its amount.
+func (g machines) clone(ctx context.Context, req *api.CreateVM) (more api.Amount, err error) {
+	if err := g.needDisks(ctx, reader, req.From, anyDisk); err != nil {
 		return more, err
-	}, func() (api.VM, error) { return g.s.CreateVM(ctx, req) })
+	}
+	source, err := g.s.VM(ctx, req.From)
+	for _, d := range source.Disks {
+		more.Volumes, more.Bytes = more.Volumes+1, more.Bytes+d.SizeBytes
+	}
+	if len(req.Networks) == 0 && slices.ContainsFunc(source.Nets, func(n api.VMNet) bool { return asker.NeedNetwork(ctx, operator, n.Network) != nil }) {
+		return more, scstore.Hint(fmt.Errorf("virtual machine %q is in a network of another project: %w", req.From, scstore.ErrDenied), "name the clone's networks with --net")
+	}
+	more.Machines, more.MemoryBytes, more.CPUs = 1, cmp.Or(req.MemoryBytes, source.MemoryBytes), int64(cmp.Or(req.CPUs, source.CPUs))
+	return more, g.sight(ctx).answer(nil, err)
+}
+
+func (g machines) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
+	refusal := cmp.Or(asker.Need(ctx, operator, name), asker.Need(ctx, operator, slices.Concat(req.Attach, req.Detach)...),
+		asker.NeedNetwork(ctx, operator, slices.Concat(req.AddNetworks, req.RemoveNetworks)...))
+	if req.CDROM != nil {
+		refusal = cmp.Or(refusal, asker.Need(ctx, reader, *req.CDROM))
+	}
+	return spend(ctx, g.behind, refusal, name, func() (more api.Amount, err error) {
+		vm, err := g.s.VM(ctx, name)
+		more.MemoryBytes, more.CPUs = max(0, req.MemoryBytes-vm.MemoryBytes), int64(max(0, req.CPUs-vm.CPUs))
+		if req.Firmware == uefi && !slices.ContainsFunc(vm.Disks, func(d api.VMDisk) bool { return d.Variables }) {
+			more.Volumes, more.Bytes = 1, smallBytes
+		}
+		return more, err
+	}, func() (api.VM, error) { return g.s.ChangeVM(ctx, name, req) })
 }

@@ -51,3 +51,28 @@ func (g networks) AttachPort(ctx context.Context, network, port string, req api.
 	}
 	return pass(ctx, g.behind, refusal, func() (api.Port, error) { return g.s.AttachPort(ctx, network, port, req) })
 }
+
+func (g networks) SetGateway(ctx context.Context, network string, on bool) (api.Network, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Network, error) { return g.s.SetGateway(ctx, network, on) })
+}
+
+// SetRule leaves the rest to the service: only an admin's rule opens hosts and private ranges.
+func (g networks) SetRule(ctx context.Context, network string, r api.NetRule, remove bool) (api.NetRule, error) {
+	return pass(ctx, g.behind, asker.NeedNetwork(ctx, operator, network), func() (api.NetRule, error) { return g.s.SetRule(ctx, network, r, remove) })
+}
+
+func (g networks) Addresses(ctx context.Context) ([]api.Address, error) {
+	return pass(ctx, g.behind, asker.NeedSomewhere(ctx, reader), func() ([]api.Address, error) { return g.s.Addresses(ctx) })
+}
+
+func (g networks) AddAddress(ctx context.Context, address, host string) (api.Address, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, admin), func() (api.Address, error) { return g.s.AddAddress(ctx, address, host) })
+}
+
+func (g networks) AttachAddress(ctx context.Context, address string, to api.PortName) (api.Address, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Address, error) { return g.s.AttachAddress(ctx, address, to) })
+}
+
+func (g networks) RemoveAddress(ctx context.Context, address string) error {
+	return do(ctx, g.behind, asker.NeedCluster(ctx, admin), func() error { return g.s.RemoveAddress(ctx, address) })
+}

@@ -97,10 +97,24 @@ func TestProjects_SeeNothingOfEachOther(t *testing.T) {
 		"image":   errorOf(ann.CreateVM(ctx, api.CreateVM{Name: "mine/x", Image: "secret/image"})),
 		"network": errorOf(ann.CreateVM(ctx, api.CreateVM{Name: "mine/x", Image: "mine/image", Networks: []string{"secret"}})),
 		"port":    errorOf(ann.AttachPort(ctx, "mine", "x", api.AttachPort{Disk: "secret/v"})),
+		"cd":      errorOf(ann.ChangeVM(ctx, "mine/vm", api.ChangeVM{CDROM: new("secret/image")})),
+		"attach":  errorOf(ann.ChangeVM(ctx, "mine/vm", api.ChangeVM{Attach: []string{"secret/v"}})),
+		"card":    errorOf(ann.ChangeVM(ctx, "mine/vm", api.ChangeVM{AddNetworks: []string{"secret"}})),
+		"source":  errorOf(ann.CreateVM(ctx, api.CreateVM{Name: "mine/x", From: "secret/vm", Snapshot: "s"})),
+		"more":    errorOf(ann.CreateVM(ctx, api.CreateVM{Name: "mine/x", Image: "mine/image", MoreImages: []string{"secret/image"}})),
 		"role":    ann.SetRole(ctx, "ann", api.Membership{Project: "secret", Role: scstore.RoleReader}),
 	} {
 		if !errors.Is(err, scstore.ErrNotFound) {
 			t.Errorf("%s: got %v, want ErrNotFound", what, err)
+		}
+	}
+	for what, err := range map[string]error{ // the machine's disk is in the other project
+		"snapshot": errorOf(ann.SnapshotVM(ctx, "mine/vm", api.SnapshotVM{Snapshot: "s"})),
+		"rollback": errorOf(ann.RollbackVM(ctx, "mine/vm", api.RollbackVM{Snapshot: "s"})),
+		"clone":    errorOf(ann.CreateVM(ctx, api.CreateVM{Name: "mine/x", From: "mine/vm", Snapshot: "s"})),
+	} {
+		if !errors.Is(err, scstore.ErrDenied) {
+			t.Errorf("%s: got %v, want ErrDenied", what, err)
 		}
 	}
 }
@@ -156,7 +170,10 @@ func TestQuota_HoldsForTenClientsAtOnce(t *testing.T) {
 		"machines": {api.Amount{Machines: 3}, machine},
 		"memory":   {api.Amount{MemoryBytes: 400 * mib}, machine},
 		"cpus":     {api.Amount{CPUs: 7}, machine},
-		"imports":  {api.Amount{Bytes: 3 * mib}, func(c *api.Client, name string) error { return importImage(ctx, c, name, mib) }},
+		"changes": {api.Amount{CPUs: 10*2 + 3*50}, func(c *api.Client, name string) error {
+			return cmp.Or(machine(c, name), errorOf(c.ChangeVM(ctx, name, api.ChangeVM{CPUs: 2 + 50})))
+		}},
+		"imports": {api.Amount{Bytes: 3 * mib}, func(c *api.Client, name string) error { return importImage(ctx, c, name, mib) }},
 		"clones": {api.Amount{Bytes: 3 * mib}, func(c *api.Client, name string) error {
 			return errorOf(c.CreateVolume(ctx, api.CreateVolume{Name: name, From: "base"}))
 		}},

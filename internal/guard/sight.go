@@ -60,6 +60,8 @@ func (s sight) result(v any) {
 		keep(s, v, func(n api.Network) bool { return s.SeesNetwork(n.Name) })
 	case *[]api.Flow:
 		keep(s, v, func(f api.Flow) bool { return s.SeesNetwork(f.Network) })
+	case *[]api.Address:
+		keep(s, v, func(a api.Address) bool { return s.SeesNetwork(a.Network) })
 	case *[]api.User:
 		keep(s, v, func(u api.User) bool { return u.Name == s.user })
 	case *api.NBD:
@@ -69,9 +71,13 @@ func (s sight) result(v any) {
 	case *api.Removal:
 		s.volume(&v.Volume)
 	case *api.VM:
-		v.Detail = s.text(v.Detail)
+		if v.Detail = s.text(v.Detail); !s.Sees(v.CDROM) {
+			v.CDROM = ""
+		}
 		keep(s, &v.Disks, func(d api.VMDisk) bool { return d.Volume == "" || s.Sees(d.Volume) })
 		keep(s, &v.Nets, func(n api.VMNet) bool { return s.SeesNetwork(n.Network) })
+	case *[]api.VMUsage:
+		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
 	case *api.VMRemoval:
 		s.result(&v.VM)
 		keep(s, &v.Kept, s.Sees)
@@ -85,9 +91,22 @@ func (s sight) result(v any) {
 		if v.Failure != nil {
 			v.Failure = new(s.failure(*v.Failure))
 		}
-		if v.Result != nil && v.Result.Volume != nil {
-			s.volume(v.Result.Volume)
+		if v.Result != nil {
+			s.outcome(v.Result)
 		}
+	}
+}
+
+// outcome removes the hidden parts of a job's result.
+func (s sight) outcome(r *api.Result) {
+	switch {
+	case r.Volume != nil:
+		s.volume(r.Volume)
+	case r.VMSnapshot != nil:
+		keep(s, &r.VMSnapshot.Volumes, s.Sees)
+	case r.VMRollback != nil:
+		keep(s, &r.VMRollback.Disks, func(d api.Rollback) bool { return s.Sees(d.Snapshot) })
+		keep(s, &r.VMRollback.Kept, s.Sees)
 	}
 }
 

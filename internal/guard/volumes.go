@@ -94,9 +94,10 @@ func (g volumes) Rename(ctx context.Context, kind api.Kind, name, to string) (ap
 }
 
 // BeginImport checks the quota before the bytes come, and again when the image gets its name.
-func (g volumes) BeginImport(ctx context.Context, name string, sizeBytes int64) (api.Import, error) {
+func (g volumes) BeginImport(ctx context.Context, name, beside string, sizeBytes int64) (api.Import, error) {
 	more := func() (api.Amount, error) { return api.Amount{Volumes: 1, Bytes: sizeBytes}, nil }
-	i, err := spend(ctx, g.behind, asker.Need(ctx, operator, name), name, more, func() (api.Import, error) { return g.s.BeginImport(ctx, name, sizeBytes) })
+	refusal := cmp.Or(asker.Need(ctx, operator, name), asker.Need(ctx, reader, beside))
+	i, err := spend(ctx, g.behind, refusal, name, more, func() (api.Import, error) { return g.s.BeginImport(ctx, name, beside, sizeBytes) })
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"scstore/internal/catalog"
 	"scstore/internal/cluster"
 	"scstore/internal/folder"
+	"scstore/internal/network"
 	"scstore/internal/peers"
 	"scstore/internal/replica"
 	"scstore/internal/retry"
@@ -38,6 +39,7 @@ func (h *Host) openLog(ctx context.Context) (*cluster.Cluster, error) {
 func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error) {
 	h.cluster, h.names = log, catalog.New(log, h.log)
 	h.networks = h.openNetworks()
+	h.Outside = network.NewOutside(h.networks)
 	h.parts = append(h.parts, part{close: log.Close}, part{close: h.networks.Close}, part{close: h.closeVolumes}) // volumes close first, because they still need the network
 	if err := h.openEvents(); err != nil {
 		return err
@@ -76,6 +78,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	h.background(h.Cleaner.DropContent)
 	h.background(h.networks.Serve)
 	h.background(h.machines.Serve)
+	h.background(h.Autostart)
 	return nil
 }
 

@@ -33,6 +33,7 @@ import (
 	"scstore/internal/job"
 	"scstore/internal/members"
 	"scstore/internal/mount"
+	"scstore/internal/network"
 	"scstore/internal/peers"
 	"scstore/internal/replica"
 	"scstore/internal/volumes"
@@ -71,6 +72,7 @@ type Host struct {
 	*volumes.Volumes
 	*machines
 	*networks
+	network.Outside
 	*condition
 	*members.Members
 	*mount.Point

@@ -37,7 +37,7 @@ func open(t *testing.T, dir string) *Host {
 
 // importImage makes an image of one block.
 func importImage(h *Host, name string) error {
-	i, err := h.BeginImport(context.Background(), name, scstore.BlockSize)
+	i, err := h.BeginImport(context.Background(), name, "", scstore.BlockSize)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func TestOpen_UnnamedTablesAndTombstonesAreSwept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3 {
-		if _, err := h.BeginImport(t.Context(), fmt.Sprint("lost", i), 1<<20); err != nil {
+		if _, err := h.BeginImport(t.Context(), fmt.Sprint("lost", i), "", 1<<20); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -247,7 +247,7 @@ func TestOpen_DataWithoutANameAreNotDeleted(t *testing.T) {
 
 	// What a crash leaves of an import goes at the next start, and what is finished stays.
 	h = open(t, dir)
-	i, err := h.BeginImport(t.Context(), "half", scstore.BlockSize)
+	i, err := h.BeginImport(t.Context(), "half", "", scstore.BlockSize)
 	if err == nil {
 		err = i.WriteAt([]byte("half"), 0)
 	}

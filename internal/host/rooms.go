@@ -54,8 +54,9 @@ func (h *Host) openMachines() *machines {
 		hypervisor = qemu.New(qemu.Options{Dir: filepath.Join(h.o.Dir, vmsName), NBDNetwork: h.o.nbdAddr.Network, NBDAddress: h.o.nbdAddr.Address, Logger: h.log})
 	}
 	return machine.New(machine.Options{
-		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Disks: h.Disks,
+		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
 		Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
+		Registerer: h.registry,
 	})
 }
 
@@ -102,6 +103,14 @@ type clusterOfNetworks struct {
 func (c clusterOfNetworks) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
 	return c.Cluster.Propose(retry.Ensure(ctx), g, op)
 }
+
+// Raise is that of network.Cluster.
+func (c clusterOfNetworks) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error) {
+	return c.Cluster.Raise(retry.Ensure(ctx), g, level)
+}
+
+// Silent is that of network.Cluster.
+func (c clusterOfNetworks) Silent() map[meta.DiskID]bool { return c.h.Silent() }
 
 // Ready is that of network.Cluster.
 func (c clusterOfNetworks) Ready(ctx context.Context) (context.Context, error) {

@@ -57,12 +57,16 @@ func (p *processes) receive(ctx context.Context, from meta.DiskID, first header,
 	}
 	a := p.arrivals.expect(first.ID, from)
 	defer p.arrivals.end(vm.ID)
-	if err := p.fits(vm.MemoryBytes, vm.ID); err != nil {
+	_, needed := vm.Uses()
+	if err := p.fits(needed, vm.ID); err != nil {
 		return err
 	}
 	spec, err := p.spec(vm)
 	if err != nil {
 		return err
+	}
+	if first.Spec != nil {
+		spec = first.Spec.Cabled(spec.Nets)
 	}
 	source := &replies{out: json.NewEncoder(out)}
 	if err := source.send(reply{}); err != nil {
@@ -73,13 +77,7 @@ func (p *processes) receive(ctx context.Context, from meta.DiskID, first header,
 		return err
 	}
 	defer memory.Close()
-	spec.Arriving, spec.PostCopy = true, first.PostCopy
-	if first.KernelBytes > 0 {
-		spec.Kernel = &vmm.Kernel{Image: io.LimitReader(memory, first.KernelBytes), Arguments: vm.Arguments}
-		if first.InitrdBytes > 0 {
-			spec.Kernel.Initrd = io.LimitReader(memory, first.InitrdBytes)
-		}
-	}
+	first.complete(&spec, vm.Arguments, memory)
 	begun := time.Now()
 	if err := p.alone(ctx, vm.ID, func() error { return p.Hypervisor.Start(ctx, spec) }); err != nil {
 		return err
@@ -105,6 +103,20 @@ func (p *processes) receive(ctx context.Context, from meta.DiskID, first header,
 	}
 	<-ctx.Done() // the source ends the stream when it knows the decision
 	return nil
+}
+
+// complete makes a process wait for its memory. Its kernel and seed are read from the beginning of that.
+func (h *header) complete(spec *vmm.Spec, arguments string, memory io.Reader) {
+	spec.Arriving, spec.PostCopy = true, h.PostCopy
+	if h.KernelBytes > 0 {
+		spec.Kernel = &vmm.Kernel{Image: io.LimitReader(memory, h.KernelBytes), Arguments: arguments}
+		if h.InitrdBytes > 0 {
+			spec.Kernel.Initrd = io.LimitReader(memory, h.InitrdBytes)
+		}
+	}
+	if h.SeedBytes > 0 {
+		spec.Seed = io.LimitReader(memory, h.SeedBytes)
+	}
 }
 
 // arriving returns the machine of a header, as the log knows it now. Errors: ErrInvalid if it

@@ -173,7 +173,7 @@ func (m *Machines) remove(ctx context.Context, vm *record, o api.RemoveOptions) 
 	cards, err := m.cardsOf(&vm.PlacedVM)
 	for _, c := range cards {
 		if c.Exposed {
-			err = fmt.Errorf("its port %q in network %q: %w", c.Port.Name, c.Network.Name, meta.Result{Code: meta.CodeExposed}.Err())
+			err = exposed(c)
 		}
 	}
 	if err != nil {

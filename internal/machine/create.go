@@ -6,8 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"path"
-	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -16,25 +14,20 @@ import (
 	"scstore/internal/seed"
 	"scstore/internal/shell"
 	"scstore/internal/wall"
-	"scstore/vmm"
 )
 
 // bootCodeBytes is the part of a disk's first sector that has the boot loader's first code.
 const bootCodeBytes = 440
 
-// making is a machine that is being created, with the parts to remove if that fails.
+// making is a machine that is being created.
 type making struct {
-	*Machines
-	req      *api.CreateVM
-	vm       meta.VM
-	group    meta.GroupID
-	made     []string // volumes
-	attached []string // networks with a port for it
+	draft
+	req *api.CreateVM
 }
 
 // CreateVM creates a machine. Its disks come first, then its record, then its name.
 func (m *Machines) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
-	vm := &making{Machines: m, req: &req}
+	vm := &making{draft: draft{Machines: m}, req: &req}
 	if err := vm.create(retry.Ensure(ctx)); err != nil {
 		vm.undo(ctx)
 		return api.VM{}, fmt.Errorf("create virtual machine %q: %w", req.Name, err)
@@ -44,25 +37,17 @@ func (m *Machines) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, erro
 }
 
 func (m *making) create(ctx context.Context) error {
-	if err := m.define(); err != nil {
-		return err
+	source, err := m.inherit(ctx)
+	if err == nil {
+		err = m.define(ctx, source)
 	}
-	if err := m.Log.Read(ctx, meta.GroupNamespace, func(*meta.State) {}); err != nil { // others may have created it a moment ago
-		return err
+	if err == nil {
+		err = m.checkName(ctx)
 	}
-	if vm, err := m.named(m.req.Name); err == nil {
-		return scstore.Hint(fmt.Errorf("there is one with %d disks: %w", len(vm.Disks), scstore.ErrExists),
-			"choose another name, or remove it first: scstore vm rm %s", shell.Operand(m.req.Name))
-	}
-	accel, err := m.Hypervisor.Check(ctx)
-	if err == nil && len(accel.Models) == 0 {
-		err = fmt.Errorf("scstore knows no machine type of this host's QEMU: %w", scstore.ErrVersion)
+	if err == nil {
+		err = m.checkBoot(ctx)
 	}
 	if err != nil {
-		return err
-	}
-	m.vm.CPUModel = accel.Models[0]
-	if err := m.checkBoot(ctx); err != nil {
 		return err
 	}
 	content, err := seed.New(m.req, m.vm.ID)
@@ -77,10 +62,15 @@ func (m *making) create(ctx context.Context) error {
 	if len(m.req.Volumes) > 0 {
 		err = m.useVolumes(ctx)
 	} else {
-		err = m.makeDisk(ctx)
+		err = m.makeDisks(ctx)
+	}
+	for _, network := range m.req.Networks {
+		if err == nil {
+			err = m.addCard(ctx, network)
+		}
 	}
 	if err == nil {
-		err = m.attach(ctx)
+		err = m.addVariables(ctx, source.variables)
 	}
 	if err != nil {
 		return err
@@ -88,60 +78,75 @@ func (m *making) create(ctx context.Context) error {
 	if err := m.seed(ctx, content); err != nil {
 		return fmt.Errorf("its seed: %w", err)
 	}
-	if err := m.propose(ctx, m.group, meta.CreateVM{VM: m.vm}); err != nil {
+	if err := m.record(ctx); err != nil {
 		return err
 	}
 	return m.name(ctx)
 }
 
+// checkName returns an error if a machine has the name. Errors: ErrExists.
+func (m *making) checkName(ctx context.Context) error {
+	if err := m.Log.Read(ctx, meta.GroupNamespace, func(*meta.State) {}); err != nil { // others may have created it a moment ago
+		return err
+	}
+	if vm, err := m.named(m.req.Name); err == nil {
+		return scstore.Hint(fmt.Errorf("there is one with %d disks: %w", len(vm.Disks), scstore.ErrExists),
+			"choose another name, or remove it first: scstore vm rm %s", shell.Operand(m.req.Name))
+	}
+	return nil
+}
+
+// record puts the machine into the log. Settings are a second entry, which earlier releases do not know.
+func (m *making) record(ctx context.Context) error {
+	plain := m.vm
+	plain.Settings = meta.VMSettings{}
+	if err := m.propose(ctx, m.group, meta.CreateVM{VM: plain}); err != nil || m.vm.Default() {
+		return err
+	}
+	if _, err := m.Log.Raise(ctx, m.group, meta.LevelDevices); err != nil {
+		return err
+	}
+	return m.propose(ctx, m.group, meta.ChangeVM{VM: m.vm})
+}
+
 // define checks the request, and makes the record without the disks. Errors: ErrInvalid,
-// ErrNoSpace.
-func (m *making) define() error {
+// ErrNoSpace, ErrVersion.
+func (m *making) define(ctx context.Context, source origin) error {
 	req := m.req
-	m.vm = meta.VM{
-		Name: req.Name, CPUs: uint32(max(0, min(req.CPUs, meta.MaxVMCPUs+1))), CPUModel: vmm.CPUModel, // until create knows what this host offers
-		MemoryBytes: req.MemoryBytes,
-		Kernel:      len(req.Kernel) > 0, Arguments: req.Arguments, Restart: meta.RestartNo, CreatedAtMs: wall.Now().UnixMilli(), Wanted: meta.VMStopped,
-	}
-	rand.Read(m.vm.ID[:])
-	switch req.Restart {
-	case "", restartNo:
-	case restartOnFailure:
-		m.vm.Restart = meta.RestartOnFailure
-	default:
-		return scstore.Hint(fmt.Errorf("restart policy %q: %w", req.Restart, scstore.ErrInvalid), "use --restart no or --restart on-failure")
-	}
 	switch {
-	case len(req.Volumes) > 0 && (req.Image != "" || req.SizeBytes != 0):
+	case len(req.Volumes) > 0 && (req.Image != "" || req.SizeBytes != 0 || len(req.MoreImages) > 0):
 		return scstore.Hint(fmt.Errorf("volumes, and an image or a size: %w", scstore.ErrInvalid), "use either --volume, or --image and --size")
 	case len(req.Volumes) == 0 && req.Image == "" && req.SizeBytes == 0:
 		return scstore.Hint(fmt.Errorf("no disk: %w", scstore.ErrInvalid), "name an --image, a --volume, or the --size of an empty disk")
-	case req.Image == "" && req.SizeBytes != 0 && len(req.Kernel) == 0:
-		return scstore.Hint(fmt.Errorf("an empty disk, and nothing to boot: %w", scstore.ErrInvalid), "name an --image, or a --kernel")
+	case req.Image == "" && req.SizeBytes != 0 && len(req.Kernel) == 0 && req.CDROM == "":
+		return scstore.Hint(fmt.Errorf("an empty disk, and nothing to boot: %w", scstore.ErrInvalid), "name an --image, a --cdrom, or a --kernel")
 	case len(req.Kernel) == 0 && (len(req.Initrd) > 0 || req.Arguments != ""):
 		return scstore.Hint(fmt.Errorf("an initrd or arguments without a kernel: %w", scstore.ErrInvalid), "name the --kernel, too")
 	}
-	draft := m.vm // complete except for its disks
-	draft.Disks = []meta.VMDisk{{Volume: scstore.VolumeID{1}}}
-	if draft.Kernel {
-		draft.Seed = scstore.VolumeID{2}
+	m.vm = meta.VM{
+		Name: req.Name, CPUModel: source.model, Kernel: len(req.Kernel) > 0, Arguments: req.Arguments,
+		Restart: meta.RestartNo, CreatedAtMs: wall.Now().UnixMilli(), Wanted: meta.VMStopped,
 	}
-	if err := (meta.Command{Op: meta.CreateVM{VM: draft}}).Validate(); err != nil {
+	rand.Read(m.vm.ID[:])
+	m.vm.Cards = source.cards
+	change := req.Change()
+	change.CPUs, change.MemoryBytes, change.Restart, change.NewHardware = req.CPUs, req.MemoryBytes, req.Restart, source.model == ""
+	if err := m.apply(ctx, &change); err != nil {
 		return err
 	}
 	if err := m.fits(req.MemoryBytes, m.vm.ID); err != nil {
 		return err
 	}
-	cards := max(1, len(req.Volumes)) + len(req.Networks)
+	cards := len(req.Networks)
 	if seed.Needed(req) {
 		cards++
 	}
-	return vmm.CheckSize(m.vm.CPUs, req.MemoryBytes, cards)
+	return m.check(max(1+len(req.MoreImages), len(req.Volumes)), cards)
 }
 
 // checkBoot refuses an image that the machine could not boot. Errors: ErrInvalid.
 func (m *making) checkBoot(ctx context.Context) error {
-	if m.req.Image == "" || len(m.req.Kernel) > 0 {
+	if m.req.Image == "" || len(m.req.Kernel) > 0 || m.vm.Firmware == meta.VMUEFI || m.req.CDROM != "" || m.req.From != "" {
 		return nil
 	}
 	x, err := m.Disks.Open(ctx, m.req.Image)
@@ -154,7 +159,7 @@ func (m *making) checkBoot(ctx context.Context) error {
 		return err
 	}
 	return scstore.Hint(fmt.Errorf("image %q has no boot loader for a BIOS: %w", m.req.Image, scstore.ErrInvalid),
-		"name a --kernel, or an image that boots without UEFI; for a disk that will be filled later: scstore volume create %s --from %s, and --volume", shell.Operand(m.req.Name), shell.Quote(m.req.Image))
+		"try --firmware uefi, or name a --kernel; for a disk that will be filled later: scstore volume create %s --from %s, and --volume", shell.Operand(m.req.Name), shell.Quote(m.req.Image))
 }
 
 // bootable reports whether a BIOS starts a disk that begins with these 512 bytes: they end with a
@@ -163,17 +168,18 @@ func bootable(sector []byte) bool {
 	return sector[510] == 0x55 && sector[511] == 0xaa && !bytes.Equal(sector[:bootCodeBytes], make([]byte, bootCodeBytes))
 }
 
-// makeDisk creates the machine's disk: a volume of its name.
-func (m *making) makeDisk(ctx context.Context) error {
-	v, err := m.Volumes.Create(ctx, api.CreateVolume{Name: m.req.Name, SizeBytes: m.req.SizeBytes, From: m.req.Image}, 0)
+// makeDisks creates the machine's disks. The first one is a volume of its name.
+func (m *making) makeDisks(ctx context.Context) error {
+	v, err := m.make(ctx, api.CreateVolume{Name: m.req.Name, SizeBytes: m.req.SizeBytes, From: m.req.Image})
 	if errors.Is(err, scstore.ErrExists) {
 		return scstore.Hint(err, "to use that volume as its disk: --volume %s", shell.Quote(m.req.Name))
 	}
-	if err != nil {
-		return err
+	for i := 0; err == nil; i++ {
+		if m.vm.Disks = append(m.vm.Disks, meta.VMDisk{Volume: v, Made: true}); i == len(m.req.MoreImages) {
+			break
+		}
+		v, err = m.make(ctx, api.CreateVolume{Name: fmt.Sprintf("%s.disk%d", m.req.Name, i+2), From: m.req.MoreImages[i]})
 	}
-	m.made, m.vm.Disks = append(m.made, v.Name), []meta.VMDisk{{Volume: v.ID, Made: true}}
-	_, m.group, err = m.Volumes.Find(ctx, v.Name)
 	return err
 }
 
@@ -182,60 +188,16 @@ func (m *making) makeDisk(ctx context.Context) error {
 func (m *making) useVolumes(ctx context.Context) (err error) {
 	var disks []meta.VMDisk
 	for _, name := range m.req.Volumes {
-		v, g, err := m.Volumes.Find(ctx, name)
+		id, err := m.free(ctx, name)
 		if err != nil {
 			return err
 		}
-		if vm, ok := m.MachineOf(v.ID, g); ok {
-			return scstore.Hint(fmt.Errorf("volume %q is a disk of a virtual machine, %q: %w", name, vm.Name, scstore.ErrBusy), "list them with scstore vm ls")
-		}
-		if v.Holder != m.Self.Disk {
-			return scstore.Hint(fmt.Errorf("volume %q is written at host %s: %w", name, m.hosts().Name(v.Holder), scstore.ErrBusy),
-				"create the machine there, with --host, or move the volume here first: scstore volume move %s --to SITE", shell.Operand(name))
-		}
-		disks = append(disks, meta.VMDisk{Volume: v.ID})
+		disks = append(disks, meta.VMDisk{Volume: id})
 	}
 	if m.group, err = m.Volumes.Gather(ctx, m.req.Volumes); err == nil {
 		m.vm.Disks = disks
 	}
 	return err
-}
-
-// attach gives the machine its network cards. Errors: as AttachPort; ErrExists for a port of another
-// machine.
-func (m *making) attach(ctx context.Context) error {
-	disk := m.req.Name
-	if len(m.req.Volumes) > 0 {
-		disk = m.req.Volumes[0]
-	}
-	for _, network := range m.req.Networks {
-		name := portName(m.req.Name)
-		_, taken, err := m.Networks.Port(ctx, network, name)
-		if err == nil && taken {
-			err = scstore.Hint(fmt.Errorf("network %q has a port %q: %w", network, name, scstore.ErrExists),
-				"leave out --net, and choose another name for its port: scstore net attach %s PORT --disk %s", shell.Operand(network), shell.Quote(disk))
-		}
-		if err == nil {
-			_, err = m.Networks.AttachPort(ctx, network, name, api.AttachPort{Disk: disk})
-		}
-		if err != nil {
-			return err
-		}
-		m.attached = append(m.attached, network)
-	}
-	return nil
-}
-
-// portName returns the name for a port of a machine: the last part of its name, as a label in
-// the DNS.
-func portName(vm string) string {
-	label := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
-			return r
-		}
-		return '-'
-	}, strings.ToLower(path.Base(vm)))
-	return strings.Trim(label[:min(len(label), meta.MaxLabelBytes)], "-")
 }
 
 // name gives the machine its name. If the name belongs to a removed machine, the new one takes it
@@ -271,13 +233,7 @@ func (m *making) undo(ctx context.Context) {
 	if errors.Is(err, scstore.ErrNotFound) {
 		err = nil
 	}
-	for _, network := range m.attached {
-		err = errors.Join(err, m.Networks.DetachPort(ctx, network, portName(m.req.Name)))
-	}
-	for _, name := range m.made {
-		err = errors.Join(err, m.Volumes.Remove(ctx, name, false))
-	}
-	if err != nil {
+	if err = errors.Join(err, m.discard(ctx)); err != nil {
 		m.Logger.Warn("a virtual machine was not created, and not everything is undone", "vm", m.req.Name, "err", err)
 	}
 }

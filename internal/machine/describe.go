@@ -24,9 +24,6 @@ import (
 // askTimeout limits the wait for other hosts when machines are described.
 const askTimeout = 2 * time.Second
 
-// The restart policies in the API.
-const restartNo, restartOnFailure = "no", "on-failure"
-
 // VMs lists the machines.
 func (m *Machines) VMs(ctx context.Context) ([]api.VM, error) {
 	list, err := m.all()
@@ -39,6 +36,9 @@ func (m *Machines) VMs(ctx context.Context) ([]api.VM, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list virtual machines: %w", err)
+	}
+	for i := range out { // a host with one machine was asked for all about it
+		out[i].Pending, out[i].Guest = nil, nil
 	}
 	return out, nil
 }
@@ -53,7 +53,24 @@ func (m *Machines) VM(ctx context.Context, name string) (api.VM, error) {
 	if err != nil {
 		return api.VM{}, err
 	}
-	return list[0], nil
+	out := list[0]
+	if out.Snapshots, err = m.snapshotsOf(vm.Disks[0].Volume, vm.group); m.here(&vm) && out.State == api.VMRunning {
+		m.addDetails(ctx, &vm, &out)
+	}
+	return out, err
+}
+
+// addDetails adds what only the description of a single machine has, if its process tells it soon.
+func (m *Machines) addDetails(ctx context.Context, vm *record, out *api.VM) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout/2) // another host may be waiting
+	defer cancel()
+	now, err := m.running(ctx, vm)
+	if want, failed := m.spec(vm); err == nil && failed == nil {
+		out.Pending = now.Pending(want)
+	}
+	if who, err := m.Hypervisor.Identity(ctx, vm.ID); err == nil {
+		out.Guest = &api.VMGuest{Name: who.Name, Addresses: append([]string{}, who.Addresses...)}
+	}
 }
 
 // describe describes machines, by name.
@@ -66,7 +83,7 @@ func (m *Machines) describe(ctx context.Context, list []record) ([]api.VM, error
 			return nil, err
 		}
 	}
-	if err := m.addCards(out); err != nil {
+	if err := m.addCards(list, out); err != nil {
 		return nil, err
 	}
 	m.addGuests(ctx, list, out)
@@ -77,7 +94,7 @@ func (m *Machines) describe(ctx context.Context, list []record) ([]api.VM, error
 func (r records) recorded(vm *record, hosts cluster.Hosts) (api.VM, error) {
 	out := api.VM{
 		Name: vm.Name, ID: vm.ID.String(), CPUs: int(vm.CPUs), CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes,
-		State: stateOf(&vm.PlacedVM), Restart: restartNo, Restarts: int(vm.Restarts), Detail: vm.Report.Detail,
+		State: stateOf(&vm.PlacedVM), Restart: restartNo, Restarts: int(vm.Restarts), Detail: vm.Report.Detail, VMSettings: r.settingsOf(&vm.VM),
 	}
 	if vm.Disk != "" {
 		out.Host = hosts.Place(vm.Disk)
@@ -89,10 +106,13 @@ func (r records) recorded(vm *record, hosts cluster.Hosts) (api.VM, error) {
 		out.CreatedAt = new(time.UnixMilli(vm.CreatedAtMs).UTC())
 	}
 	for _, d := range vm.Disks {
-		out.Disks = append(out.Disks, api.VMDisk{ID: d.Volume, Made: d.Made})
+		out.Disks = append(out.Disks, api.VMDisk{ID: d.Volume, Made: d.Made, Serial: serialOf(&vm.VM, d.Volume)})
 	}
 	if !vm.Seed.IsZero() {
 		out.Disks = append(out.Disks, api.VMDisk{ID: vm.Seed, Made: true, Seed: true})
+	}
+	if !vm.Variables.IsZero() {
+		out.Disks = append(out.Disks, api.VMDisk{ID: vm.Variables, Made: true, Variables: true})
 	}
 	return out, errors.Join(r.Log.View(meta.GroupNamespace, func(s *meta.State) {
 		for i := range out.Disks {
@@ -125,12 +145,19 @@ func stateOf(vm *meta.PlacedVM) api.VMState {
 }
 
 // addCards adds the network cards to the descriptions of machines.
-func (m *Machines) addCards(list []api.VM) error {
+func (m *Machines) addCards(records []record, list []api.VM) error {
 	cards, err := m.Networks.Cards(func(scstore.VolumeID) bool { return true })
 	for _, c := range cards {
 		for i := range list {
 			if slices.ContainsFunc(list[i].Disks, func(d api.VMDisk) bool { return d.ID == c.Port.Volume }) {
-				list[i].Nets = append(list[i].Nets, api.VMNet{Network: c.Network.Name, Port: c.Port.Name, Address: c.Network.Addr(c.Port).String()})
+				card := api.VMNet{Network: c.Network.Name, Port: c.Port.Name, Address: c.Network.Addr(c.Port).String()}
+				if c.Public.IsValid() {
+					card.Public = c.Public.String()
+				}
+				if m.here(&records[i]) && vmm.UsesDisks(&records[i].PlacedVM) {
+					card.Exit = c.Exit
+				}
+				list[i].Nets = append(list[i].Nets, card)
 			}
 		}
 	}
@@ -194,8 +221,13 @@ func (m *Machines) askGuests(ctx context.Context, host meta.DiskID, vms []*api.V
 			continue
 		}
 		vm.Accel, vm.AccelWhy, vm.Detail = there[i].Accel, there[i].AccelWhy, cmp.Or(there[i].Detail, vm.Detail)
+		for _, card := range there[i].Nets {
+			if at := slices.IndexFunc(vm.Nets, func(n api.VMNet) bool { return n.Network == card.Network && n.Port == card.Port }); at >= 0 {
+				vm.Nets[at].Exit = card.Exit
+			}
+		}
 		if vm.State == api.VMRunning {
-			vm.State = there[i].State
+			vm.State, vm.Pending, vm.Guest = there[i].State, there[i].Pending, there[i].Guest
 		}
 	}
 }

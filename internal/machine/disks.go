@@ -2,6 +2,7 @@ package machine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"scstore"
@@ -44,6 +45,32 @@ func (p *processes) CheckUnused(ctx context.Context, disk scstore.VolumeID, g me
 	return err
 }
 
+// CheckNoCD returns an error if an image is in the drive of a machine. Errors: ErrBusy.
+func (p *processes) CheckNoCD(image scstore.VolumeID) error {
+	list, err := p.all()
+	for _, vm := range list {
+		if vm.CD == image {
+			return scstore.Hint(fmt.Errorf("it is in the drive of virtual machine %q: %w", vm.Name, scstore.ErrBusy), "take it out first: scstore vm set %s --cdrom none", shell.Operand(vm.Name))
+		}
+	}
+	return err
+}
+
+// checkCD returns an error unless this host can read an export, or that is empty. Errors: ErrAbsent.
+func (p *processes) checkCD(ctx context.Context, export string) error {
+	if export == "" {
+		return nil
+	}
+	x, err := p.Disks.Open(ctx, export)
+	if errors.Is(err, scstore.ErrAbsent) {
+		return scstore.Hint(fmt.Errorf("the image in its CD drive is at other hosts: %w", scstore.ErrAbsent),
+			"take it out with scstore vm set VM --cdrom none, or copy it: scstore placement set IMAGE --replicas SITE,...")
+	} else if err != nil {
+		return err
+	}
+	return x.Close()
+}
+
 // UsedBy returns the error for a disk of a machine that is not stopped.
 func UsedBy(vm *meta.PlacedVM) error {
 	state := stateOf(vm)
@@ -76,6 +103,9 @@ func (p *processes) ResizeDisk(ctx context.Context, disk scstore.VolumeID, g met
 	if !ok {
 		return resize()
 	}
+	if disk == vm.Variables {
+		return fmt.Errorf("it has the variables of UEFI for virtual machine %q: %w", vm.Name, scstore.ErrInvalid)
+	}
 	ended, err := p.occupy(vm.ID)
 	if err != nil {
 		return err
@@ -89,9 +119,10 @@ func (p *processes) ResizeDisk(ctx context.Context, disk scstore.VolumeID, g met
 		if err != nil || process.Phase == vmm.Absent {
 			return err
 		}
-		for i, d := range vm.Disks {
-			if d.Volume == disk {
-				err = p.Hypervisor.ResizeDisk(ctx, vm.ID, i, exportOf(disk), sizeBytes)
+		now, err := p.running(ctx, &record{PlacedVM: vm, group: g})
+		for _, d := range now.Disks {
+			if err == nil && d.Export == exportOf(disk) && !d.ReadOnly {
+				err = p.Hypervisor.ResizeDisk(ctx, vm.ID, d.Number, d.Export, sizeBytes)
 			}
 		}
 		if err != nil {

@@ -5,9 +5,12 @@
 //	record    the log's records of machines, and waiting for their changes
 //	process   one process: who may act on it, what it needs here
 //	run       the loop that brings each process to its record
-//	calls, describe, create, move   the API's calls
+//	spec      the devices of a process, from its record
+//	calls, describe, create, clone, change, snapshot, screen, usage, move   the API's calls
+//	draft, settings                 a record that a command creates or changes: its volumes and ports, its other fields
 //	live, memory, arrive, forecast  a move of a running machine: the old host, the streams, the new host, how long it takes
-//	disks, cards                    what machines use, and who else may
+//	disks, seed                     what machines use, and who else may
+//	autostart                       starts after a boot of the host
 //
 // Concurrency: all methods of Machines are safe for concurrent use.
 package machine
@@ -17,6 +20,8 @@ import (
 	"log/slog"
 	"slices"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
 	"scstore/consensus"
@@ -38,17 +43,28 @@ type Log interface {
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	Watch(g meta.GroupID) (*consensus.Watcher, error)
+	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
 }
 
 // Volumes are the volumes of the cluster, by name.
 type Volumes interface {
 	Find(ctx context.Context, name string) (meta.Record, meta.GroupID, error)
+	Image(ctx context.Context, name string) (scstore.VolumeID, error)
 	// Create creates a volume, in a certain group unless that is 0.
 	Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error)
 	// Remove removes one. With dryRun it only returns why that is impossible, apart from its machine.
 	Remove(ctx context.Context, name string, dryRun bool) error
 	// Gather moves the records of volumes into one group. Errors: ErrInvalid.
 	Gather(ctx context.Context, names []string) (meta.GroupID, error)
+	// Join moves the record of one into a certain group. Errors: ErrInvalid.
+	Join(ctx context.Context, name string, g meta.GroupID) error
+}
+
+// Snapshots are those of the volumes that this host owns.
+type Snapshots interface {
+	Snapshot(ctx context.Context, volume, snapshot string) error
+	// Rollback returns a volume to VOLUME@SNAPSHOT.
+	Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error)
 }
 
 // Disks are the volumes at this host.
@@ -92,6 +108,7 @@ type Networks interface {
 	Port(ctx context.Context, network, name string) (p api.Port, known bool, err error)
 	AttachPort(ctx context.Context, network, name string, req api.AttachPort) (api.Port, error)
 	DetachPort(ctx context.Context, network, name string) error
+	Flows(ctx context.Context) ([]api.Flow, error)
 }
 
 // Options are the options of New.
@@ -99,6 +116,7 @@ type Options struct {
 	Self       core.Self // this host
 	Log        Log
 	Volumes    Volumes
+	Snapshots  Snapshots
 	Disks      Disks
 	Replicas   Replicas
 	Hosts      Hosts
@@ -107,6 +125,7 @@ type Options struct {
 	Hypervisor vmm.Hypervisor
 	Reported   func(context.Context, meta.VM, meta.VMReport) // is told what the log knows of a run now
 	Logger     *slog.Logger
+	Registerer prometheus.Registerer
 }
 
 // Machines is this host's part of the virtual machines.
@@ -122,6 +141,7 @@ func New(o Options) *Machines {
 		records: records{o}, arrivals: arrivals{list: map[string]*arrival{}},
 		turns: &turns{wake: make(chan struct{}, 1), acting: map[meta.VMID]bool{}, busy: map[meta.VMID]bool{}},
 	}
+	o.Registerer.MustRegister(collector{p})
 	return &Machines{processes: p, runner: runner{processes: p, rests: map[meta.VMID]rest{}}}
 }
 

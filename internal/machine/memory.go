@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,13 +16,14 @@ import (
 	"scstore/internal/api"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/stripe"
+	"scstore/vmm"
 )
 
 // The memory of a machine moves on streams of kind quicnet.KindMemory. The first one controls the
 // migration. It begins with a line that describes the machine. The target replies with a line when it has
 // room for the machine, with another one when its process waits, and with a third one when the guest is
-// complete. Further streams carry the kernel and initrd, if the machine boots them, and then QEMU's own
-// stream, compressed (package stripe).
+// complete. Further streams carry the kernel, the initrd and the process's own seed, if it has them, and then
+// QEMU's own stream, compressed (package stripe).
 //
 // With post-copy, the target's lines then also carry what its process asks for, and a last one says that it
 // has everything.
@@ -44,6 +46,9 @@ type header struct {
 	Probe       bool         `json:"probe,omitempty"`  // there is no machine: see measure
 	Stripe      bool         `json:"stripe,omitempty"` // only memory follows
 	PostCopy    bool         `json:"post_copy,omitempty"`
+	SeedBytes   int64        `json:"seed_bytes,omitempty"`
+	// Spec has the devices of the process. Earlier releases neither send nor read it: their records describe them.
+	Spec *vmm.Spec `json:"spec,omitempty"`
 }
 
 // reply is a line of the target.
@@ -148,9 +153,14 @@ func (o *outlet) continued() time.Time {
 
 // open opens the streams of a migration, and returns when the target's process waits for the memory.
 func (m *migration) open(ctx context.Context) (o *outlet, err error) {
-	first, boot := header{ID: m.vm.ID.String(), Group: m.vm.group, Run: m.vm.Run, PostCopy: m.req.PostCopy}, io.MultiReader()
+	seed, err := m.Hypervisor.Seed(m.vm.ID)
+	if err != nil {
+		return nil, err
+	}
+	first := header{ID: m.vm.ID.String(), Group: m.vm.group, Run: m.vm.Run, PostCopy: m.req.PostCopy, SeedBytes: int64(len(seed)), Spec: &m.devices}
+	boot := io.MultiReader()
 	if m.vm.Kernel { // the target cannot read it from the seed yet
-		r, done, err := m.openSeed(ctx, m.vm)
+		r, done, err := m.openSeed(ctx, m.vm.Seed)
 		if err != nil {
 			return nil, err
 		}
@@ -162,7 +172,7 @@ func (m *migration) open(ctx context.Context) (o *outlet, err error) {
 	}
 	defer context.AfterFunc(ctx, o.end)()
 	if err = m.openPages(ctx, o, first); err == nil {
-		_, err = io.Copy(o.pages, boot)
+		_, err = io.Copy(o.pages, io.MultiReader(boot, bytes.NewReader(seed)))
 	}
 	if err == nil {
 		err = o.confirm(io.Discard)
@@ -180,7 +190,7 @@ func (m *migration) openPages(ctx context.Context, o *outlet, first header) erro
 	if err := o.confirm(io.Discard); err != nil {
 		return err
 	}
-	first.Stripe = true
+	first.Stripe, first.Spec = true, nil
 	var to []io.WriteCloser
 	for range stripes {
 		s, err := m.stream(ctx, m.peer, first)

@@ -36,6 +36,7 @@ type migration struct {
 	vm       *record
 	to       meta.DiskID
 	peer     scstore.StoreID // the same
+	devices  vmm.Spec        // of its process, if that moves; else of its next one
 	req      api.Migrate
 	report   api.Migration
 	steps    timeline
@@ -54,21 +55,21 @@ func (m *migration) run(ctx context.Context) error {
 	if way == vmm.Wait {
 		return scstore.Hint(fmt.Errorf("it is starting, stopping or moving: %w", scstore.ErrBusy), "repeat this once scstore vm info %s says that it runs", shell.Operand(m.vm.Name))
 	}
-	if err := m.plan(ctx, way); err != nil {
-		return err
-	}
 	if m.req.DryRun {
-		if way == vmm.Live {
-			return m.forecast(ctx)
+		if err := m.plan(ctx, way); err != nil || way != vmm.Live {
+			return err
 		}
-		return nil
+		return m.forecast(ctx)
 	}
-	ended, err := m.occupy(m.vm.ID)
+	ended, err := m.claim(m.vm)
 	if err != nil {
 		return err
 	}
 	defer m.ring() // the machine is at rest again, or moves on by itself
 	defer ended()
+	if err := m.plan(ctx, way); err != nil {
+		return err
+	}
 	begun := time.Now()
 	if way == vmm.Live {
 		err = m.live(ctx)
@@ -151,9 +152,14 @@ func (m *Machines) Evacuation(_ context.Context, from, to string) (api.Evacuatio
 }
 
 // needs returns what the machine needs at its next host.
-func (m *migration) needs(ctx context.Context, way vmm.Way) (api.VMNeeds, error) {
-	cards, err := m.cardsOf(&m.vm.PlacedVM)
-	n := api.VMNeeds{MemoryBytes: m.vm.MemoryBytes, Model: m.vm.CPUModel, Cards: len(cards) > 0}
+func (m *migration) needs(ctx context.Context, way vmm.Way) (n api.VMNeeds, err error) {
+	if way == vmm.Live {
+		m.devices, err = m.running(ctx, m.vm)
+	} else {
+		m.devices, err = m.spec(m.vm)
+	}
+	d := &m.devices
+	n = api.VMNeeds{MemoryBytes: d.Memory(), Model: d.CPUModel, Cards: len(d.Nets) > 0, VariablesBytes: d.VariablesBytes, CD: d.CD}
 	if err != nil || way != vmm.Live {
 		return n, err
 	}
@@ -167,6 +173,12 @@ func (m *Machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
 	accel, err := m.Hypervisor.Check(ctx)
 	if err == nil {
 		err = vmm.Guest(needs).Fits(accel)
+	}
+	if err == nil && needs.VariablesBytes > 0 {
+		_, err = m.Hypervisor.Variables(needs.VariablesBytes)
+	}
+	if err == nil {
+		err = m.checkCD(ctx, needs.CD)
 	}
 	if err == nil && m.Disks.Full() {
 		err = scstore.Hint(fmt.Errorf("its disk is full: %w", scstore.ErrNoSpace), "free space there, or move to another host")

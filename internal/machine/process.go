@@ -12,7 +12,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/network"
 	"scstore/internal/retry"
-	"scstore/vmm"
+	"scstore/internal/seed"
 )
 
 const (
@@ -28,7 +28,7 @@ type turns struct {
 
 	mu     sync.Mutex
 	acting map[meta.VMID]bool // machines on which one acts; true if something has changed meanwhile
-	busy   map[meta.VMID]bool // machines that a command of this host creates or moves
+	busy   map[meta.VMID]bool // machines that a command of this host creates, changes or moves
 }
 
 func (t *turns) ring() {
@@ -65,13 +65,13 @@ func (t *turns) alone(ctx context.Context, id meta.VMID, f func() error) error {
 	return f()
 }
 
-// occupy records that a command of this host creates or moves a machine, until ended is
+// occupy records that a command of this host creates, changes or moves a machine, until ended is
 // called.
 func (t *turns) occupy(id meta.VMID) (ended func(), err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.busy[id] {
-		return nil, scstore.Hint(fmt.Errorf("another command moves it: %w", scstore.ErrBusy), "wait until that has ended")
+		return nil, scstore.Hint(fmt.Errorf("another command moves it, or changes it: %w", scstore.ErrBusy), "wait until that has ended")
 	}
 	t.busy[id] = true
 	return func() {
@@ -94,6 +94,23 @@ type processes struct {
 	arrivals arrivals
 }
 
+// claim is occupy for a command that relies on a record. Errors: ErrBusy, also if another command has just
+// changed the machine.
+func (p *processes) claim(vm *record) (ended func(), err error) {
+	if ended, err = p.occupy(vm.ID); err != nil {
+		return nil, err
+	}
+	now, _, err := p.find(vm.ID, p.Log.View)
+	if err == nil && now.Revision != vm.Revision {
+		err = scstore.Hint(fmt.Errorf("another command has changed it meanwhile: %w", scstore.ErrBusy), "repeat the command")
+	}
+	if err != nil {
+		ended()
+		return nil, err
+	}
+	return ended, nil
+}
+
 // here reports whether this host owns the disks of a machine.
 func (p *processes) here(vm *record) bool { return vm.Disk == p.Self.Disk }
 
@@ -106,36 +123,37 @@ func (p *processes) start(ctx context.Context, vm *record) error {
 		return err
 	}
 	spec, err := p.spec(vm)
+	if err == nil {
+		err = p.checkCD(ctx, spec.CD)
+	}
 	if err != nil {
 		return err
 	}
-	if vm.Kernel {
-		r, done, err := p.openSeed(ctx, vm)
+	var stored *seed.Reader
+	if !vm.Seed.IsZero() && (vm.Kernel || vm.Revision > 0) {
+		r, done, err := p.openSeed(ctx, vm.Seed)
 		if err != nil {
 			return err
 		}
 		defer done()
-		if spec.Kernel, err = r.Kernel(vm.Arguments); err != nil {
+		stored = r
+	}
+	if vm.Kernel {
+		if spec.Kernel, err = stored.Kernel(vm.Arguments); err != nil {
 			return err
 		}
 	}
+	if vm.Revision > 0 { // else its next host may run a release that only knows the stored seed
+		f, err := revisedSeed(stored, vm, spec.Nets)
+		if err != nil {
+			return err
+		}
+		if f != nil {
+			defer f.Close()
+			spec = spec.WithSeed(f)
+		}
+	}
 	return p.Hypervisor.Start(ctx, spec)
-}
-
-// spec describes a machine's process, without its kernel.
-func (p *processes) spec(vm *record) (vmm.Spec, error) {
-	spec := vmm.Spec{ID: vm.ID, Name: vm.Name, Run: vm.Run, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes}
-	for _, d := range vm.Disks {
-		spec.Disks = append(spec.Disks, vmm.Disk{Export: exportOf(d.Volume)})
-	}
-	if !vm.Seed.IsZero() {
-		spec.Disks = append(spec.Disks, vmm.Disk{Export: exportOf(vm.Seed), ReadOnly: true})
-	}
-	cards, err := p.cardsOf(&vm.PlacedVM)
-	for _, c := range cards {
-		spec.Nets = append(spec.Nets, vmm.Net{Socket: c.Socket, Host: c.Host, MAC: c.MAC(), MTU: int(c.Network.MTU)})
-	}
-	return spec, err
 }
 
 // cardsOf returns the network cards of a machine.
@@ -158,7 +176,8 @@ func (p *processes) fits(bytes int64, id meta.VMID) error {
 	used := int64(0)
 	for i := range list {
 		if vm := &list[i]; (p.here(vm) || p.arrivals.of(vm.ID.String()) != nil) && vm.ID != id && vm.Wanted != meta.VMStopped {
-			used += vm.MemoryBytes
+			_, memory := vm.Uses()
+			used += memory
 		}
 	}
 	if used+bytes <= total {
@@ -178,7 +197,7 @@ func (p *processes) checkWriters(ctx context.Context, vm *record) error {
 		var writers []string
 		if !retry.Until(ctx, closePatience, func() bool { writers = p.Disks.Writers(d.Volume); return len(writers) == 0 }) {
 			return scstore.Hint(fmt.Errorf("its disk %q is open for writing by %s: %w", p.nameOf(d.Volume), strings.Join(writers[:min(len(writers), maxWriters)], ", "), scstore.ErrBusy),
-				"end that program or let it close the disk, then start the machine again: two writers would destroy its file systems")
+				"end that program or let it close the disk, then repeat the command: two writers would destroy its file systems")
 		}
 	}
 	return nil

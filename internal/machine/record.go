@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/asker"
 	"scstore/internal/cluster"
+	"scstore/internal/replica"
 	"scstore/internal/retry"
 )
 
@@ -110,11 +112,27 @@ func (r records) hosts() (hosts cluster.Hosts) {
 	return hosts
 }
 
+// pathOf returns the name of a volume; empty if it has none.
+func (r records) pathOf(id scstore.VolumeID) (name string) {
+	if !id.IsZero() {
+		_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) { name, _ = s.Path(id) }) // the log only fails when the host ends
+	}
+	return name
+}
+
 // nameOf returns the name of a volume, or its id.
-func (r records) nameOf(id scstore.VolumeID) string {
-	name := ""
-	_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) { name, _ = s.Path(id) }) // the id says enough
-	return cmp.Or(name, id.String())
+func (r records) nameOf(id scstore.VolumeID) string { return cmp.Or(r.pathOf(id), id.String()) }
+
+// snapshotsOf returns the names of a volume's snapshots.
+func (r records) snapshotsOf(id scstore.VolumeID, g meta.GroupID) (names []string, err error) {
+	err = r.Log.View(g, func(s *meta.State) {
+		for _, snap := range s.Snapshots(id) {
+			if !strings.HasPrefix(snap.Name, replica.CopyPrefix) {
+				names = append(names, snap.Name)
+			}
+		}
+	})
+	return names, err
 }
 
 // propose proposes an operation. It waits for a leader up to the limit of the user's command.

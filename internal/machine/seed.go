@@ -2,14 +2,16 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"io"
+	"os"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/door"
 	"scstore/internal/api"
 	"scstore/internal/seed"
+	"scstore/vmm"
 )
 
 // seedSuffix follows a machine's name in the name of its seed.
@@ -18,42 +20,52 @@ const seedSuffix = ".seed"
 // seed creates the volume with the machine's seed, if it needs one. cloud-init does not run without
 // it. Precondition: the machine has its disks and cards.
 func (m *making) seed(ctx context.Context, content seed.Content) error {
-	cards, err := m.cardsOf(&meta.PlacedVM{VM: m.vm})
-	if err != nil || !seed.Needed(m.req) && len(cards) == 0 {
+	spec, err := m.spec(&record{PlacedVM: meta.PlacedVM{VM: m.vm}, group: m.group})
+	if err != nil || !seed.Needed(m.req) && len(spec.Nets) == 0 {
 		return err
 	}
-	if len(cards) > 0 {
-		var macs []string
-		for _, c := range cards {
-			macs = append(macs, c.MAC())
-		}
-		if err := content.SetCards(macs); err != nil {
-			return err
-		}
-	}
+	content.SetCards(macsOf(spec.Nets))
 	f, size, err := content.Write()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	v, err := m.Volumes.Create(ctx, api.CreateVolume{Name: m.req.Name + seedSuffix, SizeBytes: (size + scstore.BlockSize - 1) / scstore.BlockSize * scstore.BlockSize}, m.group)
+	m.vm.Seed, err = m.fill(ctx, m.req.Name+seedSuffix, size, f)
+	return err
+}
+
+func macsOf(cards []vmm.Net) (list []string) {
+	for _, c := range cards {
+		list = append(list, c.MAC)
+	}
+	return list
+}
+
+// revisedSeed returns a seed with the keys and cards that a machine has now, or nil if its stored one has them.
+// stored is nil if it has none. The stored seed is never rewritten: a crash could destroy the kernel on it.
+func revisedSeed(stored *seed.Reader, vm *record, cards []vmm.Net) (*os.File, error) {
+	content, err := seed.New(&api.CreateVM{Name: vm.Name}, vm.ID)
+	if stored != nil {
+		content, err = stored.Config()
+	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	m.made, m.vm.Seed = append(m.made, v.Name), v.ID
-	x, err := m.Disks.Open(ctx, exportOf(v.ID))
-	if err != nil {
-		return err
+	if changed, err := content.Revise(keysOf(&vm.VM), macsOf(cards)); err != nil || !changed {
+		return nil, err
 	}
-	if _, err = io.Copy(io.NewOffsetWriter(deviceFile{x.Device}, 0), f); err == nil {
-		err = x.Device.Flush(ctx)
-	}
-	return errors.Join(err, x.Close())
+	f, _, err := content.Write()
+	return f, err
+}
+
+// keysOf returns the SSH keys that a machine got after its creation.
+func keysOf(vm *meta.VM) []string {
+	return strings.FieldsFunc(vm.Keys, func(r rune) bool { return r == '\n' })
 }
 
 // openSeed opens the seed of a machine. The caller must call done.
-func (p *processes) openSeed(ctx context.Context, vm *record) (r *seed.Reader, done func(), err error) {
-	x, err := p.Disks.Open(ctx, exportOf(vm.Seed))
+func (p *processes) openSeed(ctx context.Context, id scstore.VolumeID) (r *seed.Reader, done func(), err error) {
+	x, err := p.Disks.Open(ctx, exportOf(id))
 	if err != nil {
 		return nil, nil, err
 	}

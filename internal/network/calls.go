@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/typed"
 	"scstore/internal/wall"
+	"scstore/net/ddns"
 	"scstore/net/overlay"
 )
 
@@ -72,9 +74,15 @@ func (n *Networks) CreateNetwork(ctx context.Context, req api.CreateNetwork) (ap
 	op := meta.CreateNetwork{
 		Name: req.Name, Subnet: subnet, MTU: uint16(min(max(req.MTU, 0), 1<<16-1)), Kernel: req.Overlay == api.OverlayKernel, CreatedAtMs: wall.Now().UnixMilli(),
 	}
-	err = n.checkSubnet(subnet)
+	err = cmp.Or((meta.Command{Op: op}).Validate(), n.checkSubnet(subnet))
+	if err == nil && req.Gateway { // before anything is created
+		_, err = n.o.Cluster.Raise(ctx, meta.GroupNamespace, meta.LevelGateways)
+	}
 	if err == nil {
 		_, err = n.o.Cluster.Propose(ctx, meta.GroupNamespace, op)
+	}
+	if err == nil && req.Gateway {
+		err = n.decide(context.WithoutCancel(ctx), meta.SetGateway{Network: req.Name, On: true})
 	}
 	if err != nil {
 		return api.Network{}, fmt.Errorf("create network %q: %w", req.Name, err)
@@ -151,6 +159,11 @@ func (n *Networks) attachPort(ctx context.Context, network, name string, req api
 	}
 	if req.Address != "" {
 		if op.Addr, err = typed.Address(req.Address); err != nil {
+			return api.Port{}, err
+		}
+	}
+	if network == api.DefaultNetwork {
+		if err := n.ensureDefault(ctx); err != nil {
 			return api.Port{}, err
 		}
 	}
@@ -235,14 +248,22 @@ func (n *Networks) Expose(ctx context.Context, req api.Exposed) (api.Exposed, er
 	if err == nil {
 		req.Network, err = n.networkOf(ctx, req)
 	}
-	req.Problem = ""
+	e, named := meta.Exposed{Listen: req.Listen, Network: req.Network, Port: req.Port, Target: req.Target, Proxy: req.Proxy}, map[ddns.Name]meta.Exposed{}
+	if err == nil {
+		e.Terms, err = termsOf(req)
+	}
+	req.Problem, req.Key = "", ""
 	if err == nil {
 		err = n.checkRoom(req.Network)
 	}
 	if err == nil {
-		_, err = n.o.Cluster.Propose(ctx, meta.GroupNamespace, meta.Expose{Exposed: meta.Exposed{
-			Listen: req.Listen, Network: req.Network, Port: req.Port, Target: req.Target, Proxy: req.Proxy,
-		}})
+		named, err = n.namedPorts()
+	}
+	if err == nil {
+		err = n.exposeWith(ctx, e)
+	}
+	if err == nil {
+		err = n.withdraw(ctx, named)
 	}
 	if err == nil {
 		if failed := n.update(ctx); failed != nil { // it goes on in the background
@@ -287,11 +308,15 @@ func (n *Networks) networkOf(ctx context.Context, req api.Exposed) (string, erro
 
 // Unexpose ends Expose.
 func (n *Networks) Unexpose(ctx context.Context, listen uint16) error {
-	if _, err := n.o.Cluster.Propose(ctx, meta.GroupNamespace, meta.Unexpose{Listen: listen}); err != nil {
+	named, err := n.namedPorts()
+	if err == nil {
+		_, err = n.o.Cluster.Propose(ctx, meta.GroupNamespace, meta.Unexpose{Listen: listen})
+	}
+	if err != nil {
 		return fmt.Errorf("unexpose %d: %w", listen, err)
 	}
 	n.o.Logger.Info("port not exposed any more", "listen", listen)
-	return n.update(ctx)
+	return errors.Join(n.update(ctx), n.withdraw(ctx, named))
 }
 
 // Flows returns the traffic of this host's ports.

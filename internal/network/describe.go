@@ -21,6 +21,10 @@ func (n *Networks) describe(network *meta.Network, exposed []meta.Exposed, hosts
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	out.Gateway, out.Exit = network.Gateway, n.exits.describe(network)
+	for _, r := range network.Rules {
+		out.Rules = append(out.Rules, describeRule(r))
+	}
 	paths := map[meta.DiskID]bool{n.o.Here: true}
 	for _, p := range network.Ports {
 		out.Ports = append(out.Ports, n.describePortLocked(network, p, hosts))
@@ -36,7 +40,10 @@ func (n *Networks) describe(network *meta.Network, exposed []meta.Exposed, hosts
 		if e.Network != network.Name {
 			continue
 		}
-		x := api.Exposed{Listen: e.Listen, Network: e.Network, Port: e.Port, Target: e.Target, Proxy: e.Proxy}
+		x := api.Exposed{Listen: e.Listen, Network: e.Network, Port: e.Port, Target: e.Target, Proxy: e.Proxy, Name: e.Name, Server: e.Server}
+		for _, p := range e.Clients() {
+			x.From = append(x.From, p.String())
+		}
 		if r := n.relays[e.Listen]; r != nil && r.err != nil {
 			x.Problem = r.err.Error()
 		} else if ways := n.ways.Load(); ways != nil && !(*ways)[e.Listen].to.IsValid() {

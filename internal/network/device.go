@@ -8,12 +8,12 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/net/overlay"
-	"scstore/net/vswitch"
 )
 
 // device is the device of a port of this host.
 type device struct {
 	place     meta.Place
+	router    netip.Addr         // its default route; zero: none
 	namespace *overlay.Namespace // nil: the host's own
 	err       error              // why it is not open
 }
@@ -53,7 +53,7 @@ func (n *Networks) plugLocked(network *meta.Network, p meta.Port) {
 	id := portID(network, p)
 	before := ""
 	if d := n.devices[id]; d != nil {
-		if d.place == p.Place && d.err == nil && (p.Kind != meta.PortDevice || d.namespace.Is(p.Netns)) {
+		if d.place == p.Place && d.router == routerOf(network, p) && d.err == nil && (p.Kind != meta.PortDevice || d.namespace.Is(p.Netns)) {
 			return
 		}
 		if d.err != nil {
@@ -61,7 +61,7 @@ func (n *Networks) plugLocked(network *meta.Network, p meta.Port) {
 		}
 		n.unplugLocked(id)
 	}
-	d := &device{place: p.Place}
+	d := &device{place: p.Place, router: routerOf(network, p)}
 	n.devices[id] = d
 	wire, err := n.openDevice(d, network, p)
 	if err == nil {
@@ -70,6 +70,14 @@ func (n *Networks) plugLocked(network *meta.Network, p meta.Port) {
 	if d.err = err; err != nil && err.Error() != before {
 		n.o.Logger.Warn("cannot open the device of a port", "network", network.Name, "port", p.Name, "err", err)
 	}
+}
+
+// routerOf returns the default route for the device of a port. The host's own namespace keeps its routes.
+func routerOf(network *meta.Network, p meta.Port) netip.Addr {
+	if !network.Gateway || p.Netns == "" {
+		return netip.Addr{}
+	}
+	return network.Service()
 }
 
 func (n *Networks) unplugLocked(id overlay.PortID) {
@@ -104,6 +112,7 @@ func (n *Networks) openDevice(d *device, network *meta.Network, p meta.Port) (ov
 	}
 	tap := overlay.TAP{
 		Name: deviceName(network, p), MAC: network.MAC(network.Addr(p)), MTU: int(network.MTU), Addr: netip.PrefixFrom(network.Addr(p), network.Subnet.Bits()),
+		Router: d.router,
 	}
 	if !network.Kernel || p.Kind != meta.PortDevice {
 		return overlay.OpenTAP(d.namespace, tap)
@@ -156,13 +165,4 @@ func (n *Networks) socketPath(network *meta.Network, p meta.Port) string {
 
 func portID(n *meta.Network, p meta.Port) overlay.PortID {
 	return overlay.PortID{VNI: n.VNI, MAC: n.MAC(n.Addr(p))}
-}
-
-// switchedNetwork converts a network for the overlay.
-func switchedNetwork(n *meta.Network) vswitch.Network {
-	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service())}
-	for _, p := range n.Ports {
-		out.Ports = append(out.Ports, vswitch.Port{Name: p.Name, MAC: n.MAC(n.Addr(p)), Addr: n.Addr(p), Host: p.Host})
-	}
-	return out
 }

@@ -151,7 +151,7 @@ func (n *Networks) relayLocked(exposed []meta.Exposed) error {
 func (n *Networks) expose(e meta.Exposed, last *exposure) *exposure {
 	out := &exposure{Exposed: e}
 	out.relay, out.err = relay.Open(context.Background(), relay.Options{
-		Listen: fmt.Sprintf(":%d", e.Listen), Proxy: e.Proxy, Logger: n.o.Logger,
+		Listen: fmt.Sprintf(":%d", e.Listen), Proxy: e.Proxy, Clients: e.Clients(), Logger: n.o.Logger,
 		Dial: func(ctx context.Context) (net.Conn, error) { return n.dial(ctx, e.Listen) },
 	})
 	if out.err == nil {

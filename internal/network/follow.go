@@ -14,7 +14,7 @@ const (
 	minNetworkRetry = 200 * time.Millisecond
 	maxNetworkRetry = 10 * time.Second
 	// lookForNamespaces is how often this host checks that the namespaces of its devices are still
-	// there. A container that restarts has a new one.
+	// there, and its uplinks as it left them. A container that restarts has a new namespace.
 	lookForNamespaces = 2 * time.Second
 )
 
@@ -69,6 +69,7 @@ func (n *Networks) Serve(ctx context.Context) {
 	for _, g := range append([]meta.GroupID{meta.GroupNamespace}, n.o.Groups...) {
 		watchers.Go(func() { n.watch(ctx, g) })
 	}
+	watchers.Go(func() { n.publish(ctx) })
 	told := ""
 	for pace := (retries{}); ctx.Err() == nil; {
 		err := n.update(ctx)
@@ -93,7 +94,7 @@ func (n *Networks) Serve(ctx context.Context) {
 func (n *Networks) await(ctx context.Context, again <-chan time.Time, pace *retries) {
 	look := time.NewTicker(lookForNamespaces)
 	defer look.Stop()
-	if !n.hasNamespaces() {
+	if !n.hasNamespaces() && !n.anyExit(func(x *exits) bool { return len(x.list) > 0 }) {
 		look.Stop()
 	}
 	for {
@@ -105,7 +106,7 @@ func (n *Networks) await(ctx context.Context, again <-chan time.Time, pace *retr
 		case <-n.ended:
 			again = time.After(pace.next(time.Now()))
 		case <-look.C:
-			if n.misplaced() {
+			if n.misplaced() || n.anyExit((*exits).outdated) {
 				return
 			}
 		case <-ctx.Done():
@@ -116,7 +117,13 @@ func (n *Networks) await(ctx context.Context, again <-chan time.Time, pace *retr
 
 // incomplete reports whether a device of this host is not open, or an exposed port.
 func (n *Networks) incomplete() bool {
-	return n.anyDevice(func(d *device) bool { return d.err != nil }) || n.anyRelay(func(r *exposure) bool { return r.err != nil })
+	return n.anyDevice(func(d *device) bool { return d.err != nil }) || n.anyRelay(func(r *exposure) bool { return r.err != nil }) || n.anyExit((*exits).broken)
+}
+
+func (n *Networks) anyExit(is func(*exits) bool) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return is(&n.exits)
 }
 
 // hasNamespaces reports whether a device of this host is in a namespace with a name.

@@ -1,6 +1,6 @@
 // Package network manages the tenants' networks on one host. It carries out the API's calls about them. As
-// the log says, it opens this host's devices and gateways, and relays connections to exposed ports. It
-// knows the network cards of machines. Package overlay carries the frames.
+// the log says, it opens this host's devices, gateways and uplinks, relays connections to exposed ports, and
+// publishes their names. It knows the network cards of machines. Package overlay carries the frames.
 //
 // Concurrency: all methods of Networks are safe for concurrent use.
 package network
@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -22,7 +23,9 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/net/overlay"
+	"scstore/net/uplink"
 	"scstore/net/vswitch"
+	"scstore/propagate/quicnet"
 )
 
 var _ api.Networks = (*Networks)(nil)
@@ -33,6 +36,12 @@ type Cluster interface {
 	View(g meta.GroupID, f func(*meta.State)) error
 	// Propose proposes an operation. It waits for a leader up to the limit of the user's command.
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
+	// Raise lets a group follow the rules of a later level.
+	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
+	// Leader returns the host that leads a group, if that is known.
+	Leader(g meta.GroupID) (meta.DiskID, bool)
+	// Silent returns the hosts that do not answer.
+	Silent() map[meta.DiskID]bool
 	// Watch follows the commands of a group.
 	Watch(g meta.GroupID) (*consensus.Watcher, error)
 	// Ready starts a command: it returns once this host knows what other hosts were told before.
@@ -45,6 +54,13 @@ type Cluster interface {
 	RoomForCard(disk scstore.VolumeID, g meta.GroupID) error
 }
 
+// Net connects the hosts. *quicnet.Net is one.
+type Net interface {
+	overlay.Net
+	Request(ctx context.Context, to scstore.StoreID, class quicnet.Class, kind quicnet.Kind, payload []byte) ([]byte, error)
+	Answer(quicnet.Kind, quicnet.AnswerFunc)
+}
+
 // Options are the options of New.
 type Options struct {
 	Cluster    Cluster
@@ -53,7 +69,7 @@ type Options struct {
 	Name       string         // its name
 	Site       meta.SiteID
 	Dir        string // of the sockets of machines
-	Net        overlay.Net
+	Net        Net
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
@@ -66,11 +82,15 @@ type Networks struct {
 	ended   chan struct{}             // has a token when a device has ended
 	turn    chan struct{}             // capacity 1: held by update
 	ways    atomic.Pointer[exposures] // for the relays, which take no lock
+	life    context.Context           // of hand-overs
+	end     context.CancelFunc
+	tasks   sync.WaitGroup
 
 	mu         sync.Mutex // held during an update
 	closed     bool
 	devices    map[overlay.PortID]*device
 	relays     map[uint16]*exposure
+	exits      exits
 	neighbours map[overlay.PortID]netip.Addr // see neighboursOf
 	kernel     *overlay.Kernel               // nil before the first device of a network that uses it
 }
@@ -79,7 +99,16 @@ type Networks struct {
 // started.
 func New(o Options) *Networks {
 	n := &Networks{o: o, changed: make(chan struct{}, 1), ended: make(chan struct{}, 1), turn: make(chan struct{}, 1), devices: map[overlay.PortID]*device{}, relays: map[uint16]*exposure{}}
-	n.overlay = overlay.New(overlay.Options{Here: o.Here, Site: n.siteOf, Net: o.Net, Registerer: o.Registerer})
+	n.overlay = overlay.New(overlay.Options{Here: o.Here, Site: n.siteOf, Net: o.Net, Service: uplink.Service, Registerer: o.Registerer})
+	n.life, n.end = context.WithCancel(context.Background())
+	n.exits = exits{overlay: n.overlay, here: o.Here, list: map[overlay.PortID]*exit{}, kernel: uplink.Kernel{Table: "scstore-" + n.gatewayName()}}
+	n.exits.lost = func(e *exit, err error) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		e.err = err
+		signal(n.ended)
+	}
+	o.Net.Answer(quicnet.KindConnections, n.adopt)
 	return n
 }
 
@@ -103,13 +132,15 @@ func (n *Networks) Close() error {
 	n.closed = true
 	err := n.relayLocked(nil)
 	n.mu.Unlock()
+	n.end()
+	n.tasks.Wait()
 	err = errors.Join(err, n.overlay.Close())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, d := range n.devices {
 		err = errors.Join(err, d.namespace.Close())
 	}
-	return errors.Join(err, n.kernel.Close())
+	return errors.Join(err, n.kernel.Close(), n.exits.kernel.Set(nil))
 }
 
 // update applies the log's state, and creates or removes this host's gateways.
@@ -166,14 +197,41 @@ func (n *Networks) refresh() ([]meta.Network, []meta.Exposed, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	switched := make([]vswitch.Network, len(list))
-	for i := range list {
-		switched[i] = switchedNetwork(&list[i])
+	public, err := n.public()
+	if err == nil {
+		err = n.switchLocked(list, public)
 	}
-	n.overlay.SetNetworks(switched)
-	if err := n.connectLocked(list); err != nil {
+	if err == nil {
+		err = n.connectLocked(list)
+	}
+	if err != nil {
 		return nil, nil, err
 	}
 	n.ways.Store(n.waysLocked(list, exposed))
-	return list, exposed, n.relayLocked(exposed)
+	return list, exposed, errors.Join(n.relayLocked(exposed), n.exits.update(list, public))
+}
+
+// public returns the public addresses.
+func (n *Networks) public() (list []meta.Public, err error) {
+	err = n.o.Cluster.View(meta.GroupNamespace, func(s *meta.State) { list = s.PublicAddresses() })
+	return list, err
+}
+
+// switchLocked gives the overlay its new table. Connections follow the ports that have left.
+func (n *Networks) switchLocked(list []meta.Network, public []meta.Public) error {
+	hosts, err := n.hosts()
+	if err == nil && slices.ContainsFunc(list, func(network meta.Network) bool { return network.Gateway }) {
+		n.exits.own, err = ownAddresses()
+	}
+	if err != nil {
+		return err
+	}
+	switched, shield := make([]vswitch.Network, len(list)), protected(list, public, hosts, n.exits.own)
+	for i := range list {
+		switched[i] = switchedNetwork(&list[i], n.o.Here, public, shield)
+	}
+	for _, d := range n.overlay.SetNetworks(switched) {
+		n.tasks.Go(func() { n.handOver(d) })
+	}
+	return nil
 }

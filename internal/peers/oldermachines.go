@@ -65,6 +65,32 @@ func (o Older) vm(ctx context.Context, name string, what vmCall, progress func(d
 // VMs returns ErrVersion: that release has no such call.
 func (Older) VMs(context.Context) ([]api.VM, error) { return nil, scstore.ErrVersion }
 
+// tooOld is the answer to calls that release 1f40248 does not have.
+func tooOld[T any]() (none T, _ error) { //nolint:unparam // the results of its callers
+	return none, scstore.Hint(fmt.Errorf("its host runs an earlier release: %w", scstore.ErrVersion), "upgrade that host")
+}
+
+// VMUsage returns ErrVersion.
+func (Older) VMUsage(context.Context) ([]api.VMUsage, error) { return tooOld[[]api.VMUsage]() }
+
+// Screen returns ErrVersion.
+func (Older) Screen(context.Context, string) (io.ReadWriteCloser, error) {
+	return tooOld[io.ReadWriteCloser]()
+}
+
+// ChangeVM returns ErrVersion.
+func (Older) ChangeVM(context.Context, string, api.ChangeVM) (api.VM, error) { return tooOld[api.VM]() }
+
+// SnapshotVM returns ErrVersion.
+func (Older) SnapshotVM(context.Context, string, api.SnapshotVM) (api.VMSnapshot, error) {
+	return tooOld[api.VMSnapshot]()
+}
+
+// RollbackVM returns ErrVersion.
+func (Older) RollbackVM(context.Context, string, api.RollbackVM) (api.VMRollback, error) {
+	return tooOld[api.VMRollback]()
+}
+
 // VM describes a machine.
 func (o Older) VM(ctx context.Context, name string) (api.VM, error) {
 	a, err := o.vm(ctx, name, vmCall{Do: "describe"}, nil)

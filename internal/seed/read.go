@@ -8,6 +8,7 @@ import (
 	"github.com/kdomanski/iso9660"
 
 	"scstore"
+	"scstore/internal/api"
 	"scstore/vmm"
 )
 
@@ -59,6 +60,35 @@ func (r *Reader) size(name string) int64 {
 		return f.Size()
 	}
 	return 0
+}
+
+// Config returns the files for cloud-init.
+func (r *Reader) Config() (Content, error) { return r.content(about, userData, network) }
+
+func (r *Reader) content(names ...string) (c Content, err error) {
+	c = Content{}
+	for _, name := range names {
+		if r.size(name) > api.MaxBootBytes {
+			return nil, fmt.Errorf("the seed's %s has %d bytes: %w", name, r.size(name), scstore.ErrCorrupt)
+		}
+		if f := r.File(name); f != nil {
+			if c[name], err = io.ReadAll(f); err != nil {
+				return nil, fmt.Errorf("read the seed: %w", err)
+			}
+		}
+	}
+	return c, nil
+}
+
+// Repeat adds to a request what the seed was made from. Errors: ErrCorrupt.
+func (r *Reader) Repeat(req *api.CreateVM) error {
+	c, err := r.content(about, userData, kernel, initrd)
+	if err != nil {
+		return err
+	}
+	who, err := c.instance()
+	req.Kernel, req.Initrd, req.UserData, req.SSHKeys = c[kernel], c[initrd], c[userData], append(who.Keys, req.SSHKeys...)
+	return err
 }
 
 // Kernel returns the kernel on the seed. Errors: ErrCorrupt if there is none.

@@ -7,6 +7,7 @@ package seed
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -43,42 +44,48 @@ func Needed(req *api.CreateVM) bool {
 	return len(req.Kernel)+len(req.UserData)+len(req.SSHKeys)+len(req.Networks) > 0
 }
 
-// userDataOf returns what cloud-init gets. Errors: ErrInvalid.
-func userDataOf(req *api.CreateVM) ([]byte, error) {
-	switch {
-	case len(req.UserData) > 0 && len(req.SSHKeys) > 0:
-		return nil, scstore.Hint(fmt.Errorf("user data and SSH keys at once: %w", scstore.ErrInvalid), "put the keys into the user data, as ssh_authorized_keys")
-	case len(req.UserData) > 0:
-		user, err := typed.UserData(req.UserData)
-		if err != nil {
-			return nil, fmt.Errorf("user data: %w", err)
-		}
-		return user, nil
-	case len(req.SSHKeys) == 0:
+// instance is the content of the file about.
+type instance struct {
+	ID   string   `json:"instance-id"`
+	Name string   `json:"local-hostname"`
+	Keys []string `json:"public-keys,omitempty"`
+}
+
+// encode returns JSON, which is YAML too.
+func encode(v any) []byte {
+	text, _ := json.Marshal(v) // texts, lists and maps of them
+	return text
+}
+
+// Keys returns the public keys in a list of texts. Errors: ErrInvalid.
+func Keys(texts []string) ([]string, error) {
+	if len(texts) == 0 {
 		return nil, nil
 	}
-	keys, err := typed.SSHKeys(strings.Join(req.SSHKeys, "\n"))
+	keys, err := typed.SSHKeys(strings.Join(texts, "\n"))
 	if err != nil {
 		return nil, fmt.Errorf("SSH keys: %w", err)
 	}
-	list, err := json.Marshal(map[string][]string{"ssh_authorized_keys": keys}) // JSON is YAML
-	if err != nil {
-		return nil, fmt.Errorf("encode the SSH keys: %w", err)
-	}
-	return append([]byte("#cloud-config\n"), list...), nil
+	return keys, nil
 }
 
 // New returns the content for a new machine. Errors: ErrInvalid.
 func New(req *api.CreateVM, id meta.VMID) (Content, error) {
-	user, err := userDataOf(req)
+	keys, err := Keys(req.SSHKeys)
 	if err != nil {
 		return nil, err
 	}
-	names, err := json.Marshal(map[string]string{"instance-id": id.String(), "local-hostname": path.Base(req.Name)})
-	if err != nil {
-		return nil, fmt.Errorf("encode the name: %w", err)
+	c, who := Content{userData: nil}, instance{ID: id.String(), Name: path.Base(req.Name)}
+	switch {
+	case len(req.UserData) > 0:
+		if c[userData], err = typed.UserData(req.UserData); err != nil {
+			return nil, fmt.Errorf("user data: %w", err)
+		}
+		who.Keys = keys
+	case len(keys) > 0:
+		c[userData] = append([]byte("#cloud-config\n"), encode(map[string][]string{"ssh_authorized_keys": keys})...)
 	}
-	c := Content{about: names, userData: user}
+	c[about] = encode(who)
 	if len(req.Kernel) > 0 {
 		c[kernel] = req.Kernel
 	}
@@ -90,7 +97,7 @@ func New(req *api.CreateVM, id meta.VMID) (Content, error) {
 
 // SetCards tells cloud-init to ask for an address on every network card. Left to itself it takes only
 // the first one. This is version 2 of its format. The cards keep the names that the guest gives them.
-func (c Content) SetCards(macs []string) error {
+func (c Content) SetCards(macs []string) {
 	type ethernet struct {
 		Match map[string]string `json:"match"`
 		DHCP  bool              `json:"dhcp4"`
@@ -99,12 +106,31 @@ func (c Content) SetCards(macs []string) error {
 	for i, mac := range macs {
 		ethernets[fmt.Sprintf("eth%d", i)] = ethernet{map[string]string{"macaddress": mac}, true}
 	}
-	text, err := json.Marshal(map[string]any{"version": 2, "ethernets": ethernets}) // JSON is YAML
-	if err != nil {
-		return fmt.Errorf("encode the network configuration: %w", err)
+	if delete(c, network); len(macs) > 0 {
+		c[network] = encode(map[string]any{"version": 2, "ethernets": ethernets})
 	}
-	c[network] = text
-	return nil
+}
+
+// Revise adds keys and replaces the cards, and reports whether that changes anything. Then the machine becomes
+// another instance, because cloud-init applies both only once for each. Errors: ErrCorrupt.
+func (c Content) Revise(keys, macs []string) (changed bool, err error) {
+	before := c[network]
+	if c.SetCards(macs); len(keys) == 0 && bytes.Equal(before, c[network]) {
+		return false, nil
+	}
+	who, err := c.instance()
+	who.Keys = append(who.Keys, keys...)
+	sum := sha256.Sum256(encode([][]string{keys, macs}))
+	who.ID += fmt.Sprintf("-%x", sum[:4])
+	c[about] = encode(who)
+	return true, err
+}
+
+func (c Content) instance() (who instance, err error) {
+	if err := json.Unmarshal(c[about], &who); err != nil {
+		return who, fmt.Errorf("read the seed: %v: %w", err, scstore.ErrCorrupt)
+	}
+	return who, nil
 }
 
 // Write writes the seed to a temporary file, which lasts until it is closed, and returns its size.

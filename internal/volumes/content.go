@@ -45,7 +45,7 @@ type Content struct {
 // BeginImport creates a table without a name. Abort or the next start deletes it (I1). The
 // mark precedes the first block in the log, so a crash never leaves blocks without it. In a
 // cluster it waits for a majority before the content is read.
-func (c *Content) BeginImport(ctx context.Context, name string, sizeBytes int64) (api.Import, error) {
+func (c *Content) BeginImport(ctx context.Context, name, beside string, sizeBytes int64) (api.Import, error) {
 	if _, err := c.names.Ready(ctx, ""); err != nil {
 		return nil, fmt.Errorf("import %q: %w", name, err)
 	}
@@ -56,6 +56,13 @@ func (c *Content) BeginImport(ctx context.Context, name string, sizeBytes int64)
 		return nil, fmt.Errorf("import %q: %w", name, err)
 	}
 	id, g := newID(), c.Log.PickGroup()
+	if beside != "" {
+		p, err := c.names.find(ctx, api.KindImage, beside)
+		if err != nil {
+			return nil, fmt.Errorf("import %q: %w", name, err)
+		}
+		g = p.group
+	}
 	if err := c.Replicas.Reserve(g, id, sizeBytes); err != nil { // so that nothing is left after a crash
 		return nil, fmt.Errorf("import %q: %w", name, err)
 	}

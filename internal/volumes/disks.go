@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"scstore"
@@ -19,13 +20,20 @@ type Disks struct {
 	creator *Creator
 	remover *Remover
 	*Exports
-	groups *Groups
+	groups    *Groups
+	snapshots *Snapshots
 }
 
 // Find is that of machine.Volumes.
 func (d *Disks) Find(ctx context.Context, name string) (meta.Record, meta.GroupID, error) {
 	p, err := d.names.findVolume(ctx, name)
 	return p.Record, p.group, err
+}
+
+// Image is that of machine.Volumes.
+func (d *Disks) Image(ctx context.Context, name string) (scstore.VolumeID, error) {
+	p, err := d.names.find(ctx, api.KindImage, name)
+	return p.ID, err
 }
 
 // Create is that of machine.Volumes.
@@ -58,6 +66,31 @@ func (d *Disks) Gather(ctx context.Context, names []string) (meta.GroupID, error
 		volumes = append(volumes, p)
 	}
 	return d.groups.gather(ctx, volumes)
+}
+
+// Join is that of machine.Volumes.
+func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
+	p, err := d.names.findVolume(ctx, name)
+	if err != nil || p.group == g {
+		return err
+	}
+	if stays, err := d.groups.staysInGroup(p); err != nil {
+		return err
+	} else if stays {
+		return scstore.Hint(fmt.Errorf("volume %q has a base or clones in another group of the log than the machine: %w", name, scstore.ErrInvalid),
+			"use a volume without a base, or a clone of an image that was imported with --beside one of the machine's disks")
+	}
+	return d.groups.Regroup(ctx, p.ID, p.group, g)
+}
+
+// Snapshot is that of machine.Volumes.
+func (d *Disks) Snapshot(ctx context.Context, volume, snapshot string) error {
+	return d.snapshots.snapshot(ctx, volume+"@"+snapshot, volume, snapshot, nil)
+}
+
+// Rollback is that of machine.Volumes.
+func (d *Disks) Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error) {
+	return d.snapshots.Rollback(ctx, name, api.RemoveOptions{DryRun: dryRun}, nil)
 }
 
 // DataBytes is that of machine.Disks.

@@ -56,6 +56,10 @@ func (rm *Remover) removeHere(ctx context.Context, kind api.Kind, name string, o
 	} else if vm, ok := rm.Machines.MachineOf(p.ID, p.group); ok {
 		return api.Removal{}, scstore.Hint(fmt.Errorf("remove %s %q: it is a disk of virtual machine %q: %w", kind, name, vm.Name, scstore.ErrBusy),
 			"remove the machine first: scstore vm rm %s", shell.Operand(vm.Name))
+	} else if p.kind() == api.KindImage {
+		if err := rm.Machines.CheckNoCD(p.ID); err != nil {
+			return api.Removal{}, fmt.Errorf("remove image %q: %w", name, err)
+		}
 	}
 	var out api.Removal
 	if err = rm.owners.mustOwn(p); err == nil || errors.Is(err, scstore.ErrRemoved) { // nobody else can

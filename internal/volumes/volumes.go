@@ -39,6 +39,7 @@ type Hosts interface {
 // Machines are asked before one of their disks is changed or taken. *machine.Machines says more.
 type Machines interface {
 	MachineOf(disk scstore.VolumeID, g meta.GroupID) (meta.PlacedVM, bool)
+	CheckNoCD(image scstore.VolumeID) error
 	DisksInUse() (map[scstore.VolumeID]bool, error)
 	CheckUnused(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) error
 	ResizeDisk(ctx context.Context, disk scstore.VolumeID, g meta.GroupID, sizeBytes int64, resize func() error) error
@@ -118,7 +119,7 @@ func New(o Options) *Volumes {
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
-	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, v.Groups}
+	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, v.Groups, v.Snapshots}
 	return v
 }
 

@@ -16,10 +16,12 @@
 package overlay
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -72,6 +74,7 @@ type Options struct {
 	Here       scstore.DiskID              // this host
 	Site       func(scstore.DiskID) string // of a host, for the metrics; "" if it is unknown
 	Net        Net
+	Service    Service               // for networks with a gateway
 	Registerer prometheus.Registerer // nil: none
 }
 
@@ -82,10 +85,14 @@ type Overlay struct {
 	o       Options
 	metrics *metrics
 	table   atomic.Pointer[vswitch.Table]
-	readers sync.WaitGroup
+	readers sync.WaitGroup // and the answers to their questions
+	begun   time.Time
+	life    context.Context
+	end     context.CancelFunc
 
-	mu    sync.RWMutex // guards ports
-	ports map[PortID]*port
+	mu       sync.RWMutex // guards the rest
+	ports    map[PortID]*port
+	trackers map[PortID]*tracker
 }
 
 // port is a port of this host whose device is open.
@@ -97,7 +104,8 @@ type port struct {
 
 // New returns an overlay without networks. Call it before Options.Net is started.
 func New(o Options) *Overlay {
-	v := &Overlay{o: o, metrics: newMetrics(o.Registerer), ports: map[PortID]*port{}}
+	v := &Overlay{o: o, metrics: newMetrics(o.Registerer), ports: map[PortID]*port{}, trackers: map[PortID]*tracker{}, begun: time.Now()}
+	v.life, v.end = context.WithCancel(context.Background())
 	v.table.Store(vswitch.NewTable(o.Here, nil))
 	o.Net.HandleDatagrams(quicnet.KindFrame, func(from quicnet.Peer, packets [][]byte) { v.arrive(from, packets, false) })
 	o.Net.HandleDatagrams(quicnet.KindStraggler, func(from quicnet.Peer, packets [][]byte) { v.arrive(from, packets, true) })
@@ -105,9 +113,10 @@ func New(o Options) *Overlay {
 }
 
 // SetNetworks replaces all networks with newer ones, which it keeps. Ports that have moved to
-// another host are announced to the ports of this host.
-func (v *Overlay) SetNetworks(networks []vswitch.Network) {
+// another host are announced to the ports of this host. Its calls must not overlap.
+func (v *Overlay) SetNetworks(networks []vswitch.Network) []Departure {
 	table := vswitch.NewTable(v.o.Here, networks)
+	left := v.track(networks, table, v.table.Load())
 	for _, a := range table.Announcements(v.table.Swap(table)) {
 		for _, p := range v.portsOf(a.VNI) {
 			if p.id.MAC == a.Port {
@@ -116,6 +125,7 @@ func (v *Overlay) SetNetworks(networks []vswitch.Network) {
 			v.write(p, a.Frames[:])
 		}
 	}
+	return left
 }
 
 // portsOf returns the ports of this host in a network.
@@ -199,6 +209,7 @@ func (v *Overlay) Close() error {
 	for _, id := range ids {
 		errs = append(errs, v.Unplug(id))
 	}
+	v.end()
 	v.readers.Wait()
 	v.metrics.unregister(v.o.Registerer)
 	return errors.Join(errs...)
@@ -220,7 +231,7 @@ func (v *Overlay) read(p *port) error {
 	if err != nil {
 		return err
 	}
-	r := reader{v: v, port: p, inspector: vswitch.NewInspector(), header: header}
+	r := reader{v: v, port: p, inspector: vswitch.NewInspector(), header: header, questions: make(chan struct{}, MaxQuestions)}
 	for {
 		frames, err := p.device.ReadFrames()
 		if err != nil {
@@ -235,23 +246,24 @@ type reader struct {
 	v         *Overlay
 	port      *port
 	inspector *vswitch.Inspector
-	header    []byte // before each frame that is sent
+	header    []byte        // before each frame that is sent
+	questions chan struct{} // has a token for each that is being answered
 }
 
 // handle decides about frames of the port. Consecutive frames with the same verdict stay together.
 func (r *reader) handle(table *vswitch.Table, frames [][]byte) {
 	begin, run := 0, vswitch.Verdict{}
 	for i, frame := range frames {
-		if i > begin && run.Action != vswitch.Answer && vswitch.Continues(frames[i-1], frame) {
+		if i > begin && !run.Single() && vswitch.Continues(frames[i-1], frame) {
 			continue
 		}
 		next := r.inspector.Inspect(table, r.port.id.VNI, r.port.id.MAC, frame)
 		if !next.Same(run) {
-			r.act(table, run, frames[begin:i])
+			r.pass(table, run, frames[begin:i])
 			begin, run = i, next
 		}
 	}
-	r.act(table, run, frames[begin:])
+	r.pass(table, run, frames[begin:])
 }
 
 // act executes a verdict about frames of the port.
@@ -260,8 +272,10 @@ func (r *reader) act(table *vswitch.Table, verdict vswitch.Verdict, frames [][]b
 		return
 	}
 	switch verdict.Action {
-	case vswitch.Drop:
+	case vswitch.Drop, vswitch.Leave:
 		r.v.metrics.drop(verdict.Reason, len(frames))
+	case vswitch.Ask:
+		r.ask(verdict.Question)
 	case vswitch.Answer:
 		r.v.metrics.answered.Inc()
 		r.v.write(r.port, [][]byte{verdict.Frame})
@@ -321,8 +335,10 @@ func (v *Overlay) deliver(vni uint32, to vswitch.MAC, from scstore.DiskID, frame
 		v.metrics.drop(vswitch.ReasonNoDevice, len(frames))
 		return
 	}
-	p.flows.received(from, frames)
-	v.write(p, frames)
+	if frames = v.admit(p.id, from, frames); len(frames) > 0 {
+		p.flows.received(from, frames)
+		v.write(p, frames)
+	}
 }
 
 func (v *Overlay) write(p *port, frames [][]byte) {
@@ -368,7 +384,7 @@ func (v *Overlay) take(from quicnet.Peer, vni uint32, verdict vswitch.Verdict, f
 		if err != nil {
 			v.metrics.drop(reasonOf(err), len(frames)-sent)
 		}
-	case vswitch.Drop, vswitch.Answer:
+	default:
 		v.metrics.drop(verdict.Reason, len(frames))
 	}
 }

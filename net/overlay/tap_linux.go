@@ -29,6 +29,8 @@ type TAP struct {
 	MAC  vswitch.MAC
 	MTU  int
 	Addr netip.Prefix // the device's address, with the length of the subnet
+	// Router is the default route of the namespace, unless that has one; zero: none.
+	Router netip.Addr
 }
 
 // OpenTAP creates a device in a namespace and brings it up. It exists until Close. Errors:
@@ -101,6 +103,15 @@ func (o TAP) configure() error {
 		{"bring it up", func() error { return netlink.LinkSetUp(link) }},
 		{"add its address", func() error {
 			return netlink.AddrReplace(link, &netlink.Addr{IPNet: &net.IPNet{IP: o.Addr.Addr().AsSlice(), Mask: net.CIDRMask(o.Addr.Bits(), 32)}})
+		}},
+		{"add its route", func() error {
+			if !o.Router.IsValid() {
+				return nil
+			}
+			if err := netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Gw: o.Router.AsSlice()}); !errors.Is(err, unix.EEXIST) {
+				return err
+			}
+			return nil
 		}},
 	}
 	for _, step := range steps {

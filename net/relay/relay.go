@@ -14,6 +14,8 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -39,8 +41,10 @@ type Options struct {
 	// Dial connects with the port.
 	Dial func(context.Context) (net.Conn, error)
 	// Proxy begins each connection with the client's address (PROXY protocol, version 2).
-	Proxy  bool
-	Logger *slog.Logger
+	Proxy bool
+	// Clients are the subnets of those who may connect; empty: all. Other connections are closed at once.
+	Clients []netip.Prefix
+	Logger  *slog.Logger
 }
 
 // Relay is one listening address.
@@ -104,6 +108,11 @@ func (r *Relay) accept() {
 
 // serve relays one connection.
 func (r *Relay) serve(client net.Conn) {
+	from, _ := netip.ParseAddrPort(client.RemoteAddr().String()) // an invalid one is in no subnet
+	if len(r.o.Clients) > 0 && !slices.ContainsFunc(r.o.Clients, func(p netip.Prefix) bool { return p.Contains(from.Addr().Unmap()) }) {
+		_ = client.Close() // nothing was written
+		return
+	}
 	server, err := r.dial()
 	if err == nil && r.o.Proxy {
 		_, err = proxyproto.HeaderProxyFromAddrs(2, client.RemoteAddr(), client.LocalAddr()).WriteTo(server)
@@ -118,7 +127,12 @@ func (r *Relay) serve(client net.Conn) {
 		}
 		return
 	}
-	stop := context.AfterFunc(r.ctx, func() { _ = errors.Join(client.Close(), server.Close()) })
+	Splice(r.ctx, client, server)
+}
+
+// Splice copies bytes both ways until both directions or ctx have ended. It closes the connections.
+func Splice(ctx context.Context, client, server net.Conn) {
+	stop := context.AfterFunc(ctx, func() { _ = errors.Join(client.Close(), server.Close()) })
 	defer stop()
 	var back sync.WaitGroup
 	back.Go(func() { forward(client, server) })

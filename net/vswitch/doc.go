@@ -14,7 +14,7 @@
 //
 //	I1 A frame passes only if its source is the port's own: its Ethernet address, and its IPv4
 //	   address or the IPv6 link-local address that belongs to the Ethernet address.
-//	I2 A frame reaches only ports of the network from which it came.
+//	I2 A frame reaches only ports and uplinks of the network from which it came.
 //	I3 A frame from another host is forwarded at most once, so it never circles while hosts
 //	   have different tables.
 //

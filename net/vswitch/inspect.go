@@ -102,13 +102,13 @@ func (i *Inspector) decodeTransport(protocol layers.IPProtocol, payload []byte) 
 	return err
 }
 
-// Inspect decides about a frame that a port has sent.
+// Inspect decides about a frame that a port or an uplink has sent.
 func (i *Inspector) Inspect(t *Table, vni uint32, from MAC, frame []byte) Verdict {
 	n := t.networks[vni]
 	if n == nil {
 		return drop(ReasonNoNetwork)
 	}
-	p := n.byMAC[from]
+	p := n.sender(from)
 	if p == nil {
 		return drop(ReasonNoPort)
 	}
@@ -117,6 +117,9 @@ func (i *Inspector) Inspect(t *Table, vni uint32, from MAC, frame []byte) Verdic
 	}
 	if MAC(i.eth.SrcMAC) != from {
 		return drop(ReasonSpoofed)
+	}
+	if p == n.uplink {
+		return i.fromUplink(t, n)
 	}
 	switch uint16(i.eth.EthernetType) {
 	case uint16(layers.EthernetTypeARP):
@@ -127,6 +130,14 @@ func (i *Inspector) Inspect(t *Table, vni uint32, from MAC, frame []byte) Verdic
 		return i.inspect6(t, n, p, len(frame))
 	}
 	return drop(ReasonProtocol)
+}
+
+// sender returns the port or the uplink with an Ethernet address, or nil.
+func (n *network) sender(from MAC) *Port {
+	if n.Gateway && from == n.ServiceMAC {
+		return n.uplink
+	}
+	return n.byMAC[from]
 }
 
 // Continues reports whether two frames are TCP segments over IPv4 between the same ports, b no longer
@@ -154,6 +165,8 @@ func (i *Inspector) inspect4(t *Table, n *network, p *Port, frameBytes int) Verd
 		return drop(ReasonSpoofed)
 	case to == n.Service && udp && i.udp.DstPort == dnsServer:
 		return i.answerDNS(n, p)
+	case to == n.Service && udp && i.udp.DstPort == ntpServer && n.Gateway:
+		return i.ask(n, p)
 	case to == n.Service && i.ip4.Protocol == layers.IPProtocolICMPv4:
 		return i.answerPing(n, p)
 	case to == n.Service && i.ip4.Protocol == layers.IPProtocolTCP:
@@ -162,6 +175,8 @@ func (i *Inspector) inspect4(t *Table, n *network, p *Port, frameBytes int) Verd
 		return drop(ReasonUnanswered)
 	case frameBytes > etherBytes+n.MTU:
 		return i.refuseLarge(n, p, n.MTU)
+	case n.leaves(MAC(i.eth.DstMAC), to):
+		return Verdict{Action: Leave}
 	}
 	return n.forward(t.here, MAC(i.eth.DstMAC))
 }
@@ -193,7 +208,10 @@ func discovers(kind uint8) bool {
 func (i *Inspector) TooLarge(t *Table, vni uint32, from MAC, frame []byte, mtu int) Verdict {
 	n := t.networks[vni]
 	switch {
-	case n == nil || n.byMAC[from] == nil || i.decode(frame) != nil:
+	case n == nil || n.sender(from) == nil || i.decode(frame) != nil:
+	case n.sender(from) == n.uplink: // the sender is outside
+		to := &Port{MAC: from, Addr: addr(i.ip4.SrcIP)}
+		return i.refuseLarge(&network{Network: Network{Service: addr(i.ip4.DstIP), ServiceMAC: MAC(i.eth.DstMAC)}}, to, mtu)
 	case i.eth.EthernetType == layers.EthernetTypeIPv4:
 		return i.refuseLarge(n, n.byMAC[from], mtu)
 	case i.eth.EthernetType == layers.EthernetTypeIPv6:

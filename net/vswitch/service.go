@@ -77,6 +77,9 @@ func (n *network) lease(p *Port, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 			dhcpv4.WithNetmask(net.CIDRMask(n.Subnet.Bits(), 32)), dhcpv4.WithDNS(service),
 			dhcpv4.WithOption(dhcpv4.OptDomainName(n.domain())), dhcpv4.WithDomainSearchList(n.domain()), dhcpv4.WithOption(dhcpv4.OptHostName(p.Name)),
 			dhcpv4.WithGeneric(dhcpv4.OptionInterfaceMTU, binary.BigEndian.AppendUint16(nil, uint16(n.MTU))))
+		if n.Gateway {
+			options = append(options, dhcpv4.WithRouter(service), dhcpv4.WithOption(dhcpv4.OptNTPServers(service)))
+		}
 		if request.MessageType() != dhcpv4.MessageTypeInform {
 			options = append(options, dhcpv4.WithYourIP(own), dhcpv4.WithLeaseTime(leaseSeconds))
 		}
@@ -89,15 +92,18 @@ func (n *network) lease(p *Port, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 }
 
 // answerDNS answers a question for a name in the network's domain, or for the name of an
-// address. All other questions are refused, so that a machine asks its next server.
+// address. With a gateway the host answers all other questions. Without one they are refused, so that
+// a machine asks its next server.
 func (i *Inspector) answerDNS(n *network, p *Port) Verdict {
 	question := new(dns.Msg)
 	if err := question.Unpack(i.udp.Payload); err != nil || question.Response || len(question.Question) != 1 {
 		return drop(ReasonMalformed)
 	}
 	reply := new(dns.Msg).SetReply(question)
-	reply.Authoritative = true
-	n.resolve(reply, question.Question[0])
+	reply.Authoritative, reply.RecursionAvailable = true, n.Gateway
+	if n.resolve(reply, question.Question[0]); reply.Rcode == dns.RcodeRefused && n.Gateway {
+		return i.ask(n, p)
+	}
 	packed, err := reply.Pack()
 	if err != nil || len(packed) > maxAnswerBytes {
 		return drop(ReasonMalformed)

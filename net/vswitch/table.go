@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"scstore"
+	"scstore/net/filter"
 )
 
 // MAC is an Ethernet address.
@@ -23,6 +24,8 @@ type Port struct {
 	MAC  MAC
 	Addr netip.Addr     // IPv4
 	Host scstore.DiskID // empty: nowhere at the moment
+	// Policy is nil if the network has no gateway and the port no rules.
+	Policy *filter.Policy
 }
 
 // Network is a network with its ports.
@@ -33,6 +36,7 @@ type Network struct {
 	MTU        int          // of the ports, in bytes
 	Service    netip.Addr   // at which every host answers
 	ServiceMAC MAC
+	Gateway    bool // the service address leads to the outside
 	Ports      []Port
 }
 
@@ -42,6 +46,8 @@ type network struct {
 	byMAC  map[MAC]*Port
 	byAddr map[netip.Addr]*Port // also by link-local address
 	byName map[string]*Port
+	guards map[MAC]Guard // of this host's ports
+	uplink *Port
 }
 
 // Table has all networks as one host knows them. It never changes, so it is safe for
@@ -55,10 +61,14 @@ type Table struct {
 func NewTable(here scstore.DiskID, networks []Network) *Table {
 	t := &Table{here: here, networks: make(map[uint32]*network, len(networks))}
 	for _, given := range networks {
-		n := &network{Network: given, byMAC: map[MAC]*Port{}, byAddr: map[netip.Addr]*Port{}, byName: map[string]*Port{}}
+		n := &network{Network: given, byMAC: map[MAC]*Port{}, byAddr: map[netip.Addr]*Port{}, byName: map[string]*Port{}, guards: map[MAC]Guard{}}
+		n.uplink = &Port{MAC: n.ServiceMAC, Addr: n.Service}
 		for i := range n.Ports {
 			p := &n.Ports[i]
 			n.byMAC[p.MAC], n.byAddr[p.Addr], n.byAddr[p.MAC.linkLocal()], n.byName[p.Name] = p, p, p, p
+			if p.Host == here && p.Policy != nil {
+				n.guards[p.MAC] = Guard{p.Policy, p.Policy.Inside(), n.ServiceMAC}
+			}
 		}
 		t.networks[n.VNI] = n
 	}
@@ -82,6 +92,8 @@ const (
 	Answer                // Frame goes back to the port from which the frame came
 	Deliver               // to the port To of this host
 	Send                  // to Host, which has the port To
+	Leave                 // to the outside, if the port's filter agrees: see Table.Leave
+	Ask                   // the host answers Question
 )
 
 // Reason is why a frame was dropped.
@@ -101,6 +113,7 @@ const (
 	ReasonNoDevice    Reason = "no device"    // the port's device is not open
 	ReasonQueueFull   Reason = "queue full"   // too many frames wait for the other host
 	ReasonUnreachable Reason = "unreachable"  // the other host can't be reached
+	ReasonFiltered    Reason = "filtered"     // by a rule, or for a protected address
 	ReasonDevice      Reason = "device error" // the device did not take it
 )
 
@@ -108,22 +121,26 @@ const (
 func Reasons() []Reason {
 	return []Reason{
 		ReasonMalformed, ReasonSpoofed, ReasonProtocol, ReasonMulticast, ReasonUnanswered, ReasonNoPort, ReasonNoNetwork, ReasonMoved,
-		ReasonTooLarge, ReasonNoDevice, ReasonQueueFull, ReasonUnreachable, ReasonDevice,
+		ReasonTooLarge, ReasonNoDevice, ReasonQueueFull, ReasonUnreachable, ReasonFiltered, ReasonDevice,
 	}
 }
 
 // Verdict is the decision about one frame.
 type Verdict struct {
-	Action Action
-	Reason Reason         // Drop
-	To     MAC            // Deliver, Send
-	Host   scstore.DiskID // Send
-	Frame  []byte         // Answer
+	Action   Action
+	Reason   Reason         // Drop
+	To       MAC            // Deliver, Send
+	Host     scstore.DiskID // Send
+	Frame    []byte         // Answer
+	Question *Question      // Ask
 }
 
-// Same reports whether two frames can be handled together. Each answer is its own.
+// Single reports whether the verdict is for one frame alone.
+func (v Verdict) Single() bool { return v.Action == Answer || v.Action == Ask }
+
+// Same reports whether two frames can be handled together.
 func (v Verdict) Same(o Verdict) bool {
-	return v.Action == o.Action && v.Action != Answer && v.Reason == o.Reason && v.To == o.To && v.Host == o.Host
+	return v.Action == o.Action && !v.Single() && v.Reason == o.Reason && v.To == o.To && v.Host == o.Host
 }
 
 func drop(r Reason) Verdict { return Verdict{Reason: r} }
@@ -154,6 +171,8 @@ func (t *Table) Arrive(vni uint32, frame []byte, forwarded bool) Verdict {
 		return drop(ReasonMalformed)
 	case n == nil:
 		return drop(ReasonNoNetwork)
+	case n.Gateway && MAC(frame) == n.ServiceMAC:
+		return n.toUplink(frame)
 	}
 	v := n.forward(t.here, MAC(frame))
 	if v.Action == Send && forwarded {

@@ -31,8 +31,9 @@ const (
 	KindMemory  Kind = 34 // stream: the memory of a virtual machine that migrates (internal/machine)
 	KindAPI     Kind = 35 // stream: a request of the API (internal/peers), from wire version WireAPI on
 
-	KindFrame     Kind = 40 // datagram: a frame of a tenant's network, as VXLAN (net/overlay)
-	KindStraggler Kind = 41 // datagram: a frame for a port that has moved, forwarded by its old host
+	KindFrame       Kind = 40 // datagram: a frame of a tenant's network, as VXLAN (net/overlay)
+	KindStraggler   Kind = 41 // datagram: a frame for a port that has moved, forwarded by its old host
+	KindConnections Kind = 42 // request: the connections of such a port (internal/network)
 
 	kindRenew        Kind = 0xff01 // request: a certificate request; the answer is the certificate
 	kindAuthorityKey Kind = 0xff02 // request: the authority's key
@@ -43,7 +44,8 @@ const (
 var kindNames = map[Kind]string{
 	KindRaftMessages: "raft messages", KindRaftSnapshots: "raft snapshots", KindLead: "lead", KindHello: "hello", KindPast: "past", KindEntries: "entries",
 	KindVolumes: "volumes", KindPrepare: "prepare", KindRelease: "release", KindHolds: "holds", KindAlive: "alive", KindNewest: "newest",
-	KindForward: "forward", KindConsole: "console", KindMemory: "memory", KindAPI: "api", KindFrame: "frame", KindStraggler: "straggler", kindRenew: "renew", kindAuthorityKey: "authority key", kindClock: "clock", kindCertify: "certify",
+	KindForward: "forward", KindConsole: "console", KindMemory: "memory", KindAPI: "api", KindFrame: "frame", KindStraggler: "straggler", KindConnections: "connections",
+	kindRenew: "renew", kindAuthorityKey: "authority key", kindClock: "clock", kindCertify: "certify",
 }
 
 // String returns the name of a kind, or its number if it is unknown here.

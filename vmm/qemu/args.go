@@ -2,8 +2,11 @@ package qemu
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
+	"scstore/consensus/meta"
 	"scstore/vmm"
 )
 
@@ -15,8 +18,11 @@ const (
 
 	monitorName = "qmp.sock"
 	consoleName = "console.sock"
+	screenName  = "vnc.sock"
+	agentName   = "agent.sock"
 	kernelName  = "kernel"
 	initrdName  = "initrd"
+	seedName    = "seed.iso"
 )
 
 // common are the arguments of every process.
@@ -25,31 +31,33 @@ func common(accel, machine, cpu string) []string {
 }
 
 // arguments returns the command line of a machine. Paths without a slash are in its folder.
-func arguments(s *vmm.Spec, accel string, h *hardware, server string) []string {
-	args := append(common(accel, h.machine, h.cpu),
-		"-name", "guest="+escape(s.Name), "-smp", fmt.Sprint(s.CPUs), "-m", fmt.Sprintf("%dK", (s.MemoryBytes+h.oddBytes)>>10), "-no-shutdown",
+func (h *Hypervisor) arguments(s *vmm.Spec, accel string) ([]string, error) {
+	model, err := hardwareOf(s.CPUModel)
+	if err != nil {
+		return nil, err
+	}
+	smp, memory := fmt.Sprint(s.CPUs), fmt.Sprintf("%dK", (s.MemoryBytes+model.oddBytes)>>10)
+	mostCPUs, mostMemory := s.Room()
+	if mostCPUs > s.CPUs {
+		smp += fmt.Sprintf(",sockets=1,cores=%d,maxcpus=%[1]d", mostCPUs)
+	}
+	if mostMemory > s.MemoryBytes {
+		memory += fmt.Sprintf(",slots=%d,maxmem=%dK", vmm.MaxModules, mostMemory>>10)
+	}
+	args := append(common(accel, model.machine, model.cpu),
+		"-name", "guest="+escape(s.Name), "-smp", smp, "-m", memory, "-no-shutdown",
 		"-chardev", "socket,id=monitor,server=on,wait=off,path="+monitorName, "-mon", "chardev=monitor,mode=control",
 		"-chardev", "socket,id=console,server=on,wait=off,path="+consoleName, "-serial", "chardev:console",
-		"-device", "pvpanic", "-action", "panic=pause",
-		"-object", "rng-random,id=random,filename=/dev/urandom", "-device", "virtio-rng-pci,rng=random")
-	for i, d := range s.Disks {
-		node := nodeName(i)
-		blockdev := fmt.Sprintf("driver=nbd,node-name=%s,%s,export=%s,reconnect-delay=%d,discard=unmap,cache.direct=on",
-			node, server, escape(d.Export), reconnectDelay)
-		if d.ReadOnly {
-			blockdev += ",read-only=on"
+		"-device", "pvpanic", "-action", "panic=pause", "-object", "rng-random,id=random,filename=/dev/urandom")
+	args = append(args, h.builtIn(s)...)
+	for _, d := range h.devices(s) {
+		if d.behind != nil {
+			args = append(args, d.kind.option, d.behind.String())
 		}
-		// Without a geometry QEMU reads it from the disk, which a machine that arrives cannot do yet.
-		args = append(args, "-blockdev", blockdev, "-device",
-			fmt.Sprintf("virtio-blk-pci,drive=%s,id=%s-device,bootindex=%d,cyls=16383,heads=16,secs=63", node, node, i+1))
+		args = append(args, "-device", d.String())
 	}
 	if s.Arriving {
 		args = append(args, "-S", "-incoming", "defer")
-	}
-	for i, n := range s.Nets {
-		args = append(args,
-			"-netdev", fmt.Sprintf("dgram,id=net%d,local.type=unix,local.path=%s,remote.type=unix,remote.path=%s", i, escape(n.Socket), escape(n.Host)),
-			"-device", fmt.Sprintf("virtio-net-pci,netdev=net%d,id=net%d-device,mac=%s,host_mtu=%d,romfile=", i, i, n.MAC, n.MTU))
 	}
 	if s.Kernel != nil {
 		args = append(args, "-kernel", kernelName, "-append", s.Kernel.Arguments)
@@ -57,19 +65,58 @@ func arguments(s *vmm.Spec, accel string, h *hardware, server string) []string {
 			args = append(args, "-initrd", initrdName)
 		}
 	}
-	return args
+	firmware, err := h.firmware(s)
+	return append(args, firmware...), err
 }
 
-// nodeName names a disk in QEMU.
-func nodeName(disk int) string { return fmt.Sprintf("disk%d", disk) }
-
-// nbdServer returns the options for the address of an NBD server.
-func nbdServer(network, address string) string {
-	if network == "unix" {
-		return "server.type=unix,server.path=" + escape(address)
+// builtIn returns the arguments for the devices that stay while a process runs. They share slot 2.
+func (h *Hypervisor) builtIn(s *vmm.Spec) []string {
+	if !vmm.Equipped(s.CPUModel) {
+		return []string{"-device", "virtio-rng-pci,rng=random,addr=2"}
 	}
-	i := strings.LastIndexByte(address, ':')
-	return "server.type=inet,server.host=" + escape(strings.Trim(address[:i], "[]")) + ",server.port=" + address[i+1:]
+	args := []string{
+		"-uuid", fmt.Sprintf("%x-%x-%x-%x-%x", s.ID[:4], s.ID[4:6], s.ID[6:8], s.ID[8:10], s.ID[10:]), "-rtc", "base=utc,clock=host,driftfix=slew",
+		"-device", "VGA,addr=2.0,multifunction=on", "-vnc", "unix:" + screenName, "-usb", "-device", "usb-tablet",
+		"-device", "virtio-rng-pci,rng=random,addr=2.1",
+		"-device", "virtio-serial-pci,addr=2.2,max_ports=2", "-chardev", "socket,id=agent,server=on,wait=off,path=" + agentName,
+		"-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0",
+		"-device", "virtio-balloon-pci,id=balloon,addr=2.3,guest-stats-polling-interval=5",
+	}
+	switch s.Bus {
+	case meta.VMSCSI:
+		args = append(args, "-device", "virtio-scsi-pci,id=scsi,addr=2.4")
+	case meta.VMSATA:
+		args = append(args, "-device", "ich9-ahci,id=sata,addr=2.4")
+	}
+	if s.HostName != "" {
+		args = append(args, "-smbios", fmt.Sprintf("type=1,serial=ds=nocloud;h=%s;i=%s", escape(s.HostName), s.ID))
+	}
+	drive := options{"driver": "ide-cd", "id": cdDrive, "bus": "ide.1", "bootindex": vmm.MaxCards + 1}
+	if s.Boot == meta.VMCDROM && s.Kernel == nil {
+		drive["bootindex"] = 0
+	}
+	if s.CD != "" {
+		drive["drive"] = cdNode
+		args = append(args, "-blockdev", h.export(cdNode, s.CD, true).String())
+	}
+	return append(args, "-device", drive.String())
+}
+
+// options are those of a device, or of what is behind it, for the monitor and the command line.
+type options map[string]any
+
+// String returns the form for the command line.
+func (o options) String() string { return strings.Join(o.flat(""), ",") }
+
+func (o options) flat(prefix string) (list []string) {
+	for _, key := range slices.Sorted(maps.Keys(o)) {
+		if inner, nested := o[key].(options); nested {
+			list = append(list, inner.flat(prefix+key+".")...)
+		} else {
+			list = append(list, prefix+key+"="+escape(fmt.Sprint(o[key])))
+		}
+	}
+	return list
 }
 
 // escape doubles commas, which end a value in QEMU's options.

@@ -7,6 +7,10 @@
 //	accel         how it runs, and why
 //	qmp.sock      its monitor
 //	console.sock  its serial console
+//	vnc.sock      its screen
+//	agent.sock    its guest's agent
+//	spec.json     its devices
+//	seed.iso      its seed, if the stored one is outdated
 //	qemu.log      QEMU's output
 //
 // A QEMU process has its own session, so it continues when scstore ends. It inherits the lock,

@@ -29,7 +29,8 @@ const x8664v2 = "qemu64,+cx16,+lahf-lm,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,enfor
 
 // models are all hardware, the newest first.
 var models = []hardware{
-	{model: "x86-64-v2-pc7.2", machine: "pc-i440fx-7.2", cpu: x8664v2},
+	{model: "x86-64-v2-pc7.2-r2", machine: "pc-i440fx-7.2", cpu: x8664v2},
+	{model: vmm.PlainModel, machine: "pc-i440fx-7.2", cpu: x8664v2},
 	{model: vmm.CPUModel, machine: "pc-i440fx-6.2", cpu: x8664v2, oddBytes: 8 << 10},
 }
 

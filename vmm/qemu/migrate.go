@@ -179,6 +179,7 @@ func (h *Hypervisor) Continue(ctx context.Context, id meta.VMID) error {
 			return err
 		}
 	}
+	defer h.setClock(m)
 	return m.command(ctx, "cont", nil, nil)
 }
 

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/digitalocean/go-qemu/qmp"
-
 	"scstore"
 )
 
@@ -39,16 +37,9 @@ func (m *machine) dial(name string) (conn *net.UnixConn, err error) {
 
 // command runs one command of the monitor and decodes its result, unless that is nil.
 //
-// Each command has a connection of its own. The library passes replies on in a buffer that
-// later messages overwrite once it is half full, which a short connection never reaches. The
-// library has no time limits either: a command that QEMU does not answer keeps the machine's
-// turn until the process ends, and later ones fail. Errors: ErrUnreachable, ErrInvalid if
-// QEMU refuses.
+// Each command has a connection of its own. One that QEMU does not answer keeps the machine's
+// turn, so that no later one overtakes it. Errors: ErrUnreachable, ErrInvalid if QEMU refuses.
 func (m *machine) command(ctx context.Context, name string, args, result any) error {
-	text, err := json.Marshal(qmp.Command{Execute: name, Args: args})
-	if err != nil {
-		return fmt.Errorf("encode %s: %w", name, err)
-	}
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, fmt.Errorf("no answer to %s within %v: %w", name, commandTimeout, scstore.ErrUnreachable))
 	defer cancel()
 	select {
@@ -63,7 +54,7 @@ func (m *machine) command(ctx context.Context, name string, args, result any) er
 	answered := make(chan answer, 1)
 	go func() {
 		defer func() { <-m.turn }()
-		text, err := m.ask(text)
+		text, err := m.ask(name, args)
 		answered <- answer{text, err}
 	}()
 	select {
@@ -71,8 +62,7 @@ func (m *machine) command(ctx context.Context, name string, args, result any) er
 		if a.err != nil || result == nil {
 			return a.err
 		}
-		reply := struct{ Return any }{result}
-		if err := json.Unmarshal(a.text, &reply); err != nil {
+		if err := json.Unmarshal(a.text, result); err != nil {
 			return fmt.Errorf("read the answer to %s: %v: %w", name, err, scstore.ErrInvalid)
 		}
 		return nil
@@ -81,22 +71,22 @@ func (m *machine) command(ctx context.Context, name string, args, result any) er
 	}
 }
 
-// ask sends a command and returns the reply.
-func (m *machine) ask(command []byte) (reply []byte, err error) {
-	var monitor *qmp.SocketMonitor
-	err = m.socket(monitorName, func(path string) error {
-		monitor, err = qmp.NewSocketMonitor("unix", path, commandTimeout)
-		return err
-	})
+// ask sends a command and returns its result.
+func (m *machine) ask(name string, args any) (result json.RawMessage, err error) {
+	conn, err := m.dial(monitorName)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, scstore.ErrUnreachable)
 	}
-	err = monitor.Connect()
-	if err != nil {
-		err = fmt.Errorf("connect to the monitor: %v: %w", err, scstore.ErrUnreachable)
-	} else if reply, err = monitor.Run(command); err != nil {
-		err = fmt.Errorf("QEMU: %v: %w", err, scstore.ErrInvalid)
+	defer conn.Close()
+	s := newSession(conn)
+	if _, err = s.in.Peek(1); err == nil { // the greeting
+		err = s.call("qmp_capabilities", nil, nil)
 	}
-	_ = monitor.Disconnect() // the reply was read
-	return reply, err
+	if err != nil {
+		return nil, fmt.Errorf("connect to the monitor: %v: %w", err, scstore.ErrUnreachable)
+	}
+	if err := s.call(name, args, &result); err != nil {
+		return nil, fmt.Errorf("QEMU: %v: %w", err, scstore.ErrInvalid)
+	}
+	return result, nil
 }

@@ -51,22 +51,37 @@ type Hypervisor struct {
 	accel   *vmm.Accel // nil before
 
 	mu       sync.Mutex
-	closed   bool
+	life     context.Context // ends with Close
+	end      context.CancelFunc
 	machines map[meta.VMID]*machine
-	readers  sync.WaitGroup // of consoles
+	tasks    sync.WaitGroup
 }
 
 var _ vmm.Hypervisor = (*Hypervisor)(nil)
 
 // New returns a hypervisor. It finds the processes that an earlier one has started.
 func New(o Options) *Hypervisor {
-	return &Hypervisor{o: o, machines: map[meta.VMID]*machine{}}
+	life, end := context.WithCancel(context.Background())
+	return &Hypervisor{o: o, life: life, end: end, machines: map[meta.VMID]*machine{}}
+}
+
+// background runs f in a goroutine that Close ends.
+func (h *Hypervisor) background(f func(context.Context)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.life.Err() == nil {
+		h.tasks.Go(func() { f(h.life) })
+	}
 }
 
 // machine is one machine that has a folder, or will have one.
 type machine struct {
 	dir  string
 	turn chan struct{} // capacity 1: held by a command of the monitor
+
+	agentTurn chan struct{} // the same for its agent
+	late      atomic.Bool   // its clock is about to be set
+	freezing  sync.Mutex    // held while its file systems are frozen on purpose, and while they are thawed
 
 	console *console // guarded by Hypervisor.mu; nil if it is not attached
 
@@ -79,7 +94,7 @@ func (h *Hypervisor) machine(id meta.VMID) *machine {
 	defer h.mu.Unlock()
 	m := h.machines[id]
 	if m == nil {
-		m = &machine{dir: filepath.Join(h.o.Dir, id.String()), turn: make(chan struct{}, 1)}
+		m = &machine{dir: filepath.Join(h.o.Dir, id.String()), turn: make(chan struct{}, 1), agentTurn: make(chan struct{}, 1)}
 		h.machines[id] = m
 	}
 	return m
@@ -104,6 +119,9 @@ func (h *Hypervisor) Check(ctx context.Context) (vmm.Accel, error) {
 	if h.accel == nil {
 		if err := os.MkdirAll(h.o.Dir, 0o700); err != nil {
 			return vmm.Accel{}, fmt.Errorf("make the folder of the machines: %w", err)
+		}
+		if err := h.noteBoot(); err != nil {
+			h.o.Logger.Warn("no machine will start by itself when this host boots", "err", err)
 		}
 		accel := chooseAccel(ctx, h.o.Dir)
 		err := offer(ctx, &accel)
@@ -159,6 +177,8 @@ func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, er
 	}
 	p := vmm.Process{Phase: vmm.Running, Run: run}
 	switch status.Status {
+	case "running":
+		h.thawForgotten(m)
 	case "shutdown":
 		p.Phase = vmm.Off
 	case asleep:
@@ -218,7 +238,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 	if err != nil {
 		return err
 	}
-	hardware, err := hardwareOf(s.CPUModel)
+	args, err := h.arguments(&s, accel.Name)
 	if err != nil {
 		return err
 	}
@@ -233,7 +253,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 		return fmt.Errorf("start %s: %w", program, err)
 	}
 	defer log.Close()
-	cmd := exec.Command(program, arguments(&s, accel.Name, hardware, nbdServer(h.o.NBDNetwork, h.o.NBDAddress))...)
+	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles, cmd.SysProcAttr = m.dir, log, log, []*os.File{lock}, ownSession()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", program, err)
@@ -245,6 +265,9 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 		close(ended)
 	}()
 	err = m.awaitMonitor(ctx, ended)
+	if err == nil && s.Arriving && s.Variables != "" {
+		err = m.useVariables(ctx)
+	}
 	if err == nil && s.Arriving {
 		err = m.expect(ctx, s.PostCopy)
 	}
@@ -280,12 +303,20 @@ func (m *machine) prepare(s vmm.Spec, accel vmm.Accel) (lock *os.File, err error
 	if s.Kernel != nil && s.Kernel.Initrd != nil {
 		parts = append(parts, part{initrdName, s.Kernel.Initrd})
 	}
+	if s.Seed != nil {
+		parts = append(parts, part{seedName, s.Seed})
+	} else if err := m.remove(seedName); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
 	for _, p := range parts {
 		if err := m.write(p.name, p.content); err != nil {
 			return nil, errors.Join(fmt.Errorf("prepare a machine: %w", err), lock.Close())
 		}
 	}
-	return lock, errors.Join(m.remove(monitorName), m.remove(consoleName))
+	if err := errors.Join(m.writeSpec(&s), m.remove(monitorName), m.remove(consoleName), m.remove(frozenName)); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return lock, nil
 }
 
 func (m *machine) write(name string, content io.Reader) error {
@@ -390,12 +421,14 @@ func (h *Hypervisor) Wake(ctx context.Context, id meta.VMID) error {
 	return m.command(ctx, "system_wakeup", nil, nil)
 }
 
-// PowerDown presses the guest's power button.
+// PowerDown presses the guest's power button, and asks its agent.
 func (h *Hypervisor) PowerDown(ctx context.Context, id meta.VMID) error {
 	if err := h.Wake(ctx, id); err != nil {
 		return err
 	}
-	return h.machine(id).command(ctx, "system_powerdown", nil, nil)
+	m := h.machine(id)
+	h.background(func(ctx context.Context) { _ = m.askToShutDown(ctx) }) // most guests have no agent
+	return m.command(ctx, "system_powerdown", nil, nil)
 }
 
 // Accel returns how a machine's process runs, and why.
@@ -405,26 +438,6 @@ func (m *machine) accel() vmm.Accel {
 	text, _ := os.ReadFile(filepath.Join(m.dir, accelName)) // empty without a process
 	name, why, _ := strings.Cut(string(text), ": ")
 	return vmm.Accel{Name: name, Why: why}
-}
-
-// Resident returns how much memory a machine's process has used so far, that of QEMU included.
-func (h *Hypervisor) Resident(id meta.VMID) int64 {
-	m := h.machine(id)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if m.console == nil {
-		return 0
-	}
-	pid, err := peer(m.console.conn)
-	if err != nil {
-		return 0
-	}
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid)) // empty if the process has ended
-	size, resident := int64(0), int64(0)
-	if _, err := fmt.Sscan(string(text), &size, &resident); err != nil {
-		return 0
-	}
-	return resident * int64(os.Getpagesize())
 }
 
 // attach reads the machine's console from now on, unless that is done already.
@@ -440,12 +453,12 @@ func (h *Hypervisor) attach(m *machine) {
 		}
 	}
 	conn, err := m.dial(consoleName)
-	if err != nil || h.closed {
+	if err != nil || h.life.Err() != nil {
 		return // the next call tries again
 	}
 	c := &console{conn: conn, viewers: map[*viewer]bool{}}
 	m.console = c
-	h.readers.Go(c.follow)
+	h.tasks.Go(c.follow)
 }
 
 // Console attaches to a machine's console. Errors: ErrNotFound if it does not run.
@@ -460,16 +473,25 @@ func (h *Hypervisor) Console(id meta.VMID) (io.ReadWriteCloser, error) {
 	return c.attach()
 }
 
+// Screen connects to a machine's VNC server.
+func (h *Hypervisor) Screen(id meta.VMID) (io.ReadWriteCloser, error) {
+	conn, err := h.machine(id).dial(screenName)
+	if err != nil {
+		return nil, fmt.Errorf("the machine has no screen now: %w", scstore.ErrNotFound)
+	}
+	return conn, nil
+}
+
 // Close detaches from the machines, which continue. Idempotent.
 func (h *Hypervisor) Close() error {
 	h.mu.Lock()
-	h.closed = true
+	h.end()
 	for _, m := range h.machines {
 		if m.console != nil {
 			_ = m.console.conn.Close() // it ends the reader
 		}
 	}
 	h.mu.Unlock()
-	h.readers.Wait()
+	h.tasks.Wait()
 	return nil
 }

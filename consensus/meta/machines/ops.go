@@ -17,6 +17,7 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: RemoveVM{}, Scope: subject.ScopeVolumes, About: subject.NoVolume},
 	{Op: SetVM{}, Scope: subject.ScopeVolumes, About: subject.NoVolume},
 	{Op: ReportVM{}, Scope: subject.ScopeVolumes, About: subject.NoVolume},
+	{Op: ChangeVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelDevices, About: subject.NoVolume},
 })
 
 // Kind returns the number of the operation in the log.
@@ -36,3 +37,6 @@ func (SetVM) Kind() subject.OpKind { return 67 }
 
 // Kind returns the number of the operation in the log.
 func (ReportVM) Kind() subject.OpKind { return 68 }
+
+// Kind returns the number of the operation in the log.
+func (ChangeVM) Kind() subject.OpKind { return 111 }

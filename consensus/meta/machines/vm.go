@@ -78,7 +78,10 @@ type VM struct {
 	Arguments   string           // of that kernel
 	Restart     VMRestart
 	CreatedAtMs int64 // proposer's clock
+	Settings
+	Revision uint64 // how often the definition was changed
 
+	Peak     Peak
 	Wanted   RunState
 	Run      uint64 // number of the latest run that was asked for
 	Restarts uint32 // runs since the last SetVM that began because the one before had failed
@@ -141,18 +144,21 @@ func (v VM) validate() error {
 		return fmt.Errorf("a kernel needs a seed, and its arguments a kernel: %w", scstore.ErrInvalid)
 	}
 	volumes := v.Volumes()
+	if len(volumes) > subject.MaxMoveVolumes {
+		return fmt.Errorf("%d volumes, at most %d: %w", len(volumes), subject.MaxMoveVolumes, scstore.ErrInvalid)
+	}
 	for i, id := range volumes {
 		if id.IsZero() || i > 0 && id == volumes[i-1] {
 			return fmt.Errorf("disk %v is zero, or named twice: %w", id, scstore.ErrInvalid)
 		}
 	}
 	return subject.ValidateAll(validateVMID(v.ID), subject.ValidateName(v.Name), subject.ValidateSegment("CPU model", v.CPUModel),
-		validateText("arguments", v.Arguments, MaxVMArguments), subject.ValidateTime(v.CreatedAtMs))
+		validateText("arguments", v.Arguments, MaxVMArguments), subject.ValidateTime(v.CreatedAtMs), v.Settings.validate())
 }
 
 func (o CreateVM) validate() error {
-	if o.Wanted != VMStopped || o.Run != 0 || o.Restarts != 0 || o.Report != (VMReport{}) {
-		return fmt.Errorf("a new virtual machine that has run: %w", scstore.ErrInvalid)
+	if o.Wanted != VMStopped || o.Run != 0 || o.Restarts != 0 || o.Report != (VMReport{}) || o.Revision != 0 || o.Peak != (Peak{}) || !o.Default() {
+		return fmt.Errorf("a new virtual machine that has run, or has settings: %w", scstore.ErrInvalid)
 	}
 	return o.VM.validate()
 }
@@ -182,14 +188,16 @@ func (o ReportVM) validate() error {
 	return subject.ValidateAll(validateVMID(o.ID), o.Report.validate())
 }
 
-// Volumes returns the volumes of the VM, the seed included, ascending.
+// Volumes returns the volumes of the VM, with its seed and variables, ascending.
 func (v VM) Volumes() []scstore.VolumeID {
 	var list []scstore.VolumeID
 	for _, d := range v.Disks {
 		list = append(list, d.Volume)
 	}
-	if !v.Seed.IsZero() {
-		list = append(list, v.Seed)
+	for _, id := range []scstore.VolumeID{v.Seed, v.Variables} {
+		if !id.IsZero() {
+			list = append(list, id)
+		}
 	}
 	slices.SortFunc(list, subject.CompareBytes[scstore.VolumeID])
 	return list
@@ -215,12 +223,21 @@ func (o CreateVM) apply(s *State) subject.Result {
 	if len(s.vms) >= MaxVMs {
 		return subject.Result{Code: subject.CodeLimit}
 	}
+	r := s.checkVolumes(o.VM)
+	if r.Code == subject.CodeOK {
+		s.vms[o.ID] = new(o.Clone())
+	}
+	return r
+}
+
+// checkVolumes returns why a VM cannot have its volumes, or CodeOK.
+func (s *State) checkVolumes(v VM) subject.Result {
 	holder := scstore.DiskID("")
-	for i, id := range o.Volumes() {
+	for i, id := range v.Volumes() {
 		r := s.volumes.Writable(id)
-		switch {
+		switch user := s.vmOf(id); {
 		case r.Code != subject.CodeOK:
-		case s.vmOf(id) != nil:
+		case user != nil && user.ID != v.ID:
 			r.Code = subject.CodeVMDisk
 		case s.volumes.Moving(id):
 			r.Code = subject.CodeMoving
@@ -232,9 +249,6 @@ func (o CreateVM) apply(s *State) subject.Result {
 		}
 		holder = s.volumes.Owner(id)
 	}
-	vm := o.VM
-	vm.Disks = slices.Clone(o.Disks)
-	s.vms[o.ID] = &vm
 	return subject.Result{Code: subject.CodeOK}
 }
 
@@ -330,9 +344,7 @@ type PlacedVM struct {
 }
 
 func (s *State) placed(v *VM) PlacedVM {
-	p := PlacedVM{VM: *v, Disk: s.vmDisk(v), Moving: s.vmMoves(v)}
-	p.Disks = slices.Clone(v.Disks)
-	return p
+	return PlacedVM{VM: v.Clone(), Disk: s.vmDisk(v), Moving: s.vmMoves(v)}
 }
 
 // VM returns a virtual machine.

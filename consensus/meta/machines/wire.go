@@ -16,6 +16,12 @@ func (s Subject) Wire(c *subject.Codec) {
 		subject.Number(c, &v.Run)
 		subject.Word(c, &v.Restarts)
 		v.Report.wire(c)
+		if s.group.Level >= subject.LevelDevices {
+			v.wireSettings(c)
+			subject.Number(c, &v.Peak.Run)
+			subject.Word(c, &v.Peak.CPUs)
+			subject.Number(c, &v.Peak.MemoryBytes)
+		}
 	})
 }
 
@@ -41,6 +47,27 @@ func (v *VM) wire(c *subject.Codec) {
 	subject.Text(c, &v.Arguments, MaxVMArguments)
 	subject.Octet(c, &v.Restart)
 	subject.Number(c, &v.CreatedAtMs)
+}
+
+// wireSettings walks what subject.LevelDevices adds to the definition.
+func (v *VM) wireSettings(c *subject.Codec) {
+	subject.Number(c, &v.Revision)
+	for _, word := range []*string{&v.Firmware, &v.Bus, &v.NIC, &v.Boot} {
+		subject.Text(c, word, subject.MaxSegmentBytes)
+	}
+	c.Fixed(v.Variables[:])
+	c.Fixed(v.CD[:])
+	subject.List(c, &v.Cards, MaxCards, func(c *subject.Codec, network *string) { subject.Text(c, network, subject.MaxNameBytes) })
+	subject.Text(c, &v.Keys, MaxKeys)
+	subject.Text(c, &v.Description, MaxDescription)
+	subject.List(c, &v.Tags, MaxTags, func(c *subject.Codec, tag *string) { subject.Text(c, tag, MaxTagBytes) })
+	subject.Word(c, &v.Autostart)
+}
+
+func (o ChangeVM) wire(c *subject.Codec) subject.Op {
+	o.VM.wire(c)
+	o.wireSettings(c)
+	return o
 }
 
 func (r *VMReport) wire(c *subject.Codec) {

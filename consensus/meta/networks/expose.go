@@ -3,6 +3,9 @@ package networks
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
@@ -20,6 +23,63 @@ type Exposed struct {
 	Port    string
 	Target  uint16 // TCP port
 	Proxy   bool   // begin each connection with the client's address (PROXY protocol)
+	Terms
+}
+
+// MaxTermBytes limits each text of Terms.
+const MaxTermBytes = 2048
+
+// Terms is the part of an exposed port that only ExposeWith sets.
+type Terms struct {
+	From string // the subnets of the clients that may connect, with spaces between them; empty: all
+	// Name is kept pointing at the hosts, at the name server Server, with Key. All are empty, or none.
+	Name, Server, Key string
+}
+
+// Clients returns the subnets of From.
+func (t Terms) Clients() (list []netip.Prefix) {
+	for text := range strings.FieldsSeq(t.From) {
+		p, _ := netip.ParsePrefix(text) // an invalid one contains no address
+		list = append(list, p)
+	}
+	return list
+}
+
+// ExposeWith is Expose with terms. It replaces those of a port that is exposed in the same way.
+type ExposeWith struct{ Exposed }
+
+func (o ExposeWith) validate() error {
+	t := o.Terms
+	if slices.Contains(t.Clients(), netip.Prefix{}) || (t.Name == "") != (t.Server == "") || (t.Name == "") != (t.Key == "") ||
+		max(len(t.From), len(t.Name), len(t.Server), len(t.Key)) > MaxTermBytes {
+		return fmt.Errorf("too many or invalid subnets, or a name without its server and key: %w", scstore.ErrInvalid)
+	}
+	o.Terms = Terms{}
+	return Expose(o).validate()
+}
+
+func (o ExposeWith) apply(s *State) subject.Result {
+	plain := o.Exposed
+	if known := s.exposed[o.Listen]; known != nil {
+		plain.Terms = known.Terms
+	}
+	r := Expose{plain}.apply(s)
+	if r.Code == subject.CodeOK {
+		s.exposed[o.Listen].Terms = o.Terms
+	}
+	return r
+}
+
+func (o ExposeWith) wire(c *subject.Codec) subject.Op {
+	o.Exposed.wire(c)
+	o.Terms.wire(c)
+	return o
+}
+
+func (t *Terms) wire(c *subject.Codec) {
+	for _, text := range []*string{&t.From, &t.Name, &t.Server, &t.Key} {
+		subject.Text(c, text, MaxTermBytes)
+	}
 }
 
 // Expose exposes a port. Repeating it has no effect. Errors: ErrNotFound, ErrExists,
@@ -30,6 +90,9 @@ type Expose struct{ Exposed }
 type Unexpose struct{ Listen uint16 }
 
 func (o Expose) validate() error {
+	if o.Terms != (Terms{}) {
+		return fmt.Errorf("terms need ExposeWith: %w", scstore.ErrInvalid)
+	}
 	return subject.ValidateAll(validateTCP(o.Listen), validateTCP(o.Target), validateLabel("network", o.Network), validateLabel("port", o.Port))
 }
 
@@ -119,7 +182,7 @@ func (e *Exposed) wire(c *subject.Codec) {
 func (s *State) checkExposed() error {
 	for listen, e := range s.exposed {
 		n := s.networks[e.Network]
-		if listen != e.Listen || (Expose{*e}).validate() != nil || n == nil {
+		if listen != e.Listen || (ExposeWith{*e}).validate() != nil || n == nil {
 			return subject.Corruptf("exposed port %d", listen)
 		}
 		if p, _ := subject.Find(n.Ports, e.Port, comparePort); p == nil || p.Kind == PortGateway {

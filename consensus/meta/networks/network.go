@@ -36,6 +36,8 @@ type Network struct {
 	Kernel      bool   // inside a site the kernel carries frames, without encryption
 	CreatedAtMs int64  // milliseconds since 1970
 	Ports       []Port // ascending by name
+	Gateway     bool   // the hosts lead its ports to the outside
+	Rules       []Rule // in the order in which they were added
 }
 
 // PortKind is the kind of a port.
@@ -117,8 +119,8 @@ type AttachPort struct {
 	Move    bool
 }
 
-// DetachPort removes a port. Its address is free then. Errors: ErrNotFound, ErrBusy if it is
-// exposed.
+// DetachPort removes a port. Its addresses are free then, and its rules are gone. Errors: ErrNotFound,
+// ErrBusy if it is exposed.
 type DetachPort struct {
 	Network string
 	Name    string
@@ -246,7 +248,9 @@ func (o AttachPort) apply(s *State) subject.Result {
 		if o.Addr.IsValid() && o.Addr != n.Addr(*p) {
 			return subject.Result{Code: subject.CodePortAddr}
 		}
-		p.Place = o.Place
+		if p.Place = o.Place; p.Kind == PortGateway {
+			s.release(n, o.Name)
+		}
 		return subject.Result{Code: subject.CodeOK}
 	}
 	if s.ports() >= MaxPorts {
@@ -304,7 +308,16 @@ func (o DetachPort) apply(s *State) subject.Result {
 		return subject.Result{Code: subject.CodeExposed, Number: uint64(listen)}
 	}
 	n.Ports = slices.Delete(n.Ports, i, i+1)
+	s.release(n, o.Name)
 	return subject.Result{Code: subject.CodeOK}
+}
+
+// release removes the rules of a port, and detaches its public address.
+func (s *State) release(n *Network, port string) {
+	n.Rules = slices.DeleteFunc(n.Rules, func(r Rule) bool { return r.Port == port })
+	if a := s.publicOf(n.Name, port); a != nil {
+		a.Network, a.Port = "", ""
+	}
 }
 
 // Networks returns the networks by name.
@@ -324,6 +337,6 @@ func (s *State) Network(name string) (Network, bool) {
 		return Network{}, false
 	}
 	network := *n
-	network.Ports = slices.Clone(n.Ports)
+	network.Ports, network.Rules = slices.Clone(n.Ports), slices.Clone(n.Rules)
 	return network, true
 }

@@ -17,6 +17,12 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: DetachPort{}, About: subject.NoVolume},
 	{Op: Expose{}, Traits: subject.Repeatable | subject.Makes, About: subject.NoVolume},
 	{Op: Unexpose{}, About: subject.NoVolume},
+	{Op: SetGateway{}, Level: subject.LevelGateways, About: subject.NoVolume},
+	{Op: SetRule{}, Level: subject.LevelGateways, About: subject.NoVolume},
+	{Op: AddPublic{}, Level: subject.LevelGateways, Traits: subject.Makes, About: subject.NoVolume},
+	{Op: AttachPublic{}, Level: subject.LevelGateways, About: subject.NoVolume},
+	{Op: RemovePublic{}, Level: subject.LevelGateways, About: subject.NoVolume},
+	{Op: ExposeWith{}, Level: subject.LevelGateways, Traits: subject.Makes, About: subject.NoVolume},
 })
 
 // Kind returns the number of the operation in the log.
@@ -36,3 +42,21 @@ func (Expose) Kind() subject.OpKind { return 76 }
 
 // Kind returns the number of the operation in the log.
 func (Unexpose) Kind() subject.OpKind { return 77 }
+
+// Kind returns the number of the operation in the log.
+func (SetGateway) Kind() subject.OpKind { return 112 }
+
+// Kind returns the number of the operation in the log.
+func (SetRule) Kind() subject.OpKind { return 113 }
+
+// Kind returns the number of the operation in the log.
+func (AddPublic) Kind() subject.OpKind { return 114 }
+
+// Kind returns the number of the operation in the log.
+func (AttachPublic) Kind() subject.OpKind { return 115 }
+
+// Kind returns the number of the operation in the log.
+func (RemovePublic) Kind() subject.OpKind { return 116 }
+
+// Kind returns the number of the operation in the log.
+func (ExposeWith) Kind() subject.OpKind { return 117 }

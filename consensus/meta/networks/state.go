@@ -2,6 +2,7 @@ package networks
 
 import (
 	"cmp"
+	"net/netip"
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
@@ -21,6 +22,7 @@ type State struct {
 	networks map[string]*Network
 	lastVNI  uint32 // the highest identifier that a network got
 	exposed  map[uint16]*Exposed
+	public   map[netip.Addr]*Public
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -33,6 +35,7 @@ func Init(s *State, group *subject.Group, hosts Hosts) Subject {
 		hosts:    hosts,
 		networks: map[string]*Network{},
 		exposed:  map[uint16]*Exposed{},
+		public:   map[netip.Addr]*Public{},
 	}
 	return Subject{s}
 }
@@ -42,7 +45,7 @@ func (s Subject) Apply(o subject.Op) subject.Result { return o.(op).apply(s.Stat
 
 // Empty implements subject.Part.
 func (s Subject) Empty() bool {
-	return s.lastVNI == 0
+	return s.lastVNI == 0 && len(s.public) == 0
 }
 
 var _ subject.Heir = Subject{}

@@ -87,9 +87,22 @@ func (n *Network) wire(c *subject.Codec) {
 // Wire implements subject.Part.
 func (s Subject) Wire(c *subject.Codec) {
 	subject.Word(c, &s.lastVNI)
-	c.Failed = c.Failed || s.lastVNI == 0
-	subject.Table(c, s.networks, MaxNetworks, cmp.Compare[string], func(n *Network) string { return n.Name }, func(c *subject.Codec, n *Network) { n.wire(c) })
-	subject.Table(c, s.exposed, MaxExposed, cmp.Compare[uint16], func(e *Exposed) uint16 { return e.Listen }, func(c *subject.Codec, e *Exposed) { e.wire(c) })
+	gateways := s.group.Level >= subject.LevelGateways
+	subject.Table(c, s.networks, MaxNetworks, cmp.Compare[string], func(n *Network) string { return n.Name }, func(c *subject.Codec, n *Network) {
+		if n.wire(c); gateways {
+			c.Flag(&n.Gateway)
+			subject.List(c, &n.Rules, MaxRules, func(c *subject.Codec, r *Rule) { r.wire(c) })
+		}
+	})
+	subject.Table(c, s.exposed, MaxExposed, cmp.Compare[uint16], func(e *Exposed) uint16 { return e.Listen }, func(c *subject.Codec, e *Exposed) {
+		if e.wire(c); gateways {
+			e.Terms.wire(c)
+		}
+	})
+	if gateways {
+		subject.Table(c, s.public, MaxPublic, netip.Addr.Compare, func(a *Public) netip.Addr { return a.Addr }, func(c *subject.Codec, a *Public) { a.wire(c) })
+	}
+	c.Failed = c.Failed || s.Empty()
 }
 
 // Check checks the networks and their ports.
@@ -109,11 +122,11 @@ func (s Subject) Check() error {
 				return subject.Corruptf("networks %q and %q overlap", name, other)
 			}
 		}
-		if err := n.checkPorts(); err != nil {
+		if err := cmp.Or(n.checkPorts(), n.checkRules()); err != nil {
 			return err
 		}
 	}
-	return s.checkExposed()
+	return cmp.Or(s.checkExposed(), s.checkPublic())
 }
 
 func (n *Network) checkPorts() error {

@@ -49,8 +49,10 @@ const (
 	LevelFirst    Level = 0 // release 1f40248
 	LevelXattrs   Level = 1 // MaxXattrBytes is for one extended attribute, not for all of an inode
 	LevelAccounts Level = 2 // the namespace has users and projects
+	LevelDevices  Level = 3 // machines have settings, and can be changed
+	LevelGateways Level = 4 // networks have gateways, public addresses and rules
 
-	MaxLevel = LevelAccounts // what this release knows
+	MaxLevel = LevelGateways // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

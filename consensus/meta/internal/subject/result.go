@@ -101,7 +101,15 @@ const (
 	CodeVMApart    Code = 78 // the disks of a virtual machine have several owners
 	CodeVMTogether Code = 79 // the disks of a virtual machine move together
 
-	LastCode = CodeVMTogether
+	CodeNoRule      Code = 80 // no such rule
+	CodeNoGroup     Code = 81 // no such group of rules
+	CodeUnfiltered  Code = 82 // the kernel carries the network's frames
+	CodeNoGateway   Code = 83 // the network does not lead to the outside
+	CodeNoPublic    Code = 84 // no such public address
+	CodePublicTaken Code = 85 // another host has the public address
+	CodePublicUsed  Code = 86 // a public address is attached
+
+	LastCode = CodePublicUsed
 )
 
 // errnoError is a sentinel that POSIX has a number of its own for: a mount answers with
@@ -203,6 +211,13 @@ var codes = [...]struct {
 	CodeVMDisk:          {"it is a disk of a virtual machine", scstore.ErrBusy, "see scstore vm ls; scstore vm rm removes a machine"},
 	CodeVMApart:         {"the disks are owned by several hosts", scstore.ErrInvalid, "move them to one host with scstore volume move"},
 	CodeVMTogether:      {"its virtual machine has other disks, which move with it", scstore.ErrInvalid, "move all of them with scstore vm migrate"},
+	CodeNoRule:          {"no such rule", scstore.ErrNotFound, "list them with scstore net rule ls"},
+	CodeNoGroup:         {"no such group of rules", scstore.ErrNotFound, "a group begins with its first rule: scstore net rule add --group GROUP --in tcp/22"},
+	CodeUnfiltered:      {"the kernel carries the network's frames, past all rules", scstore.ErrInvalid, "use a network without --overlay kernel"},
+	CodeNoGateway:       {"the network has no gateway", scstore.ErrInvalid, "give it one with scstore net set --gateway"},
+	CodeNoPublic:        {"no such public address", scstore.ErrNotFound, "list them with scstore net address ls"},
+	CodePublicTaken:     {"another host has the address", scstore.ErrExists, "remove it there first with scstore net address rm"},
+	CodePublicUsed:      {"a public address is attached", scstore.ErrBusy, "detach it first with scstore net address detach"},
 }
 
 // String returns the code's text.

@@ -44,6 +44,7 @@ type OpKind uint8
 type Row struct {
 	Op     Op    // the zero value
 	Scope  Scope // only needed if it is narrower than that of the subject
+	Level  Level // only needed if it is higher than that of the subject
 	Traits Traits
 	About  func(Op) []scstore.VolumeID // the volumes whose data or copies it may concern; nil: any
 	Later  string                      // the feature that will propose it; empty: it is proposed

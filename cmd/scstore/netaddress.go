@@ -1,0 +1,134 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+func newNetSet(e *environ) *cobra.Command {
+	gateway := false
+	cmd := &cobra.Command{
+		Use:   "set NETWORK --gateway[=false]",
+		Short: "give a network a gateway, or take it away",
+		Long: `Give a network a gateway, or take it away. Guests learn of their new router when they next ask
+by DHCP, at the latest after 12 hours. The devices of network namespaces are created anew.`,
+		Args: exactArgs("NETWORK"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if !cmd.Flags().Changed("gateway") {
+				return usageError(cmd, "nothing to change: name --gateway or --gateway=false")
+			}
+			n, err := c.SetGateway(cmd.Context(), args[0], gateway)
+			if err != nil {
+				return err
+			}
+			e.tellExit(n)
+			return e.print(n, nil)
+		}),
+	}
+	cmd.Flags().BoolVar(&gateway, "gateway", false, "lead its ports to the internet")
+	return cmd
+}
+
+// tellExit says how the host leads a network to the outside, if it does.
+func (e *environ) tellExit(n api.Network) {
+	if n.Exit != nil {
+		e.message("this host leads it to the outside by %s: %s", n.Exit.Kind, n.Exit.Why)
+	}
+}
+
+func newNetAddress(e *environ) *cobra.Command {
+	return group("address", "public addresses of hosts that belong to machines", newAddressAdd(e), newAddressAttach(e),
+		&cobra.Command{
+			Use: "ls", Short: "list the public addresses", Args: noArgs,
+			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+				list, err := c.Addresses(cmd.Context())
+				if err != nil {
+					return err
+				}
+				return e.print(map[string]any{"addresses": list}, func(w io.Writer) { printAddresses(w, list...) })
+			}),
+		},
+		&cobra.Command{
+			Use: "detach ADDRESS", Short: "take a public address from its port", Args: exactArgs("ADDRESS"),
+			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+				return e.printAddress(c.AttachAddress(cmd.Context(), args[0], api.PortName{}))
+			}),
+		},
+		&cobra.Command{
+			Use: "rm ADDRESS", Short: "remove a public address that is not attached", Args: exactArgs("ADDRESS"),
+			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+				return c.RemoveAddress(cmd.Context(), args[0])
+			}),
+		})
+}
+
+func newAddressAdd(e *environ) *cobra.Command {
+	holder := ""
+	cmd := &cobra.Command{
+		Use:   "add ADDRESS [--host HOST]",
+		Short: "add an address that a host has besides its own",
+		Long: `Add an address that a host has besides its own, so that a machine can get it. Configure it on a
+device of that host first (ip address add), or have it routed there.`,
+		Args: exactArgs("ADDRESS"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return e.withClient(func(c *api.Client) error { return e.printAddress(c.AddAddress(cmd.Context(), args[0], holder)) })
+		},
+	}
+	cmd.Flags().Var(hostFlag{&e.host, &holder}, "host", "the name of the host that has it (default the one that is asked); an address names that one, as always")
+	return cmd
+}
+
+// hostFlag is --host where it may also be the name of a host. Both can be given.
+type hostFlag struct{ address, name *string }
+
+func (hostFlag) String() string { return "" }
+func (hostFlag) Type() string   { return "string" }
+
+func (f hostFlag) Set(text string) error {
+	if strings.Contains(text, ":") || strings.HasPrefix(text, "/") {
+		*f.address = text
+	} else {
+		*f.name = text
+	}
+	return nil
+}
+
+func newAddressAttach(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "attach ADDRESS PORT",
+		Short: "give a public address to a machine",
+		Long: `Give a public address to a port, NETWORK/PORT or a machine, in a network with a gateway. All of
+its traffic with the outside then passes the address's host, wherever the machine runs. It
+stays closed from outside until scstore net rule add opens something.`,
+		Args: exactArgs("ADDRESS", "PORT"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			p, err := findPort(cmd.Context(), c, args[1])
+			if err == nil {
+				err = e.printAddress(c.AttachAddress(cmd.Context(), args[0], p))
+			}
+			if err == nil {
+				e.message("connections from outside need a rule, such as: scstore net rule add %s/%s --in tcp/22", p.Network, p.Port)
+			}
+			return err
+		}),
+	}
+}
+
+func (e *environ) printAddress(a api.Address, err error) error {
+	if err != nil {
+		return err
+	}
+	return e.print(a, func(w io.Writer) { printAddresses(w, a) })
+}
+
+func printAddresses(w io.Writer, list ...api.Address) {
+	fmt.Fprintln(w, "ADDRESS\tHOST\tNETWORK\tPORT\tPROBLEM")
+	for _, a := range list {
+		fmt.Fprintf(w, "%s\t%s/%s\t%s\t%s\t%s\n", a.Address, a.Site, a.Host, orDash(a.Network), orDash(a.Port), orDash(a.Problem))
+	}
+}

@@ -1,0 +1,195 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/shell"
+)
+
+// findPort returns the port that a person names as PORT, as NETWORK/PORT, or by its machine.
+func findPort(ctx context.Context, c *api.Client, name string) (api.PortName, error) {
+	networks, err := c.Networks(ctx)
+	if err != nil {
+		return api.PortName{}, err
+	}
+	var found []api.PortName
+	for _, n := range networks {
+		for _, p := range n.Ports {
+			if name == p.Name || name == n.Name+"/"+p.Name {
+				found = append(found, api.PortName{Network: n.Name, Port: p.Name})
+			}
+		}
+	}
+	if len(found) == 0 {
+		vm, _ := c.VM(ctx, name) // without one, nothing is found
+		for _, card := range vm.Nets {
+			found = append(found, api.PortName{Network: card.Network, Port: card.Port})
+		}
+	}
+	switch len(found) {
+	case 0:
+		return api.PortName{}, scstore.Hint(fmt.Errorf("port %q: %w", name, scstore.ErrNotFound), "list the ports with scstore net info NETWORK")
+	case 1:
+		return found[0], nil
+	}
+	return api.PortName{}, scstore.Hint(fmt.Errorf("%q has ports in %d networks: %w", name, len(found), scstore.ErrInvalid), "write NETWORK/PORT, such as %s", shell.Quote(found[0].Network+"/"+found[0].Port))
+}
+
+func newNetRule(e *environ) *cobra.Command {
+	add := newRuleChange(e, false)
+	add.Use, add.Short = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]", "add a rule to a port or a group"
+	add.Long = `Add a rule for connections. Their answers always pass, and the rules move with the port.
+PORT is a port, NETWORK/PORT or a machine. TRAFFIC is tcp/443, udp/5000-5100, tcp, icmp or all.
+
+Without a rule, a port talks with its whole network, begins connections to the internet if
+the network has a gateway, and takes none from there. Of the rules that fit, the one with the
+smallest subnet decides; then the one with the fewest ports; then one that denies.
+
+Hosts, private ranges and link-local addresses stay closed, unless an admin of the cluster
+names them with --to.
+
+  scstore net rule add web1 --in tcp/443 --from 0.0.0.0/0
+  scstore net rule add db --in all --deny
+  scstore net rule add db --in tcp/5432 --from 10.20.0.2
+  scstore net rule add --group blue/web --in tcp/443     a rule of a group, which begins with it
+  scstore net rule add web1 --group web                  the port joins the group`
+	remove := newRuleChange(e, true)
+	remove.Use, remove.Short = "rm PORT FLAG...", "remove a rule, named as when it was added; its connections end"
+	return group("rule", "which connections the ports of a network may have", add, newRuleList(e), remove)
+}
+
+// ruleFlags are those that name a rule.
+type ruleFlags struct {
+	in, out, from, to, group string
+	deny                     bool
+}
+
+func newRuleChange(e *environ, remove bool) *cobra.Command {
+	var o ruleFlags
+	cmd := &cobra.Command{
+		Args: optionalArg("PORT"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			network, r, err := o.rule(cmd, c, args)
+			if err == nil {
+				r, err = c.SetRule(cmd.Context(), network, r, remove)
+			}
+			if err != nil {
+				return err
+			}
+			return e.print(r, func(w io.Writer) { printRules(w, []api.Network{{Name: network, Rules: []api.NetRule{r}}}) })
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.in, "in", "", "the traffic of connections to the port")
+	f.StringVar(&o.out, "out", "", "the traffic of connections that the port begins")
+	f.StringVar(&o.from, "from", "", "with --in: the address or subnet of the other end (default any)")
+	f.StringVar(&o.to, "to", "", "with --out: the same")
+	f.BoolVar(&o.deny, "deny", false, "the rule denies them")
+	f.StringVar(&o.group, "group", "", "[NETWORK/]GROUP: without a port, the rule is for this group")
+	return cmd
+}
+
+// rule returns the rule that a command line names, with its network.
+func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (network string, r api.NetRule, err error) {
+	r = api.NetRule{Traffic: o.in + o.out, Peer: o.from + o.to, Deny: o.deny}
+	switch joins := len(args) > 0 && o.group != ""; {
+	case len(args) == 0 && o.group == "":
+		return "", r, usageError(cmd, "name a port, or a --group")
+	case joins && r != api.NetRule{}:
+		return "", r, usageError(cmd, "a rule is for a port or for a group; both alone put the port into the group")
+	case joins:
+	case o.in != "" && o.out+o.to == "":
+		r.Direction = api.RuleIn
+	case o.out != "" && o.in+o.from == "":
+		r.Direction = api.RuleOut
+	default:
+		return "", r, usageError(cmd, "name either --in, perhaps with --from, or --out, perhaps with --to")
+	}
+	if before, after, both := strings.Cut(o.group, "/"); both {
+		network, r.Group = before, after
+	} else {
+		r.Group = o.group
+	}
+	if len(args) > 0 {
+		p, err := findPort(cmd.Context(), c, args[0])
+		if r.Port = p.Port; err == nil && cmp.Or(network, p.Network) != p.Network {
+			err = usageError(cmd, "the group is of another network than the port")
+		}
+		return p.Network, r, err
+	}
+	if network == "" {
+		all, err := c.Networks(cmd.Context())
+		if err != nil || len(all) != 1 {
+			return "", r, cmp.Or(err, usageError(cmd, "name the group with its network: --group NETWORK/GROUP"))
+		}
+		network = all[0].Name
+	}
+	return network, r, nil
+}
+
+func newRuleList(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "ls [PORT]",
+		Short: "list the rules, or those that hold for one port",
+		Args:  optionalArg("PORT"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			list, err := c.Networks(cmd.Context())
+			if err == nil && len(args) > 0 {
+				var p api.PortName
+				p, err = findPort(cmd.Context(), c, args[0])
+				list = rulesOf(list, p)
+			}
+			if err != nil {
+				return err
+			}
+			type listed struct {
+				Network string `json:"network"`
+				api.NetRule
+			}
+			rules := []listed{}
+			for _, n := range list {
+				for _, r := range n.Rules {
+					rules = append(rules, listed{n.Name, r})
+				}
+			}
+			return e.print(map[string]any{"rules": rules}, func(w io.Writer) { printRules(w, list) })
+		}),
+	}
+}
+
+// rulesOf returns the network of a port, with only its rules and those of its groups.
+func rulesOf(all []api.Network, p api.PortName) (list []api.Network) {
+	for _, n := range slices.DeleteFunc(all, func(n api.Network) bool { return n.Name != p.Network }) {
+		list = append(list, api.Network{Name: n.Name, Rules: slices.DeleteFunc(slices.Clone(n.Rules), func(r api.NetRule) bool {
+			return r.Port != p.Port && (r.Port != "" || !slices.Contains(n.Rules, api.NetRule{Port: p.Port, Group: r.Group}))
+		})})
+	}
+	return list
+}
+
+func printRules(w io.Writer, networks []api.Network) {
+	fmt.Fprintln(w, "NETWORK\tPORT\tGROUP\tDIRECTION\tTRAFFIC\tPEER\tEFFECT")
+	for _, n := range networks {
+		for _, r := range n.Rules {
+			effect := "allows"
+			switch {
+			case r.Direction == "":
+				effect = "is in the group"
+			case r.Deny:
+				effect = "denies"
+			case r.Opens:
+				effect = "allows, also hosts and private ranges"
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, orDash(r.Port), orDash(r.Group), orDash(r.Direction), orDash(r.Traffic), orDash(r.Peer), effect)
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+// listedVM is a machine in a list.
+type listedVM struct {
+	api.VM
+	Usage *api.VMUsage `json:"usage,omitempty"` // with --usage, if it runs
+}
+
+// used returns its usage; zero without one.
+func (v listedVM) used() api.VMUsage { return *cmp.Or(v.Usage, &api.VMUsage{}) }
+
+// vmOrders are the values of --sort. Amounts come with the largest first.
+var vmOrders = map[string]func(a, b listedVM) int{
+	"name":  func(a, b listedVM) int { return strings.Compare(a.Name, b.Name) },
+	"state": func(a, b listedVM) int { return cmp.Compare(a.State, b.State) },
+	"host":  func(a, b listedVM) int { return strings.Compare(a.Host, b.Host) },
+	"cpus": func(a, b listedVM) int {
+		return cmp.Or(cmp.Compare(b.used().CPUs, a.used().CPUs), cmp.Compare(b.CPUs, a.CPUs))
+	},
+	"memory": func(a, b listedVM) int {
+		return cmp.Or(cmp.Compare(b.used().MemoryBytes, a.used().MemoryBytes), cmp.Compare(b.MemoryBytes, a.MemoryBytes))
+	},
+}
+
+var vmStates = []api.VMState{api.VMStopped, api.VMStarting, api.VMRunning, api.VMPaused, api.VMAsleep, api.VMStopping, api.VMMoving, api.VMFailed}
+
+// listVMs has the flags of "vm ls".
+type listVMs struct {
+	tags               []string
+	state, site, order string
+	usage              bool
+}
+
+func newVMList(e *environ) *cobra.Command {
+	var o listVMs
+	orders := strings.Join(slices.Sorted(maps.Keys(vmOrders)), ", ")
+	cmd := &cobra.Command{
+		Use:   "ls [--tag TAG] [--usage]",
+		Short: "list the virtual machines",
+		Long: `List the virtual machines. The guest of one that is asleep has suspended itself: vm start
+wakes it. One that is paused waits for space on its host, and continues by itself.
+
+--usage measures them for a second: busy processors, memory in use, bytes a second of their
+disks and networks, and the mean time of a request to a disk. --sort then orders by use.`,
+		Args: noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			switch {
+			case vmOrders[o.order] == nil:
+				return usageError(cmd, fmt.Sprintf("--sort %q: want one of %s", o.order, orders))
+			case o.state != "" && !slices.Contains(vmStates, api.VMState(o.state)):
+				return usageError(cmd, fmt.Sprintf("--state %q: want one of %s", o.state, vmStates))
+			}
+			all, err := c.VMs(cmd.Context())
+			var usage []api.VMUsage
+			if err == nil && o.usage {
+				usage, err = c.VMUsage(cmd.Context())
+			}
+			if err != nil {
+				return err
+			}
+			list := o.choose(all, usage)
+			return e.print(struct {
+				VMs []listedVM `json:"vms"`
+			}{list}, func(w io.Writer) { o.print(w, list) })
+		}),
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&o.tags, "tag", nil, "only machines with this tag; repeat it for those with all")
+	f.StringVar(&o.state, "state", "", "only machines in this state, such as running")
+	f.StringVar(&o.site, "site", "", "only machines at this SITE or SITE/HOST")
+	f.StringVar(&o.order, "sort", "name", "the order: "+orders)
+	f.BoolVar(&o.usage, "usage", false, "show what they use now")
+	return cmd
+}
+
+// choose filters and sorts.
+func (o *listVMs) choose(all []api.VM, usage []api.VMUsage) []listedVM {
+	used := map[string]*api.VMUsage{}
+	for i := range usage {
+		used[usage[i].VM] = &usage[i]
+	}
+	list := []listedVM{}
+	for _, vm := range all {
+		lacks := slices.ContainsFunc(trimmed(o.tags), func(tag string) bool { return !slices.Contains(vm.Tags, tag) })
+		if !lacks && (o.state == "" || vm.State == api.VMState(o.state)) && (o.site == "" || strings.HasPrefix(vm.Host+"/", o.site+"/")) {
+			list = append(list, listedVM{vm, used[vm.Name]})
+		}
+	}
+	slices.SortStableFunc(list, vmOrders[o.order])
+	return list
+}
+
+func (o *listVMs) print(w io.Writer, list []listedVM) {
+	if o.usage {
+		printUsage(w, list)
+		return
+	}
+	tagged := slices.ContainsFunc(list, func(vm listedVM) bool { return len(vm.Tags) > 0 })
+	tags := func(text string) string { return map[bool]string{true: "\t" + text}[tagged] }
+	fmt.Fprintln(w, "NAME\tSTATE\tCPUS\tMEMORY\tHOST\tDISKS"+tags("TAGS"))
+	for _, vm := range list {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s%s\n", vm.Name, vm.State, vm.CPUs, humanSize(vm.MemoryBytes), orDash(vm.Host),
+			strings.Join(diskNames(vm.VM), ", "), tags(orDash(strings.Join(vm.Tags, ","))))
+	}
+}
+
+func printUsage(w io.Writer, list []listedVM) {
+	rate := func(bytes float64) string { return humanSize(int64(bytes)) + "/s" }
+	fmt.Fprintln(w, "NAME\tSTATE\tCPUS\tMEMORY\tREAD\tWRITTEN\tLATENCY\tSENT\tRECEIVED")
+	for _, vm := range list {
+		u := vm.Usage
+		if u == nil {
+			fmt.Fprintf(w, "%s\t%s%s\n", vm.Name, vm.State, strings.Repeat("\t-", 7))
+			continue
+		}
+		fmt.Fprintf(w, "%s\t%s\t%.2f of %d\t%s of %s\t%s\t%s\t%.1f ms\t%s\t%s\n", vm.Name, vm.State, u.CPUs, vm.CPUs, humanSize(u.MemoryBytes), humanSize(vm.MemoryBytes),
+			rate(u.ReadBytesPerSecond), rate(u.WrittenBytesPerSecond), u.LatencyMs, rate(u.SentBytesPerSecond), rate(u.ReceivedBytesPerSecond))
+	}
+}

@@ -1,0 +1,129 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/shell"
+)
+
+// onSnapshot returns the function of a command whose first argument is VM@SNAP.
+func (e *environ) onSnapshot(f func(cmd *cobra.Command, c *api.Client, name, snapshot string) error) func(*cobra.Command, []string) error {
+	return e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		name, snapshot, _ := strings.Cut(args[0], "@")
+		if name == "" || snapshot == "" {
+			return usageError(cmd, fmt.Sprintf("%q: want VM@SNAP, such as web1@before-update", args[0]))
+		}
+		return f(cmd, c, name, snapshot)
+	})
+}
+
+func newVMSnapshot(e *environ) *cobra.Command {
+	quiesce := false
+	cmd := &cobra.Command{
+		Use:   "snapshot VM@SNAP [--quiesce]",
+		Short: "create a snapshot of all disks of a virtual machine",
+		Long: `Create a snapshot of each disk of a virtual machine, all of one instant. A guest that runs is
+paused meanwhile, for about one round trip to the other sites. Its memory is not kept.
+
+The disks are then as after a power cut. With --quiesce, the guest's agent (qemu-guest-agent)
+first writes its file systems out and freezes them, so that they need no recovery.`,
+		Args: exactArgs("VM@SNAP"),
+		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
+			s, err := c.SnapshotVM(cmd.Context(), name, api.SnapshotVM{Snapshot: snapshot, Quiesce: quiesce})
+			if err != nil {
+				return err
+			}
+			e.message("snapshot %q of %s; the guest waited %.0f ms", s.VM+"@"+s.Snapshot, strings.Join(s.Volumes, ", "), s.PauseMs)
+			return e.print(s, nil)
+		}),
+	}
+	cmd.Flags().BoolVar(&quiesce, "quiesce", false, "let the guest's agent freeze its file systems first")
+	return cmd
+}
+
+func newVMRollback(e *environ) *cobra.Command {
+	dryRun := false
+	cmd := &cobra.Command{
+		Use:   "rollback VM@SNAP",
+		Short: "return all disks of a virtual machine to a snapshot",
+		Long: `Return all disks of a stopped virtual machine to a snapshot. Everything written since is lost:
+--dry-run says how much that is. Only the latest snapshot can be used; remove later ones first.
+Its size, its networks, and disks that were attached later stay as they are.`,
+		Args: exactArgs("VM@SNAP"),
+		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
+			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun})
+			if err != nil {
+				return err
+			}
+			for _, d := range r.Disks {
+				e.rolledBack(d)
+			}
+			if len(r.Kept) > 0 {
+				e.message("without that snapshot, and unchanged: %s", strings.Join(r.Kept, ", "))
+			}
+			return e.print(r, nil)
+		}),
+	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be lost, and change nothing")
+	return cmd
+}
+
+func newVMClone(e *environ) *cobra.Command {
+	var req api.CreateVM
+	memory := ""
+	cmd := &cobra.Command{
+		Use:   "clone VM@SNAP NEW",
+		Short: "create a virtual machine from a snapshot of another one",
+		Long: `Create a virtual machine whose disks are clones of those of another one, which copies nothing.
+It gets the size, the networks and the settings that the other one has now, with addresses of
+its own. A guest with cloud-init takes the new name, and makes new host keys.`,
+		Args: exactArgs("VM@SNAP", "NEW"),
+		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) (err error) {
+			req.Name, req.From, req.Snapshot = cmd.Flags().Arg(1), name, snapshot
+			if memory != "" {
+				if req.MemoryBytes, err = e.size("--memory", memory, 1<<20); err != nil {
+					return err
+				}
+			}
+			return e.created(c.CreateVM(cmd.Context(), req))
+		}),
+	}
+	cmd.Flags().IntVar(&req.CPUs, "cpus", 0, "another number of processors")
+	cmd.Flags().StringVar(&memory, "memory", "", "another size of its memory")
+	cmd.Flags().StringArrayVar(&req.Networks, "net", nil, "another network; repeat it for more")
+	return cmd
+}
+
+// removeVMSnapshot removes a snapshot from the disks of a machine, after each of them was checked.
+func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, snapshot string, o api.RemoveOptions) error {
+	vm, err := c.VM(ctx, name)
+	if err != nil {
+		return err
+	}
+	out := api.VMRemoval{VM: vm, DryRun: o.DryRun, Kept: []string{}}
+	for _, d := range vm.Disks {
+		_, err := c.Remove(ctx, api.KindVolume, d.Volume+"@"+snapshot, api.RemoveOptions{Force: o.Force, DryRun: true})
+		if err == nil {
+			out.Removed = append(out.Removed, d.Volume+"@"+snapshot)
+		} else if !errors.Is(err, scstore.ErrNotFound) {
+			return err
+		}
+	}
+	if len(out.Removed) == 0 {
+		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound), "list them with scstore vm info %s", shell.Operand(name))
+	}
+	for _, each := range out.Removed {
+		if _, err := c.Remove(ctx, api.KindVolume, each, o); err != nil {
+			return err
+		}
+	}
+	e.message("%s %s", map[bool]string{false: "removed", true: "would remove"}[o.DryRun], strings.Join(out.Removed, ", "))
+	return e.print(out, nil)
+}

@@ -1,0 +1,171 @@
+package networks
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
+
+// Limits of rules.
+const (
+	MaxRules    = 4096    // of a network
+	MaxAllRules = 1 << 16 // of all networks
+)
+
+// The protocols that a rule can name, by their numbers in IP.
+const (
+	AnyProtocol = 0
+	ICMP        = 1
+	TCP         = 6
+	UDP         = 17
+)
+
+// Rule allows or denies connections of a port, or of all ports in a group. With both Port and Group it
+// only says that the port is in the group. Package net/filter says which rule decides.
+type Rule struct {
+	Port, Group string
+
+	Out       bool // for connections that the port begins
+	Deny      bool
+	Protocol  uint8
+	Low, High uint16       // the destination's ports, for TCP and UDP
+	Peer      netip.Prefix // IPv4; the other end
+	Opens     bool         // it also reaches hosts and private ranges
+}
+
+// SetRule adds a rule to a network, or removes it. Adding can be repeated. Errors: ErrNotFound (the network,
+// the port, the group, the rule), ErrInvalid for a network whose frames the kernel carries, ErrNoSpace.
+type SetRule struct {
+	Network string
+	Rule    Rule
+	Remove  bool
+}
+
+func (o SetRule) validate() error {
+	return subject.ValidateAll(validateLabel("network", o.Network), o.Rule.validate())
+}
+
+func (r Rule) validate() error {
+	ports := r.Protocol == TCP || r.Protocol == UDP
+	switch {
+	case r.Port != "" && r.Group != "":
+		if r != (Rule{Port: r.Port, Group: r.Group}) {
+			return fmt.Errorf("a rule is for a port or for a group: %w", scstore.ErrInvalid)
+		}
+		return subject.ValidateAll(validateLabel("port", r.Port), validateLabel("group", r.Group))
+	case !ports && r.Protocol != AnyProtocol && r.Protocol != ICMP, r.Low > r.High, ports != (r.Low > 0), !ports && r.High > 0:
+		return fmt.Errorf("protocol %d with ports %d to %d: %w", r.Protocol, r.Low, r.High, scstore.ErrInvalid)
+	case !r.Peer.IsValid() || !r.Peer.Addr().Is4() || r.Peer != r.Peer.Masked():
+		return fmt.Errorf("%s is no IPv4 subnet: %w", r.Peer, scstore.ErrInvalid)
+	case r.Opens && (r.Deny || !r.Out):
+		return fmt.Errorf("only a rule that lets connections out can open hosts: %w", scstore.ErrInvalid)
+	case r.Group != "":
+		return validateLabel("group", r.Group)
+	}
+	return validateLabel("port", r.Port)
+}
+
+func (o SetRule) apply(s *State) subject.Result {
+	n, r := s.networks[o.Network], o.Rule
+	if n == nil {
+		return subject.Result{Code: subject.CodeNoNetwork}
+	}
+	i := slices.IndexFunc(n.Rules, func(has Rule) bool { has.Opens = r.Opens; return has == r })
+	code := subject.CodeOK
+	switch {
+	case o.Remove && i < 0:
+		code = subject.CodeNoRule
+	case o.Remove:
+		n.Rules = slices.Delete(n.Rules, i, i+1)
+	case i >= 0:
+		n.Rules[i].Opens = n.Rules[i].Opens || r.Opens
+	case n.Kernel:
+		code = subject.CodeUnfiltered
+	case r.Port != "" && !n.hasGuest(r.Port):
+		code = subject.CodeNoPort
+	case r.Port != "" && r.Group != "" && !slices.ContainsFunc(n.Rules, func(has Rule) bool { return has.Group == r.Group }):
+		code = subject.CodeNoGroup
+	case len(n.Rules) >= MaxRules || s.rules() >= MaxAllRules:
+		code = subject.CodeLimit
+	default:
+		n.Rules = append(n.Rules, r)
+	}
+	return subject.Result{Code: code}
+}
+
+// hasGuest reports whether the network has a port with a name that is not one of a host.
+func (n *Network) hasGuest(name string) bool {
+	p, _ := subject.Find(n.Ports, name, comparePort)
+	return p != nil && p.Kind != PortGateway
+}
+
+// rules returns the number of rules in all networks.
+func (s *State) rules() (count int) {
+	for _, n := range s.networks {
+		count += len(n.Rules)
+	}
+	return count
+}
+
+// RulesByPort returns the rules that hold for each port: its own, and those of its groups.
+func (n *Network) RulesByPort() map[string][]Rule {
+	groups, ports := map[string][]Rule{}, map[string][]Rule{}
+	for _, r := range n.Rules {
+		if r.Port == "" {
+			groups[r.Group] = append(groups[r.Group], r)
+		}
+	}
+	for _, r := range n.Rules {
+		switch {
+		case r.Port == "":
+		case r.Group == "":
+			ports[r.Port] = append(ports[r.Port], r)
+		default:
+			ports[r.Port] = append(ports[r.Port], groups[r.Group]...)
+		}
+	}
+	return ports
+}
+
+func (n *Network) checkRules() error {
+	for _, r := range n.Rules {
+		if r.validate() != nil || n.Kernel || r.Port != "" && !n.hasGuest(r.Port) {
+			return subject.Corruptf("rule %+v of network %q", r, n.Name)
+		}
+	}
+	return nil
+}
+
+func (o SetRule) wire(c *subject.Codec) subject.Op {
+	subject.Text(c, &o.Network, MaxLabelBytes)
+	o.Rule.wire(c)
+	c.Flag(&o.Remove)
+	return o
+}
+
+func (r *Rule) wire(c *subject.Codec) {
+	subject.Text(c, &r.Port, MaxLabelBytes)
+	subject.Text(c, &r.Group, MaxLabelBytes)
+	if r.Port != "" && r.Group != "" {
+		return
+	}
+	c.Flag(&r.Out)
+	c.Flag(&r.Deny)
+	c.Flag(&r.Opens)
+	subject.Octet(c, &r.Protocol)
+	subject.Short(c, &r.Low)
+	subject.Short(c, &r.High)
+	var first [4]byte
+	if r.Peer.Addr().Is4() {
+		first = r.Peer.Addr().As4()
+	}
+	bits := uint8(max(0, r.Peer.Bits()))
+	c.Fixed(first[:])
+	if subject.Octet(c, &bits); c.Mode == subject.Reading {
+		r.Peer = netip.PrefixFrom(netip.AddrFrom4(first), int(bits))
+		c.Failed = c.Failed || !r.Peer.IsValid()
+	}
+}

@@ -1,0 +1,130 @@
+package api
+
+import (
+	"context"
+	"net/http"
+)
+
+// ChangeVM is a request to change a machine. Empty fields change nothing.
+type ChangeVM struct {
+	CPUs        int    `json:"cpus,omitempty"`
+	MemoryBytes int64  `json:"memory_bytes,omitempty"`
+	Restart     string `json:"restart,omitempty"`
+
+	Attach         []string `json:"attach,omitempty" names:"volume"`
+	Detach         []string `json:"detach,omitempty" names:"volume"` // they stay as volumes
+	AddNetworks    []string `json:"add_networks,omitempty" names:"network"`
+	RemoveNetworks []string `json:"remove_networks,omitempty" names:"network"`
+	AddTags        []string `json:"add_tags,omitempty"`
+	RemoveTags     []string `json:"remove_tags,omitempty"`
+	AddSSHKeys     []string `json:"add_ssh_keys,omitempty"`
+
+	// As in VMSettings.
+	Firmware    string  `json:"firmware,omitempty"`
+	DiskBus     string  `json:"disk_bus,omitempty"`
+	NIC         string  `json:"nic,omitempty"`
+	Boot        string  `json:"boot,omitempty"`
+	CDROM       *string `json:"cdrom,omitempty" names:"volume"` // "" empties the drive
+	Description *string `json:"description,omitempty"`
+	Autostart   *int    `json:"autostart,omitempty"`
+
+	// NewHardware gives it the newest hardware of its host. The first five settings do that if they need it.
+	NewHardware bool `json:"new_hardware,omitempty"`
+}
+
+// Change returns the request that gives a machine these settings.
+func (s VMSettings) Change() ChangeVM {
+	c := ChangeVM{Firmware: s.Firmware, DiskBus: s.DiskBus, NIC: s.NIC, Boot: s.Boot, AddTags: s.Tags}
+	if s.CDROM != "" {
+		c.CDROM = &s.CDROM
+	}
+	if s.Description != "" {
+		c.Description = &s.Description
+	}
+	if s.Autostart != 0 {
+		c.Autostart = &s.Autostart
+	}
+	return c
+}
+
+// SnapshotVM is a request for a snapshot of all disks of a machine.
+type SnapshotVM struct {
+	Snapshot string `json:"snapshot"`          // its name, without that of a volume
+	Quiesce  bool   `json:"quiesce,omitempty"` // the guest's agent freezes its file systems first
+}
+
+// VMSnapshot is its result.
+type VMSnapshot struct {
+	VM       string   `json:"vm"`
+	Snapshot string   `json:"snapshot"`
+	Volumes  []string `json:"volumes"`  // each has a snapshot of that name now
+	PauseMs  float64  `json:"pause_ms"` // of the guest; 0 if the machine is stopped
+}
+
+// RollbackVM is a request to return the disks of a machine to a snapshot.
+type RollbackVM struct {
+	Snapshot string `json:"snapshot"`
+	DryRun   bool   `json:"dry_run,omitempty"`
+}
+
+// VMRollback is its result, or a preview.
+type VMRollback struct {
+	VM       string     `json:"vm"`
+	Snapshot string     `json:"snapshot"`
+	DryRun   bool       `json:"dry_run"`
+	Disks    []Rollback `json:"disks"`
+	Kept     []string   `json:"kept"` // disks without that snapshot, which stay as they are
+}
+
+// VMUsage is what a machine has used during the last second.
+type VMUsage struct {
+	VM                     string  `json:"vm"`
+	CPUs                   float64 `json:"cpus"`         // busy processors of its host
+	MemoryBytes            int64   `json:"memory_bytes"` // in use, as the guest says; else as its host sees it
+	ReadBytesPerSecond     float64 `json:"read_bytes_per_second"`
+	WrittenBytesPerSecond  float64 `json:"written_bytes_per_second"`
+	RequestsPerSecond      float64 `json:"requests_per_second"` // reads, writes and flushes
+	LatencyMs              float64 `json:"latency_ms"`          // their mean
+	SentBytesPerSecond     float64 `json:"sent_bytes_per_second"`
+	ReceivedBytesPerSecond float64 `json:"received_bytes_per_second"`
+}
+
+// ChangeVM changes a virtual machine.
+func (c *Client) ChangeVM(ctx context.Context, name string, req ChangeVM) (VM, error) {
+	path, err := vmPath(name)
+	if err != nil {
+		return VM{}, err
+	}
+	return call[VM](ctx, c, http.MethodPost, path+"/change", req)
+}
+
+// SnapshotVM creates a snapshot of all disks of a virtual machine.
+func (c *Client) SnapshotVM(ctx context.Context, name string, req SnapshotVM) (VMSnapshot, error) {
+	return followVM(ctx, c, name, "/snapshot", req, nil, func(l Line) *VMSnapshot { return l.VMSnapshot })
+}
+
+// RollbackVM returns the disks of a virtual machine to a snapshot.
+func (c *Client) RollbackVM(ctx context.Context, name string, req RollbackVM) (VMRollback, error) {
+	return followVM(ctx, c, name, "/rollback", req, nil, func(l Line) *VMRollback { return l.VMRollback })
+}
+
+// VMUsage measures the virtual machines that run.
+func (c *Client) VMUsage(ctx context.Context) ([]VMUsage, error) {
+	return call[[]VMUsage](ctx, c, http.MethodGet, "/v1/usage", nil)
+}
+
+// changeRoutes adds the paths for these calls.
+func (s *Server) changeRoutes(mux router) {
+	serveBody(mux, "POST /v1/vms/{name}/change", http.StatusOK, func(r *http.Request, req ChangeVM) (VM, error) {
+		return s.service.ChangeVM(r.Context(), r.PathValue("name"), req)
+	})
+	serveJob(mux, "POST /v1/vms/{name}/snapshot", "snapshot", func(ctx context.Context, name string, req SnapshotVM) (Result, error) {
+		v, err := s.service.SnapshotVM(ctx, name, req)
+		return Result{VMSnapshot: &v}, err
+	})
+	serveJob(mux, "POST /v1/vms/{name}/rollback", "rollback", func(ctx context.Context, name string, req RollbackVM) (Result, error) {
+		v, err := s.service.RollbackVM(ctx, name, req)
+		return Result{VMRollback: &v}, err
+	})
+	serveCall(mux, "GET /v1/usage", func(r *http.Request) ([]VMUsage, error) { return s.service.VMUsage(r.Context()) })
+}

@@ -1,0 +1,65 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"scstore/consensus/meta"
+	"scstore/internal/cluster"
+	"scstore/internal/retry"
+	"scstore/vmm"
+)
+
+// autostartPeriod is the time between two attempts, while the cluster has no majority.
+const autostartPeriod = 2 * time.Second
+
+// Autostart starts the machines that ask for it, once after each boot of this host. A restart of scstore alone
+// starts none: their owner may have stopped them. It needs Serve.
+func (m *Machines) Autostart(ctx context.Context) {
+	for {
+		err := m.Hypervisor.AfterBoot(func() error { return m.startInOrder(ctx) })
+		if err == nil {
+			return
+		}
+		m.Logger.Debug("machines do not start by themselves yet", "err", err)
+		select {
+		case <-time.After(autostartPeriod):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// startInOrder starts one after the other. A machine that does not start holds up no other.
+func (m *Machines) startInOrder(ctx context.Context) error {
+	for _, g := range cluster.VolumeGroupIDs() {
+		if err := m.Log.Read(retry.Begin(ctx, 0, nil), g, func(*meta.State) {}); err != nil {
+			return err
+		}
+	}
+	list, err := m.all()
+	if err != nil {
+		return err
+	}
+	list = slices.DeleteFunc(list, func(vm record) bool { return vm.Autostart == 0 || !m.here(&vm) })
+	slices.SortFunc(list, func(a, b record) int {
+		return cmp.Or(cmp.Compare(a.Autostart, b.Autostart), strings.Compare(a.Name, b.Name))
+	})
+	for _, vm := range list {
+		ctx := retry.Begin(ctx, 0, nil)
+		err := m.await(ctx, vm.ID, startLimit, "the end of its last run to be recorded", func(now record) (bool, error) {
+			p, err := m.Hypervisor.Process(ctx, vm.ID)
+			return now.Report.State != meta.VMRunning || p.Phase != vmm.Absent, err
+		})
+		if err == nil {
+			_, err = m.StartVM(ctx, vm.Name)
+		}
+		if err != nil {
+			m.Logger.Warn("a virtual machine did not start by itself", "vm", vm.Name, "err", err)
+		}
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,104 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/cluster"
+	"scstore/net/filter"
+	"scstore/net/overlay"
+	"scstore/net/vswitch"
+	"scstore/propagate/quicnet"
+)
+
+// handOverPause is the time between two attempts to hand over a port's connections.
+const handOverPause = 20 * time.Millisecond
+
+// advertised returns the addresses by which other hosts know a host. Names are left out.
+func advertised(h meta.Host) (list []netip.Addr) {
+	for _, text := range h.Addresses {
+		if a, err := netip.ParseAddrPort(text); err == nil && h.State != meta.HostRemoved {
+			list = append(list, a.Addr().Unmap())
+		}
+	}
+	return list
+}
+
+// protected returns the addresses that guests must not reach.
+func protected(list []meta.Network, public []meta.Public, hosts cluster.Hosts, own []netip.Prefix) *filter.Protected {
+	p := &filter.Protected{Hosts: map[netip.Addr]bool{}}
+	for _, n := range list {
+		p.Networks = append(p.Networks, n.Subnet)
+	}
+	for _, h := range hosts {
+		for _, a := range advertised(h) {
+			p.Hosts[a] = false
+		}
+	}
+	for _, a := range public {
+		p.Hosts[a.Addr] = false
+	}
+	for _, a := range own {
+		p.Hosts[a.Addr()] = true
+	}
+	return p
+}
+
+// switchedNetwork converts a network for the overlay of a host.
+func switchedNetwork(n *meta.Network, here meta.DiskID, public []meta.Public, shield *filter.Protected) vswitch.Network {
+	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway}
+	rules, holders := n.RulesByPort(), map[string]meta.DiskID{}
+	for _, a := range public {
+		if a.Network == n.Name {
+			holders[a.Port] = a.Host
+		}
+	}
+	for _, p := range n.Ports {
+		port := vswitch.Port{Name: p.Name, MAC: n.MAC(n.Addr(p)), Addr: n.Addr(p), Host: p.Host}
+		if n.Gateway || len(rules[p.Name]) > 0 {
+			port.Policy = &filter.Policy{Subnet: n.Subnet, Protected: shield}
+			if port.Policy.Exit, port.Policy.Public = holders[p.Name]; n.Gateway && !port.Policy.Public {
+				port.Policy.Exit = here
+			}
+			for _, r := range rules[p.Name] {
+				port.Policy.Rules = append(port.Policy.Rules, filter.Rule{Out: r.Out, Deny: r.Deny, Protocol: r.Protocol, Low: r.Low, High: r.High, Peer: r.Peer, Opens: r.Opens})
+			}
+		}
+		out.Ports = append(out.Ports, port)
+	}
+	return out
+}
+
+// handOver brings the connections of a port to its new host, which may learn of the move later than this one. The
+// request is the JSON of an overlay.Departure.
+func (n *Networks) handOver(d overlay.Departure) {
+	ctx, cancel := context.WithTimeout(n.life, overlay.HandOverTime)
+	defer cancel()
+	request, _ := json.Marshal(d) // numbers, texts and addresses
+	to, err := d.To.Store()
+	for err == nil {
+		if _, failed := n.o.Net.Request(ctx, to, quicnet.ClassDemand, quicnet.KindConnections, request); failed == nil {
+			return
+		}
+		select {
+		case <-time.After(handOverPause):
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
+	}
+	n.o.Logger.Warn("the connections of a port have not reached its new host", "connections", len(d.Flows), "err", err)
+}
+
+// adopt answers such a request.
+func (n *Networks) adopt(_ context.Context, _ quicnet.Peer, request []byte) ([]byte, error) {
+	var d overlay.Departure
+	if err := json.Unmarshal(request, &d); err != nil {
+		return nil, fmt.Errorf("read the connections of a port: %v: %w", err, scstore.ErrInvalid)
+	}
+	return nil, n.overlay.Adopt(d)
+}

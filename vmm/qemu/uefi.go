@@ -1,0 +1,65 @@
+package qemu
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"scstore"
+	"scstore/vmm"
+)
+
+// variablesNode names the variables of UEFI in QEMU.
+const variablesNode = "variables"
+
+// ovmf is a build of the firmware OVMF, without Secure Boot.
+type ovmf struct{ code, variables string }
+
+// findOVMF returns a build whose variables have a certain size, unless that is 0. Errors: ErrNotFound.
+func findOVMF(sizeBytes int64) (ovmf, error) {
+	for _, f := range []ovmf{
+		{"/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"},         // Debian, Ubuntu
+		{"/usr/share/edk2/x64/OVMF_CODE.4m.fd", "/usr/share/edk2/x64/OVMF_VARS.4m.fd"}, // Arch
+		{"/usr/share/qemu/edk2-x86_64-code.fd", "/usr/share/qemu/edk2-i386-vars.fd"},   // QEMU's own
+		{"/usr/share/OVMF/OVMF_CODE.fd", "/usr/share/OVMF/OVMF_VARS.fd"},               // Fedora
+	} {
+		_, missing := os.Stat(f.code)
+		if info, err := os.Stat(f.variables); err == nil && missing == nil && (sizeBytes == 0 || info.Size() == sizeBytes) {
+			return f, nil
+		}
+	}
+	return ovmf{}, scstore.Hint(fmt.Errorf("this host has no UEFI firmware that fits: %w", scstore.ErrNotFound), "install the same OVMF on all hosts; Debian's package is ovmf")
+}
+
+// Variables returns new variables for UEFI.
+func (*Hypervisor) Variables(sizeBytes int64) ([]byte, error) {
+	f, err := findOVMF(sizeBytes)
+	if err != nil {
+		return nil, err
+	}
+	return os.ReadFile(f.variables)
+}
+
+// firmware returns the arguments for UEFI, if the machine has it. QEMU reads the variables when it starts, which a
+// machine that arrives cannot do yet. That one reads zeros: the real ones come with its memory.
+func (h *Hypervisor) firmware(s *vmm.Spec) ([]string, error) {
+	if s.Variables == "" {
+		return nil, nil
+	}
+	f, err := findOVMF(s.VariablesBytes)
+	args := []string{
+		"-blockdev", options{"driver": "file", "node-name": "firmware", "filename": f.code, "read-only": true}.String(),
+		"-blockdev", h.export(variablesNode, s.Variables, false).String(),
+	}
+	first := variablesNode
+	if s.Arriving {
+		first = "zeros"
+		args = append(args, "-blockdev", options{"driver": "null-co", "node-name": first, "size": s.VariablesBytes, "read-zeroes": true}.String())
+	}
+	return append(args, "-M", "pflash0=firmware,pflash1="+first), err
+}
+
+// useVariables makes a machine that arrives write its variables to their volume.
+func (m *machine) useVariables(ctx context.Context) error {
+	return m.command(ctx, "qom-set", options{"path": "/machine/system.flash1", "property": "drive", "value": variablesNode}, nil)
+}
