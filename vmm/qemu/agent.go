@@ -70,7 +70,7 @@ func (m *machine) talk(ctx context.Context, f func(session) error) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // it ends a read
 	s := newSession(conn)
-	if err := s.synchronize(int32(time.Now().UnixMicro()%math.MaxInt32)); err != nil {
+	if err := s.synchronize(int32(time.Now().UnixMicro() % math.MaxInt32)); err != nil {
 		return err
 	}
 	return f(s)
