@@ -98,11 +98,11 @@ type Hypervisor interface {
 
 // Devices is the part of a Hypervisor about the hardware of processes.
 type Devices interface {
-	// Spec returns what a process has now. Errors: ErrNotFound if it has ended, or was started by a release
+	// Spec returns the current devices of a process. Errors: ErrNotFound if it has ended, or was started by a release
 	// that could change nothing: then its record describes it.
 	Spec(ctx context.Context, id meta.VMID) (Spec, error)
 	// Change makes a process that is as now says into next, which is a result of now.Without or now.With.
-	// Errors: ErrBusy if the guest keeps a device; it may still give it up later. Spec tells how far it got.
+	// Errors: ErrBusy if the guest keeps a device; it may release it later. Spec shows the result.
 	Change(ctx context.Context, now, next Spec) error
 	// ResizeDisk shows the guest that the disk with a Number has grown. It can be repeated.
 	ResizeDisk(ctx context.Context, id meta.VMID, disk int, export string, sizeBytes int64) error
@@ -122,7 +122,7 @@ type Guests interface {
 	Still(ctx context.Context, id meta.VMID, quiesce bool, f func() error) error
 	// Identity asks the guest's agent. Errors: ErrUnreachable without one.
 	Identity(ctx context.Context, id meta.VMID) (Identity, error)
-	// Counters returns what a process has used since its start.
+	// Counters returns the resource usage of a process since its start.
 	Counters(ctx context.Context, id meta.VMID) (Counters, error)
 }
 
@@ -132,7 +132,7 @@ type Identity struct {
 	Addresses []string // without those of loopback and of one link
 }
 
-// Counters is what a process has used. The sums lose the part of a disk that is detached.
+// Counters is the resource usage of a process. The sums lose the part of a disk that is detached.
 type Counters struct {
 	CPU                     time.Duration
 	MemoryBytes             int64 // in use now, as the guest says; else as the host sees it

@@ -76,7 +76,7 @@ type VMRollback struct {
 	Kept     []string   `json:"kept"` // disks without that snapshot, which stay as they are
 }
 
-// VMUsage is what a machine has used during the last second.
+// VMUsage is the resource usage of a machine during the last second.
 type VMUsage struct {
 	VM                     string  `json:"vm"`
 	CPUs                   float64 `json:"cpus"`         // busy processors of its host

@@ -24,7 +24,7 @@ const (
 	maxSampled = 8
 )
 
-// sample is what a machine has used since its process began.
+// sample has the usage counters of a machine since its process began.
 type sample struct {
 	vmm.Counters
 	sentBytes, receivedBytes int64

@@ -38,7 +38,7 @@ func (h *Hypervisor) Resident(id meta.VMID) int64 {
 	return int64(stat.ResidentMemory())
 }
 
-// Counters returns what a process has used.
+// Counters returns the resource usage of a process.
 func (h *Hypervisor) Counters(ctx context.Context, id meta.VMID) (vmm.Counters, error) {
 	m := h.machine(id)
 	stat, err := h.stat(m)

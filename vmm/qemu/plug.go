@@ -22,7 +22,7 @@ const (
 	// specName is the file with the vmm.Spec of a process. It is written before a device is added, and after one
 	// was removed. So it may have too many, and QEMU says which of them are there.
 	specName = "spec.json"
-	// unplugTimeout is how long a guest may take to give up a device.
+	// unplugTimeout is how long a guest may take to release a device.
 	unplugTimeout = 30 * time.Second
 	repeatPeriod  = 200 * time.Millisecond
 )
@@ -38,7 +38,7 @@ func (m *machine) writeSpec(s *vmm.Spec) error {
 	return os.Rename(filepath.Join(m.dir, specName+".new"), filepath.Join(m.dir, specName))
 }
 
-// Spec returns what a process has now.
+// Spec returns the current devices of a process.
 func (h *Hypervisor) Spec(ctx context.Context, id meta.VMID) (s vmm.Spec, err error) {
 	m := h.machine(id)
 	text, err := os.ReadFile(filepath.Join(m.dir, specName))
