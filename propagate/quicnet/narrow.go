@@ -16,9 +16,10 @@ import (
 // packets vanish for ever, while short ones keep the connection alive.
 //
 // So this host watches its connections, which costs no packet. If long packets are lost on one, or
-// nothing is confirmed, it connects again with a packet of the same length. If there is no answer, but
-// there is one to the shortest packet, the connections with such long packets are closed. Requests
-// fail as after any lost connection, and the next connections find the size again.
+// nothing is confirmed, it connects again with a packet of the same length. If there is no answer, then
+// one to the shortest packet, and again none to the long one, the connections with such long packets
+// are closed. The third attempt tells this from a cut that has ended meanwhile. Requests fail as after
+// any lost connection, and the next connections find the size again.
 const (
 	// shortestPacketBytes is what every path carries (RFC 9000 14).
 	shortestPacketBytes = 1200
@@ -83,7 +84,8 @@ func (p *peer) watch(now time.Time) {
 // all links that send such packets there.
 func (p *peer) test(l *link) {
 	size, address := l.packetBytes(), l.conn.RemoteAddr().String()
-	if size <= shortestPacketBytes || !unanswered(p.knockWith(address, size)) || p.knockWith(address, shortestPacketBytes) != nil {
+	vanish := func() bool { return unanswered(p.knockWith(address, size)) }
+	if size <= shortestPacketBytes || !vanish() || p.knockWith(address, shortestPacketBytes) != nil || !vanish() {
 		return
 	}
 	closed := 0

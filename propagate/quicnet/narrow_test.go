@@ -143,3 +143,18 @@ func TestSim_LossIsNoReasonToConnectAgain(t *testing.T) {
 		}
 	})
 }
+
+// TestSim_ACutThatEndsIsNoReasonToConnectAgain: some of the cuts end between two attempts of the path's test.
+func TestSim_ACutThatEndsIsNoReasonToConnectAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _, _, path := searchingPair(t, 1)
+		for cut := 6 * time.Second; cut < 12*time.Second; cut += time.Second {
+			path.setCut(true)
+			time.AfterFunc(cut, func() { path.setCut(false) })
+			if err := send(t.Context(), a, 2, ClassRaft, 1<<20); err != nil {
+				t.Fatalf("a stream across a cut of %v: %v", cut, err)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
