@@ -60,9 +60,9 @@ func buildAndRun(m *testing.M) int {
 	return m.Run()
 }
 
-// build builds the program.
+// build builds the program. With the flags of make build it shares that one's cache.
 func build(path string, flags ...string) error {
-	cmd := exec.Command("go", append(append([]string{"build"}, flags...), "-o", path, "scstore/cmd/scstore")...)
+	cmd := exec.Command("go", append(append([]string{"build", "-trimpath"}, flags...), "-o", path, "scstore/cmd/scstore")...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the program: %w\n%s", err, out)

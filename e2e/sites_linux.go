@@ -37,7 +37,8 @@ type SitesOptions struct {
 	// RTT, BitsPerSecond and Loss apply between any two sites; 0 bits: no limit.
 	RTT           time.Duration
 	BitsPerSecond int64
-	Loss          float64 // the probability that a packet is lost
+	Loss          float64  // the probability that a packet is lost
+	Flags         []string // of every start of the sites' hosts
 	// Env returns additional environment variables for a site's host; nil: none.
 	Env func(site string) []string
 }
@@ -106,7 +107,7 @@ func (s *Sites) Start(ctx context.Context, site string, more ...string) error {
 	if s.hosts[site] != nil {
 		return fmt.Errorf("start the host of site %q: it runs: %w", site, scstore.ErrBusy)
 	}
-	args := append([]string{"--site", site, "--name", HostName(site), "--listen", s.Addr(site, HostPort)}, more...)
+	args := slices.Concat([]string{"--site", site, "--name", HostName(site), "--listen", s.Addr(site, HostPort)}, s.o.Flags, more)
 	host, err := s.Serve(ctx, site, s.Folder(site), args...)
 	if err != nil {
 		return err
@@ -134,6 +135,11 @@ func (s *Sites) Addr(site string, port uint16) string {
 		return ""
 	}
 	return netip.AddrPortFrom(addrs[0], port).String()
+}
+
+// Listen opens a TCP socket at a site. The caller closes it.
+func (s *Sites) Listen(ctx context.Context, site, address string) (net.Listener, error) {
+	return s.network.Listen(ctx, site, "tcp", address)
 }
 
 // ListenPacket opens a UDP socket at a site; port 0 means any. The caller closes it.

@@ -56,16 +56,18 @@ for button in /dev/input/event*; do
 done
 while read -r word; do
 	[ "$word" != off ] || poweroff -f
-	case $word in beat | load) (
+	case $word in beat | load | slow) (
 		i=0
 		while [ ! -e /run/stop ]; do
 			i=$((i + 1))
 			printf '%-16s' $i | dd of=/dev/vda seek=512 bs=16 conv=fsync,notrunc 2>/dev/null
 			echo "@beat $i."
 			[ $word = load ] || sleep 0.1
+			[ $word != slow ] || sleep 0.4
 		done
 	) & ;; esac
 	[ "$word" != fill ] || dd if=/dev/urandom of=/dev/vda bs=1M seek=1 conv=fsync,notrunc 2>/dev/null
+	[ "$word" != hoard ] || { mount -t tmpfs -o size=90% hoard /disk && dd if=/dev/zero of=/disk/hoard bs=1M count=1500 2>/dev/null; }
 	[ "$word" != sleep ] || echo mem >/sys/power/state
 	[ "$word" != panic ] || echo c >/proc/sysrq-trigger
 	[ "$word" != grown ] || until [ $(cat /sys/block/vda/size) -gt 131072 ]; do sleep 0.1; done

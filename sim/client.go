@@ -27,6 +27,8 @@ const (
 	actLose
 	actMigrate
 	actDisturbVM
+	actDemand
+	actNotice
 	actions
 )
 
@@ -135,6 +137,14 @@ func (w *World) do(action int) {
 			if from.up {
 				from.migrate(h)
 			}
+		}
+	case actDemand:
+		if w.one(3) {
+			w.clientsAt = h
+		}
+	case actNotice:
+		if w.one(4) {
+			h.getNotice(w.between(time.Second, 8*time.Second))
 		}
 	case actDisturbVM:
 		if h.up {

@@ -18,6 +18,7 @@
 //	replica.go  jumps, reports, what may be deleted
 //	promote.go  forced promotes, and the branches of fenced-out owners
 //	vm.go       the processes of a virtual machine, and its migrations
+//	schedule.go the scheduler, and hosts that get a notice (package vmm/schedule)
 //	client.go   clients, and the random actions
 //	check.go    the checkers
 //
@@ -42,6 +43,9 @@
 //	    hosts have the same state, byte for byte.
 //	I10 A run of the machine executes at one host at most, and finds its disk as it left it. In the
 //	    end the machine runs at the owner of its disk.
+//	I11 The scheduler begins no move without a majority.
+//	I12 A host that gets a notice while nothing else fails is empty by its deadline: the machine runs
+//	    elsewhere, and other hosts have all of its disk.
 //
 // Rules for hosts that worlds have shown to be necessary:
 //

@@ -8,6 +8,7 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/replica/core"
+	"scstore/vmm/schedule"
 )
 
 const (
@@ -48,6 +49,8 @@ type host struct {
 	release    *release
 	promotions []*promotion
 	migration  *migration
+	streaks    map[string]schedule.Streak
+	notice     *notice
 	starting   bool // a process of the machine
 
 	guest *guest // the machine's process, if any
@@ -120,6 +123,7 @@ func (h *host) crash() {
 func (h *host) start() {
 	h.up = true
 	h.boot++
+	h.streaks, h.notice = nil, nil
 	h.reports, h.leases = 0, meta.LeaseTimer{}
 	h.state, h.applied = h.w.newState(), 0
 	if h.saved != nil {
@@ -480,9 +484,11 @@ func (h *host) tick() {
 	}
 	h.tickMoves()
 	h.tickPromotions()
+	h.tickScheduler()
 	if h.witness {
 		return
 	}
+	h.tickNotice()
 	h.tickVM()
 	h.review()
 	for _, c := range h.copies {

@@ -25,6 +25,8 @@ func TestWorld_PlantedBugsAreCaught(t *testing.T) {
 		"a replica shows half a jump":               sim.BugHalfJump,
 		"a promote reports less than is lost":       sim.BugUnderReport,
 		"a guest continues because of an old state": sim.BugContinuesEarly,
+		"the scheduler moves without a majority":    sim.BugMovesAlone,
+		"a host leaves with the only blocks":        sim.BugLeavesBlocks,
 		"a copy without a digest is not verified":   sim.BugUnverified,
 	} {
 		t.Run(name, func(t *testing.T) {

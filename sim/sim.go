@@ -39,6 +39,8 @@ const (
 	BugUnderReport        // a forced promote reports too small a loss
 	BugContinuesEarly     // a restarted host lets a paused guest continue because of an old state
 	BugUnverified         // a copy does not verify the blocks of a position without a digest in the log
+	BugMovesAlone         // the scheduler takes every world to have a majority
+	BugLeavesBlocks       // a host that leaves is done when its machine runs elsewhere
 )
 
 // Options are the options of Run.
@@ -63,6 +65,8 @@ type Count struct {
 	WrongBlocks                                                     int // in answers to jumps
 	Stranded                                                        int // volumes with all copies on the lost host
 	Migrations, Migrated                                            int // of the running machine
+	Scheduled, Withheld                                             int // moves that the scheduler began; its checks without a majority
+	Notices, LeftLive, LeftCold                                     int
 	Settled                                                         int // worlds that came to rest
 }
 
@@ -84,14 +88,15 @@ type World struct {
 	lossIn   int
 	losing   bool // whether there are still faults
 
-	log      groupLog
-	volumes  []scstore.VolumeID // all volumes so far
-	check    *checker
-	answerer *propagate.Answerer
-	receiver *propagate.Receiver
-	puts     uint32
-	ids      int
-	weights  [actions]int
+	log       groupLog
+	volumes   []scstore.VolumeID // all volumes so far
+	check     *checker
+	answerer  *propagate.Answerer
+	receiver  *propagate.Receiver
+	puts      uint32
+	ids       int
+	weights   [actions]int
+	clientsAt *host // of the machine
 }
 
 // Report is the result of a world.
@@ -115,14 +120,9 @@ func Run(o Options) (Report, error) {
 		w.stepChecked(n)
 	}
 	w.heal()
-	for n := 0; w.err == nil && !w.settled(); n++ {
-		if w.now > end+SettleTime {
-			w.fail("not settled: %w", w.unsettled())
-			break
-		}
-		for range 16 {
-			w.stepChecked(n)
-		}
+	w.settle()
+	if w.err == nil && w.lostHost == nil {
+		w.emptyHost()
 	}
 	if w.err == nil {
 		w.check.ended()
@@ -134,6 +134,18 @@ func Run(o Options) (Report, error) {
 		}
 	}
 	return Report{Count: w.count, Trace: w.trace, Took: w.now}, w.err
+}
+
+// settle runs the world until it is at rest.
+func (w *World) settle() {
+	for n, end := 0, w.now+SettleTime; w.err == nil && !w.settled(); n++ {
+		if w.now > end {
+			w.fail("not settled: %w", w.unsettled())
+		}
+		for range 16 {
+			w.stepChecked(n)
+		}
+	}
 }
 
 func (w *World) stepChecked(n int) {

@@ -105,6 +105,11 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 	per("snapshots", sum.Snapshots, 1)
 	per("clones", sum.Clones, 10)
 	per("migrations of the running machine", sum.Migrated, 5)
+	per("moves by the scheduler", sum.Scheduled, 5)
+	per("checks without a majority", sum.Withheld, 5)
+	per("notices", sum.Notices, 2)
+	per("machines that left live", sum.LeftLive, 5)
+	per("machines that left with a restart", sum.LeftCold, 5)
 }
 
 func TestWorld_IsTheSameEachTime(t *testing.T) {

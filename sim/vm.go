@@ -115,7 +115,7 @@ func (h *host) nextVM(vm *meta.PlacedVM) vmm.Step {
 	if h.guest != nil {
 		p = h.guest.Process
 	}
-	return vmm.Next(vm, vm.Disk == h.disk, h.migration != nil, p)
+	return vmm.Next(vm, vm.Disk == h.disk, h.migration != nil || h.notice != nil && vm.Wanted == meta.VMMoving, p)
 }
 
 func (h *host) doVM(vm *meta.PlacedVM, step vmm.Step) {

@@ -8,6 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/schedules"
 )
 
 // Cluster is what the choice of a machine's new host depends on.
@@ -16,6 +17,7 @@ type Cluster struct {
 	Hosts  []meta.Host
 	Silent map[meta.DiskID]bool                // hosts that do not answer
 	Copies map[scstore.VolumeID][]meta.Replica // of the first disk of each machine, which is the largest as a rule
+	Rules  map[string]schedules.Rules          // by machine
 }
 
 // Leaving is a machine that has to leave its host.
@@ -29,8 +31,8 @@ func isAt(h meta.Host, place string) bool {
 	return place == "" || strings.HasPrefix(string(h.Site)+"/"+h.Name+"/", place+"/")
 }
 
-// Places returns the hosts to which a machine could move, the best first: those that answer before others,
-// then those whose copy of its disk was updated under the latest owner, then those whose machines have the
+// Places returns the hosts to which a machine could move, the best first: those that answer and stay before
+// others, then those whose copy of its disk was updated under the latest owner, then those whose machines have the
 // least memory. from and to are SITE or SITE/HOST; to may be empty. Errors: ErrNotFound.
 func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) ([]meta.Host, error) {
 	const never = 1 << 10 // owners ago
@@ -46,7 +48,7 @@ func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) ([]meta.Host, error
 				updated = min(updated, int64(newest-r.Complete.Fence))
 			}
 		}
-		if c.Silent[h.Disk] {
+		if c.Silent[h.Disk] || h.Mark.Kind != 0 {
 			updated += 2 * never
 		}
 		weights[h.Disk] = updated << 50 // more than any memory in bytes
@@ -61,6 +63,10 @@ func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) ([]meta.Host, error
 	})
 	if len(list) == 0 {
 		return nil, scstore.Hint(fmt.Errorf("no other host could run it there: %w", scstore.ErrNotFound), "list the sites and hosts with scstore host ls, or add a host with scstore host token")
+	}
+	rules := c.Rules[vm.Name]
+	if list = slices.DeleteFunc(list, func(h meta.Host) bool { return !rules.Allows(h.Site) }); len(list) == 0 {
+		return nil, scstore.Hint(fmt.Errorf("the rules of %s allow none of these sites: %w", vm.Name, scstore.ErrNotFound), "see scstore schedule rules, and change them with scstore vm set --sites")
 	}
 	slices.SortFunc(list, func(a, b meta.Host) int {
 		return cmp.Or(cmp.Compare(weights[a.Disk], weights[b.Disk]), cmp.Compare(a.Site, b.Site), cmp.Compare(a.Name, b.Name))

@@ -26,7 +26,7 @@ the site or the host instead.
 
 The result lists where each machine went, or why it stayed. The command fails if one stayed;
 repeat it to try those again. Blocks of the disks that a new host lacks are fetched
-afterwards: the old site must run until then.`,
+afterwards: the old site must run until then. scstore host leaving waits for that.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if err = parsePlace(cmd, "--site", o.From); err == nil && o.To != "" {

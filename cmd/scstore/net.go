@@ -303,27 +303,3 @@ func exposedText(list []api.Exposed) string {
 	}
 	return orDash(strings.Join(parts, ", "))
 }
-
-func newNetFlows(e *environ) *cobra.Command {
-	return &cobra.Command{
-		Use:   "flows",
-		Short: "show the traffic of this host's ports by site",
-		Long: `Show how much each port of this host has exchanged with the ports at each site, since its
-device was created.`,
-		Args: noArgs,
-		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			list, err := c.Flows(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return e.print(struct {
-				Flows []api.Flow `json:"flows"`
-			}{list}, func(w io.Writer) {
-				fmt.Fprintln(w, "NETWORK\tPORT\tSITE\tSENT\tRECEIVED")
-				for _, f := range list {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", f.Network, f.Port, orDash(f.Site), humanSize(int64(f.SentBytes)), humanSize(int64(f.ReceivedBytes)))
-				}
-			})
-		}),
-	}
-}

@@ -84,6 +84,7 @@ stores site, name, address and cluster, so later starts need no flags.`,
 	f.StringArrayVar(&o.Advertise, "advertise", nil, "where the other hosts find this one, host:port; may be repeated; auto: the machine's addresses again")
 	f.StringVar(&join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
 	eventFlags(f, &o)
+	scheduleFlags(f, &o)
 	f.StringVar(&mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
 	return cmd
 }
@@ -99,6 +100,15 @@ func doorFlags(f *pflag.FlagSet, o *host.Options) {
 	f.StringVar(&o.SocketMode, "socket-mode", "", "mode of the unix sockets, octal (default 0600)")
 	f.StringVar(&o.SocketGroup, "socket-group", "", "group of the unix sockets, by name or number")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow host:port addresses without TLS, open to everybody who reaches them")
+}
+
+// scheduleFlags adds the flags for the scheduler, and for a host that its provider may take.
+func scheduleFlags(f *pflag.FlagSet, o *host.Options) {
+	f.BoolVar(&o.Spot, "spot", false, "its provider may take this host: it never votes, and its data get copies elsewhere")
+	f.StringVar(&o.Notices, "notices", "", "leave when the provider announces the end: aws, gcp, azure, or a URL (default: ask nobody)")
+	durationFlag(f, &o.NoticeTime, "notice-time", "how long the host lives after a notice that names no time (default 30s)")
+	f.StringVar(&o.Prices, "prices", "", "file with the prices of the cluster's hosts and traffic; read again when it changes")
+	durationFlag(f, &o.SchedulePeriod, "schedule-period", "time between the scheduler's checks; the same at all hosts (default 5m)")
 }
 
 // door is the flag for the addresses of a door, which may have one without TLS and one with.

@@ -59,7 +59,7 @@ func newSiteRemove(e *environ) *cobra.Command {
 }
 
 func newHost(e *environ) *cobra.Command {
-	return group("host", "machines of the cluster", newHostList(e), newHostToken(e), newHostRemove(e))
+	return group("host", "machines of the cluster", newHostList(e), newHostToken(e), newHostLeaving(e), newHostRemove(e))
 }
 
 func newHostList(e *environ) *cobra.Command {
@@ -67,15 +67,43 @@ func newHostList(e *environ) *cobra.Command {
 		Use:   "ls",
 		Short: "list the hosts of the cluster",
 		Long: `List the hosts of the cluster, as known to the host that answers. RTT, SENT and RECEIVED
-describe its connection to each one.`,
+describe its connection to each one. A second table has the resources of those that answer.`,
 		Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withCluster(cmd.Context(), func(c api.Cluster) error {
-				return e.print(struct {
-					Hosts []api.Peer `json:"hosts"`
-				}{c.Hosts}, func(w io.Writer) { printHosts(w, c.Hosts) })
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			hosts, err := c.HostList(cmd.Context())
+			if isUnknownCall(err) {
+				var all api.Cluster
+				all, err = c.Cluster(cmd.Context())
+				hosts = all.Hosts
+			}
+			if err != nil {
+				return err
+			}
+			return e.print(struct {
+				Hosts []api.Peer `json:"hosts"`
+			}{hosts}, func(w io.Writer) {
+				printHosts(w, hosts)
+				printFigures(w, hosts)
 			})
-		},
+		}),
+	}
+}
+
+func printFigures(w io.Writer, hosts []api.Peer) {
+	header := "\nHOST\tCPUS\tLOAD\tMEMORY\tOF MACHINES\tFREE SPACE\tPRICE\tCAN BE TAKEN\n"
+	for _, h := range hosts {
+		if h.Figures == nil {
+			continue
+		}
+		taken := map[bool]string{true: "yes", false: "no"}[h.Spot]
+		if h.Leaving != nil {
+			taken = "leaves by " + h.Leaving.At.Local().Format(time.DateTime) + ": " + h.Leaving.Why
+		} else if h.AtRisk != nil {
+			taken = "soon: " + h.AtRisk.Why
+		}
+		fmt.Fprintf(w, "%s%s/%s\t%d\t%.2f\t%s\t%s\t%s\t%s\t%s\n", header, h.Site, h.Name, h.CPUs, h.Load,
+			humanSize(h.MemoryBytes), humanSize(h.VMMemoryBytes), humanSize(h.FreeBytes), priceText(h.PricePerHour), taken)
+		header = ""
 	}
 }
 

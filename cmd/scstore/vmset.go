@@ -66,6 +66,7 @@ func trimmed(list []string) (out []string) {
 // setVM has the flags of "vm set".
 type setVM struct {
 	settings       vmSettings
+	rules          vmRules
 	memory, sshKey string
 	rest           api.ChangeVM
 }
@@ -81,11 +82,24 @@ it was started with 1G or more. All else takes effect when it is next stopped an
 command says what waits, and so does vm info. A reboot of the guest is not enough.
 
 After --ssh-key, --net or --rm-net, cloud-init takes the machine for a new instance at its
-next start: it runs the user data again, and makes new host keys.`,
+next start: it runs the user data again, and makes new host keys.
+
+--schedule, --hours, --priority, --near, --apart and --sites are for the scheduler (scstore
+schedule). Each replaces what was set before. They can also be set for a folder, whose name
+ends with a slash; / has all machines. Rules that contradict each other are refused.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := o.request(e, cmd)
-			if err != nil {
+			rules, same := o.rules.request(cmd, args[0]), reflect.ValueOf(req).IsZero()
+			if err == nil && rules == nil && same {
+				err = usageError(cmd, "nothing to change: name a flag such as --memory 2G")
+			} else if err == nil && !same && strings.HasSuffix(args[0], "/") {
+				err = usageError(cmd, "a folder only takes the flags for the scheduler")
+			}
+			if err == nil && rules != nil {
+				err = e.setRules(cmd.Context(), *rules, same)
+			}
+			if err != nil || same {
 				return err
 			}
 			return e.change(cmd.Context(), args[0], req)
@@ -101,6 +115,7 @@ next start: it runs the user data again, and makes new host keys.`,
 	f.StringVar(&o.sshKey, "ssh-key", "", "file with further public keys for the guest's default user")
 	f.BoolVar(&o.rest.NewHardware, "new-hardware", false, "give it the newest hardware, with a screen and a port for an agent")
 	o.settings.declare(f)
+	o.rules.declare(f)
 	return cmd
 }
 
@@ -125,12 +140,8 @@ func (o *setVM) request(e *environ, cmd *cobra.Command) (api.ChangeVM, error) {
 	if err == nil && given("ssh-key") {
 		req.AddSSHKeys, err = keysIn(o.sshKey)
 	}
-	switch {
-	case err != nil:
-	case given("cpus") && req.CPUs < 1:
+	if err == nil && given("cpus") && req.CPUs < 1 {
 		err = usageError(cmd, "--cpus wants a number from 1 on")
-	case reflect.ValueOf(req).IsZero():
-		err = usageError(cmd, "nothing to change: name a flag such as --memory 2G")
 	}
 	return req, err
 }

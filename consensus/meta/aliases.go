@@ -133,6 +133,7 @@ const (
 	CodeNoGateway       = subject.CodeNoGateway
 	CodeNoPublic        = subject.CodeNoPublic
 	CodePublicTaken     = subject.CodePublicTaken
+	CodeVoter           = subject.CodeVoter
 	CodePublicUsed      = subject.CodePublicUsed
 	OutcomeHandedOff    = subject.OutcomeHandedOff
 	OutcomeCancelled    = subject.OutcomeCancelled
@@ -146,6 +147,7 @@ const (
 	LevelAccounts       = subject.LevelAccounts
 	LevelDevices        = subject.LevelDevices
 	LevelGateways       = subject.LevelGateways
+	LevelSchedule       = subject.LevelSchedule
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
 	BugReusedEpoch      = subject.BugReusedEpoch
@@ -164,6 +166,7 @@ const (
 	LeaseToken          = subject.LeaseToken
 	LeaseMove           = subject.LeaseMove
 	LeasePin            = subject.LeasePin
+	LeaseRest           = subject.LeaseRest
 	LeaseOrphan         = subject.LeaseOrphan
 )
 
@@ -262,6 +265,7 @@ type (
 	Activate       = volumes.Activate
 	DropForward    = volumes.DropForward
 	AdmitDisk      = volumes.AdmitDisk
+	MarkDisk       = volumes.MarkDisk
 	AckItem        = volumes.AckItem
 	Ack            = volumes.Ack
 	Complete       = volumes.Complete
@@ -352,6 +356,10 @@ type (
 	AddToken     = members.AddToken
 	UseToken     = members.UseToken
 	AllocReplica = members.AllocReplica
+	Mark         = members.Mark
+	MarkKind     = members.MarkKind
+	MarkHost     = members.MarkHost
+	SetSpot      = members.SetSpot
 	FreeReplica  = members.FreeReplica
 )
 
@@ -364,6 +372,9 @@ const (
 	MaxTokens       = members.MaxTokens
 	MaxGroups       = members.MaxGroups
 	MaxMembers      = members.MaxMembers
+	MarkRisk        = members.MarkRisk
+	MarkLeaving     = members.MarkLeaving
+	MaxMarkBytes    = members.MaxMarkBytes
 	HostJoining     = members.HostJoining
 	HostActive      = members.HostActive
 	HostRemoved     = members.HostRemoved

@@ -51,6 +51,7 @@ func validateLapse(l Lapse) error {
 		bare.Volume, bare.Pin = l.Volume, l.Pin
 	case LeaseOrphan:
 		bare.Volume = l.Volume
+	case LeaseRest:
 	default:
 		return fmt.Errorf("lease of kind %d: %w", l.Kind, scstore.ErrInvalid)
 	}
@@ -129,7 +130,7 @@ func (t *LeaseTimer) Due(s *State, term uint64, now time.Duration) []Lapse {
 
 func compareLapses(a, b Lapse) int {
 	return cmp.Or(cmp.Compare(a.LeftMs, b.LeftMs), cmp.Compare(a.Kind, b.Kind), bytes.Compare(a.Token[:], b.Token[:]),
-		bytes.Compare(a.Move[:], b.Move[:]), bytes.Compare(a.Volume[:], b.Volume[:]), bytes.Compare(a.Pin[:], b.Pin[:]))
+		bytes.Compare(a.Move[:], b.Move[:]), bytes.Compare(a.Volume[:], b.Volume[:]), bytes.Compare(a.Pin[:], b.Pin[:]), cmp.Compare(a.Renewal, b.Renewal))
 }
 
 func (o Expire) wire(c *subject.Codec) Op {
@@ -149,6 +150,7 @@ func wireLapse(c *subject.Codec, l *Lapse) {
 		c.Fixed(l.Pin[:])
 	case LeaseOrphan:
 		c.Fixed(l.Volume[:])
+	case LeaseRest:
 	default:
 		c.Failed = true
 	}

@@ -7,6 +7,7 @@ import (
 	"scstore/consensus/meta/members"
 	"scstore/consensus/meta/names"
 	"scstore/consensus/meta/networks"
+	"scstore/consensus/meta/schedules"
 	"scstore/consensus/meta/volumes"
 	"scstore/internal/invariant"
 )
@@ -19,7 +20,8 @@ type State struct {
 	volumeState
 	machineState
 	networkState
-	accounts accounts.State
+	accounts  accounts.State
+	schedules schedules.State
 
 	group    subject.Group
 	sessions map[ClientID]*session
@@ -36,7 +38,8 @@ type (
 )
 
 // subjects joins the subjects, in the order of their parts in a state snapshot. A new subject
-// gets the last row and a new level, which needs no new version of the format.
+// gets the last row and a new level, which needs no new version of the format. So do later fields of the
+// subjects that precede the level.
 var subjects = []struct {
 	ops     subject.Ops
 	scope   subject.Scope // the groups in which it has records
@@ -57,7 +60,7 @@ var subjects = []struct {
 	{ops: ownOps, init: func(s *State) subject.Part { return ownPart{s} }},
 	{ops: levelOps, version: stateVersionLevel, init: func(s *State) subject.Part { return levelPart{s} }},
 	{ops: machines.Ops, version: stateVersionVMs, init: func(s *State) subject.Part {
-		return machines.Init(&s.machineState, &s.group, s.volumes())
+		return machines.Init(&s.machineState, &s.group, s.volumes(), schedules.Subject{State: &s.schedules}.Forget)
 	}},
 	{ops: networks.Ops, scope: subject.ScopeNames, version: stateVersionNet, flagged: true, init: func(s *State) subject.Part {
 		return networks.Init(&s.networkState, &s.group, s.members())
@@ -65,10 +68,22 @@ var subjects = []struct {
 	{ops: accounts.Ops, scope: subject.ScopeNames, level: LevelAccounts, init: func(s *State) subject.Part {
 		return accounts.Init(&s.accounts)
 	}},
+	{ops: schedules.Ops, scope: subject.ScopeNames, level: LevelSchedule, init: func(s *State) subject.Part {
+		return schedules.Init(&s.schedules, &s.group)
+	}},
+	{ops: members.MarkOps, scope: subject.ScopeNames, level: LevelSchedule, init: func(s *State) subject.Part {
+		return members.Marks{State: &s.memberState}
+	}},
+	{ops: volumes.MarkOps, scope: subject.ScopeVolumes, level: LevelSchedule, init: func(s *State) subject.Part {
+		return volumes.Marks{State: &s.volumeState}
+	}},
 }
 
 // Accounts returns the queries about users and projects.
 func (s *State) Accounts() *accounts.State { return &s.accounts }
+
+// Schedules returns the queries about the scheduler's policies and decisions.
+func (s *State) Schedules() *schedules.State { return &s.schedules }
 
 // The subjects on which others depend.
 

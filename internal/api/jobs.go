@@ -16,7 +16,7 @@ const jobHeader = "Scstore-Job"
 const MaxJobWait = time.Minute
 
 // Job is a long piece of work of a host: an import, an export, a snapshot, a rollback, a move, a
-// promote, a migration, an evacuation, doctor or gc.
+// promote, a migration, an evacuation, a departure, an applied plan, doctor or gc.
 type Job struct {
 	job.Info
 	Host    string  `json:"host"` // SITE/HOST that carries it out

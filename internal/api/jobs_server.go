@@ -55,22 +55,35 @@ func (s *Server) outliving(r *http.Request, kind string, work func(context.Conte
 
 // carryOut carries out a job, and keeps what comes of it.
 func (s *Server) carryOut(ctx context.Context, r *http.Request, kind string, work func(context.Context, *job.Job) (Result, error)) error {
-	ctx, j, err := s.jobs.here.Begin(ctx, r.Header.Get(jobHeader), kind, r.PathValue("name"))
+	return s.runJob(ctx, r.Header.Get(jobHeader), kind, r.PathValue("name"), func(ctx context.Context, j *job.Job) (Result, error) {
+		return work(retry.Begin(ctx, limitOf(r.Header), func(what string) {
+			j.Waiting(what)
+			retry.Tell(r.Context(), what)
+		}), j)
+	})
+}
+
+// RunJob carries out a job for which no client has asked. It ends with ctx, and with the server.
+func (s *Server) RunJob(ctx context.Context, kind, about string, work func(ctx context.Context, progress func(done, total int64)) (Result, error)) error {
+	return s.runJob(ctx, "", kind, about, func(ctx context.Context, j *job.Job) (Result, error) {
+		return work(retry.Begin(ctx, 0, j.Waiting), j.Progress)
+	})
+}
+
+// runJob registers a job while its work runs. id may be empty.
+func (s *Server) runJob(ctx context.Context, id, kind, about string, work func(context.Context, *job.Job) (Result, error)) error {
+	ctx, j, err := s.jobs.here.Begin(ctx, id, kind, about)
 	if err != nil {
 		return err
 	}
 	defer j.End(job.Failed, nil) // if work panics
 	defer context.AfterFunc(s.life, func() { j.Stop(context.Cause(s.life)) })()
-	result, err := work(retry.Begin(ctx, limitOf(r.Header), func(what string) {
-		j.Waiting(what)
-		retry.Tell(r.Context(), what)
-	}), j)
+	result, err := work(ctx, j)
 	if _, host := asker.Host(ctx); host && errors.Is(err, scstore.ErrFenced) {
 		j.Elsewhere(true) // that host finds the owner
 	}
 	state, kept := outcomeOf(result, err)
 	if j.End(state, kept) {
-		about := r.PathValue("name")
 		s.jobs.tell(ctx, Event{
 			Kind: EventJob, Subject: about, Text: fmt.Sprintf("job %s (%s) has ended: %s", j.ID(), strings.TrimSpace(kind+" "+about), state),
 			Fields: map[string]string{"job": j.ID(), "kind": kind, "state": string(state)},
@@ -91,6 +104,8 @@ func outcomeOf(result Result, err error) (job.State, json.RawMessage) {
 		o.Result = nil
 	} else if result.Evacuation != nil {
 		err = result.Evacuation.Err()
+	} else if result.Departure != nil {
+		err = result.Departure.Err()
 	}
 	if err != nil {
 		e, _ := NewError(err)

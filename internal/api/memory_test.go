@@ -19,8 +19,9 @@ import (
 type memory struct {
 	api.Machines // nil: the tests of the host have real ones
 	api.Accounts // nil, too
-	api.Outside  // as well
-	api.Trail    // nil: those that need events have their own
+	api.Scheduling
+	api.Outside // as well
+	api.Trail   // nil: those that need events have their own
 
 	mu      sync.Mutex
 	volumes map[string]api.Volume

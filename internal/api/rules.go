@@ -93,6 +93,17 @@ var rules = map[string]Rule{
 	"POST /v1/fit":                 {reader, InCluster, true},
 	"POST /v1/evacuate":            {operator, InCluster, false},
 
+	"GET /v1/schedule":              {reader, InAny, true},
+	"POST /v1/schedule/apply":       {operator, InCluster, false},
+	"GET /v1/schedule/history":      {reader, InAny, false},
+	"GET /v1/schedule/rules":        {reader, InAny, false},
+	"POST /v1/schedule/rules":       {operator, InAny, false},
+	"GET /v1/demand":                {reader, InAny, false},
+	"POST /v1/demand":               {admin, InCluster, true},
+	"GET /v1/measurements":          {reader, InCluster, true},
+	"GET /v1/hosts":                 {reader, InAny, false},
+	"POST /v1/hosts/{name}/leaving": {operator, InCluster, true},
+
 	"GET /v1/networks":                        {reader, InAny, false},
 	"POST /v1/networks":                       {operator, InCluster, false},
 	"GET /v1/networks/{name}":                 {reader, InNetwork, false},

@@ -197,6 +197,7 @@ func (s *Server) routes(g prometheus.Gatherer) http.Handler {
 	s.networksRoutes(mux)
 	s.outsideRoutes(mux)
 	s.vmsRoutes(mux)
+	s.scheduleRoutes(mux)
 	s.jobsRoutes(mux)
 	s.accountsRoutes(mux)
 	s.hostRoutes(mux)

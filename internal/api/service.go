@@ -17,6 +17,7 @@ type Service interface {
 	Networks
 	Outside
 	Machines
+	Scheduling
 	Doors
 	Accounts
 	Names

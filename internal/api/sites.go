@@ -80,6 +80,13 @@ type Peer struct {
 	Received  uint64   `json:"received_bytes"`
 	LastError string   `json:"last_error,omitempty"`
 	Volumes   int      `json:"volumes"` // owned by it
+
+	Spot    bool  `json:"spot"` // its provider may take it
+	Leaving *Mark `json:"leaving,omitempty"`
+	AtRisk  *Mark `json:"at_risk,omitempty"`
+	// Only Scheduling.HostList has these.
+	PricePerHour float64 `json:"price_per_hour,omitempty"`
+	*Figures             // nil if it does not answer
 }
 
 // Group is a group of the log.

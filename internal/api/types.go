@@ -269,6 +269,8 @@ type Result struct {
 	Evacuation *Evacuation    `json:"evacuation,omitempty"`
 	VMSnapshot *VMSnapshot    `json:"vm_snapshot,omitempty"`
 	VMRollback *VMRollback    `json:"vm_rollback,omitempty"`
+	Applied    *Applied       `json:"applied,omitempty"`
+	Departure  *Departure     `json:"departure,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

@@ -124,7 +124,8 @@ type VM struct {
 	Disks       []VMDisk   `json:"disks"`
 	Nets        []VMNet    `json:"nets,omitempty"`
 	Restart     string     `json:"restart"`
-	Restarts    int        `json:"restarts"` // after failures, since it was started
+	Restarts    int        `json:"restarts"`           // after failures, since it was started
+	Schedule    string     `json:"schedule,omitempty"` // its mode, as in Policy
 	Accel       string     `json:"accel,omitempty"`
 	AccelWhy    string     `json:"accel_why,omitempty"`
 	CreatedAt   *time.Time `json:"created_at,omitempty"`
@@ -200,6 +201,10 @@ type Migrate struct {
 	PostCopy bool `json:"post_copy,omitempty"`
 	// BytesPerSecond limits the sending of memory while the guest runs; 0: no limit.
 	BytesPerSecond int64 `json:"bytes_per_second,omitempty"`
+	// GraceMs, with Cold, cuts the power of a guest that has not shut down after so long; 0: the move fails.
+	GraceMs int64 `json:"grace_ms,omitempty"`
+	// Scheduled says that the scheduler asks. It leaves the machine alone for a day after any other move.
+	Scheduled bool `json:"scheduled,omitempty"`
 }
 
 // Migration is the result of a move, or a preview. In the preview of a machine that runs,

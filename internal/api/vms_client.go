@@ -58,14 +58,7 @@ func followVM[T any](ctx context.Context, c *Client, name, rest string, req any,
 	if err != nil {
 		return none, err
 	}
-	l, err := c.follow(ctx, http.MethodPost, path+rest, req, progress)
-	if err != nil {
-		return none, err
-	}
-	if result(l) == nil {
-		return none, c.broken(ctx, io.ErrUnexpectedEOF)
-	}
-	return *result(l), nil
+	return followTo(ctx, c, path+rest, req, progress, result)
 }
 
 // Console attaches to the serial console of a virtual machine. Its recent output comes first.
@@ -103,14 +96,7 @@ func (c *Client) FitVM(ctx context.Context, needs VMNeeds) error {
 // Evacuate moves the virtual machines away from a place. Those that stay are no error of the call: see
 // Evacuation.Err. progress, in bytes, may be nil.
 func (c *Client) Evacuate(ctx context.Context, req Evacuate, progress func(done, total int64)) (Evacuation, error) {
-	l, err := c.follow(ctx, http.MethodPost, "/v1/evacuate", req, progress)
-	if err != nil {
-		return Evacuation{}, err
-	}
-	if l.Evacuation == nil {
-		return Evacuation{}, c.broken(ctx, io.ErrUnexpectedEOF)
-	}
-	return *l.Evacuation, nil
+	return followTo(ctx, c, "/v1/evacuate", req, progress, func(l Line) *Evacuation { return l.Evacuation })
 }
 
 // vmPath returns the URL path of a virtual machine.

@@ -32,16 +32,17 @@ type Cluster struct {
 	disk  meta.DiskID
 	begun time.Time // reference point for durations, on the monotonic clock
 
-	keys      *authority.Keys
-	net       *quicnet.Net
-	raft      *consensus.Cluster
-	open      atomic.Bool // raft may be used by the network's handlers
-	notes     *consensus.Watcher
-	sessions  map[meta.GroupID]*session
-	callers   callers
-	asked     atomic.Int64  // requests of quicnet.KindHello sent
-	advertise []string      // addresses at which others find this host
-	doubted   chan struct{} // has a token when another host contradicts this host's history
+	keys        *authority.Keys
+	net         *quicnet.Net
+	raft        *consensus.Cluster
+	open        atomic.Bool // raft may be used by the network's handlers
+	notes       *consensus.Watcher
+	sessions    map[meta.GroupID]*session
+	callers     callers
+	spotRefused sync.Once     // the log says so once
+	asked       atomic.Int64  // requests of quicnet.KindHello sent
+	advertise   []string      // addresses at which others find this host
+	doubted     chan struct{} // has a token when another host contradicts this host's history
 
 	view       atomic.Pointer[view]
 	refreshing sync.Mutex

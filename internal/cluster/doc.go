@@ -5,8 +5,8 @@
 //
 // Groups: the namespace (meta.GroupNamespace) and VolumeGroups volume groups. Every host
 // has a replica of each. It joins without a vote, and reports itself as active once it has
-// caught up. Each site has one host that may vote, its first active one. There is one voter
-// while there are fewer than three sites, then an odd number of them, at most MaxVoters. A
+// caught up. Each site has one host that may vote, its first active one without Spot. There is
+// one voter while there are fewer than three sites, then an odd number of them, at most MaxVoters. A
 // voter stays one until it is removed. So two voters remain after the third one's removal,
 // until another site, or another host of that site, replaces it.
 //

@@ -250,7 +250,7 @@ func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.DiskID) er
 // heir returns the replacement for a group's last voter: the first active host.
 func (c *Cluster) heir(g meta.GroupID, last meta.DiskID, members []meta.DiskID) (meta.DiskID, error) {
 	for _, h := range c.view.Load().bySeniority() {
-		if h.Disk != last && h.State == meta.HostActive && slices.Contains(members, h.Disk) {
+		if h.Disk != last && h.State == meta.HostActive && !h.Spot && slices.Contains(members, h.Disk) {
 			return h.Disk, nil
 		}
 	}

@@ -62,6 +62,9 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 	if !ok || v.replica(meta.GroupNamespace, c.disk) == 0 { // this host has not yet applied its own joining
 		return nil
 	}
+	if c.o.Spot && !self.Spot { // before it is active, and could be chosen to vote
+		return c.setSpot(ctx)
+	}
 	if self.State == meta.HostJoining {
 		return c.catchUp(ctx)
 	}
@@ -79,6 +82,19 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 		return c.setVoters(ctx, v)
 	}
 	return nil
+}
+
+// setSpot records that this host's provider may take it. A voter ends instead.
+func (c *Cluster) setSpot(ctx context.Context) error {
+	if _, err := c.Raise(ctx, meta.GroupNamespace, meta.LevelSchedule); err != nil {
+		c.spotRefused.Do(func() { c.log.Warn("a host with --spot waits until all hosts know of such hosts", "err", err) })
+		return err
+	}
+	r, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSpot{Disk: c.disk})
+	if r.Code == meta.CodeVoter {
+		c.fail(fmt.Errorf("--spot: %w", err))
+	}
+	return err
 }
 
 // saveKnown saves the addresses of the other hosts, for a restart without a majority.
@@ -170,7 +186,7 @@ func (c *Cluster) fetchKey(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// setVoters chooses a voter for each site that has none: its first active host.
+// setVoters chooses a voter for each site that has none: its first active host that cannot be taken.
 func (c *Cluster) setVoters(ctx context.Context, v *view) error {
 	for _, site := range v.sites {
 		voter, ok := v.siteVoter(site)
@@ -188,7 +204,7 @@ func (c *Cluster) setVoters(ctx context.Context, v *view) error {
 func (v *view) siteVoter(site meta.Site) (meta.DiskID, bool) {
 	first := meta.DiskID("")
 	for _, h := range v.bySeniority() {
-		if h.Site != site.Name || h.State != meta.HostActive {
+		if h.Site != site.Name || h.State != meta.HostActive || h.Spot {
 			continue
 		}
 		if slices.Contains(site.Voters, h.Disk) {

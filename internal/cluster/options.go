@@ -56,6 +56,7 @@ type Options struct {
 	Listen string          // UDP host:port between hosts; default: that in cluster.json, DefaultListen to join, otherwise no port
 	Join   string          // text of a token; empty: continue with the cluster in Dir, or found a new one
 	Member bool            // this store is known to be in a cluster: do not found a new one
+	Spot   bool            // its provider may take this host, so it never votes; the cluster remembers that
 	Conn   net.PacketConn  // socket, closed by Close or a failed Open; nil: a socket on Listen
 
 	// Advertise lists the addresses at which other hosts find this one, each as host:port,

@@ -374,3 +374,11 @@ func settings(p api.SetProject) []string {
 		"machines", number(q.Machines), "memory_bytes", number(q.MemoryBytes), "cpus", number(q.CPUs),
 	}
 }
+
+func (r recorder) SetPolicy(ctx context.Context, req api.SetPolicy) (api.Policy, error) {
+	v, err := r.Service.SetPolicy(ctx, req)
+	kind := map[bool]string{true: string(api.KindFolder), false: api.EventMachine}[strings.HasSuffix(v.Name, "/")]
+	r.did(ctx, err, kind, cmp.Or(strings.TrimSuffix(v.Name, "/"), req.Name), "has other rules for the scheduler", "schedule", v.Mode, "hours", v.Hours,
+		"near", strings.Join(v.Near, ","), "apart", strings.Join(v.Apart, ","), "sites", strings.Join(v.Sites, ","))
+	return v, err
+}

@@ -16,7 +16,8 @@ import (
 var reads = []string{
 	"Claim", "Cluster", "Console", "Diff", "Doctor", "Events", "Flows", "GC", "Get", "Known", "List", "LogEnds", "NBD", "NameOf", "Network", "Networks",
 	"OpenSource", "Placement", "Publish", "Status", "Tokens", "VM", "VMHistory", "VMs", "Evacuation", "FitVM", "Users", "UserTokens", "Projects",
-	"Screen", "VMUsage", "Addresses",
+	"Screen", "VMUsage", "Addresses", "Schedule", "Decisions", "Policies", "Demand", "HostList", "Measure", "AddDemand",
+	"ApplySchedule", "Leave", // the scheduler tells of each of their steps
 }
 
 // A new method of the service has to tell what it changes, or to be in the list above.

@@ -38,6 +38,7 @@ type Guard struct {
 	networks
 	cluster
 	accounts
+	scheduling
 }
 
 var _ api.Service = Guard{}
@@ -51,7 +52,7 @@ type behind struct {
 // New guards a service.
 func New(s api.Service, projects Projects) Guard {
 	b := behind{s, projects}
-	return Guard{volumes{b}, machines{b}, networks{b}, cluster{b}, accounts{b}}
+	return Guard{volumes{b}, machines{b}, networks{b}, cluster{b}, accounts{b}, scheduling{b}}
 }
 
 // pass returns the refusal, or if there is none, the part of a call's answer that the asker may see.

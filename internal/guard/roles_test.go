@@ -74,12 +74,12 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 // leastRoles has the calls of the service by the least role that passes the guard, for the name prod/x.
 var leastRoles = map[string]string{
 	"none":             "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
-	"any reader":       "Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
-	"reader":           "Diff Get Network OpenSource Placement VM VMHistory",
-	"operator":         "SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement StartVM StopVM",
-	"cluster reader":   "FitVM Status",
-	"cluster operator": "AttachAddress SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Unexpose",
-	"cluster admin": "AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
+	"any reader":       "Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
+	"reader":           "Schedule Diff Get Network OpenSource Placement VM VMHistory",
+	"operator":         "SetPolicy SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement StartVM StopVM",
+	"cluster reader":   "Measure FitVM Status",
+	"cluster operator": "ApplySchedule Leave AttachAddress SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Unexpose",
+	"cluster admin": "AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
 		"RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }
 

@@ -94,6 +94,8 @@ func (s sight) result(v any) {
 		if v.Result != nil {
 			s.outcome(v.Result)
 		}
+	default:
+		s.scheduled(v)
 	}
 }
 

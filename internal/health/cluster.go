@@ -61,7 +61,12 @@ func describeHost(h cluster.HostStatus, written int) api.Peer {
 	p := api.Peer{
 		Name: h.Name, ID: string(h.Disk), Site: string(h.Site), Disk: string(h.Disk), State: hostState(h.State), Addresses: h.Addresses,
 		Here: h.Here, Reachable: h.Reachable, RTTMs: api.Milliseconds(h.RTT), SkewMs: api.Milliseconds(h.Skew),
-		SentBytes: h.Sent, Received: h.Received, Volumes: written,
+		SentBytes: h.Sent, Received: h.Received, Volumes: written, Spot: h.Spot,
+	}
+	if mark := (&api.Mark{Why: h.Mark.Why, At: time.UnixMilli(h.Mark.ByMs).UTC()}); h.Mark.Kind == meta.MarkLeaving {
+		p.Leaving = mark
+	} else if h.Mark.Kind == meta.MarkRisk {
+		p.AtRisk = mark
 	}
 	if h.LastErr != nil {
 		p.LastError = h.LastErr.Error()
@@ -146,6 +151,11 @@ func (h *Health) problem(st cluster.Status) string {
 	}
 	for _, f := range h.o.Store.checkSpace() {
 		list = append(list, f.Message)
+	}
+	for _, f := range h.o.Prices() {
+		if f.Severity != api.SeverityInfo {
+			list = append(list, f.Message)
+		}
 	}
 	switch len(list) {
 	case 0:

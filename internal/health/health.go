@@ -53,6 +53,7 @@ type Options struct {
 	Cluster   Cluster
 	Volumes   Volumes
 	Machines  func(context.Context) []api.Finding
+	Prices    func() []api.Finding
 	Losses    *Losses
 	Logger    *slog.Logger
 }
@@ -100,7 +101,7 @@ func (h *Health) Doctor(ctx context.Context, progress func(done, total int64)) (
 		report.Findings = append(report.Findings, d.check()...)
 	}
 	st := h.afterElections(ctx)
-	report.Findings = slices.Concat(report.Findings, h.check(st), checkPasts(st), checkClocks(st), checkHosts(st), h.o.Machines(ctx))
+	report.Findings = slices.Concat(report.Findings, h.check(st), checkPasts(st), checkClocks(st), checkHosts(st), h.o.Machines(ctx), h.o.Prices())
 	return report, nil
 }
 

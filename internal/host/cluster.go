@@ -30,7 +30,7 @@ const _ = uint(block.MinReserveBytes - consensus.DefaultReserveBytes - 1)
 func (h *Host) openLog(ctx context.Context) (*cluster.Cluster, error) {
 	return cluster.Open(ctx, cluster.Options{
 		Dir: h.o.Dir, Disk: h.folder.ID, Member: h.folder.Used(), Site: meta.SiteID(h.o.Site), Host: h.o.Name,
-		Listen: h.o.Listen, Advertise: h.o.Advertise, Join: h.o.Join,
+		Listen: h.o.Listen, Advertise: h.o.Advertise, Join: h.o.Join, Spot: h.o.Spot,
 		StartBytes: block.OpenBytes, Fatal: h.o.Fatal, Logger: h.log, Registerer: h.registry,
 	})
 }

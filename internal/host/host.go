@@ -36,6 +36,7 @@ import (
 	"scstore/internal/network"
 	"scstore/internal/peers"
 	"scstore/internal/replica"
+	"scstore/internal/scheduler"
 	"scstore/internal/volumes"
 	"scstore/nbd"
 )
@@ -79,6 +80,7 @@ type Host struct {
 	*peers.Hosts
 	*ids.Resolver
 	*account.Accounts
+	*scheduling
 
 	mu   sync.Mutex
 	life context.Context // of background tasks; nil before the cluster is open
@@ -108,6 +110,10 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, fmt.Errorf("open host: %w", err)
 	}
 	h := newHost(o)
+	told, err := scheduler.Prepare(scheduler.Settings{Prices: o.Prices, Period: o.SchedulePeriod, Notices: o.Notices, NoticeTime: o.NoticeTime})
+	if err != nil {
+		return nil, err
+	}
 	if err := h.openFolder(true); err != nil {
 		return nil, disk.Explain(err)
 	}
@@ -126,8 +132,17 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	if err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
-	h.condition = h.openHealth()
+	h.scheduling, h.condition = h.openScheduler(told), h.openHealth()
 	h.background(h.tellOfHost)
+	h.openServers(secure)
+	if err := h.MountAgain(ctx, o.Mount); err != nil {
+		return nil, errors.Join(err, h.Close())
+	}
+	return h, nil
+}
+
+// openServers opens the servers of the doors. secure is for those with TLS.
+func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
 	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts)
 	h.nbd = nbd.NewServer(nbd.Options{
@@ -138,6 +153,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		Service: service, Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
+	h.background(h.scheduling.Serve)
 	h.parts = append(h.parts,
 		part{serve: func(context.Context) error { return h.api.Serve(h.peers) }, close: h.peers.Close},
 		part{serve: func(context.Context) error { return h.api.Serve(h.apiListener) }, close: h.closeAPI},
@@ -153,10 +169,6 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 			serve: func(ctx context.Context) error { return h.nbd.ServeTLS(context.WithoutCancel(ctx), h.nbdTLS, secure) }, close: h.nbd.Close,
 		})
 	}
-	if err := h.MountAgain(ctx, o.Mount); err != nil {
-		return nil, errors.Join(err, h.Close())
-	}
-	return h, nil
 }
 
 // newHost returns a host with nothing open.
@@ -295,6 +307,7 @@ func (h *Host) Serve(ctx context.Context) error {
 		var fatal error
 		select {
 		case <-ctx.Done():
+			h.AwaitDeparture()
 		case <-h.cluster.Failed():
 			fatal = h.cluster.Failure()
 		}

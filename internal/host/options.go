@@ -55,6 +55,13 @@ type Options struct {
 	TLSCert string // PEM file with their certificate; default one by the cluster's authority
 	TLSKey  string // PEM file with its key
 
+	// For the scheduler.
+	Prices         string        // file with prices for the whole cluster; empty: none
+	SchedulePeriod time.Duration // between two checks; default schedule.DefaultPeriod
+	Notices        string        // where its provider announces that it takes this host (notice.New); empty: nobody is asked
+	NoticeTime     time.Duration // that is left after a notice without a time; default notice.DefaultTime
+	Spot           bool          // see cluster.Options
+
 	// The remaining fields are the host's membership in its cluster. A store keeps them, so
 	// later starts need none of them.
 	Site   string // failure domain; default cluster.DefaultSite

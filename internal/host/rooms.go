@@ -10,6 +10,7 @@ import (
 	"scstore/internal/account"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/events"
 	"scstore/internal/health"
 	"scstore/internal/ids"
 	"scstore/internal/machine"
@@ -19,6 +20,7 @@ import (
 	"scstore/internal/peers"
 	"scstore/internal/replica/core"
 	"scstore/internal/retry"
+	"scstore/internal/scheduler"
 	"scstore/internal/volumes"
 	"scstore/vmm/qemu"
 )
@@ -56,7 +58,7 @@ func (h *Host) openMachines() *machines {
 	return machine.New(machine.Options{
 		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
 		Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
-		Registerer: h.registry,
+		MovedByHand: func(ctx context.Context, name string, to meta.DiskID) { h.MovedByHand(ctx, name, to) }, Registerer: h.registry,
 	})
 }
 
@@ -71,6 +73,20 @@ func (o hostsOfMachines) At(ctx context.Context, host meta.DiskID) (api.VMHost, 
 	return o.Hosts.At(ctx, host)
 }
 
+// scheduling gives the embedded field of Host a name of its own.
+type scheduling = scheduler.Scheduler
+
+// openScheduler returns this host's part of the scheduler. What it changes is told as events.
+func (h *Host) openScheduler(told scheduler.Prepared) *scheduling {
+	return scheduler.New(scheduler.Options{
+		Prepared: told, Here: h.disk(), Log: h.cluster, Hosts: h.Hosts, Service: events.Record(h, h.trail.Tell), Machines: h.machines, Networks: h.networks,
+		Names: h.Census.NamesByID, DataBytes: h.Disks.DataBytes, FreeBytes: func() int64 { return int64(h.blocks.Stats().FreeBytes) }, Tell: h.trail.Tell, Logger: h.log, Registerer: h.registry,
+		RunJob: func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error {
+			return h.api.RunJob(ctx, kind, about, work)
+		},
+	})
+}
+
 // condition gives the embedded field of Host a name of its own.
 type condition = health.Health
 
@@ -78,7 +94,7 @@ type condition = health.Health
 func (h *Host) openHealth() *condition {
 	return health.New(health.Options{
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
-		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Losses: &h.lost, Logger: h.log,
+		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Prices: func() []api.Finding { return h.PriceFindings() }, Losses: &h.lost, Logger: h.log,
 	})
 }
 

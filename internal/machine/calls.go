@@ -132,15 +132,20 @@ func (m *Machines) stop(ctx context.Context, vm *record, force bool) (err error)
 	if err != nil {
 		return err
 	}
-	return m.awaitStop(ctx, vm, func(now record) bool { return now.Wanted == meta.VMStopped })
+	return m.awaitStop(ctx, vm, 0, func(now record) bool { return now.Wanted == meta.VMStopped })
 }
 
 // awaitStop waits until a machine has stopped and its record is as wanted. Guests miss the power
-// button while they boot or wake up, so it is pressed again.
-func (m *Machines) awaitStop(ctx context.Context, vm *record, wanted func(record) bool) error {
-	pressed := time.Now()
-	err := m.await(ctx, vm.ID, shutdownLimit, "the guest to shut down", func(now record) (bool, error) {
+// button while they boot or wake up, so it is pressed again. After grace, unless that is 0, the power is cut.
+func (m *Machines) awaitStop(ctx context.Context, vm *record, grace time.Duration, wanted func(record) bool) error {
+	begun, pressed := time.Now(), time.Now()
+	err := m.await(ctx, vm.ID, grace+shutdownLimit, "the guest to shut down", func(now record) (bool, error) {
 		if now.Report.State == meta.VMRunning || !wanted(now) {
+			if grace > 0 && time.Since(begun) > grace {
+				m.Logger.Warn("a guest has not shut down in time, and loses its power", "vm", vm.Name)
+				grace = 0
+				return false, m.Hypervisor.Kill(ctx, vm.ID)
+			}
 			if time.Since(pressed) > pressPeriod {
 				_ = m.Hypervisor.PowerDown(ctx, vm.ID) // its process may have ended
 				pressed = time.Now()

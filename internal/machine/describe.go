@@ -95,6 +95,7 @@ func (r records) recorded(vm *record, hosts cluster.Hosts) (api.VM, error) {
 	out := api.VM{
 		Name: vm.Name, ID: vm.ID.String(), CPUs: int(vm.CPUs), CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes,
 		State: stateOf(&vm.PlacedVM), Restart: restartNo, Restarts: int(vm.Restarts), Detail: vm.Report.Detail, VMSettings: r.settingsOf(&vm.VM),
+		Schedule: r.rulesOf(vm.Name).Mode.String(),
 	}
 	if vm.Disk != "" {
 		out.Host = hosts.Place(vm.Disk)

@@ -101,10 +101,7 @@ func (m *migration) forecast(ctx context.Context) error {
 		rate = min(rate, m.req.BytesPerSecond)
 	}
 	m.report.BytesPerSecond = rate
-	m.report.MemoryBytes = m.vm.MemoryBytes
-	if used := m.Hypervisor.Resident(m.vm.ID); used > 0 {
-		m.report.MemoryBytes = min(used, m.vm.MemoryBytes) // pages that were never used are not sent
-	}
+	m.report.MemoryBytes = m.usedBytes(m.vm)
 	total, pause := expected(m.report.MemoryBytes, rate, rtt)
 	m.report.TotalMs, m.report.PauseMs = api.Milliseconds(total), api.Milliseconds(pause)
 	return nil

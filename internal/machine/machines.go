@@ -10,6 +10,7 @@
 //	draft, settings                 a record that a command creates or changes: its volumes and ports, its other fields
 //	live, memory, arrive, forecast  a move of a running machine: the old host, the streams, the new host, how long it takes
 //	disks, seed                     what machines use, and who else may
+//	size                            what a move of each machine would send
 //	autostart                       starts after a boot of the host
 //
 // Concurrency: all methods of Machines are safe for concurrent use.
@@ -73,8 +74,8 @@ type Disks interface {
 	Open(ctx context.Context, export string) (nbd.Export, error)
 	// Writers names those who can write a volume here, without its machine.
 	Writers(id scstore.VolumeID) []string
-	// DataBytes returns how much data a volume stores itself, as far as that is known soon.
-	DataBytes(id scstore.VolumeID) int64
+	// DataBytes returns how much data a volume stores itself, if that is known soon.
+	DataBytes(id scstore.VolumeID) (bytes int64, known bool)
 	// Full reports whether guests' writes wait for space.
 	Full() bool
 }
@@ -113,19 +114,20 @@ type Networks interface {
 
 // Options are the options of New.
 type Options struct {
-	Self       core.Self // this host
-	Log        Log
-	Volumes    Volumes
-	Snapshots  Snapshots
-	Disks      Disks
-	Replicas   Replicas
-	Hosts      Hosts
-	Net        Net
-	Networks   Networks
-	Hypervisor vmm.Hypervisor
-	Reported   func(context.Context, meta.VM, meta.VMReport) // is told what the log knows of a run now
-	Logger     *slog.Logger
-	Registerer prometheus.Registerer
+	Self        core.Self // this host
+	Log         Log
+	Volumes     Volumes
+	Snapshots   Snapshots
+	Disks       Disks
+	Replicas    Replicas
+	Hosts       Hosts
+	Net         Net
+	Networks    Networks
+	Hypervisor  vmm.Hypervisor
+	Reported    func(context.Context, meta.VM, meta.VMReport)          // is told what the log knows of a run now
+	MovedByHand func(ctx context.Context, name string, to meta.DiskID) // is told of a move from here that the scheduler has not asked for
+	Logger      *slog.Logger
+	Registerer  prometheus.Registerer
 }
 
 // Machines is this host's part of the virtual machines.
@@ -133,6 +135,7 @@ type Machines struct {
 	*processes
 	runner
 	history history
+	counts  counts
 }
 
 // New returns the machines of a host, whose processes stay as they are until Serve.

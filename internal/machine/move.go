@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
 	"scstore/internal/job"
 	"scstore/internal/replica"
@@ -78,6 +79,9 @@ func (m *migration) run(ctx context.Context) error {
 	}
 	m.report.BegunAt, m.report.TotalMs, m.report.Steps = new(begun.UTC()), api.Milliseconds(time.Since(begun)), m.steps.end(time.Now())
 	m.history.remember(m.vm.ID, m.report, err)
+	if err == nil && !m.req.Scheduled {
+		m.MovedByHand(ctx, m.vm.Name, m.to)
+	}
 	return err
 }
 
@@ -112,7 +116,8 @@ func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 		return fmt.Errorf("host %s: %w", m.report.To, err)
 	}
 	for _, id := range m.vm.Volumes() {
-		m.report.DiskBytes += m.Disks.DataBytes(id)
+		bytes, _ := m.Disks.DataBytes(id)
+		m.report.DiskBytes += bytes
 	}
 	m.report.RTTMs = api.Milliseconds(m.Net.RTT(m.peer))
 	return nil
@@ -121,8 +126,9 @@ func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 // cluster returns what the choice of a machine's new host depends on.
 func (m *Machines) cluster() (*vmm.Cluster, error) {
 	list, err := m.all()
-	c := &vmm.Cluster{Hosts: slices.Collect(maps.Values(m.hosts())), Silent: m.Hosts.Silent(), Copies: map[scstore.VolumeID][]meta.Replica{}}
+	c := &vmm.Cluster{Hosts: slices.Collect(maps.Values(m.hosts())), Silent: m.Hosts.Silent(), Copies: map[scstore.VolumeID][]meta.Replica{}, Rules: map[string]schedules.Rules{}}
 	for _, vm := range list {
+		c.Rules[vm.Name] = m.rulesOf(vm.Name)
 		c.VMs = append(c.VMs, vm.PlacedVM)
 		first := vm.Disks[0].Volume
 		err = errors.Join(err, m.Log.View(vm.group, func(s *meta.State) { c.Copies[first] = s.Replicas(first) }))
@@ -180,6 +186,9 @@ func (m *Machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
 	if err == nil {
 		err = m.checkCD(ctx, needs.CD)
 	}
+	if err == nil {
+		err = m.checkStays()
+	}
 	if err == nil && m.Disks.Full() {
 		err = scstore.Hint(fmt.Errorf("its disk is full: %w", scstore.ErrNoSpace), "free space there, or move to another host")
 	}
@@ -227,7 +236,7 @@ func (m *migration) stopForMove(ctx context.Context) error {
 	if err := stop(ctx, m.vm.ID); err != nil {
 		return err
 	}
-	return m.awaitStop(ctx, m.vm, func(record) bool { return true })
+	return m.awaitStop(ctx, m.vm, time.Duration(m.req.GraceMs)*time.Millisecond, func(record) bool { return true })
 }
 
 // runHere lets a machine whose move has failed run here again, and returns why. If the guest or

@@ -10,10 +10,12 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/schedules"
 	"scstore/internal/asker"
 	"scstore/internal/cluster"
 	"scstore/internal/replica"
 	"scstore/internal/retry"
+	"scstore/internal/shell"
 )
 
 const (
@@ -110,6 +112,20 @@ func (r records) newest(ctx context.Context, name string) (record, error) {
 func (r records) hosts() (hosts cluster.Hosts) {
 	_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) { hosts = cluster.HostsOf(s) }) // without them, ids are shown
 	return hosts
+}
+
+// rulesOf returns the rules of the machine with a name, which need not exist.
+func (r records) rulesOf(name string) (rules schedules.Rules) {
+	_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) { rules = s.Schedules().Rules(name) }) // the log only fails when the host ends
+	return rules
+}
+
+// checkStays returns an error if this host is leaving. Errors: ErrNoSpace.
+func (r records) checkStays() error {
+	if self := r.hosts()[r.Self.Disk]; self.Mark.Kind == meta.MarkLeaving {
+		return scstore.Hint(fmt.Errorf("host %s is leaving, and takes no machines: %w", self.Name, scstore.ErrNoSpace), "use another host, or keep this one: scstore host leaving --cancel %s", shell.Operand(self.Name))
+	}
+	return nil
 }
 
 // pathOf returns the name of a volume; empty if it has none.

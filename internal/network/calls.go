@@ -318,36 +318,3 @@ func (n *Networks) Unexpose(ctx context.Context, listen uint16) error {
 	n.o.Logger.Info("port not exposed any more", "listen", listen)
 	return errors.Join(n.update(ctx), n.withdraw(ctx, named))
 }
-
-// Flows returns the traffic of this host's ports.
-func (n *Networks) Flows(ctx context.Context) ([]api.Flow, error) {
-	list, _, err := n.read()
-	if err != nil {
-		return nil, err
-	}
-	hosts, err := n.hosts()
-	out := []api.Flow{}
-	for i := range list {
-		for _, p := range list[i].Ports {
-			bySite := map[string]int{} // index in out
-			for _, f := range n.overlay.Flows(portID(&list[i], p)) {
-				site := string(hosts[f.Host].Site)
-				at, known := bySite[site]
-				if !known {
-					at = len(out)
-					bySite[site] = at
-					out = append(out, api.Flow{Network: list[i].Name, Port: p.Name, Site: site})
-				}
-				add(&out[at], f)
-			}
-		}
-	}
-	return out, errors.Join(err, ctx.Err())
-}
-
-func add(to *api.Flow, f overlay.Flow) {
-	to.SentFrames += f.SentFrames
-	to.SentBytes += f.SentBytes
-	to.ReceivedFrames += f.ReceivedFrames
-	to.ReceivedBytes += f.ReceivedBytes
-}

@@ -71,6 +71,16 @@ func (hs *Hosts) At(ctx context.Context, disk meta.DiskID) (Host, error) {
 	return host, nil
 }
 
+// Client is At for calls that release 1f40248 does not have. Errors: those of At; ErrNotFound for that release.
+func (hs *Hosts) Client(ctx context.Context, disk meta.DiskID) (*api.Client, error) {
+	host, err := hs.At(ctx, disk)
+	client, ok := host.(*api.Client)
+	if err == nil && !ok {
+		err = fmt.Errorf("host %s runs release 1f40248, which has no such call: %w", hs.log.HostName(disk), scstore.ErrNotFound)
+	}
+	return client, err
+}
+
 // Ask calls f with a host. Afterwards this host has applied what the other one has changed of the names
 // and in group g. Errors: those of At and of f.
 func (hs *Hosts) Ask(ctx context.Context, disk meta.DiskID, g meta.GroupID, f func(Host) error) error {
@@ -142,14 +152,7 @@ func (hs *Hosts) Others() (list []api.Other) {
 		if h.State != meta.HostActive || h.Disk == hs.log.Disk() {
 			continue
 		}
-		list = append(list, api.Other{Name: string(h.Site) + "/" + h.Name, API: func(ctx context.Context) (*api.Client, error) {
-			host, err := hs.At(ctx, h.Disk)
-			client, ok := host.(*api.Client)
-			if err == nil && !ok {
-				err = fmt.Errorf("release 1f40248 has no jobs: %w", scstore.ErrNotFound)
-			}
-			return client, err
-		}})
+		list = append(list, api.Other{Name: string(h.Site) + "/" + h.Name, API: func(ctx context.Context) (*api.Client, error) { return hs.Client(ctx, h.Disk) }})
 	}
 	return list
 }

@@ -94,11 +94,11 @@ func (d *Disks) Rollback(ctx context.Context, name string, dryRun bool) (api.Rol
 }
 
 // DataBytes is that of machine.Disks.
-func (d *Disks) DataBytes(id scstore.VolumeID) int64 {
+func (d *Disks) DataBytes(id scstore.VolumeID) (int64, bool) {
 	if bytes := d.sizes.dataBytes(id, time.Now().Add(walkBudget)); bytes != nil {
-		return *bytes
+		return *bytes, true
 	}
-	return 0
+	return 0, false
 }
 
 // Full is that of machine.Disks.

@@ -8,6 +8,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pires/go-proxyproto"
@@ -56,6 +58,7 @@ type Relay struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	done     sync.WaitGroup
+	rtt      atomic.Int64 // see ClientRTT
 }
 
 // Open listens and relays until Close. Errors: ErrBusy if the address is in use.
@@ -72,6 +75,18 @@ func Open(ctx context.Context, o Options) (*Relay, error) {
 
 // Addr returns the address on which the relay listens.
 func (r *Relay) Addr() net.Addr { return r.listener.Addr() }
+
+// ClientRTT returns the round trip between the relay and its latest clients; 0 before the first one.
+func (r *Relay) ClientRTT() time.Duration { return time.Duration(r.rtt.Load()) }
+
+// measure takes the round trip of a new connection into the mean. Of two at the same moment one may be lost.
+func (r *Relay) measure(client net.Conn) {
+	const latest = 16
+	if sample := int64(roundTrip(client)); sample > 0 {
+		mean := cmp.Or(r.rtt.Load(), sample)
+		r.rtt.Store(mean + (sample-mean)/latest)
+	}
+}
 
 // Close ends all connections.
 func (r *Relay) Close() error {
@@ -113,6 +128,7 @@ func (r *Relay) serve(client net.Conn) {
 		_ = client.Close() // nothing was written
 		return
 	}
+	r.measure(client)
 	server, err := r.dial()
 	if err == nil && r.o.Proxy {
 		_, err = proxyproto.HeaderProxyFromAddrs(2, client.RemoteAddr(), client.LocalAddr()).WriteTo(server)

@@ -52,6 +52,7 @@ func (o NameVM) apply(s *State) subject.Result {
 func (o UnnameVM) apply(s *State) subject.Result {
 	if known := s.vmNames[o.Name]; known != nil && known.ID == o.ID {
 		delete(s.vmNames, o.Name)
+		s.unnamed(o.Name)
 	}
 	return subject.Result{Code: subject.CodeOK}
 }

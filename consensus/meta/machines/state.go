@@ -23,6 +23,7 @@ type Volumes interface {
 type State struct {
 	group   *subject.Group
 	volumes Volumes
+	unnamed func(name string)
 
 	vmNames map[string]*VMName // in the namespace group
 	vms     map[VMID]*VM       // in a volume group
@@ -31,11 +32,12 @@ type State struct {
 // Subject is a State with the methods that only package meta and other subjects call.
 type Subject struct{ *State }
 
-// Init makes s the state of a new group.
-func Init(s *State, group *subject.Group, volumes Volumes) Subject {
+// Init makes s the state of a new group. unnamed is called when a machine has lost its name.
+func Init(s *State, group *subject.Group, volumes Volumes, unnamed func(name string)) Subject {
 	*s = State{
 		group:   group,
 		volumes: volumes,
+		unnamed: unnamed,
 		vmNames: map[string]*VMName{},
 		vms:     map[VMID]*VM{},
 	}

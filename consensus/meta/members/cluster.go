@@ -59,6 +59,8 @@ type Host struct {
 	Boots       uint64   // number of its latest registered start
 	BootNonce   [16]byte // random, new at each start
 	RemovedAt   uint64   // State.Applied at that time; 0: not removed
+	Spot        bool     // see SetSpot
+	Mark        Mark
 }
 
 // Token admits one host to a site, once, until its lease ends.

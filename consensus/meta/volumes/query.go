@@ -160,12 +160,13 @@ func (s *State) Grants(id scstore.VolumeID) []Grant {
 
 // Replica describes what one disk has of a volume.
 type Replica struct {
-	Disk     scstore.DiskID
-	Site     scstore.SiteID     // empty if the disk is unknown
-	Complete scstore.Position   // the newest complete position in the history, zero for none
-	Partial  scstore.Position   // a later position whose manifest it has, but not all blocks; zero for none
-	AckedAt  scstore.Position   // the head at its last report
-	Holds    []scstore.Position // complete positions: Complete and roots, ascending
+	Disk      scstore.DiskID
+	Site      scstore.SiteID     // empty if the disk is unknown
+	Complete  scstore.Position   // the newest complete position in the history, zero for none
+	Partial   scstore.Position   // a later position whose manifest it has, but not all blocks; zero for none
+	AckedAt   scstore.Position   // the head at its last report
+	Holds     []scstore.Position // complete positions: Complete and roots, ascending
+	Transient bool               // see MarkDisk
 }
 
 // Replicas returns the replicas of a volume, by disk.
@@ -179,6 +180,7 @@ func (s *State) Replicas(id scstore.VolumeID) []Replica {
 		r := &v.replicas[i]
 		list = append(list, Replica{
 			Disk: r.Disk, Site: s.siteOf(r.Disk), Complete: v.newest(r), Partial: r.Partial, AckedAt: r.AckedAt, Holds: slices.Clone(r.Holds),
+			Transient: s.IsTransient(r.Disk),
 		})
 	}
 	return list
@@ -309,10 +311,11 @@ func (s *State) MissingAt(site scstore.SiteID) []Missing {
 	return list
 }
 
-// siteHas reports whether a site has the replica of the head that the placement requires.
+// siteHas reports whether a site has the replica of the head that the placement requires, on a disk that stays.
 func (s *State) siteHas(v *volume, site scstore.SiteID) bool {
-	mapped := func(r replica) bool { return s.siteOf(r.Disk) == site && r.Partial == v.Head }
-	return s.siteComplete(v, site, v.Head) || v.placement.Mode == ModeLazy && slices.ContainsFunc(v.replicas, mapped)
+	return slices.ContainsFunc(v.replicas, func(r replica) bool {
+		return s.siteOf(r.Disk) == site && !s.IsTransient(r.Disk) && (r.holds(v.Head) || v.placement.Mode == ModeLazy && r.Partial == v.Head)
+	})
 }
 
 // Candidate is a position from which a forced promote can continue.

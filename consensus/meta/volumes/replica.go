@@ -21,6 +21,7 @@ type disk struct {
 	Seq       uint64 // of its latest report
 	Renewal   uint64 // number of the latest renewal of its session; 0 without a session
 	RemovedAt uint64 // State.Applied at that time; 0: not removed
+	Transient bool   // see MarkDisk
 }
 
 // AdmitDisk allows a disk to store volumes of the group. Repeating it has no effect.
@@ -360,7 +361,7 @@ func (s *State) checkRelease(v *volume, d scstore.DiskID, at scstore.Position) s
 	remain := 0
 	sites := map[scstore.SiteID]bool{}
 	for i := range v.replicas {
-		if r := &v.replicas[i]; r.Disk != d && r.holds(at) {
+		if r := &v.replicas[i]; r.Disk != d && r.holds(at) && (s.IsTransient(d) || !s.IsTransient(r.Disk)) {
 			remain++
 			sites[s.siteOf(r.Disk)] = true
 		}

@@ -10,10 +10,10 @@ import (
 )
 
 // elsewhere reports whether another disk of this site owns the volume, or has a copy for which has
-// returns true. One copy at each site is enough.
+// returns true. One copy at each site is enough, unless its disk may be gone soon and this one stays.
 func (v *View) elsewhere(has func(m meta.Replica) bool) bool {
 	return slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool {
-		return m.Site == v.Site && m.Disk != v.Disk && (m.Disk == v.Tenure.Holder || has(m))
+		return m.Site == v.Site && m.Disk != v.Disk && (v.Transient || !m.Transient) && (m.Disk == v.Tenure.Holder || has(m))
 	})
 }
 
@@ -35,9 +35,9 @@ func PlacedLazily(v *View, h *Here) bool {
 	return len(h.Holds) > 0 || len(h.Marks) > 1 || !v.elsewhere(func(m meta.Replica) bool { return NewestOf(m) != scstore.Position{} })
 }
 
-// Followed reports whether the placement wants a copy at another site.
+// Followed reports whether the placement wants a copy at another host.
 func (v *View) Followed() bool {
-	return v.Placement.Mode != 0 && slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != v.Site })
+	return v.Placement.Mode != 0 && slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != v.Site || v.Transient })
 }
 
 // Follows reports whether the placement keeps a copy at a site up to date.

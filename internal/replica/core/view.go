@@ -23,9 +23,10 @@ func (s Self) IsCurrent(st *meta.State) bool { return st.Reported(s.Disk)>>32 ==
 // state, which changes meanwhile.
 type View struct {
 	Self
-	ID       scstore.VolumeID
-	Group    meta.GroupID
-	Reported uint64 // number of this disk's latest report that was applied
+	ID        scstore.VolumeID
+	Group     meta.GroupID
+	Reported  uint64 // number of this disk's latest report that was applied
+	Transient bool   // this disk may be gone soon (meta.MarkDisk)
 
 	Known bool         // the group has a record of the volume
 	Moved meta.GroupID // to which the record went; 0 unless it did
@@ -50,7 +51,7 @@ type View struct {
 
 // ViewOf reads a volume in a state.
 func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
-	v := View{Self: self, ID: id, Group: st.Group(), Reported: st.Reported(self.Disk)}
+	v := View{Self: self, ID: id, Group: st.Group(), Reported: st.Reported(self.Disk), Transient: st.IsTransient(self.Disk)}
 	if v.Record, v.Known = st.Get(id); !v.Known {
 		v.Moved, _ = st.Forwarded(id)
 		return v

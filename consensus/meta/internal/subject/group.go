@@ -51,8 +51,9 @@ const (
 	LevelAccounts Level = 2 // the namespace has users and projects
 	LevelDevices  Level = 3 // machines have settings, and can be changed
 	LevelGateways Level = 4 // networks have gateways, public addresses and rules
+	LevelSchedule Level = 5 // the scheduler has policies and decisions; hosts can leave
 
-	MaxLevel = LevelGateways // what this release knows
+	MaxLevel = LevelSchedule // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

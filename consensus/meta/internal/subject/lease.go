@@ -25,6 +25,8 @@ const (
 	LeasePin   LeaseKind = 3 // a pin
 	// LeaseOrphan keeps a file without a name that may be open.
 	LeaseOrphan LeaseKind = 4
+	// LeaseRest keeps the scheduler from moving machines.
+	LeaseRest LeaseKind = 5
 )
 
 // Lease identifies a lease and its latest renewal.

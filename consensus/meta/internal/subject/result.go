@@ -108,8 +108,9 @@ const (
 	CodeNoPublic    Code = 84 // no such public address
 	CodePublicTaken Code = 85 // another host has the public address
 	CodePublicUsed  Code = 86 // a public address is attached
+	CodeVoter       Code = 87
 
-	LastCode = CodePublicUsed
+	LastCode = CodeVoter
 )
 
 // errnoError is a sentinel that POSIX has a number of its own for: a mount answers with
@@ -218,6 +219,7 @@ var codes = [...]struct {
 	CodeNoPublic:        {"no such public address", scstore.ErrNotFound, "list them with scstore net address ls"},
 	CodePublicTaken:     {"another host has the address", scstore.ErrExists, "remove it there first with scstore net address rm"},
 	CodePublicUsed:      {"a public address is attached", scstore.ErrBusy, "detach it first with scstore net address detach"},
+	CodeVoter:           {"the host votes for its site", scstore.ErrBusy, "a host with --spot never votes: remove this one, and let it join again with --spot"},
 }
 
 // String returns the code's text.

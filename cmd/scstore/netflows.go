@@ -1,0 +1,64 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+)
+
+func newNetFlows(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "flows",
+		Short: "show who talks to the virtual machines, and the traffic of this host's ports",
+		Long: `Show how much each port of this host has exchanged with the ports at each site, since its
+device was created.
+
+A second table has the demand on all virtual machines of the cluster, which the scheduler
+follows: their traffic with the clients at each site, and with each other. RATE is smoothed
+over half an hour. These counts move with a machine, and begin again when its host restarts.`,
+		Args: noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Flows(cmd.Context())
+			if err != nil {
+				return err
+			}
+			demand, err := c.Demand(cmd.Context())
+			if err != nil && !isUnknownCall(err) {
+				return err
+			}
+			return e.print(struct {
+				Flows  []api.Flow   `json:"flows"`
+				Demand []api.Demand `json:"demand"`
+			}{list, demand}, func(w io.Writer) {
+				fmt.Fprintln(w, "NETWORK\tPORT\tSITE\tSENT\tRECEIVED")
+				for _, f := range list {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", f.Network, f.Port, orDash(f.Site), humanSize(int64(f.SentBytes)), humanSize(int64(f.ReceivedBytes)))
+				}
+				printDemand(w, demand)
+			})
+		}),
+	}
+}
+
+// isUnknownCall reports whether a call that names nothing has failed because the host has an earlier release.
+func isUnknownCall(err error) bool {
+	return errors.Is(err, scstore.ErrNotFound) || errors.Is(err, scstore.ErrVersion)
+}
+
+func printDemand(w io.Writer, list []api.Demand) {
+	if len(list) > 0 {
+		fmt.Fprintln(w, "\nVM\tWITH\tRATE\tBYTES\tCONNECTIONS\tROUND TRIP")
+	}
+	for _, d := range list {
+		with := "clients at " + d.Site
+		if d.Peer != "" {
+			with = "machine " + d.Peer
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s/s\t%s\t%d\t%s\n", d.VM, with, humanSize(int64(d.BytesPerSecond)), humanSize(int64(d.Bytes)), d.Connections, msText(d.RTTMs))
+	}
+}

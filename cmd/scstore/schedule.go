@@ -1,0 +1,228 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+func newSchedule(e *environ) *cobra.Command {
+	explain, cost := "", false
+	cmd := &cobra.Command{
+		Use:   "schedule [--explain VM] [--cost]",
+		Short: "show where virtual machines should run, and why",
+		Long: `Show the scheduler's plan: for each virtual machine the mean round trip of its clients, now
+and where it should be, and the reason why it moves or stays. This command moves nothing.
+
+The scheduler follows the clients that come through net expose, public addresses and other
+ports, and then prefers the cheaper host (serve --prices). Machines that talk much with each
+other move as one. A move must gain 10 ms and 10 % for three checks in a row, five minutes
+apart, and a machine rests for an hour after it.
+
+By itself it moves only machines that you have given to it:
+
+  scstore vm set web1 --schedule auto
+  scstore vm set prod/ --sites ams,fra --hours 22:00-06:00     # a whole folder`,
+		Args: noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			s, err := c.Schedule(cmd.Context(), explain)
+			if err != nil {
+				return err
+			}
+			if !s.Majority {
+				e.message("host %s has no majority: this may be outdated, and nothing moves", s.Host)
+			}
+			return e.print(s, func(w io.Writer) {
+				switch {
+				case cost && s.Cost != nil:
+					printCost(w, s.Cost)
+				case explain != "":
+					printExplained(w, s.VMs[0], s.Options)
+				default:
+					printPlan(w, s.VMs)
+				}
+			})
+		}),
+	}
+	cmd.Flags().StringVar(&explain, "explain", "", "say why this machine is where it is, site by site")
+	cmd.Flags().BoolVar(&cost, "cost", false, "say what the cluster costs an hour, and what the plan would change")
+	cmd.AddCommand(newScheduleApply(e), newScheduleHistory(e), newScheduleRules(e))
+	return cmd
+}
+
+func msText(ms float64) string { return fmt.Sprintf("%.0f ms", ms) }
+
+func priceText(price float64) string {
+	if price >= 1 || price == 0 {
+		return fmt.Sprintf("%.2f", price)
+	}
+	return fmt.Sprintf("%.4f", price)
+}
+
+func moveCost(p api.Planned) string {
+	switch {
+	case p.To == "":
+		return "-"
+	case p.MovePrice > 0:
+		return humanSize(p.MoveBytes) + " for " + priceText(p.MovePrice)
+	}
+	return humanSize(p.MoveBytes)
+}
+
+func printPlan(w io.Writer, list []api.Planned) {
+	var notes, commands []string
+	fmt.Fprintln(w, "VM\tMODE\tHOST\tMOVE TO\tNOW\tTHEN\tSENDS\tREASON")
+	for _, p := range list {
+		reason := p.Reason
+		if p.Wait != "" && p.Rules.Mode == "auto" {
+			reason += "; not yet: " + p.Wait
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", p.VM, p.Rules.Mode, orDash(p.From), orDash(p.To), msText(p.NowMs), msText(p.ExpectedMs), moveCost(p), reason)
+		if commands = append(commands, p.Commands...); p.Advice != "" {
+			notes = append(notes, p.VM+": "+p.Advice)
+		}
+	}
+	if len(notes) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(notes, "\n"))
+	}
+	if len(commands) > 0 {
+		fmt.Fprintf(w, "\nscstore schedule apply carries this out, as would:\n  %s\n", strings.Join(commands, "\n  "))
+	}
+}
+
+func printExplained(w io.Writer, p api.Planned, options []api.ScheduleOption) {
+	plan := "stays at " + orDash(p.From)
+	if p.To != "" {
+		plan = fmt.Sprintf("should move from %s to %s, which sends %s", p.From, p.To, moveCost(p))
+	}
+	for _, row := range [][2]string{
+		{p.VM, plan}, {"reason", p.Reason}, {"not yet", p.Wait}, {"advice", p.Advice}, {"moves with", strings.Join(p.With, ", ")},
+		{"rules", policyText(p.Rules)}, {"command", strings.Join(p.Commands, "; ")},
+	} {
+		if row[1] != "" {
+			fmt.Fprintf(w, "%s\t%s\n", row[0], row[1])
+		}
+	}
+	if len(options) > 0 {
+		fmt.Fprintln(w, "\nSITE\tROUND TRIP\tPRICE AN HOUR\tHOST")
+	}
+	for _, o := range options {
+		price := map[bool]string{true: priceText(o.PricePerHour), false: "-"}[o.Why == ""]
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", o.Site, msText(o.Ms), price, orDash(cmp.Or(o.Host, o.Why)))
+	}
+}
+
+func printCost(w io.Writer, c *api.Cost) {
+	row := func(name string, now, then float64) {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", name, priceText(now), priceText(then))
+	}
+	fmt.Fprintln(w, "AN HOUR\tNOW\tAFTER THE PLAN")
+	row("hosts", c.HostsPerHour, c.HostsPerHour)
+	row("  used by machines", c.MachinesPerHour, c.PlannedMachinesPerHour)
+	row("traffic between sites", c.TrafficPerHour, c.PlannedTrafficPerHour)
+	row("together", c.HostsPerHour+c.TrafficPerHour, c.HostsPerHour+c.PlannedTrafficPerHour)
+	fmt.Fprintf(w, "\nThe planned moves cost %s once.\n", priceText(c.Moves))
+	if len(c.Freed) > 0 {
+		fmt.Fprintf(w, "Then no machine runs at: %s.\n", strings.Join(c.Freed, ", "))
+	}
+	if c.HostsPerHour+c.TrafficPerHour == 0 {
+		fmt.Fprintln(w, "Nothing has a price: name a file with scstore serve --prices.")
+	}
+}
+
+func newScheduleApply(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "apply [VM...]",
+		Short: "carry out the plan now",
+		Long: `Carry out the plan that scstore schedule shows, or the part about some machines and their
+sets. This includes machines in mode advise, and does not wait for checks, rests or hours.
+Machines move live, one after another. The first one that cannot move ends the command.`,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			done, err := c.ApplySchedule(cmd.Context(), api.ApplySchedule{VMs: args})
+			if err != nil {
+				return err
+			}
+			if len(done.Decisions) == 0 {
+				e.message("nothing has to move")
+				return e.print(done, nil)
+			}
+			return e.print(done, func(w io.Writer) { printDecisions(w, done.Decisions) })
+		}),
+	}
+}
+
+func newScheduleHistory(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "history [VM]",
+		Short: "list the latest moves, with their reasons",
+		Long:  "List the latest 256 decisions, the oldest first, or those about one machine.",
+		Args:  optionalArg("VM"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			list, err := c.Decisions(cmd.Context())
+			if err != nil {
+				return err
+			}
+			list = slices.DeleteFunc(list, func(d api.Decision) bool {
+				return len(args) > 0 && !slices.ContainsFunc(d.Moves, func(m api.DecidedMove) bool { return m.VM == args[0] })
+			})
+			return e.print(api.Applied{Decisions: list}, func(w io.Writer) { printDecisions(w, list) })
+		}),
+	}
+}
+
+func printDecisions(w io.Writer, list []api.Decision) {
+	fmt.Fprintln(w, "NUMBER\tTIME\tVM\tFROM\tTO\tCAUSE\tBY\tSTATE\tREASON")
+	for _, d := range list {
+		if d.Error != "" {
+			d.Reason += "; " + oneLine(d.Error)
+		}
+		for _, m := range d.Moves {
+			fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Number, d.At.Local().Format(time.DateTime), m.VM, m.From, m.To, d.Cause, orDash(d.By), d.State, oneLine(d.Reason))
+		}
+	}
+}
+
+func newScheduleRules(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "rules",
+		Short: "list what was set for machines and folders",
+		Long:  "List what scstore vm set has told the scheduler about machines and folders.",
+		Args:  noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Policies(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(struct {
+				Rules []api.Policy `json:"rules"`
+			}{list}, func(w io.Writer) {
+				fmt.Fprintln(w, "NAME\tRULES")
+				for _, p := range list {
+					fmt.Fprintf(w, "%s\t%s\n", p.Name, policyText(p))
+				}
+			})
+		}),
+	}
+}
+
+// policyText describes a policy in one line.
+func policyText(p api.Policy) string {
+	var parts []string
+	for _, part := range [][2]string{
+		{"schedule", p.Mode}, {"hours", p.Hours}, {"priority", map[bool]string{true: strconv.Itoa(p.Priority)}[p.Priority != 0]},
+		{"near", strings.Join(p.Near, ",")}, {"apart", strings.Join(p.Apart, ",")}, {"sites", strings.Join(p.Sites, ",")},
+	} {
+		if part[1] != "" {
+			parts = append(parts, part[0]+" "+part[1])
+		}
+	}
+	return cmp.Or(strings.Join(parts, "; "), "none")
+}

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"scstore/internal/api"
+)
+
+// noRule removes a rule.
+const noRule = "none"
+
+// vmRules has the flags of "vm set" that are for the scheduler.
+type vmRules struct {
+	mode, hours        string
+	priority           int
+	near, apart, sites []string
+}
+
+func (o *vmRules) declare(f *pflag.FlagSet) {
+	f.StringVar(&o.mode, "schedule", "", "what the scheduler does about it: off, advise (at first) or auto; none: as its folder")
+	f.StringVar(&o.hours, "hours", "", "when the scheduler may move it, in UTC, such as 22:00-06:00; or none")
+	f.IntVar(&o.priority, "priority", 0, "1 to 100, at first 50: higher ones leave a host first; 0: as its folder")
+	f.StringSliceVar(&o.near, "near", nil, "the machines at whose site it must run, or none")
+	f.StringSliceVar(&o.apart, "apart", nil, "the machines at whose site it must not run, or none")
+	f.StringSliceVar(&o.sites, "sites", nil, "the sites at which it may be, or none for all")
+}
+
+// request returns the change that the flags name; nil if they name none.
+func (o *vmRules) request(cmd *cobra.Command, name string) *api.SetPolicy {
+	given := cmd.Flags().Changed
+	word := func(flag, text string) *string {
+		if !given(flag) {
+			return nil
+		} else if strings.EqualFold(text, noRule) {
+			text = ""
+		}
+		return &text
+	}
+	list := func(flag string, names []string) *[]string {
+		if !given(flag) {
+			return nil
+		} else if len(names) == 0 || slices.Equal(names, []string{noRule}) {
+			names = []string{}
+		}
+		return &names
+	}
+	req := api.SetPolicy{Mode: word("schedule", o.mode), Hours: word("hours", o.hours), Near: list("near", o.near), Apart: list("apart", o.apart), Sites: list("sites", o.sites)}
+	if given("priority") {
+		req.Priority = &o.priority
+	}
+	if req == (api.SetPolicy{}) {
+		return nil
+	}
+	req.Name = name
+	return &req
+}
+
+// setRules changes a policy. With alone it is the result of the command.
+func (e *environ) setRules(ctx context.Context, req api.SetPolicy, alone bool) error {
+	return e.withClient(func(c *api.Client) error {
+		p, err := c.SetPolicy(ctx, req)
+		if err != nil {
+			return err
+		}
+		if e.message("rules of %s: %s", p.Name, policyText(p)); !alone {
+			return nil
+		}
+		return e.print(p, nil)
+	})
+}

@@ -1,0 +1,236 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"scstore"
+)
+
+// Scheduling decides where machines run, and empties hosts that leave. Hosts are SITE/HOST, and prices are in the
+// currency of the price file.
+type Scheduling interface {
+	// Schedule measures the cluster and returns the plan. It moves nothing. explain, unless empty, names the
+	// only machine to return, with all its options. Errors: ErrNotFound.
+	Schedule(ctx context.Context, explain string) (Schedule, error)
+	// ApplySchedule carries out the plan now, including advice, one set after another. It ends with the first
+	// move that fails. Errors: ErrNotFound; ErrBusy while the scheduler moves machines; those of MigrateVM.
+	ApplySchedule(ctx context.Context, req ApplySchedule) (Applied, error)
+	// Decisions returns the latest decisions, the oldest first.
+	Decisions(ctx context.Context) ([]Decision, error)
+	// Policies returns what people have set, by name.
+	Policies(ctx context.Context) ([]Policy, error)
+	// SetPolicy changes the policy of a machine or a folder. It can be repeated. Errors: ErrNotFound (a machine,
+	// a site); ErrInvalid if rules would contradict each other. Then the old policy stays.
+	SetPolicy(ctx context.Context, req SetPolicy) (Policy, error)
+	// Demand returns who talks to the machines, as far as the hosts that answer know.
+	Demand(ctx context.Context) ([]Demand, error)
+	// HostList is Cluster.Hosts with figures and prices.
+	HostList(ctx context.Context) ([]Peer, error)
+	// Leave marks a host as leaving, and moves its machines, volumes and data away. It can be repeated. What
+	// stays is no error of the call: see Departure.Err. Errors: ErrNotFound, ErrInvalid, ErrNoMajority.
+	Leave(ctx context.Context, host string, req Leave) (Departure, error)
+
+	// Measure returns what the answering host has measured; with brief, only its Figures. It is for other hosts.
+	Measure(ctx context.Context, brief bool) (Measurements, error)
+	// AddDemand hands the counts of machines to their new host. It must not be repeated.
+	AddDemand(ctx context.Context, list []Demand) error
+}
+
+// Schedule is the plan for the machines.
+type Schedule struct {
+	Host     string           `json:"host"` // that has made it
+	Majority bool             `json:"majority"`
+	VMs      []Planned        `json:"vms"` // by name
+	Options  []ScheduleOption `json:"options,omitempty"`
+	Cost     *Cost            `json:"cost,omitempty"` // nil for members of projects
+}
+
+// Planned is the plan for one machine.
+type Planned struct {
+	VM     string   `json:"vm"`
+	Rules  Policy   `json:"rules"` // joined with those of its folders
+	From   string   `json:"from"`
+	To     string   `json:"to,omitempty"`    // empty: it stays
+	Cause  string   `json:"cause,omitempty"` // of the move: latency, cost, rule or risk
+	Reason string   `json:"reason"`          // why it moves, or why it stays
+	Wait   string   `json:"wait,omitempty"`  // why it does not move now
+	Advice string   `json:"advice,omitempty"`
+	With   []string `json:"with,omitempty"` // machines that move with it
+
+	NowMs      float64  `json:"now_ms"` // mean round trip of its set's clients
+	ExpectedMs float64  `json:"expected_ms"`
+	MoveBytes  int64    `json:"move_bytes,omitempty"`
+	MovePrice  float64  `json:"move_price,omitempty"`
+	Commands   []string `json:"commands,omitempty"` // that carry out the move
+}
+
+// ScheduleOption is what a site would mean for a machine's set.
+type ScheduleOption struct {
+	Site         string  `json:"site"`
+	Host         string  `json:"host,omitempty"`
+	Why          string  `json:"why,omitempty"` // it cannot be there
+	Ms           float64 `json:"ms"`
+	PricePerHour float64 `json:"price_per_hour"`
+}
+
+// Cost is what the cluster costs, now and after the plan.
+type Cost struct {
+	HostsPerHour           float64  `json:"hosts_per_hour"`
+	MachinesPerHour        float64  `json:"machines_per_hour"` // the part of that which machines use, by memory
+	TrafficPerHour         float64  `json:"traffic_per_hour"`  // of machines between sites
+	PlannedMachinesPerHour float64  `json:"planned_machines_per_hour"`
+	PlannedTrafficPerHour  float64  `json:"planned_traffic_per_hour"`
+	Moves                  float64  `json:"moves"`           // once
+	Freed                  []string `json:"freed,omitempty"` // hosts with a price whose last machine would leave
+}
+
+// ApplySchedule is a request to carry out the plan.
+type ApplySchedule struct {
+	VMs []string `json:"vms,omitempty" names:"vm"` // only the sets of these; empty: all
+}
+
+// Applied is its result.
+type Applied struct {
+	Decisions []Decision `json:"decisions"`
+}
+
+// Decision says that machines have moved or are moving, and why.
+type Decision struct {
+	Number uint64        `json:"number"`
+	At     time.Time     `json:"at"`
+	Host   string        `json:"host"`         // that carries it out
+	By     string        `json:"by,omitempty"` // empty: the scheduler
+	Cause  string        `json:"cause"`        // as in Planned, or leaving or hand
+	Reason string        `json:"reason"`
+	Moves  []DecidedMove `json:"moves"`
+	State  string        `json:"state"` // moving, done or failed
+	Error  string        `json:"error,omitempty"`
+}
+
+// DecidedMove is a part of a Decision.
+type DecidedMove struct {
+	VM   string `json:"vm"`
+	From string `json:"from"`
+	To   string `json:"to"`
+}
+
+// Policy is what people have said about a machine or a folder. An empty field leaves it to the folder above.
+type Policy struct {
+	Name     string   `json:"name"`               // that of a folder ends with a slash; "/": all machines
+	Mode     string   `json:"schedule,omitempty"` // off, advise or auto
+	Hours    string   `json:"hours,omitempty"`    // in which it may be moved, as in 22:00-06:00 UTC
+	Priority int      `json:"priority,omitempty"` // 1 to 100: higher ones leave a host first
+	Near     []string `json:"near,omitempty"`
+	Apart    []string `json:"apart,omitempty"`
+	Sites    []string `json:"sites,omitempty"`
+}
+
+// SetPolicy is a request to change a Policy. A field that is nil stays; an empty one is removed.
+type SetPolicy struct {
+	Name     string    `json:"name" names:"vm"`
+	Mode     *string   `json:"schedule,omitempty"`
+	Hours    *string   `json:"hours,omitempty"`
+	Priority *int      `json:"priority,omitempty"`
+	Near     *[]string `json:"near,omitempty" names:"vm"`
+	Apart    *[]string `json:"apart,omitempty" names:"vm"`
+	Sites    *[]string `json:"sites,omitempty"`
+}
+
+// Demand is the traffic of a machine, both ways, with the clients at a site or with another machine.
+type Demand struct {
+	VM             string  `json:"vm"`
+	Site           string  `json:"site,omitempty"` // where the clients enter
+	Peer           string  `json:"peer,omitempty"` // the other machine
+	BytesPerSecond float64 `json:"bytes_per_second"`
+	Bytes          uint64  `json:"bytes"`
+	Connections    uint64  `json:"connections"`
+	AccessMs       float64 `json:"access_ms,omitempty"` // round trip between the clients and their site's relay
+	RTTMs          float64 `json:"rtt_ms,omitempty"`    // between them and the machine, AccessMs included
+}
+
+// Figures are the resources of a host.
+type Figures struct {
+	CPUs          int     `json:"cpus"`
+	Load          float64 `json:"load"` // processes that wait for or use a processor, over five minutes
+	MemoryBytes   int64   `json:"memory_bytes"`
+	VMMemoryBytes int64   `json:"vm_memory_bytes"` // of the machines that run there
+	FreeBytes     int64   `json:"free_bytes"`      // on its disk
+}
+
+// Measurements is what one host knows for the scheduler.
+type Measurements struct {
+	Figures
+	AgeMs  float64            `json:"age_ms"`           // of Demand
+	RTTMs  map[string]float64 `json:"rtt_ms,omitempty"` // to other sites
+	Demand []Demand           `json:"demand,omitempty"`
+	VMs    []VMSize           `json:"vms,omitempty"`
+}
+
+// VMSize is what a move of a machine would send.
+type VMSize struct {
+	VM        string `json:"vm"`
+	UsedBytes int64  `json:"used_bytes"` // of its memory
+	DiskBytes int64  `json:"disk_bytes"`
+}
+
+// Mark says why a host takes no new machines.
+type Mark struct {
+	Why string    `json:"why"`
+	At  time.Time `json:"at"` // its deadline, or the time of the warning
+}
+
+// Leave is a request that a host leaves, or stays after all.
+type Leave struct {
+	WithinMs int64 `json:"within_ms,omitempty"` // 0: an hour
+	Cancel   bool  `json:"cancel,omitempty"`    // what has moved stays where it is
+	DryRun   bool  `json:"dry_run,omitempty"`
+}
+
+// Departure is what became of the machines and data of a host that leaves, or the plan for them.
+type Departure struct {
+	Host           string     `json:"host"`
+	DryRun         bool       `json:"dry_run"`
+	By             *time.Time `json:"by,omitempty"`     // nil after Cancel
+	BytesPerSecond int64      `json:"bytes_per_second"` // that it could send
+	VMs            []Departed `json:"vms"`              // the most important first
+	Volumes        int        `json:"volumes"`          // other volumes that have moved, or would
+	Left           []string   `json:"left"`             // volumes and images that depend on the host
+	TotalMs        float64    `json:"total_ms"`
+}
+
+// Departed is what became of one machine.
+type Departed struct {
+	VM       string  `json:"vm"`
+	Priority int     `json:"priority"`
+	To       string  `json:"to,omitempty"`
+	Way      string  `json:"way"` // live, restart, stopped or stays
+	Reason   string  `json:"reason"`
+	PauseMs  float64 `json:"pause_ms,omitempty"`
+	DoneMs   float64 `json:"done_ms,omitempty"` // from the notice until it ran at its new host
+}
+
+// The ways of a Departed.
+const (
+	WayLive    = "live"
+	WayRestart = "restart" // it was shut down, and has booted at the other host
+	WayStopped = "stopped"
+	WayStays   = "stays"
+)
+
+// Err returns what still depends on the host, or nil.
+func (d *Departure) Err() error {
+	var err error
+	if i := slices.IndexFunc(d.VMs, func(vm Departed) bool { return vm.Way == WayStays }); i >= 0 {
+		err = fmt.Errorf("virtual machine %q stays at %s: %s: %w", d.VMs[i].VM, d.Host, d.VMs[i].Reason, scstore.ErrBusy)
+	} else if len(d.Left) > 0 && !d.DryRun {
+		err = fmt.Errorf("%d volumes and images depend on %s, such as %s: %w", len(d.Left), d.Host, strings.Join(d.Left[:min(len(d.Left), 3)], ", "), scstore.ErrBusy)
+	}
+	if err != nil {
+		return scstore.Hint(err, "keep the host running if you can, and repeat the command once the reasons are gone")
+	}
+	return nil
+}

@@ -1,0 +1,280 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/asker"
+	"scstore/internal/notice"
+	"scstore/internal/retry"
+	"scstore/internal/wall"
+)
+
+const (
+	// MaxNotice is the longest time in which a host can be asked to leave.
+	MaxNotice = 30 * 24 * time.Hour
+	// usualNotice is that time if nobody names one.
+	usualNotice = time.Hour
+	// markLasts is how long a mark outlives its time.
+	markLasts = time.Hour
+
+	noticePeriod = time.Second
+	markPeriod   = 3 * time.Second // between two checks of the mark and of the copies, and two attempts to leave
+)
+
+var errStays = fmt.Errorf("the host stays, or has another deadline: %w", context.Canceled)
+
+// leaver empties this host.
+type leaver struct {
+	*here
+	meter *meter
+
+	mu      sync.Mutex
+	running *running // the latest departure; nil before the first
+}
+
+// running is a departure that may have ended.
+type running struct {
+	noticed bool
+	cancel  context.CancelCauseFunc
+	done    chan struct{}
+}
+
+// takeTurn ends the departure before, and returns the context of the next one. The caller must call end.
+func (l *leaver) takeTurn(ctx context.Context, noticed bool) (_ context.Context, end func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	next := &running{noticed, cancel, make(chan struct{})}
+	l.mu.Lock()
+	last := l.running
+	l.running = next
+	l.mu.Unlock()
+	if last != nil {
+		last.cancel(errStays)
+		<-last.done
+	}
+	return ctx, func() { cancel(nil); close(next.done) }
+}
+
+// AwaitDeparture returns when this host has done what its provider's notice asks. Some providers press the
+// power button together with the notice, so it allows for one that is not known yet.
+func (l *leaver) AwaitDeparture() {
+	if l.source == nil {
+		return
+	}
+	var r *running
+	if retry.Until(context.Background(), 2*noticePeriod, func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		r = l.running
+		return r != nil && r.noticed
+	}) {
+		<-r.done
+	}
+}
+
+// Leave carries out a request at the host that it names.
+func (l *leaver) Leave(ctx context.Context, host string, req api.Leave) (out api.Departure, err error) {
+	within := cmp.Or(time.Duration(min(req.WithinMs, MaxNotice.Milliseconds()+1))*time.Millisecond, usualNotice)
+	disk := l.diskOf(host)
+	switch _, passedOn := asker.Host(ctx); {
+	case disk == "":
+		err = scstore.Hint(scstore.ErrNotFound, "list the hosts with scstore host ls")
+	case req.WithinMs < 0 || within > MaxNotice:
+		err = fmt.Errorf("within %d ms, want up to %v from now: %w", req.WithinMs, MaxNotice, scstore.ErrInvalid)
+	case disk != l.Here && !passedOn:
+		out, err = l.passOn(ctx, disk, host, req)
+		if api.Answered(err) {
+			return out, err
+		}
+	case req.Cancel:
+		out = api.Departure{Host: l.hosts().Place(l.Here), DryRun: req.DryRun, VMs: []api.Departed{}, Left: []string{}}
+		if !req.DryRun {
+			err = l.stay(ctx)
+		}
+	case req.DryRun:
+		out = l.newDeparture(ctx, wall.Now().Add(within), "").report
+		out.DryRun = true
+	default:
+		// The moves are this host's own: they are told as events here, and outlive the limit of the command's waits.
+		own, cancel := context.WithCancelCause(retry.Begin(asker.With(context.Background(), asker.Of(ctx)), 0, func(what string) { retry.Tell(ctx, what) }))
+		defer cancel(nil)
+		defer context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })()
+		own, end := l.takeTurn(own, false)
+		defer end()
+		out, err = l.leave(own, meta.Mark{Kind: meta.MarkLeaving, Why: "asked by " + cmp.Or(asker.Of(ctx), "an operator"), ByMs: wall.Now().Add(within).UnixMilli()})
+	}
+	if err != nil {
+		err = fmt.Errorf("host %q leaving: %w", host, err)
+	}
+	return out, err
+}
+
+// diskOf returns the disk of a host, which may be written as SITE/HOST; empty if there is none.
+func (l *leaver) diskOf(host string) meta.DiskID {
+	hosts := l.hosts()
+	for disk, h := range hosts {
+		if h.State == meta.HostActive && (h.Name == host || hosts.Place(disk) == host) {
+			return disk
+		}
+	}
+	return ""
+}
+
+func (l *leaver) passOn(ctx context.Context, disk meta.DiskID, host string, req api.Leave) (api.Departure, error) {
+	there, err := l.Hosts.Client(ctx, disk)
+	if err != nil {
+		return api.Departure{}, err
+	}
+	defer l.catchUp(ctx)
+	return there.Leave(ctx, host, req)
+}
+
+// stay ends the departure and the mark.
+func (l *leaver) stay(ctx context.Context) error {
+	ctx, end := l.takeTurn(ctx, false)
+	defer end()
+	return l.mark(ctx, meta.Mark{})
+}
+
+// mark replaces this host's mark.
+func (l *leaver) mark(ctx context.Context, m meta.Mark) error {
+	self := l.self()
+	if m.Why = clip(m.Why, meta.MaxMarkBytes); self.Mark == m {
+		return nil
+	}
+	if _, err := l.propose(ctx, meta.GroupNamespace, meta.MarkHost{Disk: l.Here, Mark: m}); err != nil {
+		return err
+	}
+	text, at := "stays, and takes machines again", time.UnixMilli(m.ByMs).UTC().Format(time.RFC3339)
+	if m.Kind == meta.MarkLeaving {
+		text = fmt.Sprintf("is leaving by %s: %s", at, m.Why)
+	} else if m.Kind == meta.MarkRisk {
+		text = "may be taken soon: " + m.Why
+	}
+	l.Logger.Info("this host has another mark", "mark", text)
+	l.Tell(ctx, api.Event{Kind: api.EventHost, Subject: self.Name, Text: "host " + self.Name + " " + text})
+	return l.markDisk(ctx, self.Spot || m.Kind != 0)
+}
+
+// markDisk tells the volume groups whether this host may be gone soon.
+func (l *leaver) markDisk(ctx context.Context, transient bool) error {
+	var marking errgroup.Group
+	l.groups(func(s *meta.State) {
+		if g := s.Group(); s.IsTransient(l.Here) != transient {
+			marking.Go(func() error {
+				_, err := l.propose(ctx, g, meta.MarkDisk{Disk: l.Here, Transient: transient})
+				return err
+			})
+		}
+	})
+	return marking.Wait()
+}
+
+// leave marks this host and empties it. If a host that is down keeps the log from taking marks, it goes on without.
+func (l *leaver) leave(ctx context.Context, m meta.Mark) (api.Departure, error) {
+	if err := l.mark(ctx, m); errors.Is(err, scstore.ErrBusy) {
+		l.Logger.Warn("this host leaves, and the others do not know it", "err", err)
+	} else if err != nil {
+		return api.Departure{}, err
+	}
+	d := l.newDeparture(ctx, time.UnixMilli(m.ByMs), m.Why)
+	d.run(ctx)
+	return d.report, context.Cause(ctx)
+}
+
+// leaveAlone is leave for a mark that no client waits for. It tries again until the deadline.
+func (l *leaver) leaveAlone(ctx context.Context, tasks *sync.WaitGroup, m meta.Mark) {
+	ctx, end := l.takeTurn(ctx, m.Noticed)
+	tasks.Go(func() {
+		defer end()
+		for wait := markPeriod; ; wait *= 2 {
+			var out api.Departure
+			err := l.RunJob(ctx, "leaving", l.self().Name, func(ctx context.Context, _ func(done, total int64)) (_ api.Result, err error) {
+				out, err = l.leave(ctx, m)
+				return api.Result{Departure: &out}, err
+			})
+			if err = cmp.Or(err, out.Err()); err == nil || ctx.Err() != nil {
+				return
+			}
+			l.Logger.Warn("this host is not empty", "err", err)
+			if wall.Now().Add(wait).UnixMilli() > m.ByMs || !pause(ctx, wait) {
+				return
+			}
+		}
+	})
+}
+
+// mindMark follows the provider's notices, ends old marks, and keeps copies of this host's data, until ctx ends.
+func (l *leaver) mindMark(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	if m := l.self().Mark; m.Kind == meta.MarkLeaving && wall.Now().UnixMilli() < m.ByMs {
+		l.leaveAlone(ctx, &tasks, m) // a restart has interrupted it
+	}
+	if l.source != nil {
+		tasks.Go(func() { l.followNotices(ctx, &tasks) })
+	}
+	started := wall.Now()
+	for ok := true; ok; ok = pause(ctx, markPeriod) {
+		var err error
+		self := l.self()
+		if by := time.UnixMilli(self.Mark.ByMs); self.Mark.Kind != 0 && (wall.Now().Sub(by) > markLasts || self.Mark.Kind == meta.MarkLeaving && by.Before(started)) {
+			err = l.stay(ctx) // it is still there, or has come back
+		} else if err = l.markDisk(ctx, self.Transient()); err == nil && self.Transient() && self.Mark.Kind != meta.MarkLeaving {
+			l.protect(ctx, nil)
+		}
+		if err != nil {
+			l.Logger.Debug("the mark of this host is not as it should be yet", "err", err)
+		}
+	}
+}
+
+// followNotices acts on each change of the provider's notice. While the provider fails, nothing changes.
+func (l *leaver) followNotices(ctx context.Context, tasks *sync.WaitGroup) {
+	defer l.source.Close()
+	var last *notice.Notice // on which this host has acted
+	failing := false
+	for ok := true; ok; ok = pause(ctx, noticePeriod) {
+		n, err := l.source.Ask(ctx)
+		if err == nil && (last == nil || *last != n) {
+			if err = l.obey(ctx, tasks, n); err == nil {
+				last = &n
+			}
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			l.Logger.Warn("the provider's notices are not followed at the moment", "err", err)
+		}
+		failing = err != nil
+	}
+}
+
+// obey acts on a notice. A departure that somebody has asked for gives way only to an earlier deadline.
+func (l *leaver) obey(ctx context.Context, tasks *sync.WaitGroup, n notice.Notice) error {
+	now, m := wall.Now(), l.self().Mark
+	if !n.By.After(now) {
+		n.By = now.Add(l.settings.NoticeTime)
+	}
+	underWay := m.Kind == meta.MarkLeaving && now.UnixMilli() < m.ByMs
+	switch {
+	case n.Leaves && underWay && m.ByMs <= n.By.UnixMilli(), !n.Leaves && m.Kind != 0 && !m.Noticed:
+	case n.Leaves:
+		l.leaveAlone(ctx, tasks, meta.Mark{Kind: meta.MarkLeaving, Noticed: true, Why: n.Why, ByMs: n.By.UnixMilli()})
+	default:
+		ctx, end := l.takeTurn(ctx, false)
+		defer end()
+		if n.Why == "" {
+			return l.mark(ctx, meta.Mark{})
+		}
+		return l.mark(ctx, meta.Mark{Kind: meta.MarkRisk, Noticed: true, Why: n.Why, ByMs: now.UnixMilli()})
+	}
+	return nil
+}

@@ -1,0 +1,187 @@
+package schedule
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"scstore/consensus/meta/schedules"
+)
+
+// reserveBytes stay free on a host's disk after a machine has arrived.
+const reserveBytes = 1 << 30
+
+// option is one way to place a set.
+type option struct {
+	site    *site
+	hosts   []*host // of its movable machines; nil: see why
+	why     string
+	ms      float64
+	perHour float64
+	bytes   int64   // that the moves send
+	price   float64 // of these
+	spot    bool    // a machine goes to a host that can be taken
+}
+
+// traffic is the sum of a set's flows at certain places.
+type traffic struct {
+	rate    float64 // bytes a second, without those between its machines at one site now
+	ms      float64 // mean round trip
+	perHour float64
+}
+
+// trafficAt adds up the flows of a set whose movable machines are at a site, or where they are if that is nil.
+// Other machines count where they are: their planned moves may be advice that nobody follows.
+func (s *set) trafficAt(to *site) (t traffic) {
+	place := func(m *machine) *site {
+		if to != nil && m.set == s && m.Rules.Mode != schedules.Off {
+			return to
+		}
+		return m.at.site
+	}
+	for _, m := range s.movable {
+		here := place(m)
+		for _, c := range m.clients {
+			t.rate, t.ms = t.rate+c.rate, t.ms+c.rate*(c.accessMs+here.ms[c.site.number])
+			t.perHour += c.rate * here.perByte[c.site.number]
+		}
+		for _, p := range m.peers {
+			inside := p.set == s && p.Rules.Mode != schedules.Off
+			if inside && (p.Name < m.Name || p.at.site == m.at.site) {
+				continue
+			}
+			there := place(p.machine).number
+			t.rate, t.ms, t.perHour = t.rate+p.rate, t.ms+p.rate*here.ms[there], t.perHour+p.rate*here.perByte[there]
+		}
+	}
+	if t.perHour *= 3600; t.rate > 0 {
+		t.ms /= t.rate
+	}
+	return t
+}
+
+// present returns the option that moves nothing.
+func (s *set) present() option {
+	t := s.trafficAt(nil)
+	o := option{site: s.movable[0].at.site, ms: t.ms, perHour: t.perHour}
+	for _, m := range s.movable {
+		o.hosts, o.perHour = append(o.hosts, m.at), o.perHour+m.share(m.at)
+	}
+	return o
+}
+
+// weigh returns the option of moving a set to a site. Machines that are there keep their hosts, unless thrifty.
+func (x *index) weigh(s *set, to *site, thrifty bool) option {
+	t := s.trafficAt(to)
+	o := option{site: to, ms: t.ms, perHour: t.perHour, why: x.barred(s, to)}
+	for _, m := range s.movable {
+		var h *host
+		if o.why == "" {
+			h, o.why = x.pick(m, to, thrifty)
+		}
+		if h == nil {
+			o.hosts = nil
+			break
+		}
+		m.planAt(h) // so that the next one finds less room
+		bytes := m.bytesTo(h)
+		o.hosts, o.perHour, o.spot = append(o.hosts, h), o.perHour+m.share(h), o.spot || h != m.at && h.Spot
+		o.bytes, o.price = o.bytes+bytes, o.price+float64(bytes)*m.at.site.perByte[to.number]
+	}
+	for _, m := range s.movable {
+		m.planAt(m.at)
+	}
+	return o
+}
+
+// barred returns why a set cannot be at a site, whichever hosts that has.
+func (x *index) barred(s *set, to *site) string {
+	fixed, beside := "", false
+	for _, m := range s.members {
+		switch off := m.Rules.Mode == schedules.Off; {
+		case m.at == nil:
+		case off:
+			fixed, beside = m.Name, beside || m.at.site == to
+		case !m.Rules.Allows(to.name):
+			return m.Name + " may not be there"
+		case m.at.site.ms[to.number] == unknownMs:
+			return "the round trip to it is not measured"
+		default:
+			if i := slices.IndexFunc(m.near, func(o *machine) bool { return o.Rules.Mode == schedules.Off && o.at != nil && o.at.site != to }); i >= 0 {
+				return fmt.Sprintf("%s must be near %s, which is not scheduled", m.Name, m.near[i].Name)
+			}
+		}
+	}
+	if fixed != "" && !beside {
+		return fmt.Sprintf("it would be far from %s, which is not scheduled", fixed)
+	}
+	return ""
+}
+
+// pick returns the best host of a site for a machine, or why there is none.
+func (x *index) pick(m *machine, at *site, thrifty bool) (best *host, why string) {
+	for _, h := range at.hosts {
+		switch unfit := x.unfit(m, h); {
+		case unfit != "":
+			why = unfit
+		case h == m.at && !thrifty:
+			return h, ""
+		case best == nil || m.compare(h, best) < 0:
+			best = h
+		}
+	}
+	if best == nil {
+		return nil, why
+	}
+	return best, ""
+}
+
+// unfit returns why a host cannot have a machine, or "".
+func (x *index) unfit(m *machine, h *host) string {
+	if i := slices.IndexFunc(m.apart, func(o *machine) bool { return x.together(h, o.planned) }); i >= 0 {
+		return m.Name + " must be apart from " + m.apart[i].Name
+	}
+	if h.Mark != 0 {
+		return "host " + h.Name + " takes no machines"
+	}
+	return m.lacks(h)
+}
+
+// lacks returns what a host lacks for a machine, or "".
+func (m *machine) lacks(h *host) string {
+	switch {
+	case h == m.at:
+		return ""
+	case h.Stale:
+		return "host " + h.Name + " has no fresh measurements"
+	case m.Runs && h.memoryBytes+m.MemoryBytes > h.MemoryBytes:
+		return "host " + h.Name + " lacks memory for " + m.Name
+	case !m.hasCopy(h) && h.diskBytes+m.DiskBytes+reserveBytes > h.FreeBytes:
+		return "host " + h.Name + " lacks space for " + m.Name
+	}
+	return ""
+}
+
+// compare orders two hosts of a site: one with idle processors, the cheaper one, one that stays, one with a copy,
+// the one with more memory left.
+func (m *machine) compare(a, b *host) int {
+	left := func(h *host) float64 { return float64(h.MemoryBytes-h.memoryBytes) / float64(max(h.MemoryBytes, 1)) }
+	return cmp.Or(before(!m.crowds(a), !m.crowds(b)), cmp.Compare(m.share(a), m.share(b)), before(!a.Spot, !b.Spot), before(a == m.at, b == m.at),
+		before(m.hasCopy(a), m.hasCopy(b)), cmp.Compare(left(b), left(a)))
+}
+
+// crowds reports whether a machine would find too few processors at another host.
+func (m *machine) crowds(h *host) bool {
+	return h != m.at && (h.Load >= float64(h.CPUs) || m.CPUs > h.CPUs)
+}
+
+// before orders true before false.
+func before(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
