@@ -62,6 +62,7 @@ e2e: build ## run the tests of whole hosts with qemu, libnbd and fio
 soak: ## run the long tests (build tag soak), at most for SOAK
 	scripts/install-tools
 	scripts/install-tools stress-ng wg wireguard-go mmdebstrap ssh syslinux /usr/lib/syslinux/mbr /usr/lib/ISOLINUX mcopy sfdisk xorriso
+	scripts/install-tools tempest stestr openstack packer /usr/share/novnc
 	scripts/gotest -tags=soak,invariants,failpoints,plants -count=1 -timeout=$(SOAK) $(PKGS)
 
 .PHONY: bench

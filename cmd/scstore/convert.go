@@ -45,7 +45,7 @@ func (d *diskImage) convert(ctx context.Context, out *api.StreamWriter, at func(
 	// The target's descriptor is the last one inherited by qemu-img.
 	args = append(args, "--target-image-opts",
 		fmt.Sprintf("driver=raw,file.driver=nbd,file.server.type=fd,file.server.str=%d,file.export=%s", 2+len(inherits), importExport))
-	err = runQemuImg(ctx, copyMemoryBytes, &percentWriter{total: d.VirtualSize, at: at}, inherits, args...)
+	err = runQemuImg(ctx, &percentWriter{total: d.VirtualSize, at: at}, inherits, args...)
 	closeErr := errors.Join(there.Close(), server.Close(), g.Wait())
 	switch {
 	case sink.error() != nil:

@@ -161,7 +161,7 @@ func (d *diskImage) qemuCheck(ctx context.Context, layers []layer) error {
 		case l.in != nil:
 			_, err = d.qemuImg(ctx, "check", "--output=json")
 		case l.format != diskfile.FormatRaw:
-			err = runQemuImg(ctx, copyMemoryBytes, io.Discard, nil, "check", "--output=json", "-f", l.format, l.path)
+			err = runQemuImg(ctx, io.Discard, nil, "check", "--output=json", "-f", l.format, l.path)
 		}
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 			switch exit.ExitCode() {

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -19,15 +18,13 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/diskfile"
+	"scstore/internal/qemuimg"
 )
 
 // The limits of qemu-img, which reads untrusted files.
 const (
-	checkTimeout    = 10 * time.Minute // to check the tables of an image
-	copyMemoryBytes = 4 << 30          // address space
-	maxQemuOutput   = 64 << 20         // bytes of its output
-	maxQemuErrors   = 4 << 10          // bytes of its error messages that are kept
-	qemuStopDelay   = 2 * time.Second  // after a kill, to collect its output
+	checkTimeout  = 10 * time.Minute // to check the tables of an image
+	maxQemuOutput = 64 << 20         // bytes of its output
 )
 
 // qemuFormats are the supported formats. Others are rare, and QEMU's code for them is less
@@ -162,7 +159,7 @@ func (d *diskImage) qemuImg(ctx context.Context, args ...string) ([]byte, error)
 		return nil, err
 	}
 	var out bytes.Buffer
-	err = runQemuImg(ctx, copyMemoryBytes, &limitedWriter{w: &out, left: maxQemuOutput}, d.inherits(), append(args, spec...)...)
+	err = runQemuImg(ctx, qemuimg.Limit(&out, maxQemuOutput), d.inherits(), append(args, spec...)...)
 	return out.Bytes(), err
 }
 
@@ -249,85 +246,16 @@ func beside(path, name string) string {
 	return filepath.Join(filepath.Dir(path), name)
 }
 
-// runQemuImg runs qemu-img with limits. It inherits the open files in extra as descriptors
-// from 3 on.
-func runQemuImg(ctx context.Context, memoryBytes uint64, out io.Writer, extra []*os.File, args ...string) error {
-	cmd := exec.CommandContext(ctx, "qemu-img", args...)
-	var complaint bytes.Buffer
-	cmd.Stdout, cmd.Stderr = out, &limitedWriter{w: &complaint, left: maxQemuErrors}
-	cmd.ExtraFiles = extra
-	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	cmd.WaitDelay = qemuStopDelay
-	err := cmd.Start()
-	if errors.Is(err, exec.ErrNotFound) {
-		return scstore.Hint(fmt.Errorf("qemu-img is not installed: %w", scstore.ErrNotFound),
-			"install it (Debian: apt install qemu-utils), or use --format raw if the file is a plain disk")
-	}
-	if err != nil {
-		return fmt.Errorf("start qemu-img: %w", err)
-	}
-	limitErr := limitProcess(cmd.Process.Pid, memoryBytes)
-	if limitErr != nil {
-		_ = cmd.Process.Kill() // Wait returns the outcome
-	}
-	err = cmd.Wait()
-	switch {
-	case err == nil:
-		return nil
-	case limitErr != nil:
-		return fmt.Errorf("limit qemu-img: %w", limitErr)
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("qemu-img %s took too long: %w", args[0], scstore.ErrInvalid)
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	}
-	return qemuError(complaint.String(), err)
-}
-
-// qemuError reduces the messages of qemu-img to one line.
-func qemuError(complaint string, err error) error {
-	line := ""
-	for l := range strings.Lines(complaint) {
-		if rest, ok := strings.CutPrefix(l, "qemu-img: "); ok && line == "" {
-			line = strings.TrimSpace(rest)
-		}
-	}
-	if line == "" {
-		line = err.Error()
-	}
-	switch {
-	case strings.Contains(complaint, "Is another process using the image"):
+// runQemuImg is qemuimg.Run with the hints for a person who has the file.
+func runQemuImg(ctx context.Context, out io.Writer, extra []*os.File, args ...string) error {
+	err := qemuimg.Run(ctx, out, extra, args...)
+	switch e, about := errors.AsType[*qemuimg.Error](err); {
+	case !about:
+		return err
+	case strings.Contains(e.Complaint, "Is another process using the image"):
 		return inUse()
-	case strings.Contains(complaint, "log that needs to be replayed"):
+	case strings.Contains(e.Complaint, "log that needs to be replayed"):
 		return unclean("FILE")
 	}
-	return scstore.Hint(&toolError{line, err}, "qemu-img info and qemu-img check say more; with --format raw the bytes are imported unchanged")
-}
-
-// toolError is an error message of qemu-img about a file.
-type toolError struct {
-	line string
-	err  error
-}
-
-// Error returns the message.
-func (e *toolError) Error() string { return "qemu-img: " + e.line + ": " + scstore.ErrInvalid.Error() }
-
-// Unwrap returns the exit status and the sentinel.
-func (e *toolError) Unwrap() []error { return []error{e.err, scstore.ErrInvalid} }
-
-// limitedWriter keeps the first bytes and drops the rest.
-type limitedWriter struct {
-	w    io.Writer
-	left int
-}
-
-// Write reports success for dropped bytes, so that the process that writes can continue.
-func (l *limitedWriter) Write(p []byte) (int, error) {
-	keep := p[:min(len(p), l.left)]
-	l.left -= len(keep)
-	if _, err := l.w.Write(keep); err != nil {
-		return 0, err
-	}
-	return len(p), nil
+	return scstore.Hint(err, "qemu-img info and qemu-img check say more; with --format raw the bytes are imported unchanged")
 }

@@ -8,17 +8,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitProcess limits the address space of a process that has just been started,
-// in bytes, and keeps it from dumping its memory. Source: prlimit(2).
-func limitProcess(pid int, memoryBytes uint64) error {
-	for resource, limit := range map[int]uint64{unix.RLIMIT_AS: memoryBytes, unix.RLIMIT_CORE: 0} {
-		if err := unix.Prlimit(pid, resource, &unix.Rlimit{Cur: limit, Max: limit}, nil); err != nil {
-			return fmt.Errorf("set the limits of process %d: %w", pid, err)
-		}
-	}
-	return nil
-}
-
 // connPair returns the two ends of a connection: one for this process, one for another
 // process to inherit. It needs no file, and nobody else can connect.
 func connPair() (here net.Conn, there *os.File, err error) {

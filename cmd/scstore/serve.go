@@ -93,6 +93,7 @@ stores site, name, address and cluster, so later starts need no flags.`,
 func doorFlags(f *pflag.FlagSet, o *host.Options) {
 	f.Var(door{&o.API, &o.APITLS}, "api", "address of the API (default unix:DIR/api.sock); https://HOST:PORT comes beside it")
 	f.Var(door{&o.NBD, &o.NBDTLS}, "nbd", "address of the NBD door (default unix:DIR/nbd.sock); nbds://HOST:PORT comes beside it")
+	f.StringVar(&o.OpenStack, "openstack", "", "HOST:PORT at which to serve the APIs of OpenStack, with TLS and accounts")
 	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM file with the certificate for https and nbds (default: one by the cluster's authority)")
 	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with its key")
 	f.StringVar(&o.Mount, "mount", "", "folder at which to mount all names as files (default: that of scstore mount)")
@@ -192,6 +193,9 @@ func (e *environ) serve(ctx context.Context, o host.Options) error {
 		if a.Address != "" {
 			e.message("tls    %s", a)
 		}
+	}
+	if a := h.OpenStackAddr(); a.Address != "" {
+		e.message("openstack https://%s/v3", a.Address)
 	}
 	c, err := h.Cluster(ctx)
 	if err != nil {

@@ -148,6 +148,7 @@ const (
 	LevelDevices        = subject.LevelDevices
 	LevelGateways       = subject.LevelGateways
 	LevelSchedule       = subject.LevelSchedule
+	LevelAnnex = subject.LevelAnnex
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
 	BugReusedEpoch      = subject.BugReusedEpoch

@@ -203,7 +203,7 @@ var walks = map[string]string{
 	"RemoveSite.apply": "whether there is one", "AddHost.apply": "whether there is one", "CreateNetwork.apply": "whether there is one", "checkImported": "whether there is one",
 	"vmOf": "there is at most one (I14)", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",
 	"filter": "sorted after that", "Passages": "sorted after that", "Leases": "sorted after that", "SortedBy": "sorted after that",
-	"Writers": "a copy",
+	"Writers": "a copy", "Unordered": "no operation uses it",
 }
 
 func TestApply_WalksThroughNoMap(t *testing.T) {

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"scstore/consensus/meta/accounts"
+	"scstore/consensus/meta/annex"
 	"scstore/consensus/meta/internal/subject"
 	"scstore/consensus/meta/machines"
 	"scstore/consensus/meta/members"
@@ -22,6 +23,7 @@ type State struct {
 	networkState
 	accounts  accounts.State
 	schedules schedules.State
+	annex annex.State
 
 	group    subject.Group
 	sessions map[ClientID]*session
@@ -77,6 +79,7 @@ var subjects = []struct {
 	{ops: volumes.MarkOps, scope: subject.ScopeVolumes, level: LevelSchedule, init: func(s *State) subject.Part {
 		return volumes.Marks{State: &s.volumeState}
 	}},
+	{ops: annex.Ops, scope: subject.ScopeNames, level: LevelAnnex, init: func(s *State) subject.Part { return annex.Init(&s.annex) }},
 }
 
 // Accounts returns the queries about users and projects.
@@ -84,6 +87,9 @@ func (s *State) Accounts() *accounts.State { return &s.accounts }
 
 // Schedules returns the queries about the scheduler's policies and decisions.
 func (s *State) Schedules() *schedules.State { return &s.schedules }
+
+// Annex returns the queries about the entries of doors.
+func (s *State) Annex() *annex.State { return &s.annex }
 
 // The subjects on which others depend.
 

@@ -104,6 +104,7 @@ func clusterCommands() map[string]meta.Command {
 	maps.Copy(list, vmCommands())
 	maps.Copy(list, accountOps)
 	maps.Copy(list, scheduleOps)
+	list["put"] = put("flavor/1", 3, "{}")
 	commands := map[string]meta.Command{}
 	for name, op := range list {
 		commands[name] = meta.Command{Op: op}
@@ -315,7 +316,7 @@ func TestParseCommand_PortsOfALaterReleaseAreRefused(t *testing.T) {
 func TestGolden_State(t *testing.T) {
 	for name, s := range map[string]*meta.State{
 		"names": namesState(t), "volumes": volumesState(t), "names_empty": meta.NewGroup(meta.GroupNamespace), "volumes_empty": meta.NewGroup(meta.FirstVolumes),
-		"schedules": schedulesState(t), "transient": made(t, volumesState(t), meta.SetLevel{Level: meta.LevelSchedule}, scheduleOps["mark_disk"]),
+		"annex": annexState(t), "schedules": schedulesState(t), "transient": made(t, volumesState(t), meta.SetLevel{Level: meta.LevelSchedule}, scheduleOps["mark_disk"]),
 		"accounts": accountsState(t), "vms": vmState(t), "vm_names": vmNames(t), "level": made(t, vmState(t), meta.SetLevel{Level: meta.LevelXattrs}),
 	} {
 		golden(t, "v1/state_"+name, s.AppendTo(nil))

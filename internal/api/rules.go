@@ -52,7 +52,7 @@ var rules = map[string]Rule{
 	"GET /v1/nbd":                      {reader, InAny, false},
 	"GET /v1/trash":                    {reader, InCluster, false},
 	"GET /v1/volumes":                  {reader, InAny, false},
-	"POST /v1/volumes":                 {operator, InAny, false},
+	"POST /v1/volumes":                 {operator, InAny, true},
 	"GET /v1/volumes/{name}":           {reader, InName, true},
 	"DELETE /v1/volumes/{name}":        {operator, InName, true},
 	"GET /v1/volumes/{name}/data":      {reader, InName, false},
@@ -75,7 +75,7 @@ var rules = map[string]Rule{
 	"POST /v1/files/{id}/publish":      {admin, InCluster, true},
 
 	"GET /v1/vms":                  {reader, InAny, true},
-	"POST /v1/vms":                 {operator, InAny, false},
+	"POST /v1/vms":                 {operator, InAny, true},
 	"GET /v1/vms/{name}":           {reader, InName, true},
 	"DELETE /v1/vms/{name}":        {operator, InName, true},
 	"POST /v1/vms/{name}/start":    {operator, InName, true},

@@ -11,10 +11,6 @@ import (
 // Machines runs virtual machines.
 type Machines interface {
 	VMHost
-	// CreateVM creates a machine, stopped, and its disks. Errors: ErrExists, ErrNotFound (an
-	// image or a volume), ErrBusy (a volume of another machine), ErrNoSpace (memory),
-	// ErrInvalid. Then nothing is left.
-	CreateVM(ctx context.Context, req CreateVM) (VM, error)
 	// Evacuation chooses new hosts for the machines at a place, and moves none. from and to are
 	// SITE or SITE/HOST; to may be empty. Errors: ErrNotFound.
 	Evacuation(ctx context.Context, from, to string) (Evacuation, error)
@@ -23,6 +19,10 @@ type Machines interface {
 // VMHost has the calls that hosts pass on to each other: those for a machine are carried out by the host
 // that owns its disks.
 type VMHost interface {
+	// CreateVM creates a machine, stopped, and its disks. Errors: ErrExists, ErrNotFound (an
+	// image or a volume), ErrBusy (a volume of another machine), ErrNoSpace (memory),
+	// ErrInvalid. Then nothing is left. With Volumes, their owner creates it.
+	CreateVM(ctx context.Context, req CreateVM) (VM, error)
 	// VMs lists the machines by name.
 	VMs(ctx context.Context) ([]VM, error)
 	// VM describes one. Errors: ErrNotFound.

@@ -34,6 +34,7 @@ import (
 	"scstore/internal/members"
 	"scstore/internal/mount"
 	"scstore/internal/network"
+	"scstore/internal/openstack"
 	"scstore/internal/peers"
 	"scstore/internal/replica"
 	"scstore/internal/scheduler"
@@ -65,6 +66,7 @@ type Host struct {
 	entrances                []health.Entrance // both of them
 	apiListener, nbdListener net.Listener      // closed by their servers
 	apiTLS, nbdTLS           net.Listener      // beside them, for clients with TLS; may be nil
+	openStack                net.Listener      // may be nil
 	nbd                      *nbd.Server
 	api                      *api.Server
 	peers                    *peers.Listener // the API for other hosts
@@ -164,6 +166,13 @@ func (h *Host) openServers(secure *tls.Config) {
 		l := tls.NewListener(limited{h.apiTLS, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return h.api.Serve(l) }, close: h.closeAPI})
 	}
+	if h.openStack != nil {
+		door := openstack.New(openstack.Options{
+			Service: service, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
+		})
+		l := tls.NewListener(limited{h.openStack, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
+		h.parts = append(h.parts, part{serve: func(context.Context) error { return door.Serve(l) }, close: door.Close})
+	}
 	if h.nbdTLS != nil {
 		h.parts = append(h.parts, part{
 			serve: func(ctx context.Context) error { return h.nbd.ServeTLS(context.WithoutCancel(ctx), h.nbdTLS, secure) }, close: h.nbd.Close,
@@ -188,7 +197,7 @@ func (h *Host) openDoors() error {
 		name     string
 		addr     *api.Addr
 		listener *net.Listener
-	}{{doorAPI, &h.o.apiAddr, &h.apiListener}, {doorNBD, &h.o.nbdAddr, &h.nbdListener}, {"", &h.o.apiTLS, &h.apiTLS}, {"", &h.o.nbdTLS, &h.nbdTLS}}
+	}{{doorAPI, &h.o.apiAddr, &h.apiListener}, {doorNBD, &h.o.nbdAddr, &h.nbdListener}, {"", &h.o.apiTLS, &h.apiTLS}, {"", &h.o.nbdTLS, &h.nbdTLS}, {"", &h.o.openStack, &h.openStack}}
 	for _, d := range doors {
 		if d.addr.Address == "" {
 			continue
@@ -285,6 +294,9 @@ func (h *Host) disk() meta.DiskID { return h.folder.ID.Disk() }
 // SecureAddrs returns the addresses for clients with TLS, for those who want to show them. An
 // empty Address: there is none.
 func (h *Host) SecureAddrs() []api.Addr { return []api.Addr{h.o.apiTLS, h.o.nbdTLS} }
+
+// OpenStackAddr returns the address of the OpenStack door; an empty Address if there is none.
+func (h *Host) OpenStackAddr() api.Addr { return h.o.openStack }
 
 // Addrs returns the addresses for clients on this machine or, for TCP, on other machines.
 func (h *Host) Addrs() (apiAddr, nbdAddr api.Addr) { return h.o.apiAddr, h.o.nbdAddr }

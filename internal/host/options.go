@@ -50,10 +50,11 @@ type Options struct {
 	Version        string        // of this program
 
 	// Doors for clients with TLS, beside API and NBD.
-	APITLS  string // https://host:port; empty: none
-	NBDTLS  string // nbds://host:port; empty: none
-	TLSCert string // PEM file with their certificate; default one by the cluster's authority
-	TLSKey  string // PEM file with its key
+	APITLS    string // https://host:port; empty: none
+	NBDTLS    string // nbds://host:port; empty: none
+	OpenStack string // host:port; empty: none
+	TLSCert   string // PEM file with their certificate; default one by the cluster's authority
+	TLSKey    string // PEM file with its key
 
 	// For the scheduler.
 	Prices         string        // file with prices for the whole cluster; empty: none
@@ -76,6 +77,7 @@ type Options struct {
 
 	apiAddr, nbdAddr api.Addr
 	apiTLS, nbdTLS   api.Addr // zero: none
+	openStack        api.Addr
 	access           socketAccess
 	hypervisor       vmm.Hypervisor // runs the virtual machines; nil: QEMU
 }
@@ -130,6 +132,13 @@ func (o *Options) validate() error {
 		}
 		if door.secureAddr.Scheme != door.scheme || door.secureAddr.Authority != "" {
 			return scstore.Hint(fmt.Errorf("%s %s: %w", door.flag, door.secure, scstore.ErrInvalid), "write %s://HOST:PORT", door.scheme)
+		}
+	}
+	if o.OpenStack != "" {
+		var err error
+		text := strings.TrimSuffix(strings.TrimRight(strings.TrimPrefix(o.OpenStack, api.SchemeAPI+"://"), "/"), "/v3")
+		if o.openStack, err = api.ParseAddr(api.SchemeAPI + "://" + text); err != nil {
+			return scstore.Hint(fmt.Errorf("--openstack %q: %w", o.OpenStack, scstore.ErrInvalid), "write HOST:PORT, or :5000 for all addresses; it always has TLS")
 		}
 	}
 	if (o.TLSCert == "") != (o.TLSKey == "") {

@@ -18,7 +18,6 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/api"
 	"scstore/internal/wall"
 	"scstore/propagate/quicnet/authority"
 )
@@ -38,7 +37,7 @@ const (
 // API there. Clients may show a certificate, which Known checks. Errors: ErrInvalid for the
 // files of a certificate.
 func (h *Host) secureDoors(ctx context.Context) (config *tls.Config, err error) {
-	if h.apiTLS == nil && h.nbdTLS == nil {
+	if h.apiTLS == nil && h.nbdTLS == nil && h.openStack == nil {
 		return nil, nil
 	}
 	config = &tls.Config{ClientAuth: tls.RequestClientCert}
@@ -134,11 +133,7 @@ func (h *Host) doorNames() []string {
 	if name, err := os.Hostname(); err == nil {
 		names = append(names, name)
 	}
-	given := []string{h.o.APITLS, h.o.NBDTLS}
-	for i, text := range given {
-		addr, _ := api.ParseAddr(text) // checked at the start
-		given[i] = addr.Address
-	}
+	given := []string{h.o.apiTLS.Address, h.o.nbdTLS.Address, h.o.openStack.Address}
 	_ = h.cluster.View(meta.GroupNamespace, func(s *meta.State) { // without it the names above have to do
 		if own, ok := s.Host(log.Disk()); ok {
 			given = append(given, own.Addresses...)

@@ -10,6 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/asker"
 	"scstore/internal/retry"
 	"scstore/internal/seed"
 	"scstore/internal/shell"
@@ -26,7 +27,17 @@ type making struct {
 }
 
 // CreateVM creates a machine. Its disks come first, then its record, then its name.
-func (m *Machines) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
+func (m *Machines) CreateVM(ctx context.Context, req api.CreateVM) (out api.VM, err error) {
+	if _, passedOn := asker.Host(ctx); len(req.Volumes) > 0 && !passedOn {
+		ctx := retry.Ensure(ctx)
+		if v, g, err := m.Volumes.Find(ctx, req.Volumes[0]); err == nil && v.Holder != "" && v.Holder != m.Self.Disk {
+			err = m.Hosts.AskOwner(ctx, v.Holder, v.ID, g, func(owner api.VMHost) (err error) {
+				out, err = owner.CreateVM(ctx, req)
+				return err
+			})
+			return out, err
+		}
+	}
 	vm := &making{draft: draft{Machines: m}, req: &req}
 	if err := vm.create(retry.Ensure(ctx)); err != nil {
 		vm.undo(ctx)

@@ -148,19 +148,25 @@ func stateOf(vm *meta.PlacedVM) api.VMState {
 // addCards adds the network cards to the descriptions of machines.
 func (m *Machines) addCards(records []record, list []api.VM) error {
 	cards, err := m.Networks.Cards(func(scstore.VolumeID) bool { return true })
-	for _, c := range cards {
-		for i := range list {
-			if slices.ContainsFunc(list[i].Disks, func(d api.VMDisk) bool { return d.ID == c.Port.Volume }) {
-				card := api.VMNet{Network: c.Network.Name, Port: c.Port.Name, Address: c.Network.Addr(c.Port).String()}
-				if c.Public.IsValid() {
-					card.Public = c.Public.String()
-				}
-				if m.here(&records[i]) && vmm.UsesDisks(&records[i].PlacedVM) {
-					card.Exit = c.Exit
-				}
-				list[i].Nets = append(list[i].Nets, card)
-			}
+	byDisk := map[scstore.VolumeID]int{}
+	for i := range list {
+		for _, d := range list[i].Disks {
+			byDisk[d.ID] = i
 		}
+	}
+	for _, c := range cards {
+		i, found := byDisk[c.Port.Volume]
+		if !found {
+			continue
+		}
+		card := api.VMNet{Network: c.Network.Name, Port: c.Port.Name, Address: c.Network.Addr(c.Port).String()}
+		if c.Public.IsValid() {
+			card.Public = c.Public.String()
+		}
+		if m.here(&records[i]) && vmm.UsesDisks(&records[i].PlacedVM) {
+			card.Exit = c.Exit
+		}
+		list[i].Nets = append(list[i].Nets, card)
 	}
 	return err
 }

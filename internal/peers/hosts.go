@@ -18,6 +18,7 @@ import (
 // 1f40248 (older.go).
 type Host interface {
 	Get(ctx context.Context, kind api.Kind, name string) (api.Volume, error)
+	CreateVolume(ctx context.Context, req api.CreateVolume) (api.Volume, error)
 	CreateSnapshot(ctx context.Context, name string, progress func(done, total int64)) (api.Volume, error)
 	Rollback(ctx context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error)
 	Resize(ctx context.Context, name string, sizeBytes int64) (api.Volume, error)

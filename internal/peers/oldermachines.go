@@ -70,6 +70,12 @@ func tooOld[T any]() (none T, _ error) { //nolint:unparam // the results of its 
 	return none, scstore.Hint(fmt.Errorf("its host runs an earlier release: %w", scstore.ErrVersion), "upgrade that host")
 }
 
+// CreateVolume is that of Host.
+func (Older) CreateVolume(context.Context, api.CreateVolume) (api.Volume, error) { return tooOld[api.Volume]() }
+
+// CreateVM is that of Host.
+func (Older) CreateVM(context.Context, api.CreateVM) (api.VM, error) { return tooOld[api.VM]() }
+
 // VMUsage returns ErrVersion.
 func (Older) VMUsage(context.Context) ([]api.VMUsage, error) { return tooOld[[]api.VMUsage]() }
 

@@ -11,6 +11,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/peers"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
 )
@@ -31,8 +32,29 @@ type Creator struct {
 }
 
 // CreateVolume creates a volume, empty or as a clone.
-func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (api.Volume, error) {
-	return c.createVolume(ctx, req, 0)
+func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api.Volume, err error) {
+	if req.At == "" {
+		return c.createVolume(ctx, req, 0)
+	}
+	hosts, err := c.hostsByDisk()
+	var at meta.DiskID
+	if err == nil {
+		at, err = target(req.At, hosts, &facts{silent: c.Hosts.Silent()})
+	}
+	if req.At = ""; err != nil {
+		return v, fmt.Errorf("create volume %q: %w", req.Name, err)
+	} else if at == c.Here {
+		return c.createVolume(ctx, req, 0)
+	}
+	ctx = retry.Ensure(ctx)
+	if err = c.Hosts.Ask(ctx, at, meta.GroupNamespace, func(there peers.Host) (err error) {
+		v, err = there.CreateVolume(ctx, req)
+		return err
+	}); err != nil {
+		return v, fmt.Errorf("host %s: %w", hosts.Place(at), err)
+	}
+	_, err = c.names.Ready(ctx, req.Name) // the next command here finds it
+	return v, err
 }
 
 // createVolume creates a volume whose record is in the group of its base, or in g unless that is 0.

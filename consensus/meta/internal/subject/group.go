@@ -52,8 +52,9 @@ const (
 	LevelDevices  Level = 3 // machines have settings, and can be changed
 	LevelGateways Level = 4 // networks have gateways, public addresses and rules
 	LevelSchedule Level = 5 // the scheduler has policies and decisions; hosts can leave
+	LevelAnnex Level = 6 // doors keep entries
 
-	MaxLevel = LevelSchedule // what this release knows
+	MaxLevel = LevelAnnex // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

@@ -1,0 +1,247 @@
+package openstack
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+)
+
+// server is the record of a machine.
+type server struct {
+	head
+	User    string `json:",omitempty"` // id of who made it
+	Machine string `json:",omitempty"` // its name in scstore
+	VM      string `json:",omitempty"` // its id there; empty while it is built
+	Boot    string `json:",omitempty"` // id of its first disk
+	Place   string `json:",omitempty"` // SITE/HOST at which it is built
+
+	Flavor      flavor
+	Before      *flavor  `json:",omitempty"` // until a resize is confirmed
+	Image       string   `json:",omitempty"` // empty: Boot is a volume like any other
+	Ephemeral   []string `json:",omitempty"` // volumes that end with it
+	KeyName     string   `json:",omitempty"`
+	Family      string   `json:",omitempty"`
+	Reservation string   `json:",omitempty"`
+	Index       int      `json:",omitempty"` // in its reservation
+	AccessIPv4  string   `json:",omitempty"`
+	AccessIPv6  string   `json:",omitempty"`
+	DiskConfig  string   `json:",omitempty"`
+	Locked      bool     `json:",omitempty"`
+
+	Task     string   `json:",omitempty"` // what is being done, as Nova names it
+	TaskHost string   `json:",omitempty"` // that does it
+	Deleter  string   `json:",omitempty"` // the host that deletes it once the task has ended
+	Fault    string   `json:",omitempty"` // why it is in the state ERROR
+	Actions  []action `json:",omitempty"` // the latest, the newest first
+}
+
+// userData is what a server's guest is told, for a rebuild. It has the server's id.
+type userData struct {
+	head
+	Data []byte `json:",omitempty"`
+	Key  string `json:",omitempty"`
+}
+
+// instance is a server with what the cluster says about it.
+type instance struct {
+	server
+	vm     *api.VM // nil if it has no machine yet
+	silent bool    // its host does not answer
+	cards  []card
+}
+
+// card is a port of a server.
+type card struct {
+	port
+	network, mac, public string
+}
+
+// fleet is the servers of all projects (I1) at one moment.
+type fleet struct {
+	list    []*instance // the newest first
+	byID    map[string]*instance
+	answers answers
+}
+
+// serversByMachine returns a function that finds the record of a machine, or what stands for it.
+func (c *call) serversByMachine() func(*api.VM) server {
+	records, at := c.servers.all(), map[string]int{}
+	for i := range records {
+		at[cmp.Or(records[i].VM, records[i].Boot)] = i
+	}
+	return func(vm *api.VM) server {
+		for _, key := range []string{vm.ID, idOf(vm.Disks[0].ID)} {
+			if i, found := at[key]; found {
+				return records[i]
+			}
+		}
+		s := server{head: c.headOf(derivedID("server", vm.ID), vm.Name, vm.CreatedAt), Machine: vm.Name, VM: vm.ID, Boot: idOf(vm.Disks[0].ID)}
+		s.Description, s.Tags = vm.Description, vm.Tags
+		return s
+	}
+}
+
+// vanished reports whether the machine of a record was removed through another door.
+func (c *cloud) vanished(s *server) (is bool) {
+	c.namespace(func(state *meta.State) {
+		name, _ := state.VMName(s.Machine)
+		is = s.VM != "" && name.ID.String() != s.VM && s.Task == "" && s.Deleter == ""
+	})
+	return is
+}
+
+// fleet returns the servers. It has none after an error.
+func (c *call) fleet() (*fleet, error) {
+	f, err := c.cluster.servers.get(c, func(context.Context) (*fleet, error) {
+		vms, err := c.allVMs()
+		hosts, unknown := c.allHosts()
+		f, recordOf, images := &fleet{byID: map[string]*instance{}}, c.serversByMachine(), c.imagesByBase()
+		for i := range vms {
+			s := &instance{server: recordOf(&vms[i]), vm: &vms[i]}
+			s.Flavor, s.silent = s.Flavor.fitting(s.vm), !slices.ContainsFunc(hosts, func(h api.Peer) bool { return placeOf(h) == s.vm.Host && h.Figures != nil })
+			if f.byID[s.ID] = s; s.Place == "" && s.vm.Disks[0].Made {
+				s.Image = images(s.vm.Disks[0].ID)
+			}
+		}
+		for _, s := range c.servers.all() {
+			if f.byID[s.ID] == nil && !c.vanished(&s) {
+				f.byID[s.ID] = &instance{server: s}
+			}
+		}
+		for _, s := range f.byID {
+			f.list = append(f.list, s)
+		}
+		slices.SortFunc(f.list, newestFirst)
+		return f, cmp.Or(err, unknown, c.addCards(f))
+	})
+	if err != nil {
+		return &fleet{}, err
+	}
+	return f, nil
+}
+
+func (c *call) addCards(f *fleet) error {
+	lans, err := c.allLANs()
+	for _, l := range lans {
+		for _, p := range where(l.ports, func(p port) bool { return f.byID[p.Server] != nil }) {
+			s, k := f.byID[p.Server], card{port: p, network: l.Name, mac: l.mac(p)}
+			if s.vm != nil {
+				n, _ := find(s.vm.Nets, func(n api.VMNet) bool { return n.Address == p.Address.String() })
+				k.public = n.Public
+			}
+			s.cards = append(s.cards, k)
+		}
+	}
+	return err
+}
+
+func getServer(c *call, id string) (*instance, error) {
+	f, err := c.fleet()
+	if s := f.byID[id]; s != nil && c.sees(s.Project) {
+		return s, nil
+	}
+	return &instance{}, cmp.Or(err, missing("Instance", id))
+}
+
+func serverRecord(c *call, id string) (server, error) {
+	s, err := getServer(c, id)
+	if err == nil && c.r.Method != "GET" {
+		err = c.unlocked(s)
+	}
+	return s.server, err
+}
+
+func runs(vm *api.VM) bool { return vm != nil && vm.State != api.VMStopped && vm.State != api.VMFailed }
+
+// The tasks.
+const (
+	spawning     = "spawning"
+	rebuilding   = "rebuilding"
+	rebooting    = "rebooting"
+	resetting    = "rebooting_hard"
+	migrating    = "migrating"
+	resizing     = "resize_migrating"
+	reverting    = "resize_reverting"
+	poweringOn   = "powering-on"
+	poweringOff  = "powering-off"
+	snapshotting = "image_uploading"
+	changing     = "updating" // its devices, while the request waits
+)
+
+// The statuses.
+const (
+	active       = "ACTIVE"
+	shutOff      = "SHUTOFF"
+	failed       = "ERROR"
+	verifyResize = "VERIFY_RESIZE"
+	unknown      = "UNKNOWN"
+)
+
+var statusDuring = map[string]string{
+	spawning: "BUILD", rebuilding: "REBUILD", rebooting: "REBOOT", resetting: "HARD_REBOOT", migrating: "MIGRATING", resizing: "RESIZE", reverting: "REVERT_RESIZE",
+	poweringOn: shutOff, poweringOff: active,
+}
+
+var statusOf = map[api.VMState]string{
+	api.VMStopped: shutOff, api.VMFailed: failed, api.VMPaused: "PAUSED", api.VMAsleep: "SUSPENDED", api.VMMoving: "MIGRATING",
+}
+
+func (s *instance) status() string {
+	switch {
+	case statusDuring[s.Task] != "":
+		return statusDuring[s.Task]
+	case s.vm == nil && s.Deleter != "":
+		return shutOff // clients that wait for its end give up at an error
+	case s.Fault != "" && !runs(s.vm):
+		return failed
+	case s.vm == nil, s.silent && s.vm.State != api.VMMoving && s.vm.Host != "":
+		return unknown
+	case s.Before != nil:
+		return verifyResize
+	}
+	return cmp.Or(statusOf[s.vm.State], active)
+}
+
+func (s *instance) vmState() string {
+	states := map[string]string{"BUILD": "building", shutOff: "stopped", failed: "error", verifyResize: "resized", "PAUSED": "paused", "SUSPENDED": "suspended"}
+	return cmp.Or(states[s.status()], "active")
+}
+
+// place returns where it is now.
+func (s *instance) place() (site, host string) {
+	place := s.Place
+	if s.vm != nil {
+		place = s.vm.Host
+	}
+	site, host, _ = strings.Cut(place, "/")
+	return site, host
+}
+
+// volumes returns the disks that are volumes like any other, with their names in a guest.
+func (s *instance) volumes() (list []attachment) {
+	if s.vm == nil {
+		return nil
+	}
+	prefix := map[bool]string{true: "/dev/vd", false: "/dev/sd"}[cmp.Or(s.vm.DiskBus, "virtio") == "virtio"]
+	for i, d := range s.vm.Disks {
+		if id := idOf(d.ID); !d.Made && (id != s.Boot || s.Image == "") {
+			list = append(list, attachment{id, id, s.ID, prefix + strings.Repeat("a", i/26) + string(rune('a'+i%26))})
+		}
+	}
+	return list
+}
+
+// action is something that was done with a server.
+type action struct {
+	Name, Request, User string
+	Start               time.Time
+	End                 time.Time `json:",omitzero"`
+	Error               string    `json:",omitempty"`
+	Note                string    `json:",omitempty"` // such as what was lost
+	From, To            string    `json:",omitempty"` // hosts
+}

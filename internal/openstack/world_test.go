@@ -1,0 +1,202 @@
+package openstack_test
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/host"
+	"scstore/internal/retry"
+)
+
+const password = "of a test"
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// must returns the result of a step that prepares a test.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// world is a real host with the door, and a client on its local socket.
+type world struct {
+	*api.Client
+	t     testing.TB
+	o     host.Options
+	url   string
+	stop  func()
+	admin user
+}
+
+func newWorld(t testing.TB) *world {
+	t.Helper()
+	w := &world{t: t, o: host.Options{Site: "ams", Name: "a", Version: "test", Listen: "127.0.0.1:0", OpenStack: "127.0.0.1:0"}}
+	w.o.Dir = must(os.MkdirTemp("", "scs")) //nolint:usetesting // TempDir is too long for sockets
+	w.start()
+	t.Cleanup(func() {
+		for _, vm := range must(w.VMs(context.Background())) { // machines outlive their host
+			if vm.State != api.VMStopped {
+				must(w.StopVM(context.Background(), vm.Name, true))
+			}
+		}
+		w.stop()
+		check(t, os.RemoveAll(w.o.Dir))
+	})
+	must(w.CreateProject(t.Context(), api.SetProject{Name: "admin"}))
+	must(w.AddUser(t.Context(), api.AddUser{Name: "admin", Password: password, Role: scstore.RoleAdmin}))
+	w.admin = w.login("admin", "admin")
+	w.admin.do("POST /compute/v2.1/flavors", `{"flavor": {"id": "nano", "name": "nano", "vcpus": 1, "ram": 64, "disk": 1}}`)
+	return w
+}
+
+func (w *world) start() {
+	h := must(host.Open(w.t.Context(), w.o))
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- h.Serve(ctx) }()
+	local, _ := h.Addrs()
+	w.Client, w.url = api.NewClient(local), "https://"+h.OpenStackAddr().Address
+	w.Limit = 2 * time.Minute
+	w.stop = sync.OnceFunc(func() {
+		w.Close()
+		cancel()
+		check(w.t, errors.Join(<-ended, h.Close()))
+	})
+}
+
+// user is a client with a token.
+type user struct {
+	*world
+	token, project string
+}
+
+// member makes a project with a user of the same name.
+func (w *world) member(name string) user {
+	must(w.CreateProject(w.t.Context(), api.SetProject{Name: name}))
+	must(w.AddUser(w.t.Context(), api.AddUser{Name: name, Password: password, Project: name, Role: scstore.RoleOperator}))
+	return w.login(name, name)
+}
+
+const loginBody = `{"auth": {"identity": {"methods": ["password"], "password": {"user": {"name": %q, "password": %q}}}, "scope": {"project": {"name": %q}}}}`
+
+func (w *world) login(name, project string) user {
+	a := user{world: w}.do("POST /v3/auth/tokens", loginBody, name, password, project)
+	return user{w, a.header.Get("X-Subject-Token"), a.at("token.project.id")}
+}
+
+type answer struct {
+	status int
+	header http.Header
+	body   string
+}
+
+// at returns the value at a path such as servers.0.id; empty if there is none.
+func (a answer) at(path string) string {
+	var v any
+	_ = json.Unmarshal([]byte(a.body), &v)
+	for key := range strings.SplitSeq(path, ".") {
+		list, _ := v.([]any)
+		object, _ := v.(map[string]any)
+		if i, err := strconv.Atoi(key); key == "#" {
+			v = len(list)
+		} else if v = object[key]; err == nil && i < len(list) {
+			v = list[i]
+		}
+	}
+	if v == nil {
+		return ""
+	}
+	return fmt.Sprint(v)
+}
+
+var transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, MaxIdleConnsPerHost: 16}
+
+// try sends a request such as "GET /v3/projects". Its body is a format if there are arguments.
+func (u user) try(request, body string, args ...any) answer {
+	if len(args) > 0 {
+		body = fmt.Sprintf(body, args...)
+	}
+	method, path, _ := strings.Cut(request, " ")
+	r := must(http.NewRequestWithContext(u.t.Context(), method, u.url+path, strings.NewReader(body)))
+	r.Header = http.Header{"X-Auth-Token": {u.token}, "X-Subject-Token": {u.token}, "Openstack-Api-Version": {"compute 2.60, volume 3.60"}}
+	got := must(transport.RoundTrip(r))
+	defer got.Body.Close()
+	return answer{got.StatusCode, got.Header, string(must(io.ReadAll(got.Body)))}
+}
+
+// do is try for a request that must succeed.
+func (u user) do(request, body string, args ...any) answer {
+	u.t.Helper()
+	a := u.try(request, body, args...)
+	if a.status >= 400 {
+		u.t.Fatalf("%s: %d %s", request, a.status, a.body)
+	}
+	return a
+}
+
+func (u user) get(path string) answer { u.t.Helper(); return u.do("GET "+path, "") }
+
+// make creates an object, and returns its id.
+func (u user) make(path, key, body string, args ...any) string {
+	u.t.Helper()
+	return u.do("POST "+path, `{"`+key+`": {`+body+`}}`, args...).at(key + ".id")
+}
+
+// await waits until a value of an answer is as wanted.
+func (u user) await(path, at, want string) {
+	u.t.Helper()
+	var a answer
+	if !retry.Until(u.t.Context(), 2*time.Minute, func() bool { a = u.try("GET "+path, ""); return a.at(at) == want }) {
+		u.t.Fatalf("%s of %s never becomes %q: %s", at, path, want, a.body)
+	}
+}
+
+// The beginnings of paths.
+const (
+	servers = "/compute/v2.1/servers"
+	images  = "/image/v2/images"
+	volumes = "/volume/v3/volumes"
+	neutron = "/network/v2.0"
+)
+
+// halting is a disk whose guest does nothing.
+var halting = "\xfa\xf4\xeb\xfd" + strings.Repeat("\x00", 506) + "\x55\xaa"
+
+func (u user) image(name string) string {
+	id := u.do("POST "+images, `{"name": %q, "disk_format": "raw", "os_shutdown_timeout": "0", "hw_disk_bus": "scsi"}`, name).at("id")
+	u.do("PUT "+images+"/"+id+"/file", halting)
+	return id
+}
+
+func (u user) network(name, cidr string) (network, subnet string) {
+	network = u.make(neutron+"/networks", "network", `"name": %q`, name)
+	return network, u.make(neutron+"/subnets", "subnet", `"name": %q, "network_id": %q, "cidr": %q`, name, network, cidr)
+}
+
+// server returns the id of a server that runs.
+func (u user) server(name, image, more string, args ...any) string {
+	u.t.Helper()
+	id := u.make(servers, "server", `"name": %q, "imageRef": %q, "flavorRef": "nano"`+more, append([]any{name, image}, args...)...)
+	u.await(servers+"/"+id, "server.status", "ACTIVE")
+	return id
+}
