@@ -97,7 +97,9 @@ func newNetInfo(e *environ) *cobra.Command {
 				return err
 			}
 			e.message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d", n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
-			e.tellExit(n)
+			if e.tellExit(n); len(n.DNS) > 0 {
+				e.message("its guests ask the name servers %s", strings.Join(n.DNS, ", "))
+			}
 			for _, p := range n.Paths {
 				if p.MTU < n.MTU {
 					e.message("warning: the path to host %s carries packets of %d bytes at most", p.Host, p.MTU)

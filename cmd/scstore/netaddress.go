@@ -11,18 +11,26 @@ import (
 )
 
 func newNetSet(e *environ) *cobra.Command {
-	gateway := false
+	gateway, servers := false, []string{}
 	cmd := &cobra.Command{
-		Use:   "set NETWORK --gateway[=false]",
-		Short: "give a network a gateway, or take it away",
-		Long: `Give a network a gateway, or take it away. Guests learn of their new router when they next ask
-by DHCP, at the latest after 12 hours. The devices of network namespaces are created anew.`,
+		Use:   "set NETWORK [--gateway[=false]] [--dns ADDRESS,...]",
+		Short: "change the gateway or the name servers of a network",
+		Long: `Give a network a gateway or take it away, or name other name servers. Guests learn of both when they
+next ask by DHCP, at the latest after 12 hours. A change of the gateway creates the devices of network
+namespaces anew. Only the network's own name server knows the names of its ports.`,
 		Args: exactArgs("NETWORK"),
-		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			if !cmd.Flags().Changed("gateway") {
-				return usageError(cmd, "nothing to change: name --gateway or --gateway=false")
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
+			var n api.Network
+			changed := cmd.Flags().Changed
+			if !changed("gateway") && !changed("dns") {
+				return usageError(cmd, "nothing to change: name --gateway, --gateway=false or --dns")
 			}
-			n, err := c.SetGateway(cmd.Context(), args[0], gateway)
+			if changed("dns") {
+				n, err = c.SetDNS(cmd.Context(), args[0], servers)
+			}
+			if changed("gateway") && err == nil {
+				n, err = c.SetGateway(cmd.Context(), args[0], gateway)
+			}
 			if err != nil {
 				return err
 			}
@@ -31,6 +39,7 @@ by DHCP, at the latest after 12 hours. The devices of network namespaces are cre
 		}),
 	}
 	cmd.Flags().BoolVar(&gateway, "gateway", false, "lead its ports to the internet")
+	cmd.Flags().StringSliceVar(&servers, "dns", nil, "name servers for its guests, at most three; \"\": its own")
 	return cmd
 }
 

@@ -148,7 +148,7 @@ const (
 	LevelDevices        = subject.LevelDevices
 	LevelGateways       = subject.LevelGateways
 	LevelSchedule       = subject.LevelSchedule
-	LevelAnnex = subject.LevelAnnex
+	LevelAnnex          = subject.LevelAnnex
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
 	BugReusedEpoch      = subject.BugReusedEpoch
@@ -385,26 +385,27 @@ const (
 //
 //nolint:revive // documented there
 type (
-	Network       = networks.Network
-	PortKind      = networks.PortKind
-	Place         = networks.Place
-	Port          = networks.Port
-	CreateNetwork = networks.CreateNetwork
-	RemoveNetwork = networks.RemoveNetwork
-	AttachPort    = networks.AttachPort
-	DetachPort    = networks.DetachPort
-	Exposed       = networks.Exposed
-	Expose        = networks.Expose
-	Unexpose      = networks.Unexpose
-	ExposeWith    = networks.ExposeWith
-	Terms         = networks.Terms
-	SetGateway    = networks.SetGateway
-	Rule          = networks.Rule
-	SetRule       = networks.SetRule
-	Public        = networks.Public
-	AddPublic     = networks.AddPublic
-	AttachPublic  = networks.AttachPublic
-	RemovePublic  = networks.RemovePublic
+	Network        = networks.Network
+	PortKind       = networks.PortKind
+	Place          = networks.Place
+	Port           = networks.Port
+	CreateNetwork  = networks.CreateNetwork
+	RemoveNetwork  = networks.RemoveNetwork
+	AttachPort     = networks.AttachPort
+	DetachPort     = networks.DetachPort
+	Exposed        = networks.Exposed
+	Expose         = networks.Expose
+	Unexpose       = networks.Unexpose
+	ExposeWith     = networks.ExposeWith
+	Terms          = networks.Terms
+	SetGateway     = networks.SetGateway
+	SetNameservers = networks.SetNameservers
+	Rule           = networks.Rule
+	SetRule        = networks.SetRule
+	Public         = networks.Public
+	AddPublic      = networks.AddPublic
+	AttachPublic   = networks.AttachPublic
+	RemovePublic   = networks.RemovePublic
 )
 
 // The constants of package networks.

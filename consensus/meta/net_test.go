@@ -18,19 +18,20 @@ func createNetwork(name, subnet string) meta.CreateNetwork {
 // netCommands holds one command of each kind for networks.
 func netCommands() map[string]meta.Op {
 	return map[string]meta.Op{
-		"create_network": createNetwork("blue", "10.20.0.0/24"),
-		"remove_network": meta.RemoveNetwork{Name: "blue"},
-		"attach_port":    meta.AttachPort{Network: "blue", Name: "web1", Addr: netip.MustParseAddr("10.20.0.7"), Place: device(diskA, "tenant"), Move: true},
-		"detach_port":    meta.DetachPort{Network: "blue", Name: "web1"},
-		"expose":         meta.Expose{Exposed: meta.Exposed{Listen: 8080, Network: "blue", Port: "web1", Target: 80}},
-		"expose_with":    exposeWith(443, "192.0.2.0/24 2001:db8::/32"),
-		"set_gateway":    meta.SetGateway{Network: "blue", On: true},
-		"set_rule":       rule("web1", ""),
-		"set_rule_join":  meta.SetRule{Network: "blue", Rule: meta.Rule{Port: "web1", Group: "web"}, Remove: true},
-		"add_public":     meta.AddPublic{Addr: public, Host: diskA},
-		"attach_public":  meta.AttachPublic{Addr: public, Network: "blue", Port: "web1"},
-		"remove_public":  meta.RemovePublic{Addr: public},
-		"unexpose":       meta.Unexpose{Listen: 8080},
+		"create_network":  createNetwork("blue", "10.20.0.0/24"),
+		"remove_network":  meta.RemoveNetwork{Name: "blue"},
+		"attach_port":     meta.AttachPort{Network: "blue", Name: "web1", Addr: netip.MustParseAddr("10.20.0.7"), Place: device(diskA, "tenant"), Move: true},
+		"detach_port":     meta.DetachPort{Network: "blue", Name: "web1"},
+		"expose":          meta.Expose{Exposed: meta.Exposed{Listen: 8080, Network: "blue", Port: "web1", Target: 80}},
+		"expose_with":     exposeWith(443, "192.0.2.0/24 2001:db8::/32"),
+		"set_gateway":     meta.SetGateway{Network: "blue", On: true},
+		"set_nameservers": meta.SetNameservers{Network: "blue", Servers: []netip.Addr{public}},
+		"set_rule":        rule("web1", ""),
+		"set_rule_join":   meta.SetRule{Network: "blue", Rule: meta.Rule{Port: "web1", Group: "web"}, Remove: true},
+		"add_public":      meta.AddPublic{Addr: public, Host: diskA},
+		"attach_public":   meta.AttachPublic{Addr: public, Network: "blue", Port: "web1"},
+		"remove_public":   meta.RemovePublic{Addr: public},
+		"unexpose":        meta.Unexpose{Listen: 8080},
 	}
 }
 

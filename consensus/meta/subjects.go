@@ -23,7 +23,7 @@ type State struct {
 	networkState
 	accounts  accounts.State
 	schedules schedules.State
-	annex annex.State
+	annex     annex.State
 
 	group    subject.Group
 	sessions map[ClientID]*session

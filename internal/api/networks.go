@@ -52,6 +52,7 @@ type Network struct {
 	Paths   []Path    `json:"paths,omitempty"`   // to hosts with ports, if there was traffic
 	Gateway bool      `json:"gateway,omitempty"` // the hosts lead it to the outside
 	Exit    *Exit     `json:"exit,omitempty"`    // how the host that answers does
+	DNS     []string  `json:"dns,omitempty"`     // name servers that guests get instead of Service
 	Rules   []NetRule `json:"rules,omitempty"`
 }
 

@@ -11,6 +11,9 @@ type Outside interface {
 	// SetGateway says whether the hosts lead the ports of a network to the outside. Errors: ErrNotFound; ErrBusy
 	// while it has a public address.
 	SetGateway(ctx context.Context, network string, on bool) (Network, error)
+	// SetDNS says which name servers guests get by DHCP: at most three. With none they ask the service address.
+	// Errors: ErrNotFound, ErrInvalid.
+	SetDNS(ctx context.Context, network string, servers []string) (Network, error)
 	// SetRule adds a rule or removes it, and returns it as lists show it. Open connections that the rules no longer
 	// allow end. Errors: ErrNotFound, ErrInvalid, ErrNoSpace; ErrDenied for a private range, unless an admin asks.
 	SetRule(ctx context.Context, network string, r NetRule, remove bool) (NetRule, error)
@@ -81,6 +84,9 @@ type (
 	gatewayBody struct {
 		On bool `json:"on"`
 	}
+	dnsBody struct {
+		Servers []string `json:"servers"`
+	}
 	ruleBody struct {
 		NetRule
 		Remove bool `json:"remove,omitempty"`
@@ -95,6 +101,11 @@ func addressPath(address string) string { return "/v1/addresses/" + pathSegment(
 // SetGateway gives a network a gateway, or takes it away.
 func (c *Client) SetGateway(ctx context.Context, network string, on bool) (Network, error) {
 	return call[Network](ctx, c, http.MethodPut, networkPath(network)+"/gateway", gatewayBody{on})
+}
+
+// SetDNS says which name servers guests get.
+func (c *Client) SetDNS(ctx context.Context, network string, servers []string) (Network, error) {
+	return call[Network](ctx, c, http.MethodPut, networkPath(network)+"/dns", dnsBody{servers})
 }
 
 // SetRule adds a rule, or removes it.
@@ -128,6 +139,9 @@ func (s *Server) outsideRoutes(mux router) {
 	o := s.service
 	serveBody(mux, "PUT /v1/networks/{name}/gateway", http.StatusOK, func(r *http.Request, req gatewayBody) (Network, error) {
 		return o.SetGateway(r.Context(), r.PathValue("name"), req.On)
+	})
+	serveBody(mux, "PUT /v1/networks/{name}/dns", http.StatusOK, func(r *http.Request, req dnsBody) (Network, error) {
+		return o.SetDNS(r.Context(), r.PathValue("name"), req.Servers)
 	})
 	serveBody(mux, "POST /v1/networks/{name}/rules", http.StatusOK, func(r *http.Request, req ruleBody) (NetRule, error) {
 		return o.SetRule(r.Context(), r.PathValue("name"), req.NetRule, req.Remove)

@@ -111,6 +111,7 @@ var rules = map[string]Rule{
 	"PUT /v1/networks/{name}/ports/{port}":    {operator, InNetwork, false},
 	"DELETE /v1/networks/{name}/ports/{port}": {operator, InNetwork, false},
 	"PUT /v1/networks/{name}/gateway":         {operator, InCluster, false},
+	"PUT /v1/networks/{name}/dns":             {operator, InNetwork, false},
 	"POST /v1/networks/{name}/rules":          {operator, InNetwork, false},
 	"GET /v1/addresses":                       {reader, InAny, false},
 	"PUT /v1/addresses/{address}":             {admin, InCluster, false},

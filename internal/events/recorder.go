@@ -212,6 +212,12 @@ func (r recorder) SetGateway(ctx context.Context, network string, on bool) (api.
 	return v, err
 }
 
+func (r recorder) SetDNS(ctx context.Context, network string, servers []string) (api.Network, error) {
+	v, err := r.Service.SetDNS(ctx, network, servers)
+	r.did(ctx, err, api.EventNetwork, network, "has other name servers", "dns", strings.Join(v.DNS, ","))
+	return v, err
+}
+
 func (r recorder) SetRule(ctx context.Context, network string, rule api.NetRule, remove bool) (api.NetRule, error) {
 	v, err := r.Service.SetRule(ctx, network, rule, remove)
 	r.did(ctx, err, api.EventNetwork, network, map[bool]string{true: "has lost a rule", false: "has a new rule"}[remove],

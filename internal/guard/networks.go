@@ -56,6 +56,10 @@ func (g networks) SetGateway(ctx context.Context, network string, on bool) (api.
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Network, error) { return g.s.SetGateway(ctx, network, on) })
 }
 
+func (g networks) SetDNS(ctx context.Context, network string, servers []string) (api.Network, error) {
+	return pass(ctx, g.behind, asker.NeedNetwork(ctx, operator, network), func() (api.Network, error) { return g.s.SetDNS(ctx, network, servers) })
+}
+
 // SetRule leaves the rest to the service: only an admin's rule opens hosts and private ranges.
 func (g networks) SetRule(ctx context.Context, network string, r api.NetRule, remove bool) (api.NetRule, error) {
 	return pass(ctx, g.behind, asker.NeedNetwork(ctx, operator, network), func() (api.NetRule, error) { return g.s.SetRule(ctx, network, r, remove) })

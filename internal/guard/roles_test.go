@@ -76,7 +76,7 @@ var leastRoles = map[string]string{
 	"none":             "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
 	"any reader":       "Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
 	"reader":           "Schedule Diff Get Network OpenSource Placement VM VMHistory",
-	"operator":         "SetPolicy SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement StartVM StopVM",
+	"operator":         "SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement StartVM StopVM",
 	"cluster reader":   "Measure FitVM Status",
 	"cluster operator": "ApplySchedule Leave AttachAddress SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Unexpose",
 	"cluster admin": "AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +

@@ -22,6 +22,9 @@ func (n *Networks) describe(network *meta.Network, exposed []meta.Exposed, hosts
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	out.Gateway, out.Exit = network.Gateway, n.exits.describe(network)
+	for _, a := range network.Nameservers {
+		out.DNS = append(out.DNS, a.String())
+	}
 	for _, r := range network.Rules {
 		out.Rules = append(out.Rules, describeRule(r))
 	}

@@ -29,7 +29,11 @@ func (n *Networks) decide(ctx context.Context, op meta.Op) error {
 	if err := (meta.Command{Op: op}).Validate(); err != nil {
 		return err
 	}
-	if _, err := n.o.Cluster.Raise(ctx, meta.GroupNamespace, meta.LevelGateways); err != nil {
+	level := meta.LevelGateways
+	if _, later := op.(meta.SetNameservers); later {
+		level = meta.LevelAnnex
+	}
+	if _, err := n.o.Cluster.Raise(ctx, meta.GroupNamespace, level); err != nil {
 		return err
 	}
 	if _, err := n.o.Cluster.Propose(ctx, meta.GroupNamespace, op); err != nil {
@@ -67,6 +71,21 @@ func (n *Networks) ensureDefault(ctx context.Context) error {
 func (o Outside) SetGateway(ctx context.Context, network string, on bool) (api.Network, error) {
 	if err := o.n.decide(ctx, meta.SetGateway{Network: network, On: on}); err != nil {
 		return api.Network{}, fmt.Errorf("change the gateway of network %q: %w", network, err)
+	}
+	return o.n.Network(ctx, network)
+}
+
+// SetDNS says which name servers guests get.
+func (o Outside) SetDNS(ctx context.Context, network string, servers []string) (_ api.Network, err error) {
+	op := meta.SetNameservers{Network: network, Servers: make([]netip.Addr, len(servers))}
+	for i := 0; i < len(servers) && err == nil; i++ {
+		op.Servers[i], err = typed.Address(servers[i])
+	}
+	if err == nil {
+		err = o.n.decide(ctx, op)
+	}
+	if err != nil {
+		return api.Network{}, fmt.Errorf("change the name servers of network %q: %w", network, err)
 	}
 	return o.n.Network(ctx, network)
 }

@@ -51,7 +51,7 @@ func protected(list []meta.Network, public []meta.Public, hosts cluster.Hosts, o
 
 // switchedNetwork converts a network for the overlay of a host.
 func switchedNetwork(n *meta.Network, here meta.DiskID, public []meta.Public, shield *filter.Protected) vswitch.Network {
-	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway}
+	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
 	rules, holders := n.RulesByPort(), map[string]meta.DiskID{}
 	for _, a := range public {
 		if a.Network == n.Name {

@@ -156,7 +156,10 @@ func (c *call) assemble(s *instance, disks []string, hardware api.VMSettings, u 
 	if err := c.save(s, func(r *server) { r.Machine, r.VM = vm.Name, vm.ID }); err != nil {
 		return err
 	}
-	return c.join(&s.server)
+	for _, d := range where(vm.Disks, func(d api.VMDisk) bool { return d.Made }) { // it cannot start elsewhere without them
+		err = cmp.Or(err, c.place(d.Volume, s.Flavor.Metadata))
+	}
+	return cmp.Or(err, c.join(&s.server))
 }
 
 func updateServer(c *call, s *instance) (any, error) {

@@ -168,6 +168,7 @@ func TestRequests_AreRefusedWithASentence(t *testing.T) {
 		{neutron + "/subnets", subnet, `"cidr": "10.1.0.0/16"`, 400, "overlaps with another subnet"},
 		{neutron + "/subnets", subnet, `"cidr": "8.8.8.0/24"`, 400, "public addresses"},
 		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "enable_dhcp": false`, 400, "DHCP"},
+		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "dns_nameservers": ["127.0.0.1"]`, 400, "name server"},
 		{neutron + "/ports", `{"ports": [{"network_id": "` + network + `"}, {%s}]}`, `"network_id": "` + network + `", "allowed_address_pairs": [{}]`, 400, "will not ignore"},
 		{images, `{%s}`, `"visibility": "public"`, 403, "admin"},
 		{images, `{%s}`, `"hw_watchdog_action": "reset"`, 400, "will not ignore"},

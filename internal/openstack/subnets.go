@@ -82,7 +82,7 @@ type subnetBody struct {
 func (c *call) describeSubnet(l lan) any {
 	body := subnetBody{
 		standard: c.standard(l.Subnet.head), NetworkID: l.ID, CIDR: l.real.Subnet, Version: 4, DHCP: true, Ranges: l.ranges(),
-		Nameservers: []string{}, Routes: []object{}, Services: []string{}, Pool: orNull(l.Subnet.Pool),
+		Nameservers: orEmpty(l.real.DNS), Routes: []object{}, Services: []string{}, Pool: orNull(l.Subnet.Pool),
 	}
 	if !l.Subnet.NoGateway {
 		body.Gateway = &l.real.Service
@@ -110,7 +110,7 @@ type subnetChange struct {
 	Gateway     nullable[string] `json:"gateway_ip"`
 	DHCP        *flag            `json:"enable_dhcp"`
 	Ranges      *[]span          `json:"allocation_pools"`
-	Nameservers []string         `json:"dns_nameservers"`
+	Nameservers *[]string        `json:"dns_nameservers"`
 }
 
 func (req subnetChange) apply(c *call, s *subnet, p netip.Prefix) error {
@@ -124,12 +124,17 @@ func (req subnetChange) apply(c *call, s *subnet, p netip.Prefix) error {
 		return bad("The gateway of a subnet is its first address, %s.", first)
 	case req.DHCP != nil && !bool(*req.DHCP):
 		return bad("scstore answers DHCP in every subnet.")
-	case len(req.Nameservers) > 0:
-		return bad("Leave out dns_nameservers: guests ask %s, which knows their names and asks the host's resolver for others.", first)
 	case len(s.Ranges) > MaxTags, slices.ContainsFunc(s.Ranges, func(r span) bool { return !all.has(r.Start) || !all.has(r.End) || r.End.Less(r.Start) }):
 		return bad("A subnet has at most %d allocation pools, from %s to %s.", MaxTags, all.Start, all.End)
 	}
 	return cmp.Or(req.common.apply(c, &s.head), s.check())
+}
+
+func (req subnetChange) setDNS(c *call, l lan) (err error) {
+	if req.Nameservers != nil && !slices.Equal(*req.Nameservers, l.real.DNS) {
+		_, err = c.Service.SetDNS(c.elevated(scstore.RoleOperator), l.real.Name, *req.Nameservers)
+	}
+	return err
 }
 
 type subnetRequest struct {
@@ -192,7 +197,10 @@ func createSubnet(c *call, body json.RawMessage) (string, error) {
 		return "", err
 	}
 	l.Subnet = &s
-	if _, err = c.networks.update(c, l.network, func(n *network) error { n.VNI, n.MTU, n.Subnet = l.real.VNI, l.real.MTU, &s; return nil }); err != nil {
+	if err = req.setDNS(c, l); err == nil {
+		_, err = c.networks.update(c, l.network, func(n *network) error { n.VNI, n.MTU, n.Subnet = l.real.VNI, l.real.MTU, &s; return nil })
+	}
+	if err != nil {
 		return "", errors.Join(err, c.dismantle(l))
 	}
 	return s.ID, c.share(l.Project, name, true)
@@ -237,7 +245,10 @@ func updateSubnet(c *call, body json.RawMessage) error {
 		if req.Gateway.given && req.Gateway.value == "" && l.router() != "" {
 			return conflict("A router uses the gateway's address.")
 		}
-		return req.apply(c, s, l.prefix())
+		if err := req.apply(c, s, l.prefix()); err != nil {
+			return err
+		}
+		return req.setDNS(c, l)
 	})
 	return err
 }

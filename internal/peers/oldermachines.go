@@ -71,7 +71,9 @@ func tooOld[T any]() (none T, _ error) { //nolint:unparam // the results of its 
 }
 
 // CreateVolume is that of Host.
-func (Older) CreateVolume(context.Context, api.CreateVolume) (api.Volume, error) { return tooOld[api.Volume]() }
+func (Older) CreateVolume(context.Context, api.CreateVolume) (api.Volume, error) {
+	return tooOld[api.Volume]()
+}
 
 // CreateVM is that of Host.
 func (Older) CreateVM(context.Context, api.CreateVM) (api.VM, error) { return tooOld[api.VM]() }

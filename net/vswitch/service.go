@@ -77,6 +77,13 @@ func (n *network) lease(p *Port, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 			dhcpv4.WithNetmask(net.CIDRMask(n.Subnet.Bits(), 32)), dhcpv4.WithDNS(service),
 			dhcpv4.WithOption(dhcpv4.OptDomainName(n.domain())), dhcpv4.WithDomainSearchList(n.domain()), dhcpv4.WithOption(dhcpv4.OptHostName(p.Name)),
 			dhcpv4.WithGeneric(dhcpv4.OptionInterfaceMTU, binary.BigEndian.AppendUint16(nil, uint16(n.MTU))))
+		if len(n.Nameservers) > 0 {
+			var servers []net.IP
+			for _, a := range n.Nameservers {
+				servers = append(servers, a.AsSlice())
+			}
+			options = append(options, dhcpv4.WithDNS(servers...))
+		}
 		if n.Gateway {
 			options = append(options, dhcpv4.WithRouter(service), dhcpv4.WithOption(dhcpv4.OptNTPServers(service)))
 		}

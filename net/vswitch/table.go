@@ -30,14 +30,15 @@ type Port struct {
 
 // Network is a network with its ports.
 type Network struct {
-	Name       string
-	VNI        uint32
-	Subnet     netip.Prefix // IPv4
-	MTU        int          // of the ports, in bytes
-	Service    netip.Addr   // at which every host answers
-	ServiceMAC MAC
-	Gateway    bool // the service address leads to the outside
-	Ports      []Port
+	Name        string
+	VNI         uint32
+	Subnet      netip.Prefix // IPv4
+	MTU         int          // of the ports, in bytes
+	Service     netip.Addr   // at which every host answers
+	ServiceMAC  MAC
+	Gateway     bool         // the service address leads to the outside
+	Nameservers []netip.Addr // that DHCP names; empty: the service address
+	Ports       []Port
 }
 
 // network is a Network with its indexes.

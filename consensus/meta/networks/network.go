@@ -32,12 +32,13 @@ type Network struct {
 	Name        string // a DNS label
 	VNI         uint32 // marks its frames between hosts (RFC 7348); never used again
 	Subnet      netip.Prefix
-	MTU         uint16 // of its ports, in bytes
-	Kernel      bool   // inside a site the kernel carries frames, without encryption
-	CreatedAtMs int64  // milliseconds since 1970
-	Ports       []Port // ascending by name
-	Gateway     bool   // the hosts lead its ports to the outside
-	Rules       []Rule // in the order in which they were added
+	MTU         uint16       // of its ports, in bytes
+	Kernel      bool         // inside a site the kernel carries frames, without encryption
+	CreatedAtMs int64        // milliseconds since 1970
+	Ports       []Port       // ascending by name
+	Gateway     bool         // the hosts lead its ports to the outside
+	Rules       []Rule       // in the order in which they were added
+	Nameservers []netip.Addr // that DHCP names; empty: the service address
 }
 
 // PortKind is the kind of a port.
@@ -337,6 +338,6 @@ func (s *State) Network(name string) (Network, bool) {
 		return Network{}, false
 	}
 	network := *n
-	network.Ports, network.Rules = slices.Clone(n.Ports), slices.Clone(n.Rules)
+	network.Ports, network.Rules, network.Nameservers = slices.Clone(n.Ports), slices.Clone(n.Rules), slices.Clone(n.Nameservers)
 	return network, true
 }

@@ -93,6 +93,9 @@ func (s Subject) Wire(c *subject.Codec) {
 			c.Flag(&n.Gateway)
 			subject.List(c, &n.Rules, MaxRules, func(c *subject.Codec, r *Rule) { r.wire(c) })
 		}
+		if s.group.Level >= subject.LevelAnnex {
+			subject.List(c, &n.Nameservers, MaxNameservers, addr4)
+		}
 	})
 	subject.Table(c, s.exposed, MaxExposed, cmp.Compare[uint16], func(e *Exposed) uint16 { return e.Listen }, func(c *subject.Codec, e *Exposed) {
 		if e.wire(c); gateways {

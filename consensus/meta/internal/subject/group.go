@@ -52,7 +52,7 @@ const (
 	LevelDevices  Level = 3 // machines have settings, and can be changed
 	LevelGateways Level = 4 // networks have gateways, public addresses and rules
 	LevelSchedule Level = 5 // the scheduler has policies and decisions; hosts can leave
-	LevelAnnex Level = 6 // doors keep entries
+	LevelAnnex    Level = 6 // doors keep entries, and networks have name servers
 
 	MaxLevel = LevelAnnex // what this release knows
 )
