@@ -90,9 +90,10 @@ type List struct {
 // CreateVolume is a request for a new volume.
 type CreateVolume struct {
 	Name      string `json:"name"`
-	SizeBytes int64  `json:"size_bytes,omitempty"`          // multiple of 4096; 0 with From: the size of From
-	From      string `json:"from,omitempty" names:"volume"` // the image or snapshot to use as base; nothing is copied
-	At        string `json:"at,omitempty" names:"place"`    // SITE or SITE/HOST that shall own it; empty: the host that answers
+	SizeBytes int64  `json:"size_bytes,omitempty"`            // multiple of 4096; 0 with From: the size of From
+	From      string `json:"from,omitempty" names:"volume"`   // the image or snapshot to use as base; nothing is copied
+	At        string `json:"at,omitempty" names:"place"`      // SITE or SITE/HOST that shall own it; empty: the host that answers
+	Beside    string `json:"beside,omitempty" names:"volume"` // without From: as for Content.BeginImport
 }
 
 // RemoveOptions are the options of a removal or a rollback.

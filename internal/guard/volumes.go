@@ -64,7 +64,7 @@ func (g volumes) Promote(ctx context.Context, name string, req api.Promote) (api
 }
 
 func (g volumes) CreateVolume(ctx context.Context, req api.CreateVolume) (api.Volume, error) {
-	return spend(ctx, g.behind, cmp.Or(asker.Need(ctx, operator, req.Name), asker.Need(ctx, reader, req.From)), req.Name,
+	return spend(ctx, g.behind, cmp.Or(asker.Need(ctx, operator, req.Name), asker.Need(ctx, reader, req.From, req.Beside)), req.Name,
 		func() (api.Amount, error) { return g.newDisk(ctx, req.From, req.SizeBytes) },
 		func() (api.Volume, error) { return g.s.CreateVolume(ctx, req) })
 }

@@ -91,7 +91,7 @@ func (c *call) elevated(role scstore.Role) context.Context {
 	return asker.As(c.ctx, c.user, asker.Rights{Cluster: role})
 }
 
-// reading returns a context that may also read a name: that of a public image.
+// reading returns a context that may also read a name: that of a public image, or of the anchor.
 func (c *call) reading(name string) context.Context {
 	r, folder := c.rights, asker.ProjectOf(name)
 	r.Projects = maps.Clone(r.Projects)

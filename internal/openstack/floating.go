@@ -62,6 +62,7 @@ func getFloating(c *call, id string) (floating, error) {
 
 type floatingBody struct {
 	standard
+	Name      *string `json:"name,omitempty"` // it has none: clients take its address for that
 	Address   string  `json:"floating_ip_address"`
 	NetworkID string  `json:"floating_network_id"`
 	Status    string  `json:"status"`

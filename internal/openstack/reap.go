@@ -12,8 +12,10 @@ import (
 // these are clones, which need their base. So what a client deletes is marked as dropped, which hides it at this
 // door, and removed as soon as nothing is based on it.
 
-// copyTime is how long what is made for a copy waits for that to begin.
-const copyTime = time.Minute
+const (
+	copyTime   = time.Minute     // that what is made for a copy waits for it to begin
+	removeTime = 5 * time.Second // after which a removal is left to the next sweep: its owner may be lost
+)
 
 func (c *call) drop(v volume) error {
 	if _, err := c.volumes.update(c, v, func(v *volume) error { v.Dropped = true; return nil }); err != nil {
@@ -78,7 +80,11 @@ func (r *reaper) try(kind api.Kind, name string, dropped bool, forget func() err
 		if !dropped {
 			return
 		}
-		_, err = r.Service.Remove(r.elevated(scstore.RoleOperator), kind, name, api.RemoveOptions{})
+		limited, cancel := r.within(removeTime)
+		defer cancel()
+		if _, err = r.Service.Remove(limited.elevated(scstore.RoleOperator), kind, name, api.RemoveOptions{}); limited.ctx.Err() != nil {
+			return
+		}
 	}
 	if gone(err) == nil {
 		err, r.progress = forget(), true

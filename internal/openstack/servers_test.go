@@ -76,6 +76,20 @@ func TestServer_Life(t *testing.T) {
 	}
 }
 
+// A clone stays in the group of its base, and the log has several groups.
+func TestServer_TakesAnyClone(t *testing.T) {
+	u := newWorld(t).member("ours")
+	var clones []string
+	for range 3 {
+		snapshot := u.make("/volume/v3/snapshots", "snapshot", `"volume_id": %q`, u.make(volumes, "volume", `"size": 1`))
+		clones = append(clones, u.make(volumes, "volume", `"snapshot_id": %q`, snapshot), u.make(volumes, "volume", `"size": 1, "imageRef": %q`, u.image("other")))
+	}
+	id := u.server("a", u.image("base"), "")
+	for _, clone := range clones {
+		u.make(servers+"/"+id+"/os-volume_attachments", "volumeAttachment", `"volumeId": %q`, clone)
+	}
+}
+
 func TestServer_OfAnotherDoor(t *testing.T) {
 	w := newWorld(t)
 	u := w.member("ours")

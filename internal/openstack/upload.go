@@ -42,7 +42,8 @@ func (c *call) store(i image, from content, done func(*image)) error {
 	var v api.Volume
 	size := (from.sizeBytes + scstore.BlockSize - 1) / scstore.BlockSize * scstore.BlockSize
 	err := christen(i.head, "image", func(name string) error {
-		to, err := c.Service.BeginImport(c.ctx, name, "", size)
+		beside := c.anchor()
+		to, err := c.Service.BeginImport(c.reading(beside), name, beside, size)
 		if err != nil {
 			return err
 		}

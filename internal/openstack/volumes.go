@@ -294,13 +294,34 @@ func createVolume(c *call) (any, error) {
 	return c.showVolume(v.ID, false)
 }
 
+// anchor returns the name of the door's oldest image or volume; empty if there is none. All that the door makes is
+// beside it, because clones stay in the group of their base, and the disks of a machine must be in one group.
+func (c *cloud) anchor() string {
+	for _, i := range slices.Backward(c.images.all()) {
+		if name := c.pathOf(i.Volume); name != "" && !i.Dropped {
+			return name
+		}
+	}
+	for _, v := range slices.Backward(c.volumes.all()) {
+		if name := c.pathOf(v.ID); name != "" && !v.Dropped {
+			return name
+		}
+	}
+	return ""
+}
+
 // makeVolume makes the cluster's volume for an object. With the size 0 it is as large as its origin.
 func (c *call) makeVolume(h head, otherwise string, o origin, sizeGiB int64, place string) (v api.Volume, err error) {
 	if sizeGiB == 0 {
 		sizeGiB = wholeGiB(o.sizeBytes)
 	}
+	req := api.CreateVolume{From: o.name, SizeBytes: sizeGiB * gib, At: place}
+	if o.name == "" {
+		req.Beside = c.anchor()
+	}
 	err = christen(h, otherwise, func(name string) (err error) {
-		v, err = c.Service.CreateVolume(c.reading(o.name), api.CreateVolume{Name: name, From: o.name, SizeBytes: sizeGiB * gib, At: place})
+		req.Name = name
+		v, err = c.Service.CreateVolume(c.reading(cmp.Or(req.From, req.Beside)), req)
 		return err
 	})
 	return v, err

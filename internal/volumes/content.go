@@ -57,11 +57,10 @@ func (c *Content) BeginImport(ctx context.Context, name, beside string, sizeByte
 	}
 	id, g := newID(), c.Log.PickGroup()
 	if beside != "" {
-		p, err := c.names.find(ctx, api.KindImage, beside)
-		if err != nil {
+		var err error
+		if g, err = c.names.groupBeside(ctx, beside); err != nil {
 			return nil, fmt.Errorf("import %q: %w", name, err)
 		}
-		g = p.group
 	}
 	if err := c.Replicas.Reserve(g, id, sizeBytes); err != nil { // so that nothing is left after a crash
 		return nil, fmt.Errorf("import %q: %w", name, err)

@@ -68,6 +68,11 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 	}
 	op := meta.CreateVolume{ID: newID(), SizeBytes: req.SizeBytes, CreatedAtMs: wall.Now().UnixMilli()}
 	base := place{entry: entry{group: g}}
+	if req.From == "" && req.Beside != "" {
+		if base.group, err = c.names.groupBeside(ctx, req.Beside); err != nil {
+			return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+		}
+	}
 	if req.From != "" {
 		if base, err = c.names.find(ctx, api.KindImage, req.From); err != nil {
 			return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)

@@ -94,6 +94,15 @@ func (n *Names) find(ctx context.Context, kind api.Kind, name string) (place, er
 	return n.findHere(ctx, kind, name)
 }
 
+// groupBeside returns the group of an image, a snapshot or a volume.
+func (n *Names) groupBeside(ctx context.Context, name string) (meta.GroupID, error) {
+	if p, err := n.findHere(ctx, api.KindVolume, name); err == nil {
+		return p.group, nil
+	}
+	p, err := n.find(ctx, api.KindImage, name)
+	return p.group, err
+}
+
 // Refresh is Ready with a short wait. It reports whether it succeeded.
 func (n *Names) Refresh(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, currentTimeout)

@@ -188,6 +188,19 @@ func dhcp(t *testing.T, ask func(...dhcpv4.Modifier) (*dhcpv4.DHCPv4, error)) *d
 	return reply
 }
 
+func TestInspect_DHCPNamesOtherNameServers(t *testing.T) {
+	other, client := netip.MustParseAddr("192.0.2.53"), web
+	n := vswitch.Network{Name: "blue", VNI: blue, Subnet: netip.MustParsePrefix("10.20.0.0/24"), Service: service, Ports: []vswitch.Port{web}, Nameservers: []netip.Addr{other}}
+	client.Addr = netip.IPv4Unspecified()
+	request, _ := dhcpv4.NewDiscovery(web.MAC[:])
+	sent := packet4(t, client, everybody, netip.MustParseAddr("255.255.255.255"), 68, 67, request.ToBytes())
+	v := vswitch.NewInspector().Inspect(vswitch.NewTable(here, []vswitch.Network{n}), blue, web.MAC, sent)
+	offer, err := dhcpv4.FromBytes(gopacket.NewPacket(v.Frame, layers.LayerTypeEthernet, gopacket.Default).TransportLayer().LayerPayload())
+	if err != nil || len(offer.DNS()) != 1 || !offer.DNS()[0].Equal(other.AsSlice()) {
+		t.Errorf("%v, %v", offer, err)
+	}
+}
+
 func TestInspect_DHCPGivesTheAddressOfThePort(t *testing.T) {
 	offer := dhcp(t, func(m ...dhcpv4.Modifier) (*dhcpv4.DHCPv4, error) { return dhcpv4.NewDiscovery(web.MAC[:], m...) })
 	if offer.MessageType() != dhcpv4.MessageTypeOffer || !offer.YourIPAddr.Equal(web.Addr.AsSlice()) {
