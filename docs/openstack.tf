@@ -7,9 +7,13 @@ terraform {
 
 variable "image" { default = "debian" }
 variable "flavor" { default = "two-zones" }
-variable "zones" { default = ["ams", "fra"] }
-variable "ports" { default = ["22", "443"] }
 variable "data_gib" { default = 10 }
+variable "ports" {
+  type    = set(string)
+  default = ["22", "443"]
+}
+
+locals { zones = ["ams", "fra"] }
 
 data "openstack_networking_network_v2" "public" { external = true }
 
@@ -33,7 +37,7 @@ resource "openstack_networking_router_interface_v2" "out" {
 resource "openstack_networking_secgroup_v2" "web" { name = "web" }
 
 resource "openstack_networking_secgroup_rule_v2" "web" {
-  for_each          = toset(var.ports)
+  for_each          = var.ports
   security_group_id = openstack_networking_secgroup_v2.web.id
   direction         = "ingress"
   ethertype         = "IPv4"
@@ -57,7 +61,7 @@ resource "openstack_compute_instance_v2" "web" {
   image_name        = var.image
   flavor_name       = var.flavor
   key_pair          = openstack_compute_keypair_v2.site.name
-  availability_zone = var.zones[count.index]
+  availability_zone = local.zones[count.index]
   network { port = openstack_networking_port_v2.web[count.index].id }
   lifecycle { ignore_changes = [availability_zone] } # a server that has moved must not be built again
 }

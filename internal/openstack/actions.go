@@ -61,7 +61,7 @@ func act(c *call, s *instance) (any, error) {
 }
 
 func (c *call) startMachine(s *instance) error {
-	_, err := c.Service.StartVM(c.ctx, s.Machine)
+	_, err := insist(c, func() (api.VM, error) { return c.Service.StartVM(c.ctx, s.Machine) })
 	return err
 }
 
@@ -85,7 +85,7 @@ func (c *call) stopMachine(s *instance, patience time.Duration) error {
 			return nil
 		}
 	}
-	_, err := c.Service.StopVM(c.ctx, s.Machine, true)
+	_, err := insist(c, func() (api.VM, error) { return c.Service.StopVM(c.ctx, s.Machine, true) })
 	return err
 }
 
@@ -183,7 +183,7 @@ func (c *call) rebuild(s *instance, d disk, u userData) error {
 func (c *call) refit(s *instance) error {
 	err := c.stopMachine(s, c.patience(s))
 	if err == nil {
-		_, err = c.Service.ChangeVM(c.ctx, s.Machine, api.ChangeVM{CPUs: s.Flavor.CPUs, MemoryBytes: s.Flavor.MemoryMiB * mib})
+		_, err = c.changeMachine(s, api.ChangeVM{CPUs: s.Flavor.CPUs, MemoryBytes: s.Flavor.MemoryMiB * mib})
 	}
 	if err != nil && s.Before != nil {
 		was := *s.Before
@@ -218,7 +218,7 @@ func confirmResize(c *call, s *instance, _ json.RawMessage) (any, error) {
 	c.status = http.StatusNoContent
 	return nil, c.do(s, task{name: "confirmResize", state: changing, from: []string{verifyResize}, work: func(c *call, s *instance) (err error) {
 		if d := s.vm.Disks[0]; s.Image != "" && s.Flavor.DiskGiB*gib > d.SizeBytes {
-			_, err = c.Service.Resize(c.ctx, d.Volume, s.Flavor.DiskGiB*gib)
+			_, err = c.grow(d.Volume, s.Flavor.DiskGiB)
 		}
 		if err == nil && s.Image != "" {
 			err = c.place(s.vm.Disks[0].Volume, s.Flavor.Metadata)

@@ -92,7 +92,7 @@ func attachVolume(c *call, s *instance) (any, error) {
 		if err := c.bring(v.real.Name, s.vm.Host); err != nil {
 			return err
 		}
-		vm, err := c.Service.ChangeVM(c.ctx, s.Machine, api.ChangeVM{Attach: []string{v.real.Name}})
+		vm, err := c.changeMachine(s, api.ChangeVM{Attach: []string{v.real.Name}})
 		a, _ = (&instance{server: s.server, vm: &vm}).attachment(v.ID)
 		return err
 	})
@@ -107,7 +107,7 @@ func detachVolume(c *call, s *instance) (any, error) {
 		return nil, bad("Cannot detach a root device volume.")
 	}
 	return nil, c.alter(s, "detach_volume", func(c *call, s *instance) error {
-		if _, err := c.Service.ChangeVM(c.ctx, s.Machine, api.ChangeVM{Detach: []string{c.pathOf(a.Volume)}}); err != nil {
+		if _, err := c.changeMachine(s, api.ChangeVM{Detach: []string{c.pathOf(a.Volume)}}); err != nil {
 			return err
 		}
 		return c.save(s, func(r *server) { r.Ephemeral = where(r.Ephemeral, func(id string) bool { return id != a.Volume }) })
@@ -151,7 +151,7 @@ func attachPort(c *call, s *instance) (any, error) {
 		}
 		err := c.connect(p, &s.server, s.vm.Disks[0].Volume)
 		if err == nil { // its rules hold before the guest gets it
-			_, err = c.Service.ChangeVM(c.ctx, s.Machine, api.ChangeVM{})
+			_, err = c.changeMachine(s, api.ChangeVM{})
 		}
 		if now, unknown := getPort(c, p.ID); unknown == nil {
 			p = now

@@ -80,8 +80,7 @@ func (c *call) build(s *instance, disks []disk, u userData) error {
 	if err := c.assemble(s, names, disks[0].origin.hardware, u); err != nil {
 		return err
 	}
-	_, err := c.Service.StartVM(c.ctx, s.Machine)
-	return err
+	return c.startMachine(s)
 }
 
 // buildDisk makes a disk at the server's host, or brings it there.

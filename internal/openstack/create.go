@@ -58,7 +58,25 @@ type guestRequest struct {
 	Metadata *map[string]string `json:"metadata"`
 	KeyName  nullable[string]   `json:"key_name"`
 	UserData nullable[string]   `json:"user_data"`
+	Files    []file             `json:"personality"`
 	Password string             `json:"adminPass"` // as by Nova's default, no guest gets it
+}
+
+// file is a file for a guest.
+type file struct {
+	Path     string `json:"path"`
+	Contents []byte `json:"contents"`
+}
+
+// writing returns user data that write files.
+func writing(files []file) ([]byte, error) {
+	text, _ := json.Marshal(object{"write_files": convert(files, func(f file) object { // plain values; JSON is YAML
+		return object{"path": f.Path, "encoding": "b64", "content": f.Contents, "permissions": "0440"}
+	})})
+	if len(text) > MaxUserData {
+		return nil, fail(http.StatusForbidden, "Quota exceeded: the files have more than %d bytes in base64.", MaxUserData)
+	}
+	return append([]byte("#cloud-config\n"), text...), nil
 }
 
 func (req *guestRequest) apply(c *call, s *server, u *userData) (err error) {
@@ -75,6 +93,11 @@ func (req *guestRequest) apply(c *call, s *server, u *userData) (err error) {
 	if req.UserData.given {
 		if u.Data, err = base64.StdEncoding.DecodeString(req.UserData.value); err != nil || len(u.Data) > MaxUserData {
 			return bad("user_data must be base64 of at most %d bytes.", MaxUserData)
+		}
+	}
+	if len(req.Files) > 0 {
+		if u.Data, err = writing(req.Files); err != nil || req.UserData.value != "" {
+			return cmp.Or(err, bad("A server gets personality or user_data. Put the files into write_files of the user data."))
 		}
 	}
 	if len(u.Data) > 0 {
@@ -244,6 +267,9 @@ func (c *call) portFor(w wish, groups *[]string) (p port, err error) {
 	} else {
 		p, err = c.newPort(portRequest{NetworkID: w.Network, Groups: groups, FixedIPs: []fixedIP{{Address: w.Address}}})
 		p.Made = true
+	}
+	if l := c.lanWith(p.Network); err == nil && l.Subnet != nil && l.Subnet.NoDHCP {
+		err = errNoDHCP
 	}
 	return p, err
 }

@@ -46,6 +46,7 @@ func imageRoutes(r router) {
 	r.get("/schemas/image", fixed(imageSchema()))
 	r.get("/schemas/images", fixed(object{"name": "images", "properties": object{"images": object{"type": "array", "items": imageSchema()}}}))
 	r.get("/metadefs/namespaces", fixed(object{"namespaces": []object{}}))
+	r.get("/schemas/metadefs/namespace", fixed(object{"name": "namespace", "properties": object{}}))
 	r.get("/images", listImages)
 	r.member("POST /images", http.StatusCreated, createImage)
 	r = r.below("/images/{id}")

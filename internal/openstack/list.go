@@ -126,6 +126,9 @@ func (c *call) matches(o object) bool {
 	return true
 }
 
+// orders has the results of Compare that each comparison of times allows.
+var orders = map[string][]int{"gt": {1}, "gte": {0, 1}, "eq": {0}, "neq": {-1, 1}, "lte": {-1, 0}, "lt": {-1}}
+
 // has reports whether a member has the value that a query names.
 func has(value any, text string) bool {
 	switch v := value.(type) {
@@ -146,6 +149,11 @@ func has(value any, text string) bool {
 			}
 		}
 		return true
+	}
+	if op, when, _ := strings.Cut(text, ":"); orders[op] != nil {
+		is, unparsed := parseTime(fmt.Sprint(value))
+		than, err := parseTime(when)
+		return unparsed == nil && err == nil && slices.Contains(orders[op], is.Compare(than))
 	}
 	if list, isList := strings.CutPrefix(text, "in:"); isList {
 		return slices.Contains(strings.Split(strings.ReplaceAll(list, `"`, ""), ","), fmt.Sprint(value))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -98,7 +99,10 @@ func (r router) resource(of resource) {
 	}
 	r.member("PUT /"+of.path+"/{id}", http.StatusOK, func(c *call) (any, error) {
 		var body json.RawMessage
-		_, err := of.show(c, c.id())
+		v, err := of.show(c, c.id())
+		if wanted := c.r.Header.Get("If-Match"); err == nil && wanted != "" && !has(object{"revision_number": fmt.Sprint(members(v)["revision_number"])}, wanted) {
+			err = fail(http.StatusPreconditionFailed, "The object has another revision_number by now.")
+		}
 		if err = cmp.Or(err, c.read(of.key, &body)); err == nil {
 			err = of.update(c, body)
 		}

@@ -34,7 +34,7 @@ func quotaSet(limits map[string]usage, detail bool, used string) object {
 func (c *call) quotaProject() (api.Project, error) {
 	id := cmp.Or(c.id(), c.query.Get("tenant_id"), c.query.Get("project_id"), c.scope)
 	list, err := c.Service.Projects(c.ctx)
-	p, found := find(list, func(p api.Project) bool { return p.ID == id && c.sees(p.Name) })
+	p, found := find(list, func(p api.Project) bool { return (p.ID == id || p.Name == id) && c.sees(p.Name) })
 	if !found {
 		err = cmp.Or(err, missing("Project", id))
 	}
@@ -47,7 +47,7 @@ func (c *call) computeUsage(p api.Project) map[string]usage {
 		"instances": limited(p.Quota.Machines, p.Used.Machines, 1), "cores": limited(p.Quota.CPUs, p.Used.CPUs, 1), "ram": limited(p.Quota.MemoryBytes, p.Used.MemoryBytes, mib),
 		"metadata_items": {MaxMetadata, 0}, "key_pairs": {MaxKeypairs, 0}, "server_groups": {MaxRecords, count(c.families, own)}, "server_group_members": {MaxFamily, 0},
 		"floating_ips": none, "fixed_ips": none, "security_groups": none, "security_group_rules": none,
-		"injected_files": {}, "injected_file_content_bytes": {}, "injected_file_path_bytes": {},
+		"injected_files": none, "injected_file_content_bytes": {MaxUserData / 2, 0}, "injected_file_path_bytes": none,
 	}
 }
 

@@ -158,16 +158,19 @@ func TestRequests_AreRefusedWithASentence(t *testing.T) {
 	u := w.member("ours")
 	network, _ := u.network("blue", "10.1.0.0/24")
 	empty, group := u.make(neutron+"/networks", "network", ""), u.get(neutron+"/security-groups").at("security_groups.0.id")
-	server := `{"server": {"name": "x", "flavorRef": "nano", "imageRef": "` + u.image("base") + `", %s}}`
+	still, withoutDHCP := u.network("still", "10.3.0.0/24")
+	u.do("PUT "+neutron+"/subnets/"+withoutDHCP, `{"subnet": {"enable_dhcp": false}}`)
+	server := `{"server": {"name": "x", "flavorRef": "nano", "networks": "none", "imageRef": "` + u.image("base") + `", %s}}`
 	rule, subnet := `{"security_group_rule": {"security_group_id": "`+group+`", "direction": "ingress", %s}}`, `{"subnet": {"network_id": "`+empty+`", %s}}`
-	must(w.SetProject(t.Context(), api.SetProject{Name: "ours", Networks: []string{must(w.Networks(t.Context()))[0].Name}, Quota: api.Amount{Machines: 1}}))
+	must(w.SetProject(t.Context(), api.SetProject{Name: "ours", Quota: api.Amount{Machines: 1}}))
 	before := w.names()
 	for _, c := range []struct {
 		path, form, part string
 		status           int
 		says             string
 	}{
-		{servers, server, `"personality": [{}]`, 400, "will not ignore"},
+		{servers, server, `"trusted_image_certificates": ["x"]`, 400, "will not ignore"},
+		{servers, server, `"networks": [{"uuid": "` + still + `"}]`, 409, "enable_dhcp"},
 		{servers, server, `"name": "\u0007"`, 400, "control character"},
 		{servers, server, "\"name\": \"\xff\"", 400, "UTF-8"},
 		{servers, server, `"user_data": "` + strings.Repeat("I", 4*openstack.MaxUserData/3+7) + `"`, 400, "at most 65536"},
@@ -181,7 +184,7 @@ func TestRequests_AreRefusedWithASentence(t *testing.T) {
 		{neutron + "/security-group-rules", rule, `"remote_address_group_id": "x"`, 400, "will not ignore"},
 		{neutron + "/subnets", subnet, `"cidr": "10.1.0.0/16"`, 400, "overlaps with another subnet"},
 		{neutron + "/subnets", subnet, `"cidr": "8.8.8.0/24"`, 400, "public addresses"},
-		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "enable_dhcp": false`, 400, "DHCP"},
+		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "host_routes": [{}]`, 400, "will not ignore"},
 		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "dns_nameservers": ["127.0.0.1"]`, 400, "name server"},
 		{neutron + "/ports", `{"ports": [{"network_id": "` + network + `"}, {%s}]}`, `"network_id": "` + network + `", "allowed_address_pairs": [{}]`, 400, "will not ignore"},
 		{images, `{%s}`, `"visibility": "public"`, 403, "admin"},

@@ -18,8 +18,11 @@ type subnet struct {
 	head
 	Ranges    []span `json:",omitempty"` // from which ports get addresses; empty: all
 	NoGateway bool   `json:",omitempty"` // it takes no router
+	NoDHCP    bool   `json:",omitempty"` // so it takes no servers, which need that
 	Pool      string `json:",omitempty"`
 }
+
+var errNoDHCP = conflict("Guests get their addresses by DHCP: a subnet with servers needs enable_dhcp.")
 
 // span is a range of addresses, with both ends.
 type span struct {
@@ -81,7 +84,7 @@ type subnetBody struct {
 
 func (c *call) describeSubnet(l lan) any {
 	body := subnetBody{
-		standard: c.standard(l.Subnet.head), NetworkID: l.ID, CIDR: l.real.Subnet, Version: 4, DHCP: true, Ranges: l.ranges(),
+		standard: c.standard(l.Subnet.head), NetworkID: l.ID, CIDR: l.real.Subnet, Version: 4, DHCP: !l.Subnet.NoDHCP, Ranges: l.ranges(),
 		Nameservers: orEmpty(l.real.DNS), Routes: []object{}, Services: []string{}, Pool: orNull(l.Subnet.Pool),
 	}
 	if !l.Subnet.NoGateway {
@@ -118,12 +121,13 @@ func (req subnetChange) apply(c *call, s *subnet, p netip.Prefix) error {
 	if req.Gateway.given {
 		s.NoGateway = req.Gateway.value == ""
 	}
+	if req.DHCP != nil {
+		s.NoDHCP = !bool(*req.DHCP)
+	}
 	first, all := p.Addr().Next().String(), forPorts(p)
 	switch {
 	case cmp.Or(req.Gateway.value, first) != first:
 		return bad("The gateway of a subnet is its first address, %s.", first)
-	case req.DHCP != nil && !bool(*req.DHCP):
-		return bad("scstore answers DHCP in every subnet.")
 	case len(s.Ranges) > MaxTags, slices.ContainsFunc(s.Ranges, func(r span) bool { return !all.has(r.Start) || !all.has(r.End) || r.End.Less(r.Start) }):
 		return bad("A subnet has at most %d allocation pools, from %s to %s.", MaxTags, all.Start, all.End)
 	}
@@ -247,6 +251,8 @@ func updateSubnet(c *call, body json.RawMessage) error {
 		}
 		if err := req.apply(c, s, l.prefix()); err != nil {
 			return err
+		} else if s.NoDHCP && slices.ContainsFunc(l.ports, func(p port) bool { return p.Server != "" || p.real != nil }) {
+			return errNoDHCP
 		}
 		return req.setDNS(c, l)
 	})

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	maxActions  = 20 // that a server remembers
-	sweepPeriod = 30 * time.Second
-	pollPeriod  = 100 * time.Millisecond
+	maxActions   = 20 // that a server remembers
+	sweepPeriod  = 30 * time.Second
+	busyPatience = 15 * time.Second
+	pollPeriod   = 100 * time.Millisecond
 )
 
 // task is work on a server. A server has one at a time, and its record says which.
@@ -93,6 +94,23 @@ func (c *call) sleep(d time.Duration) (goOn bool) {
 	case <-time.After(d):
 		return true
 	}
+}
+
+// insist repeats a call for a while if another command has its machine. Clients change a server and its volumes at once.
+func insist[T any](c *call, try func() (T, error)) (T, error) {
+	for until := time.Now().Add(busyPatience); ; {
+		if v, err := try(); !errors.Is(err, scstore.ErrBusy) || time.Now().After(until) || !c.sleep(pollPeriod) {
+			return v, err
+		}
+	}
+}
+
+func (c *call) changeMachine(s *instance, req api.ChangeVM) (api.VM, error) {
+	return insist(c, func() (api.VM, error) { return c.Service.ChangeVM(c.ctx, s.Machine, req) })
+}
+
+func (c *call) grow(volume string, sizeGiB int64) (api.Volume, error) {
+	return insist(c, func() (api.Volume, error) { return c.Service.Resize(c.ctx, volume, sizeGiB*gib) })
 }
 
 // start begins a task that goes on after the answer.

@@ -29,7 +29,7 @@ func extendVolume(c *call, v stored, arguments json.RawMessage) (any, error) {
 	if err := decode(arguments, &req); err != nil || int64(req.Size)*gib <= v.real.SizeBytes {
 		return nil, cmp.Or(err, bad("The new_size must be greater than the size."))
 	}
-	return nothing(c.Service.Resize(c.ctx, v.real.Name, int64(req.Size)*gib))
+	return nothing(c.grow(v.real.Name, int64(req.Size)))
 }
 
 func setBootable(c *call, v stored, arguments json.RawMessage) (any, error) {

@@ -30,6 +30,8 @@ func typeRoutes(r router) {
 		}
 		return c.changeType(t)
 	})
+	r.get("/types/{id}/encryption", fixed(object{}))
+	r.admin("GET /qos-specs", http.StatusOK, fixed(object{"qos_specs": []object{}}))
 	r.admin("DELETE /types/{id}", http.StatusAccepted, deleteType)
 	r.specs("/types/{id}/extra_specs", editorOf(func(c *call) *table[volumeType] { return c.volumeTypes }, getType), http.StatusAccepted)
 }
