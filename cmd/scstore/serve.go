@@ -65,9 +65,7 @@ stores site, name, address and cluster, so later starts need no flags.`,
 			if err != nil {
 				return err
 			}
-			o.Join = token
-			o.Version = build().version()
-			o.Logger = e.logger()
+			o.Join, o.Version, o.Logger = token, build().version(), e.logger()
 			o.Fatal = func(err error) {
 				e.printError(err)
 				os.Exit(exitCode(err))

@@ -245,10 +245,10 @@ func derivedID(parts ...string) string {
 }
 
 // slug returns a label of the DNS that resembles a shown name.
-func slug(name, otherwise string, limit int) string {
+func slug(name, otherwise string) string {
 	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })
 	label := strings.Join(words, "-")
-	if label = strings.Trim(label[:min(len(label), limit)], "-"); label == "" {
+	if label = strings.Trim(label[:min(len(label), maxSlug)], "-"); label == "" {
 		return otherwise
 	}
 	return label

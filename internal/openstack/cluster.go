@@ -164,7 +164,7 @@ func (c *cloud) headOf(id, name string, created *time.Time) head {
 // christen calls create with a name in scstore for a new object: its shown name in the project's folder, and if that
 // is taken, with the beginning of its id.
 func christen(h head, otherwise string, create func(name string) error) error {
-	name := h.Project + "/" + slug(h.Name, otherwise, maxSlug)
+	name := h.Project + "/" + slug(h.Name, otherwise)
 	if err := create(name); !errors.Is(err, scstore.ErrExists) {
 		return err
 	}

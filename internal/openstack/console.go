@@ -21,9 +21,9 @@ const (
 	consolePath = "/console/"
 	noVNC       = "/usr/share/novnc" // where distributions install it
 
-	// MaxTickets is how many addresses of consoles a host has handed out at most; TicketLife how long each is valid.
+	// MaxTickets is how many addresses of consoles a host has handed out at most.
 	MaxTickets = 1024
-	TicketLife = 10 * time.Minute
+	ticketLife = 10 * time.Minute
 
 	// The recent output of a console comes at once, and nothing marks its end.
 	firstOutput, moreOutput = time.Second, 100 * time.Millisecond
@@ -91,7 +91,7 @@ func (c *call) consoleOf(s *instance, kind string) (consoleBody, error) {
 	case !runs(s.vm):
 		return consoleBody{}, conflict("Instance %s does not run.", s.ID)
 	}
-	text, err := c.tickets.add(ticket{c.r.Header.Get("X-Auth-Token"), s.ID, kind, time.Now().Add(TicketLife)})
+	text, err := c.tickets.add(ticket{c.r.Header.Get("X-Auth-Token"), s.ID, kind, time.Now().Add(ticketLife)})
 	if socket := consolePath + "socket/" + text; kind == "novnc" {
 		return consoleBody{Type: kind, URL: c.url(consolePath + "novnc/vnc_lite.html?path=" + url.QueryEscape(socket[1:]))}, err
 	}

@@ -259,7 +259,7 @@ func (c *call) later(work func(c *call)) error {
 // note logs an error that no client gets.
 func (c *call) note(what string, err error) {
 	if err != nil && c.life.Err() == nil {
-		c.Logger.Warn("the OpenStack door has failed to "+what, "err", err)
+		c.Logger.Warn("the OpenStack door has left something undone", "what", what, "err", err)
 	}
 }
 

@@ -43,7 +43,7 @@ func identityRoutes(r router) {
 		"role":   convert(rolesOf(scstore.RoleAdmin, scstore.RoleAdmin), func(n named) entity { return entity{ID: n.ID, Name: n.Name} }),
 		"domain": {{ID: domain.ID, Name: domain.Name, Enabled: true}}, "region": {{ID: region, Enabled: true}},
 	} {
-		all := func() ([]entity, error) { return list, nil }
+		all := func() ([]entity, error) { return list, nil } //nolint:unparam // as for projects and users
 		get("/"+kind+"s", func(c *call) (any, error) { return several(c, kind+"s", all) })
 		get("/"+kind+"s/{id}", func(c *call) (any, error) { return one(c, kind, all) })
 	}

@@ -101,7 +101,7 @@ func (r router) resource(of resource) {
 		var body json.RawMessage
 		v, err := of.show(c, c.id())
 		if wanted := c.r.Header.Get("If-Match"); err == nil && wanted != "" && !has(object{"revision_number": fmt.Sprint(members(v)["revision_number"])}, wanted) {
-			err = fail(http.StatusPreconditionFailed, "The object has another revision_number by now.")
+			err = &fault{http.StatusPreconditionFailed, "RevisionNumberConstraintFailed", "The object has another revision_number by now."}
 		}
 		if err = cmp.Or(err, c.read(of.key, &body)); err == nil {
 			err = of.update(c, body)

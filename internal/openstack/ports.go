@@ -343,7 +343,7 @@ func (c *call) connect(p port, s *server, disk string) error {
 		_, err := c.Service.AttachPort(c.elevated(scstore.RoleOperator), l.real.Name, name, api.AttachPort{Disk: disk, Address: p.Address.String()})
 		return err
 	}
-	name := slug(s.Name, "server", maxSlug)
+	name := slug(s.Name, "server")
 	err := attach(name)
 	if errors.Is(err, scstore.ErrExists) {
 		err = attach(name + "-" + p.ID[:8])

@@ -215,7 +215,7 @@ func (t *table[T]) change(c *call, v T, f func(v *T, stored bool) error) (T, err
 		if err := json.Unmarshal([]byte(cmp.Or(e.Value, string(first))), &next); err != nil {
 			return next, fmt.Errorf("read %s: %w", e.Key, err)
 		}
-		h := any(&next).(interface{ edit() *head }).edit() //nolint:errcheck // records embed a head
+		h := any(&next).(interface{ edit() *head }).edit()
 		if err := cmp.Or(f(&next, e.Version != 0), h.check()); err != nil {
 			return next, err
 		}
@@ -281,7 +281,7 @@ func editorOf[T record](pick func(*call) *table[T], get func(*call, string) (T, 
 		v, err := get(c, c.id())
 		if err == nil && change != nil {
 			if err = c.changes(v.key().Project); err == nil {
-				v, err = pick(c).update(c, v, func(v *T) error { return change(any(v).(interface{ edit() *head }).edit()) }) //nolint:errcheck // as above
+				v, err = pick(c).update(c, v, func(v *T) error { return change(any(v).(interface{ edit() *head }).edit()) })
 			}
 		}
 		return v.key(), err

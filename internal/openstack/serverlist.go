@@ -159,9 +159,12 @@ type attachedBody struct {
 
 // serverPlace is for those with a role in the cluster.
 type serverPlace struct {
-	Host       string `json:"OS-EXT-SRV-ATTR:host"`
-	Hypervisor string `json:"OS-EXT-SRV-ATTR:hypervisor_hostname"`
-	Machine    string `json:"OS-EXT-SRV-ATTR:instance_name"`
+	Host        string  `json:"OS-EXT-SRV-ATTR:host"`
+	Hypervisor  string  `json:"OS-EXT-SRV-ATTR:hypervisor_hostname"`
+	Machine     string  `json:"OS-EXT-SRV-ATTR:instance_name"`
+	Hostname    *string `json:"OS-EXT-SRV-ATTR:hostname,omitempty"`
+	Reservation *string `json:"OS-EXT-SRV-ATTR:reservation_id,omitempty"`
+	Index       *int    `json:"OS-EXT-SRV-ATTR:launch_index,omitempty"`
 }
 
 type embeddedFlavor struct {
@@ -197,7 +200,7 @@ func (c *call) describeServer(s *instance, detail bool) serverBody {
 	}
 	if detail {
 		if body.serverDetail = c.detailOf(s, site); c.rights.SeesAll() {
-			body.serverPlace = &serverPlace{host, host, s.Machine}
+			body.serverPlace = &serverPlace{host, host, s.Machine, since(c, 3, path.Base(s.Machine)), since(c, 3, s.Reservation), since(c, 3, s.Index)}
 		}
 	}
 	return body

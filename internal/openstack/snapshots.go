@@ -111,7 +111,7 @@ func listSnapshots(c *call) (any, error) {
 
 // addSnapshot writes the record first, so that a dropped one is never shown.
 func (c *call) addSnapshot(s *snapshot, v stored) error {
-	s.Label = slug(s.Name, "snapshot", maxSlug)
+	s.Label = slug(s.Name, "snapshot")
 	if _, used := c.snapshots.lookup(derivedID(v.ID, s.Label)); used || s.Dropped || slices.ContainsFunc(v.real.Snapshots, func(other api.Snapshot) bool { return other.Name == s.Label }) {
 		s.Label += "-" + s.ID[:8]
 	}

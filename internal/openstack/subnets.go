@@ -193,7 +193,7 @@ func createSubnet(c *call, body json.RawMessage) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	name := slug(l.Name, "net", maxSlug) + "-" + l.ID[:8] // no project can take a name from another one
+	name := slug(l.Name, "net") + "-" + l.ID[:8] // no project can take a name from another one
 	l.real, err = c.Service.CreateNetwork(c.elevated(scstore.RoleOperator), api.CreateNetwork{Name: name, Subnet: p.String(), MTU: l.MTU})
 	if errors.Is(err, scstore.ErrExists) { // its text names the other network
 		return "", bad("The subnet %s overlaps with another subnet. In scstore no two do, in any project.", p)

@@ -155,9 +155,10 @@ func (l *leaver) mark(ctx context.Context, m meta.Mark) error {
 		return err
 	}
 	text, at := "stays, and takes machines again", time.UnixMilli(m.ByMs).UTC().Format(time.RFC3339)
-	if m.Kind == meta.MarkLeaving {
+	switch m.Kind {
+	case meta.MarkLeaving:
 		text = fmt.Sprintf("is leaving by %s: %s", at, m.Why)
-	} else if m.Kind == meta.MarkRisk {
+	case meta.MarkRisk:
 		text = "may be taken soon: " + m.Why
 	}
 	l.Logger.Info("this host has another mark", "mark", text)

@@ -113,7 +113,7 @@ func Parse(text string) (*Scenario, error) {
 	for i, a := range s.sites {
 		for _, b := range s.sites[:i] {
 			if _, known := s.trips.Between(scstore.SiteID(a.name), scstore.SiteID(b.name)); !known {
-				return nil, scstore.Hint(fmt.Errorf("no round trip between %s and %s: %w", b.name, a.name, scstore.ErrInvalid), "add a line: rtt %s %s MS", b.name, a.name)
+				return nil, scstore.Hint(fmt.Errorf("no round trip between %s and %s: %w", b.name, a.name, scstore.ErrInvalid), "add a line with rtt, the two names, and the milliseconds")
 			}
 		}
 	}

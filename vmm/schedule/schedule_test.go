@@ -216,15 +216,15 @@ func randomWorld(r *rand.Rand, sites, machines int) *schedule.World {
 	w := &schedule.World{Majority: true, Check: true, Trips: schedule.Trips{}}
 	site := func(n int) scstore.SiteID { return scstore.SiteID(fmt.Sprint("s", n%sites)) }
 	other := func() string { return fmt.Sprint("m", r.IntN(machines)) }
-	text := ""
+	var text strings.Builder
 	for i := range 5 * sites {
 		w.Hosts = append(w.Hosts, schedule.Host{Name: fmt.Sprint("h", i), Site: site(i), CPUs: 8, MemoryBytes: int64(machines/sites/4+1) * 4 * gib, FreeBytes: 99 * gib})
-		text += fmt.Sprintf("host h%d %d\n", i, r.IntN(4))
+		fmt.Fprintf(&text, "host h%d %d\n", i, r.IntN(4))
 		for j := range min(i, sites) {
 			w.Trips[[2]scstore.SiteID{site(i), site(j)}] = float64((i%sites - j) * (i%sites - j) * 9 % 300)
 		}
 	}
-	w.Prices = prices(text)
+	w.Prices = prices(text.String())
 	for i := range machines {
 		m := add(w, fmt.Sprint("m", i), fmt.Sprint("h", i%len(w.Hosts)), schedule.Flow{Machine: other(), BytesPerSecond: r.ExpFloat64() * 3e4})
 		for j := range sites {
