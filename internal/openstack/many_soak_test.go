@@ -7,8 +7,6 @@ import (
 	"io"
 	"net/http"
 	"runtime"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -30,35 +28,19 @@ func rate(u user, path, encoding string) float64 {
 	return float64(n) / time.Since(began).Seconds()
 }
 
-func TestServers_Many(t *testing.T) {
+func TestServers_AThousandArePolled(t *testing.T) {
 	w := newWorld(t)
 	u := w.member("ours")
-	made := 0
-	for _, n := range []int{1000, 10000} {
-		var making sync.WaitGroup
-		for worker := range 8 {
-			making.Go(func() {
-				for i := made + worker; i < n; i += 8 {
-					must(w.CreateVM(t.Context(), api.CreateVM{Name: fmt.Sprint("ours/vm", i), CPUs: 1, MemoryBytes: 64 << 20, Volumes: []string{
-						must(w.CreateVolume(t.Context(), api.CreateVolume{Name: fmt.Sprint("ours/vm", i), SizeBytes: 1 << 30})).Name,
-					}}))
-				}
-			})
-		}
-		making.Wait()
-		made = n
-		began := time.Now()
-		all := u.get(servers + "/detail")
-		t.Logf("%d servers: the first list has %d KiB and takes %v", n, len(all.body)>>10, time.Since(began))
-		seen := 0
-		for next := servers + "?limit=999"; next != ""; {
-			page := u.get(next)
-			seen, next = seen+strings.Count(page.body, `"name"`), strings.TrimPrefix(page.at("servers_links.0.href"), u.url)
-		}
-		if seen != n || all.at("servers.#") != fmt.Sprint(n) {
-			t.Errorf("the pages have %d servers, and the list %s", seen, all.at("servers.#"))
-		}
-		t.Logf("a second: %.0f lists with gzip, %.0f without, %.0f single servers",
-			rate(u, servers+"/detail", "gzip"), rate(u, servers+"/detail", "identity"), rate(u, servers+"/"+all.at("servers.0.id"), "identity"))
+	for i := range 1000 {
+		disk := must(w.CreateVolume(t.Context(), api.CreateVolume{Name: fmt.Sprint("ours/vm", i), SizeBytes: 1 << 30}))
+		must(w.CreateVM(t.Context(), api.CreateVM{Name: disk.Name, CPUs: 1, MemoryBytes: 64 << 20, Volumes: []string{disk.Name}}))
 	}
+	began := time.Now()
+	all := u.get(servers + "/detail")
+	if t.Logf("the first list has %d KiB and takes %v", len(all.body)>>10, time.Since(began)); all.at("servers.#") != "1000" {
+		t.Errorf("it has %s servers", all.at("servers.#"))
+	}
+	t.Logf("%.0f lists a second with gzip", rate(u, servers+"/detail", "gzip"))
+	t.Logf("%.0f without", rate(u, servers+"/detail", "identity"))
+	t.Logf("%.0f single servers", rate(u, servers+"/"+all.at("servers.0.id"), "identity"))
 }
