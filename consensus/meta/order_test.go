@@ -64,6 +64,7 @@ var (
 		reflect.TypeFor[meta.ExposeWith]():     {exposeWith(1, "192.0.2.0/24"), exposeWith(2, ""), exposeWith(8080, "nothing")},
 		reflect.TypeFor[meta.Freeze]():         {meta.Freeze{ID: volumeID(4), To: 3, N: 1}, meta.Freeze{ID: volumeID(5), To: 3, N: 1}},
 		reflect.TypeFor[meta.Unfreeze]():       {meta.Unfreeze{ID: volumeID(4), N: 1}, meta.Unfreeze{ID: volumeID(5), N: 1}},
+		reflect.TypeFor[meta.Forward]():        {meta.Forward{ID: volumeID(4), N: 1}, meta.Forward{ID: volumeID(5), N: 1}},
 		reflect.TypeFor[meta.Import]():         {meta.Import{From: 3, N: 1, Record: leaving(7)}, meta.Import{From: 3, N: 1}},
 		reflect.TypeFor[meta.Activate]():       {meta.Activate{ID: volumeID(7), N: 1}, meta.Activate{ID: volumeID(7), N: 2}},
 		reflect.TypeFor[scstore.GroupID]():     {scstore.GroupID(2), scstore.GroupID(2), scstore.GroupID(3)},

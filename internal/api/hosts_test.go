@@ -79,8 +79,8 @@ func TestHosts_AskForWhatSomebodyAskedThem(t *testing.T) {
 
 func TestHosts_HaveOnlyTheirRoutes(t *testing.T) {
 	c := serveHosts(t, newMemory())
-	if _, err := c.CreateVolume(context.Background(), api.CreateVolume{Name: "v", SizeBytes: 4096}); !errors.Is(err, scstore.ErrVersion) {
-		t.Errorf("a host creates a volume: %v", err)
+	if _, err := c.NewToken(context.Background(), api.NewToken{Site: "ams"}); !errors.Is(err, scstore.ErrVersion) {
+		t.Errorf("a host makes a token: %v", err)
 	}
 	user, _ := serve(t, newMemory())
 	if err := user.Claim(context.Background(), scstore.VolumeID{1}); !errors.Is(err, scstore.ErrInvalid) {

@@ -235,7 +235,7 @@ func (c *call) takeApart(s *instance) error {
 	return gone(err)
 }
 
-// forget removes what is left of a server without a machine.
+// forget removes the ports, disks and records of a server that has no machine any more.
 func (c *call) forget(s *instance) (err error) {
 	for _, p := range where(c.ports.all(), func(p port) bool { return p.Server == s.ID }) {
 		err = errors.Join(err, c.release(p))

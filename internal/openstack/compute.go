@@ -133,7 +133,7 @@ func listServices(c *call) (any, error) {
 	}))
 }
 
-// capacity is what a hypervisor has and uses.
+// capacity is the resources of a hypervisor, and their use.
 type capacity struct {
 	CPUs       int   `json:"vcpus"`
 	CPUsUsed   int   `json:"vcpus_used"`

@@ -204,7 +204,7 @@ func (c *call) orderDisks(req *serverRequest, o *order) error {
 	return nil
 }
 
-// checkDisk finds what a disk is made of.
+// checkDisk checks a disk, and sets its origin.
 func (c *call) checkDisk(d *disk, first bool, f flavor) (err error) {
 	switch d.Destination = cmp.Or(d.Destination, map[bool]string{true: "local", false: "volume"}[d.Source == "image"]); {
 	case cmp.Or(d.Kind, "disk") != "disk", d.Destination != "volume" && (!first || d.Source != "image"):

@@ -2,7 +2,7 @@
 // and Neutron at one address, and translates them into calls of the same service that every door uses.
 //
 //	door, call, fault, list, version   what all five share: routes, requests, errors, pages, microversions
-//	records, cluster                   what the door keeps in the log; what it reads of the cluster
+//	records, cluster                   its records in the log; cached lists of the cluster
 //	identity, tokens                   Keystone
 //	compute, flavors, keypairs, servers, build, actions, attach, console   Nova
 //	images, upload                     Glance

@@ -371,7 +371,7 @@ func (c *call) fromImage(id string) (origin, error) {
 	return origin{name: i.real.Name, sizeBytes: max(i.real.SizeBytes, i.MinDisk*gib), memoryMiB: i.MinRAM, hardware: i.hardware(), image: id}, err
 }
 
-// origin is what a volume is made of.
+// origin is the source of a new volume.
 type origin struct {
 	name            string // in scstore; empty: nothing
 	place           string // where it is written

@@ -13,7 +13,7 @@ import (
 // door, and removed as soon as nothing is based on it.
 
 const (
-	copyTime   = time.Minute     // that what is made for a copy waits for it to begin
+	copyTime   = time.Minute     // for which a helper snapshot or clone is kept before its copy begins
 	removeTime = 5 * time.Second // after which a removal is left to the next sweep: its owner may be lost
 )
 

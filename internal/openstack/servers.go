@@ -196,7 +196,7 @@ func (s *instance) status() string {
 	case statusDuring[s.Task] != "":
 		return statusDuring[s.Task]
 	case s.vm == nil && s.Deleter != "":
-		return shutOff // clients that wait for its end give up at an error
+		return shutOff // ERROR would end a client's wait for the deletion
 	case s.Fault != "" && !runs(s.vm):
 		return failed
 	case s.vm == nil, s.silent && s.vm.State != api.VMMoving && s.vm.Host != "":

@@ -20,7 +20,7 @@ import (
 // catchUpTime is how long a change waits for the latest decisions before it reads.
 const catchUpTime = 5 * time.Second
 
-// token is who asks. Its text is SECRET.METHOD.PROJECT: a token of scstore, how it was got, and the id of a project,
+// token identifies a client. Its text is SECRET.METHOD.PROJECT: a token of scstore, how it was got, and the id of a project,
 // which may be empty. Nothing signs the last two, because they only narrow the user's own roles. Tokens that
 // were made from each other share the secret, and end together.
 type token struct {
@@ -61,7 +61,7 @@ func (c *call) know(text string) (t token, ctx context.Context, err error) {
 	return t, asker.As(ctx, t.user, t.rights), nil
 }
 
-// admit finds out who asks, and applies the access of a route.
+// admit authenticates a request, and checks the access of its route.
 func (c *call) admit(access Access) error {
 	if c.ctx = asker.As(c.ctx, c.r.RemoteAddr, asker.Rights{}); access == Public {
 		return nil
