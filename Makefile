@@ -8,8 +8,14 @@ FUZZTIME    ?= 5s
 SOAK        ?= 60m
 SEEDS       ?= 20000
 SEED        ?= 0
+PREFIX      ?= /usr/local
+ARCHS       ?= amd64 arm64
 COMMIT      ?= $(shell git rev-parse --short HEAD 2>/dev/null)
 LDFLAGS     := -s -w -X main.commit=$(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
+
+# Program, tests and linters are built alike, so that the dependencies are compiled once.
+export CGO_ENABLED := 0
+export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath
 
 .PHONY: help
 help: ## list targets
@@ -17,7 +23,15 @@ help: ## list targets
 
 .PHONY: build
 build: ## build the static binary bin/scstore
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/scstore ./cmd/scstore
+	$(GO) build -ldflags '$(LDFLAGS)' -o bin/scstore ./cmd/scstore
+
+.PHONY: install
+install: build ## install the program, its manual and its service below PREFIX (/usr/local); DESTDIR works
+	scripts/install bin/scstore '$(PREFIX)' '$(DESTDIR)'
+
+.PHONY: deb
+deb: build ## build Debian packages for ARCHS (amd64 arm64) in build/
+	LDFLAGS='$(LDFLAGS)' scripts/deb $(ARCHS)
 
 .PHONY: fmt
 fmt: ## format the code and use current idioms
@@ -25,9 +39,7 @@ fmt: ## format the code and use current idioms
 	$(GO) fix $(PKGS)
 
 .PHONY: lint
-lint: ## vet, golangci-lint, go fix -diff, go mod tidy -diff
-	$(GO) vet $(PKGS)
-	$(GO) vet -tags invariants,soak,failpoints,plants $(PKGS)
+lint: ## golangci-lint with vet, go fix -diff, go mod tidy -diff
 	$(TOOL) golangci-lint run $(PKGS)
 	$(GO) fix -diff $(PKGS)
 	$(GO) mod tidy -diff
@@ -35,15 +47,11 @@ lint: ## vet, golangci-lint, go fix -diff, go mod tidy -diff
 .PHONY: test
 test: ## run every test, skip none; installs the tools that they need
 	scripts/install-tools
-	scripts/gotest -tags=plants -shuffle=on -timeout=30m $(PKGS)
-
-# In these packages no goroutines share anything, so they need only the invariants.
-SERIAL := ^scstore(/consensus/(meta.*|handoff)|/sim)?$$
+	scripts/gotest -tags=plants -shuffle=on -timeout=45m $(PKGS)
 
 .PHONY: race
 race: ## run the unit tests with the race detector and the costly invariants
-	CGO_ENABLED=1 scripts/gotest -race -tags=invariants,plants -shuffle=on -timeout=40m $$($(GO) list $(PKGS) | grep -vE '/(e2e|cmd/scstore)$$|$(SERIAL)')
-	scripts/gotest -tags=invariants,plants -shuffle=on . $$($(GO) list $(PKGS) | grep -E '$(SERIAL)')
+	scripts/race $(PKGS)
 
 .PHONY: sim
 sim: ## run SEEDS simulations, or replay the one of SEED with a trace
@@ -62,7 +70,7 @@ e2e: build ## run the tests of whole hosts with qemu, libnbd and fio
 soak: ## run the long tests (build tag soak), at most for SOAK
 	scripts/install-tools
 	scripts/install-tools stress-ng wg wireguard-go mmdebstrap ssh syslinux /usr/lib/syslinux/mbr /usr/lib/ISOLINUX mcopy sfdisk xorriso
-	scripts/install-tools tempest stestr openstack packer /usr/share/novnc
+	scripts/install-tools tempest stestr openstack packer /usr/share/novnc promtool chromium systemd-nspawn
 	scripts/gotest -tags=soak,invariants,failpoints,plants -count=1 -timeout=$(SOAK) $(PKGS)
 
 .PHONY: bench

@@ -92,6 +92,7 @@ func TestCluster_ReadSeesWhatWasAnsweredElsewhere(t *testing.T) {
 func TestCluster_ReadWaitsForTheNextLeader(t *testing.T) {
 	for after := time.Duration(0); after <= 4*time.Second; after += 500 * time.Millisecond {
 		inWorld(t, 3, func(t *testing.T, w *world) {
+			w.change = func(o *consensus.ClusterOptions) { o.Timeout = time.Minute } // votes may be split several times
 			w.begin()
 			old := w.leader()
 			w.net.Cut(old.disk)

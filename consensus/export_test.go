@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"time"
 
 	"github.com/lni/vfs"
 
@@ -46,6 +47,15 @@ func (c *Cluster) Disturb(id scstore.GroupID) {
 	defer g.mu.Unlock()
 	moments := g.shown.past.moments
 	moments[len(moments)-1].Digest++
+}
+
+// Pause stops a replica for a while, as a leader does whom nobody follows.
+func (c *Cluster) Pause(id scstore.GroupID, d time.Duration) error {
+	g, err := c.group(id)
+	if err != nil {
+		return err
+	}
+	return g.restart(c.ctx, d)
 }
 
 // LogFS is the file system that the library uses on a real disk.

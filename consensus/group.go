@@ -45,6 +45,8 @@ type Group struct {
 	// or 0. A shorter log is from an older copy of the disk: this member could vote twice,
 	// and contradict what it has confirmed.
 	End uint64
+
+	first *meta.State // before the first entry; nil: an empty one. See Found
 }
 
 func (g Group) validate() error {
@@ -71,7 +73,7 @@ type group struct {
 
 	leaderSince atomic.Int64 // nanoseconds since Cluster.begun
 	begun       atomic.Bool  // the state is restored from this host's newest snapshot
-	restarting  atomic.Bool  // stopped briefly by lengthen
+	restarting  atomic.Bool  // stopped briefly by restart
 	placed      atomic.Bool  // place.go
 	nextRefresh time.Time    // only for Cluster.prefer's goroutine
 	lead        lead         // the same
@@ -191,17 +193,27 @@ func (g *group) checkEnd(host *dragonboat.NodeHost) error {
 }
 
 // LogEnd returns the index of the last entry in this host's log of a group. Pass it as
-// Group.End at a later start. Errors: ErrNotFound, ErrClosed.
-func (c *Cluster) LogEnd(id scstore.GroupID) (last uint64, err error) {
-	err = c.call(func(host *dragonboat.NodeHost) error {
-		log, err := host.GetLogReader(uint64(id))
-		if err != nil {
-			return err
-		}
-		_, last = log.GetRange()
-		return nil
+// Group.End at a later start. Errors: ErrNotFound, ErrClosed; ErrBusy while the replica restarts.
+func (c *Cluster) LogEnd(id scstore.GroupID) (uint64, error) {
+	g, err := c.group(id)
+	if err != nil {
+		return 0, err
+	}
+	log, err := g.log()
+	if err != nil {
+		return 0, err
+	}
+	_, last := log.GetRange()
+	return last, nil
+}
+
+// log returns a reader of the replica's log.
+func (g *group) log() (log dragonboat.ReadonlyLogReader, err error) {
+	err = g.c.call(func(host *dragonboat.NodeHost) (err error) {
+		log, err = host.GetLogReader(uint64(g.id))
+		return err
 	})
-	return last, err
+	return log, g.restarts(err)
 }
 
 func (g *group) config() config.Config {
@@ -252,7 +264,7 @@ func (g *group) restart(ctx context.Context, pause time.Duration) error {
 	for {
 		err := g.start()
 		if err == nil {
-			if err = g.c.awaitLeader(ctx, g.id); !errors.Is(err, scstore.ErrNotFound) {
+			if err = g.awaitLeader(ctx); !errors.Is(err, scstore.ErrNotFound) {
 				return err
 			}
 		} else if !errors.Is(err, scstore.ErrExists) { // the previous replica is still stopping
@@ -473,6 +485,7 @@ func translate(err error) error {
 		{dragonboat.ErrShardNotReady, scstore.ErrNoMajority},
 		{dragonboat.ErrShardNotInitialized, scstore.ErrBusy},
 		{dragonboat.ErrShardNotFound, scstore.ErrNotFound},
+		{dragonboat.ErrLogDBNotCreatedOrClosed, scstore.ErrNotFound}, // also for a stopped replica
 		{dragonboat.ErrShardAlreadyExist, scstore.ErrExists},
 		{dragonboat.ErrInvalidShardSettings, scstore.ErrInvalid},
 		{dragonboat.ErrReplicaRemoved, scstore.ErrInvalid},

@@ -31,15 +31,24 @@ type Leader struct {
 // Known reports whether this host knows a leader, and so a majority.
 func (l Leader) Known() bool { return l.Replica != 0 }
 
-// Leader returns the leader of a group. Errors: ErrNotFound, ErrClosed.
+// Leader returns the leader of a group. A replica that restarts knows none. Errors:
+// ErrNotFound, ErrClosed.
 func (c *Cluster) Leader(id scstore.GroupID) (Leader, error) {
 	g, err := c.group(id)
 	if err != nil {
 		return Leader{}, err
 	}
-	var l Leader
-	err = c.call(func(host *dragonboat.NodeHost) error {
-		replica, term, valid, err := host.GetLeaderID(uint64(id))
+	l, err := g.leader()
+	if g.restarting.Load() && errors.Is(err, scstore.ErrNotFound) {
+		return Leader{}, nil
+	}
+	return l, err
+}
+
+// leader asks the library. Errors: ErrNotFound if the replica does not run; ErrClosed.
+func (g *group) leader() (l Leader, err error) {
+	err = g.c.call(func(host *dragonboat.NodeHost) error {
+		replica, term, valid, err := host.GetLeaderID(uint64(g.id))
 		if valid {
 			l = Leader{Replica: ReplicaID(replica), Term: term, Here: ReplicaID(replica) == g.replica}
 		}
@@ -48,18 +57,19 @@ func (c *Cluster) Leader(id scstore.GroupID) (Leader, error) {
 	if err != nil || !l.Known() {
 		return l, err
 	}
-	voters, err := c.localVoters(id)
+	voters, err := g.c.localVoters(g.id)
 	l.Disk = voters[l.Replica]
 	return l, err
 }
 
 // awaitLeader waits until this host knows of a leader.
-func (c *Cluster) awaitLeader(ctx context.Context, id scstore.GroupID) error {
+func (g *group) awaitLeader(ctx context.Context) error {
+	c := g.c
 	bounded, cancel := c.bounded(ctx)
 	defer cancel()
 	for {
 		changed := c.leaderChange()
-		l, err := c.Leader(id)
+		l, err := g.leader()
 		if err != nil || l.Known() {
 			return err
 		}
@@ -79,7 +89,8 @@ func (c *Cluster) awaitLeader(ctx context.Context, id scstore.GroupID) error {
 //
 // Errors, as of the members that this host has applied: ErrNotFound if the disk is no voter
 // of the group, ErrInvalid if this host is none (only voters can ask); ErrNoMajority if
-// there was no transfer within the Timeout (it may still follow); ErrClosed; ctx's cause.
+// there was no transfer within the Timeout (it may still follow); ErrBusy while the replica
+// restarts; ErrClosed; ctx's cause.
 func (c *Cluster) TransferLeader(ctx context.Context, id scstore.GroupID, disk scstore.StoreID) error {
 	if err := c.transfer(ctx, id, disk); err != nil {
 		return fmt.Errorf("move leader of group %d to disk %v: %w", id, disk, err)
@@ -130,7 +141,7 @@ func (c *Cluster) askForTransfer(id scstore.GroupID, disk scstore.StoreID) error
 }
 
 func (c *Cluster) transferTarget(id scstore.GroupID, disk scstore.StoreID) (ReplicaID, error) {
-	voters, err := c.localVoters(id)
+	voters, err := c.Voters(id)
 	if err != nil {
 		return 0, err
 	}

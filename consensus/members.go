@@ -219,9 +219,14 @@ func (c *Cluster) tryChange(ctx context.Context, id scstore.GroupID,
 }
 
 // Voters returns the voters of a group, as this host has applied them. Errors: ErrNotFound,
-// ErrClosed.
+// ErrClosed; ErrBusy while the replica restarts.
 func (c *Cluster) Voters(id scstore.GroupID) (map[ReplicaID]scstore.StoreID, error) {
-	return c.localVoters(id)
+	g, err := c.group(id)
+	if err != nil {
+		return nil, err
+	}
+	voters, err := c.localVoters(id)
+	return voters, g.restarts(err)
 }
 
 // localVoters returns the voters of a group as this host has applied them.

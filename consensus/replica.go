@@ -25,7 +25,7 @@ type replica struct {
 }
 
 func (g *group) newReplica() *replica {
-	return &replica{g: g, state: meta.NewGroup(g.id)}
+	return &replica{g: g, state: orDefault(g.options.first, meta.NewGroup(g.id))}
 }
 
 // Update applies entries in the order of the log. Step W7 is in package meta.

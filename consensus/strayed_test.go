@@ -219,17 +219,20 @@ func TestCluster_AHostThatAloneRemembersIsFound(t *testing.T) {
 
 func TestCluster_AHostThatNobodyFollowsLetsOthersLead(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
-		w.setBack(4, 1, 20, 8)
+		// Where the others' log ends, host 0 has a lost command of an early term. If the terms
+		// were equal there, they would follow it, and only the comparison of histories finds it.
+		w.setBack(12, 1, 20, 8)
 		a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
 		w.net.Cut(b.disk)
 		w.open(a, consensus.Group{})
 		if w.leader(a, c) != a {
 			t.Fatal("host 2 leads")
 		}
+		inVain := w.term(a)
 		w.net.Heal()
 		w.eventually("another host leads", func() bool {
 			l, err := b.c.Leader(theGroup)
-			return err == nil && l.Known() && l.Disk != a.disk
+			return err == nil && l.Term > inVain && l.Disk != a.disk
 		})
 		w.propose(b, createVolume(900))
 		w.agree(map[int]bool{900: true, 100: false}, b, c)
@@ -252,5 +255,42 @@ func TestCluster_ASnapshotOfAnotherPastIsRefused(t *testing.T) {
 		}
 		err = a.c.Read(t.Context(), theGroup, func(*meta.State) {})
 		wantErr(t, "read", err, scstore.ErrCorrupt)
+	})
+}
+
+// TestCluster_AReplicaThatPausesIsBusy asks a host while it lets others lead.
+func TestCluster_AReplicaThatPausesIsBusy(t *testing.T) {
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		w.begin()
+		a := w.leader()
+		w.propose(a, createVolume(0))
+		entries, err := a.c.Entries(theGroup)
+		if err != nil {
+			t.Fatal(err)
+		}
+		back := make(chan error)
+		go func() { back <- a.c.Pause(theGroup, 8*time.Second) }()
+		time.Sleep(time.Second)
+		if l, err := a.c.Leader(theGroup); err != nil || l.Known() {
+			t.Errorf("leader: %+v, %v", l, err)
+		}
+		for what, ask := range map[string]func() error{
+			"entries":  func() error { _, err := a.c.Entries(theGroup); return err },
+			"compare":  func() error { _, _, err := a.c.CompareEntries(t.Context(), theGroup, entries); return err },
+			"log end":  func() error { _, err := a.c.LogEnd(theGroup); return err },
+			"voters":   func() error { _, err := a.c.Voters(theGroup); return err },
+			"members":  func() error { _, err := a.c.Members(t.Context(), theGroup); return err },
+			"propose":  func() error { _, err := a.c.Propose(t.Context(), theGroup, createVolume(1)); return err },
+			"read":     func() error { return a.c.Read(t.Context(), theGroup, func(*meta.State) {}) },
+			"transfer": func() error { return a.c.TransferLeader(t.Context(), theGroup, a.disk) },
+		} {
+			wantErr(t, what, ask(), scstore.ErrBusy)
+		}
+		if err := <-back; err != nil {
+			t.Fatal(err)
+		}
+		w.propose(a, createVolume(2))
+		_, err = a.c.LogEnd(theGroup + 1)
+		wantErr(t, "the log of another group", err, scstore.ErrNotFound)
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"scstore"
@@ -39,11 +38,8 @@ const (
 // trail returns the latest entries with commands in this host's log, up to an index, the
 // newest first. Each digest covers an entry and all newer ones.
 func (g *group) trail(until uint64) ([]Moment, error) {
-	var log dragonboat.ReadonlyLogReader
-	if err := g.c.call(func(host *dragonboat.NodeHost) (err error) {
-		log, err = host.GetLogReader(uint64(g.id))
-		return err
-	}); err != nil {
+	log, err := g.log()
+	if err != nil {
 		return nil, err
 	}
 	first, last := log.GetRange()
@@ -87,7 +83,7 @@ func link(before, index uint64, content []byte) uint64 {
 
 // Entries returns some of the latest entries in this host's log of a group, the newest first.
 // Each digest covers an entry and all newer ones, but no results. Errors: ErrNotFound,
-// ErrClosed; ErrBusy while the log is compacted.
+// ErrClosed; ErrBusy while the log is compacted or the replica restarts.
 func (c *Cluster) Entries(id scstore.GroupID) ([]Moment, error) {
 	g, err := c.group(id)
 	if err != nil {

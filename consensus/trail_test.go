@@ -1,22 +1,27 @@
 package consensus_test
 
 import (
+	"errors"
 	"testing"
 
+	"scstore"
 	"scstore/consensus"
 )
 
-// judge lets a host compare the entries of another one with its own.
-func (w *world) judge(judge, asker *host) (consensus.Verdict, consensus.Moment) {
+// judge lets a host compare the entries of another one with its own. It asks again, as
+// hosts do: while one leads in vain there is no majority, and then it stops its replica for a while.
+func (w *world) judge(judge, asker *host) (v consensus.Verdict, m consensus.Moment) {
 	w.t.Helper()
-	entries, err := asker.c.Entries(theGroup)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	v, m, err := judge.c.CompareEntries(w.t.Context(), theGroup, entries)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	w.eventually("entries are compared", func() bool {
+		entries, err := asker.c.Entries(theGroup)
+		if err == nil {
+			v, m, err = judge.c.CompareEntries(w.t.Context(), theGroup, entries)
+		}
+		if err != nil && !errors.Is(err, scstore.ErrBusy) && !errors.Is(err, scstore.ErrNoMajority) {
+			w.t.Fatal(err)
+		}
+		return err == nil
+	})
 	return v, m
 }
 

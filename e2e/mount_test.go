@@ -201,6 +201,18 @@ func TestMount_ShowsWhatIsStored(t *testing.T) {
 			t.Errorf("%s takes %d bytes, want %d", name, got, want)
 		}
 	}
+	// The kernel releases a file some time after it was closed; here, not before the second descriptor is closed.
+	reader, err := syscall.Open(f.Name(), syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	check(t, err)
+	second, err := syscall.Dup(reader)
+	check(t, err)
+	syscall.CloseOnExec(second)
+	defer syscall.Close(second)
+	read := stored("sparse")
+	check(t, syscall.Close(reader))
+	if closed := stored("sparse"); read != 1<<30 || closed != 1<<20+trailer {
+		t.Errorf("the sparse file takes %d bytes while it is read, and %d after that", read, closed)
+	}
 	archive := filepath.Join(t.TempDir(), "tar")
 	tool(t, "tar", "-C", at, "-Scf", archive, "sparse")
 	if info, err := os.Stat(archive); err != nil || info.Size() > 2<<20 {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -78,10 +80,14 @@ func dialFrom(t *testing.T, ns, address string) net.Conn {
 	check(t, err)
 	defer func() { check(t, n.Close()) }()
 	var conn net.Conn
-	check(t, n.Do(func() (err error) {
-		conn, err = (&net.Dialer{Timeout: sitesPatience}).DialContext(t.Context(), "tcp4", address)
-		return err
-	}))
+	eventually(t, sitesPatience, "something listens at "+address, func() bool {
+		err = n.Do(func() (err error) {
+			conn, err = (&net.Dialer{Timeout: sitesPatience}).DialContext(t.Context(), "tcp4", address)
+			return err
+		})
+		return !errors.Is(err, syscall.ECONNREFUSED)
+	})
+	check(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	check(t, conn.SetDeadline(time.Now().Add(2*sitesPatience)))
 	return conn

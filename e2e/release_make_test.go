@@ -33,7 +33,7 @@ func releasedProgram(t testing.TB, commit string) string {
 	check(t, os.MkdirAll(dir, 0o755))
 	const script = `cd ..; git cat-file -e "$1^{commit}" || { echo "this clone lacks commit $1: run git fetch --unshallow" >&2; exit 1; }
 git archive "$1" | tar -x -C "$2"; cd "$2"
-CGO_ENABLED=0 go build -ldflags "-X main.commit=$1" -o "$3.new" ./cmd/scstore
+CGO_ENABLED=0 go build -trimpath -ldflags "-X main.commit=$1" -o "$3.new" ./cmd/scstore
 mv "$3.new" "$3"`
 	tool(t, "sh", "-ec", script, "sh", commit, source, binary)
 	return binary

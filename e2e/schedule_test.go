@@ -82,8 +82,8 @@ func TestSchedule_AMachineFollowsItsClients(t *testing.T) {
 
 	do("vm", "migrate", "web1", "--to", "a")
 	converse(t, clients["c"], "the move by hand holds", func() bool { return strings.Contains(do("schedule", "--explain", "web1"), "was moved by hand") })
-	for _, conn := range clients {
-		converse(t, conn, "it answers", func() bool { return true })
+	for site, conn := range clients {
+		converse(t, conn, "it answers at "+site, func() bool { return true })
 	}
 	eventually(t, sitesPatience, "the counts have followed the machine", func() bool {
 		here, err := client.Measure(t.Context(), false)

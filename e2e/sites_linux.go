@@ -39,6 +39,7 @@ type SitesOptions struct {
 	BitsPerSecond int64
 	Loss          float64  // the probability that a packet is lost
 	Flags         []string // of every start of the sites' hosts
+	Witness       string   // the site whose host is a witness; not the first one
 	// Env returns additional environment variables for a site's host; nil: none.
 	Env func(site string) []string
 }
@@ -97,6 +98,9 @@ func (s *Sites) join(ctx context.Context, site string, begins bool) error {
 	file := filepath.Join(s.o.Dir, site+".token")
 	if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
 		return fmt.Errorf("keep the token: %w", err)
+	}
+	if site == s.o.Witness {
+		return s.Start(ctx, site, "--join", "@"+file, "--witness")
 	}
 	return s.Start(ctx, site, "--join", "@"+file)
 }
@@ -208,6 +212,11 @@ func (s *Sites) SetLinks(rtt time.Duration, bitsPerSecond int64) error {
 		link.Delay = rtt / 2
 		return link.WithRate(bitsPerSecond)
 	})
+}
+
+// SetLink is SetLinks for the link between two sites.
+func (s *Sites) SetLink(a, b string, rtt time.Duration, bitsPerSecond int64) error {
+	return s.network.SetLink(a, b, wan.RTT(rtt).WithRate(bitsPerSecond))
 }
 
 // SetMTU makes longer packets between any two sites vanish.

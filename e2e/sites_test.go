@@ -32,7 +32,9 @@ func openSites(t testing.TB, o e2e.SitesOptions) *e2e.Sites {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), sitesPatience)
 	defer cancel()
-	o.Dir, o.Names = cmp.Or(o.Dir, t.TempDir()), []string{"a", "b", "c"}
+	if o.Dir = cmp.Or(o.Dir, t.TempDir()); o.Names == nil {
+		o.Names = []string{"a", "b", "c"}
+	}
 	s, err := e2e.OpenSites(ctx, o)
 	check(t, err)
 	t.Cleanup(func() {

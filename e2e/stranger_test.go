@@ -185,3 +185,8 @@ func (x *stranger) answerOn(ctx context.Context, conn *quic.Conn, c claim) error
 		return context.Cause(ctx)
 	}
 }
+
+func TestCommands_RunInAFolderThatTheUserMayNotEnter(t *testing.T) {
+	t.Parallel()
+	tool(t, "sh", "-ec", `cd $1; chmod 0 .; setpriv --bounding-set=-all --inh-caps=-all $0 version`, program, t.TempDir())
+}

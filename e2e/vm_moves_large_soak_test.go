@@ -33,6 +33,7 @@ chmod +x /run/dhcp
 ip link set eth0 up
 udhcpc -i eth0 -n -q -s /run/dhcp 2>/dev/null
 nc -ll -p 7000 -e cat &
+until netstat -ltn 2>/dev/null | grep -q ':7000 '; do sleep 0.1; done
 exec /busy %d
 `
 

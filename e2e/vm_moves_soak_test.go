@@ -84,7 +84,7 @@ func (s *speaker) pause(t *testing.T) time.Duration {
 func TestVM_TwentyMovesUnderClients(t *testing.T) {
 	s := startSites(t, vmRTT, vmRate)
 	do := func(args ...string) string { t.Helper(); return at(t, s, "a", args...) }
-	console, inside := startReachable(t, s)
+	console, inside, _ := startReachable(t, s)
 	do("net", "expose", "web1:7000", "--port", "9000")
 	outside := dialExposed(t, s, "c", s.Addr("c", 9000))
 	for _, conn := range []net.Conn{inside, outside} {

@@ -49,6 +49,7 @@ if [ -e /sys/class/net/eth0 ]; then
 	grep -q $(cat /sys/class/net/eth0/address) /disk/network-config && echo "@configured"
 	udhcpc -i eth0 -n -q -s /run/dhcp 2>/dev/null
 	nc -ll -p 7000 -e cat &
+	until netstat -ltn 2>/dev/null | grep -q ':7000 '; do sleep 0.1; done
 fi
 echo "@start $n"
 for button in /dev/input/event*; do
@@ -515,19 +516,21 @@ func moveTo(t testing.TB, s *e2e.Sites, to string) (moved api.Migration, err err
 }
 
 // startReachable starts the machine web1 at site a, in the network blue. It returns its console, and
-// a connection of a client in that network, at site c.
-func startReachable(t *testing.T, s *e2e.Sites) (*vmConsole, net.Conn) {
+// a connection of a client in that network, at site c, and a function that makes another one.
+func startReachable(t *testing.T, s *e2e.Sites, flags ...string) (*vmConsole, net.Conn, func() net.Conn) {
 	t.Helper()
 	do := func(args ...string) string { t.Helper(); return at(t, s, "a", args...) }
 	do("net", "create", "blue", "--subnet", "10.20.0.0/24")
-	createVM(t, filepath.Dir(s.Folder("a")), do, "web1", "--size", "64M", "--net", "blue")
+	createVM(t, filepath.Dir(s.Folder("a")), do, "web1", append(flags, "--size", "64M", "--net", "blue")...)
 	do("vm", "start", "web1")
 	console := attachConsole(t, s.Folder("a"), "web1")
 	console.expect("@configured")
 	console.expect("@start 1")
 	ns := netns(t, "client")
 	attach(t, s, "c", "blue", "client", "--netns", ns)
-	return console, dialFrom(t, ns, vmInfo(t, do, "web1").Nets[0].Address+":7000")
+	address := vmInfo(t, do, "web1").Nets[0].Address + ":7000"
+	connect := func() net.Conn { return dialFrom(t, ns, address) }
+	return console, connect(), connect
 }
 
 // A guest that writes to its disk every tenth of a second moves to another site and back while
@@ -536,7 +539,7 @@ func TestVM_MigratesWhileItRuns(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 40*time.Millisecond, 0)
 	do := func(args ...string) string { t.Helper(); return at(t, s, "a", args...) }
-	console, client := startReachable(t, s)
+	console, client, _ := startReachable(t, s)
 	do("volume", "resize", "web1", "--size", "96M")
 	talk(t, client, 1)
 	watched := watch(t, func(ctx context.Context) (string, error) { return s.Run(ctx, "c", "vm", "console", "web1") })

@@ -33,6 +33,9 @@ type line struct {
 	fork     scstore.Position // where a forced promote ended it
 	promoted bool             // fork is known
 	kept     bool             // the owner's disk has it: it was served, or continues what was
+
+	lapsed     bool             // the cluster has revoked it
+	everywhere scstore.Position // of the last flush in mode sync
 }
 
 // checker follows the log and the hosts' actions, and compares them with the guarantees.
@@ -102,6 +105,10 @@ func (k *checker) committed(c meta.Command) {
 // the previous one ends.
 func (k *checker) moved(op meta.Op, last, now meta.Record) {
 	id := now.ID
+	if o, ok := op.(meta.Succeed); ok {
+		k.succeeded(o)
+		op = o.Promote
+	}
 	promote, promoted := op.(meta.Promote)
 	history := k.history[id]
 	switch {
@@ -170,6 +177,8 @@ func (k *checker) granted(op meta.Op, old, next tenure, now meta.Record) {
 		k.lines[next] = &line{acked: begin, flushed: begin}
 	case meta.Revoke:
 		before.revoked = true
+	case meta.TakeOver:
+		before.revoked, before.lapsed = true, true
 	default:
 		k.w.fail("%T grants a fence", op)
 	}
@@ -246,6 +255,9 @@ func (k *checker) acknowledged(h *host, c *replica, p put) {
 	l := k.line(h, c)
 	if l.closed {
 		k.w.fail("%s acknowledges a write of %x under %d after the next fence was granted", h.disk, c.id[0], c.Fence)
+	}
+	if l.lapsed {
+		k.w.fail("%s acknowledges a write of %x under %d after it was taken over", h.disk, c.id[0], c.Fence)
 	}
 	if l.revoked {
 		k.w.count.SplitWrites++

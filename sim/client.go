@@ -214,7 +214,9 @@ func (w *World) doAt(action int, h *host, c *replica) {
 			}
 		}
 	case actEvict:
-		h.evict(c)
+		if c.id != w.guarded { // a host keeps what a placement wants
+			h.evict(c)
+		}
 	default:
 		w.fail("no action %d", action)
 	}

@@ -17,6 +17,7 @@
 //	move.go     both sides of a hand-off
 //	replica.go  jumps, reports, what may be deleted
 //	promote.go  forced promotes, and the branches of fenced-out owners
+//	failover.go flushes that wait for other sites, leases, takeovers
 //	vm.go       the processes of a virtual machine, and its migrations
 //	schedule.go the scheduler, and hosts that get a notice (package vmm/schedule)
 //	client.go   clients, and the random actions
@@ -46,6 +47,8 @@
 //	I11 The scheduler begins no move without a majority.
 //	I12 A host that gets a notice while nothing else fails is empty by its deadline: the machine runs
 //	    elsewhere, and other hosts have all of its disk.
+//	I13 An owner acknowledges nothing once the cluster has revoked its fence, with clocks 1.8 % apart.
+//	I14 A takeover from the in-sync set keeps every flush that was answered.
 //
 // Rules for hosts that worlds have shown to be necessary:
 //

@@ -66,7 +66,9 @@ func (w *World) fail(format string, args ...any) {
 }
 
 // linked reports whether a message from one host to another would arrive now.
-func (w *World) linked(from, to *host) bool { return from.up && to.up && !w.cut[from.n][to.n] }
+func (w *World) linked(from, to *host) bool {
+	return from.up && to.up && !w.cut[from.n][to.n] && (from == to || from != w.isolated && to != w.isolated)
+}
 
 // send delivers a message once, twice or never, in any order.
 func (w *World) send(from, to *host, do func()) {

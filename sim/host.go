@@ -51,6 +51,8 @@ type host struct {
 	migration  *migration
 	streaks    map[string]schedule.Streak
 	notice     *notice
+	standby    standby
+	flushing   bool // the guarded volume
 	starting   bool // a process of the machine
 
 	guest *guest // the machine's process, if any
@@ -139,6 +141,7 @@ func (h *host) start() {
 	h.asked = map[string]time.Duration{}
 	h.sources, h.targets, h.release, h.promotions = nil, nil, nil, nil
 	h.migration, h.starting = nil, false
+	h.standby, h.flushing = standby{renewals: map[uint64]proposal{}}, false
 	h.w.say("%s starts at entry %d, %d marks", h.disk, h.applied, len(h.marks))
 	if h.w.o.Bug == BugForgetMark {
 		h.marks = nil
@@ -247,6 +250,9 @@ func (h *host) apply(c meta.Command) {
 	if o, ok := c.Op.(meta.Release); ok && o.Disk == h.disk {
 		h.released(o, r)
 	}
+	if o, ok := c.Op.(meta.Renew); ok && o.Disk == h.disk {
+		h.renewed(o, r)
+	}
 	h.review()
 }
 
@@ -325,6 +331,7 @@ func (h *host) reviewVolume(c *replica, v *core.View) {
 			return
 		case core.Stay:
 			c.ForgetCommitted(v)
+			h.obey(c, v)
 			h.prune(c, v)
 			return
 		}
@@ -347,6 +354,9 @@ func (h *host) own(c *replica, v *core.View, blocks *content) {
 // acknowledges reports whether this host answers requests for a volume.
 func (h *host) acknowledges(c *replica) bool {
 	if !h.up || h.lost || c.Fence == 0 || c.Fence <= c.Floor && h.w.o.Bug != BugRevokedAccepts {
+		return false
+	}
+	if !h.leaseHolds(c) {
 		return false
 	}
 	s := h.sourceOf(c.id)
@@ -387,7 +397,7 @@ func (h *host) adopt(c *replica, f scstore.Fence, start scstore.Position, blocks
 		c.open = image{missing: every, base: start}
 		c.keep(version{start, c.open})
 	}
-	c.synced = c.open
+	c.synced, c.Leased = c.open, h.state.ProtectionOf(c.id).AcceptedMs > 0
 	h.w.say("%s owns %x under %d from %s, missing %x", h.disk, c.id[0], f, start, c.open.missing)
 	h.w.check.adopted(h, c)
 }
@@ -415,6 +425,10 @@ func (c *replica) sync() { c.synced, c.unsynced = c.open, nil }
 
 // flush answers a FLUSH if the fence is still valid once the data are durable.
 func (h *host) flush(c *replica) {
+	if c.Waits {
+		h.flushToSites(c)
+		return
+	}
 	fence, writes := c.Fence, h.w.check.writes(c)
 	took := h.w.between(time.Millisecond, 30*time.Millisecond)
 	if h.w.one(5) { // a slow disk
@@ -491,8 +505,9 @@ func (h *host) tick() {
 	h.tickNotice()
 	h.tickVM()
 	h.review()
+	h.tickStandby()
 	for _, c := range h.copies {
-		if h.acknowledges(c) && c.dirty() && len(c.Pending) < maxPending && h.w.one(2) {
+		if h.acknowledges(c) && c.dirty() && len(c.Pending) < maxPending && h.w.one(2) && !h.outruns(c) {
 			h.seal(c)
 		}
 		h.commitPending(c)

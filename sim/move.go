@@ -101,6 +101,11 @@ func (h *host) doSource(s *source, a handoff.Action) {
 			h.sendVM(m)
 			return
 		}
+		vm, _ := h.state.VM(vmID)
+		if plain := h.migration == nil || h.migration.source != s; plain && vm.Wanted == meta.VMMigrating && slices.Contains(s.volumes, h.w.volumes[0]) {
+			s.todo = append(s.todo, s.core.Failed(h.w.now)...) // as package volumes does
+			return
+		}
 		for _, id := range s.volumes {
 			if c := h.copyOf(id); c.Fence > c.Floor && c.dirty() && len(c.Pending) < maxPending {
 				h.seal(c)
@@ -109,7 +114,7 @@ func (h *host) doSource(s *source, a handoff.Action) {
 		s.todo = append(s.todo, s.core.Rounded(h.w.rng.Int64N(2*handoff.FreezeBytes), h.w.now)...)
 	case handoff.Drain:
 		for _, id := range s.volumes { // requests that were read are finished
-			if c := h.copyOf(id); h.acknowledgesDraining(c) && id != h.w.volumes[0] && h.w.one(2) {
+			if c := h.copyOf(id); h.acknowledgesDraining(c) && h.leaseHolds(c) && id != h.w.volumes[0] && h.w.one(2) {
 				h.write(c, h.w.nextPut())
 			}
 		}

@@ -33,6 +33,9 @@ type promotion struct {
 	answered map[meta.DiskID]scstore.Position
 
 	loseEverything bool // start with an empty disk if no reachable host has a copy
+
+	lapse *core.Lapse // of a takeover; else nil
+	owner meta.DiskID
 }
 
 // surrender keeps what was written under a fence that was revoked.
@@ -94,6 +97,9 @@ func (h *host) tickForks(c *replica) {
 
 // promote starts a forced promote, or a move if the owner answers.
 func (h *host) promote(id scstore.VolumeID) {
+	h.promotions = slices.DeleteFunc(h.promotions, func(p *promotion) bool { // a person acts if a takeover would lose something
+		return p.id == id && p.lapse != nil && p.asked != 0 && h.w.now-p.asked > 2*promotePatience
+	})
 	t, ok := h.state.Holder(id)
 	if !ok || t.Fence == 0 || slices.ContainsFunc(h.promotions, func(p *promotion) bool { return p.id == id }) {
 		return
@@ -116,6 +122,9 @@ func (h *host) tickPromotions() {
 		switch {
 		case !ok, t.Fence > p.revoke+1, t.Fence == p.revoke+1 && t.Phase != meta.PhaseRevoked:
 			return true // done, here or elsewhere
+		case t.Fence <= p.revoke && p.lapse != nil:
+			h.ask("revoke"+p.id.String(), meta.TakeOver{ID: p.id, Fence: p.revoke, N: p.lapse.Last.N})
+			return h.w.now-p.begun > time.Second
 		case t.Fence <= p.revoke:
 			h.ask("revoke"+p.id.String(), meta.Revoke{ID: p.id, Fence: p.revoke})
 			return h.w.now-p.begun > 10*time.Second
@@ -171,7 +180,10 @@ func (h *host) finishPromotion(p *promotion, t meta.Tenure) {
 	if h.w.o.Bug == BugUnderReport && loss.Epochs > 0 {
 		loss.Epochs--
 	}
-	h.ask("promote"+p.id.String(), meta.Promote{
-		ID: p.id, Fence: t.Fence, Position: at, Holder: disks[h.w.rng.IntN(len(disks))], Loss: loss,
-	})
+	op := meta.Promote{ID: p.id, Fence: t.Fence, Position: at, Holder: disks[h.w.rng.IntN(len(disks))], Loss: loss}
+	if p.lapse != nil {
+		h.succeed(p, op, reachable)
+	} else {
+		h.ask("promote"+p.id.String(), op)
+	}
 }

@@ -132,6 +132,7 @@ func (w *World) emptyHost() {
 	id := w.volumes[0]
 	vm, _ := w.check.ref.VM(vmID)
 	h := w.hostOf(vm.Disk)
+	h.notice = nil // one from the time of failures may be too short
 	h.getNotice(noticeTime)
 	empty := func() bool {
 		now, _ := h.state.VM(vmID)

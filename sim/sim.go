@@ -41,6 +41,9 @@ const (
 	BugUnverified         // a copy does not verify the blocks of a position without a digest in the log
 	BugMovesAlone         // the scheduler takes every world to have a majority
 	BugLeavesBlocks       // a host that leaves is done when its machine runs elsewhere
+	BugOutstaysLease      // an owner acknowledges after its lease
+	BugTakesEarly         // a successor does not wait for the end of the lease
+	BugFlushesAlone       // a flush in mode sync does not wait for the in-sync set
 )
 
 // Options are the options of Run.
@@ -67,6 +70,7 @@ type Count struct {
 	Migrations, Migrated                                            int // of the running machine
 	Scheduled, Withheld                                             int // moves that the scheduler began; its checks without a majority
 	Notices, LeftLive, LeftCold                                     int
+	SyncFlushes, Takeovers                                          int // of the guarded volume
 	Settled                                                         int // worlds that came to rest
 }
 
@@ -97,6 +101,9 @@ type World struct {
 	ids       int
 	weights   [actions]int
 	clientsAt *host // of the machine
+
+	guarded  scstore.VolumeID // has mode sync and automatic failover; zero: none
+	isolated *host            // is cut off from all, whatever else heals
 }
 
 // Report is the result of a world.
@@ -115,6 +122,9 @@ func Run(o Options) (Report, error) {
 	w.lead()
 	w.act()
 	w.clients()
+	if !w.guarded.IsZero() {
+		w.after(w.between(time.Second, 6*time.Second), w.isolate)
+	}
 	end := w.between(chaosMin, chaosMax)
 	for n := 0; w.now < end && w.err == nil; n++ {
 		w.stepChecked(n)
@@ -209,6 +219,7 @@ func (w *World) build() {
 		w.commit(meta.Command{Op: meta.OpenFence{ID: id, Holder: w.anyData().disk}})
 	}
 	w.newVM()
+	w.guard()
 }
 
 func (w *World) newVolume() scstore.VolumeID {
@@ -246,7 +257,7 @@ func (w *World) hostOf(d meta.DiskID) *host {
 // heal ends all faults. What is lost for good stays lost.
 func (w *World) heal() {
 	w.say("from here on nothing fails")
-	w.losing = false
+	w.losing, w.isolated = false, nil
 	for i := range w.cut {
 		clear(w.cut[i])
 	}

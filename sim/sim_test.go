@@ -24,17 +24,17 @@ func add(sum *sim.Count, c sim.Count) {
 	}
 }
 
-// runAll runs worlds with the seeds from 1, as many in parallel as there are CPUs. It
+// runAll runs worlds with n seeds from first on, as many in parallel as there are CPUs. It
 // returns the first seed that broke an invariant, or 0, and the sum of all counters.
-func runAll(n uint64, bug sim.Bug) (broken uint64, sum sim.Count) {
+func runAll(first, n uint64, bug sim.Bug) (broken uint64, sum sim.Count) {
 	var next, found atomic.Uint64
 	var mu sync.Mutex
 	var workers sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for {
-				seed := next.Add(1)
-				if seed > n || found.Load() != 0 {
+				seed := first + next.Add(1) - 1
+				if seed >= first+n || found.Load() != 0 {
 					return
 				}
 				r, err := sim.Run(sim.Options{Seed: seed, Bug: bug})
@@ -64,12 +64,22 @@ func replay(t *testing.T, seed uint64) {
 	}
 }
 
+// In the first of these worlds a plain move of a disk meets a migration of its machine. In the second a host that is
+// to be emptied has an earlier notice.
+func TestWorld_RareSeeds(t *testing.T) {
+	for _, seed := range []uint64{3714, 15649} {
+		if _, err := sim.Run(sim.Options{Seed: seed}); err != nil {
+			t.Errorf("%v; again with -sim.seed=%d", err, seed)
+		}
+	}
+}
+
 func TestWorld_KeepsItsPromises(t *testing.T) {
 	if *one != 0 {
 		replay(t, *one)
 		return
 	}
-	broken, sum := runAll(*seeds, sim.NoBug)
+	broken, sum := runAll(1, *seeds, sim.NoBug)
 	if broken != 0 {
 		replay(t, broken)
 		return
@@ -107,6 +117,8 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 	per("migrations of the running machine", sum.Migrated, 5)
 	per("moves by the scheduler", sum.Scheduled, 5)
 	per("checks without a majority", sum.Withheld, 5)
+	per("flushes in mode sync", sum.SyncFlushes, 1)
+	per("takeovers", sum.Takeovers, 20)
 	per("notices", sum.Notices, 2)
 	per("machines that left live", sum.LeftLive, 5)
 	per("machines that left with a restart", sum.LeftCold, 5)

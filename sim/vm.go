@@ -135,6 +135,8 @@ func (h *host) doVM(vm *meta.PlacedVM, step vmm.Step) {
 		if vm.Report.Disk != h.disk {
 			h.w.count.Migrated++
 		}
+	case vmm.Pause:
+		h.w.fail("the guest at %s is paused, although its disk needs no lease", h.disk)
 	case vmm.ReportRunning:
 		report.State = meta.VMRunning
 	case vmm.ReportStopped:

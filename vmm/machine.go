@@ -83,6 +83,8 @@ type Hypervisor interface {
 	// other one, and memory arrives until ReceiveMemory returns; if that fails, the process is
 	// Broken.
 	ReceiveMemory(ctx context.Context, id meta.VMID, from io.Reader, asks io.Writer, held func() error) error
+	// Pause stops a guest's processors at once. It may not return before its disks answer.
+	Pause(ctx context.Context, id meta.VMID) error
 	// Continue lets a guest that is Held run.
 	Continue(ctx context.Context, id meta.VMID) error
 	// Wake wakes a guest that is asleep. It has no effect on others.

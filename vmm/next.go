@@ -12,7 +12,7 @@ const (
 	Running              // including a guest that is asleep
 	Off                  // the guest has switched itself off; the process is still there
 	Broken               // the guest cannot continue
-	Held                 // paused by a migration, at either end; or its memory is arriving
+	Held                 // paused by a migration, at either end, or by Pause; or its memory is arriving
 	Waiting              // paused because a disk had no space for a write
 )
 
@@ -37,11 +37,12 @@ const (
 	ReportStopped
 	ReportFailed
 	Resume // record that the machine is not being moved any more, and runs again
+	Pause  // stop the processors of a guest, which is Held then
 )
 
 // String returns the name of the step.
 func (s Step) String() string {
-	return [...]string{"nothing", "start", "kill", "continue", "report running", "report stopped", "report failed", "resume"}[s]
+	return [...]string{"nothing", "start", "kill", "continue", "report running", "report stopped", "report failed", "resume", "pause"}[s]
 }
 
 // Reports reports whether the step is a report to the log, which refuses it if it is about an old
@@ -79,6 +80,18 @@ func Next(vm *meta.PlacedVM, here, moved bool, p Process) Step {
 		return Kill
 	case runs:
 		return ReportStopped
+	}
+	return Nothing
+}
+
+// WithoutLease returns what becomes of the next step while the host's lease on the disks is over. The machine may
+// run at another host soon, so its guest must do nothing here.
+func WithoutLease(next Step, vm *meta.PlacedVM, p Process) Step {
+	switch {
+	case next == Kill:
+		return Kill
+	case p.Phase == Running && !p.Asleep && vm.Wanted != meta.VMMigrating: // its memory stays in order for a move
+		return Pause
 	}
 	return Nothing
 }

@@ -40,3 +40,21 @@ func (d *duration) String() string {
 
 // Type names the value in the help text.
 func (d *duration) Type() string { return "duration" }
+
+// orNever is the flag for a duration that may be never, which is negative.
+type orNever struct{ d *time.Duration }
+
+// Set parses the text.
+func (f orNever) Set(text string) error {
+	if strings.EqualFold(strings.TrimSpace(text), "never") {
+		*f.d = -time.Millisecond
+		return nil
+	}
+	return (*duration)(f.d).Set(text)
+}
+
+// String returns the default.
+func (orNever) String() string { return "" }
+
+// Type is the kind of value that help shows.
+func (orNever) Type() string { return "duration" }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"os"
+
+	_ "scstore/internal/workdir" // acts before the libraries are initialized
 )
 
 func main() {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,17 +17,24 @@ func newPlacement(e *environ) *cobra.Command {
 
 func newPlacementSet(e *environ) *cobra.Command {
 	p := api.Placement{}
+	var degrade, lease, maxLoss time.Duration
 	cmd := &cobra.Command{
-		Use:   "set VOL --replicas SITE,... [--mode async|lazy] [--failover manual]",
+		Use:   "set VOL --replicas SITE,... [--mode async|sync|lazy] [--failover manual|auto]",
 		Short: "choose the sites that have copies of a volume",
 		Long: `Choose the sites that have copies of a volume, besides the owner's. The command returns
 when the sites have agreed; the copies follow. scstore placement get shows their progress.
 
   async  the copy follows the owner, a second or so behind it
+  sync   a flush returns when the copy has it, a round trip later; a site that is down or
+         slow is left out after --degrade-after, until it has caught up
   lazy   the copy knows which blocks are newest and fetches them on read; it depends on a
          site with the data, and cannot replace that site if it is lost
 
---failover manual: there is no automatic failover; a person runs scstore volume promote.
+With --failover manual, a person replaces a lost owner by scstore volume promote. With auto,
+the owner needs a lease, and stalls without a majority of the sites. When its lease is over, a
+site that is in sync takes over, or one that lacks at most --max-loss. All disks of a machine
+get such a placement together.
+
 To end the copies at other sites, name only the owner's site.`,
 		Args: exactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -36,6 +44,7 @@ To end the copies at other sites, name only the owner's site.`,
 			for i, site := range p.Sites {
 				p.Sites[i] = strings.TrimSpace(site)
 			}
+			p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs = degrade.Milliseconds(), lease.Milliseconds(), maxLoss.Milliseconds()
 			return e.withClient(func(c *api.Client) error {
 				set, err := c.SetPlacement(cmd.Context(), args[0], p)
 				if err != nil {
@@ -50,8 +59,11 @@ To end the copies at other sites, name only the owner's site.`,
 		},
 	}
 	cmd.Flags().StringSliceVar(&p.Sites, "replicas", nil, "the sites that have copies, separated by commas")
-	cmd.Flags().StringVar(&p.Mode, "mode", "async", "how copies follow: async, lazy")
-	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "who takes over when the owner is gone: manual")
+	cmd.Flags().StringVar(&p.Mode, "mode", "async", "how copies follow: async, sync, lazy")
+	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "who takes over when the owner is gone: manual, auto")
+	cmd.Flags().Var(orNever{&degrade}, "degrade-after", "how long a flush waits for a site before it goes on without it, or never (default 5s)")
+	durationFlag(cmd.Flags(), &lease, "lease", "how long an owner may be silent before it is replaced (default 20s)")
+	durationFlag(cmd.Flags(), &maxLoss, "max-loss", "the span of flushed writes that a takeover may lose (default none)")
 	return cmd
 }
 
@@ -85,5 +97,17 @@ func placementText(p api.Placement) string {
 	if len(p.Sites) == 0 {
 		return "no copies except the owner's"
 	}
-	return fmt.Sprintf("copies at %s, %s, failover %s", strings.Join(p.Sites, ", "), p.Mode, p.Failover)
+	parts := []string{"copies at " + strings.Join(p.Sites, ", "), p.Mode, "failover " + p.Failover}
+	if p.DegradeAfterMs == api.Never {
+		parts = append(parts, "never degrades")
+	}
+	for _, t := range []struct {
+		name string
+		ms   int64
+	}{{"degrades after", p.DegradeAfterMs}, {"lease", p.LeaseMs}, {"may lose", p.MaxLossMs}} {
+		if t.ms > 0 {
+			parts = append(parts, fmt.Sprintf("%s %s", t.name, milliseconds(t.ms)))
+		}
+	}
+	return strings.Join(parts, ", ")
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -40,6 +41,8 @@ type environ struct {
 	json    bool
 	quiet   bool
 	timeout time.Duration
+
+	level slog.LevelVar // of the log of a host
 }
 
 // run runs one command line and returns the exit code.
@@ -72,6 +75,7 @@ func newRoot(e *environ) *cobra.Command {
 		Short: "a store for VM disks",
 		Long: `scstore keeps VM disks and serves them as block devices over NBD.
 
+  scstore setup                      make this machine a host, as a service
   scstore serve --dir DIR            run a store; needs no configuration
   scstore image import FILE NAME     import a disk image
   scstore volume create NAME --from IMAGE
@@ -102,10 +106,10 @@ else at unix:` + filepath.Join(defaultDir, apiSocket) + `.
 	e.timeout = retry.DefaultLimit
 	durationFlag(f, &e.timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
 	root.AddCommand(
-		newServe(e), newStatus(e), newDoctor(e), newGC(e),
+		newSetup(e), newServe(e), newStatus(e), newTop(e), newDoctor(e), newSupport(e), newScrub(e), newCluster(e), newGC(e),
 		newImage(e), newVolume(e), newNBD(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
 		newJob(e), newEvents(e), newLogin(e), newLogout(e), newUser(e), newUserToken(e), newProject(e),
-		newBench(e), newBareLoop(), newVersion(e),
+		newBench(e), newBareLoop(), newManual(), newVersion(e),
 	)
 	return root
 }

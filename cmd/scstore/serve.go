@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 	"runtime/debug"
 	"strings"
+	"sync"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -17,13 +20,7 @@ import (
 	"scstore/internal/typed"
 )
 
-func newServe(e *environ) *cobra.Command {
-	o := host.Options{}
-	mapMemory, join := "", ""
-	cmd := &cobra.Command{
-		Use:   "serve --dir DIR [--site SITE] [--listen HOST:PORT] [--join TOKEN]",
-		Short: "run the store in a folder",
-		Long: `Run the store in a folder, which is created if it does not exist. No configuration is
+const serveHelp = `Run the store in a folder, which is created if it does not exist. No configuration is
 necessary. The command prints "ready" on standard error, and notifies systemd, once it
 serves. SIGTERM or SIGINT stops it cleanly; a second signal stops it at once, which loses
 no flushed write either.
@@ -51,40 +48,83 @@ where they find it. A host that joins listens on :7400 unless --listen says othe
 
 A token admits one host once, so keep it secret until then. Give it as @FILE or in
 SCSTORE_JOIN_TOKEN, because everybody on the machine can read command lines. The folder
-stores site, name, address and cluster, so later starts need no flags.`,
-		Args: noArgs,
+stores site, name, address and cluster, so later starts need no flags.
+
+The file of --config is YAML. Its keys are the flags below without their dashes, json and
+quiet. A flag that may be repeated takes a list. The command line comes before the file.
+SIGHUP reads it again: quiet, socket-mode, socket-group, scrub-every and scrub-rate take
+effect, and the log names other changes, which need a restart.`
+
+// serveFlags are the values of the flags of serve.
+type serveFlags struct {
+	o                          host.Options
+	mapMemory, scrubRate, join string
+}
+
+func newServe(e *environ) *cobra.Command {
+	flags, file := new(serveFlags), ""
+	cmd := &cobra.Command{
+		Use:   "serve --dir DIR [--site SITE] [--listen HOST:PORT] [--join TOKEN]",
+		Short: "run the store in a folder",
+		Long:  serveHelp,
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if mapMemory != "" {
-				n, err := e.size("--map-memory", mapMemory, scstore.BlockSize)
-				if err != nil {
-					return err
-				}
-				o.MapMemoryBytes = n
-			}
-			token, err := e.joinToken(join)
+			conf, err := loadConfig(file, cmd.Flags())
 			if err != nil {
 				return err
 			}
-			o.Join, o.Version, o.Logger = token, build().version(), e.logger()
-			o.Fatal = func(err error) {
-				e.printError(err)
-				os.Exit(exitCode(err))
+			o, err := flags.options(e)
+			if err != nil {
+				return err
 			}
-			return e.serve(cmd.Context(), o)
+			return e.serve(cmd.Context(), o, conf)
 		},
 	}
-	f := cmd.Flags()
+	flags.define(cmd.Flags())
+	cmd.Flags().StringVar(&file, "config", "", "file with the values of flags, such as "+defaultConfig)
+	return cmd
+}
+
+func (s *serveFlags) define(f *pflag.FlagSet) {
+	o := &s.o
 	f.StringVar(&o.Dir, "dir", defaultDir, "the store's folder")
-	doorFlags(f, &o)
+	doorFlags(f, o)
 	f.StringVar(&o.Site, "site", "", "the site of this host (default: default, or the token's)")
 	f.StringVar(&o.Name, "name", "", "this host's name in the cluster (default: the machine's, with a number if that is taken)")
 	f.StringVar(&o.Listen, "listen", "", "UDP address for the other hosts, host:port (default: none; with --join :7400)")
 	f.StringArrayVar(&o.Advertise, "advertise", nil, "where the other hosts find this one, host:port; may be repeated; auto: the machine's addresses again")
-	f.StringVar(&join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
-	eventFlags(f, &o)
-	scheduleFlags(f, &o)
-	f.StringVar(&mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
-	return cmd
+	f.StringVar(&s.join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
+	f.BoolVar(&o.Witness, "witness", false, "only vote, and have no volumes: a small third site for two others")
+	f.Var(orNever{&o.ScrubEvery}, "scrub-every", "time between two runs of scstore scrub, or never (default 30d)")
+	f.StringVar(&s.scrubRate, "scrub-rate", "", "how much these read a second (default 50M)")
+	eventFlags(f, o)
+	scheduleFlags(f, o)
+	f.StringVar(&s.mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
+}
+
+// sized returns the options of a host with the sizes that the flags name.
+func (s *serveFlags) sized(e *environ) (o host.Options, err error) {
+	if o = s.o; s.mapMemory != "" {
+		o.MapMemoryBytes, err = e.size("--map-memory", s.mapMemory, scstore.BlockSize)
+	}
+	if s.scrubRate != "" && err == nil {
+		o.ScrubBytesPerSecond, err = e.size("--scrub-rate", s.scrubRate, 1)
+	}
+	return o, err
+}
+
+// options returns all options of a host.
+func (s *serveFlags) options(e *environ) (host.Options, error) {
+	o, err := s.sized(e)
+	if err == nil {
+		o.Join, err = e.joinToken(s.join)
+	}
+	o.Version, o.Logger = build().version(), e.logger()
+	o.Fatal = func(err error) {
+		e.printError(err)
+		os.Exit(exitCode(err))
+	}
+	return o, err
 }
 
 // doorFlags adds the flags that say where clients find the host, and who may enter.
@@ -95,6 +135,7 @@ func doorFlags(f *pflag.FlagSet, o *host.Options) {
 	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM file with the certificate for https and nbds (default: one by the cluster's authority)")
 	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with its key")
 	f.StringVar(&o.Mount, "mount", "", "folder at which to mount all names as files (default: that of scstore mount)")
+	f.StringVar(&o.MountNamespace, "mount-namespace", "", "where to mount, for a host that has mounts of its own: /proc/1/ns/mnt")
 	f.StringVar(&o.NBDDefault, "nbd-default", "", "the export of NBD clients that name none")
 	f.StringVar(&o.SocketMode, "socket-mode", "", "mode of the unix sockets, octal (default 0600)")
 	f.StringVar(&o.SocketGroup, "socket-group", "", "group of the unix sockets, by name or number")
@@ -159,15 +200,19 @@ func (e *environ) joinToken(flag string) (string, error) {
 
 // logger returns the log of a host, which writes lines to standard error.
 func (e *environ) logger() *slog.Logger {
-	level := slog.LevelInfo
-	if e.quiet {
-		level = slog.LevelWarn
-	}
-	o := &slog.HandlerOptions{Level: level}
+	e.level.Set(levelOf(e.quiet))
+	o := &slog.HandlerOptions{Level: &e.level}
 	if e.json {
 		return slog.New(slog.NewJSONHandler(e.stderr, o))
 	}
 	return slog.New(slog.NewTextHandler(e.stderr, o))
+}
+
+func levelOf(quiet bool) slog.Level {
+	if quiet {
+		return slog.LevelWarn
+	}
+	return slog.LevelInfo
 }
 
 // serveGCPercent makes a host collect garbage earlier than usual. Most of its heap are
@@ -175,7 +220,12 @@ func (e *environ) logger() *slog.Logger {
 const serveGCPercent = 40
 
 // serve runs a host until ctx ends. A signal is the normal end.
-func (e *environ) serve(ctx context.Context, o host.Options) error {
+func (e *environ) serve(ctx context.Context, o host.Options, conf *config) error {
+	hangups := make(chan os.Signal, 1)
+	if conf.path != "" {
+		signal.Notify(hangups, syscall.SIGHUP)
+		defer signal.Stop(hangups)
+	}
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(serveGCPercent)
 	}
@@ -211,7 +261,12 @@ func (e *environ) serve(ctx context.Context, o host.Options) error {
 		e.message("stopping: %v; a second signal stops at once", context.Cause(ctx))
 	})
 	defer stop()
+	serving, served := context.WithCancel(ctx)
+	var reloads sync.WaitGroup
+	reloads.Go(func() { conf.follow(serving, hangups, e, h, o) })
 	err = h.Serve(ctx)
+	served()
+	reloads.Wait()
 	if closeErr := h.Close(); err == nil {
 		err = closeErr
 	}

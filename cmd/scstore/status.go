@@ -78,9 +78,20 @@ func getState(ctx context.Context, c *api.Client) (state, error) {
 // printState prints the result of status.
 func (e *environ) printState(s state) error {
 	return e.print(s, func(w io.Writer) {
+		printProblem(w, s)
 		printStatus(w, s.Status)
 		printCluster(w, s.Cluster)
 	})
+}
+
+// printProblem prints what is wrong, and what to do.
+func printProblem(w io.Writer, s state) {
+	if s.Cluster.Problem != "" {
+		fmt.Fprintf(w, "problem\t%s\n", oneLine(s.Cluster.Problem))
+	}
+	for _, hint := range s.Hints {
+		fmt.Fprintf(w, "what to do\t%s\n", oneLine(hint))
+	}
 }
 
 func printStatus(w io.Writer, s api.Status) {
@@ -118,9 +129,17 @@ func printCluster(w io.Writer, c api.Cluster) {
 	}
 	majority := "yes, in every group"
 	if !c.Majority {
-		majority = "no: volumes can be read and written where they are, nothing else can be changed"
+		majority = "no: volumes can be read and written where they are, unless they are sync or auto; nothing else can be changed"
 	}
 	line("majority", "%s", majority)
+	switch s := c.Survives; {
+	case len(s.Sites) > 0 && len(s.Not) == 0:
+		line("survives", "the loss of any one site")
+	case len(s.Sites) > 0:
+		line("survives", "the loss of %s, not of %s; %s", strings.Join(s.Sites, " or "), strings.Join(s.Not, " or "), s.Advice)
+	case s.Advice != "":
+		line("survives", "the loss of no site; %s", s.Advice)
+	}
 	for _, g := range c.Groups {
 		line(fmt.Sprintf("group %d", g.Number), "led by %s, voters %s", orDash(g.Leader), orDash(strings.Join(g.Voters, ", ")))
 	}
@@ -137,9 +156,9 @@ func printCluster(w io.Writer, c api.Cluster) {
 		case h.LastError != "":
 			how += ": " + oneLine(h.LastError)
 		}
+		if h.Witness {
+			h.State += " witness"
+		}
 		line("host "+h.Name, "site %s, %s, %s", h.Site, h.State, how)
-	}
-	if c.Problem != "" {
-		line("problem", "%s", oneLine(c.Problem))
 	}
 }

@@ -38,7 +38,7 @@ func newVMInfo(e *environ) *cobra.Command {
 		Use:   "info VM [--history]",
 		Short: "describe one virtual machine",
 		Long: `Describe one virtual machine. With --history, list its latest moves to other hosts instead,
-with the time of each step. Each host remembers the moves from it until it restarts.`,
+with the time of each step, and its last takeover. Each host remembers the moves from it until it restarts.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if history {

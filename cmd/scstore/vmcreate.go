@@ -65,7 +65,7 @@ host. --restart on-failure starts it again when it fails, after a pause that gro
 	f.StringArrayVar(&o.req.Networks, "net", nil, "a network to connect it to; repeat it for more")
 	f.IntVar(&o.req.CPUs, "cpus", 1, "number of processors")
 	f.StringVar(&o.memory, "memory", "1G", "size of its memory")
-	f.StringVar(&o.req.Restart, "restart", "no", "what to do when it fails: no or on-failure")
+	f.StringVar(&o.req.Restart, "restart", "no", "what to do when it fails: no, on-failure, or anywhere (also after a takeover of its disks)")
 	f.StringVar(&o.kernel, "kernel", "", "file with a Linux kernel to boot")
 	f.StringVar(&o.initrd, "initrd", "", "file with the kernel's initial file system")
 	f.StringVar(&o.req.Arguments, "append", "", "the kernel's command line")
@@ -80,7 +80,9 @@ func (e *environ) created(vm api.VM, err error) error {
 	if err != nil {
 		return err
 	}
-	e.outline(vm)
+	if e.outline(vm); vm.Restart == "anywhere" {
+		e.message("another site can boot it once its disks have automatic failover: scstore placement set %s --replicas SITE,... --mode sync --failover auto", shell.Operand(vm.Disks[0].Volume))
+	}
 	return e.print(vm, nil)
 }
 

@@ -195,5 +195,8 @@ func (e *environ) vmHistory(ctx context.Context, c *api.Client, name string) err
 				fmt.Fprintf(w, "  pause\t%s at most\n", pauseText(m.PauseMs))
 			}
 		}
+		if h.Takeover != nil {
+			printTakeover(w, h.Takeover)
+		}
 	})
 }

@@ -108,7 +108,7 @@ ends with a slash; / has all machines. Rules that contradict each other are refu
 	f := cmd.Flags()
 	f.IntVar(&o.rest.CPUs, "cpus", 0, "number of processors")
 	f.StringVar(&o.memory, "memory", "", "size of its memory")
-	f.StringVar(&o.rest.Restart, "restart", "", "what to do when it fails: no or on-failure")
+	f.StringVar(&o.rest.Restart, "restart", "", "what to do when it fails: no, on-failure, or anywhere (also after a takeover of its disks)")
 	f.StringArrayVar(&o.rest.AddNetworks, "net", nil, "connect it to a network; repeat it for more")
 	f.StringArrayVar(&o.rest.RemoveNetworks, "rm-net", nil, "take it out of a network, where it loses its address")
 	f.StringSliceVar(&o.rest.RemoveTags, "rm-tag", nil, "remove a tag")

@@ -148,6 +148,7 @@ const (
 	LevelDevices        = subject.LevelDevices
 	LevelGateways       = subject.LevelGateways
 	LevelSchedule       = subject.LevelSchedule
+	LevelFailover       = subject.LevelFailover
 	LevelAnnex          = subject.LevelAnnex
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
@@ -266,6 +267,15 @@ type (
 	Activate       = volumes.Activate
 	DropForward    = volumes.DropForward
 	AdmitDisk      = volumes.AdmitDisk
+	Protect        = volumes.Protect
+	PinHead        = volumes.PinHead
+	ClaimFork      = volumes.ClaimFork
+	AcceptLease    = volumes.AcceptLease
+	DateInSync     = volumes.DateInSync
+	Succeed        = volumes.Succeed
+	Timing         = volumes.Timing
+	Protection     = volumes.Protection
+	Takeover       = volumes.Takeover
 	MarkDisk       = volumes.MarkDisk
 	AckItem        = volumes.AckItem
 	Ack            = volumes.Ack
@@ -297,6 +307,9 @@ const (
 	MaxPlacementSites = volumes.MaxPlacementSites
 	ModeLazy          = volumes.ModeLazy
 	ModeAsync         = volumes.ModeAsync
+	MinLeaseMs        = volumes.MinLeaseMs
+	MinLossMs         = volumes.MinLossMs
+	MaxTimingMs       = volumes.MaxTimingMs
 	ModeSync          = volumes.ModeSync
 	FailoverManual    = volumes.FailoverManual
 	FailoverAuto      = volumes.FailoverAuto
@@ -470,6 +483,7 @@ const (
 	VMFailed         = machines.VMFailed
 	VMMigrating      = machines.VMMigrating
 	RestartNo        = machines.RestartNo
+	RestartAnywhere  = machines.RestartAnywhere
 	RestartOnFailure = machines.RestartOnFailure
 )
 

@@ -76,6 +76,10 @@ var (
 		reflect.TypeFor[meta.RemoveSite]():     {meta.RemoveSite{Name: siteA}, meta.RemoveSite{Name: "none"}},
 		reflect.TypeFor[meta.VMReport]():       {meta.VMReport{}, meta.VMReport{Run: 1, State: meta.VMRunning, Disk: diskA}, meta.VMReport{Run: 1, State: meta.VMFailed, Disk: diskB}},
 		reflect.TypeFor[meta.Rename]():         {meta.Rename{Folder: scstore.RootFolder, Name: "web1", ToFolder: scstore.RootFolder, ToName: "new"}, meta.Rename{Folder: scstore.RootFolder, Name: "new", ToFolder: volumeID(2), ToName: "s"}},
+		reflect.TypeFor[meta.Protect]():        {protect(1, 5000), protect(2, 9000), protect(8, 5000)},
+		reflect.TypeFor[meta.AcceptLease]():    {meta.AcceptLease{ID: volumeID(2), Fence: 1, Revision: 1}, meta.AcceptLease{ID: volumeID(2), Fence: 1, Revision: 2}},
+		reflect.TypeFor[meta.Succeed]():        {succeed(1), succeed(2)},
+		reflect.TypeFor[meta.Unlink]():         {meta.Unlink{Folder: scstore.RootFolder, Name: "web1"}, meta.Unlink{Folder: scstore.RootFolder, Name: "new"}, meta.Unlink{Folder: volumeID(2), Name: "s", IsDir: true}},
 		reflect.TypeFor[meta.Mark]():           {meta.Mark{}, meta.Mark{Kind: meta.MarkRisk}},
 	}
 	someNames = []string{"web1", "web1", "db", "blue", "prod", "alpha", "s", "user.a", "new", ""}
@@ -97,7 +101,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(130)))
+		zero := meta.NewOp(uint8(1 + f.pick(132)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -153,6 +157,13 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 	if seed%6 == 0 {
 		a = made(t, withAccounts(t, a), accounts.AddUser{Name: "web1"}, accounts.AddUser{Name: "db"})
 	}
+	switch seed % 24 {
+	case 2:
+		a = leasedVM(t, meta.RestartAnywhere)
+	case 14:
+		a = leasedVM(t, meta.RestartAnywhere)
+		made(t, a, takeOver(a, 1))
+	}
 	if seed%2 == 0 {
 		a = made(t, a, meta.SetLevel{Level: meta.MaxLevel})
 	}
@@ -203,7 +214,7 @@ var walks = map[string]string{
 	"makeRoomForHost": "the lowest, and no two are equal", "makeRoomForDisk": "the lowest, and no two are equal", "decide": "the lowest, and no two are equal",
 	"RemoveSite.apply": "whether there is one", "AddHost.apply": "whether there is one", "CreateNetwork.apply": "whether there is one", "checkImported": "whether there is one",
 	"vmOf": "there is at most one (I14)", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",
-	"filter": "sorted after that", "Passages": "sorted after that", "Leases": "sorted after that", "SortedBy": "sorted after that",
+	"filter": "sorted after that", "vmsWhere": "sorted after that", "byVolume": "a copy", "Reincarnate": "each item on its own", "Passages": "sorted after that", "Leases": "sorted after that", "SortedBy": "sorted after that",
 	"Writers": "a copy", "Unordered": "no operation uses it",
 }
 

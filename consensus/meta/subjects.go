@@ -80,6 +80,9 @@ var subjects = []struct {
 		return volumes.Marks{State: &s.volumeState}
 	}},
 	{ops: annex.Ops, scope: subject.ScopeNames, level: LevelAnnex, init: func(s *State) subject.Part { return annex.Init(&s.annex) }},
+	{ops: volumes.ProtectionOps, scope: subject.ScopeVolumes, level: LevelFailover, init: func(s *State) subject.Part {
+		return volumes.Protections{State: &s.volumeState}
+	}},
 }
 
 // Accounts returns the queries about users and projects.

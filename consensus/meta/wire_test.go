@@ -104,6 +104,7 @@ func clusterCommands() map[string]meta.Command {
 	maps.Copy(list, vmCommands())
 	maps.Copy(list, accountOps)
 	maps.Copy(list, scheduleOps)
+	maps.Copy(list, protectionOps)
 	list["put"] = put("flavor/1", 3, "{}")
 	commands := map[string]meta.Command{}
 	for name, op := range list {
@@ -316,7 +317,7 @@ func TestParseCommand_PortsOfALaterReleaseAreRefused(t *testing.T) {
 func TestGolden_State(t *testing.T) {
 	for name, s := range map[string]*meta.State{
 		"names": namesState(t), "volumes": volumesState(t), "names_empty": meta.NewGroup(meta.GroupNamespace), "volumes_empty": meta.NewGroup(meta.FirstVolumes),
-		"annex": annexState(t), "schedules": schedulesState(t), "transient": made(t, volumesState(t), meta.SetLevel{Level: meta.LevelSchedule}, scheduleOps["mark_disk"]),
+		"annex": annexState(t), "taken_over": takenOver(t), "schedules": schedulesState(t), "transient": made(t, volumesState(t), meta.SetLevel{Level: meta.LevelSchedule}, scheduleOps["mark_disk"]),
 		"accounts": accountsState(t), "vms": vmState(t), "vm_names": vmNames(t), "level": made(t, vmState(t), meta.SetLevel{Level: meta.LevelXattrs}),
 	} {
 		golden(t, "v1/state_"+name, s.AppendTo(nil))
@@ -394,6 +395,7 @@ func FuzzParseState(f *testing.F) {
 	f.Add(vmState(f).AppendTo(nil))
 	f.Add(accountsState(f).AppendTo(nil))
 	f.Add(schedulesState(f).AppendTo(nil))
+	f.Add(takenOver(f).AppendTo(nil))
 	f.Add(vmNames(f).AppendTo(nil))
 	f.Add(gatewayState(f).AppendTo(nil))
 	f.Add(made(f, networksState(f), meta.SetLevel{Level: meta.MaxLevel}).AppendTo(nil))

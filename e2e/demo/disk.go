@@ -42,6 +42,7 @@ if ip link set eth0 up 2>/dev/null; then
 	chmod +x /run/dhcp
 	udhcpc -i eth0 -n -q -s /run/dhcp -O mtu 2>/dev/null
 	nc -ll -p ` + echoPort + ` -e cat &
+	until netstat -ltn 2>/dev/null | grep -q ':` + echoPort + ` '; do sleep 0.1; done
 fi
 [ -e /records ] || : >/records
 n=$(count)

@@ -68,12 +68,15 @@ type Report struct {
 	Corrupt uint64 // of them, unreadable
 }
 
+func (r *Report) add(o Report) { r.Blocks, r.Corrupt = r.Blocks+o.Blocks, r.Corrupt+o.Corrupt }
+
 // verifyBlocks is how many blocks are read at a time.
 const verifyBlocks = 1024
 
 // Verify reads and checks every block of every volume, at its head and at its marks. Damage
 // lists the failures afterwards. progress is called regularly with the bytes done and the
-// total. Verify continues after corruption; it stops at other errors or when ctx ends.
+// total. Verify continues after corruption, and leaves out volumes that are deleted meanwhile; it
+// stops at other errors or when ctx ends.
 func (s *Store) Verify(ctx context.Context, progress func(done, total int64)) (Report, error) {
 	var rep Report
 	tables := s.Tables()
@@ -89,42 +92,64 @@ func (s *Store) Verify(ctx context.Context, progress func(done, total int64)) (R
 		if err != nil {
 			return rep, err
 		}
-		if info.Quarantined {
-			rep.Corrupt += uint64(info.SizeBytes) / scstore.BlockSize
-			continue
-		}
-		if err := t.verify(ctx, &rep, func(bytes int64) { done += bytes; progress(done, total) }); err != nil {
+		one, err := t.Verify(ctx, Checking{Progress: func(bytes int64) { done += bytes; progress(done, total) }})
+		if rep.add(one); err != nil && !errors.Is(err, scstore.ErrNotFound) {
 			return rep, err
 		}
 	}
 	return rep, s.verifyNotes(ctx, &rep)
 }
 
-// verify reads the table's blocks, including those that only marks show. It skips holes.
-func (t *Table) verify(ctx context.Context, rep *Report, progress func(int64)) error {
-	buf := make([]byte, verifyBlocks*scstore.BlockSize)
-	head := &View{table: t, gen: headGen}
+// Checking has the functions that Table.Verify calls, from one goroutine. Only Progress is required.
+type Checking struct {
+	Progress func(bytes int64)       // of the head, holes included
+	Pace     func(bytes int64) error // before they are read; an error ends it
+	// Damaged gets each block that fails its checksum, with the mark that shows it; zero for the head. Such blocks
+	// are not counted as corrupt then.
+	Damaged func(d Damage, at scstore.Tag)
+}
+
+// check is a Verify of one table.
+type check struct {
+	Checking
+	Report
+	at  scstore.Tag
+	buf []byte
+}
+
+func newCheck(how Checking) *check {
+	return &check{Checking: how, buf: make([]byte, verifyBlocks*scstore.BlockSize)}
+}
+
+// Verify reads the table's blocks, including those that only marks show. It skips holes.
+func (t *Table) Verify(ctx context.Context, how Checking) (Report, error) {
 	whole := scstore.Extent{Count: uint64(t.SizeBytes()) / scstore.BlockSize}
-	if err := head.verifyPieces(ctx, whole, buf, rep, progress); err != nil {
-		return err
+	if t.quarantined.Load() {
+		return Report{Corrupt: whole.Count}, nil
 	}
+	c, head := newCheck(how), &View{table: t, gen: headGen}
+	if err := head.verifyPieces(ctx, whole, c); err != nil {
+		return c.Report, err
+	}
+	c.Progress = func(int64) {}
 	// Blocks that a mark shares with the next one are read with the next one.
 	tags := append(t.Marks(), scstore.Tag{})
 	for i, tag := range tags[:len(tags)-1] {
-		err := t.verifyMark(ctx, tag, tags[i+1], buf, rep)
+		err := t.verifyMark(ctx, tag, tags[i+1], c)
 		if errors.Is(err, scstore.ErrNotFound) { // one of the two was removed
-			err = t.verifyMark(ctx, tag, scstore.Tag{}, buf, rep)
+			err = t.verifyMark(ctx, tag, scstore.Tag{}, c)
 		}
 		if err != nil && !errors.Is(err, scstore.ErrNotFound) {
-			return err
+			return c.Report, err
 		}
 	}
-	return nil
+	return c.Report, nil
 }
 
 // verifyMark reads the blocks that differ between a mark and the next one, or the head.
 // Errors: ErrNotFound if one of the marks is removed meanwhile.
-func (t *Table) verifyMark(ctx context.Context, tag, next scstore.Tag, buf []byte, rep *Report) error {
+func (t *Table) verifyMark(ctx context.Context, tag, next scstore.Tag, c *check) error {
+	c.at = tag
 	pin, err := t.At(tag)
 	if err != nil {
 		return err
@@ -139,7 +164,7 @@ func (t *Table) verifyMark(ctx context.Context, tag, next scstore.Tag, buf []byt
 			return err
 		}
 		for _, e := range extents {
-			if err := pin.verifyPieces(ctx, e, buf, rep, func(int64) {}); err != nil {
+			if err := pin.verifyPieces(ctx, e, c); err != nil {
 				return err
 			}
 		}
@@ -150,9 +175,9 @@ func (t *Table) verifyMark(ctx context.Context, tag, next scstore.Tag, buf []byt
 	}
 }
 
-// verifyPieces reads the data of an extent and reports each part to progress. Where the map
+// verifyPieces reads the data of an extent and reports each part. Where the map
 // is unreadable, it treats resolveBlocks blocks as data.
-func (v *View) verifyPieces(ctx context.Context, e scstore.Extent, buf []byte, rep *Report, progress func(int64)) error {
+func (v *View) verifyPieces(ctx context.Context, e scstore.Extent, c *check) error {
 	var pieces []scstore.Piece
 	for e.Count > 0 {
 		if err := ctx.Err(); err != nil {
@@ -170,8 +195,8 @@ func (v *View) verifyPieces(ctx context.Context, e scstore.Extent, buf []byte, r
 		}
 		for _, piece := range pieces {
 			if piece.State != scstore.PieceData {
-				progress(int64(piece.Count) * scstore.BlockSize)
-			} else if err := v.verifyExtent(ctx, piece.Extent, buf, rep, progress); err != nil {
+				c.Progress(int64(piece.Count) * scstore.BlockSize)
+			} else if err := v.verifyExtent(ctx, piece.Extent, c); err != nil {
 				return err
 			}
 		}
@@ -182,26 +207,34 @@ func (v *View) verifyPieces(ctx context.Context, e scstore.Extent, buf []byte, r
 }
 
 // verifyExtent reads an extent. If that fails, it reads each block separately.
-func (v *View) verifyExtent(ctx context.Context, e scstore.Extent, buf []byte, rep *Report, progress func(int64)) error {
+func (v *View) verifyExtent(ctx context.Context, e scstore.Extent, c *check) error {
 	for e.Count > 0 {
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("verify volume %s: %w", v.table.id, err)
 		}
-		n := min(e.Count, uint64(len(buf)/scstore.BlockSize))
-		_, _, err := v.ReadBlocks(e.First, buf[:n*scstore.BlockSize], nil, false)
+		n := min(e.Count, verifyBlocks)
+		if c.Pace != nil {
+			if err := c.Pace(int64(n) * scstore.BlockSize); err != nil {
+				return err
+			}
+		}
+		_, _, err := v.ReadBlocks(e.First, c.buf[:n*scstore.BlockSize], nil, false)
 		for i := uint64(0); errors.Is(err, scstore.ErrCorrupt) && i < n; i++ {
-			if _, _, one := v.ReadBlocks(e.First+scstore.BlockIndex(i), buf[:scstore.BlockSize], nil, false); one != nil {
-				if !errors.Is(one, scstore.ErrCorrupt) {
-					return one
-				}
-				rep.Corrupt++
+			_, _, one := v.ReadBlocks(e.First+scstore.BlockIndex(i), c.buf[:scstore.BlockSize], nil, false)
+			switch damaged, ok := errors.AsType[*DamagedError](one); {
+			case ok && c.Damaged != nil:
+				c.Damaged(damaged.Damage, c.at)
+			case errors.Is(one, scstore.ErrCorrupt):
+				c.Corrupt++
+			case one != nil:
+				return one
 			}
 		}
 		if err != nil && !errors.Is(err, scstore.ErrCorrupt) {
 			return err
 		}
-		rep.Blocks += n
-		progress(int64(n) * scstore.BlockSize)
+		c.Blocks += n
+		c.Progress(int64(n) * scstore.BlockSize)
 		e.First, e.Count = e.First+scstore.BlockIndex(n), e.Count-n
 	}
 	return nil

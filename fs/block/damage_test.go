@@ -296,8 +296,11 @@ func TestCrash_ReplayIntoRecycledSegment(t *testing.T) {
 		if v%8 == 0 {
 			cleanAll(t, s)
 		}
+		s.logMu.Lock()
+		newest, next := s.log.seg.id, s.log.seg.next
+		s.logMu.Unlock()
 		// A file that is in use under a far higher id than files exist was recycled.
-		if s.log.seg.id > fresh+20 && s.log.seg.next > 40 && s.log.seg.next < testSlots/2 {
+		if newest > fresh+20 && next > 40 && next < testSlots/2 {
 			if err := s.Sync(); err != nil {
 				t.Fatal(err)
 			}
@@ -306,8 +309,8 @@ func TestCrash_ReplayIntoRecycledSegment(t *testing.T) {
 				t.Fatal(err)
 			}
 			names, err := d.List()
-			if err != nil || uint64(len(names)) > s.log.seg.id {
-				t.Fatalf("%d files, newest segment %d: nothing was recycled (%v)", len(names), s.log.seg.id, err)
+			if err != nil || uint64(len(names)) > newest {
+				t.Fatalf("%d files, newest segment %d: nothing was recycled (%v)", len(names), newest, err)
 			}
 			s.abandon()
 			_, tab = reopen(t, d.Kill(), index)

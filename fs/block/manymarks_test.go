@@ -9,12 +9,11 @@ import (
 )
 
 // countVersions has a run's scan count the entries that a lookup of one block is shown.
-func countVersions(t *testing.T, s *Store, tab *Table, block uint64, top uint32) (shown int) {
+func countVersions(t *testing.T, s *Store, tab *Table, block uint64, top uint32) (shown, runs int) {
 	t.Helper()
-	s.mapMu.RLock()
-	runs := s.runs
-	s.mapMu.RUnlock()
-	for _, r := range runs {
+	s.ckptMu.Lock() // a checkpoint in the background would replace the runs
+	defer s.ckptMu.Unlock()
+	for _, r := range s.runs {
 		if _, err := s.scan(r, tab.no, block, block+1, top, false, func(entry) verdict {
 			shown++
 			return scanBeyond
@@ -22,7 +21,7 @@ func countVersions(t *testing.T, s *Store, tab *Table, block uint64, top uint32)
 			t.Fatal(err)
 		}
 	}
-	return shown
+	return shown, len(s.runs)
 }
 
 // Each mark shows the right version of a block that has more versions than fit on a page of
@@ -68,8 +67,8 @@ func TestMark_AThousandVersionsOfABlock(t *testing.T) {
 	}
 	check("after a checkpoint", none)
 	for _, top := range []uint32{headGen, 0, 7, versions / 2, versions - 1} {
-		if n := countVersions(t, s, tab, 5, top); n > len(s.runs) {
-			t.Errorf("a lookup of generation %d is shown %d versions in %d runs", top, n, len(s.runs))
+		if n, runs := countVersions(t, s, tab, 5, top); n > runs {
+			t.Errorf("a lookup of generation %d is shown %d versions in %d runs", top, n, runs)
 		}
 	}
 	rollLog(t, tab, 63, 1)

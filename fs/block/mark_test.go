@@ -240,8 +240,8 @@ func TestRollback_RestoresWhatTheCleanerMoved(t *testing.T) {
 			s, tab = reopen(t, d, index)
 		case 1:
 			cleanAll(t, s)
-			if tab.dead != nil {
-				t.Fatalf("dead generations after a merge of the whole map: %v", tab.dead)
+			if dead := tab.deadNow(); dead != nil {
+				t.Fatalf("dead generations after a merge of the whole map: %v", dead)
 			}
 		case 2:
 			if err := s.Close(); err != nil {
@@ -266,7 +266,7 @@ func TestRollback_ManyAreMergedAway(t *testing.T) {
 		}
 		writeVersion(t, tab, 63, uint64(n)+1)
 	}
-	if n := len(tab.dead); n > MaxRollbacks {
+	if n := len(tab.deadNow()); n > MaxRollbacks {
 		t.Fatalf("%d runs of dead generations", n)
 	}
 	wantVersion(t, tab, 63, MaxRollbacks+10)

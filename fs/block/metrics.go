@@ -11,6 +11,7 @@ type metrics struct {
 	syncs       prometheus.Counter
 	checkpoints prometheus.Counter
 	cleaned     prometheus.Counter
+	mended      prometheus.Counter
 	mapBytes    prometheus.Counter
 	lookups     prometheus.Counter
 	damage      *prometheus.CounterVec
@@ -24,6 +25,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
 		syncs:       counter("scstore_block_syncs_total", "Times the log was made durable."),
 		checkpoints: counter("scstore_block_checkpoints_total", "Checkpoints that came into force."),
+		mended:      counter("scstore_block_mended_blocks_total", "Damaged blocks that were replaced by good ones."),
 		cleaned:     counter("scstore_block_cleaned_segments_total", "Segments emptied by the cleaner."),
 		mapBytes:    counter("scstore_block_map_written_bytes_total", "Bytes of the extent map written."),
 		lookups:     counter("scstore_block_map_walk_steps_total", "Steps of walks over the extent map: block status, changes, discards."),
@@ -39,7 +41,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 }
 
 func (m *metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.syncs, m.checkpoints, m.cleaned, m.mapBytes, m.lookups, m.damage}
+	return []prometheus.Collector{m.syncs, m.checkpoints, m.cleaned, m.mended, m.mapBytes, m.lookups, m.damage}
 }
 
 func (m *metrics) unregister() {

@@ -346,10 +346,11 @@ func (s *Store) verifyNotes(ctx context.Context, rep *Report) error {
 		rep.Corrupt++
 		return ctx.Err()
 	}
-	head, buf := &View{table: t, gen: headGen}, make([]byte, verifyBlocks*scstore.BlockSize)
+	head, c := &View{table: t, gen: headGen}, newCheck(Checking{Progress: func(int64) {}})
+	defer func() { rep.add(c.Report) }()
 	for _, place := range places {
 		e := scstore.Extent{First: scstore.BlockIndex(place * noteBlocks), Count: noteBlocks}
-		if err := head.verifyPieces(ctx, e, buf, rep, func(int64) {}); err != nil {
+		if err := head.verifyPieces(ctx, e, c); err != nil {
 			return err
 		}
 	}

@@ -248,7 +248,9 @@ func (s *Store) verifyAgain(t *Table, g *segment, slot int, block uint64, got ui
 		s.report(Damage{Kind: DamageTable, Segment: g.id, Slot: slot, Volume: t.id, Block: block, Healed: true})
 		return nil
 	}
-	err = fmt.Errorf("read volume %s, block %d (segment %x, slot %d): checksum: %w", t.id, block, g.id, slot, scstore.ErrCorrupt)
-	s.report(Damage{Kind: DamageData, Segment: g.id, Slot: slot, Volume: t.id, Block: block, Err: err})
-	return err
+	damaged := &DamagedError{Damage{Kind: DamageData, Segment: g.id, Slot: slot, Volume: t.id, Block: block}}
+	d := damaged.Damage
+	d.Err = damaged
+	s.report(d)
+	return damaged
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"scstore"
@@ -40,6 +41,13 @@ func openTest(t testing.TB, d *crashdisk.Disk, index *memoryIndex) *Store {
 // abandon stops the store's goroutines as the death of the process would.
 func (s *Store) abandon() {
 	_ = s.stop()
+}
+
+// deadNow returns t.dead, which a checkpoint in the background changes.
+func (t *Table) deadNow() genRanges {
+	t.store.mapMu.RLock()
+	defer t.store.mapMu.RUnlock()
+	return slices.Clone(t.dead)
 }
 
 func testID(n uint64) (id scstore.VolumeID) {

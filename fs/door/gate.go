@@ -17,13 +17,30 @@ import (
 //
 // Concurrency: safe for concurrent use, but only one Pause at a time.
 type Gate struct {
+	// Valid, if not nil, reports whether the owner's lease holds. Without it the gate is shut. It must not
+	// block. Call Check when it may have become true.
+	Valid func() bool
+
 	shut atomic.Bool // changed under mu
 
 	mu     sync.Mutex
 	inside int           // loops, workers and flushers that may use the device
 	opened chan struct{} // closed by Resume; nil while open
 	idle   chan struct{} // closed when inside becomes 0; nil if nobody waits
+	valid  chan struct{} // closed by Check; nil if nobody waits
 }
+
+// Check lets the requests in that wait for the lease, if it holds.
+func (g *Gate) Check() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.valid != nil {
+		close(g.valid)
+		g.valid = nil
+	}
+}
+
+func (g *Gate) lapsed() bool { return g.Valid != nil && !g.Valid() }
 
 // Pause shuts the gate and waits until the device is idle: all requests that were read are
 // done, and every write that is or will be acknowledged was published. If ctx ends first,
@@ -61,7 +78,7 @@ func (g *Gate) Resume() {
 }
 
 // Shut reports whether requests have to wait. It takes no lock.
-func (g *Gate) Shut() bool { return g != nil && g.shut.Load() }
+func (g *Gate) Shut() bool { return g != nil && (g.shut.Load() || g.lapsed()) }
 
 // Enter waits until the gate is open and enters it. It returns false if end is closed
 // first.
@@ -69,6 +86,12 @@ func (g *Gate) Enter(end <-chan struct{}) bool {
 	for g != nil {
 		g.mu.Lock()
 		opened := g.opened
+		if opened == nil && g.lapsed() {
+			if g.valid == nil {
+				g.valid = make(chan struct{})
+			}
+			opened = g.valid
+		}
 		if opened == nil {
 			g.inside++
 			g.mu.Unlock()

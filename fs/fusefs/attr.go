@@ -25,6 +25,12 @@ func readsLikeCp(flags uint32) bool {
 // sparse reports whether a file has holes.
 func (a *Attr) sparse() bool { return a.Mode&syscall.S_IFMT == syscall.S_IFREG && a.Used < a.Size }
 
+// sparse reports whether a file is known to have holes.
+func (m *mount) sparse(id ID) bool {
+	a, err := m.tree.Get(m.ctx, id)
+	return err == nil && a.sparse()
+}
+
 // cacheTime is how long the kernel may use the attributes.
 func (a *Attr) cacheTime() time.Duration {
 	if a.Volatile || a.sparse() {

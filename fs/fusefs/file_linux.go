@@ -14,7 +14,7 @@ import (
 type openFile struct {
 	File
 	id     ID
-	copies int // 1 if the program may be cp
+	copied func() // ends the count of a program that may be cp, once; nil for others
 }
 
 // Open opens a file. The kernel sends a separate request to truncate it.
@@ -27,13 +27,15 @@ func (m *mount) open(id ID, flags uint32, out *fuse.OpenOut) fuse.Status {
 	if err != nil {
 		return m.status("open", err)
 	}
-	copies := 0
-	if readsLikeCp(flags) {
-		copies = 1
-	}
-	m.nodes.copy(m.nodes.number(id), copies)
-	out.Fh = m.opened.add(openFile{f, id, copies})
+	file := openFile{File: f, id: id}
 	out.OpenFlags = m.openFlags
+	if readsLikeCp(flags) && m.sparse(id) {
+		number := m.nodes.number(id)
+		m.nodes.copy(number, 1)
+		file.copied = sync.OnceFunc(func() { m.nodes.copy(number, -1) })
+		out.OpenFlags &^= fuse.FOPEN_NOFLUSH
+	}
+	out.Fh = m.opened.add(file)
 	return fuse.OK
 }
 
@@ -59,10 +61,20 @@ func (m *mount) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOu
 	return m.Create(nil, in, "", out)
 }
 
+// Flush lets a sparse file show its holes again. close(2) waits for this, but not for Release.
+func (m *mount) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+	if f := m.opened.get(in.Fh); f.copied != nil {
+		f.copied()
+	}
+	return fuse.OK
+}
+
 // Release closes a file.
 func (m *mount) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	f := m.opened.remove(in.Fh)
-	m.nodes.copy(in.NodeId, -f.copies)
+	if f.copied != nil { // the kernel's own users, such as its NFS server, do not flush
+		f.copied()
+	}
 	if err := f.Close(); err != nil {
 		m.log.Warn("file closed with an error", "err", err)
 	}

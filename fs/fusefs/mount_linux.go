@@ -37,15 +37,18 @@ type Options struct {
 	Tree  Tree
 	Files Files
 	Log   *slog.Logger // nil: no logs
+	// Namespace is the file of the mount namespace in which Dir is mounted; empty: that of the process.
+	Namespace string
 }
 
 // Mount is a mounted tree.
 type Mount struct {
-	dir    string
-	stop   context.CancelCauseFunc
-	server *fuse.Server
-	wg     sync.WaitGroup
-	listed string // the mount point in the kernel's list of mounts
+	dir       string
+	namespace string
+	stop      context.CancelCauseFunc
+	server    *fuse.Server
+	wg        sync.WaitGroup
+	listed    string // the mount point in the kernel's list of mounts
 }
 
 // mount handles the kernel's requests. Unimplemented ones return ENOSYS.
@@ -67,7 +70,16 @@ func (m *mount) String() string { return "scstore" }
 
 // Open mounts the tree. Errors: ErrInvalid if Dir is not a folder or an option does not exist, ErrBusy if something
 // else is mounted there, and those of the kernel.
-func Open(o Options) (*Mount, error) {
+func Open(o Options) (m *Mount, err error) {
+	err = within(o.Namespace, func() (err error) {
+		m, err = openHere(o)
+		return err
+	})
+	return m, err
+}
+
+// openHere is Open in the mount namespace of the calling thread.
+func openHere(o Options) (*Mount, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
@@ -103,7 +115,7 @@ func Open(o Options) (*Mount, error) {
 		stop(err)
 		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
 	}
-	mounted := &Mount{dir: o.Dir, stop: stop, server: server, listed: listed(point)}
+	mounted := &Mount{dir: o.Dir, namespace: o.Namespace, stop: stop, server: server, listed: listed(point)}
 	mounted.wg.Go(server.Serve)
 	mounted.wg.Go(func() { m.follow(server) })
 	return mounted, nil
@@ -166,7 +178,11 @@ func (m *mount) follow(s *fuse.Server) {
 
 // Ended reports whether the mount was ended from outside, for example by umount(8).
 func (m *Mount) Ended() bool {
-	list, err := os.ReadFile("/proc/self/mountinfo")
+	var list []byte
+	err := within(m.namespace, func() (err error) {
+		list, err = os.ReadFile("/proc/thread-self/mountinfo")
+		return err
+	})
 	return err == nil && !strings.Contains(string(list), m.listed)
 }
 
@@ -181,7 +197,7 @@ func (m *Mount) Unmount() error {
 		m.stop(scstore.ErrClosed) // after umount -l, programs may keep the rest busy for ever
 		return nil
 	}
-	if err := m.server.Unmount(); err != nil {
+	if err := within(m.namespace, m.server.Unmount); err != nil {
 		return fmt.Errorf("unmount %s: %v: %w", m.dir, err, scstore.ErrBusy)
 	}
 	m.end()
@@ -193,7 +209,7 @@ func (m *Mount) Close() error {
 	if err := m.Unmount(); err == nil {
 		return nil
 	}
-	if err := unix.Unmount(m.dir, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
+	if err := within(m.namespace, func() error { return unix.Unmount(m.dir, unix.MNT_FORCE|unix.MNT_DETACH) }); err != nil {
 		return fmt.Errorf("unmount %s: %w", m.dir, err)
 	}
 	m.end()

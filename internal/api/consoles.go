@@ -25,8 +25,8 @@ const (
 	TicketLife = time.Minute
 )
 
-// Ticket opens the screen of a machine once, as a WebSocket with VNC. It is for web pages, which cannot send a
-// token there. Only the host that made it knows it.
+// Ticket opens the screen of a machine once, as a WebSocket with VNC; if it was asked for with ?serial=1, the
+// serial console. It is for web pages, which cannot send a token there. Only the host that made it knows it.
 type Ticket struct {
 	Path      string    `json:"path"` // below the API's address
 	ExpiresAt time.Time `json:"expires_at"`
@@ -47,7 +47,7 @@ func (s *Server) consoleRoutes(mux router) {
 	mux.HandleFunc("GET /v1/vms/{name}/console", func(w http.ResponseWriter, r *http.Request) { s.upgrade(w, r, s.service.Console) })
 	mux.HandleFunc("GET /v1/vms/{name}/screen", func(w http.ResponseWriter, r *http.Request) { s.upgrade(w, r, s.service.Screen) })
 	serveCall(mux, "POST /v1/vms/{name}/ticket", func(r *http.Request) (Ticket, error) {
-		screen, err := s.service.Screen(r.Context(), r.PathValue("name"))
+		screen, err := s.ticketed(r.Context(), r)
 		if err != nil {
 			return Ticket{}, err
 		}
@@ -55,6 +55,14 @@ func (s *Server) consoleRoutes(mux router) {
 		return s.tickets.add(r, time.Now())
 	})
 	mux.HandleFunc("GET /v1/screens/{ticket}", s.redeem)
+}
+
+// ticketed opens what a request for a ticket names.
+func (s *Server) ticketed(ctx context.Context, r *http.Request) (io.ReadWriteCloser, error) {
+	if r.URL.Query().Get("serial") == "1" {
+		return s.service.Console(ctx, r.PathValue("name"))
+	}
+	return s.service.Screen(ctx, r.PathValue("name"))
 }
 
 // upgrade connects a client with a machine.
@@ -106,7 +114,7 @@ func (s *Server) redeem(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // Accept has answered
 	}
-	screen, err := s.service.Screen(known, asked.PathValue("name")) // after Accept: browsers take no interim responses
+	screen, err := s.ticketed(known, asked) // after Accept: browsers take no interim responses
 	if err != nil {
 		e, _ := NewError(err)
 		_ = ws.Close(websocket.StatusTryAgainLater, e.Code) // the client may be gone

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -144,14 +145,19 @@ func (s *jobs) describe(i job.Info) Job {
 	return Job{Info: i, Host: s.host, Result: o.Result, Failure: o.Error}
 }
 
+// listJobs is GET /v1/jobs, with ?state=running only for those.
 func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) {
-	list := JobList{Jobs: []Job{}}
+	list, state := JobList{Jobs: []Job{}}, job.State(r.URL.Query().Get("state"))
 	for _, i := range s.jobs.here.List() {
-		list.Jobs = append(list.Jobs, s.jobs.describe(i))
+		if state == "" || i.State == state {
+			list.Jobs = append(list.Jobs, s.jobs.describe(i))
+		}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
 	defer cancel()
-	for _, a := range ask(ctx, &s.jobs, func(ctx context.Context, c *Client) (JobList, error) { return c.Jobs(ctx) }) {
+	for _, a := range ask(ctx, &s.jobs, func(ctx context.Context, c *Client) (JobList, error) {
+		return call[JobList](ctx, c, http.MethodGet, "/v1/jobs?state="+url.QueryEscape(string(state)), nil)
+	}) {
 		switch {
 		case a.err == nil:
 			list.Jobs = append(list.Jobs, a.value.Jobs...)

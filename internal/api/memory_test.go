@@ -248,6 +248,12 @@ func (m *memory) GC(context.Context) (api.GC, error) {
 	return api.GC{FreedBytes: 3, DiskFreeBytes: 4}, m.fail
 }
 
+func (m *memory) Traffic(context.Context) ([]api.VolumeTraffic, error) { return nil, m.fail }
+
+func (m *memory) Scrub(ctx context.Context, _ api.Scrub, progress func(done, total int64)) (api.Report, error) {
+	return m.Doctor(ctx, progress)
+}
+
 func (m *memory) Doctor(ctx context.Context, progress func(done, total int64)) (api.Report, error) {
 	if m.block != nil {
 		select {

@@ -41,7 +41,13 @@ const (
 var rules = map[string]Rule{
 	"GET /v1/status":           {reader, InCluster, false},
 	"GET /metrics":             {reader, InCluster, false},
+	"GET /v1/traffic":          {reader, InCluster, false},
+	"GET /{$}":                 {anyone, InPublic, false},
+	"GET /page/":               {anyone, InPublic, false},
+	"GET /healthz":             {anyone, InPublic, false},
+	"GET /readyz":              {anyone, InPublic, false},
 	"GET /v1/doctor":           {operator, InCluster, false},
+	"POST /v1/scrub":           {operator, InCluster, false},
 	"POST /v1/gc":              {operator, InCluster, false},
 	"GET /debug/pprof/":        {admin, InCluster, false},
 	"GET /debug/pprof/profile": {admin, InCluster, false},

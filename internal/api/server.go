@@ -40,6 +40,8 @@ const (
 type Options struct {
 	Service  Service
 	Gatherer prometheus.Gatherer // served at /metrics; nil: no metrics
+	Ready    func() bool         // served at /readyz; nil: always
+	Page     http.Handler        // the files of the web page, at / and below /page/; nil: there is none
 	Logger   *slog.Logger        // nil discards
 
 	Jobs   *job.Registry  // nil: they are kept in memory only
@@ -95,7 +97,7 @@ func NewServer(o Options) *Server {
 	stopping, stop := context.WithCancel(ctx)
 	s.stopping = stopping
 	s.http = &http.Server{
-		Handler:           s.limit(s.routes(o.Gatherer)),
+		Handler:           s.limit(s.routes(o)),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ConnContext:       s.connContext,
 		ReadHeaderTimeout: headerTimeout,
@@ -169,12 +171,13 @@ func (s *Server) limit(next http.Handler) http.Handler {
 }
 
 // routes returns the handler of all paths.
-func (s *Server) routes(g prometheus.Gatherer) http.Handler {
+func (s *Server) routes(o Options) http.Handler {
 	mux := router{s, http.NewServeMux()}
 	mux.HandleFunc("GET /v1/status", s.status)
 	mux.HandleFunc("GET /v1/events", s.events)
 	mux.HandleFunc("GET /v1/nbd", s.nbd)
 	mux.HandleFunc("GET /v1/doctor", s.doctor)
+	mux.HandleFunc("POST /v1/scrub", s.scrub)
 	mux.HandleFunc("POST /v1/gc", s.gc)
 	mux.HandleFunc("POST /v1/volumes", s.createVolume)
 	mux.HandleFunc("POST /v1/volumes/{name}/snapshot", s.createSnapshot)
@@ -202,8 +205,13 @@ func (s *Server) routes(g prometheus.Gatherer) http.Handler {
 	s.accountsRoutes(mux)
 	s.hostRoutes(mux)
 	profileRoutes(mux)
-	if g != nil {
+	s.watchRoutes(mux, o.Ready)
+	if g := o.Gatherer; g != nil {
 		mux.HandleFunc("GET /metrics", promhttp.HandlerFor(g, promhttp.HandlerOpts{}).ServeHTTP)
+	}
+	if o.Page != nil {
+		mux.HandleFunc("GET /{$}", o.Page.ServeHTTP)
+		mux.HandleFunc("GET /page/", o.Page.ServeHTTP)
 	}
 	mux.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, scstore.Hint(fmt.Errorf("%s %q: %w", r.Method, r.URL.Path, scstore.ErrNotFound),

@@ -105,11 +105,17 @@ type Source interface {
 type Health interface {
 	// Status describes the host.
 	Status(ctx context.Context) (Status, error)
+	// Traffic lists the volumes that were used at this host, or have a problem there: at most MaxTraffic, those
+	// with a problem first, then the busiest.
+	Traffic(ctx context.Context) ([]VolumeTraffic, error)
 	// NBD lists the exports of the block device door.
 	NBD(ctx context.Context) (NBD, error)
 	// Doctor reads and verifies all stored data. progress, in bytes, is called from one
 	// goroutine.
 	Doctor(ctx context.Context, progress func(done, total int64)) (Report, error)
+	// Scrub is Doctor for the stored data alone: it also repairs them, and compares them with other copies.
+	// Errors: ErrNotFound, ErrBusy while another one runs.
+	Scrub(ctx context.Context, req Scrub, progress func(done, total int64)) (Report, error)
 	// GC returns unused space to the file system. Errors: ErrNoSpace.
 	GC(ctx context.Context) (GC, error)
 }

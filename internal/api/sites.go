@@ -53,6 +53,16 @@ type Cluster struct {
 	Hosts    []Peer  `json:"hosts"`    // by name
 	Groups   []Group `json:"groups"`   // by number
 	Majority bool    `json:"majority"` // of every group, as known to this host
+
+	Incarnation uint64   `json:"incarnation,omitempty"` // 1, and one more for each recovery
+	Survives    Survival `json:"survives"`
+}
+
+// Survival says without which single site a majority would be left now.
+type Survival struct {
+	Sites  []string `json:"sites"`
+	Not    []string `json:"not"`              // the other ones
+	Advice string   `json:"advice,omitempty"` // what to do if there are such
 }
 
 // Site is a failure domain.
@@ -81,12 +91,14 @@ type Peer struct {
 	LastError string   `json:"last_error,omitempty"`
 	Volumes   int      `json:"volumes"` // owned by it
 
-	Spot    bool  `json:"spot"` // its provider may take it
+	Witness bool  `json:"witness,omitempty"` // it votes, and has no volumes
+	Spot    bool  `json:"spot"`              // its provider may take it
 	Leaving *Mark `json:"leaving,omitempty"`
 	AtRisk  *Mark `json:"at_risk,omitempty"`
 	// Only Scheduling.HostList has these.
-	PricePerHour float64 `json:"price_per_hour,omitempty"`
-	*Figures             // nil if it does not answer
+	PricePerHour float64            `json:"price_per_hour,omitempty"`
+	SiteRTTMs    map[string]float64 `json:"site_rtt_ms,omitempty"` // from it to other sites
+	*Figures                        // nil if it does not answer
 }
 
 // Group is a group of the log.
@@ -130,11 +142,18 @@ type HostRemoval struct {
 
 // Placement is a volume's policy.
 type Placement struct {
-	Volume   string     `json:"volume"`
-	Sites    []string   `json:"sites"`    // with a copy
-	Mode     string     `json:"mode"`     // async, lazy
-	Failover string     `json:"failover"` // manual
-	Copies   []CopyInfo `json:"copies,omitempty"`
+	Volume   string   `json:"volume"`
+	Sites    []string `json:"sites"`    // with a copy
+	Mode     string   `json:"mode"`     // async, lazy, sync
+	Failover string   `json:"failover"` // manual, auto
+	// With mode sync: after how long a site that lacks an epoch leaves the in-sync set. 0: 5 s; or Never.
+	DegradeAfterMs int64 `json:"degrade_after_ms,omitempty"`
+	// With failover auto: the owner's lease, 0 for 20 s; and the span of flushed writes that a takeover may lose.
+	LeaseMs   int64 `json:"lease_ms,omitempty"`
+	MaxLossMs int64 `json:"max_loss_ms,omitempty"`
+
+	Protection *Protection `json:"protection,omitempty"`
+	Copies     []CopyInfo  `json:"copies,omitempty"`
 	// Warnings list the parts of the policy that have no effect yet.
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -162,18 +181,19 @@ type Map struct {
 
 // Where lists the hosts that have a volume's data.
 type Where struct {
-	Owner     string           `json:"owner"` // host that writes; empty: none
-	Site      string           `json:"site"`
-	Here      string           `json:"here"` // role of the responding host: owner, replica, lazy, partial, none
-	Phase     string           `json:"phase"`
-	Fence     scstore.Fence    `json:"fence"`
-	Head      scstore.Position `json:"head"` // newest committed position
-	Copies    []CopyInfo       `json:"copies"`
-	OnlyBytes int64            `json:"only_bytes"`        // data that only the owner has, flushed or not
-	OnlyForMs int64            `json:"only_for_ms"`       // for how long; 0 if no other site should have a copy
-	Unknown   string           `json:"unknown,omitempty"` // why the two fields above are unknown, or this may be outdated
-	Tether    *Tether          `json:"tether,omitempty"`
-	Branches  []string         `json:"branches,omitempty"` // NAME@diverged-FENCE
+	Owner      string           `json:"owner"` // host that writes; empty: none
+	Site       string           `json:"site"`
+	Here       string           `json:"here"` // role of the responding host: owner, replica, lazy, partial, none
+	Phase      string           `json:"phase"`
+	Fence      scstore.Fence    `json:"fence"`
+	Head       scstore.Position `json:"head"` // newest committed position
+	Copies     []CopyInfo       `json:"copies"`
+	OnlyBytes  int64            `json:"only_bytes"`        // data that only the owner has, flushed or not
+	OnlyForMs  int64            `json:"only_for_ms"`       // for how long; 0 if no other site should have a copy
+	Unknown    string           `json:"unknown,omitempty"` // why the two fields above are unknown, or this may be outdated
+	Tether     *Tether          `json:"tether,omitempty"`
+	Branches   []string         `json:"branches,omitempty"` // NAME@diverged-FENCE
+	Protection *Protection      `json:"protection,omitempty"`
 	// Depends lists the data that hosts lack, and which hosts have them.
 	Depends []Dependency `json:"depends,omitempty"`
 	// CanSwitchOff says for each site with a copy whether it can be switched off now

@@ -134,6 +134,9 @@ type Status struct {
 	// Lacking lists the copies for which this host has no space, by name.
 	Lacking []Lacking      `json:"lacking,omitempty"`
 	Cluster ClusterSummary `json:"cluster"`
+	Hints   []string       `json:"hints,omitempty"` // what to do about the first few problems
+	// Alerts are the first MaxAlerts problems that doctor finds without reading data.
+	Alerts []Finding `json:"alerts,omitempty"`
 }
 
 // Lacking is a copy for which a host has no space. The host starts it again once there is
@@ -232,6 +235,11 @@ type Report struct {
 	Online        bool      `json:"online"` // the store was in use
 	VerifiedBytes int64     `json:"verified_bytes"`
 	Findings      []Finding `json:"findings"`
+
+	// Of a scrub.
+	EndedAt        *time.Time `json:"ended_at,omitempty"`
+	RepairedBlocks int64      `json:"repaired_blocks,omitempty"` // by the scrub, at this host
+	ComparedBytes  int64      `json:"compared_bytes,omitempty"`  // that are equal at other hosts
 }
 
 // Worst returns the highest severity among the findings, or "" if there is none.

@@ -78,7 +78,7 @@ type CreateVM struct {
 	SizeBytes   int64    `json:"size_bytes,omitempty"` // of the first disk; 0 with Image: its size
 	Volumes     []string `json:"volumes,omitempty" names:"volume"`
 	Networks    []string `json:"networks,omitempty" names:"network"` // in which it gets a port
-	Restart     string   `json:"restart,omitempty"`                  // "no" or "on-failure"; empty: no
+	Restart     string   `json:"restart,omitempty"`                  // "no", "on-failure" or "anywhere"; empty: no
 	VMSettings
 
 	// MoreImages are the bases of further disks after that of Image: NAME.disk2 and so on.
@@ -243,7 +243,8 @@ type MigrationStep struct {
 // it until it restarts, up to a limit for all machines together.
 type VMHistory struct {
 	Migrations []Migration `json:"migrations"`
-	Silent     []string    `json:"silent,omitempty"` // hosts that did not answer: their part is missing
+	Silent     []string    `json:"silent,omitempty"`   // hosts that did not answer: their part is missing
+	Takeover   *Takeover   `json:"takeover,omitempty"` // the last one of its first disk
 }
 
 // VMNeeds is what a machine needs of a host. An empty field needs nothing.

@@ -30,7 +30,7 @@ const (
 // those of bind.Error; ErrInvalid for --advertise without a port.
 func (c *Cluster) socket(ctx context.Context) (net.PacketConn, string, error) {
 	listen := cmp.Or(c.o.Listen, c.file.get().Listen)
-	if listen == "" && c.o.Join != "" {
+	if listen == "" && (c.o.Join != "" || c.o.OpenPort) {
 		listen = DefaultListen
 	}
 	if c.o.Conn != nil {

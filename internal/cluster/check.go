@@ -60,13 +60,7 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 		findings = append(findings, Finding{Path: keys, Err: err})
 	}
 	raft := filepath.Join(dir, raftName)
-	var groups []consensus.Group
-	for _, f := range now.Groups {
-		groups = append(groups, consensus.Group{ID: f.Group, Replica: consensus.ReplicaID(f.Replica), NonVoting: f.NonVoting})
-	}
-	err = consensus.Check(ctx, raft, scstore.ClusterID(now.Cluster), store, groups, func(g scstore.GroupID, s *meta.State) {
-		read(g, s)
-	})
+	err = consensus.Check(ctx, raft, scstore.ClusterID(now.Cluster), store, now.replicas(), read)
 	if err != nil {
 		findings = append(findings, Finding{Path: raft, Err: err})
 	}

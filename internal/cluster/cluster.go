@@ -37,7 +37,7 @@ type Cluster struct {
 	raft        *consensus.Cluster
 	open        atomic.Bool // raft may be used by the network's handlers
 	notes       *consensus.Watcher
-	sessions    map[meta.GroupID]*session
+	sessions    map[meta.GroupID]*sessions
 	callers     callers
 	spotRefused sync.Once     // the log says so once
 	asked       atomic.Int64  // requests of quicnet.KindHello sent
@@ -79,11 +79,11 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, fmt.Errorf("open cluster: %w", err)
 	}
 	c := &Cluster{
-		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), sessions: map[meta.GroupID]*session{}, callers: callers{recent: map[half]int{}},
+		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), sessions: map[meta.GroupID]*sessions{}, callers: callers{recent: map[half]int{}},
 		notes: consensus.NewWatcher(isNote), changed: make(chan struct{}), strayed: map[meta.DiskID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
 	}
 	for _, g := range groupIDs() {
-		c.sessions[g] = newSession()
+		c.sessions[g] = newSessions(c.disk)
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	if err := c.openAll(ctx); err != nil {
@@ -144,6 +144,8 @@ func (c *Cluster) checkOptions() (*authority.Token, error) {
 	case c.o.Site != "" && c.o.Site != p.Site:
 		return nil, scstore.Hint(fmt.Errorf("this host is in site %q, not in %q: %w", p.Site, c.o.Site, scstore.ErrInvalid),
 			"a host keeps its site: leave --site out, or join again with an empty folder")
+	case c.o.Witness && !p.Witness:
+		return nil, scstore.Hint(fmt.Errorf("this host is no witness: %w", scstore.ErrInvalid), "leave --witness out, or join again with an empty folder")
 	case c.o.Host != "" && c.o.Host != p.Host:
 		return nil, fmt.Errorf("this host is %q, not %q: a host keeps its name: %w", p.Host, c.o.Host, scstore.ErrInvalid)
 	case token != nil && token.Cluster != scstore.ClusterID(p.Cluster):
@@ -254,6 +256,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.mindSelf)
 	c.wg.Go(c.tend)
 	c.wg.Go(c.mindPast)
+	c.wg.Go(func() { c.every(managePeriod, c.greet) })
 	for _, g := range groupIDs() {
 		c.wg.Go(func() { c.mindMembers(g) })
 	}

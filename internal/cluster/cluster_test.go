@@ -106,6 +106,24 @@ func TestCluster_ThreeSitesJoinAndVote(t *testing.T) {
 	})
 }
 
+// Hosts without a vote have nothing to say to each other. Still each must know whether the other answers.
+func TestCluster_HostsWithoutAVoteKnowOfEachOther(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		a, _, _ := w.three()
+		d, e := w.join(a, "b"), w.join(a, "c")
+		seen := func() HostStatus {
+			hosts := d.c.Status().Hosts
+			return hosts[max(0, slices.IndexFunc(hosts, func(h HostStatus) bool { return h.Disk == e.id() }))]
+		}
+		w.active(e)
+		w.eventually("it is reachable", func() bool { return seen().Disk == e.id() && seen().Reachable })
+		w.wan.setCut(true, e)
+		w.eventually("it is lost, with a reason", func() bool { return !seen().Reachable && seen().LastErr != nil })
+		w.wan.setCut(false, e)
+		w.eventually("it is reachable again", func() bool { return seen().Reachable })
+	})
+}
+
 func TestCluster_AllRestart(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		a, b, c := w.three()

@@ -38,6 +38,8 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 	}
 	p := c.file.get()
 	switch {
+	case token != nil && p.Format > 0 && token.Incarnation > p.Incarnation:
+		return c.join(ctx, *token, conn, listen)
 	case err == nil && (p.Stage != stageMember || token == nil || wall.Now().Before(keys.Certificate().Leaf.NotAfter)):
 		return keys, c.checkKeys(keys)
 	case p.Stage == stageNew:
@@ -86,7 +88,7 @@ func (c *Cluster) found(listen string) error {
 	}
 	return c.file.change(func(p *place) {
 		*p = place{
-			Stage: stageNew, Cluster: cluster, Incarnation: 1, Disk: id(c.o.Disk), Site: site, Host: host, Listen: listen, Groups: groups,
+			Stage: stageNew, Cluster: cluster, Incarnation: 1, Disk: id(c.o.Disk), Site: site, Host: host, Listen: listen, Groups: groups, Witness: c.o.Witness,
 		}
 	})
 }
@@ -113,7 +115,7 @@ func (c *Cluster) establish(ctx context.Context) error {
 	ops := []meta.Op{
 		meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation}},
 		meta.SetSite{Site: meta.Site{Name: p.Site}},
-		meta.AddHost{Disk: c.disk, Name: p.Host, Site: p.Site, Fingerprint: c.fingerprint(), Addresses: c.advertise},
+		meta.AddHost{Disk: c.disk, Name: p.Host, Site: p.Site, Witness: p.Witness, Fingerprint: c.fingerprint(), Addresses: c.advertise},
 		meta.Boot{Disk: c.disk, N: p.Boot.N, Nonce: p.Boot.Nonce},
 	}
 	for _, op := range ops {

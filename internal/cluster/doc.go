@@ -32,7 +32,7 @@
 //	I7 A joining host gets a certificate only for an unused token of this cluster. It gets
 //	   one again only for the key of its first request.
 //
-// Lock order: Cluster.refreshing, then placeFile.mu or Cluster.mu; session.mu is a leaf.
+// Lock order: Cluster.refreshing, then placeFile.mu or Cluster.mu; session.mu and sessions.mu are leaves.
 // Only placeFile.mu is held during file I/O. None of them is held while waiting for the log
 // or the network.
 //

@@ -43,6 +43,7 @@ type place struct {
 	Disk        id           `json:"disk"`
 	Site        meta.SiteID  `json:"site"`
 	Host        string       `json:"host"`
+	Witness     bool         `json:"witness,omitempty"`    // it has no volumes
 	Listen      string       `json:"listen,omitempty"`     // empty: no port
 	Advertise   []string     `json:"advertise,omitempty"`  // addresses at which others find this host, the likeliest first
 	Advertised  bool         `json:"advertised,omitempty"` // chosen by a user: Advertise does not change

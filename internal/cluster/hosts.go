@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"scstore"
@@ -48,6 +49,9 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 	token, err := authority.NewToken(c.keys.Authority(), wall.Now().Add(ttl), c.joinAddresses(v))
 	if err != nil {
 		return authority.Token{}, fmt.Errorf("make a token: %w", err)
+	}
+	if n := c.Incarnation(); n > 1 {
+		token.Incarnation = n
 	}
 	if !known {
 		if _, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site}}); err != nil {
@@ -326,6 +330,18 @@ func (c *Cluster) Status() Status {
 		s.Groups = append(s.Groups, c.groupStatus(g))
 	}
 	return s
+}
+
+// greet connects to the active hosts to which there is no connection. Hosts that lead no group have nothing to say to
+// each other, and without this they would take each other for lost.
+func (c *Cluster) greet() {
+	var greeting sync.WaitGroup
+	defer greeting.Wait()
+	for _, h := range c.Status().Hosts {
+		if !h.Reachable && h.State == meta.HostActive {
+			greeting.Go(func() { _, _ = c.askLevel(c.ctx, h.Disk) }) // a failure shows as its LastErr
+		}
+	}
 }
 
 func (c *Cluster) groupStatus(g meta.GroupID) GroupStatus {

@@ -31,7 +31,8 @@ type ask struct {
 	Addresses []string    `json:"addresses"`
 	// Port is the port on which it listens on all of its addresses; empty if Addresses are
 	// complete.
-	Port string `json:"port,omitempty"`
+	Port    string `json:"port,omitempty"`
+	Witness bool   `json:"witness,omitempty"`
 }
 
 // membership is the reply, in JSON.
@@ -99,7 +100,7 @@ func parseJoin(b []byte, into any, format func() int) error {
 func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.PacketConn, listen string) (*authority.Keys, error) {
 	old := c.file.get()
 	host := cmp.Or(c.o.Host, old.Host, machineName())
-	a := ask{Format: joinFormat, Site: cmp.Or(c.o.Site, old.Site)}
+	a := ask{Format: joinFormat, Site: cmp.Or(c.o.Site, old.Site), Witness: c.o.Witness || old.Witness}
 	var fixed bool
 	if a.Addresses, fixed = c.findable(listen, conn.LocalAddr(), &old, token.Addresses); anyHost(listen) && !fixed {
 		_, a.Port, _ = net.SplitHostPort(conn.LocalAddr().String())
@@ -112,7 +113,7 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 	for _, name := range c.joinNames(host) {
 		c.log.Info("joining", "cluster", token.Cluster.String(), "host", name, "through", token.Addresses)
 		joined, err = quicnet.Join(ctx, quicnet.JoinOptions{
-			Token: token, Dir: c.keysDir(), Disk: c.o.Disk, Host: name, Payload: payload, Conn: conn, Logger: c.log,
+			Token: token, Dir: c.keysDir(), Disk: c.o.Disk, Host: name, Payload: payload, Conn: conn, Logger: c.log, Again: old.Format > 0 && token.Incarnation > old.Incarnation,
 			Keep: func(incarnation uint64, b []byte) error { return c.keepMembership(token, name, listen, incarnation, b) },
 		})
 		if !errors.Is(err, scstore.ErrExists) {
@@ -155,7 +156,12 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 		return err
 	}
 	old := c.file.get()
-	if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b groupFacts) bool { return a.Replica == b.Replica }) {
+	recovered := old.Format > 0 && incarnation > old.Incarnation
+	if recovered {
+		if err := setLogAside(c.o.Dir, old.Incarnation); err != nil {
+			return err
+		}
+	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b groupFacts) bool { return a.Replica == b.Replica }) {
 		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced), "join again with an empty folder")
 	}
 	for i := range m.Groups {
@@ -164,9 +170,11 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 	return c.file.change(func(p *place) {
 		next := place{
 			Stage: stageJoining, Cluster: id(token.Cluster), Incarnation: incarnation, Disk: id(c.o.Disk), Site: m.Site, Host: host,
-			Listen: listen, Seen: m.Seen, Boot: p.Boot, Groups: m.Groups, Known: m.Known,
+			Listen: listen, Seen: m.Seen, Boot: p.Boot, Groups: m.Groups, Known: m.Known, Witness: c.o.Witness || p.Witness,
 		}
-		if p.Stage == stageMember { // its certificate had expired
+		if recovered {
+			next.Advertise, next.Advertised = p.Advertise, p.Advertised
+		} else if p.Stage == stageMember { // its certificate had expired
 			next.Stage, next.Groups, next.Known = p.Stage, p.Groups, p.Known
 		}
 		*p = next
@@ -202,7 +210,7 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 	disk := r.Disk.Disk()
 	ops := []meta.Op{
 		meta.UseToken{Hash: meta.TokenHash(r.Token), Disk: disk},
-		meta.AddHost{Disk: disk, Name: r.Host, Site: site, Fingerprint: r.Key, Addresses: a.Addresses},
+		meta.AddHost{Disk: disk, Name: r.Host, Site: site, Witness: a.Witness, Fingerprint: r.Key, Addresses: a.Addresses},
 	}
 	if renewed {
 		ops = append(ops, meta.UpdateHost{Disk: disk, Fingerprint: r.Key, Addresses: a.Addresses})

@@ -135,12 +135,13 @@ func (c *Cluster) expire(g meta.GroupID, timer *meta.LeaseTimer, term uint64) {
 }
 
 // PickGroup returns the group for a new volume of this host: one that this site already
-// leads because of its volumes, else the one in which other sites own least.
+// leads because of its volumes, else the one in which other sites own least. A group that
+// has no room for another machine comes last.
 func (c *Cluster) PickGroup() meta.GroupID {
 	v, site := c.view.Load(), c.Site()
 	type option struct {
 		group       meta.GroupID
-		led         bool
+		led, full   bool
 		here, there int
 	}
 	var options []option
@@ -154,7 +155,11 @@ func (c *Cluster) PickGroup() meta.GroupID {
 			}
 		}
 		o.led = v.hosts[c.preferred(g, v)].Site == site
+		_ = c.View(g, func(s *meta.State) { o.full = s.CountVMs() >= meta.MaxVMs }) // a group that is not here has room
 		options = append(options, o)
+	}
+	if roomy := slices.DeleteFunc(slices.Clone(options), func(o option) bool { return o.full }); len(roomy) > 0 {
+		options = roomy
 	}
 	best := slices.MinFunc(options, func(a, b option) int {
 		if a.led != b.led {

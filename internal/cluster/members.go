@@ -65,6 +65,10 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 	if c.o.Spot && !self.Spot { // before it is active, and could be chosen to vote
 		return c.setSpot(ctx)
 	}
+	if c.Witness() && !self.Witness {
+		c.fail(scstore.Hint(fmt.Errorf("a host that knows no witnesses has admitted this one: %w", scstore.ErrVersion), "upgrade the hosts, remove this one, and join again with an empty folder"))
+		return nil
+	}
 	if self.State == meta.HostJoining {
 		return c.catchUp(ctx)
 	}
@@ -142,9 +146,10 @@ func (c *Cluster) checkFenced(ctx context.Context) {
 		}
 	}
 	for _, p := range c.net.Status() {
-		if p.Links == 0 && errors.Is(p.LastErr, scstore.ErrFenced) {
+		left := c.Incarnation() > 1 && c.view.Load().replica(meta.GroupNamespace, p.Disk.Disk()) == 0 // it is in an earlier incarnation
+		if p.Links == 0 && errors.Is(p.LastErr, scstore.ErrFenced) && !left {
 			err := fmt.Errorf("%s refuses this host: %w", c.HostName(p.Disk.Disk()), p.LastErr)
-			c.fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty folder"))
+			c.fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty folder; if the cluster is of a later incarnation, keep the folder, and start with --join TOKEN"))
 			return
 		}
 	}

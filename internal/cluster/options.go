@@ -49,15 +49,17 @@ const (
 
 // Options are the options of Open.
 type Options struct {
-	Dir    string          // the store's folder
-	Disk   scstore.StoreID // the store's id
-	Site   meta.SiteID     // default: that in cluster.json or the token; for a new cluster DefaultSite
-	Host   string          // name; default: that in cluster.json, or the machine's
-	Listen string          // UDP host:port between hosts; default: that in cluster.json, DefaultListen to join, otherwise no port
-	Join   string          // text of a token; empty: continue with the cluster in Dir, or found a new one
-	Member bool            // this store is known to be in a cluster: do not found a new one
-	Spot   bool            // its provider may take this host, so it never votes; the cluster remembers that
-	Conn   net.PacketConn  // socket, closed by Close or a failed Open; nil: a socket on Listen
+	Dir      string          // the store's folder
+	Disk     scstore.StoreID // the store's id
+	Site     meta.SiteID     // default: that in cluster.json or the token; for a new cluster DefaultSite
+	Host     string          // name; default: that in cluster.json, or the machine's
+	OpenPort bool            // the default of Listen is DefaultListen also without Join
+	Listen   string          // UDP host:port between hosts; default: that in cluster.json, DefaultListen to join, otherwise no port
+	Join     string          // text of a token; empty: continue with the cluster in Dir, or found a new one
+	Member   bool            // this store is known to be in a cluster: do not found a new one
+	Spot     bool            // its provider may take this host, so it never votes; the cluster remembers that
+	Witness  bool            // it votes, and has no volumes; only for a new folder, which remembers it
+	Conn     net.PacketConn  // socket, closed by Close or a failed Open; nil: a socket on Listen
 
 	// Advertise lists the addresses at which other hosts find this one, each as host:port,
 	// the preferred first. It replaces the machine's own addresses, for example for a host
@@ -100,6 +102,9 @@ func (o Options) withDefaults() (Options, error) {
 func (o Options) validate() error {
 	if o.Disk == (scstore.StoreID{}) {
 		return fmt.Errorf("disk id is zero: %w", scstore.ErrInvalid)
+	}
+	if o.Spot && o.Witness {
+		return scstore.Hint(fmt.Errorf("a witness that never votes: %w", scstore.ErrInvalid), "leave out --spot or --witness")
 	}
 	if o.Site != "" {
 		if err := checkSite(o.Site); err != nil {

@@ -91,7 +91,11 @@ func TestCluster_AHostWithAnotherPastEnds(t *testing.T) {
 				// If a led before it ended, its entries may have followed those of b and c, at both.
 				came := w.has(b, 3, 0)
 				for _, h := range []*host{b, c} {
-					if err := h.c.Failure(); err != nil || !w.has(h, 3, 100) || !w.has(h, 3, 200) || w.has(h, 3, 0) != came {
+					err := h.c.Failure()
+					if h == b && errors.Is(err, scstore.ErrFenced) { // as above, but b has learned it later
+						err = nil
+					}
+					if err != nil || !w.has(h, 3, 100) || !w.has(h, 3, 200) || w.has(h, 3, 0) != came {
 						t.Errorf("%s: %v, has what it decided: %v and %v, has what was lost: %v", h.name(), err, w.has(h, 3, 100), w.has(h, 3, 200), w.has(h, 3, 0))
 					}
 				}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"scstore"
@@ -12,62 +11,6 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/retry"
 )
-
-// session is this host's session in a group, for commands that must not be applied twice.
-// The first such command opens it.
-type session struct {
-	turn chan struct{} // capacity 1: held while opening a session
-
-	mu     sync.Mutex
-	client meta.ClientID // zero: no open session
-	last   uint64        // number of the latest command
-	flying map[uint64]struct{}
-	freed  chan struct{} // closed and replaced when a command ends
-}
-
-func newSession() *session {
-	return &session{turn: make(chan struct{}, 1), flying: map[uint64]struct{}{}, freed: make(chan struct{})}
-}
-
-// take returns the next command's id. ok is false if no session is open, or if the caller
-// first has to wait for wait: the state remembers a limited number of results.
-func (s *session) take() (id meta.CommandID, wait <-chan struct{}, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.client == (meta.ClientID{}) {
-		return meta.CommandID{}, nil, false
-	}
-	oldest := s.last + 1
-	for seq := range s.flying {
-		oldest = min(oldest, seq)
-	}
-	if s.last+1-oldest >= meta.MaxSessionResults {
-		return meta.CommandID{}, s.freed, false
-	}
-	s.last++
-	s.flying[s.last] = struct{}{}
-	return meta.CommandID{Client: s.client, Seq: s.last}, nil, true
-}
-
-// done ends a command begun by take.
-func (s *session) done(id meta.CommandID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if id.Client == s.client {
-		delete(s.flying, id.Seq)
-	}
-	close(s.freed)
-	s.freed = make(chan struct{})
-}
-
-// replace replaces a client with another one; zero: no session.
-func (s *session) replace(old, fresh meta.ClientID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.client == old {
-		s.client, s.last, s.flying = fresh, 0, map[uint64]struct{}{}
-	}
-}
 
 // proposer sends a command to the log.
 type proposer func(context.Context, scstore.GroupID, meta.Command) (meta.Result, error)
@@ -113,12 +56,17 @@ func (c *Cluster) propose(ctx context.Context, g meta.GroupID, op meta.Op, send 
 	if err := (meta.Command{Op: op}).Validate(); err != nil {
 		return meta.Result{}, err
 	}
-	if meta.Repeatable(op) || retry.Shares(ctx) { // a session has few commands in flight
+	if meta.Repeatable(op) {
 		return send(ctx, g, meta.Command{Op: op})
 	}
-	s := c.sessions[g]
-	if s == nil {
+	all := c.sessions[g]
+	if all == nil {
 		return meta.Result{}, fmt.Errorf("group %d is not here: %w", g, scstore.ErrNotFound)
+	}
+	s := all.main
+	if retry.Shares(ctx) {
+		s = all.join()
+		defer all.leave(s)
 	}
 	for again := false; ; again = true {
 		id, err := c.begin(ctx, g, s, send)
@@ -191,7 +139,7 @@ func (c *Cluster) openSession(ctx context.Context, g meta.GroupID, s *session, s
 	if open {
 		return nil
 	}
-	client := newClient(c.disk)
+	client := newClient(s.caller)
 	_, _, err := c.settle(ctx, g, meta.Command{ID: meta.CommandID{Client: client}, Op: meta.OpenSession{}}, send)
 	switch {
 	case errors.Is(err, scstore.ErrIndeterminate): // this concerns the session; the command was not proposed

@@ -179,10 +179,10 @@ func (l *fakeLog) propose(_ context.Context, _ scstore.GroupID, c meta.Command) 
 }
 
 func newFake() (*Cluster, *session, *fakeLog) {
-	c := &Cluster{sessions: map[meta.GroupID]*session{2: newSession()}}
+	c := &Cluster{sessions: map[meta.GroupID]*sessions{2: newSessions("")}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	l := &fakeLog{state: meta.NewGroup(2)}
-	s := c.sessions[2]
+	s := c.sessions[2].main
 	s.replace(meta.ClientID{}, meta.ClientID{1})
 	l.state.Apply(meta.Command{ID: meta.CommandID{Client: meta.ClientID{1}}, Op: meta.OpenSession{}})
 	return c, s, l
@@ -252,7 +252,7 @@ func TestPropose_SessionThatExpired(t *testing.T) {
 }
 
 func TestSession_KeepsNoMoreInFlightThanIsRemembered(t *testing.T) {
-	s := newSession()
+	s := newSession("")
 	if _, wait, ok := s.take(); ok || wait != nil {
 		t.Error("an id without a session")
 	}

@@ -14,8 +14,8 @@ import (
 
 // reads are the methods of the service that change nothing that people want to know of.
 var reads = []string{
-	"Claim", "Cluster", "Console", "Diff", "Doctor", "Events", "Flows", "GC", "Get", "Known", "List", "LogEnds", "NBD", "NameOf", "Network", "Networks",
-	"OpenSource", "Placement", "Publish", "Status", "Tokens", "VM", "VMHistory", "VMs", "Evacuation", "FitVM", "Users", "UserTokens", "Projects",
+	"Claim", "Cluster", "Console", "Diff", "Doctor", "Scrub", "Events", "Flows", "GC", "Get", "Known", "List", "LogEnds", "NBD", "NameOf", "Network", "Networks",
+	"OpenSource", "Placement", "Publish", "Status", "Tokens", "Traffic", "VM", "VMHistory", "VMs", "Evacuation", "FitVM", "Users", "UserTokens", "Projects",
 	"Screen", "VMUsage", "Addresses", "Schedule", "Decisions", "Policies", "Demand", "HostList", "Measure", "AddDemand",
 	"ApplySchedule", "Leave", // the scheduler tells of each of their steps
 }

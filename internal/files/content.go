@@ -156,8 +156,11 @@ func (c *content) prepare(ctx context.Context, write, anew bool) error {
 // Precondition: c.turn is held.
 func (c *content) find(ctx context.Context, write, written bool) error {
 	inode, err := c.fs.o.Catalog.Inode(c.id)
-	if err == nil && inode.Group == 0 && c.fs.o.Volumes.Publish(ctx, c.id) {
-		inode, err = c.fs.o.Catalog.Inode(c.id)
+	if err == nil && inode.Group == 0 {
+		var has bool
+		if has, err = c.fs.o.Volumes.Publish(ctx, c.id); has && err == nil {
+			inode, err = c.fs.o.Catalog.Inode(c.id)
+		}
 	}
 	if err != nil || inode.Group == 0 {
 		return errors.Join(err, c.replace(nil, nil))

@@ -27,8 +27,8 @@ type Volumes interface {
 	NewID() scstore.VolumeID
 	MadeHere(id scstore.VolumeID) bool
 	// Publish asks the host that made a file to publish what was written there up to now, and reports whether
-	// the file has content then. It takes a bounded time, and none if this host made the file.
-	Publish(ctx context.Context, id scstore.VolumeID) bool
+	// the file has content then. It takes no time if this host made the file. Errors: ErrNoMajority.
+	Publish(ctx context.Context, id scstore.VolumeID) (bool, error)
 	// Create creates a file's volume, which this host owns, and returns its group.
 	Create(ctx context.Context, id scstore.VolumeID) (scstore.GroupID, error)
 	// Clone creates a file's volume with the current content of another file, without

@@ -250,8 +250,8 @@ func (w *world) NewID() (id scstore.VolumeID) {
 	return id
 }
 
-func (w *world) MadeHere(scstore.VolumeID) bool                 { return true }
-func (w *world) Publish(context.Context, scstore.VolumeID) bool { return false }
+func (w *world) MadeHere(scstore.VolumeID) bool                          { return true }
+func (w *world) Publish(context.Context, scstore.VolumeID) (bool, error) { return false, nil }
 
 func (w *world) Elsewhere(scstore.Inode) bool {
 	w.mu.Lock()

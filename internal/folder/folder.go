@@ -367,3 +367,6 @@ func (f *Folder) ClosedWell(blocks *block.Store) bool {
 func (f *Folder) Examined(blocks *block.Store) health.Store {
 	return health.Store{Blocks: blocks, Here: f.ID.Disk(), Dir: f.path, Segments: segmentsName, Index: indexName, Kind: volumes.KindOf}
 }
+
+// CreatedAt returns when the store was made.
+func (f *Folder) CreatedAt() time.Time { return f.mark.CreatedAt }

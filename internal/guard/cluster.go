@@ -19,8 +19,16 @@ func (g cluster) Status(ctx context.Context) (api.Status, error) {
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, reader), func() (api.Status, error) { return g.s.Status(ctx) })
 }
 
+func (g cluster) Traffic(ctx context.Context) ([]api.VolumeTraffic, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, reader), func() ([]api.VolumeTraffic, error) { return g.s.Traffic(ctx) })
+}
+
 func (g cluster) Doctor(ctx context.Context, progress func(done, total int64)) (api.Report, error) {
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Report, error) { return g.s.Doctor(ctx, progress) })
+}
+
+func (g cluster) Scrub(ctx context.Context, req api.Scrub, progress func(done, total int64)) (api.Report, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Report, error) { return g.s.Scrub(ctx, req, progress) })
 }
 
 func (g cluster) GC(ctx context.Context) (api.GC, error) {

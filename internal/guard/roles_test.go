@@ -39,7 +39,7 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 		}
 	}
 	table.WriteString("\n|" + strings.Repeat("---|", len(tokens)+1) + "\n")
-	fill := strings.NewReplacer("networks/{name}", "networks/blue", "{name}", "prod%2Fnone", "{dir}", url.PathEscape(t.TempDir()+"/no/folder"), "{", "", "}", "")
+	fill := strings.NewReplacer("networks/{name}", "networks/blue", "{name}", "prod%2Fnone", "{dir}", url.PathEscape(t.TempDir()+"/no/folder"), "{$}", "", "{", "", "}", "")
 	routes := slices.Sorted(maps.Keys(api.Rules()))
 	slices.SortStableFunc(routes, func(a, b string) int { return strings.Compare(strings.Fields(a)[1], strings.Fields(b)[1]) })
 	for _, route := range routes {
@@ -77,8 +77,8 @@ var leastRoles = map[string]string{
 	"any reader":       "Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
 	"reader":           "Schedule Diff Get Network OpenSource Placement VM VMHistory",
 	"operator":         "SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement StartVM StopVM",
-	"cluster reader":   "Measure FitVM Status",
-	"cluster operator": "ApplySchedule Leave AttachAddress SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Unexpose",
+	"cluster reader":   "Measure FitVM Status Traffic",
+	"cluster operator": "ApplySchedule Leave AttachAddress SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
 	"cluster admin": "AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
 		"RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }

@@ -33,6 +33,9 @@ func TestTicket_OpensAScreenOnceWhileItsAskerMay(t *testing.T) {
 		return err == nil && string(greeting) == "RFB "
 	}
 	ann := h.with(t, h.user(t, "ann", "", scstore.RoleOperator))
+	for range 20 { // each tries the screen, faster than QEMU accepts connections
+		must(ann.Ticket(ctx, "vm"))
+	}
 	first, second := must(ann.Ticket(ctx, "vm")), must(ann.Ticket(ctx, "vm"))
 	if !opens(first) || opens(first) {
 		t.Error("a ticket does not work exactly once")

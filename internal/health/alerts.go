@@ -67,7 +67,7 @@ func (h *Health) Alert(ctx context.Context, tell func(context.Context, api.Event
 
 func clusterAlerts(st cluster.Status) (list []alert) {
 	for _, h := range st.Hosts {
-		if !h.Here && !h.Reachable && h.State == meta.HostActive {
+		if !h.Reachable && h.LastErr != nil && h.State == meta.HostActive {
 			list = append(list, alert{h.Name, fmt.Sprintf("host %s cannot reach host %s of site %s", st.Host, h.Name, h.Site)})
 		}
 	}

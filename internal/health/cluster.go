@@ -61,7 +61,7 @@ func describeHost(h cluster.HostStatus, written int) api.Peer {
 	p := api.Peer{
 		Name: h.Name, ID: string(h.Disk), Site: string(h.Site), Disk: string(h.Disk), State: hostState(h.State), Addresses: h.Addresses,
 		Here: h.Here, Reachable: h.Reachable, RTTMs: api.Milliseconds(h.RTT), SkewMs: api.Milliseconds(h.Skew),
-		SentBytes: h.Sent, Received: h.Received, Volumes: written, Spot: h.Spot,
+		SentBytes: h.Sent, Received: h.Received, Volumes: written, Spot: h.Spot, Witness: h.Witness,
 	}
 	if mark := (&api.Mark{Why: h.Mark.Why, At: time.UnixMilli(h.Mark.ByMs).UTC()}); h.Mark.Kind == meta.MarkLeaving {
 		p.Leaving = mark
@@ -109,6 +109,7 @@ func (h *Health) describe(written map[meta.DiskID]int) api.Cluster {
 	out := api.Cluster{
 		ID: st.Cluster.String(), Site: string(st.Site), Host: st.Host, Disk: string(st.Disk), Listen: st.Listen,
 		Problem: h.problem(st), Unusable: strings.Join(h.groupProblems(st), "; "), Sites: []api.Site{}, Hosts: []api.Peer{}, Groups: []api.Group{}, Majority: true,
+		Incarnation: st.Incarnation, Survives: survival(st),
 	}
 	for _, p := range st.Hosts {
 		out.Hosts = append(out.Hosts, describeHost(p, written[p.Disk]))

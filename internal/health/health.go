@@ -54,6 +54,8 @@ type Options struct {
 	Volumes   Volumes
 	Machines  func(context.Context) []api.Finding
 	Prices    func() []api.Finding
+	Traffic   func() []api.VolumeTraffic // by ids, in any order
+	NameOf    func(id string) string     // of a volume, or else the id
 	Losses    *Losses
 	Logger    *slog.Logger
 }
@@ -74,7 +76,29 @@ func (h *Health) Status(context.Context) (api.Status, error) {
 		return api.Status{}, err
 	}
 	st.Store, st.Cluster, st.Lacking, st.Conns = h.o.Store.Status(), h.summary(), h.o.Volumes.Lacking(), h.o.Conns()
+	if st.Cluster.Problem != "" {
+		st.Alerts = h.findings()
+	}
+	for _, f := range st.Alerts {
+		if f.Hint != "" && len(st.Hints) < maxHints && !slices.Contains(st.Hints, f.Hint) {
+			st.Hints = append(st.Hints, f.Hint)
+		}
+	}
 	return st, nil
+}
+
+// maxHints keeps a status on one screen.
+const maxHints = 3
+
+// findings returns the problems that doctor sees without reading data.
+func (h *Health) findings() []api.Finding {
+	st := h.o.Cluster.Status()
+	findings := slices.Concat(checkPasts(st), h.check(st), checkHosts(st), checkClocks(st), h.o.Store.checkSpace(), h.o.Prices())
+	for _, d := range h.o.Volumes.Doubts() {
+		findings = slices.Insert(findings, 0, d.finding())
+	}
+	findings = slices.DeleteFunc(findings, func(f api.Finding) bool { return f.Severity == api.SeverityInfo })
+	return findings[:min(len(findings), api.MaxAlerts)]
 }
 
 // GC returns space to the file system that the log keeps but does not need.

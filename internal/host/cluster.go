@@ -30,7 +30,7 @@ const _ = uint(block.MinReserveBytes - consensus.DefaultReserveBytes - 1)
 func (h *Host) openLog(ctx context.Context) (*cluster.Cluster, error) {
 	return cluster.Open(ctx, cluster.Options{
 		Dir: h.o.Dir, Disk: h.folder.ID, Member: h.folder.Used(), Site: meta.SiteID(h.o.Site), Host: h.o.Name,
-		Listen: h.o.Listen, Advertise: h.o.Advertise, Join: h.o.Join, Spot: h.o.Spot,
+		Listen: h.o.Listen, OpenPort: h.o.Setup, Advertise: h.o.Advertise, Join: h.o.Join, Spot: h.o.Spot, Witness: h.o.Witness,
 		StartBytes: block.OpenBytes, Fatal: h.o.Fatal, Logger: h.log, Registerer: h.registry,
 	})
 }
@@ -46,7 +46,8 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	}
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
-		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Logger: h.log, Registerer: h.registry,
+		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
+		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
 	})
 	if err != nil {
 		return err
@@ -77,8 +78,11 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	h.background(h.names.Serve)
 	h.background(h.Cleaner.DropContent)
 	h.background(h.networks.Serve)
-	h.background(h.machines.Serve)
-	h.background(h.Autostart)
+	if !h.o.Setup {
+		h.background(h.machines.Serve)
+		h.background(h.Autostart)
+		h.background(h.rescue)
+	}
 	return nil
 }
 

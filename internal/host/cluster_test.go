@@ -19,6 +19,7 @@ import (
 	"scstore/internal/peers"
 	"scstore/internal/retry"
 	"scstore/nbd"
+	"scstore/propagate/quicnet"
 	"scstore/vmm"
 )
 
@@ -68,6 +69,18 @@ func serveHost(t *testing.T, o Options) running {
 	}
 	t.Cleanup(r.stop)
 	return r
+}
+
+// stopFor stops the host, and waits until others have no connection with it. A request that they send
+// before that has an unknown outcome.
+func (r running) stopFor(t *testing.T, others ...running) {
+	t.Helper()
+	r.stop()
+	for _, other := range others {
+		eventually(t, other.o.Name+" notices that "+r.o.Name+" is gone", func() bool {
+			return !slices.ContainsFunc(other.cluster.Net().Status(), func(p quicnet.PeerStatus) bool { return p.Host == r.o.Name && p.Links > 0 })
+		})
+	}
 }
 
 // dial connects to an export.
@@ -502,7 +515,7 @@ func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 	if _, err := c.Promote(ctx, "v", api.Promote{To: "lon"}); !errors.Is(err, scstore.ErrBusy) || !named(err) {
 		t.Errorf("promote while the owner answers: %v", err)
 	}
-	a.stop()
+	a.stopFor(t, b, c)
 
 	var report api.PromoteReport
 	eventually(t, "c can take the volume", func() (ok bool) {

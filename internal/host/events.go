@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strconv"
 
+	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/events"
@@ -46,4 +48,30 @@ func (h *Host) tellOfRun(ctx context.Context, vm meta.VM, r meta.VMReport) {
 		return
 	}
 	h.trail.Tell(ctx, api.Event{Kind: api.EventMachine, Subject: vm.Name, Text: fmt.Sprintf("machine %s %s", vm.Name, what)})
+}
+
+// audience tells what package replica decides by itself.
+type audience struct{ h *Host }
+
+// InSync is that of replica.Audience.
+func (a audience) InSync(ctx context.Context, id scstore.VolumeID, site meta.SiteID, is bool) {
+	what := "is not in sync at site %s any more: flushes do not wait for it"
+	if is {
+		what = "is in sync at site %s"
+	}
+	a.tell(ctx, id, fmt.Sprintf(what, site), map[string]string{"site": string(site), "in_sync": strconv.FormatBool(is)})
+}
+
+// TakenOver is that of replica.Audience.
+func (a audience) TakenOver(ctx context.Context, id scstore.VolumeID, g meta.GroupID) {
+	if t := a.h.Disks.Takeover(id, g); t != nil {
+		a.tell(ctx, id, fmt.Sprintf("was taken over by %s, because the lease of %s was over; %s", t.To, t.From, t.Loss()), map[string]string{
+			"from": t.From, "to": t.To, "lossless": strconv.FormatBool(t.Lossless), "lost_epochs": fmt.Sprint(t.LostEpochs), "lost_seconds": fmt.Sprint(t.LostSeconds),
+		})
+	}
+}
+
+func (a audience) tell(ctx context.Context, id scstore.VolumeID, what string, fields map[string]string) {
+	name := a.h.NameOf(ctx, api.RecordVolume, id.String())
+	a.h.trail.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("volume %s %s", name, what), Fields: fields})
 }

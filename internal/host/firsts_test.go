@@ -90,7 +90,10 @@ var firsts = []first{
 		return []func([]byte) []byte{grown(9000), put(letters(who, 4096), who*4096)}
 	}, func(c firstUse) error {
 		return c.with(func(f fusefs.File) error {
-			return errors.Join(f.Grow(c, 9000), f.WriteAt(c, letters(c.who, 4096), int64(c.who*4096)))
+			if err := f.Grow(c, 9000); err != nil {
+				return err
+			}
+			return f.WriteAt(c, letters(c.who, 4096), int64(c.who*4096))
 		})
 	}},
 	{"clone", func(int) []func([]byte) []byte {
@@ -251,10 +254,16 @@ func (p pair) atOnce(t *testing.T, name string, before int64, calls [2]first) {
 // twoMounts returns the mounts of two hosts in different sites.
 func twoMounts(t *testing.T) pair {
 	t.Helper()
+	return twoMountsWith(t, func(v files.Volumes) files.Volumes { return v })
+}
+
+// twoMountsWith is twoMounts, with volumes that wrap returns.
+func twoMountsWith(t *testing.T, wrap func(files.Volumes) files.Volumes) pair {
+	t.Helper()
 	a, _, c := three(t)
 	p := pair{{running: a}, {running: c}}
 	for who := range p {
-		fs, err := files.New(t.Context(), files.Options{Catalog: p[who].names, Volumes: p[who].FileVolumes, Dir: t.TempDir(), Logger: p[who].log})
+		fs, err := files.New(t.Context(), files.Options{Catalog: p[who].names, Volumes: wrap(p[who].FileVolumes), Dir: t.TempDir(), Logger: p[who].log})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -295,6 +304,51 @@ func TestOpen_ShowsWhatWasClosedElsewhere(t *testing.T) {
 	}
 }
 
+// heldVolumes creates no volume before free is closed.
+type heldVolumes struct {
+	files.Volumes
+	free chan struct{}
+}
+
+func (v heldVolumes) Create(ctx context.Context, id scstore.VolumeID) (scstore.GroupID, error) {
+	select {
+	case <-v.free:
+		return v.Volumes.Create(ctx, id)
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	}
+}
+
+// TestOpen_WaitsForAHostThatIsSlowToPublish: a new file does not seem to be empty while its host runs, however long
+// its volume takes. A file of a host that is gone can still be opened.
+func TestOpen_WaitsForAHostThatIsSlowToPublish(t *testing.T) {
+	t.Parallel()
+	free := make(chan struct{})
+	p := twoMountsWith(t, func(v files.Volumes) files.Volumes { return heldVolumes{v, free} })
+	id, empty := p.make(t, "file", 0), p.make(t, "empty", 0)
+	f, err := openAs(t.Context(), p[0].fs, id, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(f.WriteAt(t.Context(), []byte("text"), 0), f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if has, err := p[1].FileVolumes.Publish(retry.Begin(t.Context(), 5*time.Second, nil), id); !errors.Is(err, scstore.ErrNoMajority) {
+		t.Errorf("while the volume is held back: content %v, %v; want ErrNoMajority", has, err)
+	}
+	close(free)
+	if got, err := readFile(t, p[1].fs, id); err != nil || string(got) != "text" {
+		t.Errorf("read %q, %v", got, err)
+	}
+	if err := p[0].fs.Settle(t.Context(), id); err != nil {
+		t.Fatal(err)
+	}
+	p[0].stopFor(t, p[1].running)
+	if got, err := readFile(t, p[1].fs, empty); err != nil || len(got) != 0 {
+		t.Errorf("without the host that made it: read %q, %v", got, err)
+	}
+}
+
 // TestFirsts_AtTwoHosts: whatever programs at two hosts do first with a new file at the same time, both hosts have
 // the same file afterwards. It is that of one program after the other, without those that got an error.
 func TestFirsts_AtTwoHosts(t *testing.T) {
@@ -311,10 +365,13 @@ func TestFirsts_AtTwoHosts(t *testing.T) {
 		}
 	}
 	var pairs sync.WaitGroup
+	running := make(chan struct{}, 12) // more overload the log under the race detector
 	for _, one := range firsts {
 		for _, other := range firsts {
 			for _, before := range []int64{0, 12000} {
+				running <- struct{}{}
 				pairs.Go(func() {
+					defer func() { <-running }()
 					p.atOnce(t, fmt.Sprintf("%s and %s of %d bytes", one.name, other.name, before), before, [2]first{one, other})
 				})
 			}

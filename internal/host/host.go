@@ -35,9 +35,11 @@ import (
 	"scstore/internal/mount"
 	"scstore/internal/network"
 	"scstore/internal/openstack"
+	"scstore/internal/page"
 	"scstore/internal/peers"
 	"scstore/internal/replica"
 	"scstore/internal/scheduler"
+	"scstore/internal/scrub"
 	"scstore/internal/volumes"
 	"scstore/nbd"
 )
@@ -83,6 +85,7 @@ type Host struct {
 	*ids.Resolver
 	*account.Accounts
 	*scheduling
+	*scrub.Scrubber
 
 	mu   sync.Mutex
 	life context.Context // of background tasks; nil before the cluster is open
@@ -135,7 +138,10 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, errors.Join(err, h.Close())
 	}
 	h.scheduling, h.condition = h.openScheduler(told), h.openHealth()
+	h.registry.MustRegister(h.Collector())
 	h.background(h.tellOfHost)
+	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
+	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })
 	h.openServers(secure)
 	if err := h.MountAgain(ctx, o.Mount); err != nil {
 		return nil, errors.Join(err, h.Close())
@@ -152,7 +158,7 @@ func (h *Host) openServers(secure *tls.Config) {
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
-		Service: service, Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Logger: h.log,
+		Service: service, Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
 	h.background(h.scheduling.Serve)

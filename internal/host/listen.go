@@ -1,12 +1,14 @@
 package host
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"net/netip"
 	"os"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -71,6 +73,23 @@ func (s socketAccess) give(path string) error {
 		}
 	}
 	return os.Chmod(path, s.mode)
+}
+
+// AdmitToSockets gives the host's own unix sockets another mode and group, as in Options. Open connections
+// stay. Errors: ErrInvalid, ErrNotFound.
+func (h *Host) AdmitToSockets(mode, group string) error {
+	o := Options{SocketMode: mode, SocketGroup: cmp.Or(group, strconv.Itoa(os.Getegid()))}
+	if err := o.parseAccess(); err != nil {
+		return err
+	}
+	for _, l := range []net.Listener{h.apiListener, h.nbdListener} {
+		if own, ok := l.(*socketListener); ok {
+			if err := o.access.give(own.path); err != nil {
+				return fmt.Errorf("change who may use a socket: %w", err)
+			}
+		}
+	}
+	return nil
 }
 
 // inherited returns the sockets that systemd has opened for this process, by the names in

@@ -43,11 +43,15 @@ type Options struct {
 	SocketMode     string        // of the unix sockets, octal; default 0600
 	SocketGroup    string        // of the unix sockets, name or number; default the process's
 	Mount          string        // folder to mount the tree of names at; default where it was mounted before
+	MountNamespace string        // file of the mount namespace for that; default the process's
 	NBDDefault     string        // export for NBD clients that name none; empty: none
 	MapMemoryBytes int64         // maximum size of the extent map in memory; default fs/block's
 	KeepEvents     time.Duration // how long events of the cluster are kept here; default events.DefaultKeep
 	MaxEvents      int           // how many; default events.DefaultMax
 	Version        string        // of this program
+
+	ScrubEvery          time.Duration // default scrub.DefaultEvery; negative: never
+	ScrubBytesPerSecond int64         // default scrub.DefaultBytesPerSecond
 
 	// Doors for clients with TLS, beside API and NBD.
 	APITLS    string // https://host:port; empty: none
@@ -71,6 +75,8 @@ type Options struct {
 	// Advertise is where other hosts find this one, host:port each; default the machine's
 	// own addresses. See cluster.Options.
 	Advertise []string
+	Setup     bool        // it is only opened to prepare its folder: it gets a port for other hosts, and starts no machines
+	Witness   bool        // see cluster.Options
 	Join      string      // a token's text; empty: start a new cluster
 	Fatal     func(error) // ends the process immediately if its log cannot continue; nil: panic
 	Logger    *slog.Logger

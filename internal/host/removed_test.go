@@ -121,7 +121,7 @@ func TestSites_PromoteOfWhatNobodyHasIsRefused(t *testing.T) {
 	}
 	write(t, c.dial(t, "v"), fill(1, 10000), 100)
 	fence := a.mustGet(t, "v").Where.Fence
-	c.stop()
+	c.stopFor(t, a, b)
 	if _, err := a.Promote(ctx, "v", api.Promote{To: "fra"}); !errors.Is(err, scstore.ErrUnreachable) {
 		t.Errorf("promote: %v", err)
 	}

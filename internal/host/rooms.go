@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"scstore/internal/replica/core"
 	"scstore/internal/retry"
 	"scstore/internal/scheduler"
+	"scstore/internal/scrub"
 	"scstore/internal/volumes"
 	"scstore/vmm/qemu"
 )
@@ -35,9 +37,13 @@ func (h *Host) openRooms() {
 	})
 	h.Resolver.Volumes = h.Names
 	h.machines = h.openMachines()
-	h.Point = mount.New(mount.Options{Dir: h.o.Dir, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Logger: h.log})
+	h.Point = mount.New(mount.Options{Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Logger: h.log})
 	h.Members = &members.Members{Log: h.cluster, Volumes: h.Census.NamesByID, Logger: h.log}
 	h.Accounts = account.New(h.cluster, h.cluster.Net())
+	h.Scrubber = scrub.New(scrub.Options{
+		Dir:    h.o.Dir,
+		Blocks: h.blocks, Replicas: h.replicas, Names: h.Census.NamesByID, HostName: h.cluster.HostName, Tell: h.trail.Tell, Logger: h.log,
+	})
 }
 
 // NBD lists the exports with their URLs.
@@ -95,7 +101,17 @@ func (h *Host) openHealth() *condition {
 	return health.New(health.Options{
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Prices: func() []api.Finding { return h.PriceFindings() }, Losses: &h.lost, Logger: h.log,
+		Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
+}
+
+func (h *Host) traffic() (list []api.VolumeTraffic) {
+	for _, t := range h.replicas.Traffic() {
+		list = append(list, api.VolumeTraffic{
+			Volume: t.ID.String(), ReadBytes: t.ReadBytes, WrittenBytes: t.WrittenBytes, LagSeconds: t.Lag.Seconds(), Degraded: t.Degraded, Stalled: t.Stalled,
+		})
+	}
+	return list
 }
 
 // networks gives the embedded field of Host a name of its own.

@@ -40,7 +40,12 @@ func (h *Host) secureDoors(ctx context.Context) (config *tls.Config, err error) 
 	if h.apiTLS == nil && h.nbdTLS == nil && h.openStack == nil {
 		return nil, nil
 	}
-	config = &tls.Config{ClientAuth: tls.RequestClientCert}
+	root, err := x509.ParseCertificate(h.cluster.Net().Authority().Certificate())
+	if err != nil {
+		return nil, fmt.Errorf("read the authority's certificate: %w", err)
+	}
+	config = &tls.Config{ClientAuth: tls.RequestClientCert, ClientCAs: x509.NewCertPool()}
+	config.ClientCAs.AddCert(root) // else browsers would ask people to choose among all their certificates
 	if h.o.TLSCert != "" {
 		own := &ownCertificate{cert: h.o.TLSCert, key: h.o.TLSKey, log: h.log}
 		config.GetCertificate = own.get

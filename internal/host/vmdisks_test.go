@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -17,6 +18,7 @@ import (
 	"scstore/internal/files"
 	"scstore/internal/mount"
 	"scstore/internal/retry"
+	"scstore/internal/volumes"
 	"scstore/vmm"
 	"scstore/vmm/qemu"
 )
@@ -37,6 +39,7 @@ func pretend(t *testing.T) *pretended {
 }
 
 func (*pretended) Accel(meta.VMID) vmm.Accel                                       { return vmm.Accel{} }
+func (*pretended) Pause(context.Context, meta.VMID) error                          { return nil }
 func (*pretended) Continue(context.Context, meta.VMID) error                       { return nil }
 func (*pretended) Wake(context.Context, meta.VMID) error                           { return nil }
 func (*pretended) ResizeDisk(context.Context, meta.VMID, int, string, int64) error { return nil }
@@ -294,7 +297,7 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	_, err = a.SetPlacement(ctx, "disk", api.Placement{Sites: []string{"lon"}})
 	try(err)
 	eventually(t, "c has a copy", func() bool { return copyAt(a.mustGet(t, "disk"), "c").Current })
-	a.stop()
+	a.stopFor(t, b, c)
 	for _, use := range uses[1:3] {
 		if err := use.do(ctx, b, mounts["c"]); !errors.Is(err, scstore.ErrUnreachable) || !answered(err, "volume promote") {
 			t.Errorf("%s while the machine's host is gone: %v", use.name, err)
@@ -314,4 +317,36 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	if c.dial(t, "disk").ReadOnly() {
 		t.Error("after the run has ended, the disk is read-only")
 	}
+}
+
+// overtaking has a machine on each volume. It is stopped at the first question, and migrates from then on.
+type overtaking struct {
+	volumes.Machines
+	asked atomic.Bool
+}
+
+func (m *overtaking) MachineOf(scstore.VolumeID, meta.GroupID) (vm meta.PlacedVM, ok bool) {
+	vm.Name, vm.Wanted = "m1", meta.VMStopped
+	if m.asked.Swap(true) {
+		vm.Wanted = meta.VMMigrating
+	}
+	return vm, true
+}
+
+// The log accepts the hand-off of a migrating machine's disk, whoever began it.
+func TestMove_GivesWayToAMigrationThatBeganAfterIt(t *testing.T) {
+	t.Parallel()
+	a, _, _ := three(t)
+	if _, err := a.CreateVolume(t.Context(), api.CreateVolume{Name: "disk", SizeBytes: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	o := a.Mover.Options
+	o.Machines = &overtaking{Machines: o.Machines}
+	if _, err := volumes.New(o).Move(t.Context(), "disk", api.Move{To: "fra"}, nil); !errors.Is(err, scstore.ErrBusy) || !answered(err, `"m1" runs on it`) {
+		t.Errorf("got %v, want a refusal that names the machine", err)
+	}
+	if owner := a.mustGet(t, "disk").Where.Owner; owner != "a" {
+		t.Errorf("the disk is at host %s, want a", owner)
+	}
+	write(t, a.dial(t, "disk"), fill(1, 4096), 0)
 }

@@ -33,7 +33,7 @@ func hinted(err, want error) bool {
 }
 
 func TestTurns_OneCommandMovesAMachine(t *testing.T) {
-	m := &turns{busy: map[meta.VMID]bool{}}
+	m := newTurns()
 	id := meta.VMID{1}
 	ended, err := m.occupy(id)
 	if err != nil {
@@ -45,5 +45,31 @@ func TestTurns_OneCommandMovesAMachine(t *testing.T) {
 	ended()
 	if _, err := m.occupy(id); err != nil {
 		t.Errorf("after it has ended: %v", err)
+	}
+}
+
+// Two machines whose turns always overlap come to rest, and each gets the turn that it was refused.
+func TestTurns_MachinesDoNotKeepEachOtherAwake(t *testing.T) {
+	turns, both := newTurns(), []meta.VMID{{1}, {2}}
+	var acting []meta.VMID // the oldest turn first
+	round := func() {
+		due, all := turns.takeDue()
+		for _, id := range both {
+			if (all || due[id]) && turns.begin(id) {
+				acting = append(acting, id)
+			}
+		}
+	}
+	round()
+	turns.ring()
+	round()
+	ended := 0
+	for ; len(acting) > 0 && ended < 100; ended++ {
+		turns.end(acting[0])
+		acting = acting[1:]
+		round()
+	}
+	if ended != 2*len(both) {
+		t.Errorf("%d turns, want two for each machine", ended)
 	}
 }

@@ -222,17 +222,32 @@ func (m *Machines) remove(ctx context.Context, vm *record, o api.RemoveOptions) 
 	return out, nil
 }
 
-// Console attaches to a machine's serial console. At the machine's own host that needs no majority.
+// Console attaches to a machine's serial console, and waits for it if the machine starts. At the machine's own host
+// that needs no majority.
 func (m *Machines) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
 	if vm, err := m.named(name); err == nil && m.here(&vm) {
 		if console, err := m.Hypervisor.Console(vm.ID); err == nil {
 			return console, nil
 		}
 	}
-	console, err := atOwner(ctx, m, "attach to", name, true, func(_ context.Context, vm *record) (io.ReadWriteCloser, error) { return m.Hypervisor.Console(vm.ID) },
-		func(there api.VMHost) (io.ReadWriteCloser, error) { return there.Console(ctx, name) })
+	console, err := atOwner(ctx, m, "attach to", name, true, func(ctx context.Context, vm *record) (io.ReadWriteCloser, error) {
+		return m.onceStarted(ctx, vm.ID, m.Hypervisor.Console)
+	}, func(there api.VMHost) (io.ReadWriteCloser, error) { return there.Console(ctx, name) })
 	if err != nil {
 		return nil, scstore.Hint(err, "a machine has a console while it runs: scstore vm ls")
 	}
 	return console, nil
+}
+
+// onceStarted opens a console or a screen. If the machine should run here, it waits for its process.
+func (m *Machines) onceStarted(ctx context.Context, id meta.VMID, open func(meta.VMID) (io.ReadWriteCloser, error)) (conn io.ReadWriteCloser, err error) {
+	err = m.await(ctx, id, startLimit, "the virtual machine to start", func(vm record) (done bool, err error) {
+		p, _ := m.Hypervisor.Process(ctx, id) // its folder may be half made
+		coming := vm.Wanted == meta.VMRunning && m.here(&vm) && (p.Phase == vmm.Absent || p.Phase == vmm.Silent)
+		if conn, err = open(id); err != nil && coming {
+			return false, nil
+		}
+		return true, err
+	})
+	return conn, err
 }

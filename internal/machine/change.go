@@ -51,7 +51,7 @@ func (c *changing) run(ctx context.Context) error {
 	if err := c.plan(ctx); err != nil {
 		return err
 	}
-	if _, err := c.Log.Raise(ctx, c.group, meta.LevelDevices); err != nil {
+	if _, err := c.Log.Raise(ctx, c.group, c.level()); err != nil {
 		return err
 	}
 	err = c.alone(ctx, c.vm.ID, func() error { return c.carryOut(ctx) })
@@ -233,6 +233,9 @@ func (c *changing) record(ctx context.Context) error {
 	}
 	err := c.propose(ctx, c.group, meta.ChangeVM{VM: c.vm})
 	c.recorded = err == nil || errors.Is(err, scstore.ErrIndeterminate)
+	if err == nil {
+		err = c.protect(ctx)
+	}
 	for _, card := range c.leaving {
 		if err == nil {
 			err = c.Networks.DetachPort(ctx, card.Network.Name, card.Port.Name)

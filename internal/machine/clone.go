@@ -55,9 +55,7 @@ func (m *making) inheritSettings(ctx context.Context, from *record) error {
 	req.CPUs, req.MemoryBytes, req.Arguments = cmp.Or(req.CPUs, int(from.CPUs)), cmp.Or(req.MemoryBytes, from.MemoryBytes), from.Arguments
 	req.Firmware, req.DiskBus, req.NIC = cmp.Or(req.Firmware, from.Firmware), cmp.Or(req.DiskBus, from.Bus), cmp.Or(req.NIC, from.NIC)
 	req.Description, req.Tags, req.SSHKeys = cmp.Or(req.Description, from.Description), union(req.Tags, from.Tags), union(req.SSHKeys, keysOf(&from.VM))
-	if from.Restart == meta.RestartOnFailure {
-		req.Restart = cmp.Or(req.Restart, restartOnFailure)
-	}
+	req.Restart = cmp.Or(req.Restart, restarts[from.Restart])
 	cards, err := m.cardsOf(&from.PlacedVM)
 	if len(req.Networks) == 0 {
 		req.Networks = slices.Compact(networksOf(cards))

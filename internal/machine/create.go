@@ -125,13 +125,19 @@ func (m *making) checkPlace() error {
 func (m *making) record(ctx context.Context) error {
 	plain := m.vm
 	plain.Settings = meta.VMSettings{}
-	if err := m.propose(ctx, m.group, meta.CreateVM{VM: plain}); err != nil || m.vm.Default() {
+	if m.vm.Restart == meta.RestartAnywhere || !m.vm.Default() {
+		if _, err := m.Log.Raise(ctx, m.group, m.level()); err != nil {
+			return err
+		}
+	}
+	err := m.propose(ctx, m.group, meta.CreateVM{VM: plain})
+	if err == nil && !m.vm.Default() {
+		err = m.propose(ctx, m.group, meta.ChangeVM{VM: m.vm})
+	}
+	if err != nil {
 		return err
 	}
-	if _, err := m.Log.Raise(ctx, m.group, meta.LevelDevices); err != nil {
-		return err
-	}
-	return m.propose(ctx, m.group, meta.ChangeVM{VM: m.vm})
+	return m.protect(ctx)
 }
 
 // define checks the request, and makes the record without the disks. Errors: ErrInvalid,

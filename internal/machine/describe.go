@@ -94,14 +94,11 @@ func (m *Machines) describe(ctx context.Context, list []record) ([]api.VM, error
 func (r records) recorded(vm *record, hosts cluster.Hosts) (api.VM, error) {
 	out := api.VM{
 		Name: vm.Name, ID: vm.ID.String(), CPUs: int(vm.CPUs), CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes,
-		State: stateOf(&vm.PlacedVM), Restart: restartNo, Restarts: int(vm.Restarts), Detail: vm.Report.Detail, VMSettings: r.settingsOf(&vm.VM),
+		State: stateOf(&vm.PlacedVM), Restart: restarts[vm.Restart], Restarts: int(vm.Restarts), Detail: vm.Report.Detail, VMSettings: r.settingsOf(&vm.VM),
 		Schedule: r.rulesOf(vm.Name).Mode.String(),
 	}
 	if vm.Disk != "" {
 		out.Host = hosts.Place(vm.Disk)
-	}
-	if vm.Restart == meta.RestartOnFailure {
-		out.Restart = restartOnFailure
 	}
 	if vm.CreatedAtMs > 0 {
 		out.CreatedAt = new(time.UnixMilli(vm.CreatedAtMs).UTC())
@@ -182,6 +179,8 @@ func (m *Machines) addGuests(ctx context.Context, list []record, out []api.VM) {
 	for i := range list {
 		switch vm := &list[i]; {
 		case !vmm.UsesDisks(&vm.PlacedVM), vm.Disk == "":
+		case m.stalled(vm) && out[i].State == api.VMRunning:
+			out[i].State, out[i].Detail = api.VMPaused, "the guest is paused until its host has renewed the lease on its disks"
 		case m.here(vm):
 			asking.Go(func() { m.addGuest(ctx, vm.ID, &out[i]) })
 		case !passedOn:
@@ -219,9 +218,13 @@ func (m *Machines) askGuests(ctx context.Context, host meta.DiskID, vms []*api.V
 	default:
 		there, err = at.VMs(ctx)
 	}
+	index := map[string]int{}
+	for i := range there {
+		index[there[i].ID] = i
+	}
 	for _, vm := range vms {
-		i := slices.IndexFunc(there, func(o api.VM) bool { return o.ID == vm.ID })
-		if i < 0 {
+		i, found := index[vm.ID]
+		if !found {
 			if err != nil && !errors.Is(err, scstore.ErrVersion) && vm.State == api.VMRunning {
 				vm.Detail = "its host does not answer: this is its last known state"
 			}

@@ -86,11 +86,11 @@ func UsedBy(vm *meta.PlacedVM) error {
 
 // DisksInUse returns the volumes that machines use.
 func (p *processes) DisksInUse() (map[scstore.VolumeID]bool, error) {
-	list, err := p.all()
+	list, err := p.active()
 	used := map[scstore.VolumeID]bool{}
 	for _, vm := range list {
 		for _, id := range vm.Volumes() {
-			used[id] = vmm.UsesDisks(&vm.PlacedVM)
+			used[id] = true
 		}
 	}
 	return used, err

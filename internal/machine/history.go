@@ -102,7 +102,8 @@ func (m *Machines) VMHistory(ctx context.Context, name string) (api.VMHistory, e
 	if err != nil {
 		return api.VMHistory{}, err
 	}
-	out := api.VMHistory{Migrations: m.history.of(vm.ID)}
+	out := api.VMHistory{Migrations: m.history.of(vm.ID), Takeover: m.Volumes.Takeover(vm.Disks[0].Volume, vm.group)}
+	m.revivals.addTo(out.Takeover, vm.ID)
 	if _, passedOn := asker.Host(ctx); passedOn {
 		return out, nil
 	}
@@ -128,6 +129,9 @@ func (m *Machines) VMHistory(ctx context.Context, name string) (api.VMHistory, e
 				out.Silent = append(out.Silent, host.Name)
 			default:
 				out.Migrations = append(out.Migrations, there.Migrations...)
+				if t := there.Takeover; t != nil && t.BootedAt != nil {
+					out.Takeover = t
+				}
 			}
 		})
 	}

@@ -89,11 +89,11 @@ func (m *migration) live(ctx context.Context) error {
 // handOver pauses the guest and hands over the disks. It returns when the guest was paused, if it was.
 func (m *migration) handOver(ctx context.Context, sent vmm.Sending, out *outlet) (paused time.Time, err error) {
 	m.enter(ctx, "disks")
-	moved, err := m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{Ready: func(ctx context.Context) (err error) {
+	moved, err := m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{Ready: func(handOff context.Context) (err error) {
 		m.enter(ctx, "rest of memory")
 		if m.req.PostCopy {
-			paused, err = sent.Switch(ctx)
-		} else if paused, err = sent.Finish(ctx); err == nil {
+			paused, err = sent.Switch(handOff)
+		} else if paused, err = sent.Finish(handOff); err == nil {
 			err = out.complete()
 		}
 		if err == nil {

@@ -11,6 +11,7 @@
 //	live, memory, arrive, forecast  a move of a running machine: the old host, the streams, the new host, how long it takes
 //	disks, seed                     what machines use, and who else may
 //	size                            what a move of each machine would send
+//	takeover                        machines whose disks have automatic failover
 //	autostart                       starts after a boot of the host
 //
 // Concurrency: all methods of Machines are safe for concurrent use.
@@ -59,6 +60,8 @@ type Volumes interface {
 	Gather(ctx context.Context, names []string) (meta.GroupID, error)
 	// Join moves the record of one into a certain group. Errors: ErrInvalid.
 	Join(ctx context.Context, name string, g meta.GroupID) error
+	// Takeover returns the report of a volume's last takeover, or nil.
+	Takeover(id scstore.VolumeID, g meta.GroupID) *api.Takeover
 }
 
 // Snapshots are those of the volumes that this host owns.
@@ -83,6 +86,8 @@ type Disks interface {
 // Replicas hands volumes over to another host, all or none. *replica.Set does.
 type Replicas interface {
 	MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.DiskID, o replica.MoveOptions, progress func(done, total int64)) (replica.MoveReport, error)
+	// Stalled reports whether the requests of a volume wait, because this host's lease is over.
+	Stalled(id scstore.VolumeID) bool
 }
 
 // Hosts are the other hosts of the cluster.
@@ -140,12 +145,9 @@ type Machines struct {
 
 // New returns the machines of a host, whose processes stay as they are until Serve.
 func New(o Options) *Machines {
-	p := &processes{
-		records: records{o}, arrivals: arrivals{list: map[string]*arrival{}},
-		turns: &turns{wake: make(chan struct{}, 1), acting: map[meta.VMID]bool{}, busy: map[meta.VMID]bool{}},
-	}
+	p := &processes{records: records{o}, turns: newTurns(), arrivals: arrivals{list: map[string]*arrival{}}}
 	o.Registerer.MustRegister(collector{p})
-	return &Machines{processes: p, runner: runner{processes: p, rests: map[meta.VMID]rest{}}}
+	return &Machines{processes: p, runner: runner{processes: p, rests: map[meta.VMID]rest{}, revivals: revivals{times: map[meta.VMID]revival{}}}}
 }
 
 // Findings reports whether virtual machines can run here. If this host has none, a missing QEMU is

@@ -82,14 +82,22 @@ func (p *processes) stream(ctx context.Context, to scstore.StoreID, first header
 	return nil, err
 }
 
+// newOutlet returns an outlet without streams. One confirmation can wait in it while listen goes on: a QEMU that
+// has sent everything before it could switch to post-copy waits for an answer that follows the first one.
+func newOutlet(ctx context.Context, replies io.Reader) *outlet {
+	o := &outlet{replies: bufio.NewReaderSize(replies, maxLineBytes), confirmed: make(chan error, 1)}
+	o.ended, o.end = context.WithCancel(context.WithoutCancel(ctx))
+	return o
+}
+
 // connect opens the first stream. The caller must cancel it.
 func (p *processes) connect(ctx context.Context, to scstore.StoreID, first header) (*outlet, error) {
 	s, err := p.stream(ctx, to, first)
 	if err != nil {
 		return nil, err
 	}
-	o := &outlet{Stream: s, replies: bufio.NewReaderSize(s, maxLineBytes), confirmed: make(chan error)}
-	o.ended, o.end = context.WithCancel(context.WithoutCancel(ctx))
+	o := newOutlet(ctx, s)
+	o.Stream = s
 	context.AfterFunc(o.ended, func() { s.Cancel(scstore.ErrClosed) })
 	return o, nil
 }

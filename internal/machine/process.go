@@ -27,15 +27,38 @@ type turns struct {
 	wake chan struct{} // has a token when a machine may need a step
 
 	mu     sync.Mutex
+	allDue bool               // any machine may need a step
+	due    map[meta.VMID]bool // these may
 	acting map[meta.VMID]bool // machines on which one acts; true if something has changed meanwhile
 	busy   map[meta.VMID]bool // machines that a command of this host creates, changes or moves
 }
 
+func newTurns() *turns {
+	return &turns{wake: make(chan struct{}, 1), allDue: true, due: map[meta.VMID]bool{}, acting: map[meta.VMID]bool{}, busy: map[meta.VMID]bool{}}
+}
+
+// ring says that any machine may need a step.
 func (t *turns) ring() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.allDue = true
+	t.signal()
+}
+
+func (t *turns) signal() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
 	}
+}
+
+// takeDue returns the machines that may need a step, and whether all others may too.
+func (t *turns) takeDue() (ids map[meta.VMID]bool, all bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ids, all = t.due, t.allDue
+	t.due, t.allDue = map[meta.VMID]bool{}, false
+	return ids, all
 }
 
 // begin reports whether the caller may act on a machine; then it must call end.
@@ -47,11 +70,14 @@ func (t *turns) begin(id meta.VMID) bool {
 	return !acting
 }
 
+// end ends a turn. If another one was refused meanwhile, this machine is due. The others are not: else two machines
+// whose turns overlap would wake each other for ever.
 func (t *turns) end(id meta.VMID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.acting[id] {
-		t.ring()
+		t.due[id] = true
+		t.signal()
 	}
 	delete(t.acting, id)
 }
@@ -169,7 +195,7 @@ func (p *processes) fits(bytes int64, id meta.VMID) error {
 	if err != nil {
 		return err
 	}
-	list, err := p.all()
+	list, err := p.active()
 	if err != nil {
 		return err
 	}

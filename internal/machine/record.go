@@ -36,10 +36,15 @@ type record struct {
 type records struct{ Options }
 
 // all returns the machines of all groups, as this host knows them.
-func (r records) all() (list []record, err error) {
+func (r records) all() ([]record, error) { return r.collect((*meta.State).VMs) }
+
+// active is all without the machines that should be stopped, and are.
+func (r records) active() ([]record, error) { return r.collect((*meta.State).ActiveVMs) }
+
+func (r records) collect(of func(*meta.State) []meta.PlacedVM) (list []record, err error) {
 	for _, g := range cluster.VolumeGroupIDs() {
 		err = errors.Join(err, r.Log.View(g, func(s *meta.State) {
-			for _, vm := range s.VMs() {
+			for _, vm := range of(s) {
 				list = append(list, record{PlacedVM: vm, group: g})
 			}
 		}))

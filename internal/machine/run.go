@@ -27,6 +27,8 @@ const (
 // runner makes the processes on this host match the records of machines (package vmm).
 type runner struct {
 	*processes
+	tasks    sync.WaitGroup // of Serve
+	revivals revivals
 
 	mu    sync.Mutex
 	rests map[meta.VMID]rest
@@ -40,17 +42,24 @@ type rest struct {
 
 // Serve follows the log and checks the processes until ctx ends.
 func (r *runner) Serve(ctx context.Context) {
-	var tasks sync.WaitGroup
-	defer tasks.Wait()
+	defer r.tasks.Wait()
 	for _, g := range cluster.VolumeGroupIDs() {
-		tasks.Go(func() { r.follow(ctx, g) })
+		r.tasks.Go(func() { r.follow(ctx, g) })
 	}
 	again := time.NewTicker(checkInterval)
 	defer again.Stop()
-	for ctx.Err() == nil {
-		for id := range r.concerned() {
+	for swept := (time.Time{}); ctx.Err() == nil; {
+		ids, all := r.takeDue()
+		if all {
+			r.addConcerned(ids)
+		}
+		if time.Since(swept) >= nameless {
+			swept = time.Now()
+			r.addNameless(ids)
+		}
+		for id := range ids {
 			if r.begin(id) {
-				tasks.Go(func() {
+				r.tasks.Go(func() {
 					defer r.end(id)
 					if err := r.settle(ctx, id); err != nil && ctx.Err() == nil {
 						r.Logger.Warn("a virtual machine is not as it should be yet", "vm", id.String(), "err", err)
@@ -61,6 +70,7 @@ func (r *runner) Serve(ctx context.Context) {
 		select {
 		case <-r.wake:
 		case <-again.C:
+			r.ring()
 		case <-ctx.Done():
 		}
 	}
@@ -84,14 +94,13 @@ func (r *runner) follow(ctx context.Context, g meta.GroupID) {
 	}
 }
 
-// concerned returns the machines that this host runs, or has a process of.
-func (r *runner) concerned() map[meta.VMID]bool {
-	list, err := r.all()
+// addConcerned adds the machines that this host runs, or has a process of.
+func (r *runner) addConcerned(ids map[meta.VMID]bool) {
+	list, err := r.active()
 	processes, found := r.Hypervisor.Machines()
 	if err := errors.Join(err, found); err != nil {
 		r.Logger.Warn("the virtual machines cannot be listed", "err", err)
 	}
-	ids := map[meta.VMID]bool{}
 	for _, id := range processes {
 		ids[id] = true
 	}
@@ -100,7 +109,18 @@ func (r *runner) concerned() map[meta.VMID]bool {
 			ids[list[i].ID] = true
 		}
 	}
-	return ids
+}
+
+// addNameless adds the machines of this host that have no name.
+func (r *runner) addNameless(ids map[meta.VMID]bool) {
+	list, _ := r.all() // the log only fails when the host ends
+	_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) {
+		for i := range list {
+			if n, _ := s.VMName(list[i].Name); n.ID != list[i].ID && r.here(&list[i]) {
+				ids[list[i].ID] = true
+			}
+		}
+	})
 }
 
 // settle takes steps until the machine is as its record says.
@@ -122,10 +142,10 @@ func (r *runner) settle(ctx context.Context, id meta.VMID) error {
 			return r.removeNameless(ctx, &vm)
 		}
 		// This host's state may be older than the machine. So it is updated before anything changes.
-		// Without a majority nothing changes. There are two exceptions. The log itself refuses old
-		// reports. And a guest that waits for its migration continues at once, because this host has
+		// Without a majority nothing changes. There are three exceptions. The log itself refuses old
+		// reports. A guest is paused because there is no majority. And a guest that waits for its migration continues at once, because this host has
 		// applied the entry that lets it run.
-		if !step.Reports() && (step != vmm.Continue || !vm.current) {
+		if !step.Reports() && step != vmm.Pause && (step != vmm.Continue || !vm.current) {
 			vm, _, err = r.find(id, func(g meta.GroupID, f func(*meta.State)) error { return r.Log.Read(retry.Begin(ctx, 0, nil), g, f) })
 			if err != nil {
 				return err
@@ -147,7 +167,11 @@ func (r *runner) settle(ctx context.Context, id meta.VMID) error {
 
 // next returns the next step for a machine; vm is zero without a record.
 func (r *runner) next(vm *record, p vmm.Process) vmm.Step {
-	return vmm.Next(&vm.PlacedVM, r.here(vm), r.isBusy(vm.ID), p)
+	step := vmm.Next(&vm.PlacedVM, r.here(vm), r.isBusy(vm.ID), p)
+	if r.stalled(vm) {
+		return vmm.WithoutLease(step, &vm.PlacedVM, p)
+	}
+	return step
 }
 
 // resting reports whether a machine that has failed pauses before it starts again.
@@ -177,6 +201,10 @@ func (r *runner) do(ctx context.Context, id meta.VMID, vm *record, step vmm.Step
 		if err := r.start(ctx, vm); err != nil && ctx.Err() == nil {
 			return r.report(ctx, vm, meta.VMFailed, "it did not start: "+err.Error())
 		}
+		r.watchRevival(ctx, vm)
+	case vmm.Pause:
+		r.Logger.Warn("a virtual machine is paused: the lease on its disks is over", "vm", vm.Name)
+		return r.Hypervisor.Pause(ctx, id)
 	case vmm.Kill:
 		return r.Hypervisor.Kill(ctx, id)
 	case vmm.ReportRunning:

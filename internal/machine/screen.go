@@ -41,7 +41,7 @@ func (m *Machines) screenNow(ctx context.Context, name string) (io.ReadWriteClos
 		}
 	}
 	return atOwner(ctx, m, "show", name, true, func(ctx context.Context, vm *record) (io.ReadWriteCloser, error) {
-		conn, err := m.Hypervisor.Screen(vm.ID)
+		conn, err := m.onceStarted(ctx, vm.ID, m.Hypervisor.Screen)
 		if err == nil {
 			return conn, nil
 		}

@@ -15,11 +15,11 @@ import (
 	"scstore/vmm"
 )
 
-// Words of the API. Records have the defaults of the last four as empty texts.
-const (
-	restartNo, restartOnFailure = "no", "on-failure"
-	bios, virtio, bootDisk      = "bios", "virtio", "disk"
-)
+// Words of the API. Records have these defaults as empty texts.
+const bios, virtio, bootDisk = "bios", "virtio", "disk"
+
+// restarts are the API's words for the restart policies.
+var restarts = []string{meta.RestartNo: "no", meta.RestartOnFailure: "on-failure", meta.RestartAnywhere: "anywhere"}
 
 // settingsOf describes the settings of a machine.
 func (r records) settingsOf(vm *meta.VM) api.VMSettings {
@@ -58,14 +58,10 @@ func (d *draft) apply(ctx context.Context, req *api.ChangeVM) (err error) {
 
 // set applies the parts of a request that name no other record. Errors: ErrInvalid.
 func set(vm *meta.VM, req *api.ChangeVM) error {
-	switch req.Restart {
-	case "":
-	case restartNo:
-		vm.Restart = meta.RestartNo
-	case restartOnFailure:
-		vm.Restart = meta.RestartOnFailure
-	default:
-		return scstore.Hint(fmt.Errorf("restart policy %q: %w", req.Restart, scstore.ErrInvalid), "use --restart no or --restart on-failure")
+	if i := slices.Index(restarts, req.Restart); i < 0 {
+		return scstore.Hint(fmt.Errorf("restart policy %q: %w", req.Restart, scstore.ErrInvalid), "use --restart no, --restart on-failure or --restart anywhere")
+	} else if i > 0 {
+		vm.Restart = meta.VMRestart(i)
 	}
 	if req.CPUs != 0 {
 		vm.CPUs = uint32(max(0, min(req.CPUs, meta.MaxVMCPUs+1)))

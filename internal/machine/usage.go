@@ -35,7 +35,7 @@ type sample struct {
 func (p *processes) samples(ctx context.Context) map[string]sample {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	list, _ := p.all() // the log only fails when the host ends
+	list, _ := p.active() // the log only fails when the host ends
 	list = slices.DeleteFunc(list, func(vm record) bool { return !p.here(&vm) || vm.Report.State != meta.VMRunning })
 	all := map[string]sample{}
 	if len(list) == 0 {

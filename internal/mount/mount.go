@@ -38,11 +38,12 @@ type Machines interface {
 
 // Options are the options of New.
 type Options struct {
-	Dir      string // the store's folder
-	Tree     *catalog.Catalog
-	Volumes  files.Volumes
-	Machines Machines
-	Logger   *slog.Logger
+	Namespace string // see fusefs.Options
+	Dir       string // the store's folder
+	Tree      *catalog.Catalog
+	Volumes   files.Volumes
+	Machines  Machines
+	Logger    *slog.Logger
 }
 
 // Point is the mount of the tree, if there is one. Safe for concurrent use.
@@ -105,7 +106,7 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
 		return err
 	}
 	shown := Files{files.NewWithPast(m.files), &m.o}
-	if m.door, err = fusefs.Open(fusefs.Options{Dir: dir, Flags: at.Options, Tree: shown, Files: shown, Log: m.o.Logger}); err != nil {
+	if m.door, err = fusefs.Open(fusefs.Options{Dir: dir, Flags: at.Options, Tree: shown, Files: shown, Namespace: m.o.Namespace, Log: m.o.Logger}); err != nil {
 		m.door = nil
 		return errors.Join(err, m.files.Close())
 	}

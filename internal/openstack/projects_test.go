@@ -153,6 +153,10 @@ func TestTokens_AdmitNobodyElse(t *testing.T) {
 	if !retry.Until(t.Context(), time.Minute, func() bool { return expired.try("GET "+servers, "").status != http.StatusOK }) {
 		t.Fatal("the token does not expire")
 	}
+	forged := "scs_x" + u.token[5:]
+	if forged == u.token { // the secret is random
+		forged = "scs_y" + u.token[5:]
+	}
 	for _, r := range routes {
 		want := func(who string, u user, status int) {
 			if a := u.try(request(r, "x"), "{}"); a.status != status {
@@ -160,7 +164,7 @@ func TestTokens_AdmitNobodyElse(t *testing.T) {
 			}
 		}
 		for who, token := range map[string]string{
-			"none": "", "garbage": "\xc3\xa4..", "another secret": "scs_x" + u.token[5:], "revoked": revoked.token, "expired": expired.token,
+			"none": "", "garbage": "\xc3\xa4..", "another secret": forged, "revoked": revoked.token, "expired": expired.token,
 			"another project": strings.Replace(u.token, u.project, other.project, 1),
 		} {
 			if r.Access != openstack.Public {

@@ -40,8 +40,8 @@ func (c *call) checkSpecs(specs map[string]string) error {
 	p := placementOf(specs)
 	if site, unknown := find(p.Sites, func(site string) bool { return !slices.Contains(zones(hosts), site) }); unknown {
 		return cmp.Or(err, bad("There is no zone %.60q.", site))
-	} else if !slices.Contains([]string{"", "async", "lazy"}, p.Mode) {
-		return bad("%s is async or lazy.", specMode)
+	} else if !slices.Contains([]string{"", "async", "sync", "lazy"}, p.Mode) {
+		return bad("%s is async, sync or lazy.", specMode)
 	}
 	return nil
 }

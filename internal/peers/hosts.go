@@ -72,6 +72,18 @@ func (hs *Hosts) At(ctx context.Context, disk meta.DiskID) (Host, error) {
 	return host, nil
 }
 
+// Heard returns how many packets have come from the host with a disk. A host that runs confirms a request at once,
+// however late it answers.
+func (hs *Hosts) Heard(disk meta.DiskID) uint64 {
+	id, _ := disk.Store() // a bad id is that of no peer
+	for _, peer := range hs.log.Net().Status() {
+		if peer.Disk == id {
+			return peer.ReceivedPackets
+		}
+	}
+	return 0
+}
+
 // Client is At for calls that release 1f40248 does not have. Errors: those of At; ErrNotFound for that release.
 func (hs *Hosts) Client(ctx context.Context, disk meta.DiskID) (*api.Client, error) {
 	host, err := hs.At(ctx, disk)

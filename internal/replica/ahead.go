@@ -15,7 +15,7 @@ const refetchSpans = 2
 
 // noteRead records a read of a map. If reads are sequential, it fetches the next blocks ahead.
 func (d *device) noteRead(off, length int64) {
-	if !d.mapped {
+	if d.r.traffic.read.Add(length); !d.mapped {
 		return
 	}
 	d.r.heat.Note(off, length)

@@ -74,7 +74,11 @@ func (a arriving) Land(v message.ReleaseVolume, at scstore.Position) error {
 		return fmt.Errorf("the table changed meanwhile: %w", scstore.ErrBusy)
 	case final == at || r.table.Marked(final):
 		return nil
-	case !r.headAt(at):
+	}
+	if n := len(r.facts.Holds); n > 0 && r.facts.Holds[n-1].Compare(at) > 0 && r.facts.Holds[n-1].Compare(final) < 0 && r.headAt(r.facts.Holds[n-1]) {
+		at = r.facts.Holds[n-1] // it was pushed since: RELEASE lists more changes than are missing
+	}
+	if !r.headAt(at) {
 		return fmt.Errorf("the map of %s is not at the head any more: %w", at, scstore.ErrNotFound)
 	}
 	r.facts.Jump = &core.JumpFacts{From: at, To: final, Map: true} // after a crash, the next start discards incomplete changes

@@ -153,6 +153,9 @@ func (l *leftover) settle(ctx context.Context) error {
 		return err
 	case branch.Known:
 		return l.forget()
+	case fork == (meta.Fork{}) && l.v.Live && meta.Reincarnated(l.Fence, l.v.Tenure.Fence) && r.empty.Load() != uint64(l.Fence):
+		r.set.proposer.Propose(fmt.Sprint("claim", r.id), g, meta.ClaimFork{ID: r.id, Fence: l.Fence, Disk: r.set.o.Disk})
+		return nil
 	case fork == (meta.Fork{}):
 		if err := l.drop(); err != nil {
 			return err
@@ -165,6 +168,7 @@ func (l *leftover) settle(ctx context.Context) error {
 		return err
 	}
 	if len(extents) == 0 || l.Head.Compare(fork.Position) <= 0 {
+		r.empty.Store(uint64(l.Fence))
 		r.set.proposer.Propose(fmt.Sprint("branch", r.id, fork.Fence), g, meta.ReportNoBranch{ID: r.id, Fence: fork.Fence, Disk: r.set.o.Disk})
 		return nil // the leftover is forgotten when the entry is applied
 	}

@@ -133,6 +133,9 @@ func (r *Replica) begin(g meta.GroupID, size int64, base scstore.VolumeID, baseA
 	case r.buried: // once the log has forgotten it, this replica ends
 		return fmt.Errorf("volume %s was removed a moment ago: %w", r.id, scstore.ErrBusy)
 	}
+	if r.set.o.Witness {
+		return scstore.Hint(fmt.Errorf("this host is a witness, and has no volumes: %w", scstore.ErrInvalid), "use another host")
+	}
 	r.setGroup(g)
 	r.facts.SizeBytes, r.facts.Base, r.facts.BasePosition, r.facts.Creating = size, base, baseAt, true
 	return r.save()

@@ -125,7 +125,7 @@ func (d *device) note(n int64) {
 // fetcher fetches the missing blocks of an operation.
 type fetcher func(ctx context.Context, m *volume.MissingError) error
 
-// with runs a request. If blocks are missing, it fetches them and repeats the request.
+// with runs a request. If blocks are missing or damaged, it fetches them and repeats the request.
 //
 // step R5
 func (d *device) with(op func(v *volume.Volume) error, fetch fetcher) error {
@@ -140,7 +140,13 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetcher) error {
 		done()
 		var m *volume.MissingError
 		if !errors.As(err, &m) {
-			return err
+			if err == nil {
+				return nil
+			}
+			if err := d.r.repaired(d.revoked, d.at, err, quicnet.ClassDemand); err != nil {
+				return err
+			}
+			continue
 		}
 		now := d.r.set.now()
 		if patience == 0 {
@@ -188,7 +194,11 @@ func (d *device) ReadNowAt(p []byte, off int64, holes []scstore.Range) ([]scstor
 		return holes, false, err
 	}
 	defer done()
+	have := len(holes)
 	holes, ok, err := v.ReadNowAt(p, off, holes)
+	if errors.Is(err, scstore.ErrCorrupt) { // ReadAt waits for its repair
+		return holes[:min(have, len(holes))], false, nil
+	}
 	if ok && err == nil {
 		d.noteRead(off, int64(len(p)))
 	}
@@ -197,6 +207,7 @@ func (d *device) ReadNowAt(p []byte, off int64, holes []scstore.Range) ([]scstor
 
 // WriteAt writes. A missing block that p covers only in part is fetched first.
 func (d *device) WriteAt(p []byte, off int64) error {
+	d.r.traffic.written.Add(int64(len(p)))
 	return d.counted(int64(len(p)), func(v *volume.Volume) error { return v.WriteAt(p, off) })
 }
 
@@ -240,8 +251,28 @@ func (d *device) Publish() error {
 	return v.Publish()
 }
 
-// Flush makes all writes durable.
+// Flush makes all writes durable: here, or in mode sync at the sites of the in-sync set. It is answered only
+// while the lease holds.
 func (d *device) Flush(ctx context.Context) error {
+	err := d.flushHere(ctx)
+	if err != nil || d.unpin != nil {
+		return err
+	}
+	if d.r.waits.Load() {
+		err = d.r.flushToSites(ctx)
+	}
+	if err != nil || d.r.leaseHolds() {
+		return err
+	}
+	return d.r.wait(ctx, func() (bool, error) {
+		if why := d.ended.Load(); why != nil {
+			return false, *why
+		}
+		return d.r.leaseHolds(), nil
+	})
+}
+
+func (d *device) flushHere(ctx context.Context) error {
 	v, done, err := d.use()
 	if err != nil {
 		return err

@@ -9,12 +9,13 @@
 //	transfer  blocks and manifests from other hosts
 //	move      hand-offs and promotes; message has their messages
 //	propose   proposals and reports to the log, in the background
+//	lease     the sessions of owners with automatic failover
 //
 // # The life of a write
 //
 // A guest's write is acknowledged once it is in the store's log and map (W2, W3), and a flush once
-// the log is on stable storage (W4). Neither waits for another host. How do other sites get the
-// write?
+// the log is on stable storage (W4). Neither waits for another host, unless the placement is sync
+// (flush.go). How do other sites get the write?
 //
 // The obvious way is to send each write after its acknowledgement. It fails for three reasons.
 // Guests write faster than the link between sites, and often to the same blocks. A copy with half

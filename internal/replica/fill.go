@@ -166,7 +166,7 @@ func (r *Replica) lacksNothing(at scstore.Position) bool {
 // It does so once the base is complete. mu is held.
 func (r *Replica) catchUp() {
 	f := &r.facts
-	if f.Fence == 0 || f.Partial != (scstore.Position{}) || f.Head == (scstore.Position{}) || f.IsComplete(f.Head) || !r.baseComplete() {
+	if f.Fence == 0 || f.Partial != (scstore.Position{}) || f.Head == (scstore.Position{}) || f.IsComplete(f.Head) || !r.baseComplete() || r.headless() {
 		return
 	}
 	r.holdMarked(scstore.Position{})

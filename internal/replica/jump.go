@@ -381,6 +381,15 @@ func (r *Replica) arrive(j *jump, to scstore.Position) error {
 	if r.jump != j {
 		return errStopped
 	}
+	if err := r.markComplete(to); err != nil {
+		return err
+	}
+	r.verified.at, r.verified.spans = to, j.verified
+	return nil
+}
+
+// markComplete makes the staged blocks a complete position, durably. mu is held.
+func (r *Replica) markComplete(to scstore.Position) error {
 	if err := r.table.Mark(to); err != nil {
 		return err
 	}
@@ -390,7 +399,6 @@ func (r *Replica) arrive(j *jump, to scstore.Position) error {
 	if err := r.table.Sync(context.Background()); err != nil {
 		return err
 	}
-	r.verified.at, r.verified.spans = to, j.verified
 	r.facts.AddComplete(to)
 	r.facts.Jump = nil
 	if r.facts.Partial == to {

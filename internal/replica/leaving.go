@@ -157,6 +157,8 @@ func (l leaving) Resume() error {
 		err := r.save() // if this fails, a restart asks the log again, with the same result
 		switch {
 		case r.facts.Fence == 0:
+		case v.Live && meta.Reincarnated(r.facts.Fence, v.Tenure.Fence): // a review keeps its writes
+			r.nudge()
 		case !v.Live || v.Tenure.Fence > r.facts.Fence:
 			r.lose(v, v.Awaits(r.facts.Fence))
 		case r.v == nil: // after a restart

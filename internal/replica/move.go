@@ -82,7 +82,7 @@ func (s *Set) newMover() *move.Mover {
 			}
 			return nil
 		},
-		Holds: s.holds, Between: s.betweenHeads,
+		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver,
 	})
 }
 

@@ -190,7 +190,7 @@ func (r *Replica) lend(ctx context.Context) (scstore.Position, error) {
 	var p core.Point
 	err := fmt.Errorf("volume %s is not written here: %w", r.id, scstore.ErrBusy)
 	if serves {
-		p, _, err = r.sealLocked(ctx, first, nil)
+		p, _, err = r.sealLocked(ctx, sealing{always: first})
 	}
 	if err == nil {
 		r.mu.Lock()

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +11,7 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
+	"scstore/internal/replica/lease"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -41,7 +43,7 @@ type Net interface {
 	Handle(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, class quicnet.Class, s propagate.Stream) error)
 }
 
-// Options configures a Set. All but the last five are required.
+// Options configures a Set. Those up to Net are required.
 type Options struct {
 	Disk   meta.DiskID
 	Site   meta.SiteID
@@ -55,11 +57,37 @@ type Options struct {
 	// FilesEqual says that the last process has closed the store, so that the files of facts are the
 	// same as the notes in it. Open then reads no file beside a whole note.
 	FilesEqual   bool
+	Recoveries   uint64                   // of the cluster from a lost majority
+	Witness      bool                     // this host creates no volumes, and no placement gives it copies
 	HostName     func(meta.DiskID) string // the name of a disk's host, for messages; nil: the disk. It must not block
 	SealInterval time.Duration            // between two epochs, if other sites have copies; default DefaultSealInterval
+	LeaseClock   func() time.Duration     // default lease.Now
+	Audience     Audience                 // nil: nobody is told
 	Logger       *slog.Logger             // nil discards
 	Registerer   prometheus.Registerer
 }
 
 // DefaultSealInterval is how long an epoch stays open if other sites have copies.
 const DefaultSealInterval = time.Second
+
+func (o *Options) setDefaults() {
+	o.Groups = slices.DeleteFunc(slices.Clone(o.Groups), func(g meta.GroupID) bool { return g == meta.GroupNamespace })
+	if o.Witness {
+		o.Site = "/" // the name of no site
+	}
+	if o.SealInterval == 0 {
+		o.SealInterval = DefaultSealInterval
+	}
+	if o.HostName == nil {
+		o.HostName = func(d meta.DiskID) string { return string(d) }
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.LeaseClock == nil {
+		o.LeaseClock = lease.Now
+	}
+	if o.Audience == nil {
+		o.Audience = nobody{}
+	}
+}

@@ -38,6 +38,9 @@ type due struct {
 // the background. The replica rests if there is nothing to do or to wait for. mu is held.
 func (r *Replica) upkeep(v *core.View) (d due) {
 	r.facts.ForgetCommitted(v)
+	r.followTiming(v)
+	r.commitPending() // before the work on the disk: a flush may wait for it
+	inSync := r.keepInSync(v)
 	r.endLeftOut(v)
 	if err := r.grow(v.Record.SizeBytes); err != nil {
 		r.set.log.Error("a volume does not grow", "volume", r.id, "err", err)
@@ -57,7 +60,6 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 	r.wanted = !r.unwanted(v, wants)
 	r.yieldOld(v)
 	reported := r.report(v, &h)
-	r.commitPending()
 	r.tellLost(v, &h)
 	r.catchUp()
 	r.exposed = r.onlySince(v)
@@ -69,7 +71,7 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 		r.leave()
 	}
 	r.show()
-	if !reported || !r.settled(v, &h, wants) {
+	if !reported || !inSync || !r.settled(v, &h, wants) {
 		r.stir()
 	}
 	return d
@@ -111,7 +113,7 @@ func (r *Replica) settled(v *core.View, h *core.Here, wants []scstore.Position) 
 	case core.Target, core.Source, core.InDoubt, core.Keeper:
 		return false
 	case core.Owner, core.Fenced:
-		due := r.device == nil || r.device.written.Load() != 0 && v.Followed()
+		due := r.device == nil || (r.device.written.Load() != 0 || r.nameless()) && v.Followed()
 		return !due && (h.Head == scstore.Position{} || h.IsComplete(h.Head))
 	case core.Absent, core.Making, core.Copy, core.Learner, core.Doubtful:
 	}
@@ -192,7 +194,7 @@ func (r *Replica) plan(v *core.View, h *core.Here, wants []scstore.Position) (pl
 	case r.jump != nil:
 		r.keepLease(v)
 		return plan{}, false
-	case r.leaving:
+	case r.leaving, r.ahead(v) && h.AreComplete(wants):
 		return plan{}, false
 	case r.lazy:
 		to := scstore.Position{}
@@ -248,17 +250,25 @@ func (r *Replica) unpin(pins []meta.PinID) {
 // held.
 func (r *Replica) leased(v *core.View, to scstore.Position) bool {
 	stays := v.Stays(to)
-	if !stays {
+	switch {
+	case stays:
+	case v.Placement.Mode == meta.ModeSync && to == v.Record.Head:
+		r.set.proposer.Propose("pin"+r.id.String(), v.Group, meta.PinHead{PutPin: r.pin(to)})
+	default:
 		r.putPin(to)
 	}
 	return stays
 }
 
+func (r *Replica) pin(at scstore.Position) meta.PutPin {
+	return meta.PutPin{ID: r.id, Pin: meta.Pin{
+		ID: r.set.pinID(r.id, at, meta.PinJump), Kind: meta.PinJump, Position: at, Disk: r.set.o.Disk, LeaseMs: pinLease.Milliseconds(),
+	}}
+}
+
 // putPin leases a position, or renews the lease. mu is held.
 func (r *Replica) putPin(at scstore.Position) {
-	if r.set.proposer.Propose("pin"+r.id.String(), r.groupID(), meta.PutPin{ID: r.id, Pin: meta.Pin{
-		ID: r.set.pinID(r.id, at, meta.PinJump), Kind: meta.PinJump, Position: at, Disk: r.set.o.Disk, LeaseMs: pinLease.Milliseconds(),
-	}}) {
+	if r.set.proposer.Propose("pin"+r.id.String(), r.groupID(), r.pin(at)) {
 		r.lease.at, r.lease.asked = at, r.set.now()
 	}
 }

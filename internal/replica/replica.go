@@ -43,14 +43,23 @@ type Replica struct {
 	id    scstore.VolumeID
 	group atomic.Uint64 // a meta.GroupID; 0 until it is known
 
-	nudges atomic.Int64  // since the last review began; reviews repeat until there is none
-	needs  atomic.Uint32 // a need: how much of the base must be here
-	was    core.Role     // the role at the last check; guarded by mu
-	shown  atomic.Pointer[shown]
+	nudges  atomic.Int64  // since the last review began; reviews repeat until there is none
+	needs   atomic.Uint32 // a need: how much of the base must be here
+	was     core.Role     // the role at the last check; guarded by mu
+	shown   atomic.Pointer[shown]
+	traffic traffic
 
 	// rests is set if the last review found nothing to do or to wait for, and nothing has happened
 	// since. The timer skips such a replica.
 	rests atomic.Bool
+
+	waits atomic.Bool  // flushes wait for the in-sync set
+	until atomic.Int64 // the end of the owner's lease, by Options.LeaseClock; noLease, or leaseOver
+
+	empty atomic.Uint64 // the fence of a leftover that was reported to have no writes
+
+	takeoverAt atomic.Int64          // no attempt to take the volume over begins before; now()
+	refusal    atomic.Pointer[error] // the result of the last one
 
 	// sealing has a token while no seal is running. Lock order: before mu.
 	sealing chan struct{}
@@ -81,6 +90,10 @@ type Replica struct {
 	stamps  []stamp            // of the last epochs that were sealed here
 	exposed time.Duration      // time of the oldest unreplicated write; now(); 0: there is none
 	readers map[*device]func() // open for reading; the function ends the use
+
+	rounds  rounds
+	mirrors mirrors
+	joining bool // seals wait for a site to join the in-sync set
 
 	source *move.Source // a running hand-off from this host
 	target *move.Target // a running hand-off to this host
@@ -121,6 +134,7 @@ type Replica struct {
 	retryAt  time.Duration // no jump starts before; now()
 	failures int           // of jumps, in a row
 	later    bool          // another review is scheduled
+	earlier  bool          // its facts are from before a recovery, and the state is not known to have the volume
 	buried   bool          // the volume was removed, and so was this copy
 	bell     chan struct{} // closed when something changed
 }
@@ -145,6 +159,9 @@ func (r *Replica) save() error {
 		return r.doubt
 	}
 	r.facts.ID, r.facts.Disk, r.facts.Group = r.id, r.set.o.Disk, r.groupID()
+	if !r.earlier {
+		r.facts.Recoveries = r.set.o.Recoveries
+	}
 	if err := r.set.facts.Save(&r.facts); err != nil {
 		r.unsaved = true
 		r.set.log.Error("the facts of a volume can't be written", "volume", r.id, "err", err)
@@ -227,16 +244,23 @@ func (r *Replica) adoptNow(fence scstore.Fence, start scstore.Position) error {
 			return fmt.Errorf("own volume %s: %w", r.id, err)
 		}
 	}
+	state, err := r.view()
+	if err != nil {
+		return err
+	}
 	old := r.facts
+	r.facts.Waits = state.Placement.Mode == meta.ModeSync
+	r.facts.Leased = state.Protection.AcceptedMs > 0 || old.Fence != 0 && old.Leased
 	r.facts.Fence, r.facts.Head, r.facts.Pending, r.facts.Draining = fence, start, nil, nil
 	r.facts.Jump, r.facts.Creating = nil, false
-	if start != (scstore.Position{}) && !r.facts.IsComplete(start) {
+	if start != (scstore.Position{}) && !r.facts.IsComplete(start) && r.table.Marked(start) {
 		r.facts.Partial = start
 	}
 	v, dirty, err := r.openVolume()
 	if err == nil {
 		if err = r.save(); err == nil {
 			r.serve(v, dirty)
+			r.followTiming(&state)
 			return nil
 		}
 		_ = v.Close() // it has no writes, so nothing is lost
@@ -274,7 +298,7 @@ func (r *Replica) openVolume() (v *volume.Volume, dirty bool, err error) {
 func (r *Replica) serve(v *volume.Volume, dirty bool) {
 	old := r.v
 	r.v = v
-	if r.device == nil {
+	if r.obey(); r.device == nil {
 		r.openDevice()
 	}
 	if dirty {
@@ -301,7 +325,7 @@ func (r *Replica) written(at scstore.Position) (bool, error) {
 
 // openDevice creates the device of a tenure, with its gate. mu is held.
 func (r *Replica) openDevice() {
-	r.gate = &door.Gate{}
+	r.gate = &door.Gate{Valid: r.leaseHolds}
 	r.revoked, r.revoke = context.WithCancelCause(context.Background())
 	r.device = &device{r: r, size: r.size(), gate: r.gate, revoked: r.revoked}
 }
@@ -360,11 +384,13 @@ func (r *Replica) endTenure(cause error) {
 	// After a restart, an old state may still say that this host has the fence.
 	r.facts.Floor = max(r.facts.Floor, r.facts.Fence)
 	r.facts.Fence, r.facts.Pending, r.facts.Draining = 0, nil, nil
+	r.facts.Waits, r.facts.Leased = false, false
 	if err := r.save(); err != nil {
 		// The floor of the facts keeps a restart from writing under that fence.
 		r.set.log.Warn("the end of a tenure is not on disk", "volume", r.id, "err", err)
 	}
 	r.dropDevice(cause)
+	r.obey()
 	r.set.log.Info("volume is not written here any more", "volume", r.id, "cause", cause)
 	r.ring()
 }

@@ -145,6 +145,15 @@ func (s *Set) membersOf(g meta.GroupID) (members []*Replica, unknown []scstore.V
 	return members, unknown
 }
 
+// nudge starts a review of a volume's replica, if there is one.
+func (s *Set) nudge(id scstore.VolumeID) {
+	if r, ok := s.lookup(id); ok {
+		r.nudge()
+	} else {
+		s.leases.Forget(id)
+	}
+}
+
 // nudge starts a review of the replica in the background. If one is running, another one follows.
 func (r *Replica) nudge() {
 	if r.nudges.Add(1) == 1 {
@@ -177,7 +186,10 @@ func (r *Replica) review() {
 			r.set.drop(r)
 		case !gone && r.buried && v.Live: // a new volume with this id, and a replica of its own
 		case !gone:
-			r.takeRole(&v)
+			r.earlier = false
+			if r.takeRole(&v); v.Live && r.doubt == nil {
+				r.keepUnknown(&v)
+			}
 			if !v.Live || r.doubt == nil { // in doubt, this host does not know whether it has writes to keep
 				r.reviewForks(&v)
 			}
@@ -185,6 +197,8 @@ func (r *Replica) review() {
 			r.rests.Store(true) // any event from here on resets it
 			if v.Live && r.doubt == nil {
 				d = r.upkeep(&v)
+			} else {
+				r.set.leases.Forget(r.id)
 			}
 		}
 	}
@@ -268,6 +282,9 @@ func (r *Replica) raiseFloor(f scstore.Fence) {
 // prune removes the marks of positions that nobody needs. mu is held.
 func (r *Replica) prune(v *core.View) {
 	h := r.here()
+	for _, at := range core.Abandoned(v, &h) {
+		r.facts.DropComplete(at)
+	}
 	h.Using, h.UnderWay = r.using(), r.set.proposer.Reported(v.Group, r.id, v.Reported)
 	h.Tight = r.yields != scstore.Position{}
 	for _, at := range core.Needless(v, &h) {
@@ -291,7 +308,7 @@ func (r *Replica) drop(at scstore.Position) {
 
 // using returns the positions that this host reads, hands over, or jumps from or to. mu is held.
 func (r *Replica) using() []scstore.Position {
-	list := slices.Concat(r.keptByMoves(), r.readAt(), r.lentNow())
+	list := slices.Concat(r.keptByMoves(), r.readAt(), r.lentNow(), r.mirrors.using())
 	if r.jump != nil {
 		list = append(list, r.jump.from, r.jump.to)
 	}

@@ -88,7 +88,7 @@ func (r *Replica) goBack(ctx context.Context, at scstore.Position, progress func
 	}
 	defer r.resumeRequests(d)
 	// The writes so far get their own epoch. After a failure the volume returns to that one.
-	head, _, err := r.sealLocked(ctx, true, nil)
+	head, _, err := r.sealLocked(ctx, sealing{always: true})
 	if err != nil {
 		return scstore.Position{}, err
 	}
@@ -99,7 +99,7 @@ func (r *Replica) goBack(ctx context.Context, at scstore.Position, progress func
 	var sealed core.Point
 	err = r.table.Restore(ctx, at, j.do, progress)
 	if err == nil {
-		sealed, _, err = r.sealLocked(ctx, true, nil)
+		sealed, _, err = r.sealLocked(ctx, sealing{always: true})
 	}
 	return sealed.Position, r.endRollBack(j, head.Position, err)
 }

@@ -26,7 +26,7 @@ func (r *Replica) seal(ctx context.Context) (core.Point, bool, error) {
 		return core.Point{}, false, err
 	}
 	defer r.unlockSealing()
-	return r.sealLocked(ctx, false, nil)
+	return r.sealLocked(ctx, sealing{})
 }
 
 func (r *Replica) lockSealing(ctx context.Context) error {
@@ -40,10 +40,17 @@ func (r *Replica) lockSealing(ctx context.Context) error {
 
 func (r *Replica) unlockSealing() { r.sealing <- struct{}{} }
 
-// sealLocked ends the open epoch: step W5. With always, it also ends one without writes. It hashes
+// sealing says how to seal.
+type sealing struct {
+	always   bool // also without writes
+	unhashed bool // a flush waits, and the epoch is pushed
+	progress func(done, total int64)
+}
+
+// sealLocked ends the open epoch: step W5. It hashes
 // the epoch only if copies at other sites will ask for digests (decision 048). The caller has the
 // token of sealing, and does not hold mu.
-func (r *Replica) sealLocked(ctx context.Context, always bool, progress func(done, total int64)) (core.Point, bool, error) {
+func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool, error) {
 	r.mu.Lock()
 	v, d, head := r.v, r.device, r.headPoint()
 	missing := r.facts.Partial != (scstore.Position{}) || !r.baseComplete()
@@ -53,7 +60,7 @@ func (r *Replica) sealLocked(ctx context.Context, always bool, progress func(don
 	switch {
 	case v == nil || d == nil:
 		return core.Point{}, false, fmt.Errorf("seal volume %s: %w", r.id, refused)
-	case d.written.Load() == 0 && !always:
+	case d.written.Load() == 0 && !how.always:
 		if unsaved {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -65,7 +72,7 @@ func (r *Replica) sealLocked(ctx context.Context, always bool, progress func(don
 	if n == 0 {
 		first = r.set.now()
 	}
-	m, err := r.sealVolume(ctx, v, state.Followed(), progress)
+	m, err := r.sealVolume(ctx, v, state.Followed() && !how.unhashed, how.progress)
 	if err != nil {
 		if n > 0 {
 			d.note(n)
@@ -126,7 +133,10 @@ func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, hash bool, p
 		m, err := v.Seal(ctx, progress)
 		var missing *volume.MissingError
 		if !errors.As(err, &missing) {
-			return m, err
+			if err == nil || r.repaired(ctx, scstore.Position{}, err, quicnet.ClassHot) != nil {
+				return m, err
+			}
+			continue
 		}
 		if err := r.fetchMissing(ctx, missing, quicnet.ClassHot); err != nil {
 			return m, fmt.Errorf("seal volume %s: %w", r.id, err)
@@ -139,13 +149,18 @@ func (r *Replica) sealDue(v *core.View) bool {
 	if r.role() != core.Owner || r.device == nil || r.device.written.Load() == 0 && !r.nameless() {
 		return false
 	}
-	return len(r.facts.Pending) < maxPending && r.set.now()-r.sealed >= r.set.o.SealInterval && v.Followed()
+	return len(r.facts.Pending) < maxPending && r.set.now()-r.sealed >= r.set.o.SealInterval && (v.Followed() || r.headless()) && !v.Outruns(r.facts.Head, r.mirrors.told)
 }
 
-// nameless reports whether the volume is a clone that was never written. Such a clone has the
-// content of its base, but no position that another host could copy. mu is held.
+// nameless reports whether the volume was never written, and needs a position that another host can
+// copy: a clone has the content of its base, and a successor needs something to continue from. mu is held.
 func (r *Replica) nameless() bool {
-	return !r.facts.Base.IsZero() && r.facts.Head == scstore.Position{}
+	return (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased) && r.facts.Head == scstore.Position{} || r.headless()
+}
+
+// headless reports whether an owner has no mark of its head, which a recovery has set back. mu is held.
+func (r *Replica) headless() bool {
+	return r.facts.Head != scstore.Position{} && meta.Reincarnated(r.facts.Head.Fence, r.facts.Fence) && !r.table.Marked(r.facts.Head)
 }
 
 // sealByTime seals an epoch in the background.
@@ -158,9 +173,9 @@ func (r *Replica) sealByTime() {
 	if !r.set.take(r.set.sealers, func(ctx context.Context) {
 		defer r.unlockSealing()
 		r.mu.Lock()
-		always := r.nameless()
+		how := sealing{always: r.nameless()}
 		r.mu.Unlock()
-		if _, _, err := r.sealLocked(ctx, always, nil); err != nil && ctx.Err() == nil {
+		if _, _, err := r.sealLocked(ctx, how); err != nil && ctx.Err() == nil {
 			r.set.log.Warn("an epoch can't be sealed", "volume", r.id, "err", err)
 			r.mu.Lock()
 			r.sealed = r.set.now()
@@ -182,11 +197,15 @@ func (r *Replica) commitPending() {
 	// The key contains the newest epoch. So an epoch that was sealed since the last attempt is
 	// proposed at once.
 	key := fmt.Sprint("commit", r.id, r.facts.Pending[len(r.facts.Pending)-1].Position)
+	propose := r.set.proposer.Propose
+	if r.facts.Waits {
+		propose = r.set.proposer.ProposeNow
+	}
 	switch {
 	case len(ops) == 1:
-		r.set.proposer.Propose(key, r.groupID(), ops[0])
+		propose(key, r.groupID(), ops[0])
 	case len(ops) > 1:
-		r.set.proposer.Propose(key, r.groupID(), meta.Batch{Ops: ops})
+		propose(key, r.groupID(), meta.Batch{Ops: ops})
 	}
 }
 
@@ -232,7 +251,7 @@ func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 	if busy {
 		return scstore.Position{}, fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
 	}
-	p, _, err := r.sealLocked(ctx, first, progress)
+	p, _, err := r.sealLocked(ctx, sealing{always: first, progress: progress})
 	if err != nil {
 		return scstore.Position{}, err
 	}

@@ -15,6 +15,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block/disk"
 	"scstore/internal/replica/facts"
+	"scstore/internal/replica/lease"
 	"scstore/internal/replica/move"
 	"scstore/internal/replica/propose"
 	"scstore/internal/replica/table"
@@ -75,10 +76,11 @@ type Set struct {
 	wg     sync.WaitGroup
 	wake   chan struct{} // has a token if the next tick should come at once
 
-	jumps, sealers, fillers, served, offers chan struct{} // each has a token for each running task
+	jumps, sealers, fillers, served, offers, pushes, takeovers chan struct{} // each has a token for each running task
 
 	mover    *move.Mover
 	proposer *propose.Proposer
+	leases   *lease.Keeper
 	flights  transfer.Flights
 
 	watch   watch
@@ -103,27 +105,19 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	if o.Disk == "" || o.Site == "" || o.Boot == 0 || o.Dir == "" || len(o.Groups) == 0 || o.Blocks == nil || o.Log == nil || o.Net == nil {
 		return nil, fmt.Errorf("open replicas: an option is missing: %w", scstore.ErrInvalid)
 	}
-	o.Groups = slices.DeleteFunc(slices.Clone(o.Groups), func(g meta.GroupID) bool { return g == meta.GroupNamespace })
-	if o.SealInterval == 0 {
-		o.SealInterval = DefaultSealInterval
-	}
-	if o.HostName == nil {
-		o.HostName = func(d meta.DiskID) string { return string(d) }
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.setDefaults()
 	tokens := func(n int) chan struct{} { return make(chan struct{}, n) }
 	s := &Set{
 		o: o, log: o.Logger, begun: time.Now(), wake: tokens(1),
 		jumps: tokens(MaxJumps), sealers: tokens(MaxSeals), fillers: tokens(MaxFills),
-		served: tokens(MaxServed), offers: tokens(MaxOffers),
+		served: tokens(MaxServed), offers: tokens(MaxOffers), pushes: tokens(MaxPushes), takeovers: tokens(MaxTakeovers),
 		replicas: map[scstore.VolumeID]*Replica{}, noted: map[*Replica]bool{}, watch: watch{stirred: map[*Replica]bool{}},
 		links: map[meta.DiskID]*propagate.Link{}, wholeTick: wholeTick,
 	}
 	s.flights.Spawn = s.spawn
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.proposer = propose.New(propose.Options{Disk: o.Disk, Boot: o.Boot, Groups: o.Groups, Log: o.Log, Logger: o.Logger, Now: s.now, Spawn: s.spawn})
+	s.leases = lease.New(lease.Options{Disk: o.Disk, Log: o.Log, Now: o.LeaseClock, Renewed: s.nudge, Lapsed: s.lapsed})
 	s.metrics = newMetrics(o.Registerer, s)
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
@@ -141,6 +135,8 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	o.Net.Answer(quicnet.KindHolds, s.answerHolds)
 	o.Net.Answer(quicnet.KindAlive, s.answerAlive)
 	o.Net.Answer(quicnet.KindNewest, s.answerNewest)
+	o.Net.Answer(quicnet.KindPush, s.answerPush)
+	o.Net.Answer(quicnet.KindDigest, s.answerDigest)
 	if err := s.continueHandOffs(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())
 	}
@@ -161,7 +157,7 @@ func (s *Set) load(ctx context.Context) error {
 		r, f := s.replica(id), got.Facts
 		contradicted := s.contradicted(r, f)
 		r.mu.Lock()
-		r.facts, r.refused = f, f.Floor
+		r.facts, r.refused, r.earlier = f, f.Floor, f.Recoveries < s.o.Recoveries
 		r.setGroup(f.Group)
 		err := got.Doubt
 		if err == nil {
@@ -247,6 +243,8 @@ func (s *Set) Start() error {
 	}
 	s.spawn(s.run)
 	s.spawn(s.sweep)
+	s.spawn(s.repairFound)
+	s.spawn(s.leases.Serve)
 	return nil
 }
 

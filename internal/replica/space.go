@@ -242,7 +242,8 @@ func (r *Replica) unwanted(v *core.View, wants []scstore.Position) bool {
 			return true
 		}
 	}
-	if len(r.readers) == 0 && s.now() >= r.keep && !s.isBase(r.id) {
+	fetched := slices.ContainsFunc(v.Tethers, r.facts.IsComplete) // by the new owner, and the other copies may be down
+	if len(r.readers) == 0 && s.now() >= r.keep && !s.isBase(r.id) && !fetched {
 		r.release(v)
 	}
 	return true

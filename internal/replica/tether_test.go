@@ -592,3 +592,27 @@ func TestSet_RoleThatCouldNotBeTakenIsTakenLater(t *testing.T) {
 		t.Error("what was written is gone")
 	}
 }
+
+// The placed copy may be down, and the new owner would then have nobody to fetch from.
+func TestSet_AFormerOwnerKeepsWhatTheNewOneFetches(t *testing.T) {
+	w := newWorld(t, "A", "B", "C")
+	a := w.hosts["A"]
+	id := w.create("A", testSize, "C")
+	a.fill(id, 1)
+	at := a.seal(id)
+	w.eventually("the copy is complete", func() bool { return w.hosts["C"].claims(id, at) })
+	defer stopFill(w.hosts["B"].set)()
+	w.handOver(id, "A", "B")
+	r := a.set.replica(id)
+	w.eventually("no placement wants the former owner's copy", func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		v, err := r.view()
+		r.keep = 0
+		unwanted := err == nil && r.unwanted(&v, nil)
+		if r.leaving || r.released {
+			t.Error("it gives the copy up")
+		}
+		return unwanted
+	})
+}

@@ -9,7 +9,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
-	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/internal/retry"
 )
@@ -122,7 +121,7 @@ func (l *leaver) protect(ctx context.Context, sites map[string]meta.SiteID) (fai
 		if !found || names[e.id] == "" || placed(e, haven.Site) {
 			return found && names[e.id] != ""
 		}
-		_, err := l.Service.SetPlacement(retry.Begin(ctx, 0, nil), names[e.id], api.Placement{Sites: append(siteNames(e.placement.Sites), string(haven.Site))})
+		err := l.placeAlso(retry.Begin(ctx, 0, nil), names[e.id], haven.Site)
 		if err != nil {
 			l.Logger.Debug("no copy at a host that stays", "volume", names[e.id], "err", err)
 		}
@@ -132,4 +131,17 @@ func (l *leaver) protect(ctx context.Context, sites map[string]meta.SiteID) (fai
 		failed[e.id] = !done[i]
 	}
 	return failed
+}
+
+// placeAlso adds a site to a volume's placement. Lazy copies become complete ones.
+func (l *leaver) placeAlso(ctx context.Context, name string, site meta.SiteID) error {
+	p, err := l.Service.Placement(ctx, name)
+	if err != nil {
+		return err
+	}
+	if p.Sites = append(p.Sites, string(site)); p.Mode != "sync" {
+		p.Mode = "async"
+	}
+	_, err = l.Service.SetPlacement(ctx, name, p)
+	return err
 }

@@ -37,7 +37,7 @@ func (m *meter) HostList(ctx context.Context) ([]api.Peer, error) {
 		price := prices.Of(h.Name, meta.SiteID(h.Site))
 		h.PricePerHour, h.Spot = price.PerHour, h.Spot || price.Spot
 		if got, answers := measured[meta.DiskID(h.Disk)]; answers {
-			h.Figures = &got.Figures
+			h.Figures, h.SiteRTTMs = &got.Figures, got.RTTMs
 		}
 	}
 	return c.Hosts, err

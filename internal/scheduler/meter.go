@@ -131,6 +131,7 @@ func (m *meter) AddDemand(_ context.Context, list []api.Demand) error {
 func (m *meter) Measure(ctx context.Context, brief bool) (out api.Measurements, err error) {
 	list := m.machines()
 	if out.Figures, err = m.figures(list); err != nil || brief {
+		out.RTTMs, _ = m.knownRoundTrips()
 		return out, err
 	}
 	out.RTTMs, out.VMs = m.roundTrips(ctx), m.Machines.Sizes()
@@ -147,20 +148,22 @@ func (m *meter) Measure(ctx context.Context, brief bool) (out api.Measurements, 
 	return out, nil
 }
 
+// knownRoundTrips returns the shortest round trip to each other site, and the hosts of sites that have none.
+func (m *meter) knownRoundTrips() (map[string]float64, []cluster.HostStatus) {
+	st, ms := m.Log.Status(), map[string]float64{}
+	for _, h := range st.Hosts {
+		if rtt, site := api.Milliseconds(h.RTT), string(h.Site); rtt > 0 && h.Site != st.Site && (ms[site] == 0 || rtt < ms[site]) {
+			ms[site] = rtt
+		}
+	}
+	return ms, slices.DeleteFunc(st.Hosts, func(h cluster.HostStatus) bool {
+		return h.Site == st.Site || ms[string(h.Site)] > 0 || !runsMachines(h.Host)
+	})
+}
+
 // roundTrips returns the shortest round trip to each other site. It connects with sites that have none.
 func (m *meter) roundTrips(ctx context.Context) map[string]float64 {
-	known := func() (map[string]float64, []cluster.HostStatus) {
-		st, ms := m.Log.Status(), map[string]float64{}
-		for _, h := range st.Hosts {
-			if rtt, site := api.Milliseconds(h.RTT), string(h.Site); rtt > 0 && h.Site != st.Site && (ms[site] == 0 || rtt < ms[site]) {
-				ms[site] = rtt
-			}
-		}
-		return ms, slices.DeleteFunc(st.Hosts, func(h cluster.HostStatus) bool {
-			return h.Site == st.Site || ms[string(h.Site)] > 0 || !runsMachines(h.Host)
-		})
-	}
-	_, missing := known()
+	_, missing := m.knownRoundTrips()
 	ctx, cancel := context.WithTimeout(ctx, askTimeout/5)
 	defer cancel()
 	var meeting sync.WaitGroup
@@ -168,7 +171,7 @@ func (m *meter) roundTrips(ctx context.Context) map[string]float64 {
 		meeting.Go(func() { _, _ = m.Hosts.Client(ctx, h.Disk) }) // else its site has no round trip
 	}
 	meeting.Wait()
-	ms, _ := known()
+	ms, _ := m.knownRoundTrips()
 	return ms
 }
 

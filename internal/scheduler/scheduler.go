@@ -65,6 +65,7 @@ type Service interface {
 	Cluster(ctx context.Context) (api.Cluster, error)
 	MigrateVM(ctx context.Context, name string, req api.Migrate, progress func(done, total int64)) (api.Migration, error)
 	Move(ctx context.Context, name string, req api.Move, progress func(done, total int64)) (api.MoveReport, error)
+	Placement(ctx context.Context, name string) (api.Placement, error)
 	SetPlacement(ctx context.Context, name string, p api.Placement) (api.Placement, error)
 }
 

@@ -56,7 +56,7 @@ func (c *Census) Writers() (map[meta.DiskID]int, error) {
 func (c *Census) notable() (ids []scstore.VolumeID) {
 	here := c.Replicas.Unsafe(lagLimit)
 	_ = c.volumeGroups(func(s *meta.State) { // an unreadable group is reported separately
-		ids = append(ids, s.Unsettled()...)
+		ids = slices.Concat(ids, s.Unsettled(), s.Degraded())
 		for queue := slices.Clone(here); len(queue) > 0; queue = queue[1:] {
 			if r, ok := s.Get(queue[0]); ok && r.Holder == c.Here {
 				ids = append(ids, r.ID)
@@ -107,6 +107,11 @@ func (c *Census) Problems() (list []string) {
 		c.Logger.Debug("not all volumes can be described", "err", err) // an unreadable group is reported separately
 	}
 	for _, e := range all {
+		_ = c.Log.View(e.group, func(s *meta.State) { // as above
+			if problem := degraded(s, e); problem != "" {
+				list = append(list, problem)
+			}
+		})
 		switch {
 		case e.Phase == meta.PhaseRevoked:
 			list = append(list, fmt.Sprintf("volume %s has no owner: a promote was started and did not end", e.Name))

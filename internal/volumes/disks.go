@@ -108,3 +108,10 @@ func (d *Disks) Full() bool { return d.Blocks.Stats().Full }
 func (d *Disks) Writers(id scstore.VolumeID) []string {
 	return append(d.uses.clients(id), d.Mount.Writers(id, d.records.pathOf)...)
 }
+
+// Takeover is that of machine.Volumes.
+func (d *Disks) Takeover(id scstore.VolumeID, g meta.GroupID) (t *api.Takeover) {
+	hosts, _ := d.hostsByDisk() // the log only fails when the host ends
+	_ = d.Log.View(g, func(s *meta.State) { t = takeoverOf(s, id, hosts) })
+	return t
+}

@@ -33,7 +33,7 @@ type FileVolumes struct {
 	placements *Placements
 
 	failed sync.Map // ids of files whose volumes could not be completed
-	silent sync.Map // when hosts did not answer Publish, by disk
+	silent sync.Map // the last silence of each host, by disk
 }
 
 // make creates a volume. If that fails, the replicas remove in the background what was made of it, so it

@@ -72,8 +72,8 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	if to == f.tenure.Holder {
 		return api.MoveReport{}, scstore.Hint(fmt.Errorf("host %s owns it already: %w", m.Log.HostName(to), scstore.ErrExists), "name another site or host")
 	}
-	if vm, ok := m.Machines.MachineOf(p.ID, p.group); ok && vm.Wanted != meta.VMStopped { // the log would refuse it later
-		return api.MoveReport{}, scstore.Hint(fmt.Errorf("virtual machine %q runs on it: %w", vm.Name, scstore.ErrBusy), "move the machine: scstore vm migrate %s --to SITE", shell.Operand(vm.Name))
+	if err := m.checkStopped(p); err != nil {
+		return api.MoveReport{}, err
 	}
 	if progress == nil {
 		progress = func(int64, int64) {}
@@ -81,7 +81,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	job.EnterPhase(ctx, "data")
 	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(context.Context) error {
 		job.EnterPhase(ctx, "hand-off")
-		return nil
+		return m.checkStopped(p) // from the intent on, it cannot start any more
 	}}, progress)
 	if err != nil {
 		return api.MoveReport{}, err
@@ -95,6 +95,15 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		out.OnlyAt = out.From
 	}
 	return out, nil
+}
+
+// checkStopped returns an error if a machine should run on a volume. The log refuses that too, unless the machine
+// migrates: it cannot tell whose hand-off this is. Errors: ErrBusy.
+func (m *Mover) checkStopped(p place) error {
+	if vm, ok := m.Machines.MachineOf(p.ID, p.group); ok && vm.Wanted != meta.VMStopped {
+		return scstore.Hint(fmt.Errorf("virtual machine %q runs on it: %w", vm.Name, scstore.ErrBusy), "move the machine: scstore vm migrate %s --to SITE", shell.Operand(vm.Name))
+	}
+	return nil
 }
 
 // onlyAt reports whether only the old owner has all of a volume that was moved.

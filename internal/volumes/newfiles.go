@@ -5,10 +5,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/internal/retry"
 )
 
@@ -17,8 +20,8 @@ import (
 
 const (
 	makerBytes = 4 // of an id
-	// publishPatience is how long an open waits for the host that made a file. If that does not answer, it is not
-	// asked again for silentFor.
+	// publishPatience is how long an open waits for a packet from the host that made a file. Without one, that host
+	// is not asked again until one comes, at most for silentFor.
 	publishPatience = 2 * time.Second
 	silentFor       = 10 * time.Second
 )
@@ -42,40 +45,23 @@ func (v *FileVolumes) NewID() scstore.VolumeID {
 func (v *FileVolumes) MadeHere(id scstore.VolumeID) bool { return madeBy(id, v.Here) }
 
 // Publish asks the host that made a file to publish its first bytes, and reports whether the file has content now.
-func (v *FileVolumes) Publish(ctx context.Context, id scstore.VolumeID) bool {
+// It waits for as long as packets come from that host. If none do, the file seems to be empty. Errors: ErrNoMajority
+// at the limit of the command; a lasting one in that host's answer.
+func (v *FileVolumes) Publish(ctx context.Context, id scstore.VolumeID) (has bool, err error) {
 	hosts, err := v.hosts()
-	if err != nil {
-		return false // the caller's next step returns the error
+	maker := slices.IndexFunc(hosts, func(h meta.Host) bool {
+		return h.State != meta.HostRemoved && h.Disk != v.Here && madeBy(id, h.Disk)
+	})
+	if err != nil || maker < 0 {
+		return false, err
 	}
-	for _, h := range hosts {
-		if h.State == meta.HostRemoved || h.Disk == v.Here || !madeBy(id, h.Disk) {
-			continue
+	what := retry.For{What: "host " + hosts[maker].Name + " to publish a new file", Err: scstore.ErrNoMajority}
+	err = retry.Do(retry.Ensure(ctx), what, retry.Repeatable, func(ctx context.Context) (err error) {
+		if inode, err := v.Tree.Inode(id); err == nil && inode.Group != 0 { // maybe from a third host
+			has = true
+			return nil
 		}
-		if since, ok := v.silent.Load(h.Disk); ok && time.Since(since.(time.Time)) < silentFor { //nolint:forcetypeassert // it has only times
-			return false
-		}
-		ctx, cancel := context.WithTimeout(ctx, publishPatience)
-		defer cancel()
-		has, err := v.publishAt(ctx, h.Disk, id)
-		if err != nil && !errors.Is(err, scstore.ErrBusy) { // it is gone, or of an older release
-			v.silent.Store(h.Disk, time.Now())
-			v.Logger.Info("new files of another host may seem to be empty here", "host", h.Name, "for", silentFor, "err", err)
-		}
-		return err == nil && has
-	}
-	return false
-}
-
-// publishAt asks one host. If the file has content, this host knows that afterwards.
-func (v *FileVolumes) publishAt(ctx context.Context, at meta.DiskID, id scstore.VolumeID) (has bool, err error) {
-	busy := func(err error) bool { return errors.Is(err, scstore.ErrBusy) }
-	err = retry.Do(ctx, retry.Host(v.Log.HostName(at)), busy, func(ctx context.Context) error {
-		maker, err := v.Hosts.At(ctx, at)
-		if err != nil {
-			return err
-		}
-		published, err := maker.Publish(ctx, id)
-		has = published.Content
+		has, err = v.publishAt(ctx, hosts[maker], id)
 		return err
 	})
 	if err == nil && has {
@@ -83,3 +69,41 @@ func (v *FileVolumes) publishAt(ctx context.Context, at meta.DiskID, id scstore.
 	}
 	return has, err
 }
+
+// publishAt asks a host once. Errors: ErrNoMajority if the host is there, but has not finished.
+func (v *FileVolumes) publishAt(ctx context.Context, h meta.Host, id scstore.VolumeID) (has bool, err error) {
+	heard := v.Hosts.Heard(h.Disk)
+	if last, ok := v.silent.Load(h.Disk); ok && last.(silence).lasts(heard) { //nolint:forcetypeassert // it has nothing else
+		return false, nil
+	}
+	asking, cancel := context.WithTimeout(ctx, publishPatience)
+	defer cancel()
+	var published api.Published
+	maker, err := v.Hosts.At(asking, h.Disk)
+	if err == nil {
+		published, err = maker.Publish(asking, id)
+	}
+	switch {
+	case err == nil:
+		return published.Content, nil
+	case ctx.Err() != nil:
+		return false, context.Cause(ctx)
+	case v.Hosts.Heard(h.Disk) == heard:
+		v.silent.Store(h.Disk, silence{time.Now(), heard})
+		v.Logger.Info("new files of a silent host may seem to be empty here", "host", h.Name, "err", err)
+		return false, nil
+	case asking.Err() != nil || retry.Repeatable(err) || errors.Is(err, scstore.ErrClosed):
+		return false, fmt.Errorf("%v: %w", err, scstore.ErrNoMajority)
+	case errors.Is(err, scstore.ErrVersion) || errors.Is(err, scstore.ErrNotFound): // its release has no such call
+		return false, nil
+	}
+	return false, fmt.Errorf("ask host %s for a new file: %w", h.Name, err)
+}
+
+// silence is a question that a host has not answered, after heard packets.
+type silence struct {
+	since time.Time
+	heard uint64
+}
+
+func (s silence) lasts(heard uint64) bool { return heard == s.heard && time.Since(s.since) < silentFor }

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,9 +30,10 @@ func (pl *Placements) SetPlacement(ctx context.Context, name string, p api.Place
 	if err != nil {
 		return api.Placement{}, err
 	}
-	policy, err := pl.policy(p)
+	policy, timing, err := pl.policy(p)
+	placed := 0
 	if err == nil {
-		_, err = pl.propose(ctx, e.group, meta.SetPlacement{ID: e.ID, Placement: policy})
+		placed, err = pl.place(ctx, e, policy, timing)
 	}
 	if err != nil {
 		return api.Placement{}, fmt.Errorf("place %q: %w", name, err)
@@ -40,6 +42,9 @@ func (pl *Placements) SetPlacement(ctx context.Context, name string, p api.Place
 	set, err := pl.placement(e)
 	if err == nil {
 		set.Warnings, err = pl.placeless(policy.Sites)
+	}
+	if placed > 1 {
+		set.Warnings = append(set.Warnings, fmt.Sprintf("all %d volumes of its machine have this placement now: they are taken over together", placed))
 	}
 	return set, err
 }
@@ -67,22 +72,26 @@ func modeName(m meta.Mode) string {
 }
 
 // policy converts a placement. Errors: ErrInvalid, ErrNotFound for a site.
-func (pl *Placements) policy(p api.Placement) (meta.Placement, error) {
-	out := meta.Placement{Failover: meta.FailoverManual}
-	switch p.Mode {
-	case "", "async":
-		out.Mode = meta.ModeAsync
-	case "lazy":
-		out.Mode = meta.ModeLazy
-	case "sync":
-		return out, scstore.Hint(fmt.Errorf("mode sync is not supported yet: %w", scstore.ErrInvalid), "use --mode async")
-	default:
-		return out, scstore.Hint(fmt.Errorf("mode %q: %w", p.Mode, scstore.ErrInvalid), "use --mode async or --mode lazy")
+func (pl *Placements) policy(p api.Placement) (meta.Placement, meta.Timing, error) {
+	out := meta.Placement{
+		Mode:     map[string]meta.Mode{"": meta.ModeAsync, "async": meta.ModeAsync, "lazy": meta.ModeLazy, "sync": meta.ModeSync}[p.Mode],
+		Failover: map[string]meta.Failover{"": meta.FailoverManual, "manual": meta.FailoverManual, "auto": meta.FailoverAuto}[p.Failover],
 	}
-	if p.Failover != "" && p.Failover != "manual" {
-		return out, scstore.Hint(fmt.Errorf("failover %q is not supported yet: %w", p.Failover, scstore.ErrInvalid), "use --failover manual")
+	timing, err := timingOf(p, out)
+	switch {
+	case out.Mode == 0:
+		err = scstore.Hint(fmt.Errorf("mode %q: %w", p.Mode, scstore.ErrInvalid), "use --mode async, --mode sync or --mode lazy")
+	case out.Failover == 0:
+		err = scstore.Hint(fmt.Errorf("failover %q: %w", p.Failover, scstore.ErrInvalid), "use --failover manual or --failover auto")
+	case err == nil:
+		out.Sites, err = pl.sites(p.Sites)
 	}
-	if len(p.Sites) == 0 {
+	return out, timing, err
+}
+
+// sites converts the names of sites. Errors: ErrInvalid, ErrNotFound.
+func (pl *Placements) sites(names []string) (out []meta.SiteID, err error) {
+	if len(names) == 0 {
 		return out, scstore.Hint(fmt.Errorf("no site: %w", scstore.ErrInvalid), "name the sites that should have a copy, like --replicas ams,fra")
 	}
 	var known []meta.SiteID
@@ -93,15 +102,14 @@ func (pl *Placements) policy(p api.Placement) (meta.Placement, error) {
 	}); err != nil {
 		return out, err
 	}
-	for _, site := range p.Sites {
+	for _, site := range names {
 		if !slices.Contains(known, meta.SiteID(site)) {
 			return out, noSite(site)
 		}
-		out.Sites = append(out.Sites, meta.SiteID(site))
+		out = append(out, meta.SiteID(site))
 	}
-	slices.Sort(out.Sites)
-	out.Sites = slices.Compact(out.Sites)
-	return out, nil
+	slices.Sort(out)
+	return slices.Compact(out), nil
 }
 
 // placeless returns a warning for each site without a host that can have a copy.
@@ -123,22 +131,29 @@ func noSite(site string) error {
 
 // placement describes a policy.
 func (pl *Placements) placement(e entry) (api.Placement, error) {
-	var p meta.Placement
-	if err := pl.Log.View(e.group, func(s *meta.State) { p, _ = s.PlacementOf(e.ID) }); err != nil {
+	hosts, err := pl.hostsByDisk()
+	if err != nil {
 		return api.Placement{}, err
 	}
-	out := api.Placement{Volume: e.Name, Sites: []string{}, Mode: modeName(p.Mode), Failover: "manual"}
+	var p meta.Placement
+	var timing meta.Timing
+	out := api.Placement{Volume: e.Name, Sites: []string{}, Failover: "manual"}
+	if err := pl.Log.View(e.group, func(s *meta.State) {
+		p, _ = s.PlacementOf(e.ID)
+		timing, out.Protection = s.ProtectionOf(e.ID).Timing, protectionOf(s, e.ID, hosts)
+	}); err != nil {
+		return api.Placement{}, err
+	}
+	if out.Mode = modeName(p.Mode); p.Mode == meta.ModeSync {
+		out.DegradeAfterMs = cmp.Or(timing.DegradeMs, api.Never)
+	}
 	if p.Failover == meta.FailoverAuto {
-		out.Failover = "auto"
+		out.Failover, out.LeaseMs, out.MaxLossMs = "auto", timing.LeaseMs, timing.MaxLossMs
 	}
 	for _, site := range p.Sites {
 		out.Sites = append(out.Sites, string(site))
 	}
 	f, err := pl.locator.facts(e, false)
-	if err != nil {
-		return out, err
-	}
-	hosts, err := pl.hostsByDisk()
 	out.Copies = f.copies(hosts)
 	return out, err
 }

@@ -28,8 +28,8 @@ func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, er
 		case err != nil:
 			return 0, err
 		case stays && fixed != "" && p.group != g:
-			return 0, scstore.Hint(fmt.Errorf("volumes %q and %q have bases or clones in different groups of the log: %w", fixed, p.Name, scstore.ErrInvalid),
-				"create them as clones of one image or snapshot: these are in its group")
+			return 0, scstore.Hint(fmt.Errorf("volumes %q and %q are bound to different groups of the log, by bases, clones, mode sync or automatic failover: %w", fixed, p.Name, scstore.ErrInvalid),
+				"create them as clones of one image or snapshot: these are in its group; or place one with --mode async for now")
 		case stays && fixed == "":
 			g, fixed = p.group, p.Name
 		}
@@ -46,7 +46,10 @@ func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, er
 
 // staysInGroup reports whether a volume can't change its group.
 func (gs *Groups) staysInGroup(p place) (stays bool, err error) {
-	err = gs.Log.View(p.group, func(s *meta.State) { stays = !p.Base.IsZero() || s.Clones(p.ID) > 0 })
+	err = gs.Log.View(p.group, func(s *meta.State) {
+		placement, _ := s.PlacementOf(p.ID)
+		stays = !p.Base.IsZero() || s.Clones(p.ID) > 0 || protects(placement)
+	})
 	return stays, err
 }
 

@@ -24,6 +24,7 @@ type Log interface {
 	View(g meta.GroupID, f func(*meta.State)) error
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
+	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
 	PickGroup() meta.GroupID
 	Leader(g meta.GroupID) (meta.DiskID, bool)
 	HostName(meta.DiskID) string
@@ -31,6 +32,7 @@ type Log interface {
 
 // Hosts are the other hosts of the cluster. *peers.Hosts says more.
 type Hosts interface {
+	Heard(meta.DiskID) uint64
 	At(ctx context.Context, disk meta.DiskID) (peers.Host, error)
 	Ask(ctx context.Context, disk meta.DiskID, g meta.GroupID, f func(peers.Host) error) error
 	Silent() map[meta.DiskID]bool

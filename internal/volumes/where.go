@@ -56,6 +56,9 @@ func (c *locator) where(ctx context.Context, e entry, ask bool) (*api.Where, err
 		Owner: hosts.Name(f.tenure.Holder), Site: string(hosts[f.tenure.Holder].Site), Here: f.here(c.Here),
 		Phase: f.tenure.Phase.String(), Fence: f.tenure.Fence, Head: f.head, Copies: f.copies(hosts), Branches: branchNames(e),
 	}
+	if err := c.Log.View(e.group, func(s *meta.State) { w.Protection = protectionOf(s, e.ID, hosts) }); err != nil {
+		return nil, err
+	}
 	alone, err := c.alone(ctx, e, f.tenure.Holder, ask)
 	if err != nil {
 		w.Unknown = aloneUnknown(w.Owner, err)

@@ -128,6 +128,7 @@ type JoinOptions struct {
 	Dir     string // folder for the keys
 	Disk    scstore.StoreID
 	Host    string
+	Again   bool           // the host is a member of an earlier incarnation
 	Payload []byte         // sent to the cluster: site, addresses; at most MaxJoinPayloadBytes
 	Conn    net.PacketConn // socket to use; nil: any UDP port. It stays open
 	// Keep, if not nil, is called with the cluster's reply before the keys are stored.
@@ -168,6 +169,9 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 		o.Logger.Warn("token has expired by this host's clock", "expires", o.Token.Expires, "now", now)
 	}
 	admission, err := authority.NewAdmission(o.Dir, wall.Now())
+	if errors.Is(err, scstore.ErrExists) && o.Again {
+		admission, err = authority.NewReadmission(o.Dir)
+	}
 	if err != nil {
 		return Joined{}, fmt.Errorf("join: %w", err)
 	}

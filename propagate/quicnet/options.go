@@ -94,8 +94,8 @@ type Options struct {
 	Incarnation uint64         // of the cluster; raised by a recovery from a lost majority
 	Boot        uint64         // number of this start
 
-	// Resolve returns the addresses of a host, as host:port, the likeliest first. Errors:
-	// ErrNotFound for a disk that is no member.
+	// Resolve returns the addresses of a host, as host:port, the likeliest first. It must not
+	// wait. Errors: ErrNotFound for a disk that is no member; ErrRemoved for a former one.
 	Resolve func(ctx context.Context, disk scstore.StoreID) ([]string, error)
 	// Allowed returns an error for a host that may not connect. The peer gets the error.
 	// nil: every host of the cluster may.

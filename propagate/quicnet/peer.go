@@ -2,6 +2,7 @@ package quicnet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -82,6 +83,9 @@ func (p *peer) link(ctx context.Context, class Class) (*link, error) {
 			return l, nil
 		}
 		p.mu.Unlock()
+		if _, gone := p.n.o.Resolve(ctx, p.disk); errors.Is(gone, scstore.ErrRemoved) { // the last attempt may be older
+			return nil, fmt.Errorf("find %s: %w", p.name(), gone)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -145,6 +145,36 @@ func TestRequest_NobodyThere(t *testing.T) {
 	}
 }
 
+// An attempt to connect that began before the removal would only end as unreachable.
+func TestRequest_ToARemovedHostSaysSoAtOnce(t *testing.T) {
+	w := newWorld(t)
+	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	w.place(2, silent.LocalAddr().String())
+	var removed atomic.Bool
+	a := w.host(t, 1, func(o *Options) {
+		o.Resolve = func(ctx context.Context, d scstore.StoreID) ([]string, error) {
+			if removed.Load() {
+				return nil, scstore.ErrRemoved
+			}
+			return w.resolve(ctx, d)
+		}
+	})
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	_ = echo(ended, a, 2, ClassRaft) // only begins the attempt
+	if _, _, err := silent.ReadFrom(make([]byte, 2048)); err != nil {
+		t.Fatal(err)
+	}
+	removed.Store(true)
+	if err := echo(t.Context(), a, 2, ClassRaft); OutcomeOf(err) != OutcomeRemoved {
+		t.Errorf("got %v, want ErrRemoved", err)
+	}
+}
+
 // TestRequest_ManyAtOnceFromBothSides: each is answered with its own answer, both
 // sides make progress, and no more connections exist than the pool has.
 func TestRequest_ManyAtOnceFromBothSides(t *testing.T) {

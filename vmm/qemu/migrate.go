@@ -497,3 +497,8 @@ func (s *sending) Cancel(ctx context.Context) {
 	_ = s.m.command(ctx, "migrate_cancel", nil, nil) // it may have ended
 	_ = s.conn.Close()                               // as above
 }
+
+// Pause stops a guest. QEMU stops its processors first, and answers when their requests have ended.
+func (h *Hypervisor) Pause(ctx context.Context, id meta.VMID) error {
+	return h.machine(id).command(ctx, "stop", nil, nil)
+}

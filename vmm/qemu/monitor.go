@@ -3,17 +3,21 @@ package qemu
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"scstore"
 )
 
-// commandTimeout limits one command of the monitor.
-const commandTimeout = 5 * time.Second
+const (
+	commandTimeout = 5 * time.Second      // for one command of the monitor
+	dialPause      = 5 * time.Millisecond // between two attempts to connect
+)
 
 // socket calls dial with a short path to a socket in the machine's folder: the path of a
 // socket has at most 107 bytes.
@@ -26,11 +30,16 @@ func (m *machine) socket(name string, dial func(path string) error) error {
 	return dial(filepath.Join("/proc/self/fd", fmt.Sprint(dir.Fd()), name))
 }
 
-// dial connects to a socket of the machine.
+// dial connects to a socket of the machine. QEMU lets only two connections wait to be accepted, and the kernel
+// refuses a further one with EAGAIN: that one is tried again, for commandTimeout.
 func (m *machine) dial(name string) (conn *net.UnixConn, err error) {
 	err = m.socket(name, func(path string) error {
-		conn, err = net.DialUnix("unix", nil, &net.UnixAddr{Net: "unix", Name: path})
-		return err
+		for until := time.Now().Add(commandTimeout); ; time.Sleep(dialPause) {
+			conn, err = net.DialUnix("unix", nil, &net.UnixAddr{Net: "unix", Name: path})
+			if !errors.Is(err, syscall.EAGAIN) || time.Now().After(until) {
+				return err
+			}
+		}
 	})
 	return conn, err
 }

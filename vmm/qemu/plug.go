@@ -167,7 +167,7 @@ func (m *machine) closeExports(ctx context.Context, kept []device) error {
 
 // changeCD empties the drive, even if the guest has locked it, and puts in an export unless that is empty.
 func (h *Hypervisor) changeCD(ctx context.Context, m *machine, export string) error {
-	if err := m.command(ctx, "eject", options{"id": cdDrive, "force": true}, nil); err != nil {
+	if err := m.eject(ctx); err != nil {
 		return err
 	}
 	_ = m.command(ctx, "blockdev-del", options{"node-name": cdNode}, nil) // the drive may have been empty
@@ -175,11 +175,26 @@ func (h *Hypervisor) changeCD(ctx context.Context, m *machine, export string) er
 		if err := m.command(ctx, "blockdev-add", h.export(cdNode, export, true), nil); err != nil {
 			return err
 		}
-		if err := m.command(ctx, "blockdev-insert-medium", options{"id": cdDrive, "node-name": cdNode}, nil); err != nil {
+		if err := m.insertCD(ctx); err != nil {
 			return err
 		}
 	}
 	return m.command(ctx, "blockdev-close-tray", options{"id": cdDrive}, nil)
+}
+
+// eject opens the drive's tray and takes out what is in it.
+func (m *machine) eject(ctx context.Context) error {
+	return m.command(ctx, "eject", options{"id": cdDrive, "force": true}, nil)
+}
+
+// insertCD puts cdNode on the tray. The guest can close that at any time; a reset of the drive while it boots does.
+func (m *machine) insertCD(ctx context.Context) error {
+	return repeat(ctx, unplugTimeout, func() error {
+		if err := m.eject(ctx); err != nil {
+			return err
+		}
+		return m.command(ctx, "blockdev-insert-medium", options{"id": cdDrive, "node-name": cdNode}, nil)
+	})
 }
 
 // repeat calls f until it succeeds, or returns its last error after the limit.

@@ -40,14 +40,14 @@ func chooseAccel(ctx context.Context, dir string) vmm.Accel {
 	if _, err := os.Stat(kvmDevice); err != nil {
 		return vmm.Accel{Name: emulation, Why: "this machine has no " + kvmDevice}
 	}
-	if err := runProbe(ctx, dir, vmm.KVM); err != nil {
+	if err := runProbe(ctx, dir, vmm.KVM, probeTimeout); err != nil {
 		return vmm.Accel{Name: emulation, Why: fmt.Sprintf("a test guest did not run on %s: %v", kvmDevice, err)}
 	}
 	return vmm.Accel{Name: vmm.KVM, Why: "a test guest ran on " + kvmDevice}
 }
 
-// runProbe runs the probe. dir is for its disk.
-func runProbe(ctx context.Context, dir, accel string) error {
+// runProbe runs the probe, at most for limit. dir is for its disk.
+func runProbe(ctx context.Context, dir, accel string, limit time.Duration) error {
 	sector := make([]byte, 1<<20)
 	copy(sector, probe)
 	sector[510], sector[511] = 0x55, 0xaa
@@ -56,7 +56,7 @@ func runProbe(ctx context.Context, dir, accel string) error {
 		return fmt.Errorf("write its disk: %w", err)
 	}
 	defer func() { _ = os.Remove(disk) }() // the next probe replaces it
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	args := append(common(accel, "pc", models[0].cpu), "-m", "16", "-no-reboot",
 		"-drive", "if=ide,format=raw,file="+escape(disk), "-device", "isa-debug-exit,iobase=0xf4,iosize=0x04")
@@ -66,7 +66,7 @@ func runProbe(ctx context.Context, dir, accel string) error {
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	switch {
 	case ctx.Err() != nil:
-		return fmt.Errorf("it was not done after %v: %w", probeTimeout, scstore.ErrInvalid)
+		return fmt.Errorf("it was not done after %v: %w", limit, scstore.ErrInvalid)
 	case ended && exit.ExitCode() == probeExit:
 		return nil
 	case err == nil:

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -25,7 +26,7 @@ func open(t *testing.T, dir string) *Hypervisor {
 	t.Helper()
 	h := New(Options{Dir: dir, NBDNetwork: "unix", NBDAddress: "nbd.sock", Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() {
-		if err := errors.Join(h.Kill(t.Context(), id), h.Close()); err != nil && t.Context().Err() == nil {
+		if err := errors.Join(h.Kill(context.WithoutCancel(t.Context()), id), h.Close()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -48,10 +49,13 @@ func wait(t *testing.T, h *Hypervisor, want vmm.Phase) vmm.Process {
 
 // The probe has to end where guests run: the emulator shows that.
 func TestProbe_Runs(t *testing.T) {
-	if err := runProbe(t.Context(), t.TempDir(), "tcg"); err != nil {
+	if err := runProbe(t.Context(), t.TempDir(), "tcg", 2*time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	if err := runProbe(t.Context(), t.TempDir(), "nothing"); err == nil || !strings.Contains(err.Error(), "nothing") {
+	if err := runProbe(t.Context(), t.TempDir(), "tcg", time.Millisecond); err == nil || !strings.Contains(err.Error(), "not done after") {
+		t.Errorf("a guest that is too slow: %v", err)
+	}
+	if err := runProbe(t.Context(), t.TempDir(), "nothing", 2*time.Minute); err == nil || !strings.Contains(err.Error(), "nothing") {
 		t.Errorf("an accelerator that does not exist: %v", err)
 	}
 }
@@ -113,6 +117,33 @@ func TestHypervisor_AKilledOrHangingProcess(t *testing.T) {
 		if err := h.Kill(t.Context(), id); err != nil {
 			t.Fatalf("%v: %v", signal, err)
 		}
+	}
+}
+
+// The monitor stands in for the guest: commands take turns, so one that closes the tray comes between two others.
+func TestInsertCD_WhileTheGuestClosesTheTray(t *testing.T) {
+	h, s := open(t, t.TempDir()), spec(1)
+	s.CPUModel = models[0].model
+	if err := h.Start(t.Context(), s); err != nil {
+		t.Fatal(err)
+	}
+	m := h.machine(id)
+	if err := m.command(t.Context(), "blockdev-add", options{"driver": "null-co", "node-name": cdNode, "read-only": true}, nil); err != nil {
+		t.Fatal(err)
+	}
+	closed := make(chan error, 1)
+	go func() {
+		var err error
+		for range 10 {
+			err = errors.Join(err, m.command(t.Context(), "blockdev-close-tray", options{"id": cdDrive}, nil))
+		}
+		closed <- err
+	}()
+	if err := errors.Join(m.insertCD(t.Context()), <-closed); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.command(t.Context(), "blockdev-del", options{"node-name": cdNode}, nil); err == nil || !strings.Contains(err.Error(), "in use") {
+		t.Errorf("removing the CD from below its drive: %v", err)
 	}
 }
 

@@ -93,14 +93,34 @@ func (s Subject) Resume(moved []scstore.VolumeID) {
 
 // EndRun ends the latest run of the VM that has a volume, because its owner loses the right to
 // write. Wherever that run has a process, it may know of writes that the volume will not have.
-func (s Subject) EndRun(id scstore.VolumeID) {
+func (s Subject) EndRun(id scstore.VolumeID, byCluster bool) {
 	v := s.vmOf(id)
 	if v == nil || v.Run == 0 || v.ended() {
 		return
 	}
-	if at := s.vmDisk(v); at != "" {
-		v.report(VMReport{Run: v.Run, State: VMFailed, Disk: at, Detail: "a disk was promoted"})
+	failed := VMReport{Run: v.Run, State: VMFailed, Disk: s.vmDisk(v), Detail: "a disk was promoted"}
+	if failed.Disk == "" {
+		return
 	}
+	if byCluster {
+		failed.Detail = "its host was lost, and its disks were taken over"
+		if v.Restart != RestartAnywhere {
+			v.Wanted = VMStopped
+		} else if v.Wanted == VMMoving {
+			v.Wanted = VMRunning
+		}
+	}
+	if v.report(failed); byCluster {
+		v.Restarts = 0 // it has not failed by itself, so it does not rest
+	}
+}
+
+// Together returns the volumes of the VM that has a volume, ascending; without a VM, the volume.
+func (s *State) Together(id scstore.VolumeID) []scstore.VolumeID {
+	if v := s.vmOf(id); v != nil {
+		return v.Volumes()
+	}
+	return []scstore.VolumeID{id}
 }
 
 var _ subject.Heir = Subject{}

@@ -48,6 +48,7 @@ type VMRestart uint8
 const (
 	RestartNo        VMRestart = 1 // it stays stopped
 	RestartOnFailure VMRestart = 2 // it starts again
+	RestartAnywhere  VMRestart = 3 // also at the host that takes its disks over; from subject.LevelFailover on
 )
 
 // VMDisk is a disk of a VM.
@@ -138,7 +139,7 @@ func (v VM) validate() error {
 		return fmt.Errorf("%d bytes of memory, want 1 MiB to 16 TiB in whole MiB: %w", v.MemoryBytes, scstore.ErrInvalid)
 	case len(v.Disks) == 0 || len(v.Disks) > MaxVMDisks:
 		return fmt.Errorf("%d disks, want 1 to %d: %w", len(v.Disks), MaxVMDisks, scstore.ErrInvalid)
-	case v.Restart != RestartNo && v.Restart != RestartOnFailure:
+	case v.Restart < RestartNo || v.Restart > RestartAnywhere:
 		return fmt.Errorf("restart policy %d: %w", v.Restart, scstore.ErrInvalid)
 	case v.Kernel && v.Seed.IsZero(), v.Arguments != "" && !v.Kernel:
 		return fmt.Errorf("a kernel needs a seed, and its arguments a kernel: %w", scstore.ErrInvalid)
@@ -206,7 +207,7 @@ func (v VM) Volumes() []scstore.VolumeID {
 // vmOf returns the VM that has a volume, or nil.
 func (s *State) vmOf(id scstore.VolumeID) *VM {
 	for _, v := range s.vms {
-		if slices.Contains(v.Volumes(), id) {
+		if v.has(id) {
 			return v
 		}
 	}
@@ -315,7 +316,7 @@ func (v *VM) report(r VMReport) {
 	v.Report = r
 	switch {
 	case v.Wanted != VMRunning && v.Wanted != VMMigrating || r.State == VMRunning:
-	case r.State == VMFailed && v.Restart == RestartOnFailure && v.Run < subject.MaxCounter-1:
+	case r.State == VMFailed && v.Restart != RestartNo && v.Run < subject.MaxCounter-1:
 		v.Wanted = VMRunning
 		v.Run++
 		v.Restarts++
@@ -366,9 +367,27 @@ func (s *State) VMOf(id scstore.VolumeID) (PlacedVM, bool) {
 }
 
 // VMs returns the virtual machines of a group, by id.
-func (s *State) VMs() (list []PlacedVM) {
-	for _, id := range subject.SortedBy(s.vms, subject.CompareBytes[VMID]) {
-		list = append(list, s.placed(s.vms[id]))
+func (s *State) VMs() []PlacedVM { return s.vmsWhere(func(*VM) bool { return true }) }
+
+// ActiveVMs is VMs without those that should be stopped, and are.
+func (s *State) ActiveVMs() []PlacedVM {
+	return s.vmsWhere(func(v *VM) bool { return v.Wanted != VMStopped || v.Report.State == VMRunning })
+}
+
+// CountVMs returns how many virtual machines a group has.
+func (s *State) CountVMs() int { return len(s.vms) }
+
+func (s *State) vmsWhere(wanted func(*VM) bool) (list []PlacedVM) {
+	for _, v := range s.vms {
+		if wanted(v) {
+			list = append(list, s.placed(v))
+		}
 	}
+	slices.SortFunc(list, func(a, b PlacedVM) int { return subject.CompareBytes(a.ID, b.ID) })
 	return list
+}
+
+// has reports whether a volume is among the Volumes of a machine.
+func (v *VM) has(id scstore.VolumeID) bool {
+	return !id.IsZero() && (id == v.Seed || id == v.Variables) || slices.ContainsFunc(v.Disks, func(d VMDisk) bool { return d.Volume == id })
 }

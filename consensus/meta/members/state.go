@@ -89,3 +89,22 @@ func (s Subject) Lapse(l subject.Lapse) (ended bool, each []subject.Result) {
 	delete(s.tokens, l.Token)
 	return true, nil
 }
+
+// Reincarnate begins the next incarnation, in which only the survivor is active, and votes.
+func (s Subject) Reincarnate(survivor scstore.DiskID) {
+	s.cluster.Incarnation++
+	clear(s.tokens)
+	for _, g := range s.members {
+		g.List = nil
+	}
+	for _, site := range s.sites {
+		site.Voters = nil
+	}
+	for _, h := range s.hosts {
+		if h.Disk == survivor {
+			s.sites[h.Site].Voters, h.Spot = []scstore.DiskID{survivor}, false
+		} else if h.State == HostActive {
+			h.State = HostJoining
+		}
+	}
+}

@@ -44,7 +44,7 @@ func (v *volume) census() counted {
 			c.live = v.ID
 		}
 	}
-	if v.unsettled() || len(v.pins) > 0 || v.passage != (passage{}) {
+	if v.unsettled() || v.degraded() || len(v.pins) > 0 || v.passage != (passage{}) {
 		c.noted = v.ID
 	}
 	return c

@@ -21,6 +21,10 @@ type PutPin struct {
 	Pin Pin
 }
 
+// PinHead is PutPin for the position that is the head when it is applied. With a flush for each epoch, the head
+// that the proposer knows is old by then. If a pin has the id, nothing changes.
+type PinHead struct{ PutPin }
+
 // DropPin ends a pin. If the pin does not exist, this is no error. Errors: ErrNotFound (the
 // volume).
 type DropPin struct {
@@ -70,6 +74,21 @@ func (o PutPin) apply(s *State) subject.Result {
 	}
 	s.changed(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: o.Pin.Position}
+}
+
+func (o PinHead) apply(s *State) subject.Result {
+	if v := s.records[o.ID]; v != nil {
+		if known, _ := subject.Find(v.pins, o.Pin.ID, comparePin); known != nil {
+			return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: known.Position}
+		}
+		o.Pin.Position = v.Head
+	}
+	return o.PutPin.apply(s)
+}
+
+func (o PinHead) wire(c *subject.Codec) subject.Op {
+	o.PutPin, _ = o.PutPin.wire(c).(PutPin)
+	return o
 }
 
 func (o DropPin) apply(s *State) subject.Result {

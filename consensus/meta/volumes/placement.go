@@ -103,6 +103,7 @@ func (o SetPlacement) apply(s *State) subject.Result {
 	v.inSync = slices.DeleteFunc(v.inSync, func(site scstore.SiteID) bool {
 		return o.Placement.Mode != ModeSync || !slices.Contains(o.Placement.Sites, site)
 	})
+	v.protection.replace(o.Placement)
 	s.changed(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
@@ -125,7 +126,7 @@ func (o LeaveInSync) apply(s *State) subject.Result {
 		return refused
 	}
 	if i, found := slices.BinarySearch(v.inSync, o.Site); found {
-		v.inSync = slices.Delete(v.inSync, i, i+1)
+		v.inSync, v.protection.InSyncSinceMs = slices.Delete(v.inSync, i, i+1), 0
 		s.changed(v)
 	}
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: v.Head}
@@ -144,7 +145,7 @@ func (o JoinInSync) apply(s *State) subject.Result {
 	case v.Head != (scstore.Position{}) && !s.siteComplete(v, o.Site, v.Head):
 		return v.refuse(subject.CodeIncomplete)
 	default:
-		v.inSync = slices.Insert(v.inSync, i, o.Site)
+		v.inSync, v.protection.InSyncSinceMs = slices.Insert(v.inSync, i, o.Site), 0
 		s.changed(v)
 	}
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: v.Head}

@@ -71,7 +71,8 @@ type Renew struct {
 }
 
 // TakeOver is a Revoke by the cluster instead of a person: the proposer has measured that
-// the owner's session has expired since renewal N. Errors: those of Revoke, ErrBusy if the
+// the owner's session has expired since renewal N. From subject.LevelFailover on, it revokes all volumes of a
+// machine or none: the owner has accepted a lease for each, and that of ID is the longest. Errors: those of Revoke, ErrBusy if the
 // session was renewed meanwhile, ErrInvalid if the placement does not allow it.
 type TakeOver struct {
 	ID    scstore.VolumeID
@@ -126,11 +127,11 @@ func (o Revoke) apply(s *State) subject.Result {
 	if v == nil {
 		return refused
 	}
-	return s.revoke(v, o.Fence)
+	return s.revoke(v, o.Fence, false)
 }
 
 // revoke ends a fence.
-func (s *State) revoke(v *volume, f scstore.Fence) subject.Result {
+func (s *State) revoke(v *volume, f scstore.Fence, byCluster bool) subject.Result {
 	switch {
 	case v.revoked && v.Fence == f+1:
 		return subject.Result{Code: subject.CodeOK, ID: v.ID, Fence: v.Fence, Position: v.Head}
@@ -144,7 +145,7 @@ func (s *State) revoke(v *volume, f scstore.Fence) subject.Result {
 	if !v.intent.IsZero() {
 		s.decide(s.moves[v.intent], subject.OutcomeDropped)
 	}
-	s.machines.EndRun(v.ID)
+	s.machines.EndRun(v.ID, byCluster)
 	if v.Holder != "" && !s.removed(v.Holder) {
 		v.forks = append(v.forks, Fork{Fence: f, Owner: v.Holder, Position: v.Head, Left: v.Head, Waiting: true})
 	}
@@ -273,6 +274,7 @@ func (o RegisterBranch) apply(s *State) subject.Result {
 		return v.refuse(subject.CodeLimit)
 	}
 	fork.Waiting = false
+	v.protection.reported(o.Fence, o.Bytes)
 	life := Live
 	if v.Life == Tombstone {
 		life = Trash
@@ -316,6 +318,7 @@ func (o ReportNoBranch) apply(s *State) subject.Result {
 			return v.refuse(subject.CodeNoFork) // Promote has not set the fork yet
 		}
 		fork.Waiting = false
+		v.protection.reported(o.Fence, 0)
 		s.changed(v)
 	}
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
@@ -345,9 +348,11 @@ func (o TakeOver) apply(s *State) subject.Result {
 			return v.refuse(subject.CodeNotAuto)
 		case holder.Renewal != o.N:
 			return subject.Result{Code: subject.CodeRenewed, ID: o.ID, Fence: v.Fence, Number: holder.Renewal}
+		case s.group.Level >= subject.LevelFailover && o.Fence == v.Fence:
+			return s.takeOver(v)
 		}
 	}
-	return s.revoke(v, o.Fence)
+	return s.revoke(v, o.Fence, false)
 }
 
 // Session returns the number of the latest renewal of a disk's session, or 0 without one.

@@ -26,8 +26,10 @@ type Machines interface {
 	CheckMove(from scstore.DiskID, moved []scstore.VolumeID) subject.Result
 	// Resume is called when the hand-off of the volumes is decided.
 	Resume(moved []scstore.VolumeID)
-	// EndRun is called before the owner's right to write a volume is revoked.
-	EndRun(scstore.VolumeID)
+	// EndRun is called before the owner's right to write a volume is revoked: by the cluster, or by a person.
+	EndRun(id scstore.VolumeID, byCluster bool)
+	// Together returns the volumes of the machine that has a volume, ascending; without a machine, the volume.
+	Together(scstore.VolumeID) []scstore.VolumeID
 }
 
 // State has the volumes of a group. Its exported methods are queries, which meta.State promotes.
@@ -48,7 +50,7 @@ type State struct {
 
 	kinds map[Kind]int // see Count
 	live  subject.Tally
-	noted map[scstore.VolumeID]int // the few that are unsettled, pinned, or on their way between groups; each is 1
+	noted map[scstore.VolumeID]int // the few that are unsettled, degraded, pinned, or on their way between groups; each is 1
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.

@@ -121,6 +121,8 @@ type volume struct {
 	tethers   []scstore.Position // itself
 	forks     []Fork             // Fence
 
+	protection Protection // not in wire: see Protections
+
 	passage     passage // between two groups; zero for none
 	lastPassage uint64  // number of the latest
 

@@ -25,7 +25,7 @@
 //
 //	absent   → making, copy, target, learner, owner
 //	making   → owner, copy (an image), absent
-//	copy     → target, learner, owner, absent
+//	copy     → target, learner, owner, keeper (after a recovery), absent
 //	target   → owner, learner, copy, absent
 //	learner  → owner, target, copy, absent
 //	owner    → source, fenced, keeper, copy, absent

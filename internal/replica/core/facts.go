@@ -12,8 +12,9 @@ import (
 type Facts struct {
 	Format     int              `json:"format"` // version of this format; others are refused
 	ID         scstore.VolumeID `json:"id"`
-	Disk       meta.DiskID      `json:"disk"`       // of the host that wrote them
-	Generation uint64           `json:"generation"` // increases each time they are written
+	Disk       meta.DiskID      `json:"disk"`                 // of the host that wrote them
+	Generation uint64           `json:"generation"`           // increases each time they are written
+	Recoveries uint64           `json:"recoveries,omitempty"` // of the cluster, when its state last had the volume
 	Group      meta.GroupID     `json:"group"`
 	SizeBytes  int64            `json:"size_bytes"`
 
@@ -24,6 +25,10 @@ type Facts struct {
 	Floor scstore.Fence    `json:"floor"` // data under this and lower fences are refused
 	Fence scstore.Fence    `json:"fence"` // under which this host writes; 0: it does not write
 	Head  scstore.Position `json:"head"`  // the last sealed one, or the start of Fence
+
+	// As the owner, by the placement.
+	Waits  bool `json:"waits,omitempty"`  // its flushes wait for the in-sync set
+	Leased bool `json:"leased,omitempty"` // it answers only while it has a lease
 
 	Pending []Point            `json:"pending,omitempty"` // sealed epochs that may not be in the history yet
 	Holds   []scstore.Position `json:"holds,omitempty"`   // complete here, rising

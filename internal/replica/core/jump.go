@@ -195,3 +195,30 @@ func MapUnpins(v *View, h *Here, to scstore.Position) (unpin []meta.PinID) {
 	}
 	return unpin
 }
+
+// RepairSource is a disk that may have a block, and the positions at which to ask it, the likeliest first.
+type RepairSource struct {
+	Disk      meta.DiskID
+	Positions []scstore.Position
+}
+
+// RepairSources returns the other disks with a copy, the nearest first. read is the position at which a damaged block
+// was read; zero if it is the newest one, or not known.
+func RepairSources(v *View, read scstore.Position, told Confirmed, rtt func(meta.DiskID) time.Duration) (list []RepairSource) {
+	mine, _ := v.Mine()
+	for _, m := range v.Replicas {
+		all := append([]scstore.Position{read, told[m.Disk], m.Complete, mine.Complete}, m.Holds...) // an owner keeps what its copies show
+		slices.Reverse(all[4:])
+		s := RepairSource{Disk: m.Disk}
+		for _, at := range all {
+			if at != (scstore.Position{}) && !slices.Contains(s.Positions, at) {
+				s.Positions = append(s.Positions, at)
+			}
+		}
+		if m.Disk != v.Disk && len(m.Holds) > 0 {
+			list = append(list, s)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b RepairSource) int { return cmp.Compare(rtt(a.Disk), rtt(b.Disk)) })
+	return list
+}

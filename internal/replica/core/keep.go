@@ -22,7 +22,7 @@ func Needless(v *View, h *Here) (list []scstore.Position) {
 	}
 	needed := h.needed(v)
 	for _, at := range h.Marks[:len(h.Marks)-1] {
-		settled := at.Compare(v.Record.Head) <= 0 || h.Fence == 0 || at.Fence < h.Fence
+		settled := at.Compare(v.Record.Head) <= 0 || h.Fence == 0 && (!h.IsComplete(at) || !v.Ahead(at)) || at.Fence < h.Fence
 		if settled && at != (scstore.Position{}) && !needed[at] {
 			list = append(list, at)
 		}

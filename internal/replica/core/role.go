@@ -36,7 +36,7 @@ func (r Role) String() string {
 var becomes = [roles][]Role{
 	Absent:   {Making, Copy, Target, Learner, Owner},
 	Making:   {Absent, Copy, Owner},
-	Copy:     {Absent, Target, Learner, Owner},
+	Copy:     {Absent, Target, Learner, Owner, Keeper},
 	Target:   {Absent, Copy, Learner, Owner},
 	Learner:  {Absent, Copy, Target, Owner},
 	Owner:    {Absent, Copy, Source, Fenced, Keeper},
@@ -147,7 +147,7 @@ func Next(v *View, h *Here) Step {
 		switch {
 		case h.Fence >= v.Tenure.Fence:
 			return Stay
-		case !h.renewed(v) && v.Awaits(h.Fence):
+		case !h.renewed(v) && (v.Awaits(h.Fence) || meta.Reincarnated(h.Fence, v.Tenure.Fence)):
 			return Surrender
 		case !h.renewed(v):
 			return Yield
@@ -162,7 +162,7 @@ func Next(v *View, h *Here) Step {
 	switch {
 	case !v.Owns() || v.Tenure.Fence <= h.Floor || !known:
 		return Stay
-	case h.Table && (v.Start == scstore.Position{} || h.Marked(v.Start)):
+	case h.Table && (v.Start == scstore.Position{} || h.Marked(v.Start) || h.Fence != 0 && meta.Reincarnated(h.Fence, v.Tenure.Fence)):
 		return Adopt
 	case h.Learning == v.Tenure.Fence, v.Start == scstore.Position{} && h.Creating:
 		return Stay
@@ -182,5 +182,5 @@ func (h *Here) renewed(v *View) bool {
 			n++
 		}
 	}
-	return n == v.Tenure.Fence-h.Fence
+	return n == v.Tenure.Fence-h.Fence || meta.Reincarnated(h.Fence, v.Tenure.Fence)
 }

@@ -44,7 +44,10 @@ type View struct {
 	Tethers  []scstore.Position
 
 	Placement  meta.Placement
-	BaseHere   bool // the record of the volume's base is in the same group
+	InSync     []meta.SiteID
+	Protection meta.Protection
+	Session    uint64 // number of this disk's latest renewal
+	BaseHere   bool   // the record of the volume's base is in the same group
 	Clones     int
 	Releasable bool // the log would release this disk from a copy that no placement wants here
 }
@@ -59,7 +62,8 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Tenure, v.Live = st.Holder(id)
 	v.History, v.Roots, v.Replicas, v.Grants = st.History(id), st.Roots(id), st.Replicas(id), st.Grants(id)
 	v.Forks, v.Pins, v.Tethers, v.Clones = st.Forks(id), st.Pins(id), st.Tethers(id), st.Clones(id)
-	v.Placement, _ = st.PlacementOf(id)
+	v.Placement, v.InSync = st.PlacementOf(id)
+	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Start = v.StartOf(v.Tenure.Fence)
 	_, v.BaseHere = st.Get(v.Record.Base)
 	if _, held := v.Mine(); held && v.Live && !slices.Contains(v.Placement.Sites, self.Site) {
@@ -143,4 +147,15 @@ func (v *View) CompleteHolders(at scstore.Position) (list []meta.DiskID) {
 		}
 	}
 	return list
+}
+
+// Common returns the position that this host and another one most likely both have: the older one of their newest.
+// A host keeps what the log says that others show.
+func (v *View) Common(other meta.DiskID) (at scstore.Position) {
+	for _, m := range v.Replicas {
+		if (m.Disk == other || m.Disk == v.Disk) && (at == (scstore.Position{}) || m.Complete.Compare(at) < 0) {
+			at = m.Complete
+		}
+	}
+	return at
 }

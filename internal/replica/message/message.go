@@ -21,6 +21,12 @@
 //	                bytes
 //	NEWEST? "SCMN"  16 volume
 //	NEWEST  "SCMO"  position
+//	PUSH    "SCMS"  16 volume, 8 fence of the sender, 8 size, position from which, position to which,
+//	                2 runs, each: uvarint blocks since the end of the one before, uvarint blocks,
+//	                uvarint codec, uvarint length, the encoded run
+//	PUSHED  "SCMT"  position
+//	DIGEST? "SCMD"  16 volume, position, 8 first block, 8 blocks
+//	DIGEST  "SCME"  32 digest
 //
 // Volumes rise by id; extents ascend, do not touch and lie within the volume; uvarints
 // are in their shortest form. So each value has exactly one encoding.

@@ -15,6 +15,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/replica/core"
+	runs "scstore/propagate/codec"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
@@ -47,7 +48,18 @@ func moveMessages() map[string]moveMessage {
 	aq := AliveAsk{one}
 	a := Alive{Owns: true, Fence: 6, Head: at(5, 79), MissingBytes: 1 << 20, OpenBytes: 8192}
 	nq, n := NewestAsk{one}, Newest{at(5, 79)}
+	push := Push{Volume: one, Fence: 6, SizeBytes: 1 << 30, From: at(5, 79), To: at(6, 80), Runs: []Run{
+		{scstore.Extent{First: 3, Count: 70_000}, runs.Hole, nil}, {scstore.Extent{First: 70_003, Count: 2}, runs.LZ4, []byte("packed")},
+	}}
+	pushed := Pushed{at(6, 80)}
+	dq, d := DigestAsk{one, at(6, 80), scstore.Extent{First: 256, Count: 4096}}, Digest{scstore.Digest{7, 7}}
 	return map[string]moveMessage{
+		"push":   {push, push.AppendTo(nil), parsed(ParsePush)},
+		"pushed": {pushed, pushed.AppendTo(nil), parsed(ParsePushed)},
+
+		"digest_ask": {dq, dq.AppendTo(nil), parsed(ParseDigestAsk)},
+		"digest":     {d, d.AppendTo(nil), parsed(ParseDigest)},
+
 		"prepare":   {p, p.AppendTo(nil), parsed(ParsePrepare)},
 		"ready":     {y, y.AppendTo(nil), parsed(ParseReady)},
 		"release":   {l, l.AppendTo(nil), parsed(ParseRelease)},

@@ -148,6 +148,9 @@ type Options struct {
 	Holds    func(context.Context, message.HoldsAsk) (message.Holds, error)
 	// Between returns the time between two commits, if this host applied both.
 	Between func(id scstore.VolumeID, from, to scstore.Position) (time.Duration, bool)
+	// Lag returns how old the oldest write after a position was, a while ago, if this host knows.
+	Lag       func(id scstore.VolumeID, at scstore.Position, ago time.Duration) (time.Duration, bool)
+	TakenOver func(context.Context, scstore.VolumeID, meta.GroupID) // is told of a takeover by this host
 }
 
 // Mover holds the hand-offs from and to this host. It is safe for concurrent use.

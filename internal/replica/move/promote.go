@@ -63,6 +63,8 @@ type promotion struct {
 	stuck  bool          // the owner lacks blocks that no host has any more
 	others []meta.DiskID // the hosts to ask, without this one
 
+	settled bool // the log has the reports of all hosts that replied
+
 	mu      sync.Mutex
 	answers map[meta.DiskID]message.Holds
 }
@@ -80,8 +82,11 @@ type promotion struct {
 // ErrNotFound; ErrInvalid; ErrNoMajority; ErrUnreachable if no reachable host has a copy;
 // ErrIndeterminate if it has to be repeated.
 func (m *Mover) Promote(ctx context.Context, id scstore.VolumeID, to meta.DiskID, o PromoteOptions) (PromoteReport, error) {
-	p := &promotion{m: m, id: id, o: o, answers: map[meta.DiskID]message.Holds{}}
-	return p.run(retry.Ensure(ctx), to)
+	return m.newPromotion(id, o).run(retry.Ensure(ctx), to)
+}
+
+func (m *Mover) newPromotion(id scstore.VolumeID, o PromoteOptions) *promotion {
+	return &promotion{m: m, id: id, o: o, answers: map[meta.DiskID]message.Holds{}}
 }
 
 func (p *promotion) run(ctx context.Context, to meta.DiskID) (PromoteReport, error) {
@@ -138,33 +143,37 @@ func (p *promotion) read(ctx context.Context) error {
 		if err := p.m.o.Log.Read(ctx, g, func(st *meta.State) { v = core.ViewOf(st, p.m.o.Self, p.id) }); err != nil {
 			return err
 		}
-		if !v.Live {
-			continue
+		if v.Live {
+			return p.learn(&v)
 		}
-		var known []meta.DiskID
-		for _, r := range v.Replicas {
-			known = append(known, r.Disk)
-		}
-		rec, now := v.Record, v.Tenure
-		p.group, p.owner, p.fence, p.stuck = g, now.Holder, now.Fence, stranded(&v)
-		p.size = rec.SizeBytes
-		switch {
-		case rec.Kind != meta.KindVolume:
-			return fmt.Errorf("a %s: %w", rec.Kind, scstore.ErrReadOnly)
-		case now.Fence == 0:
-			return scstore.Hint(fmt.Errorf("it was never written: %w", scstore.ErrInvalid), "create it anew where it is needed")
-		case now.Phase == meta.PhaseRevoked:
-			p.begun, p.fence = true, now.Fence-1
-			for _, f := range v.Forks {
-				if f.Fence == p.fence {
-					p.owner = f.Owner
-				}
-			}
-		}
-		p.others = p.hosts(known)
-		return nil
 	}
 	return scstore.ErrNotFound
+}
+
+// learn takes the owner and the hosts to ask from the record.
+func (p *promotion) learn(v *core.View) error {
+	var known []meta.DiskID
+	for _, r := range v.Replicas {
+		known = append(known, r.Disk)
+	}
+	rec, now := v.Record, v.Tenure
+	p.group, p.owner, p.fence, p.stuck = v.Group, now.Holder, now.Fence, stranded(v)
+	p.size = rec.SizeBytes
+	switch {
+	case rec.Kind != meta.KindVolume:
+		return fmt.Errorf("a %s: %w", rec.Kind, scstore.ErrReadOnly)
+	case now.Fence == 0:
+		return scstore.Hint(fmt.Errorf("it was never written: %w", scstore.ErrInvalid), "create it anew where it is needed")
+	case now.Phase == meta.PhaseRevoked:
+		p.begun, p.fence = true, now.Fence-1
+		for _, f := range v.Forks {
+			if f.Fence == p.fence {
+				p.owner = f.Owner
+			}
+		}
+	}
+	p.others = p.hosts(known)
+	return nil
 }
 
 // stranded reports whether the owner waits for blocks that no host has any more. Then only a
@@ -309,7 +318,7 @@ func (p *promotion) choose(ctx context.Context, to meta.DiskID, report *PromoteR
 		err = p.m.o.Log.View(p.group, func(st *meta.State) { c = core.Choose(st, p.id, report.Reachable, told) })
 		return err != nil || c.Settled()
 	}
-	if !retry.Until(ctx, reportPatience, settled) && ctx.Err() != nil {
+	if p.settled = retry.Until(ctx, reportPatience, settled); !p.settled && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err == nil {

@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,10 +50,11 @@ type Source struct {
 
 	preparing, proposing, cancelling, sending atomic.Int32 // calls in flight, see Mover.some
 
-	mu   sync.Mutex // a leaf
-	news sourceNews
-	why  error // the last error, for the report
-	wake chan struct{}
+	mu    sync.Mutex // a leaf
+	news  sourceNews
+	why   error // the last error
+	cause error // the first error that takes the hand-off back
+	wake  chan struct{}
 }
 
 // sourceNews has the events that other goroutines report to the loop.
@@ -170,9 +172,7 @@ func (s *Source) blame(err error) {
 // fail makes the loop take the hand-off back, unless it is in doubt.
 func (s *Source) fail(err error) {
 	s.mu.Lock()
-	if !s.news.failed {
-		s.news.failed, s.why = true, err
-	}
+	s.news.failed, s.cause = true, cmp.Or(s.cause, err)
 	s.mu.Unlock()
 	s.stop(err)
 	s.ring()
@@ -266,9 +266,15 @@ func (s *Source) failed(err error) []handoff.Action {
 	if cause := context.Cause(s.early); cause != nil {
 		err = cause
 	}
-	s.blame(err)
+	s.mu.Lock()
+	s.cause = cmp.Or(s.cause, err)
+	s.mu.Unlock()
 	return s.steps.Failed(s.all.o.Now())
 }
+
+// reason says why the hand-off was taken back. Errors after a failure are only its effects.
+// Precondition: mu is held.
+func (s *Source) reason() error { return cmp.Or(s.cause, s.why, scstore.ErrBusy) }
 
 // proposeIntent announces the hand-off in the log. If the log refuses it, the hand-off ends.
 func (s *Source) proposeIntent() {
@@ -470,15 +476,11 @@ func (s *Source) Result(ctx context.Context) (Result, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	why := s.why
-	if why == nil {
-		why = scstore.ErrBusy
-	}
 	switch s.steps.Phase() {
 	case handoff.Gone:
 		return Result{Position: s.news.finals[0].Position, Fence: s.fences[0] + 1, Pause: s.news.at - s.frozen}, nil
 	case handoff.Kept, handoff.Aborted:
-		return Result{}, scstore.Hint(fmt.Errorf("taken back: %w", why), "the volume is written here as before; try again once the cause is gone")
+		return Result{}, scstore.Hint(fmt.Errorf("taken back: %w", s.reason()), "the volume is written here as before; try again once the cause is gone")
 	case handoff.Doubt:
 		return Result{}, fmt.Errorf("this host is closing, in doubt: %w", scstore.ErrIndeterminate)
 	case handoff.Preparing, handoff.Shrinking, handoff.Draining, handoff.Sealing:

@@ -29,6 +29,7 @@ const (
 
 // Log is the cluster's log, by groups. Package consensus documents the errors.
 type Log interface {
+	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	ProposeSoon(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	View(g meta.GroupID, f func(*meta.State)) error
 }
@@ -84,6 +85,15 @@ func New(o Options) *Proposer {
 // Propose sends a proposal in the background. It returns false and does nothing if one with the
 // same key was sent within Interval, or longer if it was refused, or if MaxAtOnce are in flight.
 func (p *Proposer) Propose(key string, g meta.GroupID, op meta.Op) bool {
+	return p.send(key, g, op, p.o.Log.ProposeSoon)
+}
+
+// ProposeNow is Propose for an entry for which a guest waits. It does not wait for others to share an entry.
+func (p *Proposer) ProposeNow(key string, g meta.GroupID, op meta.Op) bool {
+	return p.send(key, g, op, p.o.Log.Propose)
+}
+
+func (p *Proposer) send(key string, g meta.GroupID, op meta.Op, propose func(context.Context, meta.GroupID, meta.Op) (meta.Result, error)) bool {
 	if !p.due(key) {
 		return false
 	}
@@ -96,7 +106,7 @@ func (p *Proposer) Propose(key string, g meta.GroupID, op meta.Op) bool {
 		defer func() { <-p.underWay }()
 		ctx, cancel := context.WithTimeout(ctx, Timeout)
 		defer cancel()
-		result, err := p.o.Log.ProposeSoon(ctx, g, op)
+		result, err := propose(ctx, g, op)
 		if err == nil {
 			err = meta.Refusal(op, result)
 		}

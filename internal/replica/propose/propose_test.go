@@ -28,6 +28,10 @@ func (h *host) ProposeSoon(_ context.Context, _ meta.GroupID, op meta.Op) (meta.
 	return meta.Result{Code: h.says}, nil
 }
 
+func (h *host) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+	return h.ProposeSoon(ctx, g, op)
+}
+
 func (h *host) View(_ meta.GroupID, f func(*meta.State)) error {
 	f(h.state)
 	return nil

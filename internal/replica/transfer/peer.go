@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"scstore"
@@ -99,4 +100,33 @@ func Blocks(ctx context.Context, t *table.Table, at scstore.Position, wanted []s
 		err = fmt.Errorf("%w: %w", err, errors.Join(errs...))
 	}
 	return err
+}
+
+// Block asks the host for one block of a position. Errors: ErrAbsent if it has only a map there; the host's.
+func (p Peer) Block(ctx context.Context, id scstore.VolumeID, at scstore.Position, index scstore.BlockIndex) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	var got caught
+	m := wire.BlocksRequest{Volume: id, Position: at, Extents: []scstore.Extent{{First: index, Count: 1}}}
+	v := &propagate.Receiver{Jump: asked{m.Extents}, Stage: &got}
+	err := p.ask(ctx, m.AppendTo(nil), func(r io.Reader) error { return v.Blocks(0, r) })
+	if err == nil && got == nil {
+		err = scstore.ErrAbsent
+	}
+	return got, err
+}
+
+// caught is the block of such a reply.
+type caught []byte
+
+// WriteBlocks keeps the block.
+func (c *caught) WriteBlocks(_ scstore.BlockIndex, p []byte) error {
+	*c = slices.Clone(p)
+	return nil
+}
+
+// ZeroBlocks keeps zeros.
+func (c *caught) ZeroBlocks(scstore.Extent) error {
+	*c = make([]byte, scstore.BlockSize)
+	return nil
 }

@@ -506,3 +506,14 @@ func FuzzParseRequest(f *testing.F) {
 		}
 	})
 }
+
+func TestToken_CarriesTheIncarnationAfterARecovery(t *testing.T) {
+	token := testToken()
+	if token.Incarnation = 1; token.Encode() != testToken().Encode() {
+		t.Error("a token of the first incarnation has changed")
+	}
+	token.Incarnation = 2
+	if got, err := ParseToken(token.Encode()); err != nil || got.Incarnation != 2 || !slices.Equal(got.Addresses, token.Addresses) {
+		t.Errorf("got %v, %v", got, err)
+	}
+}

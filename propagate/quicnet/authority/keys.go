@@ -83,6 +83,13 @@ func NewAdmission(dir string, now time.Time) (*Admission, error) {
 	if err != nil {
 		return nil, err
 	}
+	return f.admission()
+}
+
+// NewReadmission is NewAdmission for a member of an earlier incarnation, whose certificate may be valid.
+func NewReadmission(dir string) (*Admission, error) { return folder{dir: dir}.admission() }
+
+func (f folder) admission() (*Admission, error) {
 	key, err := f.loadKey(joinKeyFile)
 	switch {
 	case errors.Is(err, scstore.ErrNotFound):

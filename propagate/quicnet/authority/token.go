@@ -16,16 +16,17 @@ import (
 	"scstore"
 )
 
-// A token's text is TokenPrefix and then, in unpadded base64url, version 1 of these
+// A token's text is TokenPrefix and then, in unpadded base64url, these
 // bytes. Integers are big-endian.
 //
-//	 0   1  version, 1
+//	 0   1  version: 1, or 2 after a recovery
 //	 1  16  cluster id
 //	17  32  SHA-256 digest of the authority's certificate
 //	49  32  secret
 //	81   8  time of expiry, seconds since 1970
 //	89   1  number of addresses, 1 to MaxTokenAddresses
 //	90      each address: 1 byte of length, then "host:port"
+//	     8  in version 2: the cluster's incarnation, from 2
 //	 n   4  CRC-32C of all before, so that a typing error is recognized
 const (
 	TokenPrefix       = "scstore-join-"
@@ -33,6 +34,7 @@ const (
 	MaxTokenText      = 4 << 10 // bytes of the text
 	maxAddressBytes   = 255     // enough for a DNS name and a port
 	tokenVersion      = 1
+	recoveredVersion  = 2
 	tokenHeadBytes    = 90
 	tokenSumBytes     = 4
 )
@@ -54,6 +56,8 @@ type Token struct {
 	Secret    [32]byte
 	Expires   time.Time // whole seconds
 	Addresses []string  // host:port of hosts that admit others, 1 to MaxTokenAddresses
+	// Incarnation is that of a cluster that was recovered, else 0. Members of earlier ones join again.
+	Incarnation uint64
 }
 
 // NewToken creates a random token. Errors: ErrInvalid.
@@ -96,6 +100,10 @@ func (t Token) Encode() string {
 	for _, address := range t.Addresses {
 		b = append(append(b, byte(len(address))), address...)
 	}
+	if t.Incarnation > 1 {
+		b[0] = recoveredVersion
+		b = binary.BigEndian.AppendUint64(b, t.Incarnation)
+	}
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 	return TokenPrefix + base64.RawURLEncoding.EncodeToString(b)
 }
@@ -117,8 +125,8 @@ func ParseToken(text string) (Token, error) {
 	if b = b[:len(b)-tokenSumBytes]; crc32.Checksum(b, castagnoli) != sum {
 		return Token{}, malformed
 	}
-	if b[0] != tokenVersion {
-		return Token{}, fmt.Errorf("token of version %d, want %d: %w", b[0], tokenVersion, scstore.ErrVersion)
+	if b[0] != tokenVersion && b[0] != recoveredVersion {
+		return Token{}, fmt.Errorf("token of version %d, want up to %d: %w", b[0], recoveredVersion, scstore.ErrVersion)
 	}
 	t := Token{
 		Cluster: scstore.ClusterID(b[1:17]), Authority: Fingerprint(b[17:49]), Secret: [32]byte(b[49:81]),
@@ -133,7 +141,10 @@ func ParseToken(text string) (Token, error) {
 		address, rest = rest[1:1+int(rest[0])], rest[1+int(rest[0]):]
 		t.Addresses = append(t.Addresses, string(bytes.Clone(address)))
 	}
-	if len(rest) != 0 || t.validate() != nil {
+	if b[0] == recoveredVersion && len(rest) == 8 {
+		t.Incarnation, rest = binary.BigEndian.Uint64(rest), nil
+	}
+	if len(rest) != 0 || (b[0] == recoveredVersion) != (t.Incarnation > 1) || t.validate() != nil {
 		return Token{}, malformed
 	}
 	return t, nil

@@ -63,7 +63,7 @@ func replica(n byte) config.Config {
 func newBits(uint64, uint64) statemachine.IStateMachine { return &bits{} }
 
 // retry calls f until it succeeds: while a shard has no leader the library answers
-// with errors.
+// with errors, and it rejects a change of members that an earlier attempt has overtaken.
 func retry(t *testing.T, what string, f func(ctx context.Context) error) {
 	t.Helper()
 	for {
@@ -73,7 +73,7 @@ func retry(t *testing.T, what string, f func(ctx context.Context) error) {
 		if err == nil {
 			return
 		}
-		if t.Context().Err() != nil || !dragonboat.IsTempError(err) {
+		if t.Context().Err() != nil || !dragonboat.IsTempError(err) && !errors.Is(err, dragonboat.ErrRejected) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -114,6 +114,9 @@ func TestCluster_AgreesAndCatchesUpBySnapshot(t *testing.T) {
 	for _, host := range hosts {
 		retry(t, "snapshot", func(ctx context.Context) error {
 			_, err := host.SyncRequestSnapshot(ctx, testShard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: 1})
+			if errors.Is(err, dragonboat.ErrRejected) { // an attempt that timed out has taken it
+				return nil
+			}
 			return err
 		})
 	}

@@ -53,8 +53,9 @@ const (
 	LevelGateways Level = 4 // networks have gateways, public addresses and rules
 	LevelSchedule Level = 5 // the scheduler has policies and decisions; hosts can leave
 	LevelAnnex    Level = 6 // doors keep entries, and networks have name servers
+	LevelFailover Level = 7 // placements have a timing, owners have leases, and machines are taken over
 
-	MaxLevel = LevelAnnex // what this release knows
+	MaxLevel = LevelFailover // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

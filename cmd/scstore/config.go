@@ -1,0 +1,216 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"scstore"
+	"scstore/internal/host"
+	"scstore/internal/shell"
+	"scstore/internal/typed"
+)
+
+const (
+	// defaultConfig is the file that the service reads.
+	defaultConfig  = "/etc/scstore/scstore.yaml"
+	maxConfigBytes = 64 << 10
+)
+
+// settings are the values of a configuration file, by the names of their flags.
+type settings map[string][]string
+
+// config is the configuration file of a host.
+type config struct {
+	path    string   // empty: there is none
+	applied settings // what is in force
+	fixed   []string // flags of the command line, which come before the file
+}
+
+// loadConfig reads a file, and sets the flags that the command line has left out. Errors: ErrNotFound, ErrInvalid.
+func loadConfig(path string, flags *pflag.FlagSet) (*config, error) {
+	c := &config{path: path}
+	if path == "" {
+		return c, nil
+	}
+	flags.Visit(func(f *pflag.Flag) { c.fixed = append(c.fixed, f.Name) })
+	var err error
+	c.applied, err = c.read(flags)
+	return c, err
+}
+
+// configFlags returns new flags, one for each key of the file.
+func configFlags() (*pflag.FlagSet, *serveFlags) {
+	f, values := pflag.NewFlagSet("", pflag.ContinueOnError), new(serveFlags)
+	values.define(f)
+	f.Bool("json", false, "")
+	f.Bool("quiet", false, "")
+	return f, values
+}
+
+// read sets flags from the file, and returns what it has set.
+func (c *config) read(flags *pflag.FlagSet) (settings, error) {
+	text, err := typed.TextFile(c.path, maxConfigBytes)
+	if errors.Is(err, scstore.ErrNotFound) {
+		return nil, scstore.Hint(fmt.Errorf("the configuration %q: %w", c.path, scstore.ErrNotFound), "scstore setup --config %s writes one", shell.Quote(c.path))
+	} else if err != nil {
+		return nil, err
+	}
+	all, err := parseConfig(text)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", c.path, err)
+	}
+	maps.DeleteFunc(all, func(key string, _ []string) bool { return slices.Contains(c.fixed, key) })
+	for key, values := range all {
+		for _, value := range values {
+			_ = flags.Set(key, value) // parseConfig has tried it
+		}
+	}
+	return all, nil
+}
+
+// parseConfig checks all keys and the form of their values. Errors: ErrInvalid.
+func parseConfig(text string) (settings, error) {
+	var file, second yaml.Node
+	d := yaml.NewDecoder(strings.NewReader(text))
+	err := d.Decode(&file)
+	if err == nil {
+		err = d.Decode(&second)
+	}
+	all := settings{}
+	switch {
+	case !errors.Is(err, io.EOF):
+		return nil, scstore.Hint(fmt.Errorf("%v: %w", errorOr(err, "there are several documents"), scstore.ErrInvalid), `write lines such as site: ams, and put quotes around a value such as "@FILE"`)
+	case len(file.Content) == 0 || file.Content[0].Tag == "!!null":
+		return all, nil
+	case file.Content[0].Kind != yaml.MappingNode:
+		return nil, scstore.Hint(fmt.Errorf("it has no keys: %w", scstore.ErrInvalid), "write lines such as site: ams")
+	}
+	flags, _ := configFlags()
+	for pair := range slices.Chunk(file.Content[0].Content, 2) {
+		key := pair[0].Value
+		if _, twice := all[key]; twice {
+			return nil, fmt.Errorf("line %d: the key %s is there twice: %w", pair[0].Line, key, scstore.ErrInvalid)
+		}
+		if all[key], err = valuesOf(flags, key, pair[1]); err != nil {
+			return nil, fmt.Errorf("line %d: %w", pair[0].Line, err)
+		}
+	}
+	return all, nil
+}
+
+func errorOr(err error, text string) string {
+	if err != nil {
+		return err.Error()
+	}
+	return text
+}
+
+// switches are the words of YAML 1.1 for true and false, which people still write.
+var switches = map[string]string{"yes": "true", "on": "true", "no": "false", "off": "false"}
+
+// valuesOf returns the values of a key, as texts that its flag takes.
+func valuesOf(flags *pflag.FlagSet, key string, node *yaml.Node) (values []string, err error) {
+	f := flags.Lookup(key)
+	if f == nil {
+		return nil, unknownKey(flags, key)
+	}
+	nodes := []*yaml.Node{node}
+	if _, isDoor := f.Value.(door); node.Kind == yaml.SequenceNode && (isDoor || f.Value.Type() == "stringArray") {
+		nodes = node.Content
+	}
+	for _, n := range nodes {
+		value := n.Value
+		if plain, ok := switches[strings.ToLower(value)]; ok && f.Value.Type() == "bool" {
+			value = plain
+		}
+		if n.Kind != yaml.ScalarNode {
+			return nil, scstore.Hint(fmt.Errorf("%s takes a plain value: %w", key, scstore.ErrInvalid), `put quotes around a value such as "[::]:7400"`)
+		} else if n.Tag == "!!null" {
+			continue
+		}
+		if err := f.Value.Set(value); err != nil {
+			return nil, fmt.Errorf("%s %q: %v: %w", key, value, err, scstore.ErrInvalid)
+		}
+		values = append(values, value)
+	}
+	return values, nil
+}
+
+func unknownKey(flags *pflag.FlagSet, key string) error {
+	var names []string
+	flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	err := fmt.Errorf("unknown key %q: %w", key, scstore.ErrInvalid)
+	if meant := nearest(strings.TrimLeft(key, "-"), names); meant != "" {
+		return scstore.Hint(err, "did you mean %s?", meant)
+	}
+	return scstore.Hint(err, "the keys are the flags of scstore serve --help, without their dashes")
+}
+
+// follow reloads the file at each signal, until ctx ends. o are the options in force.
+func (c *config) follow(ctx context.Context, signals <-chan os.Signal, e *environ, h *host.Host, o host.Options) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-signals:
+		}
+		if later, err := c.reload(e, h, &o); err != nil {
+			o.Logger.Error("the configuration stays as it was", "err", err)
+		} else if later != nil {
+			o.Logger.Warn("the configuration was read again, and some changes need a restart", "keys", strings.Join(later, ","))
+		} else {
+			o.Logger.Info("the configuration was read again")
+		}
+	}
+}
+
+// reload applies the changes of the file that a running host can follow, and returns the keys of the others.
+func (c *config) reload(e *environ, h *host.Host, o *host.Options) (later []string, err error) {
+	flags, values := configFlags()
+	now, err := c.read(flags)
+	if err != nil {
+		return nil, err
+	}
+	read, err := values.sized(e)
+	if err != nil {
+		return nil, err
+	}
+	next, level := *o, e.level.Level()
+	flags.VisitAll(func(f *pflag.Flag) {
+		if slices.Equal(now[f.Name], c.applied[f.Name]) {
+			return
+		}
+		switch f.Name {
+		case "quiet":
+			level = levelOf(f.Value.String() == "true")
+		case "socket-mode":
+			next.SocketMode = read.SocketMode
+		case "socket-group":
+			next.SocketGroup = read.SocketGroup
+		case "scrub-every":
+			next.ScrubEvery = read.ScrubEvery
+		case "scrub-rate":
+			next.ScrubBytesPerSecond = read.ScrubBytesPerSecond
+		default:
+			later, now[f.Name] = append(later, f.Name), c.applied[f.Name]
+		}
+	})
+	if next.SocketMode != o.SocketMode || next.SocketGroup != o.SocketGroup {
+		if err := h.AdmitToSockets(next.SocketMode, next.SocketGroup); err != nil {
+			return nil, err
+		}
+	}
+	h.ScrubAt(next.ScrubEvery, next.ScrubBytesPerSecond)
+	e.level.Set(level)
+	*o, c.applied = next, now
+	return later, nil
+}

@@ -1,0 +1,228 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/host"
+	"scstore/internal/shell"
+)
+
+const setupHelp = `Make this machine a host, and start its service, now and at each boot. On a terminal the
+command asks what it must know. With flags it asks nothing.
+
+  scstore setup --site ams                the first host
+  scstore host token --site fra > token   at the first host, for the next one
+  scstore setup --join @token             at the next one
+
+The hosts need UDP port 7400 of each other, and browsers TCP port 7443 for the page. The
+first host creates the account admin, and prints its password once. All other settings
+are in the configuration file, which the command writes if it is missing. It is safe to
+repeat the command.`
+
+const (
+	// hostPort is the UDP port between hosts.
+	hostPort = "7400"
+	// firstConfig is the content of a configuration file that was missing.
+	firstConfig = "# The keys are the flags of scstore serve --help.\napi: https://:7443\n"
+	firstAdmin  = "admin"
+)
+
+// answers are what setup must know.
+type answers struct {
+	site, name, address, join string
+	witness                   bool
+}
+
+// setupResult is what setup prints.
+type setupResult struct {
+	Site     string `json:"site"`
+	Host     string `json:"host"`
+	Page     string `json:"page,omitempty"`
+	User     string `json:"user,omitempty"` // of a new account
+	Password string `json:"password,omitempty"`
+	Started  bool   `json:"started"`
+}
+
+func newSetup(e *environ) *cobra.Command {
+	var a answers
+	file, noStart := "", false
+	cmd := &cobra.Command{
+		Use:   "setup [--site SITE | --join TOKEN] [--address HOST[:PORT]]",
+		Short: "make this machine a host, and start its service",
+		Long:  setupHelp,
+		Args:  noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if file != defaultConfig && !noStart {
+				return usageError(cmd, "the service reads "+defaultConfig+", so another --config needs --no-start")
+			}
+			if _, err := os.Stat("/run/systemd/system"); err != nil && !noStart {
+				return scstore.Hint(fmt.Errorf("systemd does not run here: %w", scstore.ErrNotFound), "add --no-start, and start the host in your own way")
+			}
+			if os.Geteuid() != 0 && !noStart {
+				return scstore.Hint(fmt.Errorf("only root can start the service: %w", scstore.ErrDenied), "run the command with sudo")
+			}
+			if fd, ok := e.terminal(); ok && cmd.Flags().NFlag() == 0 {
+				if err := a.ask(e, fd); err != nil {
+					return err
+				}
+			}
+			return e.setup(cmd.Context(), file, a, !noStart)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&a.site, "site", "", "the site of this host (default: default, or the token's)")
+	f.StringVar(&a.name, "name", "", "this host's name in the cluster (default: the machine's)")
+	f.StringVar(&a.address, "address", "", "where the other hosts find this one (default: the machine's addresses)")
+	f.StringVar(&a.join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
+	f.BoolVar(&a.witness, "witness", false, "only vote, and have no volumes: a small third site for two others")
+	f.StringVar(&file, "config", defaultConfig, "the configuration file")
+	f.BoolVar(&noStart, "no-start", false, "prepare the folder, and leave the start to you")
+	return cmd
+}
+
+func (a *answers) ask(e *environ, fd int) (err error) {
+	one := func(answer *string, question string) {
+		if err == nil {
+			*answer, err = e.ask(fd, question, false)
+			*answer = strings.TrimSpace(*answer)
+		}
+	}
+	if one(&a.join, "To join a cluster, paste a token of scstore host token. For a new one, press Enter: "); a.join == "" {
+		one(&a.site, "The name of this site, such as ams or office: ")
+	}
+	one(&a.address, "The address at which other hosts reach this one. For the machine's own, press Enter: ")
+	return err
+}
+
+// into puts the answers before the values of the file.
+func (a answers) into(s *serveFlags) {
+	o := &s.o
+	o.Site, o.Name, o.Witness, s.join = cmp.Or(a.site, o.Site), cmp.Or(a.name, o.Name), a.witness || o.Witness, cmp.Or(a.join, s.join)
+	if _, _, err := net.SplitHostPort(a.address); err == nil {
+		o.Advertise = []string{a.address}
+	} else if _, port, _ := net.SplitHostPort(o.Listen); a.address != "" {
+		o.Advertise = []string{net.JoinHostPort(strings.Trim(a.address, "[]"), cmp.Or(port, hostPort))}
+	}
+}
+
+// setup opens the host once in this process, so that errors appear here and no file holds the token. The folder
+// keeps the answers.
+func (e *environ) setup(ctx context.Context, file string, a answers, start bool) error {
+	if err := writeIfMissing(file, firstConfig); err != nil {
+		return fmt.Errorf("write the configuration: %w", err)
+	}
+	flags, values := configFlags()
+	if _, err := loadConfig(file, flags); err != nil {
+		return err
+	}
+	a.into(values)
+	o, err := values.options(e)
+	if err != nil {
+		return err
+	}
+	o.Logger, o.Setup = nil, true
+	result, running, err := runningHost(ctx, o)
+	if !running {
+		e.message("preparing %s", o.Dir)
+		result, err = prepareHost(ctx, o)
+	}
+	if err != nil {
+		return err
+	}
+	if start {
+		err = startService(ctx)
+	}
+	result.Started = running || start && err == nil
+	return errors.Join(err, e.printSetup(result, file)) // the password exists, also if the start has failed
+}
+
+func writeIfMissing(file, content string) error {
+	if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(content), 0o644))
+}
+
+// runningHost describes the host, if it runs already. Errors: ErrExists if it is not what was asked for.
+func runningHost(ctx context.Context, o host.Options) (result setupResult, running bool, err error) {
+	addr, err := api.ParseAddr(cmp.Or(o.API, "unix:"+filepath.Join(o.Dir, apiSocket)))
+	if err != nil {
+		return result, false, nil // the start says what is wrong
+	}
+	c := api.NewClient(addr)
+	defer c.Close()
+	s, err := c.Status(ctx)
+	if err != nil {
+		return result, false, nil
+	}
+	result = resultOf(s)
+	if o.Join != "" && s.Cluster.HostsKnown == 1 || cmp.Or(o.Site, result.Site) != result.Site || cmp.Or(o.Name, result.Host) != result.Host {
+		err = scstore.Hint(fmt.Errorf("this machine is host %s of site %s already: %w", result.Host, result.Site, scstore.ErrExists),
+			"to begin again without its data, stop the service and move %s away", shell.Quote(o.Dir))
+	}
+	return result, true, err
+}
+
+func resultOf(s api.Status) setupResult {
+	page, _, _ := strings.Cut(s.APITLS, "#")
+	return setupResult{Site: s.Cluster.Site, Host: s.Cluster.Host, Page: page}
+}
+
+// prepareHost founds or joins a cluster. A single host without accounts gets the first one.
+func prepareHost(ctx context.Context, o host.Options) (result setupResult, err error) {
+	h, err := host.Open(ctx, o)
+	if err != nil {
+		return result, err
+	}
+	defer func() { err = errors.Join(err, h.Close()) }()
+	s, err := h.Status(ctx)
+	if result = resultOf(s); err != nil || o.Join != "" || s.Cluster.HostsKnown > 1 || result.Page == "" {
+		return result, err
+	}
+	if users, err := h.Users(ctx); err != nil || len(users) > 0 {
+		return result, err
+	}
+	result.User, result.Password = firstAdmin, strings.ToLower(rand.Text())
+	_, err = h.AddUser(ctx, api.AddUser{Name: result.User, Password: result.Password, Role: scstore.RoleAdmin})
+	return result, err
+}
+
+// startService returns when the host serves: the service tells systemd.
+func startService(ctx context.Context) error {
+	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--now", "scstore.service").CombinedOutput()
+	if err != nil {
+		return scstore.Hint(fmt.Errorf("start the service: %s: %w", oneLine(string(out)), err), "see journalctl -u scstore; the package and make install bring the service")
+	}
+	return nil
+}
+
+func (e *environ) printSetup(r setupResult, file string) error {
+	return e.print(r, func(w io.Writer) {
+		fmt.Fprintf(w, "host\t%s of site %s\n", r.Host, r.Site)
+		if r.Page != "" {
+			fmt.Fprintf(w, "page\t%s\n", r.Page)
+		}
+		if r.User != "" {
+			fmt.Fprintf(w, "user\t%s\npassword\t%s (shown once; scstore user passwd %s changes it)\n", r.User, r.Password, r.User)
+		}
+		if !r.Started {
+			fmt.Fprintf(w, "start it\tscstore serve --config %s\n", shell.Quote(file))
+		}
+		fmt.Fprintln(w, "a first image\tscstore image import FILE NAME")
+		fmt.Fprintln(w, "another site\tscstore host token --site SITE here, then scstore setup there")
+	})
+}

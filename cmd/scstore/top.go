@@ -1,0 +1,174 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+// topOrder is a value of top's --sort: the amounts by which it orders, largest first. Volumes that have no such
+// amount are ordered by all their traffic.
+type topOrder struct {
+	machine func(api.VMUsage) float64
+	volume  func(volumeUse) float64
+}
+
+var topOrders = map[string]topOrder{
+	"cpus":    {func(u api.VMUsage) float64 { return u.CPUs }, volumeUse.traffic},
+	"memory":  {func(u api.VMUsage) float64 { return float64(u.MemoryBytes) }, volumeUse.traffic},
+	"read":    {func(u api.VMUsage) float64 { return u.ReadBytesPerSecond }, func(v volumeUse) float64 { return v.ReadBytesPerSecond }},
+	"written": {func(u api.VMUsage) float64 { return u.WrittenBytesPerSecond }, func(v volumeUse) float64 { return v.WrittenBytesPerSecond }},
+	"latency": {func(u api.VMUsage) float64 { return u.LatencyMs }, func(v volumeUse) float64 { return v.LagSeconds }},
+	"network": {func(u api.VMUsage) float64 { return u.SentBytesPerSecond + u.ReceivedBytesPerSecond }, volumeUse.traffic},
+}
+
+// volumeUse is the use of a volume between two samples.
+type volumeUse struct {
+	api.VolumeTraffic
+	ReadBytesPerSecond    float64 `json:"read_bytes_per_second"`
+	WrittenBytesPerSecond float64 `json:"written_bytes_per_second"`
+}
+
+func (v volumeUse) traffic() float64 { return v.ReadBytesPerSecond + v.WrittenBytesPerSecond }
+
+// use is one picture of top.
+type use struct {
+	At      time.Time   `json:"at"`
+	VMs     []listedVM  `json:"vms"`     // of the cluster
+	Volumes []volumeUse `json:"volumes"` // of the host
+	state   state
+}
+
+func newTop(e *environ) *cobra.Command {
+	order, once := "", false
+	orders := strings.Join(slices.Sorted(maps.Keys(topOrders)), ", ")
+	cmd := &cobra.Command{
+		Use:   "top [--sort ORDER] [--once]",
+		Short: "show machines and volumes by their use, every second",
+		Long: `Show the machines of the cluster and the volumes that are used at this host, the busiest
+first. On a terminal, the first letter of an order sorts by it, and q ends the command.
+Elsewhere it prints one picture after the other; with --json each is a line.
+
+The lag of a volume is the age of the oldest write that no placed copy has.`,
+		Args: noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			if _, known := topOrders[order]; !known {
+				return usageError(cmd, fmt.Sprintf("--sort %q: want one of %s", order, orders))
+			}
+			if fd, ok := e.terminal(); ok && e.stdout.isTerminal() && !once && !e.json {
+				return e.topScreen(cmd.Context(), c, fd, order)
+			}
+			for {
+				u, err := measureUse(cmd.Context(), c)
+				if err != nil {
+					return err
+				}
+				if u.sort(order); e.json {
+					err = json.NewEncoder(e.stdout).Encode(u)
+				} else {
+					_, err = fmt.Fprintln(e.stdout, strings.Join(u.lines(len(u.VMs)+len(u.Volumes)), "\n"))
+				}
+				if err != nil || once {
+					return err
+				}
+			}
+		}),
+	}
+	cmd.Flags().StringVar(&order, "sort", "cpus", "the order: "+orders)
+	cmd.Flags().BoolVar(&once, "once", false, "show one picture, and end")
+	return cmd
+}
+
+// measureUse takes a second.
+func measureUse(ctx context.Context, c *api.Client) (u use, err error) {
+	before, err := c.Traffic(ctx)
+	if err != nil {
+		return u, err
+	}
+	began := time.Now()
+	usage, err := c.VMUsage(ctx)
+	if err != nil {
+		return u, err
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(watchInterval - time.Since(began)):
+	}
+	after, err := c.Traffic(ctx)
+	if err != nil {
+		return u, err
+	}
+	u.At, u.Volumes = time.Now().UTC(), volumeUses(before, after, time.Since(began))
+	all, err := c.VMs(ctx)
+	if err != nil {
+		return u, err
+	}
+	u.VMs = (&listVMs{order: "name"}).choose(all, usage)
+	u.state, err = getState(ctx, c)
+	return u, err
+}
+
+// volumeUses returns the rates between two samples. A volume that the first one lacks has none yet.
+func volumeUses(before, after []api.VolumeTraffic, between time.Duration) []volumeUse {
+	list := []volumeUse{}
+	for _, now := range after {
+		then := now
+		if i := slices.IndexFunc(before, func(t api.VolumeTraffic) bool { return t.Volume == now.Volume }); i >= 0 {
+			then = before[i]
+		}
+		rate := func(bytes int64) float64 { return float64(max(bytes, 0)) / between.Seconds() }
+		list = append(list, volumeUse{now, rate(now.ReadBytes - then.ReadBytes), rate(now.WrittenBytes - then.WrittenBytes)})
+	}
+	return list
+}
+
+// sort puts what is ill first, then the largest amounts.
+func (u *use) sort(order string) {
+	by := topOrders[order]
+	ill := map[bool]int{true: -1}
+	slices.SortFunc(u.VMs, func(a, b listedVM) int {
+		is := func(vm listedVM) int { return ill[vm.State == api.VMFailed || vm.State == api.VMPaused] }
+		return cmp.Or(is(a)-is(b), cmp.Compare(by.machine(b.used()), by.machine(a.used())), strings.Compare(a.Name, b.Name))
+	})
+	slices.SortFunc(u.Volumes, func(a, b volumeUse) int {
+		return cmp.Or(ill[a.Stalled || a.Degraded]-ill[b.Stalled || b.Degraded], cmp.Compare(by.volume(b), by.volume(a)), strings.Compare(a.Volume, b.Volume))
+	})
+}
+
+// lines returns the picture, with at most so many machines and volumes together.
+func (u *use) lines(rows int) []string {
+	machines := min(len(u.VMs), max(rows/2, rows-len(u.Volumes)))
+	var b bytes.Buffer
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "%s %s\n\n", u.At.Local().Format(time.TimeOnly), stateLine(u.state))
+	printUsage(w, u.VMs[:machines])
+	fmt.Fprintln(w)
+	printVolumeUses(w, u.Volumes[:min(len(u.Volumes), rows-machines)])
+	_ = w.Flush() // into memory
+	return strings.Split(b.String(), "\n")
+}
+
+func printVolumeUses(w io.Writer, list []volumeUse) {
+	fmt.Fprintln(w, "VOLUME\tREAD\tWRITTEN\tLAG\tPROBLEM")
+	for _, v := range list {
+		problem := "-"
+		if v.Stalled {
+			problem = "waits for its lease"
+		} else if v.Degraded {
+			problem = "a site is not in sync"
+		}
+		fmt.Fprintf(w, "%s\t%s/s\t%s/s\t%.1f s\t%s\n", v.Volume, humanSize(int64(v.ReadBytesPerSecond)), humanSize(int64(v.WrittenBytesPerSecond)), v.LagSeconds, problem)
+	}
+}

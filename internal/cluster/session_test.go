@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/retry"
+)
+
+// TestShared_WhileTheLeaderChanges: a leader that resigns drops what others send to it, without notice. The steps that
+// give a new file its volume are applied all the same, and once.
+func TestShared_WhileTheLeaderChanges(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		a, b, c := w.three()
+		time.Sleep(30 * time.Second) // until the preferred leaders lead
+		g := VolumeGroupIDs()[0]
+		var over atomic.Bool
+		var files sync.WaitGroup
+		files.Go(func() {
+			defer over.Store(true)
+			for i := range 6 {
+				_ = a.c.Lead(within(t, time.Minute), g, []*host{b, a}[i%2].id()) // or not yet
+				time.Sleep(200 * time.Millisecond)
+			}
+		})
+		for n := 0; !over.Load(); n++ {
+			files.Go(func() {
+				ctx := retry.Share(retry.Begin(t.Context(), time.Minute, nil))
+				id := scstore.VolumeID{0: 0xc0, 14: byte(n >> 8), 15: byte(n)}
+				if _, err := c.c.Propose(ctx, g, meta.CreateVolume{ID: id, SizeBytes: scstore.BlockSize}); err != nil {
+					t.Errorf("volume %d: %v", n, err)
+				} else if r, err := c.c.Propose(ctx, g, meta.OpenFence{ID: id, Holder: c.c.disk}); err != nil || r.Fence != 1 {
+					t.Errorf("volume %d: fence %d, %v", n, r.Fence, err)
+				}
+			})
+			time.Sleep(20 * time.Millisecond)
+		}
+		files.Wait()
+	})
+}
+
+// TestShared_ManyAreInFlight: new files are not limited to one session, and leave that of the users free.
+func TestShared_ManyAreInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const most = sharedSessions * meta.MaxSessionResults
+		c, _, l := newFake()
+		var flying atomic.Int64
+		var mu sync.Mutex
+		answer := make(chan struct{})
+		slow := func(ctx context.Context, g scstore.GroupID, command meta.Command) (meta.Result, error) {
+			if command.ID.Seq > 0 {
+				flying.Add(1)
+				<-answer
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			return l.propose(ctx, g, command)
+		}
+		var files sync.WaitGroup
+		for n := range most + 100 {
+			files.Go(func() {
+				op := meta.CreateVolume{ID: scstore.VolumeID{0: 0xc1, 14: byte(n >> 8), 15: byte(n)}, SizeBytes: scstore.BlockSize}
+				if _, err := c.propose(retry.Share(t.Context()), 2, op, slow); err != nil {
+					t.Errorf("volume %d: %v", n, err)
+				}
+			})
+		}
+		synctest.Wait()
+		if n := flying.Load(); n != most {
+			t.Errorf("%d commands are in flight, want %d", n, most)
+		}
+		if _, err := c.propose(within(t, time.Second), 2, createVolume(1), l.propose); err != nil {
+			t.Errorf("a user's command: %v", err)
+		}
+		close(answer)
+		files.Wait()
+	})
+}

@@ -1,0 +1,52 @@
+// Values as text: for people, for shells and for spreadsheets.
+
+// unseen matches characters that have no picture, or that turn the text around them.
+const unseen = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
+
+// visible replaces them with their numbers.
+export const visible = (text) => text.replace(unseen, (c) => '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'));
+
+const digits = (n) => n.toFixed(n < 10 && n % 1 ? 1 : 0);
+
+export function bytes(n) {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
+  const i = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(n, 1)) / 10));
+  return `${digits(i ? n / 1024 ** i : Math.round(n))}\u00a0${units[i]}`;
+}
+
+export function duration(ms) {
+  const [size, unit] = [[864e5, 'd'], [36e5, 'h'], [6e4, 'min'], [1e3, 's']].find(([size]) => ms >= size) ?? [1, 'ms'];
+  return `${digits(ms / size)}\u00a0${unit}`;
+}
+
+export const percent = (part) => `${Math.round(100 * part)}\u00a0%`;
+export const count = (n, noun) => `${n.toLocaleString('en')} ${noun}${n === 1 ? '' : 's'}`;
+export const moment = (at) => new Date(at).toLocaleString('sv').replace(' ', '\u00a0'); // 2026-01-31 12:00:00
+
+// parseSize reads a size as the command does: 20G, 1.5 GiB. Errors: for any other text.
+export function parseSize(text) {
+  const [, number, unit] = /^(\d+(?:\.\d+)?) *([KMGT])(?:iB)?$/i.exec(text) ?? [];
+  if (!unit) throw Object.assign(new Error(`"${text}" is no size`), { hint: 'write a number and its unit, such as 512M or 20G' });
+  return Math.round(number * 1024 ** (1 + 'KMGT'.indexOf(unit.toUpperCase())));
+}
+
+// quote returns a word for a shell. Unseen characters need the quotes $'...', which bash and zsh have.
+export function quote(word) {
+  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
+  if (visible(word) === word) return `'${word.replaceAll("'", "'\\''")}'`;
+  const octets = (c) => [...new TextEncoder().encode(c)].map((b) => '\\x' + b.toString(16).padStart(2, '0')).join('');
+  return `$'${word.replace(/['\\]/g, '\\$&').replace(unseen, octets)}'`;
+}
+
+// command returns a command line. A flag is left out unless it has a value; true means that it takes none.
+export function command(words, name, flags = {}) {
+  const given = Object.entries(flags).flatMap(([flag, v]) => (v === true ? [`--${flag}`] : v ? [`--${flag}`, quote(v)] : []));
+  const line = name.startsWith('-') ? [...given, '--', quote(name)] : [quote(name), ...given];
+  return ['scstore', words, ...line].join(' ');
+}
+
+// csv returns rows in the form of RFC 4180. A text that a spreadsheet would run as a formula gets an apostrophe.
+export function csv(rows) {
+  const cell = (v) => (typeof v === 'number' ? v : `"${visible(v ?? '').replace(/^\s*[=+\-@]/, "'$&").replaceAll('"', '""')}"`);
+  return '\ufeff' + rows.map((row) => row.map(cell).join(',') + '\r\n').join('');
+}
