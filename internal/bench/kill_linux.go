@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"sync"
 	"time"
 
 	"scstore"
@@ -15,10 +16,12 @@ import (
 const (
 	DefaultKillRounds   = 10
 	DefaultKillSetBytes = 256 << 20
-	// killAfterMin and killAfterMax limit the random time from the start of a load to the
+	// killAfterMin and killAfterMax limit the random time from the first flush of a load to the
 	// kill.
 	killAfterMin = 100 * time.Millisecond
 	killAfterMax = 1500 * time.Millisecond
+	// killLoadLimit ends the load of a server that answers no flush.
+	killLoadLimit = 2 * time.Minute
 )
 
 // KillOptions configures Kill. Zero values mean the defaults.
@@ -117,34 +120,32 @@ func Kill(ctx context.Context, o KillOptions) (report KillReport, err error) {
 	return report, nil
 }
 
-// loadAndKill runs a load until the server is killed.
+// loadAndKill runs a load until the server is killed. The time to the kill starts with the first answered flush, so
+// that each round has flushed data to verify, however slow the disk is.
 func loadAndKill(ctx context.Context, t *target, j *Journal, rng *rand.Rand) (LoadResult, error) {
 	after := killAfterMin + time.Duration(rng.Int64N(int64(killAfterMax-killAfterMin)))
 	seed := rng.Uint64()
 	killed := make(chan error, 1)
-	timer := time.AfterFunc(after, func() { killed <- t.proc.kill() })
-	defer timer.Stop()
+	var timer *time.Timer
 	result, err := Load(ctx, LoadOptions{
 		URL: t.url, Connections: 1, QueueDepth: 32, ReadPercent: 20, ZeroPercent: 10, FlushEvery: 200,
-		Duration: 10 * killAfterMax, Seed: seed, Journal: j,
+		Duration: killLoadLimit, Seed: seed, Journal: j,
+		flushed: sync.OnceFunc(func() { timer = time.AfterFunc(after, func() { killed <- t.proc.kill() }) }),
 	})
+	var killErr error
+	wasKilled := timer != nil && !timer.Stop()
+	if wasKilled {
+		killErr = <-killed
+	}
 	switch {
 	case ctx.Err() != nil:
-		return result, errors.Join(ctx.Err(), stopped(timer, killed))
+		return result, errors.Join(ctx.Err(), killErr)
 	case err == nil:
-		return result, errors.Join(fmt.Errorf("load %s: ended before the kill: %w", t.Name, scstore.ErrBusy), stopped(timer, killed))
+		return result, errors.Join(fmt.Errorf("load %s: ended before the kill: %w", t.Name, scstore.ErrBusy), killErr)
 	case errors.Is(err, scstore.ErrCorrupt):
-		return result, errors.Join(err, stopped(timer, killed))
-	case timer.Stop():
+		return result, errors.Join(err, killErr)
+	case !wasKilled:
 		return result, fmt.Errorf("load %s: failed before the kill: %w", t.Name, err)
 	}
-	return result, <-killed
-}
-
-// stopped cancels the kill, or waits for it if it has started.
-func stopped(timer *time.Timer, killed <-chan error) error {
-	if timer.Stop() {
-		return nil
-	}
-	return <-killed
+	return result, killErr
 }

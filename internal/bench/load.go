@@ -51,6 +51,8 @@ type LoadOptions struct {
 	// journal covers, and BlockBytes a multiple of 4096. With several connections the
 	// server must announce MULTI_CONN.
 	Journal *Journal
+
+	flushed func() // called for each answered FLUSH of a verified load; may be nil
 }
 
 func (o LoadOptions) withDefaults() LoadOptions {
@@ -386,6 +388,9 @@ func (w *worker) done(r *request, took time.Duration) error {
 		return j.endRead(r.floors, first, r.buf[:r.length])
 	case nbd.CmdFlush:
 		j.endFlush(r.mark)
+		if w.l.o.flushed != nil {
+			w.l.o.flushed()
+		}
 		return nil
 	default:
 		return j.endWrite(first, count)
