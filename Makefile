@@ -5,13 +5,14 @@ GO          ?= go
 TOOL        := $(GO) tool -modfile=internal/tools/go.mod
 PKGS        ?= ./...
 FUZZTIME    ?= 5s
-SOAK        ?= 60m
+PARTS       ?= test-all
 SEEDS       ?= 20000
 SEED        ?= 0
 PREFIX      ?= /usr/local
 ARCHS       ?= amd64 arm64
 COMMIT      ?= $(shell git rev-parse --short HEAD 2>/dev/null)
 LDFLAGS     := -s -w -X main.commit=$(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
+TESTRUN     := $(GO) run ./internal/testrun -seed=$(SEED) -packages='$(PKGS)'
 
 # Program, tests and linters are built alike, so that the dependencies are compiled once.
 export CGO_ENABLED := 0
@@ -44,14 +45,21 @@ lint: ## golangci-lint with vet, go fix -diff, go mod tidy -diff
 	$(GO) fix -diff $(PKGS)
 	$(GO) mod tidy -diff
 
-.PHONY: test
-test: ## run every test, skip none; installs the tools that they need
+.PHONY: tools
+tools: ## install the programs that the tests need
 	scripts/install-tools
-	scripts/gotest -tags=plants -shuffle=on -timeout=45m $(PKGS)
+
+.PHONY: test
+test: tools ## run the quick tests, with fixed seeds
+	$(TESTRUN) test
+
+.PHONY: test-all
+test-all: tools ## run all tests but those of soak, or only PARTS, with a new seed or SEED
+	$(TESTRUN) $(PARTS)
 
 .PHONY: race
-race: ## run the unit tests with the race detector and the costly invariants
-	scripts/race $(PKGS)
+race: tools ## run the unit tests with the race detector and the costly invariants
+	$(TESTRUN) race
 
 .PHONY: sim
 sim: ## run SEEDS simulations, or replay the one of SEED with a trace
@@ -62,20 +70,15 @@ fuzz: ## run each fuzz target for FUZZTIME
 	scripts/fuzz $(FUZZTIME) $(PKGS)
 
 .PHONY: e2e
-e2e: build ## run the tests of whole hosts with qemu, libnbd and fio
-	scripts/install-tools
-	scripts/gotest -count=1 -timeout=30m ./e2e/... ./cmd/...
+e2e: tools ## run the tests of whole hosts with qemu, libnbd and fio
+	$(TESTRUN) e2e
 
 .PHONY: soak
-soak: ## run the long tests (build tag soak), at most for SOAK
-	scripts/install-tools
-	scripts/install-tools stress-ng wg wireguard-go mmdebstrap ssh syslinux /usr/lib/syslinux/mbr /usr/lib/ISOLINUX mcopy sfdisk xorriso
-	scripts/install-tools tempest stestr openstack packer /usr/share/novnc promtool chromium systemd-nspawn
-	scripts/gotest -tags=soak,invariants,failpoints,plants -count=1 -timeout=$(SOAK) $(PKGS)
+soak: tools ## run the measurements, fail points and foreign suites (build tag soak): hours
+	$(TESTRUN) soak
 
 .PHONY: bench
-bench: build ## compare the performance with other NBD servers on this machine; BENCH has flags
-	scripts/install-tools
+bench: tools build ## compare the performance with other NBD servers on this machine; BENCH has flags
 	bin/scstore bench $(BENCH)
 
 .PHONY: demo
@@ -88,8 +91,7 @@ golden: ## rewrite the golden files and show the differences
 	git diff --stat -- '*/testdata/golden/*' docs/roles.md
 
 .PHONY: release-data
-release-data: ## record what the release COMMIT leaves to later ones: folders, commands, fields
-	scripts/install-tools
+release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields
 	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(Folders|Programs)' -release.commit=$(COMMIT)
 	git status --short e2e/testdata/release
 
@@ -102,6 +104,5 @@ clean: ## remove build results
 	rm -rf bin build
 
 .PHONY: ci
-ci: FUZZTIME = 1s
-ci: export BUILDFLAGS = -tags=plants # what test has built: coverage would take longer than the fuzzing
-ci: lint build test race fuzz ## run everything that must pass before a merge
+ci: tools lint build test ## run what must pass before a merge: lint, test, quick tests under the race detector
+	$(TESTRUN) quick-race

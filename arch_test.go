@@ -15,6 +15,8 @@ var layers = map[string][]string{
 	".":                           {},
 	"internal/invariant":          {},
 	"internal/failpoint":          {},
+	"internal/testkit":            {},
+	"internal/testrun":            {"internal/shell"},
 	"internal/wall":               {"internal/failpoint"},
 	"internal/asker":              {"."},
 	"internal/bind":               {"."},

@@ -19,6 +19,7 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/consensustest"
 	"scstore/consensus/meta"
+	"scstore/internal/testkit"
 )
 
 const theGroup = scstore.GroupID(3)
@@ -142,16 +143,10 @@ func (w *world) cutPower(h *host) {
 	h.fs.SetIgnoreSyncs(false)
 }
 
-// eventually waits for a condition, a minute at most.
-func (w *world) eventually(what string, condition func() bool) {
+// eventually waits for a condition, at most for a minute of virtual time.
+func (w *world) eventually(what string, holds func() bool) {
 	w.t.Helper()
-	for range 1200 {
-		if condition() {
-			return
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	w.t.Fatalf("never: %s", what)
+	testkit.Wait{Limit: time.Minute, Every: 50 * time.Millisecond}.Until(w.t, what, holds)
 }
 
 // failed waits until a host reports that it has to end.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // TestAlone_BecomesTwoSitesThenThree starts with a host that no other one can reach, and its data.
@@ -41,7 +42,7 @@ func TestAlone_BecomesTwoSitesThenThree(t *testing.T) {
 		owner = next
 	}
 	ownerC := regexp.MustCompile(`(?m)^owner +c/`)
-	eventually(t, sitesPatience, "the first host knows where the volume is", func() bool {
+	testkit.Eventually(t, "the first host knows where the volume is", func() bool {
 		return ownerC.MatchString(run(t, a, "volume", "info", "prod/data"))
 	})
 }

@@ -6,9 +6,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"scstore/internal/testkit"
 )
 
 // The steps are those of docs/backup.md.
+//
+//test:slow
 func TestBackup_AWholeClusterComesBack(t *testing.T) {
 	t.Parallel()
 	s, archives := startSites(t, 10*time.Millisecond, 0), t.TempDir()
@@ -35,7 +39,7 @@ func TestBackup_AWholeClusterComesBack(t *testing.T) {
 	at(t, s, "b", "vm", "create", "web1", "--volume", "two")
 	at(t, s, "c", "user", "add", "ann", "--no-password")
 	at(t, s, "c", "net", "create", "blue", "--subnet", "10.9.0.0/24")
-	eventually(t, sitesPatience, "c lists the machine", func() bool { return strings.Contains(names(), "web1") }) // lists do not wait for the log
+	testkit.Eventually(t, "c lists the machine", func() bool { return strings.Contains(names(), "web1") }) // lists do not wait for the log
 	saved := names()
 
 	everywhere(func(site string) { check(t, s.Stop(site)) })

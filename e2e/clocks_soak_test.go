@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"scstore/internal/testkit"
 )
 
 // clockHold is how long a clock is off.
@@ -31,7 +33,7 @@ func TestClocks_AHostThatIsOffStopsNobody(t *testing.T) {
 			f.move(t) // while it is off
 			f.c.writeAll(t, f.url[f.owner], 2)
 			for _, other := range f.s.Names() {
-				eventually(t, sitesPatience, "site "+other+" names the clock of "+site, func() bool {
+				testkit.Eventually(t, "site "+other+" names the clock of "+site, func() bool {
 					c, err := f.s.Cluster(t.Context(), other)
 					return err == nil && strings.Contains(c.Problem, "clock") // of this host, or of the other one
 				})

@@ -11,6 +11,8 @@ import (
 // Every command runs once without a majority and once during an election. It ends at
 // its limit, with the documented exit code and the reason for its wait. The guest's
 // connection keeps working.
+//
+//test:slow
 func TestCommands_WithoutAMajorityAndDuringAnElection(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 0, 0)

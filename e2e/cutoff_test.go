@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // exitNotFound is the exit code for a name that does not exist.
@@ -19,6 +20,8 @@ const exitNotFound = 3
 // TestKill_AClonesMakingThatWasCutOffLeavesNothing kills the host or interrupts the command
 // at many moments while a clone is created. Afterwards the snapshot can be removed at once,
 // and finally the volume. Nothing reappears after a restart.
+//
+//test:slow
 func TestKill_AClonesMakingThatWasCutOffLeavesNothing(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "own")
@@ -68,10 +71,10 @@ func TestKill_AClonesMakingThatWasCutOffLeavesNothing(t *testing.T) {
 	run(t, s, "volume", "rm", "disk")
 	gone := func(when string) {
 		t.Helper()
-		eventually(t, time.Minute, "nothing is left "+when, func() bool {
+		testkit.Eventually(t, "nothing is left "+when, func() bool {
 			return strings.Contains(run(t, s, "--json", "status"), fmt.Sprintf("%q: 0", "volumes"))
 		})
-		if said := run(t, s, "doctor"); !strings.Contains(said, " 0 findings") {
+		if said := run(t, s, "doctor"); !testkit.NoFindings(said) {
 			t.Errorf("%s doctor said %s", when, said)
 		}
 	}

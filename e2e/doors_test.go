@@ -21,6 +21,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 	"scstore/propagate/quicnet/raftnet"
@@ -117,11 +118,11 @@ func (d *doors) refuses(t *testing.T, site, name, reason, words string, knock fu
 	t.Helper()
 	scene, before, acked, said := d.scene(t), d.count(t, site, name, reason), d.acked.Load(), len(d.logged(site, words))
 	knock()
-	eventually(t, sitesPatience, fmt.Sprintf("%s counts one more %s %q than %v", site, name, reason, before), func() bool {
+	testkit.Eventually(t, fmt.Sprintf("%s counts one more %s %q than %v", site, name, reason, before), func() bool {
 		return d.count(t, site, name, reason) > before
 	})
-	eventually(t, sitesPatience, fmt.Sprintf("%s logs %q once more", site, words), func() bool { return len(d.logged(site, words)) > said })
-	eventually(t, sitesPatience, "the client writes on", func() bool { return d.acked.Load() > acked+10 })
+	testkit.Eventually(t, fmt.Sprintf("%s logs %q once more", site, words), func() bool { return len(d.logged(site, words)) > said })
+	testkit.Eventually(t, "the client writes on", func() bool { return d.acked.Load() > acked+10 })
 	if now := d.scene(t); now != scene {
 		t.Errorf("it changed something:\n%s\nbefore:\n%s", now, scene)
 	}
@@ -182,6 +183,8 @@ func (d *doors) join(t testing.TB, dir, token, name string, code int, want strin
 
 // TestDoors_WhatIsRefusedHasAReasonAndChangesNothing connects with everything that must be
 // refused.
+//
+//test:slow
 func TestDoors_WhatIsRefusedHasAReasonAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	d := &doors{s: startSites(t, 20*time.Millisecond, 0)}
@@ -191,7 +194,7 @@ func TestDoors_WhatIsRefusedHasAReasonAndChangesNothing(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	stopped := d.load(ctx, t, c)
-	eventually(t, sitesPatience, "the client writes", func() bool { return d.acked.Load() > 0 })
+	testkit.Eventually(t, "the client writes", func() bool { return d.acked.Load() > 0 })
 
 	token, dir := d.token(t), t.TempDir() // of a host whose name is taken
 	t.Run("noise", d.noise)
@@ -209,7 +212,7 @@ func TestDoors_WhatIsRefusedHasAReasonAndChangesNothing(t *testing.T) {
 	// The refusal because of the name has changed nothing, and the token is still valid.
 	late, err := d.s.Serve(t.Context(), "b", dir, d.joinArgs(t, token, "b2")...)
 	check(t, err)
-	eventually(t, sitesPatience, "the new host is a member", func() bool {
+	testkit.Eventually(t, "the new host is a member", func() bool {
 		_, line, _ := strings.Cut(d.scene(t), "host b2 of b, ")
 		line, _, _ = strings.Cut(line, "\n")
 		return strings.Contains(line, " active at ")
@@ -234,7 +237,7 @@ func (d *doors) tokens(t *testing.T) {
 		d.join(t, t.TempDir(), string(used), "new", exitInvalid, "used by another host")
 	})
 	short := d.token(t, "--valid", "1s")
-	eventually(t, sitesPatience, "the leader says that the token has expired", func() bool {
+	testkit.Eventually(t, "the leader says that the token has expired", func() bool {
 		return slices.ContainsFunc([]string{"a", "b", "c"}, func(site string) bool { return len(d.logged(site, "join token expired")) > 0 })
 	})
 	d.refuses(t, "a", refusedMetric, "token", "peer refused & reason=token & host=new & has expired", func() {
@@ -256,7 +259,7 @@ func (d *doors) anotherCluster(t *testing.T) {
 	// The others expect their member at its address.
 	var x *e2e.Server
 	d.refuses(t, "a", refusedMetric, "certificate", "peer refused & reason=certificate & peer="+d.s.Addr(site, e2e.HostPort), func() { x = start() })
-	eventually(t, sitesPatience, "the other cluster's host counts them, too", func() bool {
+	testkit.Eventually(t, "the other cluster's host counts them, too", func() bool {
 		return metric(t, dir, refusedMetric+`{reason="certificate"}`) > 0 && strings.Contains(x.Said(), "reason=certificate")
 	})
 	// A host with its token is sent to this cluster, and must not reveal the secret.
@@ -343,7 +346,7 @@ func (d *doors) forged(t *testing.T, x *stranger, other authority.Identity) {
 		send(x.keys.Identity(), vote)
 		send(other, vote)
 	})
-	eventually(t, sitesPatience, "both messages are dropped", func() bool { return d.count(t, "a", raftDropMetric, "") == before+2 })
+	testkit.Eventually(t, "both messages are dropped", func() bool { return d.count(t, "a", raftDropMetric, "") == before+2 })
 }
 
 // kinds are those of the streams between hosts, and an unknown one.
@@ -423,7 +426,7 @@ func (d *doors) noise(t *testing.T) {
 
 // quiet checks the effects of the noise a while later.
 func (d *doors) quiet(t *testing.T) {
-	eventually(t, sitesPatience, "handshakes that go nowhere are counted", func() bool {
+	testkit.Eventually(t, "handshakes that go nowhere are counted", func() bool {
 		return d.count(t, "a", refusedMetric, "timeout") > 0 && len(d.logged("a", "peer refused & reason=timeout & no handshake")) > 0
 	})
 	d.settled(t)
@@ -522,10 +525,10 @@ func (d *doors) removed(t *testing.T) {
 	if code != exitFenced || !oneLineAndHint(said, "removed from the cluster") || !strings.Contains(said, "\nhint: ") {
 		t.Errorf("the removed host ended with code %d, want %d, and said:\n%s", code, exitFenced, said)
 	}
-	eventually(t, sitesPatience, "a or b counts and logs the removed host", func() bool {
+	testkit.Eventually(t, "a or b counts and logs the removed host", func() bool {
 		return denied() > before && len(d.logged("a", "reason=denied & was removed"))+len(d.logged("b", "reason=denied & was removed")) > 0
 	})
-	eventually(t, sitesPatience, "the client writes on", func() bool { return d.acked.Load() > acked+10 })
+	testkit.Eventually(t, "the client writes on", func() bool { return d.acked.Load() > acked+10 })
 	if now := d.scene(t); now != scene {
 		t.Errorf("its return changed something:\n%s\nbefore:\n%s", now, scene)
 	}

@@ -55,6 +55,8 @@ var damageFacts = []struct {
 // TestFacts_WhateverHappensToTheFilesNothingIsLost damages the facts of an owner, for a
 // volume without copies and one with copies at two sites, and those of a copy, and restarts
 // the hosts.
+//
+//test:slow
 func TestFacts_WhateverHappensToTheFilesNothingIsLost(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 10*time.Millisecond, 0)

@@ -16,6 +16,7 @@ import (
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -94,7 +95,7 @@ func (g *guarded) load(t *testing.T, url string) (ended func()) {
 		}
 		_ = flushes.Wait() // they return no error
 	}()
-	eventually(t, sitesPatience, "the client of "+g.name+" flushes", func() bool {
+	testkit.Eventually(t, "the client of "+g.name+" flushes", func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		return g.flushed > begun+40
@@ -105,7 +106,7 @@ func (g *guarded) load(t *testing.T, url string) (ended func()) {
 // firstWrite returns when a host has acknowledged a write and a flush, beyond the chain.
 func (g *guarded) firstWrite(t *testing.T, url string) (at time.Time) {
 	t.Helper()
-	eventually(t, sitesPatience, "another host writes "+g.name, func() bool {
+	testkit.Eventually(t, "another host writes "+g.name, func() bool {
 		to, err := nbd.Dial(t.Context(), url, nbd.DialOptions{})
 		if err != nil {
 			return false
@@ -177,6 +178,7 @@ func loseOwner(t *testing.T, s *e2e.Sites, from, how string, meanwhile func(), v
 	return to, first[0].Sub(lostAt)
 }
 
+//test:slow
 func TestFailover_ALostSiteLosesNoFlushOrWhatIsReported(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -195,6 +197,8 @@ func TestFailover_ALostSiteLosesNoFlushOrWhatIsReported(t *testing.T) {
 }
 
 // A move to a site that is in sync goes on under flushes, and a lost copy only delays them.
+//
+//test:slow
 func TestSync_MovesDegradesAndReturnsUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -229,7 +233,7 @@ func loseMachine(t *testing.T, s *e2e.Sites, how, lease string) time.Duration {
 	lostAt, back := time.Now(), lose(t, s, "a", how)
 	if how == cutOff {
 		console.say("beat")
-		eventually(t, sitesPatience, "the guest without a lease is paused", func() bool {
+		testkit.Eventually(t, "the guest without a lease is paused", func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), sitesPatience)
 			defer cancel()
 			out, _ := s.Run(ctx, "a", "vm", "ls")
@@ -240,9 +244,9 @@ func loseMachine(t *testing.T, s *e2e.Sites, how, lease string) time.Duration {
 	talk(t, dialAgain(), 2)
 	took := time.Since(lostAt)
 	back()
-	eventually(t, sitesPatience, fmt.Sprint("the old guest ", old, " ends"), func() bool { return len(processes(t, s.Folder("a"))) == 0 })
+	testkit.Eventually(t, fmt.Sprint("the old guest ", old, " ends"), func() bool { return len(processes(t, s.Folder("a"))) == 0 })
 	var h api.VMHistory
-	eventually(t, sitesPatience, "the history has the whole takeover", func() bool {
+	testkit.Eventually(t, "the history has the whole takeover", func() bool {
 		return json.Unmarshal([]byte(do("--json", "vm", "info", "web1", "--history")), &h) == nil && h.Takeover != nil && h.Takeover.AnswersAt != nil
 	})
 	k := h.Takeover
@@ -253,6 +257,7 @@ func loseMachine(t *testing.T, s *e2e.Sites, how, lease string) time.Duration {
 	return took
 }
 
+//test:slow
 func TestFailover_AMachineBootsAtAnotherSite(t *testing.T) {
 	t.Parallel()
 	loseMachine(t, startSites(t, 20*time.Millisecond, 0), killed, "8s")

@@ -19,6 +19,7 @@ import (
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -128,7 +129,7 @@ func (f *failures) weigh() (names []string) {
 // awaitLeader waits until the site leads the volume's group.
 func (f *failures) awaitLeader(site string) {
 	f.t.Helper()
-	eventually(f.t, sitesPatience, "site "+site+" does not lead", func() bool { return f.leader(f.owner) == site })
+	testkit.Eventually(f.t, "site "+site+" does not lead", func() bool { return f.leader(f.owner) == site })
 }
 
 // put asks for something at a fail point of a site's host.
@@ -142,7 +143,7 @@ func (f *failures) put(site, point, what string) {
 // met waits until a fail point was met.
 func (f *failures) met(site, point string) {
 	f.t.Helper()
-	eventually(f.t, sitesPatience, "the host of site "+site+" does not come to "+point, func() bool {
+	testkit.Eventually(f.t, "the host of site "+site+" does not come to "+point, func() bool {
 		_, err := os.Stat(filepath.Join(f.points, site, point+".hit"))
 		return err == nil
 	})
@@ -394,7 +395,7 @@ func (w *writer) run(ctx context.Context, c *chain, to *nbd.Client) error {
 func (w *writer) goesOn(t testing.TB) {
 	t.Helper()
 	n := w.acked.Load()
-	eventually(t, sitesPatience, "the client of the owner does not go on", func() bool { return w.acked.Load() > n+10 || len(w.ended) > 0 })
+	testkit.Eventually(t, "the client of the owner does not go on", func() bool { return w.acked.Load() > n+10 || len(w.ended) > 0 })
 }
 
 // end has it stop.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // The kinds of damage. Each is done to one file, or folder, of a host that does not run.
@@ -259,6 +260,8 @@ func dataSegment(t testing.TB, dir string, data []byte) string {
 }
 
 // TestFolder_OneHost damages each file below the folder of the only host of a cluster.
+//
+//test:slow
 func TestFolder_OneHost(t *testing.T) {
 	t.Parallel()
 	base := t.TempDir()
@@ -354,14 +357,16 @@ func TestFolder_TooManyOpenFilesIsNoDamage(t *testing.T) {
 }
 
 // TestFolder_StopEndsWithoutTheFolder takes the folder away while the host runs.
+//
+//test:slow
 func TestFolder_StopEndsWithoutTheFolder(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "own")
 	s := serve(t, dir)
 	run(t, s, "volume", "create", "disk", "--size", "4M")
 	content(t, s, "disk", 1)
-	eventually(t, time.Minute, "the folder is gone", func() bool { return os.RemoveAll(dir) == nil }) // the host makes files meanwhile
-	_ = s.Stop()                                                                                      // it may report that the folder is gone; it returns when the process has ended
+	testkit.Eventually(t, "the folder is gone", func() bool { return os.RemoveAll(dir) == nil }) // the host makes files meanwhile
+	_ = s.Stop()                                                                                 // it may report that the folder is gone; it returns when the process has ended
 	if code := s.ExitCode(); code < 0 {
 		t.Errorf("it had to be killed: %s", s.Said())
 	}

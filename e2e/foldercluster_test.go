@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // folderCluster are three hosts on loopback: a1 writes, b1 has a copy, c1 votes.
@@ -51,7 +51,7 @@ func (c *folderCluster) stop(t testing.TB, site string) {
 // current waits until b has the same data as a.
 func (c *folderCluster) current(t testing.TB, s *e2e.Server) {
 	t.Helper()
-	eventually(t, time.Minute, "the copy is current", func() bool {
+	testkit.Eventually(t, "the copy is current", func() bool {
 		text, err := s.Run(t.Context(), "--json", "volume", "info", "disk")
 		if err != nil {
 			return false
@@ -64,12 +64,16 @@ func (c *folderCluster) current(t testing.TB, s *e2e.Server) {
 
 // TestFolder_Owner damages each file in the folder of the host that writes a volume, while the other
 // hosts continue.
+//
+//test:slow
 func TestFolder_Owner(t *testing.T) {
 	t.Parallel()
 	startFolderCluster(t).damage(t, "a", roleOwner)
 }
 
 // TestFolder_Copy does the same to the host with a copy.
+//
+//test:slow
 func TestFolder_Copy(t *testing.T) {
 	t.Parallel()
 	c := startFolderCluster(t)

@@ -17,6 +17,7 @@ import (
 
 	"scstore"
 	"scstore/e2e"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -116,6 +117,7 @@ func (f *filled) compare() {
 	}
 }
 
+//test:slow
 func TestFull_DiscardsMakeRoomWithoutARestart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(smallDisk(t, "640M"), "store")
@@ -165,6 +167,7 @@ func TestFull_DiscardsMakeRoomWithoutARestart(t *testing.T) {
 	check(t, s.Stop())
 }
 
+//test:slow
 func TestFull_OverwritingNeedsNoSpaceOfItsOwn(t *testing.T) {
 	t.Parallel()
 	s := serve(t, filepath.Join(smallDisk(t, "640M"), "store"))
@@ -185,6 +188,8 @@ func TestFull_OverwritingNeedsNoSpaceOfItsOwn(t *testing.T) {
 
 // A program that takes every byte stops writes and decisions. All else goes on, and so do
 // these, without a restart, when there is space again.
+//
+//test:slow
 func TestFull_AnotherProgramTakesTheLastByte(t *testing.T) {
 	f, dir, ballast, s := filledFromOutside(t, 2*mib)
 	giveBack := takeAllSpace(t, dir, ballast+".more")
@@ -197,7 +202,7 @@ func TestFull_AnotherProgramTakesTheLastByte(t *testing.T) {
 	run(t, s, "volume", "info", "disk")
 	giveBack()
 	check(t, os.Remove(ballast))
-	eventually(t, time.Minute, "volumes can be made again", func() bool {
+	testkit.Eventually(t, "volumes can be made again", func() bool {
 		_, err := s.Run(t.Context(), "volume", "create", "more", "--size", "1M")
 		return err == nil
 	})
@@ -209,6 +214,7 @@ func TestFull_AnotherProgramTakesTheLastByte(t *testing.T) {
 	f.compare()
 }
 
+//test:slow
 func TestFull_AnotherProgramTakesTheReserve(t *testing.T) {
 	f, dir, ballast, s := filledFromOutside(t, 56*mib)
 	f.compare()
@@ -257,7 +263,7 @@ func takeAllSpace(t *testing.T, dir, file string) (giveBack func()) {
 	check(t, greedy.Start())
 	more, err := os.Create(file + ".more")
 	check(t, err)
-	eventually(t, time.Minute, "the space that the host kept for its log is taken, too", func() bool {
+	testkit.Eventually(t, "the space that the host kept for its log is taken, too", func() bool {
 		_, kept := os.Stat(filepath.Join(dir, "raft", "ballast"))
 		_, err := more.Write(make([]byte, mib))
 		return errors.Is(kept, fs.ErrNotExist) && errors.Is(err, syscall.ENOSPC)

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"scstore/fs/fusefs/fusefstest"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // threeOnLoopback starts hosts at the sites a, b and c; that at a has its folder in dir.
@@ -42,7 +42,7 @@ func threeOnLoopback(t *testing.T, dir string) *folderCluster {
 func (f *filled) writesAgain(what string, n int) {
 	f.t.Helper()
 	chunk := 0
-	eventually(f.t, time.Minute, "space after "+what, func() bool {
+	testkit.Eventually(f.t, "space after "+what, func() bool {
 		for ; chunk < n; chunk++ {
 			if f.write(chunk) != nil {
 				f.version[chunk] = mixed
@@ -55,6 +55,8 @@ func (f *filled) writesAgain(what string, n int) {
 
 // A guest fills the disk of one of three sites. What frees space is decided and frees it,
 // without a restart and without space from outside.
+//
+//test:slow
 func TestFull_AtOneOfThreeSites(t *testing.T) {
 	t.Parallel()
 	c := threeOnLoopback(t, filepath.Join(smallDisk(t, "768M"), "store"))
@@ -66,7 +68,7 @@ func TestFull_AtOneOfThreeSites(t *testing.T) {
 	}
 	check(t, other.c.Flush(t.Context()))
 	run(t, b, "placement", "set", "copy", "--replicas", "a,b")
-	eventually(t, time.Minute, "a has the copy", func() bool {
+	testkit.Eventually(t, "a has the copy", func() bool {
 		var info api.Volume
 		check(t, json.Unmarshal([]byte(run(t, b, "--json", "volume", "info", "copy")), &info))
 		return slices.ContainsFunc(info.Where.Copies, func(o api.CopyInfo) bool { return o.Site == "a" && o.Current })
@@ -101,6 +103,8 @@ func TestFull_AtOneOfThreeSites(t *testing.T) {
 
 // While one of three sites has no free byte, the others decide enough that its log must grow. It
 // waits for space, and then has all decisions.
+//
+//test:slow
 func TestFull_TheLogOfOneSiteWaits(t *testing.T) {
 	disk := smallDisk(t, "640M")
 	dir := filepath.Join(disk, "store")
@@ -120,7 +124,7 @@ func TestFull_TheLogOfOneSiteWaits(t *testing.T) {
 
 	giveBack := takeAllSpace(t, dir, filepath.Join(disk, "other"))
 	entries := uint64(0)
-	eventually(t, 2*time.Minute, "a write of the log waits", func() bool {
+	testkit.Eventually(t, "a write of the log waits", func() bool {
 		entries++
 		check(t, syscall.Setxattr(file, "user.large", random(60*kib, entries), 0))
 		return metric(t, dir, "scstore_consensus_writes_waiting") > 0
@@ -129,8 +133,8 @@ func TestFull_TheLogOfOneSiteWaits(t *testing.T) {
 	run(t, b, "volume", "create", "meanwhile", "--size", "1M")
 	f.compare()
 	giveBack()
-	eventually(t, time.Minute, "a has what was decided meanwhile", func() bool { return strings.Contains(run(t, a, "volume", "ls"), "meanwhile") })
-	eventually(t, time.Minute, "a decides again", func() bool {
+	testkit.Eventually(t, "a has what was decided meanwhile", func() bool { return strings.Contains(run(t, a, "volume", "ls"), "meanwhile") })
+	testkit.Eventually(t, "a decides again", func() bool {
 		_, err := a.Run(t.Context(), "volume", "create", "later", "--size", "1M")
 		return err == nil
 	})

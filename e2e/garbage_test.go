@@ -15,6 +15,7 @@ import (
 
 	"scstore"
 	"scstore/internal/bench"
+	"scstore/internal/testkit"
 )
 
 // The openings that random bytes follow, so that they reach deeper states.
@@ -25,6 +26,7 @@ var (
 	httpRequest = []byte("PUT /v1/volumes/x HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n")
 )
 
+//test:slow
 func TestGarbage_OnTheSocketsHarmsNobody(t *testing.T) {
 	t.Parallel()
 	const seed, set = 21, 32 * mib
@@ -65,7 +67,7 @@ func TestGarbage_OnTheSocketsHarmsNobody(t *testing.T) {
 			})
 		}
 		load(d)
-		eventually(t, sitesPatience, "enough garbage was sent", func() bool { return sent.Load() >= 100 })
+		testkit.Eventually(t, "enough garbage was sent", func() bool { return sent.Load() >= 100 })
 		close(stop)
 		wg.Wait()
 		return sent.Load()

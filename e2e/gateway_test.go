@@ -15,6 +15,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // addressBytes is the length of an address as greet sends it.
@@ -53,7 +54,7 @@ func filtered(t *testing.T, s *e2e.Server, ns, to string) {
 		return metric(t, filepath.Dir(s.Socket()), `scstore_overlay_dropped_total{reason="filtered"}`)
 	}
 	before := count()
-	eventually(t, sitesPatience, "packets for "+to+" are counted", func() bool {
+	testkit.Eventually(t, "packets for "+to+" are counted", func() bool {
 		if out, err := within(t, ns, "socat", "-u", "TCP:"+to+":7000,connect-timeout=0.3,readbytes=1", "-"); err == nil {
 			t.Fatalf("%s is reached: %s", to, out)
 		}
@@ -64,7 +65,7 @@ func filtered(t *testing.T, s *e2e.Server, ns, to string) {
 // movePort brings the port web of the network blue to a host.
 func movePort(t *testing.T, to *e2e.Server, ns string) {
 	t.Helper()
-	eventually(t, sitesPatience, "the port has moved", func() bool { // once the host before has removed its device
+	testkit.Eventually(t, "the port has moved", func() bool { // once the host before has removed its device
 		_, err := to.Run(t.Context(), "net", "attach", "blue", "web", "--netns", ns, "--move")
 		return err == nil
 	})
@@ -73,7 +74,7 @@ func movePort(t *testing.T, to *e2e.Server, ns string) {
 // exchange sends a datagram until something comes back.
 func exchange(t *testing.T, conn net.PacketConn, to string, question []byte) (answer []byte) {
 	t.Helper()
-	eventually(t, sitesPatience, to+" answers", func() bool {
+	testkit.Eventually(t, to+" answers", func() bool {
 		_, err := conn.WriteTo(question, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to)))
 		check(t, err)
 		check(t, conn.SetReadDeadline(time.Now().Add(time.Second)))
@@ -85,6 +86,7 @@ func exchange(t *testing.T, conn net.PacketConn, to string, question []byte) (an
 	return answer
 }
 
+//test:slow
 func TestGateway_ConnectionsStayWithTheirHostAndReachNothingProtected(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{api.ExitKernel, api.ExitUser} {

@@ -14,6 +14,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -98,7 +99,7 @@ func (h *handOffs) waitLed(t *testing.T, site string) {
 	t.Helper()
 	client := h.s.Client("c")
 	defer client.Close()
-	eventually(t, sitesPatience, "one group is led at "+site, func() bool {
+	testkit.Eventually(t, "one group is led at "+site, func() bool {
 		c, err := client.Cluster(t.Context())
 		check(t, err)
 		led := 0
@@ -159,7 +160,7 @@ func (h *handOffs) whole(t *testing.T) {
 	check(t, h.s.SetLinks(fastRTT, 0))
 	client := h.s.Client(h.owner)
 	defer client.Close()
-	eventually(t, wholeTime, "all of the volume is at "+h.owner, func() bool {
+	testkit.Wait{Limit: wholeTime}.Until(t, "all of the volume is at "+h.owner, func() bool {
 		time.Sleep(100 * time.Millisecond) // the answer costs a walk through the map
 		v, err := client.Get(t.Context(), api.KindVolume, "disk")
 		check(t, err)

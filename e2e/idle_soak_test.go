@@ -17,6 +17,7 @@ import (
 	"scstore/e2e"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -109,7 +110,7 @@ func waitPlaced(t *testing.T, s *e2e.Sites) {
 	t.Helper()
 	client := s.Client("a")
 	defer client.Close()
-	eventually(t, placedTime, "all volumes are at two sites", func() bool {
+	testkit.Wait{Limit: placedTime}.Until(t, "all volumes are at two sites", func() bool {
 		time.Sleep(time.Second) // the answer is long
 		list, err := client.List(t.Context(), api.KindVolume)
 		check(t, err)

@@ -17,6 +17,7 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/job"
+	"scstore/internal/testkit"
 )
 
 // TestAlone_JobsAndEventsStayBounded makes 10,000 events and 200 jobs a minute, for ten minutes. One reader
@@ -63,7 +64,7 @@ func TestAlone_JobsAndEventsStayBounded(t *testing.T) {
 	if early, late := slices.Max(memory[:minutes/2]), slices.Max(memory[minutes/2:]); late > early+slack/mib {
 		t.Errorf("the memory grows from %d to %d MiB", early, late)
 	}
-	eventually(t, time.Minute, "the reader has all events", func() bool { return read.Load() >= minutes*perMinute })
+	testkit.Eventually(t, "the reader has all events", func() bool { return read.Load() >= minutes*perMinute })
 	if kept := len(ask[api.JobList](t, s, "job", "ls").Jobs); kept != job.MaxEnded {
 		t.Errorf("%d jobs are kept, want %d", kept, job.MaxEnded)
 	}

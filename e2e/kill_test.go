@@ -14,12 +14,14 @@ import (
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/bench"
+	"scstore/internal/testkit"
 )
 
 func TestKill_NoAcknowledgedWriteIsLost(t *testing.T) {
 	t.Parallel()
 	const seed, set = 11, 128 * mib
-	t.Logf("seed %d, %d rounds", seed, killRounds)
+	rounds := testkit.Cases(3, killRounds)
+	t.Logf("seed %d, %d rounds", seed, rounds)
 	dir := t.TempDir()
 	file := filepath.Join(t.TempDir(), "base.raw")
 	diskFile(t, file, set)
@@ -29,7 +31,7 @@ func TestKill_NoAcknowledgedWriteIsLost(t *testing.T) {
 	check(t, err)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var ready, made []time.Duration // since the start after a kill
-	for round := range killRounds {
+	for round := range rounds {
 		after := time.Duration(rng.Int64N(int64(900 * time.Millisecond)))
 		flushes := journal.Flushes()
 		killed := make(chan error, 1)
@@ -74,6 +76,7 @@ func TestKill_NoAcknowledgedWriteIsLost(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestKill_NothingIsLeftOfAnImportThatWasCutOff(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

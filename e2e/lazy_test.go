@@ -10,6 +10,7 @@ import (
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // lazyAt returns the state of a site's copy in w.
@@ -30,6 +31,7 @@ func waitLazy(t *testing.T, s *e2e.Sites, volume, site string) api.CopyInfo {
 	return lazyAt(w, site)
 }
 
+//test:slow
 func TestSites_ALazyCopyKnowsWhatIsNewestAndFetchesWhatIsRead(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -90,7 +92,7 @@ func TestSites_ALazyCopyKnowsWhatIsNewestAndFetchesWhatIsRead(t *testing.T) {
 	if out, err := toolError(t, "qemu-io", "-r", "-f", "raw", "-c", "read 40M 1M", s.Host("b").URL("disk")); err == nil && !strings.Contains(out, "Input/output error") {
 		t.Errorf("what no host can send was read: %s", out)
 	}
-	eventually(t, sitesPatience, "the log says which host was asked for what could not be read", func() bool {
+	testkit.Eventually(t, "the log says which host was asked for what could not be read", func() bool {
 		said := s.Host("b").Said()
 		return strings.Contains(said, "nbd read") && strings.Contains(said, "host "+e2e.HostName("a"))
 	})

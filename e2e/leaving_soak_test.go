@@ -14,6 +14,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // Five guests write to their disks. Two of them have used more memory than the link carries in the time. The host
@@ -111,7 +112,7 @@ func TestLeaving_FaultsOfTheProviderChangeNothing(t *testing.T) {
 		} {
 			spot.answer.Store(&fault)
 			asked := spot.asked.Load()
-			eventually(t, sitesPatience, "it asks again after "+name, func() bool { return spot.asked.Load() > asked+2 })
+			testkit.Eventually(t, "it asks again after "+name, func() bool { return spot.asked.Load() > asked+2 })
 			if hosts := run(t, spot.Server, "host", "ls"); strings.Contains(hosts, "leaves by") != leaves {
 				t.Errorf("after %s:\n%s", name, hosts)
 			}

@@ -30,6 +30,8 @@ var libraryDamages = []struct {
 // TestFolder_FilesOfLibraries damages the files that libraries write, of a host that was
 // stopped and of one that was killed. A start must either recover all data or end with an error
 // and a hint; so must doctor. Libraries panic in goroutines of their own.
+//
+//test:slow
 func TestFolder_FilesOfLibraries(t *testing.T) {
 	t.Parallel()
 	base := t.TempDir()

@@ -169,16 +169,6 @@ func metric(t testing.TB, dir, name string) float64 {
 	return v
 }
 
-// eventually waits until ok is true.
-func eventually(t testing.TB, limit time.Duration, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !ok(); time.Sleep(pollInterval) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not after %s: %s", limit, what)
-		}
-	}
-}
-
 // exitCode returns the exit code of a program that failed, or -1.
 func exitCode(err error) int {
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {

@@ -10,8 +10,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"scstore/fs/fusefs/fusefstest"
 )
 
 const imageBytes = 10 << 30 // of the image that cp copies
@@ -52,9 +50,7 @@ func TestMount_ARootFileSystemMoves(t *testing.T) {
 	s := startSites(t, soakRTT, soakRate)
 	disk, root := map[string]string{}, t.TempDir()
 	for _, site := range []string{"a", "b"} {
-		dir := fusefstest.Folder(t, "")
-		at(t, s, site, "mount", dir)
-		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+		dir := mountAt(t, s, site)
 		disk[site] = filepath.Join(dir, "root.img")
 	}
 	// attach mounts the file system at a site, and returns the checksum of its names and contents.

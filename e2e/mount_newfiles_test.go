@@ -13,10 +13,13 @@ import (
 	"time"
 
 	"scstore/fs/fusefs/fusefstest"
+	"scstore/internal/testkit"
 )
 
 // TestMount_NewFiles: two programs write each new file at the same time, while the host is killed again
 // and again.
+//
+//test:slow
 func TestMount_NewFiles(t *testing.T) { newFiles(t, 600, 3) }
 
 // newFile is a file of two parts, each written by its own program.
@@ -146,7 +149,7 @@ func newFiles(t *testing.T, count, kills int) {
 		})
 	}
 	for kill := range int64(kills) {
-		eventually(t, 10*time.Minute, "files are made", func() bool { return done.Load() >= (kill+1)*int64(count)/int64(kills+1) })
+		testkit.Wait{Limit: 10 * time.Minute}.Until(t, "files are made", func() bool { return done.Load() >= (kill+1)*int64(count)/int64(kills+1) })
 		down.Lock()
 		killed.Add(1)
 		check(t, s.Kill())

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 const (
@@ -74,7 +75,7 @@ func TestMount_SmallFilesCost(t *testing.T) {
 	check(t, err)
 	check(t, e2e.StartChild(peer))
 	t.Cleanup(func() { check(t, errors.Join(stdin.Close(), peer.Wait())) })
-	eventually(t, time.Minute, "the loopback is mounted", func() bool {
+	testkit.Eventually(t, "the loopback is mounted", func() bool {
 		var here, there syscall.Stat_t
 		return errors.Join(syscall.Stat(root, &here), syscall.Stat(loop, &there)) == nil && here.Dev != there.Dev
 	})
@@ -93,7 +94,7 @@ func TestMount_SmallFilesCost(t *testing.T) {
 			before, _ := processUsage(t, s.PID())
 			measure("files", writeSmall)
 			if p.dir == at {
-				eventually(t, time.Minute, "all files have volumes", func() bool {
+				testkit.Eventually(t, "all files have volumes", func() bool {
 					marks, err := filepath.Glob(filepath.Join(store, "open", "[0-9a-f]*"))
 					return err == nil && len(marks) == 0
 				})

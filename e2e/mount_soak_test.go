@@ -18,6 +18,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/fs/fusefs/fusefstest"
+	"scstore/internal/testkit"
 )
 
 const (
@@ -51,9 +52,7 @@ func TestMount_RandomCallsAtTwoSites(t *testing.T) {
 	s := startSites(t, 4*time.Millisecond, 0)
 	var dirs []string
 	for _, site := range []string{"a", "b"} {
-		dir := fusefstest.Folder(t, "")
-		at(t, s, site, "mount", dir)
-		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+		dir := mountAt(t, s, site)
 		dirs = append(dirs, dir)
 	}
 	randomCalls(t, dirs, mountCallsThere)
@@ -197,7 +196,7 @@ func TestMount_SpeedBesideOthers(t *testing.T) {
 			_ = cmd.Wait() // killed
 			_ = syscall.Unmount(mountpoint, syscall.MNT_DETACH)
 		})
-		eventually(t, time.Minute, mountpoint+" is mounted", func() bool {
+		testkit.Eventually(t, mountpoint+" is mounted", func() bool {
 			mounts, err := os.ReadFile("/proc/self/mounts")
 			return err == nil && strings.Contains(string(mounts), " "+mountpoint+" ")
 		})

@@ -18,6 +18,7 @@ import (
 	"scstore/e2e"
 	"scstore/fs/fusefs/fusefstest"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // mounted starts a host that mounts the tree, and returns where.
@@ -30,6 +31,15 @@ func mounted(t *testing.T) (s *e2e.Server, dir, at string) {
 	return s, dir, at
 }
 
+// mountAt mounts the tree at a site, and returns where.
+func mountAt(t *testing.T, s *e2e.Sites, site string) string {
+	t.Helper()
+	dir := fusefstest.Folder(t, "")
+	at(t, s, site, "mount", dir)
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) }) // a host that was killed left it
+	return dir
+}
+
 // sub makes a folder that every user can reach.
 func sub(t *testing.T, at, name string) string {
 	t.Helper()
@@ -38,6 +48,7 @@ func sub(t *testing.T, at, name string) string {
 	return dir
 }
 
+//test:slow
 func TestMount_IsAFilesystem(t *testing.T) {
 	_, _, at := mounted(t)
 	t.Run("scripts", func(t *testing.T) { fusefstest.Scripts(t, sub(t, at, "scripts")) })
@@ -225,21 +236,20 @@ func TestMount_ShowsWhatIsStored(t *testing.T) {
 
 // TestMount_AFileGoesToWhoWritesIt: a host that opens a file for writing gets it, unless it is
 // open at the host that has it.
+//
+//test:slow
 func TestMount_AFileGoesToWhoWritesIt(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
 	dirs := map[string]string{}
 	for _, site := range []string{"a", "b"} {
-		dir := fusefstest.Folder(t, "")
-		dirs[site] = dir
-		at(t, s, site, "mount", dir)
-		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+		dirs[site] = mountAt(t, s, site)
 	}
 	open := func(site string) (f *os.File, err error) {
 		return os.OpenFile(filepath.Join(dirs[site], "f"), os.O_RDWR|os.O_APPEND, 0)
 	}
 	check(t, os.WriteFile(filepath.Join(dirs["a"], "f"), []byte("a"), 0o600))
-	eventually(t, sitesPatience, "the other site sees the content", func() bool {
+	testkit.Eventually(t, "the other site sees the content", func() bool {
 		info, err := os.Stat(filepath.Join(dirs["b"], "f"))
 		return err == nil && info.Size() == 1
 	})
@@ -255,7 +265,7 @@ func TestMount_AFileGoesToWhoWritesIt(t *testing.T) {
 		if _, err := open(other); !errors.Is(err, syscall.EBUSY) {
 			t.Errorf("open for writing at %s while it is open at %s: %v, want EBUSY", other, site, err)
 		}
-		eventually(t, sitesPatience, "host "+other+" says why it refused the file", func() bool {
+		testkit.Eventually(t, "host "+other+" says why it refused the file", func() bool {
 			return strings.Contains(s.Host(other).Said(), "the file is open there")
 		})
 		got, err := os.ReadFile(f.Name())

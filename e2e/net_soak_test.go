@@ -16,6 +16,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/sim/wan"
 )
 
@@ -53,7 +54,7 @@ func TestNet_Speed(t *testing.T) {
 func kernelVXLAN(t *testing.T, ends [2]string, id, below string, mtu int) {
 	t.Helper()
 	for i, ns := range ends {
-		eventually(t, time.Minute, "the UDP port is free", func() bool {
+		testkit.Eventually(t, "the UDP port is free", func() bool {
 			_, err := toolError(t, "ip", "-n", ns, "link", "add", "vx"+id, "type", "vxlan", "id", id, "dstport", "4789", "local", fmt.Sprint(below, 1+i), "remote", fmt.Sprint(below, 2-i))
 			return err == nil
 		})
@@ -76,7 +77,7 @@ func wireGuard(t *testing.T, ends [2]string) (pids []int) {
 		check(t, e2e.StartChild(cmd))
 		t.Cleanup(func() { check(t, errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait())) })
 		peer := strings.TrimSpace(tool(t, "sh", "-c", `wg pubkey <"$0"`, keys[1-i]))
-		eventually(t, time.Minute, "WireGuard has started", func() bool {
+		testkit.Eventually(t, "WireGuard has started", func() bool {
 			_, err := within(t, ns, "wg", "set", device, "listen-port", "51820", "private-key", keys[i], "peer", peer, "allowed-ips", "10.40.0.0/24", "endpoint", fmt.Sprintf("192.0.2.%d:51820", 2-i))
 			return err == nil
 		})
@@ -132,7 +133,7 @@ func TestNet_AThousandPorts(t *testing.T) {
 	check(t, s.Stop())
 	s = serve(t, dir)
 	began = time.Now()
-	eventually(t, time.Minute, "all devices are there", func() bool {
+	testkit.Eventually(t, "all devices are there", func() bool {
 		out, err := within(t, many, "ip", "-o", "link")
 		return err == nil && strings.Count(out, "scs") == manyPorts
 	})

@@ -20,6 +20,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/net/overlay"
 	"scstore/net/vswitch"
 	"scstore/net/vxlan"
@@ -80,7 +81,7 @@ func dialFrom(t *testing.T, ns, address string) net.Conn {
 	check(t, err)
 	defer func() { check(t, n.Close()) }()
 	var conn net.Conn
-	eventually(t, sitesPatience, "something listens at "+address, func() bool {
+	testkit.Eventually(t, "something listens at "+address, func() bool {
 		err = n.Do(func() (err error) {
 			conn, err = (&net.Dialer{Timeout: sitesPatience}).DialContext(t.Context(), "tcp4", address)
 			return err
@@ -151,6 +152,8 @@ func bootFromNet(t *testing.T, options, address string) {
 
 // TestNet_AVirtualMachinesPortIsWhereItsDiskIs boots real machines, which get their address by
 // DHCP over the socket.
+//
+//test:slow
 func TestNet_AVirtualMachinesPortIsWhereItsDiskIs(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 0, 0)
@@ -195,6 +198,7 @@ func cabled(t *testing.T, siteA, siteB string) (left, right string, a, b *e2e.Se
 	return left, right, a, b
 }
 
+//test:slow
 func TestNet_InsideASiteTheKernelCarriesTheFrames(t *testing.T) {
 	t.Parallel()
 	left, _, a, b := cabled(t, "a", "a")
@@ -214,7 +218,7 @@ func TestNet_InsideASiteTheKernelCarriesTheFrames(t *testing.T) {
 	}
 	byKernel := func() { // at once, or after the host has told it where the port is
 		t.Helper()
-		eventually(t, sitesPatience, "the kernel carries the frames", func() bool {
+		testkit.Eventually(t, "the kernel carries the frames", func() bool {
 			before := carried()
 			talk(t, conn, before)
 			return carried()-before < 16*kib
@@ -222,7 +226,7 @@ func TestNet_InsideASiteTheKernelCarriesTheFrames(t *testing.T) {
 	}
 	byKernel()
 	for _, host := range []*e2e.Server{a, b} { // db moves to the other host and back
-		eventually(t, sitesPatience, "db has moved", func() bool { // once the host before has removed its device
+		testkit.Eventually(t, "db has moved", func() bool { // once the host before has removed its device
 			_, err := host.Run(t.Context(), "net", "attach", "blue", "db", "--netns", db, "--move")
 			return err == nil
 		})
@@ -255,6 +259,8 @@ while :; do sleep 1000; done
 `
 
 // TestNet_AVirtualMachineKeepsItsAddressWhenItMigrates pings a machine before and after.
+//
+//test:slow
 func TestNet_AVirtualMachineKeepsItsAddressWhenItMigrates(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -337,6 +343,7 @@ func TestNet_TheKernelUnderstandsOurVXLAN(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestNet_APortKeepsItsAddressAndConnectionsWhenItMoves(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -419,6 +426,8 @@ func TestNet_APortKeepsItsAddressAndConnectionsWhenItMoves(t *testing.T) {
 
 // TestNet_GoesOnWhenThePathsCarryLess: nobody tells the hosts, as behind many firewalls. Connections between
 // them and inside the network are in use at that moment.
+//
+//test:slow
 func TestNet_GoesOnWhenThePathsCarryLess(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -446,6 +455,7 @@ func TestNet_GoesOnWhenThePathsCarryLess(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestNet_NamespacesOfContainersAndBadInput(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 0, 0)

@@ -4,25 +4,23 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
-	"scstore/fs/fusefs/fusefstest"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // TestSites_AnOpenSeesWhatWasClosedElsewhere: whatever copy a host has, and at each of its doors. The
 // file stays at the host that writes it.
+//
+//test:slow
 func TestSites_AnOpenSeesWhatWasClosedElsewhere(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
 	dirs := map[string]string{}
 	for _, site := range []string{"a", "b"} {
-		dir := fusefstest.Folder(t, "")
-		dirs[site] = dir
-		at(t, s, site, "mount", dir)
-		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+		dirs[site] = mountAt(t, s, site)
 	}
 	write := func(t *testing.T, path string, flag int, off int64, content []byte) {
 		t.Helper()
@@ -93,7 +91,7 @@ func TestSites_AnOpenSeesWhatWasClosedElsewhere(t *testing.T) {
 				{"rollback", func(string) { at(t, s, "a", "volume", "rollback", has+"@first", "--force") }},
 				{"clone", func(name string) {
 					tool(t, "cp", file, filepath.Join(dirs["a"], name))
-					eventually(t, sitesPatience, "the other host knows the name", func() bool {
+					testkit.Eventually(t, "the other host knows the name", func() bool {
 						info, err := os.Stat(filepath.Join(dirs["b"], name))
 						return err == nil && info.Size() == int64(len(content))
 					})

@@ -21,6 +21,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // debs builds the packages once, and returns their files by processor.
@@ -62,7 +63,7 @@ mkdir $1; tar -xf $0 -C $1; echo $2 >$1/etc/hostname; rm -f $1/etc/dpkg/dpkg.cfg
 			"mount -t cgroup2 none /sys/fs/cgroup; find /sys/fs/cgroup/$0 -depth -type d -exec rmdir {} +", m.ns)
 		check(t, err)
 	})
-	eventually(t, bootLimit, name+" has booted", func() bool {
+	testkit.Eventually(t, name+" has booted", func() bool {
 		children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", cmd.Process.Pid))
 		m.init = strings.TrimSpace(string(children))
 		out, _ := m.try("[ $(hostname) = " + name + " ] && systemctl is-active multi-user.target")
@@ -146,7 +147,7 @@ ip -n $0 addr add 192.0.2.1/24 dev cable; ip -n $1 addr add 192.0.2.2/24 dev cab
 	page.enter("Name", "web1")
 	page.enter("Memory", "64M\r")
 	page.press("Console")
-	eventually(t, bootLimit, "the guest answers", func() bool {
+	testkit.Eventually(t, "the guest answers", func() bool {
 		page.do(chromedp.KeyEvent("hello"))
 		return strings.Contains(page.text("pre"), "hello")
 	})

@@ -24,6 +24,7 @@ import (
 	"scstore/e2e"
 	"scstore/internal/api"
 	"scstore/internal/shell"
+	"scstore/internal/testkit"
 )
 
 var watchTime = flag.Duration("page.watch", 10*time.Minute, "how long ten browsers show the page")
@@ -130,7 +131,7 @@ func TestPage_LogsInAndRunsAMachine(t *testing.T) {
 	b.sees("main", "running")
 	b.press("Console")
 	b.until("document.querySelector('mark') || !document.querySelector('main [role=status]').innerText")
-	eventually(t, bootLimit, "the guest answers", func() bool {
+	testkit.Eventually(t, "the guest answers", func() bool {
 		b.do(chromedp.KeyEvent("<b>hello"))
 		return strings.Contains(b.text("pre"), "<b>hello")
 	})
@@ -303,7 +304,7 @@ func TestPage_ShowsTextOfUsersAsText(t *testing.T) {
 // firstColumn waits for a CSV file, and returns its first column without the title.
 func firstColumn(t *testing.T, file string) (column []string) {
 	var text []byte
-	eventually(t, bootLimit, "the file is saved", func() bool { text, _ = os.ReadFile(file); return len(text) > 0 })
+	testkit.Eventually(t, "the file is saved", func() bool { text, _ = os.ReadFile(file); return len(text) > 0 })
 	rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(string(text), "\ufeff"))).ReadAll()
 	check(t, err)
 	for _, row := range rows[1:] {

@@ -11,6 +11,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // strayedEndsBy is how soon a host with a different history has to end.
@@ -66,7 +67,7 @@ func endedCorrupt(t testing.TB, code int, said string, want ...string) {
 // threeVote waits until all three hosts vote in every group: else two are no majority.
 func threeVote(t testing.TB, s *e2e.Sites) {
 	t.Helper()
-	eventually(t, sitesPatience, "three hosts vote", func() bool {
+	testkit.Eventually(t, "three hosts vote", func() bool {
 		c, err := s.Cluster(t.Context(), "a")
 		check(t, err)
 		return !slices.ContainsFunc(c.Groups, func(g api.Group) bool { return len(g.Voters) != 3 })
@@ -100,13 +101,14 @@ func setBack(t *testing.T) *e2e.Sites {
 	copyTree(t, older, s.Folder("b"))
 	check(t, s.Start(t.Context(), "b"))
 	check(t, s.Start(t.Context(), "c"))
-	eventually(t, sitesPatience, "b and c can decide", func() bool {
+	testkit.Eventually(t, "b and c can decide", func() bool {
 		_, err := s.Run(t.Context(), "b", "volume", "create", "new", "--size", "4M")
 		return err == nil || exitCode(err) == 4 // it is there: an earlier try was decided
 	})
 	return s
 }
 
+//test:slow
 func TestSites_AHostWithAnotherPastEndsAndItsHintLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := setBack(t)
@@ -148,12 +150,14 @@ func TestSites_AHostWithAnotherPastEndsAndItsHintLosesNothing(t *testing.T) {
 
 // TestSites_ACutLogEndsWithOneLine cuts the log of a host whose confirmations a leader
 // counts on.
+//
+//test:slow
 func TestSites_ACutLogEndsWithOneLine(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
 	threeVote(t, s)
 	leader := ""
-	eventually(t, sitesPatience, "the namespace has the leader that it prefers", func() bool {
+	testkit.Eventually(t, "the namespace has the leader that it prefers", func() bool {
 		c, err := s.Cluster(t.Context(), "a")
 		check(t, err)
 		leader = c.Groups[0].Leader
@@ -172,7 +176,7 @@ func TestSites_ACutLogEndsWithOneLine(t *testing.T) {
 	for _, name := range []string{"v1", "v2", "v3"} {
 		at(t, s, at1, "volume", "create", name, "--size", "4M")
 	}
-	eventually(t, sitesPatience, "the victim has confirmed it", func() bool {
+	testkit.Eventually(t, "the victim has confirmed it", func() bool {
 		return strings.Contains(at(t, s, victim, "volume", "ls"), "v3")
 	})
 	check(t, s.Kill(victim)) // a clean stop would write down how far its log reached

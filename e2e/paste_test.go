@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // oddNames are names of volumes that shells, URLs, and QEMU's options could take apart,
@@ -68,6 +69,7 @@ func paste(t *testing.T, s *e2e.Server) {
 	}
 }
 
+//test:slow
 func TestPaste_OddNamesInAFolderWithSpaces(t *testing.T) {
 	t.Parallel()
 	paste(t, serve(t, filepath.Join(t.TempDir(), "my disks, 100% a+b's")))
@@ -97,6 +99,8 @@ func hintOf(t testing.TB, s *e2e.Server, args ...string) string {
 }
 
 // Commands in hints work as printed, whatever the name of the volume.
+//
+//test:slow
 func TestPaste_CommandsOfHints(t *testing.T) {
 	t.Parallel()
 	s := serve(t, filepath.Join(t.TempDir(), "own"))
@@ -132,7 +136,7 @@ func TestPaste_CommandsOfHints(t *testing.T) {
 	if out, err := sh(t, "", m[1]); err != nil {
 		t.Errorf("%s: %v: %s", m[1], err, out)
 	}
-	if said := run(t, s, "doctor"); !strings.Contains(said, " 0 findings") {
+	if said := run(t, s, "doctor"); !testkit.NoFindings(said) {
 		t.Errorf("after %s doctor said %s", m[1], said)
 	}
 }
@@ -176,7 +180,7 @@ func TestSockets_ModeAndGroup(t *testing.T) {
 				t.Errorf("%s is %s, want 660 daemon", name, got)
 			}
 		}
-		if said := run(t, s, "doctor"); !strings.Contains(said, " 0 findings") {
+		if said := run(t, s, "doctor"); !testkit.NoFindings(said) {
 			t.Errorf("doctor said of sockets that are as they were asked for: %s", said)
 		}
 		check(t, s.Stop())

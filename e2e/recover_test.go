@@ -13,6 +13,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // recoverAt runs cluster recover in the folder of a site.
@@ -33,6 +34,8 @@ func rejoin(t *testing.T, s *e2e.Sites, site string) {
 
 // Sites c, d and e are lost, and later return. Site a, which recovers, knows less than the others have decided: the
 // worst choice. The steps are those of docs/failures.md.
+//
+//test:slow
 func TestRecover_ThreeOfFiveVotersAreLost(t *testing.T) {
 	t.Parallel()
 	s := openSites(t, e2e.SitesOptions{Binary: program, RTT: 10 * time.Millisecond, Names: []string{"a", "b", "c", "d", "e"}})
@@ -56,7 +59,7 @@ func TestRecover_ThreeOfFiveVotersAreLost(t *testing.T) {
 	create("c", "moved", "a")
 	create("c", "ahead", "b")
 	waitVolume(t, s, "a", "ahead", func(w api.Where) bool { return len(w.Copies) == 2 })
-	eventually(t, sitesPatience, "five hosts vote", func() bool {
+	testkit.Eventually(t, "five hosts vote", func() bool {
 		c, err := s.Cluster(t.Context(), "a")
 		return err == nil && !slices.ContainsFunc(c.Groups, func(g api.Group) bool { return len(g.Voters) < 5 })
 	})
@@ -96,7 +99,7 @@ func TestRecover_ThreeOfFiveVotersAreLost(t *testing.T) {
 		chains[name].acked = chains[name].expect(t, s.Host("a").URL(name), 100, 100)
 		write("a", name)
 	}
-	eventually(t, sitesPatience, "the forgotten volume has a name", func() bool { return strings.Contains(at(t, s, "a", "events"), "has forgotten") })
+	testkit.Eventually(t, "the forgotten volume has a name", func() bool { return strings.Contains(at(t, s, "a", "events"), "has forgotten") })
 	list := at(t, s, "b", "volume", "ls")
 	chains["unheard"].expect(t, s.Host("b").URL(strings.Fields(list[strings.Index(list, "forgotten-b1-"):])[0]), 100, 100)
 
@@ -112,7 +115,7 @@ func TestRecover_ThreeOfFiveVotersAreLost(t *testing.T) {
 	rejoin(t, s, "d")
 	for name, site := range map[string]string{"lost": "c", "moved": "d", "ahead": "b"} {
 		var seen []string
-		eventually(t, sitesPatience, fmt.Sprint("the writes to ", name, " are a branch at ", site), func() bool {
+		testkit.Eventually(t, fmt.Sprint("the writes to ", name, " are a branch at ", site), func() bool {
 			seen = waitVolume(t, s, site, name, func(api.Where) bool { return true }).Branches
 			return slices.ContainsFunc(seen, func(branch string) bool {
 				n, err := chains[name].read(t.Context(), s.Host(site).URL(branch))
@@ -127,10 +130,12 @@ func TestRecover_ThreeOfFiveVotersAreLost(t *testing.T) {
 }
 
 // Two sites and a witness lose each of the three in turn, under load.
+//
+//test:slow
 func TestWitness_LetsTwoSitesSurviveEachLoss(t *testing.T) {
 	t.Parallel()
 	s := openSites(t, e2e.SitesOptions{Binary: program, RTT: 20 * time.Millisecond, Witness: "c"})
-	eventually(t, sitesPatience, "status says that any site may be lost", func() bool { return strings.Contains(at(t, s, "a", "status"), "the loss of any one site") })
+	testkit.Eventually(t, "status says that any site may be lost", func() bool { return strings.Contains(at(t, s, "a", "status"), "the loss of any one site") })
 	fails(t, s.Host("c"), 5, []string{"witness"}, "volume", "create", "none", "--size", "1M")
 	g := guard(t, s, "disk", "--mode", "sync", "--lease", "8s", "--degrade-after", "1m")
 	owner := "a"
@@ -151,7 +156,7 @@ func TestWitness_LetsTwoSitesSurviveEachLoss(t *testing.T) {
 	}
 	waitGuarded(t, s, owner, "disk", true)
 	check(t, s.Kill("c"))
-	eventually(t, sitesPatience, "status says what is missing", func() bool { return strings.Contains(at(t, s, owner, "status"), "start host c1") })
+	testkit.Eventually(t, "status says what is missing", func() bool { return strings.Contains(at(t, s, owner, "status"), "start host c1") })
 	g.writeAll(t, s.Host(owner).URL("disk"), 100)
 	waitCurrent(t, s, owner, "disk", "b")
 	g.expect(t, s.Host("b").URL("disk"), g.acked, g.acked)

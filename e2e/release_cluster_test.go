@@ -10,17 +10,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
-
-// hostWord is how long a host may take to hear of something from the others.
-const hostWord = time.Minute
 
 // testCluster is one or several hosts on one machine.
 type testCluster struct {
@@ -274,7 +271,7 @@ func (c *testCluster) split(t testing.TB) {
 		check(t, syscall.Kill(c.hosts[name].PID(), syscall.SIGCONT))
 	}
 	for _, name := range names {
-		eventually(t, hostWord, "c takes over "+name, func() bool {
+		testkit.Eventually(t, "c takes over "+name, func() bool {
 			_, err := c.hosts["c1"].Run(t.Context(), "volume", "promote", name, "--to", "c")
 			return err == nil
 		})
@@ -282,7 +279,7 @@ func (c *testCluster) split(t testing.TB) {
 	c.write(t, "c1", "split", "only at c", 0, 5, 1)
 	run(t, c.hosts["c1"], "volume", "rm", "trashed")
 	check(t, c.start(t, "b1"))
-	eventually(t, hostWord, "the branches are listed", func() bool {
+	testkit.Eventually(t, "the branches are listed", func() bool {
 		v := ask[api.Volume](t, c.hosts["a1"], "volume", "info", "split")
 		return v.Where != nil && len(v.Where.Branches) > 0 && len(ask[api.List](t, c.hosts["a1"], "volume", "ls", "--trash").Volumes) > 0
 	})
@@ -291,7 +288,7 @@ func (c *testCluster) split(t testing.TB) {
 // waitCopy waits until a host's copy of a volume is current.
 func (c *testCluster) waitCopy(t testing.TB, volume, host string) {
 	t.Helper()
-	eventually(t, hostWord, fmt.Sprintf("%s has a current copy of %s", host, volume), func() bool {
+	testkit.Eventually(t, fmt.Sprintf("%s has a current copy of %s", host, volume), func() bool {
 		v := ask[api.Volume](t, c.hosts[host], "volume", "info", volume)
 		if v.Where == nil || v.Where.OnlyBytes > 0 {
 			return false

@@ -16,10 +16,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // releaseData has a folder for each release whose format was new. It is named after the commit,
@@ -29,9 +29,6 @@ const (
 	manifestName  = "manifest.json"
 	archiveSuffix = ".tar.zst"
 )
-
-// copyPatience is how long a copy may take to become what its owner has.
-const copyPatience = 40 * time.Second
 
 // archived is one archive of a release: what must be found in the folders of its hosts.
 type archived struct {
@@ -261,7 +258,7 @@ func (a archived) checkContents(t *testing.T, hosts map[string]*e2e.Server) {
 			kind = api.KindImage
 		}
 		for host, want := range at {
-			eventually(t, copyPatience, fmt.Sprintf("%s at %s has the content %s", name, host, want), func() bool {
+			testkit.Eventually(t, fmt.Sprintf("%s at %s has the content %s", name, host, want), func() bool {
 				out, err := hosts[host].Run(t.Context(), string(kind), "export", name, "-")
 				return err == nil && sum(strings.NewReader(out)) == want
 			})

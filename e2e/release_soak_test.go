@@ -11,6 +11,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // firstRelease is the release with which these tests compare.
@@ -90,7 +91,7 @@ func TestRelease_GuestsSeeNoErrorDuringAnUpgrade(t *testing.T) {
 		}
 		t.Log(c.run(t, host, "vm", "migrate", "moving", "--to", site(to)))
 		guests["moving"] = to
-		eventually(t, hostWord, "the new host has the whole disk", func() bool {
+		testkit.Eventually(t, "the new host has the whole disk", func() bool {
 			return decoded[api.Volume](t, c.run(t, to, "--json", "volume", "info", "moving")).Where.Tether == nil
 		})
 	}

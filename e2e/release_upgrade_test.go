@@ -14,6 +14,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -23,6 +24,8 @@ const upgradeBlocks = 256
 // TestRelease_AClusterIsUpgradedHostByHost starts a cluster with the program of each release, and
 // restarts one host after the other with this one. Guests write meanwhile, and every kind of
 // command is given in each mixed state.
+//
+//test:slow
 func TestRelease_AClusterIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	manifests, err := filepath.Glob(filepath.Join(releaseData, "*", manifestName))
@@ -235,7 +238,7 @@ func (w *steadyGuest) write(ctx context.Context) error {
 func (w *steadyGuest) waitProgress(t testing.TB) {
 	t.Helper()
 	before := w.acked.Load()
-	eventually(t, time.Minute, w.volume+" writes", func() bool { return w.acked.Load() > before+10 })
+	testkit.Eventually(t, w.volume+" writes", func() bool { return w.acked.Load() > before+10 })
 }
 
 func (w *steadyGuest) end(t testing.TB) {

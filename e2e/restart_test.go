@@ -14,6 +14,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // guestPatience is how long a guest's QEMU holds requests while the host is away, in seconds.
@@ -97,14 +98,15 @@ func guests(t testing.TB, s *e2e.Server, n int) {
 // waitWriting waits until all guests write.
 func waitWriting(t testing.TB, dir string, n int) {
 	t.Helper()
-	eventually(t, 60*time.Second, "all guests are connected", func() bool {
+	testkit.Eventually(t, "all guests are connected", func() bool {
 		return metric(t, dir, "scstore_nbd_connections") >= float64(n)
 	})
 	const written = "scstore_nbd_written_bytes_total"
 	before := metric(t, dir, written)
-	eventually(t, 60*time.Second, "guests write", func() bool { return metric(t, dir, written) > before+float64(n)*256*kib })
+	testkit.Eventually(t, "guests write", func() bool { return metric(t, dir, written) > before+float64(n)*256*kib })
 }
 
+//test:slow
 func TestRestart_GuestsThatReconnectSeeNoError(t *testing.T) {
 	const writers = 4
 	dir := t.TempDir()
@@ -116,7 +118,7 @@ func TestRestart_GuestsThatReconnectSeeNoError(t *testing.T) {
 		check(t, s.Stop())
 		stopped := time.Since(began)
 		s = serve(t, dir)
-		eventually(t, 60*time.Second, "all guests are back", func() bool {
+		testkit.Eventually(t, "all guests are back", func() bool {
 			return metric(t, dir, "scstore_nbd_connections") >= writers && metric(t, dir, "scstore_nbd_written_bytes_total") > 0
 		})
 		// The aim is 2 s: QEMU tries at once, after 1 s, and after 2 s more.
@@ -134,7 +136,7 @@ func TestRestart_ForcedRemovalSendsNoError(t *testing.T) {
 	waitWriting(t, dir, 2)
 	run(t, s, "volume", "rm", "guest0", "--force")
 	before := metric(t, dir, "scstore_nbd_written_bytes_total")
-	eventually(t, 60*time.Second, "the other guest writes on", func() bool {
+	testkit.Eventually(t, "the other guest writes on", func() bool {
 		return metric(t, dir, "scstore_nbd_written_bytes_total") > before+mib
 	})
 	if out, err := toolError(t, "nbdinfo", "--size", s.URL("guest0")); err == nil {
@@ -165,6 +167,8 @@ func errorsSent(t testing.TB, dir, name string) float64 {
 }
 
 // A guest whose volume moves to another site waits, and continues when it is back.
+//
+//test:slow
 func TestSites_GuestsThatReconnectSeeNoErrorWhenOwnershipGoes(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 4*time.Millisecond, 0)
@@ -175,7 +179,7 @@ func TestSites_GuestsThatReconnectSeeNoErrorWhenOwnershipGoes(t *testing.T) {
 		t.Helper()
 		const written = "scstore_nbd_written_bytes_total"
 		before := metric(t, s.Folder("a"), written)
-		eventually(t, sitesPatience, "the guest writes "+what, func() bool { return metric(t, s.Folder("a"), written) > before+mib })
+		testkit.Eventually(t, "the guest writes "+what, func() bool { return metric(t, s.Folder("a"), written) > before+mib })
 	}
 	writes("at first")
 

@@ -11,6 +11,7 @@ import (
 	"scstore"
 )
 
+//test:slow
 func TestFull_ScatteredBlocksLeaveRoomForTheMap(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(smallDisk(t, "640M"), "store")

@@ -15,6 +15,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // converse sends requests to the guest's echo until done says so, and returns the shortest round trip of the last three.
@@ -39,6 +40,8 @@ func converse(t *testing.T, conn net.Conn, what string, done func() bool) time.D
 }
 
 // A guest's clients change their site twice. All connections stay open from the beginning.
+//
+//test:slow
 func TestSchedule_AMachineFollowsItsClients(t *testing.T) {
 	t.Parallel()
 	s := openSites(t, e2e.SitesOptions{Binary: program, RTT: 80 * time.Millisecond, Flags: []string{"--schedule-period", "500ms"}})
@@ -85,7 +88,7 @@ func TestSchedule_AMachineFollowsItsClients(t *testing.T) {
 	for site, conn := range clients {
 		converse(t, conn, "it answers at "+site, func() bool { return true })
 	}
-	eventually(t, sitesPatience, "the counts have followed the machine", func() bool {
+	testkit.Eventually(t, "the counts have followed the machine", func() bool {
 		here, err := client.Measure(t.Context(), false)
 		check(t, err)
 		return len(slices.DeleteFunc(here.Demand, func(d api.Demand) bool { return d.Connections != 1 || d.Bytes < 6000 })) == len(clients)
@@ -163,7 +166,7 @@ func (h *spotHost) await(t *testing.T, s *e2e.Sites, what string, wanted func(ap
 	t.Helper()
 	client := s.Client("a")
 	defer client.Close()
-	eventually(t, sitesPatience, "the spot host is "+what, func() bool {
+	testkit.Eventually(t, "the spot host is "+what, func() bool {
 		hosts, err := client.HostList(t.Context())
 		return err == nil && slices.ContainsFunc(hosts, func(p api.Peer) bool { return p.Name == "spot" && wanted(p) })
 	})
@@ -174,7 +177,7 @@ func (h *spotHost) departure(t *testing.T, since time.Time) (job api.Job) {
 	t.Helper()
 	client := api.NewClient(api.Addr{Network: "unix", Address: filepath.Join(h.dir, "api.sock")})
 	defer client.Close()
-	eventually(t, 2*bootLimit, "the host has left", func() bool {
+	testkit.Wait{Limit: 2 * bootLimit}.Until(t, "the host has left", func() bool {
 		list, err := client.Jobs(t.Context())
 		check(t, err)
 		i := slices.IndexFunc(list.Jobs, func(j api.Job) bool { return j.Kind == "leaving" && j.Ended() && j.BegunAt.After(since) })
@@ -187,6 +190,7 @@ func (h *spotHost) departure(t *testing.T, since time.Time) (job api.Job) {
 	return job
 }
 
+//test:slow
 func TestLeaving_ANoticeEmptiesTheHost(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 10*time.Millisecond, 0)

@@ -50,6 +50,7 @@ func scrubAt(t *testing.T, s *e2e.Sites, site string, args ...string) (r api.Rep
 	return r
 }
 
+//test:slow
 func TestScrub_FlippedBitsAreRepairedAndNeverServed(t *testing.T) {
 	t.Parallel()
 	s, c := startSites(t, 2*time.Millisecond, 0), &chain{blocks: 4096}

@@ -16,6 +16,7 @@ import (
 	"scstore/e2e"
 	"scstore/internal/api"
 	"scstore/internal/bench"
+	"scstore/internal/testkit"
 )
 
 // sitesPatience bounds each wait for a cluster.
@@ -95,6 +96,7 @@ func promote(t testing.TB, s *e2e.Sites, volume, to string, flags ...string) api
 	return r
 }
 
+//test:slow
 func TestSites_ReplicasBecomeEqual(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -165,6 +167,7 @@ func loadUntilCutOff(ctx context.Context, url string, seed uint64, journal *benc
 	return errCutOff
 }
 
+//test:slow
 func TestSites_EveryAcknowledgedWriteIsThereAfterAMove(t *testing.T) {
 	t.Parallel()
 	const seed, set = 21, 16 * mib
@@ -178,7 +181,7 @@ func TestSites_EveryAcknowledgedWriteIsThereAfterAMove(t *testing.T) {
 		ended := make(chan error, 1)
 		url, flushes := s.Host(owner).URL("disk"), journal.Flushes()
 		go func() { ended <- loadUntilCutOff(t.Context(), url, uint64(round), journal) }()
-		eventually(t, sitesPatience, "the load writes and flushes", func() bool { return journal.Flushes() > flushes+5 })
+		testkit.Eventually(t, "the load writes and flushes", func() bool { return journal.Flushes() > flushes+5 })
 		r := move(t, s, owner, "disk", to)
 		if err := <-ended; !errors.Is(err, errCutOff) {
 			t.Fatalf("round %d: the load ended with %v, want that its connections ended", round, err)
@@ -197,6 +200,7 @@ func TestSites_EveryAcknowledgedWriteIsThereAfterAMove(t *testing.T) {
 	waitVolume(t, s, owner, "disk", func(w api.Where) bool { return w.Tether == nil })
 }
 
+//test:slow
 func TestSites_APromoteSaysWhatItLeavesOutAndKeepsIt(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 20*time.Millisecond, 0)
@@ -255,7 +259,7 @@ func TestSites_APromoteSaysWhatItLeavesOutAndKeepsIt(t *testing.T) {
 		t.Errorf("the branch is called %q", branch)
 	}
 	for site, command := range map[string]string{"b": "ls", "c": "info disk"} { // b may learn of it later
-		eventually(t, sitesPatience, "the branch "+branch+" is not listed at "+site, func() bool {
+		testkit.Eventually(t, "the branch "+branch+" is not listed at "+site, func() bool {
 			return strings.Contains(at(t, s, site, append([]string{"volume"}, strings.Fields(command)...)...), branch)
 		})
 	}
@@ -278,7 +282,7 @@ func trash(t *testing.T, s *e2e.Sites, written *chain) {
 		return l.Volumes
 	}
 	for _, site := range []string{"a", "b", "c"} {
-		eventually(t, sitesPatience, "what was written is not in the trash at "+site, func() bool { return len(list(site)) == 1 })
+		testkit.Eventually(t, "what was written is not in the trash at "+site, func() bool { return len(list(site)) == 1 })
 	}
 	v := list("c")[0]
 	if v.Former != "gone" || !slices.Equal(v.Hosts, []string{e2e.HostName("a")}) || v.SizeBytes != 4*mib || v.CreatedAt == nil {
@@ -299,6 +303,6 @@ func trash(t *testing.T, s *e2e.Sites, written *chain) {
 	at(t, s, "a", "volume", "rm", "back")
 	at(t, s, "a", "volume", "rm", v.Name)
 	for _, site := range []string{"a", "b", "c"} {
-		eventually(t, sitesPatience, "the trash is not empty at "+site, func() bool { return len(list(site)) == 0 })
+		testkit.Eventually(t, "the trash is not empty at "+site, func() bool { return len(list(site)) == 0 })
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -90,7 +91,7 @@ func (n *snapshots) caughtUp(t *testing.T) {
 	check(t, n.s.SetLinks(fastRTT, 0))
 	client := n.s.Client("a")
 	defer client.Close()
-	eventually(t, caughtUpTime, "b has all that a has", func() bool {
+	testkit.Wait{Limit: caughtUpTime}.Until(t, "b has all that a has", func() bool {
 		time.Sleep(200 * time.Millisecond) // the answer costs a walk through the map
 		v, err := client.Get(t.Context(), api.KindVolume, "disk")
 		check(t, err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // imported serves a host with an image made from a file, and a clone of it.
@@ -239,7 +240,7 @@ func TestTools_Nbdfuse(t *testing.T) {
 	go func() { ended <- cmd.Wait() }()
 	t.Cleanup(func() { _ = exec.Command("fusermount3", "-u", "-z", "-q", mounted).Run() }) // unmounted before, if all went well
 	// Only children touch the mount, so that a hang of it never is one of the test.
-	eventually(t, time.Minute, "mounted", func() bool {
+	testkit.Eventually(t, "mounted", func() bool {
 		out, err := toolError(t, "stat", "-c", "%s", mounted)
 		return err == nil && strings.TrimSpace(out) == fmt.Sprint(len(content))
 	})
@@ -261,6 +262,7 @@ func TestTools_Nbdfuse(t *testing.T) {
 	check(t, s.Stop())
 }
 
+//test:slow
 func TestTools_FioVerifies(t *testing.T) {
 	t.Parallel()
 	s, _, _ := imported(t)

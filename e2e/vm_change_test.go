@@ -13,6 +13,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // shellInit is a guest with QEMU's agent that carries out each line of its console.
@@ -87,6 +88,8 @@ func shellVM(t *testing.T, name string, args ...string) (s *e2e.Sites, of func(s
 
 // A machine gains and loses devices while its guest writes, and moves with them. All commands are given at
 // a third site.
+//
+//test:slow
 func TestVM_ChangesWhileItRuns(t *testing.T) {
 	t.Parallel()
 	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ4UUz+qQr2BL/PQH1pi7nOAnmpfOKZ9zkMxUvGT9qTo me"
@@ -115,11 +118,11 @@ func TestVM_ChangesWhileItRuns(t *testing.T) {
 	guest = consoleThere(t, s, "b", "web")
 	guest.do(`wait_for 'ping -c 1 10.20.0.1' && mkdir /seed && mount -t iso9660 -o ro /dev/vdb /seed && grep -q '%s' /seed/meta-data`, key)
 	screen.shows()
-	eventually(t, bootLimit, "the agent tells the guest's name and address", func() bool {
+	testkit.Eventually(t, "the agent tells the guest's name and address", func() bool {
 		g := vmInfo(t, do, "web").Guest
 		return g != nil && g.Name == "shell" && slices.Equal(g.Addresses, []string{vm.Nets[0].Address})
 	})
-	eventually(t, bootLimit, "its writes are measured", func() bool {
+	testkit.Eventually(t, "its writes are measured", func() bool {
 		list := decoded[struct{ VMs []struct{ Usage api.VMUsage } }](t, do("--json", "vm", "ls", "--usage")).VMs
 		u := list[0].Usage
 		return u.WrittenBytesPerSecond > 0 && u.LatencyMs > 0 && u.CPUs > 0 && u.MemoryBytes > 0
@@ -157,6 +160,8 @@ func snapshotFile(t *testing.T, s *e2e.Server, snapshot string, offset int, name
 
 // Machines with each kind of device move while their firmware runs. After a boot of their host, those that
 // ask for it start in order.
+//
+//test:slow
 func TestVM_OtherDevicesMoveAndAutostart(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 4*time.Millisecond, 0)
@@ -166,7 +171,7 @@ func TestVM_OtherDevicesMoveAndAutostart(t *testing.T) {
 	diskFile(t, cd, mib)
 	do("image", "import", "--format", "raw", cd, "cd")
 	do("placement", "set", "cd", "--replicas", "a,b")
-	eventually(t, sitesPatience, "b has the image", func() bool {
+	testkit.Eventually(t, "b has the image", func() bool {
 		_, err := toolError(t, "nbdinfo", "--size", s.Host("b").URL("cd"))
 		return err == nil
 	})

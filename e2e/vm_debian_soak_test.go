@@ -17,6 +17,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 var pictureFile = flag.String("vm.picture", "", "file for a picture of the installer's first screen")
@@ -63,7 +64,7 @@ func (w *world) boot(t *testing.T, name, port string) {
 	t.Helper()
 	run(t, w.a, "net", "expose", name+":22", "--port", port)
 	run(t, w.a, "vm", "start", name)
-	eventually(t, debianLimit, "ssh reaches "+name, func() bool {
+	testkit.Wait{Limit: debianLimit}.Until(t, "ssh reaches "+name, func() bool {
 		_, err := w.ssh(t, port, "test -e /var/lib/cloud/instance/boot-finished")
 		if err != nil {
 			time.Sleep(2 * time.Second) // each attempt takes the guest's processor
@@ -145,7 +146,7 @@ func TestDebian_AnInstallerShowsItsFirstScreen(t *testing.T) {
 	run(t, s, "vm", "create", "new", "--size", "4G", "--cdrom", "debian.iso", "--disk-bus", "sata")
 	run(t, s, "vm", "start", "new")
 	v := view(t, dir, "new")
-	eventually(t, debianLimit, "its picture fills the screen", func() bool { return v.look() > 640*480*9/10 })
+	testkit.Wait{Limit: debianLimit}.Until(t, "its picture fills the screen", func() bool { return v.look() > 640*480*9/10 })
 	if *pictureFile != "" {
 		time.Sleep(2 * time.Second) // the menu follows its background
 		v.look()
@@ -155,7 +156,7 @@ func TestDebian_AnInstallerShowsItsFirstScreen(t *testing.T) {
 		check(t, f.Close())
 	}
 	const enter = 0xff0d
-	eventually(t, debianLimit, "a key starts the installer", func() bool {
+	testkit.Wait{Limit: debianLimit}.Until(t, "a key starts the installer", func() bool {
 		v.press(enter)
 		return v.look() < 640*480/2
 	})
@@ -179,7 +180,7 @@ func TestDebian_ADomainOfLibvirtRuns(t *testing.T) {
 	run(t, s, "vm", "import", filepath.Join(files, "old.xml"))
 	run(t, s, "vm", "start", "old")
 	console, heard := attachConsole(t, dir, "old"), ""
-	eventually(t, debianLimit, "Debian boots with both disks", func() bool {
+	testkit.Wait{Limit: debianLimit}.Until(t, "Debian boots with both disks", func() bool {
 		for len(console.lines) > 0 {
 			heard += (<-console.lines).text
 		}

@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // A guest that is paused because the disk of its host is full moves to another site, and continues there.
+//
+//test:slow
 func TestVM_LeavesAFullDisk(t *testing.T) {
 	t.Parallel()
 	disk := smallDisk(t, "640M")
@@ -22,7 +25,7 @@ func TestVM_LeavesAFullDisk(t *testing.T) {
 	console.expect("@start 1")
 	takeSpace(t, filepath.Join(disk, "other"), 180*mib) // less than the guest will write
 	console.say("fill")
-	eventually(t, bootLimit, "the guest waits", func() bool { return strings.Contains(vmInfo(t, do, "web1").Detail, "space") })
+	testkit.Eventually(t, "the guest waits", func() bool { return strings.Contains(vmInfo(t, do, "web1").Detail, "space") })
 	do("vm", "migrate", "web1", "--to", "b")
 	attachConsole(t, b.dir, "web1").expect("@heard fill")
 	if vm := vmInfo(t, do, "web1"); vm.Host != "b/b1" || vm.Restarts != 0 {

@@ -17,6 +17,7 @@ import (
 	"github.com/digitalocean/go-qemu/qmp"
 
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/sim/wan"
 )
 
@@ -160,7 +161,7 @@ func moveOurs(t *testing.T, disk string) (j journey) {
 	do := func(args ...string) string { t.Helper(); return at(t, s, "a", args...) }
 	do("image", "import", disk, "base")
 	do("placement", "set", "base", "--replicas", "a,b")
-	eventually(t, 10*time.Minute, "the image is at both sites", func() bool {
+	testkit.Wait{Limit: 10 * time.Minute}.Until(t, "the image is at both sites", func() bool {
 		var image api.Volume
 		check(t, json.Unmarshal([]byte(do("--json", "image", "info", "base")), &image))
 		return image.Where != nil && slices.ContainsFunc(image.Where.Copies, func(c api.CopyInfo) bool { return c.Site == "b" && c.Current })
@@ -220,7 +221,7 @@ func bootPeer(t *testing.T, n *wan.Network, site, disk string, more ...string) p
 		_ = cmd.Wait()         // it was killed
 	})
 	var conn net.Conn
-	eventually(t, bootLimit, "QEMU listens", func() bool {
+	testkit.Eventually(t, "QEMU listens", func() bool {
 		conn, err = net.Dial("unix", dir+"/console")
 		return err == nil
 	})

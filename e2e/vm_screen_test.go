@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // viewer is a VNC viewer that knows uncompressed pictures (RFC 6143).
@@ -94,5 +95,5 @@ func (v *viewer) look() (lit int) {
 // shows waits until something is on the screen.
 func (v *viewer) shows() {
 	v.t.Helper()
-	eventually(v.t, bootLimit, "the screen shows something", func() bool { return v.look() > 100 })
+	testkit.Eventually(v.t, "the screen shows something", func() bool { return v.look() > 100 })
 }

@@ -20,6 +20,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // bootLimit is how long a guest may take for anything on a loaded machine.
@@ -172,7 +173,7 @@ func vmInfo(t testing.TB, run func(args ...string) string, name string) (vm api.
 // awaitVM waits until a machine is in a state.
 func awaitVM(t testing.TB, run func(args ...string) string, name string, state api.VMState) (vm api.VM) {
 	t.Helper()
-	eventually(t, bootLimit, name+" is "+string(state), func() bool {
+	testkit.Eventually(t, name+" is "+string(state), func() bool {
 		vm = vmInfo(t, run, name)
 		return vm.State == state
 	})
@@ -198,6 +199,8 @@ func fails(t testing.TB, s *e2e.Server, code int, texts []string, args ...string
 
 // A machine lives through restarts of its host, guests that switch themselves off, and a
 // killed process.
+//
+//test:slow
 func TestVM_Life(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -246,7 +249,7 @@ func TestVM_Life(t *testing.T) {
 	do("vm", "start", "prod/web1")
 	attachConsole(t, dir, "prod/web1").expect("@start 3")
 	check(t, e2e.KillMachines(dir))
-	eventually(t, bootLimit, "the machine runs again", func() bool {
+	testkit.Eventually(t, "the machine runs again", func() bool {
 		vm = vmInfo(t, do, "prod/web1")
 		return vm.State == api.VMRunning && vm.Restarts == 1
 	})
@@ -259,6 +262,8 @@ func TestVM_Life(t *testing.T) {
 
 // A guest that sleeps, wakes up, or whose kernel panics is shown so. A console that is watched follows
 // the machine into its next run.
+//
+//test:slow
 func TestVM_StatesOfTheGuest(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -278,7 +283,7 @@ func TestVM_StatesOfTheGuest(t *testing.T) {
 	console.expect("@heard sleep")
 
 	console.say("panic")
-	eventually(t, bootLimit, "the machine runs again", func() bool {
+	testkit.Eventually(t, "the machine runs again", func() bool {
 		vm := vmInfo(t, do, "web1")
 		return vm.State == api.VMRunning && vm.Restarts == 1
 	})
@@ -322,6 +327,7 @@ func processes(t testing.TB, dir string) []int {
 	return pids
 }
 
+//test:slow
 func TestVM_BadInputChangesNothing(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -395,6 +401,8 @@ func TestVM_BadInputChangesNothing(t *testing.T) {
 
 // A machine moves to another site with its disks and back, also while its console is watched
 // from the first site, and without the power button.
+//
+//test:slow
 func TestVM_MovesToAnotherSite(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 40*time.Millisecond, 0)
@@ -488,7 +496,7 @@ func consoleThere(t testing.TB, s *e2e.Sites, site, name string) *vmConsole {
 	t.Helper()
 	client := s.Client(site)
 	defer client.Close()
-	eventually(t, bootLimit, name+" is at "+site, func() bool {
+	testkit.Eventually(t, name+" is at "+site, func() bool {
 		vms, err := client.VMs(t.Context()) // as this host knows it, which takes no round trip
 		return err == nil && slices.ContainsFunc(vms, func(vm api.VM) bool { return vm.Name == name && vm.Host == site+"/"+e2e.HostName(site) })
 	})

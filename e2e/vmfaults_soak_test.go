@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 )
 
 // fullDisk is how much space is left on a disk without space for guests. The host continues.
@@ -64,7 +65,7 @@ func TestVM_FaultsAtEachStep(t *testing.T) {
 					met = file + ".hit"
 					check(t, os.WriteFile(file+".new", []byte("hold"), 0o600))
 					check(t, os.Rename(file+".new", file))
-					eventually(t, bootLimit, "the move reaches "+row.point, func() bool { _, err := os.Stat(met); return err == nil })
+					testkit.Eventually(t, "the move reaches "+row.point, func() bool { _, err := os.Stat(met); return err == nil })
 				}, func(string) { check(t, os.Remove(met)) }))
 			}
 		})

@@ -10,6 +10,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // vmFaultsRTT is between the sites.
@@ -89,7 +90,7 @@ func (f *vmFaults) suffer(fault vmFault, reached func(from, to string), let func
 	console, from := f.boot()
 	console.starts()
 	to := map[string]string{"a": "b", "b": "a"}[from]
-	eventually(f.t, bootLimit, "the other host can take it", func() bool { // it may have just started
+	testkit.Eventually(f.t, "the other host can take it", func() bool { // it may have just started
 		_, err := f.s.Run(f.t.Context(), "c", "vm", "migrate", "web1", "--to", to, "--dry-run")
 		return err == nil
 	})
@@ -124,7 +125,7 @@ func (f *vmFaults) suffer(fault vmFault, reached func(from, to string), let func
 		}
 	}
 	var vm api.VM
-	eventually(f.t, bootLimit, "the machine is at rest", func() bool {
+	testkit.Eventually(f.t, "the machine is at rest", func() bool {
 		vm = f.info()
 		n := len(processes(f.t, filepath.Dir(f.s.Folder("a"))))
 		site, _, _ := strings.Cut(vm.Host, "/")
@@ -198,17 +199,19 @@ func (c *vmConsole) newest() (n int) {
 // awaitGuest waits until the guest runs at a site.
 func (f *vmFaults) awaitGuest(site string) {
 	f.t.Helper()
-	eventually(f.t, bootLimit, "the guest is at "+site, func() bool { return strings.HasPrefix(f.info().Host, site+"/") })
+	testkit.Eventually(f.t, "the guest is at "+site, func() bool { return strings.HasPrefix(f.info().Host, site+"/") })
 }
 
 // Any fault leaves one machine, with its disk as it was flushed: while memory moves, and right after
 // the guest has moved, when its disk follows. The table of all steps is in TestVM_FaultsAtEachStep, a
 // soak test.
+//
+//test:slow
 func TestVM_Faults(t *testing.T) {
 	t.Parallel()
 	slowly := []string{"--bandwidth", "1M"} // memory takes longer than the fault
 	memory := func(f *vmFaults, to string) {
-		eventually(f.t, bootLimit, "the memory is on its way", func() bool { return len(processes(f.t, f.s.Folder(to))) == 1 })
+		testkit.Eventually(f.t, "the memory is on its way", func() bool { return len(processes(f.t, f.s.Folder(to))) == 1 })
 	}
 	for _, row := range []struct {
 		name    string

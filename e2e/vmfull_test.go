@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // A guest whose writes find no space is paused, and continues by itself when there is space.
+//
+//test:slow
 func TestVM_WaitsForSpace(t *testing.T) {
 	t.Parallel()
 	disk := smallDisk(t, "640M")
@@ -22,7 +25,7 @@ func TestVM_WaitsForSpace(t *testing.T) {
 	console.expect("@start 1")
 	takeSpace(t, other, 180*mib) // less than the guest will write
 	console.say("fill")
-	eventually(t, bootLimit, "the guest waits", func() bool { return strings.Contains(vmInfo(t, do, "web1").Detail, "space") })
+	testkit.Eventually(t, "the guest waits", func() bool { return strings.Contains(vmInfo(t, do, "web1").Detail, "space") })
 	check(t, os.Remove(other))
 	console.expect("@heard fill")
 	if vm := vmInfo(t, do, "web1"); vm.State != api.VMRunning || vm.Detail != "" || vm.Restarts != 0 {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"scstore/internal/testkit"
 	"scstore/sim/wan"
 )
 
@@ -83,7 +84,7 @@ func (p *peerSites) serve(site string, argv ...string) (stop func()) {
 	p.t.Helper()
 	cmd := p.command(site, argv...)
 	check(p.t, cmd.Start())
-	eventually(p.t, sitesPatience, argv[0]+" takes connections", func() bool {
+	testkit.Eventually(p.t, argv[0]+" takes connections", func() bool {
 		conn, err := p.n.Dial(p.t.Context(), site, "tcp", p.addr(site).String())
 		return err == nil && conn.Close() == nil
 	})

@@ -13,6 +13,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // askAPI returns the answer of a site's API, with its status code at the end.
@@ -63,6 +64,7 @@ func wantBundleWithout(t *testing.T, s *e2e.Sites, secrets ...string) {
 	}
 }
 
+//test:slow
 func TestWatching_ShowsAMachineAndThenLostSites(t *testing.T) {
 	t.Parallel()
 	s := startSites(t, 10*time.Millisecond, 0)
@@ -71,7 +73,7 @@ func TestWatching_ShowsAMachineAndThenLostSites(t *testing.T) {
 	startReachable(t, s, "--user-data", userData)
 	g := guard(t, s, "disk", "--mode", "sync", "--lease", "3s", "--degrade-after", "1s")
 	ended := g.load(t, s.Host("a").URL("disk"))
-	eventually(t, sitesPatience, "top shows the machine and the busy volume", func() bool {
+	testkit.Eventually(t, "top shows the machine and the busy volume", func() bool {
 		var top struct {
 			VMs     []struct{ Usage api.VMUsage }
 			Volumes []struct {
@@ -82,7 +84,7 @@ func TestWatching_ShowsAMachineAndThenLostSites(t *testing.T) {
 		check(t, json.Unmarshal([]byte(at(t, s, "a", "--json", "top", "--once", "--sort", "written")), &top))
 		return top.VMs[0].Usage.MemoryBytes > 0 && top.Volumes[0].Volume == "disk" && top.Volumes[0].Rate > 0
 	})
-	eventually(t, sitesPatience, "the host is ready, and has compared clocks", func() bool {
+	testkit.Eventually(t, "the host is ready, and has compared clocks", func() bool {
 		return askAPI(t, s, "a", "/readyz") == "ok\n200" && strings.Contains(askAPI(t, s, "a", "/metrics"), "clock_skew_seconds{")
 	})
 	wantDocumentedMetrics(t, askAPI(t, s, "a", "/metrics"))
@@ -90,11 +92,11 @@ func TestWatching_ShowsAMachineAndThenLostSites(t *testing.T) {
 
 	for _, lost := range []struct{ site, metric string }{{"b", "degraded"}, {"c", "stalled"}} {
 		check(t, s.Kill(lost.site))
-		eventually(t, sitesPatience, "the volume is "+lost.metric, func() bool {
+		testkit.Eventually(t, "the volume is "+lost.metric, func() bool {
 			return strings.Contains(askAPI(t, s, "a", "/metrics"), "scstore_volume_"+lost.metric+`{volume="disk"} 1`)
 		})
 	}
-	eventually(t, sitesPatience, "the host is alive and not ready, and status says first what to do", func() bool {
+	testkit.Eventually(t, "the host is alive and not ready, and status says first what to do", func() bool {
 		return askAPI(t, s, "a", "/healthz") == "ok\n200" && askAPI(t, s, "a", "/readyz") == "not ready\n503" &&
 			regexp.MustCompile(`^problem +no majority.*\nwhat to do +start the hosts`).MatchString(at(t, s, "a", "status"))
 	})

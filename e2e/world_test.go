@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"scstore/e2e"
+	"scstore/internal/testkit"
 	"scstore/net/overlay"
 )
 
@@ -124,7 +125,7 @@ func (w *world) ServeDNS(to dns.ResponseWriter, m *dns.Msg) {
 // pointsAt waits until a name has these addresses.
 func (w *world) pointsAt(t *testing.T, name string, want ...string) {
 	t.Helper()
-	eventually(t, sitesPatience, fmt.Sprint(name, " points at ", want), func() bool {
+	testkit.Eventually(t, fmt.Sprint(name, " points at ", want), func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return slices.EqualFunc(w.names[name+"."], want, func(r dns.RR, a string) bool { return strings.HasSuffix(r.String(), "\t"+a) })

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore/fs/door"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -121,7 +122,7 @@ func TestServer_AClientThatDoesNotReadIsCutOff(t *testing.T) {
 			break // the server has hung up
 		}
 	}
-	eventually(t, "the export is closed", func() bool { return e.exports.open.Load() == 0 })
+	testkit.Eventually(t, "the export is closed", func() bool { return e.exports.open.Load() == 0 })
 }
 
 // Clients that ask for much and read nothing do not use up the host's memory, and others get
@@ -143,7 +144,7 @@ func TestServer_ClientsThatDoNotReadKeepNoMemory(t *testing.T) {
 		defer nc.Close()
 		(&raw{nc: nc}).begin(false, false).send(requestBytes(0, tRead, 7, 0, long))
 	}
-	eventually(t, "a client has the memory", func() bool { return metric(t, reg, "scstore_nbd_reply_bytes") == long })
+	testkit.Eventually(t, "a client has the memory", func() bool { return metric(t, reg, "scstore_nbd_reply_bytes") == long })
 	c := e.dial(t, "disk", nbd.DialOptions{SimpleReplies: true})
 	got := make([]byte, long)
 	if err := c.ReadAt(t.Context(), got, 0); err != nil || !bytes.Equal(got, data) {

@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/fs/door"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -225,7 +226,7 @@ func TestServer_AnEndUnderLoadAnswersNoError(t *testing.T) {
 				}
 				defer c.Close()
 			}
-			eventually(t, "the clients are at work", func() bool { return done.Load() > 1000 })
+			testkit.Eventually(t, "the clients are at work", func() bool { return done.Load() > 1000 })
 			began := time.Now()
 			if how == "revoke" {
 				revoke()

@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/fs/door"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -86,7 +87,7 @@ func TestServer_LongRequestsLetAPauseIn(t *testing.T) {
 		steps <- length
 		if len(steps) == 1 {
 			go func() { paused <- gate.Pause(t.Context()) }()
-			eventually(t, "the gate is shut", gate.Shut)
+			testkit.Eventually(t, "the gate is shut", gate.Shut)
 		}
 		return nil
 	}})

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"scstore/fs/door"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -41,16 +41,6 @@ func (o *observed) WriteAt(p []byte, off int64) error {
 func (o *observed) Flush(ctx context.Context) error {
 	defer o.use()()
 	return o.Device.Flush(ctx)
-}
-
-// eventually waits for what needs no more than the other goroutines' turn.
-func eventually(t *testing.T, what string, fn func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !fn(); time.Sleep(100 * time.Microsecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
 }
 
 func gated(t *testing.T) (*env, *door.Gate, *observed) {
@@ -99,14 +89,14 @@ func TestGate_PauseReturnsWhenTheDeviceIsAtRest(t *testing.T) {
 			t.Fatalf("%d requests in the device after Pause", n)
 		}
 		writes := d.writes.Load()
-		eventually(t, "an answer to every write that was carried out", func() bool { return acked.Load() == writes })
+		testkit.Eventually(t, "an answer to every write that was carried out", func() bool { return acked.Load() == writes })
 		e.dial(t, "disk", nbd.DialOptions{}) // time for what must not happen
 		if n := d.broken.Load(); n != 0 || d.writes.Load() != writes || acked.Load() != writes {
 			t.Fatalf("%d requests while paused; %d writes at the pause, then %d, %d of them answered", n, writes, d.writes.Load(), acked.Load())
 		}
 		d.rests.Store(false)
 		gate.Resume()
-		eventually(t, "more writes after Resume", func() bool { return acked.Load() > writes })
+		testkit.Eventually(t, "more writes after Resume", func() bool { return acked.Load() > writes })
 	}
 	stop()
 	clients.Wait()

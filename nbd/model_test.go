@@ -6,31 +6,16 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"os"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
 
 	"scstore"
 	"scstore/fs/door"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
-
-// seed returns a new seed for each run, which is printed if the test fails. SCSTORE_SEED
-// sets it.
-func seed(t testing.TB) uint64 {
-	s := rand.Uint64()
-	if v := os.Getenv("SCSTORE_SEED"); v != "" {
-		var err error
-		if s, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("reproduce with SCSTORE_SEED=%d", s)
-	return s
-}
 
 // actor works on its own quarter of the device over its own connection, with many requests
 // in flight, and keeps a copy of the expected content.
@@ -124,7 +109,7 @@ func (a *actor) step() error {
 }
 
 func TestServer_RandomOperationsOverFourConnectionsMatchAModel(t *testing.T) {
-	s := seed(t)
+	s := testkit.Seed(t)
 	slow := rand.New(rand.NewPCG(s, 0))
 	var mu sync.Mutex
 	const part = 4 * mib
@@ -184,7 +169,7 @@ func TestServer_RandomOperationsOverFourConnectionsMatchAModel(t *testing.T) {
 // TestServer_SurvivesRandomBytes sends garbage, also after valid beginnings. The server
 // must continue to serve other clients.
 func TestServer_SurvivesRandomBytes(t *testing.T) {
-	s := seed(t)
+	s := testkit.Seed(t)
 	e, _ := memory(t, mib, nbdtest.Hooks{ReadNow: func(off int64, _ int) bool { return off%3 != 0 }})
 	var wg sync.WaitGroup
 	for w := range 4 {

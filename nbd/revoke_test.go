@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"scstore/fs/door"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -49,7 +50,7 @@ func TestServer_RevokedExportEndsItsConnectionsOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	revoke()
-	eventually(t, "the connection is closed", func() bool { return r.open.Load() == 0 })
+	testkit.Eventually(t, "the connection is closed", func() bool { return r.open.Load() == 0 })
 	if err := idle.WriteAt(t.Context(), []byte("x"), 0, 0); err == nil {
 		t.Error("a revoked connection still writes")
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"scstore/internal/testkit"
 	"scstore/sim"
 )
 
@@ -79,18 +80,19 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 		replay(t, *one)
 		return
 	}
-	broken, sum := runAll(1, *seeds, sim.NoBug)
+	count := testkit.Cases(100, *seeds)
+	broken, sum := runAll(testkit.Seed(t), count, sim.NoBug)
 	if broken != 0 {
 		replay(t, broken)
 		return
 	}
 	t.Logf("%+v", sum)
-	if *seeds < 1000 {
+	if count < 1000 {
 		return // too few to count
 	}
 	per := func(what string, got, worlds int) { // at least one in so many worlds
-		if got*worlds < int(*seeds) {
-			t.Errorf("%s: %d in %d worlds, want one in %d: the worlds do not test it any more", what, got, *seeds, worlds)
+		if got*worlds < int(count) {
+			t.Errorf("%s: %d in %d worlds, want one in %d: the worlds do not test it any more", what, got, count, worlds)
 		}
 	}
 	per("settled worlds", sum.Settled, 1)

@@ -231,6 +231,8 @@ func cuts(size int64, rng *rand.Rand) []int64 {
 
 // TestImport_ImagesThatWereCutOffAreRefused truncates each file of an image of each format
 // at many places. The import must either return all bytes or fail.
+//
+//test:slow
 func TestImport_ImagesThatWereCutOffAreRefused(t *testing.T) {
 	for i, c := range cuttables {
 		t.Run(c.name, func(t *testing.T) {

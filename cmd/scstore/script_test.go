@@ -20,6 +20,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 )
 
@@ -30,11 +31,16 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"scstore": main})
 }
 
-// TestScript runs the scripts: real processes, real files, real sockets. A script
+func TestScript(t *testing.T) { runScripts(t, "testdata/script") }
+
+//test:slow
+func TestScript_Slow(t *testing.T) { runScripts(t, "testdata/slow") }
+
+// runScripts runs the scripts: real processes, real files, real sockets. A script
 // has one store, in $WORK/d.
-func TestScript(t *testing.T) {
+func runScripts(t *testing.T, dir string) {
 	testscript.Run(t, testscript.Params{
-		Dir: "testdata/script",
+		Dir: dir,
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("SCSTORE_API", "unix:"+e.WorkDir+"/d/api.sock")
 			return nil
@@ -48,6 +54,7 @@ func TestScript(t *testing.T) {
 			"breakoff":    cmdBreakOff,
 			"flip":        cmdFlip,
 			"freeport":    cmdFreePort,
+			"healthy":     cmdHealthy,
 		},
 		RequireExplicitExec: true,
 	})
@@ -72,6 +79,13 @@ func wait(ts *testscript.TestScript, f func() error) {
 			ts.Fatalf("not within %s: %v", patience, err)
 		}
 		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// cmdHealthy checks that the last command, a doctor, has found nothing.
+func cmdHealthy(ts *testscript.TestScript, _ bool, _ []string) {
+	if !testkit.NoFindings(ts.ReadFile("stdout")) {
+		ts.Fatalf("doctor has findings")
 	}
 }
 

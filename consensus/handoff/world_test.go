@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/handoff"
+	"scstore/internal/testkit"
 )
 
 var (
@@ -387,7 +388,7 @@ func (w *world) ended() error {
 
 func TestWorld_OneOwnerAndNoLostAcknowledgement(t *testing.T) {
 	outcomes := map[string]int{}
-	for seed := range *seeds {
+	for seed, end := testkit.Seed(t), testkit.Seed(t)+*seeds; seed < end; seed++ {
 		if *one != 0 {
 			seed = *one
 		}

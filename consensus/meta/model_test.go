@@ -13,6 +13,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/testkit"
 )
 
 // model is the state machine written the dumb way: one list, searched from the
@@ -215,7 +216,7 @@ func drawHistories(t *testing.T, n int) {
 	if checksAsked() != "100" { // rapid's default
 		return
 	}
-	if err := flag.Set("rapid.checks", strconv.Itoa(n)); err != nil {
+	if err := flag.Set("rapid.checks", strconv.Itoa(testkit.Cases(100, n))); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"scstore"
 	"scstore/fs/block/disk/crashdisk"
 	"scstore/internal/invariant"
+	"scstore/internal/testkit"
 )
 
 const markBlocks = 96
@@ -589,7 +590,7 @@ func markRun(t testing.TB, seed uint64, plant planted) (checked int, err error) 
 }
 
 func TestCrash_MarkedViewsAreHistory(t *testing.T) {
-	points := *crashPoints
+	points := testkit.Cases(300, *crashPoints)
 	if invariant.Enabled {
 		points /= 300
 	}
@@ -618,7 +619,7 @@ func TestCrash_MarkedViewsAreHistory(t *testing.T) {
 	if *crashSeed != 0 {
 		seeds <- *crashSeed
 	}
-	for seed := uint64(1); *crashSeed == 0 && !done(); seed++ {
+	for seed := testkit.Seed(t); *crashSeed == 0 && !done(); seed++ {
 		seeds <- seed
 	}
 	close(seeds)

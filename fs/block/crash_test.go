@@ -14,6 +14,7 @@ import (
 	"scstore/fs/block/disk"
 	"scstore/fs/block/disk/crashdisk"
 	"scstore/internal/invariant"
+	"scstore/internal/testkit"
 )
 
 var (
@@ -350,8 +351,8 @@ func crashRun(t testing.TB, seed uint64, tweak func(*world)) (checked int, err e
 
 func TestCrash_EveryFlushedBlockSurvives(t *testing.T) {
 	var mu sync.Mutex
-	checked, seed := 0, uint64(0)
-	points := *crashPoints
+	checked, runs, first := 0, uint64(0), testkit.Seed(t)
+	points := testkit.Cases(500, *crashPoints)
 	if invariant.Enabled { // with the race detector it takes ten times as long
 		points /= 10
 	}
@@ -360,11 +361,11 @@ func TestCrash_EveryFlushedBlockSurvives(t *testing.T) {
 		wg.Go(func() {
 			for {
 				mu.Lock()
-				seed++
-				mine, done := seed, checked >= points
+				mine, done := first+runs, checked >= points
+				runs++
 				mu.Unlock()
 				if *crashSeed != 0 {
-					if mine > 1 {
+					if mine > first {
 						return
 					}
 					mine = *crashSeed
@@ -383,5 +384,5 @@ func TestCrash_EveryFlushedBlockSurvives(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	t.Logf("%d crash points in %d runs", checked, seed)
+	t.Logf("%d crash points in %d runs", checked, runs)
 }

@@ -8,6 +8,7 @@ import (
 	"scstore"
 	"scstore/fs/block/disk"
 	"scstore/fs/block/disk/crashdisk"
+	"scstore/internal/testkit"
 )
 
 // countedDisk counts the reads of files.
@@ -88,5 +89,5 @@ func TestDelete_ManySmallVolumesShareAPassOfTheCleaner(t *testing.T) {
 		t.Errorf("%d passes for 20 volumes of one block", n)
 	}
 	remove(4, blocks/4)
-	eventually(t, fmt.Sprintf("a pass for %d blocks", blocks), func() bool { return passes() > 0 })
+	testkit.Eventually(t, fmt.Sprintf("a pass for %d blocks", blocks), func() bool { return passes() > 0 })
 }

@@ -8,23 +8,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
 	"scstore/fs/block/disk/crashdisk"
+	"scstore/internal/testkit"
 )
-
-// eventually tries until fn holds; the store's own goroutines need a moment.
-func eventually(t *testing.T, what string, fn func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !fn(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within a minute", what)
-		}
-	}
-}
 
 func TestSpace_FullDiskRefusesWritesUntilSpaceIsFreed(t *testing.T) {
 	d, index := crashdisk.New(crashdisk.Options{Seed: 1, CapacityBytes: 24 << 20}), &memoryIndex{}
@@ -61,7 +51,7 @@ func TestSpace_FullDiskRefusesWritesUntilSpaceIsFreed(t *testing.T) {
 	if err := tab.ZeroBlocks(scstore.Extent{Count: written / 2}, true); err != nil {
 		t.Fatalf("discard on a full disk: %v", err)
 	}
-	eventually(t, "writes after a discard", func() bool {
+	testkit.Eventually(t, "writes after a discard", func() bool {
 		fillBlock(p, 3, 7)
 		err := other.WriteBlocks(3, p)
 		if err != nil && !errors.Is(err, scstore.ErrNoSpace) {
@@ -79,7 +69,7 @@ func TestSpace_FullDiskRefusesWritesUntilSpaceIsFreed(t *testing.T) {
 	third := mustCreateSoon(t, s, CreateOptions{ID: testID(3), SizeBytes: 1500 * scstore.BlockSize})
 	for b := range uint64(1500) {
 		fillBlock(p, b, b+9)
-		eventually(t, "write after a delete", func() bool { return third.WriteBlocks(scstore.BlockIndex(b), p) == nil })
+		testkit.Eventually(t, "write after a delete", func() bool { return third.WriteBlocks(scstore.BlockIndex(b), p) == nil })
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -97,7 +87,7 @@ func TestSpace_FullDiskRefusesWritesUntilSpaceIsFreed(t *testing.T) {
 
 func mustCreateSoon(t *testing.T, s *Store, o CreateOptions) (tab *Table) {
 	t.Helper()
-	eventually(t, "create", func() bool {
+	testkit.Eventually(t, "create", func() bool {
 		var err error
 		tab, err = s.Create(o)
 		return err == nil
@@ -116,7 +106,7 @@ func TestSpace_OverwritingForEverNeedsNoMoreThanTheVolume(t *testing.T) {
 			for i := range uint64(16) {
 				fillBlock(p[i*scstore.BlockSize:(i+1)*scstore.BlockSize], b+i, v+1)
 			}
-			eventually(t, "overwrite", func() bool {
+			testkit.Eventually(t, "overwrite", func() bool {
 				err := tab.WriteBlocks(scstore.BlockIndex(b), p)
 				if err != nil && !errors.Is(err, scstore.ErrNoSpace) {
 					t.Fatal(err)

@@ -29,6 +29,7 @@ func TestBareChild(t *testing.T) {
 	check(t, ServeBare(t.Context(), l, size))
 }
 
+//test:slow
 func TestRun_MeasuresPeers(t *testing.T) {
 	t.Setenv(bareEnv, "1")
 	self, err := os.Executable()
@@ -86,6 +87,7 @@ func TestRun_MeasuresPeers(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRun_ShowsFioBesideOurs(t *testing.T) {
 	report, err := Run(t.Context(), Options{
 		Dir: t.TempDir(), Peers: []string{"nbdkit"}, Metrics: []string{"randread-4k-qd32", "seqwrite-1m-qd8"}, Rounds: 1,

@@ -23,6 +23,7 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -225,21 +226,19 @@ func (w *world) three() (a, b, c *host) {
 	return a, b, c
 }
 
-// eventually waits for a condition, two minutes at most.
-func (w *world) eventually(what string, condition func() bool) {
+// eventually waits for a condition, at most for two minutes of virtual time.
+func (w *world) eventually(what string, holds func() bool) {
 	w.t.Helper()
-	for range 1200 {
-		if condition() {
-			return
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+	testkit.Wait{Limit: 2 * time.Minute, Every: 100 * time.Millisecond, Explain: w.dump}.Until(w.t, what, holds)
+}
+
+// dump logs the state of the hosts.
+func (w *world) dump() {
 	for _, h := range w.hosts {
 		if h.c != nil {
 			w.t.Logf("%s: %+v failure %v", h.name(), h.c.Status().Groups, h.c.Failure())
 		}
 	}
-	w.t.Fatalf("never: %s", what)
 }
 
 // voters waits until these hosts, and no others, vote in every group, and all are active

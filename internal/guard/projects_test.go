@@ -148,6 +148,7 @@ func BenchmarkNotFound_OfAHiddenRecord(b *testing.B) {
 	}
 }
 
+//test:slow
 func TestQuota_HoldsForTenClientsAtOnce(t *testing.T) {
 	t.Parallel()
 	a, b := two(t)

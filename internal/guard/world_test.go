@@ -16,6 +16,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/host"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 )
 
 const mib = 1 << 20
@@ -72,7 +73,7 @@ func two(t testing.TB) (a, b served) {
 	for _, h := range []served{a, b} {
 		if !retry.Until(t.Context(), 2*time.Minute, func() bool {
 			s := must(h.Status(t.Context())).Cluster
-			return s.HostsActive == 2 && s.Problem == ""
+			return s.HostsActive == 2 && testkit.NoProblem(s.Problem)
 		}) {
 			t.Fatal("the second host does not become active")
 		}

@@ -9,6 +9,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/internal/peers"
+	"scstore/internal/testkit"
 	"scstore/internal/volumes"
 )
 
@@ -35,7 +36,7 @@ func TestMove_StartedElsewhereAddsNoLinearizableRead(t *testing.T) {
 	if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b is active", func() bool {
+	testkit.Eventually(t, "b is active", func() bool {
 		var known meta.Host
 		err := a.cluster.View(meta.GroupNamespace, func(s *meta.State) { known, _ = s.Host(b.disk()) })
 		return err == nil && known.State == meta.HostActive

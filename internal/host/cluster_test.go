@@ -18,6 +18,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/peers"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/propagate/quicnet"
 	"scstore/vmm"
@@ -77,7 +78,7 @@ func (r running) stopFor(t *testing.T, others ...running) {
 	t.Helper()
 	r.stop()
 	for _, other := range others {
-		eventually(t, other.o.Name+" notices that "+r.o.Name+" is gone", func() bool {
+		testkit.Eventually(t, other.o.Name+" notices that "+r.o.Name+" is gone", func() bool {
 			return !slices.ContainsFunc(other.cluster.Net().Status(), func(p quicnet.PeerStatus) bool { return p.Host == r.o.Name && p.Links > 0 })
 		})
 	}
@@ -119,16 +120,6 @@ func check(t *testing.T, c *nbd.Client, want []byte, off int64) {
 	}
 	if !bytes.Equal(got, want) {
 		t.Fatalf("read at %d: got %q..., want %q...", off, got[:8], want[:8])
-	}
-}
-
-// eventually waits for what other hosts do.
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(90 * time.Second); !is(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 90 s: %s", what)
-		}
 	}
 }
 
@@ -177,7 +168,7 @@ func TestCluster_OfOneHost(t *testing.T) {
 		t.Errorf("got %+v, where %+v", v, v.Where)
 	}
 	st, err := a.Status(ctx)
-	if err != nil || st.Cluster.Site != "ams" || st.Cluster.HostsActive != 1 || st.Cluster.Problem != "" || st.Volumes != 3 {
+	if err != nil || st.Cluster.Site != "ams" || st.Cluster.HostsActive != 1 || !testkit.NoProblem(st.Cluster.Problem) || st.Volumes != 3 {
 		t.Errorf("status %+v, cluster %+v, %v", st, st.Cluster, err)
 	}
 	a.stop()
@@ -208,7 +199,7 @@ func TestCluster_OfOneHost(t *testing.T) {
 	if _, err := a.Remove(ctx, api.KindImage, "base", api.RemoveOptions{Force: true}); err != nil {
 		t.Errorf("remove the image: %v", err)
 	}
-	eventually(t, "the data of what was removed are gone", func() bool { return a.blocks.Stats().Volumes == 0 })
+	testkit.Eventually(t, "the data of what was removed are gone", func() bool { return a.blocks.Stats().Volumes == 0 })
 }
 
 func TestOpen_FolderOfAnotherFormatIsRefused(t *testing.T) {
@@ -268,7 +259,7 @@ func TestCluster_OneHostBecomesTwoSites(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := serveHost(t, Options{Join: token.Text}) // on the same machine: its name is taken
-	eventually(t, "b is active", func() bool {
+	testkit.Eventually(t, "b is active", func() bool {
 		st, err := b.Cluster(t.Context())
 		return err == nil && len(st.Hosts) == 2 && st.Hosts[0].State == "active" && st.Hosts[1].State == "active"
 	})
@@ -282,7 +273,7 @@ func TestCluster_OneHostBecomesTwoSites(t *testing.T) {
 	if _, err := a.SetPlacement(t.Context(), "v", api.Placement{Sites: []string{"default", "fra"}}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "both sites have a copy", func() bool {
+	testkit.Eventually(t, "both sites have a copy", func() bool {
 		v := b.mustGet(t, "v")
 		return len(v.Where.Copies) == 2 && v.Where.Copies[0].Current && v.Where.Copies[1].Current
 	})
@@ -326,9 +317,9 @@ func threeWith(t *testing.T, machines vmm.Hypervisor) (a, b, c running) {
 	}
 	b, c = join("fra", "b"), join("lon", "c")
 	for _, h := range []running{a, b, c} {
-		eventually(t, "all hosts are active, and one of each site votes, in the eyes of "+h.o.Name, func() bool {
+		testkit.Eventually(t, "all hosts are active, and one of each site votes, in the eyes of "+h.o.Name, func() bool {
 			st, err := h.Cluster(t.Context())
-			settled := err == nil && st.Majority && len(st.Hosts) == 3 && st.Problem == ""
+			settled := err == nil && st.Majority && len(st.Hosts) == 3 && testkit.NoProblem(st.Problem)
 			for _, g := range st.Groups {
 				settled = settled && len(g.Voters) == 3 && g.Leader != ""
 			}
@@ -377,6 +368,7 @@ func (r running) showsAtOnceAt(t *testing.T, other running) {
 	}
 }
 
+//test:slow
 func TestSites_VolumeIsPlacedReadAndMoved(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -393,7 +385,7 @@ func TestSites_VolumeIsPlacedReadAndMoved(t *testing.T) {
 	if _, err := c.SetPlacement(ctx, "v", api.Placement{Sites: []string{"mars"}}); !errors.Is(err, scstore.ErrNotFound) {
 		t.Errorf("an unknown site: %v", err)
 	}
-	eventually(t, "b holds the newest epoch", func() bool {
+	testkit.Eventually(t, "b holds the newest epoch", func() bool {
 		v := b.mustGet(t, "v")
 		return v.Where.Here == "replica" && copyAt(v, "b").Current
 	})
@@ -421,11 +413,11 @@ func TestSites_VolumeIsPlacedReadAndMoved(t *testing.T) {
 	if err != nil || report.From != "a" || report.To != "b" {
 		t.Fatalf("got %+v, %v", report, err)
 	}
-	eventually(t, "the old owner ends its connections", func() bool { return guest.Err() != nil })
+	testkit.Eventually(t, "the old owner ends its connections", func() bool { return guest.Err() != nil })
 	guest = b.dial(t, "v")
 	check(t, guest, fill(2, 1<<20), 4096)
 	write(t, guest, fill(3, 1<<20), 4096)
-	eventually(t, "a follows", func() bool {
+	testkit.Eventually(t, "a follows", func() bool {
 		w := b.mustGet(t, "v").Where
 		return w.OnlyBytes == 0 && w.Tether == nil && copyAt(a.mustGet(t, "v"), "a").Current
 	})
@@ -445,12 +437,13 @@ func TestSites_VolumeIsPlacedReadAndMoved(t *testing.T) {
 		t.Fatalf("got %+v, %v", r, err)
 	}
 	check(t, b.dial(t, "v"), fill(1, 1<<20), 4096)
-	eventually(t, "a follows the rollback", func() bool {
+	testkit.Eventually(t, "a follows the rollback", func() bool {
 		return b.mustGet(t, "v").Where.OnlyBytes == 0 && copyAt(a.mustGet(t, "v"), "a").Current
 	})
 	check(t, a.dial(t, "v"), fill(1, 1<<20), 4096)
 }
 
+//test:slow
 func TestSites_RemovalIsForTheOwnerToCarryOut(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -458,14 +451,14 @@ func TestSites_RemovalIsForTheOwnerToCarryOut(t *testing.T) {
 	if err := importImage(b.Host, "base"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a knows the image", func() bool { _, err := a.Get(ctx, api.KindImage, "base"); return err == nil })
+	testkit.Eventually(t, "a knows the image", func() bool { _, err := a.Get(ctx, api.KindImage, "base"); return err == nil })
 	if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: "v", From: "base"}); err != nil {
 		t.Fatal(err)
 	}
 	guest := a.dial(t, "v")
 	check(t, guest, []byte("base\x00\x00\x00\x00"), 0)
 	write(t, guest, fill(1, 100), 100)
-	eventually(t, "c knows the volume", func() bool { _, err := c.Get(ctx, api.KindVolume, "v"); return err == nil })
+	testkit.Eventually(t, "c knows the volume", func() bool { _, err := c.Get(ctx, api.KindVolume, "v"); return err == nil })
 	if _, err := c.Remove(ctx, api.KindVolume, "v", api.RemoveOptions{}); !errors.Is(err, scstore.ErrBusy) {
 		t.Errorf("remove what has a connection elsewhere: %v", err)
 	}
@@ -480,13 +473,14 @@ func TestSites_RemovalIsForTheOwnerToCarryOut(t *testing.T) {
 		t.Error(err)
 	}
 	for _, h := range []running{a, b, c} {
-		eventually(t, "host "+h.o.Name+" has nothing left", func() bool {
+		testkit.Eventually(t, "host "+h.o.Name+" has nothing left", func() bool {
 			all, err := h.Census.Named()
 			return err == nil && len(all) == 0 && h.blocks.Stats().Volumes == 0
 		})
 	}
 }
 
+//test:slow
 func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -503,7 +497,7 @@ func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 		}
 	}
 	place("async")
-	eventually(t, "c holds all", func() bool {
+	testkit.Eventually(t, "c holds all", func() bool {
 		v := a.mustGet(t, "v")
 		return v.Where.OnlyBytes == 0 && copyAt(v, "c").Current
 	})
@@ -518,7 +512,7 @@ func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 	a.stopFor(t, b, c)
 
 	var report api.PromoteReport
-	eventually(t, "c can take the volume", func() (ok bool) {
+	testkit.Eventually(t, "c can take the volume", func() (ok bool) {
 		var err error
 		report, err = c.Promote(ctx, "v", api.Promote{To: "lon"})
 		if err != nil && !errors.Is(err, scstore.ErrNoMajority) {
@@ -529,7 +523,7 @@ func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 	if report.Owner != "a" || report.To != "c" || len(report.Silent) != 1 || report.Silent[0] != "a" || report.Unknown == "" {
 		t.Errorf("got %+v", report)
 	}
-	eventually(t, "c owns the volume", func() bool { return c.mustGet(t, "v").Where.Here == "owner" })
+	testkit.Eventually(t, "c owns the volume", func() bool { return c.mustGet(t, "v").Where.Here == "owner" })
 	guest = c.dial(t, "v")
 	check(t, guest, fill(1, 1<<20), 0)
 	write(t, guest, fill(3, 1<<20), 0)
@@ -541,9 +535,9 @@ func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 	}
 
 	a = serveHost(t, Options{Dir: a.o.Dir})
-	eventually(t, "what a had is a branch", func() bool { return len(c.mustGet(t, "v").Where.Branches) == 1 })
+	testkit.Eventually(t, "what a had is a branch", func() bool { return len(c.mustGet(t, "v").Where.Branches) == 1 })
 	branch := c.mustGet(t, "v").Where.Branches[0]
-	eventually(t, "a knows the branch", func() bool { _, err := a.Get(ctx, api.KindVolume, branch); return err == nil })
+	testkit.Eventually(t, "a knows the branch", func() bool { _, err := a.Get(ctx, api.KindVolume, branch); return err == nil })
 	old := a.dial(t, branch)
 	check(t, old, fill(2, 1<<20), 4096)
 	check(t, old, fill(1, 4096), 0)
@@ -557,9 +551,10 @@ func TestSites_PromoteKeepsWhatTheOldOwnerHad(t *testing.T) {
 	if _, err := a.Remove(ctx, api.KindVolume, branch, api.RemoveOptions{Force: true}); err != nil {
 		t.Errorf("remove the branch: %v", err)
 	}
-	eventually(t, "the volume has no branch", func() bool { return len(c.mustGet(t, "v").Where.Branches) == 0 })
+	testkit.Eventually(t, "the volume has no branch", func() bool { return len(c.mustGet(t, "v").Where.Branches) == 0 })
 }
 
+//test:slow
 func TestSites_HostIsRemoved(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -568,7 +563,7 @@ func TestSites_HostIsRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, c.dial(t, "v"), fill(1, 10000), 100)
-	eventually(t, "a knows who writes it", func() bool {
+	testkit.Eventually(t, "a knows who writes it", func() bool {
 		v, err := a.Get(ctx, api.KindVolume, "v")
 		return err == nil && v.Where.Owner == "c"
 	})
@@ -582,11 +577,11 @@ func TestSites_HostIsRemoved(t *testing.T) {
 	if _, err := c.Move(ctx, "v", api.Move{To: "fra/b"}, nil); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b has all of it", func() bool {
+	testkit.Eventually(t, "b has all of it", func() bool {
 		v := b.mustGet(t, "v")
 		return v.Where.Here == "owner" && v.Where.Tether == nil && copyAt(v, "b").Current
 	})
-	eventually(t, "nothing hangs on c", func() bool {
+	testkit.Eventually(t, "nothing hangs on c", func() bool {
 		plan, err := a.RemoveHost(ctx, "c", api.RemoveOptions{DryRun: true})
 		return err == nil && len(plan.Only) == 0
 	})
@@ -594,8 +589,8 @@ func TestSites_HostIsRemoved(t *testing.T) {
 	if _, err := a.RemoveHost(ctx, "c", api.RemoveOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "c fails", func() bool { return c.cluster.Failure() != nil })
-	eventually(t, "b knows that c was removed", func() bool {
+	testkit.Eventually(t, "c fails", func() bool { return c.cluster.Failure() != nil })
+	testkit.Eventually(t, "b knows that c was removed", func() bool {
 		st, err := b.Cluster(ctx)
 		for _, p := range st.Hosts {
 			if p.Name == "c" && p.State == "removed" {
@@ -606,6 +601,7 @@ func TestSites_HostIsRemoved(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestSites_OwnerWithoutAMajorityServesItsVolumes(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)

@@ -13,6 +13,8 @@ import (
 
 // TestEvents_AreTheSameAtAllHosts: changes that were asked for at several hosts are known at each of them, also
 // when the host that told of them is gone. Files of a mount are no events.
+//
+//test:slow
 func TestEvents_AreTheSameAtAllHosts(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)

@@ -280,6 +280,8 @@ func twoMountsWith(t *testing.T, wrap func(files.Volumes) files.Volumes) pair {
 
 // TestOpen_ShowsWhatWasClosedElsewhere: a program that opens a new file after another one has closed it at another
 // host reads all of it, and appends to it.
+//
+//test:slow
 func TestOpen_ShowsWhatWasClosedElsewhere(t *testing.T) {
 	t.Parallel()
 	p := twoMounts(t)
@@ -321,6 +323,8 @@ func (v heldVolumes) Create(ctx context.Context, id scstore.VolumeID) (scstore.G
 
 // TestOpen_WaitsForAHostThatIsSlowToPublish: a new file does not seem to be empty while its host runs, however long
 // its volume takes. A file of a host that is gone can still be opened.
+//
+//test:slow
 func TestOpen_WaitsForAHostThatIsSlowToPublish(t *testing.T) {
 	t.Parallel()
 	free := make(chan struct{})
@@ -351,6 +355,8 @@ func TestOpen_WaitsForAHostThatIsSlowToPublish(t *testing.T) {
 
 // TestFirsts_AtTwoHosts: whatever programs at two hosts do first with a new file at the same time, both hosts have
 // the same file afterwards. It is that of one program after the other, without those that got an error.
+//
+//test:slow
 func TestFirsts_AtTwoHosts(t *testing.T) {
 	t.Parallel()
 	p := twoMounts(t)
@@ -382,6 +388,8 @@ func TestFirsts_AtTwoHosts(t *testing.T) {
 
 // TestCopy_OfAFileThatIsArriving: the copy of a file that this host has just taken over is a clone, although most of
 // the data are still at the other host.
+//
+//test:slow
 func TestCopy_OfAFileThatIsArriving(t *testing.T) {
 	t.Parallel()
 	const size = 96 << 20

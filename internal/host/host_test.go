@@ -16,6 +16,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -112,7 +113,7 @@ func TestHost_NamesAndDataAgreeWhateverRaces(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "there is a table for each name", func() bool { return h.blocks.Stats().Volumes == len(all) })
+	testkit.Eventually(t, "there is a table for each name", func() bool { return h.blocks.Stats().Volumes == len(all) })
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +148,7 @@ func TestOpen_UnnamedTablesAndTombstonesAreSwept(t *testing.T) {
 		t.Fatal(err)
 	}
 	h = open(t, dir)
-	eventually(t, "what has no name is gone", func() bool { return h.blocks.Stats().Volumes == 1 })
+	testkit.Eventually(t, "what has no name is gone", func() bool { return h.blocks.Stats().Volumes == 1 })
 	if _, err := h.Get(t.Context(), api.KindImage, "kept"); err != nil {
 		t.Error(err)
 	}
@@ -174,7 +175,7 @@ func TestList_CountsTheDataOfTheLargestVolume(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the data are counted within the time for it", func() bool {
+		testkit.Eventually(t, "the data are counted within the time for it", func() bool {
 			list, err := h.List(t.Context(), api.KindVolume)
 			if err != nil || len(list) != 1 {
 				t.Fatalf("%v, %v", list, err)
@@ -259,7 +260,7 @@ func TestOpen_DataWithoutANameAreNotDeleted(t *testing.T) {
 	}
 	shut(h)
 	h = open(t, dir)
-	eventually(t, "there are the tables of two images", func() bool { return len(h.blocks.Tables()) == 2 })
+	testkit.Eventually(t, "there are the tables of two images", func() bool { return len(h.blocks.Tables()) == 2 })
 	shut(h)
 
 	// The names of an earlier moment do not know "new".

@@ -9,8 +9,10 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/job"
+	"scstore/internal/testkit"
 )
 
+//test:slow
 func TestJobs_BelongToTheOwnerOfTheVolume(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -18,7 +20,7 @@ func TestJobs_BelongToTheOwnerOfTheVolume(t *testing.T) {
 	if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b knows the volume", func() bool { _, err := b.Get(ctx, api.KindVolume, "v"); return err == nil })
+	testkit.Eventually(t, "b knows the volume", func() bool { _, err := b.Get(ctx, api.KindVolume, "v"); return err == nil })
 	atB, atC := api.NewClient(b.o.apiAddr), api.NewClient(c.o.apiAddr)
 	defer atB.Close()
 	defer atC.Close()
@@ -43,6 +45,8 @@ func TestJobs_BelongToTheOwnerOfTheVolume(t *testing.T) {
 }
 
 // Each client goes away when it has the id of its job.
+//
+//test:slow
 func TestJobs_EndWithoutTheirClients(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -70,7 +74,7 @@ func TestJobs_EndWithoutTheirClients(t *testing.T) {
 		}
 		must(t, conn.Close())
 		var j api.Job
-		eventually(t, request[0]+" ends", func() bool {
+		testkit.Eventually(t, request[0]+" ends", func() bool {
 			j, err = atC.Job(ctx, id, 0)
 			return err == nil && j.Ended()
 		})

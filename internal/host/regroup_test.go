@@ -10,11 +10,14 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 )
 
 // A volume changes its group while a client writes it and another site has a copy. Whatever step
 // its command reached, another host completes it, or undoes what does not count. Then the copy
 // follows on, the volume moves, and a restart finds it.
+//
+//test:slow
 func TestRegroup_GoesOnWhereverItStops(t *testing.T) {
 	a, b, c := three(t)
 	ctx := t.Context()
@@ -44,7 +47,7 @@ func TestRegroup_GoesOnWhereverItStops(t *testing.T) {
 			h.Groups.FinishPassages(ctx, map[meta.Passage]bool{pass: true})
 		}
 		for _, h := range []running{a, b, c} {
-			eventually(t, "the volume is in the new group for "+h.o.Name, func() bool {
+			testkit.Eventually(t, "the volume is in the new group for "+h.o.Name, func() bool {
 				_, group, err := h.Disks.Find(ctx, "v")
 				left := 0
 				for _, g := range groups {
@@ -53,7 +56,7 @@ func TestRegroup_GoesOnWhereverItStops(t *testing.T) {
 				return err == nil && group == pass.To && left == 0
 			})
 		}
-		eventually(t, "the copy has what was written", func() bool {
+		testkit.Eventually(t, "the copy has what was written", func() bool {
 			v := a.mustGet(t, "v")
 			return copyAt(v, "b").Current && v.Where.OnlyBytes == 0
 		})

@@ -8,10 +8,13 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // What was written by a host that was removed is not lost to its name: copies are there,
 // and the log needs no answer of that host.
+//
+//test:slow
 func TestSites_VolumesOfARemovedHost(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -30,7 +33,7 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 		}
 	}
 	for _, name := range names {
-		eventually(t, "both sites have a copy of "+name, func() bool {
+		testkit.Eventually(t, "both sites have a copy of "+name, func() bool {
 			v, err := a.Get(ctx, api.KindVolume, name)
 			return err == nil && copyAt(v, "a").Current && copyAt(v, "b").Current
 		})
@@ -48,11 +51,11 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.stop()
-	eventually(t, "c can be removed", func() bool {
+	testkit.Eventually(t, "c can be removed", func() bool {
 		_, err := a.RemoveHost(ctx, "c", api.RemoveOptions{Force: true})
 		return err == nil
 	})
-	eventually(t, "b knows that c was removed", func() bool {
+	testkit.Eventually(t, "b knows that c was removed", func() bool {
 		var known meta.Host
 		err := b.cluster.View(meta.GroupNamespace, func(s *meta.State) { known, _ = s.Host(c.disk()) })
 		return err == nil && known.State == meta.HostRemoved
@@ -80,7 +83,7 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 	if r, err := b.Promote(ctx, "promoted", api.Promote{To: "fra"}); err != nil || r.Epochs != 0 || r.To != "b" || r.Owner != "c" {
 		t.Fatalf("promote: %+v, %v", r, err)
 	}
-	eventually(t, "b writes it", func() bool { return b.mustGet(t, "promoted").Where.Here == "owner" })
+	testkit.Eventually(t, "b writes it", func() bool { return b.mustGet(t, "promoted").Where.Here == "owner" })
 	if _, err := a.CreateSnapshot(ctx, "promoted@t", nil); err != nil {
 		t.Errorf("snapshot after the promote: %v", err)
 	}
@@ -104,7 +107,7 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 			t.Errorf("remove %s after the promote: %v", name, err)
 		}
 	}
-	eventually(t, "nothing is left", func() bool {
+	testkit.Eventually(t, "nothing is left", func() bool {
 		list, err := a.List(ctx, api.KindVolume)
 		return err == nil && len(list) == 0 && len(a.blocks.Tables()) == 0 && len(b.blocks.Tables()) == 0
 	})
@@ -112,6 +115,8 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 
 // A volume that was never placed is all at its owner: nobody goes on without it unless
 // told to, and the refusal changes nothing.
+//
+//test:slow
 func TestSites_PromoteOfWhatNobodyHasIsRefused(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)
@@ -136,6 +141,6 @@ func TestSites_PromoteOfWhatNobodyHasIsRefused(t *testing.T) {
 	if err != nil || !r.Anew || r.To != "b" {
 		t.Fatalf("promote with --lose-everything: %+v, %v", r, err)
 	}
-	eventually(t, "b writes it", func() bool { return b.mustGet(t, "v").Where.Here == "owner" })
+	testkit.Eventually(t, "b writes it", func() bool { return b.mustGet(t, "v").Where.Here == "owner" })
 	check(t, b.dial(t, "v"), fill(0, 10000), 100)
 }

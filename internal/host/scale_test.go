@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/folder"
+	"scstore/internal/testkit"
 )
 
 func createVolumes(t *testing.T, h *Host, prefix string, n int) {
@@ -73,7 +74,7 @@ func TestStart_OpensNoFileForAVolumeAfterACleanStop(t *testing.T) {
 	if n := filesOpened(t, filepath.Join(dir, folder.Replicas), start); n != volumes {
 		t.Errorf("a start after another program had the store opened %d files, want %d", n, volumes)
 	}
-	if st, err := h.Status(t.Context()); err != nil || st.Volumes != volumes || st.Cluster.Problem != "" {
+	if st, err := h.Status(t.Context()); err != nil || st.Volumes != volumes || !testkit.NoProblem(st.Cluster.Problem) {
 		t.Errorf("got %+v, %v", st, err)
 	}
 }

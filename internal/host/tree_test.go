@@ -13,6 +13,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/catalog"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 )
 
 // The commands and whoever uses the catalogue see one tree, and a feed tells of both.
@@ -101,7 +102,7 @@ func TestCatalog_TheContentOfARemovedFileGoes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the image's data are gone", func() bool { return h.blocks.Stats().Volumes == 2 })
+	testkit.Eventually(t, "the image's data are gone", func() bool { return h.blocks.Stats().Volumes == 2 })
 	if v := mustGet(t, h, "clone"); v.SizeBytes != scstore.BlockSize {
 		t.Errorf("the clone: %+v", v)
 	}
@@ -134,7 +135,7 @@ func TestCatalog_AnOpenFileOutlivesItsName(t *testing.T) {
 	closed()
 	closed()
 	told(t, feed, meta.Change{ID: file.ID}) // its attributes, as it lost its name
-	eventually(t, "the closed file is gone", func() bool { _, err := names.Inode(file.ID); return err != nil })
+	testkit.Eventually(t, "the closed file is gone", func() bool { _, err := names.Inode(file.ID); return err != nil })
 	if inode, err := names.Inode(file.ID); !errors.Is(err, syscall.ESTALE) {
 		t.Errorf("closed: %+v, %v", inode, err)
 	}

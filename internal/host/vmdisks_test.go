@@ -18,6 +18,7 @@ import (
 	"scstore/internal/files"
 	"scstore/internal/mount"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 	"scstore/internal/volumes"
 	"scstore/vmm"
 	"scstore/vmm/qemu"
@@ -205,6 +206,8 @@ func answered(err error, words string) bool {
 
 // Whatever changes or takes a disk asks its machine, whether the guest has a connection or not. Here
 // it never has one.
+//
+//test:slow
 func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	t.Parallel()
 	guests := pretend(t)
@@ -296,7 +299,7 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	// Its host is gone: only a promote takes the disk, and ends the run.
 	_, err = a.SetPlacement(ctx, "disk", api.Placement{Sites: []string{"lon"}})
 	try(err)
-	eventually(t, "c has a copy", func() bool { return copyAt(a.mustGet(t, "disk"), "c").Current })
+	testkit.Eventually(t, "c has a copy", func() bool { return copyAt(a.mustGet(t, "disk"), "c").Current })
 	a.stopFor(t, b, c)
 	for _, use := range uses[1:3] {
 		if err := use.do(ctx, b, mounts["c"]); !errors.Is(err, scstore.ErrUnreachable) || !answered(err, "volume promote") {
@@ -306,11 +309,11 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	if one, err := c.VM(ctx, "m1"); err != nil || !strings.Contains(one.Detail, "does not answer") {
 		t.Errorf("the machine of a host that is gone: %+v, %v", one, err)
 	}
-	eventually(t, "c can take the disk", func() bool {
+	testkit.Eventually(t, "c can take the disk", func() bool {
 		_, err := c.Promote(ctx, "disk", api.Promote{To: "lon"})
 		return err == nil
 	})
-	eventually(t, "the machine is at c, and has failed", func() bool {
+	testkit.Eventually(t, "the machine is at c, and has failed", func() bool {
 		one, err := c.VM(ctx, "m1")
 		return err == nil && one.ID == vm.ID && one.State == api.VMFailed && one.Host == "lon/c"
 	})
@@ -334,6 +337,8 @@ func (m *overtaking) MachineOf(scstore.VolumeID, meta.GroupID) (vm meta.PlacedVM
 }
 
 // The log accepts the hand-off of a migrating machine's disk, whoever began it.
+//
+//test:slow
 func TestMove_GivesWayToAMigrationThatBeganAfterIt(t *testing.T) {
 	t.Parallel()
 	a, _, _ := three(t)

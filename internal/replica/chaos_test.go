@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/testkit"
 	"scstore/propagate/quicnet"
 )
 
@@ -18,7 +19,7 @@ import (
 // entries are lost, hosts are cut off and restart. Without a promote nothing that was
 // flushed may be lost, whoever owns in the end.
 func TestMove_ManyMovesUnderFaultsLoseNothing(t *testing.T) {
-	for seed := range uint64(moveSeeds) {
+	for seed := range testkit.Cases[uint64](2, moveSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) { moveUnderFaults(t, w, rand.New(rand.NewPCG(seed, 1))) })
 		})
@@ -121,7 +122,7 @@ func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
 func TestPromote_ManyUnderFaultsLoseNothingUnsaid(t *testing.T) {
 	var total counts
 	worlds := 0
-	for seed := range uint64(promoteSeeds) {
+	for seed := range testkit.Cases[uint64](2, promoteSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
 				s := newStorm(w, rand.New(rand.NewPCG(seed, 3)))

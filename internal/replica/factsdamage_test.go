@@ -245,6 +245,8 @@ func (h *moveHost) factsDir() string { return filepath.Join(h.dir, "replicas") }
 // Whatever happens to the files of facts while a host is stopped, in whatever role: nothing
 // is lost, no number of an epoch is used twice, and the host goes on as it would have. What
 // is not understood is still there.
+//
+//test:slow
 func TestFacts_WhateverHappensToTheFilesNothingIsLost(t *testing.T) {
 	for _, role := range factsRoles() {
 		for _, damage := range factsDamages() {

@@ -35,6 +35,8 @@ func TestLimits_TheStoreBearsWhatTheStateKeeps(t *testing.T) {
 
 // At the limit of snapshots everything goes on: writes, seals, a copy at another site, moves,
 // and the removal of snapshots, after which there is room again.
+//
+//test:slow
 func TestSnapshots_AtTheLimitEverythingGoesOn(t *testing.T) {
 	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
 		a, b := w.hosts[0], w.hosts[1]

@@ -17,6 +17,7 @@ import (
 	"scstore/fs/block/disk"
 	"scstore/internal/replica/core"
 	"scstore/internal/replica/facts"
+	"scstore/internal/testkit"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -299,19 +300,17 @@ func (w *moveWorld) refusing(f func(from meta.DiskID, op meta.Op) error) {
 	w.refuse = f
 }
 
-// eventually waits until a condition holds.
-func (w *moveWorld) eventually(what string, done func() bool) {
+// eventually waits for a condition, at most for two minutes of virtual time.
+func (w *moveWorld) eventually(what string, holds func() bool) {
 	w.t.Helper()
-	for range 1200 {
-		if done() {
-			return
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+	testkit.Wait{Limit: 2 * time.Minute, Every: 100 * time.Millisecond, Explain: w.dump}.Until(w.t, what, holds)
+}
+
+// dump logs the state of the hosts.
+func (w *moveWorld) dump() {
 	for _, h := range w.hosts {
 		h.dump()
 	}
-	w.t.Fatalf("after two minutes: %s", what)
 }
 
 // dump says what a host has, and what it knows.

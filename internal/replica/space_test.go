@@ -70,6 +70,7 @@ func (h *testHost) gone(id scstore.VolumeID) bool {
 
 const mib = 1 << 20
 
+//test:slow
 func TestSpace_CopyThatDoesNotFitGivesBackAndBeginsAgain(t *testing.T) {
 	for name, help := range map[string]func(w *world, id scstore.VolumeID){
 		"what is not needed is discarded at the owner": func(w *world, id scstore.VolumeID) {
@@ -126,6 +127,8 @@ func TestSpace_CopyThatDoesNotFitGivesBackAndBeginsAgain(t *testing.T) {
 
 // A copy has no space for its next position beside the present one, most of which the owner does not
 // need any more: it gives up the present one.
+//
+//test:slow
 func TestSpace_CopyGoesOnWhenOnlyItsOldContentIsInTheWay(t *testing.T) {
 	for name, change := range map[string]func(d Device) error{
 		"trimmed": func(d Device) error {
@@ -195,6 +198,8 @@ func TestSpace_CopyThatDoesNotFitIsForgottenWhenItIsNotWanted(t *testing.T) {
 
 // A site that is full again and again gives back all that it staged, each time: the twentieth
 // copy has the space of the first.
+//
+//test:slow
 func TestSpace_FullAndFreeAgainAndAgain(t *testing.T) {
 	w := newSmallWorld(t, 20*mib)
 	a, b := w.hosts["A"], w.hosts["B"]

@@ -19,6 +19,7 @@ import (
 	"scstore/fs/block"
 	"scstore/fs/block/disk"
 	"scstore/internal/replica/facts"
+	"scstore/internal/testkit"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -255,20 +256,18 @@ func (h *testHost) view(f func(st *meta.State)) {
 	}
 }
 
-// eventually waits until cond holds. It gives up when the test is about to be ended.
-func (w *world) eventually(what string, cond func() bool) {
+// eventually waits for a condition.
+func (w *world) eventually(what string, holds func() bool) {
 	w.t.Helper()
-	end := time.Now().Add(time.Minute)
-	for !cond() {
-		if time.Now().After(end) {
-			for _, h := range w.hosts {
-				if h.set != nil {
-					h.dump()
-				}
-			}
-			w.t.Fatalf("it never came to this: %s", what)
+	testkit.Wait{Every: 5 * time.Millisecond, Explain: w.dump}.Until(w.t, what, holds)
+}
+
+// dump logs the state of the hosts.
+func (w *world) dump() {
+	for _, h := range w.hosts {
+		if h.set != nil {
+			h.dump()
 		}
-		time.Sleep(5 * time.Millisecond)
 	}
 }
 

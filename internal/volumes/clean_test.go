@@ -11,6 +11,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/host"
 	"scstore/internal/retry"
+	"scstore/internal/testkit"
 	"scstore/internal/volumes"
 )
 
@@ -29,16 +30,6 @@ func open(t *testing.T) *host.Host {
 		}
 	})
 	return h
-}
-
-// eventually waits for background work.
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(90 * time.Second); !is(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 90 s: %s", what)
-		}
-	}
 }
 
 func TestCleaner_RecordsWithoutANameAreSwept(t *testing.T) {
@@ -65,7 +56,7 @@ func TestCleaner_RecordsWithoutANameAreSwept(t *testing.T) {
 	if err := volumes.RemoveNameless(c, ctx, g, seen, began.Add(volumes.OrphanGrace)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the record without a name is gone", func() bool { return tables() == 1 })
+	testkit.Eventually(t, "the record without a name is gone", func() bool { return tables() == 1 })
 	if _, err := a.Get(ctx, api.KindVolume, "v"); err != nil {
 		t.Fatal(err)
 	}
@@ -116,5 +107,5 @@ func TestCleaner_OwnRecordsWithoutANameAreSweptSoon(t *testing.T) {
 	if known(left) || !known(made) || !known(other.ID) {
 		t.Errorf("left over: %v, being made: %v, of nobody: %v; want only the first gone", known(left), known(made), known(other.ID))
 	}
-	eventually(t, "its data are gone", func() bool { return c.Blocks.Stats().Volumes == 1 })
+	testkit.Eventually(t, "its data are gone", func() bool { return c.Blocks.Stats().Volumes == 1 })
 }

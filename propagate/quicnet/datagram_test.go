@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"scstore/internal/testkit"
+
 	"scstore"
 )
 
@@ -80,7 +82,7 @@ func TestDatagram_APathOf1500BytesCarriesAFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-atB
-	eventually(t, "the path carries a frame", func() bool { return a.sendWord(disk(2), word) == nil })
+	testkit.Eventually(t, "the path carries a frame", func() bool { return a.sendWord(disk(2), word) == nil })
 	if got := <-atB; got != "host-1:"+string(word) {
 		t.Errorf("b heard %d bytes", len(got))
 	}

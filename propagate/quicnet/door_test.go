@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"scstore"
+	"scstore/internal/testkit"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -76,7 +77,7 @@ func TestDoor_CertificatesThatAreNotOursAreRefused(t *testing.T) {
 		if err == nil {
 			t.Errorf("%s: got a hello", name)
 		}
-		eventually(t, name+" is counted", func() bool { return refusals(a, reasonCertificate) > before })
+		testkit.Eventually(t, name+" is counted", func() bool { return refusals(a, reasonCertificate) > before })
 		if err := stranger.Close(); err != nil {
 			t.Error(err)
 		}
@@ -252,7 +253,7 @@ func TestDoor_RemovedHostIsCutOffAndStaysOut(t *testing.T) {
 		_, err := b.Request(t.Context(), disk(1), ClassRaft, kindBlock, nil)
 		waiting <- err
 	}()
-	eventually(t, "the request waits", func() bool {
+	testkit.Eventually(t, "the request waits", func() bool {
 		for _, st := range a.Status() {
 			if st.Streams > 0 {
 				return true
@@ -265,7 +266,7 @@ func TestDoor_RemovedHostIsCutOffAndStaysOut(t *testing.T) {
 	if err := <-waiting; !errors.Is(err, scstore.ErrIndeterminate) {
 		t.Errorf("the request that waited: %v", err)
 	}
-	eventually(t, "no connection is left", func() bool {
+	testkit.Eventually(t, "no connection is left", func() bool {
 		return len(a.Status()) == 1 && a.Status()[0].Links == 0
 	})
 	for _, class := range []Class{ClassRaft, ClassAsync} {

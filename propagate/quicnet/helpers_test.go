@@ -189,18 +189,6 @@ func allRefusals(h *Net) (n float64) {
 	return n
 }
 
-// eventually waits for a condition that another goroutine causes. Only the test's own time
-// limit applies.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for !cond() {
-		if t.Context().Err() != nil {
-			t.Fatalf("never: %s", what)
-		}
-		time.Sleep(time.Millisecond)
-	}
-}
-
 // raw is a host whose messages a test controls.
 type raw struct {
 	t         *testing.T

@@ -20,6 +20,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"scstore"
+	"scstore/internal/testkit"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -231,7 +232,7 @@ func TestJoin_SecretStaysHomeIfTheAuthorityIsAnother(t *testing.T) {
 	if _, err := Join(t.Context(), ask(token, t.TempDir(), 2)); !errors.Is(err, scstore.ErrInvalid) {
 		t.Errorf("got %v", err)
 	}
-	eventually(t, "the trap sees a handshake that is broken off", func() bool { return refusals(b, reasonCertificate) == 1 })
+	testkit.Eventually(t, "the trap sees a handshake that is broken off", func() bool { return refusals(b, reasonCertificate) == 1 })
 	if len(trapGate.calls()) != 0 || allRefusals(b) != 1 {
 		t.Errorf("the trap saw %d requests and %v broken ones", len(trapGate.calls()), allRefusals(b)-1)
 	}

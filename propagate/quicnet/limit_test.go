@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"scstore/internal/testkit"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/quic-go/quic-go"
 
@@ -237,7 +239,7 @@ func TestDoor_HostRemovedWhileItShookHandsIsCutOff(t *testing.T) {
 	if err := echo(t.Context(), b, 1, ClassRaft); err == nil {
 		t.Log("one request came through before the cut")
 	}
-	eventually(t, "the connection is closed", func() bool { return looks.Load() > 1 && links(a) == 0 })
+	testkit.Eventually(t, "the connection is closed", func() bool { return looks.Load() > 1 && links(a) == 0 })
 	if err := echo(t.Context(), b, 1, ClassRaft); !errors.Is(err, scstore.ErrFenced) && !errors.Is(err, scstore.ErrIndeterminate) {
 		t.Errorf("got %v", err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"scstore"
+	"scstore/internal/testkit"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -141,12 +142,12 @@ func TestDoor_HandshakesThatAreBrokenOffAreCounted(t *testing.T) {
 	if _, err := r.transport.Dial(t.Context(), a.Addr(), strict, &quic.Config{}); err == nil {
 		t.Fatal("the other end did not give up")
 	}
-	eventually(t, "a certificate that the other end refuses is counted", func() bool { return refusals(a, reasonCertificate) == 1 })
+	testkit.Eventually(t, "a certificate that the other end refuses is counted", func() bool { return refusals(a, reasonCertificate) == 1 })
 	if _, err := r.dial(a, "http/0.9", nil); err == nil {
 		t.Fatal("another protocol is spoken")
 	}
-	eventually(t, "another protocol is counted", func() bool { return refusals(a, reasonHandshake) == 1 })
-	eventually(t, "both are logged", func() bool {
+	testkit.Eventually(t, "another protocol is counted", func() bool { return refusals(a, reasonHandshake) == 1 })
+	testkit.Eventually(t, "both are logged", func() bool {
 		return len(log.with("reason=certificate", "no handshake")) == 1 && len(log.with("reason=handshake", "no handshake")) == 1
 	})
 	if n := allRefusals(a); n != 2 {
@@ -182,7 +183,7 @@ func TestDoor_WhoDialsCountsToo(t *testing.T) {
 	if testutil.ToFloat64(a.metrics.turnedAway) != 1 || len(log.with("this host is refused", "host-1 was removed")) != 1 {
 		t.Errorf("turned away %v times", testutil.ToFloat64(a.metrics.turnedAway))
 	}
-	eventually(t, "the peer counts it", func() bool { return refusals(b, reasonDenied) == 1 })
+	testkit.Eventually(t, "the peer counts it", func() bool { return refusals(b, reasonDenied) == 1 })
 }
 
 func TestDoor_StrayPacketsAreCountedAndLoggedNowAndThen(t *testing.T) {
@@ -195,7 +196,7 @@ func TestDoor_StrayPacketsAreCountedAndLoggedNowAndThen(t *testing.T) {
 	defer conn.Close()
 	// For packets that are not QUIC the sender is logged. The library drops those that
 	// arrive before the first call that reads them.
-	eventually(t, "the sender is logged", func() bool {
+	testkit.Eventually(t, "the sender is logged", func() bool {
 		if _, err := conn.Write(make([]byte, 40)); err != nil {
 			t.Fatal(err)
 		}
@@ -218,7 +219,7 @@ func TestDoor_StrayPacketsAreCountedAndLoggedNowAndThen(t *testing.T) {
 			time.Sleep(time.Millisecond) // a socket's buffer holds so many
 		}
 	}
-	eventually(t, "the packets are counted", func() bool { return testutil.ToFloat64(a.metrics.strays) > sent/2 })
+	testkit.Eventually(t, "the packets are counted", func() bool { return testutil.ToFloat64(a.metrics.strays) > sent/2 })
 	mustServe(t, w, a)
 	logged := log.with("stray packet")
 	if len(logged) == 0 || len(logged) > 2*logBurst {
@@ -272,7 +273,7 @@ func TestDoor_StreamsThatMeanNothingAreCounted(t *testing.T) {
 	} {
 		before := streamsRefused(a, c.reason)
 		_, _ = r.say(conn, c.say) // some are answered, some reset
-		eventually(t, c.name+" is counted", func() bool { return streamsRefused(a, c.reason) == before+1 })
+		testkit.Eventually(t, c.name+" is counted", func() bool { return streamsRefused(a, c.reason) == before+1 })
 	}
 	if len(log.with("stream refused", "peer=host-2", "reason=kind", "no streams of kind 77")) != 1 {
 		t.Error("not logged with its reason")

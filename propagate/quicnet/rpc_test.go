@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"scstore/internal/testkit"
+
 	"scstore"
 )
 
@@ -330,7 +332,7 @@ func TestStream_CarriesBytesBothWaysAndErrors(t *testing.T) {
 		}
 		s.Cancel(scstore.ErrClosed)
 	}
-	eventually(t, "all streams are counted as gone", func() bool {
+	testkit.Eventually(t, "all streams are counted as gone", func() bool {
 		return a.Status()[0].Streams == 0 && b.Status()[0].Streams == 0
 	})
 }
@@ -378,7 +380,7 @@ func TestStream_TooManyAreRefusedAndTheOthersGoOn(t *testing.T) {
 		t.Error(err)
 	}
 	streams = streams[1:]
-	eventually(t, "there is room again", func() bool {
+	testkit.Eventually(t, "there is room again", func() bool {
 		p, err := b.peer(disk(1))
 		if err != nil {
 			t.Fatal(err)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"testing"
 	"time"
+
+	"scstore/internal/testkit"
 )
 
 // sealedPair starts two hosts and returns the first one's link for datagrams, once the other end answered.
@@ -39,7 +41,7 @@ func sealedPair(t *testing.T, versionOfB uint16) (a *Net, l *link, atB <-chan st
 
 func TestSealed_PacketsOfAllLengthsArriveInOrder(t *testing.T) {
 	a, l, atB := sealedPair(t, WireMax)
-	eventually(t, "the peer has its keys", l.sealing.ready.Load)
+	testkit.Eventually(t, "the peer has its keys", l.sealing.ready.Load)
 	var words [][]byte
 	for i := range 200 {
 		words = append(words, bytes.Repeat([]byte{'a' + byte(i%26)}, []int{1000, 1000, 1000, 1000, 10, 1, 1100}[i%7]))
@@ -64,7 +66,7 @@ func TestSealed_PacketsOfAllLengthsArriveInOrder(t *testing.T) {
 
 func TestSealed_AreAccompaniedAfterTheClockWasSetBack(t *testing.T) {
 	a, l, _ := sealedPair(t, WireMax)
-	eventually(t, "the peer has its keys", l.sealing.ready.Load)
+	testkit.Eventually(t, "the peer has its keys", l.sealing.ready.Load)
 	l.sealing.accompanied.Store(time.Now().Add(time.Hour).UnixNano())
 	if err := a.sendWord(disk(2), []byte("word")); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -159,17 +158,6 @@ func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// waitFor waits until is returns true. The test's own time limit ends it.
-func waitFor(t testing.TB, what string, is func() bool) {
-	t.Helper()
-	for !is() {
-		if err := t.Context().Err(); err != nil {
-			t.Fatalf("wait for %s: %v", what, err)
-		}
-		time.Sleep(time.Millisecond)
 	}
 }
 

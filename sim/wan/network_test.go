@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"scstore/internal/testkit"
+
 	"scstore"
 )
 
@@ -105,7 +107,7 @@ func cutAndHeal(t *testing.T, n *Network, client net.Conn) {
 		_, err := client.Write([]byte{byte(i)})
 		check(t, err)
 	}
-	waitFor(t, "the datagrams to be dropped", func() bool { return n.Stats("a", "b").Cut == before.Cut+10 })
+	testkit.Eventually(t, "the datagrams to be dropped", func() bool { return n.Stats("a", "b").Cut == before.Cut+10 })
 	if got := n.Stats("a", "b"); got.Delivered != before.Delivered {
 		t.Errorf("%d packets were delivered over a partition", got.Delivered-before.Delivered)
 	}
@@ -136,7 +138,7 @@ func TestNamespaces_OneDirectionCanBeCut(t *testing.T) {
 	check(t, n.SetLink("b", "a", Link{Down: true}))
 	_, err = client.Write([]byte("there"))
 	check(t, err)
-	waitFor(t, "the echo to be dropped", func() bool { return n.Stats("b", "a").Cut == 1 })
+	testkit.Eventually(t, "the echo to be dropped", func() bool { return n.Stats("b", "a").Cut == 1 })
 	checkStats(t, n.Stats("a", "b"), Stats{Sent: 1, SentBytes: 33, Delivered: 1, DeliveredBytes: 33})
 }
 
@@ -147,7 +149,7 @@ func TestNamespaces_WhatGoesNowhereIsCounted(t *testing.T) {
 	defer client.Close()
 	_, err = client.Write([]byte("hello"))
 	check(t, err)
-	waitFor(t, "a stray packet", func() bool {
+	testkit.Eventually(t, "a stray packet", func() bool {
 		stats, err := n.SiteStats("a")
 		check(t, err)
 		return stats.Stray == 1
@@ -261,7 +263,7 @@ func TestNamespaces_EndWithTheProcessThatEmulates(t *testing.T) {
 	if _, err := io.ReadAll(r); err != nil {
 		t.Fatal(err)
 	} // all processes have ended: none has the pipe open
-	waitFor(t, "the namespaces to be left", func() bool { return users(t, spaces) == 0 })
+	testkit.Eventually(t, "the namespaces to be left", func() bool { return users(t, spaces) == 0 })
 }
 
 // users counts the threads of this machine in one of some network namespaces.

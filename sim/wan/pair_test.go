@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"scstore/internal/testkit"
 )
 
 // log is an exit that records packets and their time.
@@ -143,11 +145,11 @@ func TestPair_NothingArrivesAfterItWasCut(t *testing.T) {
 	})
 	for range 100 {
 		before := p.stats().Delivered
-		waitFor(t, "a packet to arrive", func() bool { return p.stats().Delivered > before })
+		testkit.Eventually(t, "a packet to arrive", func() bool { return p.stats().Delivered > before })
 		p.set(func(link Link) Link { link.Down = true; return link })
 		l.taken()
 		cut := p.stats().Cut
-		waitFor(t, "a packet to be dropped", func() bool { return p.stats().Cut > cut })
+		testkit.Eventually(t, "a packet to be dropped", func() bool { return p.stats().Cut > cut })
 		if got := l.taken(); got != nil {
 			t.Fatalf("%d packets arrived after the link was cut", len(got))
 		}

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"scstore/internal/testkit"
+
 	"scstore"
 )
 
@@ -71,7 +73,7 @@ func TestRelay_LossIsCounted(t *testing.T) {
 		_, err := client.Write([]byte("lost"))
 		check(t, err)
 	}
-	waitFor(t, "the datagrams to be lost", func() bool { return n.Stats("a", "b").Lost == 5 })
+	testkit.Eventually(t, "the datagrams to be lost", func() bool { return n.Stats("a", "b").Lost == 5 })
 	checkStats(t, n.Stats("a", "b"), Stats{Sent: 5, SentBytes: 5 * (4 + headerBytes), Lost: 5})
 }
 
@@ -121,7 +123,7 @@ func TestRelay_NobodyThereIsNoEnd(t *testing.T) {
 		_, err := client.Write([]byte("anybody there?"))
 		check(t, err)
 	}
-	waitFor(t, "the datagrams to arrive", func() bool { s := n.Stats("a", "b"); return s.Delivered+s.Refused == 3 })
+	testkit.Eventually(t, "the datagrams to arrive", func() bool { s := n.Stats("a", "b"); return s.Delivered+s.Refused == 3 })
 	again, err := n.ListenPacket(t.Context(), "b", "udp", server.String())
 	check(t, err)
 	serveEcho(t, again)
@@ -132,7 +134,7 @@ func TestRelay_NobodyThereIsNoEnd(t *testing.T) {
 		size, _ := client.Read(reply)
 		replies <- string(reply[:size])
 	}()
-	waitFor(t, "an answer", func() bool {
+	testkit.Eventually(t, "an answer", func() bool {
 		_, err := client.Write([]byte("now?"))
 		check(t, err)
 		return len(replies) > 0

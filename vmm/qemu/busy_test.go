@@ -93,6 +93,8 @@ func kernel() *vmm.Kernel { return &vmm.Kernel{Image: bytes.NewReader(busyGuest)
 
 // A guest that changes the same memory all the time finds each page as it left it, whatever the
 // layout of its memory.
+//
+//test:slow
 func TestHypervisor_ABusyGuestKeepsItsMemory(t *testing.T) {
 	for _, h := range models {
 		t.Run(strings.ReplaceAll(h.model, ".", "_"), func(t *testing.T) {

@@ -94,6 +94,7 @@ func TestHypervisor_ProcessesOutliveIt(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHypervisor_AKilledOrHangingProcess(t *testing.T) {
 	h := open(t, t.TempDir())
 	for run, signal := range map[uint64]syscall.Signal{1: syscall.SIGKILL, 2: syscall.SIGSTOP} {
@@ -211,6 +212,8 @@ func TestHypervisor_MemoryMoves(t *testing.T) {
 
 // With post-copy the guest continues while most of its memory is still at the first process. Until
 // then that can continue it, too. A connection that breaks after that ends the guest.
+//
+//test:slow
 func TestHypervisor_MemoryFollowsTheGuest(t *testing.T) {
 	for _, end := range []string{"arrives", "stays", "is lost"} {
 		t.Run(end, func(t *testing.T) {

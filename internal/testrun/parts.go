@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// part is one call of go test.
+type part struct {
+	name    string
+	targets []string // of the Makefile, which run this part
+	has     func(test) bool
+	tags    string
+	quick   bool     // few cases, a fixed seed, the order of the source
+	race    bool     // under the race detector
+	fuzz    bool     // scripts/fuzz instead of go test
+	flags   []string // of go test
+	tools   []string // for scripts/install-tools, beyond the usual ones
+}
+
+const (
+	plain   = "plants"
+	checked = "plants,invariants"
+	soak    = "plants,invariants,failpoints,soak"
+)
+
+var (
+	inTest = []string{"test"}
+	inAll  = []string{"test-all"}
+	inE2E  = []string{"test-all", "e2e"}
+	inRace = []string{"test-all", "race"}
+	// Two processors that run timers of one synctest bubble crash the race detector (golang/go#78156).
+	oneCPU = []string{"-cpu=1"}
+)
+
+// Sets of tests.
+var (
+	endToEnd = matching(`^(e2e|cmd/scstore) `)
+	store    = matching(`^(fs|nbd)[/ ]`)
+	replicas = matching(`^internal/replica[/ ]`)
+	hosts    = matching(`^internal/(host|openstack|guard) `)
+	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
+
+	commands   = matching(`^cmd/scstore `)
+	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
+	e2eVMs     = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
+	e2ePage    = matching(`^e2e Test(Page_|Watching_Promtool)`)
+	e2ePackage = matching(`^e2e TestPackage_`)
+	pageLoad   = matching(`^e2e TestPage_TenBrowsers`) // a measurement of ten minutes
+)
+
+// parts run one after the other, so that tests of whole hosts have the cores to themselves. Split a part of test-all
+// when it takes more than ten minutes on two cores.
+var parts = []part{
+	{name: "quick", targets: inTest, tags: plain, quick: true, has: except(every, slow, endToEnd)},
+	{name: "quick-e2e", targets: inTest, tags: plain, quick: true, flags: []string{"-p=1"}, has: except(endToEnd, slow)},
+	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, endToEnd, serial, virtual)},
+
+	{name: "store", targets: inAll, tags: plain, has: store},
+	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd)},
+	{name: "commands", targets: inE2E, tags: plain, has: commands},
+	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
+	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs},
+	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eVMs)},
+	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
+	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual)},
+	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
+	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas)},
+	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
+	{name: "invariants", targets: inRace, tags: checked, has: serial},
+	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},
+	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad), tools: []string{"chromium", "/usr/share/novnc", "promtool"}},
+	{name: "package", targets: inAll, tags: "plants,soak", has: e2ePackage, tools: []string{"chromium", "mmdebstrap", "systemd-nspawn"}},
+
+	{name: "soak", tags: soak, has: every, flags: []string{"-timeout=12h"}, tools: []string{"all"}},
+}
+
+func every(test) bool     { return true }
+func slow(t test) bool    { return t.slow }
+func virtual(t test) bool { return t.virtual }
+
+// matching is the set of tests whose "FOLDER NAME" matches an expression.
+func matching(expression string) func(test) bool {
+	r := regexp.MustCompile(expression)
+	return func(t test) bool { return r.MatchString(t.folder + " " + t.name) }
+}
+
+// except is a set of tests without those of other sets.
+func except(set func(test) bool, others ...func(test) bool) func(test) bool {
+	return func(t test) bool {
+		return set(t) && !slices.ContainsFunc(others, func(other func(test) bool) bool { return other(t) })
+	}
+}
+
+// buildTags include the one that -race sets.
+func (p part) buildTags() string {
+	if p.race {
+		return p.tags + ",race"
+	}
+	return p.tags
+}
+
+// choose returns the parts with these names, and those of these targets.
+func choose(names []string) (chosen []part, err error) {
+	var known []string
+	for _, p := range parts {
+		known = append(known, p.name)
+	}
+	for _, name := range names {
+		found := slices.DeleteFunc(slices.Clone(parts), func(p part) bool { return p.name != name && !slices.Contains(p.targets, name) })
+		if len(found) == 0 {
+			return nil, fmt.Errorf("there is no part %q; the parts are: %s", name, strings.Join(known, " "))
+		}
+		chosen = append(chosen, found...)
+	}
+	return chosen, nil
+}
