@@ -449,6 +449,10 @@ func (l leaderListener) LeaderUpdated(info raftio.LeaderInfo) {
 	c.mu.Lock()
 	if g := c.groups[scstore.GroupID(info.ShardID)]; g != nil {
 		g.leaderSince.Store(int64(time.Since(c.begun)))
+		if info.LeaderID != raftio.NoLeader {
+			g.term.end()
+			g.term = newTerm()
+		}
 	}
 	close(c.leaders)
 	c.leaders = make(chan struct{})

@@ -78,6 +78,7 @@ type group struct {
 	nextRefresh time.Time    // only for Cluster.prefer's goroutine
 	lead        lead         // the same
 	preference  preference
+	term        term // guarded by Cluster.mu
 
 	queue queue
 
@@ -101,7 +102,7 @@ func (c *Cluster) Start(ctx context.Context, o Group) error {
 	if disk, ok := o.Members[o.Replica]; len(o.Members) > 0 && (!ok || disk != c.options.Disk) {
 		return fmt.Errorf("group %d: replica %d is not this disk among the members: %w", o.ID, o.Replica, scstore.ErrInvalid)
 	}
-	g := &group{c: c, id: o.ID, replica: o.Replica, options: o}
+	g := &group{c: c, id: o.ID, replica: o.Replica, options: o, term: newTerm()}
 	g.queue.init(g)
 	g.shown = g.newReplica()
 	if w := c.options.Watchers[o.ID]; w != nil {
@@ -424,6 +425,8 @@ func (c *Cluster) ask(bounded context.Context, id scstore.GroupID, read func() e
 }
 
 func (g *group) tryBarrier(ctx, bounded context.Context) error {
+	try, cancel := g.c.UntilNewLeader(bounded, g.id)
+	defer cancel()
 	var request *dragonboat.RequestState
 	err := g.c.call(func(host *dragonboat.NodeHost) (err error) {
 		request, err = host.ReadIndex(uint64(g.id), g.c.attempt(bounded))
@@ -439,7 +442,10 @@ func (g *group) tryBarrier(ctx, bounded context.Context) error {
 			return fmt.Errorf("no answer: %w", scstore.ErrNoMajority)
 		}
 		return nil
-	case <-bounded.Done():
+	case <-try.Done():
+		if bounded.Err() == nil {
+			return ErrNewLeader
+		}
 		return g.c.waited(ctx, scstore.ErrNoMajority)
 	}
 }

@@ -62,6 +62,37 @@ func (g *group) leader() (l Leader, err error) {
 	return l, err
 }
 
+// term lasts until this host learns of a group's next leader.
+type term struct {
+	ctx context.Context
+	end context.CancelFunc
+}
+
+func newTerm() (t term) {
+	t.ctx, t.end = context.WithCancel(context.Background())
+	return t
+}
+
+// ErrNewLeader is the cause with which a context of UntilNewLeader ends.
+var ErrNewLeader = fmt.Errorf("the leader has changed: %w", scstore.ErrNoMajority)
+
+// UntilNewLeader returns a context that also ends when this host learns of the group's next leader. A request that
+// went to the former leader may be lost without notice, so that is the moment to send it again.
+func (c *Cluster) UntilNewLeader(ctx context.Context, id scstore.GroupID) (context.Context, context.CancelFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	g := c.groups[id]
+	if g == nil { // the request itself reports that
+		return context.WithCancel(ctx)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(g.term.ctx, func() { cancel(ErrNewLeader) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
 // awaitLeader waits until this host knows of a leader.
 func (g *group) awaitLeader(ctx context.Context) error {
 	c := g.c

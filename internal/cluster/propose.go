@@ -89,12 +89,14 @@ func (c *Cluster) propose(ctx context.Context, g meta.GroupID, op meta.Op, send 
 // number of tries.
 func (c *Cluster) settle(ctx context.Context, g meta.GroupID, command meta.Command, send proposer) (result meta.Result, tries int, err error) {
 	for tries = 1; ; tries++ {
-		try, cancel := oneTry(ctx)
+		try, cancel := c.oneTry(ctx, g)
 		result, err = send(try, g, command)
 		cancel()
 		switch {
 		case result.Code != 0: // the state has answered
 			return result, tries, err
+		case tries == 1 && errors.Is(err, consensus.ErrNewLeader): // it was not sent
+			tries--
 		case tries == 1 && !errors.Is(err, scstore.ErrIndeterminate):
 			return result, tries, err
 		case errors.Is(err, scstore.ErrClosed), errors.Is(err, scstore.ErrVersion), errors.Is(err, scstore.ErrCorrupt), c.pause(ctx) != nil:
@@ -151,9 +153,29 @@ func (c *Cluster) openSession(ctx context.Context, g meta.GroupID, s *session, s
 	return nil
 }
 
-// oneTry limits one proposal. One that reaches a former leader is lost without notice.
-func oneTry(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, proposeTry, fmt.Errorf("no answer within %v: %w", proposeTry, scstore.ErrNoMajority))
+// oneTry limits one proposal. One that reaches a former leader is lost without notice, so the try also ends when
+// there is a new leader.
+func (c *Cluster) oneTry(ctx context.Context, g meta.GroupID) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeoutCause(ctx, proposeTry, fmt.Errorf("no answer within %v: %w", proposeTry, scstore.ErrNoMajority))
+	ctx, stop := c.raft.UntilNewLeader(ctx, g)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// awaitElection waits while a group has no leader, at most for one try. The pauses of package retry alone would grow
+// during an election, and outlast it.
+func (c *Cluster) awaitElection(ctx context.Context, g meta.GroupID) {
+	try, cancel := c.oneTry(ctx, g)
+	defer cancel()
+	if l, err := c.raft.Leader(g); err != nil || l.Known() {
+		return
+	}
+	select {
+	case <-try.Done():
+	case <-c.ctx.Done():
+	}
 }
 
 // firmly proposes a command until the state answers, or until ctx or the limit of the
@@ -169,11 +191,13 @@ func (c *Cluster) repeatedly(ctx context.Context, g meta.GroupID, op meta.Op, se
 	}
 	err = retry.Do(ctx, retry.Leader(uint64(g)), again, func(ctx context.Context) (err error) {
 		if meta.Repeatable(op) {
-			try, cancel := oneTry(ctx)
+			try, cancel := c.oneTry(ctx, g)
 			defer cancel()
 			ctx = try
 		}
-		result, err = c.propose(ctx, g, op, send)
+		if result, err = c.propose(ctx, g, op, send); again(err) {
+			c.awaitElection(ctx, g)
+		}
 		return err
 	})
 	return result, err

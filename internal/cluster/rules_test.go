@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus"
 	"scstore/consensus/meta"
 )
 
@@ -179,7 +180,7 @@ func (l *fakeLog) propose(_ context.Context, _ scstore.GroupID, c meta.Command) 
 }
 
 func newFake() (*Cluster, *session, *fakeLog) {
-	c := &Cluster{sessions: map[meta.GroupID]*sessions{2: newSessions("")}}
+	c := &Cluster{raft: new(consensus.Cluster), sessions: map[meta.GroupID]*sessions{2: newSessions("")}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	l := &fakeLog{state: meta.NewGroup(2)}
 	s := c.sessions[2].main

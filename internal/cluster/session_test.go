@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -42,6 +43,42 @@ func TestShared_WhileTheLeaderChanges(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		files.Wait()
+	})
+}
+
+// TestShared_IsSentAgainToTheNewLeader: commands and reads that meet a lost leader end right after the election, and
+// not when a timer expires. The time is virtual.
+func TestShared_IsSentAgainToTheNewLeader(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		a, b, c := w.three()
+		time.Sleep(30 * time.Second) // until the preferred leaders lead
+		g := VolumeGroupIDs()[0]
+		old, err := a.c.raft.Leader(g)
+		if err != nil {
+			t.Fatal(err)
+		}
+		hosts := []*host{a, b, c}
+		lost := slices.IndexFunc(hosts, func(h *host) bool { return h.disk() == old.Disk })
+		here := hosts[(lost+1)%len(hosts)].c
+		w.wan.setCut(true, hosts[lost])
+		var calls sync.WaitGroup
+		n := 0
+		w.eventually("there is a new leader", func() bool {
+			n++
+			ctx, op := retry.Share(retry.Begin(t.Context(), time.Minute, nil)), createVolume(n)
+			calls.Go(func() {
+				_, err := here.Propose(ctx, g, op)
+				wantErr(t, "propose", err, nil)
+			})
+			calls.Go(func() { wantErr(t, "read", here.Read(ctx, g, func(*meta.State) {}), nil) })
+			now, _ := here.raft.Leader(g)
+			return now.Known() && now.Disk != old.Disk
+		})
+		elected := time.Now()
+		calls.Wait()
+		if late := time.Since(elected); late > time.Second {
+			t.Errorf("the last call ended %v after the election", late)
+		}
 	})
 }
 

@@ -50,7 +50,7 @@ func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) 
 	// From here on the record may exist. So the volume is completed or removed, even if the caller
 	// no longer waits.
 	asked := ctx
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
+	ctx, cancel := creating(ctx)
 	defer cancel()
 	if _, err := s.o.Log.Propose(ctx, g, op); err != nil {
 		if errors.Is(err, scstore.ErrIndeterminate) || ctx.Err() != nil {
@@ -67,9 +67,7 @@ func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) 
 	}
 	if err == nil {
 		r.nudge()
-		waiting, end := retry.Wait(ctx, retry.Leader(uint64(g)))
-		err = r.wait(waiting, func() (bool, error) { return r.v != nil, nil })
-		end()
+		err = r.awaitOpen(ctx, g)
 	}
 	if err == nil {
 		err = context.Cause(asked)
@@ -78,6 +76,27 @@ func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) 
 		s.unmake(r, g)
 	}
 	return err
+}
+
+// creating returns the context for the entries that create a volume.
+//
+// The volume of a new file is created in the background, and the programs that wait for it have their own limits. Its
+// entries are proposed under the same ids until there is a leader again. If they were abandoned, unmake would block the
+// file's id for createTimeout, which is longer than any program waits.
+func creating(ctx context.Context) (context.Context, context.CancelFunc) {
+	if retry.Shares(ctx) {
+		return context.WithCancel(retry.Begin(ctx, retry.MaxLimit, nil))
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
+}
+
+// awaitOpen waits until this host has opened a volume that it has created.
+func (r *Replica) awaitOpen(ctx context.Context, g meta.GroupID) error {
+	ctx, cancel := context.WithTimeout(ctx, createTimeout)
+	defer cancel()
+	waiting, end := retry.Wait(ctx, retry.Leader(uint64(g)))
+	defer end()
+	return r.wait(waiting, func() (bool, error) { return r.v != nil, nil })
 }
 
 // unmake removes a volume that may have a record, in the background. It ends when the record is
