@@ -43,6 +43,10 @@ var (
 	hosts    = matching(`^internal/(host|openstack|guard) `)
 	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
+	// Tests that are quick, but not under the race detector. Only test-all runs them there.
+	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|guard|openstack|replica|testrun))|` +
+		`^fs/block Test(Crash|Damage|Open)_|^nbd TestInterop_|^propagate TestReceiver_|^internal/files TestFirstCalls_`)
+
 	commands   = matching(`^cmd/scstore `)
 	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
 	e2eVMs     = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
@@ -56,7 +60,7 @@ var (
 var parts = []part{
 	{name: "quick", targets: inTest, tags: plain, quick: true, has: except(every, slow, endToEnd)},
 	{name: "quick-e2e", targets: inTest, tags: plain, quick: true, flags: []string{"-p=1"}, has: except(endToEnd, slow)},
-	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, endToEnd, serial, virtual)},
+	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
 	{name: "store", targets: inAll, tags: plain, has: store},
 	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd)},
