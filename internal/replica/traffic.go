@@ -7,7 +7,7 @@ import (
 	"scstore"
 )
 
-// traffic counts what doors do with a volume at this host.
+// traffic counts the I/O of clients on a volume at this host.
 type traffic struct {
 	read, written atomic.Int64 // bytes
 	degraded      atomic.Bool
