@@ -40,3 +40,33 @@ func (r *Role) UnmarshalText(text []byte) error {
 	*r = Role(i)
 	return nil
 }
+
+// Rank orders the roles that can set a restriction, such as a firewall rule. No lower rank can lift it.
+type Rank uint8
+
+// The ranks; stored, never renumber.
+const (
+	RankUnknown         Rank = 0 // earlier releases recorded none
+	RankOperator        Rank = 1 // of a project
+	RankAdmin           Rank = 2 // of a project
+	RankClusterOperator Rank = 3
+	RankClusterAdmin    Rank = 4
+)
+
+var rankNames = []string{"", "project-operator", "project-admin", "operator", "admin"}
+
+// String returns the rank's name; empty if it is unknown.
+func (r Rank) String() string { return rankNames[min(r, RankClusterAdmin)] }
+
+// MarshalText returns the rank's name.
+func (r Rank) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+
+// UnmarshalText reads a rank's name. Errors: ErrInvalid.
+func (r *Rank) UnmarshalText(text []byte) error {
+	i := slices.Index(rankNames, string(text))
+	if i < 0 {
+		return fmt.Errorf("rank %.40q: %w", text, ErrInvalid)
+	}
+	*r = Rank(i)
+	return nil
+}

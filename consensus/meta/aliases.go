@@ -134,6 +134,7 @@ const (
 	CodeNoPublic        = subject.CodeNoPublic
 	CodePublicTaken     = subject.CodePublicTaken
 	CodeVoter           = subject.CodeVoter
+	CodeRestricted      = subject.CodeRestricted
 	CodePublicUsed      = subject.CodePublicUsed
 	OutcomeHandedOff    = subject.OutcomeHandedOff
 	OutcomeCancelled    = subject.OutcomeCancelled
@@ -149,6 +150,7 @@ const (
 	LevelGateways       = subject.LevelGateways
 	LevelSchedule       = subject.LevelSchedule
 	LevelFailover       = subject.LevelFailover
+	LevelOrigins        = subject.LevelOrigins
 	LevelAnnex          = subject.LevelAnnex
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
@@ -253,6 +255,7 @@ type (
 	CreateVolume   = volumes.CreateVolume
 	CreateImage    = volumes.CreateImage
 	Remove         = volumes.Remove
+	Discard        = volumes.Discard
 	Forget         = volumes.Forget
 	OpenFence      = volumes.OpenFence
 	CommitEpoch    = volumes.CommitEpoch
@@ -412,6 +415,7 @@ type (
 	ExposeWith     = networks.ExposeWith
 	Terms          = networks.Terms
 	SetGateway     = networks.SetGateway
+	SetRuleBy      = networks.SetRuleBy
 	SetNameservers = networks.SetNameservers
 	Rule           = networks.Rule
 	SetRule        = networks.SetRule
@@ -444,22 +448,28 @@ const (
 //
 //nolint:revive // documented there
 type (
-	VMID       = machines.VMID
-	RunState   = machines.RunState
-	VMRestart  = machines.VMRestart
-	VMDisk     = machines.VMDisk
-	VMReport   = machines.VMReport
-	VM         = machines.VM
-	CreateVM   = machines.CreateVM
-	ChangeVM   = machines.ChangeVM
-	VMSettings = machines.Settings
-	RemoveVM   = machines.RemoveVM
-	SetVM      = machines.SetVM
-	ReportVM   = machines.ReportVM
-	PlacedVM   = machines.PlacedVM
-	VMName     = machines.VMName
-	NameVM     = machines.NameVM
-	UnnameVM   = machines.UnnameVM
+	VMID           = machines.VMID
+	RunState       = machines.RunState
+	VMRestart      = machines.VMRestart
+	VMDisk         = machines.VMDisk
+	VMReport       = machines.VMReport
+	VM             = machines.VM
+	CreateVM       = machines.CreateVM
+	ChangeVM       = machines.ChangeVM
+	SnapshotVM     = machines.SnapshotVM
+	VMSnapshot     = machines.Snapshot
+	VMSnapshotDisk = machines.SnapshotDisk
+	VMHardware     = machines.Hardware
+	VMLayout       = machines.Layout
+	SetVMLayout    = machines.SetVMLayout
+	VMSettings     = machines.Settings
+	RemoveVM       = machines.RemoveVM
+	SetVM          = machines.SetVM
+	ReportVM       = machines.ReportVM
+	PlacedVM       = machines.PlacedVM
+	VMName         = machines.VMName
+	NameVM         = machines.NameVM
+	UnnameVM       = machines.UnnameVM
 )
 
 // The constants of package machines.

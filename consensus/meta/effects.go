@@ -48,7 +48,7 @@ func Volumes(op Op) (ids []scstore.VolumeID, all bool) {
 // ChangesNetworks reports whether an operation may change networks or the places of ports.
 func ChangesNetworks(op Op) bool {
 	switch op.(type) {
-	case CreateNetwork, RemoveNetwork, AttachPort, DetachPort, Expose, ExposeWith, Unexpose, SetGateway, SetNameservers, SetRule, AddPublic, AttachPublic, RemovePublic,
+	case CreateNetwork, RemoveNetwork, AttachPort, DetachPort, Expose, ExposeWith, Unexpose, SetGateway, SetNameservers, SetRule, SetRuleBy, SetLevel, AddPublic, AttachPublic, RemovePublic,
 		AddHost, UpdateHost, OpenFence, HandOff, Revoke, Promote, TakeOver, Succeed:
 		return true
 	}

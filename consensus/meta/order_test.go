@@ -32,55 +32,59 @@ var (
 		"Run": {0, 1}, "Restarts": {0}, "Arguments": {""}, "Kernel": {false}, "Fence": {1, 1, 2, 3}, "Wanted": {1, 1, 2, 3, 5}, "Renewal": {0, 5, 20},
 	}
 	byType = map[reflect.Type][]any{
-		reflect.TypeFor[scstore.VolumeID]():    {scstore.RootFolder, volumeID(1), volumeID(2), volumeID(3), volumeID(4), volumeID(9)},
-		reflect.TypeFor[meta.DiskID]():         {diskA, diskB, diskC},
-		reflect.TypeFor[meta.SiteID]():         {siteA, siteB},
-		reflect.TypeFor[meta.VMID]():           {vmID(1), vmID(2)},
-		reflect.TypeFor[meta.HandOffID]():      {moveID(1), moveID(2), moveID(3)},
-		reflect.TypeFor[netip.Prefix]():        {netip.MustParsePrefix("10.1.0.0/29"), netip.MustParsePrefix("10.2.0.0/29")},
-		reflect.TypeFor[netip.Addr]():          {netip.Addr{}, netip.Addr{}, netip.MustParseAddr("10.20.0.3")},
-		reflect.TypeFor[scstore.Position]():    {pos(0, 0), pos(0, 1), pos(1, 1), pos(1, 2), pos(2, 1)},
-		reflect.TypeFor[scstore.FileType]():    {scstore.FileRegular, scstore.FileFolder},
-		reflect.TypeFor[meta.ClientID]():       {clientID(1)},
-		reflect.TypeFor[meta.HostState]():      {meta.HostActive},
-		reflect.TypeFor[meta.ClusterID]():      {meta.ClusterID{15: 9}},
-		reflect.TypeFor[meta.Fingerprint]():    {meta.Fingerprint{1}},
-		reflect.TypeFor[scstore.Digest]():      {scstore.Digest{1, 1, 1}, scstore.Digest{2}},
-		reflect.TypeFor[meta.RenameFlags]():    {meta.RenameFlags(0), meta.RenameExchange},
-		reflect.TypeFor[meta.PortKind]():       {meta.PortDevice, meta.PortGateway},
-		reflect.TypeFor[meta.PlacedVM]():       {meta.PlacedVM{}},
-		reflect.TypeFor[meta.XattrFlags]():     {meta.XattrFlags(0), meta.XattrReplace},
-		reflect.TypeFor[meta.AttachPort]():     {meta.AttachPort{Network: "blue", Name: "new", Place: device(diskA, "")}, meta.AttachPort{Network: "blue", Name: "web1", Place: device(diskB, ""), Move: true}},
-		reflect.TypeFor[meta.Make]():           {makeFile(3, "web1"), makeFile(6, "new"), makeFolder(7, "s"), makeFolder(2, "prod")},
-		reflect.TypeFor[meta.DetachPort]():     {meta.DetachPort{Network: "blue", Name: "web1"}, meta.DetachPort{Network: "blue", Name: "new"}},
-		reflect.TypeFor[meta.Expose]():         {expose(1), expose(2), expose(3), expose(8080)},
-		reflect.TypeFor[meta.Unexpose]():       {meta.Unexpose{Listen: 1}, meta.Unexpose{Listen: 8080}},
-		reflect.TypeFor[meta.CreateVM]():       {machine(1, 2), machine(2, 4), machine(2, 5, 6)},
-		reflect.TypeFor[meta.ChangeVM]():       {changed(0, 1), changed(0, 2), changed(1, 1, 4), changed(1, 2, 5)},
-		reflect.TypeFor[meta.SetRule]():        {rule("web1", ""), rule("db", ""), rule("", "web"), meta.SetRule{Network: "blue", Rule: meta.Rule{Port: "web1", Group: "web"}}, without(rule("web1", ""))},
-		reflect.TypeFor[meta.AddPublic]():      {meta.AddPublic{Addr: public, Host: diskA}, meta.AddPublic{Addr: public, Host: diskB}},
-		reflect.TypeFor[meta.AttachPublic]():   {meta.AttachPublic{Addr: public}, meta.AttachPublic{Addr: public, Network: "blue", Port: "web1"}},
-		reflect.TypeFor[meta.RemovePublic]():   {meta.RemovePublic{Addr: public}},
-		reflect.TypeFor[meta.ExposeWith]():     {exposeWith(1, "192.0.2.0/24"), exposeWith(2, ""), exposeWith(8080, "nothing")},
-		reflect.TypeFor[meta.Freeze]():         {meta.Freeze{ID: volumeID(4), To: 3, N: 1}, meta.Freeze{ID: volumeID(5), To: 3, N: 1}},
-		reflect.TypeFor[meta.Unfreeze]():       {meta.Unfreeze{ID: volumeID(4), N: 1}, meta.Unfreeze{ID: volumeID(5), N: 1}},
-		reflect.TypeFor[meta.Forward]():        {meta.Forward{ID: volumeID(4), N: 1}, meta.Forward{ID: volumeID(5), N: 1}},
-		reflect.TypeFor[meta.Import]():         {meta.Import{From: 3, N: 1, Record: leaving(7)}, meta.Import{From: 3, N: 1}},
-		reflect.TypeFor[meta.Activate]():       {meta.Activate{ID: volumeID(7), N: 1}, meta.Activate{ID: volumeID(7), N: 2}},
-		reflect.TypeFor[scstore.GroupID]():     {scstore.GroupID(2), scstore.GroupID(2), scstore.GroupID(3)},
-		reflect.TypeFor[accounts.AddToken]():   {tokenOfAnn(1, accounts.KindLogin, 9), tokenOfAnn(2, accounts.KindToken, 9)},
-		reflect.TypeFor[meta.TokenHash]():      {meta.TokenHash{1}, meta.TokenHash{2}},
-		reflect.TypeFor[meta.CreateVolume]():   {volume(1), volume(2), volume(5), volume(6), clone(6, image(9))},
-		reflect.TypeFor[schedules.Decide]():    {decision(true, 1, "", 1), decision(false, 2, "no", 1000)},
-		reflect.TypeFor[schedules.SetPrices](): {schedules.SetPrices{Text: "a"}},
-		reflect.TypeFor[meta.RemoveSite]():     {meta.RemoveSite{Name: siteA}, meta.RemoveSite{Name: "none"}},
-		reflect.TypeFor[meta.VMReport]():       {meta.VMReport{}, meta.VMReport{Run: 1, State: meta.VMRunning, Disk: diskA}, meta.VMReport{Run: 1, State: meta.VMFailed, Disk: diskB}},
-		reflect.TypeFor[meta.Rename]():         {meta.Rename{Folder: scstore.RootFolder, Name: "web1", ToFolder: scstore.RootFolder, ToName: "new"}, meta.Rename{Folder: scstore.RootFolder, Name: "new", ToFolder: volumeID(2), ToName: "s"}},
-		reflect.TypeFor[meta.Protect]():        {protect(1, 5000), protect(2, 9000), protect(8, 5000)},
-		reflect.TypeFor[meta.AcceptLease]():    {meta.AcceptLease{ID: volumeID(2), Fence: 1, Revision: 1}, meta.AcceptLease{ID: volumeID(2), Fence: 1, Revision: 2}},
-		reflect.TypeFor[meta.Succeed]():        {succeed(1), succeed(2)},
-		reflect.TypeFor[meta.Unlink]():         {meta.Unlink{Folder: scstore.RootFolder, Name: "web1"}, meta.Unlink{Folder: scstore.RootFolder, Name: "new"}, meta.Unlink{Folder: volumeID(2), Name: "s", IsDir: true}},
-		reflect.TypeFor[meta.Mark]():           {meta.Mark{}, meta.Mark{Kind: meta.MarkRisk}},
+		reflect.TypeFor[scstore.VolumeID]():     {scstore.RootFolder, volumeID(1), volumeID(2), volumeID(3), volumeID(4), volumeID(9)},
+		reflect.TypeFor[meta.DiskID]():          {diskA, diskB, diskC},
+		reflect.TypeFor[meta.SiteID]():          {siteA, siteB},
+		reflect.TypeFor[meta.VMID]():            {vmID(1), vmID(2)},
+		reflect.TypeFor[meta.HandOffID]():       {moveID(1), moveID(2), moveID(3)},
+		reflect.TypeFor[netip.Prefix]():         {netip.MustParsePrefix("10.1.0.0/29"), netip.MustParsePrefix("10.2.0.0/29")},
+		reflect.TypeFor[netip.Addr]():           {netip.Addr{}, netip.Addr{}, netip.MustParseAddr("10.20.0.3")},
+		reflect.TypeFor[scstore.Position]():     {pos(0, 0), pos(0, 1), pos(1, 1), pos(1, 2), pos(2, 1)},
+		reflect.TypeFor[scstore.FileType]():     {scstore.FileRegular, scstore.FileFolder},
+		reflect.TypeFor[meta.ClientID]():        {clientID(1)},
+		reflect.TypeFor[meta.HostState]():       {meta.HostActive},
+		reflect.TypeFor[meta.ClusterID]():       {meta.ClusterID{15: 9}},
+		reflect.TypeFor[meta.Fingerprint]():     {meta.Fingerprint{1}},
+		reflect.TypeFor[scstore.Digest]():       {scstore.Digest{1, 1, 1}, scstore.Digest{2}},
+		reflect.TypeFor[meta.RenameFlags]():     {meta.RenameFlags(0), meta.RenameExchange},
+		reflect.TypeFor[meta.PortKind]():        {meta.PortDevice, meta.PortGateway},
+		reflect.TypeFor[meta.PlacedVM]():        {meta.PlacedVM{}},
+		reflect.TypeFor[meta.XattrFlags]():      {meta.XattrFlags(0), meta.XattrReplace},
+		reflect.TypeFor[meta.AttachPort]():      {meta.AttachPort{Network: "blue", Name: "new", Place: device(diskA, "")}, meta.AttachPort{Network: "blue", Name: "web1", Place: device(diskB, ""), Move: true}},
+		reflect.TypeFor[meta.Make]():            {makeFile(3, "web1"), makeFile(6, "new"), makeFolder(7, "s"), makeFolder(2, "prod")},
+		reflect.TypeFor[meta.DetachPort]():      {meta.DetachPort{Network: "blue", Name: "web1"}, meta.DetachPort{Network: "blue", Name: "new"}},
+		reflect.TypeFor[meta.Expose]():          {expose(1), expose(2), expose(3), expose(8080)},
+		reflect.TypeFor[meta.Unexpose]():        {meta.Unexpose{Listen: 1}, meta.Unexpose{Listen: 8080}},
+		reflect.TypeFor[meta.CreateVM]():        {machine(1, 2), machine(2, 4), machine(2, 5, 6)},
+		reflect.TypeFor[meta.ChangeVM]():        {changed(0, 1), changed(0, 2), changed(1, 1, 4), changed(1, 2, 5)},
+		reflect.TypeFor[meta.SetRule]():         {rule("web1", ""), rule("db", ""), rule("", "web"), meta.SetRule{Network: "blue", Rule: meta.Rule{Port: "web1", Group: "web"}}, without(rule("web1", ""))},
+		reflect.TypeFor[meta.AddPublic]():       {meta.AddPublic{Addr: public, Host: diskA}, meta.AddPublic{Addr: public, Host: diskB}},
+		reflect.TypeFor[meta.AttachPublic]():    {meta.AttachPublic{Addr: public}, meta.AttachPublic{Addr: public, Network: "blue", Port: "web1"}},
+		reflect.TypeFor[meta.RemovePublic]():    {meta.RemovePublic{Addr: public}},
+		reflect.TypeFor[meta.ExposeWith]():      {exposeWith(1, "192.0.2.0/24"), exposeWith(2, ""), exposeWith(8080, "nothing")},
+		reflect.TypeFor[meta.Freeze]():          {meta.Freeze{ID: volumeID(4), To: 3, N: 1}, meta.Freeze{ID: volumeID(5), To: 3, N: 1}},
+		reflect.TypeFor[meta.Unfreeze]():        {meta.Unfreeze{ID: volumeID(4), N: 1}, meta.Unfreeze{ID: volumeID(5), N: 1}},
+		reflect.TypeFor[meta.Forward]():         {meta.Forward{ID: volumeID(4), N: 1}, meta.Forward{ID: volumeID(5), N: 1}},
+		reflect.TypeFor[meta.Import]():          {meta.Import{From: 3, N: 1, Record: leaving(7)}, meta.Import{From: 3, N: 1}},
+		reflect.TypeFor[meta.Activate]():        {meta.Activate{ID: volumeID(7), N: 1}, meta.Activate{ID: volumeID(7), N: 2}},
+		reflect.TypeFor[scstore.GroupID]():      {scstore.GroupID(2), scstore.GroupID(2), scstore.GroupID(3)},
+		reflect.TypeFor[accounts.AddToken]():    {tokenOfAnn(1, accounts.KindLogin, 9), tokenOfAnn(2, accounts.KindToken, 9)},
+		reflect.TypeFor[meta.TokenHash]():       {meta.TokenHash{1}, meta.TokenHash{2}},
+		reflect.TypeFor[meta.CreateVolume]():    {volume(1), volume(2), volume(5), volume(6), clone(6, image(9))},
+		reflect.TypeFor[schedules.Decide]():     {decision(true, 1, "", 1), decision(false, 2, "no", 1000)},
+		reflect.TypeFor[schedules.SetPrices]():  {schedules.SetPrices{Text: "a"}},
+		reflect.TypeFor[meta.RemoveSite]():      {meta.RemoveSite{Name: siteA}, meta.RemoveSite{Name: "none"}},
+		reflect.TypeFor[meta.VMReport]():        {meta.VMReport{}, meta.VMReport{Run: 1, State: meta.VMRunning, Disk: diskA}, meta.VMReport{Run: 1, State: meta.VMFailed, Disk: diskB}},
+		reflect.TypeFor[meta.Rename]():          {meta.Rename{Folder: scstore.RootFolder, Name: "web1", ToFolder: scstore.RootFolder, ToName: "new"}, meta.Rename{Folder: scstore.RootFolder, Name: "new", ToFolder: volumeID(2), ToName: "s"}},
+		reflect.TypeFor[meta.Protect]():         {protect(1, 5000), protect(2, 9000), protect(8, 5000)},
+		reflect.TypeFor[meta.AcceptLease]():     {meta.AcceptLease{ID: volumeID(2), Fence: 1, Revision: 1}, meta.AcceptLease{ID: volumeID(2), Fence: 1, Revision: 2}},
+		reflect.TypeFor[meta.Succeed]():         {succeed(1), succeed(2)},
+		reflect.TypeFor[meta.Unlink]():          {meta.Unlink{Folder: scstore.RootFolder, Name: "web1"}, meta.Unlink{Folder: scstore.RootFolder, Name: "new"}, meta.Unlink{Folder: volumeID(2), Name: "s", IsDir: true}},
+		reflect.TypeFor[meta.Discard]():         {meta.Discard{ID: volumeID(6), Holder: diskA, Fence: 1, CreatedAtMs: volume(6).CreatedAtMs}, meta.Discard{ID: volumeID(2), Holder: diskA, Fence: 1, CreatedAtMs: volume(2).CreatedAtMs}},
+		reflect.TypeFor[meta.SnapshotVM]():      {originsOps["snapshot_vm"]},
+		reflect.TypeFor[meta.SetRuleBy]():       {originsOps["set_rule_by"]},
+		reflect.TypeFor[accounts.DeriveToken](): {childOfAnn(3, 1), childOfAnn(4, 2), childOfAnn(5, 3)},
+		reflect.TypeFor[meta.Mark]():            {meta.Mark{}, meta.Mark{Kind: meta.MarkRisk}},
 	}
 	someNames = []string{"web1", "web1", "db", "blue", "prod", "alpha", "s", "user.a", "new", ""}
 )
@@ -101,7 +105,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(132)))
+		zero := meta.NewOp(uint8(1 + f.pick(138)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -160,6 +164,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 	switch seed % 24 {
 	case 2:
 		a = leasedVM(t, meta.RestartAnywhere)
+	case 8:
+		addVolume(t, a, 6)
 	case 14:
 		a = leasedVM(t, meta.RestartAnywhere)
 		made(t, a, takeOver(a, 1))
@@ -210,7 +216,7 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 // walks lists the functions that may walk through a map of the state, with the reason why its
 // order has no effect. All others use SortedBy.
 var walks = map[string]string{
-	"ports": "a sum", "rules": "a sum", "Alone": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
+	"ports": "a sum", "rules": "a sum", "Alone": "a sum", "ProjectsDigest": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
 	"makeRoomForHost": "the lowest, and no two are equal", "makeRoomForDisk": "the lowest, and no two are equal", "decide": "the lowest, and no two are equal",
 	"RemoveSite.apply": "whether there is one", "AddHost.apply": "whether there is one", "CreateNetwork.apply": "whether there is one", "checkImported": "whether there is one",
 	"vmOf": "there is at most one (I14)", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",

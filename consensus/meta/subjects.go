@@ -83,6 +83,9 @@ var subjects = []struct {
 	{ops: volumes.ProtectionOps, scope: subject.ScopeVolumes, level: LevelFailover, init: func(s *State) subject.Part {
 		return volumes.Protections{State: &s.volumeState}
 	}},
+	{ops: accounts.ParentOps, scope: subject.ScopeNames, level: LevelOrigins, init: func(s *State) subject.Part {
+		return accounts.Parents{Subject: accounts.Subject{State: &s.accounts}}
+	}},
 }
 
 // Accounts returns the queries about users and projects.

@@ -105,6 +105,7 @@ func clusterCommands() map[string]meta.Command {
 	maps.Copy(list, accountOps)
 	maps.Copy(list, scheduleOps)
 	maps.Copy(list, protectionOps)
+	maps.Copy(list, originsOps)
 	list["put"] = put("flavor/1", 3, "{}")
 	commands := map[string]meta.Command{}
 	for name, op := range list {

@@ -60,6 +60,8 @@ type Cluster struct {
 
 	closeOnce sync.Once
 	closeErr  error
+
+	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster

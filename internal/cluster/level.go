@@ -3,10 +3,13 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/retry"
 	"scstore/propagate/quicnet"
 )
 
@@ -16,7 +19,11 @@ import (
 // answer, with a hint; those of Propose. It can be repeated.
 func (c *Cluster) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error) {
 	var hosts []meta.Host
-	if err := c.Read(ctx, meta.GroupNamespace, func(s *meta.State) { hosts = s.Hosts() }); err != nil {
+	if err := c.Read(ctx, meta.GroupNamespace, func(s *meta.State) {
+		if s.Level() < level { // else no host of an earlier release is left
+			hosts = s.Hosts()
+		}
+	}); err != nil {
 		return false, err
 	}
 	known := false
@@ -38,6 +45,39 @@ func (c *Cluster) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (
 	}
 	c.log.Info("earlier releases cannot join this cluster any more", "group", uint64(g), "level", uint64(level))
 	return true, nil
+}
+
+// raiseAgain is how long TryRaise remembers that a host is down or runs an earlier release.
+const raiseAgain = 10 * time.Second
+
+// TryRaise is Raise for a caller that can do without the level, and reports whether the group has it. It raises the
+// namespace too, so that no host has to be asked for other groups.
+func (c *Cluster) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) (has bool) {
+	if c.View(g, func(s *meta.State) { has = s.Level() >= level }) != nil || has {
+		return has
+	}
+	if at := c.unraised.Load(); at != nil && time.Since(*at) < raiseAgain {
+		return false
+	}
+	ctx = retry.Ensure(ctx)
+	_, err := c.Raise(ctx, meta.GroupNamespace, level)
+	if err == nil {
+		_, err = c.Raise(ctx, g, level)
+	}
+	if errors.Is(err, scstore.ErrBusy) {
+		c.unraised.Store(new(time.Now()))
+		c.log.Warn("the cluster keeps the rules of an earlier release", "level", uint64(level), "err", err)
+	}
+	return err == nil
+}
+
+// Answers reports whether a host answers now. Status only knows when it was last heard.
+func (c *Cluster) Answers(ctx context.Context, d meta.DiskID) bool {
+	if d == c.disk {
+		return true
+	}
+	_, err := c.askLevel(ctx, d)
+	return err == nil
 }
 
 // askLevel returns the highest level that another host knows.

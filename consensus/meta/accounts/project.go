@@ -88,3 +88,13 @@ func (s *State) NetworkProject(network string) string {
 	}
 	return ""
 }
+
+// ProjectsDigest returns a value that changes when a project is created or removed.
+func (s *State) ProjectsDigest() (sum ID) {
+	for _, p := range s.projects {
+		for i := range sum {
+			sum[i] ^= p.ID[i]
+		}
+	}
+	return sum
+}

@@ -37,12 +37,14 @@ type Token struct {
 	Note        string
 	CreatedAtMs int64
 	ExpiresAtMs int64
+	Parent      Digest // of the token with which it was made; only DeriveToken records it
 }
 
 func (t Token) isLogin() bool { return t.Kind == KindLogin }
 
 // AddToken adds a token, if the user still has the id and the password that the proposer has seen. At
-// MaxTokens, expired tokens make room, or else the oldest login. Errors: ErrNotFound, ErrExists, ErrNoSpace.
+// MaxTokens, expired tokens make room, or else the oldest login from which none is derived.
+// Errors: ErrNotFound, ErrExists, ErrNoSpace.
 type AddToken struct {
 	Name     string
 	ID       ID
@@ -67,6 +69,11 @@ func (o AddToken) validate() error {
 func (RevokeToken) validate() error { return nil }
 
 func (o AddToken) apply(s *State) subject.Code {
+	o.Token.Parent = Digest{}
+	return o.add(s)
+}
+
+func (o AddToken) add(s *State) subject.Code {
 	u := s.users[o.Name]
 	switch {
 	case u == nil || u.ID != o.ID || u.Password != o.Password:
@@ -77,7 +84,9 @@ func (o AddToken) apply(s *State) subject.Code {
 		s.revoke(u, func(t Token) bool { return t.ExpiresAtMs <= o.Token.CreatedAtMs })
 	}
 	if len(u.Tokens) == MaxTokens {
-		oldest := slices.IndexFunc(u.Tokens, Token.isLogin)
+		oldest := slices.IndexFunc(u.Tokens, func(t Token) bool {
+			return t.isLogin() && t.Digest != o.Token.Parent && !slices.ContainsFunc(u.Tokens, func(child Token) bool { return child.Parent == t.Digest })
+		})
 		if oldest < 0 {
 			return subject.CodeLimit
 		}
@@ -94,14 +103,14 @@ func (o RevokeToken) apply(s *State) subject.Code {
 	return subject.CodeOK
 }
 
-// revoke removes some tokens of a user.
+// revoke removes some tokens of a user, and those that are derived from them. A parent precedes its children.
 func (s *State) revoke(u *User, which func(Token) bool) {
 	for _, t := range u.Tokens {
-		if which(t) {
+		if which(t) || t.Parent != (Digest{}) && s.byToken[t.Parent] == nil {
 			delete(s.byToken, t.Digest)
 		}
 	}
-	u.Tokens = without(u.Tokens, which)
+	u.Tokens = without(u.Tokens, func(t Token) bool { return s.byToken[t.Digest] == nil })
 }
 
 // TokenUser returns a token, which may have expired, with its user.

@@ -95,7 +95,7 @@ func (v VM) Uses() (cpus uint32, memoryBytes int64) {
 	return max(v.CPUs, v.Peak.CPUs), max(v.MemoryBytes, v.Peak.MemoryBytes)
 }
 
-// Clone returns a copy that shares no memory.
+// Clone returns a copy whose definition shares no memory.
 func (v VM) Clone() VM {
 	v.Disks, v.Cards, v.Tags = slices.Clone(v.Disks), slices.Clone(v.Cards), slices.Clone(v.Tags)
 	return v
@@ -126,6 +126,7 @@ func (o ChangeVM) apply(s *State) subject.Result {
 	}
 	next.Wanted, next.Run, next.Restarts, next.Report, next.Revision, next.Peak.Run = v.Wanted, v.Run, v.Restarts, v.Report, v.Revision+1, v.Run
 	next.Peak.CPUs, next.Peak.MemoryBytes = v.Uses()
+	next.Layout, next.Snapshots = v.Layout, v.Snapshots
 	*v = next
 	return subject.Result{Code: subject.CodeOK}
 }

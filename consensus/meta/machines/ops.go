@@ -18,6 +18,8 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: SetVM{}, Scope: subject.ScopeVolumes, About: subject.NoVolume},
 	{Op: ReportVM{}, Scope: subject.ScopeVolumes, About: subject.NoVolume},
 	{Op: ChangeVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelDevices, About: subject.NoVolume},
+	{Op: SnapshotVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelOrigins, About: subject.NoVolume},
+	{Op: SetVMLayout{}, Scope: subject.ScopeVolumes, Level: subject.LevelOrigins, About: subject.NoVolume},
 })
 
 // Kind returns the number of the operation in the log.

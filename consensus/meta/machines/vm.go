@@ -82,6 +82,10 @@ type VM struct {
 	Settings
 	Revision uint64 // how often the definition was changed
 
+	// These have operations of their own, which replace their lists and never change them.
+	Layout    Layout
+	Snapshots []Snapshot
+
 	Peak     Peak
 	Wanted   RunState
 	Run      uint64 // number of the latest run that was asked for
@@ -158,7 +162,8 @@ func (v VM) validate() error {
 }
 
 func (o CreateVM) validate() error {
-	if o.Wanted != VMStopped || o.Run != 0 || o.Restarts != 0 || o.Report != (VMReport{}) || o.Revision != 0 || o.Peak != (Peak{}) || !o.Default() {
+	if o.Wanted != VMStopped || o.Run != 0 || o.Restarts != 0 || o.Report != (VMReport{}) || o.Revision != 0 || o.Peak != (Peak{}) || !o.Default() ||
+		!o.Layout.Equal(Layout{}) || len(o.Snapshots) > 0 {
 		return fmt.Errorf("a new virtual machine that has run, or has settings: %w", scstore.ErrInvalid)
 	}
 	return o.VM.validate()

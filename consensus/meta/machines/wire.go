@@ -2,6 +2,7 @@ package machines
 
 import (
 	"cmp"
+	"slices"
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
@@ -21,6 +22,10 @@ func (s Subject) Wire(c *subject.Codec) {
 			subject.Number(c, &v.Peak.Run)
 			subject.Word(c, &v.Peak.CPUs)
 			subject.Number(c, &v.Peak.MemoryBytes)
+		}
+		if s.group.Level >= subject.LevelOrigins {
+			v.Layout.wire(c)
+			subject.List(c, &v.Snapshots, subject.MaxSnapshots, wireSnapshot)
 		}
 	})
 }
@@ -126,7 +131,7 @@ func (s Subject) Check() error {
 	owner := map[scstore.VolumeID]VMID{}
 	for id, v := range s.vms {
 		if id != v.ID || v.validate() != nil || !v.Wanted.wanted() || v.Run >= subject.MaxCounter || v.Report.Run > v.Run ||
-			v.Report != (VMReport{}) && v.Report.validate() != nil {
+			v.Report != (VMReport{}) && v.Report.validate() != nil || slices.ContainsFunc(v.Snapshots, func(s Snapshot) bool { return s.validate() != nil }) {
 			return subject.Corruptf("virtual machine %v", id)
 		}
 		for _, volume := range v.Volumes() {

@@ -23,6 +23,7 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: AttachPublic{}, Level: subject.LevelGateways, About: subject.NoVolume},
 	{Op: RemovePublic{}, Level: subject.LevelGateways, About: subject.NoVolume},
 	{Op: ExposeWith{}, Level: subject.LevelGateways, Traits: subject.Makes, About: subject.NoVolume},
+	{Op: SetRuleBy{}, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetNameservers{}, Level: subject.LevelAnnex, About: subject.NoVolume},
 })
 

@@ -34,6 +34,8 @@ type Rule struct {
 	Low, High uint16       // the destination's ports, for TCP and UDP
 	Peer      netip.Prefix // IPv4; the other end
 	Opens     bool         // it also reaches hosts and private ranges
+
+	By scstore.Rank // the highest that has added it; only SetRuleBy records it
 }
 
 // SetRule adds a rule to a network, or removes it. Adding can be repeated. Errors: ErrNotFound (the network,
@@ -44,15 +46,31 @@ type SetRule struct {
 	Remove  bool
 }
 
+// SetRuleBy is SetRule by a caller with the rank Rule.By. Errors: also ErrDenied for the removal of a rule that Binds
+// that rank.
+type SetRuleBy struct{ SetRule }
+
+// Kind returns the number of the operation in the log.
+func (SetRuleBy) Kind() subject.OpKind { return 136 }
+
 func (o SetRule) validate() error {
+	if o.Rule.By != scstore.RankUnknown {
+		return fmt.Errorf("a rule with a rank needs SetRuleBy: %w", scstore.ErrInvalid)
+	}
+	return SetRuleBy{o}.validate()
+}
+
+func (o SetRuleBy) validate() error {
 	return subject.ValidateAll(validateLabel("network", o.Network), o.Rule.validate())
 }
 
 func (r Rule) validate() error {
 	ports := r.Protocol == TCP || r.Protocol == UDP
 	switch {
+	case r.By > scstore.RankClusterAdmin:
+		return fmt.Errorf("rank %d: %w", r.By, scstore.ErrInvalid)
 	case r.Port != "" && r.Group != "":
-		if r != (Rule{Port: r.Port, Group: r.Group}) {
+		if r != (Rule{Port: r.Port, Group: r.Group, By: r.By}) {
 			return fmt.Errorf("a rule is for a port or for a group: %w", scstore.ErrInvalid)
 		}
 		return subject.ValidateAll(validateLabel("port", r.Port), validateLabel("group", r.Group))
@@ -73,15 +91,17 @@ func (o SetRule) apply(s *State) subject.Result {
 	if n == nil {
 		return subject.Result{Code: subject.CodeNoNetwork}
 	}
-	i := slices.IndexFunc(n.Rules, func(has Rule) bool { has.Opens = r.Opens; return has == r })
+	i := slices.IndexFunc(n.Rules, func(has Rule) bool { has.Opens, has.By = r.Opens, r.By; return has == r })
 	code := subject.CodeOK
 	switch {
 	case o.Remove && i < 0:
 		code = subject.CodeNoRule
+	case o.Remove && n.Binds(n.Rules[i], r.By):
+		code = subject.CodeRestricted
 	case o.Remove:
 		n.Rules = slices.Delete(n.Rules, i, i+1)
 	case i >= 0:
-		n.Rules[i].Opens = n.Rules[i].Opens || r.Opens
+		n.Rules[i].Opens, n.Rules[i].By = n.Rules[i].Opens || r.Opens, max(n.Rules[i].By, r.By)
 	case n.Kernel:
 		code = subject.CodeUnfiltered
 	case r.Port != "" && !n.hasGuest(r.Port):
@@ -94,6 +114,13 @@ func (o SetRule) apply(s *State) subject.Result {
 		n.Rules = append(n.Rules, r)
 	}
 	return subject.Result{Code: code}
+}
+
+// Binds reports whether a rule is a restriction that a rank cannot lift: a higher rank has set it, and it denies
+// something or puts a port into a group that does.
+func (n *Network) Binds(r Rule, rank scstore.Rank) bool {
+	denies := func(of Rule) bool { return of.Group == r.Group && of.Deny }
+	return r.By > rank && (r.Deny || r.Port != "" && r.Group != "" && slices.ContainsFunc(n.Rules, denies))
 }
 
 // hasGuest reports whether the network has a port with a name that is not one of a host.
@@ -124,7 +151,13 @@ func (n *Network) RulesByPort() map[string][]Rule {
 		case r.Group == "":
 			ports[r.Port] = append(ports[r.Port], r)
 		default:
-			ports[r.Port] = append(ports[r.Port], groups[r.Group]...)
+			for _, shared := range groups[r.Group] {
+				// Whoever joins a group gains no rank by that, and could leave it.
+				if r.By != scstore.RankUnknown && (shared.By > r.By || shared.By == scstore.RankUnknown) {
+					shared.By = r.By
+				}
+				ports[r.Port] = append(ports[r.Port], shared)
+			}
 		}
 	}
 	return ports
@@ -143,6 +176,12 @@ func (o SetRule) wire(c *subject.Codec) subject.Op {
 	subject.Text(c, &o.Network, MaxLabelBytes)
 	o.Rule.wire(c)
 	c.Flag(&o.Remove)
+	return o
+}
+
+func (o SetRuleBy) wire(c *subject.Codec) subject.Op {
+	o.SetRule, _ = o.SetRule.wire(c).(SetRule)
+	subject.Octet(c, &o.Rule.By)
 	return o
 }
 

@@ -91,7 +91,11 @@ func (s Subject) Wire(c *subject.Codec) {
 	subject.Table(c, s.networks, MaxNetworks, cmp.Compare[string], func(n *Network) string { return n.Name }, func(c *subject.Codec, n *Network) {
 		if n.wire(c); gateways {
 			c.Flag(&n.Gateway)
-			subject.List(c, &n.Rules, MaxRules, func(c *subject.Codec, r *Rule) { r.wire(c) })
+			subject.List(c, &n.Rules, MaxRules, func(c *subject.Codec, r *Rule) {
+				if r.wire(c); s.group.Level >= subject.LevelOrigins {
+					subject.Octet(c, &r.By)
+				}
+			})
 		}
 		if s.group.Level >= subject.LevelAnnex {
 			subject.List(c, &n.Nameservers, MaxNameservers, addr4)
@@ -125,11 +129,18 @@ func (s Subject) Check() error {
 				return subject.Corruptf("networks %q and %q overlap", name, other)
 			}
 		}
-		if err := cmp.Or(n.checkPorts(), n.checkRules()); err != nil {
+		err := n.checkPorts()
+		if err == nil {
+			err = n.checkRules()
+		}
+		if err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.checkExposed(), s.checkPublic())
+	if err := s.checkExposed(); err != nil {
+		return err
+	}
+	return s.checkPublic()
 }
 
 func (n *Network) checkPorts() error {

@@ -46,6 +46,8 @@ type Policy struct {
 	Near     []string         // machines at whose site it runs; ascending, as the next two
 	Apart    []string         // machines at whose site it does not run
 	Sites    []scstore.SiteID // where it may be
+
+	By Ranks // only SetPolicyBy records them
 }
 
 // IsZero reports whether the policy says nothing.
@@ -69,6 +71,8 @@ func (p Policy) validate() error {
 	switch {
 	case p.Mode > Auto, p.Priority > MaxPriority, p.Hours.From >= MinutesOfDay, p.Hours.To > MinutesOfDay:
 		return fmt.Errorf("mode %d, priority %d or hours %v: %w", p.Mode, p.Priority, p.Hours, scstore.ErrInvalid)
+	case p.By.Highest() > scstore.RankClusterAdmin:
+		return fmt.Errorf("rank %d: %w", p.By.Highest(), scstore.ErrInvalid)
 	case max(len(p.Near), len(p.Apart), len(p.Sites)) > MaxRules:
 		return fmt.Errorf("a rule with more than %d machines or sites: %w", MaxRules, scstore.ErrInvalid)
 	}
@@ -93,6 +97,11 @@ func (o SetPrices) validate() error {
 }
 
 func (o SetPolicy) apply(s *State) subject.Result {
+	o.By = Ranks{}
+	return SetPolicyBy{o}.apply(s)
+}
+
+func (o SetPolicyBy) apply(s *State) subject.Result {
 	if s.policies[o.Name] == nil && len(s.policies) >= MaxPolicies && !o.IsZero() {
 		return subject.Result{Code: subject.CodeLimit}
 	}

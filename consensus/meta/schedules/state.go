@@ -36,6 +36,7 @@ type op interface {
 // Ops are the operations of the subject.
 var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: SetPolicy{}, About: subject.NoVolume},
+	{Op: SetPolicyBy{}, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetPrices{}, About: subject.NoVolume},
 	{Op: Decide{}, About: subject.NoVolume},
 	{Op: Conclude{}, About: subject.NoVolume},
@@ -95,6 +96,7 @@ func (s Subject) Forget(machine string) {
 	for _, p := range s.Policies() {
 		if slices.Contains(p.Near, machine) || slices.Contains(p.Apart, machine) {
 			p.Near, p.Apart = without(p.Near), without(p.Apart)
+			p.By, _ = p.RanksAfter(p, Ranks{}) // an empty list has no rank; nothing is lifted
 			s.setPolicy(p)
 		}
 	}

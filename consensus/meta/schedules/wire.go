@@ -8,7 +8,11 @@ import (
 
 // Wire implements subject.Part.
 func (s Subject) Wire(c *subject.Codec) {
-	subject.Table(c, s.policies, MaxPolicies, strings.Compare, func(p *Policy) string { return p.Name }, func(c *subject.Codec, p *Policy) { p.wire(c) })
+	subject.Table(c, s.policies, MaxPolicies, strings.Compare, func(p *Policy) string { return p.Name }, func(c *subject.Codec, p *Policy) {
+		if p.wire(c); s.group.Level >= subject.LevelOrigins {
+			p.By.wire(c)
+		}
+	})
 	subject.Table(c, s.rests, MaxRests, strings.Compare, func(r *Rest) string { return r.Machine }, func(c *subject.Codec, r *Rest) {
 		wireName(c, &r.Machine)
 		subject.Octet(c, &r.Cause)

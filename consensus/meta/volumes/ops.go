@@ -16,6 +16,7 @@ type op interface {
 var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: CreateVolume{}, Traits: subject.Makes, About: subject.One(func(o CreateVolume) scstore.VolumeID { return o.ID })},
 	{Op: CreateImage{}, Traits: subject.Makes, About: subject.One(func(o CreateImage) scstore.VolumeID { return o.ID })},
+	{Op: Discard{}, Level: subject.LevelOrigins, About: subject.One(func(o Discard) scstore.VolumeID { return o.ID })},
 	{Op: Remove{}, About: subject.One(func(o Remove) scstore.VolumeID { return o.ID })},
 	{Op: Forget{}, About: subject.One(func(o Forget) scstore.VolumeID { return o.ID })},
 	{Op: OpenFence{}, About: subject.One(func(o OpenFence) scstore.VolumeID { return o.ID })},

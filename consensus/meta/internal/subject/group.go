@@ -54,8 +54,9 @@ const (
 	LevelSchedule Level = 5 // the scheduler has policies and decisions; hosts can leave
 	LevelAnnex    Level = 6 // doors keep entries, and networks have name servers
 	LevelFailover Level = 7 // placements have a timing, owners have leases, and machines are taken over
+	LevelOrigins  Level = 8 // VM snapshots name their disks, restrictions their role, and tokens their parent
 
-	MaxLevel = LevelFailover // what this release knows
+	MaxLevel = LevelOrigins // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

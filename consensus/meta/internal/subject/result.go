@@ -109,8 +109,9 @@ const (
 	CodePublicTaken Code = 85 // another host has the public address
 	CodePublicUsed  Code = 86 // a public address is attached
 	CodeVoter       Code = 87
+	CodeRestricted  Code = 88 // a higher role has set the restriction
 
-	LastCode = CodeVoter
+	LastCode = CodeRestricted
 )
 
 // errnoError is a sentinel that POSIX has a number of its own for: a mount answers with
@@ -212,6 +213,7 @@ var codes = [...]struct {
 	CodeVMDisk:          {"it is a disk of a virtual machine", scstore.ErrBusy, "see scstore vm ls; scstore vm rm removes a machine"},
 	CodeVMApart:         {"the disks are owned by several hosts", scstore.ErrInvalid, "move them to one host with scstore volume move"},
 	CodeVMTogether:      {"its virtual machine has other disks, which move with it", scstore.ErrInvalid, "move all of them with scstore vm migrate"},
+	CodeRestricted:      {"a higher role has set this restriction", scstore.ErrDenied, "ask an admin to change it"},
 	CodeNoRule:          {"no such rule", scstore.ErrNotFound, "list them with scstore net rule ls"},
 	CodeNoGroup:         {"no such group of rules", scstore.ErrNotFound, "a group begins with its first rule: scstore net rule add --group GROUP --in tcp/22"},
 	CodeUnfiltered:      {"the kernel carries the network's frames, past all rules", scstore.ErrInvalid, "use a network without --overlay kernel"},
