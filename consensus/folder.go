@@ -106,6 +106,9 @@ func claimFolder(under vfs.FS, dir string, want member) error {
 	if err == nil && !listed {
 		err = checkSynced(under, dir)
 	}
+	if err == nil && !listed {
+		err = verifyFiles(dir)
+	}
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ const (
 	syncedBytes = scstore.BlockSize
 )
 
-// synced records how far each write-ahead log is durable, in a file of one page. The file is
+// synced records how far each write-ahead log and manifest is durable, in a file of one page. It is
 // written after each sync and before the sync is answered, but synced itself only before a
 // log is deleted. So it never claims more than what is durable: after a power loss it may
 // claim less. It is sealed (disk.Seal) and has these lines, filled up with newlines:
@@ -79,7 +79,7 @@ func (s *synced) end() error {
 
 // reached records that the beginning of a file is durable.
 func (s *synced) reached(path string, p prefix) error {
-	if filepath.Ext(path) != ".log" {
+	if filepath.Ext(path) != ".log" && !strings.HasPrefix(filepath.Base(path), "MANIFEST-") {
 		return nil
 	}
 	s.mu.Lock()
