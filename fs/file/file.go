@@ -139,12 +139,8 @@ func (f *File) ReadAt(p []byte, off int64) (int, error) {
 // WriteAt writes all of p and extends the file if necessary. Durability: survives the end
 // of the process.
 func (f *File) WriteAt(p []byte, off, nowNs int64) error {
-	if off < 0 || off > f.most()-int64(len(p)) {
-		return fmt.Errorf("write %d bytes at %d, the maximum length is %d: %w: %w", len(p), off, f.most(), scstore.ErrInvalid, syscall.EFBIG)
-	}
-	end := off + int64(len(p))
 	f.mu.RLock()
-	if end <= f.length() {
+	if off >= 0 && off <= f.length()-int64(len(p)) {
 		defer f.mu.RUnlock()
 		if err := f.dev.WriteAt(p, off); err != nil {
 			return err
@@ -155,14 +151,30 @@ func (f *File) WriteAt(p []byte, off, nowNs int64) error {
 	f.mu.RUnlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	return f.extend(p, off, nowNs)
+}
+
+// Append is WriteAt at the end of the file, and returns where that was.
+func (f *File) Append(p []byte, nowNs int64) (off int64, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	off = f.length()
+	return off, f.extend(p, off, nowNs)
+}
+
+// extend is WriteAt for bytes that may end after the file. Precondition: f.mu is held.
+func (f *File) extend(p []byte, off, nowNs int64) error {
+	if off < 0 || off > f.most()-int64(len(p)) {
+		return fmt.Errorf("write %d bytes at %d, the maximum length is %d: %w: %w", len(p), off, f.most(), scstore.ErrInvalid, syscall.EFBIG)
+	}
 	f.hidden = 0
-	if err := f.clear(f.trailer.Length, off); err != nil {
+	if err := f.clear(f.length(), off); err != nil {
 		return err
 	}
 	if err := f.dev.WriteAt(p, off); err != nil {
 		return err
 	}
-	f.trailer = Trailer{Length: max(end, f.trailer.Length), MtimeNs: nowNs}
+	f.trailer = Trailer{Length: max(off+int64(len(p)), f.trailer.Length), MtimeNs: nowNs}
 	return f.save()
 }
 

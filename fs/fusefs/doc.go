@@ -12,7 +12,7 @@
 //   - I2 The kernel caches names and attributes for at most cacheTime. The change feed
 //     makes changes of other hosts visible earlier, never later.
 //   - I3 Request handlers neither send notifications nor wait for them, because the kernel
-//     holds locks that both need.
+//     holds locks that both need. Only a notification about attributes needs none.
 //
 // A process must not use a mount that it serves itself: it can deadlock.
 //

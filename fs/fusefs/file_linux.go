@@ -28,7 +28,10 @@ func (m *mount) open(id ID, flags uint32, out *fuse.OpenOut) fuse.Status {
 		return m.status("open", err)
 	}
 	file := openFile{File: f, id: id}
-	out.OpenFlags = m.openFlags
+	if shared, ok := f.(SharedFile); ok && shared.Outdated() {
+		m.server.InodeNotify(m.nodes.number(id), -1, 0) // only the attributes (I3); a new inode is unknown
+	}
+	out.OpenFlags = m.openFlags(flags)
 	if readsLikeCp(flags) && m.sparse(id) {
 		number := m.nodes.number(id)
 		m.nodes.copy(number, 1)
@@ -92,10 +95,14 @@ func (m *mount) Read(_ <-chan struct{}, in *fuse.ReadIn, p []byte) (fuse.ReadRes
 // Write writes all of p or fails.
 func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fuse.Status) {
 	f := m.opened.get(in.Fh)
-	if err := f.WriteAt(m.ctx, p, int64(in.Offset)); err != nil {
+	write := f.WriteAt
+	if shared, ok := f.File.(SharedFile); ok && in.Flags&unix.O_APPEND != 0 && in.WriteFlags&fuse.WRITE_CACHE == 0 {
+		write = shared.Append
+	}
+	if err := write(m.ctx, p, int64(in.Offset)); err != nil {
 		return 0, m.status("write", err)
 	}
-	if in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 {
+	if m.clearsSetID(in) {
 		if err := m.clearSetID(f.id, &in.Caller); err != nil {
 			return 0, m.status("write", err)
 		}

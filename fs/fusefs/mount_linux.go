@@ -54,15 +54,16 @@ type Mount struct {
 // mount handles the kernel's requests. Unimplemented ones return ENOSYS.
 type mount struct {
 	fuse.RawFileSystem
-	tree      Tree
-	files     Files
-	log       *slog.Logger
-	ctx       context.Context // done when the mount ends; interrupted requests continue
-	nodes     nodes
-	opened    handles[openFile]
-	folders   handles[*listing]
-	unknown   index
-	openFlags uint32
+	tree       Tree
+	files      Files
+	log        *slog.Logger
+	ctx        context.Context // done when the mount ends; interrupted requests continue
+	nodes      nodes
+	opened     handles[openFile]
+	folders    handles[*listing]
+	unknown    index
+	server     *fuse.Server
+	mapsDirect bool // the kernel can map files that are open with direct I/O
 }
 
 // String returns the filesystem's name for the library's messages.
@@ -85,7 +86,7 @@ func openHere(o Options) (*Mount, error) {
 	}
 	flags, err := parseFlags(o.Flags)
 	if err == nil {
-		err = prepare(o.Dir)
+		err = prepare(o.Namespace, o.Dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
@@ -104,12 +105,13 @@ func openHere(o Options) (*Mount, error) {
 	if !root {
 		options = append(options, effective(flags)...)
 	}
-	server, err := fuse.NewServer(m, o.Dir, &fuse.MountOptions{
+	server, err := newServer(m, o.Dir, &fuse.MountOptions{
 		Name: "scstore", FsName: source, Options: options, DirectMountFlags: flags,
 		AllowOther: root, DirectMountStrict: root, DisableSplice: true, IgnoreSecurityLabels: true,
 		MaxWrite: maxTransfer, MaxBackground: maxBackground,
-		ExtraCapabilities: fuse.CAP_ASYNC_DIO | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_EXPORT_SUPPORT,
-		Logger:            slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn),
+		ExplicitDataCacheControl: true, // else each write would empty the cache of its file
+		ExtraCapabilities:        fuse.CAP_ASYNC_DIO | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_EXPORT_SUPPORT,
+		Logger:                   slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn),
 	})
 	if err != nil {
 		stop(err)
@@ -121,26 +123,28 @@ func openHere(o Options) (*Mount, error) {
 	return mounted, nil
 }
 
-// Init decides how files are opened. With direct I/O the kernel forwards all reads and
-// writes unchanged and concurrently. But kernels before 6.6 cannot map such files for
-// writing, which databases need. They have to use the page cache.
+// Init learns what the kernel can do.
 func (m *mount) Init(s *fuse.Server) {
-	m.openFlags = fuse.FOPEN_NOFLUSH
-	if s.KernelSettings().Flags64()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0 {
-		m.openFlags |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+	m.server, m.mapsDirect = s, s.KernelSettings().Flags64()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
+}
+
+// openFlags decides how a file is opened. With direct I/O the kernel forwards reads and writes unchanged and
+// concurrently. But such a write passes a page that another program has mapped, whose writeback then undoes it, and
+// the kernel does not tell who maps a file. So writers write through the page cache, unless they ask for O_DIRECT.
+func (m *mount) openFlags(flags uint32) uint32 {
+	if m.mapsDirect && (flags&unix.O_ACCMODE == unix.O_RDONLY || flags&unix.O_DIRECT != 0) {
+		return fuse.FOPEN_NOFLUSH | fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	}
+	return fuse.FOPEN_NOFLUSH
 }
 
 // prepare checks the mount point and removes a mount that a killed process left there.
-func prepare(dir string) error {
-	if _, err := os.Stat("/dev/fuse"); err != nil {
+func prepare(namespace, dir string) error {
+	if _, err := os.Stat(device); err != nil {
 		return scstore.Hint(fmt.Errorf("FUSE is not available on this machine: %w", err), "load the kernel module fuse; a container needs the device /dev/fuse")
 	}
-	var fs unix.Statfs_t // the kernel does not cache this, unlike attributes
-	if errors.Is(unix.Statfs(dir, &fs), unix.ENOTCONN) {
-		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
-			return fmt.Errorf("remove the mount of a process that has ended: %w", err)
-		}
+	if err := removeDead(namespace, dir); err != nil {
+		return err
 	}
 	var here, above unix.Stat_t
 	err := unix.Stat(dir, &here)

@@ -60,3 +60,10 @@ func isMember(by *fuse.Caller, gid uint32) bool {
 	groups, _, _ = strings.Cut(groups, "\n")
 	return slices.Contains(strings.Fields(groups), strconv.FormatUint(uint64(gid), 10))
 }
+
+// clearsSetID reports whether a write may have to clear the bits. Before one through the page cache, the kernel has
+// cleared those that it knows of, with a request whose reply has the others.
+func (m *mount) clearsSetID(in *fuse.WriteIn) bool {
+	known, _ := m.nodes.last(in.NodeId)
+	return in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 || in.WriteFlags&fuse.WRITE_CACHE == 0 && known.Mode&unix.S_ISGID != 0
+}

@@ -161,3 +161,13 @@ type Space struct {
 	Available          int64 // bytes of Free that programs can use
 	Inodes, FreeInodes uint64
 }
+
+// SharedFile is a File that other hosts can write.
+type SharedFile interface {
+	File
+	// Outdated reports whether the content came from another host while the file was being opened or used. The
+	// kernel may know an older length then.
+	Outdated() bool
+	// Append is WriteAt for O_APPEND. off is where the kernel takes the end to be.
+	Append(ctx context.Context, p []byte, off int64) error
+}

@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/sums"
 )
 
 // A draft is a new file that this host shows before the log has it. So a program that makes many small files
@@ -55,7 +56,8 @@ type draftGroup struct {
 // drafts are those of a host. The zero value makes none. Lock order: mu, Catalog.mu, the log's.
 type drafts struct {
 	mu      sync.Mutex
-	dir     string // of the journals; empty: no new drafts
+	dir     string       // of the journals; empty: no new drafts
+	sums    *sums.Folder // of dir
 	byID    map[scstore.VolumeID]*draft
 	byName  map[entryName]*draft
 	groups  map[*draftGroup]bool // whose journals exist
@@ -86,6 +88,12 @@ func (c *Catalog) openDrafts(ctx context.Context, dir string) error {
 	d.groups, d.touched = map[*draftGroup]bool{}, map[scstore.VolumeID]int64{}
 	d.ctx, d.stop = context.WithCancel(ctx)
 	journals, err := openJournals(dir)
+	if err == nil {
+		d.sums, err = sums.Open(dir)
+	}
+	if err == nil {
+		err = d.sums.Rewrite()
+	}
 	if err != nil {
 		return err
 	}
@@ -108,6 +116,13 @@ func (c *Catalog) openDrafts(ctx context.Context, dir string) error {
 	}
 	d.dir = dir
 	return nil
+}
+
+// Sums returns the record of what is synced in the folder of OpenDrafts, for the other files there.
+func (c *Catalog) Sums() *sums.Folder {
+	c.drafts.mu.Lock()
+	defer c.drafts.mu.Unlock()
+	return c.drafts.sums
 }
 
 // CloseDrafts returns once the log has all drafts, or at the end of ctx. Then the next process proposes them.
@@ -135,6 +150,7 @@ func (c *Catalog) CloseDrafts(ctx context.Context) error {
 
 // begin starts a group. Precondition: mu is held.
 func (d *drafts) begin(j *journal) *draftGroup {
+	j.sums = d.sums
 	g := &draftGroup{journal: j, done: make(chan struct{}), gone: make(chan struct{})}
 	d.groups[g] = true
 	return g

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"scstore/consensus/meta"
+	"scstore/internal/sums"
 )
 
 // journalPrefix begins the names of journals. A number follows that grows.
@@ -25,19 +26,19 @@ const journalPrefix = "names-"
 //	4      CRC-32C of the command, big-endian
 type journal struct {
 	path string
+	sums *sums.Folder
 	ops  []meta.Op // of the last process
 
-	mu     sync.Mutex
-	file   *os.File // nil once the log has the drafts
-	dirty  bool     // there are records that are not durable
-	listed bool     // the name of the file is durable
+	mu    sync.Mutex
+	file  *os.File // nil once the log has the drafts
+	dirty bool     // there are records that are not durable
 }
 
 var journalSums = crc32.MakeTable(crc32.Castagnoli)
 
 func newJournal(dir string) (*journal, error) {
 	path := filepath.Join(dir, fmt.Sprintf("%s%020d", journalPrefix, time.Now().UnixNano()))
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("create a journal of new files: %w", err)
 	}
@@ -103,14 +104,10 @@ func (j *journal) sync() error {
 	if j.file == nil || !j.dirty {
 		return nil
 	}
-	err := j.file.Sync()
-	if err == nil && !j.listed {
-		err = syncFolder(filepath.Dir(j.path))
-	}
-	if err != nil {
+	if err := j.sums.Sync(j.file, 0); err != nil {
 		return fmt.Errorf("sync a journal of new files: %w", err)
 	}
-	j.dirty, j.listed = false, true
+	j.dirty = false
 	return nil
 }
 
@@ -127,6 +124,9 @@ func (j *journal) close() {
 // ago, but no file that the log had.
 func (j *journal) remove(durably bool) error {
 	j.close()
+	if err := j.sums.Forget(j.path); err != nil {
+		return err
+	}
 	if err := os.Remove(j.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -1,7 +1,6 @@
 package files
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +24,8 @@ type content struct {
 	opens  int    // guarded by fs.mu
 	closed func() // reports the end of the last use to the catalogue
 
-	writers atomic.Int32 // of opens, those for writing
+	writers  atomic.Int32 // of opens, those for writing
+	outdated atomic.Bool  // see fusefs.SharedFile
 
 	// turn is held while the volume is being opened, created or closed, which may wait for
 	// other hosts.
@@ -60,38 +60,10 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 	if write {
 		c.writers.Add(1)
 	}
-	ctx = command(ctx)
-	before, err := fs.o.Catalog.Inode(id)
-	if err == nil {
-		err = c.prepare(ctx, write, true)
-	}
-	if now, _ := fs.o.Catalog.Inode(id); err == nil && now.Group != before.Group && !fs.o.Volumes.MadeHere(id) {
-		err = syscall.ESTALE // the kernel may know the length of a file without content
-	} else if err != nil && (write || errors.Is(err, scstore.ErrAbsent)) {
-		err = fs.claim(ctx, id, err)
-	}
-	if err != nil {
+	if err := c.open(command(ctx), write, true); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	return h, nil
-}
-
-// claim moves a file's volume to this host, after the file could not be opened because another
-// host owns it. On success it returns ESTALE: so the kernel reads the inode again, whose length
-// may have changed, and opens the file once more. Otherwise it returns the reason.
-func (fs *FS) claim(ctx context.Context, id fusefs.ID, why error) error {
-	if !errors.Is(why, scstore.ErrBusy) && !errors.Is(why, scstore.ErrAbsent) {
-		return why
-	}
-	inode, err := fs.o.Catalog.Inode(id)
-	if err != nil {
-		return err
-	}
-	claimed, err := fs.o.Volumes.Claim(ctx, inode)
-	if err == nil && claimed {
-		return syscall.ESTALE
-	}
-	return cmp.Or(err, why)
 }
 
 // handle is one use of a file.
@@ -201,7 +173,7 @@ func (c *content) replace(use *Use, f *file.File) error {
 }
 
 // do runs a request on the file, which is nil if there is no content. If the volume was
-// revoked meanwhile, for example by a hand-off, it is opened once more.
+// made by another host or revoked meanwhile, for example by a hand-off, it is opened once more.
 func (c *content) do(ctx context.Context, write bool, request func(f *file.File) error) error {
 	for again := false; ; again = true {
 		revoked, err := c.try(request)
@@ -214,6 +186,7 @@ func (c *content) do(ctx context.Context, write bool, request func(f *file.File)
 		if err := c.prepare(command(ctx), write, false); err != nil {
 			return err
 		}
+		c.arrived()
 	}
 }
 
@@ -221,7 +194,9 @@ func (c *content) try(request func(f *file.File) error) (revoked bool, err error
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.use == nil {
-		return false, request(nil)
+		err = request(nil)
+		inode, _ := c.fs.o.Catalog.Inode(c.id) // afterwards: the request may have seen a length that content has
+		return inode.Group != 0 && !errors.Is(err, errNotReady), err
 	}
 	if !c.use.Gate.Enter(c.use.Revoked.Done()) {
 		return true, nil
@@ -271,7 +246,7 @@ func (c *content) change(ctx context.Context, what edit, request func(f *file.Fi
 		err := c.do(ctx, true, func(f *file.File) error {
 			c.changing.RLock()
 			defer c.changing.RUnlock()
-			if f == nil || !c.marked.Load() {
+			if f == nil || !c.marked.Load() || c.borrowed() {
 				return errNotReady
 			}
 			if err := c.note(what); err != nil {
@@ -302,14 +277,12 @@ func (c *content) change(ctx context.Context, what edit, request func(f *file.Fi
 func (c *content) ready(ctx context.Context) error {
 	c.turn.Lock()
 	defer c.turn.Unlock()
-	if err := c.mark(); err != nil || c.use != nil {
+	if err := c.mark(); err != nil || c.use != nil && !c.borrowed() {
 		return err
 	}
-	err := c.find(ctx, true, true)
-	if errors.Is(err, scstore.ErrBusy) { // made by another host since this one opened the file
-		if err = c.fs.claim(ctx, c.id, err); errors.Is(err, syscall.ESTALE) {
-			err = c.find(ctx, true, true)
-		}
+	err := c.claiming(ctx, func() error { return c.find(ctx, true, true) })
+	if c.use != nil { // made by another host since this one opened the file
+		c.arrived()
 	}
 	if err != nil || c.use != nil {
 		return err
@@ -479,9 +452,7 @@ func (fs *FS) resize(ctx context.Context, op meta.SetAttr) error {
 	if err != nil {
 		return err
 	}
-	if err = c.prepare(ctx, true, false); err != nil {
-		err = fs.claim(ctx, op.ID, err)
-	} else {
+	if err = c.open(ctx, true, false); err == nil {
 		err = c.resize(ctx, op)
 	}
 	return errors.Join(err, c.leave(true))

@@ -14,6 +14,7 @@ import (
 	"scstore/fs/fusefs"
 	"scstore/internal/catalog"
 	"scstore/internal/retry"
+	"scstore/internal/sums"
 	"scstore/internal/wall"
 )
 
@@ -84,13 +85,16 @@ type Options struct {
 type FS struct {
 	o Options
 
-	mu   sync.Mutex
-	open map[fusefs.ID]*content
-	mine map[fusefs.Changed]int // names that this mount is changing, for the feed
+	mu      sync.Mutex
+	open    map[fusefs.ID]*content
+	mine    map[fusefs.Changed]int  // names that this mount is changing, for the feed
+	invalid map[fusefs.Changed]bool // see Invalidate
+	wake    func()                  // ends the wait of Changes; may be nil
 
 	feed *catalog.Feed // of Changes alone
 
 	spares spares
+	sums   *sums.Folder // of stages and journals
 
 	staged   chan struct{}   // one token for each new file without a volume
 	life     context.Context // of the goroutines that create volumes
@@ -119,7 +123,7 @@ func New(ctx context.Context, o Options) (*FS, error) {
 }
 
 func newFS(o Options) *FS {
-	fs := &FS{o: o, open: map[fusefs.ID]*content{}, mine: map[fusefs.Changed]int{}, staged: make(chan struct{}, MaxStaged), spares: spares{dir: o.Dir}}
+	fs := &FS{o: o, open: map[fusefs.ID]*content{}, mine: map[fusefs.Changed]int{}, invalid: map[fusefs.Changed]bool{}, staged: make(chan struct{}, MaxStaged), spares: spares{dir: o.Dir}}
 	fs.life, fs.end = context.WithCancel(context.Background())
 	return fs
 }

@@ -13,6 +13,7 @@ import (
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
 	"scstore/internal/retry"
+	"scstore/internal/sums"
 )
 
 // startPatience is how long the start of a mount waits for a majority.
@@ -43,7 +44,27 @@ func (c *content) mark() error {
 	return f.Close()
 }
 
-func (fs *FS) unmark(id fusefs.ID) error { return fs.spares.give(fs.markPath(id)) }
+func (fs *FS) unmark(id fusefs.ID) error {
+	if err := fs.sums.Forget(fs.markPath(id)); err != nil {
+		return err
+	}
+	return fs.spares.give(fs.markPath(id))
+}
+
+// Check verifies what was synced in the folder of the marks, which is not in use. Errors: ErrCorrupt, with a hint.
+func Check(dir string) error {
+	synced, err := sums.Open(dir)
+	if err != nil {
+		return err
+	}
+	return synced.Check(func(f *os.File) bool {
+		if new(fusefs.ID).UnmarshalText([]byte(filepath.Base(f.Name()))) != nil {
+			return true // a journal
+		}
+		t, staged, _ := file.ReadTrailer(stage{f: f}) // the first block changes with each write, and has no sum
+		return staged && new(edits).load(stage{f: f}, t.Length) == nil
+	})
+}
 
 // syncMark makes the mark durable, and that it is empty.
 func (c *content) syncMark() error {
@@ -99,6 +120,7 @@ func (fs *FS) recover(ctx context.Context) error {
 	if err := errors.Join(fs.spares.clear(), fs.o.Catalog.OpenDrafts(fs.life, fs.o.Dir)); err != nil {
 		return err
 	}
+	fs.sums = fs.o.Catalog.Sums()
 	list, err := os.ReadDir(fs.o.Dir)
 	if err != nil {
 		return err
@@ -157,7 +179,7 @@ func (fs *FS) recoverOne(ctx context.Context, id fusefs.ID, unknown error) error
 // resume reports whether the last process was writing the file. If its content was still on the stage,
 // resume continues with that. Precondition: c.turn is held.
 func (c *content) resume() (written bool, err error) {
-	s, err := openStage(c.fs.markPath(c.id), 0)
+	s, err := c.fs.stageOf(c.id)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
@@ -177,6 +199,7 @@ func (c *content) resume() (written bool, err error) {
 		return true, errors.Join(err, s.f.Close())
 	}
 	c.marked.Store(true)
+	c.durable.Store(true) // the last process may have synced it
 	c.attributes.Store(set)
 	c.sawChange(t.MtimeNs)
 	state := newStaging()

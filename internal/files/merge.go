@@ -42,20 +42,25 @@ type edits struct {
 	End    int64      // the largest length that a change asked for
 	Cut    int64      // the smallest length that was set, or noCut
 	Merges bool       // the content is the volume of another host, in which they are repeated
+
+	Appends bool   `json:",omitempty"` // all changes are appends, and follow that content
+	After   *int64 `json:",omitempty"` // its length before the first attempt to repeat them
 }
 
 const noCut = math.MaxInt64
 
 // edit is one change.
 type edit struct {
-	off, n int64 // the range that is written or zeroed
-	length int64 // that the file has afterwards, at least
-	cut    bool  // it has exactly that length
-	stored bool  // the range takes space on the stage
+	off, n  int64 // the range that is written or zeroed
+	length  int64 // that the file has afterwards, at least
+	cut     bool  // it has exactly that length
+	stored  bool  // the range takes space on the stage
+	appends bool
 }
 
 // add adds a change, and reports false if there are too many. Precondition: mu is held.
 func (e *edits) add(c edit) bool {
+	appends := c.appends && c.off == e.End && e.Cut == noCut && (e.Appends || e.End == 0)
 	if c.n > 0 {
 		from, to := c.off, c.off+c.n
 		first, _ := slices.BinarySearchFunc(e.Wrote, from, func(r [2]int64, from int64) int { return cmp.Compare(r[1], from) })
@@ -68,7 +73,7 @@ func (e *edits) add(c edit) bool {
 		}
 		e.Wrote = slices.Replace(e.Wrote, first, next, [2]int64{from, to})
 	}
-	e.End = max(e.End, c.length)
+	e.End, e.Appends = max(e.End, c.length), appends
 	if c.cut {
 		e.Cut = min(e.Cut, c.length)
 	}
@@ -160,6 +165,10 @@ func (c *content) beginMerge() error {
 // merge repeats the changes on the stage in the content that another host wrote.
 func (c *content) merge(s *staging, to *file.File) error {
 	from, e := c.file.Load(), &s.edits
+	defer c.arrived()
+	if e.Appends {
+		return c.mergeAppends(e, from, to)
+	}
 	t, length := from.Trailer(), max(to.Trailer().Length, e.End)
 	if e.Cut != noCut {
 		length = t.Length
@@ -173,6 +182,28 @@ func (c *content) merge(s *staging, to *file.File) error {
 		}
 	}
 	return to.Resize(length, t.MtimeNs)
+}
+
+// mergeAppends appends the stage to the content. The offset is durable first, so that no later attempt appends it again.
+func (c *content) mergeAppends(e *edits, from, to *file.File) error {
+	s, staged := c.use.Device.(stage)
+	if !staged {
+		return nil // only the end of an earlier attempt is missing
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.After == nil {
+		e.After = new(to.Trailer().Length)
+	}
+	if err := errors.Join(e.save(s), s.f.Sync()); err != nil {
+		return err
+	}
+	p := make([]byte, min(e.End, maxStagedBytes))
+	n, err := from.ReadAt(p, 0)
+	if err != nil {
+		return err
+	}
+	return to.WriteAt(p[:n], *e.After, from.Trailer().MtimeNs)
 }
 
 // errWait means that a change waits until the file has its volume.

@@ -109,7 +109,7 @@ func (c *content) stage(ctx context.Context) error {
 		return context.Cause(waiting)
 	}
 	free := func() { <-c.fs.staged }
-	s, err := openStage(c.fs.markPath(c.id), 0)
+	s, err := c.fs.stageOf(c.id)
 	if err != nil {
 		free()
 		return err
@@ -290,7 +290,7 @@ func (c *content) moveTo(ctx context.Context, use *Use, to *file.File, seen uint
 	if err == nil && ok {
 		c.emptied.Store(true)
 		c.marks.Add(1)
-		err = staged.f.Truncate(0)
+		err = staged.empty()
 	}
 	if err != nil {
 		return errors.Join(err, use.Release())

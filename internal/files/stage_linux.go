@@ -6,18 +6,24 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
 	"scstore"
 	"scstore/fs/door"
 	"scstore/fs/file"
+	"scstore/internal/sums"
 )
 
 // stage stores the content of a new file until it has a volume, in a file on this machine
 // that is as large as the written data. Its first block is the last block of the volume,
 // the trailer. The volume's blocks from 0 follow.
-type stage struct{ f *os.File }
+type stage struct {
+	f    *os.File
+	sums *sums.Folder
+	mu   *sync.Mutex // orders changes and flushes
+}
 
 var _ door.Device = stage{}
 
@@ -26,7 +32,14 @@ func openStage(path string, flags int) (stage, error) {
 	if err != nil {
 		return stage{}, fmt.Errorf("open the first bytes of a file: %w", err)
 	}
-	return stage{f}, nil
+	return stage{f: f, mu: new(sync.Mutex)}, nil
+}
+
+// stageOf opens the stage of a file that has a mark.
+func (fs *FS) stageOf(id scstore.VolumeID) (stage, error) {
+	s, err := openStage(fs.markPath(id), 0)
+	s.sums = fs.sums
+	return s, err
 }
 
 // place returns the offset of a byte of the volume.
@@ -60,6 +73,11 @@ func (s stage) ReadNowAt(_ []byte, _ int64, holes []scstore.Range) ([]scstore.Ra
 
 // WriteAt writes p.
 func (s stage) WriteAt(p []byte, off int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.sums.Change(s.f.Name(), place(off), int64(len(p))); err != nil {
+		return err
+	}
 	_, err := s.f.WriteAt(p, place(off))
 	return err
 }
@@ -73,6 +91,11 @@ func (s stage) Zero(off, length int64, _ bool) error {
 	if length = min(length, info.Size()-place(off)); length <= 0 {
 		return nil
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.sums.Change(s.f.Name(), place(off), length); err != nil {
+		return err
+	}
 	return unix.Fallocate(int(s.f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, place(off), length)
 }
 
@@ -83,7 +106,19 @@ func (s stage) Discard(off, length int64) error { return s.Zero(off, length, fal
 func (s stage) Publish() error { return nil }
 
 // Flush makes all writes durable.
-func (s stage) Flush(context.Context) error { return s.f.Sync() }
+func (s stage) Flush(context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sums.Sync(s.f, scstore.BlockSize)
+}
+
+// empty leaves only the mark.
+func (s stage) empty() error {
+	if err := s.sums.Forget(s.f.Name()); err != nil {
+		return err
+	}
+	return s.f.Truncate(0)
+}
 
 // Status returns the states up to the end of the next run of data.
 func (s stage) Status(off, length int64, dst []scstore.Range) ([]scstore.Range, error) {

@@ -97,7 +97,8 @@ func (fs *FS) stored(n scstore.Inode, c *content) int64 {
 	if c == nil && n.Group == 0 {
 		return 0
 	}
-	return fs.o.Volumes.Stored(n.ID, n.SizeBytes)
+	// tar --sparse takes a file without blocks for zeros, unread. The data may be in a base, or at another host.
+	return max(fs.o.Volumes.Stored(n.ID, n.SizeBytes), min(n.SizeBytes, scstore.BlockSize))
 }
 
 // storedIn counts the blocks of a file. One in many pieces seems to have no holes after the first ones.
@@ -351,14 +352,24 @@ func (fs *FS) isMine(c fusefs.Changed) bool {
 // expires by itself.
 func (fs *FS) Changes(ctx context.Context) ([]fusefs.Changed, error) {
 	for {
-		e, err := fs.feed.Next(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if list := fs.theirs(e.Changes); len(list) > 0 {
-			return list, nil
+		if list, err := fs.nextChanges(ctx); err != nil || len(list) > 0 {
+			return list, err
 		}
 	}
+}
+
+// nextChanges waits for one event of the feed, or for Invalidate.
+func (fs *FS) nextChanges(ctx context.Context) ([]fusefs.Changed, error) {
+	waiting, wake := context.WithCancel(ctx)
+	defer wake()
+	if list := fs.takeInvalid(wake); len(list) > 0 {
+		return list, nil
+	}
+	e, err := fs.feed.Next(waiting)
+	if waiting.Err() != nil && ctx.Err() == nil {
+		err = nil
+	}
+	return fs.theirs(e.Changes), err
 }
 
 // theirs returns the changes that the kernel does not know (I3).

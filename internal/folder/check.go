@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/internal/health"
+	"scstore/internal/mount"
 	kept "scstore/internal/replica/facts"
 	"scstore/internal/volumes"
 )
@@ -96,6 +97,7 @@ func CheckFiles(ctx context.Context, dir string) (c Check) {
 	if super := block.CheckSuperblock(segments); known == nil {
 		add(lost(super), filepath.Join(dir, segmentsName, "store"), super)
 	}
+	add(false, dir, mount.Check(dir))
 	if begun, err := cluster.Exists(dir); known != nil || err != nil || !begun && !m.Opened {
 		return c
 	}

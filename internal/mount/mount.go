@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -48,7 +49,8 @@ type Options struct {
 
 // Point is the mount of the tree, if there is one. Safe for concurrent use.
 type Point struct {
-	o Options
+	o      Options
+	cached atomic.Pointer[files.FS] // files, for writers that must not wait for mu
 
 	mu    sync.Mutex
 	at    api.Mount // where it was mounted last
@@ -105,6 +107,7 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
 	if err != nil {
 		return err
 	}
+	m.cached.Store(m.files)
 	shown := Files{files.NewWithPast(m.files), &m.o}
 	if m.door, err = fusefs.Open(fusefs.Options{Dir: dir, Flags: at.Options, Tree: shown, Files: shown, Namespace: m.o.Namespace, Log: m.o.Logger}); err != nil {
 		m.door = nil
@@ -140,6 +143,9 @@ func (m *Point) Unmount(_ context.Context, dir string) error {
 // MountAgain mounts the tree at the folder that was asked for, or else at the saved mount point. If the
 // latter fails, the host serves without a mount.
 func (m *Point) MountAgain(ctx context.Context, asked string) error {
+	if err := Check(m.o.Dir); err != nil {
+		return err
+	}
 	if asked != "" {
 		return m.mountAt(ctx, api.Mount{Dir: asked})
 	}
@@ -211,3 +217,14 @@ func (m *Point) Length(ctx context.Context, id scstore.VolumeID) (bytes int64, k
 	a, err := mounted.Get(ctx, id)
 	return a.Size, err == nil
 }
+
+// Invalidate tells the mount that a volume was written in another way.
+func (m *Point) Invalidate(id scstore.VolumeID) {
+	if mounted := m.cached.Load(); mounted != nil {
+		mounted.Invalidate(id)
+	}
+}
+
+// Check verifies what programs had synced of new files when the last process of a store ended. Errors: ErrCorrupt,
+// with a hint.
+func Check(store string) error { return files.Check(filepath.Join(store, openName)) }

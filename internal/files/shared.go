@@ -1,0 +1,105 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"scstore"
+	"scstore/fs/file"
+	"scstore/fs/fusefs"
+)
+
+// A file's volume goes to the host that writes the file. The kernel there may still have the length and the pages that
+// it saw before.
+
+// maxClaims is how often one call takes a volume over that other hosts keep taking back.
+const maxClaims = 8
+
+var _ fusefs.SharedFile = (*handle)(nil)
+
+// open is prepare. For a writer it moves the volume to this host, and for a reader if only the owner can show it.
+func (c *content) open(ctx context.Context, write, anew bool) error {
+	before, err := c.fs.o.Catalog.Inode(c.id)
+	if err != nil {
+		return err
+	}
+	prepare := func() error { return c.prepare(ctx, write, anew) }
+	if err = prepare(); write && errors.Is(err, scstore.ErrBusy) || errors.Is(err, scstore.ErrAbsent) {
+		err = c.claiming(ctx, prepare)
+	}
+	if f := c.file.Load(); f != nil && (before.Group == 0 && !c.fs.o.Volumes.MadeHere(c.id) || before.Group != 0 && c.fs.o.Volumes.Elsewhere(before)) {
+		c.outdated.Store(true)
+	}
+	return err
+}
+
+// claiming calls try. While that fails because another host owns the volume, it moves the volume here and tries again.
+func (c *content) claiming(ctx context.Context, try func() error) error {
+	for claims := 0; ; claims++ {
+		why := try()
+		if claims == maxClaims || !errors.Is(why, scstore.ErrBusy) && !errors.Is(why, scstore.ErrAbsent) {
+			return why
+		}
+		inode, err := c.fs.o.Catalog.Inode(c.id)
+		if err != nil {
+			return err
+		}
+		if claimed, err := c.fs.o.Volumes.Claim(ctx, inode); err != nil || !claimed {
+			return cmp.Or(err, why)
+		}
+		c.outdated.Store(true)
+	}
+}
+
+// borrowed reports whether a read has opened the volume of another host, which a change has to claim first.
+// Precondition: c.turn or c.mu is held, and there is a volume.
+func (c *content) borrowed() bool { return c.use.Device.ReadOnly() }
+
+// arrived notes that the content of an open file came from another host.
+func (c *content) arrived() {
+	c.outdated.Store(true)
+	c.fs.Invalidate(c.id)
+}
+
+// Outdated is that of fusefs.SharedFile.
+func (c *content) Outdated() bool { return c.outdated.Load() }
+
+// Append writes at the end. Unless the file is outdated the kernel's offset counts: a program may have chosen it with
+// RWF_NOAPPEND, which the request does not show.
+func (c *content) Append(ctx context.Context, p []byte, off int64) error {
+	what := edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true, appends: true}
+	return c.change(ctx, what, func(f *file.File, nowNs int64) error {
+		if !c.outdated.Load() {
+			return f.WriteAt(p, off, nowNs)
+		}
+		end, err := f.Append(p, nowNs)
+		if end != off {
+			c.fs.Invalidate(c.id)
+		}
+		return err
+	})
+}
+
+// Invalidate makes the kernel forget the pages and attributes of a file soon, if it is open. It does not wait.
+func (fs *FS) Invalidate(id fusefs.ID) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.open[id] == nil {
+		return
+	}
+	if fs.invalid[fusefs.Changed{ID: id}] = true; fs.wake != nil {
+		fs.wake()
+	}
+}
+
+// takeInvalid returns the files of Invalidate. The next one calls wake.
+func (fs *FS) takeInvalid(wake func()) []fusefs.Changed {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	defer clear(fs.invalid)
+	fs.wake = wake
+	return slices.Collect(maps.Keys(fs.invalid))
+}
