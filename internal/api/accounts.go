@@ -84,6 +84,9 @@ type NewUserToken struct {
 	User  string        `json:"user,omitempty" names:"user"` // empty: the asker
 	Valid time.Duration `json:"valid_ns,omitempty"`          // 0: 30 days
 	Note  string        `json:"note,omitempty"`
+
+	// Without Password, the token ends with that of the caller, unless that is an admin of the cluster.
+	Password string `json:"password,omitempty"`
 }
 
 // UserToken proves that a client belongs to a user.

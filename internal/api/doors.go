@@ -32,7 +32,8 @@ type Doors interface {
 
 // NewCertificate asks for a client's certificate.
 type NewCertificate struct {
-	Request []byte `json:"request"` // PKCS 10 in DER form, with a P-256 key; its common name is the account
+	Request  []byte `json:"request"`            // PKCS 10 in DER form, with a P-256 key; its common name is the account
+	Password string `json:"password,omitempty"` // as in NewUserToken
 }
 
 // Certificate proves that a client belongs to an account.
@@ -47,6 +48,11 @@ type Certificate struct {
 // Certify creates a key and has the host sign its certificate for an account. It returns the
 // key in PEM form, too.
 func (c *Client) Certify(ctx context.Context, account string) (cert Certificate, key []byte, err error) {
+	return c.CertifyWith(ctx, account, "")
+}
+
+// CertifyWith is Certify with the password of NewCertificate.
+func (c *Client) CertifyWith(ctx context.Context, account, password string) (cert Certificate, key []byte, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return cert, nil, fmt.Errorf("make a key: %w", err)
@@ -59,7 +65,7 @@ func (c *Client) Certify(ctx context.Context, account string) (cert Certificate,
 	if err != nil {
 		return cert, nil, fmt.Errorf("encode a key: %w", err)
 	}
-	cert, err = call[Certificate](ctx, c, http.MethodPost, userPath(account)+"/certificate", NewCertificate{Request: request})
+	cert, err = call[Certificate](ctx, c, http.MethodPost, userPath(account)+"/certificate", NewCertificate{Request: request, Password: password})
 	return cert, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 

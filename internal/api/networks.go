@@ -68,6 +68,8 @@ type Port struct {
 	Machine bool   `json:"machine,omitempty"` // it belongs to a virtual machine, and is where the machine's disk is
 	Gateway bool   `json:"gateway,omitempty"` // the host's own, for exposed ports
 	Problem string `json:"problem,omitempty"` // why a port of the host that answers has no device
+
+	RestrictedBy scstore.Rank `json:"restricted_by,omitempty"` // of its rules that deny: no lower rank can detach it
 }
 
 // Exposed is a TCP port of a network's port that is reachable from outside: every host listens

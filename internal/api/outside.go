@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+
+	"scstore"
 )
 
 // Outside connects networks with the rest of the world, and limits their connections. All of its changes can be
@@ -55,7 +57,13 @@ type NetRule struct {
 	Peer      string `json:"peer,omitempty"`      // the address or subnet of the other end; empty: any
 	Deny      bool   `json:"deny,omitempty"`
 	Opens     bool   `json:"opens,omitempty"` // in answers: it also reaches hosts and private ranges
+
+	// SetBy is in answers, unless a project's operator or an earlier release has added the rule.
+	SetBy scstore.Rank `json:"set_by,omitempty"`
 }
+
+// ManagedGroups begins the names of the groups of rules whose members the OpenStack API chooses.
+const ManagedGroups = "openstack-"
 
 // The directions of a NetRule.
 const (

@@ -96,6 +96,9 @@ type CreateVM struct {
 
 	UserData []byte   `json:"user_data,omitempty"` // for cloud-init
 	SSHKeys  []string `json:"ssh_keys,omitempty"`  // public keys for the guest's default user
+
+	SeedCD      bool `json:"seed_cd,omitempty"`      // the guest sees its seed as a CD, not as a disk
+	UUIDSerials bool `json:"uuid_serials,omitempty"` // as in ChangeVM
 }
 
 // VMSettings are the optional parts of a machine's definition. An empty field means its first value.
@@ -132,9 +135,10 @@ type VM struct {
 	VMSettings
 
 	// Lists leave these out.
-	Snapshots []string `json:"snapshots,omitempty"` // of its first disk
-	Pending   []string `json:"pending,omitempty"`   // changed parts that take effect at its next start
-	Guest     *VMGuest `json:"guest,omitempty"`     // nil without an agent
+	Snapshots     []string            `json:"snapshots,omitempty"`
+	SnapshotDisks map[string][]VMDisk `json:"snapshot_disks,omitzero"` // of each; also those that were detached since
+	Pending       []string            `json:"pending,omitempty"`       // changed parts that take effect at its next start
+	Guest         *VMGuest            `json:"guest,omitempty"`         // nil without an agent
 }
 
 // VMGuest is what a guest's agent says. It need not be true.
@@ -167,6 +171,7 @@ type VMDisk struct {
 	Seed      bool             `json:"seed"`                // the guest's configuration; read-only
 	Variables bool             `json:"variables,omitempty"` // of UEFI; the guest sees no disk
 	Serial    string           `json:"serial,omitempty"`    // that the guest sees
+	Device    string           `json:"device,omitempty"`    // its name in a Linux guest, if that is known
 }
 
 // VMNet is a network card of a machine: its port in a network.

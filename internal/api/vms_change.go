@@ -28,6 +28,9 @@ type ChangeVM struct {
 	Description *string `json:"description,omitempty"`
 	Autostart   *int    `json:"autostart,omitempty"`
 
+	// UUIDSerials gives the disks of Attach serial numbers as in OpenStack: the beginning of their id, with dashes.
+	UUIDSerials bool `json:"uuid_serials,omitempty"`
+
 	// NewHardware gives it the newest hardware of its host. The first five settings do that if they need it.
 	NewHardware bool `json:"new_hardware,omitempty"`
 }
@@ -73,7 +76,8 @@ type VMRollback struct {
 	Snapshot string     `json:"snapshot"`
 	DryRun   bool       `json:"dry_run"`
 	Disks    []Rollback `json:"disks"`
-	Kept     []string   `json:"kept"` // disks without that snapshot, which stay as they are
+	Kept     []string   `json:"kept"`               // disks that are not in the snapshot, which stay as they are
+	Detached []string   `json:"detached,omitempty"` // volumes in the snapshot that the VM has no more; they stay too
 }
 
 // VMUsage is the resource usage of a machine during the last second.

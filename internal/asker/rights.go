@@ -13,6 +13,8 @@ type Rights struct {
 	Cluster  scstore.Role            // holds in every project, and for all names outside of projects
 	Projects map[string]scstore.Role // by name
 	Networks map[string]scstore.Role // the networks of these projects
+
+	Lent bool // an API acts for a tenant with them: they have the lowest rank
 }
 
 type rightsKey struct{}
@@ -44,6 +46,20 @@ func ProjectOf(name string) string {
 
 // In returns the role in a project.
 func (r Rights) In(project string) scstore.Role { return max(r.Cluster, r.Projects[project]) }
+
+// Rank returns the rank of a caller who may change something, and has a role in its project.
+func (r Rights) Rank(inProject scstore.Role) scstore.Rank {
+	switch {
+	case r.Lent:
+	case r.Cluster >= scstore.RoleAdmin:
+		return scstore.RankClusterAdmin
+	case r.Cluster >= scstore.RoleOperator:
+		return scstore.RankClusterOperator
+	case inProject >= scstore.RoleAdmin:
+		return scstore.RankAdmin
+	}
+	return scstore.RankOperator
+}
 
 // SeesAll reports whether nothing is hidden from the asker.
 func (r Rights) SeesAll() bool { return r.Cluster >= scstore.RoleReader }

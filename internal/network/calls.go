@@ -1,7 +1,6 @@
 package network
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,7 +73,10 @@ func (n *Networks) CreateNetwork(ctx context.Context, req api.CreateNetwork) (ap
 	op := meta.CreateNetwork{
 		Name: req.Name, Subnet: subnet, MTU: uint16(min(max(req.MTU, 0), 1<<16-1)), Kernel: req.Overlay == api.OverlayKernel, CreatedAtMs: wall.Now().UnixMilli(),
 	}
-	err = cmp.Or((meta.Command{Op: op}).Validate(), n.checkSubnet(subnet))
+	err = (meta.Command{Op: op}).Validate()
+	if err == nil {
+		err = n.checkSubnet(subnet)
+	}
 	if err == nil && req.Gateway { // before anything is created
 		_, err = n.o.Cluster.Raise(ctx, meta.GroupNamespace, meta.LevelGateways)
 	}
@@ -260,6 +262,9 @@ func (n *Networks) Expose(ctx context.Context, req api.Exposed) (api.Exposed, er
 		named, err = n.namedPorts()
 	}
 	if err == nil {
+		if in, _ := n.networkHere(ctx, req.Network); len(in.Rules) > 0 { // see trustRelays
+			n.o.Cluster.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins)
+		}
 		err = n.exposeWith(ctx, e)
 	}
 	if err == nil {

@@ -28,9 +28,11 @@ func (n *Networks) describe(network *meta.Network, exposed []meta.Exposed, hosts
 	for _, r := range network.Rules {
 		out.Rules = append(out.Rules, describeRule(r))
 	}
-	paths := map[meta.DiskID]bool{n.o.Here: true}
+	paths, rules := map[meta.DiskID]bool{n.o.Here: true}, network.RulesByPort()
 	for _, p := range network.Ports {
-		out.Ports = append(out.Ports, n.describePortLocked(network, p, hosts))
+		port := n.describePortLocked(network, p, hosts)
+		port.RestrictedBy = restrictedBy(rules[p.Name])
+		out.Ports = append(out.Ports, port)
 		if paths[p.Host] {
 			continue
 		}

@@ -85,7 +85,7 @@ func (x *exits) update(list []meta.Network, public []meta.Public) (err error) {
 			err = errors.Join(err, translated)
 		}
 	}
-	return err
+	return errors.Join(err, x.kernel.Forward())
 }
 
 // hasDevice reports whether a port of a network is in this host's own namespace.
@@ -135,12 +135,13 @@ func (x *exits) open(e *exit, n *meta.Network, table error) {
 }
 
 // outdated reports whether the host's addresses have changed, or another program has removed the table.
+// It also extends the forwarding to new devices.
 func (x *exits) outdated() bool {
 	if len(x.list) == 0 {
 		return false
 	}
 	own, _ := ownAddresses() // an error is reported by the update
-	return !slices.Equal(own, x.own) || x.kernel.Lost()
+	return !slices.Equal(own, x.own) || x.kernel.Forward() != nil || x.kernel.Lost()
 }
 
 func (x *exits) broken() bool {

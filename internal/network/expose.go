@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/net/filter"
 	"scstore/net/overlay"
 	"scstore/net/relay"
 )
@@ -32,6 +33,7 @@ type exposure struct {
 type way struct {
 	gateway *overlay.Namespace
 	to      netip.AddrPort
+	policy  filter.Policy // of the port
 }
 
 // exposures are the ways by the port on which the host listens.
@@ -102,7 +104,7 @@ func (n *Networks) waysLocked(list []meta.Network, exposed []meta.Exposed) *expo
 	for i := range list {
 		network := &list[i]
 		var gateway *overlay.Namespace
-		addrs := map[string]netip.Addr{}
+		addrs, rules := map[string]netip.Addr{}, network.RulesByPort()
 		for _, p := range network.Ports {
 			addrs[p.Name] = network.Addr(p)
 			if d := n.devices[portID(network, p)]; d != nil && p.Kind == meta.PortGateway && d.err == nil {
@@ -111,7 +113,7 @@ func (n *Networks) waysLocked(list []meta.Network, exposed []meta.Exposed) *expo
 		}
 		for _, e := range exposed {
 			if e.Network == network.Name && gateway != nil {
-				ways[e.Listen] = way{gateway, netip.AddrPortFrom(addrs[e.Port], e.Target)}
+				ways[e.Listen] = way{gateway, netip.AddrPortFrom(addrs[e.Port], e.Target), filter.Policy{Subnet: network.Subnet, Rules: filterRules(rules[e.Port])}}
 			}
 		}
 	}
@@ -128,6 +130,9 @@ func (n *Networks) relayLocked(exposed []meta.Exposed) error {
 		r := n.relays[e.Listen]
 		if r != nil {
 			if r.Exposed == e && (r.err == nil || time.Now().Before(r.due)) {
+				if r.relay != nil {
+					r.relay.Recheck()
+				}
 				continue
 			}
 			errs = append(errs, r.close())
@@ -152,6 +157,10 @@ func (n *Networks) expose(e meta.Exposed, last *exposure) *exposure {
 	out := &exposure{Exposed: e}
 	out.relay, out.err = relay.Open(context.Background(), relay.Options{
 		Listen: fmt.Sprintf(":%d", e.Listen), Proxy: e.Proxy, Clients: e.Clients(), Logger: n.o.Logger,
+		Admit: func(client netip.Addr) bool {
+			w := (*n.ways.Load())[e.Listen]
+			return w.policy.AllowsRelayed(w.to.Port(), client)
+		},
 		Dial: func(ctx context.Context) (net.Conn, error) { return n.dial(ctx, e.Listen) },
 	})
 	if out.err == nil {

@@ -38,6 +38,7 @@ type Cluster interface {
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	// Raise lets a group follow the rules of a later level.
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
+	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 	// Leader returns the host that leads a group, if that is known.
 	Leader(g meta.GroupID) (meta.DiskID, bool)
 	// Silent returns the hosts that do not answer.
@@ -223,12 +224,19 @@ func (n *Networks) switchLocked(list []meta.Network, public []meta.Public) error
 	if err == nil && slices.ContainsFunc(list, func(network meta.Network) bool { return network.Gateway }) {
 		n.exits.own, err = ownAddresses()
 	}
+	var level meta.Level
+	if err == nil {
+		err = n.o.Cluster.View(meta.GroupNamespace, func(s *meta.State) { level = s.Level() })
+	}
 	if err != nil {
 		return err
 	}
 	switched, shield := make([]vswitch.Network, len(list)), protected(list, public, hosts, n.exits.own)
 	for i := range list {
 		switched[i] = switchedNetwork(&list[i], n.o.Here, public, shield)
+		if level >= meta.LevelOrigins {
+			trustRelays(&list[i], switched[i].Ports)
+		}
 	}
 	for _, d := range n.overlay.SetNetworks(switched) {
 		n.tasks.Go(func() { n.handOver(d) })

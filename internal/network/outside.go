@@ -103,7 +103,9 @@ func (o Outside) SetRule(ctx context.Context, network string, req api.NetRule, r
 		}
 	}
 	if err == nil {
-		err = o.n.decide(ctx, meta.SetRule{Network: network, Rule: r, Remove: remove})
+		rights := asker.RightsOf(ctx)
+		r.By = rights.Rank(rights.Networks[network])
+		r.By, err = o.n.setRule(ctx, meta.SetRule{Network: network, Rule: r, Remove: remove})
 	}
 	if err != nil {
 		return api.NetRule{}, fmt.Errorf("change the rules of network %q: %w", network, err)

@@ -65,9 +65,7 @@ func switchedNetwork(n *meta.Network, here meta.DiskID, public []meta.Public, sh
 			if port.Policy.Exit, port.Policy.Public = holders[p.Name]; n.Gateway && !port.Policy.Public {
 				port.Policy.Exit = here
 			}
-			for _, r := range rules[p.Name] {
-				port.Policy.Rules = append(port.Policy.Rules, filter.Rule{Out: r.Out, Deny: r.Deny, Protocol: r.Protocol, Low: r.Low, High: r.High, Peer: r.Peer, Opens: r.Opens})
-			}
+			port.Policy.Rules = filterRules(rules[p.Name])
 		}
 		out.Ports = append(out.Ports, port)
 	}

@@ -21,7 +21,7 @@ var protocols = map[uint8]string{0: "all", meta.ICMP: "icmp", meta.TCP: "tcp", m
 // parseRule reads a rule as people write it. Errors: ErrInvalid.
 func parseRule(req api.NetRule) (r meta.Rule, err error) {
 	r = meta.Rule{Port: req.Port, Group: req.Group}
-	if req == (api.NetRule{Port: req.Port, Group: req.Group}) && r.Port != "" && r.Group != "" {
+	if req == (api.NetRule{Port: req.Port, Group: req.Group, SetBy: req.SetBy}) && r.Port != "" && r.Group != "" {
 		return r, nil
 	}
 	if req.Direction != api.RuleIn && req.Direction != api.RuleOut {
@@ -76,6 +76,9 @@ func parsePeer(text string) (netip.Prefix, error) {
 
 func describeRule(r meta.Rule) api.NetRule {
 	out := api.NetRule{Port: r.Port, Group: r.Group}
+	if r.By > scstore.RankOperator {
+		out.SetBy = r.By
+	}
 	if r.Port != "" && r.Group != "" {
 		return out
 	}

@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
+	"scstore/internal/asker"
 	"scstore/internal/cluster"
 	"scstore/internal/retry"
 	"scstore/internal/shell"
@@ -39,7 +40,12 @@ func (p *policies) SetPolicy(ctx context.Context, req api.SetPolicy) (api.Policy
 	defer p.changing.Unlock()
 	next, err := p.changed(retry.Ensure(ctx), &req)
 	if err == nil {
-		_, err = p.propose(ctx, meta.GroupNamespace, schedules.SetPolicy{Policy: next, Wake: req.Mode != nil})
+		plain := schedules.SetPolicy{Policy: next, Wake: req.Mode != nil}
+		var op meta.Op = plain
+		if next.By.Highest() > scstore.RankOperator && p.Log.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins) {
+			op = schedules.SetPolicyBy{SetPolicy: plain}
+		}
+		_, err = p.propose(ctx, meta.GroupNamespace, op)
 	}
 	if err != nil {
 		return api.Policy{}, fmt.Errorf("rules of %q: %w", req.Name, err)
@@ -60,13 +66,23 @@ func (p *policies) changed(ctx context.Context, req *api.SetPolicy) (next schedu
 	}
 	var sites []meta.Site
 	p.namespace(func(st *meta.State) { next, sites = st.Schedules().Policy(req.Name), st.Sites() })
+	was := next
 	if err := errors.Join(setTimes(&next, req), s.setMachines(&next.Near, req.Near, req.Name), s.setMachines(&next.Apart, req.Apart, req.Name), setSites(&next, req.Sites, sites)); err != nil {
 		return next, err
 	}
 	if err := (meta.Command{Op: schedules.SetPolicy{Policy: next}}).Validate(); err != nil {
 		return next, err
 	}
+	if next.By, err = was.RanksAfter(next, namedBy(asker.RightsOf(ctx), req)); err != nil {
+		return next, err
+	}
 	return next, p.checkRules(s, next)
+}
+
+// namedBy returns the caller's rank for each part that a request names.
+func namedBy(r asker.Rights, req *api.SetPolicy) schedules.Ranks {
+	rank := map[bool]scstore.Rank{true: r.Rank(r.In(asker.ProjectOf(req.Name)))}
+	return schedules.Ranks{Mode: rank[req.Mode != nil], Hours: rank[req.Hours != nil], Near: rank[req.Near != nil], Apart: rank[req.Apart != nil], Sites: rank[req.Sites != nil]}
 }
 
 // setTimes sets mode, hours and priority.

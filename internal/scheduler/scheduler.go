@@ -51,6 +51,7 @@ type Log interface {
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
+	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 	Leader(g meta.GroupID) (meta.DiskID, bool)
 	Status() cluster.Status
 }

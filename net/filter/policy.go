@@ -4,7 +4,7 @@
 //
 // Without a rule, a port talks with all ports of its network, may begin connections to the outside, and takes
 // none from there. Of the rules that fit, the one with the smallest subnet decides; then the one with the
-// fewest ports; then one that denies.
+// fewest ports; then one that denies. But no rule allows what the rules of higher ranks deny.
 //
 // Invariants:
 //
@@ -36,7 +36,8 @@ type Rule struct {
 	Protocol  uint8  // 0: all
 	Low, High uint16 // the destination's ports; 0: it has none
 	Peer      netip.Prefix
-	Opens     bool // see I2
+	Opens     bool         // see I2
+	By        scstore.Rank // without one, it has the highest if it allows, and the lowest if it denies
 }
 
 // Protected is what one host knows of the addresses that guests must not reach.
@@ -52,6 +53,7 @@ type Policy struct {
 	Exit      scstore.DiskID // the host for new connections with the outside; empty: there is none
 	Public    bool           // the port has a public address at that host
 	Protected *Protected
+	Relays    []netip.Addr // ports of the network that have asked AllowsRelayed about their clients
 }
 
 func within(a netip.Addr, prefixes ...netip.Prefix) bool {
@@ -84,6 +86,9 @@ func (p *Policy) Allows(out bool, protocol uint8, port uint16, peer netip.Addr) 
 	if !inside && (p.Exit == "" || !out && !p.Public || unrouted(peer) || within(peer, p.Protected.Networks...)) {
 		return false
 	}
+	if !out && protocol == tcp && slices.Contains(p.Relays, peer) {
+		return true
+	}
 	r := p.decides(out, protocol, port, peer)
 	if _, host := p.Protected.Hosts[peer]; out && !inside && (host || Private(peer)) {
 		return r != nil && r.Opens
@@ -94,16 +99,40 @@ func (p *Policy) Allows(out bool, protocol uint8, port uint16, peer netip.Addr) 
 	return !r.Deny
 }
 
+// AllowsRelayed reports whether a relay may connect a client to a TCP port. Without a rule it may. The client is
+// outside of the network, whatever its address. One with IPv6 fits only the rules for the whole internet.
+func (p *Policy) AllowsRelayed(port uint16, client netip.Addr) bool {
+	outside := Policy{Rules: slices.DeleteFunc(slices.Clone(p.Rules), func(r Rule) bool {
+		return r.Peer.Bits() >= p.Subnet.Bits() && p.Subnet.Contains(r.Peer.Addr()) || !client.Is4() && r.Peer.Bits() > 1
+	})}
+	if !client.Is4() {
+		client = netip.IPv4Unspecified()
+	}
+	r := outside.decides(false, tcp, port, client)
+	return r == nil || !r.Deny
+}
+
 // decides returns the rule that decides, or nil.
-func (p *Policy) decides(out bool, protocol uint8, port uint16, peer netip.Addr) (best *Rule) {
+func (p *Policy) decides(out bool, protocol uint8, port uint16, peer netip.Addr) *Rule {
+	var best [scstore.RankClusterAdmin + 1]*Rule // of the rules of each rank and above
 	for i := range p.Rules {
 		r := &p.Rules[i]
-		fits := r.Out == out && r.Peer.Contains(peer) && (r.Protocol == 0 || r.Protocol == protocol && (r.Low == 0 || r.Low <= port && port <= r.High))
-		if fits && (best == nil || cmp.Or(best.Peer.Bits()-r.Peer.Bits(), r.width()-best.width(), best.strength()-r.strength()) < 0) {
-			best = r
+		if r.Out != out || !r.Peer.Contains(peer) || r.Protocol != 0 && (r.Protocol != protocol || r.Low != 0 && (port < r.Low || port > r.High)) {
+			continue
+		}
+		for rank, b := range best {
+			counts := int(r.By) >= rank || r.By == scstore.RankUnknown && !r.Deny
+			if counts && (b == nil || cmp.Or(b.Peer.Bits()-r.Peer.Bits(), r.width()-b.width(), b.strength()-r.strength()) < 0) {
+				best[rank] = r
+			}
 		}
 	}
-	return best
+	for _, r := range best {
+		if r != nil && r.Deny {
+			return r
+		}
+	}
+	return best[0]
 }
 
 // width is larger for a rule that fits more ports.

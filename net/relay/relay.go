@@ -46,7 +46,9 @@ type Options struct {
 	Proxy bool
 	// Clients are the subnets of those who may connect; empty: all. Other connections are closed at once.
 	Clients []netip.Prefix
-	Logger  *slog.Logger
+	// Admit, unless it is nil, is asked about each of these clients too, and again by Recheck.
+	Admit  func(netip.Addr) bool
+	Logger *slog.Logger
 }
 
 // Relay is one listening address.
@@ -59,6 +61,7 @@ type Relay struct {
 	cancel   context.CancelFunc
 	done     sync.WaitGroup
 	rtt      atomic.Int64 // see ClientRTT
+	clients  sync.Map     // the net.Conn of each
 }
 
 // Open listens and relays until Close. Errors: ErrBusy if the address is in use.
@@ -121,10 +124,27 @@ func (r *Relay) accept() {
 	}
 }
 
+func (r *Relay) admits(client net.Conn) bool {
+	from, _ := netip.ParseAddrPort(client.RemoteAddr().String()) // an invalid one is in no subnet
+	a := from.Addr().Unmap()
+	listed := len(r.o.Clients) == 0 || slices.ContainsFunc(r.o.Clients, func(p netip.Prefix) bool { return p.Contains(a) })
+	return listed && (r.o.Admit == nil || r.o.Admit(a))
+}
+
+// Recheck ends the connections of clients that Options.Admit refuses now.
+func (r *Relay) Recheck() {
+	for key := range r.clients.Range {
+		if client, ok := key.(net.Conn); ok && !r.admits(client) {
+			_ = client.Close() // its goroutines end the other side
+		}
+	}
+}
+
 // serve relays one connection.
 func (r *Relay) serve(client net.Conn) {
-	from, _ := netip.ParseAddrPort(client.RemoteAddr().String()) // an invalid one is in no subnet
-	if len(r.o.Clients) > 0 && !slices.ContainsFunc(r.o.Clients, func(p netip.Prefix) bool { return p.Contains(from.Addr().Unmap()) }) {
+	r.clients.Store(client, nil)
+	defer r.clients.Delete(client)
+	if !r.admits(client) {
 		_ = client.Close() // nothing was written
 		return
 	}

@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -17,8 +15,6 @@ import (
 )
 
 const (
-	forwarding = "/proc/sys/net/ipv4/ip_forward"
-
 	sourceAt, destinationAt = 12, 16 // in the header of IPv4
 	wasTranslated           = 1 << 5 // IPS_DST_NAT
 )
@@ -35,8 +31,9 @@ type Translation struct{ Public, Port netip.Addr }
 
 // Kernel is this host's table in nftables. Not safe for concurrent use.
 type Kernel struct {
-	Table string // its name
-	links []Link // that it has
+	Table   string // its name
+	links   []Link // that it has
+	limited []int  // devices whose forwarding it has turned on
 }
 
 // Check returns why the kernel cannot lead guests to the outside. Errors: ErrInvalid.
@@ -59,21 +56,21 @@ func (k *Kernel) Check() error {
 }
 
 // Set replaces the table at once, unless it is as wanted. Without links there is none. Open connections keep
-// their translation. The first link turns on the forwarding of IPv4, which stays on.
+// their translation. It calls Forward, and takes that back with the last link.
 func (k *Kernel) Set(links []Link) error {
 	if slices.EqualFunc(links, k.links, func(a, b Link) bool {
 		return a.Device == b.Device && a.Subnet == b.Subnet && slices.Equal(a.Public, b.Public)
 	}) {
 		return nil
 	}
-	if now, _ := os.ReadFile(forwarding); len(links) > 0 && strings.TrimSpace(string(now)) != "1" {
-		if err := os.WriteFile(forwarding, []byte("1"), 0); err != nil {
-			return fmt.Errorf("turn on forwarding: %w", err)
-		}
-	}
 	conn, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
+	}
+	if len(links) == 0 {
+		if err := k.endForwarding(conn); err != nil {
+			return err
+		}
 	}
 	table := &nftables.Table{Family: nftables.TableFamilyIPv4, Name: k.Table}
 	conn.DelTable(conn.AddTable(table)) // whether it exists or not
@@ -84,7 +81,7 @@ func (k *Kernel) Set(links []Link) error {
 		return fmt.Errorf("write table %s of nftables: %w", k.Table, err)
 	}
 	k.links = links
-	return nil
+	return k.Forward()
 }
 
 // Lost reports whether another program has removed the table, as a firewall does that loads its rules. Then the
