@@ -27,6 +27,7 @@ type Spec struct {
 	CD             string // the NBD export in its drive
 	Variables      string // the NBD export with those of UEFI; empty: it has a BIOS
 	VariablesBytes int64
+	SeedCD         bool   `json:",omitempty"` // as in meta.VMLayout
 	HostName       string // for cloud-init, if there is no seed
 
 	Kernel   *Kernel   `json:"-"`
@@ -40,8 +41,10 @@ type Disk struct {
 	Export   string // the name of the NBD export; empty: Spec.Seed
 	ReadOnly bool   // it is the seed, which stays while the process runs
 	Serial   string
-	Number   int // among the disks
-	Slot     int // on the PCI bus
+	Number   int  // among the disks
+	Slot     int  // on the PCI bus
+	CD       bool `json:",omitempty"` // it is the seed, in a drive of its own
+	Shift    int  `json:",omitempty"` // from Number to its place among the names that the guest has given
 }
 
 // Net is a network card of a process. Each frame is a datagram. Those that the host does not take are
@@ -106,6 +109,7 @@ func (s Spec) WithDisk(d Disk) Spec {
 	for d.Number = 0; slices.ContainsFunc(s.Disks, func(o Disk) bool { return o.Number == d.Number }); {
 		d.Number++
 	}
+	d.CD, d.Shift = d.ReadOnly && s.SeedCD, s.freeName()-d.Number
 	if d.Slot = s.freeSlot(firstSlot); d.Slot != 0 {
 		s.Disks = append(slices.Clip(s.Disks), d)
 	}

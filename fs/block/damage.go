@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"scstore"
 )
@@ -238,4 +239,36 @@ func (v *View) verifyExtent(ctx context.Context, e scstore.Extent, c *check) err
 		e.First, e.Count = e.First+scstore.BlockIndex(n), e.Count-n
 	}
 	return nil
+}
+
+// Unreadable returns the damaged blocks of a volume, ascending, by the marks that show them; the zero tag is the head.
+// A block that was written again since is damaged only at older marks. It reads each known block at each mark.
+func (s *Store) Unreadable(id scstore.VolumeID) map[scstore.Tag][]uint64 {
+	var blocks []uint64
+	for _, d := range s.Damage() {
+		if d.Volume == id && !d.Healed {
+			blocks = append(blocks, d.Block)
+		}
+	}
+	t, err := s.Table(id)
+	if err != nil || len(blocks) == 0 {
+		return nil
+	}
+	blocks = slices.Compact(slices.Sorted(slices.Values(blocks)))
+	found, p := map[scstore.Tag][]uint64{}, make([]byte, scstore.BlockSize)
+	try := func(tag scstore.Tag, v *View) {
+		for _, b := range blocks {
+			if _, _, err := v.ReadBlocks(scstore.BlockIndex(b), p, nil, false); errors.Is(err, scstore.ErrCorrupt) {
+				found[tag] = append(found[tag], b)
+			}
+		}
+	}
+	try(scstore.Tag{}, &View{table: t, gen: headGen})
+	for _, tag := range t.Marks() {
+		if pin, err := t.At(tag); err == nil { // else it was removed meanwhile
+			try(tag, &pin.View)
+			pin.Release()
+		}
+	}
+	return found
 }

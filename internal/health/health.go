@@ -34,7 +34,8 @@ type Volumes interface {
 // Volume is the record of a volume or an image.
 type Volume struct {
 	meta.Record
-	Name string
+	Name      string
+	Snapshots []meta.Snap
 }
 
 // Doubt is a volume that this host does not serve, because its facts about it are unusable.

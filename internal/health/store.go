@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/api"
+	"scstore/internal/shell"
 )
 
 // Limits for warnings of little space.
@@ -55,7 +56,7 @@ func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), pr
 	if err != nil {
 		return api.Report{}, fmt.Errorf("examine the store: %w", err)
 	}
-	report := api.Report{VerifiedBytes: int64(verified.Blocks) * scstore.BlockSize, Findings: append(s.checkNames(all), s.checkDamage(s.Names(all))...)}
+	report := api.Report{VerifiedBytes: int64(verified.Blocks) * scstore.BlockSize, Findings: append(s.checkNames(all), s.checkDamage(all)...)}
 	if bad := s.Blocks.Recovery().IndexDamage; bad != nil {
 		report.Findings = append(report.Findings, api.Finding{
 			Severity: api.SeverityInfo, Subject: s.Index, Path: filepath.Join(s.Dir, s.Index),
@@ -114,11 +115,11 @@ func (s Store) checkNames(all []Volume) (findings []api.Finding) {
 }
 
 // checkDamage turns damage into findings, one for each volume.
-func (s Store) checkDamage(names map[scstore.VolumeID]string) (findings []api.Finding) {
-	blocks := map[scstore.VolumeID][]uint64{}
+func (s Store) checkDamage(all []Volume) (findings []api.Finding) {
+	names, damaged := s.Names(all), map[scstore.VolumeID]bool{}
 	for _, d := range s.Blocks.Damage() {
 		if !d.Volume.IsZero() && !d.Healed {
-			blocks[d.Volume] = append(blocks[d.Volume], d.Block)
+			damaged[d.Volume] = true
 			continue
 		}
 		severity, hint := api.SeverityError, "restore the affected data from a backup"
@@ -131,11 +132,12 @@ func (s Store) checkDamage(names map[scstore.VolumeID]string) (findings []api.Fi
 			Message: fmt.Sprintf("%s at slot %d failed to verify%s", d.Kind, d.Slot, healed(d.Healed)), Hint: hint,
 		})
 	}
-	for _, id := range slices.SortedFunc(maps.Keys(blocks), func(a, b scstore.VolumeID) int { return cmp.Compare(a.String(), b.String()) }) {
-		findings = append(findings, api.Finding{
-			Severity: api.SeverityError, Subject: cmp.Or(names[id], id.String()), Volume: names[id], VolumeID: id.String(), Ranges: rangesOf(blocks[id]),
-			Message: fmt.Sprintf("%d blocks cannot be read", len(blocks[id])), Hint: "write these ranges again, from a backup or another copy",
-		})
+	for _, id := range slices.SortedFunc(maps.Keys(damaged), func(a, b scstore.VolumeID) int { return cmp.Compare(a.String(), b.String()) }) {
+		v := Volume{Record: meta.Record{ID: id}, Name: names[id]}
+		if i := slices.IndexFunc(all, func(v Volume) bool { return v.ID == id }); i >= 0 {
+			v = all[i]
+		}
+		findings = append(findings, unreadable(v, s.Blocks.Unreadable(id))...)
 	}
 	for _, t := range s.Blocks.Tables() {
 		if t.Quarantined {
@@ -146,6 +148,38 @@ func (s Store) checkDamage(names map[scstore.VolumeID]string) (findings []api.Fi
 				Hint:    "restore it from a backup",
 			})
 		}
+	}
+	return findings
+}
+
+// unreadable returns a finding for a volume and for each of its snapshots, if these have damaged blocks.
+func unreadable(v Volume, byMark map[scstore.Tag][]uint64) (findings []api.Finding) {
+	name := cmp.Or(v.Name, v.ID.String())
+	add := func(suffix string, blocks []uint64, hint string) {
+		f := api.Finding{
+			Severity: api.SeverityError, Subject: name + suffix, VolumeID: v.ID.String(), Ranges: rangesOf(blocks),
+			Message: fmt.Sprintf("%d blocks cannot be read", len(blocks)), Hint: hint,
+		}
+		if v.Name != "" {
+			f.Volume = f.Subject
+		}
+		if len(blocks) > 0 {
+			findings = append(findings, f)
+		}
+	}
+	hint := "write these ranges again, from a backup or another copy"
+	if v.Kind == meta.KindImage {
+		hint = "let scstore scrub repair it from another copy, or import it again"
+	}
+	add("", byMark[scstore.Tag{}], hint)
+	for _, snap := range v.Snapshots {
+		add("@"+snap.Name, byMark[scstore.PositionTag(scstore.TagSealed, snap.Position)],
+			"let scstore scrub repair it from another copy, or remove the snapshot: scstore volume rm "+shell.Operand(name+"@"+snap.Name))
+	}
+	if len(findings) == 0 && len(byMark) > 0 {
+		findings = append(findings, api.Finding{
+			Severity: api.SeverityWarning, Subject: name, Message: "an older state, which is kept for its copies, has damaged blocks; the volume has none", Hint: "run scstore scrub",
+		})
 	}
 	return findings
 }
@@ -173,17 +207,6 @@ func healed(ok bool) string {
 		return "; there was a second copy"
 	}
 	return ""
-}
-
-// DamagedAt returns the offsets of a volume's unreadable blocks, sorted.
-func (s Store) DamagedAt(id scstore.VolumeID) (at []int64) {
-	for _, d := range s.Blocks.Damage() {
-		if d.Volume == id && !d.Healed && len(at) < api.MaxDamageListed {
-			at = append(at, int64(d.Block)*scstore.BlockSize)
-		}
-	}
-	slices.Sort(at)
-	return at
 }
 
 // Status describes the log.

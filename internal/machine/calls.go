@@ -112,6 +112,12 @@ func (m *Machines) awaitStart(ctx context.Context, id meta.VMID, run uint64) err
 
 // StopVM stops a machine.
 func (m *Machines) StopVM(ctx context.Context, name string, force bool) (api.VM, error) {
+	if vm, is := m.hostless(ctx, name); is {
+		if err := m.stop(retry.Ensure(ctx), &vm, true); err != nil {
+			return api.VM{}, fmt.Errorf("stop virtual machine %q: %w", name, err)
+		}
+		return m.VM(ctx, name)
+	}
 	return atOwner(ctx, m, "stop", name, true, func(ctx context.Context, vm *record) (api.VM, error) {
 		if err := m.stop(ctx, vm, force); err != nil {
 			return api.VM{}, err
@@ -120,7 +126,7 @@ func (m *Machines) StopVM(ctx context.Context, name string, force bool) (api.VM,
 	}, func(there api.VMHost) (api.VM, error) { return there.StopVM(ctx, name, force) })
 }
 
-// stop stops a machine whose disks this host owns, and returns once it has no process.
+// stop stops a machine whose disks this host or none owns, and returns once it has no process.
 func (m *Machines) stop(ctx context.Context, vm *record, force bool) (err error) {
 	if force || vm.Report.State != meta.VMRunning {
 		_, err = m.want(ctx, vm, meta.VMStopped)
@@ -161,8 +167,28 @@ func (m *Machines) awaitStop(ctx context.Context, vm *record, grace time.Duratio
 	return err
 }
 
+// hostless returns a VM that no host can act for: its host was removed, or its disks have several owners.
+func (m *Machines) hostless(ctx context.Context, name string) (vm record, is bool) {
+	lost := func(vm record, err error) bool {
+		host, known := m.hosts()[vm.Disk]
+		return err == nil && (!known || host.State == meta.HostRemoved)
+	}
+	if !lost(m.named(name)) {
+		return vm, false
+	}
+	vm, err := m.latest(retry.Ensure(ctx), name)
+	return vm, lost(vm, err)
+}
+
 // RemoveVM removes a machine.
 func (m *Machines) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
+	if vm, is := m.hostless(ctx, name); is {
+		out, err := m.remove(retry.Ensure(ctx), &vm, o)
+		if err != nil {
+			err = fmt.Errorf("remove virtual machine %q: %w", name, err)
+		}
+		return out, err
+	}
 	return atOwner(ctx, m, "remove", name, false, func(ctx context.Context, vm *record) (api.VMRemoval, error) { return m.remove(ctx, vm, o) },
 		func(there api.VMHost) (api.VMRemoval, error) { return there.RemoveVM(ctx, name, o) })
 }

@@ -76,6 +76,7 @@ func (c *changing) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.planSerials(c.was.Volumes(), c.req.UUIDSerials)
 	others := len(c.cards) + len(c.newNetworks())
 	if others > 0 || !c.vm.Seed.IsZero() || c.vm.Keys != "" {
 		others++ // a seed
@@ -161,6 +162,9 @@ func (c *changing) prepare(ctx context.Context) error {
 		return err
 	}
 	_, c.vm.Cards = vmm.NumberCards(c.vm.Cards, networksOf(c.cards))
+	if err := c.recordLayout(ctx, c.was.Layout); err != nil {
+		return err
+	}
 	return c.addVariables(ctx, "")
 }
 

@@ -8,14 +8,17 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/shell"
+	"scstore/consensus/meta/schedules"
+	"scstore/internal/network"
 )
 
 // origin is what a clone gets from its source beside the fields of a request. It is zero for other machines.
 type origin struct {
-	model     string   // meta.VM.CPUModel, so that the guest finds its devices under their names
-	cards     []string // meta.VMSettings.Cards, for the same reason
-	variables string   // the snapshot of those of UEFI
+	model     string         // meta.VM.CPUModel, so that the guest finds its devices under their names
+	cards     []string       // meta.VMSettings.Cards, for the same reason
+	variables string         // the snapshot of those of UEFI
+	ports     []network.Card // with their firewall rules
+	policy    schedules.Policy
 }
 
 // inherit completes the request for a clone. Errors: ErrNotFound, ErrInvalid.
@@ -31,13 +34,14 @@ func (m *making) inherit(ctx context.Context) (o origin, err error) {
 	if err != nil {
 		return o, err
 	}
-	with, _, err := m.disksAt(&from, req.Snapshot)
+	s, err := m.snapshotNamed(&from, req.Snapshot)
 	if err != nil {
 		return o, err
 	}
-	for _, id := range with {
-		switch name := m.nameOf(id) + "@" + req.Snapshot; {
-		case id == from.Variables:
+	setHardware(&from.VM, s.Hardware)
+	for _, d := range s.Disks {
+		switch name := m.nameOf(d.Volume) + "@" + req.Snapshot; {
+		case d.Volume == from.Variables:
 			o.variables = name
 		case req.Image == "":
 			req.Image = name
@@ -46,6 +50,15 @@ func (m *making) inherit(ctx context.Context) (o origin, err error) {
 		}
 	}
 	o.model, o.cards = from.CPUModel, from.Cards
+	if o.ports, err = m.cardsOf(&from.PlacedVM); err != nil {
+		return o, err
+	}
+	if len(req.Networks) == 0 {
+		req.Networks = slices.Compact(networksOf(o.ports))
+	}
+	if err := m.Log.View(meta.GroupNamespace, func(s *meta.State) { o.policy = s.Schedules().Policy(from.Name) }); err != nil {
+		return o, err
+	}
 	return o, m.inheritSettings(ctx, &from)
 }
 
@@ -56,12 +69,8 @@ func (m *making) inheritSettings(ctx context.Context, from *record) error {
 	req.Firmware, req.DiskBus, req.NIC = cmp.Or(req.Firmware, from.Firmware), cmp.Or(req.DiskBus, from.Bus), cmp.Or(req.NIC, from.NIC)
 	req.Description, req.Tags, req.SSHKeys = cmp.Or(req.Description, from.Description), union(req.Tags, from.Tags), union(req.SSHKeys, keysOf(&from.VM))
 	req.Restart = cmp.Or(req.Restart, restarts[from.Restart])
-	cards, err := m.cardsOf(&from.PlacedVM)
-	if len(req.Networks) == 0 {
-		req.Networks = slices.Compact(networksOf(cards))
-	}
-	if err != nil || from.Seed.IsZero() {
-		return err
+	if from.Seed.IsZero() {
+		return nil
 	}
 	stored, done, err := m.openSeed(ctx, from.Seed)
 	if err != nil {
@@ -82,21 +91,24 @@ func writtenBy(vm *meta.VM) (list []scstore.VolumeID) {
 	return list
 }
 
-// disksAt divides those into the ones that have a snapshot, and the ones that came later. Errors: ErrNotFound
-// if the first disk lacks it.
-func (r records) disksAt(vm *record, snapshot string) (with, without []scstore.VolumeID, err error) {
-	for i, id := range writtenBy(&vm.VM) {
-		names, err := r.snapshotsOf(id, vm.group)
-		switch {
-		case err != nil:
-			return nil, nil, err
-		case slices.Contains(names, snapshot):
-			with = append(with, id)
-		case i == 0:
-			return nil, nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+snapshot, scstore.ErrNotFound), "list them with scstore vm info %s", shell.Operand(vm.Name))
-		default:
-			without = append(without, id)
-		}
+// inheritRules gives each port of a clone the firewall rules of its source's port in that network, or else of the
+// first one. It comes before the record, so the clone never runs without them.
+func (m *making) inheritRules(ctx context.Context, from []network.Card) (err error) {
+	for i := 0; i < len(m.attached) && len(from) > 0 && err == nil; i++ {
+		source := from[max(0, slices.Index(networksOf(from), m.attached[i]))]
+		err = m.Networks.CopyRules(ctx, source, m.attached[i], portName(m.vm.Name))
 	}
-	return with, without, nil
+	return err
+}
+
+// inheritSites keeps a clone, which has the data of its source, at the sites to which that is confined.
+func (m *making) inheritSites(ctx context.Context, from schedules.Policy) error {
+	op := schedules.SetPolicy{Policy: schedules.Policy{Name: m.vm.Name, Sites: from.Sites, By: schedules.Ranks{Sites: from.By.Sites}}}
+	switch {
+	case len(from.Sites) == 0:
+		return nil
+	case from.By.Sites == scstore.RankUnknown:
+		return m.propose(ctx, meta.GroupNamespace, op)
+	}
+	return m.propose(ctx, meta.GroupNamespace, schedules.SetPolicyBy{SetPolicy: op})
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -56,7 +57,7 @@ func (m *making) create(ctx context.Context) error {
 		err = m.checkName(ctx)
 	}
 	if err == nil {
-		err = m.checkPlace()
+		err = m.checkPlace(source.policy.Sites)
 	}
 	if err == nil {
 		err = m.checkBoot(ctx)
@@ -84,6 +85,9 @@ func (m *making) create(ctx context.Context) error {
 		}
 	}
 	if err == nil {
+		err = m.inheritRules(ctx, source.ports)
+	}
+	if err == nil {
 		err = m.addVariables(ctx, source.variables)
 	}
 	if err != nil {
@@ -95,7 +99,10 @@ func (m *making) create(ctx context.Context) error {
 	if err := m.record(ctx); err != nil {
 		return err
 	}
-	return m.name(ctx)
+	if err := m.name(ctx); err != nil {
+		return err
+	}
+	return m.inheritSites(ctx, source.policy)
 }
 
 // checkName returns an error if a machine has the name. Errors: ErrExists.
@@ -111,12 +118,12 @@ func (m *making) checkName(ctx context.Context) error {
 }
 
 // checkPlace returns an error if this host may not have the machine. Errors: ErrInvalid, ErrNoSpace.
-func (m *making) checkPlace() error {
+func (m *making) checkPlace(inherited []meta.SiteID) error {
 	if len(m.req.Volumes) > 0 { // it is where they are
 		return nil
 	}
-	if rules, site := m.rulesOf(m.req.Name), m.hosts()[m.Self.Disk].Site; !rules.Allows(site) {
-		return scstore.Hint(fmt.Errorf("the rules of its folder do not allow site %s: %w", site, scstore.ErrInvalid), "see scstore schedule rules, and create it at a host of another site")
+	if rules, site := m.rulesOf(m.req.Name), m.hosts()[m.Self.Disk].Site; !rules.Allows(site) || len(inherited) > 0 && !slices.Contains(inherited, site) {
+		return scstore.Hint(fmt.Errorf("the rules of its source or its folder do not allow site %s: %w", site, scstore.ErrInvalid), "see scstore schedule rules, and create it at a host of another site")
 	}
 	return m.checkStays()
 }
@@ -133,6 +140,11 @@ func (m *making) record(ctx context.Context) error {
 	err := m.propose(ctx, m.group, meta.CreateVM{VM: plain})
 	if err == nil && !m.vm.Default() {
 		err = m.propose(ctx, m.group, meta.ChangeVM{VM: m.vm})
+	}
+	if err == nil {
+		m.vm.Layout.SeedCD = m.req.SeedCD
+		m.planSerials(nil, m.req.UUIDSerials)
+		err = m.recordLayout(ctx, meta.VMLayout{})
 	}
 	if err != nil {
 		return err

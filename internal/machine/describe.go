@@ -54,7 +54,7 @@ func (m *Machines) VM(ctx context.Context, name string) (api.VM, error) {
 		return api.VM{}, err
 	}
 	out := list[0]
-	if out.Snapshots, err = m.snapshotsOf(vm.Disks[0].Volume, vm.group); m.here(&vm) && out.State == api.VMRunning {
+	if m.addSnapshots(&vm, &out); m.here(&vm) && out.State == api.VMRunning {
 		m.addDetails(ctx, &vm, &out)
 	}
 	return out, err
@@ -103,8 +103,11 @@ func (r records) recorded(vm *record, hosts cluster.Hosts) (api.VM, error) {
 	if vm.CreatedAtMs > 0 {
 		out.CreatedAt = new(time.UnixMilli(vm.CreatedAtMs).UTC())
 	}
-	for _, d := range vm.Disks {
+	for i, d := range vm.Disks {
 		out.Disks = append(out.Disks, api.VMDisk{ID: d.Volume, Made: d.Made, Serial: serialOf(&vm.VM, d.Volume)})
+		if namesFollowRecord(vm) {
+			out.Disks[i].Device = vmm.DeviceName(vm.Bus, i)
+		}
 	}
 	if !vm.Seed.IsZero() {
 		out.Disks = append(out.Disks, api.VMDisk{ID: vm.Seed, Made: true, Seed: true})
@@ -182,7 +185,10 @@ func (m *Machines) addGuests(ctx context.Context, list []record, out []api.VM) {
 		case m.stalled(vm) && out[i].State == api.VMRunning:
 			out[i].State, out[i].Detail = api.VMPaused, "the guest is paused until its host has renewed the lease on its disks"
 		case m.here(vm):
-			asking.Go(func() { m.addGuest(ctx, vm.ID, &out[i]) })
+			asking.Go(func() {
+				m.addGuest(ctx, vm.ID, &out[i])
+				m.addDevices(ctx, vm, out[i].Disks)
+			})
 		case !passedOn:
 			elsewhere[vm.Disk] = append(elsewhere[vm.Disk], &out[i])
 		}
@@ -231,6 +237,11 @@ func (m *Machines) askGuests(ctx context.Context, host meta.DiskID, vms []*api.V
 			continue
 		}
 		vm.Accel, vm.AccelWhy, vm.Detail = there[i].Accel, there[i].AccelWhy, cmp.Or(there[i].Detail, vm.Detail)
+		for _, disk := range there[i].Disks {
+			if at := slices.IndexFunc(vm.Disks, func(d api.VMDisk) bool { return d.ID == disk.ID }); at >= 0 && disk.Device != "" {
+				vm.Disks[at].Device = disk.Device
+			}
+		}
 		for _, card := range there[i].Nets {
 			if at := slices.IndexFunc(vm.Nets, func(n api.VMNet) bool { return n.Network == card.Network && n.Port == card.Port }); at >= 0 {
 				vm.Nets[at].Exit = card.Exit

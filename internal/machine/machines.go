@@ -10,6 +10,7 @@
 //	draft, settings                 a record that a command creates or changes: its volumes and ports, its other fields
 //	live, memory, arrive, forecast  a move of a running machine: the old host, the streams, the new host, how long it takes
 //	disks, seed                     what machines use, and who else may
+//	snapshotdisks, layout           which disks a snapshot has; how a guest sees its disks
 //	size                            what a move of each machine would send
 //	takeover                        machines whose disks have automatic failover
 //	autostart                       starts after a boot of the host
@@ -46,6 +47,7 @@ type Log interface {
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	Watch(g meta.GroupID) (*consensus.Watcher, error)
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
+	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 }
 
 // Volumes are the volumes of the cluster, by name.
@@ -99,6 +101,8 @@ type Hosts interface {
 	AskOwner(ctx context.Context, owner meta.DiskID, volume scstore.VolumeID, g meta.GroupID, f func(api.VMHost) error) error
 	// Silent returns those that do not answer.
 	Silent() map[meta.DiskID]bool
+	// FirstAlive returns the first of some hosts that answers now, or else the very first.
+	FirstAlive(context.Context, []meta.Host) meta.DiskID
 }
 
 // Net carries the memory of machines. *quicnet.Net is one.
@@ -113,6 +117,7 @@ type Networks interface {
 	Cards(has func(scstore.VolumeID) bool) ([]network.Card, error)
 	Port(ctx context.Context, network, name string) (p api.Port, known bool, err error)
 	AttachPort(ctx context.Context, network, name string, req api.AttachPort) (api.Port, error)
+	CopyRules(ctx context.Context, from network.Card, network, port string) error
 	DetachPort(ctx context.Context, network, name string) error
 	Flows(ctx context.Context) ([]api.Flow, error)
 }

@@ -100,7 +100,8 @@ func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 	if err != nil {
 		return fmt.Errorf("to site or host %q: %w", m.req.To, err)
 	}
-	m.to, m.report.To = places[0].Disk, hosts.Place(places[0].Disk)
+	m.to = m.Hosts.FirstAlive(ctx, places)
+	m.report.To = hosts.Place(m.to)
 	if m.peer, err = m.to.Store(); err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"scstore"
@@ -13,7 +12,6 @@ import (
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/asker"
 	"scstore/internal/cluster"
-	"scstore/internal/replica"
 	"scstore/internal/retry"
 	"scstore/internal/shell"
 )
@@ -143,18 +141,6 @@ func (r records) pathOf(id scstore.VolumeID) (name string) {
 
 // nameOf returns the name of a volume, or its id.
 func (r records) nameOf(id scstore.VolumeID) string { return cmp.Or(r.pathOf(id), id.String()) }
-
-// snapshotsOf returns the names of a volume's snapshots.
-func (r records) snapshotsOf(id scstore.VolumeID, g meta.GroupID) (names []string, err error) {
-	err = r.Log.View(g, func(s *meta.State) {
-		for _, snap := range s.Snapshots(id) {
-			if !strings.HasPrefix(snap.Name, replica.CopyPrefix) {
-				names = append(names, snap.Name)
-			}
-		}
-	})
-	return names, err
-}
 
 // propose proposes an operation. It waits for a leader up to the limit of the user's command.
 func (r records) propose(ctx context.Context, g meta.GroupID, op meta.Op) error {

@@ -48,6 +48,9 @@ func (p *processes) snapshot(ctx context.Context, vm *record, req api.SnapshotVM
 		defer func() { out.PauseMs = api.Milliseconds(time.Since(begun)) }()
 		return p.Hypervisor.Still(ctx, vm.ID, req.Quiesce, take)
 	})
+	if err == nil {
+		err = p.recordSnapshot(ctx, vm, req.Snapshot)
+	}
 	if err != nil {
 		for _, name := range made {
 			err = errors.Join(err, p.Volumes.Remove(retry.Anew(ctx), name, false))
@@ -59,19 +62,19 @@ func (p *processes) snapshot(ctx context.Context, vm *record, req api.SnapshotVM
 // checkSnapshot returns the names of the volumes, if all of them can get a snapshot. Errors: ErrInvalid,
 // ErrExists, ErrNotFound.
 func (p *processes) checkSnapshot(vm *record, snapshot string) (volumes []string, err error) {
+	if _, err := p.snapshotNamed(vm, snapshot); err == nil {
+		return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore vm rm %s", shell.Operand(vm.Name+"@"+snapshot))
+	}
 	for _, id := range writtenBy(&vm.VM) {
 		if err := (meta.Command{Op: meta.Snapshot{ID: id, Name: snapshot, Position: scstore.Position{Epoch: 1}}}).Validate(); err != nil {
 			return nil, err
 		}
 		name := p.pathOf(id)
-		have, err := p.snapshotsOf(id, vm.group)
-		switch {
-		case err != nil:
-			return nil, err
+		switch _, taken := p.snapOf(id, snapshot); {
 		case name == "":
 			return nil, fmt.Errorf("its disk %s has no name: %w", id, scstore.ErrNotFound)
-		case slices.Contains(have, snapshot):
-			return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore vm rm %s", shell.Operand(vm.Name+"@"+snapshot))
+		case taken:
+			return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore volume rm %s", shell.Operand(name+"@"+snapshot))
 		}
 		volumes = append(volumes, name)
 	}
@@ -104,12 +107,18 @@ func (m *Machines) RollbackVM(ctx context.Context, name string, req api.Rollback
 
 func (p *processes) rollback(ctx context.Context, vm *record, req api.RollbackVM) (out api.VMRollback, err error) {
 	out = api.VMRollback{VM: vm.Name, Snapshot: req.Snapshot, DryRun: req.DryRun, Kept: []string{}}
-	with, without, err := p.disksAt(vm, req.Snapshot)
+	s, err := p.snapshotNamed(vm, req.Snapshot)
 	if err != nil {
 		return out, err
 	}
-	for _, id := range without {
-		out.Kept = append(out.Kept, p.nameOf(id))
+	with := p.divide(vm, s, &out)
+	if len(with) == 0 {
+		return out, scstore.Hint(fmt.Errorf("it has no disk of that snapshot any more: %w", scstore.ErrInvalid), "attach them again: %s", shell.Some(out.Detached))
+	}
+	restored := draft{vm: vm.Clone()}
+	setHardware(&restored.vm, s.Hardware)
+	if err := restored.check(len(vm.Disks), 0); err != nil {
+		return out, fmt.Errorf("the hardware of the snapshot: %w", err)
 	}
 	each := func(ctx context.Context, dryRun bool) error {
 		out.Disks = nil
@@ -126,9 +135,37 @@ func (p *processes) rollback(ctx context.Context, vm *record, req api.RollbackVM
 		return out, err
 	}
 	job.NoReturn(ctx)
-	err = p.alone(ctx, vm.ID, func() error { return each(retry.Anew(ctx), false) }) // so no process starts between two disks
+	err = p.alone(ctx, vm.ID, func() error { // so no process starts between two disks
+		ctx := retry.Anew(ctx)
+		if err := each(ctx, false); err != nil || s.Hardware == vm.Hardware() {
+			return err
+		}
+		return p.propose(ctx, vm.group, meta.ChangeVM{VM: restored.vm})
+	})
 	if err != nil && len(out.Disks) > 0 {
 		err = scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", len(out.Disks), len(with), err), "repeat the command while the machine is stopped")
 	}
 	return out, err
+}
+
+// divide returns the disks that both a VM and its snapshot have, and names the others in the result.
+func (p *processes) divide(vm *record, s meta.VMSnapshot, out *api.VMRollback) (both []scstore.VolumeID) {
+	now := writtenBy(&vm.VM)
+	for _, d := range s.Disks {
+		if slices.Contains(now, d.Volume) {
+			both = append(both, d.Volume)
+		} else {
+			out.Detached = append(out.Detached, p.nameOf(d.Volume))
+		}
+	}
+	for _, id := range now {
+		if !slices.Contains(both, id) {
+			out.Kept = append(out.Kept, p.nameOf(id))
+		}
+	}
+	return both
+}
+
+func setHardware(vm *meta.VM, h meta.VMHardware) {
+	vm.CPUModel, vm.Firmware, vm.Bus, vm.NIC = h.CPUModel, h.Firmware, h.Bus, h.NIC
 }

@@ -12,17 +12,6 @@ import (
 	"scstore/vmm"
 )
 
-// serialBytes is the longest serial number of a disk on every bus.
-const serialBytes = 20
-
-// serialOf returns the serial number that a guest sees on a disk. Older hardware has none.
-func serialOf(vm *meta.VM, disk scstore.VolumeID) string {
-	if !vmm.Equipped(vm.CPUModel) {
-		return ""
-	}
-	return disk.String()[:serialBytes]
-}
-
 // spec describes the next process of a machine, without its kernel.
 func (p *processes) spec(vm *record) (vmm.Spec, error) {
 	cards, err := p.cardsOf(&vm.PlacedVM)
@@ -34,7 +23,7 @@ func (p *processes) spec(vm *record) (vmm.Spec, error) {
 
 // specWith is spec with certain cards.
 func (p *processes) specWith(vm *record, cards []network.Card) (spec vmm.Spec, err error) {
-	spec = vmm.Spec{ID: vm.ID, Name: vm.Name, Run: vm.Run, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes, Bus: vm.Bus, NIC: vm.NIC, Boot: vm.Boot}
+	spec = vmm.Spec{ID: vm.ID, Name: vm.Name, Run: vm.Run, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes, Bus: vm.Bus, NIC: vm.NIC, Boot: vm.Boot, SeedCD: vm.Layout.SeedCD}
 	for _, d := range vm.Disks {
 		spec = spec.WithDisk(vmm.Disk{Export: exportOf(d.Volume), Serial: serialOf(&vm.VM, d.Volume)})
 	}

@@ -29,6 +29,9 @@ type Device interface {
 	Gate() *door.Gate
 	// Revoked returns a context that ends when the device must not be used any more.
 	Revoked() context.Context
+	// Freeze returns a read-only device with the present content of one that can be written. It waits like a
+	// guest's request, also for the map of a volume that has just become this host's. Errors: ErrAbsent, ErrBusy.
+	Freeze(ctx context.Context) (Device, error)
 	// Release ends the use. It is idempotent.
 	Release()
 }
@@ -355,6 +358,9 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 	at := r.facts.Newest(&v)
 	if rec.Head == at && t.Holder == "" && t.Phase != meta.PhaseRevoked && rec.Kind == meta.KindVolume && r.table != nil {
 		return nil, nil
+	}
+	if v.Owns() && t.Fence > r.facts.Floor && (at != rec.Head || at == scstore.Position{}) { // the copy here is behind
+		return nil, fmt.Errorf("open volume %s: this host has just become its owner: %w", id, scstore.ErrBusy)
 	}
 	h := r.here()
 	lazy := core.PlacedLazily(&v, &h)

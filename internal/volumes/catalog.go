@@ -12,8 +12,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/file"
 	"scstore/internal/api"
-	"scstore/internal/health"
 	"scstore/internal/peers"
+	"scstore/internal/replica/table"
 	"scstore/internal/shell"
 )
 
@@ -171,7 +171,7 @@ func (c *Catalog) info(ctx context.Context, p place) (api.Volume, error) {
 	v := c.describe(p, related)
 	if p.snap == nil {
 		v.DataBytes = c.sizes.dataBytes(v.ID, time.Now().Add(walkBudget))
-		v.DamagedAt = health.Store{Blocks: c.Blocks}.DamagedAt(v.ID)
+		v.DamagedAt = c.damagedAt(p)
 	}
 	if p.snap == nil && p.branch == nil {
 		v.Where, err = c.locator.where(ctx, p.entry, true)
@@ -286,4 +286,17 @@ func (c *Catalog) resize(ctx context.Context, p place, sizeBytes int64) error {
 		c.Logger.Info("volume resized", "volume", p.Name, "from", p.capacity(), "to", sizeBytes)
 		return nil
 	})
+}
+
+// damagedAt returns the offsets of the unreadable blocks of a place, ascending.
+func (c *Catalog) damagedAt(p place) (at []int64) {
+	var mark scstore.Tag
+	if p.snap != nil {
+		mark = table.Tag(p.snap.Position)
+	}
+	blocks := c.Blocks.Unreadable(p.key().id)[mark]
+	for _, b := range blocks[:min(len(blocks), api.MaxDamageListed)] {
+		at = append(at, int64(b)*scstore.BlockSize)
+	}
+	return at
 }

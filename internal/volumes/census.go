@@ -80,7 +80,7 @@ const (
 // recordsOf converts records with names.
 func recordsOf(all []entry) (list []health.Volume) {
 	for _, e := range all {
-		list = append(list, health.Volume{Record: e.Record, Name: e.Name})
+		list = append(list, health.Volume{Record: e.Record, Name: e.Name, Snapshots: e.snaps})
 	}
 	return list
 }

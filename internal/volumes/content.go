@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -15,7 +14,6 @@ import (
 	"scstore/fs/volume"
 	"scstore/internal/api"
 	"scstore/internal/replica/table"
-	"scstore/internal/shell"
 	"scstore/internal/wall"
 )
 
@@ -159,7 +157,7 @@ func (c *Content) OpenSource(ctx context.Context, kind api.Kind, name string) (a
 	if err != nil {
 		return nil, fmt.Errorf("export %q: %w", name, err)
 	}
-	src, err := c.source(p, u)
+	src, err := u.source(ctx)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("export %q: %w", name, err), u.release())
 	}
@@ -182,23 +180,6 @@ type sizedSource struct {
 // Size returns the file's length.
 func (s sizedSource) Size() int64 { return s.size }
 
-// source is a volume on a view of it.
-type source struct {
-	*volume.Volume
-	pin    volume.View
-	u      *use
-	closed atomic.Bool
-}
-
-// Close releases the view.
-func (s *source) Close() error {
-	if s.closed.Swap(true) {
-		return nil
-	}
-	s.pin.Release()
-	return errors.Join(s.Volume.Close(), s.u.release())
-}
-
 // abandon removes an unfinished image. If it has or had a record, its data are removed with
 // that.
 func (c *Content) abandon(id scstore.VolumeID) error {
@@ -208,37 +189,27 @@ func (c *Content) abandon(id scstore.VolumeID) error {
 	return nil
 }
 
-// source opens a fixed view: the current state of a volume that this host owns, or the
+// source returns a fixed view: the current state of a volume that this host owns, or the
 // position at which another place was opened.
-func (c *Content) source(p place, u *use) (api.Source, error) {
+func (u *use) source(ctx context.Context) (api.Source, error) {
 	if u.device.ReadOnly() {
-		return deviceSource{u.device, u}, nil
+		return deviceSource{u.device, u.release}, nil
 	}
-	t, err := c.Blocks.Table(p.ID)
+	view, err := u.freeze(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if bytes, err := remoteBytes(t); err != nil || bytes > 0 {
-		err = errors.Join(err, fmt.Errorf("%d bytes: %w", bytes, scstore.ErrAbsent))
-		return nil, scstore.Hint(err, "wait until this host has all of it (scstore volume info %s), or export a snapshot", shell.Operand(p.Name))
-	}
-	pin, err := t.Pin()
-	if err != nil {
-		return nil, err
-	}
-	v, err := volume.Open(volume.Options{ID: p.ID, View: pin, Base: table.Bases(t)})
-	if err != nil {
-		pin.Release()
-		return nil, err
-	}
-	return &source{Volume: v, pin: pin, u: u}, nil
+	return deviceSource{view, func() error {
+		view.Release()
+		return u.release()
+	}}, nil
 }
 
 // deviceSource is a device at one position.
 type deviceSource struct {
 	door.Device
-	u *use
+	release func() error
 }
 
 // Close releases the device.
-func (s deviceSource) Close() error { return s.u.release() }
+func (s deviceSource) Close() error { return s.release() }

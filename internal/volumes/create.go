@@ -39,7 +39,7 @@ func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api
 	hosts, err := c.hostsByDisk()
 	var at meta.DiskID
 	if err == nil {
-		at, err = target(req.At, hosts, &facts{silent: c.Hosts.Silent()})
+		at, err = c.target(ctx, req.At, hosts, &facts{silent: c.Hosts.Silent()})
 	}
 	if req.At = ""; err != nil {
 		return v, fmt.Errorf("create volume %q: %w", req.Name, err)

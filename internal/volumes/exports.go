@@ -64,6 +64,9 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	if err != nil {
 		return nbd.Export{}, errors.Join(fmt.Errorf("open export %q: %w", name, err), u.release())
 	}
+	if !device.ReadOnly() && !strings.HasPrefix(name, byID) { // the mount lets nobody write the disks of a VM
+		device = besideMount{device, p.ID, e.Mount}
+	}
 	older := &comparison{all: e.uses, p: p}
 	older.ended, older.end = context.WithCancel(u.revoked)
 	return nbd.Export{
@@ -235,4 +238,23 @@ func (e *Exports) changed(ctx context.Context, p place, since string, off, lengt
 		upTo(end, scstore.RangeHole)
 	}
 	return dst, nil
+}
+
+// besideMount is a device whose volume may be in the page cache of the mount.
+type besideMount struct {
+	door.Device
+	id    scstore.VolumeID
+	mount Mount
+}
+
+// Publish also tells the mount of the writes.
+func (d besideMount) Publish() error {
+	d.mount.Invalidate(d.id)
+	return d.Device.Publish()
+}
+
+// Flush includes Publish.
+func (d besideMount) Flush(ctx context.Context) error {
+	d.mount.Invalidate(d.id)
+	return d.Device.Flush(ctx)
 }

@@ -48,7 +48,8 @@ func TestTarget_IsTheNewestCopyOfTheSiteOrTheHostThatWasNamed(t *testing.T) {
 		{"lon", held, "", scstore.ErrNotFound},
 		{"", held, "", scstore.ErrNotFound},
 	} {
-		got, err := target(test.to, somewhere(), test.f)
+		list, err := targets(test.to, somewhere(), test.f)
+		got := append(list, meta.Host{})[0].Disk
 		if got != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%q: got %q, %v, want %q, %v", test.to, got, err, test.want, test.err)
 		}

@@ -94,9 +94,11 @@ func (v *FileVolumes) discard(ctx context.Context, inode scstore.Inode) error {
 		if g == inode.Group {
 			return nil
 		}
+		var seen meta.Discard
 		mine, moves := false, false
 		if err := v.Log.View(g, func(s *meta.State) {
 			r, ok := s.Get(inode.ID)
+			seen = meta.Discard{ID: r.ID, Holder: r.Holder, Fence: r.Fence, CreatedAtMs: r.CreatedAtMs}
 			mine = ok && r.Life == meta.Live && r.Holder == v.Here
 			_, moves = s.Forwarded(inode.ID)
 			moves = moves || s.Arriving(inode.ID)
@@ -110,7 +112,11 @@ func (v *FileVolumes) discard(ctx context.Context, inode scstore.Inode) error {
 			if err != nil || now.Group == g {
 				return err
 			}
-			if _, err := v.propose(ctx, g, meta.Remove{ID: inode.ID}); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+			var op meta.Op = seen
+			if !v.Log.TryRaise(ctx, g, meta.LevelOrigins) {
+				op = meta.Remove{ID: inode.ID}
+			}
+			if _, err := v.propose(ctx, g, op); err != nil && !errors.Is(err, scstore.ErrNotFound) {
 				return err
 			}
 		}
@@ -227,7 +233,7 @@ func (v *FileVolumes) Claim(ctx context.Context, inode scstore.Inode) (bool, err
 
 // Stored counts the blocks of a volume.
 func (v *FileVolumes) Stored(id scstore.VolumeID, n int64) int64 {
-	t, err := v.Blocks.Table(id)
+	t, err := v.Replicas.Layout(id)
 	if err != nil {
 		return 0
 	}
@@ -294,7 +300,7 @@ func (v *FileVolumes) Property(_ context.Context, inode scstore.Inode, name stri
 		return strings.TrimSpace(strings.Join(p.Sites, ",") + " " + p.Mode), err
 	case "residency": // the role of this host, and how much is missing here
 		missing := int64(0)
-		if t, err := v.Blocks.Table(e.ID); err == nil {
+		if t, err := v.Replicas.Layout(e.ID); err == nil {
 			missing = int64(t.RemoteBlocks()) * scstore.BlockSize
 		}
 		return fmt.Sprintf("%s, %d bytes missing", f.here(v.Here), missing), nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 
 	"scstore"
@@ -65,7 +66,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		return api.MoveReport{}, scstore.Hint(fmt.Errorf("it has no owner: %w", scstore.ErrBusy), "complete the promote that was started: scstore volume promote --to SITE %s", shell.Operand(p.Name))
 	}
 	f.silent = m.Hosts.Silent()
-	to, err := target(req.To, hosts, &f)
+	to, err := m.target(ctx, req.To, hosts, &f)
 	if err != nil {
 		return api.MoveReport{}, err
 	}
@@ -114,11 +115,20 @@ func (m *Mover) onlyAt(e entry, r replica.MoveReport) (yes bool) {
 	return yes
 }
 
-// target parses SITE or SITE/HOST. For a site it returns the active host with the newest
-// copy, or else the first one by name. Silent hosts come last.
-func target(to string, hosts cluster.Hosts, f *facts) (meta.DiskID, error) {
+// target parses SITE or SITE/HOST. Of the hosts of a site that answer, it returns the one with the newest
+// copy, or else the first one by name.
+func (st *state) target(ctx context.Context, to string, hosts cluster.Hosts, f *facts) (meta.DiskID, error) {
+	list, err := targets(to, hosts, f)
+	if err != nil {
+		return "", err
+	}
+	return st.Hosts.FirstAlive(ctx, list), nil
+}
+
+// targets returns the active hosts of SITE or SITE/HOST, the best first. Errors: ErrNotFound.
+func targets(to string, hosts cluster.Hosts, f *facts) ([]meta.Host, error) {
 	site, name, byHost := strings.Cut(to, "/")
-	var best meta.Host
+	var list []meta.Host
 	known := false
 	for _, h := range hosts {
 		if string(h.Site) != site || h.State == meta.HostRemoved {
@@ -128,19 +138,18 @@ func target(to string, hosts cluster.Hosts, f *facts) (meta.DiskID, error) {
 		if byHost && h.Name != name || h.State != meta.HostActive || h.Witness {
 			continue
 		}
-		if best.Disk == "" || better(f, h, best) {
-			best = h
-		}
+		worse := sort.Search(len(list), func(i int) bool { return better(f, h, list[i]) })
+		list = slices.Insert(list, worse, h)
 	}
 	switch {
 	case !known:
-		return "", scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with the token of scstore host token --site %s", shell.Quote(site))
-	case best.Disk == "" && byHost:
-		return "", scstore.Hint(fmt.Errorf("site %q has no active host %q: %w", site, name, scstore.ErrNotFound), "list the hosts with scstore host ls")
-	case best.Disk == "":
-		return "", scstore.Hint(fmt.Errorf("site %q has no active host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls")
+		return nil, scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with the token of scstore host token --site %s", shell.Quote(site))
+	case len(list) == 0 && byHost:
+		return nil, scstore.Hint(fmt.Errorf("site %q has no active host %q: %w", site, name, scstore.ErrNotFound), "list the hosts with scstore host ls")
+	case len(list) == 0:
+		return nil, scstore.Hint(fmt.Errorf("site %q has no active host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls")
 	}
-	return best.Disk, nil
+	return list, nil
 }
 
 // better reports whether a is the better target.
@@ -193,7 +202,7 @@ func (m *Mover) promote(ctx context.Context, p place, req api.Promote) (api.Prom
 	if req.To != "" {
 		f.silent = m.Hosts.Silent()
 		f.silent[f.tenure.Holder] = true // also if it was lost a moment ago
-		if to, err = target(req.To, hosts, &f); err != nil {
+		if to, err = m.target(ctx, req.To, hosts, &f); err != nil {
 			return api.PromoteReport{}, err
 		}
 	}

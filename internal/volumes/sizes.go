@@ -7,9 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/block"
 	"scstore/fs/file"
-	"scstore/fs/volume"
 	"scstore/internal/replica/table"
 )
 
@@ -59,13 +57,13 @@ func (sz *sizes) wentBack(ctx context.Context, p place) {
 // dataBytes counts the bytes that a volume stores itself. It returns nil if this takes
 // longer than the deadline, or fails.
 func (sz *sizes) dataBytes(id scstore.VolumeID, deadline time.Time) *int64 {
-	t, err := sz.Blocks.Table(id)
+	t, err := sz.Replicas.Layout(id)
 	if err != nil {
 		return nil
 	}
 	var bytes int64
 	late := errors.New("the deadline has passed")
-	err = eachPiece(t, func(p scstore.Piece) error {
+	err = table.EachPiece(t, scstore.Extent{Count: uint64(t.SizeBytes()) / scstore.BlockSize}, func(p scstore.Piece) error {
 		if p.State == scstore.PieceData {
 			bytes += int64(p.Count) * scstore.BlockSize
 		}
@@ -78,25 +76,4 @@ func (sz *sizes) dataBytes(id scstore.VolumeID, deadline time.Time) *int64 {
 		return nil
 	}
 	return &bytes
-}
-
-// eachPiece calls f with all pieces of a table or view, in order, until f returns an error.
-func eachPiece(r volume.Reader, f func(scstore.Piece) error) error {
-	return table.EachPiece(r, scstore.Extent{Count: uint64(r.SizeBytes()) / scstore.BlockSize}, f)
-}
-
-// remoteBytes counts the missing bytes of a table and its bases.
-func remoteBytes(t *block.Table) (bytes int64, err error) {
-	readers := append([]volume.Reader{t}, table.Bases(t)...)
-	for _, r := range readers {
-		if err := eachPiece(r, func(p scstore.Piece) error {
-			if p.State == scstore.PieceRemote {
-				bytes += int64(p.Count) * scstore.BlockSize
-			}
-			return nil
-		}); err != nil {
-			return 0, err
-		}
-	}
-	return bytes, nil
 }

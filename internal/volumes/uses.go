@@ -46,6 +46,7 @@ type use struct {
 	s       *slot
 	device  door.Device
 	gate    *door.Gate // nil: always open
+	freeze  func(context.Context) (replica.Device, error)
 	conn    bool
 	revoked context.Context
 	end     func() // of the device, or nil
@@ -240,7 +241,7 @@ func (us *uses) open(ctx context.Context, p place, conn bool) (*use, error) {
 	if err != nil {
 		return nil, errors.Join(err, u.release())
 	}
-	u.device, u.gate = d, d.Gate()
+	u.device, u.gate, u.freeze = d, d.Gate(), d.Freeze
 	if p.readOnly() {
 		u.device = sized{d, p.capacity()} // the volume may have grown since
 	}

@@ -25,6 +25,7 @@ type Log interface {
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
+	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 	PickGroup() meta.GroupID
 	Leader(g meta.GroupID) (meta.DiskID, bool)
 	HostName(meta.DiskID) string
@@ -36,6 +37,7 @@ type Hosts interface {
 	At(ctx context.Context, disk meta.DiskID) (peers.Host, error)
 	Ask(ctx context.Context, disk meta.DiskID, g meta.GroupID, f func(peers.Host) error) error
 	Silent() map[meta.DiskID]bool
+	FirstAlive(context.Context, []meta.Host) meta.DiskID
 }
 
 // Machines are asked before one of their disks is changed or taken. *machine.Machines says more.
@@ -51,8 +53,17 @@ type Machines interface {
 // Mount knows of writes that are not in a volume yet. *mount.Point says more.
 type Mount interface {
 	Settle(ctx context.Context, id scstore.VolumeID) error
+	Invalidate(id scstore.VolumeID)
 	Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool)
 	Writers(id scstore.VolumeID, pathOf func(scstore.VolumeID) string) []string
+}
+
+// Store is the local store without access to its tables: content is read through Replicas. *block.Store says more.
+type Store interface {
+	Create(block.CreateOptions) (*block.Table, error)
+	Tables() []block.TableInfo
+	Stats() block.Stats
+	Unreadable(scstore.VolumeID) map[scstore.Tag][]uint64
 }
 
 // Options are the options of New, which calls none of them.
@@ -65,7 +76,7 @@ type Options struct {
 	Log      Log
 	Tree     *catalog.Catalog
 	Replicas *replica.Set
-	Blocks   *block.Store
+	Blocks   Store
 	Hosts    Hosts
 	Machines Machines
 	Mount    Mount

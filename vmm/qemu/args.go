@@ -47,6 +47,7 @@ func (h *Hypervisor) arguments(s *vmm.Spec, accel string) ([]string, error) {
 	args := append(common(accel, model.machine, model.cpu),
 		"-name", "guest="+escape(s.Name), "-smp", smp, "-m", memory, "-no-shutdown",
 		"-chardev", "socket,id=monitor,server=on,wait=off,path="+monitorName, "-mon", "chardev=monitor,mode=control",
+		"-chardev", "socket,id=events,server=on,wait=off,path="+eventsName, "-mon", "chardev=events,mode=control",
 		"-chardev", "socket,id=console,server=on,wait=off,path="+consoleName, "-serial", "chardev:console",
 		"-device", "pvpanic", "-action", "panic=pause", "-object", "rng-random,id=random,filename=/dev/urandom")
 	args = append(args, h.builtIn(s)...)

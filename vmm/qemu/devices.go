@@ -65,7 +65,7 @@ func (h *Hypervisor) disk(s *vmm.Spec, d vmm.Disk) device {
 	// Without a geometry QEMU reads it from the disk, which a machine that arrives cannot do yet.
 	o := options{"drive": name, "bootindex": d.Number + 1, "cyls": 16383, "heads": 16, "secs": 63}
 	switch {
-	case s.Bus == meta.VMSATA && d.ReadOnly: // such disks cannot be read-only
+	case d.CD, s.Bus == meta.VMSATA && d.ReadOnly: // disks on SATA cannot be read-only
 		o = options{"driver": "ide-cd", "bus": "ide.0", "drive": name}
 	case s.Bus == meta.VMSATA:
 		o["driver"], o["bus"] = "ide-hd", fmt.Sprint("sata.", d.Number)

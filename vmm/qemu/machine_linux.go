@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -56,4 +57,15 @@ func canFault() bool {
 	}
 	f, err := os.OpenFile("/dev/userfaultfd", os.O_RDWR, 0) // newer versions of QEMU use it
 	return err == nil && f.Close() == nil
+}
+
+// closeAllOnExec keeps descriptors from QEMU that a library or the parent of this process has left open. QEMU outlives
+// this process, and would keep them open.
+func closeAllOnExec() {
+	open, _ := os.ReadDir("/proc/self/fd") // no monitor can be reached without it either
+	for _, e := range open {
+		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > unix.Stderr {
+			unix.CloseOnExec(fd)
+		}
+	}
 }

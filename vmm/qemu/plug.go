@@ -59,6 +59,9 @@ func (h *Hypervisor) Spec(ctx context.Context, id meta.VMID) (s vmm.Spec, err er
 	if last := len(s.AddedMemory) - 1; last >= 0 && !has(memoryModule(last)) {
 		s.AddedMemory = s.AddedMemory[:last]
 	}
+	if m.wasReset() {
+		s = s.Rebooted()
+	}
 	return s, err
 }
 
@@ -84,6 +87,9 @@ func (h *Hypervisor) Change(ctx context.Context, now, next vmm.Spec) error {
 	m := h.machine(now.ID)
 	before, after := h.devices(&now), h.devices(&next)
 	if err := m.writeSpec(&now); err != nil { // an earlier release has not
+		return err
+	}
+	if err := m.remove(resetName); err != nil { // now has its effect
 		return err
 	}
 	for _, d := range except(before, after) {

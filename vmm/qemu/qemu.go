@@ -255,6 +255,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 	defer log.Close()
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles, cmd.SysProcAttr = m.dir, log, log, []*os.File{lock}, ownSession()
+	closeAllOnExec()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", program, err)
 	}
@@ -458,7 +459,10 @@ func (h *Hypervisor) attach(m *machine) {
 	}
 	c := &console{conn: conn, viewers: map[*viewer]bool{}}
 	m.console = c
-	h.tasks.Go(c.follow)
+	h.tasks.Go(func() {
+		defer h.watchResets(m)()
+		c.follow()
+	})
 }
 
 // Console attaches to a machine's console. Errors: ErrNotFound if it does not run.

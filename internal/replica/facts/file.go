@@ -2,7 +2,6 @@ package facts
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,7 +65,11 @@ func readFiles(ctx context.Context, dir disk.FS, host meta.DiskID, list []*recor
 		readers.Go(func() error {
 			for _, c := range part {
 				c.readFile(dir, host)
-				if err := cmp.Or(ctx.Err(), disk.Fault(c.fileErr)); err != nil {
+				err := ctx.Err()
+				if err == nil {
+					err = disk.Fault(c.fileErr)
+				}
+				if err != nil {
 					return fmt.Errorf("read %q: %w", FileName(c.id), err)
 				}
 			}

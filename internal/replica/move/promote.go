@@ -366,7 +366,8 @@ func (p *promotion) mayGoOn(c core.Choice) error {
 	case c.Told != (scstore.Position{}):
 		return scstore.Hint(fmt.Errorf("a host has a copy of it, and the log does not say so yet: %w", scstore.ErrBusy), "try again in a moment")
 	case len(c.Disks) == 0:
-		return scstore.Hint(fmt.Errorf("no host that answers has a complete copy, nor its base: %w", scstore.ErrUnreachable), "start a host that has one; see volume info")
+		return scstore.Hint(fmt.Errorf("no host that answers has a complete copy, nor its base: %w", scstore.ErrUnreachable),
+			"start a host that has one (see volume info); if all of them were removed, remove it with scstore volume rm, or its VM with scstore vm rm")
 	case p.o.LoseEverything || p.o.DryRun:
 		return nil
 	}

@@ -162,7 +162,7 @@ func (t *Table) pieces(at scstore.Position, state scstore.PieceState, extents []
 }
 
 // EachPiece calls f with the pieces of an extent, in order, until f returns an error.
-func EachPiece(r volume.Reader, e scstore.Extent, f func(scstore.Piece) error) (err error) {
+func EachPiece(r Map, e scstore.Extent, f func(scstore.Piece) error) (err error) {
 	var pieces []scstore.Piece
 	for e.Count > 0 {
 		if pieces, err = r.Status(e, pieces[:0]); err != nil {
@@ -203,4 +203,9 @@ func (t *Table) EachLack(at scstore.Position, f func(missing []scstore.Extent) e
 		rest = scstore.Extent{First: window.End(), Count: uint64(rest.End() - window.End())}
 	}
 	return nil
+}
+
+// Map is a table or a view without its blocks.
+type Map interface {
+	Status(e scstore.Extent, dst []scstore.Piece) ([]scstore.Piece, error)
 }

@@ -96,11 +96,17 @@ func (t *Table) At(at scstore.Position) (*block.Pin, error) { return t.Table.At(
 
 // Open opens the volume at a mark, for reading. The caller calls release.
 func (t *Table) Open(at scstore.Position) (v *volume.Volume, release func(), err error) {
-	pin, err := t.At(at)
+	return t.open(t.At(at))
+}
+
+// OpenPinned is Open for the present content of the head.
+func (t *Table) OpenPinned() (v *volume.Volume, release func(), err error) { return t.open(t.Pin()) }
+
+func (t *Table) open(pin *block.Pin, err error) (*volume.Volume, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	v, err = volume.Open(volume.Options{ID: t.ID(), View: pin, Base: Bases(t.Table)})
+	v, err := volume.Open(volume.Options{ID: t.ID(), View: pin, Base: Bases(t.Table)})
 	if err != nil {
 		pin.Release()
 		return nil, nil, err
