@@ -131,10 +131,18 @@ func rebuild(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	next := s.server
 	err := decode(arguments, &req)
 	d := disk{Source: "image", ID: path.Base(req.Image)}
-	if err = cmp.Or(err, req.apply(c, &next, &u), inBody(c.checkDisk(&d, true, s.Flavor))); err != nil {
+	if err == nil {
+		err = req.apply(c, &next, &u)
+	}
+	if err == nil {
+		err = inBody(c.checkDisk(&d, true, s.Flavor))
+	}
+	if err != nil {
 		return nil, err
 	} else if s.Image == "" || s.Place == "" {
 		return nil, bad("Only a server that this API has made from an image can be rebuilt.")
+	} else if err := c.unrestricted(s); err != nil {
+		return nil, err
 	}
 	t := task{name: "rebuild", state: rebuilding, from: []string{active, shutOff, failed}, fatal: true, work: func(c *call, s *instance) error { return c.rebuild(s, d, u) }}
 	t.change = func(r *server) {
@@ -156,7 +164,10 @@ func rebuild(c *call, s *instance, arguments json.RawMessage) (any, error) {
 func (c *call) rebuild(s *instance, d disk, u userData) error {
 	site, host := s.place()
 	wasOff, volumes := s.vm != nil && s.vm.State == api.VMStopped, s.volumes()
-	err := cmp.Or(c.tell(s, u), c.save(s, func(r *server) { r.Place = site + "/" + host }))
+	err := c.tell(s, u)
+	if err == nil {
+		err = c.save(s, func(r *server) { r.Place = site + "/" + host })
+	}
 	if err == nil && s.vm != nil {
 		err = c.stopMachine(s, c.patience(s))
 	}
@@ -164,7 +175,10 @@ func (c *call) rebuild(s *instance, d disk, u userData) error {
 		err = c.takeApart(s)
 	}
 	if err == nil {
-		err = cmp.Or(c.save(s, func(r *server) { r.VM = "" }), c.dropDisk(s, s.Boot))
+		err = c.save(s, func(r *server) { r.VM = "" })
+		if err == nil {
+			err = c.dropDisk(s, s.Boot)
+		}
 	}
 	var name string
 	if err == nil {
@@ -238,12 +252,6 @@ func revertResize(c *call, s *instance, _ json.RawMessage) (any, error) {
 	return c.start(s, t)
 }
 
-func lock(on bool) actor {
-	return func(c *call, s *instance, _ json.RawMessage) (any, error) {
-		return nothing(c.servers.update(c, s.server, func(r *server) error { r.Locked = on; return nil }))
-	}
-}
-
 // regroup puts all ports of a server into a security group, or takes them out.
 func regroup(in bool) actor {
 	return func(c *call, s *instance, arguments json.RawMessage) (any, error) {
@@ -309,7 +317,14 @@ func (c *call) describeAction(s *instance, a action) actionBody {
 }
 
 func listActions(c *call, s *instance) (any, error) {
-	list, next, err := page(c, s.Actions, func(a action) string { return a.Request })
+	changed, err := c.changedFilter()
+	if err == nil {
+		err = c.only(slices.Concat(paging, byChange)...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	list, next, err := page(c, where(s.Actions, func(a action) bool { return changed(cmp.Or(a.End, a.Start)) }), func(a action) string { return a.Request })
 	return c.listed("instanceActions", convert(list, func(a action) actionBody { return c.describeAction(s, a) }), next), err
 }
 

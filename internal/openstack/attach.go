@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
 )
 
@@ -84,7 +85,11 @@ func attachVolume(c *call, s *instance) (any, error) {
 	}
 	err := c.read("volumeAttachment", &req)
 	v, unknown := owned(c, getVolume, req.Volume)
-	if err = cmp.Or(err, unknown, v.attachable()); err != nil {
+	err = cmp.Or(err, unknown)
+	if err == nil {
+		err = v.attachable()
+	}
+	if err != nil {
 		return nil, err
 	}
 	var a attachment
@@ -92,7 +97,7 @@ func attachVolume(c *call, s *instance) (any, error) {
 		if err := c.bring(v.real.Name, s.vm.Host); err != nil {
 			return err
 		}
-		vm, err := c.changeMachine(s, api.ChangeVM{Attach: []string{v.real.Name}})
+		vm, err := c.changeMachine(s, api.ChangeVM{Attach: []string{v.real.Name}, UUIDSerials: c.hasLayouts()})
 		a, _ = (&instance{server: s.server, vm: &vm}).attachment(v.ID)
 		return err
 	})
@@ -175,8 +180,14 @@ func detachPort(c *call, s *instance) (any, error) {
 // unplug takes a port from its server.
 func (c *call) unplug(p port) error {
 	s, err := getServer(c, p.Server)
-	if err = cmp.Or(err, c.unlocked(s)); err != nil {
+	if err == nil {
+		err = c.unlocked(s)
+	}
+	if err != nil {
 		return err
+	}
+	if p.real != nil && p.real.RestrictedBy > scstore.RankOperator { // before its floating IP is taken
+		return fail(http.StatusForbidden, "The port has a firewall rule of an admin. scstore net rule rm removes that.")
 	}
 	return c.alter(s, "detach_interface", func(c *call, s *instance) error { return c.removeCard(s, p) })
 }
@@ -189,4 +200,9 @@ func (c *call) removeCard(s *instance, p port) error {
 		return err
 	}
 	return c.release(p)
+}
+
+// hasLayouts reports whether all hosts can show a guest its disks as Nova does.
+func (c *call) hasLayouts() bool {
+	return c.Log.TryRaise(c.ctx, meta.GroupNamespace, meta.LevelOrigins)
 }

@@ -85,7 +85,7 @@ func (c *call) build(s *instance, disks []disk, u userData) error {
 
 // buildDisk makes a disk at the server's host, or brings it there.
 func (c *call) buildDisk(s *instance, d disk, first bool) (name string, err error) {
-	id := d.ID
+	id, placed := d.ID, d.Source == "volume"
 	switch h := s.head; {
 	case d.Source == "volume":
 		name, err = d.origin.name, c.bring(d.origin.name, s.Place)
@@ -97,7 +97,8 @@ func (c *call) buildDisk(s *instance, d disk, first bool) (name string, err erro
 		v := volume{head: c.newHead(""), User: s.User}
 		v.Project = h.Project
 		name, err = c.addVolume(&v, d.origin, int64(d.Size), s.Place)
-		id = v.ID
+		t, _ := getType(c, v.Type) // addVolume has reported the error
+		id, placed = v.ID, len(placementOf(t.Metadata).Sites) > 0
 	}
 	if err != nil {
 		return "", err
@@ -110,7 +111,7 @@ func (c *call) buildDisk(s *instance, d disk, first bool) (name string, err erro
 			r.Ephemeral = append(slices.Clip(r.Ephemeral), id)
 		}
 	})
-	if err == nil && d.Source != "volume" {
+	if err == nil && !placed {
 		err = c.place(name, s.Flavor.Metadata)
 	}
 	return name, err
@@ -133,6 +134,9 @@ func (c *call) assemble(s *instance, disks []string, hardware api.VMSettings, u 
 		}
 	}
 	req := api.CreateVM{CPUs: s.Flavor.CPUs, MemoryBytes: s.Flavor.MemoryMiB * mib, Volumes: disks, UserData: u.Data, VMSettings: hardware}
+	if c.hasLayouts() {
+		req.SeedCD, req.UUIDSerials = true, true
+	}
 	if u.Key != "" {
 		req.SSHKeys = []string{u.Key}
 	}
@@ -156,9 +160,14 @@ func (c *call) assemble(s *instance, disks []string, hardware api.VMSettings, u 
 		return err
 	}
 	for _, d := range where(vm.Disks, func(d api.VMDisk) bool { return d.Made }) { // it cannot start elsewhere without them
-		err = cmp.Or(err, c.place(d.Volume, s.Flavor.Metadata))
+		if err == nil {
+			err = c.place(d.Volume, s.Flavor.Metadata)
+		}
 	}
-	return cmp.Or(err, c.join(&s.server))
+	if err != nil {
+		return err
+	}
+	return c.join(&s.server)
 }
 
 func updateServer(c *call, s *instance) (any, error) {
@@ -246,17 +255,20 @@ func (c *call) forget(s *instance) (err error) {
 	if s.Image != "" && s.Place != "" {
 		err = errors.Join(err, c.dropDisk(s, s.Boot))
 	}
-	if err = cmp.Or(err, c.userData.remove(c, s.ID)); err != nil {
+	if err == nil {
+		err = c.userData.remove(c, s.ID)
+	}
+	if err != nil {
 		return err
 	}
 	return c.servers.remove(c, s.ID)
 }
 
-// dropDisk removes a former disk of a server. One with snapshots stays as a volume.
+// dropDisk removes a former disk of a server. One with snapshots, or in another project by now, stays as a volume.
 func (c *call) dropDisk(s *instance, id string) error {
 	list, err := c.storedVolumes()
 	v, found := find(list, func(v stored) bool { return v.ID == id })
-	if err != nil || !found || len(c.snapshotsOf(v)) > 0 || v.user != nil && v.user.ID != s.ID {
+	if err != nil || !found || v.Project != s.Project || len(c.snapshotsOf(v)) > 0 || v.user != nil && v.user.ID != s.ID {
 		return err
 	}
 	return c.drop(v.volume)

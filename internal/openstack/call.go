@@ -62,8 +62,8 @@ func (c *call) lists(project string) bool {
 		return false
 	}
 	for _, name := range []string{"project_id", "tenant_id"} {
-		if id := c.query.Get(name); id != "" && c.rights.SeesAll() {
-			return id == c.ownerID(project)
+		if id := c.query.Get(name); id != "" {
+			return slices.Contains(c.query[name], c.ownerID(project))
 		}
 	}
 	all := c.query.Has("all_tenants") && (c.query.Get("all_tenants") == "" || isTrue(c.query.Get("all_tenants")))
@@ -88,7 +88,7 @@ func (c *call) changes(project string) error {
 
 // elevated returns a context with a role in the whole cluster, under the asker's name (I1).
 func (c *call) elevated(role scstore.Role) context.Context {
-	return asker.As(c.ctx, c.user, asker.Rights{Cluster: role})
+	return asker.As(c.ctx, c.user, asker.Rights{Cluster: role, Lent: true})
 }
 
 // reading returns a context that may also read a name: that of a public image, or of the anchor.
@@ -101,6 +101,10 @@ func (c *call) reading(name string) context.Context {
 
 func isTrue(text string) bool {
 	return slices.Contains([]string{"1", "true", "yes", "on", "t", "y"}, strings.ToLower(text))
+}
+
+func isFalse(text string) bool {
+	return slices.Contains([]string{"0", "false", "no", "off", "f", "n"}, strings.ToLower(text))
 }
 
 // body returns the members of the request's JSON object.
@@ -178,9 +182,14 @@ func (n *number) UnmarshalJSON(b []byte) error {
 // flag is true or false, which some clients send as a text.
 type flag bool
 
-// UnmarshalJSON takes both.
+// UnmarshalJSON takes both. null leaves the value as it is.
 func (f *flag) UnmarshalJSON(b []byte) error {
-	*f = flag(isTrue(strings.Trim(string(b), `"`)))
+	switch text := strings.Trim(string(b), `"`); {
+	case isTrue(text), isFalse(text):
+		*f = flag(isTrue(text))
+	case string(b) != "null":
+		return errors.New(string(b[:min(len(b), 20)]) + " is neither true nor false")
+	}
 	return nil
 }
 

@@ -109,11 +109,15 @@ func (c *cloud) projectRecord(name string) (p accounts.Project, found bool) {
 }
 
 // projectID returns the id of a project; empty if there is none.
-func (c *cloud) projectID(name string) string {
-	if p, found := c.projectRecord(name); found {
-		return p.ID.String()
-	}
-	return ""
+func (c *cloud) projectID(name string) string { return projectID(c.Log, name) }
+
+func projectID(log Log, name string) (id string) {
+	_ = log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
+		if p, found := s.Accounts().Project(name); found {
+			id = p.ID.String()
+		}
+	})
+	return id
 }
 
 // projectName is the reverse of projectID.

@@ -197,12 +197,12 @@ func listHypervisors(c *call) (any, error) {
 	}
 	return searched(c, "hypervisors", where(list, func(h hypervisorBody) bool {
 		return strings.Contains(h.Name, c.query.Get("hypervisor_hostname_pattern"))
-	}))
+	}), "hypervisor_hostname_pattern", "with_servers")
 }
 
 func showHypervisor(c *call) (any, error) {
 	list, err := c.hypervisors()
-	h, found := find(list, func(h hypervisorBody) bool { return has(members(h)["id"], c.id()) })
+	h, found := find(list, func(h hypervisorBody) bool { return equal(members(h)["id"], c.id()) })
 	if !found {
 		err = cmp.Or(err, missing("Hypervisor", c.id()))
 	}

@@ -48,7 +48,10 @@ func (req serverChange) apply(s *server) error {
 	if s.AccessIPv6 != "" {
 		s.AccessIPv6 = v6.String()
 	}
-	return cmp.Or(checkText("name", s.Name, true), s.check())
+	if err := checkText("name", s.Name, true); err != nil {
+		return err
+	}
+	return s.check()
 }
 
 // guestRequest is what a request for a server and one for a rebuild have.
@@ -104,7 +107,10 @@ func (req *guestRequest) apply(c *call, s *server, u *userData) (err error) {
 		_, err = typed.UserData(u.Data)
 	}
 	req.Password = cmp.Or(req.Password, rand.Text()[:12])
-	return cmp.Or(err, req.serverChange.apply(s))
+	if err != nil {
+		return err
+	}
+	return req.serverChange.apply(s)
 }
 
 type serverRequest struct {
@@ -115,7 +121,7 @@ type serverRequest struct {
 	Groups      []named           `json:"security_groups"`
 	Disks       []json.RawMessage `json:"block_device_mapping_v2"`
 	Tags        []string          `json:"tags"`
-	ConfigDrive flag              `json:"config_drive"` // a guest with keys, data or ports always has one
+	ConfigDrive any               `json:"config_drive"` // a guest with keys, data or ports always has one
 	Min         *number           `json:"min_count"`
 	Max         *number           `json:"max_count"`
 	Reservation flag              `json:"return_reservation_id"`
@@ -212,7 +218,13 @@ func (c *call) checkDisk(d *disk, first bool, f flavor) (err error) {
 	case d.Source == "volume":
 		v, err := getVolume(c, d.ID)
 		d.origin = origin{name: v.real.Name, place: v.place(), hardware: c.hardwareOf(v.Image)}
-		return cmp.Or(err, v.attachable())
+		if err == nil && first {
+			err = c.boots(v.Image)
+		}
+		if err != nil {
+			return err
+		}
+		return v.attachable()
 	case d.Source == "image":
 		d.origin, err = c.fromImage(d.ID)
 	case d.Source == "snapshot":
@@ -223,10 +235,16 @@ func (c *call) checkDisk(d *disk, first bool, f flavor) (err error) {
 	if d.Destination == "local" {
 		d.Size = number(f.DiskGiB)
 	}
+	if err == nil && first {
+		err = c.boots(d.origin.image)
+	}
 	if err == nil && first && d.origin.memoryMiB > f.MemoryMiB {
 		return bad("Flavor's memory is too small for requested image.")
 	}
-	return cmp.Or(err, d.origin.fits(int64(d.Size)))
+	if err != nil {
+		return err
+	}
+	return d.origin.fits(int64(d.Size))
 }
 
 // wish is an entry of networks.
@@ -246,7 +264,9 @@ func (c *call) wishes(text json.RawMessage) (list []wish, err error) {
 	}
 	list = make([]wish, len(items))
 	for i := range items {
-		err = cmp.Or(err, decode(items[i], &list[i]))
+		if err == nil {
+			err = decode(items[i], &list[i])
+		}
 	}
 	if err != nil || len(list) > 0 {
 		return list, err
@@ -345,12 +365,16 @@ func createServers(c *call) (any, error) {
 // createServer writes the records of a server, and begins to build it.
 func (c *call) createServer(o *order) error {
 	o.Task, o.TaskHost, o.Actions = spawning, c.Host, []action{c.newAction("create")}
-	if err := cmp.Or(c.hasRoom(), c.admitServer(o)); err != nil {
+	err := c.hasRoom()
+	if err == nil {
+		err = c.admitServer(o)
+	}
+	if err != nil {
 		return err
 	}
 	s := &instance{server: o.server}
 	s.Revision = 1
-	err := c.tell(s, o.guest)
+	err = c.tell(s, o.guest)
 	for _, p := range o.ports {
 		if err == nil {
 			err = c.occupy(&p, s.ID)

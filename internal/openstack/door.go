@@ -2,6 +2,7 @@
 // and Neutron at one address, and translates them into calls of the same service that every door uses.
 //
 //	door, call, fault, list, version   what all five share: routes, requests, errors, pages, microversions
+//	filter, serverfilter               the parameters of lists
 //	records, cluster                   its records in the log; cached lists of the cluster
 //	identity, tokens                   Keystone
 //	compute, flavors, keypairs, servers, build, actions, attach, console   Nova
@@ -57,6 +58,7 @@ type Log interface {
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
+	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 }
 
 // Options are the options of New.
@@ -225,6 +227,9 @@ func (r router) add(access Access, route string, status int, h handler) {
 		err := c.negotiate(r.service)
 		if err == nil {
 			err = c.admit(access)
+		}
+		if _, malformed := url.ParseQuery(req.URL.RawQuery); err == nil && malformed != nil { // Query has dropped that part
+			err = bad("The query cannot be read: %v.", malformed)
 		}
 		if err == nil {
 			body, err = h(c)

@@ -1,12 +1,12 @@
 package openstack
 
 import (
-	"cmp"
 	"net/http"
 	"slices"
 	"strings"
 
 	"scstore/internal/api"
+	"scstore/internal/asker"
 )
 
 // MaxFamily is how many servers a server group may have.
@@ -26,7 +26,7 @@ func familyRoutes(r router) {
 		if isTrue(c.query.Get("all_projects")) {
 			c.query.Set("all_tenants", "1")
 		}
-		return searched(c, "server_groups", convert(visible(c, c.families.all()), c.describeFamily))
+		return searched(c, "server_groups", convert(visible(c, c.families.all()), c.describeFamily), append(byProject, "all_projects")...)
 	})
 	r.get("/os-server-groups/{id}", func(c *call) (any, error) {
 		f, err := c.families.get(c, c.id())
@@ -76,11 +76,16 @@ func createFamily(c *call) (any, error) {
 
 func deleteFamily(c *call) (any, error) {
 	f, err := c.families.get(c, c.id())
-	if err = cmp.Or(err, c.changes(f.Project)); err != nil {
+	if err == nil {
+		err = c.changes(f.Project)
+	}
+	if err != nil {
 		return nil, err
 	}
 	for _, s := range where(c.membersOf(f), func(s server) bool { return s.VM != "" && !f.soft() }) {
-		err = cmp.Or(err, gone(c.relate(f, s.Machine, []string{})))
+		if err == nil {
+			err = gone(c.relate(f, s.Machine, []string{}))
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -94,7 +99,9 @@ func (c *call) relate(f family, machine string, others []string) error {
 	if f.apart() {
 		req.Near, req.Apart = nil, &others
 	}
-	_, err := c.Service.SetPolicy(c.ctx, req)
+	rights := asker.RightsOf(c.ctx)
+	rights.Lent = true // the group is the project's, whoever adds a server
+	_, err := c.Service.SetPolicy(asker.As(c.ctx, c.user, rights), req)
 	return err
 }
 

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"scstore/internal/api"
@@ -73,7 +72,7 @@ func flavorRoutes(r router) {
 	r.get("/flavors/detail", listFlavors)
 	r.get("/flavors/{id}", func(c *call) (any, error) {
 		f, err := shownFlavor(c, c.id())
-		return object{"flavor": c.describeFlavor(f, true)}, err
+		return object{"flavor": c.describeFlavor(f)}, err
 	})
 	r.admin("POST /flavors", http.StatusOK, createFlavor)
 	r.admin("PUT /flavors/{id}", http.StatusOK, updateFlavor)
@@ -100,20 +99,21 @@ type flavorDetail struct {
 	Factor    float64 `json:"rxtx_factor"`
 }
 
-func (c *call) describeFlavor(f flavor, detail bool) flavorBody {
+func (c *call) describeFlavor(f flavor) flavorBody {
 	body := flavorBody{ID: f.ID, Name: f.Name, Links: c.links("/compute/v2.1/flavors/" + segment(f.ID)), Description: since(c, 55, orNull(f.Description))}
-	if detail {
-		body.flavorDetail = &flavorDetail{CPUs: f.CPUs, Memory: f.MemoryMiB, Disk: f.DiskGiB, Public: true, Factor: 1}
-	}
+	body.flavorDetail = &flavorDetail{CPUs: f.CPUs, Memory: f.MemoryMiB, Disk: f.DiskGiB, Public: true, Factor: 1}
 	return body
 }
 
 func listFlavors(c *call) (any, error) {
-	memory, _ := strconv.ParseInt(c.query.Get("minRam"), 10, 64) // 0 if there is none
-	disk, _ := strconv.ParseInt(c.query.Get("minDisk"), 10, 64)
-	private := strings.EqualFold(c.query.Get("is_public"), "false")
+	memory, err := c.bound("minRam", 0)
+	disk, wrong := c.bound("minDisk", 0)
+	if err = cmp.Or(err, wrong); err != nil {
+		return nil, err
+	}
+	private := isFalse(c.query.Get("is_public"))
 	list := where(c.allFlavors(), func(f flavor) bool { return f.MemoryMiB >= memory && f.DiskGiB >= disk && !private })
-	return searched(c, "flavors", convert(list, func(f flavor) flavorBody { return c.describeFlavor(f, c.detailed()) }))
+	return brief(c, "flavors", convert(list, c.describeFlavor), []string{"minRam", "minDisk", "is_public"}, "id", "name", "links", "description")
 }
 
 var flavorID = regexp.MustCompile(`^[\w-][\w. -]{0,127}$`)
@@ -136,7 +136,11 @@ func createFlavor(c *call) (any, error) {
 	if f.Project, f.Description = "", req.Description; req.ID != nil && req.ID != "" {
 		f.ID = fmt.Sprint(req.ID)
 	}
-	switch err := cmp.Or(checkText("name", f.Name, true), vmm.CheckSize(uint32(max(0, f.CPUs)), f.MemoryMiB*mib, 1)); {
+	err := checkText("name", f.Name, true)
+	if err == nil {
+		err = vmm.CheckSize(uint32(max(0, f.CPUs)), f.MemoryMiB*mib, 1)
+	}
+	switch {
 	case err != nil:
 		return nil, err
 	case f.DiskGiB < 0, !flavorID.MatchString(f.ID), strings.HasPrefix(f.ID, "custom-"), f.ID == "detail":
@@ -146,8 +150,8 @@ func createFlavor(c *call) (any, error) {
 	case slices.ContainsFunc(c.allFlavors(), func(other flavor) bool { return other.ID == f.ID || other.Name == f.Name }):
 		return nil, conflict("A flavor with that name or id already exists.")
 	}
-	f, err := c.flavors.update(c, f, func(stored *flavor) error { *stored = f; return nil })
-	return object{"flavor": c.describeFlavor(f, true)}, err
+	f, err = c.flavors.update(c, f, func(stored *flavor) error { *stored = f; return nil })
+	return object{"flavor": c.describeFlavor(f)}, err
 }
 
 func updateFlavor(c *call) (any, error) {
@@ -155,10 +159,14 @@ func updateFlavor(c *call) (any, error) {
 		Description string `json:"description"`
 	}
 	f, err := getFlavor(c, c.id())
-	if err = cmp.Or(c.needs(55), err, c.read("flavor", &req)); err == nil {
+	err = cmp.Or(c.needs(55), err)
+	if err == nil {
+		err = c.read("flavor", &req)
+	}
+	if err == nil {
 		f, err = c.flavors.update(c, f, func(f *flavor) error { f.Description = req.Description; return nil })
 	}
-	return object{"flavor": c.describeFlavor(f, true)}, err
+	return object{"flavor": c.describeFlavor(f)}, err
 }
 
 func deleteFlavor(c *call) (any, error) {

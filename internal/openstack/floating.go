@@ -121,7 +121,10 @@ func createFloating(c *call, body json.RawMessage) (string, error) {
 		Address   string `json:"floating_ip_address"`
 	}
 	f := floating{head: c.newHead("")}
-	err := cmp.Or(decode(body, &req), req.apply(c, &f.head))
+	err := decode(body, &req)
+	if err == nil {
+		err = req.apply(c, &f.head)
+	}
 	_, unknown := getLAN(c, req.NetworkID)
 	switch f.Address = req.Address; {
 	case err != nil || unknown != nil:
@@ -211,9 +214,14 @@ func deleteFloating(c *call, id string) error {
 		return err
 	}
 	for _, to := range f.Forwardings {
-		err = cmp.Or(err, c.unforward(f, to))
+		if err == nil {
+			err = c.unforward(f, to)
+		}
 	}
-	if err = cmp.Or(err, c.point(f, "")); err != nil {
+	if err == nil {
+		err = c.point(f, "")
+	}
+	if err != nil {
 		return err
 	}
 	return c.floating.remove(c, id)
@@ -253,7 +261,13 @@ func showForwarding(c *call, id string) (any, error) {
 func createForwarding(c *call, body json.RawMessage) (string, error) {
 	var req forwardingBody
 	f, err := owned(c, getFloating, c.r.PathValue("floating"))
-	if err = cmp.Or(err, decode(body, &req), checkText("description", req.Description, false)); err != nil {
+	if err == nil {
+		err = decode(body, &req)
+	}
+	if err == nil {
+		err = checkText("description", req.Description, false)
+	}
+	if err != nil {
 		return "", err
 	}
 	p, err := owned(c, getPort, req.Port)

@@ -104,7 +104,11 @@ func (c *call) changeGroup(g *group, body json.RawMessage) error {
 		Stateful flag `json:"stateful"`
 	}{Stateful: true}
 	was := g.Name == "default"
-	switch err := cmp.Or(decode(body, &req), req.apply(c, &g.head)); {
+	err := decode(body, &req)
+	if err == nil {
+		err = req.apply(c, &g.head)
+	}
+	switch {
 	case err != nil:
 		return err
 	case !bool(req.Stateful):
@@ -265,7 +269,14 @@ func createRule(c *call, body json.RawMessage) (string, error) {
 	m, invalid := req.match()
 	r := rule{c.newHead(""), m}
 	r.Project = g.Project
-	if err = cmp.Or(err, invalid, req.apply(c, &r.head), r.check()); err != nil {
+	err = cmp.Or(err, invalid)
+	if err == nil {
+		err = req.apply(c, &r.head)
+	}
+	if err == nil {
+		err = r.check()
+	}
+	if err != nil {
 		return "", err
 	}
 	_, err = c.groups.update(c, g, func(g *group) error {
@@ -288,7 +299,10 @@ func createRule(c *call, body json.RawMessage) (string, error) {
 
 func deleteRule(c *call, id string) error {
 	g, _, err := getRule(c, id)
-	if err = cmp.Or(err, c.changes(g.Project)); err != nil {
+	if err == nil {
+		err = c.changes(g.Project)
+	}
+	if err != nil {
 		return err
 	}
 	if _, err = c.groups.update(c, g, func(g *group) error {

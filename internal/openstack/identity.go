@@ -92,7 +92,7 @@ func (c *call) collection(key string, list any) object {
 
 func several(c *call, key string, all func() ([]entity, error)) (any, error) {
 	list, err := all()
-	found, _, unfound := search(c, list)
+	found, _, unfound := search(c, entity{}, list)
 	return c.collection(key, found), cmp.Or(err, unfound)
 }
 
@@ -181,6 +181,10 @@ func (c *call) readEntity(kind, name string) (req entityRequest, err error) {
 		err = bad("The name is missing.")
 	case name != "" && req.Name != nil && *req.Name != name:
 		err = bad("scstore cannot rename a %s.", kind)
+	default: // before the account is changed
+		var h head
+		req.apply(&h)
+		err = h.check()
 	}
 	return req, err
 }
@@ -190,18 +194,19 @@ func (c *call) remember(id string, req entityRequest) error {
 	if req.Description == nil && req.Email == nil && req.Project == nil && req.Tags == nil {
 		return nil
 	}
-	_, err := c.notes.update(c, head{ID: id}, func(h *head) error {
-		set(&h.Description, req.Description)
-		set(&h.Tags, req.Tags)
-		h.Metadata = h.metadata()
-		for key, value := range map[string]*string{"email": req.Email, "project": req.Project} {
-			if value != nil {
-				h.Metadata[key] = *value
-			}
-		}
-		return nil
-	})
+	_, err := c.notes.update(c, head{ID: id}, func(h *head) error { req.apply(h); return nil })
 	return err
+}
+
+func (req entityRequest) apply(h *head) {
+	set(&h.Description, req.Description)
+	set(&h.Tags, req.Tags)
+	h.Metadata = h.metadata()
+	for key, value := range map[string]*string{"email": req.Email, "project": req.Project} {
+		if value != nil {
+			h.Metadata[key] = *value
+		}
+	}
 }
 
 func createProject(c *call) (any, error) {
@@ -278,9 +283,14 @@ func deleteUser(c *call) (any, error) {
 		return nil, err
 	}
 	for _, k := range where(c.keypairs.all(), func(k keypair) bool { return k.User == u.ID }) {
-		err = cmp.Or(err, c.keypairs.remove(c, k.ID))
+		if err == nil {
+			err = c.keypairs.remove(c, k.ID)
+		}
 	}
-	return nil, cmp.Or(err, c.notes.remove(c, u.ID))
+	if err != nil {
+		return nil, err
+	}
+	return nil, c.notes.remove(c, u.ID)
 }
 
 func changePassword(c *call) (any, error) {
@@ -289,7 +299,10 @@ func changePassword(c *call) (any, error) {
 		Old string `json:"original_password"`
 	}
 	u, err := entityWith("user", c.id(), c.users)
-	if err = cmp.Or(err, c.read("user", &req)); err != nil {
+	if err == nil {
+		err = c.read("user", &req)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return nil, c.Service.SetPassword(c.ctx, u.Name, api.Password{New: req.New, Old: req.Old})
@@ -318,6 +331,9 @@ func assignRole(c *call) (any, error) {
 }
 
 func listAssignments(c *call) (any, error) {
+	if err := c.only("user.id", "scope.project.id", "role.id", "group.id", "effective", "include_names"); err != nil {
+		return nil, err
+	}
 	projects, err := c.ownProjects()
 	list := []object{}
 	for _, p := range projects {

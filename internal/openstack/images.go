@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"math"
 	"net/http"
+	"reflect"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -69,6 +70,9 @@ func (c *call) everyImage() (list []image, err error) {
 		byID[idOf(v.ID)] = v
 	}
 	for _, i := range c.images.all() {
+		if name := c.pathOf(i.Volume); name != "" { // a rename may have given it to another project
+			i.Project = c.projectOf(name)
+		}
 		if i.real = byID[i.Volume]; !i.Dropped && (i.Volume == "" || c.pathOf(i.Volume) != "") {
 			list = append(list, i)
 		}
@@ -191,52 +195,40 @@ func imageSchema() object {
 	return object{"name": "image", "properties": properties, "additionalProperties": object{"type": "string"}}
 }
 
+// imageBody has the members of every image.
+type imageBody struct {
+	imageFields
+	imageFacts
+}
+
 func listImages(c *call) (any, error) {
 	all, err := c.everyImage()
-	least, _ := strconv.ParseInt(c.query.Get("size_min"), 10, 64) // 0 if there is none
-	most, _ := strconv.ParseInt(c.query.Get("size_max"), 10, 64)
+	least, noLeast := c.bound("size_min", 0)
+	most, noMost := c.bound("size_max", math.MaxInt64)
 	if c.query.Get("visibility") == "all" {
 		c.query.Del("visibility")
 	}
-	all = where(all, func(i image) bool {
-		return c.seesImage(i) && i.Hidden == isTrue(c.query.Get("os_hidden")) && i.SizeBytes >= least && (most == 0 || i.SizeBytes <= most) && c.hasProperties(i)
+	own, members := []string{"size_min", "size_max", "member_status", "is_public", "page_size"}, memberNames(imageBody{})
+	properties := where(slices.Collect(maps.Keys(c.query)), func(name string) bool { // as in Glance, all other parameters
+		return members[name] == reflect.Invalid && name != "tag" && !slices.Contains(own, name) && !slices.Contains(shaping, name)
 	})
-	list, next, uncut := search(c, convert(all, c.describeImage))
+	all = where(all, func(i image) bool {
+		lacks := func(name string) bool {
+			value, has := i.Metadata[name]
+			return !has || !slices.Contains(c.query[name], value)
+		}
+		public := unset(c.query["is_public"]) || isTrue(c.query.Get("is_public")) == (i.Visibility == "public")
+		return c.seesImage(i) && public && i.Hidden == isTrue(c.query.Get("os_hidden")) && i.SizeBytes >= least && i.SizeBytes <= most && !slices.ContainsFunc(properties, lacks)
+	})
+	if !slices.Contains([]string{"", "accepted", "all"}, c.query.Get("member_status")) { // no image has members
+		all = nil
+	}
+	list, next, uncut := search(c, imageBody{}, convert(all, c.describeImage), slices.Concat(own, properties)...)
 	body := object{"images": list, "first": "/v2/images", "schema": "/v2/schemas/images"}
 	if next != "" {
 		body["next"] = "/v2/images" + next
 	}
-	return body, cmp.Or(err, uncut)
-}
-
-// hasProperties reports whether an image has each property that the query names.
-func (c *call) hasProperties(i image) bool {
-	known := []string{"limit", "marker", "sort", "sort_key", "sort_dir", "tag", "size_min", "size_max", "member_status", "is_public", "page_size"}
-	for name := range c.query {
-		if _, has := i.Metadata[name]; !has && !slices.Contains(known, name) && imageNames[name] == nil {
-			return false
-		}
-	}
-	return true
-}
-
-var imageNames, _ = imageSchema()["properties"].(object)
-
-// hardwareNames has scstore's word for the values of the properties that choose hardware.
-var hardwareNames = map[string]map[string]string{
-	"hw_firmware_type": {"bios": "bios", "uefi": "uefi"}, "hw_disk_bus": {"virtio": "virtio", "scsi": "scsi", "sata": "sata"},
-	"hw_vif_model": {"virtio": "virtio", "e1000e": "e1000e"}, "hw_scsi_model": {"virtio-scsi": "so"}, "hw_qemu_guest_agent": {"yes": "so", "true": "so"},
-	"hw_rng_model": {"virtio": "so"}, "hw_machine_type": {"q35": "so"}, "hw_architecture": {"x86_64": "so"},
-}
-
-func (i image) hardware() api.VMSettings {
-	of := func(key string) string { return hardwareNames[key][strings.ToLower(i.Metadata[key])] }
-	return api.VMSettings{Firmware: of("hw_firmware_type"), DiskBus: of("hw_disk_bus"), NIC: of("hw_vif_model")}
-}
-
-func (c *cloud) hardwareOf(id string) api.VMSettings {
-	i, _ := c.images.lookup(id)
-	return i.hardware()
+	return body, cmp.Or(err, noLeast, noMost, uncut)
 }
 
 // setImage gives an image these members, and no others.
@@ -251,8 +243,8 @@ func (c *call) setImage(i *image, body object) error {
 			return fail(http.StatusForbidden, "Attribute '%s' is read-only.", key)
 		case !isText:
 			return bad("The property %.60q must be a text.", key)
-		case strings.HasPrefix(key, "hw_") && hardwareNames[key][strings.ToLower(text)] == "":
-			return bad("scstore has no hardware for %.60s=%.60s, and will not ignore it.", key, text)
+		case unmet(key, text) != nil && i.Metadata[key] != text:
+			return unmet(key, text)
 		default:
 			properties[key] = text
 		}
@@ -293,7 +285,11 @@ func createImage(c *call) (any, error) {
 	}
 	owner, _ := body["owner"].(string)
 	maps.DeleteFunc(body, func(key string, _ any) bool { return key == "id" || key == "owner" })
-	if err := cmp.Or(c.setImage(&i, body), common{ProjectID: owner}.apply(c, &i.head)); err != nil {
+	err := c.setImage(&i, body)
+	if err == nil {
+		err = common{ProjectID: owner}.apply(c, &i.head)
+	}
+	if err != nil {
 		return nil, err
 	}
 	c.w.Header().Set("Location", c.url("/image/v2/images/"+i.ID))
@@ -308,7 +304,10 @@ func patchImage(c *call) (any, error) {
 		Value                any
 	}
 	i, err := owned(c, getImage, c.id())
-	if err = cmp.Or(err, c.readInto(&changes)); err != nil {
+	if err == nil {
+		err = c.readInto(&changes)
+	}
+	if err != nil {
 		return nil, err
 	}
 	changed, err := c.images.update(c, i, func(i *image) error {
@@ -333,7 +332,7 @@ func patchImage(c *call) (any, error) {
 		}
 		return c.setImage(i, body)
 	})
-	changed.real = i.real
+	changed.real, changed.Project = i.real, i.Project
 	return c.describeImage(changed), err
 }
 
@@ -368,17 +367,17 @@ func (c *call) fromImage(id string) (origin, error) {
 	if err == nil && i.real.Name == "" {
 		err = bad("Image %s is not active.", id)
 	}
-	return origin{name: i.real.Name, sizeBytes: max(i.real.SizeBytes, i.MinDisk*gib), memoryMiB: i.MinRAM, hardware: i.hardware(), image: id}, err
+	return origin{name: i.real.Name, sizeBytes: max(i.real.SizeBytes, i.MinDisk*gib), memoryMiB: i.MinRAM, hardware: i.hardware(), image: id, volumeType: i.Metadata["cinder_img_volume_type"]}, err
 }
 
 // origin is the source of a new volume.
 type origin struct {
-	name            string // in scstore; empty: nothing
-	place           string // where it is written
-	sizeBytes       int64  // that the volume needs
-	memoryMiB       int64  // that its server needs
-	hardware        api.VMSettings
-	image, snapshot string // ids
+	name                        string // in scstore; empty: nothing
+	place                       string // where it is written
+	sizeBytes                   int64  // that the volume needs
+	memoryMiB                   int64  // that its server needs
+	hardware                    api.VMSettings
+	image, snapshot, volumeType string // ids
 }
 
 // fits returns an error if a volume of that size, unless it is 0, is too small.

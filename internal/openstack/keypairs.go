@@ -72,6 +72,9 @@ func listKeypairs(c *call) (any, error) {
 	user, err := c.keyOwner("")
 	list := where(c.keypairs.all(), func(k keypair) bool { return k.User == user })
 	slices.SortFunc(list, func(a, b keypair) int { return cmp.Compare(a.Name, b.Name) })
+	if err == nil {
+		err = c.only(append(paging, "user_id")...)
+	}
 	list, next, uncut := page(c, list, func(k keypair) string { return k.Name })
 	return c.listed("keypairs", convert(list, func(k keypair) object { return object{"keypair": c.describeKeypair(k, "")} }), next), cmp.Or(err, uncut)
 }
@@ -111,7 +114,11 @@ func createKeypair(c *call) (any, error) {
 	unread := c.read("keypair", &req)
 	user, err := c.keyOwner(req.User)
 	private := ""
-	switch err = cmp.Or(unread, err, checkText("name", req.Name, true)); {
+	err = cmp.Or(unread, err)
+	if err == nil {
+		err = checkText("name", req.Name, true)
+	}
+	switch {
 	case err != nil:
 	case cmp.Or(req.Type, "ssh") != "ssh", len(req.Key) > maxKeyBytes:
 		err = bad("A key pair has the type ssh, and at most %d bytes.", maxKeyBytes)

@@ -84,20 +84,23 @@ func members(answer any) (m object) {
 	return m
 }
 
-// search filters, sorts and cuts answers by the query. A parameter that names a member keeps the answers in which
-// that has one of its values. Others are ignored, because clients send many that mean nothing.
-func search[T any](c *call, answers []T) (_ []object, next string, err error) {
-	list := where(convert(answers, func(a T) object { return members(a) }), c.matches)
-	keys, downs := c.query["sort_key"], c.query["sort_dir"]
-	for part := range strings.SplitSeq(c.query.Get("sort"), ",") {
-		if key, dir, _ := strings.Cut(part, ":"); key != "" {
-			keys, downs = append(keys, key), append(downs, cmp.Or(dir, "desc"))
-		}
+// search filters, sorts and cuts answers by the query. like is an answer, for the names of their members. own are the
+// parameters that the caller has applied.
+func search[T any](c *call, like any, answers []T, own ...string) (_ []object, next string, err error) {
+	names := memberNames(like)
+	matches, err := c.filter(names, own)
+	if err != nil {
+		return nil, "", err
 	}
-	for i, key := range slices.Backward(keys) {
-		down := len(downs) > 0 && downs[min(i, len(downs)-1)] == "desc"
+	list := where(convert(answers, func(a T) object { return members(a) }), matches)
+	order, err := c.sortKeys(func(name string) bool { return names.resolve(name) != "" })
+	if err != nil {
+		return nil, "", err
+	}
+	for _, by := range slices.Backward(order) {
+		key := names.resolve(by.name)
 		slices.SortStableFunc(list, func(a, b object) int {
-			if down {
+			if by.down {
 				a, b = b, a
 			}
 			x, _ := strconv.ParseFloat(fmt.Sprint(a[key]), 64) // 0 for texts
@@ -110,71 +113,35 @@ func search[T any](c *call, answers []T) (_ []object, next string, err error) {
 	return convert(list, c.fields), next, err
 }
 
-func (c *call) matches(o object) bool {
-	for name, wanted := range c.query {
-		value, known := o[name]
-		switch {
-		case strings.Contains(name, "tag"):
-			tags, _ := o["tags"].([]any)
-			if !matchesTags(name, strings.Split(strings.Join(wanted, ","), ","), convert(tags, func(t any) string { return fmt.Sprint(t) })) {
-				return false
-			}
-		case known && !slices.ContainsFunc(wanted, func(text string) bool { return has(value, text) }):
-			return false
-		}
-	}
-	return true
+type sortKey struct {
+	name string
+	down bool
 }
 
-// orders has the results of Compare that each comparison of times allows.
-var orders = map[string][]int{"gt": {1}, "gte": {0, 1}, "eq": {0}, "neq": {-1, 1}, "lte": {-1, 0}, "lt": {-1}}
-
-// has reports whether a member has the value that a query names.
-func has(value any, text string) bool {
-	switch v := value.(type) {
-	case bool:
-		return text == "None" || v == isTrue(text)
-	case nil:
-		return text == "" || text == "None"
-	case []any:
-		return slices.ContainsFunc(v, func(item any) bool { return has(item, text) })
-	case object: // KEY=VALUE, or a dictionary as Python writes it
-		var wanted map[string]string
-		if key, value, _ := strings.Cut(text, "="); json.Unmarshal([]byte(strings.ReplaceAll(text, "'", `"`)), &wanted) != nil {
-			wanted = map[string]string{key: value}
+// sortKeys returns the order that a query asks for. With a limit, a wrong order is a wrong selection.
+func (c *call) sortKeys(known func(name string) bool) (keys []sortKey, err error) {
+	names, dirs, usual := c.query["sort_key"], c.query["sort_dir"], "desc"
+	if serviceOf(c.r) == neutron || strings.Contains(c.r.URL.Path, "/flavors") {
+		usual = "asc"
+	}
+	if len(names) == 0 && len(dirs) > 0 {
+		names = []string{map[bool]string{true: "created_at", false: "id"}[known("created_at")]}
+	}
+	for part := range strings.SplitSeq(c.query.Get("sort"), ",") {
+		if name, dir, _ := strings.Cut(strings.TrimSpace(part), ":"); name != "" {
+			names, dirs = append(names, name), append(dirs, cmp.Or(dir, usual))
 		}
-		for key, text := range wanted {
-			if v[key] != text {
-				return false
-			}
+	}
+	for i, name := range names {
+		if i < len(dirs) {
+			usual = strings.ToLower(dirs[i])
 		}
-		return true
+		if !known(name) || usual != "asc" && usual != "desc" {
+			return nil, bad("This list cannot be sorted by %.60q in the direction %.20q.", name, usual)
+		}
+		keys = append(keys, sortKey{name, usual == "desc"})
 	}
-	if op, when, _ := strings.Cut(text, ":"); orders[op] != nil {
-		is, unparsed := parseTime(fmt.Sprint(value))
-		than, err := parseTime(when)
-		return unparsed == nil && err == nil && slices.Contains(orders[op], is.Compare(than))
-	}
-	if list, isList := strings.CutPrefix(text, "in:"); isList {
-		return slices.Contains(strings.Split(strings.ReplaceAll(list, `"`, ""), ","), fmt.Sprint(value))
-	}
-	return fmt.Sprint(value) == text
-}
-
-// matchesTags applies one of the parameters about tags.
-func matchesTags(parameter string, wanted, tags []string) bool {
-	found := len(where(wanted, func(tag string) bool { return slices.Contains(tags, tag) }))
-	switch parameter {
-	case "tag", "tags":
-		return found == len(wanted)
-	case "tags-any":
-		return found > 0
-	case "not-tags":
-		return found < len(wanted)
-	case "not-tags-any":
-		return found == 0
-	}
-	return true
+	return keys, nil
 }
 
 // fields keeps the members that the query asks for.
@@ -186,7 +153,7 @@ func (c *call) fields(o object) object {
 }
 
 // searched returns the body of a list that is searched.
-func searched[T any](c *call, key string, answers []T) (any, error) {
-	list, next, err := search(c, answers)
+func searched[T any](c *call, key string, answers []T, own ...string) (any, error) {
+	list, next, err := search(c, new(T), answers, own...)
 	return c.listed(key, list, next), err
 }

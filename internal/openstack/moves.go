@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"scstore"
@@ -189,10 +190,16 @@ type migrationBody struct {
 
 // listMigrations shows the moves among the actions that servers remember.
 func listMigrations(c *call) (any, error) {
+	changed, err := c.changedFilter()
+	if err != nil {
+		return nil, err
+	}
 	var list []migrationBody
 	kinds := map[string]string{"live-migration": "live-migration", "evacuate": "evacuation"}
 	for _, s := range c.servers.all() {
-		for _, a := range where(s.Actions, func(a action) bool { return a.To != "" }) {
+		for _, a := range where(s.Actions, func(a action) bool {
+			return a.To != "" && changed(cmp.Or(a.End, a.Start)) && slices.Contains([]string{"", a.From, a.To}, c.query.Get("host"))
+		}) {
 			status := map[bool]string{true: "completed", false: "error"}[a.Error == ""]
 			if a.End.IsZero() {
 				status = "running"
@@ -203,5 +210,5 @@ func listMigrations(c *call) (any, error) {
 			})
 		}
 	}
-	return searched(c, "migrations", list)
+	return searched(c, "migrations", list, append(byChange, "host")...)
 }

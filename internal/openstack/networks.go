@@ -42,15 +42,15 @@ var outside = lan{network: network{head: head{ID: derivedID("outside"), Name: "p
 func networkRoutes(r router) {
 	r.versions(http.StatusOK)
 	r = r.below("/v2.0")
-	r.resource(resource{"networks", "network", listNetworks, showNetwork, createNetwork, updateNetwork, deleteNetwork})
-	r.resource(resource{"subnets", "subnet", listSubnets, showSubnet, createSubnet, updateSubnet, deleteSubnet})
-	r.resource(resource{"subnetpools", "subnetpool", listPools, showPool, createPool, updatePool, deletePool})
-	r.resource(resource{"ports", "port", listPorts, showPort, createPort, updatePort, deletePort})
-	r.resource(resource{"security-groups", "security_group", listGroups, showGroup, createGroup, updateGroup, deleteGroup})
-	r.resource(resource{"security-group-rules", "security_group_rule", listRules, showRule, createRule, nil, deleteRule})
-	r.resource(resource{"routers", "router", listRouters, showRouter, createRouter, updateRouter, deleteRouter})
-	r.resource(resource{"floatingips", "floatingip", listFloating, showFloating, createFloating, updateFloating, deleteFloating})
-	r.resource(resource{"floatingips/{floating}/port_forwardings", "port_forwarding", listForwardings, showForwarding, createForwarding, nil, deleteForwarding})
+	r.resource(resource{"networks", "network", networkBody{}, listNetworks, showNetwork, createNetwork, updateNetwork, deleteNetwork})
+	r.resource(resource{"subnets", "subnet", subnetBody{}, listSubnets, showSubnet, createSubnet, updateSubnet, deleteSubnet})
+	r.resource(resource{"subnetpools", "subnetpool", poolBody{}, listPools, showPool, createPool, updatePool, deletePool})
+	r.resource(resource{"ports", "port", portBody{}, listPorts, showPort, createPort, updatePort, deletePort})
+	r.resource(resource{"security-groups", "security_group", groupBody{}, listGroups, showGroup, createGroup, updateGroup, deleteGroup})
+	r.resource(resource{"security-group-rules", "security_group_rule", ruleBody{}, listRules, showRule, createRule, nil, deleteRule})
+	r.resource(resource{"routers", "router", routerBody{}, listRouters, showRouter, createRouter, updateRouter, deleteRouter})
+	r.resource(resource{"floatingips", "floatingip", floatingBody{}, listFloating, showFloating, createFloating, updateFloating, deleteFloating})
+	r.resource(resource{"floatingips/{floating}/port_forwardings", "port_forwarding", forwardingBody{}, listForwardings, showForwarding, createForwarding, nil, deleteForwarding})
 	r.member("PUT /routers/{id}/add_router_interface", http.StatusOK, addInterface)
 	r.member("PUT /routers/{id}/remove_router_interface", http.StatusOK, removeInterface)
 	for path, edit := range map[string]editor{
@@ -72,6 +72,7 @@ func networkRoutes(r router) {
 // resource is a collection of Neutron, whose routes all have one form.
 type resource struct {
 	path, key string
+	like      any // an answer
 	list      func(*call) ([]any, error)
 	show      func(c *call, id string) (any, error)
 	create    func(c *call, body json.RawMessage) (id string, err error)
@@ -89,7 +90,8 @@ func (r router) resource(of resource) {
 		if err != nil {
 			return nil, err
 		}
-		return searched(c, of.key+"s", list)
+		found, next, err := search(c, of.like, list, "all_tenants")
+		return c.listed(of.key+"s", found, next), err
 	})
 	r.get("/"+of.path+"/{id}", func(c *call) (any, error) { return one(c, c.id()) })
 	r.member("POST /"+of.path, http.StatusCreated, of.post)
@@ -100,10 +102,13 @@ func (r router) resource(of resource) {
 	r.member("PUT /"+of.path+"/{id}", http.StatusOK, func(c *call) (any, error) {
 		var body json.RawMessage
 		v, err := of.show(c, c.id())
-		if wanted := c.r.Header.Get("If-Match"); err == nil && wanted != "" && !has(object{"revision_number": fmt.Sprint(members(v)["revision_number"])}, wanted) {
+		if wanted := c.r.Header.Get("If-Match"); err == nil && wanted != "" && !equal(object{"revision_number": fmt.Sprint(members(v)["revision_number"])}, wanted) {
 			err = &fault{http.StatusPreconditionFailed, "RevisionNumberConstraintFailed", "The object has another revision_number by now."}
 		}
-		if err = cmp.Or(err, c.read(of.key, &body)); err == nil {
+		if err == nil {
+			err = c.read(of.key, &body)
+		}
+		if err == nil {
 			err = of.update(c, body)
 		}
 		if err != nil {
@@ -213,7 +218,10 @@ func (c *call) allLANs() ([]lan, error) {
 				list[i].Project = cmp.Or(s.Accounts().NetworkProject(l.real.Name), l.Project)
 			}
 		})
-		return list, cmp.Or(err, c.addPorts(list))
+		if err != nil {
+			return list, err
+		}
+		return list, c.addPorts(list)
 	})
 }
 

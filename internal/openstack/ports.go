@@ -280,7 +280,10 @@ func createPort(c *call, body json.RawMessage) (string, error) {
 func updatePort(c *call, body json.RawMessage) error {
 	var req portRequest
 	p, err := owned(c, getPort, c.id())
-	if err = cmp.Or(err, decode(body, &req)); err != nil {
+	if err == nil {
+		err = decode(body, &req)
+	}
+	if err != nil {
 		return err
 	}
 	if len(req.FixedIPs) > 0 {
@@ -369,7 +372,9 @@ func (c *call) disconnect(p port, remove func(network string) error) error {
 	}
 	for _, f := range c.floating.all() {
 		for _, to := range where(f.Forwardings, func(to forwarding) bool { return to.Port == p.ID }) {
-			err = cmp.Or(err, c.unforward(f, to))
+			if err == nil {
+				err = c.unforward(f, to)
+			}
 		}
 	}
 	if err == nil {
@@ -385,5 +390,8 @@ func (c *call) release(p port) (err error) {
 	} else {
 		_, err = c.ports.update(c, p, func(p *port) error { p.Server = ""; return nil })
 	}
-	return cmp.Or(gone(err), c.wire(p.Network))
+	if err := gone(err); err != nil {
+		return err
+	}
+	return c.wire(p.Network)
 }

@@ -2,7 +2,9 @@ package openstack
 
 import (
 	"cmp"
-	"net/http"
+	"encoding/json"
+	"maps"
+	"slices"
 	"time"
 
 	"scstore/internal/api"
@@ -121,36 +123,45 @@ func volumeLimits(c *call) (any, error) {
 // setQuota changes the five quotas that scstore has, and answers with show.
 func setQuota(show handler) handler {
 	return func(c *call) (any, error) {
-		var req struct {
-			Machines *number `json:"instances"`
-			CPUs     *number `json:"cores"`
-			Memory   *number `json:"ram"`
-			Volumes  *number `json:"volumes"`
-			Size     *number `json:"gigabytes"`
-			Force    flag    `json:"force"`
-			Project  string  `json:"tenant_id"`
-		}
+		var req map[string]json.RawMessage
 		p, err := c.quotaProject()
-		if err = cmp.Or(err, c.read("quota_set", &req)); err != nil {
-			return nil, err
+		if err == nil {
+			err = c.read("quota_set", &req)
 		}
-		q := &p.Quota
-		for _, field := range []struct {
-			to   *int64
-			from *number
-			unit int64
-		}{{&q.Machines, req.Machines, 1}, {&q.CPUs, req.CPUs, 1}, {&q.MemoryBytes, req.Memory, mib}, {&q.Volumes, req.Volumes, 1}, {&q.Bytes, req.Size, gib}} {
-			if field.from != nil && *field.from == 0 {
-				return nil, fail(http.StatusBadRequest, "A quota of scstore is at least 1, or -1 for none.")
-			} else if field.from != nil {
-				*field.to = max(0, int64(*field.from)) * field.unit
+		for _, name := range slices.Sorted(maps.Keys(req)) {
+			if err == nil && name != "force" && name != "tenant_id" && string(req[name]) != "null" {
+				err = c.setLimit(&p, name, req[name])
 			}
+		}
+		if err != nil {
+			return nil, err
 		}
 		if _, err = c.Service.SetProject(c.ctx, api.SetProject{Name: p.Name, Networks: p.Networks, Quota: p.Quota}); err != nil {
 			return nil, err
 		}
 		return show(c)
 	}
+}
+
+// setLimit changes one quota. One that scstore does not have can only be set to what it is.
+func (c *call) setLimit(p *api.Project, name string, value json.RawMessage) error {
+	var n number
+	q, fixed := &p.Quota, c.computeUsage(*p)
+	maps.Copy(fixed, c.volumeUsage(*p))
+	field := map[string]*int64{"instances": &q.Machines, "cores": &q.CPUs, "ram": &q.MemoryBytes, "volumes": &q.Volumes, "gigabytes": &q.Bytes}[name]
+	now, shown := fixed[name]
+	switch err := decode(value, &n); {
+	case err != nil:
+		return err
+	case field == nil && (!shown || now.limit != int64(n)):
+		return bad("scstore does not support a quota of %.60q, and will not ignore it.", name)
+	case field == nil:
+	case n == 0, n < -1:
+		return bad("A quota of scstore is at least 1, or -1 for none.")
+	default:
+		*field = max(0, int64(n)) * cmp.Or(map[string]int64{"ram": mib, "gigabytes": gib}[name], 1)
+	}
+	return nil
 }
 
 // usageBody is what the servers of a project that still exist have used in a time.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/annex"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
@@ -30,6 +31,7 @@ const (
 type head struct {
 	ID          string
 	Project     string            `json:",omitempty"` // its name
+	Owner       string            `json:",omitempty"` // its id, which a later project of that name does not have
 	Name        string            `json:",omitempty"` // as it is shown
 	Description string            `json:",omitempty"`
 	Tags        []string          `json:",omitempty"`
@@ -79,10 +81,11 @@ type table[T record] struct {
 	log  Log
 	kind string // for people, and in the key
 
-	mu      sync.Mutex
-	version uint64 // of the annex
-	list    []T    // the newest first
-	decoded map[uint64]T
+	mu       sync.Mutex
+	version  uint64      // of the annex
+	projects accounts.ID // their digest
+	list     []T         // the newest first
+	decoded  map[uint64]T
 }
 
 func (t *table[T]) prefix() string { return "openstack/" + strings.ToLower(t.kind) + "/" }
@@ -92,23 +95,55 @@ func (t *table[T]) all() []T {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var entries []annex.Entry
-	was := t.version
+	was, projects := t.version, t.projects
 	_ = t.log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
-		if t.version = s.Annex().Version(); t.version != was {
+		if t.version, t.projects = s.Annex().Version(), s.Accounts().ProjectsDigest(); t.version != was || t.projects != projects {
 			entries = s.Annex().Unordered(t.prefix())
 		}
 	})
-	if t.version == was {
+	if t.projects != projects {
+		t.decoded = nil
+	} else if t.version == was {
 		return t.list
 	}
 	decoded := make(map[uint64]T, len(entries))
 	for _, e := range entries {
-		if v, known := t.decoded[e.Version]; known || json.Unmarshal([]byte(e.Value), &v) == nil {
+		if v, known := t.decoded[e.Version]; known || t.decode(e, &v) {
 			decoded[e.Version] = v
 		}
 	}
 	t.decoded, t.list = decoded, slices.SortedFunc(maps.Values(decoded), newestFirst[T])
 	return t.list
+}
+
+func headIn[T record](v *T) *head { return any(v).(interface{ edit() *head }).edit() }
+
+// removedProject stands for the project of a record that is left of a removed one. No project has this name.
+const removedProject = "/"
+
+// decode reads a record.
+func (t *table[T]) decode(e annex.Entry, v *T) bool {
+	err := json.Unmarshal([]byte(e.Value), v)
+	if h := headIn(v); h.Owner != "" && h.Owner != projectID(t.log, h.Project) {
+		h.Project = removedProject
+	}
+	return err == nil
+}
+
+// adopt writes the id of its project into each record of an earlier release, and changes nothing else.
+func (t *table[T]) adopt(c *call) error {
+	for _, old := range where(t.all(), func(v T) bool { return v.key().Owner == "" && c.projectID(v.key().Project) != "" }) {
+		var v T
+		if e := t.entry(old.key().ID); t.decode(e, &v) && v.key().Owner == "" {
+			headIn(&v).Owner = c.projectID(v.key().Project)
+			text, _ := json.Marshal(v) // records are plain values
+			e.Value = string(text)
+			if r, err := t.put(c.ctx, e); err != nil && r.Code != meta.CodeStale {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func newestFirst[T record](a, b T) int {
@@ -123,7 +158,7 @@ func (t *table[T]) entry(id string) (e annex.Entry) {
 // lookup returns a record of any project. It is not shared.
 func (t *table[T]) lookup(id string) (v T, found bool) {
 	e := t.entry(id)
-	return v, e.Version != 0 && json.Unmarshal([]byte(e.Value), &v) == nil
+	return v, e.Version != 0 && t.decode(e, &v)
 }
 
 // seen returns the item with an id if the request may see it.
@@ -215,9 +250,17 @@ func (t *table[T]) change(c *call, v T, f func(v *T, stored bool) error) (T, err
 		if err := json.Unmarshal([]byte(cmp.Or(e.Value, string(first))), &next); err != nil {
 			return next, fmt.Errorf("read %s: %w", e.Key, err)
 		}
-		h := any(&next).(interface{ edit() *head }).edit()
-		if err := cmp.Or(f(&next, e.Version != 0), h.check()); err != nil {
+		h := headIn(&next)
+		project := h.Project
+		err := f(&next, e.Version != 0)
+		if err == nil {
+			err = h.check()
+		}
+		if err != nil {
 			return next, err
+		}
+		if h.Owner == "" || h.Project != project {
+			h.Owner = c.projectID(h.Project)
 		}
 		h.Revision, h.Updated = h.Revision+1, now()
 		text, _ := json.Marshal(next)
@@ -281,7 +324,7 @@ func editorOf[T record](pick func(*call) *table[T], get func(*call, string) (T, 
 		v, err := get(c, c.id())
 		if err == nil && change != nil {
 			if err = c.changes(v.key().Project); err == nil {
-				v, err = pick(c).update(c, v, func(v *T) error { return change(any(v).(interface{ edit() *head }).edit()) })
+				v, err = pick(c).update(c, v, func(v *T) error { return change(headIn(v)) })
 			}
 		}
 		return v.key(), err

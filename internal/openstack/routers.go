@@ -136,7 +136,10 @@ func (c *call) readInterface() (g gateway, l lan, p port, err error) {
 		Port   string `json:"port_id"`
 	}
 	g, err = owned(c, getRouter, c.id())
-	if err = cmp.Or(err, c.readInto(&req)); err != nil {
+	if err == nil {
+		err = c.readInto(&req)
+	}
+	if err != nil {
 		return g, l, p, err
 	}
 	if req.Port == "" {
@@ -144,7 +147,10 @@ func (c *call) readInterface() (g gateway, l lan, p port, err error) {
 	} else if p, err = owned(c, getPort, req.Port); err == nil {
 		l, err = ownLAN(c, p.Network)
 	}
-	if err = cmp.Or(err, c.builds(l)); err == nil && (l.Subnet == nil || l.Subnet.NoGateway) {
+	if err == nil {
+		err = c.builds(l)
+	}
+	if err == nil && (l.Subnet == nil || l.Subnet.NoGateway) {
 		err = bad("A router's interface needs a subnet with a gateway_ip.")
 	}
 	return g, l, p, err

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -247,53 +246,13 @@ func listServerGroups(c *call, s *instance) (any, error) {
 	})}, nil
 }
 
-// serverFilter returns the filter of a query. As in Nova, name and ip are regular expressions.
-func (c *call) serverFilter() (func(*instance) bool, error) {
-	q := c.query
-	pattern := func(text string) *regexp.Regexp {
-		re, err := regexp.Compile(text)
-		if err != nil || len(text) > maxText {
-			return regexp.MustCompile(regexp.QuoteMeta(strings.ToValidUTF8(text, "")))
-		}
-		return re
-	}
-	name, ip := pattern(q.Get("name")), pattern(q.Get("ip"))
-	changed, err := parseTime(cmp.Or(q.Get("changes-since"), "0001-01-01"))
-	is := func(parameter, value string) bool {
-		return q.Get(parameter) == "" || slices.ContainsFunc(q[parameter], func(text string) bool { return strings.EqualFold(path.Base(text), value) })
-	}
-	return func(s *instance) bool {
-		site, host := s.place()
-		for _, parameter := range []string{"tags", "tags-any", "not-tags", "not-tags-any"} {
-			if q.Get(parameter) != "" && !matchesTags(parameter, strings.Split(q.Get(parameter), ","), s.Tags) {
-				return false
-			}
-		}
-		return c.lists(s.Project) && !isTrue(q.Get("deleted")) && name.MatchString(s.Name) && !s.Updated.Before(changed) &&
-			is("status", s.status()) && is("vm_state", s.vmState()) && is("flavor", s.Flavor.ID) && is("image", s.Image) && is("uuid", s.ID) &&
-			is("reservation_id", s.Reservation) && is("availability_zone", site) && is("user_id", s.User) && is("key_name", s.KeyName) && (is("host", host) || !c.rights.SeesAll()) &&
-			(q.Get("ip") == "" || slices.ContainsFunc(s.cards, func(k card) bool { return ip.MatchString(k.Address.String()) }))
-	}, err
-}
-
-// sortServers applies the first sort_key. Without one the newest is first.
-func (c *call) sortServers(list []*instance) {
-	key := map[string]func(*instance) string{
-		"display_name": func(s *instance) string { return s.Name }, "name": func(s *instance) string { return s.Name }, "uuid": func(s *instance) string { return s.ID },
-		"updated_at": func(s *instance) string { return micro(s.Updated) }, "vm_state": (*instance).vmState,
-	}[c.query.Get("sort_key")]
-	if key != nil {
-		slices.SortStableFunc(list, func(a, b *instance) int { return cmp.Compare(key(b), key(a)) })
-	}
-	if c.query.Get("sort_dir") == "asc" {
-		slices.Reverse(list)
-	}
-}
-
 func (c *call) describeServers(f *fleet) (any, error) {
 	matches, err := c.serverFilter()
+	if err != nil {
+		return nil, err
+	}
 	list := where(f.list, matches)
-	c.sortServers(list)
+	err = c.sortServers(list)
 	list, next, uncut := page(c, list, func(s *instance) string { return s.ID })
 	return c.listed("servers", convert(list, func(s *instance) any {
 		if c.detailed() {

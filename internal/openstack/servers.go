@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 )
@@ -21,17 +22,18 @@ type server struct {
 	Place   string `json:",omitempty"` // SITE/HOST at which it is built
 
 	Flavor      flavor
-	Before      *flavor  `json:",omitempty"` // until a resize is confirmed
-	Image       string   `json:",omitempty"` // empty: Boot is a volume like any other
-	Ephemeral   []string `json:",omitempty"` // volumes that end with it
-	KeyName     string   `json:",omitempty"`
-	Family      string   `json:",omitempty"`
-	Reservation string   `json:",omitempty"`
-	Index       int      `json:",omitempty"` // in its reservation
-	AccessIPv4  string   `json:",omitempty"`
-	AccessIPv6  string   `json:",omitempty"`
-	DiskConfig  string   `json:",omitempty"`
-	Locked      bool     `json:",omitempty"`
+	Before      *flavor      `json:",omitempty"` // until a resize is confirmed
+	Image       string       `json:",omitempty"` // empty: Boot is a volume like any other
+	Ephemeral   []string     `json:",omitempty"` // volumes that end with it
+	KeyName     string       `json:",omitempty"`
+	Family      string       `json:",omitempty"`
+	Reservation string       `json:",omitempty"`
+	Index       int          `json:",omitempty"` // in its reservation
+	AccessIPv4  string       `json:",omitempty"`
+	AccessIPv6  string       `json:",omitempty"`
+	DiskConfig  string       `json:",omitempty"`
+	Locked      bool         `json:",omitempty"`
+	LockedBy    scstore.Rank `json:",omitempty"`
 
 	Task     string   `json:",omitempty"` // what is being done, as Nova names it
 	TaskHost string   `json:",omitempty"` // that does it
@@ -117,7 +119,10 @@ func (c *call) fleet() (*fleet, error) {
 			f.list = append(f.list, s)
 		}
 		slices.SortFunc(f.list, newestFirst)
-		return f, cmp.Or(err, unknown, c.addCards(f))
+		if err := cmp.Or(err, unknown); err != nil {
+			return f, err
+		}
+		return f, c.addCards(f)
 	})
 	if err != nil {
 		return &fleet{}, err
@@ -227,10 +232,9 @@ func (s *instance) volumes() (list []attachment) {
 	if s.vm == nil {
 		return nil
 	}
-	prefix := map[bool]string{true: "/dev/vd", false: "/dev/sd"}[cmp.Or(s.vm.DiskBus, "virtio") == "virtio"]
-	for i, d := range s.vm.Disks {
+	for _, d := range s.vm.Disks {
 		if id := idOf(d.ID); !d.Made && (id != s.Boot || s.Image == "") {
-			list = append(list, attachment{id, id, s.ID, prefix + strings.Repeat("a", i/26) + string(rune('a'+i%26))})
+			list = append(list, attachment{id, id, s.ID, d.Device})
 		}
 	}
 	return list

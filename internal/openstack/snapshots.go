@@ -1,7 +1,6 @@
 package openstack
 
 import (
-	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -71,7 +70,7 @@ func getSnapshot(c *call, id string) (snapshot, error) {
 
 func (c *call) fromSnapshot(id string) (origin, error) {
 	s, err := getSnapshot(c, id)
-	return origin{name: s.of.real.Name + "@" + s.Label, place: s.of.place(), sizeBytes: s.sizeBytes, hardware: c.hardwareOf(s.of.Image), image: s.of.Image, snapshot: id}, err
+	return origin{name: s.of.real.Name + "@" + s.Label, place: s.of.place(), sizeBytes: s.sizeBytes, hardware: c.hardwareOf(s.of.Image), image: s.of.Image, snapshot: id, volumeType: s.of.Type}, err
 }
 
 type snapshotBody struct {
@@ -106,7 +105,7 @@ func listSnapshots(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return searched(c, "snapshots", convert(visible(c, list), func(s snapshot) snapshotBody { return c.describeSnapshot(s, c.detailed()) }))
+	return searched(c, "snapshots", convert(visible(c, list), func(s snapshot) snapshotBody { return c.describeSnapshot(s, c.detailed()) }), byProject...)
 }
 
 // addSnapshot writes the record first, so that a dropped one is never shown.
@@ -140,7 +139,11 @@ func createSnapshot(c *call) (any, error) {
 		Force  flag   `json:"force"`
 	}
 	s := snapshot{head: c.newHead("")}
-	if err := cmp.Or(c.read("snapshot", &req), req.apply(&s.head)); err != nil {
+	err := c.read("snapshot", &req)
+	if err == nil {
+		err = req.apply(&s.head)
+	}
+	if err != nil {
 		return nil, err
 	}
 	v, err := owned(c, getVolume, req.Volume)
@@ -159,7 +162,10 @@ func createSnapshot(c *call) (any, error) {
 func updateSnapshot(c *call) (any, error) {
 	var req labels
 	s, err := owned(c, getSnapshot, c.id())
-	if err = cmp.Or(err, c.read("snapshot", &req)); err == nil {
+	if err == nil {
+		err = c.read("snapshot", &req)
+	}
+	if err == nil {
 		_, err = c.snapshots.update(c, s, func(s *snapshot) error { return req.apply(&s.head) })
 	}
 	if err != nil {

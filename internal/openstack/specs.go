@@ -68,7 +68,10 @@ func (r router) specs(path string, edit editor, removed int) {
 	})
 	r.get(path+"/{key}", func(c *call) (any, error) {
 		h, err := edit(c, nil)
-		return object{c.r.PathValue("key"): h.Metadata[c.r.PathValue("key")]}, cmp.Or(err, item(c, &h))
+		if err != nil {
+			return nil, err
+		}
+		return object{c.r.PathValue("key"): h.Metadata[c.r.PathValue("key")]}, item(c, &h)
 	})
 	r.admin("POST "+path, http.StatusOK, func(c *call) (any, error) {
 		var items map[string]string

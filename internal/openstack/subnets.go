@@ -131,7 +131,10 @@ func (req subnetChange) apply(c *call, s *subnet, p netip.Prefix) error {
 	case len(s.Ranges) > MaxTags, slices.ContainsFunc(s.Ranges, func(r span) bool { return !all.has(r.Start) || !all.has(r.End) || r.End.Less(r.Start) }):
 		return bad("A subnet has at most %d allocation pools, from %s to %s.", MaxTags, all.Start, all.End)
 	}
-	return cmp.Or(req.common.apply(c, &s.head), s.check())
+	if err := req.common.apply(c, &s.head); err != nil {
+		return err
+	}
+	return s.check()
 }
 
 func (req subnetChange) setDNS(c *call, l lan) (err error) {
@@ -179,7 +182,10 @@ func createSubnet(c *call, body json.RawMessage) (string, error) {
 		return "", err
 	}
 	l, err := ownLAN(c, req.NetworkID)
-	if err = cmp.Or(err, c.builds(l)); err != nil {
+	if err == nil {
+		err = c.builds(l)
+	}
+	if err != nil {
 		return "", err
 	} else if l.Subnet != nil {
 		return "", conflict("A network of scstore has one subnet. Make another network.")
@@ -222,7 +228,10 @@ func changeSubnet(c *call, f func(*subnet, lan) error) (head, error) {
 			return missing("Subnet", c.id())
 		}
 		n.Subnet.Revision, n.Subnet.Updated = n.Subnet.Revision+1, now()
-		err := cmp.Or(f(n.Subnet, l), n.Subnet.check())
+		err := f(n.Subnet, l)
+		if err == nil {
+			err = n.Subnet.check()
+		}
 		h = n.Subnet.head
 		return err
 	})

@@ -217,14 +217,24 @@ func (c *call) releaseIfAlone(p port) error {
 	return c.release(p)
 }
 
-// forgetProjects removes what projects have left behind, so that no later one of the same name inherits it.
+// forgetProjects removes what projects have left behind.
 func (c *call) forgetProjects() error {
 	for _, l := range where(c.networks.all(), func(n network) bool { return c.orphan(n.head) && n.VNI != 0 }) {
 		if _, err := c.networks.update(c, l, func(n *network) error { n.Project = ""; return nil }); err != nil {
 			return err
 		}
 	}
+	for _, i := range where(c.images.all(), func(i image) bool { return c.orphan(i.head) && c.projectOf(c.pathOf(i.Volume)) != "" }) {
+		if _, err := c.images.update(c, i, func(i *image) error { i.Project, i.Owner = c.projectOf(c.pathOf(i.Volume)), ""; return nil }); err != nil {
+			return err
+		}
+	}
 	for _, f := range where(c.floating.all(), func(f floating) bool { return c.orphan(f.head) }) {
+		for _, to := range f.Forwardings {
+			if err := c.unforward(f, to); err != nil {
+				return err
+			}
+		}
 		if err := c.point(f, ""); err != nil {
 			return err
 		}
@@ -239,7 +249,7 @@ func dropOrphans[T record](c *call, t *table[T]) (err error) {
 	for _, v := range where(t.all(), func(v T) bool { return c.orphan(v.key()) }) {
 		err = errors.Join(err, t.remove(c, v.key().ID))
 	}
-	return err
+	return errors.Join(err, t.adopt(c))
 }
 
 // within returns the call with a limit of time.

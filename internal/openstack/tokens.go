@@ -136,11 +136,13 @@ func issueToken(c *call) (any, error) {
 	case "token":
 		secret, _, _ = strings.Cut(req.Identity.Token.ID, ".")
 	case "password":
-		if user.ID != "" {
+		if user.elsewhere() {
+			return nil, errUnknown
+		} else if user.ID != "" {
 			c.namespace(func(s *meta.State) { user.Name, _ = s.Accounts().UserName(user.ID) })
 		}
 		got, err := c.Service.Login(c.ctx, api.Login{User: user.Name, Password: user.Password}, c.r.RemoteAddr)
-		if errors.Is(err, scstore.ErrDenied) || user.elsewhere() {
+		if errors.Is(err, scstore.ErrDenied) {
 			return nil, errUnknown
 		} else if err != nil {
 			return nil, err

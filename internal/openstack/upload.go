@@ -225,7 +225,10 @@ func (c *call) convert(file, disk *os.File, room int64) error {
 	if err == nil {
 		err = run("measure", "--output=json", "-O", "qcow2", "-f", "qcow2", from)
 	}
-	if err = cmp.Or(err, json.Unmarshal(out.Bytes(), &needs)); err != nil {
+	if err == nil {
+		err = json.Unmarshal(out.Bytes(), &needs)
+	}
+	if err != nil {
 		return err
 	} else if needs.Required > room {
 		return tooLarge(room)
@@ -270,7 +273,11 @@ func downloadImage(c *call) (any, error) {
 // capture begins an image of a volume as it is now.
 func (c *call) capture(i *image, v stored) error {
 	i.Project, i.Format, i.Container, i.Saver, i.Began, i.Copy = cmp.Or(v.Project, i.Project), "raw", "bare", c.Host, now(), true
-	if err := cmp.Or(c.hasRoom(), i.check()); err != nil {
+	err := c.hasRoom()
+	if err == nil {
+		err = i.check()
+	}
+	if err != nil {
 		return err
 	}
 	if err := c.images.add(c, *i); err != nil {
@@ -319,7 +326,13 @@ func createServerImage(c *call, s *instance, arguments json.RawMessage) (any, er
 	}
 	list, err := c.storedVolumes()
 	v, found := find(list, func(v stored) bool { return v.real.ID == s.vm.Disks[0].ID && c.sees(v.Project) })
-	if err = cmp.Or(err, decode(arguments, &req), checkText("name", req.Name, true)); err != nil || !found {
+	if err == nil {
+		err = decode(arguments, &req)
+	}
+	if err == nil {
+		err = checkText("name", req.Name, true)
+	}
+	if err != nil || !found {
 		return nil, cmp.Or(err, missing("Volume", s.Boot))
 	}
 	base, _ := c.images.lookup(cmp.Or(s.Image, v.Image))

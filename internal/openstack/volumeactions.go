@@ -85,7 +85,10 @@ func createVolumeImage(c *call, v stored, arguments json.RawMessage) (any, error
 	}{}
 	err := decode(arguments, &req)
 	i := image{head: c.newHead("")}
-	switch err = cmp.Or(err, c.setImage(&i, object{"name": req.Name, "visibility": cmp.Or(req.Visibility, "private"), "protected": req.Protected})); {
+	if err == nil {
+		err = c.setImage(&i, object{"name": req.Name, "visibility": cmp.Or(req.Visibility, "private"), "protected": req.Protected})
+	}
+	switch {
 	case err != nil:
 	case cmp.Or(req.Format, "raw") != "raw", cmp.Or(req.Container, "bare") != "bare":
 		err = bad("An image of a volume is raw and bare.")

@@ -197,8 +197,8 @@ func (c *call) showVolume(id string, detail bool) (any, error) {
 }
 
 // brief returns a searched list, with only some members unless details are asked for.
-func brief[T any](c *call, key string, answers []T, kept ...string) (any, error) {
-	list, next, err := search(c, answers)
+func brief[T any](c *call, key string, answers []T, own []string, kept ...string) (any, error) {
+	list, next, err := search(c, new(T), answers, own...)
 	for _, o := range list {
 		maps.DeleteFunc(o, func(name string, _ any) bool { return !c.detailed() && !slices.Contains(kept, name) })
 	}
@@ -210,7 +210,7 @@ func listVolumes(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return brief(c, "volumes", convert(visible(c, list), func(v stored) volumeBody { return c.describeVolume(v, true) }), "id", "name", "links")
+	return brief(c, "volumes", convert(visible(c, list), func(v stored) volumeBody { return c.describeVolume(v, true) }), byProject, "id", "name", "links")
 }
 
 // labels is what a request may say about a volume or a snapshot at any time.
@@ -257,22 +257,29 @@ func (c *call) originOf(req *volumeRequest) (o origin, source stored, err error)
 		o, err = c.fromSnapshot(req.Snapshot)
 	case req.Source != "":
 		source, err = owned(c, getVolume, req.Source)
-		o = origin{place: source.place(), sizeBytes: source.real.SizeBytes, image: source.Image}
+		o = origin{place: source.place(), sizeBytes: source.real.SizeBytes, image: source.Image, volumeType: source.Type}
 	}
 	if err == nil && req.Size < 1 && (req.Size < 0 || o.sizeBytes == 0 || req.Image != "") {
 		err = bad("Invalid input for the size: a volume has 1 GiB or more.")
 	}
-	return o, source, cmp.Or(err, o.fits(int64(req.Size)))
+	if err != nil {
+		return o, source, err
+	}
+	return o, source, o.fits(int64(req.Size))
 }
 
 func createVolume(c *call) (any, error) {
 	var req volumeRequest
 	v := volume{head: c.newHead(""), User: c.userID(c.user)}
-	if err := cmp.Or(c.read("volume", &req), req.apply(&v.head)); err != nil {
+	err := c.read("volume", &req)
+	if err == nil {
+		err = req.apply(&v.head)
+	}
+	if err != nil {
 		return nil, err
 	}
 	o, source, err := c.originOf(&req)
-	t, unknown := getType(c, cmp.Or(req.Type, source.Type, defaultType.ID))
+	t, unknown := getType(c, cmp.Or(req.Type, o.volumeType, defaultType.ID))
 	hosts, unread := c.allHosts()
 	switch err = cmp.Or(err, unknown, unread); {
 	case err != nil:
@@ -281,15 +288,11 @@ func createVolume(c *call) (any, error) {
 	case req.Source != "":
 		o.name, err = c.moment(source, v.ID)
 	}
-	var name string
 	if v.Type, v.Source = t.ID, req.Source; err == nil {
-		name, err = c.addVolume(&v, o, cmp.Or(int64(req.Size), wholeGiB(o.sizeBytes)), cmp.Or(req.Zone, o.place))
+		_, err = c.addVolume(&v, o, cmp.Or(int64(req.Size), wholeGiB(o.sizeBytes)), cmp.Or(req.Zone, o.place))
 	}
 	if err != nil {
 		return nil, err
-	}
-	if err := c.place(name, t.Metadata); err != nil {
-		return nil, errors.Join(err, c.drop(v))
 	}
 	return c.showVolume(v.ID, false)
 }
@@ -327,8 +330,12 @@ func (c *call) makeVolume(h head, otherwise string, o origin, sizeGiB int64, pla
 	return v, err
 }
 
-// addVolume makes a volume with its record, and returns its name in scstore.
+// addVolume makes a volume with its record and the placement of its type, and returns its name in scstore.
 func (c *call) addVolume(v *volume, o origin, sizeGiB int64, place string) (string, error) {
+	t, err := getType(c, cmp.Or(v.Type, o.volumeType, defaultType.ID))
+	if v.Type = t.ID; err != nil {
+		return "", err
+	}
 	made, err := c.makeVolume(v.head, "volume", o, sizeGiB, place)
 	if err != nil {
 		return "", err
@@ -338,13 +345,19 @@ func (c *call) addVolume(v *volume, o origin, sizeGiB int64, place string) (stri
 		_, undone := c.Service.Remove(c.ctx, api.KindVolume, made.Name, api.RemoveOptions{})
 		return "", errors.Join(err, undone)
 	}
+	if err := c.place(made.Name, t.Metadata); err != nil {
+		return "", errors.Join(err, c.drop(*v))
+	}
 	return made.Name, nil
 }
 
 func updateVolume(c *call) (any, error) {
 	var req labels
 	v, err := owned(c, getVolume, c.id())
-	if err = cmp.Or(err, c.read("volume", &req)); err == nil {
+	if err == nil {
+		err = c.read("volume", &req)
+	}
+	if err == nil {
 		_, err = c.volumes.update(c, v.volume, func(v *volume) error { return req.apply(&v.head) })
 	}
 	if err != nil {

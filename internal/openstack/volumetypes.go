@@ -1,7 +1,6 @@
 package openstack
 
 import (
-	"cmp"
 	"maps"
 	"net/http"
 	"slices"
@@ -70,7 +69,14 @@ func describeType(t volumeType) typeBody {
 
 func (c *call) changeType(t volumeType) (any, error) {
 	req := typeBody{Name: t.Name, Description: &t.Description, Public: true, Access: true}
-	switch err := cmp.Or(c.read("volume_type", &req), checkText("name", req.Name, true), c.checkSpecs(req.Specs)); {
+	err := c.read("volume_type", &req)
+	if err == nil {
+		err = checkText("name", req.Name, true)
+	}
+	if err == nil {
+		err = c.checkSpecs(req.Specs)
+	}
+	switch {
 	case err != nil:
 		return nil, err
 	case !req.Public || !req.Access:
@@ -78,7 +84,7 @@ func (c *call) changeType(t volumeType) (any, error) {
 	case slices.ContainsFunc(c.allTypes(), func(other volumeType) bool { return other.Name == req.Name && other.ID != t.ID }):
 		return nil, conflict("A volume type with that name already exists.")
 	}
-	t, err := c.volumeTypes.update(c, t, func(t *volumeType) error {
+	t, err = c.volumeTypes.update(c, t, func(t *volumeType) error {
 		t.Name, t.Metadata = req.Name, t.metadata()
 		set(&t.Description, req.Description)
 		maps.Copy(t.Metadata, req.Specs)

@@ -2,6 +2,7 @@ package openstack
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -15,7 +16,7 @@ import (
 // Security groups become groups of rules in each network where they have ports. A port with port security is also in
 // a group that denies everything, and which every other rule outranks.
 const (
-	groupPrefix = "openstack-"
+	groupPrefix = api.ManagedGroups
 	denyGroup   = groupPrefix + "deny"
 )
 
@@ -84,6 +85,7 @@ func (m match) in(l lan, group string) []api.NetRule {
 func changesFor(l lan, groups []group) (add, remove []api.NetRule) {
 	has, wants := map[api.NetRule]bool{}, map[api.NetRule]bool{}
 	for _, r := range l.real.Rules {
+		r.SetBy = scstore.RankUnknown
 		has[r] = true
 	}
 	for _, r := range rulesFor(l, groups) {
@@ -92,7 +94,9 @@ func changesFor(l lan, groups []group) (add, remove []api.NetRule) {
 		}
 		wants[r] = true
 	}
-	remove = where(l.real.Rules, func(r api.NetRule) bool { return strings.HasPrefix(r.Group, groupPrefix) && !wants[r] })
+	remove = where(l.real.Rules, func(r api.NetRule) bool {
+		return strings.HasPrefix(r.Group, groupPrefix) && r.SetBy == scstore.RankUnknown && !wants[r]
+	})
 	slices.SortStableFunc(remove, func(a, b api.NetRule) int { return cmp.Compare(b.Port, a.Port) }) // members first
 	return add, remove
 }
@@ -126,7 +130,7 @@ func (c *call) wireGroup(id string) (err error) {
 	done := map[string]bool{}
 	for _, p := range c.ports.all() {
 		if slices.Contains(p.Groups, id) && !done[p.Network] {
-			done[p.Network], err = true, cmp.Or(err, c.wire(p.Network))
+			done[p.Network], err = true, errors.Join(err, c.wire(p.Network))
 		}
 	}
 	return err

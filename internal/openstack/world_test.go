@@ -18,7 +18,7 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/host"
-	"scstore/internal/retry"
+	"scstore/internal/testkit"
 )
 
 const password = "of a test"
@@ -41,16 +41,17 @@ func must[T any](v T, err error) T {
 // world is a real host with the door, and a client on its local socket.
 type world struct {
 	*api.Client
-	t     testing.TB
-	o     host.Options
-	url   string
-	stop  func()
-	admin user
+	t      testing.TB
+	o      host.Options
+	url    string
+	secure api.Addr
+	stop   func()
+	admin  user
 }
 
 func newWorld(t testing.TB) *world {
 	t.Helper()
-	w := &world{t: t, o: host.Options{Site: "ams", Name: "a", Version: "test", Listen: "127.0.0.1:0", OpenStack: "127.0.0.1:0"}}
+	w := &world{t: t, o: host.Options{Site: "ams", Name: "a", Version: "test", Listen: "127.0.0.1:0", OpenStack: "127.0.0.1:0", APITLS: "https://127.0.0.1:0"}}
 	w.o.Dir = must(os.MkdirTemp("", "scs")) //nolint:usetesting // TempDir is too long for sockets
 	w.start()
 	t.Cleanup(func() {
@@ -76,7 +77,7 @@ func (w *world) start() {
 	go func() { ended <- h.Serve(ctx) }()
 	local, _ := h.Addrs()
 	w.Client, w.url = api.NewClient(local), "https://"+h.OpenStackAddr().Address
-	w.Limit = 2 * time.Minute
+	w.Limit, w.secure = 2*time.Minute, h.SecureAddrs()[0]
 	w.stop = sync.OnceFunc(func() {
 		w.Close()
 		cancel()
@@ -166,9 +167,10 @@ func (u user) make(path, key, body string, args ...any) string {
 func (u user) await(path, at, want string) {
 	u.t.Helper()
 	var a answer
-	if !retry.Until(u.t.Context(), 2*time.Minute, func() bool { a = u.try("GET "+path, ""); return a.at(at) == want }) {
-		u.t.Fatalf("%s of %s never becomes %q: %s", at, path, want, a.body)
-	}
+	testkit.Wait{Explain: func() { u.t.Log(a.body) }}.Until(u.t, fmt.Sprintf("%s of %s is %q", at, path, want), func() bool {
+		a = u.try("GET "+path, "")
+		return a.at(at) == want
+	})
 }
 
 // The beginnings of paths.
