@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -217,4 +218,83 @@ func TestGateway_AnExposedPortHasANameAndChosenClients(t *testing.T) {
 	w.pointsAt(t, "web.example.org", hostB)
 	run(t, w.b, "net", "unexpose", "9000")
 	w.pointsAt(t, "web.example.org")
+}
+
+func TestGateway_ForwardsNothingElse(t *testing.T) {
+	t.Parallel()
+	const private = "172.31.0.2"
+	w, web, lan := newWorld(t, ""), netns(t, "web"), netns(t, "lan")
+	tool(t, "sh", "-ec", `ip -n $0 link add lan up type veth peer name cable netns $1; ip -n $0 addr add 172.31.0.1/24 dev lan
+ip -n $1 addr add $3/24 dev cable; ip -n $1 link set cable up; ip -n $1 route add default via 172.31.0.1
+ip -n $2 route add $3 via $4; ip netns exec $0 sh -c 'echo 0 >/proc/sys/net/ipv4/ip_forward'`, w.nsA, lan, w.ns, private, hostA)
+	greet(t, w.ns)
+	greet(t, lan)
+	atHost := func(script string) string { return tool(t, "ip", "netns", "exec", w.nsA, "sh", "-ec", script) }
+	reached := func() bool {
+		_, err := within(t, w.ns, "socat", "-u", "TCP:"+private+":7000,connect-timeout=0.5,readbytes=1", "-")
+		return err == nil
+	}
+	const settings = `cd /proc/sys/net/ipv4/conf; grep . all/forwarding all/accept_redirects cable/forwarding lan/forwarding`
+	before := atHost(settings)
+	run(t, w.a, "net", "create", "blue", "--subnet", "10.20.0.0/24", "--gateway")
+	run(t, w.a, "net", "attach", "blue", "web", "--netns", web)
+	for _, when := range []string{"at first", "after kill -9"} {
+		if seenAs(t, web, farServer, hostA); reached() {
+			t.Fatalf("%s a neighbour reaches the private network", when)
+		}
+		check(t, w.a.Kill())
+		w.a = serveWithin(t, w.nsA, filepath.Join(w.dir, "a"))
+		run(t, w.a, "net", "attach", "blue", "web", "--netns", web)
+	}
+	run(t, w.a, "net", "set", "blue", "--gateway=false")
+	if after := atHost(settings); after != before {
+		t.Errorf("the settings were\n%s\nand are\n%s", before, after)
+	}
+	run(t, w.a, "net", "set", "blue", "--gateway")
+	atHost("echo 1 >/proc/sys/net/ipv4/ip_forward")
+	testkit.Eventually(t, "a host that its admin has made a router is one", reached)
+}
+
+func TestGateway_RulesJudgeTheClientOfARelay(t *testing.T) {
+	t.Parallel()
+	w, web := newWorld(t, ""), netns(t, "web")
+	run(t, w.a, "net", "create", "blue", "--subnet", "10.20.0.0/24")
+	run(t, w.a, "net", "attach", "blue", "web", "--netns", web)
+	echo(t, web, ":7000")
+	run(t, w.a, "net", "expose", "web:7000", "--port", "9000")
+	open := dialFrom(t, w.ns, hostA+":9000")
+	talk(t, open, 1)
+	admits := func(want string) {
+		t.Helper()
+		for _, from := range []string{farServer, farClient} {
+			said, _ := within(t, w.ns, "sh", "-c", "echo hello | socat -t 60 - TCP:"+hostA+":9000,bind="+from) // a refused client may get a reset
+			if strings.Contains(said, "hello") != (from == want) {
+				t.Fatalf("a client at %s gets %q", from, said)
+			}
+		}
+	}
+	run(t, w.a, "net", "rule", "add", "web", "--in", "all", "--from", "10.20.0.0/24")
+	run(t, w.a, "net", "rule", "add", "web", "--in", "all", "--deny")
+	admits("")
+	if _, err := open.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a connection outlasts the rule against it: %v", err)
+	}
+	run(t, w.a, "net", "rule", "rm", "web", "--in", "all", "--from", "10.20.0.0/24")
+	run(t, w.a, "net", "rule", "add", "web", "--in", "tcp/7000", "--from", farServer)
+	admits(farServer)
+}
+
+func TestGateway_ANameThatMeansTwoPortsIsRefused(t *testing.T) {
+	t.Parallel()
+	s := serveWithin(t, netns(t, "host"), t.TempDir())
+	for i, vm := range [][2]string{{"prod/web", "blue"}, {"test/web", "prod"}} {
+		run(t, s, "net", "create", vm[1], "--subnet", fmt.Sprintf("10.2%d.0.0/24", i))
+		run(t, s, "volume", "create", vm[0], "--size", "1M")
+		run(t, s, "vm", "create", vm[0], "--volume", vm[0], "--memory", "32M", "--net", vm[1])
+	}
+	fails(t, s, 5, []string{"not its own"}, "net", "expose", "prod/web:22", "--port", "9000")
+	fails(t, s, 5, []string{"not its own"}, "net", "rule", "add", "prod/web", "--in", "tcp/22")
+	if x := ask[api.Exposed](t, s, "net", "expose", "test/web:22", "--port", "9000"); x.Network != "prod" {
+		t.Errorf("exposed %+v", x)
+	}
 }

@@ -140,7 +140,10 @@ func (e *environ) login(ctx context.Context, addr api.Addr, user string) error {
 		return err
 	}
 	text, err := json.Marshal(l)
-	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o700)); err == nil {
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(path), 0o700)
+	}
+	if err == nil {
 		err = replaceFile(path, text)
 	}
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 func newNBDCertificate(e *environ) *cobra.Command {
-	return &cobra.Command{
+	return withPasswordFlag(&cobra.Command{
 		Use:   "certificate USER DIR",
 		Short: "write a client's certificate for TLS",
 		Long: `Write a folder with a client's certificate, its key, and the certificate of the cluster's
@@ -28,7 +28,11 @@ scstore token rm revokes it. The key is made here and leaves this machine only i
 the folder. Repeat the command for a new certificate.`,
 		Args: exactArgs("USER", "DIR"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			cert, key, err := c.Certify(cmd.Context(), args[0])
+			password, err := e.ownPassword(cmd)
+			if err != nil {
+				return err
+			}
+			cert, key, err := c.CertifyWith(cmd.Context(), args[0], password)
 			if err == nil {
 				err = writeCertificate(args[1], cert, key)
 			}
@@ -38,7 +42,7 @@ the folder. Repeat the command for a new certificate.`,
 			e.message("%s is valid until %s", args[1], cert.ExpiresAt.Local().Format("2006-01-02"))
 			return e.print(cert, nil)
 		}),
-	}
+	})
 }
 
 // writeCertificate writes the folder. It refuses one with the certificate of another authority.

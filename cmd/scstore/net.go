@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -227,7 +228,8 @@ func newNetExpose(e *environ) *cobra.Command {
 		Long: `Listen on a TCP port at every host of the cluster, and relay connections to a port of a
 network, wherever it is. Connections stay open when the port moves.
 
-Anybody who can reach a host can connect, unless --from names the clients. With
+Anybody who can reach a host can connect, unless --from names the clients, or a firewall
+rule of the port denies their address. PORT may also be a virtual machine. With
 --proxy-protocol each connection begins with the client's address, for servers that
 understand it (PROXY protocol, version 2).
 
@@ -254,6 +256,11 @@ all others if none does. It needs the primary server of its zone, and a key for 
 				}
 			}
 			return e.withClient(func(c *api.Client) error {
+				if p, err := findPort(cmd.Context(), c, name); err == nil {
+					req.Network, req.Port = p.Network, p.Port
+				} else if !errors.Is(err, scstore.ErrNotFound) { // else the host says what is missing
+					return err
+				}
 				x, err := c.Expose(cmd.Context(), req)
 				if err != nil {
 					return err

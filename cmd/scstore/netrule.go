@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -24,16 +25,24 @@ func findPort(ctx context.Context, c *api.Client, name string) (api.PortName, er
 	var found []api.PortName
 	for _, n := range networks {
 		for _, p := range n.Ports {
-			if name == p.Name || name == n.Name+"/"+p.Name {
+			if name == p.Name || name == n.Name+"/"+p.Name || name == n.ID+"/"+p.Name {
 				found = append(found, api.PortName{Network: n.Name, Port: p.Name})
 			}
 		}
 	}
+	vm, err := c.VM(ctx, name)
+	if err != nil && !errors.Is(err, scstore.ErrNotFound) && !errors.Is(err, scstore.ErrInvalid) {
+		return api.PortName{}, err
+	}
+	var cards []api.PortName
+	for _, card := range vm.Nets {
+		cards = append(cards, api.PortName{Network: card.Network, Port: card.Port})
+	}
 	if len(found) == 0 {
-		vm, _ := c.VM(ctx, name) // without one, nothing is found
-		for _, card := range vm.Nets {
-			found = append(found, api.PortName{Network: card.Network, Port: card.Port})
-		}
+		found = cards
+	} else if err == nil && len(found) == 1 && !slices.Contains(cards, found[0]) {
+		return api.PortName{}, scstore.Hint(fmt.Errorf("%q is a virtual machine, and also a port in network %q that is not its own: %w", name, found[0].Network, scstore.ErrInvalid),
+			"write NETWORK/PORT as scstore vm info shows it, or with the id of the network")
 	}
 	switch len(found) {
 	case 0:
@@ -53,6 +62,7 @@ PORT is a port, NETWORK/PORT or a machine. TRAFFIC is tcp/443, udp/5000-5100, tc
 Without a rule, a port talks with its whole network, begins connections to the internet if
 the network has a gateway, and takes none from there. Of the rules that fit, the one with the
 smallest subnet decides; then the one with the fewest ports; then one that denies.
+What a higher role has denied, a lower one can neither allow nor remove.
 
 Hosts, private ranges and link-local addresses stay closed, unless an admin of the cluster
 names them with --to.

@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/spf13/cobra"
+
 	"scstore"
 	"scstore/internal/typed"
 )
@@ -88,4 +90,22 @@ func (e *environ) passwordLines(names []string) ([]string, error) {
 		return nil, scstore.Hint(fmt.Errorf("standard input has %d lines: %w", len(lines), scstore.ErrInvalid), "use a terminal, or give one line each for: %s", strings.Join(names, ", "))
 	}
 	return lines, nil
+}
+
+// withPasswordFlag adds the flag that ownPassword reads.
+func withPasswordFlag(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().Bool("password", false, "ask for your password; without it, the result ends with your login or token, unless you are an admin")
+	return cmd
+}
+
+// ownPassword returns the user's password if --password asks for it.
+func (e *environ) ownPassword(cmd *cobra.Command) (string, error) {
+	if asked, err := cmd.Flags().GetBool("password"); !asked {
+		return "", err
+	}
+	list, err := e.passwords("password")
+	if err != nil {
+		return "", err
+	}
+	return list[0], nil
 }

@@ -25,7 +25,11 @@ the user's roles, and works at every host. scstore reads it from SCSTORE_TOKEN; 
 programs send the header "Authorization: Bearer TOKEN".`,
 		Args: optionalArg("USER"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			req.User = strings.Join(args, "")
+			password, err := e.ownPassword(cmd)
+			if err != nil {
+				return err
+			}
+			req.User, req.Password = strings.Join(args, ""), password
 			t, err := c.NewUserToken(cmd.Context(), req)
 			if err != nil {
 				return err
@@ -36,7 +40,7 @@ programs send the header "Authorization: Bearer TOKEN".`,
 	}
 	durationFlag(cmd.Flags(), &req.Valid, "valid", "how long it is valid, such as 12h or 90d (default 30d)")
 	cmd.Flags().StringVar(&req.Note, "note", "", "its purpose, for token ls")
-	return cmd
+	return withPasswordFlag(cmd)
 }
 
 func newUserTokenList(e *environ) *cobra.Command {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -55,7 +56,8 @@ func newVMRollback(e *environ) *cobra.Command {
 		Short: "return all disks of a virtual machine to a snapshot",
 		Long: `Return all disks of a stopped virtual machine to a snapshot. Everything written since is lost:
 --dry-run says how much that is. Only the latest snapshot can be used; remove later ones first.
-Its size, its networks, and disks that were attached later stay as they are.`,
+Firmware, disk bus and card model return too. Its size, its networks, and disks that were
+attached or detached since stay as they are.`,
 		Args: exactArgs("VM@SNAP"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
 			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun})
@@ -67,6 +69,9 @@ Its size, its networks, and disks that were attached later stay as they are.`,
 			}
 			if len(r.Kept) > 0 {
 				e.message("without that snapshot, and unchanged: %s", strings.Join(r.Kept, ", "))
+			}
+			if len(r.Detached) > 0 {
+				e.message("detached since, and unchanged: %s", strings.Join(r.Detached, ", "))
 			}
 			return e.print(r, nil)
 		}),
@@ -82,8 +87,9 @@ func newVMClone(e *environ) *cobra.Command {
 		Use:   "clone VM@SNAP NEW",
 		Short: "create a virtual machine from a snapshot of another one",
 		Long: `Create a virtual machine whose disks are clones of those of another one, which copies nothing.
-It gets the size, the networks and the settings that the other one has now, with addresses of
-its own. A guest with cloud-init takes the new name, and makes new host keys.`,
+It gets the disks and the hardware of the snapshot, and the size, networks, firewall rules,
+--sites and other settings that the other one has now, with addresses of its own.
+A guest with cloud-init takes the new name, and makes new host keys.`,
 		Args: exactArgs("VM@SNAP", "NEW"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) (err error) {
 			req.Name, req.From, req.Snapshot = cmd.Flags().Arg(1), name, snapshot
@@ -108,7 +114,11 @@ func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, sna
 		return err
 	}
 	out := api.VMRemoval{VM: vm, DryRun: o.DryRun, Kept: []string{}}
-	for _, d := range vm.Disks {
+	disks := vm.SnapshotDisks[snapshot]
+	if vm.SnapshotDisks == nil { // the host runs release 0.2
+		disks = vm.Disks
+	}
+	for _, d := range disks {
 		_, err := c.Remove(ctx, api.KindVolume, d.Volume+"@"+snapshot, api.RemoveOptions{Force: o.Force, DryRun: true})
 		if err == nil {
 			out.Removed = append(out.Removed, d.Volume+"@"+snapshot)
@@ -119,7 +129,7 @@ func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, sna
 	if len(out.Removed) == 0 {
 		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound), "list them with scstore vm info %s", shell.Operand(name))
 	}
-	for _, each := range out.Removed {
+	for _, each := range slices.Backward(out.Removed) { // the snapshot is listed until its first disk has lost it
 		if _, err := c.Remove(ctx, api.KindVolume, each, o); err != nil {
 			return err
 		}

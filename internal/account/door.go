@@ -70,7 +70,7 @@ func (d door) Known(ctx context.Context, client *tls.ConnectionState, token stri
 	case expired(p.Token):
 		return ctx, refused("the " + what + " has expired")
 	}
-	ctx, end := context.WithCancelCause(asker.As(ctx, p.user, p.rights))
+	ctx, end := context.WithCancelCause(asker.As(context.WithValue(ctx, tokenKey{}, p.Token), p.user, p.rights))
 	d.recheck(ctx, p, end)
 	return ctx, nil
 }
@@ -98,7 +98,7 @@ func (d door) find(ctx context.Context, digest accounts.Digest) (p pass) {
 }
 
 // recheck ends a request or a connection when it has lost a right. The end of a certificate's life
-// does not count: it would take the disk from a running guest.
+// does not count, unless it is derived from a token: it would take the disk from a running guest.
 func (d door) recheck(ctx context.Context, was pass, end context.CancelCauseFunc) {
 	time.AfterFunc(recheckPeriod, func() {
 		var now pass
@@ -106,7 +106,7 @@ func (d door) recheck(ctx context.Context, was pass, end context.CancelCauseFunc
 		case ctx.Err() != nil:
 		case d.view(func(s *accounts.State) { now = passOf(s, was.Digest) }) != nil:
 			d.recheck(ctx, was, end)
-		case now.user == "", !now.rights.Includes(was.rights), now.Kind != accounts.KindCertificate && expired(now.Token):
+		case now.user == "", !now.rights.Includes(was.rights), (now.Kind != accounts.KindCertificate || now.Parent != accounts.Digest{}) && expired(now.Token):
 			end(refused("the account has lost a right"))
 		default:
 			d.recheck(ctx, was, end)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/consensus/meta/accounts"
 	"scstore/internal/api"
 	"scstore/internal/asker"
@@ -60,7 +61,7 @@ func (a tokens) Login(ctx context.Context, req api.Login, address string) (api.U
 	if err != nil {
 		return api.UserToken{}, fmt.Errorf("log in: %w", err)
 	}
-	return a.issue(ctx, u, accounts.KindLogin, LoginLife, "from "+try.address)
+	return a.issue(ctx, u, nil, accounts.KindLogin, LoginLife, "from "+try.address)
 }
 
 // NewUserToken creates a token.
@@ -75,21 +76,36 @@ func (a tokens) NewUserToken(ctx context.Context, req api.NewUserToken) (api.Use
 	if err != nil {
 		return api.UserToken{}, err
 	}
-	return a.issue(ctx, u, accounts.KindToken, cmp.Or(req.Valid, TokenLife), req.Note)
+	parent, err := a.parent(ctx, u, req.Password)
+	if err != nil {
+		return api.UserToken{}, fmt.Errorf("make a token: %w", err)
+	}
+	if parent != nil && wall.Now().Add(req.Valid).UnixMilli() > parent.ExpiresAtMs {
+		return api.UserToken{}, scstore.Hint(fmt.Errorf("a token for %s would outlive your %s: %w", req.Valid, parent.Kind, scstore.ErrDenied), "add --password, choose a shorter time, or ask an admin")
+	}
+	return a.issue(ctx, u, parent, accounts.KindToken, cmp.Or(req.Valid, TokenLife), req.Note)
 }
 
 // issue creates a secret for a user.
-func (a tokens) issue(ctx context.Context, u accounts.User, kind accounts.Kind, life time.Duration, note string) (api.UserToken, error) {
+func (a tokens) issue(ctx context.Context, u accounts.User, parent *accounts.Token, kind accounts.Kind, life time.Duration, note string) (api.UserToken, error) {
 	text := tokenPrefix + strings.ToLower(rand.Text())
-	out, err := a.add(ctx, u, accounts.Token{Digest: sha256.Sum256([]byte(text)), Kind: kind, Note: note, ExpiresAtMs: wall.Now().Add(life).UnixMilli()})
+	out, err := a.add(ctx, u, parent, accounts.Token{Digest: sha256.Sum256([]byte(text)), Kind: kind, Note: note, ExpiresAtMs: wall.Now().Add(life).UnixMilli()})
 	out.Text = text
 	return out, err
 }
 
-// add records a token.
-func (a tokens) add(ctx context.Context, u accounts.User, t accounts.Token) (api.UserToken, error) {
+// add records a token, which ends with its parent at the latest.
+func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token, t accounts.Token) (api.UserToken, error) {
 	t.CreatedAtMs = wall.Now().UnixMilli()
-	err := a.propose(ctx, accounts.AddToken{Name: u.Name, ID: u.ID, Password: u.Password, Token: t})
+	if parent != nil {
+		t.Parent, t.ExpiresAtMs = parent.Digest, min(t.ExpiresAtMs, parent.ExpiresAtMs)
+	}
+	plain := accounts.AddToken{Name: u.Name, ID: u.ID, Password: u.Password, Token: t}
+	var op meta.Op = plain
+	if parent != nil && a.log.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins) {
+		op = accounts.DeriveToken{AddToken: plain}
+	}
+	err := a.propose(ctx, op)
 	if errors.Is(err, scstore.ErrNoSpace) {
 		err = scstore.Hint(err, "a user has at most %d: revoke some with scstore token rm", accounts.MaxTokens)
 	}
@@ -105,15 +121,19 @@ func (a tokens) Certify(ctx context.Context, name string, req api.NewCertificate
 	if err != nil {
 		return api.Certificate{}, err
 	}
-	cert, err := a.sign(ctx, u, req.Request)
+	parent, err := a.parent(ctx, u, req.Password)
+	var cert *x509.Certificate
+	if err == nil {
+		cert, err = a.sign(ctx, u, req.Request)
+	}
 	if err != nil {
 		return api.Certificate{}, fmt.Errorf("make a certificate for %q: %w", name, err)
 	}
-	t, err := a.add(ctx, u, accounts.Token{Digest: sha256.Sum256(cert.Raw), Kind: accounts.KindCertificate, ExpiresAtMs: cert.NotAfter.UnixMilli()})
+	t, err := a.add(ctx, u, parent, accounts.Token{Digest: sha256.Sum256(cert.Raw), Kind: accounts.KindCertificate, ExpiresAtMs: cert.NotAfter.UnixMilli()})
 	text := func(der []byte) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	}
-	return api.Certificate{ID: t.ID, Account: name, Certificate: text(cert.Raw), Authority: text(a.signer.Authority().Certificate()), ExpiresAt: cert.NotAfter}, err
+	return api.Certificate{ID: t.ID, Account: name, Certificate: text(cert.Raw), Authority: text(a.signer.Authority().Certificate()), ExpiresAt: t.ExpiresAt}, err
 }
 
 func (a tokens) sign(ctx context.Context, u accounts.User, request []byte) (*x509.Certificate, error) {

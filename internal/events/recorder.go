@@ -17,12 +17,13 @@ import (
 // recorder is a service that tells of each change that it makes.
 type recorder struct {
 	api.Service
-	tell func(context.Context, api.Event)
+	tell   func(context.Context, api.Event)
+	logins *failedLogins
 }
 
 // Record returns a service that does what s does, and passes each change to tell when it is done.
 func Record(s api.Service, tell func(context.Context, api.Event)) api.Service {
-	return recorder{s, tell}
+	return recorder{s, tell, newFailedLogins()}
 }
 
 // did tells of a change, unless it failed, or another host asked for it: that one tells. The sentence begins with
@@ -305,12 +306,6 @@ func (r recorder) MigrateVM(ctx context.Context, name string, req api.Migrate, p
 	if !req.DryRun {
 		r.did(ctx, err, api.EventMachine, name, "was moved to "+v.To, "from", v.From, "to", v.To)
 	}
-	return v, err
-}
-
-func (r recorder) Login(ctx context.Context, req api.Login, address string) (api.UserToken, error) {
-	v, err := r.Service.Login(ctx, req, address)
-	r.did(ctx, err, api.EventAccount, req.User, "has logged in", "token", v.ID)
 	return v, err
 }
 

@@ -12,6 +12,7 @@ package guard
 
 import (
 	"context"
+	"fmt"
 
 	"scstore"
 	"scstore/internal/api"
@@ -47,11 +48,12 @@ var _ api.Service = Guard{}
 type behind struct {
 	s        api.Service
 	projects Projects
+	locks    []Locks
 }
 
 // New guards a service.
-func New(s api.Service, projects Projects) Guard {
-	b := behind{s, projects}
+func New(s api.Service, projects Projects, locks ...Locks) Guard {
+	b := behind{s, projects, locks}
 	return Guard{volumes{b}, machines{b}, networks{b}, cluster{b}, accounts{b}, scheduling{b}}
 }
 
@@ -59,6 +61,9 @@ func New(s api.Service, projects Projects) Guard {
 func pass[T any](ctx context.Context, b behind, refusal error, call func() (T, error)) (v T, err error) {
 	if refusal != nil {
 		return v, refusal
+	}
+	if s := b.sight(ctx); !s.SeesAll() && !s.result(new(T)) { // before it has an effect
+		return v, fmt.Errorf("an answer of type %T cannot be limited to your projects: %w", v, scstore.ErrDenied)
 	}
 	v, err = call()
 	err = b.sight(ctx).answer(&v, err)

@@ -29,15 +29,15 @@ func (g machines) VMHistory(ctx context.Context, name string) (api.VMHistory, er
 }
 
 func (g machines) StartVM(ctx context.Context, name string) (api.VM, error) {
-	return pass(ctx, g.behind, asker.Need(ctx, operator, name), func() (api.VM, error) { return g.s.StartVM(ctx, name) })
+	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.StartVM(ctx, name) })
 }
 
 func (g machines) StopVM(ctx context.Context, name string, force bool) (api.VM, error) {
-	return pass(ctx, g.behind, asker.Need(ctx, operator, name), func() (api.VM, error) { return g.s.StopVM(ctx, name, force) })
+	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.StopVM(ctx, name, force) })
 }
 
 func (g machines) MigrateVM(ctx context.Context, name string, req api.Migrate, progress func(done, total int64)) (api.Migration, error) {
-	return pass(ctx, g.behind, asker.Need(ctx, operator, name), func() (api.Migration, error) { return g.s.MigrateVM(ctx, name, req, progress) })
+	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.Migration, error) { return g.s.MigrateVM(ctx, name, req, progress) })
 }
 
 func (g machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
@@ -51,6 +51,9 @@ func (g machines) Evacuation(ctx context.Context, from, to string) (api.Evacuati
 // RemoveVM also needs the role for the disks that go with the machine: they may have been renamed.
 func (g machines) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
 	refusal := g.needDisks(ctx, operator, name, func(d api.VMDisk) bool { return d.Made })
+	if refusal == nil {
+		refusal = g.needVM(ctx, name)
+	}
 	return pass(ctx, g.behind, refusal, func() (api.VMRemoval, error) { return g.s.RemoveVM(ctx, name, o) })
 }
 
@@ -80,7 +83,11 @@ func (g machines) SnapshotVM(ctx context.Context, name string, req api.SnapshotV
 }
 
 func (g machines) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
-	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (api.VMRollback, error) { return g.s.RollbackVM(ctx, name, req) })
+	refusal := g.needDisks(ctx, operator, name, anyDisk)
+	if refusal == nil {
+		refusal = g.needVM(ctx, name)
+	}
+	return pass(ctx, g.behind, refusal, func() (api.VMRollback, error) { return g.s.RollbackVM(ctx, name, req) })
 }
 
 func anyDisk(api.VMDisk) bool { return true }
@@ -139,7 +146,11 @@ func (g machines) clone(ctx context.Context, req *api.CreateVM) (more api.Amount
 		return more, err
 	}
 	source, err := g.s.VM(ctx, req.From)
-	for _, d := range source.Disks {
+	seeds := slices.DeleteFunc(source.Disks, func(d api.VMDisk) bool { return !d.Seed })
+	for _, d := range slices.Concat(source.SnapshotDisks[req.Snapshot], seeds) {
+		if asker.RightsOf(ctx).In(asker.ProjectOf(d.Volume)) < reader {
+			return more, fmt.Errorf("virtual machine %q: a disk of its snapshot is in another project: %w", req.From, scstore.ErrDenied)
+		}
 		more.Volumes, more.Bytes = more.Volumes+1, more.Bytes+d.SizeBytes
 	}
 	if len(req.Networks) == 0 && slices.ContainsFunc(source.Nets, func(n api.VMNet) bool { return asker.NeedNetwork(ctx, operator, n.Network) != nil }) {
@@ -154,6 +165,9 @@ func (g machines) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (
 		asker.NeedNetwork(ctx, operator, slices.Concat(req.AddNetworks, req.RemoveNetworks)...))
 	if req.CDROM != nil {
 		refusal = cmp.Or(refusal, asker.Need(ctx, reader, *req.CDROM))
+	}
+	if refusal == nil {
+		refusal = g.needChange(ctx, name, req.RemoveNetworks)
 	}
 	return spend(ctx, g.behind, refusal, name, func() (more api.Amount, err error) {
 		vm, err := g.s.VM(ctx, name)

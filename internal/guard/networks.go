@@ -32,7 +32,7 @@ func (g networks) RemoveNetwork(ctx context.Context, name string) error {
 }
 
 func (g networks) DetachPort(ctx context.Context, network, port string) error {
-	return do(ctx, g.behind, asker.NeedNetwork(ctx, operator, network), func() error { return g.s.DetachPort(ctx, network, port) })
+	return do(ctx, g.behind, g.needPort(ctx, network, port), func() error { return g.s.DetachPort(ctx, network, port) })
 }
 
 func (g networks) Expose(ctx context.Context, req api.Exposed) (api.Exposed, error) {
@@ -48,6 +48,9 @@ func (g networks) AttachPort(ctx context.Context, network, port string, req api.
 	refusal := cmp.Or(asker.NeedNetwork(ctx, operator, network), asker.Need(ctx, operator, req.Disk))
 	if req.Disk == "" || req.Netns != "" {
 		refusal = cmp.Or(refusal, asker.NeedCluster(ctx, admin))
+	}
+	if refusal == nil && req.Move {
+		refusal = g.needPort(ctx, network, port)
 	}
 	return pass(ctx, g.behind, refusal, func() (api.Port, error) { return g.s.AttachPort(ctx, network, port, req) })
 }

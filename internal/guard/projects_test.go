@@ -1,7 +1,6 @@
 package guard_test
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -159,7 +158,10 @@ func TestQuota_HoldsForTenClientsAtOnce(t *testing.T) {
 		return errorOf(c.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: mib}))
 	}
 	machine := func(c *api.Client, name string) error {
-		return cmp.Or(create(c, name), errorOf(c.CreateVM(ctx, api.CreateVM{Name: name, CPUs: 2, MemoryBytes: 128 * mib, Volumes: []string{name}})))
+		if err := create(c, name); err != nil {
+			return err
+		}
+		return errorOf(c.CreateVM(ctx, api.CreateVM{Name: name, CPUs: 2, MemoryBytes: 128 * mib, Volumes: []string{name}}))
 	}
 	check(t, importImage(ctx, a.Client, "base", mib))
 	for project, c := range map[string]struct {
@@ -172,17 +174,26 @@ func TestQuota_HoldsForTenClientsAtOnce(t *testing.T) {
 		"memory":   {api.Amount{MemoryBytes: 400 * mib}, machine},
 		"cpus":     {api.Amount{CPUs: 7}, machine},
 		"changes": {api.Amount{CPUs: 10*2 + 3*50}, func(c *api.Client, name string) error {
-			return cmp.Or(machine(c, name), errorOf(c.ChangeVM(ctx, name, api.ChangeVM{CPUs: 2 + 50})))
+			if err := machine(c, name); err != nil {
+				return err
+			}
+			return errorOf(c.ChangeVM(ctx, name, api.ChangeVM{CPUs: 2 + 50}))
 		}},
 		"imports": {api.Amount{Bytes: 3 * mib}, func(c *api.Client, name string) error { return importImage(ctx, c, name, mib) }},
 		"clones": {api.Amount{Bytes: 3 * mib}, func(c *api.Client, name string) error {
 			return errorOf(c.CreateVolume(ctx, api.CreateVolume{Name: name, From: "base"}))
 		}},
 		"resizes": {api.Amount{Bytes: 350 * mib}, func(c *api.Client, name string) error {
-			return cmp.Or(create(c, name), errorOf(c.Resize(ctx, name, 100*mib)))
+			if err := create(c, name); err != nil {
+				return err
+			}
+			return errorOf(c.Resize(ctx, name, 100*mib))
 		}},
 		"renames": {api.Amount{Volumes: 3}, func(c *api.Client, name string) error {
-			return cmp.Or(create(c, "old/"+name+"/v"), errorOf(c.Rename(ctx, api.KindVolume, "old/"+name, name)))
+			if err := create(c, "old/"+name+"/v"); err != nil {
+				return err
+			}
+			return errorOf(c.Rename(ctx, api.KindVolume, "old/"+name, name))
 		}},
 	} {
 		must(a.CreateProject(ctx, api.SetProject{Name: project, Quota: c.quota}))

@@ -63,7 +63,7 @@ func (g scheduling) AddDemand(ctx context.Context, list []api.Demand) error {
 }
 
 // scheduled removes the hidden parts of the scheduler's answers.
-func (s sight) scheduled(v any) {
+func (s sight) scheduled(v any) (known bool) {
 	switch v := v.(type) {
 	case *api.Schedule:
 		v.Cost = nil
@@ -90,5 +90,8 @@ func (s sight) scheduled(v any) {
 		keep(s, v, func(d api.Demand) bool { return s.Sees(d.VM) && (d.Peer == "" || s.Sees(d.Peer)) })
 	case *[]api.Peer:
 		*v = places(&api.Cluster{Hosts: *v}).Hosts
+	default:
+		return false
 	}
+	return true
 }

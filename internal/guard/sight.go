@@ -2,7 +2,9 @@ package guard
 
 import (
 	"context"
+	"io"
 	"maps"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -50,8 +52,18 @@ func keep[T any](s sight, list *[]T, seen func(T) bool) {
 	}
 }
 
-func (s sight) result(v any) {
+// result removes the hidden parts of a value, and reports false if it does not know its type.
+func (s sight) result(v any) (known bool) {
 	switch v := v.(type) {
+	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
+		*api.MoveReport, *api.PromoteReport, *api.Migration, *api.Source, *api.Import, *io.ReadWriteCloser:
+		// These are only about what the caller has named.
+	case *api.VMSnapshot:
+		keep(s, &v.Volumes, s.Sees)
+	case *api.VMRollback:
+		keep(s, &v.Disks, func(d api.Rollback) bool { return s.Sees(d.Snapshot) })
+		keep(s, &v.Kept, s.Sees)
+		keep(s, &v.Detached, s.Sees)
 	case *[]api.Volume:
 		keep(s, v, func(v api.Volume) bool { return s.Sees(v.Name) })
 	case *[]api.VM:
@@ -75,6 +87,10 @@ func (s sight) result(v any) {
 			v.CDROM = ""
 		}
 		keep(s, &v.Disks, func(d api.VMDisk) bool { return d.Volume == "" || s.Sees(d.Volume) })
+		for name, disks := range v.SnapshotDisks {
+			keep(s, &disks, func(d api.VMDisk) bool { return s.Sees(d.Volume) })
+			v.SnapshotDisks[name] = disks
+		}
 		keep(s, &v.Nets, func(n api.VMNet) bool { return s.SeesNetwork(n.Network) })
 	case *[]api.VMUsage:
 		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
@@ -95,20 +111,17 @@ func (s sight) result(v any) {
 			s.outcome(v.Result)
 		}
 	default:
-		s.scheduled(v)
+		return s.scheduled(v)
 	}
+	return true
 }
 
-// outcome removes the hidden parts of a job's result.
+// outcome removes the hidden parts of a job's result, and all of one whose type is unknown.
 func (s sight) outcome(r *api.Result) {
-	switch {
-	case r.Volume != nil:
-		s.volume(r.Volume)
-	case r.VMSnapshot != nil:
-		keep(s, &r.VMSnapshot.Volumes, s.Sees)
-	case r.VMRollback != nil:
-		keep(s, &r.VMRollback.Disks, func(d api.Rollback) bool { return s.Sees(d.Snapshot) })
-		keep(s, &r.VMRollback.Kept, s.Sees)
+	for _, field := range reflect.ValueOf(r).Elem().Fields() {
+		if !field.IsZero() && !s.result(field.Interface()) {
+			field.SetZero()
+		}
 	}
 }
 

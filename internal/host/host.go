@@ -152,7 +152,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 // openServers opens the servers of the doors. secure is for those with TLS.
 func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
-	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts)
+	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts, openstack.AdminLocks(h.cluster))
 	h.nbd = nbd.NewServer(nbd.Options{
 		Exports: service.Exports(h.Exports, h.o.NBDDefault), Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
