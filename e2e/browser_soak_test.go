@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	cdpbrowser "github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/log"
@@ -21,6 +20,8 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"scstore/internal/testkit"
 )
 
 var picturesDir = flag.String("page.pictures", "", "folder for pictures of the page")
@@ -128,14 +129,10 @@ func (b *browser) text(selector string) string {
 // until waits until a script is true.
 func (b *browser) until(script string) {
 	b.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(pollInterval / 4) {
-		if ok, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("!!("+script+")")); ok { // it fails during a reload
-			return
-		}
-		if time.Now().After(end) {
-			b.t.Fatalf("not true: %s\nthe page says:\n%s", script, b.text("body"))
-		}
-	}
+	testkit.Wait{Explain: func() { b.t.Logf("the page says:\n%s", b.text("body")) }}.Until(b.t, script, func() bool {
+		ok, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("!!("+script+")")) // it fails during a reload
+		return ok
+	})
 }
 
 // sees waits until the first element that matches has a text.

@@ -17,7 +17,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"scstore"
 	"scstore/e2e"
@@ -26,8 +25,6 @@ import (
 const (
 	kib = 1 << 10
 	mib = 1 << 20
-	// pollInterval is between two checks of a condition. Most of them start a process.
-	pollInterval = 200 * time.Millisecond
 	// maxLogged is how many lines of a host a failed test shows.
 	maxLogged = 30
 	// testsPerCore is how many tests run at the same time for each core. They mostly wait for other

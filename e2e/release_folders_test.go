@@ -72,6 +72,9 @@ func TestRelease_FoldersOpenWhole(t *testing.T) {
 		t.Fatalf("%s has no release", releaseData)
 	}
 	for _, manifest := range manifests {
+		if _, err := os.Stat(filepath.Join(filepath.Dir(manifest), checkerName)); err == nil {
+			continue // see runChecker
+		}
 		text, err := os.ReadFile(manifest)
 		check(t, err)
 		var all map[string]archived
@@ -82,7 +85,7 @@ func TestRelease_FoldersOpenWhole(t *testing.T) {
 				t.Parallel()
 				m := newMachine(t, "another")
 				check(t, unpack(filepath.Join(dir, name+archiveSuffix), m.dir))
-				want.check(t, m)
+				want.check(t, m, program)
 			})
 		}
 	}
@@ -147,7 +150,7 @@ func writeSparse(name string, r io.Reader, h *tar.Header) error {
 }
 
 // check starts hosts on the folders in the machine, and compares all that they have.
-func (a archived) check(t *testing.T, m *machine) {
+func (a archived) check(t *testing.T, m *machine, program string) {
 	c := &testCluster{m: m, names: a.Hosts, program: m.install(t, program, "scstore"), hosts: map[string]*e2e.Server{}}
 	t.Cleanup(func() { c.end(t) })
 	c.startAll(t)
@@ -178,7 +181,7 @@ func (a archived) check(t *testing.T, m *machine) {
 		check(t, c.hosts[name].Stop())
 	}
 	for _, name := range a.Hosts {
-		if out, err := toolError(t, program, "doctor", "--dir", c.folder(name)); err != nil {
+		if out, err := toolError(t, c.program, "doctor", "--dir", c.folder(name)); err != nil {
 			t.Errorf("doctor --dir at %s: %v\n%s", name, err, out)
 		}
 	}

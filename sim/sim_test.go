@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"flag"
+	"math"
 	"reflect"
 	"runtime"
 	"sync"
@@ -91,7 +92,11 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 		return // too few to count
 	}
 	per := func(what string, got, worlds int) { // at least one in so many worlds
-		if got*worlds < int(count) {
+		want := float64(count) / float64(worlds)
+		if worlds > 1 { // the seeds are new in each run: allow for four standard deviations
+			want -= 4 * math.Sqrt(want)
+		}
+		if float64(got) < max(want, 1) {
 			t.Errorf("%s: %d in %d worlds, want one in %d: the worlds do not test it any more", what, got, count, worlds)
 		}
 	}

@@ -1,0 +1,54 @@
+package e2e_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// checkerName is a program that was written against a release and is never changed. It opens the folders of that release,
+// and compares the answers of the CLI and of the OpenStack API with its manifest.
+const checkerName = "check.py"
+
+func runChecker(t *testing.T, archives ...string) {
+	for _, name := range archives {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if said, err := toolError(t, "python3", filepath.Join(releaseData, "ae9b4aa", checkerName), program, name); err != nil {
+				t.Errorf("%v\n%s", err, said)
+			}
+		})
+	}
+}
+
+func TestRelease_FolderOfFormat2(t *testing.T) {
+	t.Parallel()
+	runChecker(t, "alone-killed")
+}
+
+//test:slow
+func TestRelease_OtherFoldersOfFormat2(t *testing.T) {
+	t.Parallel()
+	runChecker(t, "alone-clean", "cluster-clean", "cluster-killed")
+}
+
+// TestRelease_FoldersOpenYearsLater starts hosts whose certificates have long expired.
+//
+//test:slow
+func TestRelease_FoldersOpenYearsLater(t *testing.T) {
+	t.Parallel()
+	dir, later := filepath.Join(releaseData, "1f40248"), filepath.Join(t.TempDir(), "scstore")
+	check(t, build(later, "-tags=failpoints"))
+	text, err := os.ReadFile(filepath.Join(dir, manifestName))
+	check(t, err)
+	for name, want := range decoded[map[string]archived](t, string(text)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newMachine(t, "later")
+			check(t, os.WriteFile(filepath.Join(m.dir, "clock"), []byte("20000h"), 0o600))
+			m.enter = append(m.enter, "env", "SCSTORE_FAILPOINTS="+m.dir)
+			check(t, unpack(filepath.Join(dir, name+archiveSuffix), m.dir))
+			want.check(t, m, later)
+		})
+	}
+}
