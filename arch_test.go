@@ -127,7 +127,6 @@ var libraries = map[string][]string{
 	"github.com/coder/websocket":              {"internal/api", "internal/openstack"},
 	"github.com/prometheus/procfs":            {"vmm/qemu"},
 	"github.com/docker/go-units":              {"cmd/scstore", "sim/days"},
-	"github.com/cockroachdb/pebble":           {"consensus"},
 	"github.com/gofrs/flock":                  {"internal/folder"},
 	"github.com/google/gopacket":              {"net/vswitch", "net/vxlan"},
 	"github.com/insomniacslk/dhcp":            {"net/vswitch"},

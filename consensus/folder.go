@@ -107,7 +107,7 @@ func claimFolder(under vfs.FS, dir string, want member) error {
 		err = checkSynced(under, dir)
 	}
 	if err == nil && !listed {
-		err = verifyFiles(dir)
+		err = verifySnapshots(dir)
 	}
 	if err != nil {
 		return err

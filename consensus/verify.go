@@ -13,13 +13,12 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/cockroachdb/pebble"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"scstore"
 )
 
-// After a crash there is no inventory, and the library panics when it meets a damaged file. So its tables and
+// After a crash there is no inventory, and the library panics when it meets a damaged snapshot. So its
 // snapshots are read once before it opens them.
 
 // A snapshot file of the library (version 2) has a header, blocks that each end with their CRC-32, and a tail that
@@ -30,51 +29,19 @@ const (
 	snapshotTailBytes   = 16
 )
 
-// verifyFiles reads the tables of a log on a real disk, and the newest snapshot of each replica. Errors: ErrCorrupt,
-// with a hint; the system's.
-func verifyFiles(dir string) error {
-	for _, kind := range []struct {
-		pattern string
-		verify  func(folder string) error
-	}{{"*/*/logdb-*", verifyTables}, {"*/*/snapshot-part-*/snapshot-*", verifyNewestSnapshot}} {
-		folders, _ := fs.Glob(os.DirFS(dir), kind.pattern) // the pattern is valid
-		for _, folder := range folders {
-			err := kind.verify(filepath.Join(dir, folder))
-			if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT && errno != syscall.EINVAL {
-				return err
-			} else if err != nil {
-				return lostLog(fmt.Errorf("folder %q of the log is damaged: %v: %w", folder, err, scstore.ErrCorrupt))
-			}
+// verifySnapshots reads the newest snapshot of each replica of a log on a real disk. Errors: ErrCorrupt, with a hint;
+// the system's.
+func verifySnapshots(dir string) error {
+	folders, _ := fs.Glob(os.DirFS(dir), "*/*/snapshot-part-*/snapshot-*") // the pattern is valid
+	for _, folder := range folders {
+		err := verifyNewestSnapshot(filepath.Join(dir, folder))
+		if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
+			return err
+		} else if err != nil {
+			return lostLog(fmt.Errorf("folder %q of the log is damaged: %v: %w", folder, err, scstore.ErrCorrupt))
 		}
 	}
 	return nil
-}
-
-func verifyTables(folder string) error {
-	if logs, _ := fs.Glob(os.DirFS(folder), "*.log"); len(logs) == 0 {
-		return nil // its creation was cut off
-	}
-	var said firstError
-	db, err := pebble.Open(folder, &pebble.Options{ReadOnly: true, Logger: &said})
-	if err != nil {
-		return err
-	}
-	keys := db.NewIter(nil)
-	for more := keys.First(); more; {
-		more = keys.Next()
-	}
-	return errors.Join(keys.Close(), db.Close(), said.err)
-}
-
-// firstError is a logger for the tables that does not end the process.
-type firstError struct{ err error }
-
-func (*firstError) Infof(string, ...any) {}
-
-func (l *firstError) Fatalf(format string, args ...any) {
-	if l.err == nil {
-		l.err = fmt.Errorf(format, args...)
-	}
 }
 
 // verifyNewestSnapshot leaves out older snapshots, which may be half removed, and unfinished ones, whose names are longer.

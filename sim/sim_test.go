@@ -2,7 +2,6 @@ package sim_test
 
 import (
 	"flag"
-	"math"
 	"reflect"
 	"runtime"
 	"sync"
@@ -92,11 +91,7 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 		return // too few to count
 	}
 	per := func(what string, got, worlds int) { // at least one in so many worlds
-		want := float64(count) / float64(worlds)
-		if worlds > 1 { // the seeds are new in each run: allow for four standard deviations
-			want -= 4 * math.Sqrt(want)
-		}
-		if float64(got) < max(want, 1) {
+		if got*worlds < int(count) {
 			t.Errorf("%s: %d in %d worlds, want one in %d: the worlds do not test it any more", what, got, count, worlds)
 		}
 	}

@@ -25,7 +25,7 @@ import (
 )
 
 // patience bounds every wait for another process.
-const patience = 3 * time.Minute
+const patience = time.Minute
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"scstore": main})
