@@ -180,7 +180,8 @@ func newRuleList(e *environ) *cobra.Command {
 func rulesOf(all []api.Network, p api.PortName) (list []api.Network) {
 	for _, n := range slices.DeleteFunc(all, func(n api.Network) bool { return n.Name != p.Network }) {
 		list = append(list, api.Network{Name: n.Name, Rules: slices.DeleteFunc(slices.Clone(n.Rules), func(r api.NetRule) bool {
-			return r.Port != p.Port && (r.Port != "" || !slices.Contains(n.Rules, api.NetRule{Port: p.Port, Group: r.Group}))
+			joins := func(m api.NetRule) bool { return m.Port == p.Port && m.Group == r.Group }
+			return r.Port != p.Port && (r.Port != "" || !slices.ContainsFunc(n.Rules, joins))
 		})})
 	}
 	return list

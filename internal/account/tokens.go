@@ -94,7 +94,7 @@ func (a tokens) issue(ctx context.Context, u accounts.User, parent *accounts.Tok
 	return out, err
 }
 
-// add records a token, which ends with its parent at the latest.
+// add records a token, which expires with its parent at the latest.
 func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token, t accounts.Token) (api.UserToken, error) {
 	t.CreatedAtMs = wall.Now().UnixMilli()
 	if parent != nil {
@@ -102,7 +102,8 @@ func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token
 	}
 	plain := accounts.AddToken{Name: u.Name, ID: u.ID, Password: u.Password, Token: t}
 	var op meta.Op = plain
-	if parent != nil && a.log.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins) {
+	// Programs rely on a token after a logout or a new password. So a login only limits its time.
+	if parent != nil && parent.Kind != accounts.KindLogin && a.log.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins) {
 		op = accounts.DeriveToken{AddToken: plain}
 	}
 	err := a.propose(ctx, op)

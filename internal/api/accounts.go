@@ -85,7 +85,7 @@ type NewUserToken struct {
 	Valid time.Duration `json:"valid_ns,omitempty"`          // 0: 30 days
 	Note  string        `json:"note,omitempty"`
 
-	// Without Password, the token ends with that of the caller, unless that is an admin of the cluster.
+	// Without Password, the token expires with that of the caller, unless that is an admin of the cluster.
 	Password string `json:"password,omitempty"`
 }
 

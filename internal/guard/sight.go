@@ -11,6 +11,7 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/asker"
+	"scstore/nbd"
 )
 
 // concealed replaces a text that names something of another project.
@@ -56,7 +57,7 @@ func keep[T any](s sight, list *[]T, seen func(T) bool) {
 func (s sight) result(v any) (known bool) {
 	switch v := v.(type) {
 	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
-		*api.MoveReport, *api.PromoteReport, *api.Migration, *api.Source, *api.Import, *io.ReadWriteCloser:
+		*api.MoveReport, *api.PromoteReport, *api.Migration, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
 		// These are only about what the caller has named.
 	case *api.VMSnapshot:
 		keep(s, &v.Volumes, s.Sees)
