@@ -59,7 +59,7 @@ func buildAndRun(m *testing.M) int {
 
 // build builds the program. With the flags of make build it shares that one's cache.
 func build(path string, flags ...string) error {
-	cmd := exec.Command("go", append(append([]string{"build", "-trimpath"}, flags...), "-o", path, "scstore/cmd/scstore")...)
+	cmd := exec.Command("go", append(append([]string{"build", "-trimpath", "-ldflags=-X main.commit=test"}, flags...), "-o", path, "scstore/cmd/scstore")...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the program: %w\n%s", err, out)
