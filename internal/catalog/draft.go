@@ -118,7 +118,7 @@ func (c *Catalog) openDrafts(ctx context.Context, dir string) error {
 	return nil
 }
 
-// Sums returns the record of what is synced in the folder of OpenDrafts, for the other files there.
+// Sums returns the checksums of the folder of OpenDrafts. Other files in that folder use them too.
 func (c *Catalog) Sums() *sums.Folder {
 	c.drafts.mu.Lock()
 	defer c.drafts.mu.Unlock()

@@ -51,7 +51,8 @@ func (fs *FS) unmark(id fusefs.ID) error {
 	return fs.spares.give(fs.markPath(id))
 }
 
-// Check verifies what was synced in the folder of the marks, which is not in use. Errors: ErrCorrupt, with a hint.
+// Check verifies the synced files in the folder of the marks. The folder must not be in use.
+// Errors: ErrCorrupt, with a hint.
 func Check(dir string) error {
 	synced, err := sums.Open(dir)
 	if err != nil {

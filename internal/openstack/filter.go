@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Scripts delete what a list has. So a parameter of a list is applied or refused (I2).
+// Scripts delete the objects that a query lists. So every filter is applied or refused (I2).
 
 var (
 	paging    = []string{"limit", "marker", "offset"}

@@ -1,4 +1,4 @@
-// Package sums records what is durable of the short-lived files of a folder. Such a file may end anywhere after a crash,
+// Package sums keeps checksums of the synced bytes of short-lived files. Such a file may end anywhere after a crash,
 // so its reader cannot tell by itself whether it has lost something that was synced.
 //
 // An entry is written after its file was synced, and withdrawn durably before those bytes change. It is not synced
