@@ -80,18 +80,24 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 		replay(t, *one)
 		return
 	}
-	count := testkit.Cases(100, *seeds)
-	broken, sum := runAll(testkit.Seed(t), count, sim.NoBug)
+	if broken, _ := runAll(testkit.Seed(t), testkit.Cases(100, *seeds), sim.NoBug); broken != 0 {
+		replay(t, broken)
+	}
+}
+
+// The seeds are fixed, so that the counts change only with the code.
+//
+//test:slow
+func TestWorld_ReachesEachKindOfEvent(t *testing.T) {
+	const count = 1000
+	broken, sum := runAll(1, count, sim.NoBug)
 	if broken != 0 {
 		replay(t, broken)
 		return
 	}
 	t.Logf("%+v", sum)
-	if count < 1000 {
-		return // too few to count
-	}
 	per := func(what string, got, worlds int) { // at least one in so many worlds
-		if got*worlds < int(count) {
+		if got*worlds < count {
 			t.Errorf("%s: %d in %d worlds, want one in %d: the worlds do not test it any more", what, got, count, worlds)
 		}
 	}

@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -23,9 +22,6 @@ import (
 	"scstore/internal/testkit"
 	"scstore/nbd"
 )
-
-// patience bounds every wait for another process.
-const patience = time.Minute
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"scstore": main})
@@ -69,16 +65,9 @@ func client(ts *testscript.TestScript) *api.Client {
 
 // wait calls f until it returns nil.
 func wait(ts *testscript.TestScript, f func() error) {
-	deadline := time.Now().Add(patience)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			ts.Fatalf("not within %s: %v", patience, err)
-		}
-		time.Sleep(5 * time.Millisecond)
+	var err error
+	if !(testkit.Wait{}).Holds(func() bool { err = f(); return err == nil }) {
+		ts.Fatalf("waited in vain: %v", err)
 	}
 }
 

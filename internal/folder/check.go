@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/gofrs/flock"
 
 	"scstore"
 	"scstore/fs/block"
@@ -70,13 +73,19 @@ func findingOf(severity api.Severity, path string, err error) api.Finding {
 const mended = "nothing: the next start rebuilds it"
 
 // CheckFiles examines the files of a folder except the segments, without changing them, and
-// reads the records in the folder's log. If the folder is not a store, it
+// reads the records in the folder's log. If the folder is not a store, or is in use, it
 // finds nothing.
 func CheckFiles(ctx context.Context, dir string) (c Check) {
 	segments, err := disk.OpenDir(filepath.Join(dir, segmentsName))
 	if err != nil {
 		return c // Open reports it
 	}
+	// A host changes these files. Without the lock's file there is no host, and none is created here.
+	lock := flock.New(filepath.Join(dir, lockName), flock.SetFlag(os.O_RDONLY))
+	if free, err := lock.TryLock(); err == nil && !free {
+		return c // Open reports it
+	}
+	defer lock.Close()
 	add := func(healed bool, path string, err error) {
 		switch {
 		case err == nil:

@@ -36,16 +36,24 @@ type Wait struct {
 // Until waits until a condition holds, and ends the test at the limit.
 func (w Wait) Until(t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	limit := cmp.Or(w.Limit, hangLimit)
+	if w.Holds(holds) {
+		return
+	}
+	t.Errorf("not within %v: %s", cmp.Or(w.Limit, hangLimit), what)
+	if w.Explain != nil {
+		w.Explain()
+	}
+	t.FailNow()
+}
+
+// Holds reports whether a condition holds before the limit. It is for callers without a testing.TB.
+func (w Wait) Holds(holds func() bool) bool {
 	for start := time.Now(); !holds(); {
 		waited := time.Since(start)
-		if waited >= limit {
-			t.Errorf("not within %v: %s", limit, what)
-			if w.Explain != nil {
-				w.Explain()
-			}
-			t.FailNow()
+		if waited >= cmp.Or(w.Limit, hangLimit) {
+			return false
 		}
 		time.Sleep(cmp.Or(w.Every, min(max(waited/pauseShare, minPause), maxPause)))
 	}
+	return true
 }
