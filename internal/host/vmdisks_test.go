@@ -137,7 +137,7 @@ var uses = []struct {
 		if err != nil {
 			return h.handBack(ctx, err)
 		}
-		return f.Close()
+		return h.handBack(ctx, f.Close())
 	}},
 	{"truncate in the mount", "", "vm stop m1", "has moved", func(ctx context.Context, h running, m mount.Files) error {
 		size := h.mustSize(ctx)
@@ -170,9 +170,9 @@ var openedBefore = []struct {
 }
 
 // handBack moves the disk back after a writer in the mount of another host has fetched it, which
-// takes a machine along that is stopped. The kernel then repeats the request.
+// takes a machine along that is stopped. After ESTALE the kernel repeats the request.
 func (r running) handBack(ctx context.Context, err error) error {
-	if errors.Is(err, syscall.ESTALE) {
+	if r.o.Name != "a" && (err == nil || errors.Is(err, syscall.ESTALE)) {
 		_, err = r.Move(ctx, "disk", api.Move{To: "ams"}, nil)
 	}
 	return err
