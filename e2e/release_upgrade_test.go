@@ -37,12 +37,12 @@ func TestRelease_AClusterIsUpgradedHostByHost(t *testing.T) {
 			m := newMachine(t, "upgrade")
 			c := found(t, m, m.install(t, releasedProgram(t, commit), "old"), "a1", "b1", "c1")
 			c.program = m.install(t, program, "new")
-			c.upgrade(t)
+			c.upgrade(t, commit)
 		})
 	}
 }
 
-func (c *testCluster) upgrade(t *testing.T) {
+func (c *testCluster) upgrade(t *testing.T, release string) {
 	image := filepath.Join(c.m.dir, "image")
 	check(t, os.WriteFile(image, bootSector(), 0o600))
 	run(t, c.hosts["a1"], "image", "import", image, "base")
@@ -69,7 +69,7 @@ func (c *testCluster) upgrade(t *testing.T) {
 		if !last {
 			c.changeEverything(t, host)
 		}
-		c.setLargeAttribute(t, last)
+		c.setLargeAttribute(t, last || release != "1f40248")
 	}
 	for _, w := range writers {
 		w.waitProgress(t)
