@@ -255,6 +255,19 @@ ip -n $2 route add $3 via $4; ip netns exec $0 sh -c 'echo 0 >/proc/sys/net/ipv4
 	testkit.Eventually(t, "a host that its admin has made a router is one", reached)
 }
 
+func TestGateway_WorksWhereTheKernelsSettingsAreReadOnly(t *testing.T) {
+	t.Parallel()
+	const container = `sh -ec 'echo 0 >/proc/sys/net/ipv4/ip_forward; mount --bind -o ro /proc/sys /proc/sys; exec "$@"' sh`
+	w, web := newWorld(t, container), netns(t, "web")
+	greet(t, w.ns)
+	run(t, w.b, "net", "create", "blue", "--subnet", "10.20.0.0/24", "--gateway")
+	run(t, w.b, "net", "attach", "blue", "web", "--netns", web)
+	if e := decoded[api.Network](t, run(t, w.b, "--json", "net", "info", "blue")).Exit; e == nil || e.Kind != api.ExitUser {
+		t.Fatalf("the NAT: %+v", e)
+	}
+	seenAs(t, web, farServer, hostB)
+}
+
 func TestGateway_RulesJudgeTheClientOfARelay(t *testing.T) {
 	t.Parallel()
 	w, web := newWorld(t, ""), netns(t, "web")

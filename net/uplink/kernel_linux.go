@@ -46,6 +46,9 @@ func (k *Kernel) Check() error {
 	if err != nil {
 		return fmt.Errorf("this process cannot use nftables: %v: %w", err, scstore.ErrInvalid)
 	}
+	if err := unix.Access(setting("all"), unix.W_OK); err != nil && !forwards("all") { // as in a container
+		return fmt.Errorf("this process cannot turn on forwarding: %v: %w", err, scstore.ErrInvalid)
+	}
 	for _, c := range chains {
 		forwards := c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward && (c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyINet)
 		if forwards && c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop {
