@@ -53,7 +53,7 @@ func guestImage(t *testing.T) string {
 	check(t, err)
 	path := filepath.Join(t.TempDir(), "guest")
 	script := strings.NewReplacer("bs=16 count=1", "bs=16 count=1 skip=64", "$n | dd of=/dev/vda", "$n | dd of=/dev/vda bs=16 seek=64").Replace(guestInit)
-	check(t, kernel.MakeInitramfs(t.Context(), path+".initrd", script, "virtio_pci", "virtio_blk", "virtio_net", "isofs", "evdev", "button"))
+	check(t, kernel.MakeInitramfs(t.Context(), path+".initrd", script, "virtio_pci", "virtio_blk", "virtio_net", "ata_piix", "sr_mod", "isofs", "evdev", "button"))
 	tool(t, "sh", "-ec", `cd "$(dirname "$0")"; truncate -s 64M raw; echo '2048,,6,*' | sfdisk -q raw
 dd if=/usr/lib/syslinux/mbr/mbr.bin of=raw conv=notrunc status=none
 mformat -i raw@@1M -T $((63 * 2048)) -h 16 -s 32 -H 2048
