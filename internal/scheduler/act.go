@@ -155,16 +155,6 @@ func (p *planner) moveAll(ctx context.Context, d *schedules.Decision, hosts clus
 	return nil
 }
 
-// migrate moves a machine, as a job of its own.
-func (h *here) migrate(ctx context.Context, name string, req api.Migrate) (m api.Migration, err error) {
-	req.Scheduled = true
-	err = h.RunJob(ctx, "migrate", name, func(ctx context.Context, progress func(done, total int64)) (_ api.Result, err error) {
-		m, err = h.Service.MigrateVM(ctx, name, req, progress)
-		return api.Result{Migration: &m}, err
-	})
-	return m, err
-}
-
 // outcome returns the text of a decision's error, and the rest that follows.
 func (h *here) outcome(d *schedules.Decision, failed error) (text string, restMs int64) {
 	failures := uint32(0)

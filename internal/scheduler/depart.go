@@ -273,3 +273,13 @@ func (d *departure) awaitEmpty(ctx context.Context) {
 	slices.Sort(d.report.Left)
 	d.meter.count(ctx) // the demand follows the machines
 }
+
+// migrate moves a machine, as a job of its own.
+func (h *here) migrate(ctx context.Context, name string, req api.Migrate) (m api.Migration, err error) {
+	req.Scheduled = true
+	err = h.RunJob(ctx, "migrate", name, func(ctx context.Context, progress func(done, total int64)) (_ api.Result, err error) {
+		m, err = h.Service.MigrateVM(ctx, name, req, progress)
+		return api.Result{Migration: &m}, err
+	})
+	return m, err
+}

@@ -14,7 +14,6 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/asker"
-	"scstore/internal/notice"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
 )
@@ -27,8 +26,7 @@ const (
 	// markLasts is how long a mark outlives its time.
 	markLasts = time.Hour
 
-	noticePeriod = time.Second
-	markPeriod   = 3 * time.Second // between two checks of the mark and of the copies, and two attempts to leave
+	markPeriod = 3 * time.Second // between two checks of the mark and of the copies, and two attempts to leave
 )
 
 var errStays = fmt.Errorf("the host stays, or has another deadline: %w", context.Canceled)
@@ -36,7 +34,8 @@ var errStays = fmt.Errorf("the host stays, or has another deadline: %w", context
 // leaver empties this host.
 type leaver struct {
 	*here
-	meter *meter
+	meter   *meter
+	notices noticeState
 
 	mu      sync.Mutex
 	running *running // the latest departure; nil before the first
@@ -237,45 +236,4 @@ func (l *leaver) mindMark(ctx context.Context) {
 			l.Logger.Debug("the mark of this host is not as it should be yet", "err", err)
 		}
 	}
-}
-
-// followNotices acts on each change of the provider's notice. While the provider fails, nothing changes.
-func (l *leaver) followNotices(ctx context.Context, tasks *sync.WaitGroup) {
-	defer l.source.Close()
-	var last *notice.Notice // on which this host has acted
-	failing := false
-	for ok := true; ok; ok = pause(ctx, noticePeriod) {
-		n, err := l.source.Ask(ctx)
-		if err == nil && (last == nil || *last != n) {
-			if err = l.obey(ctx, tasks, n); err == nil {
-				last = &n
-			}
-		}
-		if err != nil && !failing && ctx.Err() == nil {
-			l.Logger.Warn("the provider's notices are not followed at the moment", "err", err)
-		}
-		failing = err != nil
-	}
-}
-
-// obey acts on a notice. A departure that somebody has asked for gives way only to an earlier deadline.
-func (l *leaver) obey(ctx context.Context, tasks *sync.WaitGroup, n notice.Notice) error {
-	now, m := wall.Now(), l.self().Mark
-	if !n.By.After(now) {
-		n.By = now.Add(l.settings.NoticeTime)
-	}
-	underWay := m.Kind == meta.MarkLeaving && now.UnixMilli() < m.ByMs
-	switch {
-	case n.Leaves && underWay && m.ByMs <= n.By.UnixMilli(), !n.Leaves && m.Kind != 0 && !m.Noticed:
-	case n.Leaves:
-		l.leaveAlone(ctx, tasks, meta.Mark{Kind: meta.MarkLeaving, Noticed: true, Why: n.Why, ByMs: n.By.UnixMilli()})
-	default:
-		ctx, end := l.takeTurn(ctx, false)
-		defer end()
-		if n.Why == "" {
-			return l.mark(ctx, meta.Mark{})
-		}
-		return l.mark(ctx, meta.Mark{Kind: meta.MarkRisk, Noticed: true, Why: n.Why, ByMs: now.UnixMilli()})
-	}
-	return nil
 }
