@@ -6,6 +6,7 @@
 package notice
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 )
 
 const (
-	// DefaultTime is what a machine has left after a notice without a time. It is that of Google Cloud.
+	// DefaultTime is what a machine has left after a notice without a time. It is that of a preemption at Google Cloud.
 	DefaultTime = 30 * time.Second
 	// MaxAnswerBytes limits an answer of the provider.
 	MaxAnswerBytes = 64 << 10
@@ -35,6 +36,21 @@ type Notice struct {
 	Leaves bool      // it takes the machine; else it only warns that it may
 	By     time.Time // zero if it does not say
 	Why    string    // for people
+
+	Left   time.Duration // from when it appears, if the provider documents that in the place of By
+	AtOnce bool          // there is no time at all, whatever By says
+}
+
+// Deadline returns when the machine ends, for a notice that has appeared now. usual is the time that is left if
+// the provider names none, or one that has passed by this machine's clock.
+func (n Notice) Deadline(now time.Time, usual time.Duration) time.Time {
+	switch {
+	case n.AtOnce:
+		return now
+	case n.By.After(now):
+		return n.By
+	}
+	return now.Add(cmp.Or(n.Left, usual))
 }
 
 // provider asks in the form of one provider.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -53,7 +54,7 @@ func (p *aws) ask(ctx context.Context, c *client) (n Notice, sure bool, err erro
 	case found && !slices.Contains([]string{"terminate", "stop", "hibernate"}, spot.Action):
 		return n, false, garbled(spot.Action)
 	case found:
-		return Notice{Leaves: true, By: spot.Time.UTC(), Why: "AWS will " + spot.Action + " this spot instance"}, true, nil
+		return Notice{Leaves: true, By: spot.Time.UTC(), AtOnce: spot.Action == "hibernate", Why: "AWS will " + spot.Action + " this spot instance"}, true, nil
 	}
 	var risk struct{ NoticeTime time.Time }
 	if _, err = p.decode(ctx, c, "events/recommendations/rebalance", &risk); !risk.NoticeTime.IsZero() {
@@ -90,9 +91,20 @@ func (gcp) ask(ctx context.Context, c *client) (n Notice, sure bool, err error) 
 	}
 	event, err := get("maintenance-event")
 	if strings.HasPrefix(event, "TERMINATE_") {
-		n = Notice{Leaves: true, Why: "Google Cloud stops this machine for maintenance"}
+		machineType, _ := get("machine-type") // without it, the shorter time holds
+		n = Notice{Leaves: true, Left: gcpMaintenanceTime(machineType), Why: "Google Cloud stops this machine for maintenance"}
 	}
 	return n, true, err
+}
+
+// gcpMaintenanceTime returns the notice for a machine type such as projects/1/machineTypes/a2-highgpu-1g: an hour
+// with GPUs, else 60 s. An N1 type does not tell whether it has any, so it gets the shorter time.
+func gcpMaintenanceTime(machineType string) time.Duration {
+	series, _, _ := strings.Cut(path.Base(machineType), "-")
+	if slices.Contains([]string{"a2", "a3", "a4", "a4x", "g2", "g4"}, series) {
+		return time.Hour
+	}
+	return time.Minute
 }
 
 // azure knows the machine's name, because events of its neighbours arrive too.
