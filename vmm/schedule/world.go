@@ -1,6 +1,8 @@
 package schedule
 
 import (
+	"time"
+
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
@@ -15,6 +17,8 @@ type World struct {
 	Minute   int  // of the day, UTC
 	Majority bool // the deciding host has one
 	Moving   bool // an earlier decision is being carried out
+
+	Evictions map[string][]time.Duration // by host: how long ago it had to give up a machine, in any order
 
 	Streaks map[string]Streak // from the plan of the last check
 	Check   bool              // this is a regular check: it counts for the streaks
