@@ -31,6 +31,7 @@ type planner struct {
 
 // decide returns the plan for a survey. A check's streaks are kept for the next one.
 func (p *planner) decide(s *survey) schedule.Plan {
+	p.namespace(func(st *meta.State) { s.Evictions = evictions(st.Schedules().Decisions(), s.disks, wall.Now()) })
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.Streaks = p.streaks
@@ -39,6 +40,19 @@ func (p *planner) decide(s *survey) schedule.Plan {
 		p.streaks = plan.Streaks
 	}
 	return plan
+}
+
+// evictions returns how long ago machines had to leave each host.
+func evictions(decisions []schedules.Decision, disks map[string]meta.DiskID, now time.Time) map[string][]time.Duration {
+	ages := map[string][]time.Duration{}
+	for name, disk := range disks {
+		for _, d := range decisions {
+			if d.Cause == schedules.ForLeaving && d.Host == disk {
+				ages[name] = append(ages[name], max(0, now.Sub(time.UnixMilli(d.AtMs))))
+			}
+		}
+	}
+	return ages
 }
 
 // leads reports whether this host decides.

@@ -98,9 +98,14 @@ func (x *index) choose(s *set, plan *Plan) choice {
 	}
 	c := choice{now: s.present()}
 	c.option = c.now
+	broken, cause := x.broken(s)
+	weigh := x.weighCalm
+	if cause != 0 { // a move that must be made takes any host
+		weigh = x.weigh
+	}
 	options := make([]option, 0, len(x.sites)+1)
 	for _, to := range x.sites {
-		options = append(options, x.weigh(s, to, false))
+		options = append(options, weigh(s, to, false))
 	}
 	if m := x.named[x.Explain]; m != nil && m.set == s {
 		plan.Options = s.explain(m, options)
@@ -109,11 +114,10 @@ func (x *index) choose(s *set, plan *Plan) choice {
 		return c
 	}
 	if x.priced {
-		options = append(options, x.weigh(s, c.now.site, true))
+		options = append(options, weigh(s, c.now.site, true))
 	}
 	ideal := slices.MinFunc(options, byLatency)
 	possible := slices.DeleteFunc(options, func(o option) bool { return o.hosts == nil })
-	broken, cause := x.broken(s)
 	switch {
 	case len(possible) == 0 && cause != 0:
 		c.reason = fmt.Sprintf("%s, but no place fits; at %s: %s", broken, ideal.site.name, ideal.why)
