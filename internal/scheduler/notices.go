@@ -2,18 +2,66 @@ package scheduler
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/internal/notice"
 	"scstore/internal/wall"
 )
 
-const noticePeriod = time.Second
+const (
+	noticePeriod = time.Second
+	// noticePatience is how long notices may fail before that is an alert. Metadata services fail now and then.
+	noticePatience = 30 * time.Second
 
-// noticeState is the state of the provider's notices.
-type noticeState struct{ failing bool }
+	// drainNote joins the reason of a notice's mark with the manual drain that it has replaced. So the log keeps
+	// that drain across a restart, in a form that all releases can store and show.
+	drainNote = "; also drained by "
+)
+
+// noticeState says since when the provider's notices are not followed.
+type noticeState struct {
+	mu    sync.Mutex
+	err   error // of the last attempt
+	since time.Time
+}
+
+// record takes the result of an attempt, and reports whether it is the first failure in a row.
+func (s *noticeState) record(err error, now time.Time) (first bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if first = err != nil && s.err == nil; first {
+		s.since = now
+	}
+	s.err = err
+	return first
+}
+
+// findings reports a failure that has lasted. The message stays the same, so that it is one alert.
+func (s *noticeState) findings(host string, now time.Time) []api.Finding {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil || now.Sub(s.since) < noticePatience {
+		return nil
+	}
+	return []api.Finding{{
+		Severity: api.SeverityWarning, Subject: "notices",
+		Message: fmt.Sprintf("host %s cannot follow its provider's notices, and may be taken without warning", host),
+		Hint:    "check --notices and the metadata service: " + strings.ReplaceAll(s.err.Error(), "\n", "; "),
+	}}
+}
+
+// NoticeFindings reports a source of notices that keeps failing.
+func (l *leaver) NoticeFindings() []api.Finding {
+	if l.source == nil {
+		return nil
+	}
+	return l.notices.findings(l.self().Name, time.Now())
+}
 
 // followNotices acts on each change of the provider's notice. While the provider fails, nothing changes.
 func (l *leaver) followNotices(ctx context.Context, tasks *sync.WaitGroup) {
@@ -21,36 +69,73 @@ func (l *leaver) followNotices(ctx context.Context, tasks *sync.WaitGroup) {
 	var last *notice.Notice // on which this host has acted
 	for ok := true; ok; ok = pause(ctx, noticePeriod) {
 		n, err := l.source.Ask(ctx)
-		if err == nil && (last == nil || *last != n) {
-			if err = l.obey(ctx, tasks, n); err == nil {
+		m := l.self().Mark
+		late := !n.Leaves && m.Noticed && m.Kind == meta.MarkLeaving // the mark has reached the log after the withdrawal
+		if err == nil && (last == nil || *last != n || late) {
+			if err = l.replaceMark(ctx, tasks, m, markAfter(m, n, wall.Now(), l.settings.NoticeTime), n.Leaves); err == nil {
 				last = &n
 			}
 		}
-		if err != nil && !l.notices.failing && ctx.Err() == nil {
+		if ctx.Err() == nil && l.notices.record(err, time.Now()) {
 			l.Logger.Warn("the provider's notices are not followed at the moment", "err", err)
 		}
-		l.notices.failing = err != nil
 	}
 }
 
-// obey acts on a notice. A departure that somebody has asked for gives way only to an earlier deadline.
-func (l *leaver) obey(ctx context.Context, tasks *sync.WaitGroup, n notice.Notice) error {
-	now, m := wall.Now(), l.self().Mark
-	if !n.By.After(now) {
-		n.By = now.Add(l.settings.NoticeTime)
-	}
-	underWay := m.Kind == meta.MarkLeaving && now.UnixMilli() < m.ByMs
+// markAfter returns the mark that follows m after a notice. A manual drain gives way only to an earlier deadline,
+// and is back when the notice is withdrawn.
+func markAfter(m meta.Mark, n notice.Notice, now time.Time, usual time.Duration) meta.Mark {
+	drain, byMs := manualDrain(m), n.Deadline(now, usual).UnixMilli()
 	switch {
-	case n.Leaves && underWay && m.ByMs <= n.By.UnixMilli(), !n.Leaves && m.Kind != 0 && !m.Noticed:
+	case n.Leaves && m.Kind == meta.MarkLeaving && now.UnixMilli() < m.ByMs && m.ByMs <= byMs:
+		return m
 	case n.Leaves:
-		l.leaveAlone(ctx, tasks, meta.Mark{Kind: meta.MarkLeaving, Noticed: true, Why: n.Why, ByMs: n.By.UnixMilli()})
-	default:
-		ctx, end := l.takeTurn(ctx, false)
-		defer end()
-		if n.Why == "" {
-			return l.mark(ctx, meta.Mark{})
+		if drain.Kind != 0 {
+			n.Why += drainNote + time.UnixMilli(drain.ByMs).UTC().Format(time.RFC3339Nano) + ", " + drain.Why
 		}
-		return l.mark(ctx, meta.Mark{Kind: meta.MarkRisk, Noticed: true, Why: n.Why, ByMs: now.UnixMilli()})
+		return meta.Mark{Kind: meta.MarkLeaving, Noticed: true, Why: n.Why, ByMs: byMs}
+	case drain.Kind != 0 || n.Why == "":
+		return drain
 	}
+	return meta.Mark{Kind: meta.MarkRisk, Noticed: true, Why: n.Why, ByMs: now.UnixMilli()}
+}
+
+// manualDrain returns the drain that a mark is, or has replaced; the zero value if there is none.
+func manualDrain(m meta.Mark) meta.Mark {
+	if !m.Noticed {
+		return m
+	}
+	_, note, _ := strings.Cut(m.Why, drainNote)
+	deadline, why, _ := strings.Cut(note, ", ")
+	by, err := time.Parse(time.RFC3339Nano, deadline)
+	if err != nil {
+		return meta.Mark{}
+	}
+	return meta.Mark{Kind: meta.MarkLeaving, Why: why, ByMs: by.UnixMilli()}
+}
+
+// replaceMark puts next in the place of m, and starts the departure that it asks for. An urgent one does not wait
+// for the log.
+func (l *leaver) replaceMark(ctx context.Context, tasks *sync.WaitGroup, m, next meta.Mark, urgent bool) error {
+	if next == m && m.Kind != 0 {
+		return nil
+	}
+	if !urgent {
+		turn, end := l.takeTurn(ctx, false)
+		err := l.mark(turn, next)
+		if end(); err != nil || next.Kind != meta.MarkLeaving || next.ByMs <= wall.Now().UnixMilli() {
+			return err
+		}
+	}
+	l.leaveAlone(ctx, tasks, next)
 	return nil
+}
+
+// expireMark ends a mark whose time is over. A manual drain that it has replaced goes on.
+func (l *leaver) expireMark(ctx context.Context, tasks *sync.WaitGroup, m meta.Mark) error {
+	var next meta.Mark
+	if m.Noticed {
+		next = manualDrain(m)
+	}
+	return l.replaceMark(ctx, tasks, m, next, false)
 }
