@@ -228,7 +228,7 @@ func (l *leaver) mindMark(ctx context.Context) {
 		var err error
 		self := l.self()
 		if by := time.UnixMilli(self.Mark.ByMs); self.Mark.Kind != 0 && (wall.Now().Sub(by) > markLasts || self.Mark.Kind == meta.MarkLeaving && by.Before(started)) {
-			err = l.stay(ctx) // it is still there, or has come back
+			err = l.expireMark(ctx, &tasks, self.Mark) // it is still there, or has come back
 		} else if err = l.markDisk(ctx, self.Transient()); err == nil && self.Transient() && self.Mark.Kind != meta.MarkLeaving {
 			l.protect(ctx, nil)
 		}
