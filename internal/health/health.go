@@ -55,6 +55,7 @@ type Options struct {
 	Volumes   Volumes
 	Machines  func(context.Context) []api.Finding
 	Prices    func() []api.Finding
+	Notices   func() []api.Finding       // each is an alert too
 	Traffic   func() []api.VolumeTraffic // by ids, in any order
 	NameOf    func(id string) string     // of a volume, or else the id
 	Losses    *Losses
@@ -94,7 +95,7 @@ const maxHints = 3
 // findings returns the problems that doctor sees without reading data.
 func (h *Health) findings() []api.Finding {
 	st := h.o.Cluster.Status()
-	findings := slices.Concat(checkPasts(st), h.check(st), checkHosts(st), checkClocks(st), h.o.Store.checkSpace(), h.o.Prices())
+	findings := slices.Concat(checkPasts(st), h.check(st), checkHosts(st), checkClocks(st), h.o.Store.checkSpace(), h.o.Prices(), h.o.Notices())
 	for _, d := range h.o.Volumes.Doubts() {
 		findings = slices.Insert(findings, 0, d.finding())
 	}
@@ -126,7 +127,7 @@ func (h *Health) Doctor(ctx context.Context, progress func(done, total int64)) (
 		report.Findings = append(report.Findings, d.check()...)
 	}
 	st := h.afterElections(ctx)
-	report.Findings = slices.Concat(report.Findings, h.check(st), checkPasts(st), checkClocks(st), checkHosts(st), h.o.Machines(ctx), h.o.Prices())
+	report.Findings = slices.Concat(report.Findings, h.check(st), checkPasts(st), checkClocks(st), checkHosts(st), h.o.Machines(ctx), h.o.Prices(), h.o.Notices())
 	return report, nil
 }
 

@@ -100,7 +100,7 @@ type condition = health.Health
 func (h *Host) openHealth() *condition {
 	return health.New(health.Options{
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
-		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Prices: func() []api.Finding { return h.PriceFindings() }, Losses: &h.lost, Logger: h.log,
+		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Prices: func() []api.Finding { return h.PriceFindings() }, Notices: func() []api.Finding { return h.NoticeFindings() }, Losses: &h.lost, Logger: h.log,
 		Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }
