@@ -29,8 +29,10 @@ The file has lines of these forms, and comments after #. Times count from midnig
 
 ` + days.Syntax + `
 
-ROUND TRIP is the mean of all requests, with their questions to other machines. Each move is
-taken to add 300 ms for 30 s. RESTARTS are moves that did not fit into a notice.`,
+ROUND TRIP is the mean of all requests, with their questions to other machines. A move sends
+the memory 1.25 times over its host's link. Until then the machine stays, and its clients wait
+300 ms longer. RESTARTS are moves that did not fit into a notice. DOWN is the sum for all machines
+and days: 0.1 s for a live move, a minute for a restart, and the time without a host.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if example {
 				return noArgs(cmd, args)
@@ -56,7 +58,7 @@ taken to add 300 ms for 30 s. RESTARTS are moves that did not fit into a notice.
 			}{results}, func(w io.Writer) {
 				fmt.Fprintln(w, "POLICY\tROUND TRIP\tMOVES A DAY\tPRICE A DAY\tRESTARTS\tDOWN")
 				for _, r := range results {
-					fmt.Fprintf(w, "%s\t%.1f ms\t%.1f\t%.2f\t%.3g\t%.0f min\n", r.Policy, r.MeanMs, r.MovesPerDay, r.PricePerDay, r.Restarts, r.DownMinutes)
+					fmt.Fprintf(w, "%s\t%.1f ms\t%.1f\t%.2f\t%.3g\t%.1f min\n", r.Policy, r.MeanMs, r.MovesPerDay, r.PricePerDay, r.Restarts, r.DownMinutes)
 				}
 			})
 		},

@@ -12,7 +12,7 @@ import (
 	"scstore/vmm/schedule"
 )
 
-// The policies other than the scheduler take every host to have room.
+// The policies other than the scheduler plan as if every host had room. A move to one that has none does not take place.
 
 // best returns the site with the least cost, of those whose host is there during a step. If none is, it returns at.
 func (w *world) best(t, at int, cost func(site int) float64) int {
@@ -90,7 +90,10 @@ func (w *world) optimum() policy {
 	next := make([][][]int, len(w.groups)) // by group, step, and the site before that step
 	for g, group := range w.groups {
 		next[g] = make([][]int, len(w.demand))
-		rest, penalty := make([]float64, len(w.sites)), movePenalty*w.mean[group[0]]*float64(len(group))
+		rest, penalty := make([]float64, len(w.sites)), 0.0
+		for _, m := range group {
+			penalty += w.harm(m, w.takes(m))
+		}
 		for t := range slices.Backward(w.demand) {
 			stay := make([]float64, len(w.sites))
 			for site := range stay {
@@ -151,12 +154,13 @@ type scheduling struct {
 	*world
 	meter     schedule.Meter
 	streaks   map[string]schedule.Streak
-	restsTill []int // step, by machine
+	restsTill []int            // step, by machine
+	evicted   map[string][]int // steps, by host
 }
 
 // scheduler is the real core.
 func (w *world) scheduler(r *rand.Rand) policy {
-	s := &scheduling{world: w, restsTill: make([]int, len(w.machines))}
+	s := &scheduling{world: w, restsTill: make([]int, len(w.machines)), evicted: map[string][]int{}}
 	return func(t int, at []int) []int {
 		s.count(w.seen(r, t))
 		move := func(name, host string) {
@@ -168,6 +172,7 @@ func (w *world) scheduler(r *rand.Rand) policy {
 				for _, step := range w.leave(s.survey(t, at), n) {
 					if len(step.To) > 0 {
 						move(step.Machine, step.To[0])
+						s.evicted[w.sites[site].name] = append(s.evicted[w.sites[site].name], t)
 					}
 				}
 			}
@@ -206,7 +211,12 @@ func (s *scheduling) count(seen [][]float64) {
 
 func (s *scheduling) survey(t int, at []int) *schedule.World {
 	known := s.known(t, at)
-	known.Streaks = s.streaks
+	known.Streaks, known.Evictions = s.streaks, map[string][]time.Duration{}
+	for host, steps := range s.evicted {
+		for _, then := range steps {
+			known.Evictions[host] = append(known.Evictions[host], time.Duration(t-then)*step)
+		}
+	}
 	for i := range known.Machines {
 		m := &known.Machines[i]
 		m.Flows, m.Rest.LeftMs = s.meter.Flows(m.Name), (time.Duration(max(0, s.restsTill[i]-t)) * step).Milliseconds()

@@ -14,9 +14,6 @@ const (
 	step = time.Duration(schedule.DefaultPeriod)
 	// seeds is how many runs with other errors of measurement are averaged.
 	seeds = 10
-	// movePenalty is what a move adds to the waits of its clients at their mean demand: 300 ms for 30 s. Its unit is
-	// milliseconds for one step.
-	movePenalty = 300 * float64(30*time.Second) / float64(step)
 	// askShare is the size of a question to another machine, as a part of the client's request.
 	askShare = 0.1
 )
@@ -28,7 +25,7 @@ type Result struct {
 	MovesPerDay float64 `json:"moves_per_day"`
 	PricePerDay float64 `json:"price_per_day"` // the machines' share of their hosts, traffic and moves
 	Restarts    float64 `json:"restarts"`      // moves that did not fit into a notice, in all days
-	DownMinutes float64 `json:"down_minutes"`  // of machines for which no other host was found
+	DownMinutes float64 `json:"down_minutes"`  // of all machines in all days: pauses, restarts, and times without a host
 }
 
 // world is a scenario with its true demand.
@@ -160,10 +157,9 @@ func (w *world) measure(name string, runs int, begin func(*rand.Rand) policy) Re
 	r, waited, demand := Result{Policy: name}, 0.0, 0.0
 	for seed := range uint64(runs) {
 		next, at := begin(rand.New(rand.NewPCG(seed, 26))), w.start()
+		moves := newMover(w, &r)
 		for t, now := range w.demand {
-			to := next(t, slices.Clone(at))
-			waited += w.countMoves(&r, t, at, to)
-			at = to
+			waited += moves.advance(t, at, next(t, slices.Clone(at)))
 			for m, rates := range now {
 				waited, demand = waited+w.waits(rates, at[m]), demand+total(rates)
 			}
@@ -177,29 +173,6 @@ func (w *world) measure(name string, runs int, begin func(*rand.Rand) policy) Re
 	r.MeanMs, r.MovesPerDay, r.PricePerDay = waited/max(demand, 1), r.MovesPerDay/days, r.PricePerDay/days
 	r.Restarts, r.DownMinutes = r.Restarts/float64(runs), r.DownMinutes/float64(runs)
 	return r
-}
-
-// countMoves adds the moves before a step to a result, and returns their penalty.
-func (w *world) countMoves(r *Result, t int, at, to []int) (penalty float64) {
-	for m, machine := range w.machines {
-		if _, taken := w.taken(to[m], t); taken {
-			r.DownMinutes += step.Minutes()
-		}
-		if at[m] != to[m] {
-			r.MovesPerDay, penalty = r.MovesPerDay+1, penalty+movePenalty*w.mean[m]
-			r.PricePerDay += float64(machine.memoryBytes) * w.perByte(at[m], to[m])
-		}
-	}
-	for site := range w.sites {
-		if n, taken := w.taken(site, t); taken && slices.Contains(at, site) {
-			for _, s := range w.leave(w.known(t, at), n) {
-				if m := w.number(s.Machine); !s.Live && to[m] != site {
-					r.Restarts++
-				}
-			}
-		}
-	}
-	return penalty
 }
 
 func (w *world) perByte(a, b int) float64 {

@@ -117,10 +117,32 @@ func Parse(text string) (*Scenario, error) {
 			}
 		}
 	}
+	if err := s.checkPlaces(); err != nil {
+		return nil, err
+	}
 	if len(s.clients) == 0 {
 		return nil, fmt.Errorf("no line with clients: %w", scstore.ErrInvalid)
 	}
 	return s, nil
+}
+
+// checkPlaces refuses prices of sites that do not exist, and machines that do not fit where they start.
+func (s *Scenario) checkPlaces() error {
+	hosts, used := make([]schedule.Host, len(s.sites)), make([]int64, len(s.sites))
+	for i, site := range s.sites {
+		hosts[i] = schedule.Host{Name: site.name, Site: scstore.SiteID(site.name)}
+	}
+	if unknown := s.prices.Unknown(hosts); len(unknown) > 0 {
+		return scstore.Hint(fmt.Errorf("a price for the unknown %.60s: %w", unknown[0], scstore.ErrInvalid), "correct the name, or add a line with site")
+	}
+	for _, m := range s.machines {
+		site := s.sites[m.site]
+		if used[m.site] += m.memoryBytes; used[m.site] > site.memoryBytes {
+			return scstore.Hint(fmt.Errorf("machine %.40q does not fit at %.40q, which would need %s of memory and has %s: %w",
+				m.name, site.name, units.BytesSize(float64(used[m.site])), units.BytesSize(float64(site.memoryBytes)), scstore.ErrInvalid), "give the site more memory, or start the machine elsewhere")
+		}
+	}
+	return nil
 }
 
 func (s *Scenario) add(l *line) {
