@@ -1,7 +1,6 @@
 package vmm
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,9 +8,11 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
+	"scstore/vmm/schedule"
 )
 
-// Cluster is what the choice of a machine's new host depends on.
+// Cluster asks schedule.Place about the records of a cluster. It is kept for programs that use it; scstore itself
+// adds measurements, and asks directly.
 type Cluster struct {
 	VMs    []meta.PlacedVM
 	Hosts  []meta.Host
@@ -26,52 +27,63 @@ type Leaving struct {
 	To []meta.Host // that may take it, the best first
 }
 
-// isAt reports whether a host is at a place: SITE, SITE/HOST, or any if that is empty.
-func isAt(h meta.Host, place string) bool {
-	return place == "" || strings.HasPrefix(string(h.Site)+"/"+h.Name+"/", place+"/")
-}
-
-// Places returns the hosts to which a machine could move, the best first: those that answer and stay before
-// others, then those whose copy of its disk was updated under the latest owner, then those whose machines have the
-// least memory. from and to are SITE or SITE/HOST; to may be empty. Errors: ErrNotFound.
-func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) ([]meta.Host, error) {
-	const never = 1 << 10 // owners ago
-	copies, newest := c.Copies[vm.Disks[0].Volume], scstore.Fence(0)
-	for _, r := range copies {
-		newest = max(newest, r.Complete.Fence)
-	}
-	weights := map[meta.DiskID]int64{}
+// world converts the cluster. Nothing of it is measured.
+func (c *Cluster) world() (w schedule.World, hosts map[string]meta.Host) {
+	hosts, names := map[string]meta.Host{}, map[meta.DiskID]string{}
 	for _, h := range c.Hosts {
-		updated := int64(never)
-		for _, r := range copies {
-			if r.Disk == h.Disk && r.Complete != (scstore.Position{}) {
-				updated = min(updated, int64(newest-r.Complete.Fence))
-			}
+		if h.State == meta.HostActive && !h.Witness {
+			hosts[h.Name], names[h.Disk] = h, h.Name
+			w.Hosts = append(w.Hosts, schedule.Host{Name: h.Name, Site: h.Site, Stale: c.Silent[h.Disk] || h.Mark.Kind != 0, Unmeasured: true})
 		}
-		if c.Silent[h.Disk] || h.Mark.Kind != 0 {
-			updated += 2 * never
-		}
-		weights[h.Disk] = updated << 50 // more than any memory in bytes
 	}
 	for i := range c.VMs {
-		if other := &c.VMs[i]; UsesDisks(other) {
-			weights[other.Disk] += other.MemoryBytes
+		vm := &c.VMs[i]
+		w.Machines = append(w.Machines, schedule.Machine{
+			Name: vm.Name, Host: names[vm.Disk], Rules: c.Rules[vm.Name], Runs: UsesDisks(vm), MemoryBytes: vm.MemoryBytes,
+			Behind: Behind(c.Copies[vm.Disks[0].Volume], func(d meta.DiskID) string { return names[d] }),
+		})
+	}
+	return w, hosts
+}
+
+// Behind returns schedule.Machine.Behind for the replicas of a volume.
+func Behind(replicas []meta.Replica, name func(meta.DiskID) string) map[string]int {
+	behind := map[string]int{}
+	for _, r := range replicas {
+		newer := 0
+		for _, other := range replicas {
+			if other.Complete.Compare(r.Complete) > 0 {
+				newer++
+			}
+		}
+		if r.Complete != (scstore.Position{}) {
+			behind[name(r.Disk)] = newer
 		}
 	}
-	list := slices.DeleteFunc(slices.Clone(c.Hosts), func(h meta.Host) bool {
-		return h.State != meta.HostActive || h.Witness || isAt(h, from) || !isAt(h, to)
-	})
-	if len(list) == 0 {
-		return nil, scstore.Hint(fmt.Errorf("no other host could run it there: %w", scstore.ErrNotFound), "list the sites and hosts with scstore host ls, or add a host with scstore host token")
+	return behind
+}
+
+// Places returns the hosts to which a machine could move, the best first. from and to are SITE or SITE/HOST; to may
+// be empty. Errors: ErrNotFound.
+func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) (list []meta.Host, err error) {
+	with := *c
+	if !slices.ContainsFunc(c.VMs, func(o meta.PlacedVM) bool { return o.Name == vm.Name }) {
+		with.VMs = append(slices.Clip(c.VMs), *vm)
 	}
-	rules := c.Rules[vm.Name]
-	if list = slices.DeleteFunc(list, func(h meta.Host) bool { return !rules.Allows(h.Site) }); len(list) == 0 {
-		return nil, scstore.Hint(fmt.Errorf("the rules of %s allow none of these sites: %w", vm.Name, scstore.ErrNotFound), "see scstore schedule rules, and change them with scstore vm set --sites")
+	w, hosts := with.world()
+	r := schedule.Place(&w, schedule.Request{Machine: vm.Name, Purpose: schedule.Migrate, From: from, To: to, IgnoreAffinity: true})
+	for _, h := range r.Hosts {
+		list = append(list, hosts[h.Host])
 	}
-	slices.SortFunc(list, func(a, b meta.Host) int {
-		return cmp.Or(cmp.Compare(weights[a.Disk], weights[b.Disk]), cmp.Compare(a.Site, b.Site), cmp.Compare(a.Name, b.Name))
-	})
-	return list, nil
+	return list, NoHost(r)
+}
+
+// NoHost is Ranking.Err for the move of a VM, for which a site that its rules forbid is not found.
+func NoHost(r schedule.Ranking) error {
+	if len(r.Hosts) == 0 && r.Rule() == schedule.RuleSites {
+		return scstore.Hint(fmt.Errorf("%s: %w", r.Why(), scstore.ErrNotFound), "see scstore schedule rules, and change them with scstore vm set --sites")
+	}
+	return r.Err()
 }
 
 // Evacuate chooses new hosts for all machines at a place, by name, and counts each at the best one from then
@@ -79,7 +91,7 @@ func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) ([]meta.Host, error
 func (c *Cluster) Evacuate(from, to string) (list []Leaving, err error) {
 	leaves := map[meta.DiskID]bool{}
 	for _, h := range c.Hosts {
-		if isAt(h, from) && h.State == meta.HostActive {
+		if (&schedule.Host{Name: h.Name, Site: h.Site}).IsAt(from) && h.State == meta.HostActive {
 			leaves[h.Disk] = true
 		}
 	}

@@ -72,12 +72,16 @@ func (s *Server) evacuate(w http.ResponseWriter, r *http.Request) {
 
 // moveAway moves a machine to the first host that takes it, and records the outcome in vm.
 func (s *Server) moveAway(ctx context.Context, r *http.Request, vm *Leaving, req Migrate, progress func(done, total int64)) {
+	if vm.Error != nil { // no host may take it
+		return
+	}
 	r = r.Clone(r.Context())
 	r.Header.Del(jobHeader)
 	r.SetPathValue("name", vm.VM)
 	var reasons error
 	for _, req.To = range vm.To {
 		var m Migration
+		req.IgnoreAffinity = slices.Contains(vm.BreaksAffinity, req.To)
 		err := context.Cause(ctx)
 		if err == nil {
 			err = s.carryOut(ctx, r, "migrate", func(ctx context.Context, j *job.Job) (_ Result, err error) {

@@ -269,4 +269,8 @@ type PromoteReport struct {
 	Unknown   string           `json:"unknown"`   // what no reachable host can know: the owner's open epoch
 	Reachable []string         `json:"reachable"` // hosts that answered
 	Silent    []string         `json:"silent"`    // hosts that did not
+
+	// Others has the reports of the other volumes of its VM, which are promoted with it.
+	Others   []PromoteReport `json:"others,omitempty"`
+	Warnings []string        `json:"warnings,omitempty"` // affinity rules that do not hold at the new host
 }

@@ -14,6 +14,9 @@ type Machines interface {
 	// Evacuation chooses new hosts for the machines at a place, and moves none. from and to are
 	// SITE or SITE/HOST; to may be empty. Errors: ErrNotFound.
 	Evacuation(ctx context.Context, from, to string) (Evacuation, error)
+	// PlaceVM chooses hosts for a VM, and changes nothing. Errors, with the reason for each host: ErrInvalid for a
+	// rule, ErrNoSpace, ErrUnreachable; ErrNotFound if there is no such host.
+	PlaceVM(ctx context.Context, req PlaceVM) (Places, error)
 }
 
 // VMHost has the calls that hosts pass on to each other: those for a machine are carried out by the host
@@ -210,6 +213,8 @@ type Migrate struct {
 	GraceMs int64 `json:"grace_ms,omitempty"`
 	// Scheduled says that the scheduler asks. It leaves the machine alone for a day after any other move.
 	Scheduled bool `json:"scheduled,omitempty"`
+	// IgnoreAffinity allows a host that the VM must be apart from.
+	IgnoreAffinity bool `json:"ignore_affinity,omitempty"`
 }
 
 // Migration is the result of a move, or a preview. In the preview of a machine that runs,
@@ -235,6 +240,8 @@ type Migration struct {
 	BegunAt *time.Time      `json:"begun_at,omitempty"`
 	Steps   []MigrationStep `json:"steps,omitempty"`
 	Error   string          `json:"error,omitempty"` // in a history: why it failed, in the last step
+
+	Warnings []string `json:"warnings,omitempty"` // affinity rules that do not hold at the new host
 }
 
 // MigrationStep is a part of a move.
@@ -279,4 +286,6 @@ type Leaving struct {
 	MemoryBytes int64      `json:"memory_bytes"`        // to send; 0 if it does not run
 	Migration   *Migration `json:"migration,omitempty"` // how it moved
 	Error       *Error     `json:"error,omitempty"`     // why it stayed
+
+	BreaksAffinity []string `json:"breaks_affinity,omitempty"` // those of To at which an affinity rule would not hold
 }

@@ -48,6 +48,10 @@ func (g machines) Evacuation(ctx context.Context, from, to string) (api.Evacuati
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Evacuation, error) { return g.s.Evacuation(ctx, from, to) })
 }
 
+func (g machines) PlaceVM(ctx context.Context, req api.PlaceVM) (api.Places, error) {
+	return pass(ctx, g.behind, asker.Need(ctx, operator, req.Name), func() (api.Places, error) { return g.s.PlaceVM(ctx, req) })
+}
+
 // RemoveVM also needs the role for the disks that go with the machine: they may have been renamed.
 func (g machines) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
 	refusal := g.needDisks(ctx, operator, name, func(d api.VMDisk) bool { return d.Made })

@@ -57,8 +57,13 @@ func keep[T any](s sight, list *[]T, seen func(T) bool) {
 func (s sight) result(v any) (known bool) {
 	switch v := v.(type) {
 	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
-		*api.MoveReport, *api.PromoteReport, *api.Migration, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
+		*api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
 		// These are only about what the caller has named.
+	case *api.Migration:
+		v.Warnings = s.texts(v.Warnings)
+	case *api.PromoteReport:
+		v.Warnings = s.texts(v.Warnings)
+		keep(s, &v.Others, func(o api.PromoteReport) bool { return s.Sees(o.Volume) })
 	case *api.VMSnapshot:
 		keep(s, &v.Volumes, s.Sees)
 	case *api.VMRollback:
@@ -100,6 +105,7 @@ func (s sight) result(v any) (known bool) {
 		keep(s, &v.Kept, s.Sees)
 	case *api.VMHistory:
 		for i := range v.Migrations {
+			s.result(&v.Migrations[i])
 			v.Migrations[i].Error = s.text(v.Migrations[i].Error)
 		}
 	case *api.Cluster:
@@ -207,4 +213,12 @@ func (s sight) foreign(text string) bool {
 		name := strings.TrimLeft(word, `"'`)
 		return strings.Contains(name, "/") && !s.Sees(name) && s.projects.IsProject(asker.ProjectOf(name))
 	})
+}
+
+// texts is text for each of a list.
+func (s sight) texts(list []string) (shown []string) {
+	for _, text := range list {
+		shown = append(shown, s.text(text))
+	}
+	return shown
 }

@@ -37,6 +37,7 @@ import (
 	"scstore/internal/openstack"
 	"scstore/internal/page"
 	"scstore/internal/peers"
+	"scstore/internal/placement"
 	"scstore/internal/replica"
 	"scstore/internal/scheduler"
 	"scstore/internal/scrub"
@@ -62,6 +63,7 @@ type Host struct {
 	names    *catalog.Catalog
 	trail    *events.Trail // nil until it is open
 	replicas *replica.Set  // nil until it is open
+	placer   *placement.Placer
 	lost     health.Losses
 
 	parts                    []part            // the open parts, in the order in which they were opened

@@ -19,6 +19,7 @@ import (
 	"scstore/internal/mount"
 	"scstore/internal/network"
 	"scstore/internal/peers"
+	"scstore/internal/placement"
 	"scstore/internal/replica/core"
 	"scstore/internal/retry"
 	"scstore/internal/scheduler"
@@ -31,9 +32,10 @@ import (
 // that are made after them through h.
 func (h *Host) openRooms() {
 	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
+	h.placer = &placement.Placer{Log: h.cluster, Measure: h.measure}
 	h.Volumes = volumes.New(volumes.Options{
 		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
-		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
+		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
 	})
 	h.Resolver.Volumes = h.Names
 	h.machines = h.openMachines()
@@ -44,6 +46,18 @@ func (h *Host) openRooms() {
 		Dir:    h.o.Dir,
 		Blocks: h.blocks, Replicas: h.replicas, Names: h.Census.NamesByID, HostName: h.cluster.HostName, Tell: h.trail.Tell, Logger: h.log,
 	})
+}
+
+// measure is that of placement.Placer.
+func (h *Host) measure(ctx context.Context, host meta.DiskID) (api.Measurements, error) {
+	if host == h.disk() {
+		return h.Measure(ctx, true)
+	}
+	there, err := h.Client(ctx, host)
+	if err != nil {
+		return api.Measurements{}, err
+	}
+	return there.Measure(ctx, true)
 }
 
 // NBD lists the exports with their URLs.
@@ -63,7 +77,7 @@ func (h *Host) openMachines() *machines {
 	}
 	return machine.New(machine.Options{
 		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
-		Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
+		Placer: h.placer, Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
 		MovedByHand: func(ctx context.Context, name string, to meta.DiskID) { h.MovedByHand(ctx, name, to) }, Registerer: h.registry,
 	})
 }
@@ -85,7 +99,7 @@ type scheduling = scheduler.Scheduler
 // openScheduler returns this host's part of the scheduler. What it changes is told as events.
 func (h *Host) openScheduler(told scheduler.Prepared) *scheduling {
 	return scheduler.New(scheduler.Options{
-		Prepared: told, Here: h.disk(), Log: h.cluster, Hosts: h.Hosts, Service: events.Record(h, h.trail.Tell), Machines: h.machines, Networks: h.networks,
+		Prepared: told, Placer: h.placer, Here: h.disk(), Log: h.cluster, Hosts: h.Hosts, Service: events.Record(h, h.trail.Tell), Machines: h.machines, Networks: h.networks,
 		Names: h.Census.NamesByID, DataBytes: h.Disks.DataBytes, FreeBytes: func() int64 { return int64(h.blocks.Stats().FreeBytes) }, Tell: h.trail.Tell, Logger: h.log, Registerer: h.registry,
 		RunJob: func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error {
 			return h.api.RunJob(ctx, kind, about, work)

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -57,7 +56,7 @@ func (m *making) create(ctx context.Context) error {
 		err = m.checkName(ctx)
 	}
 	if err == nil {
-		err = m.checkPlace(source.policy.Sites)
+		err = m.Placer.Admit(m.Self.Disk, m.req.Name, source.policy.Sites, true)
 	}
 	if err == nil {
 		err = m.checkBoot(ctx)
@@ -115,17 +114,6 @@ func (m *making) checkName(ctx context.Context) error {
 			"choose another name, or remove it first: scstore vm rm %s", shell.Operand(m.req.Name))
 	}
 	return nil
-}
-
-// checkPlace returns an error if this host may not have the machine. Errors: ErrInvalid, ErrNoSpace.
-func (m *making) checkPlace(inherited []meta.SiteID) error {
-	if len(m.req.Volumes) > 0 { // it is where they are
-		return nil
-	}
-	if rules, site := m.rulesOf(m.req.Name), m.hosts()[m.Self.Disk].Site; !rules.Allows(site) || len(inherited) > 0 && !slices.Contains(inherited, site) {
-		return scstore.Hint(fmt.Errorf("the rules of its source or its folder do not allow site %s: %w", site, scstore.ErrInvalid), "see scstore schedule rules, and create it at a host of another site")
-	}
-	return m.checkStays()
 }
 
 // record puts the machine into the log. Settings are a second entry, which earlier releases do not know.

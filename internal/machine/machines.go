@@ -31,6 +31,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/network"
+	"scstore/internal/placement"
 	"scstore/internal/replica"
 	"scstore/internal/replica/core"
 	"scstore/nbd"
@@ -99,10 +100,6 @@ type Hosts interface {
 	// AskOwner calls f with the API of a volume's owner. Its error names that host, and says what can be done
 	// without it. Afterwards this host has applied what the other one has changed.
 	AskOwner(ctx context.Context, owner meta.DiskID, volume scstore.VolumeID, g meta.GroupID, f func(api.VMHost) error) error
-	// Silent returns those that do not answer.
-	Silent() map[meta.DiskID]bool
-	// FirstAlive returns the first of some hosts that answers now, or else the very first.
-	FirstAlive(context.Context, []meta.Host) meta.DiskID
 }
 
 // Net carries the memory of machines. *quicnet.Net is one.
@@ -130,6 +127,7 @@ type Options struct {
 	Snapshots   Snapshots
 	Disks       Disks
 	Replicas    Replicas
+	Placer      *placement.Placer
 	Hosts       Hosts
 	Net         Net
 	Networks    Networks

@@ -2,22 +2,20 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
 	"scstore/internal/job"
+	"scstore/internal/placement"
 	"scstore/internal/replica"
 	"scstore/internal/retry"
 	"scstore/internal/shell"
 	"scstore/vmm"
+	"scstore/vmm/schedule"
 )
 
 // MigrateVM moves a machine with its disks to another host, while it runs or with a shutdown. One
@@ -85,73 +83,82 @@ func (m *migration) run(ctx context.Context) error {
 	return err
 }
 
-// plan chooses the target and checks that the machine can run there.
+// plan chooses the target: the best host of the placement that can run the machine. A dry run and the move itself
+// both begin with it.
 func (m *migration) plan(ctx context.Context, way vmm.Way) error {
-	hosts := m.hosts()
-	m.report = api.Migration{VM: m.vm.Name, DryRun: m.req.DryRun, From: hosts.Place(m.vm.Disk), Disks: len(m.vm.Disks)}
+	m.report = api.Migration{VM: m.vm.Name, DryRun: m.req.DryRun, From: m.hosts().Place(m.vm.Disk), Disks: len(m.vm.Disks)}
 	if strings.HasPrefix(m.report.From+"/", m.req.To+"/") {
 		return scstore.Hint(fmt.Errorf("it is at host %s already: %w", m.report.From, scstore.ErrExists), "name another site or host")
-	}
-	c, err := m.cluster()
-	if err != nil {
-		return err
-	}
-	places, err := c.Places(&m.vm.PlacedVM, m.report.From, m.req.To)
-	if err != nil {
-		return fmt.Errorf("to site or host %q: %w", m.req.To, err)
-	}
-	m.to = m.Hosts.FirstAlive(ctx, places)
-	m.report.To = hosts.Place(m.to)
-	if m.peer, err = m.to.Store(); err != nil {
-		return err
-	}
-	needs, err := m.needs(ctx, way)
-	if err != nil {
-		return err
-	}
-	there, err := m.Hosts.At(ctx, m.to)
-	if err == nil {
-		err = there.FitVM(ctx, needs)
-	}
-	if err != nil {
-		return fmt.Errorf("host %s: %w", m.report.To, err)
 	}
 	for _, id := range m.vm.Volumes() {
 		bytes, _ := m.Disks.DataBytes(id)
 		m.report.DiskBytes += bytes
 	}
-	m.report.RTTMs = api.Milliseconds(m.Net.RTT(m.peer))
-	return nil
+	needs, err := m.needs(ctx, way)
+	if err != nil {
+		return err
+	}
+	request := schedule.Request{Machine: m.vm.Name, Purpose: schedule.Migrate, To: m.req.To, IgnoreAffinity: m.req.IgnoreAffinity}
+	c, err := m.Placer.Place(ctx, placement.Query{Request: request, DataBytes: m.report.DiskBytes})
+	if err == nil {
+		err = vmm.NoHost(c.Ranking)
+	}
+	if c.Rule() == schedule.RuleApart {
+		err = scstore.Hint(err, "name another host, or break the rule with --ignore-affinity")
+	}
+	if err != nil {
+		return fmt.Errorf("to site or host %q: %w", m.req.To, err)
+	}
+	return m.firstFit(ctx, c, needs)
 }
 
-// cluster returns what the choice of a machine's new host depends on.
-func (m *Machines) cluster() (*vmm.Cluster, error) {
-	list, err := m.all()
-	c := &vmm.Cluster{Hosts: slices.Collect(maps.Values(m.hosts())), Silent: m.Hosts.Silent(), Copies: map[scstore.VolumeID][]meta.Replica{}, Rules: map[string]schedules.Rules{}}
-	for _, vm := range list {
-		c.Rules[vm.Name] = m.rulesOf(vm.Name)
-		c.VMs = append(c.VMs, vm.PlacedVM)
-		first := vm.Disks[0].Volume
-		err = errors.Join(err, m.Log.View(vm.group, func(s *meta.State) { c.Copies[first] = s.Replicas(first) }))
+// maxTried limits the hosts that are asked whether they can run a machine.
+const maxTried = 8
+
+// firstFit makes the first host the target whose hypervisor can run the machine. Errors: that of the best host.
+func (m *migration) firstFit(ctx context.Context, c placement.Choice, needs api.VMNeeds) (first error) {
+	for i, h := range c.Ranking.Hosts[:min(len(c.Ranking.Hosts), maxTried)] {
+		there, err := m.Hosts.At(ctx, c.Disk(i))
+		if err == nil {
+			err = there.FitVM(ctx, needs)
+		}
+		if err == nil {
+			m.to, m.report.To, m.report.Warnings = c.Disk(i), c.PlaceOf(h.Host), h.Warnings()
+			m.peer, err = m.to.Store()
+			m.report.RTTMs = api.Milliseconds(m.Net.RTT(m.peer))
+			return err
+		}
+		if i == 0 {
+			first = fmt.Errorf("host %s: %w", c.PlaceOf(h.Host), err)
+		}
 	}
-	return c, err
+	return first
+}
+
+// PlaceVM chooses hosts for a machine.
+func (m *Machines) PlaceVM(ctx context.Context, req api.PlaceVM) (api.Places, error) {
+	return m.Placer.PlaceVM(ctx, req)
 }
 
 // Evacuation chooses new hosts for the machines at a place.
-func (m *Machines) Evacuation(_ context.Context, from, to string) (api.Evacuation, error) {
-	out, hosts := api.Evacuation{From: from, VMs: []api.Leaving{}}, m.hosts()
-	c, err := m.cluster()
-	if err != nil {
-		return out, err
-	}
-	list, err := c.Evacuate(from, to)
-	for _, vm := range list {
-		l := api.Leaving{VM: vm.Name, From: hosts.Place(vm.Disk)}
-		if vmm.UsesDisks(&vm.PlacedVM) {
+func (m *Machines) Evacuation(ctx context.Context, from, to string) (api.Evacuation, error) {
+	out := api.Evacuation{From: from, VMs: []api.Leaving{}}
+	names, choices, err := m.Placer.Evacuation(ctx, from, to)
+	for i, c := range choices {
+		vm := c.VMs[names[i]]
+		l := api.Leaving{VM: vm.Name, From: c.All.Place(vm.Disk), To: []string{}}
+		if vmm.UsesDisks(&vm) {
 			l.MemoryBytes = vm.MemoryBytes
 		}
-		for _, h := range vm.To {
-			l.To = append(l.To, hosts.Place(h.Disk))
+		for _, h := range c.Ranking.Hosts {
+			l.To = append(l.To, c.PlaceOf(h.Host))
+			if len(h.Warnings()) > 0 {
+				l.BreaksAffinity = append(l.BreaksAffinity, c.PlaceOf(h.Host))
+			}
+		}
+		if err := vmm.NoHost(c.Ranking); err != nil {
+			e, _ := api.NewError(err)
+			l.Error = &e
 		}
 		out.VMs = append(out.VMs, l)
 	}
@@ -167,6 +174,9 @@ func (m *migration) needs(ctx context.Context, way vmm.Way) (n api.VMNeeds, err 
 	}
 	d := &m.devices
 	n = api.VMNeeds{MemoryBytes: d.Memory(), Model: d.CPUModel, Cards: len(d.Nets) > 0, VariablesBytes: d.VariablesBytes, CD: d.CD}
+	if !vmm.UsesDisks(&m.vm.PlacedVM) {
+		n.MemoryBytes = 0 // its next start checks that
+	}
 	if err != nil || way != vmm.Live {
 		return n, err
 	}
@@ -187,8 +197,8 @@ func (m *Machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
 	if err == nil {
 		err = m.checkCD(ctx, needs.CD)
 	}
-	if err == nil {
-		err = m.checkStays()
+	if err == nil { // the source may not have heard of a drain yet
+		err = m.Placer.Admit(m.Self.Disk, "", nil, false)
 	}
 	if err == nil && m.Disks.Full() {
 		err = scstore.Hint(fmt.Errorf("its disk is full: %w", scstore.ErrNoSpace), "free space there, or move to another host")

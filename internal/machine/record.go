@@ -13,7 +13,6 @@ import (
 	"scstore/internal/asker"
 	"scstore/internal/cluster"
 	"scstore/internal/retry"
-	"scstore/internal/shell"
 )
 
 const (
@@ -121,14 +120,6 @@ func (r records) hosts() (hosts cluster.Hosts) {
 func (r records) rulesOf(name string) (rules schedules.Rules) {
 	_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) { rules = s.Schedules().Rules(name) }) // the log only fails when the host ends
 	return rules
-}
-
-// checkStays returns an error if this host is leaving. Errors: ErrNoSpace.
-func (r records) checkStays() error {
-	if self := r.hosts()[r.Self.Disk]; self.Mark.Kind == meta.MarkLeaving {
-		return scstore.Hint(fmt.Errorf("host %s is leaving, and takes no machines: %w", self.Name, scstore.ErrNoSpace), "use another host, or keep this one: scstore host leaving --cancel %s", shell.Operand(self.Name))
-	}
-	return nil
 }
 
 // pathOf returns the name of a volume; empty if it has none.

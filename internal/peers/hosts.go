@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
-	"sync"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -36,7 +34,6 @@ type Cluster interface {
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	CatchUp(ctx context.Context, g meta.GroupID, commands uint64) error
 	Status() cluster.Status
-	Answers(context.Context, meta.DiskID) bool
 	Disk() meta.DiskID
 	HostName(meta.DiskID) string
 	Net() *quicnet.Net
@@ -156,24 +153,6 @@ func (hs *Hosts) Silent() map[meta.DiskID]bool {
 		list[h.Disk] = !h.Here && !h.Reachable
 	}
 	return list
-}
-
-// FirstAlive returns the first host of a list that answers now, or the very first if none does. Silent is not enough for
-// a choice: it learns of a loss only after some seconds.
-func (hs *Hosts) FirstAlive(ctx context.Context, list []meta.Host) meta.DiskID {
-	if len(list) == 1 {
-		return list[0].Disk
-	}
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	answers := make([]chan bool, len(list))
-	for i, h := range list {
-		answers[i] = make(chan bool, 1)
-		asking.Go(func() { answers[i] <- hs.log.Answers(ctx, h.Disk) })
-	}
-	return list[max(0, slices.IndexFunc(answers, func(answer chan bool) bool { return <-answer }))].Disk
 }
 
 // Others returns the other hosts of the cluster, which have jobs of their own.

@@ -31,7 +31,7 @@ type planner struct {
 
 // decide returns the plan for a survey. A check's streaks are kept for the next one.
 func (p *planner) decide(s *survey) schedule.Plan {
-	p.namespace(func(st *meta.State) { s.Evictions = evictions(st.Schedules().Decisions(), s.disks, wall.Now()) })
+	p.namespace(func(st *meta.State) { s.Evictions = evictions(st.Schedules().Decisions(), s.Disks, wall.Now()) })
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.Streaks = p.streaks
@@ -94,7 +94,7 @@ func (p *planner) ApplySchedule(ctx context.Context, req api.ApplySchedule) (api
 	}
 	for {
 		s := p.meter.survey(ctx, askTimeout)
-		if i := slices.IndexFunc(req.VMs, func(name string) bool { return s.vms[name].Name == "" }); i >= 0 {
+		if i := slices.IndexFunc(req.VMs, func(name string) bool { return s.VMs[name].Name == "" }); i >= 0 {
 			return out, noMachine(req.VMs[i])
 		}
 		sets := p.decide(s).Sets
@@ -108,7 +108,7 @@ func (p *planner) ApplySchedule(ctx context.Context, req api.ApplySchedule) (api
 		if err != nil {
 			return out, fmt.Errorf("apply the plan, after %d sets have moved: %w", len(out.Decisions), err)
 		}
-		out.Decisions = append(out.Decisions, describeDecision(d, s.hosts))
+		out.Decisions = append(out.Decisions, describeDecision(d, s.All))
 		for _, m := range d.Moves {
 			moved[m.Machine] = true
 		}
@@ -124,7 +124,7 @@ func (h *here) newDecision(ctx context.Context, cause schedules.Cause, reason st
 func (p *planner) carryOut(ctx context.Context, s *survey, set *schedule.Set) (schedules.Decision, error) {
 	d := p.newDecision(ctx, set.Cause, set.Reason)
 	for _, v := range set.Moves[:min(len(set.Moves), schedules.MaxMoves)] {
-		d.Moves = append(d.Moves, schedules.Move{Machine: v.Machine, From: s.disks[v.From], To: s.disks[v.To]})
+		d.Moves = append(d.Moves, schedules.Move{Machine: v.Machine, From: s.Disks[v.From], To: s.Disks[v.To]})
 	}
 	if !p.acting.TryLock() {
 		return d, meta.Result{Code: meta.CodeMoving}.Err()
@@ -136,7 +136,7 @@ func (p *planner) carryOut(ctx context.Context, s *survey, set *schedule.Set) (s
 		return d, err
 	}
 	d.Number, d.Open = r.Number, false
-	err = p.moveAll(ctx, &d, s.hosts)
+	err = p.moveAll(ctx, &d, s.All)
 	return d, errors.Join(err, p.conclude(ctx, d, err))
 }
 

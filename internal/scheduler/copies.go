@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/cluster"
+	"scstore/internal/placement"
 	"scstore/internal/retry"
 )
 
@@ -75,7 +76,7 @@ func (h *here) havens() []cluster.HostStatus {
 		flag := map[bool]int{true: 1}
 		return 4*flag[o.LastErr != nil && !o.Reachable] + 2*flag[o.Transient()] + flag[o.Site != st.Site]
 	}
-	list := slices.DeleteFunc(st.Hosts, func(o cluster.HostStatus) bool { return o.Here || !runsMachines(o.Host) || leaves(&o.Host) })
+	list := slices.DeleteFunc(st.Hosts, func(o cluster.HostStatus) bool { return o.Here || !placement.Usable(o.Host) || leaves(&o.Host) })
 	slices.SortStableFunc(list, func(a, b cluster.HostStatus) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.RTT, b.RTT))
 	})

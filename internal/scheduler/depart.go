@@ -69,12 +69,12 @@ func (l *leaver) newDeparture(ctx context.Context, by time.Time, why string) *de
 	live, grace := schedule.Budget(left)
 	now, limit := time.Now(), min(askTimeout, max(left/15, 2*time.Second))
 	d := &departure{leaver: l, survey: l.meter.survey(ctx, limit), why: why, begun: now, liveEnd: now.Add(live), graceEnd: now.Add(grace), end: now.Add(left + afterTime)}
-	d.report = api.Departure{Host: d.hosts.Place(l.Here), By: new(by.UTC()), VMs: []api.Departed{}, Left: []string{}}
-	n := schedule.Notice{Host: d.hosts.Name(l.Here), BytesPerSecond: usualRate}
+	d.report = api.Departure{Host: d.All.Place(l.Here), By: new(by.UTC()), VMs: []api.Departed{}, Left: []string{}}
+	n := schedule.Notice{Host: d.All.Name(l.Here), BytesPerSecond: usualRate}
 	if first := schedule.Leave(&d.World, n); len(first) > 0 && len(first[0].To) > 0 {
 		soon, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		if rate, err := l.Machines.RateTo(soon, d.disks[first[0].To[0]]); err == nil {
+		if rate, err := l.Machines.RateTo(soon, d.Disks[first[0].To[0]]); err == nil {
 			n.BytesPerSecond = rate
 		}
 	}
@@ -96,7 +96,7 @@ func (l *leaver) newDeparture(ctx context.Context, by time.Time, why string) *de
 }
 
 func (d *departure) planned(step schedule.Step) api.Departed {
-	m := d.Machines[slices.IndexFunc(d.Machines, func(m schedule.Machine) bool { return m.Name == step.Machine })]
+	m := d.World.Machines[slices.IndexFunc(d.World.Machines, func(m schedule.Machine) bool { return m.Name == step.Machine })]
 	out := api.Departed{VM: m.Name, Priority: int(m.Rules.Priority), Way: api.WayStopped, Reason: step.Reason}
 	switch {
 	case len(step.To) == 0:
@@ -107,7 +107,7 @@ func (d *departure) planned(step schedule.Step) api.Departed {
 	case m.Runs:
 		out.Way = api.WayRestart
 	}
-	out.To = d.place(step.To[0])
+	out.To = d.PlaceOf(step.To[0])
 	return out
 }
 
@@ -118,7 +118,7 @@ func (d *departure) run(ctx context.Context) {
 	sites := map[string]meta.SiteID{}
 	for _, step := range d.steps {
 		if len(step.To) > 0 {
-			sites[step.Machine] = d.hosts[d.disks[step.To[0]]].Site
+			sites[step.Machine] = d.All[d.Disks[step.To[0]]].Site
 		}
 	}
 	d.hopeless = d.protect(ctx, sites)
@@ -184,7 +184,7 @@ func (d *departure) moveCold(ctx context.Context, i int) {
 	})
 	if err != nil {
 		row.Way, row.Reason = api.WayStays, err.Error()
-		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, d.why), row.VM, d.disks[d.steps[i].To[0]], err)
+		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, d.why), row.VM, d.Disks[d.steps[i].To[0]], err)
 		row.To = ""
 	}
 }
@@ -192,22 +192,22 @@ func (d *departure) moveCold(ctx context.Context, i int) {
 // move tries the hosts of a step in their order.
 func (d *departure) move(ctx context.Context, i int, request func() api.Migrate) (err error) {
 	row := &d.report.VMs[i]
-	for _, host := range d.steps[i].To {
+	for _, host := range d.steps[i].Ranking.Hosts {
 		vm, failed := d.settled(ctx, row.VM)
 		if failed != nil {
 			return cmp.Or(err, failed)
 		}
 		if vm.Disk == d.Here {
 			req := request()
-			req.To = d.place(host)
+			req.To, req.IgnoreAffinity = d.PlaceOf(host.Host), len(host.Warnings()) > 0
 			retry.Tell(ctx, row.VM+" to move to "+req.To)
 			var m api.Migration
 			if m, err = d.migrate(ctx, row.VM, req); err != nil {
 				continue
 			}
-			vm.Disk, row.PauseMs = d.disks[host], m.PauseMs
+			vm.Disk, row.PauseMs = d.Disks[host.Host], m.PauseMs
 		}
-		row.To, row.DoneMs = d.hosts.Place(vm.Disk), api.Milliseconds(time.Since(d.begun))
+		row.To, row.DoneMs = d.All.Place(vm.Disk), api.Milliseconds(time.Since(d.begun))
 		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, fmt.Sprintf("%s; %s: %s", d.why, row.Way, row.Reason)), row.VM, vm.Disk, nil)
 		return nil
 	}
@@ -241,7 +241,7 @@ func (d *departure) moveVolumes(ctx context.Context) {
 		if !plain(e) || !found || names[e.id] == "" {
 			return false
 		}
-		_, err := d.Service.Move(retry.Begin(ctx, 0, nil), names[e.id], api.Move{To: d.hosts.Place(haven.Disk)}, nil)
+		_, err := d.Service.Move(retry.Begin(ctx, 0, nil), names[e.id], api.Move{To: d.All.Place(haven.Disk)}, nil)
 		if err != nil {
 			d.Logger.Warn("a volume stays at this host", "volume", names[e.id], "err", err)
 		}

@@ -11,6 +11,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/placement"
 	"scstore/vmm/schedule"
 )
 
@@ -157,7 +158,7 @@ func (m *meter) knownRoundTrips() (map[string]float64, []cluster.HostStatus) {
 		}
 	}
 	return ms, slices.DeleteFunc(st.Hosts, func(h cluster.HostStatus) bool {
-		return h.Site == st.Site || ms[string(h.Site)] > 0 || !runsMachines(h.Host)
+		return h.Site == st.Site || ms[string(h.Site)] > 0 || !placement.Usable(h.Host)
 	})
 }
 

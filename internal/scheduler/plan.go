@@ -35,12 +35,12 @@ func (p *planner) Schedule(ctx context.Context, explain string) (api.Schedule, e
 		}
 	}
 	s := p.meter.survey(ctx, askTimeout)
-	if _, known := s.vms[explain]; explain != "" && !known {
+	if _, known := s.VMs[explain]; explain != "" && !known {
 		return api.Schedule{}, noMachine(explain)
 	}
 	s.Explain = explain
 	out := s.describe(p.decide(s))
-	out.Host = s.hosts.Place(p.Here)
+	out.Host = s.All.Place(p.Here)
 	return out, nil
 }
 
@@ -52,7 +52,7 @@ func (s *survey) describe(plan schedule.Plan) api.Schedule {
 		PlannedMachinesPerHour: c.MachinesThen, PlannedTrafficPerHour: c.TrafficThen, Moves: c.Moves,
 	}}
 	for _, host := range c.Freed {
-		out.Cost.Freed = append(out.Cost.Freed, s.place(host))
+		out.Cost.Freed = append(out.Cost.Freed, s.PlaceOf(host))
 	}
 	rules := map[string]schedules.Policy{}
 	for i := range s.Machines {
@@ -64,14 +64,14 @@ func (s *survey) describe(plan schedule.Plan) api.Schedule {
 		}
 	}
 	for _, o := range plan.Options {
-		out.Options = append(out.Options, api.ScheduleOption{Site: string(o.Site), Host: s.place(o.Host), Why: o.Why, Ms: o.Ms, PricePerHour: o.PerHour})
+		out.Options = append(out.Options, api.ScheduleOption{Site: string(o.Site), Host: s.PlaceOf(o.Host), Why: o.Why, Ms: o.Ms, PricePerHour: o.PerHour})
 	}
 	return out
 }
 
 func (s *survey) planned(v schedule.Verdict, rules schedules.Policy) api.Planned {
 	out := api.Planned{
-		VM: v.Machine, Rules: describePolicy(rules), From: s.place(v.From), To: s.place(v.To), Cause: v.Cause.String(), Reason: v.Reason, Wait: v.Wait,
+		VM: v.Machine, Rules: describePolicy(rules), From: s.PlaceOf(v.From), To: s.PlaceOf(v.To), Cause: v.Cause.String(), Reason: v.Reason, Wait: v.Wait,
 		Advice: v.Advice, With: v.With, NowMs: v.NowMs, ExpectedMs: v.ThenMs, MoveBytes: v.Bytes, MovePrice: v.Price,
 	}
 	if v.To != "" {
@@ -83,13 +83,13 @@ func (s *survey) planned(v schedule.Verdict, rules schedules.Policy) api.Planned
 // Demand returns who talks to the machines.
 func (m *meter) Demand(ctx context.Context) ([]api.Demand, error) {
 	s := m.recorded()
-	if len(s.vms) == 0 {
+	if len(s.VMs) == 0 {
 		return []api.Demand{}, nil
 	}
 	s.add(m.measureAll(ctx, false, askTimeout), 0)
 	list := slices.DeleteFunc(demandOf(&s.demand, s.demand.Machines()...), func(d api.Demand) bool { return d.Bytes == 0 })
 	for i := range list {
-		d, site := &list[i], func(vm string) meta.SiteID { return s.hosts[s.vms[vm].Disk].Site }
+		d, site := &list[i], func(vm string) meta.SiteID { return s.All[s.VMs[vm].Disk].Site }
 		there := meta.SiteID(d.Site)
 		if d.Peer != "" {
 			there = site(d.Peer)

@@ -61,7 +61,7 @@ func (p *policies) changed(ctx context.Context, req *api.SetPolicy) (next schedu
 		}
 	}
 	s := p.recorded()
-	if _, known := s.vms[req.Name]; !known && !strings.HasSuffix(req.Name, "/") {
+	if _, known := s.VMs[req.Name]; !known && !strings.HasSuffix(req.Name, "/") {
 		return next, scstore.Hint(scstore.ErrNotFound, "list the machines with scstore vm ls; the name of a folder ends with a slash: %s", shell.Quote(req.Name+"/"))
 	}
 	var sites []meta.Site
@@ -115,7 +115,7 @@ func (s *survey) setMachines(rule, names *[]string, self string) error {
 	}
 	*rule = sorted(*names)
 	for _, name := range *rule {
-		if _, known := s.vms[name]; !known {
+		if _, known := s.VMs[name]; !known {
 			return noMachine(name)
 		} else if name == self {
 			return fmt.Errorf("a rule about the machine itself: %w", scstore.ErrInvalid)

@@ -35,6 +35,7 @@ import (
 	"scstore/internal/cluster"
 	"scstore/internal/network"
 	"scstore/internal/notice"
+	"scstore/internal/placement"
 	"scstore/internal/retry"
 	"scstore/vmm/schedule"
 )
@@ -119,6 +120,7 @@ type Options struct {
 	Log       Log
 	Hosts     Hosts
 	Service   Service
+	Placer    *placement.Placer
 	Machines  Machines
 	Networks  Networks
 	Names     func() (map[scstore.VolumeID]string, error) // of all volumes and images
@@ -232,9 +234,6 @@ func (h *here) propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Re
 	}
 	return h.Log.Propose(ctx, g, op)
 }
-
-// runsMachines reports whether a host can have machines and volumes.
-func runsMachines(h meta.Host) bool { return h.State == meta.HostActive && !h.Witness }
 
 // clip shortens a text for the log.
 func clip(text string, bytes int) string {

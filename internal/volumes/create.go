@@ -12,8 +12,10 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/peers"
+	"scstore/internal/placement"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
+	"scstore/vmm/schedule"
 )
 
 // The file modes of volumes and images in a mount.
@@ -39,7 +41,7 @@ func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api
 	hosts, err := c.hostsByDisk()
 	var at meta.DiskID
 	if err == nil {
-		at, err = c.target(ctx, req.At, hosts, &facts{silent: c.Hosts.Silent()})
+		at, err = c.target(ctx, placement.Query{Request: schedule.Request{Machine: req.Name, Purpose: schedule.Migrate, To: req.At, IgnoreAffinity: true}, New: &schedule.Machine{}})
 	}
 	if req.At = ""; err != nil {
 		return v, fmt.Errorf("create volume %q: %w", req.Name, err)
@@ -65,6 +67,9 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 	}
 	if err := c.names.checkNewName(api.KindVolume, req.Name); err != nil {
 		return api.Volume{}, err
+	}
+	if err := c.Placer.Admit(c.Here, req.Name, nil, false); err != nil {
+		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
 	op := meta.CreateVolume{ID: newID(), SizeBytes: req.SizeBytes, CreatedAtMs: wall.Now().UnixMilli()}
 	base := place{entry: entry{group: g}}

@@ -20,8 +20,7 @@ type facts struct {
 	exposed  map[meta.SiteID][]meta.Exposure // of the sites with any of its data, if requested
 	bases    []level                         // its bases, nearest first
 	depends  []lacking
-	silent   map[meta.DiskID]bool // hosts that do not answer, if requested
-	old      string               // why the records may be outdated; empty if they are not
+	old      string // why the records may be outdated; empty if they are not
 }
 
 // level is a base of a volume.

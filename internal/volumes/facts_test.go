@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -25,38 +24,6 @@ func somewhere() cluster.Hosts {
 		m[h.Disk] = h
 	}
 	return m
-}
-
-func TestTarget_IsTheNewestCopyOfTheSiteOrTheHostThatWasNamed(t *testing.T) {
-	at := func(epoch scstore.Epoch) scstore.Position { return scstore.Position{Fence: 1, Epoch: epoch} }
-	held := &facts{replicas: []meta.Replica{{Disk: "1", Complete: at(3)}, {Disk: "2", Complete: at(4)}, {Disk: "3", Complete: at(5)}}}
-	for _, test := range []struct {
-		to   string
-		f    *facts
-		want meta.DiskID
-		err  error
-	}{
-		{"ams", &facts{}, "1", nil},
-		{"ams", held, "2", nil},
-		{"ams", &facts{replicas: held.replicas, silent: map[meta.DiskID]bool{"2": true}}, "1", nil},
-		{"ams", &facts{replicas: held.replicas, silent: map[meta.DiskID]bool{"1": true, "2": true}}, "2", nil},
-		{"ams/b", &facts{replicas: held.replicas, silent: map[meta.DiskID]bool{"2": true}}, "2", nil},
-		{"ams/a", held, "1", nil},
-		{"ams/w", held, "", scstore.ErrNotFound},
-		{"ams/c", held, "", scstore.ErrNotFound},
-		{"fra", held, "", scstore.ErrNotFound},
-		{"lon", held, "", scstore.ErrNotFound},
-		{"", held, "", scstore.ErrNotFound},
-	} {
-		list, err := targets(test.to, somewhere(), test.f)
-		got := append(list, meta.Host{})[0].Disk
-		if got != test.want || !errors.Is(err, test.err) {
-			t.Errorf("%q: got %q, %v, want %q, %v", test.to, got, err, test.want, test.err)
-		}
-		if _, ok := errors.AsType[*scstore.HintError](err); err != nil && !ok {
-			t.Errorf("%q: %v has no hint", test.to, err)
-		}
-	}
 }
 
 func TestReasons_SayWhyASiteMustStay(t *testing.T) {

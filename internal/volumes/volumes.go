@@ -14,6 +14,7 @@ import (
 	"scstore/internal/catalog"
 	"scstore/internal/cluster"
 	"scstore/internal/peers"
+	"scstore/internal/placement"
 	"scstore/internal/replica"
 	"scstore/internal/retry"
 	"scstore/nbd"
@@ -36,8 +37,6 @@ type Hosts interface {
 	Heard(meta.DiskID) uint64
 	At(ctx context.Context, disk meta.DiskID) (peers.Host, error)
 	Ask(ctx context.Context, disk meta.DiskID, g meta.GroupID, f func(peers.Host) error) error
-	Silent() map[meta.DiskID]bool
-	FirstAlive(context.Context, []meta.Host) meta.DiskID
 }
 
 // Machines are asked before one of their disks is changed or taken. *machine.Machines says more.
@@ -78,6 +77,7 @@ type Options struct {
 	Replicas *replica.Set
 	Blocks   Store
 	Hosts    Hosts
+	Placer   *placement.Placer
 	Machines Machines
 	Mount    Mount
 	NameOf   func(ctx context.Context, kind api.Record, id string) string // as in api.Names

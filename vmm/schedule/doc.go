@@ -4,6 +4,7 @@
 //
 //	demand   who talks to a machine, smoothed: Meter
 //	sets     machines that move as one; rules that contradict each other
+//	place    which hosts may take a machine, and in which order: Place
 //	weigh    what a site would mean for a set: round trip, hosts, price
 //	decide   the plan: Decide
 //	pace     when a planned move may begin

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"scstore/consensus/meta"
 )
 
 const (
@@ -39,11 +37,12 @@ type Step struct {
 	Live    bool     // else it is shut down, if it runs
 	Takes   time.Duration
 	Reason  string
+	Ranking Ranking // of which To has the names
 }
 
 // Leave plans for all machines of a host, whatever their modes: the highest priority first, and of equal ones the
-// smallest. Each moves live if that fits into the time that the ones before have left. A machine goes to no
-// site that its rules forbid. Near and Apart give way if there is no other place.
+// smallest. Each moves live if that fits into the time that the ones before have left. The hosts are those of
+// Place with Evacuate.
 func Leave(w *World, n Notice) (steps []Step) {
 	x := newIndex(w)
 	x.makeSets()
@@ -57,12 +56,13 @@ func Leave(w *World, n Notice) (steps []Step) {
 	left := n.Live - sending(float64(n.OnlyBytes))
 	for _, m := range list {
 		step := Step{Machine: m.Name}
-		for _, h := range x.refuges(m) {
-			step.To = append(step.To, h.Name)
+		step.Ranking = x.placeAndBook(m, &Request{Purpose: Evacuate})
+		for _, h := range step.Ranking.Hosts {
+			step.To = append(step.To, h.Host)
 		}
 		switch takes := liveStart + sending(resent*float64(m.UsedBytes)); {
 		case len(step.To) == 0:
-			step.Reason = "no other host at a site that its rules allow has room for it"
+			step.Reason = "no other host can take it: " + step.Ranking.Why()
 		case !m.Runs:
 			step.Reason = "it is stopped"
 		case takes <= left:
@@ -71,36 +71,7 @@ func Leave(w *World, n Notice) (steps []Step) {
 		default:
 			step.Reason = fmt.Sprintf("its %d MiB of memory need %v, and %v are left", m.UsedBytes>>20, takes.Round(time.Second), max(0, left).Round(time.Second))
 		}
-		if steps = append(steps, step); len(step.To) > 0 {
-			m.planAt(x.hosts[step.To[0]])
-		}
+		steps = append(steps, step)
 	}
 	return steps
-}
-
-// refuges returns the other hosts that could take a machine, the best first.
-func (x *index) refuges(m *machine) (list []*host) {
-	for _, s := range x.sites {
-		for _, h := range s.hosts {
-			if h != m.at && h.Mark != meta.MarkLeaving && m.Rules.Allows(s.name) && m.lacks(h) == "" {
-				list = append(list, h)
-			}
-		}
-	}
-	apart := func(h *host) bool {
-		return !slices.ContainsFunc(m.apart, func(o *machine) bool { return x.together(h, o.planned) })
-	}
-	beside := func(h *host) bool {
-		return slices.ContainsFunc(m.set.members, func(o *machine) bool { return o.planned != nil && o.planned != m.at && o.planned.site == h.site })
-	}
-	ms := make([]float64, len(x.sites))
-	for i, s := range x.sites {
-		ms[i] = m.set.trafficAt(s).ms
-	}
-	slices.SortStableFunc(list, func(a, b *host) int {
-		return cmp.Or(before(a.Mark == 0, b.Mark == 0), before(apart(a), apart(b)), before(beside(a), beside(b)), before(m.hasCopy(a), m.hasCopy(b)),
-			before(!a.Spot, !b.Spot), cmp.Compare(ms[a.site.number], ms[b.site.number]),
-			cmp.Compare(m.at.site.ms[a.site.number], m.at.site.ms[b.site.number]), m.compare(a, b))
-	})
-	return list
 }

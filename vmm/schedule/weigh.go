@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -120,59 +119,16 @@ func (x *index) barred(s *set, to *site) string {
 
 // pick returns the best host of a site for a machine, or why there is none.
 func (x *index) pick(m *machine, at *site, thrifty bool) (best *host, why string) {
-	for _, h := range at.hosts {
-		switch unfit := x.unfit(m, h); {
-		case unfit != "":
-			why = unfit
-		case h == m.at && !thrifty:
-			return h, ""
-		case best == nil || m.compare(h, best) < 0:
-			best = h
-		}
-	}
-	if best == nil {
-		return nil, why
-	}
-	return best, ""
-}
-
-// unfit returns why a host cannot have a machine, or "".
-func (x *index) unfit(m *machine, h *host) string {
-	if i := slices.IndexFunc(m.apart, func(o *machine) bool { return x.together(h, o.planned) }); i >= 0 {
-		return m.Name + " must be apart from " + m.apart[i].Name
-	}
-	if h.Mark != 0 {
-		return "host " + h.Name + " takes no machines"
-	}
-	return m.lacks(h)
-}
-
-// lacks returns what a host lacks for a machine, or "".
-func (m *machine) lacks(h *host) string {
+	r := x.place(m, &Request{Purpose: Rebalance}, at.hosts)
 	switch {
-	case h == m.at:
-		return ""
-	case h.Stale:
-		return "host " + h.Name + " has no fresh measurements"
-	case m.Runs && h.memoryBytes+m.MemoryBytes > h.MemoryBytes:
-		return "host " + h.Name + " lacks memory for " + m.Name
-	case !m.hasCopy(h) && h.diskBytes+m.DiskBytes+reserveBytes > h.FreeBytes:
-		return "host " + h.Name + " lacks space for " + m.Name
+	case !thrifty && slices.ContainsFunc(r.Hosts, func(c Candidate) bool { return c.Host == m.Host }):
+		return m.at, ""
+	case len(r.Hosts) > 0:
+		return x.hosts[r.Hosts[0].Host], ""
+	case len(r.Rejected) > 0:
+		return nil, r.Why()
 	}
-	return ""
-}
-
-// compare orders two hosts of a site: one with idle processors, the cheaper one, one that stays, one with a copy,
-// the one with more memory left.
-func (m *machine) compare(a, b *host) int {
-	left := func(h *host) float64 { return float64(h.MemoryBytes-h.memoryBytes) / float64(max(h.MemoryBytes, 1)) }
-	return cmp.Or(before(!m.crowds(a), !m.crowds(b)), cmp.Compare(m.share(a), m.share(b)), before(!a.Spot, !b.Spot), before(a == m.at, b == m.at),
-		before(m.hasCopy(a), m.hasCopy(b)), cmp.Compare(left(b), left(a)))
-}
-
-// crowds reports whether a machine would find too few processors at another host.
-func (m *machine) crowds(h *host) bool {
-	return h != m.at && (h.Load >= float64(h.CPUs) || m.CPUs > h.CPUs)
+	return nil, ""
 }
 
 // before orders true before false.

@@ -8,7 +8,7 @@ import (
 	"scstore/consensus/meta/schedules"
 )
 
-// World is all that a decision depends on. Decide and Leave do not change it.
+// World is all that a decision depends on. Place, Decide and Leave do not change it.
 type World struct {
 	Hosts    []Host
 	Machines []Machine
@@ -36,6 +36,7 @@ type Host struct {
 	Spot        bool  // its provider may take it
 	Mark        meta.MarkKind
 	Stale       bool // it does not answer, or its measurements are old
+	Unmeasured  bool // its figures are not known, and are taken to suffice
 }
 
 // Machine is a virtual machine.
@@ -51,7 +52,9 @@ type Machine struct {
 	UsedBytes   int64    // of its memory: what a live move sends
 	DiskBytes   int64    // data of its disks
 	Copies      []string // other hosts with a copy of all its disks
-	Flows       []Flow
+	// Behind has the hosts with an earlier copy, to which a move sends only changes: how many copies are newer.
+	Behind map[string]int
+	Flows  []Flow
 }
 
 // Trips has round trips between sites in milliseconds. One direction is enough.

@@ -142,6 +142,17 @@ func (s *State) Policies() (list []Policy) {
 	return list
 }
 
+// Naming returns the policies whose affinity rules name a machine, by name.
+func (s *State) Naming(machine string) (list []Policy) {
+	for _, p := range s.policies {
+		if slices.Contains(p.Near, machine) || slices.Contains(p.Apart, machine) {
+			list = append(list, *p)
+		}
+	}
+	slices.SortFunc(list, func(a, b Policy) int { return strings.Compare(a.Name, b.Name) })
+	return list
+}
+
 // Rules is a machine's policy, joined with those of its folders.
 type Rules struct {
 	Policy        // its Mode and Priority are set

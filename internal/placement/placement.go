@@ -1,0 +1,196 @@
+// Package placement answers "which host?" for every command. It turns the replicated state and the hosts' figures
+// into a schedule.World, and lets schedule.Place decide. It has no rules of its own.
+//
+//	world       the records as a World: of the whole cluster, or as much as one choice needs
+//	placement   the questions, and the measuring of the hosts
+//
+// Concurrency: all methods of Placer are safe for concurrent use.
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/shell"
+	"scstore/vmm/schedule"
+)
+
+// measureTimeout limits the wait for the figures of hosts.
+const measureTimeout = 2 * time.Second
+
+// Log has the replicated state. *cluster.Cluster is one. Reading it only fails when the host ends.
+type Log interface {
+	View(g meta.GroupID, f func(*meta.State)) error
+}
+
+// Placer chooses hosts.
+type Placer struct {
+	Log Log
+	// Measure returns the figures and round trips of a host, which may be this one. Errors: ErrNotFound if its
+	// release has none.
+	Measure func(ctx context.Context, host meta.DiskID) (api.Measurements, error)
+}
+
+// Query asks for the host of a VM, or of a volume without one.
+type Query struct {
+	schedule.Request // Machine is the name of the VM or the volume, whose rules hold
+
+	Volume    scstore.VolumeID  // unless zero, the query is about this volume, or about its VM if it has one
+	Group     meta.GroupID      // of the volume
+	New       *schedule.Machine // unless nil, it does not exist. Its rules are added to those of its name
+	DataBytes int64             // that a host without a copy needs
+	Pending   []api.PendingVM
+	Near      []string // further rules
+	Apart     []string
+
+	// These two are for a promote, which has asked the hosts already.
+	Lost         []meta.DiskID // hosts that have not answered
+	OwnerAnswers bool          // the owner lacks data or is in doubt, and may take the volume from itself
+}
+
+// Choice is the answer to a Query.
+type Choice struct {
+	schedule.Ranking
+	*View
+}
+
+// Disk returns the host of a candidate.
+func (c Choice) Disk(i int) meta.DiskID { return c.Disks[c.Ranking.Hosts[i].Host] }
+
+// Place measures the hosts that the records allow, and ranks them. The choice may have no host: see Ranking.Err.
+// Errors: ErrNotFound if there is no such place.
+func (p *Placer) Place(ctx context.Context, q Query) (Choice, error) {
+	v := p.viewFor(&q)
+	if err := v.CheckPlace(q.To); err != nil {
+		return Choice{}, err
+	}
+	candidates := schedule.Place(&v.World, q.Request)
+	candidates.Hosts = slices.DeleteFunc(candidates.Hosts, func(c schedule.Candidate) bool { return slices.Contains(q.Lost, v.Disks[c.Host]) })
+	p.measure(ctx, v, candidates)
+	return Choice{schedule.Place(&v.World, q.Request), v}, nil
+}
+
+// Rank is Place by the records alone. It asks no host, so it is quick, and knows nothing of memory and space.
+func (p *Placer) Rank(q Query) Choice {
+	v := p.viewFor(&q)
+	return Choice{schedule.Place(&v.World, q.Request), v}
+}
+
+// Admit returns why the records do not allow a host for something new. Errors: those of Ranking.Err.
+func (p *Placer) Admit(host meta.DiskID, name string, sites []meta.SiteID, isVM bool) error {
+	m := &schedule.Machine{}
+	m.Rules.Sites, m.Rules.Confined = sites, len(sites) > 0
+	q := Query{Request: schedule.Request{Machine: name, Purpose: schedule.Create, IgnoreAffinity: !isVM}, New: m}
+	v := p.viewFor(&q)
+	if _, known := v.Disks[v.All.Name(host)]; !known { // a witness, or a host that has not seen its own join: others say why not
+		return nil
+	}
+	q.To = v.All.Place(host)
+	return schedule.Place(&v.World, q.Request).Err()
+}
+
+// Evacuation ranks the hosts for all VMs at a place, by name. Errors: ErrNotFound if there is no such place.
+func (p *Placer) Evacuation(ctx context.Context, from, to string) (names []string, choices []Choice, err error) {
+	v := p.Cluster()
+	if err := errors.Join(v.CheckPlace(from), v.CheckPlace(to)); err != nil {
+		return nil, nil, err
+	}
+	var all schedule.Ranking
+	for _, h := range v.Hosts {
+		if !h.IsAt(from) && h.IsAt(to) {
+			all.Hosts = append(all.Hosts, schedule.Candidate{Host: h.Name})
+		}
+	}
+	if err := all.Err(); err != nil {
+		return nil, nil, err
+	}
+	p.measure(ctx, v, all)
+	names, rankings := schedule.PlaceAll(&v.World, schedule.Request{Purpose: schedule.Evacuate, From: from, To: to})
+	for _, r := range rankings {
+		choices = append(choices, Choice{r, v})
+	}
+	return names, choices, nil
+}
+
+// measure adds the figures of the candidates. Those that do not answer soon are stale.
+func (p *Placer) measure(ctx context.Context, v *View, candidates schedule.Ranking) {
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	for _, c := range candidates.Hosts {
+		h := &v.Hosts[slices.IndexFunc(v.Hosts, func(h schedule.Host) bool { return h.Name == c.Host })]
+		asking.Go(func() {
+			got, err := p.Measure(ctx, v.Disks[c.Host])
+			mu.Lock()
+			defer mu.Unlock()
+			if h.Stale = err != nil && !errors.Is(err, scstore.ErrNotFound); err == nil {
+				v.Add(h, got)
+			}
+		})
+	}
+}
+
+// CheckPlace returns an error unless SITE or SITE/HOST is empty, or has a host for VMs and volumes. Errors: ErrNotFound.
+func (v *View) CheckPlace(place string) error {
+	if slices.ContainsFunc(v.Hosts, func(h schedule.Host) bool { return h.IsAt(place) }) {
+		return nil
+	}
+	site, name, byHost := strings.Cut(place, "/")
+	known := false
+	for _, h := range v.All {
+		known = known || string(h.Site) == site && h.State != meta.HostRemoved
+	}
+	switch {
+	case !known:
+		return scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with the token of scstore host token --site %s", shell.Quote(site))
+	case byHost:
+		return scstore.Hint(fmt.Errorf("site %q has no active host %q: %w", site, name, scstore.ErrNotFound), "list the hosts with scstore host ls")
+	}
+	return scstore.Hint(fmt.Errorf("site %q has no active host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls")
+}
+
+// PlaceVM is that of api.Machines.
+func (p *Placer) PlaceVM(ctx context.Context, req api.PlaceVM) (out api.Places, err error) {
+	_, prefer, _ := strings.Cut(req.Prefer, "/")
+	q := Query{Request: schedule.Request{Machine: req.Name, Purpose: schedule.Migrate, To: req.To, Prefer: prefer}, Pending: req.Pending}
+	if req.Soft {
+		q.SoftNear, q.SoftApart = req.Near, req.Apart
+	} else {
+		q.Near, q.Apart, q.KeepNear = req.Near, req.Apart, len(req.Near) > 0 && !req.Lost
+	}
+	if _, _, exists := p.vm(req.Name); !exists {
+		q.Purpose, q.New = schedule.Create, &schedule.Machine{Runs: true, CPUs: req.CPUs, MemoryBytes: req.MemoryBytes}
+	} else if req.Lost {
+		q.Purpose = schedule.Recover
+	}
+	c, err := p.Place(ctx, q)
+	if err != nil {
+		return out, err
+	}
+	c.RejectSilent() // the caller answers before the work begins, so it would not hear of them
+	for _, h := range c.Ranking.Hosts {
+		out.Hosts = append(out.Hosts, c.PlaceOf(h.Host))
+	}
+	return out, c.Err()
+}
+
+// RejectSilent rejects the candidates that have not answered.
+func (c *Choice) RejectSilent() {
+	c.Ranking.Hosts = slices.DeleteFunc(c.Ranking.Hosts, func(h schedule.Candidate) bool {
+		i := slices.IndexFunc(h.Breaks, func(b schedule.Rejection) bool { return b.Rule == schedule.RuleAnswers })
+		if i >= 0 {
+			c.Rejected = append(c.Rejected, h.Breaks[i])
+		}
+		return i >= 0
+	})
+}
