@@ -21,7 +21,7 @@ const (
 func (c *Cluster) campaign(g *group) {
 	message := pb.MessageBatch{
 		DeploymentId: deployment(c.options.Cluster), BinVer: raftio.TransportBinVersion,
-		Requests: []pb.Message{{Type: pb.TimeoutNow, ShardID: uint64(g.id), From: uint64(g.replica), To: uint64(g.replica)}},
+		Requests: []pb.Message{{Type: pb.TimeoutNow, ShardID: uint64(g.id), From: uint64(g.self()), To: uint64(g.self())}},
 	}
 	for begun := time.Now(); time.Since(begun) < campaignFor; {
 		if l, err := c.Leader(g.id); err != nil || l.Known() {

@@ -102,6 +102,10 @@ type ClusterOptions struct {
 	FS         vfs.FS                // nil: the real one
 	Logger     *slog.Logger          // nil discards
 	Registerer prometheus.Registerer // nil: none
+
+	// Rejoins says that the owner calls Rejoin for each Successor. A replica that was removed then counts as
+	// restarting: calls get ErrBusy, not ErrNotFound.
+	Rejoins bool
 }
 
 func orDefault[T comparable](value, otherwise T) T {
@@ -163,6 +167,8 @@ type Cluster struct {
 	logger  *slog.Logger
 	begun   time.Time // reference point for durations
 	deliver atomic.Pointer[raftio.MessageHandler]
+
+	succeeded chan struct{} // see Superseded
 
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelFunc
@@ -226,7 +232,7 @@ func openCluster(ctx context.Context, dir string, o ClusterOptions) (c *Cluster,
 	c = &Cluster{
 		begun: time.Now(), dir: dir, under: under, space: guard, logger: o.Logger,
 		idle: make(chan struct{}), groups: map[scstore.GroupID]*group{},
-		leaders: make(chan struct{}), failed: make(chan struct{}),
+		leaders: make(chan struct{}), failed: make(chan struct{}), succeeded: make(chan struct{}, 1),
 	}
 	rand.Read(c.origin[:])
 	c.ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))

@@ -67,9 +67,12 @@ func (g Group) validate() error {
 type group struct {
 	c       *Cluster
 	id      scstore.GroupID
-	replica ReplicaID
+	replica atomic.Uint64 // a ReplicaID; Rejoin raises it
 	session *client.Session
-	options Group // Alone may become false
+	options Group // Alone may become false; Rejoin replaces all
+
+	starting  sync.Mutex    // held while the replica is stopped and started again; before mu
+	successor atomic.Uint64 // replace.go
 
 	leaderSince atomic.Int64 // nanoseconds since Cluster.begun
 	begun       atomic.Bool  // the state is restored from this host's newest snapshot
@@ -102,7 +105,8 @@ func (c *Cluster) Start(ctx context.Context, o Group) error {
 	if disk, ok := o.Members[o.Replica]; len(o.Members) > 0 && (!ok || disk != c.options.Disk) {
 		return fmt.Errorf("group %d: replica %d is not this disk among the members: %w", o.ID, o.Replica, scstore.ErrInvalid)
 	}
-	g := &group{c: c, id: o.ID, replica: o.Replica, options: o, term: newTerm()}
+	g := &group{c: c, id: o.ID, options: o, term: newTerm()}
+	g.replica.Store(uint64(o.Replica))
 	g.queue.init(g)
 	g.shown = g.newReplica()
 	if w := c.options.Watchers[o.ID]; w != nil {
@@ -157,9 +161,9 @@ func (g *group) start() (err error) {
 	if err != nil {
 		return err
 	}
-	if !host.HasNodeInfo(uint64(g.id), uint64(g.replica)) {
+	if !host.HasNodeInfo(uint64(g.id), uint64(g.self())) {
 		if !g.options.Join && len(g.options.Members) == 0 {
-			return lostLog(fmt.Errorf("no log of replica %d: %w", g.replica, scstore.ErrCorrupt))
+			return lostLog(fmt.Errorf("no log of replica %d: %w", g.self(), scstore.ErrCorrupt))
 		}
 		join = g.options.Join
 		for replica, disk := range g.options.Members {
@@ -225,7 +229,7 @@ func (g *group) config() config.Config {
 	}
 	return config.Config{
 		ShardID:             uint64(g.id),
-		ReplicaID:           uint64(g.replica),
+		ReplicaID:           uint64(g.self()),
 		CheckQuorum:         true,
 		PreVote:             true,
 		HeartbeatRTT:        uint64(heartbeat),
@@ -254,6 +258,8 @@ func (g *group) lengthen(ctx context.Context) error {
 
 // restart stops the replica, pauses, and starts it again. It returns once there is a leader.
 func (g *group) restart(ctx context.Context, pause time.Duration) error {
+	g.starting.Lock()
+	defer g.starting.Unlock()
 	g.restarting.Store(true)
 	defer g.restarting.Store(false)
 	if err := g.stopReplica(); err != nil {
@@ -280,7 +286,7 @@ func (g *group) restart(ctx context.Context, pause time.Duration) error {
 // restarts replaces the sentinel of a library error while the replica is stopped briefly:
 // nothing was done, and the replica will be back.
 func (g *group) restarts(err error) error {
-	if g.restarting.Load() && (errors.Is(err, scstore.ErrNotFound) || errors.Is(err, scstore.ErrClosed)) {
+	if g.returns() && (errors.Is(err, scstore.ErrNotFound) || errors.Is(err, scstore.ErrClosed)) {
 		return fmt.Errorf("group %d is restarting: %w", g.id, scstore.ErrBusy)
 	}
 	return err
@@ -291,7 +297,7 @@ func (g *group) restarts(err error) error {
 // stopReplica waits until that has passed.
 func (g *group) stopReplica() error {
 	if err := g.c.call(func(host *dragonboat.NodeHost) error {
-		return host.StopReplica(uint64(g.id), uint64(g.replica))
+		return host.StopReplica(uint64(g.id), uint64(g.self()))
 	}); err != nil {
 		return err
 	}

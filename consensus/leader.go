@@ -39,7 +39,7 @@ func (c *Cluster) Leader(id scstore.GroupID) (Leader, error) {
 		return Leader{}, err
 	}
 	l, err := g.leader()
-	if g.restarting.Load() && errors.Is(err, scstore.ErrNotFound) {
+	if g.returns() && errors.Is(err, scstore.ErrNotFound) {
 		return Leader{}, nil
 	}
 	return l, err
@@ -50,7 +50,7 @@ func (g *group) leader() (l Leader, err error) {
 	err = g.c.call(func(host *dragonboat.NodeHost) error {
 		replica, term, valid, err := host.GetLeaderID(uint64(g.id))
 		if valid {
-			l = Leader{Replica: ReplicaID(replica), Term: term, Here: ReplicaID(replica) == g.replica}
+			l = Leader{Replica: ReplicaID(replica), Term: term, Here: ReplicaID(replica) == g.self()}
 		}
 		return err
 	})
@@ -180,7 +180,7 @@ func (c *Cluster) transferTarget(id scstore.GroupID, disk scstore.StoreID) (Repl
 	if err != nil {
 		return 0, err
 	}
-	if _, votes := voters[g.replica]; !votes {
+	if _, votes := voters[g.self()]; !votes {
 		return 0, fmt.Errorf("this host has no vote: %w", scstore.ErrInvalid)
 	}
 	for replica, d := range voters {
@@ -284,7 +284,7 @@ func (c *Cluster) takeLead(g *group) {
 	if err != nil || !l.Known() || l.Here {
 		return
 	}
-	if voters, err := c.localVoters(g.id); err != nil || voters[g.replica] != c.options.Disk {
+	if voters, err := c.localVoters(g.id); err != nil || voters[g.self()] != c.options.Disk {
 		return
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, 4*transferRetry)

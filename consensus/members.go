@@ -226,6 +226,9 @@ func (c *Cluster) Voters(id scstore.GroupID) (map[ReplicaID]scstore.StoreID, err
 		return nil, err
 	}
 	voters, err := c.localVoters(id)
+	maps.DeleteFunc(voters, func(replica ReplicaID, disk scstore.StoreID) bool { // a new replica replays the time of its predecessor
+		return disk == c.options.Disk && replica < g.self()
+	})
 	return voters, g.restarts(err)
 }
 

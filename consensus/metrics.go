@@ -33,7 +33,7 @@ func (c *Cluster) Status(id scstore.GroupID) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	s := Status{Group: id, Replica: g.replica}
+	s := Status{Group: id, Replica: g.self()}
 	g.mu.RLock()
 	s.Index, s.Applied, s.Halted = g.shown.past.last().Index, g.shown.state.Applied(), g.halted
 	g.mu.RUnlock()

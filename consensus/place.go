@@ -11,6 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
 	"github.com/lni/vfs"
 
 	"scstore"
@@ -121,7 +122,13 @@ type gate struct {
 
 func (t gate) Create(o config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
 	t.keep(messages)
-	return gatedTransport{ITransport: t.TransportFactory.Create(o, messages, chunks), open: t.open}
+	noted := func(batch pb.MessageBatch) {
+		if c := t.open.Load(); c != nil {
+			c.noteSuccessors(batch)
+		}
+		messages(batch)
+	}
+	return gatedTransport{ITransport: t.TransportFactory.Create(o, noted, chunks), open: t.open}
 }
 
 type gatedTransport struct {

@@ -150,6 +150,7 @@ const (
 	LevelGateways       = subject.LevelGateways
 	LevelSchedule       = subject.LevelSchedule
 	LevelFailover       = subject.LevelFailover
+	LevelVoters         = subject.LevelVoters
 	LevelOrigins        = subject.LevelOrigins
 	LevelAnnex          = subject.LevelAnnex
 	MaxLevel            = subject.MaxLevel
@@ -378,6 +379,7 @@ type (
 	MarkHost     = members.MarkHost
 	SetSpot      = members.SetSpot
 	FreeReplica  = members.FreeReplica
+	RenewReplica = members.RenewReplica
 )
 
 // The constants of package members.
@@ -388,6 +390,7 @@ const (
 	MaxAddressBytes = members.MaxAddressBytes
 	MaxTokens       = members.MaxTokens
 	MaxGroups       = members.MaxGroups
+	MaxEarlyMembers = members.MaxEarlyMembers
 	MaxMembers      = members.MaxMembers
 	MarkRisk        = members.MarkRisk
 	MarkLeaving     = members.MarkLeaving

@@ -86,6 +86,9 @@ var subjects = []struct {
 	{ops: accounts.ParentOps, scope: subject.ScopeNames, level: LevelOrigins, init: func(s *State) subject.Part {
 		return accounts.Parents{Subject: accounts.Subject{State: &s.accounts}}
 	}},
+	{ops: members.VoterOps, scope: subject.ScopeNames, level: LevelVoters, init: func(s *State) subject.Part {
+		return members.Voters{State: &s.memberState}
+	}},
 }
 
 // Accounts returns the queries about users and projects.

@@ -204,7 +204,7 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	p := c.file.get()
 	disk := c.o.Disk
 	o := consensus.ClusterOptions{
-		Cluster: scstore.ClusterID(p.Cluster), Disk: disk, Transport: factory, StartBytes: c.o.StartBytes,
+		Cluster: scstore.ClusterID(p.Cluster), Disk: disk, Transport: factory, StartBytes: c.o.StartBytes, Rejoins: true,
 		Watchers: map[scstore.GroupID]*consensus.Watcher{meta.GroupNamespace: c.notes},
 		Fatal:    c.o.Fatal, Logger: c.log, Registerer: c.o.Registerer,
 	}
@@ -216,6 +216,7 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 		case stageJoining:
 			g.Join = true
 		case stageMember:
+			g.Join = f.Rejoins
 		}
 		o.Groups = append(o.Groups, g)
 	}
@@ -231,14 +232,21 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 func (c *Cluster) settleIn(ctx context.Context) error {
 	switch c.file.get().Stage {
 	case stageMember:
-		return nil
+		if !slices.ContainsFunc(c.file.get().Groups, func(f groupFacts) bool { return f.Rejoins }) {
+			return nil
+		}
 	case stageNew:
 		if err := c.establish(ctx); err != nil {
 			return fmt.Errorf("begin a cluster: %w", err)
 		}
 	case stageJoining:
 	}
-	return c.file.change(func(p *place) { p.Stage = stageMember })
+	return c.file.change(func(p *place) {
+		p.Stage, p.Groups = stageMember, slices.Clone(p.Groups)
+		for i := range p.Groups {
+			p.Groups[i].Rejoins = false
+		}
+	})
 }
 
 // Start accepts peers and then manages the members of the groups. It registers this start
@@ -256,6 +264,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	}
 	c.wg.Go(func() { c.follow(c.ctx, watcher) })
 	c.wg.Go(c.mindSelf)
+	c.wg.Go(c.mindReplicas)
 	c.wg.Go(c.tend)
 	c.wg.Go(c.mindPast)
 	c.wg.Go(func() { c.every(managePeriod, c.greet) })
@@ -303,6 +312,9 @@ func (c *Cluster) noteLogEnds() error {
 	}
 	groups := slices.Clone(p.Groups)
 	for i := range groups {
+		if groups[i].Rejoins { // the log that runs may be that of the earlier replica
+			continue
+		}
 		end, err := c.raft.LogEnd(groups[i].Group)
 		if err != nil {
 			return err

@@ -5,10 +5,9 @@
 //
 // Groups: the namespace (meta.GroupNamespace) and VolumeGroups volume groups. Every host
 // has a replica of each. It joins without a vote, and reports itself as active once it has
-// caught up. Each site has one host that may vote, its first active one without Spot. There is
-// one voter while there are fewer than three sites, then an odd number of them, at most MaxVoters. A
-// voter stays one until it is removed. So two voters remain after the third one's removal,
-// until another site, or another host of that site, replaces it.
+// caught up. The namespace's leader records which hosts should vote (chooseVoters), and each
+// group's leader follows that record (steward). A host loses its vote by leaving the group and
+// rejoining it under a new replica id.
 //
 // A new cluster is created in this order: cluster.json, keys, groups of one voter each,
 // then the commands that describe it in the replicated state. When a host joins, the
@@ -22,7 +21,7 @@
 //	   registration, replica ids before the keys, and the end of a voter's time alone in a
 //	   group before it lets another host vote.
 //	I2 A log is created once. Groups are created or joined until cluster.json says that this
-//	   host is a member, and never afterwards.
+//	   host is a member, and afterwards only under a new replica id.
 //	I3 Replica ids come from the namespace.
 //	I4 A host that was removed, or that runs an earlier start of its disk, is refused. What
 //	   this host knows about others never gets older, not even after a restart.
@@ -37,6 +36,6 @@
 // or the network.
 //
 // Concurrency: Start starts one goroutine that follows the members, one for this host's own
-// membership, one for leaders and deadlines, one that compares histories, and one for the
+// membership, one for its replicas, one for leaders and deadlines, one that compares histories, and one for the
 // members of each group. Close waits for them.
 package cluster

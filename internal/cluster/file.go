@@ -65,6 +65,7 @@ type groupFacts struct {
 	Replica   uint64       `json:"replica"`
 	NonVoting bool         `json:"non_voting,omitempty"` // it joined without a vote, even if it has one now
 	Alone     bool         `json:"alone,omitempty"`      // the only voter
+	Rejoins   bool         `json:"rejoins,omitempty"`    // it replaces a replica that lost its vote, and may have no log yet
 	End       uint64       `json:"end,omitempty"`        // index that the log had reached at the last clean stop
 }
 
@@ -264,6 +265,14 @@ func (f *placeFile) change(edit func(*place)) error {
 	return nil
 }
 
+// setGroup replaces the facts about one group.
+func (f *placeFile) setGroup(facts groupFacts) error {
+	return f.change(func(p *place) {
+		p.Groups = slices.Clone(p.Groups)
+		p.Groups[slices.Index(groupIDs(), facts.Group)] = facts
+	})
+}
+
 // setAlone records whether this host is a group's only voter. It writes nothing if that is
 // unchanged.
 func (f *placeFile) setAlone(g meta.GroupID, alone bool) error {
@@ -274,6 +283,6 @@ func (f *placeFile) setAlone(g meta.GroupID, alone bool) error {
 	}
 	return f.change(func(p *place) {
 		p.Groups = slices.Clone(p.Groups)
-		p.Groups[i].Alone = alone
+		p.Groups[i].Alone = alone && !p.Groups[i].NonVoting // it may have lost its vote meanwhile
 	})
 }

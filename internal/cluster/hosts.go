@@ -87,14 +87,14 @@ func (c *Cluster) RemoveSite(ctx context.Context, name meta.SiteID) error {
 }
 
 // joinAddresses returns the addresses through which a host can join: this host first, if it
-// can admit others, then the voters.
+// can admit others, then the others that can.
 func (c *Cluster) joinAddresses(v *view) []string {
 	var list []string
 	if c.keys.Authority().HoldsKey() {
 		list = append(list, c.advertise...)
 	}
 	for _, h := range v.bySeniority() {
-		if v.votes(h.Disk) {
+		if v.keepsKey(h.Disk) {
 			list = append(list, h.Addresses...)
 		}
 	}
@@ -170,15 +170,8 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 			return Removal{}, err
 		}
 	}
-	var m consensus.Members
-	if err := c.waitFor(ctx, meta.GroupNamespace, func(ctx context.Context) (err error) {
-		m, err = c.raft.Members(ctx, meta.GroupNamespace)
-		return err
-	}); err != nil {
-		return Removal{}, err
-	}
-	r.Voters = len(slices.DeleteFunc(disksOf(m.Voters), func(d meta.DiskID) bool { return d == h.Disk }))
-	r.Voters = max(r.Voters, 1) // another host replaces it first
+	rest := slices.DeleteFunc(c.candidates(v), func(o candidate) bool { return o.Disk == h.Disk })
+	r.Voters = max(len(chooseVoters(rest, v.first)), 1)
 	return r, nil
 }
 
@@ -251,12 +244,12 @@ func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.DiskID) er
 	return c.raft.Promote(ctx, g, replica)
 }
 
-// heir returns the replacement for a group's last voter: the first active host.
+// heir returns the replacement for a group's last voter.
 func (c *Cluster) heir(g meta.GroupID, last meta.DiskID, members []meta.DiskID) (meta.DiskID, error) {
-	for _, h := range c.view.Load().bySeniority() {
-		if h.Disk != last && h.State == meta.HostActive && !h.Spot && slices.Contains(members, h.Disk) {
-			return h.Disk, nil
-		}
+	v := c.view.Load()
+	rest := slices.DeleteFunc(c.candidates(v), func(h candidate) bool { return h.Disk == last || !slices.Contains(members, h.Disk) })
+	if chosen := chooseVoters(rest, v.first); len(chosen) > 0 {
+		return chosen[0], nil
 	}
 	return "", scstore.Hint(fmt.Errorf("it is the only voter of group %d, and no other host is ready: %w", g, scstore.ErrBusy),
 		"let another host join, or wait until one is active")

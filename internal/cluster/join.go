@@ -161,7 +161,9 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 		if err := setLogAside(c.o.Dir, old.Incarnation); err != nil {
 			return err
 		}
-	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b groupFacts) bool { return a.Replica == b.Replica }) {
+	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b groupFacts) bool {
+		return a.Replica == b.Replica || old.Stage == stageMember && a.Replica < b.Replica // it has lost its vote meanwhile
+	}) {
 		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced), "join again with an empty folder")
 	}
 	for i := range m.Groups {

@@ -225,7 +225,7 @@ func TestRemoveHost(t *testing.T) {
 		time.Sleep(time.Minute) // until all hosts have reported
 		before := a.c.view.Load().applied
 		r, err := a.c.RemoveHost(t.Context(), c.name(), true)
-		if err != nil || !r.DryRun || r.Disk != c.id() || r.Site != "c" || r.Records != 1 || r.Voters != 2 ||
+		if err != nil || !r.DryRun || r.Disk != c.id() || r.Site != "c" || r.Records != 1 || r.Voters != 3 ||
 			len(r.Exposed) != 1 || r.Exposed[0].Group != 2 || r.Exposed[0].ID != volumeID(1) || !r.Exposed[0].Writer {
 			t.Errorf("dry run: %+v, %v", r, err)
 		}
@@ -284,7 +284,7 @@ func TestRemoveHost_OneThatIsDead(t *testing.T) {
 		if _, err := b.c.RemoveHost(within(t, 5*time.Minute), a.name(), false); err != nil {
 			t.Fatal(err)
 		}
-		w.voters(b, c)
+		w.voters(b) // two hosts have one voter
 		w.decided(c, 2, createVolume(1))
 		w.open(a, nil)
 		wantErr(t, "the removed host", w.failed(a), scstore.ErrFenced)

@@ -78,11 +78,14 @@ func (c *Cluster) preferred(g meta.GroupID, v *view) meta.DiskID {
 	if len(voters) == 0 {
 		return ""
 	}
+	if staying := slices.DeleteFunc(slices.Clone(voters), func(d meta.DiskID) bool { return !v.votes(d) }); len(staying) > 0 {
+		voters = staying
+	}
 	if g == meta.GroupNamespace {
 		now, _ := c.Leader(g)
 		calls := c.callers.bySite(v)
 		best := v.siteThatWrites(voters, calls)
-		if calls[v.hosts[best].Site] < 2*calls[v.hosts[now].Site]+minCalls {
+		if (now == "" || slices.Contains(voters, now)) && calls[v.hosts[best].Site] < 2*calls[v.hosts[now].Site]+minCalls {
 			return now
 		}
 		return best
@@ -106,11 +109,12 @@ func (v *view) writersBySite(writers map[meta.DiskID]int) map[meta.SiteID]int {
 }
 
 // siteThatWrites returns the voter whose site owns most volumes. Of equal ones it returns
-// the site with the lowest name.
+// the site with the lowest name, and there the oldest host.
 func (v *view) siteThatWrites(voters []meta.DiskID, writers map[meta.SiteID]int) meta.DiskID {
 	return slices.MinFunc(voters, func(a, b meta.DiskID) int {
 		x, y := v.hosts[a].Site, v.hosts[b].Site
-		return cmp.Or(cmp.Compare(writers[y], writers[x]), cmp.Compare(x, y), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(writers[y], writers[x]), cmp.Compare(x, y),
+			cmp.Compare(v.replica(meta.GroupNamespace, a), v.replica(meta.GroupNamespace, b)), cmp.Compare(a, b))
 	})
 }
 

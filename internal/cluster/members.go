@@ -77,15 +77,14 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 			return err
 		}
 	}
-	if v.votes(c.disk) && !c.keys.Authority().HoldsKey() {
-		if err := c.fetchKey(ctx); err != nil {
-			return err
-		}
-	}
+	var err error
 	if leader == c.disk {
-		return c.setVoters(ctx, v)
+		err = c.recordVoters(ctx, v)
 	}
-	return nil
+	if !c.keys.Authority().HoldsKey() && v.keepsKey(c.disk) {
+		err = errors.Join(err, c.fetchKey(ctx))
+	}
+	return err
 }
 
 // setSpot records that this host's provider may take it. A voter ends instead.
@@ -191,50 +190,24 @@ func (c *Cluster) fetchKey(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// setVoters chooses a voter for each site that has none: its first active host that cannot be taken.
-func (c *Cluster) setVoters(ctx context.Context, v *view) error {
-	for _, site := range v.sites {
-		voter, ok := v.siteVoter(site)
-		if !ok || slices.Contains(site.Voters, voter) {
-			continue
-		}
-		if _, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site.Name, Voters: []meta.DiskID{voter}}}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// siteVoter returns the host that should vote for a site.
-func (v *view) siteVoter(site meta.Site) (meta.DiskID, bool) {
-	first := meta.DiskID("")
-	for _, h := range v.bySeniority() {
-		if h.Site != site.Name || h.State != meta.HostActive || h.Spot {
-			continue
-		}
-		if slices.Contains(site.Voters, h.Disk) {
-			return h.Disk, true
-		}
-		if first == "" {
-			first = h.Disk
-		}
-	}
-	return first, first != ""
-}
-
 // mindMembers manages a group's members while this host leads it, until Close.
 func (c *Cluster) mindMembers(g meta.GroupID) {
 	var seen *view
 	var last time.Time
+	votes := &steward{c: c, g: g}
 	c.every(managePeriod, func() {
 		leader, ok := c.Leader(g)
 		v := c.view.Load()
-		if !ok || leader != c.disk || v == seen && time.Since(last) < settlePeriod {
+		if !ok || leader != c.disk {
+			seen, votes.paired = nil, time.Time{}
+			return
+		}
+		if v == seen && time.Since(last) < settlePeriod {
 			return
 		}
 		ctx, cancel := context.WithTimeout(c.ctx, actTimeout)
 		defer cancel()
-		if err := c.settleMembers(ctx, g, v); err != nil {
+		if err := c.settleMembers(ctx, votes, v); err != nil {
 			if ctx.Err() == nil {
 				c.log.Debug("members not changed", "group", uint64(g), "err", err)
 			}
@@ -244,11 +217,10 @@ func (c *Cluster) mindMembers(g meta.GroupID) {
 	})
 }
 
-// settleMembers adds hosts that joined, removes those that were removed, and promotes those
-// that should vote.
-func (c *Cluster) settleMembers(ctx context.Context, g meta.GroupID, v *view) error {
-	group := g
-	m, err := c.raft.Members(ctx, group)
+// settleMembers adds hosts that joined, removes those that were removed, and moves the votes.
+func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view) error {
+	g := votes.g
+	m, err := c.raft.Members(ctx, g)
 	if err != nil {
 		return err
 	}
@@ -262,7 +234,7 @@ func (c *Cluster) settleMembers(ctx context.Context, g meta.GroupID, v *view) er
 		if _, is := m.Has(disk); is || gone {
 			continue
 		}
-		if err := c.raft.AddNonVoting(ctx, group, replica, disk); err != nil {
+		if err := c.raft.AddNonVoting(ctx, g, replica, disk); err != nil {
 			return err
 		}
 	}
@@ -274,10 +246,10 @@ func (c *Cluster) settleMembers(ctx context.Context, g meta.GroupID, v *view) er
 			return err
 		}
 	}
-	if m, err = c.raft.Members(ctx, group); err != nil {
+	if m, err = c.raft.Members(ctx, g); err != nil {
 		return err
 	}
-	return c.promote(ctx, g, m, v.toPromote(disksOf(m.Voters), disksOf(m.NonVoting)))
+	return votes.settle(ctx, v, m)
 }
 
 // promote gives members of a group a vote.
@@ -318,30 +290,6 @@ func (c *Cluster) removeMember(ctx context.Context, g meta.GroupID, d meta.DiskI
 		return nil
 	}
 	return err
-}
-
-// toPromote returns the members that should get a vote: at most one for each site, and an
-// odd number of voters in the end.
-func (v *view) toPromote(voters, others []meta.DiskID) []meta.DiskID {
-	represented := map[meta.SiteID]bool{}
-	for _, d := range voters {
-		represented[v.hosts[d].Site] = true
-	}
-	var candidates []meta.DiskID
-	for _, h := range v.bySeniority() {
-		if h.State == meta.HostActive && !represented[h.Site] && v.votes(h.Disk) && slices.Contains(others, h.Disk) {
-			represented[h.Site] = true
-			candidates = append(candidates, h.Disk)
-		}
-	}
-	want := min(len(voters)+len(candidates), MaxVoters)
-	if want < 3 {
-		return nil
-	}
-	if want%2 == 0 {
-		want--
-	}
-	return candidates[:max(0, want-len(voters))]
 }
 
 // disksOf returns the disks of members, in ascending order.

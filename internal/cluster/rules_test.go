@@ -17,7 +17,7 @@ import (
 )
 
 // testView is a view of hosts "a1", "a2", "b1" and so on, named for their sites, which
-// joined in this order; each site's first one is its voter. A host whose name ends with
+// joined in this order. A host whose name ends with
 // '?' is joining, with '!' removed.
 func testView(names ...string) *view {
 	v := &view{hosts: map[meta.DiskID]meta.Host{}, members: map[meta.GroupID][]meta.Member{}}
@@ -36,41 +36,7 @@ func testView(names ...string) *view {
 			v.sites = append(v.sites, meta.Site{Name: site})
 		}
 	}
-	for i := range v.sites {
-		if d, ok := v.siteVoter(v.sites[i]); ok {
-			v.sites[i].Voters = []meta.DiskID{d}
-		}
-	}
 	return v
-}
-
-func TestView_WhoIsToVote(t *testing.T) {
-	type disks = []meta.DiskID
-	for _, c := range []struct {
-		what           string
-		hosts          []string
-		voters, others disks
-		want           disks
-	}{
-		{"one site", []string{"a1", "a2"}, disks{"a1"}, disks{"a2"}, nil},
-		{"two sites", []string{"a1", "b1"}, disks{"a1"}, disks{"b1"}, nil},
-		{"three sites", []string{"a1", "b1", "c1"}, disks{"a1"}, disks{"b1", "c1"}, disks{"b1", "c1"}},
-		{"a third that is joining", []string{"a1", "b1", "c1?"}, disks{"a1"}, disks{"b1", "c1?"}, nil},
-		{"a third that is no member yet", []string{"a1", "b1", "c1"}, disks{"a1"}, disks{"b1"}, nil},
-		{"a promotion that was cut off", []string{"a1", "b1", "c1"}, disks{"a1", "b1"}, disks{"c1"}, disks{"c1"}},
-		{"four sites", []string{"a1", "b1", "c1", "d1"}, disks{"a1"}, disks{"b1", "c1", "d1"}, disks{"b1", "c1"}},
-		{"a fourth", []string{"a1", "b1", "c1", "d1"}, disks{"a1", "b1", "c1"}, disks{"d1"}, nil},
-		{"a fifth", []string{"a1", "b1", "c1", "d1", "e1"}, disks{"a1", "b1", "c1"}, disks{"d1", "e1"}, disks{"d1", "e1"}},
-		{"nine", []string{"a1", "b1", "c1", "d1", "e1", "f1", "g1", "h1", "i1"}, disks{"a1"},
-			disks{"b1", "c1", "d1", "e1", "f1", "g1", "h1", "i1"}, disks{"b1", "c1", "d1", "e1", "f1", "g1"}},
-		{"second hosts", []string{"a1", "a2", "b1", "b2", "c1"}, disks{"a1"}, disks{"a2", "b1", "b2", "c1"}, disks{"b1", "c1"}},
-		{"a voter was removed", []string{"a1!", "a2", "b1", "c1"}, disks{"b1", "c1"}, disks{"a2"}, disks{"a2"}},
-		{"and nobody is left there", []string{"a1!", "b1", "c1"}, disks{"b1", "c1"}, nil, nil},
-	} {
-		if got := testView(c.hosts...).toPromote(c.voters, c.others); !slices.Equal(got, c.want) {
-			t.Errorf("%s: got %v, want %v", c.what, got, c.want)
-		}
-	}
 }
 
 func TestView_WhoLeadsVolumes(t *testing.T) {

@@ -20,6 +20,7 @@ type view struct {
 	applied uint64 // of the state from which the hosts were copied
 	hosts   map[meta.DiskID]meta.Host
 	sites   []meta.Site
+	first   meta.SiteID // see meta.State.FirstSite
 	members map[meta.GroupID][]meta.Member
 }
 
@@ -41,7 +42,7 @@ func newView(k known) *view {
 
 // read copies the members from a state.
 func (v *view) read(s *meta.State) {
-	v.applied, v.sites = s.Applied(), s.Sites()
+	v.applied, v.sites, v.first = s.Applied(), s.Sites(), s.FirstSite()
 	v.hosts, v.members = map[meta.DiskID]meta.Host{}, map[meta.GroupID][]meta.Member{}
 	for _, h := range s.Hosts() {
 		v.hosts[h.Disk] = h
@@ -79,7 +80,8 @@ func (v *view) replica(g meta.GroupID, d meta.DiskID) uint64 {
 	return 0
 }
 
-// bySeniority returns the hosts that were not removed, in the order in which they joined.
+// bySeniority returns the hosts that were not removed, in the order in which they joined or last lost
+// their vote.
 func (v *view) bySeniority() []meta.Host {
 	list := slices.DeleteFunc(slices.Collect(maps.Values(v.hosts)), func(h meta.Host) bool { return h.State == meta.HostRemoved })
 	slices.SortFunc(list, func(a, b meta.Host) int {
@@ -89,9 +91,24 @@ func (v *view) bySeniority() []meta.Host {
 	return list
 }
 
-// votes reports whether a disk is its site's voter.
+// votes reports whether a disk is recorded as a voter.
 func (v *view) votes(d meta.DiskID) bool {
 	return slices.ContainsFunc(v.sites, func(s meta.Site) bool { return slices.Contains(s.Voters, d) })
+}
+
+// keepsKey reports whether a host should have the authority's key: each voter, and the oldest host without Spot at a
+// site that has none. So every site can admit hosts, and recover the cluster.
+func (v *view) keepsKey(d meta.DiskID) bool {
+	site := v.hosts[d].Site
+	if slices.ContainsFunc(v.sites, func(s meta.Site) bool { return s.Name == site && len(s.Voters) > 0 }) {
+		return v.votes(d)
+	}
+	for _, h := range v.bySeniority() {
+		if h.Site == site && h.State == meta.HostActive && !h.Spot {
+			return h.Disk == d
+		}
+	}
+	return false
 }
 
 // byName returns the host with this name. It returns a removed one only if there is no
@@ -208,9 +225,9 @@ func (c *Cluster) owner(shard, replica uint64, disk scstore.StoreID) error {
 	return nil
 }
 
-// mayHoldKey reports whether a host may have the authority's key: voters may.
+// mayHoldKey reports whether a host may have the authority's key.
 func (c *Cluster) mayHoldKey(p quicnet.Peer) bool {
-	return c.view.Load().votes(p.Disk.Disk())
+	return c.view.Load().keepsKey(p.Disk.Disk())
 }
 
 // keyHolders returns the other hosts that should have the authority's key.
@@ -218,7 +235,7 @@ func (c *Cluster) keyHolders() []scstore.StoreID {
 	v := c.view.Load()
 	var list []scstore.StoreID
 	for _, h := range v.bySeniority() {
-		if disk, err := h.Disk.Store(); err == nil && v.votes(h.Disk) && h.Disk != c.disk {
+		if disk, err := h.Disk.Store(); err == nil && v.keepsKey(h.Disk) && h.Disk != c.disk {
 			list = append(list, disk)
 		}
 	}

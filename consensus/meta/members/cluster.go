@@ -18,7 +18,8 @@ const (
 	MaxAddressBytes = 255
 	MaxTokens       = 1024
 	MaxGroups       = 256
-	MaxMembers      = 64 // of a group
+	MaxMembers      = 256 // of a group, and so hosts of a cluster
+	MaxEarlyMembers = 64  // the same, below subject.LevelVoters
 )
 
 // Cluster identifies a cluster. Incarnation increases when the cluster continues after the
@@ -386,7 +387,7 @@ func (o AllocReplica) apply(s *State) subject.Result {
 	switch {
 	case m != nil:
 		return subject.Result{Code: subject.CodeOK, Number: m.Replica}
-	case len(g.List) >= MaxMembers || g.Last >= subject.MaxCounter:
+	case len(g.List) >= s.maxMembers() || g.Last >= subject.MaxCounter:
 		return subject.Result{Code: subject.CodeLimit}
 	}
 	g.Last++

@@ -16,6 +16,8 @@ type State struct {
 	hosts   map[scstore.DiskID]*Host
 	tokens  map[subject.TokenHash]*Token
 	members map[scstore.GroupID]*members
+
+	firstSite scstore.SiteID // empty: see FirstSite
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -60,6 +62,7 @@ func (s Subject) Alone() bool {
 
 // RemoveHost removes a disk from the cluster.
 func (s Subject) RemoveHost(d scstore.DiskID) {
+	s.keepFirstSite()
 	if h := s.hosts[d]; h != nil && h.State != HostRemoved {
 		h.State, h.RemovedAt = HostRemoved, s.group.Applied
 	}
@@ -94,6 +97,7 @@ func (s Subject) Lapse(l subject.Lapse) (ended bool, each []subject.Result) {
 func (s Subject) Reincarnate(survivor scstore.DiskID) {
 	s.cluster.Incarnation++
 	clear(s.tokens)
+	s.firstSite = ""
 	for _, g := range s.members {
 		g.List = nil
 	}

@@ -55,8 +55,9 @@ const (
 	LevelAnnex    Level = 6 // doors keep entries, and networks have name servers
 	LevelFailover Level = 7 // placements have a timing, owners have leases, and machines are taken over
 	LevelOrigins  Level = 8 // VM snapshots name their disks, restrictions their role, and tokens their parent
+	LevelVoters   Level = 9 // a host can lose its vote, and a cluster has more than 64 hosts
 
-	MaxLevel = LevelOrigins // what this release knows
+	MaxLevel = LevelVoters // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

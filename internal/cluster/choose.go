@@ -1,0 +1,80 @@
+package cluster
+
+import (
+	"cmp"
+	"slices"
+
+	"scstore/consensus/meta"
+)
+
+// minVoters is the smallest number of voters that survives the loss of one.
+const minVoters = 3
+
+// candidate is a host as chooseVoters sees it.
+type candidate struct {
+	meta.Host
+	votes  bool // it has a vote now
+	silent bool // it does not answer
+}
+
+// mayVote reports whether a host may get or keep a vote. A voter that is down keeps its vote, because it may only be
+// restarting, but no host gets one while it is down.
+func (h candidate) mayVote() bool {
+	return h.State == meta.HostActive && !h.Spot && h.Mark.Kind != meta.MarkLeaving && (h.votes || !h.silent)
+}
+
+// chooseVoters returns the hosts that should vote, in ascending order; none if no host may. hosts are in the order of
+// seniority, and first is the cluster's first site. docs/decisions/057-voters-by-site-then-host.md has the rule.
+func chooseVoters(hosts []candidate, first meta.SiteID) []meta.DiskID {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h candidate) bool { return !h.mayVote() })
+	slices.SortStableFunc(hosts, func(a, b candidate) int { return cmp.Or(prefer(a.votes, b.votes), prefer(!a.silent, !b.silent)) })
+	if len(hosts) == 0 {
+		return nil
+	}
+	if len(hosts) < minVoters { // two voters would stop at the loss of either
+		return []meta.DiskID{slices.MinFunc(hosts, func(a, b candidate) int {
+			return cmp.Or(prefer(!a.silent, !b.silent), prefer(!a.Witness, !b.Witness), prefer(a.Site == first, b.Site == first))
+		}).Disk}
+	}
+	sites := bySite(hosts)
+	if len(sites) == 2 {
+		slices.SortStableFunc(sites, func(a, b []candidate) int {
+			return cmp.Or(prefer(a[0].Site == first, b[0].Site == first), prefer(len(a) > 1 && a[1].votes, len(b) > 1 && b[1].votes))
+		})
+	}
+	want := max(minVoters, min(len(sites), MaxVoters))
+	want -= 1 - want%2
+	var voters []meta.DiskID
+	for round := 0; len(voters) < want; round++ {
+		for _, site := range sites {
+			if round < len(site) && len(voters) < want {
+				voters = append(voters, site[round].Disk)
+			}
+		}
+	}
+	slices.Sort(voters)
+	return voters
+}
+
+// bySite groups hosts by site, and keeps their order.
+func bySite(hosts []candidate) (sites [][]candidate) {
+	for _, h := range hosts {
+		if i := slices.IndexFunc(sites, func(s []candidate) bool { return s[0].Site == h.Site }); i >= 0 {
+			sites[i] = append(sites[i], h)
+		} else {
+			sites = append(sites, []candidate{h})
+		}
+	}
+	return sites
+}
+
+// prefer compares so that true comes first.
+func prefer(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
