@@ -129,6 +129,8 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 		return nil, scstore.Hint(err, "give this host another name: scstore serve --name NAME")
 	case errors.Is(err, scstore.ErrFenced):
 		return nil, scstore.Hint(err, "join again with an empty folder")
+	case errors.Is(err, scstore.ErrDenied):
+		return nil, scstore.Hint(err, "remove a host with scstore host remove, then join with the same token")
 	case err != nil:
 		return nil, err
 	}
@@ -225,6 +227,9 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 	m := membership{Format: joinFormat, Site: site, Seen: seen}
 	for _, g := range groupIDs() {
 		result, err := c.firmly(ctx, meta.GroupNamespace, meta.AllocReplica{Group: g, Disk: disk})
+		if result.Code == meta.CodeLimit { // another host took the last place meanwhile
+			return nil, fmt.Errorf("another host has joined meanwhile: %w", scstore.ErrBusy)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -270,7 +275,23 @@ func (c *Cluster) checkJoin(ctx context.Context, r quicnet.JoinRequest, a ask) (
 	case isKnown && token.UsedBy == disk && known.Fingerprint != r.Key:
 		return "", false, fmt.Errorf("the token was used by this disk with another key: %w", scstore.ErrInvalid)
 	}
-	return token.Site, isKnown && token.UsedBy == "", nil
+	if v.replica(meta.GroupNamespace, disk) == 0 {
+		err = c.permitMember(ctx, len(v.members[meta.GroupNamespace]))
+	}
+	return token.Site, isKnown && token.UsedBy == "", err
+}
+
+// permitMember lets a cluster with this many hosts take one more. Errors: ErrDenied if it is full; those of Raise.
+func (c *Cluster) permitMember(ctx context.Context, hosts int) error {
+	switch {
+	case hosts >= meta.MaxMembers:
+		return fmt.Errorf("the cluster has %d hosts, which is the limit: %w", hosts, scstore.ErrDenied)
+	case hosts >= meta.MaxEarlyMembers:
+		if _, err := c.Raise(ctx, meta.GroupNamespace, meta.LevelVoters); err != nil {
+			return fmt.Errorf("more than %d hosts need this release on all hosts: %w", meta.MaxEarlyMembers, err)
+		}
+	}
+	return nil
 }
 
 // told returns the hosts to tell a joining one: the voters first, without removed ones.

@@ -16,13 +16,13 @@ import (
 
 // Limits and times, each for one host.
 const (
-	DefaultBulk       = 8   // connections of a pool; a single one starves on a long path with loss
-	MaxBulk           = 32  // maximum of a pool's connections, for lossy paths; the last one tests the path
-	MaxPeers          = 256 // hosts that this one connects with
-	MaxHandshakes     = 64  // connections before their hello
-	MaxJoins          = 8   // joins in progress
-	MaxStreamsPerConn = 256 // open streams of a peer on one connection
-	MaxStreamsPerPeer = 512 // open streams of a peer on all its connections
+	DefaultBulk       = 8    // connections of a pool; a single one starves on a long path with loss
+	MaxBulk           = 32   // maximum of a pool's connections, for lossy paths; the last one tests the path
+	MaxPeers          = 1024 // hosts that this one has connected with: those of a full cluster, and those that they replaced
+	MaxHandshakes     = 64   // connections before their hello
+	MaxJoins          = 8    // joins in progress
+	MaxStreamsPerConn = 256  // open streams of a peer on one connection
+	MaxStreamsPerPeer = 512  // open streams of a peer on all its connections
 
 	// MaxRequestBytesPerPeer bounds the memory for requests of one peer.
 	MaxRequestBytesPerPeer = 64 << 20
