@@ -140,6 +140,14 @@ func printCluster(w io.Writer, c api.Cluster) {
 	case s.Advice != "":
 		line("survives", "the loss of no site; %s", s.Advice)
 	}
+	switch s := c.Survives; {
+	case len(s.Hosts) > 0 && len(s.NotHosts) == 0:
+		line("survives", "the loss of any one host")
+	case len(s.Hosts) > 0:
+		line("survives", "the loss of any one host but %s; %s", strings.Join(s.NotHosts, " or "), s.HostAdvice)
+	case s.HostAdvice != "":
+		line("survives", "the loss of no host; %s", s.HostAdvice)
+	}
 	for _, g := range c.Groups {
 		line(fmt.Sprintf("group %d", g.Number), "led by %s, voters %s", orDash(g.Leader), orDash(strings.Join(g.Voters, ", ")))
 	}

@@ -58,11 +58,15 @@ type Cluster struct {
 	Survives    Survival `json:"survives"`
 }
 
-// Survival says without which single site a majority would be left now.
+// Survival says without which single site, and without which single host, a majority would be left now.
 type Survival struct {
 	Sites  []string `json:"sites"`
 	Not    []string `json:"not"`              // the other ones
 	Advice string   `json:"advice,omitempty"` // what to do if there are such
+
+	Hosts      []string `json:"hosts"`
+	NotHosts   []string `json:"not_hosts"`             // the other ones
+	HostAdvice string   `json:"host_advice,omitempty"` // what to do if there are such
 }
 
 // Site is a failure domain.

@@ -10,45 +10,66 @@ import (
 	"scstore/internal/cluster"
 )
 
-// survival says the loss of which single site leaves a majority in every group, by the voters that answer now.
-func survival(st cluster.Status) (out api.Survival) {
-	hosts, sites := map[meta.DiskID]cluster.HostStatus{}, []meta.SiteID{}
+// survival says the loss of which single site, and of which single host, leaves a majority in every group, by the
+// voters that answer now.
+func survival(st cluster.Status) api.Survival {
+	out := api.Survival{Sites: []string{}, Not: []string{}, Hosts: []string{}, NotHosts: []string{}}
+	hosts := map[meta.DiskID]cluster.HostStatus{}
+	var sites []meta.SiteID
+	var silent []string
 	for _, h := range st.Hosts {
-		if hosts[h.Disk] = h; h.State != meta.HostRemoved && !slices.Contains(sites, h.Site) {
-			sites = append(sites, h.Site)
+		hosts[h.Disk] = h
+	}
+	survives := func(lost func(cluster.HostStatus) bool) bool {
+		return !slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool {
+			left := slices.DeleteFunc(slices.Clone(g.Voters), func(d meta.DiskID) bool { return !hosts[d].Reachable || lost(hosts[d]) })
+			return 2*len(left) <= len(g.Voters)
+		})
+	}
+	for _, h := range st.Hosts {
+		if h.State == meta.HostRemoved {
+			continue
+		}
+		sites = append(sites, h.Site)
+		if !h.Reachable && slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool { return slices.Contains(g.Voters, h.Disk) }) {
+			silent = append(silent, h.Name)
+		}
+		if survives(func(o cluster.HostStatus) bool { return o.Disk == h.Disk }) {
+			out.Hosts = append(out.Hosts, h.Name)
+		} else {
+			out.NotHosts = append(out.NotHosts, h.Name)
 		}
 	}
 	slices.Sort(sites)
-	out.Sites, out.Not = []string{}, []string{}
-	var silent []string
+	sites = slices.Compact(sites)
 	for _, site := range sites {
-		if slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool {
-			left := 0
-			for _, d := range g.Voters {
-				if h := hosts[d]; !h.Reachable {
-					silent = append(silent, h.Name)
-				} else if h.Site != site {
-					left++
-				}
-			}
-			return 2*left <= len(g.Voters)
-		}) {
-			out.Not = append(out.Not, string(site))
-		} else {
+		if survives(func(o cluster.HostStatus) bool { return o.Site == site }) {
 			out.Sites = append(out.Sites, string(site))
+		} else {
+			out.Not = append(out.Not, string(site))
 		}
 	}
-	slices.Sort(silent)
-	switch {
-	case len(out.Not) == 0:
-	case len(silent) > 0:
-		out.Advice = fmt.Sprintf("start host %s, or replace it", strings.Join(slices.Compact(silent), " and "))
-	case len(sites) == 1:
-		out.Advice = "add a second site, and a witness at a third: scstore serve --witness"
-	case len(sites) == 2:
-		out.Advice = "add a third site; a witness will do: scstore serve --witness"
-	default:
-		out.Advice = "three sites need an active host without --spot, and a moment to give them a vote"
+	forSites, forHosts := survivalAdvice(len(sites), silent)
+	if len(out.Not) > 0 {
+		out.Advice = forSites
+	}
+	if len(out.NotHosts) > 0 {
+		out.HostAdvice = forHosts
 	}
 	return out
+}
+
+// survivalAdvice says how to survive the loss of any site, and of any host. silent are the voters that do not answer.
+func survivalAdvice(sites int, silent []string) (forSites, forHosts string) {
+	forHosts = "that takes three active hosts that have no --spot and are not leaving"
+	switch {
+	case len(silent) > 0:
+		forHosts = fmt.Sprintf("start host %s, or replace it", strings.Join(silent, " and "))
+		return forHosts, forHosts
+	case sites == 1:
+		return "add a second site, and a witness at a third: scstore serve --witness", forHosts
+	case sites == 2:
+		return "add a third site; a witness will do: scstore serve --witness", forHosts
+	}
+	return "three sites need an active host without --spot, and a moment to give them a vote", forHosts
 }

@@ -28,3 +28,28 @@ func TestSurvival_CountsTheVotersThatAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestSurvival_NamesHostsAndSites(t *testing.T) {
+	for _, c := range []struct{ hosts, voters, down, notHosts, notSites, advice string }{
+		{"a1", "a1", "", "a1", "a", "three active hosts"},
+		{"a1 b1", "a1", "", "a1", "a", "three active hosts"},
+		{"a1 a2 a3", "a1 a2 a3", "", "", "a", ""},
+		{"a1 a2 b1 b2", "a1 a2 b1", "", "", "a", ""},
+		{"a1 a2 b1 b2", "a1 a2 b1", "b2", "", "a", ""},
+		{"a1 a2 b1 b2", "a1 a2 b1", "a2", "a1 b1", "a b", "start host a2"},
+	} {
+		st := cluster.Status{Groups: make([]cluster.GroupStatus, 1)}
+		for name := range strings.FieldsSeq(c.hosts) {
+			h := meta.Host{Disk: meta.DiskID(name), Name: name, Site: meta.SiteID(name[:1]), State: meta.HostActive}
+			st.Hosts = append(st.Hosts, cluster.HostStatus{Host: h, Reachable: name != c.down})
+			if strings.Contains(c.voters, name) {
+				st.Groups[0].Voters = append(st.Groups[0].Voters, h.Disk)
+			}
+		}
+		got := survival(st)
+		if strings.Join(got.NotHosts, " ") != c.notHosts || strings.Join(got.Not, " ") != c.notSites || len(got.Hosts)+len(got.NotHosts) != len(st.Hosts) ||
+			!strings.Contains(got.HostAdvice, c.advice) || (got.HostAdvice == "") != (c.advice == "") {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}
