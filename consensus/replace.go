@@ -85,6 +85,7 @@ func (g *group) rejoin(ctx context.Context, next ReplicaID) error {
 	} else if err != nil {
 		return err
 	}
+	g.deleteLog(ctx, old)
 	g.mu.Lock()
 	g.options = Group{ID: g.id, Replica: next, Join: true, NonVoting: true}
 	g.mu.Unlock()
@@ -97,12 +98,17 @@ func (g *group) rejoin(ctx context.Context, next ReplicaID) error {
 			return errClosed
 		}
 	}
+	return nil
+}
+
+// deleteLog deletes the log of a stopped replica. The library refuses that while another replica of the group runs. A
+// failure only costs space.
+func (g *group) deleteLog(ctx context.Context, old ReplicaID) {
 	bounded, cancel := g.c.bounded(ctx)
 	defer cancel()
 	if err := g.c.call(func(host *dragonboat.NodeHost) error { return host.SyncRemoveData(bounded, uint64(g.id), uint64(old)) }); err != nil {
-		g.c.logger.Warn("cannot delete the log of an earlier replica", "group", g.id, "err", err)
+		g.c.logger.Warn("cannot delete the log of an earlier replica", "group", g.id, "err", err.Error())
 	}
-	return nil
 }
 
 // returns reports whether a replica that does not run now is expected to run again soon.

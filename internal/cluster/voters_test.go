@@ -132,6 +132,9 @@ func TestVotes_TheOnlyOneMovesAndReturns(t *testing.T) {
 			t.Error("the host has forgotten a volume with its vote")
 		}
 		w.works(h[0], 2) // it still has to move its machines
+		if n := strings.Count(h[0].fs.String(), "DELETED"); n != len(groupIDs()) { // the library's mark
+			t.Errorf("the logs of %d earlier replicas were deleted", n)
+		}
 		w.stop(h[0])
 		w.works(h[1], 3)
 		w.open(h[0], nil)
