@@ -55,7 +55,7 @@ func (c *Cluster) Pause(id scstore.GroupID, d time.Duration) error {
 	if err != nil {
 		return err
 	}
-	return g.restart(c.ctx, d)
+	return g.restart(c.ctx, d, false)
 }
 
 // LogFS is the file system that the library uses on a real disk.

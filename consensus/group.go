@@ -253,11 +253,12 @@ func (g *group) lengthen(ctx context.Context) error {
 	if !alone {
 		return nil
 	}
-	return g.restart(ctx, 0)
+	return g.restart(ctx, 0, false)
 }
 
-// restart stops the replica, pauses, and starts it again. It returns once there is a leader.
-func (g *group) restart(ctx context.Context, pause time.Duration) error {
+// restart stops the replica, pauses, and starts it again. With campaign it elects itself at once. It
+// returns once there is a leader.
+func (g *group) restart(ctx context.Context, pause time.Duration, campaign bool) error {
 	g.starting.Lock()
 	defer g.starting.Unlock()
 	g.restarting.Store(true)
@@ -271,6 +272,9 @@ func (g *group) restart(ctx context.Context, pause time.Duration) error {
 	for {
 		err := g.start()
 		if err == nil {
+			if campaign {
+				g.c.campaign(g)
+			}
 			if err = g.awaitLeader(ctx); !errors.Is(err, scstore.ErrNotFound) {
 				return err
 			}

@@ -40,7 +40,7 @@ func (c *Cluster) proveLead(g *group) {
 	}
 	g.lead.limit = 2 * limit
 	c.logger.Warn("this host leads, but the others do not follow it: another one should lead", "group", g.id, "term", l.Term)
-	if err := g.restart(c.ctx, electionsAwaited*election); err != nil && c.ctx.Err() == nil {
+	if err := g.restart(c.ctx, electionsAwaited*election, false); err != nil && c.ctx.Err() == nil {
 		c.logger.Warn("the group has no leader yet", "group", g.id, "err", err)
 	}
 }

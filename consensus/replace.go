@@ -111,6 +111,22 @@ func (g *group) deleteLog(ctx context.Context, old ReplicaID) {
 	}
 }
 
+// Reelect begins a new term in a group whose only voter is this host. Call it when the last other voter has gone. A
+// read that waited for that voter stays in the library's queue until the term ends, and while one waits the library
+// sends no heartbeats to members without a vote, which then never catch up.
+//
+// Errors: ErrNotFound, ErrNoMajority, ErrClosed; ctx's cause.
+func (c *Cluster) Reelect(ctx context.Context, id scstore.GroupID) error {
+	g, err := c.group(id)
+	if err == nil {
+		err = g.restart(ctx, 0, true)
+	}
+	if err != nil {
+		return fmt.Errorf("begin a new term in group %d: %w", id, err)
+	}
+	return nil
+}
+
 // returns reports whether a replica that does not run now is expected to run again soon.
 func (g *group) returns() bool {
 	return g.restarting.Load() || g.c.options.Rejoins && g.c.ctx.Err() == nil

@@ -96,12 +96,19 @@ type steward struct {
 	c      *Cluster
 	g      meta.GroupID
 	paired time.Time // since when the group has had two voters in place of one; zero: it has not
+	shared bool      // the group had several voters at the last step
 }
 
 // settle takes the next step towards the recorded voters: hosts get their votes before others lose theirs. It returns
 // nil only if nothing is left to do.
 func (s *steward) settle(ctx context.Context, v *view, m consensus.Members) error {
 	c, voters := s.c, disksOf(m.Voters)
+	shrunk := s.shared && len(voters) == 1
+	if s.shared = len(voters) > 1; shrunk {
+		if err := c.raft.Reelect(ctx, s.g); err != nil {
+			return err
+		}
+	}
 	if want, exact := v.wanted(voters); len(without(want, voters...)) == 0 && (!exact || len(want) == len(voters)) {
 		s.paired = time.Time{}
 		return c.promote(ctx, s.g, m, nil)

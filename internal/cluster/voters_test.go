@@ -131,7 +131,7 @@ func TestVotes_TheOnlyOneMovesAndReturns(t *testing.T) {
 		if !w.has(h[0], 2, 1) {
 			t.Error("the host has forgotten a volume with its vote")
 		}
-		w.works(h[0], 2) // it still has to move its machines
+		w.works(h[0], 2)                                                           // it still has to move its machines
 		if n := strings.Count(h[0].fs.String(), "DELETED"); n != len(groupIDs()) { // the library's mark
 			t.Errorf("the logs of %d earlier replicas were deleted", n)
 		}
