@@ -64,7 +64,7 @@ func (o SnapshotVM) apply(s *State) subject.Result {
 		return subject.Result{Code: subject.CodeManySnapshots}
 	}
 	o.Snapshot.Disks = slices.Clone(o.Snapshot.Disks)
-	v.Snapshots = append(kept, o.Snapshot)
+	s.edit(v, func() { v.Snapshots = append(kept, o.Snapshot) })
 	return subject.Result{Code: subject.CodeOK}
 }
 

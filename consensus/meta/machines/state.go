@@ -27,6 +27,7 @@ type State struct {
 
 	vmNames map[string]*VMName // in the namespace group
 	vms     map[VMID]*VM       // in a volume group
+	index   index              // of vms
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -40,6 +41,7 @@ func Init(s *State, group *subject.Group, volumes Volumes, unnamed func(name str
 		unnamed: unnamed,
 		vmNames: map[string]*VMName{},
 		vms:     map[VMID]*VM{},
+		index:   indexOf(nil),
 	}
 	return Subject{s}
 }
@@ -83,10 +85,9 @@ func (s Subject) Resume(moved []scstore.VolumeID) {
 		switch {
 		case v == nil:
 		case v.Wanted == VMMigrating:
-			v.Wanted = VMRunning
+			s.edit(v, func() { v.Wanted = VMRunning })
 		case v.Wanted == VMMoving && v.Run < subject.MaxCounter-1:
-			v.Wanted = VMRunning
-			v.Run++
+			s.edit(v, func() { v.Wanted, v.Run = VMRunning, v.Run+1 })
 		}
 	}
 }
@@ -102,6 +103,11 @@ func (s Subject) EndRun(id scstore.VolumeID, byCluster bool) {
 	if failed.Disk == "" {
 		return
 	}
+	s.edit(v, func() { v.lose(failed, byCluster) })
+}
+
+// lose records that the latest run has failed with the loss of its disks.
+func (v *VM) lose(failed VMReport, byCluster bool) {
 	if byCluster {
 		failed.Detail = "its host was lost, and its disks were taken over"
 		if v.Restart != RestartAnywhere {

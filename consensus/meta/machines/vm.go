@@ -209,16 +209,6 @@ func (v VM) Volumes() []scstore.VolumeID {
 	return list
 }
 
-// vmOf returns the VM that has a volume, or nil.
-func (s *State) vmOf(id scstore.VolumeID) *VM {
-	for _, v := range s.vms {
-		if v.has(id) {
-			return v
-		}
-	}
-	return nil
-}
-
 func (o CreateVM) apply(s *State) subject.Result {
 	if known := s.vms[o.ID]; known != nil {
 		if !known.sameAs(o.VM) {
@@ -232,6 +222,7 @@ func (o CreateVM) apply(s *State) subject.Result {
 	r := s.checkVolumes(o.VM)
 	if r.Code == subject.CodeOK {
 		s.vms[o.ID] = new(o.Clone())
+		s.index.add(s.vms[o.ID])
 	}
 	return r
 }
@@ -269,9 +260,10 @@ func (o RemoveVM) apply(s *State) subject.Result {
 	switch {
 	case v == nil:
 		return subject.Result{Code: subject.CodeNoVM}
-	case v.Wanted != VMStopped || v.Report.State == VMRunning:
+	case v.Active():
 		return subject.Result{Code: subject.CodeVMRuns}
 	}
+	s.index.remove(v)
 	delete(s.vms, o.ID)
 	return subject.Result{Code: subject.CodeOK}
 }
@@ -288,11 +280,13 @@ func (o SetVM) apply(s *State) subject.Result {
 	case v.Run >= subject.MaxCounter-1:
 		return subject.Result{Code: subject.CodeLimit}
 	}
-	if o.Wanted == VMRunning && (v.Wanted == VMStopped || v.ended()) {
-		v.Run++
-		v.Restarts = 0
-	}
-	v.Wanted = o.Wanted
+	s.edit(v, func() {
+		if o.Wanted == VMRunning && (v.Wanted == VMStopped || v.ended()) {
+			v.Run++
+			v.Restarts = 0
+		}
+		v.Wanted = o.Wanted
+	})
 	return subject.Result{Code: subject.CodeOK, Number: v.Run}
 }
 
@@ -312,7 +306,7 @@ func (o ReportVM) apply(s *State) subject.Result {
 	case o.Report.Run != v.Run || s.vmDisk(v) != o.Report.Disk:
 		return subject.Result{Code: subject.CodeStale}
 	}
-	v.report(o.Report)
+	s.edit(v, func() { v.report(o.Report) })
 	return subject.Result{Code: subject.CodeOK, Number: v.Run}
 }
 
@@ -371,28 +365,5 @@ func (s *State) VMOf(id scstore.VolumeID) (PlacedVM, bool) {
 	return s.placed(v), true
 }
 
-// VMs returns the virtual machines of a group, by id.
-func (s *State) VMs() []PlacedVM { return s.vmsWhere(func(*VM) bool { return true }) }
-
-// ActiveVMs is VMs without those that should be stopped, and are.
-func (s *State) ActiveVMs() []PlacedVM {
-	return s.vmsWhere(func(v *VM) bool { return v.Wanted != VMStopped || v.Report.State == VMRunning })
-}
-
 // CountVMs returns how many virtual machines a group has.
 func (s *State) CountVMs() int { return len(s.vms) }
-
-func (s *State) vmsWhere(wanted func(*VM) bool) (list []PlacedVM) {
-	for _, v := range s.vms {
-		if wanted(v) {
-			list = append(list, s.placed(v))
-		}
-	}
-	slices.SortFunc(list, func(a, b PlacedVM) int { return subject.CompareBytes(a.ID, b.ID) })
-	return list
-}
-
-// has reports whether a volume is among the Volumes of a machine.
-func (v *VM) has(id scstore.VolumeID) bool {
-	return !id.IsZero() && (id == v.Seed || id == v.Variables) || slices.ContainsFunc(v.Disks, func(d VMDisk) bool { return d.Volume == id })
-}

@@ -28,6 +28,9 @@ func (s Subject) Wire(c *subject.Codec) {
 			subject.List(c, &v.Snapshots, subject.MaxSnapshots, wireSnapshot)
 		}
 	})
+	if c.Mode == subject.Reading {
+		s.index = indexOf(s.vms)
+	}
 }
 
 func (n *VMName) wire(c *subject.Codec) {
@@ -140,6 +143,9 @@ func (s Subject) Check() error {
 			}
 			owner[volume] = id
 		}
+	}
+	if !s.index.equal(indexOf(s.vms)) {
+		return subject.Corruptf("the index of %d virtual machines differs from their records", len(s.vms))
 	}
 	return nil
 }
