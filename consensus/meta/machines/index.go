@@ -23,12 +23,13 @@ type index struct {
 	bySnapshot map[SnapshotDisk]vmSet
 	byFolder   map[string]Usage // by the first part of a name that has several
 	active     vmSet
+	awaited    vmSet // see awaitsReport
 }
 
 func indexOf(vms map[VMID]*VM) index {
 	x := index{
 		byVolume: map[scstore.VolumeID]*VM{}, byCD: map[scstore.VolumeID]vmSet{}, bySnapshot: map[SnapshotDisk]vmSet{},
-		byFolder: map[string]Usage{}, active: vmSet{},
+		byFolder: map[string]Usage{}, active: vmSet{}, awaited: vmSet{},
 	}
 	for _, v := range vms {
 		x.add(v)
@@ -51,6 +52,9 @@ func (x *index) add(v *VM) {
 	if v.Active() {
 		x.active[v] = struct{}{}
 	}
+	if v.awaitsReport() {
+		x.awaited[v] = struct{}{}
+	}
 	x.count(v, 1)
 }
 
@@ -65,6 +69,7 @@ func (x *index) remove(v *VM) {
 		}
 	}
 	delete(x.active, v)
+	delete(x.awaited, v)
 	x.count(v, -1)
 }
 
@@ -98,7 +103,7 @@ func leave[K comparable](sets map[K]vmSet, key K, v *VM) {
 func (x *index) equal(y index) bool {
 	same := maps.Equal[vmSet, vmSet]
 	return maps.Equal(x.byVolume, y.byVolume) && maps.EqualFunc(x.byCD, y.byCD, same) && maps.EqualFunc(x.bySnapshot, y.bySnapshot, same) &&
-		maps.Equal(x.byFolder, y.byFolder) && same(x.active, y.active)
+		maps.Equal(x.byFolder, y.byFolder) && same(x.active, y.active) && same(x.awaited, y.awaited)
 }
 
 // edit calls change, which changes a record, and keeps the index up to date.
@@ -113,6 +118,11 @@ func (s *State) vmOf(id scstore.VolumeID) *VM { return s.index.byVolume[id] }
 
 // Active reports whether a VM should run, or still does.
 func (v VM) Active() bool { return v.Wanted != VMStopped || v.Report.State == VMRunning }
+
+// awaitsReport reports whether the latest run cannot end without a report from its host.
+func (v *VM) awaitsReport() bool {
+	return v.Run > 0 && (v.Report.State == VMRunning || v.Wanted != VMRunning && v.Report.Run != v.Run)
+}
 
 // VMs returns the virtual machines of a group, by id.
 func (s *State) VMs() []PlacedVM { return s.placedByID(slices.Collect(maps.Values(s.vms))) }

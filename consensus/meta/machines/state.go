@@ -133,12 +133,9 @@ var _ subject.Heir = Subject{}
 
 // AfterRemovals implements subject.Heir.
 func (s Subject) AfterRemovals() (list []subject.Op) {
-	for _, id := range subject.SortedBy(s.vms, subject.CompareBytes[VMID]) {
-		v := s.vms[id]
-		at := s.vmDisk(v)
-		runs := v.Report.State == VMRunning || v.Wanted != VMRunning && v.Report.Run != v.Run
-		if at != "" && s.volumes.Removed(at) && v.Run > 0 && runs {
-			list = append(list, ReportVM{ID: id, Report: VMReport{Run: v.Run, State: VMFailed, Disk: at, Detail: "its host was removed"}})
+	for _, v := range s.placedSet(s.index.awaited) {
+		if v.Disk != "" && s.volumes.Removed(v.Disk) {
+			list = append(list, ReportVM{ID: v.ID, Report: VMReport{Run: v.Run, State: VMFailed, Disk: v.Disk, Detail: "its host was removed"}})
 		}
 	}
 	return list

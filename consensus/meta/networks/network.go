@@ -249,7 +249,10 @@ func (o AttachPort) apply(s *State) subject.Result {
 		if o.Addr.IsValid() && o.Addr != n.Addr(*p) {
 			return subject.Result{Code: subject.CodePortAddr}
 		}
-		if p.Place = o.Place; p.Kind == PortGateway {
+		s.byVolume.remove(n.Name, *p)
+		p.Place = o.Place
+		s.byVolume.add(n.Name, *p)
+		if p.Kind == PortGateway {
 			s.release(n, o.Name)
 		}
 		return subject.Result{Code: subject.CodeOK}
@@ -260,6 +263,7 @@ func (o AttachPort) apply(s *State) subject.Result {
 	number, code := n.free(o.Addr)
 	if code == subject.CodeOK {
 		n.Ports = slices.Insert(n.Ports, i, Port{Name: o.Name, Number: number, Place: o.Place})
+		s.byVolume.add(n.Name, n.Ports[i])
 	}
 	return subject.Result{Code: code}
 }
@@ -308,6 +312,7 @@ func (o DetachPort) apply(s *State) subject.Result {
 	if listen := s.listens(o.Network, o.Name); listen != 0 {
 		return subject.Result{Code: subject.CodeExposed, Number: uint64(listen)}
 	}
+	s.byVolume.remove(n.Name, *p)
 	n.Ports = slices.Delete(n.Ports, i, i+1)
 	s.release(n, o.Name)
 	return subject.Result{Code: subject.CodeOK}
@@ -337,7 +342,7 @@ func (s *State) Network(name string) (Network, bool) {
 	if n == nil {
 		return Network{}, false
 	}
-	network := *n
-	network.Ports, network.Rules, network.Nameservers = slices.Clone(n.Ports), slices.Clone(n.Rules), slices.Clone(n.Nameservers)
+	network := n.withoutPorts()
+	network.Ports = slices.Clone(n.Ports)
 	return network, true
 }

@@ -23,6 +23,7 @@ type State struct {
 	lastVNI  uint32 // the highest identifier that a network got
 	exposed  map[uint16]*Exposed
 	public   map[netip.Addr]*Public
+	byVolume volumePorts
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -36,6 +37,7 @@ func Init(s *State, group *subject.Group, hosts Hosts) Subject {
 		networks: map[string]*Network{},
 		exposed:  map[uint16]*Exposed{},
 		public:   map[netip.Addr]*Public{},
+		byVolume: volumePorts{},
 	}
 	return Subject{s}
 }
@@ -54,7 +56,7 @@ var _ subject.Heir = Subject{}
 func (s Subject) AfterRemovals() (list []subject.Op) {
 	for _, name := range subject.SortedBy(s.networks, cmp.Compare[string]) {
 		for _, p := range s.networks[name].Ports {
-			if s.hosts.Present(p.Host) != subject.CodeOK && p.Kind == PortGateway {
+			if p.Kind == PortGateway && s.hosts.Present(p.Host) != subject.CodeOK {
 				list = append(list, DetachPort{Network: name, Name: p.Name})
 			}
 		}

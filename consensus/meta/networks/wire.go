@@ -2,7 +2,9 @@ package networks
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
+	"slices"
 
 	"scstore/consensus/meta/internal/subject"
 )
@@ -109,6 +111,9 @@ func (s Subject) Wire(c *subject.Codec) {
 	if gateways {
 		subject.Table(c, s.public, MaxPublic, netip.Addr.Compare, func(a *Public) netip.Addr { return a.Addr }, func(c *subject.Codec, a *Public) { a.wire(c) })
 	}
+	if c.Mode == subject.Reading {
+		s.byVolume = volumePortsOf(s.networks)
+	}
 	c.Failed = c.Failed || s.Empty()
 }
 
@@ -136,6 +141,9 @@ func (s Subject) Check() error {
 		if err != nil {
 			return err
 		}
+	}
+	if !maps.EqualFunc(s.byVolume, volumePortsOf(s.networks), slices.Equal) {
+		return subject.Corruptf("the index of %d ports differs from their networks", s.ports())
 	}
 	if err := s.checkExposed(); err != nil {
 		return err
