@@ -3,6 +3,7 @@ package overlay
 import (
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"slices"
 	"sync"
 
@@ -121,6 +122,26 @@ func (v *Overlay) TakeFlows(id PortID) []Flow {
 		f.taken = f.Flow
 		return Flow{Host: f.Host, Peer: f.Peer, SentBytes: f.SentBytes - was.SentBytes, ReceivedBytes: f.ReceivedBytes - was.ReceivedBytes, Connections: f.Connections - was.Connections}
 	})
+}
+
+// HasNewFlows reports whether TakeFlows would count a byte for any port.
+func (v *Overlay) HasNewFlows() bool {
+	v.mu.RLock()
+	ports := slices.AppendSeq(make([]*port, 0, len(v.ports)), maps.Values(v.ports))
+	v.mu.RUnlock()
+	return slices.ContainsFunc(ports, func(p *port) bool { return p.flows.changed() })
+}
+
+// changed reports whether there was traffic since the last call of TakeFlows.
+func (f flows) changed() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, x := range f.byPeer {
+		if x.Flow != x.taken {
+			return true
+		}
+	}
+	return false
 }
 
 func (v *Overlay) listFlows(id PortID, read func(*flow) Flow) (list []Flow) {

@@ -128,6 +128,22 @@ func (v *Overlay) SetNetworks(networks []vswitch.Network) []Departure {
 	return left
 }
 
+// AddPort adds a new port to a network, at a cost that does not depend on the other ports. It returns false if that
+// takes SetNetworks, with whose calls it must not overlap.
+func (v *Overlay) AddPort(vni uint32, p vswitch.Port) bool {
+	table := v.table.Load().With(vni, p)
+	if table == nil {
+		return false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if table.Guard(vni, p.MAC).Policy != nil {
+		v.trackers[PortID{vni, p.MAC}] = &tracker{}
+	}
+	v.table.Store(table)
+	return true
+}
+
 // portsOf returns the ports of this host in a network.
 func (v *Overlay) portsOf(vni uint32) (list []*port) {
 	v.mu.RLock()

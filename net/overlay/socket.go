@@ -21,6 +21,8 @@ const (
 	// again.
 	minRedial = 20 * time.Millisecond
 	maxRedial = time.Second
+	// maxStaleRedial is the longest pause for a socket that an ended machine has left, if a new one is reported.
+	maxStaleRedial = 5 * time.Minute
 	// frameLengthBytes is the length of the number before each frame.
 	frameLengthBytes = 4
 )
@@ -29,13 +31,15 @@ const (
 // connects as soon as it can. So each of the two can be restarted alone. Before each frame there
 // are 4 bytes with its length.
 type socket struct {
-	path   string
-	ctx    context.Context
-	cancel context.CancelFunc
-	writer sync.WaitGroup
-	input  *bufio.Reader
-	frames [][]byte      // those of the latest ReadFrames
-	more   chan struct{} // has a token when the queue has frames
+	path    string
+	created <-chan struct{} // has a token when the path was created; nil if that is not reported
+	closed  func()
+	ctx     context.Context
+	cancel  context.CancelFunc
+	writer  sync.WaitGroup
+	input   *bufio.Reader
+	frames  [][]byte      // those of the latest ReadFrames
+	more    chan struct{} // has a token when the queue has frames
 
 	mu     sync.Mutex // guards the rest
 	conn   net.Conn   // nil: not connected
@@ -45,8 +49,10 @@ type socket struct {
 
 // OpenSocket returns the wire of the machine that listens at a path, now or later: QEMU with
 // -netdev stream,server=on, or with -netdev dgram that sends to HostPath.
-func OpenSocket(path string) Device {
-	s := &socket{path: path, more: make(chan struct{}, 1)}
+func OpenSocket(path string) Device { return openSocket(path, nil, func() {}) }
+
+func openSocket(path string, created <-chan struct{}, closed func()) Device {
+	s := &socket{path: path, created: created, closed: closed, more: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.writer.Go(s.send)
 	return s
@@ -61,7 +67,7 @@ func (s *socket) connection() net.Conn {
 
 // dial connects with the machine. Errors: ErrClosed.
 func (s *socket) dial() error {
-	for pause := minRedial; ; pause = min(2*pause, maxRedial) {
+	for pause := time.Duration(0); ; {
 		conn, err := new(net.Dialer).DialContext(s.ctx, "unix", s.path)
 		if errors.Is(err, syscall.EPROTOTYPE) {
 			conn, err = dialDatagrams(s.ctx, s.path)
@@ -76,11 +82,38 @@ func (s *socket) dial() error {
 			}
 			return nil
 		}
+		var again <-chan time.Time
+		if pause = s.nextPause(pause, err); pause > 0 {
+			again = time.After(pause)
+		}
 		select {
-		case <-time.After(pause):
+		case <-again:
+		case <-s.created:
+			pause = 0
 		case <-s.ctx.Done():
 			return fmt.Errorf("socket %s: %w", s.path, scstore.ErrClosed)
 		}
+	}
+}
+
+// nextPause returns the pause after a failed attempt; 0 waits until the path is created.
+func (s *socket) nextPause(last time.Duration, err error) time.Duration {
+	longest := maxRedial
+	switch {
+	case s.created == nil:
+	case errors.Is(err, syscall.ENOENT):
+		return 0
+	case errors.Is(err, syscall.ECONNREFUSED): // also for a moment before a new machine listens
+		longest = maxStaleRedial
+	}
+	return min(max(2*last, minRedial), longest)
+}
+
+// signal puts a token into a channel, unless it has one or is nil.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }
 
@@ -145,10 +178,7 @@ func (s *socket) WriteFrames(frames [][]byte) (dropped int) {
 		s.queue = append(binary.BigEndian.AppendUint32(s.queue, uint32(len(frame))), frame...)
 	}
 	s.queued += taken
-	select {
-	case s.more <- struct{}{}:
-	default:
-	}
+	signal(s.more)
 	return len(frames) - taken
 }
 
@@ -177,5 +207,6 @@ func (s *socket) Close() error {
 	s.cancel()
 	s.hangUp()
 	s.writer.Wait()
+	s.closed()
 	return nil
 }

@@ -51,7 +51,7 @@ func (i *Inspector) fromUplink(t *Table, n *network) Verdict {
 	if i.eth.EthernetType != layers.EthernetTypeIPv4 {
 		return drop(ReasonProtocol)
 	}
-	from, p := addr(i.ip4.SrcIP), n.byAddr[addr(i.ip4.DstIP)]
+	from, p := addr(i.ip4.SrcIP), n.byAddr.get(addr(i.ip4.DstIP))
 	switch {
 	case n.Subnet.Contains(from) && (from != n.Service || i.ip4.Protocol != layers.IPProtocolICMPv4 || isPing(i.ip4.Payload)): // but for errors of the host
 		return drop(ReasonSpoofed)
@@ -75,7 +75,7 @@ func (t *Table) Leave(vni uint32, via scstore.DiskID) Verdict {
 
 // toUplink decides about a frame that another host sends to the outside through this one.
 func (n *network) toUplink(frame []byte) Verdict {
-	if p := n.byMAC[MAC(frame[6:])]; p == nil || p.Policy == nil || p.Policy.Shields(Packet(frame)) {
+	if p := n.byMAC.get(MAC(frame[6:])); p == nil || p.Policy == nil || p.Policy.Shields(Packet(frame)) {
 		return drop(ReasonFiltered)
 	}
 	return Verdict{Action: Deliver, To: n.ServiceMAC}
@@ -99,7 +99,7 @@ type Guard struct {
 // Guard returns that of a port.
 func (t *Table) Guard(vni uint32, mac MAC) Guard {
 	if n := t.networks[vni]; n != nil {
-		return n.guards[mac]
+		return n.guards.get(mac)
 	}
 	return Guard{}
 }

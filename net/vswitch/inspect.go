@@ -137,7 +137,7 @@ func (n *network) sender(from MAC) *Port {
 	if n.Gateway && from == n.ServiceMAC {
 		return n.uplink
 	}
-	return n.byMAC[from]
+	return n.byMAC.get(from)
 }
 
 // Continues reports whether two frames are TCP segments over IPv4 between the same ports, b no longer
@@ -213,9 +213,9 @@ func (i *Inspector) TooLarge(t *Table, vni uint32, from MAC, frame []byte, mtu i
 		to := &Port{MAC: from, Addr: addr(i.ip4.SrcIP)}
 		return i.refuseLarge(&network{Network: Network{Service: addr(i.ip4.DstIP), ServiceMAC: MAC(i.eth.DstMAC)}}, to, mtu)
 	case i.eth.EthernetType == layers.EthernetTypeIPv4:
-		return i.refuseLarge(n, n.byMAC[from], mtu)
+		return i.refuseLarge(n, n.byMAC.get(from), mtu)
 	case i.eth.EthernetType == layers.EthernetTypeIPv6:
-		return i.refuseLarge6(n, n.byMAC[from], mtu)
+		return i.refuseLarge6(n, n.byMAC.get(from), mtu)
 	}
 	return drop(ReasonTooLarge)
 }

@@ -29,7 +29,7 @@ func (i *Inspector) answerARP(n *network, p *Port) Verdict {
 	}
 	owner := n.ServiceMAC
 	if wanted != n.Service {
-		q := n.byAddr[wanted]
+		q := n.byAddr.get(wanted)
 		if q == nil || q == p {
 			return drop(ReasonUnanswered)
 		}
@@ -52,7 +52,7 @@ func arp(operation uint16, mac MAC, ip netip.Addr, toMAC MAC, toIP netip.Addr) *
 // own address is free. That gets no answer, which means that the address is free.
 func (i *Inspector) answerSolicitation(n *network, p *Port) Verdict {
 	wanted := addr(i.solicit.TargetAddress)
-	q := n.byAddr[wanted]
+	q := n.byAddr.get(wanted)
 	if q == nil || q == p || addr(i.ip6.SrcIP).IsUnspecified() {
 		return drop(ReasonUnanswered)
 	}
@@ -83,8 +83,8 @@ type Announcement struct {
 func (t *Table) Announcements(before *Table) []Announcement {
 	var list []Announcement
 	for vni, n := range t.networks {
-		for mac, p := range n.byMAC {
-			if was := before.port(vni, mac); was != nil && was.Host != p.Host && p.Host != "" {
+		for _, p := range n.all() {
+			if was := before.port(vni, p.MAC); was != nil && was.Host != p.Host && p.Host != "" {
 				list = append(list, p.announce(vni))
 			}
 		}

@@ -123,7 +123,7 @@ func (n *network) resolve(reply *dns.Msg, q dns.Question) {
 	name := strings.ToLower(strings.TrimSuffix(q.Name, "."))
 	header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET, Ttl: answerTTL}
 	if label, inside := strings.CutSuffix(name, "."+n.domain()); inside {
-		switch p := n.byName[label]; {
+		switch p := n.byName.get(label); {
 		case p == nil:
 			reply.Rcode = dns.RcodeNameError
 		case q.Qtype == dns.TypeA:
@@ -151,7 +151,7 @@ func (n *network) reverse(name string) *Port {
 		return nil
 	}
 	b := a.As4()
-	return n.byAddr[netip.AddrFrom4([4]byte{b[3], b[2], b[1], b[0]})]
+	return n.byAddr.get(netip.AddrFrom4([4]byte{b[3], b[2], b[1], b[0]}))
 }
 
 // replyUDP sends a UDP packet from the service address to a port.

@@ -44,10 +44,10 @@ type Network struct {
 // network is a Network with its indexes.
 type network struct {
 	Network
-	byMAC  map[MAC]*Port
-	byAddr map[netip.Addr]*Port // also by link-local address
-	byName map[string]*Port
-	guards map[MAC]Guard // of this host's ports
+	byMAC  index[MAC, *Port]
+	byAddr index[netip.Addr, *Port] // also by link-local address
+	byName index[string, *Port]
+	guards index[MAC, Guard] // of this host's ports
 	uplink *Port
 }
 
@@ -62,16 +62,7 @@ type Table struct {
 func NewTable(here scstore.DiskID, networks []Network) *Table {
 	t := &Table{here: here, networks: make(map[uint32]*network, len(networks))}
 	for _, given := range networks {
-		n := &network{Network: given, byMAC: map[MAC]*Port{}, byAddr: map[netip.Addr]*Port{}, byName: map[string]*Port{}, guards: map[MAC]Guard{}}
-		n.uplink = &Port{MAC: n.ServiceMAC, Addr: n.Service}
-		for i := range n.Ports {
-			p := &n.Ports[i]
-			n.byMAC[p.MAC], n.byAddr[p.Addr], n.byAddr[p.MAC.linkLocal()], n.byName[p.Name] = p, p, p, p
-			if p.Host == here && p.Policy != nil {
-				n.guards[p.MAC] = Guard{p.Policy, p.Policy.Inside(), n.ServiceMAC}
-			}
-		}
-		t.networks[n.VNI] = n
+		t.networks[given.VNI] = newNetwork(here, given)
 	}
 	return t
 }
@@ -79,7 +70,7 @@ func NewTable(here scstore.DiskID, networks []Network) *Table {
 // port returns a port, or nil.
 func (t *Table) port(vni uint32, mac MAC) *Port {
 	if n := t.networks[vni]; n != nil {
-		return n.byMAC[mac]
+		return n.byMAC.get(mac)
 	}
 	return nil
 }
@@ -148,7 +139,7 @@ func drop(r Reason) Verdict { return Verdict{Reason: r} }
 
 // forward sends a frame to the port with its destination address.
 func (n *network) forward(here scstore.DiskID, to MAC) Verdict {
-	p := n.byMAC[to]
+	p := n.byMAC.get(to)
 	switch {
 	case to[0]&1 != 0:
 		return drop(ReasonMulticast)
