@@ -6,7 +6,6 @@ import (
 	"errors"
 	"testing"
 
-	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/seed"
 )
@@ -54,7 +53,7 @@ func TestSeed_ConfiguresEveryCard(t *testing.T) {
 	if err := json.NewDecoder(r.File("network-config")).Decode(&config); err != nil {
 		t.Fatal(err)
 	}
-	cards, err := h.Cards(func(scstore.VolumeID) bool { return true })
+	cards, err := h.Cards(vm.Disks[0].ID)
 	if err != nil || config.Version != 2 || len(config.Ethernets) != 2 {
 		t.Fatalf("the configuration is %+v, %v", config, err)
 	}

@@ -113,8 +113,7 @@ func (c *changing) planDisks(ctx context.Context) error {
 
 // planCards divides the cards into those that stay and those that leave.
 func (c *changing) planCards() error {
-	volumes := slices.Concat(c.was.Volumes(), c.vm.Volumes())
-	all, err := c.Networks.Cards(func(id scstore.VolumeID) bool { return slices.Contains(volumes, id) })
+	all, err := c.Networks.Cards(slices.Concat(c.was.Volumes(), c.vm.Volumes())...)
 	c.cards, c.leaving = nil, nil
 	for _, card := range all {
 		switch {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -147,18 +148,15 @@ func stateOf(vm *meta.PlacedVM) api.VMState {
 
 // addCards adds the network cards to the descriptions of machines.
 func (m *Machines) addCards(records []record, list []api.VM) error {
-	cards, err := m.Networks.Cards(func(scstore.VolumeID) bool { return true })
 	byDisk := map[scstore.VolumeID]int{}
 	for i := range list {
 		for _, d := range list[i].Disks {
 			byDisk[d.ID] = i
 		}
 	}
+	cards, err := m.Networks.Cards(slices.Collect(maps.Keys(byDisk))...)
 	for _, c := range cards {
-		i, found := byDisk[c.Port.Volume]
-		if !found {
-			continue
-		}
+		i := byDisk[c.Port.Volume]
 		card := api.VMNet{Network: c.Network.Name, Port: c.Port.Name, Address: c.Network.Addr(c.Port).String()}
 		if c.Public.IsValid() {
 			card.Public = c.Public.String()

@@ -111,7 +111,7 @@ type Net interface {
 
 // Networks are the tenants' networks.
 type Networks interface {
-	Cards(has func(scstore.VolumeID) bool) ([]network.Card, error)
+	Cards(volumes ...scstore.VolumeID) ([]network.Card, error)
 	Port(ctx context.Context, network, name string) (p api.Port, known bool, err error)
 	AttachPort(ctx context.Context, network, name string, req api.AttachPort) (api.Port, error)
 	CopyRules(ctx context.Context, from network.Card, network, port string) error

@@ -3,7 +3,6 @@ package machine
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -42,6 +41,14 @@ func (t *turns) ring() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.allDue = true
+	t.signal()
+}
+
+// ringFor says that one machine may need a step.
+func (t *turns) ringFor(id meta.VMID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.due[id] = true
 	t.signal()
 }
 
@@ -184,8 +191,7 @@ func (p *processes) start(ctx context.Context, vm *record) error {
 
 // cardsOf returns the network cards of a machine.
 func (p *processes) cardsOf(vm *meta.PlacedVM) ([]network.Card, error) {
-	volumes := vm.Volumes()
-	return p.Networks.Cards(func(id scstore.VolumeID) bool { return slices.Contains(volumes, id) })
+	return p.Networks.Cards(vm.Volumes()...)
 }
 
 // fits returns an error if this host has no memory for a machine beside the others that

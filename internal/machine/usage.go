@@ -2,6 +2,7 @@ package machine
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -65,9 +66,11 @@ func (p *processes) samples(ctx context.Context) map[string]sample {
 	return all
 }
 
-// traffic returns the bytes of this host's ports, by the volume to which they belong.
+// traffic returns the bytes of this host's ports, by the volume to which they belong. Those of stopped machines are
+// under the zero id.
 func (p *processes) traffic(ctx context.Context) map[scstore.VolumeID]sample {
-	cards, _ := p.Networks.Cards(func(scstore.VolumeID) bool { return true }) // without the log there is no traffic
+	used, _ := p.DisksInUse()
+	cards, _ := p.Networks.Cards(slices.Collect(maps.Keys(used))...) // without the log there is no traffic
 	flows, _ := p.Networks.Flows(ctx)
 	disks, sums := map[[2]string]scstore.VolumeID{}, map[scstore.VolumeID]sample{}
 	for _, c := range cards {
@@ -115,7 +118,7 @@ func (p *processes) usageHere(ctx context.Context) (list []api.VMUsage) {
 
 // VMUsage measures the machines of all hosts at the same time.
 func (m *Machines) VMUsage(ctx context.Context) ([]api.VMUsage, error) {
-	list, err := m.all()
+	list, err := m.active()
 	hosts := map[meta.DiskID]*[]api.VMUsage{}
 	_, passedOn := asker.Host(ctx)
 	for _, vm := range list {

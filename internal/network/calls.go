@@ -182,12 +182,14 @@ func (n *Networks) attachPort(ctx context.Context, network, name string, req api
 	if _, err = n.o.Cluster.Propose(ctx, meta.GroupNamespace, op); err != nil {
 		return api.Port{}, err
 	}
-	if _, _, err = n.refresh(); err != nil {
-		return api.Port{}, err
+	if !n.absorb(op) {
+		if _, _, err = n.refresh(); err != nil {
+			return api.Port{}, err
+		}
 	}
 	p, _, err := n.Port(ctx, network, name)
 	if err == nil {
-		err = n.problem(p)
+		err = n.problem(network, name)
 	}
 	if err != nil && !existed {
 		_, undone := n.o.Cluster.Propose(ctx, meta.GroupNamespace, meta.DetachPort{Network: network, Name: name})
@@ -212,27 +214,30 @@ func (n *Networks) placeOf(ctx context.Context, req api.AttachPort) (meta.Place,
 
 // Port describes a port. Errors: ErrNotFound for the network.
 func (n *Networks) Port(ctx context.Context, network, name string) (p api.Port, known bool, err error) {
-	in, err := n.Network(ctx, network)
-	if err != nil {
+	in, exists, err := n.readPort(network, name)
+	if err == nil && !exists { // Network waits for the latest decisions, or says why it is not found
+		if _, err = n.Network(ctx, network); err == nil {
+			in, _, err = n.readPort(network, name)
+		}
+	}
+	if err != nil || len(in.Ports) == 0 {
 		return api.Port{}, false, err
 	}
-	i := slices.IndexFunc(in.Ports, func(p api.Port) bool { return p.Name == name })
-	if i < 0 {
-		return api.Port{}, false, nil
-	}
-	return in.Ports[i], true, nil
+	hosts, err := n.hosts()
+	return n.describe(&in, nil, hosts).Ports[0], true, err
 }
 
 // problem returns why the device of a port is not open. Devices of other hosts are theirs.
-func (n *Networks) problem(p api.Port) error {
+func (n *Networks) problem(network, name string) error {
+	in, _, err := n.readPort(network, name)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for id, d := range n.devices {
-		if api.MAC(id.MAC) == p.MAC {
+	for _, p := range in.Ports {
+		if d := n.devices[portID(&in, p)]; d != nil {
 			return d.err
 		}
 	}
-	return nil
+	return err
 }
 
 // DetachPort removes a port, at whichever host it is.
@@ -262,7 +267,7 @@ func (n *Networks) Expose(ctx context.Context, req api.Exposed) (api.Exposed, er
 		named, err = n.namedPorts()
 	}
 	if err == nil {
-		if in, _ := n.networkHere(ctx, req.Network); len(in.Rules) > 0 { // see trustRelays
+		if in, _ := n.networkHere(ctx, req.Network); len(in.Rules) > 0 { // see trustedRelays
 			n.o.Cluster.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins)
 		}
 		err = n.exposeWith(ctx, e)

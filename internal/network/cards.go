@@ -3,7 +3,6 @@ package network
 import (
 	"errors"
 	"net/netip"
-	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -14,7 +13,7 @@ import (
 // Card is a network card of a virtual machine: a port of one of its disks. So the machine's
 // record does not name it, and it moves with the disks.
 type Card struct {
-	Network meta.Network
+	Network meta.Network // without the ports at other volumes
 	Port    meta.Port
 	Exposed bool
 	Socket  string     // where the machine listens for the host
@@ -26,24 +25,31 @@ type Card struct {
 // MAC returns the card's Ethernet address.
 func (c Card) MAC() string { return api.MAC(c.Network.MAC(c.Network.Addr(c.Port))) }
 
-// Cards returns the cards of machines with certain volumes, by network and name.
-func (n *Networks) Cards(has func(scstore.VolumeID) bool) (list []Card, err error) {
-	networks, exposed, err := n.read()
-	public, unread := n.public()
+// Cards returns the cards at certain volumes, by network and name.
+func (n *Networks) Cards(volumes ...scstore.VolumeID) (list []Card, err error) {
+	var networks []meta.Network
+	exposed, public := map[api.PortName]bool{}, map[api.PortName]netip.Addr{}
+	err = n.o.Cluster.View(meta.GroupNamespace, func(s *meta.State) {
+		if networks = s.NetworksAt(volumes...); len(networks) == 0 {
+			return
+		}
+		for _, e := range s.ExposedPorts() {
+			exposed[api.PortName{Network: e.Network, Port: e.Port}] = true
+		}
+		for _, a := range s.PublicAddresses() {
+			public[api.PortName{Network: a.Network, Port: a.Port}] = a.Addr
+		}
+	})
+	err = errors.Join(err, n.locate(networks))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, network := range networks {
 		for _, p := range network.Ports {
-			if p.Kind == meta.PortSocket && has(p.Volume) {
-				reachable := slices.ContainsFunc(exposed, func(e meta.Exposed) bool { return e.Network == network.Name && e.Port == p.Name })
-				socket := n.socketPath(&network, p)
-				card := Card{Network: network, Port: p, Exposed: reachable, Socket: socket, Host: overlay.HostPath(socket), Exit: n.exits.describe(&network)}
-				if i := slices.IndexFunc(public, func(a meta.Public) bool { return a.Network == network.Name && a.Port == p.Name }); i >= 0 {
-					card.Public = public[i].Addr
-				}
-				list = append(list, card)
-			}
+			name, socket := api.PortName{Network: network.Name, Port: p.Name}, n.socketPath(&network, p)
+			list = append(list, Card{
+				Network: network, Port: p, Exposed: exposed[name], Socket: socket, Host: overlay.HostPath(socket), Exit: n.exits.describe(&network), Public: public[name],
+			})
 		}
 	}
-	return list, errors.Join(err, unread)
+	return list, err
 }

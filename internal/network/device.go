@@ -99,7 +99,7 @@ func (n *Networks) lost(d *device, err error) {
 // openDevice opens the network device or the socket of a port.
 func (n *Networks) openDevice(d *device, network *meta.Network, p meta.Port) (overlay.Device, error) {
 	if p.Kind == meta.PortSocket {
-		return overlay.OpenSocket(n.socketPath(network, p)), nil
+		return n.openSocketLocked(n.socketPath(network, p)), nil
 	}
 	var err error
 	if p.Kind == meta.PortGateway {

@@ -12,7 +12,6 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/asker"
 	"scstore/net/filter"
-	"scstore/net/vswitch"
 )
 
 // setRule decides about a rule, and returns the rank that is recorded. There is none until all hosts know ranks.
@@ -64,18 +63,13 @@ func filterRules(rules []meta.Rule) (list []filter.Rule) {
 	return list
 }
 
-// trustRelays lets the connections of relays pass at all ports. Precondition: every host judges the clients of its
-// relays, which earlier releases did not.
-func trustRelays(n *meta.Network, ports []vswitch.Port) {
-	var relays []netip.Addr
+// trustedRelays returns the relays whose connections pass at all ports. Precondition: every host judges the clients of
+// its relays, which earlier releases did not.
+func trustedRelays(n *meta.Network) (relays []netip.Addr) {
 	for _, p := range n.Ports {
 		if p.Kind == meta.PortGateway {
 			relays = append(relays, n.Addr(p))
 		}
 	}
-	for _, p := range ports {
-		if p.Policy != nil {
-			p.Policy.Relays = relays
-		}
-	}
+	return relays
 }

@@ -49,7 +49,7 @@ func (n *Networks) watch(ctx context.Context, g meta.GroupID) {
 			if err != nil {
 				return
 			}
-			changed = e.Changes(meta.ChangesNetworks)
+			changed = e.Gap || e.Changes(meta.ChangesNetworks) && !n.absorb(e.Command.Op)
 		}
 	}
 }

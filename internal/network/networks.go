@@ -94,6 +94,9 @@ type Networks struct {
 	exits      exits
 	neighbours map[overlay.PortID]netip.Addr // see neighboursOf
 	kernel     *overlay.Kernel               // nil before the first device of a network that uses it
+	bases      map[uint32]basis              // of the last update, by VNI
+	sockets    *overlay.Sockets              // nil before the first port of a VM
+	unwatched  error                         // why sockets stays nil
 }
 
 // New returns the networks of a host, without devices until Serve. Call it before Options.Net is
@@ -141,7 +144,7 @@ func (n *Networks) Close() error {
 	for _, d := range n.devices {
 		err = errors.Join(err, d.namespace.Close())
 	}
-	return errors.Join(err, n.kernel.Close(), n.exits.kernel.Set(nil))
+	return errors.Join(err, n.sockets.Close(), n.kernel.Close(), n.exits.kernel.Set(nil))
 }
 
 // update applies the log's state, and creates or removes this host's gateways.
@@ -167,23 +170,7 @@ func (n *Networks) update(ctx context.Context) error {
 // read returns the networks, with the hosts of all ports, and the exposed ports.
 func (n *Networks) read() (list []meta.Network, exposed []meta.Exposed, err error) {
 	err = n.o.Cluster.View(meta.GroupNamespace, func(s *meta.State) { list, exposed = s.Networks(), s.ExposedPorts() })
-	machines := map[meta.GroupID][]*meta.Port{}
-	for i := range list {
-		for j := range list[i].Ports {
-			if p := &list[i].Ports[j]; p.Kind == meta.PortSocket {
-				machines[p.Group] = append(machines[p.Group], p)
-			}
-		}
-	}
-	for g, ports := range machines {
-		err = errors.Join(err, n.o.Cluster.View(g, func(s *meta.State) {
-			for _, p := range ports {
-				tenure, _ := s.Holder(p.Volume)
-				p.Host = tenure.Holder
-			}
-		}))
-	}
-	return list, exposed, err
+	return list, exposed, errors.Join(err, n.locate(list))
 }
 
 // refresh updates the overlay to the state that this host has applied, and opens and closes devices
@@ -232,11 +219,13 @@ func (n *Networks) switchLocked(list []meta.Network, public []meta.Public) error
 		return err
 	}
 	switched, shield := make([]vswitch.Network, len(list)), protected(list, public, hosts, n.exits.own)
+	n.bases = make(map[uint32]basis, len(list))
 	for i := range list {
-		switched[i] = switchedNetwork(&list[i], n.o.Here, public, shield)
+		b := basis{shield: shield}
 		if level >= meta.LevelOrigins {
-			trustRelays(&list[i], switched[i].Ports)
+			b.relays = trustedRelays(&list[i])
 		}
+		n.bases[list[i].VNI], switched[i] = b, b.convert(&list[i], n.o.Here, public)
 	}
 	for _, d := range n.overlay.SetNetworks(switched) {
 		n.tasks.Go(func() { n.handOver(d) })

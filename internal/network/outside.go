@@ -47,8 +47,11 @@ func (n *Networks) decide(ctx context.Context, op meta.Op) error {
 
 // ensureDefault creates the network api.DefaultNetwork, with a subnet that neither the cluster nor this host uses.
 func (n *Networks) ensureDefault(ctx context.Context) error {
+	if _, exists, err := n.readPort(api.DefaultNetwork, ""); err != nil || exists {
+		return err
+	}
 	list, _, err := n.read()
-	if err != nil || slices.ContainsFunc(list, func(network meta.Network) bool { return network.Name == api.DefaultNetwork }) {
+	if err != nil {
 		return err
 	}
 	used, err := ownAddresses()

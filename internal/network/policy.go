@@ -49,8 +49,14 @@ func protected(list []meta.Network, public []meta.Public, hosts cluster.Hosts, o
 	return p
 }
 
-// switchedNetwork converts a network for the overlay of a host.
-func switchedNetwork(n *meta.Network, here meta.DiskID, public []meta.Public, shield *filter.Protected) vswitch.Network {
+// basis is the part of a port's policy that depends on other ports and networks.
+type basis struct {
+	shield *filter.Protected
+	relays []netip.Addr // see trustedRelays
+}
+
+// convert converts a network for the overlay of a host.
+func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) vswitch.Network {
 	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
 	rules, holders := n.RulesByPort(), map[string]meta.DiskID{}
 	for _, a := range public {
@@ -61,7 +67,7 @@ func switchedNetwork(n *meta.Network, here meta.DiskID, public []meta.Public, sh
 	for _, p := range n.Ports {
 		port := vswitch.Port{Name: p.Name, MAC: n.MAC(n.Addr(p)), Addr: n.Addr(p), Host: p.Host}
 		if n.Gateway || len(rules[p.Name]) > 0 {
-			port.Policy = &filter.Policy{Subnet: n.Subnet, Protected: shield}
+			port.Policy = &filter.Policy{Subnet: n.Subnet, Protected: b.shield, Relays: b.relays}
 			if port.Policy.Exit, port.Policy.Public = holders[p.Name]; n.Gateway && !port.Policy.Public {
 				port.Policy.Exit = here
 			}

@@ -57,6 +57,9 @@ type Traffic struct {
 // TakeTraffic returns the traffic of this host's machines since its last call. It leaves out what they
 // exchange with the internet through the gateway of their own site, which follows them.
 func (n *Networks) TakeTraffic() (all []Traffic, err error) {
+	if !n.overlay.HasNewFlows() {
+		return nil, nil
+	}
 	list, _, err := n.read()
 	hosts, unknown := n.hosts()
 	public, unread := n.public()
