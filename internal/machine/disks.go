@@ -47,11 +47,10 @@ func (p *processes) CheckUnused(ctx context.Context, disk scstore.VolumeID, g me
 
 // CheckNoCD returns an error if an image is in the drive of a machine. Errors: ErrBusy.
 func (p *processes) CheckNoCD(image scstore.VolumeID) error {
-	list, err := p.all()
-	for _, vm := range list {
-		if vm.CD == image {
-			return scstore.Hint(fmt.Errorf("it is in the drive of virtual machine %q: %w", vm.Name, scstore.ErrBusy), "take it out first: scstore vm set %s --cdrom none", shell.Operand(vm.Name))
-		}
+	list, err := p.collect(func(s *meta.State) []meta.PlacedVM { return s.VMsWithCD(image) })
+	if len(list) > 0 {
+		name := list[0].Name
+		return scstore.Hint(fmt.Errorf("it is in the drive of virtual machine %q: %w", name, scstore.ErrBusy), "take it out first: scstore vm set %s --cdrom none", shell.Operand(name))
 	}
 	return err
 }

@@ -49,6 +49,14 @@ func (r records) collect(of func(*meta.State) []meta.PlacedVM) (list []record, e
 	return list, err
 }
 
+// anyHere reports whether this host owns the disks of some machine.
+func (r records) anyHere() (here bool, err error) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		err = errors.Join(err, r.Log.View(g, func(s *meta.State) { here = here || s.HasVMAt(r.Self.Disk) }))
+	}
+	return here, err
+}
+
 // view reads the state of a group: as this host knows it, or up to date.
 type view func(g meta.GroupID, f func(*meta.State)) error
 

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster"
 	"scstore/internal/retry"
@@ -20,8 +22,6 @@ const (
 	checkInterval = time.Second
 	// maxRest is the longest pause before a machine that fails repeatedly starts again.
 	maxRest = time.Minute
-	// nameless is how long a record may lack a name, which may be on its way.
-	nameless = 4 * time.Second
 )
 
 // runner makes the processes on this host match the records of machines (package vmm).
@@ -29,6 +29,7 @@ type runner struct {
 	*processes
 	tasks    sync.WaitGroup // of Serve
 	revivals revivals
+	suspects suspects
 
 	mu    sync.Mutex
 	rests map[meta.VMID]rest
@@ -43,7 +44,7 @@ type rest struct {
 // Serve follows the log and checks the processes until ctx ends.
 func (r *runner) Serve(ctx context.Context) {
 	defer r.tasks.Wait()
-	for _, g := range cluster.VolumeGroupIDs() {
+	for _, g := range append(cluster.VolumeGroupIDs(), meta.GroupNamespace) {
 		r.tasks.Go(func() { r.follow(ctx, g) })
 	}
 	again := time.NewTicker(checkInterval)
@@ -76,21 +77,54 @@ func (r *runner) Serve(ctx context.Context) {
 	}
 }
 
-// follow wakes Serve when a group decides something about machines.
+// follow wakes Serve for the machines about which a group decides something.
 func (r *runner) follow(ctx context.Context, g meta.GroupID) {
 	w, err := r.Log.Watch(g)
 	if err != nil {
 		return // the host ends
 	}
 	defer w.Close()
-	for {
-		e, err := w.Next(ctx)
-		if err != nil {
-			return
+	for e := (consensus.Event{Gap: true}); err == nil; e, err = w.Next(ctx) {
+		switch {
+		case e.Gap:
+			r.suspects.addAll()
+			r.ring()
+		case meta.Refusal(e.Command.Op, e.Result) == nil:
+			r.notice(g, e.Command.Op)
 		}
-		if e.Changes(meta.ConcernsVMs) {
+	}
+}
+
+// notice acts on an operation that a group has applied.
+func (r *runner) notice(g meta.GroupID, op meta.Op) {
+	switch op := op.(type) {
+	case meta.CreateVM: // it is stopped
+		r.suspects.add(op.ID)
+	case meta.UnnameVM:
+		r.suspects.add(op.ID)
+	case meta.RemoveVM:
+		r.changed(op.ID)
+	case meta.SetVM:
+		r.changed(op.ID)
+	case meta.ReportVM:
+		r.changed(op.ID)
+	case meta.OpenFence:
+		if vm, has := r.MachineOf(op.ID, g); has {
+			r.changed(vm.ID)
+		}
+	default:
+		if g != meta.GroupNamespace && meta.ConcernsVMs(op) {
 			r.ring()
 		}
+	}
+}
+
+// changed wakes Serve for a machine that this host runs, or has a process of. After an error the next check finds it.
+func (r *runner) changed(id meta.VMID) {
+	if vm, _, _ := r.find(id, r.Log.View); r.here(&vm) && vm.Active() {
+		r.ringFor(id)
+	} else if processes, _ := r.Hypervisor.Machines(); slices.Contains(processes, id) {
+		r.ringFor(id)
 	}
 }
 
@@ -109,18 +143,6 @@ func (r *runner) addConcerned(ids map[meta.VMID]bool) {
 			ids[list[i].ID] = true
 		}
 	}
-}
-
-// addNameless adds the machines of this host that have no name.
-func (r *runner) addNameless(ids map[meta.VMID]bool) {
-	list, _ := r.all() // the log only fails when the host ends
-	_ = r.Log.View(meta.GroupNamespace, func(s *meta.State) {
-		for i := range list {
-			if n, _ := s.VMName(list[i].Name); n.ID != list[i].ID && r.here(&list[i]) {
-				ids[list[i].ID] = true
-			}
-		}
-	})
 }
 
 // settle takes steps until the machine is as its record says.
@@ -232,25 +254,4 @@ func (r *runner) report(ctx context.Context, vm *record, state meta.RunState, de
 		r.Reported(ctx, vm.VM, report)
 	}
 	return err
-}
-
-// removeNameless removes the record of a machine here that has no name: its creation was interrupted. The
-// volumes stay.
-func (r *runner) removeNameless(ctx context.Context, vm *record) error {
-	if !r.here(vm) || vm.Wanted != meta.VMStopped || r.isBusy(vm.ID) {
-		return nil
-	}
-	named := false
-	look := func(s *meta.State) {
-		n, ok := s.VMName(vm.Name)
-		named = ok && n.ID == vm.ID
-	}
-	if retry.Until(ctx, nameless, func() bool { return r.Log.View(meta.GroupNamespace, look) != nil || named }) {
-		return nil
-	}
-	if err := r.Log.Read(ctx, meta.GroupNamespace, look); err != nil || named {
-		return err
-	}
-	r.Logger.Info("removing an unfinished virtual machine", "vm", vm.Name)
-	return r.propose(ctx, vm.group, meta.RemoveVM{ID: vm.ID})
 }

@@ -60,16 +60,12 @@ func (r records) snapshots(vm *record) (list []meta.VMSnapshot) {
 			list = append(list, s)
 		}
 	}
-	var all []record
 	for _, first := range r.snapsOf(vm.Disks[0].Volume) {
 		if slices.ContainsFunc(list, func(s meta.VMSnapshot) bool { return s.Name == first.Name }) {
 			continue
 		}
-		if all == nil {
-			all, _ = r.all() // the log only fails when the host ends
-		}
-		if !r.claimed(all, vm.Disks[0].Volume, first) {
-			list = append(list, r.unrecorded(vm, all, first))
+		if !r.claimed(vm.Disks[0].Volume, first) {
+			list = append(list, r.unrecorded(vm, first))
 		}
 	}
 	slices.SortFunc(list, func(a, b meta.VMSnapshot) int { return strings.Compare(a.Name, b.Name) })
@@ -77,10 +73,12 @@ func (r records) snapshots(vm *record) (list []meta.VMSnapshot) {
 }
 
 // claimed reports whether the snapshot of a volume is part of a recorded one.
-func (r records) claimed(all []record, id scstore.VolumeID, snap meta.Snap) bool {
+func (r records) claimed(id scstore.VolumeID, snap meta.Snap) bool {
+	disk := meta.VMSnapshotDisk{Volume: id, Position: snap.Position}
+	all, _ := r.collect(func(s *meta.State) []meta.PlacedVM { return s.VMsWithSnapshotOf(disk) }) // the log only fails when the host ends
 	for i := range all {
 		for _, s := range all[i].Snapshots {
-			if s.Name == snap.Name && slices.Contains(s.Disks, meta.VMSnapshotDisk{Volume: id, Position: snap.Position}) {
+			if s.Name == snap.Name && slices.Contains(s.Disks, disk) {
 				_, exists := r.remaining(s)
 				return exists
 			}
@@ -91,7 +89,7 @@ func (r records) claimed(all []record, id scstore.VolumeID, snap meta.Snap) bool
 
 // unrecorded completes a snapshot of a VM's first disk. An attached disk belongs to it if its snapshot was taken at
 // that time, and not nearer to one of another VM.
-func (r records) unrecorded(vm *record, all []record, first meta.Snap) meta.VMSnapshot {
+func (r records) unrecorded(vm *record, first meta.Snap) meta.VMSnapshot {
 	s := meta.VMSnapshot{Name: first.Name, Hardware: vm.Hardware()}
 	for _, id := range writtenBy(&vm.VM) {
 		snap, has := r.snapOf(id, first.Name)
@@ -102,12 +100,18 @@ func (r records) unrecorded(vm *record, all []record, first meta.Snap) meta.VMSn
 			theirs, has := r.snapOf(other.Disks[0].Volume, first.Name)
 			return has && from(theirs)+jitterMs < from(first)
 		}
-		own := id == vm.Variables || slices.Contains(vm.Disks, meta.VMDisk{Volume: id, Made: true})
-		if has && (own || from(first) <= togetherMs && !r.claimed(all, id, snap) && !slices.ContainsFunc(all, nearer)) {
+		own := id == vm.Disks[0].Volume || id == vm.Variables || slices.Contains(vm.Disks, meta.VMDisk{Volume: id, Made: true})
+		if has && (own || from(first) <= togetherMs && !r.claimed(id, snap) && !r.anyVM(nearer)) {
 			s.Disks = append(s.Disks, meta.VMSnapshotDisk{Volume: id, Position: snap.Position})
 		}
 	}
 	return s
+}
+
+// anyVM reads all VMs. Only a snapshot without a record needs that, and only for a further disk that was attached.
+func (r records) anyVM(is func(record) bool) bool {
+	all, _ := r.all() // the log only fails when the host ends
+	return slices.ContainsFunc(all, is)
 }
 
 // snapshotNamed returns a snapshot of a VM. Errors: ErrNotFound.
