@@ -21,7 +21,6 @@ package machine
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -156,8 +155,7 @@ func New(o Options) *Machines {
 // Findings reports whether virtual machines can run here. If this host has none, a missing QEMU is
 // only mentioned.
 func (m *Machines) Findings(ctx context.Context) []api.Finding {
-	list, err := m.all()
-	here := slices.ContainsFunc(list, func(vm record) bool { return m.here(&vm) })
+	here, err := m.anyHere()
 	if err == nil {
 		err = m.Hypervisor.Installed()
 	}
