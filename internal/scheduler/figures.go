@@ -15,8 +15,10 @@ import (
 // listTimeout limits the wait for other hosts' figures.
 const listTimeout = 1500 * time.Millisecond
 
-// figures returns this host's resources. list has all machines.
-func (h *here) figures(list []meta.PlacedVM) (f api.Figures, err error) {
+// figures returns this host's resources.
+func (h *here) figures() (f api.Figures, err error) {
+	var list []meta.PlacedVM
+	h.groups(func(s *meta.State) { list = append(list, s.ActiveVMs()...) })
 	f = api.Figures{CPUs: runtime.NumCPU(), FreeBytes: h.FreeBytes()}
 	for i := range list {
 		if vm := &list[i]; vm.Disk == h.Here && vmm.UsesDisks(vm) {
@@ -53,7 +55,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (c collector) Collect(to chan<- prometheus.Metric) {
 	self := c.self()
 	price := c.prices().Of(self.Name, self.Site)
-	f, _ := c.figures(c.machines()) // memory and load are 0 then
+	f, _ := c.figures() // memory and load are 0 then
 	flag := map[bool]float64{true: 1}
 	gauge := func(name, help string, value float64) {
 		to <- prometheus.MustNewConstMetric(prometheus.NewDesc("scstore_host_"+name, help, nil, nil), prometheus.GaugeValue, value)

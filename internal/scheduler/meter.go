@@ -41,37 +41,55 @@ func namesByDisk(list []meta.PlacedVM) map[scstore.VolumeID]string {
 	return names
 }
 
+// nameOf returns the name of the machine that has a volume, or "".
+func (h *here) nameOf(disk scstore.VolumeID) (name string) {
+	h.groups(func(s *meta.State) {
+		if vm, has := s.VMOf(disk); has {
+			name = vm.Name
+		}
+	})
+	return name
+}
+
+// hostOf returns the host of the machine with a name; "" if it has none.
+func (h *here) hostOf(name string) (at meta.DiskID, known bool) {
+	var n meta.VMName
+	h.namespace(func(s *meta.State) { n, known = s.VMName(name) })
+	if known {
+		var vm meta.PlacedVM
+		_ = h.Log.View(n.Group, func(s *meta.State) { vm, known = s.VM(n.ID) }) // see here
+		at = vm.Disk
+	}
+	return at, known
+}
+
 // update adds the traffic since its last call.
-func (m *meter) update(list []meta.PlacedVM) {
+func (m *meter) update() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	traffic, err := m.Networks.TakeTraffic()
 	if err != nil {
 		return // the counts grow old
 	}
-	now, names := time.Now(), namesByDisk(list)
+	now := time.Now()
 	m.demand.Advance(now.Sub(m.counted), m.period.HalfLife())
 	m.counted = now
 	for _, t := range traffic {
-		if f := (schedule.Flow{Site: t.Site, Machine: names[t.Peer], Bytes: t.Bytes, Connections: t.Connections}); names[t.Disk] != "" && (f.Site != "" || f.Machine != "") {
-			m.demand.Count(names[t.Disk], f)
+		f := schedule.Flow{Site: t.Site, Machine: m.nameOf(t.Peer), Bytes: t.Bytes, Connections: t.Connections}
+		if name := m.nameOf(t.Disk); name != "" && (f.Site != "" || f.Machine != "") {
+			m.demand.Count(name, f)
 		}
 	}
 }
 
 // count updates the counts, and hands those of machines that have left to their new hosts.
 func (m *meter) count(ctx context.Context) {
-	list := m.machines()
-	m.update(list)
-	places := map[string]meta.DiskID{}
-	for i := range list {
-		places[list[i].Name] = list[i].Disk
-	}
+	m.update()
 	m.mu.Lock()
 	names := m.demand.Machines()
 	m.mu.Unlock()
 	for _, name := range names {
-		switch at, known := places[name]; {
+		switch at, known := m.hostOf(name); {
 		case !known:
 			m.take(name)
 		case at != m.Here && at != "":
@@ -130,20 +148,19 @@ func (m *meter) AddDemand(_ context.Context, list []api.Demand) error {
 
 // Measure returns what this host has measured.
 func (m *meter) Measure(ctx context.Context, brief bool) (out api.Measurements, err error) {
-	list := m.machines()
-	if out.Figures, err = m.figures(list); err != nil || brief {
+	if out.Figures, err = m.figures(); err != nil || brief {
 		out.RTTMs, _ = m.knownRoundTrips()
 		return out, err
 	}
 	out.RTTMs, out.VMs = m.roundTrips(ctx), m.Machines.Sizes()
-	m.update(list)
+	m.update()
 	m.mu.Lock()
 	out.Demand, out.AgeMs = demandOf(&m.demand, m.demand.Machines()...), api.Milliseconds(time.Since(m.counted))
 	m.mu.Unlock()
-	names, site := namesByDisk(list), string(m.self().Site)
+	site := string(m.self().Site)
 	for disk, rtt := range m.Networks.ClientRTTs() {
-		if names[disk] != "" {
-			out.Demand = append(out.Demand, api.Demand{VM: names[disk], Site: site, AccessMs: api.Milliseconds(rtt)})
+		if name := m.nameOf(disk); name != "" {
+			out.Demand = append(out.Demand, api.Demand{VM: name, Site: site, AccessMs: api.Milliseconds(rtt)})
 		}
 	}
 	return out, nil
