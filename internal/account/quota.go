@@ -102,12 +102,8 @@ func (r records) used(project string) (sum accounts.Amount, err error) {
 	err = r.log.View(meta.GroupNamespace, func(s *meta.State) { sum = storedAt(s, project) })
 	for _, g := range cluster.VolumeGroupIDs() {
 		err = errors.Join(err, r.log.View(g, func(s *meta.State) {
-			for _, vm := range s.VMs() {
-				if asker.ProjectOf(vm.Name) == project {
-					cpus, memory := vm.Uses()
-					sum = sum.Plus(accounts.Amount{Machines: 1, MemoryBytes: memory, CPUs: int64(cpus)})
-				}
-			}
+			u := s.VMUsage(project)
+			sum = sum.Plus(accounts.Amount{Machines: u.VMs, MemoryBytes: u.MemoryBytes, CPUs: u.CPUs})
 		}))
 	}
 	return sum, err

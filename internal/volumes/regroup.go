@@ -73,7 +73,7 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 // checkNoPort returns an error if a port of a network is at the volume: it names the group.
 func (gs *Groups) checkNoPort(id scstore.VolumeID) (err error) {
 	viewed := gs.Log.View(meta.GroupNamespace, func(s *meta.State) {
-		for _, n := range s.Networks() {
+		for _, n := range s.NetworksAt(id) {
 			if i := slices.IndexFunc(n.Ports, func(o meta.Port) bool { return o.Volume == id }); i >= 0 {
 				err = scstore.Hint(fmt.Errorf("it has port %q of network %q: %w", n.Ports[i].Name, n.Name, scstore.ErrBusy),
 					"detach that first: scstore net detach %s %s", shell.Operand(n.Name), shell.Operand(n.Ports[i].Name))
