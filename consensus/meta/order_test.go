@@ -219,8 +219,8 @@ var walks = map[string]string{
 	"ports": "a sum", "rules": "a sum", "Alone": "a sum", "ProjectsDigest": "a sum", "index": "a sum", "read": "a sum", "listens": "the lowest", "expireSession": "the lowest, and no two are equal",
 	"makeRoomForHost": "the lowest, and no two are equal", "makeRoomForDisk": "the lowest, and no two are equal", "decide": "the lowest, and no two are equal",
 	"RemoveSite.apply": "whether there is one", "AddHost.apply": "whether there is one", "CreateNetwork.apply": "whether there is one", "checkImported": "whether there is one",
-	"vmOf": "there is at most one (I14)", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",
-	"filter": "sorted after that", "vmsWhere": "sorted after that", "byVolume": "a copy", "Reincarnate": "each item on its own", "Passages": "sorted after that", "Leases": "sorted after that", "SortedBy": "sorted after that",
+	"HasVMAt": "whether there is one", "equal": "a comparison", "RemoveHost": "each item on its own", "RemoveDisk": "each item on its own",
+	"filter": "sorted after that", "VMs": "sorted after that", "placedSet": "sorted after that", "Naming": "sorted after that", "byVolume": "a copy", "Reincarnate": "each item on its own", "Passages": "sorted after that", "Leases": "sorted after that", "SortedBy": "sorted after that",
 	"Writers": "a copy", "Unordered": "no operation uses it",
 }
 
