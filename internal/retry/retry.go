@@ -73,6 +73,19 @@ func Begin(ctx context.Context, limit time.Duration, say func(what string)) cont
 	return context.WithValue(ctx, commandKey{}, &Command{limit: min(limit, MaxLimit), say: say})
 }
 
+// Part returns a context for a part of a command that may wait as long as the whole command may. The part reports what
+// it waits for to say, and to the command. Without a command it has the default limit.
+func Part(ctx context.Context, say func(what string)) context.Context {
+	whole := Of(ctx)
+	if whole == nil {
+		return Begin(ctx, 0, say)
+	}
+	return Begin(ctx, whole.limit, func(what string) {
+		say(what)
+		whole.tell(what)
+	})
+}
+
 // Ensure returns the context of a command with the defaults, unless ctx belongs to a
 // command.
 func Ensure(ctx context.Context) context.Context {

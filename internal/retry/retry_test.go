@@ -145,3 +145,14 @@ func TestFollow_HasNoLimitWhileThereIsProgress(t *testing.T) {
 		}
 	})
 }
+
+func TestPart_HasTheWholeLimitAndReportsToBoth(t *testing.T) {
+	var whole, part words
+	ctx := Begin(t.Context(), time.Hour, whole.say)
+	Of(ctx).charge(time.Minute)
+	ctx = Part(ctx, part.say)
+	Tell(ctx, "a leader")
+	if left := Of(ctx).Left(); left != time.Hour || whole.all() != "a leader" || part.all() != "a leader" {
+		t.Errorf("got %v, and the reports %q and %q", left, whole.all(), part.all())
+	}
+}
