@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
-	"scstore/internal/job"
 )
 
 // MaxParallelMoves is how many machines of an evacuation move at once, at most.
@@ -36,7 +35,7 @@ func (e *Evacuation) Err() error {
 		"repeat the command once the reasons are gone: it moves the others")
 }
 
-// evacuate is a job that begins a job for each move.
+// evacuate is a job. The service begins another one for each move.
 func (s *Server) evacuate(w http.ResponseWriter, r *http.Request) {
 	var req Evacuate
 	if err := decodeBody(w, r, &req); err != nil {
@@ -62,7 +61,7 @@ func (s *Server) evacuate(w http.ResponseWriter, r *http.Request) {
 		for i := range all.VMs {
 			vm := &all.VMs[i]
 			moves.Go(func() error {
-				s.moveAway(ctx, r, vm, each, sum.part(vm.MemoryBytes))
+				s.moveAway(ctx, vm, each, sum.part(vm.MemoryBytes))
 				return nil
 			})
 		}
@@ -71,26 +70,17 @@ func (s *Server) evacuate(w http.ResponseWriter, r *http.Request) {
 }
 
 // moveAway moves a machine to the first host that takes it, and records the outcome in vm.
-func (s *Server) moveAway(ctx context.Context, r *http.Request, vm *Leaving, req Migrate, progress func(done, total int64)) {
+func (s *Server) moveAway(ctx context.Context, vm *Leaving, req Migrate, progress func(done, total int64)) {
 	if vm.Error != nil { // no host may take it
 		return
 	}
-	r = r.Clone(r.Context())
-	r.Header.Del(jobHeader)
-	r.SetPathValue("name", vm.VM)
 	var reasons error
 	for _, req.To = range vm.To {
 		var m Migration
 		req.IgnoreAffinity = slices.Contains(vm.BreaksAffinity, req.To)
 		err := context.Cause(ctx)
 		if err == nil {
-			err = s.carryOut(ctx, r, "migrate", func(ctx context.Context, j *job.Job) (_ Result, err error) {
-				m, err = s.service.MigrateVM(ctx, vm.VM, req, func(done, total int64) {
-					j.Progress(done, total)
-					progress(done, total)
-				})
-				return Result{Migration: &m}, err
-			})
+			m, err = s.service.MigrateVM(ctx, vm.VM, req, progress)
 		}
 		if err == nil {
 			vm.Migration = &m

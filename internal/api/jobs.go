@@ -12,6 +12,9 @@ import (
 // cancel the job without having heard from the host.
 const jobHeader = "Scstore-Job"
 
+// JobMigrate is the kind of the job that moves a VM.
+const JobMigrate = "migrate"
+
 // MaxJobWait is the longest time for which one request waits for the end of a job.
 const MaxJobWait = time.Minute
 

@@ -64,10 +64,10 @@ func (s *Server) carryOut(ctx context.Context, r *http.Request, kind string, wor
 	})
 }
 
-// RunJob carries out a job for which no client has asked. It ends with ctx, and with the server.
+// RunJob carries out a job that has no request of its own. It ends with ctx, and with the server.
 func (s *Server) RunJob(ctx context.Context, kind, about string, work func(ctx context.Context, progress func(done, total int64)) (Result, error)) error {
 	return s.runJob(ctx, "", kind, about, func(ctx context.Context, j *job.Job) (Result, error) {
-		return work(retry.Begin(ctx, 0, j.Waiting), j.Progress)
+		return work(retry.Part(ctx, j.Waiting), j.Progress)
 	})
 }
 
@@ -77,6 +77,11 @@ func (s *Server) runJob(ctx context.Context, id, kind, about string, work func(c
 	if err != nil {
 		return err
 	}
+	return s.complete(ctx, j, kind, about, work)
+}
+
+// complete does the work of a job that has begun, and ends the job.
+func (s *Server) complete(ctx context.Context, j *job.Job, kind, about string, work func(context.Context, *job.Job) (Result, error)) error {
 	defer j.End(job.Failed, nil) // if work panics
 	defer context.AfterFunc(s.life, func() { j.Stop(context.Cause(s.life)) })()
 	result, err := work(ctx, j)

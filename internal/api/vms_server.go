@@ -74,7 +74,7 @@ func (s *Server) migrateVM(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, err)
 		return
 	}
-	s.lines(w, r, "migrate", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
+	s.lines(w, r, JobMigrate, func(ctx context.Context, l *Line, progress func(done, total int64)) error {
 		report, err := s.service.MigrateVM(ctx, r.PathValue("name"), req, progress)
 		l.Migration = &report
 		return err

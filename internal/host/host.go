@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -73,7 +74,8 @@ type Host struct {
 	openStack                net.Listener      // may be nil
 	nbd                      *nbd.Server
 	api                      *api.Server
-	peers                    *peers.Listener // the API for other hosts
+	jobs                     atomic.Pointer[api.Server] // api, for calls that may come before it is open
+	peers                    *peers.Listener            // the API for other hosts
 
 	// The rooms. Together they have the API's calls.
 	*volumes.Volumes
@@ -163,6 +165,7 @@ func (h *Host) openServers(secure *tls.Config) {
 		Service: service, Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
+	h.jobs.Store(h.api)
 	h.background(h.scheduling.Serve)
 	h.parts = append(h.parts,
 		part{serve: func(context.Context) error { return h.api.Serve(h.peers) }, close: h.peers.Close},

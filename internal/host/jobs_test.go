@@ -2,8 +2,10 @@ package host
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 
@@ -81,5 +83,33 @@ func TestJobs_EndWithoutTheirClients(t *testing.T) {
 		if j.State != job.Done || *j.Result == (api.Result{}) {
 			t.Fatalf("%s: %+v, %v", request[0], j, j.Err())
 		}
+	}
+}
+
+//test:slow
+func TestMigrateVM_IsOneJobWhoeverAsks(t *testing.T) {
+	t.Parallel()
+	ctx, a := t.Context(), serveHost(t, Options{Site: "ams", Name: "a"})
+	b := a.joined(t, "fra", "b")
+	done(a.CreateVolume(ctx, api.CreateVolume{Name: "disk", SizeBytes: 1 << 20}))
+	done(a.CreateVM(ctx, api.CreateVM{Name: "m", CPUs: 1, MemoryBytes: 128 << 20, Volumes: []string{"disk"}}))
+	atA := api.NewClient(a.o.apiAddr)
+	defer atA.Close()
+	done(a.MigrateVM(ctx, "m", api.Migrate{To: "fra"}, nil)) // at the VM's host
+	done(a.MigrateVM(ctx, "m", api.Migrate{To: "ams"}, nil)) // at another one
+	done(atA.MigrateVM(ctx, "m", api.Migrate{To: "fra"}, nil))
+	done(atA.Evacuate(ctx, api.Evacuate{From: "fra"}, nil))
+	must(t, b.api.RunJob(ctx, "plan", "", func(ctx context.Context, _ func(done, total int64)) (api.Result, error) {
+		_, err := b.MigrateVM(ctx, "m", api.Migrate{To: "fra"}, nil)
+		return api.Result{}, err
+	}))
+	var got []string
+	for _, j := range done(atA.Jobs(ctx)).Jobs {
+		got = append(got, fmt.Sprint(j.Kind, " ", j.About, " ", j.Host, " ", j.State))
+	}
+	slices.Sort(got)
+	atAms, atFra := "migrate m ams/a done", "migrate m fra/b done"
+	if want := []string{"evacuate  ams/a done", atAms, atAms, atAms, atFra, atFra, "plan  fra/b done"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -68,6 +68,7 @@ type Job struct {
 	id     string
 	cancel context.CancelCauseFunc
 	ended  chan struct{} // closed at its end
+	class  class
 
 	// Guarded by all.mu.
 	info  Info
@@ -81,6 +82,10 @@ func Of(ctx context.Context) *Job {
 	j, _ := ctx.Value(key{}).(*Job)
 	return j
 }
+
+// Step returns the context for one of several calls that make up a job. It ends with the job's context, but belongs to
+// no job: another host that carries out the call lists a job of its own, and does not take this one over.
+func Step(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, (*Job)(nil)) }
 
 // idBytes is the length of an id.
 const idBytes = 10
@@ -98,6 +103,16 @@ func checkID(id string) error {
 
 // ID returns the job's id.
 func (j *Job) ID() string { return j.id }
+
+// Is reports whether the job has a kind and a subject. It is false for nil.
+func (j *Job) Is(kind, about string) bool {
+	if j == nil {
+		return false
+	}
+	j.all.mu.Lock()
+	defer j.all.mu.Unlock()
+	return j.info.Kind == kind && j.info.About == about
+}
 
 // change changes the description, unless the job has ended.
 func (j *Job) change(f func(i *Info)) {

@@ -115,6 +115,40 @@ func TestRegistry_ManyJobsStayWithinTheLimits(t *testing.T) {
 	}
 }
 
+func TestRegistry_BackgroundJobsHaveALimitOfTheirOwn(t *testing.T) {
+	r := open(t, "")
+	var last *job.Job
+	for range job.MaxBackground {
+		var err error
+		if _, last, err = r.BeginBackground(t.Context(), "create", "web"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, _, err := r.BeginBackground(t.Context(), "create", "web"); !errors.Is(err, scstore.ErrBusy) {
+		t.Errorf("too many at once: got %v", err)
+	}
+	for range job.MaxRunning {
+		begin(t, r, "")
+	}
+	last.Discard()
+	if n := len(r.List()); n != job.MaxBackground+job.MaxRunning-1 {
+		t.Errorf("%d jobs are listed", n)
+	}
+	if _, _, err := r.BeginBackground(t.Context(), "create", "web"); err != nil {
+		t.Errorf("after a discarded one: %v", err)
+	}
+}
+
+func TestStep_EndsWithItsJobAndChangesNothingInIt(t *testing.T) {
+	r := open(t, "")
+	ctx, j := begin(t, r, "web")
+	step := job.Step(ctx)
+	job.NoReturn(step)
+	if _, err := r.Cancel(t.Context(), j.ID()); err != nil || step.Err() == nil || job.Of(step) != nil {
+		t.Errorf("got %v, the step's end %v and its job %v", err, step.Err(), job.Of(step))
+	}
+}
+
 func TestRegistry_ForgetsAJobAfterADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, "")

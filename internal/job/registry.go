@@ -19,6 +19,7 @@ import (
 // The limits of a host's jobs.
 const (
 	MaxRunning       = 128            // at the same time; more are refused with ErrBusy
+	MaxBackground    = 256            // the same for background jobs, which do not count for MaxRunning
 	MaxEnded         = 1000           // that are kept; then the oldest ones go
 	MaxKept          = 24 * time.Hour // how long one is kept after its end
 	MaxOutcomeBytes  = 1 << 20        // of a job; a larger outcome is not kept
@@ -26,6 +27,16 @@ const (
 	MaxPhases        = 32             // of a job; later ones are not listed
 	maxAboutBytes    = 1280           // the longest name, with that of a snapshot
 )
+
+// class says against which limit a running job counts.
+type class struct{ background bool }
+
+func (c class) limit() int {
+	if c.background {
+		return MaxBackground
+	}
+	return MaxRunning
+}
 
 // Registry keeps the jobs of a host. Safe for concurrent use.
 type Registry struct {
@@ -78,6 +89,16 @@ func (r *Registry) logged(err error) {
 // which ends with ctx, and when the job is cancelled. The caller must call End. Errors: ErrBusy;
 // ErrExists and ErrInvalid for the id.
 func (r *Registry) Begin(ctx context.Context, id, kind, about string) (context.Context, *Job, error) {
+	return r.begin(ctx, class{}, id, kind, about)
+}
+
+// BeginBackground is Begin for a job whose client does not wait for it, and so can ask for many in a moment. They have
+// a limit of their own, so that they never keep a host from moving its VMs away.
+func (r *Registry) BeginBackground(ctx context.Context, kind, about string) (context.Context, *Job, error) {
+	return r.begin(ctx, class{background: true}, "", kind, about)
+}
+
+func (r *Registry) begin(ctx context.Context, c class, id, kind, about string) (context.Context, *Job, error) {
 	if id == "" {
 		id = NewID()
 	} else if err := checkID(id); err != nil {
@@ -85,7 +106,7 @@ func (r *Registry) Begin(ctx context.Context, id, kind, about string) (context.C
 	}
 	about = strings.ToValidUTF8(about[:min(len(about), maxAboutBytes)], "")
 	ctx, cancel := context.WithCancelCause(ctx)
-	j := &Job{all: r, id: id, cancel: cancel, ended: make(chan struct{}), since: time.Now()}
+	j := &Job{all: r, id: id, class: c, cancel: cancel, ended: make(chan struct{}), since: time.Now()}
 	j.info = Info{ID: id, Kind: kind, About: about, Asker: asker.Of(ctx), State: Running, BegunAt: wall.Now().UTC()}
 	if err := r.add(j); err != nil {
 		cancel(err)
@@ -104,11 +125,11 @@ func (r *Registry) add(j *Job) error {
 		if other.id == j.id {
 			return fmt.Errorf("job %s: %w", j.id, scstore.ErrExists)
 		}
-		if other.info.EndedAt == nil {
+		if other.info.EndedAt == nil && other.class == j.class {
 			running++
 		}
 	}
-	if running >= MaxRunning {
+	if running >= j.class.limit() {
 		return scstore.Hint(fmt.Errorf("%d jobs at once: %w", running, scstore.ErrBusy), "wait until one of them has ended: scstore job ls")
 	}
 	r.forgetLocked()
@@ -126,6 +147,12 @@ func (j *Job) Elsewhere(yes bool) {
 	}
 	j.all.mu.Unlock()
 	j.all.save(j)
+}
+
+// Discard ends a job whose work has not begun, and forgets it.
+func (j *Job) Discard() {
+	j.Elsewhere(true)
+	j.End(Cancelled, nil)
 }
 
 // Stop ends the context of the job's work.
@@ -188,6 +215,18 @@ func (r *Registry) List() []Info {
 		}
 	}
 	return slices.DeleteFunc(list, func(i Info) bool { return i.State == elsewhere })
+}
+
+// Unfinished returns the ids of the jobs that have not ended, also of those that another host carries out.
+func (r *Registry) Unfinished() (ids []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, j := range r.jobs {
+		if j.info.EndedAt == nil {
+			ids = append(ids, j.id)
+		}
+	}
+	return ids
 }
 
 // all returns all jobs.
