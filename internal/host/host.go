@@ -179,7 +179,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	}
 	if h.openStack != nil {
 		door := openstack.New(openstack.Options{
-			Service: service, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
+			Service: service, Jobs: h.api, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
 		})
 		l := tls.NewListener(limited{h.openStack, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return door.Serve(l) }, close: door.Close})

@@ -90,11 +90,11 @@ func (c *call) stopMachine(s *instance, patience time.Duration) error {
 }
 
 func powerOn(c *call, s *instance, _ json.RawMessage) (any, error) {
-	return c.start(s, task{name: "start", state: poweringOn, from: []string{shutOff, failed, "SUSPENDED"}, fatal: true, work: (*call).startMachine})
+	return c.start(s, task{name: "start", state: poweringOn, from: []string{shutOff, failed, "SUSPENDED"}, work: (*call).startMachine})
 }
 
 func powerOff(c *call, s *instance, _ json.RawMessage) (any, error) {
-	return c.start(s, task{name: "stop", state: poweringOff, from: []string{active, failed, "PAUSED", "SUSPENDED"}, fatal: true, work: func(c *call, s *instance) error {
+	return c.start(s, task{name: "stop", state: poweringOff, from: []string{active, failed, "PAUSED", "SUSPENDED"}, work: func(c *call, s *instance) error {
 		return c.stopMachine(s, c.patience(s))
 	}})
 }
@@ -107,7 +107,7 @@ func reboot(c *call, s *instance, arguments json.RawMessage) (any, error) {
 		Type string `json:"type"`
 	}
 	err := decode(arguments, &req)
-	t, patience := task{name: "reboot", state: rebooting, from: []string{active}, fatal: true}, c.patience(s)
+	t, patience := task{name: "reboot", state: rebooting, from: []string{active}}, c.patience(s)
 	if req.Type == "HARD" || req.Type == "hard" {
 		t.state, t.from, patience = resetting, []string{active, shutOff, failed, "PAUSED", "SUSPENDED"}, 0
 	} else if err != nil || req.Type != "SOFT" && req.Type != "soft" {
@@ -144,20 +144,18 @@ func rebuild(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	} else if err := c.unrestricted(s); err != nil {
 		return nil, err
 	}
-	t := task{name: "rebuild", state: rebuilding, from: []string{active, shutOff, failed}, fatal: true, work: func(c *call, s *instance) error { return c.rebuild(s, d, u) }}
+	t := task{name: "rebuild", state: rebuilding, from: []string{active, shutOff, failed}, work: func(c *call, s *instance) error { return c.rebuild(s, d, u) }}
 	t.change = func(r *server) {
 		_ = req.serverChange.apply(r) // it was checked
 		r.Image, r.Metadata, r.KeyName = d.ID, next.Metadata, next.KeyName
 	}
-	if err = c.hasRoom(); err == nil {
-		s, err = c.begin(s, t)
-	}
+	s, j, err := c.begin(s, t)
 	if err != nil {
 		return nil, err
 	}
 	body := c.describeServer(s, false)
 	body.Password = req.Password
-	c.run(s, t)
+	c.launch(j, s, t)
 	return object{"server": body}, nil
 }
 
@@ -230,7 +228,7 @@ func resize(c *call, s *instance, arguments json.RawMessage) (any, error) {
 // confirmResize also lets the disk grow, which could not be taken back.
 func confirmResize(c *call, s *instance, _ json.RawMessage) (any, error) {
 	c.status = http.StatusNoContent
-	return nil, c.do(s, task{name: "confirmResize", state: changing, from: []string{verifyResize}, work: func(c *call, s *instance) (err error) {
+	return nil, c.await(s, task{name: "confirmResize", state: changing, from: []string{verifyResize}, work: func(c *call, s *instance) (err error) {
 		if d := s.vm.Disks[0]; s.Image != "" && s.Flavor.DiskGiB*gib > d.SizeBytes {
 			_, err = c.grow(d.Volume, s.Flavor.DiskGiB)
 		}
@@ -246,8 +244,8 @@ func confirmResize(c *call, s *instance, _ json.RawMessage) (any, error) {
 
 func revertResize(c *call, s *instance, _ json.RawMessage) (any, error) {
 	t := task{name: "revertResize", state: reverting, from: []string{verifyResize}, work: (*call).refit, change: func(r *server) { r.Flavor, r.Before = *r.Before, nil }}
-	if a, _ := find(s.Actions, func(a action) bool { return a.Name == "resize" || a.Name == "migrate" }); a.Name == "migrate" {
-		t.to, t.work = a.From, func(c *call, s *instance) error { return c.move(s, a.From, api.Migrate{Cold: true}) }
+	if a, _ := find(s.Actions, func(a action) bool { return a.Name == "resize" || a.Name == coldMigration }); a.Name == coldMigration {
+		t.to, t.move, t.work = a.From, &api.Migrate{Cold: true}, nil
 	}
 	return c.start(s, t)
 }
@@ -274,7 +272,7 @@ func regroup(in bool) actor {
 	}
 }
 
-// resetState forgets a task whose host is lost, and a fault. It cannot make up a state.
+// resetState forgets a task and a fault. It cannot make up a state.
 func resetState(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	var req struct {
 		State string `json:"state"`
@@ -286,8 +284,8 @@ func resetState(c *call, s *instance, arguments json.RawMessage) (any, error) {
 		return nil, cmp.Or(err, bad("A server has the state of its machine. Only active is known: it clears a task and a fault."))
 	}
 	return nothing(c.servers.update(c, s.server, func(r *server) error {
-		if r.Deleter, r.Fault = "", ""; r.Task != "" {
-			r.end(r.Actions[0], fmt.Errorf("an admin has reset the state: %w", scstore.ErrClosed), false)
+		if r.Deleter, r.DeleteJob, r.Fault = "", "", ""; r.Task != "" {
+			r.end(r.Actions[0], now(), fmt.Errorf("an admin has reset the state: %w", scstore.ErrClosed), false)
 		}
 		return nil
 	}))

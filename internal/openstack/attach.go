@@ -64,11 +64,12 @@ func (c *call) alter(s *instance, name string, work func(c *call, s *instance) e
 			return conflict("Instance %s is not ready: it has no machine.", s.ID)
 		}
 		began := false
-		err := c.do(s, task{name: name, state: changing, from: []string{active, shutOff, verifyResize}, work: func(c *call, s *instance) error {
+		err := c.await(s, task{name: name, state: changing, from: []string{active, shutOff, verifyResize}, work: func(c *call, s *instance) error {
 			began = true
 			return work(c, s)
 		}})
 		r, _ := c.servers.lookup(s.ID)
+		r.settle(s.ended)
 		if began || r.Task != changing && r.Revision == s.Revision || r.Task != changing && r.Task != "" || !waiting.sleep(pollPeriod) {
 			return err
 		}

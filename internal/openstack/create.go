@@ -133,7 +133,8 @@ type order struct {
 	guest userData
 	disks []disk // the first one boots
 	ports []port // those with a revision exist
-	zone  string
+	zone  string // SITE or SITE:HOST
+	job   *api.PendingJob
 }
 
 // disk is an entry of block_device_mapping_v2.
@@ -345,12 +346,8 @@ func createServers(c *call) (any, error) {
 		n, err = c.checkCount(&req, &o)
 	}
 	var first string
-	for i := 0; i < n && err == nil; i++ {
-		each := o
-		if each.ID, each.Index = newID(), i; n > 1 {
-			each.Name = fmt.Sprintf("%s-%d", o.Name, i+1)
-		}
-		first, err = cmp.Or(first, each.ID), c.createServer(&each)
+	if err == nil {
+		first, err = c.createAll(o, n)
 	}
 	if err != nil {
 		return nil, err
@@ -362,13 +359,34 @@ func createServers(c *call) (any, error) {
 	return object{"server": object{"id": first, "links": links, "adminPass": req.Password, "OS-DCF:diskConfig": cmp.Or(o.DiskConfig, "MANUAL"), "security_groups": orEmpty(req.Groups)}}, nil
 }
 
-// createServer writes the records of a server, and begins to build it.
-func (c *call) createServer(o *order) error {
-	o.Task, o.TaskHost, o.Actions = spawning, c.Host, []action{c.newAction("create")}
-	err := c.hasRoom()
-	if err == nil {
-		err = c.admitServer(o)
+// createAll begins to build n servers, and returns the id of the first. All jobs begin first, so that a busy host
+// refuses the whole request.
+func (c *call) createAll(o order, n int) (first string, err error) {
+	orders := make([]order, 0, n)
+	for i := 0; i < n && err == nil; i++ {
+		each := o
+		if each.ID, each.Index = newID(), i; n > 1 {
+			each.Name = fmt.Sprintf("%s-%d", o.Name, i+1)
+		}
+		if each.job, err = c.beginJob("create", each.subject()); err == nil {
+			first, orders = cmp.Or(first, each.ID), append(orders, each)
+		}
 	}
+	for i := range orders {
+		if err == nil {
+			err = c.createServer(&orders[i])
+		}
+		if err != nil {
+			orders[i].job.Discard()
+		}
+	}
+	return first, err
+}
+
+// createServer writes the records of a server, and launches its job unless it returns an error.
+func (c *call) createServer(o *order) error {
+	o.Task, o.TaskHost, o.Actions = spawning, c.Host, []action{c.newAction("create", o.job)}
+	err := c.admitServer(o)
 	if err != nil {
 		return err
 	}
@@ -385,23 +403,26 @@ func (c *call) createServer(o *order) error {
 		c.note("take back a server", c.forget(s))
 		return err
 	}
-	c.run(s, task{fatal: true, work: func(c *call, s *instance) error { return c.build(s, o.disks, o.guest) }})
+	c.launch(o.job, s, task{work: func(c *call, s *instance) error { return c.build(s, o.disks, o.guest) }})
 	return nil
 }
 
 // admitServer chooses a host and writes the record, which the next choice counts.
-func (c *call) admitServer(o *order) (err error) {
+func (c *call) admitServer(o *order) error {
 	c.placing.Lock()
 	defer c.placing.Unlock()
 	site, host, _ := strings.Cut(o.zone, ":")
 	if host = strings.Trim(host, ":"); host != "" && !c.rights.SeesAll() {
 		return fail(http.StatusForbidden, "Only those with a role in the cluster may choose a host.")
 	}
-	var at api.Peer
-	if at, err = c.choose(&instance{server: o.server}, site, host, o.disks[0].origin.place); err != nil {
+	to, err := c.target(site, host)
+	if err != nil {
 		return err
 	}
-	o.Place = placeOf(at)
+	if o.Place, err = c.bestHost(&instance{server: o.server}, api.PlaceVM{To: to, Prefer: o.disks[0].origin.place}); err != nil {
+		return err
+	}
+	o.Zone = site
 	return c.servers.add(c, o.server)
 }
 

@@ -4,8 +4,9 @@
 //	door, call, fault, list, version   what all five share: routes, requests, errors, pages, microversions
 //	filter, serverfilter               the parameters of lists
 //	records, cluster                   its records in the log; cached lists of the cluster
+//	tasks, jobs, sweep                 a server's tasks; their jobs; repairs in the background
 //	identity, tokens                   Keystone
-//	compute, flavors, keypairs, servers, build, actions, attach, console   Nova
+//	compute, flavors, keypairs, servers, place, build, delete, actions, attach, console   Nova
 //	images, upload                     Glance
 //	volumes, snapshots, volumetypes    Cinder
 //	networks, subnets, ports, groups, routers, floating   Neutron
@@ -18,6 +19,8 @@
 //	I1 A request sees an object only through call.sees, and its changes pass the guard with the rights of the
 //	   token's project. call.elevated is the exception: each use follows a check of the door's own.
 //	I2 A field or an action that has no effect here is refused. Only empty values are ignored.
+//	I3 Work that outlasts its request is a job of the host, and the job begins before a record names it. A task lasts
+//	   as long as its job runs, whatever the record says.
 //
 // Sources: the API references at docs.openstack.org/api-ref; compute 2.1 to 2.60, block storage 3.0 to 3.60.
 package openstack
@@ -34,7 +37,6 @@ import (
 	"sync"
 	"time"
 
-	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 )
@@ -43,7 +45,6 @@ import (
 const (
 	MaxBodyBytes = 1 << 20 // of a request in JSON
 	MaxRequests  = 256     // at the same time
-	MaxTasks     = 256     // that go on after their request: builds, migrations, copies
 
 	headerTimeout = 10 * time.Second
 	idleTimeout   = 2 * time.Minute
@@ -64,6 +65,7 @@ type Log interface {
 // Options are the options of New.
 type Options struct {
 	Service   api.Service // behind its guard
+	Jobs      Jobs
 	Log       Log
 	Host      string // this host's name
 	Dir       string // in which uploads wait
@@ -86,15 +88,15 @@ type cloud struct {
 	records
 	cluster cluster
 
-	life    context.Context
-	end     context.CancelFunc
-	tasks   sync.WaitGroup
-	slots   chan struct{} // a token for each task
-	wiring  sync.Mutex    // held while ports get addresses, and while rules and gateways are set
-	placing sync.Mutex    // held while a server gets its host
-	reaping sync.Mutex
-	uploads chan struct{} // a token for each
-	tickets tickets
+	life     context.Context
+	end      context.CancelFunc
+	started  time.Time
+	sweeping sync.WaitGroup
+	wiring   sync.Mutex // held while ports get addresses, and while rules and gateways are set
+	placing  sync.Mutex // held while a server gets its host
+	reaping  sync.Mutex
+	uploads  chan struct{} // a token for each
+	tickets  tickets
 }
 
 // Access says who may use a route.
@@ -119,7 +121,7 @@ type handler func(*call) (any, error)
 
 // New returns a door, which does nothing until Serve.
 func New(o Options) *Door {
-	c := &cloud{Options: o, records: newRecords(o.Log), cluster: cluster{service: o.Service}, slots: make(chan struct{}, MaxTasks), uploads: make(chan struct{}, MaxUploads)}
+	c := &cloud{Options: o, records: newRecords(o.Log), cluster: cluster{service: o.Service}, started: now(), uploads: make(chan struct{}, MaxUploads)}
 	c.life, c.end = context.WithCancel(context.Background())
 	d := &Door{cloud: c, mux: http.NewServeMux(), requests: make(chan struct{}, MaxRequests)}
 	d.server = http.Server{
@@ -140,21 +142,21 @@ func (d *Door) Routes() []Route { return d.routes }
 
 // Serve answers the clients of a listener with TLS until Close.
 func (d *Door) Serve(l net.Listener) error {
-	d.tasks.Go(d.sweep)
+	d.sweeping.Go(d.sweep)
 	if err := d.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
 }
 
-// Close ends requests and tasks. The next start marks the servers of these tasks as failed. It is idempotent.
+// Close ends requests, and cancels the jobs that they began. The owner of Jobs waits for those. It is idempotent.
 func (d *Door) Close() error {
 	d.end()
 	err := d.server.Close()
-	for range MaxRequests { // no handler begins a task any more
+	for range MaxRequests { // no handler begins a job any more
 		d.requests <- struct{}{}
 	}
-	d.tasks.Wait()
+	d.sweeping.Wait()
 	for range MaxRequests {
 		<-d.requests
 	}
@@ -242,36 +244,9 @@ func (r router) add(access Access, route string, status int, h handler) {
 	})
 }
 
-// later does work after the answer, with the asker's rights.
-func (c *call) later(work func(c *call)) error {
-	select {
-	case c.slots <- struct{}{}:
-	default:
-		return scstore.Hint(scstore.ErrBusy, "this host has %d tasks: try again", MaxTasks)
-	}
-	task := *c
-	ctx, cancel := context.WithCancel(context.WithoutCancel(c.ctx))
-	task.ctx, task.w = ctx, nil
-	c.tasks.Go(func() {
-		defer func() { <-c.slots }()
-		defer cancel()
-		defer context.AfterFunc(c.life, cancel)()
-		work(&task)
-	})
-	return nil
-}
-
 // note logs an error that no client gets.
 func (c *call) note(what string, err error) {
 	if err != nil && c.life.Err() == nil {
 		c.Logger.Warn("the OpenStack door has left something undone", "what", what, "err", err)
 	}
-}
-
-// hasRoom returns an error if later would. It is for work that changes a record first.
-func (c *call) hasRoom() error {
-	if len(c.slots) > MaxTasks-MaxTasks/8 {
-		return fail(http.StatusServiceUnavailable, "This host has too many tasks. Try again.")
-	}
-	return nil
 }

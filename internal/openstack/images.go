@@ -32,6 +32,7 @@ type image struct {
 	MinDisk, MinRAM int64 `json:",omitempty"` // GiB, MiB
 
 	Saver   string    `json:",omitempty"` // the host that writes its data
+	Job     string    `json:",omitempty"` // in which it does so; an upload has none
 	Began   time.Time `json:",omitzero"`
 	Copy    bool      `json:",omitempty"` // its data come from a volume
 	Killed  bool      `json:",omitempty"` // that has failed

@@ -5,11 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 
-	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/job"
 )
 
 // moveRequest has the arguments of the three moves. Disks always move with their machine, so what clients say
@@ -23,7 +24,8 @@ type moveRequest struct {
 	Password string `json:"adminPass"`
 }
 
-// destination returns the host to which a request moves a server. Its host may be a zone, too.
+// destination returns the host to which a request moves a server. Its host may be a zone, too. Without one, the server
+// stays in the zone that it was created with.
 func (c *call) destination(s *instance, arguments json.RawMessage) (string, error) {
 	var req moveRequest
 	err := decode(arguments, &req)
@@ -31,44 +33,41 @@ func (c *call) destination(s *instance, arguments json.RawMessage) (string, erro
 	if err = cmp.Or(err, unread); err != nil {
 		return "", err
 	}
-	site, _ := find(zones(hosts), func(site string) bool { return site == req.Host })
-	if _, unknown := c.hostNamed(req.Host); unknown == nil {
-		site = ""
-	} else if site == "" && req.Host != "" {
-		return "", unknown
-	} else {
-		req.Host = ""
+	zone, host := "", req.Host
+	if host == "" {
+		zone = s.Zone
+	} else if _, unknown := c.hostNamed(host); unknown != nil && slices.Contains(zones(hosts), host) {
+		zone, host = host, ""
 	}
-	to, err := c.choose(s, site, req.Host, c.copyOf(s))
-	return to.Name, err
+	to, err := c.target(zone, host)
+	if err != nil {
+		return "", err
+	}
+	to, err = c.bestHost(s, api.PlaceVM{To: to, Lost: s.silent})
+	return path.Base(to), err
 }
 
-// copyOf returns a place that has a copy of a server's first disk, and answers; empty if there is none.
-func (c *call) copyOf(s *instance) string {
-	volumes, _ := c.allVolumes() // it is only a preference
-	hosts, _ := c.allHosts()
-	v, _ := find(volumes, func(v api.Volume) bool { return v.ID == s.vm.Disks[0].ID })
-	for _, k := range cmp.Or(v.Where, &api.Where{}).Copies {
-		if h, found := find(hosts, func(h api.Peer) bool { return h.Name == k.Host && h.Figures != nil && !k.Owner }); found {
-			return placeOf(h)
-		}
-	}
-	return ""
-}
-
-func (c *call) move(s *instance, host string, req api.Migrate) error {
+func (c *call) move(s *instance, host string, req api.Migrate) (*api.Migration, error) {
 	to, err := c.hostNamed(host)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if req.To = placeOf(to); req.Cold {
 		req.GraceMs = max(1, c.patience(s).Milliseconds())
 	}
-	m, err := c.Service.MigrateVM(c.ctx, s.Machine, req, func(int64, int64) {})
-	if err == nil {
-		s.Actions[0].Note = fmt.Sprintf("moved from %s to %s in %.1f s, with a pause of %.0f ms", m.From, m.To, m.TotalMs/1000, m.PauseMs)
+	m, err := c.Service.MigrateVM(c.ctx, s.Machine, req, job.Of(c.ctx).Progress)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return &m, nil
+}
+
+// moveNote describes a move for its action; it is empty for nil.
+func moveNote(m *api.Migration) string {
+	if m == nil {
+		return ""
+	}
+	return fmt.Sprintf("moved from %s to %s in %.1f s, with a pause of %.0f ms", m.From, m.To, m.TotalMs/1000, m.PauseMs)
 }
 
 func migrateLive(c *call, s *instance, arguments json.RawMessage) (any, error) {
@@ -76,22 +75,22 @@ func migrateLive(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.start(s, task{name: "live-migration", state: migrating, from: []string{active}, to: to, work: func(c *call, s *instance) error { return c.move(s, to, api.Migrate{}) }})
+	return c.start(s, task{name: "live-migration", state: migrating, from: []string{active}, to: to, move: &api.Migrate{}})
 }
 
-// migrateCold waits for a confirmation, like a resize.
+// coldMigration is the name of an action. After it a server waits for a confirmation, as after a resize.
+const coldMigration = "migrate"
+
 func migrateCold(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	to, err := c.destination(s, arguments)
 	if err != nil {
 		return nil, err
 	}
-	return c.start(s, task{name: "migrate", state: resizing, from: idle, to: to, work: func(c *call, s *instance) error {
-		if err := c.move(s, to, api.Migrate{Cold: true}); err != nil {
-			return err
-		}
-		return c.save(s, func(r *server) { r.Before = new(r.Flavor) })
-	}})
+	return c.start(s, task{name: coldMigration, state: resizing, from: idle, to: to, move: &api.Migrate{Cold: true}})
 }
+
+// evacuation is the name of an action.
+const evacuation = "evacuate"
 
 func evacuate(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	if !s.silent {
@@ -101,63 +100,32 @@ func evacuate(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.Task != "" { // the lost host may have had one
-		if s, err = c.endLostTask(s); err != nil {
-			return nil, err
-		}
-	}
 	c.status = http.StatusOK
-	t := task{name: "evacuate", state: rebuilding, from: []string{unknown, failed}, fatal: true, to: to, work: func(c *call, s *instance) error { return c.promote(s, to) }}
+	t := task{name: evacuation, state: rebuilding, from: []string{unknown, failed}, to: to, work: func(c *call, s *instance) error { return c.promote(s, to) }}
 	if _, err = c.start(s, t); err != nil || c.minor >= 14 {
 		return nil, err
 	}
 	return object{"adminPass": ""}, nil
 }
 
-func (c *call) endLostTask(s *instance) (*instance, error) {
-	if h, _ := c.hostNamed(s.TaskHost); h.Figures != nil {
-		return s, nil
-	}
-	ended := *s
-	var err error
-	ended.server, err = c.servers.update(c, s.server, func(r *server) error {
-		if r.Task != "" {
-			r.end(r.Actions[0], fmt.Errorf("host %s: %w", r.TaskHost, scstore.ErrUnreachable), false)
-		}
-		return nil
-	})
-	return &ended, err
-}
-
-// promote gives a server's disks to another host, notes what is lost, and starts it if it ran.
+// promote gives all disks of a server to another host, notes what is lost, and starts it if it ran.
 func (c *call) promote(s *instance, host string) error {
 	to, err := c.hostNamed(host)
-	var losses []string
-	for _, d := range s.vm.Disks { // nothing happens unless all can
-		if err == nil && d.Volume != "" {
-			err = c.promoteDisk(d.Volume, api.Promote{To: placeOf(to), DryRun: true}, new([]string))
-		}
-	}
-	for _, d := range s.vm.Disks {
-		if err == nil && d.Volume != "" {
-			err = c.promoteDisk(d.Volume, api.Promote{To: placeOf(to)}, &losses)
-		}
-	}
-	if s.Actions[0].Note = strings.Join(losses, "; "); err != nil || !runs(s.vm) {
+	if err != nil {
 		return err
+	}
+	r, err := c.Service.Promote(c.ctx, s.vm.Disks[0].Volume, api.Promote{To: placeOf(to)})
+	if err != nil {
+		return err
+	}
+	if s.Actions[0].Note = strings.Join(convert(append([]api.PromoteReport{r}, r.Others...), lossOf), "; "); !runs(s.vm) {
+		return nil
 	}
 	return c.startMachine(s)
 }
 
-func (c *call) promoteDisk(name string, req api.Promote, losses *[]string) error {
-	if v, err := c.Service.Get(c.ctx, api.KindVolume, name); err != nil || (stored{real: v}).place() == req.To {
-		return err
-	}
-	r, err := c.Service.Promote(c.ctx, name, req)
-	if err != nil {
-		return err
-	}
-	loss := fmt.Sprintf("%s lost %d epochs", name, r.Epochs)
+func lossOf(r api.PromoteReport) string {
+	loss := fmt.Sprintf("%s lost %d epochs", r.Volume, r.Epochs)
 	if r.Bytes != nil {
 		loss += fmt.Sprintf(", %d bytes", *r.Bytes)
 	}
@@ -167,8 +135,7 @@ func (c *call) promoteDisk(name string, req api.Promote, losses *[]string) error
 	if r.Unknown != "" {
 		loss += " (unknown: " + r.Unknown + ")"
 	}
-	*losses = append(*losses, loss)
-	return nil
+	return loss
 }
 
 type migrationBody struct {
@@ -195,7 +162,7 @@ func listMigrations(c *call) (any, error) {
 		return nil, err
 	}
 	var list []migrationBody
-	kinds := map[string]string{"live-migration": "live-migration", "evacuate": "evacuation"}
+	kinds := map[string]string{"live-migration": "live-migration", evacuation: "evacuation"}
 	for _, s := range c.servers.all() {
 		for _, a := range where(s.Actions, func(a action) bool {
 			return a.To != "" && changed(cmp.Or(a.End, a.Start)) && slices.Contains([]string{"", a.From, a.To}, c.query.Get("host"))

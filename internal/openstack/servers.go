@@ -20,6 +20,7 @@ type server struct {
 	VM      string `json:",omitempty"` // its id there; empty while it is built
 	Boot    string `json:",omitempty"` // id of its first disk
 	Place   string `json:",omitempty"` // SITE/HOST at which it is built
+	Zone    string `json:",omitempty"` // the site that its request named
 
 	Flavor      flavor
 	Before      *flavor      `json:",omitempty"` // until a resize is confirmed
@@ -35,11 +36,13 @@ type server struct {
 	Locked      bool         `json:",omitempty"`
 	LockedBy    scstore.Rank `json:",omitempty"`
 
-	Task     string   `json:",omitempty"` // what is being done, as Nova names it
-	TaskHost string   `json:",omitempty"` // that does it
-	Deleter  string   `json:",omitempty"` // the host that deletes it once the task has ended
-	Fault    string   `json:",omitempty"` // why it is in the state ERROR
-	Actions  []action `json:",omitempty"` // the latest, the newest first
+	Task      string   `json:",omitempty"` // what is being done, as Nova names it
+	TaskHost  string   `json:",omitempty"` // that does it
+	Deleter   string   `json:",omitempty"` // the host that deletes it once the task has ended
+	DeleteJob string   `json:",omitempty"` // the job that does so; release ae9b4aa had none
+	Dropped   bool     `json:",omitempty"` // it is deleted for clients, and its VM waits for a host that does not answer
+	Fault     string   `json:",omitempty"` // why it is in the state ERROR
+	Actions   []action `json:",omitempty"` // the latest, the newest first
 }
 
 // userData is what a server's guest is told, for a rebuild. It has the server's id.
@@ -55,6 +58,7 @@ type instance struct {
 	vm     *api.VM // nil if it has no machine yet
 	silent bool    // its host does not answer
 	cards  []card
+	ended  *ending // of a task that its stored record still has; server is without that task
 }
 
 // card is a port of a server.
@@ -67,6 +71,7 @@ type card struct {
 type fleet struct {
 	list    []*instance // the newest first
 	byID    map[string]*instance
+	dropped []*instance // these are in neither
 	answers answers
 }
 
@@ -99,20 +104,22 @@ func (c *cloud) vanished(s *server) (is bool) {
 
 // fleet returns the servers. It has none after an error.
 func (c *call) fleet() (*fleet, error) {
-	f, err := c.cluster.servers.get(c, func(context.Context) (*fleet, error) {
+	f, err := c.cluster.servers.get(c, func(ctx context.Context) (*fleet, error) {
+		ended := c.endedTasks(ctx) // first, so that the VMs are as these jobs left them
 		vms, err := c.allVMs()
 		hosts, unknown := c.allHosts()
 		f, recordOf, images := &fleet{byID: map[string]*instance{}}, c.serversByMachine(), c.imagesByBase()
 		for i := range vms {
 			s := &instance{server: recordOf(&vms[i]), vm: &vms[i]}
+			s.follow(ended)
 			s.Flavor, s.silent = s.Flavor.fitting(s.vm), !slices.ContainsFunc(hosts, func(h api.Peer) bool { return placeOf(h) == s.vm.Host && h.Figures != nil })
 			if f.byID[s.ID] = s; s.Place == "" && s.vm.Disks[0].Made {
 				s.Image = images(s.vm.Disks[0].ID)
 			}
 		}
-		for _, s := range c.servers.all() {
-			if f.byID[s.ID] == nil && !c.vanished(&s) {
-				f.byID[s.ID] = &instance{server: s}
+		for _, r := range c.servers.all() {
+			if s := (&instance{server: r}); f.byID[s.ID] == nil && !c.vanished(s.follow(ended)) {
+				f.byID[s.ID] = s
 			}
 		}
 		for _, s := range f.byID {
@@ -122,13 +129,35 @@ func (c *call) fleet() (*fleet, error) {
 		if err := cmp.Or(err, unknown); err != nil {
 			return f, err
 		}
-		return f, c.addCards(f)
+		err = c.addCards(f)
+		f.hideDropped()
+		return f, err
 	})
 	if err != nil {
 		return &fleet{}, err
 	}
 	return f, nil
 }
+
+// follow ends the server's task if its job has ended, and returns the server.
+func (s *instance) follow(ended map[string]*ending) *server {
+	if e := ended[s.ID]; e != nil && s.Task != "" {
+		s.ended = e
+		s.settle(e)
+	}
+	return &s.server
+}
+
+func (f *fleet) hideDropped() {
+	f.dropped = where(f.list, func(s *instance) bool { return s.Dropped })
+	f.list = slices.DeleteFunc(f.list, func(s *instance) bool { return s.Dropped })
+	for _, s := range f.dropped {
+		delete(f.byID, s.ID)
+	}
+}
+
+// stranded reports whether its VM is at a host that does not answer.
+func (s *instance) stranded() bool { return s.vm != nil && s.silent && s.vm.Host != "" }
 
 func (c *call) addCards(f *fleet) error {
 	lans, err := c.allLANs()
@@ -248,4 +277,5 @@ type action struct {
 	Error               string    `json:",omitempty"`
 	Note                string    `json:",omitempty"` // such as what was lost
 	From, To            string    `json:",omitempty"` // hosts
+	Job                 string    `json:",omitempty"` // its id; release ae9b4aa had no jobs for actions
 }

@@ -4,85 +4,158 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/asker"
+	"scstore/internal/job"
 )
 
 const (
 	maxActions   = 20 // that a server remembers
-	sweepPeriod  = 30 * time.Second
 	busyPatience = 15 * time.Second
 	pollPeriod   = 100 * time.Millisecond
 )
 
-// task is work on a server. A server has one at a time, and its record says which.
+// task is work on a server. A server has one at a time. Its record says which, and names the job (I3).
 type task struct {
 	name   string   // of the action
 	state  string   // Task meanwhile
 	from   []string // statuses in which it may begin
-	fatal  bool     // a failure leaves the server in the state ERROR
 	to     string   // the host to which it moves
 	change func(*server)
-	work   func(c *call, s *instance) error // it may change s.Actions[0].Note
+
+	// It has one of these.
+	move *api.Migrate
+	work func(c *call, s *instance) error // it may change s.Actions[0].Note
 }
 
 var idle = []string{active, shutOff}
 
-func (c *call) newAction(name string) action {
-	return action{Name: name, Request: c.w.Header().Get("X-Openstack-Request-Id"), User: c.userID(c.user), Start: now()}
+// fatalTasks leave a server in the state ERROR if they fail.
+var fatalTasks = []string{spawning, rebuilding, rebooting, resetting, poweringOn, poweringOff}
+
+func (c *call) newAction(name string, j *api.PendingJob) action {
+	return action{Name: name, Request: c.w.Header().Get("X-Openstack-Request-Id"), User: c.userID(c.user), Start: now(), Job: j.ID()}
 }
 
-// begin puts a task into the record, so that the next request sees it. It returns the server as it is then.
-func (c *call) begin(s *instance, t task) (*instance, error) {
+// remember adds the newest action.
+func (s *server) remember(a action) {
+	s.Actions = append([]action{a}, s.Actions[:min(len(s.Actions), maxActions-1)]...)
+}
+
+// subject returns the name under which jobs list a server. Its project decides who sees them.
+func (s *server) subject() string { return cmp.Or(s.Machine, s.Project+"/"+slug(s.Name, "server")) }
+
+// allows returns an error unless a task may begin.
+func (s *instance) allows(t task) error {
+	if is := s.status(); s.Task != "" || s.Deleter != "" || !slices.Contains(t.from, is) {
+		return conflict("Cannot %s instance %s while it is in the state %s.", t.name, s.ID, cmp.Or(s.Task, is))
+	}
+	return nil
+}
+
+// begin begins the job of a task, and puts both into the record, so that the next request sees them. It returns the
+// server as it is then. The caller must pass the job to launch.
+func (c *call) begin(s *instance, t task) (*instance, *api.PendingJob, error) {
+	if err := s.allows(t); err != nil {
+		return nil, nil, err
+	}
+	kind := t.name
+	if t.move != nil {
+		kind = api.JobMigrate
+	}
+	j, err := c.beginJob(kind, s.subject())
+	if err != nil {
+		return nil, nil, err
+	}
 	begun := *s
-	var err error
 	begun.server, err = c.servers.update(c, s.server, func(r *server) error {
-		if is := (&instance{server: *r, vm: s.vm, silent: s.silent}).status(); r.Task != "" || r.Deleter != "" || !slices.Contains(t.from, is) {
-			return conflict("Cannot %s instance %s while it is in the state %s.", t.name, s.ID, cmp.Or(r.Task, is))
+		r.settle(s.ended)
+		if err := (&instance{server: *r, vm: s.vm, silent: s.silent}).allows(t); err != nil {
+			return err
 		}
-		a := c.newAction(t.name)
+		a := c.newAction(t.name, j)
 		_, a.From = s.place()
 		r.Task, r.TaskHost, a.To = t.state, c.Host, t.to
-		if r.Actions = slices.Insert(r.Actions[:min(len(r.Actions), maxActions-1)], 0, a); t.change != nil {
+		if r.remember(a); t.change != nil {
 			t.change(r)
 		}
 		return nil
 	})
-	return &begun, err
+	if err != nil {
+		j.Discard()
+		return nil, nil, err
+	}
+	return &begun, j, nil
 }
 
-// finish takes the task out of the record. It tries until the cluster has a majority again.
-func (c *call) finish(s *server, t task, failure error) {
-	if c.life.Err() != nil {
-		return // the next start does it
-	}
-	for {
-		_, err := c.servers.update(c, *s, func(r *server) error {
-			if len(r.Actions) > 0 && r.Actions[0].Request == s.Actions[0].Request {
-				r.end(s.Actions[0], failure, t.fatal)
-			}
-			return nil
-		})
-		if gone(err) == nil || faultOf(err).status != http.StatusServiceUnavailable || !c.sleep(time.Second) {
-			c.note("end a task", gone(err))
-			return
+// launch gives a job the work of its task, and returns a channel for the outcome. The job copies its outcome into the
+// record. If it cannot, readers ask the job, and the sweep writes the record.
+func (c *call) launch(j *api.PendingJob, s *instance, t task) <-chan error {
+	return c.runJob(j, func(c *call) (result api.Result, err error) {
+		if t.move != nil {
+			result.Migration, err = c.move(s, t.to, *t.move)
+		} else {
+			job.NoReturn(c.ctx) // half of a rebuild or a resize is worse than all of it
+			err = t.work(c.with(job.Step(c.ctx)), s)
 		}
+		if c.life.Err() == nil {
+			e := &ending{request: s.Actions[0].Request, at: now(), err: err, note: cmp.Or(moveNote(result.Migration), s.Actions[0].Note)}
+			c.note("end a task", c.with(context.WithoutCancel(c.ctx)).record(s.server, e))
+		}
+		return result, err
+	})
+}
+
+// start begins a task that goes on after the answer.
+func (c *call) start(s *instance, t task) (any, error) {
+	s, j, err := c.begin(s, t)
+	if err == nil {
+		c.launch(j, s, t)
 	}
+	return nil, err
+}
+
+// await carries out a task before the answer. It goes on if the client leaves.
+func (c *call) await(s *instance, t task) error {
+	s, j, err := c.begin(s, t)
+	if err != nil {
+		return err
+	}
+	return <-c.launch(j, s, t)
+}
+
+// record writes the end of a task into the record of its server.
+func (c *call) record(s server, e *ending) error {
+	_, err := c.servers.update(c, s, func(r *server) error { r.settle(e); return nil })
+	return gone(err)
+}
+
+// settle ends the task, if e is its end. e may be nil.
+func (s *server) settle(e *ending) {
+	if e == nil || s.Task == "" || s.Actions[0].Request != e.request {
+		return
+	}
+	a := s.Actions[0]
+	if a.Note = e.note; a.Name == coldMigration && e.err == nil {
+		s.Before = new(s.Flavor)
+	}
+	// After an interruption a server that was complete has the state of its VM.
+	fatal := slices.Contains(fatalTasks, s.Task) && (!e.interrupted || s.Task == spawning || s.VM == "")
+	s.end(a, e.at, e.err, fatal)
 }
 
 // end ends the task of the newest action.
-func (s *server) end(a action, failure error, fatal bool) {
-	if a.End = now(); failure != nil {
+func (s *server) end(a action, at time.Time, failure error, fatal bool) {
+	if a.End = at; failure != nil {
 		a.Error = faultOf(failure).message
 		a.Error = strings.ToValidUTF8(a.Error[:min(len(a.Error), 1<<10)], "")
 	}
-	if s.Actions[0], s.Task, s.TaskHost = a, "", ""; fatal {
+	s.Actions = append([]action{a}, s.Actions[1:]...) // tables share the old slice
+	if s.Task, s.TaskHost = "", ""; fatal {
 		s.Fault = a.Error
 	}
 }
@@ -113,43 +186,6 @@ func (c *call) grow(volume string, sizeGiB int64) (api.Volume, error) {
 	return insist(c, func() (api.Volume, error) { return c.Service.Resize(c.ctx, volume, sizeGiB*gib) })
 }
 
-// start begins a task that goes on after the answer.
-func (c *call) start(s *instance, t task) (any, error) {
-	err := c.hasRoom()
-	if err == nil {
-		s, err = c.begin(s, t)
-	}
-	if err == nil {
-		c.run(s, t)
-	}
-	return nil, err
-}
-
-// run does the work of a task that has begun, after the answer.
-func (c *call) run(s *instance, t task) {
-	if err := c.later(func(c *call) { c.finish(&s.server, t, t.work(c, s)) }); err != nil {
-		c.finish(&s.server, t, err)
-	}
-}
-
-// do carries out a task before the answer. It goes on if the client leaves.
-func (c *call) do(s *instance, t task) error {
-	s, err := c.begin(s, t)
-	if err != nil {
-		return err
-	}
-	done := make(chan error, 1)
-	if err := c.later(func(c *call) {
-		err := t.work(c, s)
-		c.finish(&s.server, t, err)
-		done <- err
-	}); err != nil {
-		c.finish(&s.server, t, err)
-		return err
-	}
-	return <-done
-}
-
 // save changes the record of a server during its task.
 func (c *call) save(s *instance, f func(*server)) error {
 	f(&s.server)
@@ -157,105 +193,15 @@ func (c *call) save(s *instance, f func(*server)) error {
 	return err
 }
 
-var errInterrupted = errors.New("the host that did this has restarted")
-
-// sweep ends the tasks that this host had before it started. Then it keeps mending what tasks have left undone, and
-// removes the records of what other doors have removed.
-func (d *Door) sweep() {
-	rights := asker.Rights{Cluster: scstore.RoleAdmin}
-	c := &call{cloud: d.cloud, ctx: asker.As(d.life, "openstack", rights), token: token{user: "openstack", rights: rights}}
-	for began := now(); ; {
-		wait := time.Second
-		if c.catchUp() == nil {
-			c.note("end what was interrupted", c.endInterrupted(began))
-			c.note("tidy its records", c.tidy())
-			wait = sweepPeriod
-		}
-		if !c.sleep(wait) {
-			return
-		}
-	}
-}
-
-// endInterrupted ends the tasks of this host that began before a time.
-func (c *call) endInterrupted(before time.Time) (err error) {
-	for _, s := range c.servers.all() {
-		if s.TaskHost == c.Host && s.Actions[0].Start.Before(before) {
-			c.finish(&s, task{fatal: s.VM == ""}, errInterrupted)
-		}
-		if s.Deleter == c.Host && s.Updated.Before(before) {
-			err = errors.Join(err, c.later(func(c *call) { c.destroy(s.ID) }))
-		}
-	}
-	for _, i := range where(c.images.all(), func(i image) bool { return i.Saver == c.Host && i.Began.Before(before) }) {
-		err = errors.Join(err, c.abandon(i))
-	}
-	return err
-}
-
-func (c *call) tidy() (err error) {
-	for _, s := range where(c.servers.all(), func(s server) bool { return c.vanished(&s) }) {
-		s.Image, s.Ephemeral = "", nil // its disks were kept, and become volumes
-		err = errors.Join(err, c.forget(&instance{server: s}))
-	}
-	for _, p := range c.ports.all() {
-		if _, found := c.servers.lookup(p.Server); p.Server != "" && !found && now().Sub(p.Updated) > sweepPeriod {
-			err = errors.Join(err, c.releaseIfAlone(p))
-		}
-	}
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(convert(c.ports.all(), func(p port) string { return p.Network })))) {
-		err = errors.Join(err, c.wire(id))
-	}
-	return errors.Join(err, c.reap(), c.forgetProjects())
-}
-
-// releaseIfAlone releases a port unless its server is a machine without a record.
-func (c *call) releaseIfAlone(p port) error {
-	if slices.ContainsFunc(c.lanWith(p.Network).real.Ports, func(other api.Port) bool { return other.Address == p.Address.String() }) {
-		return nil
-	}
-	return c.release(p)
-}
-
-// forgetProjects removes what projects have left behind.
-func (c *call) forgetProjects() error {
-	for _, l := range where(c.networks.all(), func(n network) bool { return c.orphan(n.head) && n.VNI != 0 }) {
-		if _, err := c.networks.update(c, l, func(n *network) error { n.Project = ""; return nil }); err != nil {
-			return err
-		}
-	}
-	for _, i := range where(c.images.all(), func(i image) bool { return c.orphan(i.head) && c.projectOf(c.pathOf(i.Volume)) != "" }) {
-		if _, err := c.images.update(c, i, func(i *image) error { i.Project, i.Owner = c.projectOf(c.pathOf(i.Volume)), ""; return nil }); err != nil {
-			return err
-		}
-	}
-	for _, f := range where(c.floating.all(), func(f floating) bool { return c.orphan(f.head) }) {
-		for _, to := range f.Forwardings {
-			if err := c.unforward(f, to); err != nil {
-				return err
-			}
-		}
-		if err := c.point(f, ""); err != nil {
-			return err
-		}
-	}
-	return errors.Join(dropOrphans(c, c.servers), dropOrphans(c, c.userData), dropOrphans(c, c.families), dropOrphans(c, c.images), dropOrphans(c, c.networks),
-		dropOrphans(c, c.pools), dropOrphans(c, c.ports), dropOrphans(c, c.groups), dropOrphans(c, c.routers), dropOrphans(c, c.floating))
-}
-
-func (c *cloud) orphan(h head) bool { return h.Project != "" && c.projectID(h.Project) == "" }
-
-func dropOrphans[T record](c *call, t *table[T]) (err error) {
-	for _, v := range where(t.all(), func(v T) bool { return c.orphan(v.key()) }) {
-		err = errors.Join(err, t.remove(c, v.key().ID))
-	}
-	return errors.Join(err, t.adopt(c))
+// with returns the call with another context.
+func (c *call) with(ctx context.Context) *call {
+	other := *c
+	other.ctx = ctx
+	return &other
 }
 
 // within returns the call with a limit of time.
 func (c *call) within(d time.Duration) (*call, context.CancelFunc) {
-	limited := *c
 	ctx, cancel := context.WithTimeout(c.ctx, d)
-	limited.ctx = ctx
-	return &limited, cancel
+	return c.with(ctx), cancel
 }

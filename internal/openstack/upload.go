@@ -3,6 +3,7 @@ package openstack
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/md5" //nolint:gosec // the checksum of Glance
 	"crypto/sha512"
 	"encoding/binary"
@@ -19,6 +20,7 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/diskfile"
+	"scstore/internal/job"
 	"scstore/internal/qemuimg"
 )
 
@@ -55,7 +57,11 @@ func (c *call) store(i image, from content, done func(*image)) error {
 	if err != nil {
 		return err
 	}
-	if _, err = c.images.update(c, i, func(i *image) error { i.Volume, i.Saver = idOf(v.ID), ""; done(i); return nil }); err != nil {
+	if _, err = c.images.update(c, i, func(i *image) error {
+		i.Volume, i.Saver, i.Killed = idOf(v.ID), "", false
+		done(i)
+		return nil
+	}); err != nil {
 		_, undone := c.Service.Remove(c.ctx, api.KindImage, v.Name, api.RemoveOptions{})
 		return errors.Join(err, undone)
 	}
@@ -89,7 +95,12 @@ func (c *call) pour(to api.Import, from content) error {
 
 // abandon ends the saving of an image. An upload can be repeated then.
 func (c *call) abandon(i image) error {
-	_, err := c.images.update(c, i, func(i *image) error { i.Saver, i.Killed = "", i.Copy; return nil })
+	_, err := c.images.update(c, i, func(r *image) error {
+		if r.Saver == i.Saver && r.Began.Equal(i.Began) { // else it is complete, or another upload has begun
+			r.Saver, r.Killed = "", r.Copy
+		}
+		return nil
+	})
 	return gone(err)
 }
 
@@ -131,7 +142,7 @@ func uploadImage(c *call) (any, error) {
 		return nil, err
 	}
 	if err = c.receive(i); err != nil { // also if the client has left
-		c.note("end an upload", c.later(func(c *call) { c.note("end an upload", c.abandon(i)) }))
+		c.note("end an upload", c.with(context.WithoutCancel(c.ctx)).abandon(i))
 	}
 	return nil, err
 }
@@ -273,29 +284,35 @@ func downloadImage(c *call) (any, error) {
 // capture begins an image of a volume as it is now.
 func (c *call) capture(i *image, v stored) error {
 	i.Project, i.Format, i.Container, i.Saver, i.Began, i.Copy = cmp.Or(v.Project, i.Project), "raw", "bare", c.Host, now(), true
-	err := c.hasRoom()
-	if err == nil {
-		err = i.check()
+	if err := i.check(); err != nil {
+		return err
 	}
+	j, err := c.beginJob("image", i.Project+"/"+slug(i.Name, "image"))
 	if err != nil {
 		return err
 	}
+	i.Job = j.ID()
 	if err := c.images.add(c, *i); err != nil {
+		j.Discard()
 		return err
 	}
 	i.Revision = 1
 	moment, err := c.moment(v, i.ID)
-	if err == nil {
-		err = c.later(func(c *call) {
-			if err := c.copyImage(*i, moment); err != nil {
-				c.note("make an image", errors.Join(err, c.abandon(*i)))
-			}
-			c.note("remove what an image was made of", c.reap())
-		})
-	}
 	if err != nil {
+		j.Discard()
 		return errors.Join(err, c.images.remove(c, i.ID))
 	}
+	c.runJob(j, func(c *call) (api.Result, error) {
+		err := c.with(job.Step(c.ctx)).copyImage(*i, moment)
+		if c.life.Err() != nil {
+			return api.Result{}, err
+		}
+		if c = c.with(job.Step(context.WithoutCancel(c.ctx))); err != nil {
+			c.note("abandon an image", c.abandon(*i))
+		}
+		c.note("remove what an image was made of", c.reap())
+		return api.Result{}, err
+	})
 	return nil
 }
 
@@ -345,7 +362,7 @@ func createServerImage(c *call, s *instance, arguments json.RawMessage) (any, er
 	if err := c.setImage(&i, body); err != nil {
 		return nil, err
 	}
-	if err := c.do(s, task{name: "createImage", state: snapshotting, from: idle, work: func(c *call, _ *instance) error { return c.capture(&i, v) }}); err != nil {
+	if err := c.await(s, task{name: "createImage", state: snapshotting, from: idle, work: func(c *call, _ *instance) error { return c.capture(&i, v) }}); err != nil {
 		return nil, err
 	}
 	if c.minor >= 45 {

@@ -91,7 +91,7 @@ func (c *call) storedVolumes() ([]stored, error) {
 		for _, v := range c.volumes.all() {
 			records[v.ID] = v
 		}
-		for _, s := range f.list {
+		for _, s := range slices.Concat(f.list, f.dropped) {
 			if s.Image != "" && s.Place != "" {
 				users[s.Boot], parts[s.Boot] = s, true
 			}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -47,27 +48,56 @@ type world struct {
 	secure api.Addr
 	stop   func()
 	admin  user
+
+	stopGuests func() // of the whole cluster
 }
 
 func newWorld(t testing.TB) *world {
 	t.Helper()
-	w := &world{t: t, o: host.Options{Site: "ams", Name: "a", Version: "test", Listen: "127.0.0.1:0", OpenStack: "127.0.0.1:0", APITLS: "https://127.0.0.1:0"}}
-	w.o.Dir = must(os.MkdirTemp("", "scs")) //nolint:usetesting // TempDir is too long for sockets
-	w.start()
-	t.Cleanup(func() {
+	w := newHost(t, host.Options{Site: "ams", Name: "a"})
+	w.stopGuests = sync.OnceFunc(func() {
 		for _, vm := range must(w.VMs(context.Background())) { // machines outlive their host
 			if vm.State != api.VMStopped {
 				must(w.StopVM(context.Background(), vm.Name, true))
 			}
 		}
-		w.stop()
-		check(t, os.RemoveAll(w.o.Dir))
 	})
+	t.Cleanup(w.stopGuests)
 	must(w.CreateProject(t.Context(), api.SetProject{Name: "admin"}))
 	must(w.AddUser(t.Context(), api.AddUser{Name: "admin", Password: password, Role: scstore.RoleAdmin}))
 	w.admin = w.login("admin", "admin")
 	w.admin.do("POST /compute/v2.1/flavors", `{"flavor": {"id": "nano", "name": "nano", "vcpus": 1, "ram": 64, "disk": 1}}`)
 	return w
+}
+
+func newHost(t testing.TB, o host.Options) *world {
+	o.Version, o.Listen, o.OpenStack, o.APITLS = "test", "127.0.0.1:0", "127.0.0.1:0", "https://127.0.0.1:0"
+	o.Dir = must(os.MkdirTemp("", "scs")) //nolint:usetesting // TempDir is too long for sockets
+	w := &world{t: t, o: o}
+	w.start()
+	t.Cleanup(func() {
+		w.stop()
+		check(t, os.RemoveAll(w.o.Dir))
+	})
+	return w
+}
+
+// join adds a host to the cluster.
+func (w *world) join(site, name string) *world {
+	other := newHost(w.t, host.Options{Name: name, Join: must(w.NewToken(w.t.Context(), api.NewToken{Site: site})).Text})
+	other.o.Join = ""
+	w.t.Cleanup(w.stopGuests) // while there is a majority
+	testkit.Eventually(w.t, name+" is active", func() bool {
+		return slices.ContainsFunc(must(w.Cluster(w.t.Context())).Hosts, func(h api.Peer) bool { return h.Name == name && h.State == "active" })
+	})
+	return other
+}
+
+// at returns the same user as a client of another host, once that host knows the user.
+func (u user) at(w *world) user {
+	u.world = w
+	testkit.Eventually(u.t, w.o.Name+" takes the token", func() bool { return u.try("GET "+servers, "").status == http.StatusOK })
+	return u
 }
 
 func (w *world) start() {
