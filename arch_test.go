@@ -78,7 +78,7 @@ var layers = map[string][]string{
 	"internal/placement":          {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/cluster", "internal/shell", "vmm", "vmm/schedule"},
 	"vmm/schedule":                {".", "consensus/meta", "consensus/meta/schedules"},
 	"sim/days":                    {".", "consensus/meta", "consensus/meta/schedules", "vmm/schedule"},
-	"internal/openstack":          {".", "consensus/meta", "consensus/meta/accounts", "consensus/meta/annex", "internal/api", "internal/asker", "internal/diskfile", "internal/qemuimg", "internal/retry", "internal/typed", "internal/wall", "net/filter", "net/overlay", "vmm"},
+	"internal/openstack":          {".", "consensus/meta", "consensus/meta/accounts", "consensus/meta/annex", "internal/api", "internal/asker", "internal/diskfile", "internal/job", "internal/qemuimg", "internal/retry", "internal/typed", "internal/wall", "net/filter", "net/overlay", "vmm"},
 	"internal/workdir":            {},
 	"internal/page":               {},
 	"internal/notice":             {"."},
