@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -167,10 +166,12 @@ func (r *Replica) takeBack() error {
 
 // dropTable removes the volume's table. Precondition: it has no complete position, and mu is held.
 func (r *Replica) dropTable() error {
-	if err := r.set.o.Blocks.Delete(r.id); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+	if len(r.table.Backfilled()) > 0 { // these may be the only copies
+		return fmt.Errorf("volume %s has snapshots here: %w", r.id, scstore.ErrBusy)
+	}
+	if err := r.deleteTable(); err != nil {
 		return err
 	}
-	r.table = nil
 	r.facts.Jump, r.facts.Partial, r.facts.Holds = nil, scstore.Position{}, nil
 	return r.save()
 }

@@ -180,6 +180,11 @@ func (s *Set) undo(r *Replica, cause error) error {
 // clone may have only a map of the base itself.
 func (s *Set) fetchBase(ctx context.Context, g meta.GroupID, id scstore.VolumeID, at scstore.Position, first meta.DiskID, depth int) error {
 	base := s.join(id, g)
+	if base.writes() { // its head belongs to the guest, so there is no place for a map
+		if err := base.obtainMap(ctx, at); err != nil {
+			return err
+		}
+	}
 	if base.marked(at) {
 		return nil
 	}

@@ -379,15 +379,18 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 }
 
 // OpenAt opens one position of a volume for reading: a snapshot or an image. Errors: ErrAbsent if
-// this host has neither its data nor its map.
-func (s *Set) OpenAt(_ context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
+// this host has neither its data nor its map. The owner and a placed copy fetch a snapshot that they lack.
+func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
 	r, ok := s.lookup(id)
 	if !ok {
 		return nil, fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrNotFound)
 	}
+	if err := r.obtainMap(ctx, at); err != nil {
+		return nil, fmt.Errorf("open volume %s: %w", id, err)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.table == nil || !r.facts.IsComplete(at) && !r.table.Marked(at) {
+	if !r.table.Shows(at) {
 		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read it at a host that has it: see scstore volume info")
 	}
 	return r.openAt(at)
@@ -399,7 +402,7 @@ func (r *Replica) openAt(at scstore.Position) (Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &device{r: r, size: r.table.SizeBytes(), at: at, begun: r.set.now(), unpin: release, mapped: !r.facts.IsComplete(at) || !r.baseComplete()}
+	d := &device{r: r, size: r.table.SizeBytes(), at: at, begun: r.set.now(), unpin: release, mapped: !r.has(at) || !r.baseComplete()}
 	var end context.CancelFunc
 	d.revoked, end = context.WithCancel(context.Background())
 	d.bind(v)

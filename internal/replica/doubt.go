@@ -90,7 +90,7 @@ func (r *Replica) contradicted(v *core.View) error {
 	}
 	start := v.Start
 	mine, _ := v.Mine()
-	if slices.Contains(mine.Holds, start) && start != (scstore.Position{}) && (r.table == nil || !r.table.Marked(start)) {
+	if slices.Contains(mine.Holds, start) && start != (scstore.Position{}) && !r.table.Shows(start) {
 		return older("the log says that this host has position %s, and its store does not have it", start)
 	}
 	return nil

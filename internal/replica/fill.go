@@ -193,7 +193,7 @@ func (s *Set) hasBase(id scstore.VolumeID, at scstore.Position) bool {
 	}
 	base.mu.Lock()
 	defer base.mu.Unlock()
-	return base.facts.IsComplete(at)
+	return base.has(at)
 }
 
 // complete returns how many bytes of a volume and its bases are missing here. The result may be too

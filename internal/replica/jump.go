@@ -27,7 +27,7 @@ type jump struct {
 	cancel   context.CancelCauseFunc
 	copies   bool             // it fetches data for a placement or a clone; false for a rollback and for a map
 	unseen   atomic.Int64     // bytes staged since the free space was checked
-	verified *volume.Verified // digests of the copy as it changes; nil for a map
+	verified *volume.Verified // digests of the copy as it changes; nil for a map and a backfill
 
 	mu    sync.RWMutex // read-locked during each change of the table, locked to end them; after Replica.mu
 	ended bool
@@ -98,7 +98,9 @@ func (g staging) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 // ZeroBlocks stages zeros. Spans of zeros come without a digest, so it removes the cached digests
 // of these spans.
 func (g staging) ZeroBlocks(e scstore.Extent) error {
-	g.j.verified.Forget(e)
+	if g.j.verified != nil {
+		g.j.verified.Forget(e)
+	}
 	return g.j.do(func() error { return g.t.ZeroBlocks(e, false) })
 }
 

@@ -61,6 +61,9 @@ func (r *Replica) readersKept(v *core.View) bool {
 // read. mu is held.
 func (r *Replica) keepReads(v *core.View) {
 	read := r.readAt()
+	if j := r.backfill.job; j != nil {
+		read = append(read, j.from)
+	}
 	for _, pin := range v.Pins {
 		switch {
 		case pin.Kind != meta.PinRead || pin.Disk != v.Disk:
@@ -90,7 +93,7 @@ func (r *Replica) keepRead(at scstore.Position) {
 // readAt returns the positions that are read here and have missing blocks, each once. mu is held.
 func (r *Replica) readAt() (list []scstore.Position) {
 	for d := range r.readers {
-		if !r.facts.IsComplete(d.at) && !slices.Contains(list, d.at) {
+		if !r.has(d.at) && !slices.Contains(list, d.at) {
 			list = append(list, d.at)
 		}
 	}

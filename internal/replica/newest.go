@@ -224,7 +224,7 @@ func (r *Replica) lentNow() (list []scstore.Position) {
 // log keeps the newest map of a lazy copy anyway. mu is held.
 func (r *Replica) keepLongReads(v *core.View, h *core.Here) {
 	for d := range r.readers {
-		if !r.facts.IsComplete(d.at) && r.set.now()-d.begun > longRead && (!r.follow || d.at != h.NewestMap(v)) {
+		if !r.has(d.at) && r.set.now()-d.begun > longRead && (!r.follow || d.at != h.NewestMap(v)) {
 			r.keepRead(d.at)
 		}
 	}

@@ -63,11 +63,11 @@ func (r *Replica) asBase(ctx context.Context, at scstore.Position, from meta.Dis
 	return nil
 }
 
-// marked reports whether the table has a mark of a position.
+// marked reports whether the table or its backfill has a mark of a position.
 func (r *Replica) marked(at scstore.Position) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.table != nil && r.table.Marked(at)
+	return r.table.Shows(at)
 }
 
 // mapKeep is how long a new map stays although nothing needs it yet. The clone or the hand-off for

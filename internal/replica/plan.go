@@ -29,8 +29,8 @@ type plan struct {
 
 // due lists the tasks that a review starts in the background.
 type due struct {
-	seal, jump, fill, refetch bool
-	plan                      plan // of the jump
+	seal, jump, fill, refetch, backfill bool
+	plan                                plan // of the jump
 }
 
 // upkeep does the regular work of a replica, apart from its role. It removes positions that nobody
@@ -50,9 +50,9 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 	h := r.here()
 	wants, maps := r.set.wantedByClones(v)
 	lazily := core.PlacedLazily(v, &h)
-	r.lazy = r.follows() && h.AreComplete(wants) && (lazily || maps && !core.PlacedWhole(v, &h))
+	r.lazy = r.follows() && h.HasAll(wants) && (lazily || maps && !core.PlacedWhole(v, &h))
 	r.follow = r.lazy && lazily
-	r.sparse = r.lazy || r.follows() && v.Record.Kind == meta.KindVolume && h.AreComplete(wants) && !core.PlacedWhole(v, &h)
+	r.sparse = r.lazy || r.follows() && v.Record.Kind == meta.KindVolume && h.HasAll(wants) && !core.PlacedWhole(v, &h)
 	r.needBase(v, &h, len(wants) > 0, maps)
 	r.noteAge(v, &h)
 	r.keepReads(v)
@@ -67,6 +67,7 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 	d.plan, d.jump = r.plan(v, &h, wants)
 	d.fill = r.fillDue()
 	d.refetch = r.refetchDue()
+	d.backfill = r.backfillDue(v, &h)
 	if !r.wanted {
 		r.leave()
 	}
@@ -94,13 +95,16 @@ func (r *Replica) start(d due) {
 	if d.refetch {
 		r.set.startRefetch(r)
 	}
+	if d.backfill {
+		r.set.startBackfill(r)
+	}
 }
 
 // settled reports whether a replica has nothing to do and nothing to wait for. Then only an event
 // of the log, or an action of this host, can change that. mu is held.
 func (r *Replica) settled(v *core.View, h *core.Here, wants []scstore.Position) bool {
-	busy := r.lacks != nil || r.leaving || r.unsaved || r.jump != nil || r.fill != nil || r.moving.reports
-	if busy || len(h.Pending) > 0 || h.Jump != nil || h.Partial != (scstore.Position{}) && !r.sparse || !h.AreComplete(wants) || !r.follow && len(r.readAt()) > 0 {
+	busy := r.lacks != nil || r.leaving || r.unsaved || r.jump != nil || r.fill != nil || r.moving.reports || r.backfill.lacks
+	if busy || len(h.Pending) > 0 || h.Jump != nil || h.Partial != (scstore.Position{}) && !r.sparse || !h.HasAll(wants) || !r.follow && len(r.readAt()) > 0 {
 		return false
 	}
 	for _, pin := range v.Pins {
@@ -194,7 +198,7 @@ func (r *Replica) plan(v *core.View, h *core.Here, wants []scstore.Position) (pl
 	case r.jump != nil:
 		r.keepLease(v)
 		return plan{}, false
-	case r.leaving, r.ahead(v) && h.AreComplete(wants):
+	case r.leaving, r.ahead(v) && h.HasAll(wants):
 		return plan{}, false
 	case r.lazy:
 		to := scstore.Position{}
@@ -288,5 +292,8 @@ func (r *Replica) keepLease(v *core.View) {
 // failed delays the next jump. mu is held.
 func (r *Replica) failed() {
 	r.failures = min(r.failures+1, jumpEvents)
-	r.retryAt = r.set.now() + min(jumpRetry<<min(r.failures, 10), maxRetry)
+	r.retryAt = r.set.now() + backoff(r.failures)
 }
+
+// backoff returns the pause after some failures in a row.
+func backoff(failures int) time.Duration { return min(jumpRetry<<min(failures, 10), maxRetry) }

@@ -135,11 +135,8 @@ func (r *Replica) forget() (bool, error) {
 	if len(r.facts.Left) > 0 {
 		return false, nil
 	}
-	if r.table != nil {
-		if err := r.set.o.Blocks.Delete(r.id); err != nil && !errors.Is(err, scstore.ErrNotFound) {
-			return false, err // ErrBusy: a clone is here
-		}
-		r.table = nil
+	if err := r.deleteTable(); err != nil {
+		return false, err // ErrBusy: a clone is here
 	}
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	r.refused = 0

@@ -11,6 +11,7 @@ import (
 	"scstore"
 	"scstore/fs/block"
 	"scstore/internal/replica/core"
+	"scstore/internal/replica/table"
 	"scstore/propagate/quicnet"
 )
 
@@ -31,6 +32,9 @@ const (
 func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position, class quicnet.Class) error {
 	r, err := s.known(d.Volume)
 	if err != nil {
+		r, err = s.known(table.BackfillID(d.Volume))
+	}
+	if err != nil {
 		return &block.DamagedError{Damage: d}
 	}
 	r.mu.Lock()
@@ -39,7 +43,7 @@ func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position,
 	r.mu.Unlock()
 	var tried []string
 	for _, ask := range asks {
-		ok, err := s.repairFrom(ctx, d, ask, class)
+		ok, err := s.repairFrom(ctx, r.id, d, ask, class)
 		if ok {
 			s.log.Warn("a damaged block was repaired", "volume", d.Volume, "block", d.Block, "from", s.o.HostName(ask.Disk))
 			return nil
@@ -59,9 +63,9 @@ func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position,
 }
 
 // repairFrom asks one host for the block.
-func (s *Set) repairFrom(ctx context.Context, d block.Damage, ask core.RepairSource, class quicnet.Class) (ok bool, failed error) {
+func (s *Set) repairFrom(ctx context.Context, id scstore.VolumeID, d block.Damage, ask core.RepairSource, class quicnet.Class) (ok bool, failed error) {
 	for _, at := range ask.Positions[:min(len(ask.Positions), MaxRepairPositions)] {
-		p, err := s.peer(ask.Disk, class).Block(ctx, d.Volume, at, scstore.BlockIndex(d.Block))
+		p, err := s.peer(ask.Disk, class).Block(ctx, id, at, scstore.BlockIndex(d.Block))
 		if err == nil {
 			ok, err = s.o.Blocks.Mend(d, p)
 		}
@@ -82,7 +86,7 @@ func (r *Replica) repaired(ctx context.Context, at scstore.Position, failure err
 	if !ok {
 		return failure
 	}
-	for n, in := 1, r; in.id != damaged.Volume; n++ { // it is a block of a base
+	for n, in := 1, r; in.id != damaged.Volume && in.id != table.BackfillID(damaged.Volume); n++ { // it is a block of a base
 		var err error
 		if in, at, err = r.level(n, at); err != nil {
 			return failure

@@ -102,6 +102,8 @@ type Replica struct {
 	fill   *fill // fetches the missing blocks
 	hurry  int   // number of callers that wait for the fill
 
+	backfill backfilling
+
 	verified struct { // digests of the spans of the last position that a jump reached
 		at    scstore.Position
 		spans *volume.Verified // nil for nothing
@@ -415,11 +417,17 @@ func (r *Replica) changed(ctx context.Context, from, to scstore.Position) ([]scs
 }
 
 // Diff lists blocks from start on that may differ between two positions of a volume, in at most limit
-// extents. The list ends when there are fewer. Errors: ErrNotFound if one of them is not here.
+// extents. The list ends when there are fewer. Errors: ErrNotFound if one of them is not here; ErrAbsent if it
+// should be, and can't be fetched.
 func (s *Set) Diff(ctx context.Context, id scstore.VolumeID, from, to scstore.Position, start scstore.BlockIndex, limit int) ([]scstore.Extent, error) {
 	r, err := s.known(id)
 	if err != nil {
 		return nil, err
+	}
+	for _, at := range []scstore.Position{to, from} {
+		if err := r.obtainMap(ctx, at); err != nil {
+			return nil, err
+		}
 	}
 	r.mu.Lock()
 	t := r.table

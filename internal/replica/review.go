@@ -231,7 +231,7 @@ func (r *Replica) role() core.Role { return core.RoleOf(&r.facts, r.doing()) }
 
 // here describes this host's copy of the volume for package core. mu is held.
 func (r *Replica) here() core.Here {
-	return core.Here{Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Rolling: r.facts.Fence != 0 && r.jump != nil}
+	return core.Here{Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(), Rolling: r.facts.Fence != 0 && r.jump != nil}
 }
 
 // takeRole changes this host's role, step by step, until it matches the state. After an error a
@@ -287,6 +287,7 @@ func (r *Replica) prune(v *core.View) {
 	}
 	h.Using, h.UnderWay = r.using(), r.set.proposer.Reported(v.Group, r.id, v.Reported)
 	h.Tight = r.yields != scstore.Position{}
+	r.pruneBackfill(v, &h)
 	for _, at := range core.Needless(v, &h) {
 		if r.drop(at); at == r.yields {
 			r.set.roomMade()
@@ -308,7 +309,7 @@ func (r *Replica) drop(at scstore.Position) {
 
 // using returns the positions that this host reads, hands over, or jumps from or to. mu is held.
 func (r *Replica) using() []scstore.Position {
-	list := slices.Concat(r.keptByMoves(), r.readAt(), r.lentNow(), r.mirrors.using())
+	list := slices.Concat(r.keptByMoves(), r.readAt(), r.lentNow(), r.mirrors.using(), r.keptByBackfill())
 	if r.jump != nil {
 		list = append(list, r.jump.from, r.jump.to)
 	}

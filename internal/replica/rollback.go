@@ -13,7 +13,7 @@ import (
 // WrittenSince returns how many bytes were written to a volume since a position, and would be lost
 // by a rollback to it. Errors: those of RollBack, except for a move.
 func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.Position) (int64, error) {
-	r, err := s.known(id)
+	r, err := s.toRollBack(ctx, id, at)
 	if err != nil {
 		return 0, err
 	}
@@ -27,16 +27,16 @@ func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.
 	return t.BytesSince(ctx, at, 0)
 }
 
-// RollBack restores the content of a volume at a position that is complete here. It copies the old
+// RollBack restores the content of a volume at a position, which it fetches if necessary. It copies the old
 // versions of all changed blocks into a new epoch, which is in the history when RollBack returns.
 // Copies at other hosts follow it like any other epoch, and the positions in between stay.
 // Meanwhile requests to the volume wait, or fail with ErrBusy. After an error or a crash before the
 // seal, the volume is as before. progress gets the bytes copied so far and in total.
 //
 // Errors: ErrNotFound; ErrReadOnly if this host is not the owner; ErrAbsent if blocks of the
-// position are missing here; ErrBusy if blocks of the volume are, or during a move; ErrFenced.
+// position are missing here and no host gives them; ErrBusy if blocks of the volume are missing, or during a move; ErrFenced.
 func (s *Set) RollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
-	r, err := s.known(id)
+	r, err := s.toRollBack(ctx, id, at)
 	if err != nil {
 		return err
 	}
@@ -53,6 +53,23 @@ func (s *Set) RollBack(ctx context.Context, id scstore.VolumeID, at scstore.Posi
 		return fmt.Errorf("back to position %s: %w", at, err)
 	}
 	return nil
+}
+
+// toRollBack returns a volume's replica. An owner first fetches the position, if it lacks it. Requests
+// to the volume go on meanwhile.
+func (s *Set) toRollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position) (*Replica, error) {
+	r, err := s.known(id)
+	if err != nil || !r.writes() {
+		return r, err
+	}
+	return r, r.obtain(ctx, at)
+}
+
+// writes reports whether this host writes the volume.
+func (r *Replica) writes() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.facts.Fence != 0
 }
 
 // known returns a volume's replica. Errors: ErrNotFound.
@@ -73,8 +90,8 @@ func (r *Replica) mayGoBack(at scstore.Position) error {
 		return scstore.Hint(fmt.Errorf("a move or another rollback is under way: %w", scstore.ErrBusy), "wait for it to end")
 	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
 		return scstore.Hint(fmt.Errorf("not all of it is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
-	case !r.facts.IsComplete(at) || !r.table.Marked(at):
-		return scstore.Hint(fmt.Errorf("position %s is not here: %w", at, scstore.ErrAbsent), "move the volume to a host that has it: see volume info")
+	case !r.has(at) || !r.table.Shows(at):
+		return scstore.Hint(fmt.Errorf("position %s is not here: %w", at, scstore.ErrAbsent), "no host is known to have it: see volume info")
 	}
 	return nil
 }

@@ -26,11 +26,12 @@ import (
 
 // The limits of a Set.
 const (
-	MaxJumps  = 4   // jumps at the same time
-	MaxSeals  = 4   // seals by time at the same time
-	MaxFills  = 4   // volumes whose missing blocks are fetched in the background
-	MaxServed = 256 // requests of other hosts that are handled at the same time
-	MaxOffers = 4   // manifests among these requests: each reads the blocks that it describes
+	MaxJumps     = 4   // jumps at the same time
+	MaxSeals     = 4   // seals by time at the same time
+	MaxFills     = 4   // volumes whose missing blocks are fetched in the background
+	MaxBackfills = 2   // volumes whose older snapshots are fetched in the background
+	MaxServed    = 256 // requests of other hosts that are handled at the same time
+	MaxOffers    = 4   // manifests among these requests: each reads the blocks that it describes
 
 	tickInterval = 250 * time.Millisecond
 	wholeTick    = 5 * time.Second // between two reviews of replicas at rest
@@ -76,7 +77,7 @@ type Set struct {
 	wg     sync.WaitGroup
 	wake   chan struct{} // has a token if the next tick should come at once
 
-	jumps, sealers, fillers, served, offers, pushes, takeovers chan struct{} // each has a token for each running task
+	jumps, sealers, fillers, backfills, served, offers, pushes, takeovers chan struct{} // each has a token for each running task
 
 	mover    *move.Mover
 	proposer *propose.Proposer
@@ -109,7 +110,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	tokens := func(n int) chan struct{} { return make(chan struct{}, n) }
 	s := &Set{
 		o: o, log: o.Logger, begun: time.Now(), wake: tokens(1),
-		jumps: tokens(MaxJumps), sealers: tokens(MaxSeals), fillers: tokens(MaxFills),
+		jumps: tokens(MaxJumps), sealers: tokens(MaxSeals), fillers: tokens(MaxFills), backfills: tokens(MaxBackfills),
 		served: tokens(MaxServed), offers: tokens(MaxOffers), pushes: tokens(MaxPushes), takeovers: tokens(MaxTakeovers),
 		replicas: map[scstore.VolumeID]*Replica{}, noted: map[*Replica]bool{}, watch: watch{stirred: map[*Replica]bool{}},
 		links: map[meta.DiskID]*propagate.Link{}, wholeTick: wholeTick,
@@ -359,6 +360,8 @@ func (s *Set) replica(id scstore.VolumeID) *Replica {
 		r.shown.Store(&shown{})
 		r.sealing <- struct{}{}
 		r.mapping <- struct{}{}
+		r.backfill.token = make(chan struct{}, 1)
+		r.backfill.token <- struct{}{}
 		s.replicas[id] = r
 		s.watch.add(r)
 	}

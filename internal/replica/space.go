@@ -10,9 +10,9 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/block"
 	"scstore/fs/volume"
 	"scstore/internal/replica/core"
+	"scstore/internal/replica/table"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -166,7 +166,7 @@ func (r *Replica) yieldOld(v *core.View) {
 	}
 	mine, _ := v.Mine()
 	switch {
-	case !r.follows() || v.IsRoot(at) || len(r.readers) > 0 || len(v.Sources(v.Record.Head, s.rtt)) == 0:
+	case !r.follows() || v.IsRoot(at) || slices.Contains(r.keptByBackfill(), at) || len(r.readers) > 0 || len(v.Sources(v.Record.Head, s.rtt)) == 0:
 		r.yields = scstore.Position{} // the next attempt to jump weighs again
 	case slices.Contains(mine.Holds, at):
 		s.proposer.Release(v.Group, r.id, at, false)
@@ -267,9 +267,7 @@ func (r *Replica) release(v *core.View) {
 }
 
 // isBase reports whether a volume here is based on this one.
-func (s *Set) isBase(id scstore.VolumeID) bool {
-	return slices.ContainsFunc(s.o.Blocks.Tables(), func(t block.TableInfo) bool { return t.Base == id })
-}
+func (s *Set) isBase(id scstore.VolumeID) bool { return table.IsBase(s.o.Blocks, id) }
 
 // leave discards the staged blocks of a copy that is not needed, and removes the copy once the
 // log has released this disk. mu is held.
@@ -287,10 +285,9 @@ func (r *Replica) leave() {
 // removeCopy removes the copy of a volume that other hosts keep. The facts stay, with the fence
 // that this host refuses. mu is held.
 func (r *Replica) removeCopy() error {
-	if err := r.set.o.Blocks.Delete(r.id); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+	if err := r.deleteTable(); err != nil {
 		return err
 	}
-	r.table = nil
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	r.verified.spans = nil
 	r.set.log.Info("a copy that is not needed any more was removed", "volume", r.id)

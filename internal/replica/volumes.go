@@ -54,7 +54,10 @@ func (s *Set) offer(ctx context.Context, m wire.ManifestRequest) (propagate.Offe
 	from, known := s.between(r, m.From, m.To)
 	r.mu.Lock()
 	t, owner := r.table, r.v
-	whole := t != nil && r.facts.IsComplete(m.To)
+	whole := t != nil && r.has(m.To)
+	if t.InBackfill(m.To) {
+		owner = nil // its seals have hashed other positions
+	}
 	r.mu.Unlock()
 	if !whole && t != nil && t.Marked(m.To) {
 		return propagate.Offer{}, nil, fmt.Errorf("not all of it, or of its base, has been fetched yet: %w", scstore.ErrBusy)
@@ -100,14 +103,9 @@ func digests(owner, view *volume.Volume, at scstore.Position) func(number uint64
 // of from.
 func (s *Set) between(r *Replica, from, to scstore.Position) (at scstore.Position, known bool) {
 	r.mu.Lock()
-	marks, g := r.table.Marks(), r.groupID()
+	marks, shown, g := r.table.Marks(), r.table.Shows(from), r.groupID()
 	r.mu.Unlock()
-	for _, p := range marks {
-		if p == from {
-			return p, true
-		}
-	}
-	if from == (scstore.Position{}) {
+	if shown || from == (scstore.Position{}) {
 		return from, true
 	}
 	if err := s.o.Log.View(g, func(st *meta.State) {

@@ -140,10 +140,10 @@ func NextCopy(v *View, h *Here, wanted []scstore.Position, waiting bool) (to scs
 
 // nextStop returns the next position to fetch. Positions that clones on this host need come first.
 // Then comes the oldest snapshot or base of a clone that is newer than the copy, or of which the
-// copy has only a map. The head is last.
+// copy has only a map. One that no host has any more is no stop. The head is last.
 func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	for _, at := range wanted {
-		if _, known := v.Point(at); known && !h.IsComplete(at) {
+		if _, known := v.Point(at); known && !h.Has(at) {
 			return at
 		}
 	}
@@ -153,7 +153,7 @@ func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	shown := h.Newest(v)
 	for _, root := range v.Roots { // rising
 		at := root.Position
-		if keeps(root) && (at.Compare(shown) > 0 || h.Marked(at)) && v.InHistory(at) && !h.IsComplete(at) {
+		if keeps(root) && (at.Compare(shown) > 0 || h.Marked(at)) && v.InHistory(at) && !h.Has(at) && v.HeldElsewhere(at) {
 			return at
 		}
 	}

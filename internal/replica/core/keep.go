@@ -84,7 +84,7 @@ func NewestOf(m meta.Replica) scstore.Position {
 func Unreported(v *View, h *Here) (items []meta.AckItem) {
 	mine, _ := v.Mine()
 	newest := h.Newest(v)
-	for _, at := range h.Holds {
+	for _, at := range slices.Concat(h.Holds, h.claimed(v)) {
 		if at != newest && !v.IsRoot(at) {
 			continue
 		}
@@ -115,7 +115,7 @@ func Lost(v *View, h *Here) scstore.Position {
 	}
 	mine, _ := v.Mine()
 	for _, at := range mine.Holds {
-		if !h.IsComplete(at) && !h.Marked(at) {
+		if !h.IsComplete(at) && !h.Marked(at) && (!h.InBackfill(at) || at == v.Record.Head) {
 			return at
 		}
 	}

@@ -114,6 +114,8 @@ type Here struct {
 	Marks   []scstore.Position // of the table, the oldest first
 	Rolling bool               // an owner's rollback is running
 	Tight   bool               // its old positions take the space that the next one needs
+	// Backfilled lists the positions in the volume's backfill, rising. They are complete, and not in Holds.
+	Backfilled []scstore.Position
 	// Using lists positions that this host reads, hands over, or jumps from or to.
 	Using []scstore.Position
 	// UnderWay lists positions in reports of this disk that the log may still apply.

@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block/disk"
 	"scstore/internal/replica/core"
+	"scstore/internal/replica/table"
 )
 
 // record has both copies of a volume's facts, as a start finds them.
@@ -106,7 +107,9 @@ func recall(ctx context.Context, dir disk.FS, host meta.DiskID, log Notes, equal
 		return nil, nil, fmt.Errorf("read the folder of facts: %w", err)
 	}
 	for _, t := range log.Tables() {
-		of(t.ID).hasTable = true
+		if !table.IsBackfill(t) {
+			of(t.ID).hasTable = true
+		}
 	}
 	for _, c := range all {
 		if lost && errors.Is(c.noteErr, scstore.ErrNotFound) {

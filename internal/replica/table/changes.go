@@ -31,12 +31,22 @@ func (t *Table) above(tag scstore.Tag) (bool, error) {
 
 // Since lists the blocks that were written since a position.
 func (t *Table) Since(ctx context.Context, at scstore.Position) ([]scstore.Extent, error) {
-	return volume.Changed(ctx, t, since(at), scstore.Tag{}, t.Blocks())
+	direct := func(at scstore.Position) ([]scstore.Extent, error) {
+		return volume.Changed(ctx, t, since(at), scstore.Tag{}, t.Blocks())
+	}
+	if t.onlyInBackfill(at) {
+		return t.across(ctx, at, t.Blocks(), direct)
+	}
+	return direct(at)
 }
 
 // BytesSince returns how many bytes were written since a position. It stops counting at limit; 0
 // means no limit.
 func (t *Table) BytesSince(ctx context.Context, at scstore.Position, limit int64) (n int64, err error) {
+	if t.onlyInBackfill(at) {
+		list, err := t.Since(ctx, at)
+		return int64(scstore.CountBlocks(list)) * scstore.BlockSize, err
+	}
 	for start := scstore.BlockIndex(0); ; {
 		part, err := t.Changed(ctx, since(at), scstore.Tag{}, start, listBatch)
 		if err != nil {
@@ -54,6 +64,17 @@ func (t *Table) BytesSince(ctx context.Context, at scstore.Position, limit int64
 // in the table decides, not that of the positions: a copy may fetch an older position after a newer
 // one. Errors: ErrNotFound.
 func (t *Table) Between(ctx context.Context, from, to scstore.Position, window scstore.Extent) ([]scstore.Extent, error) {
+	if t.onlyInBackfill(from) {
+		from, to = to, from
+	}
+	if b := t.holder(to); t.onlyInBackfill(to) && b != t {
+		if t.onlyInBackfill(from) {
+			return b.Between(ctx, from, to, window)
+		}
+		return t.across(ctx, to, window, func(anchor scstore.Position) ([]scstore.Extent, error) {
+			return t.Between(ctx, from, anchor, window)
+		})
+	}
 	older, newer, err := t.order(from, to)
 	if err != nil {
 		return nil, err
@@ -64,6 +85,10 @@ func (t *Table) Between(ctx context.Context, from, to scstore.Position, window s
 // Next lists blocks from start on that may differ between two marks, in at most limit extents. The
 // list ends when there are fewer. Errors: ErrNotFound.
 func (t *Table) Next(ctx context.Context, from, to scstore.Position, start scstore.BlockIndex, limit int) ([]scstore.Extent, error) {
+	if end := t.Blocks().End(); t.onlyInBackfill(from) || t.onlyInBackfill(to) {
+		list, err := t.Between(ctx, from, to, scstore.Extent{First: min(start, end), Count: uint64(end - min(start, end))})
+		return list[:min(len(list), limit)], err
+	}
 	older, newer, err := t.order(from, to)
 	if err != nil {
 		return nil, err

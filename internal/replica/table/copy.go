@@ -23,7 +23,7 @@ func (t *Table) Restore(ctx context.Context, at scstore.Position, do func(func()
 		return err
 	}
 	defer release()
-	list, err := volume.Changed(ctx, t, Tag(at), scstore.Tag{}, t.Blocks())
+	list, err := t.Since(ctx, at)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@
 // Then the blocks that differ are copied to the head. A second mark of the same position, the
 // restored mark, shows where staged blocks begin.
 //
+// Positions that arrive after a newer one are in a second table, the backfill (backfill.go).
+//
 // The package makes no decisions and has no state of its own. Package replica knows which marks are
 // complete, and who may change the head.
 package table
@@ -14,6 +16,7 @@ package table
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"scstore"
 	"scstore/fs/block"
@@ -22,7 +25,11 @@ import (
 
 // Table is a volume's table. Its methods take positions where those of block.Table take tags.
 // Errors and concurrency are the same.
-type Table struct{ *block.Table }
+type Table struct {
+	*block.Table
+	store    *block.Store
+	backfill atomic.Pointer[Table] // nil: there is none
+}
 
 // Tag returns the tag of a position's mark.
 func Tag(at scstore.Position) scstore.Tag { return scstore.PositionTag(scstore.TagSealed, at) }
@@ -43,18 +50,28 @@ func Create(store *block.Store, id scstore.VolumeID, sizeBytes int64, base scsto
 	o := block.CreateOptions{ID: id, SizeBytes: sizeBytes, Base: base}
 	if !base.IsZero() {
 		o.BaseMark = Tag(baseAt)
+		if b, err := Find(store, base); err == nil {
+			o.Base = b.holder(baseAt).ID()
+		}
 	}
-	return of(store.Create(o))
-}
-
-// Find returns a volume's table. Errors: ErrNotFound.
-func Find(store *block.Store, id scstore.VolumeID) (*Table, error) { return of(store.Table(id)) }
-
-func of(t *block.Table, err error) (*Table, error) {
+	t, err := store.Create(o)
 	if err != nil {
 		return nil, err
 	}
-	return &Table{t}, nil
+	return &Table{Table: t, store: store}, nil
+}
+
+// Find returns a volume's table. Errors: ErrNotFound.
+func Find(store *block.Store, id scstore.VolumeID) (*Table, error) {
+	found, err := store.Table(id)
+	if err != nil {
+		return nil, err
+	}
+	t := &Table{Table: found, store: store}
+	if b, err := store.Table(BackfillID(id)); err == nil && b.Base() == found {
+		t.backfill.Store(&Table{Table: b, store: store})
+	}
+	return t, nil
 }
 
 // MarkBeginning marks the beginning of an empty table as the zero position, so that the head of a
@@ -94,9 +111,10 @@ func (t *Table) Rollback(to scstore.Position) error { return t.Table.Rollback(Ta
 // At returns a view of a mark.
 func (t *Table) At(at scstore.Position) (*block.Pin, error) { return t.Table.At(Tag(at)) }
 
-// Open opens the volume at a mark, for reading. The caller calls release.
+// Open opens the volume at a mark, also one of the backfill, for reading. The caller calls release.
 func (t *Table) Open(at scstore.Position) (v *volume.Volume, release func(), err error) {
-	return t.open(t.At(at))
+	h := t.holder(at)
+	return h.open(h.At(at))
 }
 
 // OpenPinned is Open for the present content of the head.

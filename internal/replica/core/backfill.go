@@ -1,0 +1,95 @@
+package core
+
+import (
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+)
+
+// InBackfill reports whether a position is in the volume's backfill.
+func (h *Here) InBackfill(at scstore.Position) bool {
+	_, found := slices.BinarySearchFunc(h.Backfilled, at, scstore.Position.Compare)
+	return found
+}
+
+// Has reports whether this host has all blocks of a position, in the table or in its backfill.
+func (h *Here) Has(at scstore.Position) bool { return h.IsComplete(at) || h.InBackfill(at) }
+
+// HasAll reports whether Has is true for all of some positions.
+func (h *Here) HasAll(list []scstore.Position) bool {
+	return !slices.ContainsFunc(list, func(at scstore.Position) bool { return !h.Has(at) })
+}
+
+// claimed returns the positions of the backfill that the log may know. It leaves out the head, which
+// is there only after a promote went back to it: who is said to have the head must be able to write
+// above it.
+func (h *Here) claimed(v *View) []scstore.Position {
+	return slices.DeleteFunc(slices.Clone(h.Backfilled), func(at scstore.Position) bool { return at == v.Record.Head })
+}
+
+// Kept returns the positions of the snapshots and of the bases of clones, ascending, each once.
+func (v *View) Kept() (list []scstore.Position) {
+	for _, root := range v.Roots {
+		if keeps(root) {
+			list = append(list, root.Position)
+		}
+	}
+	return slices.Compact(list)
+}
+
+// HeldElsewhere reports whether another disk has a position completely.
+func (v *View) HeldElsewhere(at scstore.Position) bool {
+	return slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk != v.Disk && holds(m, at) })
+}
+
+func holds(m meta.Replica, at scstore.Position) bool {
+	_, found := slices.BinarySearchFunc(m.Holds, at, scstore.Position.Compare)
+	return found
+}
+
+// Backfills returns the snapshots and bases of clones that this host should have, that another one
+// has, and that no jump will bring: all that an owner lacks, and those that a copy has passed. The
+// newest comes first, because it differs least from what is here.
+func Backfills(v *View, h *Here) (list []scstore.Position) {
+	owner := h.Fence != 0
+	if !v.Live || !h.Table || !owner && (h.Role != Copy || !PlacedWhole(v, h)) {
+		return nil
+	}
+	shown := h.Newest(v)
+	for _, at := range slices.Backward(v.Kept()) {
+		if h.Has(at) || !v.HeldElsewhere(at) {
+			continue
+		}
+		passed := !v.InHistory(at) || at.Compare(shown) < 0 && !h.Marked(at)
+		if owner && at != h.Head && at != h.Partial || !owner && passed {
+			list = append(list, at)
+		}
+	}
+	return list
+}
+
+// Anchor returns the complete position on which a new backfill for a position is based. A source can
+// list the differences only if it has both. So the first choice is the nearest later position that
+// a source has. The second is the newest one, which other hosts keep for this one's next jump. Zero
+// stands for the volume as it was created.
+func Anchor(v *View, h *Here, to scstore.Position) scstore.Position {
+	var shared scstore.Position
+	for _, at := range h.Holds { // rising
+		both := func(m meta.Replica) bool { return m.Disk != v.Disk && holds(m, at) && holds(m, to) }
+		if shared.Compare(to) < 0 && v.InHistory(at) && slices.ContainsFunc(v.Replicas, both) {
+			shared = at
+		}
+	}
+	if shared != (scstore.Position{}) {
+		return shared
+	}
+	return h.Newest(v)
+}
+
+// NeededInBackfill returns a function that says whether a position has to stay in the backfill. The
+// reasons are those of Needless. Precondition: the state is current.
+func NeededInBackfill(v *View, h *Here) func(scstore.Position) bool {
+	needed := h.needed(v)
+	return func(at scstore.Position) bool { return needed[at] }
+}
