@@ -96,7 +96,7 @@ var layers = map[string][]string{
 	"consensus/consensustest":     {".", "consensus"},
 	"internal/replica":            {".", "consensus", "consensus/handoff", "consensus/meta", "fs/block", "fs/block/disk", "fs/door", "fs/volume", "internal/failpoint", "internal/invariant", "internal/replica/core", "internal/replica/facts", "internal/replica/lease", "internal/replica/message", "internal/replica/move", "internal/replica/propose", "internal/replica/table", "internal/replica/transfer", "internal/retry", "internal/wall", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire"},
 	"internal/replica/core":       {".", "consensus/handoff", "consensus/meta"},
-	"internal/replica/facts":      {".", "consensus/meta", "fs/block", "fs/block/disk", "internal/replica/core"},
+	"internal/replica/facts":      {".", "consensus/meta", "fs/block", "fs/block/disk", "internal/replica/core", "internal/replica/table"},
 	"internal/replica/lease":      {".", "consensus/meta", "internal/invariant", "internal/replica/core"},
 	"internal/replica/message":    {".", "consensus/meta", "internal/replica/core", "propagate/codec"},
 	"internal/replica/move":       {".", "consensus/handoff", "consensus/meta", "internal/failpoint", "internal/job", "internal/replica/core", "internal/replica/message", "internal/retry", "internal/wall", "propagate/quicnet"},
