@@ -271,6 +271,7 @@ func (f *olderFetch) end(err error) error {
 		err = r.holdFilled(at)
 	}
 	if err == nil {
+		r.acquiring.arrived += f.job.progress.Blocks
 		r.set.log.Info("a snapshot is complete here", "volume", r.id, "position", at.String())
 		r.ring()
 	}

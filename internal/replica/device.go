@@ -379,8 +379,12 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 }
 
 // OpenAt opens one position of a volume for reading: a snapshot or an image. Errors: ErrAbsent if
-// this host has neither its data nor its map. The owner and a placed copy fetch a snapshot that they lack.
+// this host has neither its data nor its map. The owner and a placed copy fetch a snapshot that they lack,
+// and any host fetches an image.
 func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
+	if err := s.fetchImage(ctx, id, at); err != nil {
+		return nil, fmt.Errorf("open image %s: %w", id, err)
+	}
 	r, ok := s.lookup(id)
 	if !ok {
 		return nil, fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrNotFound)

@@ -193,6 +193,9 @@ func (s *Set) hasBase(id scstore.VolumeID, at scstore.Position) bool {
 	}
 	base.mu.Lock()
 	defer base.mu.Unlock()
+	if at == (scstore.Position{}) { // of a branch: the volume as it was created
+		return base.table.Shows(at) && base.baseComplete()
+	}
 	return base.has(at)
 }
 

@@ -248,6 +248,7 @@ func (s *Set) startJump(r *Replica, p plan) {
 		r.endJump(j)
 		if err == nil {
 			r.failures, r.retryAt = 0, 0
+			r.acquiring.arrived += got.Blocks
 			r.setLack(nil)
 		} else if !stopped && ctx.Err() == nil {
 			if errors.Is(err, scstore.ErrCorrupt) && r.facts.Jump != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
@@ -62,9 +63,12 @@ type Options struct {
 	HostName     func(meta.DiskID) string // the name of a disk's host, for messages; nil: the disk. It must not block
 	SealInterval time.Duration            // between two epochs, if other sites have copies; default DefaultSealInterval
 	LeaseClock   func() time.Duration     // default lease.Now
-	Audience     Audience                 // nil: nobody is told
-	Logger       *slog.Logger             // nil discards
-	Registerer   prometheus.Registerer
+	// Wanted reports whether a VM of this host has an image in its drive. Then a copy of it stays. It is
+	// asked again every few seconds. It may read the applied state, and must neither wait nor call the Set. nil: none has.
+	Wanted     func(scstore.VolumeID) bool
+	Audience   Audience     // nil: nobody is told
+	Logger     *slog.Logger // nil discards
+	Registerer prometheus.Registerer
 }
 
 // DefaultSealInterval is how long an epoch stays open if other sites have copies.
@@ -86,6 +90,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.LeaseClock == nil {
 		o.LeaseClock = lease.Now
+	}
+	if o.Wanted == nil {
+		o.Wanted = func(scstore.VolumeID) bool { return false }
 	}
 	if o.Audience == nil {
 		o.Audience = nobody{}

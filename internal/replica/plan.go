@@ -49,6 +49,7 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 
 	h := r.here()
 	wants, maps := r.set.wantedByClones(v)
+	wants = r.withAcquired(wants)
 	lazily := core.PlacedLazily(v, &h)
 	r.lazy = r.follows() && h.HasAll(wants) && (lazily || maps && !core.PlacedWhole(v, &h))
 	r.follow = r.lazy && lazily

@@ -102,7 +102,8 @@ type Replica struct {
 	fill   *fill // fetches the missing blocks
 	hurry  int   // number of callers that wait for the fill
 
-	backfill backfilling
+	backfill  backfilling
+	acquiring acquiring
 
 	verified struct { // digests of the spans of the last position that a jump reached
 		at    scstore.Position
@@ -254,7 +255,7 @@ func (r *Replica) adoptNow(fence scstore.Fence, start scstore.Position) error {
 	r.facts.Waits = state.Placement.Mode == meta.ModeSync
 	r.facts.Leased = state.Protection.AcceptedMs > 0 || old.Fence != 0 && old.Leased
 	r.facts.Fence, r.facts.Head, r.facts.Pending, r.facts.Draining = fence, start, nil, nil
-	r.facts.Jump, r.facts.Creating = nil, false
+	r.facts.Jump, r.facts.Creating, r.facts.Acquired = nil, false, false
 	if start != (scstore.Position{}) && !r.facts.IsComplete(start) && r.table.Marked(start) {
 		r.facts.Partial = start
 	}

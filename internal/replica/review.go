@@ -231,7 +231,10 @@ func (r *Replica) role() core.Role { return core.RoleOf(&r.facts, r.doing()) }
 
 // here describes this host's copy of the volume for package core. mu is held.
 func (r *Replica) here() core.Here {
-	return core.Here{Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(), Rolling: r.facts.Fence != 0 && r.jump != nil}
+	return core.Here{
+		Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(), Rolling: r.facts.Fence != 0 && r.jump != nil,
+		Asked: r.acquiring.whole > 0,
+	}
 }
 
 // takeRole changes this host's role, step by step, until it matches the state. After an error a

@@ -200,11 +200,17 @@ func (r *Replica) giveBack(from scstore.Position) {
 	r.set.o.Blocks.Reclaim()
 }
 
-// wants reports whether the placement requires a copy on this host. Without a placement, existing
-// copies stay while there is space.
-func (s *Set) wants(v *core.View) bool {
-	sites := v.Placement.Sites
-	return v.Record.Kind == meta.KindBranch || slices.Contains(sites, v.Site) || len(sites) == 0 && s.roomy() && s.lacking.Load() == 0
+// wants reports whether the placement, a caller or a VM requires a copy on this host. Without a
+// placement, existing copies stay while there is space, except for those that Acquire has made. mu is held.
+func (r *Replica) wants(v *core.View) bool {
+	s, sites := r.set, v.Placement.Sites
+	switch {
+	case r.acquiring.whole > 0, slices.Contains(sites, v.Site), v.Record.Kind == meta.KindImage && s.o.Wanted(r.id):
+		return true
+	case r.facts.Acquired:
+		return len(r.facts.Holds) > 0 && v.OnlyStable()
+	}
+	return v.Record.Kind == meta.KindBranch || len(sites) == 0 && s.roomy() && s.lacking.Load() == 0
 }
 
 // setLack records that a copy lacks space; nil: it does not. mu is held.
@@ -231,7 +237,7 @@ func (r *Replica) follows() bool {
 func (r *Replica) unwanted(v *core.View, wants []scstore.Position) bool {
 	s := r.set
 	r.leaving, r.released = false, false
-	if r.table == nil || !r.follows() || v.Tenure.Holder == v.Disk || !v.Current() || len(wants) > 0 || s.wants(v) || r.jump != nil && !r.jump.copies {
+	if r.table == nil || !r.follows() || v.Tenure.Holder == v.Disk || !v.Current() || len(wants) > 0 || r.wants(v) || r.jump != nil && !r.jump.copies {
 		return false
 	}
 	r.setLack(nil)
@@ -289,7 +295,7 @@ func (r *Replica) removeCopy() error {
 		return err
 	}
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
-	r.verified.spans = nil
+	r.facts.Acquired, r.verified.spans = false, nil
 	r.set.log.Info("a copy that is not needed any more was removed", "volume", r.id)
 	r.set.roomMade()
 	r.ring()

@@ -104,7 +104,11 @@ func digests(owner, view *volume.Volume, at scstore.Position) func(number uint64
 func (s *Set) between(r *Replica, from, to scstore.Position) (at scstore.Position, known bool) {
 	r.mu.Lock()
 	marks, shown, g := r.table.Marks(), r.table.Shows(from), r.groupID()
+	rebased := r.rebased()
 	r.mu.Unlock()
+	if rebased {
+		return at, false
+	}
 	if shown || from == (scstore.Position{}) {
 		return from, true
 	}
@@ -124,6 +128,13 @@ func (s *Set) between(r *Replica, from, to scstore.Position) (at scstore.Positio
 		return at, false
 	}
 	return at, known
+}
+
+// rebased reports whether this is the table of a branch that began without the position of its fork. Other
+// hosts base their copies on that position, so the table's own changes may not be all that they need. mu is held.
+func (r *Replica) rebased() bool {
+	v, err := r.view()
+	return err == nil && v.Record.Kind == meta.KindBranch && v.Record.BasePosition != (scstore.Position{}) && r.facts.Base != v.Record.Base
 }
 
 // Open opens a volume at a position that this host has in whole or in part.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -103,6 +104,8 @@ type testHost struct {
 	blocks *block.Store
 	set    *Set
 
+	inDrive atomic.Bool // a VM here has every image in its drive
+
 	capacity uint64    // of its disk in bytes; 0: that of the real one
 	gate     *syncGate // of its disk, if not nil
 }
@@ -149,6 +152,7 @@ func (h *testHost) openAt(upTo int) {
 	h.set, err = Open(context.Background(), Options{
 		Disk: h.disk, Site: siteOf(h.disk), Boot: h.boot, Dir: filepath.Join(h.dir, "replicas"), Groups: []meta.GroupID{meta.GroupNamespace, testGroup},
 		Blocks: h.blocks, Log: h.log, Net: h.net, SealInterval: 20 * time.Millisecond, Logger: testLogger(h),
+		Wanted: func(scstore.VolumeID) bool { return h.inDrive.Load() },
 	})
 	if err != nil {
 		h.w.t.Fatal(err)

@@ -93,3 +93,36 @@ func NeededInBackfill(v *View, h *Here) func(scstore.Position) bool {
 	needed := h.needed(v)
 	return func(at scstore.Position) bool { return needed[at] }
 }
+
+// Unheld counts the positions that this host lacks, or that the log does not know it to have. With
+// whole these are at or a later position of the history, and all kept ones that any host has.
+// Otherwise it is at alone.
+func Unheld(v *View, h *Here, at scstore.Position, whole bool) (n int) {
+	mine, _ := v.Mine()
+	held := func(at scstore.Position) bool { return h.Has(at) && holds(mine, at) }
+	if !whole {
+		if held(at) {
+			return 0
+		}
+		return 1
+	}
+	if head := v.Record.Head; head.Compare(at) < 0 { // a promote went back
+		at = head
+	}
+	if at != (scstore.Position{}) && (mine.Complete.Compare(at) < 0 || !h.IsComplete(mine.Complete)) {
+		n++
+	}
+	for _, kept := range v.Kept() {
+		if !held(kept) && (h.Has(kept) || v.HeldElsewhere(kept)) {
+			n++
+		}
+	}
+	return n
+}
+
+// OnlyStable reports whether this disk is not transient, and no other such disk has a complete copy.
+func (v *View) OnlyStable() bool {
+	return !v.Transient && !slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool {
+		return m.Disk != v.Disk && !m.Transient && m.Complete != scstore.Position{}
+	})
+}

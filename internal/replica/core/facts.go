@@ -21,6 +21,7 @@ type Facts struct {
 	Base         scstore.VolumeID `json:"base"` // zero: none
 	BasePosition scstore.Position `json:"base_position"`
 	Creating     bool             `json:"creating,omitempty"` // this host creates it; the log may not have it yet
+	Acquired     bool             `json:"acquired,omitempty"` // the copy was fetched on request, and goes when nothing needs it
 
 	Floor scstore.Fence    `json:"floor"` // data under this and lower fences are refused
 	Fence scstore.Fence    `json:"fence"` // under which this host writes; 0: it does not write

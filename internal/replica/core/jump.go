@@ -17,8 +17,11 @@ func (v *View) elsewhere(has func(m meta.Replica) bool) bool {
 	})
 }
 
-// PlacedWhole reports whether the placement wants a complete copy on this host.
+// PlacedWhole reports whether the placement wants a complete copy on this host, or a caller does.
 func PlacedWhole(v *View, h *Here) bool {
+	if h.Asked {
+		return true
+	}
 	p := v.Placement
 	if p.Mode != meta.ModeAsync && p.Mode != meta.ModeSync || !slices.Contains(p.Sites, v.Site) {
 		return false
@@ -29,7 +32,7 @@ func PlacedWhole(v *View, h *Here) bool {
 // PlacedLazily reports whether the placement wants a lazy copy on this host.
 func PlacedLazily(v *View, h *Here) bool {
 	p := v.Placement
-	if !v.Live || p.Mode != meta.ModeLazy || !slices.Contains(p.Sites, v.Site) || v.Owns() {
+	if !v.Live || p.Mode != meta.ModeLazy || !slices.Contains(p.Sites, v.Site) || v.Owns() || h.Asked {
 		return false
 	}
 	return len(h.Holds) > 0 || len(h.Marks) > 1 || !v.elsewhere(func(m meta.Replica) bool { return NewestOf(m) != scstore.Position{} })

@@ -113,6 +113,7 @@ type Here struct {
 	Role    Role
 	Marks   []scstore.Position // of the table, the oldest first
 	Rolling bool               // an owner's rollback is running
+	Asked   bool               // a caller waits for a complete copy, whatever the placement says
 	Tight   bool               // its old positions take the space that the next one needs
 	// Backfilled lists the positions in the volume's backfill, rising. They are complete, and not in Holds.
 	Backfilled []scstore.Position
