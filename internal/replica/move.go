@@ -293,10 +293,18 @@ func (s *Set) waitThere(ctx context.Context, r *Replica, to meta.DiskID) error {
 	r.mu.Unlock()
 	g := r.groupID()
 	what := retry.For{What: fmt.Sprintf("host %s to fetch the data", s.o.HostName(to)), Err: scstore.ErrUnreachable}
+	invited := false // the copy of its site may be at another host
 	return retry.Follow(ctx, what, pinLease, pollInterval, func() (now thereNow, done bool, err error) {
 		v, err := s.view(g, r.id)
 		now = thereIn(&v, to)
-		return now, now.complete.Compare(want) >= 0, err
+		done = now.complete.Compare(want) >= 0
+		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
+			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == invitation(r.id, p.Position, to).ID })
+			if !invited {
+				s.proposer.Propose("invite"+r.id.String(), g, meta.PutPin{ID: r.id, Pin: invitation(r.id, head, to)})
+			}
+		}
+		return now, done, err
 	})
 }
 

@@ -46,6 +46,8 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 		r.set.log.Error("a volume does not grow", "volume", r.id, "err", err)
 	}
 	r.prune(v)
+	r.noteReplaced(v)
+	r.noteInvitation(v)
 
 	h := r.here()
 	wants, maps := r.set.wantedByClones(v)
@@ -234,11 +236,15 @@ func (r *Replica) plan(v *core.View, h *core.Here, wants []scstore.Position) (pl
 }
 
 // pinID returns the id of this disk's lease of a kind on a position.
-func (s *Set) pinID(id scstore.VolumeID, at scstore.Position, kind meta.PinKind) (pin meta.PinID) {
+func (s *Set) pinID(id scstore.VolumeID, at scstore.Position, kind meta.PinKind) meta.PinID {
+	return pinIDOf(s.o.Disk, id, at, kind)
+}
+
+func pinIDOf(disk meta.DiskID, id scstore.VolumeID, at scstore.Position, kind meta.PinKind) (pin meta.PinID) {
 	h := sha256.New()
 	h.Write([]byte{byte(kind)})
 	h.Write(id[:])
-	h.Write([]byte(s.o.Disk))
+	h.Write([]byte(disk))
 	h.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(at.Fence)), uint64(at.Epoch)))
 	copy(pin[:], h.Sum(nil))
 	return pin

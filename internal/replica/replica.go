@@ -104,6 +104,7 @@ type Replica struct {
 
 	backfill  backfilling
 	acquiring acquiring
+	invited   scstore.Position // that the owner has asked this host to fetch before a move; zero: none
 
 	verified struct { // digests of the spans of the last position that a jump reached
 		at    scstore.Position

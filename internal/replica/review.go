@@ -70,6 +70,9 @@ func (s *Set) view(g meta.GroupID, id scstore.VolumeID) (v core.View, err error)
 		return v, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
 	}
 	err = s.o.Log.View(g, func(st *meta.State) { v = core.ViewOf(st, s.self(), id) })
+	if err == nil {
+		err = s.skipWitnesses(&v)
+	}
 	return v, err
 }
 
@@ -233,7 +236,7 @@ func (r *Replica) role() core.Role { return core.RoleOf(&r.facts, r.doing()) }
 func (r *Replica) here() core.Here {
 	return core.Here{
 		Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(), Rolling: r.facts.Fence != 0 && r.jump != nil,
-		Asked: r.acquiring.whole > 0,
+		Asked: r.asked(),
 	}
 }
 

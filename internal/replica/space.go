@@ -203,9 +203,10 @@ func (r *Replica) giveBack(from scstore.Position) {
 // wants reports whether the placement, a caller or a VM requires a copy on this host. Without a
 // placement, existing copies stay while there is space, except for those that Acquire has made. mu is held.
 func (r *Replica) wants(v *core.View) bool {
-	s, sites := r.set, v.Placement.Sites
+	s, sites, h := r.set, v.Placement.Sites, r.here()
+	lazily := v.Placement.Mode == meta.ModeLazy && slices.Contains(sites, v.Site)
 	switch {
-	case r.acquiring.whole > 0, slices.Contains(sites, v.Site), v.Record.Kind == meta.KindImage && s.o.Wanted(r.id):
+	case lazily, core.PlacedWhole(v, &h), v.Record.Kind == meta.KindImage && s.o.Wanted(r.id):
 		return true
 	case r.facts.Acquired:
 		return len(r.facts.Holds) > 0 && v.OnlyStable()

@@ -54,7 +54,7 @@ func newWorld(t *testing.T, disks ...meta.DiskID) *world {
 	for _, d := range disks {
 		site := siteOf(d)
 		w.append(meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site}})
-		w.append(meta.GroupNamespace, meta.AddHost{Disk: d, Name: "host-" + string(site), Site: site, Fingerprint: meta.Fingerprint{1}, Addresses: []string{"127.0.0.1:1"}})
+		w.append(meta.GroupNamespace, meta.AddHost{Disk: d, Name: "host-" + strings.ToLower(string(d)), Site: site, Fingerprint: meta.Fingerprint{1}, Addresses: []string{"127.0.0.1:1"}})
 		w.append(testGroup, meta.AdmitDisk{Disk: d, Site: site})
 		w.hosts[d] = newTestHost(w, d)
 	}
@@ -69,7 +69,10 @@ func newWorld(t *testing.T, disks ...meta.DiskID) *world {
 	return w
 }
 
-func siteOf(d meta.DiskID) meta.SiteID { return meta.SiteID(strings.ToLower(string(d))) }
+// siteOf returns a host's site: its name in lower case, without a number.
+func siteOf(d meta.DiskID) meta.SiteID {
+	return meta.SiteID(strings.TrimRight(strings.ToLower(string(d)), "0123456789"))
+}
 
 // must appends an operation and waits until every host that is up has applied it. It
 // fails the test if it is refused.

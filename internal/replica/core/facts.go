@@ -22,6 +22,9 @@ type Facts struct {
 	BasePosition scstore.Position `json:"base_position"`
 	Creating     bool             `json:"creating,omitempty"` // this host creates it; the log may not have it yet
 	Acquired     bool             `json:"acquired,omitempty"` // the copy was fetched on request, and goes when nothing needs it
+	// OnePerSite says that the copy goes if another host keeps the one of this site. Earlier releases copied to
+	// every host of a site, and their copies stay.
+	OnePerSite bool `json:"one_per_site,omitempty"`
 
 	Floor scstore.Fence    `json:"floor"` // data under this and lower fences are refused
 	Fence scstore.Fence    `json:"fence"` // under which this host writes; 0: it does not write

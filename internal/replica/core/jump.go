@@ -17,16 +17,33 @@ func (v *View) elsewhere(has func(m meta.Replica) bool) bool {
 	})
 }
 
-// PlacedWhole reports whether the placement wants a complete copy on this host, or a caller does.
+// PlacedWhole reports whether the placement wants a complete copy on this host, or a caller does. Of
+// each site that is the chosen disk. Another copy there goes on following while its host is transient,
+// if an earlier release has made it, and until the chosen one has all its writes.
 func PlacedWhole(v *View, h *Here) bool {
-	if h.Asked {
+	switch {
+	case h.Asked:
 		return true
-	}
-	p := v.Placement
-	if p.Mode != meta.ModeAsync && p.Mode != meta.ModeSync || !slices.Contains(p.Sites, v.Site) {
+	case len(v.Choices) == 0:
+		return false
+	case v.Choices[0] == v.Disk:
+		return true
+	case len(h.Holds) == 0:
 		return false
 	}
-	return len(h.Holds) > 0 || !v.elsewhere(func(m meta.Replica) bool { return m.Complete != scstore.Position{} })
+	return v.Transient || !h.OnePerSite || h.leads(v, v.Choices[0])
+}
+
+// leads reports whether this host has a newer position than the log knows of another disk. Pushed
+// positions count: a flush may rely on them.
+func (h *Here) leads(v *View, other meta.DiskID) bool {
+	var theirs scstore.Position
+	if i := slices.IndexFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == other }); i >= 0 {
+		theirs = v.Replicas[i].Complete
+	}
+	return slices.ContainsFunc(h.Holds, func(at scstore.Position) bool {
+		return at.Compare(theirs) > 0 && (v.InHistory(at) || v.Ahead(at))
+	})
 }
 
 // PlacedLazily reports whether the placement wants a lazy copy on this host.

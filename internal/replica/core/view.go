@@ -44,6 +44,7 @@ type View struct {
 	Tethers  []scstore.Position
 
 	Placement  meta.Placement
+	Choices    []meta.DiskID // for the complete copy at this site, the chosen one first; none if it should have none
 	InSync     []meta.SiteID
 	Protection meta.Protection
 	Session    uint64 // number of this disk's latest renewal
@@ -66,7 +67,11 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Start = v.StartOf(v.Tenure.Fence)
 	_, v.BaseHere = st.Get(v.Record.Base)
-	if _, held := v.Mine(); held && v.Live && !slices.Contains(v.Placement.Sites, self.Site) {
+	placed := slices.Contains(v.Placement.Sites, self.Site)
+	if placed && v.Placement.Mode != meta.ModeLazy {
+		v.Choices = st.SiteChoices(id, self.Site)
+	}
+	if _, held := v.Mine(); held && v.Live && (!placed || len(v.Choices) > 0 && v.Choices[0] != v.Disk) {
 		v.Releasable = st.MayRelease(id, self.Disk)
 	}
 	return v

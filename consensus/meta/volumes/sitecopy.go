@@ -1,0 +1,76 @@
+package volumes
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
+
+// SiteChoices says which disk keeps the one replica of a volume at a site: the first of the list whose
+// host may hold volumes, which only the namespace knows. The order is:
+//
+//  1. disks that are not transient before those that are;
+//  2. the owner;
+//  3. the newest complete copy, then the newest map, so a copy that follows stays the choice;
+//  4. a hash of volume and disk, which spreads the volumes and moves few when a disk comes or goes.
+//
+// If a disk that is not transient has a replica, the list has only such disks.
+func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.DiskID {
+	v := s.records[id]
+	if v == nil {
+		return nil
+	}
+	var disks []scstore.DiskID
+	for i := range v.replicas {
+		if d := v.replicas[i].Disk; s.siteOf(d) == site && !s.IsTransient(d) {
+			disks = append(disks, d)
+		}
+	}
+	if s.siteOf(v.Holder) == site && !s.IsTransient(v.Holder) && !s.removed(v.Holder) {
+		return []scstore.DiskID{v.Holder}
+	}
+	if len(disks) == 0 {
+		disks = s.disksAt(site)
+	}
+	ranks := make([]siteRank, len(disks))
+	for i, d := range disks {
+		ranks[i] = s.siteRank(v, d)
+	}
+	slices.SortFunc(ranks, siteRank.compare)
+	for i, rank := range ranks {
+		disks[i] = rank.disk
+	}
+	return disks
+}
+
+// siteRank has what SiteChoices compares.
+type siteRank struct {
+	disk              scstore.DiskID
+	transient, other  int // 1: it is transient; it is not the owner
+	complete, partial scstore.Position
+	hash              uint64
+}
+
+func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
+	sum := sha256.Sum256(slices.Concat(v.ID[:], []byte(d)))
+	rank := siteRank{disk: d, hash: binary.BigEndian.Uint64(sum[:])}
+	if s.IsTransient(d) {
+		rank.transient = 1
+	}
+	if d != v.Holder {
+		rank.other = 1
+	}
+	if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
+		rank.complete, rank.partial = v.newest(r), r.Partial
+	}
+	return rank
+}
+
+func (a siteRank) compare(b siteRank) int {
+	return cmp.Or(cmp.Compare(a.transient, b.transient), cmp.Compare(a.other, b.other),
+		b.complete.Compare(a.complete), b.partial.Compare(a.partial), cmp.Compare(a.hash, b.hash), cmp.Compare(a.disk, b.disk))
+}
