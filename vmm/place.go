@@ -27,13 +27,19 @@ type Leaving struct {
 	To []meta.Host // that may take it, the best first
 }
 
-// world converts the cluster. Nothing of it is measured.
+// world converts the cluster. Nothing of it is measured, so all hosts count as equally large and equally near.
 func (c *Cluster) world() (w schedule.World, hosts map[string]meta.Host) {
 	hosts, names := map[string]meta.Host{}, map[meta.DiskID]string{}
 	for _, h := range c.Hosts {
 		if h.State == meta.HostActive && !h.Witness {
 			hosts[h.Name], names[h.Disk] = h, h.Name
-			w.Hosts = append(w.Hosts, schedule.Host{Name: h.Name, Site: h.Site, Stale: c.Silent[h.Disk] || h.Mark.Kind != 0, Unmeasured: true})
+			w.Hosts = append(w.Hosts, schedule.Host{Name: h.Name, Site: h.Site, Stale: c.Silent[h.Disk] || h.Mark.Kind != 0, Unmeasured: true, MemoryBytes: 1 << 50})
+		}
+	}
+	w.Trips = schedule.Trips{}
+	for _, a := range w.Hosts {
+		for _, b := range w.Hosts {
+			w.Trips[[2]scstore.SiteID{a.Site, b.Site}] = 0
 		}
 	}
 	for i := range c.VMs {

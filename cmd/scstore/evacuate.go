@@ -20,13 +20,13 @@ func newVMEvacuate(e *environ) *cobra.Command {
 		Long: `Move all virtual machines away from a site, or from one host of it, some at a time. Those
 that run continue to run, as with scstore vm migrate.
 
-Each machine goes to a host that has a copy of its disk, or else to the one with the least
-memory in use by machines. If that host cannot run it, the next one is tried. --to names
-the site or the host instead.
+Each machine goes to a host that its rules allow and that has room, preferably to one with a
+copy of its disks. Affinity gives way only if no host keeps it. If a host cannot run the
+machine, the next one is tried. --to limits the choice to a site or a host.
 
 The result lists where each machine went, or why it stayed. The command fails if one stayed;
 repeat it to try those again. Blocks of the disks that a new host lacks are fetched
-afterwards: the old site must run until then. scstore host leaving waits for that.`,
+afterwards: the old site must run until then. scstore host drain waits for that.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if err = parsePlace(cmd, "--site", o.From); err == nil && o.To != "" {
@@ -81,6 +81,7 @@ func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) e
 	for _, l := range all.VMs {
 		if l.Migration != nil {
 			missing += l.Migration.MissingBytes
+			e.warnAffinity(l.Migration.Warnings)
 		}
 	}
 	if missing > 0 {

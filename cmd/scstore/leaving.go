@@ -15,21 +15,32 @@ import (
 	"scstore/internal/api"
 )
 
+func newHostDrain(e *environ) *cobra.Command {
+	return drainCommand(e, "drain", "move everything away from a host before it is switched off or taken")
+}
+
 func newHostLeaving(e *environ) *cobra.Command {
+	return drainCommand(e, "leaving", "the same as host drain")
+}
+
+func drainCommand(e *environ, verb, short string) *cobra.Command {
 	var req api.Leave
 	by := ""
 	cmd := &cobra.Command{
-		Use:   "leaving [HOST] [--by TIME] [--cancel] [--dry-run]",
-		Short: "move everything away from a host before it is switched off or taken",
-		Long: `Move everything away from a host, by default the one that is asked. It takes no new machines,
-and all data that only it has get a copy elsewhere. Its virtual machines go, the most important
-first (vm set --priority). Those whose memory fits into the time move live. The others are shut
-down and boot at their new host; a guest that takes too long loses its power. Other volumes are
-handed over.
+		Use:   verb + " [HOST] [--by TIME] [--cancel] [--dry-run]",
+		Short: short,
+		Long: `Move everything away from a host, by default the one that is asked. It takes no new VMs or
+volumes, and passes its vote on. Its VMs go, the most important first (vm set --priority). Those
+whose memory fits into the time move live. The others are shut down and boot at their new host;
+a guest that takes too long loses its power. Other volumes are handed over, and other hosts fetch
+the images and snapshots that only this one has.
 
-The command returns when nothing depends on the host, and fails if something still does.
-The host stays a member. Its mark ends with --cancel, when it is started after TIME, or an
-hour after TIME. serve --notices does all this when the provider announces the end.`,
+Exit code 0 means that the host can be switched off. Otherwise the command names what still
+depends on it, such as a public address. It waits until TIME for the NAT connections that moved
+guests still have through the host.
+
+The host stays a member, and keeps itself empty until --cancel, or until it is started after TIME.
+serve --notices does all this when the provider announces the end.`,
 		Args: optionalArg("HOST"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if cmd.Flags().Changed("by") {
@@ -91,7 +102,10 @@ func (e *environ) leave(ctx context.Context, c *api.Client, host string, req api
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(e.print(d, func(w io.Writer) { printDeparted(w, d.VMs) }), d.Err()); err != nil {
+	for _, vm := range d.VMs {
+		e.warnAffinity(vm.Warnings)
+	}
+	if err := cmp.Or(e.print(d, func(w io.Writer) { printDeparted(w, d.VMs); printDependents(w, d.Dependents) }), d.Err()); err != nil {
 		return err
 	}
 	switch {
@@ -120,5 +134,21 @@ func printDeparted(w io.Writer, list []api.Departed) {
 			done = strconv.FormatFloat(vm.DoneMs/1000, 'f', 1, 64) + " s"
 		}
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\n", vm.VM, vm.Priority, vm.Way, orDash(vm.To), pause, done, oneLine(vm.Reason))
+	}
+}
+
+// printDependents lists what keeps a host from being switched off. VMs have their own table.
+func printDependents(w io.Writer, list []api.Dependent) {
+	for _, d := range list {
+		if d.Kind != api.DependsVM {
+			fmt.Fprintf(w, "stays: %s\n", oneLine(d.String()))
+		}
+	}
+}
+
+// warnAffinity reports the rules that had to give way for a move.
+func (e *environ) warnAffinity(list []string) {
+	for _, text := range list {
+		e.message("a rule does not hold at the new host: %s", text)
 	}
 }

@@ -78,6 +78,8 @@ history continues from the newest position that the reachable hosts can complete
 writes that the old owner acknowledged are left out. The report says how much that is, and
 what no reachable host can know. Use --dry-run first.
 
+The volumes of a VM are promoted together: all of them, or none.
+
 If no reachable host has a complete copy, because the volume was placed nowhere else or
 only lazily, only its owner has the data. Promote then refuses, changes nothing and says
 how much the owner has committed. With --lose-everything the volume starts again as an
@@ -96,7 +98,7 @@ as NAME@diverged-FENCE, which can be read, exported and compared.`,
 				if err != nil {
 					return err
 				}
-				if r.DryRun {
+				if e.warnAffinity(r.Warnings); r.DryRun {
 					e.message("volume %q: %s would become the owner; nothing was changed", r.Volume, r.To)
 				} else {
 					e.message("volume %q: %s is the owner now", r.Volume, r.To)
@@ -119,6 +121,9 @@ func printPromote(w io.Writer, r api.PromoteReport) {
 	line("left out", "%s", lossText(r))
 	if r.Unknown != "" {
 		line("unknown", "%s", r.Unknown)
+	}
+	for _, other := range r.Others {
+		line("with it", "%s, left out: %s", other.Volume, lossText(other))
 	}
 	line("answered", "%s", orDash(strings.Join(r.Reachable, ", ")))
 	line("silent", "%s", orDash(strings.Join(r.Silent, ", ")))

@@ -59,7 +59,7 @@ func newSiteRemove(e *environ) *cobra.Command {
 }
 
 func newHost(e *environ) *cobra.Command {
-	return group("host", "machines of the cluster", newHostList(e), newHostToken(e), newHostLeaving(e), newHostRemove(e))
+	return group("host", "machines of the cluster", newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostRemove(e))
 }
 
 func newHostList(e *environ) *cobra.Command {
@@ -214,8 +214,9 @@ certificate is refused, and its copies are forgotten. It cannot come back; its m
 can, with an empty folder and a new token. A host that was only stopped need not be
 removed: it catches up when it is started.
 
-A host is not removed while only it has the newest data of a volume: move or promote the
-volume first, or use --force, which loses that data.`,
+A host is not removed while only it has the newest data of a volume, or while a port uses
+one of its public addresses: drain it or promote its volumes first, or use --force, which
+loses them.`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.RemoveHost(cmd.Context(), args[0], o)
@@ -230,10 +231,15 @@ volume first, or use --force, which loses that data.`,
 			if len(r.Only) > 0 {
 				e.message("it writes, or is the only host with the newest data of: %s", strings.Join(r.Only, ", "))
 			}
+			for _, d := range r.Dependents {
+				if d.Kind == api.DependsAddress || d.Kind == api.DependsNAT {
+					e.message("it has %v", d)
+				}
+			}
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&o.Force, "force", false, "remove it even if only this host has some data")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "remove it even if only this host has some data, or a public address in use")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")
 	return cmd
 }

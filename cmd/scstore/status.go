@@ -81,6 +81,7 @@ func (e *environ) printState(s state) error {
 		printProblem(w, s)
 		printStatus(w, s.Status)
 		printCluster(w, s.Cluster)
+		printDrains(w, s.Drains)
 	})
 }
 
@@ -91,6 +92,16 @@ func printProblem(w io.Writer, s state) {
 	}
 	for _, hint := range s.Hints {
 		fmt.Fprintf(w, "what to do\t%s\n", oneLine(hint))
+	}
+}
+
+func printDrains(w io.Writer, list []api.Drain) {
+	for _, d := range list {
+		if len(d.Dependents) == 0 {
+			fmt.Fprintf(w, "drained\t%s can be switched off\n", d.Host)
+		} else {
+			fmt.Fprintf(w, "draining\t%s still has %s\n", d.Host, oneLine(api.NameDependents(d.Dependents)))
+		}
 	}
 }
 

@@ -81,6 +81,7 @@ up to a second or so, and says how long the move and the guest's pause would tak
 	cmd.Flags().BoolVar(&req.Force, "force", false, "with --cold: cut the power")
 	cmd.Flags().BoolVar(&req.PostCopy, "post-copy", false, "let most of the memory follow the guest; if the network fails then, the guest is lost")
 	cmd.Flags().StringVar(&rate, "bandwidth", "", "send at most this much memory a second, such as 10M")
+	cmd.Flags().BoolVar(&req.IgnoreAffinity, "ignore-affinity", false, "allow a place that breaks a rule of vm set --apart")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "check the other host, and move nothing")
 	return cmd
 }
@@ -110,7 +111,7 @@ func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req a
 		e.message("virtual machine %q had moved already, and is at %s now", name, r.To)
 		return e.print(r, nil)
 	}
-	if r.DryRun {
+	if e.warnAffinity(r.Warnings); r.DryRun {
 		e.message("virtual machine %q: %s would run it; nothing was changed", r.VM, r.To)
 	} else {
 		e.message("virtual machine %q is at %s now", r.VM, r.To)

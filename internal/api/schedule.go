@@ -34,6 +34,12 @@ type Scheduling interface {
 	// stays is no error of the call: see Departure.Err. Errors: ErrNotFound, ErrInvalid, ErrNoMajority.
 	Leave(ctx context.Context, host string, req Leave) (Departure, error)
 
+	// Dependents lists what would stop or be lost without a host. Another host gets only the NAT connections of this
+	// one's ports. Errors: ErrNotFound, ErrNoMajority.
+	Dependents(ctx context.Context, host string) ([]Dependent, error)
+	// Acquire has the answering host fetch a complete copy of a volume or an image. It is for other hosts. progress is
+	// in bytes. Errors: ErrNotFound, ErrNoSpace, ErrUnreachable.
+	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
 	// Measure returns what the answering host has measured; with brief, only its Figures. It is for other hosts.
 	Measure(ctx context.Context, brief bool) (Measurements, error)
 	// AddDemand hands the counts of machines to their new host. It must not be repeated.
@@ -200,6 +206,8 @@ type Departure struct {
 	Volumes        int        `json:"volumes"`          // other volumes that have moved, or would
 	Left           []string   `json:"left"`             // volumes and images that depend on the host
 	TotalMs        float64    `json:"total_ms"`
+
+	Dependents []Dependent `json:"dependents,omitempty"` // all that still depends on the host, or would
 }
 
 // Departed is what became of one machine.
@@ -211,6 +219,8 @@ type Departed struct {
 	Reason   string  `json:"reason"`
 	PauseMs  float64 `json:"pause_ms,omitempty"`
 	DoneMs   float64 `json:"done_ms,omitempty"` // from the notice until it ran at its new host
+
+	Warnings []string `json:"warnings,omitempty"` // affinity rules that had to give way
 }
 
 // The ways of a Departed.
@@ -226,7 +236,12 @@ func (d *Departure) Err() error {
 	var err error
 	if i := slices.IndexFunc(d.VMs, func(vm Departed) bool { return vm.Way == WayStays }); i >= 0 {
 		err = fmt.Errorf("virtual machine %q stays at %s: %s: %w", d.VMs[i].VM, d.Host, d.VMs[i].Reason, scstore.ErrBusy)
-	} else if len(d.Left) > 0 && !d.DryRun {
+	} else if len(d.Dependents) > 0 {
+		err = fmt.Errorf("host %s cannot be switched off, because of %s: %w", d.Host, NameDependents(d.Dependents), scstore.ErrBusy)
+		if hint := d.Dependents[0].Hint; hint != "" {
+			return scstore.Hint(err, "%s", hint)
+		}
+	} else if len(d.Left) > 0 && !d.DryRun { // a host of an earlier release
 		err = fmt.Errorf("%d volumes and images depend on %s, such as %s: %w", len(d.Left), d.Host, strings.Join(d.Left[:min(len(d.Left), 3)], ", "), scstore.ErrBusy)
 	}
 	if err != nil {

@@ -28,6 +28,7 @@ func (s *Server) scheduleRoutes(mux router) {
 		return s.service.Measure(r.Context(), r.URL.Query().Get("brief") == "true")
 	})
 	serveCall(mux, "GET /v1/hosts", func(r *http.Request) ([]Peer, error) { return s.service.HostList(r.Context()) })
+	s.dependentsRoutes(mux)
 	serveJob(mux, "POST /v1/hosts/{name}/leaving", "leaving", func(ctx context.Context, host string, req Leave) (Result, error) {
 		v, err := s.service.Leave(ctx, host, req)
 		return Result{Departure: &v}, err

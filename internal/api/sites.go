@@ -142,6 +142,8 @@ type HostRemoval struct {
 	DryRun  bool     `json:"dry_run"`
 	Only    []string `json:"only_there"` // volumes whose newest data no other host has
 	Records int      `json:"volumes"`    // volumes of which it had a copy
+
+	Dependents []Dependent `json:"dependents,omitempty"` // all that depends on it
 }
 
 // Placement is a volume's policy.

@@ -137,6 +137,7 @@ type Status struct {
 	Hints   []string       `json:"hints,omitempty"` // what to do about the first few problems
 	// Alerts are the first MaxAlerts problems that doctor finds without reading data.
 	Alerts []Finding `json:"alerts,omitempty"`
+	Drains []Drain   `json:"drains,omitempty"` // of all hosts
 }
 
 // Lacking is a copy for which a host has no space. The host starts it again once there is

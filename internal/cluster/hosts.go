@@ -108,20 +108,13 @@ type Removal struct {
 	Disk    meta.DiskID
 	Site    meta.SiteID
 	DryRun  bool
-	Records int       // volumes and images of which it had data
-	Exposed []Exposed // volumes that lose data or stop without it
-	Voters  int       // of the namespace, afterwards
-}
-
-// Exposed is something that depends on one host alone.
-type Exposed struct {
-	Group meta.GroupID
-	meta.Exposure
+	Records int // volumes and images of which it had data
+	Voters  int // of the namespace, afterwards
 }
 
 // RemoveHost removes a host from the cluster for good: from every group, with everything
 // that is known about its data. All other hosts refuse it from then on. It proceeds
-// whatever is exposed; a dry run reports that and changes nothing. Another call finishes an
+// whatever depends on the host; a dry run changes nothing. Another call finishes an
 // interrupted removal.
 //
 // Errors: ErrNotFound; ErrInvalid for this host itself; ErrBusy if no other host can vote
@@ -142,7 +135,7 @@ func (c *Cluster) RemoveHost(ctx context.Context, name string, dryRun bool) (Rem
 	return r, nil
 }
 
-// examine finds out what depends on a host.
+// examine describes the removal of a host.
 func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 	v := &view{}
 	if err := c.Read(ctx, meta.GroupNamespace, v.read); err != nil {
@@ -158,9 +151,6 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 	r := Removal{Host: h.Name, Disk: h.Disk, Site: h.Site}
 	for _, g := range VolumeGroupIDs() {
 		if err := c.Read(ctx, g, func(s *meta.State) {
-			for _, e := range s.CanSwitchOff(h.Disk) {
-				r.Exposed = append(r.Exposed, Exposed{Group: g, Exposure: e})
-			}
 			for _, record := range s.Records() {
 				if slices.ContainsFunc(s.Replicas(record.ID), func(held meta.Replica) bool { return held.Disk == h.Disk }) {
 					r.Records++

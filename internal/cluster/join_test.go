@@ -225,8 +225,7 @@ func TestRemoveHost(t *testing.T) {
 		time.Sleep(time.Minute) // until all hosts have reported
 		before := a.c.view.Load().applied
 		r, err := a.c.RemoveHost(t.Context(), c.name(), true)
-		if err != nil || !r.DryRun || r.Disk != c.id() || r.Site != "c" || r.Records != 1 || r.Voters != 3 ||
-			len(r.Exposed) != 1 || r.Exposed[0].Group != 2 || r.Exposed[0].ID != volumeID(1) || !r.Exposed[0].Writer {
+		if err != nil || !r.DryRun || r.Disk != c.id() || r.Site != "c" || r.Records != 1 || r.Voters != 3 {
 			t.Errorf("dry run: %+v, %v", r, err)
 		}
 		time.Sleep(10 * time.Second)

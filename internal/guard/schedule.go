@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/asker"
 )
@@ -52,6 +53,14 @@ func (g scheduling) HostList(ctx context.Context) ([]api.Peer, error) {
 
 func (g scheduling) Leave(ctx context.Context, host string, req api.Leave) (api.Departure, error) {
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Departure, error) { return g.s.Leave(ctx, host, req) })
+}
+
+func (g scheduling) Dependents(ctx context.Context, host string) ([]api.Dependent, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, reader), func() ([]api.Dependent, error) { return g.s.Dependents(ctx, host) })
+}
+
+func (g scheduling) Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error {
+	return do(ctx, g.behind, asker.NeedCluster(ctx, admin), func() error { return g.s.Acquire(ctx, id, progress) })
 }
 
 func (g scheduling) Measure(ctx context.Context, brief bool) (api.Measurements, error) {

@@ -58,6 +58,7 @@ type Options struct {
 	Notices   func() []api.Finding       // each is an alert too
 	Traffic   func() []api.VolumeTraffic // by ids, in any order
 	NameOf    func(id string) string     // of a volume, or else the id
+	Drains    func(context.Context) []api.Drain
 	Losses    *Losses
 	Logger    *slog.Logger
 }
@@ -71,8 +72,9 @@ type Health struct{ o Options }
 func New(o Options) *Health { return &Health{o} }
 
 // Status describes the host.
-func (h *Health) Status(context.Context) (api.Status, error) {
+func (h *Health) Status(ctx context.Context) (api.Status, error) {
 	st := h.o.About
+	st.Drains = h.o.Drains(ctx)
 	var err error
 	if st.Volumes, st.Images, err = h.o.Volumes.Count(); err != nil {
 		return api.Status{}, err

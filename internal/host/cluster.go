@@ -11,6 +11,7 @@ import (
 	"scstore/internal/catalog"
 	"scstore/internal/cluster"
 	"scstore/internal/folder"
+	"scstore/internal/machine"
 	"scstore/internal/network"
 	"scstore/internal/peers"
 	"scstore/internal/replica"
@@ -46,7 +47,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	}
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
-		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
+		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h}, Wanted: machine.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
 	})
 	if err != nil {
@@ -81,6 +82,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	if !h.o.Setup {
 		h.background(h.machines.Serve)
 		h.background(h.Autostart)
+		h.background(h.CompletePlacements)
 		h.background(h.rescue)
 	}
 	return nil

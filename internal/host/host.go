@@ -26,6 +26,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/catalog"
 	"scstore/internal/cluster"
+	"scstore/internal/dependents"
 	"scstore/internal/events"
 	"scstore/internal/folder"
 	"scstore/internal/guard"
@@ -65,6 +66,7 @@ type Host struct {
 	trail    *events.Trail // nil until it is open
 	replicas *replica.Set  // nil until it is open
 	placer   *placement.Placer
+	finder   *dependents.Finder
 	lost     health.Losses
 
 	parts                    []part            // the open parts, in the order in which they were opened

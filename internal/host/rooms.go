@@ -11,6 +11,7 @@ import (
 	"scstore/internal/account"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/dependents"
 	"scstore/internal/events"
 	"scstore/internal/health"
 	"scstore/internal/ids"
@@ -40,7 +41,8 @@ func (h *Host) openRooms() {
 	h.Resolver.Volumes = h.Names
 	h.machines = h.openMachines()
 	h.Point = mount.New(mount.Options{Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Logger: h.log})
-	h.Members = &members.Members{Log: h.cluster, Volumes: h.Census.NamesByID, Logger: h.log}
+	h.finder = &dependents.Finder{Here: h.disk(), Log: h.cluster, Client: h.Client, Names: h.Census.NamesByID, NATVia: h.NATVia}
+	h.Members = &members.Members{Log: h.cluster, Finder: h.finder, Logger: h.log}
 	h.Accounts = account.New(h.cluster, h.cluster.Net())
 	h.Scrubber = scrub.New(scrub.Options{
 		Dir:    h.o.Dir,
@@ -99,7 +101,7 @@ type scheduling = scheduler.Scheduler
 // openScheduler returns this host's part of the scheduler. What it changes is told as events.
 func (h *Host) openScheduler(told scheduler.Prepared) *scheduling {
 	return scheduler.New(scheduler.Options{
-		Prepared: told, Placer: h.placer, Here: h.disk(), Log: h.cluster, Hosts: h.Hosts, Service: events.Record(h, h.trail.Tell), Machines: h.machines, Networks: h.networks,
+		Prepared: told, Placer: h.placer, Finder: h.finder, Fetch: h.replicas.Acquire, Here: h.disk(), Log: h.cluster, Hosts: h.Hosts, Service: events.Record(h, h.trail.Tell), Machines: h.machines, Networks: h.networks,
 		Names: h.Census.NamesByID, DataBytes: h.Disks.DataBytes, FreeBytes: func() int64 { return int64(h.blocks.Stats().FreeBytes) }, Tell: h.trail.Tell, Logger: h.log, Registerer: h.registry,
 		RunJob: func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error {
 			return h.api.RunJob(ctx, kind, about, work)
@@ -115,7 +117,7 @@ func (h *Host) openHealth() *condition {
 	return health.New(health.Options{
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Prices: func() []api.Finding { return h.PriceFindings() }, Notices: func() []api.Finding { return h.NoticeFindings() }, Losses: &h.lost, Logger: h.log,
-		Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
+		Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }
 

@@ -68,6 +68,9 @@ func (p *processes) receive(ctx context.Context, from meta.DiskID, first header,
 	if first.Spec != nil {
 		spec = first.Spec.Cabled(spec.Nets)
 	}
+	if err := p.fetchCD(ctx, spec.CD); err != nil { // a source of an earlier release has not sent it
+		return err
+	}
 	source := &replies{out: json.NewEncoder(out)}
 	if err := source.send(reply{}); err != nil {
 		return err

@@ -199,7 +199,7 @@ func (c *changing) plug(ctx context.Context, now vmm.Spec) error {
 	next := &record{PlacedVM: meta.PlacedVM{VM: c.vm}, group: c.group}
 	want, err := c.specWith(next, c.cards)
 	if err == nil {
-		err = c.checkCD(ctx, want.CD)
+		err = c.fetchCD(ctx, want.CD)
 	}
 	if err != nil {
 		return err
@@ -237,7 +237,7 @@ func (c *changing) record(ctx context.Context) error {
 	err := c.propose(ctx, c.group, meta.ChangeVM{VM: c.vm})
 	c.recorded = err == nil || errors.Is(err, scstore.ErrIndeterminate)
 	if err == nil {
-		err = c.protect(ctx)
+		err = c.inheritPlacement(ctx, &c.vm, c.group)
 	}
 	for _, card := range c.leaving {
 		if err == nil {

@@ -137,7 +137,7 @@ func (m *making) record(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return m.protect(ctx)
+	return m.inheritPlacement(ctx, &m.vm, m.group)
 }
 
 // define checks the request, and makes the record without the disks. Errors: ErrInvalid,

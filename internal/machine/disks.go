@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"scstore"
@@ -53,21 +52,6 @@ func (p *processes) CheckNoCD(image scstore.VolumeID) error {
 		return scstore.Hint(fmt.Errorf("it is in the drive of virtual machine %q: %w", name, scstore.ErrBusy), "take it out first: scstore vm set %s --cdrom none", shell.Operand(name))
 	}
 	return err
-}
-
-// checkCD returns an error unless this host can read an export, or that is empty. Errors: ErrAbsent.
-func (p *processes) checkCD(ctx context.Context, export string) error {
-	if export == "" {
-		return nil
-	}
-	x, err := p.Disks.Open(ctx, export)
-	if errors.Is(err, scstore.ErrAbsent) {
-		return scstore.Hint(fmt.Errorf("the image in its CD drive is at other hosts: %w", scstore.ErrAbsent),
-			"take it out with scstore vm set VM --cdrom none, or copy it: scstore placement set IMAGE --replicas SITE,...")
-	} else if err != nil {
-		return err
-	}
-	return x.Close()
 }
 
 // UsedBy returns the error for a disk of a machine that is not stopped.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"strings"
 
 	"scstore"
@@ -81,6 +82,9 @@ func (d *draft) free(ctx context.Context, name string) (scstore.VolumeID, error)
 	}
 	if vm, ok := d.MachineOf(v.ID, g); ok && vm.ID != d.vm.ID {
 		return v.ID, scstore.Hint(fmt.Errorf("volume %q is a disk of a virtual machine, %q: %w", name, vm.Name, scstore.ErrBusy), "list them with scstore vm ls")
+	}
+	if err := d.checkSites(v.ID, g); err != nil && !slices.Contains(d.vm.Volumes(), v.ID) {
+		return v.ID, err
 	}
 	if v.Holder != d.Self.Disk {
 		hosts := d.hosts()

@@ -90,6 +90,9 @@ func (m *migration) live(ctx context.Context) error {
 func (m *migration) handOver(ctx context.Context, sent vmm.Sending, out *outlet) (paused time.Time, err error) {
 	m.enter(ctx, "disks")
 	moved, err := m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{Ready: func(handOff context.Context) (err error) {
+		if err := m.Placer.Confirm(handOff, m.to); err != nil {
+			return err
+		}
 		m.enter(ctx, "rest of memory")
 		if m.req.PostCopy {
 			paused, err = sent.Switch(handOff)

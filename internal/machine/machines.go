@@ -11,8 +11,10 @@
 //	live, memory, arrive, forecast  a move of a running machine: the old host, the streams, the new host, how long it takes
 //	disks, seed                     what machines use, and who else may
 //	snapshotdisks, layout           which disks a snapshot has; how a guest sees its disks
+//	needs                           the placement of its parts, and its CD
 //	size                            what a move of each machine would send
 //	takeover                        machines whose disks have automatic failover
+//	nameless                        removes records whose creation was interrupted
 //	autostart                       starts after a boot of the host
 //
 // Concurrency: all methods of Machines are safe for concurrent use.
@@ -62,6 +64,8 @@ type Volumes interface {
 	Gather(ctx context.Context, names []string) (meta.GroupID, error)
 	// Join moves the record of one into a certain group. Errors: ErrInvalid.
 	Join(ctx context.Context, name string, g meta.GroupID) error
+	// PlaceCD adds the sites of a VM's placement to that of the image in its drive, unless that is zero.
+	PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
 	// Takeover returns the report of a volume's last takeover, or nil.
 	Takeover(id scstore.VolumeID, g meta.GroupID) *api.Takeover
 }
@@ -88,6 +92,8 @@ type Disks interface {
 // Replicas hands volumes over to another host, all or none. *replica.Set does.
 type Replicas interface {
 	MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.DiskID, o replica.MoveOptions, progress func(done, total int64)) (replica.MoveReport, error)
+	// Acquire makes this host hold a complete copy.
+	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
 	// Stalled reports whether the requests of a volume wait, because this host's lease is over.
 	Stalled(id scstore.VolumeID) bool
 }
@@ -96,6 +102,8 @@ type Replicas interface {
 type Hosts interface {
 	// At returns the API of a host, and connects first if necessary.
 	At(ctx context.Context, host meta.DiskID) (api.VMHost, error)
+	// Client is At for newer calls. Errors: ErrNotFound for a release without them.
+	Client(ctx context.Context, host meta.DiskID) (*api.Client, error)
 	// AskOwner calls f with the API of a volume's owner. Its error names that host, and says what can be done
 	// without it. Afterwards this host has applied what the other one has changed.
 	AskOwner(ctx context.Context, owner meta.DiskID, volume scstore.VolumeID, g meta.GroupID, f func(api.VMHost) error) error

@@ -70,9 +70,11 @@ func (m *migration) run(ctx context.Context) error {
 		return err
 	}
 	begun := time.Now()
-	if way == vmm.Live {
+	switch err = m.sendCD(ctx); {
+	case err != nil:
+	case way == vmm.Live:
 		err = m.live(ctx)
-	} else {
+	default:
 		err = m.cold(ctx)
 	}
 	m.report.BegunAt, m.report.TotalMs, m.report.Steps = new(begun.UTC()), api.Milliseconds(time.Since(begun)), m.steps.end(time.Now())
@@ -118,10 +120,7 @@ const maxTried = 8
 // firstFit makes the first host the target whose hypervisor can run the machine. Errors: that of the best host.
 func (m *migration) firstFit(ctx context.Context, c placement.Choice, needs api.VMNeeds) (first error) {
 	for i, h := range c.Ranking.Hosts[:min(len(c.Ranking.Hosts), maxTried)] {
-		there, err := m.Hosts.At(ctx, c.Disk(i))
-		if err == nil {
-			err = there.FitVM(ctx, needs)
-		}
+		err := m.askFit(ctx, c.Disk(i), needs)
 		if err == nil {
 			m.to, m.report.To, m.report.Warnings = c.Disk(i), c.PlaceOf(h.Host), h.Warnings()
 			m.peer, err = m.to.Store()
@@ -133,6 +132,31 @@ func (m *migration) firstFit(ctx context.Context, c placement.Choice, needs api.
 		}
 	}
 	return first
+}
+
+// CanRun returns why the hypervisor of a host could not run a machine of this one, as its move would.
+func (m *Machines) CanRun(ctx context.Context, name string, host meta.DiskID, live bool) error {
+	vm, err := m.named(name)
+	if err != nil {
+		return err
+	}
+	way := vmm.Cold
+	if live && vmm.WayOf(&vm.PlacedVM, false) == vmm.Live {
+		way = vmm.Live
+	}
+	needs, err := (&migration{Machines: m, vm: &vm}).needs(ctx, way)
+	if err != nil {
+		return err
+	}
+	return m.askFit(ctx, host, needs)
+}
+
+func (m *Machines) askFit(ctx context.Context, host meta.DiskID, needs api.VMNeeds) error {
+	there, err := m.Hosts.At(ctx, host)
+	if err != nil {
+		return err
+	}
+	return there.FitVM(ctx, needs)
 }
 
 // PlaceVM chooses hosts for a machine.
@@ -194,9 +218,6 @@ func (m *Machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
 	if err == nil && needs.VariablesBytes > 0 {
 		_, err = m.Hypervisor.Variables(needs.VariablesBytes)
 	}
-	if err == nil {
-		err = m.checkCD(ctx, needs.CD)
-	}
 	if err == nil { // the source may not have heard of a drain yet
 		err = m.Placer.Admit(m.Self.Disk, "", nil, false)
 	}
@@ -215,7 +236,7 @@ func (m *migration) cold(ctx context.Context) (err error) {
 	var moved replica.MoveReport
 	if err = m.stopForMove(ctx); err == nil {
 		m.enter(ctx, "hand-off")
-		moved, err = m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{}, m.progress)
+		moved, err = m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{Ready: func(ctx context.Context) error { return m.Placer.Confirm(ctx, m.to) }}, m.progress)
 	}
 	if err != nil {
 		return m.runHere(ctx, err)

@@ -157,7 +157,7 @@ func (p *processes) start(ctx context.Context, vm *record) error {
 	}
 	spec, err := p.spec(vm)
 	if err == nil {
-		err = p.checkCD(ctx, spec.CD)
+		err = p.fetchCD(ctx, spec.CD)
 	}
 	if err != nil {
 		return err

@@ -21,29 +21,6 @@ func (p *processes) stalled(vm *record) bool {
 	return p.here(vm) && slices.ContainsFunc(vm.Volumes(), p.Replicas.Stalled)
 }
 
-// protect gives a machine's volumes without automatic failover the placement of one that has it. They are only
-// taken over together.
-func (d *draft) protect(ctx context.Context) error {
-	var op meta.Protect
-	var bare []scstore.VolumeID
-	err := d.Log.View(d.group, func(s *meta.State) {
-		for _, id := range d.vm.Volumes() {
-			if timing := s.ProtectionOf(id).Timing; timing.LeaseMs == 0 {
-				bare = append(bare, id)
-			} else {
-				op.Placement, _ = s.PlacementOf(id)
-				op.Timing = timing
-			}
-		}
-	})
-	for _, op.ID = range bare {
-		if err == nil && op.Timing.LeaseMs > 0 {
-			err = d.propose(ctx, d.group, op)
-		}
-	}
-	return err
-}
-
 // level returns the level that the group needs for the record.
 func (d *draft) level() meta.Level {
 	if d.vm.Restart == meta.RestartAnywhere {

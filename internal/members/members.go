@@ -15,6 +15,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/dependents"
+	"scstore/internal/retry"
 	"scstore/internal/shell"
 	"scstore/propagate/quicnet/authority"
 )
@@ -32,9 +34,9 @@ type Log interface {
 
 // Members carries out the calls. Safe for concurrent use.
 type Members struct {
-	Log     Log
-	Volumes func() (map[scstore.VolumeID]string, error) // the names of all volumes, images and branches
-	Logger  *slog.Logger
+	Log    Log
+	Finder *dependents.Finder
+	Logger *slog.Logger
 }
 
 // NewToken creates a token with which one host can join a site.
@@ -115,17 +117,16 @@ func (m *Members) RemoveHost(ctx context.Context, name string, o api.RemoveOptio
 	if err != nil {
 		return api.HostRemoval{}, err
 	}
-	names, err := m.Volumes()
+	list, err := m.Finder.Current(retry.Ensure(ctx), r.Disk)
 	if err != nil {
 		return api.HostRemoval{}, fmt.Errorf("remove host %q: %w", name, err)
 	}
-	out := api.HostRemoval{Host: r.Host, DryRun: o.DryRun, Only: exposedNames(r, names), Records: r.Records}
+	out := api.HostRemoval{Host: r.Host, DryRun: o.DryRun, Records: r.Records, Dependents: dependents.Plain(list), Only: m.Finder.Data(list)}
 	if o.DryRun {
 		return out, nil
 	}
-	if len(out.Only) > 0 && !o.Force {
-		return api.HostRemoval{}, scstore.Hint(fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", name, len(out.Only), scstore.ErrBusy),
-			"move or promote them first (%s), or use --force and lose the data that only it has", shell.Some(out.Only))
+	if err := checkRemoval(out); err != nil && !o.Force {
+		return api.HostRemoval{}, err
 	}
 	if _, err := m.Log.RemoveHost(ctx, name, false); err != nil {
 		return api.HostRemoval{}, err
@@ -133,15 +134,15 @@ func (m *Members) RemoveHost(ctx context.Context, name string, o api.RemoveOptio
 	return out, nil
 }
 
-// exposedNames returns the names of the volumes that depend on a host, sorted.
-func exposedNames(r cluster.Removal, names map[scstore.VolumeID]string) (list []string) {
-	for _, x := range r.Exposed {
-		name, ok := names[x.ID]
-		if !ok {
-			name = x.ID.String() // just created, or a remainder
-		}
-		list = append(list, name)
+// checkRemoval returns why a host is not removed without force. The removal itself takes care of votes, sync copies
+// and moves, and NAT connections are not worth a refusal.
+func checkRemoval(r api.HostRemoval) error {
+	if len(r.Only) > 0 {
+		return scstore.Hint(fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", r.Host, len(r.Only), scstore.ErrBusy),
+			"move or promote them first (%s), or use --force and lose the data that only it has", shell.Some(r.Only))
 	}
-	slices.Sort(list)
-	return slices.Compact(list)
+	if i := slices.IndexFunc(r.Dependents, func(d api.Dependent) bool { return d.Kind == api.DependsAddress }); i >= 0 {
+		return scstore.Hint(fmt.Errorf("remove host %q: it has %v: %w", r.Host, r.Dependents[i], scstore.ErrBusy), "%s; or use --force", r.Dependents[i].Hint)
+	}
+	return nil
 }

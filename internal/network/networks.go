@@ -221,7 +221,7 @@ func (n *Networks) switchLocked(list []meta.Network, public []meta.Public) error
 	switched, shield := make([]vswitch.Network, len(list)), protected(list, public, hosts, n.exits.own)
 	n.bases = make(map[uint32]basis, len(list))
 	for i := range list {
-		b := basis{shield: shield}
+		b := basis{shield: shield, hosts: hosts}
 		if level >= meta.LevelOrigins {
 			b.relays = trustedRelays(&list[i])
 		}

@@ -53,6 +53,7 @@ func protected(list []meta.Network, public []meta.Public, hosts cluster.Hosts, o
 type basis struct {
 	shield *filter.Protected
 	relays []netip.Addr // see trustedRelays
+	hosts  cluster.Hosts
 }
 
 // convert converts a network for the overlay of a host.
@@ -60,7 +61,7 @@ func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) 
 	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
 	rules, holders := n.RulesByPort(), map[string]meta.DiskID{}
 	for _, a := range public {
-		if a.Network == n.Name {
+		if a.Network == n.Name && b.hosts[a.Host].State != meta.HostRemoved { // else the port sends through its own host
 			holders[a.Port] = a.Host
 		}
 	}
@@ -76,6 +77,20 @@ func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) 
 		out.Ports = append(out.Ports, port)
 	}
 	return out
+}
+
+// NATVia returns the ports of this host that have open TCP connections through a host, as NETWORK/PORT. A port keeps
+// the connections that it had before it moved, and they keep their way.
+func (n *Networks) NATVia(host meta.DiskID) (ports []string) {
+	list, _, _ := n.read() // the log only fails when the host ends
+	for _, network := range list {
+		for _, p := range network.Ports {
+			if p.Host == n.o.Here && n.overlay.Uses(overlay.PortID{VNI: network.VNI, MAC: network.MAC(network.Addr(p))}, host) {
+				ports = append(ports, network.Name+"/"+p.Name)
+			}
+		}
+	}
+	return ports
 }
 
 // handOver brings the connections of a port to its new host, which may learn of the move later than this one. The

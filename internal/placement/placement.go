@@ -29,6 +29,7 @@ const measureTimeout = 2 * time.Second
 // Log has the replicated state. *cluster.Cluster is one. Reading it only fails when the host ends.
 type Log interface {
 	View(g meta.GroupID, f func(*meta.State)) error
+	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 }
 
 // Placer chooses hosts.
@@ -47,6 +48,7 @@ type Query struct {
 	Group     meta.GroupID      // of the volume
 	New       *schedule.Machine // unless nil, it does not exist. Its rules are added to those of its name
 	DataBytes int64             // that a host without a copy needs
+	Copy      bool              // it asks for the host of a copy: only the sites hold, and the owner is a candidate
 	Pending   []api.PendingVM
 	Near      []string // further rules
 	Apart     []string
@@ -78,23 +80,11 @@ func (p *Placer) Place(ctx context.Context, q Query) (Choice, error) {
 	return Choice{schedule.Place(&v.World, q.Request), v}, nil
 }
 
-// Rank is Place by the records alone. It asks no host, so it is quick, and knows nothing of memory and space.
-func (p *Placer) Rank(q Query) Choice {
-	v := p.viewFor(&q)
-	return Choice{schedule.Place(&v.World, q.Request), v}
-}
-
 // Admit returns why the records do not allow a host for something new. Errors: those of Ranking.Err.
 func (p *Placer) Admit(host meta.DiskID, name string, sites []meta.SiteID, isVM bool) error {
 	m := &schedule.Machine{}
 	m.Rules.Sites, m.Rules.Confined = sites, len(sites) > 0
-	q := Query{Request: schedule.Request{Machine: name, Purpose: schedule.Create, IgnoreAffinity: !isVM}, New: m}
-	v := p.viewFor(&q)
-	if _, known := v.Disks[v.All.Name(host)]; !known { // a witness, or a host that has not seen its own join: others say why not
-		return nil
-	}
-	q.To = v.All.Place(host)
-	return schedule.Place(&v.World, q.Request).Err()
+	return p.check(host, Query{Request: schedule.Request{Machine: name, Purpose: schedule.Create, IgnoreAffinity: !isVM}, New: m})
 }
 
 // Evacuation ranks the hosts for all VMs at a place, by name. Errors: ErrNotFound if there is no such place.
@@ -168,7 +158,7 @@ func (p *Placer) PlaceVM(ctx context.Context, req api.PlaceVM) (out api.Places, 
 	} else {
 		q.Near, q.Apart, q.KeepNear = req.Near, req.Apart, len(req.Near) > 0 && !req.Lost
 	}
-	if _, _, exists := p.vm(req.Name); !exists {
+	if _, _, exists := p.VM(req.Name); !exists {
 		q.Purpose, q.New = schedule.Create, &schedule.Machine{Runs: true, CPUs: req.CPUs, MemoryBytes: req.MemoryBytes}
 	} else if req.Lost {
 		q.Purpose = schedule.Recover
@@ -193,4 +183,39 @@ func (c *Choice) RejectSilent() {
 		}
 		return i >= 0
 	})
+}
+
+// Confirm returns an error if a host is being drained, by the latest decisions if a leader answers soon. A move calls
+// it once the log has its intent. A drain reads the intents once the log has its mark. So one of the two sees the
+// other, and nothing arrives at a host that was reported as empty. Errors: ErrNoSpace.
+func (p *Placer) Confirm(ctx context.Context, host meta.DiskID) error {
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	_ = p.Log.Read(ctx, meta.GroupNamespace, func(*meta.State) {}) // else the drain moves it on later
+	return p.Admit(host, "", nil, false)
+}
+
+// Allows returns why the records do not allow a host to take a volume over, with its VM if it has one. Errors: those of
+// Ranking.Err.
+func (p *Placer) Allows(host meta.DiskID, id scstore.VolumeID) error {
+	q := Query{Request: schedule.Request{Purpose: schedule.Migrate}, Volume: id, OwnerAnswers: true}
+	p.namespace(func(s *meta.State) {
+		inode, _ := s.Inode(id)
+		q.Group = inode.Group
+		q.Machine, _ = s.Path(id)
+	})
+	if q.Group == 0 { // it is new
+		return p.Admit(host, q.Machine, nil, false)
+	}
+	return p.check(host, q)
+}
+
+// check returns why the records do not allow one host.
+func (p *Placer) check(host meta.DiskID, q Query) error {
+	v := p.viewFor(&q)
+	if _, known := v.Disks[v.All.Name(host)]; !known { // a witness, or a host that has not seen its own join: others say why not
+		return nil
+	}
+	q.To = v.All.Place(host)
+	return schedule.Place(&v.World, q.Request).Err()
 }

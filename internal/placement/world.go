@@ -53,8 +53,8 @@ func (p *Placer) groups(f func(*meta.State)) {
 	}
 }
 
-// vm returns the record of a VM.
-func (p *Placer) vm(name string) (vm meta.PlacedVM, g meta.GroupID, exists bool) {
+// VM returns the record of a VM.
+func (p *Placer) VM(name string) (vm meta.PlacedVM, g meta.GroupID, exists bool) {
 	var n meta.VMName
 	if p.namespace(func(s *meta.State) { n, exists = s.VMName(name) }); exists {
 		_ = p.Log.View(n.Group, func(s *meta.State) { vm, exists = s.VM(n.ID) })
@@ -85,26 +85,50 @@ func (p *Placer) Cluster() *View {
 		_, v.Moving = s.Schedules().Open()
 		for i := range v.Machines {
 			m := &v.Machines[i]
-			m.Rules, m.Rest = s.Schedules().Rules(m.Name), s.Schedules().Rest(m.Name)
+			m.Rules, m.Rest = rulesOf(s, m.Name, v.VMs[m.Name].Volumes()), s.Schedules().Rest(m.Name)
 		}
 	})
 	return v
 }
 
-// viewFor returns as much as a query depends on: its subject, the VMs that rules relate to that, and those that use
-// memory. So stopped VMs cost nothing. It completes the query's name.
+// rulesOf returns the rules of a name, within the sites that the names of some volumes allow: a VM takes its disks
+// along, and they may be in other folders.
+func rulesOf(s *meta.State, name string, volumes []scstore.VolumeID) schedules.Rules {
+	r := s.Schedules().Rules(name)
+	for _, id := range volumes {
+		if path, named := s.Path(id); named {
+			confine(&r, s.Schedules().Rules(path))
+		}
+	}
+	return r
+}
+
+// confine leaves a rule the sites that another one allows too.
+func confine(r *schedules.Rules, by schedules.Rules) {
+	if by.Confined {
+		r.Sites, r.Confined = slices.DeleteFunc(slices.Clone(by.Sites), func(site meta.SiteID) bool { return !r.Allows(site) }), true
+	}
+}
+
+// viewFor returns as much as a query depends on: its subject, which is the last machine, the VMs that rules relate to
+// that, and those that use memory. So stopped VMs cost nothing. It completes the query's name.
 func (p *Placer) viewFor(q *Query) *View {
 	v := p.hosts()
 	subject, isVM := p.subject(v, q)
 	for i := range v.Hosts {
 		v.Hosts[i].Stale = slices.Contains(q.Lost, v.Disks[v.Hosts[i].Name])
 	}
-	if q.OwnerAnswers {
+	if q.OwnerAnswers || q.Copy {
 		subject.Host = ""
 	}
-	if isVM {
+	if subject.Runs = subject.Runs && !q.Copy; isVM && !q.Copy {
 		p.addRelated(v, q)
 	}
+	p.namespace(func(s *meta.State) {
+		for i := range v.Machines {
+			v.Machines[i].Rules = s.Schedules().Rules(v.Machines[i].Name)
+		}
+	})
 	if subject.Runs {
 		p.groups(func(s *meta.State) { v.addVMs(s, s.ActiveVMs()...) })
 	}
@@ -112,18 +136,8 @@ func (p *Placer) viewFor(q *Query) *View {
 		_, host, _ := strings.Cut(vm.Host, "/")
 		v.replace(schedule.Machine{Name: vm.Name, Host: host, Runs: true, MemoryBytes: vm.MemoryBytes})
 	}
-	given := subject.Rules
+	subject.Rules.Near, subject.Rules.Apart = append(subject.Rules.Near, q.Near...), append(subject.Rules.Apart, q.Apart...)
 	v.replace(subject)
-	p.namespace(func(s *meta.State) {
-		for i := range v.Machines {
-			v.Machines[i].Rules = s.Schedules().Rules(v.Machines[i].Name)
-		}
-	})
-	r := &v.Machines[len(v.Machines)-1].Rules
-	if given.Confined {
-		r.Sites, r.Confined = slices.DeleteFunc(slices.Clone(given.Sites), func(site meta.SiteID) bool { return !r.Allows(site) }), true
-	}
-	r.Near, r.Apart = append(r.Near, q.Near...), append(r.Apart, q.Apart...)
 	return v
 }
 
@@ -132,32 +146,31 @@ func (v *View) replace(m schedule.Machine) {
 	v.Machines = append(slices.DeleteFunc(v.Machines, func(o schedule.Machine) bool { return o.Name == m.Name }), m)
 }
 
-// subject returns what a query is about.
+// subject returns what a query is about, with its rules.
 func (p *Placer) subject(v *View, q *Query) (m schedule.Machine, isVM bool) {
-	vmName := ""
+	var vm meta.PlacedVM
+	var volumes []scstore.VolumeID
 	switch {
 	case q.New != nil:
 		m, isVM = *q.New, !q.IgnoreAffinity
 	case q.Volume.IsZero():
-		if vm, g, exists := p.vm(q.Machine); exists {
-			_ = p.Log.View(g, func(s *meta.State) { m, isVM = v.machine(s, &vm), true })
+		var g meta.GroupID
+		if vm, g, isVM = p.VM(q.Machine); isVM {
+			_ = p.Log.View(g, func(s *meta.State) { m, volumes = v.machine(s, &vm), vm.Volumes() })
 		}
 	default:
 		_ = p.Log.View(q.Group, func(s *meta.State) {
-			var vm meta.PlacedVM
 			if vm, isVM = s.VMOf(q.Volume); isVM {
-				m = v.machine(s, &vm)
-				vmName = vm.Name
+				m, volumes, q.Machine = v.machine(s, &vm), vm.Volumes(), vm.Name
 			} else {
 				tenure, _ := s.Holder(q.Volume)
 				m = v.data(s, tenure.Holder, []scstore.VolumeID{q.Volume})
 			}
 		})
 	}
-	if vmName != "" { // the volume may be in another folder than its VM, and the sites of both hold
-		p.namespace(func(s *meta.State) { m.Rules = s.Schedules().Rules(q.Machine) })
-		q.Machine = vmName
-	}
+	given := m.Rules
+	p.namespace(func(s *meta.State) { m.Rules = rulesOf(s, q.Machine, volumes) })
+	confine(&m.Rules, given)
 	m.Name, m.DiskBytes = q.Machine, q.DataBytes
 	return m, isVM
 }
@@ -178,7 +191,7 @@ func (p *Placer) addRelated(v *View, q *Query) {
 		}
 	})
 	for _, name := range names {
-		if vm, g, exists := p.vm(name); exists {
+		if vm, g, exists := p.VM(name); exists {
 			_ = p.Log.View(g, func(s *meta.State) { v.addVMs(s, vm) })
 		}
 	}
@@ -236,9 +249,10 @@ func follows(s *meta.State, id scstore.VolumeID, disk meta.DiskID) bool {
 	})
 }
 
-// Rules returns the rules for the data of a volume: those of its name, and of its VM if it has one.
-func (p *Placer) Rules(id scstore.VolumeID, g meta.GroupID, name string) schedules.Rules {
+// CheckSites returns an error unless the rules of a volume, and of its VM if it has one, allow data at some sites.
+// Errors: ErrInvalid.
+func (p *Placer) CheckSites(id scstore.VolumeID, g meta.GroupID, name string, sites []meta.SiteID) error {
 	q := Query{Request: schedule.Request{Machine: name}, Volume: id, Group: g}
-	v := p.viewFor(&q)
-	return v.Machines[len(v.Machines)-1].Rules
+	m, _ := p.subject(p.hosts(), &q)
+	return m.CheckSites(sites)
 }

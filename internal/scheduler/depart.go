@@ -5,31 +5,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"scstore"
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
+	"scstore/internal/dependents"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
 	"scstore/vmm"
 	"scstore/vmm/schedule"
 )
 
-const (
-	// usualRate is taken for a path that could not be measured, in bytes a second.
-	usualRate = 10e6
-	// pollPeriod is the time between two checks of what still depends on this host.
-	pollPeriod = 250 * time.Millisecond
-	// afterTime is how long a departure goes on after its deadline: providers are often late.
-	afterTime = time.Minute
-)
+// usualRate is taken for a path that could not be measured, in bytes a second.
+const usualRate = 10e6
 
 // inParallel returns the results of f, of which api.MaxParallelMoves run at the same time.
 func inParallel[T any](list []T, f func(T) bool) []bool {
@@ -46,30 +39,27 @@ func inParallel[T any](list []T, f func(T) bool) []bool {
 	return results
 }
 
-// departure is one attempt to empty this host.
+// departure moves the VMs of this host, in one round of a drain.
 //
-// Data come first: whatever is only here gets a copy, which begins at once. Machines that fit into the time move
-// live, one after another, so that the most important one has the whole path. The others shut down at the same
-// time, and boot at their new hosts. A live move that fails or takes too long becomes one of those. Other volumes
-// are handed over meanwhile. The departure ends when the log says that nothing depends on this host.
+// VMs that fit into the time move live, one after another, so that the most important one has the whole path. The
+// others shut down at the same time, and boot at their new hosts. A live move that fails or takes too long becomes one
+// of those. A dry run shows the same plan.
 type departure struct {
-	*leaver
+	*drain
 	*survey
-	why      string
-	steps    []schedule.Step
-	hopeless map[scstore.VolumeID]bool // no other host will fetch all of them
+	steps []schedule.Step
+	rows  []api.Departed // one for each step
+	rate  int64          // bytes a second that this host can send
 
-	begun, liveEnd, graceEnd, end time.Time
-	report                        api.Departure // VMs has a row for each step
+	liveEnd, graceEnd time.Time
 }
 
-// newDeparture plans a departure by a time of this host's wall clock.
-func (l *leaver) newDeparture(ctx context.Context, by time.Time, why string) *departure {
-	left := max(by.Sub(wall.Now()), time.Second)
+// newDeparture plans the moves of the VMs among some dependents.
+func (l *drain) newDeparture(ctx context.Context, list []dependents.Dependent) *departure {
+	left := max(l.by.Sub(wall.Now()), time.Second)
 	live, grace := schedule.Budget(left)
 	now, limit := time.Now(), min(askTimeout, max(left/15, 2*time.Second))
-	d := &departure{leaver: l, survey: l.meter.survey(ctx, limit), why: why, begun: now, liveEnd: now.Add(live), graceEnd: now.Add(grace), end: now.Add(left + afterTime)}
-	d.report = api.Departure{Host: d.All.Place(l.Here), By: new(by.UTC()), VMs: []api.Departed{}, Left: []string{}}
+	d := &departure{drain: l, survey: l.meter.survey(ctx, limit), liveEnd: now.Add(live), graceEnd: now.Add(grace)}
 	n := schedule.Notice{Host: d.All.Name(l.Here), BytesPerSecond: usualRate}
 	if first := schedule.Leave(&d.World, n); len(first) > 0 && len(first[0].To) > 0 {
 		soon, cancel := context.WithTimeout(ctx, limit)
@@ -79,20 +69,66 @@ func (l *leaver) newDeparture(ctx context.Context, by time.Time, why string) *de
 		}
 	}
 	for _, e := range l.exposures(leaves) {
-		if e.owned && e.machine == "" {
-			d.report.Volumes++
-		}
 		if e.alone {
 			bytes, _ := l.DataBytes(e.id)
 			n.OnlyBytes += bytes
 		}
 	}
-	n.Live, d.report.BytesPerSecond = time.Until(d.liveEnd), n.BytesPerSecond
-	d.steps = schedule.Leave(&d.World, n)
+	n.Live, d.rate = time.Until(d.liveEnd), n.BytesPerSecond
+	wanted := map[string]bool{}
+	for _, x := range list {
+		wanted[x.Name] = wanted[x.Name] || x.Kind == api.DependsVM
+	}
+	d.steps = slices.DeleteFunc(schedule.Leave(&d.World, n), func(step schedule.Step) bool { return !wanted[step.Machine] })
+	d.check(ctx, limit)
 	for _, step := range d.steps {
-		d.report.VMs = append(d.report.VMs, d.planned(step))
+		d.rows = append(d.rows, d.planned(step))
+		delete(wanted, step.Machine)
+	}
+	for _, x := range list {
+		if vm, exists := d.VMs[x.Name]; x.Kind == api.DependsVM && wanted[x.Name] && exists && vm.Disk == "" {
+			d.steps, d.rows = append(d.steps, schedule.Step{}), append(d.rows, api.Departed{VM: x.Name, Way: api.WayStays, Reason: "no host owns all of its disks"})
+		}
 	}
 	return d
+}
+
+// check asks the hosts of each step whether their hypervisors can run its VM, as the move will. A VM that no host
+// can take live is restarted.
+func (d *departure) check(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var steps []*schedule.Step
+	for i := range d.steps {
+		steps = append(steps, &d.steps[i])
+	}
+	inParallel(steps, func(step *schedule.Step) bool {
+		err := d.skipUnfit(ctx, step)
+		if err != nil && step.Live {
+			step.Live, step.Reason = false, "it cannot move live: "+err.Error()
+			err = d.skipUnfit(ctx, step)
+		}
+		if err != nil {
+			step.To, step.Reason = nil, err.Error()
+		}
+		return err == nil
+	})
+}
+
+// skipUnfit removes the hosts of a step before the first one that can run its VM, or has no time left to say so.
+// Errors: that of the best host, if none can.
+func (d *departure) skipUnfit(ctx context.Context, step *schedule.Step) (first error) {
+	for i, host := range step.To {
+		err := d.Options.Machines.CanRun(ctx, step.Machine, d.Disks[host], step.Live)
+		if err == nil || ctx.Err() != nil {
+			step.To, step.Ranking.Hosts = step.To[i:], step.Ranking.Hosts[i:]
+			return nil
+		}
+		if i == 0 {
+			first = fmt.Errorf("host %s: %w", d.PlaceOf(host), err)
+		}
+	}
+	return first
 }
 
 func (d *departure) planned(step schedule.Step) api.Departed {
@@ -107,23 +143,25 @@ func (d *departure) planned(step schedule.Step) api.Departed {
 	case m.Runs:
 		out.Way = api.WayRestart
 	}
-	out.To = d.PlaceOf(step.To[0])
+	out.To, out.Warnings = d.PlaceOf(step.To[0]), step.Ranking.Hosts[0].Warnings()
 	return out
 }
 
-// run carries the plan out, and completes the report.
-func (d *departure) run(ctx context.Context) {
-	ctx, cancel := context.WithDeadline(ctx, d.end)
-	defer cancel()
+// sites returns the planned site of each VM. d may be nil.
+func (d *departure) sites() map[string]meta.SiteID {
 	sites := map[string]meta.SiteID{}
-	for _, step := range d.steps {
-		if len(step.To) > 0 {
+	for i := 0; d != nil && i < len(d.steps); i++ {
+		if step := d.steps[i]; len(step.To) > 0 {
 			sites[step.Machine] = d.All[d.Disks[step.To[0]]].Site
 		}
 	}
-	d.hopeless = d.protect(ctx, sites)
+	return sites
+}
+
+// run carries the plan out, and completes the rows.
+func (d *departure) run(ctx context.Context) {
 	var others sync.WaitGroup
-	others.Go(func() { d.moveVolumes(ctx) })
+	defer others.Wait()
 	slots := make(chan struct{}, api.MaxParallelMoves)
 	cold := func(i int) {
 		others.Go(func() {
@@ -138,30 +176,15 @@ func (d *departure) run(ctx context.Context) {
 		}
 	}
 	for i, step := range d.steps {
-		if step.Live && !d.moveLive(ctx, i) {
+		if step.Live && len(step.To) > 0 && !d.moveLive(ctx, i) {
 			cold(i)
-		}
-	}
-	others.Wait()
-	d.awaitEmpty(ctx)
-	d.report.TotalMs = api.Milliseconds(time.Since(d.begun))
-}
-
-// awaitPast waits until the snapshots of some volumes are at another host, for half of the time until end at most.
-// A new owner only fetches the newest content.
-func (d *departure) awaitPast(ctx context.Context, end time.Time, which func(exposure) bool) {
-	limit := time.Now().Add(time.Until(end) / 2)
-	for slices.ContainsFunc(slices.Collect(maps.Values(d.exposures(leaves))), func(e exposure) bool { return e.past && !d.hopeless[e.id] && which(e) }) {
-		if time.Now().After(limit) || !pause(ctx, pollPeriod) {
-			return
 		}
 	}
 }
 
 // moveLive reports whether the machine of a step has moved while it ran.
 func (d *departure) moveLive(ctx context.Context, i int) bool {
-	step, row := d.steps[i], &d.report.VMs[i]
-	d.awaitPast(ctx, d.liveEnd, func(e exposure) bool { return e.machine == step.Machine })
+	step, row := d.steps[i], &d.rows[i]
 	if time.Until(d.liveEnd) < step.Takes {
 		row.Way, row.Reason = api.WayRestart, "the moves before it have used up the time"
 		return false
@@ -177,21 +200,20 @@ func (d *departure) moveLive(ctx context.Context, i int) bool {
 
 // moveCold moves the machine of a step without its memory.
 func (d *departure) moveCold(ctx context.Context, i int) {
-	row := &d.report.VMs[i]
-	d.awaitPast(ctx, d.graceEnd, func(e exposure) bool { return e.machine == row.VM })
+	row := &d.rows[i]
 	err := d.move(ctx, i, func() api.Migrate {
 		return api.Migrate{Cold: true, GraceMs: max(1, time.Until(d.graceEnd).Milliseconds())}
 	})
 	if err != nil {
 		row.Way, row.Reason = api.WayStays, err.Error()
-		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, d.why), row.VM, d.Disks[d.steps[i].To[0]], err)
+		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, d.mark.Why), row.VM, d.Disks[d.steps[i].To[0]], err)
 		row.To = ""
 	}
 }
 
 // move tries the hosts of a step in their order.
 func (d *departure) move(ctx context.Context, i int, request func() api.Migrate) (err error) {
-	row := &d.report.VMs[i]
+	row := &d.rows[i]
 	for _, host := range d.steps[i].Ranking.Hosts {
 		vm, failed := d.settled(ctx, row.VM)
 		if failed != nil {
@@ -205,10 +227,10 @@ func (d *departure) move(ctx context.Context, i int, request func() api.Migrate)
 			if m, err = d.migrate(ctx, row.VM, req); err != nil {
 				continue
 			}
-			vm.Disk, row.PauseMs = d.Disks[host.Host], m.PauseMs
+			vm.Disk, row.PauseMs, row.Warnings = d.Disks[host.Host], m.PauseMs, m.Warnings
 		}
 		row.To, row.DoneMs = d.All.Place(vm.Disk), api.Milliseconds(time.Since(d.begun))
-		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, fmt.Sprintf("%s; %s: %s", d.why, row.Way, row.Reason)), row.VM, vm.Disk, nil)
+		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, fmt.Sprintf("%s; %s: %s", d.mark.Why, row.Way, row.Reason)), row.VM, vm.Disk, nil)
 		return nil
 	}
 	return err
@@ -217,69 +239,20 @@ func (d *departure) move(ctx context.Context, i int, request func() api.Migrate)
 // settled returns the record of a machine once it can move, or has moved.
 func (d *departure) settled(ctx context.Context, name string) (meta.PlacedVM, error) {
 	for ctx.Err() == nil {
-		list := d.machines()
-		i := slices.IndexFunc(list, func(vm meta.PlacedVM) bool { return vm.Name == name })
-		if i < 0 || list[i].Disk == "" {
-			return meta.PlacedVM{}, noMachine(name)
+		vm, _, exists := d.Placer.VM(name)
+		if !exists || vm.Disk == "" {
+			return vm, noMachine(name)
 		}
-		if list[i].Disk != d.Here || vmm.WayOf(&list[i], false) != vmm.Wait {
-			return list[i], nil
+		if vm.Disk != d.Here || vmm.WayOf(&vm, false) != vmm.Wait {
+			return vm, nil
 		}
 		pause(ctx, pollPeriod)
 	}
 	return meta.PlacedVM{}, context.Cause(ctx)
 }
 
-// moveVolumes hands over the volumes that no machine has.
-func (d *departure) moveVolumes(ctx context.Context) {
-	plain := func(e exposure) bool { return e.owned && e.machine == "" }
-	d.awaitPast(ctx, d.graceEnd, plain)
-	names, _ := d.Names() // without a name nothing can be moved
-	havens := d.havens()
-	moved := inParallel(slices.Collect(maps.Values(d.exposures(leaves))), func(e exposure) bool {
-		haven, found := d.havenFor(e, names[e.id], havens)
-		if !plain(e) || !found || names[e.id] == "" {
-			return false
-		}
-		_, err := d.Service.Move(retry.Begin(ctx, 0, nil), names[e.id], api.Move{To: d.All.Place(haven.Disk)}, nil)
-		if err != nil {
-			d.Logger.Warn("a volume stays at this host", "volume", names[e.id], "err", err)
-		}
-		return err == nil
-	})
-	d.report.Volumes = len(slices.DeleteFunc(moved, func(yes bool) bool { return !yes }))
-}
-
-// awaitEmpty waits until other hosts have fetched all that they can, and reports the rest.
-func (d *departure) awaitEmpty(ctx context.Context) {
-	maps.Copy(d.hopeless, d.protect(ctx, nil)) // a move may have overtaken a snapshot
-	var left []exposure
-	for told := false; ; told = true {
-		left = slices.Collect(maps.Values(d.exposures(leaves)))
-		if !slices.ContainsFunc(left, func(e exposure) bool { return !e.owned && !d.hopeless[e.id] }) {
-			break
-		}
-		if !told {
-			retry.Tell(ctx, "other hosts to fetch what only this one has")
-		}
-		if !pause(ctx, pollPeriod) {
-			break
-		}
-	}
-	names, _ := d.Names() // else ids are shown
-	for _, e := range left {
-		d.report.Left = append(d.report.Left, cmp.Or(names[e.id], e.id.String()))
-	}
-	slices.Sort(d.report.Left)
-	d.meter.count(ctx) // the demand follows the machines
-}
-
-// migrate moves a machine, as a job of its own.
-func (h *here) migrate(ctx context.Context, name string, req api.Migrate) (m api.Migration, err error) {
+// migrate moves a machine for the scheduler.
+func (h *here) migrate(ctx context.Context, name string, req api.Migrate) (api.Migration, error) {
 	req.Scheduled = true
-	err = h.RunJob(ctx, "migrate", name, func(ctx context.Context, progress func(done, total int64)) (_ api.Result, err error) {
-		m, err = h.Service.MigrateVM(ctx, name, req, progress)
-		return api.Result{Migration: &m}, err
-	})
-	return m, err
+	return h.Service.MigrateVM(retry.Begin(ctx, 0, nil), name, req, nil)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/asker"
+	"scstore/internal/dependents"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
 )
@@ -27,6 +29,8 @@ const (
 	markLasts = time.Hour
 
 	markPeriod = 3 * time.Second // between two checks of the mark and of the copies, and two attempts to leave
+	// maxBacklogWait is the longest time between two attempts to move something that has stayed.
+	maxBacklogWait = 5 * time.Minute
 )
 
 var errStays = fmt.Errorf("the host stays, or has another deadline: %w", context.Canceled)
@@ -61,6 +65,28 @@ func (l *leaver) takeTurn(ctx context.Context, noticed bool) (_ context.Context,
 		<-last.done
 	}
 	return ctx, func() { cancel(nil); close(next.done) }
+}
+
+// takeFreeTurn is takeTurn if last is still the latest departure, which has ended.
+func (l *leaver) takeFreeTurn(ctx context.Context, last *running) (_ context.Context, end func(), free bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.running != last {
+		return ctx, nil, false
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	next := &running{last != nil && last.noticed, cancel, make(chan struct{})}
+	l.running = next
+	return ctx, func() { cancel(nil); close(next.done) }, true
+}
+
+func (r *running) ended() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
 }
 
 // AwaitDeparture returns when this host has done what its provider's notice asks. Some providers press the
@@ -100,16 +126,16 @@ func (l *leaver) Leave(ctx context.Context, host string, req api.Leave) (out api
 			err = l.stay(ctx)
 		}
 	case req.DryRun:
-		out = l.newDeparture(ctx, wall.Now().Add(within), "").report
-		out.DryRun = true
+		out, err = l.newDrain(meta.Mark{Kind: meta.MarkLeaving, ByMs: wall.Now().Add(within).UnixMilli()}).preview(ctx)
 	default:
 		// The moves are this host's own: they are told as events here, and outlive the limit of the command's waits.
 		own, cancel := context.WithCancelCause(retry.Begin(asker.With(context.Background(), asker.Of(ctx)), 0, func(what string) { retry.Tell(ctx, what) }))
 		defer cancel(nil)
 		defer context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })()
-		own, end := l.takeTurn(own, false)
+		m := besideNotice(l.self().Mark, meta.Mark{Kind: meta.MarkLeaving, Why: "asked by " + cmp.Or(asker.Of(ctx), "an operator"), ByMs: wall.Now().Add(within).UnixMilli()})
+		own, end := l.takeTurn(own, m.Noticed)
 		defer end()
-		out, err = l.leave(own, meta.Mark{Kind: meta.MarkLeaving, Why: "asked by " + cmp.Or(asker.Of(ctx), "an operator"), ByMs: wall.Now().Add(within).UnixMilli()})
+		out, err = l.leave(own, m)
 	}
 	if err != nil {
 		err = fmt.Errorf("host %q leaving: %w", host, err)
@@ -186,14 +212,20 @@ func (l *leaver) leave(ctx context.Context, m meta.Mark) (api.Departure, error) 
 	} else if err != nil {
 		return api.Departure{}, err
 	}
-	d := l.newDeparture(ctx, time.UnixMilli(m.ByMs), m.Why)
-	d.run(ctx)
-	return d.report, context.Cause(ctx)
+	d := l.newDrain(m)
+	err := d.run(ctx)
+	return d.report, cmp.Or(context.Cause(ctx), err)
 }
 
-// leaveAlone is leave for a mark that no client waits for. It tries again until the deadline.
+// leaveAlone is leave for a mark that no client waits for.
 func (l *leaver) leaveAlone(ctx context.Context, tasks *sync.WaitGroup, m meta.Mark) {
 	ctx, end := l.takeTurn(ctx, m.Noticed)
+	l.leaveInTurn(ctx, tasks, m, end)
+}
+
+// leaveInTurn is leaveAlone for a caller that has the turn. It tries again until the log has the mark: from then on
+// reconcile does.
+func (l *leaver) leaveInTurn(ctx context.Context, tasks *sync.WaitGroup, m meta.Mark, end func()) {
 	tasks.Go(func() {
 		defer end()
 		for wait := markPeriod; ; wait *= 2 {
@@ -206,31 +238,73 @@ func (l *leaver) leaveAlone(ctx context.Context, tasks *sync.WaitGroup, m meta.M
 				return
 			}
 			l.Logger.Warn("this host is not empty", "err", err)
-			if wall.Now().Add(wait).UnixMilli() > m.ByMs || !pause(ctx, wait) {
+			marked := !m.Noticed && l.self().Mark.Kind == meta.MarkLeaving
+			if marked || wall.Now().Add(wait).UnixMilli() > m.ByMs || !pause(ctx, wait) {
 				return
 			}
 		}
 	})
 }
 
+// backlog is what the last drain has left, and when to try that again.
+type backlog struct {
+	left []api.Dependent
+	wait time.Duration
+	next time.Time
+}
+
+// reconcile drains this host again while it is marked, and something depends on it that a drain can move. What
+// has stayed before is tried less and less often.
+func (l *leaver) reconcile(ctx context.Context, tasks *sync.WaitGroup, b *backlog) {
+	l.mu.Lock()
+	last := l.running
+	l.mu.Unlock()
+	if last != nil && !last.ended() {
+		return
+	}
+	left := dependents.Plain(slices.DeleteFunc(l.Finder.Of(ctx, l.Here), func(x dependents.Dependent) bool {
+		return !slices.Contains([]api.DependentKind{api.DependsVM, api.DependsVolume, api.DependsCopy, api.DependsVote}, x.Kind) || x.Stuck
+	}))
+	if !slices.Equal(left, b.left) {
+		*b = backlog{left: left, wait: markPeriod}
+	}
+	if len(left) == 0 || time.Now().Before(b.next) {
+		return
+	}
+	b.wait = min(2*b.wait, maxBacklogWait)
+	b.next = time.Now().Add(b.wait)
+	if turn, end, free := l.takeFreeTurn(ctx, last); free {
+		if m := l.self().Mark; m.Kind == meta.MarkLeaving { // read within the turn, so that no --cancel is undone
+			l.leaveInTurn(turn, tasks, m, end)
+		} else {
+			end()
+		}
+	}
+}
+
 // mindMark follows the provider's notices, ends old marks, and keeps copies of this host's data, until ctx ends.
 func (l *leaver) mindMark(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	if m := l.self().Mark; m.Kind == meta.MarkLeaving && wall.Now().UnixMilli() < m.ByMs {
+	inherited := l.self().Mark
+	if m := inherited; m.Kind == meta.MarkLeaving && wall.Now().UnixMilli() < m.ByMs {
 		l.leaveAlone(ctx, &tasks, m) // a restart has interrupted it
 	}
 	if l.source != nil {
 		tasks.Go(func() { l.followNotices(ctx, &tasks) })
 	}
+	var left backlog
 	started := wall.Now()
 	for ok := true; ok; ok = pause(ctx, markPeriod) {
 		var err error
 		self := l.self()
-		if by := time.UnixMilli(self.Mark.ByMs); self.Mark.Kind != 0 && (wall.Now().Sub(by) > markLasts || self.Mark.Kind == meta.MarkLeaving && by.Before(started)) {
+		expires := self.Mark.Noticed || self.Mark == inherited // a manual drain lasts until the host has been gone
+		if by := time.UnixMilli(self.Mark.ByMs); self.Mark.Kind != 0 && expires && (wall.Now().Sub(by) > markLasts || self.Mark.Kind == meta.MarkLeaving && by.Before(started)) {
 			err = l.expireMark(ctx, &tasks, self.Mark) // it is still there, or has come back
 		} else if err = l.markDisk(ctx, self.Transient()); err == nil && self.Transient() && self.Mark.Kind != meta.MarkLeaving {
 			l.protect(ctx, nil)
+		} else if self.Mark.Kind == meta.MarkLeaving {
+			l.reconcile(ctx, &tasks, &left)
 		}
 		if err != nil {
 			l.Logger.Debug("the mark of this host is not as it should be yet", "err", err)

@@ -91,13 +91,27 @@ func markAfter(m meta.Mark, n notice.Notice, now time.Time, usual time.Duration)
 		return m
 	case n.Leaves:
 		if drain.Kind != 0 {
-			n.Why += drainNote + time.UnixMilli(drain.ByMs).UTC().Format(time.RFC3339Nano) + ", " + drain.Why
+			n.Why += noteOf(drain)
 		}
 		return meta.Mark{Kind: meta.MarkLeaving, Noticed: true, Why: n.Why, ByMs: byMs}
 	case drain.Kind != 0 || n.Why == "":
 		return drain
 	}
 	return meta.Mark{Kind: meta.MarkRisk, Noticed: true, Why: n.Why, ByMs: now.UnixMilli()}
+}
+
+func noteOf(drain meta.Mark) string {
+	return drainNote + time.UnixMilli(drain.ByMs).UTC().Format(time.RFC3339Nano) + ", " + drain.Why
+}
+
+// besideNotice returns the mark that follows m after a manual drain. A notice with an earlier deadline stays in force.
+func besideNotice(m, drain meta.Mark) meta.Mark {
+	if !m.Noticed || m.Kind != meta.MarkLeaving || m.ByMs > drain.ByMs {
+		return drain
+	}
+	why, _, _ := strings.Cut(m.Why, drainNote)
+	m.Why = why + noteOf(drain)
+	return m
 }
 
 // manualDrain returns the drain that a mark is, or has replaced; the zero value if there is none.

@@ -76,7 +76,10 @@ func (p *policies) changed(ctx context.Context, req *api.SetPolicy) (next schedu
 	if next.By, err = was.RanksAfter(next, namedBy(asker.RightsOf(ctx), req)); err != nil {
 		return next, err
 	}
-	return next, p.checkRules(s, next)
+	if err := p.checkRules(s, next); err != nil || slices.Equal(was.Sites, next.Sites) {
+		return next, err
+	}
+	return next, p.checkCopies(next)
 }
 
 // namedBy returns the caller's rank for each part that a request names.
@@ -158,6 +161,35 @@ func (p *policies) checkRules(s *survey, next schedules.Policy) error {
 		}
 	}
 	return nil
+}
+
+// checkCopies returns an error if a placement keeps a copy at a site that a policy would forbid. Dropping that copy
+// unasked could leave the data without any. Errors: ErrInvalid.
+func (p *policies) checkCopies(next schedules.Policy) error {
+	if len(next.Sites) == 0 {
+		return nil
+	}
+	covers := func(name string) bool {
+		return name == next.Name || next.IsFolder() && name != "" && strings.HasPrefix(name, strings.TrimPrefix(next.Name, "/"))
+	}
+	names, err := p.Names()
+	var outside []string
+	p.groups(func(s *meta.State) {
+		for _, r := range s.Records() {
+			placement, _ := s.PlacementOf(r.ID)
+			if !slices.ContainsFunc(placement.Sites, func(site meta.SiteID) bool { return !slices.Contains(next.Sites, site) }) {
+				continue
+			}
+			if vm, _ := s.VMOf(r.ID); covers(vm.Name) || covers(names[r.ID]) {
+				outside = append(outside, names[r.ID])
+			}
+		}
+	})
+	if slices.Sort(outside); err != nil || len(outside) == 0 {
+		return err
+	}
+	return scstore.Hint(fmt.Errorf("the placements of %s have copies at other sites: %w", shell.Some(outside), scstore.ErrInvalid),
+		"nothing was changed; first run scstore placement set %s --replicas %s", shell.Operand(outside[0]), shell.Quote(strings.Join(siteNames(next.Sites), ",")))
 }
 
 // readPrices gives the price file to the log at the start, and when it has changed. If it is wrong, the

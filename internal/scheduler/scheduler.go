@@ -8,8 +8,9 @@
 //	policy    changes of policies; the price file
 //	act       the checks of the deciding host, and its moves
 //	marks     this host's mark: set by people or by the provider's notices, ended by time
-//	depart    moves this host's machines and volumes before a deadline
-//	copies    gives data that is only here a copy at a host that stays
+//	drain     ends whatever depends on this host, round after round
+//	depart    moves this host's machines before a deadline
+//	copies    keeps a copy of a spot host's data at a host that stays
 //
 // The leader of the namespace decides. It writes each decision to the log before it moves a machine, and the log
 // takes one open decision at a time. So a host without a majority moves nothing, and two leaders do not
@@ -33,6 +34,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/dependents"
 	"scstore/internal/network"
 	"scstore/internal/notice"
 	"scstore/internal/placement"
@@ -74,6 +76,7 @@ type Service interface {
 // Machines are those of this host. *machine.Machines says more.
 type Machines interface {
 	Sizes() []api.VMSize
+	CanRun(ctx context.Context, name string, host meta.DiskID, live bool) error
 	RateTo(ctx context.Context, host meta.DiskID) (int64, error)
 }
 
@@ -121,11 +124,14 @@ type Options struct {
 	Hosts     Hosts
 	Service   Service
 	Placer    *placement.Placer
+	Finder    *dependents.Finder
 	Machines  Machines
 	Networks  Networks
 	Names     func() (map[scstore.VolumeID]string, error) // of all volumes and images
 	DataBytes func(scstore.VolumeID) (int64, bool)        // that a volume stores here, if that is known soon
-	FreeBytes func() int64                                // on this host's disk
+	// Fetch makes this host hold a complete copy. *replica.Set.Acquire says more.
+	Fetch     func(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
+	FreeBytes func() int64 // on this host's disk
 	// RunJob carries out work as a job of this host.
 	RunJob     func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error
 	Tell       func(context.Context, api.Event)
@@ -170,6 +176,19 @@ func (s *Scheduler) Serve(ctx context.Context) {
 	if o.settings.Prices != "" {
 		every(pricesPeriod, s.readPrices)
 	}
+}
+
+// Dependents lists what would stop or be lost without a host.
+func (s *Scheduler) Dependents(ctx context.Context, host string) ([]api.Dependent, error) {
+	return s.meter.Finder.Dependents(retry.Ensure(ctx), host)
+}
+
+// Acquire fetches a complete copy, unless this host is being drained itself.
+func (s *Scheduler) Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error {
+	if err := s.meter.Placer.Admit(s.meter.Here, "", nil, false); err != nil {
+		return err
+	}
+	return s.meter.Fetch(ctx, id, progress)
 }
 
 // pause reports whether a time has passed before ctx has ended.

@@ -14,6 +14,7 @@ import (
 	"scstore/fs/volume"
 	"scstore/internal/api"
 	"scstore/internal/replica/table"
+	"scstore/internal/retry"
 	"scstore/internal/wall"
 )
 
@@ -51,6 +52,9 @@ func (c *Content) BeginImport(ctx context.Context, name, beside string, sizeByte
 		return nil, fmt.Errorf("import: %w", err)
 	}
 	if err := checkVolumeSize(sizeBytes); err != nil {
+		return nil, fmt.Errorf("import %q: %w", name, err)
+	}
+	if err := c.Placer.Admit(c.Here, name, nil, false); err != nil {
 		return nil, fmt.Errorf("import %q: %w", name, err)
 	}
 	id, g := newID(), c.Log.PickGroup()
@@ -133,6 +137,9 @@ func (i *importing) Commit(ctx context.Context) (api.Volume, error) {
 	i.ended = true
 	if err := i.t.Unmark(unfinished); err != nil {
 		i.c.Logger.Warn("the next start removes the mark of an import", "image", i.name, "err", err)
+	}
+	if err := i.c.placeImage(retry.Anew(ctx), m.Volume, i.group, i.name); err != nil {
+		return api.Volume{}, scstore.Hint(fmt.Errorf("image %q is imported, and has no second copy: %w", i.name, err), "give it one with scstore placement set")
 	}
 	i.c.Logger.Info("image imported", "image", i.name, "bytes", m.SizeBytes)
 	return i.c.catalog.Get(ctx, api.KindImage, i.name)

@@ -83,6 +83,11 @@ func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
 	return d.groups.Regroup(ctx, p.ID, p.group, g)
 }
 
+// PlaceCD is that of machine.Volumes.
+func (d *Disks) PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
+	return d.placeCD(ctx, image, of)
+}
+
 // Snapshot is that of machine.Volumes.
 func (d *Disks) Snapshot(ctx context.Context, volume, snapshot string) error {
 	return d.snapshots.snapshot(ctx, volume+"@"+snapshot, volume, snapshot, nil)

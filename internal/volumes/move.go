@@ -82,7 +82,10 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		progress = func(int64, int64) {}
 	}
 	job.EnterPhase(ctx, "data")
-	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(context.Context) error {
+	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(handOff context.Context) error {
+		if err := m.Placer.Confirm(handOff, to); err != nil {
+			return err
+		}
 		job.EnterPhase(ctx, "hand-off")
 		return m.checkStopped(p) // from the intent on, it cannot start any more
 	}}, progress)
@@ -135,6 +138,9 @@ func (st *state) target(ctx context.Context, q placement.Query) (meta.DiskID, er
 // Claim hands a file over to the host that asks, unless a program uses it here.
 func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
 	to, _ := asker.Host(ctx)
+	if err := m.Placer.Allows(to.Disk(), id); err != nil {
+		return err
+	}
 	s := m.uses.slot(slotKey{id: id})
 	s.mu.Lock() // prevents new uses meanwhile
 	defer s.mu.Unlock()

@@ -44,7 +44,7 @@ func (pl *Placements) SetPlacement(ctx context.Context, name string, p api.Place
 		set.Warnings, err = pl.placeless(policy.Sites)
 	}
 	if placed > 1 {
-		set.Warnings = append(set.Warnings, fmt.Sprintf("all %d volumes of its machine have this placement now: they are taken over together", placed))
+		set.Warnings = append(set.Warnings, fmt.Sprintf("%d volumes of its machine have this placement now: they are taken over together", placed))
 	}
 	return set, err
 }

@@ -13,6 +13,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/asker"
 	"scstore/internal/cluster"
 	"scstore/internal/job"
 	"scstore/internal/placement"
@@ -123,6 +124,9 @@ func (p *promotion) assess(ctx context.Context) (err error) {
 		if id != p.named.ID {
 			p.parts = append(p.parts, &promoted{id: id, name: cmp.Or(p.names.records.pathOf(id), id.String())})
 		}
+	}
+	if slices.ContainsFunc(p.parts[1:], func(part *promoted) bool { return asker.Need(ctx, scstore.RoleOperator, part.name) != nil }) {
+		return fmt.Errorf("its VM has a disk in another project: %w", scstore.ErrDenied)
 	}
 	slices.SortFunc(p.parts[1:], func(a, b *promoted) int { return strings.Compare(a.name, b.name) })
 	return each(p.parts, func(part *promoted) (err error) {

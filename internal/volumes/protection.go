@@ -53,15 +53,15 @@ func timingOf(req api.Placement, p meta.Placement) (t meta.Timing, err error) {
 	return t, scstore.Hint(fmt.Errorf("%s: %w", what, scstore.ErrInvalid), "%s", hint)
 }
 
-// place sets the placement of a volume. The volumes of a machine are taken over together, so they all get a
-// placement that begins or ends automatic failover. It returns how many volumes it has placed.
+// place sets the placement of a volume, and of the volumes that follow it (meta.State.PlacedWith). All are checked
+// first. The named one is the last, so that a repeated command still finds the others. It returns how many volumes it
+// has placed.
 func (pl *Placements) place(ctx context.Context, e entry, p meta.Placement, t meta.Timing) (int, error) {
-	ids := []scstore.VolumeID{e.ID}
-	if err := pl.Log.View(e.group, func(s *meta.State) {
-		if was, _ := s.PlacementOf(e.ID); was.Failover == meta.FailoverAuto || p.Failover == meta.FailoverAuto {
-			ids = s.Together(e.ID)
-		}
-	}); err != nil {
+	var ids []scstore.VolumeID
+	if err := pl.Log.View(e.group, func(s *meta.State) { ids = s.PlacedWith(e.ID, p) }); err != nil {
+		return 0, err
+	}
+	if err := pl.Placer.CheckSites(e.ID, e.group, e.Name, p.Sites); err != nil {
 		return 0, err
 	}
 	if protects(p) {
@@ -80,6 +80,9 @@ func (pl *Placements) place(ctx context.Context, e entry, p meta.Placement, t me
 		if _, err := pl.propose(ctx, e.group, op); err != nil {
 			return 0, err
 		}
+	}
+	if vm, ok := pl.Machines.MachineOf(e.ID, e.group); ok && vm.Disks[0].Volume == e.ID {
+		return len(ids), pl.placeCD(ctx, vm.CD, p)
 	}
 	return len(ids), nil
 }

@@ -196,3 +196,14 @@ func (t *Tracker) add(f *flow, now time.Duration) bool {
 	}
 	return !full
 }
+
+// Uses reports whether an open TCP connection passes through a host. Other flows end by their silence alone, so it is
+// unknown whether anybody would miss them.
+func (t *Tracker) Uses(via scstore.DiskID, now time.Duration) bool {
+	for _, f := range t.flows {
+		if f.Via == via && f.Protocol == tcp && f.Answered && !f.Closed && now < f.Until {
+			return true
+		}
+	}
+	return false
+}

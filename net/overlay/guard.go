@@ -68,6 +68,17 @@ func (v *Overlay) tracker(id PortID) *tracker {
 	return v.trackers[id]
 }
 
+// Uses reports whether a port of this host has an open TCP connection through a host.
+func (v *Overlay) Uses(port PortID, via scstore.DiskID) bool {
+	t := v.tracker(port)
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.Tracker.Uses(via, v.now())
+}
+
 // Adopt takes over the connections of a port. It can be repeated. Errors: ErrBusy if the port is not here yet.
 func (v *Overlay) Adopt(d Departure) error {
 	t := v.tracker(d.Port)

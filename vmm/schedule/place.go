@@ -177,7 +177,7 @@ func (x *index) filter(m *machine, r *Request, h *host) (broken []Rejection) {
 	add := func(rule Rule, why string) { broken = append(broken, Rejection{h.Name, rule, why}) }
 	reserve := int64(0)
 	if !m.Rules.Allows(h.Site) {
-		add(RuleSites, fmt.Sprintf("the rules of %s do not allow site %s", m.Name, h.Site))
+		add(RuleSites, m.forbids(h.Site))
 	}
 	if r.Purpose == Rebalance {
 		if reserve = reserveBytes; h.Mark != 0 {
@@ -203,6 +203,20 @@ func (x *index) filter(m *machine, r *Request, h *host) (broken []Rejection) {
 		add(RuleSpace, "host "+h.Name+" lacks space for "+m.Name)
 	}
 	return broken
+}
+
+func (m *Machine) forbids(site scstore.SiteID) string {
+	return fmt.Sprintf("the rules of %s do not allow site %s", m.Name, site)
+}
+
+// CheckSites is the filter of RuleSites for a placement, which names sites instead of hosts. Errors: ErrInvalid.
+func (m *Machine) CheckSites(sites []scstore.SiteID) error {
+	for _, site := range sites {
+		if !m.Rules.Allows(site) {
+			return Ranking{Rejected: []Rejection{{Rule: RuleSites, Why: m.forbids(site)}}}.Err()
+		}
+	}
+	return nil
 }
 
 // hasSpace reports whether a host has the machine's data, or space for them and a reserve.
@@ -255,8 +269,8 @@ func (x *index) score(m *machine, r *Request, h *host, broken []Rejection) []flo
 	if newer, has := m.Behind[h.Name]; has {
 		behind = float64(newer)
 	}
-	if m.at != nil {
-		distance = m.at.site.ms[h.site.number]
+	if _, from, _ := strings.Cut(r.From, "/"); cmp.Or(m.at, x.hosts[from]) != nil {
+		distance = cmp.Or(m.at, x.hosts[from]).site.ms[h.site.number]
 	}
 	return []float64{
 		breaks(RuleAnswers), breaks(RuleDraining), breaks(RuleMemory), breaks(RuleSpace), cost(h.Mark != 0),
@@ -264,7 +278,7 @@ func (x *index) score(m *machine, r *Request, h *host, broken []Rejection) []flo
 		cost(x.tooNear(softApart, h) != nil), cost(slices.ContainsFunc(softApart, at)), cost(slices.ContainsFunc(x.machinesNamed(r.SoftNear), elsewhere)),
 		cost(h.Name != r.Prefer), cost(!slices.ContainsFunc(m.set.members, talks)),
 		cost(!m.hasCopy(h)), cost(!h.Unmeasured && !m.hasSpace(h, reserveBytes)), cost(h.Spot), behind,
-		m.set.trafficAt(h.site).ms, max(distance, sameDistanceMs),
+		m.set.trafficAt(h.site).ms, cost(distance > 0), max(distance, sameDistanceMs),
 	}
 }
 
@@ -341,7 +355,7 @@ func (r Ranking) Err() error {
 	case RuleApart, RuleNear:
 		kind, hint = scstore.ErrInvalid, "see scstore schedule rules, and change them with scstore vm set --near or --apart"
 	case RuleDraining:
-		kind, hint = scstore.ErrNoSpace, "use another host, or keep this one: scstore host leaving --cancel HOST"
+		kind, hint = scstore.ErrNoSpace, "use another host, or keep this one: scstore host drain --cancel HOST"
 	case RuleAnswers:
 		kind, hint = scstore.ErrUnreachable, "see scstore host ls"
 	case RuleMemory, RuleSpace:

@@ -19,22 +19,29 @@ import (
 //  4. a hash of volume and disk, which spreads the volumes and moves few when a disk comes or goes.
 //
 // If a disk that is not transient has a replica, the list has only such disks.
+//
+// A placement that names only the owner's site would protect nothing if the owner counted. Then the owner comes
+// last, so that a cluster of one site has a second copy too.
 func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.DiskID {
 	v := s.records[id]
 	if v == nil {
 		return nil
 	}
+	owned := s.siteOf(v.Holder) == site && !s.IsTransient(v.Holder) && !s.removed(v.Holder)
+	if owned && len(v.placement.Sites) > 1 {
+		return []scstore.DiskID{v.Holder}
+	}
 	var disks []scstore.DiskID
 	for i := range v.replicas {
-		if d := v.replicas[i].Disk; s.siteOf(d) == site && !s.IsTransient(d) {
+		if d := v.replicas[i].Disk; s.siteOf(d) == site && !s.IsTransient(d) && d != v.Holder {
 			disks = append(disks, d)
 		}
 	}
-	if s.siteOf(v.Holder) == site && !s.IsTransient(v.Holder) && !s.removed(v.Holder) {
-		return []scstore.DiskID{v.Holder}
-	}
 	if len(disks) == 0 {
 		disks = s.disksAt(site)
+	}
+	if owned {
+		disks = slices.DeleteFunc(disks, func(d scstore.DiskID) bool { return d == v.Holder || s.IsTransient(d) })
 	}
 	ranks := make([]siteRank, len(disks))
 	for i, d := range disks {
@@ -43,6 +50,9 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 	slices.SortFunc(ranks, siteRank.compare)
 	for i, rank := range ranks {
 		disks[i] = rank.disk
+	}
+	if owned {
+		disks = append(disks, v.Holder)
 	}
 	return disks
 }

@@ -57,7 +57,7 @@ func PlacedLazily(v *View, h *Here) bool {
 
 // Followed reports whether the placement wants a copy at another host.
 func (v *View) Followed() bool {
-	return v.Placement.Mode != 0 && slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != v.Site || v.Transient })
+	return v.Placement.Mode != 0 && slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != v.Site || v.Transient || len(v.Choices) > 1 })
 }
 
 // Follows reports whether the placement keeps a copy at a site up to date.

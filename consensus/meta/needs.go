@@ -1,0 +1,59 @@
+package meta
+
+import (
+	"slices"
+
+	"scstore"
+)
+
+// A VM needs, at whichever host it is:
+//
+//	its disks, its seed and its UEFI variables   VM.Volumes: one log entry hands them over, one command promotes them
+//	their snapshots and base images              each follows its volume (internal/replica)
+//	its ports, with their addresses              each belongs to one of its volumes, and is where that is owned
+//	the image in its CD drive                    VM.CD: a host fetches it before the VM runs there
+//
+// So everything follows from VM.Volumes and VM.CD.
+
+// PlacedWith returns the volumes that get a placement which is set for one volume; that one is the last.
+//
+// The placement of a VM's first disk is that of the VM. It also holds for the seed, the variables, and each disk that
+// has no other one of its own. Automatic failover takes all volumes or none, so all get a placement that begins or
+// ends it.
+func (s *State) PlacedWith(id scstore.VolumeID, next Placement) []scstore.VolumeID {
+	vm, isVM := s.VMOf(id)
+	if !isVM {
+		return []scstore.VolumeID{id}
+	}
+	was, _ := s.PlacementOf(id)
+	others := slices.DeleteFunc(vm.Volumes(), func(other scstore.VolumeID) bool {
+		own, _ := s.PlacementOf(other)
+		follows := other == vm.Seed || other == vm.Variables || own.Mode == 0 || own.Mode == was.Mode && slices.Equal(own.Sites, was.Sites)
+		return other == id || was.Failover != FailoverAuto && next.Failover != FailoverAuto && (id != vm.Disks[0].Volume || !follows)
+	})
+	return append(others, id)
+}
+
+// Inherited returns the operations that give the volumes of a VM the placement that they lack: that of a volume with
+// automatic failover, or else that of the first disk.
+func (s *State) Inherited(vm *VM) (ops []Op) {
+	from := vm.Disks[0].Volume
+	for _, id := range vm.Volumes() {
+		if s.ProtectionOf(id).LeaseMs > 0 {
+			from = id
+		}
+	}
+	p, _ := s.PlacementOf(from)
+	timing := s.ProtectionOf(from).Timing
+	for _, id := range vm.Volumes() {
+		set := SetPlacement{ID: id, Placement: p}
+		switch own, _ := s.PlacementOf(id); {
+		case p.Mode == 0, s.ProtectionOf(id).LeaseMs > 0, own.Mode != 0 && timing.LeaseMs == 0:
+		case p.Mode == ModeSync || timing.LeaseMs > 0:
+			ops = append(ops, Protect{SetPlacement: set, Timing: timing})
+		default:
+			ops = append(ops, set)
+		}
+	}
+	return ops
+}
