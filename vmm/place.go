@@ -81,13 +81,13 @@ func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) (list []meta.Host, 
 	for _, h := range r.Hosts {
 		list = append(list, hosts[h.Host])
 	}
-	return list, NoHost(r)
+	return list, NoHost(vm.Name, r)
 }
 
 // NoHost is Ranking.Err for the move of a VM, for which a site that its rules forbid is not found.
-func NoHost(r schedule.Ranking) error {
+func NoHost(name string, r schedule.Ranking) error {
 	if len(r.Hosts) == 0 && r.Rule() == schedule.RuleSites {
-		return scstore.Hint(fmt.Errorf("%s: %w", r.Why(), scstore.ErrNotFound), "see scstore schedule rules, and change them with scstore vm set --sites")
+		return scstore.Hint(fmt.Errorf("the rules of %s allow none of these sites: %w", name, scstore.ErrNotFound), "see scstore schedule rules, and change them with scstore vm set --sites")
 	}
 	return r.Err()
 }

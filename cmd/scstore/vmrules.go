@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"scstore/internal/api"
+	"scstore/internal/shell"
 )
 
 // noRule removes a rule.
@@ -66,6 +67,9 @@ func (e *environ) setRules(ctx context.Context, req api.SetPolicy, alone bool) e
 		p, err := c.SetPolicy(ctx, req)
 		if err != nil {
 			return err
+		}
+		if len(p.CopiesOutside) > 0 {
+			e.message("the placements of %s still keep copies at other sites: change them with scstore placement set", shell.Some(p.CopiesOutside))
 		}
 		if e.message("rules of %s: %s", p.Name, policyText(p)); !alone {
 			return nil

@@ -84,7 +84,8 @@ func (s *Server) dependentsRoutes(mux router) {
 			s.fail(w, r, err)
 			return
 		}
-		s.lines(w, r, "copy", func(ctx context.Context, _ *Line, progress func(done, total int64)) error {
+		s.lines(w, r, "copy", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
+			l.Acquired = &req
 			return s.service.Acquire(ctx, req.ID, progress)
 		})
 	})

@@ -133,6 +133,9 @@ type Policy struct {
 	Near     []string `json:"near,omitempty"`
 	Apart    []string `json:"apart,omitempty"`
 	Sites    []string `json:"sites,omitempty"`
+
+	// CopiesOutside, in the answer to a change, has the volumes and images whose placements still name other sites.
+	CopiesOutside []string `json:"copies_outside,omitempty"`
 }
 
 // SetPolicy is a request to change a Policy. A field that is nil stays; an empty one is removed.

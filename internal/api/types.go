@@ -270,6 +270,7 @@ type Line struct {
 
 // Result is the result of a job: one of these, or none.
 type Result struct {
+	Acquired   *Acquire       `json:"acquired,omitempty"`
 	Report     *Report        `json:"report,omitempty"` // of doctor
 	GC         *GC            `json:"gc,omitempty"`
 	Volume     *Volume        `json:"volume,omitempty"` // of a snapshot or an import

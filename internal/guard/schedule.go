@@ -87,6 +87,7 @@ func (s sight) scheduled(v any) (known bool) {
 	case *[]api.Policy:
 		keep(s, v, func(p api.Policy) bool { return p.Name == "/" || s.Sees(p.Name) })
 	case *api.Policy:
+		keep(s, &v.CopiesOutside, s.Sees)
 		keep(s, &v.Near, s.Sees)
 		keep(s, &v.Apart, s.Sees)
 	case *[]api.Decision:

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/machine"
 	"scstore/internal/network"
 	"scstore/internal/peers"
+	"scstore/internal/placement"
 	"scstore/internal/replica"
 	"scstore/internal/retry"
 	"scstore/propagate/quicnet"
@@ -45,9 +46,11 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	if err := h.openEvents(); err != nil {
 		return err
 	}
+	h.placer = &placement.Placer{Log: log, Measure: h.measure}
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
-		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h}, Wanted: machine.InDrive(log, log.Disk()),
+		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
+		Successor: h.placer.Successor, Wanted: machine.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
 	})
 	if err != nil {

@@ -20,7 +20,6 @@ import (
 	"scstore/internal/mount"
 	"scstore/internal/network"
 	"scstore/internal/peers"
-	"scstore/internal/placement"
 	"scstore/internal/replica/core"
 	"scstore/internal/retry"
 	"scstore/internal/scheduler"
@@ -33,7 +32,6 @@ import (
 // that are made after them through h.
 func (h *Host) openRooms() {
 	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
-	h.placer = &placement.Placer{Log: h.cluster, Measure: h.measure}
 	h.Volumes = volumes.New(volumes.Options{
 		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
 		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,

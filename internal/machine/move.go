@@ -103,9 +103,9 @@ func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 	request := schedule.Request{Machine: m.vm.Name, Purpose: schedule.Migrate, To: m.req.To, IgnoreAffinity: m.req.IgnoreAffinity}
 	c, err := m.Placer.Place(ctx, placement.Query{Request: request, DataBytes: m.report.DiskBytes})
 	if err == nil {
-		err = vmm.NoHost(c.Ranking)
+		err = vmm.NoHost(m.vm.Name, c.Ranking)
 	}
-	if c.Rule() == schedule.RuleApart {
+	if err != nil && c.Rule() == schedule.RuleApart {
 		err = scstore.Hint(err, "name another host, or break the rule with --ignore-affinity")
 	}
 	if err != nil {
@@ -180,7 +180,7 @@ func (m *Machines) Evacuation(ctx context.Context, from, to string) (api.Evacuat
 				l.BreaksAffinity = append(l.BreaksAffinity, c.PlaceOf(h.Host))
 			}
 		}
-		if err := vmm.NoHost(c.Ranking); err != nil {
+		if err := vmm.NoHost(vm.Name, c.Ranking); err != nil {
 			e, _ := api.NewError(err)
 			l.Error = &e
 		}

@@ -219,3 +219,18 @@ func (p *Placer) check(host meta.DiskID, q Query) error {
 	q.To = v.All.Place(host)
 	return schedule.Place(&v.World, q.Request).Err()
 }
+
+// Successor returns which of the hosts with the newest copy of a volume takes it over, with its VM if it has one. It
+// asks no host, because a guest is down meanwhile. Errors: ErrInvalid if the rules allow none of them.
+func (p *Placer) Successor(id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
+	q := Query{Request: schedule.Request{Purpose: schedule.Recover}, Volume: id, Group: g, OwnerAnswers: true}
+	p.namespace(func(s *meta.State) { q.Machine, _ = s.Path(id) })
+	v := p.viewFor(&q)
+	q.Prefer = v.All.Name(prefer)
+	c := Choice{schedule.Place(&v.World, q.Request), v}
+	c.Ranking.Hosts = slices.DeleteFunc(c.Ranking.Hosts, func(h schedule.Candidate) bool { return !slices.Contains(holders, v.Disks[h.Host]) })
+	if err := c.Err(); err != nil {
+		return "", err
+	}
+	return c.Disk(0), nil
+}

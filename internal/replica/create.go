@@ -157,7 +157,7 @@ func (r *Replica) begin(g meta.GroupID, size int64, base scstore.VolumeID, baseA
 	}
 	r.setGroup(g)
 	r.facts.SizeBytes, r.facts.Base, r.facts.BasePosition, r.facts.Creating = size, base, baseAt, true
-	r.facts.OnePerSite = true
+	r.facts.OnePerSite = r.set.sharesSite()
 	return r.save()
 }
 

@@ -196,7 +196,7 @@ func (r *Replica) makeTable(size int64, base scstore.VolumeID, baseAt scstore.Po
 		return r.grow(size)
 	}
 	begun := r.facts.Creating && r.facts.SizeBytes == size && r.facts.Base == base && r.facts.BasePosition == baseAt
-	r.facts.SizeBytes, r.facts.Base, r.facts.BasePosition, r.facts.OnePerSite = size, base, baseAt, true
+	r.facts.SizeBytes, r.facts.Base, r.facts.BasePosition, r.facts.OnePerSite = size, base, baseAt, r.set.sharesSite()
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	if !begun { // otherwise begin has saved these facts
 		if err := r.save(); err != nil {

@@ -82,7 +82,7 @@ func (s *Set) newMover() *move.Mover {
 			}
 			return nil
 		},
-		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver,
+		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successor: s.o.Successor,
 	})
 }
 

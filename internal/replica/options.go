@@ -65,7 +65,9 @@ type Options struct {
 	LeaseClock   func() time.Duration     // default lease.Now
 	// Wanted reports whether a VM of this host has an image in its drive. Then a copy of it stays. It is
 	// asked again every few seconds. It may read the applied state, and must neither wait nor call the Set. nil: none has.
-	Wanted     func(scstore.VolumeID) bool
+	Wanted func(scstore.VolumeID) bool
+	// Successor chooses the host for a takeover among those with the newest copy. nil: the preferred one.
+	Successor  func(id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
 	Audience   Audience     // nil: nobody is told
 	Logger     *slog.Logger // nil discards
 	Registerer prometheus.Registerer
@@ -93,6 +95,11 @@ func (o *Options) setDefaults() {
 	}
 	if o.Wanted == nil {
 		o.Wanted = func(scstore.VolumeID) bool { return false }
+	}
+	if o.Successor == nil {
+		o.Successor = func(_ scstore.VolumeID, _ meta.GroupID, _ []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
+			return prefer, nil
+		}
 	}
 	if o.Audience == nil {
 		o.Audience = nobody{}

@@ -26,11 +26,20 @@ func (s *Set) skipWitnesses(v *core.View) error {
 	})
 }
 
+// sharesSite reports whether this host's site has another one. Only then does a new copy record OnePerSite, which
+// earlier releases cannot read.
+func (s *Set) sharesSite() (yes bool) {
+	for _, g := range s.o.Groups {
+		_ = s.o.Log.View(g, func(st *meta.State) { yes = yes || st.CountDisks(s.o.Site) > 1 }) // the log only fails when the host ends
+	}
+	return yes
+}
+
 // noteReplaced puts a copy of an earlier release under the rule of one for each site, once its site is
 // about to get a second one to replace it. So only one of the two stays if this host does. mu is held.
 func (r *Replica) noteReplaced(v *core.View) {
 	others := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Site == v.Site && m.Disk != v.Disk })
-	if r.table != nil && !r.facts.OnePerSite && v.Transient && len(v.Choices) > 0 && !others && v.Current() {
+	if r.table != nil && !r.facts.OnePerSite && v.Transient && len(v.Choices) > 1 && !others && v.Current() {
 		r.facts.OnePerSite = true
 		_ = r.save() // the next save repeats it
 	}

@@ -50,7 +50,9 @@ func (p *policies) SetPolicy(ctx context.Context, req api.SetPolicy) (api.Policy
 	if err != nil {
 		return api.Policy{}, fmt.Errorf("rules of %q: %w", req.Name, err)
 	}
-	return describePolicy(next), nil
+	out := describePolicy(next)
+	out.CopiesOutside = p.copiesOutside(next)
+	return out, nil
 }
 
 // changed returns a policy with the changes of a request, if it can be set.
@@ -76,10 +78,7 @@ func (p *policies) changed(ctx context.Context, req *api.SetPolicy) (next schedu
 	if next.By, err = was.RanksAfter(next, namedBy(asker.RightsOf(ctx), req)); err != nil {
 		return next, err
 	}
-	if err := p.checkRules(s, next); err != nil || slices.Equal(was.Sites, next.Sites) {
-		return next, err
-	}
-	return next, p.checkCopies(next)
+	return next, p.checkRules(s, next)
 }
 
 // namedBy returns the caller's rank for each part that a request names.
@@ -163,17 +162,16 @@ func (p *policies) checkRules(s *survey, next schedules.Policy) error {
 	return nil
 }
 
-// checkCopies returns an error if a placement keeps a copy at a site that a policy would forbid. Dropping that copy
-// unasked could leave the data without any. Errors: ErrInvalid.
-func (p *policies) checkCopies(next schedules.Policy) error {
+// copiesOutside returns the volumes and images whose placements name a site that a policy forbids. They keep those
+// copies: dropping one unasked could leave the data without any.
+func (p *policies) copiesOutside(next schedules.Policy) (outside []string) {
 	if len(next.Sites) == 0 {
 		return nil
 	}
 	covers := func(name string) bool {
 		return name == next.Name || next.IsFolder() && name != "" && strings.HasPrefix(name, strings.TrimPrefix(next.Name, "/"))
 	}
-	names, err := p.Names()
-	var outside []string
+	names, _ := p.Names() // the log only fails when the host ends
 	p.groups(func(s *meta.State) {
 		for _, r := range s.Records() {
 			placement, _ := s.PlacementOf(r.ID)
@@ -185,11 +183,8 @@ func (p *policies) checkCopies(next schedules.Policy) error {
 			}
 		}
 	})
-	if slices.Sort(outside); err != nil || len(outside) == 0 {
-		return err
-	}
-	return scstore.Hint(fmt.Errorf("the placements of %s have copies at other sites: %w", shell.Some(outside), scstore.ErrInvalid),
-		"nothing was changed; first run scstore placement set %s --replicas %s", shell.Operand(outside[0]), shell.Quote(strings.Join(siteNames(next.Sites), ",")))
+	slices.Sort(outside)
+	return outside
 }
 
 // readPrices gives the price file to the log at the start, and when it has changed. If it is wrong, the

@@ -132,6 +132,9 @@ func TestRelay_NobodyThereIsNoEnd(t *testing.T) {
 	go func() {
 		reply := make([]byte, 10)
 		size, _ := client.Read(reply)
+		for string(reply[:size]) == "anybody th" { // a datagram counts as delivered a moment before it is sent on
+			size, _ = client.Read(reply)
+		}
 		replies <- string(reply[:size])
 	}()
 	testkit.Eventually(t, "an answer", func() bool {

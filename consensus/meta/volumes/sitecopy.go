@@ -16,7 +16,8 @@ import (
 //  1. disks that are not transient before those that are;
 //  2. the owner;
 //  3. the newest complete copy, then the newest map, so a copy that follows stays the choice;
-//  4. a hash of volume and disk, which spreads the volumes and moves few when a disk comes or goes.
+//  4. the one with most copies of the other volumes of its VM, so that one host has the whole VM;
+//  5. a hash of VM or volume and disk, which spreads them and moves few when a disk comes or goes.
 //
 // If a disk that is not transient has a replica, the list has only such disks.
 //
@@ -37,7 +38,7 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 			disks = append(disks, d)
 		}
 	}
-	if len(disks) == 0 {
+	if len(disks) == 0 || len(disks) == 1 && s.KeptTwice(id) {
 		disks = s.disksAt(site)
 	}
 	if owned {
@@ -57,16 +58,28 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 	return disks
 }
 
+// CountDisks returns how many disks a site has that were not removed.
+func (s *State) CountDisks(site scstore.SiteID) int { return len(s.disksAt(site)) }
+
+// KeptTwice reports whether the first two of SiteChoices keep a copy: the placement of an image, which has no owner,
+// names one site.
+func (s *State) KeptTwice(id scstore.VolumeID) bool {
+	v := s.records[id]
+	return v != nil && v.Kind == KindImage && len(v.placement.Sites) == 1
+}
+
 // siteRank has what SiteChoices compares.
 type siteRank struct {
 	disk              scstore.DiskID
 	transient, other  int // 1: it is transient; it is not the owner
 	complete, partial scstore.Position
+	siblings          int
 	hash              uint64
 }
 
 func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
-	sum := sha256.Sum256(slices.Concat(v.ID[:], []byte(d)))
+	together := s.machines.Together(v.ID)
+	sum := sha256.Sum256(slices.Concat(together[0][:], []byte(d)))
 	rank := siteRank{disk: d, hash: binary.BigEndian.Uint64(sum[:])}
 	if s.IsTransient(d) {
 		rank.transient = 1
@@ -77,10 +90,15 @@ func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
 	if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
 		rank.complete, rank.partial = v.newest(r), r.Partial
 	}
+	for _, id := range together {
+		if r, _ := subject.Find(s.records[id].replicas, d, compareReplica); r != nil && id != v.ID {
+			rank.siblings++
+		}
+	}
 	return rank
 }
 
 func (a siteRank) compare(b siteRank) int {
 	return cmp.Or(cmp.Compare(a.transient, b.transient), cmp.Compare(a.other, b.other),
-		b.complete.Compare(a.complete), b.partial.Compare(a.partial), cmp.Compare(a.hash, b.hash), cmp.Compare(a.disk, b.disk))
+		b.complete.Compare(a.complete), b.partial.Compare(a.partial), cmp.Compare(b.siblings, a.siblings), cmp.Compare(a.hash, b.hash), cmp.Compare(a.disk, b.disk))
 }

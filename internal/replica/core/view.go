@@ -70,6 +70,9 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	placed := slices.Contains(v.Placement.Sites, self.Site)
 	if placed && v.Placement.Mode != meta.ModeLazy {
 		v.Choices = st.SiteChoices(id, self.Site)
+		if st.KeptTwice(id) && len(v.Choices) > 1 && v.Choices[1] == self.Disk && !st.IsTransient(self.Disk) {
+			v.Choices[0], v.Choices[1] = v.Choices[1], v.Choices[0]
+		}
 	}
 	if _, held := v.Mine(); held && v.Live && (!placed || len(v.Choices) > 0 && v.Choices[0] != v.Disk) {
 		v.Releasable = st.MayRelease(id, self.Disk)

@@ -29,9 +29,18 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// formatOf returns the oldest version that has all fields of some facts. So an earlier release reads them if it
+// can, and otherwise says that they are newer, not that they are damaged.
+func formatOf(f *core.Facts) int {
+	if f.Acquired || f.OnePerSite {
+		return format + 1
+	}
+	return format
+}
+
 // Encode returns the facts as both copies have them. Errors: ErrInvalid if they are too long.
 func Encode(f *core.Facts) ([]byte, error) {
-	f.Format = format
+	f.Format = formatOf(f)
 	b, err := json.Marshal(f)
 	if err != nil {
 		return nil, err
@@ -58,7 +67,7 @@ func Parse(b []byte) (core.Facts, error) {
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
-	if err := d.Decode(&f); err != nil || f.Format != format {
+	if err := d.Decode(&f); err != nil || f.Format != formatOf(&f) {
 		return core.Facts{}, unreadable(b, err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {

@@ -123,6 +123,11 @@ func (t *takeover) weigh(ctx context.Context, to meta.DiskID, revoked scstore.Fe
 	if err := errors.Join(t.assess(ctx, to, revoked, &r), t.m.o.Log.View(t.group, func(st *meta.State) { t.view = core.ViewOf(st, t.m.o.Self, t.id) })); err != nil {
 		return op, err
 	}
+	if to == "" {
+		if r.To, err = t.m.o.Successor(t.id, t.group, t.holders, r.To); err != nil {
+			return op, err
+		}
+	}
 	p := t.view.Protection
 	op = meta.Succeed{
 		Promote:  meta.Promote{ID: t.id, Position: r.Position, Holder: r.To, Loss: r.loss()},
