@@ -31,6 +31,6 @@ func TestSnapshots_FollowTheirVolume(t *testing.T) {
 	for name, want := range map[string]byte{"v": 2, "v@one": 1, "clone": 1} {
 		c := b.dial(t, name)
 		check(t, c, fill(want, 8192), 0)
-		c.Close()
+		_ = c.Close()
 	}
 }

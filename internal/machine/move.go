@@ -119,7 +119,7 @@ const maxTried = 8
 
 // firstFit makes the first host the target whose hypervisor can run the machine. Errors: that of the best host.
 func (m *migration) firstFit(ctx context.Context, c placement.Choice, needs api.VMNeeds) (first error) {
-	for i, h := range c.Ranking.Hosts[:min(len(c.Ranking.Hosts), maxTried)] {
+	for i, h := range c.Hosts[:min(len(c.Hosts), maxTried)] {
 		err := m.askFit(ctx, c.Disk(i), needs)
 		if err == nil {
 			m.to, m.report.To, m.report.Warnings = c.Disk(i), c.PlaceOf(h.Host), h.Warnings()
@@ -174,7 +174,7 @@ func (m *Machines) Evacuation(ctx context.Context, from, to string) (api.Evacuat
 		if vmm.UsesDisks(&vm) {
 			l.MemoryBytes = vm.MemoryBytes
 		}
-		for _, h := range c.Ranking.Hosts {
+		for _, h := range c.Hosts {
 			l.To = append(l.To, c.PlaceOf(h.Host))
 			if len(h.Warnings()) > 0 {
 				l.BreaksAffinity = append(l.BreaksAffinity, c.PlaceOf(h.Host))

@@ -65,7 +65,7 @@ type Choice struct {
 }
 
 // Disk returns the host of a candidate.
-func (c Choice) Disk(i int) meta.DiskID { return c.Disks[c.Ranking.Hosts[i].Host] }
+func (c Choice) Disk(i int) meta.DiskID { return c.Disks[c.Hosts[i].Host] }
 
 // Place measures the hosts that the records allow, and ranks them. The choice may have no host: see Ranking.Err.
 // Errors: ErrNotFound if there is no such place.
@@ -168,7 +168,7 @@ func (p *Placer) PlaceVM(ctx context.Context, req api.PlaceVM) (out api.Places, 
 		return out, err
 	}
 	c.RejectSilent() // the caller answers before the work begins, so it would not hear of them
-	for _, h := range c.Ranking.Hosts {
+	for _, h := range c.Hosts {
 		out.Hosts = append(out.Hosts, c.PlaceOf(h.Host))
 	}
 	return out, c.Err()
@@ -176,7 +176,7 @@ func (p *Placer) PlaceVM(ctx context.Context, req api.PlaceVM) (out api.Places, 
 
 // RejectSilent rejects the candidates that have not answered.
 func (c *Choice) RejectSilent() {
-	c.Ranking.Hosts = slices.DeleteFunc(c.Ranking.Hosts, func(h schedule.Candidate) bool {
+	c.Hosts = slices.DeleteFunc(c.Hosts, func(h schedule.Candidate) bool {
 		i := slices.IndexFunc(h.Breaks, func(b schedule.Rejection) bool { return b.Rule == schedule.RuleAnswers })
 		if i >= 0 {
 			c.Rejected = append(c.Rejected, h.Breaks[i])
@@ -228,7 +228,7 @@ func (p *Placer) Successor(id scstore.VolumeID, g meta.GroupID, holders []meta.D
 	v := p.viewFor(&q)
 	q.Prefer = v.All.Name(prefer)
 	c := Choice{schedule.Place(&v.World, q.Request), v}
-	c.Ranking.Hosts = slices.DeleteFunc(c.Ranking.Hosts, func(h schedule.Candidate) bool { return !slices.Contains(holders, v.Disks[h.Host]) })
+	c.Hosts = slices.DeleteFunc(c.Hosts, func(h schedule.Candidate) bool { return !slices.Contains(holders, v.Disks[h.Host]) })
 	if err := c.Err(); err != nil {
 		return "", err
 	}

@@ -256,7 +256,7 @@ func (s *Set) fetchImage(ctx context.Context, id scstore.VolumeID, at scstore.Po
 	}
 	err := s.fetchBase(ctx, g, id, at, "", 0)
 	if err != nil && ctx.Err() == nil {
-		err = fmt.Errorf("no host gives it (%v): %w", err, scstore.ErrAbsent)
+		err = fmt.Errorf("no host gives it: %v: %w", err, scstore.ErrAbsent)
 	}
 	return err
 }

@@ -132,7 +132,7 @@ func (d *departure) skipUnfit(ctx context.Context, step *schedule.Step) (first e
 }
 
 func (d *departure) planned(step schedule.Step) api.Departed {
-	m := d.World.Machines[slices.IndexFunc(d.World.Machines, func(m schedule.Machine) bool { return m.Name == step.Machine })]
+	m := d.Machines[slices.IndexFunc(d.Machines, func(m schedule.Machine) bool { return m.Name == step.Machine })]
 	out := api.Departed{VM: m.Name, Priority: int(m.Rules.Priority), Way: api.WayStopped, Reason: step.Reason}
 	switch {
 	case len(step.To) == 0:

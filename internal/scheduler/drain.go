@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,7 +123,7 @@ func (d *drain) explained(list []dependents.Dependent) []dependents.Dependent {
 	defer d.mu.Unlock()
 	for i := range list {
 		if a := d.attempts[keyOf(list[i])]; a.count >= maxAttempts {
-			e, _ := api.NewError(cmp.Or(a.err, errors.New("it is still there")))
+			e, _ := api.NewError(a.err)
 			list[i].Stuck, list[i].Why, list[i].Hint = true, e.Message, e.Hint
 		}
 	}

@@ -30,17 +30,6 @@ type meter struct {
 // countPeriod returns the time between two counts.
 func (o *Options) countPeriod() time.Duration { return min(o.settings.Period/5, 10*time.Second) }
 
-// namesByDisk returns the names of machines by their volumes.
-func namesByDisk(list []meta.PlacedVM) map[scstore.VolumeID]string {
-	names := map[scstore.VolumeID]string{}
-	for i := range list {
-		for _, id := range list[i].Volumes() {
-			names[id] = list[i].Name
-		}
-	}
-	return names
-}
-
 // nameOf returns the name of the machine that has a volume, or "".
 func (h *here) nameOf(disk scstore.VolumeID) (name string) {
 	h.groups(func(s *meta.State) {

@@ -19,7 +19,7 @@ func (st *state) placeImage(ctx context.Context, id scstore.VolumeID, g meta.Gro
 		if err != nil {
 			return err
 		}
-		for i := range c.Ranking.Hosts {
+		for i := range c.Hosts {
 			if h := c.All[c.Disk(i)]; h.Disk != st.Here && !h.Transient() {
 				return st.placeAsync(ctx, id, g, []meta.SiteID{st.Site, h.Site})
 			}

@@ -152,12 +152,12 @@ func (p *promotion) target(ctx context.Context) (to meta.DiskID, warnings []stri
 	switch {
 	case err != nil:
 		return "", nil, err
-	case len(c.Ranking.Hosts) == 0 && c.Rule() == 0 && p.req.To != "":
+	case len(c.Hosts) == 0 && c.Rule() == 0 && p.req.To != "":
 		return "", nil, scstore.Hint(fmt.Errorf("host %s has it: %w", p.hosts.Name(first.Owner), scstore.ErrInvalid), "name another host, or none")
-	case len(c.Ranking.Hosts) == 0:
+	case len(c.Hosts) == 0:
 		return "", nil, c.Err()
 	}
-	return c.Disk(0), c.Ranking.Hosts[0].Warnings(), nil
+	return c.Disk(0), c.Hosts[0].Warnings(), nil
 }
 
 // checkJoin returns an error unless the request completes or repeats a promote that has given a volume of the VM to

@@ -76,7 +76,7 @@ func (v *Overlay) Uses(port PortID, via scstore.DiskID) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.Tracker.Uses(via, v.now())
+	return t.Uses(via, v.now())
 }
 
 // Adopt takes over the connections of a port. It can be repeated. Errors: ErrBusy if the port is not here yet.

@@ -34,11 +34,10 @@ func TestSockets_ConnectWhenAMachineListens(t *testing.T) {
 		if _, err := conn.Write([]byte("\x00\x00\x00\x02hi")); err != nil || <-frames != "hi" {
 			t.Errorf("the frame did not arrive: %v", err)
 		}
-		l.Close()
-		conn.Close()
+		_, _ = l.Close(), conn.Close()
 		time.Sleep(minRedial) // so that the device mostly finds no socket, and needs the report
 	}
-	device.Close()
+	_ = device.Close()
 	<-frames
 	if len(sockets.waiting) > 0 {
 		t.Errorf("closed devices are still woken: %v", sockets.waiting)
