@@ -217,7 +217,7 @@ func (c *Client) follow(ctx context.Context, method, path string, body any, prog
 	if err != nil {
 		return Line{}, err
 	}
-	ctx, detach := c.attach(ctx)
+	ctx, detach := c.attach(ctx, path)
 	defer detach()
 	ctx, life := c.listen(ctx)
 	defer life.end()

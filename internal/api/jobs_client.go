@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strings"
 	"time"
 
 	"scstore"
@@ -31,13 +33,23 @@ func (c *Client) CancelJob(ctx context.Context, id string) (Job, error) {
 // jobKey is the key of the job's id in the context of the request that begins it.
 type jobKey struct{}
 
-// attach returns the context of a request that begins a job. If a host passes on a job of its own, the
-// other host gets the same one. When ctx ends, the job is cancelled. The
-// request goes on until the job has ended, for at most abortGrace; its error then says how to follow
-// the job.
-func (c *Client) attach(ctx context.Context) (attached context.Context, detach func()) {
+// jobAt returns the kind and the subject of the job that a path begins: /v1/KIND or /v1/COLLECTION/SUBJECT/KIND.
+func jobAt(path string) (kind, about string) {
+	path, _, _ = strings.Cut(path, "?")
+	parts := strings.Split(strings.TrimPrefix(path, "/v1/"), "/")
+	if len(parts) == 3 {
+		about, _ = url.PathUnescape(parts[1]) // pathSegment has escaped it
+	}
+	return parts[len(parts)-1], about
+}
+
+// attach returns the context of a request that begins a job at a path. If a host passes on a whole job of its own, the
+// other host gets the same id. A part of a job gets a new one, because several parts may go to one host. When ctx
+// ends, the job is cancelled. The request goes on until the job has ended, for at most abortGrace; its error then says
+// how to follow the job.
+func (c *Client) attach(ctx context.Context, path string) (attached context.Context, detach func()) {
 	id := job.NewID()
-	if j := job.Of(ctx); j != nil && c.addr.Network == ofHost {
+	if j := job.Of(ctx); c.addr.Network == ofHost && j.Is(jobAt(path)) {
 		id = j.ID()
 	}
 	attached, end := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), jobKey{}, id))

@@ -89,7 +89,7 @@ func (c *Client) Promote(ctx context.Context, name string, req Promote) (Promote
 	if err != nil {
 		return PromoteReport{}, err
 	}
-	ctx, detach := c.attach(ctx)
+	ctx, detach := c.attach(ctx, path+"/promote")
 	defer detach()
 	return call[PromoteReport](ctx, c, http.MethodPost, path+"/promote", req)
 }
