@@ -109,10 +109,10 @@ func (h *Host) copyTo(ctx context.Context, name string, from replica.Device) err
 		if parts[0].State != scstore.RangeHole {
 			n = min(n, rescueBytes)
 			if _, err = from.ReadAt(buf[:n], at, nil); err == nil {
-				err = to.Device.WriteAt(buf[:n], at)
+				_, err = to.File(ctx).WriteAt(buf[:n], at)
 			}
 		}
 		at, err = at+n, errors.Join(err, context.Cause(ctx))
 	}
-	return errors.Join(err, to.Device.Flush(ctx), to.Close())
+	return errors.Join(err, to.File(ctx).Sync(), to.Close())
 }

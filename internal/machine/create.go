@@ -186,7 +186,7 @@ func (m *making) checkBoot(ctx context.Context) error {
 	}
 	defer func() { _ = x.Close() }() // it was only read
 	start := make([]byte, scstore.BlockSize)
-	if _, err := x.Device.ReadAt(start, 0, nil); err != nil || bootable(start) {
+	if _, err := x.File(ctx).ReadAt(start, 0); err != nil || bootable(start) {
 		return err
 	}
 	return scstore.Hint(fmt.Errorf("image %q has no boot loader for a BIOS: %w", m.req.Image, scstore.ErrInvalid),

@@ -52,8 +52,8 @@ func (d *draft) fill(ctx context.Context, name string, sizeBytes int64, content 
 	if err != nil {
 		return id, err
 	}
-	if _, err = io.Copy(io.NewOffsetWriter(deviceFile{x.Device}, 0), content); err == nil {
-		err = x.Device.Flush(ctx)
+	if _, err = io.Copy(io.NewOffsetWriter(x.File(ctx), 0), content); err == nil {
+		err = x.File(ctx).Sync()
 	}
 	return id, errors.Join(err, x.Close())
 }

@@ -2,13 +2,11 @@ package machine
 
 import (
 	"context"
-	"io"
 	"os"
 	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/door"
 	"scstore/internal/api"
 	"scstore/internal/seed"
 	"scstore/vmm"
@@ -70,31 +68,8 @@ func (p *processes) openSeed(ctx context.Context, id scstore.VolumeID) (r *seed.
 		return nil, nil, err
 	}
 	done = func() { _ = x.Close() } // it was only read
-	if r, err = seed.Open(deviceFile{x.Device}); err != nil {
+	if r, err = seed.Open(x.File(ctx)); err != nil {
 		done()
 	}
 	return r, done, err
-}
-
-// deviceFile reads and writes a device like a file.
-type deviceFile struct{ door.Device }
-
-// ReadAt fills p, unless the device ends before.
-func (d deviceFile) ReadAt(p []byte, off int64) (int, error) {
-	n := max(0, min(int64(len(p)), d.Size()-off))
-	if _, err := d.Device.ReadAt(p[:n], off, nil); err != nil {
-		return 0, err
-	}
-	if n < int64(len(p)) {
-		return int(n), io.EOF
-	}
-	return int(n), nil
-}
-
-// WriteAt writes p.
-func (d deviceFile) WriteAt(p []byte, off int64) (int, error) {
-	if err := d.Device.WriteAt(p, off); err != nil {
-		return 0, err
-	}
-	return len(p), nil
 }
