@@ -153,9 +153,10 @@ func (r *Replica) sealDue(v *core.View) bool {
 }
 
 // nameless reports whether the volume was never written, and needs a position that another host can
-// copy: a clone has the content of its base, and a successor needs something to continue from. mu is held.
+// copy: a clone has the content of its base, a successor needs something to continue from, and a blank disk without a
+// copy would stop the promote of its VM. A new file has no size, and needs none. mu is held.
 func (r *Replica) nameless() bool {
-	return (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased) && r.facts.Head == scstore.Position{} || r.headless()
+	return r.facts.Head == scstore.Position{} && (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased || r.size() > 0) || r.headless()
 }
 
 // headless reports whether an owner has no mark of its head, which a recovery has set back. mu is held.
