@@ -17,9 +17,6 @@ import (
 	"scstore/internal/asker"
 )
 
-// catchUpTime is how long a change waits for the latest decisions before it reads.
-const catchUpTime = 5 * time.Second
-
 // token identifies a client. Its text is SECRET.METHOD.PROJECT: a token of scstore, how it was got, and the id of a project,
 // which may be empty. Nothing signs the last two, because they only narrow the user's own roles. Tokens that
 // were made from each other share the secret, and end together.
@@ -86,11 +83,9 @@ func (c *call) admit(access Access) error {
 	return c.catchUp()
 }
 
-// catchUp applies what other hosts have decided so far.
+// catchUp applies what other hosts have decided so far. The read outlasts a change of the voters or the leader.
 func (c *call) catchUp() error {
-	ctx, cancel := context.WithTimeout(c.ctx, catchUpTime)
-	defer cancel()
-	if c.Log.Read(ctx, meta.GroupNamespace, func(*meta.State) {}) != nil {
+	if c.Log.Read(c.ctx, meta.GroupNamespace, func(*meta.State) {}) != nil {
 		return scstore.Hint(scstore.ErrNoMajority, "nothing was changed; see scstore status")
 	}
 	return nil
