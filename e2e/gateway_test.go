@@ -190,6 +190,47 @@ func TestGateway_APublicAddressAndRulesMoveWithThePort(t *testing.T) {
 	seenAs(t, web, farServer, hostB)
 }
 
+//test:slow
+func TestGateway_ADrainNamesAPublicAddress(t *testing.T) {
+	t.Parallel()
+	const public = "198.51.100.7"
+	w, web := newWorld(t, ""), netns(t, "web")
+	tool(t, "ip", "-n", w.nsB, "addr", "add", public+"/24", "dev", "cable")
+	run(t, w.a, "net", "create", "blue", "--subnet", "10.20.0.0/24", "--gateway")
+	run(t, w.a, "net", "attach", "blue", "web", "--netns", web)
+	run(t, w.a, "net", "address", "add", public, "--host", "b1")
+	run(t, w.a, "net", "address", "attach", public, "web")
+	greet(t, w.ns)
+	seenAs(t, web, farServer, public)
+
+	fails(t, w.a, 8, []string{"public address " + public, "net address detach"}, "host", "drain", "b1", "--dry-run")
+	fails(t, w.a, 8, []string{"public address " + public, "net address detach"}, "host", "drain", "b1")
+	check(t, w.b.Stop())
+	fails(t, w.a, 8, []string{"public address " + public}, "host", "remove", "b1")
+	run(t, w.a, "host", "remove", "b1", "--force")
+	testkit.Eventually(t, "the port has a way out", func() bool {
+		_, err := within(t, web, "socat", "-u", "TCP:"+farServer+":7000,connect-timeout=0.3,readbytes=1", "-")
+		return err == nil
+	})
+	seenAs(t, web, farServer, hostA)
+}
+
+//test:slow
+func TestGateway_ADrainWaitsForNATConnections(t *testing.T) {
+	t.Parallel()
+	w, web := newWorld(t, ""), netns(t, "web")
+	run(t, w.a, "net", "create", "blue", "--subnet", "10.20.0.0/24", "--gateway")
+	run(t, w.b, "net", "attach", "blue", "web", "--netns", web)
+	greet(t, w.ns)
+	conn := seenAs(t, web, farServer, hostB)
+	movePort(t, w.a, web)
+	talk(t, conn, 1)
+	fails(t, w.a, 8, []string{"NAT connections of port"}, "host", "drain", "b1", "--by", "2s")
+	talk(t, conn, 2)
+	check(t, conn.Close())
+	run(t, w.a, "host", "drain", "b1")
+}
+
 func TestGateway_AnExposedPortHasANameAndChosenClients(t *testing.T) {
 	t.Parallel()
 	w, web := newWorld(t, ""), netns(t, "web")

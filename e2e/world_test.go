@@ -29,8 +29,8 @@ const (
 
 // world is an internet of its own, with the name server of example.org, and the hosts of two sites.
 type world struct {
-	ns, nsA, dir string
-	a, b         *e2e.Server
+	ns, nsA, nsB, dir string
+	a, b              *e2e.Server
 
 	mu    sync.Mutex
 	names map[string][]dns.RR
@@ -39,14 +39,13 @@ type world struct {
 // newWorld starts one. The program of host b is started through a command, if that is not empty.
 func newWorld(t *testing.T, throughB string) *world {
 	t.Helper()
-	w := &world{ns: netns(t, "world"), nsA: netns(t, "a"), dir: t.TempDir(), names: map[string][]dns.RR{
+	w := &world{ns: netns(t, "world"), nsA: netns(t, "a"), nsB: netns(t, "b"), dir: t.TempDir(), names: map[string][]dns.RR{
 		"www.example.org.": {&dns.A{Hdr: dns.RR_Header{Name: "www.example.org.", Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.ParseIP(farServer)}},
 	}}
-	nsB := netns(t, "b")
 	const cable = `ip -n $0 link add $1 up type veth peer name cable netns $2; ip -n $0 addr add ${3}0/24 dev $1
 ip -n $2 addr add $3/24 dev cable; ip -n $2 link set cable up; ip -n $2 route add default via ${3}0`
 	tool(t, "sh", "-ec", cable, w.ns, "to-a", w.nsA, hostA)
-	tool(t, "sh", "-ec", cable, w.ns, "to-b", nsB, hostB)
+	tool(t, "sh", "-ec", cable, w.ns, "to-b", w.nsB, hostB)
 	tool(t, "ip", "netns", "exec", w.ns, "sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; for a; do ip addr add $a dev lo; done`, "sh", farServer, farClient, privateServer)
 	w.serveNames(t)
 	resolvers, token := filepath.Join(w.dir, "resolv.conf"), filepath.Join(w.dir, "token")
@@ -55,7 +54,7 @@ ip -n $2 addr add $3/24 dev cable; ip -n $2 link set cable up; ip -n $2 route ad
 	t.Cleanup(func() { check(t, e2e.KillMachines(w.dir)) })
 	w.a = serveWithin(t, w.nsA+resolving, filepath.Join(w.dir, "a"), "--site", "a", "--name", "a1", "--listen", hostA+":7400")
 	check(t, os.WriteFile(token, []byte(run(t, w.a, "host", "token", "--site", "b")), 0o600))
-	w.b = serveWithin(t, nsB+resolving+throughB, filepath.Join(w.dir, "b"), "--site", "b", "--name", "b1", "--listen", hostB+":7400", "--join", "@"+token)
+	w.b = serveWithin(t, w.nsB+resolving+throughB, filepath.Join(w.dir, "b"), "--site", "b", "--name", "b1", "--listen", hostB+":7400", "--join", "@"+token)
 	run(t, w.b, "status", "--wait")
 	return w
 }

@@ -49,7 +49,7 @@ func Volumes(op Op) (ids []scstore.VolumeID, all bool) {
 func ChangesNetworks(op Op) bool {
 	switch op.(type) {
 	case CreateNetwork, RemoveNetwork, AttachPort, DetachPort, Expose, ExposeWith, Unexpose, SetGateway, SetNameservers, SetRule, SetRuleBy, SetLevel, AddPublic, AttachPublic, RemovePublic,
-		AddHost, UpdateHost, OpenFence, HandOff, Revoke, Promote, TakeOver, Succeed:
+		AddHost, UpdateHost, RemoveDisk, OpenFence, HandOff, Revoke, Promote, TakeOver, Succeed:
 		return true
 	}
 	return false

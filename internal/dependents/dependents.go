@@ -76,6 +76,7 @@ func (f *Finder) Of(ctx context.Context, host meta.DiskID) []Dependent {
 	_ = f.Log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
 		q.hosts = cluster.HostsOf(s)
 		q.addAddresses(s.PublicAddresses())
+		q.addDevices(s.Networks())
 	})
 	for disk, h := range q.hosts {
 		if draining(q.hosts[host]) && draining(h) && disk != host {
@@ -130,7 +131,7 @@ func (f *Finder) Data(list []Dependent) (names []string) {
 	return slices.Compact(names)
 }
 
-// connections asks the hosts that run VMs for NAT connections through the host.
+// connections asks the hosts with active ports for NAT connections through the host.
 func (f *Finder) connections(ctx context.Context, q *query) (list []Dependent) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -202,8 +203,19 @@ type query struct {
 	host    meta.DiskID
 	gone    []meta.DiskID // it, and others that will be switched off
 	hosts   cluster.Hosts
-	runners map[meta.DiskID]bool // other hosts with VMs that run
+	runners map[meta.DiskID]bool // other hosts with VMs that run, or with other ports
 	list    []Dependent
+}
+
+// addDevices adds the hosts whose ports without a VM may have NAT connections.
+func (q *query) addDevices(networks []meta.Network) {
+	for _, n := range networks {
+		for _, p := range n.Ports {
+			if n.Gateway && p.Kind == meta.PortDevice && p.Host != q.host {
+				q.runners[p.Host] = true
+			}
+		}
+	}
 }
 
 func (q *query) add(kind api.DependentKind, name string, id scstore.VolumeID, g meta.GroupID) *Dependent {

@@ -87,18 +87,18 @@ func (d *drain) run(ctx context.Context) error {
 	defer cancel()
 	for waitsFor := ""; ; {
 		list := d.explained(d.Finder.Of(ctx, d.Here))
-		if !slices.ContainsFunc(list, d.awaits) || limited.Err() != nil {
+		if len(d.awaited(list)) == 0 || limited.Err() != nil {
 			current, err := d.Finder.Current(retry.Begin(ctx, 0, nil), d.Here) // a move may have begun a moment ago
 			if err == nil {
 				list = d.explained(current)
 			}
-			if err != nil || !slices.ContainsFunc(list, d.awaits) || limited.Err() != nil {
+			if err != nil || len(d.awaited(list)) == 0 || limited.Err() != nil {
 				d.conclude(list)
 				d.meter.count(ctx) // the demand follows the machines
 				return err
 			}
 		}
-		list = slices.DeleteFunc(list, func(x dependents.Dependent) bool { return !d.awaits(x) })
+		list = d.awaited(list)
 		if what := api.NameDependents(dependents.Plain(list)); !d.round(limited, list) {
 			if what != waitsFor {
 				retry.Tell(ctx, "the host to be free of "+what)
@@ -109,10 +109,11 @@ func (d *drain) run(ctx context.Context) error {
 	}
 }
 
-// awaits reports whether the drain can still end a dependency, or wait for its end. Connections get until the
-// deadline, unless the provider takes the host anyway.
-func (d *drain) awaits(x dependents.Dependent) bool {
-	return !x.Stuck && (x.Kind != api.DependsNAT || !d.mark.Noticed && wall.Now().Before(d.by))
+// awaited returns the dependencies that the drain can still end, or whose end it waits for. Connections get until the
+// deadline, unless the provider takes the host anyway, or the drain fails without them too.
+func (d *drain) awaited(list []dependents.Dependent) []dependents.Dependent {
+	patient := !d.mark.Noticed && wall.Now().Before(d.by) && !slices.ContainsFunc(list, func(x dependents.Dependent) bool { return x.Stuck })
+	return slices.DeleteFunc(slices.Clone(list), func(x dependents.Dependent) bool { return x.Stuck || x.Kind == api.DependsNAT && !patient })
 }
 
 func keyOf(x dependents.Dependent) api.Dependent { return api.Dependent{Kind: x.Kind, Name: x.Name} }

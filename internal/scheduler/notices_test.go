@@ -61,3 +61,15 @@ func TestEvictions_AreTheLogsDepartures(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestNotices_AManualDrainDoesNotPostponeANotice(t *testing.T) {
+	notice := meta.Mark{Kind: meta.MarkLeaving, Noticed: true, Why: "taken", ByMs: noticeTestTime.Add(time.Minute).UnixMilli()}
+	late := meta.Mark{Kind: meta.MarkLeaving, Why: "asked by ann", ByMs: noticeTestTime.Add(time.Hour).UnixMilli()}
+	if m := besideNotice(besideNotice(notice, late), late); m.ByMs != notice.ByMs || !m.Noticed || manualDrain(m) != late {
+		t.Errorf("with a later deadline: %+v", m)
+	}
+	early := meta.Mark{Kind: meta.MarkLeaving, Why: "asked by ann", ByMs: noticeTestTime.UnixMilli()}
+	if m := besideNotice(notice, early); m != early {
+		t.Errorf("with an earlier deadline: %+v", m)
+	}
+}
