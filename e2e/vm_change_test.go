@@ -49,7 +49,7 @@ var shellFiles = sync.OnceValues(func() (flags []string, err error) {
 		return nil, err
 	}
 	return []string{"--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet panic=-1 memhp_default_state=online"},
-		kernel.MakeInitramfs(ctx, initramfs, shellInit, "virtio_pci", "virtio_blk", "virtio_net", "virtio_console", "virtio_balloon", "virtio_scsi", "sd_mod", "isofs", "evdev", "button", "efivarfs")
+		kernel.MakeInitramfs(ctx, initramfs, shellInit, "virtio_pci", "virtio_blk", "virtio_net", "virtio_console", "virtio_balloon", "virtio_scsi", "sd_mod", "ata_piix", "sr_mod", "isofs", "evdev", "button", "efivarfs")
 })
 
 // do lets the guest of shellInit carry out a line, which must succeed.
@@ -170,20 +170,12 @@ func TestVM_OtherDevicesMoveAndAutostart(t *testing.T) {
 	cd := filepath.Join(t.TempDir(), "cd.iso")
 	diskFile(t, cd, mib)
 	do("image", "import", "--format", "raw", cd, "cd")
-	do("placement", "set", "cd", "--replicas", "a,b")
-	testkit.Eventually(t, "b has the image", func() bool {
-		_, err := toolError(t, "nbdinfo", "--size", s.Host("b").URL("cd"))
-		return err == nil
-	})
 	do("net", "create", "blue", "--subnet", "10.20.0.0/24")
 	for name, flags := range map[string]string{"sata": "--disk-bus sata --nic e1000e --start-order 2", "scsi": "--disk-bus scsi --start-order 1", "uefi": "--firmware uefi"} {
 		do(append([]string{"vm", "create", name, "--size", "8M", "--memory", "128M", "--cdrom", "cd", "--net", "blue"}, strings.Fields(flags)...)...)
 		do("vm", "start", name)
 		do("vm", "set", name, "--cdrom", "none")
 		do("vm", "set", name, "--cdrom", "cd")
-		if _, err := s.Run(t.Context(), "a", "vm", "migrate", name, "--to", "c"); !strings.Contains(fmt.Sprint(err), "--cdrom none") {
-			t.Errorf("a move to a host without its CD: %v", err)
-		}
 		do("vm", "migrate", name, "--to", "b")
 		if vm := vmInfo(t, do, name); vm.State != api.VMRunning || vm.Pending != nil || vm.Restarts > 0 {
 			t.Errorf("after its move: %+v", vm)

@@ -103,7 +103,6 @@ func TestDrain_SaysWhatStaysAndMovesItLater(t *testing.T) {
 	t.Parallel()
 	f, ctx := newFleet(t, "a1", "b1"), t.Context()
 	a1 := f.hosts["a1"]
-	sure(a1.CreateNetwork(ctx, api.CreateNetwork{Name: "blue", Subnet: "10.77.0.0/24"}))(t)
 	f.vm("a1", api.CreateVM{Name: "m"})
 	f.rule(api.SetPolicy{Name: "m", Sites: &[]string{"a"}})
 	for _, dry := range []bool{true, false} {

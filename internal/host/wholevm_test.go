@@ -2,10 +2,13 @@ package host
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 //test:slow
@@ -47,6 +50,61 @@ func TestPromote_TakesAllThatAVMNeedsOrNothing(t *testing.T) {
 	sure(a1.Promote(ctx, "half", api.Promote{To: "a", LoseEverything: true}))(t)
 	f.wantBlock("a1", "half", 1, 8)
 	sure(a1.RemoveVM(ctx, "half", api.RemoveOptions{Force: true}))(t)
+}
+
+// Earlier releases placed a first disk alone.
+//
+//test:slow
+func TestPlacement_OfAnEarlierReleaseIsCompleted(t *testing.T) {
+	t.Parallel()
+	f, ctx := newFleet(t, "a1", "b1", "c1"), t.Context()
+	a1 := f.hosts["a1"]
+	f.image("a1", "base")
+	f.vm("a1", api.CreateVM{Name: "m", Image: "base", UserData: []byte("#cloud-config\n"), VMSettings: api.VMSettings{Firmware: "uefi"}})
+	var inode scstore.Inode
+	id := a1.mustGet(t, "m").ID
+	f.try(a1.cluster.View(meta.GroupNamespace, func(s *meta.State) { inode, _ = s.Inode(id) }))
+	sure(a1.cluster.Propose(ctx, inode.Group, meta.SetPlacement{ID: id, Placement: meta.Placement{Sites: []meta.SiteID{"a", "b"}, Mode: meta.ModeAsync, Failover: meta.FailoverManual}}))(t)
+	f.off("a1")
+	f.serve(Options{Dir: a1.o.Dir, Name: "a1"})
+	f.settle()
+	f.awaitCopies(2, "m", "m.seed", "m.uefi")
+
+	if p := sure(f.any().SetPolicy(ctx, api.SetPolicy{Name: "m", Sites: &[]string{"a"}}))(t); !slices.Equal(p.CopiesOutside, []string{"m", "m.seed", "m.uefi"}) {
+		t.Errorf("copies outside of its sites: %q", p.CopiesOutside)
+	}
+}
+
+//test:slow
+func TestFailover_KeepsTheRules(t *testing.T) {
+	t.Parallel()
+	f, ctx := newFleet(t, "a1", "b1", "c1"), t.Context()
+	for _, site := range []string{"b", "c"} {
+		name := "not-at-" + site
+		f.vm(site+"1", api.CreateVM{Name: "foe-" + site})
+		f.vm("a1", api.CreateVM{Name: name, Restart: "anywhere"})
+		f.rule(api.SetPolicy{Name: name, Apart: &[]string{"foe-" + site}})
+		sure(f.any().StartVM(ctx, name))(t)
+		sure(f.any().SetPlacement(ctx, name, api.Placement{Sites: []string{"a", "b", "c"}, Mode: "sync", Failover: "auto", LeaseMs: 8000}))(t)
+		f.write(name, 1, 5)
+		f.awaitCopies(3, name)
+		testkit.Eventually(t, name+" is protected", func() bool {
+			p := f.any().mustGet(t, name).Where.Protection
+			return p != nil && len(p.InSync) == 3
+		})
+	}
+	f.off("a1")
+	for name, host := range map[string]string{"not-at-b": "c1", "not-at-c": "b1"} {
+		var vm api.VM
+		testkit.Eventually(t, name+" runs at another host", func() bool {
+			vm, _ = f.any().VM(ctx, name) // it fails without a leader
+			return vm.State == api.VMRunning && vm.Host != "a/a1"
+		})
+		if vm.Host != placeOf(host) {
+			t.Errorf("%s is at %s", name, vm.Host)
+		}
+		f.wantBlock(hostAt(vm.Host), name, 1, 5)
+	}
 }
 
 // Each entry point is asked to put something at b1, which one rule forbids.

@@ -45,7 +45,7 @@ var (
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
 	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|guard|openstack|replica|testrun))|` +
-		`^fs/block Test(Crash|Damage|Open)_|^nbd TestInterop_|^propagate TestReceiver_|^internal/files TestFirstCalls_`)
+		`^fs/block Test(Crash|Damage|Open)_|^nbd TestInterop_|^propagate TestReceiver_|^internal/files TestFirstCalls_|^internal/host TestLives_`)
 
 	commands   = matching(`^cmd/scstore `)
 	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)

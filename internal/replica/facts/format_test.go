@@ -66,11 +66,13 @@ func sealed(object string) []byte {
 func TestFacts_OfAnotherFormatAndDamagedOnesAreRefused(t *testing.T) {
 	const id = `"id":"01000000000000000000000000000000","disk":"A","generation":1`
 	for text, want := range map[string]error{
-		`{"format":1,` + id + `}`:             nil,
-		`{"format":3,"later":1}`:              scstore.ErrVersion,
-		`{"format":2,` + id + `}`:             scstore.ErrVersion,
-		`{"format":1,` + id + `,"unknown":1}`: scstore.ErrCorrupt,
-		`{"format":1}}`:                       scstore.ErrCorrupt,
+		`{"format":1,` + id + `}`:                                                        nil,
+		`{"format":3,"later":1}`:                                                         scstore.ErrVersion,
+		`{"format":2,` + id + `}`:                                                        scstore.ErrVersion,
+		`{"format":1,` + id + `,"unknown":1}`:                                            scstore.ErrCorrupt,
+		`{"format":2,` + id + `,"acquired":true}`:                                        nil,
+		`{"format":2,` + id + `,"one_per_site":true}`:                                    nil,
+		`{"format":1}}`:                                                                  scstore.ErrCorrupt,
 		`{"format":1,"id":"01000000000000000000000000000000","generation":1}`:            scstore.ErrCorrupt,
 		`{"format":1,"id":"01000000000000000000000000000000","disk":"A"}`:                scstore.ErrCorrupt,
 		`{"format":1,"id":"00000000000000000000000000000000","disk":"A","generation":1}`: scstore.ErrCorrupt,
