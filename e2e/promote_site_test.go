@@ -11,7 +11,7 @@ import (
 func TestPromote_ToASitePicksAHostThatLives(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "sites")
-	c := found(t, m, m.install(t, program, "scstore"), "a1", "c1", "c2", "c3")
+	c := found(t, m, m.install(t, program, "scstore"), "a1", "b1", "c1", "c2", "c3") // c has one vote of three
 	c.run(t, "c2", "volume", "create", "v", "--size", "1M")
 	want := content(t, c.hosts["c2"], "v", 1)
 	c.run(t, "c2", "placement", "set", "v", "--replicas", "a,c")

@@ -115,6 +115,9 @@ func confine(r *schedules.Rules, by schedules.Rules) {
 func (p *Placer) viewFor(q *Query) *View {
 	v := p.hosts()
 	subject, isVM := p.subject(v, q)
+	if !isVM && subject.Rules.Confined && !q.Volume.IsZero() {
+		subject.Rules.Sites = p.withPlacedSites(subject.Rules.Sites, q)
+	}
 	for i := range v.Hosts {
 		v.Hosts[i].Stale = slices.Contains(q.Lost, v.Disks[v.Hosts[i].Name])
 	}
@@ -139,6 +142,14 @@ func (p *Placer) viewFor(q *Query) *View {
 	subject.Rules.Near, subject.Rules.Apart = append(subject.Rules.Near, q.Near...), append(subject.Rules.Apart, q.Apart...)
 	v.replace(subject)
 	return v
+}
+
+// withPlacedSites adds the sites of a volume's placement, which may be older than its rules. The data are there
+// already, so a move or a promote to such a site brings them nowhere new.
+func (p *Placer) withPlacedSites(sites []meta.SiteID, q *Query) []meta.SiteID {
+	var placed meta.Placement
+	_ = p.Log.View(q.Group, func(s *meta.State) { placed, _ = s.PlacementOf(q.Volume) })
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(sites, placed.Sites))))
 }
 
 // replace makes a machine the last one of the world, instead of any of its name.
