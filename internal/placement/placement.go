@@ -117,10 +117,13 @@ func (p *Placer) measure(ctx context.Context, v *View, candidates schedule.Ranki
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	defer asking.Wait()
-	for _, c := range candidates.Hosts {
-		h := &v.Hosts[slices.IndexFunc(v.Hosts, func(h schedule.Host) bool { return h.Name == c.Host })]
+	for i := range v.Hosts {
+		h := &v.Hosts[i]
+		if !slices.ContainsFunc(candidates.Hosts, func(c schedule.Candidate) bool { return c.Host == h.Name }) {
+			continue
+		}
 		asking.Go(func() {
-			got, err := p.Measure(ctx, v.Disks[c.Host])
+			got, err := p.Measure(ctx, v.Disks[h.Name])
 			mu.Lock()
 			defer mu.Unlock()
 			if h.Stale = err != nil && !errors.Is(err, scstore.ErrNotFound); err == nil {
