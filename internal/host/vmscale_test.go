@@ -1,3 +1,6 @@
+// The invariants check the whole state after each command, so their cost grows with it.
+//go:build !invariants
+
 package host
 
 import (
