@@ -400,11 +400,11 @@ func TestExport_FailureInTheMiddleIsAnErrorNotAShortFile(t *testing.T) {
 
 func TestStreams_MoreThanTheLimitAreBusy(t *testing.T) {
 	m := newMemory()
-	m.began = make(chan struct{}, api.MaxStreams)
+	m.began = make(chan struct{}, api.MaxStreams*3/4)
 	c, _ := serve(t, m)
 	release := make(chan struct{})
-	ended := make(chan error, api.MaxStreams)
-	for i := range api.MaxStreams {
+	ended := make(chan error, api.MaxStreams*3/4)
+	for i := range api.MaxStreams * 3 / 4 {
 		go func() {
 			_, err := c.ImportImage(t.Context(), fmt.Sprint(i), 1<<20, func(_ context.Context, w *api.StreamWriter) error {
 				if err := w.Data(make([]byte, 256<<10), 0); err != nil {
@@ -416,7 +416,7 @@ func TestStreams_MoreThanTheLimitAreBusy(t *testing.T) {
 			ended <- err
 		}()
 	}
-	for range api.MaxStreams {
+	for range api.MaxStreams * 3 / 4 {
 		<-m.began
 	}
 	if _, err := importBytes(t.Context(), c, "one more", make([]byte, 4096)); !errors.Is(err, scstore.ErrBusy) {
@@ -426,7 +426,7 @@ func TestStreams_MoreThanTheLimitAreBusy(t *testing.T) {
 		t.Errorf("other requests go on: %v", err)
 	}
 	close(release)
-	for range api.MaxStreams {
+	for range api.MaxStreams * 3 / 4 {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}

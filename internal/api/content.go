@@ -6,34 +6,40 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"scstore"
+	"scstore/internal/asker"
 	"scstore/internal/job"
 )
 
-// takeStream reserves one of MaxStreams streams.
-func (s *Server) takeStream() error {
-	select {
-	case s.streams <- struct{}{}:
-		return nil
-	default:
-		return scstore.Hint(fmt.Errorf("%d imports and exports at once: %w", MaxStreams, scstore.ErrBusy), "try again once one of them has ended")
+// takeStream reserves one of MaxStreams streams for the caller of a request.
+func (s *Server) takeStream(r *http.Request) (release func(), err error) {
+	if release, ok := s.streams.Take(tenantOf(r.Context())); ok {
+		return release, nil
 	}
+	return nil, scstore.Hint(fmt.Errorf("too many imports and exports at once: a host takes %d, and keeps some for other users: %w", MaxStreams, scstore.ErrBusy),
+		"try again once one of them has ended")
 }
 
-// giveStream releases it.
-func (s *Server) giveStream() { <-s.streams }
+// tenantOf returns the same text for all callers with the same projects, whichever of their tokens they use.
+func tenantOf(ctx context.Context) string {
+	return strings.Join(slices.Sorted(maps.Keys(asker.RightsOf(ctx).Projects)), "/")
+}
 
 // importImage is PUT /v1/images/NAME/data.
 func (s *Server) importImage(w http.ResponseWriter, r *http.Request) {
-	if err := s.takeStream(); err != nil {
+	release, err := s.takeStream(r)
+	if err != nil {
 		s.fail(w, r, err)
 		return
 	}
-	defer s.giveStream()
+	defer release()
 	// By default the server reads the whole body before it responds. The client may send
 	// nothing for a long time, so a failed import must respond at once.
 	if err := http.NewResponseController(w).EnableFullDuplex(); err != nil {
@@ -108,11 +114,12 @@ func (s *Server) diff(w http.ResponseWriter, r *http.Request) {
 // export is GET /v1/.../NAME/data. With ?since=VOLUME@SNAPSHOT it sends only what may differ from
 // that, zeros included.
 func (s *Server) export(w http.ResponseWriter, r *http.Request, kind Kind) {
-	if err := s.takeStream(); err != nil {
+	release, err := s.takeStream(r)
+	if err != nil {
 		s.fail(w, r, err)
 		return
 	}
-	defer s.giveStream()
+	defer release()
 	name := r.PathValue("name")
 	src, err := s.service.OpenSource(r.Context(), kind, name)
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 	"scstore"
 	"scstore/internal/asker"
 	"scstore/internal/job"
+	"scstore/internal/share"
 )
 
 // The limits of the server.
@@ -29,7 +30,7 @@ const (
 	MaxRequestBytes = 1 << 20          // of a JSON body
 	MaxHeaderBytes  = 32 << 10         // of a request's header
 	MaxRequests     = 256              // at once; beyond it ErrBusy
-	MaxStreams      = 16               // imports and exports at once; beyond it ErrBusy
+	MaxStreams      = 24               // imports and exports at once (package share); beyond it ErrBusy
 	headerTimeout   = 10 * time.Second // to read a request's header
 	idleTimeout     = 2 * time.Minute  // between requests of a connection
 	bodyTimeout     = 30 * time.Second // to read a JSON body
@@ -61,11 +62,11 @@ type Server struct {
 	http      *http.Server
 	life      context.Context // of all requests
 	cancel    context.CancelCauseFunc
-	inflight  atomic.Int64    // requests, for MaxRequests
-	withTLS   atomic.Int64    // counted apart, so that strangers cannot block the local socket
-	ofHosts   atomic.Int64    // requests of other hosts, for MaxHostRequests
-	streams   chan struct{}   // a token for each import or export
-	followers chan struct{}   // a token for each reader of events
+	inflight  atomic.Int64 // requests, for MaxRequests
+	withTLS   atomic.Int64 // counted apart, so that strangers cannot block the local socket
+	ofHosts   atomic.Int64 // requests of other hosts, for MaxHostRequests
+	streams   *share.Pool
+	followers *share.Pool
 	stopping  context.Context // ends when Close begins
 	boots     sync.Mutex      // held while a request with a kernel is read
 	tickets   tickets
@@ -92,7 +93,7 @@ func NewServer(o Options) *Server {
 	}
 	s := &Server{
 		service: o.Service, jobs: jobs{o.Jobs, o.Host, o.Others, o.Tell, o.Show}, log: o.Logger,
-		life: ctx, cancel: cancel, streams: make(chan struct{}, MaxStreams), followers: make(chan struct{}, MaxFollowers),
+		life: ctx, cancel: cancel, streams: share.New(MaxStreams), followers: share.New(MaxFollowers),
 	}
 	stopping, stop := context.WithCancel(ctx)
 	s.stopping = stopping

@@ -39,6 +39,7 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/share"
 )
 
 // The limits.
@@ -95,7 +96,7 @@ type cloud struct {
 	wiring   sync.Mutex // held while ports get addresses, and while rules and gateways are set
 	placing  sync.Mutex // held while a server gets its host
 	reaping  sync.Mutex
-	uploads  chan struct{} // a token for each
+	uploads  *share.Pool // by project
 	tickets  tickets
 }
 
@@ -121,7 +122,7 @@ type handler func(*call) (any, error)
 
 // New returns a door, which does nothing until Serve.
 func New(o Options) *Door {
-	c := &cloud{Options: o, records: newRecords(o.Log), cluster: cluster{service: o.Service}, started: now(), uploads: make(chan struct{}, MaxUploads)}
+	c := &cloud{Options: o, records: newRecords(o.Log), cluster: cluster{service: o.Service}, started: now(), uploads: share.New(MaxUploads)}
 	c.life, c.end = context.WithCancel(context.Background())
 	d := &Door{cloud: c, mux: http.NewServeMux(), requests: make(chan struct{}, MaxRequests)}
 	d.server = http.Server{

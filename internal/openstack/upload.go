@@ -124,12 +124,11 @@ func uploadImage(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case c.uploads <- struct{}{}:
-		defer func() { <-c.uploads }()
-	default:
-		return nil, fail(http.StatusServiceUnavailable, "This host takes %d uploads at once. Try again.", MaxUploads)
+	release, ok := c.uploads.Take(i.Project)
+	if !ok {
+		return nil, fail(http.StatusServiceUnavailable, "This host takes %d uploads at once, and keeps one for other projects. Try again.", MaxUploads)
 	}
+	defer release()
 	if i, err = c.images.update(c, i, func(i *image) error {
 		if i.status() != "queued" {
 			return conflict("The image has data, or is getting them.")
@@ -227,7 +226,7 @@ func (c *call) convert(file, disk *os.File, room int64) error {
 	var out bytes.Buffer
 	var needs struct{ Required int64 }
 	run := func(args ...string) error {
-		return qemuimg.Run(c.ctx, qemuimg.Limit(&out, MaxBodyBytes), []*os.File{file, disk}, args...)
+		return qemuimg.RunConfined(c.ctx, qemuimg.Limit(&out, MaxBodyBytes), []*os.File{file, disk}, args...)
 	}
 	info, err := file.Stat()
 	if err == nil {
