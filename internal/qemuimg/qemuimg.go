@@ -9,12 +9,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"strings"
 	"time"
 
 	"scstore"
+	"scstore/internal/confine"
 )
 
 const (
@@ -26,13 +28,32 @@ const (
 // Run runs qemu-img, which inherits the open files in extra as descriptors from 3 on. Errors: an Error; ErrNotFound if
 // it is not installed; ErrInvalid after the deadline of ctx.
 func Run(ctx context.Context, out io.Writer, extra []*os.File, args ...string) error {
+	return run(ctx, (*exec.Cmd).Start, out, extra, args)
+}
+
+// RunConfined is Run for the files of strangers: qemu-img can open no other files than extra, as /proc/self/fd/N, and
+// no sockets. As root, those files go to a user of their own.
+func RunConfined(ctx context.Context, out io.Writer, extra []*os.File, args ...string) error {
+	policy := confine.Policy{User: confine.FirstUser + rand.Uint32N(confine.Users), NoSockets: true} //nolint:forbidigo // no test depends on which user it is
+	for _, f := range extra {
+		policy.Write = append(policy.Write, fmt.Sprint("/proc/self/fd/", f.Fd()))
+		if confine.Supported().Users {
+			if err := f.Chown(int(policy.User), -1); err != nil {
+				return fmt.Errorf("give a file to qemu-img: %w", err)
+			}
+		}
+	}
+	return run(ctx, func(cmd *exec.Cmd) error { return confine.Start(cmd, policy) }, out, extra, args)
+}
+
+func run(ctx context.Context, start func(*exec.Cmd) error, out io.Writer, extra []*os.File, args []string) error {
 	cmd := exec.CommandContext(ctx, "qemu-img", args...)
 	var complaint bytes.Buffer
 	cmd.Stdout, cmd.Stderr = out, Limit(&complaint, maxComplaintBytes)
 	cmd.ExtraFiles = extra
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.WaitDelay = stopDelay
-	err := cmd.Start()
+	err := start(cmd)
 	if errors.Is(err, exec.ErrNotFound) {
 		return scstore.Hint(fmt.Errorf("qemu-img is not installed: %w", scstore.ErrNotFound),
 			"install it (Debian: apt install qemu-utils), or use --format raw if the file is a plain disk")

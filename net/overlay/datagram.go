@@ -5,11 +5,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
+
+	"scstore/internal/confine"
 )
 
 // datagrams is the connection with a machine that sends each frame as a datagram: QEMU with -netdev dgram.
@@ -24,19 +26,36 @@ type datagrams struct {
 // HostPath returns where the host receives from a machine that sends datagrams and listens at path.
 func HostPath(path string) string { return strings.TrimSuffix(path, "sock") + "host" }
 
-// dialDatagrams connects with the machine that listens at path.
-func dialDatagrams(ctx context.Context, path string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "unixgram", path)
+// dialMachine connects with the machine that listens at a path. That may be a link into the folder of a confined
+// machine; then the host receives there too.
+func dialMachine(ctx context.Context, path string) (conn net.Conn, err error) {
+	if target, err := os.Readlink(path); err == nil {
+		if path = filepath.Join(filepath.Dir(path), target); filepath.IsAbs(target) {
+			path = target
+		}
+	}
+	dir, name := confine.Folder(filepath.Dir(path)), filepath.Base(path)
+	err = dir.Dial(name, func(socket string) (err error) {
+		if conn, err = new(net.Dialer).DialContext(ctx, "unix", socket); errors.Is(err, syscall.EPROTOTYPE) {
+			conn, err = dialDatagrams(ctx, socket, dir, HostPath(name))
+		}
+		return err
+	})
+	return conn, err
+}
+
+// dialDatagrams sends to a socket, and receives at a name in a folder.
+func dialDatagrams(ctx context.Context, socket string, dir confine.Folder, name string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "unixgram", socket)
 	if err != nil {
 		return nil, err
 	}
 	to := conn.(*net.UnixConn) //nolint:forcetypeassert // the network says so
-	here := HostPath(path)
-	if err := os.Remove(here); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a process that was killed
-		return nil, errors.Join(err, to.Close())
-	}
-	from, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram", Name: here})
-	if err != nil {
+	var from *net.UnixConn
+	if err := dir.Bind(name, func(here string) (err error) {
+		from, err = net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram", Name: here})
+		return err
+	}); err != nil {
 		return nil, errors.Join(fmt.Errorf("receive from a machine: %w", err), to.Close())
 	}
 	raw, err := from.SyscallConn()

@@ -68,10 +68,7 @@ func (s *socket) connection() net.Conn {
 // dial connects with the machine. Errors: ErrClosed.
 func (s *socket) dial() error {
 	for pause := time.Duration(0); ; {
-		conn, err := new(net.Dialer).DialContext(s.ctx, "unix", s.path)
-		if errors.Is(err, syscall.EPROTOTYPE) {
-			conn, err = dialDatagrams(s.ctx, s.path)
-		}
+		conn, err := dialMachine(s.ctx, s.path)
 		if err == nil {
 			s.mu.Lock()
 			s.conn = conn
