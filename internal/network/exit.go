@@ -6,12 +6,14 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/cluster"
 	"scstore/net/overlay"
 	"scstore/net/uplink"
 )
@@ -19,6 +21,7 @@ import (
 // exit is this host's uplink in one network.
 type exit struct {
 	whyUser error // why it is in user space; nil: it is in the kernel
+	avoids  bool  // that is because of the host's firewall
 	open    bool
 	err     error // why it is not open
 }
@@ -31,6 +34,9 @@ type exits struct {
 	kernel  uplink.Kernel
 	list    map[overlay.PortID]*exit
 	own     []netip.Prefix // this host's addresses at the last update
+
+	candidates []uplink.Link              // the links of the networks that only a firewall could keep from the kernel
+	obstacles  map[string]uplink.Obstacle // of these, by device
 }
 
 func uplinkID(n *meta.Network) overlay.PortID {
@@ -59,20 +65,35 @@ func (x *exits) update(list []meta.Network, public []meta.Public) (err error) {
 			wanted[uplinkID(&list[i])] = &list[i]
 		}
 	}
+	refusals, ended := x.survey(list, public), false
 	for id, e := range x.list {
-		if n := wanted[id]; n == nil || e.err != nil || e.whyUser == nil && x.hasDevice(n) {
+		if n := wanted[id]; n == nil || e.err != nil || e.whyUser == nil && x.hasDevice(n) || e.avoids != x.avoids(x.link(n, public)) {
 			err = errors.Join(err, x.overlay.Unplug(id))
 			delete(x.list, id)
+			ended = ended || n == nil
 		}
+	}
+	if ended { // the rules of a device go only after it
+		x.obstacles = uplink.Admit(x.candidates)
 	}
 	var links []uplink.Link
 	for i := range list {
 		n, id := &list[i], uplinkID(&list[i])
-		if n.Gateway && x.list[id] == nil {
-			x.list[id] = &exit{whyUser: x.checkKernel(n)}
+		if !n.Gateway {
+			continue
 		}
-		if n.Gateway && x.list[id].whyUser == nil {
-			links = append(links, x.link(n, public))
+		l := x.link(n, public)
+		if x.list[id] == nil {
+			x.list[id] = &exit{whyUser: refusals[id], avoids: x.avoids(l)}
+		}
+		if e := x.list[id]; e.avoids {
+			e.whyUser = fmt.Errorf("the host's firewall drops forwarded packets, in %s: %w", x.obstacles[l.Device].Chain, scstore.ErrInvalid)
+		}
+		if x.list[id].whyUser != nil {
+			l.Device = ""
+		}
+		if l.Device != "" || len(l.Public) > 0 && x.kernel.Check() == nil {
+			links = append(links, l)
 		}
 	}
 	translated := x.kernel.Set(links) // before a device has packets
@@ -86,6 +107,73 @@ func (x *exits) update(list []meta.Network, public []meta.Public) (err error) {
 		}
 	}
 	return errors.Join(err, x.kernel.Forward())
+}
+
+// survey finds out which networks the kernel can lead to the outside, and returns why not for the others.
+func (x *exits) survey(list []meta.Network, public []meta.Public) map[overlay.PortID]error {
+	refusals, had := map[overlay.PortID]error{}, x.candidates
+	x.candidates = nil
+	for i := range list {
+		n, id := &list[i], uplinkID(&list[i])
+		if e := x.list[id]; n.Gateway && (e == nil || e.whyUser != nil || x.hasDevice(n)) { // else its own device has an address in the subnet
+			refusals[id] = x.checkKernel(n)
+		}
+		if n.Gateway && refusals[id] == nil {
+			x.candidates = append(x.candidates, x.link(n, public))
+		}
+	}
+	if !reflect.DeepEqual(had, x.candidates) {
+		x.obstacles = uplink.Admit(x.candidates)
+	}
+	return refusals
+}
+
+// avoids reports whether a link is better off in user space. Public addresses would not work there either, and the
+// prediction for a rule may be wrong.
+func (x *exits) avoids(l uplink.Link) bool {
+	o, blocked := x.obstacles[l.Device]
+	return blocked && !o.Inbound && (o.ByPolicy || len(l.Public) == 0)
+}
+
+// reachable returns the public addresses that guests may connect to, because they lead to no host.
+func (x *exits) reachable(public []meta.Public, hosts cluster.Hosts) map[netip.Addr]bool {
+	open := map[netip.Addr]bool{}
+	for _, a := range public {
+		if a.Port != "" && hosts[a.Host].State != meta.HostRemoved && (a.Host != x.here || x.kernel.Has(a.Addr)) {
+			open[a.Addr] = true
+		}
+	}
+	return open
+}
+
+// FirewallFindings reports the chains of the host's firewall that drop the packets of guests.
+func (n *Networks) FirewallFindings() (list []api.Finding) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.exits.firewallChanged() {
+		signal(n.changed)
+	}
+	for _, l := range n.exits.candidates {
+		o, blocked := n.exits.obstacles[l.Device]
+		f := api.Finding{Severity: api.SeverityWarning, Subject: "firewall", Hint: "run this, and add it to the firewall's configuration: " + o.Remedy}
+		if f.Message = o.Chain + " drops the packets of guests, so their public addresses do not work"; len(l.Public) == 0 {
+			f.Message = o.Chain + " drops the packets of guests, so NAT is done in user space: more slowly, and without pings"
+		}
+		if blocked && !slices.ContainsFunc(list, func(o api.Finding) bool { return o.Message == f.Message && o.Hint == f.Hint }) {
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+// firewallChanged adds the rules that a reload has removed, and reports whether the obstacles are others now.
+func (x *exits) firewallChanged() bool {
+	if len(x.candidates) == 0 {
+		return false
+	}
+	before := x.obstacles
+	x.obstacles = uplink.Admit(x.candidates)
+	return !maps.Equal(before, x.obstacles)
 }
 
 // hasDevice reports whether a port of a network is in this host's own namespace.
@@ -134,14 +222,14 @@ func (x *exits) open(e *exit, n *meta.Network, table error) {
 	e.open = e.err == nil
 }
 
-// outdated reports whether the host's addresses have changed, or another program has removed the table.
+// outdated reports whether the host's addresses have changed, or another program has changed the table or the firewall.
 // It also extends the forwarding to new devices.
 func (x *exits) outdated() bool {
 	if len(x.list) == 0 {
 		return false
 	}
 	own, _ := ownAddresses() // an error is reported by the update
-	return !slices.Equal(own, x.own) || x.kernel.Forward() != nil || x.kernel.Lost()
+	return !slices.Equal(own, x.own) || x.kernel.Forward() != nil || x.kernel.Lost() || x.firewallChanged()
 }
 
 func (x *exits) broken() bool {

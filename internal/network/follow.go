@@ -70,6 +70,7 @@ func (n *Networks) Serve(ctx context.Context) {
 		watchers.Go(func() { n.watch(ctx, g) })
 	}
 	watchers.Go(func() { n.publish(ctx) })
+	watchers.Go(func() { n.inherit(ctx) })
 	told := ""
 	for pace := (retries{}); ctx.Err() == nil; {
 		err := n.update(ctx)
@@ -86,6 +87,13 @@ func (n *Networks) Serve(ctx context.Context) {
 		}
 		told = text
 		n.await(ctx, again, &pace)
+	}
+}
+
+// inherit removes the table of an earlier process if no network needs it. That is known once the log is up to date.
+func (n *Networks) inherit(ctx context.Context) {
+	if _, err := n.o.Cluster.Ready(ctx); err == nil && n.anyExit(func(x *exits) bool { x.kernel.Inherit(); return x.kernel.Lost() }) {
+		signal(n.changed)
 	}
 }
 

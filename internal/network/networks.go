@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -144,7 +145,7 @@ func (n *Networks) Close() error {
 	for _, d := range n.devices {
 		err = errors.Join(err, d.namespace.Close())
 	}
-	return errors.Join(err, n.sockets.Close(), n.kernel.Close(), n.exits.kernel.Set(nil))
+	return errors.Join(err, n.sockets.Close(), n.kernel.Close(), n.exits.kernel.Close())
 }
 
 // update applies the log's state, and creates or removes this host's gateways.
@@ -196,7 +197,13 @@ func (n *Networks) refresh() ([]meta.Network, []meta.Exposed, error) {
 		return nil, nil, err
 	}
 	n.ways.Store(n.waysLocked(list, exposed))
-	return list, exposed, errors.Join(n.relayLocked(exposed), n.exits.update(list, public))
+	hosts, _ := n.hosts() // it was just read
+	reachable := n.exits.reachable(public, hosts)
+	err = errors.Join(n.relayLocked(exposed), n.exits.update(list, public))
+	if !maps.Equal(reachable, n.exits.reachable(public, hosts)) { // guests get to an address only once the table has it
+		err = errors.Join(err, n.switchLocked(list, public))
+	}
+	return list, exposed, err
 }
 
 // public returns the public addresses.
@@ -219,6 +226,7 @@ func (n *Networks) switchLocked(list []meta.Network, public []meta.Public) error
 		return err
 	}
 	switched, shield := make([]vswitch.Network, len(list)), protected(list, public, hosts, n.exits.own)
+	shield.Public = n.exits.reachable(public, hosts)
 	n.bases = make(map[uint32]basis, len(list))
 	for i := range list {
 		b := basis{shield: shield, hosts: hosts}

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/shell"
 	"scstore/internal/typed"
 	"scstore/net/filter"
+	"scstore/net/uplink"
 )
 
 // Outside carries out the API's calls about gateways, rules and public addresses.
@@ -139,6 +140,9 @@ func (o Outside) Addresses(context.Context) ([]api.Address, error) {
 			if e := n.exits.describe(&list[i]); e != nil && e.Kind != api.ExitKernel {
 				shown.Problem = "it needs nftables: " + e.Why
 			}
+			if o, blocked := n.exits.obstacles[uplinkName(&list[i])]; blocked {
+				shown.Problem = o.Chain + " of the host's firewall drops its packets: see scstore doctor"
+			}
 		}
 		out = append(out, shown)
 	}
@@ -158,11 +162,26 @@ func (o Outside) AddAddress(ctx context.Context, address, host string) (api.Addr
 				op.Host = h.Disk
 			}
 		}
+		if op.Host == o.n.o.Here && o.n.needs(a) {
+			return nil, scstore.Hint(fmt.Errorf("this host itself is reached there, and would be cut off: %w", scstore.ErrInvalid), "name an address that the host has besides its own, or use scstore net expose")
+		}
 		if err == nil && op.Host == "" {
 			err = scstore.Hint(fmt.Errorf("host %q: %w", host, scstore.ErrNotFound), "list them with scstore host ls")
 		}
 		return op, err
 	})
+}
+
+// needs reports whether this host sends from an address, or has no other one for itself.
+func (n *Networks) needs(a netip.Addr) bool {
+	own, _ := ownAddresses() // the same calls fail for an uplink, which says so
+	list, _, _ := n.read()
+	public, _ := n.public()
+	own = slices.DeleteFunc(own, func(p netip.Prefix) bool {
+		return !p.Addr().IsGlobalUnicast() || slices.ContainsFunc(list, func(network meta.Network) bool { return network.Subnet.Contains(p.Addr()) }) ||
+			slices.ContainsFunc(public, func(other meta.Public) bool { return other.Addr == p.Addr() })
+	})
+	return uplink.Source() == a || len(own) == 1 && own[0].Addr() == a
 }
 
 // AttachAddress gives a public address to a port, or takes it away.

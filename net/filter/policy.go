@@ -9,7 +9,8 @@
 // Invariants:
 //
 //	I1 No connection reaches another tenant's network, or an address that is never routed.
-//	I2 None reaches a host, a link-local address or a private range, unless a rule with Opens allows it.
+//	I2 None reaches a host, a link-local address or a private range, unless a rule with Opens allows it. The
+//	   public address of a port is that port's, not its host's.
 //	I3 A Tracker has at most MaxFlows connections.
 //
 // Sources: RFC 6890 (special addresses), RFC 5382 and RFC 4787 (times of NAT).
@@ -44,6 +45,7 @@ type Rule struct {
 type Protected struct {
 	Networks []netip.Prefix      // of all tenants
 	Hosts    map[netip.Addr]bool // the addresses of all hosts; true for those of this one
+	Public   map[netip.Addr]bool // addresses that lead to a port: they are not protected, in whichever range they are
 }
 
 // Policy has all that decides about the connections of one port. It never changes.
@@ -90,7 +92,7 @@ func (p *Policy) Allows(out bool, protocol uint8, port uint16, peer netip.Addr) 
 		return true
 	}
 	r := p.decides(out, protocol, port, peer)
-	if _, host := p.Protected.Hosts[peer]; out && !inside && (host || Private(peer)) {
+	if _, host := p.Protected.Hosts[peer]; out && !inside && (host || Private(peer)) && !p.Protected.Public[peer] {
 		return r != nil && r.Opens
 	}
 	if r == nil {
@@ -157,5 +159,5 @@ func (r *Rule) strength() int {
 // it, but does not know all addresses of this one.
 func (p *Policy) Shields(b []byte) bool {
 	k, ok := parse(b)
-	return !ok || p.Protected.Hosts[k.to] && !slices.ContainsFunc(p.Rules, func(r Rule) bool { return r.Opens && r.Peer.Contains(k.to) })
+	return !ok || p.Protected.Hosts[k.to] && !p.Protected.Public[k.to] && !slices.ContainsFunc(p.Rules, func(r Rule) bool { return r.Opens && r.Peer.Contains(k.to) })
 }

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
 	"github.com/vishvananda/netlink"
@@ -68,14 +67,11 @@ func limit(conn *nftables.Conn, devices []int) error {
 		conn.AddTable(limitChain.Table)
 		conn.AddChain(limitChain)
 	}
-	is := func(key expr.MetaKey, op expr.CmpOp, n int) []expr.Any {
-		return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: binaryutil.NativeEndian.PutUint32(uint32(n))}}
-	}
 	for _, index := range devices {
 		conn.AddRule(&nftables.Rule{
 			Table: limitChain.Table, Chain: limitChain, UserData: userdata.AppendString(nil, userdata.TypeComment, strconv.Itoa(index)),
-			Exprs: slices.Concat(is(expr.MetaKeyIIF, expr.CmpOpEq, index), is(expr.MetaKeyIIFGROUP, expr.CmpOpNeq, linkGroup),
-				is(expr.MetaKeyOIFGROUP, expr.CmpOpNeq, linkGroup), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}),
+			Exprs: slices.Concat(number(expr.MetaKeyIIF, expr.CmpOpEq, index), number(expr.MetaKeyIIFGROUP, expr.CmpOpNeq, linkGroup),
+				number(expr.MetaKeyOIFGROUP, expr.CmpOpNeq, linkGroup), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}),
 		})
 	}
 	return conn.Flush()
@@ -84,7 +80,7 @@ func limit(conn *nftables.Conn, devices []int) error {
 // Forward lets the kernel forward the packets of the links, and no others. Call it once their devices exist, and
 // regularly: devices come, and firewalls remove rules.
 func (k *Kernel) Forward() error {
-	if len(k.links) == 0 {
+	if !slices.ContainsFunc(k.links, Link.inKernel) {
 		return nil
 	}
 	for _, l := range k.links {

@@ -1,6 +1,8 @@
 package uplink
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"fmt"
 	"net"
 	"net/netip"
@@ -9,6 +11,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
 	"scstore"
@@ -21,7 +24,7 @@ const (
 
 // Link is a network whose uplink is a device of the kernel.
 type Link struct {
-	Device string
+	Device string // empty: it is in user space, so its public addresses lead nowhere, not to this host either
 	Subnet netip.Prefix
 	Public []Translation
 }
@@ -33,15 +36,15 @@ type Translation struct{ Public, Port netip.Addr }
 type Kernel struct {
 	Table   string // its name
 	links   []Link // that it has
+	unknown bool   // the table may be any
 	limited []int  // devices whose forwarding it has turned on
 }
 
 // Check returns why the kernel cannot lead guests to the outside. Errors: ErrInvalid.
 func (k *Kernel) Check() error {
 	conn, err := nftables.New()
-	var chains []*nftables.Chain
 	if err == nil {
-		chains, err = conn.ListChains()
+		_, err = conn.ListTables()
 	}
 	if err != nil {
 		return fmt.Errorf("this process cannot use nftables: %v: %w", err, scstore.ErrInvalid)
@@ -49,19 +52,13 @@ func (k *Kernel) Check() error {
 	if err := unix.Access(setting("all"), unix.W_OK); err != nil && !forwards("all") { // as in a container
 		return fmt.Errorf("this process cannot turn on forwarding: %v: %w", err, scstore.ErrInvalid)
 	}
-	for _, c := range chains {
-		forwards := c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward && (c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyINet)
-		if forwards && c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop {
-			return fmt.Errorf("the host's firewall drops forwarded packets, in chain %s of table %s: %w", c.Name, c.Table.Name, scstore.ErrInvalid)
-		}
-	}
 	return nil
 }
 
 // Set replaces the table at once, unless it is as wanted. Without links there is none. Open connections keep
 // their translation. It calls Forward, and takes that back with the last link.
 func (k *Kernel) Set(links []Link) error {
-	if slices.EqualFunc(links, k.links, func(a, b Link) bool {
+	if !k.unknown && slices.EqualFunc(links, k.links, func(a, b Link) bool {
 		return a.Device == b.Device && a.Subnet == b.Subnet && slices.Equal(a.Public, b.Public)
 	}) {
 		return nil
@@ -70,7 +67,7 @@ func (k *Kernel) Set(links []Link) error {
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
-	if len(links) == 0 {
+	if !slices.ContainsFunc(links, Link.inKernel) {
 		if err := k.endForwarding(conn); err != nil {
 			return err
 		}
@@ -83,24 +80,51 @@ func (k *Kernel) Set(links []Link) error {
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("write table %s of nftables: %w", k.Table, err)
 	}
-	k.links = links
+	k.links, k.unknown = links, false
 	return k.Forward()
 }
 
-// Lost reports whether another program has removed the table, as a firewall does that loads its rules. Then the
-// next Set writes it again.
+func (l Link) inKernel() bool { return l.Device != "" }
+
+// Close takes the forwarding back and leaves the table, so that connections outlast a restart. Without it the host
+// would take their packets for its own, and reset them.
+func (k *Kernel) Close() error {
+	if !slices.ContainsFunc(k.links, Link.inKernel) {
+		return nil
+	}
+	return k.endForwarding(new(nftables.Conn))
+}
+
+// Inherit makes the next Set replace a table that an earlier process has left, even by none.
+func (k *Kernel) Inherit() {
+	if _, err := new(nftables.Conn).ListTableOfFamily(k.Table, nftables.TableFamilyIPv4); err == nil && len(k.links) == 0 {
+		k.unknown = true
+	}
+}
+
+// Has reports whether the table keeps a public address from this host's own servers.
+func (k *Kernel) Has(public netip.Addr) bool {
+	return slices.ContainsFunc(k.links, func(l Link) bool {
+		return slices.ContainsFunc(l.Public, func(t Translation) bool { return t.Public == public })
+	})
+}
+
+// Lost reports whether another program has removed the table or put an older one in its place, as a firewall does that
+// loads its rules. Then the next Set writes it again.
 func (k *Kernel) Lost() bool {
-	if len(k.links) == 0 {
-		return false
+	if len(k.links) > 0 {
+		table := &nftables.Table{Family: nftables.TableFamilyIPv4, Name: k.Table}
+		rules, _ := new(nftables.Conn).GetRules(table, &nftables.Chain{Name: stampChain}) // without the table there are none
+		k.unknown = k.unknown || len(rules) != 1 || !bytes.Equal(rules[0].UserData, stamp(k.links))
 	}
-	conn, err := nftables.New()
-	if err == nil {
-		_, err = conn.ListTableOfFamily(k.Table, nftables.TableFamilyIPv4)
-	}
-	if err != nil {
-		k.links = nil
-	}
-	return err != nil
+	return k.unknown
+}
+
+// stampChain has one rule, whose comment tells for which links the table is. A saved ruleset keeps comments.
+const stampChain = "version"
+
+func stamp(links []Link) []byte {
+	return userdata.AppendString(nil, userdata.TypeComment, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, links))))
 }
 
 // fill adds the chains. Only answers, and packets for a public address, are forwarded to a link.
@@ -112,17 +136,31 @@ func fill(conn *nftables.Conn, table *nftables.Table, links []Link) {
 		}
 	}
 	in := chain("in", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
+	local := chain("local", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	out := chain("out", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	forward := chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
+	input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
+	conn.AddRule(&nftables.Rule{Table: table, Chain: conn.AddChain(&nftables.Chain{Name: stampChain, Table: table}), UserData: stamp(links), Exprs: []expr.Any{&expr.Counter{}}})
 	accept, drop := []expr.Any{&expr.Verdict{Kind: expr.VerdictAccept}}, []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}
+	only := func(at uint32, a netip.Addr) []expr.Any { return address(at, netip.PrefixFrom(a, 32)) }
+	for _, l := range links {
+		for _, t := range l.Public {
+			if input(only(destinationAt, t.Public), drop); l.inKernel() {
+				in(only(destinationAt, t.Public), translate(expr.NATTypeDestNAT, t.Port))
+				local(only(destinationAt, t.Public), translate(expr.NATTypeDestNAT, t.Port))
+				out(only(sourceAt, t.Port), translate(expr.NATTypeSourceNAT, t.Public))
+			}
+		}
+	}
+	links = slices.DeleteFunc(slices.Clone(links), func(l Link) bool { return !l.inKernel() })
+	for _, l := range links { // a guest without a public address reaches one at this host under that address
+		for _, t := range l.Public {
+			out(number(expr.MetaKeyIIFGROUP, expr.CmpOpEq, linkGroup), only(destinationAt, t.Port), translate(expr.NATTypeSourceNAT, t.Public))
+		}
+	}
 	for _, l := range links {
 		from, to := device(expr.MetaKeyIIFNAME, expr.CmpOpEq, l.Device), device(expr.MetaKeyOIFNAME, expr.CmpOpEq, l.Device)
-		leaves := device(expr.MetaKeyOIFNAME, expr.CmpOpNeq, l.Device)
-		for _, t := range l.Public {
-			in(address(destinationAt, netip.PrefixFrom(t.Public, 32)), translate(expr.NATTypeDestNAT, t.Port))
-			out(address(sourceAt, netip.PrefixFrom(t.Port, 32)), leaves, translate(expr.NATTypeSourceNAT, t.Public))
-		}
-		out(address(sourceAt, l.Subnet), leaves, []expr.Any{&expr.Masq{}})
+		out(address(sourceAt, l.Subnet), device(expr.MetaKeyOIFNAME, expr.CmpOpNeq, l.Device), []expr.Any{&expr.Masq{}})
 		forward(from, connection(expr.CtKeySTATE, expr.CtStateBitINVALID), drop) // it would leave untranslated
 		forward(to, connection(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept)
 		forward(to, connection(expr.CtKeySTATUS, wasTranslated), accept)
@@ -130,10 +168,12 @@ func fill(conn *nftables.Conn, table *nftables.Table, links []Link) {
 	}
 }
 
+func number(key expr.MetaKey, op expr.CmpOp, n int) []expr.Any {
+	return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: binaryutil.NativeEndian.PutUint32(uint32(n))}}
+}
+
 func device(key expr.MetaKey, op expr.CmpOp, name string) []expr.Any {
-	padded := make([]byte, unix.IFNAMSIZ)
-	copy(padded, name)
-	return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: padded}}
+	return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: padded(name)}}
 }
 
 func masked(mask []byte, op expr.CmpOp, value []byte) []expr.Any {

@@ -1,9 +1,12 @@
 package uplink
 
 import (
+	"cmp"
+	"container/list"
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -23,13 +26,15 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"scstore"
+	"scstore/internal/share"
 	"scstore/net/overlay"
 	"scstore/net/relay"
 	"scstore/net/vswitch"
 )
 
 const (
-	// MaxSockets is how many connections a network has through user space at one host. Further ones are refused.
+	// MaxSockets is how many TCP connections a network has through user space at one host; one port gets three quarters
+	// of those that the others leave. It has as many exchanges by UDP, of which the idlest make room for new ones.
 	MaxSockets = 2048
 
 	nic          = 1
@@ -46,12 +51,14 @@ type User struct {
 	mac     vswitch.MAC
 	macOf   func(netip.Addr) [6]byte
 	frames  [][]byte
-	sockets chan struct{} // has a token for each
+	streams *share.Pool // by the guest's address
 
-	mu    sync.Mutex // held while a task is added
-	life  context.Context
-	end   context.CancelFunc
-	tasks sync.WaitGroup
+	mu         sync.Mutex                   // held while a task is added
+	exchanges  map[tcpip.Address]*list.List // of each guest, the idlest first; each is the function that ends it
+	exchanging int
+	life       context.Context
+	end        context.CancelFunc
+	tasks      sync.WaitGroup
 }
 
 // OpenUser returns the uplink of a network. macOf returns the Ethernet address of an address in it.
@@ -60,7 +67,7 @@ func OpenUser(mac vswitch.MAC, macOf func(netip.Addr) [6]byte, mtu int) (overlay
 		stack: stack.New(stack.Options{
 			NetworkProtocols: []stack.NetworkProtocolFactory{ipv4.NewProtocol}, TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol, udp.NewProtocol},
 		}),
-		link: channel.New(queued, uint32(mtu), ""), mac: mac, macOf: macOf, sockets: make(chan struct{}, MaxSockets),
+		link: channel.New(queued, uint32(mtu), ""), mac: mac, macOf: macOf, streams: share.New(MaxSockets), exchanges: map[tcpip.Address]*list.List{},
 	}
 	u.life, u.end = context.WithCancel(context.Background())
 	u.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, tcp.NewForwarder(u.stack, 0, MaxSockets, u.stream).HandlePacket)
@@ -115,19 +122,40 @@ func isError(ip header.IPv4) bool {
 	return ip.FragmentOffset() == 0 && at < len(ip) && header.ICMPv4Type(ip[at]) == header.ICMPv4DstUnreachable
 }
 
-// spawn runs the task of a connection, if there is room for one.
+// spawn runs the task of a connection, unless the uplink is closed.
 func (u *User) spawn(task func()) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.life.Err() != nil || len(u.sockets) == MaxSockets {
-		return false
+	if u.life.Err() == nil {
+		u.tasks.Go(task)
 	}
-	u.sockets <- struct{}{}
-	u.tasks.Go(func() {
-		defer func() { <-u.sockets }()
-		task()
-	})
-	return true
+	return u.life.Err() == nil
+}
+
+// enter counts an exchange of a guest. UDP has no end, so at the limit the idlest one of the guest with most ends.
+func (u *User) enter(guest tcpip.Address, end context.CancelFunc) (used, leave func()) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	mine := cmp.Or(u.exchanges[guest], list.New())
+	if u.exchanges[guest] = mine; u.exchanging == MaxSockets {
+		most := slices.MaxFunc(slices.Collect(maps.Values(u.exchanges)), func(a, b *list.List) int { return a.Len() - b.Len() })
+		most.Remove(most.Front()).(context.CancelFunc)() //nolint:forcetypeassert // see below
+		u.exchanging--
+	}
+	e := mine.PushBack(end)
+	u.exchanging++
+	used = func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		mine.MoveToBack(e)
+	}
+	return used, func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.exchanging -= mine.Len()
+		mine.Remove(e) // no effect if it has made room
+		u.exchanging += mine.Len()
+	}
 }
 
 // dial opens a socket to where a guest wants to go.
@@ -137,7 +165,9 @@ func (u *User) dial(network string, id stack.TransportEndpointID) (net.Conn, err
 
 // stream accepts a guest's connection once its peer has accepted ours.
 func (u *User) stream(r *tcp.ForwarderRequest) {
-	if !u.spawn(func() {
+	release, ok := u.streams.Take(r.ID().RemoteAddress.String())
+	if !ok || !u.spawn(func() {
+		defer release()
 		peer, err := u.dial("tcp4", r.ID())
 		if err != nil {
 			r.Complete(true)
@@ -164,7 +194,11 @@ func (u *User) datagrams(r *udp.ForwarderRequest) {
 		return
 	}
 	guest, id := gonet.NewUDPConn(&events, end), r.ID()
+	life, evict := context.WithCancel(u.life)
+	used, leave := u.enter(id.RemoteAddress, evict)
 	if !u.spawn(func() {
+		defer evict()
+		defer leave()
 		defer guest.Close()
 		peer, err := u.dial("udp4", id)
 		if err != nil {
@@ -173,19 +207,21 @@ func (u *User) datagrams(r *udp.ForwarderRequest) {
 		stop := func() { _, _ = guest.Close(), peer.Close() }
 		idle := time.AfterFunc(datagramLife, stop)
 		defer idle.Stop()
-		defer context.AfterFunc(u.life, stop)()
+		defer context.AfterFunc(life, stop)()
+		touch := func() { idle.Reset(datagramLife); used() }
 		var back sync.WaitGroup
-		back.Go(func() { carry(guest, peer, idle); stop() })
-		carry(peer, guest, idle)
+		back.Go(func() { carry(guest, peer, touch); stop() })
+		carry(peer, guest, touch)
 		stop()
 		back.Wait()
 	}) {
-		_ = guest.Close() // as a full queue drops it
+		evict()
+		_ = guest.Close() // the uplink is closed
 	}
 }
 
-func carry(to io.Writer, from io.Reader, idle *time.Timer) {
-	for b := make([]byte, maxDatagram); ; idle.Reset(datagramLife) {
+func carry(to io.Writer, from io.Reader, touch func()) {
+	for b := make([]byte, maxDatagram); ; touch() {
 		n, err := from.Read(b)
 		if err != nil {
 			return

@@ -24,7 +24,8 @@ func (i *Inspector) answerARP(n *network, p *Port) Verdict {
 		return drop(ReasonMalformed)
 	}
 	from, wanted := addr(a.SourceProtAddress), addr(a.DstProtAddress)
-	if MAC(a.SourceHwAddress) != p.MAC || from != p.Addr && !from.IsUnspecified() {
+	public := p == n.uplink && !n.Subnet.Contains(from) // Linux asks in the name of a packet's source, if that is its own
+	if MAC(a.SourceHwAddress) != p.MAC || from != p.Addr && !from.IsUnspecified() && !public {
 		return drop(ReasonSpoofed)
 	}
 	owner := n.ServiceMAC
