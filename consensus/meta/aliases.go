@@ -150,6 +150,7 @@ const (
 	LevelGateways       = subject.LevelGateways
 	LevelSchedule       = subject.LevelSchedule
 	LevelFailover       = subject.LevelFailover
+	LevelIdentity       = subject.LevelIdentity
 	LevelVoters         = subject.LevelVoters
 	LevelOrigins        = subject.LevelOrigins
 	LevelAnnex          = subject.LevelAnnex
@@ -464,6 +465,9 @@ type (
 	VMSnapshotDisk = machines.SnapshotDisk
 	VMHardware     = machines.Hardware
 	VMLayout       = machines.Layout
+	SetVMIdentity  = machines.SetVMIdentity
+	VMIdentity     = machines.Identity
+	VMSerial       = machines.Serial
 	SetVMLayout    = machines.SetVMLayout
 	VMSettings     = machines.Settings
 	RemoveVM       = machines.RemoveVM

@@ -20,6 +20,7 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: ChangeVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelDevices, About: subject.NoVolume},
 	{Op: SnapshotVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetVMLayout{}, Scope: subject.ScopeVolumes, Level: subject.LevelOrigins, About: subject.NoVolume},
+	{Op: SetVMIdentity{}, Scope: subject.ScopeVolumes, Level: subject.LevelIdentity, About: subject.NoVolume},
 })
 
 // Kind returns the number of the operation in the log.

@@ -96,6 +96,9 @@ func (s Subject) Resume(moved []scstore.VolumeID) {
 // write. Wherever that run has a process, it may know of writes that the volume will not have.
 func (s Subject) EndRun(id scstore.VolumeID, byCluster bool) {
 	v := s.vmOf(id)
+	if v != nil && s.group.Level >= subject.LevelIdentity {
+		v.Identity.Generation = min(v.Identity.Generation+1, subject.MaxCounter-1)
+	}
 	if v == nil || v.Run == 0 || v.ended() {
 		return
 	}

@@ -85,6 +85,7 @@ type VM struct {
 	// These have operations of their own, which replace their lists and never change them.
 	Layout    Layout
 	Snapshots []Snapshot
+	Identity  Identity
 
 	Peak     Peak
 	Wanted   RunState
@@ -163,7 +164,7 @@ func (v VM) validate() error {
 
 func (o CreateVM) validate() error {
 	if o.Wanted != VMStopped || o.Run != 0 || o.Restarts != 0 || o.Report != (VMReport{}) || o.Revision != 0 || o.Peak != (Peak{}) || !o.Default() ||
-		!o.Layout.Equal(Layout{}) || len(o.Snapshots) > 0 {
+		!o.Layout.Equal(Layout{}) || len(o.Snapshots)+len(o.Identity.Serials) > 0 || o.Identity.Generation != 0 {
 		return fmt.Errorf("a new virtual machine that has run, or has settings: %w", scstore.ErrInvalid)
 	}
 	return o.VM.validate()

@@ -27,6 +27,9 @@ func (s Subject) Wire(c *subject.Codec) {
 			v.Layout.wire(c)
 			subject.List(c, &v.Snapshots, subject.MaxSnapshots, wireSnapshot)
 		}
+		if s.group.Level >= subject.LevelIdentity {
+			v.Identity.wire(c)
+		}
 	})
 	if c.Mode == subject.Reading {
 		s.index = indexOf(s.vms)

@@ -46,18 +46,19 @@ type Level uint64
 
 // The levels; stored, never renumber.
 const (
-	LevelFirst    Level = 0 // release 1f40248
-	LevelXattrs   Level = 1 // MaxXattrBytes is for one extended attribute, not for all of an inode
-	LevelAccounts Level = 2 // the namespace has users and projects
-	LevelDevices  Level = 3 // machines have settings, and can be changed
-	LevelGateways Level = 4 // networks have gateways, public addresses and rules
-	LevelSchedule Level = 5 // the scheduler has policies and decisions; hosts can leave
-	LevelAnnex    Level = 6 // doors keep entries, and networks have name servers
-	LevelFailover Level = 7 // placements have a timing, owners have leases, and machines are taken over
-	LevelOrigins  Level = 8 // VM snapshots name their disks, restrictions their role, and tokens their parent
-	LevelVoters   Level = 9 // a host can lose its vote, and a cluster has more than 64 hosts
+	LevelFirst    Level = 0  // release 1f40248
+	LevelXattrs   Level = 1  // MaxXattrBytes is for one extended attribute, not for all of an inode
+	LevelAccounts Level = 2  // the namespace has users and projects
+	LevelDevices  Level = 3  // machines have settings, and can be changed
+	LevelGateways Level = 4  // networks have gateways, public addresses and rules
+	LevelSchedule Level = 5  // the scheduler has policies and decisions; hosts can leave
+	LevelAnnex    Level = 6  // doors keep entries, and networks have name servers
+	LevelFailover Level = 7  // placements have a timing, owners have leases, and machines are taken over
+	LevelOrigins  Level = 8  // VM snapshots name their disks, restrictions their role, and tokens their parent
+	LevelVoters   Level = 9  // a host can lose its vote, and a cluster has more than 64 hosts
+	LevelIdentity Level = 10 // VMs have a generation, and clones the serial numbers of their sources
 
-	MaxLevel = LevelVoters // what this release knows
+	MaxLevel = LevelIdentity // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.
