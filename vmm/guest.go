@@ -3,6 +3,7 @@ package vmm
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"scstore"
 )
@@ -18,15 +19,20 @@ type Guest struct {
 	PostCopy       bool   // its memory shall follow it
 	VariablesBytes int64  // of its UEFI, which only the hypervisor can judge
 	CD             string // as in Spec
+	Processor      string // Accel.Processor, if its memory moves and it has HostCPU
 }
 
 // Fits returns an error if the guest cannot run, or continue, at a host. Errors: ErrVersion.
 func (g Guest) Fits(there Accel) error {
 	const cold = "choose another host, or let it boot there: --cold"
-	switch {
-	case !slices.Contains(there.Models, g.Model):
+	switch lacks := HardwareOf(g.Model).Lacks(there.Offers()); {
+	case slices.Contains(lacks, g.Model) && HardwareOf(g.Model).Revision < Modular:
 		return scstore.Hint(fmt.Errorf("it needs processor model %q, and this host offers %q: %w", g.Model, there.Models, scstore.ErrVersion),
 			"install the same releases of scstore and QEMU on both hosts")
+	case len(lacks) > 0:
+		return scstore.Hint(fmt.Errorf("it needs %s, which this host lacks: %w", strings.Join(lacks, ", "), scstore.ErrVersion), "%s", Remedy(lacks[0]))
+	case g.Processor != "" && g.Processor != there.Processor:
+		return scstore.Hint(fmt.Errorf("the guest sees the processor of its host (--cpu host), and this host has another one: %w", scstore.ErrVersion), cold)
 	case g.Cards && !there.Cards:
 		return scstore.Hint(fmt.Errorf("it has a network card, for which the QEMU of this host is too old: %w", scstore.ErrVersion), "install QEMU 7.2 or later there")
 	case g.Accel == KVM && there.Name != KVM:

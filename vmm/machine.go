@@ -20,10 +20,13 @@ type Accel struct {
 	Name string // KVM, or "tcg" for emulation
 	Why  string
 	// The rest is empty for a single machine.
-	Vendor   string   // of the host's processor, which guests on KVM see
-	Models   []string // what Spec.CPUModel can be here, the newest first
-	Cards    bool     // guests can have network cards
-	PostCopy bool     // memory can follow a guest to this host
+	Vendor     string   // of the host's processor, which guests on KVM see
+	Models     []string // the fixed names that Spec.CPUModel can have here, the newest first
+	Parts      []string // of which other names can be made here: see Hardware.Needs
+	Processor  string   // a digest of all that a guest with HostCPU sees
+	Unconfined []string // the protections that its processes lack
+	Cards      bool     // guests can have network cards
+	PostCopy   bool     // memory can follow a guest to this host
 }
 
 // KVM is the name of hardware virtualization.
@@ -115,6 +118,18 @@ type Devices interface {
 	Seed(id meta.VMID) ([]byte, error)
 	// Screen connects to the VNC server of a process. Errors: ErrNotFound.
 	Screen(id meta.VMID) (io.ReadWriteCloser, error)
+}
+
+// Parker is a Hypervisor whose guests can come back after their host has shut down.
+type Parker interface {
+	// Park ends a process like Kill. Process reports it as Parked until the next Start or Kill.
+	Park(ctx context.Context, id meta.VMID) error
+}
+
+// SecureBooter is a Hypervisor that can offer SecureBoot.
+type SecureBooter interface {
+	// SecureVariables is Devices.Variables with the keys of Secure Boot.
+	SecureVariables(sizeBytes int64) ([]byte, error)
 }
 
 // Guests is the part of a Hypervisor that looks into guests.

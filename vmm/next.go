@@ -21,6 +21,7 @@ type Process struct {
 	Phase  Phase
 	Run    uint64 // to which the process belongs
 	Asleep bool   // the guest has suspended itself (S3)
+	Parked bool   // it is Absent because its host has shut down, and Run is not over
 	Detail string // why it is Broken or Waiting, or the last message of an Absent one
 }
 
@@ -101,7 +102,7 @@ func WithoutLease(next Step, vm *meta.PlacedVM, p Process) Step {
 func run(vm *meta.PlacedVM, p Process, reported bool) Step {
 	switch p.Phase {
 	case Absent:
-		if reported {
+		if reported && (!p.Parked || p.Run != vm.Run) {
 			return ReportFailed
 		}
 		return Start

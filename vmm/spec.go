@@ -28,6 +28,7 @@ type Spec struct {
 	Variables      string // the NBD export with those of UEFI; empty: it has a BIOS
 	VariablesBytes int64
 	SeedCD         bool   `json:",omitempty"` // as in meta.VMLayout
+	Generation     uint64 `json:",omitempty"` // as in meta.VMIdentity
 	HostName       string // for cloud-init, if there is no seed
 
 	Kernel   *Kernel   `json:"-"`
@@ -64,6 +65,9 @@ type Kernel struct {
 	Image, Initrd io.Reader // Initrd may be nil
 	Arguments     string
 }
+
+// Hardware returns the parts of CPUModel.
+func (s Spec) Hardware() Hardware { return HardwareOf(s.CPUModel) }
 
 // WithSeed returns the process with a seed of its own instead of the stored one.
 func (s Spec) WithSeed(content io.Reader) Spec {

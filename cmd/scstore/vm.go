@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -13,7 +14,7 @@ import (
 
 func newVM(e *environ) *cobra.Command {
 	return group("vm", "virtual machines",
-		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
+		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
 		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), newVMRollback(e), newVMClone(e), newVMImport(e))
 }
 
@@ -75,6 +76,9 @@ func printVM(w io.Writer, vm api.VM) {
 	if vm.Firmware != "" { // hosts of release 1f40248 have no settings
 		line("devices", "firmware %s, disks %s, network cards %s, boots from the %s", vm.Firmware, vm.DiskBus, vm.NIC, vm.Boot)
 	}
+	if vm.Machine != "" {
+		some("platform", platformOf(vm.VMSettings)...)
+	}
 	for _, d := range vm.Disks {
 		switch volume := orDash(d.Volume) + ", " + humanSize(d.SizeBytes); {
 		case d.Seed:
@@ -109,6 +113,34 @@ func printVM(w io.Writer, vm api.VM) {
 	if vm.CreatedAt != nil {
 		line("created", "%s", vm.CreatedAt.Local().Format(time.RFC3339))
 	}
+}
+
+// platformOf names the chipset of a VM and what it has for its operating system.
+func platformOf(s api.VMSettings) []string {
+	list := []string{cmp.Or(s.Machine, "pc"), "for " + cmp.Or(s.OS, "linux")}
+	if s.SecureBoot {
+		list = append(list, "Secure Boot")
+	}
+	if s.TPM {
+		list = append(list, "TPM 2.0")
+	}
+	return list
+}
+
+func newVMRestart(e *environ) *cobra.Command {
+	force := false
+	cmd := &cobra.Command{
+		Use:   "restart VM [--force]",
+		Short: "shut a virtual machine down and start it again",
+		Long: `Shut a virtual machine down as vm stop does, and start it again. Unlike a reboot of the guest,
+this applies the changes that wait for its next start. One that is stopped is started.`,
+		Args: exactArgs("VM"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.RestartVM(cmd.Context(), args[0], force) })
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "cut its power instead")
+	return cmd
 }
 
 func newVMStart(e *environ) *cobra.Command {

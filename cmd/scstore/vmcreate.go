@@ -35,7 +35,7 @@ disk.
 
 To install a system, name an empty disk and the installer: --size 20G --cdrom IMAGE. Then
 use its screen: vm console --graphical. Guests without drivers for virtio, such as Windows,
-need --disk-bus sata --nic e1000e.
+need --disk-bus sata --nic e1000e. Windows 11 also needs --os windows --secure-boot --tpm.
 
 --user-data and --ssh-key configure guests that have cloud-init: the machine gets a small
 read-only disk for its data source NoCloud, VM.seed.
@@ -43,8 +43,8 @@ read-only disk for its data source NoCloud, VM.seed.
 With --net, it gets a port in that network, which moves with it, and asks for its address by
 DHCP. --net default leads to the internet, and needs no preparation. vm set changes all this later.
 
-The machine runs at the host that owns its disks, on a processor that is the same at every
-host. --restart on-failure starts it again when it fails, after a pause that grows.`,
+The machine runs at the host that owns its disks, on the best processor that all of its
+hosts can give. --restart on-failure starts it again when it fails, after a pause that grows.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.req.Name = args[0]
@@ -63,6 +63,8 @@ host. --restart on-failure starts it again when it fails, after a pause that gro
 	f.StringVar(&o.size, "size", "", "size of that disk, such as 20G")
 	f.StringArrayVar(&o.req.Volumes, "volume", nil, "an existing volume as its disk; repeat it for more")
 	f.StringArrayVar(&o.req.Networks, "net", nil, "a network to connect it to; repeat it for more")
+	f.StringArrayVar(&o.req.IPs, "ip", nil, "its address in that network, or auto; one for each --net, in their order")
+	f.StringVar(&o.req.UUID, "uuid", "", "its id, which the guest sees in SMBIOS; default: a random one")
 	f.IntVar(&o.req.CPUs, "cpus", 1, "number of processors")
 	f.StringVar(&o.memory, "memory", "1G", "size of its memory")
 	f.StringVar(&o.req.Restart, "restart", "no", "what to do when it fails: no, on-failure, or anywhere (also after a takeover of its disks)")

@@ -30,10 +30,15 @@ type vmSettings struct {
 
 func (o *vmSettings) declare(f *pflag.FlagSet) {
 	f.StringVar(&o.CDROM, "cdrom", "", "the image in its CD drive, or none")
-	f.StringVar(&o.Boot, "boot", "", "what it tries to boot first: disk (at first) or cdrom")
-	f.StringVar(&o.Firmware, "firmware", "", "bios (at first) or uefi")
-	f.StringVar(&o.DiskBus, "disk-bus", "", "the kind of its disks: virtio (at first), scsi or sata")
-	f.StringVar(&o.NIC, "nic", "", "the kind of its network cards: virtio (at first) or e1000e")
+	f.StringVar(&o.Boot, "boot", "", "what it tries to boot first: disk (default) or cdrom")
+	f.StringVar(&o.Firmware, "firmware", "", "bios (default) or uefi")
+	f.StringVar(&o.DiskBus, "disk-bus", "", "the kind of its disks: virtio (default), scsi or sata")
+	f.StringVar(&o.NIC, "nic", "", "the kind of its network cards: virtio (default) or e1000e")
+	f.StringVar(&o.CPU, "cpu", "", "its processor: auto (default: the best level that its hosts share), a level such as x86-64-v3, a model of QEMU, or host")
+	f.StringVar(&o.Machine, "machine", "", "its chipset: pc (default) or q35")
+	f.StringVar(&o.OS, "os", "", "linux (default), or windows for the features of Hyper-V and a clock in local time")
+	f.BoolVar(&o.SecureBoot, "secure-boot", false, "boot only signed systems; it brings UEFI and q35")
+	f.BoolVar(&o.TPM, "tpm", false, "give it a TPM 2.0, whose state moves with it; it brings UEFI")
 	f.StringVar(&o.Description, "description", "", "a text about it")
 	f.StringSliceVar(&o.Tags, "tag", nil, "add a tag; repeat it for more")
 	f.BoolVar(&o.autostart, "autostart", false, "start it when its host has booted; --autostart=false ends that")
@@ -113,7 +118,7 @@ ends with a slash; / has all machines. Rules that contradict each other are refu
 	f.StringArrayVar(&o.rest.RemoveNetworks, "rm-net", nil, "take it out of a network, where it loses its address")
 	f.StringSliceVar(&o.rest.RemoveTags, "rm-tag", nil, "remove a tag")
 	f.StringVar(&o.sshKey, "ssh-key", "", "file with further public keys for the guest's default user")
-	f.BoolVar(&o.rest.NewHardware, "new-hardware", false, "give it the newest hardware, with a screen and a port for an agent")
+	f.BoolVar(&o.rest.NewHardware, "new-hardware", false, "give it the newest hardware, with the best processor that its hosts share")
 	o.settings.declare(f)
 	o.rules.declare(f)
 	return cmd
@@ -130,6 +135,12 @@ func (o *setVM) request(e *environ, cmd *cobra.Command) (api.ChangeVM, error) {
 	}
 	if given("description") {
 		req.Description = &s.Description
+	}
+	if given("secure-boot") {
+		req.SecureBoot = &s.SecureBoot
+	}
+	if given("tpm") {
+		req.TPM = &s.TPM
 	}
 	if given("autostart") {
 		req.Autostart = &s.Autostart

@@ -131,13 +131,12 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, err)
 		return
 	}
-	select {
-	case s.followers <- struct{}{}:
-		defer func() { <-s.followers }()
-	default:
-		s.fail(w, r, fmt.Errorf("%d requests read events: %w", MaxFollowers, scstore.ErrBusy))
+	release, ok := s.followers.Take(tenantOf(r.Context()))
+	if !ok {
+		s.fail(w, r, fmt.Errorf("too many requests read events: a host takes %d, and keeps some for other users: %w", MaxFollowers, scstore.ErrBusy))
 		return
 	}
+	defer release()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.stopping, cancel)()

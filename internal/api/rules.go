@@ -86,6 +86,7 @@ var rules = map[string]Rule{
 	"DELETE /v1/vms/{name}":        {operator, InName, true},
 	"POST /v1/vms/{name}/start":    {operator, InName, true},
 	"POST /v1/vms/{name}/stop":     {operator, InName, true},
+	"POST /v1/vms/{name}/restart":  {operator, InName, true},
 	"POST /v1/vms/{name}/migrate":  {operator, InName, true},
 	"GET /v1/vms/{name}/history":   {reader, InName, true},
 	"GET /v1/vms/{name}/console":   {operator, InName, true},
@@ -96,6 +97,7 @@ var rules = map[string]Rule{
 	"POST /v1/vms/{name}/snapshot": {operator, InName, true},
 	"POST /v1/vms/{name}/rollback": {operator, InName, true},
 	"GET /v1/usage":                {reader, InAny, true},
+	"GET /v1/offers":               {reader, InCluster, true},
 	"POST /v1/fit":                 {reader, InCluster, true},
 	"POST /v1/evacuate":            {operator, InCluster, false},
 

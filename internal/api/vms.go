@@ -17,6 +17,14 @@ type Machines interface {
 	// PlaceVM chooses hosts for a VM, and changes nothing. Errors, with the reason for each host: ErrInvalid for a
 	// rule, ErrNoSpace, ErrUnreachable; ErrNotFound if there is no such host.
 	PlaceVM(ctx context.Context, req PlaceVM) (Places, error)
+	// Offers describes the hypervisor of this host.
+	Offers(ctx context.Context) (Offers, error)
+}
+
+// Offers is the hardware that a host has for VMs.
+type Offers struct {
+	Accel string   `json:"accel,omitempty"` // as in VM; empty without a hypervisor
+	Parts []string `json:"parts"`           // processors, their options, machine types and devices, as in VM.CPUModel
 }
 
 // VMHost has the calls that hosts pass on to each other: those for a machine are carried out by the host
@@ -81,6 +89,9 @@ type CreateVM struct {
 	SizeBytes   int64    `json:"size_bytes,omitempty"` // of the first disk; 0 with Image: its size
 	Volumes     []string `json:"volumes,omitempty" names:"volume"`
 	Networks    []string `json:"networks,omitempty" names:"network"` // in which it gets a port
+	IPs         []string `json:"ips,omitempty"`                      // its address in each of Networks; missing or "auto": any
+	UUID        string   `json:"uuid,omitempty"`                     // its id, which the guest sees in SMBIOS; empty: a random one
+	DryRun      bool     `json:"dry_run,omitempty"`                  // check all but its disks, and create nothing
 	Restart     string   `json:"restart,omitempty"`                  // "no", "on-failure" or "anywhere"; empty: no
 	VMSettings
 
@@ -115,6 +126,12 @@ type VMSettings struct {
 	Tags        []string `json:"tags,omitempty"`
 	// Autostart, if not 0, starts it again after a restart of its host. Lower numbers start first.
 	Autostart int `json:"autostart,omitempty"`
+
+	CPU        string `json:"cpu,omitempty"`         // "auto", a level such as "x86-64-v3", a model of QEMU, or "host"
+	Machine    string `json:"machine,omitempty"`     // "pc" or "q35"
+	OS         string `json:"os,omitempty"`          // "linux" or "windows"
+	SecureBoot bool   `json:"secure_boot,omitempty"` // it brings UEFI and q35
+	TPM        bool   `json:"tpm,omitempty"`         // it brings UEFI
 }
 
 // VM describes a machine.
@@ -269,6 +286,7 @@ type VMNeeds struct {
 	PostCopy       bool   `json:"post_copy,omitempty"`       // its memory shall follow it
 	VariablesBytes int64  `json:"variables_bytes,omitempty"` // of its UEFI
 	CD             string `json:"cd,omitempty"`              // the NBD export in its drive
+	Processor      string `json:"processor,omitempty"`       // a digest of its host's, if it sees that and its memory moves
 }
 
 // Evacuation is a plan for the machines at a place, or what became of it.

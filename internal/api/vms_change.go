@@ -27,17 +27,28 @@ type ChangeVM struct {
 	CDROM       *string `json:"cdrom,omitempty" names:"volume"` // "" empties the drive
 	Description *string `json:"description,omitempty"`
 	Autostart   *int    `json:"autostart,omitempty"`
+	CPU         string  `json:"cpu,omitempty"`
+	Machine     string  `json:"machine,omitempty"`
+	OS          string  `json:"os,omitempty"`
+	SecureBoot  *bool   `json:"secure_boot,omitempty"`
+	TPM         *bool   `json:"tpm,omitempty"`
 
 	// UUIDSerials gives the disks of Attach serial numbers as in OpenStack: the beginning of their id, with dashes.
 	UUIDSerials bool `json:"uuid_serials,omitempty"`
 
-	// NewHardware gives it the newest hardware of its host. The first five settings do that if they need it.
+	// NewHardware gives it the newest hardware that its hosts share.
 	NewHardware bool `json:"new_hardware,omitempty"`
 }
 
 // Change returns the request that gives a machine these settings.
 func (s VMSettings) Change() ChangeVM {
-	c := ChangeVM{Firmware: s.Firmware, DiskBus: s.DiskBus, NIC: s.NIC, Boot: s.Boot, AddTags: s.Tags}
+	c := ChangeVM{Firmware: s.Firmware, DiskBus: s.DiskBus, NIC: s.NIC, Boot: s.Boot, AddTags: s.Tags, CPU: s.CPU, Machine: s.Machine, OS: s.OS}
+	if s.SecureBoot {
+		c.SecureBoot = &s.SecureBoot
+	}
+	if s.TPM {
+		c.TPM = &s.TPM
+	}
 	if s.CDROM != "" {
 		c.CDROM = &s.CDROM
 	}

@@ -41,6 +41,11 @@ func (c *Client) StopVM(ctx context.Context, name string, force bool) (VM, error
 	return callVM[VM](ctx, c, http.MethodPost, name, "/stop?"+RemoveOptions{Force: force}.query())
 }
 
+// RestartVM stops a virtual machine as StopVM does, and starts it.
+func (c *Client) RestartVM(ctx context.Context, name string, force bool) (VM, error) {
+	return callVM[VM](ctx, c, http.MethodPost, name, "/restart?"+RemoveOptions{Force: force}.query())
+}
+
 // RemoveVM removes a virtual machine.
 func (c *Client) RemoveVM(ctx context.Context, name string, o RemoveOptions) (VMRemoval, error) {
 	return callVM[VMRemoval](ctx, c, http.MethodDelete, name, "?"+o.query())
@@ -85,6 +90,11 @@ func (c *Client) upgrade(ctx context.Context, name, rest string) (io.ReadWriteCl
 		io.ReadWriter
 		io.Closer
 	}{line, resp.Body}, nil
+}
+
+// Offers describes the hypervisor of the host.
+func (c *Client) Offers(ctx context.Context) (Offers, error) {
+	return call[Offers](ctx, c, http.MethodGet, "/v1/offers", nil)
 }
 
 // FitVM returns an error if a virtual machine could not run at the host.

@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+
+	"scstore/internal/retry"
 )
 
 // vmsRoutes adds the paths for Machines.
@@ -15,6 +17,8 @@ func (s *Server) vmsRoutes(mux router) {
 	mux.HandleFunc("POST /v1/vms/{name}/stop", s.stopVM)
 	mux.HandleFunc("POST /v1/vms/{name}/migrate", s.migrateVM)
 	mux.HandleFunc("GET /v1/vms/{name}/history", s.vmHistory)
+	mux.HandleFunc("POST /v1/vms/{name}/restart", s.restartVM)
+	mux.HandleFunc("GET /v1/offers", s.offers)
 	mux.HandleFunc("POST /v1/fit", s.fitVM)
 	mux.HandleFunc("POST /v1/evacuate", s.evacuate)
 	s.consoleRoutes(mux)
@@ -65,6 +69,21 @@ func (s *Server) startVM(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) stopVM(w http.ResponseWriter, r *http.Request) {
 	v, err := s.service.StopVM(r.Context(), r.PathValue("name"), removeOptions(r).Force)
+	s.reply(w, r, http.StatusOK, v, err)
+}
+
+// restartVM stops a VM and starts it. A caller that leaves does not leave it stopped.
+func (s *Server) restartVM(w http.ResponseWriter, r *http.Request) {
+	ctx, name := retry.Anew(r.Context()), r.PathValue("name")
+	v, err := s.service.StopVM(ctx, name, removeOptions(r).Force)
+	if err == nil {
+		v, err = s.service.StartVM(retry.Anew(ctx), name)
+	}
+	s.reply(w, r, http.StatusOK, v, err)
+}
+
+func (s *Server) offers(w http.ResponseWriter, r *http.Request) {
+	v, err := s.service.Offers(r.Context())
 	s.reply(w, r, http.StatusOK, v, err)
 }
 

@@ -256,6 +256,9 @@ func (r recorder) Unexpose(ctx context.Context, listen uint16) error {
 
 func (r recorder) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
 	v, err := r.Service.CreateVM(ctx, req)
+	if req.DryRun {
+		return v, err
+	}
 	r.did(ctx, err, api.EventMachine, req.Name, "was created", "image", req.Image, "volumes", strings.Join(req.Volumes, ","), "from", req.From, "snapshot", req.Snapshot)
 	return v, err
 }

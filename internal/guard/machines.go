@@ -44,6 +44,10 @@ func (g machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
 	return do(ctx, g.behind, asker.NeedCluster(ctx, reader), func() error { return g.s.FitVM(ctx, needs) })
 }
 
+func (g machines) Offers(ctx context.Context) (api.Offers, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, reader), func() (api.Offers, error) { return g.s.Offers(ctx) })
+}
+
 func (g machines) Evacuation(ctx context.Context, from, to string) (api.Evacuation, error) {
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Evacuation, error) { return g.s.Evacuation(ctx, from, to) })
 }

@@ -46,7 +46,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	if err := h.openEvents(); err != nil {
 		return err
 	}
-	h.placer = &placement.Placer{Log: log, Measure: h.measure}
+	h.placer = &placement.Placer{Log: log, Measure: h.measure, Offers: h.offers}
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
 		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},

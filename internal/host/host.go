@@ -75,6 +75,7 @@ type Host struct {
 	apiTLS, nbdTLS           net.Listener      // beside them, for clients with TLS; may be nil
 	openStack                net.Listener      // may be nil
 	nbd                      *nbd.Server
+	serving                  chan struct{} // closed when Serve begins
 	api                      *api.Server
 	jobs                     atomic.Pointer[api.Server] // api, for calls that may come before it is open
 	peers                    *peers.Listener            // the API for other hosts
@@ -160,7 +161,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
 	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts, openstack.AdminLocks(h.cluster))
 	h.nbd = nbd.NewServer(nbd.Options{
-		Exports: service.Exports(h.Exports, h.o.NBDDefault), Logger: h.log, Registerer: h.registry,
+		Exports: guestExports{service.Exports(h.Exports, h.o.NBDDefault)}, Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
@@ -195,7 +196,7 @@ func (h *Host) openServers(secure *tls.Config) {
 
 // newHost returns a host with nothing open.
 func newHost(o Options) *Host {
-	h := &Host{o: o, log: o.Logger, started: time.Now(), registry: prometheus.NewRegistry(), peers: peers.Listen()}
+	h := &Host{o: o, log: o.Logger, started: time.Now(), registry: prometheus.NewRegistry(), peers: peers.Listen(), serving: make(chan struct{})}
 	h.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return h
 }
@@ -321,6 +322,7 @@ func (h *Host) Dir() string { return h.o.Dir }
 // then it returns the reason. It notifies systemd at start and stop (sd_notify). Close must
 // be called after it in every case.
 func (h *Host) Serve(ctx context.Context) error {
+	close(h.serving)
 	h.notify(daemon.SdNotifyReady)
 	g, ctx := errgroup.WithContext(ctx)
 	for _, p := range h.parts {
@@ -333,6 +335,7 @@ func (h *Host) Serve(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			h.AwaitDeparture()
+			h.shutDownGuests()
 		case <-h.cluster.Failed():
 			fatal = h.cluster.Failure()
 		}

@@ -73,7 +73,7 @@ type machines = machine.Machines
 func (h *Host) openMachines() *machines {
 	hypervisor := h.o.hypervisor
 	if hypervisor == nil {
-		hypervisor = qemu.New(qemu.Options{Dir: filepath.Join(h.o.Dir, vmsName), NBDNetwork: h.o.nbdAddr.Network, NBDAddress: h.o.nbdAddr.Address, Logger: h.log})
+		hypervisor = qemu.New(qemu.Options{Dir: filepath.Join(h.o.Dir, vmsName), ServeDisks: h.serveGuest, OpenDisk: h.openGuestDisk, Logger: h.log})
 	}
 	return machine.New(machine.Options{
 		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
@@ -114,7 +114,7 @@ type condition = health.Health
 func (h *Host) openHealth() *condition {
 	return health.New(health.Options{
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
-		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.Findings, Prices: func() []api.Finding { return h.PriceFindings() }, Notices: func() []api.Finding { return h.NoticeFindings() }, Losses: &h.lost, Logger: h.log,
+		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.guestFindings, Prices: func() []api.Finding { return h.PriceFindings() }, Notices: func() []api.Finding { return h.NoticeFindings() }, Losses: &h.lost, Logger: h.log,
 		Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }

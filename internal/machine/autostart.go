@@ -13,8 +13,10 @@ import (
 	"scstore/vmm"
 )
 
-// autostartPeriod is the time between two attempts, while the cluster has no majority.
-const autostartPeriod = 2 * time.Second
+const (
+	autostartPeriod   = 2 * time.Second // between two attempts
+	autostartAttempts = 3               // for one machine; without a majority there is no limit
+)
 
 // Autostart starts the machines that ask for it, once after each boot of this host. A restart of scstore alone
 // starts none: their owner may have stopped them. It needs Serve.
@@ -55,11 +57,25 @@ func (m *Machines) startInOrder(ctx context.Context) error {
 			return now.Report.State != meta.VMRunning || p.Phase != vmm.Absent, err
 		})
 		if err == nil {
-			_, err = m.StartVM(ctx, vm.Name)
+			err = m.startPatiently(ctx, vm.Name)
 		}
 		if err != nil {
 			m.Logger.Warn("a virtual machine did not start by itself", "vm", vm.Name, "err", err)
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// startPatiently starts a machine, and tries again if that fails: a host that has just booted may not be ready.
+func (m *Machines) startPatiently(ctx context.Context, name string) (err error) {
+	for attempt := 1; ; attempt++ {
+		if _, err = m.StartVM(retry.Begin(ctx, 0, nil), name); err == nil || attempt == autostartAttempts {
+			return err
+		}
+		select {
+		case <-time.After(autostartPeriod):
+		case <-ctx.Done():
+			return err
+		}
+	}
 }

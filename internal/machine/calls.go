@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"scstore"
@@ -104,7 +105,7 @@ func (m *Machines) awaitStart(ctx context.Context, id meta.VMID, run uint64) err
 		case vm.Report.Run < run:
 			return false, nil
 		case vm.Report.State == meta.VMFailed:
-			return false, fmt.Errorf("%s: %w", vm.Report.Detail, scstore.ErrInvalid)
+			return false, failure(vm.Report)
 		}
 		return true, nil
 	})
@@ -276,4 +277,9 @@ func (m *Machines) onceStarted(ctx context.Context, id meta.VMID, open func(meta
 		return true, err
 	})
 	return conn, err
+}
+
+// failure returns the error in the report of a machine that has failed. Its text may end in that kind already.
+func failure(r meta.VMReport) error {
+	return fmt.Errorf("%s: %w", strings.TrimSuffix(r.Detail, ": "+scstore.ErrInvalid.Error()), scstore.ErrInvalid)
 }

@@ -153,7 +153,7 @@ func (c *changing) prepare(ctx context.Context) error {
 	}
 	_, c.vm.Cards = vmm.NumberCards(c.vm.Cards, networksOf(slices.SortedStableFunc(slices.Values(slices.Concat(c.cards, c.leaving)), byNetwork))) // as so far
 	for _, name := range c.newNetworks() {
-		if err := c.addCard(ctx, name); err != nil {
+		if err := c.addCard(ctx, name, ""); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/network"
+	"scstore/vmm"
 )
 
 // origin is what a clone gets from its source beside the fields of a request. It is zero for other machines.
@@ -17,8 +18,15 @@ type origin struct {
 	model     string         // meta.VM.CPUModel, so that the guest finds its devices under their names
 	cards     []string       // meta.VMSettings.Cards, for the same reason
 	variables string         // the snapshot of those of UEFI
+	serials   []serial       // of its disks, so that the guest finds them in /dev/disk/by-id
 	ports     []network.Card // with their firewall rules
 	policy    schedules.Policy
+}
+
+// serial is the volume whose id is a serial number, and whether that has dashes.
+type serial struct {
+	of   scstore.VolumeID
+	uuid bool
 }
 
 // inherit completes the request for a clone. Errors: ErrNotFound, ErrInvalid.
@@ -40,6 +48,9 @@ func (m *making) inherit(ctx context.Context) (o origin, err error) {
 	}
 	setHardware(&from.VM, s.Hardware)
 	for _, d := range s.Disks {
+		if d.Volume != from.Variables && vmm.Equipped(from.CPUModel) {
+			o.serials = append(o.serials, serial{from.Identity.SerialOf(d.Volume), slices.Contains(from.Layout.UUIDSerials, d.Volume)})
+		}
 		switch name := m.nameOf(d.Volume) + "@" + req.Snapshot; {
 		case d.Volume == from.Variables:
 			o.variables = name
@@ -111,4 +122,20 @@ func (m *making) inheritSites(ctx context.Context, from schedules.Policy) error 
 		return m.propose(ctx, meta.GroupNamespace, op)
 	}
 	return m.propose(ctx, meta.GroupNamespace, schedules.SetPolicyBy{SetPolicy: op})
+}
+
+// recordIdentity gives the disks of a clone the serial numbers of their sources, once all hosts know how. A promote
+// changes the generation of a VM from the same level on, which Windows relies on.
+func (m *making) recordIdentity(ctx context.Context, serials []serial) error {
+	needed := len(serials) > 0 || vmm.HardwareOf(m.vm.CPUModel).Has(vmm.Windows)
+	if !needed || !m.Log.TryRaise(ctx, m.group, meta.LevelIdentity) {
+		return nil
+	}
+	for i, s := range serials {
+		disk := m.vm.Disks[i].Volume
+		if m.vm.Identity.Serials = append(m.vm.Identity.Serials, meta.VMSerial{Disk: disk, Of: s.of}); s.uuid && !m.req.UUIDSerials {
+			m.vm.Layout.UUIDSerials = append(m.vm.Layout.UUIDSerials, disk)
+		}
+	}
+	return m.propose(ctx, m.group, meta.SetVMIdentity{ID: m.vm.ID, Identity: m.vm.Identity})
 }

@@ -1,11 +1,12 @@
 package machine
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -15,10 +16,8 @@ import (
 	"scstore/internal/seed"
 	"scstore/internal/shell"
 	"scstore/internal/wall"
+	"scstore/vmm"
 )
-
-// bootCodeBytes is the part of a disk's first sector that has the boot loader's first code.
-const bootCodeBytes = 440
 
 // making is a machine that is being created.
 type making struct {
@@ -43,6 +42,9 @@ func (m *Machines) CreateVM(ctx context.Context, req api.CreateVM) (out api.VM, 
 		vm.undo(ctx)
 		return api.VM{}, fmt.Errorf("create virtual machine %q: %w", req.Name, err)
 	}
+	if req.DryRun {
+		return api.VM{Name: req.Name, CPUs: int(vm.vm.CPUs), CPUModel: vm.vm.CPUModel, MemoryBytes: vm.vm.MemoryBytes, VMSettings: m.settingsOf(&vm.vm)}, nil
+	}
 	m.Logger.Info("virtual machine created", "vm", req.Name)
 	return m.VM(ctx, req.Name)
 }
@@ -58,16 +60,21 @@ func (m *making) create(ctx context.Context) error {
 	if err == nil {
 		err = m.Placer.Admit(m.Self.Disk, m.req.Name, source.policy.Sites, true)
 	}
-	if err == nil {
-		err = m.checkBoot(ctx)
-	}
 	if err != nil {
 		return err
 	}
 	content, err := seed.New(m.req, m.vm.ID)
-	if err != nil {
+	if err != nil || m.req.DryRun {
 		return err
 	}
+	if err := m.checkBoot(ctx); err != nil {
+		return err
+	}
+	return m.build(ctx, source, content)
+}
+
+// build creates the parts of a machine that was checked, and then the machine.
+func (m *making) build(ctx context.Context, source origin, content seed.Content) error {
 	ended, err := m.occupy(m.vm.ID)
 	if err != nil {
 		return err
@@ -78,9 +85,9 @@ func (m *making) create(ctx context.Context) error {
 	} else {
 		err = m.makeDisks(ctx)
 	}
-	for _, network := range m.req.Networks {
+	for i, network := range m.req.Networks {
 		if err == nil {
-			err = m.addCard(ctx, network)
+			err = m.addCard(ctx, network, m.addressIn(i))
 		}
 	}
 	if err == nil {
@@ -95,13 +102,38 @@ func (m *making) create(ctx context.Context) error {
 	if err := m.seed(ctx, content); err != nil {
 		return fmt.Errorf("its seed: %w", err)
 	}
-	if err := m.record(ctx); err != nil {
+	if err := m.record(ctx, source); err != nil {
 		return err
 	}
 	if err := m.name(ctx); err != nil {
 		return err
 	}
 	return m.inheritSites(ctx, source.policy)
+}
+
+// addressIn returns the address that the request names for one of its networks, or "".
+func (m *making) addressIn(network int) string {
+	if network >= len(m.req.IPs) || word(m.req.IPs[network]) == "auto" {
+		return ""
+	}
+	return m.req.IPs[network]
+}
+
+// chooseID gives the record the id of the request, or a random one. Errors: ErrInvalid, ErrExists.
+func (m *making) chooseID(ctx context.Context) error {
+	if m.req.UUID == "" {
+		rand.Read(m.vm.ID[:])
+		return nil
+	}
+	id, err := hex.DecodeString(strings.NewReplacer("-", "", " ", "", "{", "", "}", "").Replace(m.req.UUID))
+	if copy(m.vm.ID[:], id); err != nil || len(id) != len(m.vm.ID) || m.vm.ID == (meta.VMID{}) {
+		return fmt.Errorf("UUID %q, want 32 hexadecimal digits: %w", m.req.UUID, scstore.ErrInvalid)
+	}
+	_, taken, err := m.find(m.vm.ID, func(g meta.GroupID, f func(*meta.State)) error { return m.Log.Read(ctx, g, f) })
+	if taken {
+		return scstore.Hint(fmt.Errorf("another VM has UUID %s: %w", m.req.UUID, scstore.ErrExists), "name another one with --uuid, or let scstore choose: --uuid ''")
+	}
+	return err
 }
 
 // checkName returns an error if a machine has the name. Errors: ErrExists.
@@ -117,7 +149,7 @@ func (m *making) checkName(ctx context.Context) error {
 }
 
 // record puts the machine into the log. Settings are a second entry, which earlier releases do not know.
-func (m *making) record(ctx context.Context) error {
+func (m *making) record(ctx context.Context, source origin) error {
 	plain := m.vm
 	plain.Settings = meta.VMSettings{}
 	if m.vm.Restart == meta.RestartAnywhere || !m.vm.Default() {
@@ -132,6 +164,9 @@ func (m *making) record(ctx context.Context) error {
 	if err == nil {
 		m.vm.Layout.SeedCD = m.req.SeedCD
 		m.planSerials(nil, m.req.UUIDSerials)
+		err = m.recordIdentity(ctx, source.serials)
+	}
+	if err == nil {
 		err = m.recordLayout(ctx, meta.VMLayout{})
 	}
 	if err != nil {
@@ -153,12 +188,16 @@ func (m *making) define(ctx context.Context, source origin) error {
 		return scstore.Hint(fmt.Errorf("an empty disk, and nothing to boot: %w", scstore.ErrInvalid), "name an --image, a --cdrom, or a --kernel")
 	case len(req.Kernel) == 0 && (len(req.Initrd) > 0 || req.Arguments != ""):
 		return scstore.Hint(fmt.Errorf("an initrd or arguments without a kernel: %w", scstore.ErrInvalid), "name the --kernel, too")
+	case len(req.IPs) > len(req.Networks):
+		return scstore.Hint(fmt.Errorf("%d addresses for %d networks: %w", len(req.IPs), len(req.Networks), scstore.ErrInvalid), "name a --net for each --ip")
 	}
 	m.vm = meta.VM{
 		Name: req.Name, CPUModel: source.model, Kernel: len(req.Kernel) > 0, Arguments: req.Arguments,
 		Restart: meta.RestartNo, CreatedAtMs: wall.Now().UnixMilli(), Wanted: meta.VMStopped,
 	}
-	rand.Read(m.vm.ID[:])
+	if err := m.chooseID(ctx); err != nil {
+		return err
+	}
 	m.vm.Cards = source.cards
 	change := req.Change()
 	change.CPUs, change.MemoryBytes, change.Restart, change.NewHardware = req.CPUs, req.MemoryBytes, req.Restart, source.model == ""
@@ -186,17 +225,11 @@ func (m *making) checkBoot(ctx context.Context) error {
 	}
 	defer func() { _ = x.Close() }() // it was only read
 	start := make([]byte, scstore.BlockSize)
-	if _, err := x.File(ctx).ReadAt(start, 0); err != nil || bootable(start) {
+	if _, err := x.File(ctx).ReadAt(start, 0); err != nil || vmm.Bootable(start) {
 		return err
 	}
 	return scstore.Hint(fmt.Errorf("image %q has no boot loader for a BIOS: %w", m.req.Image, scstore.ErrInvalid),
 		"try --firmware uefi, or name a --kernel; for a disk that will be filled later: scstore volume create %s --from %s, and --volume", shell.Operand(m.req.Name), shell.Quote(m.req.Image))
-}
-
-// bootable reports whether a BIOS starts a disk that begins with these 512 bytes: they end with a
-// signature. Disks that only UEFI can boot have the signature, and no code.
-func bootable(sector []byte) bool {
-	return sector[510] == 0x55 && sector[511] == 0xaa && !bytes.Equal(sector[:bootCodeBytes], make([]byte, bootCodeBytes))
 }
 
 // makeDisks creates the machine's disks. The first one is a volume of its name.

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -58,22 +57,6 @@ func (d *draft) fill(ctx context.Context, name string, sizeBytes int64, content 
 	return id, errors.Join(err, x.Close())
 }
 
-// addVariables creates the variables of a machine with UEFI, unless it has them: as a clone of from, or new.
-func (d *draft) addVariables(ctx context.Context, from string) (err error) {
-	if d.vm.Firmware != meta.VMUEFI || !d.vm.Variables.IsZero() {
-		return nil
-	}
-	if from != "" {
-		d.vm.Variables, err = d.make(ctx, api.CreateVolume{Name: d.vm.Name + variablesSuffix, From: from})
-		return err
-	}
-	content, err := d.Hypervisor.Variables(0)
-	if err == nil {
-		d.vm.Variables, err = d.fill(ctx, d.vm.Name+variablesSuffix, int64(len(content)), bytes.NewReader(content))
-	}
-	return err
-}
-
 // free returns a volume that can become a disk of the machine. Errors: ErrNotFound, ErrBusy.
 func (d *draft) free(ctx context.Context, name string) (scstore.VolumeID, error) {
 	v, g, err := d.Volumes.Find(ctx, name)
@@ -94,9 +77,9 @@ func (d *draft) free(ctx context.Context, name string) (scstore.VolumeID, error)
 	return v.ID, err
 }
 
-// addCard gives the machine a port at its first disk. Errors: as AttachPort; ErrExists for a port of another
+// addCard gives the machine a port at its first disk, with any address if that is empty. Errors: as AttachPort; ErrExists for a port of another
 // machine.
-func (d *draft) addCard(ctx context.Context, network string) error {
+func (d *draft) addCard(ctx context.Context, network, address string) error {
 	name, disk := portName(d.vm.Name), d.nameOf(d.vm.Disks[0].Volume)
 	_, taken, err := d.Networks.Port(ctx, network, name)
 	if err == nil && taken {
@@ -104,7 +87,7 @@ func (d *draft) addCard(ctx context.Context, network string) error {
 			"leave out --net, and choose another name for its port: scstore net attach %s PORT --disk %s", shell.Operand(network), shell.Quote(disk))
 	}
 	if err == nil || errors.Is(err, scstore.ErrNotFound) { // that creates the default network, or refuses
-		_, err = d.Networks.AttachPort(ctx, network, name, api.AttachPort{Disk: disk})
+		_, err = d.Networks.AttachPort(ctx, network, name, api.AttachPort{Disk: disk, Address: address})
 	}
 	if err == nil {
 		d.attached = append(d.attached, network)

@@ -16,13 +16,14 @@ const serialBytes = 20
 
 // serialOf returns the serial number that a guest sees on a disk. Older hardware has none.
 func serialOf(vm *meta.VM, disk scstore.VolumeID) string {
-	switch {
+	switch id := vm.Identity.SerialOf(disk); {
 	case !vmm.Equipped(vm.CPUModel):
 		return ""
 	case slices.Contains(vm.Layout.UUIDSerials, disk):
-		return fmt.Sprintf("%x-%x-%x-%x", disk[:4], disk[4:6], disk[6:8], disk[8:10])[:serialBytes]
+		return fmt.Sprintf("%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10])[:serialBytes]
+	default:
+		return id.String()[:serialBytes]
 	}
-	return disk.String()[:serialBytes]
 }
 
 // planSerials chooses the serial numbers of the disks that a VM did not have before. The others keep theirs, also those
@@ -63,4 +64,12 @@ func (m *Machines) addDevices(ctx context.Context, vm *record, disks []api.VMDis
 			disks[i].Device = now.DeviceOf(exportOf(disks[i].ID))
 		}
 	}
+}
+
+// nextGeneration tells a guest at its next start that its disks have gone back in time. Older hardware cannot say so.
+func (r records) nextGeneration(ctx context.Context, vm *meta.VM, g meta.GroupID) error {
+	if vmm.HardwareOf(vm.CPUModel).Revision < vmm.Modular || !r.Log.TryRaise(ctx, g, meta.LevelIdentity) {
+		return nil
+	}
+	return r.propose(ctx, g, meta.SetVMIdentity{ID: vm.ID, Identity: meta.VMIdentity{Generation: vm.Identity.Generation + 1, Serials: vm.Identity.Serials}})
 }

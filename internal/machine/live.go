@@ -74,7 +74,7 @@ func (m *migration) live(ctx context.Context) error {
 	}
 	err = m.await(ctx, m.vm.ID, startLimit, "the guest to continue", func(now record) (bool, error) {
 		if now.Run != m.vm.Run || now.Report.State == meta.VMFailed {
-			return false, fmt.Errorf("it is at %s now, and has failed there: %s: %w", m.report.To, now.Report.Detail, scstore.ErrInvalid)
+			return false, fmt.Errorf("it is at %s now, and has failed there: %w", m.report.To, failure(now.Report))
 		}
 		return now.Report.Disk == m.to || now.Report.State == meta.VMStopped, nil // it may have shut itself down meanwhile
 	})

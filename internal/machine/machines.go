@@ -15,7 +15,8 @@
 //	size                            what a move of each machine would send
 //	takeover                        machines whose disks have automatic failover
 //	nameless                        removes records whose creation was interrupted
-//	autostart                       starts after a boot of the host
+//	hardware                        its processor, machine type and firmware
+//	shutdown, autostart             when the host shuts down, and after its boot
 //
 // Concurrency: all methods of Machines are safe for concurrent use.
 package machine
@@ -23,6 +24,7 @@ package machine
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -60,6 +62,8 @@ type Volumes interface {
 	Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error)
 	// Remove removes one. With dryRun it only returns why that is impossible, apart from its machine.
 	Remove(ctx context.Context, name string, dryRun bool) error
+	// Grow enlarges one of which no guest knows.
+	Grow(ctx context.Context, name string, sizeBytes int64) error
 	// Gather moves the records of volumes into one group. Errors: ErrInvalid.
 	Gather(ctx context.Context, names []string) (meta.GroupID, error)
 	// Join moves the record of one into a certain group. Errors: ErrInvalid.
@@ -162,7 +166,7 @@ func New(o Options) *Machines {
 
 // Findings reports whether virtual machines can run here. If this host has none, a missing QEMU is
 // only mentioned.
-func (m *Machines) Findings(ctx context.Context) []api.Finding {
+func (m *Machines) Findings(ctx context.Context) (list []api.Finding) {
 	here, err := m.anyHere()
 	if err == nil {
 		err = m.Hypervisor.Installed()
@@ -171,18 +175,26 @@ func (m *Machines) Findings(ctx context.Context) []api.Finding {
 	if err == nil && here {
 		accel, err = m.Hypervisor.Check(ctx)
 	}
-	f := api.Finding{Severity: api.SeverityInfo, Subject: "virtual machines"}
-	switch {
-	case err != nil:
+	const subject = "virtual machines"
+	if err != nil {
 		e, _ := api.NewError(err)
-		f.Message, f.Hint = "none can run here: "+e.Message, e.Hint
+		f := api.Finding{Severity: api.SeverityInfo, Subject: subject, Message: "none can run here: " + e.Message, Hint: e.Hint}
 		if here {
 			f.Severity = api.SeverityWarning
 		}
-	case here && accel.Name != vmm.KVM:
-		f.Message, f.Hint = "they run on emulated processors, which are slow: "+accel.Why, "use a machine with KVM, or turn on nested virtualization"
-	default:
-		return nil
+		return []api.Finding{f}
 	}
-	return []api.Finding{f}
+	if here && accel.Name != vmm.KVM {
+		list = append(list, api.Finding{
+			Severity: api.SeverityInfo, Subject: subject, Message: "they run on emulated processors, which are slow: " + accel.Why,
+			Hint: "use a machine with KVM, or turn on nested virtualization",
+		})
+	}
+	if len(accel.Unconfined) > 0 {
+		list = append(list, api.Finding{
+			Severity: api.SeverityInfo, Subject: subject, Message: "they are not fully confined: " + strings.Join(accel.Unconfined, "; "),
+			Hint: "for the guests of strangers, run scstore as root, with the QEMU and the kernel of a current distribution",
+		})
+	}
+	return list
 }

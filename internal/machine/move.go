@@ -206,6 +206,9 @@ func (m *migration) needs(ctx context.Context, way vmm.Way) (n api.VMNeeds, err 
 	}
 	accel, err := m.Hypervisor.Check(ctx)
 	n.Accel, n.Vendor, n.PostCopy = m.Hypervisor.Accel(m.vm.ID).Name, accel.Vendor, m.req.PostCopy
+	if d.Hardware().CPU == vmm.HostCPU {
+		n.Processor = accel.Processor
+	}
 	return n, err
 }
 
@@ -216,7 +219,7 @@ func (m *Machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
 		err = vmm.Guest(needs).Fits(accel)
 	}
 	if err == nil && needs.VariablesBytes > 0 {
-		_, err = m.Hypervisor.Variables(needs.VariablesBytes)
+		_, err = m.newVariables(vmm.HardwareOf(needs.Model), needs.VariablesBytes)
 	}
 	if err == nil { // the source may not have heard of a drain yet
 		err = m.Placer.Admit(m.Self.Disk, "", nil, false)

@@ -23,10 +23,12 @@ var restarts = []string{meta.RestartNo: "no", meta.RestartOnFailure: "on-failure
 
 // settingsOf describes the settings of a machine.
 func (r records) settingsOf(vm *meta.VM) api.VMSettings {
-	return api.VMSettings{
+	s := api.VMSettings{
 		Firmware: cmp.Or(vm.Firmware, bios), DiskBus: cmp.Or(vm.Bus, virtio), NIC: cmp.Or(vm.NIC, virtio), Boot: cmp.Or(vm.Boot, bootDisk),
 		CDROM: r.pathOf(vm.CD), Description: vm.Description, Tags: vm.Tags, Autostart: int(vm.Autostart),
 	}
+	describeHardware(&s, vmm.HardwareOf(vm.CPUModel))
+	return s
 }
 
 // apply puts all of a request into the record but its disks and networks. check then judges the values.
@@ -39,21 +41,7 @@ func (d *draft) apply(ctx context.Context, req *api.ChangeVM) (err error) {
 			return err
 		}
 	}
-	needed := d.vm.Firmware+d.vm.Bus+d.vm.NIC+d.vm.Boot != "" || !d.vm.CD.IsZero()
-	if !req.NewHardware && (!needed || vmm.Equipped(d.vm.CPUModel)) {
-		return nil
-	}
-	accel, err := d.Hypervisor.Check(ctx)
-	switch {
-	case err != nil:
-		return err
-	case len(accel.Models) == 0:
-		return fmt.Errorf("scstore knows no machine type of this host's QEMU: %w", scstore.ErrVersion)
-	case needed && !vmm.Equipped(accel.Models[0]):
-		return scstore.Hint(fmt.Errorf("this host's QEMU is too old for these devices: %w", scstore.ErrVersion), "install QEMU 7.2 or later")
-	}
-	d.vm.CPUModel = accel.Models[0]
-	return nil
+	return d.chooseHardware(ctx, req)
 }
 
 // set applies the parts of a request that name no other record. Errors: ErrInvalid.

@@ -155,6 +155,9 @@ func (p *processes) rollback(ctx context.Context, vm *record, req api.RollbackVM
 	job.NoReturn(ctx)
 	err = p.alone(ctx, vm.ID, func() error { // so no process starts between two disks
 		ctx := retry.Anew(ctx)
+		if err := p.nextGeneration(ctx, &restored.vm, vm.group); err != nil { // first: one too many does no harm
+			return err
+		}
 		if err := each(ctx, false); err != nil || s.Hardware == vm.Hardware() {
 			return err
 		}

@@ -23,7 +23,7 @@ func (p *processes) spec(vm *record) (vmm.Spec, error) {
 
 // specWith is spec with certain cards.
 func (p *processes) specWith(vm *record, cards []network.Card) (spec vmm.Spec, err error) {
-	spec = vmm.Spec{ID: vm.ID, Name: vm.Name, Run: vm.Run, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes, Bus: vm.Bus, NIC: vm.NIC, Boot: vm.Boot, SeedCD: vm.Layout.SeedCD}
+	spec = vmm.Spec{ID: vm.ID, Name: vm.Name, Run: vm.Run, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes, Bus: vm.Bus, NIC: vm.NIC, Boot: vm.Boot, SeedCD: vm.Layout.SeedCD, Generation: vm.Identity.Generation}
 	for _, d := range vm.Disks {
 		spec = spec.WithDisk(vmm.Disk{Export: exportOf(d.Volume), Serial: serialOf(&vm.VM, d.Volume)})
 	}
@@ -46,7 +46,7 @@ func (p *processes) specWith(vm *record, cards []network.Card) (spec vmm.Spec, e
 		spec.Variables = exportOf(vm.Variables)
 		err = p.Log.View(vm.group, func(s *meta.State) {
 			v, _ := s.Get(vm.Variables)
-			spec.VariablesBytes = v.SizeBytes
+			spec.VariablesBytes = v.SizeBytes % vmm.TPMBytes
 		})
 	}
 	return spec, err

@@ -2,6 +2,7 @@
 // into a schedule.World, and lets schedule.Place decide. It has no rules of its own.
 //
 //	world       the records as a World: of the whole cluster, or as much as one choice needs
+//	offers      the hardware of the hosts, remembered
 //	placement   the questions, and the measuring of the hosts
 //
 // Concurrency: all methods of Placer are safe for concurrent use.
@@ -38,6 +39,10 @@ type Placer struct {
 	// Measure returns the figures and round trips of a host, which may be this one. Errors: ErrNotFound if its
 	// release has none.
 	Measure func(ctx context.Context, host meta.DiskID) (api.Measurements, error)
+	// Offers returns the hardware that a host has for VMs. Errors: as Measure. If it is nil, every host has all.
+	Offers func(ctx context.Context, host meta.DiskID) ([]string, error)
+
+	offers offers
 }
 
 // Query asks for the host of a VM, or of a volume without one.
@@ -76,7 +81,13 @@ func (p *Placer) Place(ctx context.Context, q Query) (Choice, error) {
 	}
 	candidates := schedule.Place(&v.World, q.Request)
 	candidates.Hosts = slices.DeleteFunc(candidates.Hosts, func(c schedule.Candidate) bool { return slices.Contains(q.Lost, v.Disks[c.Host]) })
+	for _, b := range candidates.Rejected {
+		if b.Rule == schedule.RuleHardware { // it may have more by now
+			candidates.Hosts = append(candidates.Hosts, schedule.Candidate{Host: b.Host})
+		}
+	}
 	p.measure(ctx, v, candidates)
+	p.learnFor(ctx, v, candidates, *v.subject())
 	return Choice{schedule.Place(&v.World, q.Request), v}, nil
 }
 
@@ -103,6 +114,7 @@ func (p *Placer) Evacuation(ctx context.Context, from, to string) (names []strin
 		return nil, nil, err
 	}
 	p.measure(ctx, v, all)
+	p.learnFor(ctx, v, all, v.Machines...)
 	names, rankings := schedule.PlaceAll(&v.World, schedule.Request{Purpose: schedule.Evacuate, From: from, To: to})
 	for _, r := range rankings {
 		choices = append(choices, Choice{r, v})
@@ -224,12 +236,15 @@ func (p *Placer) check(host meta.DiskID, q Query) error {
 }
 
 // Successor returns which of the hosts with the newest copy of a volume takes it over, with its VM if it has one. It
-// asks no host, because a guest is down meanwhile. Errors: ErrInvalid if the rules allow none of them.
-func (p *Placer) Successor(id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
+// measures no host, because a guest is down meanwhile. Errors: ErrInvalid if the rules allow none of them.
+func (p *Placer) Successor(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
 	q := Query{Request: schedule.Request{Purpose: schedule.Recover}, Volume: id, Group: g, OwnerAnswers: true}
 	p.namespace(func(s *meta.State) { q.Machine, _ = s.Path(id) })
 	v := p.viewFor(&q)
 	q.Prefer = v.All.Name(prefer)
+	if needs := v.subject().Needs; len(needs) > 0 && len(holders) > 1 {
+		p.learnOffers(ctx, v, successorPatience, needs, func(h *schedule.Host) bool { return slices.Contains(holders, v.Disks[h.Name]) })
+	}
 	c := Choice{schedule.Place(&v.World, q.Request), v}
 	c.Hosts = slices.DeleteFunc(c.Hosts, func(h schedule.Candidate) bool { return !slices.Contains(holders, v.Disks[h.Host]) })
 	if err := c.Err(); err != nil {

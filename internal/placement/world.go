@@ -71,7 +71,7 @@ func (p *Placer) hosts() *View {
 	for disk, h := range v.All {
 		if Usable(h) {
 			v.Disks[h.Name] = disk
-			v.Hosts = append(v.Hosts, schedule.Host{Name: h.Name, Site: h.Site, Spot: h.Spot, Mark: h.Mark.Kind, Unmeasured: true})
+			v.Hosts = append(v.Hosts, schedule.Host{Name: h.Name, Site: h.Site, Spot: h.Spot, Mark: h.Mark.Kind, Unmeasured: true, Offers: p.offers.of(disk).list})
 		}
 	}
 	return v
@@ -124,7 +124,9 @@ func (p *Placer) viewFor(q *Query) *View {
 	if q.OwnerAnswers || q.Copy {
 		subject.Host = ""
 	}
-	if subject.Runs = subject.Runs && !q.Copy; isVM && !q.Copy {
+	if q.Copy {
+		subject.Runs, subject.Needs = false, nil
+	} else if isVM {
 		p.addRelated(v, q)
 	}
 	p.namespace(func(s *meta.State) {
@@ -232,6 +234,9 @@ func (v *View) machine(s *meta.State, vm *meta.PlacedVM) schedule.Machine {
 	cpus, memory := vm.Uses()
 	m.Name, m.Runs, m.Busy = vm.Name, vmm.UsesDisks(vm), vmm.WayOf(vm, false) == vmm.Wait
 	m.CPUs, m.MemoryBytes, m.UsedBytes = int(cpus), memory, memory
+	if h := vmm.HardwareOf(vm.CPUModel); h.Revision >= vmm.Modular { // every host has the others
+		m.Needs = h.Needs()
+	}
 	return m
 }
 

@@ -67,7 +67,7 @@ type Options struct {
 	// asked again every few seconds. It may read the applied state, and must neither wait nor call the Set. nil: none has.
 	Wanted func(scstore.VolumeID) bool
 	// Successor chooses the host for a takeover among those with the newest copy. nil: the preferred one.
-	Successor  func(id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
+	Successor  func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
 	Audience   Audience     // nil: nobody is told
 	Logger     *slog.Logger // nil discards
 	Registerer prometheus.Registerer
@@ -97,7 +97,7 @@ func (o *Options) setDefaults() {
 		o.Wanted = func(scstore.VolumeID) bool { return false }
 	}
 	if o.Successor == nil {
-		o.Successor = func(_ scstore.VolumeID, _ meta.GroupID, _ []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
+		o.Successor = func(_ context.Context, _ scstore.VolumeID, _ meta.GroupID, _ []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
 			return prefer, nil
 		}
 	}

@@ -276,16 +276,19 @@ func (c *Catalog) resize(ctx context.Context, p place, sizeBytes int64) error {
 	if err := c.owners.mustOwn(p); err != nil {
 		return err
 	}
-	return c.Machines.ResizeDisk(ctx, p.ID, p.group, sizeBytes, func() error {
-		if err := c.Replicas.Resize(ctx, p.ID, sizeBytes); err != nil {
-			return err
-		}
-		if _, err := c.Tree.SetAttr(ctx, meta.SetAttr{ID: p.ID, Set: meta.AttrSize, SizeBytes: sizeBytes}); err != nil {
-			return err
-		}
-		c.Logger.Info("volume resized", "volume", p.Name, "from", p.capacity(), "to", sizeBytes)
-		return nil
-	})
+	return c.Machines.ResizeDisk(ctx, p.ID, p.group, sizeBytes, func() error { return c.grow(ctx, p, sizeBytes) })
+}
+
+// grow gives a volume of this host a size, and then its name. It can be repeated.
+func (s *state) grow(ctx context.Context, p place, sizeBytes int64) error {
+	if err := s.Replicas.Resize(ctx, p.ID, sizeBytes); err != nil {
+		return err
+	}
+	if _, err := s.Tree.SetAttr(ctx, meta.SetAttr{ID: p.ID, Set: meta.AttrSize, SizeBytes: sizeBytes}); err != nil {
+		return err
+	}
+	s.Logger.Info("volume resized", "volume", p.Name, "from", p.capacity(), "to", sizeBytes)
+	return nil
 }
 
 // damagedAt returns the offsets of the unreadable blocks of a place, ascending.

@@ -55,6 +55,15 @@ func (d *Disks) Remove(ctx context.Context, name string, dryRun bool) error {
 	return err
 }
 
+// Grow is that of machine.Volumes.
+func (d *Disks) Grow(ctx context.Context, name string, sizeBytes int64) error {
+	p, err := d.names.findVolume(ctx, name)
+	if err != nil {
+		return err
+	}
+	return d.grow(ctx, p, sizeBytes)
+}
+
 // Gather is that of machine.Volumes.
 func (d *Disks) Gather(ctx context.Context, names []string) (meta.GroupID, error) {
 	var volumes []place

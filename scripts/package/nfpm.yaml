@@ -12,7 +12,7 @@ description: |
   scstore keeps disks at several sites, and moves running machines between them.
   After the installation, run scstore setup.
 depends: [systemd | systemd-sysusers]
-recommends: [qemu-system-x86, qemu-utils, novnc]
+recommends: [qemu-system-x86, qemu-utils, ovmf, swtpm, novnc]
 suggests: [ovmf]
 contents:
   - {src: build/package/usr, dst: /usr, type: tree}

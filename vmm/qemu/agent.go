@@ -8,7 +8,6 @@ import (
 	"math"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -144,6 +143,9 @@ func (h *Hypervisor) Still(ctx context.Context, id meta.VMID, quiesce bool, f fu
 	}
 	goOn, err := m.pause(ctx)
 	if err == nil {
+		err = h.saveTPM(ctx, m)
+	}
+	if err == nil {
 		err = f()
 	}
 	return errors.Join(err, goOn())
@@ -154,12 +156,12 @@ func (m *machine) thaw(ctx context.Context) error {
 	if err := m.withAgent(ctx, freezeTimeout, func(s session) error { return s.call("guest-fsfreeze-thaw", nil, nil) }); err != nil {
 		return err
 	}
-	return m.remove(frozenName)
+	return m.dir.Remove(frozenName)
 }
 
 // thawForgotten thaws a guest that a failure has left frozen.
 func (h *Hypervisor) thawForgotten(m *machine) {
-	if _, err := os.Stat(filepath.Join(m.dir, frozenName)); err != nil {
+	if _, err := os.Stat(m.dir.Path(frozenName)); err != nil {
 		return
 	}
 	h.background(func(ctx context.Context) {

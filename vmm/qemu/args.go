@@ -1,6 +1,8 @@
 package qemu
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,17 +28,21 @@ const (
 )
 
 // common are the arguments of every process.
-func common(accel, machine, cpu string) []string {
-	return []string{"-accel", accel, "-M", machine, "-cpu", cpu, "-nodefaults", "-no-user-config", "-display", "none"}
+func (c confinement) common(accel, machine, cpu string) []string {
+	args := []string{"-accel", accel, "-M", machine, "-cpu", cpu, "-nodefaults", "-no-user-config", "-display", "none"}
+	if c.sandbox {
+		args = append(args, "-sandbox", sandbox)
+	}
+	return args
 }
 
 // arguments returns the command line of a machine. Paths without a slash are in its folder.
-func (h *Hypervisor) arguments(s *vmm.Spec, accel string) ([]string, error) {
-	model, err := hardwareOf(s.CPUModel)
-	if err != nil {
+func (h *Hypervisor) arguments(s *vmm.Spec, host *abilities) ([]string, error) {
+	model := s.Hardware()
+	if err := (vmm.Guest{Model: s.CPUModel}).Fits(host.Accel); err != nil {
 		return nil, err
 	}
-	smp, memory := fmt.Sprint(s.CPUs), fmt.Sprintf("%dK", (s.MemoryBytes+model.oddBytes)>>10)
+	smp, memory := fmt.Sprint(s.CPUs), fmt.Sprintf("%dK", (s.MemoryBytes+oddBytes(model))>>10)
 	mostCPUs, mostMemory := s.Room()
 	if mostCPUs > s.CPUs {
 		smp += fmt.Sprintf(",sockets=1,cores=%d,maxcpus=%[1]d", mostCPUs)
@@ -44,14 +50,17 @@ func (h *Hypervisor) arguments(s *vmm.Spec, accel string) ([]string, error) {
 	if mostMemory > s.MemoryBytes {
 		memory += fmt.Sprintf(",slots=%d,maxmem=%dK", vmm.MaxModules, mostMemory>>10)
 	}
-	args := append(common(accel, model.machine, model.cpu),
+	args := append(host.common(host.Name, machineOf(model), cpuOf(model, host.Name)),
 		"-name", "guest="+escape(s.Name), "-smp", smp, "-m", memory, "-no-shutdown",
 		"-chardev", "socket,id=monitor,server=on,wait=off,path="+monitorName, "-mon", "chardev=monitor,mode=control",
 		"-chardev", "socket,id=events,server=on,wait=off,path="+eventsName, "-mon", "chardev=events,mode=control",
 		"-chardev", "socket,id=console,server=on,wait=off,path="+consoleName, "-serial", "chardev:console",
 		"-device", "pvpanic", "-action", "panic=pause", "-object", "rng-random,id=random,filename=/dev/urandom")
+	if len(s.AddedMemory) > 0 { // the block that QEMU would make, but before those of the modules: see once.go
+		args = append(args, "-object", options{"qom-type": "memory-backend-ram", "id": baseBlock, "size": s.MemoryBytes + oddBytes(model)}.String(), "-M", "memory-backend="+baseBlock)
+	}
 	args = append(args, h.builtIn(s)...)
-	for _, d := range h.devices(s) {
+	for _, d := range h.devices(s, host.Name) {
 		if d.behind != nil {
 			args = append(args, d.kind.option, d.behind.String())
 		}
@@ -75,13 +84,27 @@ func (h *Hypervisor) builtIn(s *vmm.Spec) []string {
 	if !vmm.Equipped(s.CPUModel) {
 		return []string{"-device", "virtio-rng-pci,rng=random,addr=2"}
 	}
+	model, clock := s.Hardware(), "utc"
+	if model.Has(vmm.Windows) {
+		clock = "localtime"
+	}
 	args := []string{
-		"-uuid", fmt.Sprintf("%x-%x-%x-%x-%x", s.ID[:4], s.ID[4:6], s.ID[6:8], s.ID[8:10], s.ID[10:]), "-rtc", "base=utc,clock=host,driftfix=slew",
+		"-uuid", uuid(s.ID[:]), "-rtc", "base=" + clock + ",clock=host,driftfix=slew",
 		"-device", "VGA,addr=2.0,multifunction=on", "-vnc", "unix:" + screenName, "-usb", "-device", "usb-tablet",
 		"-device", "virtio-rng-pci,rng=random,addr=2.1",
 		"-device", "virtio-serial-pci,addr=2.2,max_ports=2", "-chardev", "socket,id=agent,server=on,wait=off,path=" + agentName,
 		"-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0",
 		"-device", "virtio-balloon-pci,id=balloon,addr=2.3,guest-stats-polling-interval=5",
+	}
+	if model.Machine == vmm.Q35 {
+		args = append(args, "-device", "pcie-pci-bridge,addr=3,id="+bridge)
+	}
+	if model.Revision >= vmm.Modular {
+		sum := sha256.Sum256(binary.BigEndian.AppendUint64(s.ID[:], s.Generation))
+		args = append(args, "-device", "vmgenid,guid="+uuid(sum[:16]))
+	}
+	if model.Has(vmm.TPM) {
+		args = append(args, "-chardev", fmt.Sprint("socket,id=tpm,fd=", tpmDescriptor), "-tpmdev", "emulator,id=tpm,chardev=tpm", "-device", "tpm-crb,tpmdev=tpm")
 	}
 	switch s.Bus {
 	case meta.VMSCSI:
@@ -101,6 +124,10 @@ func (h *Hypervisor) builtIn(s *vmm.Spec) []string {
 		args = append(args, "-blockdev", h.export(cdNode, s.CD, true).String())
 	}
 	return append(args, "-device", drive.String())
+}
+
+func uuid(b []byte) string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
 // options are those of a device, or of what is behind it, for the monitor and the command line.

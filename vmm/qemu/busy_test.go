@@ -96,10 +96,10 @@ func kernel() *vmm.Kernel { return &vmm.Kernel{Image: bytes.NewReader(busyGuest)
 //
 //test:slow
 func TestHypervisor_ABusyGuestKeepsItsMemory(t *testing.T) {
-	for _, h := range models {
-		t.Run(strings.ReplaceAll(h.model, ".", "_"), func(t *testing.T) {
+	for _, model := range fixedModels {
+		t.Run(strings.ReplaceAll(model, ".", "_"), func(t *testing.T) {
 			s := spec(1)
-			s.CPUModel, s.Kernel = h.model, kernel()
+			s.CPUModel, s.Kernel = model, kernel()
 			from, to := open(t, t.TempDir()), open(t, t.TempDir())
 			if err := from.Start(t.Context(), s); err != nil {
 				t.Fatal(err)
@@ -116,7 +116,7 @@ func TestHypervisor_ABusyGuestKeepsItsMemory(t *testing.T) {
 func TestHypervisor_AGuestThatIsSentAtOnceStaysPaused(t *testing.T) {
 	ctx, from, to := t.Context(), open(t, t.TempDir()), open(t, t.TempDir())
 	s := spec(1)
-	s.CPUModel = models[0].model
+	s.CPUModel = fixedModels[0]
 	if err := from.Start(ctx, s); err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func TestHypervisor_AGuestThatIsSentAtOnceStaysPaused(t *testing.T) {
 	go func() { received <- to.ReceiveMemory(ctx, id, r, io.Discard, func() error { return nil }) }()
 
 	m := from.machine(id)
-	l, err := m.listen()
+	l, err := m.listen(memoryName)
 	if err != nil {
 		t.Fatal(err)
 	}

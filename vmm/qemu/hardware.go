@@ -1,85 +1,60 @@
 package qemu
 
 import (
-	"context"
-	"fmt"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 
-	"scstore"
 	"scstore/vmm"
 )
 
-// hardware is all that a guest sees and that its record names with one word: processor, machine type
-// and layout of the memory. Both ends of a move need the same. So an entry never changes; a new
-// release adds one, and machines keep theirs.
-type hardware struct {
-	model   string // as in records (vmm.Spec.CPUModel)
-	machine string // QEMU's machine type. QEMU drops each after some years
-	cpu     string // with enforce, QEMU refuses to start if anything of it is missing here
-	// oddBytes is added to the memory. It makes QEMU before 9.0 look for changed pages one by one,
-	// which is right when it emulates, and slow: see once.go.
-	oddBytes int64
-}
+// What the parts of vmm.Hardware are in QEMU. None of this may change: running guests depend on it.
 
-// x8664v2 has the level x86-64-v2, which all x86 processors since 2009 have.
-const x8664v2 = "qemu64,+cx16,+lahf-lm,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,enforce"
+// fixedModels are the names before vmm.Modular, the newest first.
+var fixedModels = []string{vmm.EquippedModel, vmm.PlainModel, vmm.CPUModel}
 
-// models are all hardware, the newest first.
-var models = []hardware{
-	{model: "x86-64-v2-pc7.2-r2", machine: "pc-i440fx-7.2", cpu: x8664v2},
-	{model: vmm.PlainModel, machine: "pc-i440fx-7.2", cpu: x8664v2},
-	{model: vmm.CPUModel, machine: "pc-i440fx-6.2", cpu: x8664v2, oddBytes: 8 << 10},
-}
+// hyperV are the enlightenments that every processor has, and that survive a migration.
+//
+// Source: https://www.qemu.org/docs/master/system/i386/hyperv.html
+const hyperV = "hv-relaxed,hv-vapic,hv-spinlocks=0x1fff,hv-vpindex,hv-runtime,hv-time,hv-synic,hv-stimer,hv-reset,hv-tlbflush,hv-ipi"
 
-// hardwareOf returns the hardware that a record names. Errors: ErrVersion.
-func hardwareOf(model string) (*hardware, error) {
-	i := slices.IndexFunc(models, func(h hardware) bool { return h.model == model })
-	if i < 0 {
-		return nil, fmt.Errorf("CPU model %q: %w", model, scstore.ErrVersion)
+// machineOf returns QEMU's machine type. QEMU drops each after some years.
+func machineOf(h vmm.Hardware) string {
+	switch {
+	case h.Revision == 0:
+		return "pc-i440fx-6.2"
+	case h.Machine == vmm.Q35:
+		return "pc-q35-7.2"
 	}
-	return &models[i], nil
+	return "pc-i440fx-7.2"
 }
 
-// offer describes what guests can have on this host.
-func offer(ctx context.Context, accel *vmm.Accel) error {
-	types, err := help(ctx, "-M")
-	if err != nil {
-		return err
+// oddBytes is added to the memory. It makes QEMU before 9.0 look for changed pages one by one, which is right when it
+// emulates, and slow: see once.go.
+func oddBytes(h vmm.Hardware) int64 {
+	if h.Revision == 0 {
+		return 8 << 10
 	}
-	for _, h := range models {
-		if types[h.machine] {
-			accel.Models = append(accel.Models, h.model)
+	return 0
+}
+
+// cpuOf returns QEMU's processor. With enforce, QEMU refuses to start if anything of it is missing here.
+func cpuOf(h vmm.Hardware, accel string) string {
+	parts := []string{h.CPU}
+	if level := vmm.LevelOf(h.CPU); level >= 0 {
+		parts[0] = "qemu64"
+		for _, l := range vmm.Levels[:level+1] {
+			parts = append(parts, "+"+strings.Join(l.Features, ",+"))
+		}
+	} else if h.CPU == vmm.HostCPU && accel != vmm.KVM {
+		parts[0] = "max"
+	}
+	for _, option := range h.Options {
+		if slices.Contains(vmm.CPUOptions, option) {
+			parts = append(parts, "+"+option)
 		}
 	}
-	nets, err := help(ctx, "-netdev")
-	accel.Cards, accel.PostCopy, accel.Vendor = nets["dgram"], canFault(), vendor()
-	return err
-}
-
-// help returns the values that QEMU lists for an option: the first word of each line.
-func help(ctx context.Context, option string) (map[string]bool, error) {
-	text, err := exec.CommandContext(ctx, program, option, "help").Output()
-	if err != nil {
-		return nil, fmt.Errorf("ask %s for the values of %s: %w", program, option, err)
+	if h.Has(vmm.Windows) && accel == vmm.KVM { // an emulating QEMU refuses them
+		parts = append(parts, hyperV)
 	}
-	list := map[string]bool{}
-	for line := range strings.Lines(string(text)) {
-		name, _, _ := strings.Cut(strings.TrimSpace(line), " ")
-		list[name] = true
-	}
-	return list, nil
-}
-
-// vendor returns who made this host's processor; empty if that is unknown.
-func vendor() string {
-	text, _ := os.ReadFile("/proc/cpuinfo") // as documented
-	for line := range strings.Lines(string(text)) {
-		if key, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(key) == "vendor_id" {
-			return strings.TrimSpace(value)
-		}
-	}
-	return ""
+	return strings.Join(append(parts, "enforce"), ",")
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"strconv"
 	"syscall"
 
@@ -16,7 +15,27 @@ import (
 
 // lock locks the machine's folder for a new process. Errors: ErrBusy if there is one.
 func (m *machine) lock() (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(m.dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	m.locking.Lock()
+	defer m.locking.Unlock()
+	return m.tryLock()
+}
+
+// alive reports whether the machine has a process.
+func (m *machine) alive() (bool, error) {
+	m.locking.Lock()
+	defer m.locking.Unlock()
+	lock, err := m.tryLock()
+	switch {
+	case errors.Is(err, scstore.ErrBusy):
+		return true, nil
+	case err != nil:
+		return false, err
+	}
+	return false, errors.Join(unix.Flock(int(lock.Fd()), unix.LOCK_UN), lock.Close()) // a child that starts now has the file too
+}
+
+func (m *machine) tryLock() (*os.File, error) {
+	f, err := os.OpenFile(m.dir.Path(lockName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock a machine: %w", err)
 	}
@@ -49,16 +68,6 @@ func peer(conn *net.UnixConn) (pid int, err error) {
 // away from it.
 func ownSession() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
-// canFault reports whether processes of this user may handle faults of their memory (userfaultfd), as
-// post-copy needs.
-func canFault() bool {
-	if fd, _, failed := unix.Syscall(unix.SYS_USERFAULTFD, unix.O_CLOEXEC, 0, 0); failed == 0 {
-		return unix.Close(int(fd)) == nil
-	}
-	f, err := os.OpenFile("/dev/userfaultfd", os.O_RDWR, 0) // newer versions of QEMU use it
-	return err == nil && f.Close() == nil
-}
-
 // closeAllOnExec keeps descriptors from QEMU that a library or the parent of this process has left open. QEMU outlives
 // this process, and would keep them open.
 func closeAllOnExec() {
@@ -68,4 +77,13 @@ func closeAllOnExec() {
 			unix.CloseOnExec(fd)
 		}
 	}
+}
+
+// socketPair returns the two ends of a connection.
+func socketPair() (a, b *os.File, err error) {
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, fmt.Errorf("make a pair of sockets: %w", err)
+	}
+	return os.NewFile(uintptr(fds[0]), "socket"), os.NewFile(uintptr(fds[1]), "socket"), nil
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -124,7 +123,7 @@ func (h *Hypervisor) ReceiveMemory(ctx context.Context, id meta.VMID, from io.Re
 	if err != nil {
 		return fmt.Errorf("pass the memory to QEMU: %w", err)
 	}
-	return m.remove(partialName)
+	return m.dir.Remove(partialName)
 }
 
 // awaitHeld waits until a guest whose memory arrives can continue.
@@ -152,7 +151,7 @@ const memoryLost = "the connection was lost before all of its memory had arrived
 
 // partial reports whether a process runs, or waits, without a part of its memory.
 func (m *machine) partial() bool {
-	_, err := os.Stat(filepath.Join(m.dir, partialName))
+	_, err := os.Stat(m.dir.Path(partialName))
 	return err == nil
 }
 
@@ -206,9 +205,9 @@ func (h *Hypervisor) SendMemory(ctx context.Context, id meta.VMID, to io.Writer,
 	}
 	bytesPerSecond = max(bytesPerSecond, heldBandwidth) // QEMU takes very low values for no limit
 	m := h.machine(id)
-	l, err := m.listen()
+	l, err := m.listen(memoryName)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("take the memory from QEMU: %w", err)
 	}
 	defer l.Close()
 	s := &sending{m: m, copied: make(chan error, 1), limit: bytesPerSecond}
@@ -238,22 +237,6 @@ func (h *Hypervisor) SendMemory(ctx context.Context, id meta.VMID, to io.Writer,
 		return nil, errors.Join(err, goOn())
 	}
 	return s, nil
-}
-
-// listen opens the socket to which QEMU sends the memory.
-func (m *machine) listen() (l *net.UnixListener, err error) {
-	if err := m.remove(memoryName); err != nil {
-		return nil, err
-	}
-	err = m.socket(memoryName, func(path string) (err error) {
-		l, err = net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("take the memory from QEMU: %w", err)
-	}
-	l.SetUnlinkOnClose(false) // its path is gone
-	return l, nil
 }
 
 // start begins a migration. Then goOn must be called, also after an error, and may be repeated.

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"syscall"
 	"time"
 
@@ -19,21 +17,10 @@ const (
 	dialPause      = 5 * time.Millisecond // between two attempts to connect
 )
 
-// socket calls dial with a short path to a socket in the machine's folder: the path of a
-// socket has at most 107 bytes.
-func (m *machine) socket(name string, dial func(path string) error) error {
-	dir, err := os.Open(m.dir)
-	if err != nil {
-		return fmt.Errorf("open the folder of a machine: %w", err)
-	}
-	defer dir.Close()
-	return dial(filepath.Join("/proc/self/fd", fmt.Sprint(dir.Fd()), name))
-}
-
 // dial connects to a socket of the machine. QEMU lets only two connections wait to be accepted, and the kernel
 // refuses a further one with EAGAIN: that one is tried again, for commandTimeout.
 func (m *machine) dial(name string) (conn *net.UnixConn, err error) {
-	err = m.socket(name, func(path string) error {
+	err = m.dir.Dial(name, func(path string) error {
 		for until := time.Now().Add(commandTimeout); ; time.Sleep(dialPause) {
 			conn, err = net.DialUnix("unix", nil, &net.UnixAddr{Net: "unix", Name: path})
 			if !errors.Is(err, syscall.EAGAIN) || time.Now().After(until) {

@@ -2,8 +2,14 @@ package qemu
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
 	"sync"
 	"time"
+
+	"scstore"
 )
 
 // QEMU before 9.0 can lose writes of an emulated guest that moves. It reads its bitmap of changed pages,
@@ -23,7 +29,12 @@ import (
 // QEMU could be made to look at each page instead, by an odd size of the memory (hardware.oddBytes). But
 // then its main lock, and so the guest, hangs for 1 to 2 seconds for each GiB and processor when the first
 // move of each process begins.
+//
+// Later versions make the processors forget, but treat each block of memory as if it were the first one. So the rules
+// are still needed with memory modules. And QEMU aborts if a block is larger than the first (checkBlocks).
 const (
+	baseBlock = "pc.ram" // QEMU's name for the memory without the modules
+
 	firstRight = 9         // the first version of QEMU without the fault
 	bitmapWord = 256 << 10 // bytes of memory in a word of the bitmap
 
@@ -42,14 +53,43 @@ func (m *machine) sendsOnce(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	var version struct{ QEMU struct{ Major int } }
-	if err := m.command(ctx, "query-version", nil, &version); err != nil || version.QEMU.Major >= firstRight {
+	var memory struct {
+		Bytes   int64 `json:"base-memory"`
+		Modules int64 `json:"plugged-memory"`
+	}
+	switch err := errors.Join(m.command(ctx, "query-version", nil, &version), m.command(ctx, "query-memory-size-summary", nil, &memory)); {
+	case err != nil:
+		return false, err
+	case version.QEMU.Major < firstRight:
+		return memory.Bytes%bitmapWord == 0, nil
+	case memory.Modules == 0:
+		return false, nil
+	}
+	var blocks struct {
+		Table string `json:"human-readable-text"`
+	}
+	if err := m.command(ctx, "x-query-ramblock", nil, &blocks); err != nil {
 		return false, err
 	}
-	var memory struct {
-		Bytes int64 `json:"base-memory"`
+	return true, checkBlocks(blocks.Table)
+}
+
+// blockRow finds the offset and the size in a row of QEMU's table of memory blocks.
+var blockRow = regexp.MustCompile(`iB +0x([0-9a-f]{16}) 0x([0-9a-f]{16})`)
+
+// checkBlocks refuses a migration that would end the guest. Errors: ErrInvalid.
+func checkBlocks(table string) error {
+	var first, largest string // digits of one length compare like their numbers
+	for _, row := range blockRow.FindAllStringSubmatch(table, -1) {
+		if largest = max(largest, row[2]); strings.Trim(row[1], "0") == "" {
+			first = row[2]
+		}
 	}
-	err := m.command(ctx, "query-memory-size-summary", nil, &memory)
-	return memory.Bytes%bitmapWord == 0, err
+	if first != "" && first == largest {
+		return nil
+	}
+	return scstore.Hint(fmt.Errorf("without KVM, this QEMU would crash if it sent the memory that was added to the running guest: %w", scstore.ErrInvalid),
+		"move it with --cold, or stop and start it first")
 }
 
 // pause pauses a guest that runs. goOn lets it continue, unless a migration has sent all of its memory; it

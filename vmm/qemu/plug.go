@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +23,7 @@ const (
 	specName = "spec.json"
 	// unplugTimeout is how long a guest may take to release a device.
 	unplugTimeout = 30 * time.Second
+	maxSeedBytes  = 256 << 20
 	repeatPeriod  = 200 * time.Millisecond
 )
 
@@ -35,13 +35,13 @@ func (m *machine) writeSpec(s *vmm.Spec) error {
 	if err != nil {
 		return fmt.Errorf("save the devices of a machine: %w", err)
 	}
-	return os.Rename(filepath.Join(m.dir, specName+".new"), filepath.Join(m.dir, specName))
+	m.exports.set(exportsOf(s))
+	return os.Rename(m.dir.Path(specName+".new"), m.dir.Path(specName))
 }
 
-// Spec returns the current devices of a process.
-func (h *Hypervisor) Spec(ctx context.Context, id meta.VMID) (s vmm.Spec, err error) {
-	m := h.machine(id)
-	text, err := os.ReadFile(filepath.Join(m.dir, specName))
+// readSpec returns what writeSpec has written. Errors: ErrNotFound.
+func (m *machine) readSpec() (s vmm.Spec, err error) {
+	text, err := os.ReadFile(m.dir.Path(specName))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = scstore.ErrNotFound
 	} else if err == nil {
@@ -49,6 +49,15 @@ func (h *Hypervisor) Spec(ctx context.Context, id meta.VMID) (s vmm.Spec, err er
 	}
 	if err != nil {
 		return s, fmt.Errorf("read the devices of a machine: %w", err)
+	}
+	return s, nil
+}
+
+// Spec returns the current devices of a process.
+func (h *Hypervisor) Spec(ctx context.Context, id meta.VMID) (s vmm.Spec, err error) {
+	m := h.machine(id)
+	if s, err = m.readSpec(); err != nil {
+		return s, err
 	}
 	has, err := m.plugged(ctx)
 	s.Disks = slices.DeleteFunc(s.Disks, func(d vmm.Disk) bool { return !has(nodeName(d.Number)) })
@@ -67,7 +76,7 @@ func (h *Hypervisor) Spec(ctx context.Context, id meta.VMID) (s vmm.Spec, err er
 
 // Seed returns the seed that was made for a process.
 func (h *Hypervisor) Seed(id meta.VMID) ([]byte, error) {
-	content, err := os.ReadFile(filepath.Join(h.machine(id).dir, seedName))
+	content, err := read(h.machine(id).dir, seedName, maxSeedBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -85,11 +94,11 @@ func (m *machine) plugged(ctx context.Context) (has func(name string) bool, err 
 // Change removes and adds devices.
 func (h *Hypervisor) Change(ctx context.Context, now, next vmm.Spec) error {
 	m := h.machine(now.ID)
-	before, after := h.devices(&now), h.devices(&next)
+	before, after := h.devices(&now, m.accel().Name), h.devices(&next, m.accel().Name)
 	if err := m.writeSpec(&now); err != nil { // an earlier release has not
 		return err
 	}
-	if err := m.remove(resetName); err != nil { // now has its effect
+	if err := m.dir.Remove(resetName); err != nil { // now has its effect
 		return err
 	}
 	for _, d := range except(before, after) {
@@ -101,6 +110,7 @@ func (h *Hypervisor) Change(ctx context.Context, now, next vmm.Spec) error {
 		return err
 	}
 	if now.CD != next.CD {
+		m.exports.set(append(exportsOf(&now), exportsOf(&next)...))
 		if err := h.changeCD(ctx, m, next.CD); err != nil {
 			return err
 		}
@@ -113,7 +123,12 @@ func (h *Hypervisor) Change(ctx context.Context, now, next vmm.Spec) error {
 			return err
 		}
 	}
-	return nil
+	if h.o.ServeDisks == nil {
+		return nil
+	}
+	return m.linkCards(slices.DeleteFunc(slices.Clone(next.Nets), func(n vmm.Net) bool {
+		return slices.ContainsFunc(now.Nets, func(o vmm.Net) bool { return o.Number == n.Number })
+	}))
 }
 
 // except returns the devices of a that b lacks.

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/internal/confine"
 	"scstore/vmm"
 )
 
@@ -20,13 +22,15 @@ const (
 	emulation = "tcg" // the accelerator without one
 	// probeTimeout is a hundred times what a processor with virtualization needs.
 	probeTimeout = 5 * time.Second
+	// probeAttempts is how often a probe runs that was too slow while it got little of a processor.
+	probeAttempts = 4
 	// probeExit is QEMU's exit code after the probe has written 0x10 to the exit device.
 	probeExit = 0x10<<1 | 1
 )
 
-// probe is the boot sector of a guest that counts 200 million steps down and ends QEMU. Some
+// probeSector is the boot sector of a guest that counts 200 million steps down and ends QEMU. Some
 // machines have a /dev/kvm that opens and starts guests, but emulates each of their steps.
-var probe = []byte{
+var probeSector = []byte{
 	0x66, 0xb9, 0x00, 0xc2, 0xeb, 0x0b, // mov ecx, 200000000
 	0x66, 0x49, // again: dec ecx
 	0x75, 0xfc, // jnz again
@@ -35,40 +39,62 @@ var probe = []byte{
 	0xf4, // hlt
 }
 
+// errStarved says that a probe ran out of time, and has spent most of it waiting: for a busy host, or a cold disk.
+var errStarved = fmt.Errorf("the host was too busy: %w", scstore.ErrBusy)
+
+func hasKVM() bool {
+	_, err := os.Stat(kvmDevice)
+	return err == nil
+}
+
 // chooseAccel returns KVM if a guest really runs on it, and emulation otherwise.
-func chooseAccel(ctx context.Context, dir string) vmm.Accel {
-	if _, err := os.Stat(kvmDevice); err != nil {
+func (c confinement) chooseAccel(ctx context.Context, dir string) vmm.Accel {
+	if !hasKVM() {
 		return vmm.Accel{Name: emulation, Why: "this machine has no " + kvmDevice}
 	}
-	if err := runProbe(ctx, dir, vmm.KVM, probeTimeout); err != nil {
+	if err := patiently(func(limit time.Duration) error { return c.runProbe(ctx, dir, vmm.KVM, limit) }); err != nil {
 		return vmm.Accel{Name: emulation, Why: fmt.Sprintf("a test guest did not run on %s: %v", kvmDevice, err)}
 	}
 	return vmm.Accel{Name: vmm.KVM, Why: "a test guest ran on " + kvmDevice}
 }
 
-// runProbe runs the probe, at most for limit. dir is for its disk.
-func runProbe(ctx context.Context, dir, accel string, limit time.Duration) error {
+// patiently repeats a probe that was starved, each time with twice the limit.
+func patiently(probe func(limit time.Duration) error) error {
+	err := errStarved
+	for attempt := 0; attempt < probeAttempts && errors.Is(err, errStarved); attempt++ {
+		err = probe(probeTimeout << attempt)
+	}
+	return err
+}
+
+// runProbe runs the probe, at most for limit. Its folder is in parent.
+func (c confinement) runProbe(ctx context.Context, parent, accel string, limit time.Duration) error {
+	dir, policy := confine.Folder(filepath.Join(parent, "probe")), c.trial()
+	defer func() { _ = os.RemoveAll(string(dir)) }() // else the next probe does it
 	sector := make([]byte, 1<<20)
-	copy(sector, probe)
+	copy(sector, probeSector)
 	sector[510], sector[511] = 0x55, 0xaa
-	disk := filepath.Join(dir, "probe")
-	if err := os.WriteFile(disk, sector, 0o600); err != nil {
+	err := errors.Join(os.RemoveAll(string(dir)), os.Mkdir(string(dir), 0o700), (&machine{dir: dir}).write("disk", bytes.NewReader(sector)))
+	if err == nil && c.users {
+		err = dir.Share(policy.User)
+	}
+	if err != nil {
 		return fmt.Errorf("write its disk: %w", err)
 	}
-	defer func() { _ = os.Remove(disk) }() // the next probe replaces it
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	args := append(common(accel, "pc", models[0].cpu), "-m", "16", "-no-reboot",
-		"-drive", "if=ide,format=raw,file="+escape(disk), "-device", "isa-debug-exit,iobase=0xf4,iosize=0x04")
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.WaitDelay = time.Second
-	out, err := cmd.CombinedOutput()
+	cmd := exec.CommandContext(ctx, program, append(c.common(accel, "pc", cpuOf(vmm.HardwareOf(vmm.CPUModel), accel)), "-m", "16", "-no-reboot",
+		"-drive", "if=virtio,format=raw,readonly=on,file=disk", "-device", "isa-debug-exit,iobase=0xf4,iosize=0x04")...)
+	cmd.Dir, policy.Sockets = string(dir), string(dir)
+	out, err := c.output(cmd, policy)
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	switch {
-	case ctx.Err() != nil:
-		return fmt.Errorf("it was not done after %v: %w", limit, scstore.ErrInvalid)
 	case ended && exit.ExitCode() == probeExit:
 		return nil
+	case ctx.Err() != nil && (!ended || exit.UserTime()+exit.SystemTime() < probeTimeout*4/5):
+		return fmt.Errorf("it was not done after %v: %w", limit, errStarved)
+	case ctx.Err() != nil:
+		return fmt.Errorf("it was not done after %v: %w", limit, scstore.ErrInvalid)
 	case err == nil:
 		return fmt.Errorf("it ended early: %w", scstore.ErrInvalid)
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/confine"
 	"scstore/vmm"
 )
 
@@ -29,6 +31,8 @@ const (
 	killTimeout  = 10 * time.Second      // for a killed process to end
 	pollInterval = 20 * time.Millisecond // for the end of a process
 	maxLogTail   = 4 << 10               // bytes of qemu.log that are read for an error
+	parkedName   = "parked"              // see Park
+	lockName     = "lock"
 	runName      = "run"
 	accelName    = "accel"
 	logName      = "qemu.log"
@@ -37,8 +41,12 @@ const (
 
 // Options configures a Hypervisor.
 type Options struct {
-	Dir        string // for the machines' folders; created when it is needed
-	NBDNetwork string // where processes find their disks: "unix" and a path, or "tcp" and host:port
+	Dir string // for the machines' folders; created when it is needed
+	// ServeDisks serves NBD to one process, until ctx ends. With it, processes are confined (package doc).
+	ServeDisks func(ctx context.Context, l net.Listener, grant Grant)
+	// OpenDisk opens an export for this process, which keeps the state of a TPM there. Without it there are none.
+	OpenDisk   func(ctx context.Context, export string) (Disk, error)
+	NBDNetwork string // without ServeDisks, where processes find their disks: "unix" and a path, or "tcp" and host:port
 	NBDAddress string
 	Logger     *slog.Logger
 }
@@ -47,8 +55,8 @@ type Options struct {
 type Hypervisor struct {
 	o Options
 
-	probing sync.Mutex // held while the probe runs
-	accel   *vmm.Accel // nil before
+	probes  probes
+	sharing sync.Mutex // held while a folder gets its user
 
 	mu       sync.Mutex
 	life     context.Context // ends with Close
@@ -76,12 +84,16 @@ func (h *Hypervisor) background(f func(context.Context)) {
 
 // machine is one machine that has a folder, or will have one.
 type machine struct {
-	dir  string
+	dir  confine.Folder
 	turn chan struct{} // capacity 1: held by a command of the monitor
 
 	agentTurn chan struct{} // the same for its agent
 	late      atomic.Bool   // its clock is about to be set
 	freezing  sync.Mutex    // held while its file systems are frozen on purpose, and while they are thawed
+
+	locking sync.Mutex // held while its lock is tried: one who only looks must not pass for a process
+	exports exports
+	tpm     tpmState
 
 	console *console // guarded by Hypervisor.mu; nil if it is not attached
 
@@ -94,7 +106,7 @@ func (h *Hypervisor) machine(id meta.VMID) *machine {
 	defer h.mu.Unlock()
 	m := h.machines[id]
 	if m == nil {
-		m = &machine{dir: filepath.Join(h.o.Dir, id.String()), turn: make(chan struct{}, 1), agentTurn: make(chan struct{}, 1)}
+		m = &machine{dir: confine.Folder(filepath.Join(h.o.Dir, id.String())), turn: make(chan struct{}, 1), agentTurn: make(chan struct{}, 1)}
 		h.machines[id] = m
 	}
 	return m
@@ -107,33 +119,6 @@ func (h *Hypervisor) Installed() error {
 			"install QEMU on this host; Debian's package is qemu-system-x86")
 	}
 	return nil
-}
-
-// Check returns how machines run here. The first call takes as long as the probe.
-func (h *Hypervisor) Check(ctx context.Context) (vmm.Accel, error) {
-	if err := h.Installed(); err != nil {
-		return vmm.Accel{}, err
-	}
-	h.probing.Lock()
-	defer h.probing.Unlock()
-	if h.accel == nil {
-		if err := os.MkdirAll(h.o.Dir, 0o700); err != nil {
-			return vmm.Accel{}, fmt.Errorf("make the folder of the machines: %w", err)
-		}
-		if err := h.noteBoot(); err != nil {
-			h.o.Logger.Warn("no machine will start by itself when this host boots", "err", err)
-		}
-		accel := chooseAccel(ctx, h.o.Dir)
-		err := offer(ctx, &accel)
-		if ctx.Err() != nil {
-			return vmm.Accel{}, context.Cause(ctx)
-		} else if err != nil {
-			return vmm.Accel{}, err
-		}
-		h.accel = &accel
-		h.o.Logger.Info("virtual machines can run", "accel", accel.Name, "why", accel.Why)
-	}
-	return *h.accel, nil
 }
 
 // Machines returns the machines that have a folder.
@@ -155,7 +140,7 @@ func (h *Hypervisor) Machines() (list []meta.VMID, err error) {
 // Process returns the state of a machine's process, and attaches to its console.
 func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, error) {
 	m := h.machine(id)
-	text, err := os.ReadFile(filepath.Join(m.dir, runName))
+	text, err := os.ReadFile(m.dir.Path(runName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return vmm.Process{}, nil
 	}
@@ -164,8 +149,14 @@ func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, er
 		return vmm.Process{}, fmt.Errorf("read the run of a machine: %w", err)
 	}
 	alive, err := m.alive()
+	if _, unparked := os.Stat(m.dir.Path(parkedName)); err == nil && !alive && unparked == nil {
+		return vmm.Process{Run: run, Parked: true}, nil
+	}
 	if err != nil || !alive {
 		return vmm.Process{Detail: m.lastWords("its process is gone")}, err
+	}
+	if err := h.serveDisks(m); err != nil {
+		return vmm.Process{}, err
 	}
 	h.attach(m)
 	var status struct{ Status string }
@@ -192,31 +183,25 @@ func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, er
 	case "inmigrate", "paused", "prelaunch", "finish-migrate", "postmigrate":
 		p.Phase = vmm.Held
 	}
+	if p.Phase != vmm.Held { // else its disks may be at another host
+		h.watchTPM(m)
+	}
 	if m.lostMemory(ctx, status.Status) {
 		p.Phase, p.Detail = vmm.Broken, memoryLost
 	}
 	return p, nil
 }
 
-// alive reports whether the machine has a process.
-func (m *machine) alive() (bool, error) {
-	lock, err := m.lock()
-	switch {
-	case errors.Is(err, scstore.ErrBusy):
-		return true, nil
-	case err != nil:
-		return false, err
-	}
-	return false, lock.Close()
-}
-
 // lastWords returns the last line that QEMU printed, or otherwise.
 func (m *machine) lastWords(otherwise string) string {
-	text, err := os.ReadFile(filepath.Join(m.dir, logName))
+	log, err := m.dir.Open(logName)
 	if err != nil {
 		return otherwise
 	}
-	return lastLine(text[max(0, len(text)-maxLogTail):], otherwise)
+	defer log.Close()
+	_, _ = log.Seek(-maxLogTail, io.SeekEnd) // a shorter one is read from its beginning
+	text, _ := io.ReadAll(io.LimitReader(log, maxLogTail))
+	return lastLine(text, otherwise)
 }
 
 // lastLine returns the last line of a text without the program's name, or otherwise. A warning is no
@@ -225,145 +210,39 @@ func lastLine(text []byte, otherwise string) string {
 	last := otherwise
 	for line := range strings.Lines(string(bytes.ToValidUTF8(text, nil))) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), program+": ")
-		if line != "" && !strings.HasPrefix(line, warning) {
+		if line != "" && !strings.HasPrefix(line, warning) && !strings.HasSuffix(line, tpmFarewell) {
 			last = line
 		}
 	}
 	return last
 }
 
-// Start starts a process and returns once its monitor answers.
-func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
-	accel, err := h.Check(ctx)
-	if err != nil {
+// Kill kills a machine's process and removes its folder. All writes that the guest has seen
+// completed are at the host of its disks, so there is nothing to save but its TPM.
+func (h *Hypervisor) Kill(ctx context.Context, id meta.VMID) error {
+	m := h.machine(id)
+	if _, err := os.Stat(string(m.dir)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := h.endProcess(ctx, m); err != nil {
 		return err
 	}
-	args, err := h.arguments(&s, accel.Name)
-	if err != nil {
-		return err
-	}
-	m := h.machine(s.ID)
-	lock, err := m.prepare(s, accel)
-	if err != nil {
-		return err
-	}
-	defer lock.Close() // if there is no process
-	log, err := os.Create(filepath.Join(m.dir, logName))
-	if err != nil {
-		return fmt.Errorf("start %s: %w", program, err)
-	}
-	defer log.Close()
-	cmd := exec.Command(program, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles, cmd.SysProcAttr = m.dir, log, log, []*os.File{lock}, ownSession()
-	closeAllOnExec()
-	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start %s: %w", program, err)
-	}
-	_ = lock.Close() // only the process has it now, so that its end can be seen
-	ended := make(chan struct{})
-	go func() { // for as long as the machine runs
-		_ = cmd.Wait() // the log has the reason
-		close(ended)
-	}()
-	err = m.awaitMonitor(ctx, ended)
-	if err == nil && s.Arriving && s.Variables != "" {
-		err = m.useVariables(ctx)
-	}
-	if err == nil && s.Arriving {
-		err = m.expect(ctx, s.PostCopy)
-	}
-	if err != nil {
-		return errors.Join(err, h.Kill(context.WithoutCancel(ctx), s.ID))
-	}
-	h.attach(m)
-	return errors.Join(m.remove(kernelName), m.remove(initrdName))
-}
-
-// part is a file in a machine's folder.
-type part struct {
-	name    string
-	content io.Reader
-}
-
-// prepare makes the machine's folder with all that its process needs, and locks it.
-func (m *machine) prepare(s vmm.Spec, accel vmm.Accel) (lock *os.File, err error) {
-	if err := os.MkdirAll(m.dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of a machine: %w", err)
-	}
-	if lock, err = m.lock(); err != nil {
-		return nil, err
-	}
-	parts := []part{{accelName, strings.NewReader(accel.Name + ": " + accel.Why)}, {runName, strings.NewReader(strconv.FormatUint(s.Run, 10))}}
-	m.receives.Store(s.PostCopy)
-	if s.PostCopy {
-		parts = append(parts, part{partialName, strings.NewReader("")})
-	}
-	if s.Kernel != nil {
-		parts = append(parts, part{kernelName, s.Kernel.Image})
-	}
-	if s.Kernel != nil && s.Kernel.Initrd != nil {
-		parts = append(parts, part{initrdName, s.Kernel.Initrd})
-	}
-	if s.Seed != nil {
-		parts = append(parts, part{seedName, s.Seed})
-	} else if err := m.remove(seedName); err != nil {
-		return nil, errors.Join(err, lock.Close())
-	}
-	for _, p := range parts {
-		if err := m.write(p.name, p.content); err != nil {
-			return nil, errors.Join(fmt.Errorf("prepare a machine: %w", err), lock.Close())
-		}
-	}
-	if err := errors.Join(m.writeSpec(&s), m.remove(monitorName), m.remove(consoleName), m.remove(frozenName)); err != nil {
-		return nil, errors.Join(err, lock.Close())
-	}
-	return lock, nil
-}
-
-func (m *machine) write(name string, content io.Reader) error {
-	f, err := os.OpenFile(filepath.Join(m.dir, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(f, content)
-	return errors.Join(err, f.Close())
-}
-
-func (m *machine) remove(name string) error {
-	if err := os.Remove(filepath.Join(m.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if err := os.RemoveAll(string(m.dir)); err != nil {
+		return fmt.Errorf("remove the folder of a machine: %w", err)
 	}
 	return nil
 }
 
-// awaitMonitor waits until a new process answers. Errors: ErrInvalid with QEMU's last line if
-// it ended instead.
-func (m *machine) awaitMonitor(ctx context.Context, ended <-chan struct{}) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("%s did not start within %v: %w", program, startTimeout, scstore.ErrInvalid))
-	defer cancel()
-	again := time.NewTicker(pollInterval)
-	defer again.Stop()
-	for {
-		if err := m.command(ctx, "query-status", nil, nil); err == nil {
-			return nil
-		}
-		select {
-		case <-ended:
-			return fmt.Errorf("%s: %s: %w", program, m.lastWords("it ended at once"), scstore.ErrInvalid)
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-again.C:
-		}
+// Park is that of vmm.Parker.
+func (h *Hypervisor) Park(ctx context.Context, id meta.VMID) error {
+	m := h.machine(id)
+	if err := h.endProcess(ctx, m); err != nil {
+		return err
 	}
+	return m.write(parkedName, strings.NewReader(""))
 }
 
-// Kill kills a machine's process and removes its folder. All writes that the guest has seen
-// completed are at the host of its disks, so there is nothing to save.
-func (h *Hypervisor) Kill(ctx context.Context, id meta.VMID) error {
-	m := h.machine(id)
-	if _, err := os.Stat(m.dir); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+func (h *Hypervisor) endProcess(ctx context.Context, m *machine) error {
 	again := time.NewTicker(pollInterval)
 	defer again.Stop()
 	for until := time.Now().Add(killTimeout); ; {
@@ -383,9 +262,8 @@ func (h *Hypervisor) Kill(ctx context.Context, id meta.VMID) error {
 			return context.Cause(ctx)
 		}
 	}
-	if err := os.RemoveAll(m.dir); err != nil {
-		return fmt.Errorf("remove the folder of a machine: %w", err)
-	}
+	h.endTPM(ctx, m)
+	m.exports.close()
 	return nil
 }
 
@@ -436,7 +314,7 @@ func (h *Hypervisor) PowerDown(ctx context.Context, id meta.VMID) error {
 func (h *Hypervisor) Accel(id meta.VMID) vmm.Accel { return h.machine(id).accel() }
 
 func (m *machine) accel() vmm.Accel {
-	text, _ := os.ReadFile(filepath.Join(m.dir, accelName)) // empty without a process
+	text, _ := os.ReadFile(m.dir.Path(accelName)) // empty without a process
 	name, why, _ := strings.Cut(string(text), ": ")
 	return vmm.Accel{Name: name, Why: why}
 }

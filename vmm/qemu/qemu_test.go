@@ -5,13 +5,17 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"os"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/confine"
 	"scstore/vmm"
 )
 
@@ -49,14 +53,65 @@ func wait(t *testing.T, h *Hypervisor, want vmm.Phase) vmm.Process {
 
 // The probe has to end where guests run: the emulator shows that.
 func TestProbe_Runs(t *testing.T) {
-	if err := runProbe(t.Context(), t.TempDir(), "tcg", 2*time.Minute); err != nil {
+	if err := (confinement{}).runProbe(t.Context(), t.TempDir(), "tcg", 2*time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	if err := runProbe(t.Context(), t.TempDir(), "tcg", time.Millisecond); err == nil || !strings.Contains(err.Error(), "not done after") {
+	if err := (confinement{}).runProbe(t.Context(), t.TempDir(), "tcg", time.Millisecond); err == nil || !strings.Contains(err.Error(), "not done after") {
 		t.Errorf("a guest that is too slow: %v", err)
 	}
-	if err := runProbe(t.Context(), t.TempDir(), "nothing", 2*time.Minute); err == nil || !strings.Contains(err.Error(), "nothing") {
+	if err := (confinement{}).runProbe(t.Context(), t.TempDir(), "nothing", 2*time.Minute); err == nil || !strings.Contains(err.Error(), "nothing") {
 		t.Errorf("an accelerator that does not exist: %v", err)
+	}
+}
+
+func TestProbe_IsRepeatedOnlyIfItWasStarved(t *testing.T) {
+	for _, c := range []struct {
+		results  []error
+		attempts int
+	}{{[]error{errStarved, errStarved, nil}, 3}, {[]error{scstore.ErrInvalid}, 1}, {slices.Repeat([]error{errStarved}, probeAttempts), probeAttempts}} {
+		n := 0
+		err := patiently(func(time.Duration) error { n++; return c.results[n-1] })
+		if n != c.attempts || !errors.Is(err, c.results[n-1]) {
+			t.Errorf("%v: %v after %d attempts", c.results, err, n)
+		}
+	}
+	if err := (confinement{}).runProbe(t.Context(), t.TempDir(), "tcg", time.Millisecond); !errors.Is(err, errStarved) {
+		t.Errorf("a probe that got no time: %v", err)
+	}
+}
+
+// Autostart took such a machine for one that runs, and did not start it.
+func TestProcess_WhoOnlyLooksIsNoProcess(t *testing.T) {
+	m := open(t, t.TempDir()).machine(id)
+	if err := os.MkdirAll(string(m.dir), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	var looking sync.WaitGroup
+	defer looking.Wait()
+	for range 4 {
+		looking.Go(func() {
+			for range 2000 {
+				if alive, err := m.alive(); alive || err != nil {
+					t.Errorf("alive: %v, %v", alive, err)
+					return
+				}
+			}
+		})
+	}
+}
+
+func TestPark_KeepsTheRunUntilTheNextStart(t *testing.T) {
+	h := open(t, t.TempDir())
+	if err := errors.Join(h.Start(t.Context(), spec(7)), h.Park(t.Context(), id)); err != nil {
+		t.Fatal(err)
+	}
+	p := wait(t, h, vmm.Absent)
+	vm := meta.PlacedVM{VM: meta.VM{Wanted: meta.VMRunning, Run: 7, Report: meta.VMReport{Run: 7, State: meta.VMRunning}}}
+	if here, elsewhere := vmm.Next(&vm, true, false, p), vmm.Next(&vm, false, false, p); here != vmm.Start || elsewhere != vmm.Kill {
+		t.Errorf("after %+v follows %v, and after a takeover %v", p, here, elsewhere)
+	}
+	if err := h.Start(t.Context(), spec(7)); err != nil || wait(t, h, vmm.Running).Parked {
+		t.Errorf("it is still parked: %v", err)
 	}
 }
 
@@ -124,7 +179,7 @@ func TestHypervisor_AKilledOrHangingProcess(t *testing.T) {
 // The monitor stands in for the guest: commands take turns, so one that closes the tray comes between two others.
 func TestInsertCD_WhileTheGuestClosesTheTray(t *testing.T) {
 	h, s := open(t, t.TempDir()), spec(1)
-	s.CPUModel = models[0].model
+	s.CPUModel = fixedModels[0]
 	if err := h.Start(t.Context(), s); err != nil {
 		t.Fatal(err)
 	}
@@ -291,7 +346,7 @@ func TestHypervisor_SaysThatQEMUIsMissing(t *testing.T) {
 // QEMU answers nothing while it sends the last memory. It is asked again while its process lives and
 // sends.
 func TestSending_WaitsForASilentMonitor(t *testing.T) {
-	m := &machine{dir: t.TempDir(), turn: make(chan struct{}, 1)}
+	m := &machine{dir: confine.Folder(t.TempDir()), turn: make(chan struct{}, 1)}
 	lock, err := m.lock() // a process without a monitor
 	if err != nil {
 		t.Fatal(err)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"encoding/json"
 	"os"
-	"path/filepath"
 	"strings"
 )
 
@@ -47,6 +46,6 @@ func (h *Hypervisor) watchResets(m *machine) (stop func()) {
 }
 
 func (m *machine) wasReset() bool {
-	_, err := os.Stat(filepath.Join(m.dir, resetName))
+	_, err := os.Stat(m.dir.Path(resetName))
 	return err == nil
 }

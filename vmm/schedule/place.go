@@ -19,7 +19,7 @@ import (
 //	Recover    holds   yields     yields   yields   yields   yields   yields
 //	Rebalance  holds   holds      holds    (sets)   holds    holds    holds
 //
-// A rule that yields still orders the hosts, and Candidate.Breaks names it. Near yields in Migrate because the VMs of
+// Hardware is as memory. A rule that yields still orders the hosts, and Candidate.Breaks names it. Near yields in Migrate because the VMs of
 // a pair move one after the other. A host that has not answered stays a last choice there, so that the move itself
 // reports why it cannot be reached.
 type Purpose uint8
@@ -45,11 +45,12 @@ const (
 	RuleAnswers
 	RuleMemory
 	RuleSpace
+	RuleHardware // checked after RuleSites
 )
 
 // String returns the rule as one word.
 func (r Rule) String() string {
-	return [...]string{"", "sites", "draining", "apart", "near", "unreachable", "memory", "space"}[r]
+	return [...]string{"", "sites", "draining", "apart", "near", "unreachable", "memory", "space", "hardware"}[r]
 }
 
 // Request asks for the hosts of one machine of a World. A volume is a stopped machine.
@@ -165,7 +166,7 @@ func (r *Request) yields(rule Rule) bool {
 		return !r.KeepNear && (forced || r.Purpose == Migrate)
 	case RuleAnswers:
 		return r.Purpose == Migrate || r.Purpose == Recover
-	case RuleDraining, RuleMemory, RuleSpace:
+	case RuleDraining, RuleMemory, RuleSpace, RuleHardware:
 		return r.Purpose == Recover
 	case RuleSites:
 	}
@@ -178,6 +179,9 @@ func (x *index) filter(m *machine, r *Request, h *host) (broken []Rejection) {
 	reserve := int64(0)
 	if !m.Rules.Allows(h.Site) {
 		add(RuleSites, m.forbids(h.Site))
+	}
+	if lacks := h.Lacks(m.Needs); len(lacks) > 0 && h != m.at {
+		add(RuleHardware, "host "+h.Name+" lacks "+strings.Join(lacks, ", ")+" for "+m.Name)
 	}
 	if r.Purpose == Rebalance {
 		if reserve = reserveBytes; h.Mark != 0 {
@@ -273,7 +277,7 @@ func (x *index) score(m *machine, r *Request, h *host, broken []Rejection) []flo
 		distance = cmp.Or(m.at, x.hosts[from]).site.ms[h.site.number]
 	}
 	return []float64{
-		breaks(RuleAnswers), breaks(RuleDraining), breaks(RuleMemory), breaks(RuleSpace), cost(h.Mark != 0),
+		breaks(RuleAnswers), breaks(RuleHardware), breaks(RuleDraining), breaks(RuleMemory), breaks(RuleSpace), cost(h.Mark != 0),
 		breaks(RuleApart), cost(slices.ContainsFunc(m.apart, at)), breaks(RuleNear),
 		cost(x.tooNear(softApart, h) != nil), cost(slices.ContainsFunc(softApart, at)), cost(slices.ContainsFunc(x.machinesNamed(r.SoftNear), elsewhere)),
 		cost(h.Name != r.Prefer), cost(!slices.ContainsFunc(m.set.members, talks)),
@@ -358,16 +362,18 @@ func (r Ranking) Err() error {
 		kind, hint = scstore.ErrNoSpace, "use another host, or keep this one: scstore host drain --cancel HOST"
 	case RuleAnswers:
 		kind, hint = scstore.ErrUnreachable, "see scstore host ls"
+	case RuleHardware:
+		kind, hint = scstore.ErrVersion, "use another host, or give the VM other hardware with scstore vm set, such as --cpu auto, then stop and start it"
 	case RuleMemory, RuleSpace:
 		kind, hint = scstore.ErrNoSpace, "stop VMs or free space there, or use another host"
 	}
 	return scstore.Hint(fmt.Errorf("%s: %w", r.Why(), kind), "%s", hint)
 }
 
-// Warnings returns the affinity rules that a candidate breaks.
+// Warnings returns the affinity rules that a candidate breaks, and the hardware that it lacks.
 func (c Candidate) Warnings() (list []string) {
 	for _, b := range c.Breaks {
-		if b.Rule == RuleApart || b.Rule == RuleNear {
+		if b.Rule == RuleApart || b.Rule == RuleNear || b.Rule == RuleHardware {
 			list = append(list, b.Why)
 		}
 	}

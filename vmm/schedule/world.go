@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"time"
 
 	"scstore"
@@ -35,8 +36,19 @@ type Host struct {
 	FreeBytes   int64 // on its disk
 	Spot        bool  // its provider may take it
 	Mark        meta.MarkKind
-	Stale       bool // it does not answer, or its measurements are old
-	Unmeasured  bool // its figures are not known, and are taken to suffice
+	Stale       bool     // it does not answer, or its measurements are old
+	Unmeasured  bool     // its figures are not known, and are taken to suffice
+	Offers      []string // the hardware that it has for VMs; nil: unknown, and taken to suffice
+}
+
+// Lacks returns those of a machine's Needs that the host is known to lack.
+func (h *Host) Lacks(needs []string) (list []string) {
+	for _, part := range needs {
+		if h.Offers != nil && !slices.Contains(h.Offers, part) {
+			list = append(list, part)
+		}
+	}
+	return list
 }
 
 // Machine is a virtual machine.
@@ -55,6 +67,7 @@ type Machine struct {
 	// Behind has the hosts with an earlier copy, to which a move sends only changes: how many copies are newer.
 	Behind map[string]int
 	Flows  []Flow
+	Needs  []string // of Host.Offers
 }
 
 // Trips has round trips between sites in milliseconds. One direction is enough.

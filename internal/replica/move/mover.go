@@ -152,7 +152,7 @@ type Options struct {
 	Lag       func(id scstore.VolumeID, at scstore.Position, ago time.Duration) (time.Duration, bool)
 	TakenOver func(context.Context, scstore.VolumeID, meta.GroupID) // is told of a takeover by this host
 	// Successor chooses the host for a takeover among those with the newest copy.
-	Successor func(id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
+	Successor func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
 }
 
 // Mover holds the hand-offs from and to this host. It is safe for concurrent use.

@@ -124,7 +124,7 @@ func (t *takeover) weigh(ctx context.Context, to meta.DiskID, revoked scstore.Fe
 		return op, err
 	}
 	if to == "" {
-		if r.To, err = t.m.o.Successor(t.id, t.group, t.holders, r.To); err != nil {
+		if r.To, err = t.m.o.Successor(ctx, t.id, t.group, t.holders, r.To); err != nil {
 			return op, err
 		}
 	}

@@ -1,0 +1,154 @@
+package vmm
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Hardware is all that a guest sees and that its record names with one word (meta.VM.CPUModel). Both ends of a move
+// need the same. So the meaning of a name never changes: a new release adds a revision, and VMs keep theirs.
+//
+// The first revisions have one fixed name each. From Modular on a name is CPU-MACHINE-r3, and +OPTION for each option:
+//
+//	x86-64-v3-q35-7.2-r3+pcid+ssbd+tpm
+type Hardware struct {
+	Revision int
+	CPU      string   // one of Levels, HostCPU, or a model of QEMU
+	Machine  string   // PC or Q35
+	Options  []string // ascending: those below, and of CPUOptions
+	name     string   // before Modular
+}
+
+// Modular is the first revision with a choice. Its guests have a generation id.
+const Modular = 3
+
+// Parts of Hardware; stored.
+const (
+	PC      = "pc7.2"
+	Q35     = "q35-7.2"
+	HostCPU = "host"
+
+	SecureBoot = "secure-boot"
+	TPM        = "tpm"
+	Windows    = "windows" // enlightenments of Hyper-V, and a clock in local time
+
+	// EquippedModel is the last fixed name.
+	EquippedModel = "x86-64-v2-pc7.2-r2"
+)
+
+// Level is a set of processor features, in QEMU's names. Each includes those before.
+type Level struct {
+	Name     string
+	Features []string
+}
+
+// Levels follow the x86-64 psABI, 3.1.1. Those from v3 on also have AES and xsaveopt, as all such processors do.
+// Without xsaveopt, Linux hangs when QEMU 7.2 emulates xsave.
+var Levels = []Level{
+	{"x86-64-v2", []string{"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3"}},
+	{"x86-64-v2-aes", []string{"aes", "pclmulqdq"}},
+	{"x86-64-v3", []string{"avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "abm", "movbe", "xsave", "xsaveopt"}},
+	{"x86-64-v4", []string{"avx512f", "avx512bw", "avx512cd", "avx512dq", "avx512vl"}},
+}
+
+// CPUOptions are features that belong to no level. A VM with a level gets those that its hosts share: they make page
+// tables faster, give random numbers, and let the guest protect itself against Spectre.
+var CPUOptions = []string{
+	"amd-ssbd", "amd-stibp", "ibpb", "ibrs", "invpcid", "md-clear", "pcid", "pdpe1gb", "rdrand", "spec-ctrl", "ssbd", "stibp", "virt-ssbd",
+}
+
+// LevelOf returns the index of a CPU in Levels, or -1.
+func LevelOf(cpu string) int {
+	return slices.IndexFunc(Levels, func(l Level) bool { return l.Name == cpu })
+}
+
+// IsCPU reports whether one of a host's parts is a processor.
+func IsCPU(part string) bool {
+	return !slices.Contains(CPUOptions, part) && !slices.Contains([]string{PC, Q35, SecureBoot, TPM, Windows}, part)
+}
+
+var modularName = regexp.MustCompile(`^([\w.-]+)-(pc7\.2|q35-7\.2)-r3((?:\+[a-z0-9-]+)*)$`)
+
+// HardwareOf returns the parts of a name. For one of a later release, they need that name.
+func HardwareOf(name string) Hardware {
+	parts := modularName.FindStringSubmatch(name)
+	if parts == nil {
+		return Hardware{Revision: max(0, slices.Index([]string{CPUModel, PlainModel, EquippedModel}, name)), CPU: Levels[0].Name, Machine: PC, name: name}
+	}
+	return Hardware{Revision: Modular, CPU: parts[1], Machine: parts[2], Options: strings.Split(parts[3], "+")[1:]}
+}
+
+// String returns the name.
+func (h Hardware) String() string {
+	if h.Revision < Modular {
+		return h.name
+	}
+	return strings.Join(append([]string{h.CPU + "-" + h.Machine + "-r3"}, h.Options...), "+")
+}
+
+// Has reports whether it has an option.
+func (h Hardware) Has(option string) bool { return slices.Contains(h.Options, option) }
+
+// With returns it with or without an option.
+func (h Hardware) With(option string, on bool) Hardware {
+	if h.Options = slices.DeleteFunc(slices.Clone(h.Options), func(o string) bool { return o == option }); on {
+		h.Options = append(h.Options, option)
+		slices.Sort(h.Options)
+	}
+	return h
+}
+
+// Needs returns what a host must offer for it.
+func (h Hardware) Needs() []string {
+	if h.Revision < Modular {
+		return []string{h.name}
+	}
+	return append([]string{h.CPU, h.Machine}, h.Options...)
+}
+
+// Lacks returns those of Needs that are not offered.
+func (h Hardware) Lacks(offers []string) []string {
+	return slices.DeleteFunc(h.Needs(), func(part string) bool { return slices.Contains(offers, part) })
+}
+
+// Offers returns what a host has for Hardware.Needs.
+func (a Accel) Offers() []string { return slices.Concat(a.Models, a.Parts) }
+
+// WithCPU returns it with a processor, for hosts that all have certain offers. Without a name that is their best level.
+func (h Hardware) WithCPU(name string, shared []string) Hardware {
+	h.Revision, h.CPU = Modular, name
+	for i, l := range Levels {
+		if name == "" && (i == 0 || slices.Contains(shared, l.Name)) {
+			h.CPU = l.Name
+		}
+	}
+	for _, option := range CPUOptions {
+		h = h.With(option, LevelOf(h.CPU) >= 0 && slices.Contains(shared, option))
+	}
+	return h
+}
+
+// Shared returns the offers that all hosts have.
+func Shared(first []string, others ...[]string) []string {
+	return slices.DeleteFunc(slices.Clone(first), func(part string) bool {
+		return slices.ContainsFunc(others, func(offers []string) bool { return !slices.Contains(offers, part) })
+	})
+}
+
+// Remedy says what to do about a part that a host lacks.
+func Remedy(part string) string {
+	switch part {
+	case TPM:
+		return "install swtpm there"
+	case SecureBoot:
+		return "install OVMF with the keys for Secure Boot there; Debian's package is ovmf"
+	case PC, Q35, Windows:
+		return "install the same releases of scstore and QEMU on all hosts"
+	}
+	return "choose another host, or give the VM a processor that its hosts share: scstore vm set VM --cpu auto, then stop and start it"
+}
+
+// TPMBytes is the space for the state of a TPM, which follows the variables of UEFI in their volume. It is larger than
+// those, so the size of the volume tells both.
+const TPMBytes = 4 << 20
