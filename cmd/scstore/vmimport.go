@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,21 +11,27 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/diskfile"
 	"scstore/internal/shell"
 	"scstore/internal/vmfile"
+	"scstore/vmm"
 )
 
 // importVM has the flags of "vm import".
 type importVM struct {
-	disks    []string // KEY=FILE
-	networks []string
-	external bool
-	dryRun   bool
+	disks                       []string // KEY=FILE
+	networks                    []string
+	configuration, memory, uuid string
+	cpus                        int
+	settings                    vmSettings
+	external                    bool
+	dryRun                      bool
 }
 
 // importedVM is the result of "vm import".
@@ -42,7 +49,8 @@ func newVMImport(e *environ) *cobra.Command {
 		Long: `Create a virtual machine from the description of one that is shut down: a libvirt domain
 (virsh dumpxml), a Proxmox configuration (/etc/pve/qemu-server/ID.conf), an OVF or an OVA.
 The command lists all that it leaves out. Its disks become the images VM.image, VM.image2 and
-so on, and the machine gets clones of them. If it fails, nothing remains.
+so on, and the machine gets clones of them. If it fails, nothing remains. Flags such as
+--firmware and --memory replace what the description says.
 
 This command reads the files that the description names, wherever they are. So try --dry-run
 first, which lists them. --disk names another file for a disk.`,
@@ -54,6 +62,9 @@ first, which lists them. --disk names another file for a disk.`,
 		},
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			m, err := o.read(cmd.Context(), args[0])
+			if err == nil {
+				err = o.override(e, cmd, &m)
+			}
 			if err != nil {
 				return fmt.Errorf("import %q: %w", args[0], err)
 			}
@@ -69,6 +80,11 @@ first, which lists them. --disk names another file for a disk.`,
 	f := cmd.Flags()
 	f.StringArrayVar(&o.disks, "disk", nil, "KEY=FILE: where a disk is, such as scsi0=/tmp/disk.qcow2; --dry-run shows the keys")
 	f.StringArrayVar(&o.networks, "net", nil, "a network to connect it to; repeat it for more")
+	f.StringVar(&o.configuration, "configuration", "", "which of the configurations of an OVF; default: its own default")
+	f.IntVar(&o.cpus, "cpus", 0, "number of processors")
+	f.StringVar(&o.memory, "memory", "", "size of its memory")
+	f.StringVar(&o.uuid, "uuid", "", "its id, which the guest sees in SMBIOS")
+	o.settings.declare(f)
 	f.BoolVar(&o.external, "allow-external", false, "also read the backing files of its disks")
 	f.BoolVar(&o.dryRun, "dry-run", false, "report what would be imported, and change nothing")
 	return cmd
@@ -83,7 +99,7 @@ func (o *importVM) read(ctx context.Context, path string) (m vmfile.Machine, err
 		return m, fmt.Errorf("%v: %w", errors.Unwrap(err), scstore.ErrInvalid)
 	}
 	defer f.Close()
-	if m, err = vmfile.Read(f); err != nil {
+	if m, err = vmfile.Read(f, o.configuration); err != nil {
 		return m, err
 	}
 	for i := range m.Disks {
@@ -111,14 +127,41 @@ func (o *importVM) read(ctx context.Context, path string) (m vmfile.Machine, err
 	return m, nil
 }
 
-func (o *importVM) run(ctx context.Context, e *environ, c *api.Client, m vmfile.Machine) error {
-	out := importedVM{Read: m, DryRun: o.dryRun}
-	if o.dryRun {
-		return e.print(out, func(w io.Writer) { printForeign(w, m) })
+// override replaces the parts of a machine that flags name.
+func (o *importVM) override(e *environ, cmd *cobra.Command, m *vmfile.Machine) error {
+	s, err := o.settings.read(cmd)
+	given := cmd.Flags().Changed
+	m.CPUs, m.CDROM, m.Boot, m.Tags = cmp.Or(o.cpus, m.CPUs), s.CDROM, s.Boot, append(m.Tags, s.Tags...)
+	m.Firmware, m.DiskBus, m.NIC = cmp.Or(s.Firmware, m.Firmware), cmp.Or(s.DiskBus, m.DiskBus), cmp.Or(s.NIC, m.NIC)
+	m.CPU, m.Machine, m.OS, m.Description = s.CPU, cmp.Or(s.Machine, m.Machine), cmp.Or(s.OS, m.OS), cmp.Or(s.Description, m.Description)
+	if given("secure-boot") {
+		if m.SecureBoot = s.SecureBoot; s.SecureBoot {
+			m.Machine = s.Machine
+		}
 	}
-	if err := o.check(ctx, c, m); err != nil {
+	if given("tpm") {
+		m.TPM = s.TPM
+	}
+	if given("uuid") {
+		m.UUID = o.uuid
+	}
+	if given("autostart") || given("start-order") {
+		m.Autostart = s.Autostart
+	}
+	if err == nil && given("memory") {
+		m.MemoryBytes, err = e.size("--memory", o.memory, 1<<20)
+	}
+	return err
+}
+
+func (o *importVM) run(ctx context.Context, e *environ, c *api.Client, m vmfile.Machine) error {
+	if o.dryRun {
+		return e.print(importedVM{Read: m, DryRun: true}, func(w io.Writer) { printForeign(w, m) })
+	}
+	if err := o.check(ctx, e, c, &m); err != nil {
 		return fmt.Errorf("import virtual machine %q: %w", m.Name, err)
 	}
+	out := importedVM{Read: m}
 	vm, err := o.create(ctx, e, c, m)
 	if err != nil {
 		return err
@@ -134,6 +177,10 @@ func (o *importVM) run(ctx context.Context, e *environ, c *api.Client, m vmfile.
 func printForeign(w io.Writer, m vmfile.Machine) {
 	fmt.Fprintf(w, "name\t%s\ncpus\t%d\nmemory\t%s\n", m.Name, m.CPUs, humanSize(m.MemoryBytes))
 	fmt.Fprintf(w, "devices\tfirmware %s, disks %s, network cards %s\n", m.Firmware, m.DiskBus, m.NIC)
+	fmt.Fprintf(w, "platform\t%s\n", strings.Join(platformOf(m.VMSettings), ", "))
+	if m.UUID != "" {
+		fmt.Fprintf(w, "uuid\t%s\n", m.UUID)
+	}
 	for _, d := range m.Disks {
 		fmt.Fprintf(w, "disk %s\t%s\n", d.Key, strings.TrimSpace(orDash(d.File)+" "+d.Member))
 	}
@@ -142,11 +189,15 @@ func printForeign(w io.Writer, m vmfile.Machine) {
 	}
 }
 
-// check finds the usual mistakes before the disks are read, which takes long.
-func (o *importVM) check(ctx context.Context, c *api.Client, m vmfile.Machine) error {
+// check finds the mistakes before the disks are copied, which takes long.
+func (o *importVM) check(ctx context.Context, e *environ, c *api.Client, m *vmfile.Machine) error {
 	for _, d := range m.Disks {
+		where := "say where it is: --disk " + shell.Quote(d.Key+"=FILE")
+		if d.Elsewhere != "" {
+			return scstore.Hint(fmt.Errorf("its disk %s is at %q, not beside the description: %w", d.Key, d.Elsewhere, scstore.ErrInvalid), "%s", where)
+		}
 		if _, err := os.Stat(d.File); err != nil {
-			return scstore.Hint(fmt.Errorf("its disk %s is not at %q: %w", d.Key, d.File, scstore.ErrNotFound), "say where it is: --disk %s", shell.Quote(d.Key+"=FILE"))
+			return scstore.Hint(fmt.Errorf("its disk %s is not at %q: %w", d.Key, d.File, scstore.ErrNotFound), "%s", where)
 		}
 	}
 	for _, network := range o.networks {
@@ -157,7 +208,112 @@ func (o *importVM) check(ctx context.Context, c *api.Client, m vmfile.Machine) e
 	if _, err := c.VM(ctx, m.Name); err == nil {
 		return scstore.Hint(scstore.ErrExists, "name another one after the file")
 	}
+	if _, err := c.Get(ctx, api.KindVolume, m.Name); err == nil {
+		return scstore.Hint(fmt.Errorf("a volume has its name: %w", scstore.ErrExists), "name another one after the file")
+	}
+	if err := o.checkDefinition(ctx, c, m); err != nil {
+		return err
+	}
+	for i, d := range m.Disks {
+		if err := e.checkDisk(ctx, d, o.external, i == 0 && m.Firmware == "bios" && m.CDROM == ""); err != nil {
+			return fmt.Errorf("its disk %s, %q: %w", d.Key, d.File, err)
+		}
+	}
 	return nil
+}
+
+// checkDefinition lets the host judge the machine. A second import of one description gets a UUID of its own.
+func (o *importVM) checkDefinition(ctx context.Context, c *api.Client, m *vmfile.Machine) error {
+	req := o.request(m, imageNames(m.Name, 1, len(m.Disks)))
+	req.DryRun = true
+	_, err := c.CreateVM(ctx, req)
+	if errors.Is(err, scstore.ErrExists) && m.UUID != "" && o.uuid == "" {
+		m.UUID, m.LeftOut = "", append(m.LeftOut, "its UUID, which another VM has")
+		return o.checkDefinition(ctx, c, m)
+	}
+	return err
+}
+
+// checkDisk opens a disk as its import does. bios says that a BIOS has to boot it.
+func (e *environ) checkDisk(ctx context.Context, d vmfile.Disk, external, bios bool) error {
+	if err := checkFormat(d.Format); err != nil {
+		return err
+	}
+	src, err := e.openSource(ctx, d.File, importOptions{format: d.Format, disk: d.Member, external: external})
+	if err != nil {
+		return err
+	}
+	defer src.close()
+	if _, err := checkSize(src.sizeBytes); err != nil || !bios {
+		return err
+	}
+	if sector, err := src.firstSector(ctx); err != nil || vmm.Bootable(sector) {
+		return err
+	}
+	return scstore.Hint(fmt.Errorf("it has no boot loader for a BIOS: %w", scstore.ErrInvalid), "try --firmware uefi")
+}
+
+// firstSector begins to read a disk as its import does.
+func (s *source) firstSector(ctx context.Context) (sector []byte, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	from, to := io.Pipe()
+	var filling sync.WaitGroup
+	defer func() { cancel(); _ = from.Close(); filling.Wait() }()
+	filling.Go(func() {
+		out, err := api.NewStreamWriter(to, (s.sizeBytes+scstore.BlockSize-1)/scstore.BlockSize*scstore.BlockSize)
+		if err == nil {
+			err = s.fill(ctx, out, func(int64) {})
+		}
+		if err == nil {
+			err = out.End()
+		}
+		_ = to.CloseWithError(err) // always nil
+	})
+	in, err := api.NewStreamReader(from)
+	if err != nil {
+		return nil, err
+	}
+	sector = make([]byte, diskfile.SectorSize)
+	first, err := in.Next()
+	if err == nil && first.Offset == 0 {
+		copy(sector, first.Data)
+	} else if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return sector, err
+}
+
+// imageNames returns the names of the images of a VM's disks, for its nth import.
+func imageNames(vm string, n, disks int) []string {
+	if n > 1 {
+		vm = fmt.Sprint(vm, ".", n)
+	}
+	names := []string{vm + ".image"}
+	for i := 2; i <= disks; i++ {
+		names = append(names, fmt.Sprint(vm, ".image", i))
+	}
+	return names
+}
+
+// freeImageNames returns names that no image has. Those of an earlier import outlast its VM, and may have other clones.
+func freeImageNames(ctx context.Context, e *environ, c *api.Client, m *vmfile.Machine) []string {
+	for n := 1; ; n++ {
+		names := imageNames(m.Name, n, len(m.Disks))
+		i := slices.IndexFunc(names, func(name string) bool {
+			_, err := c.Get(ctx, api.KindImage, name)
+			return err == nil
+		})
+		if i < 0 {
+			return names
+		}
+		e.message("image %q is from an earlier import, and stays; to remove it: scstore image rm %s", names[i], shell.Operand(names[i]))
+	}
+}
+
+func (o *importVM) request(m *vmfile.Machine, images []string) api.CreateVM {
+	return api.CreateVM{
+		Name: m.Name, UUID: m.UUID, CPUs: m.CPUs, MemoryBytes: m.MemoryBytes, Image: images[0], MoreImages: images[1:], Networks: o.networks, VMSettings: m.VMSettings,
+	}
 }
 
 // create imports the disks, and creates the machine.
@@ -173,14 +329,13 @@ func (o *importVM) create(ctx context.Context, e *environ, c *api.Client, m vmfi
 			}
 		}
 	}()
-	name, beside := m.Name+".image", ""
-	for i, d := range m.Disks {
+	beside := ""
+	for i, name := range freeImageNames(ctx, e, c, &m) {
+		d := m.Disks[i]
 		if _, err := e.importImage(ctx, d.File, name, importOptions{format: d.Format, disk: d.Member, external: o.external, beside: beside}); err != nil {
 			return vm, err
 		}
-		images, name, beside = append(images, name), fmt.Sprintf("%s.image%d", m.Name, i+2), name
+		images, beside = append(images, name), name
 	}
-	return c.CreateVM(ctx, api.CreateVM{
-		Name: m.Name, CPUs: m.CPUs, MemoryBytes: m.MemoryBytes, Image: images[0], MoreImages: images[1:], Networks: o.networks, VMSettings: m.VMSettings,
-	})
+	return c.CreateVM(ctx, o.request(&m, images))
 }

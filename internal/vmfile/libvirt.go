@@ -7,6 +7,10 @@ import (
 	"strings"
 )
 
+// libvirtKnown are the elements of a domain that are used, or say nothing about its guest.
+var libvirtKnown = strings.Fields(`name uuid genid title description metadata memory currentMemory vcpu os features clock devices
+	on_poweroff on_reboot on_crash resource seclabel pm`)
+
 // libvirt reads a domain.
 func (m *Machine) libvirt(domain node) error {
 	system := domain.at("os")
@@ -15,23 +19,52 @@ func (m *Machine) libvirt(domain node) error {
 	}
 	m.Name, m.Description = domain.text("name"), cmp.Or(domain.text("description"), domain.text("title"))
 	m.CPUs = int(amount(cmp.Or(domain.at("vcpu").attr("current"), domain.text("vcpu"), "1"), 1))
-	m.MemoryBytes = amount(domain.text("memory"), libvirtUnit(domain.at("memory").attr("unit")))
-	if system.attr("firmware") == "efi" || system.at("loader").attr("type") == "pflash" {
-		m.Firmware = uefi
-	}
+	m.MemoryBytes = libvirtMemory(domain)
+	m.libvirtPlatform(domain)
 	if kernel := system.text("kernel"); kernel != "" {
 		m.leave("its kernel %s", kernel)
 	}
 	for _, e := range domain.Children {
-		if name := e.XMLName.Local; slices.Contains([]string{"cpu", "cputune", "numatune", "memoryBacking", "sysinfo", "commandline", "launchSecurity"}, name) {
+		if name := e.XMLName.Local; !slices.Contains(libvirtKnown, name) {
 			m.leave("the settings in <%s>", name)
 		}
 	}
-	if offset := domain.at("clock").attr("offset"); offset != "" && offset != "utc" {
-		m.leave("its clock in local time: it has UTC")
-	}
 	m.libvirtDevices(domain.at("devices"))
 	return nil
+}
+
+// libvirtMemory returns the memory of a domain, which may be given for each of its NUMA cells alone.
+func libvirtMemory(domain node) (bytes int64) {
+	for _, name := range []string{"memory", "currentMemory"} {
+		if text := domain.text(name); text != "" {
+			return amount(text, libvirtUnit(domain.at(name).attr("unit")))
+		}
+	}
+	for _, cell := range domain.all("cpu", "numa", "cell") {
+		bytes = min(bytes+amount(cell.attr("memory"), libvirtUnit(cell.attr("unit"))), math.MaxInt64/2)
+	}
+	return bytes
+}
+
+func (m *Machine) libvirtPlatform(domain node) {
+	system, loader := domain.at("os"), domain.at("os", "loader")
+	m.chipset(system.at("type").attr("machine"))
+	m.keepUUID(domain.text("uuid"))
+	if system.attr("firmware") == "efi" || loader.attr("type") == "pflash" {
+		m.Firmware = uefi
+	}
+	template := system.at("nvram").attr("template") // the firmware enforces Secure Boot only with keys in its variables
+	m.SecureBoot = strings.Contains(template, ".ms.") || strings.Contains(template, "secboot") || strings.Contains(loader.Text, ".ms.") ||
+		slices.ContainsFunc(system.all("firmware", "feature"), func(f node) bool { return f.attr("name") == "enrolled-keys" && f.attr("enabled") == "yes" })
+	if loader.attr("secure") == "yes" && !m.SecureBoot {
+		m.leave("Secure Boot, for which it names no keys")
+	}
+	if len(domain.all("features", "hyperv")) > 0 || strings.Contains(domain.at("metadata", "libosinfo", "os").attr("id"), "microsoft.com/win") {
+		m.OS = windows
+	}
+	if offset := cmp.Or(domain.at("clock").attr("offset"), "utc"); (offset == "localtime") != (m.OS == windows) || offset != "localtime" && offset != "utc" {
+		m.leave("the offset %s of its clock: Windows gets local time, all others UTC", offset)
+	}
 }
 
 // libvirtUnit returns the bytes of a unit; 0 for an unknown one.
@@ -54,6 +87,8 @@ func (m *Machine) libvirtDevices(devices node) {
 			m.libvirtDisk(d, fast)
 		case "interface":
 			m.card(cmp.Or(d.at("model").attr("type"), "rtl8139"))
+		case "tpm":
+			m.TPM = true
 		case "channel":
 			if target := d.at("target").attr("name"); target != "org.qemu.guest_agent.0" {
 				m.leave("the channel %s", target)

@@ -16,7 +16,11 @@ var (
 
 	// proxmoxKnown are the keys that are used, or say nothing about the guest's devices.
 	proxmoxKnown = strings.Fields(`name memory cores sockets vcpus bios boot bootdisk scsihw tags onboot startup description
-		agent balloon efidisk0 machine meta numa ostype parent serial0 smbios1 vga vmgenid`)
+		efidisk0 tpmstate0 machine meta ostype parent smbios1 vmgenid digest`)
+	// proxmoxUsual are settings that every VM of scstore has.
+	proxmoxUsual = regexp.MustCompile(`^(numa: 0|balloon: 0|agent: .*|serial0: socket|vga: (std|serial0)|tablet: 1|kvm: 1|acpi: 1)$`)
+	// proxmoxOptions are those of disks and cards that are used, or do not matter to the guest.
+	proxmoxOptions = strings.Fields("file format size media discard iothread ssd aio cache model macaddr")
 )
 
 // proxmox reads a configuration, up to its first snapshot.
@@ -50,7 +54,8 @@ func (m *Machine) proxmox(text string) error {
 		case proxmoxCard.MatchString(key):
 			model, _, _ := strings.Cut(value, "=")
 			m.card(cmp.Or(option(value, "model"), model))
-		case !slices.Contains(proxmoxKnown, key):
+			m.leaveOptions(key, value)
+		case !slices.Contains(proxmoxKnown, key) && !proxmoxUsual.MatchString(key+": "+value):
 			m.leave("the setting %s", key)
 		}
 	}
@@ -69,6 +74,15 @@ func (m *Machine) proxmoxSettings(values map[string]string, description string) 
 	if values["bios"] == "ovmf" {
 		m.Firmware = uefi
 	}
+	m.chipset(values["machine"])
+	m.keepUUID(option(values["smbios1"], "uuid"))
+	if strings.Contains(values["smbios1"], ",") {
+		m.leave("the texts in smbios1")
+	}
+	m.SecureBoot, m.TPM = m.Firmware == uefi && option(values["efidisk0"], "pre-enrolled-keys") == "1", values["tpmstate0"] != ""
+	if strings.HasPrefix(values["ostype"], "w") {
+		m.OS = windows
+	}
 	if values["onboot"] == "1" {
 		m.Autostart = int(min(cmp.Or(amount(option(values["startup"], "order"), 1), usualOrder), lastOrder))
 	}
@@ -84,6 +98,7 @@ func (m *Machine) proxmoxDisk(key, value string, fast bool) {
 		}
 		return
 	}
+	m.leaveOptions(key, value)
 	disk := Disk{Key: key, Format: cmp.Or(option(value, "format"), "raw"), bus: sata} // volumes without a suffix are block devices
 	if suffix := path.Ext(volume); suffix == ".qcow2" || suffix == ".vmdk" {
 		disk.Format = suffix[1:]
@@ -100,6 +115,15 @@ func (m *Machine) proxmoxDisk(key, value string, fast bool) {
 		m.leave("the controller of disk %s: it has SATA", key)
 	}
 	m.Disks = append(m.Disks, disk)
+}
+
+// leaveOptions lists the options of a device that are not used. The first one says what it is.
+func (m *Machine) leaveOptions(key, value string) {
+	for _, part := range strings.Split(value, ",")[1:] {
+		if name, _, _ := strings.Cut(part, "="); !slices.Contains(proxmoxOptions, name) {
+			m.leave("the option %s of %s", part, key)
+		}
+	}
 }
 
 // option returns a part of a value such as "a=1,b=2".

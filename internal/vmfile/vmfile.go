@@ -10,9 +10,14 @@ package vmfile
 import (
 	"archive/tar"
 	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"encoding/hex"
 	"encoding/xml"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,6 +36,7 @@ const (
 	maxSATA = 6 // disks
 
 	uefi, sata, scsi, virtio, e1000e = "uefi", "sata", "scsi", "virtio", "e1000e"
+	pc, q35, windows                 = "pc", "q35", "windows"
 )
 
 // Machine is a description in the terms of scstore.
@@ -39,9 +45,13 @@ type Machine struct {
 	CPUs        int    `json:"cpus"`
 	MemoryBytes int64  `json:"memory_bytes"` // whole MiB
 	api.VMSettings
-	Disks   []Disk   `json:"disks"` // at least one; it boots from the first
-	Cards   int      `json:"cards"`
-	LeftOut []string `json:"left_out"`
+	Disks []Disk `json:"disks"` // at least one; it boots from the first
+	UUID  string `json:"uuid,omitempty"`
+	// Configurations are the sizes that an OVF offers, of which Configuration was read.
+	Configurations []string `json:"configurations,omitempty"`
+	Configuration  string   `json:"configuration,omitempty"`
+	Cards          int      `json:"cards"`
+	LeftOut        []string `json:"left_out"`
 }
 
 // Disk says where the content of a disk is: at most one of File, Member and Storage is set.
@@ -50,23 +60,18 @@ type Disk struct {
 	File    string `json:"file,omitempty"`    // absolute, or beside the description
 	Member  string `json:"member,omitempty"`  // in the same archive
 	Storage string `json:"storage,omitempty"` // a volume of Proxmox
-	Format  string `json:"format,omitempty"`  // as QEMU calls it; empty: unknown
+	// Elsewhere is a URL, or a path outside of the folder of an OVF. It is not read: the user has to name the file.
+	Elsewhere string `json:"elsewhere,omitempty"`
+	Format    string `json:"format,omitempty"` // as QEMU calls it; empty: unknown
 
 	bus string // the most similar one of scstore
 }
 
-// Read reads a description. Errors: ErrInvalid.
-func Read(from io.Reader) (Machine, error) {
-	const magicAt, magic = 257, "ustar"
-	in := bufio.NewReader(from)
-	head, _ := in.Peek(magicAt + len(magic)) // a shorter file is no archive
-	archive := len(head) > magicAt && string(head[magicAt:]) == magic
-	if from = in; archive {
-		members := tar.NewReader(in)
-		if first, err := members.Next(); err != nil || !strings.HasSuffix(strings.ToLower(first.Name), ".ovf") {
-			return Machine{}, scstore.Hint(invalid("an archive that does not begin with an OVF"), "unpack it, and name the description")
-		}
-		from = members
+// Read reads a description. configuration chooses among those of an OVF; empty: its default. Errors: ErrInvalid.
+func Read(from io.Reader, configuration string) (Machine, error) {
+	from, archive, err := description(from)
+	if err != nil {
+		return Machine{}, err
 	}
 	content, err := io.ReadAll(io.LimitReader(from, MaxBytes+1))
 	if err != nil {
@@ -76,11 +81,63 @@ func Read(from io.Reader) (Machine, error) {
 	if err != nil || len(content) > MaxBytes {
 		return Machine{}, unknown()
 	}
-	m := Machine{CPUs: 1, VMSettings: api.VMSettings{Firmware: "bios", NIC: virtio}, LeftOut: []string{}}
+	m := Machine{CPUs: 1, VMSettings: api.VMSettings{Firmware: "bios", NIC: virtio}, LeftOut: []string{}, Configuration: configuration}
 	if err := m.parse(text, archive); err != nil {
 		return Machine{}, err
 	}
+	for i, d := range m.Disks {
+		if in, _ := from.(inArchive); d.Member != "" {
+			m.Disks[i].Member = path.Join(in.folder, d.Member)
+		}
+	}
+	if configuration != "" && !slices.Contains(m.Configurations, configuration) {
+		return Machine{}, scstore.Hint(invalid("it has no configuration %q", configuration), "it has: %s", cmp.Or(strings.Join(m.Configurations, ", "), "none"))
+	}
 	return m, m.finish()
+}
+
+// description returns the description in a file, which may be an archive. The standard wants it first there, but tar
+// puts it anywhere. A file that can seek is not read for that.
+func description(from io.Reader) (_ io.Reader, archive bool, err error) {
+	const magicAt, magic, gzipMagic, maxMembers = 257, "ustar", "\x1f\x8b", 1024
+	in := bufio.NewReader(from)
+	head, _ := in.Peek(magicAt + len(magic)) // a shorter file is no archive
+	var members *tar.Reader
+	switch seeker, seeks := from.(io.Seeker); {
+	case bytes.HasPrefix(head, []byte(gzipMagic)):
+		unpacked, err := gzip.NewReader(in)
+		if err != nil {
+			return nil, false, unknown()
+		}
+		members = tar.NewReader(unpacked)
+	case len(head) <= magicAt || string(head[magicAt:]) != magic:
+		return in, false, nil
+	case seeks && rewind(seeker):
+		members = tar.NewReader(from)
+	default:
+		members = tar.NewReader(in)
+	}
+	for range maxMembers {
+		member, err := members.Next()
+		if err != nil {
+			break
+		}
+		if name := path.Base(member.Name); strings.EqualFold(path.Ext(name), ".ovf") && !strings.HasPrefix(name, "._") { // macOS adds those
+			return inArchive{members, path.Dir(member.Name)}, true, nil
+		}
+	}
+	return nil, false, scstore.Hint(invalid("an archive without an OVF"), "unpack it, and name the description")
+}
+
+// inArchive is a description with its folder in an archive.
+type inArchive struct {
+	io.Reader
+	folder string
+}
+
+func rewind(s io.Seeker) bool {
+	_, err := s.Seek(0, io.SeekStart)
+	return err == nil
 }
 
 func invalid(format string, args ...any) error {
@@ -97,6 +154,7 @@ func (m *Machine) parse(text string, archive bool) error {
 	}
 	var root node
 	d := xml.NewDecoder(strings.NewReader(text))
+	d.Entity = xml.HTMLEntity                                                          // descriptions have them
 	d.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil } // it is UTF-8 by now
 	if err := d.Decode(&root); err != nil {
 		return invalid("%v", err)
@@ -104,6 +162,8 @@ func (m *Machine) parse(text string, archive bool) error {
 	switch root.XMLName.Local {
 	case "domain":
 		return m.libvirt(root)
+	case "domstatus", "domainsnapshot": // of libvirt's own folders
+		return m.libvirt(root.at("domain"))
 	case "Envelope":
 		return m.ovf(root, archive)
 	}
@@ -127,13 +187,46 @@ func (m *Machine) finish() error {
 			m.leave("the bus of disk %s: all disks are %s", d.Key, m.DiskBus)
 		}
 	}
-	if m.Firmware == uefi {
-		m.leave("the variables of UEFI and Secure Boot: the guest has to boot from EFI/BOOT/BOOTX64.EFI or as Windows does")
-	}
+	m.finishFirmware()
 	if m.Cards > 0 {
 		m.leave("the MAC addresses of its network cards")
 	}
 	return nil
+}
+
+// finishFirmware leaves out what needs other firmware, or another chipset than the guest knows.
+func (m *Machine) finishFirmware() {
+	if m.Firmware == uefi {
+		m.leave("the variables of UEFI: the usual boot loaders are found without them")
+	}
+	if m.SecureBoot && (m.Firmware != uefi || m.Machine == pc) {
+		m.SecureBoot = false
+		m.leave("Secure Boot: it needs UEFI and q35")
+	}
+	switch {
+	case m.TPM && m.Firmware != uefi:
+		m.TPM = false
+		m.leave("its TPM: it needs UEFI")
+	case m.TPM:
+		m.leave("the contents of its TPM: it gets a new one, so have the recovery keys of encrypted disks at hand")
+	}
+}
+
+// chipset sets the machine type from QEMU's name for one.
+func (m *Machine) chipset(name string) {
+	if m.Machine = pc; strings.Contains(name, q35) {
+		m.Machine = q35
+	}
+}
+
+// keepUUID keeps a UUID that is one.
+func (m *Machine) keepUUID(text string) {
+	text = strings.Trim(text, "{}")
+	if b, err := hex.DecodeString(strings.ReplaceAll(text, "-", "")); err == nil && len(b) == 16 && !bytes.Equal(b, make([]byte, 16)) {
+		m.UUID = text
+	} else if text != "" {
+		m.leave("the UUID %s", text)
+	}
 }
 
 // leave notes a part that is left out, once.
