@@ -73,6 +73,10 @@ fuzz: ## run each fuzz target for FUZZTIME
 e2e: tools ## run the tests of whole hosts with qemu, libnbd and fio
 	$(TESTRUN) e2e
 
+.PHONY: e2e-qemu10
+e2e-qemu10: tools ## run the tests of VMs with QEMU 10, as Debian 13 has it
+	scripts/with-qemu10 $(TESTRUN) e2e-vms
+
 .PHONY: soak
 soak: tools ## run the measurements, fail points and foreign suites (build tag soak): hours
 	$(TESTRUN) soak

@@ -18,6 +18,8 @@ import (
 const (
 	// kernelPackage depends on the latest kernel for virtual machines.
 	kernelPackage = "linux-image-cloud-amd64"
+	// fullKernelPackage is the same for real machines. It also has the drivers for SATA and e1000e.
+	fullKernelPackage = "linux-image-amd64"
 	// busybox provides every program of a guest, linked statically.
 	busybox = "/bin/busybox"
 )
@@ -32,8 +34,17 @@ type Kernel struct {
 // FetchKernel returns the kernel in the folder cache. The first call downloads it there. The
 // folder gets its name when it is complete.
 func FetchKernel(ctx context.Context, cache string) (Kernel, error) {
+	return fetchKernel(ctx, cache, kernelPackage)
+}
+
+// FetchFullKernel is FetchKernel for a larger kernel, with all drivers.
+func FetchFullKernel(ctx context.Context, cache string) (Kernel, error) {
+	return fetchKernel(ctx, cache, fullKernelPackage)
+}
+
+func fetchKernel(ctx context.Context, cache, meta string) (Kernel, error) {
 	if _, err := os.Stat(cache); errors.Is(err, fs.ErrNotExist) {
-		if err := downloadKernel(ctx, cache); err != nil {
+		if err := downloadKernel(ctx, cache, meta); err != nil {
 			return Kernel{}, fmt.Errorf("fetch the kernel: %w", err)
 		}
 	}
@@ -44,8 +55,8 @@ func FetchKernel(ctx context.Context, cache string) (Kernel, error) {
 	return Kernel{Root: cache, Path: kernels[0], Release: strings.TrimPrefix(filepath.Base(kernels[0]), "vmlinuz-")}, nil
 }
 
-func downloadKernel(ctx context.Context, cache string) error {
-	depends := func() (string, error) { return Output(ctx, "apt-cache", "depends", kernelPackage) }
+func downloadKernel(ctx context.Context, cache, meta string) error {
+	depends := func() (string, error) { return Output(ctx, "apt-cache", "depends", meta) }
 	text, err := depends()
 	if err != nil || text == "" { // the package lists are missing
 		if _, err := Output(ctx, "apt-get", "update", "-q"); err != nil {
@@ -57,7 +68,7 @@ func downloadKernel(ctx context.Context, cache string) error {
 	}
 	name := regexp.MustCompile(`linux-image-[0-9]\S+`).FindString(text)
 	if name == "" {
-		return fmt.Errorf("%s depends on no kernel: %s", kernelPackage, text)
+		return fmt.Errorf("%s depends on no kernel: %s", meta, text)
 	}
 	if err := os.MkdirAll(filepath.Dir(cache), 0o755); err != nil {
 		return err

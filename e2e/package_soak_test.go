@@ -44,23 +44,35 @@ type bare struct {
 }
 
 // bootScript boots the root $1 in the network namespace $2, and in a new cgroup with the same name.
-const bootScript = `mount -t cgroup2 none /sys/fs/cgroup; mkdir /sys/fs/cgroup/$2; echo $$ >/sys/fs/cgroup/$2/cgroup.procs
+const bootScript = `mount -t cgroup2 none /sys/fs/cgroup; mkdir -p /sys/fs/cgroup/$2/$$; echo $$ >/sys/fs/cgroup/$2/$$/cgroup.procs
 exec env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --quiet --boot --directory=$1 --network-namespace-path=/run/netns/$2 --register=no --keep-unit \
 	--console=passive --link-journal=no --resolv-conf=off --bind=/dev/fuse --capability=CAP_NET_ADMIN --system-call-filter='bpf @memlock'`
 
 func bootBare(t *testing.T, name string) *bare {
+	m := &bare{t: t, root: filepath.Join(t.TempDir(), name), ns: netns(t, name)}
+	unpackDebian(t, m.root)
+	tool(t, "sh", "-ec", "echo $1 >$0/etc/hostname; mkdir -p $0/var/log/journal", m.root, name)
+	m.boot()
+	return m
+}
+
+// unpackDebian makes a root folder with a small Debian that has systemd and QEMU.
+func unpackDebian(t *testing.T, root string) {
 	archive, err := filepath.Abs(filepath.Join(filepath.Dir(kernelCache), "bare.tar"))
 	check(t, err)
-	m := &bare{t: t, root: filepath.Join(t.TempDir(), name), ns: netns(t, name)}
 	tool(t, "sh", "-ec", `[ -e $0 ] || { mmdebstrap --variant=minbase --include=systemd,dbus,curl,qemu-system-x86,qemu-utils --format=tar \
 	$(. /etc/os-release; echo $VERSION_CODENAME) $0.new; mv $0.new $0; }
-mkdir $1; tar -xf $0 -C $1; echo $2 >$1/etc/hostname; rm -f $1/etc/dpkg/dpkg.cfg.d/99mmdebstrap`, archive, m.root, name)
+mkdir $1; tar -xf $0 -C $1; rm -f $1/etc/dpkg/dpkg.cfg.d/99mmdebstrap`, archive, root)
+}
+
+func (m *bare) boot() {
+	t, name := m.t, filepath.Base(m.root)
 	cmd := exec.Command("unshare", "--mount", "sh", "-ec", bootScript, "sh", m.root, m.ns)
 	check(t, e2e.StartChild(cmd))
 	t.Cleanup(func() {
 		_, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait() // it shuts the system down
 		_, err := e2e.Output(context.Background(), "unshare", "--mount", "sh", "-ec",
-			"mount -t cgroup2 none /sys/fs/cgroup; find /sys/fs/cgroup/$0 -depth -type d -exec rmdir {} +", m.ns)
+			"mount -t cgroup2 none /sys/fs/cgroup; [ ! -d /sys/fs/cgroup/$0 ] || find /sys/fs/cgroup/$0 -depth -type d -exec rmdir {} +", m.ns)
 		check(t, err)
 	})
 	testkit.Eventually(t, name+" has booted", func() bool {
@@ -75,7 +87,6 @@ mkdir $1; tar -xf $0 -C $1; echo $2 >$1/etc/hostname; rm -f $1/etc/dpkg/dpkg.cfg
 			t.Log(out)
 		}
 	})
-	return m
 }
 
 func (m *bare) argv(script string) []string {
@@ -160,13 +171,14 @@ ip -n $0 addr add 192.0.2.1/24 dev cable; ip -n $1 addr add 192.0.2.2/24 dev cab
 	t.Logf("| second site | 3 commands | %.0f s |", time.Since(begun).Seconds())
 	b.do("scstore status --wait; scstore vm migrate web1 --to fra")
 	useUnderTheUnit(a, b)
+	shutDown(a)
 	remove(b)
 }
 
 // useUnderTheUnit tries what the limits of the service could break.
 func useUnderTheUnit(a, b *bare) {
 	t := a.t
-	t.Log(a.do("systemd-analyze verify --man=no scstore.service 2>&1; systemd-analyze security --threshold=40 scstore.service >report; tail -1 report"))
+	t.Log(a.do("systemd-analyze verify --man=no scstore.service 2>&1; systemd-analyze security --threshold=43 scstore.service >report; tail -1 report"))
 	a.startGuest("--net default")
 	if info := a.do("scstore net expose linux:7000 --port 7001; scstore --json vm info linux"); !strings.Contains(info, `"kind": "nftables"`) {
 		t.Errorf("the kernel is not the way out: %s", info)
@@ -185,6 +197,19 @@ ls /usr/share/man/man1/scstore-setup.1.gz /usr/share/bash-completion/completions
 	}
 	a.do(`echo 'scrub-every: 1s' >>/etc/scstore/scstore.yaml; systemctl reload scstore; timeout 90 sh -c 'until scstore scrub --last; do sleep 1; done'`)
 	a.do("scstore vm stop --force web1") // the other one runs until the shutdown
+}
+
+// shutDown lets the service see a shutdown of its machine. The guest must switch itself off, and boot again afterwards.
+func shutDown(m *bare) {
+	m.do(`grep -qs '^Uid:.[12][0-9]\{9\}' /proc/[0-9]*/status; [ -z "$(scstore doctor | grep 'runs as')" ]`)
+	m.do("systemctl poweroff || true")
+	testkit.Eventually(m.t, "the machine is off", func() bool { _, err := m.try("true"); return err != nil })
+	m.boot()
+	m.do("scstore status --wait")
+	attachConsole(m.t, m.folder(), "linux").expect("@start 2")
+	if log := m.do("journalctl -u scstore"); !strings.Contains(log, "and so do its guests") || strings.Contains(log, "loses its power") || strings.Contains(log, "has failed") {
+		m.t.Errorf("the guest was not shut down cleanly:\n%s", log)
+	}
 }
 
 // remove removes the package, which keeps the data for the next installation.

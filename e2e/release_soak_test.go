@@ -164,3 +164,36 @@ func TestRelease_CommandsAreNotSlower(t *testing.T) {
 		}
 	}
 }
+
+// A guest that the second release has started gains devices after an upgrade, and moves to a host of that release and
+// back. From then on it is confined.
+func TestRelease_AGuestChangesAndMovesAfterAnUpgrade(t *testing.T) {
+	m := newMachine(t, "change")
+	c := found(t, m, m.install(t, releasedProgram(t, "ae9b4aa"), "old"), "a1", "b1", "c1")
+	c.program = m.install(t, program, "new")
+	boot, err := shellFiles()
+	check(t, err)
+	kernel, initramfs := filepath.Join(m.dir, "kernel"), filepath.Join(m.dir, "initramfs")
+	tool(t, "sh", "-ec", "cp $0 $1; cp $2 $3", boot[1], kernel, boot[3], initramfs)
+	c.run(t, "a1", "vm", "create", "web", "--size", "64M", "--memory", "256M", "--kernel", kernel, "--initrd", initramfs, boot[4], boot[5])
+	c.run(t, "a1", "vm", "start", "web")
+	guest := attachConsole(t, c.folder("a1"), "web")
+	guest.expect("@ready")
+	guest.do("echo kept >/run/mark")
+	check(t, c.hosts["a1"].Stop())
+	check(t, c.start(t, "a1"))
+
+	for i, host := range []string{"a1", "b1", "a1"} {
+		c.run(t, host, "status", "--wait")
+		if i > 0 {
+			c.run(t, host, "vm", "migrate", "web", "--to", site(host))
+		}
+		c.run(t, host, "volume", "create", "data"+strconv.Itoa(i), "--size", "8M")
+		c.run(t, host, "vm", "attach", "web", "data"+strconv.Itoa(i))
+		attachConsole(t, c.folder(host), "web").do(`wait_for '[ $(ls /dev/vd? | wc -l) = %d ]' && dd if=/run/mark of=$(ls /dev/vd? | tail -n 1) conv=fsync`, 3+i)
+	}
+	vm := decoded[api.VM](t, c.run(t, "a1", "--json", "vm", "info", "web"))
+	if _, _, status := processOf(t, c.folder("a1"), vm.ID); vm.Restarts > 0 || !strings.Contains(status, "Seccomp:\t2") {
+		t.Errorf("after %d restarts its process has\n%s", vm.Restarts, status)
+	}
+}

@@ -38,9 +38,16 @@ done
 `
 
 // shellFiles are a kernel and the initramfs of that guest, made once for all tests.
-var shellFiles = sync.OnceValues(func() (flags []string, err error) {
-	ctx, initramfs := context.Background(), filepath.Join(filepath.Dir(program), "shell")
-	kernel, err := e2e.FetchKernel(ctx, kernelCache)
+var shellFiles = sync.OnceValues(func() ([]string, error) { return makeShell("shell", e2e.FetchKernel, kernelCache) })
+
+// fullShellFiles are the same with the drivers for all devices.
+var fullShellFiles = sync.OnceValues(func() ([]string, error) {
+	return makeShell("full-shell", e2e.FetchFullKernel, kernelCache+"-full", "ahci", "e1000e", "crc32c_generic", "ext4", "qemu_fw_cfg")
+})
+
+func makeShell(name string, fetch func(context.Context, string) (e2e.Kernel, error), cache string, modules ...string) (flags []string, err error) {
+	ctx, initramfs := context.Background(), filepath.Join(filepath.Dir(program), name)
+	kernel, err := fetch(ctx, cache)
 	if err != nil {
 		return nil, err
 	}
@@ -48,9 +55,10 @@ var shellFiles = sync.OnceValues(func() (flags []string, err error) {
 	if _, err := e2e.Output(ctx, "sh", "-c", copyAgent, initramfs+".d"); err != nil {
 		return nil, err
 	}
+	modules = append(modules, "virtio_pci", "virtio_blk", "virtio_net", "virtio_console", "virtio_balloon", "virtio_scsi", "sd_mod", "ata_piix", "sr_mod", "isofs", "evdev", "button", "efivarfs")
 	return []string{"--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet panic=-1 memhp_default_state=online"},
-		kernel.MakeInitramfs(ctx, initramfs, shellInit, "virtio_pci", "virtio_blk", "virtio_net", "virtio_console", "virtio_balloon", "virtio_scsi", "sd_mod", "ata_piix", "sr_mod", "isofs", "evdev", "button", "efivarfs")
-})
+		kernel.MakeInitramfs(ctx, initramfs, shellInit, modules...)
+}
 
 // do lets the guest of shellInit carry out a line, which must succeed.
 func (c *vmConsole) do(format string, args ...any) {
