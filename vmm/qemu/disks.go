@@ -21,6 +21,9 @@ type exports struct {
 	mu   sync.Mutex
 	open map[string]granted
 	stop context.CancelFunc // of the server; nil if there is none
+	// closed says that this process has begun to start or to end the machine. Then its folder may be half made or half
+	// removed, and only a start may put a socket there.
+	closed bool
 }
 
 type granted struct {
@@ -71,18 +74,20 @@ func (e *exports) grant(export string) (context.Context, bool) {
 func (e *exports) close() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.closed = true
 	if e.setLocked(nil); e.stop != nil {
 		e.stop()
 		e.stop = nil
 	}
 }
 
-// serveDisks serves the disks of a machine's process from now on, unless that is done already.
-func (h *Hypervisor) serveDisks(m *machine) error {
+// serveDisks serves the disks of a machine's process from now on, unless that is done already. found says that
+// the caller has only seen the process, which an earlier run of scstore may have started.
+func (h *Hypervisor) serveDisks(m *machine, found bool) error {
 	e := &m.exports
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.stop != nil || h.o.ServeDisks == nil {
+	if e.stop != nil || found && e.closed || h.o.ServeDisks == nil {
 		return nil
 	}
 	if s, err := m.readSpec(); err == nil { // a process of the first release has none, and uses the host's socket

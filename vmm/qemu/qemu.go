@@ -141,7 +141,7 @@ func (h *Hypervisor) Machines() (list []meta.VMID, err error) {
 func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, error) {
 	m := h.machine(id)
 	text, err := os.ReadFile(m.dir.Path(runName))
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 { // a start may be writing it
 		return vmm.Process{}, nil
 	}
 	run, bad := strconv.ParseUint(string(text), 10, 64)
@@ -155,7 +155,7 @@ func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, er
 	if err != nil || !alive {
 		return vmm.Process{Detail: m.lastWords("its process is gone")}, err
 	}
-	if err := h.serveDisks(m); err != nil {
+	if err := h.serveDisks(m, true); err != nil {
 		return vmm.Process{}, err
 	}
 	h.attach(m)

@@ -62,7 +62,7 @@ func (h *Hypervisor) spawn(ctx context.Context, m *machine, s *vmm.Spec, host *a
 		err = h.share(m.dir)
 	}
 	if err == nil {
-		err = h.serveDisks(m)
+		err = h.serveDisks(m, false)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("prepare a machine: %w", err)
