@@ -324,6 +324,7 @@ func (h *Host) Dir() string { return h.o.Dir }
 func (h *Host) Serve(ctx context.Context) error {
 	close(h.serving)
 	h.notify(daemon.SdNotifyReady)
+	asked := ctx
 	g, ctx := errgroup.WithContext(ctx)
 	for _, p := range h.parts {
 		if p.serve != nil {
@@ -331,18 +332,23 @@ func (h *Host) Serve(ctx context.Context) error {
 		}
 	}
 	g.Go(func() error {
-		var fatal error
 		select {
 		case <-ctx.Done():
 			h.AwaitDeparture()
 			h.shutDownGuests()
 		case <-h.cluster.Failed():
-			fatal = h.cluster.Failure()
 		}
 		h.notify(daemon.SdNotifyStopping)
-		return errors.Join(fatal, h.closeParts(func(p part) bool { return p.serve != nil }))
+		return h.closeParts(func(p part) bool { return p.serve != nil })
 	})
-	if err := g.Wait(); err != nil && !errors.Is(err, scstore.ErrClosed) {
+	err := g.Wait()
+	if errors.Is(err, scstore.ErrClosed) {
+		err = nil
+	}
+	if asked.Err() == nil { // a part may have ended because of the failure, before that was seen
+		err = errors.Join(h.cluster.Failure(), err)
+	}
+	if err != nil {
 		return fmt.Errorf("serve: %w", err)
 	}
 	return nil
