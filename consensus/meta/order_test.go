@@ -166,6 +166,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		a = leasedVM(t, meta.RestartAnywhere)
 	case 8:
 		addVolume(t, a, 6)
+	case 11, 20:
+		a = made(t, leasedVM(t, meta.RestartNo), meta.SetVM{ID: vmID(1), Wanted: meta.VMStopped}, vmReport(1, meta.VMStopped, diskA))
 	case 14:
 		a = leasedVM(t, meta.RestartAnywhere)
 		made(t, a, takeOver(a, 1))

@@ -16,7 +16,7 @@ import (
 var reads = []string{
 	"Claim", "Cluster", "Console", "Diff", "Doctor", "Scrub", "Events", "Flows", "GC", "Get", "Known", "List", "LogEnds", "NBD", "NameOf", "Network", "Networks",
 	"OpenSource", "Placement", "Publish", "Status", "Tokens", "Traffic", "VM", "VMHistory", "VMs", "Evacuation", "FitVM", "Users", "UserTokens", "Projects",
-	"Screen", "VMUsage", "Addresses", "Schedule", "Decisions", "Policies", "Demand", "HostList", "Measure", "AddDemand", "Acquire", "Dependents", "PlaceVM",
+	"Screen", "VMUsage", "Addresses", "Schedule", "Decisions", "Policies", "Demand", "HostList", "Measure", "AddDemand", "Acquire", "Dependents", "PlaceVM", "Offers",
 	"ApplySchedule", "Leave", // the scheduler tells of each of their steps
 }
 
