@@ -138,6 +138,7 @@ func (i *importing) Commit(ctx context.Context) (api.Volume, error) {
 	if err := i.t.Unmark(unfinished); err != nil {
 		i.c.Logger.Warn("the next start removes the mark of an import", "image", i.name, "err", err)
 	}
+	i.c.awaitCopy(ctx, m.Volume, i.group, m.Position)
 	if err := i.c.placeImage(retry.Anew(ctx), m.Volume, i.group, i.name); err != nil {
 		return api.Volume{}, scstore.Hint(fmt.Errorf("image %q is imported, and has no second copy: %w", i.name, err), "give it one with scstore placement set")
 	}

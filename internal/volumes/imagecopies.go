@@ -3,12 +3,26 @@ package volumes
 import (
 	"context"
 	"slices"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/placement"
+	"scstore/internal/retry"
 	"scstore/vmm/schedule"
 )
+
+// reportLimit is how long an import waits for this host's report.
+const reportLimit = 20 * time.Second
+
+// awaitCopy waits until the log says that this host has a new image. Until then a drain would not know that the image
+// depends on it. The report is repeated in the background anyway.
+func (st *state) awaitCopy(ctx context.Context, id scstore.VolumeID, g meta.GroupID, at scstore.Position) {
+	retry.Until(ctx, reportLimit, func() (known bool) {
+		err := st.Log.View(g, func(s *meta.State) { known = slices.Contains(s.CompleteHolders(id, at), st.Here) })
+		return known || err != nil
+	})
+}
 
 // placeImage gives a new image a second copy if the cluster has another host for it: at another site if it can. VMs
 // that are based on an image need it wherever they run. The copy is made in the background.
