@@ -178,7 +178,7 @@ ip -n $0 addr add 192.0.2.1/24 dev cable; ip -n $1 addr add 192.0.2.2/24 dev cab
 // useUnderTheUnit tries what the limits of the service could break.
 func useUnderTheUnit(a, b *bare) {
 	t := a.t
-	t.Log(a.do("systemd-analyze verify --man=no scstore.service 2>&1; systemd-analyze security --threshold=43 scstore.service >report; tail -1 report"))
+	t.Log(a.do("systemd-analyze verify --man=no scstore.service 2>&1; systemd-analyze security --threshold=42 scstore.service >report; tail -1 report"))
 	a.startGuest("--net default")
 	if info := a.do("scstore net expose linux:7000 --port 7001; scstore --json vm info linux"); !strings.Contains(info, `"kind": "nftables"`) {
 		t.Errorf("the kernel is not the way out: %s", info)

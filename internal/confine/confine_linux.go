@@ -118,6 +118,23 @@ func (p *Policy) setAttributes(attr *syscall.SysProcAttr) {
 	}
 }
 
+// AsUser calls f in a thread whose real user is that of the policy. So f can set the limits of its program without
+// CAP_SYS_RESOURCE, which containers lack (prlimit(2)).
+func (p *Policy) AsUser(f func() error) error {
+	if !Supported().Users || p.User == 0 {
+		return f()
+	}
+	return inOwnThread(func() error {
+		const keep = ^uintptr(0)
+		for _, call := range []uintptr{unix.SYS_SETRESGID, unix.SYS_SETRESUID} { // Go's own calls change all threads
+			if _, _, failed := unix.RawSyscall(call, uintptr(p.User), keep, keep); failed != 0 {
+				return fmt.Errorf("become user %d: %w", p.User, failed)
+			}
+		}
+		return f()
+	})
+}
+
 // inOwnThread calls f in a thread that ends afterwards. Restrictions of a thread cannot be undone, and pass to
 // the processes that it starts.
 func inOwnThread(f func() error) error {

@@ -28,7 +28,7 @@ const (
 // Run runs qemu-img, which inherits the open files in extra as descriptors from 3 on. Errors: an Error; ErrNotFound if
 // it is not installed; ErrInvalid after the deadline of ctx.
 func Run(ctx context.Context, out io.Writer, extra []*os.File, args ...string) error {
-	return run(ctx, (*exec.Cmd).Start, out, extra, args)
+	return run(ctx, nil, out, extra, args)
 }
 
 // RunConfined is Run for the files of strangers: qemu-img can open no other files than extra, as /proc/self/fd/N, and
@@ -43,17 +43,21 @@ func RunConfined(ctx context.Context, out io.Writer, extra []*os.File, args ...s
 			}
 		}
 	}
-	return run(ctx, func(cmd *exec.Cmd) error { return confine.Start(cmd, policy) }, out, extra, args)
+	return run(ctx, &policy, out, extra, args)
 }
 
-func run(ctx context.Context, start func(*exec.Cmd) error, out io.Writer, extra []*os.File, args []string) error {
+func run(ctx context.Context, policy *confine.Policy, out io.Writer, extra []*os.File, args []string) error {
 	cmd := exec.CommandContext(ctx, "qemu-img", args...)
 	var complaint bytes.Buffer
 	cmd.Stdout, cmd.Stderr = out, Limit(&complaint, maxComplaintBytes)
 	cmd.ExtraFiles = extra
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.WaitDelay = stopDelay
-	err := start(cmd)
+	start, limit := cmd.Start, func() error { return limitProcess(cmd.Process.Pid, memoryBytes) }
+	if unconfined := limit; policy != nil {
+		start, limit = func() error { return confine.Start(cmd, *policy) }, func() error { return policy.AsUser(unconfined) }
+	}
+	err := start()
 	if errors.Is(err, exec.ErrNotFound) {
 		return scstore.Hint(fmt.Errorf("qemu-img is not installed: %w", scstore.ErrNotFound),
 			"install it (Debian: apt install qemu-utils), or use --format raw if the file is a plain disk")
@@ -61,7 +65,7 @@ func run(ctx context.Context, start func(*exec.Cmd) error, out io.Writer, extra 
 	if err != nil {
 		return fmt.Errorf("start qemu-img: %w", err)
 	}
-	limitErr := limitProcess(cmd.Process.Pid, memoryBytes)
+	limitErr := limit()
 	if limitErr != nil {
 		_ = cmd.Process.Kill() // Wait returns the outcome
 	}
