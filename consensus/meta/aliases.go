@@ -151,6 +151,8 @@ const (
 	LevelSchedule       = subject.LevelSchedule
 	LevelFailover       = subject.LevelFailover
 	LevelIdentity       = subject.LevelIdentity
+	LevelRouting        = subject.LevelRouting
+	LevelScopes         = subject.LevelScopes
 	LevelVoters         = subject.LevelVoters
 	LevelOrigins        = subject.LevelOrigins
 	LevelAnnex          = subject.LevelAnnex
@@ -427,25 +429,33 @@ type (
 	AddPublic      = networks.AddPublic
 	AttachPublic   = networks.AttachPublic
 	RemovePublic   = networks.RemovePublic
+	CreateIsolated = networks.CreateIsolated
+	Routing        = networks.Routing
+	Route          = networks.Route
+	SetRouting     = networks.SetRouting
+	SetRuleWide    = networks.SetRuleWide
 )
 
 // The constants of package networks.
 const (
-	MaxNetworks   = networks.MaxNetworks
-	MaxPorts      = networks.MaxPorts
-	MaxLabelBytes = networks.MaxLabelBytes
-	MaxNetnsBytes = networks.MaxNetnsBytes
-	MinSubnetBits = networks.MinSubnetBits
-	MaxSubnetBits = networks.MaxSubnetBits
-	MinNetworkMTU = networks.MinNetworkMTU
-	MaxNetworkMTU = networks.MaxNetworkMTU
-	PortDevice    = networks.PortDevice
-	PortSocket    = networks.PortSocket
-	PortGateway   = networks.PortGateway
-	MaxExposed    = networks.MaxExposed
-	ICMP          = networks.ICMP
-	TCP           = networks.TCP
-	UDP           = networks.UDP
+	MaxNetworks    = networks.MaxNetworks
+	MaxPeers       = networks.MaxPeers
+	MaxRoutes      = networks.MaxRoutes
+	MaxGuestRoutes = networks.MaxGuestRoutes
+	MaxPorts       = networks.MaxPorts
+	MaxLabelBytes  = networks.MaxLabelBytes
+	MaxNetnsBytes  = networks.MaxNetnsBytes
+	MinSubnetBits  = networks.MinSubnetBits
+	MaxSubnetBits  = networks.MaxSubnetBits
+	MinNetworkMTU  = networks.MinNetworkMTU
+	MaxNetworkMTU  = networks.MaxNetworkMTU
+	PortDevice     = networks.PortDevice
+	PortSocket     = networks.PortSocket
+	PortGateway    = networks.PortGateway
+	MaxExposed     = networks.MaxExposed
+	ICMP           = networks.ICMP
+	TCP            = networks.TCP
+	UDP            = networks.UDP
 )
 
 // The types of package machines.
@@ -466,6 +476,7 @@ type (
 	VMHardware     = machines.Hardware
 	VMLayout       = machines.Layout
 	SetVMIdentity  = machines.SetVMIdentity
+	PauseVM        = machines.PauseVM
 	VMIdentity     = machines.Identity
 	VMSerial       = machines.Serial
 	SetVMLayout    = machines.SetVMLayout

@@ -89,6 +89,9 @@ var subjects = []struct {
 	{ops: members.VoterOps, scope: subject.ScopeNames, level: LevelVoters, init: func(s *State) subject.Part {
 		return members.Voters{State: &s.memberState}
 	}},
+	{ops: accounts.ScopeOps, scope: subject.ScopeNames, level: LevelScopes, init: func(s *State) subject.Part {
+		return accounts.Scopes{Subject: accounts.Subject{State: &s.accounts}}
+	}},
 }
 
 // Accounts returns the queries about users and projects.

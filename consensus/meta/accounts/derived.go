@@ -14,6 +14,11 @@ type DeriveToken struct{ AddToken }
 func (DeriveToken) Kind() subject.OpKind { return 138 }
 
 func (o DeriveToken) apply(s *State) subject.Code {
+	o.Token.Scope = Scope{}
+	return o.derive(s)
+}
+
+func (o DeriveToken) derive(s *State) subject.Code {
 	if u, parent, _ := s.TokenUser(o.Token.Parent); u.Name != o.Name || parent.ExpiresAtMs <= o.Token.CreatedAtMs {
 		return subject.CodeNoName
 	}

@@ -58,7 +58,7 @@ func (s Subject) Check() error {
 	for _, u := range s.Users() {
 		badRole := func(m Membership) bool { return m.validate() != nil || m.Role == scstore.RoleNone || !s.has(m) }
 		badToken := func(t Token) bool { return t.validate() != nil || s.byToken[t.Digest] != s.users[u.Name] }
-		if validateName(u.Name) != nil || !subject.Rising(u.Roles, byProject) || slices.ContainsFunc(u.Roles, badRole) || slices.ContainsFunc(u.Tokens, badToken) {
+		if validateUser(u.Name) != nil || !subject.Rising(u.Roles, byProject) || slices.ContainsFunc(u.Roles, badRole) || slices.ContainsFunc(u.Tokens, badToken) {
 			return subject.Corruptf("user %q", u.Name)
 		}
 		tokens += len(u.Tokens)
@@ -80,6 +80,18 @@ func (s Subject) Check() error {
 
 // A name has no '@', so that no account looks like a user of a host's machine.
 var plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+
+var userName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+@-]*$`)
+
+// PlainName reports whether a user may have a name below subject.LevelScopes.
+func PlainName(name string) bool { return plainName.MatchString(name) }
+
+func validateUser(name string) error {
+	if len(name) > MaxNameBytes || !userName.MatchString(name) {
+		return scstore.Hint(fmt.Errorf("name %.80q: %w", name, scstore.ErrInvalid), "use up to %d ASCII letters, digits, '.', '_', '-', '+' and '@', and begin with a letter or a digit", MaxNameBytes)
+	}
+	return nil
+}
 
 func validateName(name string) error {
 	if len(name) > MaxNameBytes || !plainName.MatchString(name) {

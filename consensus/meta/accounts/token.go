@@ -38,6 +38,7 @@ type Token struct {
 	CreatedAtMs int64
 	ExpiresAtMs int64
 	Parent      Digest // of the token with which it was made; only DeriveToken records it
+	Scope       Scope  // only AddScopedToken records it
 }
 
 func (t Token) isLogin() bool { return t.Kind == KindLogin }
@@ -63,13 +64,13 @@ func (t Token) validate() error {
 }
 
 func (o AddToken) validate() error {
-	return subject.ValidateAll(validateName(o.Name), validateText("hash", o.Password), o.Token.validate())
+	return subject.ValidateAll(validateUser(o.Name), validateText("hash", o.Password), o.Token.validate())
 }
 
 func (RevokeToken) validate() error { return nil }
 
 func (o AddToken) apply(s *State) subject.Code {
-	o.Token.Parent = Digest{}
+	o.Token.Parent, o.Token.Scope = Digest{}, Scope{}
 	return o.add(s)
 }
 

@@ -58,17 +58,17 @@ func (m Membership) validate() error {
 }
 
 func (o AddUser) validate() error {
-	return subject.ValidateAll(validateName(o.Name), validateText("hash", o.Password), subject.ValidateTime(o.CreatedAtMs), o.Membership.validate())
+	return subject.ValidateAll(validateUser(o.Name), validateText("hash", o.Password), subject.ValidateTime(o.CreatedAtMs), o.Membership.validate())
 }
 
-func (o RemoveUser) validate() error { return validateName(o.Name) }
+func (o RemoveUser) validate() error { return validateUser(o.Name) }
 
 func (o SetPassword) validate() error {
-	return subject.ValidateAll(validateName(o.Name), validateText("hash", o.Password))
+	return subject.ValidateAll(validateUser(o.Name), validateText("hash", o.Password))
 }
 
 func (o SetRole) validate() error {
-	return subject.ValidateAll(validateName(o.Name), o.Membership.validate())
+	return subject.ValidateAll(validateUser(o.Name), o.Membership.validate())
 }
 
 func (o AddUser) apply(s *State) subject.Code {

@@ -126,7 +126,7 @@ func (o ChangeVM) apply(s *State) subject.Result {
 	}
 	next.Wanted, next.Run, next.Restarts, next.Report, next.Revision, next.Peak.Run = v.Wanted, v.Run, v.Restarts, v.Report, v.Revision+1, v.Run
 	next.Peak.CPUs, next.Peak.MemoryBytes = v.Uses()
-	next.Layout, next.Snapshots, next.Identity = v.Layout, v.Snapshots, v.Identity
+	next.Layout, next.Snapshots, next.Identity, next.PausedRun = v.Layout, v.Snapshots, v.Identity, v.PausedRun
 	s.edit(v, func() { *v = next })
 	return subject.Result{Code: subject.CodeOK}
 }

@@ -21,6 +21,7 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: SnapshotVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetVMLayout{}, Scope: subject.ScopeVolumes, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetVMIdentity{}, Scope: subject.ScopeVolumes, Level: subject.LevelIdentity, About: subject.NoVolume},
+	{Op: PauseVM{}, Scope: subject.ScopeVolumes, Level: subject.LevelScopes, About: subject.NoVolume},
 })
 
 // Kind returns the number of the operation in the log.

@@ -92,6 +92,8 @@ type VM struct {
 	Run      uint64 // number of the latest run that was asked for
 	Restarts uint32 // runs since the last SetVM that began because the one before had failed
 	Report   VMReport
+
+	PausedRun uint64 // see Paused
 }
 
 // CreateVM creates a VM, stopped. Repeating it has no effect. Errors: ErrNotFound or
@@ -164,7 +166,7 @@ func (v VM) validate() error {
 
 func (o CreateVM) validate() error {
 	if o.Wanted != VMStopped || o.Run != 0 || o.Restarts != 0 || o.Report != (VMReport{}) || o.Revision != 0 || o.Peak != (Peak{}) || !o.Default() ||
-		!o.Layout.Equal(Layout{}) || len(o.Snapshots)+len(o.Identity.Serials) > 0 || o.Identity.Generation != 0 {
+		!o.Layout.Equal(Layout{}) || len(o.Snapshots)+len(o.Identity.Serials) > 0 || o.Identity.Generation != 0 || o.PausedRun != 0 {
 		return fmt.Errorf("a new virtual machine that has run, or has settings: %w", scstore.ErrInvalid)
 	}
 	return o.VM.validate()

@@ -30,6 +30,9 @@ func (s Subject) Wire(c *subject.Codec) {
 		if s.group.Level >= subject.LevelIdentity {
 			v.Identity.wire(c)
 		}
+		if s.group.Level >= subject.LevelScopes {
+			subject.Number(c, &v.PausedRun)
+		}
 	})
 	if c.Mode == subject.Reading {
 		s.index = indexOf(s.vms)

@@ -79,5 +79,6 @@ func (s *State) NetworkWithPort(name, port string) (Network, bool) {
 func (n *Network) withoutPorts() Network {
 	network := *n
 	network.Ports, network.Rules, network.Nameservers = nil, slices.Clone(n.Rules), slices.Clone(n.Nameservers)
+	network.Routing = n.Routing.clone()
 	return network
 }

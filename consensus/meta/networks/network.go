@@ -39,6 +39,8 @@ type Network struct {
 	Gateway     bool         // the hosts lead its ports to the outside
 	Rules       []Rule       // in the order in which they were added
 	Nameservers []netip.Addr // that DHCP names; empty: the service address
+	Alias       netip.Addr   // of an isolated network: see AtHost
+	Routing     Routing
 }
 
 // PortKind is the kind of a port.
@@ -78,6 +80,11 @@ func (n *Network) addr(number uint16) netip.Addr {
 	first := n.Subnet.Addr().As4()
 	binary.BigEndian.PutUint32(first[:], binary.BigEndian.Uint32(first[:])+uint32(number))
 	return netip.AddrFrom4(first)
+}
+
+// number is the reverse of addr.
+func (n *Network) number(a netip.Addr) uint16 {
+	return binary.BigEndian.Uint16(a.AsSlice()[2:]) - binary.BigEndian.Uint16(n.Subnet.Addr().AsSlice()[2:])
 }
 
 // MAC returns the Ethernet address that belongs to an address of the network. An address
@@ -202,12 +209,15 @@ func validateNetns(name string) error {
 	return nil
 }
 
-func (o CreateNetwork) apply(s *State) subject.Result {
+func (o CreateNetwork) apply(s *State) subject.Result { return o.create(s, netip.Addr{}) }
+
+func (o CreateNetwork) create(s *State, alias netip.Addr) subject.Result {
 	if s.networks[o.Name] != nil {
 		return subject.Result{Code: subject.CodeNameTaken}
 	}
+	made := &Network{Name: o.Name, VNI: s.lastVNI + 1, Subnet: o.Subnet, MTU: o.MTU, Kernel: o.Kernel, CreatedAtMs: o.CreatedAtMs, Alias: alias}
 	for _, n := range s.networks {
-		if n.Subnet.Overlaps(o.Subnet) {
+		if n.clashes(made) {
 			return subject.Result{Code: subject.CodeSubnetTaken}
 		}
 	}
@@ -215,7 +225,7 @@ func (o CreateNetwork) apply(s *State) subject.Result {
 		return subject.Result{Code: subject.CodeLimit}
 	}
 	s.lastVNI++
-	s.networks[o.Name] = &Network{Name: o.Name, VNI: s.lastVNI, Subnet: o.Subnet, MTU: o.MTU, Kernel: o.Kernel, CreatedAtMs: o.CreatedAtMs}
+	s.networks[o.Name] = made
 	return subject.Result{Code: subject.CodeOK}
 }
 
@@ -283,6 +293,11 @@ func (n *Network) free(wanted netip.Addr) (uint16, subject.Code) {
 		used[p.Number] = true
 	}
 	if !wanted.IsValid() {
+		for _, a := range []netip.Addr{n.Routing.Router, n.Routing.Interface} {
+			if a.IsValid() && n.number(a) <= n.last() {
+				used[n.number(a)] = true
+			}
+		}
 		if i := slices.Index(used[firstPortNumber:], false); i >= 0 {
 			return uint16(i + firstPortNumber), subject.CodeOK
 		}

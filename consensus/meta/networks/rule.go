@@ -15,7 +15,7 @@ const (
 	MaxAllRules = 1 << 16 // of all networks
 )
 
-// The protocols that a rule can name, by their numbers in IP.
+// The protocols that any rule can name, by their numbers in IP.
 const (
 	AnyProtocol = 0
 	ICMP        = 1
@@ -31,9 +31,12 @@ type Rule struct {
 	Out       bool // for connections that the port begins
 	Deny      bool
 	Protocol  uint8
-	Low, High uint16       // the destination's ports, for TCP and UDP
+	Low, High uint16       // the destination's ports, for TCP and UDP; for ICMP, 256 * type + code
 	Peer      netip.Prefix // IPv4; the other end
 	Opens     bool         // it also reaches hosts and private ranges
+
+	// Source says that the port may also send from the addresses of Peer. Such a rule names no connections.
+	Source bool
 
 	By scstore.Rank // the highest that has added it; only SetRuleBy records it
 }
@@ -53,6 +56,17 @@ type SetRuleBy struct{ SetRule }
 // Kind returns the number of the operation in the log.
 func (SetRuleBy) Kind() subject.OpKind { return 136 }
 
+// SetRuleWide is SetRuleBy for a rule that may be Wide.
+type SetRuleWide struct{ SetRule }
+
+// Kind returns the number of the operation in the log.
+func (SetRuleWide) Kind() subject.OpKind { return 142 }
+
+// Wide reports whether a rule is about sources, types of ICMP, or another protocol than TCP, UDP and ICMP.
+func (r Rule) Wide() bool {
+	return r.Source || r.Protocol == ICMP && r.High > 0 || !slices.Contains([]uint8{AnyProtocol, ICMP, TCP, UDP}, r.Protocol)
+}
+
 func (o SetRule) validate() error {
 	if o.Rule.By != scstore.RankUnknown {
 		return fmt.Errorf("a rule with a rank needs SetRuleBy: %w", scstore.ErrInvalid)
@@ -61,6 +75,13 @@ func (o SetRule) validate() error {
 }
 
 func (o SetRuleBy) validate() error {
+	if o.Rule.Wide() {
+		return fmt.Errorf("such a rule needs SetRuleWide: %w", scstore.ErrInvalid)
+	}
+	return SetRuleWide(o).validate()
+}
+
+func (o SetRuleWide) validate() error {
 	return subject.ValidateAll(validateLabel("network", o.Network), o.Rule.validate())
 }
 
@@ -74,10 +95,12 @@ func (r Rule) validate() error {
 			return fmt.Errorf("a rule is for a port or for a group: %w", scstore.ErrInvalid)
 		}
 		return subject.ValidateAll(validateLabel("port", r.Port), validateLabel("group", r.Group))
-	case !ports && r.Protocol != AnyProtocol && r.Protocol != ICMP, r.Low > r.High, ports != (r.Low > 0), !ports && r.High > 0:
+	case r.Source && r != (Rule{Port: r.Port, Group: r.Group, Peer: r.Peer, Source: true, By: r.By}):
+		return fmt.Errorf("a rule is about sources or about connections: %w", scstore.ErrInvalid)
+	case r.Low > r.High, ports && r.Low == 0, !ports && r.Protocol != ICMP && r.High > 0:
 		return fmt.Errorf("protocol %d with ports %d to %d: %w", r.Protocol, r.Low, r.High, scstore.ErrInvalid)
-	case !r.Peer.IsValid() || !r.Peer.Addr().Is4() || r.Peer != r.Peer.Masked():
-		return fmt.Errorf("%s is no IPv4 subnet: %w", r.Peer, scstore.ErrInvalid)
+	case validateSubnet(r.Peer) != nil:
+		return validateSubnet(r.Peer)
 	case r.Opens && (r.Deny || !r.Out):
 		return fmt.Errorf("only a rule that lets connections out can open hosts: %w", scstore.ErrInvalid)
 	case r.Group != "":
@@ -197,14 +220,26 @@ func (r *Rule) wire(c *subject.Codec) {
 	subject.Octet(c, &r.Protocol)
 	subject.Short(c, &r.Low)
 	subject.Short(c, &r.High)
+	anySubnet(c, &r.Peer)
+}
+
+func (o SetRuleWide) wire(c *subject.Codec) subject.Op {
+	ranked, _ := SetRuleBy(o).wire(c).(SetRuleBy)
+	o.SetRule = ranked.SetRule
+	c.Flag(&o.Rule.Source)
+	return o
+}
+
+// anySubnet is subnet for one that may begin at 0.0.0.0.
+func anySubnet(c *subject.Codec, p *netip.Prefix) {
 	var first [4]byte
-	if r.Peer.Addr().Is4() {
-		first = r.Peer.Addr().As4()
+	if p.Addr().Is4() {
+		first = p.Addr().As4()
 	}
-	bits := uint8(max(0, r.Peer.Bits()))
+	bits := uint8(max(0, p.Bits()))
 	c.Fixed(first[:])
 	if subject.Octet(c, &bits); c.Mode == subject.Reading {
-		r.Peer = netip.PrefixFrom(netip.AddrFrom4(first), int(bits))
-		c.Failed = c.Failed || !r.Peer.IsValid()
+		*p = netip.PrefixFrom(netip.AddrFrom4(first), int(bits))
+		c.Failed = c.Failed || !p.IsValid()
 	}
 }

@@ -97,10 +97,17 @@ func (s Subject) Wire(c *subject.Codec) {
 				if r.wire(c); s.group.Level >= subject.LevelOrigins {
 					subject.Octet(c, &r.By)
 				}
+				if s.group.Level >= subject.LevelRouting {
+					c.Flag(&r.Source)
+				}
 			})
 		}
 		if s.group.Level >= subject.LevelAnnex {
 			subject.List(c, &n.Nameservers, MaxNameservers, addr4)
+		}
+		if s.group.Level >= subject.LevelRouting {
+			addr4(c, &n.Alias)
+			n.Routing.wire(c)
 		}
 	})
 	subject.Table(c, s.exposed, MaxExposed, cmp.Compare[uint16], func(e *Exposed) uint16 { return e.Listen }, func(c *subject.Codec, e *Exposed) {
@@ -130,15 +137,11 @@ func (s Subject) Check() error {
 		}
 		identifiers[n.VNI] = true
 		for other, m := range s.networks {
-			if other != name && m.Subnet.Overlaps(n.Subnet) {
+			if other != name && m.clashes(n) {
 				return subject.Corruptf("networks %q and %q overlap", name, other)
 			}
 		}
-		err := n.checkPorts()
-		if err == nil {
-			err = n.checkRules()
-		}
-		if err != nil {
+		if err := cmp.Or(n.checkPorts(), n.checkRules(), n.checkRouting()); err != nil {
 			return err
 		}
 	}

@@ -57,8 +57,10 @@ const (
 	LevelOrigins  Level = 8  // VM snapshots name their disks, restrictions their role, and tokens their parent
 	LevelVoters   Level = 9  // a host can lose its vote, and a cluster has more than 64 hosts
 	LevelIdentity Level = 10 // VMs have a generation, and clones the serial numbers of their sources
+	LevelRouting  Level = 11 // networks share subnets and have peers; rules name any protocol, and sources
+	LevelScopes   Level = 12 // tokens have scopes, and users names with @; VMs can be paused, and have config drives
 
-	MaxLevel = LevelIdentity // what this release knows
+	MaxLevel = LevelScopes // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.
