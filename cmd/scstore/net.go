@@ -60,6 +60,7 @@ UDP port 4789 of the hosts. Between sites, frames are always encrypted.`,
 	}
 	cmd.Flags().StringVar(&req.Subnet, "subnet", "", "IPv4 subnet of the ports, such as 10.20.0.0/24")
 	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "lead its ports to the internet")
+	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "other networks, and the hosts, may use the same subnet")
 	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC, "how frames travel inside a site: quic or kernel")
 	cmd.Flags().IntVar(&req.MTU, "mtu", 0, "largest packet of the ports in bytes (default 1350, which fits paths of 1460 bytes)")
 	return cmd
@@ -101,6 +102,7 @@ func newNetInfo(e *environ) *cobra.Command {
 			if e.tellExit(n); len(n.DNS) > 0 {
 				e.message("its guests ask the name servers %s", strings.Join(n.DNS, ", "))
 			}
+			e.tellRouting(n)
 			for _, p := range n.Paths {
 				if p.MTU < n.MTU {
 					e.message("warning: the path to host %s carries packets of %d bytes at most", p.Host, p.MTU)

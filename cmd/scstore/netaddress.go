@@ -11,21 +11,27 @@ import (
 )
 
 func newNetSet(e *environ) *cobra.Command {
-	gateway, servers := false, []string{}
+	gateway, servers, routing := false, []string{}, routingFlags{}
 	cmd := &cobra.Command{
-		Use:   "set NETWORK [--gateway[=false]] [--dns ADDRESS,...]",
-		Short: "change the gateway or the name servers of a network",
+		Use:   "set NETWORK [--gateway[=false]] [--dns ADDRESS,...] [--peers NETWORK,...] [--routes CIDR=ADDRESS,...]",
+		Short: "change the gateway, the name servers or the routing of a network",
 		Long: `Give a network a gateway or take it away, or name other name servers. Guests learn of both when they
 next ask by DHCP, at the latest after 12 hours. A change of the gateway creates the devices of network
-namespaces anew. Only the network's own name server knows the names of its ports.`,
+namespaces anew. Only the network's own name server knows the names of its ports.
+
+Two networks reach each other once each names the other in --peers. A list replaces the one before,
+and "" empties it.`,
 		Args: exactArgs("NETWORK"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 			var n api.Network
 			changed := cmd.Flags().Changed
-			if !changed("gateway") && !changed("dns") {
-				return usageError(cmd, "nothing to change: name --gateway, --gateway=false or --dns")
+			if !changed("gateway") && !changed("dns") && !routing.given(cmd) {
+				return usageError(cmd, "nothing to change: name --gateway, --gateway=false, --dns, --peers or a route")
 			}
-			if changed("dns") {
+			if routing.given(cmd) {
+				n, err = routing.set(cmd, c, args[0])
+			}
+			if changed("dns") && err == nil {
 				n, err = c.SetDNS(cmd.Context(), args[0], servers)
 			}
 			if changed("gateway") && err == nil {
@@ -40,6 +46,7 @@ namespaces anew. Only the network's own name server knows the names of its ports
 	}
 	cmd.Flags().BoolVar(&gateway, "gateway", false, "lead its ports to the internet")
 	cmd.Flags().StringSliceVar(&servers, "dns", nil, "name servers for its guests, at most three; \"\": its own")
+	routing.add(cmd)
 	return cmd
 }
 

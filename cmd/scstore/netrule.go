@@ -57,7 +57,8 @@ func newNetRule(e *environ) *cobra.Command {
 	add := newRuleChange(e, false)
 	add.Use, add.Short = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]", "add a rule to a port or a group"
 	add.Long = `Add a rule for connections. Their answers always pass, and the rules move with the port.
-PORT is a port, NETWORK/PORT or a machine. TRAFFIC is tcp/443, udp/5000-5100, tcp, icmp or all.
+PORT is a port, NETWORK/PORT or a machine. TRAFFIC is tcp/443, udp/5000-5100, tcp, icmp,
+icmp/TYPE[/CODE], ip/NUMBER or all.
 
 Without a rule, a port talks with its whole network, begins connections to the internet if
 the network has a gateway, and takes none from there. Of the rules that fit, the one with the
@@ -71,7 +72,8 @@ names them with --to.
   scstore net rule add db --in all --deny
   scstore net rule add db --in tcp/5432 --from 10.20.0.2
   scstore net rule add --group blue/web --in tcp/443     a rule of a group, which begins with it
-  scstore net rule add web1 --group web                  the port joins the group`
+  scstore net rule add web1 --group web                  the port joins the group
+  scstore net rule add web1 --source 10.20.0.100         it may also send from that address`
 	remove := newRuleChange(e, true)
 	remove.Use, remove.Short = "rm PORT FLAG...", "remove a rule, named as when it was added; its connections end"
 	return group("rule", "which connections the ports of a network may have", add, newRuleList(e), remove)
@@ -79,8 +81,8 @@ names them with --to.
 
 // ruleFlags are those that name a rule.
 type ruleFlags struct {
-	in, out, from, to, group string
-	deny                     bool
+	in, out, from, to, group, source string
+	deny                             bool
 }
 
 func newRuleChange(e *environ, remove bool) *cobra.Command {
@@ -103,6 +105,7 @@ func newRuleChange(e *environ, remove bool) *cobra.Command {
 	f.StringVar(&o.out, "out", "", "the traffic of connections that the port begins")
 	f.StringVar(&o.from, "from", "", "with --in: the address or subnet of the other end (default any)")
 	f.StringVar(&o.to, "to", "", "with --out: the same")
+	f.StringVar(&o.source, "source", "", "an address or subnet from which the port may also send, such as a virtual IP")
 	f.BoolVar(&o.deny, "deny", false, "the rule denies them")
 	f.StringVar(&o.group, "group", "", "[NETWORK/]GROUP: without a port, the rule is for this group")
 	return cmd
@@ -110,13 +113,17 @@ func newRuleChange(e *environ, remove bool) *cobra.Command {
 
 // rule returns the rule that a command line names, with its network.
 func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (network string, r api.NetRule, err error) {
-	r = api.NetRule{Traffic: o.in + o.out, Peer: o.from + o.to, Deny: o.deny}
+	r = api.NetRule{Traffic: o.in + o.out, Peer: o.from + o.to + o.source, Deny: o.deny}
 	switch joins := len(args) > 0 && o.group != ""; {
 	case len(args) == 0 && o.group == "":
 		return "", r, usageError(cmd, "name a port, or a --group")
 	case joins && r != api.NetRule{}:
 		return "", r, usageError(cmd, "a rule is for a port or for a group; both alone put the port into the group")
 	case joins:
+	case o.source != "" && r != api.NetRule{Peer: o.source}:
+		return "", r, usageError(cmd, "--source names no connections")
+	case o.source != "":
+		r.Direction = api.RuleSource
 	case o.in != "" && o.out+o.to == "":
 		r.Direction = api.RuleIn
 	case o.out != "" && o.in+o.from == "":
@@ -195,6 +202,8 @@ func printRules(w io.Writer, networks []api.Network) {
 			switch {
 			case r.Direction == "":
 				effect = "is in the group"
+			case r.Direction == api.RuleSource:
+				effect = "may send from these addresses"
 			case r.Deny:
 				effect = "denies"
 			case r.Opens:

@@ -54,6 +54,9 @@ type Network struct {
 	Exit    *Exit     `json:"exit,omitempty"`    // how the host that answers does
 	DNS     []string  `json:"dns,omitempty"`     // name servers that guests get instead of Service
 	Rules   []NetRule `json:"rules,omitempty"`
+
+	Isolated bool `json:"isolated,omitempty"` // other networks may have the same subnet
+	Routing
 }
 
 // Port is a port of a network.
@@ -102,6 +105,8 @@ type CreateNetwork struct {
 	MTU     int    `json:"mtu,omitempty"`     // 0: what paths of 1460 bytes and more carry
 	Overlay string `json:"overlay,omitempty"` // OverlayQUIC or OverlayKernel; empty: the first
 	Gateway bool   `json:"gateway,omitempty"` // the hosts lead it to the outside
+
+	Isolated bool `json:"isolated,omitempty"` // other networks may have the same subnet
 }
 
 // AttachPort is a request for a port.

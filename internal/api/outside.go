@@ -16,6 +16,8 @@ type Outside interface {
 	// SetDNS says which name servers guests get by DHCP: at most three. With none they ask the service address.
 	// Errors: ErrNotFound, ErrInvalid.
 	SetDNS(ctx context.Context, network string, servers []string) (Network, error)
+	// SetRouting replaces the routing of a network. Errors: ErrNotFound, ErrInvalid.
+	SetRouting(ctx context.Context, network string, r Routing) (Network, error)
 	// SetRule adds a rule or removes it, and returns it as lists show it. Open connections that the rules no longer
 	// allow end. Errors: ErrNotFound, ErrInvalid, ErrNoSpace; ErrDenied for a private range, unless an admin asks.
 	SetRule(ctx context.Context, network string, r NetRule, remove bool) (NetRule, error)
@@ -47,13 +49,28 @@ const (
 	ExitNone   = "none"
 )
 
+// Routing says where the packets go that are not for a network's own subnet.
+type Routing struct {
+	Peers       []string `json:"peers,omitempty" names:"network"` // networks whose ports it reaches, if they name it too
+	Routes      []Route  `json:"routes,omitempty"`                // that the hosts follow
+	GuestRoutes []Route  `json:"guest_routes,omitempty"`          // that DHCP names
+	Router      string   `json:"router,omitempty"`                // the default route that DHCP names; empty: Service, with a gateway
+	Interface   string   `json:"interface,omitempty"`             // an address at which the hosts route, besides Service
+}
+
+// Route sends the packets for a subnet to the port with an address.
+type Route struct {
+	To  string `json:"to"`
+	Via string `json:"via"`
+}
+
 // NetRule allows or denies connections of a port, or of all ports in a group. With both Port and Group, and
 // nothing else, it puts the port into the group.
 type NetRule struct {
 	Port      string `json:"port,omitempty"`
 	Group     string `json:"group,omitempty"`
-	Direction string `json:"direction,omitempty"` // RuleIn or RuleOut: who begins the connection
-	Traffic   string `json:"traffic,omitempty"`   // such as tcp/443, udp/5000-5100, tcp, icmp, all
+	Direction string `json:"direction,omitempty"` // RuleIn or RuleOut: who begins the connection; or RuleSource
+	Traffic   string `json:"traffic,omitempty"`   // such as tcp/443, udp/5000-5100, tcp, icmp, icmp/8, ip/112, all
 	Peer      string `json:"peer,omitempty"`      // the address or subnet of the other end; empty: any
 	Deny      bool   `json:"deny,omitempty"`
 	Opens     bool   `json:"opens,omitempty"` // in answers: it also reaches hosts and private ranges
@@ -69,6 +86,8 @@ const ManagedGroups = "openstack-"
 const (
 	RuleIn  = "in"
 	RuleOut = "out"
+
+	RuleSource = "source" // the port may also send from the addresses of Peer
 )
 
 // Address is a public address.
@@ -116,6 +135,11 @@ func (c *Client) SetDNS(ctx context.Context, network string, servers []string) (
 	return call[Network](ctx, c, http.MethodPut, networkPath(network)+"/dns", dnsBody{servers})
 }
 
+// SetRouting replaces the routing of a network.
+func (c *Client) SetRouting(ctx context.Context, network string, r Routing) (Network, error) {
+	return call[Network](ctx, c, http.MethodPut, networkPath(network)+"/routing", r)
+}
+
 // SetRule adds a rule, or removes it.
 func (c *Client) SetRule(ctx context.Context, network string, r NetRule, remove bool) (NetRule, error) {
 	return call[NetRule](ctx, c, http.MethodPost, networkPath(network)+"/rules", ruleBody{r, remove})
@@ -150,6 +174,9 @@ func (s *Server) outsideRoutes(mux router) {
 	})
 	serveBody(mux, "PUT /v1/networks/{name}/dns", http.StatusOK, func(r *http.Request, req dnsBody) (Network, error) {
 		return o.SetDNS(r.Context(), r.PathValue("name"), req.Servers)
+	})
+	serveBody(mux, "PUT /v1/networks/{name}/routing", http.StatusOK, func(r *http.Request, req Routing) (Network, error) {
+		return o.SetRouting(r.Context(), r.PathValue("name"), req)
 	})
 	serveBody(mux, "POST /v1/networks/{name}/rules", http.StatusOK, func(r *http.Request, req ruleBody) (NetRule, error) {
 		return o.SetRule(r.Context(), r.PathValue("name"), req.NetRule, req.Remove)

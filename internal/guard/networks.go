@@ -63,6 +63,10 @@ func (g networks) SetDNS(ctx context.Context, network string, servers []string) 
 	return pass(ctx, g.behind, asker.NeedNetwork(ctx, operator, network), func() (api.Network, error) { return g.s.SetDNS(ctx, network, servers) })
 }
 
+func (g networks) SetRouting(ctx context.Context, network string, r api.Routing) (api.Network, error) {
+	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Network, error) { return g.s.SetRouting(ctx, network, r) })
+}
+
 // SetRule leaves the rest to the service: only an admin's rule opens hosts and private ranges.
 func (g networks) SetRule(ctx context.Context, network string, r api.NetRule, remove bool) (api.NetRule, error) {
 	return pass(ctx, g.behind, asker.NeedNetwork(ctx, operator, network), func() (api.NetRule, error) { return g.s.SetRule(ctx, network, r, remove) })

@@ -74,13 +74,15 @@ func (n *Networks) CreateNetwork(ctx context.Context, req api.CreateNetwork) (ap
 		Name: req.Name, Subnet: subnet, MTU: uint16(min(max(req.MTU, 0), 1<<16-1)), Kernel: req.Overlay == api.OverlayKernel, CreatedAtMs: wall.Now().UnixMilli(),
 	}
 	err = (meta.Command{Op: op}).Validate()
-	if err == nil {
+	if err == nil && !req.Isolated {
 		err = n.checkSubnet(subnet)
 	}
 	if err == nil && req.Gateway { // before anything is created
 		_, err = n.o.Cluster.Raise(ctx, meta.GroupNamespace, meta.LevelGateways)
 	}
-	if err == nil {
+	if err == nil && req.Isolated {
+		err = n.decide(ctx, meta.CreateIsolated{CreateNetwork: op})
+	} else if err == nil {
 		_, err = n.o.Cluster.Propose(ctx, meta.GroupNamespace, op)
 	}
 	if err == nil && req.Gateway {
@@ -116,13 +118,19 @@ func (n *Networks) checkOwn(name string) error {
 	if err != nil || i < 0 {
 		return err
 	}
+	if list[i].Isolated() {
+		if err := n.checkSubnet(list[i].Subnet); err != nil {
+			return err
+		}
+	}
+	own := fmt.Sprintf("%s%xp", devicePrefix, list[i].VNI)
 	interfaces, err := net.Interfaces()
 	for _, device := range interfaces {
 		addresses, failed := device.Addrs()
 		err = errors.Join(err, failed)
 		for _, address := range addresses {
 			p, failed := netip.ParsePrefix(address.String())
-			if failed == nil && p.Overlaps(list[i].Subnet) && !strings.HasPrefix(device.Name, devicePrefix) {
+			if failed == nil && p.Overlaps(list[i].Subnet) && (!strings.HasPrefix(device.Name, devicePrefix) || list[i].Isolated() && !strings.HasPrefix(device.Name, own)) {
 				return scstore.Hint(fmt.Errorf("subnet %s overlaps %s of this host's device %s: %w", list[i].Subnet, p.Masked(), device.Name, scstore.ErrInvalid),
 					"put the port into a network namespace (--netns), or use a network with another subnet")
 			}

@@ -21,6 +21,7 @@ func (n *Networks) describe(network *meta.Network, exposed []meta.Exposed, hosts
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	out.Isolated, out.Routing = network.Isolated(), describeRouting(network.Routing)
 	out.Gateway, out.Exit = network.Gateway, n.exits.describe(network)
 	for _, a := range network.Nameservers {
 		out.DNS = append(out.DNS, a.String())

@@ -74,7 +74,7 @@ func (n *Networks) plugLocked(network *meta.Network, p meta.Port) {
 
 // routerOf returns the default route for the device of a port. The host's own namespace keeps its routes.
 func routerOf(network *meta.Network, p meta.Port) netip.Addr {
-	if !network.Gateway || p.Netns == "" {
+	if !network.Gateway && len(network.Routing.Peers) == 0 || p.Netns == "" {
 		return netip.Addr{}
 	}
 	return network.Service()

@@ -176,28 +176,28 @@ func (x *exits) firewallChanged() bool {
 	return !maps.Equal(before, x.obstacles)
 }
 
-// hasDevice reports whether a port of a network is in this host's own namespace.
+// hasDevice reports whether a port of a network is in this host's own namespace, and has the uplink's subnet there.
 func (x *exits) hasDevice(n *meta.Network) bool {
-	return slices.ContainsFunc(n.Ports, func(p meta.Port) bool { return p.Place == meta.Place{Kind: meta.PortDevice, Host: x.here} })
+	return !n.Isolated() && slices.ContainsFunc(n.Ports, func(p meta.Port) bool { return p.Place == meta.Place{Kind: meta.PortDevice, Host: x.here} })
 }
 
 // checkKernel returns why the kernel cannot have the uplink of a network.
 func (x *exits) checkKernel(n *meta.Network) error {
 	own, err := ownAddresses()
-	if x.hasDevice(n) || slices.ContainsFunc(own, n.Subnet.Overlaps) {
+	if x.hasDevice(n) || slices.ContainsFunc(own, n.HostSubnet().Overlaps) {
 		return fmt.Errorf("the host has an address in %s: %w", n.Subnet, scstore.ErrExists)
 	}
 	return errors.Join(err, x.kernel.Check())
 }
 
 func (x *exits) link(n *meta.Network, public []meta.Public) uplink.Link {
-	l := uplink.Link{Device: uplinkName(n), Subnet: n.Subnet}
+	l := uplink.Link{Device: uplinkName(n), Subnet: n.HostSubnet()}
 	for _, a := range public {
 		if a.Host != x.here || a.Network != n.Name {
 			continue
 		}
 		if i := slices.IndexFunc(n.Ports, func(p meta.Port) bool { return p.Name == a.Port }); i >= 0 {
-			l.Public = append(l.Public, uplink.Translation{Public: a.Addr, Port: n.Addr(n.Ports[i])})
+			l.Public = append(l.Public, uplink.Translation{Public: a.Addr, Port: n.AtHost(n.Addr(n.Ports[i]))})
 		}
 	}
 	return l
@@ -211,7 +211,10 @@ func (x *exits) open(e *exit, n *meta.Network, table error) {
 		e.whyUser = table
 	}
 	if e.whyUser == nil {
-		device, e.whyUser = overlay.OpenTAP(nil, overlay.TAP{Name: uplinkName(n), MAC: id.MAC, MTU: int(n.MTU), Addr: netip.PrefixFrom(n.Service(), n.Subnet.Bits())})
+		device, e.whyUser = overlay.OpenTAP(nil, overlay.TAP{Name: uplinkName(n), MAC: id.MAC, MTU: int(n.MTU), Addr: netip.PrefixFrom(n.AtHost(n.Service()), n.Subnet.Bits())})
+	}
+	if e.whyUser == nil && n.Isolated() {
+		device = uplink.Aliased(device, n.Subnet, n.HostSubnet())
 	}
 	if e.whyUser != nil {
 		device, e.err = uplink.OpenUser(id.MAC, n.MAC, int(n.MTU))

@@ -16,6 +16,9 @@ import (
 
 // setRule decides about a rule, and returns the rank that is recorded. There is none until all hosts know ranks.
 func (n *Networks) setRule(ctx context.Context, op meta.SetRule) (scstore.Rank, error) {
+	if op.Rule.Wide() {
+		return op.Rule.By, n.decide(ctx, meta.SetRuleWide{SetRule: op})
+	}
 	ranked := meta.SetRuleBy{SetRule: op}
 	if err := (meta.Command{Op: ranked}).Validate(); err != nil {
 		return scstore.RankUnknown, err
@@ -35,7 +38,7 @@ func (n *Networks) CopyRules(ctx context.Context, from Card, network, port strin
 	if !joins {
 		rules = from.Network.RulesByPort()[from.Port.Name]
 	}
-	for _, r := range rules {
+	for _, r := range slices.DeleteFunc(rules, func(r meta.Rule) bool { return r.Source && !joins }) { // addresses are of one network
 		if r.Port, r.Opens = port, r.Opens && asker.NeedCluster(ctx, scstore.RoleAdmin) == nil; !joins {
 			r.Group = ""
 		}
@@ -58,6 +61,9 @@ func restrictedBy(rules []meta.Rule) (rank scstore.Rank) {
 
 func filterRules(rules []meta.Rule) (list []filter.Rule) {
 	for _, r := range rules {
+		if r.Source {
+			continue
+		}
 		list = append(list, filter.Rule{Out: r.Out, Deny: r.Deny, Protocol: r.Protocol, Low: r.Low, High: r.High, Peer: r.Peer, Opens: r.Opens, By: r.By})
 	}
 	return list

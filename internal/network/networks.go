@@ -228,8 +228,12 @@ func (n *Networks) switchLocked(list []meta.Network, public []meta.Public) error
 	switched, shield := make([]vswitch.Network, len(list)), protected(list, public, hosts, n.exits.own)
 	shield.Public = n.exits.reachable(public, hosts)
 	n.bases = make(map[uint32]basis, len(list))
+	byName := make(map[string]*meta.Network, len(list))
 	for i := range list {
-		b := basis{shield: shield, hosts: hosts}
+		byName[list[i].Name] = &list[i]
+	}
+	for i := range list {
+		b := basis{shield: shield, hosts: hosts, reach: reachOf(&list[i], byName)}
 		if level >= meta.LevelOrigins {
 			b.relays = trustedRelays(&list[i])
 		}

@@ -31,8 +31,11 @@ func (n *Networks) decide(ctx context.Context, op meta.Op) error {
 		return err
 	}
 	level := meta.LevelGateways
-	if _, later := op.(meta.SetNameservers); later {
+	switch op.(type) {
+	case meta.SetNameservers:
 		level = meta.LevelAnnex
+	case meta.CreateIsolated, meta.SetRouting, meta.SetRuleWide:
+		level = meta.LevelRouting
 	}
 	if _, err := n.o.Cluster.Raise(ctx, meta.GroupNamespace, level); err != nil {
 		return err
@@ -57,7 +60,7 @@ func (n *Networks) ensureDefault(ctx context.Context) error {
 	}
 	used, err := ownAddresses()
 	for _, network := range list {
-		used = append(used, network.Subnet)
+		used = append(used, network.HostSubnet())
 	}
 	for second := byte(212); err == nil && second > 128; second-- {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, second, 0, 0}), 20)
@@ -102,8 +105,14 @@ func (o Outside) SetRule(ctx context.Context, network string, req api.NetRule, r
 		in, _ := o.n.Network(ctx, network) // the log refuses an unknown one
 		subnet, _ := netip.ParsePrefix(in.Subnet)
 		inside := subnet.Contains(r.Peer.Addr()) && subnet.Bits() <= r.Peer.Bits()
-		if r.Opens = denied == nil && !inside; filter.Private(r.Peer.Addr()) && !inside && !remove {
+		routed := in.Isolated || len(in.Peers) > 0 // private addresses may be those of its own ports then
+		if r.Opens = denied == nil && !inside; filter.Private(r.Peer.Addr()) && !inside && !routed && !remove {
 			err = denied
+		}
+	}
+	if err == nil && r.Source && !remove {
+		if in, _ := o.n.Network(ctx, network); !in.Isolated { // several tenants may have ports in it
+			err = asker.NeedCluster(ctx, scstore.RoleOperator)
 		}
 	}
 	if err == nil {
@@ -178,7 +187,7 @@ func (n *Networks) needs(a netip.Addr) bool {
 	list, _, _ := n.read()
 	public, _ := n.public()
 	own = slices.DeleteFunc(own, func(p netip.Prefix) bool {
-		return !p.Addr().IsGlobalUnicast() || slices.ContainsFunc(list, func(network meta.Network) bool { return network.Subnet.Contains(p.Addr()) }) ||
+		return !p.Addr().IsGlobalUnicast() || slices.ContainsFunc(list, func(network meta.Network) bool { return network.HostSubnet().Contains(p.Addr()) }) ||
 			slices.ContainsFunc(public, func(other meta.Public) bool { return other.Addr == p.Addr() })
 	})
 	return uplink.Source() == a || len(own) == 1 && own[0].Addr() == a

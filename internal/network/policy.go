@@ -33,7 +33,9 @@ func advertised(h meta.Host) (list []netip.Addr) {
 func protected(list []meta.Network, public []meta.Public, hosts cluster.Hosts, own []netip.Prefix) *filter.Protected {
 	p := &filter.Protected{Hosts: map[netip.Addr]bool{}}
 	for _, n := range list {
-		p.Networks = append(p.Networks, n.Subnet)
+		if !n.Isolated() { // else its addresses mean nothing outside of it
+			p.Networks = append(p.Networks, n.Subnet)
+		}
 	}
 	for _, h := range hosts {
 		for _, a := range advertised(h) {
@@ -54,11 +56,14 @@ type basis struct {
 	shield *filter.Protected
 	relays []netip.Addr // see trustedRelays
 	hosts  cluster.Hosts
+	reach
 }
 
 // convert converts a network for the overlay of a host.
 func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) vswitch.Network {
 	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
+	out.Peers, out.Router, out.Interface = b.peers, n.Routing.Router, n.Routing.Interface
+	out.Routes, out.GuestRoutes = switchRoutes(n.Routing.Routes), switchRoutes(n.Routing.GuestRoutes)
 	rules, holders := n.RulesByPort(), map[string]meta.DiskID{}
 	for _, a := range public {
 		if a.Network == n.Name && b.hosts[a.Host].State != meta.HostRemoved { // else the port sends through its own host
@@ -66,9 +71,9 @@ func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) 
 		}
 	}
 	for _, p := range n.Ports {
-		port := vswitch.Port{Name: p.Name, MAC: n.MAC(n.Addr(p)), Addr: n.Addr(p), Host: p.Host}
+		port := vswitch.Port{Name: p.Name, MAC: n.MAC(n.Addr(p)), Addr: n.Addr(p), Host: p.Host, Sources: sourcesOf(rules[p.Name])}
 		if n.Gateway || len(rules[p.Name]) > 0 {
-			port.Policy = &filter.Policy{Subnet: n.Subnet, Protected: b.shield, Relays: b.relays}
+			port.Policy = &filter.Policy{Subnet: n.Subnet, Protected: b.shield, Relays: b.relays, Peers: b.subnets, Foreign: b.foreign}
 			if port.Policy.Exit, port.Policy.Public = holders[p.Name]; n.Gateway && !port.Policy.Public {
 				port.Policy.Exit = here
 			}

@@ -8,7 +8,8 @@ import (
 
 var traffic = map[string]string{
 	"tcp/443": "tcp/443", " TCP/443": "tcp/443", "443/tcp": "tcp/443", "udp/5000:5100": "udp/5000-5100", "tcp/1-65535": "tcp", "icmp": "icmp", "all": "all",
-	"": "", "443": "", "tcp/": "", "tcp/0": "", "tcp/65536": "", "tcp/9-8": "", "icmp/8": "", "sctp": "",
+	"": "", "443": "", "tcp/": "", "tcp/0": "", "tcp/65536": "", "tcp/9-8": "", "icmp/256": "", "icmp/8/": "", "sctp": "", "ip": "", "ip/256": "",
+	"icmp/8": "icmp/8", "icmp/3/0": "icmp/3/0", "icmp/0/0": "icmp/0", "ip/112": "ip/112", "ip/6": "tcp",
 }
 
 func TestParseRule_TrafficAsPeopleWriteIt(t *testing.T) {

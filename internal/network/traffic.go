@@ -67,11 +67,14 @@ func (n *Networks) TakeTraffic() (all []Traffic, err error) {
 	for _, a := range public {
 		entrances[api.PortName{Network: a.Network, Port: a.Port}] = a.Host
 	}
+	byMAC := map[vswitch.MAC]meta.Port{} // no two networks share one
 	for i := range list {
-		network, byMAC := &list[i], map[vswitch.MAC]meta.Port{}
-		for _, p := range network.Ports {
-			byMAC[portID(network, p).MAC] = p
+		for _, p := range list[i].Ports {
+			byMAC[portID(&list[i], p).MAC] = p
 		}
+	}
+	for i := range list {
+		network := &list[i]
 		for _, p := range network.Ports {
 			if p.Kind != meta.PortSocket {
 				continue

@@ -27,6 +27,7 @@ type packet struct {
 	fromPort, toPort uint16 // both are the id of a ping
 	protocol, flags  uint8
 	id               uint16
+	kind             uint16 // of ICMP other than pings and errors: 256 * type + code
 	more, later      bool   // further fragments follow; it is not the first one
 	quoted           []byte // by an error of ICMP: the beginning of a packet in the other direction
 	answers          bool   // it cannot be the first of a connection
@@ -61,7 +62,7 @@ func parse(b []byte) (p packet, ok bool) {
 	case rest[0] == unreachable, rest[0] == expired:
 		p.quoted = rest[quote:len(rest):len(rest)]
 	default:
-		return p, false
+		p.kind = binary.BigEndian.Uint16(rest)
 	}
 	return p, true
 }

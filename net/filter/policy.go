@@ -2,13 +2,13 @@
 // to the outside pass. It has no I/O. A Policy judges a new connection. A Tracker remembers the connections of
 // one port, so that their answers pass, and so that each keeps its host when the port moves.
 //
-// Without a rule, a port talks with all ports of its network, may begin connections to the outside, and takes
+// Without a rule, a port talks with all ports of its network and its peers, may begin connections to the outside, and takes
 // none from there. Of the rules that fit, the one with the smallest subnet decides; then the one with the
 // fewest ports; then one that denies. But no rule allows what the rules of higher ranks deny.
 //
 // Invariants:
 //
-//	I1 No connection reaches another tenant's network, or an address that is never routed.
+//	I1 No connection reaches another tenant's network, unless that is a peer, or an address that is never routed.
 //	I2 None reaches a host, a link-local address or a private range, unless a rule with Opens allows it. The
 //	   public address of a port is that port's, not its host's.
 //	I3 A Tracker has at most MaxFlows connections.
@@ -35,7 +35,7 @@ const (
 type Rule struct {
 	Out, Deny bool
 	Protocol  uint8  // 0: all
-	Low, High uint16 // the destination's ports; 0: it has none
+	Low, High uint16 // the destination's ports; for ICMP, 256 * type + code; both 0: all
 	Peer      netip.Prefix
 	Opens     bool         // see I2
 	By        scstore.Rank // without one, it has the highest if it allows, and the lowest if it denies
@@ -55,7 +55,9 @@ type Policy struct {
 	Exit      scstore.DiskID // the host for new connections with the outside; empty: there is none
 	Public    bool           // the port has a public address at that host
 	Protected *Protected
-	Relays    []netip.Addr // ports of the network that have asked AllowsRelayed about their clients
+	Relays    []netip.Addr   // ports of the network that have asked AllowsRelayed about their clients
+	Peers     []netip.Prefix // the subnets of its network's peers, which count as inside
+	Foreign   bool           // ports exchange packets with other addresses too, such as those of their containers
 }
 
 func within(a netip.Addr, prefixes ...netip.Prefix) bool {
@@ -79,12 +81,21 @@ func Private(a netip.Addr) bool {
 
 // Inside reports whether connections inside the network have to be checked.
 func (p *Policy) Inside() bool {
-	return slices.ContainsFunc(p.Rules, func(r Rule) bool { return r.Deny && r.Peer.Overlaps(p.Subnet) })
+	return slices.ContainsFunc(p.Rules, func(r Rule) bool {
+		return r.Deny && (p.Foreign || r.Peer.Overlaps(p.Subnet) || slices.ContainsFunc(p.Peers, r.Peer.Overlaps))
+	})
 }
+
+// near reports whether an address is in the network or in one of its peers.
+func (p *Policy) near(a netip.Addr) bool { return p.Subnet.Contains(a) || within(a, p.Peers...) }
 
 // Allows reports whether a connection may begin. port is that of its destination.
 func (p *Policy) Allows(out bool, protocol uint8, port uint16, peer netip.Addr) bool {
-	inside := p.Subnet.Contains(peer)
+	return p.allows(p.near(peer), out, protocol, port, peer)
+}
+
+// allows is Allows for a connection that stays inside, or else passes a gateway.
+func (p *Policy) allows(inside, out bool, protocol uint8, port uint16, peer netip.Addr) bool {
 	if !inside && (p.Exit == "" || !out && !p.Public || unrouted(peer) || within(peer, p.Protected.Networks...)) {
 		return false
 	}
@@ -92,6 +103,9 @@ func (p *Policy) Allows(out bool, protocol uint8, port uint16, peer netip.Addr) 
 		return true
 	}
 	r := p.decides(out, protocol, port, peer)
+	if protocol == icmp && port != 0 && port != echo<<8 && (r == nil || r.High == 0) { // such as a redirect: only a rule for its type allows it
+		return false
+	}
 	if _, host := p.Protected.Hosts[peer]; out && !inside && (host || Private(peer)) && !p.Protected.Public[peer] {
 		return r != nil && r.Opens
 	}
@@ -119,7 +133,7 @@ func (p *Policy) decides(out bool, protocol uint8, port uint16, peer netip.Addr)
 	var best [scstore.RankClusterAdmin + 1]*Rule // of the rules of each rank and above
 	for i := range p.Rules {
 		r := &p.Rules[i]
-		if r.Out != out || !r.Peer.Contains(peer) || r.Protocol != 0 && (r.Protocol != protocol || r.Low != 0 && (port < r.Low || port > r.High)) {
+		if r.Out != out || !r.Peer.Contains(peer) || r.Protocol != 0 && (r.Protocol != protocol || r.High != 0 && (port < r.Low || port > r.High)) {
 			continue
 		}
 		for rank, b := range best {
@@ -141,6 +155,8 @@ func (p *Policy) decides(out bool, protocol uint8, port uint16, peer netip.Addr)
 func (r *Rule) width() int {
 	if r.Protocol == 0 {
 		return 1 << 16
+	} else if r.High == 0 {
+		return 1<<16 - 1
 	}
 	return int(r.High - r.Low)
 }

@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"time"
 
 	"scstore"
@@ -27,6 +28,7 @@ type Flow struct {
 	Via              scstore.DiskID // the host through which it passes; empty inside the network
 	Out              bool           // the port has begun it
 	Answered, Closed bool
+	Kind             uint16        `json:",omitempty"` // of ICMP other than pings: 256 * type + code
 	Until            time.Duration // when it is forgotten
 }
 
@@ -69,17 +71,29 @@ func (t *Tracker) Import(list []Flow, now time.Duration) {
 
 // Sends decides about an IPv4 packet of the port. via is the host through which it leaves the network.
 func (t *Tracker) Sends(p *Policy, b []byte, now time.Duration) (via scstore.DiskID, ok bool) {
-	return t.pass(p, b, true, "", now)
+	return t.pass(p, b, true, path{}, now)
+}
+
+// SendsInside is Sends for a packet that goes to another port, whatever its address is.
+func (t *Tracker) SendsInside(p *Policy, b []byte, now time.Duration) bool {
+	_, ok := t.pass(p, b, true, path{port: true}, now)
+	return ok
+}
+
+// path is how a packet travels.
+type path struct {
+	port bool           // between two ports
+	from scstore.DiskID // the host through which it has entered
 }
 
 // Receives decides about an IPv4 packet for the port. via is the host through which it has entered the network;
 // empty if another port has sent it.
 func (t *Tracker) Receives(p *Policy, b []byte, via scstore.DiskID, now time.Duration) bool {
-	_, ok := t.pass(p, b, false, via, now)
+	_, ok := t.pass(p, b, false, path{via == "", via}, now)
 	return ok
 }
 
-func (t *Tracker) pass(p *Policy, b []byte, out bool, from scstore.DiskID, now time.Duration) (via scstore.DiskID, ok bool) {
+func (t *Tracker) pass(p *Policy, b []byte, out bool, by path, now time.Duration) (via scstore.DiskID, ok bool) {
 	k, ok := parse(b)
 	var f *flow
 	switch {
@@ -92,7 +106,7 @@ func (t *Tracker) pass(p *Policy, b []byte, out bool, from scstore.DiskID, now t
 		}
 	default:
 		if f = t.allowed(p, k.key(out), now); f == nil || k.protocol == tcp && !k.answers {
-			f = t.begin(p, &k, out, from, now)
+			f = t.begin(p, &k, out, by, now)
 		}
 		if f != nil {
 			f.touch(&k, out, now)
@@ -126,24 +140,26 @@ func (t *Tracker) allowed(p *Policy, k Key, now time.Duration) *flow {
 
 func (f *flow) judge(p *Policy) bool {
 	port := f.Port
-	if f.Out {
+	if f.Protocol == icmp {
+		port = cmp.Or(f.Kind, echo<<8)
+	} else if f.Out {
 		port = f.PeerPort
 	}
 	f.allowedBy = p
-	return p.Allows(f.Out, f.Protocol, port, f.Peer)
+	return p.allows(p.near(f.Peer) || p.Foreign && f.Via == "", f.Out, f.Protocol, port, f.Peer)
 }
 
 // begin returns the connection of a packet that belongs to no known one, or nil. That may be an old connection:
 // this host forgets them when it restarts.
-func (t *Tracker) begin(p *Policy, k *packet, out bool, from scstore.DiskID, now time.Duration) *flow {
-	f := &flow{Flow: Flow{Key: k.key(out), Out: out}}
-	outside, awaited := !p.Subnet.Contains(f.Peer), now < t.awaited
+func (t *Tracker) begin(p *Policy, k *packet, out bool, by path, now time.Duration) *flow {
+	f := &flow{Flow: Flow{Key: k.key(out), Out: out, Kind: k.kind}}
+	outside, awaited := !p.near(f.Peer) && (!p.Foreign || !by.port), now < t.awaited
 	switch {
 	case !outside:
-	case out && k.answers && awaited:
+	case out && k.answers && awaited, p.Exit == "":
 		return nil
-	case !out && !p.Public && from != "" && (k.answers || k.protocol != tcp): // only answers pass a gateway
-		f.Via, f.Out = from, true
+	case !out && !p.Public && by.from != "" && (k.answers || k.protocol != tcp): // only answers pass a gateway
+		f.Via, f.Out = by.from, true
 	default:
 		f.Via = p.Exit
 	}

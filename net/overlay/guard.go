@@ -94,7 +94,8 @@ func (v *Overlay) Adopt(d Departure) error {
 // pass executes a verdict of the inspector about frames of the port, as far as its rules allow.
 func (r *reader) pass(table *vswitch.Table, verdict vswitch.Verdict, frames [][]byte) {
 	guard, leaves := table.Guard(r.port.id.VNI, r.port.id.MAC), verdict.Action == vswitch.Leave
-	if !leaves && (!guard.Inside || verdict.Action != vswitch.Deliver && verdict.Action != vswitch.Send) {
+	inside := verdict.Action == vswitch.Deliver || verdict.Action == vswitch.Send || verdict.Action == vswitch.Copy && !vswitch.IsARP(frames[0])
+	if !leaves && (!guard.Inside || !inside) {
 		r.act(table, verdict, frames)
 		return
 	}
@@ -105,13 +106,14 @@ func (r *reader) pass(table *vswitch.Table, verdict vswitch.Verdict, frames [][]
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		switch via, ok := t.Sends(guard.Policy, vswitch.Packet(frame), now); {
-		case !ok:
-			return vswitch.Verdict{Reason: vswitch.ReasonFiltered}
-		case leaves:
-			return table.Leave(r.port.id.VNI, via)
+		if inside && t.SendsInside(guard.Policy, vswitch.Packet(frame), now) {
+			return verdict
+		} else if leaves {
+			if via, ok := t.Sends(guard.Policy, vswitch.Packet(frame), now); ok {
+				return table.Leave(r.port.id.VNI, via)
+			}
 		}
-		return verdict
+		return vswitch.Verdict{Reason: vswitch.ReasonFiltered}
 	}
 	begin, run := 0, vswitch.Verdict{}
 	for i, frame := range frames {
@@ -140,7 +142,7 @@ func (v *Overlay) admit(id PortID, from scstore.DiskID, frames [][]byte) [][]byt
 		if vswitch.MAC(frame[6:]) == guard.Uplink {
 			via = from
 		}
-		if via == "" && !guard.Inside || t.Receives(guard.Policy, vswitch.Packet(frame), via, now) {
+		if via == "" && (!guard.Inside || vswitch.IsARP(frame)) || t.Receives(guard.Policy, vswitch.Packet(frame), via, now) {
 			kept = append(kept, frame)
 		}
 	}

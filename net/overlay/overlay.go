@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"scstore"
 	"scstore/net/vswitch"
@@ -247,7 +248,7 @@ func (v *Overlay) read(p *port) error {
 	if err != nil {
 		return err
 	}
-	r := reader{v: v, port: p, inspector: vswitch.NewInspector(), header: header, questions: make(chan struct{}, MaxQuestions)}
+	r := reader{v: v, port: p, inspector: vswitch.NewInspector(), header: header, questions: make(chan struct{}, MaxQuestions), copies: rate.NewLimiter(vswitch.MaxCopies, vswitch.MaxCopies)}
 	for {
 		frames, err := p.device.ReadFrames()
 		if err != nil {
@@ -264,6 +265,7 @@ type reader struct {
 	inspector *vswitch.Inspector
 	header    []byte        // before each frame that is sent
 	questions chan struct{} // has a token for each that is being answered
+	copies    *rate.Limiter // of frames for many ports
 }
 
 // handle decides about frames of the port. Consecutive frames with the same verdict stay together.
@@ -287,7 +289,17 @@ func (r *reader) act(table *vswitch.Table, verdict vswitch.Verdict, frames [][]b
 	if len(frames) == 0 {
 		return
 	}
+	vni, header := r.port.id.VNI, r.header
+	if verdict.VNI != 0 {
+		vni = verdict.VNI
+		header, _ = vxlan.Header(vni) // it is that of a network
+		for _, frame := range frames {
+			copy(frame, verdict.To[:])
+		}
+	}
 	switch verdict.Action {
+	case vswitch.Copy:
+		r.copy(table, *verdict.Targets, frames)
 	case vswitch.Drop, vswitch.Leave:
 		r.v.metrics.drop(verdict.Reason, len(frames))
 	case vswitch.Ask:
@@ -297,16 +309,30 @@ func (r *reader) act(table *vswitch.Table, verdict vswitch.Verdict, frames [][]b
 		r.v.write(r.port, [][]byte{verdict.Frame})
 	case vswitch.Deliver:
 		r.port.flows.sent(r.v.o.Here, frames)
-		r.v.deliver(r.port.id.VNI, verdict.To, r.v.o.Here, frames)
+		r.v.deliver(vni, verdict.To, r.v.o.Here, frames)
 	case vswitch.Send:
-		r.send(table, verdict.Host, frames)
+		r.send(table, verdict.Host, header, frames)
+	}
+}
+
+// fewCopies is how many copies of each frame a port may cause. Beyond that it has vswitch.MaxCopies a second.
+const fewCopies = 8
+
+// copy gives one frame to several ports.
+func (r *reader) copy(table *vswitch.Table, targets []vswitch.Verdict, frames [][]byte) {
+	if len(targets) > fewCopies && !r.copies.AllowN(time.Now(), len(targets)) {
+		r.v.metrics.drop(vswitch.ReasonQueueFull, 1)
+		return
+	}
+	for _, to := range targets {
+		r.act(table, to, [][]byte{frames[0]})
 	}
 }
 
 // send sends frames of the port to another host.
-func (r *reader) send(table *vswitch.Table, to scstore.DiskID, frames [][]byte) {
+func (r *reader) send(table *vswitch.Table, to scstore.DiskID, header []byte, frames [][]byte) {
 	for len(frames) > 0 {
-		sent, err := r.v.send(to, quicnet.KindFrame, r.header, frames)
+		sent, err := r.v.send(to, quicnet.KindFrame, header, frames)
 		if sent > 0 {
 			r.port.flows.sent(to, frames[:sent])
 		}

@@ -5,7 +5,7 @@
 // An ordinary switch learns the places of machines from the frames that it sees, and sends frames
 // for unknown destinations to all ports. Between sites that wastes bandwidth, and after a move of
 // a machine the learned place is wrong. Here the replicated state has the place of every port. So
-// nothing is learned, and no frame is sent to more than one port.
+// nothing is learned, and only ports that share addresses get copies of a frame.
 //
 // Machines also ask questions by broadcast: ARP, IPv6 neighbour discovery, DHCP. Their own host
 // answers these. It also answers DNS and pings at the network's service address.
@@ -13,8 +13,9 @@
 // Invariants:
 //
 //	I1 A frame passes only if its source is the port's own: its Ethernet address, and its IPv4
-//	   address or the IPv6 link-local address that belongs to the Ethernet address.
-//	I2 A frame reaches only ports and uplinks of the network from which it came.
+//	   address or the IPv6 link-local address that belongs to the Ethernet address. Its
+//	   further Sources count too, but for the addresses of other ports of its network.
+//	I2 A frame reaches only ports and uplinks of the network from which it came, and ports of its peers.
 //	I3 A frame from another host is forwarded at most once, so it never circles while hosts
 //	   have different tables.
 //

@@ -1,7 +1,6 @@
 package vswitch
 
 import (
-	"net/netip"
 	"slices"
 
 	"github.com/google/gopacket/layers"
@@ -46,14 +45,14 @@ func (q *Question) Answer(payload []byte) []byte {
 // fromUplink decides about a frame that has come from the outside.
 func (i *Inspector) fromUplink(t *Table, n *network) Verdict {
 	if i.eth.EthernetType == layers.EthernetTypeARP {
-		return i.answerARP(n, n.uplink)
+		return i.answerARP(t, n, n.uplink)
 	}
 	if i.eth.EthernetType != layers.EthernetTypeIPv4 {
 		return drop(ReasonProtocol)
 	}
 	from, p := addr(i.ip4.SrcIP), n.byAddr.get(addr(i.ip4.DstIP))
 	switch {
-	case n.Subnet.Contains(from) && (from != n.Service || i.ip4.Protocol != layers.IPProtocolICMPv4 || isPing(i.ip4.Payload)): // but for errors of the host
+	case t.holder(n, from) != nil && (from != n.Service || i.ip4.Protocol != layers.IPProtocolICMPv4 || isPing(i.ip4.Payload)): // but for errors of the host
 		return drop(ReasonSpoofed)
 	case p == nil || p.Policy == nil || p.MAC != MAC(i.eth.DstMAC):
 		return drop(ReasonNoPort)
@@ -110,9 +109,4 @@ func (t *Table) Host(vni uint32, mac MAC) scstore.DiskID {
 		return p.Host
 	}
 	return ""
-}
-
-// leaves reports whether a packet is for the outside.
-func (n *network) leaves(to MAC, a netip.Addr) bool {
-	return n.Gateway && to == n.ServiceMAC && !n.Subnet.Contains(a)
 }

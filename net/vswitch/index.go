@@ -41,6 +41,9 @@ func newNetwork(here scstore.DiskID, given Network) *network {
 		if guard, has := n.guardOf(here, p); has {
 			n.guards.given[p.MAC] = guard
 		}
+		if len(p.Sources) > 0 {
+			n.sharing = append(n.sharing, p)
+		}
 	}
 	return n
 }
@@ -58,10 +61,11 @@ func (n *network) all() []*Port {
 }
 
 // With returns a table with one more port, at a cost that does not depend on the other ports. It returns nil if the
-// network is unknown, has the port's name or an address of it, or has got MaxAdded ports this way.
+// network is unknown, has the port's name or an address of it, or has got MaxAdded ports this way, and for a port
+// with Sources.
 func (t *Table) With(vni uint32, p Port) *Table {
 	was := t.networks[vni]
-	if was == nil || len(was.byMAC.added) >= MaxAdded || was.byMAC.get(p.MAC) != nil || was.byAddr.get(p.Addr) != nil || was.byName.get(p.Name) != nil {
+	if was == nil || len(p.Sources) > 0 || len(was.byMAC.added) >= MaxAdded || was.byMAC.get(p.MAC) != nil || was.byAddr.get(p.Addr) != nil || was.byName.get(p.Name) != nil {
 		return nil
 	}
 	n := *was

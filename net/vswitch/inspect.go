@@ -123,7 +123,7 @@ func (i *Inspector) Inspect(t *Table, vni uint32, from MAC, frame []byte) Verdic
 	}
 	switch uint16(i.eth.EthernetType) {
 	case uint16(layers.EthernetTypeARP):
-		return i.answerARP(n, p)
+		return i.answerARP(t, n, p)
 	case uint16(layers.EthernetTypeIPv4):
 		return i.inspect4(t, n, p, len(frame))
 	case uint16(layers.EthernetTypeIPv6):
@@ -160,25 +160,40 @@ func (i *Inspector) inspect4(t *Table, n *network, p *Port, frameBytes int) Verd
 	udp := i.transport == layers.IPProtocolUDP
 	switch {
 	case udp && i.udp.DstPort == dhcpServer && (from == p.Addr || from.IsUnspecified()):
-		return i.answerDHCP(n, p)
-	case from != p.Addr, udp && i.udp.DstPort == dhcpClient: // only a host answers DHCP
+		return i.answerDHCP(t, n, p)
+	case !n.sendsFrom(p, from), udp && i.udp.DstPort == dhcpClient: // only a host answers DHCP
 		return drop(ReasonSpoofed)
+	case n.routesAt(to) && from != p.Addr:
+		return drop(ReasonUnanswered)
 	case to == n.Service && udp && i.udp.DstPort == dnsServer:
-		return i.answerDNS(n, p)
+		return i.answerDNS(t, n, p)
 	case to == n.Service && udp && i.udp.DstPort == ntpServer && n.Gateway:
 		return i.ask(n, p)
-	case to == n.Service && i.ip4.Protocol == layers.IPProtocolICMPv4:
-		return i.answerPing(n, p)
-	case to == n.Service && i.ip4.Protocol == layers.IPProtocolTCP:
-		return i.refuseTCP(n, p)
-	case to == n.Service:
-		return drop(ReasonUnanswered)
+	case n.routesAt(to):
+		return i.answerAsRouter(n, p)
 	case frameBytes > etherBytes+n.MTU:
 		return i.refuseLarge(n, p, n.MTU)
-	case n.leaves(MAC(i.eth.DstMAC), to):
-		return Verdict{Action: Leave}
+	case MAC(i.eth.DstMAC) == n.ServiceMAC:
+		return i.route(t, n, p, frameBytes)
+	case to.IsMulticast() && len(p.Sources) > 0: // such as VRRP
+		return t.copyTo(n, p, n.sharing)
 	}
 	return n.forward(t.here, MAC(i.eth.DstMAC))
+}
+
+// answerAsRouter answers a packet for an address of the hosts, in the network or in a peer.
+func (i *Inspector) answerAsRouter(n *network, p *Port) Verdict {
+	if to := addr(i.ip4.DstIP); to != n.Service {
+		n = &network{Network: Network{Service: to, ServiceMAC: n.ServiceMAC}}
+	}
+	switch i.ip4.Protocol {
+	case layers.IPProtocolICMPv4:
+		return i.answerPing(n, p)
+	case layers.IPProtocolTCP:
+		return i.refuseTCP(n, p)
+	default:
+		return drop(ReasonUnanswered)
+	}
 }
 
 // inspect6 decides about an IPv6 packet.

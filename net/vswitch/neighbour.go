@@ -18,18 +18,21 @@ const (
 var allNodes = netip.MustParseAddr("ff02::1")
 
 // answerARP answers a port's question for the Ethernet address of another one.
-func (i *Inspector) answerARP(n *network, p *Port) Verdict {
+func (i *Inspector) answerARP(t *Table, n *network, p *Port) Verdict {
 	a := &i.arp
 	if a.Protocol != layers.EthernetTypeIPv4 || len(a.SourceHwAddress) != 6 || len(a.SourceProtAddress) != 4 {
 		return drop(ReasonMalformed)
 	}
 	from, wanted := addr(a.SourceProtAddress), addr(a.DstProtAddress)
 	public := p == n.uplink && !n.Subnet.Contains(from) // Linux asks in the name of a packet's source, if that is its own
-	if MAC(a.SourceHwAddress) != p.MAC || from != p.Addr && !from.IsUnspecified() && !public {
+	if MAC(a.SourceHwAddress) != p.MAC || !n.sendsFrom(p, from) && !from.IsUnspecified() && !public {
 		return drop(ReasonSpoofed)
 	}
+	if v, shared := i.relayARP(t, n, p, from, wanted); shared {
+		return v
+	}
 	owner := n.ServiceMAC
-	if wanted != n.Service {
+	if !n.routesAt(wanted) {
 		q := n.byAddr.get(wanted)
 		if q == nil || q == p {
 			return drop(ReasonUnanswered)

@@ -32,7 +32,7 @@ const (
 func (n *network) domain() string { return n.Name + "." + Zone }
 
 // answerDHCP gives a port its address.
-func (i *Inspector) answerDHCP(n *network, p *Port) Verdict {
+func (i *Inspector) answerDHCP(t *Table, n *network, p *Port) Verdict {
 	request, err := dhcpv4.FromBytes(i.udp.Payload)
 	if err != nil || request.OpCode != dhcpv4.OpcodeBootRequest {
 		return drop(ReasonMalformed)
@@ -40,7 +40,7 @@ func (i *Inspector) answerDHCP(n *network, p *Port) Verdict {
 	if request.ClientHWAddr.String() != net.HardwareAddr(p.MAC[:]).String() {
 		return drop(ReasonSpoofed)
 	}
-	reply := n.lease(p, request)
+	reply := n.lease(p, request, t.guestRoutes(n))
 	if reply == nil {
 		return drop(ReasonUnanswered)
 	}
@@ -52,7 +52,7 @@ func (i *Inspector) answerDHCP(n *network, p *Port) Verdict {
 }
 
 // lease returns the answer to a DHCP request, or nil.
-func (n *network) lease(p *Port, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
+func (n *network) lease(p *Port, request *dhcpv4.DHCPv4, routes dhcpv4.Routes) *dhcpv4.DHCPv4 {
 	service, own := net.IP(n.Service.AsSlice()), net.IP(p.Addr.AsSlice())
 	kind := dhcpv4.MessageTypeAck
 	switch request.MessageType() {
@@ -85,7 +85,13 @@ func (n *network) lease(p *Port, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 			options = append(options, dhcpv4.WithDNS(servers...))
 		}
 		if n.Gateway {
-			options = append(options, dhcpv4.WithRouter(service), dhcpv4.WithOption(dhcpv4.OptNTPServers(service)))
+			options = append(options, dhcpv4.WithOption(dhcpv4.OptNTPServers(service)))
+		}
+		if router := n.defaultRouter(); router.IsValid() {
+			options = append(options, dhcpv4.WithRouter(router.AsSlice()))
+		}
+		if len(routes) > 0 {
+			options = append(options, dhcpv4.WithOption(dhcpv4.OptClasslessStaticRoute(routes...)))
 		}
 		if request.MessageType() != dhcpv4.MessageTypeInform {
 			options = append(options, dhcpv4.WithYourIP(own), dhcpv4.WithLeaseTime(leaseSeconds))
@@ -101,14 +107,14 @@ func (n *network) lease(p *Port, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 // answerDNS answers a question for a name in the network's domain, or for the name of an
 // address. With a gateway the host answers all other questions. Without one they are refused, so that
 // a machine asks its next server.
-func (i *Inspector) answerDNS(n *network, p *Port) Verdict {
+func (i *Inspector) answerDNS(t *Table, n *network, p *Port) Verdict {
 	question := new(dns.Msg)
 	if err := question.Unpack(i.udp.Payload); err != nil || question.Response || len(question.Question) != 1 {
 		return drop(ReasonMalformed)
 	}
 	reply := new(dns.Msg).SetReply(question)
 	reply.Authoritative, reply.RecursionAvailable = true, n.Gateway
-	if n.resolve(reply, question.Question[0]); reply.Rcode == dns.RcodeRefused && n.Gateway {
+	if n.resolve(t, reply, question.Question[0]); reply.Rcode == dns.RcodeRefused && n.Gateway {
 		return i.ask(n, p)
 	}
 	packed, err := reply.Pack()
@@ -119,11 +125,11 @@ func (i *Inspector) answerDNS(n *network, p *Port) Verdict {
 }
 
 // resolve adds the answer to a question.
-func (n *network) resolve(reply *dns.Msg, q dns.Question) {
+func (n *network) resolve(t *Table, reply *dns.Msg, q dns.Question) {
 	name := strings.ToLower(strings.TrimSuffix(q.Name, "."))
 	header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET, Ttl: answerTTL}
 	if label, inside := strings.CutSuffix(name, "."+n.domain()); inside {
-		switch p := n.byName.get(label); {
+		switch p := t.named(n, label); {
 		case p == nil:
 			reply.Rcode = dns.RcodeNameError
 		case q.Qtype == dns.TypeA:
@@ -140,6 +146,17 @@ func (n *network) resolve(reply *dns.Msg, q dns.Question) {
 	if name != n.domain() {
 		reply.Rcode, reply.Authoritative = dns.RcodeRefused, false
 	}
+}
+
+// named returns the port with a name in a network, or else in one of its peers; or nil.
+func (t *Table) named(n *network, name string) *Port {
+	p := n.byName.get(name)
+	for _, vni := range n.Peers {
+		if peer := t.networks[vni]; p == nil && peer != nil {
+			p = peer.byName.get(name)
+		}
+	}
+	return p
 }
 
 // reverse returns the port whose address a name such as 2.0.20.10.in-addr.arpa stands for,

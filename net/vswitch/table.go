@@ -26,6 +26,8 @@ type Port struct {
 	Host scstore.DiskID // empty: nowhere at the moment
 	// Policy is nil if the network has no gateway and the port no rules.
 	Policy *filter.Policy
+	// Sources are further addresses from which it may send.
+	Sources []netip.Prefix
 }
 
 // Network is a network with its ports.
@@ -39,6 +41,12 @@ type Network struct {
 	Gateway     bool         // the service address leads to the outside
 	Nameservers []netip.Addr // that DHCP names; empty: the service address
 	Ports       []Port
+
+	Peers       []uint32   // the networks whose ports it reaches, by VNI
+	Routes      []Route    // that the hosts follow
+	GuestRoutes []Route    // that DHCP names
+	Router      netip.Addr // the default route that DHCP names; zero: the service address, with a gateway
+	Interface   netip.Addr // at which the hosts route, besides the service address; may be zero
 }
 
 // network is a Network with its indexes.
@@ -49,6 +57,8 @@ type network struct {
 	byName index[string, *Port]
 	guards index[MAC, Guard] // of this host's ports
 	uplink *Port
+
+	sharing []*Port // those with Sources
 }
 
 // Table has all networks as one host knows them. It never changes, so it is safe for
@@ -86,6 +96,7 @@ const (
 	Send                  // to Host, which has the port To
 	Leave                 // to the outside, if the port's filter agrees: see Table.Leave
 	Ask                   // the host answers Question
+	Copy                  // to each of Targets, under that port's Ethernet address
 )
 
 // Reason is why a frame was dropped.
@@ -125,14 +136,17 @@ type Verdict struct {
 	Host     scstore.DiskID // Send
 	Frame    []byte         // Answer
 	Question *Question      // Ask
+	Targets  *[]Verdict     // Copy
+	// VNI, with Deliver and Send, is the network of a port that the frame is routed to. Then To becomes its destination.
+	VNI uint32
 }
 
 // Single reports whether the verdict is for one frame alone.
-func (v Verdict) Single() bool { return v.Action == Answer || v.Action == Ask }
+func (v Verdict) Single() bool { return v.Action == Answer || v.Action == Ask || v.Action == Copy }
 
 // Same reports whether two frames can be handled together.
 func (v Verdict) Same(o Verdict) bool {
-	return v.Action == o.Action && !v.Single() && v.Reason == o.Reason && v.To == o.To && v.Host == o.Host
+	return v.Action == o.Action && !v.Single() && v.Reason == o.Reason && v.To == o.To && v.Host == o.Host && v.VNI == o.VNI
 }
 
 func drop(r Reason) Verdict { return Verdict{Reason: r} }
