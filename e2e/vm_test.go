@@ -42,7 +42,7 @@ n=$(dd if=/dev/vda bs=16 count=1 2>/dev/null | tr -dc 0-9)
 n=$((${n:-0} + 1))
 printf '%-16s' $n | dd of=/dev/vda conv=fsync 2>/dev/null
 for disk in /dev/vd[b-z] /dev/sr*; do mount -t iso9660 -o ro "$disk" /disk 2>/dev/null && break; done
-cat /disk/user-data
+cat /disk/user-data /disk/openstack/latest/user_data 2>/dev/null
 if [ -e /sys/class/net/eth0 ]; then
 	printf '#!/bin/sh\n[ $1 != bound ] || { ip addr add $ip/$mask dev eth0; ip link set eth0 mtu 1350; }\n' >/run/dhcp
 	chmod +x /run/dhcp

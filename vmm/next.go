@@ -75,6 +75,8 @@ func Next(vm *meta.PlacedVM, here, moved bool, p Process) Step {
 		return Nothing // it starts where the disks are then
 	case vm.Wanted == meta.VMRunning, vm.Wanted == meta.VMMigrating:
 		return run(vm, p, reported)
+	case vm.Wanted == meta.VMMoving && vm.Paused() && p.Phase == Held:
+		return Continue // so that the guest can shut down
 	case vm.Wanted == meta.VMMoving && (p.Phase == Running || p.Phase == Silent || p.Phase == Waiting):
 		return Nothing // the guest is shutting down
 	case alive:
@@ -109,8 +111,13 @@ func run(vm *meta.PlacedVM, p Process, reported bool) Step {
 	case Running:
 		if !reported || vm.Report.Disk != vm.Disk {
 			return ReportRunning
+		} else if vm.Paused() && vm.Wanted == meta.VMRunning && !p.Asleep {
+			return Pause
 		}
 	case Held, Waiting:
+		if vm.Paused() && p.Phase == Held && vm.Report.Disk == vm.Disk { // after a move it runs for a moment, to take its disks
+			return Nothing
+		}
 		return Continue
 	case Off:
 		return ReportStopped

@@ -39,6 +39,7 @@ programs send the header "Authorization: Bearer TOKEN".`,
 		}),
 	}
 	durationFlag(cmd.Flags(), &req.Valid, "valid", "how long it is valid, such as 12h or 90d (default 30d)")
+	cmd.Flags().StringVar(&req.Project, "project", "", "limit it to this project")
 	cmd.Flags().StringVar(&req.Note, "note", "", "its purpose, for token ls")
 	return withPasswordFlag(cmd)
 }

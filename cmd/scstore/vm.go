@@ -14,7 +14,7 @@ import (
 
 func newVM(e *environ) *cobra.Command {
 	return group("vm", "virtual machines",
-		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
+		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMPause(e), newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
 		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), newVMRollback(e), newVMClone(e), newVMImport(e))
 }
 
@@ -148,10 +148,22 @@ func newVMStart(e *environ) *cobra.Command {
 		Use:   "start VM",
 		Short: "start a virtual machine",
 		Long: `Start a virtual machine at the host that owns its disks. The command returns when the
-guest boots. A machine that runs stays as it is. If its guest is asleep, it wakes up.`,
+guest boots. A machine that runs stays as it is. If its guest is asleep or paused, it continues.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StartVM(cmd.Context(), args[0]) })
+		},
+	}
+}
+
+func newVMPause(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "pause VM",
+		Short: "stop the processors of a virtual machine",
+		Long:  `Stop the processors of a guest until vm start. It keeps its memory, and stays paused when it moves live.`,
+		Args:  exactArgs("VM"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.PauseVM(cmd.Context(), args[0]) })
 		},
 	}
 }

@@ -79,12 +79,17 @@ func (r records) propose(ctx context.Context, op meta.Op) error {
 	return err
 }
 
-// create is propose for a record that may be the first one. All hosts must know accounts before that.
+// create is propose for a record that may be the first one. All hosts must know its kind before that.
 func (r records) create(ctx context.Context, op meta.Op) error {
 	if err := (meta.Command{Op: op}).Validate(); err != nil {
 		return err
 	}
-	if _, err := r.log.Raise(retry.Ensure(ctx), meta.GroupNamespace, meta.LevelAccounts); err != nil {
+	level := meta.LevelAccounts
+	_, scoped := op.(accounts.AddScopedToken)
+	if user, is := op.(accounts.AddUser); scoped || is && !accounts.PlainName(user.Name) {
+		level = meta.LevelScopes
+	}
+	if _, err := r.log.Raise(retry.Ensure(ctx), meta.GroupNamespace, level); err != nil {
 		return err
 	}
 	return r.propose(ctx, op)

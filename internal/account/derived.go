@@ -1,10 +1,14 @@
 package account
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta/accounts"
+	"scstore/internal/api"
 	"scstore/internal/asker"
 )
 
@@ -22,4 +26,27 @@ func (a tokens) parent(ctx context.Context, u accounts.User, password string) (*
 		return &t, nil
 	}
 	return nil, denied
+}
+
+// freshLogin is for how long a login stands for the password when it makes an application credential.
+const freshLogin = time.Hour
+
+// scope returns the one that a request names, which is within that of the parent. Errors: ErrNotFound, ErrDenied,
+// ErrInvalid.
+func (a tokens) scope(ctx context.Context, req api.NewUserToken, parent *accounts.Token) (accounts.Scope, error) {
+	if req.Project == "" {
+		if req.Role != scstore.RoleNone || req.Secret != "" {
+			return accounts.Scope{}, fmt.Errorf("a role without a project: %w", scstore.ErrInvalid)
+		}
+		return accounts.Scope{}, nil
+	}
+	if err := asker.NeedProject(ctx, scstore.RoleReader, req.Project); err != nil {
+		return accounts.Scope{}, err
+	}
+	p, err := a.project(ctx, req.Project)
+	scope := accounts.Scope{Project: p.ID, Role: cmp.Or(req.Role, scstore.RoleAdmin)}
+	if parent != nil && parent.Scope != (accounts.Scope{}) { // whose project is the only one that the caller sees
+		scope.Role = min(scope.Role, parent.Scope.Role)
+	}
+	return scope, err
 }

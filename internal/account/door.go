@@ -37,7 +37,7 @@ type pass struct {
 func passOf(s *accounts.State, digest accounts.Digest) pass {
 	u, t, _ := s.TokenUser(digest)
 	r := asker.Rights{Projects: map[string]scstore.Role{}, Networks: map[string]scstore.Role{}}
-	for _, m := range u.Roles {
+	for _, m := range rolesOf(s, u, t.Scope) {
 		if m.Project == "" {
 			r.Cluster = m.Role
 			continue
@@ -49,6 +49,24 @@ func passOf(s *accounts.State, digest accounts.Digest) pass {
 		}
 	}
 	return pass{t, u.Name, r}
+}
+
+// rolesOf returns the roles of a user that a scope leaves. A role in the cluster counts as one in the scope's project.
+func rolesOf(s *accounts.State, u accounts.User, scope accounts.Scope) []accounts.Membership {
+	if scope == (accounts.Scope{}) {
+		return u.Roles
+	}
+	project, exists := s.ProjectName(scope.Project.String())
+	role := scstore.RoleNone
+	for _, m := range u.Roles {
+		if m.Project == "" || m.Project == project {
+			role = max(role, m.Role)
+		}
+	}
+	if !exists || role == scstore.RoleNone {
+		return nil
+	}
+	return []accounts.Membership{{Project: project, Role: min(role, scope.Role)}}
 }
 
 // Known returns the context of a client with TLS. The caller must end ctx when the client is gone.

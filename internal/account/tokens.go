@@ -43,7 +43,7 @@ func expired(t accounts.Token) bool { return wall.Now().UnixMilli() >= t.Expires
 func describeToken(user string, t accounts.Token) api.UserToken {
 	return api.UserToken{
 		ID: t.Digest.ID(), User: user, Kind: t.Kind.String(), Note: t.Note,
-		CreatedAt: time.UnixMilli(t.CreatedAtMs).UTC(), ExpiresAt: time.UnixMilli(t.ExpiresAtMs).UTC(),
+		CreatedAt: time.UnixMilli(t.CreatedAtMs).UTC(), ExpiresAt: time.UnixMilli(t.ExpiresAtMs).UTC(), Role: t.Scope.Role,
 	}
 }
 
@@ -61,7 +61,7 @@ func (a tokens) Login(ctx context.Context, req api.Login, address string) (api.U
 	if err != nil {
 		return api.UserToken{}, fmt.Errorf("log in: %w", err)
 	}
-	return a.issue(ctx, u, nil, accounts.KindLogin, LoginLife, "from "+try.address)
+	return a.issue(ctx, u, nil, accounts.Token{Kind: accounts.KindLogin, Note: "from " + try.address}, LoginLife, "")
 }
 
 // NewUserToken creates a token.
@@ -77,19 +77,27 @@ func (a tokens) NewUserToken(ctx context.Context, req api.NewUserToken) (api.Use
 		return api.UserToken{}, err
 	}
 	parent, err := a.parent(ctx, u, req.Password)
+	t := accounts.Token{Kind: accounts.KindToken, Note: req.Note}
+	if err == nil {
+		t.Scope, err = a.scope(ctx, req, parent)
+	}
 	if err != nil {
 		return api.UserToken{}, fmt.Errorf("make a token: %w", err)
+	}
+	if req.Secret != "" && parent != nil && parent.Kind == accounts.KindLogin && wall.Now().UnixMilli() < parent.CreatedAtMs+freshLogin.Milliseconds() {
+		parent = nil // OpenStack's requests have no place for the password
 	}
 	if parent != nil && wall.Now().Add(req.Valid).UnixMilli() > parent.ExpiresAtMs {
 		return api.UserToken{}, scstore.Hint(fmt.Errorf("a token for %s would outlive your %s: %w", req.Valid, parent.Kind, scstore.ErrDenied), "add --password, choose a shorter time, or ask an admin")
 	}
-	return a.issue(ctx, u, parent, accounts.KindToken, cmp.Or(req.Valid, TokenLife), req.Note)
+	return a.issue(ctx, u, parent, t, cmp.Or(req.Valid, TokenLife), req.Secret)
 }
 
-// issue creates a secret for a user.
-func (a tokens) issue(ctx context.Context, u accounts.User, parent *accounts.Token, kind accounts.Kind, life time.Duration, note string) (api.UserToken, error) {
-	text := tokenPrefix + strings.ToLower(rand.Text())
-	out, err := a.add(ctx, u, parent, accounts.Token{Digest: sha256.Sum256([]byte(text)), Kind: kind, Note: note, ExpiresAtMs: wall.Now().Add(life).UnixMilli()})
+// issue creates a token for a user. Its text is random unless one is given.
+func (a tokens) issue(ctx context.Context, u accounts.User, parent *accounts.Token, t accounts.Token, life time.Duration, text string) (api.UserToken, error) {
+	text = cmp.Or(text, tokenPrefix+strings.ToLower(rand.Text()))
+	t.Digest, t.ExpiresAtMs = sha256.Sum256([]byte(text)), wall.Now().Add(life).UnixMilli()
+	out, err := a.add(ctx, u, parent, t)
 	out.Text = text
 	return out, err
 }
@@ -99,6 +107,7 @@ func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token
 	t.CreatedAtMs = wall.Now().UnixMilli()
 	if parent != nil {
 		t.Parent, t.ExpiresAtMs = parent.Digest, min(t.ExpiresAtMs, parent.ExpiresAtMs)
+		t.Scope = cmp.Or(t.Scope, parent.Scope)
 	}
 	plain := accounts.AddToken{Name: u.Name, ID: u.ID, Password: u.Password, Token: t}
 	var op meta.Op = plain
@@ -106,7 +115,14 @@ func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token
 	if parent != nil && parent.Kind != accounts.KindLogin && a.log.TryRaise(ctx, meta.GroupNamespace, meta.LevelOrigins) {
 		op = accounts.DeriveToken{AddToken: plain}
 	}
-	err := a.propose(ctx, op)
+	propose := a.propose
+	if t.Scope != (accounts.Scope{}) {
+		if _, derived := op.(accounts.DeriveToken); !derived {
+			plain.Token.Parent = accounts.Digest{}
+		}
+		op, propose = accounts.AddScopedToken{DeriveToken: accounts.DeriveToken{AddToken: plain}}, a.create
+	}
+	err := propose(ctx, op)
 	if errors.Is(err, scstore.ErrNoSpace) {
 		err = scstore.Hint(err, "a user has at most %d: revoke some with scstore token rm", accounts.MaxTokens)
 	}
@@ -152,14 +168,17 @@ func (a tokens) sign(ctx context.Context, u accounts.User, request []byte) (*x50
 	return x509.ParseCertificate(der)
 }
 
-// each calls f with the tokens that the asker manages.
+// each calls f with the tokens that the caller manages. One with a scope manages only itself and its children.
 func (a tokens) each(ctx context.Context, f func(user string, t accounts.Token)) error {
 	var list []accounts.User
 	err := a.current(ctx, func(s *accounts.State) { list = s.Users() })
+	own, _ := ctx.Value(tokenKey{}).(accounts.Token)
 	for _, u := range list {
 		if asker.NeedUser(ctx, u.Name) == nil {
 			for _, t := range u.Tokens {
-				f(u.Name, t)
+				if own.Scope == (accounts.Scope{}) || t.Digest == own.Digest || t.Parent == own.Digest {
+					f(u.Name, t)
+				}
 			}
 		}
 	}

@@ -87,6 +87,12 @@ type NewUserToken struct {
 
 	// Without Password, the token expires with that of the caller, unless that is an admin of the cluster.
 	Password string `json:"password,omitempty"`
+
+	// With Project, the token has only the user's role in that one, and at most Role.
+	Project string       `json:"project,omitempty" names:"project"`
+	Role    scstore.Role `json:"role,omitempty"`
+
+	Secret string `json:"-"` // the token's text, for an application credential of OpenStack
 }
 
 // UserToken proves that a client belongs to a user.
@@ -98,6 +104,8 @@ type UserToken struct {
 	Note      string    `json:"note,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 	ExpiresAt time.Time `json:"expires_at"`
+
+	Role scstore.Role `json:"role,omitempty"` // the highest that it has, if it is limited to one project
 }
 
 // Project is a folder with members and a quota.

@@ -45,7 +45,8 @@ const (
 	EventJob     = "job"
 	EventAccount = "account"
 	EventProject = "project"
-	EventGap     = "gap" // events are missing here
+	EventCloud   = "openstack" // an object that only the OpenStack API has
+	EventGap     = "gap"       // events are missing here
 )
 
 // Event is a change that people want to know of.

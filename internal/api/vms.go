@@ -17,6 +17,8 @@ type Machines interface {
 	// PlaceVM chooses hosts for a VM, and changes nothing. Errors, with the reason for each host: ErrInvalid for a
 	// rule, ErrNoSpace, ErrUnreachable; ErrNotFound if there is no such host.
 	PlaceVM(ctx context.Context, req PlaceVM) (Places, error)
+	// PauseVM stops the processors of a guest, until StartVM. It keeps its memory. Errors: ErrNotFound, ErrBusy.
+	PauseVM(ctx context.Context, name string) (VM, error)
 	// Offers describes the hypervisor of this host.
 	Offers(ctx context.Context) (Offers, error)
 }
@@ -111,8 +113,28 @@ type CreateVM struct {
 	UserData []byte   `json:"user_data,omitempty"` // for cloud-init
 	SSHKeys  []string `json:"ssh_keys,omitempty"`  // public keys for the guest's default user
 
+	ConfigDrive *ConfigDrive `json:"config_drive,omitempty"` // its seed is in OpenStack's format, and UserData may be anything
+
 	SeedCD      bool `json:"seed_cd,omitempty"`      // the guest sees its seed as a CD, not as a disk
 	UUIDSerials bool `json:"uuid_serials,omitempty"` // as in ChangeVM
+}
+
+// ConfigDrive is what a guest of OpenStack is told about its server.
+type ConfigDrive struct {
+	Name     string            `json:"name,omitempty"`
+	Hostname string            `json:"hostname,omitempty"` // empty: the VM's name, for both
+	Zone     string            `json:"zone,omitempty"`
+	Project  string            `json:"project,omitempty"` // its id
+	Index    int               `json:"index,omitempty"`   // among the servers of one request
+	Metadata map[string]string `json:"metadata,omitempty"`
+	Keys     []GuestKey        `json:"keys,omitempty"`
+}
+
+// GuestKey is the public half of a key pair.
+type GuestKey struct {
+	Name string `json:"name"`
+	Type string `json:"type"` // "ssh" or "x509"
+	Data string `json:"data"`
 }
 
 // VMSettings are the optional parts of a machine's definition. An empty field means its first value.
@@ -175,7 +197,7 @@ const (
 	VMStopped  VMState = "stopped"
 	VMStarting VMState = "starting"
 	VMRunning  VMState = "running"
-	VMPaused   VMState = "paused" // it runs, but waits for space on its host
+	VMPaused   VMState = "paused" // by PauseVM, or it waits for space on its host
 	VMAsleep   VMState = "asleep" // it runs, but the guest has suspended itself
 	VMStopping VMState = "stopping"
 	VMMoving   VMState = "moving" // to another host; the guest may run meanwhile

@@ -36,6 +36,11 @@ func (c *Client) StartVM(ctx context.Context, name string) (VM, error) {
 	return callVM[VM](ctx, c, http.MethodPost, name, "/start")
 }
 
+// PauseVM stops the processors of a guest.
+func (c *Client) PauseVM(ctx context.Context, name string) (VM, error) {
+	return callVM[VM](ctx, c, http.MethodPost, name, "/pause")
+}
+
 // StopVM shuts a virtual machine down, or cuts its power.
 func (c *Client) StopVM(ctx context.Context, name string, force bool) (VM, error) {
 	return callVM[VM](ctx, c, http.MethodPost, name, "/stop?"+RemoveOptions{Force: force}.query())

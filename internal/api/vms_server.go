@@ -15,6 +15,7 @@ func (s *Server) vmsRoutes(mux router) {
 	mux.HandleFunc("DELETE /v1/vms/{name}", s.removeVM)
 	mux.HandleFunc("POST /v1/vms/{name}/start", s.startVM)
 	mux.HandleFunc("POST /v1/vms/{name}/stop", s.stopVM)
+	serveCall(mux, "POST /v1/vms/{name}/pause", func(r *http.Request) (VM, error) { return s.service.PauseVM(r.Context(), r.PathValue("name")) })
 	mux.HandleFunc("POST /v1/vms/{name}/migrate", s.migrateVM)
 	mux.HandleFunc("GET /v1/vms/{name}/history", s.vmHistory)
 	mux.HandleFunc("POST /v1/vms/{name}/restart", s.restartVM)

@@ -219,6 +219,12 @@ func (r recorder) SetDNS(ctx context.Context, network string, servers []string) 
 	return v, err
 }
 
+func (r recorder) SetRouting(ctx context.Context, network string, routing api.Routing) (api.Network, error) {
+	v, err := r.Service.SetRouting(ctx, network, routing)
+	r.did(ctx, err, api.EventNetwork, network, "has other peers or routes", "router", v.Router)
+	return v, err
+}
+
 func (r recorder) SetRule(ctx context.Context, network string, rule api.NetRule, remove bool) (api.NetRule, error) {
 	v, err := r.Service.SetRule(ctx, network, rule, remove)
 	r.did(ctx, err, api.EventNetwork, network, map[bool]string{true: "has lost a rule", false: "has a new rule"}[remove],
@@ -287,6 +293,12 @@ func (r recorder) RollbackVM(ctx context.Context, name string, req api.RollbackV
 func (r recorder) StartVM(ctx context.Context, name string) (api.VM, error) {
 	v, err := r.Service.StartVM(ctx, name)
 	r.did(ctx, err, api.EventMachine, name, "was started at "+v.Host, "host", v.Host)
+	return v, err
+}
+
+func (r recorder) PauseVM(ctx context.Context, name string) (api.VM, error) {
+	v, err := r.Service.PauseVM(ctx, name)
+	r.did(ctx, err, api.EventMachine, name, "was paused")
 	return v, err
 }
 

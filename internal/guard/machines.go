@@ -32,6 +32,10 @@ func (g machines) StartVM(ctx context.Context, name string) (api.VM, error) {
 	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.StartVM(ctx, name) })
 }
 
+func (g machines) PauseVM(ctx context.Context, name string) (api.VM, error) {
+	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.PauseVM(ctx, name) })
+}
+
 func (g machines) StopVM(ctx context.Context, name string, force bool) (api.VM, error) {
 	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.StopVM(ctx, name, force) })
 }

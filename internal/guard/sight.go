@@ -168,7 +168,7 @@ func (s sight) event(e *api.Event) (seen bool) {
 	switch e.Kind {
 	case api.EventGap:
 		e.Text, seen = "events may be missing here", true
-	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventMachine, api.EventJob:
+	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventMachine, api.EventJob, api.EventCloud:
 		seen = s.Sees(e.Subject)
 	case api.EventNetwork, api.EventPort:
 		network, _, _ := strings.Cut(e.Subject, "/")

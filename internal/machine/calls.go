@@ -89,6 +89,9 @@ func (m *Machines) StartVM(ctx context.Context, name string) (api.VM, error) {
 			err = m.awaitStart(ctx, vm.ID, run)
 		}
 		if err == nil {
+			err = m.unpause(ctx, vm)
+		}
+		if err == nil {
 			err = m.Hypervisor.Wake(ctx, vm.ID)
 		}
 		if err != nil {
@@ -133,7 +136,7 @@ func (m *Machines) stop(ctx context.Context, vm *record, force bool) (err error)
 		_, err = m.want(ctx, vm, meta.VMStopped)
 	} else if p, failed := m.Hypervisor.Process(ctx, vm.ID); failed == nil && p.Phase == vmm.Waiting {
 		err = scstore.Hint(fmt.Errorf("%s: %w", p.Detail, scstore.ErrBusy), "free some space, or cut its power: scstore vm stop --force %s", shell.Operand(vm.Name))
-	} else {
+	} else if err = m.unpause(ctx, vm); err == nil {
 		err = m.Hypervisor.PowerDown(ctx, vm.ID)
 	}
 	if err != nil {

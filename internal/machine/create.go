@@ -67,6 +67,11 @@ func (m *making) create(ctx context.Context) error {
 	if err != nil || m.req.DryRun {
 		return err
 	}
+	if m.req.ConfigDrive != nil { // earlier releases could not revise it
+		if _, err := m.Log.Raise(ctx, meta.GroupNamespace, meta.LevelScopes); err != nil {
+			return err
+		}
+	}
 	if err := m.checkBoot(ctx); err != nil {
 		return err
 	}

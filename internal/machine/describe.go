@@ -184,7 +184,7 @@ func (m *Machines) addGuests(ctx context.Context, list []record, out []api.VM) {
 			out[i].State, out[i].Detail = api.VMPaused, "the guest is paused until its host has renewed the lease on its disks"
 		case m.here(vm):
 			asking.Go(func() {
-				m.addGuest(ctx, vm.ID, &out[i])
+				m.addGuest(ctx, vm, &out[i])
 				m.addDevices(ctx, vm, out[i].Disks)
 			})
 		case !passedOn:
@@ -197,12 +197,14 @@ func (m *Machines) addGuests(ctx context.Context, list []record, out []api.VM) {
 }
 
 // addGuest adds how the guest of a machine is that runs here.
-func (m *Machines) addGuest(ctx context.Context, id meta.VMID, out *api.VM) {
-	accel := m.Hypervisor.Accel(id)
+func (m *Machines) addGuest(ctx context.Context, vm *record, out *api.VM) {
+	accel := m.Hypervisor.Accel(vm.ID)
 	out.Accel, out.AccelWhy = accel.Name, accel.Why
-	p, err := m.Hypervisor.Process(ctx, id)
+	p, err := m.Hypervisor.Process(ctx, vm.ID)
 	switch {
 	case err != nil || out.State != api.VMRunning:
+	case p.Phase == vmm.Held && vm.Paused():
+		out.State, out.Detail = api.VMPaused, pausedDetail
 	case p.Phase == vmm.Waiting:
 		out.State, out.Detail = api.VMPaused, p.Detail
 	case p.Asleep:

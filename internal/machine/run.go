@@ -106,6 +106,8 @@ func (r *runner) notice(g meta.GroupID, op meta.Op) {
 		r.changed(op.ID)
 	case meta.SetVM:
 		r.changed(op.ID)
+	case meta.PauseVM:
+		r.changed(op.ID)
 	case meta.ReportVM:
 		r.changed(op.ID)
 	case meta.OpenFence:
@@ -225,7 +227,9 @@ func (r *runner) do(ctx context.Context, id meta.VMID, vm *record, step vmm.Step
 		}
 		r.watchRevival(ctx, vm)
 	case vmm.Pause:
-		r.Logger.Warn("a virtual machine is paused: the lease on its disks is over", "vm", vm.Name)
+		if !vm.Paused() {
+			r.Logger.Warn("a virtual machine is paused: the lease on its disks is over", "vm", vm.Name)
+		}
 		return r.Hypervisor.Pause(ctx, id)
 	case vmm.Kill:
 		return r.Hypervisor.Kill(ctx, id)

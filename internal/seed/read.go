@@ -25,15 +25,25 @@ func Open(from io.ReaderAt) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the seed: %v: %w", err, scstore.ErrCorrupt)
 	}
-	children, err := root.GetChildren()
-	if err != nil {
+	r := &Reader{map[string]*iso9660.File{}}
+	if err := r.index(root, ""); err != nil {
 		return nil, fmt.Errorf("read the seed: %v: %w", err, scstore.ErrCorrupt)
 	}
-	r := &Reader{map[string]*iso9660.File{}}
-	for _, file := range children {
-		r.files[strings.ToLower(file.Name())] = file
-	}
 	return r, nil
+}
+
+// index finds the files of a folder, and those on the way to the files of a config drive.
+func (r *Reader) index(folder *iso9660.File, prefix string) error {
+	children, err := folder.GetChildren()
+	for _, file := range children {
+		name := prefix + strings.ToLower(file.Name())
+		if !file.IsDir() {
+			r.files[name] = file
+		} else if err == nil && strings.HasPrefix(driveAbout, name+"/") {
+			err = r.index(file, name+"/")
+		}
+	}
+	return err
 }
 
 // Boot returns the kernel, followed by the initrd, and their lengths; 0 for what is not there.
@@ -63,7 +73,9 @@ func (r *Reader) size(name string) int64 {
 }
 
 // Config returns the files for cloud-init.
-func (r *Reader) Config() (Content, error) { return r.content(about, userData, network) }
+func (r *Reader) Config() (Content, error) {
+	return r.content(about, userData, network, driveAbout, driveData, driveNetwork)
+}
 
 func (r *Reader) content(names ...string) (c Content, err error) {
 	c = Content{}
@@ -82,12 +94,15 @@ func (r *Reader) content(names ...string) (c Content, err error) {
 
 // Repeat adds to a request what the seed was made from. Errors: ErrCorrupt.
 func (r *Reader) Repeat(req *api.CreateVM) error {
-	c, err := r.content(about, userData, kernel, initrd)
+	c, err := r.content(about, userData, kernel, initrd, driveAbout, driveData)
 	if err != nil {
 		return err
 	}
+	if req.Kernel, req.Initrd = c[kernel], c[initrd]; c.isDrive() {
+		return c.repeatDrive(req)
+	}
 	who, err := c.instance()
-	req.Kernel, req.Initrd, req.UserData, req.SSHKeys = c[kernel], c[initrd], c[userData], append(who.Keys, req.SSHKeys...)
+	req.UserData, req.SSHKeys = c[userData], append(who.Keys, req.SSHKeys...)
 	return err
 }
 

@@ -1,5 +1,5 @@
 // Package seed makes and reads the seed of a virtual machine: a CD-ROM in the format of cloud-init's data
-// source NoCloud, with the kernel to boot, if there is one. It is a small volume that moves with the
+// source NoCloud, or a config drive; with the kernel to boot, if there is one. It is a small volume that moves with the
 // machine's disks.
 //
 // Source: https://cloudinit.readthedocs.io/en/latest/reference/datasources/nocloud.html
@@ -41,7 +41,7 @@ type Content map[string][]byte
 
 // Needed reports whether a machine needs a seed. One whose disks have ports needs it too.
 func Needed(req *api.CreateVM) bool {
-	return len(req.Kernel)+len(req.UserData)+len(req.SSHKeys)+len(req.Networks) > 0
+	return len(req.Kernel)+len(req.UserData)+len(req.SSHKeys)+len(req.Networks) > 0 || req.ConfigDrive != nil
 }
 
 // instance is the content of the file about.
@@ -76,16 +76,19 @@ func New(req *api.CreateVM, id meta.VMID) (Content, error) {
 		return nil, err
 	}
 	c, who := Content{userData: nil}, instance{ID: id.String(), Name: path.Base(req.Name)}
+	c[about] = encode(who)
 	switch {
+	case req.ConfigDrive != nil:
+		c = newDrive(req, id, keys)
 	case len(req.UserData) > 0:
 		if c[userData], err = typed.UserData(req.UserData); err != nil {
 			return nil, fmt.Errorf("user data: %w", err)
 		}
 		who.Keys = keys
+		c[about] = encode(who)
 	case len(keys) > 0:
 		c[userData] = append([]byte("#cloud-config\n"), encode(map[string][]string{"ssh_authorized_keys": keys})...)
 	}
-	c[about] = encode(who)
 	if len(req.Kernel) > 0 {
 		c[kernel] = req.Kernel
 	}
@@ -98,6 +101,10 @@ func New(req *api.CreateVM, id meta.VMID) (Content, error) {
 // SetCards tells cloud-init to ask for an address on every network card. Left to itself it takes only
 // the first one. This is version 2 of its format. The cards keep the names that the guest gives them.
 func (c Content) SetCards(macs []string) {
+	if c.isDrive() {
+		c[driveNetwork] = networkData(macs)
+		return
+	}
 	type ethernet struct {
 		Match map[string]string `json:"match"`
 		DHCP  bool              `json:"dhcp4"`
@@ -114,14 +121,17 @@ func (c Content) SetCards(macs []string) {
 // Revise adds keys and replaces the cards, and reports whether that changes anything. Then the machine becomes
 // another instance, because cloud-init applies both only once for each. Errors: ErrCorrupt.
 func (c Content) Revise(keys, macs []string) (changed bool, err error) {
-	before := c[network]
+	sum := sha256.Sum256(encode([][]string{keys, macs}))
+	before, suffix := c[network], fmt.Sprintf("-%x", sum[:4])
+	if c.isDrive() {
+		return c.reviseDrive(keys, macs, suffix)
+	}
 	if c.SetCards(macs); len(keys) == 0 && bytes.Equal(before, c[network]) {
 		return false, nil
 	}
 	who, err := c.instance()
 	who.Keys = append(who.Keys, keys...)
-	sum := sha256.Sum256(encode([][]string{keys, macs}))
-	who.ID += fmt.Sprintf("-%x", sum[:4])
+	who.ID += suffix
 	c[about] = encode(who)
 	return true, err
 }
@@ -148,7 +158,11 @@ func (c Content) Write() (f *os.File, sizeBytes int64, err error) {
 	if f, err = os.CreateTemp("", "scstore-seed-"); err != nil {
 		return nil, 0, fmt.Errorf("make a seed: %w", err)
 	}
-	err = errors.Join(os.Remove(f.Name()), w.WriteTo(f, label))
+	name := label
+	if c.isDrive() {
+		name = driveLabel
+	}
+	err = errors.Join(os.Remove(f.Name()), w.WriteTo(f, name))
 	if err == nil {
 		sizeBytes, err = f.Seek(0, io.SeekEnd)
 	}
