@@ -165,7 +165,7 @@ func (h *Host) openServers(secure *tls.Config) {
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
-		Service: service, Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
+		Service: openstack.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
 	h.jobs.Store(h.api)
@@ -183,6 +183,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	if h.openStack != nil {
 		door := openstack.New(openstack.Options{
 			Service: service, Jobs: h.api, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
+			Tell: h.trail.Tell,
 		})
 		l := tls.NewListener(limited{h.openStack, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return door.Serve(l) }, close: door.Close})

@@ -25,6 +25,9 @@ var actors = map[string]actor{
 	"createImage": createServerImage, "lock": lock(true), "unlock": lock(false), "addSecurityGroup": regroup(true), "removeSecurityGroup": regroup(false),
 	"os-getConsoleOutput": consoleOutput, "os-getVNCConsole": oldConsole("novnc"), "os-getSerialConsole": oldConsole("serial"),
 	"os-migrateLive": migrateLive, "migrate": migrateCold, "evacuate": evacuate, "os-resetState": resetState,
+	"pause": rest("pause", pausing, "", []string{active}, (*call).pauseMachine), "unpause": rest("unpause", unpausing, "", []string{paused}, (*call).startMachine),
+	"suspend": rest("suspend", suspending, suspended, []string{active}, (*call).pauseMachine), "resume": rest("resume", resuming, "", []string{suspended}, (*call).startMachine),
+	"shelve": shelve, "unshelve": unshelve,
 	"forceDelete": func(c *call, s *instance, _ json.RawMessage) (any, error) { return deleteServer(c, s) },
 }
 
@@ -90,13 +93,11 @@ func (c *call) stopMachine(s *instance, patience time.Duration) error {
 }
 
 func powerOn(c *call, s *instance, _ json.RawMessage) (any, error) {
-	return c.start(s, task{name: "start", state: poweringOn, from: []string{shutOff, failed, "SUSPENDED"}, work: (*call).startMachine})
+	return c.start(s, task{name: "start", state: poweringOn, from: []string{shutOff, failed, suspended}, work: (*call).startMachine})
 }
 
 func powerOff(c *call, s *instance, _ json.RawMessage) (any, error) {
-	return c.start(s, task{name: "stop", state: poweringOff, from: []string{active, failed, "PAUSED", "SUSPENDED"}, work: func(c *call, s *instance) error {
-		return c.stopMachine(s, c.patience(s))
-	}})
+	return c.start(s, task{name: "stop", state: poweringOff, from: []string{active, failed, paused, suspended}, work: (*call).shutDown})
 }
 
 // rebootShown is how long a reboot is shown at least: some clients wait until they have seen it.
@@ -109,7 +110,7 @@ func reboot(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	err := decode(arguments, &req)
 	t, patience := task{name: "reboot", state: rebooting, from: []string{active}}, c.patience(s)
 	if req.Type == "HARD" || req.Type == "hard" {
-		t.state, t.from, patience = resetting, []string{active, shutOff, failed, "PAUSED", "SUSPENDED"}, 0
+		t.state, t.from, patience = resetting, []string{active, shutOff, failed, paused, suspended}, 0
 	} else if err != nil || req.Type != "SOFT" && req.Type != "soft" {
 		return nil, cmp.Or(err, bad("The type of a reboot is SOFT or HARD."))
 	}
@@ -308,6 +309,7 @@ type eventBody struct {
 	Start  string  `json:"start_time"`
 	End    *string `json:"finish_time"`
 	Result *string `json:"result"`
+	HostID *string `json:"hostId,omitempty"`
 }
 
 func (c *call) describeAction(s *instance, a action) actionBody {
@@ -331,7 +333,7 @@ func showAction(c *call, s *instance) (any, error) {
 	if !found {
 		return nil, missing("Action", c.r.PathValue("request"))
 	}
-	body, e := c.describeAction(s, a), eventBody{Name: "compute_" + a.Name, Start: micro(a.Start)}
+	body, e := c.describeAction(s, a), eventBody{Name: "compute_" + a.Name, Start: micro(a.Start), HostID: since(c, 62, hostID(c.ownerID(s.Project), a.From))}
 	if !a.End.IsZero() {
 		e.End, e.Result = new(micro(a.End)), new(map[bool]string{true: "Success", false: "Error"}[a.Error == ""])
 	}

@@ -64,7 +64,7 @@ func (c *call) alter(s *instance, name string, work func(c *call, s *instance) e
 			return conflict("Instance %s is not ready: it has no machine.", s.ID)
 		}
 		began := false
-		err := c.await(s, task{name: name, state: changing, from: []string{active, shutOff, verifyResize}, work: func(c *call, s *instance) error {
+		err := c.await(s, task{name: name, state: changing, from: []string{active, shutOff, verifyResize, shelved}, work: func(c *call, s *instance) error {
 			began = true
 			return work(c, s)
 		}})
@@ -129,8 +129,8 @@ type interfaceBody struct {
 }
 
 func (c *call) describeCard(p port) interfaceBody {
-	l := c.lanWith(p.Network)
-	return interfaceBody{p.ID, p.Network, l.mac(p), p.status(), l.fixedIPs(p)}
+	s := c.segmentOf(p)
+	return interfaceBody{p.ID, p.Network, s.mac(p), p.status(), s.fixedIPs(p)}
 }
 
 func attachPort(c *call, s *instance) (any, error) {

@@ -1,10 +1,13 @@
 package openstack
 
 import (
+	"cmp"
 	"errors"
 	"slices"
+	"strings"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
 )
 
@@ -36,7 +39,7 @@ func (c *call) buildDisk(s *instance, d disk, first bool) (name string, err erro
 		v, err = c.makeVolume(h, "server", d.origin, int64(d.Size), s.Place)
 		name, id = v.Name, idOf(v.ID)
 	default:
-		v := volume{head: c.newHead(""), User: s.User}
+		v := volume{head: c.newHead(""), User: s.User, Type: d.Type}
 		v.Project = h.Project
 		name, err = c.addVolume(&v, d.origin, int64(d.Size), s.Place)
 		t, _ := getType(c, v.Type) // addVolume has reported the error
@@ -79,7 +82,9 @@ func (c *call) assemble(s *instance, disks []string, hardware api.VMSettings, u 
 	if c.hasLayouts() {
 		req.SeedCD, req.UUIDSerials = true, true
 	}
-	if u.Key != "" {
+	if i, _ := c.images.lookup(s.Image); c.hasConfigDrives() && i.Metadata[seedProperty] == "" {
+		req.UUID, req.ConfigDrive = s.ID, c.configDrive(s, u)
+	} else if u.Key != "" {
 		req.SSHKeys = []string{u.Key}
 	}
 	var vm api.VM
@@ -110,6 +115,27 @@ func (c *call) assemble(s *instance, disks []string, hardware api.VMSettings, u 
 		return err
 	}
 	return c.join(&s.server)
+}
+
+// hasConfigDrives reports whether all hosts know them. Until then a guest gets a NoCloud CD.
+func (c *call) hasConfigDrives() bool {
+	return c.Log.TryRaise(c.ctx, meta.GroupNamespace, meta.LevelScopes)
+}
+
+func (c *call) configDrive(s *instance, u userData) *api.ConfigDrive {
+	zone, _, _ := strings.Cut(s.Place, "/")
+	d := &api.ConfigDrive{Name: s.Name, Hostname: hostname(s.Name), Zone: zone, Project: c.ownerID(s.Project), Index: s.Index, Metadata: s.Metadata}
+	if u.Key != "" {
+		d.Keys = []api.GuestKey{{Name: s.KeyName, Type: keyType(u.X509), Data: u.Key}}
+	}
+	return d
+}
+
+// hostname keeps the dots of a name, which may be that of the server in the DNS.
+func hostname(name string) string {
+	labels := convert(strings.Split(name, "."), func(label string) string { return slug(label, "") })
+	joined := strings.Join(where(labels, func(label string) bool { return label != "" }), ".")
+	return cmp.Or(strings.Trim(joined[:min(len(joined), meta.MaxLabelBytes)], ".-"), "server")
 }
 
 func updateServer(c *call, s *instance) (any, error) {

@@ -47,8 +47,8 @@ func (c *call) url(path string) string { return "https://" + c.r.Host + path }
 // detailed reports whether a list with details is asked for.
 func (c *call) detailed() bool { return strings.HasSuffix(c.r.URL.Path, "/detail") }
 
-// segment escapes a part of a path.
-func segment(text string) string { return url.PathEscape(text) }
+// escaped escapes a part of a path.
+func escaped(text string) string { return url.PathEscape(text) }
 
 func (c *call) isAdmin() bool { return c.rights.Cluster >= scstore.RoleAdmin }
 

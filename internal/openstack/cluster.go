@@ -14,6 +14,7 @@ import (
 	"scstore/consensus/meta/accounts"
 	"scstore/internal/api"
 	"scstore/internal/asker"
+	"scstore/internal/retry"
 )
 
 // freshFor is how long a list is used again while the log stands still. Some of it comes from other hosts.
@@ -98,6 +99,12 @@ func placeOf(h api.Peer) string { return h.Site + "/" + h.Name }
 // zones returns the sites that have hosts, by name.
 func zones(hosts []api.Peer) []string {
 	return slices.Compact(slices.Sorted(slices.Values(convert(hosts, func(h api.Peer) string { return h.Site }))))
+}
+
+// upgraded returns an error while a host runs a release that would misread a record, which has a part of this level.
+func (c *call) upgraded(level meta.Level) error {
+	_, err := c.Log.Raise(retry.Ensure(c.ctx), meta.GroupNamespace, level)
+	return err
 }
 
 // namespace reads the state that this host has applied. That only fails when the host ends.

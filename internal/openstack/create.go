@@ -85,11 +85,11 @@ func writing(files []file) ([]byte, error) {
 func (req *guestRequest) apply(c *call, s *server, u *userData) (err error) {
 	set(&s.Metadata, req.Metadata)
 	if req.KeyName.given {
-		s.KeyName, u.Key = req.KeyName.value, ""
+		s.KeyName, u.Key, u.X509 = req.KeyName.value, "", false
 	}
 	if req.KeyName.value != "" {
 		k, err := getKeypair(c, s.KeyName)
-		if u.Key = k.Key; err != nil {
+		if u.Key, u.X509 = k.Key, k.X509; err != nil {
 			return inBody(err)
 		}
 	}
@@ -103,7 +103,7 @@ func (req *guestRequest) apply(c *call, s *server, u *userData) (err error) {
 			return cmp.Or(err, bad("A server gets personality or user_data. Put the files into write_files of the user data."))
 		}
 	}
-	if len(u.Data) > 0 {
+	if len(u.Data) > 0 && !c.hasConfigDrives() {
 		_, err = typed.UserData(u.Data)
 	}
 	req.Password = cmp.Or(req.Password, rand.Text()[:12])
@@ -121,7 +121,7 @@ type serverRequest struct {
 	Groups      []named           `json:"security_groups"`
 	Disks       []json.RawMessage `json:"block_device_mapping_v2"`
 	Tags        []string          `json:"tags"`
-	ConfigDrive any               `json:"config_drive"` // a guest with keys, data or ports always has one
+	ConfigDrive any               `json:"config_drive"` // every guest has one
 	Min         *number           `json:"min_count"`
 	Max         *number           `json:"max_count"`
 	Reservation flag              `json:"return_reservation_id"`
@@ -147,6 +147,8 @@ type disk struct {
 	Ephemeral   flag    `json:"delete_on_termination"`
 	Device      string  `json:"device_name"` // a wish, in Nova too
 	Kind        string  `json:"device_type"`
+	Bus         string  `json:"disk_bus"`
+	Type        string  `json:"volume_type"`
 
 	origin origin
 }
@@ -208,6 +210,18 @@ func (c *call) orderDisks(req *serverRequest, o *order) error {
 	if o.disks[0].Destination == "local" {
 		o.Image = o.disks[0].ID
 	}
+	return chooseBus(o.disks)
+}
+
+// chooseBus gives the first disk's hardware the bus that the disks name. A VM has one for all of them.
+func chooseBus(disks []disk) error {
+	bus := ""
+	for _, d := range where(disks, func(d disk) bool { return d.Bus != "" }) {
+		if bus = cmp.Or(bus, d.Bus); d.Bus != bus || hardwareNames["hw_disk_bus"][bus] == "" {
+			return bad("All disks of a server have one disk_bus: virtio, scsi or sata.")
+		}
+		disks[0].origin.hardware.DiskBus = bus
+	}
 	return nil
 }
 
@@ -216,6 +230,8 @@ func (c *call) checkDisk(d *disk, first bool, f flavor) (err error) {
 	switch d.Destination = cmp.Or(d.Destination, map[bool]string{true: "local", false: "volume"}[d.Source == "image"]); {
 	case cmp.Or(d.Kind, "disk") != "disk", d.Destination != "volume" && (!first || d.Source != "image"):
 		return bad("Besides its image, a server has only disks with the destination_type volume.")
+	case d.Type != "" && (d.Destination != "volume" || d.Source == "volume" || c.minor < 67):
+		return bad("A volume_type is for a new volume, from the microversion 2.67 on.")
 	case d.Source == "volume":
 		v, err := getVolume(c, d.ID)
 		d.origin = origin{name: v.real.Name, place: v.place(), hardware: c.hardwareOf(v.Image)}
@@ -235,6 +251,9 @@ func (c *call) checkDisk(d *disk, first bool, f flavor) (err error) {
 	}
 	if d.Destination == "local" {
 		d.Size = number(f.DiskGiB)
+	}
+	if err == nil && d.Type != "" {
+		_, err = getType(c, d.Type)
 	}
 	if err == nil && first {
 		err = c.boots(d.origin.image)
@@ -273,7 +292,7 @@ func (c *call) wishes(text json.RawMessage) (list []wish, err error) {
 		return list, err
 	}
 	all, err := c.usable()
-	if all = where(all, func(l lan) bool { return l.Project == c.project && l.Subnet != nil }); len(all) > 1 {
+	if all = where(all, func(l lan) bool { return l.Project == c.project && len(l.segments) > 0 }); len(all) > 1 {
 		return nil, conflict("Multiple possible networks found, use a Network ID to be more specific.")
 	}
 	return convert(all, func(l lan) wish { return wish{Network: l.ID} }), err
@@ -289,8 +308,19 @@ func (c *call) portFor(w wish, groups *[]string) (p port, err error) {
 		p, err = c.newPort(portRequest{NetworkID: w.Network, Groups: groups, FixedIPs: []fixedIP{{Address: w.Address}}})
 		p.Made = true
 	}
-	if l := c.lanWith(p.Network); err == nil && l.Subnet != nil && l.Subnet.NoDHCP {
+	l := c.lanWith(p.Network)
+	s := l.segmentAt(p.Address)
+	if len(l.segments) > 0 && !p.Address.IsValid() { // it gets one later
+		if s, _ = find(l.segments, func(s segment) bool { return !s.NoDHCP }); slices.ContainsFunc(l.segments, func(s segment) bool { return s.NoDHCP }) {
+			p.subnet, s.NoDHCP = s.ID, s.ID == ""
+		}
+	}
+	switch {
+	case err != nil:
+	case s.NoDHCP:
 		err = errNoDHCP
+	case p.Address.IsValid() && p.Address == s.service():
+		err = bad("No server can have %s: the hosts answer DHCP and DNS at the first address of a subnet.", p.Address)
 	}
 	return p, err
 }
@@ -432,7 +462,7 @@ func (c *call) tell(s *instance, u userData) error {
 		return c.userData.remove(c, s.ID)
 	}
 	u.head = head{ID: s.ID, Project: s.Project}
-	_, err := c.userData.update(c, u, func(stored *userData) error { stored.Data, stored.Key = u.Data, u.Key; return nil })
+	_, err := c.userData.update(c, u, func(stored *userData) error { stored.Data, stored.Key, stored.X509 = u.Data, u.Key, u.X509; return nil })
 	return err
 }
 

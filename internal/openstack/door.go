@@ -22,7 +22,7 @@
 //	I3 Work that outlasts its request is a job of the host, and the job begins before a record names it. A task lasts
 //	   as long as its job runs, whatever the record says.
 //
-// Sources: the API references at docs.openstack.org/api-ref; compute 2.1 to 2.60, block storage 3.0 to 3.60.
+// Sources: the API references at docs.openstack.org/api-ref; compute 2.1 to 2.67, block storage 3.0 to 3.60.
 package openstack
 
 import (
@@ -72,6 +72,7 @@ type Options struct {
 	Dir       string // in which uploads wait
 	Authority []byte // the cluster's certificate, DER
 	Logger    *slog.Logger
+	Tell      func(context.Context, api.Event) // may be nil
 }
 
 // Door is an HTTP server. Safe for concurrent use.
@@ -228,7 +229,7 @@ func (r router) add(access Access, route string, status int, h handler) {
 		c := &call{cloud: r.d.cloud, ctx: ctx, w: w, r: req, query: req.URL.Query(), status: status}
 		var body any
 		err := c.negotiate(r.service)
-		if err == nil {
+		if err == nil || access == Public { // a client finds out there which versions it may ask for
 			err = c.admit(access)
 		}
 		if _, malformed := url.ParseQuery(req.URL.RawQuery); err == nil && malformed != nil { // Query has dropped that part

@@ -16,6 +16,7 @@ const MaxFamily = 16
 type family struct {
 	head
 	Policy string
+	Rules  groupRules `json:",omitzero"`
 }
 
 func (f family) apart() bool { return strings.HasSuffix(f.Policy, "anti-affinity") }
@@ -41,30 +42,45 @@ func (c *cloud) membersOf(f family) []server {
 	return where(c.servers.all(), func(s server) bool { return s.Family == f.ID && f.ID != "" })
 }
 
+type groupRules struct {
+	PerHost number `json:"max_server_per_host,omitempty"`
+}
+
 type familyBody struct {
-	ID       string   `json:"id"`
-	Name     string   `json:"name"`
-	Policies []string `json:"policies"`
-	Members  []string `json:"members"`
-	Metadata struct{} `json:"metadata"`
-	Project  *string  `json:"project_id,omitempty"`
-	User     *string  `json:"user_id,omitempty"`
+	ID       string      `json:"id"`
+	Name     string      `json:"name"`
+	Policies []string    `json:"policies,omitempty"`
+	Members  []string    `json:"members"`
+	Metadata *struct{}   `json:"metadata,omitempty"`
+	Policy   *string     `json:"policy,omitempty"`
+	Rules    *groupRules `json:"rules,omitempty"`
+	Project  *string     `json:"project_id,omitempty"`
+	User     *string     `json:"user_id,omitempty"`
 }
 
 func (c *call) describeFamily(f family) familyBody {
 	ids := convert(c.membersOf(f), func(s server) string { return s.ID })
-	return familyBody{ID: f.ID, Name: f.Name, Policies: []string{f.Policy}, Members: ids, Project: since(c, 13, c.ownerID(f.Project)), User: since(c, 13, f.Metadata["user"])}
+	body := familyBody{ID: f.ID, Name: f.Name, Members: ids, Project: since(c, 13, c.ownerID(f.Project)), User: since(c, 13, f.Metadata["user"])}
+	if body.Policy, body.Rules = since(c, 64, f.Policy), since(c, 64, f.Rules); body.Policy == nil {
+		body.Policies, body.Metadata = []string{f.Policy}, &struct{}{}
+	}
+	return body
 }
 
 func createFamily(c *call) (any, error) {
 	var req struct {
-		Name     string   `json:"name"`
-		Policies []string `json:"policies"`
+		Name     string     `json:"name"`
+		Policies []string   `json:"policies"`
+		Policy   string     `json:"policy"`
+		Rules    groupRules `json:"rules"`
 	}
 	if err := c.read("server_group", &req); err != nil {
 		return nil, err
 	}
-	f := family{c.newHead(req.Name), strings.Join(req.Policies, ",")}
+	f := family{c.newHead(req.Name), strings.Join(req.Policies, ",") + req.Policy, req.Rules}
+	if n := f.Rules.PerHost; n != 0 && (n != 1 || f.Policy != "anti-affinity") {
+		return nil, bad("The only rule is max_server_per_host=1, with the policy anti-affinity.")
+	}
 	if f.Metadata = map[string]string{"user": c.userID(c.user)}; !slices.Contains([]string{"affinity", "anti-affinity"}, strings.TrimPrefix(f.Policy, "soft-")) {
 		return nil, bad("A server group has one policy: affinity, anti-affinity, soft-affinity or soft-anti-affinity.")
 	}

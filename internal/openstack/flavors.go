@@ -97,11 +97,13 @@ type flavorDetail struct {
 	Disabled  bool    `json:"OS-FLV-DISABLED:disabled"`
 	Public    bool    `json:"os-flavor-access:is_public"`
 	Factor    float64 `json:"rxtx_factor"`
+
+	Specs *map[string]string `json:"extra_specs,omitempty"`
 }
 
 func (c *call) describeFlavor(f flavor) flavorBody {
-	body := flavorBody{ID: f.ID, Name: f.Name, Links: c.links("/compute/v2.1/flavors/" + segment(f.ID)), Description: since(c, 55, orNull(f.Description))}
-	body.flavorDetail = &flavorDetail{CPUs: f.CPUs, Memory: f.MemoryMiB, Disk: f.DiskGiB, Public: true, Factor: 1}
+	body := flavorBody{ID: f.ID, Name: f.Name, Links: c.links("/compute/v2.1/flavors/" + escaped(f.ID)), Description: since(c, 55, orNull(f.Description))}
+	body.flavorDetail = &flavorDetail{CPUs: f.CPUs, Memory: f.MemoryMiB, Disk: f.DiskGiB, Public: true, Factor: 1, Specs: since(c, 61, f.metadata())}
 	return body
 }
 

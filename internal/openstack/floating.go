@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/internal/api"
@@ -20,7 +21,9 @@ type floating struct {
 	Port        string       `json:",omitempty"` // which gets it whenever a server has that port
 	Forwardings []forwarding `json:",omitempty"`
 
-	to port // that has it, or will
+	to    port // that has it, or will
+	zone  string
+	works bool // its host and that of its port answer
 }
 
 // forwarding is an exposed port.
@@ -33,23 +36,27 @@ type forwarding struct {
 func (c *call) allFloating() (list []floating, err error) {
 	addresses, err := c.allAddresses()
 	lans, unread := c.allLANs()
+	hosts, unknown := c.allHosts()
+	answers := func(name string) bool {
+		return slices.ContainsFunc(hosts, func(h api.Peer) bool { return h.Name == name && h.Figures != nil })
+	}
 	for _, a := range addresses {
 		f, taken := find(c.floating.all(), func(f floating) bool { return f.Address == a.Address })
 		for _, l := range lans {
 			if p, found := find(l.ports, func(p port) bool {
-				return p.real == nil && p.ID == f.Port && a.Port == "" || p.real != nil && p.real.Name == a.Port && l.real.Name == a.Network
+				return p.real == nil && p.ID == f.Port && a.Port == "" || p.real != nil && p.real.Name == a.Port && l.segmentAt(p.Address).real.Name == a.Network
 			}); found {
 				f.to = p
 			}
 		}
-		if !taken {
+		if f.zone, f.works = a.Site, f.to.real != nil && answers(a.Host) && answers(f.to.real.Host); !taken {
 			f.head, f.Address = head{ID: derivedID("address", a.Address), Project: f.to.Project, Created: epoch, Updated: epoch}, a.Address
 		}
 		if taken || a.Port != "" {
 			list = append(list, f)
 		}
 	}
-	return list, cmp.Or(err, unread)
+	return list, cmp.Or(err, unread, unknown)
 }
 
 func getFloating(c *call, id string) (floating, error) {
@@ -69,12 +76,16 @@ type floatingBody struct {
 	Port      *string `json:"port_id"`
 	Fixed     *string `json:"fixed_ip_address"`
 	Router    *string `json:"router_id"`
+	Zone      string  `json:"availability_zone"`
 }
 
 func (c *call) describeFloating(f floating) any {
-	body := floatingBody{standard: c.standard(f.head), Address: f.Address, NetworkID: outside.ID, Status: "DOWN"}
+	body := floatingBody{standard: c.standard(f.head), Address: f.Address, NetworkID: outside.ID, Status: "DOWN", Zone: f.zone}
 	if f.to.ID != "" && c.sees(f.to.Project) {
-		body.Status, body.Port, body.Fixed, body.Router = "ACTIVE", &f.to.ID, new(f.to.Address.String()), orNull(c.lanWith(f.to.Network).router())
+		body.Port, body.Fixed, body.Router = &f.to.ID, new(f.to.Address.String()), orNull(c.segmentOf(f.to).router().Router)
+	}
+	if f.works {
+		body.Status = "ACTIVE"
 	}
 	return body
 }
@@ -95,13 +106,26 @@ type floatingChange struct {
 	Fixed string           `json:"fixed_ip_address"`
 }
 
-// take reserves a free public address: the one that f names, or any.
-func (c *call) take(f *floating) error {
+// take reserves a free public address: the one that f names, or one of its zone. Without a zone it prefers that of
+// a port's server, because the address ends with its own zone.
+func (c *call) take(f *floating, portID string) error {
 	addresses, err := c.allAddresses()
-	if err != nil {
+	hosts, unread := c.allHosts()
+	if err = cmp.Or(err, unread); err != nil {
 		return err
+	} else if f.zone != "" && !slices.Contains(zones(hosts), f.zone) {
+		return bad("Availability zone %.60q is invalid. The zones are %s.", f.zone, strings.Join(zones(hosts), ", "))
 	}
-	for _, a := range where(addresses, func(a api.Address) bool { return a.Port == "" && cmp.Or(f.Address, a.Address) == a.Address }) {
+	p, _ := getPort(c, portID) // it is checked later
+	rank := func(a api.Address) int {
+		lost := !slices.ContainsFunc(hosts, func(h api.Peer) bool { return h.Name == a.Host && h.Figures != nil })
+		return map[bool]int{true: 2}[lost] + map[bool]int{true: 1}[p.real == nil || p.real.Site != a.Site]
+	}
+	free := where(addresses, func(a api.Address) bool {
+		return a.Port == "" && cmp.Or(f.Address, a.Address) == a.Address && cmp.Or(f.zone, a.Site) == a.Site
+	})
+	slices.SortStableFunc(free, func(a, b api.Address) int { return rank(a) - rank(b) })
+	for _, a := range free {
 		same := func(other floating) bool { return other.Address == a.Address }
 		if slices.ContainsFunc(c.floating.all(), same) {
 			continue
@@ -119,6 +143,7 @@ func createFloating(c *call, body json.RawMessage) (string, error) {
 		floatingChange
 		NetworkID string `json:"floating_network_id"`
 		Address   string `json:"floating_ip_address"`
+		Zone      string `json:"availability_zone"`
 	}
 	f := floating{head: c.newHead("")}
 	err := decode(body, &req)
@@ -126,7 +151,7 @@ func createFloating(c *call, body json.RawMessage) (string, error) {
 		err = req.apply(c, &f.head)
 	}
 	_, unknown := getLAN(c, req.NetworkID)
-	switch f.Address = req.Address; {
+	switch f.Address, f.zone = req.Address, req.Zone; {
 	case err != nil || unknown != nil:
 		return "", cmp.Or(err, unknown)
 	case req.NetworkID != outside.ID:
@@ -134,7 +159,7 @@ func createFloating(c *call, body json.RawMessage) (string, error) {
 	case count(c.floating, func(h head) bool { return h.Project == f.Project }) >= MaxFloating && !c.isAdmin():
 		return "", &fault{http.StatusConflict, "OverQuota", "Quota exceeded for resources: ['floatingip']. An admin can take more."}
 	}
-	if err := c.take(&f); err != nil {
+	if err := c.take(&f, req.Port.value); err != nil {
 		return "", err
 	}
 	if err = c.changeFloating(f.ID, req.floatingChange); err != nil {
@@ -178,7 +203,7 @@ func (c *call) checkTarget(f floating, id, address string) error {
 		return err
 	case !p.Address.IsValid() || p.Router != "" || cmp.Or(address, p.Address.String()) != p.Address.String():
 		return bad("The port does not have that address.")
-	case !c.lanWith(p.Network).real.Gateway:
+	case !c.segmentOf(p).real.Gateway:
 		return &fault{http.StatusNotFound, "ExternalGatewayForFloatingIPNotFound", "The external network is not reachable from the port's subnet. Give it a router with an external gateway."}
 	case len(f.Forwardings) > 0, slices.ContainsFunc(c.floating.all(), func(other floating) bool { return other.ID != f.ID && other.Port == id }):
 		return conflict("The address has port forwardings, or the port has another floating IP.")
@@ -192,7 +217,7 @@ func (c *call) point(f floating, id string) error {
 	addresses, unread := c.allAddresses()
 	var to api.PortName
 	if p, _ := find(ports, func(p port) bool { return p.ID == id }); p.real != nil {
-		to = api.PortName{Network: c.lanWith(p.Network).real.Name, Port: p.real.Name}
+		to = api.PortName{Network: c.segmentOf(p).real.Name, Port: p.real.Name}
 	}
 	ctx := c.elevated(scstore.RoleOperator)
 	a, _ := find(addresses, func(a api.Address) bool { return a.Address == f.Address })
@@ -274,13 +299,13 @@ func createForwarding(c *call, body json.RawMessage) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case protocols[cmp.Or(req.Protocol, "tcp")] != "tcp", min(req.Listen, req.Target) < 1, max(req.Listen, req.Target) >= 1<<16:
+	case !slices.Contains([]string{"", "tcp", "6"}, req.Protocol), min(req.Listen, req.Target) < 1, max(req.Listen, req.Target) >= 1<<16:
 		return "", bad("scstore forwards single ports of TCP.")
 	case p.real == nil || f.to.ID != "" || cmp.Or(req.Address, p.real.Address) != p.real.Address:
 		return "", conflict("A forwarding needs a floating IP without a port, and the address of a server's port.")
 	}
 	to := forwarding{newID(), p.ID, req.Description, uint16(req.Listen), uint16(req.Target)}
-	if _, err = c.Service.Expose(c.ctx, api.Exposed{Listen: to.Listen, Network: c.lanWith(p.Network).real.Name, Port: p.real.Name, Target: to.Target}); err != nil {
+	if _, err = c.Service.Expose(c.ctx, api.Exposed{Listen: to.Listen, Network: c.segmentOf(p).real.Name, Port: p.real.Name, Target: to.Target}); err != nil {
 		return "", err
 	}
 	_, err = c.floating.update(c, f, func(f *floating) error { f.Forwardings = append(f.Forwardings, to); return nil })
@@ -300,7 +325,7 @@ func deleteForwarding(c *call, id string) error {
 func (c *call) unforward(f floating, to forwarding) error {
 	ports, err := c.allPorts()
 	if p, _ := find(ports, func(p port) bool { return p.ID == to.Port }); p.real != nil &&
-		slices.ContainsFunc(c.lanWith(p.Network).real.Exposed, func(e api.Exposed) bool { return e.Listen == to.Listen && e.Port == p.real.Name }) {
+		slices.ContainsFunc(c.segmentOf(p).real.Exposed, func(e api.Exposed) bool { return e.Listen == to.Listen && e.Port == p.real.Name }) {
 		err = gone(c.Service.Unexpose(c.elevated(scstore.RoleOperator), to.Listen))
 	}
 	if err == nil {

@@ -7,7 +7,10 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
+
+	"scstore/consensus/meta"
 )
 
 // Limits of security groups.
@@ -35,10 +38,42 @@ type match struct {
 	Low, High int          `json:",omitempty"` // ports; 0: all
 	Peer      netip.Prefix `json:",omitzero"`
 	Group     string       `json:",omitempty"` // whose ports are the peers
+	Type      string       `json:",omitempty"` // of ICMP: TYPE/ or TYPE/CODE
+	IPv6      bool         `json:",omitempty"`
 }
 
-// protocols has scstore's word for each one that a rule can name.
-var protocols = map[string]string{"": "all", "any": "all", "0": "all", "tcp": "tcp", "6": "tcp", "udp": "udp", "17": "udp", "icmp": "icmp", "1": "icmp"}
+// Protocols of IP.
+const (
+	icmp   = 1
+	tcp    = 6
+	udp    = 17
+	icmpv6 = 58
+)
+
+// protocols has the names that Neutron knows.
+var protocols = map[string]uint8{
+	"": 0, "any": 0, "hopopt": 0, "ip": 0, "icmp": icmp, "igmp": 2, "ipip": 4, "tcp": tcp, "egp": 8, "udp": udp, "dccp": 33, "ipv6-encap": 41, "ipv6-route": 43,
+	"ipv6-frag": 44, "rsvp": 46, "gre": 47, "esp": 50, "ah": 51, "ipv6-icmp": icmpv6, "icmpv6": icmpv6, "ipv6-nonxt": 59, "ipv6-opts": 60, "ospf": 89, "vrrp": 112,
+	"pgm": 113, "sctp": 132, "udplite": 136,
+}
+
+// protocolNumber reads a name or a number. 0 is all.
+func protocolNumber(text string) (uint8, bool) {
+	if number, known := protocols[text]; known {
+		return number, true
+	}
+	number, err := strconv.ParseUint(text, 10, 8)
+	return uint8(number), err == nil
+}
+
+// parsePeer reads an address or a subnet. The result is invalid for another text.
+func parsePeer(text string) netip.Prefix {
+	if a, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(a, a.BitLen())
+	}
+	p, _ := netip.ParsePrefix(text)
+	return p
+}
 
 // defaultGroup returns the group that every project has. It gets a record when it is first changed.
 func (c *cloud) defaultGroup(project string) group {
@@ -63,7 +98,16 @@ func (c *cloud) allGroups() []group {
 	return list
 }
 
-func getGroup(c *call, id string) (group, error) { return seen(c, "Security Group", c.allGroups(), id) }
+// getGroup returns a group that can be changed, and that ports can join.
+func getGroup(c *call, id string) (group, error) {
+	g, err := seen(c, "Security Group", c.allGroups(), id)
+	if err == nil {
+		return g, nil
+	} else if _, unknown := seen(c, "Security Group", c.shownGroups(), id); unknown == nil {
+		err = fail(http.StatusForbidden, "This group stands for the native rules of a port. scstore net rule changes them.")
+	}
+	return g, err
+}
 
 // groupNamed returns the group of a project with a name or an id, as Nova's requests have them.
 func (c *call) groupNamed(project, name string) (group, error) {
@@ -90,11 +134,13 @@ func (c *call) describeGroup(g group) any {
 // listGroups leaves out the untouched default groups of other projects: an admin could not name its own.
 func listGroups(c *call) ([]any, error) {
 	asked := c.projectName(cmp.Or(c.query.Get("project_id"), c.query.Get("tenant_id")))
-	return shown(c, where(c.allGroups(), func(g group) bool { return g.Revision > 0 || g.Project == cmp.Or(asked, c.project) }), c.describeGroup), nil
+	return shown(c, where(c.shownGroups(), func(g group) bool {
+		return g.Revision > 0 || g.Name != "default" || g.Project == cmp.Or(asked, c.project)
+	}), c.describeGroup), nil
 }
 
 func showGroup(c *call, id string) (any, error) {
-	g, err := getGroup(c, id)
+	g, err := seen(c, "Security Group", c.shownGroups(), id)
 	return c.describeGroup(g), err
 }
 
@@ -170,18 +216,27 @@ type ruleBody struct {
 func (c *call) describeRule(g group, r rule) any {
 	r.Project = g.Project
 	direction := map[bool]string{false: "ingress", true: "egress"}[r.Out]
-	return ruleBody{c.standard(r.head), g.ID, direction, "IPv4", orNull(r.Protocol), orNull(r.Low), orNull(r.High), orNull(r.Peer), orNull(r.Group)}
+	body := ruleBody{c.standard(r.head), g.ID, direction, "IPv4", orNull(r.Protocol), orNull(r.Low), orNull(r.High), orNull(r.Peer), orNull(r.Group)}
+	if r.IPv6 {
+		body.Ethertype = "IPv6"
+	}
+	for i, text := range strings.Split(r.Type, "/") {
+		if n, err := strconv.Atoi(text); err == nil {
+			*[]**int{&body.Low, &body.High}[i] = &n
+		}
+	}
+	return body
 }
 
 func listRules(c *call) (list []any, err error) {
-	for _, g := range where(c.allGroups(), func(g group) bool { return c.sees(g.Project) }) {
+	for _, g := range where(c.shownGroups(), func(g group) bool { return c.sees(g.Project) }) {
 		list = append(list, convert(g.Rules, func(r rule) any { return c.describeRule(g, r) })...)
 	}
 	return list, nil
 }
 
 func getRule(c *call, id string) (group, rule, error) {
-	for _, g := range c.allGroups() {
+	for _, g := range c.shownGroups() {
 		if r, found := find(g.Rules, func(r rule) bool { return r.ID == id }); found && c.sees(g.Project) {
 			return g, r, nil
 		}
@@ -208,53 +263,62 @@ type ruleRequest struct {
 
 // match reads the connections of a rule. It refuses those that scstore cannot tell from others (I2).
 func (req *ruleRequest) match() (m match, err error) {
-	m = match{Out: req.Direction == "egress", Group: req.Remote}
+	m = match{Out: req.Direction == "egress", Group: req.Remote, Peer: parsePeer(req.Peer), IPv6: strings.EqualFold(req.Ethertype, "IPv6")}
 	if req.Protocol != nil {
 		m.Protocol = strings.ToLower(fmt.Sprint(req.Protocol))
 	}
-	if a, err := netip.ParseAddr(req.Peer); err == nil {
-		m.Peer = netip.PrefixFrom(a, a.BitLen())
-	} else if m.Peer, _ = netip.ParsePrefix(req.Peer); req.Peer != "" && !m.Peer.IsValid() {
-		return m, bad("Invalid input for remote_ip_prefix: %.50q.", req.Peer)
-	}
+	number, known := protocolNumber(m.Protocol)
 	switch {
+	case req.Peer != "" && !m.Peer.IsValid():
+		return m, bad("Invalid input for remote_ip_prefix: %.50q.", req.Peer)
 	case !m.Out && req.Direction != "ingress":
 		return m, bad("The direction is ingress or egress.")
-	case !strings.EqualFold(cmp.Or(req.Ethertype, "IPv4"), "IPv4") || m.Peer.Addr().Is6():
-		return m, bad("The ethertype must be IPv4: a port with security groups has no IPv6.")
-	case protocols[m.Protocol] == "":
-		return m, bad("The rules of scstore know the protocols tcp, udp and icmp, or all together.")
+	case !m.IPv6 && !strings.EqualFold(cmp.Or(req.Ethertype, "IPv4"), "IPv4"):
+		return m, bad("The ethertype is IPv4 or IPv6.")
+	case m.Peer.IsValid() && m.Peer.Addr().Is6() != m.IPv6:
+		return m, bad("Conflicting value ethertype %s for CIDR %s.", cmp.Or(req.Ethertype, "IPv4"), m.Peer)
+	case !known:
+		return m, bad("Security group rule protocol %.20s not supported. Write a name such as tcp, or a number up to 255.", m.Protocol)
 	case req.Peer != "" && req.Remote != "":
 		return m, bad("Only remote_ip_prefix or remote_group_id may be provided.")
 	case req.Low == nil && req.High == nil:
 		return m, nil
 	}
-	m.Low, m.High = int(*cmp.Or(req.Low, new(number))), int(*cmp.Or(req.High, new(number)))
-	return m, m.checkPorts(req.Low != nil)
+	return m, m.setPorts(number, req.Low, req.High)
 }
 
-// checkPorts has the sentences of Neutron, which clients look for.
-func (m match) checkPorts(hasLow bool) error {
-	for _, p := range []int{m.Low, m.High} {
+// setPorts has the sentences of Neutron, which clients look for.
+func (m *match) setPorts(protocol uint8, first, last *number) error {
+	low, high := int(*cmp.Or(first, new(number))), int(*cmp.Or(last, new(number)))
+	for _, p := range []int{low, high} {
 		if p < 0 || p >= 1<<16 {
 			return bad("Invalid value for port %d.", p)
 		}
 	}
-	switch icmp := protocols[m.Protocol] == "icmp"; {
-	case icmp && m.Low > 255:
+	switch typed := protocol == icmp || protocol == icmpv6 && m.IPv6; {
+	case typed && low > 255:
 		return bad("Invalid value for ICMP type (port-range-min).")
-	case icmp && m.High > 255:
+	case typed && high > 255:
 		return bad("Invalid value for ICMP code (port-range-max).")
-	case icmp && !hasLow:
+	case typed && first == nil:
 		return bad("ICMP type (port-range-min) is missing.")
-	case icmp:
-		return bad("scstore cannot tell the types of ICMP apart. Allow all of ICMP, or none.")
-	case protocols[m.Protocol] == "all":
+	case typed && last == nil:
+		m.Type = fmt.Sprint(low, "/")
+	case typed:
+		m.Type = fmt.Sprint(low, "/", high)
+	case protocol != tcp && protocol != udp:
 		return bad("Ports need the protocol tcp or udp.")
-	case m.Low == 0 || m.Low > m.High:
+	case low == 0 || low > high:
 		return bad("For TCP/UDP protocols, port_range_min must be <= port_range_max, and not 0.")
+	default:
+		m.Low, m.High = low, high
 	}
 	return nil
+}
+
+// plain reports whether earlier releases understand a match.
+func (m match) plain() bool {
+	return !m.IPv6 && m.Type == "" && slices.Contains([]string{"", "any", "0", "tcp", "6", "udp", "17", "icmp", "1"}, m.Protocol)
 }
 
 func createRule(c *call, body json.RawMessage) (string, error) {
@@ -275,6 +339,9 @@ func createRule(c *call, body json.RawMessage) (string, error) {
 	}
 	if err == nil {
 		err = r.check()
+	}
+	if err == nil && !m.plain() {
+		err = c.upgraded(meta.LevelRouting)
 	}
 	if err != nil {
 		return "", err
@@ -300,7 +367,7 @@ func createRule(c *call, body json.RawMessage) (string, error) {
 func deleteRule(c *call, id string) error {
 	g, _, err := getRule(c, id)
 	if err == nil {
-		err = c.changes(g.Project)
+		g, err = owned(c, getGroup, g.ID)
 	}
 	if err != nil {
 		return err

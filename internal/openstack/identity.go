@@ -47,6 +47,7 @@ func identityRoutes(r router) {
 		get("/"+kind+"s", func(c *call) (any, error) { return several(c, kind+"s", all) })
 		get("/"+kind+"s/{id}", func(c *call) (any, error) { return one(c, kind, all) })
 	}
+	credentialRoutes(r)
 	get("/role_assignments", listAssignments)
 	r.add(Unscoped, "PUT /projects/{id}/users/{user}/roles/{role}", http.StatusNoContent, assignRole)
 	r.add(Unscoped, "DELETE /projects/{id}/users/{user}/roles/{role}", http.StatusNoContent, assignRole)
@@ -56,11 +57,15 @@ func identityRoutes(r router) {
 func rolesOf(cluster, project scstore.Role) (list []named) {
 	for name, has := range map[string]bool{"admin": cluster >= scstore.RoleAdmin, "manager": project >= scstore.RoleAdmin, "member": project >= scstore.RoleOperator, "reader": true} {
 		if has {
-			list = append(list, named{ID: strings.ReplaceAll(derivedID(name), "-", ""), Name: name})
+			list = append(list, roleNamed(name))
 		}
 	}
 	slices.SortFunc(list, func(a, b named) int { return cmp.Compare(a.Name, b.Name) })
 	return list
+}
+
+func roleNamed(name string) named {
+	return named{ID: strings.ReplaceAll(derivedID(name), "-", ""), Name: name}
 }
 
 // roleNames has the roles that a user can be given in a project.
@@ -318,7 +323,7 @@ func assignRole(c *call) (any, error) {
 	user := c.Service.NameOf(c.ctx, api.RecordUser, c.r.PathValue("user"))
 	for role, name := range roleNames {
 		switch has := p.Members[user]; {
-		case strings.ReplaceAll(derivedID(name), "-", "") != c.r.PathValue("role"):
+		case roleNamed(name).ID != c.r.PathValue("role"):
 		case c.r.Method == http.MethodPut:
 			return nil, c.Service.SetRole(c.ctx, user, api.Membership{Project: p.Name, Role: max(role, has)})
 		case has == role:
@@ -338,7 +343,7 @@ func listAssignments(c *call) (any, error) {
 	list := []object{}
 	for _, p := range projects {
 		for user, role := range p.Members {
-			id, r := c.userID(user), named{ID: strings.ReplaceAll(derivedID(roleNames[role]), "-", ""), Name: roleNames[role]}
+			id, r := c.userID(user), roleNamed(roleNames[role])
 			is := func(parameter, value string) bool { return cmp.Or(c.query.Get(parameter), value) == value }
 			if is("user.id", id) && is("scope.project.id", p.ID) && is("role.id", r.ID) && !c.query.Has("group.id") {
 				list = append(list, object{"user": named{id, user, &domain}, "role": r, "scope": object{"project": named{p.ID, p.Name, &domain}}})

@@ -36,6 +36,7 @@ type image struct {
 	Began   time.Time `json:",omitzero"`
 	Copy    bool      `json:",omitempty"` // its data come from a volume
 	Killed  bool      `json:",omitempty"` // that has failed
+	Staged  bool      `json:",omitempty"` // it has its data, and waits for the import
 	Dropped bool      `json:",omitempty"` // see reap
 
 	real api.Volume
@@ -49,6 +50,7 @@ func imageRoutes(r router) {
 	r.get("/schemas/images", fixed(object{"name": "images", "properties": object{"images": object{"type": "array", "items": imageSchema()}}}))
 	r.get("/metadefs/namespaces", fixed(object{"namespaces": []object{}}))
 	r.get("/schemas/metadefs/namespace", fixed(object{"name": "namespace", "properties": object{}}))
+	r.get("/info/import", fixed(object{"import-methods": object{"description": "Import methods available.", "type": "array", "value": []string{importMethod}}}))
 	r.get("/images", listImages)
 	r.member("POST /images", http.StatusCreated, createImage)
 	r = r.below("/images/{id}")
@@ -58,7 +60,9 @@ func imageRoutes(r router) {
 	})
 	r.member("PATCH ", http.StatusOK, patchImage)
 	r.member("DELETE ", http.StatusNoContent, deleteImage)
-	r.member("PUT /file", http.StatusNoContent, uploadImage)
+	r.member("PUT /file", http.StatusNoContent, uploadImage(false))
+	r.member("PUT /stage", http.StatusNoContent, uploadImage(true))
+	r.member("POST /import", http.StatusAccepted, importImage)
 	r.member("GET /file", 0, downloadImage)
 	r.tags("/tags", editorOf(func(c *call) *table[image] { return c.images }, getImage), http.StatusNoContent)
 }
@@ -118,6 +122,8 @@ func (c *call) imagesByBase() func(scstore.VolumeID) string {
 
 func (i image) status() string {
 	switch {
+	case i.Volume != "" && i.Staged:
+		return "uploading"
 	case i.Volume != "":
 		return "active"
 	case i.Killed:
@@ -293,6 +299,7 @@ func createImage(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.w.Header().Set("OpenStack-image-import-methods", importMethod)
 	c.w.Header().Set("Location", c.url("/image/v2/images/"+i.ID))
 	return c.describeImage(i), c.images.add(c, i)
 }
@@ -365,7 +372,7 @@ func showComputeImage(c *call) (any, error) {
 // fromImage returns an image as the origin of a volume.
 func (c *call) fromImage(id string) (origin, error) {
 	i, err := getImage(c, id)
-	if err == nil && i.real.Name == "" {
+	if err == nil && (i.real.Name == "" || i.Staged) {
 		err = bad("Image %s is not active.", id)
 	}
 	return origin{name: i.real.Name, sizeBytes: max(i.real.SizeBytes, i.MinDisk*gib), memoryMiB: i.MinRAM, hardware: i.hardware(), image: id, volumeType: i.Metadata["cinder_img_volume_type"]}, err

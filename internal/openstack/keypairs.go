@@ -4,13 +4,18 @@ import (
 	"cmp"
 	"crypto/rand"
 	"crypto/rsa"
+	"crypto/sha1"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
+	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
 
+	"scstore/consensus/meta"
 	"scstore/internal/typed"
 )
 
@@ -24,7 +29,10 @@ const (
 type keypair struct {
 	head
 	User, Key string
+	X509      bool `json:",omitempty"` // Key is a certificate, for WinRM
 }
+
+func keyType(x509 bool) string { return map[bool]string{true: "x509", false: "ssh"}[x509] }
 
 func keypairRoutes(r router) {
 	r.get("/os-keypairs", listKeypairs)
@@ -61,9 +69,11 @@ type keypairBody struct {
 }
 
 func (c *call) describeKeypair(k keypair, user string) keypairBody {
-	body := keypairBody{Name: k.Name, Key: k.Key, Type: since(c, 2, "ssh"), User: user}
+	body := keypairBody{Name: k.Name, Key: k.Key, Type: since(c, 2, keyType(k.X509)), User: user}
 	if key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(k.Key)); err == nil {
 		body.Fingerprint = ssh.FingerprintLegacyMD5(key)
+	} else if block, _ := pem.Decode([]byte(k.Key)); block != nil {
+		body.Fingerprint = strings.ReplaceAll(fmt.Sprintf("% x", sha1.Sum(block.Bytes)), " ", ":")
 	}
 	return body
 }
@@ -91,17 +101,32 @@ func showKeypair(c *call) (any, error) {
 	}{keypairBody: c.describeKeypair(k, k.User), ID: numberOf(k.ID), CreatedAt: micro(k.Created)}}, err
 }
 
-// newKey makes a pair as Nova does: RSA, and the private key as PKCS #1.
-func newKey() (public, private string, err error) {
+// newKey makes a pair as Nova does: RSA, and the private key as PKCS #1. With a subject, the public half is a certificate.
+func newKey(subject string) (public, private string, err error) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return "", "", err
+	}
+	private = string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}))
+	if subject != "" {
+		wanted := &x509.Certificate{Subject: pkix.Name{CommonName: subject}, NotBefore: now(), NotAfter: now().AddDate(10, 0, 0), ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+		der, err := x509.CreateCertificate(rand.Reader, wanted, wanted, &key.PublicKey, key)
+		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), private, err
 	}
 	half, err := ssh.NewPublicKey(&key.PublicKey)
 	if err != nil {
 		return "", "", err
 	}
-	return string(ssh.MarshalAuthorizedKey(half)), string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})), nil
+	return string(ssh.MarshalAuthorizedKey(half)), private, nil
+}
+
+func checkCertificate(text string) error {
+	if block, _ := pem.Decode([]byte(text)); block != nil {
+		if _, err := x509.ParseCertificate(block.Bytes); err == nil {
+			return nil
+		}
+	}
+	return bad("Keypair data is invalid: it is no certificate in PEM.")
 }
 
 func createKeypair(c *call) (any, error) {
@@ -118,21 +143,27 @@ func createKeypair(c *call) (any, error) {
 	if err == nil {
 		err = checkText("name", req.Name, true)
 	}
+	certificate := req.Type == keyType(true)
+	if err == nil && certificate {
+		err = c.upgraded(meta.LevelScopes)
+	}
 	switch {
 	case err != nil:
-	case cmp.Or(req.Type, "ssh") != "ssh", len(req.Key) > maxKeyBytes:
-		err = bad("A key pair has the type ssh, and at most %d bytes.", maxKeyBytes)
+	case cmp.Or(req.Type, "ssh") != keyType(certificate), len(req.Key) > maxKeyBytes:
+		err = bad("A key pair has the type ssh or x509, and at most %d bytes.", maxKeyBytes)
 	case len(where(c.keypairs.all(), func(k keypair) bool { return k.User == user })) >= MaxKeypairs:
 		err = fail(http.StatusForbidden, "Quota exceeded, too many key pairs.")
 	case req.Key == "":
-		req.Key, private, err = newKey()
+		req.Key, private, err = newKey(map[bool]string{true: user}[certificate])
+	case certificate:
+		err = checkCertificate(req.Key)
 	default:
 		_, err = typed.SSHKeys(req.Key)
 	}
 	if err != nil {
 		return nil, err
 	}
-	k := keypair{c.newHead(req.Name), user, req.Key}
+	k := keypair{c.newHead(req.Name), user, req.Key, certificate}
 	if k.ID, k.Project = derivedID(user, req.Name), ""; c.minor >= 2 {
 		c.status = http.StatusCreated
 	}

@@ -3,7 +3,6 @@ package openstack
 import (
 	"encoding/json"
 	"net/http"
-	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -24,17 +23,6 @@ func lock(on bool) actor {
 			}
 			return nil
 		}))
-	}
-}
-
-// AdminLocks returns a function that reports whether a role in the cluster has locked a VM. Such a lock holds in every API.
-func AdminLocks(log Log) func(vm string) bool {
-	servers := newRecords(log).servers
-	return func(vm string) bool {
-		var name meta.VMName
-		_ = log.View(meta.GroupNamespace, func(s *meta.State) { name, _ = s.VMName(vm) }) // the log only fails when the host ends
-		id := name.ID.String()
-		return slices.ContainsFunc(servers.all(), func(s server) bool { return s.LockedBy >= scstore.RankClusterOperator && s.VM == id })
 	}
 }
 

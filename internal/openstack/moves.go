@@ -75,7 +75,7 @@ func migrateLive(c *call, s *instance, arguments json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.start(s, task{name: "live-migration", state: migrating, from: []string{active}, to: to, move: &api.Migrate{}})
+	return c.start(s, task{name: "live-migration", state: migrating, from: []string{active, paused}, to: to, move: &api.Migrate{}})
 }
 
 // coldMigration is the name of an action. After it a server waits for a confirmation, as after a resize.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -15,25 +16,57 @@ import (
 	"scstore/net/overlay"
 )
 
-// MaxNetworks is how many networks a project may make, unless an admin asks.
+// MaxNetworks is how many networks a project may make, and how many subnets, unless an admin asks.
 const MaxNetworks = 32
 
-// network is the record of a network. The cluster gets one when it gets its subnet.
+// network is the record of a network. The cluster has one for each of its subnets.
 type network struct {
 	head
-	VNI    uint32  `json:",omitempty"` // of the cluster's network
-	Subnet *subnet `json:",omitempty"`
-	MTU    int     `json:",omitempty"`
-	Made   bool    `json:",omitempty"` // through this door, so its project may remove it and lead it outside
-	Down   bool    `json:",omitempty"`
-	Open   bool    `json:",omitempty"` // its new ports have no security groups
+	VNI    uint32   `json:",omitempty"` // of Subnet, where earlier releases look for it
+	Subnet *subnet  `json:",omitempty"`
+	More   []subnet `json:",omitempty"`
+	MTU    int      `json:",omitempty"`
+	Made   bool     `json:",omitempty"` // through this API, so its project may remove it and lead it outside
+	Routed bool     `json:",omitempty"` // this API sets its routing, although it has not made it
+	Down   bool     `json:",omitempty"`
+	Open   bool     `json:",omitempty"` // its new ports have no security groups
+}
+
+func (n network) subnets() []subnet {
+	if n.Subnet == nil {
+		return nil
+	}
+	first := *n.Subnet
+	first.VNI = n.VNI
+	return append([]subnet{first}, n.More...)
+}
+
+func (n *network) setSubnets(list []subnet) {
+	if n.VNI, n.Subnet, n.More = 0, nil, nil; len(list) > 0 {
+		n.VNI, n.Subnet, n.More = list[0].VNI, &list[0], list[1:]
+	}
 }
 
 // lan is a network with what the cluster says about it.
 type lan struct {
 	network
-	real  api.Network // zero without a subnet
-	ports []port
+	segments []segment
+	ports    []port // also those without an address
+}
+
+// segmentAt returns the subnet that has an address; zero if none has.
+func (l lan) segmentAt(a netip.Addr) segment {
+	s, _ := find(l.segments, func(s segment) bool { return s.prefix().Contains(a) })
+	return s
+}
+
+// route prepares a network for a routing.
+func (c *call) route(l lan) error {
+	err := c.upgraded(meta.LevelRouting)
+	if err == nil && !l.Made && !l.Routed {
+		_, err = c.networks.update(c, l.network, func(n *network) error { n.Routed = true; return nil })
+	}
+	return err
 }
 
 // outside stands for all that gateways lead to.
@@ -53,6 +86,8 @@ func networkRoutes(r router) {
 	r.resource(resource{"floatingips/{floating}/port_forwardings", "port_forwarding", forwardingBody{}, listForwardings, showForwarding, createForwarding, nil, deleteForwarding})
 	r.member("PUT /routers/{id}/add_router_interface", http.StatusOK, addInterface)
 	r.member("PUT /routers/{id}/remove_router_interface", http.StatusOK, removeInterface)
+	r.member("PUT /routers/{id}/add_extraroutes", http.StatusOK, extraRoutes(true))
+	r.member("PUT /routers/{id}/remove_extraroutes", http.StatusOK, extraRoutes(false))
 	for path, edit := range map[string]editor{
 		"networks": editorOf(func(c *call) *table[network] { return c.networks }, networkRecord), "subnets": editSubnet,
 		"ports": editorOf(func(c *call) *table[port] { return c.ports }, getPort), "routers": editorOf(func(c *call) *table[gateway] { return c.routers }, getRouter),
@@ -62,7 +97,8 @@ func networkRoutes(r router) {
 		r.tags("/"+path+"/{id}/tags", edit, http.StatusCreated)
 	}
 	r.extensions("router", "external-net", "security-group", "port-security", "net-mtu", "subnet_allocation", "standard-attr-tag", "standard-attr-description",
-		"standard-attr-timestamp", "standard-attr-revisions", "floating-ip-port-forwarding", "project-id", "pagination", "sorting", "quotas", "quota_details")
+		"standard-attr-timestamp", "standard-attr-revisions", "floating-ip-port-forwarding", "project-id", "pagination", "sorting", "quotas", "quota_details",
+		"allowed-address-pairs", "extraroute", "extraroute-atomic")
 	r.admin("GET /agents", http.StatusOK, fixed(object{"agents": []object{}}))
 	r.get("/quotas/{id}", networkQuota)
 	r.get("/quotas/{id}/default", networkQuota)
@@ -200,22 +236,33 @@ func shown[T record](c *call, list []T, describe func(T) any) []any {
 func (c *call) allLANs() ([]lan, error) {
 	return c.cluster.lans.get(c, func(context.Context) (list []lan, err error) {
 		all, err := c.allNetworks() // before the records: see wire
-		for _, n := range c.networks.all() {
+		unclaimed := map[uint32]api.Network{}
+		for _, n := range all {
+			unclaimed[n.VNI] = n
+		}
+		view := func(n network) {
 			l := lan{network: n}
-			if l.real, _ = find(all, func(other api.Network) bool { return other.VNI == n.VNI }); l.real.Name == "" {
-				l.Subnet = nil
+			for _, s := range where(n.subnets(), func(s subnet) bool { return unclaimed[s.VNI].Name != "" }) {
+				l.segments = append(l.segments, segment{subnet: s, network: n.ID, real: unclaimed[s.VNI]})
+				delete(unclaimed, s.VNI)
 			}
 			list = append(list, l)
 		}
-		for _, n := range all {
-			if !slices.ContainsFunc(list, func(l lan) bool { return l.VNI == n.VNI }) {
-				h, of := c.headOf(derivedID("network", n.ID), n.Name, nil), c.headOf(derivedID("subnet", n.ID), n.Name, nil)
-				list = append(list, lan{network: network{head: h, VNI: n.VNI, Subnet: &subnet{head: of}}, real: n})
-			}
+		for _, n := range c.networks.all() {
+			view(n)
+		}
+		for _, n := range where(all, func(n api.Network) bool { return unclaimed[n.VNI].Name != "" }) {
+			view(network{head: c.headOf(derivedID("network", n.ID), n.Name, nil), VNI: n.VNI, Subnet: &subnet{head: c.headOf(derivedID("subnet", n.ID), n.Name, nil)}})
 		}
 		c.namespace(func(s *meta.State) {
-			for i, l := range list {
-				list[i].Project = cmp.Or(s.Accounts().NetworkProject(l.real.Name), l.Project)
+			for i := range list {
+				l := &list[i]
+				if len(l.segments) > 0 {
+					l.Project = cmp.Or(s.Accounts().NetworkProject(l.segments[0].real.Name), l.Project)
+				}
+				for j := range l.segments {
+					l.segments[j].Project = l.Project
+				}
 			}
 		})
 		if err != nil {
@@ -281,13 +328,13 @@ type networkBody struct {
 func (c *call) describeNetwork(l lan) any {
 	body := networkBody{
 		standard: c.standard(l.head), Status: "ACTIVE", Up: !l.Down, External: l.ID == outside.ID, PortSecurity: !l.Open,
-		MTU: cmp.Or(l.real.MTU, l.MTU), Subnets: []string{}, Zones: []string{}, ZoneHints: []string{},
+		MTU: l.MTU, Subnets: []string{}, Zones: []string{}, ZoneHints: []string{},
 	}
 	if body.External {
 		body.TenantID, body.ProjectID = "", ""
 	}
-	if l.Subnet != nil {
-		body.Subnets = []string{l.Subnet.ID}
+	for _, s := range l.segments {
+		body.Subnets, body.MTU = append(body.Subnets, s.ID), s.real.MTU
 	}
 	return body
 }
@@ -351,21 +398,24 @@ func deleteNetwork(c *call, id string) error {
 	case len(l.ports) > 0:
 		return &fault{http.StatusConflict, "NetworkInUse", "The network has ports. Delete them, or their servers, first."}
 	}
-	if err := c.dismantle(l); err != nil {
+	err = c.builds(l)
+	for _, s := range l.segments {
+		if err == nil {
+			err = c.dismantle(s)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	return c.networks.remove(c, id)
 }
 
-// dismantle removes the cluster's network, if there is one.
-func (c *call) dismantle(l lan) error {
-	if err := c.builds(l); err != nil || l.Subnet == nil {
+// dismantle removes the cluster's network of a subnet.
+func (c *call) dismantle(s segment) error {
+	if err := gone(c.Service.RemoveNetwork(c.elevated(scstore.RoleOperator), s.real.Name)); err != nil {
 		return err
 	}
-	if err := gone(c.Service.RemoveNetwork(c.elevated(scstore.RoleOperator), l.real.Name)); err != nil {
-		return err
-	}
-	return c.share(l.Project, l.real.Name, false)
+	return c.share(s.Project, s.real.Name, false)
 }
 
 // share gives a project a network, or takes it away. It repeats that until no other host has undone it.
@@ -393,8 +443,10 @@ func networkQuota(c *call) (any, error) {
 		return nil, err
 	}
 	own := func(h head) bool { return h.Project == p.Name }
+	subnets, _ := c.allSubnets() // a count of 0 hurts nobody
+	subnets = where(subnets, func(s segment) bool { return own(s.head) })
 	limits := map[string]usage{
-		"network": {MaxNetworks, count(c.networks, own)}, "subnet": {MaxNetworks, count(c.networks, own)}, "port": {MaxRecords, count(c.ports, own)},
+		"network": {MaxNetworks, count(c.networks, own)}, "subnet": {MaxNetworks, int64(len(subnets))}, "port": {MaxRecords, count(c.ports, own)},
 		"router": {MaxRecords, count(c.routers, own)}, "floatingip": {MaxFloating, count(c.floating, own)}, "subnetpool": {MaxRecords, count(c.pools, own)},
 		"security_group": {MaxRecords, count(c.groups, own)}, "security_group_rule": {-1, 0}, "rbac_policy": {0, 0},
 	}

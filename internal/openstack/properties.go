@@ -11,19 +11,22 @@ import (
 // hardwareNames has scstore's word for the values of the properties that choose hardware.
 var hardwareNames = map[string]map[string]string{
 	"hw_firmware_type": {"bios": "bios", "uefi": "uefi"}, "hw_disk_bus": {"virtio": "virtio", "scsi": "scsi", "sata": "sata"},
-	"hw_vif_model": {"virtio": "virtio", "e1000e": "e1000e"}, "hw_scsi_model": {"virtio-scsi": "so"}, "hw_qemu_guest_agent": {"yes": "so", "true": "so"},
-	"hw_rng_model": {"virtio": "so"}, "hw_machine_type": {"q35": "so"}, "hw_architecture": {"x86_64": "so"},
+	"hw_vif_model": {"virtio": "virtio", "e1000e": "e1000e"}, "hw_scsi_model": {"virtio-scsi": "so"}, "hw_qemu_guest_agent": {"yes": "so", "true": "so", "no": "so", "false": "so"},
+	"hw_rng_model": {"virtio": "so"}, "hw_machine_type": {"q35": "q35", "pc": "pc"}, "hw_architecture": {"x86_64": "so"},
 }
 
 func (i image) hardware() api.VMSettings {
 	of := func(key string) string { return hardwareNames[key][strings.ToLower(i.Metadata[key])] }
-	return api.VMSettings{Firmware: of("hw_firmware_type"), DiskBus: of("hw_disk_bus"), NIC: of("hw_vif_model")}
+	return api.VMSettings{Firmware: of("hw_firmware_type"), DiskBus: of("hw_disk_bus"), NIC: of("hw_vif_model"), Machine: of("hw_machine_type")}
 }
 
 func (c *cloud) hardwareOf(id string) api.VMSettings {
 	i, _ := c.images.lookup(id)
 	return i.hardware()
 }
+
+// seedProperty, with the value nocloud, marks an image whose cloud-init reads no config drive.
+const seedProperty = "scstore_seed"
 
 // demands has the other properties that ask for something, by the beginning of their names, with the values that hold here.
 //
@@ -32,6 +35,7 @@ var demands = map[string][]string{
 	"os_secure_boot": {"disabled", "optional"}, "os_require_quiesce": {"no", "false"}, "trait:": {},
 	"img_signature": {}, "cinder_encryption_key_": {}, "os_encrypt_": {}, "kernel_id": {}, "ramdisk_id": {}, "os_command_line": {},
 	"architecture": {"x86_64", "amd64", "x64", "i686", "i386"}, "hypervisor_type": {"qemu", "kvm"}, "img_hv_type": {"qemu", "kvm"}, "vm_mode": {"hvm"},
+	seedProperty: {"nocloud"},
 }
 
 // unmet returns an error for a property that a server would not get (I2).

@@ -15,6 +15,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/annex"
+	"scstore/internal/api"
 	"scstore/internal/retry"
 	"scstore/internal/wall"
 )
@@ -266,6 +267,7 @@ func (t *table[T]) change(c *call, v T, f func(v *T, stored bool) error) (T, err
 		text, _ := json.Marshal(next)
 		e.Value = string(text)
 		if r, err := t.put(c.ctx, e); r.Code != meta.CodeStale {
+			t.tell(c, *h, map[bool]string{true: "created", false: "changed"}[e.Version == 0 && !h.Created.Equal(epoch)], err)
 			return next, err
 		}
 	}
@@ -274,14 +276,30 @@ func (t *table[T]) change(c *call, v T, f func(v *T, stored bool) error) (T, err
 // remove removes a record, if there is one.
 func (t *table[T]) remove(c *call, id string) error {
 	for {
+		var v T
 		e := t.entry(id)
-		if e.Value = ""; e.Version == 0 {
+		if e.Version == 0 {
 			return nil
 		}
+		_ = t.decode(e, &v) // only for the event
+		e.Value = ""
 		if r, err := t.put(c.ctx, e); r.Code != meta.CodeStale {
+			t.tell(c, v.key(), "removed", err)
 			return err
 		}
 	}
+}
+
+// tell reports a change by a request as an event. Jobs report their own.
+func (t *table[T]) tell(c *call, h head, what string, err error) {
+	if c.w == nil || c.Tell == nil || err != nil {
+		return
+	}
+	kind, subject := strings.ToLower(t.kind), strings.TrimPrefix(h.Project+"/"+slug(h.Name, h.ID), "/")
+	c.Tell(c.ctx, api.Event{
+		Kind: api.EventCloud, Subject: subject, Text: fmt.Sprintf("%s %s was %s", kind, subject, what),
+		Fields: map[string]string{"type": kind, "id": h.ID, "method": c.r.Method, "request": c.w.Header().Get("X-Openstack-Request-Id")},
+	})
 }
 
 // records are all tables.
@@ -302,6 +320,7 @@ type records struct {
 	routers     *table[gateway]
 	floating    *table[floating]
 	notes       *table[head] // descriptions of users and projects
+	credentials *table[credential]
 }
 
 func newTable[T record](log Log, kind string) *table[T] { return &table[T]{log: log, kind: kind} }
@@ -312,6 +331,7 @@ func newRecords(log Log) records {
 		newTable[family](log, "Instance group"), newTable[image](log, "Image"), newTable[volume](log, "Volume"), newTable[snapshot](log, "Snapshot"),
 		newTable[volumeType](log, "Volume type"), newTable[network](log, "Network"), newTable[pool](log, "Subnet Pool"), newTable[port](log, "Port"),
 		newTable[group](log, "Security Group"), newTable[gateway](log, "Router"), newTable[floating](log, "Floating IP"), newTable[head](log, "Note"),
+		newTable[credential](log, "Application credential"),
 	}
 }
 

@@ -106,28 +106,29 @@ func showAddresses(c *call, s *instance) (any, error) {
 
 // serverBody is what the answer to a change has.
 type serverBody struct {
-	ID          string                   `json:"id"`
-	Name        string                   `json:"name"`
-	Status      string                   `json:"status"`
-	Project     string                   `json:"tenant_id"`
-	User        string                   `json:"user_id"`
-	Created     string                   `json:"created"`
-	Updated     string                   `json:"updated"`
-	HostID      string                   `json:"hostId"`
-	Image       any                      `json:"image"`
-	Flavor      any                      `json:"flavor"`
-	Addresses   map[string][]addressBody `json:"addresses"`
-	Metadata    map[string]string        `json:"metadata"`
-	Links       []link                   `json:"links"`
-	Progress    *int                     `json:"progress,omitempty"`
-	AccessIPv4  string                   `json:"accessIPv4"`
-	AccessIPv6  string                   `json:"accessIPv6"`
-	DiskConfig  string                   `json:"OS-DCF:diskConfig"`
-	Fault       *faultBody               `json:"fault,omitempty"`
-	Locked      *bool                    `json:"locked,omitempty"`
-	Description **string                 `json:"description,omitempty"`
-	Tags        *[]string                `json:"tags,omitempty"`
-	Password    string                   `json:"adminPass,omitempty"`
+	ID           string                   `json:"id"`
+	Name         string                   `json:"name"`
+	Status       string                   `json:"status"`
+	Project      string                   `json:"tenant_id"`
+	User         string                   `json:"user_id"`
+	Created      string                   `json:"created"`
+	Updated      string                   `json:"updated"`
+	HostID       string                   `json:"hostId"`
+	Image        any                      `json:"image"`
+	Flavor       any                      `json:"flavor"`
+	Addresses    map[string][]addressBody `json:"addresses"`
+	Metadata     map[string]string        `json:"metadata"`
+	Links        []link                   `json:"links"`
+	Progress     *int                     `json:"progress,omitempty"`
+	AccessIPv4   string                   `json:"accessIPv4"`
+	AccessIPv6   string                   `json:"accessIPv6"`
+	DiskConfig   string                   `json:"OS-DCF:diskConfig"`
+	Fault        *faultBody               `json:"fault,omitempty"`
+	Locked       *bool                    `json:"locked,omitempty"`
+	Description  **string                 `json:"description,omitempty"`
+	Tags         *[]string                `json:"tags,omitempty"`
+	Password     string                   `json:"adminPass,omitempty"`
+	Certificates *[]string                `json:"trusted_image_certificates,omitempty"`
 	*serverDetail
 	*serverPlace
 }
@@ -176,17 +177,26 @@ type embeddedFlavor struct {
 	Specs     map[string]string `json:"extra_specs"`
 }
 
+// hostID tells a project which of its servers share a host.
+func hostID(project, host string) string {
+	return strings.ReplaceAll(derivedID(project, host), "-", "")
+}
+
+// isTerraform reports whether the client is the provider of Terraform or OpenTofu. It refuses to plan anything once a
+// server has the status UNKNOWN, and leaves one with ERROR alone.
+func (c *call) isTerraform() bool { return strings.Contains(c.r.UserAgent(), "Terraform") }
+
 func (c *call) describeServer(s *instance, detail bool) serverBody {
 	site, host := s.place()
 	f, owner := s.Flavor, c.ownerID(s.Project)
 	body := serverBody{
 		ID: s.ID, Name: s.Name, Status: s.status(), Project: owner, User: s.User, Created: zulu(s.Created), Updated: zulu(s.Updated),
-		HostID: strings.ReplaceAll(derivedID(owner, host), "-", ""), Image: "", Flavor: embeddedFlavor{f.Name, f.CPUs, f.MemoryMiB, f.DiskGiB, 0, 0, f.metadata()},
+		HostID: hostID(owner, host), Image: "", Flavor: embeddedFlavor{f.Name, f.CPUs, f.MemoryMiB, f.DiskGiB, 0, 0, f.metadata()},
 		Addresses: s.addresses(detail), Metadata: s.metadata(), Links: c.links("/compute/v2.1/servers/" + s.ID), AccessIPv4: s.AccessIPv4, AccessIPv6: s.AccessIPv6,
 		DiskConfig: cmp.Or(s.DiskConfig, "MANUAL"), Locked: since(c, 9, s.Locked), Description: since(c, 19, orNull(s.Description)), Tags: since(c, 26, orEmpty(s.Tags)),
 	}
 	if c.minor < 47 {
-		body.Flavor = reference{ID: f.ID, Links: c.links("/compute/v2.1/flavors/" + segment(f.ID))[1:]}
+		body.Flavor = reference{ID: f.ID, Links: c.links("/compute/v2.1/flavors/" + escaped(f.ID))[1:]}
 	}
 	if s.Image != "" {
 		body.Image = reference{ID: s.Image, Links: c.links("/image/v2/images/" + s.Image)[1:]}
@@ -197,7 +207,10 @@ func (c *call) describeServer(s *instance, detail bool) serverBody {
 	if body.Status == failed {
 		body.Fault = &faultBody{http.StatusInternalServerError, zulu(s.Updated), cmp.Or(s.Fault, cmp.Or(s.vm, &api.VM{}).Detail)}
 	}
-	if detail {
+	if body.Status == unknown && c.isTerraform() {
+		body.Status, body.Fault = failed, &faultBody{http.StatusServiceUnavailable, zulu(s.Updated), "Its host does not answer."}
+	}
+	if body.Certificates = since(c, 63, []string(nil)); detail {
 		if body.serverDetail = c.detailOf(s, site); c.rights.SeesAll() {
 			body.serverPlace = &serverPlace{host, host, s.Machine, since(c, 3, path.Base(s.Machine)), since(c, 3, s.Reservation), since(c, 3, s.Index)}
 		}
@@ -212,6 +225,9 @@ func (c *call) detailOf(s *instance, site string) *serverDetail {
 	}
 	if s.vm != nil {
 		d.Launched, d.Power = new(micro(s.Created)), map[bool]int{true: 1, false: 4}[runs(s.vm)]
+		if s.vm.State == api.VMPaused {
+			d.Power = map[bool]int{true: 7, false: 3}[s.Rest == suspended]
+		}
 		if slices.ContainsFunc(s.vm.Disks, func(d api.VMDisk) bool { return d.Seed }) {
 			d.ConfigDrive = "True"
 		}
@@ -229,13 +245,13 @@ func (c *call) detailOf(s *instance, site string) *serverDetail {
 func (c *call) groupsOf(s *instance) []group {
 	if c.known == nil && len(s.cards) > 0 {
 		c.known = map[string]group{}
-		for _, g := range c.allGroups() {
+		for _, g := range c.shownGroups() {
 			c.known[g.ID] = g
 		}
 	}
 	var ids []string
 	for _, k := range s.cards {
-		ids = append(ids, k.Groups...)
+		ids = append(ids, k.groupIDs()...)
 	}
 	return where(convert(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) group { return c.known[id] }), func(g group) bool { return c.sees(g.Project) })
 }
@@ -269,7 +285,7 @@ func listServers(c *call) (any, error) {
 		return nil, err
 	}
 	packed := strings.Contains(c.r.Header.Get("Accept-Encoding"), "gzip")
-	text, err := f.answers.get(fmt.Sprintf("%q", []any{c.r.Host, c.r.URL.RequestURI(), c.project, c.minor, c.rights.Cluster, packed}), func() ([]byte, error) {
+	text, err := f.answers.get(fmt.Sprintf("%q", []any{c.r.Host, c.r.URL.RequestURI(), c.project, c.minor, c.rights.Cluster, packed, c.isTerraform()}), func() ([]byte, error) {
 		body, err := c.describeServers(f)
 		text, _ := json.Marshal(body) // answers are plain values
 		if packed {

@@ -33,6 +33,7 @@ type server struct {
 	AccessIPv4  string       `json:",omitempty"`
 	AccessIPv6  string       `json:",omitempty"`
 	DiskConfig  string       `json:",omitempty"`
+	Rest        string       `json:",omitempty"` // its status while its VM is paused or stopped: see resting
 	Locked      bool         `json:",omitempty"`
 	LockedBy    scstore.Rank `json:",omitempty"`
 
@@ -50,6 +51,7 @@ type userData struct {
 	head
 	Data []byte `json:",omitempty"`
 	Key  string `json:",omitempty"`
+	X509 bool   `json:",omitempty"` // Key is a certificate
 }
 
 // instance is a server with what the cluster says about it.
@@ -163,9 +165,11 @@ func (c *call) addCards(f *fleet) error {
 	lans, err := c.allLANs()
 	for _, l := range lans {
 		for _, p := range where(l.ports, func(p port) bool { return f.byID[p.Server] != nil }) {
-			s, k := f.byID[p.Server], card{port: p, network: l.Name, mac: l.mac(p)}
+			s, k := f.byID[p.Server], card{port: p, network: l.Name, mac: l.segmentAt(p.Address).mac(p)}
 			if s.vm != nil {
-				n, _ := find(s.vm.Nets, func(n api.VMNet) bool { return n.Address == p.Address.String() })
+				n, _ := find(s.vm.Nets, func(n api.VMNet) bool {
+					return n.Address == p.Address.String() && n.Network == l.segmentAt(p.Address).real.Name
+				})
 				k.public = n.Public
 			}
 			s.cards = append(s.cards, k)
@@ -203,6 +207,12 @@ const (
 	reverting    = "resize_reverting"
 	poweringOn   = "powering-on"
 	poweringOff  = "powering-off"
+	pausing      = "pausing"
+	unpausing    = "unpausing"
+	suspending   = "suspending"
+	resuming     = "resuming"
+	shelving     = "shelving"
+	unshelving   = "unshelving"
 	snapshotting = "image_uploading"
 	changing     = "updating" // its devices, while the request waits
 )
@@ -214,15 +224,18 @@ const (
 	failed       = "ERROR"
 	verifyResize = "VERIFY_RESIZE"
 	unknown      = "UNKNOWN"
+	paused       = "PAUSED"
+	suspended    = "SUSPENDED"
+	shelved      = "SHELVED_OFFLOADED"
 )
 
 var statusDuring = map[string]string{
 	spawning: "BUILD", rebuilding: "REBUILD", rebooting: "REBOOT", resetting: "HARD_REBOOT", migrating: "MIGRATING", resizing: "RESIZE", reverting: "REVERT_RESIZE",
-	poweringOn: shutOff, poweringOff: active,
+	poweringOn: shutOff, poweringOff: active, pausing: active, unpausing: paused, suspending: active, resuming: suspended, shelving: active, unshelving: shelved,
 }
 
 var statusOf = map[api.VMState]string{
-	api.VMStopped: shutOff, api.VMFailed: failed, api.VMPaused: "PAUSED", api.VMAsleep: "SUSPENDED", api.VMMoving: "MIGRATING",
+	api.VMStopped: shutOff, api.VMFailed: failed, api.VMPaused: paused, api.VMAsleep: suspended, api.VMMoving: "MIGRATING",
 }
 
 func (s *instance) status() string {
@@ -238,11 +251,11 @@ func (s *instance) status() string {
 	case s.Before != nil:
 		return verifyResize
 	}
-	return cmp.Or(statusOf[s.vm.State], active)
+	return cmp.Or(s.resting(), statusOf[s.vm.State], active)
 }
 
 func (s *instance) vmState() string {
-	states := map[string]string{"BUILD": "building", shutOff: "stopped", failed: "error", verifyResize: "resized", "PAUSED": "paused", "SUSPENDED": "suspended"}
+	states := map[string]string{"BUILD": "building", shutOff: "stopped", failed: "error", verifyResize: "resized", paused: "paused", suspended: "suspended", shelved: "shelved_offloaded"}
 	return cmp.Or(states[s.status()], "active")
 }
 

@@ -150,7 +150,7 @@ func TestSecurityGroups_BecomeRules(t *testing.T) {
 	u.act(id, `{"removeSecurityGroup": {"name": "web"}}`)
 	want(closed...)
 	u.do("PUT "+neutron+"/ports/"+u.get(neutron+"/ports").at("ports.0.id"), `{"port": {"port_security_enabled": false}}`)
-	want()
+	want("a openstack-open", "openstack-open in all 0.0.0.0/0", "openstack-open source 0.0.0.0/0")
 }
 
 func TestRequests_AreRefusedWithASentence(t *testing.T) {
@@ -178,15 +178,16 @@ func TestRequests_AreRefusedWithASentence(t *testing.T) {
 		{servers, server, `"availability_zone": "mars"`, 400, "zones are ams"},
 		{servers, server, `"availability_zone": "ams:a"`, 403, "choose a host"},
 		{servers, server, `"max_count": 2`, 403, "Quota exceeded"},
-		{neutron + "/security-group-rules", rule, `"protocol": "icmp", "port_range_min": 8`, 400, "types of ICMP"},
-		{neutron + "/security-group-rules", rule, `"protocol": "gre"`, 400, "tcp, udp and icmp"},
-		{neutron + "/security-group-rules", rule, `"ethertype": "IPv6"`, 400, "no IPv6"},
+		{neutron + "/security-group-rules", rule, `"protocol": "icmp", "port_range_max": 8`, 400, "ICMP type"},
+		{neutron + "/security-group-rules", rule, `"protocol": "gre", "port_range_min": 8`, 400, "tcp or udp"},
+		{neutron + "/security-group-rules", rule, `"protocol": 256`, 400, "not supported"},
+		{neutron + "/security-group-rules", rule, `"remote_ip_prefix": "::/0"`, 400, "Conflicting value ethertype"},
 		{neutron + "/security-group-rules", rule, `"remote_address_group_id": "x"`, 400, "will not ignore"},
-		{neutron + "/subnets", subnet, `"cidr": "10.1.0.0/16"`, 400, "overlaps with another subnet"},
-		{neutron + "/subnets", subnet, `"cidr": "8.8.8.0/24"`, 400, "public addresses"},
-		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "host_routes": [{}]`, 400, "will not ignore"},
+		{neutron + "/subnets", subnet, `"cidr": "127.1.0.0/16"`, 400, "reserved"},
+		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "gateway_ip": "10.3.0.1"`, 400, "gateway"},
+		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "host_routes": [{}]`, 400, "nexthop"},
 		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "dns_nameservers": ["127.0.0.1"]`, 400, "name server"},
-		{neutron + "/ports", `{"ports": [{"network_id": "` + network + `"}, {%s}]}`, `"network_id": "` + network + `", "allowed_address_pairs": [{}]`, 400, "will not ignore"},
+		{neutron + "/ports", `{"ports": [{"network_id": "` + network + `"}, {%s}]}`, `"network_id": "` + network + `", "allowed_address_pairs": [{}]`, 400, "no address"},
 		{images, `{%s}`, `"visibility": "public"`, 403, "admin"},
 		{images, `{%s}`, `"hw_watchdog_action": "reset"`, 400, "will not ignore"},
 		{volumes, `{"volume": {%s}}`, `"size": 1, "multiattach": true`, 400, "will not ignore"},

@@ -70,12 +70,12 @@ func (c *call) tidy() (err error) {
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(convert(c.ports.all(), func(p port) string { return p.Network })))) {
 		err = errors.Join(err, c.wire(id))
 	}
-	return errors.Join(err, c.reap(), c.forgetProjects())
+	return errors.Join(err, c.reap(), c.forgetProjects(), c.forgetCredentials())
 }
 
 // releaseIfAlone releases a port unless its server is a machine without a record.
 func (c *call) releaseIfAlone(p port) error {
-	if slices.ContainsFunc(c.lanWith(p.Network).real.Ports, func(other api.Port) bool { return other.Address == p.Address.String() }) {
+	if slices.ContainsFunc(c.segmentOf(p).real.Ports, func(other api.Port) bool { return other.Address == p.Address.String() }) {
 		return nil
 	}
 	return c.release(p)
@@ -104,7 +104,7 @@ func (c *call) forgetProjects() error {
 		}
 	}
 	return errors.Join(dropOrphans(c, c.servers), dropOrphans(c, c.userData), dropOrphans(c, c.families), dropOrphans(c, c.images), dropOrphans(c, c.networks),
-		dropOrphans(c, c.pools), dropOrphans(c, c.ports), dropOrphans(c, c.groups), dropOrphans(c, c.routers), dropOrphans(c, c.floating))
+		dropOrphans(c, c.pools), dropOrphans(c, c.ports), dropOrphans(c, c.groups), dropOrphans(c, c.routers), dropOrphans(c, c.floating), dropOrphans(c, c.credentials))
 }
 
 func (c *cloud) orphan(h head) bool { return h.Project != "" && c.projectID(h.Project) == "" }

@@ -79,7 +79,10 @@ func (c *call) begin(s *instance, t task) (*instance, *api.PendingJob, error) {
 		}
 		a := c.newAction(t.name, j)
 		_, a.From = s.place()
-		r.Task, r.TaskHost, a.To = t.state, c.Host, t.to
+		r.Task, r.TaskHost, r.Rest, a.To = t.state, c.Host, s.resting(), t.to
+		if t.state == poweringOn || t.state == poweringOff || t.state == resetting {
+			r.Rest = ""
+		}
 		if r.remember(a); t.change != nil {
 			t.change(r)
 		}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +35,7 @@ var errUnknown = fail(http.StatusUnauthorized, "The request you have made requir
 func (c *call) know(text string) (t token, ctx context.Context, err error) {
 	parts := append(strings.SplitN(text, ".", 3), "", "")
 	t = token{secret: parts[0], method: cmp.Or(parts[1], "token"), scope: parts[2]}
-	if t.secret == "" || t.method != "token" && t.method != "password" {
+	if t.secret == "" || !slices.Contains([]string{"token", "password", credentialMethod}, t.method) {
 		return t, nil, errUnknown
 	}
 	if ctx, err = c.Service.Known(c.ctx, c.r.TLS, t.secret); err != nil {
@@ -118,7 +119,8 @@ type login struct {
 				Password string `json:"password"`
 			} `json:"user"`
 		} `json:"password"`
-		Token named `json:"token"`
+		Token      named           `json:"token"`
+		Credential credentialLogin `json:"application_credential"`
 	} `json:"identity"`
 	Scope json.RawMessage `json:"scope"`
 }
@@ -147,8 +149,13 @@ func issueToken(c *call) (any, error) {
 			return nil, err
 		}
 		secret = got.Text
+	case credentialMethod:
+		if scope.Project != nil || scope.Domain != nil {
+			return nil, fail(http.StatusUnauthorized, "Application credentials cannot request a scope.")
+		}
+		return c.handOut(req.Identity.Credential.token(c))
 	default:
-		return nil, fail(http.StatusUnauthorized, "scstore knows the methods password and token. scstore token new makes a token for a program.")
+		return nil, fail(http.StatusUnauthorized, "scstore knows the methods password, token and application_credential.")
 	}
 	text := secret + "." + method + "."
 	if p := scope.Project; p != nil && !p.elsewhere() {
@@ -156,6 +163,11 @@ func issueToken(c *call) (any, error) {
 	} else if p != nil || scope.Domain != nil {
 		return nil, fail(http.StatusUnauthorized, "There is one domain, default, and tokens are for projects.")
 	}
+	return c.handOut(text)
+}
+
+// handOut answers with a token if it is valid.
+func (c *call) handOut(text string) (any, error) {
 	t, _, err := c.know(text)
 	if err != nil {
 		return nil, err
@@ -179,6 +191,13 @@ type tokenBody struct {
 	Project   *named    `json:"project,omitempty"`
 	Roles     []named   `json:"roles,omitempty"`
 	Catalog   []offer   `json:"catalog,omitempty"`
+
+	Credential *tokenCredential `json:"application_credential,omitempty"`
+}
+
+type tokenCredential struct {
+	named
+	Restricted bool `json:"restricted"`
 }
 
 type tokenUser struct {
@@ -198,6 +217,9 @@ func (c *call) describeToken(t token) object {
 	}
 	if t.project != "" || t.rights.SeesAll() {
 		body.Roles, body.Catalog = rolesOf(t.rights.Cluster, t.rights.In(t.project)), c.catalog(t.scope)
+	}
+	if k, is := c.credentialOf(t); is && k.ID != "" {
+		body.Credential = &tokenCredential{named{ID: k.ID, Name: k.Name}, !k.Unrestricted}
 	}
 	return object{"token": body}
 }
@@ -225,6 +247,9 @@ func revokeToken(c *call) (any, error) {
 	t, err := c.subject()
 	if err != nil {
 		return nil, err
+	}
+	if k, _ := c.credentialOf(t); k.ID != "" {
+		return nil, fail(http.StatusForbidden, "The tokens of an application credential end with it. Delete the credential.")
 	}
 	return nothing(c.Service.RemoveUserToken(context.WithoutCancel(c.ctx), c.stored(t).Digest.ID()))
 }

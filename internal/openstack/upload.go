@@ -119,14 +119,47 @@ func (c *call) room() (int64, error) {
 	return cmp.Or(h.Figures, &api.Figures{}).FreeBytes / (2 * MaxUploads), err
 }
 
-func uploadImage(c *call) (any, error) {
-	i, err := owned(c, getImage, c.id())
-	if err != nil {
-		return nil, err
+// importMethod is the only one: no host fetches a URL that a tenant names.
+const importMethod = "glance-direct"
+
+// importImage ends a staged upload, which has done all the work.
+func importImage(c *call) (any, error) {
+	var req struct {
+		Method      named `json:"method"`
+		AllStores   any   `json:"all_stores"` // there is one
+		MustSucceed any   `json:"all_stores_must_succeed"`
 	}
+	var text json.RawMessage
+	i, err := owned(c, getImage, c.id())
+	if err = cmp.Or(err, c.readInto(&text)); err == nil {
+		err = decode(text, &req)
+	}
+	if err != nil || req.Method.Name != importMethod {
+		return nil, cmp.Or(err, bad("The only import method is %s. Download the file, and upload it.", importMethod))
+	}
+	return nothing(c.images.update(c, i, func(i *image) error {
+		if i.status() != "uploading" {
+			return conflict("The image needs to be staged before it is imported.")
+		}
+		i.Staged = false
+		return nil
+	}))
+}
+
+func uploadImage(staged bool) handler {
+	return func(c *call) (any, error) {
+		i, err := owned(c, getImage, c.id())
+		if err != nil {
+			return nil, err
+		}
+		return nil, c.upload(i, staged)
+	}
+}
+
+func (c *call) upload(i image, staged bool) (err error) {
 	release, ok := c.uploads.Take(i.Project)
 	if !ok {
-		return nil, fail(http.StatusServiceUnavailable, "This host takes %d uploads at once, and keeps one for other projects. Try again.", MaxUploads)
+		return fail(http.StatusServiceUnavailable, "This host takes %d uploads at once, and keeps one for other projects. Try again.", MaxUploads)
 	}
 	defer release()
 	if i, err = c.images.update(c, i, func(i *image) error {
@@ -135,15 +168,15 @@ func uploadImage(c *call) (any, error) {
 		} else if i.Format == "" {
 			return bad("Set the image's disk_format first.")
 		}
-		i.Saver, i.Began = c.Host, now()
+		i.Saver, i.Began, i.Staged = c.Host, now(), staged
 		return nil
 	}); err != nil {
-		return nil, err
+		return err
 	}
 	if err = c.receive(i); err != nil { // also if the client has left
 		c.note("end an upload", c.with(context.WithoutCancel(c.ctx)).abandon(i))
 	}
-	return nil, err
+	return err
 }
 
 // patient is a request's body that ends if its client is silent.
@@ -260,7 +293,7 @@ func downloadImage(c *call) (any, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case i.Volume == "":
+	case i.status() != "active":
 		c.status = http.StatusNoContent
 		return nothing(0, nil)
 	case i.Format == "qcow2":
@@ -361,7 +394,7 @@ func createServerImage(c *call, s *instance, arguments json.RawMessage) (any, er
 	if err := c.setImage(&i, body); err != nil {
 		return nil, err
 	}
-	if err := c.await(s, task{name: "createImage", state: snapshotting, from: idle, work: func(c *call, _ *instance) error { return c.capture(&i, v) }}); err != nil {
+	if err := c.await(s, task{name: "createImage", state: snapshotting, from: append([]string{paused, suspended}, idle...), work: func(c *call, _ *instance) error { return c.capture(&i, v) }}); err != nil {
 		return nil, err
 	}
 	if c.minor >= 45 {

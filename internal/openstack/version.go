@@ -7,17 +7,20 @@ import (
 	"strings"
 )
 
-// maxMinor is the highest microversion of compute and of block storage.
-const maxMinor = 60
+// The highest microversions.
+const (
+	maxCompute = 67
+	maxVolume  = 60
+)
 
 // released is the time that the lists of versions name.
 const released = "2026-12-25T00:00:00Z"
 
 // negotiate reads the microversion of a request, and names it in the answer.
 func (c *call) negotiate(s service) error {
-	name, major, least := "compute", "2.", 1
+	name, major, least, most := "compute", "2.", 1, maxCompute
 	if s == cinder {
-		name, major, least = "volume", "3.", 0
+		name, major, least, most = "volume", "3.", 0, maxVolume
 	} else if s != nova {
 		return nil
 	}
@@ -35,9 +38,9 @@ func (c *call) negotiate(s service) error {
 	case asked == "":
 		minor = least
 	case asked == "latest":
-		minor = maxMinor
-	case err != nil || !strings.HasPrefix(asked, major) || minor < least || minor > maxMinor:
-		return fail(http.StatusNotAcceptable, "Version %.20s is not supported by the API. Minimum is %s%d and maximum is %s%d.", asked, major, least, major, maxMinor)
+		minor = most
+	case err != nil || !strings.HasPrefix(asked, major) || minor < least || minor > most:
+		return fail(http.StatusNotAcceptable, "Version %.20s is not supported by the API. Minimum is %s%d and maximum is %s%d.", asked, major, least, major, most)
 	}
 	c.minor = minor
 	c.w.Header().Set("OpenStack-API-Version", fmt.Sprint(name, " ", major, minor))
@@ -86,11 +89,11 @@ func (c *call) version(s service) version {
 	}
 	switch s {
 	case nova:
-		return version{ID: "v2.1", Status: "CURRENT", Version: fmt.Sprint("2.", maxMinor), MinVersion: "2.1", Updated: released, Links: self("/compute/v2.1/")}
+		return version{ID: "v2.1", Status: "CURRENT", Version: fmt.Sprint("2.", maxCompute), MinVersion: "2.1", Updated: released, Links: self("/compute/v2.1/")}
 	case cinder:
-		return version{ID: "v3.0", Status: "CURRENT", Version: fmt.Sprint("3.", maxMinor), MinVersion: "3.0", Updated: released, Links: self("/volume/v3/"), MediaTypes: media("volume+json;version=3")}
+		return version{ID: "v3.0", Status: "CURRENT", Version: fmt.Sprint("3.", maxVolume), MinVersion: "3.0", Updated: released, Links: self("/volume/v3/"), MediaTypes: media("volume+json;version=3")}
 	case glance:
-		return version{ID: "v2.5", Status: "CURRENT", Links: self("/image/v2/")}
+		return version{ID: "v2.6", Status: "CURRENT", Links: self("/image/v2/")}
 	case neutron:
 		return version{ID: "v2.0", Status: "CURRENT", Links: self("/network/v2.0/")}
 	default:

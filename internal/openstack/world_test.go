@@ -1,6 +1,7 @@
 package openstack_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -118,7 +119,8 @@ func (w *world) start() {
 // user is a client with a token.
 type user struct {
 	*world
-	token, project string
+	token, project  string
+	versions, agent string // of its requests; may be empty
 }
 
 // member makes a project with a user of the same name.
@@ -132,7 +134,7 @@ const loginBody = `{"auth": {"identity": {"methods": ["password"], "password": {
 
 func (w *world) login(name, project string) user {
 	a := user{world: w}.do("POST /v3/auth/tokens", loginBody, name, password, project)
-	return user{w, a.header.Get("X-Subject-Token"), a.at("token.project.id")}
+	return user{world: w, token: a.header.Get("X-Subject-Token"), project: a.at("token.project.id")}
 }
 
 type answer struct {
@@ -169,7 +171,7 @@ func (u user) try(request, body string, args ...any) answer {
 	}
 	method, path, _ := strings.Cut(request, " ")
 	r := must(http.NewRequestWithContext(u.t.Context(), method, u.url+path, strings.NewReader(body)))
-	r.Header = http.Header{"X-Auth-Token": {u.token}, "X-Subject-Token": {u.token}, "Openstack-Api-Version": {"compute 2.60, volume 3.60"}}
+	r.Header = http.Header{"X-Auth-Token": {u.token}, "X-Subject-Token": {u.token}, "Openstack-Api-Version": {cmp.Or(u.versions, "compute 2.60, volume 3.60")}, "User-Agent": {u.agent}}
 	got := must(transport.RoundTrip(r))
 	defer got.Body.Close()
 	return answer{got.StatusCode, got.Header, string(must(io.ReadAll(got.Body)))}
