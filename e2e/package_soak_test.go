@@ -267,4 +267,5 @@ func TestPackage_MakeInstall(t *testing.T) {
 	m.put(echoImage(t), "echo.raw")
 	m.do("scstore setup --site ams; scstore image import echo.raw echo; scstore vm create web1 --image echo --memory 64M; scstore vm start web1")
 	m.do("curl -fsSk https://localhost:7443/ | grep 'scstore at ams1'")
+	m.do("scstore vm stop --force web1") // its guest would keep the shutdown waiting
 }

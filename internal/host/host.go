@@ -37,6 +37,7 @@ import (
 	"scstore/internal/mount"
 	"scstore/internal/network"
 	"scstore/internal/openstack"
+	"scstore/internal/openstack/compute"
 	"scstore/internal/page"
 	"scstore/internal/peers"
 	"scstore/internal/placement"
@@ -159,13 +160,13 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 // openServers opens the servers of the doors. secure is for those with TLS.
 func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
-	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts, openstack.AdminLocks(h.cluster))
+	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts, compute.AdminLocks(h.cluster))
 	h.nbd = nbd.NewServer(nbd.Options{
 		Exports: guestExports{service.Exports(h.Exports, h.o.NBDDefault)}, Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
-		Service: openstack.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
+		Service: compute.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
 	h.jobs.Store(h.api)
@@ -181,12 +182,12 @@ func (h *Host) openServers(secure *tls.Config) {
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return h.api.Serve(l) }, close: h.closeAPI})
 	}
 	if h.openStack != nil {
-		door := openstack.New(openstack.Options{
+		server := openstack.New(openstack.Options{
 			Service: service, Jobs: h.api, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
 			Tell: h.trail.Tell,
 		})
 		l := tls.NewListener(limited{h.openStack, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
-		h.parts = append(h.parts, part{serve: func(context.Context) error { return door.Serve(l) }, close: door.Close})
+		h.parts = append(h.parts, part{serve: func(context.Context) error { return server.Serve(l) }, close: server.Close})
 	}
 	if h.nbdTLS != nil {
 		h.parts = append(h.parts, part{

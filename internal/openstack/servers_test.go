@@ -90,7 +90,7 @@ func TestServer_TakesAnyClone(t *testing.T) {
 	}
 }
 
-func TestServer_OfAnotherDoor(t *testing.T) {
+func TestServer_OfAnotherAPI(t *testing.T) {
 	w := newWorld(t)
 	u := w.member("ours")
 	image := u.image("base")

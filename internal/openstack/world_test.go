@@ -40,7 +40,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// world is a real host with the door, and a client on its local socket.
+// world is a real host with the API, and a client on its local socket.
 type world struct {
 	*api.Client
 	t      testing.TB

@@ -40,7 +40,7 @@ var (
 	endToEnd = matching(`^(e2e|cmd/scstore) `)
 	store    = matching(`^(fs|nbd)[/ ]`)
 	replicas = matching(`^internal/replica[/ ]`)
-	hosts    = matching(`^internal/(host|openstack|guard) `)
+	hosts    = matching(`^internal/(host|openstack|guard)[/ ]`)
 	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
