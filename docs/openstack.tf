@@ -79,10 +79,11 @@ resource "openstack_compute_volume_attach_v2" "data" {
 }
 
 resource "openstack_networking_floatingip_v2" "web" {
-  count      = 2
-  pool       = data.openstack_networking_network_v2.public.name
-  port_id    = openstack_networking_port_v2.web[count.index].id
-  depends_on = [openstack_networking_router_interface_v2.out]
+  count       = 2
+  pool        = data.openstack_networking_network_v2.public.name
+  value_specs = { availability_zone = local.zones[count.index] } # an address works only while its own zone does
+  port_id     = openstack_networking_port_v2.web[count.index].id
+  depends_on  = [openstack_networking_router_interface_v2.out]
 }
 
 output "addresses" { value = openstack_networking_floatingip_v2.web[*].address }
