@@ -83,7 +83,7 @@ var layers = map[string][]string{
 	"sim/days":                    {".", "consensus/meta", "consensus/meta/schedules", "vmm/schedule"},
 	"internal/openstack":          {"internal/openstack/cloud", "internal/openstack/compute", "internal/openstack/identity", "internal/openstack/image", "internal/openstack/network", "internal/openstack/volume"},
 	"internal/openstack/cloud":    {".", "consensus/meta", "consensus/meta/accounts", "consensus/meta/annex", "internal/api", "internal/asker", "internal/job", "internal/openstack/seq", "internal/retry", "internal/wall"},
-	"internal/openstack/compute":  {".", "consensus/meta", "consensus/meta/accounts", "internal/api", "internal/asker", "internal/job", "internal/openstack/cloud", "internal/openstack/image", "internal/openstack/network", "internal/openstack/seq", "internal/openstack/volume", "internal/typed", "vmm"},
+	"internal/openstack/compute":  {"internal/shell", ".", "consensus/meta", "consensus/meta/accounts", "internal/api", "internal/asker", "internal/job", "internal/openstack/cloud", "internal/openstack/image", "internal/openstack/network", "internal/openstack/seq", "internal/openstack/volume", "internal/typed", "vmm"},
 	"internal/openstack/identity": {".", "consensus/meta", "consensus/meta/accounts", "internal/api", "internal/openstack/cloud", "internal/openstack/seq"},
 	"internal/openstack/image":    {".", "internal/api", "internal/diskfile", "internal/openstack/cloud", "internal/openstack/seq", "internal/qemuimg", "internal/share"},
 	"internal/openstack/network":  {".", "consensus/meta", "internal/api", "internal/openstack/cloud", "internal/openstack/seq", "net/filter", "net/overlay"},
@@ -167,7 +167,7 @@ var libraries = map[string][]string{
 	"golang.org/x/sync":                       {"*"},
 	"golang.org/x/sys":                        {"*"}, // files named *_linux.go only
 	"golang.org/x/term":                       {"cmd/scstore"},
-	"golang.org/x/time":                       {"fs/block", "internal/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/events"},
+	"golang.org/x/time":                       {"fs/block", "internal/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/events", "net/overlay"},
 }
 
 func TestLayers_ImportsPointInward(t *testing.T) {

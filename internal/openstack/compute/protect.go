@@ -12,6 +12,7 @@ import (
 	"scstore/internal/openstack/cloud"
 	"scstore/internal/openstack/image"
 	"scstore/internal/openstack/seq"
+	"scstore/internal/shell"
 )
 
 // protecting is a service that removes no locked server and no protected image.
@@ -31,7 +32,7 @@ func applies(ctx context.Context, name string) bool {
 
 func (p protecting) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
 	if s, found := serverOf(p.c, name); found && s.Locked && applies(ctx, name) {
-		return api.VMRemoval{}, scstore.Hint(fmt.Errorf("virtual machine %q is locked: %w", name, scstore.ErrDenied), "unlock it first: openstack server unlock %s", s.ID)
+		return api.VMRemoval{}, scstore.Hint(fmt.Errorf("virtual machine %q is locked: %w", name, scstore.ErrDenied), "unlock it first: openstack server unlock %s", shell.Quote(s.ID))
 	}
 	return p.Service.RemoveVM(ctx, name, o)
 }
@@ -40,7 +41,7 @@ func (p protecting) Remove(ctx context.Context, kind api.Kind, name string, o ap
 	if protected := seq.Where(image.Table.All(p.c), func(i image.Image) bool { return i.Protected }); len(protected) > 0 && applies(ctx, name) {
 		v, _ := p.Get(ctx, kind, name) // the removal reports the error
 		if i := slices.IndexFunc(protected, func(i image.Image) bool { return i.Volume == cloud.IDOf(v.ID) }); i >= 0 {
-			return api.Removal{}, scstore.Hint(fmt.Errorf("image %q is protected: %w", name, scstore.ErrDenied), "end that first: openstack image set --unprotected %s", protected[i].ID)
+			return api.Removal{}, scstore.Hint(fmt.Errorf("image %q is protected: %w", name, scstore.ErrDenied), "end that first: openstack image set --unprotected %s", shell.Quote(protected[i].ID))
 		}
 	}
 	return p.Service.Remove(ctx, kind, name, o)
