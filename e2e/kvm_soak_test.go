@@ -23,18 +23,19 @@ exec switch_root /disk /bin/sh -c 'bash -ex /test; echo "@result $?"; sleep 9999
 
 // kvmTest runs two hosts there. The inner guest gets a disk and a processor while it runs on KVM, and moves.
 const kvmTest = `export PATH=/usr/bin:/usr/sbin HOME=/root
-a() { scstore --dir /a "$@"; }
-b() { scstore --dir /b "$@"; }
-until_() { for _ in $(seq 600); do eval "$1" && return; sleep 2; done; false; }
-say() { echo "$2" | timeout 20 scstore --dir /$1 vm console inner >>/said 2>&1 || true; grep -a "$3" /said; }
-a serve --site a --listen 127.0.0.1:7400 2>/a.log &
+a() { scstore --host unix:/a/api.sock "$@"; }
+b() { scstore --host unix:/b/api.sock "$@"; }
+until_() { for _ in $(seq 60); do eval "$1" && return; sleep 2; done; false; }
+say() { echo "$2" | timeout 20 scstore --host unix:/$1/api.sock vm console inner >>/said 2>&1 || true; grep -a "$3" /said; }
+scstore serve --dir /a --site a --listen 127.0.0.1:7400 2>/a.log &
 until_ 'a status --wait'
-b serve --listen 127.0.0.1:7401 --name b --join "$(a host token --site b)" 2>/b.log &
+scstore serve --dir /b --listen 127.0.0.1:7401 --name b --join "$(a host token --site b)" 2>/b.log &
 until_ 'b status --wait'
 trap 'tail -n 20 /a.log /b.log /said' EXIT
 a vm create inner --size 16M --memory 192M --kernel /kernel --initrd /initrd --append 'console=ttyS0 quiet'
 a vm start inner
-a vm info inner | tee /dev/stderr | grep 'kvm: a test guest ran'
+a vm info inner | tee /info
+grep 'kvm: a test guest ran' /info
 grep -qs '^Uid:.[12][0-9]\{9\}' /proc/[0-9]*/status
 until_ 'say a "" @ready'
 a volume create data --size 8M
@@ -63,7 +64,7 @@ func TestKVM_AGuestRunsOnItChangesAndMoves(t *testing.T) {
 	s := serve(t, dir)
 	t.Cleanup(func() { check(t, e2e.KillMachines(dir)) })
 	run(t, s, "image", "import", disk, "debian")
-	run(t, s, "vm", "create", "outer", "--image", "debian", "--cpu", "host", "--memory", "3G", "--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet")
+	run(t, s, "vm", "create", "outer", "--image", "debian", "--cpu", "host", "--cpus", "2", "--memory", "3G", "--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet")
 	run(t, s, "vm", "start", "outer")
 	console, begun := attachConsole(t, dir, "outer"), time.Now()
 	for timeout := time.After(45 * time.Minute); ; {

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -190,7 +192,17 @@ func (n *Networks) needs(a netip.Addr) bool {
 		return !p.Addr().IsGlobalUnicast() || slices.ContainsFunc(list, func(network meta.Network) bool { return network.HostSubnet().Contains(p.Addr()) }) ||
 			slices.ContainsFunc(public, func(other meta.Public) bool { return other.Addr == p.Addr() })
 	})
-	return uplink.Source() == a || len(own) == 1 && own[0].Addr() == a
+	return uplink.Source() == a || len(own) == 1 && own[0].Addr() == a && !onLoopback(a)
+}
+
+// onLoopback reports whether an address is one that is only routed to this host: no device that leads anywhere has it.
+func onLoopback(a netip.Addr) bool {
+	device, err := net.InterfaceByName("lo")
+	if err != nil {
+		return false
+	}
+	list, _ := device.Addrs() // then it has none
+	return slices.ContainsFunc(list, func(own net.Addr) bool { return strings.HasPrefix(own.String(), a.String()+"/") })
 }
 
 // AttachAddress gives a public address to a port, or takes it away.

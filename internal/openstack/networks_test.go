@@ -107,12 +107,15 @@ func TestSecurityGroups_KnowAllProtocolsPairsAndNativeRules(t *testing.T) {
 
 	must(w.SetRule(t.Context(), n.Name, api.NetRule{Port: "a", Direction: api.RuleIn, Traffic: "tcp/22"}, false))
 	must(w.SetRule(t.Context(), n.Name, api.NetRule{Port: "a", Direction: api.RuleOut, Traffic: "tcp/25", Deny: true}, false))
-	id := u.get(neutron + "/ports/" + port).at("port.security_groups.0")
+	if a := u.get(neutron + "/ports/" + port); a.at("port.security_groups.#") != "1" || a.at("port.scstore:rules.1.deny") != "true" {
+		t.Error(a.body)
+	}
+	id := u.get(neutron + "/security-group-rules?ethertype=IPv4&port_range_max=22").at("security_group_rules.0.security_group_id")
 	if a := u.get(neutron + "/security-groups/" + id); a.at("security_group.security_group_rules.0.port_range_max") != "22" || !strings.Contains(a.body, "denies out tcp/25") {
 		t.Error(a.body)
 	}
 	u.refused(http.StatusForbidden, "DELETE "+neutron+"/security-groups/"+id, "")
-	u.do("PUT "+neutron+"/ports/"+port, `{"port": {"security_groups": [%q], "allowed_address_pairs": [], "port_security_enabled": false}}`, id)
+	u.do("PUT "+neutron+"/ports/"+port, `{"port": {"security_groups": [], "allowed_address_pairs": [], "port_security_enabled": false}}`)
 	if n := u.native("ours", "10.2.0.0/24"); hasRule(n, "source 10.233.0.0/18") || !hasRule(n, "in all 0.0.0.0/0") || !hasRule(n, "source 0.0.0.0/0") {
 		t.Errorf("without port security: %+v", n.Rules)
 	}

@@ -189,13 +189,13 @@ func addCards(c *cloud.Call, f *fleet) error {
 		}
 	}
 	groups := map[string]network.SecurityGroup{}
-	for _, g := range network.ShownGroups(c) {
+	for _, g := range network.AllGroups(c) {
 		groups[g.ID] = g
 	}
 	for _, s := range f.list {
 		var ids []string
 		for _, k := range s.cards {
-			ids = append(ids, k.GroupIDs()...)
+			ids = append(ids, k.Groups...)
 		}
 		s.groups = seq.Map(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) network.SecurityGroup { return groups[id] })
 	}

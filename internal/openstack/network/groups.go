@@ -40,8 +40,8 @@ func defaultGroup(c *cloud.Call, project string) SecurityGroup {
 	return g
 }
 
-// allGroups returns the groups of all projects (I1).
-func allGroups(c *cloud.Call) []SecurityGroup {
+// AllGroups returns the groups of all projects (I1).
+func AllGroups(c *cloud.Call) []SecurityGroup {
 	list := slices.Clone(groupTable.All(c))
 	for _, project := range c.ProjectNames() {
 		if g := defaultGroup(c, project); g.Revision == 0 {
@@ -53,10 +53,10 @@ func allGroups(c *cloud.Call) []SecurityGroup {
 
 // getGroup returns a group that can be changed, and that ports can join.
 func getGroup(c *cloud.Call, id string) (SecurityGroup, error) {
-	g, err := cloud.Seen(c, "Security Group", allGroups(c), id)
+	g, err := cloud.Seen(c, "Security Group", AllGroups(c), id)
 	if err == nil {
 		return g, nil
-	} else if _, unknown := cloud.Seen(c, "Security Group", ShownGroups(c), id); unknown == nil {
+	} else if _, unknown := cloud.Seen(c, "Security Group", shownGroups(c), id); unknown == nil {
 		err = cloud.Fail(http.StatusForbidden, "This group stands for the native rules of a port. scstore net rule changes them.")
 	}
 	return g, err
@@ -64,7 +64,7 @@ func getGroup(c *cloud.Call, id string) (SecurityGroup, error) {
 
 // GroupNamed returns the group of a project with a name or an id, as Nova's requests have them.
 func GroupNamed(c *cloud.Call, project, name string) (SecurityGroup, error) {
-	list := seq.Where(allGroups(c), func(g SecurityGroup) bool {
+	list := seq.Where(AllGroups(c), func(g SecurityGroup) bool {
 		return g.Project == cmp.Or(project, c.Project) && (g.ID == name || g.Name == name)
 	})
 	if len(list) > 1 {
@@ -89,13 +89,13 @@ func describeGroup(c *cloud.Call, g SecurityGroup) any {
 // listGroups leaves out the untouched default groups of other projects: an admin could not name its own.
 func listGroups(c *cloud.Call) ([]any, error) {
 	asked := c.ProjectName(cmp.Or(c.Query.Get("project_id"), c.Query.Get("tenant_id")))
-	return shown(c, seq.Where(ShownGroups(c), func(g SecurityGroup) bool {
-		return g.Revision > 0 || g.Name != "default" || g.Project == cmp.Or(asked, c.Project)
+	return shown(c, seq.Where(AllGroups(c), func(g SecurityGroup) bool {
+		return g.Revision > 0 || g.Project == cmp.Or(asked, c.Project)
 	}), cloud.Bind(c, describeGroup)), nil
 }
 
 func showGroup(c *cloud.Call, id string) (any, error) {
-	g, err := cloud.Seen(c, "Security Group", ShownGroups(c), id)
+	g, err := cloud.Seen(c, "Security Group", shownGroups(c), id)
 	return describeGroup(c, g), err
 }
 

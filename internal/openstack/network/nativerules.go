@@ -11,10 +11,9 @@ import (
 	"scstore/internal/openstack/seq"
 )
 
-// The rules that scstore net rule add has given a port are shown as one more security group of it, which cannot be
-// changed here. Neutron has no rule that denies, so the group's description has those.
-
-func nativeGroupID(port string) string { return cloud.DerivedID("native rules", port) }
+// The rules that scstore net rule add has given a port are shown in a member of the port, and among the rules of
+// security groups. There they belong to a group that cannot be changed here, and whose description has those that deny.
+// No port and no list names that group: Terraform would try to remove it.
 
 // nativeRules returns the rules of a network that this API has not made, by the name of their port.
 func nativeRules(n api.Network) map[string][]api.NetRule {
@@ -34,7 +33,7 @@ func nativeRules(n api.Network) map[string][]api.NetRule {
 
 // nativeGroup returns the group that stands for the native rules of a port.
 func nativeGroup(p Port) SecurityGroup {
-	g := SecurityGroup{Head: cloud.Head{ID: nativeGroupID(p.ID), Project: p.Project, Name: "scstore-" + p.Native.Name, Created: cloud.Epoch, Updated: cloud.Epoch}}
+	g := SecurityGroup{Head: cloud.Head{ID: cloud.DerivedID("native rules", p.ID), Project: p.Project, Name: "scstore-" + p.Native.Name, Created: cloud.Epoch, Updated: cloud.Epoch}}
 	notes := []string{"The rules of scstore net rule ls"}
 	for _, r := range p.nativeRules {
 		switch {
@@ -72,16 +71,8 @@ func matchOf(r api.NetRule) match {
 	return m
 }
 
-// ShownGroups returns the groups of all projects (I1), and those that stand for native rules.
-func ShownGroups(c *cloud.Call) []SecurityGroup {
+// shownGroups returns the groups of all projects (I1), and those that stand for native rules.
+func shownGroups(c *cloud.Call) []SecurityGroup {
 	ports, _ := allPorts(c) // without them there are only the records
-	return append(allGroups(c), seq.Map(seq.Where(ports, func(p Port) bool { return len(p.nativeRules) > 0 }), nativeGroup)...)
-}
-
-// GroupIDs returns the security groups that a port is shown with.
-func (p Port) GroupIDs() []string {
-	if len(p.nativeRules) > 0 {
-		return append([]string{nativeGroupID(p.ID)}, p.Groups...)
-	}
-	return p.Groups
+	return append(AllGroups(c), seq.Map(seq.Where(ports, func(p Port) bool { return len(p.nativeRules) > 0 }), nativeGroup)...)
 }

@@ -180,13 +180,15 @@ type portBody struct {
 	Kind         string         `json:"binding:vnic_type"`
 	Pairs        []pair         `json:"allowed_address_pairs"`
 	DHCPOptions  []cloud.Object `json:"extra_dhcp_opts"`
+
+	Native []api.NetRule `json:"scstore:rules"` // that this API has not made
 }
 
 func describePort(c *cloud.Call, p Port) any {
 	s := SubnetOf(c, p)
 	body := portBody{
 		standard: standardOf(c, p.Head), NetworkID: p.Network, Status: p.Status(), Up: !p.Down, MAC: s.MAC(p), FixedIPs: s.FixedIPs(p),
-		Device: cmp.Or(p.Server, p.Router), Groups: seq.OrEmpty(p.GroupIDs()), PortSecurity: !p.Open, Kind: "normal", DHCPOptions: []cloud.Object{},
+		Device: cmp.Or(p.Server, p.Router), Groups: seq.OrEmpty(p.Groups), PortSecurity: !p.Open, Kind: "normal", DHCPOptions: []cloud.Object{}, Native: seq.OrEmpty(p.nativeRules),
 		Pairs: seq.Map(p.Pairs, func(own pair) pair { return pair{own.Address, s.MAC(p)} }),
 	}
 	if p.Server != "" {
@@ -257,7 +259,7 @@ func (req PortRequest) Apply(c *cloud.Call, p *Port) error {
 		}
 	}
 	if req.Groups != nil {
-		p.Groups = seq.Where(slices.Compact(slices.Sorted(slices.Values(*req.Groups))), func(id string) bool { return id != nativeGroupID(p.ID) })
+		p.Groups = slices.Compact(slices.Sorted(slices.Values(*req.Groups)))
 		for _, id := range p.Groups {
 			if _, err := getGroup(c, id); err != nil {
 				return err

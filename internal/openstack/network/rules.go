@@ -95,14 +95,14 @@ func describeRule(c *cloud.Call, g SecurityGroup, r rule) any {
 }
 
 func listRules(c *cloud.Call) (list []any, err error) {
-	for _, g := range seq.Where(ShownGroups(c), func(g SecurityGroup) bool { return c.Sees(g.Project) }) {
+	for _, g := range seq.Where(shownGroups(c), func(g SecurityGroup) bool { return c.Sees(g.Project) }) {
 		list = append(list, seq.Map(g.Rules, func(r rule) any { return describeRule(c, g, r) })...)
 	}
 	return list, nil
 }
 
 func getRule(c *cloud.Call, id string) (SecurityGroup, rule, error) {
-	for _, g := range ShownGroups(c) {
+	for _, g := range shownGroups(c) {
 		if r, found := seq.Find(g.Rules, func(r rule) bool { return r.ID == id }); found && c.Sees(g.Project) {
 			return g, r, nil
 		}

@@ -206,7 +206,7 @@ func rewire(c *cloud.Call, w wiring) (changed bool, err error) {
 		}
 		changed = true
 	}
-	add, remove := w.changes(allGroups(c))
+	add, remove := w.changes(AllGroups(c))
 	for i, r := range slices.Concat(add, remove) {
 		if _, err := c.Service.SetRule(ctx, w.Native.Name, r, i >= len(add)); cloud.Gone(err) != nil {
 			return true, err
