@@ -42,6 +42,9 @@ var probeSector = []byte{
 // errStarved says that a probe ran out of time, and has spent most of it waiting: for a busy host, or a cold disk.
 var errStarved = fmt.Errorf("the host was too busy: %w", scstore.ErrBusy)
 
+// errSlow says that a probe ran out of time although it had a processor.
+var errSlow = fmt.Errorf("emulation is faster: %w", scstore.ErrInvalid)
+
 func hasKVM() bool {
 	_, err := os.Stat(kvmDevice)
 	return err == nil
@@ -52,10 +55,20 @@ func (c confinement) chooseAccel(ctx context.Context, dir string) vmm.Accel {
 	if !hasKVM() {
 		return vmm.Accel{Name: emulation, Why: "this machine has no " + kvmDevice}
 	}
-	if err := patiently(func(limit time.Duration) error { return c.runProbe(ctx, dir, vmm.KVM, limit) }); err != nil {
+	probe := func(accel string, limit time.Duration) error { return c.runProbe(ctx, dir, accel, limit) }
+	if err := patiently(func(limit time.Duration) error { return compared(probe, limit) }); err != nil {
 		return vmm.Accel{Name: emulation, Why: fmt.Sprintf("a test guest did not run on %s: %v", kvmDevice, err)}
 	}
 	return vmm.Accel{Name: vmm.KVM, Why: "a test guest ran on " + kvmDevice}
+}
+
+// compared probes KVM. If that is slow, and emulation too, the host is: its processor may be a guest's, or throttled.
+func compared(probe func(accel string, limit time.Duration) error, limit time.Duration) error {
+	err := probe(vmm.KVM, limit)
+	if errors.Is(err, errSlow) && probe(emulation, limit/2) != nil {
+		return fmt.Errorf("it was not done after %v: %w", limit, errStarved)
+	}
+	return err
 }
 
 // patiently repeats a probe that was starved, each time with twice the limit.
@@ -94,7 +107,7 @@ func (c confinement) runProbe(ctx context.Context, parent, accel string, limit t
 	case ctx.Err() != nil && (!ended || exit.UserTime()+exit.SystemTime() < probeTimeout*4/5):
 		return fmt.Errorf("it was not done after %v: %w", limit, errStarved)
 	case ctx.Err() != nil:
-		return fmt.Errorf("it was not done after %v: %w", limit, scstore.ErrInvalid)
+		return fmt.Errorf("it was not done after %v: %w", limit, errSlow)
 	case err == nil:
 		return fmt.Errorf("it ended early: %w", scstore.ErrInvalid)
 	}

@@ -80,6 +80,17 @@ func TestProbe_IsRepeatedOnlyIfItWasStarved(t *testing.T) {
 	}
 }
 
+func TestProbe_ASlowOneCountsOnlyIfEmulationIsFaster(t *testing.T) {
+	for emulated, want := range map[error]error{nil: errSlow, errSlow: errStarved} {
+		probe := func(accel string, _ time.Duration) error {
+			return map[string]error{vmm.KVM: errSlow, emulation: emulated}[accel]
+		}
+		if err := compared(probe, time.Second); !errors.Is(err, want) {
+			t.Errorf("a slow KVM, and emulation with %v: %v", emulated, err)
+		}
+	}
+}
+
 // Autostart took such a machine for one that runs, and did not start it.
 func TestProcess_WhoOnlyLooksIsNoProcess(t *testing.T) {
 	m := open(t, t.TempDir()).machine(id)
