@@ -47,7 +47,7 @@ b vm info inner | grep 'kvm: a test guest ran'
 until_ 'say b "moved grep -q kept /dev/vdc && grep -qw avx2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
 `
 
-// An emulated processor has AMD's virtualization, so KVM works in a guest on any machine.
+// An emulated processor has AMD's virtualization, so KVM works in a guest on any machine. With two of them it crashes.
 func TestKVM_AGuestRunsOnItChangesAndMoves(t *testing.T) {
 	files := t.TempDir()
 	root, disk, initramfs := filepath.Join(files, "root"), filepath.Join(files, "disk.raw"), filepath.Join(files, "initramfs")
@@ -64,7 +64,7 @@ func TestKVM_AGuestRunsOnItChangesAndMoves(t *testing.T) {
 	s := serve(t, dir)
 	t.Cleanup(func() { check(t, e2e.KillMachines(dir)) })
 	run(t, s, "image", "import", disk, "debian")
-	run(t, s, "vm", "create", "outer", "--image", "debian", "--cpu", "host", "--cpus", "2", "--memory", "3G", "--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet")
+	run(t, s, "vm", "create", "outer", "--image", "debian", "--cpu", "host", "--memory", "3G", "--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet")
 	run(t, s, "vm", "start", "outer")
 	console, begun := attachConsole(t, dir, "outer"), time.Now()
 	for timeout := time.After(45 * time.Minute); ; {

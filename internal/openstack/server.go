@@ -43,8 +43,11 @@ type (
 
 // The kinds of access to a Route, and limits.
 const (
-	Member, Admin, Public     = cloud.Member, cloud.Admin, cloud.Public
-	MaxBodyBytes, MaxUserData = cloud.MaxBodyBytes, compute.MaxUserData
+	Member       = cloud.Member
+	Admin        = cloud.Admin
+	Public       = cloud.Public
+	MaxBodyBytes = cloud.MaxBodyBytes
+	MaxUserData  = compute.MaxUserData
 )
 
 // New returns a server, which does nothing until Serve.

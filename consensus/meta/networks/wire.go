@@ -141,7 +141,7 @@ func (s Subject) Check() error {
 				return subject.Corruptf("networks %q and %q overlap", name, other)
 			}
 		}
-		if err := cmp.Or(n.checkPorts(), n.checkRules(), n.checkRouting()); err != nil {
+		if err := subject.ValidateAll(n.checkPorts(), n.checkRules(), n.checkRouting()); err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,7 @@ func portFor(c *cloud.Call, w requestedNetwork, groups *[]string) (p network.Por
 		p, err = network.NewPort(c, network.PortRequest{NetworkID: w.Network, Groups: groups, FixedIPs: []network.FixedIP{{Address: w.Address}}})
 		p.Made = true
 	}
-	l := network.NetworkWith(c, p.Network)
+	l := network.ByID(c, p.Network)
 	s := l.SubnetAt(p.Address)
 	if len(l.Subnets) > 0 && !p.Address.IsValid() { // it gets one later
 		if s, _ = seq.Find(l.Subnets, func(s network.Subnet) bool { return !s.NoDHCP }); slices.ContainsFunc(l.Subnets, func(s network.Subnet) bool { return s.NoDHCP }) {

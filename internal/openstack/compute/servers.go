@@ -120,7 +120,7 @@ var fleetCache cloud.Local[cloud.Cached[*fleet]]
 // currentFleet returns the servers. It has none after an error.
 func currentFleet(c *cloud.Call) (*fleet, error) {
 	f, err := fleetCache.Of(c).Get(c, func(ctx context.Context) (*fleet, error) {
-		ended := endedTasks(c, ctx) // first, so that the VMs are as these jobs left them
+		ended := endedTasks(ctx, c) // first, so that the VMs are as these jobs left them
 		vms, err := c.AllVMs()
 		hosts, unknown := c.AllHosts()
 		f, recordOf, images := &fleet{byID: map[string]*instance{}}, serversByMachine(c), image.ByBase(c)

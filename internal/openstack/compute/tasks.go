@@ -174,7 +174,7 @@ func saveServer(c *cloud.Call, s *instance, f func(*server)) error {
 }
 
 // endedTasks returns the ends of the tasks that records still have, by server (I3).
-func endedTasks(c *cloud.Call, ctx context.Context) map[string]*cloud.Ending {
+func endedTasks(ctx context.Context, c *cloud.Call) map[string]*cloud.Ending {
 	jobs, ended, behind := c.NewSurvey(ctx), map[string]*cloud.Ending{}, false
 	for _, s := range seq.Where(serverTable.All(c), func(s server) bool { return s.Task != "" }) {
 		a, hosts := s.Actions[0], []string{s.TaskHost}

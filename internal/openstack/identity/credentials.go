@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -157,7 +158,8 @@ func newCredential(c *cloud.Call, req credentialRequest) (k credential, err erro
 		k.Expires, err = cloud.ParseTime(req.Expires)
 	}
 	others, unread := ownCredentials(c)
-	switch err = cmp.Or(err, unread, managesCredentials(c), cloud.CheckText("name", k.Name, true), k.Check()); {
+	restricted, unnamed, unfit := managesCredentials(c), cloud.CheckText("name", k.Name, true), k.Check()
+	switch err = cmp.Or(err, unread, restricted, unnamed, unfit); {
 	case err != nil:
 	case c.Request.PathValue("user") != k.User, c.Project == "":
 		err = cloud.Fail(http.StatusForbidden, "Users make their own application credentials, with a token for a project.")
@@ -201,7 +203,10 @@ func createCredential(c *cloud.Call) (any, error) {
 
 func deleteCredential(c *cloud.Call) (any, error) {
 	k, err := getCredential(c, c.ID())
-	if err = cmp.Or(err, managesCredentials(c)); err == nil {
+	if err == nil {
+		err = managesCredentials(c)
+	}
+	if err == nil {
 		_, err = c.Service.RemoveUserToken(c.Ctx, k.Token)
 	}
 	if err != nil {
@@ -235,7 +240,7 @@ func (req credentialLogin) token(c *cloud.Call) string {
 // Tidy removes the records of those whose tokens are gone.
 func Tidy(c *cloud.Call) (err error) {
 	for _, k := range seq.Where(credentialTable.All(c), func(k credential) bool { return !isValid(c, k) }) {
-		err = cmp.Or(err, credentialTable.Remove(c, k.ID))
+		err = errors.Join(err, credentialTable.Remove(c, k.ID))
 	}
-	return cmp.Or(err, credentialTable.DropOrphans(c))
+	return errors.Join(err, credentialTable.DropOrphans(c))
 }

@@ -134,7 +134,10 @@ func importImage(c *cloud.Call) (any, error) {
 	}
 	var text json.RawMessage
 	i, err := cloud.Owned(c, Get, c.ID())
-	if err = cmp.Or(err, c.ReadInto(&text)); err == nil {
+	if err == nil {
+		err = c.ReadInto(&text)
+	}
+	if err == nil {
 		err = cloud.Decode(text, &req)
 	}
 	if err != nil || req.Method.Name != importMethod {
@@ -285,6 +288,7 @@ func convertQcow2(c *cloud.Call, file, disk *os.File, room int64) error {
 // Source reads a volume like a file.
 type Source struct{ api.Source }
 
+// ReadAt is that of io.ReaderAt.
 func (s Source) ReadAt(p []byte, off int64) (int, error) {
 	_, err := s.Source.ReadAt(p, off, nil)
 	return len(p), err

@@ -68,7 +68,7 @@ func (p Port) clashes(other Port) bool {
 func Reserve(c *cloud.Call, p *Port) error {
 	defer c.Lock(&wiringLock)()
 	for asked := p.Address; ; {
-		l := NetworkWith(c, p.Network)
+		l := ByID(c, p.Network)
 		if len(l.Subnets) == 0 {
 			return PortTable.Add(c, *p)
 		}
@@ -86,7 +86,7 @@ func Reserve(c *cloud.Call, p *Port) error {
 // readdress gives a port that nothing uses the address of a request, unless it has it. Its Ethernet address follows.
 func readdress(c *cloud.Call, p Port, f FixedIP) error {
 	defer c.Lock(&wiringLock)()
-	l := NetworkWith(c, p.Network)
+	l := ByID(c, p.Network)
 	subnet, a, err := l.asked(f)
 	has := l.SubnetAt(p.Address).ID
 	if err != nil || has != "" && cmp.Or(subnet, has) == has && cmp.Or(a, p.Address) == p.Address {

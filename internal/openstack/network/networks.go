@@ -63,6 +63,14 @@ func (l Network) SubnetAt(a netip.Addr) Subnet {
 	return s
 }
 
+// mayRoute returns an error unless the request may say where the packets of a network go.
+func mayRoute(c *cloud.Call, id string) error {
+	if err := mayBuild(c, ByID(c, id)); err != nil {
+		return err
+	}
+	return c.Upgraded(meta.LevelRouting)
+}
+
 // prepareRouting prepares a network for a routing.
 func prepareRouting(c *cloud.Call, l Network) error {
 	err := c.Upgraded(meta.LevelRouting)

@@ -126,15 +126,15 @@ func GetPort(c *cloud.Call, id string) (Port, error) {
 	return cloud.Seen(c, "Port", list, id)
 }
 
-// NetworkWith returns a network of any project (I1): that of a port which the request sees.
-func NetworkWith(c *cloud.Call, id string) Network {
+// ByID returns a network of any project (I1): that of a port which the request sees.
+func ByID(c *cloud.Call, id string) Network {
 	list, _ := AllNetworks(c) // the port came from it
 	l, _ := seq.Find(list, func(l Network) bool { return l.ID == id })
 	return l
 }
 
 // SubnetOf returns the subnet of a port; zero if it has no address.
-func SubnetOf(c *cloud.Call, p Port) Subnet { return NetworkWith(c, p.Network).SubnetAt(p.Address) }
+func SubnetOf(c *cloud.Call, p Port) Subnet { return ByID(c, p.Network).SubnetAt(p.Address) }
 
 // MAC returns the Ethernet address of one of its ports.
 func (s Subnet) MAC(p Port) string {
@@ -242,7 +242,7 @@ func setPairs(c *cloud.Call, p *Port, list []pair) error {
 	if len(list) == 0 {
 		return nil
 	}
-	return cmp.Or(mayBuild(c, NetworkWith(c, p.Network)), c.Upgraded(meta.LevelRouting))
+	return mayRoute(c, p.Network)
 }
 
 // Apply changes all of a port but its address.

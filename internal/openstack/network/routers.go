@@ -129,14 +129,17 @@ func setRoutes(c *cloud.Call, g *router, list []route) error {
 	if g.Routes = list; len(list) == 0 {
 		return nil
 	}
-	return cmp.Or(checkRoutes(list, meta.MaxRoutes), c.Upgraded(meta.LevelRouting))
+	if err := checkRoutes(list, meta.MaxRoutes); err != nil {
+		return err
+	}
+	return c.Upgraded(meta.LevelRouting)
 }
 
 // setGateway turns the gateway of a subnet on or off.
 func setGateway(c *cloud.Call, s Subnet, on bool) error {
 	if s.ID == "" || s.Native.Gateway == on {
 		return nil
-	} else if err := mayBuild(c, NetworkWith(c, s.network)); err != nil {
+	} else if err := mayBuild(c, ByID(c, s.network)); err != nil {
 		return err
 	}
 	_, err := c.Service.SetGateway(c.Elevated(scstore.RoleOperator), s.Native.Name, on)
@@ -228,7 +231,7 @@ func readInterface(c *cloud.Call) (g router, s Subnet, p Port, err error) {
 		s, err = cloud.Owned(c, getSubnet, s.ID)
 	}
 	if err == nil {
-		err = mayBuild(c, NetworkWith(c, s.network))
+		err = mayBuild(c, ByID(c, s.network))
 	}
 	return g, s, p, err
 }
@@ -272,7 +275,7 @@ func addInterface(c *cloud.Call) (any, error) {
 		p.Project = g.Project
 	}
 	if err = checkInterface(c, g, s, p); err == nil && (len(subnetsOf(c, g.ID)) > 0 || p.Address != s.Service()) {
-		err = prepareRouting(c, NetworkWith(c, s.network))
+		err = prepareRouting(c, ByID(c, s.network))
 	}
 	if err == nil {
 		p, err = PortTable.Update(c, p, func(p *Port) error {

@@ -170,7 +170,9 @@ func (req subnetChange) apply(c *cloud.Call, s *Subnet) error {
 	case slices.ContainsFunc(s.Ranges, func(r span) bool { return r.has(gateway) }):
 		return &cloud.Fault{Status: http.StatusConflict, Kind: "GatewayConflictWithAllocationPools", Message: "The gateway is in an allocation pool."}
 	}
-	return cmp.Or(checkRoutes(s.Routes, meta.MaxGuestRoutes), req.Common.Apply(c, &s.Head), s.Check())
+	unrouted, foreign := checkRoutes(s.Routes, meta.MaxGuestRoutes), req.Apply(c, &s.Head)
+	unfit := s.Check()
+	return cmp.Or(unrouted, foreign, unfit)
 }
 
 // plain reports whether a subnet has nothing that needs a routing.
@@ -258,7 +260,7 @@ func createSubnet(c *cloud.Call, body json.RawMessage) (string, error) {
 	s.VNI = s.Native.VNI
 	if err = req.setDNS(c, s); err == nil {
 		_, err = networkTable.Update(c, l.networkRecord, func(n *networkRecord) error {
-			others := NetworkWith(c, l.ID).Subnets // another request may have added one
+			others := ByID(c, l.ID).Subnets // another request may have added one
 			if slices.ContainsFunc(others, func(other Subnet) bool { return other.prefix().Overlaps(s.prefix()) }) {
 				return overlapping(s.prefix())
 			}
@@ -270,7 +272,7 @@ func createSubnet(c *cloud.Call, body json.RawMessage) (string, error) {
 	if err != nil {
 		return "", errors.Join(err, dismantle(c, s))
 	}
-	return s.ID, cmp.Or(shareNetwork(c, l.Project, s.Native.Name, true), wire(c, l.ID))
+	return s.ID, errors.Join(shareNetwork(c, l.Project, s.Native.Name, true), wire(c, l.ID))
 }
 
 // createNative makes the cluster's network for a subnet. While a host runs an earlier release, it cannot be isolated.
@@ -291,7 +293,7 @@ func changeSubnet(c *cloud.Call, f func(*Subnet) error) (Subnet, error) {
 	if err != nil {
 		return s, err
 	}
-	_, err = networkTable.Update(c, NetworkWith(c, s.network).networkRecord, func(n *networkRecord) error {
+	_, err = networkTable.Update(c, ByID(c, s.network).networkRecord, func(n *networkRecord) error {
 		list := n.subnetRecords()
 		i := slices.IndexFunc(list, func(other subnetRecord) bool { return other.ID == s.ID })
 		if i < 0 {
@@ -299,7 +301,10 @@ func changeSubnet(c *cloud.Call, f func(*Subnet) error) (Subnet, error) {
 		}
 		s.subnetRecord = list[i]
 		s.Revision, s.Updated = s.Revision+1, cloud.Now()
-		err := cmp.Or(f(&s), s.Check())
+		err := f(&s)
+		if err == nil {
+			err = s.Check()
+		}
 		list[i] = s.subnetRecord
 		n.setSubnetRecords(list)
 		return err
@@ -330,14 +335,14 @@ func updateSubnet(c *cloud.Call, body json.RawMessage) error {
 		case s.NoDHCP && slices.ContainsFunc(s.ports, func(p Port) bool { return p.Server != "" || p.Native != nil }):
 			return ErrNoDHCP
 		case !s.plain():
-			if err := cmp.Or(mayBuild(c, NetworkWith(c, s.network)), c.Upgraded(meta.LevelRouting)); err != nil {
+			if err := mayRoute(c, s.network); err != nil {
 				return err
 			}
 		}
 		return req.setDNS(c, *s)
 	})
 	if err == nil && !s.plain() {
-		err = prepareRouting(c, NetworkWith(c, s.network))
+		err = prepareRouting(c, ByID(c, s.network))
 	}
 	if err != nil {
 		return err
@@ -352,7 +357,7 @@ func deleteSubnet(c *cloud.Call, id string) error {
 	} else if len(s.ports) > 0 {
 		return &cloud.Fault{Status: http.StatusConflict, Kind: "SubnetInUse", Message: "Ports have addresses of the subnet. Delete them, or their servers, first."}
 	}
-	l := NetworkWith(c, s.network)
+	l := ByID(c, s.network)
 	if err = mayBuild(c, l); err == nil {
 		err = dismantle(c, s)
 	}
