@@ -78,17 +78,17 @@ func (s Subject) Check() error {
 	return nil
 }
 
-// A name has no '@', so that no account looks like a user of a host's machine.
 var plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
-var userName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+@-]*$`)
+// An e-mail address has a dot in its domain, so that no account looks like a local caller, root@ams1.
+var userName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]*(@[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)+)?$`)
 
 // PlainName reports whether a user may have a name below subject.LevelScopes.
 func PlainName(name string) bool { return plainName.MatchString(name) }
 
 func validateUser(name string) error {
 	if len(name) > MaxNameBytes || !userName.MatchString(name) {
-		return scstore.Hint(fmt.Errorf("name %.80q: %w", name, scstore.ErrInvalid), "use up to %d ASCII letters, digits, '.', '_', '-', '+' and '@', and begin with a letter or a digit", MaxNameBytes)
+		return scstore.Hint(fmt.Errorf("name %.80q: %w", name, scstore.ErrInvalid), "use up to %d ASCII letters, digits, '.', '_', '-' and '+', or an e-mail address, and begin with a letter or a digit", MaxNameBytes)
 	}
 	return nil
 }
