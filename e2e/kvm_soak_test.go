@@ -74,7 +74,7 @@ func TestKVM_AGuestRunsOnItChangesAndMoves(t *testing.T) {
 			if result, ends := strings.CutPrefix(line.text, "@result "); ends && result == "0" {
 				return
 			} else if ends || !open {
-				t.FailNow()
+				t.Fatalf("the outer guest is:\n%s", run(t, s, "vm", "info", "outer"))
 			}
 		case <-timeout:
 			t.Fatal("the test in the guest has not ended")
