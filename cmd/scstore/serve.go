@@ -42,7 +42,7 @@ site "default" unless --site names another one. No port is open to other machine
 from a host of the cluster (scstore host token). Volumes stay where they are until they
 are moved or placed at another site.
 
-The hosts connect over UDP at --listen, encrypted and with certificates of the cluster's
+The hosts connect at --listen (UDP, else TCP), encrypted and with certificates of the cluster's
 own. Other hosts are told this machine's addresses; behind NAT, use --advertise to say
 where they find it. A host that joins listens on :7400 unless --listen says otherwise.
 

@@ -66,8 +66,9 @@ func newHostList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "list the hosts of the cluster",
-		Long: `List the hosts of the cluster, as known to the host that answers. RTT, SENT and RECEIVED
-describe its connection to each one. A second table has the resources of those that answer.`,
+		Long: `List the hosts of the cluster, as known to the host that answers. RTT, SENT, RECEIVED and
+TRANSPORT describe its connection to each one: tcp means that UDP is blocked on the way.
+A second table has the resources of those that answer.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			hosts, err := c.HostList(cmd.Context())
@@ -108,7 +109,7 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 }
 
 func printHosts(w io.Writer, hosts []api.Peer) {
-	fmt.Fprintln(w, "NAME\tSITE\tSTATE\tADDRESS\tREACHABLE\tRTT\tSENT\tRECEIVED\tVOLUMES")
+	fmt.Fprintln(w, "NAME\tSITE\tSTATE\tADDRESS\tREACHABLE\tRTT\tSENT\tRECEIVED\tVOLUMES\tTRANSPORT")
 	for _, h := range hosts {
 		reachable, rtt, sent, received := "no", "-", humanSize(int64(h.SentBytes)), humanSize(int64(h.Received))
 		if h.Reachable {
@@ -120,8 +121,8 @@ func printHosts(w io.Writer, hosts []api.Peer) {
 		if h.Here {
 			reachable, rtt, sent, received = "here", "-", "-", "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\n",
-			h.Name, h.Site, h.State, orDash(strings.Join(h.Addresses, ", ")), reachable, rtt, sent, received, h.Volumes)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n",
+			h.Name, h.Site, h.State, orDash(strings.Join(h.Addresses, ", ")), reachable, rtt, sent, received, h.Volumes, orDash(h.Transport))
 	}
 }
 

@@ -86,8 +86,9 @@ type Peer struct {
 	Disk      string   `json:"disk"`
 	State     string   `json:"state"` // joining, active, removed
 	Addresses []string `json:"addresses"`
-	Here      bool     `json:"here"`      // it is the responding host
-	Reachable bool     `json:"reachable"` // a connection is open
+	Here      bool     `json:"here"`                // it is the responding host
+	Reachable bool     `json:"reachable"`           // a connection is open
+	Transport string   `json:"transport,omitempty"` // of that connection: udp, or tcp where UDP is blocked
 	RTTMs     float64  `json:"rtt_ms,omitempty"`
 	SkewMs    float64  `json:"skew_ms,omitempty"` // how far its clock is ahead of the responding host's
 	SentBytes uint64   `json:"sent_bytes"`        // to it, in packets with their overhead

@@ -265,6 +265,7 @@ type HostStatus struct {
 	meta.Host
 	Here      bool // it is this one
 	Reachable bool // a connection is open
+	TCP       bool // UDP does not reach it
 	RTT       time.Duration
 	Heard     bool          // there is a recent reading of its clock
 	Skew      time.Duration // how far its clock is ahead of this one
@@ -299,7 +300,7 @@ func (c *Cluster) Status() Status {
 	for _, peer := range c.net.Status() {
 		d := peer.Disk.Disk()
 		links[d] = HostStatus{
-			Reachable: peer.Links > 0, RTT: peer.RTT, Sent: peer.SentBytes, Received: peer.ReceivedBytes, LastErr: peer.LastErr, Skew: peer.Skew, Heard: peer.Heard,
+			Reachable: peer.Links > 0, TCP: peer.TCP, RTT: peer.RTT, Sent: peer.SentBytes, Received: peer.ReceivedBytes, LastErr: peer.LastErr, Skew: peer.Skew, Heard: peer.Heard,
 		}
 	}
 	for d, host := range v.hosts {

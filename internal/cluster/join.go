@@ -122,7 +122,7 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 	}
 	switch {
 	case errors.Is(err, scstore.ErrUnreachable):
-		return nil, scstore.Hint(err, "check that this host can reach the addresses in the token over UDP, or make a token at another host")
+		return nil, scstore.Hint(err, "check that this host can reach the addresses in the token over UDP or TCP, or make a token at another host")
 	case errors.Is(err, scstore.ErrInvalid):
 		return nil, scstore.Hint(err, "make another token at a host of the cluster with scstore host token")
 	case errors.Is(err, scstore.ErrExists):

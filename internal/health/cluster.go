@@ -63,6 +63,11 @@ func describeHost(h cluster.HostStatus, written int) api.Peer {
 		Here: h.Here, Reachable: h.Reachable, RTTMs: api.Milliseconds(h.RTT), SkewMs: api.Milliseconds(h.Skew),
 		SentBytes: h.Sent, Received: h.Received, Volumes: written, Spot: h.Spot, Witness: h.Witness,
 	}
+	if h.TCP {
+		p.Transport = "tcp"
+	} else if h.Reachable && !h.Here {
+		p.Transport = "udp"
+	}
 	if mark := (&api.Mark{Why: h.Mark.Why, At: time.UnixMilli(h.Mark.ByMs).UTC()}); h.Mark.Kind == meta.MarkLeaving {
 		p.Leaving = mark
 	} else if h.Mark.Kind == meta.MarkRisk {

@@ -27,6 +27,9 @@
 // sender repeats it. If a path begins to carry less than the packets of its connections, these
 // are closed, and the next ones find the size again.
 //
+// If a peer does not answer by UDP, its packets go through TCP on the same port number, until UDP
+// works again (tunnel.go, fallback.go).
+//
 // # Invariants
 //
 //	I1 No stream is served, and no request executed, before both ends of its connection have
@@ -46,8 +49,8 @@
 //
 // Concurrency: one goroutine accepts connections, one for each connection accepts streams,
 // and one for each stream serves it. One closes idle connections, one widens the pools and
-// has paths tested, one renews the certificate, and one counts packets that are not QUIC.
-// Close waits for all of them.
+// has paths tested, one renews the certificate, and one counts packets that are not QUIC. One
+// accepts TCP, and each tunnel has three. Close waits for all of them.
 //
 // Sources: RFC 9000 (QUIC), RFC 9001 (with TLS), RFC 9218 (urgency), RFC 8446 (TLS).
 package quicnet

@@ -7,9 +7,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -22,15 +25,44 @@ import (
 // joinLinger is how long a reply may take to arrive.
 const joinLinger = 5 * time.Second
 
-// serveJoin answers a host that wants to join.
-func (n *Net) serveJoin(conn *quic.Conn) {
+// beginJoin counts a join until the caller calls endJoin. Errors: ErrBusy.
+func (n *Net) beginJoin() error {
 	select {
 	case n.joins <- struct{}{}:
-		defer func() { <-n.joins }()
+		return nil
 	default:
-		n.turnAway(conn, refuse(reasonLimit, fmt.Errorf("%d hosts are joining: %w", MaxJoins, scstore.ErrBusy)))
+		return refuse(reasonLimit, fmt.Errorf("%d hosts are joining: %w", MaxJoins, scstore.ErrBusy))
+	}
+}
+
+func (n *Net) endJoin() { <-n.joins }
+
+// serveJoinByTCP answers a host that wants to join, and cannot use UDP.
+func (n *Net) serveJoinByTCP(conn *tls.Conn) {
+	ctx, cancel := context.WithTimeout(n.ctx, JoinTimeout)
+	defer cancel()
+	if conn.SetDeadline(time.Now().Add(JoinTimeout)) != nil {
 		return
 	}
+	var answer []byte
+	err := n.beginJoin()
+	if err == nil {
+		defer n.endJoin()
+		answer, err = n.join(ctx, conn, conn.RemoteAddr())
+	}
+	if err != nil {
+		n.door.refused(conn.RemoteAddr(), err)
+	}
+	_, _ = conn.Write(encodeReply(answer, err)) // a joiner that is gone will repeat its request
+}
+
+// serveJoin answers a host that wants to join.
+func (n *Net) serveJoin(conn *quic.Conn) {
+	if err := n.beginJoin(); err != nil {
+		n.turnAway(conn, err)
+		return
+	}
+	defer n.endJoin()
 	ctx, cancel := context.WithTimeout(n.ctx, JoinTimeout)
 	defer cancel()
 	s, err := conn.AcceptStream(ctx)
@@ -60,7 +92,7 @@ func (n *Net) serveJoin(conn *quic.Conn) {
 }
 
 // join decides one request.
-func (n *Net) join(ctx context.Context, s *quic.Stream, addr net.Addr) ([]byte, error) {
+func (n *Net) join(ctx context.Context, s io.Reader, addr net.Addr) ([]byte, error) {
 	b, err := ReadFrame(s, maxJoinRequestBytes)
 	if err != nil {
 		return nil, translate(err)
@@ -211,31 +243,35 @@ func final(err error) bool {
 // joinThrough sends the request to one host.
 func joinThrough(ctx context.Context, t *quic.Transport, address string, o JoinOptions, r joinRequest, admission *authority.Admission) (Joined, error) {
 	token := o.Token
-	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout+JoinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*HandshakeTimeout+JoinTimeout)
 	defer cancel()
 	addr, err := resolveUDP(ctx, address)
 	if err != nil {
 		return Joined{}, err
 	}
+	var from *authority.Authority
 	config := baseTLS(protocolJoin)
 	config.InsecureSkipVerify = true // VerifyConnection pins the authority
-	config.VerifyConnection = func(state tls.ConnectionState) error {
-		_, err := pinned(token, state.PeerCertificates)
+	config.VerifyConnection = func(state tls.ConnectionState) (err error) {
+		from, err = pinned(token, state.PeerCertificates)
 		return err
 	}
+	var b []byte
 	conn, err := t.Dial(ctx, addr, config, &quic.Config{
 		HandshakeIdleTimeout: HandshakeTimeout, MaxIdleTimeout: IdleTimeout, KeepAlivePeriod: KeepAlive, MaxIncomingStreams: -1, MaxIncomingUniStreams: -1,
 		InitialPacketSize: shortestPacketBytes,
 	})
-	if err != nil {
-		return Joined{}, notSent(translate(err))
+	_, isUDP := t.Conn.(*net.UDPConn)
+	switch {
+	case err == nil:
+		defer func() { _ = conn.CloseWithError(quic.ApplicationErrorCode(codeNone), "done") }() // no longer needed
+		b, err = askToJoin(ctx, conn, r)
+	case isUDP && (unanswered(err) || errors.Is(err, syscall.EPERM)): // by this host's firewall
+		byUDP := translate(err)
+		if b, err = askToJoinByTCP(ctx, addrPort(t.Conn.LocalAddr()).Addr(), addr.String(), config, r); errors.Is(err, scstore.ErrUnreachable) {
+			return Joined{}, notSent(fmt.Errorf("%v; %w", byUDP, err))
+		}
 	}
-	defer func() { _ = conn.CloseWithError(quic.ApplicationErrorCode(codeNone), "done") }() // no longer needed
-	from, err := pinned(token, conn.ConnectionState().TLS.PeerCertificates)
-	if err != nil {
-		return Joined{}, err
-	}
-	b, err := askToJoin(ctx, conn, r)
 	if err != nil {
 		return Joined{}, notSent(translate(err))
 	}
@@ -273,6 +309,22 @@ func askToJoin(ctx context.Context, conn *quic.Conn, r joinRequest) ([]byte, err
 	}
 	_ = s.Close() // a fast host may have closed it already
 	return ReadFrame(s, MaxFrameBytes)
+}
+
+// askToJoinByTCP is askToJoin where UDP is blocked.
+func askToJoinByTCP(ctx context.Context, from netip.Addr, to string, config *tls.Config, r joinRequest) ([]byte, error) {
+	dialing, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	defer cancel()
+	conn, err := dialTLS(dialing, from, to, config)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })()
+	if _, err := conn.Write(r.encode()); err != nil {
+		return nil, err
+	}
+	return ReadFrame(conn, MaxFrameBytes)
 }
 
 // pinned returns the authority in the token if the peer's chain has that authority's

@@ -46,6 +46,7 @@ type PeerStatus struct {
 	LastErr error         // of the last attempt to connect; nil after a success
 	Skew    time.Duration // how far its wall clock is ahead of this host's; 0 without a recent reading
 	Heard   bool          // there is a recent reading of its wall clock
+	TCP     bool          // packets for it go through a tunnel, because UDP is blocked
 }
 
 // Status returns the state of the connections with every peer so far, in no order.
@@ -55,6 +56,17 @@ func (n *Net) Status() []PeerStatus {
 		list = append(list, p.status())
 	}
 	return list
+}
+
+// Version returns the wire version of the latest connection with a peer, 0 if there was none.
+func (n *Net) Version(disk scstore.StoreID) uint16 {
+	p, err := n.peer(disk)
+	if err != nil {
+		return 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.who.Version
 }
 
 // RTT returns the round trip to a peer, 0 if it is unknown.
@@ -81,6 +93,7 @@ func (p *peer) status() PeerStatus {
 	for _, conn := range conns {
 		s := linkStats(conn)
 		st.add(s)
+		st.TCP = st.TCP || p.n.port != nil && p.n.port.tunnels.route(addrPort(conn.RemoteAddr())) != nil
 		if st.RTT == 0 || s.RTT > 0 && s.RTT < st.RTT {
 			st.RTT = s.RTT
 		}

@@ -44,6 +44,7 @@ type Net struct {
 	port      *udpPort // conn, or nil if that is none of UDP
 	transport *quic.Transport
 	listener  *quic.Listener
+	tcp       net.Listener // on the same port number, or nil
 
 	wireMin, wireMax uint16
 	handshakes       chan struct{} // one token for each connection before its hello
@@ -125,6 +126,7 @@ func (n *Net) Start() error {
 		return fmt.Errorf("listen: %w", translate(err))
 	}
 	n.listener = listener
+	n.listenTCP()
 	for _, f := range []func(){n.accept, n.readStrays, n.sweep, n.widen, n.renew, n.compareClocks} {
 		if !n.spawn(f) {
 			return errClosed()
@@ -152,6 +154,9 @@ func (n *Net) Close() error {
 	n.cancel(errClosed())
 	for _, p := range peers {
 		p.disconnect(codeClosing, "host is stopping")
+	}
+	if n.tcp != nil {
+		_ = n.tcp.Close() // its port is free in any case
 	}
 	err := n.transport.Close()
 	err = errors.Join(err, n.conn.Close())
@@ -292,7 +297,9 @@ func (n *Net) dialAddress(p *peer, slot int, address string, packetBytes int) (*
 	}
 	config := n.quicConfig(true)
 	config.InitialPacketSize = uint16(packetBytes)
+	slow := time.AfterFunc(fallbackDelay, func() { n.fallBack(p.disk, addr) }) // the library repeats its packets meanwhile
 	conn, err := n.transport.Dial(ctx, addr, n.clientTLS(p.disk), config)
+	slow.Stop()
 	if err != nil {
 		n.notDialed(addr, err)
 		n.notify(p.disk, addr, err)

@@ -35,6 +35,7 @@ type peer struct {
 	who      Peer      // of the newest link
 	past     LinkStats // of closed links
 	recent   traffic   // of the pool, since the last check
+	answers  answers
 	testing  bool      // the path is being tested
 	tested   time.Time // when that last ended
 

@@ -1,12 +1,16 @@
 package quicnet
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
@@ -33,16 +37,34 @@ type udpPort struct {
 	*net.UDPConn
 	in      *ipv4.PacketConn
 	trains  []ipv4.Message // memory for reading
-	arrived []ipv4.Message // what of it is still to be handed out
-	offset  int            // in the first of these
-	single  atomic.Bool    // the device sends no trains
+	memory  []arrival
+	arrived []arrival   // what is still to be handed out, in memory
+	single  atomic.Bool // the device sends no trains
 	sealed  func(packet []byte) bool
+
+	tunnels  tunnels
+	injected chan arrival // from tunnels
+	asleep   atomic.Bool  // ReadBatch waits for UDP only; a deadline in the past wakes it
+
+	mu       sync.Mutex // guards deadline, and orders its changes
+	deadline time.Time  // that the library has set
+}
+
+// arrival is a train that was received.
+type arrival struct {
+	b           []byte
+	packetBytes int
+	control     []byte // what the kernel says about it
+	from        net.Addr
 }
 
 // newUDPPort returns a port. ReadBatch calls sealed with each packet that may be a sealed one, and hands
 // it out if that returns false. The packet is valid until then.
 func newUDPPort(conn *net.UDPConn, sealed func([]byte) bool) *udpPort {
-	u := &udpPort{UDPConn: conn, in: ipv4.NewPacketConn(conn), trains: make([]ipv4.Message, udpReads), sealed: sealed}
+	u := &udpPort{
+		UDPConn: conn, in: ipv4.NewPacketConn(conn), trains: make([]ipv4.Message, udpReads), memory: make([]arrival, 0, 2*udpReads),
+		sealed: sealed, injected: make(chan arrival, MaxTunnelTrains),
+	}
 	for i := range u.trains {
 		u.trains[i] = ipv4.Message{Buffers: [][]byte{make([]byte, trainBytes)}, OOB: make([]byte, controlBytes)}
 	}
@@ -52,55 +74,116 @@ func newUDPPort(conn *net.UDPConn, sealed func([]byte) bool) *udpPort {
 	return u
 }
 
-// ReadBatch returns packets that are not sealed.
+// ReadBatch returns packets that are neither sealed nor probes.
 func (u *udpPort) ReadBatch(packets []ipv4.Message, flags int) (int, error) {
 	for {
 		if n := u.take(packets); n > 0 {
 			return n, nil
 		}
-		n, err := u.in.ReadBatch(u.trains, flags)
-		if err != nil {
+		if err := u.receive(flags); err != nil {
 			return 0, err
 		}
-		u.arrived = u.trains[:n]
 	}
+}
+
+// receive takes trains from the tunnels and from UDP, so that neither starves the other.
+func (u *udpPort) receive(flags int) error {
+	u.arrived = u.memory
+	u.asleep.Store(true) // before the queue is checked
+	for len(u.injected) > 0 && len(u.arrived) < udpReads {
+		u.arrived, flags = append(u.arrived, <-u.injected), flags|unix.MSG_DONTWAIT
+		u.asleep.Store(false)
+	}
+	n, err := u.in.ReadBatch(u.trains, flags)
+	u.asleep.Store(false)
+	if err != nil {
+		if errors.Is(err, unix.EAGAIN) || errors.Is(err, os.ErrDeadlineExceeded) && u.woken() {
+			return nil
+		}
+		return err
+	}
+	for _, m := range u.trains[:n] {
+		control := m.OOB[:m.NN]
+		u.arrived = append(u.arrived, arrival{b: m.Buffers[0][:m.N], packetBytes: packetBytesOf(control, m.N), control: control, from: m.Addr})
+	}
+	return nil
+}
+
+// inject makes a train of a tunnel arrive.
+func (u *udpPort) inject(ctx context.Context, a arrival) {
+	select {
+	case u.injected <- a:
+	case <-ctx.Done():
+	}
+	if u.asleep.CompareAndSwap(true, false) {
+		_ = u.UDPConn.SetReadDeadline(time.Unix(1, 0)) // fails only if the port is closed
+	}
+}
+
+// woken restores the library's deadline, and reports whether it was not this one that ended a read.
+func (u *udpPort) woken() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.UDPConn.SetReadDeadline(u.deadline) == nil && (u.deadline.IsZero() || time.Now().Before(u.deadline))
+}
+
+// SetReadDeadline sets the deadline of ReadBatch.
+func (u *udpPort) SetReadDeadline(t time.Time) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.deadline = t
+	return u.UDPConn.SetReadDeadline(t)
 }
 
 // take hands out packets that were read, as many as fit.
 func (u *udpPort) take(packets []ipv4.Message) (n int) {
 	for len(u.arrived) > 0 {
 		train := &u.arrived[0]
-		rest := train.Buffers[0][u.offset:train.N]
-		packet := rest[:min(len(rest), packetBytesOf(train))]
+		packet := train.b[:min(len(train.b), train.packetBytes)]
 		switch {
 		case len(packet) > 0 && packet[0] == 0 && u.sealed(packet):
+		case len(packet) > 0 && packet[0] == probeByte && u.takeProbe(packet, train.from):
 		case n == len(packets):
 			return n
 		default:
 			to := &packets[n]
-			to.N, to.NN, to.Flags, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, train.OOB[:train.NN]), train.Flags, train.Addr
+			to.N, to.NN, to.Flags, to.Addr = copy(to.Buffers[0], packet), copy(to.OOB, train.control), 0, train.from
 			n++
 		}
-		if u.offset += len(packet); u.offset >= train.N {
-			u.arrived, u.offset = u.arrived[1:], 0
+		if train.b = train.b[len(packet):]; len(train.b) == 0 {
+			u.arrived = u.arrived[1:]
 		}
 	}
 	return n
 }
 
-// packetBytesOf returns how long the packets of a train are, except for the last one.
-func packetBytesOf(train *ipv4.Message) int {
-	for control := train.OOB[:train.NN]; len(control) > 0; {
+// WriteMsgUDP sends packets of QUIC.
+func (u *udpPort) WriteMsgUDP(b, control []byte, to *net.UDPAddr) (n, controlN int, err error) {
+	if t := u.tunnels.route(addrPort(to)); t != nil {
+		t.send(b, packetBytesOf(control, len(b)))
+		return len(b), len(control), nil
+	}
+	n, controlN, err = u.UDPConn.WriteMsgUDP(b, control, to)
+	if errors.Is(err, unix.EPERM) { // this host's firewall has dropped them; the library would end the connection
+		return len(b), len(control), nil
+	}
+	return n, controlN, err
+}
+
+// packetBytesOf returns how long the packets in a train of n bytes are, except for the last one.
+func packetBytesOf(control []byte, n int) int {
+	for len(control) > 0 {
 		head, value, rest, err := unix.ParseOneSocketControlMessage(control)
-		if err != nil {
-			break
-		}
-		if head.Level == unix.IPPROTO_UDP && head.Type == unix.UDP_GRO && len(value) >= 4 {
+		switch {
+		case err != nil, head.Level != unix.IPPROTO_UDP:
+		case head.Type == unix.UDP_GRO && len(value) >= 4:
 			return max(1, int(binary.NativeEndian.Uint32(value)))
+		case head.Type == unix.UDP_SEGMENT && len(value) >= 2:
+			return max(1, int(binary.NativeEndian.Uint16(value)))
 		}
 		control = rest
 	}
-	return max(1, train.N)
+	return max(1, n)
 }
 
 // train collects packets that are sent together. Its memory is used again.
@@ -135,6 +218,9 @@ func (t *train) reset() { t.b, t.packets = t.b[:0], 0 }
 
 // send sends a train. from is a control message with the source address, or nil.
 func (u *udpPort) send(t *train, from []byte, to netip.AddrPort) error {
+	if tunnel := u.tunnels.route(to); tunnel != nil {
+		return tunnel.sendSealed(t.b, t.packetBytes)
+	}
 	if t.packets > 1 && !u.single.Load() {
 		binary.NativeEndian.PutUint16(t.size, uint16(t.packetBytes))
 		_, _, err := u.WriteMsgUDPAddrPort(t.b, append(t.control, from...), to)
@@ -163,4 +249,30 @@ func sourceControl(from netip.Addr) []byte {
 		return (&ipv4.ControlMessage{Src: from.AsSlice()}).Marshal()
 	}
 	return (&ipv6.ControlMessage{Src: from.AsSlice()}).Marshal()
+}
+
+// arrivalControl returns the control message of a packet that has arrived at an address. The library
+// answers from there, also after the tunnel has ended.
+func arrivalControl(at netip.Addr) []byte {
+	if at.Is4() {
+		return unix.PktInfo4(&unix.Inet4Pktinfo{Addr: at.As4()})
+	}
+	return unix.PktInfo6(&unix.Inet6Pktinfo{Addr: at.As16()})
+}
+
+// tuneTunnel keeps the kernel's queue of a tunnel short, because Raft waits in it too. And it ends a tunnel
+// whose bytes are not confirmed before the connections in it end.
+func tuneTunnel(conn net.Conn) error {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		return nil
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return raw.Control(func(fd uintptr) { // it works without either
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 128<<10)
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(IdleTimeout.Milliseconds()/2))
+	})
 }

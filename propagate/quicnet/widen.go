@@ -35,6 +35,7 @@ func (n *Net) widen() {
 			for _, p := range n.all() {
 				p.widen()
 				p.watch(now)
+				p.watchUDP()
 			}
 		case <-n.ctx.Done():
 			return
