@@ -132,6 +132,11 @@ func (s *Sites) Serve(ctx context.Context, site, dir string, args ...string) (*S
 	return serve(ctx, start, s.o.Binary, dir, args...)
 }
 
+// Command prepares a program that runs at a site.
+func (s *Sites) Command(ctx context.Context, site, name string, args ...string) *wan.Cmd {
+	return s.network.Command(ctx, site, name, args...)
+}
+
 // Addr returns host:port for a port at a site's address, or "" for an unknown site.
 func (s *Sites) Addr(site string, port uint16) string {
 	addrs := s.network.Addrs(site)

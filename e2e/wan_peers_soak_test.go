@@ -35,7 +35,12 @@ type peerSites struct {
 // startPeers opens sites like those of openSites.
 func startPeers(t testing.TB, loss float64) *peerSites {
 	t.Helper()
-	n, err := wan.Open(t.Context(), wan.Options{Sites: []string{"a", "b"}, Link: wan.RTT(wanRTT).WithRate(wanRate).WithLoss(loss), Seed: 1})
+	return peersOn(t, wan.RTT(wanRTT).WithRate(wanRate).WithLoss(loss))
+}
+
+func peersOn(t testing.TB, link wan.Link) *peerSites {
+	t.Helper()
+	n, err := wan.Open(t.Context(), wan.Options{Sites: []string{"a", "b"}, Link: link, Seed: 1})
 	check(t, err)
 	t.Cleanup(func() { check(t, n.Close()) })
 	return &peerSites{t: t, n: n, target: filepath.Join(t.TempDir(), "target.raw")}

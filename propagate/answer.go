@@ -54,6 +54,27 @@ func (a *Answerer) Answer(w io.Writer, m wire.BlocksRequest, at, base Reader) (w
 	return a.end, a.write(w, a.end.AppendTo(a.frame[:0]))
 }
 
+// sums returns the answer to a request for sums. Errors: of at.
+func (a *Answerer) sums(m wire.SumsRequest, at Reader) (sums wire.Sums, err error) {
+	for _, e := range m.Extents {
+		for first := e.First; first < e.End(); first += codec.MaxRunBlocks {
+			p := a.run[:min(e.End()-first, codec.MaxRunBlocks)*scstore.BlockSize]
+			absent, err := at.ReadBlocks(first, p)
+			if err != nil {
+				return nil, fmt.Errorf("answer for %s at %s: %w", m.Volume, m.Position, err)
+			}
+			for block := first; len(p) > 0; block, p = block+1, p[scstore.BlockSize:] {
+				var sum wire.Sum
+				if len(Intersect(absent, []scstore.Extent{{First: block, Count: 1}})) == 0 {
+					sum = wire.SumOf(p[:scstore.BlockSize], m.Salt)
+				}
+				sums = append(sums, sum)
+			}
+		}
+	}
+	return sums, nil
+}
+
 func (a *Answerer) write(w io.Writer, frame []byte) error {
 	a.frame = frame
 	_, err := w.Write(frame)

@@ -6,7 +6,8 @@
 // another. It has no clock, goroutine, disk or network of its own: the caller reports what
 // arrived, and Jump says what to request, store and verify. Fetch is the shell around it.
 // It requests from several hosts at a time and goes through a volume window by window.
-// Offer and Answerer are the sender's side, and Serve is the shell around them.
+// Offer and Answerer are the sender's side, and Serve is the shell around them. A
+// Shortcut (package reuse) may find blocks at the receiver instead.
 //
 // Invariants:
 //

@@ -70,6 +70,8 @@ type FetchOptions struct {
 	FirstSpans int            // digests of the first manifest; default DefaultFirstSpans
 	Streams    int            // for each source; default DefaultStreams
 	Progress   func(Progress) // called after each answer, never concurrently; may be nil
+	Shortcut   Shortcut       // may be nil
+	Tally      *Tally         // may be nil
 }
 
 // fetch is the state of one Fetch. mu guards the fields below it. The jumps are called
@@ -180,6 +182,9 @@ func (f *fetch) manifests(ctx context.Context) error {
 			}
 			return err
 		}
+		if p := j.Progress(); f.o.Shortcut != nil {
+			f.o.Shortcut.Prepare(ctx, p.Blocks-p.Staged)
+		}
 		f.begin(j)
 		rest = scstore.Extent{First: j.Window().End(), Count: uint64(rest.End() - j.Window().End())}
 	}
@@ -199,6 +204,7 @@ func (f *fetch) prepare(j *Jump) error {
 		}
 	}
 	j.Have(zeros)
+	f.o.Tally.Add(Savings{Holes: scstore.CountBlocks(zeros) * scstore.BlockSize})
 	if f.o.Staged == nil {
 		return nil
 	}
@@ -335,11 +341,10 @@ func (f *fetch) stream(ctx context.Context, source int, s Source) error {
 			return nil
 		}
 		if v == nil { // allocated only when there is something to do
-			v = &Receiver{Stage: f.o.Stage, Base: f.o.Base}
+			v = &Receiver{Stage: f.o.Stage, Base: f.o.Base, Shortcut: f.o.Shortcut, Tally: f.o.Tally}
 		}
 		v.Jump = shared{f, j}
-		err := ask(ctx, s, m.AppendTo(nil), func(r io.Reader) error { return v.Blocks(id, r) })
-		v.Jump.Close(id, false) // in case the answer never began
+		err := v.Get(ctx, s, id, m)
 		var broken *stageError
 		if errors.As(err, &broken) {
 			return err

@@ -36,7 +36,11 @@ type Receiver struct {
 	Jump  jump
 	Stage Stage
 	Base  Reader // the local replica at the jump's From; nil: none
+	// Shortcut is used by Get; nil: none.
+	Shortcut Shortcut
+	Tally    *Tally // may be nil
 
+	staged    func(first scstore.BlockIndex, p []byte) // see Exchange.Fetch
 	buf       []byte
 	run, base [codec.MaxRunBytes]byte
 }
@@ -90,7 +94,7 @@ func (v *Receiver) manifestFrame(kind wire.Kind, body []byte) (done bool, err er
 		return true, v.Jump.ManifestEnd()
 	case wire.KindRefusal:
 		return false, refused(body)
-	case wire.KindManifestRequest, wire.KindBlocksRequest, wire.KindRun, wire.KindAbsent:
+	case wire.KindManifestRequest, wire.KindBlocksRequest, wire.KindRun, wire.KindAbsent, wire.KindSumsRequest, wire.KindSums:
 	}
 	return false, unexpected(kind)
 }
@@ -98,17 +102,20 @@ func (v *Receiver) manifestFrame(kind wire.Kind, body []byte) (done bool, err er
 // Blocks reads the answer to a request, stages the blocks and closes the request in any
 // case. Errors: as for Manifest, and those of the stage.
 func (v *Receiver) Blocks(id RequestID, r io.Reader) error {
+	err := v.runs(id, r)
+	v.Jump.Close(id, err == nil)
+	return err
+}
+
+// runs reads one answer with blocks.
+func (v *Receiver) runs(id RequestID, r io.Reader) error {
 	for {
 		kind, body, err := wire.ReadFrame(r, v.buf)
 		v.buf = body[:0]
-		done := false
 		if err != nil {
-			err = unfinished(err)
-		} else {
-			done, err = v.blocksFrame(id, kind, body)
+			return unfinished(err)
 		}
-		if done || err != nil {
-			v.Jump.Close(id, done)
+		if done, err := v.blocksFrame(id, kind, body); done || err != nil {
 			return err
 		}
 	}
@@ -133,7 +140,7 @@ func (v *Receiver) blocksFrame(id RequestID, kind wire.Kind, body []byte) (done 
 		return err == nil, err
 	case wire.KindRefusal:
 		return false, refused(body)
-	case wire.KindManifestRequest, wire.KindManifest, wire.KindZeros, wire.KindExtents, wire.KindSpans, wire.KindBlocksRequest:
+	case wire.KindManifestRequest, wire.KindManifest, wire.KindZeros, wire.KindExtents, wire.KindSpans, wire.KindBlocksRequest, wire.KindSumsRequest, wire.KindSums:
 	}
 	return false, unexpected(kind)
 }
@@ -145,23 +152,35 @@ func (v *Receiver) stageRun(id RequestID, m wire.Run) error {
 		return err
 	}
 	if m.Codec == codec.Hole && len(m.Payload) == 0 {
+		return v.store(id, m, nil, savingsOf(m))
+	}
+	p := v.run[:m.Blocks*scstore.BlockSize]
+	err = decode(m, p, v.Base, v.base[:])
+	if errors.Is(err, errBadBase) {
+		v.Jump.BadBase(m)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("decode blocks %d+%d: %w", m.First, m.Blocks, err)
+	}
+	if err = v.store(id, m, p, savingsOf(m)); err == nil && v.staged != nil {
+		v.staged(m.First, p)
+	}
+	return err
+}
+
+// store stages the content of a run; nil stands for zeros.
+func (v *Receiver) store(id RequestID, m wire.Run, p []byte, saved Savings) (err error) {
+	if p == nil {
 		err = v.Stage.ZeroBlocks(scstore.Extent{First: m.First, Count: uint64(m.Blocks)})
 	} else {
-		p := v.run[:m.Blocks*scstore.BlockSize]
-		err = decode(m, p, v.Base, v.base[:])
-		if errors.Is(err, errBadBase) {
-			v.Jump.BadBase(m)
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("decode blocks %d+%d: %w", m.First, m.Blocks, err)
-		}
 		err = v.Stage.WriteBlocks(m.First, p)
 	}
 	if err != nil {
 		return &stageError{m, err}
 	}
 	v.Jump.Staged(id, m)
+	v.Tally.Add(saved)
 	return nil
 }
 

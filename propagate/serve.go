@@ -80,6 +80,8 @@ func Serve(ctx context.Context, s Stream, l Library, link *Link) error {
 	switch kind {
 	case wire.KindManifestRequest:
 		err = serveManifest(ctx, w, body, l)
+	case wire.KindSumsRequest:
+		err = serveSums(ctx, w, body, l)
 	case wire.KindBlocksRequest:
 		begin := time.Now()
 		var end wire.End
@@ -161,6 +163,26 @@ func serveBlocks(ctx context.Context, w *bufio.Writer, body []byte, l Library, l
 	defer answerers.Put(a)
 	a.encoder.Slow = link.Slow()
 	return a.Answer(w, m, at, base)
+}
+
+func serveSums(ctx context.Context, w *bufio.Writer, body []byte, l Library) error {
+	m, err := wire.ParseSumsRequest(body)
+	if err != nil {
+		return err
+	}
+	at, release, err := l.Open(ctx, m.Volume, m.Position)
+	if err != nil {
+		return refuse(w, err)
+	}
+	defer release()
+	a := answerers.Get().(*Answerer)
+	defer answerers.Put(a)
+	sums, err := a.sums(m, at)
+	if err != nil {
+		return refuse(w, err)
+	}
+	_, err = w.Write(sums.AppendTo(nil))
+	return err
 }
 
 // refuse answers with the reason for a refusal.

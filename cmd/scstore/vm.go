@@ -91,6 +91,9 @@ func printVM(w io.Writer, vm api.VM) {
 			some("disk", volume)
 		}
 	}
+	if vm.WaitedMs > 0 {
+		line("waited", "%s for blocks of other hosts", milliseconds(vm.WaitedMs))
+	}
 	some("cdrom", vm.CDROM)
 	some("snapshots", vm.Snapshots...)
 	for _, n := range vm.Nets {

@@ -26,6 +26,12 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		}
 		line("copy", "%s at %s%s", hostAt(c.Site, c.Host), at, copyState(c))
 	}
+	for _, c := range w.Copies {
+		if r := c.Received; r != nil {
+			line("received", "%s at %s; saved %s by holes, %s by lineage, %s by digest, %s by compression", humanSize(r.Bytes), hostAt(c.Site, c.Host),
+				humanSize(r.SavedByHoles), humanSize(r.SavedByLineage), humanSize(r.SavedByDigest), humanSize(r.SavedByCompression))
+		}
+	}
 	if w.OnlyBytes > 0 {
 		since := ""
 		if w.OnlyForMs > 0 {

@@ -176,6 +176,16 @@ type CopyInfo struct {
 	Lazy     bool             `json:"lazy"`               // the placement requires no more than Partial there
 	Leftover bool             `json:"leftover,omitempty"` // no placement keeps it up to date
 	Map      *Map             `json:"map,omitempty"`      // of a lazy copy
+	Received *Received        `json:"received,omitempty"` // nil: nothing, or its host has not answered
+}
+
+// Received is what a host has received for a volume since the host has started, and what it did not need.
+type Received struct {
+	Bytes              int64 `json:"bytes"`
+	SavedByHoles       int64 `json:"saved_by_holes_bytes"`
+	SavedByLineage     int64 `json:"saved_by_lineage_bytes"` // differences from the blocks' earlier content
+	SavedByDigest      int64 `json:"saved_by_digest_bytes"`  // the same content in any volume of the project, or in a public image
+	SavedByCompression int64 `json:"saved_by_compression_bytes"`
 }
 
 // Map is the state of a lazy copy, as reported by its host.

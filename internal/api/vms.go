@@ -181,6 +181,7 @@ type VM struct {
 	SnapshotDisks map[string][]VMDisk `json:"snapshot_disks,omitzero"` // of each; also those that were detached since
 	Pending       []string            `json:"pending,omitempty"`       // changed parts that take effect at its next start
 	Guest         *VMGuest            `json:"guest,omitempty"`         // nil without an agent
+	WaitedMs      int64               `json:"waited_ms,omitempty"`     // for blocks of other hosts, since it has booted or arrived
 }
 
 // VMGuest is what a guest's agent says. It need not be true.

@@ -52,6 +52,7 @@ const (
 	segmentsName = "segments"
 	indexName    = "index"
 	Replicas     = "replicas" // the facts about this host's volumes
+	Traces       = "traces"   // the order in which guests read them at a boot
 
 	damagedSuffix = ".damaged" // suffix of a damaged file that is kept
 )

@@ -62,6 +62,15 @@ func (n replicaNet) RTT(to meta.DiskID) time.Duration {
 	return n.net.RTT(id)
 }
 
+// Version returns the wire version of a host, 0 if it is unknown.
+func (n replicaNet) Version(to meta.DiskID) uint16 {
+	id, err := to.Store()
+	if err != nil {
+		return 0
+	}
+	return n.net.Version(id)
+}
+
 // Answer registers the function that answers requests of a kind.
 func (n replicaNet) Answer(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error)) {
 	n.net.Answer(kind, func(ctx context.Context, from quicnet.Peer, request []byte) ([]byte, error) {

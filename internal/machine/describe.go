@@ -39,7 +39,7 @@ func (m *Machines) VMs(ctx context.Context) ([]api.VM, error) {
 		return nil, fmt.Errorf("list virtual machines: %w", err)
 	}
 	for i := range out { // a host with one machine was asked for all about it
-		out[i].Pending, out[i].Guest = nil, nil
+		out[i].Pending, out[i].Guest, out[i].WaitedMs = nil, nil, 0
 	}
 	return out, nil
 }
@@ -65,6 +65,9 @@ func (m *Machines) VM(ctx context.Context, name string) (api.VM, error) {
 func (m *Machines) addDetails(ctx context.Context, vm *record, out *api.VM) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout/2) // another host may be waiting
 	defer cancel()
+	for _, d := range out.Disks {
+		out.WaitedMs += m.Disks.Waited(d.ID).Milliseconds()
+	}
 	now, err := m.running(ctx, vm)
 	if want, failed := m.spec(vm); err == nil && failed == nil {
 		out.Pending = now.Pending(want)
@@ -248,7 +251,7 @@ func (m *Machines) askGuests(ctx context.Context, host meta.DiskID, vms []*api.V
 			}
 		}
 		if vm.State == api.VMRunning {
-			vm.State, vm.Pending, vm.Guest = there[i].State, there[i].Pending, there[i].Guest
+			vm.State, vm.Pending, vm.Guest, vm.WaitedMs = there[i].State, there[i].Pending, there[i].Guest, there[i].WaitedMs
 		}
 	}
 }

@@ -89,6 +89,8 @@ type Disks interface {
 	Writers(id scstore.VolumeID) []string
 	// DataBytes returns how much data a volume stores itself, if that is known soon.
 	DataBytes(id scstore.VolumeID) (bytes int64, known bool)
+	// Waited returns how long a volume's requests have waited for blocks of other hosts.
+	Waited(id scstore.VolumeID) time.Duration
 	// Full reports whether guests' writes wait for space.
 	Full() bool
 }

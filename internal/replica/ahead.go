@@ -52,6 +52,8 @@ func (r *Replica) flyAhead(at scstore.Position, spans []uint64) (more bool) {
 // those of fetchMissing; ErrNoSpace if guests need the space.
 func (d *device) fetchRead(ctx context.Context, m *volume.MissingError) error {
 	switch {
+	case !d.mapped && d.r.prefetch.await(ctx, m.Extents[0].First):
+		return nil
 	case !d.mapped:
 		return d.r.fetchDemanded(ctx, m)
 	case !d.r.set.roomy():

@@ -212,7 +212,7 @@ func (f *olderFetch) fetch(ctx context.Context, class quicnet.Class) error {
 	}
 	o := propagate.FetchOptions{
 		Jump:  propagate.JumpOptions{Volume: f.r.id, From: stage.From, To: stage.To, Window: stage.Blocks(), Root: root},
-		Stage: staging{s, f.job, stage.Table}, Hole: volume.HoleSpanDigest(),
+		Stage: staging{s, f.job, stage.Table}, Hole: volume.HoleSpanDigest(), Tally: &f.r.tally,
 		Digest: func(number uint64, _ []scstore.Extent) (scstore.Digest, error) { return head.DigestSpan(number) },
 		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return stage.Staged(ctx, stage.From, window) },
 		Progress: func(got propagate.Progress) {
@@ -330,5 +330,10 @@ func (r *Replica) deleteTable() error {
 		j.cancel(errStopped)
 	}
 	r.table = nil
+	r.set.stock.remove(r)
+	r.recent.Take()
+	if err := r.set.traces.Remove(r.id); err != nil {
+		r.set.log.Warn("the trace of a removed volume is left", "volume", r.id, "err", err)
+	}
 	return nil
 }

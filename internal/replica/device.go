@@ -13,6 +13,7 @@ import (
 	"scstore/fs/door"
 	"scstore/fs/volume"
 	"scstore/internal/replica/core"
+	"scstore/internal/replica/trace"
 	"scstore/internal/replica/transfer"
 	"scstore/propagate/quicnet"
 )
@@ -52,6 +53,7 @@ type device struct {
 	unpin   func()            // of a view; else nil
 	mapped  bool              // blocks may be missing here
 	ahead   transfer.Sequence // predicts reads, if mapped
+	missed  atomic.Bool       // a request has found blocks missing
 	release sync.Once
 	mu      sync.RWMutex // of a view: held shared by its requests, alone by Release
 
@@ -174,12 +176,19 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetcher) error {
 func (d *device) fetch(m *volume.MissingError, patience time.Duration, fetch fetcher) error {
 	ctx, cancel := context.WithTimeout(d.revoked, patience)
 	defer cancel()
+	r := d.r
+	r.waited.add(1, r.set.now())
+	defer func() { r.waited.add(-1, r.set.now()) }()
+	if d.unpin == nil && d.Size() >= minTracedBytes && !d.missed.Swap(true) {
+		r.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace { return r.askTrace(ctx, getRecent) })
+	}
 	return fetch(ctx, m)
 }
 
 // ReadAt reads, and waits for blocks that another host has.
 func (d *device) ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.Range, error) {
 	have := len(holes)
+	d.noteUse(off, int64(len(p)), true)
 	err := d.with(func(v *volume.Volume) (err error) {
 		holes, err = v.ReadAt(p, off, holes[:have])
 		return err
@@ -203,6 +212,7 @@ func (d *device) ReadNowAt(p []byte, off int64, holes []scstore.Range) ([]scstor
 		return holes[:min(have, len(holes))], false, nil
 	}
 	if ok && err == nil {
+		d.noteUse(off, int64(len(p)), true)
 		d.noteRead(off, int64(len(p)))
 	}
 	return holes, ok, err
@@ -211,6 +221,7 @@ func (d *device) ReadNowAt(p []byte, off int64, holes []scstore.Range) ([]scstor
 // WriteAt writes. A missing block that p covers only in part is fetched first.
 func (d *device) WriteAt(p []byte, off int64) error {
 	d.r.traffic.written.Add(int64(len(p)))
+	d.noteUse(off, int64(len(p)), false)
 	return d.counted(int64(len(p)), func(v *volume.Volume) error { return v.WriteAt(p, off) })
 }
 
@@ -298,6 +309,30 @@ func (d *device) Status(off, length int64, dst []scstore.Range) ([]scstore.Range
 // hand-off requests wait. At other hosts it is read-only and shows the newest complete position, or
 // the newest map of a lazy copy. Errors: ErrNotFound; ErrAbsent if there is no such position.
 func (s *Set) Open(ctx context.Context, id scstore.VolumeID) (Device, error) {
+	opened, err := s.openOrOwn(ctx, id)
+	if d, ok := opened.(*device); ok && err == nil {
+		d.expectBoot()
+	}
+	return opened, err
+}
+
+// expectBoot prepares for a guest that starts. One that arrives by a hand-off connects before this host is
+// the owner.
+func (d *device) expectBoot() {
+	if d.unpin != nil || d.v.Load() == nil || d.Size() < minTracedBytes {
+		return
+	}
+	d.r.boot.Opened()
+	d.r.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace {
+		if t := d.r.nearestBoot(ctx); t != nil {
+			return t
+		}
+		return d.r.askTrace(ctx, getRecent)
+	})
+}
+
+// openOrOwn is Open. It makes this host the owner of a volume that has none.
+func (s *Set) openOrOwn(ctx context.Context, id scstore.VolumeID) (Device, error) {
 	g, err := s.groupOf(id)
 	if err != nil {
 		return nil, fmt.Errorf("open: %w", err)

@@ -7,6 +7,7 @@
 //	facts     the durable facts of each volume
 //	table     the store's table of a volume, by positions
 //	transfer  blocks and manifests from other hosts
+//	trace     the order in which guests read
 //	move      hand-offs and promotes; message has their messages
 //	propose   proposals and reports to the log, in the background
 //	lease     the sessions of owners with automatic failover

@@ -147,7 +147,9 @@ func (r *Replica) fetch(ctx context.Context, at scstore.Position, wanted []scsto
 	}
 	var from []transfer.Peer
 	for _, disk := range v.AnySources(at, r.set.rtt) {
-		from = append(from, r.set.peer(disk, class))
+		p := r.set.peer(disk, class)
+		p.Intake = r.intake(class)
+		from = append(from, p)
 	}
 	return transfer.Blocks(ctx, t, at, wanted, from, r.set.o.HostName)
 }

@@ -67,6 +67,7 @@ func (s *Set) startFill(r *Replica) {
 
 // fillAll goes through the table once.
 func (s *Set) fillAll(ctx context.Context, r *Replica, t *table.Table, at scstore.Position) error {
+	s.stock.Prepare(ctx, t.RemoteBlocks())
 	return t.EachLack(at, func(missing []scstore.Extent) error {
 		if err := r.mayFill(); err != nil {
 			return err
@@ -109,6 +110,9 @@ func (s *Set) fillSpans(ctx context.Context, r *Replica, at scstore.Position, sp
 	flights, ctx := errgroup.WithContext(ctx)
 	flights.SetLimit(n)
 	for _, span := range spans {
+		if !hurry {
+			s.yieldToPrefetches(ctx)
+		}
 		if ctx.Err() != nil {
 			break
 		}

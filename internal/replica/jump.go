@@ -217,6 +217,7 @@ func (r *Replica) makeTable(size int64, base scstore.VolumeID, baseAt scstore.Po
 		return err
 	}
 	r.table = t
+	r.set.stock.add(r)
 	return nil
 }
 
@@ -283,7 +284,7 @@ func (s *Set) runJump(ctx context.Context, r *Replica, j *jump, p plan) error {
 	t := head.table
 	o := propagate.FetchOptions{
 		Jump:  propagate.JumpOptions{Volume: r.id, From: p.from, To: p.to, Window: t.Blocks(), Root: root},
-		Stage: staging{s, j, t}, Base: base, Digest: head.digest, Hole: volume.HoleSpanDigest(),
+		Stage: staging{s, j, t}, Base: base, Digest: head.digest, Hole: volume.HoleSpanDigest(), Shortcut: &r.reuse, Tally: &r.tally,
 		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.from, window) },
 		Progress: func(got propagate.Progress) {
 			r.mu.Lock()

@@ -2,6 +2,8 @@ package replica
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+
+	"scstore/propagate"
 )
 
 // metrics are those of a Set. They are registered on the injected Registerer.
@@ -29,7 +31,16 @@ func newMetrics(reg prometheus.Registerer, s *Set) *metrics {
 	gauge := func(name, help string, f func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "scstore", Subsystem: "replica", Name: name, Help: help}, f)
 	}
+	saved := func(by string, of func(propagate.Savings) uint64) prometheus.Collector {
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Namespace: "scstore", Subsystem: "replica", Name: "saved_bytes_total", Help: "Bytes of fetched blocks that did not have to come.", ConstLabels: prometheus.Labels{"by": by},
+		}, func() float64 { return float64(of(s.tally.Sum())) })
+	}
 	if reg != nil {
+		reg.MustRegister(
+			saved("holes", func(s propagate.Savings) uint64 { return s.Holes }), saved("lineage", func(s propagate.Savings) uint64 { return s.Lineage }),
+			saved("digest", func(s propagate.Savings) uint64 { return s.Digest }), saved("compression", func(s propagate.Savings) uint64 { return s.Compression }),
+			gauge("index_bytes", "Memory of the index that finds blocks by their digest.", func() float64 { return float64(s.stock.index.Bytes()) }))
 		reg.MustRegister(m.jumps, m.failed, m.seals, m.received, m.served, m.fetch,
 			gauge("lag_seconds", "Age of the oldest write of a volume written here that is not known to be at another host.", s.lag),
 			gauge("missing_blocks", "Blocks of volumes here that are at other hosts, at most.", s.missingBlocks))

@@ -91,6 +91,8 @@ func (n moveNet) OpenStream(ctx context.Context, to meta.DiskID, class quicnet.C
 }
 
 // RTT is the same for all.
+func (moveNet) Version(meta.DiskID) uint16 { return quicnet.WireMax }
+
 func (moveNet) RTT(meta.DiskID) time.Duration { return 10 * time.Millisecond }
 
 // Answer registers who answers a kind of requests.

@@ -39,6 +39,7 @@ type Net interface {
 	Request(ctx context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind, payload []byte) ([]byte, error)
 	OpenStream(ctx context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind) (propagate.Stream, error)
 	RTT(to meta.DiskID) time.Duration // 0 if it is not known
+	Version(to meta.DiskID) uint16    // of the wire; 0 if it is not known
 	// Answer and Handle register before the network is started.
 	Answer(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error))
 	Handle(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, class quicnet.Class, s propagate.Stream) error)
@@ -68,6 +69,8 @@ type Options struct {
 	Wanted func(scstore.VolumeID) bool
 	// Successor chooses the host for a takeover among those with the newest copy. nil: the preferred one.
 	Successor  func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
+	Projects   Projects     // nil: all volumes are in one
+	TraceDir   string       // for the traces of boots; default: beside Dir
 	Audience   Audience     // nil: nobody is told
 	Logger     *slog.Logger // nil discards
 	Registerer prometheus.Registerer
@@ -100,6 +103,12 @@ func (o *Options) setDefaults() {
 		o.Successor = func(_ context.Context, _ scstore.VolumeID, _ meta.GroupID, _ []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
 			return prefer, nil
 		}
+	}
+	if o.Projects == nil {
+		o.Projects = oneProject{}
+	}
+	if o.TraceDir == "" {
+		o.TraceDir = o.Dir + "-traces"
 	}
 	if o.Audience == nil {
 		o.Audience = nobody{}

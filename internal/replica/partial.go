@@ -232,6 +232,7 @@ func (m mapping) advance(ctx context.Context, from, to scstore.Position) error {
 // window enters the changes of one manifest, which covers a part of the volume, in the map.
 func (m mapping) window(ctx context.Context, t *table.Table, from scstore.Position, delta *propagate.Jump, staged bool) error {
 	zeros := delta.Zeros(volume.HoleSpanDigest())
+	m.r.tally.Add(propagate.Savings{Holes: scstore.CountBlocks(zeros) * scstore.BlockSize})
 	list := propagate.Subtract(delta.Changed(), zeros)
 	if staged {
 		here, err := t.Staged(ctx, from, delta.Window())

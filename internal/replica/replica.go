@@ -15,7 +15,10 @@ import (
 	"scstore/internal/replica/core"
 	"scstore/internal/replica/move"
 	"scstore/internal/replica/table"
+	"scstore/internal/replica/trace"
 	"scstore/internal/replica/transfer"
+	"scstore/propagate"
+	"scstore/propagate/reuse"
 )
 
 // Replica is one volume's copy on this host: the owner's, or one that follows the owner.
@@ -48,6 +51,14 @@ type Replica struct {
 	was     core.Role     // the role at the last check; guarded by mu
 	shown   atomic.Pointer[shown]
 	traffic traffic
+
+	// These have locks of their own.
+	tally    propagate.Tally
+	reuse    reuse.Getter
+	boot     trace.Boot
+	recent   trace.Recent
+	prefetch prefetch
+	waited   stopwatch // for blocks of other hosts
 
 	// rests is set if the last review found nothing to do or to wait for, and nothing has happened
 	// since. The timer skips such a replica.

@@ -19,6 +19,7 @@ import (
 	"scstore/internal/replica/move"
 	"scstore/internal/replica/propose"
 	"scstore/internal/replica/table"
+	"scstore/internal/replica/trace"
 	"scstore/internal/replica/transfer"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
@@ -77,12 +78,15 @@ type Set struct {
 	wg     sync.WaitGroup
 	wake   chan struct{} // has a token if the next tick should come at once
 
-	jumps, sealers, fillers, backfills, served, offers, pushes, takeovers chan struct{} // each has a token for each running task
+	jumps, sealers, fillers, backfills, served, offers, pushes, takeovers, prefetches chan struct{} // each has a token for each running task
 
 	mover    *move.Mover
 	proposer *propose.Proposer
 	leases   *lease.Keeper
 	flights  transfer.Flights
+	stock    stock
+	traces   trace.Folder
+	tally    propagate.Tally // of all volumes
 
 	watch   watch
 	room    room
@@ -112,10 +116,12 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		o: o, log: o.Logger, begun: time.Now(), wake: tokens(1),
 		jumps: tokens(MaxJumps), sealers: tokens(MaxSeals), fillers: tokens(MaxFills), backfills: tokens(MaxBackfills),
 		served: tokens(MaxServed), offers: tokens(MaxOffers), pushes: tokens(MaxPushes), takeovers: tokens(MaxTakeovers),
+		prefetches: tokens(MaxPrefetches), traces: trace.Folder{Dir: o.TraceDir},
 		replicas: map[scstore.VolumeID]*Replica{}, noted: map[*Replica]bool{}, watch: watch{stirred: map[*Replica]bool{}},
 		links: map[meta.DiskID]*propagate.Link{}, wholeTick: wholeTick,
 	}
 	s.flights.Spawn = s.spawn
+	s.stock.s, s.stock.unread = s, map[*Replica]bool{}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.proposer = propose.New(propose.Options{Disk: o.Disk, Boot: o.Boot, Groups: o.Groups, Log: o.Log, Logger: o.Logger, Now: s.now, Spawn: s.spawn})
 	s.leases = lease.New(lease.Options{Disk: o.Disk, Log: o.Log, Now: o.LeaseClock, Renewed: s.nudge, Lapsed: s.lapsed})
@@ -138,6 +144,8 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	o.Net.Answer(quicnet.KindNewest, s.answerNewest)
 	o.Net.Answer(quicnet.KindPush, s.answerPush)
 	o.Net.Answer(quicnet.KindDigest, s.answerDigest)
+	o.Net.Answer(quicnet.KindTrace, s.answerTrace)
+	o.Net.Answer(quicnet.KindReceived, s.answerReceived)
 	if err := s.continueHandOffs(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())
 	}
@@ -195,6 +203,7 @@ func (r *Replica) load() error {
 		return err
 	}
 	r.table = t
+	r.set.stock.add(r)
 	if r.facts.Head == (scstore.Position{}) && r.facts.Fence == 0 && !r.facts.Creating { // a crash may have followed right after its creation
 		if err := t.MarkBeginning(); err != nil { // the next start repeats it
 			r.set.log.Warn("an empty table can't be used", "volume", r.id, "err", err)
@@ -358,6 +367,7 @@ func (s *Set) replica(id scstore.VolumeID) *Replica {
 	if r == nil {
 		r = &Replica{set: s, id: id, sealing: make(chan struct{}, 1), mapping: make(chan struct{}, 1), bell: make(chan struct{}), readers: map[*device]func(){}, reads: map[scstore.Position]time.Duration{}, lent: map[scstore.Position]time.Duration{}}
 		r.shown.Store(&shown{})
+		r.tally.Total, r.reuse.Host, r.reuse.Index, r.reuse.Volume = &s.tally, &s.stock, &s.stock.index, id
 		r.sealing <- struct{}{}
 		r.mapping <- struct{}{}
 		r.backfill.token = make(chan struct{}, 1)

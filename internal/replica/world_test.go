@@ -31,9 +31,10 @@ const testGroup meta.GroupID = 2
 // world is a few hosts in one process: each with a Set on a store of its own, all on one
 // log and one network in memory.
 type world struct {
-	t     *testing.T
-	logs  map[meta.GroupID]*groupLog
-	hosts map[meta.DiskID]*testHost
+	projects testProjects
+	t        *testing.T
+	logs     map[meta.GroupID]*groupLog
+	hosts    map[meta.DiskID]*testHost
 
 	mu      sync.Mutex
 	cuts    map[[2]meta.DiskID]bool // both directions are entered
@@ -155,7 +156,7 @@ func (h *testHost) openAt(upTo int) {
 	h.set, err = Open(context.Background(), Options{
 		Disk: h.disk, Site: siteOf(h.disk), Boot: h.boot, Dir: filepath.Join(h.dir, "replicas"), Groups: []meta.GroupID{meta.GroupNamespace, testGroup},
 		Blocks: h.blocks, Log: h.log, Net: h.net, SealInterval: 20 * time.Millisecond, Logger: testLogger(h),
-		Wanted: func(scstore.VolumeID) bool { return h.inDrive.Load() },
+		Wanted: func(scstore.VolumeID) bool { return h.inDrive.Load() }, Projects: &h.w.projects,
 	})
 	if err != nil {
 		h.w.t.Fatal(err)

@@ -99,6 +99,8 @@ func (n *testNet) OpenStream(_ context.Context, to meta.DiskID, class quicnet.Cl
 }
 
 // RTT is not known.
+func (n *testNet) Version(meta.DiskID) uint16 { return quicnet.WireMax }
+
 func (n *testNet) RTT(meta.DiskID) time.Duration { return time.Millisecond }
 
 func (n *testNet) Answer(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error)) {

@@ -115,6 +115,9 @@ func (d *Disks) DataBytes(id scstore.VolumeID) (int64, bool) {
 	return 0, false
 }
 
+// Waited is that of machine.Disks.
+func (d *Disks) Waited(id scstore.VolumeID) time.Duration { return d.Replicas.Waited(id) }
+
 // Full is that of machine.Disks.
 func (d *Disks) Full() bool { return d.Blocks.Stats().Full }
 

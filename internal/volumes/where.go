@@ -13,6 +13,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/asker"
 	"scstore/internal/peers"
+	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
 
@@ -40,6 +41,12 @@ func (c *locator) facts(e entry, exposed bool) (f facts, err error) {
 // where describes which hosts have a volume's data.
 func (c *locator) where(ctx context.Context, e entry, ask bool) (*api.Where, error) {
 	old := ""
+	var received map[meta.DiskID]propagate.Savings
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	if _, passedOn := asker.Host(ctx); ask && !passedOn {
+		asking.Go(func() { received = c.Replicas.Received(ctx, e.ID) })
+	}
 	if ask {
 		old = c.Outdated(ctx, e.group)
 	}
@@ -73,6 +80,8 @@ func (c *locator) where(ctx context.Context, e entry, ask bool) (*api.Where, err
 	if ask {
 		c.askMaps(ctx, e, f, w.Copies)
 	}
+	asking.Wait()
+	addReceived(w.Copies, received, hosts.Name)
 	w.OnlyBytes, w.OnlyForMs = alone.bytes, alone.age.Milliseconds()
 	if alone.missing > 0 {
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
@@ -88,6 +97,16 @@ func (c *locator) where(ctx context.Context, e entry, ask bool) (*api.Where, err
 		w.CanSwitchOff = append(w.CanSwitchOff, api.SwitchOff{Site: string(site), OK: len(reasons) == 0, Reason: strings.Join(reasons, "; ")})
 	}
 	return w, nil
+}
+
+func addReceived(copies []api.CopyInfo, received map[meta.DiskID]propagate.Savings, name func(meta.DiskID) string) {
+	for disk, s := range received {
+		if i := slices.IndexFunc(copies, func(c api.CopyInfo) bool { return c.Host == name(disk) }); i >= 0 && s != (propagate.Savings{}) {
+			copies[i].Received = &api.Received{
+				Bytes: int64(s.Received), SavedByHoles: int64(s.Holes), SavedByLineage: int64(s.Lineage), SavedByDigest: int64(s.Digest), SavedByCompression: int64(s.Compression),
+			}
+		}
+	}
 }
 
 // aloneUnknown explains why it is unknown which data only an owner has.

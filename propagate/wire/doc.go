@@ -23,12 +23,15 @@
 //	8 End              8 blocks sent, 8 bytes of their payloads
 //	9 Refusal          1 code, text of at most MaxRefusalBytes
 //	10 Zeros           extents as in 3, of whole spans with only zeros
+//	11 SumsRequest     16 volume, position, 8 salt, then extents as in 3
+//	12 Sums            for each requested block: 8 key, 8 check
 //
 // Integers are big-endian; uvarints are those of encoding/binary, in their shortest
 // form; position = 8 fence, 8 epoch. Each value has exactly one encoding.
 //
 //	ManifestRequest → Manifest Zeros* Extents* Spans* End | Refusal
 //	BlocksRequest   → (Run | Absent)* End | Refusal
+//	SumsRequest     → Sums | Refusal
 //
 // The manifest comes before the data, so the requester knows what changed before it has any
 // of it. A manifest has a digest for each span that its extents touch. Runs of spans with

@@ -48,6 +48,8 @@ const (
 	KindEnd             Kind = 8
 	KindRefusal         Kind = 9
 	KindZeros           Kind = 10
+	KindSumsRequest     Kind = 11
+	KindSums            Kind = 12
 )
 
 // beginFrame appends a frame's header and returns its offset. endFrame fills in the length.

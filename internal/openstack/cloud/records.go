@@ -128,6 +128,17 @@ func (t *Table[T]) All(c *Call) []T {
 	return d.list
 }
 
+// In returns the records of a state in any order, for a caller outside of this API.
+func (t *Table[T]) In(s *annex.State) (list []T) {
+	for _, e := range s.Unordered(t.prefix()) {
+		var v T
+		if json.Unmarshal([]byte(e.Value), &v) == nil {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
 func headIn[T Record](v *T) *Head { return any(v).(interface{ edit() *Head }).edit() }
 
 // removedProject stands for the project of a record that is left of a removed one. No project has this name.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta/annex"
 	"scstore/internal/api"
 	"scstore/internal/openstack/cloud"
 	"scstore/internal/openstack/seq"
@@ -109,6 +110,15 @@ func everyImage(c *cloud.Call) (list []Image, err error) {
 	}
 	slices.SortFunc(list, cloud.NewestFirst)
 	return list, err
+}
+
+// Public returns a function that reports whether a volume is a public image now.
+func Public(s *annex.State) func(scstore.VolumeID) bool {
+	public := map[string]bool{}
+	for _, i := range Table.In(s) {
+		public[i.Volume] = i.Visibility == "public" && !i.Dropped
+	}
+	return func(id scstore.VolumeID) bool { return public[cloud.IDOf(id)] }
 }
 
 func seesImage(c *cloud.Call, i Image) bool { return i.Visibility == "public" || c.Sees(i.Project) }

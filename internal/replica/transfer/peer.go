@@ -20,6 +20,13 @@ const fetchTimeout = 10 * time.Second // for blocks from one host
 // Net opens streams to other hosts.
 type Net interface {
 	OpenStream(ctx context.Context, to scstore.DiskID, class quicnet.Class, kind quicnet.Kind) (propagate.Stream, error)
+	Version(to scstore.DiskID) uint16
+}
+
+// Intake has the fields of a propagate.Receiver that belong to a volume.
+type Intake struct {
+	Shortcut propagate.Shortcut
+	Tally    *propagate.Tally
 }
 
 // Peer is another host from which blocks can be fetched.
@@ -28,7 +35,11 @@ type Peer struct {
 	Disk     scstore.DiskID
 	Class    quicnet.Class
 	Received Counter // of bytes
+	Intake   Intake  // of Blocks
 }
+
+// HasSums is that of propagate.SumSource.
+func (p Peer) HasSums() bool { return p.Net.Version(p.Disk) >= quicnet.WireSums }
 
 // Open opens a stream to the host.
 func (p Peer) Open(ctx context.Context) (propagate.Stream, error) {
@@ -49,8 +60,8 @@ func (p Peer) blocks(ctx context.Context, t *table.Table, at scstore.Position, m
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	m := wire.BlocksRequest{Volume: t.ID(), Position: at, Extents: missing}
-	v := &propagate.Receiver{Jump: asked{missing}, Stage: filling{t, table.Tag(at)}}
-	err := p.ask(ctx, m.AppendTo(nil), func(r io.Reader) error { return v.Blocks(0, r) })
+	v := &propagate.Receiver{Jump: asked{missing}, Stage: filling{t, table.Tag(at)}, Shortcut: p.Intake.Shortcut, Tally: p.Intake.Tally}
+	err := v.Get(ctx, p, 0, m)
 	if err != nil && ctx.Err() != nil { // this side ended the stream, whose error is only "closed"
 		return fmt.Errorf("no answer: %w: %w", context.Cause(ctx), scstore.ErrUnreachable)
 	}
