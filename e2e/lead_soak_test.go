@@ -43,18 +43,17 @@ func (c *vmConsole) untilLogin() time.Time {
 func TestWAN_FirstBoot(t *testing.T) {
 	disk := debianFile(t, "root.raw")
 	t.Run("scstore", func(t *testing.T) {
-		s := openSites(t, e2e.SitesOptions{Binary: program, Names: []string{"a", "b", "c", "d"}})
+		s := openSites(t, e2e.SitesOptions{Binary: program, Names: []string{"a", "b", "c", "d"}, RTT: vmRTT, BitsPerSecond: vmRate})
 		t.Cleanup(func() { check(t, e2e.KillMachines(filepath.Dir(s.Folder("a")))) })
 		at(t, s, "a", "image", "import", disk, "debian")
 		at(t, s, "a", "placement", "set", "debian", "--replicas", "a")
-		check(t, s.SetLinks(vmRTT, vmRate))
 		boot := func(site, what string) {
 			do := func(args ...string) string { t.Helper(); return at(t, s, site, args...) }
 			if had := metric(t, s.Folder(site), received); had > 64*mib {
 				t.Fatalf("site %s has received %.0f bytes before", site, had)
 			}
 			begun := time.Now()
-			do("vm", "create", site, "--image", "debian", "--memory", "512M", "--site", site)
+			do("vm", "create", site, "--image", "debian", "--memory", "512M")
 			do("vm", "start", site)
 			took := attachConsole(t, s.Folder(site), site).untilLogin().Sub(begun)
 			t.Logf("%-16s login after %5.1f s, waited for %5.1f s", what, took.Seconds(), float64(vmInfo(t, do, site).WaitedMs)/1000)
@@ -127,7 +126,7 @@ func TestWAN_ContentIsSentOnce(t *testing.T) {
 		return copyBytes(t, s) - before
 	}
 	for i, file := range []string{first, second} {
-		at(t, s, "a", "volume", "import", file, fmt.Sprint("build", i+1))
+		volumeOf(t, s, file, fmt.Sprint("build", i+1))
 		report(fmt.Sprint("build ", i+1), send(fmt.Sprint("build", i+1)))
 	}
 	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", second, s.Host("b").URL("build2"))

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -24,6 +25,15 @@ add chain inet noudp out { type filter hook output priority 0; }; add rule inet 
 	if said, err := s.Command(t.Context(), site, "nft", rules).CombinedOutput(); err != nil {
 		t.Fatalf("nft: %v: %s", err, said)
 	}
+}
+
+// volumeOf makes a volume with the content of a raw file at site a.
+func volumeOf(t *testing.T, s *e2e.Sites, file, name string) {
+	t.Helper()
+	info, err := os.Stat(file)
+	check(t, err)
+	at(t, s, "a", "volume", "create", name, "--size", strconv.FormatInt(info.Size(), 10))
+	tool(t, "qemu-img", "convert", "-n", "--target-is-zero", "-f", "raw", "-O", "raw", file, s.Host("a").URL(name))
 }
 
 func awaitTransport(t *testing.T, s *e2e.Sites, from, to, want string) {
@@ -62,7 +72,7 @@ func TestSites_JoinAndCopyWhileUDPIsBlocked(t *testing.T) {
 	s := startSites(t, 20*time.Millisecond, 100e6)
 	file := filepath.Join(t.TempDir(), "disk.raw")
 	check(t, os.WriteFile(file, random(48*mib, 1), 0o600))
-	at(t, s, "a", "volume", "import", file, "disk")
+	volumeOf(t, s, file, "disk")
 	at(t, s, "a", "placement", "set", "disk", "--replicas", "a,b")
 	testkit.Eventually(t, "the copy has begun", func() bool { return s.Bytes("a", "b") > 8*mib })
 	blockUDP(t, s, "b", true)
@@ -92,8 +102,8 @@ func TestSites_ContentIsReusedWithinAProject(t *testing.T) {
 		name   string
 		reused int64
 	}{{"shop/one", 0}, {"shop/more/two", 4 * mib}, {"lab/one", 0}, {"one", 0}} {
-		check(t, os.WriteFile(file, slices.Concat(make([]byte, i*4*kib), content), 0o600))
-		at(t, s, "a", "volume", "import", file, c.name)
+		check(t, os.WriteFile(file, slices.Concat(content[i*4*kib:], content[:i*4*kib]), 0o600))
+		volumeOf(t, s, file, c.name)
 		at(t, s, "a", "placement", "set", c.name, "--replicas", "a,b")
 		waitCurrent(t, s, "a", c.name, "b")
 		var got *api.Received

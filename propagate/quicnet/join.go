@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -266,7 +265,7 @@ func joinThrough(ctx context.Context, t *quic.Transport, address string, o JoinO
 	case err == nil:
 		defer func() { _ = conn.CloseWithError(quic.ApplicationErrorCode(codeNone), "done") }() // no longer needed
 		b, err = askToJoin(ctx, conn, r)
-	case isUDP && (unanswered(err) || errors.Is(err, syscall.EPERM)): // by this host's firewall
+	case isUDP && errors.Is(translate(err), scstore.ErrUnreachable): // no answer, or this host's firewall has refused
 		byUDP := translate(err)
 		if b, err = askToJoinByTCP(ctx, addrPort(t.Conn.LocalAddr()).Addr(), addr.String(), config, r); errors.Is(err, scstore.ErrUnreachable) {
 			return Joined{}, notSent(fmt.Errorf("%v; %w", byUDP, err))
