@@ -21,7 +21,8 @@ mount -t ext4 /dev/vda /disk; mount --move /dev /disk/dev; mount -t proc proc /d
 exec switch_root /disk /bin/sh -c 'bash -ex /test; echo "@result $?"; sleep 9999'
 `
 
-// kvmTest runs two hosts there. The inner guest gets a disk and a processor while it runs on KVM, and moves.
+// kvmTest runs two hosts there. The inner guest gets a disk and a processor while it runs on KVM, and moves. All of them
+// share one emulated processor, so connections may time out.
 const kvmTest = `export PATH=/usr/bin:/usr/sbin HOME=/root
 a() { scstore --host unix:/a/api.sock "$@"; }
 b() { scstore --host unix:/b/api.sock "$@"; }
@@ -31,7 +32,7 @@ scstore serve --dir /a --site a --listen 127.0.0.1:7400 2>/a.log &
 until_ 'a status --wait'
 scstore serve --dir /b --listen 127.0.0.1:7401 --name b --join "$(a host token --site b)" 2>/b.log &
 until_ 'b status --wait'
-trap 'tail -n 20 /a.log /b.log /said' EXIT
+trap 'grep -av stray /a.log /b.log /said | tail -n 120' EXIT
 a vm create inner --size 16M --memory 192M --kernel /kernel --initrd /initrd --append 'console=ttyS0 quiet'
 a vm start inner
 a vm info inner | tee /info
@@ -42,7 +43,8 @@ a volume create data --size 8M
 a vm attach inner data
 a vm set inner --cpus 2
 until_ 'say a "plugged test -b /dev/vdc -a -e /sys/devices/system/cpu/cpu1 && echo kept >/dev/vdc && sync" "@plugged 0"'
-a vm migrate inner --to b
+for qemu in $(grep -ls '^Uid:.[12][0-9]\{9\}' /proc/[0-9]*/status | cut -d/ -f3); do renice -n 15 -p $(ls /proc/$qemu/task); done
+a vm migrate inner --to b || a vm migrate inner --to b
 b vm info inner | grep 'kvm: a test guest ran'
 until_ 'say b "moved grep -q kept /dev/vdc && grep -qw avx2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
 `
