@@ -66,8 +66,8 @@ func newHostList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "list the hosts of the cluster",
-		Long: `List the hosts of the cluster, as known to the host that answers. RTT, SENT, RECEIVED and
-TRANSPORT describe its connection to each one: tcp means that UDP is blocked on the way.
+		Long: `List the hosts of the cluster, as known to the host that answers. RTT, SENT and RECEIVED
+describe its connection to each one. That uses UDP, unless REACHABLE says yes/tcp.
 A second table has the resources of those that answer.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
@@ -109,11 +109,14 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 }
 
 func printHosts(w io.Writer, hosts []api.Peer) {
-	fmt.Fprintln(w, "NAME\tSITE\tSTATE\tADDRESS\tREACHABLE\tRTT\tSENT\tRECEIVED\tVOLUMES\tTRANSPORT")
+	fmt.Fprintln(w, "NAME\tSITE\tSTATE\tADDRESS\tREACHABLE\tRTT\tSENT\tRECEIVED\tVOLUMES")
 	for _, h := range hosts {
 		reachable, rtt, sent, received := "no", "-", humanSize(int64(h.SentBytes)), humanSize(int64(h.Received))
 		if h.Reachable {
 			reachable = "yes"
+		}
+		if h.Transport == "tcp" {
+			reachable = "yes/tcp"
 		}
 		if h.RTTMs > 0 {
 			rtt = fmt.Sprintf("%.1f ms", h.RTTMs)
@@ -121,8 +124,8 @@ func printHosts(w io.Writer, hosts []api.Peer) {
 		if h.Here {
 			reachable, rtt, sent, received = "here", "-", "-", "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n",
-			h.Name, h.Site, h.State, orDash(strings.Join(h.Addresses, ", ")), reachable, rtt, sent, received, h.Volumes, orDash(h.Transport))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\n",
+			h.Name, h.Site, h.State, orDash(strings.Join(h.Addresses, ", ")), reachable, rtt, sent, received, h.Volumes)
 	}
 }
 
