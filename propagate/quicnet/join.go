@@ -268,7 +268,7 @@ func joinThrough(ctx context.Context, t *quic.Transport, address string, o JoinO
 	case isUDP && errors.Is(translate(err), scstore.ErrUnreachable): // no answer, or this host's firewall has refused
 		byUDP := translate(err)
 		if b, err = askToJoinByTCP(ctx, addrPort(t.Conn.LocalAddr()).Addr(), addr.String(), config, r); errors.Is(err, scstore.ErrUnreachable) {
-			return Joined{}, notSent(fmt.Errorf("%v; %w", byUDP, err))
+			return Joined{}, notSent(fmt.Errorf("%w; %w", byUDP, err))
 		}
 	}
 	if err != nil {
