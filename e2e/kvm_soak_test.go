@@ -43,7 +43,7 @@ a vm attach inner data
 a vm set inner --cpus 2
 until_ 'say "plugged test -b /dev/vdc -a -e /sys/devices/system/cpu/cpu1 && echo kept >/dev/vdc && sync" "@plugged 0"'
 a vm migrate inner --to b
-a vm info inner | grep 'kvm: a test guest ran'
+until_ 'a vm info inner | grep "kvm: a test guest ran"'
 until_ 'say "moved grep -q kept /dev/vdc && grep -qw avx2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
 `
 
