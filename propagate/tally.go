@@ -17,7 +17,7 @@ type Savings struct {
 	Compression uint64
 }
 
-// savingsOf returns what a run has saved.
+// savingsOf counts the received and the saved bytes of a run.
 func savingsOf(m wire.Run) Savings {
 	s := Savings{Received: uint64(len(m.Payload))}
 	switch saved := uint64(m.Blocks*scstore.BlockSize - len(m.Payload)); {

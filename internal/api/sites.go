@@ -179,7 +179,7 @@ type CopyInfo struct {
 	Received *Received        `json:"received,omitempty"` // nil: nothing, or its host has not answered
 }
 
-// Received is what a host has received for a volume since the host has started, and what it did not need.
+// Received counts the bytes that a host has fetched for a volume since its start, and the bytes that it saved.
 type Received struct {
 	Bytes              int64 `json:"bytes"`
 	SavedByHoles       int64 `json:"saved_by_holes_bytes"`

@@ -29,7 +29,7 @@ const (
 	KindPush     Kind = 22 // request: an epoch for a copy in mode sync; the answer is what it has
 	KindDigest   Kind = 23 // request: a host reads a part of a volume; the answer is its digest
 	KindTrace    Kind = 24 // request: asks for the order in which a guest reads a volume, or tells it
-	KindReceived Kind = 25 // request: what a host has received for a volume, and what was saved
+	KindReceived Kind = 25 // request: the bytes that a host has fetched and saved for a volume
 
 	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/peers)
 	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/peers)
