@@ -51,9 +51,12 @@ func (m *memtable) layer(table, gen uint32) *layer {
 // each run of slots that this makes dead to dead.
 func (m *memtable) put(e entry, dead func(loc, uint64)) {
 	l := m.layer(e.table, e.gen)
-	l.cut(e.first, e.end(), dead)
-	if key, v, ok := l.before(e.first); ok && key+v.count == e.first && v.loc.follows(v.count, e.loc) &&
-		v.count+e.count <= maxEntryBlocks {
+	key, v, ok := l.before(e.end() - 1)
+	if ok && key+v.count > e.first { // else one search was enough, as for most random writes
+		l.cut(e.first, e.end(), dead)
+		key, v, ok = l.before(e.first)
+	}
+	if ok && key+v.count == e.first && v.loc.follows(v.count, e.loc) && v.count+e.count <= maxEntryBlocks {
 		l.Set(key, memValue{v.count + e.count, v.loc})
 		return
 	}
@@ -110,12 +113,15 @@ func (l *layer) cut(first, end uint64, dead func(loc, uint64)) {
 
 // scan calls fn for each run of [first, end), clipped to it, in order.
 func (l *layer) scan(first, end uint64, fn func(first, count uint64, at loc) bool) {
-	if key, v, ok := l.before(first); ok && key < first && key+v.count > first {
-		if !fn(first, min(key+v.count, end)-first, v.loc.plus(first-key)) {
+	if key, v, ok := l.before(first); ok && key+v.count > first && first < end {
+		if !fn(first, min(key+v.count, end)-first, v.loc.plus(first-key)) || key+v.count >= end {
 			return
 		}
 	}
-	l.Ascend(first, func(key uint64, v memValue) bool {
+	if first+1 >= end {
+		return
+	}
+	l.Ascend(first+1, func(key uint64, v memValue) bool {
 		return key < end && fn(key, min(key+v.count, end)-key, v.loc)
 	})
 }
