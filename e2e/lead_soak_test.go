@@ -102,32 +102,40 @@ func misleadTrace(t *testing.T, s *e2e.Sites) {
 	check(t, client.Close())
 }
 
-// TestWAN_ContentIsSentOnce copies a second build of Debian after the first, and then ten clones that
-// have installed the same packages.
-func TestWAN_ContentIsSentOnce(t *testing.T) {
-	first, next := debianFile(t, "root.raw"), absolute(t, filepath.Join(filepath.Dir(kernelCache), "debian-next"))
+// nextDebian returns the folder of a second build of Debian, with a few more packages.
+func nextDebian(t *testing.T) string {
+	t.Helper()
+	next := absolute(t, filepath.Join(filepath.Dir(kernelCache), "debian-next"))
 	tool(t, "testdata/debian-files", next, "htop,jq,tmux", "git vim")
-	second := filepath.Join(next, "root.raw")
+	return next
+}
+
+// sendToB copies volumes from site a to site b, and returns the bytes that this takes.
+func sendToB(t *testing.T, s *e2e.Sites, names ...string) float64 {
+	t.Helper()
+	before, begun := copyBytes(t, s), time.Now()
+	for _, name := range names {
+		at(t, s, "a", "placement", "set", name, "--replicas", "a,b")
+	}
+	for _, name := range names {
+		waitCopy(t, s, name, func() {})
+	}
+	t.Logf("%v took %.1f s", names, time.Since(begun).Seconds())
+	return copyBytes(t, s) - before
+}
+
+// TestWAN_ContentIsSentOnce copies a second build of Debian after the first.
+func TestWAN_ContentIsSentOnce(t *testing.T) {
+	first, second := debianFile(t, "root.raw"), filepath.Join(nextDebian(t), "root.raw")
 	packed, _ := strconv.ParseFloat(strings.TrimSpace(tool(t, "sh", "-c", `zstd -q -3 -T2 -c "$0" | wc -c`, second)), 64)
 	report := func(what string, bytes float64) {
 		t.Logf("%-16s %6.1f MiB, %5.1f %% of zstd", what, bytes/mib, 100*bytes/packed)
 	}
 
 	s := openSites(t, e2e.SitesOptions{Binary: program, Names: []string{"a", "b"}, RTT: vmRTT, BitsPerSecond: vmRate})
-	send := func(names ...string) float64 {
-		before, begun := copyBytes(t, s), time.Now()
-		for _, name := range names {
-			at(t, s, "a", "placement", "set", name, "--replicas", "a,b")
-		}
-		for _, name := range names {
-			waitCopy(t, s, name, func() {})
-		}
-		t.Logf("%v took %.1f s", names, time.Since(begun).Seconds())
-		return copyBytes(t, s) - before
-	}
 	for i, file := range []string{first, second} {
 		volumeOf(t, s, file, fmt.Sprint("build", i+1))
-		report(fmt.Sprint("build ", i+1), send(fmt.Sprint("build", i+1)))
+		report(fmt.Sprint("build ", i+1), sendToB(t, s, fmt.Sprint("build", i+1)))
 	}
 	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", second, s.Host("b").URL("build2"))
 	t.Log(at(t, s, "a", "volume", "info", "build2"))
@@ -141,18 +149,26 @@ func TestWAN_ContentIsSentOnce(t *testing.T) {
 	chunks, _ := strconv.ParseFloat(strings.TrimSpace(tool(t, "sh", "-ec", `cd "$0"; size() { find default.castr -type f -printf '%s\n' | awk '{n += $1} END {printf "%d\n", n}'; }
 casync make 1.caibx "$1" >&2; before=$(size); casync make 2.caibx "$2" >&2; echo $(($(size) - before + $(stat -c %s 2.caibx)))`, dir, first, second)), 64)
 	report("casync", chunks)
+}
 
-	at(t, s, "a", "volume", "snapshot", "build2@base")
+// TestWAN_ClonesAreSentOnce copies ten clones that have installed the same packages.
+func TestWAN_ClonesAreSentOnce(t *testing.T) {
+	next, dir := nextDebian(t), t.TempDir()
+	base := filepath.Join(next, "root.raw")
+	s := openSites(t, e2e.SitesOptions{Binary: program, Names: []string{"a", "b"}, RTT: vmRTT, BitsPerSecond: vmRate})
+	volumeOf(t, s, base, "debian")
+	at(t, s, "a", "volume", "snapshot", "debian@base")
+	sendToB(t, s, "debian")
 	var clones []string
 	for n := range 10 {
 		clones = append(clones, fmt.Sprint("clone", n))
 		tool(t, "unshare", "--mount", "--net", "sh", "-ec", `cd "$0"; cp --sparse=always "$1/root.raw" disk; mkdir -p root; mount -o loop,offset=64M disk root
 mount --bind "$1/packages" root/mnt; chroot root sh -c 'dpkg -i /mnt/*.deb'; umount root/mnt root`, dir, next)
-		at(t, s, "a", "volume", "create", clones[n], "--from", "build2@base")
+		at(t, s, "a", "volume", "create", clones[n], "--from", "debian@base")
 		at(t, s, "a", "placement", "set", clones[n], "--replicas", "a")
-		writeFrom(t, s, clones[n], dir+"/disk", blocksWhere(t, dir+"/disk", second, func(p, q []byte) bool { return !bytes.Equal(p, q) }))
+		writeFrom(t, s, clones[n], dir+"/disk", blocksWhere(t, dir+"/disk", base, func(p, q []byte) bool { return !bytes.Equal(p, q) }))
 	}
-	one := send(clones[0])
-	all := one + send(clones[1:]...)
+	one := sendToB(t, s, clones[0])
+	all := one + sendToB(t, s, clones[1:]...)
 	t.Logf("one clone sends %.1f MiB, and ten send %.1f MiB: %.2f times", one/mib, all/mib, all/one)
 }

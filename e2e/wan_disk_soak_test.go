@@ -158,7 +158,9 @@ func blocksWhere(t *testing.T, path, other string, is func(p, q []byte) bool) (l
 		defer func() { check(t, g.Close()) }()
 	}
 	p, q := make([]byte, mib), make([]byte, mib)
-	for off := int64(0); off < wanDiskBytes; off += mib {
+	info, err := f.Stat()
+	check(t, err)
+	for off := int64(0); off < info.Size(); off += mib {
 		_, err := f.ReadAt(p, off)
 		check(t, err)
 		if g != f {
