@@ -1,47 +1,10 @@
 package api
 
 import (
-	"context"
-	"net/http"
 	"time"
 
 	"scstore"
 )
-
-// Accounts manages users, their tokens, and projects. Changes are durable when they return. The first one
-// needs all hosts, with this release or a later one; else it returns ErrBusy.
-type Accounts interface {
-	// Login returns a token for a user's password. address is the client's, as HOST:PORT. Errors:
-	// ErrDenied; ErrBusy for a while after several wrong passwords.
-	Login(ctx context.Context, req Login, address string) (UserToken, error)
-	// Users lists the users by name.
-	Users(ctx context.Context) ([]User, error)
-	// AddUser adds a user. Errors: ErrExists, ErrInvalid, ErrNoSpace, ErrNotFound (the project).
-	AddUser(ctx context.Context, req AddUser) (User, error)
-	// RemoveUser removes a user with all tokens and certificates. Errors: ErrNotFound.
-	RemoveUser(ctx context.Context, name string, dryRun bool) (User, error)
-	// SetPassword sets a password and ends the user's logins. Errors: ErrNotFound, ErrInvalid; those
-	// of Login for the old one.
-	SetPassword(ctx context.Context, name string, req Password) error
-	// SetRole gives or takes a role. It can be repeated. Errors: ErrNotFound.
-	SetRole(ctx context.Context, name string, req Membership) error
-	// UserTokens lists tokens, logins and certificates that have not expired, by user and age.
-	UserTokens(ctx context.Context) ([]UserToken, error)
-	// NewUserToken creates a token. Errors: ErrNotFound, ErrInvalid, ErrNoSpace.
-	NewUserToken(ctx context.Context, req NewUserToken) (UserToken, error)
-	// RemoveUserToken revokes a token, a login or a certificate. Errors: ErrNotFound.
-	RemoveUserToken(ctx context.Context, id string) (UserToken, error)
-	// Projects lists the projects by name.
-	Projects(ctx context.Context) ([]Project, error)
-	// CreateProject makes a folder a project. The folder need not exist. Errors: ErrExists (also for
-	// a network of another project), ErrInvalid, ErrNoSpace, ErrNotFound (a network).
-	CreateProject(ctx context.Context, req SetProject) (Project, error)
-	// SetProject replaces the quota and the networks of a project. Errors: as CreateProject.
-	SetProject(ctx context.Context, req SetProject) (Project, error)
-	// RemoveProject removes a project and the roles in it. Its volumes and machines stay. Errors:
-	// ErrNotFound.
-	RemoveProject(ctx context.Context, name string, dryRun bool) (Project, error)
-}
 
 // Login is a request for a token.
 type Login struct {
@@ -132,42 +95,4 @@ type Amount struct {
 	Machines    int64 `json:"machines"`
 	MemoryBytes int64 `json:"memory_bytes"`
 	CPUs        int64 `json:"cpus"`
-}
-
-// accountsRoutes adds the paths for Accounts.
-func (s *Server) accountsRoutes(mux router) {
-	a := s.service
-	serveBody(mux, "POST /v1/login", http.StatusCreated, func(r *http.Request, req Login) (UserToken, error) {
-		return a.Login(r.Context(), req, r.RemoteAddr)
-	})
-	serveCall(mux, "GET /v1/users", func(r *http.Request) ([]User, error) { return a.Users(r.Context()) })
-	serveBody(mux, "POST /v1/users", http.StatusCreated, func(r *http.Request, req AddUser) (User, error) { return a.AddUser(r.Context(), req) })
-	serveCall(mux, "DELETE /v1/users/{name}", func(r *http.Request) (User, error) {
-		return a.RemoveUser(r.Context(), r.PathValue("name"), removeOptions(r).DryRun)
-	})
-	serveBody(mux, "PUT /v1/users/{name}/password", http.StatusOK, func(r *http.Request, req Password) (struct{}, error) {
-		return struct{}{}, a.SetPassword(r.Context(), r.PathValue("name"), req)
-	})
-	serveBody(mux, "PUT /v1/users/{name}/role", http.StatusOK, func(r *http.Request, req Membership) (Membership, error) {
-		return req, a.SetRole(r.Context(), r.PathValue("name"), req)
-	})
-	serveBody(mux, "POST /v1/users/{name}/certificate", http.StatusCreated, func(r *http.Request, req NewCertificate) (Certificate, error) {
-		return a.Certify(r.Context(), r.PathValue("name"), req)
-	})
-	serveCall(mux, "GET /v1/user-tokens", func(r *http.Request) ([]UserToken, error) { return a.UserTokens(r.Context()) })
-	serveBody(mux, "POST /v1/user-tokens", http.StatusCreated, func(r *http.Request, req NewUserToken) (UserToken, error) {
-		return a.NewUserToken(r.Context(), req)
-	})
-	serveCall(mux, "DELETE /v1/user-tokens/{id}", func(r *http.Request) (UserToken, error) { return a.RemoveUserToken(r.Context(), r.PathValue("id")) })
-	serveCall(mux, "GET /v1/projects", func(r *http.Request) ([]Project, error) { return a.Projects(r.Context()) })
-	serveBody(mux, "POST /v1/projects", http.StatusCreated, func(r *http.Request, req SetProject) (Project, error) {
-		return a.CreateProject(r.Context(), req)
-	})
-	serveBody(mux, "PUT /v1/projects/{name}", http.StatusOK, func(r *http.Request, req SetProject) (Project, error) {
-		req.Name = r.PathValue("name")
-		return a.SetProject(r.Context(), req)
-	})
-	serveCall(mux, "DELETE /v1/projects/{name}", func(r *http.Request) (Project, error) {
-		return a.RemoveProject(r.Context(), r.PathValue("name"), removeOptions(r).DryRun)
-	})
 }

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -33,6 +32,8 @@ const (
 // have their hints. If the host does not answer, the error is ErrUnreachable. Safe for
 // concurrent use.
 type Client struct {
+	Calls
+
 	// Limit bounds how long a command waits for others, and for any sign of life from the
 	// host; 0 means retry.DefaultLimit. Waiting, if not nil, is called with the reason when
 	// a command has waited for retry.WordAfter, from any goroutine. Set both before first
@@ -52,7 +53,7 @@ type Client struct {
 
 // NewClient returns a client for the host at addr. It connects on first use.
 func NewClient(addr Addr) *Client {
-	c := &Client{addr: addr, base: "http://scstore"}
+	c := newClient(addr)
 	if addr.Network == "tcp" {
 		c.base = "http://" + addr.Address
 	}
@@ -63,165 +64,27 @@ func NewClient(addr Addr) *Client {
 	return c
 }
 
+func newClient(addr Addr) *Client {
+	c := &Client{addr: addr, base: "http://scstore"}
+	c.remote = c
+	return c
+}
+
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Addr returns the host's address.
 func (c *Client) Addr() Addr { return c.addr }
 
-// Status returns the host's state.
-func (c *Client) Status(ctx context.Context) (Status, error) {
-	return call[Status](ctx, c, http.MethodGet, "/v1/status", nil)
-}
-
-// NBD returns the exports of the block device door.
-func (c *Client) NBD(ctx context.Context) (NBD, error) {
-	return call[NBD](ctx, c, http.MethodGet, "/v1/nbd", nil)
-}
-
-// Mount mounts the tree of names at a folder of the host's machine, with options of mount(8).
-func (c *Client) Mount(ctx context.Context, dir, options string) (Mount, error) {
-	path := "/v1/mounts/" + pathSegment(dir)
-	if options != "" {
-		path += "?options=" + url.QueryEscape(options)
-	}
-	return call[Mount](ctx, c, http.MethodPut, path, nil)
-}
-
-// Unmount ends that.
-func (c *Client) Unmount(ctx context.Context, dir string) (Mount, error) {
-	return call[Mount](ctx, c, http.MethodDelete, "/v1/mounts/"+pathSegment(dir), nil)
-}
-
-// List returns the volumes, the images, or the content of the trash, sorted by name.
-func (c *Client) List(ctx context.Context, kind Kind) ([]Volume, error) {
-	l, err := call[List](ctx, c, http.MethodGet, "/v1/"+kind.plural(), nil)
-	return l.Volumes, err
-}
-
-// Get returns one volume or image.
-func (c *Client) Get(ctx context.Context, kind Kind, name string) (Volume, error) {
-	path, err := namePath(kind, name)
-	if err != nil {
-		return Volume{}, err
-	}
-	return call[Volume](ctx, c, http.MethodGet, path, nil)
-}
-
-// CreateVolume creates a volume. It is durable when this returns.
-func (c *Client) CreateVolume(ctx context.Context, req CreateVolume) (Volume, error) {
-	return call[Volume](ctx, c, http.MethodPost, "/v1/volumes", req)
-}
-
-// Rename gives a volume, an image or a folder another name. It is durable when this returns.
-func (c *Client) Rename(ctx context.Context, kind Kind, name, to string) (Volume, error) {
-	path, err := namePath(kind, name)
-	if err != nil {
-		return Volume{}, err
-	}
-	return call[Volume](ctx, c, http.MethodPost, path+"/rename", Rename{To: to})
-}
-
-// Resize enlarges a volume. It is durable when this returns.
-func (c *Client) Resize(ctx context.Context, name string, sizeBytes int64) (Volume, error) {
-	path, err := namePath(KindVolume, name)
-	if err != nil {
-		return Volume{}, err
-	}
-	return call[Volume](ctx, c, http.MethodPost, path+"/resize", Resize{SizeBytes: sizeBytes})
-}
-
-// Remove removes a volume, an image or an empty folder. It is durable when this returns.
-func (c *Client) Remove(ctx context.Context, kind Kind, name string, o RemoveOptions) (Removal, error) {
-	path, err := namePath(kind, name)
-	if err != nil {
-		return Removal{}, err
-	}
-	return call[Removal](ctx, c, http.MethodDelete, path+"?"+o.query(), nil)
-}
-
-// query encodes the options.
-func (o RemoveOptions) query() string {
-	q := url.Values{}
-	if o.Force {
-		q.Set("force", "1")
-	}
-	if o.DryRun {
-		q.Set("dry_run", "1")
-	}
-	return q.Encode()
-}
-
-// Rollback resets a volume to a snapshot; name is VOLUME@SNAPSHOT. It is durable when this
-// returns. progress, in bytes, may be nil.
-func (c *Client) Rollback(ctx context.Context, name string, o RemoveOptions, progress func(done, total int64)) (Rollback, error) {
-	path, err := namePath(KindVolume, name)
-	if err != nil {
-		return Rollback{}, err
-	}
-	l, err := c.follow(ctx, http.MethodPost, path+"/rollback?"+o.query(), nil, progress)
-	if err != nil {
-		return Rollback{}, err
-	}
-	if l.Rollback == nil {
-		return Rollback{}, c.broken(ctx, io.ErrUnexpectedEOF)
-	}
-	return *l.Rollback, nil
-}
-
-// Doctor makes the host check itself. progress, in bytes, may be nil.
-func (c *Client) Doctor(ctx context.Context, progress func(done, total int64)) (Report, error) {
-	l, err := c.follow(ctx, http.MethodGet, "/v1/doctor", nil, progress)
-	if err != nil {
-		return Report{}, err
-	}
-	if l.Report == nil {
-		return Report{}, c.broken(ctx, io.ErrUnexpectedEOF)
-	}
-	return *l.Report, nil
-}
-
-// GC makes the host return unused space to the file system.
-func (c *Client) GC(ctx context.Context) (GC, error) {
-	l, err := c.follow(ctx, http.MethodPost, "/v1/gc", nil, nil)
-	if err != nil {
-		return GC{}, err
-	}
-	if l.GC == nil {
-		return GC{}, c.broken(ctx, io.ErrUnexpectedEOF)
-	}
-	return *l.GC, nil
-}
-
-// CreateSnapshot creates a snapshot of the volume's current content; name is
-// VOLUME@SNAPSHOT. It is durable when this returns. progress, in bytes, may be nil.
-func (c *Client) CreateSnapshot(ctx context.Context, name string, progress func(done, total int64)) (Volume, error) {
-	path, err := namePath(KindVolume, name)
-	if err != nil {
-		return Volume{}, err
-	}
-	l, err := c.follow(ctx, http.MethodPost, path+"/snapshot", nil, progress)
-	if err != nil {
-		return Volume{}, err
-	}
-	if l.Volume == nil {
-		return Volume{}, c.broken(ctx, io.ErrUnexpectedEOF)
-	}
-	return *l.Volume, nil
-}
-
-// follow begins a job at a path that answers in lines, and returns the last one. When ctx ends, it
-// cancels the job.
-func (c *Client) follow(ctx context.Context, method, path string, body any, progress func(done, total int64)) (Line, error) {
-	r, err := encode(body)
+// lastLine sends a request that is answered in lines, and returns the one with the result.
+func (c *Client) lastLine(ctx context.Context, t target, progress progress) (Line, error) {
+	r, err := encode(t.body)
 	if err != nil {
 		return Line{}, err
 	}
-	ctx, detach := c.attach(ctx, path)
-	defer detach()
 	ctx, life := c.listen(ctx)
 	defer life.end()
-	resp, err := c.sendWith(ctx, life, method, path, r)
+	resp, err := c.sendWith(ctx, life, t.method, t.path, r)
 	if err != nil {
 		return Line{}, err
 	}
@@ -272,7 +135,7 @@ func (c *Client) ImportImage(ctx context.Context, name string, sizeBytes int64, 
 
 // ImportBeside is ImportImage for an image whose clones can be in one machine with those of another one.
 func (c *Client) ImportBeside(ctx context.Context, name, beside string, sizeBytes int64, fill func(context.Context, *StreamWriter) error) (Volume, error) {
-	path, err := namePath(KindImage, name)
+	t, err := importData.target(importing{name, beside})
 	if err != nil {
 		return Volume{}, err
 	}
@@ -301,7 +164,7 @@ func (c *Client) ImportBeside(ctx context.Context, name, beside string, sizeByte
 	transport := newTransport(c.addr, func() { _ = pr.CloseWithError(io.ErrClosedPipe) })
 	defer transport.CloseIdleConnections()
 	own := &Client{Limit: c.Limit, Waiting: c.Waiting, Token: c.Token, addr: c.addr, base: c.base, http: &http.Client{Transport: transport}}
-	resp, err := own.send(reqCtx, http.MethodPut, path+"/data?beside="+url.QueryEscape(beside), streamBody{pr})
+	resp, err := own.send(reqCtx, t.method, t.path, streamBody{pr})
 	v, err := decode[Volume](reqCtx, own, resp, err)
 	// If the host has answered early, either of these ends fill.
 	_ = pr.CloseWithError(io.ErrClosedPipe)
@@ -344,16 +207,6 @@ func writeStream(ctx context.Context, w io.Writer, sizeBytes int64, fill func(co
 	return err == nil, err
 }
 
-// Diff lists the ranges from offset on that may differ between two snapshots of a volume.
-func (c *Client) Diff(ctx context.Context, name, since string, offset int64) (Diff, error) {
-	path, err := namePath(KindVolume, name)
-	if err != nil {
-		return Diff{}, err
-	}
-	q := url.Values{"since": {since}, "offset": {strconv.FormatInt(offset, 10)}}
-	return call[Diff](ctx, c, http.MethodGet, path+"/diff?"+q.Encode(), nil)
-}
-
 // Export reads a volume or an image. It calls begin once with the size in bytes, then part
 // with each part in order of offset; everything else is zeros. An error of either function
 // ends the export and is returned.
@@ -361,16 +214,13 @@ func (c *Client) Diff(ctx context.Context, name, since string, offset int64) (Di
 // If since names an older snapshot of the volume, only the parts that may differ from it come,
 // those with zeros included. A later part then may replace a part of zeros.
 func (c *Client) Export(ctx context.Context, kind Kind, name, since string, begin func(sizeBytes int64) error, part func(Frame) error) error {
-	path, err := namePath(kind, name)
+	t, err := exportData.target(exporting{kind, name, since})
 	if err != nil {
 		return err
 	}
-	if path += "/data"; since != "" {
-		path += "?" + url.Values{"since": {since}}.Encode()
-	}
 	reading, cut := context.WithCancel(ctx)
 	defer cut()
-	resp, err := c.send(reading, http.MethodGet, path, nil)
+	resp, err := c.send(reading, t.method, t.path, nil)
 	if err != nil {
 		return err
 	}
@@ -406,35 +256,14 @@ func (c *Client) exportError(ctx context.Context, name string, err error) error 
 	return err
 }
 
-// namePath returns the URL path of a name.
-func namePath(kind Kind, name string) (string, error) {
-	if name == "" {
-		return "", fmt.Errorf("the %s's name is empty: %w", kind, scstore.ErrInvalid)
-	}
-	if !utf8.ValidString(name) {
-		return "", notText()
-	}
-	return "/v1/" + kind.plural() + "/" + pathSegment(name), nil
-}
-
-// pathSegment escapes a name. It also escapes names of dots only, which would be resolved
-// as relative paths.
-func pathSegment(name string) string {
-	segment := url.PathEscape(name)
-	if strings.Trim(segment, ".") == "" {
-		segment = strings.ReplaceAll(segment, ".", "%2E")
-	}
-	return segment
-}
-
 // call sends a JSON request and reads a JSON answer.
-func call[T any](ctx context.Context, c *Client, method, path string, body any) (T, error) {
-	r, err := encode(body)
+func call[T any](ctx context.Context, c *Client, t target) (T, error) {
+	r, err := encode(t.body)
 	if err != nil {
 		var zero T
 		return zero, err
 	}
-	resp, err := c.send(ctx, method, path, r)
+	resp, err := c.send(ctx, t.method, t.path, r)
 	return decode[T](ctx, c, resp, err)
 }
 
@@ -524,9 +353,7 @@ func (c *Client) sendWith(ctx context.Context, life *life, method, path string, 
 	if err != nil {
 		return nil, fmt.Errorf("make the request: %v: %w", err, scstore.ErrInvalid)
 	}
-	if c.Limit > 0 {
-		req.Header.Set(limitHeader, c.Limit.String())
-	}
+	req.Header.Set(limitHeader, max(c.Limit, 0).String())
 	if id, begins := ctx.Value(jobKey{}).(string); begins {
 		req.Header.Set(jobHeader, id)
 	}

@@ -32,42 +32,63 @@ type Ticket struct {
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
+// Console attaches to the serial console of a VM. The connection is upgraded to its bytes, of which the recent output
+// comes first.
+func (c *Client) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
+	return c.upgrade(ctx, openConsole, name)
+}
+
 // Screen connects to the screen of a virtual machine by VNC.
 func (c *Client) Screen(ctx context.Context, name string) (io.ReadWriteCloser, error) {
-	return c.upgrade(ctx, name, "/screen")
+	return c.upgrade(ctx, openScreen, name)
+}
+
+// upgrade returns the connection of a request.
+func (c *Client) upgrade(ctx context.Context, o *op[named, none], name string) (io.ReadWriteCloser, error) {
+	t, err := o.target(named{name})
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.send(ctx, t.method, t.path, nil)
+	if err != nil {
+		return nil, err
+	}
+	line, ok := resp.Body.(*livingBody).ReadCloser.(io.ReadWriter)
+	if !ok || resp.StatusCode != http.StatusSwitchingProtocols {
+		drainClose(resp.Body)
+		return nil, fmt.Errorf("%s does not open a console: %w", c.addr, scstore.ErrVersion)
+	}
+	return struct {
+		io.ReadWriter
+		io.Closer
+	}{line, resp.Body}, nil
 }
 
 // Ticket returns a ticket for the screen of a virtual machine.
 func (c *Client) Ticket(ctx context.Context, name string) (Ticket, error) {
-	return callVM[Ticket](ctx, c, http.MethodPost, name, "/ticket")
+	return newTicket.call(ctx, c.Calls, ticketFor{Name: name})
 }
 
-// consoleRoutes adds the paths for consoles and screens.
-func (s *Server) consoleRoutes(mux router) {
-	mux.HandleFunc("GET /v1/vms/{name}/console", func(w http.ResponseWriter, r *http.Request) { s.upgrade(w, r, s.service.Console) })
-	mux.HandleFunc("GET /v1/vms/{name}/screen", func(w http.ResponseWriter, r *http.Request) { s.upgrade(w, r, s.service.Screen) })
-	serveCall(mux, "POST /v1/vms/{name}/ticket", func(r *http.Request) (Ticket, error) {
-		screen, err := s.ticketed(r.Context(), r)
-		if err != nil {
-			return Ticket{}, err
-		}
-		_ = screen.Close() // it was only tried
-		return s.tickets.add(r, time.Now())
-	})
-	mux.HandleFunc("GET /v1/screens/{ticket}", s.redeem)
-}
-
-// ticketed opens what a request for a ticket names.
-func (s *Server) ticketed(ctx context.Context, r *http.Request) (io.ReadWriteCloser, error) {
-	if r.URL.Query().Get("serial") == "1" {
-		return s.service.Console(ctx, r.PathValue("name"))
+func (s *Server) ticket(r *http.Request, in ticketFor) (Ticket, error) {
+	screen, err := s.ticketed(r.Context(), in)
+	if err != nil {
+		return Ticket{}, err
 	}
-	return s.service.Screen(ctx, r.PathValue("name"))
+	_ = screen.Close() // it was only tried
+	return s.tickets.add(r, in, time.Now())
+}
+
+// ticketed opens what a ticket is for.
+func (s *Server) ticketed(ctx context.Context, in ticketFor) (io.ReadWriteCloser, error) {
+	if in.Serial {
+		return s.service.Console(ctx, in.Name)
+	}
+	return s.service.Screen(ctx, in.Name)
 }
 
 // upgrade connects a client with a machine.
-func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, open func(context.Context, string) (io.ReadWriteCloser, error)) {
-	machine, err := open(r.Context(), r.PathValue("name"))
+func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, name string, open func(context.Context, string) (io.ReadWriteCloser, error)) {
+	machine, err := open(r.Context(), name)
 	if err != nil {
 		s.fail(w, r, err)
 		return
@@ -96,16 +117,16 @@ func (s *Server) splice(client io.WriteCloser, typed io.Reader, machine io.ReadW
 }
 
 // redeem opens a screen for the asker of a ticket, with the rights that the asker has now.
-func (s *Server) redeem(w http.ResponseWriter, r *http.Request) {
-	asked, err := s.tickets.take(r.PathValue("ticket"), time.Now())
+func (s *Server) redeem(w http.ResponseWriter, r *http.Request, in redeeming) {
+	t, err := s.tickets.take(in.Ticket, time.Now())
 	if err != nil {
 		s.fail(w, r, err)
 		return
 	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(asked.Context()))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.asked.Context()))
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
-	known, err := s.identify(asked.WithContext(ctx), Rule{})
+	known, err := s.identify(t.asked.WithContext(ctx), Rule{})
 	if err != nil {
 		s.fail(w, r, err)
 		return
@@ -114,7 +135,7 @@ func (s *Server) redeem(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // Accept has answered
 	}
-	screen, err := s.ticketed(known, asked) // after Accept: browsers take no interim responses
+	screen, err := s.ticketed(known, t.opens) // after Accept: browsers take no interim responses
 	if err != nil {
 		e, _ := NewError(err)
 		_ = ws.Close(websocket.StatusTryAgainLater, e.Code) // the client may be gone
@@ -132,11 +153,12 @@ type tickets struct {
 
 type ticket struct {
 	asked   *http.Request
+	opens   ticketFor
 	expires time.Time
 }
 
 // add makes a ticket for the asker and the machine of a request. Errors: ErrBusy.
-func (t *tickets) add(r *http.Request, now time.Time) (Ticket, error) {
+func (t *tickets) add(r *http.Request, opens ticketFor, now time.Time) (Ticket, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.list, func(_ string, old ticket) bool { return now.After(old.expires) })
@@ -147,17 +169,17 @@ func (t *tickets) add(r *http.Request, now time.Time) (Ticket, error) {
 		t.list = map[string]ticket{}
 	}
 	text, expires := rand.Text(), now.Add(TicketLife)
-	t.list[text] = ticket{r.Clone(r.Context()), expires}
+	t.list[text] = ticket{r.Clone(r.Context()), opens, expires}
 	return Ticket{Path: "/v1/screens/" + text, ExpiresAt: expires.UTC()}, nil
 }
 
-// take returns the request that asked for a ticket, once. Errors: ErrNotFound.
-func (t *tickets) take(text string, now time.Time) (*http.Request, error) {
+// take returns a ticket, once. Errors: ErrNotFound.
+func (t *tickets) take(text string, now time.Time) (ticket, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found, ok := t.list[text]
 	if delete(t.list, text); !ok || now.After(found.expires) {
-		return nil, scstore.Hint(fmt.Errorf("the ticket was used, has expired, or is of another host: %w", scstore.ErrNotFound), "ask for a new one")
+		return ticket{}, scstore.Hint(fmt.Errorf("the ticket was used, has expired, or is of another host: %w", scstore.ErrNotFound), "ask for a new one")
 	}
-	return found.asked, nil
+	return found, nil
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -32,8 +30,7 @@ func tenantOf(ctx context.Context) string {
 	return strings.Join(slices.Sorted(maps.Keys(asker.RightsOf(ctx).Projects)), "/")
 }
 
-// importImage is PUT /v1/images/NAME/data.
-func (s *Server) importImage(w http.ResponseWriter, r *http.Request) {
+func (s *Server) importImage(w http.ResponseWriter, r *http.Request, req importing) {
 	release, err := s.takeStream(r)
 	if err != nil {
 		s.fail(w, r, err)
@@ -49,19 +46,19 @@ func (s *Server) importImage(w http.ResponseWriter, r *http.Request) {
 	in, err := NewStreamReader(r.Body)
 	if err != nil {
 		w.Header().Set("Connection", "close")
-		s.fail(w, r, fmt.Errorf("import %q: %w", r.PathValue("name"), err))
+		s.fail(w, r, fmt.Errorf("import %q: %w", req.Name, err))
 		return
 	}
 	parts := readAhead(in)
 	var v Volume
-	err = s.attached(r, "import", func(ctx context.Context, j *job.Job) (_ Result, err error) {
-		v, err = s.receive(ctx, r.PathValue("name"), r.URL.Query().Get("beside"), in.Size(), parts, j.Progress)
+	err = s.attached(r, importData.job, func(ctx context.Context, j *job.Job) (_ Result, err error) {
+		v, err = s.receive(ctx, req.Name, req.Beside, in.Size(), parts, j.Progress)
 		return Result{Volume: &v}, err
 	})
 	if err != nil {
 		w.Header().Set("Connection", "close")
 	}
-	s.reply(w, r, http.StatusCreated, v, err)
+	s.reply(w, r, importData.status(), v, err)
 	rest := http.NewResponseController(w)
 	_ = rest.Flush() // a client that sends nothing ends the stream when it has the answer
 	parts.stop(func() { _ = rest.SetReadDeadline(time.Now().Add(bodyTimeout)) })
@@ -99,29 +96,16 @@ func (s *Server) receive(ctx context.Context, name, beside string, sizeBytes int
 	}
 }
 
-// diff is GET /v1/volumes/VOLUME@SNAPSHOT/diff?since=VOLUME@SNAPSHOT&offset=BYTES.
-func (s *Server) diff(w http.ResponseWriter, r *http.Request) {
-	q := r.URL.Query()
-	offset, err := strconv.ParseInt(cmp.Or(q.Get("offset"), "0"), 10, 64)
-	if err != nil {
-		s.fail(w, r, fmt.Errorf("offset %q: %w", q.Get("offset"), scstore.ErrInvalid))
-		return
-	}
-	v, err := s.service.Diff(r.Context(), r.PathValue("name"), q.Get("since"), offset)
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-// export is GET /v1/.../NAME/data. With ?since=VOLUME@SNAPSHOT it sends only what may differ from
-// that, zeros included.
-func (s *Server) export(w http.ResponseWriter, r *http.Request, kind Kind) {
+// export sends all data, or with Since only what may differ from that, zeros included.
+func (s *Server) export(w http.ResponseWriter, r *http.Request, req exporting) {
 	release, err := s.takeStream(r)
 	if err != nil {
 		s.fail(w, r, err)
 		return
 	}
 	defer release()
-	name := r.PathValue("name")
-	src, err := s.service.OpenSource(r.Context(), kind, name)
+	name := req.Name
+	src, err := s.service.OpenSource(r.Context(), req.Kind, name)
 	if err != nil {
 		s.fail(w, r, err)
 		return
@@ -131,15 +115,15 @@ func (s *Server) export(w http.ResponseWriter, r *http.Request, kind Kind) {
 			s.log.Error("export not closed", "volume", name, "err", err)
 		}
 	}()
-	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Type", exportData.content)
 	out, err := NewStreamWriter(w, src.Size())
 	if err != nil {
 		return // the client has closed the connection
 	}
-	err = s.attached(r, "export", func(ctx context.Context, j *job.Job) (Result, error) {
+	err = s.attached(r, exportData.job, func(ctx context.Context, j *job.Job) (Result, error) {
 		part := sender{out: out, src: src, buf: make([]byte, MaxFrameData), progress: j.Progress}
-		if since := r.URL.Query().Get("since"); since != "" {
-			err = s.sendSince(ctx, &part, name, since)
+		if req.Since != "" {
+			err = s.sendSince(ctx, &part, name, req.Since)
 		} else {
 			err = part.send(ctx, 0, src.Size())
 		}

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"strings"
 
 	"scstore"
@@ -71,33 +69,4 @@ type Drain struct {
 // Acquire asks a host for a complete copy of a volume, an image or a branch, with its snapshots and bases.
 type Acquire struct {
 	ID scstore.VolumeID `json:"id"`
-}
-
-// dependentsRoutes adds the paths for the calls of Scheduling about what depends on hosts.
-func (s *Server) dependentsRoutes(mux router) {
-	serveCall(mux, "GET /v1/hosts/{name}/dependents", func(r *http.Request) ([]Dependent, error) {
-		return s.service.Dependents(r.Context(), r.PathValue("name"))
-	})
-	mux.HandleFunc("POST /v1/copies", func(w http.ResponseWriter, r *http.Request) {
-		var req Acquire
-		if err := decodeBody(w, r, &req); err != nil {
-			s.fail(w, r, err)
-			return
-		}
-		s.lines(w, r, "copy", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
-			l.Acquired = &req
-			return s.service.Acquire(ctx, req.ID, progress)
-		})
-	})
-}
-
-// Dependents lists what would stop or be lost without a host.
-func (c *Client) Dependents(ctx context.Context, host string) ([]Dependent, error) {
-	return call[[]Dependent](ctx, c, http.MethodGet, "/v1/hosts/"+pathSegment(host)+"/dependents", nil)
-}
-
-// Acquire has the host fetch a complete copy.
-func (c *Client) Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error {
-	_, err := c.follow(ctx, http.MethodPost, "/v1/copies", Acquire{id}, progress)
-	return err
 }

@@ -65,7 +65,7 @@ func (c *Client) CertifyWith(ctx context.Context, account, password string) (cer
 	if err != nil {
 		return cert, nil, fmt.Errorf("encode a key: %w", err)
 	}
-	cert, err = call[Certificate](ctx, c, http.MethodPost, userPath(account)+"/certificate", NewCertificate{Request: request, Password: password})
+	cert, err = c.Calls.Certify(ctx, account, NewCertificate{Request: request, Password: password})
 	return cert, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 
@@ -36,41 +35,35 @@ func (e *Evacuation) Err() error {
 }
 
 // evacuate is a job. The service begins another one for each move.
-func (s *Server) evacuate(w http.ResponseWriter, r *http.Request) {
-	var req Evacuate
-	if err := decodeBody(w, r, &req); err != nil {
-		s.fail(w, r, err)
-		return
-	}
+func evacuate(ctx context.Context, s Service, in with[Evacuate], progress progress) (Evacuation, error) {
+	req := in.Body
 	parallel, each := min(max(1, req.Parallel), MaxParallelMoves), Migrate{DryRun: req.DryRun}
 	if req.BytesPerSecond > 0 {
 		each.BytesPerSecond = max(1, req.BytesPerSecond/int64(parallel))
 	}
-	s.lines(w, r, "evacuate", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
-		all, err := s.service.Evacuation(ctx, req.From, req.To)
-		if err != nil {
-			return err
-		}
-		all.DryRun, l.Evacuation = req.DryRun, &all
-		sum := sharedProgress{report: progress}
-		for _, vm := range all.VMs {
-			sum.total += vm.MemoryBytes
-		}
-		var moves errgroup.Group
-		moves.SetLimit(parallel)
-		for i := range all.VMs {
-			vm := &all.VMs[i]
-			moves.Go(func() error {
-				s.moveAway(ctx, vm, each, sum.part(vm.MemoryBytes))
-				return nil
-			})
-		}
-		return moves.Wait()
-	})
+	all, err := s.Evacuation(ctx, req.From, req.To)
+	if err != nil {
+		return all, err
+	}
+	all.DryRun = req.DryRun
+	sum := sharedProgress{report: progress}
+	for _, vm := range all.VMs {
+		sum.total += vm.MemoryBytes
+	}
+	var moves errgroup.Group
+	moves.SetLimit(parallel)
+	for i := range all.VMs {
+		vm := &all.VMs[i]
+		moves.Go(func() error {
+			moveAway(ctx, s, vm, each, sum.part(vm.MemoryBytes))
+			return nil
+		})
+	}
+	return all, moves.Wait()
 }
 
 // moveAway moves a machine to the first host that takes it, and records the outcome in vm.
-func (s *Server) moveAway(ctx context.Context, vm *Leaving, req Migrate, progress func(done, total int64)) {
+func moveAway(ctx context.Context, s Service, vm *Leaving, req Migrate, progress func(done, total int64)) {
 	if vm.Error != nil { // no host may take it
 		return
 	}
@@ -80,7 +73,7 @@ func (s *Server) moveAway(ctx context.Context, vm *Leaving, req Migrate, progres
 		req.IgnoreAffinity = slices.Contains(vm.BreaksAffinity, req.To)
 		err := context.Cause(ctx)
 		if err == nil {
-			m, err = s.service.MigrateVM(ctx, vm.VM, req, progress)
+			m, err = s.MigrateVM(ctx, vm.VM, req, progress)
 		}
 		if err == nil {
 			vm.Migration = &m

@@ -3,6 +3,7 @@ package api
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"io"
 	"math"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"sync"
@@ -90,25 +90,21 @@ type Trail interface {
 }
 
 // query encodes a filter.
-func (f EventFilter) query() string {
-	q := url.Values{"kind": {f.Kind}, "subject": {f.Subject}, "after": {strconv.FormatUint(f.After, 10)}}
+func (f EventFilter) query() selecting {
+	q := selecting{Kind: f.Kind, Subject: f.Subject, After: strconv.FormatUint(f.After, 10)}
 	if !f.Since.IsZero() {
-		q.Set("since", f.Since.Format(time.RFC3339Nano))
+		q.Since = f.Since.Format(time.RFC3339Nano)
 	}
 	if !f.Follow {
-		q.Set("follow", "0")
+		q.Follow = "0"
 	}
-	return q.Encode()
+	return q
 }
 
 // parseFilter reads a filter from a request. The header of a reader that resumes comes first.
-func parseFilter(r *http.Request) (f EventFilter, err error) {
-	q := r.URL.Query()
-	f = EventFilter{Kind: q.Get("kind"), Subject: q.Get("subject"), Follow: q.Get("follow") != "0"}
-	after := r.Header.Get(lastEvent)
-	if after == "" {
-		after = q.Get("after")
-	}
+func parseFilter(r *http.Request, q selecting) (f EventFilter, err error) {
+	f = EventFilter{Kind: q.Kind, Subject: q.Subject, Follow: q.Follow != "0" && q.Follow != "false"}
+	after := cmp.Or(r.Header.Get(lastEvent), q.After)
 	switch after {
 	case "":
 	case "latest":
@@ -116,8 +112,8 @@ func parseFilter(r *http.Request) (f EventFilter, err error) {
 	default:
 		f.After, err = strconv.ParseUint(after, 10, 64)
 	}
-	if since := q.Get("since"); since != "" && err == nil {
-		f.Since, err = time.Parse(time.RFC3339, since)
+	if q.Since != "" && err == nil {
+		f.Since, err = time.Parse(time.RFC3339, q.Since)
 	}
 	if err != nil {
 		return f, scstore.Hint(fmt.Errorf("read the request: %v: %w", err, scstore.ErrInvalid), "after is the number of an event or latest, since a time such as 2026-01-31T12:00:00Z")
@@ -125,9 +121,9 @@ func parseFilter(r *http.Request) (f EventFilter, err error) {
 	return f, nil
 }
 
-// events is GET /v1/events: server-sent events, whose id is the event's number.
-func (s *Server) events(w http.ResponseWriter, r *http.Request) {
-	which, err := parseFilter(r)
+// events sends server-sent events, whose id is the event's number.
+func (s *Server) events(w http.ResponseWriter, r *http.Request, q selecting) {
+	which, err := parseFilter(r, q)
 	if err != nil {
 		s.fail(w, r, err)
 		return
@@ -141,7 +137,7 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.stopping, cancel)()
-	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("Content-Type", readEvents.content)
 	w.Header().Set("Cache-Control", "no-store")
 	out := &eventWriter{w: w}
 	defer out.end()
@@ -198,9 +194,13 @@ func (o *eventWriter) end() {
 // Events calls f with the events that a filter selects, in order. With Follow it ends with the error of f,
 // with ctx, or with ErrUnreachable when the connection is lost; continue then after the last event.
 func (c *Client) Events(ctx context.Context, which EventFilter, f func(Event) error) error {
+	t, err := readEvents.target(which.query())
+	if err != nil {
+		return err
+	}
 	ctx, life := c.listen(ctx)
 	defer life.end()
-	resp, err := c.sendWith(ctx, life, http.MethodGet, "/v1/events?"+which.query(), nil)
+	resp, err := c.sendWith(ctx, life, t.method, t.path, nil)
 	if err != nil {
 		return err
 	}

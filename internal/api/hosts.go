@@ -9,7 +9,6 @@ import (
 	"net/http"
 
 	"scstore"
-	"scstore/internal/asker"
 )
 
 // Hosts of a cluster ask each other by this API, too: the owner of a volume carries out what somebody
@@ -27,16 +26,6 @@ const (
 	ofHost = "host"
 )
 
-// Files is the content that a mount at another host needs. A file is named by the id of its volume.
-type Files interface {
-	// Claim hands the file over to the host that asks, unless a program uses it here. Errors:
-	// ErrBusy, ErrNotFound.
-	Claim(ctx context.Context, id scstore.VolumeID) error
-	// Publish publishes the first bytes of a new file that this host made, and reports whether the
-	// file has content. Errors: ErrBusy.
-	Publish(ctx context.Context, id scstore.VolumeID) (Published, error)
-}
-
 // Hosts is what only other hosts ask for.
 type Hosts interface {
 	Files
@@ -51,50 +40,12 @@ type Published struct {
 	Content bool `json:"content"`
 }
 
-// hostRoutes adds the paths for Files.
-func (s *Server) hostRoutes(mux router) {
-	mux.HandleFunc("POST /v1/files/{id}/claim", func(w http.ResponseWriter, r *http.Request) {
-		id, err := fileID(r)
-		if err == nil {
-			err = s.service.Claim(r.Context(), id)
-		}
-		s.reply(w, r, http.StatusOK, struct{}{}, err)
-	})
-	mux.HandleFunc("POST /v1/files/{id}/publish", func(w http.ResponseWriter, r *http.Request) {
-		id, err := fileID(r)
-		var v Published
-		if err == nil {
-			v, err = s.service.Publish(r.Context(), id)
-		}
-		s.reply(w, r, http.StatusOK, v, err)
-	})
-}
-
-// Claim makes the host that asks the owner of a file.
-func (c *Client) Claim(ctx context.Context, id scstore.VolumeID) error {
-	_, err := call[struct{}](ctx, c, http.MethodPost, "/v1/files/"+id.String()+"/claim", nil)
-	return err
-}
-
-// Publish publishes the first bytes of a file, and reports whether it has content.
-func (c *Client) Publish(ctx context.Context, id scstore.VolumeID) (Published, error) {
-	return call[Published](ctx, c, http.MethodPost, "/v1/files/"+id.String()+"/publish", nil)
-}
-
-// fileID returns the id in a request's path, which only a host may ask for.
-func fileID(r *http.Request) (id scstore.VolumeID, err error) {
-	if _, host := asker.Host(r.Context()); !host {
-		return id, fmt.Errorf("only hosts of the cluster ask for this: %w", scstore.ErrInvalid)
-	}
-	return id, id.UnmarshalText([]byte(r.PathValue("id")))
-}
-
 // NewHostClient returns a client for another host of the cluster. Each request has a connection of its
 // own, which dial opens; its errors are returned as they are. If the host ends before it has answered,
 // the error is ErrIndeterminate, or ErrBusy if that of the connection is: then the host did nothing.
 // Answered tells these from errors in the host's answer.
 func NewHostClient(host string, dial func(context.Context) (net.Conn, error)) *Client {
-	c := &Client{addr: Addr{Network: ofHost, Address: host}, base: "http://scstore"}
+	c := newClient(Addr{Network: ofHost, Address: host})
 	c.http = &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			conn, err := dial(ctx)

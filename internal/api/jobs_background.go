@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"scstore"
@@ -59,7 +58,7 @@ func (s *Server) RunningAt(ctx context.Context, host string) (ids []string, err 
 	if host == s.jobs.host {
 		return s.jobs.here.Unfinished(), nil
 	}
-	list, err := askHost[JobList](ctx, &s.jobs, host, "/v1/jobs?state="+string(job.Running))
+	list, err := askHost(ctx, &s.jobs, host, listJobs, jobsIn{string(job.Running)})
 	for _, j := range list.Jobs {
 		if !j.Ended() {
 			ids = append(ids, j.ID)
@@ -71,7 +70,7 @@ func (s *Server) RunningAt(ctx context.Context, host string) (ids []string, err 
 // JobAt returns a job of a host as it is now. Errors: ErrNotFound; those of RunningAt.
 func (s *Server) JobAt(ctx context.Context, host, id string) (Job, error) {
 	if host != s.jobs.host {
-		return askHost[Job](ctx, &s.jobs, host, "/v1/jobs/"+pathSegment(id))
+		return askHost(ctx, &s.jobs, host, getJob, waitingFor{ID: id})
 	}
 	now, cancel := context.WithCancel(ctx)
 	cancel() // so that Wait does not wait
@@ -79,8 +78,8 @@ func (s *Server) JobAt(ctx context.Context, host, id string) (Job, error) {
 	return s.jobs.describe(i), err
 }
 
-// askHost gets a path from one other host.
-func askHost[T any](ctx context.Context, s *jobs, host, path string) (none T, _ error) {
+// askHost calls an endpoint of one other host.
+func askHost[In, Out any](ctx context.Context, s *jobs, host string, o *op[In, Out], in In) (none Out, _ error) {
 	var others []Other
 	if s.others != nil {
 		others = s.others()
@@ -95,5 +94,5 @@ func askHost[T any](ctx context.Context, s *jobs, host, path string) (none T, _ 
 	if err != nil {
 		return none, err
 	}
-	return call[T](ctx, c, http.MethodGet, path, nil)
+	return o.call(ctx, c.Calls, in)
 }

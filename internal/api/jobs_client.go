@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
-	"strings"
 	"time"
 
 	"scstore"
@@ -16,40 +13,30 @@ import (
 
 // Jobs lists the jobs of all hosts.
 func (c *Client) Jobs(ctx context.Context) (JobList, error) {
-	return call[JobList](ctx, c, http.MethodGet, "/v1/jobs", nil)
+	return listJobs.call(ctx, c.Calls, jobsIn{})
 }
 
 // Job returns a job of any host once it has ended, or after wait, at most MaxJobWait.
 func (c *Client) Job(ctx context.Context, id string, wait time.Duration) (Job, error) {
-	return call[Job](ctx, c, http.MethodGet, "/v1/jobs/"+pathSegment(id)+"?wait="+wait.String(), nil)
+	return getJob.call(ctx, c.Calls, waitingFor{id, wait})
 }
 
 // CancelJob asks a job of any host to end, and returns it as it is. It has no effect on one that has
 // ended. Errors: ErrNotFound; ErrBusy if the job has passed the point of no return.
 func (c *Client) CancelJob(ctx context.Context, id string) (Job, error) {
-	return call[Job](ctx, c, http.MethodPost, "/v1/jobs/"+pathSegment(id)+"/cancel", nil)
+	return cancelJob.call(ctx, c.Calls, byID{id})
 }
 
 // jobKey is the key of the job's id in the context of the request that begins it.
 type jobKey struct{}
 
-// jobAt returns the kind and the subject of the job that a path begins: /v1/KIND or /v1/COLLECTION/SUBJECT/KIND.
-func jobAt(path string) (kind, about string) {
-	path, _, _ = strings.Cut(path, "?")
-	parts := strings.Split(strings.TrimPrefix(path, "/v1/"), "/")
-	if len(parts) == 3 {
-		about, _ = url.PathUnescape(parts[1]) // pathSegment has escaped it
-	}
-	return parts[len(parts)-1], about
-}
-
-// attach returns the context of a request that begins a job at a path. If a host passes on a whole job of its own, the
+// attach returns the context of a request that begins a job. If a host passes on a whole job of its own, the
 // other host gets the same id. A part of a job gets a new one, because several parts may go to one host. When ctx
 // ends, the job is cancelled. The request goes on until the job has ended, for at most abortGrace; its error then says
 // how to follow the job.
-func (c *Client) attach(ctx context.Context, path string) (attached context.Context, detach func()) {
+func (c *Client) attach(ctx context.Context, kind, about string) (attached context.Context, detach func()) {
 	id := job.NewID()
-	if j := job.Of(ctx); c.addr.Network == ofHost && j.Is(jobAt(path)) {
+	if j := job.Of(ctx); c.addr.Network == ofHost && j.Is(kind, about) {
 		id = j.ID()
 	}
 	attached, end := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), jobKey{}, id))

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -32,13 +31,6 @@ type jobs struct {
 	others func() []Other
 	tell   func(context.Context, Event)
 	show   func(context.Context, Job) Job
-}
-
-// jobsRoutes adds the paths for jobs.
-func (s *Server) jobsRoutes(mux router) {
-	mux.HandleFunc("GET /v1/jobs", s.listJobs)
-	mux.HandleFunc("GET /v1/jobs/{id}", s.job)
-	mux.HandleFunc("POST /v1/jobs/{id}/cancel", s.cancelJob)
 }
 
 // outliving carries out a job that goes on when the client of its request goes away. It ends with the
@@ -150,9 +142,8 @@ func (s *jobs) describe(i job.Info) Job {
 	return Job{Info: i, Host: s.host, Result: o.Result, Failure: o.Error}
 }
 
-// listJobs is GET /v1/jobs, with ?state=running only for those.
-func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) {
-	list, state := JobList{Jobs: []Job{}}, job.State(r.URL.Query().Get("state"))
+func (s *Server) listJobs(r *http.Request, in jobsIn) (JobList, error) {
+	list, state := JobList{Jobs: []Job{}}, job.State(in.State)
 	for _, i := range s.jobs.here.List() {
 		if state == "" || i.State == state {
 			list.Jobs = append(list.Jobs, s.jobs.describe(i))
@@ -161,7 +152,7 @@ func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), askTimeout)
 	defer cancel()
 	for _, a := range ask(ctx, &s.jobs, func(ctx context.Context, c *Client) (JobList, error) {
-		return call[JobList](ctx, c, http.MethodGet, "/v1/jobs?state="+url.QueryEscape(string(state)), nil)
+		return listJobs.call(ctx, c.Calls, in)
 	}) {
 		switch {
 		case a.err == nil:
@@ -175,35 +166,28 @@ func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) {
 		list.Jobs[i] = s.jobs.show(ctx, j)
 	}
 	slices.SortStableFunc(list.Jobs, func(a, b Job) int { return a.BegunAt.Compare(b.BegunAt) })
-	writeJSON(w, http.StatusOK, list)
+	return list, nil
 }
 
-// job is GET /v1/jobs/ID?wait=DURATION.
-func (s *Server) job(w http.ResponseWriter, r *http.Request) {
-	id, wait := r.PathValue("id"), time.Duration(0)
-	if text := r.URL.Query().Get("wait"); text != "" {
-		var err error
-		if wait, err = time.ParseDuration(text); err != nil || wait < 0 || wait > MaxJobWait {
-			s.fail(w, r, fmt.Errorf("wait %.20q, want up to %s: %w", text, MaxJobWait, scstore.ErrInvalid))
-			return
-		}
+func (s *Server) job(r *http.Request, in waitingFor) (Job, error) {
+	ctx := r.Context()
+	if in.Wait < 0 || in.Wait > MaxJobWait {
+		return Job{}, fmt.Errorf("wait %s, want up to %s: %w", in.Wait, MaxJobWait, scstore.ErrInvalid)
 	}
-	var v Job
-	err := s.jobs.allow(r.Context(), id, reader)
-	if err == nil {
-		v, err = s.jobs.get(r.Context(), id, wait)
+	if err := s.jobs.allow(ctx, in.ID, reader); err != nil {
+		return Job{}, err
 	}
-	s.reply(w, r, http.StatusOK, s.jobs.show(r.Context(), v), err)
+	v, err := s.jobs.get(ctx, in.ID, in.Wait)
+	return s.jobs.show(ctx, v), err
 }
 
-func (s *Server) cancelJob(w http.ResponseWriter, r *http.Request) {
-	id := r.PathValue("id")
-	var v Job
-	err := s.jobs.allow(r.Context(), id, operator)
-	if err == nil {
-		v, err = s.jobs.find(r.Context(), id, 0, s.jobs.here.Cancel, func(ctx context.Context, c *Client) (Job, error) { return c.CancelJob(ctx, id) })
+func (s *Server) cancelJob(r *http.Request, in byID) (Job, error) {
+	ctx := r.Context()
+	if err := s.jobs.allow(ctx, in.ID, operator); err != nil {
+		return Job{}, err
 	}
-	s.reply(w, r, http.StatusOK, s.jobs.show(r.Context(), v), err)
+	v, err := s.jobs.find(ctx, in.ID, 0, s.jobs.here.Cancel, func(ctx context.Context, c *Client) (Job, error) { return c.CancelJob(ctx, in.ID) })
+	return s.jobs.show(ctx, v), err
 }
 
 // allow checks the asker's role for the subject of a job. Errors: ErrDenied; those of find.

@@ -1,41 +1,10 @@
 package api
 
 import (
-	"context"
-	"fmt"
 	"net"
-	"net/http"
-	"strconv"
 
 	"scstore"
 )
-
-// Networks are the layer-2 networks of tenants, which connect ports at any hosts.
-type Networks interface {
-	// Networks lists the networks by name.
-	Networks(ctx context.Context) ([]Network, error)
-	// Network describes one. Errors: ErrNotFound.
-	Network(ctx context.Context, name string) (Network, error)
-	// CreateNetwork creates a network. Errors: ErrExists (the name, or a part of the subnet),
-	// ErrInvalid, ErrNoSpace.
-	CreateNetwork(ctx context.Context, req CreateNetwork) (Network, error)
-	// RemoveNetwork removes a network without ports. Errors: ErrNotFound, ErrBusy.
-	RemoveNetwork(ctx context.Context, name string) error
-	// AttachPort creates a port with its device at the host that answers, or for a virtual
-	// machine; or it moves a port there. It may be repeated. Errors: ErrNotFound (the
-	// network, the namespace, the disk), ErrExists (it is elsewhere; the address),
-	// ErrNoSpace, ErrInvalid.
-	AttachPort(ctx context.Context, network, port string, req AttachPort) (Port, error)
-	// DetachPort removes a port of any host. Errors: ErrNotFound.
-	DetachPort(ctx context.Context, network, port string) error
-	// Expose makes a TCP port of a network's port reachable at every host, and returns when
-	// the host that answers listens. Errors: ErrNotFound, ErrExists, ErrInvalid, ErrNoSpace.
-	Expose(ctx context.Context, req Exposed) (Exposed, error)
-	// Unexpose ends that. Errors: ErrNotFound.
-	Unexpose(ctx context.Context, listen uint16) error
-	// Flows returns the traffic of the ports of the host that answers.
-	Flows(ctx context.Context) ([]Flow, error)
-}
 
 // Network is a network with its ports.
 type Network struct {
@@ -136,85 +105,3 @@ const (
 
 // MAC returns the text of an Ethernet address.
 func MAC(a [6]byte) string { return net.HardwareAddr(a[:]).String() }
-
-func networkPath(name string) string { return "/v1/networks/" + pathSegment(name) }
-
-func portPath(network, port string) string {
-	return networkPath(network) + "/ports/" + pathSegment(port)
-}
-
-// Networks lists the networks.
-func (c *Client) Networks(ctx context.Context) ([]Network, error) {
-	return call[[]Network](ctx, c, http.MethodGet, "/v1/networks", nil)
-}
-
-// Network describes a network.
-func (c *Client) Network(ctx context.Context, name string) (Network, error) {
-	return call[Network](ctx, c, http.MethodGet, networkPath(name), nil)
-}
-
-// CreateNetwork creates a network.
-func (c *Client) CreateNetwork(ctx context.Context, req CreateNetwork) (Network, error) {
-	return call[Network](ctx, c, http.MethodPost, "/v1/networks", req)
-}
-
-// RemoveNetwork removes a network without ports.
-func (c *Client) RemoveNetwork(ctx context.Context, name string) error {
-	_, err := call[struct{}](ctx, c, http.MethodDelete, networkPath(name), nil)
-	return err
-}
-
-// AttachPort creates a port at the host, or moves it there.
-func (c *Client) AttachPort(ctx context.Context, network, port string, req AttachPort) (Port, error) {
-	return call[Port](ctx, c, http.MethodPut, portPath(network, port), req)
-}
-
-// DetachPort removes a port.
-func (c *Client) DetachPort(ctx context.Context, network, port string) error {
-	_, err := call[struct{}](ctx, c, http.MethodDelete, portPath(network, port), nil)
-	return err
-}
-
-// Expose makes a TCP port of a network reachable at every host.
-func (c *Client) Expose(ctx context.Context, req Exposed) (Exposed, error) {
-	return call[Exposed](ctx, c, http.MethodPost, "/v1/exposed", req)
-}
-
-// Unexpose ends that.
-func (c *Client) Unexpose(ctx context.Context, listen uint16) error {
-	_, err := call[struct{}](ctx, c, http.MethodDelete, "/v1/exposed/"+strconv.Itoa(int(listen)), nil)
-	return err
-}
-
-// Flows returns the traffic of the host's ports.
-func (c *Client) Flows(ctx context.Context) ([]Flow, error) {
-	return call[[]Flow](ctx, c, http.MethodGet, "/v1/flows", nil)
-}
-
-// networksRoutes adds the paths for Networks.
-func (s *Server) networksRoutes(mux router) {
-	n := s.service
-	serveCall(mux, "GET /v1/networks", func(r *http.Request) ([]Network, error) { return n.Networks(r.Context()) })
-	serveCall(mux, "GET /v1/networks/{name}", func(r *http.Request) (Network, error) { return n.Network(r.Context(), r.PathValue("name")) })
-	serveBody(mux, "POST /v1/networks", http.StatusCreated, func(r *http.Request, req CreateNetwork) (Network, error) {
-		return n.CreateNetwork(r.Context(), req)
-	})
-	serveCall(mux, "DELETE /v1/networks/{name}", func(r *http.Request) (struct{}, error) {
-		return struct{}{}, n.RemoveNetwork(r.Context(), r.PathValue("name"))
-	})
-	serveBody(mux, "PUT /v1/networks/{name}/ports/{port}", http.StatusOK, func(r *http.Request, req AttachPort) (Port, error) {
-		return n.AttachPort(r.Context(), r.PathValue("name"), r.PathValue("port"), req)
-	})
-	serveCall(mux, "DELETE /v1/networks/{name}/ports/{port}", func(r *http.Request) (struct{}, error) {
-		return struct{}{}, n.DetachPort(r.Context(), r.PathValue("name"), r.PathValue("port"))
-	})
-	serveBody(mux, "POST /v1/exposed", http.StatusCreated, func(r *http.Request, req Exposed) (Exposed, error) { return n.Expose(r.Context(), req) })
-	serveCall(mux, "DELETE /v1/exposed/{listen}", func(r *http.Request) (struct{}, error) {
-		listen, err := strconv.ParseUint(r.PathValue("listen"), 10, 16)
-		if err != nil {
-			return struct{}{}, fmt.Errorf("port %q: %w", r.PathValue("listen"), scstore.ErrInvalid)
-		}
-		return struct{}{}, n.Unexpose(r.Context(), uint16(listen))
-	})
-	serveCall(mux, "GET /v1/flows", func(r *http.Request) ([]Flow, error) { return n.Flows(r.Context()) })
-}

@@ -7,12 +7,14 @@ import (
 	"sync"
 	"time"
 
+	"scstore/internal/asker"
 	"scstore/internal/retry"
 )
 
 // A slow request shows that it is still in progress, and what it waits for: with interim
 // responses (102) until the response begins, and with lines in a response of lines. So a
-// client can tell a host that waits from one that hangs.
+// client can tell a host that waits from one that hangs. Some HTTP libraries take an interim response for the final
+// one, so only other hosts and requests with limitHeader get them.
 const (
 	limitHeader   = "Scstore-Timeout" // in a request: how long it may wait for others, as a Go duration
 	waitingHeader = "Scstore-Waiting" // in an interim response: what the request waits for
@@ -33,7 +35,8 @@ func limitOf(h http.Header) time.Duration {
 // from another goroutine, so the handler gets a header of its own.
 type pulse struct {
 	http.ResponseWriter
-	header http.Header
+	header  http.Header
+	interim bool // the client takes interim responses
 
 	mu      sync.Mutex
 	begun   bool // the response's header was written
@@ -46,7 +49,8 @@ type pulse struct {
 // (package retry).
 func withPulse(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	limit := limitOf(r.Header)
-	p := &pulse{ResponseWriter: w, header: http.Header{}}
+	_, host := asker.Host(r.Context())
+	p := &pulse{ResponseWriter: w, header: http.Header{}, interim: host || r.Header.Get(limitHeader) != ""}
 	ctx, cancel := context.WithCancel(retry.Begin(r.Context(), limit, p.say))
 	var beating sync.WaitGroup
 	beating.Go(func() { p.beat(ctx, limit) })
@@ -88,8 +92,10 @@ func (p *pulse) say(what string) {
 func (p *pulse) sign() {
 	p.mu.Lock()
 	line, waiting := p.line, p.waiting
-	if !p.begun && !p.ended {
+	if !p.begun {
 		line = nil
+	}
+	if !p.begun && !p.ended && p.interim {
 		p.ResponseWriter.Header().Set(waitingHeader, p.waiting)
 		p.ResponseWriter.WriteHeader(http.StatusProcessing)
 		p.ResponseWriter.Header().Del(waitingHeader)

@@ -2,24 +2,28 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"reflect"
 
+	"scstore"
 	"scstore/internal/asker"
 	"scstore/internal/invariant"
+	"scstore/internal/job"
 )
 
 // router registers handlers behind their rules.
 type router struct {
-	s   *Server
-	mux *http.ServeMux
+	s      *Server
+	mux    *http.ServeMux
+	served map[string]bool
 }
 
-// HandleFunc serves a route: it finds out who asks, replaces ids with names, and applies the rule.
-func (m router) HandleFunc(route string, handle http.HandlerFunc) {
-	rule, ok := rules[route]
-	invariant.Check(ok, "route %q has no rule", route)
-	m.mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
-		ctx, err := m.s.identify(r, rule)
+// handle serves a route: it identifies the caller, replaces ids with names, and applies the rule.
+func (m router) handle(e Endpoint, handler http.HandlerFunc) {
+	m.served[e.Route] = true
+	m.mux.HandleFunc(e.Route, func(w http.ResponseWriter, r *http.Request) {
+		ctx, err := m.s.identify(r, e.Rule)
 		if err != nil {
 			e, _ := NewError(err)
 			w.Header().Set("WWW-Authenticate", "Bearer")
@@ -27,51 +31,94 @@ func (m router) HandleFunc(route string, handle http.HandlerFunc) {
 			return
 		}
 		r = m.s.byName(r.WithContext(ctx))
-		if err := rule.check(r); err != nil {
+		_, host := asker.Host(ctx)
+		if err = e.Rule.check(ctx, r.PathValue("name")); host && !e.Rule.Hosts {
+			err = fmt.Errorf("%s %q is not for other hosts: %w", r.Method, r.URL.Path, scstore.ErrVersion)
+		}
+		if err != nil {
 			w.Header().Set("Connection", "close") // else the answer would wait for the body
 			m.s.fail(w, r, err)
 			return
 		}
-		if _, host := asker.Host(ctx); host {
+		if host {
 			w.Header().Set("Trailer", logHeader)
 			defer func() { trailer(w).Set(logHeader, m.s.service.LogEnds()) }()
 		}
-		handle(w, r)
+		handler(w, r)
 	})
 }
 
-// serveCall serves a route whose answer is one JSON value.
-func serveCall[T any](m router, route string, f func(*http.Request) (T, error)) {
-	m.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
-		v, err := f(r)
-		m.s.reply(w, r, http.StatusOK, v, err)
-	})
+// registerDeclared serves the endpoints that call the service, and checks that all others have a handler.
+func (m router) registerDeclared() {
+	for _, d := range declarations {
+		d.register(m)
+	}
+	for _, e := range Endpoints() {
+		invariant.Check(m.served[e.Route], "%s has no handler", e.Route)
+	}
 }
 
-// serveBody serves a route whose request and answer are one JSON value each.
-func serveBody[R, T any](m router, route string, status int, f func(*http.Request, R) (T, error)) {
-	m.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
-		var req R
-		if err := decodeBody(w, r, &req); err != nil {
-			m.s.fail(w, r, err)
+func (o *op[In, Out]) register(m router) {
+	if o.serve == nil && o.work == nil {
+		return
+	}
+	o.stream(m, func(w http.ResponseWriter, r *http.Request, in In) {
+		if o.job != "" {
+			o.serveJob(m.s, w, r, in)
 			return
 		}
-		v, err := f(r, req)
-		m.s.reply(w, r, status, v, err)
+		out, err := o.run(r.Context(), m.s.service, in, nil)
+		m.s.reply(w, r, o.status(), out, err)
 	})
 }
 
-// serveJob serves a route whose request is one JSON value, as a job of a kind.
-func serveJob[R any](m router, route, kind string, f func(ctx context.Context, name string, req R) (Result, error)) {
-	m.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
-		var req R
-		if err := decodeBody(w, r, &req); err != nil {
-			m.s.fail(w, r, err)
+// serveJob answers in lines, or with the result alone.
+func (o *op[In, Out]) serveJob(s *Server, w http.ResponseWriter, r *http.Request, in In) {
+	var out Out
+	work := func(ctx context.Context, progress progress) (result Result, err error) {
+		out, err = o.run(ctx, s.service, in, progress)
+		*resultField[Out](&result) = &out
+		return result, err
+	}
+	inLines := !o.plain
+	if text := r.URL.Query().Get("stream"); text != "" && inLines {
+		if err := parseParam(reflect.ValueOf(&inLines).Elem(), "stream", text); err != nil {
+			s.fail(w, r, err)
 			return
 		}
-		m.s.lines(w, r, kind, func(ctx context.Context, l *Line, _ func(done, total int64)) (err error) {
-			l.Result, err = f(ctx, r.PathValue("name"), req)
-			return err
+	}
+	if inLines {
+		s.lines(w, r, o.job, work)
+		return
+	}
+	err := s.outliving(r, o.job, func(ctx context.Context, j *job.Job) (Result, error) { return work(ctx, j.Progress) })
+	s.reply(w, r, o.status(), out, err)
+}
+
+// answer serves an endpoint that the server answers itself.
+func (o *op[In, Out]) answer(m router, f func(*http.Request, In) (Out, error)) {
+	o.stream(m, func(w http.ResponseWriter, r *http.Request, in In) {
+		out, err := f(r, in)
+		m.s.reply(w, r, o.status(), out, err)
+	})
+}
+
+// stream serves an endpoint whose handler writes the response.
+func (o *op[In, Out]) stream(m router, f func(http.ResponseWriter, *http.Request, In)) {
+	for _, e := range o.endpoints() {
+		m.handle(e, func(w http.ResponseWriter, r *http.Request) {
+			if in, err := o.bind(m.s, w, r, e.Kind); err != nil {
+				m.s.fail(w, r, err)
+			} else {
+				f(w, r, in)
+			}
 		})
-	})
+	}
+}
+
+// raw serves an endpoint whose handler also reads the request.
+func (o *op[In, Out]) raw(m router, handler http.HandlerFunc) {
+	for _, e := range o.endpoints() {
+		m.handle(e, handler)
+	}
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,42 +8,6 @@ import (
 
 	"scstore"
 )
-
-// Scheduling decides where machines run, and empties hosts that leave. Hosts are SITE/HOST, and prices are in the
-// currency of the price file.
-type Scheduling interface {
-	// Schedule measures the cluster and returns the plan. It moves nothing. explain, unless empty, names the
-	// only machine to return, with all its options. Errors: ErrNotFound.
-	Schedule(ctx context.Context, explain string) (Schedule, error)
-	// ApplySchedule carries out the plan now, including advice, one set after another. It ends with the first
-	// move that fails. Errors: ErrNotFound; ErrBusy while the scheduler moves machines; those of MigrateVM.
-	ApplySchedule(ctx context.Context, req ApplySchedule) (Applied, error)
-	// Decisions returns the latest decisions, the oldest first.
-	Decisions(ctx context.Context) ([]Decision, error)
-	// Policies returns what people have set, by name.
-	Policies(ctx context.Context) ([]Policy, error)
-	// SetPolicy changes the policy of a machine or a folder. It can be repeated. Errors: ErrNotFound (a machine,
-	// a site); ErrInvalid if rules would contradict each other. Then the old policy stays.
-	SetPolicy(ctx context.Context, req SetPolicy) (Policy, error)
-	// Demand returns who talks to the machines, as far as the hosts that answer know.
-	Demand(ctx context.Context) ([]Demand, error)
-	// HostList is Cluster.Hosts with figures and prices.
-	HostList(ctx context.Context) ([]Peer, error)
-	// Leave marks a host as leaving, and moves its machines, volumes and data away. It can be repeated. What
-	// stays is no error of the call: see Departure.Err. Errors: ErrNotFound, ErrInvalid, ErrNoMajority.
-	Leave(ctx context.Context, host string, req Leave) (Departure, error)
-
-	// Dependents lists what would stop or be lost without a host. Another host gets only the NAT connections of this
-	// one's ports. Errors: ErrNotFound, ErrNoMajority.
-	Dependents(ctx context.Context, host string) ([]Dependent, error)
-	// Acquire has the answering host fetch a complete copy of a volume or an image. It is for other hosts. progress is
-	// in bytes. Errors: ErrNotFound, ErrNoSpace, ErrUnreachable.
-	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
-	// Measure returns what the answering host has measured; with brief, only its Figures. It is for other hosts.
-	Measure(ctx context.Context, brief bool) (Measurements, error)
-	// AddDemand hands the counts of machines to their new host. It must not be repeated.
-	AddDemand(ctx context.Context, list []Demand) error
-}
 
 // Schedule is the plan for the machines.
 type Schedule struct {

@@ -17,7 +17,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"scstore"
 	"scstore/internal/asker"
@@ -35,6 +34,8 @@ const (
 	idleTimeout     = 2 * time.Minute  // between requests of a connection
 	bodyTimeout     = 30 * time.Second // to read a JSON body
 	lineInterval    = 500 * time.Millisecond
+
+	maxBootBody = MaxBootBytes/3*4 + MaxRequestBytes // with the encoding of bytes in JSON
 )
 
 // Options configures a server.
@@ -171,174 +172,17 @@ func (s *Server) limit(next http.Handler) http.Handler {
 	})
 }
 
-// routes returns the handler of all paths.
-func (s *Server) routes(o Options) http.Handler {
-	mux := router{s, http.NewServeMux()}
-	mux.HandleFunc("GET /v1/status", s.status)
-	mux.HandleFunc("GET /v1/events", s.events)
-	mux.HandleFunc("GET /v1/nbd", s.nbd)
-	mux.HandleFunc("GET /v1/doctor", s.doctor)
-	mux.HandleFunc("POST /v1/scrub", s.scrub)
-	mux.HandleFunc("POST /v1/gc", s.gc)
-	mux.HandleFunc("POST /v1/volumes", s.createVolume)
-	mux.HandleFunc("POST /v1/volumes/{name}/snapshot", s.createSnapshot)
-	mux.HandleFunc("POST /v1/volumes/{name}/rollback", s.rollback)
-	mux.HandleFunc("POST /v1/volumes/{name}/resize", s.resize)
-	mux.HandleFunc("GET /v1/volumes/{name}/diff", s.diff)
-	for _, kind := range []Kind{KindVolume, KindImage} {
-		path := "/v1/" + kind.plural()
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { s.list(w, r, kind) })
-		mux.HandleFunc("GET "+path+"/{name}", func(w http.ResponseWriter, r *http.Request) { s.get(w, r, kind) })
-		mux.HandleFunc("DELETE "+path+"/{name}", func(w http.ResponseWriter, r *http.Request) { s.remove(w, r, kind) })
-		mux.HandleFunc("POST "+path+"/{name}/rename", func(w http.ResponseWriter, r *http.Request) { s.rename(w, r, kind) })
-		mux.HandleFunc("GET "+path+"/{name}/data", func(w http.ResponseWriter, r *http.Request) { s.export(w, r, kind) })
-	}
-	mux.HandleFunc("GET /v1/"+KindTrash.plural(), func(w http.ResponseWriter, r *http.Request) { s.list(w, r, KindTrash) })
-	mux.HandleFunc("PUT /v1/images/{name}/data", s.importImage)
-	mux.HandleFunc("PUT /v1/mounts/{dir}", s.mount)
-	mux.HandleFunc("DELETE /v1/mounts/{dir}", s.unmount)
-	s.sitesRoutes(mux)
-	s.networksRoutes(mux)
-	s.outsideRoutes(mux)
-	s.vmsRoutes(mux)
-	s.scheduleRoutes(mux)
-	s.jobsRoutes(mux)
-	s.accountsRoutes(mux)
-	s.hostRoutes(mux)
-	profileRoutes(mux)
-	s.watchRoutes(mux, o.Ready)
-	if g := o.Gatherer; g != nil {
-		mux.HandleFunc("GET /metrics", promhttp.HandlerFor(g, promhttp.HandlerOpts{}).ServeHTTP)
-	}
-	if o.Page != nil {
-		mux.HandleFunc("GET /{$}", o.Page.ServeHTTP)
-		mux.HandleFunc("GET /page/", o.Page.ServeHTTP)
-	}
-	mux.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		s.fail(w, r, scstore.Hint(fmt.Errorf("%s %q: %w", r.Method, r.URL.Path, scstore.ErrNotFound),
-			"the client and the host may be of different versions: compare scstore version and scstore status"))
-	})
-	return mux.mux
-}
-
-func (s *Server) status(w http.ResponseWriter, r *http.Request) {
-	v, err := s.service.Status(r.Context())
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func (s *Server) nbd(w http.ResponseWriter, r *http.Request) {
-	v, err := s.service.NBD(r.Context())
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func (s *Server) mount(w http.ResponseWriter, r *http.Request) {
-	v, err := s.service.Mount(r.Context(), r.PathValue("dir"), r.URL.Query().Get("options"))
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func (s *Server) unmount(w http.ResponseWriter, r *http.Request) {
-	dir := r.PathValue("dir")
-	s.reply(w, r, http.StatusOK, Mount{Dir: dir}, s.service.Unmount(r.Context(), dir))
-}
-
-func (s *Server) list(w http.ResponseWriter, r *http.Request, kind Kind) {
-	v, err := s.service.List(r.Context(), kind)
-	if v == nil {
-		v = []Volume{}
-	}
-	s.reply(w, r, http.StatusOK, List{Volumes: v}, err)
-}
-
-func (s *Server) get(w http.ResponseWriter, r *http.Request, kind Kind) {
-	v, err := s.service.Get(r.Context(), kind, r.PathValue("name"))
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func (s *Server) createVolume(w http.ResponseWriter, r *http.Request) {
-	var req CreateVolume
-	if err := decodeBody(w, r, &req); err != nil {
-		s.fail(w, r, err)
-		return
-	}
-	v, err := s.service.CreateVolume(r.Context(), req)
-	s.reply(w, r, http.StatusCreated, v, err)
-}
-
-func (s *Server) remove(w http.ResponseWriter, r *http.Request, kind Kind) {
-	v, err := s.service.Remove(r.Context(), kind, r.PathValue("name"), removeOptions(r))
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func (s *Server) rename(w http.ResponseWriter, r *http.Request, kind Kind) {
-	var req Rename
-	if err := decodeBody(w, r, &req); err != nil {
-		s.fail(w, r, err)
-		return
-	}
-	v, err := s.service.Rename(r.Context(), kind, r.PathValue("name"), req.To)
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func (s *Server) resize(w http.ResponseWriter, r *http.Request) {
-	var req Resize
-	if err := decodeBody(w, r, &req); err != nil {
-		s.fail(w, r, err)
-		return
-	}
-	v, err := s.service.Resize(r.Context(), r.PathValue("name"), req.SizeBytes)
-	s.reply(w, r, http.StatusOK, v, err)
-}
-
-func removeOptions(r *http.Request) RemoveOptions {
-	q := r.URL.Query()
-	return RemoveOptions{Force: q.Get("force") == "1", DryRun: q.Get("dry_run") == "1"}
-}
-
-func (s *Server) doctor(w http.ResponseWriter, r *http.Request) {
-	s.lines(w, r, "doctor", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
-		report, err := s.service.Doctor(ctx, progress)
-		l.Report = &report
-		return err
-	})
-}
-
-func (s *Server) gc(w http.ResponseWriter, r *http.Request) {
-	s.lines(w, r, "gc", func(ctx context.Context, l *Line, _ func(done, total int64)) error {
-		freed, err := s.service.GC(ctx)
-		l.GC = &freed
-		return err
-	})
-}
-
-// createSnapshot is POST /v1/volumes/VOLUME@SNAPSHOT/snapshot.
-func (s *Server) createSnapshot(w http.ResponseWriter, r *http.Request) {
-	s.lines(w, r, "snapshot", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
-		v, err := s.service.CreateSnapshot(ctx, r.PathValue("name"), progress)
-		l.Volume = &v
-		return err
-	})
-}
-
-// rollback is POST /v1/volumes/VOLUME@SNAPSHOT/rollback.
-func (s *Server) rollback(w http.ResponseWriter, r *http.Request) {
-	s.lines(w, r, "rollback", func(ctx context.Context, l *Line, progress func(done, total int64)) error {
-		v, err := s.service.Rollback(ctx, r.PathValue("name"), removeOptions(r), progress)
-		l.Rollback = &v
-		return err
-	})
-}
-
 // lines runs work as a job, which goes on if the client goes away. It sends its progress as lines,
-// so that the client sees that it continues. work puts its result into the last line.
-func (s *Server) lines(w http.ResponseWriter, r *http.Request, kind string, work func(ctx context.Context, l *Line, progress func(done, total int64)) error) {
+// so that the client sees that it continues. The last line has the result.
+func (s *Server) lines(w http.ResponseWriter, r *http.Request, kind string, work func(context.Context, progress) (Result, error)) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := &lineWriter{w: w}
 	defer out.end()
 	inLines(w, func(waiting string) { out.write(Line{Waiting: waiting}, 0) })
 	var l Line
-	err := s.outliving(r, kind, func(ctx context.Context, j *job.Job) (Result, error) {
+	err := s.outliving(r, kind, func(ctx context.Context, j *job.Job) (_ Result, err error) {
 		out.write(Line{Job: j.ID()}, 0)
-		err := work(ctx, &l, func(done, total int64) {
+		l.Result, err = work(ctx, func(done, total int64) {
 			l.DoneBytes, l.TotalBytes = done, total
 			j.Progress(done, total)
 			out.write(Line{DoneBytes: done, TotalBytes: total}, lineInterval)
@@ -382,13 +226,13 @@ func (o *lineWriter) write(l Line, every time.Duration) {
 	_ = http.NewResponseController(o.w).Flush()
 }
 
-// decodeBody decodes a JSON body and refuses unknown fields.
-func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
-	return decodeLarge(w, r, into, MaxRequestBytes)
-}
-
-// decodeLarge is decodeBody with another limit.
-func decodeLarge(w http.ResponseWriter, r *http.Request, into any, limit int64) error {
+// readBody decodes a JSON body and refuses unknown fields. A limit of 0 is MaxRequestBytes. Only one request at a time
+// reads a larger one.
+func (s *Server) readBody(w http.ResponseWriter, r *http.Request, into any, limit int64) error {
+	if limit = max(limit, MaxRequestBytes); limit > MaxRequestBytes {
+		s.boots.Lock()
+		defer s.boots.Unlock()
+	}
 	if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout)); err != nil {
 		return fmt.Errorf("limit the request's time: %w", err)
 	}

@@ -1,43 +1,10 @@
 package api
 
 import (
-	"context"
 	"time"
 
 	"scstore"
 )
-
-// Sites manages the cluster.
-type Sites interface {
-	// Cluster describes sites, hosts and groups as known to this host.
-	Cluster(ctx context.Context) (Cluster, error)
-	// NewToken creates a token with which one host can join a site. It creates the site if
-	// necessary. Errors: ErrInvalid, ErrNoMajority.
-	NewToken(ctx context.Context, req NewToken) (Token, error)
-	// Tokens lists the tokens that are valid, and those of hosts that joined lately.
-	Tokens(ctx context.Context) ([]JoinToken, error)
-	// RemoveToken makes a token invalid. Hosts that joined with it stay. Errors: ErrNotFound.
-	RemoveToken(ctx context.Context, id string) (JoinToken, error)
-	// RemoveSite removes a site without hosts. Errors: ErrNotFound, ErrBusy.
-	RemoveSite(ctx context.Context, name string) (Site, error)
-	// RemoveHost removes a host from the cluster for good. Errors: ErrNotFound; ErrBusy if
-	// only that host has some of the data, unless Force.
-	RemoveHost(ctx context.Context, name string, o RemoveOptions) (HostRemoval, error)
-	// SetPlacement sets which sites have copies of a volume, and of which kind. Errors:
-	// ErrNotFound (volume, site), ErrInvalid.
-	SetPlacement(ctx context.Context, name string, p Placement) (Placement, error)
-	// Placement returns the policy and the state of each copy.
-	Placement(ctx context.Context, name string) (Placement, error)
-	// Move hands a volume over to another host, exactly: the new owner sees the last
-	// acknowledged write. progress, in bytes, is called while it waits for data. Errors:
-	// ErrNotFound, ErrBusy, ErrUnreachable, ErrIndeterminate (in doubt; the log will
-	// decide).
-	Move(ctx context.Context, name string, req Move, progress func(done, total int64)) (MoveReport, error)
-	// Promote makes another host the owner of a volume without the old owner's
-	// participation. Errors: ErrBusy if the owner answers (use Move), ErrNotFound,
-	// ErrNoMajority.
-	Promote(ctx context.Context, name string, req Promote) (PromoteReport, error)
-}
 
 // Cluster describes the cluster as known to one host.
 type Cluster struct {

@@ -98,8 +98,8 @@ type CreateVolume struct {
 
 // RemoveOptions are the options of a removal or a rollback.
 type RemoveOptions struct {
-	Force  bool // close open connections first
-	DryRun bool // only report what would be removed
+	Force  bool `query:"force" doc:"close open connections, or stop the VM, first"`
+	DryRun bool `query:"dry_run" doc:"only report what would happen"`
 }
 
 // Removal is the result of a removal, or a preview.

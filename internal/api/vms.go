@@ -1,79 +1,15 @@
 package api
 
 import (
-	"context"
-	"io"
 	"time"
 
 	"scstore"
 )
 
-// Machines runs virtual machines.
-type Machines interface {
-	VMHost
-	// Evacuation chooses new hosts for the machines at a place, and moves none. from and to are
-	// SITE or SITE/HOST; to may be empty. Errors: ErrNotFound.
-	Evacuation(ctx context.Context, from, to string) (Evacuation, error)
-	// PlaceVM chooses hosts for a VM, and changes nothing. Errors, with the reason for each host: ErrInvalid for a
-	// rule, ErrNoSpace, ErrUnreachable; ErrNotFound if there is no such host.
-	PlaceVM(ctx context.Context, req PlaceVM) (Places, error)
-	// PauseVM stops the processors of a guest, until StartVM. It keeps its memory. Errors: ErrNotFound, ErrBusy.
-	PauseVM(ctx context.Context, name string) (VM, error)
-	// Offers describes the hypervisor of this host.
-	Offers(ctx context.Context) (Offers, error)
-}
-
 // Offers is the hardware that a host has for VMs.
 type Offers struct {
 	Accel string   `json:"accel,omitempty"` // as in VM; empty without a hypervisor
 	Parts []string `json:"parts"`           // processors, their options, machine types and devices, as in VM.CPUModel
-}
-
-// VMHost has the calls that hosts pass on to each other: those for a machine are carried out by the host
-// that owns its disks.
-type VMHost interface {
-	// CreateVM creates a machine, stopped, and its disks. Errors: ErrExists, ErrNotFound (an
-	// image or a volume), ErrBusy (a volume of another machine), ErrNoSpace (memory),
-	// ErrInvalid. Then nothing is left. With Volumes, their owner creates it.
-	CreateVM(ctx context.Context, req CreateVM) (VM, error)
-	// VMs lists the machines by name.
-	VMs(ctx context.Context) ([]VM, error)
-	// VM describes one. Errors: ErrNotFound.
-	VM(ctx context.Context, name string) (VM, error)
-	// VMHistory returns the latest moves of a machine. Errors: ErrNotFound.
-	VMHistory(ctx context.Context, name string) (VMHistory, error)
-	// StartVM returns once the guest boots; a machine that runs stays as it is. Errors:
-	// ErrNotFound, ErrNoSpace (memory), ErrInvalid with what the hypervisor said.
-	StartVM(ctx context.Context, name string) (VM, error)
-	// StopVM asks the guest to shut down and returns once it has; with force it cuts the power.
-	// Errors: ErrNotFound, ErrBusy if the guest does not shut down.
-	StopVM(ctx context.Context, name string, force bool) (VM, error)
-	// RemoveVM removes a stopped machine, with the disks that were created with it. With Force
-	// it is stopped first. Errors: ErrNotFound, ErrBusy.
-	RemoveVM(ctx context.Context, name string, o RemoveOptions) (VMRemoval, error)
-	// MigrateVM moves a machine with its disks to another host. progress is in bytes.
-	// Errors: ErrNotFound, ErrBusy, ErrNoSpace, ErrExists if it is there. Then it runs where it
-	// was.
-	MigrateVM(ctx context.Context, name string, req Migrate, progress func(done, total int64)) (Migration, error)
-	// Console attaches to the serial console. Errors: ErrNotFound, ErrBusy.
-	Console(ctx context.Context, name string) (io.ReadWriteCloser, error)
-	// Screen connects to the machine's screen by VNC, without a password. The connection follows the machine when
-	// it moves or starts again, and ends with ctx. Errors: ErrNotFound; ErrVersion if its hardware has none.
-	Screen(ctx context.Context, name string) (io.ReadWriteCloser, error)
-	// ChangeVM changes a machine. VM.Pending names the parts that wait for its next start. It can be repeated.
-	// Errors: as CreateVM; ErrBusy while it moves, or if its guest keeps a device.
-	ChangeVM(ctx context.Context, name string, req ChangeVM) (VM, error)
-	// SnapshotVM creates a snapshot of each disk, all of one instant. Errors: ErrNotFound, ErrExists, ErrBusy;
-	// ErrUnreachable if Quiesce finds no agent. Then no snapshot is left.
-	SnapshotVM(ctx context.Context, name string, req SnapshotVM) (VMSnapshot, error)
-	// RollbackVM returns the disks of a stopped machine to a snapshot. If it is interrupted, some may have
-	// returned: repeat it. Errors: ErrNotFound, ErrBusy.
-	RollbackVM(ctx context.Context, name string, req RollbackVM) (VMRollback, error)
-	// VMUsage measures the machines that run, for a second. Those of hosts that do not answer are missing.
-	VMUsage(ctx context.Context) ([]VMUsage, error)
-	// FitVM returns an error if a machine could not run at this host now. Errors: ErrVersion,
-	// ErrNoSpace, ErrNotFound (QEMU).
-	FitVM(ctx context.Context, needs VMNeeds) error
 }
 
 // MaxBootBytes is the limit of a kernel, an initrd and a configuration together. They are in

@@ -1,10 +1,5 @@
 package api
 
-import (
-	"context"
-	"net/http"
-)
-
 // ChangeVM is a request to change a machine. Empty fields change nothing.
 type ChangeVM struct {
 	CPUs        int    `json:"cpus,omitempty"`
@@ -102,44 +97,4 @@ type VMUsage struct {
 	LatencyMs              float64 `json:"latency_ms"`          // their mean
 	SentBytesPerSecond     float64 `json:"sent_bytes_per_second"`
 	ReceivedBytesPerSecond float64 `json:"received_bytes_per_second"`
-}
-
-// ChangeVM changes a virtual machine.
-func (c *Client) ChangeVM(ctx context.Context, name string, req ChangeVM) (VM, error) {
-	path, err := vmPath(name)
-	if err != nil {
-		return VM{}, err
-	}
-	return call[VM](ctx, c, http.MethodPost, path+"/change", req)
-}
-
-// SnapshotVM creates a snapshot of all disks of a virtual machine.
-func (c *Client) SnapshotVM(ctx context.Context, name string, req SnapshotVM) (VMSnapshot, error) {
-	return followVM(ctx, c, name, "/snapshot", req, nil, func(l Line) *VMSnapshot { return l.VMSnapshot })
-}
-
-// RollbackVM returns the disks of a virtual machine to a snapshot.
-func (c *Client) RollbackVM(ctx context.Context, name string, req RollbackVM) (VMRollback, error) {
-	return followVM(ctx, c, name, "/rollback", req, nil, func(l Line) *VMRollback { return l.VMRollback })
-}
-
-// VMUsage measures the virtual machines that run.
-func (c *Client) VMUsage(ctx context.Context) ([]VMUsage, error) {
-	return call[[]VMUsage](ctx, c, http.MethodGet, "/v1/usage", nil)
-}
-
-// changeRoutes adds the paths for these calls.
-func (s *Server) changeRoutes(mux router) {
-	serveBody(mux, "POST /v1/vms/{name}/change", http.StatusOK, func(r *http.Request, req ChangeVM) (VM, error) {
-		return s.service.ChangeVM(r.Context(), r.PathValue("name"), req)
-	})
-	serveJob(mux, "POST /v1/vms/{name}/snapshot", "snapshot", func(ctx context.Context, name string, req SnapshotVM) (Result, error) {
-		v, err := s.service.SnapshotVM(ctx, name, req)
-		return Result{VMSnapshot: &v}, err
-	})
-	serveJob(mux, "POST /v1/vms/{name}/rollback", "rollback", func(ctx context.Context, name string, req RollbackVM) (Result, error) {
-		v, err := s.service.RollbackVM(ctx, name, req)
-		return Result{VMRollback: &v}, err
-	})
-	serveCall(mux, "GET /v1/usage", func(r *http.Request) ([]VMUsage, error) { return s.service.VMUsage(r.Context()) })
 }

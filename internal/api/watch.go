@@ -27,28 +27,6 @@ type trafficList struct {
 	Volumes []VolumeTraffic `json:"volumes"`
 }
 
-// watchRoutes serves what monitors ask. The probes need no account, so they give no reason.
-func (s *Server) watchRoutes(mux router, ready func() bool) {
-	serveCall(mux, "GET /v1/traffic", func(r *http.Request) (trafficList, error) {
-		list, err := s.service.Traffic(r.Context())
-		return trafficList{list}, err
-	})
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if ready != nil && !ready() {
-			http.Error(w, "not ready", http.StatusServiceUnavailable)
-			return
-		}
-		fmt.Fprintln(w, "ok")
-	})
-}
-
-// Traffic is that of Health.
-func (c *Client) Traffic(ctx context.Context) ([]VolumeTraffic, error) {
-	list, err := call[trafficList](ctx, c, http.MethodGet, "/v1/traffic", nil)
-	return list.Volumes, err
-}
-
 // CopyAnswer writes the answer to a GET of a path, as it is.
 func (c *Client) CopyAnswer(ctx context.Context, to io.Writer, path string) error {
 	resp, err := c.send(ctx, http.MethodGet, path, nil)

@@ -30,9 +30,8 @@ func newFailedLogins() *failedLogins {
 	return &failedLogins{limit: rate.NewLimiter(rate.Every(failedLoginPeriod), MaxFailedLogins)}
 }
 
-func (r recorder) Login(ctx context.Context, req api.Login, address string) (api.UserToken, error) {
-	v, err := r.Service.Login(ctx, req, address)
-	r.did(ctx, err, api.EventAccount, req.User, "has logged in", "token", v.ID)
+func (r *recorder) Login(ctx context.Context, req api.Login, address string) (api.UserToken, error) {
+	v, err := r.Calls.Login(ctx, req, address)
 	if !errors.Is(err, scstore.ErrDenied) && !errors.Is(err, scstore.ErrBusy) {
 		return v, err
 	}
@@ -41,7 +40,8 @@ func (r recorder) Login(ctx context.Context, req api.Login, address string) (api
 		if !slices.ContainsFunc(users, func(u api.User) bool { return u.Name == req.User }) {
 			req.User = "(unknown)" // it may be a password
 		}
-		r.did(ctx, nil, api.EventAccount, req.User, "has failed to log in", "address", address, "failures", strconv.FormatInt(r.logins.untold.Swap(0), 10))
+		failures := strconv.FormatInt(r.logins.untold.Swap(0), 10)
+		r.record(ctx, nil, api.Change{Kind: api.EventAccount, Subject: req.User, What: "has failed to log in", Fields: []string{"address", address, "failures", failures}})
 	}
 	return v, err
 }

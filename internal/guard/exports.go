@@ -75,5 +75,5 @@ func (e exports) open(ctx context.Context, name string) (nbd.Export, error) {
 		return nbd.Export{}, fmt.Errorf("export %q: %w", name, scstore.ErrNotFound)
 	}
 	name = e.g.NameOf(ctx, api.RecordVolume, name)
-	return pass(ctx, e.g.volumes.behind, asker.Need(ctx, reader, name), func() (nbd.Export, error) { return e.all.Open(ctx, name) })
+	return pass(ctx, e.g.behind, asker.Need(ctx, reader, name), func() (nbd.Export, error) { return e.all.Open(ctx, name) })
 }

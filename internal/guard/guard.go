@@ -5,7 +5,7 @@
 // Invariants:
 //
 //	I1 No type here embeds the service. So a new call of api.Service does not compile until it has
-//	   its check.
+//	   an endpoint with a rule, or a check here.
 //	I2 Roles are checked on the text of a name, before any record is looked up.
 //	I3 An asker without a role in the cluster gets no name, text or count of another project.
 package guard
@@ -32,14 +32,11 @@ type Projects interface {
 	Stored(ctx context.Context, name string) (api.Amount, error)
 }
 
-// Guard is an api.Service. Safe for concurrent use.
+// Guard is an api.Service. A call gets the checks of its endpoint's declaration. Only those that need more, such as a
+// quota or a look at a record, have a method here. Safe for concurrent use.
 type Guard struct {
-	volumes
-	machines
-	networks
-	cluster
-	accounts
-	scheduling
+	api.Calls
+	behind
 }
 
 var _ api.Service = Guard{}
@@ -54,28 +51,36 @@ type behind struct {
 // New guards a service.
 func New(s api.Service, projects Projects, locks ...Locks) Guard {
 	b := behind{s, projects, locks}
-	return Guard{volumes{b}, machines{b}, networks{b}, cluster{b}, accounts{b}, scheduling{b}}
+	return Guard{api.Intercept(s, b.intercept), b}
 }
 
-// pass returns the refusal, or if there is none, the part of a call's answer that the asker may see.
-func pass[T any](ctx context.Context, b behind, refusal error, call func() (T, error)) (v T, err error) {
-	if refusal != nil {
-		return v, refusal
+func (b behind) intercept(ctx context.Context, call api.Call) error {
+	refusal := call.Authorize(ctx)
+	if vm := call.LockableVM(); refusal == nil && vm != "" {
+		refusal = b.needVM(ctx, vm)
 	}
-	if s := b.sight(ctx); !s.SeesAll() && !s.result(new(T)) { // before it has an effect
-		return v, fmt.Errorf("an answer of type %T cannot be limited to your projects: %w", v, scstore.ErrDenied)
-	}
-	v, err = call()
-	err = b.sight(ctx).answer(&v, err)
-	return v, err
+	return b.run(ctx, refusal, call.Result(), func() error { return call.Do(ctx) })
 }
 
-// do is pass for a call without a result.
-func do(ctx context.Context, b behind, refusal error, call func() error) error {
+// run returns the refusal, or else makes a call and removes from its result what the caller may not see.
+func (b behind) run(ctx context.Context, refusal error, result any, call func() error) error {
 	if refusal != nil {
 		return refusal
 	}
-	return b.sight(ctx).answer(nil, call())
+	s := b.sight(ctx)
+	if !s.SeesAll() && !s.result(result) { // before it has an effect
+		return fmt.Errorf("an answer of type %T cannot be limited to your projects: %w", result, scstore.ErrDenied)
+	}
+	return s.answer(result, call())
+}
+
+// pass is run for a call that returns its result.
+func pass[T any](ctx context.Context, b behind, refusal error, call func() (T, error)) (v T, err error) {
+	err = b.run(ctx, refusal, &v, func() (err error) {
+		v, err = call()
+		return err
+	})
+	return v, err
 }
 
 // spend is pass for a call that adds to the project of a name.
@@ -92,7 +97,7 @@ func spend[T any](ctx context.Context, b behind, refusal error, name string, mor
 // NameOf treats the id of a hidden record like an unknown one. For an asker from whom records are hidden
 // it asks no other host, because that would take longer for an unknown id.
 func (g Guard) NameOf(ctx context.Context, kind api.Record, id string) string {
-	s, rights := g.cluster.s, asker.RightsOf(ctx)
+	s, rights := g.s, asker.RightsOf(ctx)
 	if !rights.SeesAll() {
 		var end context.CancelFunc
 		ctx, end = context.WithCancel(ctx)
@@ -116,6 +121,6 @@ func (g Guard) NameOf(ctx context.Context, kind api.Record, id string) string {
 
 // ShowJob returns a job without the parts that the asker may not see.
 func (g Guard) ShowJob(ctx context.Context, j api.Job) api.Job {
-	_ = g.cluster.sight(ctx).answer(&j, nil) // it returns the error that it gets
+	_ = g.sight(ctx).answer(&j, nil) // it returns the error that it gets
 	return j
 }

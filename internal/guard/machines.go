@@ -13,55 +13,16 @@ import (
 	"scstore/internal/seed"
 )
 
-// machines guards the calls about virtual machines.
-type machines struct{ behind }
-
-func (g machines) VMs(ctx context.Context) ([]api.VM, error) {
-	return pass(ctx, g.behind, asker.NeedSomewhere(ctx, reader), func() ([]api.VM, error) { return g.s.VMs(ctx) })
-}
-
-func (g machines) VM(ctx context.Context, name string) (api.VM, error) {
-	return pass(ctx, g.behind, asker.Need(ctx, reader, name), func() (api.VM, error) { return g.s.VM(ctx, name) })
-}
-
-func (g machines) VMHistory(ctx context.Context, name string) (api.VMHistory, error) {
-	return pass(ctx, g.behind, asker.Need(ctx, reader, name), func() (api.VMHistory, error) { return g.s.VMHistory(ctx, name) })
-}
-
-func (g machines) StartVM(ctx context.Context, name string) (api.VM, error) {
-	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.StartVM(ctx, name) })
-}
-
-func (g machines) PauseVM(ctx context.Context, name string) (api.VM, error) {
-	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.PauseVM(ctx, name) })
-}
-
-func (g machines) StopVM(ctx context.Context, name string, force bool) (api.VM, error) {
-	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.VM, error) { return g.s.StopVM(ctx, name, force) })
-}
-
-func (g machines) MigrateVM(ctx context.Context, name string, req api.Migrate, progress func(done, total int64)) (api.Migration, error) {
-	return pass(ctx, g.behind, g.needVM(ctx, name), func() (api.Migration, error) { return g.s.MigrateVM(ctx, name, req, progress) })
-}
-
-func (g machines) FitVM(ctx context.Context, needs api.VMNeeds) error {
-	return do(ctx, g.behind, asker.NeedCluster(ctx, reader), func() error { return g.s.FitVM(ctx, needs) })
-}
-
-func (g machines) Offers(ctx context.Context) (api.Offers, error) {
-	return pass(ctx, g.behind, asker.NeedCluster(ctx, reader), func() (api.Offers, error) { return g.s.Offers(ctx) })
-}
-
-func (g machines) Evacuation(ctx context.Context, from, to string) (api.Evacuation, error) {
+func (g Guard) Evacuation(ctx context.Context, from, to string) (api.Evacuation, error) {
 	return pass(ctx, g.behind, asker.NeedCluster(ctx, operator), func() (api.Evacuation, error) { return g.s.Evacuation(ctx, from, to) })
 }
 
-func (g machines) PlaceVM(ctx context.Context, req api.PlaceVM) (api.Places, error) {
+func (g Guard) PlaceVM(ctx context.Context, req api.PlaceVM) (api.Places, error) {
 	return pass(ctx, g.behind, asker.Need(ctx, operator, req.Name), func() (api.Places, error) { return g.s.PlaceVM(ctx, req) })
 }
 
 // RemoveVM also needs the role for the disks that go with the machine: they may have been renamed.
-func (g machines) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
+func (g Guard) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
 	refusal := g.needDisks(ctx, operator, name, func(d api.VMDisk) bool { return d.Made })
 	if refusal == nil {
 		refusal = g.needVM(ctx, name)
@@ -69,16 +30,16 @@ func (g machines) RemoveVM(ctx context.Context, name string, o api.RemoveOptions
 	return pass(ctx, g.behind, refusal, func() (api.VMRemoval, error) { return g.s.RemoveVM(ctx, name, o) })
 }
 
-func (g machines) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
+func (g Guard) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
 	return g.connect(ctx, name, func() (io.ReadWriteCloser, error) { return g.s.Console(ctx, name) })
 }
 
-func (g machines) Screen(ctx context.Context, name string) (io.ReadWriteCloser, error) {
+func (g Guard) Screen(ctx context.Context, name string) (io.ReadWriteCloser, error) {
 	return g.connect(ctx, name, func() (io.ReadWriteCloser, error) { return g.s.Screen(ctx, name) })
 }
 
 // connect closes the connection of an account that loses a right.
-func (g machines) connect(ctx context.Context, name string, open func() (io.ReadWriteCloser, error)) (io.ReadWriteCloser, error) {
+func (g Guard) connect(ctx context.Context, name string, open func() (io.ReadWriteCloser, error)) (io.ReadWriteCloser, error) {
 	conn, err := pass(ctx, g.behind, asker.Need(ctx, operator, name), open)
 	if err == nil && asker.IsAccount(ctx) {
 		context.AfterFunc(ctx, func() { conn.Close() })
@@ -86,15 +47,11 @@ func (g machines) connect(ctx context.Context, name string, open func() (io.Read
 	return conn, err
 }
 
-func (g machines) VMUsage(ctx context.Context) ([]api.VMUsage, error) {
-	return pass(ctx, g.behind, asker.NeedSomewhere(ctx, reader), func() ([]api.VMUsage, error) { return g.s.VMUsage(ctx) })
-}
-
-func (g machines) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
+func (g Guard) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
 	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (api.VMSnapshot, error) { return g.s.SnapshotVM(ctx, name, req) })
 }
 
-func (g machines) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
+func (g Guard) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
 	refusal := g.needDisks(ctx, operator, name, anyDisk)
 	if refusal == nil {
 		refusal = g.needVM(ctx, name)
@@ -105,7 +62,7 @@ func (g machines) RollbackVM(ctx context.Context, name string, req api.RollbackV
 func anyDisk(api.VMDisk) bool { return true }
 
 // needDisks checks the role for a machine, and for some of its disks: they may be in another project.
-func (g machines) needDisks(ctx context.Context, role scstore.Role, name string, which func(api.VMDisk) bool) error {
+func (g Guard) needDisks(ctx context.Context, role scstore.Role, name string, which func(api.VMDisk) bool) error {
 	if err := asker.Need(ctx, role, name); err != nil || asker.RightsOf(ctx).Cluster >= role {
 		return err
 	}
@@ -121,7 +78,7 @@ const smallBytes = 1 << 20
 
 const uefi = "uefi"
 
-func (g machines) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
+func (g Guard) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
 	refusal := cmp.Or(asker.Need(ctx, operator, req.Name), asker.Need(ctx, operator, req.Volumes...), asker.Need(ctx, reader, req.Image, req.CDROM, req.From),
 		asker.Need(ctx, reader, req.MoreImages...), asker.NeedNetwork(ctx, operator, req.Networks...))
 	more := func() (api.Amount, error) { return g.newMachine(ctx, &req) }
@@ -133,7 +90,7 @@ func (g machines) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error
 }
 
 // newMachine returns the amount of a new machine.
-func (g machines) newMachine(ctx context.Context, req *api.CreateVM) (more api.Amount, err error) {
+func (g Guard) newMachine(ctx context.Context, req *api.CreateVM) (more api.Amount, err error) {
 	if len(req.Volumes) == 0 {
 		more, err = g.newDisk(ctx, req.Image, req.SizeBytes)
 	}
@@ -153,7 +110,7 @@ func (g machines) newMachine(ctx context.Context, req *api.CreateVM) (more api.A
 }
 
 // clone checks the roles for all that a clone gets from its source, and returns its amount.
-func (g machines) clone(ctx context.Context, req *api.CreateVM) (more api.Amount, err error) {
+func (g Guard) clone(ctx context.Context, req *api.CreateVM) (more api.Amount, err error) {
 	if err := g.needDisks(ctx, reader, req.From, anyDisk); err != nil {
 		return more, err
 	}
@@ -172,7 +129,7 @@ func (g machines) clone(ctx context.Context, req *api.CreateVM) (more api.Amount
 	return more, g.sight(ctx).answer(nil, err)
 }
 
-func (g machines) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
+func (g Guard) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
 	refusal := cmp.Or(asker.Need(ctx, operator, name), asker.Need(ctx, operator, slices.Concat(req.Attach, req.Detach)...),
 		asker.NeedNetwork(ctx, operator, slices.Concat(req.AddNetworks, req.RemoveNetworks)...))
 	if req.CDROM != nil {

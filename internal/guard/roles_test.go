@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"maps"
 	"net/url"
 	"os"
 	"reflect"
@@ -40,9 +39,8 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 	}
 	table.WriteString("\n|" + strings.Repeat("---|", len(tokens)+1) + "\n")
 	fill := strings.NewReplacer("networks/{name}", "networks/blue", "{name}", "prod%2Fnone", "{dir}", url.PathEscape(t.TempDir()+"/no/folder"), "{$}", "", "{", "", "}", "")
-	routes := slices.Sorted(maps.Keys(api.Rules()))
-	slices.SortStableFunc(routes, func(a, b string) int { return strings.Compare(strings.Fields(a)[1], strings.Fields(b)[1]) })
-	for _, route := range routes {
+	for _, endpoint := range api.Endpoints() {
+		route := endpoint.Route
 		table.WriteString("| `" + route + "` |")
 		body := ""
 		if route[0] == 'P' {

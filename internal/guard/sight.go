@@ -59,6 +59,8 @@ func (s sight) result(v any) (known bool) {
 	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
 		*api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
 		// These are only about what the caller has named.
+	case *struct{}, *api.Membership, *[]api.Project, *[]api.UserToken:
+		// The service answers with the caller's own records.
 	case *api.Migration:
 		v.Warnings = s.texts(v.Warnings)
 	case *api.PromoteReport:
@@ -70,10 +72,10 @@ func (s sight) result(v any) (known bool) {
 		keep(s, &v.Disks, func(d api.Rollback) bool { return s.Sees(d.Snapshot) })
 		keep(s, &v.Kept, s.Sees)
 		keep(s, &v.Detached, s.Sees)
-	case *[]api.Volume:
-		keep(s, v, func(v api.Volume) bool { return s.Sees(v.Name) })
-	case *[]api.VM:
-		keep(s, v, func(v api.VM) bool { return s.Sees(v.Name) })
+	case *api.List:
+		keep(s, &v.Volumes, func(v api.Volume) bool { return s.Sees(v.Name) })
+	case *api.VMList:
+		keep(s, &v.VMs, func(v api.VM) bool { return s.Sees(v.Name) })
 	case *[]api.Network:
 		keep(s, v, func(n api.Network) bool { return s.SeesNetwork(n.Name) })
 	case *[]api.Flow:

@@ -82,7 +82,8 @@ func TestModules_ImportWhatExists(t *testing.T) {
 
 func TestModules_AskForRoutesThatExist(t *testing.T) {
 	routes, asked := http.NewServeMux(), 0
-	for route := range api.Rules() {
+	for _, endpoint := range api.Endpoints() {
+		route := endpoint.Route
 		routes.Handle(route, http.NotFoundHandler())
 	}
 	requests := regexp.MustCompile(`\b(?:(get|job)\(|call\('(\w+)', )(?:path)?['` + "`" + `]((?:[\w/-]|\$\{[^{}]*\})+)['` + "`]")
