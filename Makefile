@@ -91,8 +91,8 @@ demo: ## show a tour: a guest survives kill -9 of its host, and its disk moves b
 
 .PHONY: golden
 golden: ## rewrite the golden files and show the differences
-	$(GO) test ./consensus ./consensus/meta ./internal/guard ./internal/replica/message -run Golden -rewrite
-	git diff --stat -- '*/testdata/golden/*' docs/roles.md
+	$(GO) test $$(git grep -l '^var rewrite = flag' -- '*_test.go' ':!fs/fusefs' | xargs dirname | sed 's|^|./|') -run Golden -rewrite
+	git diff --stat -- '*/testdata/golden/*' docs/roles.md internal/api/openapi.json client
 
 .PHONY: release-data
 release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields

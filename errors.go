@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// The closed set of sentinel errors. Every door (NBD, API, exit codes, wire) maps them to
+// The closed set of sentinel errors. Every front end (NBD, API, exit codes, wire) maps them to
 // its own codes in one table, and a test checks that none is missing from any table.
 // Compare with errors.Is, never by text.
 var (

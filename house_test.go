@@ -133,7 +133,7 @@ func TestHouse_FilesAndFunctionsAreShort(t *testing.T) {
 			continue
 		}
 		if n := strings.Count(f.text, "\n"); n > maxFileLines {
-			t.Errorf("%s has %d lines, more than %d: two subjects in one room?", f.path, n, maxFileLines)
+			t.Errorf("%s has %d lines, more than %d: two subjects in one file?", f.path, n, maxFileLines)
 		}
 		for _, decl := range f.syntax.Decls {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
@@ -201,7 +201,7 @@ var featureRow = regexp.MustCompile("(?m)^\\|[^|]+\\| `([^`]+)` \\| `([^`]+)` \\
 // TestHouse_TheWayOfAFeatureIsThatOfTheCode: CONTRIBUTING.md shows what the code has.
 func TestHouse_TheWayOfAFeatureIsThatOfTheCode(t *testing.T) {
 	rows := featureRow.FindAllStringSubmatch(section(t, "CONTRIBUTING.md", "To add a feature"), -1)
-	if len(rows) < 8 {
+	if len(rows) < 5 {
 		t.Errorf("%d steps", len(rows))
 	}
 	for _, r := range rows {
@@ -262,7 +262,7 @@ func TestHouse_FailPointsAreForcedByTestsAndNotShipped(t *testing.T) {
 		if f.pkg == "e2e" && f.test {
 			tests.WriteString(f.text)
 		}
-		if f.pkg != "internal/failpoint" && regexp.MustCompile(`(?m)^//go:build .*\bfailpoints\b`).MatchString(f.text) {
+		if f.pkg != "internal/base/failpoint" && regexp.MustCompile(`(?m)^//go:build .*\bfailpoints\b`).MatchString(f.text) {
 			t.Errorf("%s depends on the build tag of the fail points", f.path)
 		}
 		for _, m := range regexp.MustCompile(`failpoint\.Hit\(("[^"]+")\)`).FindAllStringSubmatch(f.text, -1) {

@@ -44,6 +44,9 @@ func (s StoreID) Disk() DiskID { return DiskID(s.String()) }
 // host with a new disk is a new host.
 type DiskID string
 
+// HostID is a DiskID where it stands for the host.
+type HostID = DiskID
+
 // Store returns the store's id. Errors: ErrInvalid, also for the zero id.
 func (d DiskID) Store() (s StoreID, err error) {
 	text := string(d)

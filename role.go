@@ -14,7 +14,7 @@ type Role uint8
 const (
 	RoleNone     Role = 0
 	RoleReader   Role = 1 // lists, describes and reads, also the content of disks
-	RoleOperator Role = 2 // creates, writes, moves and removes volumes and machines
+	RoleOperator Role = 2 // creates, writes, moves and removes volumes and VMs
 	RoleAdmin    Role = 3 // gives roles; in the cluster, also manages accounts and hosts
 )
 

@@ -7,13 +7,16 @@ import "scstore/internal/api"
 // Acquire asks a host for a complete copy of a volume, an image or a branch, with its snapshots and bases.
 type Acquire = api.Acquire
 
+// AddAddress is a request for a public address.
+type AddAddress = api.AddAddress
+
 // AddUser is a request for a user, with a first role.
 type AddUser = api.AddUser
 
 // Address is a public address.
 type Address = api.Address
 
-// Amount is a quota, or its use. Machines count whether they run or not.
+// Amount is a quota, or its use. VMs count whether they run or not.
 type Amount = api.Amount
 
 // Applied is its result.
@@ -28,7 +31,7 @@ type AttachPort = api.AttachPort
 // Certificate proves that a client belongs to an account.
 type Certificate = api.Certificate
 
-// ChangeVM is a request to change a machine. Empty fields change nothing.
+// ChangeVM is a request to change a VM. Empty fields change nothing.
 type ChangeVM = api.ChangeVM
 
 // Cluster describes the cluster as known to one host.
@@ -49,9 +52,9 @@ type Cost = api.Cost
 // CreateNetwork is a request for a network.
 type CreateNetwork = api.CreateNetwork
 
-// CreateVM is a request for a new machine. Its disk is a new volume of its name: a clone of
+// CreateVM is a request for a new VM. Its disk is a new volume of its name: a clone of
 // Image, or empty with SizeBytes alone. Or its disks are Volumes, which exist. Or it is a clone of
-// the machine From.
+// the VM From.
 type CreateVM = api.CreateVM
 
 // CreateVolume is a request for a new volume.
@@ -60,17 +63,11 @@ type CreateVolume = api.CreateVolume
 // DecidedMove is a part of a Decision.
 type DecidedMove = api.DecidedMove
 
-// Decision says that machines have moved or are moving, and why.
+// Decision says that VMs have moved or are moving, and why.
 type Decision = api.Decision
 
-// Demand is the traffic of a machine, both ways, with the clients at a site or with another machine.
+// Demand is the traffic of a VM, both ways, with the clients at a site or with another VM.
 type Demand = api.Demand
-
-// Departed is what became of one machine.
-type Departed = api.Departed
-
-// Departure is what became of the machines and data of a host that leaves, or the plan for them.
-type Departure = api.Departure
 
 // Dependency is data that a host lacks of a volume that it owns or serves, or of that
 // volume's base.
@@ -85,13 +82,25 @@ type Diff = api.Diff
 // Drain is a host that is being drained.
 type Drain = api.Drain
 
+// DrainHost is a request that a host leaves, or stays after all.
+type DrainHost = api.DrainHost
+
+// DrainReport is what became of the VMs and data of a host that leaves, or the plan for them.
+type DrainReport = api.DrainReport
+
+// DrainedVM is what became of one VM.
+type DrainedVM = api.DrainedVM
+
 // Error is the JSON form of an error.
 type Error = api.Error
 
-// Evacuate is a request to move all machines away from a place.
+// Evacuate is a request to move all VMs away from a place.
 type Evacuate = api.Evacuate
 
-// Evacuation is a plan for the machines at a place, or what became of it.
+// EvacuatedVM is a VM that has to leave its host. Hosts are SITE/HOST.
+type EvacuatedVM = api.EvacuatedVM
+
+// Evacuation is a plan for the VMs at a place, or what became of it.
 type Evacuation = api.Evacuation
 
 // Event is a change that people want to know of.
@@ -119,6 +128,9 @@ type Group = api.Group
 // GuestKey is the public half of a key pair.
 type GuestKey = api.GuestKey
 
+// HostNotice says why a host takes no new VMs.
+type HostNotice = api.HostNotice
+
 // HostRemoval is what a removal affected, or would affect.
 type HostRemoval = api.HostRemoval
 
@@ -137,12 +149,6 @@ type JoinToken = api.JoinToken
 // space. The entry disappears when the copy is no longer wanted there.
 type Lacking = api.Lacking
 
-// Leave is a request that a host leaves, or stays after all.
-type Leave = api.Leave
-
-// Leaving is a machine that has to leave its host. Hosts are SITE/HOST.
-type Leaving = api.Leaving
-
 // Line is one line of a long response. The first one has the id of its job, the last one a result or
 // an error.
 type Line = api.Line
@@ -156,19 +162,16 @@ type Login = api.Login
 // Map is the state of a lazy copy, as reported by its host.
 type Map = api.Map
 
-// Mark says why a host takes no new machines.
-type Mark = api.Mark
-
 // Measurements is what one host knows for the scheduler.
 type Measurements = api.Measurements
 
 // Membership is a role in a project, or in the cluster.
 type Membership = api.Membership
 
-// Migrate is a request to move a machine.
+// Migrate is a request to move a VM.
 type Migrate = api.Migrate
 
-// Migration is the result of a move, or a preview. In the preview of a machine that runs,
+// Migration is the result of a move, or a preview. In the preview of a VM that runs,
 // MemoryBytes, PauseMs and TotalMs are what to expect at the rate of BytesPerSecond, which was
 // measured.
 type Migration = api.Migration
@@ -185,7 +188,7 @@ type Move = api.Move
 // MoveReport is the result of a hand-off.
 type MoveReport = api.MoveReport
 
-// NBD lists the exports of the block device door.
+// NBD lists the exports of the NBD server.
 type NBD = api.NBD
 
 // NBDExport is one export.
@@ -222,10 +225,10 @@ type Peer = api.Peer
 // Placement is a volume's policy.
 type Placement = api.Placement
 
-// Planned is the plan for one machine.
+// Planned is the plan for one VM.
 type Planned = api.Planned
 
-// Policy is what people have said about a machine or a folder. An empty field leaves it to the folder above.
+// Policy is what people have said about a VM or a folder. An empty field leaves it to the folder above.
 type Policy = api.Policy
 
 // Port is a port of a network.
@@ -274,7 +277,7 @@ type Result = api.Result
 // Rollback is the result of a rollback, or a preview.
 type Rollback = api.Rollback
 
-// RollbackVM is a request to return the disks of a machine to a snapshot.
+// RollbackVM is a request to return the disks of a VM to a snapshot.
 type RollbackVM = api.RollbackVM
 
 // Route sends the packets for a subnet to the port with an address.
@@ -283,14 +286,20 @@ type Route = api.Route
 // Routing says where the packets go that are not for a network's own subnet.
 type Routing = api.Routing
 
-// Schedule is the plan for the machines.
+// Schedule is the plan for the VMs.
 type Schedule = api.Schedule
 
-// ScheduleOption is what a site would mean for a machine's set.
+// ScheduleOption is what a site would mean for a VM's set.
 type ScheduleOption = api.ScheduleOption
 
 // Scrub is a request to verify and repair what a host stores.
 type Scrub = api.Scrub
+
+// SetDNS is a request for the name servers of a network's guests.
+type SetDNS = api.SetDNS
+
+// SetGateway is a request to switch the NAT gateway of a network.
+type SetGateway = api.SetGateway
 
 // SetPolicy is a request to change a Policy. A field that is nil stays; an empty one is removed.
 type SetPolicy = api.SetPolicy
@@ -298,13 +307,16 @@ type SetPolicy = api.SetPolicy
 // SetProject has the settings of a project.
 type SetProject = api.SetProject
 
+// SetRule is a request to add or remove a firewall rule.
+type SetRule = api.SetRule
+
 // Site is a failure domain.
 type Site = api.Site
 
 // Snapshot is a named moment of a volume's content.
 type Snapshot = api.Snapshot
 
-// SnapshotVM is a request for a snapshot of all disks of a machine.
+// SnapshotVM is a request for a snapshot of all disks of a VM.
 type SnapshotVM = api.SnapshotVM
 
 // Status is the state of a host.
@@ -325,12 +337,15 @@ type Takeover = api.Takeover
 // Tether describes the data that a new owner still lacks.
 type Tether = api.Tether
 
-// Ticket opens the screen of a machine once, as a WebSocket with VNC; if it was asked for with ?serial=1, the
+// Ticket opens the screen of a VM once, as a WebSocket with VNC; if it was asked for with ?serial=1, the
 // serial console. It is for web pages, which cannot send a token there. Only the host that made it knows it.
 type Ticket = api.Ticket
 
 // Token lets one host join.
 type Token = api.Token
+
+// TrafficList is the use of the volumes at one host.
+type TrafficList = api.TrafficList
 
 // User is an account.
 type User = api.User
@@ -338,26 +353,26 @@ type User = api.User
 // UserToken proves that a client belongs to a user.
 type UserToken = api.UserToken
 
-// VM describes a machine.
+// VM describes a VM.
 type VM = api.VM
 
-// VMDisk is a disk of a machine.
+// VMDisk is a disk of a VM.
 type VMDisk = api.VMDisk
 
 // VMGuest is what a guest's agent says. It need not be true.
 type VMGuest = api.VMGuest
 
-// VMHistory has the latest moves of a machine, the oldest first. Each host remembers those from
-// it until it restarts, up to a limit for all machines together.
+// VMHistory has the latest moves of a VM, the oldest first. Each host remembers those from
+// it until it restarts, up to a limit for all VMs together.
 type VMHistory = api.VMHistory
 
 // VMList is the response to a listing, sorted by name.
 type VMList = api.VMList
 
-// VMNeeds is what a machine needs of a host. An empty field needs nothing.
+// VMNeeds is what a VM needs of a host. An empty field needs nothing.
 type VMNeeds = api.VMNeeds
 
-// VMNet is a network card of a machine: its port in a network.
+// VMNet is a network card of a VM: its port in a network.
 type VMNet = api.VMNet
 
 // VMRemoval is the result of a removal, or a preview.
@@ -366,13 +381,13 @@ type VMRemoval = api.VMRemoval
 // VMRollback is its result, or a preview.
 type VMRollback = api.VMRollback
 
-// VMSize is what a move of a machine would send.
+// VMSize is what a move of a VM would send.
 type VMSize = api.VMSize
 
 // VMSnapshot is its result.
 type VMSnapshot = api.VMSnapshot
 
-// VMUsage is the resource usage of a machine during the last second.
+// VMUsage is the resource usage of a VM during the last second.
 type VMUsage = api.VMUsage
 
 // Volume describes a volume or an image.

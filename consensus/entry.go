@@ -8,7 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // The formats of a Cluster, version 1. Integers are big-endian. Bytes marked 0 are zero and

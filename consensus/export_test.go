@@ -37,7 +37,7 @@ func NewerEntry(cluster scstore.ClusterID, group scstore.GroupID, c meta.Command
 }
 
 // Disturb gives a host another digest for its newest entry, as another refusal did in release
-// 1f40248.
+// 0.1.
 func (c *Cluster) Disturb(id scstore.GroupID) {
 	g, err := c.group(id)
 	if err != nil {

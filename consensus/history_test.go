@@ -15,7 +15,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // The object of the linearizability check is a counter: opening a volume's fence adds one

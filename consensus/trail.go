@@ -13,7 +13,7 @@ import (
 	"scstore"
 )
 
-// A Moment also covers results. In release 1f40248, the refusal of a DetachPort named any of
+// A Moment also covers results. In release 0.1, the refusal of a DetachPort named any of
 // the ports at which hosts listened for the port, and each host another one. From that entry
 // on, the digests of all hosts differed, although their entries and states were equal, and the
 // hosts ended. Another start did not help: a host found yet another result in its log, or the
@@ -26,7 +26,7 @@ import (
 // older ones. Digests are the same again from there on, also in snapshots: both take one before
 // they send any to a member that lags.
 //
-// A host of 1f40248 only knows Moments. It agrees with this release as long as entries and
+// A host of 0.1 only knows Moments. It agrees with this release as long as entries and
 // results are equal, because both compute the same digests.
 
 // Bounds of a trail.

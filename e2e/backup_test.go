@@ -39,7 +39,7 @@ func TestBackup_AWholeClusterComesBack(t *testing.T) {
 	at(t, s, "b", "vm", "create", "web1", "--volume", "two")
 	at(t, s, "c", "user", "add", "ann", "--no-password")
 	at(t, s, "c", "net", "create", "blue", "--subnet", "10.9.0.0/24")
-	testkit.Eventually(t, "c lists the machine", func() bool { return strings.Contains(names(), "web1") }) // lists do not wait for the log
+	testkit.Eventually(t, "c lists the VM", func() bool { return strings.Contains(names(), "web1") }) // lists do not wait for the log
 	saved := names()
 
 	everywhere(func(site string) { check(t, s.Stop(site)) })

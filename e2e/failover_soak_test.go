@@ -55,7 +55,7 @@ func TestFailover_UntilAGuestAnswers(t *testing.T) {
 }
 
 // TestFailover_WallClocksDecideNothing sets the clock of the owner or its successor an hour wrong, and makes it jump
-// while the lease runs out. A frozen host is a suspended machine whose clock goes on.
+// while the lease runs out. A frozen host is a suspended VM whose clock goes on.
 func TestFailover_WallClocksDecideNothing(t *testing.T) {
 	f := startFailures(t)
 	g, owner := guard(t, f.s, "sync", "--mode", "sync", "--lease", "8s"), "a"

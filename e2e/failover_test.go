@@ -221,7 +221,7 @@ func TestSync_MovesDegradesAndReturnsUnderLoad(t *testing.T) {
 	g.expect(t, s.Host("a").URL("disk"), g.flushed, g.acked+1)
 }
 
-// loseMachine loses site a, where a machine serves a client at site c. It returns the time until that is served again.
+// loseMachine loses site a, where a VM serves a client at site c. It returns the time until that is served again.
 func loseMachine(t *testing.T, s *e2e.Sites, how, lease string) time.Duration {
 	t.Helper()
 	do := func(args ...string) string { t.Helper(); return at(t, s, "c", args...) }

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"scstore/internal/api"
-	"scstore/internal/job"
+	"scstore/internal/api/job"
 	"scstore/internal/testkit"
 )
 

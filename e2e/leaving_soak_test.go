@@ -41,7 +41,7 @@ func TestLeaving_FiveGuestsBeforeTheDeadline(t *testing.T) {
 			check(t, e2e.KillMachines(spot.dir))
 
 			d := job.Result.Departure
-			table := fmt.Sprintf("%d Mbit/s, measured %d MB/s; empty after %.1f s\n| machine | priority | way | pause | runs elsewhere after | why |\n", c.bitsPerSecond/1e6, d.BytesPerSecond/1e6, d.TotalMs/1e3)
+			table := fmt.Sprintf("%d Mbit/s, measured %d MB/s; empty after %.1f s\n| VM | priority | way | pause | runs elsewhere after | why |\n", c.bitsPerSecond/1e6, d.BytesPerSecond/1e6, d.TotalMs/1e3)
 			for _, vm := range d.VMs {
 				table += fmt.Sprintf("| %s | %d | %s | %.0f ms | %.1f s | %s |\n", vm.VM, vm.Priority, vm.Way, vm.PauseMs, vm.DoneMs/1e3, vm.Reason)
 				if vm.Way == api.WayStays || strings.HasPrefix(vm.VM, "large") && vm.Way != api.WayRestart {
@@ -76,7 +76,7 @@ func startFive(t *testing.T, spot *spotHost, names []string) map[string]*vmConso
 }
 
 // checkArrived checks that a guest runs, and that its disk has the last beat that it had flushed at the old host.
-func checkArrived(t *testing.T, s *e2e.Sites, vm api.Departed, flushed int) {
+func checkArrived(t *testing.T, s *e2e.Sites, vm api.DrainedVM, flushed int) {
 	t.Helper()
 	site, _, _ := strings.Cut(vm.To, "/")
 	console := attachConsole(t, s.Folder(site), vm.VM)

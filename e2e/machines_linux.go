@@ -36,7 +36,7 @@ func KillMachines(dir string) error {
 	pids, err := MachinePIDs(dir)
 	for _, pid := range pids {
 		if failed := syscall.Kill(pid, syscall.SIGKILL); failed != nil && !errors.Is(failed, syscall.ESRCH) {
-			err = errors.Join(err, fmt.Errorf("kill machine %d: %w", pid, failed))
+			err = errors.Join(err, fmt.Errorf("kill VM %d: %w", pid, failed))
 		}
 	}
 	return err

@@ -125,7 +125,7 @@ func TestMount_StressNg(t *testing.T) {
 	check(t, os.WriteFile(filepath.Join(at, "after"), []byte("it works"), 0o600))
 }
 
-// TestMount_AGuestBootsFromAFile boots a machine whose disk is a file of the mount.
+// TestMount_AGuestBootsFromAFile boots a VM whose disk is a file of the mount.
 func TestMount_AGuestBootsFromAFile(t *testing.T) {
 	_, _, at := mounted(t)
 	files, err := guestFiles()

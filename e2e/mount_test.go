@@ -65,7 +65,7 @@ func TestMount_IsAFilesystem(t *testing.T) {
 	}
 }
 
-// TestMount_FilesAreVolumes: what is made at one door is there at the others.
+// TestMount_FilesAreVolumes: what is made at one front end is there at the others.
 func TestMount_FilesAreVolumes(t *testing.T) {
 	s, _, at := mounted(t)
 	content := bytes.Repeat([]byte("0123456789abcdef"), 100_000)

@@ -23,7 +23,7 @@ import (
 // netTime is how long each figure of a network is measured, in seconds.
 const netTime = "8"
 
-// TestNet_Speed prints the speed between two machines at two hosts that a cable connects, and
+// TestNet_Speed prints the speed between two VMs at two hosts that a cable connects, and
 // that of the kernel's own VXLAN over the same cable, alone and through WireGuard. Everything shares this machine's cores.
 func TestNet_Speed(t *testing.T) {
 	left, right, a, b := cabled(t, "a", "a")
@@ -88,7 +88,7 @@ func wireGuard(t *testing.T, ends [2]string) (pids []int) {
 	return pids
 }
 
-// TestNet_SpeedOfALongPathThatLosesPackets compares two machines at two sites with TCP between the sites.
+// TestNet_SpeedOfALongPathThatLosesPackets compares two VMs at two sites with TCP between the sites.
 func TestNet_SpeedOfALongPathThatLosesPackets(t *testing.T) {
 	const rtt, loss, seconds = 100 * time.Millisecond, 0.001, 20 // much of that TCP needs to find its speed
 	s := openSites(t, e2e.SitesOptions{Binary: program, RTT: rtt, Loss: loss})

@@ -29,7 +29,7 @@ import (
 // namespaces is how many namespaces netns has created.
 var namespaces atomic.Uint32
 
-// netns creates a network namespace that stands for a machine, and returns its name.
+// netns creates a network namespace that stands for a VM, and returns its name.
 func netns(t *testing.T, machine string) string {
 	t.Helper()
 	name := fmt.Sprintf("scs-%d-%d-%s", os.Getpid(), namespaces.Add(1), machine)
@@ -124,7 +124,7 @@ func dialExposed(t *testing.T, s *e2e.Sites, site, address string) net.Conn {
 	}
 }
 
-// bootFromNet boots a machine without a disk, whose firmware asks for an address, and waits
+// bootFromNet boots a VM without a disk, whose firmware asks for an address, and waits
 // until it has this one.
 func bootFromNet(t *testing.T, options, address string) {
 	t.Helper()
@@ -145,7 +145,7 @@ func bootFromNet(t *testing.T, options, address string) {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("the machine did not get the address %s:\n%s", address, text)
+			t.Fatalf("the VM did not get the address %s:\n%s", address, text)
 		}
 	}
 }
@@ -258,7 +258,7 @@ done
 while :; do sleep 1000; done
 `
 
-// TestNet_AVirtualMachineKeepsItsAddressWhenItMigrates pings a machine before and after.
+// TestNet_AVirtualMachineKeepsItsAddressWhenItMigrates pings a VM before and after.
 //
 //test:slow
 func TestNet_AVirtualMachineKeepsItsAddressWhenItMigrates(t *testing.T) {
@@ -289,11 +289,11 @@ func TestNet_AVirtualMachineKeepsItsAddressWhenItMigrates(t *testing.T) {
 	}
 	at(t, s, "b", "vm", "rm", "prod/Web_1", "--force")
 	if ports := at(t, s, "b", "net", "info", "blue"); strings.Contains(ports, "web-1") {
-		t.Errorf("the port of a removed machine:\n%s", ports)
+		t.Errorf("the port of a removed VM:\n%s", ports)
 	}
 }
 
-// TestNet_TheKernelUnderstandsOurVXLAN: a machine behind a VXLAN device of the kernel gets its
+// TestNet_TheKernelUnderstandsOurVXLAN: a VM behind a VXLAN device of the kernel gets its
 // answers from this process.
 func TestNet_TheKernelUnderstandsOurVXLAN(t *testing.T) {
 	t.Parallel()

@@ -11,7 +11,7 @@ import (
 	"scstore/internal/testkit"
 )
 
-// TestSites_AnOpenSeesWhatWasClosedElsewhere: whatever copy a host has, and at each of its doors. The
+// TestSites_AnOpenSeesWhatWasClosedElsewhere: whatever copy a host has, and at each of its front ends. The
 // file stays at the host that writes it.
 //
 //test:slow

@@ -17,7 +17,7 @@ func TestNotices_AManualDrainOutlastsANoticeAndARestart(t *testing.T) {
 	spot := startSpotHost(t, s)
 	client := s.Client("a")
 	defer client.Close()
-	drain, err := client.Leave(t.Context(), "spot", api.Leave{})
+	drain, err := client.DrainHost(t.Context(), "spot", api.DrainHost{})
 	check(t, err)
 	spot.take(time.Now().Add(10 * time.Minute))
 	spot.await(t, s, "taken", func(p api.Peer) bool { return p.Leaving != nil && strings.HasPrefix(p.Leaving.Why, "AWS") })

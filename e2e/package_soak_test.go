@@ -154,7 +154,7 @@ ip -n $0 addr add 192.0.2.1/24 dev cable; ip -n $1 addr add 192.0.2.2/24 dev cab
 	a.do("scstore image import echo.raw echo")
 	page := openBrowser(t, address)
 	page.logIn("admin", regexp.MustCompile(`password +(\w+)`).FindStringSubmatch(said)[1])
-	page.press("Machines", "Create a machine")
+	page.press("VMs", "Create a VM")
 	page.enter("Name", "web1")
 	page.enter("Memory", "64M\r")
 	page.press("Console")

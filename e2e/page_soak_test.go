@@ -23,7 +23,7 @@ import (
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 	"scstore/internal/testkit"
 )
 
@@ -88,7 +88,7 @@ func (s pageSites) paste(b *browser) {
 	b.do(chromedp.KeyEvent(kb.Escape))
 }
 
-// fleet adds running machines that take next to nothing, and volumes.
+// fleet adds running VMs that take next to nothing, and volumes.
 func (s pageSites) fleet(machines, volumes int) {
 	c := s.Client("ams")
 	defer c.Close()
@@ -120,7 +120,7 @@ func TestPage_LogsInAndRunsAMachine(t *testing.T) {
 	}
 	b.do(chromedp.KeyEvent(pagePassword + kb.Enter))
 	b.sees("main", "All is well")
-	b.press("Machines", "Create a machine")
+	b.press("VMs", "Create a VM")
 	b.enter("Name", "web1")
 	b.enter("Memory", "much"+kb.Enter)
 	b.sees("dialog", "is no size")
@@ -137,10 +137,10 @@ func TestPage_LogsInAndRunsAMachine(t *testing.T) {
 	})
 	b.look("console")
 	b.do(chromedp.KeyEvent(kb.Tab, chromedp.KeyModifiers(chromedp.ModifierShift)), chromedp.KeyEvent(kb.Tab, chromedp.KeyModifiers(chromedp.ModifierShift)))
-	b.press("Back to the machine", "Screen")
+	b.press("Back to the VM", "Screen")
 	b.until("document.querySelector('canvas')?.getContext('2d').getImageData(0, 0, 200, 16).data.some((v, i) => i % 4 === 0 && v > 100)")
 	b.look("screen")
-	b.press("Back to the machine", "Snapshot")
+	b.press("Back to the VM", "Snapshot")
 	b.enter("Name of the snapshot", "first"+kb.Enter)
 	b.sees("#notes", "web1@first was taken")
 	b.press("Snapshot")
@@ -188,7 +188,7 @@ func TestPage_ShowsAMoveAndALostSite(t *testing.T) {
 	b := s.browse("ann")
 	b.sees("main", "30 of 30")
 	b.look("overview")
-	for _, view := range [][2]string{{"Hosts", "MiB of"}, {"Networks", "front"}, {"Events", "was started"}, {"Machines", "B/s"}} {
+	for _, view := range [][2]string{{"Hosts", "MiB of"}, {"Networks", "front"}, {"Events", "was started"}, {"VMs", "B/s"}} {
 		b.press(view[0])
 		b.sees("main", view[1])
 		b.look(strings.ToLower(view[0]))
@@ -212,13 +212,13 @@ func TestPage_ShowsAMoveAndALostSite(t *testing.T) {
 	b.press("Apply the plan", "Apply")
 	b.sees("#notes", "The plan was applied")
 	if host := vmInfo(t, s.run, "mail/db2").Host; host != "ams/ams1" {
-		t.Errorf("the machine is at %s", host)
+		t.Errorf("the VM is at %s", host)
 	}
 
 	b.press("Overview")
 	check(t, syscall.Kill(processes(t, s.Folder("nyc"))[0], syscall.SIGKILL))
 	b.sees("main .alert.bad", "shop/front")
-	b.press("Machines")
+	b.press("VMs")
 	b.sees("tbody tr", "failed")
 	b.look("ill")
 	promoteOnThePage(s, b)
@@ -269,7 +269,7 @@ func TestPage_ShowsTextOfUsersAsText(t *testing.T) {
 	s.run("vm", "create", "--volume", markup, "--memory", "32M", "--description", "</dd><script>alert(3)</script>\u202e", "--tag", "<i>x</i>", "--", "vm "+markup)
 	b.sees("main", markup)
 	b.look("text-overview")
-	b.press("Machines")
+	b.press("VMs")
 	b.sees("table", "<i>x</i>")
 	b.press("vm <script>")
 	b.sees("main", `</dd><script>alert(3)</script>\u202e`)
@@ -285,7 +285,7 @@ func TestPage_ShowsTextOfUsersAsText(t *testing.T) {
 		s.paste(b)
 		b.sees("main", "fra")
 	}
-	b.press("Machines", "Create a machine")
+	b.press("VMs", "Create a VM")
 	b.enter("Name", "vm "+markup+kb.Enter)
 	b.sees("dialog [role=alert]", "<script>alert(1)")
 	b.look("text-error")
@@ -321,11 +321,11 @@ func TestPage_ShowsAReaderOnlyTheOwnProject(t *testing.T) {
 		s.run("vm", "create", name, "--image", "echo")
 	}
 	b := s.browse("bob")
-	for _, view := range []string{"Hosts", "Networks", "Scheduler", "Jobs", "Events", "Volumes", "Overview", "Machines", "shop/web"} {
+	for _, view := range []string{"Hosts", "Networks", "Scheduler", "Jobs", "Events", "Volumes", "Overview", "VMs", "shop/web"} {
 		b.press(view)
 		b.sees("main h1", view)
 		b.look("reader")
-		if text := b.text("main"); strings.Contains(text, "secret") || strings.Contains(text, "Create") && view == "Machines" || strings.Contains(text, "Migrate") {
+		if text := b.text("main"); strings.Contains(text, "secret") || strings.Contains(text, "Create") && view == "VMs" || strings.Contains(text, "Migrate") {
 			t.Errorf("%s: %s", view, text)
 		}
 	}
@@ -345,7 +345,7 @@ func TestPage_TenBrowsersWithAThousandVolumes(t *testing.T) {
 		t.Logf("| %s | %.1f %% of a core | %d MiB |", what, 100*(after-before).Seconds()/d.Seconds(), rss/mib)
 	}
 	measure("no browser", *watchTime/10)
-	for i, view := range []string{"Volumes", "Volumes", "Machines", "Machines", "Overview", "Overview", "Overview", "Hosts", "Jobs", "Scheduler"} {
+	for i, view := range []string{"Volumes", "Volumes", "VMs", "VMs", "Overview", "Overview", "Overview", "Hosts", "Jobs", "Scheduler"} {
 		b := s.browse("ann")
 		b.press(view)
 		if i == 0 {

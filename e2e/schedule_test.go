@@ -88,7 +88,7 @@ func TestSchedule_AMachineFollowsItsClients(t *testing.T) {
 	for site, conn := range clients {
 		converse(t, conn, "it answers at "+site, func() bool { return true })
 	}
-	testkit.Eventually(t, "the counts have followed the machine", func() bool {
+	testkit.Eventually(t, "the counts have followed the VM", func() bool {
 		here, err := client.Measure(t.Context(), false)
 		check(t, err)
 		return len(slices.DeleteFunc(here.Demand, func(d api.Demand) bool { return d.Connections != 1 || d.Bytes < 6000 })) == len(clients)
@@ -234,6 +234,6 @@ func TestLeaving_ANoticeEmptiesTheHost(t *testing.T) {
 	spot.start(t, s)
 	spot.await(t, s, "without a mark", func(p api.Peer) bool { return p.Leaving == nil && p.AtRisk == nil })
 	if sites := at(t, s, "a", "site", "ls"); site == "a" || !strings.Contains(sites, "a1, spot  a1") {
-		t.Errorf("the machine is at %s, and the sites are:\n%s", site, sites)
+		t.Errorf("the VM is at %s, and the sites are:\n%s", site, sites)
 	}
 }

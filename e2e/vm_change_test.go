@@ -81,7 +81,7 @@ func (c *vmConsole) do(format string, args ...any) {
 	}
 }
 
-// shellVM creates a machine with that guest at site a. The result gives commands at a site.
+// shellVM creates a VM with that guest at site a. The result gives commands at a site.
 func shellVM(t *testing.T, name string, args ...string) (s *e2e.Sites, of func(site string) func(...string) string) {
 	t.Helper()
 	s = startSites(t, 4*time.Millisecond, 0)
@@ -94,7 +94,7 @@ func shellVM(t *testing.T, name string, args ...string) (s *e2e.Sites, of func(s
 	}
 }
 
-// A machine gains and loses devices while its guest writes, and moves with them. All commands are given at
+// A VM gains and loses devices while its guest writes, and moves with them. All commands are given at
 // a third site.
 //
 //test:slow
@@ -199,6 +199,6 @@ func TestVM_OtherDevicesMoveAndAutostart(t *testing.T) {
 	awaitVM(t, do, "sata", api.VMRunning)
 	said := s.Host("b").Said()
 	if first, second := strings.Index(said, "vm=scsi run=2"), strings.Index(said, "vm=sata run=2"); first < 0 || second < first || vmInfo(t, do, "uefi").State != api.VMStopped {
-		t.Errorf("the machines did not start as they ask for:\n%s", said)
+		t.Errorf("the VMs did not start as they ask for:\n%s", said)
 	}
 }

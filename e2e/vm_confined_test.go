@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"scstore/e2e"
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 )
 
 // processOf returns the QEMU of a VM, its user, and what the kernel says about it.

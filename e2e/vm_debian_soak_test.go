@@ -59,7 +59,7 @@ func (w *world) ssh(t *testing.T, port, script string) (string, error) {
 		script, filepath.Join(w.dir, "id"), port, hostA)
 }
 
-// boot starts a machine, and waits until cloud-init has ended.
+// boot starts a VM, and waits until cloud-init has ended.
 func (w *world) boot(t *testing.T, name, port string) {
 	t.Helper()
 	run(t, w.a, "net", "expose", name+":22", "--port", port)
@@ -73,7 +73,7 @@ func (w *world) boot(t *testing.T, name, port string) {
 	})
 }
 
-// The first day of a machine. Host b has no capabilities, like a process that root does not run.
+// The first day of a VM. Host b has no capabilities, like a process that root does not run.
 func TestDebian_FirstDay(t *testing.T) {
 	disk, w := debianFile(t, "root.raw"), newWorld(t, "setpriv --bounding-set=-all --inh-caps=-all")
 	do := func(args ...string) string { t.Helper(); return run(t, w.a, args...) }

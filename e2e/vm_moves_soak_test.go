@@ -21,7 +21,7 @@ import (
 const (
 	vmMoves     = 20
 	vmsToEmpty  = 5       // on the site that is evacuated
-	evacuateCap = 5 * mib // bytes a second of each machine
+	evacuateCap = 5 * mib // bytes a second of each VM
 )
 
 // speaker is a client that sends random bytes to an echo server without a pause, and wants them
@@ -78,7 +78,7 @@ func (s *speaker) pause(t *testing.T) time.Duration {
 	return longest
 }
 
-// TestVM_TwentyMovesUnderClients moves a running machine there and back between two sites. Its guest
+// TestVM_TwentyMovesUnderClients moves a running VM there and back between two sites. Its guest
 // writes to its disk. One client at the third site keeps a connection to its address, and another
 // one to its exposed port.
 func TestVM_TwentyMovesUnderClients(t *testing.T) {
@@ -131,7 +131,7 @@ func TestVM_TwentyMovesUnderClients(t *testing.T) {
 	}
 }
 
-// TestVM_EvacuationUnderACap empties a site with several running machines.
+// TestVM_EvacuationUnderACap empties a site with several running VMs.
 func TestVM_EvacuationUnderACap(t *testing.T) {
 	s := startSites(t, vmRTT, vmRate)
 	do := func(args ...string) string { t.Helper(); return at(t, s, "a", args...) }
@@ -146,7 +146,7 @@ func TestVM_EvacuationUnderACap(t *testing.T) {
 		VMs []struct{ Migration api.Migration }
 	}
 	check(t, json.Unmarshal([]byte(do("--json", "vm", "evacuate", "--site", "a", "--bandwidth", fmt.Sprint(evacuateCap))), &all))
-	t.Logf("%d machines in %s", len(all.VMs), rounded(time.Since(begun)))
+	t.Logf("%d VMs in %s", len(all.VMs), rounded(time.Since(begun)))
 	for _, vm := range all.VMs {
 		for _, step := range vm.Migration.Steps {
 			if rate := float64(step.Bytes) / step.Ms * 1000; step.Name == "memory" && rate > 1.1*evacuateCap {

@@ -154,7 +154,7 @@ func makeDisk(t *testing.T, path string, size int64) {
 	check(t, f.Close())
 }
 
-// moveOurs moves a machine with scstore. The image of its disk is at both sites.
+// moveOurs moves a VM with scstore. The image of its disk is at both sites.
 func moveOurs(t *testing.T, disk string) (j journey) {
 	t.Helper()
 	s := startSites(t, vmRTT, 0) // the rate is for the move

@@ -24,7 +24,7 @@ type viewer struct {
 	picture *image.RGBA
 }
 
-// view opens a machine's screen as a person does.
+// view opens a VM's screen as a person does.
 func view(t testing.TB, dir, name string) *viewer {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, "--host", "unix:"+dir+"/api.sock", "vm", "console", name, "--graphical")

@@ -89,7 +89,7 @@ var guestFiles = sync.OnceValues(func() (files [2]string, err error) {
 	return files, kernel.MakeInitramfs(context.Background(), files[1], guestInit, "virtio_pci", "virtio_blk", "virtio_net", "isofs", "evdev", "button", "pvpanic-mmio")
 })
 
-// createVM creates a machine that boots the tests' guest. If the test fails, the machines below
+// createVM creates a VM that boots the tests' guest. If the test fails, the VMs below
 // dir are killed at its end.
 func createVM(t testing.TB, dir string, run func(args ...string) string, name string, args ...string) {
 	t.Helper()
@@ -163,14 +163,14 @@ func (c *vmConsole) say(word string) {
 	check(c.t, err)
 }
 
-// vmInfo returns what a host says of a machine.
+// vmInfo returns what a host says of a VM.
 func vmInfo(t testing.TB, run func(args ...string) string, name string) (vm api.VM) {
 	t.Helper()
 	check(t, json.Unmarshal([]byte(run("--json", "vm", "info", name)), &vm))
 	return vm
 }
 
-// awaitVM waits until a machine is in a state.
+// awaitVM waits until a VM is in a state.
 func awaitVM(t testing.TB, run func(args ...string) string, name string, state api.VMState) (vm api.VM) {
 	t.Helper()
 	testkit.Eventually(t, name+" is "+string(state), func() bool {
@@ -197,7 +197,7 @@ func fails(t testing.TB, s *e2e.Server, code int, texts []string, args ...string
 	}
 }
 
-// A machine lives through restarts of its host, guests that switch themselves off, and a
+// A VM lives through restarts of its host, guests that switch themselves off, and a
 // killed process.
 //
 //test:slow
@@ -210,7 +210,7 @@ func TestVM_Life(t *testing.T) {
 	check(t, os.WriteFile(user, []byte("#cloud-config\n@user data\n"), 0o600))
 	createVM(t, dir, do, "prod/web1", "--size", "64M", "--cpus", "2", "--user-data", user, "--restart", "on-failure")
 	if vm := vmInfo(t, do, "prod/web1"); vm.State != api.VMStopped || vm.CPUs != 2 || len(vm.Disks) != 2 {
-		t.Errorf("a new machine: %+v", vm)
+		t.Errorf("a new VM: %+v", vm)
 	}
 	do("vm", "start", "prod/web1")
 	console := attachConsole(t, dir, "prod/web1")
@@ -249,19 +249,19 @@ func TestVM_Life(t *testing.T) {
 	do("vm", "start", "prod/web1")
 	attachConsole(t, dir, "prod/web1").expect("@start 3")
 	check(t, e2e.KillMachines(dir))
-	testkit.Eventually(t, "the machine runs again", func() bool {
+	testkit.Eventually(t, "the VM runs again", func() bool {
 		vm = vmInfo(t, do, "prod/web1")
 		return vm.State == api.VMRunning && vm.Restarts == 1
 	})
 	attachConsole(t, dir, "prod/web1").expect("@start 4")
 	do("vm", "rm", "--force", "prod/web1")
 	if left := processes(t, dir); len(left) > 0 {
-		t.Errorf("after the machine was removed, these processes are left: %v", left)
+		t.Errorf("after the VM was removed, these processes are left: %v", left)
 	}
 }
 
 // A guest that sleeps, wakes up, or whose kernel panics is shown so. A console that is watched follows
-// the machine into its next run.
+// the VM into its next run.
 //
 //test:slow
 func TestVM_StatesOfTheGuest(t *testing.T) {
@@ -283,7 +283,7 @@ func TestVM_StatesOfTheGuest(t *testing.T) {
 	console.expect("@heard sleep")
 
 	console.say("panic")
-	testkit.Eventually(t, "the machine runs again", func() bool {
+	testkit.Eventually(t, "the VM runs again", func() bool {
 		vm := vmInfo(t, do, "web1")
 		return vm.State == api.VMRunning && vm.Restarts == 1
 	})
@@ -319,7 +319,7 @@ func watch(t testing.TB, command func(ctx context.Context) (string, error)) (end
 	}
 }
 
-// processes returns the machines' processes in the stores below dir.
+// processes returns the VMs' processes in the stores below dir.
 func processes(t testing.TB, dir string) []int {
 	t.Helper()
 	pids, err := e2e.MachinePIDs(dir)
@@ -386,20 +386,20 @@ func TestVM_BadInputChangesNothing(t *testing.T) {
 	fails(t, s, 3, []string{"no host remembers", "--to"}, "vm", "migrate", "vm", "--back")
 	fails(t, s, 3, []string{"while it runs"}, "vm", "console", "vm")
 
-	// A kernel that is none: the machine says so, and stays stopped.
+	// A kernel that is none: the VM says so, and stays stopped.
 	do("vm", "create", "broken", "--size", "1M", "--kernel", filepath.Join(dir, "store.json"))
 	fails(t, s, 5, []string{"qemu", "kernel"}, "vm", "start", "broken")
 	if vm := vmInfo(t, do, "broken"); vm.State != api.VMFailed || vm.Detail == "" {
-		t.Errorf("a machine that cannot boot: %+v", vm)
+		t.Errorf("a VM that cannot boot: %+v", vm)
 	}
 	do("vm", "rm", "broken")
 	do("vm", "rm", "vm")
 	if after := names(); !slices.Equal(after, []string{"data", "disk", "taken"}) {
-		t.Errorf("after the machines were removed there are the volumes %q", after)
+		t.Errorf("after the VMs were removed there are the volumes %q", after)
 	}
 }
 
-// A machine moves to another site with its disks and back, also while its console is watched
+// A VM moves to another site with its disks and back, also while its console is watched
 // from the first site, and without the power button.
 //
 //test:slow
@@ -491,7 +491,7 @@ func (c *vmConsole) beats(enough func(n int) bool) (b heartbeat) {
 	}
 }
 
-// consoleThere attaches to a machine's console as soon as it is at a site.
+// consoleThere attaches to a VM's console as soon as it is at a site.
 func consoleThere(t testing.TB, s *e2e.Sites, site, name string) *vmConsole {
 	t.Helper()
 	client := s.Client(site)
@@ -503,7 +503,7 @@ func consoleThere(t testing.TB, s *e2e.Sites, site, name string) *vmConsole {
 	return attachConsole(t, s.Folder(site), name)
 }
 
-// moveTo moves the machine web1 to a site: with post-copy, or to a by an evacuation of b.
+// moveTo moves the VM web1 to a site: with post-copy, or to a by an evacuation of b.
 func moveTo(t testing.TB, s *e2e.Sites, to string) (moved api.Migration, err error) {
 	if to != "a" {
 		out, err := s.Run(t.Context(), "c", "--json", "vm", "migrate", "web1", "--to", to, "--post-copy")
@@ -515,7 +515,7 @@ func moveTo(t testing.TB, s *e2e.Sites, to string) (moved api.Migration, err err
 	}
 	out, err := s.Run(t.Context(), "c", "--json", "vm", "evacuate", "--site", "b", "--to", to, "--bandwidth", "200M")
 	if err = errors.Join(err, json.Unmarshal([]byte(out), &all)); err == nil && len(all.VMs) != 1 {
-		err = fmt.Errorf("the evacuation moved %d machines: %s", len(all.VMs), out)
+		err = fmt.Errorf("the evacuation moved %d VMs: %s", len(all.VMs), out)
 	}
 	if err != nil {
 		return moved, err
@@ -523,7 +523,7 @@ func moveTo(t testing.TB, s *e2e.Sites, to string) (moved api.Migration, err err
 	return all.VMs[0].Migration, nil
 }
 
-// startReachable starts the machine web1 at site a, in the network blue. It returns its console, and
+// startReachable starts the VM web1 at site a, in the network blue. It returns its console, and
 // a connection of a client in that network, at site c, and a function that makes another one.
 func startReachable(t *testing.T, s *e2e.Sites, flags ...string) (*vmConsole, net.Conn, func() net.Conn) {
 	t.Helper()
@@ -588,7 +588,7 @@ func TestVM_MigratesWhileItRuns(t *testing.T) {
 	console.expect("@heard grown")
 	do("vm", "stop", "--force", "web1")
 	if text := watched(); !strings.Contains(text, fmt.Sprintf("@beat %d.", last)) {
-		t.Errorf("vm console has not followed the machine to beat %d: %q", last, text[max(0, len(text)-1000):])
+		t.Errorf("vm console has not followed the VM to beat %d: %q", last, text[max(0, len(text)-1000):])
 	}
 	guest := dial(t, s.Host("a").URL("web1"))
 	disk := make([]byte, 16)
@@ -599,5 +599,5 @@ func TestVM_MigratesWhileItRuns(t *testing.T) {
 	}
 	do("vm", "rm", "web1")
 	do("net", "detach", "blue", "client")
-	do("net", "rm", "blue") // the machine's port is gone, too
+	do("net", "rm", "blue") // the VM's port is gone, too
 }

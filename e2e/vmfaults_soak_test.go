@@ -25,7 +25,7 @@ var diskFull = vmFault{
 func (f *vmFaults) otherFile(site string) string { return filepath.Join(f.s.Folder(site), "other") }
 
 // TestVM_FaultsAtEachStep has the steps of a migration fail at each end, and prints what became of
-// the machine. See internal/machine/live.go for the steps. It moves between two sites with small disks.
+// the VM. See internal/compute/lifecycle/live.go for the steps. It moves between two sites with small disks.
 func TestVM_FaultsAtEachStep(t *testing.T) {
 	binary, err := forced()
 	check(t, err)

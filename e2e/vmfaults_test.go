@@ -16,7 +16,7 @@ import (
 // vmFaultsRTT is between the sites.
 const vmFaultsRTT = 40 * time.Millisecond
 
-// vmFault is something that fails while a machine moves from one site to another. Its repair, if
+// vmFault is something that fails while a VM moves from one site to another. Its repair, if
 // any, follows when the command has ended.
 type vmFault struct {
 	name         string
@@ -45,7 +45,7 @@ var (
 	}
 )
 
-// vmFaults is a cluster with a machine that moves between the sites a and b while something fails.
+// vmFaults is a cluster with a VM that moves between the sites a and b while something fails.
 type vmFaults struct {
 	t testing.TB
 	s *e2e.Sites
@@ -74,7 +74,7 @@ func (f *vmFaults) info() api.VM {
 	return vmInfo(f.t, func(args ...string) string { f.t.Helper(); return at(f.t, f.s, "c", args...) }, "web1")
 }
 
-// boot starts the machine, and returns its console and its site.
+// boot starts the VM, and returns its console and its site.
 func (f *vmFaults) boot() (*vmConsole, string) {
 	f.t.Helper()
 	at(f.t, f.s, "c", "vm", "start", "web1")
@@ -82,9 +82,9 @@ func (f *vmFaults) boot() (*vmConsole, string) {
 	return attachConsole(f.t, f.s.Folder(site), "web1"), site
 }
 
-// suffer moves the machine, and has a fault strike when reached returns. Then there is one process
-// of the machine, which runs, or runs after vm start, and its disk has all that the guest had
-// flushed. It returns what the command said, and what became of the machine.
+// suffer moves the VM, and has a fault strike when reached returns. Then there is one process
+// of the VM, which runs, or runs after vm start, and its disk has all that the guest had
+// flushed. It returns what the command said, and what became of the VM.
 func (f *vmFaults) suffer(fault vmFault, reached func(from, to string), let func(from string), flags ...string) (said string) {
 	f.t.Helper()
 	console, from := f.boot()
@@ -125,7 +125,7 @@ func (f *vmFaults) suffer(fault vmFault, reached func(from, to string), let func
 		}
 	}
 	var vm api.VM
-	testkit.Eventually(f.t, "the machine is at rest", func() bool {
+	testkit.Eventually(f.t, "the VM is at rest", func() bool {
 		vm = f.info()
 		n := len(processes(f.t, filepath.Dir(f.s.Folder("a"))))
 		site, _, _ := strings.Cut(vm.Host, "/")
@@ -202,7 +202,7 @@ func (f *vmFaults) awaitGuest(site string) {
 	testkit.Eventually(f.t, "the guest is at "+site, func() bool { return strings.HasPrefix(f.info().Host, site+"/") })
 }
 
-// Any fault leaves one machine, with its disk as it was flushed: while memory moves, and right after
+// Any fault leaves one VM, with its disk as it was flushed: while memory moves, and right after
 // the guest has moved, when its disk follows. The table of all steps is in TestVM_FaultsAtEachStep, a
 // soak test.
 //

@@ -73,7 +73,7 @@ func TestWatching_ShowsAMachineAndThenLostSites(t *testing.T) {
 	startReachable(t, s, "--user-data", userData)
 	g := guard(t, s, "disk", "--mode", "sync", "--lease", "3s", "--degrade-after", "1s")
 	ended := g.load(t, s.Host("a").URL("disk"))
-	testkit.Eventually(t, "top shows the machine and the busy volume", func() bool {
+	testkit.Eventually(t, "top shows the VM and the busy volume", func() bool {
 		var top struct {
 			VMs     []struct{ Usage api.VMUsage }
 			Volumes []struct {

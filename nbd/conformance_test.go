@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -311,7 +311,7 @@ func TestConformance_RawBytesAgainstOursAndTheOracles(t *testing.T) {
 	if err := os.Truncate(file, diskBytes); err != nil {
 		t.Fatal(err)
 	}
-	e := serve(t, map[string]door.Device{"disk": nbdtest.NewMemDevice(diskBytes, false, nbdtest.Hooks{})}, nbd.Options{})
+	e := serve(t, map[string]blockdev.Device{"disk": nbdtest.NewMemDevice(diskBytes, false, nbdtest.Hooks{})}, nbd.Options{})
 	qemuSocket, nbdkitSocket := filepath.Join(dir, "q"), filepath.Join(dir, "n")
 	peers := []peerServer{
 		{"ours", func() (net.Conn, error) { return net.Dial("unix", e.socket) }, func(c conformanceCase) string { return c.want }},

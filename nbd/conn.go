@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 )
 
 const (
@@ -66,7 +66,7 @@ type conn struct {
 	open       bool        // export must be closed, and a slot returned
 	inside     bool        // export.Gate counts the loop as inside
 	keep       func() bool // stops watching export.Revoked; may be nil
-	dev        door.Device
+	dev        blockdev.Device
 	size       int64
 	readOnly   bool
 	who        insistent // if the export is read-only

@@ -12,7 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
@@ -71,8 +71,8 @@ func TestServer_AClientThatDoesNotReadDelaysNobody(t *testing.T) {
 			if err := d.WriteAt(random(8*mib, 1), 0); err != nil {
 				t.Fatal(err)
 			}
-			e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{})
-			e.exports.gate = &door.Gate{}
+			e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{})
+			e.exports.gate = &blockdev.Gate{}
 			nc, err := net.Dial("unix", e.socket)
 			if err != nil {
 				t.Fatal(err)
@@ -110,7 +110,7 @@ func TestServer_AClientThatDoesNotReadDelaysNobody(t *testing.T) {
 
 func TestServer_AClientThatDoesNotReadIsCutOff(t *testing.T) {
 	d := nbdtest.NewMemDevice(8*mib, false, nbdtest.Hooks{})
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{SendTimeout: 50 * time.Millisecond})
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{SendTimeout: 50 * time.Millisecond})
 	nc, err := net.Dial("unix", e.socket)
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +135,7 @@ func TestServer_ClientsThatDoNotReadKeepNoMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	reg := prometheus.NewRegistry()
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{MaxReplyBytes: long, Registerer: reg}) // one reply
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{MaxReplyBytes: long, Registerer: reg}) // one reply
 	for range 3 {
 		nc, err := net.Dial("unix", e.socket)
 		if err != nil {
@@ -182,7 +182,7 @@ func TestServer_ASlowReaderIsNotCutOff(t *testing.T) {
 		if err := d.WriteAt(random(8*mib, 1), 0); err != nil {
 			t.Fatal(err)
 		}
-		server := nbd.NewServer(nbd.Options{Exports: &exports{devices: map[string]door.Device{"disk": d}}, SendTimeout: timeout})
+		server := nbd.NewServer(nbd.Options{Exports: &exports{devices: map[string]blockdev.Device{"disk": d}}, SendTimeout: timeout})
 		l := oneClient{nc: make(chan net.Conn, 1)}
 		l.closed, l.close = context.WithCancel(t.Context())
 		nc, theirs := net.Pipe()
@@ -206,7 +206,7 @@ func TestServer_ASlowReaderIsNotCutOff(t *testing.T) {
 }
 
 func TestServer_TheHandshakeTimeLimitCoversWriting(t *testing.T) {
-	devices := map[string]door.Device{}
+	devices := map[string]blockdev.Device{}
 	for i := range 200 {
 		devices[string(random(2000, uint64(i)))] = nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})
 	}

@@ -1,4 +1,4 @@
-// Package nbd is the NBD door: a server that exports volumes to unmodified
+// Package nbd is the NBD server: a server that exports volumes to unmodified
 // hypervisors and tools (qemu, libnbd, nbdkit's clients, fio, the kernel), and
 // the small client that import, export and load generation use.
 //

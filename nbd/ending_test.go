@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
@@ -19,7 +19,7 @@ import (
 
 // failing is a device every operation of which fails once err is set.
 type failing struct {
-	door.Device
+	blockdev.Device
 	err atomic.Pointer[error]
 }
 
@@ -95,7 +95,7 @@ func TestServer_ADeviceThatIsGoneEndsTheConnectionWithoutAnAnswer(t *testing.T) 
 		for _, gone := range []error{scstore.ErrFenced, scstore.ErrClosed, context.Canceled} {
 			t.Run(fmt.Sprint(name, "/", gone), func(t *testing.T) {
 				d := &failing{Device: nbdtest.NewMemDevice(4*mib, false, nbdtest.Hooks{})}
-				e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{})
+				e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{})
 				c, err := nbd.Dial(t.Context(), e.url("disk"), nbd.DialOptions{})
 				if err != nil {
 					t.Fatal(err)
@@ -118,7 +118,7 @@ func TestServer_ARevokedExportAnswersNoError(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, revoke := context.WithCancel(t.Context())
 			d := &failing{Device: nbdtest.NewMemDevice(4*mib, false, nbdtest.Hooks{})}
-			e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{})
+			e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{})
 			e.exports.revoked = ctx
 			c, err := nbd.Dial(t.Context(), e.url("disk"), nbd.DialOptions{})
 			if err != nil {
@@ -139,7 +139,7 @@ func TestServer_ErrorsCarryTheirText(t *testing.T) {
 	for name, operation := range operations {
 		t.Run(name, func(t *testing.T) {
 			d := &failing{Device: nbdtest.NewMemDevice(4*mib, false, nbdtest.Hooks{})}
-			e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{})
+			e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{})
 			c := e.dial(t, "disk", nbd.DialOptions{})
 			why := fmt.Errorf("block 7 of größe 3: %w", scstore.ErrCorrupt)
 			d.err.Store(&why)

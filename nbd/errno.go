@@ -91,7 +91,7 @@ func (e Errno) Is(target error) bool {
 	}
 }
 
-// errnoTable is this door's mapping from sentinels to error values. The order matters only
+// errnoTable is this front end's mapping from sentinels to error values. The order matters only
 // for an error that wraps several.
 //
 // For a client, EPERM means "this will never work here", and ENOSPC means "pause, and retry

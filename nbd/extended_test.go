@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
@@ -41,7 +41,7 @@ func TestClient_OneRequestCoversMoreThan4GiB(t *testing.T) {
 	const size = 6 * gib
 	reg := prometheus.NewRegistry()
 	d := nbdtest.NewMemDevice(size, false, nbdtest.Hooks{})
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{Registerer: reg})
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{Registerer: reg})
 	c := e.dial(t, "disk", nbd.DialOptions{})
 	if err := c.WriteAt(t.Context(), []byte("data"), 5*gib, 0); err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func (d dense) Status(off, length int64, dst []scstore.Range) ([]scstore.Range, 
 // A hand-off does not wait until a long request is done.
 func TestServer_LongRequestsLetAPauseIn(t *testing.T) {
 	const size = 10 * gib
-	gate := &door.Gate{}
+	gate := &blockdev.Gate{}
 	paused, steps := make(chan error, 1), make(chan int64, 8)
 	d := nbdtest.NewMemDevice(size, false, nbdtest.Hooks{Discard: func(_, length int64) error {
 		steps <- length
@@ -91,7 +91,7 @@ func TestServer_LongRequestsLetAPauseIn(t *testing.T) {
 		}
 		return nil
 	}})
-	e := serve(t, map[string]door.Device{"disk": dense{d}}, nbd.Options{})
+	e := serve(t, map[string]blockdev.Device{"disk": dense{d}}, nbd.Options{})
 	e.exports.gate = gate
 	c := e.dial(t, "disk", nbd.DialOptions{})
 	trimmed := make(chan error, 1)
@@ -183,7 +183,7 @@ func TestServer_OneExtentCostsLittle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{})
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{})
 	c := e.dial(t, "disk", nbd.DialOptions{})
 	r := nbd.Request{Cmd: nbd.CmdBlockStatus, Flags: nbd.CmdFlagReqOne, Length: c.Size()}
 	if err := c.Do(t.Context(), &r); err != nil || len(r.Ranges) != 1 || r.Ranges[0].Length != 4096 {

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
 
 func TestFile_WaitsAtTheGate(t *testing.T) {
 	t.Parallel()
-	x := nbd.Export{Device: nbdtest.NewMemDevice(4096, false, nbdtest.Hooks{}), Gate: &door.Gate{}}
+	x := nbd.Export{Device: nbdtest.NewMemDevice(4096, false, nbdtest.Hooks{}), Gate: &blockdev.Gate{}}
 	if _, err := x.File(t.Context()).WriteAt([]byte("end"), 4093); err != nil {
 		t.Fatal(err)
 	}

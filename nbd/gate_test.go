@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
@@ -19,7 +19,7 @@ import (
 // observed is a device that knows whether it is in use, and how often it was while it had
 // to be at rest.
 type observed struct {
-	door.Device
+	blockdev.Device
 	running, writes, broken atomic.Int64
 	rests                   atomic.Bool
 }
@@ -43,11 +43,11 @@ func (o *observed) Flush(ctx context.Context) error {
 	return o.Device.Flush(ctx)
 }
 
-func gated(t *testing.T) (*env, *door.Gate, *observed) {
+func gated(t *testing.T) (*env, *blockdev.Gate, *observed) {
 	t.Helper()
 	d := &observed{Device: nbdtest.NewMemDevice(8*mib, false, nbdtest.Hooks{})}
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{})
-	e.exports.gate = &door.Gate{}
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{})
+	e.exports.gate = &blockdev.Gate{}
 	return e, e.exports.gate, d
 }
 
@@ -170,8 +170,8 @@ func TestGate_AnEndWhilePausedAnswersNothing(t *testing.T) {
 func TestGate_PauseGivesUpWithItsContext(t *testing.T) {
 	entered, release := make(chan struct{}), make(chan struct{})
 	d := nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})
-	e := serve(t, map[string]door.Device{"disk": &stalling{Device: d, entered: entered, release: release}}, nbd.Options{})
-	e.exports.gate = &door.Gate{}
+	e := serve(t, map[string]blockdev.Device{"disk": &stalling{Device: d, entered: entered, release: release}}, nbd.Options{})
+	e.exports.gate = &blockdev.Gate{}
 	c := e.dial(t, "disk", nbd.DialOptions{})
 	answer := make(chan error, 1)
 	go func() { answer <- c.Flush(context.Background()) }()
@@ -193,7 +193,7 @@ func TestGate_PauseGivesUpWithItsContext(t *testing.T) {
 
 // stalling is a device whose flush waits.
 type stalling struct {
-	door.Device
+	blockdev.Device
 	entered, release chan struct{}
 }
 

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -30,10 +30,10 @@ const (
 
 // exports serves devices by name, and counts how many are open.
 type exports struct {
-	devices map[string]door.Device
+	devices map[string]blockdev.Device
 	open    atomic.Int64
 	err     error // what Open answers, if set
-	gate    *door.Gate
+	gate    *blockdev.Gate
 	revoked context.Context
 
 	mu    sync.Mutex
@@ -113,7 +113,7 @@ type env struct {
 }
 
 // serve starts a server for the test; it must end without an error.
-func serve(t testing.TB, devices map[string]door.Device, o nbd.Options) *env {
+func serve(t testing.TB, devices map[string]blockdev.Device, o nbd.Options) *env {
 	t.Helper()
 	e := &env{exports: &exports{devices: devices}, served: make(chan error, 1)}
 	o.Exports = e.exports
@@ -172,7 +172,7 @@ func (e *env) dial(t testing.TB, name string, o nbd.DialOptions) *nbd.Client {
 func memory(t testing.TB, sizeBytes int64, hooks nbdtest.Hooks) (*env, *nbdtest.MemDevice) {
 	t.Helper()
 	d := nbdtest.NewMemDevice(sizeBytes, false, hooks)
-	return serve(t, map[string]door.Device{"disk": d}, nbd.Options{}), d
+	return serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{}), d
 }
 
 func wantIs(t testing.TB, err, want error) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -19,7 +19,7 @@ import (
 // A client that rejects a read-only export again and again, as QEMU does after its volume has moved, gets
 // an error in the end. Those that read it do not.
 func TestServer_RefusesAClientThatRejectsAReadOnlyExport(t *testing.T) {
-	e := serve(t, map[string]door.Device{"disk": nbdtest.NewMemDevice(mib, true, nbdtest.Hooks{}), "other": nbdtest.NewMemDevice(mib, true, nbdtest.Hooks{})}, nbd.Options{})
+	e := serve(t, map[string]blockdev.Device{"disk": nbdtest.NewMemDevice(mib, true, nbdtest.Hooks{}), "other": nbdtest.NewMemDevice(mib, true, nbdtest.Hooks{})}, nbd.Options{})
 	for range 30 {
 		c := e.dial(t, "other", nbd.DialOptions{})
 		if err := errors.Join(c.ReadAt(t.Context(), make([]byte, 512), 0), c.Close()); err != nil {
@@ -44,7 +44,7 @@ func TestServer_RefusesAClientThatRejectsAReadOnlyExport(t *testing.T) {
 // handedOver is a disk that another host owns after move.
 type handedOver struct {
 	mu      sync.Mutex
-	device  door.Device
+	device  blockdev.Device
 	revoked context.Context
 	end     context.CancelFunc
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -122,7 +122,7 @@ func TestInterop_NbdinfoSeesAFirstClassServer(t *testing.T) {
 }
 
 func TestInterop_NbdinfoListsExports(t *testing.T) {
-	devices := map[string]door.Device{}
+	devices := map[string]blockdev.Device{}
 	for _, name := range []string{"a", "b/c", "d e"} {
 		devices[name] = nbdtest.NewMemDevice(mib, name == "a", nbdtest.Hooks{})
 	}

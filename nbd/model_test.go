@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
@@ -234,5 +234,5 @@ func TestMemDevice_PassesTheDeviceSuite(t *testing.T) {
 	nbdtest.TestDevice(t, func(_ testing.TB, sizeBytes int64) nbdtest.Device {
 		return nbdtest.NewMemDevice(sizeBytes, false, nbdtest.Hooks{})
 	})
-	var _ nbdtest.Device = door.Device(nil) // the same interface
+	var _ nbdtest.Device = blockdev.Device(nil) // the same interface
 }

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
@@ -15,7 +15,7 @@ import (
 
 // revocable serves one device, all of whose connections can be ended.
 type revocable struct {
-	device  door.Device
+	device  blockdev.Device
 	revoked context.Context
 	open    atomic.Int64
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 )
 
 // The server's defaults and limits.
@@ -43,7 +43,7 @@ type ExportInfo struct {
 
 // Export is an open export. Close is called once, after the last use of Device.
 type Export struct {
-	Device      door.Device
+	Device      blockdev.Device
 	Name        string // the canonical name
 	Description string
 	MultiConn   bool // a flush on one connection covers writes acknowledged on any
@@ -59,7 +59,7 @@ type Export struct {
 	// Hold is called for each snapshot that a connection will compare with. It keeps the snapshot
 	// until Close, or returns why that is impossible. nil: nothing removes them.
 	Hold  func(since string) error
-	Gate  *door.Gate // shared by the connections of a volume; nil: always open
+	Gate  *blockdev.Gate // shared by the connections of a volume; nil: always open
 	Close func() error
 }
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -25,7 +25,7 @@ func random(n int, seed uint64) []byte {
 }
 
 func TestClient_SeesWhatTheServerSays(t *testing.T) {
-	e := serve(t, map[string]door.Device{
+	e := serve(t, map[string]blockdev.Device{
 		"disk":  nbdtest.NewMemDevice(16*mib, false, nbdtest.Hooks{}),
 		"a/b c": nbdtest.NewMemDevice(4096, true, nbdtest.Hooks{}),
 	}, nbd.Options{})
@@ -361,7 +361,7 @@ func TestServer_CloseIsBoundedByItsTimeout(t *testing.T) {
 		<-ctx.Done() // Close returns only if its timeout ends this
 		return ctx.Err()
 	}})
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{CloseTimeout: 50 * time.Millisecond})
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{CloseTimeout: 50 * time.Millisecond})
 	c := e.dial(t, "disk", nbd.DialOptions{})
 	go func() { _ = c.Flush(context.Background()); close(gate) }()
 	<-entered
@@ -376,7 +376,7 @@ func TestServer_CloseIsBoundedByItsTimeout(t *testing.T) {
 
 func TestServer_AtTheLimitClientsWaitInTheBacklog(t *testing.T) {
 	d := nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})
-	e := serve(t, map[string]door.Device{"disk": d}, nbd.Options{MaxConnections: 2})
+	e := serve(t, map[string]blockdev.Device{"disk": d}, nbd.Options{MaxConnections: 2})
 	a := e.dial(t, "disk", nbd.DialOptions{})
 	e.dial(t, "disk", nbd.DialOptions{})
 	type result struct {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -49,7 +49,7 @@ func TestServer_StrangersDoNotFillTheLog(t *testing.T) {
 	for what, step := range flood {
 		t.Run(what, func(t *testing.T) {
 			log := &lockedBuffer{}
-			e := serve(t, map[string]door.Device{"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})},
+			e := serve(t, map[string]blockdev.Device{"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})},
 				nbd.Options{Logger: slog.New(slog.NewTextHandler(log, nil))})
 			nc, err := net.Dial("unix", e.socket)
 			if err != nil {
@@ -72,7 +72,7 @@ func TestServer_StrangersDoNotFillTheLog(t *testing.T) {
 
 func TestServer_ConnectionsThatComeAndGoDoNotFillTheLog(t *testing.T) {
 	log := &lockedBuffer{}
-	e := serve(t, map[string]door.Device{"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})},
+	e := serve(t, map[string]blockdev.Device{"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})},
 		nbd.Options{Logger: slog.New(slog.NewTextHandler(log, nil))})
 	for i := range 1000 {
 		nc, err := net.Dial("unix", e.socket)
@@ -93,7 +93,7 @@ func TestServer_ConnectionsThatComeAndGoDoNotFillTheLog(t *testing.T) {
 
 func TestServer_IdleConnectionsKeepNobodyOut(t *testing.T) {
 	const most = 20
-	e := serve(t, map[string]door.Device{"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})},
+	e := serve(t, map[string]blockdev.Device{"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{})},
 		nbd.Options{MaxConnections: 4, MaxHandshakes: most})
 	idle := make([]net.Conn, 3*most)
 	for i := range idle {
@@ -132,7 +132,7 @@ func TestServer_IdleConnectionsKeepNobodyOut(t *testing.T) {
 func TestServer_WhoOnlyAskedLivesOn(t *testing.T) {
 	ctx, revoke := context.WithCancel(t.Context())
 	defer revoke()
-	e := serve(t, map[string]door.Device{
+	e := serve(t, map[string]blockdev.Device{
 		"disk": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{}), "other": nbdtest.NewMemDevice(mib, false, nbdtest.Hooks{}),
 	}, nbd.Options{})
 	e.exports.revoked = ctx

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 	"scstore/nbd"
 	"scstore/nbd/nbdtest"
 )
@@ -107,19 +107,19 @@ func (k known) Open(ctx context.Context, name string) (nbd.Export, error) {
 }
 
 // serveTLS serves a device to bob, with TLS, and returns the address.
-func serveTLS(t testing.TB, authority *signer, d door.Device) string {
+func serveTLS(t testing.TB, authority *signer, d blockdev.Device) string {
 	t.Helper()
 	return serveAs(t, sign(t, authority, "server", time.Now().Add(time.Hour)), d)
 }
 
 // serveAs is serveTLS with another certificate.
-func serveAs(t testing.TB, own *signer, d door.Device) string {
+func serveAs(t testing.TB, own *signer, d blockdev.Device) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := nbd.NewServer(nbd.Options{Exports: known{&exports{devices: map[string]door.Device{"disk": d}}, "bob"}})
+	s := nbd.NewServer(nbd.Options{Exports: known{&exports{devices: map[string]blockdev.Device{"disk": d}}, "bob"}})
 	served := make(chan error, 1)
 	go func() {
 		served <- s.ServeTLS(context.Background(), l, &tls.Config{

@@ -225,7 +225,7 @@ func (w *World) doAt(action int, h *host, c *replica) {
 // moveSome moves one or more of the volumes that a host owns.
 func (w *World) moveSome(h *host) {
 	var volumes []scstore.VolumeID
-	for _, id := range w.volumes[1:] { // the first one moves with its machine
+	for _, id := range w.volumes[1:] { // the first one moves with its VM
 		c := h.copyOf(id)
 		if t, ok := h.state.Holder(id); ok && t.Holder == h.disk && h.acknowledges(c) && h.sourceOf(id) == nil && w.one(2) {
 			volumes = append(volumes, id)

@@ -7,7 +7,7 @@
 // its own pace; hand-offs are driven by handoff.Source and handoff.Target; replicas
 // move by propagate.Jump, through real frames, answered by propagate.Offer and
 // propagate.Answerer. Which role a host takes, what it reports, keeps and drops, and where a
-// promote goes on are the decisions of internal/replica/core, as on a real host. A virtual machine
+// promote goes on are the decisions of internal/storage/replica/core, as on a real host. A virtual machine
 // starts, waits and continues where vmm.Next says. What is left is written here as a small model
 // (host.go, move.go, replica.go, promote.go, vm.go).
 //
@@ -42,10 +42,10 @@
 //	I8  A host that has promised to refuse data under a fence answers nothing under it.
 //	I9  In the end every volume has one owner, every placed replica is at the head, and all
 //	    hosts have the same state, byte for byte.
-//	I10 A run of the machine executes at one host at most, and finds its disk as it left it. In the
-//	    end the machine runs at the owner of its disk.
+//	I10 A run of the VM executes at one host at most, and finds its disk as it left it. In the
+//	    end the VM runs at the owner of its disk.
 //	I11 The scheduler begins no move without a majority.
-//	I12 A host that gets a notice while nothing else fails is empty by its deadline: the machine runs
+//	I12 A host that gets a notice while nothing else fails is empty by its deadline: the VM runs
 //	    elsewhere, and other hosts have all of its disk.
 //	I13 An owner acknowledges nothing once the cluster has revoked its fence, with clocks 1.8 % apart.
 //	I14 A takeover from the in-sync set keeps every flush that was answered.

@@ -6,7 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/replica/core"
+	"scstore/internal/storage/replica/core"
 )
 
 // standby holds a host's lease and in-sync state for the guarded volume. A crash clears it.

@@ -7,7 +7,7 @@ import (
 	"scstore"
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
-	"scstore/internal/replica/core"
+	"scstore/internal/storage/replica/core"
 	"scstore/vmm/schedule"
 )
 
@@ -53,9 +53,9 @@ type host struct {
 	notice     *notice
 	standby    standby
 	flushing   bool // the guarded volume
-	starting   bool // a process of the machine
+	starting   bool // a process of the VM
 
-	guest *guest // the machine's process, if any
+	guest *guest // the VM's process, if any
 }
 
 // replica is a disk's copy of a volume.

@@ -7,7 +7,7 @@ import (
 	"scstore"
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
-	"scstore/internal/replica/core"
+	"scstore/internal/storage/replica/core"
 )
 
 // mark is the durable record of a host that is draining: what it has sent, or may have.

@@ -6,7 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/replica/core"
+	"scstore/internal/storage/replica/core"
 )
 
 // promotePatience is how long a promotion waits for further answers.

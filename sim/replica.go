@@ -8,7 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/replica/core"
+	"scstore/internal/storage/replica/core"
 	"scstore/propagate"
 	"scstore/propagate/wire"
 )

@@ -17,7 +17,7 @@ const noticeTime = 60 * time.Second
 // notice says that a host is about to be taken.
 type notice struct {
 	liveEnd, graceEnd, end time.Duration
-	usedBytes              int64 // of the machine's memory: at a byte a second, some fit into the time
+	usedBytes              int64 // of the VM's memory: at a byte a second, some fit into the time
 }
 
 // survey returns the world as a host knows it. Hosts that it cannot reach are stale.
@@ -47,7 +47,7 @@ func (h *host) survey() *schedule.World {
 	return known
 }
 
-// tickScheduler is a check of a host that takes itself for the leader. The machine's host may have lost its majority
+// tickScheduler is a check of a host that takes itself for the leader. The VM's host may have lost its majority
 // by the time that it is asked; then the log refuses the move.
 func (h *host) tickScheduler() {
 	w := h.w
@@ -63,10 +63,10 @@ func (h *host) tickScheduler() {
 		return
 	}
 	if w.count.Scheduled++; !w.quorum(h) {
-		w.fail("%s moves the machine without a majority", h.disk)
+		w.fail("%s moves the VM without a majority", h.disk)
 	}
 	from, to := w.hostOf(meta.DiskID(plan.Due.Moves[0].From)), w.hostOf(meta.DiskID(plan.Due.Moves[0].To))
-	w.say("the scheduler moves the machine to %s: %s", to.disk, plan.Due.Reason)
+	w.say("the scheduler moves the VM to %s: %s", to.disk, plan.Due.Reason)
 	w.send(h, from, func() { from.migrate(to) })
 }
 
@@ -108,7 +108,7 @@ func (h *host) tickNotice() {
 	}
 }
 
-// sendAway takes the next step of a move of the machine, live or with a shutdown.
+// sendAway takes the next step of a move of the VM, live or with a shutdown.
 func (h *host) sendAway(to *host, live bool) {
 	w := h.w
 	switch vm, _ := h.state.VM(vmID); {
@@ -126,8 +126,8 @@ func (h *host) sendAway(to *host, live bool) {
 	}
 }
 
-// emptyHost gives the machine's host a notice in a world at rest, while the guest writes. Once the host says that it is
-// empty, the others must have all of the machine's disk (I12).
+// emptyHost gives the VM's host a notice in a world at rest, while the guest writes. Once the host says that it is
+// empty, the others must have all of the VM's disk (I12).
 func (w *World) emptyHost() {
 	id := w.volumes[0]
 	vm, _ := w.check.ref.VM(vmID)
@@ -158,7 +158,7 @@ func (w *World) emptyHost() {
 		})))
 	})
 	if !left {
-		w.fail("%s says that it is empty, and has the only blocks of the machine's disk", h.disk)
+		w.fail("%s says that it is empty, and has the only blocks of the VM's disk", h.disk)
 	}
 	w.settle()
 }

@@ -40,7 +40,7 @@ const (
 	BugContinuesEarly     // a restarted host lets a paused guest continue because of an old state
 	BugUnverified         // a copy does not verify the blocks of a position without a digest in the log
 	BugMovesAlone         // the scheduler takes every world to have a majority
-	BugLeavesBlocks       // a host that leaves is done when its machine runs elsewhere
+	BugLeavesBlocks       // a host that leaves is done when its VM runs elsewhere
 	BugOutstaysLease      // an owner acknowledges after its lease
 	BugTakesEarly         // a successor does not wait for the end of the lease
 	BugFlushesAlone       // a flush in mode sync does not wait for the in-sync set
@@ -67,7 +67,7 @@ type Count struct {
 	Undigested                                                      int // epochs that were committed without a digest
 	WrongBlocks                                                     int // in answers to jumps
 	Stranded                                                        int // volumes with all copies on the lost host
-	Migrations, Migrated                                            int // of the running machine
+	Migrations, Migrated                                            int // of the running VM
 	Scheduled, Withheld                                             int // moves that the scheduler began; its checks without a majority
 	Notices, LeftLive, LeftCold                                     int
 	SyncFlushes, Takeovers                                          int // of the guarded volume
@@ -100,7 +100,7 @@ type World struct {
 	puts      uint32
 	ids       int
 	weights   [actions]int
-	clientsAt *host // of the machine
+	clientsAt *host // of the VM
 
 	guarded  scstore.VolumeID // has mode sync and automatic failover; zero: none
 	isolated *host            // is cut off from all, whatever else heals

@@ -65,7 +65,7 @@ func replay(t *testing.T, seed uint64) {
 	}
 }
 
-// In the first of these worlds a plain move of a disk meets a migration of its machine. In the second a host that is
+// In the first of these worlds a plain move of a disk meets a migration of its VM. In the second a host that is
 // to be emptied has an earlier notice.
 func TestWorld_RareSeeds(t *testing.T) {
 	for _, seed := range []uint64{3714, 15649} {
@@ -122,14 +122,14 @@ func TestWorld_ReachesEachKindOfEvent(t *testing.T) {
 	per("wrong blocks", sum.WrongBlocks, 1)
 	per("snapshots", sum.Snapshots, 1)
 	per("clones", sum.Clones, 10)
-	per("migrations of the running machine", sum.Migrated, 5)
+	per("migrations of the running VM", sum.Migrated, 5)
 	per("moves by the scheduler", sum.Scheduled, 5)
 	per("checks without a majority", sum.Withheld, 5)
 	per("flushes in mode sync", sum.SyncFlushes, 1)
 	per("takeovers", sum.Takeovers, 20)
 	per("notices", sum.Notices, 2)
-	per("machines that left live", sum.LeftLive, 5)
-	per("machines that left with a restart", sum.LeftCold, 5)
+	per("VMs that left live", sum.LeftLive, 5)
+	per("VMs that left with a restart", sum.LeftCold, 5)
 }
 
 func TestWorld_IsTheSameEachTime(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"scstore/consensus/meta"
-	"scstore/internal/replica/core"
+	"scstore/internal/storage/replica/core"
 	"scstore/vmm"
 )
 
@@ -23,7 +23,7 @@ type guest struct {
 	from   *migration // that brings its memory here; nil once the guest is complete
 }
 
-// migration is a command that moves the running machine, at the host that it leaves.
+// migration is a command that moves the running VM, at the host that it leaves.
 type migration struct {
 	at, to *host
 	run    uint64
@@ -34,7 +34,7 @@ type migration struct {
 	held   bool    // the guest is complete at the target
 }
 
-// newVM creates the machine. Its disk is the first volume.
+// newVM creates the VM. Its disk is the first volume.
 func (w *World) newVM() {
 	w.commit(meta.Command{Op: meta.CreateVM{VM: meta.VM{
 		ID: vmID, Name: "vm", CPUs: 1, CPUModel: vmm.CPUModel, MemoryBytes: 1 << 30, Disks: []meta.VMDisk{{Volume: w.volumes[0]}},
@@ -43,7 +43,7 @@ func (w *World) newVM() {
 	w.commit(meta.Command{Op: meta.SetVM{ID: vmID, Wanted: meta.VMRunning}})
 }
 
-// vmID identifies the machine.
+// vmID identifies the VM.
 var vmID = meta.VMID{1}
 
 // useVM is the running guest: it checks that its disk is as the guest left it, and uses it.
@@ -70,7 +70,7 @@ func (w *World) useVM() {
 	}
 }
 
-// disturbVM is what guests, people and the kernel do to a machine.
+// disturbVM is what guests, people and the kernel do to a VM.
 func (w *World) disturbVM(h *host) {
 	switch w.rng.IntN(8) {
 	case 0:
@@ -79,7 +79,7 @@ func (w *World) disturbVM(h *host) {
 		h.ask("vm", meta.SetVM{ID: vmID, Wanted: meta.VMRunning})
 	case 4:
 		if h.guest != nil {
-			w.say("the machine's process at %s is killed", h.disk)
+			w.say("the VM's process at %s is killed", h.disk)
 			h.guest = &guest{Process: vmm.Process{Run: h.guest.Run}}
 		}
 	case 5:
@@ -161,18 +161,18 @@ func (h *host) startVM(g *guest, started func()) {
 	})
 }
 
-// migrate begins to move the running machine to another host.
+// migrate begins to move the running VM to another host.
 func (h *host) migrate(to *host) {
 	vm, _ := h.state.VM(vmID)
 	if to == h || h.migration != nil || vm.Disk != h.disk || vmm.WayOf(&vm, false) != vmm.Live {
 		return
 	}
-	h.w.say("%s migrates the machine to %s", h.disk, to.disk)
+	h.w.say("%s migrates the VM to %s", h.disk, to.disk)
 	h.w.count.Migrations++
 	h.migration = &migration{at: h, to: to, run: vm.Run, begun: h.w.now}
 }
 
-// tickVM drives the machine, and a migration from this host. A migration that fails leaves the rest
+// tickVM drives the VM, and a migration from this host. A migration that fails leaves the rest
 // to settleVM.
 func (h *host) tickVM() {
 	h.settleVM()
@@ -197,7 +197,7 @@ func (h *host) tickVM() {
 	}
 }
 
-// expectVM starts a process for the memory of a machine, if the newest state says that it comes here.
+// expectVM starts a process for the memory of a VM, if the newest state says that it comes here.
 func (h *host) expectVM(m *migration) {
 	vm, _ := h.w.check.ref.VM(vmID)
 	if h.starting || h.guest != nil || h.witness || vm.Disk != m.at.disk || vm.Run != m.run || vm.Wanted != meta.VMMigrating {
@@ -241,31 +241,31 @@ func (h *host) sendVM(m *migration) {
 	})
 }
 
-// unsettledVM says what is missing until the machine runs where its disk is, and only there.
+// unsettledVM says what is missing until the VM runs where its disk is, and only there.
 func (w *World) unsettledVM() error {
 	vm, _ := w.check.ref.VM(vmID)
 	if w.stranded(w.volumes[0]) {
 		return nil
 	}
 	if vm.Wanted != meta.VMRunning || vm.Report != (meta.VMReport{Run: vm.Run, State: meta.VMRunning, Disk: vm.Disk}) {
-		return fmt.Errorf("the machine should be %d at %s, run %d; reported is %+v", vm.Wanted, vm.Disk, vm.Run, vm.Report)
+		return fmt.Errorf("the VM should be %d at %s, run %d; reported is %+v", vm.Wanted, vm.Disk, vm.Run, vm.Report)
 	}
 	for _, h := range w.data() {
 		here := h.guest != nil && h.guest.Phase == vmm.Running && h.guest.Run == vm.Run
 		if !h.lost && (here != (h.disk == vm.Disk) || !here && h.guest != nil || h.migration != nil) {
-			return fmt.Errorf("the machine is at %s, run %d; %s has %+v", vm.Disk, vm.Run, h.disk, h.guest)
+			return fmt.Errorf("the VM is at %s, run %d; %s has %+v", vm.Disk, vm.Run, h.disk, h.guest)
 		}
 	}
 	return nil
 }
 
-// guests checks that a run of the machine executes at one host at most.
+// guests checks that a run of the VM executes at one host at most.
 func (k *checker) guests() {
 	runs := map[uint64]*host{}
 	for _, h := range k.w.data() {
 		if g := h.guest; g != nil && g.Phase == vmm.Running {
 			if other := runs[g.Run]; other != nil {
-				k.w.fail("run %d of the machine executes at %s and %s", g.Run, other.disk, h.disk)
+				k.w.fail("run %d of the VM executes at %s and %s", g.Run, other.disk, h.disk)
 			}
 			runs[g.Run] = h
 		}

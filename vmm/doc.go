@@ -1,5 +1,5 @@
 // Package vmm has the rules for virtual machines, and the interface of a hypervisor. It has no
-// I/O, goroutines or clock. Package machine carries the rules out, and package qemu implements the
+// I/O, goroutines or clock. Package VM carries the rules out, and package qemu implements the
 // interface.
 //
 // A virtual machine runs at the host that owns its disks. Its record in the replicated state
@@ -9,7 +9,7 @@
 //
 // Invariants:
 //
-//	I1 A host starts a process only while it owns all disks of the machine, and only for a run
+//	I1 A host starts a process only while it owns all disks of the VM, and only for a run
 //	   that no host has reported yet.
 //	I2 A process of another run is killed. So is a process at a host that does not own the disks.
 //	I3 The end of a run is reported to the log before the remains of its process are removed.

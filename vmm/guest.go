@@ -8,7 +8,7 @@ import (
 	"scstore"
 )
 
-// Guest is what a machine uses at its host, and needs at the next one. The zero value of a field needs
+// Guest is what a VM uses at its host, and needs at the next one. The zero value of a field needs
 // nothing: older releases do not send it.
 type Guest struct {
 	MemoryBytes    int64  // which only the host can judge

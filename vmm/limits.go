@@ -6,7 +6,7 @@ import (
 	"scstore"
 )
 
-// Limits of a machine's hardware.
+// Limits of a VM's hardware.
 const (
 	MaxCPUs        = 255
 	MaxMemoryBytes = 1008 << 30
@@ -14,7 +14,7 @@ const (
 	MaxSATA        = 6  // disks on that bus
 )
 
-// CheckSize returns an error if no hypervisor could start such a machine. Errors: ErrInvalid.
+// CheckSize returns an error if no hypervisor could start such a VM. Errors: ErrInvalid.
 func CheckSize(cpus uint32, memoryBytes int64, cards int) error {
 	switch {
 	case cpus > MaxCPUs:

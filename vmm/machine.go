@@ -9,7 +9,7 @@ import (
 )
 
 // CPUModel is the oldest name of what a guest sees: its processor and the rest of its hardware. They
-// are the same at every host, so that the machine can move. Accel has the names that a host offers.
+// are the same at every host, so that the VM can move. Accel has the names that a host offers.
 const CPUModel = "x86-64-v2"
 
 // PlainModel is the last one that is not Equipped.
@@ -19,7 +19,7 @@ const PlainModel = "x86-64-v2-pc7.2"
 type Accel struct {
 	Name string // KVM, or "tcg" for emulation
 	Why  string
-	// The rest is empty for a single machine.
+	// The rest is empty for a single VM.
 	Vendor     string   // of the host's processor, which guests on KVM see
 	Models     []string // the fixed names that Spec.CPUModel can have here, the newest first
 	Parts      []string // of which other names can be made here: see Hardware.Needs
@@ -32,7 +32,7 @@ type Accel struct {
 // KVM is the name of hardware virtualization.
 const KVM = "kvm"
 
-// Sending is the memory of a machine on its way to another host.
+// Sending is the memory of a VM on its way to another host.
 type Sending interface {
 	// FirstPass returns when all memory was sent once. progress is in bytes of memory.
 	FirstPass(ctx context.Context, progress func(done, total int64)) error
@@ -50,28 +50,28 @@ type Sending interface {
 	Cancel(ctx context.Context)
 }
 
-// Hypervisor runs machines on this host. Processes outlive the one that started them, and
-// are found again. Safe for concurrent use; calls for one machine must not overlap, except
+// Hypervisor runs VMs on this host. Processes outlive the one that started them, and
+// are found again. Safe for concurrent use; calls for one VM must not overlap, except
 // for those that only read, and Console.
 type Hypervisor interface {
 	Devices
 	Guests
-	// AfterBoot calls f if the host was booted since it last ran machines, until f has returned nil once.
+	// AfterBoot calls f if the host was booted since it last ran VMs, until f has returned nil once.
 	AfterBoot(f func() error) error
 	// Installed returns an error if a program is missing. Errors: ErrNotFound.
 	Installed() error
-	// Check returns how machines run here. The first call runs a test guest. Errors: those of
+	// Check returns how VMs run here. The first call runs a test guest. Errors: those of
 	// Installed.
 	Check(ctx context.Context) (Accel, error)
-	// Machines returns the ids of all machines that have a process here, or had one that
+	// Machines returns the ids of all VMs that have a process here, or had one that
 	// was not removed.
 	Machines() ([]meta.VMID, error)
-	// Process returns the state of a machine's process.
+	// Process returns the state of a VM's process.
 	Process(ctx context.Context, id meta.VMID) (Process, error)
 	// Start starts a process. It returns once the guest runs. Errors: ErrInvalid, with the message
 	// of the hypervisor. After an error there is no process.
 	Start(ctx context.Context, s Spec) error
-	// Accel returns how a machine's process runs; the zero value without one.
+	// Accel returns how a VM's process runs; the zero value without one.
 	Accel(id meta.VMID) Accel
 	// Resident returns how much memory a process has used so far, in bytes; 0 if that is unknown.
 	Resident(id meta.VMID) int64
@@ -97,7 +97,7 @@ type Hypervisor interface {
 	PowerDown(ctx context.Context, id meta.VMID) error
 	// Console attaches to the guest's serial console. The recent output comes first.
 	Console(id meta.VMID) (io.ReadWriteCloser, error)
-	// Close releases the resources of this process. Machines continue to run.
+	// Close releases the resources of this process. VMs continue to run.
 	Close() error
 }
 

@@ -2,7 +2,7 @@ package vmm
 
 import "scstore/consensus/meta"
 
-// Phase is the state of a machine's process on this host.
+// Phase is the state of a VM's process on this host.
 type Phase uint8
 
 // The phases.
@@ -16,7 +16,7 @@ const (
 	Waiting              // paused because a disk had no space for a write
 )
 
-// Process is the state of a machine's process on this host.
+// Process is the state of a VM's process on this host.
 type Process struct {
 	Phase  Phase
 	Run    uint64 // to which the process belongs
@@ -37,7 +37,7 @@ const (
 	ReportRunning      // to the log, as the three that follow
 	ReportStopped
 	ReportFailed
-	Resume // record that the machine is not being moved any more, and runs again
+	Resume // record that the VM is not being moved any more, and runs again
 	Pause  // stop the processors of a guest, which is Held then
 )
 
@@ -51,7 +51,7 @@ func (s Step) String() string {
 func (s Step) Reports() bool { return s == ReportRunning || s == ReportStopped || s == ReportFailed }
 
 // Next returns the next step of a host. here says that the host owns the disks; moved, that a
-// command of this host is moving the machine.
+// command of this host is moving the VM.
 func Next(vm *meta.PlacedVM, here, moved bool, p Process) Step {
 	alive := p.Phase != Absent
 	reported := vm.Report.Run == vm.Run && vm.Run > 0
@@ -87,7 +87,7 @@ func Next(vm *meta.PlacedVM, here, moved bool, p Process) Step {
 	return Nothing
 }
 
-// WithoutLease returns what becomes of the next step while the host's lease on the disks is over. The machine may
+// WithoutLease returns what becomes of the next step while the host's lease on the disks is over. The VM may
 // run at another host soon, so its guest must do nothing here.
 func WithoutLease(next Step, vm *meta.PlacedVM, p Process) Step {
 	switch {
@@ -99,7 +99,7 @@ func WithoutLease(next Step, vm *meta.PlacedVM, p Process) Step {
 	return Nothing
 }
 
-// run returns the next step for a machine that should run here. reported says that the log
+// run returns the next step for a VM that should run here. reported says that the log
 // knows of the run.
 func run(vm *meta.PlacedVM, p Process, reported bool) Step {
 	switch p.Phase {
@@ -109,13 +109,13 @@ func run(vm *meta.PlacedVM, p Process, reported bool) Step {
 		}
 		return Start
 	case Running:
-		if !reported || vm.Report.Disk != vm.Disk {
+		if !reported || vm.Report.Disk != vm.Host() {
 			return ReportRunning
 		} else if vm.Paused() && vm.Wanted == meta.VMRunning && !p.Asleep {
 			return Pause
 		}
 	case Held, Waiting:
-		if vm.Paused() && p.Phase == Held && vm.Report.Disk == vm.Disk { // after a move it runs for a moment, to take its disks
+		if vm.Paused() && p.Phase == Held && vm.Report.Disk == vm.Host() { // after a move it runs for a moment, to take its disks
 			return Nothing
 		}
 		return Continue

@@ -10,14 +10,14 @@ import (
 	"scstore/vmm"
 )
 
-// host is one of the hosts of a world: a process, and whether a command moves the machine.
+// host is one of the hosts of a world: a process, and whether a command moves the VM.
 type host struct {
-	disk    meta.DiskID
+	disk    meta.HostID
 	process vmm.Process
 	moving  bool
 }
 
-// world has a machine of two disks, in the real replicated state, and two hosts that do what
+// world has a VM of two disks, in the real replicated state, and two hosts that do what
 // Next says.
 type world struct {
 	t     *testing.T
@@ -87,7 +87,7 @@ func (w *world) once() {
 // act does one step of a host and reports whether there was one.
 func (w *world) act(h *host) bool {
 	vm := w.vm()
-	step := vmm.Next(&vm, vm.Disk == h.disk, h.moving, h.process)
+	step := vmm.Next(&vm, vm.Host() == h.disk, h.moving, h.process)
 	if step != vmm.Nothing {
 		w.trace = append(w.trace, fmt.Sprintf("%s: %v, %+v", h.disk, step, h.process))
 	}
@@ -96,7 +96,7 @@ func (w *world) act(h *host) bool {
 	case vmm.Nothing:
 		return false
 	case vmm.Start:
-		if vm.Disk != h.disk || h.process.Phase != vmm.Absent {
+		if vm.Host() != h.disk || h.process.Phase != vmm.Absent {
 			w.fail("%s starts a second copy", h.disk)
 		}
 		h.process = vmm.Process{Phase: vmm.Running, Run: vm.Run}
@@ -106,7 +106,7 @@ func (w *world) act(h *host) bool {
 		h.process = vmm.Process{}
 		return true
 	case vmm.Continue:
-		if vm.Disk != h.disk || h.process.Detail == arriving {
+		if vm.Host() != h.disk || h.process.Detail == arriving {
 			w.fail("%s continues a guest that is not there", h.disk)
 		}
 		h.process.Phase = vmm.Running
@@ -138,7 +138,7 @@ func (w *world) settle() {
 	for _, h := range w.hosts {
 		running := h.process.Phase == vmm.Running
 		moves := vm.Wanted == meta.VMMoving || vm.Wanted == meta.VMMigrating
-		if want := vm.Wanted == meta.VMRunning && vm.Disk == h.disk; running != want && !moves {
+		if want := vm.Wanted == meta.VMRunning && vm.Host() == h.disk; running != want && !moves {
 			w.fail("at rest: at host %s it runs: %v, want %v", h.disk, running, want)
 		}
 	}
@@ -194,7 +194,7 @@ func TestNext_RandomLives(t *testing.T) {
 				if h.process.Phase == vmm.Running {
 					h.process.Phase = []vmm.Phase{vmm.Off, vmm.Broken, vmm.Silent, vmm.Running}[rng.IntN(4)]
 				}
-			case 5, 6: // a command that moves the machine
+			case 5, 6: // a command that moves the VM
 				w.settleSilent()
 				from, to := w.sides()
 				from.moving = true
@@ -234,7 +234,7 @@ const (
 )
 
 // TestNext_LiveMigrationsSurviveEachFault: one fault before each step, with each decision. In
-// the end one copy runs, at the host that owns the disks, or the machine has stopped because its
+// the end one copy runs, at the host that owns the disks, or the VM has stopped because its
 // only copy has.
 func TestNext_LiveMigrationsSurviveEachFault(t *testing.T) {
 	for wrong := noFault; wrong <= lastFault; wrong++ {
@@ -245,10 +245,10 @@ func TestNext_LiveMigrationsSurviveEachFault(t *testing.T) {
 					w.must(meta.SetVM{ID: id, Wanted: meta.VMRunning})
 					w.settle()
 					if w.migrate(wrong, at, handOff, busy); wrong == noFault && w.vm().Wanted != meta.VMRunning {
-						w.fail("the machine has stopped")
+						w.fail("the VM has stopped")
 					}
-					if vm := w.vm(); wrong == noFault && handOff != (vm.Disk == "b") || vm.Run != 1 && wrong != sourceKilled {
-						w.fail("fault %d at step %d: run %d at %s", wrong, at, vm.Run, vm.Disk)
+					if vm := w.vm(); wrong == noFault && handOff != (vm.Host() == "b") || vm.Run != 1 && wrong != sourceKilled {
+						w.fail("fault %d at step %d: run %d at %s", wrong, at, vm.Run, vm.Host())
 					}
 				}
 			}
@@ -256,7 +256,7 @@ func TestNext_LiveMigrationsSurviveEachFault(t *testing.T) {
 	}
 }
 
-// migrate moves a running machine from host a to host b, as a command does: each step needs the
+// migrate moves a running VM from host a to host b, as a command does: each step needs the
 // one before.
 func (w *world) migrate(wrong fault, at int, handOff, busy bool) {
 	w.t.Helper()

@@ -16,12 +16,12 @@ import (
 type Cluster struct {
 	VMs    []meta.PlacedVM
 	Hosts  []meta.Host
-	Silent map[meta.DiskID]bool                // hosts that do not answer
-	Copies map[scstore.VolumeID][]meta.Replica // of the first disk of each machine, which is the largest as a rule
-	Rules  map[string]schedules.Rules          // by machine
+	Silent map[meta.HostID]bool                // hosts that do not answer
+	Copies map[scstore.VolumeID][]meta.Replica // of the first disk of each VM, which is the largest as a rule
+	Rules  map[string]schedules.Rules          // by VM
 }
 
-// Leaving is a machine that has to leave its host.
+// Leaving is a VM that has to leave its host.
 type Leaving struct {
 	meta.PlacedVM
 	To []meta.Host // that may take it, the best first
@@ -29,7 +29,7 @@ type Leaving struct {
 
 // world converts the cluster. Nothing of it is measured, so all hosts count as equally large and equally near.
 func (c *Cluster) world() (w schedule.World, hosts map[string]meta.Host) {
-	hosts, names := map[string]meta.Host{}, map[meta.DiskID]string{}
+	hosts, names := map[string]meta.Host{}, map[meta.HostID]string{}
 	for _, h := range c.Hosts {
 		if h.State == meta.HostActive && !h.Witness {
 			hosts[h.Name], names[h.Disk] = h, h.Name
@@ -45,15 +45,15 @@ func (c *Cluster) world() (w schedule.World, hosts map[string]meta.Host) {
 	for i := range c.VMs {
 		vm := &c.VMs[i]
 		w.Machines = append(w.Machines, schedule.Machine{
-			Name: vm.Name, Host: names[vm.Disk], Rules: c.Rules[vm.Name], Runs: UsesDisks(vm), MemoryBytes: vm.MemoryBytes,
-			Behind: Behind(c.Copies[vm.Disks[0].Volume], func(d meta.DiskID) string { return names[d] }),
+			Name: vm.Name, Host: names[vm.Host()], Rules: c.Rules[vm.Name], Runs: UsesDisks(vm), MemoryBytes: vm.MemoryBytes,
+			Behind: Behind(c.Copies[vm.Disks[0].Volume], func(d meta.HostID) string { return names[d] }),
 		})
 	}
 	return w, hosts
 }
 
 // Behind returns schedule.Machine.Behind for the replicas of a volume.
-func Behind(replicas []meta.Replica, name func(meta.DiskID) string) map[string]int {
+func Behind(replicas []meta.Replica, name func(meta.HostID) string) map[string]int {
 	behind := map[string]int{}
 	for _, r := range replicas {
 		newer := 0
@@ -69,7 +69,7 @@ func Behind(replicas []meta.Replica, name func(meta.DiskID) string) map[string]i
 	return behind
 }
 
-// Places returns the hosts to which a machine could move, the best first. from and to are SITE or SITE/HOST; to may
+// Places returns the hosts to which a VM could move, the best first. from and to are SITE or SITE/HOST; to may
 // be empty. Errors: ErrNotFound.
 func (c *Cluster) Places(vm *meta.PlacedVM, from, to string) (list []meta.Host, err error) {
 	with := *c
@@ -92,10 +92,10 @@ func NoHost(name string, r schedule.Ranking) error {
 	return r.Err()
 }
 
-// Evacuate chooses new hosts for all machines at a place, by name, and counts each at the best one from then
+// Evacuate chooses new hosts for all VMs at a place, by name, and counts each at the best one from then
 // on. Places and errors are those of Places.
 func (c *Cluster) Evacuate(from, to string) (list []Leaving, err error) {
-	leaves := map[meta.DiskID]bool{}
+	leaves := map[meta.HostID]bool{}
 	for _, h := range c.Hosts {
 		if (&schedule.Host{Name: h.Name, Site: h.Site}).IsAt(from) && h.State == meta.HostActive {
 			leaves[h.Disk] = true
@@ -107,7 +107,7 @@ func (c *Cluster) Evacuate(from, to string) (list []Leaving, err error) {
 	slices.SortFunc(c.VMs, func(a, b meta.PlacedVM) int { return strings.Compare(a.Name, b.Name) })
 	for i := range c.VMs {
 		vm := &c.VMs[i]
-		if !leaves[vm.Disk] {
+		if !leaves[vm.Host()] {
 			continue
 		}
 		hosts, err := c.Places(vm, from, to)

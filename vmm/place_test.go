@@ -12,17 +12,17 @@ import (
 
 // evacuated has three sites, of which b has two hosts and d none that is active.
 func evacuated() *vmm.Cluster {
-	c := &vmm.Cluster{Silent: map[meta.DiskID]bool{"c2": true}, Copies: map[scstore.VolumeID][]meta.Replica{
+	c := &vmm.Cluster{Silent: map[meta.HostID]bool{"c2": true}, Copies: map[scstore.VolumeID][]meta.Replica{
 		{3}: {{Disk: "c1", Complete: scstore.Position{Fence: 3, Epoch: 1}}, {Disk: "b2", Complete: scstore.Position{Fence: 4, Epoch: 1}}, {Disk: "a1"}},
 		{4}: {{Disk: "a1", Complete: scstore.Position{Fence: 1, Epoch: 9}}, {Disk: "c1", Complete: scstore.Position{Fence: 2, Epoch: 1}}},
 	}}
 	for _, name := range []string{"a1", "b1", "b2", "c1", "c2", "d1", "e1"} {
-		c.Hosts = append(c.Hosts, meta.Host{Disk: meta.DiskID(name), Name: name, Site: meta.SiteID(name[:1]), State: meta.HostActive, Witness: name == "e1"})
+		c.Hosts = append(c.Hosts, meta.Host{Disk: meta.HostID(name), Name: name, Site: meta.SiteID(name[:1]), State: meta.HostActive, Witness: name == "e1"})
 	}
 	c.Hosts[5].State = meta.HostRemoved
 	vm := func(name, host string, wanted meta.RunState, memory int64) {
 		id := scstore.VolumeID{byte(len(c.VMs) + 1)}
-		c.VMs = append(c.VMs, meta.PlacedVM{Disk: meta.DiskID(host), VM: meta.VM{Name: name, Wanted: wanted, MemoryBytes: memory, Disks: []meta.VMDisk{{Volume: id}}}})
+		c.VMs = append(c.VMs, meta.PlacedVM{Disk: meta.HostID(host), VM: meta.VM{Name: name, Wanted: wanted, MemoryBytes: memory, Disks: []meta.VMDisk{{Volume: id}}}})
 	}
 	vm("elsewhere", "c1", meta.VMRunning, 3)
 	vm("one", "b1", meta.VMRunning, 4)

@@ -33,7 +33,7 @@ type Spec struct {
 
 	Kernel   *Kernel   `json:"-"`
 	Seed     io.Reader `json:"-"` // one that was made for this run. The hypervisor reads it after the kernel
-	Arriving bool      `json:"-"` // it waits for the memory of a running machine, and touches no disk before
+	Arriving bool      `json:"-"` // it waits for the memory of a running VM, and touches no disk before
 	PostCopy bool      `json:"-"` // with Arriving: memory still arrives while the guest runs
 }
 
@@ -52,7 +52,7 @@ type Disk struct {
 // lost, as on any network, so the guest never waits for the host.
 type Net struct {
 	Socket string `json:"-"` // path at which the hypervisor receives; empty: the card has no cable
-	Host   string `json:"-"` // path at which the host does, while the machine's disks are here
+	Host   string `json:"-"` // path at which the host does, while the VM's disks are here
 	MAC    string
 	MTU    int // bytes
 	Number int // among the cards

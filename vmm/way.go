@@ -2,7 +2,7 @@ package vmm
 
 import "scstore/consensus/meta"
 
-// Way is how a machine can move to another host.
+// Way is how a VM can move to another host.
 type Way uint8
 
 // The ways.
@@ -12,7 +12,7 @@ const (
 	Cold            // it has no guest, or its guest is shut down and boots at the other host
 )
 
-// WayOf returns how a machine can move now. cold asks for a shutdown.
+// WayOf returns how a VM can move now. cold asks for a shutdown.
 func WayOf(vm *meta.PlacedVM, cold bool) Way {
 	runs := vm.Report.State == meta.VMRunning
 	switch {

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/host"
-	"scstore/internal/shell"
 )
 
 func newCluster(e *environ) *cobra.Command {

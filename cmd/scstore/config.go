@@ -14,9 +14,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"scstore"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
 	"scstore/internal/host"
-	"scstore/internal/shell"
-	"scstore/internal/typed"
 )
 
 const (
@@ -58,7 +58,7 @@ func configFlags() (*pflag.FlagSet, *serveFlags) {
 
 // read sets flags from the file, and returns what it has set.
 func (c *config) read(flags *pflag.FlagSet) (settings, error) {
-	text, err := typed.TextFile(c.path, maxConfigBytes)
+	text, err := userinput.TextFile(c.path, maxConfigBytes)
 	if errors.Is(err, scstore.ErrNotFound) {
 		return nil, scstore.Hint(fmt.Errorf("the configuration %q: %w", c.path, scstore.ErrNotFound), "scstore setup --config %s writes one", shell.Quote(c.path))
 	} else if err != nil {
@@ -124,7 +124,7 @@ func valuesOf(flags *pflag.FlagSet, key string, node *yaml.Node) (values []strin
 		return nil, unknownKey(flags, key)
 	}
 	nodes := []*yaml.Node{node}
-	if _, isDoor := f.Value.(door); node.Kind == yaml.SequenceNode && (isDoor || f.Value.Type() == "stringArray") {
+	if _, listens := f.Value.(listenFlag); node.Kind == yaml.SequenceNode && (listens || f.Value.Type() == "stringArray") {
 		nodes = node.Content
 	}
 	for _, n := range nodes {

@@ -20,11 +20,11 @@ func newVMEvacuate(e *environ) *cobra.Command {
 		Long: `Move all virtual machines away from a site, or from one host of it, some at a time. Those
 that run continue to run, as with scstore vm migrate.
 
-Each machine goes to a host that its rules allow and that has room, preferably to one with a
+Each VM goes to a host that its rules allow and that has capacity, preferably to one with a
 copy of its disks. Affinity gives way only if no host keeps it. If a host cannot run the
-machine, the next one is tried. --to limits the choice to a site or a host.
+VM, the next one is tried. --to limits the choice to a site or a host.
 
-The result lists where each machine went, or why it stayed. The command fails if one stayed;
+The result lists where each VM went, or why it stayed. The command fails if one stayed;
 repeat it to try those again. Blocks of the disks that a new host lacks are fetched
 afterwards: the old site must run until then. scstore host drain waits for that.`,
 		Args: noArgs,
@@ -47,8 +47,8 @@ afterwards: the old site must run until then. scstore host drain waits for that.
 	f := cmd.Flags()
 	f.StringVar(&o.From, "site", "", "the site to leave, or one host of it as SITE/HOST")
 	f.StringVar(&o.To, "to", "", "the new site, or one host of it as SITE/HOST (default: all others)")
-	f.IntVar(&o.Parallel, "parallel", 2, "how many machines move at the same time")
-	f.StringVar(&rate, "bandwidth", "", "send at most this much memory a second, for all machines together, such as 10M")
+	f.IntVar(&o.Parallel, "parallel", 2, "how many VMs move at the same time")
+	f.StringVar(&rate, "bandwidth", "", "send at most this much memory a second, for all VMs together, such as 10M")
 	f.BoolVar(&o.DryRun, "dry-run", false, "check the other hosts, and move nothing")
 	return cmd
 }
@@ -65,7 +65,7 @@ func (e *environ) bandwidth(text string) (int64, error) {
 	return n, err
 }
 
-// evacuate moves the machines and prints the result. Errors: the first machine's reason if one
+// evacuate moves the VMs and prints the result. Errors: the first VM's reason if one
 // stayed.
 func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) error {
 	p := e.progress("evacuate "+o.From, 0)
@@ -90,7 +90,7 @@ func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) e
 	return all.Err()
 }
 
-func printEvacuation(w io.Writer, list []api.Leaving) {
+func printEvacuation(w io.Writer, list []api.EvacuatedVM) {
 	fmt.Fprintln(w, "VM\tFROM\tTO\tPAUSE\tMISSING\tRESULT")
 	for _, l := range list {
 		switch m := l.Migration; {

@@ -22,9 +22,9 @@ func newEvents(e *environ) *cobra.Command {
 	since := ""
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "show who changed what",
+		Short: "show the audit log: who changed what",
 		Long: `Show the changes of the cluster, the oldest first: what was done with volumes, snapshots,
-images, machines, networks, ports, sites and hosts, who asked for it, and problems that
+images, VMs, networks, ports, sites and hosts, who asked for it, and problems that
 began and ended. Every host shows the same.
 
 With --follow, it goes on with new changes, and starts with those unless --since names an

@@ -14,7 +14,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // exported is the result of an export with --json.

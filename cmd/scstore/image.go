@@ -9,7 +9,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/diskfile"
+	"scstore/internal/storage/diskfile"
 )
 
 func newImage(e *environ) *cobra.Command {
@@ -64,7 +64,7 @@ only with --allow-external: whoever made the file chose what it refers to.`,
 	cmd.Flags().StringVar(&o.size, "size", "", "exact size of the disk, for raw bytes from a pipe")
 	cmd.Flags().StringVar(&o.disk, "disk", "", "the file in an archive that is the disk")
 	cmd.Flags().BoolVar(&o.external, "allow-external", false, "also read the other files that FILE refers to")
-	cmd.Flags().StringVar(&o.beside, "beside", "", "an image or a volume: clones of both can then be disks of one machine")
+	cmd.Flags().StringVar(&o.beside, "beside", "", "an image or a volume: clones of both can then be disks of one VM")
 	return cmd
 }
 

@@ -35,9 +35,9 @@ ended for a day, at most 1000.`,
 				e.message("host %s does not answer: its jobs are missing", host)
 			}
 			return e.print(list, func(w io.Writer) {
-				fmt.Fprintln(w, "ID\tKIND\tABOUT\tHOST\tASKER\tBEGUN\tSTATE")
+				fmt.Fprintln(w, "ID\tKIND\tABOUT\tHOST\tUSER\tBEGUN\tSTATE")
 				for _, j := range list.Jobs {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.ID, j.Kind, orDash(j.About), j.Host, orDash(j.Asker), j.BegunAt.Local().Format(time.RFC3339), jobState(&j))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.ID, j.Kind, orDash(j.About), j.Host, orDash(j.Caller), j.BegunAt.Local().Format(time.RFC3339), jobState(&j))
 				}
 			})
 		}),
@@ -149,7 +149,7 @@ func (e *environ) printJob(j *api.Job) error {
 		line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 		line("job", "%s", strings.TrimSpace(j.Kind+" "+j.About))
 		line("host", "%s", j.Host)
-		line("asker", "%s", orDash(j.Asker))
+		line("user", "%s", orDash(j.Caller))
 		line("begun", "%s", j.BegunAt.Local().Format(time.RFC3339))
 		for _, p := range j.Phases {
 			line("phase", "%s after %s", p.Name, milliseconds(p.BegunAt.Sub(j.BegunAt).Milliseconds()))

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/diskfile"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
+	"scstore/internal/storage/diskfile"
 )
 
 // layer is one image of a backing chain: the one to import, or one below it.

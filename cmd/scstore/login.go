@@ -15,7 +15,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // login is the content of the file that "scstore login" writes.

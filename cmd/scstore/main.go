@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	_ "scstore/internal/workdir" // acts before the libraries are initialized
+	_ "scstore/internal/base/workdir" // acts before the libraries are initialized
 )
 
 func main() {

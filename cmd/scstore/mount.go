@@ -21,7 +21,7 @@ and exported over NBD by their names.
 
 The host mounts the folder now and at each start, until scstore umount. serve --mount DIR
 does it for one start only. Each file can be written at one host at a time: the one that
-opened it last for writing. Other hosts read it at their latest complete position.`,
+opened it last for writing. Every host reads what was written before the file was opened.`,
 		Args: exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.mounting(args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Mount(cmd.Context(), dir, options) })

@@ -12,7 +12,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // reconnectDelay is for how long, in seconds, qemu delays a guest's requests while the host
@@ -20,7 +20,7 @@ import (
 const reconnectDelay = 300
 
 func newNBD(e *environ) *cobra.Command {
-	return group("nbd", "the block device door", newNBDList(e), newNBDURL(e), newNBDCertificate(e))
+	return group("nbd", "list NBD exports, print their URLs, issue client certificates", newNBDList(e), newNBDURL(e), newNBDCertificate(e))
 }
 
 func newNBDList(e *environ) *cobra.Command {

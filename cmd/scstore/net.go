@@ -12,8 +12,8 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
-	"scstore/internal/typed"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
 )
 
 func newNet(e *environ) *cobra.Command {
@@ -59,7 +59,7 @@ UDP port 4789 of the hosts. Between sites, frames are always encrypted.`,
 		},
 	}
 	cmd.Flags().StringVar(&req.Subnet, "subnet", "", "IPv4 subnet of the ports, such as 10.20.0.0/24")
-	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "lead its ports to the internet")
+	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "give its ports the internet, by NAT at their hosts")
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "other networks, and the hosts, may use the same subnet")
 	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC, "how frames travel inside a site: quic or kernel")
 	cmd.Flags().IntVar(&req.MTU, "mtu", 0, "largest packet of the ports in bytes (default 1350, which fits paths of 1460 bytes)")
@@ -253,7 +253,7 @@ all others if none does. It needs the primary server of its zone, and a key for 
 				return usageError(cmd, "--name, --dns-server and --dns-key belong together")
 			}
 			if keyFile != "" {
-				if req.Key, err = typed.TextFile(keyFile, maxKeysBytes); err != nil {
+				if req.Key, err = userinput.TextFile(keyFile, maxKeysBytes); err != nil {
 					return fmt.Errorf("--dns-key: %w", err)
 				}
 			}

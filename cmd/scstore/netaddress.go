@@ -44,7 +44,7 @@ and "" empties it.`,
 			return e.print(n, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&gateway, "gateway", false, "lead its ports to the internet")
+	cmd.Flags().BoolVar(&gateway, "gateway", false, "give its ports the internet, by NAT at their hosts")
 	cmd.Flags().StringSliceVar(&servers, "dns", nil, "name servers for its guests, at most three; \"\": its own")
 	routing.add(cmd)
 	return cmd
@@ -58,7 +58,7 @@ func (e *environ) tellExit(n api.Network) {
 }
 
 func newNetAddress(e *environ) *cobra.Command {
-	return group("address", "public addresses of hosts that belong to machines", newAddressAdd(e), newAddressAttach(e),
+	return group("address", "public addresses of hosts that belong to VMs", newAddressAdd(e), newAddressAttach(e),
 		&cobra.Command{
 			Use: "ls", Short: "list the public addresses", Args: noArgs,
 			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
@@ -88,7 +88,7 @@ func newAddressAdd(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add ADDRESS [--host HOST]",
 		Short: "add an address that a host has besides its own",
-		Long: `Add an address that a host has besides its own, so that a machine can get it. Configure it on a
+		Long: `Add an address that a host has besides its own, so that a VM can get it. Configure it on a
 device of that host first (ip address add), or have it routed there.`,
 		Args: exactArgs("ADDRESS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -117,9 +117,9 @@ func (f hostFlag) Set(text string) error {
 func newAddressAttach(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "attach ADDRESS PORT",
-		Short: "give a public address to a machine",
-		Long: `Give a public address to a port, NETWORK/PORT or a machine, in a network with a gateway. All of
-its traffic with the outside then passes the address's host, wherever the machine runs. It
+		Short: "give a public address to a VM",
+		Long: `Give a public address to a port, NETWORK/PORT or a VM, in a network with a gateway. All of
+its traffic with the outside then passes the address's host, wherever the VM runs. It
 stays closed from outside until scstore net rule add opens something.`,
 		Args: exactArgs("ADDRESS", "PORT"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {

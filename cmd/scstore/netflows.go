@@ -20,7 +20,7 @@ device was created.
 
 A second table has the demand on all virtual machines of the cluster, which the scheduler
 follows: their traffic with the clients at each site, and with each other. RATE is smoothed
-over half an hour. These counts move with a machine, and begin again when its host restarts.`,
+over half an hour. These counts move with a VM, and begin again when its host restarts.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.Flows(cmd.Context())

@@ -13,10 +13,10 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
-// findPort returns the port that a person names as PORT, as NETWORK/PORT, or by its machine.
+// findPort returns the port that a person names as PORT, as NETWORK/PORT, or by its VM.
 func findPort(ctx context.Context, c *api.Client, name string) (api.PortName, error) {
 	networks, err := c.Networks(ctx)
 	if err != nil {
@@ -57,7 +57,7 @@ func newNetRule(e *environ) *cobra.Command {
 	add := newRuleChange(e, false)
 	add.Use, add.Short = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]", "add a rule to a port or a group"
 	add.Long = `Add a rule for connections. Their answers always pass, and the rules move with the port.
-PORT is a port, NETWORK/PORT or a machine. TRAFFIC is tcp/443, udp/5000-5100, tcp, icmp,
+PORT is a port, NETWORK/PORT or a VM. TRAFFIC is tcp/443, udp/5000-5100, tcp, icmp,
 icmp/TYPE[/CODE], ip/NUMBER or all.
 
 Without a rule, a port talks with its whole network, begins connections to the internet if
@@ -76,7 +76,7 @@ names them with --to.
   scstore net rule add web1 --source 10.20.0.100         it may also send from that address`
 	remove := newRuleChange(e, true)
 	remove.Use, remove.Short = "rm PORT FLAG...", "remove a rule, named as when it was added; its connections end"
-	return group("rule", "which connections the ports of a network may have", add, newRuleList(e), remove)
+	return group("rule", "the firewall of a network's ports", add, newRuleList(e), remove)
 }
 
 // ruleFlags are those that name a rule.

@@ -11,7 +11,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/diskfile"
+	"scstore/internal/storage/diskfile"
 )
 
 // contextReader is a reader that ends with a context. A blocked read of a terminal or a

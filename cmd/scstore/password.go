@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"scstore"
-	"scstore/internal/typed"
+	"scstore/internal/base/userinput"
 )
 
 // maxSecretsBytes bounds the passwords on standard input.
@@ -80,7 +80,7 @@ func (e *environ) passwordLines(names []string) ([]string, error) {
 	b, err := io.ReadAll(io.LimitReader(e.stdin, maxSecretsBytes))
 	text := ""
 	if err == nil {
-		text, err = typed.Text(b)
+		text, err = userinput.Text(b)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read standard input: %w", err)

@@ -32,7 +32,7 @@ when the sites have agreed; the copies follow. scstore placement get shows their
 
 With --failover manual, a person replaces a lost owner by scstore volume promote. With auto,
 the owner needs a lease, and stalls without a majority of the sites. When its lease is over, a
-site that is in sync takes over, or one that lacks at most --max-loss. All disks of a machine
+site that is in sync takes over, or one that lacks at most --max-loss. All disks of a VM
 get such a placement together.
 
 To end the copies at other sites, name only the owner's site.`,

@@ -69,7 +69,7 @@ func newProjectCreate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "make a folder a project",
-		Long: `Make a folder a project. All volumes, images and machines whose names begin with NAME/
+		Long: `Make a folder a project. All volumes, images and VMs whose names begin with NAME/
 belong to it, also those that exist. scstore user role adds members.`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
@@ -121,14 +121,14 @@ func newProjectRemove(e *environ) *cobra.Command {
 	dryRun := false
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
-		Short: "remove a project and the roles in it; its volumes and machines stay",
+		Short: "remove a project and the roles in it; its volumes and VMs stay",
 		Args:  exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			p, err := c.RemoveProject(cmd.Context(), projectName(args[0]), dryRun)
 			if err != nil {
 				return err
 			}
-			e.message("%s project %s and the roles of %d members; its %d volumes and %d machines stay", removedText(dryRun), p.Name, len(p.Members), p.Used.Volumes, p.Used.Machines)
+			e.message("%s project %s and the roles of %d members; its %d volumes and %d VMs stay", removedText(dryRun), p.Name, len(p.Members), p.Used.Volumes, p.Used.Machines)
 			return e.print(p, nil)
 		}),
 	}

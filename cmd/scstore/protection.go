@@ -34,7 +34,7 @@ func printProtection(line func(key, format string, args ...any), p *api.Protecti
 	}
 }
 
-// printTakeover prints the timeline of a machine's takeover.
+// printTakeover prints the timeline of a VM's takeover.
 func printTakeover(w io.Writer, t *api.Takeover) {
 	fmt.Fprintf(w, "%s\ttaken over from %s by %s; %s\n", t.TakenAt.Local().Format(time.RFC3339), t.From, t.To, t.Loss())
 	for _, step := range []struct {

@@ -17,8 +17,8 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/diskfile"
-	"scstore/internal/qemuimg"
+	"scstore/internal/storage/diskfile"
+	"scstore/internal/storage/qemuimg"
 )
 
 // The limits of qemu-img, which reads untrusted files.

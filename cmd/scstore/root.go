@@ -17,7 +17,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 )
 
 // defaultDir is the default folder of a store.

@@ -23,11 +23,11 @@ func newSchedule(e *environ) *cobra.Command {
 and where it should be, and the reason why it moves or stays. This command moves nothing.
 
 The scheduler follows the clients that come through net expose, public addresses and other
-ports, and then prefers the cheaper host (serve --prices). Machines that talk much with each
+ports, and then prefers the cheaper host (serve --prices). VMs that talk much with each
 other move as one. A move must gain 10 ms and 10 % for three checks in a row, five minutes
-apart, and a machine rests for an hour after it.
+apart, and a cooldown of an hour follows each move.
 
-By itself it moves only machines that you have given to it:
+By itself it moves only VMs that you have given to it:
 
   scstore vm set web1 --schedule auto
   scstore vm set prod/ --sites ams,fra --hours 22:00-06:00     # a whole folder`,
@@ -126,12 +126,12 @@ func printCost(w io.Writer, c *api.Cost) {
 	}
 	fmt.Fprintln(w, "AN HOUR\tNOW\tAFTER THE PLAN")
 	row("hosts", c.HostsPerHour, c.HostsPerHour)
-	row("  used by machines", c.MachinesPerHour, c.PlannedMachinesPerHour)
+	row("  used by VMs", c.MachinesPerHour, c.PlannedMachinesPerHour)
 	row("traffic between sites", c.TrafficPerHour, c.PlannedTrafficPerHour)
 	row("together", c.HostsPerHour+c.TrafficPerHour, c.HostsPerHour+c.PlannedTrafficPerHour)
 	fmt.Fprintf(w, "\nThe planned moves cost %s once.\n", priceText(c.Moves))
 	if len(c.Freed) > 0 {
-		fmt.Fprintf(w, "Then no machine runs at: %s.\n", strings.Join(c.Freed, ", "))
+		fmt.Fprintf(w, "Then no VM runs at: %s.\n", strings.Join(c.Freed, ", "))
 	}
 	if c.HostsPerHour+c.TrafficPerHour == 0 {
 		fmt.Fprintln(w, "Nothing has a price: name a file with scstore serve --prices.")
@@ -142,9 +142,9 @@ func newScheduleApply(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "apply [VM...]",
 		Short: "carry out the plan now",
-		Long: `Carry out the plan that scstore schedule shows, or the part about some machines and their
-sets. This includes machines in mode advise, and does not wait for checks, rests or hours.
-Machines move live, one after another. The first one that cannot move ends the command.`,
+		Long: `Carry out the plan that scstore schedule shows, or the part about some VMs and their
+sets. This includes VMs in mode advise, and does not wait for checks, cooldowns or hours.
+VMs move live, one after another. The first one that cannot move ends the command.`,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			done, err := c.ApplySchedule(cmd.Context(), api.ApplySchedule{VMs: args})
 			if err != nil {
@@ -163,7 +163,7 @@ func newScheduleHistory(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "history [VM]",
 		Short: "list the latest moves, with their reasons",
-		Long:  "List the latest 256 decisions, the oldest first, or those about one machine.",
+		Long:  "List the latest 256 decisions, the oldest first, or those about one VM.",
 		Args:  optionalArg("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			list, err := c.Decisions(cmd.Context())
@@ -193,8 +193,8 @@ func printDecisions(w io.Writer, list []api.Decision) {
 func newScheduleRules(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rules",
-		Short: "list what was set for machines and folders",
-		Long:  "List what scstore vm set has told the scheduler about machines and folders.",
+		Short: "list what was set for VMs and folders",
+		Long:  "List what scstore vm set has told the scheduler about VMs and folders.",
 		Args:  noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.Policies(cmd.Context())

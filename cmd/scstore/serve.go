@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"scstore"
+	"scstore/internal/base/userinput"
 	"scstore/internal/host"
-	"scstore/internal/typed"
 )
 
 const serveHelp = `Run the store in a folder, which is created if it does not exist. No configuration is
@@ -48,7 +48,8 @@ where they find it. A host that joins listens on :7400 unless --listen says othe
 
 A token admits one host once, so keep it secret until then. Give it as @FILE or in
 SCSTORE_JOIN_TOKEN, because everybody on the machine can read command lines. The folder
-stores site, name, address and cluster, so later starts need no flags.
+stores the cluster, --site, --name, --listen and --advertise. Every start needs the other
+flags again, such as --api, --nbd and --openstack: keep them in the file of --config.
 
 The file of --config is YAML. Its keys are the flags below without their dashes, json and
 quiet. A flag that may be repeated takes a list. The command line comes before the file.
@@ -129,8 +130,8 @@ func (s *serveFlags) options(e *environ) (host.Options, error) {
 
 // doorFlags adds the flags that say where clients find the host, and who may enter.
 func doorFlags(f *pflag.FlagSet, o *host.Options) {
-	f.Var(door{&o.API, &o.APITLS}, "api", "address of the API (default unix:DIR/api.sock); https://HOST:PORT comes beside it")
-	f.Var(door{&o.NBD, &o.NBDTLS}, "nbd", "address of the NBD door (default unix:DIR/nbd.sock); nbds://HOST:PORT comes beside it")
+	f.Var(listenFlag{&o.API, &o.APITLS}, "api", "address of the API (default unix:DIR/api.sock); https://HOST:PORT comes beside it")
+	f.Var(listenFlag{&o.NBD, &o.NBDTLS}, "nbd", "address of the NBD server (default unix:DIR/nbd.sock); nbds://HOST:PORT comes beside it")
 	f.StringVar(&o.OpenStack, "openstack", "", "HOST:PORT at which to serve the APIs of OpenStack, with TLS and accounts")
 	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM file with the certificate for https and nbds (default: one by the cluster's authority)")
 	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with its key")
@@ -151,11 +152,11 @@ func scheduleFlags(f *pflag.FlagSet, o *host.Options) {
 	durationFlag(f, &o.SchedulePeriod, "schedule-period", "time between the scheduler's checks; the same at all hosts (default 5m)")
 }
 
-// door is the flag for the addresses of a door, which may have one without TLS and one with.
-type door struct{ plain, secure *string }
+// listenFlag is the flag for the addresses of a front end, which may have one without TLS and one with.
+type listenFlag struct{ plain, secure *string }
 
 // Set sets one of them.
-func (d door) Set(text string) error {
+func (d listenFlag) Set(text string) error {
 	if strings.Contains(text, "://") {
 		*d.secure = text
 	} else {
@@ -165,10 +166,10 @@ func (d door) Set(text string) error {
 }
 
 // String returns the default.
-func (d door) String() string { return "" }
+func (d listenFlag) String() string { return "" }
 
 // Type is the kind of value that help shows.
-func (d door) Type() string { return "string" }
+func (d listenFlag) Type() string { return "string" }
 
 // maxTokenFileBytes bounds the file of a token; a token is much shorter.
 const maxTokenFileBytes = 64 << 10
@@ -185,7 +186,7 @@ func (e *environ) joinToken(flag string) (string, error) {
 	if _, err := os.Stat(name); err != nil && !isFile {
 		return strings.TrimSpace(text), nil
 	}
-	token, err := typed.TextFile(name, maxTokenFileBytes)
+	token, err := userinput.TextFile(name, maxTokenFileBytes)
 	if err == nil && strings.TrimSpace(token) == "" {
 		err = fmt.Errorf("file %q has no token: %w", name, scstore.ErrInvalid)
 	}

@@ -17,8 +17,8 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/host"
-	"scstore/internal/shell"
 )
 
 const setupHelp = `Make this machine a host, and start its service, now and at each boot. On a terminal the

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"scstore/internal/typed"
+	"scstore/internal/base/userinput"
 	"scstore/sim/days"
 )
 
@@ -19,7 +19,7 @@ func newSim(e *environ) *cobra.Command {
 		Use:   "sim FILE",
 		Short: "try the scheduler on sites and clients that you describe",
 		Long: `Run the scheduler through days of demand, in seconds, and compare it with: leaving the
-machines where they are, the best fixed site, moving each machine greedily every five minutes,
+VMs where they are, the best fixed site, moving each VM greedily every five minutes,
 and the best that is possible for who knows the future. No host is needed.
 
   scstore sim --example > mine.txt
@@ -29,9 +29,9 @@ The file has lines of these forms, and comments after #. Times count from midnig
 
 ` + days.Syntax + `
 
-ROUND TRIP is the mean of all requests, with their questions to other machines. A move sends
-the memory 1.25 times over its host's link. Until then the machine stays, and its clients wait
-300 ms longer. RESTARTS are moves that did not fit into a notice. DOWN is the sum for all machines
+ROUND TRIP is the mean of all requests, with their questions to other VMs. A move sends
+the memory 1.25 times over its host's link. Until then the VM stays, and its clients wait
+300 ms longer. RESTARTS are moves that did not fit into a notice. DOWN is the sum for all VMs
 and days: 0.1 s for a live move, a minute for a restart, and the time without a host.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if example {
@@ -44,7 +44,7 @@ and days: 0.1 s for a live move, a minute for a restart, and the time without a 
 				_, err := io.WriteString(e.stdout, days.Example)
 				return err
 			}
-			text, err := typed.TextFile(args[0], maxScenarioBytes)
+			text, err := userinput.TextFile(args[0], maxScenarioBytes)
 			if err != nil {
 				return err
 			}

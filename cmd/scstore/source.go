@@ -12,7 +12,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/diskfile"
+	"scstore/internal/storage/diskfile"
 )
 
 // source is a disk to import.

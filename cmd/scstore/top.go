@@ -56,8 +56,8 @@ func newTop(e *environ) *cobra.Command {
 	orders := strings.Join(slices.Sorted(maps.Keys(topOrders)), ", ")
 	cmd := &cobra.Command{
 		Use:   "top [--sort ORDER] [--once]",
-		Short: "show machines and volumes by their use, every second",
-		Long: `Show the machines of the cluster and the volumes that are used at this host, the busiest
+		Short: "show VMs and volumes by their use, every second",
+		Long: `Show the VMs of the cluster and the volumes that are used at this host, the busiest
 first. On a terminal, the first letter of an order sorts by it, and q ends the command.
 Elsewhere it prints one picture after the other; with --json each is a line.
 
@@ -147,7 +147,7 @@ func (u *use) sort(order string) {
 	})
 }
 
-// lines returns the picture, with at most so many machines and volumes together.
+// lines returns the picture, with at most so many VMs and volumes together.
 func (u *use) lines(rows int) []string {
 	machines := min(len(u.VMs), max(rows/2, rows-len(u.Volumes)))
 	var b bytes.Buffer

@@ -18,7 +18,7 @@ import (
 const (
 	// enterScreen and leaveScreen switch to a terminal's second screen, without a cursor and without wrapping, and back.
 	enterScreen, leaveScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"
-	// topFrame is the number of lines that are no machine and no volume.
+	// topFrame is the number of lines that are no VM and no volume.
 	topFrame = 7
 	// quitKeys are q, Ctrl-C and Ctrl-D.
 	quitKeys = "qQ\x03\x04"

@@ -14,7 +14,7 @@ import (
 const rolesHelp = `A role holds in one project, or in the whole cluster:
 
   reader    lists, describes and reads, also the content of disks
-  operator  also creates, writes, moves and removes volumes and machines
+  operator  also creates, writes, moves and removes volumes and VMs
   admin     also gives roles; in the cluster, also manages accounts, projects and hosts`
 
 func newUser(e *environ) *cobra.Command {

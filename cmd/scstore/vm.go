@@ -18,7 +18,7 @@ func newVM(e *environ) *cobra.Command {
 		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), newVMRollback(e), newVMClone(e), newVMImport(e))
 }
 
-// diskNames returns the names of a machine's disks, without its seed and variables.
+// diskNames returns the names of a VM's disks, without its seed and variables.
 func diskNames(vm api.VM) (names []string) {
 	for _, d := range vm.Disks {
 		if !d.Seed && !d.Variables {
@@ -28,7 +28,7 @@ func diskNames(vm api.VM) (names []string) {
 	return names
 }
 
-// outline says what a machine consists of.
+// outline says what a VM consists of.
 func (e *environ) outline(vm api.VM) {
 	e.message("virtual machine %q: %d CPUs, %s of memory, disks %s", vm.Name, vm.CPUs, humanSize(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
 }
@@ -73,7 +73,7 @@ func printVM(w io.Writer, vm api.VM) {
 	line("host", "%s", orDash(vm.Host))
 	line("cpus", "%d, %s", vm.CPUs, vm.CPUModel)
 	line("memory", "%s", humanSize(vm.MemoryBytes))
-	if vm.Firmware != "" { // hosts of release 1f40248 have no settings
+	if vm.Firmware != "" { // hosts of release 0.1 have no settings
 		line("devices", "firmware %s, disks %s, network cards %s, boots from the %s", vm.Firmware, vm.DiskBus, vm.NIC, vm.Boot)
 	}
 	if vm.Machine != "" {
@@ -151,7 +151,7 @@ func newVMStart(e *environ) *cobra.Command {
 		Use:   "start VM",
 		Short: "start a virtual machine",
 		Long: `Start a virtual machine at the host that owns its disks. The command returns when the
-guest boots. A machine that runs stays as it is. If its guest is asleep or paused, it continues.`,
+guest boots. A VM that runs stays as it is. If its guest is asleep or paused, it continues.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StartVM(cmd.Context(), args[0]) })
@@ -188,7 +188,7 @@ writes that the guest has not flushed are lost.`,
 	return cmd
 }
 
-// changeVM runs a command that changes a machine's state, and prints the machine.
+// changeVM runs a command that changes a VM's state, and prints the VM.
 func (e *environ) changeVM(change func(c *api.Client) (api.VM, error)) error {
 	return e.withClient(func(c *api.Client) error {
 		vm, err := change(c)
@@ -208,7 +208,7 @@ func newVMRemove(e *environ) *cobra.Command {
 		Long: `Remove a virtual machine, for good, with the disk that was created with it. Volumes that
 it was given with --volume stay.
 
-A machine that runs is removed only with --force, which cuts its power.
+A VM that runs is removed only with --force, which cuts its power.
 
 With VM@SNAP, remove that snapshot from each of its disks instead.`,
 		Args: exactArgs("VM"),
@@ -231,7 +231,7 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&o.Force, "force", false, "cut the power of a machine that runs")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "cut the power of a VM that runs")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed, and change nothing")
 	return cmd
 }

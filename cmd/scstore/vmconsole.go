@@ -22,7 +22,7 @@ const (
 	consoleEscape = 0x1d
 	// consolePeriod is the time between two attempts to attach again.
 	consolePeriod = 200 * time.Millisecond
-	// maxConsoleTries limits those for a machine that runs.
+	// maxConsoleTries limits those for a VM that runs.
 	maxConsoleTries = 100
 )
 
@@ -33,14 +33,14 @@ func newVMConsole(e *environ) *cobra.Command {
 		Short: "attach to the serial console of a virtual machine, or to its screen",
 		Long: `Attach to the serial console of a virtual machine that runs. It begins with the recent
 output. Every key goes to the guest, except for Ctrl+], which leaves the console; the
-machine continues. If the machine moves or starts again, its new console follows. The
+VM continues. If the VM moves or starts again, its new console follows. The
 guest must use its serial line: console=ttyS0 for a Linux kernel.
 
 Without a terminal, standard input goes to the guest, and the output continues until the
-machine stops or the command is interrupted.
+VM stops or the command is interrupted.
 
 With --graphical, offer its screen to VNC viewers until the command is interrupted, and
-print how to open it. The picture follows the machine too. The viewers need no password:
+print how to open it. The picture follows the VM too. The viewers need no password:
 the socket is only for you, but any user of this computer can reach a port of --listen.
 With --ticket, print an address for a viewer in a web page (noVNC) instead. It works once,
 within a minute.`,
@@ -63,8 +63,8 @@ within a minute.`,
 	return cmd
 }
 
-// talk connects standard input and output with a machine's console, until the user leaves it or the
-// machine has stopped. If the machine moves or starts again, its new console follows.
+// talk connects standard input and output with a VM's console, until the user leaves it or the
+// VM has stopped. If the VM moves or starts again, its new console follows.
 func (e *environ) talk(ctx context.Context, c *api.Client, name string, console io.ReadWriteCloser) error {
 	if f, ok := e.stdin.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		before, err := term.MakeRaw(int(f.Fd()))
@@ -94,7 +94,7 @@ func (e *environ) talk(ctx context.Context, c *api.Client, name string, console 
 			return console.Close()
 		case <-ctx.Done():
 			return errors.Join(context.Cause(ctx), console.Close())
-		case <-ended: // the machine's state says what follows
+		case <-ended: // the VM's state says what follows
 		}
 		next, err := e.nextConsole(ctx, c, name)
 		if err = errors.Join(err, console.Close()); err != nil || next == nil {
@@ -105,8 +105,8 @@ func (e *environ) talk(ctx context.Context, c *api.Client, name string, console 
 	}
 }
 
-// nextConsole attaches to the console of a machine again after it has ended. It returns nil if the
-// machine has stopped.
+// nextConsole attaches to the console of a VM again after it has ended. It returns nil if the
+// VM has stopped.
 func (e *environ) nextConsole(ctx context.Context, c *api.Client, name string) (io.ReadWriteCloser, error) {
 	again := time.NewTicker(consolePeriod)
 	defer again.Stop()
@@ -138,7 +138,7 @@ func (e *environ) nextConsole(ctx context.Context, c *api.Client, name string) (
 	}
 }
 
-// consoleKeys passes on what is typed to the machine's present console. Keys between two of them are
+// consoleKeys passes on what is typed to the VM's present console. Keys between two of them are
 // lost.
 type consoleKeys struct {
 	mu sync.Mutex

@@ -9,8 +9,8 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
-	"scstore/internal/typed"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
 )
 
 // createVM has the flags of "vm create".
@@ -37,13 +37,13 @@ To install a system, name an empty disk and the installer: --size 20G --cdrom IM
 use its screen: vm console --graphical. Guests without drivers for virtio, such as Windows,
 need --disk-bus sata --nic e1000e. Windows 11 also needs --os windows --secure-boot --tpm.
 
---user-data and --ssh-key configure guests that have cloud-init: the machine gets a small
+--user-data and --ssh-key configure guests that have cloud-init: the VM gets a small
 read-only disk for its data source NoCloud, VM.seed.
 
 With --net, it gets a port in that network, which moves with it, and asks for its address by
 DHCP. --net default leads to the internet, and needs no preparation. vm set changes all this later.
 
-The machine runs at the host that owns its disks, on the best processor that all of its
+The VM runs at the host that owns its disks, on the best processor that all of its
 hosts can give. --restart on-failure starts it again when it fails, after a pause that grows.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -77,7 +77,7 @@ hosts can give. --restart on-failure starts it again when it fails, after a paus
 	return cmd
 }
 
-// created prints a new machine.
+// created prints a new VM.
 func (e *environ) created(vm api.VM, err error) error {
 	if err != nil {
 		return err
@@ -105,13 +105,13 @@ func (o *createVM) complete(e *environ) (err error) {
 	}{
 		{"--kernel", o.kernel, func(b []byte) error { o.req.Kernel = b; return nil }},
 		{"--initrd", o.initrd, func(b []byte) error { o.req.Initrd = b; return nil }},
-		{"--user-data", o.userData, func(b []byte) (err error) { o.req.UserData, err = typed.UserData(b); return err }},
+		{"--user-data", o.userData, func(b []byte) (err error) { o.req.UserData, err = userinput.UserData(b); return err }},
 		{"--ssh-key", o.sshKey, func(b []byte) (err error) { o.req.SSHKeys, err = publicKeys(o.sshKey, b); return err }},
 	} {
 		if file.path == "" {
 			continue
 		}
-		content, err := typed.File(file.path, api.MaxBootBytes)
+		content, err := userinput.File(file.path, api.MaxBootBytes)
 		if err != nil {
 			return fmt.Errorf("%s: %w", file.flag, err)
 		}
@@ -127,12 +127,12 @@ func (o *createVM) complete(e *environ) (err error) {
 
 // publicKeys returns the keys in the content of a file. Errors: ErrInvalid.
 func publicKeys(path string, content []byte) ([]string, error) {
-	text, err := typed.Text(content)
+	text, err := userinput.Text(content)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := typed.SSHKeys(text)
-	if errors.Is(err, typed.ErrPrivateKey) {
+	keys, err := userinput.SSHKeys(text)
+	if errors.Is(err, userinput.ErrPrivateKey) {
 		public := path + ".pub"
 		if _, missing := os.Stat(public); missing != nil {
 			return nil, scstore.Hint(err, "make the public key from it with ssh-keygen -y, and name that file")

@@ -17,9 +17,9 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/diskfile"
-	"scstore/internal/shell"
-	"scstore/internal/vmfile"
+	"scstore/internal/base/shell"
+	"scstore/internal/compute/vmfile"
+	"scstore/internal/storage/diskfile"
 	"scstore/vmm"
 )
 
@@ -49,7 +49,7 @@ func newVMImport(e *environ) *cobra.Command {
 		Long: `Create a virtual machine from the description of one that is shut down: a libvirt domain
 (virsh dumpxml), a Proxmox configuration (/etc/pve/qemu-server/ID.conf), an OVF or an OVA.
 The command lists all that it leaves out. Its disks become the images VM.image, VM.image2 and
-so on, and the machine gets clones of them. If it fails, nothing remains. Flags such as
+so on, and the VM gets clones of them. If it fails, nothing remains. Flags such as
 --firmware and --memory replace what the description says.
 
 This command reads the files that the description names, wherever they are. So try --dry-run
@@ -72,7 +72,7 @@ first, which lists them. --disk names another file for a disk.`,
 				m.Name = args[1]
 			}
 			if m.Name == "" {
-				return usageError(cmd, "the file names no machine: name it after the file")
+				return usageError(cmd, "the file names no VM: name it after the file")
 			}
 			return o.run(cmd.Context(), e, c, m)
 		}),
@@ -90,7 +90,7 @@ first, which lists them. --disk names another file for a disk.`,
 	return cmd
 }
 
-// read returns the machine in a file, with the paths of its disks as far as they are known.
+// read returns the VM in a file, with the paths of its disks as far as they are known.
 func (o *importVM) read(ctx context.Context, path string) (m vmfile.Machine, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -127,7 +127,7 @@ func (o *importVM) read(ctx context.Context, path string) (m vmfile.Machine, err
 	return m, nil
 }
 
-// override replaces the parts of a machine that flags name.
+// override replaces the parts of a VM that flags name.
 func (o *importVM) override(e *environ, cmd *cobra.Command, m *vmfile.Machine) error {
 	s, err := o.settings.read(cmd)
 	given := cmd.Flags().Changed
@@ -222,7 +222,7 @@ func (o *importVM) check(ctx context.Context, e *environ, c *api.Client, m *vmfi
 	return nil
 }
 
-// checkDefinition lets the host judge the machine. A second import of one description gets a UUID of its own.
+// checkDefinition lets the host judge the VM. A second import of one description gets a UUID of its own.
 func (o *importVM) checkDefinition(ctx context.Context, c *api.Client, m *vmfile.Machine) error {
 	req := o.request(m, imageNames(m.Name, 1, len(m.Disks)))
 	req.DryRun = true
@@ -316,7 +316,7 @@ func (o *importVM) request(m *vmfile.Machine, images []string) api.CreateVM {
 	}
 }
 
-// create imports the disks, and creates the machine.
+// create imports the disks, and creates the VM.
 func (o *importVM) create(ctx context.Context, e *environ, c *api.Client, m vmfile.Machine) (vm api.VM, err error) {
 	var images []string
 	defer func() {

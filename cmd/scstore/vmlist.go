@@ -13,7 +13,7 @@ import (
 	"scstore/internal/api"
 )
 
-// listedVM is a machine in a list.
+// listedVM is a VM in a list.
 type listedVM struct {
 	api.VM
 	Usage *api.VMUsage `json:"usage,omitempty"` // with --usage, if it runs
@@ -78,9 +78,9 @@ disks and networks, and the mean time of a request to a disk. --sort then orders
 		}),
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&o.tags, "tag", nil, "only machines with this tag; repeat it for those with all")
-	f.StringVar(&o.state, "state", "", "only machines in this state, such as running")
-	f.StringVar(&o.site, "site", "", "only machines at this SITE or SITE/HOST")
+	f.StringSliceVar(&o.tags, "tag", nil, "only VMs with this tag; repeat it for those with all")
+	f.StringVar(&o.state, "state", "", "only VMs in this state, such as running")
+	f.StringVar(&o.site, "site", "", "only VMs at this SITE or SITE/HOST")
 	f.StringVar(&o.order, "sort", "name", "the order: "+orders)
 	f.BoolVar(&o.usage, "usage", false, "show what they use now")
 	return cmd

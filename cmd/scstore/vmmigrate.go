@@ -12,11 +12,11 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 const (
-	// decisionLimit is how long an interrupted command waits until it is decided where the machine is.
+	// decisionLimit is how long an interrupted command waits until it is decided where the VM is.
 	decisionLimit  = 10 * time.Second
 	decisionPeriod = 100 * time.Millisecond
 )
@@ -28,12 +28,12 @@ func newVMMigrate(e *environ) *cobra.Command {
 		Short: "move a virtual machine with its disks to another host",
 		Long: `Move a virtual machine with its disks to another host, while it runs. Its memory is sent
 first. Then the guest is paused for a few round trips: the rest of its memory follows, and
-one entry in the cluster's log hands over all disks and the machine's place. The size of the
+one entry in the cluster's log hands over all disks and the VM's place. The size of the
 disks does not matter: blocks that the new host lacks are fetched when they are read.
 
 If anything fails before that entry, the guest continues where it was.
 
---back undoes the latest move: it moves the machine to the host that it came from. Unless its
+--back undoes the latest move: it moves the VM to the host that it came from. Unless its
 disks are placed at other sites, that host still has a copy of them, which is up to date.
 
 A guest that changes its memory faster than the network carries it is paused for long. With
@@ -86,7 +86,7 @@ up to a second or so, and says how long the move and the guest's pause would tak
 	return cmd
 }
 
-// cameFrom returns the host from which a machine has moved last. Errors: ErrNotFound.
+// cameFrom returns the host from which a VM has moved last. Errors: ErrNotFound.
 func cameFrom(ctx context.Context, c *api.Client, name string) (string, error) {
 	h, err := c.VMHistory(ctx, name)
 	if err != nil {
@@ -138,8 +138,8 @@ func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req a
 	})
 }
 
-// moveVM moves a machine. A move that is interrupted may have happened all the same: then the result
-// has only the machine and its new host.
+// moveVM moves a VM. A move that is interrupted may have happened all the same: then the result
+// has only the VM and its new host.
 func moveVM(ctx context.Context, c *api.Client, name string, req api.Migrate, progress func(done, total int64)) (api.Migration, error) {
 	m, err := c.MigrateVM(ctx, name, req, progress)
 	if err == nil || ctx.Err() == nil {
@@ -174,7 +174,7 @@ func stepText(step api.MigrationStep) string {
 	return fmt.Sprintf("%s, %s sent", pauseText(step.Ms), humanSize(step.Bytes))
 }
 
-// vmHistory prints the latest moves of a machine.
+// vmHistory prints the latest moves of a VM.
 func (e *environ) vmHistory(ctx context.Context, c *api.Client, name string) error {
 	h, err := c.VMHistory(ctx, name)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"scstore/internal/api"
 )
 
-// fakeHost is a host whose moves end only when the client does. It describes the machine with the
+// fakeHost is a host whose moves end only when the client does. It describes the VM with the
 // states in turn, and then with the last one.
 func fakeHost(t *testing.T, interrupt func(), states ...api.VM) *api.Client {
 	t.Helper()
@@ -47,10 +47,10 @@ func TestMoveVM_SaysWhereAMachineIsAfterAnInterruption(t *testing.T) {
 		c := fakeHost(t, func() { cancel(errInterrupted) }, moving, moving, api.VM{State: api.VMRunning, Host: host})
 		m, err := moveVM(ctx, c, "web1", api.Migrate{To: "b"}, nil)
 		if moved && (err != nil || m.To != host) {
-			t.Errorf("the machine is at %s: got %+v, %v", host, m, err)
+			t.Errorf("the VM is at %s: got %+v, %v", host, m, err)
 		}
 		if !moved && !errors.Is(err, errInterrupted) {
-			t.Errorf("the machine has stayed: got %+v, %v; want it interrupted", m, err)
+			t.Errorf("the VM has stayed: got %+v, %v; want it interrupted", m, err)
 		}
 	}
 }

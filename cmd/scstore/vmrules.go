@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // noRule removes a rule.
@@ -23,11 +23,11 @@ type vmRules struct {
 }
 
 func (o *vmRules) declare(f *pflag.FlagSet) {
-	f.StringVar(&o.mode, "schedule", "", "what the scheduler does about it: off, advise (at first) or auto; none: as its folder")
+	f.StringVar(&o.mode, "schedule", "", "what the scheduler does about it: off, advise or auto (default advise); none: as its folder")
 	f.StringVar(&o.hours, "hours", "", "when the scheduler may move it, in UTC, such as 22:00-06:00; or none")
-	f.IntVar(&o.priority, "priority", 0, "1 to 100, at first 50: higher ones leave a host first; 0: as its folder")
-	f.StringSliceVar(&o.near, "near", nil, "the machines at whose site it must run, or none")
-	f.StringSliceVar(&o.apart, "apart", nil, "the machines at whose site it must not run, or none")
+	f.IntVar(&o.priority, "priority", 0, "1 to 100 (default 50): higher ones leave a host first; 0: as its folder")
+	f.StringSliceVar(&o.near, "near", nil, "affinity: the VMs at whose site it must run, or none")
+	f.StringSliceVar(&o.apart, "apart", nil, "anti-affinity: the VMs at whose site it must not run, or none")
 	f.StringSliceVar(&o.sites, "sites", nil, "the sites at which it may be, or none for all")
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // maxViewers limits the viewers of one command. Further ones wait.
@@ -28,7 +28,7 @@ type screenOptions struct {
 	listen            string
 }
 
-// showScreen offers a machine's screen until the command ends.
+// showScreen offers a VM's screen until the command ends.
 func (e *environ) showScreen(cmd *cobra.Command, c *api.Client, name string, o screenOptions) error {
 	ctx := cmd.Context()
 	port := strings.TrimPrefix(strings.TrimPrefix(o.listen, "127.0.0.1:"), "localhost:")

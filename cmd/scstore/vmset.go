@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"scstore/internal/api"
-	"scstore/internal/typed"
+	"scstore/internal/base/userinput"
 )
 
 const (
-	// usualOrder is the place of a machine in the order of starts, unless it is given one.
+	// usualOrder is the place of a VM in the order of starts, unless it is given one.
 	usualOrder = 100
 	// noCD empties the drive.
 	noCD = "none"
@@ -86,12 +86,12 @@ and more memory, up to four times what it was started with. Memory grows in step
 it was started with 1G or more. All else takes effect when it is next stopped and started; the
 command says what waits, and so does vm info. A reboot of the guest is not enough.
 
-After --ssh-key, --net or --rm-net, cloud-init takes the machine for a new instance at its
+After --ssh-key, --net or --rm-net, cloud-init takes the VM for a new instance at its
 next start: it runs the user data again, and makes new host keys.
 
 --schedule, --hours, --priority, --near, --apart and --sites are for the scheduler (scstore
 schedule). Each replaces what was set before. They can also be set for a folder, whose name
-ends with a slash; / has all machines. Rules that contradict each other are refused.`,
+ends with a slash; / has all VMs. Rules that contradict each other are refused.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := o.request(e, cmd)
@@ -159,7 +159,7 @@ func (o *setVM) request(e *environ, cmd *cobra.Command) (api.ChangeVM, error) {
 
 // keysIn returns the public keys in a file.
 func keysIn(path string) (keys []string, err error) {
-	content, err := typed.File(path, maxKeysBytes)
+	content, err := userinput.File(path, maxKeysBytes)
 	if err != nil {
 		return nil, fmt.Errorf("--ssh-key: %w", err)
 	}
@@ -169,7 +169,7 @@ func keysIn(path string) (keys []string, err error) {
 	return keys, nil
 }
 
-// change changes a machine, and says what has to wait.
+// change changes a VM, and says what has to wait.
 func (e *environ) change(ctx context.Context, name string, req api.ChangeVM) error {
 	return e.withClient(func(c *api.Client) error {
 		vm, err := c.ChangeVM(ctx, name, req)
@@ -190,7 +190,7 @@ func newVMAttach(e *environ) *cobra.Command {
 		Short: "give a virtual machine another disk",
 		Long: `Give a virtual machine a volume as another disk. A guest that runs gets it at once, unless its
 disks are SATA. vm info has its serial number, by which the guest finds it in /dev/disk/by-id.
-The volume must be at the machine's host, and moves with the machine from now on.`,
+The volume must be at the VM's host, and moves with the VM from now on.`,
 		Args: exactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.change(cmd.Context(), args[0], api.ChangeVM{Attach: args[1:]})

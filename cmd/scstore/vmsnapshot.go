@@ -11,7 +11,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // onSnapshot returns the function of a command whose first argument is VM@SNAP.
@@ -107,7 +107,7 @@ A guest with cloud-init takes the new name, and makes new host keys.`,
 	return cmd
 }
 
-// removeVMSnapshot removes a snapshot from the disks of a machine, after each of them was checked.
+// removeVMSnapshot removes a snapshot from the disks of a VM, after each of them was checked.
 func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, snapshot string, o api.RemoveOptions) error {
 	vm, err := c.VM(ctx, name)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 func newVolume(e *environ) *cobra.Command {
@@ -73,7 +73,7 @@ func newResize(e *environ) *cobra.Command {
 		Long: `Enlarge a volume. The new part reads as zeros. Volumes never shrink. --size is as in
 volume create.
 
-A machine of scstore vm sees the new size at once. Other NBD clients see it when they
+A VM of scstore vm sees the new size at once. Other NBD clients see it when they
 connect again. To use the space, enlarge the partition and the file system in the guest,
 for example with growpart and resize2fs.`,
 		Args: exactArgs("VOL"),
@@ -106,8 +106,8 @@ func newSnapshot(e *environ) *cobra.Command {
 		Long: `Create a snapshot: the volume's current content under a name. It includes every write
 acknowledged so far, flushed or not. Guests keep writing meanwhile.
 
-A snapshot copies nothing. For its digest it reads the blocks written since the last one,
-and it keeps the blocks that later writes replace. It can be exported (volume export,
+A snapshot copies nothing, and keeps the blocks that later writes replace. Only a volume
+with copies at other sites has to hash its latest writes. It can be exported (volume export,
 nbd url) and cloned (volume clone). volume info lists the snapshots of a volume, and
 volume rm VOL@SNAP removes one. A volume has at most 1024 of them.`,
 		Args: exactArgs("VOL@SNAP"),

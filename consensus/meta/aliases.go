@@ -19,6 +19,9 @@ type ClusterID = scstore.ClusterID
 // DiskID identifies a host's store.
 type DiskID = scstore.DiskID
 
+// HostID is a DiskID where it stands for the host.
+type HostID = scstore.HostID
+
 // GroupID identifies a group.
 type GroupID = scstore.GroupID
 
@@ -458,7 +461,7 @@ const (
 	UDP            = networks.UDP
 )
 
-// The types of package machines.
+// The types of package VMs.
 //
 //nolint:revive // documented there
 type (
@@ -490,7 +493,7 @@ type (
 	UnnameVM       = machines.UnnameVM
 )
 
-// The constants of package machines.
+// The constants of package VMs.
 const (
 	MaxVMs           = machines.MaxVMs
 	MaxVMNames       = machines.MaxVMNames

@@ -10,7 +10,7 @@ import (
 )
 
 // Both levels have limits on extended attributes. A group at the first one computes what release
-// 1f40248 does.
+// 0.1 does.
 func TestLevel_ExtendedAttributes(t *testing.T) {
 	value := func(name string, bytes int) meta.SetXattr {
 		return meta.SetXattr{ID: volumeID(3), Name: name, Value: strings.Repeat("x", bytes)}

@@ -9,7 +9,7 @@ import (
 // A VM needs, at whichever host it is:
 //
 //	its disks, its seed and its UEFI variables   VM.Volumes: one log entry hands them over, one command promotes them
-//	their snapshots and base images              each follows its volume (internal/replica)
+//	their snapshots and base images              each follows its volume (internal/storage/replica)
 //	its ports, with their addresses              each belongs to one of its volumes, and is where that is owned
 //	the image in its CD drive                    VM.CD: a host fetches it before the VM runs there
 //

@@ -39,7 +39,7 @@ func device(host meta.DiskID, netns string) meta.Place {
 	return meta.Place{Kind: meta.PortDevice, Host: host, Netns: netns}
 }
 
-// socket is the place of a machine with volume n.
+// socket is the place of a VM with volume n.
 func socket(n byte) meta.Place {
 	return meta.Place{Kind: meta.PortSocket, Volume: volumeID(n), Group: 2}
 }

@@ -10,7 +10,7 @@ var noteInode = scstore.VolumeID([]byte("scstore: a note."))
 
 // Note returns an operation on the namespace that changes nothing. It carries a text to all hosts, in
 // the order of the log. It sets an extended attribute of an inode that never exists, which every
-// release refuses in the same way. So hosts of release 1f40248 can be in the cluster.
+// release refuses in the same way. So hosts of release 0.1 can be in the cluster.
 func Note(text string) Op { return SetXattr{ID: noteInode, Name: "note", Value: text} }
 
 // NoteOf returns the text of a Note.

@@ -10,7 +10,7 @@ import (
 )
 
 // A note reaches every host and changes nothing, whatever the group's level. Its encoding and its result
-// are those of release 1f40248.
+// are those of release 0.1.
 func TestNote_ChangesNothing(t *testing.T) {
 	text := strings.Repeat("x", meta.MaxNoteBytes)
 	for _, level := range []meta.Level{meta.LevelFirst, meta.MaxLevel} {

@@ -33,7 +33,7 @@ var protectionOps = map[string]meta.Op{
 	"date_in_sync": meta.DateInSync{ID: volumeID(1), AtMs: 9}, "succeed": succeed(1),
 }
 
-// leasedVM is vmState with a restart policy, and a lease on each of the machine's volumes.
+// leasedVM is vmState with a restart policy, and a lease on each of the VM's volumes.
 func leasedVM(t testing.TB, restart meta.VMRestart) *meta.State {
 	s, vm := made(t, volumeGroup(t), meta.SetLevel{Level: meta.LevelFailover}), withSeed(machine(1, 2, 1), 3)
 	addVolume(t, s, 2)

@@ -2,7 +2,7 @@ package meta
 
 import (
 	"scstore/consensus/meta/internal/subject"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // NewGroup returns the empty state of a group.

@@ -10,7 +10,7 @@ import (
 	"scstore/consensus/meta/networks"
 	"scstore/consensus/meta/schedules"
 	"scstore/consensus/meta/volumes"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // State is the replicated state of one group. It has the queries of all subjects as its methods.
@@ -100,7 +100,7 @@ func (s *State) Accounts() *accounts.State { return &s.accounts }
 // Schedules returns the queries about the scheduler's policies and decisions.
 func (s *State) Schedules() *schedules.State { return &s.schedules }
 
-// Annex returns the queries about the entries of doors.
+// Annex returns the queries about the entries of front ends.
 func (s *State) Annex() *annex.State { return &s.annex }
 
 // The subjects on which others depend.

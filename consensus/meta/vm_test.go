@@ -10,7 +10,7 @@ import (
 
 func vmID(n byte) meta.VMID { return meta.VMID{0: 0xb0, 15: n} }
 
-// machine is a VM with these volumes, which restarts when it fails.
+// VM is a VM with these volumes, which restarts when it fails.
 func machine(n byte, volumes ...byte) meta.CreateVM {
 	vm := meta.VM{
 		ID: vmID(n), Name: "prod/web1", CPUs: 2, CPUModel: "x86-64-v2", MemoryBytes: 1 << 30, Restart: meta.RestartOnFailure, CreatedAtMs: 1_800_000_000_000,
@@ -32,7 +32,7 @@ func vmReport(run uint64, state meta.RunState, disk meta.DiskID) meta.ReportVM {
 	return meta.ReportVM{ID: vmID(1), Report: meta.VMReport{Run: run, State: state, Disk: disk, Detail: "killed"}}
 }
 
-// changed returns the change of machine 1 to these disks, with every setting.
+// changed returns the change of VM 1 to these disks, with every setting.
 func changed(revision uint64, volumes ...byte) meta.ChangeVM {
 	vm := machine(1, volumes...).VM
 	vm.Wanted, vm.Revision, vm.Settings = 0, revision, meta.VMSettings{
@@ -101,7 +101,7 @@ func TestVM_DisksOfSeveralOwnersAreRefused(t *testing.T) {
 	apply(t, s, machine(1, 1, 2), meta.CodeVMApart)
 }
 
-// The entry that hands the disks over moves the machine and starts it there.
+// The entry that hands the disks over moves the VM and starts it there.
 func TestVM_MovesWithItsDisks(t *testing.T) {
 	s := vmState(t)
 	apply(t, s, intent(1, diskA, diskB, 1, 2, 3), meta.CodeVMRuns)
@@ -171,7 +171,7 @@ func TestVM_PolicyDecidesWhatFollowsAFailure(t *testing.T) {
 	}
 }
 
-// After a promote of one disk the machine is nowhere, until the others have followed.
+// After a promote of one disk the VM is nowhere, until the others have followed.
 func TestVM_IsWhereAllItsDisksAre(t *testing.T) {
 	s := volumeGroup(t)
 	addVolume(t, s, 2)

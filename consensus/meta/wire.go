@@ -6,7 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // The formats of commands and the state. Integers are big-endian; bytes

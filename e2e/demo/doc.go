@@ -11,7 +11,7 @@
 // is copied to c. Then b is cut off while its guest writes, and c is promoted and
 // continues. When b comes back, its extra writes are kept under a name of their own.
 //
-// A running machine: in the same cluster, a guest moves from a to b with its memory and its
+// A running VM: in the same cluster, a guest moves from a to b with its memory and its
 // address. It writes records meanwhile, and a client at c keeps its connection to it.
 //
 //	demo [--keep] [--kills N]

@@ -20,10 +20,10 @@ const (
 	lineEvery   = 50 * time.Millisecond // between two lines
 )
 
-// runningMachine is the third act, in the cluster of the second: a machine moves while it runs,
+// runningMachine is the third act, in the cluster of the second: a VM moves while it runs,
 // and a client at the third site keeps its connection.
 func (t *tour) runningMachine(ctx context.Context) (err error) {
-	t.act("A running machine, with a client at the third site")
+	t.act("A running VM, with a client at the third site")
 	m, err := t.startVM(ctx)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (t *tour) runningMachine(ctx context.Context) (err error) {
 	return t.stopVM(ctx, m.acked)
 }
 
-// startVM creates and starts a machine at site a.
+// startVM creates and starts a VM at site a.
 func (t *tour) startVM(ctx context.Context) (*machine, error) {
 	for _, args := range [][]string{
 		{"net", "create", "blue", "--subnet", "10.20.0.0/24"},
@@ -72,7 +72,7 @@ func (t *tour) startVM(ctx context.Context) (*machine, error) {
 	return m, err
 }
 
-// console attaches to the machine's console.
+// console attaches to the VM's console.
 func (t *tour) console(ctx context.Context, site string) (*machine, error) {
 	conn, err := t.sites.Client(site).Console(ctx, vm)
 	if err != nil {
@@ -81,7 +81,7 @@ func (t *tour) console(ctx context.Context, site string) (*machine, error) {
 	return attach(conn, t.log), nil
 }
 
-// client sends lines to the machine and wants them back.
+// client sends lines to the VM and wants them back.
 type client struct {
 	conn    net.Conn
 	back    *bufio.Reader
@@ -89,7 +89,7 @@ type client struct {
 	longest time.Duration // between a line and its return
 }
 
-// connect connects a client at site c to the machine.
+// connect connects a client at site c to the VM.
 func (t *tour) connect(ctx context.Context) (*client, error) {
 	ctx, cancel := context.WithTimeout(ctx, siteTimeout)
 	defer cancel()
@@ -131,7 +131,7 @@ func (c *client) talk(lines int) error {
 	return nil
 }
 
-// migrate moves the machine to site b while the client talks to it.
+// migrate moves the VM to site b while the client talks to it.
 func (t *tour) migrate(ctx context.Context, c *client) error {
 	type result struct {
 		text string
@@ -166,7 +166,7 @@ func (t *tour) migrate(ctx context.Context, c *client) error {
 	}
 }
 
-// stopVM has the machine count its records, which were acked at least, and removes it.
+// stopVM has the VM count its records, which were acked at least, and removes it.
 func (t *tour) stopVM(ctx context.Context, acked int) error {
 	m, err := t.console(ctx, "b")
 	if err != nil {

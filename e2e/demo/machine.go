@@ -29,7 +29,7 @@ type event struct {
 	rest string
 }
 
-// machine is a running guest.
+// VM is a running guest.
 type machine struct {
 	cmd    *exec.Cmd // its QEMU; nil if a host runs it
 	stdin  io.WriteCloser
@@ -69,7 +69,7 @@ func boot(g guest, diskOptions []string, mode string, log io.Writer) (*machine, 
 // unknown stands for the acknowledged records of a guest that has run before.
 const unknown = -1
 
-// attach listens to a machine that a host runs, on its console.
+// attach listens to a VM that a host runs, on its console.
 func attach(console io.ReadWriteCloser, log io.Writer) *machine {
 	m := &machine{stdin: console, events: make(chan event, maxEvents)}
 	go m.listen(io.TeeReader(console, log))

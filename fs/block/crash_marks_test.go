@@ -13,7 +13,7 @@ import (
 
 	"scstore"
 	"scstore/fs/block/disk/crashdisk"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 	"scstore/internal/testkit"
 )
 

@@ -16,7 +16,7 @@ import (
 	"scstore"
 	"scstore/fs/block/disk"
 	"scstore/fs/block/disk/crashdisk"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // group locates the n-th group of the log from the end of the newest segment that

@@ -1,6 +1,6 @@
 package block
 
-import "scstore/internal/invariant"
+import "scstore/internal/base/invariant"
 
 // planted is a deliberate bug, with which a test shows that the crash model detects it.
 // Only tests of this package can set one, and only the build tag plants makes it effective.

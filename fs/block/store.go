@@ -146,7 +146,7 @@ func defaultSlots(totalBytes uint64) int {
 //	  apply     map the blocks to their new slots in the memtable: reads see them
 //	unlock
 //	Publish     write the group's header to the page cache: the write survives kill -9,
-//	            so the door may acknowledge it
+//	            so the front end may acknowledge it
 //	Sync        close the group, fdatasync the segments: all of it survives power loss
 //	Checkpoint  in the background: write the memtable as a sorted run, then a root that
 //	            names the runs and the place where replay begins

@@ -7,12 +7,12 @@ import (
 	"syscall"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 )
 
 // File is an open file. All methods are safe for concurrent use. Times are ns since 1970.
 type File struct {
-	dev   door.Device
+	dev   blockdev.Device
 	fixed bool // a disk: it has no trailer, and its length is its size
 
 	// mu is held shared by reads and by writes within the length, and exclusively by
@@ -26,7 +26,7 @@ type File struct {
 }
 
 // Create creates a file of zeros in a volume that was never written.
-func Create(dev door.Device, t Trailer) (*File, error) {
+func Create(dev blockdev.Device, t Trailer) (*File, error) {
 	f := &File{dev: dev, trailer: t}
 	if dev.Size() != Capacity {
 		return nil, fmt.Errorf("make a file of a volume of %d bytes: %w", dev.Size(), scstore.ErrInvalid)
@@ -36,7 +36,7 @@ func Create(dev door.Device, t Trailer) (*File, error) {
 
 // Clone opens a volume that is a new clone as a file with the first n bytes of the base.
 // diskBytes is the length of the base if that is a disk.
-func Clone(dev door.Device, diskBytes, n, nowNs int64) (*File, error) {
+func Clone(dev blockdev.Device, diskBytes, n, nowNs int64) (*File, error) {
 	t, isFile, err := ReadTrailer(dev)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (f *File) Reveal(off, n, nowNs int64) (int64, error) {
 
 // Open opens a volume as a file. The length of a volume that was created as a disk is its
 // size, which only a resize of the volume changes.
-func Open(dev door.Device) (*File, error) {
+func Open(dev blockdev.Device) (*File, error) {
 	t, isFile, err := ReadTrailer(dev)
 	if !isFile {
 		t = Trailer{Length: dev.Size()}

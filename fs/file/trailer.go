@@ -46,7 +46,7 @@ func (t Trailer) AppendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b[start:], castagnoli))
 }
 
-// Reader is a volume that can be read: a door.Device, or a view of one.
+// Reader is a volume that can be read: a blockdev.Device, or a view of one.
 type Reader interface {
 	Size() int64
 	ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.Range, error)

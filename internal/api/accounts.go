@@ -44,7 +44,7 @@ type Password struct {
 
 // NewUserToken is a request for a token.
 type NewUserToken struct {
-	User  string        `json:"user,omitempty" names:"user"` // empty: the asker
+	User  string        `json:"user,omitempty" names:"user"` // empty: the caller
 	Valid time.Duration `json:"valid_ns,omitempty"`          // 0: 30 days
 	Note  string        `json:"note,omitempty"`
 
@@ -88,11 +88,11 @@ type SetProject struct {
 	Quota    Amount   `json:"quota"`
 }
 
-// Amount is a quota, or its use. Machines count whether they run or not.
+// Amount is a quota, or its use. VMs count whether they run or not.
 type Amount struct {
 	Volumes     int64 `json:"volumes"` // with images
 	Bytes       int64 `json:"bytes"`   // their sizes, as guests see them
-	Machines    int64 `json:"machines"`
+	Machines   int64 `json:"machines"`
 	MemoryBytes int64 `json:"memory_bytes"`
 	CPUs        int64 `json:"cpus"`
 }

@@ -14,11 +14,11 @@ import (
 	"scstore"
 )
 
-// Addr is the address of a door: a unix socket or host:port.
+// Addr is the address of a front end: a unix socket or host:port.
 type Addr struct {
 	Network string // "unix" or "tcp"
 	Address string // an absolute path, or host:port
-	Scheme  string // of a door with TLS: SchemeAPI or SchemeNBD; empty: no TLS
+	Scheme  string // of a listener with TLS: SchemeAPI or SchemeNBD; empty: no TLS
 	// Authority says whose certificates a client accepts with TLS: the fingerprint of an
 	// authority (the SHA-256 digest of its certificate, in hexadecimal digits), a PEM file
 	// with authorities, or the folder of a client's certificate, which the client then shows.
@@ -61,7 +61,7 @@ func malformed(s string) error {
 	return scstore.Hint(fmt.Errorf("address %q: %w", s, scstore.ErrInvalid), "write unix:/path or host:port, or https://host:port")
 }
 
-// The schemes of doors with TLS.
+// The schemes of listeners with TLS.
 const (
 	SchemeAPI = "https"
 	SchemeNBD = "nbds"
@@ -70,7 +70,7 @@ const (
 // securePorts are their default ports.
 var securePorts = map[string]string{SchemeAPI: "443", SchemeNBD: "10809"}
 
-// parseSecure parses the address of a door with TLS.
+// parseSecure parses the address of a listener with TLS.
 func parseSecure(s string) (Addr, error) {
 	u, err := url.Parse(s)
 	if err != nil || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.User != nil {

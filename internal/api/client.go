@@ -15,9 +15,9 @@ import (
 	"unicode/utf8"
 
 	"scstore"
-	"scstore/internal/asker"
-	"scstore/internal/job"
-	"scstore/internal/shell"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/job"
+	"scstore/internal/base/shell"
 )
 
 const (
@@ -133,7 +133,7 @@ func (c *Client) ImportImage(ctx context.Context, name string, sizeBytes int64, 
 	return c.ImportBeside(ctx, name, "", sizeBytes, fill)
 }
 
-// ImportBeside is ImportImage for an image whose clones can be in one machine with those of another one.
+// ImportBeside is ImportImage for an image whose clones can be in one VM with those of another one.
 func (c *Client) ImportBeside(ctx context.Context, name, beside string, sizeBytes int64, fill func(context.Context, *StreamWriter) error) (Volume, error) {
 	t, err := importData.target(importing{name, beside})
 	if err != nil {
@@ -358,7 +358,7 @@ func (c *Client) sendWith(ctx context.Context, life *life, method, path string, 
 		req.Header.Set(jobHeader, id)
 	}
 	if c.addr.Network == ofHost {
-		req.Header.Set(askerHeader, asker.Of(ctx))
+		req.Header.Set(callerHeader, caller.Of(ctx))
 	}
 	if c.Token != "" && c.addr.Scheme != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)

@@ -25,7 +25,7 @@ const (
 	TicketLife = time.Minute
 )
 
-// Ticket opens the screen of a machine once, as a WebSocket with VNC; if it was asked for with ?serial=1, the
+// Ticket opens the screen of a VM once, as a WebSocket with VNC; if it was asked for with ?serial=1, the
 // serial console. It is for web pages, which cannot send a token there. Only the host that made it knows it.
 type Ticket struct {
 	Path      string    `json:"path"` // below the API's address
@@ -86,7 +86,7 @@ func (s *Server) ticketed(ctx context.Context, in ticketFor) (io.ReadWriteCloser
 	return s.service.Screen(ctx, in.Name)
 }
 
-// upgrade connects a client with a machine.
+// upgrade connects a client with a VM.
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, name string, open func(context.Context, string) (io.ReadWriteCloser, error)) {
 	machine, err := open(r.Context(), name)
 	if err != nil {
@@ -102,7 +102,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, name string, op
 	}
 }
 
-// splice copies bytes both ways until the client, the machine or the server ends. It closes both.
+// splice copies bytes both ways until the client, the VM or the server ends. It closes both.
 func (s *Server) splice(client io.WriteCloser, typed io.Reader, machine io.ReadWriteCloser) {
 	end := sync.OnceFunc(func() { _, _ = machine.Close(), client.Close() })
 	defer context.AfterFunc(s.life, end)()
@@ -116,7 +116,7 @@ func (s *Server) splice(client io.WriteCloser, typed io.Reader, machine io.ReadW
 	shown.Wait()
 }
 
-// redeem opens a screen for the asker of a ticket, with the rights that the asker has now.
+// redeem opens a screen for the caller of a ticket, with the rights that the caller has now.
 func (s *Server) redeem(w http.ResponseWriter, r *http.Request, in redeeming) {
 	t, err := s.tickets.take(in.Ticket, time.Now())
 	if err != nil {
@@ -157,7 +157,7 @@ type ticket struct {
 	expires time.Time
 }
 
-// add makes a ticket for the asker and the machine of a request. Errors: ErrBusy.
+// add makes a ticket for the caller and the VM of a request. Errors: ErrBusy.
 func (t *tickets) add(r *http.Request, opens ticketFor, now time.Time) (Ticket, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

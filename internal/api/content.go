@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/asker"
-	"scstore/internal/job"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/job"
 )
 
 // takeStream reserves one of MaxStreams streams for the caller of a request.
@@ -27,7 +27,7 @@ func (s *Server) takeStream(r *http.Request) (release func(), err error) {
 
 // tenantOf returns the same text for all callers with the same projects, whichever of their tokens they use.
 func tenantOf(ctx context.Context) string {
-	return strings.Join(slices.Sorted(maps.Keys(asker.RightsOf(ctx).Projects)), "/")
+	return strings.Join(slices.Sorted(maps.Keys(caller.RightsOf(ctx).Projects)), "/")
 }
 
 func (s *Server) importImage(w http.ResponseWriter, r *http.Request, req importing) {

@@ -19,6 +19,6 @@
 //	   closed.
 //
 // On a unix socket, the mode of that file decides who may use the interface. With TLS, clients
-// need the token ("Authorization: Bearer TOKEN") or the certificate of an account (doors.go), and the
+// need the token ("Authorization: Bearer TOKEN") or the certificate of an account (authenticate.go), and the
 // role of the endpoint's Rule.
 package api

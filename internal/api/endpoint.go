@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // op declares an endpoint. The server, the client, authorization, the audit log and the OpenAPI document all follow

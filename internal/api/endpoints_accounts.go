@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
 // Accounts manages users, their tokens, and projects. Changes are durable when they return. The first one
@@ -37,7 +37,7 @@ type Accounts interface {
 	CreateProject(ctx context.Context, req SetProject) (Project, error)
 	// SetProject replaces the quota and the networks of a project. Errors: as CreateProject.
 	SetProject(ctx context.Context, req SetProject) (Project, error)
-	// RemoveProject removes a project and the roles in it. Its volumes and machines stay. Errors:
+	// RemoveProject removes a project and the roles in it. Its volumes and VMs stay. Errors:
 	// ErrNotFound.
 	RemoveProject(ctx context.Context, name string, dryRun bool) (Project, error)
 }
@@ -130,9 +130,9 @@ var setRole = declare(op[namedWith[Membership], Membership]{
 	id: "SetRole", route: "PUT /v1/users/{name}/role", rule: need(admin, InAny),
 	also: func(ctx context.Context, in namedWith[Membership]) error {
 		if in.Body.Project == "" {
-			return asker.NeedCluster(ctx, admin)
+			return caller.NeedCluster(ctx, admin)
 		}
-		return asker.NeedProject(ctx, admin, in.Body.Project)
+		return caller.NeedProject(ctx, admin, in.Body.Project)
 	},
 	serve: func(ctx context.Context, s Service, in namedWith[Membership]) (Membership, error) {
 		return in.Body, s.SetRole(ctx, in.Name, in.Body)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"scstore"
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
 // Health reports on the host.
@@ -15,7 +15,7 @@ type Health interface {
 	// Traffic lists the volumes that were used at this host, or have a problem there: at most MaxTraffic, those
 	// with a problem first, then the busiest.
 	Traffic(ctx context.Context) ([]VolumeTraffic, error)
-	// NBD lists the exports of the block device door.
+	// NBD lists the exports of the NBD server.
 	NBD(ctx context.Context) (NBD, error)
 	// Doctor reads and verifies all stored data. progress, in bytes, is called from one
 	// goroutine.
@@ -69,11 +69,11 @@ func (c Calls) Status(ctx context.Context) (Status, error) {
 	return getStatus.call(ctx, c, none{})
 }
 
-var getTraffic = declare(op[none, trafficList]{
+var getTraffic = declare(op[none, TrafficList]{
 	id: "Traffic", route: "GET /v1/traffic", rule: need(reader, InCluster),
-	serve: func(ctx context.Context, s Service, _ none) (trafficList, error) {
+	serve: func(ctx context.Context, s Service, _ none) (TrafficList, error) {
 		list, err := s.Traffic(ctx)
-		return trafficList{list}, err
+		return TrafficList{list}, err
 	},
 })
 
@@ -195,7 +195,7 @@ func (c Calls) Publish(ctx context.Context, id scstore.VolumeID) (Published, err
 }
 
 func needHost(ctx context.Context) error {
-	if _, host := asker.Host(ctx); !host {
+	if _, host := caller.Host(ctx); !host {
 		return fmt.Errorf("only hosts of the cluster ask for this: %w", scstore.ErrInvalid)
 	}
 	return nil

@@ -194,12 +194,12 @@ func (c Calls) Flows(ctx context.Context) ([]Flow, error) {
 	return listFlows.call(ctx, c, none{})
 }
 
-var setGateway = declare(op[namedWith[gatewayBody], Network]{
+var setGateway = declare(op[namedWith[SetGateway], Network]{
 	id: "SetGateway", route: "PUT /v1/networks/{name}/gateway", rule: need(operator, InCluster),
-	serve: func(ctx context.Context, s Service, in namedWith[gatewayBody]) (Network, error) {
+	serve: func(ctx context.Context, s Service, in namedWith[SetGateway]) (Network, error) {
 		return s.SetGateway(ctx, in.Name, in.Body.On)
 	},
-	audit: func(in namedWith[gatewayBody], _ Network) Change {
+	audit: func(in namedWith[SetGateway], _ Network) Change {
 		what := "has no gateway"
 		if in.Body.On {
 			what = "has a gateway"
@@ -210,22 +210,22 @@ var setGateway = declare(op[namedWith[gatewayBody], Network]{
 
 // SetGateway switches the NAT gateway of a network on or off.
 func (c Calls) SetGateway(ctx context.Context, network string, on bool) (Network, error) {
-	return setGateway.call(ctx, c, namedWith[gatewayBody]{network, gatewayBody{on}})
+	return setGateway.call(ctx, c, namedWith[SetGateway]{network, SetGateway{on}})
 }
 
-var setDNS = declare(op[namedWith[dnsBody], Network]{
+var setDNS = declare(op[namedWith[SetDNS], Network]{
 	id: "SetDNS", route: "PUT /v1/networks/{name}/dns", rule: need(operator, InNetwork),
-	serve: func(ctx context.Context, s Service, in namedWith[dnsBody]) (Network, error) {
+	serve: func(ctx context.Context, s Service, in namedWith[SetDNS]) (Network, error) {
 		return s.SetDNS(ctx, in.Name, in.Body.Servers)
 	},
-	audit: func(in namedWith[dnsBody], v Network) Change {
+	audit: func(in namedWith[SetDNS], v Network) Change {
 		return changed(EventNetwork, in.Name, "has other name servers", "dns", commas(v.DNS))
 	},
 })
 
 // SetDNS sets the name servers that guests get.
 func (c Calls) SetDNS(ctx context.Context, network string, servers []string) (Network, error) {
-	return setDNS.call(ctx, c, namedWith[dnsBody]{network, dnsBody{servers}})
+	return setDNS.call(ctx, c, namedWith[SetDNS]{network, SetDNS{servers}})
 }
 
 var setRouting = declare(op[namedWith[Routing], Network]{
@@ -243,12 +243,12 @@ func (c Calls) SetRouting(ctx context.Context, name string, req Routing) (Networ
 	return setRouting.call(ctx, c, namedWith[Routing]{name, req})
 }
 
-var setRule = declare(op[namedWith[ruleBody], NetRule]{
+var setRule = declare(op[namedWith[SetRule], NetRule]{
 	id: "SetRule", route: "POST /v1/networks/{name}/rules", rule: need(operator, InNetwork),
-	serve: func(ctx context.Context, s Service, in namedWith[ruleBody]) (NetRule, error) {
+	serve: func(ctx context.Context, s Service, in namedWith[SetRule]) (NetRule, error) {
 		return s.SetRule(ctx, in.Name, in.Body.NetRule, in.Body.Remove)
 	},
-	audit: func(in namedWith[ruleBody], v NetRule) Change {
+	audit: func(in namedWith[SetRule], v NetRule) Change {
 		what := "has a new rule"
 		if in.Body.Remove {
 			what = "has lost a rule"
@@ -260,7 +260,7 @@ var setRule = declare(op[namedWith[ruleBody], NetRule]{
 
 // SetRule adds a firewall rule, or removes it.
 func (c Calls) SetRule(ctx context.Context, network string, r NetRule, remove bool) (NetRule, error) {
-	return setRule.call(ctx, c, namedWith[ruleBody]{network, ruleBody{r, remove}})
+	return setRule.call(ctx, c, namedWith[SetRule]{network, SetRule{r, remove}})
 }
 
 var listAddresses = declare(op[none, []Address]{
@@ -273,19 +273,19 @@ func (c Calls) Addresses(ctx context.Context) ([]Address, error) {
 	return listAddresses.call(ctx, c, none{})
 }
 
-var addAddress = declare(op[addressWith[addressBody], Address]{
+var addAddress = declare(op[addressWith[AddAddress], Address]{
 	id: "AddAddress", route: "PUT /v1/addresses/{address}", rule: need(admin, InCluster),
-	serve: func(ctx context.Context, s Service, in addressWith[addressBody]) (Address, error) {
+	serve: func(ctx context.Context, s Service, in addressWith[AddAddress]) (Address, error) {
 		return s.AddAddress(ctx, in.Address, in.Body.Host)
 	},
-	audit: func(in addressWith[addressBody], v Address) Change {
+	audit: func(in addressWith[AddAddress], v Address) Change {
 		return changed(EventAddress, in.Address, "was added at host "+v.Host, "host", v.Host)
 	},
 })
 
 // AddAddress adds a public address of a host.
 func (c Calls) AddAddress(ctx context.Context, address, host string) (Address, error) {
-	return addAddress.call(ctx, c, addressWith[addressBody]{address, addressBody{host}})
+	return addAddress.call(ctx, c, addressWith[AddAddress]{address, AddAddress{host}})
 }
 
 var attachAddress = declare(op[addressWith[PortName], Address]{

@@ -6,32 +6,32 @@ import (
 	"strings"
 
 	"scstore"
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
-// Scheduling decides where machines run, and empties hosts that leave. Hosts are SITE/HOST, and prices are in the
+// Scheduling decides where VMs run, and empties hosts that leave. Hosts are SITE/HOST, and prices are in the
 // currency of the price file.
 type Scheduling interface {
 	// Schedule measures the cluster and returns the plan. It moves nothing. explain, unless empty, names the
-	// only machine to return, with all its options. Errors: ErrNotFound.
+	// only VM to return, with all its options. Errors: ErrNotFound.
 	Schedule(ctx context.Context, explain string) (Schedule, error)
 	// ApplySchedule carries out the plan now, including advice, one set after another. It ends with the first
-	// move that fails. Errors: ErrNotFound; ErrBusy while the scheduler moves machines; those of MigrateVM.
+	// move that fails. Errors: ErrNotFound; ErrBusy while the scheduler moves VMs; those of MigrateVM.
 	ApplySchedule(ctx context.Context, req ApplySchedule) (Applied, error)
 	// Decisions returns the latest decisions, the oldest first.
 	Decisions(ctx context.Context) ([]Decision, error)
 	// Policies returns what people have set, by name.
 	Policies(ctx context.Context) ([]Policy, error)
-	// SetPolicy changes the policy of a machine or a folder. It can be repeated. Errors: ErrNotFound (a machine,
+	// SetPolicy changes the policy of a VM or a folder. It can be repeated. Errors: ErrNotFound (a VM,
 	// a site); ErrInvalid if rules would contradict each other. Then the old policy stays.
 	SetPolicy(ctx context.Context, req SetPolicy) (Policy, error)
-	// Demand returns who talks to the machines, as far as the hosts that answer know.
+	// Demand returns who talks to the VMs, as far as the hosts that answer know.
 	Demand(ctx context.Context) ([]Demand, error)
 	// HostList is Cluster.Hosts with figures and prices.
 	HostList(ctx context.Context) ([]Peer, error)
-	// Leave marks a host as leaving, and moves its machines, volumes and data away. It can be repeated. What
-	// stays is no error of the call: see Departure.Err. Errors: ErrNotFound, ErrInvalid, ErrNoMajority.
-	Leave(ctx context.Context, host string, req Leave) (Departure, error)
+	// DrainHost marks a host as leaving, and moves its VMs, volumes and data away. It can be repeated. What
+	// stays is no error of the call: see DrainReport.Err. Errors: ErrNotFound, ErrInvalid, ErrNoMajority.
+	DrainHost(ctx context.Context, host string, req DrainHost) (DrainReport, error)
 
 	// Dependents lists what would stop or be lost without a host. Another host gets only the NAT connections of this
 	// one's ports. Errors: ErrNotFound, ErrNoMajority.
@@ -41,7 +41,7 @@ type Scheduling interface {
 	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
 	// Measure returns what the answering host has measured; with brief, only its Figures. It is for other hosts.
 	Measure(ctx context.Context, brief bool) (Measurements, error)
-	// AddDemand hands the counts of machines to their new host. It must not be repeated.
+	// AddDemand hands the counts of VMs to their new host. It must not be repeated.
 	AddDemand(ctx context.Context, list []Demand) error
 }
 
@@ -57,7 +57,7 @@ type (
 var getSchedule = declare(op[explaining, Schedule]{
 	id: "Schedule", route: "GET /v1/schedule", rule: need(reader, InAny).orHost(),
 	also: func(ctx context.Context, in explaining) error {
-		return asker.Need(ctx, reader, in.Explain)
+		return caller.Need(ctx, reader, in.Explain)
 	},
 	serve: func(ctx context.Context, s Service, in explaining) (Schedule, error) {
 		return s.Schedule(ctx, in.Explain)
@@ -106,7 +106,7 @@ var setPolicy = declare(op[with[SetPolicy], Policy]{
 	id: "SetPolicy", route: "POST /v1/schedule/rules", rule: need(operator, InAny),
 	also: func(ctx context.Context, in with[SetPolicy]) error {
 		if in.Body.Name == "/" {
-			return asker.NeedCluster(ctx, operator)
+			return caller.NeedCluster(ctx, operator)
 		}
 		names := []string{in.Body.Name}
 		for _, others := range []*[]string{in.Body.Near, in.Body.Apart} { // affinity may move either VM
@@ -114,13 +114,13 @@ var setPolicy = declare(op[with[SetPolicy], Policy]{
 				names = append(names, *others...)
 			}
 		}
-		return asker.Need(ctx, operator, names...)
+		return caller.Need(ctx, operator, names...)
 	},
 	serve: func(ctx context.Context, s Service, in with[SetPolicy]) (Policy, error) {
 		return s.SetPolicy(ctx, in.Body)
 	},
 	audit: func(in with[SetPolicy], v Policy) Change {
-		kind := EventMachine
+		kind := EventVM
 		name, folder := strings.CutSuffix(v.Name, "/")
 		if folder {
 			kind = string(KindFolder)
@@ -180,17 +180,17 @@ func (c Calls) HostList(ctx context.Context) ([]Peer, error) {
 	return listHosts.call(ctx, c, none{})
 }
 
-var drainHost = declare(op[namedWith[Leave], Departure]{
-	id: "Leave", route: "POST /v1/hosts/{name}/leaving", rule: need(operator, InCluster).orHost(), job: "leaving",
-	serve: func(ctx context.Context, s Service, in namedWith[Leave]) (Departure, error) {
-		return s.Leave(ctx, in.Name, in.Body)
+var drainHost = declare(op[namedWith[DrainHost], DrainReport]{
+	id: "DrainHost", route: "POST /v1/hosts/{name}/leaving", rule: need(operator, InCluster).orHost(), job: "leaving",
+	serve: func(ctx context.Context, s Service, in namedWith[DrainHost]) (DrainReport, error) {
+		return s.DrainHost(ctx, in.Name, in.Body)
 	},
 	unaudited: "each of its steps is",
 })
 
-// Leave drains a host, or ends that. What stays is in the result, and is no error of the call.
-func (c Calls) Leave(ctx context.Context, name string, req Leave) (Departure, error) {
-	return drainHost.call(ctx, c, namedWith[Leave]{name, req})
+// DrainHost drains a host, or ends that. What stays is in the result, and is no error of the call.
+func (c Calls) DrainHost(ctx context.Context, name string, req DrainHost) (DrainReport, error) {
+	return drainHost.call(ctx, c, namedWith[DrainHost]{name, req})
 }
 
 var listDependents = declare(op[named, []Dependent]{

@@ -5,13 +5,13 @@ import (
 	"io"
 	"strconv"
 
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 )
 
-// Machines runs virtual machines.
-type Machines interface {
+// VMService runs virtual machines.
+type VMService interface {
 	VMHost
-	// Evacuation chooses new hosts for the machines at a place, and moves none. from and to are
+	// Evacuation chooses new hosts for the VMs at a place, and moves none. from and to are
 	// SITE or SITE/HOST; to may be empty. Errors: ErrNotFound.
 	Evacuation(ctx context.Context, from, to string) (Evacuation, error)
 	// PlaceVM chooses hosts for a VM, and changes nothing. Errors, with the reason for each host: ErrInvalid for a
@@ -23,49 +23,49 @@ type Machines interface {
 	Offers(ctx context.Context) (Offers, error)
 }
 
-// VMHost has the calls that hosts pass on to each other: those for a machine are carried out by the host
+// VMHost has the calls that hosts pass on to each other: those for a VM are carried out by the host
 // that owns its disks.
 type VMHost interface {
-	// CreateVM creates a machine, stopped, and its disks. Errors: ErrExists, ErrNotFound (an
-	// image or a volume), ErrBusy (a volume of another machine), ErrNoSpace (memory),
+	// CreateVM creates a VM, stopped, and its disks. Errors: ErrExists, ErrNotFound (an
+	// image or a volume), ErrBusy (a volume of another VM), ErrNoSpace (memory),
 	// ErrInvalid. Then nothing is left. With Volumes, their owner creates it.
 	CreateVM(ctx context.Context, req CreateVM) (VM, error)
-	// VMs lists the machines by name.
+	// VMs lists the VMs by name.
 	VMs(ctx context.Context) ([]VM, error)
 	// VM describes one. Errors: ErrNotFound.
 	VM(ctx context.Context, name string) (VM, error)
-	// VMHistory returns the latest moves of a machine. Errors: ErrNotFound.
+	// VMHistory returns the latest moves of a VM. Errors: ErrNotFound.
 	VMHistory(ctx context.Context, name string) (VMHistory, error)
-	// StartVM returns once the guest boots; a machine that runs stays as it is. Errors:
+	// StartVM returns once the guest boots; a VM that runs stays as it is. Errors:
 	// ErrNotFound, ErrNoSpace (memory), ErrInvalid with what the hypervisor said.
 	StartVM(ctx context.Context, name string) (VM, error)
 	// StopVM asks the guest to shut down and returns once it has; with force it cuts the power.
 	// Errors: ErrNotFound, ErrBusy if the guest does not shut down.
 	StopVM(ctx context.Context, name string, force bool) (VM, error)
-	// RemoveVM removes a stopped machine, with the disks that were created with it. With Force
+	// RemoveVM removes a stopped VM, with the disks that were created with it. With Force
 	// it is stopped first. Errors: ErrNotFound, ErrBusy.
 	RemoveVM(ctx context.Context, name string, o RemoveOptions) (VMRemoval, error)
-	// MigrateVM moves a machine with its disks to another host. progress is in bytes.
+	// MigrateVM moves a VM with its disks to another host. progress is in bytes.
 	// Errors: ErrNotFound, ErrBusy, ErrNoSpace, ErrExists if it is there. Then it runs where it
 	// was.
 	MigrateVM(ctx context.Context, name string, req Migrate, progress func(done, total int64)) (Migration, error)
 	// Console attaches to the serial console. Errors: ErrNotFound, ErrBusy.
 	Console(ctx context.Context, name string) (io.ReadWriteCloser, error)
-	// Screen connects to the machine's screen by VNC, without a password. The connection follows the machine when
+	// Screen connects to the VM's screen by VNC, without a password. The connection follows the VM when
 	// it moves or starts again, and ends with ctx. Errors: ErrNotFound; ErrVersion if its hardware has none.
 	Screen(ctx context.Context, name string) (io.ReadWriteCloser, error)
-	// ChangeVM changes a machine. VM.Pending names the parts that wait for its next start. It can be repeated.
+	// ChangeVM changes a VM. VM.Pending names the parts that wait for its next start. It can be repeated.
 	// Errors: as CreateVM; ErrBusy while it moves, or if its guest keeps a device.
 	ChangeVM(ctx context.Context, name string, req ChangeVM) (VM, error)
 	// SnapshotVM creates a snapshot of each disk, all of one instant. Errors: ErrNotFound, ErrExists, ErrBusy;
 	// ErrUnreachable if Quiesce finds no agent. Then no snapshot is left.
 	SnapshotVM(ctx context.Context, name string, req SnapshotVM) (VMSnapshot, error)
-	// RollbackVM returns the disks of a stopped machine to a snapshot. If it is interrupted, some may have
+	// RollbackVM returns the disks of a stopped VM to a snapshot. If it is interrupted, some may have
 	// returned: repeat it. Errors: ErrNotFound, ErrBusy.
 	RollbackVM(ctx context.Context, name string, req RollbackVM) (VMRollback, error)
-	// VMUsage measures the machines that run, for a second. Those of hosts that do not answer are missing.
+	// VMUsage measures the VMs that run, for a second. Those of hosts that do not answer are missing.
 	VMUsage(ctx context.Context) ([]VMUsage, error)
-	// FitVM returns an error if a machine could not run at this host now. Errors: ErrVersion,
+	// FitVM returns an error if a VM could not run at this host now. Errors: ErrVersion,
 	// ErrNoSpace, ErrNotFound (QEMU).
 	FitVM(ctx context.Context, needs VMNeeds) error
 }
@@ -80,7 +80,7 @@ var createVM = declare(op[with[CreateVM], VM]{
 	serve: func(ctx context.Context, s Service, in with[CreateVM]) (VM, error) { return s.CreateVM(ctx, in.Body) },
 	audit: func(in with[CreateVM], _ VM) Change {
 		req := in.Body
-		return changed(EventMachine, req.Name, "was created", "image", req.Image, "volumes", commas(req.Volumes), "from", req.From, "snapshot", req.Snapshot).unless(req.DryRun)
+		return changed(EventVM, req.Name, "was created", "image", req.Image, "volumes", commas(req.Volumes), "from", req.From, "snapshot", req.Snapshot).unless(req.DryRun)
 	},
 })
 
@@ -130,7 +130,7 @@ var startVM = declare(op[named, VM]{
 	id: "StartVM", route: "POST /v1/vms/{name}/start", rule: need(operator, InName).orHost(), lockable: true,
 	serve: func(ctx context.Context, s Service, in named) (VM, error) { return s.StartVM(ctx, in.Name) },
 	audit: func(in named, v VM) Change {
-		return changed(EventMachine, in.Name, "was started at "+v.Host, "host", v.Host)
+		return changed(EventVM, in.Name, "was started at "+v.Host, "host", v.Host)
 	},
 })
 
@@ -142,7 +142,7 @@ func (c Calls) StartVM(ctx context.Context, name string) (VM, error) {
 var pauseVM = declare(op[named, VM]{
 	id: "PauseVM", route: "POST /v1/vms/{name}/pause", rule: need(operator, InName), lockable: true,
 	serve: func(ctx context.Context, s Service, in named) (VM, error) { return s.PauseVM(ctx, in.Name) },
-	audit: func(in named, _ VM) Change { return changed(EventMachine, in.Name, "was paused") },
+	audit: func(in named, _ VM) Change { return changed(EventVM, in.Name, "was paused") },
 })
 
 // PauseVM stops the processors of a guest.
@@ -154,7 +154,7 @@ var stopVM = declare(op[stopping, VM]{
 	id: "StopVM", route: "POST /v1/vms/{name}/stop", rule: need(operator, InName).orHost(), lockable: true,
 	serve: func(ctx context.Context, s Service, in stopping) (VM, error) { return s.StopVM(ctx, in.Name, in.Force) },
 	audit: func(in stopping, _ VM) Change {
-		return changed(EventMachine, in.Name, "was stopped", "force", strconv.FormatBool(in.Force))
+		return changed(EventVM, in.Name, "was stopped", "force", strconv.FormatBool(in.Force))
 	},
 })
 
@@ -186,7 +186,7 @@ var removeVM = declare(op[removal, VMRemoval]{
 		return s.RemoveVM(ctx, in.Name, in.RemoveOptions)
 	},
 	audit: func(in removal, v VMRemoval) Change {
-		return changed(EventMachine, in.Name, "was removed", "volumes", commas(v.Removed)).unless(in.DryRun)
+		return changed(EventVM, in.Name, "was removed", "volumes", commas(v.Removed)).unless(in.DryRun)
 	},
 })
 
@@ -201,7 +201,7 @@ var migrateVM = declare(op[namedWith[Migrate], Migration]{
 		return s.MigrateVM(ctx, in.Name, in.Body, progress)
 	},
 	audit: func(in namedWith[Migrate], v Migration) Change {
-		return changed(EventMachine, in.Name, "was moved to "+v.To, "from", v.From, "to", v.To).unless(in.Body.DryRun)
+		return changed(EventVM, in.Name, "was moved to "+v.To, "from", v.From, "to", v.To).unless(in.Body.DryRun)
 	},
 })
 
@@ -216,7 +216,7 @@ var changeVM = declare(op[namedWith[ChangeVM], VM]{
 		return s.ChangeVM(ctx, in.Name, in.Body)
 	},
 	audit: func(in namedWith[ChangeVM], v VM) Change {
-		return changed(EventMachine, in.Name, "was changed", "cpus", number(v.CPUs), "memory_bytes", number(v.MemoryBytes),
+		return changed(EventVM, in.Name, "was changed", "cpus", number(v.CPUs), "memory_bytes", number(v.MemoryBytes),
 			"attached", commas(in.Body.Attach), "detached", commas(in.Body.Detach), "pending", commas(v.Pending))
 	},
 })
@@ -232,7 +232,7 @@ var snapshotVM = declare(op[namedWith[SnapshotVM], VMSnapshot]{
 		return s.SnapshotVM(ctx, in.Name, in.Body)
 	},
 	audit: func(in namedWith[SnapshotVM], _ VMSnapshot) Change {
-		return changed(EventMachine, in.Name, "has the snapshot "+in.Body.Snapshot, "snapshot", in.Body.Snapshot)
+		return changed(EventVM, in.Name, "has the snapshot "+in.Body.Snapshot, "snapshot", in.Body.Snapshot)
 	},
 })
 
@@ -247,7 +247,7 @@ var rollbackVM = declare(op[namedWith[RollbackVM], VMRollback]{
 		return s.RollbackVM(ctx, in.Name, in.Body)
 	},
 	audit: func(in namedWith[RollbackVM], _ VMRollback) Change {
-		return changed(EventMachine, in.Name, "was rolled back to "+in.Body.Snapshot, "snapshot", in.Body.Snapshot).unless(in.Body.DryRun)
+		return changed(EventVM, in.Name, "was rolled back to "+in.Body.Snapshot, "snapshot", in.Body.Snapshot).unless(in.Body.DryRun)
 	},
 })
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
 // Catalog manages the names.
@@ -195,7 +195,7 @@ func (c Calls) Rollback(ctx context.Context, name string, o RemoveOptions, progr
 var diffSnapshots = declare(op[diffRequest, Diff]{
 	id: "Diff", route: "GET /v1/volumes/{name}/diff", rule: need(reader, InName),
 	also: func(ctx context.Context, in diffRequest) error {
-		return asker.Need(ctx, reader, in.Since)
+		return caller.Need(ctx, reader, in.Since)
 	},
 	serve: func(ctx context.Context, s Service, in diffRequest) (Diff, error) {
 		return s.Diff(ctx, in.Name, in.Since, in.Offset)

@@ -12,21 +12,21 @@ import (
 	"scstore"
 )
 
-// MaxParallelMoves is how many machines of an evacuation move at once, at most.
+// MaxParallelMoves is how many VMs of an evacuation move at once, at most.
 const MaxParallelMoves = 32
 
-// Evacuate is a request to move all machines away from a place.
+// Evacuate is a request to move all VMs away from a place.
 type Evacuate struct {
 	From           string `json:"from" names:"place"`         // SITE or SITE/HOST
 	To             string `json:"to,omitempty" names:"place"` // empty: all others
-	Parallel       int    `json:"parallel,omitempty"`         // machines that move at once; 0: one
-	BytesPerSecond int64  `json:"bytes_per_second,omitempty"` // of memory, for all machines together; 0: no limit
+	Parallel       int    `json:"parallel,omitempty"`         // VMs that move at once; 0: one
+	BytesPerSecond int64  `json:"bytes_per_second,omitempty"` // of memory, for all VMs together; 0: no limit
 	DryRun         bool   `json:"dry_run"`
 }
 
-// Err returns the reason of the first machine that stayed, or nil.
+// Err returns the reason of the first VM that stayed, or nil.
 func (e *Evacuation) Err() error {
-	stayed := slices.DeleteFunc(slices.Clone(e.VMs), func(l Leaving) bool { return l.Error == nil })
+	stayed := slices.DeleteFunc(slices.Clone(e.VMs), func(l EvacuatedVM) bool { return l.Error == nil })
 	if len(stayed) == 0 {
 		return nil
 	}
@@ -62,8 +62,8 @@ func evacuate(ctx context.Context, s Service, in with[Evacuate], progress progre
 	return all, moves.Wait()
 }
 
-// moveAway moves a machine to the first host that takes it, and records the outcome in vm.
-func moveAway(ctx context.Context, s Service, vm *Leaving, req Migrate, progress func(done, total int64)) {
+// moveAway moves a VM to the first host that takes it, and records the outcome in vm.
+func moveAway(ctx context.Context, s Service, vm *EvacuatedVM, req Migrate, progress func(done, total int64)) {
 	if vm.Error != nil { // no host may take it
 		return
 	}
@@ -90,14 +90,14 @@ func moveAway(ctx context.Context, s Service, vm *Leaving, req Migrate, progress
 	vm.Error = &e
 }
 
-// isOfHost reports whether another host may take a machine that one has refused: it lacks space, does not
+// isOfHost reports whether another host may take a VM that one has refused: it lacks space, does not
 // answer, has no QEMU, or another processor or version.
 func isOfHost(refused error) bool {
 	return slices.ContainsFunc([]error{scstore.ErrNoSpace, scstore.ErrUnreachable, scstore.ErrNotFound, scstore.ErrVersion},
 		func(kind error) bool { return errors.Is(refused, kind) })
 }
 
-// sharedProgress adds up the progress of several machines.
+// sharedProgress adds up the progress of several VMs.
 type sharedProgress struct {
 	report func(done, total int64)
 	total  int64
@@ -106,7 +106,7 @@ type sharedProgress struct {
 	done int64
 }
 
-// part returns the progress function for a machine that counts for so many bytes.
+// part returns the progress function for a VM that counts for so many bytes.
 func (p *sharedProgress) part(bytes int64) func(done, total int64) {
 	var counted int64
 	return func(done, total int64) {

@@ -33,7 +33,7 @@ const (
 
 // The kinds of events, besides KindVolume, KindImage, KindSnapshot and KindFolder.
 const (
-	EventMachine = "machine"
+	EventVM      = "machine"
 	EventNetwork = "network"
 	EventPort    = "port"         // of a network
 	EventExposed = "exposed-port" // reachable from outside
@@ -82,8 +82,8 @@ func (f EventFilter) Matches(e Event) bool {
 	return f.Subject == "" || inside && (rest == "" || rest[0] == '/' || rest[0] == '@')
 }
 
-// Trail has the events of the cluster.
-type Trail interface {
+// AuditLog has the events of the cluster.
+type AuditLog interface {
 	// Events calls f with the events that a filter selects, in order. It ends with the error of f, or
 	// with ctx.
 	Events(ctx context.Context, which EventFilter, f func(Event) error) error

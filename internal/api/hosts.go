@@ -19,8 +19,8 @@ const (
 	// They are counted apart from those of users, so that two busy hosts do not wait for each other.
 	MaxHostRequests = 64
 
-	askerHeader = "Scstore-Asker" // in a request of a host: who asked there
-	logHeader   = "Scstore-Log"   // in the trailer of the answer: see Hosts.LogEnds
+	callerHeader = "Scstore-Asker" // in a request of a host: who asked there
+	logHeader    = "Scstore-Log"   // in the trailer of the answer: see Hosts.LogEnds
 
 	// ofHost is the network in a client's address if it uses the connection of this host with another one.
 	ofHost = "host"

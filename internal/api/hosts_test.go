@@ -10,7 +10,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
 // fromHost is a connection that another host has opened.
@@ -54,7 +54,7 @@ func TestHosts_AskForWhatSomebodyAskedThem(t *testing.T) {
 	c := serveHosts(t, m)
 	var ends []string
 	c.LogEnds = func(s string) { ends = append(ends, s) }
-	ctx := asker.With(context.Background(), "alice")
+	ctx := caller.With(context.Background(), "alice")
 	if err := c.Claim(ctx, scstore.VolumeID{1}); err != nil {
 		t.Fatal(err)
 	}

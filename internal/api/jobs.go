@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/job"
+	"scstore/internal/api/job"
 )
 
 // jobHeader has the id of a job, in a request that begins one. The client has drawn it, so it can

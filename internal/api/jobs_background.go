@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"scstore"
-	"scstore/internal/job"
+	"scstore/internal/api/job"
 )
 
 // PendingJob is a background job that is listed, and has no work yet. In between, its id can be stored where others

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/job"
-	"scstore/internal/shell"
+	"scstore/internal/api/job"
+	"scstore/internal/base/shell"
 )
 
 // Jobs lists the jobs of all hosts.
@@ -55,7 +55,7 @@ func (c *Client) leave(attached context.Context, id string, why error) error {
 	ctx, cancel := context.WithTimeout(attached, abortGrace)
 	defer cancel()
 	_, err := c.CancelJob(ctx, id)
-	if err != nil && !errors.Is(err, scstore.ErrBusy) { // a host of release 1f40248 cancels with the request
+	if err != nil && !errors.Is(err, scstore.ErrBusy) { // a host of release 0.1 cancels with the request
 		return why
 	}
 	if err != nil && c.Waiting != nil {

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/asker"
-	"scstore/internal/job"
-	"scstore/internal/retry"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/job"
+	"scstore/internal/base/retry"
 )
 
 // Other is another host of the cluster.
@@ -77,7 +77,7 @@ func (s *Server) complete(ctx context.Context, j *job.Job, kind, about string, w
 	defer j.End(job.Failed, nil) // if work panics
 	defer context.AfterFunc(s.life, func() { j.Stop(context.Cause(s.life)) })()
 	result, err := work(ctx, j)
-	if _, host := asker.Host(ctx); host && errors.Is(err, scstore.ErrFenced) {
+	if _, host := caller.Host(ctx); host && errors.Is(err, scstore.ErrFenced) {
 		j.Elsewhere(true) // that host finds the owner
 	}
 	state, kept := outcomeOf(result, err)
@@ -161,7 +161,7 @@ func (s *Server) listJobs(r *http.Request, in jobsIn) (JobList, error) {
 			list.Silent = append(list.Silent, a.host)
 		}
 	}
-	list.Jobs = slices.DeleteFunc(list.Jobs, func(j Job) bool { return !asker.RightsOf(ctx).Sees(j.About) })
+	list.Jobs = slices.DeleteFunc(list.Jobs, func(j Job) bool { return !caller.RightsOf(ctx).Sees(j.About) })
 	for i, j := range list.Jobs {
 		list.Jobs[i] = s.jobs.show(ctx, j)
 	}
@@ -190,9 +190,9 @@ func (s *Server) cancelJob(r *http.Request, in byID) (Job, error) {
 	return s.jobs.show(ctx, v), err
 }
 
-// allow checks the asker's role for the subject of a job. Errors: ErrDenied; those of find.
+// allow checks the caller's role for the subject of a job. Errors: ErrDenied; those of find.
 func (s *jobs) allow(ctx context.Context, id string, want scstore.Role) error {
-	rights := asker.RightsOf(ctx)
+	rights := caller.RightsOf(ctx)
 	if rights.Cluster >= want {
 		return nil
 	}
@@ -203,9 +203,9 @@ func (s *jobs) allow(ctx context.Context, id string, want scstore.Role) error {
 	case !rights.Sees(j.About):
 		return job.NotFound(id)
 	case j.About == "":
-		return asker.NeedCluster(ctx, want)
+		return caller.NeedCluster(ctx, want)
 	}
-	return asker.Need(ctx, want, j.About)
+	return caller.Need(ctx, want, j.About)
 }
 
 // get returns a job of any host when it has ended, or after wait.
@@ -261,7 +261,7 @@ type answer[T any] struct {
 
 // ask asks all other hosts at the same time.
 func ask[T any](ctx context.Context, s *jobs, what func(context.Context, *Client) (T, error)) []answer[T] {
-	if _, host := asker.Host(ctx); host || s.others == nil { // that host asks all others itself
+	if _, host := caller.Host(ctx); host || s.others == nil { // that host asks all others itself
 		return nil
 	}
 	others := s.others()

@@ -17,7 +17,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/job"
+	"scstore/internal/api/job"
 )
 
 // slow is a service whose long work waits until it may end.
@@ -208,7 +208,7 @@ func TestClient_WaitsForWhatCanNoLongerBeCancelled(t *testing.T) {
 	}
 }
 
-// Hosts of release 1f40248 know no jobs: they cancel their work when the request ends.
+// Hosts of release 0.1 know no jobs: they cancel their work when the request ends.
 func TestClient_LeavesAHostWithoutJobs(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	left := make(chan struct{})

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 )
 
 // life monitors a request's signs of life: interim responses, and the lines of a response.

@@ -11,17 +11,17 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
 // memory is a Service over maps: enough of one to see what crosses the interface.
 // If fail is set, every method returns it.
 type memory struct {
-	api.Machines // nil: the tests of the host have real ones
-	api.Accounts // nil, too
+	api.VMService // nil: the tests of the host have real ones
+	api.Accounts  // nil, too
 	api.Scheduling
-	api.Outside // as well
-	api.Trail   // nil: those that need events have their own
+	api.Outside  // as well
+	api.AuditLog // nil: those that need events have their own
 
 	mu      sync.Mutex
 	volumes map[string]api.Volume
@@ -303,7 +303,7 @@ func (m *memory) Known(ctx context.Context, client *tls.ConnectionState, _ strin
 	if len(client.PeerCertificates) == 0 || client.PeerCertificates[0].Subject.CommonName != "bob" {
 		return ctx, fmt.Errorf("who is it: %w", scstore.ErrDenied)
 	}
-	return asker.With(ctx, "bob"), nil
+	return caller.With(ctx, "bob"), nil
 }
 
 func (m *memory) Certify(_ context.Context, account string, req api.NewCertificate) (api.Certificate, error) {
@@ -315,10 +315,10 @@ func (m *memory) Certify(_ context.Context, account string, req api.NewCertifica
 }
 
 func (m *memory) Claim(ctx context.Context, id scstore.VolumeID) error {
-	host, _ := asker.Host(ctx)
+	host, _ := caller.Host(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.claimed = fmt.Sprintf("%s by %s for %s", id, host, asker.Of(ctx))
+	m.claimed = fmt.Sprintf("%s by %s for %s", id, host, caller.Of(ctx))
 	return m.fail
 }
 

@@ -77,19 +77,23 @@ type PortName struct {
 	Port    string `json:"port"`
 }
 
-// The bodies of requests.
-type (
-	gatewayBody struct {
-		On bool `json:"on"`
-	}
-	dnsBody struct {
-		Servers []string `json:"servers"`
-	}
-	ruleBody struct {
-		NetRule
-		Remove bool `json:"remove,omitempty"`
-	}
-	addressBody struct {
-		Host string `json:"host,omitempty" names:"host"`
-	}
-)
+// SetGateway is a request to switch the NAT gateway of a network.
+type SetGateway struct {
+	On bool `json:"on"`
+}
+
+// SetDNS is a request for the name servers of a network's guests.
+type SetDNS struct {
+	Servers []string `json:"servers"`
+}
+
+// SetRule is a request to add or remove a firewall rule.
+type SetRule struct {
+	NetRule
+	Remove bool `json:"remove,omitempty"`
+}
+
+// AddAddress is a request for a public address.
+type AddAddress struct {
+	Host string `json:"host,omitempty" names:"host"` // empty: the one that answers
+}

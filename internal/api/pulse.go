@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"scstore/internal/asker"
-	"scstore/internal/retry"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/retry"
 )
 
 // A slow request shows that it is still in progress, and what it waits for: with interim
@@ -49,7 +49,7 @@ type pulse struct {
 // (package retry).
 func withPulse(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	limit := limitOf(r.Header)
-	_, host := asker.Host(r.Context())
+	_, host := caller.Host(r.Context())
 	p := &pulse{ResponseWriter: w, header: http.Header{}, interim: host || r.Header.Get(limitHeader) != ""}
 	ctx, cancel := context.WithCancel(retry.Begin(r.Context(), limit, p.say))
 	var beating sync.WaitGroup

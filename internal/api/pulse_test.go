@@ -12,7 +12,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 )
 
 // leaderless is a service in which nothing is ever decided.

@@ -7,9 +7,9 @@ import (
 	"reflect"
 
 	"scstore"
-	"scstore/internal/asker"
-	"scstore/internal/invariant"
-	"scstore/internal/job"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/job"
+	"scstore/internal/base/invariant"
 )
 
 // router registers handlers behind their rules.
@@ -31,7 +31,7 @@ func (m router) handle(e Endpoint, handler http.HandlerFunc) {
 			return
 		}
 		r = m.s.byName(r.WithContext(ctx))
-		_, host := asker.Host(ctx)
+		_, host := caller.Host(ctx)
 		if err = e.Rule.check(ctx, r.PathValue("name")); host && !e.Rule.Hosts {
 			err = fmt.Errorf("%s %q is not for other hosts: %w", r.Method, r.URL.Path, scstore.ErrVersion)
 		}

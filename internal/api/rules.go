@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"scstore"
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 )
 
 // Rule says who may use an endpoint. The server applies it before it reads a body or begins a job. The guard applies
@@ -49,14 +49,14 @@ func (rule Rule) check(ctx context.Context, name string) error {
 	case InPublic:
 		return nil
 	case InName:
-		return asker.Need(ctx, rule.Role, name)
+		return caller.Need(ctx, rule.Role, name)
 	case InNetwork:
-		return asker.NeedNetwork(ctx, rule.Role, name)
+		return caller.NeedNetwork(ctx, rule.Role, name)
 	case InAny:
-		return asker.NeedSomewhere(ctx, rule.Role)
+		return caller.NeedSomewhere(ctx, rule.Role)
 	case InSelf:
-		return asker.NeedUser(ctx, name)
+		return caller.NeedUser(ctx, name)
 	default:
-		return asker.NeedCluster(ctx, rule.Role)
+		return caller.NeedCluster(ctx, rule.Role)
 	}
 }

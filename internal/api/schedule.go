@@ -9,7 +9,7 @@ import (
 	"scstore"
 )
 
-// Schedule is the plan for the machines.
+// Schedule is the plan for the VMs.
 type Schedule struct {
 	Host     string           `json:"host"` // that has made it
 	Majority bool             `json:"majority"`
@@ -18,7 +18,7 @@ type Schedule struct {
 	Cost     *Cost            `json:"cost,omitempty"` // nil for members of projects
 }
 
-// Planned is the plan for one machine.
+// Planned is the plan for one VM.
 type Planned struct {
 	VM     string   `json:"vm"`
 	Rules  Policy   `json:"rules"` // joined with those of its folders
@@ -28,7 +28,7 @@ type Planned struct {
 	Reason string   `json:"reason"`          // why it moves, or why it stays
 	Wait   string   `json:"wait,omitempty"`  // why it does not move now
 	Advice string   `json:"advice,omitempty"`
-	With   []string `json:"with,omitempty"` // machines that move with it
+	With   []string `json:"with,omitempty"` // VMs that move with it
 
 	NowMs      float64  `json:"now_ms"` // mean round trip of its set's clients
 	ExpectedMs float64  `json:"expected_ms"`
@@ -37,7 +37,7 @@ type Planned struct {
 	Commands   []string `json:"commands,omitempty"` // that carry out the move
 }
 
-// ScheduleOption is what a site would mean for a machine's set.
+// ScheduleOption is what a site would mean for a VM's set.
 type ScheduleOption struct {
 	Site         string  `json:"site"`
 	Host         string  `json:"host,omitempty"`
@@ -49,12 +49,12 @@ type ScheduleOption struct {
 // Cost is what the cluster costs, now and after the plan.
 type Cost struct {
 	HostsPerHour           float64  `json:"hosts_per_hour"`
-	MachinesPerHour        float64  `json:"machines_per_hour"` // the part of that which machines use, by memory
-	TrafficPerHour         float64  `json:"traffic_per_hour"`  // of machines between sites
+	MachinesPerHour        float64  `json:"machines_per_hour"` // the part of that which VMs use, by memory
+	TrafficPerHour         float64  `json:"traffic_per_hour"`  // of VMs between sites
 	PlannedMachinesPerHour float64  `json:"planned_machines_per_hour"`
 	PlannedTrafficPerHour  float64  `json:"planned_traffic_per_hour"`
 	Moves                  float64  `json:"moves"`           // once
-	Freed                  []string `json:"freed,omitempty"` // hosts with a price whose last machine would leave
+	Freed                  []string `json:"freed,omitempty"` // hosts with a price whose last VM would leave
 }
 
 // ApplySchedule is a request to carry out the plan.
@@ -67,7 +67,7 @@ type Applied struct {
 	Decisions []Decision `json:"decisions"`
 }
 
-// Decision says that machines have moved or are moving, and why.
+// Decision says that VMs have moved or are moving, and why.
 type Decision struct {
 	Number uint64        `json:"number"`
 	At     time.Time     `json:"at"`
@@ -87,9 +87,9 @@ type DecidedMove struct {
 	To   string `json:"to"`
 }
 
-// Policy is what people have said about a machine or a folder. An empty field leaves it to the folder above.
+// Policy is what people have said about a VM or a folder. An empty field leaves it to the folder above.
 type Policy struct {
-	Name     string   `json:"name"`               // that of a folder ends with a slash; "/": all machines
+	Name     string   `json:"name"`               // that of a folder ends with a slash; "/": all VMs
 	Mode     string   `json:"schedule,omitempty"` // off, advise or auto
 	Hours    string   `json:"hours,omitempty"`    // in which it may be moved, as in 22:00-06:00 UTC
 	Priority int      `json:"priority,omitempty"` // 1 to 100: higher ones leave a host first
@@ -112,16 +112,16 @@ type SetPolicy struct {
 	Sites    *[]string `json:"sites,omitempty"`
 }
 
-// Demand is the traffic of a machine, both ways, with the clients at a site or with another machine.
+// Demand is the traffic of a VM, both ways, with the clients at a site or with another VM.
 type Demand struct {
 	VM             string  `json:"vm"`
 	Site           string  `json:"site,omitempty"` // where the clients enter
-	Peer           string  `json:"peer,omitempty"` // the other machine
+	Peer           string  `json:"peer,omitempty"` // the other VM
 	BytesPerSecond float64 `json:"bytes_per_second"`
 	Bytes          uint64  `json:"bytes"`
 	Connections    uint64  `json:"connections"`
 	AccessMs       float64 `json:"access_ms,omitempty"` // round trip between the clients and their site's relay
-	RTTMs          float64 `json:"rtt_ms,omitempty"`    // between them and the machine, AccessMs included
+	RTTMs          float64 `json:"rtt_ms,omitempty"`    // between them and the VM, AccessMs included
 }
 
 // Figures are the resources of a host.
@@ -129,7 +129,7 @@ type Figures struct {
 	CPUs          int     `json:"cpus"`
 	Load          float64 `json:"load"` // processes that wait for or use a processor, over five minutes
 	MemoryBytes   int64   `json:"memory_bytes"`
-	VMMemoryBytes int64   `json:"vm_memory_bytes"` // of the machines that run there
+	VMMemoryBytes int64   `json:"vm_memory_bytes"` // of the VMs that run there
 	FreeBytes     int64   `json:"free_bytes"`      // on its disk
 }
 
@@ -142,42 +142,42 @@ type Measurements struct {
 	VMs    []VMSize           `json:"vms,omitempty"`
 }
 
-// VMSize is what a move of a machine would send.
+// VMSize is what a move of a VM would send.
 type VMSize struct {
 	VM        string `json:"vm"`
 	UsedBytes int64  `json:"used_bytes"` // of its memory
 	DiskBytes int64  `json:"disk_bytes"`
 }
 
-// Mark says why a host takes no new machines.
-type Mark struct {
+// HostNotice says why a host takes no new VMs.
+type HostNotice struct {
 	Why string    `json:"why"`
 	At  time.Time `json:"at"` // its deadline, or the time of the warning
 }
 
-// Leave is a request that a host leaves, or stays after all.
-type Leave struct {
+// DrainHost is a request that a host leaves, or stays after all.
+type DrainHost struct {
 	WithinMs int64 `json:"within_ms,omitempty"` // 0: an hour
 	Cancel   bool  `json:"cancel,omitempty"`    // what has moved stays where it is
 	DryRun   bool  `json:"dry_run,omitempty"`
 }
 
-// Departure is what became of the machines and data of a host that leaves, or the plan for them.
-type Departure struct {
-	Host           string     `json:"host"`
-	DryRun         bool       `json:"dry_run"`
-	By             *time.Time `json:"by,omitempty"`     // nil after Cancel
-	BytesPerSecond int64      `json:"bytes_per_second"` // that it could send
-	VMs            []Departed `json:"vms"`              // the most important first
-	Volumes        int        `json:"volumes"`          // other volumes that have moved, or would
-	Left           []string   `json:"left"`             // volumes and images that depend on the host
-	TotalMs        float64    `json:"total_ms"`
+// DrainReport is what became of the VMs and data of a host that leaves, or the plan for them.
+type DrainReport struct {
+	Host           string      `json:"host"`
+	DryRun         bool        `json:"dry_run"`
+	By             *time.Time  `json:"by,omitempty"`     // nil after Cancel
+	BytesPerSecond int64       `json:"bytes_per_second"` // that it could send
+	VMs            []DrainedVM `json:"vms"`              // the most important first
+	Volumes        int         `json:"volumes"`          // other volumes that have moved, or would
+	Left           []string    `json:"left"`             // volumes and images that depend on the host
+	TotalMs        float64     `json:"total_ms"`
 
 	Dependents []Dependent `json:"dependents,omitempty"` // all that still depends on the host, or would
 }
 
-// Departed is what became of one machine.
-type Departed struct {
+// DrainedVM is what became of one VM.
+type DrainedVM struct {
 	VM       string  `json:"vm"`
 	Priority int     `json:"priority"`
 	To       string  `json:"to,omitempty"`
@@ -189,7 +189,7 @@ type Departed struct {
 	Warnings []string `json:"warnings,omitempty"` // affinity rules that had to give way
 }
 
-// The ways of a Departed.
+// The ways of a DrainedVM.
 const (
 	WayLive    = "live"
 	WayRestart = "restart" // it was shut down, and has booted at the other host
@@ -198,9 +198,9 @@ const (
 )
 
 // Err returns what still depends on the host, or nil.
-func (d *Departure) Err() error {
+func (d *DrainReport) Err() error {
 	var err error
-	if i := slices.IndexFunc(d.VMs, func(vm Departed) bool { return vm.Way == WayStays }); i >= 0 {
+	if i := slices.IndexFunc(d.VMs, func(vm DrainedVM) bool { return vm.Way == WayStays }); i >= 0 {
 		err = fmt.Errorf("virtual machine %q stays at %s: %s: %w", d.VMs[i].VM, d.Host, d.VMs[i].Reason, scstore.ErrBusy)
 	} else if len(d.Dependents) > 0 {
 		err = fmt.Errorf("host %s cannot be switched off, because of %s: %w", d.Host, NameDependents(d.Dependents), scstore.ErrBusy)

@@ -19,9 +19,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
-	"scstore/internal/asker"
-	"scstore/internal/job"
-	"scstore/internal/share"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/job"
+	"scstore/internal/base/share"
 )
 
 // The limits of the server.
@@ -158,7 +158,7 @@ func (s *Server) limit(next http.Handler) http.Handler {
 		}
 		defer s.handlers.Done()
 		inflight, most := &s.inflight, int64(MaxRequests)
-		if _, host := asker.Host(r.Context()); host {
+		if _, host := caller.Host(r.Context()); host {
 			inflight, most = &s.ofHosts, MaxHostRequests
 		} else if r.TLS != nil {
 			inflight = &s.withTLS

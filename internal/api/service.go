@@ -18,12 +18,12 @@ type Service interface {
 	Mounts
 	Networks
 	Outside
-	Machines
+	VMService
 	Scheduling
-	Doors
+	Authenticator
 	Accounts
 	Names
-	Trail
+	AuditLog
 	Hosts
 }
 
@@ -31,7 +31,7 @@ type Service interface {
 type Direct interface {
 	Content
 	Names
-	Trail
+	AuditLog
 	Console(ctx context.Context, name string) (io.ReadWriteCloser, error)
 	Screen(ctx context.Context, name string) (io.ReadWriteCloser, error)
 	Evacuation(ctx context.Context, from, to string) (Evacuation, error)
@@ -43,7 +43,7 @@ type Direct interface {
 // Content reads and writes the content of volumes.
 type Content interface {
 	// BeginImport starts an image, which stays invisible until Commit. If beside names an image or a volume,
-	// clones of both can be disks of one machine. Errors: ErrNotFound, ErrExists,
+	// clones of both can be disks of one VM. Errors: ErrNotFound, ErrExists,
 	// ErrInvalid (name, size), ErrNoSpace.
 	BeginImport(ctx context.Context, name, beside string, sizeBytes int64) (Import, error)
 	// OpenSource opens the current content of a volume or an image for reading.

@@ -63,10 +63,10 @@ type Peer struct {
 	LastError string   `json:"last_error,omitempty"`
 	Volumes   int      `json:"volumes"` // owned by it
 
-	Witness bool  `json:"witness,omitempty"` // it votes, and has no volumes
-	Spot    bool  `json:"spot"`              // its provider may take it
-	Leaving *Mark `json:"leaving,omitempty"`
-	AtRisk  *Mark `json:"at_risk,omitempty"`
+	Witness bool        `json:"witness,omitempty"` // it votes, and has no volumes
+	Spot    bool        `json:"spot"`              // its provider may take it
+	Leaving *HostNotice `json:"leaving,omitempty"`
+	AtRisk  *HostNotice `json:"at_risk,omitempty"`
 	// Only Scheduling.HostList has these.
 	PricePerHour float64            `json:"price_per_hour,omitempty"`
 	SiteRTTMs    map[string]float64 `json:"site_rtt_ms,omitempty"` // from it to other sites

@@ -178,7 +178,7 @@ type Mount struct {
 	Options string `json:"options,omitempty"` // of mount(8), as in "ro,noexec"
 }
 
-// NBD lists the exports of the block device door.
+// NBD lists the exports of the NBD server.
 type NBD struct {
 	Address    string      `json:"address"`               // unix:/path or host:port
 	AddressTLS string      `json:"address_tls,omitempty"` // host:port where clients use TLS; empty: none
@@ -282,7 +282,7 @@ type Result struct {
 	VMSnapshot *VMSnapshot    `json:"vm_snapshot,omitempty"`
 	VMRollback *VMRollback    `json:"vm_rollback,omitempty"`
 	Applied    *Applied       `json:"applied,omitempty"`
-	Departure  *Departure     `json:"departure,omitempty"`
+	Departure  *DrainReport   `json:"departure,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

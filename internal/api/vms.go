@@ -16,9 +16,9 @@ type Offers struct {
 // one request.
 const MaxBootBytes = 128 << 20
 
-// CreateVM is a request for a new machine. Its disk is a new volume of its name: a clone of
+// CreateVM is a request for a new VM. Its disk is a new volume of its name: a clone of
 // Image, or empty with SizeBytes alone. Or its disks are Volumes, which exist. Or it is a clone of
-// the machine From.
+// the VM From.
 type CreateVM struct {
 	Name        string   `json:"name"`
 	CPUs        int      `json:"cpus"`
@@ -36,7 +36,7 @@ type CreateVM struct {
 	// MoreImages are the bases of further disks after that of Image: NAME.disk2 and so on.
 	MoreImages []string `json:"more_images,omitempty" names:"volume"`
 
-	// From is a machine whose disks are cloned at its Snapshot. The new one gets its size, networks and settings,
+	// From is a VM whose disks are cloned at its Snapshot. The new one gets its size, networks and settings,
 	// unless the request names others.
 	From     string `json:"from,omitempty" names:"vm"`
 	Snapshot string `json:"snapshot,omitempty"`
@@ -73,7 +73,7 @@ type GuestKey struct {
 	Data string `json:"data"`
 }
 
-// VMSettings are the optional parts of a machine's definition. An empty field means its first value.
+// VMSettings are the optional parts of a VM's definition. An empty field means its first value.
 type VMSettings struct {
 	Firmware    string   `json:"firmware,omitempty"`             // "bios" or "uefi"
 	DiskBus     string   `json:"disk_bus,omitempty"`             // "virtio", "scsi" or "sata"
@@ -92,7 +92,7 @@ type VMSettings struct {
 	TPM        bool   `json:"tpm,omitempty"`         // it brings UEFI
 }
 
-// VM describes a machine.
+// VM describes a VM.
 type VM struct {
 	Name        string     `json:"name"`
 	ID          string     `json:"id"`
@@ -126,7 +126,7 @@ type VMGuest struct {
 	Addresses []string `json:"addresses"`
 }
 
-// VMState is the state of a machine.
+// VMState is the state of a VM.
 type VMState string
 
 // The states.
@@ -141,25 +141,25 @@ const (
 	VMFailed   VMState = "failed"
 )
 
-// VMDisk is a disk of a machine.
+// VMDisk is a disk of a VM.
 type VMDisk struct {
 	Volume    string           `json:"volume"` // its name; empty if it was removed through a mount
 	ID        scstore.VolumeID `json:"id"`
 	SizeBytes int64            `json:"size_bytes"`
-	Made      bool             `json:"made"`                // created with the machine, and removed with it
+	Made      bool             `json:"made"`                // created with the VM, and removed with it
 	Seed      bool             `json:"seed"`                // the guest's configuration; read-only
 	Variables bool             `json:"variables,omitempty"` // of UEFI; the guest sees no disk
 	Serial    string           `json:"serial,omitempty"`    // that the guest sees
 	Device    string           `json:"device,omitempty"`    // its name in a Linux guest, if that is known
 }
 
-// VMNet is a network card of a machine: its port in a network.
+// VMNet is a network card of a VM: its port in a network.
 type VMNet struct {
 	Network string `json:"network"`
 	Port    string `json:"port"`
 	Address string `json:"address"`
 	Public  string `json:"public,omitempty"` // its public address
-	Exit    *Exit  `json:"exit,omitempty"`   // of the machine's host, while it runs
+	Exit    *Exit  `json:"exit,omitempty"`   // of the VM's host, while it runs
 }
 
 // VMList is the response to a listing, sorted by name.
@@ -172,10 +172,10 @@ type VMRemoval struct {
 	VM      VM       `json:"vm"`
 	DryRun  bool     `json:"dry_run"`
 	Removed []string `json:"removed"` // volumes
-	Kept    []string `json:"kept"`    // volumes that the machine used and did not create
+	Kept    []string `json:"kept"`    // volumes that the VM used and did not create
 }
 
-// Migrate is a request to move a machine.
+// Migrate is a request to move a VM.
 type Migrate struct {
 	To     string `json:"to" names:"place"` // SITE or SITE/HOST; empty: any other host
 	Cold   bool   `json:"cold"`             // shut the guest down, and boot it at the other host
@@ -187,13 +187,13 @@ type Migrate struct {
 	BytesPerSecond int64 `json:"bytes_per_second,omitempty"`
 	// GraceMs, with Cold, cuts the power of a guest that has not shut down after so long; 0: the move fails.
 	GraceMs int64 `json:"grace_ms,omitempty"`
-	// Scheduled says that the scheduler asks. It leaves the machine alone for a day after any other move.
+	// Scheduled says that the scheduler asks. It leaves the VM alone for a day after any other move.
 	Scheduled bool `json:"scheduled,omitempty"`
 	// IgnoreAffinity allows a host that the VM must be apart from.
 	IgnoreAffinity bool `json:"ignore_affinity,omitempty"`
 }
 
-// Migration is the result of a move, or a preview. In the preview of a machine that runs,
+// Migration is the result of a move, or a preview. In the preview of a VM that runs,
 // MemoryBytes, PauseMs and TotalMs are what to expect at the rate of BytesPerSecond, which was
 // measured.
 type Migration struct {
@@ -227,15 +227,15 @@ type MigrationStep struct {
 	Bytes int64   `json:"bytes"` // of memory that was sent
 }
 
-// VMHistory has the latest moves of a machine, the oldest first. Each host remembers those from
-// it until it restarts, up to a limit for all machines together.
+// VMHistory has the latest moves of a VM, the oldest first. Each host remembers those from
+// it until it restarts, up to a limit for all VMs together.
 type VMHistory struct {
 	Migrations []Migration `json:"migrations"`
 	Silent     []string    `json:"silent,omitempty"`   // hosts that did not answer: their part is missing
 	Takeover   *Takeover   `json:"takeover,omitempty"` // the last one of its first disk
 }
 
-// VMNeeds is what a machine needs of a host. An empty field needs nothing.
+// VMNeeds is what a VM needs of a host. An empty field needs nothing.
 type VMNeeds struct {
 	MemoryBytes    int64  `json:"memory_bytes"`
 	Model          string `json:"cpu_model"`
@@ -248,15 +248,15 @@ type VMNeeds struct {
 	Processor      string `json:"processor,omitempty"`       // a digest of its host's, if it sees that and its memory moves
 }
 
-// Evacuation is a plan for the machines at a place, or what became of it.
+// Evacuation is a plan for the VMs at a place, or what became of it.
 type Evacuation struct {
-	From   string    `json:"from"` // SITE or SITE/HOST
-	DryRun bool      `json:"dry_run"`
-	VMs    []Leaving `json:"vms"` // by name
+	From   string        `json:"from"` // SITE or SITE/HOST
+	DryRun bool          `json:"dry_run"`
+	VMs    []EvacuatedVM `json:"vms"` // by name
 }
 
-// Leaving is a machine that has to leave its host. Hosts are SITE/HOST.
-type Leaving struct {
+// EvacuatedVM is a VM that has to leave its host. Hosts are SITE/HOST.
+type EvacuatedVM struct {
 	VM          string     `json:"vm"`
 	From        string     `json:"from"`
 	To          []string   `json:"to"`                  // hosts that may take it, the best first

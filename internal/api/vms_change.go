@@ -1,6 +1,6 @@
 package api
 
-// ChangeVM is a request to change a machine. Empty fields change nothing.
+// ChangeVM is a request to change a VM. Empty fields change nothing.
 type ChangeVM struct {
 	CPUs        int    `json:"cpus,omitempty"`
 	MemoryBytes int64  `json:"memory_bytes,omitempty"`
@@ -35,7 +35,7 @@ type ChangeVM struct {
 	NewHardware bool `json:"new_hardware,omitempty"`
 }
 
-// Change returns the request that gives a machine these settings.
+// Change returns the request that gives a VM these settings.
 func (s VMSettings) Change() ChangeVM {
 	c := ChangeVM{Firmware: s.Firmware, DiskBus: s.DiskBus, NIC: s.NIC, Boot: s.Boot, AddTags: s.Tags, CPU: s.CPU, Machine: s.Machine, OS: s.OS}
 	if s.SecureBoot {
@@ -56,7 +56,7 @@ func (s VMSettings) Change() ChangeVM {
 	return c
 }
 
-// SnapshotVM is a request for a snapshot of all disks of a machine.
+// SnapshotVM is a request for a snapshot of all disks of a VM.
 type SnapshotVM struct {
 	Snapshot string `json:"snapshot"`          // its name, without that of a volume
 	Quiesce  bool   `json:"quiesce,omitempty"` // the guest's agent freezes its file systems first
@@ -67,10 +67,10 @@ type VMSnapshot struct {
 	VM       string   `json:"vm"`
 	Snapshot string   `json:"snapshot"`
 	Volumes  []string `json:"volumes"`  // each has a snapshot of that name now
-	PauseMs  float64  `json:"pause_ms"` // of the guest; 0 if the machine is stopped
+	PauseMs  float64  `json:"pause_ms"` // of the guest; 0 if the VM is stopped
 }
 
-// RollbackVM is a request to return the disks of a machine to a snapshot.
+// RollbackVM is a request to return the disks of a VM to a snapshot.
 type RollbackVM struct {
 	Snapshot string `json:"snapshot"`
 	DryRun   bool   `json:"dry_run,omitempty"`
@@ -86,7 +86,7 @@ type VMRollback struct {
 	Detached []string   `json:"detached,omitempty"` // volumes in the snapshot that the VM has no more; they stay too
 }
 
-// VMUsage is the resource usage of a machine during the last second.
+// VMUsage is the resource usage of a VM during the last second.
 type VMUsage struct {
 	VM                     string  `json:"vm"`
 	CPUs                   float64 `json:"cpus"`         // busy processors of its host

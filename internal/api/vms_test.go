@@ -22,7 +22,7 @@ func (m *memory) FitVM(_ context.Context, needs api.VMNeeds) error {
 }
 
 func (m *memory) Evacuation(_ context.Context, from, to string) (api.Evacuation, error) {
-	return api.Evacuation{VMs: []api.Leaving{{VM: "web1", From: from, To: []string{to, "c"}, MemoryBytes: 1}}}, m.fail
+	return api.Evacuation{VMs: []api.EvacuatedVM{{VM: "web1", From: from, To: []string{to, "c"}, MemoryBytes: 1}}}, m.fail
 }
 
 func TestVMs_ChoiceOfAHostCrossesTheInterface(t *testing.T) {
@@ -32,14 +32,14 @@ func TestVMs_ChoiceOfAHostCrossesTheInterface(t *testing.T) {
 		t.Error(err)
 	}
 	if err := c.FitVM(t.Context(), api.VMNeeds{}); !errors.Is(err, scstore.ErrNoSpace) {
-		t.Errorf("a machine that does not fit: %v", err)
+		t.Errorf("a VM that does not fit: %v", err)
 	}
 	if _, err := c.Evacuate(t.Context(), api.Evacuate{From: "a"}, nil); !errors.Is(err, scstore.ErrVersion) {
 		t.Errorf("a host plans for another one: %v", err)
 	}
 }
 
-// choosy is a service in which host b refuses machines.
+// choosy is a service in which host b refuses VMs.
 type choosy struct {
 	*memory
 	refusal error
@@ -73,7 +73,7 @@ func TestEvacuate_TriesTheNextHostIfTheReasonIsTheHost(t *testing.T) {
 	}
 }
 
-// Release 1f40248 has no such call.
+// Release 0.1 has no such call.
 func TestClient_NamesTheReleaseIfTheHostDoesNotKnowACall(t *testing.T) {
 	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotFound)

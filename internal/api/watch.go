@@ -23,7 +23,8 @@ type VolumeTraffic struct {
 	Stalled      bool    `json:"stalled,omitempty"`  // its lease is over, and requests wait
 }
 
-type trafficList struct {
+// TrafficList is the use of the volumes at one host.
+type TrafficList struct {
 	Volumes []VolumeTraffic `json:"volumes"`
 }
 

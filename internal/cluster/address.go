@@ -12,7 +12,6 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/bind"
 )
 
 const (
@@ -27,7 +26,7 @@ const (
 
 // socket opens the UDP socket and returns the address it was asked to listen on. That is
 // empty for a host without a port: none was requested, and it joins no cluster. Errors:
-// those of bind.Error; ErrInvalid for --advertise without a port.
+// those of ExplainListen; ErrInvalid for --advertise without a port.
 func (c *Cluster) socket(ctx context.Context) (net.PacketConn, string, error) {
 	listen := cmp.Or(c.o.Listen, c.file.get().Listen)
 	if listen == "" && (c.o.Join != "" || c.o.OpenPort) {
@@ -45,7 +44,7 @@ func (c *Cluster) socket(ctx context.Context) (net.PacketConn, string, error) {
 	}
 	conn, err := new(net.ListenConfig).ListenPacket(ctx, "udp", listen)
 	if err != nil {
-		return nil, "", bind.Error("--listen", listen, err)
+		return nil, "", ExplainListen("--listen", listen, err)
 	}
 	return conn, listen, nil
 }

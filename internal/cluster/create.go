@@ -12,8 +12,8 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/shell"
-	"scstore/internal/wall"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -40,7 +40,7 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 	switch {
 	case token != nil && p.Format > 0 && token.Incarnation > p.Incarnation:
 		return c.join(ctx, *token, conn, listen)
-	case err == nil && (p.Stage != stageMember || token == nil || wall.Now().Before(keys.Certificate().Leaf.NotAfter)):
+	case err == nil && (p.Stage != stageMember || token == nil || wallclock.Now().Before(keys.Certificate().Leaf.NotAfter)):
 		return keys, c.checkKeys(keys)
 	case p.Stage == stageNew:
 		return c.makeKeys()
@@ -96,7 +96,7 @@ func (c *Cluster) found(listen string) error {
 // makeKeys creates the new cluster's authority. It replaces the keys of an interrupted
 // start.
 func (c *Cluster) makeKeys() (*authority.Keys, error) {
-	keys, err := authority.Create(c.keysDir(), c.identity(), wall.Now())
+	keys, err := authority.Create(c.keysDir(), c.identity(), wallclock.Now())
 	if err != nil {
 		return nil, fmt.Errorf("make the cluster's keys: %w", err)
 	}

@@ -12,9 +12,9 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
-	"scstore/internal/shell"
-	"scstore/internal/wall"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -46,7 +46,7 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 	for _, s := range v.sites {
 		known = known || s.Name == site
 	}
-	token, err := authority.NewToken(c.keys.Authority(), wall.Now().Add(ttl), c.joinAddresses(v))
+	token, err := authority.NewToken(c.keys.Authority(), wallclock.Now().Add(ttl), c.joinAddresses(v))
 	if err != nil {
 		return authority.Token{}, fmt.Errorf("make a token: %w", err)
 	}

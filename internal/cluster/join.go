@@ -12,7 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )

@@ -13,7 +13,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )

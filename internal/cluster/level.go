@@ -9,7 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 	"scstore/propagate/quicnet"
 )
 
@@ -89,7 +89,7 @@ func (c *Cluster) askLevel(ctx context.Context, d meta.DiskID) (meta.Level, erro
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	answer, err := c.net.Request(ctx, disk, quicnet.ClassRaft, quicnet.KindHello, nil)
-	if err != nil || len(answer) == 0 { // release 1f40248 has no answer
+	if err != nil || len(answer) == 0 { // release 0.1 has no answer
 		return meta.LevelFirst, err
 	}
 	if len(answer) != 8 {

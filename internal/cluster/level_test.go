@@ -19,7 +19,7 @@ func TestRaise_WaitsForTheLastHost(t *testing.T) {
 			return h.c.Raise(within(t, time.Minute), meta.GroupNamespace, meta.MaxLevel)
 		}
 
-		c.c.net.Answer(quicnet.KindHello, func(context.Context, quicnet.Peer, []byte) ([]byte, error) { return nil, nil }) // as release 1f40248 does
+		c.c.net.Answer(quicnet.KindHello, func(context.Context, quicnet.Peer, []byte) ([]byte, error) { return nil, nil }) // as release 0.1 does
 		_, err := raise(a)
 		wantErr(t, "with a host of an earlier release", err, scstore.ErrBusy)
 		w.wan.setCut(true, c)

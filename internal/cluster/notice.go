@@ -5,7 +5,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 	"scstore/propagate/quicnet"
 )
 

@@ -150,7 +150,7 @@ func (c *Cluster) pollPast(g meta.GroupID, judges []meta.Host, moments []consens
 }
 
 // judged asks a host to judge this host's history of a group. If their digests differ, the
-// entries decide. A host of release 1f40248 only has digests.
+// entries decide. A host of release 0.1 only has digests.
 func (c *Cluster) judged(h meta.Host, g meta.GroupID, moments []consensus.Moment) (consensus.Verdict, error) {
 	b, err := c.requestPast(h, g, quicnet.KindPast, moments, 1)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"scstore/consensus/meta"
 )
 
-// TestCluster_HostsWithOtherRefusalsGoOn: in release 1f40248, each host named another port when
+// TestCluster_HostsWithOtherRefusalsGoOn: in release 0.1, each host named another port when
 // it refused to remove a port that was exposed several times. Then all of them ended.
 func TestCluster_HostsWithOtherRefusalsGoOn(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {

@@ -9,7 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 )
 
 // proposer sends a command to the log.

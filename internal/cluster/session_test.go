@@ -11,7 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 )
 
 // TestShared_WhileTheLeaderChanges: a leader that resigns drops what others send to it, without notice. The steps that

@@ -22,7 +22,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
 	"scstore/internal/testkit"
 )
 

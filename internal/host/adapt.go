@@ -6,7 +6,7 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/internal/cluster"
-	"scstore/internal/replica"
+	"scstore/internal/storage/replica"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -14,7 +14,7 @@ import (
 // replicaLog adapts the cluster's log to package replica.
 type replicaLog struct{ *cluster.Cluster }
 
-var _ replica.Log = replicaLog{}
+var _ replica.Consensus = replicaLog{}
 
 // Watch starts to deliver a group's events.
 func (l replicaLog) Watch(g meta.GroupID) (replica.Watcher, error) {
@@ -32,7 +32,7 @@ type replicaNet struct{ net *quicnet.Net }
 var _ replica.Net = replicaNet{}
 
 // Request sends a request to a host.
-func (n replicaNet) Request(ctx context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind, payload []byte) ([]byte, error) {
+func (n replicaNet) Request(ctx context.Context, to meta.HostID, class quicnet.Class, kind quicnet.Kind, payload []byte) ([]byte, error) {
 	id, err := to.Store()
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (n replicaNet) Request(ctx context.Context, to meta.DiskID, class quicnet.C
 }
 
 // OpenStream opens a stream to a host.
-func (n replicaNet) OpenStream(ctx context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind) (propagate.Stream, error) {
+func (n replicaNet) OpenStream(ctx context.Context, to meta.HostID, class quicnet.Class, kind quicnet.Kind) (propagate.Stream, error) {
 	id, err := to.Store()
 	if err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (n replicaNet) OpenStream(ctx context.Context, to meta.DiskID, class quicne
 }
 
 // RTT returns the round trip to a host, 0 if it is unknown.
-func (n replicaNet) RTT(to meta.DiskID) time.Duration {
+func (n replicaNet) RTT(to meta.HostID) time.Duration {
 	id, err := to.Store()
 	if err != nil {
 		return 0
@@ -63,7 +63,7 @@ func (n replicaNet) RTT(to meta.DiskID) time.Duration {
 }
 
 // Version returns the wire version of a host, 0 if it is unknown.
-func (n replicaNet) Version(to meta.DiskID) uint16 {
+func (n replicaNet) Version(to meta.HostID) uint16 {
 	id, err := to.Store()
 	if err != nil {
 		return 0
@@ -72,14 +72,14 @@ func (n replicaNet) Version(to meta.DiskID) uint16 {
 }
 
 // Answer registers the function that answers requests of a kind.
-func (n replicaNet) Answer(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error)) {
+func (n replicaNet) Answer(kind quicnet.Kind, f func(ctx context.Context, from meta.HostID, request []byte) ([]byte, error)) {
 	n.net.Answer(kind, func(ctx context.Context, from quicnet.Peer, request []byte) ([]byte, error) {
 		return f(ctx, from.Disk.Disk(), request)
 	})
 }
 
 // Handle registers the function that serves streams of a kind.
-func (n replicaNet) Handle(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, class quicnet.Class, s propagate.Stream) error) {
+func (n replicaNet) Handle(kind quicnet.Kind, f func(ctx context.Context, from meta.HostID, class quicnet.Class, s propagate.Stream) error) {
 	n.net.Handle(kind, func(ctx context.Context, from quicnet.Peer, s *quicnet.Stream) error {
 		return f(ctx, from.Disk.Disk(), s.Class(), s)
 	})

@@ -8,9 +8,9 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
-	"scstore/internal/peers"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/volumes"
 	"scstore/internal/testkit"
-	"scstore/internal/volumes"
 )
 
 // readCounter counts linearizable reads.

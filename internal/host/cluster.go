@@ -8,15 +8,15 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
-	"scstore/internal/catalog"
+	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/folder"
-	"scstore/internal/machine"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/compute/lifecycle"
+	"scstore/internal/compute/placement"
 	"scstore/internal/network"
-	"scstore/internal/peers"
-	"scstore/internal/placement"
-	"scstore/internal/replica"
-	"scstore/internal/retry"
+	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/folder"
+	"scstore/internal/storage/replica"
 	"scstore/propagate/quicnet"
 )
 
@@ -51,13 +51,13 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
 		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
 		Projects: &projects{view: log.View}, TraceDir: filepath.Join(h.o.Dir, folder.Traces),
-		Successor: h.placer.Successor, Wanted: machine.InDrive(log, log.Disk()),
+		Successor: h.placer.Successor, Wanted: lifecycle.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
 	})
 	if err != nil {
 		return err
 	}
-	h.openRooms()
+	h.openServices()
 	if h.folder.Used() { // before anybody writes what an older copy of the segments lacks
 		if err := h.folder.Opened(h.blocks.Stats().Incarnation); err != nil {
 			return err
@@ -76,7 +76,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 		return err
 	}
 	h.life, h.stop = context.WithCancel(context.Background())
-	h.background(h.trail.Serve)
+	h.background(h.audit.Serve)
 	h.background(func(ctx context.Context) {
 		h.Cleaner.Serve(ctx, func() { h.lost.See(log.Status().Groups, time.Now()) })
 	})
@@ -121,8 +121,8 @@ func (h *Host) closeVolumes() error {
 			h.log.Warn("cannot detach from the virtual machines", "err", err)
 		}
 	}
-	if h.trail != nil {
-		if err := h.trail.Close(); err != nil {
+	if h.audit != nil {
+		if err := h.audit.Close(); err != nil {
 			h.log.Warn("cannot close the events", "err", err)
 		}
 	}

@@ -1,11 +1,11 @@
 // Package host is the composition root: it opens, connects and closes everything that one host
-// runs. The rooms carry out the API's calls (api.Service): the packages volumes, machine, network,
+// runs. The services carry out the API's calls (api.Service): the packages volumes, lifecycle, network,
 // health, members, mount, peers and ids. Each declares the interfaces that it needs of the others.
 //
 // Start with Open in host.go. The files:
 //
 //	host, options, cluster, events     the order of the start and of the stop
-//	rooms, adapt                       the connections between the rooms
+//	services, adapt                    the connections between the services
 //	listen, secure, owncert, exports   the sockets, and who is admitted there
 //
 // Every host belongs to a cluster. A single host is the only voter of each group and opens

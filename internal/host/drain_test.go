@@ -40,7 +40,7 @@ func TestDrain_TheHostCanBeSwitchedOff(t *testing.T) {
 		t.Errorf("before: got %v, want %v", got, want)
 	}
 
-	plan := sure(a1.Leave(ctx, "a1", api.Leave{DryRun: true}))(t)
+	plan := sure(a1.DrainHost(ctx, "a1", api.DrainHost{DryRun: true}))(t)
 	done := f.drain("a1")
 	if plan.Err() != nil || len(done.VMs) != 1 || done.VMs[0].Way != api.WayLive || plan.VMs[0].Way != api.WayLive || plan.VMs[0].To != done.VMs[0].To || plan.Volumes != done.Volumes {
 		t.Errorf("planned %+v, done %+v", plan, done)
@@ -82,7 +82,7 @@ func TestDrain_TwoHostsAtOnceLeaveNothingAtEither(t *testing.T) {
 	}
 	first := make(chan error, 1)
 	go func() {
-		d, err := f.hosts["d1"].Leave(ctx, "d1", api.Leave{})
+		d, err := f.hosts["d1"].DrainHost(ctx, "d1", api.DrainHost{})
 		first <- errors.Join(err, d.Err())
 	}()
 	testkit.Eventually(t, "a VM has left d1", func() bool { return f.hostOf("m1") != "d1" })
@@ -106,7 +106,7 @@ func TestDrain_SaysWhatStaysAndMovesItLater(t *testing.T) {
 	f.vm("a1", api.CreateVM{Name: "m"})
 	f.rule(api.SetPolicy{Name: "m", Sites: &[]string{"a"}})
 	for _, dry := range []bool{true, false} {
-		d := sure(a1.Leave(ctx, "a1", api.Leave{DryRun: dry}))(t)
+		d := sure(a1.DrainHost(ctx, "a1", api.DrainHost{DryRun: dry}))(t)
 		if !answered(d.Err(), "the rules of m do not allow site b") {
 			t.Errorf("dry run %v: got %v", dry, d.Err())
 		}
@@ -124,6 +124,6 @@ func TestDrain_MakesOneCopyAtASiteOfManyHosts(t *testing.T) {
 	f.image("a1", "image")
 	f.awaitCopies(2, "image")
 	f.drain("a1")
-	sure(f.any().Leave(ctx, "a1", api.Leave{Cancel: true}))(t)
+	sure(f.any().DrainHost(ctx, "a1", api.DrainHost{Cancel: true}))(t)
 	testkit.Eventually(t, "no third host has a copy", func() bool { return len(f.holders("v")) <= 2 && len(f.holders("image")) == 2 })
 }

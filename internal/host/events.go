@@ -9,7 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/events"
+	"scstore/internal/api/audit"
 )
 
 // eventsName is the folder with the events of the cluster.
@@ -17,7 +17,7 @@ const eventsName = "events"
 
 // openEvents opens the trail of the cluster's changes.
 func (h *Host) openEvents() (err error) {
-	h.trail, err = events.Open(events.Options{
+	h.audit, err = audit.Open(audit.Options{
 		Dir: filepath.Join(h.o.Dir, eventsName), Host: h.cluster.Host(), Log: h.cluster, Notes: h.cluster.Notes(),
 		Keep: h.o.KeepEvents, Max: h.o.MaxEvents, Logger: h.log,
 	})
@@ -26,19 +26,19 @@ func (h *Host) openEvents() (err error) {
 
 // Events calls f with the events of the cluster.
 func (h *Host) Events(ctx context.Context, which api.EventFilter, f func(api.Event) error) error {
-	return h.trail.Events(ctx, which, f)
+	return h.audit.Events(ctx, which, f)
 }
 
 // tellOfHost tells that this host has started, and then of its problems, until ctx ends.
 func (h *Host) tellOfHost(ctx context.Context) {
 	name, site := h.cluster.Host(), string(h.cluster.Site())
-	h.trail.Tell(ctx, api.Event{
+	h.audit.Tell(ctx, api.Event{
 		Kind: api.EventHost, Subject: name, Text: fmt.Sprintf("host %s of site %s has started", name, site), Fields: map[string]string{"site": site, "version": h.o.Version},
 	})
-	h.Alert(ctx, h.trail.Tell)
+	h.Alert(ctx, h.audit.Tell)
 }
 
-// tellOfRun tells of a machine that has ended although it should run.
+// tellOfRun tells of a VM that has ended although it should run.
 func (h *Host) tellOfRun(ctx context.Context, vm meta.VM, r meta.VMReport) {
 	what := "has failed: " + r.Detail
 	switch {
@@ -47,7 +47,7 @@ func (h *Host) tellOfRun(ctx context.Context, vm meta.VM, r meta.VMReport) {
 	case r.State != meta.VMFailed:
 		return
 	}
-	h.trail.Tell(ctx, api.Event{Kind: api.EventMachine, Subject: vm.Name, Text: fmt.Sprintf("machine %s %s", vm.Name, what)})
+	h.audit.Tell(ctx, api.Event{Kind: api.EventVM, Subject: vm.Name, Text: fmt.Sprintf("machine %s %s", vm.Name, what)})
 }
 
 // audience tells what package replica decides by itself.
@@ -73,5 +73,5 @@ func (a audience) TakenOver(ctx context.Context, id scstore.VolumeID, g meta.Gro
 
 func (a audience) tell(ctx context.Context, id scstore.VolumeID, what string, fields map[string]string) {
 	name := a.h.NameOf(ctx, api.RecordVolume, id.String())
-	a.h.trail.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("volume %s %s", name, what), Fields: fields})
+	a.h.audit.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("volume %s %s", name, what), Fields: fields})
 }

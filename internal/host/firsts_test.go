@@ -16,8 +16,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/fusefs"
 	"scstore/internal/api"
-	"scstore/internal/files"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/files"
 )
 
 // A first is what a program does first with a new file. The model of a call is a list of steps; others may come
@@ -72,7 +72,7 @@ func (c firstUse) with(do func(f fusefs.File) error) error {
 	return errors.Join(do(f), f.Close())
 }
 
-var firsts = []first{
+var firstOperations = []first{
 	{"write", func(who int) []func([]byte) []byte {
 		return []func([]byte) []byte{put(letters(who, 100), who*50)}
 	}, func(c firstUse) error {
@@ -200,7 +200,7 @@ func (p pair) make(t *testing.T, name string, size int64) fusefs.ID {
 	t.Helper()
 	made, err := p[0].fs.Make(t.Context(), scstore.RootFolder, name, fusefs.New{Mode: syscall.S_IFREG | 0o644})
 	if err == nil && size > 0 {
-		_, err = p[0].names.SetAttr(t.Context(), meta.SetAttr{ID: made.ID, Set: meta.AttrSize, SizeBytes: size}) // as hosts of release 1f40248 do
+		_, err = p[0].names.SetAttr(t.Context(), meta.SetAttr{ID: made.ID, Set: meta.AttrSize, SizeBytes: size}) // as hosts of release 0.1 do
 	}
 	if err = errors.Join(err, p[1].names.CatchUp(t.Context())); err != nil {
 		t.Fatal(err)
@@ -372,8 +372,8 @@ func TestFirsts_AtTwoHosts(t *testing.T) {
 	}
 	var pairs sync.WaitGroup
 	running := make(chan struct{}, 12) // more overload the log under the race detector
-	for _, one := range firsts {
-		for _, other := range firsts {
+	for _, one := range firstOperations {
+		for _, other := range firstOperations {
 			for _, before := range []int64{0, 12000} {
 				running <- struct{}{}
 				pairs.Go(func() {

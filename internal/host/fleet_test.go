@@ -197,7 +197,7 @@ func (f *fleet) holders(name string) (hosts []string) {
 			}
 		}
 	}))
-	var disks []meta.DiskID
+	var disks []meta.HostID
 	f.try(h.cluster.Read(f.t.Context(), inode.Group, func(s *meta.State) {
 		record, _ := s.Get(inode.ID)
 		disks = s.CompleteHolders(inode.ID, record.Head)
@@ -221,9 +221,9 @@ func (f *fleet) awaitCopies(n int, names ...string) {
 }
 
 // drain drains a host, and ends the test unless it can be switched off then.
-func (f *fleet) drain(host string) api.Departure {
+func (f *fleet) drain(host string) api.DrainReport {
 	f.t.Helper()
-	d := sure(f.hosts[host].Leave(f.t.Context(), host, api.Leave{}))(f.t)
+	d := sure(f.hosts[host].DrainHost(f.t.Context(), host, api.DrainHost{}))(f.t)
 	f.try(d.Err())
 	return d
 }

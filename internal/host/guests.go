@@ -84,7 +84,7 @@ func (h *Host) openGuestDisk(ctx context.Context, export string) (qemu.Disk, err
 }
 
 // offers is that of placement.Placer.
-func (h *Host) offers(ctx context.Context, host meta.DiskID) ([]string, error) {
+func (h *Host) offers(ctx context.Context, host meta.HostID) ([]string, error) {
 	ask := h.Offers
 	if host != h.disk() {
 		there, err := h.Client(ctx, host)

@@ -22,29 +22,29 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/fs/block/disk"
-	"scstore/internal/account"
 	"scstore/internal/api"
-	"scstore/internal/catalog"
+	"scstore/internal/api/audit"
+	"scstore/internal/api/guard"
+	"scstore/internal/api/job"
+	"scstore/internal/api/openstack"
+	"scstore/internal/api/openstack/compute"
+	"scstore/internal/api/page"
 	"scstore/internal/cluster"
-	"scstore/internal/dependents"
-	"scstore/internal/events"
-	"scstore/internal/folder"
-	"scstore/internal/guard"
-	"scstore/internal/health"
-	"scstore/internal/ids"
-	"scstore/internal/job"
-	"scstore/internal/members"
-	"scstore/internal/mount"
+	"scstore/internal/cluster/account"
+	"scstore/internal/cluster/health"
+	"scstore/internal/cluster/ids"
+	"scstore/internal/cluster/members"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/compute/dependents"
+	"scstore/internal/compute/placement"
+	"scstore/internal/compute/scheduler"
 	"scstore/internal/network"
-	"scstore/internal/openstack"
-	"scstore/internal/openstack/compute"
-	"scstore/internal/page"
-	"scstore/internal/peers"
-	"scstore/internal/placement"
-	"scstore/internal/replica"
-	"scstore/internal/scheduler"
-	"scstore/internal/scrub"
-	"scstore/internal/volumes"
+	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/folder"
+	"scstore/internal/storage/mount"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/scrub"
+	"scstore/internal/storage/volumes"
 	"scstore/nbd"
 )
 
@@ -64,8 +64,8 @@ type Host struct {
 	blocks   *block.Store
 	cluster  *cluster.Cluster // nil if the store is only checked
 	names    *catalog.Catalog
-	trail    *events.Trail // nil until it is open
-	replicas *replica.Set  // nil until it is open
+	audit    *audit.Store // nil until it is open
+	replicas *replica.Set // nil until it is open
 	placer   *placement.Placer
 	finder   *dependents.Finder
 	lost     health.Losses
@@ -81,7 +81,7 @@ type Host struct {
 	jobs                     atomic.Pointer[api.Server] // api, for calls that may come before it is open
 	peers                    *peers.Listener            // the API for other hosts
 
-	// The rooms. Together they have the API's calls.
+	// The services. Together they have the API's calls.
 	*volumes.Volumes
 	*machines
 	*networks
@@ -107,7 +107,7 @@ type Host struct {
 // part is something that a host has open. The last one that was opened is closed first
 // (I2).
 type part struct {
-	serve func(context.Context) error // returns once it is closed; nil if it is no door
+	serve func(context.Context) error // returns once it is closed; nil if it is no front end
 	close func() error                // may be called again
 }
 
@@ -131,7 +131,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, disk.Explain(err)
 	}
 	// The sockets come before the stores, so that their errors are reported immediately.
-	if err := h.openDoors(); err != nil {
+	if err := h.openListeners(); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	err = h.openStores(ctx)
@@ -141,7 +141,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	if err != nil {
 		return nil, errors.Join(disk.Explain(err), h.Close())
 	}
-	secure, err := h.secureDoors(ctx)
+	secure, err := h.serverTLS(ctx)
 	if err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
@@ -157,16 +157,16 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	return h, nil
 }
 
-// openServers opens the servers of the doors. secure is for those with TLS.
+// openServers opens the servers of the front ends. secure is for those with TLS.
 func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
-	service := guard.New(events.Record(h, h.trail.Tell), h.Accounts, compute.AdminLocks(h.cluster))
+	service := guard.New(audit.Record(h, h.audit.Tell), h.Accounts, compute.AdminLocks(h.cluster))
 	h.nbd = nbd.NewServer(nbd.Options{
 		Exports: guestExports{service.Exports(h.Exports, h.o.NBDDefault)}, Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{
-		Service: compute.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.trail.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
+		Service: compute.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.audit.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
 		Jobs: job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log), Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 	})
 	h.jobs.Store(h.api)
@@ -184,7 +184,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	if h.openStack != nil {
 		server := openstack.New(openstack.Options{
 			Service: service, Jobs: h.api, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
-			Tell: h.trail.Tell,
+			Tell: h.audit.Tell,
 		})
 		l := tls.NewListener(limited{h.openStack, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return server.Serve(l) }, close: server.Close})
@@ -203,18 +203,18 @@ func newHost(o Options) *Host {
 	return h
 }
 
-// openDoors opens the listeners, or uses those that systemd has opened.
-func (h *Host) openDoors() error {
+// openListeners opens the listeners, or uses those that systemd has opened.
+func (h *Host) openListeners() error {
 	given, err := inherited()
 	if err != nil {
 		return err
 	}
-	doors := []struct {
+	sockets := []struct {
 		name     string
 		addr     *api.Addr
 		listener *net.Listener
-	}{{doorAPI, &h.o.apiAddr, &h.apiListener}, {doorNBD, &h.o.nbdAddr, &h.nbdListener}, {"", &h.o.apiTLS, &h.apiTLS}, {"", &h.o.nbdTLS, &h.nbdTLS}, {"", &h.o.openStack, &h.openStack}}
-	for _, d := range doors {
+	}{{socketAPI, &h.o.apiAddr, &h.apiListener}, {socketNBD, &h.o.nbdAddr, &h.nbdListener}, {"", &h.o.apiTLS, &h.apiTLS}, {"", &h.o.nbdTLS, &h.nbdTLS}, {"", &h.o.openStack, &h.openStack}}
+	for _, d := range sockets {
 		if d.addr.Address == "" {
 			continue
 		}
@@ -305,13 +305,13 @@ func (h *Host) openBlocks(ctx context.Context, rebuild bool) (err error) {
 }
 
 // disk returns the id of this host's store in the records.
-func (h *Host) disk() meta.DiskID { return h.folder.ID.Disk() }
+func (h *Host) disk() meta.HostID { return h.folder.ID.Disk() }
 
 // SecureAddrs returns the addresses for clients with TLS, for those who want to show them. An
 // empty Address: there is none.
 func (h *Host) SecureAddrs() []api.Addr { return []api.Addr{h.o.apiTLS, h.o.nbdTLS} }
 
-// OpenStackAddr returns the address of the OpenStack door; an empty Address if there is none.
+// OpenStackAddr returns the address of the OpenStack API; an empty Address if there is none.
 func (h *Host) OpenStackAddr() api.Addr { return h.o.openStack }
 
 // Addrs returns the addresses for clients on this machine or, for TCP, on other machines.

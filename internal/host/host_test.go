@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// open opens a host in dir; its doors are not served.
+// open opens a host in dir; its front ends are not served.
 func open(t *testing.T, dir string) *Host {
 	t.Helper()
 	h, err := Open(t.Context(), Options{Dir: dir, Version: "test"})

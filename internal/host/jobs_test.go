@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"scstore/internal/api"
-	"scstore/internal/job"
+	"scstore/internal/api/job"
 	"scstore/internal/testkit"
 )
 

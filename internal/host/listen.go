@@ -16,8 +16,8 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/bind"
-	"scstore/internal/folder"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/folder"
 )
 
 // dialTimeout is how long to wait for an answer on an existing socket file.
@@ -36,7 +36,7 @@ func listen(a api.Addr, access socketAccess) (net.Listener, error) {
 	if a.Network != "unix" {
 		l, err := net.Listen(a.Network, a.Address)
 		if err != nil {
-			return nil, bind.Error("--nbd or --api", a.String(), err)
+			return nil, cluster.ExplainListen("--nbd or --api", a.String(), err)
 		}
 		return l, nil
 	}
@@ -99,15 +99,15 @@ func inherited() (map[string]net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("take the sockets of systemd: %w", err)
 	}
-	doors := map[string]net.Listener{}
+	sockets := map[string]net.Listener{}
 	for name, list := range given {
-		if name != doorAPI && name != doorNBD || len(list) != 1 {
+		if name != socketAPI && name != socketNBD || len(list) != 1 {
 			return nil, scstore.Hint(fmt.Errorf("systemd gave %d sockets named %q: %w", len(list), name, scstore.ErrInvalid),
 				"give each socket unit one ListenStream= and FileDescriptorName=nbd or FileDescriptorName=api")
 		}
-		doors[name] = list[0]
+		sockets[name] = list[0]
 	}
-	return doors, nil
+	return sockets, nil
 }
 
 // addrOf returns the address of a listener for clients: with the real port, and with an

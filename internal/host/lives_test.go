@@ -315,8 +315,8 @@ func (l *life) migrateServer(vm *modelVM) {
 func (l *life) replaceHost(vm *modelVM) {
 	host := pick(l, []string{vm.host, l.host()})
 	l.t.Logf("drain and destroy %s", host)
-	plan := sure(l.client().Leave(l.t.Context(), host, api.Leave{DryRun: true}))(l.t)
-	done := sure(l.client().Leave(l.t.Context(), host, api.Leave{}))(l.t)
+	plan := sure(l.client().DrainHost(l.t.Context(), host, api.DrainHost{DryRun: true}))(l.t)
+	done := sure(l.client().DrainHost(l.t.Context(), host, api.DrainHost{}))(l.t)
 	if plan.Err() != nil || done.Err() != nil || !slices.Equal(ways(plan), ways(done)) || plan.Volumes != done.Volumes {
 		l.t.Fatalf("planned %+v, done %+v", plan, done)
 	}
@@ -333,7 +333,7 @@ func (l *life) replaceHost(vm *modelVM) {
 	l.settle()
 }
 
-func ways(d api.Departure) (list []string) {
+func ways(d api.DrainReport) (list []string) {
 	for _, row := range d.VMs {
 		list = append(list, row.VM+" "+row.Way)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/job"
+	"scstore/internal/api/job"
 )
 
 // MigrateVM moves a VM in a job, whoever asks. A caller that needs the job's id begins the job itself. If the VM is at

@@ -10,7 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/peers"
+	"scstore/internal/cluster/peers"
 )
 
 // echoing is a hypervisor whose guests repeat what is typed into their consoles.
@@ -25,7 +25,7 @@ func (echoing) Console(meta.VMID) (io.ReadWriteCloser, error) {
 	return viewer, nil
 }
 
-// Both ends of the calls of release 1f40248, whose hosts may be in the same cluster.
+// Both ends of the calls of release 0.1, whose hosts may be in the same cluster.
 func TestOlder_HostsUseMachinesOfEachOther(t *testing.T) {
 	t.Parallel()
 	a := serveHost(t, Options{Site: "ams", Name: "a", hypervisor: echoing{pretend(t)}})

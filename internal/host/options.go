@@ -30,8 +30,8 @@ const (
 
 // The sockets' names in systemd's socket units.
 const (
-	doorAPI = "api"
-	doorNBD = "nbd"
+	socketAPI = "api"
+	socketNBD = "nbd"
 )
 
 // Options configures a host. The zero value of each field except Dir is its default.
@@ -46,14 +46,14 @@ type Options struct {
 	MountNamespace string        // file of the mount namespace for that; default the process's
 	NBDDefault     string        // export for NBD clients that name none; empty: none
 	MapMemoryBytes int64         // maximum size of the extent map in memory; default fs/block's
-	KeepEvents     time.Duration // how long events of the cluster are kept here; default events.DefaultKeep
-	MaxEvents      int           // how many; default events.DefaultMax
+	KeepEvents     time.Duration // how long events of the cluster are kept here; default audit.DefaultKeep
+	MaxEvents      int           // how many; default audit.DefaultMax
 	Version        string        // of this program
 
 	ScrubEvery          time.Duration // default scrub.DefaultEvery; negative: never
 	ScrubBytesPerSecond int64         // default scrub.DefaultBytesPerSecond
 
-	// Doors for clients with TLS, beside API and NBD.
+	// Front ends for clients with TLS, beside API and NBD.
 	APITLS    string // https://host:port; empty: none
 	NBDTLS    string // nbds://host:port; empty: none
 	OpenStack string // host:port; empty: none
@@ -75,7 +75,7 @@ type Options struct {
 	// Advertise is where other hosts find this one, host:port each; default the machine's
 	// own addresses. See cluster.Options.
 	Advertise []string
-	Setup     bool        // it is only opened to prepare its folder: it gets a port for other hosts, and starts no machines
+	Setup     bool        // it is only opened to prepare its folder: it gets a port for other hosts, and starts no VMs
 	Witness   bool        // see cluster.Options
 	Join      string      // a token's text; empty: start a new cluster
 	Fatal     func(error) // ends the process immediately if its log cannot continue; nil: panic
@@ -104,10 +104,10 @@ func (o Options) withDefaults() (Options, error) {
 		}
 	}
 	if o.API == "" {
-		o.API = o.defaultAddr(doorAPI)
+		o.API = o.defaultAddr(socketAPI)
 	}
 	if o.NBD == "" {
-		o.NBD = o.defaultAddr(doorNBD)
+		o.NBD = o.defaultAddr(socketNBD)
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -117,27 +117,27 @@ func (o Options) withDefaults() (Options, error) {
 
 // validate checks the options. Errors: ErrInvalid.
 func (o *Options) validate() error {
-	for _, door := range []struct {
+	for _, front := range []struct {
 		flag, text, secure, scheme string
 		addr, secureAddr           *api.Addr
 	}{{"--api", o.API, o.APITLS, api.SchemeAPI, &o.apiAddr, &o.apiTLS}, {"--nbd", o.NBD, o.NBDTLS, api.SchemeNBD, &o.nbdAddr, &o.nbdTLS}} {
-		addr, err := api.ParseAddr(door.text)
+		addr, err := api.ParseAddr(front.text)
 		if err != nil {
-			return fmt.Errorf("%s: %w", door.flag, err)
+			return fmt.Errorf("%s: %w", front.flag, err)
 		}
 		if addr.Network != "unix" && !o.Insecure {
-			return scstore.Hint(fmt.Errorf("%s %s is open to everybody who can reach it: %w", door.flag, addr, scstore.ErrInvalid),
-				"use a unix socket, %s://%s for clients with TLS, or --insecure if the network is protected", door.scheme, addr)
+			return scstore.Hint(fmt.Errorf("%s %s is open to everybody who can reach it: %w", front.flag, addr, scstore.ErrInvalid),
+				"use a unix socket, %s://%s for clients with TLS, or --insecure if the network is protected", front.scheme, addr)
 		}
-		*door.addr = addr
-		if door.secure == "" {
+		*front.addr = addr
+		if front.secure == "" {
 			continue
 		}
-		if *door.secureAddr, err = api.ParseAddr(door.secure); err != nil {
-			return fmt.Errorf("%s: %w", door.flag, err)
+		if *front.secureAddr, err = api.ParseAddr(front.secure); err != nil {
+			return fmt.Errorf("%s: %w", front.flag, err)
 		}
-		if door.secureAddr.Scheme != door.scheme || door.secureAddr.Authority != "" {
-			return scstore.Hint(fmt.Errorf("%s %s: %w", door.flag, door.secure, scstore.ErrInvalid), "write %s://HOST:PORT", door.scheme)
+		if front.secureAddr.Scheme != front.scheme || front.secureAddr.Authority != "" {
+			return scstore.Hint(fmt.Errorf("%s %s: %w", front.flag, front.secure, scstore.ErrInvalid), "write %s://HOST:PORT", front.scheme)
 		}
 	}
 	if o.OpenStack != "" {
@@ -183,11 +183,11 @@ func (o *Options) parseAccess() error {
 }
 
 // checkGiven checks a socket that systemd has opened. The rules are those of the flags.
-func (o *Options) checkGiven(l net.Listener, door string) (net.Listener, error) {
+func (o *Options) checkGiven(l net.Listener, front string) (net.Listener, error) {
 	var err error
-	switch asked := map[string]string{doorAPI: o.API, doorNBD: o.NBD}[door]; {
-	case asked != o.defaultAddr(door):
-		err = scstore.Hint(fmt.Errorf("--%s %s, but systemd has opened %s for it: %w", door, asked, l.Addr(), scstore.ErrInvalid), "leave one of them out")
+	switch asked := map[string]string{socketAPI: o.API, socketNBD: o.NBD}[front]; {
+	case asked != o.defaultAddr(front):
+		err = scstore.Hint(fmt.Errorf("--%s %s, but systemd has opened %s for it: %w", front, asked, l.Addr(), scstore.ErrInvalid), "leave one of them out")
 	case l.Addr().Network() != "unix" && !o.Insecure:
 		err = scstore.Hint(fmt.Errorf("the socket %s of systemd is open to everybody who can reach it: %w", l.Addr(), scstore.ErrInvalid),
 			"use a unix socket, or --insecure if the network is protected")
@@ -198,6 +198,6 @@ func (o *Options) checkGiven(l net.Listener, door string) (net.Listener, error) 
 }
 
 // defaultAddr returns the default address.
-func (o *Options) defaultAddr(door string) string {
-	return "unix:" + filepath.Join(o.Dir, door+".sock")
+func (o *Options) defaultAddr(front string) string {
+	return "unix:" + filepath.Join(o.Dir, front+".sock")
 }

@@ -5,9 +5,9 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/asker"
-	"scstore/internal/openstack/image"
-	"scstore/internal/replica"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/openstack/image"
+	"scstore/internal/storage/replica"
 )
 
 // projects tells transfers which volumes may share content. Otherwise the bytes of a transfer would show a
@@ -30,7 +30,7 @@ func (p *projects) Of(id scstore.VolumeID) string {
 			return
 		}
 		if path, ok := s.Path(id); ok {
-			project = asker.ProjectOf(path)
+			project = caller.ProjectOf(path)
 			if _, exists := s.Accounts().Project(project); !exists {
 				project = ""
 			}

@@ -12,7 +12,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/files"
+	"scstore/internal/storage/files"
 	"scstore/internal/testkit"
 )
 

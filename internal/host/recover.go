@@ -9,10 +9,10 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/replica"
-	"scstore/internal/retry"
-	"scstore/internal/volumes"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/volumes"
 )
 
 // Recover makes the host in o.Dir, which must not be in use, the only member of a new incarnation of its cluster.
@@ -40,7 +40,7 @@ func Recover(ctx context.Context, o Options, dryRun bool) (report api.Recovery, 
 	return report, nil
 }
 
-func describeRemains(r *cluster.Remains, here meta.DiskID) api.Recovery {
+func describeRemains(r *cluster.Remains, here meta.HostID) api.Recovery {
 	names := r.States[meta.GroupNamespace]
 	hosts := cluster.HostsOf(names)
 	out := api.Recovery{Host: hosts.Place(here), Incarnation: r.Incarnation + 1, Admits: r.Admits, Others: []string{}, Volumes: []api.RecoveredVolume{}}
@@ -83,7 +83,7 @@ func (h *Host) rescue(ctx context.Context) {
 			h.log.Error("the data of a volume that the recovery has forgotten stay without a name until the next start", "volume", id, "err", err)
 			continue
 		}
-		h.trail.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("volume %s has the data of %s, which the recovery has forgotten", name, id)})
+		h.audit.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("volume %s has the data of %s, which the recovery has forgotten", name, id)})
 	}
 }
 

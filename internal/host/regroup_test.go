@@ -8,8 +8,8 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/retry"
 	"scstore/internal/testkit"
 )
 

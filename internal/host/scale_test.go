@@ -12,7 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/folder"
+	"scstore/internal/storage/folder"
 	"scstore/internal/testkit"
 )
 

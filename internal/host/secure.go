@@ -18,25 +18,25 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/wall"
+	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
 
 const (
 	// MaxSecureConnections is how many clients of the API with TLS may be connected.
 	MaxSecureConnections = 1024
-	// renewPeriod is how often the certificate of the doors is checked.
+	// renewPeriod is how often the certificate of the servers is checked.
 	renewPeriod = time.Minute
 	// firstCertificate is how long a start waits for it.
 	firstCertificate = 5 * time.Second
-	// maxDoorNames bounds the names in it, which must fit into authority.MaxRequestBytes.
-	maxDoorNames = 64
+	// maxServerNames bounds the names in it, which must fit into authority.MaxRequestBytes.
+	maxServerNames = 64
 )
 
-// secureDoors returns how the doors with TLS prove who they are, and how clients recognize the
+// serverTLS returns how the listeners with TLS prove who they are, and how clients recognize the
 // API there. Clients may show a certificate, which Known checks. Errors: ErrInvalid for the
 // files of a certificate.
-func (h *Host) secureDoors(ctx context.Context) (config *tls.Config, err error) {
+func (h *Host) serverTLS(ctx context.Context) (config *tls.Config, err error) {
 	if h.apiTLS == nil && h.nbdTLS == nil && h.openStack == nil {
 		return nil, nil
 	}
@@ -96,7 +96,7 @@ func (c *issuedCertificate) serve(ctx context.Context) {
 func (c *issuedCertificate) keep(ctx context.Context) {
 	names := c.h.doorNames()
 	old := c.now.Load()
-	if old != nil && slices.Equal(names, c.names) && wall.Now().Before(old.Leaf.NotAfter.Add(-authority.DefaultLifetime/2)) {
+	if old != nil && slices.Equal(names, c.names) && wallclock.Now().Before(old.Leaf.NotAfter.Add(-authority.DefaultLifetime/2)) {
 		return
 	}
 	cert, err := c.h.issue(ctx, names)
@@ -108,13 +108,13 @@ func (c *issuedCertificate) keep(ctx context.Context) {
 	c.now.Store(cert)
 }
 
-// issue returns a new certificate for the doors. Errors: ErrUnreachable.
+// issue returns a new certificate for the servers. Errors: ErrUnreachable.
 func (h *Host) issue(ctx context.Context, names []string) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("make a key: %w", err)
 	}
-	request, err := authority.RequestDoors(key, names)
+	request, err := authority.RequestServer(key, names)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (h *Host) doorNames() []string {
 		}
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" || strings.Contains(name, "%") })
-	names = names[:min(len(names), maxDoorNames)]
+	names = names[:min(len(names), maxServerNames)]
 	slices.Sort(names)
 	return slices.Compact(names)
 }

@@ -19,7 +19,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/wall"
+	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -91,7 +91,7 @@ func TestOwnCertificate_FollowsEveryKindOfReplacement(t *testing.T) {
 	}
 }
 
-// openSecure opens a host whose doors with TLS are served.
+// openSecure opens a host whose listeners with TLS are served.
 func openSecure(t *testing.T, o Options) *Host {
 	t.Helper()
 	o.Dir, o.Version, o.APITLS, o.NBDTLS = t.TempDir(), "test", "https://127.0.0.1:0", "nbds://127.0.0.1:0"
@@ -147,10 +147,10 @@ func TestHost_KnowsAccountsByTheirCertificates(t *testing.T) {
 	h := openSecure(t, Options{})
 	_, err := h.AddUser(t.Context(), api.AddUser{Name: "bob", Role: scstore.RoleReader})
 	must(t, err, enter(t, h, "bob", time.Time{}))
-	if err := enter(t, h, "bob", wall.Now()); !errors.Is(err, scstore.ErrDenied) {
+	if err := enter(t, h, "bob", wallclock.Now()); !errors.Is(err, scstore.ErrDenied) {
 		t.Errorf("with a certificate that the state does not list: %v", err)
 	}
-	if err := enter(t, h, "bob", wall.Now().Add(-authority.AccountLifetime-time.Hour)); !errors.Is(err, scstore.ErrDenied) {
+	if err := enter(t, h, "bob", wallclock.Now().Add(-authority.AccountLifetime-time.Hour)); !errors.Is(err, scstore.ErrDenied) {
 		t.Errorf("with a certificate that has ended: %v", err)
 	}
 	c := api.NewClient(h.SecureAddrs()[0])
@@ -163,7 +163,7 @@ func TestHost_KnowsAccountsByTheirCertificates(t *testing.T) {
 	}
 }
 
-func TestHost_RenewsTheCertificateOfItsDoors(t *testing.T) {
+func TestHost_RenewsTheCertificateOfItsServers(t *testing.T) {
 	h := openSecure(t, Options{})
 	c := &issuedCertificate{h: h}
 	c.keep(t.Context())
@@ -179,7 +179,7 @@ func TestHost_RenewsTheCertificateOfItsDoors(t *testing.T) {
 		t.Error("other names, and the same certificate")
 	}
 	old := *second
-	old.Leaf = &x509.Certificate{NotAfter: wall.Now().Add(authority.DefaultLifetime/2 - time.Minute)}
+	old.Leaf = &x509.Certificate{NotAfter: wallclock.Now().Add(authority.DefaultLifetime/2 - time.Minute)}
 	c.now.Store(&old)
 	c.keep(t.Context())
 	if c.now.Load() == &old {

@@ -11,8 +11,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/file"
 	"scstore/internal/api"
-	"scstore/internal/catalog"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/catalog"
 	"scstore/internal/testkit"
 )
 

@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"scstore/internal/api"
-	"scstore/internal/seed"
+	"scstore/internal/compute/seed"
 )
 
 // A guest with cloud-init takes an address on its first card only, or none, unless it is told. So each
-// machine with a card has a seed, also without user data.
+// VM with a card has a seed, also without user data.
 func TestSeed_ConfiguresEveryCard(t *testing.T) {
 	h := serveHost(t, Options{hypervisor: pretend(t)})
 	ctx := t.Context()
@@ -28,7 +28,7 @@ func TestSeed_ConfiguresEveryCard(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(vm.Nets) != 2 || len(vm.Disks) != 2 || !vm.Disks[1].Seed {
-		t.Errorf("the machine has %+v and %+v", vm.Nets, vm.Disks)
+		t.Errorf("the VM has %+v and %+v", vm.Nets, vm.Disks)
 	}
 	x, err := h.Exports.Open(ctx, "web1.seed")
 	if err != nil {

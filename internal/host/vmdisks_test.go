@@ -15,11 +15,11 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/fusefs"
 	"scstore/internal/api"
-	"scstore/internal/files"
-	"scstore/internal/mount"
-	"scstore/internal/retry"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/files"
+	"scstore/internal/storage/mount"
+	"scstore/internal/storage/volumes"
 	"scstore/internal/testkit"
-	"scstore/internal/volumes"
 	"scstore/vmm"
 	"scstore/vmm/qemu"
 )
@@ -88,7 +88,7 @@ func (p *pretended) be(guest vmm.Process) {
 }
 
 // uses are all ways to change or take the volume "disk", at a host, with the words of the answer while
-// its machine m1 is stopped, in use and moving; empty: it is done.
+// its VM m1 is stopped, in use and moving; empty: it is done.
 var uses = []struct {
 	name                   string
 	stopped, running, move string
@@ -152,7 +152,7 @@ var uses = []struct {
 	}},
 }
 
-// openedBefore are the ways to have the disk open when its machine starts, with the words of the answer to the
+// openedBefore are the ways to have the disk open when its VM starts, with the words of the answer to the
 // start; empty: it starts.
 var openedBefore = []struct {
 	name, words string
@@ -170,7 +170,7 @@ var openedBefore = []struct {
 }
 
 // handBack moves the disk back after a writer in the mount of another host has fetched it, which
-// takes a machine along that is stopped. After ESTALE the kernel repeats the request.
+// takes a VM along that is stopped. After ESTALE the kernel repeats the request.
 func (r running) handBack(ctx context.Context, err error) error {
 	if r.o.Name != "a" && (err == nil || errors.Is(err, syscall.ESTALE)) {
 		_, err = r.Move(ctx, "disk", api.Move{To: "ams"}, nil)
@@ -204,7 +204,7 @@ func answered(err error, words string) bool {
 	return strings.Contains(text, words)
 }
 
-// Whatever changes or takes a disk asks its machine, whether the guest has a connection or not. Here
+// Whatever changes or takes a disk asks its VM, whether the guest has a connection or not. Here
 // it never has one.
 //
 //test:slow
@@ -234,12 +234,12 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 		mounts[h.o.Name] = h.Attach(fs, "/mnt/test")
 	}
 	all := func(state string, want func(i int) string) {
-		for _, h := range []running{a, c} { // where the machine is, and at another host
+		for _, h := range []running{a, c} { // where the VM is, and at another host
 			_, err := h.Names.Ready(ctx, "disk")
 			try(err)
 			for i, use := range uses {
 				if err := use.do(ctx, h, mounts[h.o.Name]); !answered(err, want(i)) {
-					t.Errorf("%s at host %s while the machine is %s: got %v, want %q", use.name, h.o.Name, state, err, want(i))
+					t.Errorf("%s at host %s while the VM is %s: got %v, want %q", use.name, h.o.Name, state, err, want(i))
 				}
 			}
 		}
@@ -247,7 +247,7 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	writable := func(state string, want bool) {
 		t.Helper()
 		if guest := a.dial(t, "disk"); guest.ReadOnly() == want {
-			t.Errorf("others can write the disk while the machine is %s: %v", state, !want)
+			t.Errorf("others can write the disk while the VM is %s: %v", state, !want)
 		} else if err := guest.Close(); err != nil {
 			t.Error(err)
 		}
@@ -263,7 +263,7 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 			t.Errorf("start with %s open: %+v, %v; want %q", before.name, one, err, before.words)
 		}
 		if one, err := a.VM(ctx, "m1"); err != nil || (one.State == api.VMStopped) != (before.words != "") {
-			t.Errorf("then the machine is %+v, %v", one, err)
+			t.Errorf("then the VM is %+v, %v", one, err)
 		}
 		try(user.Close())
 	}
@@ -275,7 +275,7 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 			list, err := h.VMs(ctx)
 			try(err)
 			if one, err := h.VM(ctx, "m1"); err != nil || one.State != state || len(list) != 1 || list[0].State != state || (state == api.VMRunning) != (one.Detail == "") {
-				t.Errorf("at host %s the machine is %+v, and %+v in the list; %v; want it %s", h.o.Name, one, list, err, state)
+				t.Errorf("at host %s the VM is %+v, and %+v in the list; %v; want it %s", h.o.Name, one, list, err, state)
 			}
 		}
 		all(string(state), func(i int) string { return uses[i].running })
@@ -303,17 +303,17 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	a.stopFor(t, b, c)
 	for _, use := range uses[1:3] {
 		if err := use.do(ctx, b, mounts["c"]); !errors.Is(err, scstore.ErrUnreachable) || !answered(err, "volume promote") {
-			t.Errorf("%s while the machine's host is gone: %v", use.name, err)
+			t.Errorf("%s while the VM's host is gone: %v", use.name, err)
 		}
 	}
 	if one, err := c.VM(ctx, "m1"); err != nil || !strings.Contains(one.Detail, "does not answer") {
-		t.Errorf("the machine of a host that is gone: %+v, %v", one, err)
+		t.Errorf("the VM of a host that is gone: %+v, %v", one, err)
 	}
 	testkit.Eventually(t, "c can take the disk", func() bool {
 		_, err := c.Promote(ctx, "disk", api.Promote{To: "lon"})
 		return err == nil
 	})
-	testkit.Eventually(t, "the machine is at c, and has failed", func() bool {
+	testkit.Eventually(t, "the VM is at c, and has failed", func() bool {
 		one, err := c.VM(ctx, "m1")
 		return err == nil && one.ID == vm.ID && one.State == api.VMFailed && one.Host == "lon/c"
 	})
@@ -322,7 +322,7 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	}
 }
 
-// overtaking has a machine on each volume. It is stopped at the first question, and migrates from then on.
+// overtaking has a VM on each volume. It is stopped at the first question, and migrates from then on.
 type overtaking struct {
 	volumes.Machines
 	asked atomic.Bool
@@ -336,7 +336,7 @@ func (m *overtaking) MachineOf(scstore.VolumeID, meta.GroupID) (vm meta.PlacedVM
 	return vm, true
 }
 
-// The log accepts the hand-off of a migrating machine's disk, whoever began it.
+// The log accepts the hand-off of a migrating VM's disk, whoever began it.
 //
 //test:slow
 func TestMove_GivesWayToAMigrationThatBeganAfterIt(t *testing.T) {
@@ -348,7 +348,7 @@ func TestMove_GivesWayToAMigrationThatBeganAfterIt(t *testing.T) {
 	o := a.Mover.Options
 	o.Machines = &overtaking{Machines: o.Machines}
 	if _, err := volumes.New(o).Move(t.Context(), "disk", api.Move{To: "fra"}, nil); !errors.Is(err, scstore.ErrBusy) || !answered(err, `"m1" runs on it`) {
-		t.Errorf("got %v, want a refusal that names the machine", err)
+		t.Errorf("got %v, want a refusal that names the VM", err)
 	}
 	if owner := a.mustGet(t, "disk").Where.Owner; owner != "a" {
 		t.Errorf("the disk is at host %s, want a", owner)

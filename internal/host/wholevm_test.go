@@ -179,7 +179,7 @@ func TestPlace_EveryEntryPointAgainstEveryRule(t *testing.T) {
 		}},
 		{"vm evacuate", "eeee", func() (bool, error) { return sure(a1.Evacuation(ctx, "a", ""))(t).VMs[0].To[0] == "b/b1", nil }},
 		{"host drain", "eeee", func() (bool, error) {
-			return sure(a1.Leave(ctx, "a1", api.Leave{DryRun: true}))(t).VMs[0].To == "b/b1", nil
+			return sure(a1.DrainHost(ctx, "a1", api.DrainHost{DryRun: true}))(t).VMs[0].To == "b/b1", nil
 		}},
 		{"schedule", "eeee", func() (bool, error) { return sure(a1.Schedule(ctx, "p/m"))(t).VMs[0].To == "b/b1", nil }},
 	}

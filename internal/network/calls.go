@@ -12,8 +12,8 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/typed"
-	"scstore/internal/wall"
+	"scstore/internal/base/userinput"
+	"scstore/internal/base/wallclock"
 	"scstore/net/ddns"
 	"scstore/net/overlay"
 )
@@ -60,7 +60,7 @@ func (n *Networks) networkHere(ctx context.Context, name string) (api.Network, e
 
 // CreateNetwork creates a network.
 func (n *Networks) CreateNetwork(ctx context.Context, req api.CreateNetwork) (api.Network, error) {
-	subnet, err := typed.Subnet(req.Subnet)
+	subnet, err := userinput.Subnet(req.Subnet)
 	if err != nil {
 		return api.Network{}, err
 	}
@@ -71,7 +71,7 @@ func (n *Networks) CreateNetwork(ctx context.Context, req api.CreateNetwork) (ap
 		return api.Network{}, scstore.Hint(fmt.Errorf("overlay %q: %w", req.Overlay, scstore.ErrInvalid), "use --overlay quic or --overlay kernel")
 	}
 	op := meta.CreateNetwork{
-		Name: req.Name, Subnet: subnet, MTU: uint16(min(max(req.MTU, 0), 1<<16-1)), Kernel: req.Overlay == api.OverlayKernel, CreatedAtMs: wall.Now().UnixMilli(),
+		Name: req.Name, Subnet: subnet, MTU: uint16(min(max(req.MTU, 0), 1<<16-1)), Kernel: req.Overlay == api.OverlayKernel, CreatedAtMs: wallclock.Now().UnixMilli(),
 	}
 	err = (meta.Command{Op: op}).Validate()
 	if err == nil && !req.Isolated {
@@ -168,7 +168,7 @@ func (n *Networks) attachPort(ctx context.Context, network, name string, req api
 		return api.Port{}, err
 	}
 	if req.Address != "" {
-		if op.Addr, err = typed.Address(req.Address); err != nil {
+		if op.Addr, err = userinput.Address(req.Address); err != nil {
 			return api.Port{}, err
 		}
 	}

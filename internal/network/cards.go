@@ -10,14 +10,14 @@ import (
 	"scstore/net/overlay"
 )
 
-// Card is a network card of a virtual machine: a port of one of its disks. So the machine's
+// Card is a network card of a virtual machine: a port of one of its disks. So the VM's
 // record does not name it, and it moves with the disks.
 type Card struct {
 	Network meta.Network // without the ports at other volumes
 	Port    meta.Port
 	Exposed bool
-	Socket  string     // where the machine listens for the host
-	Host    string     // where the host listens for the machine
+	Socket  string     // where the VM listens for the host
+	Host    string     // where the host listens for the VM
 	Exit    *api.Exit  // of this host; nil without a gateway
 	Public  netip.Addr // zero: none
 }

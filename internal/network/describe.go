@@ -29,7 +29,7 @@ func (n *Networks) describe(network *meta.Network, exposed []meta.Exposed, hosts
 	for _, r := range network.Rules {
 		out.Rules = append(out.Rules, describeRule(r))
 	}
-	paths, rules := map[meta.DiskID]bool{n.o.Here: true}, network.RulesByPort()
+	paths, rules := map[meta.HostID]bool{n.o.Here: true}, network.RulesByPort()
 	for _, p := range network.Ports {
 		port := n.describePortLocked(network, p, hosts)
 		port.RestrictedBy = restrictedBy(rules[p.Name])

@@ -29,7 +29,7 @@ type exit struct {
 // exits are this host's uplinks. Networks.mu guards them.
 type exits struct {
 	overlay *overlay.Overlay
-	here    meta.DiskID
+	here    meta.HostID
 	lost    func(e *exit, err error) // is called without the lock
 	kernel  uplink.Kernel
 	list    map[overlay.PortID]*exit

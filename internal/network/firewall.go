@@ -10,7 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/asker"
+	"scstore/internal/api/caller"
 	"scstore/net/filter"
 )
 
@@ -39,7 +39,7 @@ func (n *Networks) CopyRules(ctx context.Context, from Card, network, port strin
 		rules = from.Network.RulesByPort()[from.Port.Name]
 	}
 	for _, r := range slices.DeleteFunc(rules, func(r meta.Rule) bool { return r.Source && !joins }) { // addresses are of one network
-		if r.Port, r.Opens = port, r.Opens && asker.NeedCluster(ctx, scstore.RoleAdmin) == nil; !joins {
+		if r.Port, r.Opens = port, r.Opens && caller.NeedCluster(ctx, scstore.RoleAdmin) == nil; !joins {
 			r.Group = ""
 		}
 		if _, err := n.setRule(ctx, meta.SetRule{Network: network, Rule: r}); err != nil {

@@ -1,6 +1,6 @@
 // Package network manages the tenants' networks on one host. It carries out the API's calls about them. As
 // the log says, it opens this host's devices, gateways and uplinks, relays connections to exposed ports, and
-// publishes their names. It knows the network cards of machines. Package overlay carries the frames.
+// publishes their names. It knows the network cards of VMs. Package overlay carries the frames.
 //
 // Concurrency: all methods of Networks are safe for concurrent use.
 package network
@@ -31,7 +31,7 @@ import (
 
 var _ api.Networks = (*Networks)(nil)
 
-// Cluster is what the networks need of the cluster and its machines.
+// Cluster is what the networks need of the cluster and its VMs.
 type Cluster interface {
 	// View calls f with a group's state as this host has applied it.
 	View(g meta.GroupID, f func(*meta.State)) error
@@ -41,9 +41,9 @@ type Cluster interface {
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
 	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 	// Leader returns the host that leads a group, if that is known.
-	Leader(g meta.GroupID) (meta.DiskID, bool)
+	Leader(g meta.GroupID) (meta.HostID, bool)
 	// Silent returns the hosts that do not answer.
-	Silent() map[meta.DiskID]bool
+	Silent() map[meta.HostID]bool
 	// Watch follows the commands of a group.
 	Watch(g meta.GroupID) (*consensus.Watcher, error)
 	// Ready starts a command: it returns once this host knows what other hosts were told before.
@@ -52,7 +52,7 @@ type Cluster interface {
 	Outdated(ctx context.Context, g meta.GroupID) string
 	// Disk finds a volume by name.
 	Disk(ctx context.Context, name string) (scstore.VolumeID, meta.GroupID, error)
-	// RoomForCard returns an error if the machine with a disk has no place for another card.
+	// RoomForCard returns an error if the VM with a disk has no place for another card.
 	RoomForCard(disk scstore.VolumeID, g meta.GroupID) error
 }
 
@@ -67,10 +67,10 @@ type Net interface {
 type Options struct {
 	Cluster    Cluster
 	Groups     []meta.GroupID // of volumes
-	Here       meta.DiskID    // this host
+	Here       meta.HostID    // this host
 	Name       string         // its name
 	Site       meta.SiteID
-	Dir        string // of the sockets of machines
+	Dir        string // of the sockets of VMs
 	Net        Net
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -123,7 +123,7 @@ func (n *Networks) hosts() (hosts cluster.Hosts, err error) {
 }
 
 // siteOf returns the site of a host, or "".
-func (n *Networks) siteOf(d meta.DiskID) (site string) {
+func (n *Networks) siteOf(d meta.HostID) (site string) {
 	_ = n.o.Cluster.View(meta.GroupNamespace, func(s *meta.State) { // after an error, it is unknown
 		h, _ := s.Host(d)
 		site = string(h.Site)

@@ -12,9 +12,9 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/asker"
-	"scstore/internal/shell"
-	"scstore/internal/typed"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
 	"scstore/net/filter"
 	"scstore/net/uplink"
 )
@@ -88,7 +88,7 @@ func (o Outside) SetGateway(ctx context.Context, network string, on bool) (api.N
 func (o Outside) SetDNS(ctx context.Context, network string, servers []string) (_ api.Network, err error) {
 	op := meta.SetNameservers{Network: network, Servers: make([]netip.Addr, len(servers))}
 	for i := 0; i < len(servers) && err == nil; i++ {
-		op.Servers[i], err = typed.Address(servers[i])
+		op.Servers[i], err = userinput.Address(servers[i])
 	}
 	if err == nil {
 		err = o.n.decide(ctx, op)
@@ -103,7 +103,7 @@ func (o Outside) SetDNS(ctx context.Context, network string, servers []string) (
 func (o Outside) SetRule(ctx context.Context, network string, req api.NetRule, remove bool) (api.NetRule, error) {
 	r, err := parseRule(req)
 	if err == nil && r.Out && !r.Deny && r.Peer.Bits() >= opensFrom {
-		denied := asker.NeedCluster(ctx, scstore.RoleAdmin)
+		denied := caller.NeedCluster(ctx, scstore.RoleAdmin)
 		in, _ := o.n.Network(ctx, network) // the log refuses an unknown one
 		subnet, _ := netip.ParsePrefix(in.Subnet)
 		inside := subnet.Contains(r.Peer.Addr()) && subnet.Bits() <= r.Peer.Bits()
@@ -114,11 +114,11 @@ func (o Outside) SetRule(ctx context.Context, network string, req api.NetRule, r
 	}
 	if err == nil && r.Source && !remove {
 		if in, _ := o.n.Network(ctx, network); !in.Isolated { // several tenants may have ports in it
-			err = asker.NeedCluster(ctx, scstore.RoleOperator)
+			err = caller.NeedCluster(ctx, scstore.RoleOperator)
 		}
 	}
 	if err == nil {
-		rights := asker.RightsOf(ctx)
+		rights := caller.RightsOf(ctx)
 		r.By = rights.Rank(rights.Networks[network])
 		r.By, err = o.n.setRule(ctx, meta.SetRule{Network: network, Rule: r, Remove: remove})
 	}
@@ -220,7 +220,7 @@ func (o Outside) RemoveAddress(ctx context.Context, address string) error {
 
 // change decides something about a public address, and describes it.
 func (o Outside) change(ctx context.Context, verb, address string, how func(netip.Addr) (meta.Op, error)) (api.Address, error) {
-	a, err := typed.Address(address)
+	a, err := userinput.Address(address)
 	var op meta.Op
 	if err == nil {
 		ctx, err = o.n.o.Cluster.Ready(ctx)

@@ -60,11 +60,11 @@ type basis struct {
 }
 
 // convert converts a network for the overlay of a host.
-func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) vswitch.Network {
+func (b basis) convert(n *meta.Network, here meta.HostID, public []meta.Public) vswitch.Network {
 	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
 	out.Peers, out.Router, out.Interface = b.peers, n.Routing.Router, n.Routing.Interface
 	out.Routes, out.GuestRoutes = switchRoutes(n.Routing.Routes), switchRoutes(n.Routing.GuestRoutes)
-	rules, holders := n.RulesByPort(), map[string]meta.DiskID{}
+	rules, holders := n.RulesByPort(), map[string]meta.HostID{}
 	for _, a := range public {
 		if a.Network == n.Name && b.hosts[a.Host].State != meta.HostRemoved { // else the port sends through its own host
 			holders[a.Port] = a.Host
@@ -86,7 +86,7 @@ func (b basis) convert(n *meta.Network, here meta.DiskID, public []meta.Public) 
 
 // NATVia returns the ports of this host that have open TCP connections through a host, as NETWORK/PORT. A port keeps
 // the connections that it had before it moved, and they keep their way.
-func (n *Networks) NATVia(host meta.DiskID) (ports []string) {
+func (n *Networks) NATVia(host meta.HostID) (ports []string) {
 	list, _, _ := n.read() // the log only fails when the host ends
 	for _, network := range list {
 		for _, p := range network.Ports {

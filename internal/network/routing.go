@@ -10,7 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/typed"
+	"scstore/internal/base/userinput"
 	"scstore/net/vswitch"
 )
 
@@ -58,7 +58,7 @@ func (n *Networks) checkRouting(network string, r meta.Routing) error {
 // parseRouting reads a request. Errors: ErrInvalid.
 func parseRouting(req api.Routing) (r meta.Routing, err error) {
 	address := func(text string) netip.Addr {
-		a, failed := typed.Address(text)
+		a, failed := userinput.Address(text)
 		err = cmp.Or(err, failed)
 		return a
 	}

@@ -9,7 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/typed"
+	"scstore/internal/base/userinput"
 )
 
 // opensFrom is the length of the largest subnet that a rule opens, if it is private or has a host. So a rule for
@@ -100,7 +100,7 @@ func parsePeer(text string) (netip.Prefix, error) {
 	if a, err := netip.ParseAddr(strings.TrimSpace(text)); err == nil {
 		return netip.PrefixFrom(a, a.BitLen()), nil
 	}
-	return typed.Subnet(text)
+	return userinput.Subnet(text)
 }
 
 func describeRule(r meta.Rule) api.NetRule {

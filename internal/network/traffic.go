@@ -45,7 +45,7 @@ func add(to *api.Flow, f overlay.Flow) {
 	to.ReceivedBytes += f.ReceivedBytes
 }
 
-// Traffic is what a machine has exchanged with another one, or with clients. Machines are named by a disk.
+// Traffic is what a VM has exchanged with another one, or with clients. VMs are named by a disk.
 type Traffic struct {
 	Disk        scstore.VolumeID
 	Peer        scstore.VolumeID // zero for clients
@@ -63,7 +63,7 @@ func (n *Networks) TakeTraffic() (all []Traffic, err error) {
 	list, _, err := n.read()
 	hosts, unknown := n.hosts()
 	public, unread := n.public()
-	entrances := map[api.PortName]meta.DiskID{}
+	entrances := map[api.PortName]meta.HostID{}
 	for _, a := range public {
 		entrances[api.PortName{Network: a.Network, Port: a.Port}] = a.Host
 	}
@@ -96,8 +96,8 @@ func (n *Networks) TakeTraffic() (all []Traffic, err error) {
 	return all, errors.Join(err, unknown, unread)
 }
 
-// ClientRTTs returns the round trips between this host's relays and their clients, by a disk of the machine
-// that they lead to. Of several relays to one machine the longest counts.
+// ClientRTTs returns the round trips between this host's relays and their clients, by a disk of the VM
+// that they lead to. Of several relays to one VM the longest counts.
 func (n *Networks) ClientRTTs() map[scstore.VolumeID]time.Duration {
 	list, _, _ := n.read() // without the log there are no ports
 	disks, rtts := map[api.PortName]scstore.VolumeID{}, map[scstore.VolumeID]time.Duration{}

@@ -39,13 +39,13 @@ var (
 var (
 	endToEnd = matching(`^(e2e|cmd/scstore) `)
 	store    = matching(`^(fs|nbd)[/ ]`)
-	replicas = matching(`^internal/replica[/ ]`)
-	hosts    = matching(`^internal/(host|openstack|guard)[/ ]`)
+	replicas = matching(`^internal/storage/replica[/ ]`)
+	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
 	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
-	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|guard|openstack|replica|testrun))|` +
-		`^fs/block Test(Crash|Damage|Open)_|^nbd TestInterop_|^propagate TestReceiver_|^internal/files TestFirstCalls_|^internal/host TestLives_`)
+	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|api/guard|api/openstack|storage/replica|testrun))|` +
+		`^fs/block Test(Crash|Damage|Open)_|^nbd TestInterop_|^propagate TestReceiver_|^internal/storage/files TestFirstCalls_|^internal/host TestLives_`)
 
 	commands   = matching(`^cmd/scstore `)
 	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // logFolder has the whole output of each part's last run, as events of go test -json.

@@ -1,4 +1,4 @@
-// Package nbdtest has what the tests of the NBD door and of its devices share: a sparse
+// Package nbdtest has what the tests of the NBD server and of its devices share: a sparse
 // device in memory, and a suite that every device must pass.
 //
 // MemDevice is a complete device, not a stub: holes of 4096-byte blocks, all operations,

@@ -9,7 +9,7 @@ import (
 	"scstore"
 )
 
-// Device is door.Device; the suite checks the properties that doors depend on.
+// Device is blockdev.Device; the suite checks the properties that APIs depend on.
 type Device interface {
 	Size() int64
 	ReadOnly() bool
@@ -31,7 +31,7 @@ type suite struct {
 	rng   *rand.Rand
 }
 
-// TestDevice runs the suite that every device behind the door must pass. open creates a
+// TestDevice runs the suite that every device behind the front end must pass. open creates a
 // writable device of sizeBytes, all holes; the suite does not close it.
 func TestDevice(t *testing.T, open func(t testing.TB, sizeBytes int64) Device) {
 	const size = 4 << 20

@@ -11,23 +11,23 @@ import (
 	"strings"
 	"syscall"
 
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 )
 
-// datagrams is the connection with a machine that sends each frame as a datagram: QEMU with -netdev dgram.
-// Such a machine drops frames that nobody reads. One with a stream would wait, and its guest with it. To
+// datagrams is the connection with a VM that sends each frame as a datagram: QEMU with -netdev dgram.
+// Such a VM drops frames that nobody reads. One with a stream would wait, and its guest with it. To
 // the caller it looks like a stream, with the length before each frame.
 type datagrams struct {
-	*net.UnixConn                 // from the machine, at HostPath
+	*net.UnixConn                 // from the VM, at HostPath
 	from          syscall.RawConn // the same
-	to            *net.UnixConn   // connected with the machine, so that a full queue and its end are noticed
+	to            *net.UnixConn   // connected with the VM, so that a full queue and its end are noticed
 }
 
-// HostPath returns where the host receives from a machine that sends datagrams and listens at path.
+// HostPath returns where the host receives from a VM that sends datagrams and listens at path.
 func HostPath(path string) string { return strings.TrimSuffix(path, "sock") + "host" }
 
-// dialMachine connects with the machine that listens at a path. That may be a link into the folder of a confined
-// machine; then the host receives there too.
+// dialMachine connects with the VM that listens at a path. That may be a link into the folder of a confined
+// VM; then the host receives there too.
 func dialMachine(ctx context.Context, path string) (conn net.Conn, err error) {
 	if target, err := os.Readlink(path); err == nil {
 		if path = filepath.Join(filepath.Dir(path), target); filepath.IsAbs(target) {
@@ -56,7 +56,7 @@ func dialDatagrams(ctx context.Context, socket string, dir confine.Folder, name 
 		from, err = net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram", Name: here})
 		return err
 	}); err != nil {
-		return nil, errors.Join(fmt.Errorf("receive from a machine: %w", err), to.Close())
+		return nil, errors.Join(fmt.Errorf("receive from a VM: %w", err), to.Close())
 	}
 	raw, err := from.SyscallConn()
 	if err != nil {

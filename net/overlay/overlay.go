@@ -45,12 +45,12 @@ const (
 // MaxBatch is how many frames a device returns together.
 const MaxBatch = 256
 
-// Device connects a port with its machine.
+// Device connects a port with its VM.
 type Device interface {
-	// ReadFrames returns the next frames of the machine, from 1 to MaxBatch. They are valid until
+	// ReadFrames returns the next frames of the VM, from 1 to MaxBatch. They are valid until
 	// the next call. It waits for the first one only.
 	ReadFrames() ([][]byte, error)
-	// WriteFrames sends frames to the machine, and returns how many the device did not take. It
+	// WriteFrames sends frames to the VM, and returns how many the device did not take. It
 	// does not wait, and keeps nothing. It is safe for concurrent use.
 	WriteFrames(frames [][]byte) (dropped int)
 	// Close ends ReadFrames.

@@ -70,7 +70,7 @@ func (w wire) DatagramRoom(scstore.StoreID) int { return 1400 }
 
 // cable is a device whose other end the test holds.
 type cable struct {
-	out    chan [][]byte // frames of the machine
+	out    chan [][]byte // frames of the VM
 	in     chan []byte   // frames for it
 	closed chan struct{}
 	once   sync.Once
@@ -101,7 +101,7 @@ func (c *cable) Close() error {
 	return nil
 }
 
-// next returns the next frame for the machine.
+// next returns the next frame for the VM.
 func (c *cable) next(t *testing.T) []byte {
 	t.Helper()
 	select {

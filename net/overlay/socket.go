@@ -17,17 +17,17 @@ import (
 const (
 	// MaxSocketQueue is how many frames wait for a virtual machine. Further ones are dropped.
 	MaxSocketQueue = 512
-	// minRedial and maxRedial bound the pause before a machine that does not listen is tried
+	// minRedial and maxRedial bound the pause before a VM that does not listen is tried
 	// again.
 	minRedial = 20 * time.Millisecond
 	maxRedial = time.Second
-	// maxStaleRedial is the longest pause for a socket that an ended machine has left, if a new one is reported.
+	// maxStaleRedial is the longest pause for a socket that an ended VM has left, if a new one is reported.
 	maxStaleRedial = 5 * time.Minute
 	// frameLengthBytes is the length of the number before each frame.
 	frameLengthBytes = 4
 )
 
-// socket connects a port with a virtual machine. The machine listens on a unix socket, and this end
+// socket connects a port with a virtual machine. The VM listens on a unix socket, and this end
 // connects as soon as it can. So each of the two can be restarted alone. Before each frame there
 // are 4 bytes with its length.
 type socket struct {
@@ -43,11 +43,11 @@ type socket struct {
 
 	mu     sync.Mutex // guards the rest
 	conn   net.Conn   // nil: not connected
-	queue  []byte     // frames for the machine, each after its length
+	queue  []byte     // frames for the VM, each after its length
 	queued int        // how many
 }
 
-// OpenSocket returns the wire of the machine that listens at a path, now or later: QEMU with
+// OpenSocket returns the wire of the VM that listens at a path, now or later: QEMU with
 // -netdev stream,server=on, or with -netdev dgram that sends to HostPath.
 func OpenSocket(path string) Device { return openSocket(path, nil, func() {}) }
 
@@ -65,7 +65,7 @@ func (s *socket) connection() net.Conn {
 	return s.conn
 }
 
-// dial connects with the machine. Errors: ErrClosed.
+// dial connects with the VM. Errors: ErrClosed.
 func (s *socket) dial() error {
 	for pause := time.Duration(0); ; {
 		conn, err := dialMachine(s.ctx, s.path)
@@ -100,7 +100,7 @@ func (s *socket) nextPause(last time.Duration, err error) time.Duration {
 	case s.created == nil:
 	case errors.Is(err, syscall.ENOENT):
 		return 0
-	case errors.Is(err, syscall.ECONNREFUSED): // also for a moment before a new machine listens
+	case errors.Is(err, syscall.ECONNREFUSED): // also for a moment before a new VM listens
 		longest = maxStaleRedial
 	}
 	return min(max(2*last, minRedial), longest)
@@ -119,12 +119,12 @@ func (s *socket) hangUp() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil {
-		_ = s.conn.Close() // the machine has ended, or there will be another connection
+		_ = s.conn.Close() // the VM has ended, or there will be another connection
 		s.conn = nil
 	}
 }
 
-// ReadFrames returns the frames that the machine has sent. It waits for the machine.
+// ReadFrames returns the frames that the VM has sent. It waits for the VM.
 func (s *socket) ReadFrames() ([][]byte, error) {
 	for {
 		if s.connection() == nil {
@@ -135,7 +135,7 @@ func (s *socket) ReadFrames() ([][]byte, error) {
 		if s.frames = s.frames[:0]; s.next() {
 			return s.frames, nil
 		}
-		s.hangUp() // the machine has ended, or does not send frames
+		s.hangUp() // the VM has ended, or does not send frames
 	}
 }
 
@@ -163,7 +163,7 @@ func (s *socket) next() bool {
 	return true
 }
 
-// WriteFrames queues frames. Without a machine it takes none.
+// WriteFrames queues frames. Without a VM it takes none.
 func (s *socket) WriteFrames(frames [][]byte) (dropped int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,13 +193,13 @@ func (s *socket) send() {
 		s.queue, s.queued = sent[:0], 0
 		s.mu.Unlock()
 		if conn != nil && len(queue) > 0 {
-			_, _ = conn.Write(queue) // ReadFrames notices that the machine has ended
+			_, _ = conn.Write(queue) // ReadFrames notices that the VM has ended
 		}
 		sent = queue
 	}
 }
 
-// Close ends the connection. The machine sees that its link is down.
+// Close ends the connection. The VM sees that its link is down.
 func (s *socket) Close() error {
 	s.cancel()
 	s.hangUp()

@@ -15,7 +15,7 @@ import (
 	"scstore/net/overlay"
 )
 
-// machine accepts the connection of a port, as QEMU does.
+// VM accepts the connection of a port, as QEMU does.
 func machine(t *testing.T, path string) (net.Listener, net.Conn) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "unix", path)
@@ -33,7 +33,7 @@ func TestSocket_EitherEndMayBeRestarted(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	device := overlay.OpenSocket(path)
 	if dropped := device.WriteFrames([][]byte{[]byte("nobody"), []byte("nobody")}); dropped != 2 {
-		t.Errorf("without a machine: %d frames dropped, want 2", dropped)
+		t.Errorf("without a VM: %d frames dropped, want 2", dropped)
 	}
 	frames, ended := make(chan string), make(chan error, 1)
 	go func() {
@@ -57,11 +57,11 @@ func TestSocket_EitherEndMayBeRestarted(t *testing.T) {
 			t.Errorf("got %q, want %q", got, text)
 		}
 		if device.WriteFrames([][]byte{[]byte(text)}) > 0 {
-			t.Error("it drops a frame to the machine")
+			t.Error("it drops a frame to the VM")
 		}
 		got := make([]byte, 4+len(text))
 		if _, err := io.ReadFull(conn, got); err != nil || !strings.HasSuffix(string(got), text) {
-			t.Errorf("the machine got %q, %v", got, err)
+			t.Errorf("the VM got %q, %v", got, err)
 		}
 		if err := errors.Join(conn.Close(), l.Close()); err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func TestSocket_EitherEndMayBeRestarted(t *testing.T) {
 	}
 }
 
-// A machine that sends datagrams is found at the same path, and may be restarted, too.
+// A VM that sends datagrams is found at the same path, and may be restarted, too.
 func TestSocket_TakesDatagrams(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s.sock")
 	device := overlay.OpenSocket(path)
@@ -106,7 +106,7 @@ func TestSocket_TakesDatagrams(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := make([]byte, 100)
-		for n := 0; string(got[:n]) != text; { // until the device has noticed the new machine
+		for n := 0; string(got[:n]) != text; { // until the device has noticed the new VM
 			device.WriteFrames([][]byte{[]byte(text)})
 			if err := machine.SetReadDeadline(time.Now().Add(10 * time.Millisecond)); err != nil {
 				t.Fatal(err)

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sockets opens the sockets of machines in one folder. The kernel reports when a machine begins to listen there,
-// so the ports of stopped machines do not poll.
+// Sockets opens the sockets of VMs in one folder. The kernel reports when a VM begins to listen there,
+// so the ports of stopped VMs do not poll.
 //
 // Concurrency: all methods are safe for concurrent use.
 type Sockets struct {

@@ -22,7 +22,7 @@ func TestSockets_ConnectWhenAMachineListens(t *testing.T) {
 			frames <- string(got[0])
 		}
 	}()
-	for range 3 { // each machine removes its socket when it ends
+	for range 3 { // each VM removes its socket when it ends
 		l, err := new(net.ListenConfig).Listen(t.Context(), "unix", filepath.Join(dir, "s"))
 		if err != nil {
 			t.Fatal(err)

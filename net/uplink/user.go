@@ -26,7 +26,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"scstore"
-	"scstore/internal/share"
+	"scstore/internal/base/share"
 	"scstore/net/overlay"
 	"scstore/net/relay"
 	"scstore/net/vswitch"

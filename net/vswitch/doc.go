@@ -2,9 +2,9 @@
 // of this host, send it to another host, answer it, or drop it. It has no I/O. A Table has all
 // ports and their places. An Inspector takes a frame and returns a Verdict.
 //
-// An ordinary switch learns the places of machines from the frames that it sees, and sends frames
+// An ordinary switch learns the places of VMs from the frames that it sees, and sends frames
 // for unknown destinations to all ports. Between sites that wastes bandwidth, and after a move of
-// a machine the learned place is wrong. Here the replicated state has the place of every port. So
+// a VM the learned place is wrong. Here the replicated state has the place of every port. So
 // nothing is learned, and only ports that share addresses get copies of a frame.
 //
 // Machines also ask questions by broadcast: ARP, IPv6 neighbour discovery, DHCP. Their own host

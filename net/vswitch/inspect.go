@@ -12,7 +12,7 @@ import (
 	"github.com/google/gopacket/layers"
 
 	"scstore"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // etherBytes is the length of an Ethernet header.

@@ -52,7 +52,7 @@ func arp(operation uint16, mac MAC, ip netip.Addr, toMAC MAC, toIP netip.Addr) *
 	}
 }
 
-// answerSolicitation answers the same question for IPv6. Machines also send it to check that their
+// answerSolicitation answers the same question for IPv6. VMs also send it to check that their
 // own address is free. That gets no answer, which means that the address is free.
 func (i *Inspector) answerSolicitation(n *network, p *Port) Verdict {
 	wanted := addr(i.solicit.TargetAddress)

@@ -17,10 +17,10 @@ const (
 	dhcpClient layers.UDPPort = 68
 	dnsServer  layers.UDPPort = 53
 
-	// leaseSeconds is how long a machine may use its address without asking again. It stays
+	// leaseSeconds is how long a VM may use its address without asking again. It stays
 	// the same as long as the port exists.
 	leaseSeconds = 24 * 3600
-	// answerTTL is how long a machine may remember the address of a name, in seconds.
+	// answerTTL is how long a VM may remember the address of a name, in seconds.
 	answerTTL = 60
 	// maxAnswerBytes is the longest answer without extensions (RFC 1035).
 	maxAnswerBytes = 512
@@ -106,7 +106,7 @@ func (n *network) lease(p *Port, request *dhcpv4.DHCPv4, routes dhcpv4.Routes) *
 
 // answerDNS answers a question for a name in the network's domain, or for the name of an
 // address. With a gateway the host answers all other questions. Without one they are refused, so that
-// a machine asks its next server.
+// a VM asks its next server.
 func (i *Inspector) answerDNS(t *Table, n *network, p *Port) Verdict {
 	question := new(dns.Msg)
 	if err := question.Unpack(i.udp.Payload); err != nil || question.Response || len(question.Question) != 1 {

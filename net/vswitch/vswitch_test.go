@@ -391,7 +391,7 @@ func TestAnnouncements_AreOfMovedPorts(t *testing.T) {
 	}
 }
 
-// FuzzInspect: whatever a machine sends, nothing with a false source passes.
+// FuzzInspect: whatever a VM sends, nothing with a false source passes.
 func FuzzInspect(f *testing.F) {
 	f.Add(data(f, web, far, 10))
 	f.Add(question(f, web, layers.ARPRequest, web.Addr, db.Addr))

@@ -9,7 +9,7 @@ import (
 // Authority returns the cluster's authority.
 func (n *Net) Authority() *authority.Authority { return n.o.Keys.Authority() }
 
-// Certify returns the certificate for a request of authority.RequestDoors or RequestAccount.
+// Certify returns the certificate for a request of authority.RequestServer or RequestAccount.
 // This host signs it if it has the authority's key, or else the first holder that answers.
 // Errors: ErrInvalid; ErrUnreachable if no holder answers.
 func (n *Net) Certify(ctx context.Context, request []byte) (der []byte, err error) {

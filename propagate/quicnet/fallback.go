@@ -113,7 +113,7 @@ func (n *Net) acceptTCP() {
 				continue
 			}
 		default:
-			n.door.refused(conn.RemoteAddr(), refuse(reasonLimit, fmt.Errorf("%d handshakes in progress: %w", MaxHandshakes, scstore.ErrBusy)))
+			n.admission.refused(conn.RemoteAddr(), refuse(reasonLimit, fmt.Errorf("%d handshakes in progress: %w", MaxHandshakes, scstore.ErrBusy)))
 		}
 		_ = conn.Close() // nothing was said
 	}

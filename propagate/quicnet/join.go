@@ -17,7 +17,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"scstore"
-	"scstore/internal/wall"
+	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -50,7 +50,7 @@ func (n *Net) serveJoinByTCP(conn *tls.Conn) {
 		answer, err = n.join(ctx, conn, conn.RemoteAddr())
 	}
 	if err != nil {
-		n.door.refused(conn.RemoteAddr(), err)
+		n.admission.refused(conn.RemoteAddr(), err)
 	}
 	_, _ = conn.Write(encodeReply(answer, err)) // a joiner that is gone will repeat its request
 }
@@ -74,7 +74,7 @@ func (n *Net) serveJoin(conn *quic.Conn) {
 	}
 	answer, err := n.join(ctx, s, conn.RemoteAddr())
 	if err != nil {
-		n.door.refused(conn.RemoteAddr(), err)
+		n.admission.refused(conn.RemoteAddr(), err)
 	}
 	if _, err := s.Write(encodeReply(answer, err)); err != nil {
 		n.log.Debug("join answer not sent", "peer", conn.RemoteAddr().String(), "err", translate(err))
@@ -196,10 +196,10 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if now := wall.Now(); now.After(o.Token.Expires) {
+	if now := wallclock.Now(); now.After(o.Token.Expires) {
 		o.Logger.Warn("token has expired by this host's clock", "expires", o.Token.Expires, "now", now)
 	}
-	admission, err := authority.NewAdmission(o.Dir, wall.Now())
+	admission, err := authority.NewAdmission(o.Dir, wallclock.Now())
 	if errors.Is(err, scstore.ErrExists) && o.Again {
 		admission, err = authority.NewReadmission(o.Dir)
 	}
@@ -215,7 +215,7 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 	}
 	transport := &quic.Transport{Conn: conn}
 	defer transport.Close()
-	request := joinRequest{secret: o.Token.Secret, disk: o.Disk, clock: wall.Now(), host: o.Host, request: admission.Request(), payload: o.Payload}
+	request := joinRequest{secret: o.Token.Secret, disk: o.Disk, clock: wallclock.Now(), host: o.Host, request: admission.Request(), payload: o.Payload}
 	var failed []error
 	for _, address := range o.Token.Addresses {
 		joined, err := joinThrough(ctx, transport, address, o, request, admission)
@@ -343,7 +343,7 @@ func pinned(token authority.Token, chain []*x509.Certificate) (*authority.Author
 		if _, err = a.Identify(chain[0].Raw); err != nil {
 			return nil, err
 		}
-		if now := wall.Now(); now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
+		if now := wallclock.Now(); now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
 			return nil, scstore.Hint(fmt.Errorf("the certificate of %s is valid from %s to %s, and here it is %s: %w", chain[0].Subject.CommonName,
 				stamp(chain[0].NotBefore), stamp(chain[0].NotAfter), stamp(now), scstore.ErrInvalid), "set the clock of this host, and join again; the token was not used")
 		}

@@ -313,7 +313,7 @@ func TestCertify_AnyHostGetsCertificatesForItsClients(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	request, err := authority.RequestDoors(key, []string{"ams1"})
+	request, err := authority.RequestServer(key, []string{"ams1"})
 	if err != nil {
 		t.Fatal(err)
 	}

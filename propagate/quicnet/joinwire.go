@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 	"scstore/propagate/quicnet/authority"
 )
 

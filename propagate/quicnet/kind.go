@@ -31,10 +31,10 @@ const (
 	KindTrace    Kind = 24 // request: asks for the order in which a guest reads a volume, or tells it
 	KindReceived Kind = 25 // request: the bytes that a host has fetched and saved for a volume
 
-	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/peers)
-	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/peers)
-	KindMemory  Kind = 34 // stream: the memory of a virtual machine that migrates (internal/machine)
-	KindAPI     Kind = 35 // stream: a request of the API (internal/peers), from wire version WireAPI on
+	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/cluster/peers)
+	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/cluster/peers)
+	KindMemory  Kind = 34 // stream: the memory of a virtual machine that migrates (internal/compute/lifecycle)
+	KindAPI     Kind = 35 // stream: a request of the API (internal/cluster/peers), from wire version WireAPI on
 
 	KindFrame       Kind = 40 // datagram: a frame of a tenant's network, as VXLAN (net/overlay)
 	KindStraggler   Kind = 41 // datagram: a frame for a port that has moved, forwarded by its old host
@@ -43,7 +43,7 @@ const (
 	kindRenew        Kind = 0xff01 // request: a certificate request; the answer is the certificate
 	kindAuthorityKey Kind = 0xff02 // request: the authority's key
 	kindClock        Kind = 0xff03 // request: the wall clock
-	kindCertify      Kind = 0xff04 // request: a certificate request for clients or doors (authority.Certify); the answer is the certificate
+	kindCertify      Kind = 0xff04 // request: a certificate request for clients or servers (authority.Certify); the answer is the certificate
 )
 
 var kindNames = map[Kind]string{

@@ -43,7 +43,7 @@ func (n *Net) brokenOff(addr net.Addr, cause error) {
 	case errors.As(cause, &transport) && transport.Remote && aboutCertificate(transport.ErrorCode):
 		r = reasonCertificate // it does not accept this host's certificate
 	}
-	n.door.refused(addr, refuse(r, fmt.Errorf("no handshake: %w", translate(cause))))
+	n.admission.refused(addr, refuse(r, fmt.Errorf("no handshake: %w", translate(cause))))
 }
 
 // The alerts of TLS (RFC 8446, section 6) about certificates, with their codes in QUIC (RFC

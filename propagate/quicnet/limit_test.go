@@ -18,7 +18,7 @@ import (
 	"scstore"
 )
 
-func TestDoor_SkewIsReported(t *testing.T) {
+func TestAdmission_SkewIsReported(t *testing.T) {
 	w := newWorld(t)
 	a := w.host(t, 1, nil)
 	r := newRaw(t)
@@ -139,9 +139,9 @@ func TestRequest_BytesOfOnePeerAreLimited(t *testing.T) {
 	}
 }
 
-// TestSim_StrangersAtTheDoorAreLimited opens the maximum number of connections and sends
+// TestSim_StrangersAreLimited opens the maximum number of connections and sends
 // nothing.
-func TestSim_StrangersAtTheDoorAreLimited(t *testing.T) {
+func TestSim_StrangersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, wan := newWorld(t), newWAN(5*time.Millisecond, 0)
 		a := w.host(t, 1, wan.on(1, nil))
@@ -222,9 +222,9 @@ func TestLink_ServesNothingOnceItIsClosing(t *testing.T) {
 	}
 }
 
-// TestDoor_HostRemovedWhileItShookHandsIsCutOff: the removal and the following Disconnect
+// TestAdmission_HostRemovedWhileItShookHandsIsCutOff: the removal and the following Disconnect
 // happen after the hello was checked and before the link is created.
-func TestDoor_HostRemovedWhileItShookHandsIsCutOff(t *testing.T) {
+func TestAdmission_HostRemovedWhileItShookHandsIsCutOff(t *testing.T) {
 	w := newWorld(t)
 	var looks atomic.Int32
 	a := w.host(t, 1, func(o *Options) {

@@ -105,7 +105,7 @@ func (l *link) serve() {
 			continue // the close that follows tells the peer that the stream was not processed
 		} else if err != nil {
 			cancelStream(s, err)
-			l.n.door.refusedStream(l.who, refuseStream(reasonLimit, err))
+			l.n.admission.refusedStream(l.who, refuseStream(reasonLimit, err))
 			continue
 		}
 		if !l.n.spawn(func() { l.handle(s) }) {

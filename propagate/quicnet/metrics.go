@@ -137,7 +137,7 @@ func newMetrics(n *Net, reg prometheus.Registerer) *metrics {
 	}
 	m := &metrics{
 		n:              n,
-		refused:        vec("refused_total", "Connections refused at the door.", "reason"),
+		refused:        vec("refused_total", "Connections refused before they were served.", "reason"),
 		turnedAway:     prometheus.NewCounter(prometheus.CounterOpts{Name: name("turned_away_total"), Help: "Connections of this host that a peer refused."}),
 		strays:         prometheus.NewCounter(prometheus.CounterOpts{Name: name("stray_packets_total"), Help: "Packets dropped that belong to no connection and begin none."}),
 		links:          prometheus.NewGauge(prometheus.GaugeOpts{Name: name("links"), Help: "Open connections with peers."}),

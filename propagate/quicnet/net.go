@@ -17,7 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"scstore"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // maxUnverified is how many new connections a second are accepted from addresses that have
@@ -37,7 +37,7 @@ type Net struct {
 	o         Options
 	log       *slog.Logger
 	metrics   *metrics
-	door      *door
+	admission *admission
 	windows   *windows
 	clocks    *clocks
 	conn      net.PacketConn
@@ -92,7 +92,7 @@ func Open(ctx context.Context, o Options) (*Net, error) {
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.metrics = newMetrics(n, o.Registerer)
-	n.door = newDoor(n.log, n.metrics)
+	n.admission = newAdmission(n.log, n.metrics)
 	reset := quic.StatelessResetKey(o.Keys.ResetKey())
 	unverified := rate.NewLimiter(maxUnverified, maxUnverified)
 	if udp, ok := conn.(*net.UDPConn); ok {
@@ -101,7 +101,7 @@ func Open(ctx context.Context, o Options) (*Net, error) {
 	}
 	n.transport = &quic.Transport{
 		Conn: conn, ConnectionIDLength: connectionIDBytes, StatelessResetKey: &reset, VerifySourceAddress: func(net.Addr) bool { return !unverified.Allow() },
-		ConnContext: n.knocked, Tracer: strays{n.door},
+		ConnContext: n.knocked, Tracer: strays{n.admission},
 	}
 	n.answers[kindRenew] = n.answerRenew
 	n.answers[kindAuthorityKey] = n.answerAuthorityKey
@@ -242,7 +242,7 @@ func (n *Net) turnAway(conn *quic.Conn, err error) {
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(codeClosing), "host is stopping") // nothing more can be done
 		return
 	}
-	n.door.refused(conn.RemoteAddr(), err)
+	n.admission.refused(conn.RemoteAddr(), err)
 	turnAway(conn, err)
 }
 
@@ -318,9 +318,9 @@ func (n *Net) dialAddress(p *peer, slot int, address string, packetBytes int) (*
 // notDialed records a connection that one of its ends refused.
 func (n *Net) notDialed(addr net.Addr, err error) {
 	if known := (*refusal)(nil); errors.As(err, &known) {
-		n.door.refusedDialed(addr, known, err)
+		n.admission.refusedDialed(addr, known, err)
 	} else if err = translate(err); denied(err) {
-		n.door.turnedAway(addr, err)
+		n.admission.turnedAway(addr, err)
 	}
 }
 

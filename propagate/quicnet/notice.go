@@ -149,7 +149,7 @@ func (n *Net) hearNotice(conn *quic.Conn) {
 		return
 	}
 	_ = conn.CloseWithError(quic.ApplicationErrorCode(codeNone), "done") // no longer needed
-	n.door.notices.do(func(leftOut int) {
+	n.admission.notices.do(func(leftOut int) {
 		n.log.Warn("another cluster looks for one of its hosts here", more([]any{
 			"peer", conn.RemoteAddr().String(), "cluster", m.To.Cluster.String(), "from", m.From.Host, "host", m.To.Host, "site", m.Site,
 		}, leftOut)...)

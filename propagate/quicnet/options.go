@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
-	"scstore/internal/wall"
+	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -112,7 +112,7 @@ type Options struct {
 	// Noticed is called when another cluster searches for one of its members here; nil: it
 	// is only logged.
 	Noticed func(Notice)
-	// Clock is the wall clock; nil: wall.Now.
+	// Clock is the wall clock; nil: wallclock.Now.
 	Clock func() time.Time
 
 	Bulk           int           // connections in the pool of each peer; 0 means DefaultBulk
@@ -142,7 +142,7 @@ func (o Options) withDefaults() Options {
 		o.KeyHolders = func() []scstore.StoreID { return nil }
 	}
 	if o.Clock == nil {
-		o.Clock = wall.Now
+		o.Clock = wallclock.Now
 	}
 	return o
 }

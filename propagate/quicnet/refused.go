@@ -56,8 +56,8 @@ type tally struct {
 	log   *seldom
 }
 
-// door counts and logs what was refused.
-type door struct {
+// admission counts and logs what was refused.
+type admission struct {
 	log     *slog.Logger
 	conns   map[reason]tally
 	dialed  map[reason]*seldom // log limits for connections that this host dialed, because it redials again and again
@@ -67,8 +67,8 @@ type door struct {
 	notices *seldom
 }
 
-func newDoor(log *slog.Logger, m *metrics) *door {
-	d := &door{
+func newAdmission(log *slog.Logger, m *metrics) *admission {
+	d := &admission{
 		log: log, conns: map[reason]tally{}, dialed: map[reason]*seldom{}, streams: map[reason]tally{},
 		away: tally{m.turnedAway, newSeldom()}, strays: tally{m.strays, newSeldom()}, notices: newSeldom(),
 	}
@@ -82,7 +82,7 @@ func newDoor(log *slog.Logger, m *metrics) *door {
 }
 
 // refused records the refusal of a connection that a peer dialed.
-func (d *door) refused(addr net.Addr, err error) {
+func (d *admission) refused(addr net.Addr, err error) {
 	r := reasonMalformed
 	if known := (*refusal)(nil); errors.As(err, &known) {
 		r = known.reason
@@ -94,12 +94,12 @@ func (d *door) refused(addr net.Addr, err error) {
 }
 
 // refusedDialed records that this host refused the host that answered its dial.
-func (d *door) refusedDialed(addr net.Addr, why *refusal, err error) {
+func (d *admission) refusedDialed(addr net.Addr, why *refusal, err error) {
 	d.conns[why.reason].count.Inc()
 	d.peerRefused(d.dialed[why.reason], why.reason, addr, err)
 }
 
-func (d *door) peerRefused(log *seldom, r reason, addr net.Addr, err error) {
+func (d *admission) peerRefused(log *seldom, r reason, addr net.Addr, err error) {
 	log.do(func(leftOut int) {
 		attrs := []any{"peer", addr.String(), "reason", string(r), "err", err}
 		if known := (*refusal)(nil); errors.As(err, &known) && known.host != "" {
@@ -110,7 +110,7 @@ func (d *door) peerRefused(log *seldom, r reason, addr net.Addr, err error) {
 }
 
 // turnedAway records that a peer refused this host's connection.
-func (d *door) turnedAway(addr net.Addr, err error) {
+func (d *admission) turnedAway(addr net.Addr, err error) {
 	d.away.count.Inc()
 	d.away.log.do(func(leftOut int) {
 		d.log.Warn("this host is refused", more([]any{"peer", addr.String(), "err", err}, leftOut)...)
@@ -119,7 +119,7 @@ func (d *door) turnedAway(addr net.Addr, err error) {
 
 // refusedStream records a stream that failed with err, if the reason is something that the
 // peer sent.
-func (d *door) refusedStream(from Peer, err error) {
+func (d *admission) refusedStream(from Peer, err error) {
 	r, ok := streamReason(err)
 	if !ok {
 		return
@@ -153,7 +153,7 @@ func streamReason(err error) (reason, bool) {
 
 // stray records a packet that belongs to no connection and starts none. from is nil if
 // unknown.
-func (d *door) stray(from net.Addr, why string) {
+func (d *admission) stray(from net.Addr, why string) {
 	d.strays.count.Inc()
 	d.strays.log.do(func(leftOut int) {
 		attrs := []any{"reason", why}
@@ -180,7 +180,7 @@ func timedOut(err error) bool {
 
 // strays reports packets that the QUIC library drops before they reach a connection. It is
 // the transport's tracer, which has no other relevant events.
-type strays struct{ d *door }
+type strays struct{ d *admission }
 
 var _ qlogwriter.Recorder = strays{}
 
@@ -203,6 +203,6 @@ func (n *Net) readStrays() {
 		if err != nil {
 			return
 		}
-		n.door.stray(from, "not QUIC")
+		n.admission.stray(from, "not QUIC")
 	}
 }

@@ -56,7 +56,9 @@ func (l *lines) with(words ...string) (found []string) {
 }
 
 // streamsRefused returns how many streams a host refused for a reason.
-func streamsRefused(h *Net, r reason) float64 { return testutil.ToFloat64(h.door.streams[r].count) }
+func streamsRefused(h *Net, r reason) float64 {
+	return testutil.ToFloat64(h.admission.streams[r].count)
+}
 
 func TestSeldom_LetsABurstThroughAndCountsTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -129,9 +131,9 @@ func TestJoin_RefusalsAreCountedByTheirReason(t *testing.T) {
 	}
 }
 
-// TestDoor_HandshakesThatAreBrokenOffAreCounted closes connections from the other end
+// TestAdmission_HandshakesThatAreBrokenOffAreCounted closes connections from the other end
 // before it has identified itself.
-func TestDoor_HandshakesThatAreBrokenOffAreCounted(t *testing.T) {
+func TestAdmission_HandshakesThatAreBrokenOffAreCounted(t *testing.T) {
 	w, log := newWorld(t), &lines{}
 	a := w.host(t, 1, log.into)
 	r := newRaw(t)
@@ -156,9 +158,9 @@ func TestDoor_HandshakesThatAreBrokenOffAreCounted(t *testing.T) {
 	mustServe(t, w, a)
 }
 
-// TestDoor_WhoDialsCountsToo puts a host of another cluster where a peer should be, and
+// TestAdmission_WhoDialsCountsToo puts a host of another cluster where a peer should be, and
 // has a peer turn this host away.
-func TestDoor_WhoDialsCountsToo(t *testing.T) {
+func TestAdmission_WhoDialsCountsToo(t *testing.T) {
 	w, log := newWorld(t), &lines{}
 	a := w.host(t, 1, log.into)
 	other := w.identity(2)
@@ -186,7 +188,7 @@ func TestDoor_WhoDialsCountsToo(t *testing.T) {
 	testkit.Eventually(t, "the peer counts it", func() bool { return refusals(b, reasonDenied) == 1 })
 }
 
-func TestDoor_StrayPacketsAreCountedAndLoggedNowAndThen(t *testing.T) {
+func TestAdmission_StrayPacketsAreCountedAndLoggedNowAndThen(t *testing.T) {
 	w, log := newWorld(t), &lines{}
 	a := w.host(t, 1, log.into)
 	conn, err := net.Dial("udp", a.Addr().String())
@@ -227,7 +229,7 @@ func TestDoor_StrayPacketsAreCountedAndLoggedNowAndThen(t *testing.T) {
 	}
 }
 
-func TestDoor_StreamsThatMeanNothingAreCounted(t *testing.T) {
+func TestAdmission_StreamsThatMeanNothingAreCounted(t *testing.T) {
 	w, log := newWorld(t), &lines{}
 	a := w.open(t, 1, log.into)
 	a.Handle(kindPipe, func(context.Context, Peer, *Stream) error {

@@ -218,7 +218,7 @@ func (s *Stream) Close() error {
 
 // Refuse records that this host refuses the peer's data with err. It is for handlers that
 // send the reason in their own format and return no error.
-func (s *Stream) Refuse(err error) { s.link.n.door.refusedStream(s.link.who, err) }
+func (s *Stream) Refuse(err error) { s.link.n.admission.refusedStream(s.link.who, err) }
 
 // Cancel aborts the stream. The peer's reads and writes fail with err's sentinel, those
 // waiting at this end with ErrUnreachable.
@@ -240,7 +240,7 @@ func (s *Stream) release() bool {
 func (l *link) handle(raw *quic.Stream) {
 	s := &Stream{link: l, s: raw, class: ClassRepair, accepted: true}
 	if err := l.n.route(s); err != nil {
-		l.n.door.refusedStream(l.who, err)
+		l.n.admission.refusedStream(l.who, err)
 		l.n.log.Debug("stream failed", "peer", l.who.Host, "err", err)
 		s.Cancel(err)
 		return

@@ -53,7 +53,7 @@ func (n *Net) serverTLS() *tls.Config {
 		peer.VerifyConnection = func(state tls.ConnectionState) error {
 			_, _, err := n.identify(state)
 			if err != nil && heard(client.Context()) {
-				n.door.refused(addr, refuse(reasonCertificate, err))
+				n.admission.refused(addr, refuse(reasonCertificate, err))
 			}
 			return err
 		}

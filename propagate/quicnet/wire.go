@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 	"scstore/propagate/quicnet/authority"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// What a move does to a machine.
+// What a move does to a VM.
 const (
 	moveStart   = 2 * time.Second
 	resent      = 1.25 // memory that changes is sent again
@@ -20,7 +20,7 @@ func (w *world) takes(m int) time.Duration {
 	return moveStart + time.Duration(min(seconds, 2*MaxDays*24*3600)*float64(time.Second))
 }
 
-// harm returns what sending for some time adds to the waits of a machine's clients at their mean demand. Its unit
+// harm returns what sending for some time adds to the waits of a VM's clients at their mean demand. Its unit
 // is milliseconds for one step.
 func (w *world) harm(m int, sending time.Duration) float64 {
 	return disturbMs * w.mean[m] * float64(sending) / float64(step)
@@ -36,12 +36,12 @@ type transfer struct {
 type mover struct {
 	*world
 	result *Result
-	queue  []transfer // at most one for each machine; a host sends one at a time
+	queue  []transfer // at most one for each VM; a host sends one at a time
 }
 
 func newMover(w *world, r *Result) *mover { return &mover{world: w, result: r} }
 
-// advance changes the places at for a step, and returns the harm to clients. A machine that is being sent does not
+// advance changes the places at for a step, and returns the harm to clients. A VM that is being sent does not
 // follow other wishes.
 func (v *mover) advance(t int, at, wanted []int) (harm float64) {
 	gone := func(site int) bool { _, taken := v.taken(site, t); return taken }
@@ -63,7 +63,7 @@ func (v *mover) advance(t int, at, wanted []int) (harm float64) {
 	return harm + v.send(at)
 }
 
-// evict moves machines off a host that is taken: live if that fits into the notice, else with a restart.
+// evict moves VMs off a host that is taken: live if that fits into the notice, else with a restart.
 func (v *mover) evict(t int, n notice, at, wanted []int) (harm float64) {
 	for _, s := range v.leave(v.known(t, at), n) {
 		m := v.number(s.Machine)
@@ -97,7 +97,7 @@ func (v *mover) send(at []int) (harm float64) {
 	return harm
 }
 
-// charge adds the price of sending a machine's memory for some time, and returns the harm.
+// charge adds the price of sending a VM's memory for some time, and returns the harm.
 func (v *mover) charge(m, from, to int, sending time.Duration) float64 {
 	v.result.PricePerDay += resent * float64(v.machines[m].memoryBytes) * v.perByte(from, to) * float64(sending) / float64(v.takes(m))
 	return v.harm(m, sending)
@@ -109,7 +109,7 @@ func (v *mover) arrive(m, to int, at []int, down time.Duration) {
 	v.result.DownMinutes += down.Minutes()
 }
 
-// fits reports whether a site has memory for a machine, beside those that are there or on their way.
+// fits reports whether a site has memory for a VM, beside those that are there or on their way.
 func (v *mover) fits(m, site int, at []int) bool {
 	free := v.sites[site].memoryBytes
 	for other, there := range at {

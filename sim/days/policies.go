@@ -25,7 +25,7 @@ func (w *world) best(t, at int, cost func(site int) float64) int {
 	return at
 }
 
-// fixed keeps machines at their homes, or at the nearest site while a home is taken.
+// fixed keeps VMs at their homes, or at the nearest site while a home is taken.
 func (w *world) fixed(homes []int) policy {
 	return func(t int, at []int) []int {
 		for m, home := range homes {
@@ -74,7 +74,7 @@ func (w *world) seen(r *rand.Rand, t int) [][]float64 {
 	return list
 }
 
-// greedy moves each machine to the best site for what its own clients did last.
+// greedy moves each VM to the best site for what its own clients did last.
 func (w *world) greedy(r *rand.Rand) policy {
 	return func(t int, at []int) []int {
 		for m, rates := range w.seen(r, t) {
@@ -154,7 +154,7 @@ type scheduling struct {
 	*world
 	meter     schedule.Meter
 	streaks   map[string]schedule.Streak
-	restsTill []int            // step, by machine
+	restsTill []int            // step, by VM
 	evicted   map[string][]int // steps, by host
 }
 

@@ -14,30 +14,30 @@ const (
 	step = time.Duration(schedule.DefaultPeriod)
 	// seeds is how many runs with other errors of measurement are averaged.
 	seeds = 10
-	// askShare is the size of a question to another machine, as a part of the client's request.
+	// askShare is the size of a question to another VM, as a part of the client's request.
 	askShare = 0.1
 )
 
-// Result is how one way to place machines has done.
+// Result is how one way to place VMs has done.
 type Result struct {
 	Policy      string  `json:"policy"`
 	MeanMs      float64 `json:"mean_ms"` // round trip of a request, with its questions and the harm of moves
 	MovesPerDay float64 `json:"moves_per_day"`
-	PricePerDay float64 `json:"price_per_day"` // the machines' share of their hosts, traffic and moves
+	PricePerDay float64 `json:"price_per_day"` // the VMs' share of their hosts, traffic and moves
 	Restarts    float64 `json:"restarts"`      // moves that did not fit into a notice, in all days
-	DownMinutes float64 `json:"down_minutes"`  // of all machines in all days: pauses, restarts, and times without a host
+	DownMinutes float64 `json:"down_minutes"`  // of all VMs in all days: pauses, restarts, and times without a host
 }
 
 // world is a scenario with its true demand.
 type world struct {
 	*Scenario
-	demand [][][]float64 // bytes a second by step, machine and site
+	demand [][][]float64 // bytes a second by step, VM and site
 	ms     [][]float64   // by site and site
-	groups [][]int       // machines that ask each other
-	mean   []float64     // demand on the group of each machine
+	groups [][]int       // VMs that ask each other
+	mean   []float64     // demand on the group of each VM
 }
 
-// policy returns the places of all machines for the next step. It may change and return at.
+// policy returns the places of all VMs for the next step. It may change and return at.
 type policy func(step int, at []int) []int
 
 // Run compares the scheduler with the other policies.
@@ -86,7 +86,7 @@ func total(rates []float64) (sum float64) {
 	return sum
 }
 
-// demandAt returns the demand by machine and site. Between two hours it changes evenly.
+// demandAt returns the demand by VM and site. Between two hours it changes evenly.
 func (s *Scenario) demandAt(t time.Duration) [][]float64 {
 	now := make([][]float64, len(s.machines))
 	for m := range now {
@@ -104,7 +104,7 @@ func (s *Scenario) demandAt(t time.Duration) [][]float64 {
 	return now
 }
 
-// group returns the machines that are joined by questions.
+// group returns the VMs that are joined by questions.
 func (s *Scenario) group() (groups [][]int) {
 	of := make([]int, len(s.machines))
 	for m := range of {

@@ -1,5 +1,5 @@
-// Package days runs the scheduler's core through days of demand in seconds, beside other ways to place machines.
-// It answers what following the clients would gain, for sites that need not exist. Machines and links are
+// Package days runs the scheduler's core through days of demand in seconds, beside other ways to place VMs.
+// It answers what following the clients would gain, for sites that need not exist. VMs and links are
 // figures here: package sim has the real moves and the faults. It has no I/O and no clock, and equal scenarios
 // give equal results.
 package days
@@ -65,7 +65,7 @@ type site struct {
 	memoryBytes int64
 }
 
-// Sites and machines are named by their numbers.
+// Sites and VMs are named by their numbers.
 type (
 	machine struct {
 		name        string
@@ -126,7 +126,7 @@ func Parse(text string) (*Scenario, error) {
 	return s, nil
 }
 
-// checkPlaces refuses prices of sites that do not exist, and machines that do not fit where they start.
+// checkPlaces refuses prices of sites that do not exist, and VMs that do not fit where they start.
 func (s *Scenario) checkPlaces() error {
 	hosts, used := make([]schedule.Host, len(s.sites)), make([]int64, len(s.sites))
 	for i, site := range s.sites {

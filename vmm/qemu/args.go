@@ -36,7 +36,7 @@ func (c confinement) common(accel, machine, cpu string) []string {
 	return args
 }
 
-// arguments returns the command line of a machine. Paths without a slash are in its folder.
+// arguments returns the command line of a VM. Paths without a slash are in its folder.
 func (h *Hypervisor) arguments(s *vmm.Spec, host *abilities) ([]string, error) {
 	model := s.Hardware()
 	if err := (vmm.Guest{Model: s.CPUModel}).Fits(host.Accel); err != nil {

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 )
 
-// bootName is the file beside the machines' folders with the id of the host's boot in which they last ran.
+// bootName is the file beside the VMs' folders with the id of the host's boot in which they last ran.
 const bootName = "boot"
 
 func bootID() ([]byte, error) { return os.ReadFile("/proc/sys/kernel/random/boot_id") }
@@ -26,7 +26,7 @@ func (h *Hypervisor) noteBoot() error {
 	return os.WriteFile(path, now, 0o600)
 }
 
-// AfterBoot calls f if the host was booted since it last ran machines.
+// AfterBoot calls f if the host was booted since it last ran VMs.
 func (h *Hypervisor) AfterBoot(f func() error) error {
 	path := filepath.Join(h.o.Dir, bootName)
 	before, err := os.ReadFile(path)

@@ -62,7 +62,7 @@ func says(t *testing.T, h *Hypervisor) {
 	}
 }
 
-// move moves the machine of a specification to another hypervisor.
+// move moves the VM of a specification to another hypervisor.
 func move(t *testing.T, from, to *Hypervisor, s vmm.Spec) {
 	t.Helper()
 	ctx := t.Context()

@@ -29,7 +29,7 @@ type probes struct {
 	running chan struct{} // closed at its end; nil if there is no run
 }
 
-// Check returns how machines run here. The first call takes as long as the probes.
+// Check returns how VMs run here. The first call takes as long as the probes.
 func (h *Hypervisor) Check(ctx context.Context) (vmm.Accel, error) {
 	a, err := h.check(ctx)
 	if err != nil {
@@ -85,10 +85,10 @@ func (h *Hypervisor) runProbes(ctx context.Context) {
 
 func (h *Hypervisor) probe(ctx context.Context) (*abilities, error) {
 	if err := os.MkdirAll(h.o.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of the machines: %w", err)
+		return nil, fmt.Errorf("make the folder of the VMs: %w", err)
 	}
 	if err := h.noteBoot(); err != nil {
-		h.o.Logger.Warn("no machine will start by itself when this host boots", "err", err)
+		h.o.Logger.Warn("no VM will start by itself when this host boots", "err", err)
 	}
 	a := &abilities{confinement: h.findConfinement(ctx)}
 	a.Accel = a.chooseAccel(ctx, h.o.Dir)

@@ -18,7 +18,7 @@ const (
 	maxViewers = 16
 )
 
-// console reads a machine's serial console as long as its process runs. So the recent output is
+// console reads a VM's serial console as long as its process runs. So the recent output is
 // available even if nobody was attached.
 type console struct {
 	conn *net.UnixConn

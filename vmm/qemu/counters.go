@@ -13,13 +13,13 @@ import (
 	"scstore/vmm"
 )
 
-// stat returns what the kernel says about a machine's process.
+// stat returns what the kernel says about a VM's process.
 func (h *Hypervisor) stat(m *machine) (procfs.ProcStat, error) {
 	h.mu.Lock()
 	c := m.console
 	h.mu.Unlock()
 	if c == nil {
-		return procfs.ProcStat{}, fmt.Errorf("the machine has no process: %w", scstore.ErrNotFound)
+		return procfs.ProcStat{}, fmt.Errorf("the VM has no process: %w", scstore.ErrNotFound)
 	}
 	pid, err := peer(c.conn)
 	if err != nil {
@@ -32,7 +32,7 @@ func (h *Hypervisor) stat(m *machine) (procfs.ProcStat, error) {
 	return p.Stat()
 }
 
-// Resident returns how much memory a machine's process has used so far, that of QEMU included.
+// Resident returns how much memory a VM's process has used so far, that of QEMU included.
 func (h *Hypervisor) Resident(id meta.VMID) int64 {
 	stat, _ := h.stat(h.machine(id)) // zero if the process has ended
 	return int64(stat.ResidentMemory())

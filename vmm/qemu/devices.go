@@ -68,7 +68,7 @@ func (h *Hypervisor) devices(s *vmm.Spec, accel string) (list []device) {
 
 func (h *Hypervisor) disk(s *vmm.Spec, d vmm.Disk) device {
 	name := nodeName(d.Number)
-	// Without a geometry QEMU reads it from the disk, which a machine that arrives cannot do yet.
+	// Without a geometry QEMU reads it from the disk, which a VM that arrives cannot do yet.
 	o := options{"drive": name, "bootindex": d.Number + 1, "cyls": 16383, "heads": 16, "secs": 63}
 	switch {
 	case s.Bus == meta.VMSATA && d.ReadOnly && d.Number < vmm.MaxSATA && s.Hardware().Revision >= vmm.Modular:

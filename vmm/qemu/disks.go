@@ -21,7 +21,7 @@ type exports struct {
 	mu   sync.Mutex
 	open map[string]granted
 	stop context.CancelFunc // of the server; nil if there is none
-	// closed says that this process has begun to start or to end the machine. Then its folder may be half made or half
+	// closed says that this process has begun to start or to end the VM. Then its folder may be half made or half
 	// removed, and only a start may put a socket there.
 	closed bool
 }
@@ -81,7 +81,7 @@ func (e *exports) close() {
 	}
 }
 
-// serveDisks serves the disks of a machine's process from now on, unless that is done already. found says that
+// serveDisks serves the disks of a VM's process from now on, unless that is done already. found says that
 // the caller has only seen the process, which an earlier run of scstore may have started.
 func (h *Hypervisor) serveDisks(m *machine, found bool) error {
 	e := &m.exports
@@ -95,7 +95,7 @@ func (h *Hypervisor) serveDisks(m *machine, found bool) error {
 	}
 	l, err := m.listen(disksName)
 	if err != nil {
-		return fmt.Errorf("serve the disks of a machine: %w", err)
+		return fmt.Errorf("serve the disks of a VM: %w", err)
 	}
 	ctx, stop := context.WithCancel(h.life)
 	e.stop = stop
@@ -104,7 +104,7 @@ func (h *Hypervisor) serveDisks(m *machine, found bool) error {
 	return nil
 }
 
-// listen opens a socket to which the machine's process connects.
+// listen opens a socket to which the VM's process connects.
 func (m *machine) listen(name string) (l *net.UnixListener, err error) {
 	err = m.dir.Bind(name, func(path string) (err error) {
 		if l, err = net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path}); err == nil {

@@ -1,8 +1,8 @@
 // Package qemu runs virtual machines with QEMU. It implements vmm.Hypervisor.
 //
-// Each machine has a folder, named after its id:
+// Each VM has a folder, named after its id:
 //
-//	lock          locked (flock) by the machine's process from before it starts until it ends
+//	lock          locked (flock) by the VM's process from before it starts until it ends
 //	run           the number of its run
 //	accel         how it runs, and why
 //	qmp.sock      its monitor
@@ -17,9 +17,9 @@
 //
 // A QEMU process has its own session, so it continues when scstore ends. It inherits the lock,
 // which is free again only when the process has ended. So a new scstore always knows whether a
-// machine still has a process, and never starts a second one.
+// VM still has a process, and never starts a second one.
 //
-// A guest that takes over its QEMU gets no further than this folder (package internal/confine). So all that QEMU uses is
+// A guest that takes over its QEMU gets no further than this folder (package internal/compute/confine). So all that QEMU uses is
 // in it: its own NBD socket, which has only its disks, and the sockets of its network cards. QEMU can add files there,
 // so this package follows no link in it.
 //

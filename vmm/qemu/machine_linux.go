@@ -13,14 +13,14 @@ import (
 	"scstore"
 )
 
-// lock locks the machine's folder for a new process. Errors: ErrBusy if there is one.
+// lock locks the VM's folder for a new process. Errors: ErrBusy if there is one.
 func (m *machine) lock() (*os.File, error) {
 	m.locking.Lock()
 	defer m.locking.Unlock()
 	return m.tryLock()
 }
 
-// alive reports whether the machine has a process.
+// alive reports whether the VM has a process.
 func (m *machine) alive() (bool, error) {
 	m.locking.Lock()
 	defer m.locking.Unlock()
@@ -37,11 +37,11 @@ func (m *machine) alive() (bool, error) {
 func (m *machine) tryLock() (*os.File, error) {
 	f, err := os.OpenFile(m.dir.Path(lockName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock a machine: %w", err)
+		return nil, fmt.Errorf("lock a VM: %w", err)
 	}
 	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {
-		err = fmt.Errorf("the machine has a process: %w", scstore.ErrBusy)
+		err = fmt.Errorf("the VM has a process: %w", scstore.ErrBusy)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())

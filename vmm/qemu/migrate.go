@@ -295,7 +295,7 @@ func (s *sending) command(ctx context.Context, name string, args, result any) er
 			return err
 		}
 		if alive, gone := s.m.alive(); gone != nil || !alive {
-			return errors.Join(fmt.Errorf("the machine's process has ended: %s: %w", s.m.lastWords("it was killed"), scstore.ErrInvalid), gone)
+			return errors.Join(fmt.Errorf("the VM's process has ended: %s: %w", s.m.lastWords("it was killed"), scstore.ErrInvalid), gone)
 		}
 		if silent := time.Since(s.begun) - time.Duration(s.flowed.Load()); silent > maxSilence {
 			return fmt.Errorf("QEMU has sent nothing for %v: %w", silent.Round(time.Second), err)

@@ -17,7 +17,7 @@ const (
 	dialPause      = 5 * time.Millisecond // between two attempts to connect
 )
 
-// dial connects to a socket of the machine. QEMU lets only two connections wait to be accepted, and the kernel
+// dial connects to a socket of the VM. QEMU lets only two connections wait to be accepted, and the kernel
 // refuses a further one with EAGAIN: that one is tried again, for commandTimeout.
 func (m *machine) dial(name string) (conn *net.UnixConn, err error) {
 	err = m.dir.Dial(name, func(path string) error {
@@ -33,7 +33,7 @@ func (m *machine) dial(name string) (conn *net.UnixConn, err error) {
 
 // command runs one command of the monitor and decodes its result, unless that is nil.
 //
-// Each command has a connection of its own. One that QEMU does not answer keeps the machine's
+// Each command has a connection of its own. One that QEMU does not answer keeps the VM's
 // turn, so that no later one overtakes it. Errors: ErrUnreachable, ErrInvalid if QEMU refuses.
 func (m *machine) command(ctx context.Context, name string, args, result any) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, fmt.Errorf("no answer to %s within %v: %w", name, commandTimeout, scstore.ErrUnreachable))

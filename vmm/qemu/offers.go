@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 	"scstore/vmm"
 )
 

@@ -33,7 +33,7 @@ func (m *machine) writeSpec(s *vmm.Spec) error {
 		err = m.write(specName+".new", bytes.NewReader(text))
 	}
 	if err != nil {
-		return fmt.Errorf("save the devices of a machine: %w", err)
+		return fmt.Errorf("save the devices of a VM: %w", err)
 	}
 	m.exports.set(exportsOf(s))
 	return os.Rename(m.dir.Path(specName+".new"), m.dir.Path(specName))
@@ -48,7 +48,7 @@ func (m *machine) readSpec() (s vmm.Spec, err error) {
 		err = json.Unmarshal(text, &s)
 	}
 	if err != nil {
-		return s, fmt.Errorf("read the devices of a machine: %w", err)
+		return s, fmt.Errorf("read the devices of a VM: %w", err)
 	}
 	return s, nil
 }
@@ -161,7 +161,7 @@ func (m *machine) unplug(ctx context.Context, d device) error {
 		has, err := m.plugged(ctx)
 		if err == nil && has(d.name) {
 			err = scstore.Hint(fmt.Errorf("the guest has not given up the device within %v: %w", unplugTimeout, scstore.ErrBusy),
-				"end its use in the guest, or stop the machine; then repeat the command")
+				"end its use in the guest, or stop the VM; then repeat the command")
 		}
 		return err
 	})

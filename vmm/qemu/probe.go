@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 	"scstore/vmm"
 )
 
@@ -29,7 +29,7 @@ const (
 )
 
 // probeSector is the boot sector of a guest that counts 200 million steps down and ends QEMU. Some
-// machines have a /dev/kvm that opens and starts guests, but emulates each of their steps.
+// VMs have a /dev/kvm that opens and starts guests, but emulates each of their steps.
 var probeSector = []byte{
 	0x66, 0xb9, 0x00, 0xc2, 0xeb, 0x0b, // mov ecx, 200000000
 	0x66, 0x49, // again: dec ecx

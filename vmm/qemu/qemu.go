@@ -22,7 +22,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 	"scstore/vmm"
 )
 
@@ -41,7 +41,7 @@ const (
 
 // Options configures a Hypervisor.
 type Options struct {
-	Dir string // for the machines' folders; created when it is needed
+	Dir string // for the VMs' folders; created when it is needed
 	// ServeDisks serves NBD to one process, until ctx ends. With it, processes are confined (package doc).
 	ServeDisks func(ctx context.Context, l net.Listener, grant Grant)
 	// OpenDisk opens an export for this process, which keeps the state of a TPM there. Without it there are none.
@@ -51,7 +51,7 @@ type Options struct {
 	Logger     *slog.Logger
 }
 
-// Hypervisor runs machines with QEMU. Safe for concurrent use.
+// Hypervisor runs VMs with QEMU. Safe for concurrent use.
 type Hypervisor struct {
 	o Options
 
@@ -82,7 +82,7 @@ func (h *Hypervisor) background(f func(context.Context)) {
 	}
 }
 
-// machine is one machine that has a folder, or will have one.
+// VM is one VM that has a folder, or will have one.
 type machine struct {
 	dir  confine.Folder
 	turn chan struct{} // capacity 1: held by a command of the monitor
@@ -121,7 +121,7 @@ func (h *Hypervisor) Installed() error {
 	return nil
 }
 
-// Machines returns the machines that have a folder.
+// Machines returns the VMs that have a folder.
 func (h *Hypervisor) Machines() (list []meta.VMID, err error) {
 	entries, err := os.ReadDir(h.o.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -137,7 +137,7 @@ func (h *Hypervisor) Machines() (list []meta.VMID, err error) {
 	return list, err
 }
 
-// Process returns the state of a machine's process, and attaches to its console.
+// Process returns the state of a VM's process, and attaches to its console.
 func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, error) {
 	m := h.machine(id)
 	text, err := os.ReadFile(m.dir.Path(runName))
@@ -146,7 +146,7 @@ func (h *Hypervisor) Process(ctx context.Context, id meta.VMID) (vmm.Process, er
 	}
 	run, bad := strconv.ParseUint(string(text), 10, 64)
 	if err := errors.Join(err, bad); err != nil {
-		return vmm.Process{}, fmt.Errorf("read the run of a machine: %w", err)
+		return vmm.Process{}, fmt.Errorf("read the run of a VM: %w", err)
 	}
 	alive, err := m.alive()
 	if _, unparked := os.Stat(m.dir.Path(parkedName)); err == nil && !alive && unparked == nil {
@@ -217,7 +217,7 @@ func lastLine(text []byte, otherwise string) string {
 	return last
 }
 
-// Kill kills a machine's process and removes its folder. All writes that the guest has seen
+// Kill kills a VM's process and removes its folder. All writes that the guest has seen
 // completed are at the host of its disks, so there is nothing to save but its TPM.
 func (h *Hypervisor) Kill(ctx context.Context, id meta.VMID) error {
 	m := h.machine(id)
@@ -228,7 +228,7 @@ func (h *Hypervisor) Kill(ctx context.Context, id meta.VMID) error {
 		return err
 	}
 	if err := os.RemoveAll(string(m.dir)); err != nil {
-		return fmt.Errorf("remove the folder of a machine: %w", err)
+		return fmt.Errorf("remove the folder of a VM: %w", err)
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (h *Hypervisor) endProcess(ctx context.Context, m *machine) error {
 			err = h.signal(m)
 		}
 		if err != nil && time.Now().After(until) {
-			return fmt.Errorf("end a machine's process: %w", err)
+			return fmt.Errorf("end a VM's process: %w", err)
 		}
 		select {
 		case <-again.C:
@@ -267,7 +267,7 @@ func (h *Hypervisor) endProcess(ctx context.Context, m *machine) error {
 	return nil
 }
 
-// signal sends SIGKILL to a machine's process. A monitor that does not answer takes no second
+// signal sends SIGKILL to a VM's process. A monitor that does not answer takes no second
 // connection, so the console's tells which process that is. Errors: ErrBusy if there is no
 // console yet, or if the process does not end.
 func (h *Hypervisor) signal(m *machine) error {
@@ -310,7 +310,7 @@ func (h *Hypervisor) PowerDown(ctx context.Context, id meta.VMID) error {
 	return m.command(ctx, "system_powerdown", nil, nil)
 }
 
-// Accel returns how a machine's process runs, and why.
+// Accel returns how a VM's process runs, and why.
 func (h *Hypervisor) Accel(id meta.VMID) vmm.Accel { return h.machine(id).accel() }
 
 func (m *machine) accel() vmm.Accel {
@@ -319,7 +319,7 @@ func (m *machine) accel() vmm.Accel {
 	return vmm.Accel{Name: name, Why: why}
 }
 
-// attach reads the machine's console from now on, unless that is done already.
+// attach reads the VM's console from now on, unless that is done already.
 func (h *Hypervisor) attach(m *machine) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -343,28 +343,28 @@ func (h *Hypervisor) attach(m *machine) {
 	})
 }
 
-// Console attaches to a machine's console. Errors: ErrNotFound if it does not run.
+// Console attaches to a VM's console. Errors: ErrNotFound if it does not run.
 func (h *Hypervisor) Console(id meta.VMID) (io.ReadWriteCloser, error) {
 	m := h.machine(id)
 	h.mu.Lock()
 	c := m.console
 	h.mu.Unlock()
 	if c == nil {
-		return nil, fmt.Errorf("the machine has no console now: %w", scstore.ErrNotFound)
+		return nil, fmt.Errorf("the VM has no console now: %w", scstore.ErrNotFound)
 	}
 	return c.attach()
 }
 
-// Screen connects to a machine's VNC server.
+// Screen connects to a VM's VNC server.
 func (h *Hypervisor) Screen(id meta.VMID) (io.ReadWriteCloser, error) {
 	conn, err := h.machine(id).dial(screenName)
 	if err != nil {
-		return nil, fmt.Errorf("the machine has no screen now: %w", scstore.ErrNotFound)
+		return nil, fmt.Errorf("the VM has no screen now: %w", scstore.ErrNotFound)
 	}
 	return conn, nil
 }
 
-// Close detaches from the machines, which continue. Idempotent.
+// Close detaches from the VMs, which continue. Idempotent.
 func (h *Hypervisor) Close() error {
 	h.mu.Lock()
 	h.end()

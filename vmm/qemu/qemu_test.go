@@ -15,13 +15,13 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 	"scstore/vmm"
 )
 
 var id = meta.VMID{0xab}
 
-// spec is a machine without a disk: its firmware looks for one for ever.
+// spec is a VM without a disk: its firmware looks for one for ever.
 func spec(run uint64) vmm.Spec {
 	return vmm.Spec{ID: id, Name: "prod/web,1", Run: run, CPUs: 2, CPUModel: vmm.CPUModel, MemoryBytes: 64 << 20}
 }
@@ -37,7 +37,7 @@ func open(t *testing.T, dir string) *Hypervisor {
 	return h
 }
 
-// wait waits until a machine's process is in a phase.
+// wait waits until a VM's process is in a phase.
 func wait(t *testing.T, h *Hypervisor, want vmm.Phase) vmm.Process {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); ; time.Sleep(pollInterval) {
@@ -91,7 +91,7 @@ func TestProbe_ASlowOneCountsOnlyIfEmulationIsFaster(t *testing.T) {
 	}
 }
 
-// Autostart took such a machine for one that runs, and did not start it.
+// Autostart took such a VM for one that runs, and did not start it.
 func TestProcess_WhoOnlyLooksIsNoProcess(t *testing.T) {
 	m := open(t, t.TempDir()).machine(id)
 	if err := os.MkdirAll(string(m.dir), 0o700); err != nil {
@@ -140,7 +140,7 @@ func TestHypervisor_ProcessesOutliveIt(t *testing.T) {
 		t.Errorf("run %d was found, want 7", p.Run)
 	}
 	if list, err := h.Machines(); err != nil || len(list) != 1 || list[0] != id {
-		t.Errorf("machines %v, %v", list, err)
+		t.Errorf("VMs %v, %v", list, err)
 	}
 	if err := h.Start(t.Context(), spec(8)); !errors.Is(err, scstore.ErrBusy) {
 		t.Errorf("a second copy: %v, want ErrBusy", err)
@@ -156,7 +156,7 @@ func TestHypervisor_ProcessesOutliveIt(t *testing.T) {
 	}
 	wait(t, h, vmm.Absent)
 	if list, err := h.Machines(); err != nil || len(list) != 0 {
-		t.Errorf("after the end: machines %v, %v", list, err)
+		t.Errorf("after the end: VMs %v, %v", list, err)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 	"scstore/vmm"
 )
 
@@ -28,7 +28,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 	}
 	m := h.machine(s.ID)
 	if err := os.MkdirAll(string(m.dir), 0o700); err != nil {
-		return fmt.Errorf("make the folder of a machine: %w", err)
+		return fmt.Errorf("make the folder of a VM: %w", err)
 	}
 	lock, err := m.lock()
 	if err != nil {
@@ -65,7 +65,7 @@ func (h *Hypervisor) spawn(ctx context.Context, m *machine, s *vmm.Spec, host *a
 		err = h.serveDisks(m, false)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("prepare a machine: %w", err)
+		return nil, fmt.Errorf("prepare a VM: %w", err)
 	}
 	log, err := m.dir.Create(logName)
 	if err != nil {
@@ -89,14 +89,14 @@ func (h *Hypervisor) spawn(ctx context.Context, m *machine, s *vmm.Spec, host *a
 		return nil, fmt.Errorf("start %s: %w", program, err)
 	}
 	ended = make(chan struct{})
-	go func() { // for as long as the machine runs
+	go func() { // for as long as the VM runs
 		_ = cmd.Wait() // the log has the reason
 		close(ended)
 	}()
 	return ended, nil
 }
 
-// prepare leaves in the machine's folder what its next process needs, and nothing of an earlier one.
+// prepare leaves in the VM's folder what its next process needs, and nothing of an earlier one.
 func (m *machine) prepare(s *vmm.Spec, accel vmm.Accel) error {
 	m.exports.close()
 	left, err := os.ReadDir(string(m.dir))

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/confine"
+	"scstore/internal/compute/confine"
 	"scstore/vmm"
 )
 
@@ -47,9 +47,9 @@ type Disk interface {
 	Sync() error
 }
 
-// tpmState is what this process knows of a machine's TPM.
+// tpmState is what this process knows of a VM's TPM.
 type tpmState struct {
-	watched atomic.Bool // the machine has run here, so its state belongs into its volume
+	watched atomic.Bool // the VM has run here, so its state belongs into its volume
 	mu      sync.Mutex  // held while it is copied
 	saved   fs.FileInfo // of the file that the volume has; nil: unknown
 }
@@ -135,7 +135,7 @@ func (h *Hypervisor) restoreTPM(ctx context.Context, dir confine.Folder, s *vmm.
 	return (&machine{dir: dir}).write(tpmFile, bytes.NewReader(state))
 }
 
-// watchTPM copies the state of a machine's TPM from now on, until its process ends.
+// watchTPM copies the state of a VM's TPM from now on, until its process ends.
 func (h *Hypervisor) watchTPM(m *machine) {
 	if _, err := os.Stat(string(m.tpmDir())); err != nil || m.tpm.watched.Swap(true) {
 		return

@@ -60,8 +60,8 @@ func variables(sizeBytes int64, secure bool) ([]byte, error) {
 	return content, err
 }
 
-// firmware returns the arguments for UEFI, if the machine has it. QEMU reads the variables when it starts, which a
-// machine that arrives cannot do yet. That one reads zeros: the real ones come with its memory.
+// firmware returns the arguments for UEFI, if the VM has it. QEMU reads the variables when it starts, which a
+// VM that arrives cannot do yet. That one reads zeros: the real ones come with its memory.
 func (h *Hypervisor) firmware(s *vmm.Spec) ([]string, error) {
 	if s.Variables == "" {
 		return nil, nil
@@ -83,7 +83,7 @@ func (h *Hypervisor) firmware(s *vmm.Spec) ([]string, error) {
 	return append(args, "-M", "pflash0=firmware,pflash1="+first), err
 }
 
-// useVariables makes a machine that arrives write its variables to their volume.
+// useVariables makes a VM that arrives write its variables to their volume.
 func (m *machine) useVariables(ctx context.Context) error {
 	return m.command(ctx, "qom-set", options{"path": "/machine/system.flash1", "property": "drive", "value": variablesNode}, nil)
 }

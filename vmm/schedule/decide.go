@@ -16,7 +16,7 @@ const (
 	// minRate is the traffic below which a set has no clients to follow, in bytes a second.
 	minRate = 100
 
-	// While a machine moves, its clients are taken to wait disturbMs longer. The gain must make up for that
+	// While a VM moves, its clients are taken to wait disturbMs longer. The gain must make up for that
 	// within paybackHours.
 	disturbMs    = 300
 	moveRate     = 25e6 // bytes a second
@@ -35,7 +35,7 @@ type choice struct {
 	reason string
 }
 
-// Decide plans the places of all machines.
+// Decide plans the places of all VMs.
 func Decide(w *World) Plan {
 	x := newIndex(w)
 	plan, verdicts := Plan{Streaks: map[string]Streak{}}, map[*machine]Verdict{}
@@ -83,7 +83,7 @@ func (x *index) byGain(sets []*set) []*set {
 	return sets
 }
 
-// adviser returns a machine of the set that does not move by itself, or nil.
+// adviser returns a VM of the set that does not move by itself, or nil.
 func (s *set) adviser() *machine {
 	if i := slices.IndexFunc(s.movable, func(m *machine) bool { return m.Rules.Mode != schedules.Auto }); i >= 0 {
 		return s.movable[i]
@@ -136,7 +136,7 @@ func (s *set) unknown() string {
 	for _, m := range s.movable {
 		switch {
 		case m.at.Mark == meta.MarkLeaving:
-			return fmt.Sprintf("host %s is leaving, and moves its machines itself", m.at.Name)
+			return fmt.Sprintf("host %s is leaving, and moves its VMs itself", m.at.Name)
 		case m.at.Stale:
 			return fmt.Sprintf("host %s has no fresh measurements", m.at.Name)
 		case m.Busy:
@@ -198,7 +198,7 @@ func (c *choice) improve(s *set, possible []option, ideal option) {
 	}
 }
 
-// verdict returns a machine's part of the choice for its set.
+// verdict returns a VM's part of the choice for its set.
 func (m *machine) verdict(c *choice, wait string) Verdict {
 	v := Verdict{Machine: m.Name, From: m.Host, Reason: c.reason, NowMs: c.now.ms, ThenMs: c.ms}
 	for _, o := range m.set.members[:min(len(m.set.members), MaxSet+1)] {
@@ -215,12 +215,12 @@ func (m *machine) verdict(c *choice, wait string) Verdict {
 		v.To, v.Cause, v.Wait, v.Bytes = c.hosts[i].Name, c.cause, wait, m.bytesTo(c.hosts[i])
 		v.Price = float64(v.Bytes) * m.at.site.perByte[c.site.number]
 	case c.cause != 0:
-		v.Reason = "the other machines of its set come to it"
+		v.Reason = "the other VMs of its set come to it"
 	}
 	return v
 }
 
-// explain returns the options for one machine of the set.
+// explain returns the options for one VM of the set.
 func (s *set) explain(m *machine, options []option) (list []Option) {
 	for _, o := range options {
 		out := Option{Site: o.site.name, Why: o.why, Ms: o.ms}
@@ -232,7 +232,7 @@ func (s *set) explain(m *machine, options []option) (list []Option) {
 	return list
 }
 
-// advice says if a machine's data is only at hosts that can be taken.
+// advice says if a VM's data is only at hosts that can be taken.
 func (x *index) advice(m *machine) string {
 	stays := func(h *host) bool { return h != nil && !h.Spot && h.Mark == 0 }
 	if m.at == nil || stays(m.at) || slices.ContainsFunc(m.Copies, func(name string) bool { return stays(x.hosts[name]) }) {

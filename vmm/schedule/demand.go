@@ -10,12 +10,12 @@ import (
 	"scstore"
 )
 
-// MaxFlows is how many sites and other machines a Meter counts for one machine. A new one replaces the smallest.
+// MaxFlows is how many sites and other VMs a Meter counts for one VM. A new one replaces the smallest.
 const MaxFlows = 64
 
-// Flow is the traffic of a machine, both ways, with the clients at a site or with another machine.
+// Flow is the traffic of a VM, both ways, with the clients at a site or with another VM.
 type Flow struct {
-	Site           scstore.SiteID // where the clients enter; empty for a machine
+	Site           scstore.SiteID // where the clients enter; empty for a VM
 	Machine        string
 	BytesPerSecond float64 // smoothed
 	Bytes          uint64  // since it was first counted, as Connections
@@ -23,7 +23,7 @@ type Flow struct {
 	AccessMs       float64 // round trip of the clients to their site; 0 if it is unknown
 }
 
-// Meter smooths the traffic of machines: what was counted half a life ago has half the weight. So two meters
+// Meter smooths the traffic of VMs: what was counted half a life ago has half the weight. So two meters
 // that have counted at different times add up to the one that would have counted all the time. The zero value
 // is an empty meter. Not safe for concurrent use.
 type Meter struct {
@@ -70,15 +70,15 @@ func (m *Meter) Add(machine string, f Flow) {
 	}
 }
 
-// Machines returns the machines with flows, by name.
+// Machines returns the VMs with flows, by name.
 func (m *Meter) Machines() []string { return slices.Sorted(maps.Keys(m.flows)) }
 
-// Flows returns a copy of a machine's flows: sites first, each kind by name.
+// Flows returns a copy of a VM's flows: sites first, each kind by name.
 func (m *Meter) Flows(machine string) []Flow {
 	list := slices.Clone(m.flows[machine])
 	slices.SortFunc(list, func(a, b Flow) int { return cmp.Or(cmp.Compare(a.Machine, b.Machine), cmp.Compare(a.Site, b.Site)) })
 	return list
 }
 
-// Forget removes a machine's flows.
+// Forget removes a VM's flows.
 func (m *Meter) Forget(machine string) { delete(m.flows, machine) }

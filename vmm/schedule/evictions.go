@@ -9,13 +9,13 @@ import (
 const (
 	// evictionMemory is how long an eviction counts.
 	evictionMemory = 7 * 24 * time.Hour
-	// oneEviction is the time within which the machines that leave a host count as one eviction.
+	// oneEviction is the time within which the VMs that leave a host count as one eviction.
 	oneEviction = time.Hour
 	// firstBackoff is the stay that a move to a spot host was planned for.
 	firstBackoff = spotSavingHours * time.Hour
 )
 
-// backoff returns how many evictions of a host count, and for how much longer no machine goes there by choice. The
+// backoff returns how many evictions of a host count, and for how much longer no VM goes there by choice. The
 // time doubles with each one: a host that is taken often is gone again before a move has paid.
 func backoff(ages []time.Duration) (count int, left time.Duration) {
 	var counted time.Duration
@@ -30,7 +30,7 @@ func backoff(ages []time.Duration) (count int, left time.Duration) {
 	return count, max(0, min(evictionMemory, firstBackoff<<min(count-1, 8))-slices.Min(ages))
 }
 
-// weighCalm is weigh without the spot hosts that have evicted machines lately, unless the set is there.
+// weighCalm is weigh without the spot hosts that have evicted VMs lately, unless the set is there.
 func (x *index) weighCalm(s *set, to *site, thrifty bool) option {
 	if len(x.Evictions) == 0 {
 		return x.weigh(s, to, thrifty)

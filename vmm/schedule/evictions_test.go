@@ -17,7 +17,7 @@ func TestDecide_AvoidsASpotHostLongerAfterEachEviction(t *testing.T) {
 		"never":                 {nil, "cheapest"},
 		"just now":              {[]time.Duration{3 * h}, "cheap"},
 		"once, a while ago":     {[]time.Duration{5 * h}, "cheapest"},
-		"two machines at once":  {[]time.Duration{5 * h, 5*h + time.Minute}, "cheapest"},
+		"two VMs at once":       {[]time.Duration{5 * h, 5*h + time.Minute}, "cheapest"},
 		"twice":                 {[]time.Duration{30 * h, 5 * h}, "cheap"},
 		"twice, a while ago":    {[]time.Duration{30 * h, 9 * h}, "cheapest"},
 		"the first is long ago": {[]time.Duration{200 * h, 5 * h}, "cheapest"},

@@ -34,7 +34,7 @@ type host struct {
 	Host
 	site    *site
 	perHour float64
-	// What its machines have, and those that are planned to come. Those that are planned to go still count,
+	// What its VMs have, and those that are planned to come. Those that are planned to go still count,
 	// because nobody may move them.
 	memoryBytes, diskBytes int64
 }
@@ -103,7 +103,7 @@ func (x *index) addHosts() map[scstore.SiteID]*site {
 	return sites
 }
 
-// addRules adds the rules of a machine to both ends.
+// addRules adds the rules of a VM to both ends.
 func (x *index) addRules(m *machine) {
 	for _, name := range m.Rules.Near {
 		if o := x.named[name]; o != nil && !slices.Contains(m.near, o) {
@@ -117,7 +117,7 @@ func (x *index) addRules(m *machine) {
 	}
 }
 
-// addFlows adds the flows of a machine that runs. Two machines have each counted their traffic: the higher count holds.
+// addFlows adds the flows of a VM that runs. Two VMs have each counted their traffic: the higher count holds.
 func (x *index) addFlows(m *machine, sites map[scstore.SiteID]*site) {
 	if !m.Runs || m.at == nil {
 		return
@@ -149,7 +149,7 @@ func (x *index) together(a, b *host) bool {
 	return a != nil && b != nil && (a == b || x.spread && a.site == b.site)
 }
 
-// hasCopy reports whether a host has the machine's disks.
+// hasCopy reports whether a host has the VM's disks.
 func (m *machine) hasCopy(h *host) bool { return h == m.at || slices.Contains(m.Copies, h.Name) }
 
 // bytesTo returns what a move to a host sends.
@@ -163,7 +163,7 @@ func (m *machine) bytesTo(h *host) (bytes int64) {
 	return bytes
 }
 
-// share returns the part of a host's price that a machine uses.
+// share returns the part of a host's price that a VM uses.
 func (m *machine) share(h *host) float64 {
 	if !m.Runs || h.MemoryBytes <= 0 {
 		return 0
@@ -171,7 +171,7 @@ func (m *machine) share(h *host) float64 {
 	return h.perHour * float64(m.MemoryBytes) / float64(h.MemoryBytes)
 }
 
-// book counts a machine at its planned host, or with a sign of -1 takes that back.
+// book counts a VM at its planned host, or with a sign of -1 takes that back.
 func (m *machine) book(sign int64) {
 	h := m.planned
 	if h == m.at {
@@ -185,7 +185,7 @@ func (m *machine) book(sign int64) {
 	}
 }
 
-// planAt changes the planned host of a machine that has a host.
+// planAt changes the planned host of a VM that has a host.
 func (m *machine) planAt(h *host) {
 	m.book(-1)
 	m.planned = h

@@ -30,7 +30,7 @@ type Notice struct {
 	OnlyBytes      int64         // data that no other host has: they come before any memory
 }
 
-// Step is how a machine leaves its host.
+// Step is how a VM leaves its host.
 type Step struct {
 	Machine string
 	To      []string // hosts that could take it, the best first; empty: see Reason
@@ -40,7 +40,7 @@ type Step struct {
 	Ranking Ranking // of which To has the names
 }
 
-// Leave plans for all machines of a host, whatever their modes: the highest priority first, and of equal ones the
+// Leave plans for all VMs of a host, whatever their modes: the highest priority first, and of equal ones the
 // smallest. Each moves live if that fits into the time that the ones before have left. The hosts are those of
 // Place with Evacuate.
 func Leave(w *World, n Notice) (steps []Step) {

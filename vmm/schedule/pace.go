@@ -20,7 +20,7 @@ const DefaultPeriod = Period(5 * time.Minute)
 // HalfLife returns that of a Meter.
 func (p Period) HalfLife() time.Duration { return 6 * time.Duration(p) }
 
-// Rest returns how long machines stay after a move. failures counts the failed ones in a row, this one included.
+// Rest returns how long VMs stay after a move. failures counts the failed ones in a row, this one included.
 func (p Period) Rest(cause schedules.Cause, failures uint32) time.Duration {
 	const day = 24 * time.Hour
 	switch {
@@ -66,12 +66,12 @@ func (x *index) wait(s *set, c *choice, plan *Plan) string {
 	case !urgent && streak.Checks < checks:
 		return fmt.Sprintf("the gain has lasted for %d of %d checks", streak.Checks, checks)
 	case x.Moving, plan.Due != nil:
-		return "other machines move first"
+		return "other VMs move first"
 	}
 	return ""
 }
 
-// holds returns why a machine keeps its set from moving now, or "". An urgent move does not wait for the rest
+// holds returns why a VM keeps its set from moving now, or "". An urgent move does not wait for the rest
 // after one of the scheduler's own.
 func (x *index) holds(m *machine, to *host, urgent bool) string {
 	left := (time.Duration(m.Rest.LeftMs) * time.Millisecond).Round(time.Second)
@@ -89,7 +89,7 @@ func (x *index) holds(m *machine, to *host, urgent bool) string {
 	return ""
 }
 
-// blocker returns a machine that is where a set is planned to go, and must be apart from it; or nil.
+// blocker returns a VM that is where a set is planned to go, and must be apart from it; or nil.
 func (x *index) blocker(s *set, c *choice) *machine {
 	for i, m := range s.movable {
 		for _, o := range m.apart {

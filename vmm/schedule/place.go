@@ -53,7 +53,7 @@ func (r Rule) String() string {
 	return [...]string{"", "sites", "draining", "apart", "near", "unreachable", "memory", "space", "hardware"}[r]
 }
 
-// Request asks for the hosts of one machine of a World. A volume is a stopped machine.
+// Request asks for the hosts of one VM of a World. A volume is a stopped VM.
 type Request struct {
 	Machine string
 	Purpose Purpose
@@ -63,7 +63,7 @@ type Request struct {
 
 	IgnoreAffinity bool // near and apart yield
 	KeepNear       bool // near holds
-	// SoftNear and SoftApart name machines for affinity that only orders the hosts.
+	// SoftNear and SoftApart name VMs for affinity that only orders the hosts.
 	SoftNear, SoftApart []string
 }
 
@@ -73,7 +73,7 @@ type Ranking struct {
 	Rejected []Rejection // by site and name
 }
 
-// Candidate is a host that may take the machine.
+// Candidate is a host that may take the VM.
 type Candidate struct {
 	Host   string
 	Breaks []Rejection // the rules that yield for it
@@ -87,7 +87,7 @@ type Rejection struct {
 }
 
 // Place is the only function that chooses hosts: it filters them by the rules, and orders the rest by their scores.
-// Decide and Leave use its two halves for each machine in turn.
+// Decide and Leave use its two halves for each VM in turn.
 func Place(w *World, r Request) Ranking {
 	x := newIndex(w)
 	x.makeSets()
@@ -97,7 +97,7 @@ func Place(w *World, r Request) Ranking {
 	return Ranking{}
 }
 
-// PlaceAll is Place for all machines at r.From, by name. Each counts at its best host from then on.
+// PlaceAll is Place for all VMs at r.From, by name. Each counts at its best host from then on.
 func PlaceAll(w *World, r Request) (names []string, rankings []Ranking) {
 	x := newIndex(w)
 	x.makeSets()
@@ -121,7 +121,7 @@ func (x *index) allHosts() (list []*host) {
 	return list
 }
 
-// placeAndBook ranks all hosts, and counts the machine at the best one.
+// placeAndBook ranks all hosts, and counts the VM at the best one.
 func (x *index) placeAndBook(m *machine, r *Request) Ranking {
 	ranking := x.place(m, r, x.allHosts())
 	if len(ranking.Hosts) > 0 {
@@ -130,7 +130,7 @@ func (x *index) placeAndBook(m *machine, r *Request) Ranking {
 	return ranking
 }
 
-// place ranks some hosts for a machine.
+// place ranks some hosts for a VM.
 func (x *index) place(m *machine, r *Request, hosts []*host) (out Ranking) {
 	var fit []scored
 	for _, h := range hosts {
@@ -151,7 +151,7 @@ func (x *index) place(m *machine, r *Request, hosts []*host) (out Ranking) {
 	return out
 }
 
-// leaves reports whether the request takes a machine away from a host.
+// leaves reports whether the request takes a VM away from a host.
 func (r *Request) leaves(m *machine, h *host) bool {
 	return r.From != "" && h.IsAt(r.From) || h == m.at && r.Purpose != Create && r.Purpose != Rebalance
 }
@@ -173,7 +173,7 @@ func (r *Request) yields(rule Rule) bool {
 	return false
 }
 
-// filter returns the rules that a machine would break at a host.
+// filter returns the rules that a VM would break at a host.
 func (x *index) filter(m *machine, r *Request, h *host) (broken []Rejection) {
 	add := func(rule Rule, why string) { broken = append(broken, Rejection{h.Name, rule, why}) }
 	reserve := int64(0)
@@ -185,10 +185,10 @@ func (x *index) filter(m *machine, r *Request, h *host) (broken []Rejection) {
 	}
 	if r.Purpose == Rebalance {
 		if reserve = reserveBytes; h.Mark != 0 {
-			add(RuleDraining, "host "+h.Name+" takes no machines")
+			add(RuleDraining, "host "+h.Name+" takes no VMs")
 		}
 	} else if h.Mark == meta.MarkLeaving {
-		add(RuleDraining, "host "+h.Name+" is leaving, and takes no machines or volumes")
+		add(RuleDraining, "host "+h.Name+" is leaving, and takes no VMs or volumes")
 	}
 	if o := x.tooNear(m.apart, h); o != nil {
 		add(RuleApart, m.Name+" must be apart from "+o.Name)
@@ -223,12 +223,12 @@ func (m *Machine) CheckSites(sites []scstore.SiteID) error {
 	return nil
 }
 
-// hasSpace reports whether a host has the machine's data, or space for them and a reserve.
+// hasSpace reports whether a host has the VM's data, or space for them and a reserve.
 func (m *machine) hasSpace(h *host, reserve int64) bool {
 	return m.hasCopy(h) || h.diskBytes+m.DiskBytes+reserve <= h.FreeBytes
 }
 
-// tooNear returns one of some machines that a host is not apart from, or nil.
+// tooNear returns one of some VMs that a host is not apart from, or nil.
 func (x *index) tooNear(others []*machine, h *host) *machine {
 	if i := slices.IndexFunc(others, func(o *machine) bool { return x.together(h, o.planned) }); i >= 0 {
 		return others[i]
@@ -236,8 +236,8 @@ func (x *index) tooNear(others []*machine, h *host) *machine {
 	return nil
 }
 
-// tooFar returns a machine that must be near m, and stays at another site than h or could not follow it there; or
-// nil. The scheduler moves such machines as one set instead.
+// tooFar returns a VM that must be near m, and stays at another site than h or could not follow it there; or
+// nil. The scheduler moves such VMs as one set instead.
 func (x *index) tooFar(m *machine, r *Request, h *host) *machine {
 	for _, o := range m.near {
 		switch follows := o.planned != nil && r.Purpose != Migrate && r.leaves(m, o.planned); {
@@ -316,7 +316,7 @@ func (m *machine) compare(a, b *host) int {
 		before(m.hasCopy(a), m.hasCopy(b)), cmp.Compare(left(b), left(a)))
 }
 
-// crowds reports whether a machine would find too few processors at another host.
+// crowds reports whether a VM would find too few processors at another host.
 func (m *machine) crowds(h *host) bool {
 	return h != m.at && !h.Unmeasured && m.Runs && (h.Load >= float64(h.CPUs) || m.CPUs > h.CPUs)
 }
@@ -346,7 +346,7 @@ func (r Ranking) Rule() (last Rule) {
 	return last
 }
 
-// Err returns nil if there is a host. Errors: ErrInvalid for a rule of the machine, ErrNoSpace, ErrUnreachable;
+// Err returns nil if there is a host. Errors: ErrInvalid for a rule of the VM, ErrNoSpace, ErrUnreachable;
 // ErrNotFound if the request includes no host.
 func (r Ranking) Err() error {
 	if len(r.Hosts) > 0 {

@@ -19,7 +19,7 @@ import (
 
 const gib = 1 << 30
 
-// world has three sites, a to c, with one host each. Its machine web runs at a1, and has its clients at b.
+// world has three sites, a to c, with one host each. Its VM web runs at a1, and has its clients at b.
 func world() *schedule.World {
 	w := &schedule.World{Majority: true, Check: true, Trips: schedule.Trips{{"a", "b"}: 80, {"a", "c"}: 200, {"b", "c"}: 150}}
 	for _, site := range []scstore.SiteID{"a", "b", "c"} {
@@ -94,8 +94,8 @@ func TestDecide_SaysWhatMovesAndWhy(t *testing.T) {
 		{"a1 has no fresh measurements", "", func(w w, _ m) { w.Hosts[0].Stale = true }},
 		{"b1 has no fresh measurements", "", func(w w, _ m) { w.Hosts[1].Stale = true }},
 		{"no majority", "", func(w w, _ m) { w.Majority = false }},
-		{"other machines move first", "", func(w w, _ m) { w.Moving = true }},
-		{"other machines move first", "busier>b1", func(w w, _ m) { add(w, "busier", "a1", schedule.Flow{Site: "b", BytesPerSecond: 1e6}) }},
+		{"other VMs move first", "", func(w w, _ m) { w.Moving = true }},
+		{"other VMs move first", "busier>b1", func(w w, _ m) { add(w, "busier", "a1", schedule.Flow{Site: "b", BytesPerSecond: 1e6}) }},
 		{"is advise", "", func(_ w, m m) { m.Rules.Mode = schedules.Advise }},
 		{"not scheduled", "", func(_ w, m m) { m.Rules.Mode = schedules.Off }},
 		{"only during 22:00-06:00", "", func(w w, m m) { w.Minute, m.Rules.Hours = 6*60, schedules.Hours{From: 22 * 60, To: 6 * 60} }},
@@ -122,7 +122,7 @@ func TestDecide_SaysWhatMovesAndWhy(t *testing.T) {
 		}},
 		{"may be taken soon", "web>a1", func(w w, m m) { m.Host, w.Hosts[1].Mark = "b1", meta.MarkRisk }},
 		{"is advise", "", func(w w, m m) { w.Hosts[0].Mark, m.Rules.Mode = meta.MarkRisk, schedules.Advise }},
-		{"takes no machines", "", func(w w, _ m) { w.Hosts[1].Mark = meta.MarkRisk }},
+		{"takes no VMs", "", func(w w, _ m) { w.Hosts[1].Mark = meta.MarkRisk }},
 		{"is leaving", "", func(w w, _ m) { w.Hosts[0].Mark = meta.MarkLeaving }},
 		{"no host that stays has a copy", "web>b1", func(w w, _ m) { w.Hosts[0].Spot = true }},
 		{"costs 0.025 an hour at c1", "web>c1", func(w w, m m) { m.Flows, w.Prices = nil, prices("site a 1\nsite b 1\nsite c 0.1\ntraffic a c 0.02") }},
@@ -303,7 +303,7 @@ func BenchmarkDecide_1000MachinesAt20Sites(b *testing.B) {
 	}
 }
 
-// BenchmarkMeter_1000Machines counts a minute of 20 sites and 5 other machines each, and ten times as many.
+// BenchmarkMeter_1000Machines counts a minute of 20 sites and 5 other VMs each, and ten times as many.
 func BenchmarkMeter_1000Machines(b *testing.B) {
 	for _, times := range []int{1, 10} {
 		b.Run(fmt.Sprint(times, "x"), func(b *testing.B) {

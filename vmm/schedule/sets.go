@@ -9,16 +9,16 @@ import (
 	"scstore/consensus/meta/schedules"
 )
 
-// Two machines talk much if their traffic is this part of all traffic of one of them, and has this rate.
+// Two VMs talk much if their traffic is this part of all traffic of one of them, and has this rate.
 const (
 	muchShare = 0.25
 	muchRate  = 1000 // bytes a second
 
-	// MaxSet is how many machines traffic joins to one set. Rules can join more.
+	// MaxSet is how many VMs traffic joins to one set. Rules can join more.
 	MaxSet = 16
 )
 
-// set has machines that move as one.
+// set has VMs that move as one.
 type set struct {
 	members []*machine // those that talk most follow each other
 	movable []*machine // without those whose mode is Off, or that have no host
@@ -35,7 +35,7 @@ func (s *set) join(o *set) {
 	}
 }
 
-// joinNear gives each machine a set, with those that rules put near it.
+// joinNear gives each VM a set, with those that rules put near it.
 func (x *index) joinNear() {
 	for _, m := range x.machines {
 		m.set = &set{members: []*machine{m}, first: m}
@@ -49,7 +49,7 @@ func (x *index) joinNear() {
 	}
 }
 
-// makeSets returns the sets by their first machine. Traffic joins the busiest pairs first, and none that
+// makeSets returns the sets by their first VM. Traffic joins the busiest pairs first, and none that
 // rules keep apart.
 func (x *index) makeSets() (sets []*set) {
 	x.joinNear()
@@ -81,14 +81,14 @@ func (x *index) makeSets() (sets []*set) {
 	return sets
 }
 
-// allowed returns the sites at which all of these machines may be.
+// allowed returns the sites at which all of these VMs may be.
 func (x *index) allowed(members []*machine) []*site {
 	return slices.DeleteFunc(slices.Clone(x.sites), func(s *site) bool {
 		return slices.ContainsFunc(members, func(m *machine) bool { return !m.Rules.Allows(s.name) })
 	})
 }
 
-// contradiction returns why machines cannot be at one site; empty if they can.
+// contradiction returns why VMs cannot be at one site; empty if they can.
 func (x *index) contradiction(members []*machine) string {
 	for _, m := range members {
 		if i := slices.IndexFunc(m.apart, func(o *machine) bool { return slices.Contains(members, o) }); i >= 0 {
@@ -110,7 +110,7 @@ func (x *index) contradiction(members []*machine) string {
 	return fmt.Sprintf("%s must be near each other, and no site is allowed for all of them", strings.Join(confined, " and "))
 }
 
-// Contradictions returns a sentence for each group of rules that cannot hold together. It finds machines that
+// Contradictions returns a sentence for each group of rules that cannot hold together. It finds VMs that
 // are near and apart, that have no site, and pairs that are apart and have only the same site.
 func Contradictions(w *World) (list []string) {
 	x := newIndex(w)

@@ -7,30 +7,30 @@ import (
 	"scstore/consensus/meta/schedules"
 )
 
-// reserveBytes stay free on a host's disk after a machine has arrived.
+// reserveBytes stay free on a host's disk after a VM has arrived.
 const reserveBytes = 1 << 30
 
 // option is one way to place a set.
 type option struct {
 	site    *site
-	hosts   []*host // of its movable machines; nil: see why
+	hosts   []*host // of its movable VMs; nil: see why
 	why     string
 	ms      float64
 	perHour float64
 	bytes   int64   // that the moves send
 	price   float64 // of these
-	spot    bool    // a machine goes to a host that can be taken
+	spot    bool    // a VM goes to a host that can be taken
 }
 
 // traffic is the sum of a set's flows at certain places.
 type traffic struct {
-	rate    float64 // bytes a second, without those between its machines at one site now
+	rate    float64 // bytes a second, without those between its VMs at one site now
 	ms      float64 // mean round trip
 	perHour float64
 }
 
-// trafficAt adds up the flows of a set whose movable machines are at a site, or where they are if that is nil.
-// Other machines count where they are: their planned moves may be advice that nobody follows.
+// trafficAt adds up the flows of a set whose movable VMs are at a site, or where they are if that is nil.
+// Other VMs count where they are: their planned moves may be advice that nobody follows.
 func (s *set) trafficAt(to *site) (t traffic) {
 	place := func(m *machine) *site {
 		if to != nil && m.set == s && m.Rules.Mode != schedules.Off {
@@ -69,7 +69,7 @@ func (s *set) present() option {
 	return o
 }
 
-// weigh returns the option of moving a set to a site. Machines that are there keep their hosts, unless thrifty.
+// weigh returns the option of moving a set to a site. VMs that are there keep their hosts, unless thrifty.
 func (x *index) weigh(s *set, to *site, thrifty bool) option {
 	t := s.trafficAt(to)
 	o := option{site: to, ms: t.ms, perHour: t.perHour, why: x.barred(s, to)}
@@ -117,7 +117,7 @@ func (x *index) barred(s *set, to *site) string {
 	return ""
 }
 
-// pick returns the best host of a site for a machine, or why there is none.
+// pick returns the best host of a site for a VM, or why there is none.
 func (x *index) pick(m *machine, at *site, thrifty bool) (best *host, why string) {
 	r := x.place(m, &Request{Purpose: Rebalance}, at.hosts)
 	switch {

@@ -19,14 +19,14 @@ type World struct {
 	Majority bool // the deciding host has one
 	Moving   bool // an earlier decision is being carried out
 
-	Evictions map[string][]time.Duration // by host: how long ago it had to give up a machine, in any order
+	Evictions map[string][]time.Duration // by host: how long ago it had to give up a VM, in any order
 
 	Streaks map[string]Streak // from the plan of the last check
 	Check   bool              // this is a regular check: it counts for the streaks
-	Explain string            // a machine for which the plan lists all sites
+	Explain string            // a VM for which the plan lists all sites
 }
 
-// Host is a host that can run machines.
+// Host is a host that can run VMs.
 type Host struct {
 	Name        string
 	Site        scstore.SiteID
@@ -41,7 +41,7 @@ type Host struct {
 	Offers      []string // the hardware that it has for VMs; nil: unknown, and taken to suffice
 }
 
-// Lacks returns those of a machine's Needs that the host is known to lack.
+// Lacks returns those of a VM's Needs that the host is known to lack.
 func (h *Host) Lacks(needs []string) (list []string) {
 	for _, part := range needs {
 		if h.Offers != nil && !slices.Contains(h.Offers, part) {
@@ -88,9 +88,9 @@ type Streak struct {
 	Checks int
 }
 
-// Plan says where the machines should be.
+// Plan says where the VMs should be.
 type Plan struct {
-	Verdicts []Verdict // one for each machine, by name
+	Verdicts []Verdict // one for each VM, by name
 	Sets     []Set     // that should move, the first one first
 	Due      *Set      // the one of them that should move now; nil: none
 	Streaks  map[string]Streak
@@ -98,7 +98,7 @@ type Plan struct {
 	Cost     Cost
 }
 
-// Verdict is the plan for one machine.
+// Verdict is the plan for one VM.
 type Verdict struct {
 	Machine string
 	From    string // its host
@@ -107,25 +107,25 @@ type Verdict struct {
 	Reason  string   // why it moves, or why it stays
 	Wait    string   // why it does not move now
 	Advice  string   // what a person should do about it
-	With    []string // the other machines of its set
+	With    []string // the other VMs of its set
 
 	NowMs, ThenMs float64 // mean round trip of the set's clients; 0 without any
 	Bytes         int64   // that the move sends
 	Price         float64 // of these bytes
 }
 
-// Set is the move of machines that belong together.
+// Set is the move of VMs that belong together.
 type Set struct {
 	Cause   schedules.Cause
 	Reason  string
-	Moves   []Verdict // machines that talk most with each other follow each other
-	Blocked bool      // a machine that must be apart from them has to move first
+	Moves   []Verdict // VMs that talk most with each other follow each other
+	Blocked bool      // a VM that must be apart from them has to move first
 }
 
-// Option is what a site would mean for a machine's set.
+// Option is what a site would mean for a VM's set.
 type Option struct {
 	Site    scstore.SiteID
-	Host    string // that would get the machine; empty: see Why
+	Host    string // that would get the VM; empty: see Why
 	Why     string // the set cannot be there
 	Ms      float64
 	PerHour float64 // the set's share of its hosts' prices, and its traffic between sites
@@ -134,10 +134,10 @@ type Option struct {
 // Cost is money, in the currency of the prices.
 type Cost struct {
 	Hosts    float64 // an hour, for all of them
-	Machines float64 // the part of Hosts that machines use, by memory
-	Traffic  float64 // an hour, of machines between sites
+	Machines float64 // the part of Hosts that VMs use, by memory
+	Traffic  float64 // an hour, of VMs between sites
 
 	MachinesThen, TrafficThen float64  // the same after all planned moves
 	Moves                     float64  // once, for these moves
-	Freed                     []string // hosts with a price whose last machine would leave
+	Freed                     []string // hosts with a price whose last VM would leave
 }

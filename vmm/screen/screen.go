@@ -1,5 +1,5 @@
 // Package screen keeps the connection of a VNC viewer open while the server behind it is replaced, as when a
-// machine moves. The viewer only gets whole messages, and each new server is told what the viewer has told
+// VM moves. The viewer only gets whole messages, and each new server is told what the viewer has told
 // the first one. Neither end is asked for a password: the caller has admitted the viewer.
 //
 // Sources: RFC 6143; https://github.com/rfbproto/rfbproto for Tight and QEMU's key events.

@@ -14,7 +14,7 @@ import (
 
 // Limits, in bytes.
 const (
-	MaxMessage = 32 << 20 // twice the memory of a machine's graphics card
+	MaxMessage = 32 << 20 // twice the memory of a VM's graphics card
 	maxText    = 1 << 20  // of a clipboard or a name
 )
 

@@ -13,7 +13,7 @@ import (
 //	membership   project, 1 role
 //	token        32 digest, 1 kind, note, 8 time, 8 end
 //	project      16 id, name, amount, networks, reservations
-//	amount       8 volumes, 8 bytes, 8 machines, 8 memory, 8 processors
+//	amount       8 volumes, 8 bytes, 8 VMs, 8 memory, 8 processors
 //	reservation  16 id, amount, 8 end
 
 // Wire implements subject.Part.

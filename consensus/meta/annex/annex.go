@@ -1,5 +1,5 @@
-// Package annex is the subject of the replicated state that has what doors keep beside the cluster's own records:
-// the flavors and shown names of the OpenStack door, for example. The state does not look into the entries. Only
+// Package annex is a key-value store in the replicated state, for what front ends keep beside the cluster's own records:
+// the flavors and shown names of the OpenStack API, for example. The state does not look into the entries. Only
 // the namespace group has it, from meta.LevelAnnex on.
 //
 // Invariants:

@@ -7,7 +7,7 @@ import (
 	"scstore/consensus/meta/internal/subject"
 )
 
-// Volumes are the volumes of the group, which machines have as disks.
+// Volumes are the volumes of the group, which VMs have as disks.
 type Volumes interface {
 	// Writable returns CodeOK with the id, fence and head of a volume, or why it cannot be written.
 	Writable(scstore.VolumeID) subject.Result
@@ -33,7 +33,7 @@ type State struct {
 // Subject is a State with the methods that only package meta and other subjects call.
 type Subject struct{ *State }
 
-// Init makes s the state of a new group. unnamed is called when a machine has lost its name.
+// Init makes s the state of a new group. unnamed is called when a VM has lost its name.
 func Init(s *State, group *subject.Group, volumes Volumes, unnamed func(name string)) Subject {
 	*s = State{
 		group:   group,

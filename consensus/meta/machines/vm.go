@@ -66,7 +66,7 @@ type VMReport struct {
 }
 
 // VM is a virtual machine. It runs at the host that owns all of its volumes, which are in
-// its group. So whatever moves the volumes moves the machine, in the same log entry.
+// its group. So whatever moves the volumes moves the VM, in the same log entry.
 type VM struct {
 	ID          VMID
 	Name        string // as in the namespace (NameVM)
@@ -345,6 +345,9 @@ type PlacedVM struct {
 	Disk   scstore.DiskID // empty if no host owns all of them
 	Moving bool           // a hand-off of them is intended
 }
+
+// Host returns the host that owns all its disks, or "".
+func (v PlacedVM) Host() scstore.HostID { return v.Disk }
 
 func (s *State) placed(v *VM) PlacedVM {
 	return PlacedVM{VM: v.Clone(), Disk: s.vmDisk(v), Moving: s.vmMoves(v)}

@@ -22,7 +22,7 @@ const (
 	MarkLeaving MarkKind = 2
 )
 
-// Mark says that a host takes no new machines. The zero value is no mark. The host itself ends it.
+// Mark says that a host takes no new VMs. The zero value is no mark. The host itself ends it.
 type Mark struct {
 	Kind    MarkKind
 	Noticed bool   // its provider has said so, and may withdraw it

@@ -9,7 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // MaxExposed is the maximum of exposed ports of a cluster.

@@ -54,7 +54,7 @@ const (
 )
 
 // Place says where a port is. That of a virtual machine is at the host that owns a disk of the
-// machine. So the log entry that hands over the disk moves the port too.
+// VM. So the log entry that hands over the disk moves the port too.
 type Place struct {
 	Kind   PortKind
 	Host   scstore.DiskID   // empty for PortSocket

@@ -14,10 +14,10 @@ const (
 	MaxDecisions = 256 // that are kept; the oldest is forgotten first
 	MaxMoves     = 64  // of a decision
 	MaxRests     = 1 << 16
-	MaxTextBytes = 512 // of a reason, an error or an asker
+	MaxTextBytes = 512 // of a reason, an error or a caller
 )
 
-// Cause is the kind of reason for which machines move.
+// Cause is the kind of reason for which VMs move.
 type Cause uint8
 
 // The causes; stored, never renumber.
@@ -35,13 +35,13 @@ func (c Cause) String() string {
 	return [...]string{"", "latency", "cost", "rule", "risk", "leaving", "hand"}[c]
 }
 
-// Move is the move of one machine.
+// Move is the move of one VM.
 type Move struct {
 	Machine  string
 	From, To scstore.DiskID
 }
 
-// Decision says that machines move together, and why.
+// Decision says that VMs move together, and why.
 type Decision struct {
 	Number uint64         // ascending; Decide ignores it
 	Host   scstore.DiskID // that carries it out
@@ -54,7 +54,7 @@ type Decision struct {
 	Error  string // why it was not, or not completely
 }
 
-// Rest is a time in which the scheduler leaves a machine alone.
+// Rest is a time in which the scheduler leaves a VM alone.
 type Rest struct {
 	Machine  string
 	Cause    Cause  // of its last move
@@ -64,13 +64,13 @@ type Rest struct {
 }
 
 // Decide records a decision. Result.Number is its number. One that is not open is about moves that have ended:
-// their machines rest as after Conclude. Errors: ErrBusy if it is open, and so is another one (I1).
+// their VMs rest as after Conclude. Errors: ErrBusy if it is open, and so is another one (I1).
 type Decide struct {
 	Decision
 	RestMs int64
 }
 
-// Conclude records the end of the open decision. Its machines rest for RestMs. Errors: ErrBusy if it is not open.
+// Conclude records the end of the open decision. Its VMs rest for RestMs. Errors: ErrBusy if it is not open.
 type Conclude struct {
 	Number uint64
 	Error  string
@@ -157,7 +157,7 @@ func (s *State) Open() (Decision, bool) {
 	return Decision{}, false
 }
 
-// Rest returns the rest of a machine; the zero value if it has none, and no move has failed.
+// Rest returns the rest of a VM; the zero value if it has none, and no move has failed.
 func (s *State) Rest(machine string) Rest {
 	if r := s.rests[machine]; r != nil {
 		return *r

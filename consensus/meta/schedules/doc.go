@@ -8,5 +8,5 @@
 // Invariants:
 //
 //	I1 at most one decision is open
-//	I2 a machine that loses its name leaves no policy, rule or rest behind
+//	I2 a VM that loses its name leaves no policy, rule or rest behind
 package schedules

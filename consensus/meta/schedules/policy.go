@@ -13,7 +13,7 @@ import (
 // The limits.
 const (
 	MaxPolicies    = 1 << 14
-	MaxRules       = 32 // machines or sites in one list of a policy
+	MaxRules       = 32 // VMs or sites in one list of a policy
 	MaxPriority    = 100
 	MaxPricesBytes = 64 << 10
 
@@ -21,7 +21,7 @@ const (
 	MinutesOfDay  = 24 * 60
 )
 
-// Mode says what the scheduler does about a machine. A lower one allows less.
+// Mode says what the scheduler does about a VM. A lower one allows less.
 type Mode uint8
 
 // The modes; stored, never renumber.
@@ -37,14 +37,14 @@ func (m Mode) String() string { return [...]string{"", "off", "advise", "auto"}[
 // Hours is a part of each day, in minutes after midnight UTC. It may span midnight.
 type Hours struct{ From, To uint16 }
 
-// Policy is what people have said about a machine, or about all machines in a folder. A zero field says nothing.
+// Policy is what people have said about a VM, or about all VMs in a folder. A zero field says nothing.
 type Policy struct {
-	Name     string // of a machine; of a folder with a slash at its end; "/" for all machines
+	Name     string // of a VM; of a folder with a slash at its end; "/" for all VMs
 	Mode     Mode
 	Hours    Hours            // in which it may be moved
 	Priority uint8            // higher ones leave a host first
-	Near     []string         // machines at whose site it runs; ascending, as the next two
-	Apart    []string         // machines at whose site it does not run
+	Near     []string         // VMs at whose site it runs; ascending, as the next two
+	Apart    []string         // VMs at whose site it does not run
 	Sites    []scstore.SiteID // where it may be
 
 	By Ranks // only SetPolicyBy records them
@@ -58,7 +58,7 @@ func (p Policy) IsZero() bool {
 // IsFolder reports whether it is the policy of a folder.
 func (p Policy) IsFolder() bool { return strings.HasSuffix(p.Name, "/") }
 
-// SetPolicy replaces the policy of a name. With Wake, the rest of that machine ends. Errors: ErrNoSpace.
+// SetPolicy replaces the policy of a name. With Wake, the rest of that VM ends. Errors: ErrNoSpace.
 type SetPolicy struct {
 	Policy
 	Wake bool
@@ -74,7 +74,7 @@ func (p Policy) validate() error {
 	case p.By.Highest() > scstore.RankClusterAdmin:
 		return fmt.Errorf("rank %d: %w", p.By.Highest(), scstore.ErrInvalid)
 	case max(len(p.Near), len(p.Apart), len(p.Sites)) > MaxRules:
-		return fmt.Errorf("a rule with more than %d machines or sites: %w", MaxRules, scstore.ErrInvalid)
+		return fmt.Errorf("a rule with more than %d VMs or sites: %w", MaxRules, scstore.ErrInvalid)
 	}
 	errs := []error{subject.ValidateRising("machines", p.Near), subject.ValidateRising("machines", p.Apart), subject.ValidateRising("sites", p.Sites)}
 	if p.Name != "/" {
@@ -142,7 +142,7 @@ func (s *State) Policies() (list []Policy) {
 	return list
 }
 
-// Naming returns the policies whose affinity rules name a machine, by name.
+// Naming returns the policies whose affinity rules name a VM, by name.
 func (s *State) Naming(machine string) (list []Policy) {
 	for _, p := range s.policies {
 		if slices.Contains(p.Near, machine) || slices.Contains(p.Apart, machine) {
@@ -153,19 +153,19 @@ func (s *State) Naming(machine string) (list []Policy) {
 	return list
 }
 
-// Rules is a machine's policy, joined with those of its folders.
+// Rules is a VM's policy, joined with those of its folders.
 type Rules struct {
 	Policy        // its Mode and Priority are set
 	Confined bool // Sites counts even if it is empty: no site is in all lists
 }
 
-// Allows reports whether the machine may be at a site.
+// Allows reports whether the VM may be at a site.
 func (r *Rules) Allows(site scstore.SiteID) bool {
 	return !r.Confined || slices.Contains(r.Sites, site)
 }
 
-// RulesOf joins the policies of a machine and its folders. The nearest one sets the mode, the hours and the
-// priority. All rules hold: a machine cannot go to a site that one of its folders leaves out.
+// RulesOf joins the policies of a VM and its folders. The nearest one sets the mode, the hours and the
+// priority. All rules hold: a VM cannot go to a site that one of its folders leaves out.
 func RulesOf(machine string, policy func(name string) Policy) Rules {
 	r := Rules{Policy: Policy{Name: machine, Mode: Advise, Priority: UsualPriority}}
 	join := func(p Policy) {

@@ -86,7 +86,7 @@ func (s Subject) Check() error {
 	return nil
 }
 
-// Forget removes a machine from policies and rests (I2).
+// Forget removes a VM from policies and rests (I2).
 func (s Subject) Forget(machine string) {
 	delete(s.policies, machine)
 	delete(s.rests, machine)
@@ -104,7 +104,7 @@ func (s Subject) Forget(machine string) {
 
 var _ subject.Lessor = Subject{}
 
-// Leases implements subject.Lessor. The machines of one decision share their lease.
+// Leases implements subject.Lessor. The VMs of one decision share their lease.
 func (s Subject) Leases(f func(l subject.Lease, ms int64)) {
 	for _, r := range s.rests {
 		if r.LeftMs > 0 {

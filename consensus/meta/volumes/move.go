@@ -7,7 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // Limits of hand-offs.
@@ -391,7 +391,7 @@ func (o HandOff) wire(c *subject.Codec) subject.Op {
 		c.Position(&h.Final)
 		c.Fixed(h.Digest[:])
 	})
-	c.Absent() // where the ports of the machine are from now on
+	c.Absent() // where the ports of the VM are from now on
 	return o
 }
 

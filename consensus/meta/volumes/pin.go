@@ -7,7 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // PutPin keeps a position alive for the pin's lease, or renews a pin with the same id,

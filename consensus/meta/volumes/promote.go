@@ -72,7 +72,7 @@ type Renew struct {
 
 // TakeOver is a Revoke by the cluster instead of a person: the proposer has measured that
 // the owner's session has expired since renewal N. From subject.LevelFailover on, it revokes all volumes of a
-// machine or none: the owner has accepted a lease for each, and that of ID is the longest. Errors: those of Revoke, ErrBusy if the
+// VM or none: the owner has accepted a lease for each, and that of ID is the longest. Errors: those of Revoke, ErrBusy if the
 // session was renewed meanwhile, ErrInvalid if the placement does not allow it.
 type TakeOver struct {
 	ID    scstore.VolumeID

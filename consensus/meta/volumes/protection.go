@@ -181,7 +181,7 @@ func (o DateInSync) apply(s *State) subject.Result {
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
 
-// takeOver revokes a volume, with the others of its machine.
+// takeOver revokes a volume, with the others of its VM.
 func (s *State) takeOver(v *volume) subject.Result {
 	var all []*volume
 	for _, id := range s.machines.Together(v.ID) {

@@ -5,7 +5,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // CreateVolume creates a volume, which gets its name later (Make). If the base is in

@@ -20,15 +20,15 @@ const (
 
 // Machines are the virtual machines of the group, which have volumes as disks.
 type Machines interface {
-	// Uses reports whether a volume is a disk of a machine.
+	// Uses reports whether a volume is a disk of a VM.
 	Uses(scstore.VolumeID) bool
-	// CheckMove returns CodeOK if the machines allow a hand-off of the volumes, or else the refusal.
+	// CheckMove returns CodeOK if the VMs allow a hand-off of the volumes, or else the refusal.
 	CheckMove(from scstore.DiskID, moved []scstore.VolumeID) subject.Result
 	// Resume is called when the hand-off of the volumes is decided.
 	Resume(moved []scstore.VolumeID)
 	// EndRun is called before the owner's right to write a volume is revoked: by the cluster, or by a person.
 	EndRun(id scstore.VolumeID, byCluster bool)
-	// Together returns the volumes of the machine that has a volume, ascending; without a machine, the volume.
+	// Together returns the volumes of the VM that has a volume, ascending; without a VM, the volume.
 	Together(scstore.VolumeID) []scstore.VolumeID
 }
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"scstore"
-	"scstore/fs/door"
+	"scstore/fs/blockdev"
 )
 
 const blockSize = scstore.BlockSize
@@ -19,7 +19,7 @@ type Device struct {
 	blocks map[int64][]byte // those with data, by number
 }
 
-var _ door.Device = (*Device)(nil)
+var _ blockdev.Device = (*Device)(nil)
 
 // NewDevice returns an empty disk.
 func NewDevice(size int64) *Device { return &Device{size: size, blocks: map[int64][]byte{}} }

@@ -25,9 +25,9 @@ const (
 // host's identity has its disk id there, so neither is taken for the other.
 const accountPath = "/account/"
 
-// RequestDoors returns a request for the certificate with which a host serves clients over
+// RequestServer returns a request for the certificate with which a host serves clients over
 // TLS. They reach it under these DNS names and IP addresses, at least one.
-func RequestDoors(key *ecdsa.PrivateKey, names []string) ([]byte, error) {
+func RequestServer(key *ecdsa.PrivateKey, names []string) ([]byte, error) {
 	template := &x509.CertificateRequest{}
 	for _, name := range names {
 		if ip := net.ParseIP(name); ip != nil {
@@ -53,7 +53,7 @@ func RequestedAccount(request []byte) (string, error) {
 	return name, nil
 }
 
-// Certify signs a certificate for what a request names: the doors of a host, or an account. No
+// Certify signs a certificate for what a request names: the servers of a host, or an account. No
 // host accepts it as that of another host. Errors: as Issue.
 func (a *Authority) Certify(request []byte, now time.Time) ([]byte, error) {
 	if a.key == nil {
@@ -118,4 +118,11 @@ func createRequest(template *x509.CertificateRequest, key *ecdsa.PrivateKey) ([]
 		return nil, fmt.Errorf("make a certificate request: %v: %w", err, scstore.ErrInvalid)
 	}
 	return der, nil
+}
+
+// RequestDoors is RequestServer.
+//
+// Deprecated: use RequestServer.
+func RequestDoors(key *ecdsa.PrivateKey, names []string) ([]byte, error) {
+	return RequestServer(key, names)
 }

@@ -14,7 +14,7 @@ import (
 	"scstore"
 )
 
-// requestFor returns a request for the doors of a host, or for an account.
+// requestFor returns a request for the servers of a host, or for an account.
 func requestFor(t *testing.T, account string, names ...string) []byte {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -22,7 +22,7 @@ func requestFor(t *testing.T, account string, names ...string) []byte {
 		t.Fatal(err)
 	}
 	if len(names) > 0 {
-		der, err := RequestDoors(key, names)
+		der, err := RequestServer(key, names)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +49,7 @@ func certify(t *testing.T, a *Authority, request []byte, now time.Time) *x509.Ce
 	return cert
 }
 
-func TestCertify_AccountsAndDoorsAndHostsAreNotMistakenForEachOther(t *testing.T) {
+func TestCertify_AccountsAndServersAndHostsAreNotMistakenForEachOther(t *testing.T) {
 	a, err := New(testCluster, testNow)
 	if err != nil {
 		t.Fatal(err)
@@ -84,11 +84,11 @@ func TestCertify_AccountsAndDoorsAndHostsAreNotMistakenForEachOther(t *testing.T
 	door := certify(t, a, requestFor(t, "", "ams1", "192.0.2.1", "::1"), testNow)
 	for name, good := range map[string]bool{"ams1": true, "192.0.2.1": true, "::1": true, "ams2": false, "192.0.2.2": false} {
 		if err := door.VerifyHostname(name); (err == nil) != good {
-			t.Errorf("door as %s: %v", name, err)
+			t.Errorf("front end as %s: %v", name, err)
 		}
 	}
 	if id, err := a.Verify(door.Raw, testNow); err == nil {
-		t.Errorf("a door is taken for host %v", id)
+		t.Errorf("a front end is taken for host %v", id)
 	}
 	for name, cert := range map[string]*x509.Certificate{"door": door, "host": host, "authority": a.cert} {
 		if got, err := a.Account(cert, testNow); !errors.Is(err, scstore.ErrDenied) {
@@ -99,7 +99,7 @@ func TestCertify_AccountsAndDoorsAndHostsAreNotMistakenForEachOther(t *testing.T
 
 func TestRequestedAccount_RefusesOtherRequests(t *testing.T) {
 	for name, der := range map[string][]byte{
-		"no name": requestFor(t, ""), "a long one": requestFor(t, strings.Repeat("x", MaxAccountBytes+1)), "a door": requestFor(t, "", "ams1"), "no request": []byte("x"),
+		"no name": requestFor(t, ""), "a long one": requestFor(t, strings.Repeat("x", MaxAccountBytes+1)), "a front end": requestFor(t, "", "ams1"), "no request": []byte("x"),
 	} {
 		if got, err := RequestedAccount(der); !errors.Is(err, scstore.ErrInvalid) {
 			t.Errorf("%s: got %q, %v", name, got, err)

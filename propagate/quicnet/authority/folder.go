@@ -13,7 +13,7 @@ import (
 
 	"scstore"
 	"scstore/fs/block/disk"
-	"scstore/internal/shell"
+	"scstore/internal/base/shell"
 )
 
 // The files of a host's folder, in PEM form with a checksum (disk.Seal). The host's

@@ -11,7 +11,7 @@ import (
 const (
 	MaxHosts       = 4096 // including removed ones; beyond it, the one that was removed first is forgotten
 	MaxSnapshots   = 1024 // of a volume
-	MaxMoveVolumes = 64   // of one hand-off: the disks of one machine
+	MaxMoveVolumes = 64   // of one hand-off: the disks of one VM
 	MaxAcks        = 512  // of one report
 )
 

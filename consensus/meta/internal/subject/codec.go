@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"scstore"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // CodecMode selects what a codec does with fields.

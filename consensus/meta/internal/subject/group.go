@@ -46,14 +46,14 @@ type Level uint64
 
 // The levels; stored, never renumber.
 const (
-	LevelFirst    Level = 0  // release 1f40248
+	LevelFirst    Level = 0  // release 0.1
 	LevelXattrs   Level = 1  // MaxXattrBytes is for one extended attribute, not for all of an inode
 	LevelAccounts Level = 2  // the namespace has users and projects
-	LevelDevices  Level = 3  // machines have settings, and can be changed
+	LevelDevices  Level = 3  // VMs have settings, and can be changed
 	LevelGateways Level = 4  // networks have gateways, public addresses and rules
 	LevelSchedule Level = 5  // the scheduler has policies and decisions; hosts can leave
-	LevelAnnex    Level = 6  // doors keep entries, and networks have name servers
-	LevelFailover Level = 7  // placements have a timing, owners have leases, and machines are taken over
+	LevelAnnex    Level = 6  // front ends keep entries, and networks have name servers
+	LevelFailover Level = 7  // placements have a timing, owners have leases, and VMs are taken over
 	LevelOrigins  Level = 8  // VM snapshots name their disks, restrictions their role, and tokens their parent
 	LevelVoters   Level = 9  // a host can lose its vote, and a cluster has more than 64 hosts
 	LevelIdentity Level = 10 // VMs have a generation, and clones the serial numbers of their sources
@@ -73,5 +73,5 @@ const (
 	BugRevokedCommits     // a commit under a revoked fence is accepted
 	BugBothWin            // Cancel wins after HandOff
 	BugDroppedPin         // a pin is confirmed but not kept
-	BugOtherRefusal       // a refusal names another port at each host, as in release 1f40248
+	BugOtherRefusal       // a refusal names another port at each host, as in release 0.1
 )

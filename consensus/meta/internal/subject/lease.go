@@ -25,7 +25,7 @@ const (
 	LeasePin   LeaseKind = 3 // a pin
 	// LeaseOrphan keeps a file without a name that may be open.
 	LeaseOrphan LeaseKind = 4
-	// LeaseRest keeps the scheduler from moving machines.
+	// LeaseRest keeps the scheduler from moving VMs.
 	LeaseRest LeaseKind = 5
 )
 

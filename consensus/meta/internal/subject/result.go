@@ -210,7 +210,7 @@ var codes = [...]struct {
 	CodeNotInSubnet:     {"the address is outside of the subnet, or reserved in it", scstore.ErrInvalid, ""},
 	CodeNoVM:            {"no such virtual machine", scstore.ErrNotFound, "list them with scstore vm ls"},
 	CodeVMRuns:          {"its virtual machine runs", scstore.ErrBusy, "move it with scstore vm migrate, or stop it first"},
-	CodeVMDisk:          {"it is a disk of a virtual machine", scstore.ErrBusy, "see scstore vm ls; scstore vm rm removes a machine"},
+	CodeVMDisk:          {"it is a disk of a virtual machine", scstore.ErrBusy, "see scstore vm ls; scstore vm rm removes a VM"},
 	CodeVMApart:         {"the disks are owned by several hosts", scstore.ErrInvalid, "move them to one host with scstore volume move"},
 	CodeVMTogether:      {"its virtual machine has other disks, which move with it", scstore.ErrInvalid, "move all of them with scstore vm migrate"},
 	CodeRestricted:      {"a higher role has set this restriction", scstore.ErrDenied, "ask an admin to change it"},

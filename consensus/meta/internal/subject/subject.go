@@ -2,7 +2,7 @@ package subject
 
 import (
 	"scstore"
-	"scstore/internal/invariant"
+	"scstore/internal/base/invariant"
 )
 
 // Part is a subject as package meta drives it. Every state has every part, whatever its group.

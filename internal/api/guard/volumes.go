@@ -1,0 +1,73 @@
+package guard
+
+import (
+	"cmp"
+	"context"
+
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+)
+
+func (g Guard) NBD(ctx context.Context) (api.NBD, error) {
+	n, err := pass(ctx, g.behind, caller.NeedSomewhere(ctx, reader), func() (api.NBD, error) { return g.s.NBD(ctx) })
+	for i, e := range n.Exports {
+		n.Exports[i].ReadOnly = e.ReadOnly || caller.Need(ctx, operator, e.Name) != nil
+	}
+	return n, err
+}
+
+func (g Guard) OpenSource(ctx context.Context, kind api.Kind, name string) (api.Source, error) {
+	return pass(ctx, g.behind, caller.Need(ctx, reader, name), func() (api.Source, error) { return g.s.OpenSource(ctx, kind, name) })
+}
+
+func (g Guard) CreateVolume(ctx context.Context, req api.CreateVolume) (api.Volume, error) {
+	return spend(ctx, g.behind, cmp.Or(caller.Need(ctx, operator, req.Name), caller.Need(ctx, reader, req.From, req.Beside)), req.Name,
+		func() (api.Amount, error) { return g.newDisk(ctx, req.From, req.SizeBytes) },
+		func() (api.Volume, error) { return g.s.CreateVolume(ctx, req) })
+}
+
+// newDisk returns the amount of a new volume. Without a size it has that of its base.
+func (b behind) newDisk(ctx context.Context, base string, sizeBytes int64) (api.Amount, error) {
+	if sizeBytes != 0 || base == "" {
+		return api.Amount{Volumes: 1, Bytes: sizeBytes}, nil
+	}
+	v, err := b.s.Get(ctx, api.KindImage, base)
+	return api.Amount{Volumes: 1, Bytes: v.SizeBytes}, err
+}
+
+func (g Guard) Resize(ctx context.Context, name string, sizeBytes int64) (api.Volume, error) {
+	return spend(ctx, g.behind, caller.Need(ctx, operator, name), name, func() (api.Amount, error) {
+		now, err := g.projects.Stored(ctx, name)
+		return api.Amount{Bytes: max(0, sizeBytes-now.Bytes)}, err
+	}, func() (api.Volume, error) { return g.s.Resize(ctx, name, sizeBytes) })
+}
+
+func (g Guard) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
+	refusal, call := caller.Need(ctx, operator, name, to), func() (api.Volume, error) { return g.s.Rename(ctx, kind, name, to) }
+	if caller.ProjectOf(name) == caller.ProjectOf(to) {
+		return pass(ctx, g.behind, refusal, call)
+	}
+	return spend(ctx, g.behind, refusal, to, func() (api.Amount, error) { return g.projects.Stored(ctx, name) }, call)
+}
+
+// BeginImport checks the quota before the bytes come, and again when the image gets its name.
+func (g Guard) BeginImport(ctx context.Context, name, beside string, sizeBytes int64) (api.Import, error) {
+	more := func() (api.Amount, error) { return api.Amount{Volumes: 1, Bytes: sizeBytes}, nil }
+	refusal := cmp.Or(caller.Need(ctx, operator, name), caller.Need(ctx, reader, beside))
+	i, err := spend(ctx, g.behind, refusal, name, more, func() (api.Import, error) { return g.s.BeginImport(ctx, name, beside, sizeBytes) })
+	if err != nil {
+		return nil, err
+	}
+	return guardedImport{i, g.behind, name, more}, nil
+}
+
+type guardedImport struct {
+	api.Import
+	behind
+	name string
+	more func() (api.Amount, error)
+}
+
+func (i guardedImport) Commit(ctx context.Context) (api.Volume, error) {
+	return spend(ctx, i.behind, nil, i.name, i.more, func() (api.Volume, error) { return i.Import.Commit(ctx) })
+}

@@ -1,0 +1,67 @@
+package compute
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/openstack/cloud"
+	"scstore/internal/api/openstack/image"
+	"scstore/internal/api/openstack/seq"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
+)
+
+// protecting is a service that removes no locked server and no protected image.
+type protecting struct {
+	api.Service
+	c *cloud.Call
+}
+
+// Protect returns the service for the other APIs. This one checks its locks itself, and lets an admin pass them.
+func Protect(s api.Service, log cluster.Log) api.Service { return protecting{s, cloud.Reader(log)} }
+
+// applies reports whether a request gets as far as a protection. One that another host passes on has got past it there.
+func applies(ctx context.Context, name string) bool {
+	_, passedOn := caller.Host(ctx)
+	return !passedOn && caller.Need(ctx, scstore.RoleOperator, name) == nil
+}
+
+func (p protecting) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (api.VMRemoval, error) {
+	if s, found := serverOf(p.c, name); found && s.Locked && applies(ctx, name) {
+		return api.VMRemoval{}, scstore.Hint(fmt.Errorf("virtual machine %q is locked: %w", name, scstore.ErrDenied), "unlock it first: openstack server unlock %s", shell.Quote(s.ID))
+	}
+	return p.Service.RemoveVM(ctx, name, o)
+}
+
+func (p protecting) Remove(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error) {
+	if protected := seq.Where(image.Table.All(p.c), func(i image.Image) bool { return i.Protected }); len(protected) > 0 && applies(ctx, name) {
+		v, _ := p.Get(ctx, kind, name) // the removal reports the error
+		if i := slices.IndexFunc(protected, func(i image.Image) bool { return i.Volume == cloud.IDOf(v.ID) }); i >= 0 {
+			return api.Removal{}, scstore.Hint(fmt.Errorf("image %q is protected: %w", name, scstore.ErrDenied), "end that first: openstack image set --unprotected %s", shell.Quote(protected[i].ID))
+		}
+	}
+	return p.Service.Remove(ctx, kind, name, o)
+}
+
+// serverOf returns the record of a VM.
+func serverOf(c *cloud.Call, vm string) (server, bool) {
+	var name meta.VMName
+	c.Namespace(func(s *meta.State) { name, _ = s.VMName(vm) })
+	id := name.ID.String()
+	return seq.Find(serverTable.All(c), func(s server) bool { return s.VM == id })
+}
+
+// AdminLocks returns a function that reports whether a role in the cluster has locked a VM. Such a lock stops all changes
+// in every API.
+func AdminLocks(log cluster.Log) func(vm string) bool {
+	c := cloud.Reader(log)
+	return func(vm string) bool {
+		s, _ := serverOf(c, vm)
+		return s.LockedBy >= scstore.RankClusterOperator
+	}
+}

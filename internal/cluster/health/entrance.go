@@ -1,0 +1,56 @@
+package health
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+)
+
+// Entrance is an address for clients, as of the time when the host began to listen.
+type Entrance struct {
+	addr api.Addr
+	mode fs.FileMode // of a unix socket, as set by the flags or the socket unit
+}
+
+// NewEntrance describes an address on which the host has just begun to listen.
+func NewEntrance(a api.Addr) Entrance { return Entrance{a, socketMode(a)} }
+
+// socketMode returns the permissions of a unix socket; 0 for anything else.
+func socketMode(a api.Addr) fs.FileMode {
+	if info, err := os.Lstat(a.Address); err == nil && a.Network == "unix" {
+		return info.Mode().Perm()
+	}
+	return 0
+}
+
+// check tests the address as a client would. Permissions are a finding only if they are
+// wider than requested at the start.
+func (d Entrance) check() []api.Finding {
+	a := d.addr
+	if a.Scheme != "" {
+		return nil
+	}
+	if a.Network != "unix" {
+		return []api.Finding{{
+			Severity: api.SeverityInfo, Subject: a.String(), Message: "everybody who reaches this address can use it",
+			Hint: "use a unix socket, or TLS: serve --api https://HOST:PORT --nbd nbds://HOST:PORT",
+		}}
+	}
+	info, err := os.Lstat(a.Address)
+	switch {
+	case err != nil:
+		return []api.Finding{{
+			Severity: api.SeverityError, Subject: a.String(), Message: "the socket is gone: " + err.Error(),
+			Hint: "restart scstore serve, which creates it again",
+		}}
+	case info.Mode().Perm()&^d.mode&0o077 != 0:
+		return []api.Finding{{
+			Severity: api.SeverityWarning, Subject: a.String(), Message: fmt.Sprintf("others may use the socket: its mode is %04o", info.Mode().Perm()),
+			Hint: fmt.Sprintf("if that is not meant: chmod %04o %s", d.mode, shell.Quote(a.Address)),
+		}}
+	}
+	return nil
+}

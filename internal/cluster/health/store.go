@@ -1,0 +1,237 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/block"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+)
+
+// Limits for warnings of little space.
+const (
+	lowSpaceBytes   = 2 << 30 // free on the file system, or
+	lowSpaceShare   = 20      // percent of a small one
+	lowSpacePercent = 5
+)
+
+// Store examines the log of a host's volumes. The host need not run.
+type Store struct {
+	Blocks          *block.Store
+	Here            meta.DiskID
+	Dir             string
+	Segments, Index string                             // names of folders in Dir
+	Saved           func() map[scstore.VolumeID]string // names of volumes that may have no record; may be nil
+	Kind            func(meta.Kind) api.Kind
+}
+
+// Names returns names by id: the given ones, or else the saved ones.
+func (s Store) Names(all []Volume) map[scstore.VolumeID]string {
+	names := map[scstore.VolumeID]string{}
+	if s.Saved != nil {
+		names = s.Saved()
+	}
+	for _, v := range all {
+		names[v.ID] = v.Name
+	}
+	return names
+}
+
+// Examine verifies all stored blocks and checks names and space. It asks for the volumes when it has read
+// the blocks. progress is in bytes.
+func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), progress func(done, total int64)) (api.Report, error) {
+	verified, err := s.Blocks.Verify(ctx, progress)
+	if err != nil {
+		return api.Report{}, fmt.Errorf("examine the store: %w", err)
+	}
+	all, err := volumes()
+	if err != nil {
+		return api.Report{}, fmt.Errorf("examine the store: %w", err)
+	}
+	report := api.Report{VerifiedBytes: int64(verified.Blocks) * scstore.BlockSize, Findings: append(s.checkNames(all), s.checkDamage(all)...)}
+	if bad := s.Blocks.Recovery().IndexDamage; bad != nil {
+		report.Findings = append(report.Findings, api.Finding{
+			Severity: api.SeverityInfo, Subject: s.Index, Path: filepath.Join(s.Dir, s.Index),
+			Message: "it was damaged, and was rebuilt from the segments without loss: " + bad.Error(),
+		})
+	}
+	report.Findings = append(report.Findings, s.checkSpace()...)
+	if poisoned := s.Blocks.Stats().Poisoned; poisoned != nil {
+		report.Findings = append(report.Findings, api.Finding{
+			Severity: api.SeverityError, Subject: s.Segments, Message: "the disk failed, and all writes are refused: " + poisoned.Error(),
+			Hint: "check the disk and restart scstore, which replays all data on the disk",
+		})
+	}
+	return report, nil
+}
+
+// checkSpace warns before the disk is full.
+func (s Store) checkSpace() []api.Finding {
+	st := s.Blocks.Stats()
+	return lowSpace(s.Dir, int64(st.FreeBytes), int64(st.TotalBytes))
+}
+
+func lowSpace(dir string, free, total int64) []api.Finding {
+	if free >= max(min(lowSpaceBytes, total/100*lowSpaceShare), total/100*lowSpacePercent) {
+		return nil
+	}
+	return []api.Finding{{
+		Severity: api.SeverityWarning, Subject: dir, Message: fmt.Sprintf("little space: %d MiB of %d MiB are free", free>>20, total>>20),
+		Hint: "free space on this file system, or remove volumes; without space, writes of guests fail",
+	}}
+}
+
+// checkNames finds records without data, and the reverse.
+func (s Store) checkNames(all []Volume) (findings []api.Finding) {
+	tables := map[scstore.VolumeID]int64{}
+	for _, t := range s.Blocks.Tables() {
+		tables[t.ID] = t.SizeBytes
+	}
+	for _, v := range all {
+		size, ok := tables[v.ID]
+		switch {
+		case !ok && v.Holder != s.Here: // its data are on another host
+		case !ok:
+			findings = append(findings, api.Finding{
+				Severity: api.SeverityError, Subject: v.Name, Message: fmt.Sprintf("the data of this %s are not in the log", s.Kind(v.Kind)),
+				Hint: "restore the folder from a backup, or remove the name",
+			})
+		case size != v.SizeBytes:
+			findings = append(findings, api.Finding{
+				Severity: api.SeverityError, Subject: v.Name, Message: fmt.Sprintf("the log has %d bytes, the record %d", size, v.SizeBytes),
+				Hint: "restore the folder from a backup",
+			})
+		}
+	}
+	return findings
+}
+
+// checkDamage turns damage into findings, one for each volume.
+func (s Store) checkDamage(all []Volume) (findings []api.Finding) {
+	names, damaged := s.Names(all), map[scstore.VolumeID]bool{}
+	for _, d := range s.Blocks.Damage() {
+		if !d.Volume.IsZero() && !d.Healed {
+			damaged[d.Volume] = true
+			continue
+		}
+		severity, hint := api.SeverityError, "restore the affected data from a backup"
+		if d.Healed {
+			severity, hint = api.SeverityInfo, ""
+		}
+		path := filepath.Join(s.Dir, s.Segments, block.SegmentName(d.Segment))
+		findings = append(findings, api.Finding{
+			Severity: severity, Subject: fmt.Sprintf("segment %016x", d.Segment), Path: path,
+			Message: fmt.Sprintf("%s at slot %d failed to verify%s", d.Kind, d.Slot, healed(d.Healed)), Hint: hint,
+		})
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(damaged), func(a, b scstore.VolumeID) int { return cmp.Compare(a.String(), b.String()) }) {
+		v := Volume{Record: meta.Record{ID: id}, Name: names[id]}
+		if i := slices.IndexFunc(all, func(v Volume) bool { return v.ID == id }); i >= 0 {
+			v = all[i]
+		}
+		findings = append(findings, unreadable(v, s.Blocks.Unreadable(id))...)
+	}
+	for _, t := range s.Blocks.Tables() {
+		if t.Quarantined {
+			findings = append(findings, api.Finding{
+				Severity: api.SeverityError, Subject: cmp.Or(names[t.ID], t.ID.String()), Volume: names[t.ID], VolumeID: t.ID.String(),
+				Ranges:  []api.Range{{LengthBytes: t.SizeBytes}},
+				Message: "not served: a part of the log that may hold its writes is unreadable",
+				Hint:    "restore it from a backup",
+			})
+		}
+	}
+	return findings
+}
+
+// unreadable returns a finding for a volume and for each of its snapshots, if these have damaged blocks.
+func unreadable(v Volume, byMark map[scstore.Tag][]uint64) (findings []api.Finding) {
+	name := cmp.Or(v.Name, v.ID.String())
+	add := func(suffix string, blocks []uint64, hint string) {
+		f := api.Finding{
+			Severity: api.SeverityError, Subject: name + suffix, VolumeID: v.ID.String(), Ranges: rangesOf(blocks),
+			Message: fmt.Sprintf("%d blocks cannot be read", len(blocks)), Hint: hint,
+		}
+		if v.Name != "" {
+			f.Volume = f.Subject
+		}
+		if len(blocks) > 0 {
+			findings = append(findings, f)
+		}
+	}
+	hint := "write these ranges again, from a backup or another copy"
+	if v.Kind == meta.KindImage {
+		hint = "let scstore scrub repair it from another copy, or import it again"
+	}
+	add("", byMark[scstore.Tag{}], hint)
+	for _, snap := range v.Snapshots {
+		add("@"+snap.Name, byMark[scstore.PositionTag(scstore.TagSealed, snap.Position)],
+			"let scstore scrub repair it from another copy, or remove the snapshot: scstore volume rm "+shell.Operand(name+"@"+snap.Name))
+	}
+	if len(findings) == 0 && len(byMark) > 0 {
+		findings = append(findings, api.Finding{
+			Severity: api.SeverityWarning, Subject: name, Message: "an older state, which is kept for its copies, has damaged blocks; the volume has none", Hint: "run scstore scrub",
+		})
+	}
+	return findings
+}
+
+// rangesOf joins blocks to ranges of bytes.
+func rangesOf(blocks []uint64) (ranges []api.Range) {
+	slices.Sort(blocks)
+	for _, b := range slices.Compact(blocks) {
+		off := int64(b) * scstore.BlockSize
+		if n := len(ranges); n > 0 && ranges[n-1].OffsetBytes+ranges[n-1].LengthBytes == off {
+			ranges[n-1].LengthBytes += scstore.BlockSize
+			continue
+		}
+		if len(ranges) == api.MaxDamageListed {
+			break
+		}
+		ranges = append(ranges, api.Range{OffsetBytes: off, LengthBytes: scstore.BlockSize})
+	}
+	return ranges
+}
+
+// healed describes damage without loss.
+func healed(ok bool) string {
+	if ok {
+		return "; there was a second copy"
+	}
+	return ""
+}
+
+// Status describes the log.
+func (s Store) Status() api.StoreStatus {
+	st, rec := s.Blocks.Stats(), s.Blocks.Recovery()
+	out := api.StoreStatus{
+		DiskTotalBytes: int64(st.TotalBytes), DiskFreeBytes: int64(st.FreeBytes),
+		LogBytes: st.LogBytes, LiveBytes: st.LiveBytes, ReusableBytes: st.ReusableBytes, Segments: st.Segments, Tables: st.Volumes,
+	}
+	for _, d := range s.Blocks.Damage() {
+		if !d.Healed {
+			out.DamagedBlocks++
+		}
+	}
+	took := rec.Took.Round(time.Millisecond)
+	switch {
+	case rec.Clean:
+		out.Recovery = fmt.Sprintf("after a clean stop, in %s", took)
+	case rec.ReplayedRecords+rec.CutRecords > 0 || rec.LostRecords > 0:
+		out.Recovery = fmt.Sprintf("after a crash: %d records replayed, %d cut off unsynced, %d lost, in %s", rec.ReplayedRecords, rec.CutRecords, rec.LostRecords, took)
+	default:
+		out.Recovery = fmt.Sprintf("in %s", took)
+	}
+	if rec.IndexDamage != nil {
+		out.Recovery += "; the index was damaged, and was rebuilt without loss"
+	}
+	return out
+}

@@ -1,0 +1,313 @@
+// Package dependents answers "what depends on this host?", for a drain, for the removal of a host and for status.
+//
+// The replicated state knows all of it but the NAT connections, which only the host of each port knows.
+//
+// Concurrency: all methods of Finder are safe for concurrent use.
+package dependents
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
+)
+
+// askTimeout limits the wait for the connections of other hosts. One that does not answer has lost them anyway.
+const askTimeout = 2 * time.Second
+
+// Voters is this host's membership. *cluster.Cluster is one, and says more about the methods.
+type Voters interface {
+	cluster.State
+	Votes(meta.HostID) []meta.GroupID
+}
+
+// Finder finds dependents.
+type Finder struct {
+	Here   meta.HostID
+	Log    Voters
+	Client func(context.Context, meta.HostID) (*api.Client, error)
+	Names  func() (map[scstore.VolumeID]string, error) // of all volumes, images and branches
+	NATVia func(meta.HostID) []string                  // the ports of this host with TCP connections through a host
+}
+
+// Dependent is an api.Dependent with what a drain needs to act on it.
+type Dependent struct {
+	api.Dependent
+	Volume scstore.VolumeID // zero unless it is about data
+	Group  meta.GroupID
+	Stuck  bool // it stays until a person acts
+
+	disks []scstore.VolumeID // of a VM, those that the host writes
+}
+
+// Plain returns a list as the API has it.
+func Plain(list []Dependent) []api.Dependent {
+	out := []api.Dependent{}
+	for _, d := range list {
+		out = append(out, d.Dependent)
+	}
+	return out
+}
+
+// Current is Of after this host has applied all decisions so far. Errors: ErrNoMajority.
+func (f *Finder) Current(ctx context.Context, host meta.HostID) ([]Dependent, error) {
+	for _, g := range append([]meta.GroupID{meta.GroupNamespace}, cluster.VolumeGroupIDs()...) {
+		if err := f.Log.Read(ctx, g, func(*meta.State) {}); err != nil {
+			return nil, err
+		}
+	}
+	return f.Of(ctx, host), nil
+}
+
+// Of returns what depends on a host, by kind and name, as far as this host knows. For a host that is being drained,
+// the others that are drained count as gone too.
+func (f *Finder) Of(ctx context.Context, host meta.HostID) []Dependent {
+	q := query{host: host, gone: []meta.HostID{host}, runners: map[meta.HostID]bool{}}
+	_ = f.Log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
+		q.hosts = cluster.HostsOf(s)
+		q.addAddresses(s.PublicAddresses())
+		q.addDevices(s.Networks())
+	})
+	for disk, h := range q.hosts {
+		if draining(q.hosts[host]) && draining(h) && disk != host {
+			q.gone = append(q.gone, disk)
+		}
+	}
+	for _, g := range cluster.VolumeGroupIDs() {
+		_ = f.Log.View(g, q.addGroup)
+	}
+	if len(f.Log.Votes(host)) > 0 {
+		q.addVote()
+	}
+	list := append(f.named(q.list), f.connections(ctx, &q)...)
+	order := []api.DependentKind{api.DependsVM, api.DependsArriving, api.DependsVolume, api.DependsCopy, api.DependsSync, api.DependsAddress, api.DependsNAT, api.DependsVote}
+	slices.SortFunc(list, func(a, b Dependent) int {
+		return cmp.Or(cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind)), cmp.Compare(a.Name, b.Name))
+	})
+	return slices.CompactFunc(list, func(a, b Dependent) bool { return a.Kind == b.Kind && a.Name == b.Name })
+}
+
+func draining(h meta.Host) bool { return h.State == meta.HostActive && h.Mark.Kind == meta.MarkLeaving }
+
+// named gives the dependents that are volumes their names. One that was just created has only its id.
+func (f *Finder) named(list []Dependent) []Dependent {
+	var names map[scstore.VolumeID]string
+	for i := range list {
+		if d := &list[i]; d.Name == "" && !d.Volume.IsZero() {
+			if names == nil {
+				names, _ = f.Names() // else ids are shown
+			}
+			d.Name = cmp.Or(names[d.Volume], d.Volume.String())
+		}
+	}
+	return list
+}
+
+// Data returns the names of the volumes and images behind some dependents that the host writes or has alone, sorted.
+func (f *Finder) Data(list []Dependent) (names []string) {
+	var data []Dependent
+	for _, d := range list {
+		if d.Kind == api.DependsVolume || d.Kind == api.DependsCopy {
+			data = append(data, d)
+		}
+		for _, id := range d.disks {
+			data = append(data, Dependent{Volume: id})
+		}
+	}
+	for _, d := range f.named(data) {
+		names = append(names, d.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// connections asks the hosts with active ports for NAT connections through the host.
+func (f *Finder) connections(ctx context.Context, q *query) (list []Dependent) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	for disk := range q.runners {
+		asking.Go(func() {
+			var theirs []api.Dependent
+			if disk == f.Here {
+				theirs = f.nat(q.host)
+			} else if there, err := f.Client(ctx, disk); err == nil {
+				theirs, _ = there.Dependents(ctx, q.hosts.Name(q.host)) // earlier releases cannot tell
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			for _, d := range theirs {
+				list = append(list, Dependent{Dependent: d})
+			}
+		})
+	}
+	asking.Wait()
+	return list
+}
+
+// nat returns the ports of this host that depend on another one.
+func (f *Finder) nat(via meta.HostID) []api.Dependent {
+	list := []api.Dependent{}
+	for _, port := range f.NATVia(via) {
+		list = append(list, api.Dependent{Kind: api.DependsNAT, Name: port, Hint: "end these connections in the guest: new ones leave through its own host"})
+	}
+	return list
+}
+
+// Dependents is that of api.Scheduling.
+func (f *Finder) Dependents(ctx context.Context, name string) ([]api.Dependent, error) {
+	hosts := f.hosts()
+	for disk, h := range hosts {
+		if h.State == meta.HostRemoved || h.Name != name && hosts.Place(disk) != name {
+			continue
+		}
+		if _, passedOn := caller.Host(ctx); passedOn {
+			return f.nat(disk), nil
+		}
+		list, err := f.Current(ctx, disk)
+		return Plain(list), err
+	}
+	return nil, scstore.Hint(fmt.Errorf("host %q: %w", name, scstore.ErrNotFound), "list the hosts with scstore host ls")
+}
+
+// Drains returns the hosts that are being drained, by name.
+func (f *Finder) Drains(ctx context.Context) (list []api.Drain) {
+	hosts := f.hosts()
+	for disk, h := range hosts {
+		if draining(h) {
+			list = append(list, api.Drain{Host: hosts.Place(disk), Dependents: Plain(f.Of(ctx, disk))})
+		}
+	}
+	slices.SortFunc(list, func(a, b api.Drain) int { return cmp.Compare(a.Host, b.Host) })
+	return list
+}
+
+func (f *Finder) hosts() (hosts cluster.Hosts) {
+	_ = f.Log.View(meta.GroupNamespace, func(s *meta.State) { hosts = cluster.HostsOf(s) }) // the log only fails when the host ends
+	return hosts
+}
+
+// query collects the dependents of one host from the records.
+type query struct {
+	host    meta.HostID
+	gone    []meta.HostID // it, and others that will be switched off
+	hosts   cluster.Hosts
+	runners map[meta.HostID]bool // other hosts with VMs that run, or with other ports
+	list    []Dependent
+}
+
+// addDevices adds the hosts whose ports without a VM may have NAT connections.
+func (q *query) addDevices(networks []meta.Network) {
+	for _, n := range networks {
+		for _, p := range n.Ports {
+			if n.Gateway && p.Kind == meta.PortDevice && p.Host != q.host {
+				q.runners[p.Host] = true
+			}
+		}
+	}
+}
+
+func (q *query) add(kind api.DependentKind, name string, id scstore.VolumeID, g meta.GroupID) *Dependent {
+	q.list = append(q.list, Dependent{Dependent: api.Dependent{Kind: kind, Name: name}, Volume: id, Group: g})
+	return &q.list[len(q.list)-1]
+}
+
+// other reports whether another active host that stays is as wanted.
+func (q *query) other(wanted func(meta.Host) bool) bool {
+	for disk, h := range q.hosts {
+		if h.State == meta.HostActive && !slices.Contains(q.gone, disk) && wanted(h) {
+			return true
+		}
+	}
+	return false
+}
+
+// addAddresses adds the public addresses that ports use. Such a port also sends through the address's host.
+func (q *query) addAddresses(list []meta.Public) {
+	for _, a := range list {
+		if a.Host == q.host && a.Port != "" {
+			d := q.add(api.DependsAddress, a.Addr.String(), scstore.VolumeID{}, 0)
+			d.Stuck, d.Why = true, fmt.Sprintf("port %s of network %s receives and sends through it", a.Port, a.Network)
+			d.Hint = "an address cannot leave its host: take it from the port with scstore net address detach " + shell.Operand(a.Addr.String())
+		}
+	}
+}
+
+// addVote adds the host's vote, unless no host would be left to miss it.
+func (q *query) addVote() {
+	if !q.other(func(meta.Host) bool { return true }) {
+		return
+	}
+	if d := q.add(api.DependsVote, "", scstore.VolumeID{}, 0); !q.other(func(h meta.Host) bool { return !h.Spot }) {
+		d.Stuck, d.Why, d.Hint = true, "no other host may vote", "add a host without --spot"
+	}
+}
+
+// addGroup adds the VMs and the data of a group.
+func (q *query) addGroup(s *meta.State) {
+	vmOf := func(id scstore.VolumeID) string { vm, _ := s.VMOf(id); return vm.Name }
+	for _, x := range s.CanSwitchOff(q.gone...) {
+		record, _ := s.Get(x.ID)
+		switch owned := record.Holder == q.host && record.Kind == meta.KindVolume; {
+		case owned && vmOf(x.ID) != "":
+			q.add(api.DependsVM, vmOf(x.ID), x.ID, s.Group()).disks = slices.DeleteFunc(s.Together(x.ID), func(id scstore.VolumeID) bool {
+				tenure, _ := s.Holder(id)
+				return tenure.Holder != q.host
+			})
+		case owned:
+			q.add(api.DependsVolume, "", x.ID, s.Group())
+		case Matters(x) && slices.Contains(s.CompleteHolders(x.ID, x.Root.Position), q.host):
+			q.add(api.DependsCopy, "", x.ID, s.Group())
+		}
+	}
+	for _, m := range s.Moves() {
+		if m.To == q.host {
+			q.add(api.DependsArriving, vmOf(m.Volumes[0]), m.Volumes[0], s.Group())
+		}
+	}
+	for _, vm := range s.ActiveVMs() {
+		if vm.Host() != q.host && vm.Host() != "" {
+			q.runners[vm.Host()] = true
+		}
+	}
+	for _, r := range s.Records() {
+		q.addSync(s, r)
+	}
+}
+
+// Matters reports whether the loss of a position is a loss for users. One that only a reader or a copy uses is not.
+func Matters(x meta.Exposure) bool {
+	return x.LastCopy && slices.Contains([]meta.RootKind{meta.RootHead, meta.RootSnapshot, meta.RootClone, meta.RootTether}, x.Root.Kind)
+}
+
+// addSync adds a volume whose flushes wait for the host: until another host of its site has the copy, or for ever if
+// there is none and the placement never degrades.
+func (q *query) addSync(s *meta.State, r meta.Record) {
+	site := q.hosts[q.host].Site
+	if _, inSync := s.PlacementOf(r.ID); r.Holder == q.host || !slices.Contains(inSync, site) {
+		return
+	}
+	here, replaced := false, false
+	for _, copy := range s.Replicas(r.ID) {
+		here = here || copy.Disk == q.host
+		replaced = replaced || copy.Site == site && !slices.Contains(q.gone, copy.Disk) && (copy.Disk == r.Holder || copy.Complete != scstore.Position{})
+	}
+	switch {
+	case !here || replaced:
+	case q.other(func(h meta.Host) bool { return h.Site == site && !h.Witness }):
+		q.add(api.DependsSync, "", r.ID, s.Group())
+	case s.ProtectionOf(r.ID).DegradeMs == 0:
+		d := q.add(api.DependsSync, "", r.ID, s.Group())
+		d.Stuck, d.Why, d.Hint = true, "its site has no other host", "change its placement with scstore placement set"
+	}
+}

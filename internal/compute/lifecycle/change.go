@@ -1,0 +1,248 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/network"
+	"scstore/vmm"
+)
+
+// ChangeVM changes the record of a VM, and its process as far as that is possible while it runs.
+func (m *Manager) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
+	return atOwner(ctx, m, "change", name, true, func(ctx context.Context, vm *record) (api.VM, error) {
+		c := &changing{draft: draft{Manager: m, vm: vm.Clone(), group: vm.group}, was: vm, req: &req}
+		if err := c.run(ctx); err != nil {
+			return api.VM{}, err
+		}
+		m.Logger.Info("virtual machine changed", "vm", name)
+		return m.VM(ctx, name)
+	}, func(there api.VMHost) (api.VM, error) { return there.ChangeVM(ctx, name, req) })
+}
+
+// changing is a VM that is being changed, at the host that owns its disks.
+type changing struct {
+	draft
+	was      *record
+	req      *api.ChangeVM
+	joining  []string       // volumes that become disks
+	cards    []network.Card // that it will have
+	leaving  []network.Card // that it has no more
+	recorded bool           // the log may have the change: its new parts must stay
+}
+
+func (c *changing) run(ctx context.Context) error {
+	if c.was.Moving || stateOf(&c.was.PlacedVM) == api.VMMoving {
+		return meta.Result{Code: meta.CodeMoving}.Err()
+	}
+	ended, err := c.claim(c.was)
+	if err != nil {
+		return err
+	}
+	defer ended()
+	if err := c.plan(ctx); err != nil {
+		return err
+	}
+	if _, err := c.Log.Raise(ctx, c.group, c.level()); err != nil {
+		return err
+	}
+	err = c.alone(ctx, c.vm.ID, func() error { return c.carryOut(ctx) })
+	if err != nil && !c.recorded {
+		err = errors.Join(err, c.discard(retry.Anew(ctx)))
+	}
+	return err
+}
+
+// plan makes the new record, and checks it. It changes nothing.
+func (c *changing) plan(ctx context.Context) error {
+	err := c.apply(ctx, c.req)
+	if err == nil {
+		err = c.planDisks(ctx)
+	}
+	if err == nil {
+		err = c.planCards()
+	}
+	if err == nil && c.vm.MemoryBytes > c.was.MemoryBytes {
+		err = c.fits(c.vm.MemoryBytes, c.vm.ID)
+	}
+	if err != nil {
+		return err
+	}
+	c.planSerials(c.was.Volumes(), c.req.UUIDSerials)
+	others := len(c.cards) + len(c.newNetworks())
+	if others > 0 || !c.vm.Seed.IsZero() || c.vm.Keys != "" {
+		others++ // a seed
+	}
+	return c.check(len(c.vm.Disks), others)
+}
+
+// planDisks removes and adds disks. Those that are as wanted already are no error, so that a request can be repeated.
+func (c *changing) planDisks(ctx context.Context) error {
+	for _, name := range c.req.Detach {
+		v, _, err := c.Volumes.Find(ctx, name)
+		if err != nil {
+			return err
+		}
+		if v.ID == c.vm.Seed || v.ID == c.vm.Variables {
+			return fmt.Errorf("volume %q is a part of the VM: %w", name, scstore.ErrInvalid)
+		}
+		c.vm.Disks = slices.DeleteFunc(c.vm.Disks, func(d meta.VMDisk) bool { return d.Volume == v.ID })
+	}
+	if len(c.vm.Disks) == 0 {
+		return scstore.Hint(fmt.Errorf("it would have no disk: %w", scstore.ErrInvalid), "attach another one first: scstore vm attach %s VOLUME", shell.Operand(c.vm.Name))
+	}
+	for _, name := range c.req.Attach {
+		id, err := c.free(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !slices.Contains(c.vm.Volumes(), id) {
+			c.vm.Disks, c.joining = append(c.vm.Disks, meta.VMDisk{Volume: id}), append(c.joining, name)
+		}
+	}
+	return nil
+}
+
+// planCards divides the cards into those that stay and those that leave.
+func (c *changing) planCards() error {
+	all, err := c.Networks.Cards(slices.Concat(c.was.Volumes(), c.vm.Volumes())...)
+	c.cards, c.leaving = nil, nil
+	for _, card := range all {
+		switch {
+		case !slices.Contains(c.req.RemoveNetworks, card.Network.Name):
+			c.cards = append(c.cards, card)
+		case card.Exposed:
+			return exposed(card)
+		default:
+			c.leaving = append(c.leaving, card)
+		}
+	}
+	return err
+}
+
+// exposed returns the error for a card that cannot be removed.
+func exposed(c network.Card) error {
+	return fmt.Errorf("its port %q in network %q: %w", c.Port.Name, c.Network.Name, meta.Result{Code: meta.CodeExposed}.Err())
+}
+
+// newNetworks returns those in which it needs a port.
+func (c *changing) newNetworks() []string {
+	has := networksOf(c.cards)
+	return slices.DeleteFunc(union(c.req.AddNetworks, nil), func(name string) bool { return slices.Contains(has, name) })
+}
+
+// prepare creates the new parts, which nothing uses yet.
+func (c *changing) prepare(ctx context.Context) error {
+	for _, name := range c.req.RemoveNetworks { // a name that is mistyped must not pass for one that is done
+		if _, _, err := c.Networks.Port(ctx, name, ""); err != nil {
+			return err
+		}
+	}
+	for _, name := range c.joining {
+		if err := c.Volumes.Join(ctx, name, c.group); err != nil {
+			return err
+		}
+	}
+	_, c.vm.Cards = vmm.NumberCards(c.vm.Cards, networksOf(slices.SortedStableFunc(slices.Values(slices.Concat(c.cards, c.leaving)), byNetwork))) // as so far
+	for _, name := range c.newNetworks() {
+		if err := c.addCard(ctx, name, ""); err != nil {
+			return err
+		}
+	}
+	if err := c.planCards(); err != nil {
+		return err
+	}
+	_, c.vm.Cards = vmm.NumberCards(c.vm.Cards, networksOf(c.cards))
+	if err := c.recordLayout(ctx, c.was.Layout); err != nil {
+		return err
+	}
+	return c.addVariables(ctx, "")
+}
+
+func byNetwork(a, b network.Card) int { return strings.Compare(a.Network.Name, b.Network.Name) }
+
+// carryOut takes the three steps of package vmm. Precondition: nothing else acts on the VM.
+func (c *changing) carryOut(ctx context.Context) error {
+	p, err := c.Hypervisor.Process(ctx, c.vm.ID)
+	if err != nil {
+		return err
+	}
+	if p.Phase == vmm.Absent {
+		if err := c.prepare(ctx); err != nil {
+			return err
+		}
+		return c.record(ctx)
+	}
+	now, err := c.running(ctx, c.was)
+	if err == nil {
+		err = c.checkWriters(ctx, &record{PlacedVM: meta.PlacedVM{VM: c.vm}})
+	}
+	if err == nil {
+		err = c.prepare(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return c.plug(ctx, now)
+}
+
+// plug changes the record between the removal and the addition of devices.
+func (c *changing) plug(ctx context.Context, now vmm.Spec) error {
+	next := &record{PlacedVM: meta.PlacedVM{VM: c.vm}, group: c.group}
+	want, err := c.specWith(next, c.cards)
+	if err == nil {
+		err = c.fetchCD(ctx, want.CD)
+	}
+	if err != nil {
+		return err
+	}
+	rest, ok := now.Without(want)
+	if !ok {
+		return scstore.Hint(fmt.Errorf("a disk on SATA stays while the VM runs: %w", scstore.ErrBusy), "stop it first: scstore vm stop %s", shell.Operand(c.vm.Name))
+	}
+	if err := c.Hypervisor.Change(ctx, now, rest); err != nil {
+		return err
+	}
+	ctx = retry.Anew(ctx) // the rest is completed, whether the client waits or not
+	if err := c.record(ctx); err != nil {
+		return err
+	}
+	if err = c.checkWriters(ctx, next); err == nil { // one may have been faster than the record
+		err = c.Hypervisor.Change(ctx, rest, rest.With(want))
+	}
+	if err != nil {
+		return fmt.Errorf("it is changed, but its guest does not have all of that yet: %w", err)
+	}
+	return nil
+}
+
+// record puts the change into the log. The ports of disks that leave go to the first one before.
+func (c *changing) record(ctx context.Context) error {
+	for _, card := range slices.Concat(c.cards, c.leaving) {
+		if slices.Contains(c.vm.Volumes(), card.Port.Volume) {
+			continue
+		}
+		if _, err := c.Networks.AttachPort(ctx, card.Network.Name, card.Port.Name, api.AttachPort{Disk: c.nameOf(c.vm.Disks[0].Volume), Move: true}); err != nil {
+			return err
+		}
+	}
+	err := c.propose(ctx, c.group, meta.ChangeVM{VM: c.vm})
+	c.recorded = err == nil || errors.Is(err, scstore.ErrIndeterminate)
+	if err == nil {
+		err = c.inheritPlacement(ctx, &c.vm, c.group)
+	}
+	for _, card := range c.leaving {
+		if err == nil {
+			err = c.Networks.DetachPort(ctx, card.Network.Name, card.Port.Name)
+		}
+	}
+	return err
+}

@@ -1,0 +1,192 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/job"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/vmm"
+)
+
+// SnapshotVM creates a snapshot of each disk while the guest is paused.
+func (m *Manager) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
+	return atOwner(ctx, m, "snapshot", name, false, func(ctx context.Context, vm *record) (api.VMSnapshot, error) {
+		arrives := m.disksArrive(vm)
+		out, err := m.snapshot(ctx, vm, req)
+		if !arrives || !errors.Is(err, scstore.ErrBusy) {
+			return out, err
+		}
+		// What was written since a move is complete nowhere, until the rest of the disks is here. The guest runs meanwhile.
+		if err := m.await(ctx, vm.ID, 0, "the rest of its disks to arrive from its last host", func(now record) (bool, error) { return !m.disksArrive(&now), nil }); err != nil {
+			return out, scstore.Hint(err, "repeat the command once scstore volume info %s shows no missing blocks", shell.Operand(m.nameOf(vm.Disks[0].Volume)))
+		}
+		return m.snapshot(ctx, vm, req)
+	}, func(there api.VMHost) (api.VMSnapshot, error) { return there.SnapshotVM(ctx, name, req) })
+}
+
+// disksArrive reports whether the host of a VM still fetches blocks that it has not got with a move.
+func (r records) disksArrive(vm *record) (yes bool) {
+	_ = r.Log.View(vm.group, func(s *meta.State) { // the log only fails when the host ends
+		yes = slices.ContainsFunc(writtenBy(&vm.VM), func(id scstore.VolumeID) bool { return len(s.Tethers(id)) > 0 })
+	})
+	return yes
+}
+
+func (p *processes) snapshot(ctx context.Context, vm *record, req api.SnapshotVM) (out api.VMSnapshot, err error) {
+	out = api.VMSnapshot{VM: vm.Name, Snapshot: req.Snapshot}
+	if out.Volumes, err = p.checkSnapshot(vm, req.Snapshot); err != nil {
+		return out, err
+	}
+	ended, err := p.claim(vm)
+	if err != nil {
+		return out, err
+	}
+	defer ended()
+	var made []string
+	take := func() (err error) {
+		made, err = p.snapshotAll(ctx, out.Volumes, req.Snapshot)
+		return err
+	}
+	err = p.alone(ctx, vm.ID, func() error {
+		if process, err := p.Hypervisor.Process(ctx, vm.ID); err != nil {
+			return err
+		} else if process.Phase == vmm.Absent {
+			return take()
+		}
+		begun := time.Now()
+		defer func() { out.PauseMs = api.Milliseconds(time.Since(begun)) }()
+		return p.Hypervisor.Still(ctx, vm.ID, req.Quiesce, take)
+	})
+	if err == nil {
+		err = p.recordSnapshot(ctx, vm, req.Snapshot)
+	}
+	if err != nil {
+		for _, name := range made {
+			err = errors.Join(err, p.Volumes.Remove(retry.Anew(ctx), name, false))
+		}
+	}
+	return out, err
+}
+
+// checkSnapshot returns the names of the volumes, if all of them can get a snapshot. Errors: ErrInvalid,
+// ErrExists, ErrNotFound.
+func (p *processes) checkSnapshot(vm *record, snapshot string) (volumes []string, err error) {
+	if _, err := p.snapshotNamed(vm, snapshot); err == nil {
+		return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore vm rm %s", shell.Operand(vm.Name+"@"+snapshot))
+	}
+	for _, id := range writtenBy(&vm.VM) {
+		if err := (meta.Command{Op: meta.Snapshot{ID: id, Name: snapshot, Position: scstore.Position{Epoch: 1}}}).Validate(); err != nil {
+			return nil, err
+		}
+		name := p.pathOf(id)
+		switch _, taken := p.snapOf(id, snapshot); {
+		case name == "":
+			return nil, fmt.Errorf("its disk %s has no name: %w", id, scstore.ErrNotFound)
+		case taken:
+			return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore volume rm %s", shell.Operand(name+"@"+snapshot))
+		}
+		volumes = append(volumes, name)
+	}
+	return volumes, nil
+}
+
+// snapshotAll creates the snapshots at the same time, so that they share a round trip. It returns those that exist.
+func (p *processes) snapshotAll(ctx context.Context, volumes []string, snapshot string) (made []string, err error) {
+	errs := make([]error, len(volumes))
+	var all sync.WaitGroup
+	for i, name := range volumes {
+		all.Go(func() { errs[i] = p.Snapshots.Snapshot(ctx, name, snapshot) })
+	}
+	all.Wait()
+	for i, name := range volumes {
+		if errs[i] == nil {
+			made = append(made, name+"@"+snapshot)
+		} else if err == nil {
+			err = fmt.Errorf("its disk %q: %w", name, errs[i])
+		}
+	}
+	return made, err
+}
+
+// RollbackVM returns the disks of a VM to a snapshot, after each of them was checked.
+func (m *Manager) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
+	return atOwner(ctx, m, "roll back", name, true, func(ctx context.Context, vm *record) (api.VMRollback, error) { return m.rollback(ctx, vm, req) },
+		func(there api.VMHost) (api.VMRollback, error) { return there.RollbackVM(ctx, name, req) })
+}
+
+func (p *processes) rollback(ctx context.Context, vm *record, req api.RollbackVM) (out api.VMRollback, err error) {
+	out = api.VMRollback{VM: vm.Name, Snapshot: req.Snapshot, DryRun: req.DryRun, Kept: []string{}}
+	s, err := p.snapshotNamed(vm, req.Snapshot)
+	if err != nil {
+		return out, err
+	}
+	with := p.divide(vm, s, &out)
+	if len(with) == 0 {
+		return out, scstore.Hint(fmt.Errorf("it has no disk of that snapshot any more: %w", scstore.ErrInvalid), "attach them again: %s", shell.Some(out.Detached))
+	}
+	restored := draft{vm: vm.Clone()}
+	setHardware(&restored.vm, s.Hardware)
+	if err := restored.check(len(vm.Disks), 0); err != nil {
+		return out, fmt.Errorf("the hardware of the snapshot: %w", err)
+	}
+	each := func(ctx context.Context, dryRun bool) error {
+		out.Disks = nil
+		for _, id := range with {
+			r, err := p.Snapshots.Rollback(ctx, p.nameOf(id)+"@"+req.Snapshot, dryRun)
+			if err != nil {
+				return err
+			}
+			out.Disks = append(out.Disks, r)
+		}
+		return nil
+	}
+	if err := each(ctx, true); err != nil || req.DryRun {
+		return out, err
+	}
+	job.NoReturn(ctx)
+	err = p.alone(ctx, vm.ID, func() error { // so no process starts between two disks
+		ctx := retry.Anew(ctx)
+		if err := p.nextGeneration(ctx, &restored.vm, vm.group); err != nil { // first: one too many does no harm
+			return err
+		}
+		if err := each(ctx, false); err != nil || s.Hardware == vm.Hardware() {
+			return err
+		}
+		return p.propose(ctx, vm.group, meta.ChangeVM{VM: restored.vm})
+	})
+	if err != nil && len(out.Disks) > 0 {
+		err = scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", len(out.Disks), len(with), err), "repeat the command while the VM is stopped")
+	}
+	return out, err
+}
+
+// divide returns the disks that both a VM and its snapshot have, and names the others in the result.
+func (p *processes) divide(vm *record, s meta.VMSnapshot, out *api.VMRollback) (both []scstore.VolumeID) {
+	now := writtenBy(&vm.VM)
+	for _, d := range s.Disks {
+		if slices.Contains(now, d.Volume) {
+			both = append(both, d.Volume)
+		} else {
+			out.Detached = append(out.Detached, p.nameOf(d.Volume))
+		}
+	}
+	for _, id := range now {
+		if !slices.Contains(both, id) {
+			out.Kept = append(out.Kept, p.nameOf(id))
+		}
+	}
+	return both
+}
+
+func setHardware(vm *meta.VM, h meta.VMHardware) {
+	vm.CPUModel, vm.Firmware, vm.Bus, vm.NIC = h.CPUModel, h.Firmware, h.Bus, h.NIC
+}

@@ -1,0 +1,473 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"golang.org/x/sync/errgroup"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/file"
+	"scstore/fs/fusefs"
+	"scstore/internal/base/retry"
+)
+
+// content is the content of an open file (I1).
+type content struct {
+	fs     *FS
+	id     fusefs.ID
+	opens  int    // guarded by fs.mu
+	closed func() // reports the end of the last use to the catalogue
+
+	writers  atomic.Int32 // of opens, those for writing
+	outdated atomic.Bool  // see fusefs.SharedFile
+
+	// turn is held while the volume is being opened, created or closed, which may wait for
+	// other hosts.
+	turn    sync.Mutex
+	marked  atomic.Bool             // the file has a mark (I2); changed while turn is held, and set to false while changing is held too
+	cloned  cloned                  // guarded by turn
+	staging atomic.Pointer[staging] // nil once there is a volume
+	emptied atomic.Bool             // the mark had the first bytes, which a power loss may bring back
+	durable atomic.Bool             // some of the first bytes were made durable where they are
+	marks   atomic.Uint64           // how often the mark was made or removed
+	synced  atomic.Uint64           // marks of which this is durable
+
+	attributes atomic.Pointer[meta.SetAttr] // of a new file, not published; changed while turn is held
+
+	file    atomic.Pointer[file.File] // nil: no content yet; changed while mu is held
+	ctimeNs atomic.Int64              // of the latest change on this host
+
+	changing sync.RWMutex  // held shared by each change; locked after mu
+	changes  atomic.Uint64 // on this host
+
+	mu  sync.RWMutex // held shared by each request, and exclusively to change use
+	use *Use
+}
+
+// Open opens a file.
+func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, error) {
+	c, err := fs.join(id)
+	if err != nil {
+		return nil, err
+	}
+	h := &handle{c, write}
+	if write {
+		c.writers.Add(1)
+	}
+	if err := c.open(command(ctx), write, true); err != nil {
+		return nil, errors.Join(err, h.Close())
+	}
+	return h, nil
+}
+
+// handle is one use of a file.
+type handle struct {
+	*content
+	write bool
+}
+
+// join counts a use of a file.
+func (fs *FS) join(id fusefs.ID) (*content, error) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	c := fs.open[id]
+	if c == nil {
+		closed, err := fs.o.Catalog.Open(id)
+		if err != nil {
+			return nil, err
+		}
+		c = &content{fs: fs, id: id, closed: closed}
+		fs.open[id] = c
+	}
+	c.opens++
+	return c, nil
+}
+
+func (fs *FS) uses(c *content) int {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return c.opens
+}
+
+// opened returns the content of a file, or nil if it is not open.
+func (fs *FS) opened(id fusefs.ID) *content {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.open[id]
+}
+
+// prepare opens the volume, if there is one, for reading or for writing. With anew, it opens a volume
+// again that is read-only here: its owner may have written it since.
+func (c *content) prepare(ctx context.Context, write, anew bool) error {
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	if c.use != nil && c.use.Revoked.Err() == nil && (!write && !anew || !c.use.Device.ReadOnly()) {
+		return nil
+	}
+	written := c.marked.Load()
+	if c.use == nil && !written {
+		var err error
+		if written, err = c.resume(); err != nil || c.use != nil {
+			return err
+		}
+	}
+	if err := c.find(ctx, write, written); err != nil {
+		return err
+	}
+	c.marked.Store(written)
+	return nil
+}
+
+// find opens the volume, if there is one. With written, the content may have a newer time than the inode.
+// Precondition: c.turn is held.
+func (c *content) find(ctx context.Context, write, written bool) error {
+	inode, err := c.fs.o.Catalog.Inode(c.id)
+	if err == nil && inode.Group == 0 {
+		var has bool
+		if has, err = c.fs.o.Volumes.Publish(ctx, c.id); has && err == nil {
+			inode, err = c.fs.o.Catalog.Inode(c.id)
+		}
+	}
+	if err != nil || inode.Group == 0 {
+		return errors.Join(err, c.replace(nil, nil))
+	}
+	use, err := c.fs.o.Volumes.Open(ctx, inode, write)
+	if err != nil {
+		return err
+	}
+	f, err := file.Open(use.Device)
+	if err != nil {
+		return errors.Join(err, use.Release())
+	}
+	if written {
+		c.sawChange(f.Trailer().MtimeNs)
+	} else {
+		f.SetMtime(inode.MtimeNs)
+	}
+	return c.replace(use, f)
+}
+
+// sawChange takes the time of a change by the last process, unless it is in the future.
+func (c *content) sawChange(mtimeNs int64) {
+	c.ctimeNs.Store(max(c.ctimeNs.Load(), min(mtimeNs, nowNs())))
+}
+
+// replace replaces the current use of the volume by another one, once no request needs it
+// any more. Precondition: c.turn is held.
+func (c *content) replace(use *Use, f *file.File) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.use
+	c.use = use
+	c.file.Store(f)
+	if old == nil {
+		return nil
+	}
+	return old.Release()
+}
+
+// do runs a request on the file, which is nil if there is no content. If the volume was
+// made by another host or revoked meanwhile, for example by a hand-off, it is opened once more.
+func (c *content) do(ctx context.Context, write bool, request func(f *file.File) error) error {
+	for again := false; ; again = true {
+		revoked, err := c.try(request)
+		if !revoked {
+			return err
+		}
+		if again {
+			return errors.Join(err, fmt.Errorf("the volume of the file is moving: %w", scstore.ErrBusy))
+		}
+		if err := c.prepare(command(ctx), write, false); err != nil {
+			return err
+		}
+		c.arrived()
+	}
+}
+
+func (c *content) try(request func(f *file.File) error) (revoked bool, err error) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.use == nil {
+		err = request(nil)
+		inode, _ := c.fs.o.Catalog.Inode(c.id) // afterwards: the request may have seen a length that content has
+		return inode.Group != 0 && !errors.Is(err, errNotReady), err
+	}
+	if !c.use.Gate.Enter(c.use.Revoked.Done()) {
+		return true, nil
+	}
+	defer c.use.Gate.Leave(1)
+	err = request(c.file.Load())
+	return err != nil && c.use.Revoked.Err() != nil, err
+}
+
+// see copies the newer values on this host into an inode.
+func (c *content) see(n *scstore.Inode) {
+	if set := c.attributes.Load(); set != nil {
+		set.Change(n)
+	}
+	if f := c.file.Load(); f != nil {
+		t := f.Trailer()
+		n.SizeBytes, n.MtimeNs = t.Length, t.MtimeNs
+	}
+	n.CtimeNs = max(n.CtimeNs, c.ctimeNs.Load())
+}
+
+// ReadAt reads.
+func (c *content) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	err = c.do(ctx, false, func(f *file.File) (err error) {
+		if f != nil {
+			n, err = f.ReadAt(p, off)
+			return err
+		}
+		inode, err := c.fs.o.Catalog.Inode(c.id)
+		n = int(max(0, min(int64(len(p)), inode.SizeBytes-off)))
+		clear(p[:n])
+		return err
+	})
+	return n, err
+}
+
+var errNotReady = errors.New("no content or no mark")
+
+// change changes the content.
+func (c *content) change(ctx context.Context, what edit, request func(f *file.File, nowNs int64) error) error {
+	for wait := what.stored && what.length > maxStagedBytes; ; {
+		if wait {
+			if err := c.wait(command(ctx)); err != nil {
+				return err
+			}
+		}
+		err := c.do(ctx, true, func(f *file.File) error {
+			c.changing.RLock()
+			defer c.changing.RUnlock()
+			if f == nil || !c.marked.Load() || c.borrowed() {
+				return errNotReady
+			}
+			if err := c.note(what); err != nil {
+				return err
+			}
+			now := nowNs()
+			c.changes.Add(1)
+			err := request(f, now)
+			if err == nil {
+				c.ctimeNs.Store(now)
+			}
+			return err
+		})
+		if wait = errors.Is(err, errWait); wait {
+			continue
+		}
+		if !errors.Is(err, errNotReady) {
+			return err
+		}
+		if err := c.readyForAll(command(ctx)); err != nil {
+			return err
+		}
+	}
+}
+
+// ready makes the mark and the content that a change needs. Another use can remove the mark again
+// before the change begins.
+func (c *content) ready(ctx context.Context) error {
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	if err := c.mark(); err != nil || c.use != nil && !c.borrowed() {
+		return err
+	}
+	err := c.claiming(ctx, func() error { return c.find(ctx, true, true) })
+	if c.use != nil { // made by another host since this one opened the file
+		c.arrived()
+	}
+	if err != nil || c.use != nil {
+		return err
+	}
+	return c.stage(ctx)
+}
+
+// readyForAll is ready. What was written to a file that another host made is not on the stage when the call returns:
+// only the host that made it is asked for that.
+func (c *content) readyForAll(ctx context.Context) error {
+	if err := c.ready(ctx); err != nil || c.fs.o.Volumes.MadeHere(c.id) {
+		return err
+	}
+	return c.wait(ctx)
+}
+
+// unchanging returns the number of changes so far, at a moment when there is none in progress.
+func (c *content) unchanging() uint64 {
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	return c.changes.Load()
+}
+
+// WriteAt writes.
+func (c *content) WriteAt(ctx context.Context, p []byte, off int64) error {
+	return c.change(ctx, edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true}, func(f *file.File, nowNs int64) error { return f.WriteAt(p, off, nowNs) })
+}
+
+// Zero makes a hole.
+func (c *content) Zero(ctx context.Context, off, n int64) error {
+	return c.change(ctx, edit{off: off, n: n}, func(f *file.File, nowNs int64) error { return f.Zero(off, n, nowNs) })
+}
+
+// Grow extends the file.
+func (c *content) Grow(ctx context.Context, length int64) error {
+	return c.change(ctx, edit{length: length}, func(f *file.File, nowNs int64) error { return f.Grow(length, nowNs) })
+}
+
+// Data finds stored bytes.
+func (c *content) Data(ctx context.Context, off int64) (run scstore.Range, err error) {
+	err = c.do(ctx, false, func(f *file.File) (err error) {
+		if f != nil {
+			run, err = f.Data(off)
+		}
+		return err
+	})
+	return run, err
+}
+
+// Sync makes the content and the name durable, and the mark with which the next start finds the length. If there are
+// other hosts, it waits until they can see a new file.
+func (c *content) Sync(ctx context.Context) error {
+	if s := c.staging.Load(); s != nil && !c.fs.o.Catalog.Alone() {
+		if err := c.wait(command(ctx)); err != nil {
+			return err
+		}
+	}
+	var all errgroup.Group // three files, whose syncs take hardly longer than one
+	all.Go(func() error { return c.fs.Sync(ctx) })
+	err := c.do(ctx, false, func(f *file.File) error {
+		if f == nil || c.use.Device.ReadOnly() {
+			return nil
+		}
+		if _, staged := c.use.Device.(stage); staged {
+			c.durable.Store(true)
+		}
+		all.Go(c.syncMark)
+		return f.Sync(ctx)
+	})
+	return errors.Join(err, all.Wait())
+}
+
+// Close ends the use. After writing, the inode gets the length and the time.
+func (h *handle) Close() error {
+	err := h.leave(h.write)
+	if h.write {
+		h.writers.Add(-1)
+	}
+	return err
+}
+
+// Writes reports whether a program has a file open for writing.
+func (fs *FS) Writes(id fusefs.ID) bool {
+	c := fs.opened(id)
+	return c != nil && c.writers.Load() > 0
+}
+
+func (c *content) leave(write bool) (err error) {
+	if write {
+		err = c.tell(command(context.Background()))
+		if retry.Passing(err) && c.fs.life.Err() == nil {
+			c.fs.settling.Go(c.tellLater) // ends this use
+			return err
+		}
+	}
+	c.fs.mu.Lock()
+	c.opens--
+	last := c.opens == 0
+	if last {
+		delete(c.fs.open, c.id)
+	}
+	c.fs.mu.Unlock()
+	if !last {
+		return err
+	}
+	c.closed()
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	return errors.Join(err, c.replace(nil, nil))
+}
+
+// tell writes the content's length and time to the inode, and removes the mark (I2).
+func (c *content) tell(ctx context.Context) error {
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	if s := c.staging.Load(); s != nil {
+		c.fs.hasten(c.id, s) // and tells then
+		return nil
+	}
+	if !c.marked.Load() {
+		return nil
+	}
+	c.changing.Lock()
+	c.marked.Store(false) // later changes mark the file again
+	c.changing.Unlock()
+	err := c.publishLength(ctx)
+	if err == nil {
+		c.marks.Add(1)
+		return c.fs.unmark(c.id)
+	}
+	c.marked.Store(true)
+	return err
+}
+
+// tellLater is leave for a file whose length could not be published.
+func (c *content) tellLater() {
+	if err := persist(c.fs.life, retry.Passing, c.tell); err != nil {
+		c.fs.o.Logger.Warn("a file's length may be old until the next mount", "file", c.id.String(), "err", err)
+	}
+	if err := c.leave(false); err != nil {
+		c.fs.o.Logger.Warn("file closed with an error", "file", c.id.String(), "err", err)
+	}
+}
+
+// publishLength writes the length and the time to the inode, unless another host owns the file by now.
+func (c *content) publishLength(ctx context.Context) error {
+	f := c.file.Load()
+	if f == nil || c.use.Device.ReadOnly() {
+		return nil
+	}
+	if inode, err := c.fs.o.Catalog.Inode(c.id); err == nil && inode.Links == 0 && c.fs.uses(c) == 1 {
+		return nil // it ends with this use
+	}
+	if err := f.Save(); err != nil {
+		return err
+	}
+	return c.fs.wrote(ctx, c.id, f.Trailer(), c.ctimeNs.Load())
+}
+
+// resize is setAttr for a regular file's length, which the content has. Even an empty file gets content: another
+// host may be writing it.
+func (fs *FS) resize(ctx context.Context, op meta.SetAttr) error {
+	if op.SizeBytes > file.Capacity {
+		return syscall.EFBIG
+	}
+	c, err := fs.join(op.ID)
+	if err != nil {
+		return err
+	}
+	if err = c.open(ctx, true, false); err == nil {
+		err = c.resize(ctx, op)
+	}
+	return errors.Join(err, c.leave(true))
+}
+
+func (c *content) resize(ctx context.Context, op meta.SetAttr) error {
+	err := c.change(ctx, edit{length: op.SizeBytes, cut: true}, func(f *file.File, nowNs int64) error {
+		err := f.Resize(op.SizeBytes, nowNs)
+		if err == nil && op.Set&meta.AttrMtime != 0 {
+			f.SetMtime(op.MtimeNs)
+		}
+		return err
+	})
+	if op.Set &^= timesOfContent; op.Set == 0 || err != nil {
+		return err
+	}
+	return c.fs.setAttr(ctx, op)
+}

@@ -1,0 +1,167 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"scstore"
+	"scstore/fs/blockdev"
+	"scstore/fs/fusefs"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/sums"
+)
+
+// patience is how long an operation waits for a leader. The calling process cannot be
+// killed before that.
+const patience = 20 * time.Second
+
+// Volumes creates and opens the volumes of files (internal/storage/volumes).
+type Volumes interface {
+	// NewID returns an id for a new file, from which all hosts know that this one made the file.
+	NewID() scstore.VolumeID
+	MadeHere(id scstore.VolumeID) bool
+	// Publish asks the host that made a file to publish what was written there up to now, and reports whether
+	// the file has content then. It takes no time if this host made the file. Errors: ErrNoMajority.
+	Publish(ctx context.Context, id scstore.VolumeID) (bool, error)
+	// Create creates a file's volume, which this host owns, and returns its group.
+	Create(ctx context.Context, id scstore.VolumeID) (scstore.GroupID, error)
+	// Clone creates a file's volume with the current content of another file, without
+	// copying it, and returns its group. Errors: ErrReadOnly if another host owns the
+	// other file.
+	Clone(ctx context.Context, id scstore.VolumeID, from scstore.Inode) (scstore.GroupID, error)
+	// Open opens a file's volume for one use. If another host owns it, the use shows what was
+	// written there up to now. Errors: with write ErrReadOnly for an image, ErrBusy if another
+	// host owns it; ErrAbsent if only the owner can show it.
+	Open(ctx context.Context, inode scstore.Inode, write bool) (*Use, error)
+	// Stored returns how many of a volume's first n bytes take space, without those of its
+	// base. If they are in thousands of pieces, the result is an estimate.
+	Stored(id scstore.VolumeID, n int64) int64
+	// Elsewhere reports whether another host owns a file's volume.
+	Elsewhere(inode scstore.Inode) bool
+	// Claim makes this host the owner of a file's volume, and reports false if no other host
+	// owns it. Errors: ErrBusy if it is in use at its owner.
+	Claim(ctx context.Context, inode scstore.Inode) (bool, error)
+	// Property returns a property of a file's volume by its name, without propertyPrefix.
+	// Errors: ENODATA.
+	Property(ctx context.Context, inode scstore.Inode, name string) (string, error)
+	// Place sets the sites with copies of a file's volume, as in "ams,fra" or "ams,fra lazy".
+	// Errors: ErrInvalid, ErrNotFound for a site.
+	Place(ctx context.Context, inode scstore.Inode, sites string) error
+	Snapshots(inode scstore.Inode) ([]Snapshot, error)
+	OpenSnapshot(ctx context.Context, inode scstore.Inode, name string) (*Use, error)
+	Space() fusefs.Space
+}
+
+// Snapshot is a snapshot of a file's volume.
+type Snapshot struct {
+	Name string // without that of the file
+	At   time.Time
+}
+
+// Use is one use of an open volume.
+type Use struct {
+	Device  blockdev.Device
+	Gate    *blockdev.Gate  // entered for each request
+	Revoked context.Context // done when Device must not be used any more
+	Release func() error
+}
+
+// Options configures New.
+type Options struct {
+	Catalog *catalog.Catalog
+	Volumes Volumes
+	Dir     string // for the marks; created if it does not exist
+	Logger  *slog.Logger
+}
+
+// FS is the filesystem. Safe for concurrent use.
+type FS struct {
+	o Options
+
+	mu      sync.Mutex
+	open    map[fusefs.ID]*content
+	mine    map[fusefs.Changed]int  // names that this mount is changing, for the feed
+	invalid map[fusefs.Changed]bool // see Invalidate
+	wake    func()                  // ends the wait of Changes; may be nil
+
+	feed *catalog.Feed // of Changes alone
+
+	spares spares
+	sums   *sums.Folder // of stages and journals
+
+	staged   chan struct{}   // one token for each new file without a volume
+	life     context.Context // of the goroutines that create volumes
+	end      context.CancelFunc
+	settling sync.WaitGroup
+}
+
+var (
+	_ fusefs.Tree  = (*FS)(nil)
+	_ fusefs.Files = (*FS)(nil)
+)
+
+// New returns the filesystem, after it has updated the lengths of files that the last
+// process left open.
+func New(ctx context.Context, o Options) (*FS, error) {
+	feed, err := o.Catalog.Follow()
+	if err != nil {
+		return nil, err
+	}
+	fs := newFS(o)
+	fs.feed = feed
+	if err := fs.recover(ctx); err != nil {
+		return nil, errors.Join(err, fs.Close())
+	}
+	return fs, nil
+}
+
+func newFS(o Options) *FS {
+	fs := &FS{o: o, open: map[fusefs.ID]*content{}, mine: map[fusefs.Changed]int{}, invalid: map[fusefs.Changed]bool{}, staged: make(chan struct{}, MaxStaged), spares: spares{dir: o.Dir}}
+	fs.life, fs.end = context.WithCancel(context.Background())
+	return fs
+}
+
+// Close closes all open files, because the end of a mount does not close them.
+func (fs *FS) Close() (err error) {
+	fs.feed.Close()
+	ending, cancel := context.WithTimeout(context.Background(), closePatience)
+	defer cancel()
+	unsent := fs.o.Catalog.CloseDrafts(ending)
+	fs.mu.Lock()
+	open := slices.Collect(maps.Values(fs.open))
+	fs.mu.Unlock()
+	for _, c := range open {
+		if s := c.staging.Load(); s != nil {
+			s.now()
+		}
+	}
+	timer := time.AfterFunc(closePatience, fs.end)
+	fs.settling.Wait()
+	timer.Stop()
+	fs.end()
+	fs.mu.Lock()
+	open = slices.Collect(maps.Values(fs.open))
+	fs.mu.Unlock()
+	for _, c := range open {
+		fs.mu.Lock()
+		c.opens = 1
+		fs.mu.Unlock()
+		err = errors.Join(err, c.leave(true))
+	}
+	return errors.Join(err, unsent, fs.spares.clear())
+}
+
+// command starts an operation that may wait for a leader.
+func command(ctx context.Context) context.Context { return retry.Begin(ctx, patience, nil) }
+
+func nowNs() int64 { return wallclock.Now().UnixNano() }
+
+// Space returns the size of the store and the number of possible files.
+func (fs *FS) Space(context.Context) (fusefs.Space, error) { return fs.o.Volumes.Space(), nil }

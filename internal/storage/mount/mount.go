@@ -1,0 +1,230 @@
+// Package mount mounts the tree of names on the host's machine, and again after each start. It keeps programs
+// there from changing the disks of virtual machines, and finds the programs that use a file.
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/block/disk"
+	"scstore/fs/fusefs"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/files"
+)
+
+const (
+	openName  = "open"  // folder with the marks of files that are being written through the mount
+	mountName = "mount" // file with the mount point for the next start
+	// maxMountBytes limits the size of the file mountName: a path and a checksum.
+	maxMountBytes = 8 << 10
+	optionsMark   = "\x00" // in that file, between the mount point and its options, if it has any
+)
+
+// Machines knows the disks of virtual machines.
+type Machines interface {
+	MachineOf(disk scstore.VolumeID, g meta.GroupID) (meta.PlacedVM, bool)
+}
+
+// Options are the options of New.
+type Options struct {
+	Namespace string // see fusefs.Options
+	Dir       string // the store's folder
+	Tree      *catalog.Catalog
+	Volumes   files.Volumes
+	Machines  Machines
+	Logger    *slog.Logger
+}
+
+// Point is the mount of the tree, if there is one. Safe for concurrent use.
+type Point struct {
+	o      Options
+	cached atomic.Pointer[files.FS] // files, for writers that must not wait for mu
+
+	mu    sync.Mutex
+	at    api.Mount // where it was mounted last
+	files *files.FS
+	fuse  *fusefs.Mount
+}
+
+// New returns a point at which nothing is mounted.
+func New(o Options) *Point { return &Point{o: o} }
+
+// Mount mounts the tree, now and at each later start. Errors: ErrBusy if it is mounted elsewhere;
+// ErrNotFound, ErrInvalid for the folder.
+func (m *Point) Mount(ctx context.Context, dir, options string) (api.Mount, error) {
+	options, err := fusefs.Effective(options)
+	if err != nil {
+		return api.Mount{}, fmt.Errorf("mount %s: %w", dir, err)
+	}
+	at := api.Mount{Dir: dir, Options: options}
+	if err := m.mountAt(ctx, at); err != nil {
+		return api.Mount{}, err
+	}
+	saved := dir
+	if options != "" {
+		saved += optionsMark + options
+	}
+	if err := disk.ReplacePath(filepath.Join(m.o.Dir, mountName), disk.Seal([]byte(saved))); err != nil {
+		return api.Mount{}, fmt.Errorf("save the mount point for the next start: %w", err)
+	}
+	return at, nil
+}
+
+func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
+	dir := at.Dir
+	if !filepath.IsAbs(dir) {
+		return fmt.Errorf("mount at %q: the path must begin with /: %w", dir, scstore.ErrInvalid)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.fuse != nil && m.fuse.Ended() { // by umount(8)
+		ended := errors.Join(m.fuse.Close(), m.files.Close())
+		if m.fuse = nil; ended != nil {
+			return ended
+		}
+	}
+	switch {
+	case m.fuse != nil && m.at == at:
+		return nil
+	case m.fuse != nil && m.at.Dir == dir:
+		return scstore.Hint(fmt.Errorf("the tree is mounted there with the options %q: %w", m.at.Options, scstore.ErrBusy), "to change them: scstore umount %s, then mount it again", shell.Quote(dir))
+	case m.fuse != nil:
+		return scstore.Hint(fmt.Errorf("the tree is mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another folder too: mount --bind %s DIR", shell.Quote(m.at.Dir))
+	}
+	m.files, err = files.New(ctx, files.Options{Catalog: m.o.Tree, Volumes: m.o.Volumes, Dir: filepath.Join(m.o.Dir, openName), Logger: m.o.Logger})
+	if err != nil {
+		return err
+	}
+	m.cached.Store(m.files)
+	shown := Files{files.NewWithPast(m.files), &m.o}
+	if m.fuse, err = fusefs.Open(fusefs.Options{Dir: dir, Flags: at.Options, Tree: shown, Files: shown, Namespace: m.o.Namespace, Log: m.o.Logger}); err != nil {
+		m.fuse = nil
+		return errors.Join(err, m.files.Close())
+	}
+	m.at = at
+	m.o.Logger.Info("mounted", "dir", dir)
+	return nil
+}
+
+// Unmount ends the mount, also for later starts. Errors: ErrNotFound if the tree is not mounted
+// there; ErrBusy if a program uses it.
+func (m *Point) Unmount(_ context.Context, dir string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.fuse == nil || m.at.Dir != dir {
+		return fmt.Errorf("unmount %s: nothing of this host is mounted there: %w", dir, scstore.ErrNotFound)
+	}
+	if err := m.fuse.Unmount(); err != nil {
+		if users := mountUsers(dir); len(users) > 0 {
+			err = fmt.Errorf("%w: used by %s", err, strings.Join(users, ", "))
+		}
+		return scstore.Hint(err, "end these programs, or see all users with fuser -vm %s", shell.Quote(dir))
+	}
+	m.fuse = nil
+	err := m.files.Close()
+	if gone := os.Remove(filepath.Join(m.o.Dir, mountName)); !errors.Is(gone, fs.ErrNotExist) {
+		err = errors.Join(err, gone)
+	}
+	return err
+}
+
+// MountAgain mounts the tree at the folder that was asked for, or else at the saved mount point. If the
+// latter fails, the host serves without a mount.
+func (m *Point) MountAgain(ctx context.Context, asked string) error {
+	if err := Check(m.o.Dir); err != nil {
+		return err
+	}
+	if asked != "" {
+		return m.mountAt(ctx, api.Mount{Dir: asked})
+	}
+	sealed, err := disk.ReadPath(filepath.Join(m.o.Dir, mountName), maxMountBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	saved, unsealed := disk.Unseal(sealed)
+	dir, options, _ := strings.Cut(string(saved), optionsMark)
+	if err = errors.Join(err, unsealed); err == nil {
+		err = m.mountAt(ctx, api.Mount{Dir: dir, Options: options})
+	}
+	if err != nil {
+		m.o.Logger.Warn("cannot mount the tree again", "dir", dir, "err", err)
+	}
+	return nil
+}
+
+// Close ends the mount for this process.
+func (m *Point) Close() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.fuse == nil {
+		return nil
+	}
+	err := m.fuse.Close()
+	m.fuse = nil
+	return errors.Join(err, m.files.Close())
+}
+
+// Attach treats fs as mounted at dir, and returns what a mount shows. The caller takes the place of the
+// kernel, as tests do, and closes fs.
+func (m *Point) Attach(fs *files.FS, dir string) Files {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.files, m.at.Dir = fs, dir
+	return Files{files.NewWithPast(fs), &m.o}
+}
+
+// mounted returns the files of the mount and its folder; nil without a mount.
+func (m *Point) mounted() (*files.FS, string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.files, m.at.Dir
+}
+
+// Settle waits until the content of a file that was just written through the mount is in its
+// volume. Errors: ErrNoMajority.
+func (m *Point) Settle(ctx context.Context, id scstore.VolumeID) error {
+	if mounted, _ := m.mounted(); mounted != nil {
+		return mounted.Settle(ctx, id)
+	}
+	return nil
+}
+
+// Publish publishes the first bytes of a file that this host made, and reports whether it has content.
+func (m *Point) Publish(ctx context.Context, id scstore.VolumeID) (api.Published, error) {
+	err := m.Settle(ctx, id)
+	inode, missing := m.o.Tree.Inode(id)
+	return api.Published{Content: missing == nil && inode.Group != 0}, err
+}
+
+// Length returns the length of a file as the mount shows it.
+func (m *Point) Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool) {
+	mounted, _ := m.mounted()
+	if mounted == nil {
+		return 0, false
+	}
+	a, err := mounted.Get(ctx, id)
+	return a.Size, err == nil
+}
+
+// Invalidate tells the mount that a volume was written in another way.
+func (m *Point) Invalidate(id scstore.VolumeID) {
+	if mounted := m.cached.Load(); mounted != nil {
+		mounted.Invalidate(id)
+	}
+}
+
+// Check verifies what programs had synced of new files when the last process of a store ended. Errors: ErrCorrupt,
+// with a hint.
+func Check(store string) error { return files.Check(filepath.Join(store, openName)) }

@@ -1,0 +1,186 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/move"
+	"scstore/internal/storage/replica/table"
+)
+
+// arriving implements move.Arriving: another host hands the volume over to this one.
+type arriving struct{ r *Replica }
+
+var _ move.Arriving = arriving{}
+
+// Join reserves the volume for the hand-off. From here on no jump changes it.
+func (a arriving) Join(t *move.Target, g meta.GroupID, v message.PreparedVolume) error {
+	r := a.r
+	here := r.set.o.HostName(r.set.o.Disk)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch role := r.role(); {
+	case role == core.Doubtful:
+		return r.doubt
+	case role == core.Target, role == core.Source, role == core.InDoubt:
+		return fmt.Errorf("volume %s: another move is under way: %w", r.id, scstore.ErrBusy)
+	case role == core.Owner, role == core.Fenced:
+		return fmt.Errorf("volume %s is written under fence %d at host %s, which has not handed it over yet: %w", r.id, r.facts.Fence, here, scstore.ErrBusy)
+	case role == core.Keeper:
+		return fmt.Errorf("volume %s: host %s first makes a branch of what it wrote before: %w", r.id, here, scstore.ErrBusy)
+	case v.Fence < r.facts.Floor:
+		return fmt.Errorf("volume %s: fence %d: %w", r.id, v.Fence, scstore.ErrFenced)
+	}
+	r.target = t
+	r.setGroup(g)
+	r.facts.SizeBytes = max(r.facts.SizeBytes, v.SizeBytes)
+	return nil
+}
+
+func (a arriving) FetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
+	return a.r.partial(ctx, at, from)
+}
+
+func (a arriving) Hold(sizeBytes int64, from meta.DiskID) error {
+	r := a.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.grow(sizeBytes); err != nil { // its resize may not have been reviewed yet
+		return err
+	}
+	if size := r.size(); size != sizeBytes {
+		return fmt.Errorf("volume %s has %d bytes here and %d at host %s: %w", r.id, size, sizeBytes, r.set.o.HostName(from), scstore.ErrBusy)
+	}
+	r.hold()
+	return nil
+}
+
+// Land marks the blocks that RELEASE lists as remote.
+func (a arriving) Land(v message.ReleaseVolume, at scstore.Position) error {
+	r := a.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	final := v.Final.Position
+	switch {
+	case v.From != at:
+		return fmt.Errorf("it follows %s, and %s is here: %w", v.From, at, scstore.ErrInvalid)
+	case r.table == nil || r.facts.Fence != 0 || r.jump != nil:
+		return fmt.Errorf("the table changed meanwhile: %w", scstore.ErrBusy)
+	case final == at || r.table.Marked(final):
+		return nil
+	}
+	if n := len(r.facts.Holds); n > 0 && r.facts.Holds[n-1].Compare(at) > 0 && r.facts.Holds[n-1].Compare(final) < 0 && r.headAt(r.facts.Holds[n-1]) {
+		at = r.facts.Holds[n-1] // it was pushed since: RELEASE lists more changes than are missing
+	}
+	if !r.headAt(at) {
+		return fmt.Errorf("the map of %s is not at the head any more: %w", at, scstore.ErrNotFound)
+	}
+	r.facts.Jump = &core.JumpFacts{From: at, To: final, Map: true} // after a crash, the next start discards incomplete changes
+	if err := r.save(); err != nil {
+		return err
+	}
+	if err := r.table.MarkRemote(v.Changed, table.Tag(final)); err != nil {
+		return err
+	}
+	if err := r.table.Sync(context.Background()); err != nil {
+		return err
+	}
+	r.facts.Jump, r.facts.Partial = nil, final
+	return r.save()
+}
+
+// Own begins to serve the volume. If its map is not here, it is fetched first.
+func (a arriving) Own() error {
+	r := a.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	r.target = nil
+	switch {
+	case err != nil, !r.mayOwn(&v):
+		r.unhold(fmt.Errorf("volume %s went on to another host: %w", r.id, scstore.ErrFenced))
+	case r.shows(v.Start):
+		err = r.adopt(v.Tenure.Fence, v.Start)
+	default:
+		r.learnMap(v.Tenure.Fence, v.Start)
+	}
+	return err
+}
+
+// mayOwn reports whether this host may begin to write the volume: the state gives it a fence above
+// its floor, and its writes under a lost fence, if any, are a branch already. Precondition: mu is
+// held.
+func (r *Replica) mayOwn(v *core.View) bool {
+	return v.Owns() && v.Tenure.Fence > r.facts.Floor && r.role().Free()
+}
+
+// shows reports whether the table has the data or the map of a position. Precondition: mu is held.
+func (r *Replica) shows(at scstore.Position) bool {
+	return r.table != nil && (at == scstore.Position{} || r.table.Marked(at))
+}
+
+// LetGo returns the table to the newest position that is complete here. If there is none, the table
+// was created for this hand-off, and is removed.
+func (a arriving) LetGo(t *move.Target, from meta.DiskID) error {
+	r := a.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.target != t {
+		return nil
+	}
+	r.target = nil
+	r.unhold(fmt.Errorf("volume %s stays at host %s: %w", r.id, r.set.o.HostName(from), scstore.ErrFenced))
+	return r.takeBack()
+}
+
+// takeBack makes the table's head show the newest complete position, or for a lazy copy the newest
+// map. Precondition: mu is held.
+func (r *Replica) takeBack() error {
+	if r.role() != core.Copy || r.jump != nil {
+		return nil
+	}
+	at, h := scstore.Position{}, r.here()
+	if v, err := r.view(); err == nil && core.PlacedLazily(&v, &h) { // without a view, the map is dropped and fetched again
+		at = h.NewestMap(&v)
+	}
+	if at != (scstore.Position{}) {
+		err := r.settle(at)
+		if err == nil && !r.facts.IsComplete(at) {
+			r.facts.Partial = at
+			err = r.save()
+		}
+		return err
+	}
+	for _, at := range slices.Backward(r.table.Marks()) {
+		if r.facts.IsComplete(at) {
+			return r.settle(at)
+		}
+	}
+	return r.dropTable()
+}
+
+// dropTable removes the volume's table. Precondition: it has no complete position, and mu is held.
+func (r *Replica) dropTable() error {
+	if len(r.table.Backfilled()) > 0 { // these may be the only copies
+		return fmt.Errorf("volume %s has snapshots here: %w", r.id, scstore.ErrBusy)
+	}
+	if err := r.deleteTable(); err != nil {
+		return err
+	}
+	r.facts.Jump, r.facts.Partial, r.facts.Holds = nil, scstore.Position{}, nil
+	return r.save()
+}
+
+func (a arriving) Leave(t *move.Target) {
+	a.r.mu.Lock()
+	defer a.r.mu.Unlock()
+	if a.r.target == t {
+		a.r.target = nil
+		a.r.unhold(fmt.Errorf("the hand-off of volume %s has ended: %w", a.r.id, scstore.ErrFenced))
+	}
+}

@@ -1,0 +1,147 @@
+package replica
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/move"
+)
+
+const (
+	// MaxTakeovers limits the takeovers that this host carries out at the same time.
+	MaxTakeovers = 32
+	// takeoverPause is the time between two attempts to take a volume over.
+	takeoverPause = time.Second
+)
+
+// The values of Replica.until that are no times.
+const (
+	noLease   = 0
+	leaseOver = math.MinInt64
+)
+
+// Audience is told what people should know. Its methods may take their time.
+type Audience interface {
+	InSync(ctx context.Context, id scstore.VolumeID, site meta.SiteID, is bool)
+	TakenOver(ctx context.Context, id scstore.VolumeID, g meta.GroupID)
+}
+
+type nobody struct{}
+
+func (nobody) InSync(context.Context, scstore.VolumeID, meta.SiteID, bool) {}
+func (nobody) TakenOver(context.Context, scstore.VolumeID, meta.GroupID)   {}
+
+// leaseHolds reports whether the owner may answer requests now. It takes no lock.
+func (r *Replica) leaseHolds() bool {
+	until := r.until.Load()
+	return until == noLease || r.set.o.LeaseClock() < time.Duration(until)
+}
+
+// Stalled reports whether this host owns a volume whose lease is over, so that its requests wait.
+func (s *Set) Stalled(id scstore.VolumeID) bool {
+	r, ok := s.lookup(id)
+	return ok && !r.leaseHolds()
+}
+
+// obey makes the owner's device follow the facts, until a review has more to say. mu is held.
+func (r *Replica) obey() {
+	r.waits.Store(r.facts.Waits)
+	if !r.facts.Leased {
+		r.until.Store(noLease)
+	} else {
+		r.until.CompareAndSwap(noLease, leaseOver)
+	}
+}
+
+// keepSession makes this host renew its session, and measure the owner's, if the volume has automatic failover.
+// It returns the latest renewal that the view includes.
+func (r *Replica) keepSession(v *core.View) core.Renewal {
+	if !v.Live || v.Protection.LeaseMs == 0 || r.table == nil {
+		r.set.leases.Forget(r.id)
+		return core.Renewal{}
+	}
+	if renewal := r.set.leases.Keep(r.id, core.NeedOf(v)); renewal.N <= v.Session {
+		return renewal
+	}
+	r.nudge() // the renewal is newer than the view
+	return core.Renewal{}
+}
+
+// followTiming makes an owner wait for other sites and for its lease, as the placement says. The facts have
+// that before the log is told, because after a start the state is not known for a while. mu is held.
+func (r *Replica) followTiming(v *core.View) {
+	renewal, f := r.keepSession(v), &r.facts
+	if f.Fence == 0 {
+		return
+	}
+	d := core.DutyOf(v, f, renewal, r.set.o.LeaseClock())
+	if d.Waits != f.Waits || d.Leased != f.Leased {
+		f.Waits, f.Leased = d.Waits, d.Leased
+		_ = r.save() // the next save repeats it
+	}
+	if d.Until != 0 {
+		r.until.Store(int64(d.Until))
+	}
+	if r.obey(); r.gate != nil {
+		r.gate.Check()
+	}
+	if d.Accept && (!r.unsaved || r.save() == nil) {
+		r.set.proposer.Propose("accept"+r.id.String(), v.Group, meta.AcceptLease{ID: r.id, Fence: f.Fence, Revision: v.Protection.Revision})
+		r.stir()
+	}
+}
+
+// lapsed takes a volume over in the background, with the others of its VM.
+func (s *Set) lapsed(id scstore.VolumeID, l core.Lapse) {
+	r, ok := s.lookup(id)
+	if !ok {
+		return
+	}
+	var ids []scstore.VolumeID
+	longest := true
+	if err := s.o.Log.View(r.groupID(), func(st *meta.State) {
+		ids = st.Together(id)
+		longest = !slices.ContainsFunc(ids, func(o scstore.VolumeID) bool { return st.ProtectionOf(o).AcceptedMs > st.ProtectionOf(id).AcceptedMs })
+	}); err != nil || !longest {
+		return
+	}
+	first := s.join(ids[0], r.groupID())
+	if int64(s.now()) < first.takeoverAt.Load() {
+		return
+	}
+	first.takeoverAt.Store(math.MaxInt64)
+	if !s.take(s.takeovers, func(ctx context.Context) {
+		err := s.mover.TakeOver(ctx, move.Succession{Group: r.groupID(), Lapsed: id, Volumes: ids, Fence: l.Fence, N: l.Last.N, Ago: s.o.LeaseClock() - l.Last.At, Waited: l.At - l.Last.At})
+		if told := first.refusal.Swap(&err); err != nil && ctx.Err() == nil && (told == nil || *told == nil || (*told).Error() != err.Error()) {
+			s.log.Warn("the owner's lease is over, and the volume is not taken over", "volume", id, "err", err)
+		}
+		first.takeoverAt.Store(int64(s.now() + takeoverPause))
+	}) {
+		first.takeoverAt.Store(0)
+	}
+}
+
+// lagOf returns how old the oldest write after a position was, a while ago, by the times at which this host has
+// applied the commits. ok is false if it does not know.
+func (s *Set) lagOf(id scstore.VolumeID, at scstore.Position, ago time.Duration) (lag time.Duration, ok bool) {
+	r, ok := s.lookup(id)
+	if !ok {
+		return 0, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	heads := r.moving.heads
+	i := slices.IndexFunc(heads, func(h headAt) bool { return h.position.Compare(at) > 0 })
+	switch {
+	case len(heads) == 0, i == 0, i > 0 && heads[i].earlier:
+		return 0, false
+	case i > 0:
+		lag = max(s.now()-ago-heads[i].at, 0)
+	}
+	return lag + s.o.SealInterval*3/2, true // a write waits for the next seal, and that for its commit
+}

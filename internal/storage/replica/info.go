@@ -1,0 +1,262 @@
+package replica
+
+import (
+	"fmt"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+	"scstore/propagate"
+)
+
+// Role is a host's relation to a volume, as users see it. Package core has more roles.
+type Role string
+
+// The roles.
+const (
+	RoleOwner   Role = "owner"   // it writes
+	RoleTarget  Role = "target"  // the owner hands the volume over to it
+	RoleReplica Role = "replica" // it has a complete copy
+	RolePartial Role = "partial" // it has a map and some of the data
+	RoleNone    Role = "none"
+)
+
+// Info describes a volume and the hosts that hold its data, as this host sees them.
+type Info struct {
+	Role   Role
+	Owner  meta.DiskID // empty: there is none
+	Fence  scstore.Fence
+	Phase  meta.Phase
+	Head   scstore.Position // the newest committed
+	Here   scstore.Position // the newest complete position here
+	Copies []Copy
+	// Data that only the owner has, and since when. Exact at the owner.
+	OnlyBytes int64
+	OnlyFor   time.Duration
+	Lazy      *Lazy // nil: there is no lazy copy here
+	Unsealed  int64 // bytes written here since the last seal
+	Pending   int   // epochs that are sealed here and not committed yet
+	Tether    *Tether
+	Jump      *Jumping
+	Branches  []scstore.VolumeID
+	Doubt     error // why this host does not serve the volume; nil: it is not in doubt
+}
+
+// Copy is one host's copy of a volume.
+type Copy struct {
+	Disk     meta.DiskID
+	Site     meta.SiteID
+	Position scstore.Position // complete there
+	Partial  scstore.Position // of its map, zero for none
+	Current  bool             // Position is the newest committed one
+	Owner    bool
+}
+
+// Lazy describes a lazy copy here.
+type Lazy struct {
+	Position     scstore.Position // of its map; zero for none yet
+	BehindFor    time.Duration    // since this host heard of a newer position; 0: it has the newest
+	HereBytes    int64            // data of that position that are here
+	MissingBytes int64            // data that only other hosts have, those of its bases included
+}
+
+// Tether describes the data that an owner still has to fetch.
+type Tether struct {
+	Source       meta.DiskID // a host that has the data; empty: no host has them
+	MissingBytes int64
+	ETA          time.Duration // 0: not known
+}
+
+// Jumping is a copy on its way to another position.
+type Jumping struct {
+	To             scstore.Position
+	Blocks, Staged uint64 // changed and fetched ones, in the manifests so far
+}
+
+// Info describes a volume. Errors: ErrNotFound.
+func (s *Set) Info(id scstore.VolumeID) (Info, error) {
+	g, err := s.groupOf(id)
+	if err != nil {
+		return Info{}, fmt.Errorf("volume info: %w", err)
+	}
+	var out Info
+	r := s.replica(id)
+	lackID, lackAt := s.firstLack(r)
+	var v, lacking core.View
+	err = s.o.Log.View(g, func(st *meta.State) {
+		v, lacking = core.ViewOf(st, s.self(), id), core.ViewOf(st, s.self(), lackID)
+		for _, b := range st.Branches(id) {
+			out.Branches = append(out.Branches, b.ID)
+		}
+	})
+	if err == nil && !v.Live {
+		err = fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
+	}
+	if err != nil {
+		return Info{}, fmt.Errorf("volume info: %w", err)
+	}
+	t, head := v.Tenure, v.Record.Head
+	out.Owner, out.Fence, out.Phase, out.Head = t.Holder, t.Fence, t.Phase, head
+	for _, m := range v.Replicas {
+		out.Copies = append(out.Copies, Copy{
+			Disk: m.Disk, Site: m.Site, Position: m.Complete, Partial: m.Partial, Current: m.Complete == head, Owner: m.Disk == t.Holder,
+		})
+	}
+	s.describe(r, &out, &v, lacking.Sources(lackAt, s.rtt))
+	return out, nil
+}
+
+// firstLack returns the volume whose blocks are missing here, which is the volume itself or its
+// nearest incomplete base, and the position that shows them.
+func (s *Set) firstLack(r *Replica) (scstore.VolumeID, scstore.Position) {
+	id, at := r.id, scstore.Position{}
+	for range maxChain {
+		r.mu.Lock()
+		partial, base, baseAt := r.facts.Partial, r.facts.Base, r.facts.BasePosition
+		whole := at == (scstore.Position{}) || r.facts.IsComplete(at)
+		r.mu.Unlock()
+		if at == (scstore.Position{}) && partial != (scstore.Position{}) {
+			return id, partial
+		}
+		if !whole || base.IsZero() {
+			return r.id, at
+		}
+		next, ok := s.lookup(base)
+		if !ok {
+			return base, baseAt
+		}
+		r, at = next, baseAt
+	}
+	return id, at
+}
+
+// describe adds the details that only this host knows.
+func (s *Set) describe(r *Replica, out *Info, v *core.View, holders []meta.DiskID) {
+	missing := s.complete(r)
+	r.mu.Lock()
+	if h := r.here(); core.PlacedLazily(v, &h) {
+		out.Lazy = &Lazy{Position: h.NewestMap(v), BehindFor: r.age()}
+	}
+	r.mu.Unlock()
+	if out.Lazy != nil {
+		out.Lazy.MissingBytes, out.Lazy.HereBytes = missing, r.dataHere(out.Lazy.Position)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out.Here, out.Doubt = r.facts.Newest(v), r.doubt
+	out.Pending = len(r.facts.Pending)
+	switch {
+	case r.facts.Fence != 0:
+		out.Role = RoleOwner
+	case r.target != nil:
+		out.Role = RoleTarget
+	case out.Here != scstore.Position{}:
+		out.Role = RoleReplica
+	case r.table != nil:
+		out.Role = RolePartial
+	default:
+		out.Role = RoleNone
+	}
+	if j := r.jump; j != nil {
+		out.Jump = &Jumping{To: j.to, Blocks: j.progress.Blocks, Staged: j.progress.Staged}
+	}
+	if missing > 0 {
+		out.Tether = &Tether{MissingBytes: missing}
+		if len(holders) > 0 {
+			out.Tether.Source = holders[0]
+		}
+		if f := r.fill; f != nil && f.filled > 0 {
+			rate := float64(f.filled) / (s.now() - f.begun).Seconds() // blocks a second
+			out.Tether.ETA = time.Duration(float64(missing/scstore.BlockSize) / rate * float64(time.Second))
+		}
+	}
+	if out.Role != RoleOwner {
+		return
+	}
+	if r.device != nil {
+		out.Unsealed = r.device.written.Load()
+	}
+	out.OnlyBytes = r.onlyBytes(*out)
+	if r.exposed != 0 {
+		out.OnlyFor = s.now() - r.exposed
+	}
+}
+
+// onlyBytes returns how many bytes no other host has: those written after the newest position that
+// another host holds. mu is held.
+func (r *Replica) onlyBytes(in Info) int64 {
+	if r.table == nil {
+		return 0
+	}
+	var other scstore.Position
+	for _, c := range in.Copies {
+		if !c.Owner && c.Position.Compare(other) > 0 {
+			other = c.Position
+		}
+	}
+	if other != (scstore.Position{}) && !r.table.Marked(other) {
+		return in.Unsealed // no mark here shows the other copy's position: this is the best estimate
+	}
+	list, err := r.table.Since(r.set.ctx, other)
+	if err != nil {
+		return in.Unsealed
+	}
+	remote, err := r.table.RemoteIn(r.set.ctx, r.table.Blocks())
+	if err != nil {
+		return in.Unsealed
+	}
+	return int64(scstore.CountBlocks(propagate.Subtract(list, remote))) * scstore.BlockSize
+}
+
+// onlySince returns the time of the oldest write that a placement sends to other sites and that
+// none of them has reported; 0 if there is none. mu is held.
+func (r *Replica) onlySince(v *core.View) time.Duration {
+	if v.Placement.Mode == meta.ModeLazy || r.facts.Fence == 0 || r.device == nil || !v.Followed() {
+		return 0
+	}
+	var other scstore.Position
+	for _, m := range v.Replicas {
+		if m.Disk != r.set.o.Disk && m.Complete.Compare(other) > 0 {
+			other = m.Complete
+		}
+	}
+	for _, x := range r.stamps {
+		if x.at.Compare(other) > 0 {
+			return max(x.first, 1)
+		}
+	}
+	if r.device.written.Load() > 0 {
+		return max(time.Duration(r.device.first.Load()), 1)
+	}
+	return 0
+}
+
+// dataHere returns how many bytes of a position's data are here, 0 if they can't be counted.
+func (r *Replica) dataHere(at scstore.Position) int64 {
+	r.mu.Lock()
+	t := r.table
+	r.mu.Unlock()
+	if t == nil {
+		return 0
+	}
+	list, err := t.Data(at, t.Blocks())
+	if err != nil {
+		return 0
+	}
+	return int64(scstore.CountBlocks(list)) * scstore.BlockSize
+}
+
+// lag returns the age of the oldest unreplicated write, in seconds.
+func (s *Set) lag() float64 {
+	oldest := time.Duration(0)
+	for _, r := range s.notable() {
+		if since := r.shown.Load().exposed; since != 0 && (oldest == 0 || since < oldest) {
+			oldest = since
+		}
+	}
+	if oldest == 0 {
+		return 0
+	}
+	return (s.now() - oldest).Seconds()
+}

@@ -1,0 +1,379 @@
+package replica
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/handoff"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/move"
+)
+
+const (
+	// commitPatience is how long a move waits until an epoch is committed, before the freeze. So if
+	// the log makes no progress, the guest is not frozen.
+	commitPatience = 5 * time.Second
+	// pollInterval is the time between two checks of a copy's progress.
+	pollInterval = 20 * time.Millisecond
+	// maxHeads limits how many commits of a volume are remembered with their times.
+	maxHeads = 64
+)
+
+// MoveOptions configures a move.
+type MoveOptions struct {
+	WaitComplete bool // first wait until the target has all data; its site must be in the placement
+	// Ready, if not nil, should make the users of the volumes stop writing. It is called when the
+	// target is ready and most writes are committed. The hand-off continues when it returns, and is
+	// taken back if it returns an error.
+	Ready func(ctx context.Context) error
+}
+
+// MoveReport describes a hand-off that has ended.
+type MoveReport struct {
+	From, To     meta.DiskID
+	Position     scstore.Position // the last one under the old fence
+	Fence        scstore.Fence    // the new one
+	Pause        time.Duration    // from the last acknowledgement here until this host applied the entry
+	RTT          time.Duration    // between the two hosts
+	Total        time.Duration    // since Move was called
+	Confirmed    bool             // the new owner has confirmed that it serves the volume
+	MissingBytes int64            // missing at the new owner, if it has confirmed
+}
+
+// moving has a Replica's state for promotes and forks. Guarded by Replica.mu.
+type moving struct {
+	heads    []headAt      // the latest heads that were applied here
+	blind    scstore.Fence // under which this host will serve once it has the map; 0: no map is being fetched
+	reports  bool          // a promote waits for this host's writes
+	settling bool          // settleForks is running
+	retryAt  time.Duration // settleForks does not run before; now()
+
+	digestOf scstore.Position // a leftover's head, and the root of its branch
+	digest   scstore.Digest
+}
+
+// headAt is a head with the time at which this host applied it.
+type headAt struct {
+	position scstore.Position
+	at       time.Duration
+	earlier  bool // it was applied earlier, at an unknown time
+}
+
+// newMover connects hand-offs and promotes with this host.
+func (s *Set) newMover() *move.Mover {
+	return move.New(move.Options{
+		Self: s.self(), Groups: s.o.Groups, Log: s.o.Log, Net: s.o.Net, Logger: s.log, HostName: s.o.HostName, RTT: s.rtt, Now: s.now,
+		Full: func() bool { return s.o.Blocks.Stats().Full },
+		Drop: func(g meta.GroupID, id meta.HandOffID) {
+			s.proposer.Propose("drop"+id.String(), g, meta.DropIntent{ID: id})
+		},
+		Review:   s.review,
+		Arriving: func(id scstore.VolumeID) move.Arriving { return arriving{s.replica(id)} },
+		Doubt: func(id scstore.VolumeID) error {
+			if r, ok := s.lookup(id); ok {
+				return r.shown.Load().doubt
+			}
+			return nil
+		},
+		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successor: s.o.Successor,
+	})
+}
+
+// betweenHeads returns the time between the commits of two heads of a volume, if this host has
+// applied both.
+func (s *Set) betweenHeads(id scstore.VolumeID, from, to scstore.Position) (time.Duration, bool) {
+	r, ok := s.lookup(id)
+	if !ok {
+		return 0, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at := func(head scstore.Position) int {
+		return slices.IndexFunc(r.moving.heads, func(h headAt) bool { return h.position == head && !h.earlier })
+	}
+	i, j := at(from), at(to)
+	if i < 0 || j < 0 {
+		return 0, false
+	}
+	return r.moving.heads[j].at - r.moving.heads[i].at, true
+}
+
+// continueHandOffs continues the hand-offs that the last process left in doubt. Their volumes are
+// read-only until the log has decided.
+func (s *Set) continueHandOffs() error {
+	found := map[meta.HandOffID][]move.Leaving{}
+	to := map[meta.HandOffID]meta.DiskID{}
+	for _, r := range s.all() {
+		if d := r.facts.Draining; d != nil {
+			found[d.ID], to[d.ID] = append(found[d.ID], leaving{r}), d.To
+		}
+	}
+	for id, volumes := range found {
+		if err := s.mover.Continue(id, to[id], volumes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keptByMoves returns the positions that PREPARE and READY named. Both hosts of a hand-off need
+// them, and no root keeps them. Precondition: mu is held.
+func (r *Replica) keptByMoves() (list []scstore.Position) {
+	if r.source != nil {
+		list = append(list, r.source.Named(r.id)...)
+	}
+	if r.target != nil {
+		list = append(list, r.target.Named(r.id)...)
+	}
+	return list
+}
+
+// noteHead records the time at which this host applied a head. again says that this host is still
+// applying old entries after a start. Then the real time is unknown, and so it is for the first
+// head after a start. Precondition: mu is held.
+func (r *Replica) noteHead(head scstore.Position, again bool) {
+	heads := r.moving.heads
+	n := len(heads)
+	switch {
+	case again:
+		heads = nil
+	case n > 0 && heads[n-1].position == head:
+		return
+	case n >= maxHeads:
+		heads = slices.Delete(heads, 0, 1)
+	}
+	r.moving.heads = append(heads, headAt{head, r.set.now(), again || n == 0 && head != scstore.Position{}})
+}
+
+// openBytes returns how many bytes were written after the last sealed position. It stops counting
+// at limit. Precondition: mu is not held.
+func (r *Replica) openBytes(ctx context.Context, limit int64) (int64, error) {
+	r.mu.Lock()
+	t, head := r.table, r.facts.Head
+	r.mu.Unlock()
+	if t == nil {
+		return 0, nil
+	}
+	open, err := t.BytesSince(ctx, head, limit)
+	if err != nil {
+		return 0, fmt.Errorf("volume %s: what is open: %w", r.id, err)
+	}
+	return open, nil
+}
+
+// PromoteOptions configures a promote.
+type PromoteOptions = move.PromoteOptions
+
+// PromoteReport describes a promote.
+type PromoteReport = move.PromoteReport
+
+// Promote gives a volume to another host without the help of its owner: see move.Mover.
+func (s *Set) Promote(ctx context.Context, id scstore.VolumeID, to meta.DiskID, o PromoteOptions) (PromoteReport, error) {
+	return s.mover.Promote(ctx, id, to, o)
+}
+
+// Move is MoveTogether for one volume.
+func (s *Set) Move(ctx context.Context, id scstore.VolumeID, to meta.DiskID, o MoveOptions, progress func(done, total int64)) (MoveReport, error) {
+	return s.MoveTogether(ctx, []scstore.VolumeID{id}, to, o, progress)
+}
+
+// MoveTogether hands volumes of this host over to another one, all of them or none. They must be in
+// one group. The new owner has every acknowledged write, and the two hosts never acknowledge writes
+// at the same time. Position and fence in the report are those of the volume with the lowest id.
+//
+// First it waits until this host has all blocks of the volumes, as long as blocks arrive
+// (retry.Follow). progress gets the bytes. Then the target has handoff.PrepareTimeout to get ready.
+// Once the hand-off is in doubt, only the log can end it, and there is no time limit.
+//
+// MoveTogether returns when this host has applied the deciding entry, and the new owner has
+// confirmed that it serves the volumes or did not reply for a while. Errors: ErrNotFound;
+// ErrInvalid; ErrBusy, ErrUnreachable, ErrNoMajority and others, with the cause, if the move was
+// taken back and the volumes are as before; ErrIndeterminate if ctx ended while the move was in
+// doubt; ctx's cause if it ended before.
+func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.DiskID, o MoveOptions, progress func(done, total int64)) (MoveReport, error) {
+	begun := s.now()
+	if progress == nil {
+		progress = func(int64, int64) {}
+	}
+	var list []*Replica
+	for _, id := range ids {
+		r, err := s.readyToMove(ctx, id, to, o, progress)
+		if err != nil {
+			return MoveReport{}, fmt.Errorf("move %s: %w", id, err)
+		}
+		list = append(list, r)
+	}
+	slices.SortFunc(list, func(a, b *Replica) int { return slices.Compare(a.id[:], b.id[:]) })
+	var volumes []move.Leaving
+	for _, r := range list {
+		s.commitOpen(ctx, r)
+		volumes = append(volumes, leaving{r})
+	}
+	var id meta.HandOffID
+	if _, err := rand.Read(id[:]); err != nil {
+		return MoveReport{}, fmt.Errorf("draw an id: %w", err)
+	}
+	handOff, err := s.mover.Begin(id, to, volumes, o.Ready)
+	if err != nil {
+		return MoveReport{}, fmt.Errorf("move %s: %w", ids[0], err)
+	}
+	report := MoveReport{From: s.o.Disk, To: to, RTT: s.o.Net.RTT(to)}
+	result, err := handOff.Result(ctx)
+	if err != nil {
+		return report, fmt.Errorf("move %s to %s: %w", ids[0], s.o.HostName(to), err)
+	}
+	report.Position, report.Fence, report.Pause = result.Position, result.Fence, result.Pause
+	report.MissingBytes, report.Confirmed = handOff.Confirm(ctx)
+	report.Total = s.now() - begun
+	return report, nil
+}
+
+// readyToMove waits until a volume can be handed over.
+func (s *Set) readyToMove(ctx context.Context, id scstore.VolumeID, to meta.DiskID, o MoveOptions, progress func(done, total int64)) (*Replica, error) {
+	r, ok := s.lookup(id)
+	if !ok {
+		return nil, scstore.ErrNotFound
+	}
+	if to == s.o.Disk {
+		return nil, fmt.Errorf("it is at %s already: %w", s.o.HostName(to), scstore.ErrInvalid)
+	}
+	r.mu.Lock()
+	err := r.mayLeave()
+	r.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.mover.Alive(ctx, to, id); err != nil {
+		return nil, fmt.Errorf("host %s: %w", s.o.HostName(to), err)
+	}
+	if err := s.waitComplete(ctx, r, progress); err != nil {
+		return nil, fmt.Errorf("wait until all of it is here: %w", err)
+	}
+	if o.WaitComplete {
+		if err := s.waitThere(ctx, r, to); err != nil {
+			return nil, fmt.Errorf("wait until it is at %s: %w", s.o.HostName(to), err)
+		}
+	}
+	return r, nil
+}
+
+// commitOpen seals and commits the writes so far, if the log makes progress. So the target gets
+// their map before the hand-off, and RELEASE stays small.
+func (s *Set) commitOpen(ctx context.Context, r *Replica) {
+	p, sealed, err := r.seal(ctx)
+	if sealed && err == nil {
+		s.wakeUp()
+		ctx, cancel := context.WithTimeout(ctx, commitPatience)
+		defer cancel()
+		err = r.waitCommitted(ctx, p.Position)
+	}
+	if err != nil {
+		s.log.Info("a move takes all that was written since the last commit along", "volume", r.id, "err", err)
+	}
+}
+
+// waitThere waits until the target has all present data. After that only later writes are missing
+// there.
+func (s *Set) waitThere(ctx context.Context, r *Replica, to meta.DiskID) error {
+	if err := s.placesAt(r, to); err != nil {
+		return err
+	}
+	if _, _, err := r.seal(ctx); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	want := r.facts.Head
+	r.mu.Unlock()
+	g := r.groupID()
+	what := retry.For{What: fmt.Sprintf("host %s to fetch the data", s.o.HostName(to)), Err: scstore.ErrUnreachable}
+	invited := false // the copy of its site may be at another host
+	return retry.Follow(ctx, what, pinLease, pollInterval, func() (now thereNow, done bool, err error) {
+		v, err := s.view(g, r.id)
+		now = thereIn(&v, to)
+		done = now.complete.Compare(want) >= 0
+		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
+			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == invitation(r.id, p.Position, to).ID })
+			if !invited {
+				s.proposer.Propose("invite"+r.id.String(), g, meta.PutPin{ID: r.id, Pin: invitation(r.id, head, to)})
+			}
+		}
+		return now, done, err
+	})
+}
+
+// thereNow is the progress of another host's copy, by the log. Renewed leases count as progress.
+type thereNow struct {
+	complete, partial scstore.Position
+	renewals          uint64
+}
+
+func thereIn(v *core.View, disk meta.DiskID) (now thereNow) {
+	for _, m := range v.Replicas {
+		if m.Disk == disk {
+			now.complete, now.partial = m.Complete, m.Partial
+		}
+	}
+	for _, p := range v.Pins {
+		if p.Disk == disk {
+			now.renewals += p.Renewal
+		}
+	}
+	return now
+}
+
+// placesAt returns an error if no placement copies the volume to a host. Errors: ErrInvalid.
+func (s *Set) placesAt(r *Replica, to meta.DiskID) error {
+	var site meta.SiteID
+	if err := s.o.Log.View(meta.GroupNamespace, func(st *meta.State) {
+		if h, ok := st.Host(to); ok {
+			site = h.Site
+		}
+	}); err != nil || site == "" {
+		return nil // unknown here; ctx limits the wait
+	}
+	v, err := r.view()
+	if err != nil {
+		return err
+	}
+	p := v.Placement
+	if p.Mode == meta.ModeLazy && slices.Contains(p.Sites, site) {
+		return scstore.Hint(fmt.Errorf("its copy at site %s is lazy, and nothing fills it: %w", site, scstore.ErrInvalid), "place it with --mode async, or move without --wait-complete: then it is filled after the move")
+	}
+	if !slices.Contains(p.Sites, site) {
+		return scstore.Hint(fmt.Errorf("its placement does not name site %s: %w", site, scstore.ErrInvalid), "add the site with scstore placement set, or move without --wait-complete")
+	}
+	return nil
+}
+
+// answerAlive handles ALIVE?: it says whether this host owns a volume.
+func (s *Set) answerAlive(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+	q, err := message.ParseAliveAsk(request)
+	if err != nil {
+		return nil, err
+	}
+	var a message.Alive
+	if r, ok := s.lookup(q.Volume); ok {
+		r.mu.Lock()
+		a.Fence, a.Head = r.facts.Fence, r.facts.Head
+		a.Owns = a.Fence != 0 && a.Fence > r.facts.Floor && r.v != nil
+		doubt := r.doubt
+		r.mu.Unlock()
+		if doubt != nil {
+			return nil, doubt
+		}
+		if a.Owns {
+			a.MissingBytes = s.complete(r)
+			if a.OpenBytes, err = r.openBytes(ctx, handoff.FreezeBytes); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return a.AppendTo(nil), nil
+}

@@ -1,0 +1,231 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/message"
+	"scstore/propagate/quicnet"
+)
+
+// What a program has written and closed at one host, another one sees when it opens the volume
+// next. So the reader's host asks the owner, which seals and commits what was written, and names
+// the position. The reader's host fetches the map of that position, and then only the blocks that
+// are read. The volume stays where it is, and so does the right to write it.
+//
+// The owner keeps the position in memory at first, so that most reads need no entry of the log.
+// The host of a longer read pins the position (keepLongReads).
+
+const (
+	// newestPatience, with a few round trips, is how long an open waits for the owner if the copy
+	// here can be read without it.
+	newestPatience = 2 * time.Second
+	// lendTime is how long an owner keeps a position for a reader that has no pin yet.
+	lendTime = time.Minute
+	// longRead is the age from which on a read has a pin.
+	longRead = 2 * time.Second
+)
+
+// OpenNewest is Open, but the device shows at least everything that was acknowledged before the
+// call, at any host. If the owner does not answer, it shows the newest position of a copy that a
+// placement keeps up to date. Errors: those of Open; ErrUnreachable if there is no such copy;
+// ErrAbsent if the owner runs an older release that can't be asked.
+func (s *Set) OpenNewest(ctx context.Context, id scstore.VolumeID) (d Device, err error) {
+	begun := s.now()
+	moving := retry.For{What: "the host that writes the volume", Err: scstore.ErrBusy}
+	busy := func(err error) bool { return errors.Is(err, scstore.ErrBusy) }
+	err = retry.Work(retry.Ensure(ctx), moving, busy, func(ctx context.Context) (err error) {
+		d, err = s.openNewest(ctx, id, begun)
+		return err
+	})
+	return d, err
+}
+
+func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Duration) (Device, error) {
+	g, err := s.groupOf(id)
+	if err != nil {
+		return nil, fmt.Errorf("open: %w", err)
+	}
+	r := s.join(id, g)
+	r.mu.Lock()
+	v, err := r.view()
+	h := r.here()
+	served := r.device != nil || h.Role >= core.Owner
+	r.mu.Unlock()
+	owner := v.Tenure.Holder
+	if err != nil || served || !v.Live || v.Record.Kind != meta.KindVolume || owner == s.o.Disk || owner == "" && v.Tenure.Phase != meta.PhaseRevoked {
+		return s.Open(ctx, id)
+	}
+	follows := (core.PlacedWhole(&v, &h) || core.PlacedLazily(&v, &h)) && h.NewestMap(&v) != scstore.Position{}
+	limit := newestPatience + 4*s.rtt(owner)
+	at, err := s.askNewest(ctx, owner, id, follows, limit)
+	switch outcome := quicnet.OutcomeOf(err); {
+	case err == nil:
+		return r.openFrom(ctx, at, owner)
+	case follows && (outcome != quicnet.OutcomeBusy || s.now()-begun > limit):
+		return s.Open(ctx, id)
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case outcome == quicnet.OutcomeBusy, outcome == quicnet.OutcomeRefused && !errors.Is(err, scstore.ErrNotFound):
+		return nil, fmt.Errorf("open volume %s: %w", id, err)
+	case outcome == quicnet.OutcomeRefused:
+		return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, runs an older release: %w", id, s.o.HostName(owner), scstore.ErrAbsent),
+			"update that host, or use the volume there")
+	}
+	if at, from := newestFollower(&v); from != "" {
+		return r.openFrom(ctx, at, from)
+	}
+	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, does not answer, and no other one is kept up to date: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
+		"start that host, or give the volume to another one with scstore volume promote")
+}
+
+// askNewest asks a volume's owner for its newest position. With brief, it waits no longer than
+// limit.
+func (s *Set) askNewest(ctx context.Context, owner meta.DiskID, id scstore.VolumeID, brief bool, limit time.Duration) (scstore.Position, error) {
+	if owner == "" {
+		return scstore.Position{}, fmt.Errorf("it has no owner: %w", scstore.ErrUnreachable)
+	}
+	if brief {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	b, err := s.o.Net.Request(ctx, owner, quicnet.ClassManifest, quicnet.KindNewest, message.NewestAsk{Volume: id}.AppendTo(nil))
+	if err != nil {
+		return scstore.Position{}, err
+	}
+	m, err := message.ParseNewest(b)
+	return m.At, err
+}
+
+// newestFollower returns the newest position that another host has completely, if a placement keeps
+// that copy up to date.
+func newestFollower(v *core.View) (at scstore.Position, from meta.DiskID) {
+	for _, m := range v.Replicas {
+		if m.Disk != v.Tenure.Holder && m.Disk != v.Disk && v.Follows(m.Site) && v.InHistory(m.Complete) && m.Complete.Compare(at) > 0 {
+			at, from = m.Complete, m.Disk
+		}
+	}
+	return at, from
+}
+
+// openFrom opens a position for reading. If it is not here, its map is fetched from another host. A
+// complete copy first gets the time to reach the position by itself.
+func (r *Replica) openFrom(ctx context.Context, at scstore.Position, from meta.DiskID) (Device, error) {
+	late := fmt.Errorf("position %s of volume %s is not known here yet: %w", at, r.id, scstore.ErrBusy)
+	soon, cancel := context.WithTimeoutCause(ctx, commitPatience, late)
+	defer cancel()
+	whole := false
+	if err := r.wait(soon, func() (bool, error) {
+		v, err := r.view()
+		h := r.here()
+		whole = core.PlacedWhole(&v, &h)
+		return v.InHistory(at), err
+	}); err != nil {
+		return nil, err
+	}
+	if whole {
+		arrives, cancel := context.WithTimeout(ctx, newestPatience)
+		_ = r.wait(arrives, func() (bool, error) { return r.facts.IsComplete(at), nil }) // else only its map is fetched now
+		cancel()
+	}
+	for range 2 { // the first map may be that of a running jump's target
+		if d, err := r.openMarked(at); d != nil || err != nil {
+			return d, err
+		}
+		if _, err := r.partial(ctx, at, from); err != nil {
+			return nil, fmt.Errorf("open: %w", err)
+		}
+	}
+	if d, err := r.openMarked(at); d != nil || err != nil {
+		return d, err
+	}
+	return nil, late
+}
+
+// openMarked opens a position if its data or its map are here, and else returns nil.
+func (r *Replica) openMarked(at scstore.Position) (Device, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.table == nil || !r.table.Marked(at) {
+		return nil, nil
+	}
+	r.keep = max(r.keep, r.set.now()+mapKeep)
+	r.rests.Store(false)
+	return r.openAt(at)
+}
+
+// answerNewest handles NEWEST?, from a host that reads the volume.
+func (s *Set) answerNewest(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+	q, err := message.ParseNewestAsk(request)
+	if err != nil {
+		return nil, err
+	}
+	at := scstore.Position{}
+	err = fmt.Errorf("volume %s is not written here: %w", q.Volume, scstore.ErrBusy)
+	if r, ok := s.lookup(q.Volume); ok {
+		at, err = r.lend(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return message.Newest{At: at}.AppendTo(nil), nil
+}
+
+// lend commits all writes so far, and keeps their position for a reader. Errors: ErrBusy if the
+// volume is not written here now.
+func (r *Replica) lend(ctx context.Context) (scstore.Position, error) {
+	if err := r.lockSealing(ctx); err != nil {
+		return scstore.Position{}, err
+	}
+	r.mu.Lock()
+	serves, first := r.acknowledges(), r.facts.Head == scstore.Position{}
+	r.mu.Unlock()
+	var p core.Point
+	err := fmt.Errorf("volume %s is not written here: %w", r.id, scstore.ErrBusy)
+	if serves {
+		p, _, err = r.sealLocked(ctx, sealing{always: first})
+	}
+	if err == nil {
+		r.mu.Lock()
+		r.lent[p.Position] = r.set.now() + lendTime
+		r.mu.Unlock()
+	}
+	r.unlockSealing()
+	if err == nil {
+		r.nudge()
+		err = r.waitCommitted(ctx, p.Position)
+	}
+	if errors.Is(err, scstore.ErrFenced) || errors.Is(err, scstore.ErrReadOnly) {
+		err = fmt.Errorf("%v: %w", err, scstore.ErrBusy)
+	}
+	return p.Position, err
+}
+
+// lentNow returns the positions that readers at other hosts may not have pinned yet. mu is held.
+func (r *Replica) lentNow() (list []scstore.Position) {
+	for at, until := range r.lent {
+		if r.set.now() > until {
+			delete(r.lent, at)
+			continue
+		}
+		list = append(list, at)
+	}
+	return list
+}
+
+// keepLongReads pins the positions that have been read here for a while and have missing blocks. The
+// log keeps the newest map of a lazy copy anyway. mu is held.
+func (r *Replica) keepLongReads(v *core.View, h *core.Here) {
+	for d := range r.readers {
+		if !r.has(d.at) && r.set.now()-d.begun > longRead && (!r.follow || d.at != h.NewestMap(v)) {
+			r.keepRead(d.at)
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/replica/transfer"
+	"scstore/propagate/quicnet"
+)
+
+// A jump takes five round trips: the commit, the lease, the manifest, the blocks, the report. That is too long
+// for a flush. So in mode sync the owner pushes each epoch while it is being committed, and the copy answers when
+// it has it. A push is only a short cut. If it is too large, or fails, the copy jumps as in mode async.
+
+const (
+	// MaxPushes limits the pushes in flight, of all volumes.
+	MaxPushes = 256
+	// pushTimeout ends a push without an answer.
+	pushTimeout = 10 * time.Second
+	// pushPause is how long the owner waits after a failed push, and a copy after a push before it jumps.
+	pushPause = 200 * time.Millisecond
+)
+
+// push sends the sealed epochs to the sites that lack them. A site that keeps up gets the next push before it has
+// answered. mu is held.
+func (r *Replica) push(v *core.View) {
+	m, head := &r.mirrors, r.facts.Head
+	if v.Placement.Mode != meta.ModeSync || !r.acknowledges() || r.unsaved {
+		return
+	}
+	for _, site := range v.Placement.Sites {
+		disk, from := v.Mirror(site, m.told)
+		s := m.site(site)
+		if n := len(s.pushing); n > 0 && (!s.keepsUp || n >= maxRounds) {
+			continue
+		} else if n > 0 && s.pushing[n-1].to.Compare(from) > 0 {
+			from = s.pushing[n-1].to
+		}
+		if site == v.Site || disk == "" || from.Compare(head) >= 0 || r.set.now() < s.pushAt {
+			continue
+		}
+		p := message.Push{Volume: r.id, Fence: r.facts.Fence, SizeBytes: r.size(), From: from, To: v.NextPush(from, head)}
+		t, began := r.table, r.set.now()
+		if r.set.take(r.set.pushes, func(ctx context.Context) {
+			has, err := r.set.send(ctx, disk, t, p)
+			r.pushed(s, disk, p, began, has, err)
+		}) {
+			s.pushing = append(s.pushing, span{p.From, p.To})
+		}
+	}
+}
+
+// send pushes, and returns the position that the other host has afterwards.
+func (s *Set) send(ctx context.Context, to meta.DiskID, t *table.Table, p message.Push) (has scstore.Position, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
+	defer cancel()
+	if p.Runs, err = transfer.Pack(ctx, t, p.From, p.To); err != nil {
+		return has, err
+	}
+	b := p.AppendTo(nil)
+	s.metrics.served.Add(float64(len(b)))
+	if b, err = s.o.Net.Request(ctx, to, quicnet.ClassSync, quicnet.KindPush, b); err != nil {
+		return has, err
+	}
+	answer, err := message.ParsePushed(b)
+	return answer.Has, err
+}
+
+// pushed records the end of a push. mu is not held.
+func (r *Replica) pushed(s *mirror, disk meta.DiskID, p message.Push, began time.Duration, has scstore.Position, err error) {
+	r.mu.Lock()
+	defer r.nudge()
+	defer r.mu.Unlock()
+	s.pushing = slices.DeleteFunc(s.pushing, func(o span) bool { return o == span{p.From, p.To} })
+	if err == nil && r.facts.Fence == p.Fence && r.mirrors.fence == p.Fence && has.Compare(p.From) > 0 && has.Compare(r.facts.Head) <= 0 && r.table.Marked(has) {
+		if s.keepsUp = r.set.now()-began < joinPatience/2+r.set.rtt(disk); has.Compare(r.mirrors.told[disk]) > 0 {
+			r.mirrors.told[disk] = has
+		}
+		r.ring()
+		return
+	}
+	s.pushAt, s.keepsUp = r.set.now()+pushPause, false
+	if !errors.Is(err, scstore.ErrAbsent) {
+		r.set.log.Debug("a push was not taken", "volume", r.id, "disk", disk, "has", has.String(), "err", err)
+	}
+}
+
+// answerPush handles PUSH.
+func (s *Set) answerPush(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+	p, err := message.ParsePush(request)
+	if err != nil {
+		return nil, err
+	}
+	s.metrics.received.Add(float64(len(request)))
+	r, ok := s.lookup(p.Volume)
+	if !ok {
+		return nil, fmt.Errorf("volume %s: %w", p.Volume, scstore.ErrNotFound)
+	}
+	r.awaitPush(ctx, p.From)
+	if err := r.lockMapping(ctx); err != nil { // a hand-off to this host may be making a map
+		return nil, err
+	}
+	defer r.unlockMapping()
+	has, err := r.takePush(p)
+	if err != nil {
+		return nil, fmt.Errorf("take %s of volume %s: %w", p.To, r.id, err)
+	}
+	r.nudge()
+	return message.Pushed{Has: has}.AppendTo(nil), nil
+}
+
+// awaitPush waits a moment for a push that a later one has overtaken. mu is not held.
+func (r *Replica) awaitPush(ctx context.Context, to scstore.Position) {
+	ctx, cancel := context.WithTimeout(ctx, pushPause)
+	defer cancel()
+	_ = r.wait(ctx, func() (bool, error) { // after a timeout, the reply names this copy's position
+		return slices.ContainsFunc(r.facts.Holds, func(at scstore.Position) bool { return at.Compare(to) >= 0 }), nil
+	})
+}
+
+// takePush applies a push if it begins at the newest complete position, and returns that position afterwards.
+// It holds mu throughout, so a promote that has raised the floor sees all of a push or nothing.
+func (r *Replica) takePush(p message.Push) (has scstore.Position, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch role := r.role(); {
+	case role != core.Copy && role != core.Target, r.table == nil, r.leaving, len(r.facts.Holds) == 0:
+		return has, fmt.Errorf("this host has no copy that follows: %w", scstore.ErrBusy)
+	case p.Fence <= r.facts.Floor:
+		return has, scstore.ErrFenced
+	case !r.set.roomy():
+		return has, scstore.ErrNoSpace
+	}
+	if has = r.facts.Holds[len(r.facts.Holds)-1]; has != p.From || r.table.Marked(p.To) {
+		if r.unsaved {
+			err = r.save()
+		}
+		return has, err
+	}
+	r.stopJump()
+	if err := errors.Join(r.grow(p.SizeBytes), r.rollBack(p.From)); err != nil {
+		return has, err
+	}
+	r.facts.Jump = &core.JumpFacts{From: p.From, To: p.To} // I7
+	if err := r.save(); err != nil {
+		return has, err
+	}
+	if err := transfer.Unpack(r.table, p.Runs); err != nil {
+		return has, err
+	}
+	r.retryAt = r.set.now() + pushPause
+	defer r.ring()
+	return p.To, r.markComplete(p.To)
+}
+
+// ahead reports whether this copy has a pushed position that is not committed yet. mu is held.
+func (r *Replica) ahead(v *core.View) bool { return slices.ContainsFunc(r.facts.Holds, v.Ahead) }

@@ -1,0 +1,201 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"scstore"
+	"scstore/consensus/handoff"
+	"scstore/internal/storage/replica/core"
+)
+
+// WrittenSince returns how many bytes were written to a volume since a position, and would be lost
+// by a rollback to it. Errors: those of RollBack, except for a move.
+func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.Position) (int64, error) {
+	r, err := s.toRollBack(ctx, id, at)
+	if err != nil {
+		return 0, err
+	}
+	r.mu.Lock()
+	err = r.mayGoBack(at)
+	t := r.table
+	r.mu.Unlock()
+	if err != nil {
+		return 0, err
+	}
+	return t.BytesSince(ctx, at, 0)
+}
+
+// RollBack restores the content of a volume at a position, which it fetches if necessary. It copies the old
+// versions of all changed blocks into a new epoch, which is in the history when RollBack returns.
+// Copies at other hosts follow it like any other epoch, and the positions in between stay.
+// Meanwhile requests to the volume wait, or fail with ErrBusy. After an error or a crash before the
+// seal, the volume is as before. progress gets the bytes copied so far and in total.
+//
+// Errors: ErrNotFound; ErrReadOnly if this host is not the owner; ErrAbsent if blocks of the
+// position are missing here and no host gives them; ErrBusy if blocks of the volume are missing, or during a move; ErrFenced.
+func (s *Set) RollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
+	r, err := s.toRollBack(ctx, id, at)
+	if err != nil {
+		return err
+	}
+	if err := r.lockSealing(ctx); err != nil { // no other epoch until this one is committed
+		return err
+	}
+	defer r.unlockSealing()
+	sealed, err := r.goBack(ctx, at, progress)
+	r.nudge() // reviews ignored the volume meanwhile
+	if err == nil {
+		err = r.waitCommitted(ctx, sealed)
+	}
+	if err != nil {
+		return fmt.Errorf("back to position %s: %w", at, err)
+	}
+	return nil
+}
+
+// toRollBack returns a volume's replica. An owner first fetches the position, if it lacks it. Requests
+// to the volume go on meanwhile.
+func (s *Set) toRollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position) (*Replica, error) {
+	r, err := s.known(id)
+	if err != nil || !r.writes() {
+		return r, err
+	}
+	return r, r.obtain(ctx, at)
+}
+
+// writes reports whether this host writes the volume.
+func (r *Replica) writes() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.facts.Fence != 0
+}
+
+// known returns a volume's replica. Errors: ErrNotFound.
+func (s *Set) known(id scstore.VolumeID) (*Replica, error) {
+	r, ok := s.lookup(id)
+	if !ok {
+		return nil, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
+	}
+	return r, nil
+}
+
+// mayGoBack returns an error if this host can't roll the volume back now. mu is held.
+func (r *Replica) mayGoBack(at scstore.Position) error {
+	switch {
+	case !r.acknowledges() || r.device == nil:
+		return r.notWritten()
+	case r.source != nil || r.jump != nil:
+		return scstore.Hint(fmt.Errorf("a move or another rollback is under way: %w", scstore.ErrBusy), "wait for it to end")
+	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
+		return scstore.Hint(fmt.Errorf("not all of it is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
+	case !r.has(at) || !r.table.Shows(at):
+		return scstore.Hint(fmt.Errorf("position %s is not here: %w", at, scstore.ErrAbsent), "no host is known to have it: see volume info")
+	}
+	return nil
+}
+
+// goBack copies the content of a position into a new epoch, and returns the new epoch's position.
+// The caller has the token of sealing.
+func (r *Replica) goBack(ctx context.Context, at scstore.Position, progress func(done, total int64)) (scstore.Position, error) {
+	d, err := r.stopRequests(ctx, at)
+	if err != nil {
+		return scstore.Position{}, err
+	}
+	defer r.resumeRequests(d)
+	// The writes so far get their own epoch. After a failure the volume returns to that one.
+	head, _, err := r.sealLocked(ctx, sealing{always: true})
+	if err != nil {
+		return scstore.Position{}, err
+	}
+	j, ctx, err := r.beginRollBack(ctx, head.Position, at)
+	if err != nil {
+		return scstore.Position{}, err
+	}
+	var sealed core.Point
+	err = r.table.Restore(ctx, at, j.do, progress)
+	if err == nil {
+		sealed, _, err = r.sealLocked(ctx, sealing{always: true})
+	}
+	return sealed.Position, r.endRollBack(j, head.Position, err)
+}
+
+// stopRequests pauses the volume's requests at the gate, and refuses those that bypass it.
+func (r *Replica) stopRequests(ctx context.Context, at scstore.Position) (*device, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.mayGoBack(at); err != nil {
+		return nil, err
+	}
+	gate, d := r.gate, r.device
+	r.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, handoff.FreezeTimeout)
+	err := gate.Pause(ctx)
+	cancel()
+	r.mu.Lock()
+	if err == nil {
+		err = r.mayGoBack(at)
+	}
+	if err != nil {
+		gate.Resume()
+		return nil, err
+	}
+	d.bind(nil)
+	return d, nil
+}
+
+// resumeRequests undoes stopRequests, if this host still owns the volume.
+func (r *Replica) resumeRequests(d *device) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.device == d && r.v != nil {
+		d.bind(r.v)
+		r.gate.Resume()
+	}
+}
+
+// beginRollBack takes the right to change the table's head. From here until the next seal, the
+// facts tell a start to discard everything above the mark of head.
+func (r *Replica) beginRollBack(ctx context.Context, head, at scstore.Position) (*jump, context.Context, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.mayGoBack(at); err != nil {
+		return nil, nil, err
+	}
+	r.facts.Jump = &core.JumpFacts{From: head}
+	if err := r.save(); err != nil {
+		r.facts.Jump = nil
+		return nil, nil, err
+	}
+	j, ctx := r.beginJump(ctx, head, at)
+	return j, ctx, nil
+}
+
+// endRollBack releases the right. If the epoch was not sealed, it first returns the table's head to
+// its old content. If that fails, the volume is not served until a restart, which repeats it.
+func (r *Replica) endRollBack(j *jump, head scstore.Position, err error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.endJump(j)
+	if err == nil || r.facts.Head != head || r.facts.Jump == nil || r.facts.Fence == 0 {
+		return err
+	}
+	if failed := r.undoRollBack(); failed != nil {
+		err = scstore.Hint(errors.Join(err, failed), "restart this host: the volume is then as it was before the rollback")
+		r.set.log.Error("a rollback failed, and the volume is not served until a restart", "volume", r.id, "err", err)
+		r.dropDevice(err)
+	}
+	return err
+}
+
+// undoRollBack returns the table's head to the position at which a rollback began. It updates the
+// facts before new writes are possible. Otherwise the next start would discard these writes, too.
+// mu is held.
+func (r *Replica) undoRollBack() error {
+	if err := r.settleToWrite(r.facts.Head); err != nil {
+		return err
+	}
+	r.facts.Jump = nil
+	return r.save()
+}

@@ -1,0 +1,298 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/volume"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/replica/core"
+	"scstore/propagate/quicnet"
+)
+
+// maxPending is the number of uncommitted epochs at which sealing by time stops.
+const maxPending = 4
+
+// seal ends the open epoch if it has writes, and reports whether it did. It returns the point of
+// the newest epoch. mu is not held.
+func (r *Replica) seal(ctx context.Context) (core.Point, bool, error) {
+	if err := r.lockSealing(ctx); err != nil {
+		return core.Point{}, false, err
+	}
+	defer r.unlockSealing()
+	return r.sealLocked(ctx, sealing{})
+}
+
+func (r *Replica) lockSealing(ctx context.Context) error {
+	select {
+	case <-r.sealing:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("seal volume %s: %w", r.id, context.Cause(ctx))
+	}
+}
+
+func (r *Replica) unlockSealing() { r.sealing <- struct{}{} }
+
+// sealing says how to seal.
+type sealing struct {
+	always   bool // also without writes
+	unhashed bool // a flush waits, and the epoch is pushed
+	progress func(done, total int64)
+}
+
+// sealLocked ends the open epoch: step W5. It hashes
+// the epoch only if copies at other sites will ask for digests (decision 048). The caller has the
+// token of sealing, and does not hold mu.
+func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool, error) {
+	r.mu.Lock()
+	v, d, head := r.v, r.device, r.headPoint()
+	missing := r.facts.Partial != (scstore.Position{}) || !r.baseComplete()
+	unsaved, refused := r.unsaved, r.notWritten()
+	state, _ := r.view() // after an error nothing is hashed, which is always allowed
+	r.mu.Unlock()
+	switch {
+	case v == nil || d == nil:
+		return core.Point{}, false, fmt.Errorf("seal volume %s: %w", r.id, refused)
+	case d.written.Load() == 0 && !how.always:
+		if unsaved {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return head, false, r.save()
+		}
+		return head, false, nil
+	}
+	n, first := d.written.Swap(0), time.Duration(d.first.Load())
+	if n == 0 {
+		first = r.set.now()
+	}
+	m, err := r.sealVolume(ctx, v, state.Followed() && !how.unhashed, how.progress)
+	if err != nil {
+		if n > 0 {
+			d.note(n)
+			d.first.Store(int64(first))
+		}
+		return core.Point{}, false, err
+	}
+	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.v != v {
+		return core.Point{}, false, fmt.Errorf("seal volume %s: %w", r.id, scstore.ErrFenced)
+	}
+	r.facts.Pending = append(r.facts.Pending, p)
+	// From here on, blocks that a rollback has copied belong to the epoch.
+	r.facts.Head, r.facts.Jump = p.Position, nil
+	if missing && r.facts.Partial == (scstore.Position{}) && r.baseComplete() { // the missing blocks have arrived meanwhile, for this mark too
+		p.Complete = true
+		r.facts.Pending[len(r.facts.Pending)-1].Complete = true
+	}
+	if p.Complete {
+		r.facts.AddComplete(p.Position)
+	}
+	r.sealed = r.set.now()
+	if r.stamps = append(r.stamps, stamp{p.Position, first}); len(r.stamps) > maxStamps {
+		r.stamps = slices.Delete(r.stamps, 0, len(r.stamps)-maxStamps)
+	}
+	r.set.metrics.seals.Inc()
+	// commitPending proposes the epoch only after the facts are written.
+	return p, true, r.save()
+}
+
+// notWritten returns the error for a command that needs the volume's owner, which this host is not: the
+// reason if the volume is in doubt here, else ErrReadOnly. mu is held.
+func (r *Replica) notWritten() error {
+	if r.doubt != nil {
+		return r.doubt
+	}
+	return fmt.Errorf("it is not written here: %w", scstore.ErrReadOnly)
+}
+
+// headPoint returns the last sealed epoch. If it is in the history already, only its position is
+// set. mu is held.
+func (r *Replica) headPoint() core.Point {
+	if n := len(r.facts.Pending); n > 0 {
+		return r.facts.Pending[n-1]
+	}
+	return core.Point{Position: r.facts.Head, Complete: r.facts.Partial == scstore.Position{}}
+}
+
+// sealVolume seals the volume, and hashes what was written if hash is set. The digest of a span
+// covers all of its blocks. So if a span was written in part, its missing blocks are fetched first.
+func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, hash bool, progress func(done, total int64)) (volume.Manifest, error) {
+	if !hash {
+		return v.SealUnhashed(ctx)
+	}
+	for {
+		m, err := v.Seal(ctx, progress)
+		var missing *volume.MissingError
+		if !errors.As(err, &missing) {
+			if err == nil || r.repaired(ctx, scstore.Position{}, err, quicnet.ClassHot) != nil {
+				return m, err
+			}
+			continue
+		}
+		if err := r.fetchMissing(ctx, missing, quicnet.ClassHot); err != nil {
+			return m, fmt.Errorf("seal volume %s: %w", r.id, err)
+		}
+	}
+}
+
+// sealDue reports whether it is time to seal an epoch for copies at other sites. mu is held.
+func (r *Replica) sealDue(v *core.View) bool {
+	if r.role() != core.Owner || r.device == nil || r.device.written.Load() == 0 && !r.nameless() {
+		return false
+	}
+	return len(r.facts.Pending) < maxPending && r.set.now()-r.sealed >= r.set.o.SealInterval && (v.Followed() || r.headless()) && !v.Outruns(r.facts.Head, r.mirrors.told)
+}
+
+// nameless reports whether the volume was never written, and needs a position that another host can
+// copy: a clone has the content of its base, a successor needs something to continue from, and a blank disk without a
+// copy would stop the promote of its VM. A new file has no size, and needs none. mu is held.
+func (r *Replica) nameless() bool {
+	return r.facts.Head == scstore.Position{} && (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased || r.size() > 0) || r.headless()
+}
+
+// headless reports whether an owner has no mark of its head, which a recovery has set back. mu is held.
+func (r *Replica) headless() bool {
+	return r.facts.Head != scstore.Position{} && meta.Reincarnated(r.facts.Head.Fence, r.facts.Fence) && !r.table.Marked(r.facts.Head)
+}
+
+// sealByTime seals an epoch in the background.
+func (r *Replica) sealByTime() {
+	select {
+	case <-r.sealing:
+	default:
+		return
+	}
+	if !r.set.take(r.set.sealers, func(ctx context.Context) {
+		defer r.unlockSealing()
+		r.mu.Lock()
+		how := sealing{always: r.nameless()}
+		r.mu.Unlock()
+		if _, _, err := r.sealLocked(ctx, how); err != nil && ctx.Err() == nil {
+			r.set.log.Warn("an epoch can't be sealed", "volume", r.id, "err", err)
+			r.mu.Lock()
+			r.sealed = r.set.now()
+			r.mu.Unlock()
+		}
+		r.set.wakeUp()
+	}) {
+		r.unlockSealing()
+	}
+}
+
+// commitPending proposes the sealed epochs, unchanged, until they are in the history: step W6. It
+// leaves out the last epoch of a hand-off, which the hand-off's own entry commits. mu is held.
+func (r *Replica) commitPending() {
+	if r.facts.Fence == 0 || len(r.facts.Pending) == 0 || r.unsaved && r.save() != nil {
+		return
+	}
+	ops := r.facts.Commits(r.id)
+	// The key contains the newest epoch. So an epoch that was sealed since the last attempt is
+	// proposed at once.
+	key := fmt.Sprint("commit", r.id, r.facts.Pending[len(r.facts.Pending)-1].Position)
+	propose := r.set.proposer.Propose
+	if r.facts.Waits {
+		propose = r.set.proposer.ProposeNow
+	}
+	switch {
+	case len(ops) == 1:
+		propose(key, r.groupID(), ops[0])
+	case len(ops) > 1:
+		propose(key, r.groupID(), meta.Batch{Ops: ops})
+	}
+}
+
+// Snapshot creates a snapshot of the volume's present content, and returns its position. progress
+// gets the bytes hashed so far and in total, if the seal hashes. Errors: ErrReadOnly if this host is
+// not the owner, ErrCorrupt if the volume is in doubt here; ErrExists; ErrBusy during a move;
+// ErrNoMajority.
+func (s *Set) Snapshot(ctx context.Context, id scstore.VolumeID, name string, progress func(done, total int64)) (scstore.Position, error) {
+	at, err := s.snapshot(retry.Ensure(ctx), id, name, progress)
+	if err != nil {
+		return at, fmt.Errorf("snapshot %q of volume %s: %w", name, id, err)
+	}
+	return at, nil
+}
+
+// CopyPrefix begins the names of the snapshots that Keep creates.
+const CopyPrefix = ".copy-"
+
+// Keep creates a snapshot of the volume's present content, on which clones can be based, and
+// returns its position. The snapshot is named after the position, so all clones of the same content
+// share it. Errors: those of Snapshot.
+func (s *Set) Keep(ctx context.Context, id scstore.VolumeID) (scstore.Position, error) {
+	return s.Snapshot(ctx, id, CopyPrefix, nil)
+}
+
+func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, progress func(done, total int64)) (scstore.Position, error) {
+	op := meta.Snapshot{ID: id, Name: name, Position: scstore.Position{Epoch: 1}, CreatedAtMs: wallclock.Now().UnixMilli()}
+	if err := (meta.Command{Op: op}).Validate(); err != nil { // before the work, not after it
+		return scstore.Position{}, err
+	}
+	r, ok := s.lookup(id)
+	if !ok {
+		return scstore.Position{}, scstore.ErrNotFound
+	}
+	if err := r.lockSealing(ctx); err != nil { // no further epoch before the name
+		return scstore.Position{}, err
+	}
+	defer r.unlockSealing()
+	r.mu.Lock()
+	g, first := r.groupID(), r.facts.Head == scstore.Position{}
+	busy := r.facts.Draining != nil || r.source != nil
+	r.mu.Unlock()
+	if busy {
+		return scstore.Position{}, fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
+	}
+	p, _, err := r.sealLocked(ctx, sealing{always: first, progress: progress})
+	if err != nil {
+		return scstore.Position{}, err
+	}
+	op.Position = p.Position
+	if name == CopyPrefix {
+		op.Name += p.Position.String()
+	}
+	return p.Position, r.commitNamed(ctx, g, op)
+}
+
+// commitNamed commits the sealed epochs and the name of the last one in a single entry, so that a
+// snapshot waits for one round trip. The entry may be applied twice. mu is not held.
+func (r *Replica) commitNamed(ctx context.Context, g meta.GroupID, name meta.Snapshot) error {
+	var result meta.Result
+	again := func(err error) bool { return len(result.Each) == 0 && retry.Repeatable(err) }
+	return retry.Do(ctx, retry.Leader(uint64(g)), again, func(ctx context.Context) (err error) {
+		r.mu.Lock()
+		ops, fence := r.facts.Commits(r.id), r.facts.Fence
+		r.mu.Unlock()
+		if fence == 0 {
+			return scstore.ErrFenced
+		}
+		result, err = r.set.o.Log.Propose(ctx, g, meta.Batch{Ops: append(ops, name)})
+		for _, each := range result.Each {
+			if refused := each.Err(); err == nil && refused != nil {
+				err = refused
+			}
+		}
+		return err
+	})
+}
+
+// waitCommitted waits until a sealed epoch is in the history.
+func (r *Replica) waitCommitted(ctx context.Context, at scstore.Position) error {
+	ctx, end := retry.Wait(ctx, retry.Leader(uint64(r.groupID())))
+	defer end()
+	return r.wait(ctx, func() (bool, error) {
+		if r.facts.Fence == 0 {
+			return false, scstore.ErrFenced
+		}
+		return !slices.ContainsFunc(r.facts.Pending, func(o core.Point) bool { return o.Position == at }), nil
+	})
+}

@@ -1,0 +1,85 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/fs/block"
+	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/table"
+	"scstore/propagate/codec"
+)
+
+// errNoPush says that a copy has to fetch the changes itself.
+var errNoPush = fmt.Errorf("the changes are too many for a push, or not here: %w", scstore.ErrAbsent)
+
+// Pack returns the changes between two marks as the runs of a push. Errors: ErrAbsent if they are beyond its
+// limits, or at another host; those of the table.
+func Pack(ctx context.Context, t *table.Table, from, to scstore.Position) ([]message.Run, error) {
+	changed, err := t.Next(ctx, from, to, 0, message.MaxPushRuns)
+	if err != nil {
+		return nil, err
+	}
+	pin, err := t.At(to)
+	if err != nil {
+		return nil, err
+	}
+	defer pin.Release()
+	var runs []message.Run
+	data := uint64(0)
+	for _, e := range changed {
+		if err := table.EachPiece(pin, e, func(p scstore.Piece) error {
+			if p.State == scstore.PieceHole {
+				runs = append(runs, message.Run{Extent: p.Extent, Codec: codec.Hole})
+				return nil
+			}
+			if data += p.Count * scstore.BlockSize; p.State != scstore.PieceData || data > message.MaxPushBytes {
+				return errNoPush
+			}
+			for first := p.First; first < p.End(); first += codec.MaxRunBlocks {
+				runs = append(runs, message.Run{Extent: scstore.Extent{First: first, Count: min(codec.MaxRunBlocks, uint64(p.End()-first))}})
+			}
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+	}
+	if len(runs) >= message.MaxPushRuns { // there may be more changes
+		return nil, errNoPush
+	}
+	return runs, encode(pin, runs)
+}
+
+// encode reads and compresses the runs that have no codec yet.
+func encode(from *block.Pin, runs []message.Run) error {
+	encoder, buf := new(codec.Encoder), make([]byte, codec.MaxRunBytes)
+	for i := range runs {
+		if r := &runs[i]; r.Codec == 0 {
+			p := buf[:r.Count*scstore.BlockSize]
+			if _, _, err := from.ReadBlocks(r.First, p, nil, false); err != nil {
+				return err
+			}
+			r.Codec, p = encoder.Encode(p, nil)
+			r.Data = slices.Clone(p)
+		}
+	}
+	return nil
+}
+
+// Unpack writes the runs of a push to a table's head. Errors: ErrCorrupt; those of the table.
+func Unpack(t *table.Table, runs []message.Run) (err error) {
+	buf := make([]byte, codec.MaxRunBytes)
+	for _, r := range runs {
+		if r.Codec == codec.Hole {
+			err = t.ZeroBlocks(r.Extent, false)
+		} else if err = codec.Decode(r.Codec, r.Data, nil, buf[:r.Count*scstore.BlockSize]); err == nil {
+			err = t.WriteBlocks(r.First, buf[:r.Count*scstore.BlockSize])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

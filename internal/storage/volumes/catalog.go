@@ -1,0 +1,305 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/file"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/replica/table"
+)
+
+// Catalog lists, describes, renames and resizes.
+type Catalog struct {
+	*state
+	records *records
+	names   *Names
+	owners  *Owners
+	locator *locator
+	sizes   *sizes
+	uses    *uses
+}
+
+// describe returns the API's description of a place. all has its base and its clones.
+func (c *Catalog) describe(p place, all []entry) api.Volume {
+	v := api.Volume{
+		Name: p.name(), Kind: p.kind(), ID: p.ID, SizeBytes: p.sizeBytes(),
+		Position: p.Head, Connections: c.uses.connections(p.key()), CreatedAt: atMs(p.CreatedAtMs),
+	}
+	switch {
+	case p.branch != nil:
+		v.ID, v.Position, v.CreatedAt = p.branch.ID, p.branch.Head, atMs(p.branch.CreatedAtMs)
+	case p.snap != nil:
+		v.Position, v.CreatedAt = p.snap.Position, atMs(p.snap.CreatedAtMs)
+	case v.Kind == api.KindImage:
+		v.Digest = p.Digest.String()
+	default:
+		v.Snapshots = describeSnapshots(p.entry, all)
+	}
+	for _, other := range all {
+		if other.ID == p.Base && p.branch == nil {
+			v.Base = baseName(other, p.BasePosition)
+		}
+		if other.Base == v.ID && (p.snap == nil || other.BasePosition == p.snap.Position) {
+			v.Clones = append(v.Clones, other.Name)
+		}
+	}
+	slices.Sort(v.Clones)
+	return v
+}
+
+// describeSnapshots lists a volume's snapshots, by name.
+func describeSnapshots(e entry, all []entry) (list []api.Snapshot) {
+	for _, s := range e.snaps {
+		out := api.Snapshot{Name: s.Name, Position: s.Position, SizeBytes: place{entry: e, snap: &s}.sizeBytes(), CreatedAt: atMs(s.CreatedAtMs)}
+		for _, other := range all {
+			if other.Base == e.ID && other.BasePosition == s.Position {
+				out.Clones = append(out.Clones, other.Name)
+			}
+		}
+		list = append(list, out)
+	}
+	return list
+}
+
+// baseName returns the name of a clone's base: an image, or a volume's snapshot.
+func baseName(base entry, at scstore.Position) string {
+	if base.Kind == meta.KindVolume {
+		for _, s := range base.snaps {
+			if s.Position == at {
+				return base.Name + "@" + s.Name
+			}
+		}
+	}
+	return base.Name
+}
+
+// atMs returns a time from the records, or nil if there is none.
+func atMs(ms int64) *time.Time {
+	if ms <= 0 {
+		return nil
+	}
+	at := time.UnixMilli(ms).UTC()
+	return &at
+}
+
+// List returns the volumes, the images, or the content of the trash.
+func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error) {
+	if kind == api.KindTrash {
+		return c.listTrash()
+	}
+	all, err := c.records.entries()
+	if err != nil {
+		return nil, fmt.Errorf("list: %w", err)
+	}
+	byID, clones := map[scstore.VolumeID]entry{}, map[scstore.VolumeID][]string{}
+	for _, e := range all {
+		byID[e.ID] = e
+		if !e.Base.IsZero() {
+			clones[e.Base] = append(clones[e.Base], e.Name)
+		}
+	}
+	var list []api.Volume
+	if kind == api.KindVolume {
+		if list, err = c.emptyFiles(ctx); err != nil {
+			return nil, fmt.Errorf("list: %w", err)
+		}
+	}
+	budget := time.Now().Add(walkBudget)
+	for _, e := range all {
+		if KindOf(e.Kind) != kind {
+			continue
+		}
+		v := c.describe(place{entry: e}, nil)
+		v.Base, v.Clones = "", clones[e.ID]
+		if base, ok := byID[e.Base]; ok {
+			v.Base = baseName(base, e.BasePosition)
+		}
+		v.DataBytes = c.sizes.dataBytes(e.ID, budget)
+		if v.Where, err = c.locator.where(ctx, e, false); err != nil {
+			return nil, fmt.Errorf("list: %w", err)
+		}
+		list = append(list, v)
+	}
+	slices.SortFunc(list, func(a, b api.Volume) int { return strings.Compare(a.Name, b.Name) })
+	return list, nil
+}
+
+// emptyFiles lists the files of the mount that have no volume yet. A file with several names is
+// listed with the first one, like others.
+func (c *Catalog) emptyFiles(ctx context.Context) (list []api.Volume, err error) {
+	seen := map[scstore.VolumeID]bool{}
+	err = c.Tree.View(func(s *meta.State) {
+		s.Files(func(path string, inode scstore.Inode) {
+			if inode.Group == 0 && !seen[inode.ID] {
+				seen[inode.ID] = true
+				list = append(list, api.Volume{Name: path, Kind: api.KindVolume, ID: inode.ID, SizeBytes: inode.SizeBytes, DataBytes: new(int64)})
+			}
+		})
+	})
+	for i := range list { // the length may be known only here
+		if bytes, known := c.Mount.Length(ctx, list[i].ID); known {
+			list[i].SizeBytes = bytes
+		}
+	}
+	return list, err
+}
+
+// Get describes a volume, image or snapshot.
+func (c *Catalog) Get(ctx context.Context, kind api.Kind, name string) (api.Volume, error) {
+	p, err := c.names.find(ctx, kind, name)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return c.info(ctx, p)
+}
+
+// info describes a place.
+func (c *Catalog) info(ctx context.Context, p place) (api.Volume, error) {
+	related, err := c.records.relatives(p)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	v := c.describe(p, related)
+	if p.snap == nil {
+		v.DataBytes = c.sizes.dataBytes(v.ID, time.Now().Add(walkBudget))
+		v.DamagedAt = c.damagedAt(p)
+	}
+	if p.snap == nil && p.branch == nil {
+		v.Where, err = c.locator.where(ctx, p.entry, true)
+	}
+	return v, err
+}
+
+// Rename gives a volume, an image or a folder another name; the folders of that are made.
+func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
+	ctx, err := c.names.Ready(ctx, name)
+	if err == nil {
+		err = c.rename(ctx, kind, name, to)
+	}
+	if err != nil {
+		return api.Volume{}, fmt.Errorf("rename %q: %w", name, err)
+	}
+	c.Logger.Info("renamed", "from", name, "to", to)
+	if inode, err := c.Tree.Resolve(to); err == nil && inode.Type == scstore.FileFolder {
+		return api.Volume{Name: to, Kind: api.KindFolder, ID: inode.ID}, nil
+	}
+	return c.Get(ctx, kind, to)
+}
+
+func (c *Catalog) rename(ctx context.Context, kind api.Kind, name, to string) error {
+	names := c.Tree
+	inode, from, err := names.Place(name)
+	if err != nil || inode.Type != scstore.FileFolder || name == "" {
+		if _, err := c.names.lookup(kind, name); err != nil {
+			return err
+		}
+	}
+	if err := meta.ValidateName(to); err != nil {
+		return scstore.Hint(err, "write a name like web1 or FOLDER/web1, without @")
+	}
+	folder, last, err := names.MakeFolders(ctx, to, inode)
+	if err != nil {
+		return fmt.Errorf("to %q: %w", to, err)
+	}
+	if err := names.Rename(ctx, from, path.Base(name), folder, last, meta.RenameNoReplace); err != nil {
+		return fmt.Errorf("to %q: %w", to, err)
+	}
+	return nil
+}
+
+// listTrash describes the content of the trash.
+func (c *Catalog) listTrash() ([]api.Volume, error) {
+	places, err := c.records.trash()
+	if err != nil {
+		return nil, err
+	}
+	former := SavedNames(c.Dir, c.Logger)
+	list := make([]api.Volume, 0, len(places))
+	for _, p := range places {
+		v := c.describe(p, nil)
+		v.Former, v.DataBytes = former[p.ID], &p.branch.DeltaBytes
+		err := c.Log.View(p.group, func(s *meta.State) {
+			for _, m := range s.Replicas(p.branch.ID) {
+				v.Hosts = append(v.Hosts, c.hostName(m.Disk))
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, v)
+	}
+	return list, nil
+}
+
+// Resize enlarges a volume, durably. A virtual machine that runs with it sees the new size at once,
+// other clients when they connect again. The call can be repeated.
+func (c *Catalog) Resize(ctx context.Context, name string, sizeBytes int64) (api.Volume, error) {
+	return atOwner(ctx, c.owners, name, func(owner peers.Host) (api.Volume, error) {
+		return owner.Resize(ctx, name, sizeBytes)
+	}, func(ctx context.Context) (api.Volume, error) {
+		ctx, err := c.names.Ready(ctx, name)
+		var p place
+		if err == nil {
+			p, err = c.names.find(ctx, api.KindVolume, name)
+		}
+		if err == nil {
+			err = c.resize(ctx, p, sizeBytes)
+		}
+		if err != nil {
+			return api.Volume{}, fmt.Errorf("resize %q: %w", name, err)
+		}
+		return c.Get(ctx, api.KindVolume, name)
+	})
+}
+
+func (c *Catalog) resize(ctx context.Context, p place, sizeBytes int64) error {
+	switch {
+	case p.readOnly():
+		return scstore.Hint(fmt.Errorf("it is a snapshot: %w", scstore.ErrReadOnly), "create a larger volume from it: scstore volume create NEW --from %s --size SIZE", shell.Operand(p.name()))
+	case p.capacity() == file.Capacity:
+		return scstore.Hint(fmt.Errorf("it was created as a file of a mount: %w", scstore.ErrInvalid), "change its length there, with truncate(1)")
+	case sizeBytes < p.capacity():
+		return scstore.Hint(fmt.Errorf("%d bytes is less than its %d: %w", sizeBytes, p.capacity(), scstore.ErrInvalid), "volumes only grow; copy the data to a smaller one")
+	}
+	if err := checkVolumeSize(sizeBytes); err != nil {
+		return err
+	}
+	if err := c.owners.mustOwn(p); err != nil {
+		return err
+	}
+	return c.Machines.ResizeDisk(ctx, p.ID, p.group, sizeBytes, func() error { return c.grow(ctx, p, sizeBytes) })
+}
+
+// grow gives a volume of this host a size, and then its name. It can be repeated.
+func (s *state) grow(ctx context.Context, p place, sizeBytes int64) error {
+	if err := s.Replicas.Resize(ctx, p.ID, sizeBytes); err != nil {
+		return err
+	}
+	if _, err := s.Tree.SetAttr(ctx, meta.SetAttr{ID: p.ID, Set: meta.AttrSize, SizeBytes: sizeBytes}); err != nil {
+		return err
+	}
+	s.Logger.Info("volume resized", "volume", p.Name, "from", p.capacity(), "to", sizeBytes)
+	return nil
+}
+
+// damagedAt returns the offsets of the unreadable blocks of a place, ascending.
+func (c *Catalog) damagedAt(p place) (at []int64) {
+	var mark scstore.Tag
+	if p.snap != nil {
+		mark = table.Tag(p.snap.Position)
+	}
+	blocks := c.Blocks.Unreadable(p.key().id)[mark]
+	for _, b := range blocks[:min(len(blocks), api.MaxDamageListed)] {
+		at = append(at, int64(b)*scstore.BlockSize)
+	}
+	return at
+}

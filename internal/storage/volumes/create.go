@@ -1,0 +1,219 @@
+package volumes
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/compute/placement"
+	"scstore/vmm/schedule"
+)
+
+// The file modes of volumes and images in a mount.
+const (
+	volumeMode = 0o644
+	imageMode  = 0o444
+)
+
+// Creator creates records, and then their names (I1).
+type Creator struct {
+	*state
+	names   *Names
+	making  *making
+	sizes   *sizes
+	catalog *Catalog
+}
+
+// CreateVolume creates a volume, empty or as a clone.
+func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api.Volume, err error) {
+	if req.At == "" {
+		return c.createVolume(ctx, req, 0)
+	}
+	hosts, err := c.hostsByDisk()
+	var at meta.HostID
+	if err == nil {
+		at, err = c.target(ctx, placement.Query{Request: schedule.Request{Machine: req.Name, Purpose: schedule.Migrate, To: req.At, IgnoreAffinity: true}, New: &schedule.Machine{}})
+	}
+	if req.At = ""; err != nil {
+		return v, fmt.Errorf("create volume %q: %w", req.Name, err)
+	} else if at == c.Here {
+		return c.createVolume(ctx, req, 0)
+	}
+	ctx = retry.Ensure(ctx)
+	if err = c.Hosts.Ask(ctx, at, meta.GroupNamespace, func(there peers.Host) (err error) {
+		v, err = there.CreateVolume(ctx, req)
+		return err
+	}); err != nil {
+		return v, fmt.Errorf("host %s: %w", hosts.Place(at), err)
+	}
+	_, err = c.names.Ready(ctx, req.Name) // the next command here finds it
+	return v, err
+}
+
+// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0.
+func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error) {
+	ctx, err := c.names.Ready(ctx, req.From)
+	if err != nil {
+		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+	}
+	if err := c.names.checkNewName(api.KindVolume, req.Name); err != nil {
+		return api.Volume{}, err
+	}
+	if err := c.Placer.Admit(c.Here, req.Name, nil, false); err != nil {
+		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+	}
+	op := meta.CreateVolume{ID: newID(), SizeBytes: req.SizeBytes, CreatedAtMs: wallclock.Now().UnixMilli()}
+	base := place{entry: entry{group: g}}
+	if req.From == "" && req.Beside != "" {
+		if base.group, err = c.names.groupBeside(ctx, req.Beside); err != nil {
+			return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+		}
+	}
+	if req.From != "" {
+		if base, err = c.names.find(ctx, api.KindImage, req.From); err != nil {
+			return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+		}
+		op.Base, op.BasePosition = base.baseOf()
+		if op.SizeBytes == 0 {
+			op.SizeBytes = base.capacity()
+		}
+		if op.SizeBytes < base.capacity() {
+			return api.Volume{}, scstore.Hint(
+				fmt.Errorf("create volume %q: %d bytes is less than the %d of %s %q: %w", req.Name, op.SizeBytes, base.sizeBytes(), base.kind(), req.From, scstore.ErrInvalid),
+				"leave out the size to use that of the base")
+		}
+	}
+	if err := checkVolumeSize(op.SizeBytes); err != nil {
+		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+	}
+	if err := c.create(ctx, req.Name, base, op); err != nil {
+		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+	}
+	c.Logger.Info("volume created", "volume", req.Name, "bytes", op.SizeBytes, "base", req.From)
+	return c.catalog.Get(ctx, api.KindVolume, req.Name)
+}
+
+// checkVolumeSize refuses sizes that volumes cannot have.
+func checkVolumeSize(n int64) error {
+	switch {
+	case n <= 0:
+		return scstore.Hint(fmt.Errorf("%d bytes: %w", n, scstore.ErrInvalid), "write a size like 20G")
+	case n > scstore.MaxVolumeBytes:
+		return scstore.Hint(fmt.Errorf("%d bytes: %w", n, scstore.ErrInvalid), "the largest volume has %d bytes (64 TiB)", int64(scstore.MaxVolumeBytes))
+	case n%scstore.BlockSize != 0:
+		return scstore.Hint(fmt.Errorf("%d bytes is not a multiple of %d: %w", n, scstore.BlockSize, scstore.ErrInvalid),
+			"round it up to %d", wholeBlocks(n))
+	}
+	return nil
+}
+
+// newID returns a random id for a new volume.
+func newID() (id scstore.VolumeID) {
+	rand.Read(id[:])
+	return id
+}
+
+// create creates a volume that this host owns, and then its name. If the host crashes in
+// between, the record without a name is removed later.
+func (c *Creator) create(ctx context.Context, name string, base place, op meta.CreateVolume) error {
+	g := base.group // records that refer to each other must be in one group
+	if g == 0 {
+		g = c.Log.PickGroup()
+	}
+	// A failed attempt leaves nothing, or a record that will be removed. The next one uses
+	// a new id.
+	wait := retry.For{What: "a host that has its base", Err: scstore.ErrUnreachable}
+	if op.Base.IsZero() {
+		wait = retry.Leader(uint64(g))
+	}
+	ended := func() {}
+	defer func() { ended() }()
+	if err := retry.Work(ctx, wait, retry.Passing, func(ctx context.Context) error {
+		ended()
+		op.ID = newID()
+		ended = c.making.makes(op.ID)
+		return c.Replicas.Create(ctx, g, op)
+	}); err != nil {
+		return err
+	}
+	length, err := c.sizes.lengthOf(ctx, op)
+	if err != nil {
+		return err
+	}
+	return c.link(ctx, name, scstore.Inode{ID: op.ID, Mode: volumeMode, SizeBytes: length, Group: g})
+}
+
+// adopt creates the record of an image that was imported here, then its name.
+func (c *Creator) adopt(ctx context.Context, name string, g meta.GroupID, op meta.CreateImage) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if err := c.Replicas.Adopt(ctx, op, g); err != nil {
+		return err
+	}
+	return c.link(ctx, name, scstore.Inode{ID: op.ID, Mode: imageMode, SizeBytes: op.SizeBytes, Group: g})
+}
+
+// link gives a new record its name, and creates the folders. If that fails, the record is
+// removed.
+func (c *Creator) link(ctx context.Context, path string, file scstore.Inode) error {
+	err := context.Cause(ctx) // the client is gone: undo
+	if err == nil {
+		// What starts now is completed, even if the client disconnects meanwhile.
+		file.Type, file.UID, file.GID = scstore.FileRegular, uint32(os.Geteuid()), uint32(os.Getegid())
+		var folder scstore.VolumeID
+		var name string
+		if folder, name, err = c.Tree.MakeFolders(retry.Anew(ctx), path, file); err == nil {
+			_, err = c.Tree.Make(retry.Anew(ctx), folder, name, file)
+		}
+		if err == nil || errors.Is(err, scstore.ErrIndeterminate) {
+			return err
+		}
+	}
+	_, undone := c.propose(retry.Anew(ctx), file.Group, meta.Remove{ID: file.ID})
+	if undone != nil {
+		c.Logger.Warn("a record without a name is removed later", "volume", file.ID.String(), "err", undone)
+	}
+	return err
+}
+
+// making has the volumes that running commands create. They have no name yet, and must not be cleaned up.
+type making struct {
+	mu  sync.Mutex
+	ids map[scstore.VolumeID]bool
+}
+
+// makes records that a command is creating a volume, until ended is called.
+func (m *making) makes(id scstore.VolumeID) (ended func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ids[id] = true
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.ids, id)
+	}
+}
+
+// isMaking reports whether a command of this host is creating the volume.
+func (m *making) isMaking(id scstore.VolumeID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ids[id]
+}
+
+// isMakingAny reports whether a command of this host is creating any volume.
+func (m *making) isMakingAny() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.ids) > 0
+}

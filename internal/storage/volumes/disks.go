@@ -1,0 +1,134 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+)
+
+// Disks is what virtual machines need of volumes.
+type Disks struct {
+	*state
+	records *records
+	names   *Names
+	sizes   *sizes
+	uses    *uses
+	creator *Creator
+	remover *Remover
+	*Exports
+	groups    *Groups
+	snapshots *Snapshots
+}
+
+// Find is that of lifecycle.Volumes.
+func (d *Disks) Find(ctx context.Context, name string) (meta.Record, meta.GroupID, error) {
+	p, err := d.names.findVolume(ctx, name)
+	return p.Record, p.group, err
+}
+
+// Image is that of lifecycle.Volumes.
+func (d *Disks) Image(ctx context.Context, name string) (scstore.VolumeID, error) {
+	p, err := d.names.find(ctx, api.KindImage, name)
+	return p.ID, err
+}
+
+// Create is that of lifecycle.Volumes.
+func (d *Disks) Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error) {
+	return d.creator.createVolume(ctx, req, g)
+}
+
+// Remove is that of lifecycle.Volumes.
+func (d *Disks) Remove(ctx context.Context, name string, dryRun bool) error {
+	o := api.RemoveOptions{Force: true, DryRun: dryRun}
+	if !dryRun {
+		_, err := d.remover.Remove(ctx, api.KindVolume, name, o)
+		return err
+	}
+	p, err := d.names.find(ctx, api.KindVolume, name)
+	if err == nil {
+		_, err = d.remover.remove(ctx, p, o)
+	}
+	return err
+}
+
+// Grow is that of lifecycle.Volumes.
+func (d *Disks) Grow(ctx context.Context, name string, sizeBytes int64) error {
+	p, err := d.names.findVolume(ctx, name)
+	if err != nil {
+		return err
+	}
+	return d.grow(ctx, p, sizeBytes)
+}
+
+// Gather is that of lifecycle.Volumes.
+func (d *Disks) Gather(ctx context.Context, names []string) (meta.GroupID, error) {
+	var volumes []place
+	for _, name := range names {
+		p, err := d.names.findVolume(ctx, name)
+		if err != nil {
+			return 0, err
+		}
+		volumes = append(volumes, p)
+	}
+	return d.groups.gather(ctx, volumes)
+}
+
+// Join is that of lifecycle.Volumes.
+func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
+	p, err := d.names.findVolume(ctx, name)
+	if err != nil || p.group == g {
+		return err
+	}
+	if stays, err := d.groups.staysInGroup(p); err != nil {
+		return err
+	} else if stays {
+		return scstore.Hint(fmt.Errorf("volume %q has a base or clones in another group of the log than the VM: %w", name, scstore.ErrInvalid),
+			"use a volume without a base, or a clone of an image that was imported with --beside one of the VM's disks")
+	}
+	return d.groups.Regroup(ctx, p.ID, p.group, g)
+}
+
+// PlaceCD is that of lifecycle.Volumes.
+func (d *Disks) PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
+	return d.placeCD(ctx, image, of)
+}
+
+// Snapshot is that of lifecycle.Volumes.
+func (d *Disks) Snapshot(ctx context.Context, volume, snapshot string) error {
+	return d.snapshots.snapshot(ctx, volume+"@"+snapshot, volume, snapshot, nil)
+}
+
+// Rollback is that of lifecycle.Volumes.
+func (d *Disks) Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error) {
+	return d.snapshots.Rollback(ctx, name, api.RemoveOptions{DryRun: dryRun}, nil)
+}
+
+// DataBytes is that of lifecycle.Disks.
+func (d *Disks) DataBytes(id scstore.VolumeID) (int64, bool) {
+	if bytes := d.sizes.dataBytes(id, time.Now().Add(walkBudget)); bytes != nil {
+		return *bytes, true
+	}
+	return 0, false
+}
+
+// Waited is that of lifecycle.Disks.
+func (d *Disks) Waited(id scstore.VolumeID) time.Duration { return d.Replicas.Waited(id) }
+
+// Full is that of lifecycle.Disks.
+func (d *Disks) Full() bool { return d.Blocks.Stats().Full }
+
+// Writers is that of lifecycle.Disks.
+func (d *Disks) Writers(id scstore.VolumeID) []string {
+	return append(d.uses.clients(id), d.Mount.Writers(id, d.records.pathOf)...)
+}
+
+// Takeover is that of lifecycle.Volumes.
+func (d *Disks) Takeover(id scstore.VolumeID, g meta.GroupID) (t *api.Takeover) {
+	hosts, _ := d.hostsByDisk() // the log only fails when the host ends
+	_ = d.Log.View(g, func(s *meta.State) { t = takeoverOf(s, id, hosts) })
+	return t
+}

@@ -1,0 +1,260 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/blockdev"
+	"scstore/fs/file"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
+	"scstore/internal/compute/lifecycle"
+	"scstore/nbd"
+	"scstore/vmm"
+)
+
+// Exports are the exports of the NBD server: volumes for writing, images and snapshots for
+// reading. While a virtual machine uses a volume, only that VM can write it.
+type Exports struct {
+	*state
+	records *records
+	names   *Names
+	uses    *uses
+}
+
+// List returns all names.
+func (e *Exports) List(context.Context) ([]nbd.ExportInfo, error) {
+	var list []nbd.ExportInfo
+	places, err := e.records.places()
+	if err != nil {
+		return nil, fmt.Errorf("list exports: %w", err)
+	}
+	for _, p := range places {
+		list = append(list, nbd.ExportInfo{Name: p.name(), Description: string(p.kind())})
+	}
+	return list, nil
+}
+
+// Open opens an export for one connection. All connections of an export share one open
+// volume (I2), so that a flush on one covers the acknowledged writes of all.
+func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
+	p, err := e.find(ctx, e.NameOf(ctx, api.RecordVolume, name))
+	if err != nil {
+		return nbd.Export{}, fmt.Errorf("open export: %w", err)
+	}
+	if strings.HasPrefix(name, byID) {
+		if x, arrives := e.Machines.Arriving(p.Record, p.group); arrives {
+			return x, nil
+		}
+	}
+	u, err := e.uses.open(ctx, p, true)
+	if err != nil {
+		return nbd.Export{}, fmt.Errorf("open export %q: %w", name, err)
+	}
+	if shown := e.shown(ctx, p, name, u.device); !shown.ReadOnly() && !strings.HasPrefix(name, byID) {
+		u.writes(nbdClient(ctx)) // then shown once more: either its VM sees this writer, or this writer sees the VM
+	}
+	device, err := fileSize(e.shown(ctx, p, name, u.device))
+	if err != nil {
+		return nbd.Export{}, errors.Join(fmt.Errorf("open export %q: %w", name, err), u.release())
+	}
+	if !device.ReadOnly() && !strings.HasPrefix(name, byID) { // the mount lets nobody write the disks of a VM
+		device = besideMount{device, p.ID, e.Mount}
+	}
+	older := &comparison{all: e.uses, p: p}
+	older.ended, older.end = context.WithCancel(u.revoked)
+	return nbd.Export{
+		Device: device, Name: p.name(), Description: string(p.kind()), Since: p.older(),
+		Changed: func(ctx context.Context, since string, off, length int64, dst []scstore.Range) ([]scstore.Range, error) {
+			return e.changed(ctx, p, since, off, length, dst)
+		},
+		Hold: older.hold,
+		// If another host owns the volume, a connection sees one position, and the next
+		// connection a later one.
+		MultiConn: p.readOnly() || !u.device.ReadOnly(),
+		Revoked:   older.ended, Gate: u.gate, Close: func() error { return errors.Join(older.release(), u.release()) },
+	}, nil
+}
+
+// byID begins the export's name of a volume that is named by its id.
+const byID = lifecycle.ByID
+
+// find returns the place of an export. The disks of a virtual machine are exported by id, so
+// that it finds them again whatever they are called then.
+func (e *Exports) find(ctx context.Context, name string) (place, error) {
+	text, ok := strings.CutPrefix(name, byID)
+	if !ok {
+		return e.names.find(ctx, "", name)
+	}
+	var id scstore.VolumeID
+	if err := id.UnmarshalText([]byte(text)); err != nil {
+		return place{}, err
+	}
+	for _, g := range cluster.VolumeGroupIDs() {
+		var p place
+		found := false
+		if err := e.Log.View(g, func(s *meta.State) { p.entry, found = entryOf(s, g, id, text) }); err != nil || found {
+			return p, err
+		}
+	}
+	return place{}, fmt.Errorf("volume %s: %w", text, scstore.ErrNotFound)
+}
+
+// sized is a device of which only the beginning is shown.
+type sized struct {
+	blockdev.Device
+	size int64
+}
+
+// Size returns the bytes that are shown.
+func (s sized) Size() int64 { return s.size }
+
+// fileSize returns a device with the length that the file on it has now, in whole blocks. A
+// disk stays as it is.
+func fileSize(d blockdev.Device) (blockdev.Device, error) {
+	t, isFile, err := file.ReadTrailer(d)
+	if err != nil || !isFile {
+		return d, err
+	}
+	return sized{d, wholeBlocks(t.Length)}, nil
+}
+
+// shown returns a volume as the clients of an export see it: while a VM uses it, only that VM
+// can write it. An account needs the role operator for that.
+func (e *Exports) shown(ctx context.Context, p place, export string, d blockdev.Device) blockdev.Device {
+	if strings.HasPrefix(export, byID) {
+		return d
+	}
+	if vm, ok := e.Machines.MachineOf(p.ID, p.group); ok && vmm.UsesDisks(&vm) || caller.Need(ctx, scstore.RoleOperator, export) != nil {
+		return readOnly{d}
+	}
+	return d
+}
+
+// readOnly is a device that can only be read.
+type readOnly struct{ blockdev.Device }
+
+// ReadOnly returns true.
+func (readOnly) ReadOnly() bool { return true }
+
+// NBD lists the exports with their URLs.
+func (e *Exports) NBD(context.Context) (api.NBD, error) {
+	out := api.NBD{Address: e.NBDAddr.String(), AddressTLS: e.NBDTLS, Exports: []api.NBDExport{}}
+	places, err := e.records.places()
+	if err != nil {
+		return out, fmt.Errorf("list exports: %w", err)
+	}
+	used, err := e.Machines.DisksInUse()
+	if err != nil {
+		return out, fmt.Errorf("list exports: %w", err)
+	}
+	for _, p := range places {
+		addr := nbd.Address{Network: e.NBDAddr.Network, Addr: e.NBDAddr.Address, Export: p.name()}
+		secure := ""
+		if e.NBDTLS != "" {
+			secure = nbd.Address{Network: "tls", Addr: e.NBDTLS, Export: p.name()}.String()
+		}
+		out.Exports = append(out.Exports, api.NBDExport{
+			Name: p.name(), ID: p.id(), URLTLS: secure, Kind: p.kind(), SizeBytes: p.sizeBytes(), ReadOnly: p.readOnly() || e.ownedElsewhere(p) || used[p.ID],
+			URL: addr.String(), Connections: e.uses.connections(p.key()),
+		})
+	}
+	return out, nil
+}
+
+// nbdClient names the client for which an export is opened.
+func nbdClient(ctx context.Context) string {
+	address, pid := nbd.ClientOf(ctx)
+	if pid != 0 {
+		return shell.Process(pid)
+	}
+	return "NBD client " + address
+}
+
+// comparison has the older snapshots with which a connection compares its own.
+type comparison struct {
+	all   *uses
+	p     place
+	ended context.Context // of the connection
+	end   context.CancelFunc
+	uses  []*use
+}
+
+// hold makes the connection a user of an older snapshot, so that it is not removed meanwhile. A
+// forced removal ends the connection. Errors: ErrNotFound.
+func (c *comparison) hold(since string) error {
+	older := place{entry: c.p.entry, snap: c.p.snapshot(since)}
+	if older.snap == nil {
+		return fmt.Errorf("snapshot %q of %q: %w", since, c.p.Name, scstore.ErrNotFound)
+	}
+	u, err := c.all.join(older, true)
+	if err != nil {
+		return err
+	}
+	stop := context.AfterFunc(u.revoked, c.end)
+	u.end = func() { stop() }
+	c.uses = append(c.uses, u)
+	return nil
+}
+
+// release ends the uses.
+func (c *comparison) release() (err error) {
+	c.end()
+	for _, u := range c.uses {
+		err = errors.Join(err, u.release())
+	}
+	return err
+}
+
+// changed appends ranges from off on: RangeData for what may differ between the snapshot p and an
+// older one. A long answer may end early.
+func (e *Exports) changed(ctx context.Context, p place, since string, off, length int64, dst []scstore.Range) ([]scstore.Range, error) {
+	s := p.snapshot(since)
+	if s == nil {
+		return dst, fmt.Errorf("snapshot %q of %q: %w", since, p.Name, scstore.ErrNotFound)
+	}
+	extents, err := e.Replicas.Diff(ctx, p.ID, s.Position, p.snap.Position, scstore.BlockIndex(off/scstore.BlockSize), api.MaxDiffRanges)
+	if err != nil {
+		return dst, err
+	}
+	end := off + length
+	upTo := func(at int64, state scstore.RangeState) {
+		if at = min(at, end); at > off {
+			dst = append(dst, scstore.Range{Offset: off, Length: at - off, State: state})
+			off = at
+		}
+	}
+	for _, e := range extents {
+		upTo(int64(e.First)*scstore.BlockSize, scstore.RangeHole)
+		upTo(int64(e.End())*scstore.BlockSize, scstore.RangeData)
+	}
+	if len(extents) < api.MaxDiffRanges {
+		upTo(end, scstore.RangeHole)
+	}
+	return dst, nil
+}
+
+// besideMount is a device whose volume may be in the page cache of the mount.
+type besideMount struct {
+	blockdev.Device
+	id    scstore.VolumeID
+	mount Mount
+}
+
+// Publish also tells the mount of the writes.
+func (d besideMount) Publish() error {
+	d.mount.Invalidate(d.id)
+	return d.Device.Publish()
+}
+
+// Flush includes Publish.
+func (d besideMount) Flush(ctx context.Context) error {
+	d.mount.Invalidate(d.id)
+	return d.Device.Flush(ctx)
+}

@@ -1,0 +1,152 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/api/job"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/compute/placement"
+	"scstore/internal/storage/replica"
+	"scstore/vmm/schedule"
+)
+
+// Mover gives volumes to other hosts, with their owners or without them.
+type Mover struct {
+	*state
+	names   *Names
+	owners  *Owners
+	locator *locator
+	sizes   *sizes
+	uses    *uses
+}
+
+// Move hands a volume over to another host.
+func (m *Mover) Move(ctx context.Context, name string, req api.Move, progress func(done, total int64)) (api.MoveReport, error) {
+	return atOwner(ctx, m.owners, name, func(owner peers.Host) (api.MoveReport, error) {
+		return owner.Move(ctx, name, req, progress)
+	}, func(ctx context.Context) (out api.MoveReport, err error) {
+		var p place
+		if ctx, err = m.names.Ready(ctx, name); err == nil {
+			p, err = m.names.findVolume(ctx, name)
+		}
+		if err == nil {
+			err = m.owners.mustOwn(p)
+		}
+		if err == nil {
+			out, err = m.move(ctx, p, req, progress)
+		}
+		if err != nil {
+			err = fmt.Errorf("move %q: %w", name, err)
+		}
+		return out, err
+	})
+}
+
+// move hands over a volume that this host owns.
+func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(done, total int64)) (api.MoveReport, error) {
+	hosts, err := m.hostsByDisk()
+	if err != nil {
+		return api.MoveReport{}, err
+	}
+	f, err := m.locator.facts(p.entry, false)
+	if err != nil {
+		return api.MoveReport{}, err
+	}
+	if f.tenure.Holder == "" {
+		return api.MoveReport{}, scstore.Hint(fmt.Errorf("it has no owner: %w", scstore.ErrBusy), "complete the promote that was started: scstore volume promote --to SITE %s", shell.Operand(p.Name))
+	}
+	if at := hosts.Place(f.tenure.Holder); req.To == at || strings.HasPrefix(at, req.To+"/") {
+		return api.MoveReport{}, scstore.Hint(fmt.Errorf("host %s owns it already: %w", hosts.Name(f.tenure.Holder), scstore.ErrExists), "name another site or host")
+	}
+	if err := m.checkStopped(p); err != nil {
+		return api.MoveReport{}, err
+	}
+	q := placement.Query{Request: schedule.Request{Machine: p.Name, Purpose: schedule.Migrate, To: req.To}, Volume: p.ID, Group: p.group}
+	if bytes := m.sizes.dataBytes(p.ID, time.Now().Add(walkBudget)); bytes != nil {
+		q.DataBytes = *bytes
+	}
+	to, err := m.target(ctx, q)
+	if err != nil {
+		return api.MoveReport{}, err
+	}
+	if progress == nil {
+		progress = func(int64, int64) {}
+	}
+	job.EnterPhase(ctx, "data")
+	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(handOff context.Context) error {
+		if err := m.Placer.Confirm(handOff, to); err != nil {
+			return err
+		}
+		job.EnterPhase(ctx, "hand-off")
+		return m.checkStopped(p) // from the intent on, it cannot start any more
+	}}, progress)
+	if err != nil {
+		return api.MoveReport{}, err
+	}
+	m.Logger.Info("volume moved", "volume", p.Name, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
+	out := api.MoveReport{
+		Volume: p.Name, From: hosts.Name(r.From), To: hosts.Name(r.To), Position: r.Position, Fence: r.Fence,
+		PauseMs: api.Milliseconds(r.Pause), RTTMs: api.Milliseconds(r.RTT), TotalMs: api.Milliseconds(r.Total), MissingBytes: r.MissingBytes,
+	}
+	if r.MissingBytes > 0 && m.onlyAt(p.entry, r) {
+		out.OnlyAt = out.From
+	}
+	return out, nil
+}
+
+// checkStopped returns an error if a VM should run on a volume. The log refuses that too, unless the VM
+// migrates: it cannot tell whose hand-off this is. Errors: ErrBusy.
+func (m *Mover) checkStopped(p place) error {
+	if vm, ok := m.Machines.MachineOf(p.ID, p.group); ok && vm.Wanted != meta.VMStopped {
+		return scstore.Hint(fmt.Errorf("virtual machine %q runs on it: %w", vm.Name, scstore.ErrBusy), "move the VM: scstore vm migrate %s --to SITE", shell.Operand(vm.Name))
+	}
+	return nil
+}
+
+// onlyAt reports whether only the old owner has all of a volume that was moved.
+func (m *Mover) onlyAt(e entry, r replica.MoveReport) (yes bool) {
+	_ = m.Log.View(e.group, func(s *meta.State) { // a group that stands still ends the host
+		yes = !slices.ContainsFunc(s.CompleteHolders(e.ID, r.Position), func(d meta.HostID) bool { return d != r.From })
+	})
+	return yes
+}
+
+// target returns the best host at the place that a query names. Errors: those of Ranking.Err.
+func (st *state) target(ctx context.Context, q placement.Query) (meta.HostID, error) {
+	if q.To == "" {
+		return "", scstore.Hint(fmt.Errorf("no site or host: %w", scstore.ErrNotFound), "list the hosts with scstore host ls")
+	}
+	c, err := st.Placer.Place(ctx, q)
+	if err == nil {
+		err = c.Err()
+	}
+	if err != nil {
+		return "", err
+	}
+	return c.Disk(0), nil
+}
+
+// Claim hands a file over to the host that asks, unless a program uses it here.
+func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
+	to, _ := caller.Host(ctx)
+	if err := m.Placer.Allows(to.Disk(), id); err != nil {
+		return err
+	}
+	s := m.uses.slot(slotKey{id: id})
+	s.mu.Lock() // prevents new uses meanwhile
+	defer s.mu.Unlock()
+	if !m.uses.unused(ctx, s) {
+		return scstore.Hint(fmt.Errorf("the file is open there: %w", scstore.ErrBusy), "close it there, or move it: scstore volume move --to SITE NAME")
+	}
+	_, err := m.Replicas.Move(ctx, id, to.Disk(), replica.MoveOptions{}, nil)
+	return err
+}

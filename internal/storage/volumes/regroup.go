@@ -1,0 +1,145 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
+)
+
+// Groups moves the records of volumes between the groups of the log.
+type Groups struct {
+	*state
+}
+
+// gather returns the group in which all of these volumes can be, and moves the records of the
+// others there. Clones stay with their base: their hosts copy both by the same group. Errors:
+// ErrInvalid for two volumes that have to stay in different groups; those of Regroup.
+func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, error) {
+	g, fixed := volumes[0].group, ""
+	for _, p := range volumes {
+		switch stays, err := gs.staysInGroup(p); {
+		case err != nil:
+			return 0, err
+		case stays && fixed != "" && p.group != g:
+			return 0, scstore.Hint(fmt.Errorf("volumes %q and %q are bound to different groups of the log, by bases, clones, mode sync or automatic failover: %w", fixed, p.Name, scstore.ErrInvalid),
+				"create them as clones of one image or snapshot: these are in its group; or place one with --mode async for now")
+		case stays && fixed == "":
+			g, fixed = p.group, p.Name
+		}
+	}
+	for _, p := range volumes {
+		if p.group != g {
+			if err := gs.Regroup(ctx, p.ID, p.group, g); err != nil {
+				return 0, fmt.Errorf("volume %q joins the group of the others: %w", p.Name, err)
+			}
+		}
+	}
+	return g, nil
+}
+
+// staysInGroup reports whether a volume can't change its group.
+func (gs *Groups) staysInGroup(p place) (stays bool, err error) {
+	err = gs.Log.View(p.group, func(s *meta.State) {
+		placement, _ := s.PlacementOf(p.ID)
+		stays = !p.Base.IsZero() || s.Clones(p.ID) > 0 || protects(placement)
+	})
+	return stays, err
+}
+
+// Regroup moves a volume's record to another group. Guests write on meanwhile. Whatever ends this
+// command, FinishPassages completes or undoes what it began. Errors: ErrBusy while the volume moves
+// or has a port; ErrInvalid, ErrNoSpace, ErrNoMajority.
+func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to meta.GroupID) error {
+	pass := meta.Passage{ID: id, From: from, To: to}
+	if err := gs.checkNoPort(id); err != nil {
+		return err
+	}
+	if err := gs.Log.View(from, func(s *meta.State) { pass.N = s.NextPassage(id) }); err != nil {
+		return err
+	}
+	if _, err := gs.propose(ctx, pass.From, meta.Freeze{ID: pass.ID, To: to, N: pass.N}); err != nil {
+		return err
+	}
+	return gs.finishPassage(retry.Anew(ctx), pass)
+}
+
+// checkNoPort returns an error if a port of a network is at the volume: it names the group.
+func (gs *Groups) checkNoPort(id scstore.VolumeID) (err error) {
+	viewed := gs.Log.View(meta.GroupNamespace, func(s *meta.State) {
+		for _, n := range s.NetworksAt(id) {
+			if i := slices.IndexFunc(n.Ports, func(o meta.Port) bool { return o.Volume == id }); i >= 0 {
+				err = scstore.Hint(fmt.Errorf("it has port %q of network %q: %w", n.Ports[i].Name, n.Name, scstore.ErrBusy),
+					"detach that first: scstore net detach %s %s", shell.Operand(n.Name), shell.Operand(n.Ports[i].Name))
+			}
+		}
+	})
+	return errors.Join(viewed, err)
+}
+
+// finishPassage completes a passage that has begun, or removes what a cancelled one has left. Hosts
+// may do this at the same time: each step may be repeated, and only one of Forward and Unfreeze
+// takes effect.
+//
+// The old group keeps its note of where the volume is now (there is no DropForward): a host that
+// was down finds its copy's record by it.
+func (gs *Groups) finishPassage(ctx context.Context, p meta.Passage) error {
+	record, leaves, left := "", false, false
+	if err := gs.Log.Read(ctx, p.From, func(s *meta.State) {
+		record, leaves = s.Export(p.ID)
+		to, forwarded := s.Forwarded(p.ID)
+		left = forwarded && to == p.To
+	}); err != nil {
+		return err
+	}
+	if !leaves && !left {
+		_, err := gs.propose(ctx, p.To, meta.DropImport{ID: p.ID, N: p.N})
+		return err
+	}
+	if leaves {
+		if _, err := gs.propose(ctx, p.To, meta.Import{From: p.From, N: p.N, Record: record}); err != nil {
+			if !errors.Is(err, scstore.ErrIndeterminate) { // it is not there
+				_, undone := gs.propose(ctx, p.From, meta.Unfreeze{ID: p.ID, N: p.N})
+				err = errors.Join(err, undone)
+			}
+			return err
+		}
+		if _, err := gs.propose(ctx, p.From, meta.Forward{ID: p.ID, N: p.N}); err != nil {
+			return err
+		}
+	}
+	if _, err := gs.propose(ctx, meta.GroupNamespace, meta.Relink{ID: p.ID, From: p.From, To: p.To}); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+		return err // a volume without a name is removed later
+	}
+	_, err := gs.propose(ctx, p.To, meta.Activate{ID: p.ID, N: p.N})
+	return err
+}
+
+// FinishPassages completes the passages that were under way at the last call, too, in the groups
+// that this host leads: their command has ended, or is slow. It returns those of now.
+func (gs *Groups) FinishPassages(ctx context.Context, before map[meta.Passage]bool) map[meta.Passage]bool {
+	now := map[meta.Passage]bool{}
+	for _, g := range cluster.VolumeGroupIDs() {
+		if !gs.leads(g) {
+			continue
+		}
+		var list []meta.Passage
+		err := gs.Log.View(g, func(s *meta.State) { list = s.Passages() })
+		for _, p := range list {
+			now[p] = true
+			if before[p] {
+				err = errors.Join(err, gs.finishPassage(ctx, p))
+			}
+		}
+		if err != nil && ctx.Err() == nil {
+			gs.Logger.Warn("a volume is between two groups of the log", "group", uint64(g), "err", err)
+		}
+	}
+	return now
+}

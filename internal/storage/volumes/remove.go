@@ -1,0 +1,255 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster/peers"
+)
+
+// Remover removes names, and then their records (I1).
+type Remover struct {
+	*state
+	records *records
+	names   *Names
+	owners  *Owners
+	uses    *uses
+	catalog *Catalog
+}
+
+// Remove removes a volume or an image with its data, a snapshot, a branch or an empty
+// folder.
+func (rm *Remover) Remove(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error) {
+	return atOwner(ctx, rm.owners, name, func(owner peers.Host) (api.Removal, error) {
+		return owner.Remove(ctx, kind, name, o)
+	}, func(ctx context.Context) (api.Removal, error) { return rm.removeHere(ctx, kind, name, o) })
+}
+
+// removeHere removes what no other host owns.
+func (rm *Remover) removeHere(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error) {
+	ctx, err := rm.names.Ready(ctx, name)
+	if err != nil {
+		return api.Removal{}, fmt.Errorf("remove %s %q: %w", kind, name, err)
+	}
+	if inode, folder, err := rm.Tree.Place(name); err == nil && inode.Type == scstore.FileFolder && name != "" {
+		out, err := rm.removeFolder(ctx, name, inode, folder, o.DryRun)
+		if err != nil {
+			err = fmt.Errorf("remove folder %q: %w", name, err)
+		}
+		return out, err
+	}
+	p, err := rm.names.find(ctx, kind, name)
+	if err != nil {
+		return api.Removal{}, err
+	}
+	what := string(kind)
+	if p.kind() == api.KindSnapshot {
+		what = "snapshot"
+	} else if vm, ok := rm.Machines.MachineOf(p.ID, p.group); ok {
+		return api.Removal{}, scstore.Hint(fmt.Errorf("remove %s %q: it is a disk of virtual machine %q: %w", kind, name, vm.Name, scstore.ErrBusy),
+			"remove the VM first: scstore vm rm %s", shell.Operand(vm.Name))
+	} else if p.kind() == api.KindImage {
+		if err := rm.Machines.CheckNoCD(p.ID); err != nil {
+			return api.Removal{}, fmt.Errorf("remove image %q: %w", name, err)
+		}
+	}
+	var out api.Removal
+	if err = rm.owners.mustOwn(p); err == nil || errors.Is(err, scstore.ErrRemoved) { // nobody else can
+		out, err = rm.remove(ctx, p, o)
+	}
+	if err != nil {
+		return api.Removal{}, fmt.Errorf("remove %s %q: %w", what, name, err)
+	}
+	return out, nil
+}
+
+// removeFolder removes an empty folder.
+func (rm *Remover) removeFolder(ctx context.Context, name string, inode scstore.Inode, folder scstore.VolumeID, dryRun bool) (api.Removal, error) {
+	out := api.Removal{Volume: api.Volume{Name: name, Kind: api.KindFolder, ID: inode.ID}, DryRun: dryRun}
+	list, err := rm.Tree.List(inode.ID, "", 1)
+	switch {
+	case err == nil && len(list) > 0:
+		err = meta.Result{Code: meta.CodeNotEmpty}.Err()
+	case err == nil && !dryRun:
+		err = rm.Tree.Unlink(ctx, folder, path.Base(name), true)
+	}
+	return out, err
+}
+
+// remove removes a place.
+func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (api.Removal, error) {
+	v, err := rm.catalog.info(ctx, p)
+	switch {
+	case err != nil:
+		return api.Removal{}, err
+	case len(v.Clones) > 0:
+		return api.Removal{}, inUse(v)
+	case len(v.Snapshots) > 0:
+		return api.Removal{}, hasSnapshots(v)
+	case p.branch == nil && p.snap == nil && len(p.branches) > 0:
+		return api.Removal{}, hasBranches(p.entry)
+	case v.Connections > 0 && !o.Force && !rm.uses.ends(ctx, p):
+		return api.Removal{}, connected(v)
+	}
+	out := api.Removal{Volume: v, DryRun: o.DryRun, ClosedConns: v.Connections}
+	if o.DryRun {
+		return out, nil
+	}
+	if out.ClosedConns, err = rm.retire(ctx, p, o.Force); err != nil {
+		return api.Removal{}, err
+	}
+	rm.Logger.Info("removed", "kind", string(p.kind()), "volume", p.name(), "connections", out.ClosedConns)
+	return out, nil
+}
+
+// retire ends all uses of a place, removes its name and deletes its data. It returns the
+// number of closed connections.
+func (rm *Remover) retire(ctx context.Context, p place, force bool) (closed int, err error) {
+	s := rm.uses.slot(p.key())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.removed {
+		return 0, fmt.Errorf("%q: %w", p.name(), scstore.ErrNotFound)
+	}
+	if closed, err = rm.uses.drain(ctx, p, s, force); err != nil {
+		return 0, err
+	}
+	return closed, rm.erase(ctx, p, s)
+}
+
+// erase removes the name, then the record. Every host deletes its data once it has applied
+// that. If the record cannot be removed, it gets its name back.
+func (rm *Remover) erase(ctx context.Context, p place, s *slot) error {
+	err := rm.awaitClones(ctx, p.group, p.key().id)
+	switch {
+	case err != nil:
+	case p.snap != nil:
+		_, err = rm.propose(ctx, p.group, meta.DeleteSnapshot{ID: p.ID, Name: p.snap.Name})
+	case p.branch != nil:
+		_, err = rm.propose(ctx, p.group, meta.Remove{ID: p.branch.ID})
+	default:
+		err = rm.unlink(ctx, p)
+	}
+	if err != nil {
+		return err
+	}
+	rm.uses.dropSlot(p.key(), s)
+	return nil
+}
+
+// unlink removes a volume or an image.
+func (rm *Remover) unlink(ctx context.Context, p place) error {
+	if p.Fence > 1 { // a former owner may bring writes back, which the trash lists under this name
+		if err := rm.records.SaveNames(); err != nil {
+			rm.Logger.Debug("cannot save the names", "err", err)
+		}
+	}
+	_, folder, err := rm.Tree.Place(p.Name)
+	if err != nil {
+		return err
+	}
+	name := path.Base(p.Name)
+	// Treat the file as open: if the removal is refused below, it gets its name back.
+	unlink := meta.Unlink{Folder: folder, Name: name, ID: p.ID, Open: true, AtNs: wallclock.Now().UnixNano()}
+	if _, err := rm.propose(ctx, meta.GroupNamespace, unlink); err != nil {
+		return err
+	}
+	// The name is gone, so the rest is completed whether the client waits or not.
+	ctx = retry.Anew(ctx)
+	_, err = rm.propose(ctx, p.group, meta.Remove{ID: p.ID})
+	switch {
+	case err == nil, errors.Is(err, scstore.ErrNotFound):
+		return nil
+	case errors.Is(err, scstore.ErrIndeterminate):
+		return err
+	}
+	undone := rm.Tree.Link(ctx, p.ID, folder, name)
+	if errors.Is(undone, scstore.ErrExists) { // another volume has taken the name meanwhile
+		other := name + "~" + p.ID.String()[:8]
+		if undone = rm.Tree.Link(ctx, p.ID, folder, other); undone == nil {
+			return scstore.Hint(err, "its name was taken meanwhile: it is %q now", path.Join(path.Dir(p.Name), other))
+		}
+	}
+	return errors.Join(err, undone)
+}
+
+// awaitClones waits until all hosts have deleted the data of the removed clones of a
+// record. Until then the record cannot be removed. Errors: ErrBusy.
+func (rm *Remover) awaitClones(ctx context.Context, g meta.GroupID, id scstore.VolumeID) error {
+	left := 0
+	gone := retry.For{What: "all hosts to delete the data of removed clones", Err: scstore.ErrBusy}
+	err := retry.Follow(ctx, gone, 0, clonesPeriod, func() (n int, done bool, err error) {
+		left, err = rm.namelessClones(g, id)
+		return left, left == 0, err
+	})
+	if limit, ok := errors.AsType[*retry.LimitError](err); ok {
+		return scstore.Hint(fmt.Errorf("the data of %d removed clones are not deleted yet: %w", left, limit),
+			"start every host that has them (scstore host ls), and try again")
+	}
+	return err
+}
+
+// namelessClones counts the clones of a record that have no name.
+func (rm *Remover) namelessClones(g meta.GroupID, id scstore.VolumeID) (n int, err error) {
+	var clones []meta.Record
+	err = rm.Log.View(g, func(s *meta.State) {
+		for _, ref := range s.Refs(id) {
+			if r, ok := s.Get(ref.Clone); ok && r.Kind != meta.KindBranch {
+				clones = append(clones, r)
+			}
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	err = rm.Tree.View(func(s *meta.State) {
+		for _, r := range clones {
+			if inode, ok := s.Inode(r.ID); !ok || inode.Links == 0 {
+				n++
+			}
+		}
+	})
+	return n, err
+}
+
+// inUse returns an error that lists the clones of an image, volume or snapshot.
+func inUse(v api.Volume) error {
+	return scstore.Hint(fmt.Errorf("%d volumes are based on it: %w", len(v.Clones), scstore.ErrBusy), "remove them first: %s", shell.Some(v.Clones))
+}
+
+// hasSnapshots returns an error that lists the snapshots of a volume.
+func hasSnapshots(v api.Volume) error {
+	var names []string
+	for _, s := range v.Snapshots {
+		names = append(names, v.Name+"@"+s.Name)
+	}
+	return scstore.Hint(fmt.Errorf("it has %d snapshots: %w", len(names), scstore.ErrBusy), "remove them first: %s", shell.Some(names))
+}
+
+// hasBranches returns an error that lists the branches of a volume.
+func hasBranches(e entry) error {
+	names := branchNames(e)
+	return scstore.Hint(fmt.Errorf("it has %d branches: %w", len(names), scstore.ErrBusy), "export what you need of them, then remove them first: %s", shell.Some(names))
+}
+
+// branchNames returns the names of a volume's branches.
+func branchNames(e entry) (names []string) {
+	for _, b := range e.branches {
+		names = append(names, e.Name+meta.BranchSuffix(b.Fence))
+	}
+	return names
+}
+
+// connected returns an error for a volume in use.
+func connected(v api.Volume) error {
+	return scstore.Hint(fmt.Errorf("it has %d NBD connections: %w", v.Connections, scstore.ErrBusy),
+		"disconnect its users, or close the connections with --force")
+}

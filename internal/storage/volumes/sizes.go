@@ -1,0 +1,79 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/file"
+	"scstore/internal/storage/replica/table"
+)
+
+// sizes reads from the content of a volume how large it is.
+type sizes struct {
+	*state
+}
+
+// lengthOf returns the length of a new volume as a file. The clone of a file contains its length.
+func (sz *sizes) lengthOf(ctx context.Context, op meta.CreateVolume) (int64, error) {
+	if op.SizeBytes != file.Capacity {
+		return op.SizeBytes, nil
+	}
+	t, err := sz.trailer(ctx, op.ID)
+	return t.Length, err
+}
+
+// trailer returns the length and the time of a file's content.
+func (sz *sizes) trailer(ctx context.Context, id scstore.VolumeID) (file.Trailer, error) {
+	d, err := sz.Replicas.OpenNewest(ctx, id)
+	if err != nil {
+		return file.Trailer{}, err
+	}
+	defer d.Release()
+	f, err := file.Open(d)
+	if err != nil {
+		return file.Trailer{}, err
+	}
+	return f.Trailer(), nil
+}
+
+// wentBack writes the length of a file's content to its inode, after the content went back to an
+// earlier position.
+func (sz *sizes) wentBack(ctx context.Context, p place) {
+	if p.SizeBytes != file.Capacity {
+		return
+	}
+	t, err := sz.trailer(ctx, p.ID)
+	if err == nil {
+		err = sz.Tree.Wrote(ctx, meta.Written{ID: p.ID, SizeBytes: t.Length, MtimeNs: t.MtimeNs})
+	}
+	if err != nil {
+		sz.Logger.Warn("a file's length may be old until it is written", "file", p.Name, "err", err)
+	}
+}
+
+// dataBytes counts the bytes that a volume stores itself. It returns nil if this takes
+// longer than the deadline, or fails.
+func (sz *sizes) dataBytes(id scstore.VolumeID, deadline time.Time) *int64 {
+	t, err := sz.Replicas.Layout(id)
+	if err != nil {
+		return nil
+	}
+	var bytes int64
+	late := errors.New("the deadline has passed")
+	err = table.EachPiece(t, scstore.Extent{Count: uint64(t.SizeBytes()) / scstore.BlockSize}, func(p scstore.Piece) error {
+		if p.State == scstore.PieceData {
+			bytes += int64(p.Count) * scstore.BlockSize
+		}
+		if time.Now().After(deadline) {
+			return late
+		}
+		return nil
+	})
+	if err != nil {
+		return nil
+	}
+	return &bytes
+}

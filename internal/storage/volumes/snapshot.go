@@ -1,0 +1,199 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/file"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/replica"
+)
+
+// Snapshots creates and compares snapshots, and returns volumes to them.
+type Snapshots struct {
+	*state
+	names   *Names
+	owners  *Owners
+	locator *locator
+	sizes   *sizes
+	uses    *uses
+	catalog *Catalog
+}
+
+// CreateSnapshot seals the open epoch of a volume and names its position VOL@SNAP.
+func (sn *Snapshots) CreateSnapshot(ctx context.Context, name string, progress func(done, total int64)) (api.Volume, error) {
+	vol, snap, ok := sn.names.cut(name)
+	if !ok || snap == "" {
+		return api.Volume{}, scstore.Hint(fmt.Errorf("snapshot %q: %w", name, scstore.ErrInvalid), "write VOLUME@SNAPSHOT, like web1@before-update")
+	}
+	return atOwner(ctx, sn.owners, name, func(owner peers.Host) (api.Volume, error) {
+		return owner.CreateSnapshot(ctx, name, progress)
+	}, func(ctx context.Context) (api.Volume, error) {
+		if err := sn.snapshot(ctx, name, vol, snap, progress); err != nil {
+			return api.Volume{}, fmt.Errorf("snapshot %q: %w", name, err)
+		}
+		return sn.catalog.Get(ctx, api.KindVolume, name)
+	})
+}
+
+// snapshot creates a snapshot of a volume that this host owns.
+func (sn *Snapshots) snapshot(ctx context.Context, name, vol, snap string, progress func(done, total int64)) error {
+	ctx, err := sn.names.Ready(ctx, name)
+	if err != nil {
+		return err
+	}
+	e, err := sn.names.lookup(api.KindVolume, vol)
+	if err != nil {
+		return err
+	}
+	op := meta.Snapshot{ID: e.ID, Name: snap, Position: scstore.Position{Epoch: 1}, CreatedAtMs: wallclock.Now().UnixMilli()}
+	if err := (meta.Command{Op: op}).Validate(); err != nil { // before the work, not after it
+		return err
+	}
+	switch {
+	case isKept(meta.Snap{Name: snap}):
+		return scstore.Hint(scstore.ErrInvalid, "names that begin with %s are those of copies", replica.CopyPrefix)
+	case e.snapshot(snap) != nil:
+		return scstore.Hint(scstore.ErrExists, "choose another name, or remove it first: scstore volume rm %s", shell.Operand(name))
+	}
+	if err := sn.owners.mustOwn(place{entry: e}); err != nil {
+		return err
+	}
+	if _, err := sn.Replicas.Snapshot(ctx, e.ID, snap, progress); err != nil {
+		return sn.untilComplete(e, err)
+	}
+	sn.Logger.Info("snapshot created", "volume", vol, "snapshot", snap)
+	return nil
+}
+
+// untilComplete adds to an error that a volume is busy how long that lasts, if the reason is that
+// this host still fetches the volume's data.
+func (sn *Snapshots) untilComplete(e entry, err error) error {
+	if !errors.Is(err, scstore.ErrBusy) {
+		return err
+	}
+	own, failed := sn.locator.own(e)
+	if failed != nil || own.missing == 0 {
+		return err
+	}
+	left := ""
+	if own.eta > 0 {
+		left = fmt.Sprintf(", for about %s", own.eta.Round(time.Second))
+	}
+	return scstore.Hint(err, "repeat it when this host has all data of the volume: %d MiB are still being fetched from host %s%s", own.missing>>20, own.source, left)
+}
+
+// Rollback returns a volume to a snapshot. Later writes are lost. Later snapshots must be
+// removed first, so that none is lost by mistake.
+func (sn *Snapshots) Rollback(ctx context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error) {
+	return atOwner(ctx, sn.owners, name, func(owner peers.Host) (api.Rollback, error) {
+		return owner.Rollback(ctx, name, o, progress)
+	}, func(ctx context.Context) (out api.Rollback, err error) {
+		if ctx, err = sn.names.Ready(ctx, name); err == nil {
+			out, err = sn.rollback(ctx, name, o, progress)
+		}
+		if err != nil {
+			err = fmt.Errorf("roll back to %q: %w", name, err)
+		}
+		return out, err
+	})
+}
+
+// rollback returns a volume that this host owns to a snapshot.
+func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error) {
+	p, err := sn.names.find(ctx, api.KindVolume, name)
+	if err == nil && p.snap == nil {
+		err = scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list them with scstore volume info %s", shell.Operand(name))
+	}
+	if err == nil {
+		err = sn.owners.mustOwn(p)
+	}
+	if err != nil {
+		return api.Rollback{}, err
+	}
+	whole := place{entry: p.entry}
+	if err := sn.Machines.CheckUnused(ctx, p.ID, p.group); err != nil {
+		return api.Rollback{}, err
+	}
+	v := sn.catalog.describe(whole, nil)
+	out := api.Rollback{Snapshot: p.name(), DryRun: o.DryRun, ClosedConns: v.Connections}
+	var later []string
+	for _, s := range v.Snapshots {
+		if s.Position.Compare(p.snap.Position) > 0 {
+			later = append(later, p.Name+"@"+s.Name)
+		}
+	}
+	switch {
+	case len(later) > 0:
+		return out, scstore.Hint(fmt.Errorf("newer snapshots exist (%d): %w", len(later), scstore.ErrBusy), "remove them first: %s", shell.Some(later))
+	case v.Connections > 0 && !o.Force && !sn.uses.ends(ctx, whole):
+		return out, connected(v)
+	}
+	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil || o.DryRun {
+		return out, err
+	}
+	s := sn.uses.slot(whole.key())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if out.ClosedConns, err = sn.uses.drain(ctx, whole, s, o.Force); err != nil {
+		return out, err
+	}
+	if err := sn.Replicas.RollBack(ctx, p.ID, p.snap.Position, progress); err != nil {
+		return out, err
+	}
+	sn.sizes.wentBack(ctx, p)
+	sn.Logger.Info("volume rolled back", "volume", p.Name, "snapshot", p.snap.Name, "bytes", out.LostBytes)
+	return out, nil
+}
+
+// Diff lists the ranges from offset on that may differ between two snapshots of a volume.
+func (sn *Snapshots) Diff(ctx context.Context, name, since string, offset int64) (api.Diff, error) {
+	out, err := sn.diff(ctx, name, since, offset)
+	if err != nil {
+		return api.Diff{}, fmt.Errorf("compare %q with %q: %w", name, since, err)
+	}
+	return out, nil
+}
+
+func (sn *Snapshots) diff(ctx context.Context, name, since string, offset int64) (out api.Diff, err error) {
+	from, err := sn.names.find(ctx, api.KindVolume, since)
+	if err != nil {
+		return out, err
+	}
+	to, err := sn.names.find(ctx, api.KindVolume, name)
+	if err != nil {
+		return out, err
+	}
+	if from.snap == nil || to.snap == nil || from.ID != to.ID || offset < 0 {
+		return out, scstore.Hint(fmt.Errorf("they are not two snapshots of one volume: %w", scstore.ErrInvalid), "create a snapshot first: scstore volume snapshot %s", shell.Operand(to.Name+"@NAME"))
+	}
+	extents, err := sn.Replicas.Diff(ctx, to.ID, from.snap.Position, to.snap.Position, scstore.BlockIndex(offset/scstore.BlockSize), api.MaxDiffRanges)
+	if errors.Is(err, scstore.ErrNotFound) {
+		err = scstore.Hint(fmt.Errorf("this host does not have both: %w", scstore.ErrAbsent), "ask a host that has them: see scstore volume info %s", shell.Operand(to.Name))
+	}
+	if err != nil {
+		return out, err
+	}
+	end := max(from.capacity(), to.capacity())
+	if end == file.Capacity {
+		end = file.MaxBytes // without the trailer
+	}
+	out.Ranges = []api.Range{}
+	for _, e := range extents {
+		first := int64(e.First) * scstore.BlockSize
+		if length := min(int64(e.Count)*scstore.BlockSize, end-first); length > 0 {
+			out.Ranges = append(out.Ranges, api.Range{OffsetBytes: first, LengthBytes: length})
+		}
+	}
+	if len(extents) == api.MaxDiffRanges {
+		out.NextBytes = int64(extents[len(extents)-1].End()) * scstore.BlockSize
+	}
+	return out, nil
+}

@@ -1,0 +1,213 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/block"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/retry"
+	"scstore/internal/cluster"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/compute/placement"
+	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/replica"
+	"scstore/nbd"
+)
+
+// VolumeLog has the replicated state. *cluster.Cluster is one, and says more about the methods.
+type VolumeLog interface {
+	cluster.Log
+	PickGroup() meta.GroupID
+	Leader(g meta.GroupID) (meta.HostID, bool)
+	HostName(meta.HostID) string
+}
+
+// Hosts are the other hosts of the cluster. *peers.Hosts says more.
+type Hosts interface {
+	Heard(meta.HostID) uint64
+	At(ctx context.Context, disk meta.HostID) (peers.Host, error)
+	Ask(ctx context.Context, disk meta.HostID, g meta.GroupID, f func(peers.Host) error) error
+}
+
+// Machines are asked before one of their disks is changed or taken. *lifecycle.Manager says more.
+type Machines interface {
+	MachineOf(disk scstore.VolumeID, g meta.GroupID) (meta.PlacedVM, bool)
+	CheckNoCD(image scstore.VolumeID) error
+	DisksInUse() (map[scstore.VolumeID]bool, error)
+	CheckUnused(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) error
+	ResizeDisk(ctx context.Context, disk scstore.VolumeID, g meta.GroupID, sizeBytes int64, resize func() error) error
+	Arriving(disk meta.Record, g meta.GroupID) (nbd.Export, bool)
+}
+
+// Mount knows of writes that are not in a volume yet. *mount.Point says more.
+type Mount interface {
+	Settle(ctx context.Context, id scstore.VolumeID) error
+	Invalidate(id scstore.VolumeID)
+	Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool)
+	Writers(id scstore.VolumeID, pathOf func(scstore.VolumeID) string) []string
+}
+
+// Store is the local store without access to its tables: content is read through Replicas. *block.Store says more.
+type Store interface {
+	Create(block.CreateOptions) (*block.Table, error)
+	Tables() []block.TableInfo
+	Stats() block.Stats
+	Unreadable(scstore.VolumeID) map[scstore.Tag][]uint64
+}
+
+// Options are the options of New, which calls none of them.
+type Options struct {
+	Here     meta.HostID // this host
+	Site     meta.SiteID
+	Dir      string   // the store's folder
+	NBDAddr  api.Addr // of the NBD server
+	NBDTLS   string   // its host:port for clients with TLS; empty: none
+	Log      VolumeLog
+	Tree     *catalog.Catalog
+	Replicas *replica.Set
+	Blocks   Store
+	Hosts    Hosts
+	Placer   *placement.Placer
+	Machines Machines
+	Mount    Mount
+	NameOf   func(ctx context.Context, kind api.Record, id string) string // as in api.Names
+	Logger   *slog.Logger
+}
+
+// Calls has the API's calls about volumes.
+type Calls struct {
+	*Catalog
+	*Creator
+	*Remover
+	*Snapshots
+	*Content
+	*Placements
+	*Mover
+}
+
+// Volumes has the parts of this package, connected.
+type Volumes struct {
+	Calls
+	Names       *Names
+	Owners      *Owners
+	Exports     *Exports
+	FileVolumes *FileVolumes
+	Disks       *Disks
+	Groups      *Groups
+	Census      *Census
+	Cleaner     *Cleaner
+	*records
+	*uses
+}
+
+// New returns the volumes of a host. Each part knows only parts that are made before it.
+func New(o Options) *Volumes {
+	st, v := &state{o}, &Volumes{}
+	v.records = &records{st}
+	v.Names = &Names{st, v.records}
+	v.Owners = &Owners{st, v.records, v.Names}
+	making := &making{ids: map[scstore.VolumeID]bool{}}
+	locator := &locator{st, v.records}
+	sizes := &sizes{st}
+	v.uses = &uses{state: st, slots: map[slotKey]*slot{}}
+	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses}
+	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
+	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog}
+	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
+	v.Placements = &Placements{st, v.Names, locator}
+	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses}
+	v.Exports = &Exports{st, v.records, v.Names, v.uses}
+	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.Catalog}
+	v.Groups = &Groups{st}
+	v.Census = &Census{st, v.records, locator}
+	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
+	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
+	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, v.Groups, v.Snapshots}
+	return v
+}
+
+// state is what all parts share: the options, and short questions to the replicated state.
+type state struct {
+	Options
+}
+
+// propose proposes an operation. It waits for a leader up to the limit of the user's
+// command.
+func (st *state) propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+	return st.Log.Propose(retry.Ensure(ctx), g, op)
+}
+
+// hosts returns the hosts of the cluster, by disk.
+func (st *state) hosts() (list []meta.Host, err error) {
+	err = st.Log.View(meta.GroupNamespace, func(s *meta.State) { list = s.Hosts() })
+	return list, err
+}
+
+// removed reports whether the host with a disk was removed from the cluster. If the
+// namespace does not know the disk any more, that was long ago.
+func (st *state) removed(d meta.HostID) bool {
+	gone := false
+	if err := st.Log.View(meta.GroupNamespace, func(s *meta.State) {
+		h, known := s.Host(d)
+		gone = !known || h.State == meta.HostRemoved
+	}); err != nil {
+		return false
+	}
+	return gone
+}
+
+// hostName returns the name of the host with a disk, or the disk's id.
+func (st *state) hostName(d meta.HostID) string {
+	name := string(d)
+	// If there is no name, the id is shown.
+	_ = st.Log.View(meta.GroupNamespace, func(s *meta.State) {
+		if h, ok := s.Host(d); ok {
+			name = h.Name
+		}
+	})
+	return name
+}
+
+// hostsByDisk returns all hosts, including removed ones.
+func (st *state) hostsByDisk() (hosts cluster.Hosts, err error) {
+	err = st.Log.View(meta.GroupNamespace, func(s *meta.State) { hosts = cluster.HostsOf(s) })
+	return hosts, err
+}
+
+// Outdated updates this host's state of a group, or returns why that is not possible.
+func (st *state) Outdated(ctx context.Context, g meta.GroupID) string {
+	if _, passedOn := caller.Host(ctx); passedOn {
+		return "" // the host that was asked first does it
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, currentTimeout, fmt.Errorf("no leader answered within %v: %w", currentTimeout, scstore.ErrNoMajority))
+	defer cancel()
+	if err := st.Log.Read(ctx, g, func(*meta.State) {}); err != nil {
+		return fmt.Sprintf("this information may be outdated: %v", err)
+	}
+	return ""
+}
+
+// volumeGroups calls f with the state of each volume group.
+func (st *state) volumeGroups(f func(*meta.State)) (err error) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		err = errors.Join(err, st.Log.View(g, f))
+	}
+	return err
+}
+
+// ownedElsewhere reports whether this host does not own the volume of p.
+func (st *state) ownedElsewhere(p place) bool {
+	return p.Kind == meta.KindVolume && p.branch == nil && p.Holder != st.Here
+}
+
+// leads reports whether this host leads a group.
+func (st *state) leads(g meta.GroupID) bool {
+	leader, ok := st.Log.Leader(g)
+	return ok && leader == st.Here
+}
