@@ -54,7 +54,7 @@ func (c *constants) value(name string) (int64, bool) {
 		pkg, _ := c.Import(imported)
 		if found, ok := pkg.Scope().Lookup(name).(*types.Const); ok {
 			n, exact := constant.Int64Val(constant.ToInt(found.Val()))
-			if strings.HasSuffix(name, "Ms") {
+			if strings.HasSuffix(name, "LeaseMs") {
 				n *= int64(time.Millisecond)
 			}
 			return n, exact

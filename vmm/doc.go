@@ -1,5 +1,5 @@
 // Package vmm has the rules for virtual machines, and the interface of a hypervisor. It has no
-// I/O, goroutines or clock. Package VM carries the rules out, and package qemu implements the
+// I/O, goroutines or clock. Package lifecycle carries the rules out, and package qemu implements the
 // interface.
 //
 // A virtual machine runs at the host that owns its disks. Its record in the replicated state

@@ -461,7 +461,7 @@ const (
 	UDP            = networks.UDP
 )
 
-// The types of package VMs.
+// The types of package machines.
 //
 //nolint:revive // documented there
 type (
@@ -493,7 +493,7 @@ type (
 	UnnameVM       = machines.UnnameVM
 )
 
-// The constants of package VMs.
+// The constants of package machines.
 const (
 	MaxVMs           = machines.MaxVMs
 	MaxVMNames       = machines.MaxVMNames

@@ -10,7 +10,7 @@ import (
 
 func vmID(n byte) meta.VMID { return meta.VMID{0: 0xb0, 15: n} }
 
-// VM is a VM with these volumes, which restarts when it fails.
+// machine is a VM with these volumes, which restarts when it fails.
 func machine(n byte, volumes ...byte) meta.CreateVM {
 	vm := meta.VM{
 		ID: vmID(n), Name: "prod/web1", CPUs: 2, CPUModel: "x86-64-v2", MemoryBytes: 1 << 30, Restart: meta.RestartOnFailure, CreatedAtMs: 1_800_000_000_000,

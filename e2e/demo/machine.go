@@ -29,7 +29,7 @@ type event struct {
 	rest string
 }
 
-// VM is a running guest.
+// machine is a running guest.
 type machine struct {
 	cmd    *exec.Cmd // its QEMU; nil if a host runs it
 	stdin  io.WriteCloser

@@ -92,7 +92,7 @@ type SetProject struct {
 type Amount struct {
 	Volumes     int64 `json:"volumes"` // with images
 	Bytes       int64 `json:"bytes"`   // their sizes, as guests see them
-	Machines   int64 `json:"machines"`
+	Machines    int64 `json:"machines"`
 	MemoryBytes int64 `json:"memory_bytes"`
 	CPUs        int64 `json:"cpus"`
 }

@@ -7,7 +7,7 @@ import (
 	"scstore/internal/api"
 )
 
-// VM creates a VM whose first disk has its name, and its other disks.
+// machine creates a VM whose first disk has its name, and its other disks.
 func (r running) machine(t *testing.T, disks ...string) {
 	t.Helper()
 	for _, name := range disks {

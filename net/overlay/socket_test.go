@@ -15,7 +15,7 @@ import (
 	"scstore/net/overlay"
 )
 
-// VM accepts the connection of a port, as QEMU does.
+// machine accepts the connection of a port, as QEMU does.
 func machine(t *testing.T, path string) (net.Listener, net.Conn) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "unix", path)

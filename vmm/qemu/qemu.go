@@ -82,7 +82,7 @@ func (h *Hypervisor) background(f func(context.Context)) {
 	}
 }
 
-// VM is one VM that has a folder, or will have one.
+// machine is one VM that has a folder, or will have one.
 type machine struct {
 	dir  confine.Folder
 	turn chan struct{} // capacity 1: held by a command of the monitor

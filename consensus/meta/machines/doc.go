@@ -1,4 +1,4 @@
-// Package VMs is the subject of the replicated state (package meta) that has the virtual
+// Package machines is the subject of the replicated state (package meta) that has the virtual
 // machines. A VM is in the group of its volumes, and its name in the namespace group.
 //
 // Invariants, numbered across the subjects:

@@ -7,8 +7,10 @@ import (
 	"scstore/internal/api/caller"
 )
 
+// LogEnds needs no role: only hosts get its answer.
 func (g Guard) LogEnds() string { return g.s.LogEnds() }
 
+// Events leaves out the events of hidden records.
 func (g Guard) Events(ctx context.Context, which api.EventFilter, f func(api.Event) error) error {
 	if err := caller.NeedSomewhere(ctx, reader); err != nil {
 		return err

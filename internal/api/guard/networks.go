@@ -8,6 +8,7 @@ import (
 	"scstore/internal/api/caller"
 )
 
+// DetachPort also needs the rank of the port's firewall rules.
 func (g Guard) DetachPort(ctx context.Context, network, port string) error {
 	return g.run(ctx, g.needPort(ctx, network, port), &struct{}{}, func() error { return g.s.DetachPort(ctx, network, port) })
 }

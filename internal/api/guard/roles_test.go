@@ -76,7 +76,7 @@ var leastRoles = map[string]string{
 	"reader":           "Schedule Diff Get Network OpenSource Placement VM VMHistory",
 	"operator":         "SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement StartVM StopVM PauseVM",
 	"cluster reader":   "Dependents Measure FitVM Offers Status Traffic",
-	"cluster operator": "ApplySchedule Leave AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
+	"cluster operator": "ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
 	"cluster admin": "Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
 		"RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }
@@ -112,8 +112,9 @@ func TestGuard_NeedsNoServerToRefuse(t *testing.T) {
 	}
 	roles := []string{"none", "any reader", "reader", "operator", "admin", "cluster reader", "cluster operator", "cluster admin"}
 	rights := []caller.Rights{{}, {Projects: map[string]scstore.Role{"other": scstore.RoleAdmin}}, in(1), in(2), in(3), {Cluster: 1}, {Cluster: 2}, {Cluster: 3}}
+	ctx := caller.Via(t.Context(), scstore.StoreID{1}) // some calls are only for hosts
 	for m := range reflect.TypeFor[api.Service]().Methods() {
-		least := roles[slices.IndexFunc(rights, func(r caller.Rights) bool { return reaches(caller.As(t.Context(), "ann", r), m.Name) })]
+		least := roles[slices.IndexFunc(rights, func(r caller.Rights) bool { return reaches(caller.As(ctx, "ann", r), m.Name) })]
 		if !slices.Contains(strings.Fields(leastRoles[least]), m.Name) {
 			t.Errorf("%s passes from %q on", m.Name, least)
 		}

@@ -13,10 +13,12 @@ import (
 	"scstore/internal/compute/seed"
 )
 
+// Evacuation is for operators of the cluster.
 func (g Guard) Evacuation(ctx context.Context, from, to string) (api.Evacuation, error) {
 	return pass(ctx, g.behind, caller.NeedCluster(ctx, operator), func() (api.Evacuation, error) { return g.s.Evacuation(ctx, from, to) })
 }
 
+// PlaceVM is for operators of the VM.
 func (g Guard) PlaceVM(ctx context.Context, req api.PlaceVM) (api.Places, error) {
 	return pass(ctx, g.behind, caller.Need(ctx, operator, req.Name), func() (api.Places, error) { return g.s.PlaceVM(ctx, req) })
 }
@@ -30,10 +32,12 @@ func (g Guard) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (
 	return pass(ctx, g.behind, refusal, func() (api.VMRemoval, error) { return g.s.RemoveVM(ctx, name, o) })
 }
 
+// Console is for operators of the VM.
 func (g Guard) Console(ctx context.Context, name string) (io.ReadWriteCloser, error) {
 	return g.connect(ctx, name, func() (io.ReadWriteCloser, error) { return g.s.Console(ctx, name) })
 }
 
+// Screen is for operators of the VM.
 func (g Guard) Screen(ctx context.Context, name string) (io.ReadWriteCloser, error) {
 	return g.connect(ctx, name, func() (io.ReadWriteCloser, error) { return g.s.Screen(ctx, name) })
 }
@@ -47,10 +51,12 @@ func (g Guard) connect(ctx context.Context, name string, open func() (io.ReadWri
 	return conn, err
 }
 
+// SnapshotVM also needs the role for all disks.
 func (g Guard) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
 	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (api.VMSnapshot, error) { return g.s.SnapshotVM(ctx, name, req) })
 }
 
+// RollbackVM also needs the role for all disks.
 func (g Guard) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
 	refusal := g.needDisks(ctx, operator, name, anyDisk)
 	if refusal == nil {
@@ -78,6 +84,7 @@ const smallBytes = 1 << 20
 
 const uefi = "uefi"
 
+// CreateVM needs roles for all that the request names, and counts against the quota.
 func (g Guard) CreateVM(ctx context.Context, req api.CreateVM) (api.VM, error) {
 	refusal := cmp.Or(caller.Need(ctx, operator, req.Name), caller.Need(ctx, operator, req.Volumes...), caller.Need(ctx, reader, req.Image, req.CDROM, req.From),
 		caller.Need(ctx, reader, req.MoreImages...), caller.NeedNetwork(ctx, operator, req.Networks...))
@@ -129,6 +136,7 @@ func (g Guard) clone(ctx context.Context, req *api.CreateVM) (more api.Amount, e
 	return more, g.redactor(ctx).answer(nil, err)
 }
 
+// ChangeVM needs roles for all that the request names, and counts against the quota.
 func (g Guard) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
 	refusal := cmp.Or(caller.Need(ctx, operator, name), caller.Need(ctx, operator, slices.Concat(req.Attach, req.Detach)...),
 		caller.NeedNetwork(ctx, operator, slices.Concat(req.AddNetworks, req.RemoveNetworks)...))

@@ -8,6 +8,7 @@ import (
 	"scstore/internal/api/caller"
 )
 
+// NBD shows exports as read-only to those who cannot write them.
 func (g Guard) NBD(ctx context.Context) (api.NBD, error) {
 	n, err := pass(ctx, g.behind, caller.NeedSomewhere(ctx, reader), func() (api.NBD, error) { return g.s.NBD(ctx) })
 	for i, e := range n.Exports {
@@ -16,10 +17,12 @@ func (g Guard) NBD(ctx context.Context) (api.NBD, error) {
 	return n, err
 }
 
+// OpenSource is for readers of the volume.
 func (g Guard) OpenSource(ctx context.Context, kind api.Kind, name string) (api.Source, error) {
 	return pass(ctx, g.behind, caller.Need(ctx, reader, name), func() (api.Source, error) { return g.s.OpenSource(ctx, kind, name) })
 }
 
+// CreateVolume also needs a role for the base, and counts against the quota.
 func (g Guard) CreateVolume(ctx context.Context, req api.CreateVolume) (api.Volume, error) {
 	return spend(ctx, g.behind, cmp.Or(caller.Need(ctx, operator, req.Name), caller.Need(ctx, reader, req.From, req.Beside)), req.Name,
 		func() (api.Amount, error) { return g.newDisk(ctx, req.From, req.SizeBytes) },
@@ -35,6 +38,7 @@ func (b behind) newDisk(ctx context.Context, base string, sizeBytes int64) (api.
 	return api.Amount{Volumes: 1, Bytes: v.SizeBytes}, err
 }
 
+// Resize counts against the quota.
 func (g Guard) Resize(ctx context.Context, name string, sizeBytes int64) (api.Volume, error) {
 	return spend(ctx, g.behind, caller.Need(ctx, operator, name), name, func() (api.Amount, error) {
 		now, err := g.projects.Stored(ctx, name)
@@ -42,6 +46,7 @@ func (g Guard) Resize(ctx context.Context, name string, sizeBytes int64) (api.Vo
 	}, func() (api.Volume, error) { return g.s.Resize(ctx, name, sizeBytes) })
 }
 
+// Rename needs the role for both names, and counts against the quota of a new project.
 func (g Guard) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
 	refusal, call := caller.Need(ctx, operator, name, to), func() (api.Volume, error) { return g.s.Rename(ctx, kind, name, to) }
 	if caller.ProjectOf(name) == caller.ProjectOf(to) {

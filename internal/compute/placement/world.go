@@ -224,7 +224,7 @@ func (v *View) addVMs(s *meta.State, list ...meta.PlacedVM) {
 	}
 }
 
-// VM converts the record of a VM, without its rules.
+// machine converts the record of a VM, without its rules.
 func (v *View) machine(s *meta.State, vm *meta.PlacedVM) schedule.Machine {
 	var disks []scstore.VolumeID
 	for _, d := range vm.Disks {

@@ -105,7 +105,7 @@ func TestRead_SaysWhatIsWrong(t *testing.T) {
 		strings.Replace(domain, "'x86_64'", "'aarch64'", 1):                   "not for x86",
 		strings.Replace(domain, "2097100", "9223372036854775807", 1):          "size of memory",
 		strings.Replace(domain, "'KiB'", "'pages'", 1):                        "size of memory",
-		strings.Replace(ovf, "</Envelope>", "<VirtualSystem/></Envelope>", 1): "2 machines",
+		strings.Replace(ovf, "</Envelope>", "<VirtualSystem/></Envelope>", 1): "2 VMs",
 	} {
 		if _, err := Read(strings.NewReader(text), ""); !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: got %v, want %q", text, err, want)

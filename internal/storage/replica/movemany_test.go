@@ -17,7 +17,7 @@ import (
 // one that was never written.
 var many = []scstore.VolumeID{{7}, {8}, {9}}
 
-// VM makes them at host a, and returns what was written to each.
+// machine makes them at host a, and returns what was written to each.
 func machine(w *moveWorld) []map[uint64]uint64 {
 	w.t.Helper()
 	a, b := w.hosts[0], w.hosts[1]

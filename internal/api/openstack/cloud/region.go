@@ -38,9 +38,9 @@ type Options struct {
 type Region struct {
 	Options
 	listings listings
-	locals  sync.Map // see local
-	mux     http.ServeMux
-	routes  []Route
+	locals   sync.Map // see local
+	mux      http.ServeMux
+	routes   []Route
 
 	Life    context.Context
 	started time.Time

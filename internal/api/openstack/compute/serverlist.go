@@ -80,18 +80,18 @@ type reference struct {
 	Links []cloud.Link `json:"links"`
 }
 
-type AddAddress struct {
+type addressBody struct {
 	Version int    `json:"version"`
 	Address string `json:"addr"`
 	Type    string `json:"OS-EXT-IPS:type,omitempty"`
 	MAC     string `json:"OS-EXT-IPS-MAC:mac_addr,omitempty"`
 }
 
-func (s *instance) addresses(detail bool) map[string][]AddAddress {
-	all := map[string][]AddAddress{}
+func (s *instance) addresses(detail bool) map[string][]addressBody {
+	all := map[string][]addressBody{}
 	for _, k := range s.cards {
 		name := cmp.Or(k.network, k.Network)
-		for _, a := range []AddAddress{{4, k.Address.String(), "fixed", k.mac}, {4, k.public, "floating", k.mac}} {
+		for _, a := range []addressBody{{4, k.Address.String(), "fixed", k.mac}, {4, k.public, "floating", k.mac}} {
 			if !detail {
 				a.Type, a.MAC = "", ""
 			}
@@ -113,29 +113,29 @@ func showAddresses(c *cloud.Call, s *instance) (any, error) {
 
 // serverBody is what the answer to a change has.
 type serverBody struct {
-	ID           string                  `json:"id"`
-	Name         string                  `json:"name"`
-	Status       string                  `json:"status"`
-	Project      string                  `json:"tenant_id"`
-	User         string                  `json:"user_id"`
-	Created      string                  `json:"created"`
-	Updated      string                  `json:"updated"`
-	HostID       string                  `json:"hostId"`
-	Image        any                     `json:"image"`
-	Flavor       any                     `json:"flavor"`
-	Addresses    map[string][]AddAddress `json:"addresses"`
-	Metadata     map[string]string       `json:"metadata"`
-	Links        []cloud.Link            `json:"links"`
-	Progress     *int                    `json:"progress,omitempty"`
-	AccessIPv4   string                  `json:"accessIPv4"`
-	AccessIPv6   string                  `json:"accessIPv6"`
-	DiskConfig   string                  `json:"OS-DCF:diskConfig"`
-	Fault        *faultBody              `json:"fault,omitempty"`
-	Locked       *bool                   `json:"locked,omitempty"`
-	Description  **string                `json:"description,omitempty"`
-	Tags         *[]string               `json:"tags,omitempty"`
-	Password     string                  `json:"adminPass,omitempty"`
-	Certificates *[]string               `json:"trusted_image_certificates,omitempty"`
+	ID           string                   `json:"id"`
+	Name         string                   `json:"name"`
+	Status       string                   `json:"status"`
+	Project      string                   `json:"tenant_id"`
+	User         string                   `json:"user_id"`
+	Created      string                   `json:"created"`
+	Updated      string                   `json:"updated"`
+	HostID       string                   `json:"hostId"`
+	Image        any                      `json:"image"`
+	Flavor       any                      `json:"flavor"`
+	Addresses    map[string][]addressBody `json:"addresses"`
+	Metadata     map[string]string        `json:"metadata"`
+	Links        []cloud.Link             `json:"links"`
+	Progress     *int                     `json:"progress,omitempty"`
+	AccessIPv4   string                   `json:"accessIPv4"`
+	AccessIPv6   string                   `json:"accessIPv6"`
+	DiskConfig   string                   `json:"OS-DCF:diskConfig"`
+	Fault        *faultBody               `json:"fault,omitempty"`
+	Locked       *bool                    `json:"locked,omitempty"`
+	Description  **string                 `json:"description,omitempty"`
+	Tags         *[]string                `json:"tags,omitempty"`
+	Password     string                   `json:"adminPass,omitempty"`
+	Certificates *[]string                `json:"trusted_image_certificates,omitempty"`
 	*serverDetail
 	*serverPlace
 }

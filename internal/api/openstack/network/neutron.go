@@ -20,7 +20,7 @@ func Routes(r cloud.Router, servers Servers) {
 	addResource(r, resource{"subnetpools", "subnetpool", poolBody{}, listPools, showPool, createPool, updatePool, deletePool})
 	addResource(r, resource{"ports", "port", portBody{}, listPorts, showPort, createPort, updatePort, deletePort})
 	addResource(r, resource{"security-groups", "security_group", groupBody{}, listGroups, showGroup, createGroup, updateGroup, deleteGroup})
-	addResource(r, resource{"security-group-rules", "security_group_rule", SetRule{}, listRules, showRule, createRule, nil, deleteRule})
+	addResource(r, resource{"security-group-rules", "security_group_rule", ruleBody{}, listRules, showRule, createRule, nil, deleteRule})
 	addResource(r, resource{"routers", "router", routerBody{}, listRouters, showRouter, createRouter, updateRouter, deleteRouter})
 	addResource(r, resource{"floatingips", "floatingip", floatingBody{}, listFloating, showFloating, createFloating, updateFloating, deleteFloating})
 	addResource(r, resource{"floatingips/{floating}/port_forwardings", "port_forwarding", forwardingBody{}, listForwardings, showForwarding, createForwarding, nil, deleteForwarding})

@@ -67,7 +67,7 @@ func parsePeer(text string) netip.Prefix {
 	return p
 }
 
-type SetRule struct {
+type ruleBody struct {
 	standard
 	GroupID   string        `json:"security_group_id"`
 	Direction string        `json:"direction"`
@@ -82,7 +82,7 @@ type SetRule struct {
 func describeRule(c *cloud.Call, g SecurityGroup, r rule) any {
 	r.Project = g.Project
 	direction := map[bool]string{false: "ingress", true: "egress"}[r.Out]
-	body := SetRule{standardOf(c, r.Head), g.ID, direction, "IPv4", cloud.OrNull(r.Protocol), cloud.OrNull(r.Low), cloud.OrNull(r.High), cloud.OrNull(r.Peer), cloud.OrNull(r.Group)}
+	body := ruleBody{standardOf(c, r.Head), g.ID, direction, "IPv4", cloud.OrNull(r.Protocol), cloud.OrNull(r.Low), cloud.OrNull(r.High), cloud.OrNull(r.Peer), cloud.OrNull(r.Group)}
 	if r.IPv6 {
 		body.Ethertype = "IPv6"
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // Now returns the time since this machine has booted. Unlike Go's monotonic clock, it goes on while the
-// VM is suspended (clock_gettime(2), CLOCK_BOOTTIME). Nobody can set it.
+// machine is suspended (clock_gettime(2), CLOCK_BOOTTIME). Nobody can set it.
 func Now() time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
