@@ -3,6 +3,7 @@ package e2e_test
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -19,7 +20,10 @@ var (
 )
 
 // step is a command of a guide.
-type step struct{ site, command string }
+type step struct {
+	site, command string
+	refused       bool // the guide shows its hint
+}
 
 // firstExample returns the commands of the first block that begins with one. Its other lines are output.
 func firstExample(page string) (steps []step) {
@@ -29,7 +33,9 @@ func firstExample(page string) (steps []step) {
 		}
 		for line := range strings.Lines(block[1]) {
 			if m := exampleLine.FindStringSubmatch(line); m != nil {
-				steps = append(steps, step{m[1], strings.TrimSuffix(m[2], " &")})
+				steps = append(steps, step{site: m[1], command: strings.TrimSuffix(m[2], " &")})
+			} else if strings.HasPrefix(line, "    hint: ") {
+				steps[len(steps)-1].refused = true
 			}
 		}
 		break
@@ -41,7 +47,8 @@ func firstExample(page string) (steps []step) {
 var guideNeeds = map[string]string{
 	"backup.md":    "scstore volume create prod/web1 --size 1M",
 	"failover.md":  "scstore image import disk.raw images/debian-12",
-	"scheduler.md": "scstore vm create web1 --size 1M",
+	"scheduler.md": "scstore image import disk.raw boot && scstore vm create web1 --image boot",
+	"networks.md":  `ln -s "$(command -v busybox)" ping`,
 	"sites.md":     "ip address add 192.0.2.10/32 dev lo",
 	"openstack.md": "scstore net create default --subnet 10.30.0.0/24 --gateway",
 	"vms.md":       `mkdir .ssh && ssh-keygen -q -t ed25519 -N "" -f .ssh/id_ed25519`,
@@ -64,7 +71,7 @@ func TestGuides_FirstExamplesRun(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			g := openGuide(t, strings.HasPrefix(steps[0].command, "scstore serve"))
-			g.run(step{command: `truncate -s 1M disk.raw && for f in debian-12 debian-12-generic-amd64; do qemu-img convert -O qcow2 disk.raw $f.qcow2; done`})
+			g.run(step{command: `for f in debian-12 debian-12-generic-amd64; do qemu-img convert -O qcow2 disk.raw $f.qcow2; done`})
 			g.run(step{command: guideNeeds[name]})
 			for _, s := range steps {
 				g.run(s)
@@ -73,7 +80,7 @@ func TestGuides_FirstExamplesRun(t *testing.T) {
 	}
 }
 
-// guide is the world of a guide: the sites ams and fra, and a home folder.
+// guide is the world of a guide: three sites, and a home folder.
 type guide struct {
 	t     *testing.T
 	sites *e2e.Sites
@@ -83,9 +90,10 @@ type guide struct {
 
 func openGuide(t *testing.T, ownHost bool) *guide {
 	t.Helper()
-	o := e2e.SitesOptions{Binary: program, Names: []string{"ams", "fra"}, Flags: []string{"--openstack", ":5000"}}
+	o := e2e.SitesOptions{Binary: program, Names: []string{"ams", "fra", "waw"}, Flags: []string{"--openstack", ":5000"}}
 	g := &guide{t: t, sites: openSites(t, o), home: t.TempDir()}
 	t.Cleanup(func() { check(t, e2e.KillMachines(filepath.Dir(g.sites.Folder("ams")))) })
+	check(t, os.WriteFile(filepath.Join(g.home, "disk.raw"), bootSector(), 0o600))
 	check(t, os.Symlink(program, filepath.Join(g.home, "scstore")))
 	if g.store = g.sites.Folder("ams"); ownHost {
 		check(t, g.sites.Stop("ams")) // for its ports
@@ -105,7 +113,7 @@ func (g *guide) run(s step) {
 		if _, err := os.Stat("/run/netns/" + m[1]); err == nil {
 			t.Fatalf("this machine has a network namespace %s already", m[1])
 		}
-		t.Cleanup(func() { tool(t, "ip", "netns", "delete", m[1]) })
+		t.Cleanup(func() { check(t, exec.Command("ip", "netns", "delete", m[1]).Run()) })
 	}
 	output, err := os.CreateTemp(g.home, "output")
 	check(t, err)
@@ -124,7 +132,7 @@ func (g *guide) run(s step) {
 			return
 		}
 	}
-	if err := cmd.Run(); err != nil {
+	if err := cmd.Run(); (err != nil) != s.refused {
 		t.Fatalf("%s: %v\n%s", s.command, err, said())
 	}
 }

@@ -21,7 +21,7 @@ func main() {
 	local := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", os.Args[1]) }}}
 	ctx, c := context.Background(), must(NewClientWithResponses("http://scstore", WithHTTPClient(local)))
 	const name = "shop/web"
-	created := must(c.CreateVMWithResponse(ctx, CreateVM{Name: new(name), Cpus: new(1), MemoryBytes: new(int64(64 << 20)), SizeBytes: new(int64(1 << 20))}))
+	created := must(c.CreateVMWithResponse(ctx, CreateVM{Name: new(name), Cpus: new(1), MemoryBytes: new(int64(64 << 20)), Image: new("boot")}))
 	if created.JSON201 == nil {
 		log.Fatalf("%s", created.Body)
 	}

@@ -23,7 +23,7 @@ func main() {
 	ctx, c := context.Background(), must(client.New("unix:"+os.Args[1], ""))
 	defer c.Close()
 	const name = "shop/web"
-	must(c.CreateVM(ctx, client.CreateVM{Name: name, CPUs: 1, MemoryBytes: 64 << 20, SizeBytes: 1 << 20}))
+	must(c.CreateVM(ctx, client.CreateVM{Name: name, CPUs: 1, MemoryBytes: 64 << 20, Image: "boot"}))
 	must(c.StartVM(ctx, name))
 	moved := must(c.MigrateVM(ctx, name, client.Migrate{To: "b"}, nil))
 	fmt.Println(moved.To, must(c.VM(ctx, name)).State)
