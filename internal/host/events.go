@@ -15,7 +15,7 @@ import (
 // eventsName is the folder with the events of the cluster.
 const eventsName = "events"
 
-// openEvents opens the trail of the cluster's changes.
+// openEvents opens the audit log.
 func (h *Host) openEvents() (err error) {
 	h.audit, err = audit.Open(audit.Options{
 		Dir: filepath.Join(h.o.Dir, eventsName), Host: h.cluster.Host(), Log: h.cluster, Notes: h.cluster.Notes(),

@@ -1,4 +1,4 @@
-// Package audit is the trail of a cluster: who changed what, when and where. It is made for people.
+// Package audit is the audit log of a cluster: who changed what, when and where. It is made for people.
 //
 // An event is an entry of its own in the log of the namespace (meta.Note). So every host has the same
 // events in the same order with the same numbers, and keeps them when another one is lost. The alternative

@@ -41,7 +41,7 @@ type pending struct {
 	wake chan struct{}
 }
 
-// open reads what the last process left. seq is that of the latest event in the trail.
+// open reads what the last process left. seq is that of the latest event in the audit log.
 func (p *pending) open(path string, seq uint64) (err error) {
 	p.wake = make(chan struct{}, 1)
 	if p.file, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600); err != nil {
@@ -51,7 +51,7 @@ func (p *pending) open(path string, seq uint64) (err error) {
 	if err != nil {
 		return err
 	}
-	p.seq = max(seq, uint64(wallclock.Now().UnixMicro())) // higher than all before, even if the trail was lost
+	p.seq = max(seq, uint64(wallclock.Now().UnixMicro())) // higher than all before, even if the audit log was lost
 	for line := range bytes.Lines(text) {
 		if r, err := parseLine(line); err == nil && len(p.list) < MaxPending {
 			p.list, p.seq = append(p.list, r), max(p.seq, r.Seq)

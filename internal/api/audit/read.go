@@ -15,7 +15,7 @@ import (
 // clockSlack is how far the clocks of hosts may differ when old segments are skipped.
 const clockSlack = time.Hour
 
-// reader is the place of one reader in the trail.
+// reader is the place of one reader in the audit log.
 type reader struct {
 	which  api.EventFilter
 	give   func(api.Event) error

@@ -62,7 +62,7 @@ func parseLine(line []byte) (r record, err error) {
 	return r, nil
 }
 
-// segment is a file of the trail. Its name has after and before.
+// segment is a file of the audit log. Its name has after and before.
 type segment struct {
 	after  uint64 // number of the last event before it
 	before uint64 // how many events were recorded before it
@@ -75,7 +75,7 @@ func (t *Store) path(s segment) string {
 	return filepath.Join(t.o.Dir, fmt.Sprintf("%020d-%020d%s", s.after, s.before, segmentSuffix))
 }
 
-// load reads the end of the trail, and cuts off what a crash left incomplete.
+// load reads the end of the audit log, and cuts off what a crash left incomplete.
 func (t *Store) load() error {
 	entries, err := os.ReadDir(t.o.Dir) // in the order of their names
 	if err != nil {

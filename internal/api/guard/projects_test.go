@@ -46,6 +46,9 @@ func TestProjects_SeeNothingOfEachOther(t *testing.T) {
 	requests := []string{"DELETE /v1/images/mine%2Fimage", "DELETE /v1/volumes/mine%2Fv@s", "DELETE /v1/volumes/mine%2Fclone", "DELETE /v1/vms/mine%2Fvm"}
 	for _, endpoint := range api.Endpoints() {
 		route := endpoint.Route
+		if endpoint.ID == "OpenAPI" { // a constant text, in which the word secret occurs
+			continue
+		}
 		for _, name := range []string{"mine", "mine%2Fimage", "mine%2Fv", "mine%2Fv@s", "mine%2Fclone", "mine%2Fvm"} {
 			if strings.HasPrefix(route, "GET") {
 				requests = append(requests, strings.Replace(route, "{name}", name, 1))
