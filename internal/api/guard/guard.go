@@ -1,6 +1,6 @@
-// Package guard stands between the front ends and a host's service. It refuses what the caller's roles do not
+// Package guard stands between the APIs and a host's service. It refuses what the caller's roles do not
 // allow (internal/api/caller), keeps projects within their quotas, and removes from answers what belongs to other
-// projects. Every front end gets the guarded service.
+// projects. Every API gets the guarded service.
 //
 // Invariants:
 //
