@@ -38,7 +38,12 @@ func (w *world) send(project string, content []byte) (scstore.VolumeID, uint64) 
 	if !bytes.Equal(b.read(id), content) {
 		w.t.Fatal("the copy differs")
 	}
-	return id, a.set.Received(w.t.Context(), id)["b"].Received
+	var got uint64 // never 0 in an answer: sums count, too
+	w.eventually("b does not say what it has received", func() bool {
+		got = a.set.Received(w.t.Context(), id)["b"].Received
+		return got > 0
+	})
+	return id, got
 }
 
 func TestReuse_ContentIsSentOnceForEachProject(t *testing.T) {
