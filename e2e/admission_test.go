@@ -71,7 +71,7 @@ func (d *admission) load(ctx context.Context, t testing.TB, c *chain) func() {
 				return
 			}
 			d.acked.Store(c.acked)
-			time.Sleep(time.Millisecond) // the VM is for the others, too
+			time.Sleep(time.Millisecond) // the processors are for the others, too
 		}
 		ended <- errors.Join(client.Flush(t.Context()), client.Close())
 	}()
@@ -361,7 +361,7 @@ func (d *admission) frames(t *testing.T, x *stranger) {
 	check(t, err)
 	defer func() { _ = conn.CloseWithError(0, "") }() // done with it
 	const workers = 8
-	const least = 20 // frames of each worker, however busy the VM is
+	const least = 20 // frames of each worker, however busy the machine is
 	var sent atomic.Int64
 	storm := func(limit time.Duration) {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -447,7 +447,7 @@ func datagrams(ctx context.Context, t testing.TB, s *e2e.Sites, site string, see
 		return 0
 	}
 	rng := rand.New(rand.NewPCG(noiseSeed, seed))
-	const least = 250 // however busy the VM is
+	const least = 250 // however busy the machine is
 	for ctx.Err() == nil || sent < least {
 		b := random(1+rng.IntN(1300), rng.Uint64())
 		switch rng.IntN(4) {

@@ -47,7 +47,7 @@ until_ 'a vm info inner | grep "kvm: a test guest ran"'
 until_ 'say "moved grep -q kept /dev/vdc && grep -qw avx2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
 `
 
-// An emulated processor has AMD's virtualization, so KVM works in a guest on any VM. With two of them it crashes.
+// An emulated processor has AMD's virtualization, so KVM works in a guest on any machine. With two of them it crashes.
 func TestKVM_AGuestRunsOnItChangesAndMoves(t *testing.T) {
 	files := t.TempDir()
 	root, disk, initramfs := filepath.Join(files, "root"), filepath.Join(files, "disk.raw"), filepath.Join(files, "initramfs")

@@ -52,7 +52,7 @@ By itself it moves only VMs that you have given to it:
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&explain, "explain", "", "say why this machine is where it is, site by site")
+	cmd.Flags().StringVar(&explain, "explain", "", "say why this VM is where it is, site by site")
 	cmd.Flags().BoolVar(&cost, "cost", false, "say what the cluster costs an hour, and what the plan would change")
 	cmd.AddCommand(newScheduleApply(e), newScheduleHistory(e), newScheduleRules(e))
 	return cmd

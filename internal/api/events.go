@@ -33,7 +33,7 @@ const (
 
 // The kinds of events, besides KindVolume, KindImage, KindSnapshot and KindFolder.
 const (
-	EventVM      = "machine"
+	EventVM      = "machine" // released, also as the first word of the text
 	EventNetwork = "network"
 	EventPort    = "port"         // of a network
 	EventExposed = "exposed-port" // reachable from outside

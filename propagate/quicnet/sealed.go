@@ -92,7 +92,7 @@ func (l *link) startSealing() {
 	}
 	s, err := newSession(l.conn.ConnectionState().TLS, l.dialed)
 	if err != nil {
-		l.n.log.Warn("frames of machines go through QUIC, which is slower", "peer", l.who.Host, "err", err)
+		l.n.log.Warn("frames of VMs go through QUIC, which is slower", "peer", l.who.Host, "err", err)
 		return
 	}
 	l.sealing = &sealing{session: s, some: make(chan struct{}, 1)}

@@ -105,7 +105,7 @@ func (h *Hypervisor) share(dir confine.Folder) error {
 			taken[other.User()] = true
 		}
 	}
-	sum := fnv.New32a() // several hosts may run on one VM
+	sum := fnv.New32a() // several hosts may run on one machine
 	fmt.Fprint(sum, dir)
 	for n := sum.Sum32(); ; n++ {
 		if user := confine.FirstUser + n%confine.Users; !taken[user] {

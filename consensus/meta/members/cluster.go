@@ -48,7 +48,7 @@ const (
 // Fingerprint is the SHA-256 of a host's certificate.
 type Fingerprint [32]byte
 
-// Host is a VM of the cluster.
+// Host is a machine of the cluster.
 type Host struct {
 	Disk        scstore.DiskID
 	Name        string // one segment of a name
@@ -120,7 +120,7 @@ type UpdateHost struct {
 }
 
 // Boot registers a start of a host. N is one more than at its last start. Nonce is random
-// and new at each start. So a proposal may be repeated, but a VM that was copied, or
+// and new at each start. So a proposal may be repeated, but a host that was copied, or
 // restored from a snapshot, is detected: it must not vote twice. Errors: ErrNotFound,
 // ErrFenced for an N that another start has registered, ErrFenced for a disk that was
 // removed.

@@ -15,7 +15,7 @@ var libvirtKnown = strings.Fields(`name uuid genid title description metadata me
 func (m *Machine) libvirt(domain node) error {
 	system := domain.at("os")
 	if arch := system.at("type").attr("arch"); !slices.Contains([]string{"", "x86_64", "i686"}, arch) {
-		return invalid("a machine for %q, not for x86", arch)
+		return invalid("a VM for %q, not for x86", arch)
 	}
 	m.Name, m.Description = domain.text("name"), cmp.Or(domain.text("description"), domain.text("title"))
 	m.CPUs = int(amount(cmp.Or(domain.at("vcpu").attr("current"), domain.text("vcpu"), "1"), 1))

@@ -49,7 +49,7 @@ func act(c *cloud.Call, s *instance) (any, error) {
 		err = unlocked(c, s)
 	}
 	if err == nil && s.vm == nil && !slices.Contains([]string{"forceDelete", "os-resetState", "rebuild", "lock", "unlock"}, name) {
-		err = cloud.Conflict("Instance %s is not ready: it has no machine.", s.ID)
+		err = cloud.Conflict("Instance %s is not ready: it has no VM.", s.ID)
 	}
 	if err != nil {
 		return nil, err
@@ -276,7 +276,7 @@ func resetState(c *cloud.Call, s *instance, arguments json.RawMessage) (any, err
 	case !c.IsAdmin():
 		return nil, cloud.Fail(http.StatusForbidden, "This needs an admin of the cluster.")
 	case err != nil || req.State != "active":
-		return nil, cmp.Or(err, cloud.Bad("A server has the state of its machine. Only active is known: it clears a task and a fault."))
+		return nil, cmp.Or(err, cloud.Bad("A server has the state of its VM. Only active is known: it clears a task and a fault."))
 	}
 	return cloud.Nothing(serverTable.Update(c, s.server, func(r *server) error {
 		if r.Deleter, r.DeleteJob, r.Fault = "", "", ""; r.Task != "" {

@@ -67,7 +67,7 @@ func changeDevices(c *cloud.Call, s *instance, name string, work func(c *cloud.C
 	defer cancel()
 	for {
 		if s.vm == nil {
-			return cloud.Conflict("Instance %s is not ready: it has no machine.", s.ID)
+			return cloud.Conflict("Instance %s is not ready: it has no VM.", s.ID)
 		}
 		began := false
 		err := awaitTask(c, s, task{name: name, state: changing, from: []string{active, shutOff, verifyResize, shelved}, work: func(c *cloud.Call, s *instance) error {

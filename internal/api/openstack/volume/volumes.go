@@ -64,7 +64,7 @@ func (v Volume) Attachable() error {
 	case v.Use != nil:
 		return cloud.Bad("Invalid volume: it is attached to a server.")
 	case v.ReadOnly != nil && *v.ReadOnly:
-		return cloud.Bad("Invalid volume: it is read-only, and every disk of a machine can be written.")
+		return cloud.Bad("Invalid volume: it is read-only, and every disk of a VM can be written.")
 	}
 	return nil
 }
