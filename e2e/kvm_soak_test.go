@@ -23,6 +23,7 @@ exec switch_root /disk /bin/sh -c 'bash -ex /test; echo "@result $?"; sleep 9999
 `
 
 // kvmTest runs a host in each of two such guests. The inner guest gets a disk and a processor while it runs on KVM, and moves.
+// BMI2 stands for x86-64-v3: below the emulation of QEMU 7.2, KVM reports a wrong size for XSAVE, so Linux turns AVX off.
 const kvmTest = `export PATH=/usr/bin:/usr/sbin HOME=/root
 a() { scstore --host unix:/a/api.sock "$@"; }
 until_() { for _ in $(seq 60); do eval "$1" && return; sleep 2; done; false; }
@@ -44,7 +45,7 @@ a vm set inner --cpus 2
 until_ 'say "plugged test -b /dev/vdc -a -e /sys/devices/system/cpu/cpu1 && echo kept >/dev/vdc && sync" "@plugged 0"'
 a vm migrate inner --to b
 until_ 'a vm info inner | grep "kvm: a test guest ran"'
-until_ 'say "moved grep -q kept /dev/vdc && grep -qw avx2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
+until_ 'say "moved grep -q kept /dev/vdc && grep -qw bmi2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
 `
 
 // An emulated processor has AMD's virtualization, so KVM works in a guest on any machine. With two of them it crashes.
