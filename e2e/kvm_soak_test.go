@@ -23,8 +23,8 @@ exec switch_root /disk /bin/sh -c 'bash -ex /test; echo "@result $?"; sleep 9999
 `
 
 // kvmTest runs a host in each of two such guests. The inner guest gets a disk and a processor while it runs on KVM, and moves.
-// BMI2 stands for x86-64-v3: below the emulation of QEMU 7.2, KVM reports a wrong size for XSAVE, so Linux turns AVX off.
 const kvmTest = `export PATH=/usr/bin:/usr/sbin HOME=/root
+: "${feature:?}"
 a() { scstore --host unix:/a/api.sock "$@"; }
 until_() { for _ in $(seq 60); do eval "$1" && return; sleep 2; done; false; }
 say() { echo "$1" | timeout 15 scstore --host unix:/a/api.sock vm console inner >>/said 2>&1 || true; grep -a "$2" /said; }
@@ -45,7 +45,7 @@ a vm set inner --cpus 2
 until_ 'say "plugged test -b /dev/vdc -a -e /sys/devices/system/cpu/cpu1 && echo kept >/dev/vdc && sync" "@plugged 0"'
 a vm migrate inner --to b
 until_ 'a vm info inner | grep "kvm: a test guest ran"'
-until_ 'say "moved grep -q kept /dev/vdc && grep -qw bmi2 /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
+until_ 'say "moved grep -q kept /dev/vdc && grep -qw $feature /proc/cpuinfo && dmesg | grep -q KVM" "@moved 0"'
 `
 
 // An emulated processor has AMD's virtualization, so KVM works in a guest on any machine. With two of them it crashes.
@@ -66,9 +66,13 @@ func TestKVM_AGuestRunsOnItChangesAndMoves(t *testing.T) {
 	t.Cleanup(func() { check(t, e2e.KillMachines(dir)) })
 	run(t, s, "image", "import", disk, "debian")
 	run(t, s, "net", "create", "lab", "--subnet", "10.9.0.0/24")
+	feature := "avx2" // of x86-64-v3
+	if strings.Contains(tool(t, "qemu-system-x86_64", "--version"), "version 7.2.") {
+		feature = "bmi2" // in its emulation KVM reports a wrong size for XSAVE, so Linux turns AVX off
+	}
 	start := func(site, address string) *vmConsole {
 		run(t, s, "vm", "create", site, "--image", "debian", "--cpu", "host", "--memory", "2G", "--net", "lab", "--ip", address,
-			"--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet site="+site+" address="+address)
+			"--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet feature="+feature+" site="+site+" address="+address)
 		run(t, s, "vm", "start", site)
 		return attachConsole(t, dir, site)
 	}
