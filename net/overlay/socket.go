@@ -37,6 +37,7 @@ type socket struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	writer  sync.WaitGroup
+	watcher sync.WaitGroup // of a connection with datagrams; only ReadFrames uses it
 	input   *bufio.Reader
 	frames  [][]byte      // those of the latest ReadFrames
 	more    chan struct{} // has a token when the queue has frames
@@ -67,6 +68,7 @@ func (s *socket) connection() net.Conn {
 
 // dial connects with the VM. Errors: ErrClosed.
 func (s *socket) dial() error {
+	s.watcher.Wait() // that of the last connection must not take the report of the next VM
 	for pause := time.Duration(0); ; {
 		conn, err := dialMachine(s.ctx, s.path)
 		if err == nil {
@@ -74,6 +76,9 @@ func (s *socket) dial() error {
 			s.conn = conn
 			s.mu.Unlock()
 			s.input = bufio.NewReaderSize(conn, 2*(frameLengthBytes+maxFrameBytes))
+			if d, is := conn.(*datagrams); is {
+				s.watcher.Go(func() { d.watch(s.path, s.created) })
+			}
 			if s.ctx.Err() != nil { // Close did not see the connection
 				s.hangUp()
 			}

@@ -94,3 +94,6 @@ func (s *Sockets) Close() error {
 	}
 	return nil
 }
+
+// holdFile opens a file of any type, without the right to read or write it.
+func holdFile(path string) (*os.File, error) { return os.OpenFile(path, unix.O_PATH, 0) }
