@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"scstore/internal/compute/confine"
-	"scstore/vmm"
 )
 
 const (
@@ -130,22 +129,4 @@ func (c confinement) canFault() bool {
 	}
 	f, err := os.OpenFile(faultsDevice, os.O_RDWR, 0) // newer versions of QEMU use it
 	return err == nil && f.Close() == nil
-}
-
-// linkCards makes the path of each card's port lead to the card's socket, which a confined process has in its folder.
-// The port connects when the link appears. Like a socket, the link stays when the process has ended.
-func (m *machine) linkCards(cards []vmm.Net) error {
-	for _, n := range cards {
-		if n.Socket == "" {
-			continue
-		}
-		target := m.dir.Path(filepath.Base(n.Socket))
-		if err := os.Remove(n.Socket); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
-		if err := os.Symlink(target, n.Socket); err != nil {
-			return fmt.Errorf("connect a network card: %w", err)
-		}
-	}
-	return nil
 }

@@ -118,17 +118,17 @@ func (h *Hypervisor) Change(ctx context.Context, now, next vmm.Spec) error {
 	if err := m.writeSpec(&next); err != nil {
 		return err
 	}
-	for _, d := range except(after, before) {
-		if err := m.plug(ctx, d); err != nil {
-			return err
-		}
-	}
-	if h.o.ServeDisks == nil {
-		return nil
-	}
-	return m.linkCards(slices.DeleteFunc(slices.Clone(next.Nets), func(n vmm.Net) bool {
+	newCards := slices.DeleteFunc(slices.Clone(next.Nets), func(n vmm.Net) bool {
 		return slices.ContainsFunc(now.Nets, func(o vmm.Net) bool { return o.Number == n.Number })
-	}))
+	})
+	return h.connecting(m, newCards, func() error {
+		for _, d := range except(after, before) {
+			if err := m.plug(ctx, d); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // except returns the devices of a that b lacks.

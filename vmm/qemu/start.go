@@ -34,14 +34,14 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 	if err != nil {
 		return err
 	}
-	ended, err := h.spawn(ctx, m, &s, host, args, lock)
-	_ = lock.Close() // only the process has it now, so that its end can be seen
-	if err == nil {
-		err = m.awaitMonitor(ctx, ended)
-	}
-	if err == nil && host.on {
-		err = m.linkCards(s.Nets)
-	}
+	err = h.connecting(m, s.Nets, func() error {
+		ended, err := h.spawn(ctx, m, &s, host, args, lock)
+		_ = lock.Close() // only the process has it now, so that its end can be seen
+		if err != nil {
+			return err
+		}
+		return m.awaitMonitor(ctx, ended)
+	})
 	if err == nil && s.Arriving && s.Variables != "" {
 		err = m.useVariables(ctx)
 	}
@@ -49,6 +49,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 		err = m.expect(ctx, s.PostCopy)
 	}
 	if err != nil {
+		_ = lock.Close() // if no process has got it
 		return errors.Join(err, h.Kill(context.WithoutCancel(ctx), s.ID))
 	}
 	h.attach(m)
