@@ -173,6 +173,12 @@ func TestNet_AVirtualMachinesPortIsWhereItsDiskIs(t *testing.T) {
 // serveWithin starts a host in a namespace.
 func serveWithin(t *testing.T, ns, dir string, args ...string) *e2e.Server {
 	t.Helper()
+	return serveProgramWithin(t, program, ns, dir, args...)
+}
+
+// serveProgramWithin is serveWithin for any release.
+func serveProgramWithin(t *testing.T, program, ns, dir string, args ...string) *e2e.Server {
+	t.Helper()
 	script := filepath.Join(t.TempDir(), "scstore")
 	check(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nfor a; do [ \"$a\" != serve ] || exec ip netns exec %s %s \"$@\"; done\nexec %s \"$@\"\n", ns, program, program), 0o700))
 	s, err := e2e.Serve(t.Context(), script, dir, args...)

@@ -39,24 +39,42 @@ type world struct {
 // newWorld starts one. The program of host b is started through a command, if that is not empty.
 func newWorld(t *testing.T, throughB string) *world {
 	t.Helper()
-	w := &world{ns: netns(t, "world"), nsA: netns(t, "a"), nsB: netns(t, "b"), dir: t.TempDir(), names: map[string][]dns.RR{
-		"www.example.org.": {&dns.A{Hdr: dns.RR_Header{Name: "www.example.org.", Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.ParseIP(farServer)}},
-	}}
-	const cable = `ip -n $0 link add $1 up type veth peer name cable netns $2; ip -n $0 addr add ${3}0/24 dev $1
-ip -n $2 addr add $3/24 dev cable; ip -n $2 link set cable up; ip -n $2 route add default via ${3}0`
-	tool(t, "sh", "-ec", cable, w.ns, "to-a", w.nsA, hostA)
-	tool(t, "sh", "-ec", cable, w.ns, "to-b", w.nsB, hostB)
-	tool(t, "ip", "netns", "exec", w.ns, "sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; for a; do ip addr add $a dev lo; done`, "sh", farServer, farClient, privateServer)
-	w.serveNames(t)
-	resolvers, token := filepath.Join(w.dir, "resolv.conf"), filepath.Join(w.dir, "token")
-	check(t, os.WriteFile(resolvers, []byte("nameserver "+farServer), 0o600))
-	resolving := fmt.Sprintf(` sh -c 'mount --bind %s /etc/resolv.conf && exec "$@"' sh `, resolvers)
-	t.Cleanup(func() { check(t, e2e.KillMachines(w.dir)) })
-	w.a = serveWithin(t, w.nsA+resolving, filepath.Join(w.dir, "a"), "--site", "a", "--name", "a1", "--listen", hostA+":7400")
+	w := newInternet(t)
+	w.nsA, w.nsB = w.connect(t, "a", hostA), w.connect(t, "b", hostB)
+	w.a = serveWithin(t, w.nsA+w.resolving(), filepath.Join(w.dir, "a"), "--site", "a", "--name", "a1", "--listen", hostA+":7400")
+	token := filepath.Join(w.dir, "token")
 	check(t, os.WriteFile(token, []byte(run(t, w.a, "host", "token", "--site", "b")), 0o600))
-	w.b = serveWithin(t, w.nsB+resolving+throughB, filepath.Join(w.dir, "b"), "--site", "b", "--name", "b1", "--listen", hostB+":7400", "--join", "@"+token)
+	w.b = serveWithin(t, w.nsB+w.resolving()+throughB, filepath.Join(w.dir, "b"), "--site", "b", "--name", "b1", "--listen", hostB+":7400", "--join", "@"+token)
 	run(t, w.b, "status", "--wait")
 	return w
+}
+
+// newInternet returns a world without sites.
+func newInternet(t *testing.T) *world {
+	t.Helper()
+	w := &world{ns: netns(t, "world"), dir: t.TempDir(), names: map[string][]dns.RR{
+		"www.example.org.": {&dns.A{Hdr: dns.RR_Header{Name: "www.example.org.", Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.ParseIP(farServer)}},
+	}}
+	tool(t, "ip", "netns", "exec", w.ns, "sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; for a; do ip addr add $a dev lo; done`, "sh", farServer, farClient, privateServer)
+	w.serveNames(t)
+	check(t, os.WriteFile(filepath.Join(w.dir, "resolv.conf"), []byte("nameserver "+farServer), 0o600))
+	t.Cleanup(func() { check(t, e2e.KillMachines(w.dir)) })
+	return w
+}
+
+// connect returns a new namespace for a site's host, which has an address and a cable to the internet.
+func (w *world) connect(t *testing.T, site, address string) (ns string) {
+	t.Helper()
+	const cable = `ip -n $0 link add $1 up type veth peer name cable netns $2; ip -n $0 addr add ${3}0/24 dev $1
+ip -n $2 addr add $3/24 dev cable; ip -n $2 link set cable up; ip -n $2 route add default via ${3}0`
+	ns = netns(t, site)
+	tool(t, "sh", "-ec", cable, w.ns, "to-"+site, ns, address)
+	return ns
+}
+
+// resolving returns the words that run a program with the world's name server.
+func (w *world) resolving() string {
+	return fmt.Sprintf(` sh -c 'mount --bind %s /etc/resolv.conf && exec "$@"' sh `, filepath.Join(w.dir, "resolv.conf"))
 }
 
 // socketIn opens a socket in a namespace, until the test ends.
