@@ -8,7 +8,7 @@ import (
 	"scstore/consensus/meta"
 )
 
-// admitted has the names of what this host is creating. The log has no record of them yet.
+// admitted has the names of the VMs, volumes and images that this host is creating. The log has no record of them yet.
 type admitted struct {
 	mu    sync.Mutex
 	names map[string]int // how many commands create each

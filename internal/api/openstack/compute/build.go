@@ -130,7 +130,7 @@ func assemble(c *cloud.Call, s *instance, disks []string, hardware api.VMSetting
 	return joinServerGroup(c, &s.server)
 }
 
-// addNoCloud adds what a guest is told to the request for a VM without a config drive.
+// addNoCloud adds the user data, keys and files to the request for a VM without a config drive.
 func (u userData) addNoCloud(req *api.CreateVM) (err error) {
 	if u.Key != "" {
 		req.SSHKeys = []string{u.Key}

@@ -36,7 +36,7 @@ func writing(files []api.GuestFile) []byte {
 	return fmt.Appendf(nil, "%s%s}", writingHead, text)
 }
 
-// addFiles adds the personality of a request to what a guest is told.
+// addFiles adds the files of a request's personality to the user data.
 func (req *guestRequest) addFiles(u *userData) error {
 	if len(req.Files) == 0 {
 		return nil
