@@ -7,6 +7,7 @@ import (
 	"scstore/consensus/meta/members"
 	"scstore/consensus/meta/names"
 	"scstore/consensus/meta/networks"
+	"scstore/consensus/meta/settings"
 	"scstore/consensus/meta/volumes"
 )
 
@@ -157,6 +158,7 @@ const (
 	LevelRouting        = subject.LevelRouting
 	LevelScopes         = subject.LevelScopes
 	LevelClones         = subject.LevelClones
+	LevelPromises       = subject.LevelPromises
 	LevelVoters         = subject.LevelVoters
 	LevelOrigins        = subject.LevelOrigins
 	LevelAnnex          = subject.LevelAnnex
@@ -179,6 +181,7 @@ const (
 	LeaseMove           = subject.LeaseMove
 	LeasePin            = subject.LeasePin
 	LeaseRest           = subject.LeaseRest
+	LeaseMaintenance    = subject.LeaseMaintenance
 	LeaseOrphan         = subject.LeaseOrphan
 )
 
@@ -288,6 +291,17 @@ type (
 	Protection     = volumes.Protection
 	Takeover       = volumes.Takeover
 	MarkDisk       = volumes.MarkDisk
+	PlacementTerms = volumes.Terms
+	PlaceVolume    = volumes.Place
+	SyncDisk       = volumes.SyncDisk
+	BoundLag       = volumes.BoundLag
+	Moment         = volumes.Moment
+	Sealed         = volumes.Sealed
+	SealMoment     = volumes.SealMoment
+	Common         = volumes.Common
+	MarkAway       = volumes.MarkAway
+	Maintenance    = volumes.Maintenance
+	Maintain       = volumes.Maintain
 	AckItem        = volumes.AckItem
 	Ack            = volumes.Ack
 	Complete       = volumes.Complete
@@ -312,6 +326,15 @@ type (
 	Record         = volumes.Record
 )
 
+// SetSetting is the operation of package settings.
+type SetSetting = settings.Set
+
+// Setting is one field in a record of package settings.
+type Setting = settings.Field
+
+// TagPlacement is the tag of a folder's default placement.
+const TagPlacement = settings.TagPlacement
+
 // The constants of package volumes.
 const (
 	MaxMoves          = volumes.MaxMoves
@@ -326,6 +349,8 @@ const (
 	FailoverManual    = volumes.FailoverManual
 	FailoverAuto      = volumes.FailoverAuto
 	RootHead          = volumes.RootHead
+	RootMoment        = volumes.RootMoment
+	MaxCopies         = volumes.MaxCopies
 	RootSnapshot      = volumes.RootSnapshot
 	RootClone         = volumes.RootClone
 	RootRead          = volumes.RootRead

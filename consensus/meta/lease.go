@@ -51,7 +51,7 @@ func validateLapse(l Lapse) error {
 		bare.Volume, bare.Pin = l.Volume, l.Pin
 	case LeaseOrphan:
 		bare.Volume = l.Volume
-	case LeaseRest:
+	case LeaseRest, LeaseMaintenance:
 	default:
 		return fmt.Errorf("lease of kind %d: %w", l.Kind, scstore.ErrInvalid)
 	}
@@ -150,7 +150,7 @@ func wireLapse(c *subject.Codec, l *Lapse) {
 		c.Fixed(l.Pin[:])
 	case LeaseOrphan:
 		c.Fixed(l.Volume[:])
-	case LeaseRest:
+	case LeaseRest, LeaseMaintenance:
 	default:
 		c.Failed = true
 	}

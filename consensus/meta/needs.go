@@ -49,6 +49,10 @@ func (s *State) Inherited(vm *VM) (ops []Op) {
 		set := SetPlacement{ID: id, Placement: p}
 		switch own, _ := s.PlacementOf(id); {
 		case p.Mode == 0, s.ProtectionOf(id).LeaseMs > 0, own.Mode != 0 && timing.LeaseMs == 0:
+		case s.Level() >= LevelPromises:
+			terms := s.TermsOf(from)
+			terms.Inherited = terms.Inherited && s.Inherits(id)
+			ops = append(ops, PlaceVolume{Protect: Protect{SetPlacement: set, Timing: timing}, Terms: terms})
 		case p.Mode == ModeSync || timing.LeaseMs > 0:
 			ops = append(ops, Protect{SetPlacement: set, Timing: timing})
 		default:

@@ -9,6 +9,7 @@ import (
 	"scstore/consensus/meta/names"
 	"scstore/consensus/meta/networks"
 	"scstore/consensus/meta/schedules"
+	"scstore/consensus/meta/settings"
 	"scstore/consensus/meta/volumes"
 	"scstore/internal/base/invariant"
 )
@@ -24,6 +25,7 @@ type State struct {
 	accounts  accounts.State
 	schedules schedules.State
 	annex     annex.State
+	settings  settings.State
 
 	group    subject.Group
 	sessions map[ClientID]*session
@@ -95,6 +97,12 @@ var subjects = []struct {
 	{ops: volumes.OriginOps, scope: subject.ScopeVolumes, level: LevelClones, init: func(s *State) subject.Part {
 		return volumes.OriginNames{State: &s.volumeState}
 	}},
+	{ops: volumes.PromiseOps, scope: subject.ScopeVolumes, level: LevelPromises, init: func(s *State) subject.Part {
+		return volumes.Promises{State: &s.volumeState}
+	}},
+	{ops: settings.Ops, scope: subject.ScopeNames, level: LevelPromises, init: func(s *State) subject.Part {
+		return settings.Init(&s.settings, &s.nameState)
+	}},
 }
 
 // Accounts returns the queries about users and projects.
@@ -105,6 +113,9 @@ func (s *State) Schedules() *schedules.State { return &s.schedules }
 
 // Annex returns the queries about the entries of front ends.
 func (s *State) Annex() *annex.State { return &s.annex }
+
+// Settings returns the queries about the settings of folders.
+func (s *State) Settings() *settings.State { return &s.settings }
 
 // The subjects on which others depend.
 

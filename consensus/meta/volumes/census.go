@@ -43,6 +43,10 @@ func (v *volume) census() counted {
 		if v.Kind != KindBranch {
 			c.live = v.ID
 		}
+		if v.placement.Copies() {
+			c.promised = v.ID
+		}
+		c.undecided = v.Kind == KindVolume && v.placement.Mode == 0 && v.terms.Copies == 0
 	}
 	if v.unsettled() || v.degraded() || len(v.pins) > 0 || v.passage != (passage{}) {
 		c.noted = v.ID
@@ -57,6 +61,10 @@ func (s *State) tally(c counted, n int) {
 	add(s.based, c.base, n)
 	add(s.kinds, c.kind, n)
 	add(s.noted, c.noted, n)
+	add(s.promised, c.promised, n)
+	if c.undecided {
+		s.undecided += n
+	}
 	if !c.live.IsZero() {
 		s.live.Change(c.live, n)
 	}

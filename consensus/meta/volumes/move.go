@@ -266,7 +266,13 @@ func (o HandOff) apply(s *State) subject.Result {
 		}
 	}
 	for _, h := range o.Volumes {
-		s.records[h.ID].handOver(h, m.To)
+		v := s.records[h.ID]
+		v.handOver(h, m.To)
+		s.changeOwner(v, m.From)
+		s.syncFormer(v, m.From)
+	}
+	for _, h := range o.Volumes {
+		s.followMoments(s.records[h.ID])
 	}
 	return s.decide(m, subject.OutcomeHandedOff).answer(subject.OutcomeHandedOff)
 }

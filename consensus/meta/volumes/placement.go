@@ -104,7 +104,9 @@ func (o SetPlacement) apply(s *State) subject.Result {
 		return o.Placement.Mode != ModeSync || !slices.Contains(o.Placement.Sites, site)
 	})
 	v.protection.replace(o.Placement)
+	s.placed(v)
 	s.changed(v)
+	s.followMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
 

@@ -73,7 +73,7 @@ type Renew struct {
 // TakeOver is a Revoke by the cluster instead of a person: the proposer has measured that
 // the owner's session has expired since renewal N. From subject.LevelFailover on, it revokes all volumes of a
 // VM or none: the owner has accepted a lease for each, and that of ID is the longest. Errors: those of Revoke, ErrBusy if the
-// session was renewed meanwhile, ErrInvalid if the placement does not allow it.
+// session was renewed meanwhile, ErrInvalid if the placement does not allow it or the owner is under Maintenance.
 type TakeOver struct {
 	ID    scstore.VolumeID
 	Fence scstore.Fence
@@ -184,7 +184,11 @@ func (o Promote) apply(s *State) subject.Result {
 	last.Holder, last.Start = o.Holder, o.Position
 	v.tethers = nil
 	v.tether(o.Holder)
+	if n := len(v.grants); n > 1 {
+		s.changeOwner(v, v.grants[n-2].Holder)
+	}
 	s.changed(v)
+	s.promoted(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Fence: v.Fence, Position: v.Head}
 }
 
@@ -231,6 +235,9 @@ func (s *State) rewind(v *volume, at scstore.Position, loss Loss) {
 	for i := range v.replicas {
 		if r := &v.replicas[i]; r.Partial.Compare(at) > 0 {
 			r.Partial = scstore.Position{}
+		}
+		if r := &v.replicas[i]; !r.holds(at) {
+			s.unsync(v, r)
 		}
 	}
 	v.Head, v.Parent, v.Digest = scstore.Position{}, scstore.Position{}, scstore.Digest{}
@@ -344,7 +351,7 @@ func (o TakeOver) apply(s *State) subject.Result {
 	if !v.revoked {
 		holder := s.disks[v.Holder]
 		switch {
-		case v.placement.Failover != FailoverAuto || holder == nil:
+		case v.placement.Failover != FailoverAuto || holder == nil || holder.Maintenance != Maintenance{}:
 			return v.refuse(subject.CodeNotAuto)
 		case holder.Renewal != o.N:
 			return subject.Result{Code: subject.CodeRenewed, ID: o.ID, Fence: v.Fence, Number: holder.Renewal}

@@ -96,11 +96,12 @@ const (
 	RootTether   RootKind = 6 // handed over, but the new owner does not have all data yet
 	RootFork     RootKind = 7 // an old owner has not reported
 	RootMap      RootKind = 8 // a replica that knows which blocks are newest there, and fetches them on read
+	RootMoment   RootKind = 9 // of a VM: the latest, or one that a copy is fetching
 )
 
 // String returns the kind's name.
 func (k RootKind) String() string {
-	names := [...]string{"none", "head", "snapshot", "clone", "read", "jump", "hand-off", "fork", "map"}
+	names := [...]string{"none", "head", "snapshot", "clone", "read", "jump", "hand-off", "fork", "map", "moment"}
 	if int(k) < len(names) {
 		return names[k]
 	}
@@ -160,13 +161,18 @@ func (s *State) Grants(id scstore.VolumeID) []Grant {
 
 // Replica describes what one disk has of a volume.
 type Replica struct {
-	Disk      scstore.DiskID
-	Site      scstore.SiteID     // empty if the disk is unknown
-	Complete  scstore.Position   // the newest complete position in the history, zero for none
-	Partial   scstore.Position   // a later position whose manifest it has, but not all blocks; zero for none
-	AckedAt   scstore.Position   // the head at its last report
-	Holds     []scstore.Position // complete positions: Complete and roots, ascending
-	Transient bool               // see MarkDisk
+	Disk       scstore.DiskID
+	Site       scstore.SiteID     // empty if the disk is unknown
+	Complete   scstore.Position   // the newest complete position in the history, zero for none
+	Partial    scstore.Position   // a later position whose manifest it has, but not all blocks; zero for none
+	AckedAt    scstore.Position   // the head at its last report
+	Holds      []scstore.Position // complete positions: Complete and roots, ascending
+	Transient  bool               // see MarkDisk
+	Unreliable bool               // its site should have its copy on another disk: see SiteChoices
+
+	Synced     bool             // see SyncDisk
+	WithinMs   int64            // see BoundLag
+	Kept, Next scstore.Position // in the moment of its VM that the disk has, and in the one that it fetches; zero: none
 }
 
 // Replicas returns the replicas of a volume, by disk.
@@ -180,7 +186,7 @@ func (s *State) Replicas(id scstore.VolumeID) []Replica {
 		r := &v.replicas[i]
 		list = append(list, Replica{
 			Disk: r.Disk, Site: s.siteOf(r.Disk), Complete: v.newest(r), Partial: r.Partial, AckedAt: r.AckedAt, Holds: slices.Clone(r.Holds),
-			Transient: s.IsTransient(r.Disk),
+			Transient: s.IsTransient(r.Disk), Unreliable: s.unreliable(v, r.Disk), Synced: r.synced, WithinMs: r.withinMs, Kept: r.kept.Position, Next: r.next.Position,
 		})
 	}
 	return list
@@ -314,7 +320,8 @@ func (s *State) MissingAt(site scstore.SiteID) []Missing {
 // siteHas reports whether a site has the replica of the head that the placement requires, on a disk that stays.
 func (s *State) siteHas(v *volume, site scstore.SiteID) bool {
 	return slices.ContainsFunc(v.replicas, func(r replica) bool {
-		return s.siteOf(r.Disk) == site && !s.IsTransient(r.Disk) && (r.holds(v.Head) || v.placement.Mode == ModeLazy && r.Partial == v.Head)
+		second := r.Disk != v.Holder || len(v.placement.Sites) > 1 || !v.placement.Copies() || s.CountDisks(site) == 1 // see SiteChoices
+		return s.siteOf(r.Disk) == site && !s.unreliable(v, r.Disk) && second && (r.holds(v.Head) || v.placement.Mode == ModeLazy && r.Partial == v.Head)
 	})
 }
 
@@ -372,6 +379,9 @@ func (s *State) exposures(ids []scstore.VolumeID, disks []scstore.DiskID) []Expo
 		writer := v.Holder != "" && slices.Contains(disks, v.Holder)
 		seen := false
 		for _, root := range s.Roots(id) {
+			if root.Kind == RootMoment { // a later one takes its place
+				continue
+			}
 			holders := v.completeHolders(root.Position)
 			gone := slices.ContainsFunc(holders, func(d scstore.DiskID) bool { return slices.Contains(disks, d) })
 			left := slices.ContainsFunc(holders, func(d scstore.DiskID) bool { return !slices.Contains(disks, d) })

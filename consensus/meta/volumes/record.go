@@ -219,7 +219,7 @@ func (o Remove) apply(s *State) subject.Result {
 	v.Life = Tombstone
 	v.revoked = false // no host will be promoted: its end is final
 	v.snapshots, v.pins, v.tethers, v.inSync = nil, nil, nil, nil
-	s.changed(v)
+	s.endMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: id}
 }
 

@@ -68,7 +68,8 @@ func (o ClaimFork) wire(c *subject.Codec) subject.Op {
 	return o
 }
 
-// Reincarnate drops the intended moves, and gives each volume the first fence of another era. Owners stay.
+// Reincarnate drops the intended moves, and gives each volume the first fence of another era. Owners stay. The
+// lost majority may have taken any copy out of the in-sync set, so none is left in it.
 func (s Subject) Reincarnate() {
 	for _, id := range subject.SortedBy(s.moves, subject.CompareBytes[scstore.HandOffID]) {
 		s.decide(s.moves[id], subject.OutcomeDropped)
@@ -82,6 +83,7 @@ func (s Subject) Reincarnate() {
 			fork.Fence = next - 1
 		}
 		v.Fence, v.grants = next, []Grant{{Fence: next, Holder: v.Holder, Start: v.Head}}
+		v.endWords()
 		s.changed(v)
 	}
 }

@@ -180,7 +180,7 @@ func (o Freeze) apply(s *State) subject.Result {
 		return v.refuse(subject.CodeStale)
 	}
 	v.passage, v.lastPassage = want, o.N
-	s.changed(v)
+	s.endMoments(v) // they do not go along
 	if v.counted.bytes > MaxImportBytes {
 		v.passage = passage{}
 		s.changed(v)

@@ -22,6 +22,8 @@ type disk struct {
 	Renewal   uint64 // number of the latest renewal of its session; 0 without a session
 	RemovedAt uint64 // State.Applied at that time; 0: not removed
 	Transient bool   // see MarkDisk
+
+	absence // not in wire: see Promises
 }
 
 // AdmitDisk allows a disk to store volumes of the group. Repeating it has no effect.
@@ -198,6 +200,9 @@ func (s Subject) RemoveDisk(d scstore.DiskID) subject.Result {
 	}
 	count := uint64(0)
 	for _, v := range s.records {
+		if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
+			s.unsync(v, r)
+		}
 		if v.takeOut(d) {
 			v.leaveEmptySites(s.State)
 			s.changed(v)
@@ -269,6 +274,7 @@ func (s *State) acknowledge(d scstore.DiskID, item AckItem) subject.Result {
 		r.Partial = item.Position
 	}
 	s.changed(v)
+	s.followMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: v.ID, Fence: v.Fence, Position: v.Head}
 }
 
@@ -315,9 +321,12 @@ func (o Release) apply(s *State) subject.Result {
 	held := r.holds(o.Position)
 	r.Holds = slices.DeleteFunc(r.Holds, func(at scstore.Position) bool { return slices.Contains(drop, at) })
 	if o.Lost && held {
+		s.unsync(v, r)
+		r.withinMs = 0
 		s.lose(v, o.Disk)
 	}
 	s.changed(v)
+	s.followMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
 
@@ -338,6 +347,9 @@ func (s *State) lose(v *volume, d scstore.DiskID) {
 func (s *State) checkReleases(v *volume, r *replica, drop []scstore.Position) subject.Code {
 	if v.Life == Tombstone {
 		return subject.CodeOK
+	}
+	if r.synced { // it may have a flush that the log does not know of yet
+		return subject.CodeLastCopy
 	}
 	for _, at := range drop {
 		if !r.holds(at) {

@@ -13,9 +13,10 @@ import (
 // SiteChoices says which disk keeps the one replica of a volume at a site: the first of the list whose
 // host may hold volumes, which only the namespace knows. The order is:
 //
-//  1. disks that can be relied on before the others: transient ones, and owners that a promote has given up;
+//  1. disks that can be relied on before the others: transient ones, those that are away, and owners that a promote
+//     has given up;
 //  2. the owner;
-//  3. the newest complete copy, then the newest map, so a copy that follows stays the choice;
+//  3. a copy for which flushes wait, then the newest complete copy, then the newest map, so a copy that follows stays the choice;
 //  4. the one with most copies of the other volumes of its VM, so that one host has the whole VM;
 //  5. a hash of VM or volume and disk, which spreads them and moves few when a disk comes or goes.
 //
@@ -58,9 +59,10 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 	return disks
 }
 
-// unreliable reports whether a disk may be gone soon, or has not been heard of since a volume was taken from it.
+// unreliable reports whether a disk may be gone soon, or has not been heard of for a while or since a volume was taken
+// from it.
 func (s *State) unreliable(v *volume, d scstore.DiskID) bool {
-	return s.IsTransient(d) || d != v.Holder && slices.ContainsFunc(v.forks, func(f Fork) bool { return f.Waiting && f.Owner == d })
+	return s.IsTransient(d) || d != v.Holder && (s.IsAway(d) || slices.ContainsFunc(v.forks, func(f Fork) bool { return f.Waiting && f.Owner == d }))
 }
 
 // CountDisks returns how many disks a site has that were not removed.
@@ -78,7 +80,7 @@ type siteRank struct {
 	disk              scstore.DiskID
 	unreliable, other int // 1: it is unreliable; it is not the owner
 	complete, partial scstore.Position
-	siblings          int
+	synced, siblings  int
 	hash              uint64
 }
 
@@ -94,6 +96,9 @@ func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
 	}
 	if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
 		rank.complete, rank.partial = v.newest(r), r.Partial
+		if r.synced {
+			rank.synced = 1
+		}
 	}
 	for _, id := range together {
 		if r, _ := subject.Find(s.records[id].replicas, d, compareReplica); r != nil && id != v.ID {
@@ -104,6 +109,6 @@ func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
 }
 
 func (a siteRank) compare(b siteRank) int {
-	return cmp.Or(cmp.Compare(a.unreliable, b.unreliable), cmp.Compare(a.other, b.other),
+	return cmp.Or(cmp.Compare(a.unreliable, b.unreliable), cmp.Compare(a.other, b.other), cmp.Compare(b.synced, a.synced),
 		b.complete.Compare(a.complete), b.partial.Compare(a.partial), cmp.Compare(b.siblings, a.siblings), cmp.Compare(a.hash, b.hash), cmp.Compare(a.disk, b.disk))
 }

@@ -51,6 +51,9 @@ type State struct {
 	kinds map[Kind]int // see Count
 	live  subject.Tally
 	noted map[scstore.VolumeID]int // the few that are unsettled, degraded, pinned, or on their way between groups; each is 1
+
+	promised  map[scstore.VolumeID]int // see Promised; each is 1
+	undecided int
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -69,6 +72,7 @@ func Init(s *State, group *subject.Group, machines Machines) Subject {
 		based:    map[scstore.VolumeID]int{},
 		kinds:    map[Kind]int{},
 		noted:    map[scstore.VolumeID]int{},
+		promised: map[scstore.VolumeID]int{},
 		forwards: map[scstore.VolumeID]*Forwarding{},
 	}
 	return Subject{s}

@@ -31,7 +31,7 @@ func (s Subject) Check() error {
 	if walk.bytes != s.bytes || !maps.Equal(walk.writers, s.writers) || !maps.Equal(walk.based, s.based) {
 		return subject.Corruptf("records of %d bytes, owners %v, bases %v; counted as %d, %v, %v", walk.bytes, walk.writers, walk.based, s.bytes, s.writers, s.based)
 	}
-	if !maps.Equal(walk.kinds, s.kinds) || !maps.Equal(walk.noted, s.noted) || walk.live != s.live {
+	if !maps.Equal(walk.kinds, s.kinds) || !maps.Equal(walk.noted, s.noted) || walk.live != s.live || !maps.Equal(walk.promised, s.promised) || walk.undecided != s.undecided {
 		return subject.Corruptf("records %v %v, noted %v; counted as %v %v, %v", walk.kinds, walk.live, walk.noted, s.kinds, s.live, s.noted)
 	}
 	for id, d := range s.disks {
@@ -188,7 +188,7 @@ func (s *State) checkReplicas(v *volume) error {
 			return subject.Corruptf("replica of disk %q", r.Disk)
 		}
 		for _, at := range r.Holds {
-			if v.point(at) == nil || at != v.newest(r) && !v.isRoot(at) {
+			if v.point(at) == nil || at != v.newest(r) && !v.isRoot(at) && !r.keepsForMoment(at) {
 				return subject.Corruptf("disk %q holds %v, which is not kept", r.Disk, at)
 			}
 		}
@@ -279,7 +279,7 @@ func (s *State) checkForks(v *volume) error {
 // checkPlacement checks the policy and the in-sync set.
 func (v *volume) checkPlacement() error {
 	p := v.placement
-	if none := len(p.Sites) == 0 && p.Mode == 0 && p.Failover == 0 && p.MaxLagMs == 0; !none && p.validate() != nil {
+	if !p.IsZero() && p.validate() != nil {
 		return subject.Corruptf("placement %+v", p)
 	}
 	if len(v.inSync) > 0 && p.Mode != ModeSync || !subject.Rising(v.inSync, cmp.Compare[scstore.SiteID]) {

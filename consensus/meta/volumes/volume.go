@@ -23,7 +23,7 @@ const (
 
 	// MaxPoints is the maximum of positions of a volume that are kept for any reason. A
 	// host's store and its replies must be able to hold as many.
-	MaxPoints = MaxRecent + subject.MaxSnapshots + MaxBranches + MaxPins + MaxTethers + MaxForks + 2*MaxReplicas + 1
+	MaxPoints = MaxRecent + subject.MaxSnapshots + MaxBranches + MaxPins + MaxTethers + MaxForks + 4*MaxReplicas + 2
 )
 
 // Point is a position of a volume.
@@ -48,6 +48,8 @@ type replica struct {
 	Partial scstore.Position   // a position whose manifest it has, but not all blocks; zero for none
 	AckedAt scstore.Position   // the head at the disk's last report
 	Holds   []scstore.Position // complete positions, ascending: roots, and its newest
+
+	following // not in wire: see Promises
 }
 
 // Snap is a snapshot: a named position.
@@ -123,6 +125,7 @@ type volume struct {
 
 	protection Protection // not in wire: see Protections
 	origin     string     // not in wire: see OriginNames
+	promise               // not in wire: see Promises
 
 	passage     passage // between two groups; zero for none
 	lastPassage uint64  // number of the latest
@@ -136,8 +139,9 @@ type counted struct {
 	writer scstore.DiskID
 	base   scstore.VolumeID
 
-	kind        Kind             // 0: it does not count
-	noted, live scstore.VolumeID // its own id, if it is
+	kind                  Kind             // 0: it does not count
+	noted, live, promised scstore.VolumeID // its own id, if it is
+	undecided             bool
 }
 
 func comparePoint(p Point, at scstore.Position) int  { return p.Position.Compare(at) }
@@ -351,6 +355,9 @@ func (v *volume) roots() []Root {
 			roots = append(roots, Root{Kind: RootMap, Position: r.Partial, Disk: r.Disk})
 		}
 	}
+	v.eachMomentRoot(func(at scstore.Position, d scstore.DiskID) {
+		roots = append(roots, Root{Kind: RootMoment, Position: at, Disk: d})
+	})
 	return roots
 }
 
@@ -394,6 +401,7 @@ func (v *volume) rootPositions() []scstore.Position {
 			add(v.replicas[i].Partial)
 		}
 	}
+	v.eachMomentRoot(func(p scstore.Position, _ scstore.DiskID) { add(p) })
 	slices.SortFunc(at, comparePositions)
 	return slices.Compact(at)
 }
@@ -414,7 +422,7 @@ func (v *volume) prune() {
 		newest := v.newest(r)
 		r.Holds = slices.DeleteFunc(r.Holds, func(at scstore.Position) bool {
 			_, root := slices.BinarySearchFunc(roots, at, comparePositions)
-			return !root && at != newest
+			return !root && at != newest && !r.keepsForMoment(at)
 		})
 		kept = append(append(kept, r.Holds...), r.Partial)
 	}
@@ -447,6 +455,7 @@ func (v *volume) prune() {
 // changed updates the derived values after a change of the record.
 func (s *State) changed(v *volume) {
 	v.prune()
+	s.tidySynced(v)
 	s.count(v)
 }
 

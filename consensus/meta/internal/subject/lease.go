@@ -27,6 +27,8 @@ const (
 	LeaseOrphan LeaseKind = 4
 	// LeaseRest keeps the scheduler from moving VMs.
 	LeaseRest LeaseKind = 5
+	// LeaseMaintenance keeps other hosts from taking over a host's volumes.
+	LeaseMaintenance LeaseKind = 6
 )
 
 // Lease identifies a lease and its latest renewal.

@@ -1,0 +1,168 @@
+// Package settings is the subject of the replicated state (package meta) that has what people have set for a folder or
+// a file, and so for everything below it. The root folder stands for the cluster. Only the namespace group has the
+// subject, from meta.LevelPromises on.
+//
+// A record is a list of tagged fields. The state knows neither the tags nor the form of the values, so a new field
+// needs no new level, and a host of an earlier release keeps the fields that it does not know. Each operation changes
+// one field, so two commands for different fields cannot undo each other.
+//
+// Invariants:
+//
+//	I1 the fields of a record are in the order of their tags, and none is empty
+//	I2 the record of an inode that is gone is removed by the next change
+package settings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
+
+// The limits.
+const (
+	MaxRecords    = 1 << 14
+	MaxFields     = 32
+	MaxValueBytes = 2048
+)
+
+// Tag says what a field is about.
+type Tag uint16
+
+// The tags; stored, never renumber.
+const (
+	TagPlacement Tag = 1 // the default placement
+)
+
+// Field is one setting.
+type Field struct {
+	Tag   Tag
+	Value string
+}
+
+// Set changes one field of an inode's record. The empty value removes it. Errors: ErrNotFound, ErrNoSpace.
+type Set struct {
+	Of scstore.VolumeID // the inode
+	Field
+}
+
+type record struct {
+	of     scstore.VolumeID
+	fields []Field
+}
+
+// Tree is the tree of names.
+type Tree interface {
+	Inode(scstore.VolumeID) (scstore.Inode, bool)
+}
+
+// State has the records. Its exported methods are queries.
+type State struct {
+	tree    Tree
+	records map[scstore.VolumeID]*record
+}
+
+// Subject is a State with the methods that only package meta calls.
+type Subject struct{ *State }
+
+// Init makes s the state of a new group.
+func Init(s *State, tree Tree) Subject {
+	*s = State{tree: tree, records: map[scstore.VolumeID]*record{}}
+	return Subject{s}
+}
+
+// Ops are the operations of the subject.
+var Ops = subject.NewOps(Set.validate, Set.wire, []subject.Row{{Op: Set{}, About: subject.NoVolume}})
+
+// Kind returns the number of the operation in the log.
+func (Set) Kind() subject.OpKind { return 152 }
+
+func (o Set) validate() error {
+	if o.Tag == 0 || len(o.Value) > MaxValueBytes {
+		return fmt.Errorf("setting %d with %d bytes, want at most %d: %w", o.Tag, len(o.Value), MaxValueBytes, scstore.ErrInvalid)
+	}
+	return subject.ValidateID(o.Of)
+}
+
+func compareTag(f Field, tag Tag) int { return cmp.Compare(f.Tag, tag) }
+
+func (s *State) exists(id scstore.VolumeID) bool {
+	_, ok := s.tree.Inode(id)
+	return ok
+}
+
+// Apply implements subject.Part.
+func (s Subject) Apply(op subject.Op) subject.Result {
+	o, _ := op.(Set)
+	if !s.exists(o.Of) {
+		return subject.Result{Code: subject.CodeNoInode}
+	}
+	var fields []Field
+	if r := s.records[o.Of]; r != nil {
+		fields = slices.DeleteFunc(slices.Clone(r.fields), func(f Field) bool { return f.Tag == o.Tag })
+	}
+	if _, i := subject.Find(fields, o.Tag, compareTag); o.Value != "" {
+		fields = slices.Insert(fields, i, o.Field)
+	}
+	kept := maps.Clone(s.records)
+	kept[o.Of] = &record{o.Of, fields}
+	maps.DeleteFunc(kept, func(id scstore.VolumeID, r *record) bool { return len(r.fields) == 0 || !s.exists(id) })
+	if len(fields) > MaxFields || len(kept) > MaxRecords {
+		return subject.Result{Code: subject.CodeLimit}
+	}
+	s.records = kept
+	return subject.Result{Code: subject.CodeOK, ID: o.Of}
+}
+
+// Empty implements subject.Part.
+func (s Subject) Empty() bool { return len(s.records) == 0 }
+
+// Check implements subject.Part.
+func (s Subject) Check() error {
+	for id, r := range s.records {
+		bad := func(f Field) bool { return f.Value == "" || Set{id, f}.validate() != nil }
+		if len(r.fields) == 0 || slices.ContainsFunc(r.fields, bad) || !subject.Rising(r.fields, func(a, b Field) int { return compareTag(a, b.Tag) }) {
+			return subject.Corruptf("settings of inode %v", id)
+		}
+	}
+	return nil
+}
+
+// Wire implements subject.Part.
+func (s Subject) Wire(c *subject.Codec) {
+	subject.Table(c, s.records, MaxRecords, subject.CompareBytes[scstore.VolumeID], func(r *record) scstore.VolumeID { return r.of }, func(c *subject.Codec, r *record) {
+		c.Fixed(r.of[:])
+		subject.List(c, &r.fields, MaxFields, wireField)
+	})
+}
+
+func wireField(c *subject.Codec, f *Field) {
+	subject.Short(c, (*uint16)(&f.Tag))
+	subject.Text(c, &f.Value, MaxValueBytes)
+}
+
+func (o Set) wire(c *subject.Codec) subject.Op {
+	c.Fixed(o.Of[:])
+	wireField(c, &o.Field)
+	return o
+}
+
+// Value returns a field of an inode's own record; empty if it has none.
+func (s *State) Value(of scstore.VolumeID, tag Tag) string {
+	if r := s.records[of]; r != nil {
+		if f, _ := subject.Find(r.fields, tag, compareTag); f != nil {
+			return f.Value
+		}
+	}
+	return ""
+}
+
+// Having returns the inodes whose own records have a field, by id.
+func (s *State) Having(tag Tag) []scstore.VolumeID {
+	return slices.DeleteFunc(subject.SortedBy(s.records, subject.CompareBytes[scstore.VolumeID]), func(id scstore.VolumeID) bool {
+		return s.Value(id, tag) == "" || !s.exists(id)
+	})
+}

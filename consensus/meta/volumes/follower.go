@@ -1,0 +1,168 @@
+package volumes
+
+import (
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
+
+// A successor has to know what its copy lacks, and cannot ask the owner. So the owner gives its word beforehand, through
+// the log, for each copy. It keeps that word until it has applied the entry that takes it back, and stalls if it cannot.
+
+// SyncDisk says whether flushes wait for one disk. Its site is in the in-sync set as long as one of its disks is.
+// Errors: ErrNotFound, ErrFenced; for joining, those of JoinInSync.
+type SyncDisk struct {
+	ID     scstore.VolumeID
+	Fence  scstore.Fence // of the owner
+	Disk   scstore.DiskID
+	Synced bool
+}
+
+// BoundLag is the owner's word that it answers no request later than WithinMs after the oldest write that a disk lacks.
+// 0 takes the word back. The owner learns of a new or a lower bound at the latest with its next renewal, so that is
+// refused after one. Errors: ErrNotFound, ErrFenced, ErrBusy for an old revision or renewal, ErrInvalid beyond the loss
+// that the timing allows.
+type BoundLag struct {
+	ID       scstore.VolumeID
+	Fence    scstore.Fence
+	Disk     scstore.DiskID
+	WithinMs int64
+	Revision uint64 // of the placement
+	Renewal  uint64 // the latest of the owner's session
+}
+
+// Kind returns the number of the operation in the log.
+func (SyncDisk) Kind() subject.OpKind { return 147 }
+
+// Kind returns the number of the operation in the log.
+func (BoundLag) Kind() subject.OpKind { return 148 }
+
+func (o SyncDisk) validate() error {
+	return subject.ValidateAll(subject.ValidateID(o.ID), validateFence(o.Fence), subject.ValidateDisk(o.Disk))
+}
+
+func (o BoundLag) validate() error {
+	if o.WithinMs < 0 || o.WithinMs > MaxTimingMs || o.Renewal > subject.MaxCounter {
+		return fmt.Errorf("a lag of %d ms after renewal %d: %w", o.WithinMs, o.Renewal, scstore.ErrInvalid)
+	}
+	return subject.ValidateAll(subject.ValidateID(o.ID), validateFence(o.Fence), subject.ValidateDisk(o.Disk), validateNumber(o.Revision))
+}
+
+func (o SyncDisk) apply(s *State) subject.Result {
+	v, refused := s.held(o.ID, o.Fence)
+	if v == nil {
+		return refused
+	}
+	r, _ := subject.Find(v.replicas, o.Disk, compareReplica)
+	switch {
+	case o.Synced == (r != nil && r.synced):
+	case !o.Synced:
+		s.unsync(v, r)
+	case v.placement.Mode != ModeSync || !slices.Contains(v.placement.Sites, s.siteOf(o.Disk)) || o.Disk == v.Holder:
+		return v.refuse(subject.CodeNotPlaced)
+	case r == nil || !r.holds(v.Head):
+		return v.refuse(subject.CodeIncomplete)
+	default:
+		s.sync(v, r)
+	}
+	s.changed(v)
+	return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: v.Head}
+}
+
+// sync makes flushes wait for a replica that has the head.
+func (s *State) sync(v *volume, r *replica) {
+	r.synced, v.protection.InSyncSinceMs = true, 0
+	if i, found := slices.BinarySearch(v.inSync, s.siteOf(r.Disk)); !found {
+		v.inSync = slices.Insert(v.inSync, i, s.siteOf(r.Disk))
+	}
+}
+
+// unsync ends the wait for a replica, and for its site unless that has another one or the owner.
+func (s *State) unsync(v *volume, r *replica) {
+	if !r.synced {
+		return
+	}
+	r.synced, v.protection.InSyncSinceMs = false, 0
+	if site := s.siteOf(r.Disk); site != s.siteOf(v.Holder) && !s.syncedAt(v, site) {
+		v.inSync = slices.DeleteFunc(v.inSync, func(other scstore.SiteID) bool { return other == site })
+	}
+}
+
+func (s *State) syncedAt(v *volume, site scstore.SiteID) bool {
+	return slices.ContainsFunc(v.replicas, func(r replica) bool { return r.synced && s.siteOf(r.Disk) == site })
+}
+
+// tidySynced keeps the disks for which flushes wait within the sites of the in-sync set. The owner is none of them.
+func (s *State) tidySynced(v *volume) {
+	for i := range v.replicas {
+		if r := &v.replicas[i]; r.synced {
+			r.synced = r.Disk != v.Holder && slices.Contains(v.inSync, s.siteOf(r.Disk))
+		}
+	}
+}
+
+// syncFormer makes flushes wait for the source of a hand-off, if it keeps a copy. It has every write, so the volume is
+// protected from the new owner's first flush on.
+func (s *State) syncFormer(v *volume, former scstore.DiskID) {
+	r, _ := subject.Find(v.replicas, former, compareReplica)
+	site, p := s.siteOf(former), v.placement
+	wanted := slices.Contains(p.Sites, site) && (site != s.siteOf(v.Holder) || len(p.Sites) == 1)
+	if s.group.Level >= subject.LevelPromises && p.Mode == ModeSync && wanted && r != nil && r.holds(v.Head) {
+		s.sync(v, r)
+	}
+}
+
+func (o BoundLag) apply(s *State) subject.Result {
+	v, refused := s.held(o.ID, o.Fence)
+	if v == nil {
+		return refused
+	}
+	r, _ := subject.Find(v.replicas, o.Disk, compareReplica)
+	switch {
+	case r == nil || o.Disk == v.Holder:
+		return v.refuse(subject.CodeIncomplete)
+	case o.WithinMs == 0:
+	case o.Revision != v.protection.Revision:
+		return v.refuse(subject.CodeStale)
+	case v.protection.LeaseMs == 0 || o.WithinMs > v.protection.MaxLossMs:
+		return v.refuse(subject.CodeNotAuto)
+	case (r.withinMs == 0 || o.WithinMs < r.withinMs) && s.Session(v.Holder) != o.Renewal:
+		return v.refuse(subject.CodeRenewed)
+	}
+	r.withinMs = o.WithinMs
+	return subject.Result{Code: subject.CodeOK, ID: o.ID}
+}
+
+func (v *volume) endBounds() {
+	for i := range v.replicas {
+		v.replicas[i].withinMs = 0
+	}
+}
+
+// endWords forgets what the owner has said about the copies. It is for a state that may lack later entries.
+func (v *volume) endWords() {
+	v.endBounds()
+	if len(v.inSync) > 0 {
+		v.inSync, v.protection.InSyncSinceMs = nil, 0
+	}
+}
+
+func (o SyncDisk) wire(c *subject.Codec) subject.Op {
+	c.Fixed(o.ID[:])
+	subject.Number(c, &o.Fence)
+	subject.WireDisk(c, &o.Disk)
+	c.Flag(&o.Synced)
+	return o
+}
+
+func (o BoundLag) wire(c *subject.Codec) subject.Op {
+	c.Fixed(o.ID[:])
+	subject.Number(c, &o.Fence)
+	subject.WireDisk(c, &o.Disk)
+	subject.Number(c, &o.WithinMs)
+	subject.Number(c, &o.Revision)
+	subject.Number(c, &o.Renewal)
+	return o
+}

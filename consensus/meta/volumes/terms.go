@@ -1,0 +1,155 @@
+package volumes
+
+import (
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
+
+// A placement promises a number of sites: those that it names, and the owner's. If the volume moves to one of the
+// named sites, that number would fall by one. So from subject.LevelPromises on, the site that it leaves stands in for
+// the copy. The stand-in is one of Placement.Sites, so that everything else treats it like a named site.
+
+// MaxCopies is the maximum of Terms.Copies.
+const MaxCopies = MaxPlacementSites
+
+// Terms say how a volume has got its placement.
+type Terms struct {
+	Inherited bool           // it is the default of a folder, and changes with that
+	Copies    uint8          // the sites were chosen for this many copies, the owner's included; 0: a person named them
+	StandIn   scstore.SiteID // one of the sites, which has taken the part of the owner's; empty: none
+}
+
+// Place is Protect with terms. The zero placement ends all copies. Errors: those of SetPlacement; ErrReadOnly for an
+// image with a timing; ErrBusy for an inherited placement if the volume has one of its own.
+type Place struct {
+	Protect
+	Terms Terms
+}
+
+// Kind returns the number of the operation in the log.
+func (Place) Kind() subject.OpKind { return 146 }
+
+// IsZero reports whether p is the placement of a volume without copies.
+func (p Placement) IsZero() bool {
+	return len(p.Sites) == 0 && p.Mode == 0 && p.Failover == 0 && p.MaxLagMs == 0
+}
+
+// Copies reports whether the sites of the placement get complete copies.
+func (p Placement) Copies() bool { return p.Mode == ModeAsync || p.Mode == ModeSync }
+
+// Protects reports whether the placement has a Timing.
+func (p Placement) Protects() bool { return p.Mode == ModeSync || p.Failover == FailoverAuto }
+
+func (t Terms) validate(p Placement) error {
+	if t.Copies > MaxCopies || t.StandIn != "" && !slices.Contains(p.Sites, t.StandIn) {
+		return fmt.Errorf("terms %+v do not fit the placement: %w", t, scstore.ErrInvalid)
+	}
+	return nil
+}
+
+func (o Place) validate() error {
+	if o.Placement.IsZero() && o.Timing == (Timing{}) {
+		return subject.ValidateAll(subject.ValidateID(o.ID), o.Terms.validate(o.Placement))
+	}
+	return subject.ValidateAll(o.Protect.validate(), o.Terms.validate(o.Placement))
+}
+
+func (o Place) apply(s *State) (result subject.Result) {
+	v, refused := s.usable(o.ID)
+	switch {
+	case v == nil:
+		return refused
+	case o.Terms.Inherited && v.hasOwnPlacement():
+		return v.refuse(subject.CodeStale)
+	case o.Placement.Protects():
+		result = o.Protect.apply(s)
+	default:
+		result = o.SetPlacement.apply(s)
+	}
+	if result.Code == subject.CodeOK {
+		v.terms, v.within = o.Terms, v.within && o.Terms.StandIn == ""
+		s.changed(v)
+	}
+	return result
+}
+
+func (v *volume) hasOwnPlacement() bool {
+	return !v.terms.Inherited && (v.placement.Mode != 0 || v.terms.Copies != 0)
+}
+
+// placed is called when a volume has got another placement. The owner has not heard of it, so no bound on a lag holds.
+func (s *State) placed(v *volume) {
+	if s.group.Level < subject.LevelPromises {
+		return
+	}
+	v.terms, v.within = Terms{}, v.Holder != "" && slices.Contains(v.placement.Sites, s.siteOf(v.Holder))
+	v.endBounds()
+}
+
+// changeOwner is called when a volume has got another owner, by a hand-off or a promote.
+func (s *State) changeOwner(v *volume, former scstore.DiskID) {
+	if s.group.Level < subject.LevelPromises {
+		return
+	}
+	v.endBounds()
+	if v.within || !v.placement.Copies() {
+		return
+	}
+	from, standIn := s.siteOf(former), v.terms.StandIn
+	named := slices.DeleteFunc(slices.Clone(v.placement.Sites), func(site scstore.SiteID) bool { return site == standIn })
+	switch {
+	case !slices.Contains(named, s.siteOf(v.Holder)):
+		standIn = ""
+	case !slices.Contains(named, from) && len(s.disksAt(from)) > 0 && len(named) < MaxPlacementSites:
+		standIn = from
+	}
+	if v.terms.StandIn = standIn; standIn != "" {
+		named = append(named, standIn)
+		slices.Sort(named)
+	}
+	v.placement.Sites = named
+	v.inSync = slices.DeleteFunc(v.inSync, func(site scstore.SiteID) bool { return !slices.Contains(named, site) })
+}
+
+// TermsOf returns how a volume has got its placement.
+func (s *State) TermsOf(id scstore.VolumeID) Terms {
+	if v := s.records[id]; v != nil {
+		return v.terms
+	}
+	return Terms{}
+}
+
+// Inherits reports whether the default of a folder applies to a volume or an image: it has no placement of its own.
+func (s *State) Inherits(id scstore.VolumeID) bool {
+	v := s.records[id]
+	return v != nil && v.Life == Live && v.Kind != KindBranch && !v.hasOwnPlacement()
+}
+
+// Undecided reports whether nobody has said yet how many copies a volume should have.
+func (s *State) Undecided(id scstore.VolumeID) bool {
+	v := s.records[id]
+	return v != nil && v.counted.undecided
+}
+
+// CountUndecided returns the number of the volumes that are Undecided.
+func (s *State) CountUndecided() int { return s.undecided }
+
+// Promised returns the volumes and images whose placement asks for complete copies, by id.
+func (s *State) Promised() []scstore.VolumeID {
+	return subject.SortedBy(s.promised, subject.CompareBytes[scstore.VolumeID])
+}
+
+func (t *Terms) wire(c *subject.Codec) {
+	c.Flag(&t.Inherited)
+	subject.Octet(c, &t.Copies)
+	subject.WireSite(c, &t.StandIn)
+}
+
+func (o Place) wire(c *subject.Codec) subject.Op {
+	o.Protect, _ = o.Protect.wire(c).(Protect)
+	o.Terms.wire(c)
+	return o
+}
