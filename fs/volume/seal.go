@@ -45,23 +45,40 @@ func (m Manifest) Tag() scstore.Tag { return scstore.PositionTag(scstore.TagSeal
 // After an error the epoch is still open: the next Seal gets the same position and parent,
 // and includes all changes since that parent.
 func (v *Volume) Seal(ctx context.Context, progress func(done, total int64)) (Manifest, error) {
-	if progress == nil {
-		progress = func(int64, int64) {}
+	return v.SealWith(ctx, SealOptions{Progress: progress})
+}
+
+// SealOptions says how to seal.
+type SealOptions struct {
+	Unhashed bool // as in SealUnhashed
+	Progress func(done, total int64)
+	// Meet, if not nil, is called at the point in write order at which the epoch ends. No write begins or ends until
+	// it returns. If the seals of several volumes wait for each other there, their epochs end at one moment.
+	Meet func()
+}
+
+// SealWith is Seal with options.
+func (v *Volume) SealWith(ctx context.Context, o SealOptions) (Manifest, error) {
+	if o.Progress == nil {
+		o.Progress = func(int64, int64) {}
 	}
-	return v.sealBy(ctx, func(m *Manifest) error { return v.describe(ctx, m, progress) })
+	return v.sealBy(ctx, o.Meet, func(m *Manifest) error {
+		if o.Unhashed {
+			v.leaves.forget() // the trees lack the changes of this epoch
+			return nil
+		}
+		return v.describe(ctx, m, o.Progress)
+	})
 }
 
 // SealUnhashed is Seal without the hashing. However much was written, it takes the same time. Its
 // manifest has neither Extents nor Root. Errors: those of Seal, but no *MissingError.
 func (v *Volume) SealUnhashed(ctx context.Context) (Manifest, error) {
-	return v.sealBy(ctx, func(*Manifest) error {
-		v.leaves.forget() // the trees lack the changes of this epoch
-		return nil
-	})
+	return v.SealWith(ctx, SealOptions{Unhashed: true})
 }
 
 // sealBy ends the open epoch, and calls describe while the disk syncs.
-func (v *Volume) sealBy(ctx context.Context, describe func(*Manifest) error) (Manifest, error) {
+func (v *Volume) sealBy(ctx context.Context, meet func(), describe func(*Manifest) error) (Manifest, error) {
 	select {
 	case <-v.sealing:
 	case <-ctx.Done():
@@ -73,7 +90,7 @@ func (v *Volume) sealBy(ctx context.Context, describe func(*Manifest) error) (Ma
 			v.forgetLeaves()
 		}
 	}()
-	m, err := v.endEpoch()
+	m, err := v.endEpoch(meet)
 	if err != nil {
 		return Manifest{}, fmt.Errorf("seal %s: %w", v.id, err)
 	}
@@ -111,9 +128,12 @@ func (v *Volume) Committed(p scstore.Position) error {
 }
 
 // endEpoch ends the epoch. This is the point in write order that the seal captures.
-func (v *Volume) endEpoch() (Manifest, error) {
+func (v *Volume) endEpoch(meet func()) (Manifest, error) {
 	v.seal.Lock()
 	defer v.seal.Unlock()
+	if meet != nil {
+		meet()
+	}
 	if err := v.writable(); err != nil {
 		return Manifest{}, err
 	}
