@@ -7,6 +7,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/verdict"
 )
 
 // standby holds a host's lease and in-sync state for the guarded volume. A crash clears it.
@@ -137,7 +138,7 @@ func (h *host) keepInSync(c *replica, v *core.View) {
 	s, lacking := &h.standby, v.Lacking(c.Head, h.standby.told)
 	for _, site := range v.InSync {
 		switch since, known := s.lacking[site]; {
-		case !slices.Contains(lacking, site):
+		case !slices.Contains(lacking, core.Mirror{Site: site}):
 			delete(s.lacking, site)
 		case !known:
 			s.lacking[site] = h.w.now
@@ -146,7 +147,7 @@ func (h *host) keepInSync(c *replica, v *core.View) {
 		}
 	}
 	for _, site := range v.Outside() {
-		if _, has := v.Mirror(site, nil); has == v.Record.Head && has != (scstore.Position{}) {
+		if _, has := v.Reached(core.Mirror{Site: site}, nil); has == v.Record.Head && has != (scstore.Position{}) {
 			h.ask("join"+string(site), meta.JoinInSync{ID: c.id, Fence: c.Fence, Site: site})
 		}
 	}
@@ -214,7 +215,12 @@ func (h *host) flushToSites(c *replica) {
 
 // succeed proposes the entry that ends a takeover, if that loses no flush.
 func (h *host) succeed(p *promotion, op meta.Promote, reachable []meta.DiskID) {
-	if v := h.view(p.id); v.Lossless(p.owner, reachable) {
+	subject, _ := verdict.Read(h.state, p.id)
+	world := verdict.World{Hosts: map[meta.DiskID]verdict.Host{}}
+	for _, d := range reachable {
+		world.Hosts[d] = verdict.Host{Answers: true}
+	}
+	if verdict.Judge(&subject, world, []meta.DiskID{p.owner}).Loss == verdict.Unflushed {
 		h.ask("promote"+p.id.String(), meta.Succeed{Promote: op, Lossless: true, TakenAtMs: h.wallMs()})
 	}
 }

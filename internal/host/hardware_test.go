@@ -99,8 +99,8 @@ func TestHardware_AHostWithoutKVMWeakensNoVMAndGetsOneOnlyOnRequest(t *testing.T
 		t.Errorf("an evacuation may take it to %v", to)
 	}
 	vm, group, _ := a1.placer.VM("fast")
-	if to, err := a1.placer.Successor(ctx, vm.Disks[0].Volume, group, []meta.HostID{b1.disk(), c1.disk()}, b1.disk()); err != nil || to != c1.disk() {
-		t.Errorf("a takeover goes to %s, not to c1: %v", to, err)
+	if to := a1.placer.Successors(ctx, vm.Disks[0].Volume, group, []meta.HostID{b1.disk(), c1.disk()}); len(to) != 2 || to[0].Disk != c1.disk() {
+		t.Errorf("a takeover goes to %v, not first to c1", to)
 	}
 	testkit.Eventually(t, "a scheduler that has placed no VM yet knows that b1 emulates", func() bool {
 		plan, err := c1.Schedule(ctx, "fast")

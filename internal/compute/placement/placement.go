@@ -4,6 +4,7 @@
 //	world       the records as a World: of the whole cluster, or as much as one choice needs
 //	offers      the hardware of the hosts, remembered
 //	placement   the questions, and the measuring of the hosts
+//	successors  the hosts that may take over after a loss
 //
 // Concurrency: all methods of Placer are safe for concurrent use.
 package placement
@@ -57,6 +58,8 @@ type Query struct {
 	// These two are for a promote, which has asked the hosts already.
 	Lost         []meta.HostID // hosts that have not answered
 	OwnerAnswers bool          // the owner lacks data or is in doubt, and may take the volume from itself
+
+	alone bool // there is no choice, so the other VMs do not matter
 }
 
 // Choice is the answer to a Query.
@@ -240,22 +243,4 @@ func (p *Placer) check(host meta.HostID, q Query) error {
 	}
 	q.To = v.All.Place(host)
 	return schedule.Place(&v.World, q.Request).Err()
-}
-
-// Successor returns which of the hosts with the newest copy of a volume takes it over, with its VM if it has one. It
-// measures no host, because a guest is down meanwhile. Errors: ErrInvalid if the rules allow none of them.
-func (p *Placer) Successor(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.HostID, prefer meta.HostID) (meta.HostID, error) {
-	q := Query{Request: schedule.Request{Purpose: schedule.Recover}, Volume: id, Group: g, OwnerAnswers: true}
-	p.namespace(func(s *meta.State) { q.Machine, _ = s.Path(id) })
-	v := p.viewFor(&q)
-	q.Prefer = v.All.Name(prefer)
-	if len(holders) > 1 {
-		p.learnFor(ctx, v, successorPatience, func(h *schedule.Host) bool { return slices.Contains(holders, v.Disks[h.Name]) }, *v.subject())
-	}
-	c := Choice{schedule.Place(&v.World, q.Request), v}
-	c.Hosts = slices.DeleteFunc(c.Hosts, func(h schedule.Candidate) bool { return !slices.Contains(holders, v.Disks[h.Host]) })
-	if err := c.Err(); err != nil {
-		return "", err
-	}
-	return c.Disk(0), nil
 }

@@ -127,7 +127,7 @@ func (p *Placer) viewFor(q *Query) *View {
 	}
 	if subject.Data = subject.Data || !isVM || q.Copy; q.Copy {
 		subject.Runs, subject.Needs = false, nil
-	} else if isVM {
+	} else if isVM && !q.alone {
 		p.addRelated(v, q)
 	}
 	p.namespace(func(s *meta.State) {
@@ -135,7 +135,7 @@ func (p *Placer) viewFor(q *Query) *View {
 			v.Machines[i].Rules = s.Schedules().Rules(v.Machines[i].Name)
 		}
 	})
-	if subject.Runs {
+	if subject.Runs && !q.alone {
 		p.groups(func(s *meta.State) { v.addVMs(s, s.ActiveVMs()...) })
 	}
 	for _, vm := range q.Pending {

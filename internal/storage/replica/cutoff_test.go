@@ -6,6 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
 )
 
 // TestSet_LongCutOff has an owner write for long while it, or the copy, is cut off: what
@@ -68,8 +69,8 @@ func bounded(t *testing.T, h *moveHost) int {
 	r, _ := h.set.lookup(vol)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.facts.Pending) > maxPending || len(r.stamps) > maxStamps || len(history) > meta.MaxRecent+2 {
-		t.Fatalf("%d epochs wait to be committed, %d stamps, %d points of the history", len(r.facts.Pending), len(r.stamps), len(history))
+	if len(r.facts.Pending) > maxPending || r.ages.Len() > core.MaxAges || len(history) > meta.MaxRecent+2 {
+		t.Fatalf("%d epochs wait to be committed, %d ages, %d points of the history", len(r.facts.Pending), r.ages.Len(), len(history))
 	}
 	return len(r.table.Marks())
 }

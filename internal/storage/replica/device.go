@@ -121,10 +121,21 @@ func (d *device) use() (v *volume.Volume, done func(), err error) {
 
 // note counts written bytes, for the next seal.
 func (d *device) note(n int64) {
+	if d.written.Load() == 0 { // first, so that nobody sees the count with the time of an earlier epoch
+		d.first.Store(int64(d.r.set.now()))
+	}
 	if d.written.Add(n) == n {
 		d.first.Store(int64(d.r.set.now()))
 		d.r.stir()
 	}
+}
+
+// firstWrite returns when the first write since the last seal was counted; 0 if there is none.
+func (d *device) firstWrite() time.Duration {
+	if d == nil || d.written.Load() == 0 {
+		return 0
+	}
+	return time.Duration(d.first.Load())
 }
 
 // fetcher fetches the missing blocks of an operation.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -66,6 +67,7 @@ func (r *Replica) keepSession(v *core.View) core.Renewal {
 		return core.Renewal{}
 	}
 	if renewal := r.set.leases.Keep(r.id, core.NeedOf(v)); renewal.N <= v.Session {
+		r.moving.current = renewal.At
 		return renewal
 	}
 	r.nudge() // the renewal is newer than the view
@@ -85,7 +87,7 @@ func (r *Replica) followTiming(v *core.View) {
 		_ = r.save() // the next save repeats it
 	}
 	if d.Until != 0 {
-		r.until.Store(int64(d.Until))
+		r.until.Store(int64(r.keepBounds(v, d.Until)))
 	}
 	if r.obey(); r.gate != nil {
 		r.gate.Check()
@@ -94,6 +96,26 @@ func (r *Replica) followTiming(v *core.View) {
 		r.set.proposer.Propose("accept"+r.id.String(), v.Group, meta.AcceptLease{ID: r.id, Fence: f.Fence, Revision: v.Protection.Revision})
 		r.stir()
 	}
+}
+
+// keepBounds proposes new bounds on the lag of the copies. It returns the end of the lease, or the earlier time at which
+// a copy would pass the bound that the log has. mu is held.
+func (r *Replica) keepBounds(v *core.View, until time.Duration) time.Duration {
+	now := r.set.o.LeaseClock() // before the lags are measured, so that a delay makes the time shorter
+	changes, left, limited := core.Bounds(v, func(has scstore.Position) time.Duration {
+		if first := r.ages.Oldest(has, r.device.firstWrite()); first != 0 {
+			return r.set.now() - first
+		}
+		return 0
+	})
+	for _, op := range changes {
+		r.set.proposer.ProposeNow(fmt.Sprint("bound", r.id, op.Disk, op.WithinMs, op.Renewal), v.Group, op)
+		r.stir()
+	}
+	if limited {
+		return min(until, max(now+left, 1))
+	}
+	return until
 }
 
 // lapsed takes a volume over in the background, with the others of its VM.
@@ -126,8 +148,9 @@ func (s *Set) lapsed(id scstore.VolumeID, l core.Lapse) {
 	}
 }
 
-// lagOf returns how old the oldest write after a position was, a while ago, by the times at which this host has
-// applied the commits. ok is false if it does not know.
+// lagOf returns how old the oldest write after a position was at most, a while ago. It is for groups below
+// meta.LevelPromises, where the owner gives no bound. A commit is dated by the last renewal of this host that precedes it
+// in the log: the time at which it was applied here may be much later. ok is false if this host does not know.
 func (s *Set) lagOf(id scstore.VolumeID, at scstore.Position, ago time.Duration) (lag time.Duration, ok bool) {
 	r, ok := s.lookup(id)
 	if !ok {
@@ -138,10 +161,10 @@ func (s *Set) lagOf(id scstore.VolumeID, at scstore.Position, ago time.Duration)
 	heads := r.moving.heads
 	i := slices.IndexFunc(heads, func(h headAt) bool { return h.position.Compare(at) > 0 })
 	switch {
-	case len(heads) == 0, i == 0, i > 0 && heads[i].earlier:
+	case len(heads) == 0, i == 0, i > 0 && (heads[i].earlier || heads[i].after == 0):
 		return 0, false
 	case i > 0:
-		lag = max(s.now()-ago-heads[i].at, 0)
+		lag = max(s.o.LeaseClock()-ago-heads[i].after, 0)
 	}
 	return lag + s.o.SealInterval*3/2, true // a write waits for the next seal, and that for its commit
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 )
 
 const (
@@ -52,6 +54,23 @@ func (r *Replica) flushToSites(ctx context.Context) error {
 	case <-r.set.ctx.Done():
 		return errClosing
 	}
+}
+
+// Secure returns when all that a command has done to a volume of this host survives what its placement says: with mode
+// sync, when it is at each member of the in-sync set. A copy that has yet to join is waited for as long as it makes
+// progress, so that a new volume is protected when its command ends. Errors: those of a flush.
+func (s *Set) Secure(ctx context.Context, id scstore.VolumeID) error {
+	r, ok := s.lookup(id)
+	if !ok || !r.writes() {
+		return nil
+	}
+	v, err := r.view()
+	if err != nil || v.Placement.Mode != meta.ModeSync {
+		return err
+	}
+	ctx, end := retry.Wait(ctx, retry.For{What: "the copies of a sync placement", Err: scstore.ErrUnreachable})
+	defer end()
+	return r.flushToSites(ctx)
 }
 
 // runNextRound waits for the turn of the next round, and runs it.

@@ -221,13 +221,8 @@ func (r *Replica) onlySince(v *core.View) time.Duration {
 			other = m.Complete
 		}
 	}
-	for _, x := range r.stamps {
-		if x.at.Compare(other) > 0 {
-			return max(x.first, 1)
-		}
-	}
-	if r.device.written.Load() > 0 {
-		return max(time.Duration(r.device.first.Load()), 1)
+	if first := r.ages.Oldest(other, r.device.firstWrite()); first != 0 {
+		return max(first, 1)
 	}
 	return 0
 }

@@ -20,15 +20,23 @@ const (
 	joinPause = 2 * time.Second
 )
 
-// mirrors is what an owner knows of the sites of a sync placement. Guarded by Replica.mu.
+// mirrors is what an owner knows of the copies of a sync placement. Guarded by Replica.mu.
 type mirrors struct {
 	fence scstore.Fence // under which it was learned
 	told  core.Confirmed
-	sites map[meta.SiteID]*mirror
-	known []meta.SiteID // the in-sync set at the last review
+	each  map[core.Mirror]*mirror
+	known []meta.SiteID // the sites of the in-sync set at the last review
+	out   []core.Mirror // those that had yet to join then
+
+	// Flushes that were answered before the owner began to wait are in no epoch, or in one that is not committed. No
+	// copy joins before the log has them.
+	earlier struct {
+		sealing, sealed bool
+		in              scstore.Position
+	}
 }
 
-// mirror is the state of one site. Times are now().
+// mirror is the state of one member of the set, or of one that should join. Times are now().
 type mirror struct {
 	pushing        []span           // in flight, oldest first
 	keepsUp        bool             // it has taken the last push, and soon
@@ -40,17 +48,17 @@ type mirror struct {
 // span is the two ends of a push.
 type span struct{ from, to scstore.Position }
 
-func (m *mirrors) site(site meta.SiteID) *mirror {
-	if m.sites[site] == nil {
-		m.sites[site] = &mirror{}
+func (m *mirrors) of(which core.Mirror) *mirror {
+	if m.each[which] == nil {
+		m.each[which] = &mirror{}
 	}
-	return m.sites[site]
+	return m.each[which]
 }
 
 // begin forgets what was learned under another fence.
 func (m *mirrors) begin(fence scstore.Fence, inSync []meta.SiteID) {
 	if m.fence != fence {
-		*m = mirrors{fence: fence, told: core.Confirmed{}, sites: map[meta.SiteID]*mirror{}, known: inSync}
+		*m = mirrors{fence: fence, told: core.Confirmed{}, each: map[core.Mirror]*mirror{}, known: inSync}
 	}
 }
 
@@ -59,7 +67,7 @@ func (m *mirrors) using() (list []scstore.Position) {
 	for _, at := range m.told {
 		list = append(list, at)
 	}
-	for _, s := range m.sites {
+	for _, s := range m.each {
 		for _, p := range s.pushing {
 			list = append(list, p.from, p.to)
 		}
@@ -67,7 +75,7 @@ func (m *mirrors) using() (list []scstore.Position) {
 	return list
 }
 
-// keepInSync pushes, and proposes that sites leave and join the in-sync set. It reports whether there is nothing
+// keepInSync pushes, and proposes that copies leave and join the in-sync set. It reports whether there is nothing
 // to wait for. mu is held.
 func (r *Replica) keepInSync(v *core.View) (settled bool) {
 	m := &r.mirrors
@@ -80,50 +88,74 @@ func (r *Replica) keepInSync(v *core.View) (settled bool) {
 		m.known = v.InSync
 		return false
 	}
+	m.out = v.Joiners(m.told)
 	r.push(v)
 	r.tellInSync(v)
-	for _, site := range v.InSync {
-		if site != v.Site && r.overdue(v, site) {
-			m.site(site).joinAt, m.site(site).keepsUp = r.set.now()+joinPause, false
-			r.set.proposer.ProposeNow(fmt.Sprint("leave", r.id, site), v.Group, meta.LeaveInSync{ID: r.id, Fence: m.fence, Site: site})
+	surplus := v.Surplus(m.told)
+	for _, in := range v.Mirrors() {
+		if r.overdue(v, in) || slices.Contains(surplus, in) {
+			m.of(in).joinAt, m.of(in).keepsUp = r.set.now()+joinPause, false
+			r.set.proposer.ProposeNow(fmt.Sprint("leave", r.id, in), v.Group, in.Leave(r.id, m.fence))
 		}
 	}
-	for _, site := range v.Outside() {
-		r.invite(v, site)
+	if len(m.out) > 0 && r.earlierCommitted(v) {
+		for _, out := range m.out {
+			r.invite(v, out)
+		}
 	}
 	if v.Protection.InSyncSinceMs == 0 {
 		r.set.proposer.Propose("date"+r.id.String(), v.Group, meta.DateInSync{ID: r.id, AtMs: wallclock.Now().UnixMilli()})
 	}
-	return len(v.Outside())+len(v.Lacking(r.facts.Head, m.told)) == 0 && v.Protection.InSyncSinceMs != 0
+	return len(v.Outside())+len(m.out)+len(surplus)+len(v.Lacking(r.facts.Head, m.told)) == 0 && v.Protection.InSyncSinceMs != 0
 }
 
-// overdue reports whether a site has lacked an epoch for longer than the timing allows. mu is held.
-func (r *Replica) overdue(v *core.View, site meta.SiteID) bool {
-	s, limit := r.mirrors.site(site), time.Duration(v.Protection.DegradeMs)*time.Millisecond
-	_, has := v.Mirror(site, r.mirrors.told)
+// earlierCommitted reports whether the log has all writes from before this owner began to wait for copies. It starts
+// the seal that this needs. mu is held.
+func (r *Replica) earlierCommitted(v *core.View) bool {
+	e, fence := &r.mirrors.earlier, r.mirrors.fence
+	if !e.sealed && !e.sealing {
+		e.sealing = r.set.spawn(func(ctx context.Context) {
+			p, _, err := r.seal(ctx)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.mirrors.fence == fence {
+				e.sealing, e.sealed, e.in = false, err == nil, p.Position
+			}
+			if err == nil {
+				r.nudge()
+			}
+		})
+	}
+	return e.sealed && v.Record.Head.Compare(e.in) >= 0
+}
+
+// overdue reports whether a mirror has lacked an epoch for longer than the timing allows. mu is held.
+func (r *Replica) overdue(v *core.View, in core.Mirror) bool {
+	s, limit := r.mirrors.of(in), time.Duration(v.Protection.DegradeMs)*time.Millisecond
+	_, has := v.Reached(in, r.mirrors.told)
 	if has.Compare(s.lacks) >= 0 {
 		s.lacks, s.since = r.facts.Head, r.set.now()
 	}
 	return has.Compare(s.lacks) < 0 && limit > 0 && r.set.now()-s.since >= limit
 }
 
-// invite proposes that a site joins the in-sync set. The log takes it only if it has the site's report of the
-// head. Under load there is a newer head by then. So if the site keeps up with the pushes, no epoch is sealed until it
+// invite proposes that a mirror joins the in-sync set. The log takes it only if it has its report of the
+// head. Under load there is a newer head by then. So if the mirror keeps up with the pushes, no epoch is sealed until it
 // has joined. mu is held.
-func (r *Replica) invite(v *core.View, site meta.SiteID) {
-	s, head := r.mirrors.site(site), v.Record.Head
+func (r *Replica) invite(v *core.View, out core.Mirror) {
+	s, head := r.mirrors.of(out), v.Record.Head
 	if s.lacks = (scstore.Position{}); head == (scstore.Position{}) {
 		return
 	}
-	disk, reported := v.Mirror(site, nil)
+	disk, reported := v.Reached(out, nil)
 	switch {
 	case reported != head || !r.joining && r.set.now() < s.joinAt:
-	case site == v.Site || r.mirrors.told[disk].Compare(head) >= 0:
-		r.set.proposer.ProposeNow(fmt.Sprint("join", r.id, site, head), v.Group, meta.JoinInSync{ID: r.id, Fence: r.facts.Fence, Site: site})
+	case out == core.Mirror{Site: v.Site} || r.mirrors.told[disk].Compare(head) >= 0:
+		r.set.proposer.ProposeNow(fmt.Sprint("join", r.id, out, head), v.Group, out.Join(r.id, r.facts.Fence))
 	default:
 		r.probe(s, disk, head)
 	}
-	disk, _ = v.Mirror(site, r.mirrors.told)
+	disk, _ = v.Reached(out, r.mirrors.told)
 	if r.mirrors.told[disk] != r.facts.Head && !s.keepsUp || r.joining || r.source != nil || r.set.now() < s.joinAt {
 		return
 	}
@@ -132,7 +164,7 @@ func (r *Replica) invite(v *core.View, site meta.SiteID) {
 		ctx, cancel := context.WithTimeout(ctx, joinPatience+4*r.set.rtt(disk))
 		defer cancel()
 		if r.lockSealing(ctx) == nil {
-			_ = r.wait(ctx, func() (bool, error) { return slices.Contains(r.mirrors.known, site), nil }) // else another attempt follows
+			_ = r.wait(ctx, func() (bool, error) { return !slices.Contains(r.mirrors.out, out), nil }) // else another attempt follows
 			r.unlockSealing()
 		}
 		r.mu.Lock()

@@ -50,6 +50,7 @@ type MoveReport struct {
 // moving has a Replica's state for promotes and forks. Guarded by Replica.mu.
 type moving struct {
 	heads    []headAt      // the latest heads that were applied here
+	current  time.Duration // the log had no later head at this time, by Options.LeaseClock; 0: not known
 	blind    scstore.Fence // under which this host will serve once it has the map; 0: no map is being fetched
 	reports  bool          // a promote waits for this host's writes
 	settling bool          // settleForks is running
@@ -63,7 +64,8 @@ type moving struct {
 type headAt struct {
 	position scstore.Position
 	at       time.Duration
-	earlier  bool // it was applied earlier, at an unknown time
+	after    time.Duration // moving.current when it was applied
+	earlier  bool          // it was applied earlier, at an unknown time
 }
 
 // newMover connects hand-offs and promotes with this host.
@@ -82,7 +84,7 @@ func (s *Set) newMover() *move.Mover {
 			}
 			return nil
 		},
-		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successor: s.o.Successor,
+		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors,
 	})
 }
 
@@ -149,7 +151,7 @@ func (r *Replica) noteHead(head scstore.Position, again bool) {
 	case n >= maxHeads:
 		heads = slices.Delete(heads, 0, 1)
 	}
-	r.moving.heads = append(heads, headAt{head, r.set.now(), again || n == 0 && head != scstore.Position{}})
+	r.moving.heads = append(heads, headAt{head, r.set.now(), r.moving.current, again || n == 0 && head != scstore.Position{}})
 }
 
 // openBytes returns how many bytes were written after the last sealed position. It stops counting
@@ -256,7 +258,7 @@ func (s *Set) readyToMove(ctx context.Context, id scstore.VolumeID, to meta.Disk
 	if err := s.waitComplete(ctx, r, progress); err != nil {
 		return nil, fmt.Errorf("wait until all of it is here: %w", err)
 	}
-	if o.WaitComplete {
+	if v, _ := r.view(); o.WaitComplete || v.Placement.Mode == meta.ModeSync && s.placesAt(r, to) == nil { // else flushes would wait after the move
 		if err := s.waitThere(ctx, r, to); err != nil {
 			return nil, fmt.Errorf("wait until it is at %s: %w", s.o.HostName(to), err)
 		}

@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/lease"
+	"scstore/internal/storage/verdict"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -67,8 +68,8 @@ type Options struct {
 	// Wanted reports whether a VM of this host has an image in its drive. Then a copy of it stays. It is
 	// asked again every few seconds. It may read the applied state, and must neither wait nor call the Set. nil: none has.
 	Wanted func(scstore.VolumeID) bool
-	// Successor chooses the host for a takeover among those with the newest copy. nil: the preferred one.
-	Successor  func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
+	// Successors ranks those of some hosts that may take a volume over, with its VM. nil: all may.
+	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
 	Projects   Projects     // nil: all volumes are in one
 	TraceDir   string       // for the traces of boots; default: beside Dir
 	Audience   Audience     // nil: nobody is told
@@ -99,10 +100,8 @@ func (o *Options) setDefaults() {
 	if o.Wanted == nil {
 		o.Wanted = func(scstore.VolumeID) bool { return false }
 	}
-	if o.Successor == nil {
-		o.Successor = func(_ context.Context, _ scstore.VolumeID, _ meta.GroupID, _ []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error) {
-			return prefer, nil
-		}
+	if o.Successors == nil {
+		o.Successors = func(context.Context, scstore.VolumeID, meta.GroupID, []meta.DiskID) []verdict.Successor { return nil }
 	}
 	if o.Projects == nil {
 		o.Projects = oneProject{}

@@ -30,7 +30,8 @@ type plan struct {
 // due lists the tasks that a review starts in the background.
 type due struct {
 	seal, jump, fill, refetch, backfill bool
-	plan                                plan // of the jump
+	plan                                plan               // of the jump
+	together                            []scstore.VolumeID // the volumes of the seal, if it is one of several
 }
 
 // upkeep does the regular work of a replica, apart from its role. It removes positions that nobody
@@ -66,7 +67,7 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 	r.tellLost(v, &h)
 	r.catchUp()
 	r.exposed = r.onlySince(v)
-	d.seal = r.sealDue(v)
+	d.seal, d.together = r.sealDue(v), v.Together
 	d.plan, d.jump = r.plan(v, &h, wants)
 	d.fill = r.fillDue()
 	d.refetch = r.refetchDue()
@@ -84,7 +85,7 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 // start starts the tasks that are due. mu is not held.
 func (r *Replica) start(d due) {
 	if d.seal {
-		r.sealByTime()
+		r.sealByTime(d.together)
 	}
 	switch {
 	case d.jump && d.plan.maps:
@@ -120,7 +121,7 @@ func (r *Replica) settled(v *core.View, h *core.Here, wants []scstore.Position) 
 	case core.Target, core.Source, core.InDoubt, core.Keeper:
 		return false
 	case core.Owner, core.Fenced:
-		due := r.device == nil || (r.device.written.Load() != 0 || r.nameless()) && v.Followed()
+		due := r.device == nil || (r.device.written.Load() != 0 || r.nameless() || v.MomentDue()) && v.Followed()
 		return !due && (h.Head == scstore.Position{} || h.IsComplete(h.Head))
 	case core.Absent, core.Making, core.Copy, core.Learner, core.Doubtful:
 	}

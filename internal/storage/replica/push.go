@@ -29,22 +29,27 @@ const (
 	pushPause = 200 * time.Millisecond
 )
 
-// push sends the sealed epochs to the sites that lack them. A site that keeps up gets the next push before it has
+// push sends the sealed epochs to the mirrors that lack them. One that keeps up gets the next push before it has
 // answered. mu is held.
 func (r *Replica) push(v *core.View) {
 	m, head := &r.mirrors, r.facts.Head
 	if v.Placement.Mode != meta.ModeSync || !r.acknowledges() || r.unsaved {
 		return
 	}
-	for _, site := range v.Placement.Sites {
-		disk, from := v.Mirror(site, m.told)
-		s := m.site(site)
+	served := []meta.DiskID{"", v.Disk}
+	for _, to := range slices.Concat(m.out, v.Mirrors()) {
+		disk, from := v.Reached(to, m.told)
+		if slices.Contains(served, disk) || to == (core.Mirror{Site: v.Site}) { // one disk may stand for its site too
+			continue
+		}
+		served = append(served, disk)
+		s := m.of(to)
 		if n := len(s.pushing); n > 0 && (!s.keepsUp || n >= maxRounds) {
 			continue
 		} else if n > 0 && s.pushing[n-1].to.Compare(from) > 0 {
 			from = s.pushing[n-1].to
 		}
-		if site == v.Site || disk == "" || from.Compare(head) >= 0 || r.set.now() < s.pushAt {
+		if from.Compare(head) >= 0 || r.set.now() < s.pushAt {
 			continue
 		}
 		p := message.Push{Volume: r.id, Fence: r.facts.Fence, SizeBytes: r.size(), From: from, To: v.NextPush(from, head)}

@@ -98,7 +98,7 @@ type Replica struct {
 	revoke  context.CancelCauseFunc
 
 	sealed  time.Duration      // time of the last seal; now()
-	stamps  []stamp            // of the last epochs that were sealed here
+	ages    core.Ages          // of the writes under this host's tenure
 	exposed time.Duration      // time of the oldest unreplicated write; now(); 0: there is none
 	readers map[*device]func() // open for reading; the function ends the use
 
@@ -153,15 +153,6 @@ type Replica struct {
 	buried   bool          // the volume was removed, and so was this copy
 	bell     chan struct{} // closed when something changed
 }
-
-// stamp is the age of an epoch's content.
-type stamp struct {
-	at    scstore.Position
-	first time.Duration // of its first write; now()
-}
-
-// maxStamps bounds the stamps of a volume.
-const maxStamps = 256
 
 func (r *Replica) groupID() meta.GroupID { return meta.GroupID(r.group.Load()) }
 
@@ -316,8 +307,9 @@ func (r *Replica) serve(v *volume.Volume, dirty bool) {
 	if r.obey(); r.device == nil {
 		r.openDevice()
 	}
-	if dirty {
+	if r.ages = core.AgesAfter(r.facts.Head); dirty {
 		r.device.note(scstore.BlockSize)
+		r.device.first.Store(int64(core.LongAgo))
 	}
 	r.device.bind(v)
 	if r.facts.Floor >= r.facts.Fence {

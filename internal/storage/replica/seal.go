@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,15 @@ func (r *Replica) lockSealing(ctx context.Context) error {
 	}
 }
 
+func (r *Replica) trySealing() bool {
+	select {
+	case <-r.sealing:
+		return true
+	default:
+		return false
+	}
+}
+
 func (r *Replica) unlockSealing() { r.sealing <- struct{}{} }
 
 // sealing says how to seal.
@@ -45,6 +55,7 @@ type sealing struct {
 	always   bool // also without writes
 	unhashed bool // a flush waits, and the epoch is pushed
 	progress func(done, total int64)
+	meet     func() // see volume.SealOptions
 }
 
 // sealLocked ends the open epoch: step W5. It hashes
@@ -68,23 +79,17 @@ func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool
 		}
 		return head, false, nil
 	}
-	n, first := d.written.Swap(0), time.Duration(d.first.Load())
-	if n == 0 {
-		first = r.set.now()
-	}
-	m, err := r.sealVolume(ctx, v, state.Followed() && !how.unhashed, how.progress)
-	if err != nil {
-		if n > 0 {
-			d.note(n)
-			d.first.Store(int64(first))
-		}
-		return core.Point{}, false, err
-	}
+	undo := r.beginSeal(d)
+	m, err := r.sealVolume(ctx, v, volume.SealOptions{Unhashed: !state.Followed() || how.unhashed, Progress: how.progress, Meet: how.meet})
 	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.v != v {
-		return core.Point{}, false, fmt.Errorf("seal volume %s: %w", r.id, scstore.ErrFenced)
+	if err == nil && r.v != v {
+		err = fmt.Errorf("seal volume %s: %w", r.id, scstore.ErrFenced)
+	}
+	if err != nil {
+		undo()
+		return core.Point{}, false, err
 	}
 	r.facts.Pending = append(r.facts.Pending, p)
 	// From here on, blocks that a rollback has copied belong to the epoch.
@@ -97,12 +102,26 @@ func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool
 		r.facts.AddComplete(p.Position)
 	}
 	r.sealed = r.set.now()
-	if r.stamps = append(r.stamps, stamp{p.Position, first}); len(r.stamps) > maxStamps {
-		r.stamps = slices.Delete(r.stamps, 0, len(r.stamps)-maxStamps)
-	}
+	r.ages.Sealed(p.Position, time.Duration(state.Protection.MaxLossMs)*time.Millisecond)
 	r.set.metrics.seals.Inc()
 	// commitPending proposes the epoch only after the facts are written.
 	return p, true, r.save()
+}
+
+// beginSeal moves the count and the age of the open writes to the epoch that is about to be sealed. undo moves them
+// back, with mu held.
+func (r *Replica) beginSeal(d *device) (undo func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	first := d.firstWrite()
+	n := d.written.Swap(0)
+	r.ages.Sealing(cmp.Or(first, r.set.now()))
+	return func() {
+		if r.ages.Sealing(0); n > 0 {
+			d.note(n)
+			d.first.Store(int64(cmp.Or(first, r.set.now())))
+		}
+	}
 }
 
 // notWritten returns the error for a command that needs the volume's owner, which this host is not: the
@@ -123,14 +142,14 @@ func (r *Replica) headPoint() core.Point {
 	return core.Point{Position: r.facts.Head, Complete: r.facts.Partial == scstore.Position{}}
 }
 
-// sealVolume seals the volume, and hashes what was written if hash is set. The digest of a span
+// sealVolume seals the volume. The digest of a span
 // covers all of its blocks. So if a span was written in part, its missing blocks are fetched first.
-func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, hash bool, progress func(done, total int64)) (volume.Manifest, error) {
-	if !hash {
-		return v.SealUnhashed(ctx)
+func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, o volume.SealOptions) (volume.Manifest, error) {
+	if o.Unhashed {
+		return v.SealWith(ctx, o)
 	}
 	for {
-		m, err := v.Seal(ctx, progress)
+		m, err := v.SealWith(ctx, o)
 		var missing *volume.MissingError
 		if !errors.As(err, &missing) {
 			if err == nil || r.repaired(ctx, scstore.Position{}, err, quicnet.ClassHot) != nil {
@@ -146,7 +165,7 @@ func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, hash bool, p
 
 // sealDue reports whether it is time to seal an epoch for copies at other sites. mu is held.
 func (r *Replica) sealDue(v *core.View) bool {
-	if r.role() != core.Owner || r.device == nil || r.device.written.Load() == 0 && !r.nameless() {
+	if r.role() != core.Owner || r.device == nil || r.device.written.Load() == 0 && !r.nameless() && !v.MomentDue() {
 		return false
 	}
 	return len(r.facts.Pending) < maxPending && r.set.now()-r.sealed >= r.set.o.SealInterval && (v.Followed() || r.headless()) && !v.Outruns(r.facts.Head, r.mirrors.told)
@@ -164,11 +183,9 @@ func (r *Replica) headless() bool {
 	return r.facts.Head != scstore.Position{} && meta.Reincarnated(r.facts.Head.Fence, r.facts.Fence) && !r.table.Marked(r.facts.Head)
 }
 
-// sealByTime seals an epoch in the background.
-func (r *Replica) sealByTime() {
-	select {
-	case <-r.sealing:
-	default:
+// sealByTime seals an epoch in the background, together with the volumes of its VM if there are such.
+func (r *Replica) sealByTime(together []scstore.VolumeID) {
+	if len(together) > 0 && r.set.sealMoment(together) || !r.trySealing() {
 		return
 	}
 	if !r.set.take(r.set.sealers, func(ctx context.Context) {

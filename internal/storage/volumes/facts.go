@@ -231,7 +231,7 @@ func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id 
 			add("it has the only copy with which the writes of a lost owner can be compared")
 		case meta.RootMap:
 			add("the copy at host %s fetches its blocks from there", hosts.Name(x.Root.Disk))
-		case meta.RootRead, meta.RootJump:
+		case meta.RootRead, meta.RootJump, meta.RootMoment:
 			add("it has the only copy of a position that is being read")
 		}
 	}

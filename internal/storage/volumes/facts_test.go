@@ -51,7 +51,7 @@ func TestReasons_SayWhyASiteMustStay(t *testing.T) {
 	}
 	f.old = ""
 	// Every kind of root has a reason.
-	for kind := meta.RootHead; kind <= meta.RootMap; kind++ {
+	for kind := meta.RootHead; kind <= meta.RootMoment; kind++ {
 		f.exposed["lon"] = []meta.Exposure{{LastCopy: true, Root: meta.Root{Kind: kind}}}
 		if len(f.reasons("lon", somewhere(), w, scstore.VolumeID{}, nil)) != 1 {
 			t.Errorf("%s: no reason", kind)

@@ -31,7 +31,8 @@ func PlacedWhole(v *View, h *Here) bool {
 	case len(h.Holds) == 0:
 		return false
 	}
-	return v.Transient || !h.OnePerSite || h.leads(v, v.Choices[0])
+	mine, _ := v.Mine()
+	return mine.Synced || v.Transient || !h.OnePerSite || h.leads(v, v.Choices[0])
 }
 
 // leads reports whether this host has a newer position than the log knows of another disk. Pushed
@@ -122,11 +123,11 @@ func (v *View) AnySources(at scstore.Position, rtt func(meta.DiskID) time.Durati
 }
 
 // Stays reports whether other hosts keep a position while this one jumps to it. They keep
-// snapshots, bases of clones, positions that this disk leases, and all positions of images and
+// snapshots, bases of clones, positions that this disk leases, its next moment, and all positions of images and
 // branches.
 func (v *View) Stays(at scstore.Position) bool {
 	return v.Record.Kind != meta.KindVolume || slices.ContainsFunc(v.Roots, func(r meta.Root) bool {
-		return r.Position == at && (keeps(r) || r.Kind == meta.RootJump && r.Disk == v.Disk)
+		return r.Position == at && (keeps(r) || (r.Kind == meta.RootJump || r.Kind == meta.RootMoment) && r.Disk == v.Disk)
 	})
 }
 
@@ -160,7 +161,8 @@ func NextCopy(v *View, h *Here, wanted []scstore.Position, waiting bool) (to scs
 
 // nextStop returns the next position to fetch. Positions that clones on this host need come first.
 // Then comes the oldest snapshot or base of a clone that is newer than the copy, or of which the
-// copy has only a map. One that no host has any more is no stop. The head is last.
+// copy has only a map. One that no host has any more is no stop. The last one is the head, or the next moment of
+// a VM.
 func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	for _, at := range wanted {
 		if _, known := v.Point(at); known && !h.Has(at) {
@@ -170,15 +172,18 @@ func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	if !PlacedWhole(v, h) {
 		return scstore.Position{}
 	}
-	shown := h.Newest(v)
+	shown, last := h.Newest(v), v.Record.Head
+	if mine, _ := v.Mine(); len(v.Together) > 0 && v.InHistory(mine.Next) && !h.Asked {
+		last = mine.Next
+	}
 	for _, root := range v.Roots { // rising
 		at := root.Position
-		if keeps(root) && (at.Compare(shown) > 0 || h.Marked(at)) && v.InHistory(at) && !h.Has(at) && v.HeldElsewhere(at) {
+		if keeps(root) && at.Compare(last) <= 0 && (at.Compare(shown) > 0 || h.Marked(at)) && v.InHistory(at) && !h.Has(at) && v.HeldElsewhere(at) {
 			return at
 		}
 	}
-	if head := v.Record.Head; !h.IsComplete(head) {
-		return head
+	if !h.IsComplete(last) && (last == v.Record.Head || last.Compare(shown) > 0) {
+		return last
 	}
 	return scstore.Position{}
 }

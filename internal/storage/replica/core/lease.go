@@ -37,12 +37,6 @@ func Hold(p meta.Protection) time.Duration {
 	return hold
 }
 
-// Bearable reports whether the timing allows to continue from a copy whose oldest missing write was that old
-// at the owner's last renewal.
-func Bearable(p meta.Protection, lag time.Duration) bool {
-	return p.MaxLossMs > 0 && lag+Hold(p) <= time.Duration(p.MaxLossMs)*time.Millisecond
-}
-
 // Need is what a volume with automatic failover needs of a host that has something of it.
 type Need struct {
 	Group    meta.GroupID

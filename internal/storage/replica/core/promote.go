@@ -16,17 +16,20 @@ type Choice struct {
 	At     scstore.Position // zero: the volume would begin again
 	Disks  []meta.DiskID    // that have At completely, by the log; if At is zero, those that have the base
 	Told   scstore.Position // the newest position of the history that a host has, by its own reply
+	Moment bool             // At is in a moment of all volumes of its VM, so a newer position of this one does not help
 }
 
 // Settled reports whether the log has caught up with the replies of the hosts. A host's report may
 // still be on its way into the log.
-func (c *Choice) Settled() bool { return c.At.Compare(c.Told) >= 0 }
+func (c *Choice) Settled() bool { return c.Moment || c.At.Compare(c.Told) >= 0 }
 
 // Choose returns the newest position of a volume that one of the reachable disks has completely, by
-// the log. told lists the positions in the replies of these hosts.
+// the log. For a VM whose volumes are sealed together it is that of their newest moment, if there is one. told lists the positions in the replies of these hosts.
 func Choose(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID, told []scstore.Position) (c Choice) {
 	c.Record, _ = st.Get(id)
-	if list := st.PromoteCandidates(id, reachable); len(list) > 0 {
+	if c.At, c.Moment = inMoment(st, id, reachable); c.Moment {
+		c.Disks = slices.DeleteFunc(st.CompleteHolders(id, c.At), func(d meta.DiskID) bool { return !slices.Contains(reachable, d) })
+	} else if list := st.PromoteCandidates(id, reachable); len(list) > 0 {
 		c.At, c.Disks = list[0].Position, list[0].Disks
 	} else {
 		c.Disks = withBase(st, c.Record, reachable)
@@ -38,6 +41,35 @@ func Choose(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID, told [
 		}
 	}
 	return c
+}
+
+// inMoment returns the position of a volume in the newest moment of its VM that one of the reachable disks has. If
+// some volumes of the VM were promoted already, it is a moment from which these have continued. If the owner itself is
+// reachable, its heads are better than any moment.
+func inMoment(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID) (at scstore.Position, ok bool) {
+	ids, owner, newest := st.Together(id), lastOwner(st, id), uint64(0)
+	for _, m := range st.Commons(id) {
+		fits := m.N > newest && slices.Contains(reachable, m.Disk) && !slices.Contains(reachable, owner)
+		for i, other := range ids {
+			if grants := st.Grants(other); lastOwner(st, other) != owner && len(grants) > 0 {
+				fits = fits && grants[len(grants)-1].Start == m.Positions[i]
+			}
+		}
+		if fits {
+			at, newest = m.Positions[slices.Index(ids, id)], m.N
+		}
+	}
+	return at, newest > 0
+}
+
+// lastOwner returns the owner of a volume, or the one whose fence was revoked.
+func lastOwner(st *meta.State, id scstore.VolumeID) meta.DiskID {
+	for _, g := range slices.Backward(st.Grants(id)) {
+		if g.Holder != "" {
+			return g.Holder
+		}
+	}
+	return ""
 }
 
 // withBase returns those of some disks that have the whole base chain of a volume: all of them if

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"scstore"
@@ -10,44 +11,145 @@ import (
 // Confirmed has the newest position that each disk has told the owner it has on stable storage.
 type Confirmed map[meta.DiskID]scstore.Position
 
-// Mirror returns the disk of a site that has the newest complete position, by the log or by its own word.
+// has returns the newest complete position of a disk, by the log or by its own word.
+func (told Confirmed) has(r meta.Replica) scstore.Position {
+	if told[r.Disk].Compare(r.Complete) > 0 {
+		return told[r.Disk]
+	}
+	return r.Complete
+}
+
+// Mirror is a member of the in-sync set: one disk. Without a disk it is a site as a whole, of which any disk may
+// confirm a flush. That is the owner's own site, and any other one that has joined below meta.LevelPromises.
+type Mirror struct {
+	Site meta.SiteID
+	Disk meta.DiskID
+}
+
+// Join returns the operation by which a mirror joins the set.
+func (m Mirror) Join(id scstore.VolumeID, f scstore.Fence) meta.Op {
+	if m.Disk == "" {
+		return meta.JoinInSync{ID: id, Fence: f, Site: m.Site}
+	}
+	return meta.SyncDisk{ID: id, Fence: f, Disk: m.Disk, Synced: true}
+}
+
+// Leave returns the operation by which a mirror leaves the set.
+func (m Mirror) Leave(id scstore.VolumeID, f scstore.Fence) meta.Op {
+	if m.Disk == "" {
+		return meta.LeaveInSync{ID: id, Fence: f, Site: m.Site}
+	}
+	return meta.SyncDisk{ID: id, Fence: f, Disk: m.Disk}
+}
+
+// Reached returns the disk of a mirror that has the newest complete position, by the log or by its own word.
 // The disk is empty if the log knows no copy there.
-func (v *View) Mirror(site meta.SiteID, told Confirmed) (disk meta.DiskID, at scstore.Position) {
-	for _, m := range v.Replicas {
-		has := m.Complete
-		if told[m.Disk].Compare(has) > 0 {
-			has = told[m.Disk]
-		}
-		if m.Site == site && has.Compare(at) > 0 {
-			disk, at = m.Disk, has
+func (v *View) Reached(m Mirror, told Confirmed) (disk meta.DiskID, at scstore.Position) {
+	for _, r := range v.Replicas {
+		if has := told.has(r); r.Site == m.Site && (m.Disk == "" || r.Disk == m.Disk) && has.Compare(at) > 0 {
+			disk, at = r.Disk, has
 		}
 	}
 	return disk, at
 }
 
-// Lacking returns the other sites of the in-sync set that do not have a position yet.
-func (v *View) Lacking(at scstore.Position, told Confirmed) (sites []meta.SiteID) {
+// Mirrors returns the members of the in-sync set for which flushes wait.
+func (v *View) Mirrors() (list []Mirror) {
 	for _, site := range v.InSync {
-		if _, has := v.Mirror(site, told); site != v.Site && has.Compare(at) < 0 {
-			sites = append(sites, site)
+		before := len(list)
+		for _, r := range v.Replicas {
+			if r.Site == site && r.Synced {
+				list = append(list, Mirror{site, r.Disk})
+			}
+		}
+		if len(list) == before && site != v.Site {
+			list = append(list, Mirror{Site: site})
 		}
 	}
-	return sites
+	return list
+}
+
+// wanted returns the mirror that a site of a sync placement should have; ok is false if it has no other copy than the
+// owner's. The owner's site needs one only if the placement names no other site.
+func (v *View) wanted(site meta.SiteID, told Confirmed) (m Mirror, ok bool) {
+	if !v.Promises {
+		return Mirror{Site: site}, site != v.Site
+	}
+	copies := slices.DeleteFunc(slices.Clone(v.Replicas), func(r meta.Replica) bool { return r.Site != site || r.Disk == v.Disk || len(r.Holds) == 0 })
+	if len(copies) == 0 || site == v.Site && len(v.Placement.Sites) > 1 {
+		return m, false
+	}
+	first := func(is bool) int { return map[bool]int{false: 1}[is] }
+	best := slices.MinFunc(copies, func(a, b meta.Replica) int {
+		return cmp.Or(first(!a.Unreliable)-first(!b.Unreliable), first(a.Synced)-first(b.Synced), told.has(b).Compare(told.has(a)))
+	})
+	return Mirror{site, best.Disk}, true
+}
+
+// Joiners returns the mirrors that a sync placement wants, and that are not in the set.
+func (v *View) Joiners(told Confirmed) (list []Mirror) {
+	if v.Placement.Mode != meta.ModeSync {
+		return nil
+	}
+	in := v.Mirrors()
+	for _, site := range v.Placement.Sites {
+		if m, ok := v.wanted(site, told); ok && !slices.Contains(in, m) {
+			list = append(list, m)
+		}
+		if site == v.Site && !slices.Contains(v.InSync, site) {
+			list = append(list, Mirror{Site: site})
+		}
+	}
+	return list
+}
+
+// Surplus returns the disks of the set that another one has replaced, or that no mirror is wanted for any more.
+func (v *View) Surplus(told Confirmed) []Mirror {
+	in := v.Mirrors()
+	return slices.DeleteFunc(slices.Clone(in), func(m Mirror) bool {
+		better, ok := v.wanted(m.Site, told)
+		return m.Disk == "" || ok && (better == m || !slices.Contains(in, better))
+	})
+}
+
+// Lacking returns the members of the in-sync set that do not have a position yet.
+func (v *View) Lacking(at scstore.Position, told Confirmed) []Mirror {
+	return slices.DeleteFunc(v.Mirrors(), func(m Mirror) bool {
+		_, has := v.Reached(m, told)
+		return has.Compare(at) >= 0
+	})
 }
 
 // Flushed reports whether the owner may answer a flush whose writes are in the epoch at. The epoch must be
-// committed: then no site can join the set without it.
+// committed: then no disk can join the set without it.
 func (v *View) Flushed(at scstore.Position, told Confirmed) bool {
-	return v.Current() && v.Owns() && (v.Placement.Mode != meta.ModeSync || v.Record.Head.Compare(at) >= 0 && len(v.Lacking(at, told)) == 0)
+	return v.Current() && v.Owns() && (v.Placement.Mode != meta.ModeSync || v.Record.Head.Compare(at) >= 0 && len(v.Lacking(at, told)) == 0 && !v.Borrows())
 }
 
-// Outruns reports whether one more epoch after at could make the log forget a position that a site of the
+// Borrows reports whether the owner lacks data of a hand-off that only one site has. A flush covers these too, and the
+// owner could not go on without that site. After a promote there is no second site to wait for.
+func (v *View) Borrows() bool {
+	if slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Fence == v.Tenure.Fence-1 }) {
+		return false
+	}
+	return slices.ContainsFunc(v.Tethers, func(at scstore.Position) bool {
+		sites := map[meta.SiteID]bool{}
+		for _, r := range v.Replicas {
+			if slices.Contains(r.Holds, at) {
+				sites[r.Site] = true
+			}
+		}
+		return len(sites) < 2
+	})
+}
+
+// Outruns reports whether one more epoch after at could make the log forget a position that a member of the
 // in-sync set has and has not reported. A successor could not continue from it then.
 func (v *View) Outruns(at scstore.Position, told Confirmed) bool {
 	const lead = meta.MaxRecent / 2
-	return at.Epoch > lead && slices.ContainsFunc(v.InSync, func(site meta.SiteID) bool {
-		_, has := v.Mirror(site, told)
-		return site != v.Site && has.Epoch <= at.Epoch-lead
+	return at.Epoch > lead && slices.ContainsFunc(v.Mirrors(), func(m Mirror) bool {
+		_, has := v.Reached(m, told)
+		return has.Epoch <= at.Epoch-lead
 	})
 }
 
@@ -85,13 +187,4 @@ func Abandoned(v *View, h *Here) (list []scstore.Position) {
 		}
 	}
 	return list
-}
-
-// Lossless reports whether the newest position among the hosts that have replied has every flushed write of
-// an owner: all copies at another site of the in-sync set are among them.
-func (v *View) Lossless(owner meta.DiskID, replied []meta.DiskID) bool {
-	return slices.ContainsFunc(v.InSync, func(site meta.SiteID) bool {
-		copies := slices.DeleteFunc(slices.Clone(v.Replicas), func(m meta.Replica) bool { return m.Site != site })
-		return len(copies) > 0 && !slices.ContainsFunc(copies, func(m meta.Replica) bool { return m.Disk == owner || !slices.Contains(replied, m.Disk) })
-	})
 }

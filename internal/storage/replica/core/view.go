@@ -47,8 +47,11 @@ type View struct {
 	Choices    []meta.DiskID // for the complete copy at this site, the chosen one first; none if it should have none
 	InSync     []meta.SiteID
 	Protection meta.Protection
-	Session    uint64 // number of this disk's latest renewal
-	BaseHere   bool   // the record of the volume's base is in the same group
+	Promises   bool               // the group has meta.LevelPromises
+	Together   []scstore.VolumeID // the volumes of its VM, if they are sealed at common moments
+	AtMoment   bool               // their heads are such a moment
+	Session    uint64             // number of this disk's latest renewal
+	BaseHere   bool               // the record of the volume's base is in the same group
 	Clones     int
 	Releasable bool // the log would release this disk from a copy that no placement wants here
 }
@@ -65,6 +68,8 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Forks, v.Pins, v.Tethers, v.Clones = st.Forks(id), st.Pins(id), st.Tethers(id), st.Clones(id)
 	v.Placement, v.InSync = st.PlacementOf(id)
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
+	v.Promises, v.Together = st.Level() >= meta.LevelPromises, st.SealedTogether(id)
+	v.AtMoment = len(v.Together) > 0 && st.AtMoment(id)
 	v.Start = v.StartOf(v.Tenure.Fence)
 	_, v.BaseHere = st.Get(v.Record.Base)
 	placed := slices.Contains(v.Placement.Sites, self.Site)
@@ -82,6 +87,10 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 
 // Current is Self.IsCurrent for the state of this view.
 func (v *View) Current() bool { return v.Reported>>32 == v.Boot }
+
+// MomentDue reports whether the owner has to record a moment even if nothing is written: a volume of the VM was sealed
+// alone, or the VM has got another volume or placement.
+func (v *View) MomentDue() bool { return len(v.Together) > 0 && !v.AtMoment && v.Owns() }
 
 // StartOf returns the position at which a fence begins, zero for a volume of which nothing was
 // committed.

@@ -40,6 +40,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/verdict"
 	"scstore/propagate/quicnet"
 )
 
@@ -151,8 +152,8 @@ type Options struct {
 	// Lag returns how old the oldest write after a position was, a while ago, if this host knows.
 	Lag       func(id scstore.VolumeID, at scstore.Position, ago time.Duration) (time.Duration, bool)
 	TakenOver func(context.Context, scstore.VolumeID, meta.GroupID) // is told of a takeover by this host
-	// Successor chooses the host for a takeover among those with the newest copy.
-	Successor func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID, prefer meta.DiskID) (meta.DiskID, error)
+	// Successors ranks those of some hosts that may take a volume over: see verdict.Subject.
+	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
 }
 
 // Mover holds the hand-offs from and to this host. It is safe for concurrent use.

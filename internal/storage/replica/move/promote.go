@@ -63,8 +63,7 @@ type promotion struct {
 	stuck  bool          // the owner lacks blocks that no host has any more
 	others []meta.DiskID // the hosts to ask, without this one
 
-	holders []meta.DiskID // of the position from which it continues
-	settled bool          // the log has the reports of all hosts that replied
+	settled bool // the log has the reports of all hosts that replied
 
 	mu      sync.Mutex
 	answers map[meta.DiskID]message.Holds
@@ -328,7 +327,7 @@ func (p *promotion) choose(ctx context.Context, to meta.DiskID, report *PromoteR
 	if err != nil {
 		return err
 	}
-	report.To, report.Position, report.Head, p.holders = to, c.At, c.Record.Head, c.Disks
+	report.To, report.Position, report.Head = to, c.At, c.Record.Head
 	report.Anew = c.At == scstore.Position{}
 	if to == "" {
 		report.To = c.Disks[0]

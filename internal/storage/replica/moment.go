@@ -1,0 +1,153 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+)
+
+// The volumes of a VM with mode async are sealed together, so that a successor finds them as they were at one moment.
+// The guest is not paused for that. Each seal holds back the writes to its volume for the instant in which it sets its
+// mark, as always, but no seal lets go before all have got that far.
+
+// errNoMoment says that the seals have not met at one point. The next attempt follows soon.
+var errNoMoment = errors.New("a volume was written while the others were sealed")
+
+// moment seals the volumes of one VM. It has their tokens of sealing.
+type moment struct {
+	set       *Set
+	members   []*Replica // ascending
+	unwritten []*Replica // those that need no new epoch
+	arrived   sync.WaitGroup
+	missed    atomic.Bool
+}
+
+// sealMoment seals some volumes together in the background, unless one of them is busy. It returns false if this host
+// does not write all of them.
+func (s *Set) sealMoment(ids []scstore.VolumeID) bool {
+	m := &moment{set: s}
+	var all []*Replica
+	for _, id := range ids {
+		r, ok := s.lookup(id)
+		if !ok || !r.writes() {
+			return false
+		}
+		all = append(all, r)
+	}
+	for _, r := range all {
+		if !r.mayJoinMoment() || !r.trySealing() {
+			m.release()
+			return true
+		}
+		m.members = append(m.members, r)
+	}
+	if !s.take(s.sealers, m.run) {
+		m.release()
+	}
+	return true
+}
+
+func (m *moment) release() {
+	for _, r := range m.members {
+		r.unlockSealing()
+	}
+}
+
+func (m *moment) run(ctx context.Context) {
+	ops, err := m.seal(ctx)
+	if err != nil && !errors.Is(err, errNoMoment) && ctx.Err() == nil {
+		m.set.log.Warn("the disks of a VM can't be sealed together", "volume", m.members[0].id, "err", err)
+	}
+	for _, r := range m.members {
+		r.mu.Lock()
+		r.sealed = m.set.now()
+		r.mu.Unlock()
+	}
+	// A seal of one volume may get between this and the log. The log then refuses the moment, and another one follows.
+	m.release()
+	if err == nil {
+		m.set.proposer.Propose(fmt.Sprint("moment", ops[len(ops)-1]), m.members[0].groupID(), meta.Batch{Ops: ops})
+	}
+	m.set.wakeUp()
+}
+
+// seal seals the volumes that were written, and returns the operations that commit them and record the moment.
+func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
+	var written []*Replica
+	for _, r := range m.members {
+		if r.hasOpenEpoch() {
+			written = append(written, r)
+		} else {
+			m.unwritten = append(m.unwritten, r)
+		}
+	}
+	errs := make([]error, len(written))
+	m.arrived.Add(len(written))
+	var seals sync.WaitGroup
+	for i, r := range written {
+		seals.Go(func() { errs[i] = m.sealOne(ctx, r) })
+	}
+	if m.arrived.Wait(); slices.ContainsFunc(m.unwritten, (*Replica).hasOpenEpoch) { // else they had none at the meeting either
+		m.missed.Store(true)
+	}
+	if seals.Wait(); m.missed.Load() {
+		errs = append(errs, errNoMoment)
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	return m.operations()
+}
+
+// sealOne seals one volume. Its mark waits for the other seals.
+func (m *moment) sealOne(ctx context.Context, r *Replica) error {
+	met := false
+	_, _, err := r.sealLocked(ctx, sealing{always: true, meet: func() {
+		if met { // the seal is repeated, with later writes
+			m.missed.Store(true)
+			return
+		}
+		met = true
+		m.arrived.Done()
+		m.arrived.Wait()
+	}})
+	if !met {
+		m.arrived.Done()
+	}
+	return err
+}
+
+func (m *moment) operations() (ops []meta.Op, err error) {
+	var record meta.SealMoment
+	for _, r := range m.members {
+		r.mu.Lock()
+		if !r.acknowledges() || r.unsaved {
+			err = errNoMoment
+		}
+		ops = append(ops, r.facts.Commits(r.id)...)
+		record.Volumes = append(record.Volumes, meta.Sealed{ID: r.id, Fence: r.facts.Fence, Position: r.facts.Head})
+		r.mu.Unlock()
+	}
+	return append(ops, record), err
+}
+
+// hasOpenEpoch reports whether the owner's head lacks a write, or the volume needs its first position.
+func (r *Replica) hasOpenEpoch() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.device != nil && r.device.written.Load() != 0 || r.nameless()
+}
+
+// mayJoinMoment reports whether a volume can be sealed with the others now.
+func (r *Replica) mayJoinMoment() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.role() == core.Owner && r.device != nil && len(r.facts.Pending) < maxPending
+}
