@@ -66,6 +66,9 @@ type DecidedMove = api.DecidedMove
 // Decision says that VMs have moved or are moving, and why.
 type Decision = api.Decision
 
+// Default is the placement that the volumes in a folder and below it inherit, unless they have their own.
+type Default = api.Default
+
 // Demand is the traffic of a VM, both ways, with the clients at a site or with another VM.
 type Demand = api.Demand
 
@@ -137,6 +140,9 @@ type HostNotice = api.HostNotice
 // HostRemoval is what a removal affected, or would affect.
 type HostRemoval = api.HostRemoval
 
+// IfLost has the verdicts on the loss of the owner of a volume or a VM.
+type IfLost = api.IfLost
+
 // Job is a long piece of work of a host: an import, an export, a snapshot, a rollback, a move, a
 // promote, a migration, an evacuation, a departure, an applied plan, doctor or gc.
 type Job = api.Job
@@ -161,6 +167,12 @@ type List = api.List
 
 // Login is a request for a token.
 type Login = api.Login
+
+// Maintain is a request to suspend takeovers from a host.
+type Maintain = api.Maintain
+
+// Maintenance is a time in which no other host takes over the volumes and VMs of a host.
+type Maintenance = api.Maintenance
 
 // Map is the state of a lazy copy, as reported by its host.
 type Map = api.Map
@@ -290,6 +302,9 @@ type Route = api.Route
 // Routing says where the packets go that are not for a network's own subnet.
 type Routing = api.Routing
 
+// Safety says how the volumes and VMs that the caller may see stand against losses.
+type Safety = api.Safety
+
 // Schedule is the plan for the VMs.
 type Schedule = api.Schedule
 
@@ -302,6 +317,9 @@ type Scrub = api.Scrub
 // SetDNS is a request for the name servers of a network's guests.
 type SetDNS = api.SetDNS
 
+// SetDefault is a request to set the placement that the volumes in a folder inherit.
+type SetDefault = api.SetDefault
+
 // SetGateway is a request to switch the NAT gateway of a network.
 type SetGateway = api.SetGateway
 
@@ -313,6 +331,9 @@ type SetProject = api.SetProject
 
 // SetRule is a request to add or remove a firewall rule.
 type SetRule = api.SetRule
+
+// Shortfall is a volume or a VM for which a loss would be worse than its placement promises.
+type Shortfall = api.Shortfall
 
 // Site is a failure domain.
 type Site = api.Site
@@ -393,6 +414,10 @@ type VMSnapshot = api.VMSnapshot
 
 // VMUsage is the resource usage of a VM during the last second.
 type VMUsage = api.VMUsage
+
+// Verdict says what happens to a volume or a VM if a host or a site is lost now. A takeover acts on the same answer.
+// Hosts that do not answer count as lost too.
+type Verdict = api.Verdict
 
 // Volume describes a volume or an image.
 type Volume = api.Volume

@@ -65,6 +65,13 @@ groups:
         annotations:
           summary: "Flushes of {{ $labels.volume }} do not wait for all its sites"
           description: See scstore volume info.
+      - alert: ScstorePlacementNotKept
+        expr: max(scstore_protection_shortfalls) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} volumes or VMs are not as safe as their placements say"
+          description: scstore doctor names each, and scstore status the first.
       - alert: ScstoreCopyLate
         expr: scstore_replica_lag_seconds > 60
         for: 5m

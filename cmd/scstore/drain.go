@@ -106,6 +106,9 @@ func (e *environ) leave(ctx context.Context, c *api.Client, host string, req api
 	for _, vm := range d.VMs {
 		e.warnAffinity(vm.Warnings)
 	}
+	for _, s := range d.Weakened {
+		e.message("warning: while the host is off, %s", s.Text)
+	}
 	if err := cmp.Or(e.print(d, func(w io.Writer) { printDeparted(w, d.VMs); printDependents(w, d.Dependents) }), d.Err()); err != nil {
 		return err
 	}

@@ -12,17 +12,12 @@ import (
 )
 
 func newPlacement(e *environ) *cobra.Command {
-	return group("placement", "which sites hold copies of a volume", newPlacementSet(e), newPlacementGet(e))
+	return group("placement", "which sites hold copies of a volume", newPlacementSet(e), newPlacementGet(e), newPlacementList(e), newPlacementUnset(e))
 }
 
-func newPlacementSet(e *environ) *cobra.Command {
-	p := api.Placement{}
-	var degrade, lease, maxLoss time.Duration
-	cmd := &cobra.Command{
-		Use:   "set VOL --replicas SITE,... [--mode async|sync|lazy] [--failover manual|auto]",
-		Short: "choose the sites that have copies of a volume",
-		Long: `Choose the sites that have copies of a volume, besides the owner's. The command returns
-when the sites have agreed; the copies follow. scstore placement get shows their progress.
+const placementSetHelp = `Choose the sites that have copies of a volume, besides the owner's: by name with --replicas,
+or by number with --copies, which counts the owner's too. The command returns when the sites
+have agreed; the copies follow. scstore placement get shows their progress.
 
   async  the copy follows the owner, a second or so behind it
   sync   a flush returns when the copy has it, a round trip later; a site that is down or
@@ -32,21 +27,41 @@ when the sites have agreed; the copies follow. scstore placement get shows their
 
 With --failover manual, a person replaces a lost owner by scstore volume promote. With auto,
 the owner needs a lease, and stalls without a majority of the sites. When its lease is over, a
-site that is in sync takes over, or one that lacks at most --max-loss. All disks of a VM
+host that is in sync takes over, or one that lacks at most --max-loss. All disks of a VM
 get such a placement together.
 
-To end the copies at other sites, name only the owner's site. A second host there, if there is
-one, then keeps a copy. A placement can be changed, but not removed.`,
-		Args: exactArgs("VOL"),
+If the volume moves to one of these sites, the site that it leaves keeps the copy. If you name
+only the owner's site, a second host there keeps it. --copies 1 ends all copies.
+
+A name that ends with a slash is a folder, and a slash alone is the whole cluster. That sets a
+default for all volumes below it that have no placement of their own, also for future ones.`
+
+func newPlacementSet(e *environ) *cobra.Command {
+	p := api.Placement{}
+	var degrade, lease, maxLoss time.Duration
+	dryRun := false
+	cmd := &cobra.Command{
+		Use:   "set (VOL | FOLDER/) (--replicas SITE,... | --copies N) [--mode async|sync|lazy] [--failover manual|auto]",
+		Short: "choose the sites that have copies of a volume, or of all in a folder",
+		Long:  placementSetHelp,
+		Args:  exactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(p.Sites) == 0 {
-				return usageError(cmd, "--replicas SITE,... is needed")
+			switch byNumber := cmd.Flags().Changed("copies"); {
+			case byNumber == (len(p.Sites) > 0):
+				return usageError(cmd, "either --replicas SITE,... or --copies N is needed")
+			case byNumber && p.CopyCount < 1:
+				return usageError(cmd, "--copies counts the owner's copy too, so it is at least 1")
+			case dryRun && !isFolder(args[0]):
+				return usageError(cmd, "--dry-run is for the default of a folder")
 			}
 			for i, site := range p.Sites {
 				p.Sites[i] = strings.TrimSpace(site)
 			}
 			p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs = degrade.Milliseconds(), lease.Milliseconds(), maxLoss.Milliseconds()
 			return e.withClient(func(c *api.Client) error {
+				if isFolder(args[0]) {
+					return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], Placement: &p, DryRun: dryRun})
+				}
 				set, err := c.SetPlacement(cmd.Context(), args[0], p)
 				if err != nil {
 					return err
@@ -59,6 +74,8 @@ one, then keeps a copy. A placement can be changed, but not removed.`,
 			})
 		},
 	}
+	cmd.Flags().IntVar(&p.CopyCount, "copies", 0, "how many sites have a copy, the owner's included; scstore chooses them")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: only say how many volumes would change")
 	cmd.Flags().StringSliceVar(&p.Sites, "replicas", nil, "the sites that have copies, separated by commas")
 	cmd.Flags().StringVar(&p.Mode, "mode", "async", "how copies follow: async, sync, lazy")
 	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "who takes over when the owner is gone: manual, auto")
@@ -70,10 +87,13 @@ one, then keeps a copy. A placement can be changed, but not removed.`,
 
 func newPlacementGet(e *environ) *cobra.Command {
 	return &cobra.Command{
-		Use:   "get VOL",
+		Use:   "get (VOL | FOLDER/)",
 		Short: "show the copies of a volume and their state",
 		Args:  exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if isFolder(args[0]) {
+				return e.showDefault(cmd.Context(), c, args[0])
+			}
 			p, err := c.Placement(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -95,10 +115,20 @@ func newPlacementGet(e *environ) *cobra.Command {
 
 // placementText describes a policy in one line.
 func placementText(p api.Placement) string {
-	if len(p.Sites) == 0 {
-		return "no copies except the owner's"
+	from := map[bool]string{true: "; inherited from a folder"}[p.Inherited]
+	where := "copies at " + strings.Join(p.Sites, ", ")
+	switch {
+	case len(p.Sites) == 0 && p.CopyCount < 2:
+		return "no copies except the owner's" + from
+	case len(p.Sites) == 0:
+		where = fmt.Sprint(p.CopyCount, " copies")
+	case p.FormerSite != "":
+		where += " and at its former site " + p.FormerSite
 	}
-	parts := []string{"copies at " + strings.Join(p.Sites, ", "), p.Mode, "failover " + p.Failover}
+	if len(p.Sites) > 0 && p.CopyCount > 0 {
+		where = fmt.Sprintf("%d copies: the owner's, and %s", p.CopyCount, where)
+	}
+	parts := []string{where, p.Mode, "failover " + p.Failover}
 	if p.DegradeAfterMs == api.Never {
 		parts = append(parts, "never degrades")
 	}
@@ -110,5 +140,5 @@ func placementText(p api.Placement) string {
 			parts = append(parts, fmt.Sprintf("%s %s", t.name, milliseconds(t.ms)))
 		}
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(parts, ", ") + from
 }

@@ -59,7 +59,7 @@ func newSiteRemove(e *environ) *cobra.Command {
 }
 
 func newHost(e *environ) *cobra.Command {
-	return group("host", "the hosts of the cluster", newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostRemove(e))
+	return group("host", "the hosts of the cluster", newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostMaintain(e), newHostRemove(e))
 }
 
 func newHostList(e *environ) *cobra.Command {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"scstore"
 	"scstore/internal/api"
 )
 
@@ -16,12 +18,13 @@ import (
 type state struct {
 	api.Status
 	Cluster api.Cluster `json:"cluster"`
+	Safety  *api.Safety `json:"safety,omitempty"` // nil from a host of an earlier release
 }
 
 func newStatus(e *environ) *cobra.Command {
-	wait, watch := false, false
+	wait, watch, ifLost := false, false, ""
 	cmd := &cobra.Command{
-		Use:   "status [--wait [--timeout 1m] | --watch]",
+		Use:   "status [--wait [--timeout 1m] | --watch | --if-lost SITE[/HOST]]",
 		Short: "show the state of the host and its cluster",
 		Long: `Show the state of the host, and of its cluster as the host sees it.
 
@@ -32,11 +35,16 @@ problem. It waits for a minute, or for --timeout; then the exit code names the c
 the host does not answer; 17, too few hosts do; 8, it is being admitted.
 
 --watch shows the state every second until it is stopped; without a terminal it prints a
-line each time.`,
+line each time.
+
+--if-lost lists what would happen to each volume and VM if a site or a host were lost now.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if wait && watch {
 				return usageError(cmd, "--wait and --watch exclude each other")
+			}
+			if cmd.Flags().Changed("if-lost") && (wait || watch || ifLost == "") {
+				return usageError(cmd, "--if-lost needs a site or a host, and excludes --wait and --watch")
 			}
 			timeout := defaultWait
 			if cmd.Flags().Changed("timeout") {
@@ -44,6 +52,8 @@ line each time.`,
 			}
 			return e.withClient(func(c *api.Client) error {
 				switch {
+				case ifLost != "":
+					return e.whatIf(cmd.Context(), c, ifLost)
 				case watch:
 					return e.watch(cmd.Context(), c)
 				case wait:
@@ -59,6 +69,7 @@ line each time.`,
 	}
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the host and its cluster can be used")
 	cmd.Flags().BoolVar(&watch, "watch", false, "show it every second")
+	cmd.Flags().StringVar(&ifLost, "if-lost", "", "show what the loss of this site or host would do")
 	return cmd
 }
 
@@ -72,7 +83,11 @@ func getState(ctx context.Context, c *api.Client) (state, error) {
 	if err != nil {
 		return state{}, err
 	}
-	return state{Status: s, Cluster: cluster}, nil
+	safety, err := c.Safety(ctx)
+	if errors.Is(err, scstore.ErrNotFound) || errors.Is(err, scstore.ErrVersion) {
+		return state{Status: s, Cluster: cluster}, nil
+	}
+	return state{Status: s, Cluster: cluster, Safety: &safety}, err
 }
 
 // printState prints the result of status.
@@ -81,6 +96,7 @@ func (e *environ) printState(s state) error {
 		printProblem(w, s)
 		printStatus(w, s.Status)
 		printCluster(w, s.Cluster)
+		printSafety(w, s.Safety)
 		printDrains(w, s.Drains)
 	})
 }
@@ -145,7 +161,7 @@ func printCluster(w io.Writer, c api.Cluster) {
 	line("majority", "%s", majority)
 	switch s := c.Survives; {
 	case len(s.Sites) > 0 && len(s.Not) == 0:
-		line("survives", "the loss of any one site")
+		line("survives", "the loss of any one site, with a majority of the voters")
 	case len(s.Sites) > 0:
 		line("survives", "the loss of %s, not of %s; %s", strings.Join(s.Sites, " or "), strings.Join(s.Not, " or "), s.Advice)
 	case s.Advice != "":
@@ -153,7 +169,7 @@ func printCluster(w io.Writer, c api.Cluster) {
 	}
 	switch s := c.Survives; {
 	case len(s.Hosts) > 0 && len(s.NotHosts) == 0:
-		line("survives", "the loss of any one host")
+		line("survives", "the loss of any one host, with a majority of the voters")
 	case len(s.Hosts) > 0:
 		line("survives", "the loss of any one host but %s; %s", strings.Join(s.NotHosts, " or "), s.HostAdvice)
 	case s.HostAdvice != "":

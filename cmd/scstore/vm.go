@@ -71,6 +71,7 @@ func printVM(w io.Writer, vm api.VM) {
 	some("problem", vm.Detail)
 	some("at its next start", vm.Pending...)
 	line("host", "%s", orDash(vm.Host))
+	printIfLost(line, vm.IfLost)
 	line("cpus", "%d, %s", vm.CPUs, vm.CPUModel)
 	line("memory", "%s", humanSize(vm.MemoryBytes))
 	if vm.Firmware != "" { // hosts of release 0.1 have no settings

@@ -40,6 +40,7 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		line("only copy", "%s only at %s%s", humanSize(w.OnlyBytes), owner, since)
 	}
 	printProtection(line, w.Protection)
+	printIfLost(line, w.IfLost)
 	if w.Unknown != "" {
 		line("unknown", "%s", w.Unknown)
 	}

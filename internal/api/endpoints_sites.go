@@ -116,6 +116,9 @@ var setPlacement = declare(op[namedWith[Placement], Placement]{
 		return s.SetPlacement(ctx, in.Name, in.Body)
 	},
 	audit: func(in namedWith[Placement], v Placement) Change {
+		if len(v.Sites) == 0 {
+			return changed(KindVolume, in.Name, "has no copy but the owner's")
+		}
 		return changed(KindVolume, in.Name, "has its copies at the sites "+commas(v.Sites), "sites", commas(v.Sites), "mode", v.Mode)
 	},
 })

@@ -20,6 +20,7 @@ type memory struct {
 	api.VMService // nil: the tests of the host have real ones
 	api.Accounts  // nil, too
 	api.Scheduling
+	api.Protecting
 	api.Outside  // as well
 	api.AuditLog // nil: those that need events have their own
 

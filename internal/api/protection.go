@@ -15,7 +15,7 @@ const Never = -1
 type Protection struct {
 	InSync   []string   `json:"in_sync"`         // sites that have every flushed write
 	Since    *time.Time `json:"since,omitempty"` // of the last change of InSync
-	Lossless bool       `json:"lossless"`        // a site besides the owner's is among them
+	Lossless bool       `json:"lossless"`        // a host that answers at another site has them
 	// Manual says why a person would have to promote the volume; empty: another host takes over.
 	Manual   string    `json:"manual,omitempty"`
 	Takeover *Takeover `json:"takeover,omitempty"` // the last one

@@ -174,6 +174,8 @@ type DrainReport struct {
 	TotalMs        float64     `json:"total_ms"`
 
 	Dependents []Dependent `json:"dependents,omitempty"` // all that still depends on the host, or would
+	// Weakened has the placements of other hosts' volumes and VMs that do not hold while the host is off.
+	Weakened []Shortfall `json:"weakened,omitempty"`
 }
 
 // DrainedVM is what became of one VM.

@@ -15,6 +15,7 @@ type Service interface {
 	Content
 	Health
 	Sites
+	Protecting
 	Mounts
 	Networks
 	Outside

@@ -121,6 +121,12 @@ type Placement struct {
 	Sites    []string `json:"sites"`    // with a copy
 	Mode     string   `json:"mode"`     // async, lazy, sync
 	Failover string   `json:"failover"` // manual, auto
+	// CopyCount asks for that many copies, the owner's included, at sites that scstore chooses. A request has it in
+	// place of Sites; if it names sites, these count.
+	CopyCount int `json:"copy_count,omitempty"`
+	// FormerSite keeps a copy too, because the volume has left it for one of Sites. Requests do not set it.
+	FormerSite string `json:"former_site,omitempty"`
+	Inherited  bool   `json:"inherited,omitempty"` // from a folder; requests do not set it
 	// With mode sync: after how long a site that lacks an epoch leaves the in-sync set. 0: 5 s; or Never.
 	DegradeAfterMs int64 `json:"degrade_after_ms,omitempty"`
 	// With failover auto: the owner's lease, 0 for 20 s; and the span of flushed writes that a takeover may lose.
@@ -179,6 +185,7 @@ type Where struct {
 	Tether     *Tether          `json:"tether,omitempty"`
 	Branches   []string         `json:"branches,omitempty"` // NAME@diverged-FENCE
 	Protection *Protection      `json:"protection,omitempty"`
+	IfLost     *IfLost          `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
 	// Depends lists the data that hosts lack, and which hosts have them.
 	Depends []Dependency `json:"depends,omitempty"`
 	// CanSwitchOff says for each site with a copy whether it can be switched off now

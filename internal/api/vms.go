@@ -130,6 +130,7 @@ type VM struct {
 	VMSettings
 
 	// Lists leave these out.
+	IfLost        *IfLost             `json:"if_lost,omitempty"`
 	Snapshots     []string            `json:"snapshots,omitempty"`
 	SnapshotDisks map[string][]VMDisk `json:"snapshot_disks,omitzero"` // of each; also those that were detached since
 	Pending       []string            `json:"pending,omitempty"`       // changed parts that take effect at its next start

@@ -86,6 +86,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 		h.background(h.Autostart)
 		h.background(h.CompletePlacements)
 		h.background(h.rescue)
+		h.background(h.steward.Serve)
 	}
 	return nil
 }

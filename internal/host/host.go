@@ -40,6 +40,7 @@ import (
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/folder"
 	"scstore/internal/storage/mount"
+	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/scrub"
 	"scstore/internal/storage/volumes"
@@ -66,6 +67,7 @@ type Host struct {
 	replicas *replica.Set // nil until it is open
 	placer   *placement.Placer
 	finder   *dependents.Finder
+	steward  *protection.Steward
 	jobList  *job.Registry
 	lost     health.Losses
 
@@ -86,6 +88,7 @@ type Host struct {
 	*networks
 	network.Outside
 	*condition
+	protecting
 	*members.Members
 	*mount.Point
 	*peers.Hosts
@@ -138,7 +141,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, errors.Join(err, h.Close())
 	}
 	h.scheduling, h.condition = h.openScheduler(told), h.openHealth()
-	h.registry.MustRegister(h.Collector())
+	h.registry.MustRegister(append(h.Surveyor.Metrics(), h.Collector())...)
 	h.background(h.tellOfHost)
 	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })

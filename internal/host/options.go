@@ -92,6 +92,7 @@ type Options struct {
 	apiTLS, nbdTLS   api.Addr // zero: none
 	openStack        api.Addr
 	access           socketAccess
+	awayAfter        time.Duration  // see protection.Options
 	hypervisor       vmm.Hypervisor // runs the virtual machines; nil: QEMU
 }
 

@@ -36,9 +36,11 @@ import (
 // that are made after them through h.
 func (h *Host) openServices() {
 	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
+	protector := h.openProtection()
+	h.protecting, h.steward = protector.Calls, protector.Steward
 	h.Volumes = volumes.New(volumes.Options{
 		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
-		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
+		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Protection: protector, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
 	})
 	h.Resolver.Volumes = h.Names
 	h.machines = h.openMachines()
@@ -134,7 +136,7 @@ func (h *Host) openHealth() *condition {
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.guestFindings, Prices: func() []api.Finding { return h.PriceFindings() },
 		Alerts: func() []api.Finding { return slices.Concat(h.NoticeFindings(), h.o.Settings()) }, Losses: &h.lost, Logger: h.log,
-		Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
+		Shortfalls: h.Surveyor.Findings, Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }
 

@@ -97,6 +97,7 @@ func (s redactor) result(v any) (known bool) {
 		}
 		keep(s, &v.Disks, func(d api.VMDisk) bool { return d.Volume == "" || s.Sees(d.Volume) })
 		s.snapshots(v)
+		s.ifLost(v.IfLost)
 		keep(s, &v.Nets, func(n api.VMNet) bool { return s.SeesNetwork(n.Network) })
 	case *[]api.VMUsage:
 		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
@@ -118,7 +119,7 @@ func (s redactor) result(v any) (known bool) {
 			s.outcome(v.Result)
 		}
 	default:
-		return s.scheduled(v)
+		return s.scheduled(v) || s.protecting(v)
 	}
 	return true
 }
@@ -153,6 +154,7 @@ func (s redactor) volume(v *api.Volume) {
 		keep(s, &v.Snapshots[i].Clones, s.Sees)
 	}
 	if w := v.Where; w != nil {
+		s.ifLost(w.IfLost)
 		keep(s, &w.Depends, func(d api.Dependency) bool { return s.Sees(d.Volume) })
 		for i := range w.CanSwitchOff {
 			w.CanSwitchOff[i].Reason = s.text(w.CanSwitchOff[i].Reason)
@@ -167,7 +169,11 @@ func places(c *api.Cluster) api.Cluster {
 		out.Sites = append(out.Sites, api.Site{Name: site.Name, ID: site.ID, Hosts: site.Hosts})
 	}
 	for _, h := range c.Hosts {
-		out.Hosts = append(out.Hosts, api.Peer{Name: h.Name, ID: h.ID, Site: h.Site, State: h.State, Here: h.Here, Reachable: h.Reachable, RTTMs: h.RTTMs})
+		shown := api.Peer{Name: h.Name, ID: h.ID, Site: h.Site, State: h.State, Here: h.Here, Reachable: h.Reachable, RTTMs: h.RTTMs}
+		if h.LastError != "" { // the error itself has addresses
+			shown.LastError = "it does not answer"
+		}
+		out.Hosts = append(out.Hosts, shown)
 	}
 	return out
 }
@@ -180,7 +186,7 @@ func (s redactor) event(e *api.Event) (seen bool) {
 	switch e.Kind {
 	case api.EventGap:
 		e.Text, seen = "events may be missing here", true
-	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventVM, api.EventJob, api.EventCloud:
+	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventVM, api.EventJob, api.EventCloud, api.EventAlert:
 		seen = s.Sees(e.Subject)
 	case api.EventNetwork, api.EventPort:
 		network, _, _ := strings.Cut(e.Subject, "/")

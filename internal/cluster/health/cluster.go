@@ -158,7 +158,7 @@ func (h *Health) problem(st cluster.Status) string {
 	for _, f := range h.o.Store.checkSpace() {
 		list = append(list, f.Message)
 	}
-	for _, f := range slices.Concat(h.o.Alerts(), h.o.Prices()) {
+	for _, f := range slices.Concat(h.o.Shortfalls(), h.o.Alerts(), h.o.Prices()) {
 		if f.Severity != api.SeverityInfo {
 			list = append(list, f.Message)
 		}

@@ -47,20 +47,21 @@ type Doubt struct {
 
 // Options are the options of New.
 type Options struct {
-	About     api.Status // the fields that never change
-	Conns     func() int // connections of guests
-	Entrances []Entrance
-	Store     Store
-	Cluster   Cluster
-	Volumes   Volumes
-	Machines  func(context.Context) []api.Finding
-	Prices    func() []api.Finding
-	Alerts    func() []api.Finding       // about notices of a provider and about the settings; each is an event too
-	Traffic   func() []api.VolumeTraffic // by ids, in any order
-	NameOf    func(id string) string     // of a volume, or else the id
-	Drains    func(context.Context) []api.Drain
-	Losses    *Losses
-	Logger    *slog.Logger
+	About      api.Status // the fields that never change
+	Conns      func() int // connections of guests
+	Entrances  []Entrance
+	Store      Store
+	Cluster    Cluster
+	Volumes    Volumes
+	Machines   func(context.Context) []api.Finding
+	Prices     func() []api.Finding
+	Alerts     func() []api.Finding       // about notices of a provider and about the settings; each is an event too
+	Shortfalls func() []api.Finding       // the placements that do not hold
+	Traffic    func() []api.VolumeTraffic // by ids, in any order
+	NameOf     func(id string) string     // of a volume, or else the id
+	Drains     func(context.Context) []api.Drain
+	Losses     *Losses
+	Logger     *slog.Logger
 }
 
 // Health carries out the API's calls about the state of a host.
@@ -144,7 +145,7 @@ func (h *Health) check(st cluster.Status) (findings []api.Finding) {
 	for _, problem := range h.o.Volumes.Problems() {
 		findings = append(findings, api.Finding{Severity: api.SeverityWarning, Subject: "cluster", Message: problem, Hint: "see scstore volume info"})
 	}
-	return findings
+	return append(findings, h.o.Shortfalls()...)
 }
 
 func (d Doubt) finding() api.Finding {

@@ -330,23 +330,31 @@ func Matters(x meta.Exposure) bool {
 	return x.LastCopy && slices.Contains([]meta.RootKind{meta.RootHead, meta.RootSnapshot, meta.RootClone, meta.RootTether}, x.Root.Kind)
 }
 
-// addSync adds a volume whose flushes wait for the host: until another host of its site has the copy, or for ever if
-// there is none and the placement never degrades.
+// addSync adds a volume whose flushes wait for the host, or that the host would take over: until another host of its
+// site has that part, or for ever if there is none and the placement never degrades.
 func (q *query) addSync(s *meta.State, r meta.Record) {
 	site := q.hosts[q.host].Site
-	if _, inSync := s.PlacementOf(r.ID); r.Holder == q.host || !slices.Contains(inSync, site) {
+	p, inSync := s.PlacementOf(r.ID)
+	earlier := s.Level() < meta.LevelPromises
+	if r.Holder == q.host || !p.Protects() || earlier && !slices.Contains(inSync, site) || q.hosts[r.Holder].Site == site && len(p.Sites) > 1 {
 		return
+	}
+	serves := func(copy meta.Replica) bool {
+		if earlier { // the log does not say for which host of a site flushes wait
+			return copy.Disk == r.Holder || copy.Complete != scstore.Position{} || copy.Disk == q.host
+		}
+		return copy.Synced || p.Mode != meta.ModeSync && copy.WithinMs > 0
 	}
 	here, replaced := false, false
 	for _, copy := range s.Replicas(r.ID) {
-		here = here || copy.Disk == q.host
-		replaced = replaced || copy.Site == site && !slices.Contains(q.gone, copy.Disk) && (copy.Disk == r.Holder || copy.Complete != scstore.Position{})
+		here = here || copy.Disk == q.host && serves(copy)
+		replaced = replaced || copy.Site == site && !slices.Contains(q.gone, copy.Disk) && serves(copy)
 	}
 	switch {
 	case !here || replaced:
-	case q.other(func(h meta.Host) bool { return h.Site == site && !h.Witness }):
+	case q.other(func(h meta.Host) bool { return h.Site == site && !h.Witness && h.Disk != r.Holder }):
 		q.add(api.DependsSync, "", r.ID, s.Group())
-	case s.ProtectionOf(r.ID).DegradeMs == 0:
+	case p.Mode == meta.ModeSync && s.ProtectionOf(r.ID).DegradeMs == 0:
 		d := q.add(api.DependsSync, "", r.ID, s.Group())
 		d.Stuck, d.Why, d.Hint = true, "its site has no other host", "change its placement with scstore placement set"
 	}

@@ -24,6 +24,9 @@ func (m *Manager) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (
 			return api.VM{}, err
 		}
 		m.Logger.Info("virtual machine changed", "vm", name)
+		if err := c.protect(ctx); err != nil {
+			return api.VM{}, err
+		}
 		return m.VM(ctx, name)
 	}, func(there api.VMHost) (api.VM, error) { return there.ChangeVM(ctx, name, req) })
 }
@@ -247,7 +250,7 @@ func (c *changing) record(ctx context.Context) error {
 	err := c.propose(ctx, c.group, meta.ChangeVM{VM: c.vm})
 	c.recorded = err == nil || errors.Is(err, scstore.ErrIndeterminate)
 	if err == nil {
-		err = c.inheritPlacement(ctx, &c.vm, c.group)
+		err = c.inheritPlacement(ctx)
 	}
 	for _, card := range c.leaving {
 		if err == nil {

@@ -46,6 +46,9 @@ func (m *Manager) CreateVM(ctx context.Context, req api.CreateVM) (out api.VM, e
 		return api.VM{Name: req.Name, State: api.VMStopped, Restart: restarts[vm.vm.Restart], CPUs: int(vm.vm.CPUs), CPUModel: vm.vm.CPUModel, MemoryBytes: vm.vm.MemoryBytes, VMSettings: m.settingsOf(&vm.vm)}, nil
 	}
 	m.Logger.Info("virtual machine created", "vm", req.Name)
+	if err := vm.protect(retry.Ensure(ctx)); err != nil {
+		return api.VM{}, fmt.Errorf("create virtual machine %q: %w", req.Name, err)
+	}
 	return m.VM(ctx, req.Name)
 }
 
@@ -182,7 +185,7 @@ func (m *making) record(ctx context.Context, source origin) error {
 	if err != nil {
 		return err
 	}
-	return m.inheritPlacement(ctx, &m.vm, m.group)
+	return m.inheritPlacement(ctx)
 }
 
 // define checks the request, and makes the record without the disks. Errors: ErrInvalid,

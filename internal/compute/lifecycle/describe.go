@@ -40,7 +40,7 @@ func (m *Manager) VMs(ctx context.Context) ([]api.VM, error) {
 		return nil, fmt.Errorf("list virtual machines: %w", err)
 	}
 	for i := range out { // a host with one VM was asked for all about it
-		out[i].Pending, out[i].Guest, out[i].WaitedMs = nil, nil, 0
+		out[i].Pending, out[i].Guest, out[i].WaitedMs, out[i].IfLost = nil, nil, 0, nil
 	}
 	return out, nil
 }
@@ -56,6 +56,7 @@ func (m *Manager) VM(ctx context.Context, name string) (api.VM, error) {
 		return api.VM{}, err
 	}
 	out := list[0]
+	out.IfLost = m.Volumes.IfLost(ctx, vm.Disks[0].Volume, vm.group)
 	if m.addSnapshots(&vm, &out); m.here(&vm) && out.State == api.VMRunning {
 		m.addDetails(ctx, &vm, &out)
 	}

@@ -23,9 +23,10 @@ const variablesSuffix = ".uefi"
 type draft struct {
 	*Manager
 	vm       meta.VM
-	group    meta.GroupID // 0 before its first disk
-	made     []string     // volumes
-	attached []string     // networks with a new port for it
+	group    meta.GroupID       // 0 before its first disk
+	made     []string           // volumes
+	attached []string           // networks with a new port for it
+	unplaced []scstore.VolumeID // those of its volumes that had no sync placement before this command
 }
 
 // make creates a volume for the VM.

@@ -67,6 +67,11 @@ type Volumes interface {
 	Join(ctx context.Context, name string, g meta.GroupID) error
 	// PlaceCD adds the sites of a VM's placement to that of the image in its drive, unless that is zero.
 	PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
+	// Protect gives the VM of a volume the default placement of its folder, if it has no other. With mode sync it then
+	// waits until the copy has what was done to the VM. placed are volumes that have just got a placement.
+	Protect(ctx context.Context, id scstore.VolumeID, g meta.GroupID, placed ...scstore.VolumeID) error
+	// IfLost says what the loss of its host would do to the VM of a volume.
+	IfLost(ctx context.Context, id scstore.VolumeID, g meta.GroupID) *api.IfLost
 	// Takeover returns the report of a volume's last takeover, or nil.
 	Takeover(id scstore.VolumeID, g meta.GroupID) *api.Takeover
 }
@@ -95,6 +100,8 @@ type Disks interface {
 // Replicas hands volumes over to another host, all or none. *replica.Set does.
 type Replicas interface {
 	MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.HostID, o replica.MoveOptions, progress func(done, total int64)) (replica.MoveReport, error)
+	// AwaitArrival waits after a move until the new owner has all of those volumes that have mode sync.
+	AwaitArrival(ctx context.Context, ids []scstore.VolumeID, to meta.HostID) error
 	// Acquire makes this host hold a complete copy.
 	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
 	// Stalled reports whether the requests of a volume wait, because this host's lease is over.

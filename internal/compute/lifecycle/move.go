@@ -26,6 +26,9 @@ func (m *Manager) MigrateVM(ctx context.Context, name string, req api.Migrate, p
 	return atOwner(ctx, m, "migrate", name, false, func(ctx context.Context, vm *record) (api.Migration, error) {
 		move := &migration{Manager: m, vm: vm, req: req, progress: progress}
 		err := move.run(ctx)
+		if err == nil && !req.DryRun {
+			err = m.Replicas.AwaitArrival(ctx, vm.Volumes(), move.to)
+		}
 		return move.report, err
 	}, func(there api.VMHost) (api.Migration, error) { return there.MigrateVM(ctx, name, req, progress) })
 }
@@ -70,6 +73,7 @@ func (m *migration) run(ctx context.Context) error {
 	if err := m.plan(ctx, way); err != nil {
 		return err
 	}
+	m.keepPromise(ctx)
 	begun := time.Now()
 	switch err = m.sendCD(ctx); {
 	case err != nil:

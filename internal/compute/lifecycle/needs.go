@@ -16,12 +16,17 @@ import (
 // consensus/meta/needs.go says what a VM needs. This file keeps those parts together that no log entry does.
 
 // inheritPlacement gives the parts of a VM that have no placement that of the VM.
-func (r records) inheritPlacement(ctx context.Context, vm *meta.VM, g meta.GroupID) error {
+func (d *draft) inheritPlacement(ctx context.Context) error {
+	r, vm, g := d.records, &d.vm, d.group
 	var ops []meta.Op
 	var p meta.Placement
 	if err := r.Log.View(g, func(s *meta.State) {
 		ops = s.Inherited(vm)
 		p, _ = s.PlacementOf(vm.Disks[0].Volume)
+		d.unplaced = slices.DeleteFunc(vm.Volumes(), func(id scstore.VolumeID) bool {
+			own, _ := s.PlacementOf(id)
+			return own.Mode == meta.ModeSync
+		})
 	}); err != nil {
 		return err
 	}
@@ -31,6 +36,11 @@ func (r records) inheritPlacement(ctx context.Context, vm *meta.VM, g meta.Group
 		}
 	}
 	return r.Volumes.PlaceCD(ctx, vm.CD, p)
+}
+
+// protect is the last step of a command that has made or changed a VM: see Volumes.Protect.
+func (d *draft) protect(ctx context.Context) error {
+	return d.Volumes.Protect(ctx, d.vm.Disks[0].Volume, d.group, d.unplaced...)
 }
 
 // CompletePlacements gives the seeds and UEFI variables of this host's VMs the placement of their first disks.
@@ -103,6 +113,15 @@ func (p *processes) fetchCD(ctx context.Context, export string) error {
 		return scstore.Hint(fmt.Errorf("fetch the image in its CD drive: %w", err), "start a host that has it, or take it out with scstore vm set VM --cdrom none")
 	}
 	return nil
+}
+
+// keepPromise raises the level of a VM that has copies, if it can, so that the site which the VM leaves keeps one.
+func (m *migration) keepPromise(ctx context.Context) {
+	var p meta.Placement
+	_ = m.Log.View(m.vm.group, func(s *meta.State) { p, _ = s.PlacementOf(m.vm.Disks[0].Volume) }) // the log only fails when the host ends
+	if p.Copies() {
+		m.Log.TryRaise(ctx, m.vm.group, meta.LevelPromises)
+	}
 }
 
 // sendCD has the target fetch the image in the CD drive while the guest still runs here. A host of an earlier release

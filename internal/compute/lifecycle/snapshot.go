@@ -76,8 +76,9 @@ func (p *processes) snapshot(ctx context.Context, vm *record, req api.SnapshotVM
 		for _, name := range made {
 			err = errors.Join(err, p.Volumes.Remove(retry.Anew(ctx), name, false))
 		}
+		return out, err
 	}
-	return out, err
+	return out, p.Volumes.Protect(ctx, vm.Disks[0].Volume, vm.group)
 }
 
 // checkSnapshot returns the names of the volumes, if all of them can get a snapshot. Errors: ErrInvalid,

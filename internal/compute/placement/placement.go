@@ -59,7 +59,8 @@ type Query struct {
 	Lost         []meta.HostID // hosts that have not answered
 	OwnerAnswers bool          // the owner lacks data or is in doubt, and may take the volume from itself
 
-	alone bool // there is no choice, so the other VMs do not matter
+	unmeasured bool // no host is measured, so the memory that other VMs use does not matter
+	alone      bool // there is no choice, so no other VM matters
 }
 
 // Choice is the answer to a Query.

@@ -28,11 +28,11 @@ func (p *Placer) KnownSuccessors(id scstore.VolumeID, g meta.GroupID, holders []
 // RefreshOffers asks the hosts that answer for their hardware, unless they were asked lately.
 func (p *Placer) RefreshOffers(ctx context.Context, answers func(meta.HostID) bool) {
 	v := p.hosts()
-	p.learnOffers(ctx, v, probePatience, nil, func(h *schedule.Host) bool { return answers(v.Disks[h.Name]) })
+	p.learnOffers(ctx, v, measureTimeout, nil, func(h *schedule.Host) bool { return answers(v.Disks[h.Name]) })
 }
 
 func (p *Placer) succession(id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) (*View, schedule.Request) {
-	q := Query{Request: schedule.Request{Purpose: schedule.Recover}, Volume: id, Group: g, OwnerAnswers: true, alone: len(holders) < 2}
+	q := Query{Request: schedule.Request{Purpose: schedule.Recover}, Volume: id, Group: g, OwnerAnswers: true, unmeasured: true, alone: len(holders) < 2}
 	p.namespace(func(s *meta.State) { q.Machine, _ = s.Path(id) })
 	v := p.viewFor(&q)
 	v.subject().Behind = nil // it changes with every epoch

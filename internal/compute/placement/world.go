@@ -135,7 +135,7 @@ func (p *Placer) viewFor(q *Query) *View {
 			v.Machines[i].Rules = s.Schedules().Rules(v.Machines[i].Name)
 		}
 	})
-	if subject.Runs && !q.alone {
+	if subject.Runs && !q.unmeasured {
 		p.groups(func(s *meta.State) { v.addVMs(s, s.ActiveVMs()...) })
 	}
 	for _, vm := range q.Pending {
@@ -272,4 +272,10 @@ func (p *Placer) CheckSites(id scstore.VolumeID, g meta.GroupID, name string, si
 	q := Query{Request: schedule.Request{Machine: name}, Volume: id, Group: g}
 	m, _ := p.subject(p.hosts(), &q)
 	return m.CheckSites(sites)
+}
+
+// AllowedSites returns a function that reports whether those rules allow data at a site.
+func (p *Placer) AllowedSites(id scstore.VolumeID, g meta.GroupID, name string) func(meta.SiteID) bool {
+	m, _ := p.subject(p.hosts(), &Query{Request: schedule.Request{Machine: name}, Volume: id, Group: g})
+	return m.Rules.Allows
 }

@@ -101,6 +101,9 @@ func (l *leaver) placeAlso(ctx context.Context, name string, site meta.SiteID) e
 	if err != nil {
 		return err
 	}
+	if p.FormerSite != "" {
+		p.Sites = append(p.Sites, p.FormerSite)
+	}
 	if p.Sites = append(p.Sites, string(site)); p.Mode != "sync" {
 		p.Mode = "async"
 	}

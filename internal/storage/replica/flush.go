@@ -56,10 +56,9 @@ func (r *Replica) flushToSites(ctx context.Context) error {
 	}
 }
 
-// Secure returns when all that a command has done to a volume of this host survives what its placement says: with mode
-// sync, when it is at each member of the in-sync set. A copy that has yet to join is waited for as long as it makes
-// progress, so that a new volume is protected when its command ends. Errors: those of a flush.
-func (s *Set) Secure(ctx context.Context, id scstore.VolumeID) error {
+// FlushToSites returns when each member of the in-sync set has all that this host has written to a volume. Without mode
+// sync it returns at once. Errors: those of a flush.
+func (s *Set) FlushToSites(ctx context.Context, id scstore.VolumeID) error {
 	r, ok := s.lookup(id)
 	if !ok || !r.writes() {
 		return nil

@@ -14,7 +14,9 @@ type Shortfall struct {
 	Site   meta.SiteID      // whose loss it is about; empty if that is a host's
 	Host   meta.DiskID
 	Text   string // the consequence, without figures that change while it lasts
-	// Passing says that copies are on their way to hosts that answer. With mode async that is normal for a while.
+	// Mends says that it ends by itself: each site of the placement has a host for the copy that answers.
+	Mends bool
+	// Passing says that it mends, and is normal for a while: no flush waits for what is missing.
 	Passing bool
 }
 
@@ -22,10 +24,14 @@ type Shortfall struct {
 func Shortfalls(s *Subject, w World) (list []Shortfall) {
 	first := s.Volumes[0].Placement
 	same := !s.any(func(v Volume) bool {
-		return v.Placement.Mode != first.Mode || v.Placement.Failover != first.Failover || !slices.Equal(v.Placement.Sites, first.Sites)
+		alike := v.Placement.Mode == first.Mode && slices.Equal(v.Placement.Sites, first.Sites)
+		return v.Placement.Failover != first.Failover || !alike && first.Failover != meta.FailoverAuto
 	})
 	if same {
 		return shortfall(s, w)
+	}
+	if auto := s.count(func(v Volume) bool { return v.Placement.Failover == meta.FailoverAuto }); auto > 0 && auto < len(s.Volumes) {
+		return []Shortfall{{Text: "no host would take it over: only some of its disks have automatic failover"}}
 	}
 	for _, v := range s.Volumes { // somebody has decided about each disk alone, so nothing is promised for the whole
 		for _, found := range shortfall(&Subject{Volumes: []Volume{v}, Earlier: s.Earlier, Maintenance: s.Maintenance}, w) {
@@ -56,9 +62,13 @@ func shortfall(s *Subject, w World) []Shortfall {
 		}
 		got := Judge(s, w, lost)
 		if found.Text = broken(s, got, host != owner); found.Text != "" {
-			found.Passing = got.Hindrance == "" && (!v.Placement.Protects() || got.Outcome == TakenOver) && expected(v, w)
+			found.Mends = got.Hindrance == "" && got.Outcome != NoMajority && expected(v, w)
+			found.Passing = found.Mends && (!v.Placement.Protects() || got.Outcome == TakenOver)
 			return []Shortfall{found}
 		}
+	}
+	if has := max(len(slices.DeleteFunc(slices.Clone(v.Placement.Sites), func(site meta.SiteID) bool { return site == home }))+1, 2); has < int(v.Terms.Copies) {
+		return []Shortfall{{Text: fmt.Sprintf("it has %d of its %d copies, because no further site can hold one", has, v.Terms.Copies)}}
 	}
 	return nil
 }
@@ -105,10 +115,34 @@ func broken(s *Subject, got Verdict, lender bool) string {
 	return ""
 }
 
-// Place names what would have to be lost.
-func (s Shortfall) Place(w World) string {
-	if s.Site != "" {
-		return fmt.Sprint("site ", s.Site)
+// Describe returns the shortfall as a sentence.
+func (s Shortfall) Describe(w World) string {
+	switch {
+	case s.Site != "":
+		return fmt.Sprintf("if site %s were lost, %s", s.Site, s.Text)
+	case s.Host != "":
+		return fmt.Sprintf("if host %s were lost, %s", w.name(s.Host), s.Text)
 	}
-	return "host " + w.name(s.Host)
+	return s.Text
+}
+
+// Unsecured reports whether a command that has changed a volume with mode sync still has to wait: for a member of the
+// in-sync set to get a snapshot, or, if the volume is fresh, for its first copy.
+func Unsecured(v Volume, w World, fresh bool) bool {
+	if v.Placement.Mode != meta.ModeSync {
+		return false
+	}
+	members := slices.DeleteFunc(slices.Clone(v.Replicas), func(r meta.Replica) bool {
+		return !r.Synced && (r.Site == w.Hosts[v.Owner].Site || !slices.Contains(v.InSync, r.Site))
+	})
+	if len(members) == 0 || fresh && v.Protection.AcceptedMs != v.Protection.LeaseMs {
+		return fresh && expected(v, w)
+	}
+	if len(v.Snapshots) == 0 {
+		return false
+	}
+	newest := slices.MaxFunc(v.Snapshots, func(a, b Snapshot) int { return a.Position.Compare(b.Position) })
+	return slices.Contains(newest.Holders, v.Owner) && slices.ContainsFunc(members, func(r meta.Replica) bool {
+		return r.Synced && w.Hosts[r.Disk].Answers && !slices.Contains(newest.Holders, r.Disk)
+	})
 }

@@ -46,8 +46,9 @@ type Volume struct {
 
 // Snapshot is a snapshot with the disks that have all of it.
 type Snapshot struct {
-	Name    string
-	Holders []meta.DiskID
+	Name     string
+	Holders  []meta.DiskID
+	Position scstore.Position
 }
 
 // Machine is the VM of a Subject.
@@ -106,7 +107,7 @@ func readVolume(st *meta.State, id scstore.VolumeID) Volume {
 	}
 	for _, snap := range st.Snapshots(id) {
 		if !st.LeftOut(id, snap.Position) {
-			v.Snapshots = append(v.Snapshots, Snapshot{snap.Name, st.CompleteHolders(id, snap.Position)})
+			v.Snapshots = append(v.Snapshots, Snapshot{Name: snap.Name, Holders: st.CompleteHolders(id, snap.Position), Position: snap.Position})
 		}
 	}
 	return v
@@ -144,12 +145,12 @@ func (s *Subject) count(is func(Volume) bool) (n int) {
 	return n
 }
 
-// Host is a host of the cluster that was not removed.
+// Host is a host of the cluster.
 type Host struct {
 	Name    string
 	Site    meta.SiteID
 	Answers bool
-	Witness bool
+	Witness bool // it holds no copies
 }
 
 // World is the cluster as one host sees it now.

@@ -101,7 +101,7 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 			return nil, fmt.Errorf("list: %w", err)
 		}
 	}
-	budget := time.Now().Add(walkBudget)
+	budget, outlook := time.Now().Add(walkBudget), c.Protection.Verdicts.Outlook()
 	for _, e := range all {
 		if KindOf(e.Kind) != kind {
 			continue
@@ -112,7 +112,7 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 			v.Base = baseName(base, e.origins)
 		}
 		v.DataBytes = c.sizes.dataBytes(e.ID, budget)
-		if v.Where, err = c.locator.where(ctx, e, false); err != nil {
+		if v.Where, err = c.locator.where(ctx, outlook, e, false); err != nil {
 			return nil, fmt.Errorf("list: %w", err)
 		}
 		list = append(list, v)
@@ -162,7 +162,7 @@ func (c *Catalog) info(ctx context.Context, p place) (api.Volume, error) {
 		v.DamagedAt = c.damagedAt(p)
 	}
 	if p.snap == nil && p.branch == nil {
-		v.Where, err = c.locator.where(ctx, p.entry, true)
+		v.Where, err = c.locator.where(ctx, c.Protection.Verdicts.Outlook(), p.entry, true)
 	}
 	return v, err
 }

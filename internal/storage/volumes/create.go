@@ -36,7 +36,7 @@ type Creator struct {
 // CreateVolume creates a volume, empty or as a clone.
 func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api.Volume, err error) {
 	if req.At == "" {
-		return c.createVolume(ctx, req, 0)
+		return c.createAlone(ctx, req)
 	}
 	hosts, err := c.hostsByDisk()
 	var at meta.HostID
@@ -46,7 +46,7 @@ func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api
 	if req.At = ""; err != nil {
 		return v, fmt.Errorf("create volume %q: %w", req.Name, err)
 	} else if at == c.Here {
-		return c.createVolume(ctx, req, 0)
+		return c.createAlone(ctx, req)
 	}
 	ctx = retry.Ensure(ctx)
 	if err = c.Hosts.Ask(ctx, at, meta.GroupNamespace, func(there peers.Host) (err error) {
@@ -59,49 +59,65 @@ func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api
 	return v, err
 }
 
-// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0.
-func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error) {
-	ctx, err := c.names.Ready(ctx, req.From)
+// createAlone creates a volume that is no part of a new VM, with the default placement of its folder.
+func (c *Creator) createAlone(ctx context.Context, req api.CreateVolume) (api.Volume, error) {
+	ctx = retry.Ensure(ctx)
+	if err := c.createVolume(ctx, req, 0); err != nil {
+		return api.Volume{}, err
+	}
+	e, err := c.names.lookup(api.KindVolume, req.Name)
+	if err == nil {
+		err = notSecured(c.inherit(ctx, e.ID, e.group))
+	}
 	if err != nil {
 		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
+	return c.catalog.Get(ctx, api.KindVolume, req.Name)
+}
+
+// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0.
+func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID) error {
+	ctx, err := c.names.Ready(ctx, req.From)
+	if err != nil {
+		return fmt.Errorf("create volume %q: %w", req.Name, err)
+	}
 	if err := c.names.checkNewName(api.KindVolume, req.Name); err != nil {
-		return api.Volume{}, err
+		return err
 	}
 	end, err := c.Placer.BeginCreation(c.Here, req.Name, nil, false)
 	if err != nil {
-		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
 	defer end()
 	op := meta.CreateVolume{ID: newID(), SizeBytes: req.SizeBytes, CreatedAtMs: wallclock.Now().UnixMilli()}
 	base := place{entry: entry{group: g}}
 	if req.From == "" && req.Beside != "" {
 		if base.group, err = c.names.groupBeside(ctx, req.Beside); err != nil {
-			return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+			return fmt.Errorf("create volume %q: %w", req.Name, err)
 		}
 	}
 	if req.From != "" {
 		if base, err = c.names.find(ctx, api.KindImage, req.From); err != nil {
-			return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+			return fmt.Errorf("create volume %q: %w", req.Name, err)
 		}
 		op.Base, op.BasePosition = base.baseOf()
 		if op.SizeBytes == 0 {
 			op.SizeBytes = base.capacity()
 		}
 		if op.SizeBytes < base.capacity() {
-			return api.Volume{}, scstore.Hint(
+			return scstore.Hint(
 				fmt.Errorf("create volume %q: %d bytes is less than the %d of %s %q: %w", req.Name, op.SizeBytes, base.sizeBytes(), base.kind(), req.From, scstore.ErrInvalid),
 				"leave out the size to use that of the base")
 		}
 	}
 	if err := checkVolumeSize(op.SizeBytes); err != nil {
-		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
 	if err := c.create(ctx, req.Name, base, op); err != nil {
-		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
+		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
 	c.Logger.Info("volume created", "volume", req.Name, "bytes", op.SizeBytes, "base", req.From)
-	return c.catalog.Get(ctx, api.KindVolume, req.Name)
+	return nil
 }
 
 // checkVolumeSize refuses sizes that volumes cannot have.

@@ -38,7 +38,10 @@ func (d *Disks) Image(ctx context.Context, name string) (scstore.VolumeID, error
 
 // Create is that of lifecycle.Volumes.
 func (d *Disks) Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error) {
-	return d.creator.createVolume(ctx, req, g)
+	if err := d.creator.createVolume(ctx, req, g); err != nil {
+		return api.Volume{}, err
+	}
+	return d.creator.catalog.Get(ctx, api.KindVolume, req.Name)
 }
 
 // Remove is that of lifecycle.Volumes.
@@ -95,6 +98,16 @@ func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
 // PlaceCD is that of lifecycle.Volumes.
 func (d *Disks) PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
 	return d.placeCD(ctx, image, of)
+}
+
+// Protect is that of lifecycle.Volumes.
+func (d *Disks) Protect(ctx context.Context, id scstore.VolumeID, g meta.GroupID, placed ...scstore.VolumeID) error {
+	return notSecured(d.inherit(ctx, id, g, placed...))
+}
+
+// IfLost is that of lifecycle.Volumes.
+func (d *Disks) IfLost(ctx context.Context, id scstore.VolumeID, g meta.GroupID) *api.IfLost {
+	return d.Protection.Verdicts.Outlook().Of(ctx, id, g, true).IfLost
 }
 
 // Snapshot is that of lifecycle.Volumes.

@@ -288,7 +288,7 @@ func (v *FileVolumes) Space() fusefs.Space {
 }
 
 // Property returns a property of a file's volume, as this host knows it.
-func (v *FileVolumes) Property(_ context.Context, inode scstore.Inode, name string) (string, error) {
+func (v *FileVolumes) Property(ctx context.Context, inode scstore.Inode, name string) (string, error) {
 	e, err := v.entry(inode)
 	if err != nil {
 		return "", err
@@ -304,7 +304,7 @@ func (v *FileVolumes) Property(_ context.Context, inode scstore.Inode, name stri
 	case "head":
 		return f.head.String(), nil
 	case "placement":
-		p, err := v.placements.placement(e)
+		p, err := v.placements.placement(ctx, e)
 		return strings.TrimSpace(strings.Join(p.Sites, ",") + " " + p.Mode), err
 	case "residency": // the role of this host, and how much is missing here
 		missing := int64(0)

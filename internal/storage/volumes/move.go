@@ -81,6 +81,9 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	if progress == nil {
 		progress = func(int64, int64) {}
 	}
+	if f.policy.Copies() { // so that the site which it leaves keeps a copy
+		m.Log.TryRaise(ctx, p.group, meta.LevelPromises)
+	}
 	job.EnterPhase(ctx, "data")
 	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(handOff context.Context) error {
 		if err := m.Placer.Confirm(handOff, to); err != nil {
@@ -93,6 +96,12 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		return api.MoveReport{}, err
 	}
 	m.Logger.Info("volume moved", "volume", p.Name, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
+	if f.policy.Mode == meta.ModeSync {
+		if err := m.Replicas.AwaitArrival(ctx, []scstore.VolumeID{p.ID}, to); err != nil {
+			return api.MoveReport{}, err
+		}
+		r.MissingBytes = 0
+	}
 	out := api.MoveReport{
 		Volume: p.Name, From: hosts.Name(r.From), To: hosts.Name(r.To), Position: r.Position, Fence: r.Fence,
 		PauseMs: api.Milliseconds(r.Pause), RTTMs: api.Milliseconds(r.RTT), TotalMs: api.Milliseconds(r.Total), MissingBytes: r.MissingBytes,

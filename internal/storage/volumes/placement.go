@@ -1,16 +1,14 @@
 package volumes
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/base/shell"
+	"scstore/internal/storage/protection"
 )
 
 // Placements sets and describes which sites have copies.
@@ -30,23 +28,26 @@ func (pl *Placements) SetPlacement(ctx context.Context, name string, p api.Place
 	if err != nil {
 		return api.Placement{}, err
 	}
-	policy, timing, err := pl.policy(p)
-	placed := 0
-	if err == nil {
-		placed, err = pl.place(ctx, e, policy, timing)
-	}
+	warnings, err := pl.place(ctx, e, p)
 	if err != nil {
 		return api.Placement{}, fmt.Errorf("place %q: %w", name, err)
 	}
-	pl.Logger.Info("placement set", "volume", name, "sites", strings.Join(p.Sites, ","), "mode", modeName(policy.Mode))
-	set, err := pl.placement(e)
-	if err == nil {
-		set.Warnings, err = pl.placeless(policy.Sites)
-	}
-	if placed > 1 {
-		set.Warnings = append(set.Warnings, fmt.Sprintf("%d volumes of its VM have this placement now: they are taken over together", placed))
-	}
+	set, err := pl.placement(ctx, e)
+	pl.Logger.Info("placement set", "volume", name, "sites", strings.Join(set.Sites, ","), "mode", set.Mode)
+	set.Warnings = warnings
 	return set, err
+}
+
+func (pl *Placements) place(ctx context.Context, e entry, p api.Placement) (warnings []string, err error) {
+	var sites []meta.Site
+	if err := pl.Log.View(meta.GroupNamespace, func(s *meta.State) { sites = s.Sites() }); err != nil {
+		return nil, err
+	}
+	policy, err := protection.ParsePolicy(p, sites)
+	if err != nil {
+		return nil, err
+	}
+	return pl.Protection.Planner.Place(ctx, e.Record, e.group, e.Name, policy)
 }
 
 // Placement returns the policy and the state of each site's copy.
@@ -55,105 +56,41 @@ func (pl *Placements) Placement(ctx context.Context, name string) (api.Placement
 	if err != nil {
 		return api.Placement{}, err
 	}
-	return pl.placement(e)
-}
-
-// modeName returns the API's name of a mode; empty without a placement.
-func modeName(m meta.Mode) string {
-	switch m {
-	case meta.ModeLazy:
-		return "lazy"
-	case meta.ModeAsync:
-		return "async"
-	case meta.ModeSync:
-		return "sync"
-	}
-	return ""
-}
-
-// policy converts a placement. Errors: ErrInvalid, ErrNotFound for a site.
-func (pl *Placements) policy(p api.Placement) (meta.Placement, meta.Timing, error) {
-	out := meta.Placement{
-		Mode:     map[string]meta.Mode{"": meta.ModeAsync, "async": meta.ModeAsync, "lazy": meta.ModeLazy, "sync": meta.ModeSync}[p.Mode],
-		Failover: map[string]meta.Failover{"": meta.FailoverManual, "manual": meta.FailoverManual, "auto": meta.FailoverAuto}[p.Failover],
-	}
-	timing, err := timingOf(p, out)
-	switch {
-	case out.Mode == 0:
-		err = scstore.Hint(fmt.Errorf("mode %q: %w", p.Mode, scstore.ErrInvalid), "use --mode async, --mode sync or --mode lazy")
-	case out.Failover == 0:
-		err = scstore.Hint(fmt.Errorf("failover %q: %w", p.Failover, scstore.ErrInvalid), "use --failover manual or --failover auto")
-	case err == nil:
-		out.Sites, err = pl.sites(p.Sites)
-	}
-	return out, timing, err
-}
-
-// sites converts the names of sites. Errors: ErrInvalid, ErrNotFound.
-func (pl *Placements) sites(names []string) (out []meta.SiteID, err error) {
-	if len(names) == 0 {
-		return out, scstore.Hint(fmt.Errorf("no site: %w", scstore.ErrInvalid), "name the sites that should have a copy, like --replicas ams,fra")
-	}
-	var known []meta.SiteID
-	if err := pl.Log.View(meta.GroupNamespace, func(s *meta.State) {
-		for _, site := range s.Sites() {
-			known = append(known, site.Name)
-		}
-	}); err != nil {
-		return out, err
-	}
-	for _, site := range names {
-		if !slices.Contains(known, meta.SiteID(site)) {
-			return out, noSite(site)
-		}
-		out = append(out, meta.SiteID(site))
-	}
-	slices.Sort(out)
-	return slices.Compact(out), nil
-}
-
-// placeless returns a warning for each site without a host that can have a copy.
-func (pl *Placements) placeless(sites []meta.SiteID) (list []string, err error) {
-	hosts, err := pl.hosts()
-	for _, site := range sites {
-		holds := slices.ContainsFunc(hosts, func(h meta.Host) bool { return h.Site == site && h.State == meta.HostActive && !h.Witness })
-		if !holds && err == nil {
-			list = append(list, fmt.Sprintf("site %s has no host that can hold a copy: there will be one once a host has joined (scstore host token --site %s)", site, shell.Quote(string(site))))
-		}
-	}
-	return list, err
-}
-
-// noSite returns the error for an unknown site.
-func noSite(site string) error {
-	return scstore.Hint(fmt.Errorf("site %q: %w", site, scstore.ErrNotFound), "list the sites with scstore site ls, or create one with scstore host token --site %s", shell.Quote(site))
+	return pl.placement(ctx, e)
 }
 
 // placement describes a policy.
-func (pl *Placements) placement(e entry) (api.Placement, error) {
+func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement, err error) {
 	hosts, err := pl.hostsByDisk()
 	if err != nil {
 		return api.Placement{}, err
 	}
-	var p meta.Placement
-	var timing meta.Timing
-	out := api.Placement{Volume: e.Name, Sites: []string{}, Failover: "manual"}
+	standing := pl.Protection.Verdicts.Outlook().Of(ctx, e.ID, e.group, false)
 	if err := pl.Log.View(e.group, func(s *meta.State) {
-		p, _ = s.PlacementOf(e.ID)
-		timing, out.Protection = s.ProtectionOf(e.ID).Timing, protectionOf(s, e.ID, hosts)
+		out = protection.Describe(s, e.ID)
+		out.Volume, out.Protection = e.Name, protectionOf(s, e.ID, hosts, standing)
 	}); err != nil {
 		return api.Placement{}, err
-	}
-	if out.Mode = modeName(p.Mode); p.Mode == meta.ModeSync {
-		out.DegradeAfterMs = cmp.Or(timing.DegradeMs, api.Never)
-	}
-	if p.Failover == meta.FailoverAuto {
-		out.Failover, out.LeaseMs, out.MaxLossMs = "auto", timing.LeaseMs, timing.MaxLossMs
-	}
-	for _, site := range p.Sites {
-		out.Sites = append(out.Sites, string(site))
 	}
 	f, err := pl.locator.facts(e, false)
 	out.Copies = f.copies(hosts)
 	return out, err
+}
+
+// inherit gives a new volume the default placement of its folder, or the new volumes of a VM the placement of that VM,
+// and waits until they are as safe as a flush would be. placed are volumes that the caller has just given a placement.
+func (st *state) inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID, placed ...scstore.VolumeID) error {
+	fresh, err := st.Protection.Planner.Inherit(ctx, id, g, "")
+	if err != nil {
+		return err
+	}
+	return st.Protection.Securer.Secure(ctx, id, g, append(fresh, placed...)...)
+}
+
+// notSecured explains an error of Securer.Secure for a command that has had its effect at the owner.
+func notSecured(err error) error {
+	if err == nil {
+		return nil
+	}
+	return scstore.Hint(fmt.Errorf("it is done at its owner, and its copy does not have that yet: %w", err), "see scstore status; the copy follows when it can")
 }

@@ -48,7 +48,7 @@ func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, er
 func (gs *Groups) staysInGroup(p place) (stays bool, err error) {
 	err = gs.Log.View(p.group, func(s *meta.State) {
 		placement, _ := s.PlacementOf(p.ID)
-		stays = !p.Base.IsZero() || s.Clones(p.ID) > 0 || protects(placement)
+		stays = !p.Base.IsZero() || s.Clones(p.ID) > 0 || placement.Protects() && !s.TermsOf(p.ID).Inherited
 	})
 	return stays, err
 }
@@ -59,6 +59,9 @@ func (gs *Groups) staysInGroup(p place) (stays bool, err error) {
 func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to meta.GroupID) error {
 	pass := meta.Passage{ID: id, From: from, To: to}
 	if err := gs.checkNoPort(id); err != nil {
+		return err
+	}
+	if err := gs.Protection.Planner.Loosen(ctx, id, from); err != nil {
 		return err
 	}
 	if err := gs.Log.View(from, func(s *meta.State) { pass.N = s.NextPassage(id) }); err != nil {

@@ -36,11 +36,24 @@ func (sn *Snapshots) CreateSnapshot(ctx context.Context, name string, progress f
 	return atOwner(ctx, sn.owners, name, func(owner peers.Host) (api.Volume, error) {
 		return owner.CreateSnapshot(ctx, name, progress)
 	}, func(ctx context.Context) (api.Volume, error) {
-		if err := sn.snapshot(ctx, name, vol, snap, progress); err != nil {
+		err := sn.snapshot(ctx, name, vol, snap, progress)
+		if err == nil {
+			err = sn.secure(ctx, vol)
+		}
+		if err != nil {
 			return api.Volume{}, fmt.Errorf("snapshot %q: %w", name, err)
 		}
 		return sn.catalog.Get(ctx, api.KindVolume, name)
 	})
+}
+
+// secure waits until a command has reached the copy of a volume with mode sync.
+func (sn *Snapshots) secure(ctx context.Context, vol string) error {
+	e, err := sn.names.lookup(api.KindVolume, vol)
+	if err != nil {
+		return err
+	}
+	return notSecured(sn.Protection.Securer.Secure(ctx, e.ID, e.group))
 }
 
 // snapshot creates a snapshot of a volume that this host owns.
@@ -153,7 +166,7 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 	}
 	sn.sizes.wentBack(ctx, p)
 	sn.Logger.Info("volume rolled back", "volume", p.Name, "snapshot", p.snap.Name, "bytes", out.LostBytes)
-	return out, nil
+	return out, notSecured(sn.Protection.Securer.Secure(ctx, p.ID, p.group))
 }
 
 // Diff lists the ranges from offset on that may differ between two snapshots of a volume.

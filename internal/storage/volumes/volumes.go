@@ -16,6 +16,7 @@ import (
 	"scstore/internal/cluster/peers"
 	"scstore/internal/compute/placement"
 	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
 	"scstore/nbd"
 )
@@ -65,21 +66,22 @@ type Store interface {
 
 // Options are the options of New, which calls none of them.
 type Options struct {
-	Here     meta.HostID // this host
-	Site     meta.SiteID
-	Dir      string   // the store's folder
-	NBDAddr  api.Addr // of the NBD server
-	NBDTLS   string   // its host:port for clients with TLS; empty: none
-	Log      VolumeLog
-	Tree     *catalog.Catalog
-	Replicas *replica.Set
-	Blocks   Store
-	Hosts    Hosts
-	Placer   *placement.Placer
-	Machines Machines
-	Mount    Mount
-	NameOf   func(ctx context.Context, kind api.Record, id string) string // as in api.Names
-	Logger   *slog.Logger
+	Here       meta.HostID // this host
+	Site       meta.SiteID
+	Dir        string   // the store's folder
+	NBDAddr    api.Addr // of the NBD server
+	NBDTLS     string   // its host:port for clients with TLS; empty: none
+	Log        VolumeLog
+	Tree       *catalog.Catalog
+	Replicas   *replica.Set
+	Blocks     Store
+	Hosts      Hosts
+	Placer     *placement.Placer
+	Protection *protection.Parts
+	Machines   Machines
+	Mount      Mount
+	NameOf     func(ctx context.Context, kind api.Record, id string) string // as in api.Names
+	Logger     *slog.Logger
 }
 
 // Calls has the API's calls about volumes.

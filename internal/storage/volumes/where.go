@@ -13,6 +13,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/protection"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -39,7 +40,7 @@ func (c *locator) facts(e entry, exposed bool) (f facts, err error) {
 }
 
 // where describes which hosts have a volume's data.
-func (c *locator) where(ctx context.Context, e entry, ask bool) (*api.Where, error) {
+func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entry, ask bool) (*api.Where, error) {
 	old := ""
 	var received map[meta.HostID]propagate.Savings
 	var asking sync.WaitGroup
@@ -63,7 +64,8 @@ func (c *locator) where(ctx context.Context, e entry, ask bool) (*api.Where, err
 		Owner: hosts.Name(f.tenure.Holder), Site: string(hosts[f.tenure.Holder].Site), Here: f.here(c.Here),
 		Phase: f.tenure.Phase.String(), Fence: f.tenure.Fence, Head: f.head, Copies: f.copies(hosts), Branches: branchNames(e),
 	}
-	if err := c.Log.View(e.group, func(s *meta.State) { w.Protection = protectionOf(s, e.ID, hosts) }); err != nil {
+	standing := outlook.Of(ctx, e.ID, e.group, ask)
+	if err := c.Log.View(e.group, func(s *meta.State) { w.IfLost, w.Protection = standing.IfLost, protectionOf(s, e.ID, hosts, standing) }); err != nil {
 		return nil, err
 	}
 	alone, err := c.alone(ctx, e, f.tenure.Holder, ask)

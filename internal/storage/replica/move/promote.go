@@ -62,6 +62,8 @@ type promotion struct {
 	gone   bool          // the owner was removed from the cluster
 	stuck  bool          // the owner lacks blocks that no host has any more
 	others []meta.DiskID // the hosts to ask, without this one
+	// lenders has an entry for each position that the owner has yet to fetch: the hosts that have it.
+	lenders [][]meta.DiskID
 
 	settled bool // the log has the reports of all hosts that replied
 
@@ -159,6 +161,9 @@ func (p *promotion) learn(v *core.View) error {
 	rec, now := v.Record, v.Tenure
 	p.group, p.owner, p.fence, p.stuck = v.Group, now.Holder, now.Fence, stranded(v)
 	p.size = rec.SizeBytes
+	for _, at := range v.Tethers {
+		p.lenders = append(p.lenders, v.CompleteHolders(at))
+	}
 	switch {
 	case rec.Kind != meta.KindVolume:
 		return fmt.Errorf("a %s: %w", rec.Kind, scstore.ErrReadOnly)
@@ -235,8 +240,26 @@ func (p *promotion) tryOwner(ctx context.Context) error {
 		}
 		return nil
 	}
+	if err == nil && p.lendersGone(ctx) {
+		if p.stuck = true; p.owner != p.m.o.Self.Disk {
+			p.others = append(p.others, p.owner)
+		}
+		return nil
+	}
 	p.gone = quicnet.OutcomeOf(err) == quicnet.OutcomeRemoved
 	return mayTake(p.m.o.HostName(p.owner), err)
+}
+
+// lendersGone reports whether the owner lacks data of a hand-off, and none of the hosts that have them answers.
+func (p *promotion) lendersGone(ctx context.Context) bool {
+	answers := func(d meta.DiskID) bool {
+		if d == p.m.o.Self.Disk {
+			return true
+		}
+		_, err := p.m.Alive(ctx, d, p.id)
+		return mayTake("", err) != nil
+	}
+	return slices.ContainsFunc(p.lenders, func(holders []meta.DiskID) bool { return !slices.ContainsFunc(holders, answers) })
 }
 
 // mayTake returns an error if a volume must not be taken from its owner. err is the result of a

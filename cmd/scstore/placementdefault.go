@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+func isFolder(name string) bool { return strings.HasSuffix(name, "/") }
+
+// setDefault sets or removes the default placement of a folder, and says what that has changed.
+func (e *environ) setDefault(ctx context.Context, c *api.Client, req api.SetDefault) error {
+	d, err := c.SetDefault(ctx, req)
+	if err != nil {
+		return err
+	}
+	text, changed := "none", counted(d.Changed, "volume has", "volumes have")+" got another placement"
+	if d.Placement != nil {
+		text = placementText(*d.Placement)
+	}
+	if d.DryRun {
+		text, changed = "would be: "+text, counted(d.Changed, "volume", "volumes")+" would get another placement"
+	}
+	e.message("default placement of %q: %s; %s", d.Folder, text, changed)
+	for _, w := range d.Warnings {
+		e.message("warning: %s", w)
+	}
+	return e.print(d, nil)
+}
+
+// showDefault prints the default that holds in a folder: its own, or that of the nearest folder above it.
+func (e *environ) showDefault(ctx context.Context, c *api.Client, folder string) error {
+	list, err := c.Defaults(ctx)
+	if err != nil {
+		return err
+	}
+	nearest, text := api.Default{Folder: folder}, "none"
+	for _, d := range list {
+		if (d.Folder == "/" || strings.HasPrefix(folder, d.Folder)) && (nearest.Placement == nil || len(d.Folder) > len(nearest.Folder)) {
+			nearest, text = d, placementText(*d.Placement)
+		}
+	}
+	if nearest.Folder != folder {
+		text += fmt.Sprintf("; inherited from %q", nearest.Folder)
+	}
+	return e.print(nearest, func(w io.Writer) { fmt.Fprintf(w, "default placement of %q: %s\n", folder, text) })
+}
+
+func newPlacementList(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "ls",
+		Short: "list the default placements of folders",
+		Args:  noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.Defaults(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(list, func(w io.Writer) {
+				fmt.Fprintln(w, "FOLDER\tDEFAULT")
+				for _, d := range list {
+					fmt.Fprintf(w, "%s\t%s\n", oneLine(d.Folder), placementText(*d.Placement))
+				}
+			})
+		}),
+	}
+}
+
+func newPlacementUnset(e *environ) *cobra.Command {
+	dryRun := false
+	cmd := &cobra.Command{
+		Use:   "unset FOLDER/",
+		Short: "remove the default placement of a folder",
+		Long: `Remove the default placement of a folder. Its volumes then inherit that of the nearest folder
+above it. If there is none, they keep their copies, and new volumes get none.`,
+		Args: exactArgs("FOLDER/"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], DryRun: dryRun})
+		}),
+	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say how many volumes would change")
+	return cmd
+}

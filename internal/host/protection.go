@@ -1,0 +1,37 @@
+package host
+
+import (
+	"context"
+	"os"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/storage/protection"
+)
+
+// protecting gives the embedded field of Host a name of its own.
+type protecting = protection.Calls
+
+// openProtection returns what keeps the promises of placements.
+func (h *Host) openProtection() *protection.Parts {
+	return protection.New(protection.Options{
+		Here: h.disk(), Log: h.cluster, Placer: h.placer, Flush: h.replicas.FlushToSites, Tell: h.audit.Tell, AwayAfter: h.o.awayAfter, Logger: h.log,
+		PlaceCD: func(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
+			return h.Disks.PlaceCD(ctx, image, of)
+		},
+		MakeFolder: func(ctx context.Context, path string) (scstore.VolumeID, error) {
+			folder, _, err := h.names.MakeFolders(ctx, path, scstore.Inode{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())})
+			return folder, err
+		},
+	})
+}
+
+// DrainHost drains a host, and adds the placements that do not hold while it is off.
+func (h *Host) DrainHost(ctx context.Context, host string, req api.DrainHost) (api.DrainReport, error) {
+	out, err := h.scheduling.DrainHost(ctx, host, req)
+	if err == nil && !req.Cancel {
+		out.Weakened = h.Weakened(host, req.DryRun)
+	}
+	return out, err
+}

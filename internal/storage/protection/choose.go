@@ -1,0 +1,83 @@
+package protection
+
+import (
+	"cmp"
+	"hash/fnv"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+)
+
+// sameDistance is the round trip below which two sites are equally near: less is noise.
+const sameDistance = 10 * time.Millisecond
+
+// site is a site that has a host for copies.
+type site struct {
+	name    meta.SiteID
+	answers bool
+	gone    bool          // all its hosts have been silent for long
+	stable  bool          // it has a host that is neither leaving nor a spot instance
+	rtt     time.Duration // from the owner's site; 0 if that is not known
+}
+
+// choice turns a policy into the placement of one volume.
+type choice struct {
+	id    scstore.VolumeID // spreads the copies over equal sites
+	home  meta.SiteID      // of its owner
+	now   placed
+	sites []site // that its rules allow
+}
+
+// resolve returns the placement for a policy. Where the present one fulfils the policy, it stays as it is.
+func (c choice) resolve(p Policy, inherited bool) placed {
+	next := placed{Placement: p.placement(p.Sites), timing: p.timing(), terms: meta.PlacementTerms{Inherited: inherited, Copies: p.Copies}}
+	standIn := c.now.terms.StandIn
+	switch {
+	case p.Copies == 1:
+	case p.Copies > 1:
+		if next.Sites = c.others(int(p.Copies) - 1); len(c.now.Sites) > 0 && slices.Equal(next.Sites, without(c.now.Sites, c.home)) {
+			next.Sites, next.terms.StandIn = c.now.Sites, standIn
+		} else if len(next.Sites) == 0 { // a second host of its own site keeps the copy
+			next.Sites = []meta.SiteID{c.home}
+		}
+	case slices.Equal(p.Sites, c.now.named()) && next.Copies() && slices.ContainsFunc(c.sites, func(s site) bool { return s.name == standIn }):
+		next.Sites, next.terms.StandIn = c.now.Sites, standIn
+	}
+	return next
+}
+
+// others returns at most n sites besides the owner's, ascending. Those that have the copies keep them, unless they are
+// gone and another site answers.
+func (c choice) others(n int) (names []meta.SiteID) {
+	list := slices.DeleteFunc(slices.Clone(c.sites), func(s site) bool { return s.name == c.home })
+	has := func(s site) bool { return c.now.Copies() && slices.Contains(c.now.Sites, s.name) }
+	slices.SortFunc(list, func(a, b site) int {
+		return cmp.Or(first(has(a) && !a.gone, has(b) && !b.gone), first(a.answers, b.answers), first(has(a), has(b)), first(a.stable, b.stable),
+			cmp.Compare(a.rtt/sameDistance, b.rtt/sameDistance), cmp.Compare(c.hash(a), c.hash(b)))
+	})
+	for _, s := range list[:min(n, len(list))] {
+		names = append(names, s.name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// first orders that one first for which something is true.
+func first(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
+
+func (c choice) hash(s site) uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(s.name))
+	h.Write(c.id[:])
+	return h.Sum64() >> 16 // the lowest bits of this hash are poorly mixed
+}

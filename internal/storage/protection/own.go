@@ -1,0 +1,118 @@
+package protection
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+)
+
+// Place gives a volume or an image a placement of its own, and so the volumes that follow it (meta.State.PlacedWith).
+// The named one is the last, so that a repeated command still finds the others. It returns warnings.
+// Errors: ErrInvalid, ErrNoMajority; ErrBusy if a host runs a release that lacks what the policy needs.
+func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (warnings []string, err error) {
+	ctx = retry.Ensure(ctx)
+	if err := p.Placer.CheckSites(r.ID, g, name, policy.Sites); err != nil {
+		return nil, err
+	}
+	withTerms, err := p.prepare(ctx, r, g, policy)
+	if err != nil {
+		return nil, err
+	}
+	f := family{group: g, ids: []scstore.VolumeID{r.ID}, owner: r.Holder}
+	p.view(g, func(s *meta.State) {
+		f.now = []placed{placedIn(s, r.ID)}
+		if vm, isVM := s.VMOf(r.ID); isVM && vm.Disks[0].Volume == r.ID {
+			f.cd = vm.CD
+		}
+	})
+	pl := p.begin()
+	c := pl.choice(&f, name, true)
+	if !policy.Protects() && policy.Copies == 0 { // naming the owner's site alone has always ended the other copies
+		c.now.terms.StandIn = ""
+	}
+	next := c.resolve(policy, false)
+	var ids []scstore.VolumeID
+	p.view(g, func(s *meta.State) { ids = s.PlacedWith(r.ID, next.Placement) })
+	for _, id := range ids {
+		if _, err := p.Log.Propose(ctx, g, next.opAt(id, withTerms)); err != nil {
+			return nil, err
+		}
+	}
+	warnings = pl.warnings(policy, c.sites)
+	if len(ids) > 1 {
+		warnings = append(warnings, fmt.Sprintf("%d volumes of its VM have this placement now: they are taken over together", len(ids)))
+	}
+	if former := f.now[0].terms.StandIn; former != "" && policy.Copies == 0 && !slices.Contains(next.Sites, former) {
+		warnings = append(warnings, fmt.Sprintf("site %s has kept a copy since the volume left it, and does not any more", former))
+	}
+	return warnings, p.PlaceCD(ctx, f.cd, next.Placement)
+}
+
+// prepare raises a group to the level that a policy needs, and reports whether it knows terms.
+func (p *Planner) prepare(ctx context.Context, r meta.Record, g meta.GroupID, policy Policy) (withTerms bool, err error) {
+	switch {
+	case r.Kind != meta.KindVolume && policy.Protects():
+		return false, scstore.Hint(fmt.Errorf("nobody writes it: %w", scstore.ErrInvalid), "use --mode async and --failover manual")
+	case r.Kind != meta.KindVolume && policy.Copies > 0:
+		return false, scstore.Hint(fmt.Errorf("an image has no owner from which to count copies: %w", scstore.ErrInvalid), "name its sites with --replicas")
+	case r.Kind != meta.KindVolume || policy.Mode == meta.ModeLazy:
+		return false, nil
+	case policy.Copies > 0:
+		return true, p.raise(ctx)
+	case p.Log.TryRaise(ctx, g, meta.LevelPromises):
+		return true, nil
+	case policy.Protects():
+		_, err = p.Log.Raise(ctx, g, meta.LevelFailover)
+	}
+	return false, err
+}
+
+// opAt returns the operation for a group that knows terms, or for one that may not.
+func (p placed) opAt(id scstore.VolumeID, withTerms bool) meta.Op {
+	switch op := p.op(id); {
+	case withTerms:
+		return op
+	case p.Protects():
+		return op.Protect
+	default:
+		return op.SetPlacement
+	}
+}
+
+// warnings names the parts of a policy that have no effect yet. allowed are the sites that may have its copies.
+func (pl *planning) warnings(policy Policy, allowed []site) (list []string) {
+	for _, name := range policy.Sites {
+		if !slices.ContainsFunc(pl.sites, func(s site) bool { return s.name == name }) {
+			list = append(list, fmt.Sprintf("site %s has no host that can hold a copy: there will be one once a host has joined (scstore host token --site %s)", name, shell.Quote(string(name))))
+		}
+	}
+	switch n := len(allowed); {
+	case int(policy.Copies) <= max(n, 1):
+	case n <= 1:
+		list = append(list, "there is no second site for a copy: until one has joined, a second host of the same site keeps one, if there is such a host")
+	default:
+		list = append(list, fmt.Sprintf("only %d sites can hold a copy: the other copies are made when more sites have joined", n))
+	}
+	return list
+}
+
+// KeepFormer makes the site that a volume has left keep a copy, if the volume has gone to a site of its placement. It
+// is for a promote in a group below meta.LevelPromises, which cannot be raised while the owner is lost. From that
+// level on the log does this by itself.
+func (p *Planner) KeepFormer(ctx context.Context, id scstore.VolumeID, g meta.GroupID, from, to meta.SiteID) error {
+	var now placed
+	earlier := false
+	p.view(g, func(s *meta.State) { now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises })
+	lives := slices.ContainsFunc(p.begin().sites, func(s site) bool { return s.name == from })
+	if !earlier || !lives || !now.Copies() || !slices.Contains(now.Sites, to) || slices.Contains(now.Sites, from) || len(now.Sites) >= meta.MaxCopies {
+		return nil
+	}
+	now.Sites = slices.Sorted(slices.Values(append(now.Sites, from)))
+	_, err := p.Log.Propose(retry.Ensure(ctx), g, now.opAt(id, false))
+	return err
+}

@@ -1,0 +1,188 @@
+package protection
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+)
+
+// The defaults of a timing, in milliseconds.
+const defaultDegradeMs, defaultLeaseMs = 5000, 20_000
+
+// Policy is a placement as a person has asked for it: with sites, or with a number of copies. Its JSON is the value of
+// meta.TagPlacement, so the names stay.
+type Policy struct {
+	Sites     []meta.SiteID `json:"sites,omitempty"` // ascending
+	Copies    uint8         `json:"copies,omitempty"`
+	Mode      meta.Mode     `json:"mode,omitempty"` // 0 with one copy
+	Failover  meta.Failover `json:"failover,omitempty"`
+	DegradeMs int64         `json:"degrade_ms,omitempty"`
+	LeaseMs   int64         `json:"lease_ms,omitempty"`
+	MaxLossMs int64         `json:"max_loss_ms,omitempty"`
+}
+
+var (
+	modes     = []string{"", meta.ModeLazy: "lazy", meta.ModeAsync: "async", meta.ModeSync: "sync"}
+	failovers = []string{"", meta.FailoverManual: "manual", meta.FailoverAuto: "auto"}
+)
+
+// ParsePolicy checks a request against the sites of a cluster. Errors: ErrInvalid; ErrNotFound for a site.
+func ParsePolicy(req api.Placement, known []meta.Site) (p Policy, err error) {
+	mode, failover := slices.Index(modes, cmp.Or(req.Mode, "async")), slices.Index(failovers, cmp.Or(req.Failover, "manual"))
+	switch {
+	case mode < 0:
+		return p, scstore.Hint(fmt.Errorf("mode %q: %w", req.Mode, scstore.ErrInvalid), "use --mode async, --mode sync or --mode lazy")
+	case failover < 0:
+		return p, scstore.Hint(fmt.Errorf("failover %q: %w", req.Failover, scstore.ErrInvalid), "use --failover manual or --failover auto")
+	}
+	p.Mode, p.Failover = meta.Mode(mode), meta.Failover(failover)
+	if err := p.setTiming(req); err != nil {
+		return p, err
+	}
+	if len(req.Sites) == 0 {
+		return p, p.setCopies(req.CopyCount)
+	}
+	for _, site := range req.Sites {
+		if !slices.ContainsFunc(known, func(s meta.Site) bool { return string(s.Name) == site }) {
+			return p, scstore.Hint(fmt.Errorf("site %q: %w", site, scstore.ErrNotFound), "list the sites with scstore site ls, or create one with scstore host token --site %s", shell.Quote(site))
+		}
+		p.Sites = append(p.Sites, meta.SiteID(site))
+	}
+	p.Sites = slices.Compact(slices.Sorted(slices.Values(p.Sites)))
+	return p, nil
+}
+
+func (p *Policy) setCopies(n int) error {
+	what, hint := "", ""
+	switch {
+	case n == 0:
+		what, hint = "no site", "name the sites that should have a copy, like --replicas ams,fra, or their number, like --copies 2"
+	case n < 0 || n > meta.MaxCopies:
+		what, hint = fmt.Sprint(n, " copies"), fmt.Sprint("--copies is 1 to ", meta.MaxCopies, ", and counts the owner's")
+	case p.Mode == meta.ModeLazy:
+		what, hint = "a lazy copy has no data, so it does not count", "name its site with --replicas"
+	case n == 1 && p.placement(nil).Protects():
+		what, hint = "one copy is the owner's alone, so no flush waits and no host takes over", "use --copies 2, or leave out --mode and --failover"
+	case n == 1:
+		*p = Policy{Copies: 1}
+		return nil
+	default:
+		p.Copies = uint8(n)
+		return nil
+	}
+	return scstore.Hint(fmt.Errorf("%s: %w", what, scstore.ErrInvalid), "%s", hint)
+}
+
+func (p *Policy) setTiming(req api.Placement) error {
+	sync, auto := p.Mode == meta.ModeSync, p.Failover == meta.FailoverAuto
+	if p.MaxLossMs = req.MaxLossMs; sync && req.DegradeAfterMs != api.Never {
+		p.DegradeMs = cmp.Or(req.DegradeAfterMs, defaultDegradeMs)
+	}
+	if auto {
+		p.LeaseMs = cmp.Or(req.LeaseMs, defaultLeaseMs)
+	}
+	outside := func(ms, least int64) bool { return ms != 0 && (ms < least || ms > meta.MaxTimingMs) }
+	what, hint := "", ""
+	switch {
+	case !sync && req.DegradeAfterMs != 0:
+		what, hint = "a time to degrade, and no flush waits", "add --mode sync, or leave out --degrade-after"
+	case !auto && (req.LeaseMs != 0 || req.MaxLossMs != 0):
+		what, hint = "a lease or a loss, and no host takes over", "add --failover auto, or leave out --lease and --max-loss"
+	case auto && p.Mode == meta.ModeLazy:
+		what, hint = "a lazy copy cannot take over", "use --mode sync or --mode async"
+	case auto && !sync && p.MaxLossMs == 0:
+		what, hint = "a copy in mode async lacks the last writes, and no loss is allowed", "use --mode sync, or allow a loss, like --max-loss 10s"
+	case outside(p.DegradeMs, 1):
+		what, hint = "the time to degrade is out of range", "--degrade-after is 1ms to 24h, or never"
+	case outside(p.LeaseMs, meta.MinLeaseMs):
+		what, hint = "the lease is out of range", "--lease is 3s to 24h"
+	case outside(p.MaxLossMs, meta.MinLossMs):
+		what, hint = "the loss is out of range", "--max-loss is 4s to 24h"
+	default:
+		return nil
+	}
+	return scstore.Hint(fmt.Errorf("%s: %w", what, scstore.ErrInvalid), "%s", hint)
+}
+
+// Protects reports whether flushes wait or another host takes over.
+func (p Policy) Protects() bool { return p.placement(nil).Protects() }
+
+func (p Policy) placement(sites []meta.SiteID) meta.Placement {
+	return meta.Placement{Sites: sites, Mode: p.Mode, Failover: p.Failover}
+}
+
+func (p Policy) timing() meta.Timing {
+	return meta.Timing{DegradeMs: p.DegradeMs, LeaseMs: p.LeaseMs, MaxLossMs: p.MaxLossMs}
+}
+
+// Describe returns the policy as the API has it.
+func (p Policy) Describe() api.Placement {
+	out := api.Placement{Sites: []string{}, CopyCount: int(p.Copies), Mode: modes[p.Mode], Failover: cmp.Or(failovers[p.Failover], "manual"), LeaseMs: p.LeaseMs, MaxLossMs: p.MaxLossMs}
+	if p.Mode == meta.ModeSync {
+		out.DegradeAfterMs = cmp.Or(p.DegradeMs, api.Never)
+	}
+	for _, site := range p.Sites {
+		out.Sites = append(out.Sites, string(site))
+	}
+	return out
+}
+
+func (p Policy) encode() string {
+	text, _ := json.Marshal(p) // it has only numbers and strings
+	return string(text)
+}
+
+// decodePolicy reads a stored policy. ok is false for one that this release cannot carry out.
+func decodePolicy(text string) (p Policy, ok bool) {
+	if json.Unmarshal([]byte(text), &p) != nil || (p.Copies == 0) == (len(p.Sites) == 0) {
+		return p, false
+	}
+	op := meta.PlaceVolume{Protect: meta.Protect{SetPlacement: meta.SetPlacement{ID: scstore.RootFolder, Placement: p.placement(p.Sites)}, Timing: p.timing()}, Terms: meta.PlacementTerms{Copies: p.Copies}}
+	return p, meta.Command{Op: op}.Validate() == nil
+}
+
+// placed is the placement that a volume has.
+type placed struct {
+	meta.Placement
+	timing meta.Timing
+	terms  meta.PlacementTerms
+}
+
+func placedIn(s *meta.State, id scstore.VolumeID) (p placed) {
+	p.Placement, _ = s.PlacementOf(id)
+	p.timing, p.terms = s.ProtectionOf(id).Timing, s.TermsOf(id)
+	return p
+}
+
+// named returns the sites without the stand-in.
+func (p placed) named() []meta.SiteID { return without(p.Sites, p.terms.StandIn) }
+
+func (p placed) policy() Policy {
+	return Policy{Sites: p.named(), Copies: p.terms.Copies, Mode: p.Mode, Failover: p.Failover, DegradeMs: p.timing.DegradeMs, LeaseMs: p.timing.LeaseMs, MaxLossMs: p.timing.MaxLossMs}
+}
+
+func (p placed) equal(o placed) bool {
+	return slices.Equal(p.Sites, o.Sites) && p.Mode == o.Mode && p.Failover == o.Failover && p.timing == o.timing && p.terms == o.terms
+}
+
+func (p placed) op(id scstore.VolumeID) meta.PlaceVolume {
+	return meta.PlaceVolume{Protect: meta.Protect{SetPlacement: meta.SetPlacement{ID: id, Placement: p.Placement}, Timing: p.timing}, Terms: p.terms}
+}
+
+func without(sites []meta.SiteID, site meta.SiteID) []meta.SiteID {
+	return slices.DeleteFunc(slices.Clone(sites), func(other meta.SiteID) bool { return other == site })
+}
+
+// Describe returns the placement of a volume or an image as the API has it.
+func Describe(s *meta.State, id scstore.VolumeID) api.Placement {
+	p := placedIn(s, id)
+	out := p.policy().Describe()
+	out.FormerSite, out.Inherited = string(p.terms.StandIn), p.terms.Inherited
+	return out
+}

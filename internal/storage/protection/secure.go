@@ -1,0 +1,67 @@
+package protection
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/verdict"
+)
+
+const (
+	// secureInterval is how often a waiting command looks at the log.
+	secureInterval = 10 * time.Millisecond
+	// copyPatience is how long a copy may show no progress in the log. It renews its lease more often than that.
+	copyPatience = time.Minute
+)
+
+// Securer makes commands wait as flushes do.
+type Securer struct{ *state }
+
+// Secure returns when what a command has done to a volume of this host, or to its VM, survives as a flush does. With
+// mode sync that is when the in-sync set has all writes and snapshots; with other modes it is at once. Volumes among
+// fresh have just got their placement: they wait for their first copy, if a host for it answers.
+// Errors: ErrUnreachable; those of a flush.
+func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupID, fresh ...scstore.VolumeID) error {
+	var ids []scstore.VolumeID
+	s.view(g, func(st *meta.State) {
+		ids = slices.DeleteFunc(st.Together(id), func(each scstore.VolumeID) bool { return placedIn(st, each).Mode != meta.ModeSync })
+	})
+	if len(ids) == 0 {
+		return nil
+	}
+	ctx = retry.Ensure(ctx)
+	for _, each := range ids {
+		if err := s.Flush(ctx, each); err != nil {
+			return err
+		}
+	}
+	what := retry.For{What: "the copy of its sync placement", Err: scstore.ErrUnreachable}
+	return retry.Follow(ctx, what, copyPatience, secureInterval, func() (progress uint64, done bool, _ error) {
+		var subject verdict.Subject
+		s.view(g, func(st *meta.State) {
+			subject, _ = verdict.Read(st, id)
+			for _, each := range ids {
+				progress += renewals(st, each)
+			}
+		})
+		w := s.Outlook().world(g)
+		return progress, !slices.ContainsFunc(subject.Volumes, func(v verdict.Volume) bool { return verdict.Unsecured(v, w, slices.Contains(fresh, v.ID)) }), nil
+	})
+}
+
+// renewals returns a number that changes while a host fetches a volume or one of its bases.
+func renewals(st *meta.State, id scstore.VolumeID) (n uint64) {
+	for r, known := st.Get(id); known; r, known = st.Get(r.Base) {
+		for _, pin := range st.Pins(r.ID) {
+			n += pin.Renewal
+		}
+		for _, other := range st.Replicas(r.ID) {
+			n += uint64(len(other.Holds))
+		}
+	}
+	return n
+}

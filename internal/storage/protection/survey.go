@@ -1,0 +1,212 @@
+package protection
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/verdict"
+)
+
+const (
+	// arrivalGrace is how long copies may be on their way before that is a problem.
+	arrivalGrace = time.Minute
+	// restFactor is how many times longer than a survey took its result is used again. So the surveys of a large cluster
+	// take a fixed share of one processor, and the answer in a small one is always new.
+	restFactor = 20
+)
+
+// found is a shortfall with what only this package needs.
+type found struct {
+	api.Shortfall
+	owner   meta.HostID
+	passing bool
+	mends   bool
+}
+
+// shortfalls returns all promises that are not kept, by name.
+func (o *Outlook) shortfalls() (list []found) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		var ids []scstore.VolumeID
+		o.view(g, func(s *meta.State) { ids = s.Promised() })
+		w := o.world(g)
+		o.each(g, ids, func(s *subject) {
+			for _, short := range verdict.Shortfalls(&s.Subject, w) {
+				list = append(list, found{o.describe(s, short, w), s.Owner(), short.Passing, short.Mends})
+			}
+		})
+	}
+	slices.SortFunc(list, func(a, b found) int { return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Text, b.Text)) })
+	return list
+}
+
+func (o *Outlook) describe(s *subject, short verdict.Shortfall, w verdict.World) api.Shortfall {
+	out := api.Shortfall{Name: s.name, VM: s.Machine != nil}
+	if !short.Volume.IsZero() {
+		out = api.Shortfall{Name: cmp.Or(o.pathOf(short.Volume), s.name)}
+	}
+	kind, command := "volume", "volume"
+	if out.VM {
+		kind, command = "VM", "vm"
+	}
+	out.Text = fmt.Sprintf("%s %s is not as safe as its placement says: %s", kind, out.Name, short.Describe(w))
+	out.Hint = fmt.Sprintf("see scstore %s info %s", command, shell.Operand(out.Name))
+	return out
+}
+
+// down returns the verdicts on all whose owner does not answer, by name.
+func (o *Outlook) down() (list []api.Verdict) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		affected := false
+		o.view(g, func(s *meta.State) {
+			affected = slices.ContainsFunc(slices.Collect(maps.Keys(s.Writers())), func(d meta.HostID) bool { return !o.hosts[d].Answers })
+		})
+		if affected {
+			o.each(g, o.volumesIn(g, func(r meta.Record) bool { return r.Holder != "" && !o.hosts[r.Holder].Answers }), func(s *subject) {
+				list = append(list, o.judge(s, "", nil))
+			})
+		}
+	}
+	slices.SortFunc(list, func(a, b api.Verdict) int { return strings.Compare(a.Name, b.Name) })
+	return list
+}
+
+// survey is the result of a look at all promises.
+type survey struct {
+	shortfalls []found // without those that are still within their grace
+	down       []api.Verdict
+}
+
+// Surveyor compares all verdicts with the placements.
+type Surveyor struct {
+	*state
+
+	mu      sync.Mutex // held during a survey, so that callers share one
+	last    survey
+	until   time.Time            // last is used
+	passing map[string]time.Time // since when, by name
+}
+
+func (s *Surveyor) survey() survey {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	begun := time.Now()
+	if begun.Before(s.until) {
+		return s.last
+	}
+	o, passing := s.Outlook(), map[string]time.Time{}
+	s.last = survey{down: o.down(), shortfalls: slices.DeleteFunc(o.shortfalls(), func(f found) bool {
+		passing[f.Name] = cmp.Or(s.passing[f.Name], begun)
+		return f.passing && begun.Sub(passing[f.Name]) < arrivalGrace
+	})}
+	s.passing, s.until = passing, begun
+	if took := time.Since(begun); took > quickSurvey {
+		s.until = begun.Add(restFactor * took)
+	}
+	return s.last
+}
+
+// quickSurvey is the time below which a survey is simply repeated for each caller.
+const quickSurvey = 20 * time.Millisecond
+
+// Findings returns a warning for each promise that is not kept.
+func (s *Surveyor) Findings() (list []api.Finding) {
+	for _, f := range s.survey().shortfalls {
+		list = append(list, api.Finding{Severity: api.SeverityWarning, Subject: f.Name, Message: f.Text, Hint: f.Hint})
+	}
+	return list
+}
+
+// Safety is that of api.Protecting.
+func (s *Surveyor) Safety(ctx context.Context) (api.Safety, error) {
+	rights, now := caller.RightsOf(ctx), s.survey()
+	out := api.Safety{Shortfalls: []api.Shortfall{}, Down: []api.Verdict{}, Maintenance: s.maintenance()}
+	for _, f := range now.shortfalls {
+		if rights.Sees(f.Name) {
+			if out.ShortfallCount++; out.ShortfallCount <= api.MaxSafetyItems {
+				out.Shortfalls = append(out.Shortfalls, f.Shortfall)
+			}
+		}
+	}
+	for _, v := range now.down {
+		if rights.Sees(v.Name) {
+			if out.DownCount++; out.DownCount <= api.MaxSafetyItems {
+				out.Down = append(out.Down, v)
+			}
+		}
+	}
+	folder := "/"
+	if out.Undecided = s.undecided(); out.Undecided > 0 && !rights.SeesAll() {
+		out.Undecided, folder = s.undecidedIn(slices.Sorted(maps.Keys(rights.Projects)))
+	}
+	if out.Undecided > 0 {
+		out.Advice = "scstore placement set " + shell.Operand(folder) + " --copies 2"
+	}
+	return out, nil
+}
+
+func (s *Surveyor) undecided() (n int) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		s.view(g, func(st *meta.State) { n += st.CountUndecided() })
+	}
+	return n
+}
+
+// undecidedIn counts the undecided volumes of some projects, and returns the folder of the first project that has any.
+func (s *Surveyor) undecidedIn(projects []string) (n int, folder string) {
+	for _, project := range projects {
+		files := map[meta.GroupID][]scstore.VolumeID{}
+		s.view(meta.GroupNamespace, func(st *meta.State) {
+			if inode, _, err := st.Resolve(project); err == nil {
+				addFiles(st, inode.ID, files)
+			}
+		})
+		for g, ids := range files {
+			s.view(g, func(st *meta.State) {
+				n += len(slices.DeleteFunc(ids, func(id scstore.VolumeID) bool { return !st.Undecided(id) }))
+			})
+		}
+		if n > 0 && folder == "" {
+			folder = project + "/"
+		}
+	}
+	return n, folder
+}
+
+// addFiles adds the files with content in a folder and below it, by group.
+func addFiles(st *meta.State, folder scstore.VolumeID, files map[meta.GroupID][]scstore.VolumeID) {
+	entries, _ := st.List(folder, "", st.Inodes()) // what is no folder has none
+	for _, e := range entries {
+		if e.Inode.Type == scstore.FileFolder {
+			addFiles(st, e.Inode.ID, files)
+		} else if e.Inode.Group != 0 {
+			files[e.Inode.Group] = append(files[e.Inode.Group], e.Inode.ID)
+		}
+	}
+}
+
+// Metrics returns the figures of the survey.
+func (s *Surveyor) Metrics() []prometheus.Collector {
+	gauge := func(name, help string, value func() int) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "scstore_protection_" + name, Help: help}, func() float64 { return float64(value()) })
+	}
+	return []prometheus.Collector{
+		gauge("shortfalls", "Volumes and VMs for which a loss would be worse than their placements say.", func() int { return len(s.survey().shortfalls) }),
+		gauge("down", "Volumes and VMs whose owner does not answer.", func() int { return len(s.survey().down) }),
+		gauge("undecided_volumes", "Volumes without a second copy about which nobody has decided.", s.undecided),
+		gauge("maintained_hosts", "Hosts from which nothing is taken over.", func() int { return len(s.maintenance()) }),
+	}
+}

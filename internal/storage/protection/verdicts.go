@@ -1,0 +1,241 @@
+package protection
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/verdict"
+)
+
+// Verdicts shows the answers of package verdict.
+type Verdicts struct{ *state }
+
+// Outlook is the cluster as this host sees it at one moment. It serves for many volumes in a row, in one goroutine.
+type Outlook struct {
+	*state
+	hosts  map[meta.HostID]verdict.Host
+	voters map[meta.GroupID][]meta.HostID
+}
+
+// Outlook returns the present outlook.
+func (st *state) Outlook() *Outlook {
+	status := st.Log.Status()
+	o := &Outlook{state: st, hosts: map[meta.HostID]verdict.Host{}, voters: map[meta.GroupID][]meta.HostID{}}
+	for _, h := range status.Hosts {
+		o.hosts[h.Disk] = verdict.Host{Name: h.Name, Site: h.Site, Answers: h.Reachable && h.State != meta.HostRemoved, Witness: h.Witness || h.State == meta.HostRemoved}
+	}
+	for _, g := range status.Groups {
+		o.voters[g.Group] = g.Voters
+	}
+	return o
+}
+
+// world returns the world of the volumes in a group. A VM needs the namespace too, for its ports.
+func (o *Outlook) world(g meta.GroupID) verdict.World {
+	return verdict.World{Hosts: o.hosts, Voters: [][]meta.HostID{o.voters[g], o.voters[meta.GroupNamespace]}}
+}
+
+func (o *Outlook) place(d meta.HostID) string {
+	if h, known := o.hosts[d]; known {
+		return string(h.Site) + "/" + h.Name
+	}
+	return string(d)
+}
+
+// subject is a verdict.Subject with its names.
+type subject struct {
+	verdict.Subject
+	group meta.GroupID
+	name  string // empty if it has none: it is being created or removed
+}
+
+// read returns the subject of a volume, without its successors.
+func (o *Outlook) read(id scstore.VolumeID, g meta.GroupID) (s subject, ok bool) {
+	s.group = g
+	o.view(g, func(st *meta.State) {
+		if s.Subject, ok = verdict.Read(st, id); ok && s.Machine != nil {
+			vm, _ := st.VMOf(id)
+			s.name = vm.Name
+		}
+	})
+	switch {
+	case !ok:
+	case s.Machine == nil:
+		s.name = o.pathOf(id)
+	case !s.Machine.CD.IsZero():
+		s.Machine.CDAt = o.holdersOf(s.Machine.CD)
+	}
+	return s, ok
+}
+
+// holdersOf returns the hosts that have all of an image.
+func (o *Outlook) holdersOf(image scstore.VolumeID) (list []meta.HostID) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		o.view(g, func(st *meta.State) {
+			if r, here := st.Get(image); here {
+				list = st.CompleteHolders(image, r.Head)
+			}
+		})
+	}
+	return list
+}
+
+// rank adds the successors, by what is known of their hardware.
+func (o *Outlook) rank(s *subject) {
+	if holders := s.Holders(); len(holders) > 0 {
+		s.Successors = o.Placer.KnownSuccessors(s.Volumes[0].ID, s.group, holders)
+	}
+}
+
+// refresh asks the hosts for their hardware if that is due, without letting a description wait long.
+func (o *Outlook) refresh(ctx context.Context, wanted func(meta.HostID) bool) {
+	o.Placer.RefreshOffers(ctx, func(d meta.HostID) bool { return o.hosts[d].Answers && wanted(d) })
+}
+
+// judge returns the verdict on the loss of some hosts, which a place names.
+func (o *Outlook) judge(s *subject, place string, lost []meta.HostID) api.Verdict {
+	got := verdict.Judge(&s.Subject, o.world(s.group), lost)
+	out := api.Verdict{
+		Name: s.name, VM: s.Machine != nil, Owner: o.place(s.Owner()), Lost: place, Outcome: outcomes[got.Outcome], Successor: o.place(got.Successor),
+		Loss: losses[got.Loss], WithinMs: got.WithinMs, Why: got.Why, Torn: got.Torn, Boots: got.Boots, Hindrance: got.Hindrance,
+	}
+	for _, snap := range got.Snapshots[:min(len(got.Snapshots), api.MaxVerdictSnapshots)] {
+		out.LostSnapshots = append(out.LostSnapshots, cmp.Or(o.pathOf(snap.Volume), snap.Volume.String())+"@"+snap.Name)
+	}
+	out.Text = out.Describe()
+	return out
+}
+
+var outcomes = map[verdict.Outcome]api.Outcome{
+	verdict.Continues: api.OutcomeContinues, verdict.TakenOver: api.OutcomeTakenOver, verdict.Promote: api.OutcomePromote,
+	verdict.Waits: api.OutcomeWaits, verdict.NoMajority: api.OutcomeNoMajority, verdict.NoCopy: api.OutcomeNoCopy,
+}
+
+var losses = map[verdict.Loss]api.Loss{
+	verdict.Nothing: api.LossNothing, verdict.Unflushed: api.LossUnflushed, verdict.Bounded: api.LossBounded, verdict.Recent: api.LossRecent, verdict.Everything: api.LossEverything,
+}
+
+// Standing is what the description of one volume shows.
+type Standing struct {
+	IfLost   *api.IfLost // nil unless it is a volume with an owner
+	Lossless bool        // a host at another site has every flushed write
+	Manual   string      // why no host would take it over; empty if one would
+}
+
+// Of returns the standing of a volume, or of its VM if it has one. With ask, the possible successors of a VM are asked
+// for their hardware if that is due.
+func (o *Outlook) Of(ctx context.Context, id scstore.VolumeID, g meta.GroupID, ask bool) (out Standing) {
+	s, ok := o.read(id, g)
+	if !ok || s.Owner() == "" {
+		return out
+	}
+	if holders := slices.DeleteFunc(s.Holders(), func(d meta.HostID) bool { return !o.hosts[d].Answers }); ask && len(holders) > 0 {
+		s.Successors = o.Placer.Successors(ctx, id, g, holders)
+	} else {
+		o.rank(&s)
+	}
+	w, owner := o.world(g), s.Owner()
+	home := o.hosts[owner].Site
+	out.IfLost = &api.IfLost{Host: o.judge(&s, o.place(owner), []meta.HostID{owner}), Site: o.judge(&s, string(home), w.At(home))}
+	if list := verdict.Shortfalls(&s.Subject, w); len(list) > 0 {
+		out.IfLost.Shortfall = list[0].Describe(w)
+	}
+	own := s.Volumes[slices.IndexFunc(s.Volumes, func(v verdict.Volume) bool { return v.ID == id })]
+	if out.Manual = out.IfLost.Host.Why; len(without(own.Placement.Sites, home)) > 0 {
+		out.Manual = out.IfLost.Site.Why
+	}
+	w.Voters = nil // they decide who may go on, and not which host has the data
+	out.Lossless = verdict.Judge(&verdict.Subject{Volumes: []verdict.Volume{own}}, w, w.At(home)).Loss <= verdict.Unflushed
+	return out
+}
+
+// each calls f for the subject of each of some volumes in a group, once, if it has a name.
+func (o *Outlook) each(g meta.GroupID, ids []scstore.VolumeID, f func(*subject)) {
+	done := map[scstore.VolumeID]bool{}
+	for _, id := range ids {
+		if done[id] {
+			continue
+		}
+		if s, ok := o.read(id, g); ok && s.name != "" {
+			for _, v := range s.Volumes {
+				done[v.ID] = true
+			}
+			o.rank(&s)
+			f(&s)
+		}
+	}
+}
+
+// volumesIn returns the volumes of a group for which wanted is true.
+func (o *Outlook) volumesIn(g meta.GroupID, wanted func(meta.Record) bool) (ids []scstore.VolumeID) {
+	o.view(g, func(s *meta.State) {
+		for _, r := range s.Records() {
+			if r.Kind == meta.KindVolume && wanted(r) {
+				ids = append(ids, r.ID)
+			}
+		}
+	})
+	return ids
+}
+
+// find returns the hosts at a SITE or SITE/HOST, or the host of a name. Errors: ErrNotFound.
+func (o *Outlook) find(name string) (place string, hosts []meta.HostID, err error) {
+	if hosts = o.world(0).At(meta.SiteID(name)); len(hosts) > 0 {
+		return name, hosts, nil
+	}
+	for _, h := range o.Log.Status().Hosts {
+		if h.State != meta.HostRemoved && (h.Name == name || o.place(h.Disk) == name) {
+			return o.place(h.Disk), []meta.HostID{h.Disk}, nil
+		}
+	}
+	return "", nil, scstore.Hint(fmt.Errorf("site or host %s: %w", shell.Quote(name), scstore.ErrNotFound), "list the sites and hosts with scstore host ls")
+}
+
+// WhatIf is that of api.Protecting.
+func (v *Verdicts) WhatIf(ctx context.Context, name string) ([]api.Verdict, error) {
+	o := v.Outlook()
+	place, lost, err := o.find(name)
+	if err != nil {
+		return nil, err
+	}
+	o.refresh(ctx, func(meta.HostID) bool { return true })
+	list := []api.Verdict{}
+	for _, g := range cluster.VolumeGroupIDs() {
+		o.each(g, o.volumesIn(g, func(meta.Record) bool { return true }), func(s *subject) {
+			if got := o.judge(s, place, lost); got.Outcome != api.OutcomeContinues || len(got.LostSnapshots) > 0 {
+				list = append(list, got)
+			}
+		})
+	}
+	slices.SortFunc(list, func(a, b api.Verdict) int { return strings.Compare(a.Name, b.Name) })
+	return list, nil
+}
+
+// Weakened returns the promises that would not be kept any more if a host were switched off, at most
+// api.MaxSafetyItems. What that host owns itself is left out. Before a drain, so are the copies that a neighbour will
+// take over.
+func (v *Verdicts) Weakened(name string, beforeDrain bool) (list []api.Shortfall) {
+	now, then := v.Outlook(), v.Outlook()
+	for d, h := range then.hosts {
+		h.Answers = h.Answers && h.Name != name && then.place(d) != name
+		then.hosts[d] = h
+	}
+	before := map[api.Shortfall]bool{}
+	for _, f := range now.shortfalls() {
+		before[f.Shortfall] = true
+	}
+	for _, f := range then.shortfalls() {
+		if !before[f.Shortfall] && (!beforeDrain || !f.mends) && len(list) < api.MaxSafetyItems {
+			list = append(list, f.Shortfall)
+		}
+	}
+	return list
+}
