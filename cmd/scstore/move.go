@@ -141,6 +141,8 @@ func lossText(r api.PromoteReport) string {
 		return fmt.Sprintf("all writes: nothing of its %s was ever committed", humanSize(r.SizeBytes))
 	case r.Anew:
 		return "all writes: " + epochsText(r)
+	case r.Epochs == 0 && r.Bytes == nil:
+		return "no committed epoch that the cluster still knows of"
 	case r.Epochs == 0:
 		return "no committed epoch"
 	}

@@ -71,6 +71,17 @@ func (o *offers) note(host meta.HostID, got api.Offers) offer {
 	return now
 }
 
+// forgetSilence lets those of some hosts be asked again at once that have never answered.
+func (o *offers) forgetSilence(hosts ...meta.HostID) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, host := range hosts {
+		if o.known[host].list == nil {
+			delete(o.known, host)
+		}
+	}
+}
+
 // HasKVM reports whether a host has said that it runs guests on KVM, when it was last asked.
 func (p *Placer) HasKVM(host meta.HostID) bool { return p.offers.of(host).accel == vmm.KVM }
 

@@ -15,6 +15,7 @@ import (
 // the answer should be the same at every host and a moment later. The list is never nil.
 func (p *Placer) Successors(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) []verdict.Successor {
 	v, request := p.succession(id, g, holders)
+	p.offers.forgetSilence(holders...)
 	p.learnFor(ctx, v, successorPatience, func(h *schedule.Host) bool { return slices.Contains(holders, v.Disks[h.Name]) }, *v.subject())
 	return v.successors(request, holders)
 }
@@ -25,9 +26,14 @@ func (p *Placer) KnownSuccessors(id scstore.VolumeID, g meta.GroupID, holders []
 	return v.successors(request, holders)
 }
 
-// RefreshOffers asks the hosts that answer for their hardware, unless they were asked lately.
+// RefreshOffers asks the hosts that answer for their hardware, unless they have said it lately.
 func (p *Placer) RefreshOffers(ctx context.Context, answers func(meta.HostID) bool) {
 	v := p.hosts()
+	for _, disk := range v.Disks {
+		if answers(disk) {
+			p.offers.forgetSilence(disk)
+		}
+	}
 	p.learnOffers(ctx, v, measureTimeout, nil, func(h *schedule.Host) bool { return answers(v.Disks[h.Name]) })
 }
 

@@ -105,9 +105,7 @@ func (s *Steward) Serve(ctx context.Context) {
 				break
 			}
 		}
-		if s.promisesMachines() {
-			s.Outlook().refresh(ctx, func(meta.HostID) bool { return true })
-		}
+		s.Outlook().refresh(ctx)
 	}
 }
 
@@ -156,16 +154,6 @@ func (s *Steward) alert(ctx context.Context, now []found) {
 			tell(a, "ended", "no longer: "+a.Text)
 		}
 	}
-}
-
-// promisesMachines reports whether a VM may have a copy, so that the hardware of other hosts matters.
-func (s *Steward) promisesMachines() (yes bool) {
-	for _, g := range cluster.VolumeGroupIDs() {
-		s.view(g, func(st *meta.State) {
-			yes = yes || slices.ContainsFunc(st.Promised(), func(id scstore.VolumeID) bool { _, isVM := st.VMOf(id); return isVM })
-		})
-	}
-	return yes
 }
 
 // lead does what the leader of a group does for all: it says which hosts are away, and raises the level.

@@ -95,9 +95,17 @@ func (o *Outlook) rank(s *subject) {
 	}
 }
 
-// refresh asks the hosts for their hardware if that is due, without letting a description wait long.
-func (o *Outlook) refresh(ctx context.Context, wanted func(meta.HostID) bool) {
-	o.Placer.RefreshOffers(ctx, func(d meta.HostID) bool { return o.hosts[d].Answers && wanted(d) })
+// refresh asks the hosts for their hardware if that is due, and if it matters because a VM has a copy.
+func (o *Outlook) refresh(ctx context.Context) {
+	matters := false
+	for _, g := range cluster.VolumeGroupIDs() {
+		o.view(g, func(st *meta.State) {
+			matters = matters || slices.ContainsFunc(st.Promised(), func(id scstore.VolumeID) bool { _, isVM := st.VMOf(id); return isVM })
+		})
+	}
+	if matters {
+		o.Placer.RefreshOffers(ctx, func(d meta.HostID) bool { return o.hosts[d].Answers })
+	}
 }
 
 // judge returns the verdict on the loss of some hosts, which a place names.
@@ -206,7 +214,7 @@ func (v *Verdicts) WhatIf(ctx context.Context, name string) ([]api.Verdict, erro
 	if err != nil {
 		return nil, err
 	}
-	o.refresh(ctx, func(meta.HostID) bool { return true })
+	o.refresh(ctx)
 	list := []api.Verdict{}
 	for _, g := range cluster.VolumeGroupIDs() {
 		o.each(g, o.volumesIn(g, func(meta.Record) bool { return true }), func(s *subject) {

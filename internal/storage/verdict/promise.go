@@ -62,7 +62,7 @@ func shortfall(s *Subject, w World) []Shortfall {
 		}
 		got := Judge(s, w, lost)
 		if found.Text = broken(s, got, host != owner); found.Text != "" {
-			found.Mends = got.Hindrance == "" && got.Outcome != NoMajority && expected(v, w)
+			found.Mends = (got.Hindrance == "" || got.Unasked) && got.Outcome != NoMajority && expected(v, w)
 			found.Passing = found.Mends && (!v.Placement.Protects() || got.Outcome == TakenOver)
 			return []Shortfall{found}
 		}

@@ -52,6 +52,7 @@ type Verdict struct {
 	Torn      bool       // the disks of its VM would be from different moments
 	Boots     bool       // its VM starts by itself at the successor
 	Hindrance string     // why its VM could not start there at all
+	Unasked   bool       // the hardware of the successor is not known yet
 	Snapshots []LostSnap // of which no host would have all
 }
 
@@ -188,6 +189,7 @@ func (t trial) withoutOwner() Verdict {
 	}
 	successor := t.successor(rescues)
 	v.Successor, v.Torn, v.Hindrance = successor.Disk, t.torn(v.Loss), t.hindrance(successor)
+	v.Unasked = t.Machine != nil && successor.Unknown
 	if !t.majority() { // a recovery starts from one host's log, which may lack the last commits
 		v.Outcome, v.Loss, v.Why = NoMajority, Recent, "no majority of the voters is left"
 	} else if v.Outcome, v.Why = TakenOver, t.whyManual(v); v.Why != "" {

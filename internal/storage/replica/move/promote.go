@@ -62,6 +62,8 @@ type promotion struct {
 	gone   bool          // the owner was removed from the cluster
 	stuck  bool          // the owner lacks blocks that no host has any more
 	others []meta.DiskID // the hosts to ask, without this one
+	// recovered says that the owner has committed nothing since a recovery of the cluster.
+	recovered bool
 	// lenders has an entry for each position that the owner has yet to fetch: the hosts that have it.
 	lenders [][]meta.DiskID
 
@@ -177,7 +179,7 @@ func (p *promotion) learn(v *core.View) error {
 			}
 		}
 	}
-	p.others = p.hosts(known)
+	p.others, p.recovered = p.hosts(known), meta.Reincarnated(p.fence-1, p.fence) && meta.Reincarnated(rec.Head.Fence, p.fence)
 	return nil
 }
 
@@ -415,6 +417,10 @@ func (p *promotion) lossOf(report *PromoteReport) {
 	report.Unknown = fmt.Sprintf("what its owner wrote after %s and did not commit", report.Head)
 	if report.Head == (scstore.Position{}) {
 		report.Unknown = fmt.Sprintf("what its owner wrote, up to %d bytes: nothing of it was ever committed", p.size)
+		return
+	}
+	if p.recovered { // the log that had its later commits is lost
+		report.Unknown = fmt.Sprintf("all that its owner wrote after %s, also what it flushed or committed: the recovery of the cluster may have forgotten that", report.Head)
 		return
 	}
 	if report.Epochs == 0 {

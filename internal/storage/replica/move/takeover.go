@@ -99,7 +99,7 @@ func (m *Mover) judge(ctx context.Context, s Succession, open []*takeover) (got 
 			subject.Volumes[i].EstimateMs = t.estimate(subject.Volumes[i].Protection).Milliseconds()
 		}
 	}
-	subject.Successors = m.o.Successors(ctx, s.Lapsed, s.Group, subject.Holders())
+	subject.Successors = m.o.Successors(ctx, s.Lapsed, s.Group, slices.DeleteFunc(subject.Holders(), func(d meta.DiskID) bool { return !world.Hosts[d].Answers }))
 	if got = verdict.Judge(&subject, world, []meta.DiskID{open[0].owner}); got.Outcome != verdict.TakenOver {
 		return got, scstore.Hint(fmt.Errorf("%s: %w", got.Why, scstore.ErrBusy), "start its owner, or see what scstore volume promote --dry-run would lose")
 	}
