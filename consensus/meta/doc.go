@@ -5,8 +5,8 @@
 // Commands of another kind of group are refused.
 //
 // The state consists of subjects: members, names, volumes, VMs, networks, accounts,
-// schedules and annex. Each is a package below this one with its records, operations, codec, queries, invariants and
-// golden files. No subject imports another: it declares a small interface, and the table in
+// schedules, annex and settings. Each is a package below this one with its records, operations, codec, queries, invariants
+// and golden files. No subject imports another: it declares a small interface, and the table in
 // subjects.go joins them. This package has the sessions, the level, and the operations that
 // span subjects.
 //

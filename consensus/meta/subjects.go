@@ -56,7 +56,7 @@ var subjects = []struct {
 		return members.Init(&s.memberState, &s.group)
 	}},
 	{ops: names.Ops, scope: subject.ScopeNames, init: func(s *State) subject.Part {
-		return names.Init(&s.nameState, &s.group, s.members())
+		return names.Init(&s.nameState, &s.group, s.members(), settings.Subject{State: &s.settings}.Forget)
 	}},
 	{ops: volumes.Ops, scope: subject.ScopeVolumes, init: func(s *State) subject.Part {
 		return volumes.Init(&s.volumeState, &s.group, s.machines())

@@ -1,6 +1,9 @@
 package names
 
-import "scstore/consensus/meta/internal/subject"
+import (
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+)
 
 // Hosts are the hosts that may have files open.
 type Hosts interface {
@@ -18,12 +21,12 @@ type State struct {
 // Subject is a State with the methods that only package meta and other subjects call.
 type Subject struct{ *State }
 
-// Init makes s the state of a new group.
-func Init(s *State, group *subject.Group, hosts Hosts) Subject {
+// Init makes s the state of a new group. gone is called when an inode was deleted.
+func Init(s *State, group *subject.Group, hosts Hosts, gone func(scstore.VolumeID)) Subject {
 	*s = State{
 		group: group,
 		hosts: hosts,
-		tree:  newTree(),
+		tree:  newTree(gone),
 	}
 	if group.ID == subject.GroupNamespace {
 		s.tree.plant()

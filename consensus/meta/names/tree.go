@@ -66,10 +66,13 @@ type tree struct {
 	texts   int // bytes of names, targets and extended attributes
 
 	contents subject.Tally // see State.Contents
+
+	gone func(scstore.VolumeID) // see Init
 }
 
-func newTree() tree {
+func newTree(gone func(scstore.VolumeID)) tree {
 	return tree{
+		gone:    gone,
 		nodes:   map[scstore.VolumeID]*node{},
 		names:   btree.NewBTreeGOptions(lessDirent, btree.Options{NoLocks: true}),
 		orphans: map[scstore.VolumeID]*orphan{},
@@ -218,6 +221,7 @@ func (t *tree) forget(n *node) {
 	t.texts -= n.textBytes()
 	delete(t.nodes, n.ID)
 	delete(t.orphans, n.ID)
+	t.gone(n.ID)
 }
 
 // appendGone appends a result with the id and the group of a deleted file's content, if the

@@ -9,13 +9,12 @@
 // Invariants:
 //
 //	I1 the fields of a record are in the order of their tags, and none is empty
-//	I2 the record of an inode that is gone is removed by the next change
+//	I2 a record ends with its inode
 package settings
 
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	"scstore"
@@ -107,15 +106,19 @@ func (s Subject) Apply(op subject.Op) subject.Result {
 	if _, i := subject.Find(fields, o.Tag, compareTag); o.Value != "" {
 		fields = slices.Insert(fields, i, o.Field)
 	}
-	kept := maps.Clone(s.records)
-	kept[o.Of] = &record{o.Of, fields}
-	maps.DeleteFunc(kept, func(id scstore.VolumeID, r *record) bool { return len(r.fields) == 0 || !s.exists(id) })
-	if len(fields) > MaxFields || len(kept) > MaxRecords {
+	switch {
+	case len(fields) > MaxFields, len(fields) > 0 && s.records[o.Of] == nil && len(s.records) >= MaxRecords:
 		return subject.Result{Code: subject.CodeLimit}
+	case len(fields) == 0:
+		s.Forget(o.Of)
+	default:
+		s.records[o.Of] = &record{o.Of, fields}
 	}
-	s.records = kept
 	return subject.Result{Code: subject.CodeOK, ID: o.Of}
 }
+
+// Forget is called when an inode is gone.
+func (s Subject) Forget(id scstore.VolumeID) { delete(s.records, id) }
 
 // Empty implements subject.Part.
 func (s Subject) Empty() bool { return len(s.records) == 0 }
@@ -124,7 +127,7 @@ func (s Subject) Empty() bool { return len(s.records) == 0 }
 func (s Subject) Check() error {
 	for id, r := range s.records {
 		bad := func(f Field) bool { return f.Value == "" || Set{id, f}.validate() != nil }
-		if len(r.fields) == 0 || slices.ContainsFunc(r.fields, bad) || !subject.Rising(r.fields, func(a, b Field) int { return compareTag(a, b.Tag) }) {
+		if !s.exists(id) || len(r.fields) == 0 || slices.ContainsFunc(r.fields, bad) || !subject.Rising(r.fields, func(a, b Field) int { return compareTag(a, b.Tag) }) {
 			return subject.Corruptf("settings of inode %v", id)
 		}
 	}
@@ -163,6 +166,6 @@ func (s *State) Value(of scstore.VolumeID, tag Tag) string {
 // Having returns the inodes whose own records have a field, by id.
 func (s *State) Having(tag Tag) []scstore.VolumeID {
 	return slices.DeleteFunc(subject.SortedBy(s.records, subject.CompareBytes[scstore.VolumeID]), func(id scstore.VolumeID) bool {
-		return s.Value(id, tag) == "" || !s.exists(id)
+		return s.Value(id, tag) == ""
 	})
 }

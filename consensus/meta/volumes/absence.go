@@ -93,8 +93,8 @@ func (p Promises) Lapse(l subject.Lapse) (ended bool, each []subject.Result) {
 	if l.Kind != subject.LeaseMaintenance {
 		return false, nil
 	}
-	for _, d := range p.disks {
-		if d.ForMs > 0 && subject.Shorten(&d.ForMs, d.maintained, l) {
+	for _, id := range Marks(p).sorted() {
+		if d := p.disks[id]; d.ForMs > 0 && subject.Shorten(&d.ForMs, d.maintained, l) {
 			d.Maintenance, d.maintained, ended = Maintenance{}, 0, true
 		}
 	}
