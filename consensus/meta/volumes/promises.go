@@ -35,7 +35,7 @@ type following struct {
 }
 
 // Promises is the subject.Part of PromiseOps. Its records are fields of the disks, the volumes and their replicas.
-// They do not go along to another group.
+// Only the terms go along to another group.
 type Promises struct{ *State }
 
 var _ subject.Lessor = Promises{}
@@ -95,8 +95,7 @@ func (p Promises) restore(e *promising) bool {
 
 func (e *promising) wire(c *subject.Codec) {
 	c.Fixed(e.id[:])
-	e.terms.wire(c)
-	c.Flag(&e.within)
+	e.wireTerms(c)
 	e.moment.wire(c)
 	subject.List(c, &e.replicas, MaxReplicas, func(c *subject.Codec, f *following) {
 		c.Flag(&f.synced)

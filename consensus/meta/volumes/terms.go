@@ -142,6 +142,20 @@ func (s *State) Promised() []scstore.VolumeID {
 	return subject.SortedBy(s.promised, subject.CompareBytes[scstore.VolumeID])
 }
 
+// exportTerms returns what follows a record on its way to another group; empty if it has no terms.
+func (p *promise) exportTerms() string {
+	c := subject.Codec{Mode: subject.Writing}
+	if p.terms != (Terms{}) || p.within {
+		p.wireTerms(&c)
+	}
+	return string(c.Bytes)
+}
+
+func (p *promise) wireTerms(c *subject.Codec) {
+	p.terms.wire(c)
+	c.Flag(&p.within)
+}
+
 func (t *Terms) wire(c *subject.Codec) {
 	c.Flag(&t.Inherited)
 	subject.Octet(c, &t.Copies)
