@@ -177,6 +177,7 @@ func (o Promote) apply(s *State) subject.Result {
 	if code := v.checkPromoted(o.Position); code != subject.CodeOK {
 		return v.refuse(code)
 	}
+	former := v.formerOwner()
 	s.rewind(v, o.Position, o.Loss)
 	v.revoked = false
 	v.Holder = o.Holder
@@ -184,9 +185,7 @@ func (o Promote) apply(s *State) subject.Result {
 	last.Holder, last.Start = o.Holder, o.Position
 	v.tethers = nil
 	v.tether(o.Holder)
-	if n := len(v.grants); n > 1 {
-		s.changeOwner(v, v.grants[n-2].Holder)
-	}
+	s.changeOwner(v, former)
 	s.changed(v)
 	s.promoted(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Fence: v.Fence, Position: v.Head}

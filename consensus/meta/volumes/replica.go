@@ -198,12 +198,13 @@ func (s Subject) RemoveDisk(d scstore.DiskID) subject.Result {
 			s.decide(m, subject.OutcomeDropped)
 		}
 	}
-	count := uint64(0)
+	count, site := uint64(0), s.siteOf(d)
+	last := len(s.disksAt(site)) == 0
 	for _, v := range s.records {
 		if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
 			s.unsync(v, r)
 		}
-		if v.takeOut(d) {
+		if ended := last && v.endStandIn(site); v.takeOut(d) || ended {
 			v.leaveEmptySites(s.State)
 			s.changed(v)
 			count++

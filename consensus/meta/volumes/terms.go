@@ -10,7 +10,8 @@ import (
 
 // A placement promises a number of sites: those that it names, and the owner's. If the volume moves to one of the
 // named sites, that number would fall by one. So from subject.LevelPromises on, the site that it leaves stands in for
-// the copy. The stand-in is one of Placement.Sites, so that everything else treats it like a named site.
+// the copy. The stand-in is one of Placement.Sites, so that everything else treats it like a named site. Nobody
+// has asked for it by name, so it ends with the last disk of its site.
 
 // MaxCopies is the maximum of Terms.Copies.
 const MaxCopies = MaxPlacementSites
@@ -112,6 +113,27 @@ func (s *State) changeOwner(v *volume, former scstore.DiskID) {
 	}
 	v.placement.Sites = named
 	v.inSync = slices.DeleteFunc(v.inSync, func(site scstore.SiteID) bool { return !slices.Contains(named, site) })
+}
+
+// endStandIn takes a site out of the placement, if it is there as the stand-in. It reports whether it was.
+func (v *volume) endStandIn(site scstore.SiteID) bool {
+	if site == "" || v.terms.StandIn != site {
+		return false
+	}
+	is := func(other scstore.SiteID) bool { return other == site }
+	v.terms.StandIn, v.placement.Sites, v.inSync = "", slices.DeleteFunc(v.placement.Sites, is), slices.DeleteFunc(v.inSync, is)
+	return true
+}
+
+// formerOwner returns the owner whose fence was revoked; empty if that is not known.
+func (v *volume) formerOwner() scstore.DiskID {
+	if n := len(v.grants); n > 1 {
+		return v.grants[n-2].Holder
+	}
+	if fork, _ := subject.Find(v.forks, v.Fence-1, compareFork); fork != nil { // a recovery has ended the grants
+		return fork.Owner
+	}
+	return ""
 }
 
 // TermsOf returns how a volume has got its placement.
