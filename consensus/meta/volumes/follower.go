@@ -85,8 +85,24 @@ func (s *State) unsync(v *volume, r *replica) {
 		return
 	}
 	r.synced, v.protection.InSyncSinceMs = false, 0
-	if site := s.siteOf(r.Disk); site != s.siteOf(v.Holder) && !s.syncedAt(v, site) {
-		v.inSync = slices.DeleteFunc(v.inSync, func(other scstore.SiteID) bool { return other == site })
+	if site := s.siteOf(r.Disk); site != s.siteOf(v.Holder) {
+		s.doubtSite(v, site)
+	}
+}
+
+// doubtSite takes a site out of the in-sync set, unless flushes wait for one of its disks by name.
+func (s *State) doubtSite(v *volume, site scstore.SiteID) {
+	if i, found := slices.BinarySearch(v.inSync, site); found && !s.syncedAt(v, site) {
+		v.inSync, v.protection.InSyncSinceMs = slices.Delete(v.inSync, i, i+1), 0
+	}
+}
+
+// unsyncRemoved is called before the replica of a removed disk is forgotten. If its site is in the in-sync set as a
+// whole, it may have been the only one there with the last flush.
+func (s *State) unsyncRemoved(v *volume, r *replica) {
+	s.unsync(v, r)
+	if site := s.siteOf(r.Disk); s.group.Level >= subject.LevelPromises && (r.Disk == v.Holder || site != s.siteOf(v.Holder)) {
+		s.doubtSite(v, site)
 	}
 }
 
@@ -104,13 +120,18 @@ func (s *State) tidySynced(v *volume) {
 }
 
 // syncFormer makes flushes wait for the source of a hand-off, if it keeps a copy. It has every write, so the volume is
-// protected from the new owner's first flush on.
+// protected from the new owner's first flush on. A source that still lacks data of an earlier hand-off cannot vouch for
+// its site.
 func (s *State) syncFormer(v *volume, former scstore.DiskID) {
 	r, _ := subject.Find(v.replicas, former, compareReplica)
 	site, p := s.siteOf(former), v.placement
 	wanted := slices.Contains(p.Sites, site) && (site != s.siteOf(v.Holder) || len(p.Sites) == 1)
-	if s.group.Level >= subject.LevelPromises && p.Mode == ModeSync && wanted && r != nil && r.holds(v.Head) {
+	switch {
+	case s.group.Level < subject.LevelPromises || p.Mode != ModeSync || !wanted:
+	case r != nil && r.holds(v.Head):
 		s.sync(v, r)
+	case site != s.siteOf(v.Holder):
+		s.doubtSite(v, site)
 	}
 }
 

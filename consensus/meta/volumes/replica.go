@@ -202,7 +202,7 @@ func (s Subject) RemoveDisk(d scstore.DiskID) subject.Result {
 	last := len(s.disksAt(site)) == 0
 	for _, v := range s.records {
 		if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
-			s.unsync(v, r)
+			s.unsyncRemoved(v, r)
 		}
 		if ended := last && v.endStandIn(site); v.takeOut(d) || ended {
 			v.leaveEmptySites(s.State)
