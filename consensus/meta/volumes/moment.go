@@ -16,8 +16,8 @@ import (
 
 // Moment is the position of one volume in a moment of its VM.
 type Moment struct {
-	N        uint64 // State.Applied when it was recorded: the same for all volumes of the moment; 0: none
-	Position scstore.Position
+	N        uint64           // State.Applied when it was recorded: the same for all volumes of the moment; 0: none
+	Position scstore.Position // zero if a promote has left it out
 }
 
 // Sealed is one volume in a SealMoment.
@@ -28,7 +28,8 @@ type Sealed struct {
 }
 
 // SealMoment records that the heads of a VM's volumes are from one moment. Repeating it has no effect. Errors:
-// ErrNotFound, ErrFenced, ErrBusy if the VM has other volumes or placements by now, or one has a later head.
+// ErrNotFound, ErrFenced, ErrBusy if the VM has other volumes or placements by now, one has a later head, or they
+// have different owners.
 type SealMoment struct {
 	Volumes []Sealed // ascending
 }
@@ -62,6 +63,8 @@ func (o SealMoment) apply(s *State) subject.Result {
 			return refused
 		} else if v.Head != each.Position {
 			return v.refuse(subject.CodeStale)
+		} else if v.Holder != s.records[o.Volumes[0].ID].Holder {
+			return v.refuse(subject.CodeVMApart)
 		}
 	}
 	first := o.Volumes[0].ID
@@ -92,7 +95,7 @@ func (s *State) SealedTogether(id scstore.VolumeID) []scstore.VolumeID {
 // AtMoment reports whether the heads of the volumes that are sealed together with one are their latest moment.
 func (s *State) AtMoment(id scstore.VolumeID) bool {
 	all := s.together(id)
-	return all.latest() != 0 && !slices.ContainsFunc(all, func(v *volume) bool { return v.moment.Position != v.Head })
+	return all.latest() != 0 && !slices.ContainsFunc(all, func(v *volume) bool { return v.moment.Position != v.Head || v.Head == scstore.Position{} })
 }
 
 // machine has the records of volumes that are sealed together.
@@ -128,6 +131,9 @@ func (s *State) followMoments(v *volume) {
 	}
 	done := map[scstore.DiskID]bool{}
 	for _, each := range all {
+		if !each.continues(each.moment.Position) {
+			each.moment.Position = scstore.Position{}
+		}
 		for i := range each.replicas {
 			if d := each.replicas[i].Disk; !done[d] {
 				done[d] = true
@@ -138,6 +144,12 @@ func (s *State) followMoments(v *volume) {
 	for _, each := range all {
 		s.changed(each)
 	}
+}
+
+// continues reports whether the history can continue from a position, as no promote has left it out.
+func (v *volume) continues(at scstore.Position) bool {
+	p := v.point(at)
+	return p != nil && p.Line == 0
 }
 
 // follows reports whether a disk has a copy of each volume, and their placements keep these up to date.
@@ -155,16 +167,6 @@ func (s *State) endMoments(v *volume) {
 		v.replicas[i].kept, v.replicas[i].next = Moment{}, Moment{}
 	}
 	s.changed(v)
-}
-
-// promoted is called after a promote. After the last one of a VM, its moments may have left the history.
-func (s *State) promoted(v *volume) {
-	ids := s.machines.Together(v.ID)
-	if !slices.ContainsFunc(ids, func(id scstore.VolumeID) bool { return s.records[id].Holder != v.Holder }) {
-		for _, id := range ids {
-			s.endMoments(s.records[id])
-		}
-	}
 }
 
 // follower is what one disk has of the volumes of a machine.
@@ -196,7 +198,7 @@ func latestMoment(v *volume, _ *replica) Moment { return v.moment }
 func (f follower) every(which pick, is func(*volume, *replica, scstore.Position) bool) bool {
 	for i, v := range f.volumes {
 		m := which(v, f.replicas[i])
-		if m.N == 0 || m.N != which(f.volumes[0], f.replicas[0]).N || !is(v, f.replicas[i], m.Position) {
+		if m.N == 0 || m.N != which(f.volumes[0], f.replicas[0]).N || !v.continues(m.Position) || !is(v, f.replicas[i], m.Position) {
 			return false
 		}
 	}
@@ -236,7 +238,10 @@ func (f follower) advance(follows, away bool) {
 		next = kept
 	}
 	for i, r := range f.replicas {
-		r.kept, r.next = kept(f.volumes[i], r), next(f.volumes[i], r)
+		had := r.kept.N != 0
+		if r.kept, r.next = kept(f.volumes[i], r), next(f.volumes[i], r); had && r.kept.N == 0 {
+			r.withinMs = 0 // the bound was about that moment
+		}
 	}
 }
 
@@ -250,7 +255,9 @@ func (v *volume) eachMomentRoot(f func(scstore.Position, scstore.DiskID)) {
 	if v.moment.N == 0 {
 		return
 	}
-	f(v.moment.Position, "")
+	if v.moment.Position != (scstore.Position{}) {
+		f(v.moment.Position, "")
+	}
 	for i := range v.replicas {
 		if r := &v.replicas[i]; r.next.N != 0 && !r.holds(r.next.Position) {
 			f(r.next.Position, r.Disk)

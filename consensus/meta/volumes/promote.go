@@ -187,7 +187,7 @@ func (o Promote) apply(s *State) subject.Result {
 	v.tether(o.Holder)
 	s.changeOwner(v, former)
 	s.changed(v)
-	s.promoted(v)
+	s.followMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Fence: v.Fence, Position: v.Head}
 }
 

@@ -320,10 +320,12 @@ func (o Release) apply(s *State) subject.Result {
 		r.Partial = scstore.Position{}
 	}
 	held := r.holds(o.Position)
+	if slices.Contains(drop, v.newest(r)) || o.Lost && held { // what is left may be older than the owner's word allows
+		r.withinMs = 0
+	}
 	r.Holds = slices.DeleteFunc(r.Holds, func(at scstore.Position) bool { return slices.Contains(drop, at) })
 	if o.Lost && held {
 		s.unsync(v, r)
-		r.withinMs = 0
 		s.lose(v, o.Disk)
 	}
 	s.changed(v)
