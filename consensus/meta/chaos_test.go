@@ -21,6 +21,8 @@ type chaos struct {
 	now   time.Duration
 	timer meta.LeaseTimer
 	n     int
+
+	promises bool // it draws the operations of meta.LevelPromises, too
 }
 
 func (c *chaos) id() scstore.VolumeID { return volumeID(byte(1 + c.pick(6))) }
@@ -53,6 +55,9 @@ func (c *chaos) seq() uint64 {
 }
 
 func (c *chaos) op() meta.Op {
+	if c.promises && c.pick(2) == 0 {
+		return c.promise()
+	}
 	id := c.id()
 	r, _ := c.s.Get(id)
 	fence := max(1, r.Fence-scstore.Fence(min(c.pick(6)/5, int(r.Fence))))
@@ -220,12 +225,16 @@ func (c *chaos) keep(id scstore.VolumeID, fence scstore.Fence, epoch scstore.Epo
 	return meta.PutPin{ID: id, Pin: meta.Pin{ID: meta.PinID{byte(1 + c.pick(3))}, Kind: meta.PinRead + meta.PinKind(c.pick(2)), Position: at, Disk: c.disk(), LeaseMs: 1 + int64(c.pick(3_000))}}
 }
 
-// TestChaos_EveryStateKeepsTheInvariantsAndIsReadBack runs two groups of volumes.
+// TestChaos_EveryStateKeepsTheInvariantsAndIsReadBack runs two groups of volumes, some at meta.LevelPromises.
 func TestChaos_EveryStateKeepsTheInvariantsAndIsReadBack(t *testing.T) {
 	applied := map[string]int{}
 	for seed := range uint64(modelChecks / 2) {
 		c := &chaos{pick: rand.New(rand.NewPCG(seed, 11)).IntN}
 		c.s, c.peer = meta.NewGroup(2), meta.NewGroup(3)
+		if c.promises = seed%4 == 3; c.promises {
+			made(t, c.s, meta.SetLevel{Level: meta.LevelPromises})
+			made(t, c.peer, meta.SetLevel{Level: meta.LevelPromises})
+		}
 		for step := range 250 {
 			op := c.op()
 			r := c.s.Apply(meta.Command{Op: op})

@@ -83,6 +83,7 @@ var (
 		reflect.TypeFor[meta.Discard]():            {meta.Discard{ID: volumeID(6), Holder: diskA, Fence: 1, CreatedAtMs: volume(6).CreatedAtMs}, meta.Discard{ID: volumeID(2), Holder: diskA, Fence: 1, CreatedAtMs: volume(2).CreatedAtMs}},
 		reflect.TypeFor[meta.SnapshotVM]():         {originsOps["snapshot_vm"]},
 		reflect.TypeFor[meta.SetOrigin]():          {meta.SetOrigin{ID: volumeID(6), Snapshot: "a"}, meta.SetOrigin{ID: volumeID(6), Snapshot: "b"}},
+		reflect.TypeFor[meta.PlaceVolume]():        {promiseOps["place"], automatic(1, meta.ModeAsync, siteB), automatic(2, meta.ModeAsync, siteB), automatic(8, meta.ModeSync, siteA)},
 		reflect.TypeFor[meta.SetRuleBy]():          {originsOps["set_rule_by"]},
 		reflect.TypeFor[accounts.AddScopedToken](): {routingOps["add_scoped_token"]},
 		reflect.TypeFor[meta.SetRuleWide]():        {routingOps["set_rule_wide"]},
@@ -109,7 +110,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(145)))
+		zero := meta.NewOp(uint8(1 + f.pick(152)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -170,6 +171,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		a = leasedVM(t, meta.RestartAnywhere)
 	case 8:
 		addVolume(t, a, 6)
+	case 4, 10:
+		a = promisesState(t)
 	case 16:
 		a = twins(t)
 	case 11, 20:
@@ -182,7 +185,7 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		a = made(t, a, meta.SetLevel{Level: meta.MaxLevel})
 	}
 	b := reopen(t, a)
-	other := &chaos{pick: random.IntN, s: a, peer: meta.NewGroup(3)}
+	other := &chaos{pick: random.IntN, s: a, peer: meta.NewGroup(3), promises: a.Level() >= meta.LevelPromises}
 	var sent []meta.Command
 	for n := range commands {
 		c := meta.Command{Op: filler{random.IntN}.op(false)}

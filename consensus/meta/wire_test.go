@@ -108,6 +108,8 @@ func clusterCommands() map[string]meta.Command {
 	maps.Copy(list, originsOps)
 	list["set_origin"] = meta.SetOrigin{ID: id, Snapshot: "before-upgrade"}
 	maps.Copy(list, routingOps)
+	maps.Copy(list, promiseOps)
+	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Lease: meta.Lease{Kind: meta.LeaseMaintenance, Renewal: 6}, LeftMs: 9}}}
 	list["set_identity"] = setIdentity
 	list["renew_replica"] = meta.RenewReplica{Group: 2, Disk: diskA, Old: 3}
 	list["put"] = put("flavor/1", 3, "{}")
@@ -323,7 +325,7 @@ func TestGolden_State(t *testing.T) {
 	for name, s := range map[string]*meta.State{
 		"names": namesState(t), "volumes": volumesState(t), "names_empty": meta.NewGroup(meta.GroupNamespace), "volumes_empty": meta.NewGroup(meta.FirstVolumes),
 		"annex": annexState(t), "taken_over": takenOver(t), "schedules": schedulesState(t), "transient": made(t, volumesState(t), meta.SetLevel{Level: meta.LevelSchedule}, scheduleOps["mark_disk"]),
-		"accounts": accountsState(t), "vms": vmState(t), "vm_names": vmNames(t), "level": made(t, vmState(t), meta.SetLevel{Level: meta.LevelXattrs}),
+		"accounts": accountsState(t), "vms": vmState(t), "vm_names": vmNames(t), "promises": promisesState(t), "settings": settingsState(t), "level": made(t, vmState(t), meta.SetLevel{Level: meta.LevelXattrs}),
 	} {
 		golden(t, "v1/state_"+name, s.AppendTo(nil))
 		reopen(t, s)
@@ -339,7 +341,7 @@ func TestParseCommand_Damage(t *testing.T) {
 	}
 	for at, want := range map[int]error{0: scstore.ErrCorrupt, 4: scstore.ErrVersion, 5: scstore.ErrVersion, 6: scstore.ErrCorrupt, 32: scstore.ErrCorrupt} {
 		bad := slices.Clone(good)
-		bad[at] += 0x90
+		bad[at] += 0xf0
 		if _, _, err := meta.ParseCommand(bad); !errors.Is(err, want) {
 			t.Errorf("byte %d changed: got %v, want %v", at, err, want)
 		}
@@ -385,7 +387,7 @@ func FuzzParseCommand(f *testing.F) {
 		based.Apply(meta.Command{Op: meta.CreateVolume{ID: volumeID(7), SizeBytes: scstore.BlockSize, Base: volumeID(1), BasePosition: pos(0, 1)}})
 		third := meta.NewGroup(3)
 		third.Apply(meta.Command{Op: meta.RemoveDisk{Disk: diskB}})
-		for _, s := range []*meta.State{third, based, namesState(t), volumesState(t), networksState(t), vmState(t)} {
+		for _, s := range []*meta.State{third, based, namesState(t), volumesState(t), networksState(t), vmState(t), promisesState(t), settingsState(t)} {
 			s.Apply(c)
 			reopen(t, s)
 		}
@@ -402,6 +404,8 @@ func FuzzParseState(f *testing.F) {
 	f.Add(schedulesState(f).AppendTo(nil))
 	f.Add(takenOver(f).AppendTo(nil))
 	f.Add(vmNames(f).AppendTo(nil))
+	f.Add(promisesState(f).AppendTo(nil))
+	f.Add(settingsState(f).AppendTo(nil))
 	f.Add(gatewayState(f).AppendTo(nil))
 	f.Add(made(f, networksState(f), meta.SetLevel{Level: meta.MaxLevel}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
