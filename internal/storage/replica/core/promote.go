@@ -24,7 +24,8 @@ type Choice struct {
 func (c *Choice) Settled() bool { return c.Moment || c.At.Compare(c.Told) >= 0 }
 
 // Choose returns the newest position of a volume that one of the reachable disks has completely, by
-// the log. For a VM whose volumes are sealed together it is that of their newest moment, if there is one. told lists the positions in the replies of these hosts.
+// the log. For a VM whose volumes are sealed together it is that of their newest moment, if there is one. told
+// lists the positions in the replies of these hosts.
 func Choose(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID, told []scstore.Position) (c Choice) {
 	c.Record, _ = st.Get(id)
 	if c.At, c.Moment = inMoment(st, id, reachable); c.Moment {
@@ -43,17 +44,29 @@ func Choose(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID, told [
 	return c
 }
 
-// inMoment returns the position of a volume in the newest moment of its VM that one of the reachable disks has. If
-// some volumes of the VM were promoted already, it is a moment from which these have continued. If the owner itself is
-// reachable, its heads are better than any moment.
+// inMoment returns the position of a volume in the newest moment of its VM that one of the reachable disks has, and in
+// which the volumes are that need no promote any more. If the owner itself is reachable, the heads are better than any
+// moment, as long as every volume can have its head.
 func inMoment(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID) (at scstore.Position, ok bool) {
 	ids, owner, newest := st.Together(id), lastOwner(st, id), uint64(0)
+	heads, settled := slices.Contains(reachable, owner), map[int]scstore.Position{}
+	for i, other := range ids {
+		rec, _ := st.Get(other)
+		whole := slices.Contains(reachable, owner) && slices.ContainsFunc(st.CompleteHolders(other, rec.Head), func(d meta.DiskID) bool { return slices.Contains(reachable, d) })
+		wentBack := slices.ContainsFunc(st.Forks(other), func(f meta.Fork) bool { return f.Fence == rec.Fence-1 && f.Position != f.Left })
+		heads = heads && whole && !wentBack
+		switch grants := st.Grants(other); {
+		case other == id || rec.Holder == "":
+		case rec.Holder != owner:
+			settled[i] = grants[len(grants)-1].Start
+		case whole:
+			settled[i] = rec.Head
+		}
+	}
 	for _, m := range st.Commons(id) {
-		fits := m.N > newest && slices.Contains(reachable, m.Disk) && !slices.Contains(reachable, owner)
-		for i, other := range ids {
-			if grants := st.Grants(other); lastOwner(st, other) != owner && len(grants) > 0 {
-				fits = fits && grants[len(grants)-1].Start == m.Positions[i]
-			}
+		fits := !heads && m.N > newest && slices.Contains(reachable, m.Disk)
+		for i, from := range settled {
+			fits = fits && from == m.Positions[i]
 		}
 		if fits {
 			at, newest = m.Positions[slices.Index(ids, id)], m.N
