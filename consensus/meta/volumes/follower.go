@@ -30,7 +30,7 @@ type BoundLag struct {
 	Disk     scstore.DiskID
 	WithinMs int64
 	Revision uint64 // of the placement
-	Renewal  uint64 // the latest of the owner's session
+	Renewal  uint64 // the latest of the owner's session; 0 if this may only raise a bound
 }
 
 // Kind returns the number of the operation in the log.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -45,7 +46,7 @@ func (a *Ages) Sealing(first time.Duration) { a.sealing = first }
 // Sealed is called when the seal has made a position. Beyond MaxAges, the two entries that are closest in time become
 // one, which makes the later writes look older than they are.
 func (a *Ages) Sealed(at scstore.Position, limit time.Duration) {
-	a.epochs, a.sealing = append(a.epochs, age{at, a.sealing}), 0
+	a.epochs, a.sealing = append(a.epochs, age{at, cmp.Or(a.sealing, LongAgo)}), 0
 	n := len(a.epochs)
 	if n <= MaxAges {
 		return
@@ -97,7 +98,7 @@ func Bound(p meta.Protection, currentMs int64, lag time.Duration) int64 {
 	holds := func(bound time.Duration) bool { return lag < bound-bound/4 }
 	for bound := min(2*hold, most); bound > 0; bound = min(2*bound, most) {
 		switch fresh := current == 0 || bound < current; {
-		case fresh && lag <= bound/2 && lag+hold <= bound:
+		case fresh && lag <= bound/2 && lag+hold <= bound-bound/drift:
 			return bound.Milliseconds()
 		case !fresh && holds(current):
 			return currentMs
@@ -122,15 +123,19 @@ func Bounds(v *View, lag func(scstore.Position) time.Duration) (changes []meta.B
 		if r.Disk == v.Disk {
 			continue
 		}
-		behind, want := lag(v.Usable(r)), int64(0)
-		if rest := time.Duration(r.WithinMs)*time.Millisecond - behind; r.WithinMs > 0 && (!limited || rest < left) {
+		behind, within, want := lag(v.Usable(r)), time.Duration(r.WithinMs)*time.Millisecond, int64(0)
+		if rest := within - within/drift - behind; r.WithinMs > 0 && (!limited || rest < left) {
 			left, limited = rest, true
 		}
 		if v.Usable(r) != (scstore.Position{}) && v.Follows(r.Site) && p.AcceptedMs == p.LeaseMs {
 			want = Bound(p, r.WithinMs, behind)
 		}
+		op := meta.BoundLag{ID: v.ID, Fence: v.Tenure.Fence, Disk: r.Disk, WithinMs: want, Revision: p.Revision}
+		if r.WithinMs == 0 || want < r.WithinMs { // a raise leaves no room for a Hold, so a late one must not count as a new bound
+			op.Renewal = v.Session
+		}
 		if want != r.WithinMs {
-			changes = append(changes, meta.BoundLag{ID: v.ID, Fence: v.Tenure.Fence, Disk: r.Disk, WithinMs: want, Revision: p.Revision, Renewal: v.Session})
+			changes = append(changes, op)
 		}
 	}
 	return changes, left, limited
