@@ -79,9 +79,13 @@ func (v *View) wanted(site meta.SiteID, told Confirmed) (m Mirror, ok bool) {
 	if len(copies) == 0 || site == v.Site && len(v.Placement.Sites) > 1 {
 		return m, false
 	}
-	first := func(is bool) int { return map[bool]int{false: 1}[is] }
+	last := func(is bool) int { return map[bool]int{true: 1}[is] }
 	best := slices.MinFunc(copies, func(a, b meta.Replica) int {
-		return cmp.Or(first(!a.Unreliable)-first(!b.Unreliable), first(a.Synced)-first(b.Synced), told.has(b).Compare(told.has(a)))
+		order := cmp.Or(last(a.Unreliable)-last(b.Unreliable), last(b.Synced)-last(a.Synced))
+		if order != 0 || a.Synced { // two members that are ahead in turn would both be told to leave
+			return order
+		}
+		return told.has(b).Compare(told.has(a))
 	})
 	return Mirror{site, best.Disk}, true
 }
