@@ -72,7 +72,7 @@ type trial struct {
 func Judge(s *Subject, w World, lost []meta.DiskID) Verdict {
 	t := trial{s, w, lost}
 	var v Verdict
-	if t.left(s.Owner()) && !s.any(func(v Volume) bool { return v.Revoked }) {
+	if s.count(t.stays) == len(s.Volumes) {
 		v = t.withOwner()
 	} else {
 		v = t.withoutOwner()
@@ -89,6 +89,9 @@ func Judge(s *Subject, w World, lost []meta.DiskID) Verdict {
 
 // left reports whether a host is still there.
 func (t trial) left(d meta.DiskID) bool { return t.Hosts[d].Answers && !slices.Contains(t.lost, d) }
+
+// stays reports whether a volume keeps its owner.
+func (t trial) stays(v Volume) bool { return !v.Revoked && t.left(v.Owner) }
 
 func (t trial) majority() bool {
 	return !slices.ContainsFunc(t.Voters, func(voters []meta.DiskID) bool {
@@ -130,7 +133,7 @@ type rescue struct {
 }
 
 func (t trial) rescue(v Volume) rescue {
-	if !v.Revoked && v.Owner != t.Owner() { // an interrupted takeover has given it to its successor already
+	if t.stays(v) { // an interrupted takeover has given it to its successor already
 		return rescue{loss: Unflushed, at: []meta.DiskID{v.Owner}}
 	}
 	copies := slices.DeleteFunc(slices.Clone(v.Replicas), func(r meta.Replica) bool {
@@ -185,7 +188,7 @@ func (t trial) withoutOwner() Verdict {
 	successor := t.successor(rescues)
 	v.Successor, v.Torn, v.Hindrance = successor.Disk, t.torn(v.Loss), t.hindrance(successor)
 	if !t.majority() { // a recovery starts from one host's log, which may lack the last commits
-		v.Outcome, v.Loss, v.Why = NoMajority, Recent, "no majority of the voters is left"
+		v.Outcome, v.Loss, v.Torn, v.Why = NoMajority, Recent, t.torn(Recent), "no majority of the voters is left"
 	} else if v.Outcome, v.Why = TakenOver, t.whyManual(v); v.Why != "" {
 		v.Outcome = Promote
 	}
@@ -205,7 +208,10 @@ func (t trial) successor(rescues []rescue) Successor {
 			allowed = append(allowed, Successor{Disk: d})
 		}
 	}
-	if i := slices.IndexFunc(t.Volumes, func(v Volume) bool { return !v.Revoked && v.Owner != t.Owner() }); i >= 0 {
+	if i := slices.IndexFunc(t.Volumes, t.stays); i >= 0 {
+		if j := slices.IndexFunc(allowed, func(s Successor) bool { return s.Disk == t.Volumes[i].Owner }); j >= 0 {
+			return allowed[j]
+		}
 		return Successor{Disk: t.Volumes[i].Owner}
 	}
 	var best Successor
@@ -248,6 +254,8 @@ func (t trial) whyManual(v Verdict) string {
 		return "failover is manual"
 	case t.any(func(v Volume) bool { return v.Protection.AcceptedMs == 0 }):
 		return "the owner has not accepted its lease yet"
+	case t.any(func(v Volume) bool { return !v.Revoked && !t.stays(v) && (begun || v.Owner != t.Owner()) }), !begun && t.any(t.stays):
+		return "its disks are at different hosts"
 	case t.Maintenance && !begun:
 		return fmt.Sprintf("host %s is under maintenance", t.name(t.Owner()))
 	case v.Loss > Unflushed && t.any(func(v Volume) bool { return v.Protection.MaxLossMs == 0 }):
