@@ -48,6 +48,7 @@ type checker struct {
 	history  map[scstore.VolumeID][]scstore.Position
 	promises map[*host]map[scstore.VolumeID]scstore.Fence
 	pins     []readPin
+	ledger   ledger
 	removed  bool // the lost disk was removed from the group
 }
 
@@ -61,6 +62,7 @@ func newChecker(w *World) *checker {
 	return &checker{
 		w: w, ref: w.newState(), last: map[scstore.VolumeID]meta.Record{}, truth: map[spot]content{}, lines: map[tenure]*line{},
 		history: map[scstore.VolumeID][]scstore.Position{}, promises: map[*host]map[scstore.VolumeID]scstore.Fence{},
+		ledger: ledger{upTo: map[scstore.Position]uint32{}},
 	}
 }
 
@@ -194,6 +196,9 @@ func (k *checker) promoted(o meta.Promote, now meta.Record, history []scstore.Po
 	if lost > 0 {
 		k.w.count.PromotesWithLoss++
 	}
+	if l := &k.ledger; now.ID == k.w.guarded {
+		l.answers = l.answers[:len(l.answers)-len(l.after(now.Head))]
+	}
 	begin := k.at(now.ID, now.Head)
 	k.lines[tenure{now.ID, now.Fence}] = &line{acked: begin, flushed: begin}
 	if old := k.lines[tenure{now.ID, now.Fence - 1}]; old != nil {
@@ -267,6 +272,9 @@ func (k *checker) acknowledged(h *host, c *replica, p put) {
 	l.writes = append(l.writes, p)
 	l.total++
 	k.w.count.Writes++
+	if c.id == k.w.guarded && !l.promoted {
+		k.answered(p)
+	}
 }
 
 func (k *checker) keepsPromise(h *host, under tenure) {
@@ -315,6 +323,7 @@ func (k *checker) crashed(h *host, c *replica) {
 				break
 			}
 			l.acked, l.total = got, l.total-len(l.writes)+n
+			k.ledger.forget(l.writes[n:])
 			l.writes = l.writes[:n]
 			return
 		}
@@ -335,7 +344,9 @@ func (k *checker) sealed(h *host, c *replica, v version) {
 	if known, ok := k.truth[at]; ok && known != got {
 		k.w.fail("%x@%s is %v and %v", c.id[0], v.at, known, got)
 	}
-	k.truth[at] = got
+	if k.truth[at] = got; c.id == k.w.guarded {
+		k.ledger.upTo[v.at] = k.w.puts
+	}
 	if l := k.line(h, c); got != l.acked {
 		k.w.fail("%s seals %x@%s with %v, acknowledged were %v", h.disk, c.id[0], v.at, got, l.acked)
 	}

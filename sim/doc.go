@@ -1,5 +1,5 @@
-// Package sim is a deterministic world. One seed chooses everything: three sites with a
-// host each, sometimes a witness, a few volumes with a client each, the links between the
+// Package sim is a deterministic world. One seed chooses everything: three hosts at two
+// or three sites, sometimes a witness, a few volumes with a client each, the links between the
 // sites, a replicated log, and all events. There is no goroutine, clock, disk or network.
 // Time is a number, which a heap of events advances.
 //
@@ -18,6 +18,7 @@
 //	replica.go  jumps, reports, what may be deleted
 //	promote.go  forced promotes, and the branches of fenced-out owners
 //	failover.go flushes that wait for other sites, leases, takeovers
+//	loss.go     bounds on the lag of copies, verdicts, the record of what a takeover loses
 //	vm.go       the processes of a virtual machine, and its migrations
 //	schedule.go the scheduler, and hosts that get a notice (package vmm/schedule)
 //	client.go   clients, and the random actions
@@ -49,6 +50,8 @@
 //	    elsewhere, and other hosts have all of its disk.
 //	I13 An owner acknowledges nothing once the cluster has revoked its fence, with clocks 1.8 % apart.
 //	I14 A takeover from the in-sync set keeps every flush that was answered.
+//	I15 No copy lacks the writes of a longer span than its bound in the log. Any other takeover
+//	    loses no longer a span than it reports, and than the placement allows.
 //
 // Rules for hosts that worlds have shown to be necessary:
 //

@@ -1,13 +1,13 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
-	"scstore/internal/storage/verdict"
 )
 
 // standby holds a host's lease and in-sync state for the guarded volume. A crash clears it.
@@ -16,11 +16,14 @@ type standby struct {
 	renewals map[uint64]proposal // by number
 	need     core.Need
 	since    time.Duration // of the need
-	until    time.Duration // of its lease as the owner
+	until    time.Duration // of its answers as the owner
 
 	fence   scstore.Fence // under which the rest was learned
 	told    core.Confirmed
-	lacking map[meta.SiteID]time.Duration // since when
+	lacking map[core.Mirror]time.Duration // since when
+	ages    core.Ages
+	first   time.Duration // the first write that is not sealed; 0: none
+	stalled bool          // by a bound
 }
 
 // proposal is a renewal in flight.
@@ -29,13 +32,50 @@ type proposal struct {
 	after int // so many entries were in the log
 }
 
-// guard gives the second volume of every other world mode sync and automatic failover.
+// guarding is how a world protects its second volume.
+type guarding int
+
+// The kinds.
+const (
+	guardSync     guarding = iota // by disks; no flush may be lost
+	guardAsync                    // the writes of some seconds may be lost
+	guardDegraded                 // as guardSync, and as guardAsync while no copy is in sync
+	guardSites                    // by sites, at meta.LevelFailover
+)
+
+// guarding is guardSites for half of the even seeds. The other kinds take turns.
+func (w *World) guarding() guarding {
+	if n := w.o.Seed % 8; n == 2 || n == 4 {
+		return guardSites
+	}
+	return guarding(w.o.Seed / 8 % uint64(guardSites))
+}
+
+// promises reports whether the world has meta.LevelPromises.
+func (w *World) promises() bool { return w.o.Seed%2 == 0 && w.guarding() != guardSites }
+
+// siteOf returns the site of a host. In every other world with promises, two hosts are neighbours.
+func (w *World) siteOf(n int) meta.SiteID {
+	if n == 2 && w.promises() && w.o.Seed/24%2 == 1 {
+		n = 1
+	}
+	return meta.SiteID(fmt.Sprintf("site-%c", 'a'+n))
+}
+
+// guard gives the second volume of every other world automatic failover.
 func (w *World) guard() {
 	if w.o.Seed%2 == 1 {
 		return
 	}
 	w.guarded = w.volumes[1]
-	w.commit(meta.Command{Op: meta.SetLevel{Level: meta.LevelFailover}})
+	level := meta.LevelFailover
+	if w.promises() {
+		level = meta.LevelPromises
+	}
+	if g := w.guarding(); g == guardAsync || g == guardDegraded {
+		w.maxLossMs = meta.MinLossMs + int64(w.rng.IntN(12))*500
+	}
+	w.commit(meta.Command{Op: meta.SetLevel{Level: level}})
 	w.commit(meta.Command{Op: w.protection()})
 }
 
@@ -44,9 +84,28 @@ func (w *World) protection() meta.Protect {
 	for _, h := range w.data() {
 		p.Sites = append(p.Sites, h.site)
 	}
-	return meta.Protect{
-		SetPlacement: meta.SetPlacement{ID: w.guarded, Placement: p},
-		Timing:       meta.Timing{DegradeMs: int64(w.rng.IntN(4)) * 1000, LeaseMs: meta.MinLeaseMs + int64(w.rng.IntN(3))*1000},
+	p.Sites = slices.Compact(p.Sites)
+	timing := meta.Timing{DegradeMs: int64(w.rng.IntN(4)) * 1000, LeaseMs: meta.MinLeaseMs + int64(w.rng.IntN(3))*1000, MaxLossMs: w.maxLossMs}
+	if w.promises() && w.one(2) { // so that sites stand in for others
+		i := w.rng.IntN(len(p.Sites))
+		p.Sites = slices.Delete(p.Sites, i, i+1)
+	}
+	if w.guarding() == guardAsync {
+		p.Mode = meta.ModeAsync
+	}
+	if w.guarding() == guardDegraded {
+		timing.DegradeMs = 500
+	}
+	return meta.Protect{SetPlacement: meta.SetPlacement{ID: w.guarded, Placement: p}, Timing: timing}
+}
+
+// congest stops the copies of the guarded volume for some seconds, while the log goes on.
+func (w *World) congest() {
+	if w.congested = w.losing && !w.congested; w.congested {
+		w.say("the copies of %x get nothing", w.guarded[0])
+	}
+	if w.losing {
+		w.after(w.between(time.Second, 6*time.Second), w.congest)
 	}
 }
 
@@ -86,7 +145,10 @@ func (h *host) obey(c *replica, v *core.View) {
 		s.need, s.since = need, h.leaseClock()
 	}
 	if s.fence != c.Fence {
-		s.fence, s.until, s.told, s.lacking = c.Fence, 0, core.Confirmed{}, map[meta.SiteID]time.Duration{}
+		s.fence, s.until, s.told, s.lacking = c.Fence, 0, core.Confirmed{}, map[core.Mirror]time.Duration{}
+		if s.ages, s.first = core.AgesAfter(c.Head), 0; c.dirty() {
+			s.first = core.LongAgo
+		}
 	}
 	if c.Fence == 0 {
 		c.Waits, c.Leased = false, false
@@ -94,7 +156,7 @@ func (h *host) obey(c *replica, v *core.View) {
 	}
 	d := core.DutyOf(v, &c.Facts, s.session.Last, h.leaseClock())
 	if c.Waits, c.Leased = d.Waits, d.Leased; d.Until != 0 {
-		s.until = d.Until
+		s.until = h.keepBounds(v, d.Until)
 	}
 	if d.Accept {
 		h.ask("accept", meta.AcceptLease{ID: c.id, Fence: c.Fence, Revision: v.Protection.Revision})
@@ -123,32 +185,46 @@ func (h *host) tickStandby() {
 		need.Patience /= 4
 	}
 	l, over := s.session.Lapsed(need, h.state.Session(need.Owner), s.since, now)
-	if over && l.Last.N > 0 && !slices.ContainsFunc(h.promotions, func(p *promotion) bool { return p.id == h.w.guarded }) {
+	if over && l.Last.N > 0 && !slices.ContainsFunc(h.promotions, func(p *promotion) bool { return p.id == h.w.guarded }) && h.mayTake(need.Owner, l) {
 		h.w.say("%s takes %x over, fence %d", h.disk, h.w.guarded[0], l.Fence)
 		h.promotions = append(h.promotions, &promotion{id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]scstore.Position{}, lapse: &l, owner: need.Owner})
 	}
-	if c, v := h.copyOf(h.w.guarded), h.view(h.w.guarded); c.Fence != 0 && v.Current() && v.Owns() {
+	if c, v := h.copyOf(h.w.guarded), h.view(h.w.guarded); c.Fence != 0 && v.Current() && v.Owns() && v.Placement.Mode == meta.ModeSync {
 		h.push(c)
 		h.keepInSync(c, &v)
 	}
+	h.markAway()
 }
 
-// keepInSync proposes that sites leave and join the set.
-func (h *host) keepInSync(c *replica, v *core.View) {
-	s, lacking := &h.standby, v.Lacking(c.Head, h.standby.told)
-	for _, site := range v.InSync {
-		switch since, known := s.lacking[site]; {
-		case !slices.Contains(lacking, core.Mirror{Site: site}):
-			delete(s.lacking, site)
-		case !known:
-			s.lacking[site] = h.w.now
-		case v.Protection.DegradeMs > 0 && (h.w.now-since).Milliseconds() > v.Protection.DegradeMs:
-			h.ask("leave"+string(site), meta.LeaveInSync{ID: c.id, Fence: c.Fence, Site: site})
+// markAway is the leader that tells the log which hosts do not answer.
+func (h *host) markAway() {
+	for _, other := range h.w.data() {
+		if away := !h.w.linked(other, h); h.w.promises() && h.w.log.leader == h && away != h.state.IsAway(other.disk) && !other.lost {
+			h.ask("away"+string(other.disk), meta.MarkAway{Disk: other.disk, Away: away})
 		}
 	}
-	for _, site := range v.Outside() {
-		if _, has := v.Reached(core.Mirror{Site: site}, nil); has == v.Record.Head && has != (scstore.Position{}) {
-			h.ask("join"+string(site), meta.JoinInSync{ID: c.id, Fence: c.Fence, Site: site})
+}
+
+// keepInSync proposes that copies leave and join the set.
+func (h *host) keepInSync(c *replica, v *core.View) {
+	s := &h.standby
+	lacking, surplus := v.Lacking(c.Head, s.told), v.Surplus(s.told)
+	for _, m := range v.Mirrors() {
+		switch since, known := s.lacking[m]; {
+		case slices.Contains(surplus, m):
+			h.w.count.Surplus++
+			h.ask(fmt.Sprint("leave", m), m.Leave(c.id, c.Fence))
+		case !slices.Contains(lacking, m):
+			delete(s.lacking, m)
+		case !known:
+			s.lacking[m] = h.w.now
+		case v.Protection.DegradeMs > 0 && (h.w.now-since).Milliseconds() > v.Protection.DegradeMs:
+			h.ask(fmt.Sprint("leave", m), m.Leave(c.id, c.Fence))
+		}
+	}
+	for _, m := range v.Joiners(s.told) {
+		if _, has := v.Reached(m, nil); has == v.Record.Head && has != (scstore.Position{}) {
+			h.ask(fmt.Sprint("join", m), m.Join(c.id, c.Fence))
 		}
 	}
 }
@@ -156,12 +232,13 @@ func (h *host) keepInSync(c *replica, v *core.View) {
 // push sends the newest epoch to the other hosts, before it is committed.
 func (h *host) push(c *replica) {
 	sealed := c.complete(c.Head)
-	if sealed == nil {
+	if sealed == nil || h.w.congested {
 		return
 	}
 	v, fence := *sealed, c.Fence
+	p, _ := h.state.PlacementOf(c.id)
 	for _, to := range h.w.data() {
-		if to == h || h.standby.told[to.disk] == v.at {
+		if to == h || h.standby.told[to.disk] == v.at || h.w.promises() && !slices.Contains(p.Sites, to.site) {
 			continue
 		}
 		h.w.send(h, to, func() {
@@ -213,31 +290,15 @@ func (h *host) flushToSites(c *replica) {
 	wait()
 }
 
-// succeed proposes the entry that ends a takeover, if that loses no flush.
-func (h *host) succeed(p *promotion, op meta.Promote, reachable []meta.DiskID) {
-	subject, _ := verdict.Read(h.state, p.id)
-	world := verdict.World{Hosts: map[meta.DiskID]verdict.Host{}}
-	for _, d := range reachable {
-		world.Hosts[d] = verdict.Host{Answers: true}
-	}
-	if verdict.Judge(&subject, world, []meta.DiskID{p.owner}).Loss == verdict.Unflushed {
-		h.ask("promote"+p.id.String(), meta.Succeed{Promote: op, Lossless: true, TakenAtMs: h.wallMs()})
-	}
-}
-
 // flushedToSites records the position of a flush in mode sync.
 func (k *checker) flushedToSites(under tenure, at scstore.Position) {
 	k.w.count.SyncFlushes++
-	if l := k.lines[under]; at.Compare(l.everywhere) > 0 {
+	l := k.lines[under]
+	if at.Compare(l.everywhere) > 0 {
 		l.everywhere = at
 	}
-}
-
-// succeeded checks that a takeover has kept every flush (I14).
-func (k *checker) succeeded(o meta.Succeed) {
-	k.w.count.Takeovers++
-	if l := k.lines[tenure{o.ID, o.Fence - 1}]; l != nil && o.Position.Compare(l.everywhere) < 0 {
-		k.w.fail("%x was taken over at %s without a loss, and a flush of %s was answered", o.ID[0], o.Position, l.everywhere)
+	if !l.promoted {
+		k.ledger.flushed = max(k.ledger.flushed, k.ledger.upTo[at])
 	}
 }
 

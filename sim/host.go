@@ -417,6 +417,7 @@ func (h *host) baseOf(id scstore.VolumeID) content {
 func (h *host) write(c *replica, p put) {
 	c.open.write(p.block, p.number)
 	c.unsynced = append(c.unsynced, p)
+	h.wrote(c)
 	h.w.check.acknowledged(h, c, p)
 }
 
@@ -461,6 +462,7 @@ func (h *host) seal(c *replica) {
 	c.Pending = append(c.Pending, p)
 	c.Head = v.at
 	c.keep(v)
+	h.sealedAt(c)
 	h.w.say("%s seals %x@%s %v", h.disk, c.id[0], v.at, v.data)
 	h.w.check.sealed(h, c, v)
 }

@@ -33,6 +33,8 @@ func TestWorld_PlantedBugsAreCaught(t *testing.T) {
 		"an owner acknowledges after its lease":     sim.BugOutstaysLease,
 		"a successor does not wait":                 sim.BugTakesEarly,
 		"a flush does not wait for the sites":       sim.BugFlushesAlone,
+		"an owner ignores its bound":                sim.BugIgnoresBound,
+		"a copy without a bound takes over":         sim.BugTakesAnyCopy,
 		"a copy without a digest is not verified":   sim.BugUnverified,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -251,7 +251,7 @@ func (h *host) tickJump(c *replica) {
 func (h *host) askSource(c *replica, j *jump) {
 	n := h.w.rng.IntN(len(h.w.hosts))
 	from := h.w.hosts[n]
-	if from == h || from.witness {
+	if from == h || from.witness || h.w.congested && c.id == h.w.guarded {
 		return
 	}
 	if !j.ready {

@@ -44,6 +44,8 @@ const (
 	BugOutstaysLease      // an owner acknowledges after its lease
 	BugTakesEarly         // a successor does not wait for the end of the lease
 	BugFlushesAlone       // a flush in mode sync does not wait for the in-sync set
+	BugIgnoresBound       // an owner acknowledges although a copy has passed its bound
+	BugTakesAnyCopy       // a successor takes over from a copy without a bound
 )
 
 // Options are the options of Run.
@@ -71,6 +73,9 @@ type Count struct {
 	Scheduled, Withheld                                             int // moves that the scheduler began; its checks without a majority
 	Notices, LeftLive, LeftCold                                     int
 	SyncFlushes, Takeovers                                          int // of the guarded volume
+	Surplus                                                         int // times that an owner found a copy in the in-sync set replaced
+	BoundedTakeovers, LostMs                                        int // that may have lost flushes; the spans of the writes that they have lost
+	Refusals, Stalls                                                int // for the limit on the loss: takeovers that did not begin, owners that had to wait
 	Settled                                                         int // worlds that came to rest
 }
 
@@ -102,8 +107,11 @@ type World struct {
 	weights   [actions]int
 	clientsAt *host // of the VM
 
-	guarded  scstore.VolumeID // has mode sync and automatic failover; zero: none
-	isolated *host            // is cut off from all, whatever else heals
+	guarded   scstore.VolumeID // has automatic failover; zero: none
+	maxLossMs int64            // of that volume
+	congested bool             // its copies get nothing
+	refused   session          // the last one after which it was not taken over
+	isolated  *host            // is cut off from all, whatever else heals
 }
 
 // Report is the result of a world.
@@ -124,6 +132,9 @@ func Run(o Options) (Report, error) {
 	w.clients()
 	if !w.guarded.IsZero() {
 		w.after(w.between(time.Second, 6*time.Second), w.isolate)
+	}
+	if w.maxLossMs > 0 {
+		w.after(w.between(time.Second, 6*time.Second), w.congest)
 	}
 	end := w.between(chaosMin, chaosMax)
 	for n := 0; w.now < end && w.err == nil; n++ {
@@ -204,7 +215,7 @@ func (w *World) build() {
 	w.cut = make([][]bool, n)
 	for i := range n {
 		w.cut[i] = make([]bool, n)
-		h := &host{w: w, n: i, disk: meta.DiskID(fmt.Sprintf("disk-%c", 'a'+i)), site: meta.SiteID(fmt.Sprintf("site-%c", 'a'+i)), witness: i == 3}
+		h := &host{w: w, n: i, disk: meta.DiskID(fmt.Sprintf("disk-%c", 'a'+i)), site: w.siteOf(i), witness: i == 3}
 		w.hosts = append(w.hosts, h)
 		h.start()
 	}
@@ -236,7 +247,7 @@ func (w *World) place(id scstore.VolumeID) {
 			p.Sites = append(p.Sites, h.site)
 		}
 	}
-	if w.one(6) {
+	if p.Sites = slices.Compact(p.Sites); w.one(6) {
 		p.Mode = meta.ModeLazy
 	}
 	w.commit(meta.Command{Op: meta.SetPlacement{ID: id, Placement: p}})
@@ -257,7 +268,7 @@ func (w *World) hostOf(d meta.DiskID) *host {
 // heal ends all faults. What is lost for good stays lost.
 func (w *World) heal() {
 	w.say("from here on nothing fails")
-	w.losing, w.isolated = false, nil
+	w.losing, w.isolated, w.congested = false, nil, false
 	for i := range w.cut {
 		clear(w.cut[i])
 	}

@@ -1,0 +1,176 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/verdict"
+)
+
+// wrote dates a write of the guarded volume, as its owner does.
+func (h *host) wrote(c *replica) {
+	if c.id == h.w.guarded && h.standby.first == 0 {
+		h.standby.first = h.leaseClock()
+	}
+}
+
+// sealedAt gives the age of the open writes to the epoch that has taken them.
+func (h *host) sealedAt(c *replica) {
+	if s := &h.standby; c.id == h.w.guarded {
+		if s.first == 0 {
+			s.first = h.leaseClock()
+		}
+		s.ages.Sealing(s.first)
+		s.ages.Sealed(c.Head, time.Duration(h.w.maxLossMs)*time.Millisecond)
+		s.first = 0
+	}
+}
+
+// keepBounds proposes new bounds on the lag of the copies. It returns the end of the lease, or the earlier time at
+// which a copy would pass the bound that the log has.
+func (h *host) keepBounds(v *core.View, until time.Duration) time.Duration {
+	s, now := &h.standby, h.leaseClock()
+	changes, left, limited := core.Bounds(v, func(has scstore.Position) time.Duration {
+		if first := s.ages.Oldest(has, s.first); first != 0 {
+			return now - first
+		}
+		return 0
+	})
+	for _, op := range changes {
+		h.ask(fmt.Sprint("bound", op.Disk, op.WithinMs, op.Renewal), op)
+	}
+	if !limited || h.w.o.Bug == BugIgnoresBound {
+		return until
+	}
+	stalled := left <= 0 && now < until
+	if stalled && !s.stalled {
+		h.w.count.Stalls++
+	}
+	s.stalled = stalled
+	return min(until, now+left)
+}
+
+// judge returns the verdict on the guarded volume without its owner.
+func (h *host) judge(owner meta.DiskID, reachable []meta.DiskID) verdict.Verdict {
+	subject, _ := verdict.Read(h.state, h.w.guarded)
+	world := verdict.World{Hosts: map[meta.DiskID]verdict.Host{}}
+	for _, d := range reachable {
+		world.Hosts[d] = verdict.Host{Answers: true}
+	}
+	got := verdict.Judge(&subject, world, []meta.DiskID{owner})
+	if h.w.o.Bug == BugTakesAnyCopy && got.Loss == verdict.Recent && got.Successor != "" {
+		got.Outcome, got.Loss, got.WithinMs = verdict.TakenOver, verdict.Bounded, h.w.maxLossMs
+	}
+	return got
+}
+
+// mayTake asks for the verdict before a fence is revoked. Worlds below meta.LevelPromises do without that, as if the
+// copies had gone right after it.
+func (h *host) mayTake(owner meta.DiskID, l core.Lapse) bool {
+	if !h.w.promises() {
+		return true
+	}
+	var reachable []meta.DiskID
+	for _, other := range h.w.data() {
+		if h.w.linked(h, other) && h.w.linked(other, h) {
+			reachable = append(reachable, other.disk)
+		}
+	}
+	got := h.judge(owner, reachable)
+	if lapse := (session{owner, l.Last.N}); got.Loss == verdict.Recent && h.w.maxLossMs > 0 && h.w.quorum(h) && h.w.refused != lapse {
+		h.w.refused = lapse
+		h.w.count.Refusals++
+		h.w.say("%s does not take over: %s", h.disk, got.Why)
+	}
+	return got.Outcome == verdict.TakenOver
+}
+
+// session is a renewal of some host.
+type session struct {
+	disk meta.DiskID
+	n    uint64
+}
+
+// succeed proposes the entry that ends a takeover, if the verdict allows one.
+func (h *host) succeed(p *promotion, op meta.Promote, reachable []meta.DiskID) {
+	got := h.judge(p.owner, reachable)
+	if got.Outcome != verdict.TakenOver {
+		return
+	}
+	if h.w.promises() { // else any host may be the successor
+		op.Holder = got.Successor
+	}
+	op.Loss.Seconds = (got.WithinMs + 999) / 1000
+	h.ask("promote"+p.id.String(), meta.Succeed{Promote: op, Lossless: got.Loss == verdict.Unflushed, TakenAtMs: h.wallMs()})
+}
+
+// ledger is the checker's own record of the guarded volume. Writes are numbered in the order of their answers.
+type ledger struct {
+	answers []answer                    // of the writes that are in the history, or may enter it
+	upTo    map[scstore.Position]uint32 // a position has the writes up to this number
+	flushed uint32                      // and so has the last flush in mode sync
+}
+
+// answer is an acknowledged write.
+type answer struct {
+	number uint32
+	at     time.Duration
+}
+
+// after returns the writes that a position lacks.
+func (l *ledger) after(at scstore.Position) []answer {
+	return l.answers[sort.Search(len(l.answers), func(i int) bool { return l.answers[i].number > l.upTo[at] }):]
+}
+
+// forget removes the writes that a crash of their owner has lost.
+func (l *ledger) forget(lost []put) {
+	l.answers = slices.DeleteFunc(l.answers, func(a answer) bool {
+		return slices.ContainsFunc(lost, func(p put) bool { return p.number == a.number })
+	})
+}
+
+// span returns the time from the first to the last of some writes.
+func span(writes []answer) time.Duration {
+	if len(writes) == 0 {
+		return 0
+	}
+	return writes[len(writes)-1].at - writes[0].at
+}
+
+// answered enters a write of the guarded volume, and checks that every bound in the log still holds (I15).
+func (k *checker) answered(p put) {
+	k.ledger.answers = append(k.ledger.answers, answer{p.number, k.w.now})
+	if k.w.maxLossMs == 0 {
+		return
+	}
+	for _, r := range k.ref.Replicas(k.w.guarded) {
+		if lacks := span(k.ledger.after(r.Complete)); r.WithinMs > 0 && lacks.Milliseconds() > r.WithinMs {
+			k.w.fail("%s lacks the writes of %v, and the log says %d ms", r.Disk, lacks, r.WithinMs)
+		}
+	}
+}
+
+// succeeded compares the report of a takeover with the writes that it has lost (I14, I15).
+func (k *checker) succeeded(o meta.Succeed) {
+	k.w.count.Takeovers++
+	lost := k.ledger.after(o.Position)
+	if !o.Lossless {
+		k.w.count.BoundedTakeovers++
+		k.w.count.LostMs += int(span(lost).Milliseconds())
+		if ms := span(lost).Milliseconds(); ms > o.Loss.Seconds*1000 || ms > k.w.maxLossMs {
+			k.w.fail("%x was taken over at %s and has lost %v; reported are %d s, allowed %d ms", o.ID[0], o.Position, span(lost), o.Loss.Seconds, k.w.maxLossMs)
+		}
+		return
+	}
+	if l := k.lines[tenure{o.ID, o.Fence - 1}]; l != nil && o.Position.Compare(l.everywhere) < 0 {
+		k.w.fail("%x was taken over at %s without a loss, and a flush of %s was answered", o.ID[0], o.Position, l.everywhere)
+	}
+	if k.w.promises() && len(lost) > 0 && lost[0].number <= k.ledger.flushed {
+		k.w.fail("%x was taken over at %s without a loss, and write %d was flushed at an earlier owner", o.ID[0], o.Position, lost[0].number)
+	}
+}
