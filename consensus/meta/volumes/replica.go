@@ -198,12 +198,13 @@ func (s Subject) RemoveDisk(d scstore.DiskID) subject.Result {
 			s.decide(m, subject.OutcomeDropped)
 		}
 	}
-	count := uint64(0)
+	count, site := uint64(0), s.siteOf(d)
+	last := len(s.disksAt(site)) == 0
 	for _, v := range s.records {
 		if r, _ := subject.Find(v.replicas, d, compareReplica); r != nil {
-			s.unsync(v, r)
+			s.unsyncRemoved(v, r)
 		}
-		if v.takeOut(d) {
+		if ended := last && v.endStandIn(site); v.takeOut(d) || ended {
 			v.leaveEmptySites(s.State)
 			s.changed(v)
 			count++
@@ -319,10 +320,12 @@ func (o Release) apply(s *State) subject.Result {
 		r.Partial = scstore.Position{}
 	}
 	held := r.holds(o.Position)
+	if slices.Contains(drop, v.newest(r)) || o.Lost && held { // what is left may be older than the owner's word allows
+		r.withinMs = 0
+	}
 	r.Holds = slices.DeleteFunc(r.Holds, func(at scstore.Position) bool { return slices.Contains(drop, at) })
 	if o.Lost && held {
 		s.unsync(v, r)
-		r.withinMs = 0
 		s.lose(v, o.Disk)
 	}
 	s.changed(v)
