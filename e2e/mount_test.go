@@ -125,7 +125,7 @@ func TestMount_ComesBackWithTheHost(t *testing.T) {
 		if info.Size() != int64(want) {
 			t.Fatalf("round %d: %d bytes after the restart, want %d", round, info.Size(), want)
 		}
-		check(t, f.Close())
+		_ = f.Close() // it fails like the write: its mount is gone
 		f, err = os.OpenFile(f.Name(), os.O_WRONLY|os.O_APPEND, 0)
 		check(t, err)
 	}

@@ -118,6 +118,9 @@ func (m *mount) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut
 		}
 		length := int64(size)
 		c.Size = &length
+		if fh, ok := in.GetFh(); ok {
+			c.Through = m.opened.get(fh).File
+		}
 	}
 	if t, ok := in.GetATime(); ok {
 		c.Atime = &t

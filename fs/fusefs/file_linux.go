@@ -64,10 +64,15 @@ func (m *mount) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOu
 	return m.Create(nil, in, "", out)
 }
 
-// Flush lets a sparse file show its holes again. close(2) waits for this, but not for Release.
+// Flush lets a sparse file show its holes again, and tells a writer that it is fenced. close(2) waits for this, but not
+// for Release.
 func (m *mount) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
-	if f := m.opened.get(in.Fh); f.copied != nil {
+	f := m.opened.get(in.Fh)
+	if f.copied != nil {
 		f.copied()
+	}
+	if shared, ok := f.File.(SharedFile); ok {
+		return m.status("close", shared.Fenced())
 	}
 	return fuse.OK
 }
@@ -96,7 +101,9 @@ func (m *mount) Read(_ <-chan struct{}, in *fuse.ReadIn, p []byte) (fuse.ReadRes
 func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fuse.Status) {
 	f := m.opened.get(in.Fh)
 	write := f.WriteAt
-	if shared, ok := f.File.(SharedFile); ok && in.Flags&unix.O_APPEND != 0 && in.WriteFlags&fuse.WRITE_CACHE == 0 {
+	if shared, ok := f.File.(SharedFile); ok && in.WriteFlags&fuse.WRITE_CACHE != 0 {
+		write = shared.WriteBack
+	} else if ok && in.Flags&unix.O_APPEND != 0 {
 		write = shared.Append
 	}
 	if err := write(m.ctx, p, int64(in.Offset)); err != nil {

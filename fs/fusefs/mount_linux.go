@@ -131,11 +131,16 @@ func (m *mount) Init(s *fuse.Server) {
 // openFlags decides how a file is opened. With direct I/O the kernel forwards reads and writes unchanged and
 // concurrently. But such a write passes a page that another program has mapped, whose writeback then undoes it, and
 // the kernel does not tell who maps a file. So writers write through the page cache, unless they ask for O_DIRECT.
-func (m *mount) openFlags(flags uint32) uint32 {
-	if m.mapsDirect && (flags&unix.O_ACCMODE == unix.O_RDONLY || flags&unix.O_DIRECT != 0) {
-		return fuse.FOPEN_NOFLUSH | fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+// Only for them can close(2) fail, so readers save its request.
+func (m *mount) openFlags(flags uint32) (how uint32) {
+	reads := flags&unix.O_ACCMODE == unix.O_RDONLY
+	if reads {
+		how = fuse.FOPEN_NOFLUSH
 	}
-	return fuse.FOPEN_NOFLUSH
+	if m.mapsDirect && (reads || flags&unix.O_DIRECT != 0) {
+		how |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+	}
+	return how
 }
 
 // prepare checks the mount point and removes a mount that a killed process left there.

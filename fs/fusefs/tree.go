@@ -79,6 +79,7 @@ type Change struct {
 	UID, GID     *uint32
 	Size         *int64
 	Atime, Mtime *time.Time
+	Through      File // the open file with which a program sets Size; nil if it uses a name
 }
 
 // New describes a new inode.
@@ -170,4 +171,9 @@ type SharedFile interface {
 	Outdated() bool
 	// Append is WriteAt for O_APPEND. off is where the kernel takes the end to be.
 	Append(ctx context.Context, p []byte, off int64) error
+	// WriteBack is WriteAt for pages that programs have changed through mappings, also those of other Files.
+	WriteBack(ctx context.Context, p []byte, off int64) error
+	// Fenced returns an error if the file is open for writing, and another host has taken it without all that was
+	// written. It does not wait. Errors: ErrFenced.
+	Fenced() error
 }

@@ -29,6 +29,9 @@ type content struct {
 	writers  atomic.Int32 // of opens, those for writing
 	outdated atomic.Bool  // see fusefs.SharedFile
 
+	tenure  atomic.Pointer[tenure] // of use; changed while turn and mu are held
+	writing sync.Map               // the handles for writing, as keys
+
 	// turn is held while the volume is being opened, created or closed, which may wait for
 	// other hosts.
 	turn    sync.Mutex
@@ -58,12 +61,15 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 	if err != nil {
 		return nil, err
 	}
-	h := &handle{c, write}
+	h := &handle{content: c, write: write}
 	if write {
 		c.writers.Add(1)
 	}
 	if err := c.open(command(ctx), write, true); err != nil {
 		return nil, errors.Join(err, h.Close())
+	}
+	if h.under = c.tenure.Load(); write {
+		c.writing.Store(h, nil)
 	}
 	return h, nil
 }
@@ -72,6 +78,7 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 type handle struct {
 	*content
 	write bool
+	under *tenure
 }
 
 // join counts a use of a file.
@@ -85,6 +92,7 @@ func (fs *FS) join(id fusefs.ID) (*content, error) {
 			return nil, err
 		}
 		c = &content{fs: fs, id: id, closed: closed}
+		c.tenure.Store(&tenure{})
 		fs.open[id] = c
 	}
 	c.opens++
@@ -165,30 +173,35 @@ func (c *content) sawChange(mtimeNs int64) {
 func (c *content) replace(use *Use, f *file.File) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	old := c.use
-	c.use = use
-	c.file.Store(f)
-	if old == nil {
-		return nil
-	}
-	return old.Release()
+	return c.setUse(use, f)
 }
 
 // do runs a request on the file, which is nil if there is no content. If the volume was
-// made by another host or revoked meanwhile, for example by a hand-off, it is opened once more.
-func (c *content) do(ctx context.Context, write bool, request func(f *file.File) error) error {
+// made by another host or revoked meanwhile, for example by a hand-off, it is opened once more. Errors: ErrFenced (I4).
+func (h *handle) do(ctx context.Context, write bool, request func(f *file.File) error) error {
 	for again := false; ; again = true {
-		revoked, err := c.try(request)
+		if err := h.Fenced(); err != nil {
+			return err
+		}
+		revoked, err := h.try(func(f *file.File) error {
+			if err := h.Fenced(); err != nil { // another handle may have opened the volume anew
+				return err
+			}
+			return request(f)
+		})
+		if lost := h.Fenced(); lost != nil {
+			return lost
+		}
 		if !revoked {
 			return err
 		}
 		if again {
 			return errors.Join(err, fmt.Errorf("the volume of the file is moving: %w", scstore.ErrBusy))
 		}
-		if err := c.prepare(command(ctx), write, false); err != nil {
+		if err := h.prepare(command(ctx), write, false); err != nil {
 			return err
 		}
-		c.arrived()
+		h.arrived()
 	}
 }
 
@@ -213,7 +226,7 @@ func (c *content) see(n *scstore.Inode) {
 	if set := c.attributes.Load(); set != nil {
 		set.Change(n)
 	}
-	if f := c.file.Load(); f != nil {
+	if f := c.file.Load(); f != nil && c.tenure.Load().lost() == nil {
 		t := f.Trailer()
 		n.SizeBytes, n.MtimeNs = t.Length, t.MtimeNs
 	}
@@ -221,13 +234,13 @@ func (c *content) see(n *scstore.Inode) {
 }
 
 // ReadAt reads.
-func (c *content) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
-	err = c.do(ctx, false, func(f *file.File) (err error) {
+func (h *handle) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	err = h.do(ctx, false, func(f *file.File) (err error) {
 		if f != nil {
 			n, err = f.ReadAt(p, off)
 			return err
 		}
-		inode, err := c.fs.o.Catalog.Inode(c.id)
+		inode, err := h.fs.o.Catalog.Inode(h.id)
 		n = int(max(0, min(int64(len(p)), inode.SizeBytes-off)))
 		clear(p[:n])
 		return err
@@ -238,27 +251,27 @@ func (c *content) ReadAt(ctx context.Context, p []byte, off int64) (n int, err e
 var errNotReady = errors.New("no content or no mark")
 
 // change changes the content.
-func (c *content) change(ctx context.Context, what edit, request func(f *file.File, nowNs int64) error) error {
+func (h *handle) change(ctx context.Context, what edit, request func(f *file.File, nowNs int64) error) error {
 	for wait := what.stored && what.length > maxStagedBytes; ; {
 		if wait {
-			if err := c.wait(command(ctx)); err != nil {
+			if err := h.wait(command(ctx)); err != nil {
 				return err
 			}
 		}
-		err := c.do(ctx, true, func(f *file.File) error {
-			c.changing.RLock()
-			defer c.changing.RUnlock()
-			if f == nil || !c.marked.Load() || c.borrowed() {
+		err := h.do(ctx, true, func(f *file.File) error {
+			h.changing.RLock()
+			defer h.changing.RUnlock()
+			if f == nil || !h.marked.Load() || h.borrowed() {
 				return errNotReady
 			}
-			if err := c.note(what); err != nil {
+			if err := h.note(what); err != nil {
 				return err
 			}
 			now := nowNs()
-			c.changes.Add(1)
+			h.changes.Add(1)
 			err := request(f, now)
 			if err == nil {
-				c.ctimeNs.Store(now)
+				h.ctimeNs.Store(now)
 			}
 			return err
 		})
@@ -268,7 +281,7 @@ func (c *content) change(ctx context.Context, what edit, request func(f *file.Fi
 		if !errors.Is(err, errNotReady) {
 			return err
 		}
-		if err := c.readyForAll(command(ctx)); err != nil {
+		if err := h.readyForAll(command(ctx)); err != nil {
 			return err
 		}
 	}
@@ -276,29 +289,32 @@ func (c *content) change(ctx context.Context, what edit, request func(f *file.Fi
 
 // ready makes the mark and the content that a change needs. Another use can remove the mark again
 // before the change begins.
-func (c *content) ready(ctx context.Context) error {
-	c.turn.Lock()
-	defer c.turn.Unlock()
-	if err := c.mark(); err != nil || c.use != nil && !c.borrowed() {
+func (h *handle) ready(ctx context.Context) error {
+	h.turn.Lock()
+	defer h.turn.Unlock()
+	if err := h.Fenced(); err != nil {
 		return err
 	}
-	err := c.claiming(ctx, func() error { return c.find(ctx, true, true) })
-	if c.use != nil { // made by another host since this one opened the file
-		c.arrived()
-	}
-	if err != nil || c.use != nil {
+	if err := h.mark(); err != nil || h.use != nil && !h.borrowed() {
 		return err
 	}
-	return c.stage(ctx)
+	err := h.claiming(ctx, func() error { return h.find(ctx, true, true) })
+	if h.use != nil { // made by another host since this one opened the file
+		h.arrived()
+	}
+	if err != nil || h.use != nil {
+		return err
+	}
+	return h.stage(ctx)
 }
 
 // readyForAll is ready. What was written to a file that another host made is not on the stage when the call returns:
 // only the host that made it is asked for that.
-func (c *content) readyForAll(ctx context.Context) error {
-	if err := c.ready(ctx); err != nil || c.fs.o.Volumes.MadeHere(c.id) {
+func (h *handle) readyForAll(ctx context.Context) error {
+	if err := h.ready(ctx); err != nil || h.fs.o.Volumes.MadeHere(h.id) {
 		return err
 	}
-	return c.wait(ctx)
+	return h.wait(ctx)
 }
 
 // unchanging returns the number of changes so far, at a moment when there is none in progress.
@@ -309,23 +325,23 @@ func (c *content) unchanging() uint64 {
 }
 
 // WriteAt writes.
-func (c *content) WriteAt(ctx context.Context, p []byte, off int64) error {
-	return c.change(ctx, edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true}, func(f *file.File, nowNs int64) error { return f.WriteAt(p, off, nowNs) })
+func (h *handle) WriteAt(ctx context.Context, p []byte, off int64) error {
+	return h.change(ctx, edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true}, func(f *file.File, nowNs int64) error { return f.WriteAt(p, off, nowNs) })
 }
 
 // Zero makes a hole.
-func (c *content) Zero(ctx context.Context, off, n int64) error {
-	return c.change(ctx, edit{off: off, n: n}, func(f *file.File, nowNs int64) error { return f.Zero(off, n, nowNs) })
+func (h *handle) Zero(ctx context.Context, off, n int64) error {
+	return h.change(ctx, edit{off: off, n: n}, func(f *file.File, nowNs int64) error { return f.Zero(off, n, nowNs) })
 }
 
 // Grow extends the file.
-func (c *content) Grow(ctx context.Context, length int64) error {
-	return c.change(ctx, edit{length: length}, func(f *file.File, nowNs int64) error { return f.Grow(length, nowNs) })
+func (h *handle) Grow(ctx context.Context, length int64) error {
+	return h.change(ctx, edit{length: length}, func(f *file.File, nowNs int64) error { return f.Grow(length, nowNs) })
 }
 
 // Data finds stored bytes.
-func (c *content) Data(ctx context.Context, off int64) (run scstore.Range, err error) {
-	err = c.do(ctx, false, func(f *file.File) (err error) {
+func (h *handle) Data(ctx context.Context, off int64) (run scstore.Range, err error) {
+	err = h.do(ctx, false, func(f *file.File) (err error) {
 		if f != nil {
 			run, err = f.Data(off)
 		}
@@ -335,25 +351,32 @@ func (c *content) Data(ctx context.Context, off int64) (run scstore.Range, err e
 }
 
 // Sync makes the content and the name durable, and the mark with which the next start finds the length. If there are
-// other hosts, it waits until they can see a new file.
-func (c *content) Sync(ctx context.Context) error {
-	if s := c.staging.Load(); s != nil && !c.fs.o.Catalog.Alone() {
-		if err := c.wait(command(ctx)); err != nil {
+// other hosts, it waits until they can see a new file. After a lost fence it fails for readers, too: it is about
+// the writes of all handles.
+func (h *handle) Sync(ctx context.Context) error {
+	if err := h.lost(); err != nil {
+		return err
+	}
+	if s := h.staging.Load(); s != nil && !h.fs.o.Catalog.Alone() {
+		if err := h.wait(command(ctx)); err != nil {
 			return err
 		}
 	}
 	var all errgroup.Group // three files, whose syncs take hardly longer than one
-	all.Go(func() error { return c.fs.Sync(ctx) })
-	err := c.do(ctx, false, func(f *file.File) error {
-		if f == nil || c.use.Device.ReadOnly() {
+	all.Go(func() error { return h.fs.Sync(ctx) })
+	err := h.do(ctx, false, func(f *file.File) error {
+		if f == nil || h.use.Device.ReadOnly() {
 			return nil
 		}
-		if _, staged := c.use.Device.(stage); staged {
-			c.durable.Store(true)
+		if _, staged := h.use.Device.(stage); staged {
+			h.durable.Store(true)
 		}
-		all.Go(c.syncMark)
+		all.Go(h.syncMark)
 		return f.Sync(ctx)
 	})
+	if lost := h.lost(); lost != nil {
+		err = lost
+	}
 	return errors.Join(err, all.Wait())
 }
 
@@ -361,6 +384,7 @@ func (c *content) Sync(ctx context.Context) error {
 func (h *handle) Close() error {
 	err := h.leave(h.write)
 	if h.write {
+		h.writing.Delete(h)
 		h.writers.Add(-1)
 	}
 	return err
@@ -464,13 +488,13 @@ func (fs *FS) resize(ctx context.Context, op meta.SetAttr) error {
 		return err
 	}
 	if err = c.open(ctx, true, false); err == nil {
-		err = c.resize(ctx, op)
+		err = (&handle{content: c, write: true, under: c.tenure.Load()}).resize(ctx, op)
 	}
 	return errors.Join(err, c.leave(true))
 }
 
-func (c *content) resize(ctx context.Context, op meta.SetAttr) error {
-	err := c.change(ctx, edit{length: op.SizeBytes, cut: true}, func(f *file.File, nowNs int64) error {
+func (h *handle) resize(ctx context.Context, op meta.SetAttr) error {
+	err := h.change(ctx, edit{length: op.SizeBytes, cut: true}, func(f *file.File, nowNs int64) error {
 		err := f.Resize(op.SizeBytes, nowNs)
 		if err == nil && op.Set&meta.AttrMtime != 0 {
 			f.SetMtime(op.MtimeNs)
@@ -480,5 +504,5 @@ func (c *content) resize(ctx context.Context, op meta.SetAttr) error {
 	if op.Set &^= timesOfContent; op.Set == 0 || err != nil {
 		return err
 	}
-	return c.fs.setAttr(ctx, op)
+	return h.fs.setAttr(ctx, op)
 }

@@ -35,6 +35,9 @@ func (fs *FS) Copy(ctx context.Context, from fusefs.File, fromOff int64, to fuse
 	if !ok || !too {
 		return 0, syscall.EXDEV // a snapshot: the program copies it
 	}
+	if err := errors.Join(source.Fenced(), target.Fenced()); err != nil {
+		return 0, err
+	}
 	if fromOff == toOff && source.content != target.content {
 		done, err := target.clone(command(ctx), source.content, toOff, n)
 		if err != nil {
@@ -47,28 +50,28 @@ func (fs *FS) Copy(ctx context.Context, from fusefs.File, fromOff int64, to fuse
 	return copyBytes(ctx, source, fromOff, target, toOff, n)
 }
 
-// clone makes c, which must be new, a clone of a file, or extends the clone at its end. It
+// clone makes h, which must be new, a clone of a file, or extends the clone at its end. It
 // returns the number of bytes, or 0 if they have to be copied.
-func (c *content) clone(ctx context.Context, from *content, off, n int64) (int64, error) {
-	c.turn.Lock()
-	defer c.turn.Unlock()
-	if err := c.mark(); err != nil {
+func (h *handle) clone(ctx context.Context, from *content, off, n int64) (int64, error) {
+	h.turn.Lock()
+	defer h.turn.Unlock()
+	if err := h.mark(); err != nil {
 		return 0, err
 	}
 	if off > 0 {
-		if c.cloned.from != from || c.cloned.changes != from.changes.Load() {
+		if h.cloned.from != from || h.cloned.changes != from.changes.Load() {
 			return 0, nil
 		}
-		return c.file.Load().Reveal(off, n, nowNs())
+		return h.file.Load().Reveal(off, n, nowNs())
 	}
 	source := from.file.Load()
-	if c.use != nil || source == nil || source.Trailer().Length < minCloneBytes || n < min(source.Trailer().Length, fusefs.MaxCopyBytes) {
+	if h.use != nil || source == nil || source.Trailer().Length < minCloneBytes || n < min(source.Trailer().Length, fusefs.MaxCopyBytes) {
 		return 0, nil
 	}
 	if err := from.wait(ctx); err != nil {
 		return 0, err
 	}
-	return c.cloneAll(ctx, from, n)
+	return h.cloneAll(ctx, from, n)
 }
 
 // cloneAll creates the volume of c as a clone that shows n bytes. Precondition: c.turn is

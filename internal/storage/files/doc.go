@@ -23,6 +23,8 @@
 //	I2 The mark exists before the content changes, and is removed after the inode has the
 //	   length.
 //	I3 The kernel is notified of the changes by others, and not of those by this mount.
+//	I4 A handle that was open for writing when this host lost the file's fence fails from then on, and
+//	   never claims the volume. A hand-off is no such loss.
 //
 // Lock order: FS.mu last; content.turn, content.mu, content.changing, then that of the catalogue's log.
 package files

@@ -71,6 +71,9 @@ type Use struct {
 	Gate    *blockdev.Gate  // entered for each request
 	Revoked context.Context // done when Device must not be used any more
 	Release func() error
+	// Lost returns why this host has lost the right to write other than by a hand-off, from the moment at which Revoked
+	// is done; else nil. It is nil itself for a use that has no such right.
+	Lost func() error
 }
 
 // Options configures New.

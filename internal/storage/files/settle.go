@@ -295,8 +295,5 @@ func (c *content) moveTo(ctx context.Context, use *Use, to *file.File, seen uint
 	if err != nil {
 		return errors.Join(err, use.Release())
 	}
-	old := c.use
-	c.use = use
-	c.file.Store(to)
-	return old.Release()
+	return c.setUse(use, to)
 }

@@ -113,15 +113,15 @@ func (c *content) Outdated() bool { return c.outdated.Load() }
 
 // Append writes at the end. Unless the file is outdated the kernel's offset counts: a program may have chosen it with
 // RWF_NOAPPEND, which the request does not show.
-func (c *content) Append(ctx context.Context, p []byte, off int64) error {
+func (h *handle) Append(ctx context.Context, p []byte, off int64) error {
 	what := edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true, appends: true}
-	return c.change(ctx, what, func(f *file.File, nowNs int64) error {
-		if !c.outdated.Load() {
+	return h.change(ctx, what, func(f *file.File, nowNs int64) error {
+		if !h.outdated.Load() {
 			return f.WriteAt(p, off, nowNs)
 		}
 		end, err := f.Append(p, nowNs)
 		if end != off {
-			c.fs.Invalidate(c.id)
+			h.fs.Invalidate(h.id)
 		}
 		return err
 	})

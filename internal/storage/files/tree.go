@@ -159,7 +159,9 @@ func (fs *FS) Set(ctx context.Context, id fusefs.ID, c fusefs.Change) (fusefs.At
 	set := fs.setAttr
 	if c.Size != nil {
 		op.Set, op.SizeBytes = op.Set|meta.AttrSize, *c.Size
-		if n, err := fs.o.Catalog.Inode(id); err == nil && n.Type == scstore.FileRegular {
+		if h, ok := c.Through.(*handle); ok {
+			set = h.resize
+		} else if n, err := fs.o.Catalog.Inode(id); err == nil && n.Type == scstore.FileRegular {
 			set = fs.resize
 		}
 	}

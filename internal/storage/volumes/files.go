@@ -14,6 +14,7 @@ import (
 	"scstore/fs/block"
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
+	"scstore/fs/volume"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
@@ -215,7 +216,24 @@ func (v *FileVolumes) Open(ctx context.Context, inode scstore.Inode, write bool)
 	if write && u.device.ReadOnly() {
 		return nil, errors.Join(elsewhere, u.release())
 	}
-	return &files.Use{Device: u.device, Gate: u.gate, Revoked: u.revoked, Release: u.release}, nil
+	use := &files.Use{Device: u.device, Gate: u.gate, Revoked: u.revoked, Release: u.release}
+	if !u.device.ReadOnly() {
+		use.Lost = u.lost
+	}
+	return use, nil
+}
+
+// lost returns why an owner's use has ended, if acknowledged writes may be missing from the volume: another host has
+// got it without a hand-off, or this host doubts its copy.
+func (u *use) lost() error {
+	if u.revoked.Err() == nil {
+		return nil
+	}
+	why := context.Cause(u.revoked)
+	if _, superseded := errors.AsType[*volume.FencedError](why); superseded || errors.Is(why, scstore.ErrCorrupt) {
+		return why
+	}
+	return nil
 }
 
 // Elsewhere reports whether another host owns a file's volume, as far as this host knows.
