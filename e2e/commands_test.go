@@ -85,7 +85,7 @@ func TestCommands_WithoutAMajorityAndDuringAnElection(t *testing.T) {
 	}
 	wg.Wait()
 	out, err := s.Run(t.Context(), "a", "doctor")
-	if exitCode(err) != 20 || !strings.Contains(out, "no majority in group") {
+	if exitCode(err) != 20 || strings.Count(out, "no majority since") != 1 {
 		t.Errorf("doctor without a majority: %s, %v", out, err)
 	}
 	goesOn()

@@ -172,21 +172,30 @@ func (h *Health) problem(st cluster.Status) string {
 	return fmt.Sprintf("%s; and %d more", list[0], len(list)-1)
 }
 
+// groupProblems lists what keeps this host from deciding. Groups lose their majorities together, so that is one problem.
 func (h *Health) groupProblems(st cluster.Status) (list []string) {
 	if err := h.o.Cluster.Failure(); err != nil {
 		list = append(list, fmt.Sprintf("this host must leave the cluster: %v", err))
 	}
 	lost := h.o.Losses.See(st.Groups, time.Now())
+	var without []time.Time
 	for _, g := range st.Groups {
 		since, none := lost[g.Group]
 		switch {
 		case g.Err != nil:
 			list = append(list, fmt.Sprintf("group %d is halted on this host: %v", g.Group, g.Err))
 		case none:
-			list = append(list, fmt.Sprintf("no majority in group %d since %s", g.Group, since.UTC().Format(time.RFC3339)))
+			without = append(without, since)
 		}
 	}
-	return list
+	if len(without) == 0 {
+		return list
+	}
+	text := "no majority since " + slices.MinFunc(without, time.Time.Compare).UTC().Format(time.RFC3339)
+	if len(without) < len(st.Groups) {
+		text += fmt.Sprintf(", in %d of %d groups", len(without), len(st.Groups))
+	}
+	return append(list, text)
 }
 
 // doubtProblems lists the volumes that this host does not serve.
