@@ -63,6 +63,8 @@ type Cluster struct {
 
 	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
 	told     sync.Map                  // whereabouts by meta.DiskID, as other hosts have told them
+
+	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster
@@ -268,6 +270,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.mindSelf)
 	c.wg.Go(c.mindReplicas)
 	c.wg.Go(c.tend)
+	c.wg.Go(func() { c.every(leaderPeriod, c.noteLeaders) })
 	c.wg.Go(c.mindPast)
 	c.wg.Go(func() { c.every(managePeriod, c.greet) })
 	for _, g := range groupIDs() {

@@ -226,8 +226,12 @@ func (c *Cluster) View(g meta.GroupID, f func(*meta.State)) error {
 
 // Read is a linearizable View: the state includes everything that was answered before the
 // call, anywhere in the cluster. Within a user's command (package retry) it waits for a
-// leader, up to that command's limit. Errors: those of View; ErrNoMajority; ctx's cause.
+// leader, up to that command's limit. A look (retry.Look) waits for an election, but not for a
+// majority that is lost. Errors: those of View; ErrNoMajority; ctx's cause.
 func (c *Cluster) Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error {
+	if retry.Looks(ctx) && c.Lost(g) {
+		return fmt.Errorf("read group %d: %w", g, scstore.ErrNoMajority)
+	}
 	if retry.Of(ctx) == nil {
 		return c.raft.Read(ctx, g, f)
 	}

@@ -99,6 +99,15 @@ func Ensure(ctx context.Context) context.Context {
 // without the client, with a time limit of its own.
 func Anew(ctx context.Context) context.Context { return Begin(context.WithoutCancel(ctx), 0, nil) }
 
+type lookKey struct{}
+
+// Look returns the context of a request that changes nothing. It prefers an answer that may be outdated to a wait for a
+// majority that is lost.
+func Look(ctx context.Context) context.Context { return context.WithValue(ctx, lookKey{}, true) }
+
+// Looks reports whether ctx is from Look.
+func Looks(ctx context.Context) bool { return ctx.Value(lookKey{}) != nil }
+
 // Of returns the command to which ctx belongs, or nil.
 func Of(ctx context.Context) *Command {
 	c, _ := ctx.Value(commandKey{}).(*Command)

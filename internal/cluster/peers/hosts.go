@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -33,6 +34,7 @@ type Cluster interface {
 	View(g meta.GroupID, f func(*meta.State)) error
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	CatchUp(ctx context.Context, g meta.GroupID, commands uint64) error
+	Lost(g meta.GroupID) bool
 	Status() cluster.Status
 	Disk() meta.DiskID
 	HostName(meta.DiskID) string
@@ -48,6 +50,9 @@ type Hosts struct {
 // NewHosts returns the other hosts of a cluster.
 func NewHosts(log Cluster, logger *slog.Logger) *Hosts { return &Hosts{log, logger} }
 
+// lookPatience is how long a look (retry.Look) waits for a connection while the majority is lost. Most hosts are gone then.
+const lookPatience = 500 * time.Millisecond
+
 // At returns the host with a disk, and connects first if necessary. What it waits for is reported as
 // waits of the command in ctx. Errors: ErrUnreachable, ErrRemoved, ErrBusy: nothing was done.
 func (hs *Hosts) At(ctx context.Context, disk meta.DiskID) (Host, error) {
@@ -57,6 +62,11 @@ func (hs *Hosts) At(ctx context.Context, disk meta.DiskID) (Host, error) {
 	}
 	opening, opened := retry.Wait(ctx, retry.Host(hs.log.HostName(disk)))
 	defer opened()
+	if retry.Looks(ctx) && hs.log.Lost(meta.GroupNamespace) {
+		var cancel context.CancelFunc
+		opening, cancel = context.WithTimeoutCause(opening, lookPatience, fmt.Errorf("no connection within %v: %w", lookPatience, scstore.ErrUnreachable))
+		defer cancel()
+	}
 	peer, err := hs.log.Net().Meet(opening, id)
 	switch {
 	case err != nil:
