@@ -80,7 +80,9 @@ func newLogin(e *environ) *cobra.Command {
 
 The fingerprint is that of the cluster's authority: scstore status shows it at the host.
 Without it, the first login trusts the authority that answers, and prints its fingerprint.
-From then on no other one is accepted. Scripts give the password on standard input.`,
+From then on no other one is accepted. Scripts give the password on standard input.
+
+A host without a majority gives a login that can only look, at that host, for an hour.`,
 		Args: exactArgs("https://HOST:PORT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !strings.Contains(args[0], "/") {
@@ -150,6 +152,9 @@ func (e *environ) login(ctx context.Context, addr api.Addr, user string) error {
 		return fmt.Errorf("save the login: %w", err)
 	}
 	e.message("logged in at %s as %s, until %s", addr.Place(), user, l.Token.ExpiresAt.Local().Format(time.DateTime))
+	if l.Token.ReadOnly {
+		e.message("this host has no majority, so the login can only look, and only there: log in again when the majority is back")
+	}
 	if e.getenv("SCSTORE_API") != "" {
 		e.message("SCSTORE_API is set, and comes before the login")
 	}

@@ -69,6 +69,9 @@ type UserToken struct {
 	ExpiresAt time.Time `json:"expires_at"`
 
 	Role scstore.Role `json:"role,omitempty"` // the highest that it has, if it is limited to one project
+
+	// ReadOnly marks a login that was made without a majority. Only its host knows it, and it changes nothing.
+	ReadOnly bool `json:"read_only,omitempty"`
 }
 
 // Project is a folder with members and a quota.

@@ -10,8 +10,8 @@ import (
 // Accounts manages users, their tokens, and projects. Changes are durable when they return. The first one
 // needs all hosts, with this release or a later one; else it returns ErrBusy.
 type Accounts interface {
-	// Login returns a token for a user's password. address is the client's, as HOST:PORT. Errors:
-	// ErrDenied; ErrBusy for a while after several wrong passwords.
+	// Login returns a token for a user's password. address is the client's, as HOST:PORT. Without a
+	// majority the token is ReadOnly. Errors: ErrDenied; ErrBusy for a while after several wrong passwords.
 	Login(ctx context.Context, req Login, address string) (UserToken, error)
 	// Users lists the users by name.
 	Users(ctx context.Context) ([]User, error)
@@ -59,7 +59,7 @@ var logIn = declare(op[loggingIn, UserToken]{
 		return s.Login(ctx, in.Body, in.Address)
 	},
 	audit: func(in loggingIn, v UserToken) Change {
-		return changed(EventAccount, in.Body.User, "has logged in", "token", v.ID)
+		return changed(EventAccount, in.Body.User, "has logged in", "token", v.ID, "limit", map[bool]string{true: "read-only"}[v.ReadOnly])
 	},
 })
 

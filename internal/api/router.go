@@ -10,6 +10,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/api/job"
 	"scstore/internal/base/invariant"
+	"scstore/internal/base/retry"
 )
 
 // router registers handlers behind their rules.
@@ -30,9 +31,12 @@ func (m router) handle(e Endpoint, handler http.HandlerFunc) {
 			writeJSON(w, http.StatusUnauthorized, e)
 			return
 		}
+		if r.Method == http.MethodGet {
+			ctx = retry.Look(ctx)
+		}
 		r = m.s.byName(r.WithContext(ctx))
 		_, host := caller.Host(ctx)
-		if err = e.Rule.check(ctx, r.PathValue("name")); host && !e.Rule.Hosts {
+		if err = e.admit(ctx, r.PathValue("name")); host && !e.Rule.Hosts {
 			err = fmt.Errorf("%s %q is not for other hosts: %w", r.Method, r.URL.Path, scstore.ErrVersion)
 		}
 		if err != nil {

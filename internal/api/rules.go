@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"net/http"
+	"strings"
 
 	"scstore"
 	"scstore/internal/api/caller"
@@ -41,6 +43,15 @@ func need(role scstore.Role, in Scope) Rule { return Rule{Role: role, In: in} }
 func (rule Rule) orHost() Rule {
 	rule.Hosts = true
 	return rule
+}
+
+// admit applies the rule. A login that only looks gets no further than a reader's GET, and its own logout.
+func (e Endpoint) admit(ctx context.Context, name string) error {
+	looks := strings.HasPrefix(e.Route, http.MethodGet) && e.Rule.Role <= reader
+	if why := caller.MayChange(ctx); why != nil && !looks && e.ID != removeUserToken.id {
+		return why
+	}
+	return e.Rule.check(ctx, name)
 }
 
 // check returns why the caller may not use the endpoint for a name. Errors: ErrDenied, ErrNotFound.

@@ -24,6 +24,19 @@ func As(ctx context.Context, account string, r Rights) context.Context {
 	return context.WithValue(With(ctx, account), rightsKey{}, r)
 }
 
+type looksKey struct{}
+
+// OnlyLooks returns a context for an account that may change nothing, not even itself. why is the answer if it tries.
+func OnlyLooks(ctx context.Context, why error) context.Context {
+	return context.WithValue(ctx, looksKey{}, why)
+}
+
+// MayChange returns the error of OnlyLooks, or nil.
+func MayChange(ctx context.Context) error {
+	why, _ := ctx.Value(looksKey{}).(error)
+	return why
+}
+
 // IsAccount reports whether an account asks, and not a host or the user of a local socket.
 func IsAccount(ctx context.Context) bool { return ctx.Value(rightsKey{}) != nil }
 

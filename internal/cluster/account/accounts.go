@@ -9,6 +9,8 @@
 //	I2 A host checks a token or a certificate in the state that it has applied. So clients are served
 //	   without a majority, and a host that is cut off learns of a revocation only when it is back.
 //	I3 The answer to a login, and its duration, do not tell whether the user exists.
+//	I4 A login without a majority is in the memory of one host. It has at most the role reader, proposes
+//	   nothing, and is compared with its user's record at every use.
 package account
 
 import (
@@ -20,6 +22,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/accounts"
+	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
 	"scstore/propagate/quicnet/authority"
@@ -29,6 +32,12 @@ import (
 type Signer interface {
 	Authority() *authority.Authority
 	Certify(ctx context.Context, request []byte) (der []byte, err error)
+}
+
+// Log is the replicated state. *cluster.Cluster is one, and says more about the methods.
+type Log interface {
+	cluster.Log
+	HasMajority(g meta.GroupID) bool
 }
 
 // Accounts implements api.Accounts and api.Authenticator. Safe for concurrent use.
@@ -41,13 +50,13 @@ type Accounts struct {
 }
 
 // New returns the accounts of a cluster.
-func New(log cluster.Log, signer Signer) *Accounts {
-	r, p := records{log}, newPasswords()
-	return &Accounts{users{r, p}, tokens{r, p, signer}, projects{r}, quotas{r}, authenticator{r, signer, make(chan struct{}, maxCatchUps)}}
+func New(log Log, signer Signer) *Accounts {
+	r, p, v := records{log}, newPasswords(), newVisits()
+	return &Accounts{users{r, p}, tokens{r, p, signer, v}, projects{r}, quotas{r}, authenticator{r, signer, v, make(chan struct{}, maxCatchUps)}}
 }
 
 // records reads and changes the state.
-type records struct{ log cluster.Log }
+type records struct{ log Log }
 
 // catchUpTimeout limits how long a question waits for the changes that other hosts have made.
 const catchUpTimeout = 2 * time.Second
@@ -61,12 +70,15 @@ func (r records) view(f func(*accounts.State)) error {
 func (r records) current(ctx context.Context, f func(*accounts.State)) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	_ = r.log.Read(ctx, meta.GroupNamespace, func(*meta.State) {}) // I2
+	_ = r.log.Read(retry.Look(ctx), meta.GroupNamespace, func(*meta.State) {}) // I2
 	return r.view(f)
 }
 
 // propose applies an operation.
 func (r records) propose(ctx context.Context, op meta.Op) error {
+	if err := caller.MayChange(ctx); err != nil { // I4
+		return err
+	}
 	_, err := r.log.Propose(retry.Ensure(ctx), meta.GroupNamespace, op)
 	return err
 }

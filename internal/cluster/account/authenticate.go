@@ -24,6 +24,7 @@ const (
 type authenticator struct {
 	records
 	signer   Signer
+	visits   *visits
 	catchUps chan struct{} // a token for each
 }
 
@@ -32,12 +33,22 @@ type pass struct {
 	accounts.Token
 	user   string // empty if the token is unknown
 	rights caller.Rights
+	visit  bool
 }
 
-func passOf(s *accounts.State, digest accounts.Digest) pass {
-	u, t, _ := s.TokenUser(digest)
+func (d authenticator) passOf(s *accounts.State, digest accounts.Digest) pass {
+	u, t, known := s.TokenUser(digest)
+	if !known {
+		if v, ok := d.visits.find(digest); ok {
+			return v.passIn(s)
+		}
+	}
+	return pass{Token: t, user: u.Name, rights: rightsOf(s, rolesOf(s, u, t.Scope))}
+}
+
+func rightsOf(s *accounts.State, roles []accounts.Membership) caller.Rights {
 	r := caller.Rights{Projects: map[string]scstore.Role{}, Networks: map[string]scstore.Role{}}
-	for _, m := range rolesOf(s, u, t.Scope) {
+	for _, m := range roles {
 		if m.Project == "" {
 			r.Cluster = m.Role
 			continue
@@ -48,7 +59,7 @@ func passOf(s *accounts.State, digest accounts.Digest) pass {
 			r.Networks[network] = m.Role
 		}
 	}
-	return pass{t, u.Name, r}
+	return r
 }
 
 // rolesOf returns the roles of a user that a scope leaves. A role in the cluster counts as one in the scope's project.
@@ -88,6 +99,9 @@ func (d authenticator) Known(ctx context.Context, client *tls.ConnectionState, t
 	case expired(p.Token):
 		return ctx, refused("the " + what + " has expired")
 	}
+	if p.visit {
+		ctx = caller.OnlyLooks(ctx, d.onlyLooks())
+	}
 	ctx, end := context.WithCancelCause(caller.As(context.WithValue(ctx, tokenKey{}, p.Token), p.user, p.rights))
 	d.recheck(ctx, p, end)
 	return ctx, nil
@@ -100,7 +114,7 @@ func refused(why string) error {
 // find looks a token up. Another host may have made an unknown one a moment ago. Without a state, all
 // are unknown.
 func (d authenticator) find(ctx context.Context, digest accounts.Digest) (p pass) {
-	read := func(s *accounts.State) { p = passOf(s, digest) }
+	read := func(s *accounts.State) { p = d.passOf(s, digest) }
 	if d.view(read) != nil || p.user != "" {
 		return p
 	}
@@ -122,7 +136,7 @@ func (d authenticator) recheck(ctx context.Context, was pass, end context.Cancel
 		var now pass
 		switch {
 		case ctx.Err() != nil:
-		case d.view(func(s *accounts.State) { now = passOf(s, was.Digest) }) != nil:
+		case d.view(func(s *accounts.State) { now = d.passOf(s, was.Digest) }) != nil:
 			d.recheck(ctx, was, end)
 		case now.user == "", !now.rights.Includes(was.rights), (now.Kind != accounts.KindCertificate || now.Parent != accounts.Digest{}) && expired(now.Token):
 			end(refused("the account has lost a right"))

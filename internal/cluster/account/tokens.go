@@ -17,6 +17,7 @@ import (
 	"scstore/consensus/meta/accounts"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/propagate/quicnet/authority"
 )
@@ -36,7 +37,13 @@ type tokens struct {
 	records
 	passwords *passwords
 	signer    Signer
+	visits    *visits
 }
+
+// loginPatience is how long a login waits for a leader, before it does without. It outlasts two elections.
+const loginPatience = 8 * time.Second
+
+func newText() string { return tokenPrefix + strings.ToLower(rand.Text()) }
 
 func expired(t accounts.Token) bool { return wallclock.Now().UnixMilli() >= t.ExpiresAtMs }
 
@@ -47,13 +54,15 @@ func describeToken(user string, t accounts.Token) api.UserToken {
 	}
 }
 
-// Login returns a token for a password.
+// Login returns a token for a password, and without a majority a visit.
 func (a tokens) Login(ctx context.Context, req api.Login, address string) (api.UserToken, error) {
 	try := newAttempt(req.User, address)
 	var u accounts.User
+	var alone bool
 	err := a.passwords.wrong.allow(try)
 	if err == nil {
-		err = a.current(ctx, func(s *accounts.State) { u, _ = s.User(req.User) })
+		alone = a.log.Read(retry.Look(retry.Begin(ctx, loginPatience, nil)), meta.GroupNamespace, func(*meta.State) {}) != nil
+		err = a.view(func(s *accounts.State) { u, _ = s.User(req.User) })
 	}
 	if err == nil {
 		err = a.passwords.check(ctx, try, req.Password, u.Password)
@@ -61,7 +70,11 @@ func (a tokens) Login(ctx context.Context, req api.Login, address string) (api.U
 	if err != nil {
 		return api.UserToken{}, fmt.Errorf("log in: %w", err)
 	}
-	return a.issue(ctx, u, nil, accounts.Token{Kind: accounts.KindLogin, Note: "from " + try.address}, LoginLife, "")
+	t := accounts.Token{Kind: accounts.KindLogin, Note: "from " + try.address}
+	if alone {
+		return a.visits.begin(u, t), nil
+	}
+	return a.issue(ctx, u, nil, t, LoginLife, "")
 }
 
 // NewUserToken creates a token.
@@ -95,7 +108,7 @@ func (a tokens) NewUserToken(ctx context.Context, req api.NewUserToken) (api.Use
 
 // issue creates a token for a user. Its text is random unless one is given.
 func (a tokens) issue(ctx context.Context, u accounts.User, parent *accounts.Token, t accounts.Token, life time.Duration, text string) (api.UserToken, error) {
-	text = cmp.Or(text, tokenPrefix+strings.ToLower(rand.Text()))
+	text = cmp.Or(text, newText())
 	t.Digest, t.ExpiresAtMs = sha256.Sum256([]byte(text)), wallclock.Now().Add(life).UnixMilli()
 	out, err := a.add(ctx, u, parent, t)
 	out.Text = text
@@ -196,8 +209,16 @@ func (a tokens) UserTokens(ctx context.Context) ([]api.UserToken, error) {
 	return list, err
 }
 
-// RemoveUserToken revokes one of them.
+// RemoveUserToken revokes one of them. A visit can only end itself.
 func (a tokens) RemoveUserToken(ctx context.Context, id string) (out api.UserToken, err error) {
+	own, _ := ctx.Value(tokenKey{}).(accounts.Token)
+	if v, visits := a.visits.find(own.Digest); visits && own.Digest.ID() == id {
+		a.visits.end(own.Digest)
+		return v.describe(), nil
+	}
+	if err := caller.MayChange(ctx); err != nil {
+		return out, err
+	}
 	var digest accounts.Digest
 	err = a.each(ctx, func(user string, t accounts.Token) {
 		if t.Digest.ID() == id {

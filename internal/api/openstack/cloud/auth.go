@@ -83,6 +83,8 @@ func (c *Call) admit(access Access) error {
 		return Fail(http.StatusUnauthorized, "This needs a token for a project. Set OS_PROJECT_NAME.")
 	case reads:
 		return nil
+	case caller.MayChange(ctx) != nil:
+		return caller.MayChange(ctx)
 	case access == Member && c.Changes(c.Project) != nil:
 		return c.Changes(c.Project)
 	}

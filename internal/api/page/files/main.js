@@ -44,14 +44,18 @@ function route() {
 function draw() {
   const { key, name } = route();
   const view = views[key];
+  let outdated = false;
   const [content, errors] = reading((get) => {
     const cluster = get('cluster');
+    outdated = cluster?.majority === false;
     return cluster && view && (name && view.one ? view.one : view.list)(get, cluster, name);
   });
   const lost = errors.some((e) => e.code === 'unreachable');
   if (view) fill($('main'), h('div', errors.slice(0, 1).map(problem)), h(lost ? 'div.old' : 'div', content || (!errors.length && loading())));
   fill($('nav'), Object.entries(views).map(([to, v]) => h('a', { href: `#/${to}`, 'aria-current': to === (view ? key : 'machines') && 'page' }, v.title)));
-  fill($('#link'), h(lost ? 'span.badge.bad' : 'span.badge.good', lost ? 'no answer' : 'live'), ` ${login()?.user ?? ''} at ${document.body.dataset.host}`);
+  const [level, state] = lost ? ['bad', 'no answer'] : outdated ? ['warn', 'may be outdated'] : ['good', 'live'];
+  const limit = !login()?.read_only ? '' : outdated ? ', read-only' : ', read-only until you log in again';
+  fill($('#link'), h(`span.badge.${level}`, state), ` ${login()?.user ?? ''} at ${document.body.dataset.host}${limit}`);
 }
 
 function navigate() {
@@ -69,7 +73,7 @@ function navigate() {
 // enter shows the views. Without TLS there are no accounts, and everybody may do everything.
 async function enter() {
   const roles = login() ? (await call('GET', 'users')).find((u) => u.name === login().user)?.roles ?? [] : [{ role: 'admin' }];
-  document.body.dataset.acts = roles.some((r) => r.role !== 'reader');
+  document.body.dataset.acts = !login()?.read_only && roles.some((r) => r.role !== 'reader');
   document.body.dataset.all = roles.some((r) => !r.project);
   [$('#login').hidden, $('#frame').hidden, $('#logout').hidden] = [true, false, !login()];
   let asked = false;
