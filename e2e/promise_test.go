@@ -263,3 +263,19 @@ func TestPromise_WithModeAsyncAGuestFindsItsDisksAsTheyWereAtOneMoment(t *testin
 		guest.do(`%s && one=$(head -c 8 $first) && two=$(head -c 8 $second) && echo $one $two && [ $two -gt 0 -a $((one - two)) -ge 0 -a $((one - two)) -le 1 ]`, find)
 	}
 }
+
+//test:slow
+func TestPromise_ANewFileOfAMountHasTheDefaultOfItsFolderWhenItsFsyncReturns(t *testing.T) {
+	t.Parallel()
+	s := witnessed(t)
+	a, b := mountAt(t, s, "a"), mountAt(t, s, "b")
+	at(t, s, "a", "placement", "set", "prod/", "--copies", "2", "--mode", "sync", "--failover", "auto", "--lease", "6s", "--degrade-after", "1m")
+	tool(t, "sh", "-c", `cd "$0"/prod && echo small | dd of=new conv=fsync && head -c 6M /dev/zero | tr '\0' x | dd of=large conv=fsync && cp new copy && sync copy`, a)
+	check(t, s.Kill("a"))
+	for _, name := range []string{"new", "large", "copy"} {
+		waitOwned(t, s, "b", "prod/"+name)
+	}
+	if got := tool(t, "sh", "-c", `cd "$0"/prod && cat new copy && tr -cd x <large | wc -c`, b); got != "small\nsmall\n6291456\n" {
+		t.Errorf("site b has %q", got)
+	}
+}

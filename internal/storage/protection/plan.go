@@ -176,20 +176,23 @@ func (pl *planning) families(g meta.GroupID, wanted func(owner meta.HostID) bool
 	return list
 }
 
-// Inherit gives a new volume the default of its folder, or the new volumes of a VM the placement of that VM. path is
-// the name that the volume has or gets; empty for its present one. It returns the volumes that have got a placement.
-func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID, path string) (ids []scstore.VolumeID, err error) {
+// Inherit gives a new volume the default of its folder, or the new volumes of a VM the placement of that VM. It
+// returns the volumes that have got a placement.
+func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (ids []scstore.VolumeID, err error) {
 	var f family
-	ok, hasLevel := false, false
-	p.view(meta.GroupNamespace, func(s *meta.State) { hasLevel = s.Level() >= meta.LevelPromises })
+	ok, hasLevel, hasDefaults := false, false, false
+	p.view(meta.GroupNamespace, func(s *meta.State) {
+		hasLevel, hasDefaults = s.Level() >= meta.LevelPromises, len(s.Settings().Having(meta.TagPlacement)) > 0
+	})
 	if p.view(g, func(s *meta.State) { f, ok = familyOf(s, id) }); !ok || !hasLevel {
 		return nil, nil
 	}
-	if lead, _ := f.lead(); path == "" {
-		path = p.pathOf(lead)
+	lead, now := f.lead()
+	if !hasDefaults && now.IsZero() {
+		return nil, nil
 	}
 	pl := p.begin()
-	ops, err := pl.plan(&f, path)
+	ops, err := pl.plan(&f, p.pathOf(lead))
 	if errors.Is(err, errForbidden) { // it stays without a copy, and status says so
 		return nil, nil
 	}
@@ -199,14 +202,19 @@ func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.Group
 	return ids, pl.carryOut(ctx, &f, ops)
 }
 
-// Loosen turns an inherited placement with a timing into one without, because only that can go to another group with
-// its volume. The next Inherit, or the steward, gives it back.
-func (p *Planner) Loosen(ctx context.Context, id scstore.VolumeID, g meta.GroupID) error {
+// Loosen prepares a volume for its way from group g to another one. An inherited placement loses its timing, which
+// cannot go along. The next Inherit, or the steward, gives that back.
+func (p *Planner) Loosen(ctx context.Context, id scstore.VolumeID, g, to meta.GroupID) error {
 	var now placed
-	if p.view(g, func(s *meta.State) { now = placedIn(s, id) }); !now.terms.Inherited || !now.Protects() {
+	earlier := false
+	if p.view(g, func(s *meta.State) { now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises }); earlier {
 		return nil
 	}
+	ctx = retry.Ensure(ctx)
+	if _, err := p.Log.Raise(ctx, to, meta.LevelPromises); err != nil || !now.terms.Inherited || !now.Protects() { // else it would refuse the terms
+		return err
+	}
 	now.Mode, now.Failover, now.timing = meta.ModeAsync, meta.FailoverManual, meta.Timing{}
-	_, err := p.Log.Propose(retry.Ensure(ctx), g, now.op(id))
+	_, err := p.Log.Propose(ctx, g, now.op(id))
 	return err
 }

@@ -123,7 +123,7 @@ func (s *Steward) look(ctx context.Context) (due []func() error) {
 				s.lacking[id] = true
 			}
 			if len(ops) > 0 && before[id] {
-				due = append(due, func() error { _, err := s.planner.Inherit(ctx, id, g, ""); return err })
+				due = append(due, func() error { _, err := s.planner.Inherit(ctx, id, g); return err })
 			}
 		}
 	}

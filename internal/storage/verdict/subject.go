@@ -95,7 +95,7 @@ func readVolume(st *meta.State, id scstore.VolumeID) Volume {
 	for _, at := range st.Tethers(id) {
 		v.Borrowed = append(v.Borrowed, st.CompleteHolders(id, at))
 	}
-	for n := 0; n < maxBases; n++ {
+	for range maxBases {
 		base, here := st.Get(rec.Base)
 		if !here || rec.BasePosition == (scstore.Position{}) {
 			break

@@ -187,21 +187,21 @@ func TestShortfalls(t *testing.T) {
 		"nothing is promised":         {with(async(""), none), "", ""},
 		"the loss has happened":       {async(""), "a1", ""},
 		"maintenance":                 {with(synced("b1s"), maintained), "", ""},
-		"the first copy":              {with(async(""), manual), "", "passing, site a: it would be lost"},
-		"its site is off":             {with(async("b1"), manual), "b1 b2", "site a: it would be lost"},
-		"a neighbour is not the site": {synced("a2s"), "", "site a: it would be lost"},
-		"one site":                    {with(synced("a2"), oneSite), "", "host a1: flushed writes would be lost"},
-		"degraded within its bound":   {synced("b14"), "", "passing, site a: flushed writes would be lost"},
-		"no bound":                    {async("b1"), "", "site a: no host would take it over"},
-		"the witness is off":          {synced("b1s"), "w1", "site a: no host would take it over: no majority"},
-		"a lender":                    {with(synced("b1s"), borrows), "", "site c: it would have to wait"},
-		"a snapshot":                  {with(synced("b1s"), snapshot), "", "passing, site a: snapshots would be lost"},
-		"no CD":                       {with(machine(meta.ModeSync, "b1s"), cd), "", "site a: it could not start again"},
-		"a disk without a placement":  {with(machine(meta.ModeSync, "b1s", ""), none), "", ""},
+		"the first copy":              {with(async(""), manual), "", "passing, if site a were lost, it would be lost"},
+		"its site is off":             {with(async("b1"), manual), "b1 b2", "if site a were lost, it would be lost"},
+		"a neighbour is not the site": {synced("a2s"), "", "if site a were lost, it would be lost"},
+		"one site":                    {with(synced("a2"), oneSite), "", "if host a1 were lost, flushed writes would be lost"},
+		"degraded within its bound":   {synced("b14"), "", "passing, if site a were lost, flushed writes would be lost"},
+		"no bound":                    {async("b1"), "", "if site a were lost, no host would take it over"},
+		"the witness is off":          {synced("b1s"), "w1", "if site a were lost, no host would take it over: no majority"},
+		"a lender":                    {with(synced("b1s"), borrows), "", "if site c were lost, it would have to wait"},
+		"a snapshot":                  {with(synced("b1s"), snapshot), "", "passing, if site a were lost, snapshots would be lost"},
+		"no CD":                       {with(machine(meta.ModeSync, "b1s"), cd), "", "if site a were lost, it could not start again"},
+		"a disk without a placement":  {with(machine(meta.ModeSync, "b1s", ""), none), "", "no host would take it over: only some"},
 	} {
 		w, got := world(c.silent), ""
 		for _, s := range verdict.Shortfalls(&c.subject, w) {
-			got += map[bool]string{true: "passing, "}[s.Passing] + s.Place(w) + ": " + s.Text
+			got += map[bool]string{true: "passing, "}[s.Passing] + s.Describe(w)
 		}
 		if !strings.HasPrefix(got, c.want) || (c.want == "") != (got == "") {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)

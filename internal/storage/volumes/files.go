@@ -55,9 +55,26 @@ func (v *FileVolumes) make(ctx context.Context, g meta.GroupID, op meta.CreateVo
 	return err
 }
 
-// Create creates a file's volume, or returns the one that the last process completed. If another host has made
+// Create creates a file's volume, with the default placement of its folder.
+func (v *FileVolumes) Create(ctx context.Context, id scstore.VolumeID) (meta.GroupID, error) {
+	g, err := v.create(ctx, id)
+	if err == nil {
+		v.inheritOrWarn(ctx, id, g)
+	}
+	return g, err
+}
+
+// inheritOrWarn gives a new file the default of its folder before its first fsync returns. If that fails, the file goes
+// on without a copy, as a flush does when its copy is lost. Status says so, and the default follows in the background.
+func (v *FileVolumes) inheritOrWarn(ctx context.Context, id scstore.VolumeID, g meta.GroupID) {
+	if err := v.inherit(ctx, id, g); err != nil {
+		v.Logger.Warn("a new file has no copy yet", "file", v.records.nameOf(id), "err", err)
+	}
+}
+
+// create creates a file's volume, or returns the one that the last process completed. If another host has made
 // one in the same group, this one is in the next group: which of them the file has is decided later.
-func (v *FileVolumes) Create(ctx context.Context, id scstore.VolumeID) (g meta.GroupID, err error) {
+func (v *FileVolumes) create(ctx context.Context, id scstore.VolumeID) (g meta.GroupID, err error) {
 	for _, g = range append([]meta.GroupID{v.Log.PickGroup()}, cluster.VolumeGroupIDs()...) {
 		err = v.make(ctx, g, meta.CreateVolume{ID: id, SizeBytes: file.Capacity, CreatedAtMs: wallclock.Now().UnixMilli()})
 		if !errors.Is(err, scstore.ErrExists) {
@@ -147,8 +164,11 @@ func (v *FileVolumes) Clone(ctx context.Context, id scstore.VolumeID, from scsto
 		}
 	}
 	op.CreatedAtMs = wallclock.Now().UnixMilli() // after its snapshot: see originsOf
-	if err := v.make(ctx, base.group, op); err != nil || !v.needsOrigin(ctx, base.group, op.Base, op.BasePosition) {
+	if err := v.make(ctx, base.group, op); err != nil {
 		return base.group, err
+	}
+	if v.inheritOrWarn(ctx, id, base.group); !v.needsOrigin(ctx, base.group, op.Base, op.BasePosition) {
+		return base.group, nil
 	}
 	if _, err := v.propose(ctx, base.group, meta.SetOrigin{ID: id, Snapshot: replica.CopyPrefix + op.BasePosition.String()}); err != nil {
 		v.Logger.Warn("a copy is listed as a clone of the snapshots with its content", "volume", id.String(), "err", err)

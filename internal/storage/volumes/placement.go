@@ -80,7 +80,7 @@ func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement
 // inherit gives a new volume the default placement of its folder, or the new volumes of a VM the placement of that VM,
 // and waits until they are as safe as a flush would be. placed are volumes that the caller has just given a placement.
 func (st *state) inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID, placed ...scstore.VolumeID) error {
-	fresh, err := st.Protection.Planner.Inherit(ctx, id, g, "")
+	fresh, err := st.Protection.Planner.Inherit(ctx, id, g)
 	if err != nil {
 		return err
 	}

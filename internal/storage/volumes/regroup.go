@@ -61,7 +61,7 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 	if err := gs.checkNoPort(id); err != nil {
 		return err
 	}
-	if err := gs.Protection.Planner.Loosen(ctx, id, from); err != nil {
+	if err := gs.Protection.Planner.Loosen(ctx, id, from, to); err != nil {
 		return err
 	}
 	if err := gs.Log.View(from, func(s *meta.State) { pass.N = s.NextPassage(id) }); err != nil {
