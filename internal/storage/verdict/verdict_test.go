@@ -18,7 +18,7 @@ import (
 var hosts = []meta.DiskID{"a1", "a2", "b1", "b2", "c1", "w1"}
 
 func disks(list string) (all []meta.DiskID) {
-	for _, d := range strings.Fields(list) {
+	for d := range strings.FieldsSeq(list) {
 		all = append(all, meta.DiskID(d))
 	}
 	return all
@@ -39,7 +39,7 @@ func volume(mode meta.Mode, copies string) verdict.Volume {
 		Owner: "a1", Written: true, Guest: true, Placement: meta.Placement{Sites: []meta.SiteID{"b"}, Mode: mode, Failover: meta.FailoverAuto},
 		Protection: meta.Protection{Timing: meta.Timing{DegradeMs: 5000, LeaseMs: 5000, MaxLossMs: 10_000}, AcceptedMs: 5000},
 	}
-	for _, c := range strings.Fields("a1 " + copies) {
+	for c := range strings.FieldsSeq("a1 " + copies) {
 		r := meta.Replica{Disk: meta.DiskID(c[:2]), Site: meta.SiteID(c[:1]), Complete: scstore.Position{Fence: 1, Epoch: 1}, Synced: c[2:] == "s"}
 		if r.Synced {
 			v.InSync = append(v.InSync, r.Site)

@@ -13,7 +13,7 @@ import (
 )
 
 func sites(list string) (all []meta.SiteID) {
-	for _, site := range strings.Fields(list) {
+	for site := range strings.FieldsSeq(list) {
 		all = append(all, meta.SiteID(site))
 	}
 	return all
@@ -25,7 +25,7 @@ func mirrored(placed, inSync, copies string) View {
 	v := volume("a1")
 	v.Disk, v.Site, v.Promises = "a1", "a", true
 	v.Placement, v.InSync = meta.Placement{Mode: meta.ModeSync, Sites: sites(placed)}, sites(inSync)
-	for _, c := range strings.Fields("a1:5 " + copies) {
+	for c := range strings.FieldsSeq("a1:5 " + copies) {
 		has := at(1, scstore.Epoch(c[3]-'0'))
 		v.Replicas = append(v.Replicas, meta.Replica{
 			Disk: meta.DiskID(c[:2]), Site: meta.SiteID(c[:1]), Complete: has, Holds: []scstore.Position{has},
