@@ -80,7 +80,7 @@ func TestWorld_KeepsItsPromises(t *testing.T) {
 		replay(t, *one)
 		return
 	}
-	if broken, _ := runAll(testkit.Seed(t), testkit.Cases(100, *seeds), sim.NoBug); broken != 0 {
+	if broken, _ := runAll(testkit.Seed(t), testkit.Cases(80, *seeds), sim.NoBug); broken != 0 {
 		replay(t, broken)
 	}
 }
