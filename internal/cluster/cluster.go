@@ -270,9 +270,9 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.mindSelf)
 	c.wg.Go(c.mindReplicas)
 	c.wg.Go(c.tend)
-	c.wg.Go(func() { c.every(leaderPeriod, c.noteLeaders) })
+	c.wg.Go(func() { c.every(c.noteLeaders) })
 	c.wg.Go(c.mindPast)
-	c.wg.Go(func() { c.every(managePeriod, c.greet) })
+	c.wg.Go(func() { c.every(c.greet) })
 	for _, g := range groupIDs() {
 		c.wg.Go(func() { c.mindMembers(g) })
 	}

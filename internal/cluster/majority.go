@@ -6,12 +6,8 @@ import (
 	"scstore/consensus/meta"
 )
 
-const (
-	// lostAfter is how long a group has no leader before that is taken for more than an election, which takes 2 to 4 s.
-	lostAfter = 5 * time.Second
-	// leaderPeriod is how often this host looks whether the groups have leaders.
-	leaderPeriod = time.Second
-)
+// lostAfter is how long a group has no leader before that is taken for more than an election, which takes 2 to 4 s.
+const lostAfter = 5 * time.Second
 
 // noteLeaders records since when the groups have had no leader.
 func (c *Cluster) noteLeaders() {

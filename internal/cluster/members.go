@@ -16,7 +16,7 @@ import (
 // mindSelf keeps the cluster's entry for this host up to date, until Close.
 func (c *Cluster) mindSelf() {
 	registered := false
-	c.every(managePeriod, func() {
+	c.every(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, actTimeout)
 		defer cancel()
 		if err := c.tendSelf(ctx, &registered); err != nil && ctx.Err() == nil {
@@ -26,8 +26,8 @@ func (c *Cluster) mindSelf() {
 }
 
 // every calls act at intervals, and when there is a new view, until Close begins.
-func (c *Cluster) every(period time.Duration, act func()) {
-	ticker := time.NewTicker(period)
+func (c *Cluster) every(act func()) {
+	ticker := time.NewTicker(managePeriod)
 	defer ticker.Stop()
 	for {
 		changed := c.change()
@@ -196,7 +196,7 @@ func (c *Cluster) mindMembers(g meta.GroupID) {
 	var seen *view
 	var last time.Time
 	votes := &steward{c: c, g: g}
-	c.every(managePeriod, func() {
+	c.every(func() {
 		leader, ok := c.Leader(g)
 		v := c.view.Load()
 		if !ok || leader != c.disk {
