@@ -7,12 +7,12 @@ import { problem } from './parts.js';
 const noteTime = 10000; // ms
 const dialog = document.querySelector('dialog');
 
-// note shows a sentence for a while, and an error until it is closed.
+// note shows a sentence for a while, and an error or an element until it is closed.
 export function note(what) {
-  const failed = what instanceof Error;
-  const e = h('div.note', failed ? problem(what) : h('div.alert.good', h('p', what)), h('button', { type: 'button', onclick: () => e.remove() }, 'Close'));
+  const lasting = what instanceof Error ? problem(what) : what instanceof Node && what;
+  const e = h('div.note', lasting || h('div.alert.good', h('p', what)), h('button', { type: 'button', onclick: () => e.remove() }, 'Close'));
   document.getElementById('notes').append(e);
-  if (!failed) setTimeout(() => e.remove(), noteTime);
+  if (!lasting) setTimeout(() => e.remove(), noteTime);
   changed();
 }
 

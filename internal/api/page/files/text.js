@@ -23,6 +23,14 @@ export const percent = (part) => `${Math.round(100 * part)}\u00a0%`;
 export const count = (n, noun) => `${n.toLocaleString('en')} ${noun}${n === 1 ? '' : 's'}`;
 export const moment = (at) => new Date(at).toLocaleString('sv').replace(' ', '\u00a0'); // 2026-01-31 12:00:00
 
+// placementText says where a placement of the API keeps copies.
+export function placementText({ sites, copy_count: number, former_site: former, mode, inherited }) {
+  const at = [sites?.length && `at ${sites.join(', ')}`, former && `at its former site ${former}`].filter(Boolean).join(' and ');
+  const named = at && `${mode === 'lazy' ? 'lazy copies' : 'copies'} ${at}`;
+  const where = number > 1 ? `${number} copies, the owner's included${at && `, placed ${at}`}` : named || "no copies except the owner's";
+  return where + (inherited ? '; inherited from a folder' : '');
+}
+
 // parseSize reads a size as the command does: 20G, 1.5 GiB. Errors: for any other text.
 export function parseSize(text) {
   const [, number, unit] = /^(\d+(?:\.\d+)?) *([KMGT])(?:iB)?$/i.exec(text) ?? [];
