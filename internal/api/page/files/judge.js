@@ -1,6 +1,7 @@
 // What is wrong with a VM, a host or a volume. A verdict is {level, text}; its level is good, warn or bad.
+// What a loss would do is the server's answer alone: the page only chooses its colour.
 
-import { bytes, count, duration, percent } from './text.js';
+import { count, duration, moment, percent } from './text.js';
 
 export const rank = { bad: 0, warn: 1, good: 2, idle: 3 };
 
@@ -23,8 +24,9 @@ export function machineTrouble(vm, use, cluster) {
   if (use?.cpus > 0.95 * vm.cpus) return verdict('warn', `its processors are ${percent(Math.min(1, use.cpus / vm.cpus))} busy`);
 }
 
-export function machineState(vm, cluster) {
-  if (vm.state !== 'stopped' && isSilent(cluster, hostOf(vm.host))) return verdict('bad', 'unknown');
+// machineState returns the state to show. down is the server's word that its host does not answer.
+export function machineState(vm, cluster, down) {
+  if (vm.state !== 'stopped' && (down || isSilent(cluster, hostOf(vm.host)))) return verdict('bad', 'unknown');
   return verdict({ running: 'good', failed: 'bad', paused: 'bad', stopped: 'idle', asleep: 'idle' }[vm.state] ?? 'warn', vm.state);
 }
 
@@ -41,15 +43,27 @@ export const copies = (where) => (where?.copies ?? []).filter((copy) => !copy.ow
 const written = (where) => where.head.epoch > 0 || where.head.fence > 0;
 export const behind = (where, copy) => written(where) && !copy.current && !copy.lazy;
 
-// lossOf says what is gone if the owner's site is lost now. Only the answer for a single volume has its bytes.
-export function lossOf(where, cluster) {
-  if (!where) return verdict('idle', 'nothing: it is empty');
-  if (where.protection?.lossless) return verdict('good', 'nothing that was flushed');
-  const others = copies(where).filter((copy) => copy.site !== where.site && !copy.lazy);
-  const lost = isSilent(cluster, where.owner);
-  if (!others.length) return verdict(lost ? 'bad' : 'idle', 'all of it: no other site has a copy');
-  if (lost) return verdict('warn', 'what its owner has written since it was heard');
-  if (where.only_bytes) return verdict(where.only_for_ms > 10000 ? 'warn' : 'good', `${bytes(where.only_bytes)} of the last ${duration(where.only_for_ms)}`);
-  if (others.every((copy) => behind(where, copy))) return verdict('warn', 'the writes that no copy has yet');
-  return verdict('good', 'about its last second');
+// lossLevel returns the colour of a verdict of the API. Values that this page does not know are not good.
+function lossLevel(v) {
+  if (v.hindrance || v.torn || v.lost_snapshots?.length) return 'warn';
+  if (v.outcome === 'promote') return 'idle';
+  return ['continues', 'taken_over'].includes(v.outcome) && ['nothing', 'unflushed', 'bounded'].includes(v.loss) ? 'good' : 'warn';
 }
+
+// ifLost returns the lines of an if_lost of the API. The host gets a line of its own if that differs from its site.
+// If the answer is doubtful, no line is good.
+export function ifLost(answer, doubtful) {
+  if (!answer) return [verdict('warn', 'not known')];
+  const { host, site, shortfall } = answer;
+  const line = (v, prefix = '') => verdict(doubtful ? 'warn' : lossLevel(v), prefix + v.text);
+  return [
+    ...(host.text === site.text ? [line(site)] : [line(site, `with site ${site.lost}: `), line(host, `host ${host.lost} alone: `)]),
+    ...(shortfall ? [verdict('bad', `it is not as safe as its placement says: ${shortfall}`)] : []),
+  ];
+}
+
+// maintenanceText describes an entry of the list maintenance of the API's safety.
+export const maintenanceText = ({ until }) => `under maintenance: no other host takes over from it until ${moment(until)}`;
+
+// downText describes an entry of the list down of the API's safety.
+export const downText = (v) => `down, because ${v.owner} does not answer; if it stays so, ${v.text}`;

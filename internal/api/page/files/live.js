@@ -42,6 +42,9 @@ export function reading(f) {
   return [result, [...wanted].map((path) => sources.get(path).error).filter(Boolean)];
 }
 
+// failing reports whether the last request for a path has failed. Its answer is then missing or old.
+export const failing = (path) => !!sources.get(path)?.error;
+
 // changed says that all answers may be out of date.
 export function changed() {
   for (const s of sources.values()) s.stale = true;

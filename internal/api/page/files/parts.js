@@ -14,6 +14,9 @@ export const problem = (error) => h('div.alert.bad', h('p', error.message), erro
 // facts shows the properties of an object that have a value.
 export const facts = (all) => h('dl', Object.entries(all).map(([name, value]) => !!value && value.length !== 0 && [h('dt', name), h('dd', value)]));
 
+// reasons shows verdicts, one below the other.
+export const reasons = (list) => list.map(({ level, text }) => h(`div.why.${level}`, text));
+
 // gauge shows a part of a whole, from 0 to 1. Above limit it warns.
 export const gauge = (label, part, text = percent(part), limit = 0.9) =>
   h('span.gauge', h(part > limit ? 'progress.warn' : 'progress', { value: part.toFixed(3), 'aria-label': label }), text);

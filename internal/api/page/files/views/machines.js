@@ -3,20 +3,26 @@
 import { createMachine, migrateMachine, snapshotMachine, startMachine, stopMachine } from '../actions.js';
 import { path } from '../api.js';
 import { h } from '../dom.js';
-import { machineState, machineTrouble, rank } from '../judge.js';
+import { downText, ifLost, machineState, machineTrouble, rank } from '../judge.js';
 import { runningJobs } from '../live.js';
-import { address, badge, button, card, facts, gauge, heading, link } from '../parts.js';
+import { address, badge, button, card, facts, gauge, heading, link, reasons } from '../parts.js';
 import { compare, table } from '../table.js';
 import { bytes, count, duration, moment } from '../text.js';
 import { jobCards, phases } from './jobs.js';
 
-const judge = (vm, use, cluster) => ({ ...vm, use, verdict: machineState(vm, cluster), trouble: machineTrouble(vm, use, cluster) });
+// judge adds to a machine what is wrong with it. down and shortfall are its entries in the API's safety.
+function judge(vm, use, cluster, safety) {
+  const down = safety?.down.find((v) => v.vm && v.name === vm.name);
+  const shortfall = safety?.shortfalls.find((s) => (s.vm ? s.name === vm.name : vm.disks?.some((d) => d.volume === s.name)));
+  const trouble = down ? { level: 'bad', text: `it is ${downText(down)}` } : machineTrouble(vm, use, cluster);
+  return { ...vm, use, down, shortfall, verdict: machineState(vm, cluster, down), trouble };
+}
 
 // judged returns the machines with their use and their trouble, the worst first.
 export function judged(get, cluster) {
-  const usage = new Map(get('usage')?.map((u) => [u.vm, u]));
-  const order = (vm) => rank[vm.trouble?.level ?? 'good'];
-  return get('vms')?.vms.map((vm) => judge(vm, usage.get(vm.name), cluster)).sort((a, b) => order(a) - order(b) || compare(a.name, b.name));
+  const [usage, safety] = [new Map(get('usage')?.map((u) => [u.vm, u])), get('safety')];
+  const order = (vm) => rank[vm.trouble?.level ?? (vm.shortfall ? 'warn' : 'good')];
+  return get('vms')?.vms.map((vm) => judge(vm, usage.get(vm.name), cluster, safety)).sort((a, b) => order(a) - order(b) || compare(a.name, b.name));
 }
 
 const processor = ({ use, cpus }) => use && Math.min(1, use.cpus / cpus);
@@ -34,7 +40,8 @@ export function machines(get, cluster) {
     heading('VMs', images && networks && button('Create a VM', () => createMachine(names(images), names(networks)), 'primary')),
     h('div.card', table('VM', vms, [
       { title: 'Name', value: (vm) => vm.name, show: (vm) => link('machines', vm.name) },
-      { title: 'State', value: (vm) => [vm.verdict.text, vm.trouble?.text].filter(Boolean).join(': '), show: (vm) => [badge(vm.verdict), vm.trouble && h(`p.why.${vm.trouble.level}`, vm.trouble.text)] },
+      { title: 'State', value: (vm) => [vm.verdict.text, vm.trouble?.text, vm.shortfall?.text].filter(Boolean).join(': '),
+        show: (vm) => [badge(vm.verdict), vm.trouble && h(`p.why.${vm.trouble.level}`, vm.trouble.text), vm.shortfall && h('p.why.warn', vm.shortfall.text)] },
       { title: 'Host', value: (vm) => vm.host },
       { title: 'Address', wide: true, value: (vm) => vm.nets?.map((n) => n.address).join(' ') },
       { title: 'Processors', wide: true, unit: 'part', value: processor, show: (vm) => vm.use && gauge('processors in use', processor(vm)) },
@@ -49,7 +56,7 @@ export function machines(get, cluster) {
 export function machine(get, cluster, name) {
   const [found, usage, history, jobs] = [get(path`vms/${name}`), get('usage'), get(path`vms/${name}/history`), get(runningJobs)?.jobs];
   if (!found) return null;
-  const vm = judge(found, usage?.find((u) => u.vm === found.name), cluster);
+  const vm = judge(found, usage?.find((u) => u.vm === found.name), cluster, get('safety'));
   const { use } = vm;
   const off = vm.state === 'stopped' || vm.state === 'failed';
   const open = (view, label) => !off && document.body.dataset.acts === 'true' && h('a.button', { href: address(view, vm.name) }, label);
@@ -61,7 +68,8 @@ export function machine(get, cluster, name) {
     jobCards(jobs?.filter((job) => job.about === vm.name)),
     h('div.columns',
       card('VM', facts({
-        State: [badge(vm.verdict), !vm.trouble && vm.detail && ` ${vm.detail}`], Host: vm.host, Description: vm.description, Tags: tags(vm),
+        State: [badge(vm.verdict), !vm.trouble && vm.detail && ` ${vm.detail}`], Host: vm.host, 'If lost now': reasons(ifLost(vm.if_lost)),
+        Description: vm.description, Tags: tags(vm),
         Size: `${count(vm.cpus, 'processor')}, ${bytes(vm.memory_bytes)}`,
         Addresses: vm.nets?.map((n) => h('p', `${n.address} in ${n.network}`, n.public && `, public ${n.public}`)),
         Disks: vm.disks.filter((d) => d.volume && !d.seed && !d.variables).map((d) => h('p', link('volumes', d.volume), `, ${bytes(d.size_bytes)}`)),

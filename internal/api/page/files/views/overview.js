@@ -1,26 +1,28 @@
 // The first view: what is wrong, what is going on, and where things are.
 
+import { setDefault } from '../actions.js';
 import { h } from '../dom.js';
-import { members, silent } from '../judge.js';
-import { recent, runningJobs } from '../live.js';
-import { card, heading, link } from '../parts.js';
+import { downText, maintenanceText, members, silent } from '../judge.js';
+import { failing, recent, runningJobs } from '../live.js';
+import { button, card, heading, link } from '../parts.js';
 import { bytes, count, moment } from '../text.js';
 import { jobCards } from './jobs.js';
 import { judged } from './machines.js';
 import { siteMap } from './map.js';
 
-const maxShown = 8; // of machines in trouble, and of events
+const maxShown = 8; // of each kind of trouble, and of events
 
 export function overview(get, cluster) {
   const all = document.body.dataset.all === 'true'; // members of projects do not see the status
   const [vms, hosts, status] = [judged(get, cluster), get('hosts') ?? cluster.hosts, all ? get('status') : {}];
-  if (!vms || !status) return null;
+  const safety = get('safety');
+  if (!vms || !status || (!safety && !failing('safety'))) return null;
   const running = vms.filter((vm) => vm.verdict.text === 'running').length;
   const tile = (view, title, figure, text) => h('a.card.tile', { href: `#/${view}` }, h('span.muted', title), h('strong', figure), h('span.muted', text));
   const answering = members(cluster).filter((host) => !silent(host));
   return [
     heading('Overview'),
-    trouble(vms.filter((vm) => vm.trouble), status),
+    trouble(vms.filter((vm) => vm.trouble), status, safety),
     jobCards(get(runningJobs)?.jobs),
     h('div.tiles',
       tile('machines', 'VMs', `${running} of ${vms.length}`, 'run'),
@@ -34,16 +36,40 @@ export function overview(get, cluster) {
   ];
 }
 
-function trouble(ill, { alerts = [], cluster }) {
+const unknownSafety = { shortfalls: [], shortfall_count: 0, down: [], down_count: 0, undecided: 0, maintenance: [] };
+
+function trouble(ill, { alerts = [], cluster }, safety = unknownSafety) {
   if (!alerts.length && cluster?.problem) alerts = [{ severity: 'warning', message: cluster.problem }];
-  if (!alerts.length && !ill.length) return h('div.alert.good', h('p', 'All is well.'));
-  const more = (n, noun, view) => n > maxShown && h('p', h('a', { href: `#/${view}` }, `${count(n - maxShown, noun)} more`));
-  return card('Needs attention',
-    alerts.slice(0, maxShown).map((a) => h(a.severity === 'error' ? 'div.alert.bad' : 'div.alert.warn', h('p', a.message), a.hint && h('p.muted', 'What to do: ', a.hint))),
-    more(alerts.length, 'problem', 'volumes'),
-    ill.slice(0, maxShown).map((vm) => h(`div.alert.${vm.trouble.level}`, { 'data-key': vm.name }, h('p', 'VM ', link('machines', vm.name), ': ', vm.trouble.text))),
-    more(ill.length, 'VM', 'machines'));
+  alerts = alerts.filter((a) => !safety.shortfalls.some((s) => s.text === a.message)); // the status has them too
+  ill = ill.filter((vm) => !safety.down.slice(0, maxShown).includes(vm.down));
+  const some = (list, show, noun, view, n = list.length) =>
+    [list.slice(0, maxShown).map(show), n > maxShown && h('p', h('a', { href: `#/${view}` }, `${count(n - maxShown, noun)} more`))];
+  const todo = (hint) => hint && h('p.muted', 'What to do: ', hint);
+  const items = [
+    some(alerts, (a) => h(a.severity === 'error' ? 'div.alert.bad' : 'div.alert.warn', h('p', a.message), todo(a.hint)), 'problem', 'volumes'),
+    some(safety.down, (v) => h('div.alert.bad', h('p', v.vm ? 'VM ' : 'Volume ', link(v.vm ? 'machines' : 'volumes', v.name), ` is ${downText(v)}`)), 'outage', 'volumes', safety.down_count),
+    some(ill, (vm) => h(`div.alert.${vm.trouble.level}`, { 'data-key': vm.name }, h('p', 'VM ', link('machines', vm.name), ': ', vm.trouble.text)), 'VM', 'machines'),
+    some(safety.shortfalls, (s) => h('div.alert.warn', h('p', s.text), todo(s.hint)), 'shortfall', 'volumes', safety.shortfall_count),
+    safety.undecided > 0 && undecided(safety),
+    some(safety.maintenance, (m) => h('div.alert.warn', h('p', `Host ${m.host} is ${maintenanceText(m)}.`)), 'host', 'hosts'),
+    failing('safety') && h('div.alert.warn', h('p', 'It is not known how safe the volumes and VMs are now.')),
+  ].flat(Infinity).filter(Boolean);
+  return items.length ? card('Needs attention', items) : h('div.alert.good', h('p', 'All is well.'));
 }
 
-const survival = ({ sites, not, advice }) => h('p.muted',
-  !not?.length ? 'The cluster survives the loss of any one site.' : `The cluster survives the loss of ${sites?.length ? sites.join(' or ') : 'no site'}. What to do: ${advice}`);
+// undecided shows the server's advice. The button appears only for a command that the page can do in the same way.
+function undecided({ undecided: n, advice }) {
+  const [, folder, copies] = /^scstore placement set ([\w./-]+) --copies (\d+)$/.exec(advice) ?? [];
+  const decide = folder && button('Decide', () => setDefault(folder, copies));
+  return h('div.alert.warn', { 'data-key': 'undecided' },
+    h('p', `${count(n, 'volume')} ${n === 1 ? 'has' : 'have'} no second copy.`),
+    h('p.muted', 'What to do: ', h('code', advice), ' makes one; ', h('code', '--copies 1'), ' accepts that there is none.'),
+    decide && h('div.buttons', decide));
+}
+
+// survival is about the voters alone, which decide whether the cluster can change anything.
+function survival({ sites, not, advice }) {
+  const text = !sites?.length ? 'The loss of any one site leaves no majority of the voters.'
+    : `A majority of the voters is left after the loss of ${not?.length ? `${sites.join(' or ')}, but not of ${not.join(' or ')}` : 'any one site'}.`;
+  return h('p.muted', text, ' That says nothing about the data: see ', h('a', { href: '#/volumes' }, 'what each volume would lose'), '.', advice && ` What to do: ${advice}`);
+}

@@ -3,18 +3,18 @@
 import { placeVolume, promoteVolume, snapshotVolume } from '../actions.js';
 import { path } from '../api.js';
 import { h } from '../dom.js';
-import { behind, copies, isSilent, lossOf, rank } from '../judge.js';
+import { behind, copies, ifLost, isSilent, rank } from '../judge.js';
 import { runningJobs } from '../live.js';
-import { badge, button, card, facts, heading, link } from '../parts.js';
+import { badge, button, card, facts, heading, link, reasons } from '../parts.js';
 import { compare, table } from '../table.js';
-import { bytes, count, duration, moment } from '../text.js';
+import { bytes, count, duration, moment, placementText } from '../text.js';
 import { jobCards } from './jobs.js';
 
 const maxAsked = 5; // volumes of the list whose owners are asked how far the copies lag
 
 const owner = ({ where }) => where?.owner && `${where.site}/${where.owner}`;
 const ownerCell = (v, cluster) => [h('span.place', owner(v)), isSilent(cluster, v.where?.owner) && h('p.why.bad', 'does not answer')];
-const lossCell = (loss) => h(`span.why.${loss.level}`, loss.text);
+const losses = ({ where }) => ifLost(where?.if_lost, !!where?.unknown);
 const lagging = ({ where }) => copies(where).some((copy) => behind(where, copy));
 
 function copyState(where, copy, cluster) {
@@ -23,8 +23,9 @@ function copyState(where, copy, cluster) {
   return { level: 'good', text: copy.lazy ? 'lazy' : 'current' };
 }
 
-function lag(v) {
+function lag(v, cluster) {
   if (!copies(v.where).length) return '';
+  if (v.where.unknown || isSilent(cluster, v.where.owner) || copies(v.where).every((copy) => isSilent(cluster, copy.host))) return 'not known';
   return v.where.only_for_ms ? duration(v.where.only_for_ms) : lagging(v) ? 'behind' : 'none';
 }
 
@@ -32,8 +33,8 @@ export function volumes(get, cluster) {
   const [list, images] = [get('volumes')?.volumes, get('images')?.volumes];
   if (!list) return null;
   const asked = new Set(list.filter((v) => lagging(v) && !isSilent(cluster, v.where.owner)).slice(0, maxAsked));
-  const order = (v) => (isSilent(cluster, v.where?.owner) ? rank.bad : lossOf(v.where, cluster).level === 'warn' ? rank.warn : rank.good);
-  const rows = list.map((v) => (asked.has(v) && get(path`volumes/${v.name}`)) || v).sort((a, b) => order(a) - order(b) || compare(a.name, b.name));
+  const order = (v) => (isSilent(cluster, v.where?.owner) ? -1 : Math.min(rank.good, ...losses(v).map((line) => rank[line.level])));
+  const rows = list.map((v) => (asked.has(v) && get(path`volumes/${v.name}`)) || v).map((v) => ({ ...v, order: order(v) })).sort((a, b) => a.order - b.order || compare(a.name, b.name));
   const size = { title: 'Size', wide: true, unit: 'bytes', value: (v) => v.size_bytes, show: (v) => bytes(v.size_bytes) };
   return [
     heading('Volumes'),
@@ -45,8 +46,8 @@ export function volumes(get, cluster) {
         const { level, text } = copyState(v.where, c, cluster);
         return badge({ level, text: text === 'current' ? c.site : `${c.site}: ${text}` });
       }) },
-      { title: 'Lag', wide: true, value: lag },
-      { title: 'A loss of its site costs', value: (v) => lossOf(v.where, cluster).text, show: (v) => lossCell(lossOf(v.where, cluster)) },
+      { title: 'Lag', wide: true, value: (v) => lag(v, cluster) },
+      { title: 'If lost now', value: (v) => losses(v).map((line) => line.text).join('. '), show: (v) => reasons(losses(v)) },
     ])),
     images && card('Images', table('image', images, [
       { title: 'Name', value: (v) => v.name }, size, { title: 'Clones', unit: 'volumes', value: (v) => v.clones?.length ?? 0 },
@@ -71,9 +72,10 @@ export function volume(get, cluster, name) {
         Snapshots: v.snapshots?.map((s) => s.name).join(', '), Branches: w?.branches?.join(', '), Created: v.created_at && moment(v.created_at),
       })),
       card('Protection', facts({
-        'A loss of its site costs': lossCell(lossOf(w, cluster)), Lag: lag(v),
+        'If lost now': reasons(losses(v)), 'Judged with': w?.if_lost?.site.vm && ['all disks of its VM ', w.if_lost.site.name && link('machines', w.if_lost.site.name)],
+        'Only at its owner': w?.only_bytes && bytes(w.only_bytes), Lag: lag(v, cluster),
         Copies: copies(w).map((c) => h('p', `${c.site}/${c.host} `, badge(copyState(w, c, cluster)))),
-        'Placed at': placement?.sites?.join(', '), Mode: placement?.mode, Failover: placement?.failover, 'In sync': w?.protection?.in_sync?.join(', '),
+        Placement: placement && placementText(placement), Mode: placement?.mode, Failover: placement?.failover, 'In sync': w?.protection?.in_sync?.join(', '),
         'Last takeover': last && `${last.from} → ${last.to}, ${moment(last.taken_at)}`,
       }))),
   ];
