@@ -141,6 +141,17 @@ func (b *browser) sees(selector, text string) {
 	b.until(fmt.Sprintf(`document.querySelector(%q)?.innerText.replaceAll('\u00a0', ' ').includes(%q)`, selector, text))
 }
 
+// lacks checks that the first element that matches has none of some texts now.
+func (b *browser) lacks(selector string, texts ...string) {
+	b.t.Helper()
+	shown := b.text(selector)
+	for _, text := range texts {
+		if strings.Contains(shown, text) {
+			b.t.Fatalf("the page says %q:\n%s", text, shown)
+		}
+	}
+}
+
 // reach presses Tab until the control with a label has the focus.
 func (b *browser) reach(label string) {
 	b.t.Helper()

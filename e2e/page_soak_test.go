@@ -231,7 +231,7 @@ func promoteOnThePage(s pageSites, b *browser) {
 	b.enter("A copy at ams", " ")
 	b.look("place")
 	b.press("Place")
-	b.sees("main", "Placed at")
+	b.sees("main", "copies at ams")
 	tool(s.t, "qemu-io", "-f", "raw", "-c", "write 0 1M", s.Host("nyc").URL("archive"))
 	waitCurrent(s.t, s.Sites, "nyc", "archive", "ams")
 	b.sees("main", "current")
@@ -247,14 +247,167 @@ func promoteOnThePage(s pageSites, b *browser) {
 	b.press("archive", "Promote")
 	b.sees("dialog code", "--dry-run")
 	b.press("Dry run")
-	b.sees("dialog", "no committed write")
+	b.sees("dialog", "and did not commit")
+	b.lacks("dialog", "everything")
 	b.look("promote")
 	if v, err := s.Volume(s.t.Context(), "ams", "archive"); err != nil || v.Where.Site != "nyc" {
 		s.t.Errorf("after the dry run: %+v, %v", v.Where, err)
 	}
 	b.press("Promote")
 	b.sees("#notes", "now belongs to")
+	b.sees("#notes", "and did not commit")
 	b.sees("main dl", "ams/ams1")
+}
+
+func TestPage_SaysThatAMachineHasNoCopy(t *testing.T) {
+	s := startPageSites(t)
+	s.run("vm", "create", "web1", "--image", "echo", "--memory", "32M", "--net", "default")
+	s.run("vm", "start", "web1")
+	b := s.browse("ann")
+	b.sees("main", "1 of 1")
+	b.lacks("main", "All is well", "The cluster survives")
+	b.sees("main", "no second copy")
+	b.sees("main code", "scstore placement set / --copies 2")
+	b.sees("main", "A majority of the voters is left after the loss of any one site")
+	b.look("no-copy")
+	b.press("VMs", "web1")
+	b.sees("main", "all of it is lost; no other host has a copy")
+
+	b.press("Overview", "Decide", "Dry run")
+	b.sees("dialog", "would get another placement")
+	b.look("decide")
+	if list := s.run("placement", "ls"); strings.Contains(list, "copies") {
+		t.Errorf("after the dry run: %s", list)
+	}
+	b.press("Set the default")
+	b.sees("main", "All is well")
+	b.press("VMs", "web1")
+	b.sees("main", "a person has to promote it: failover is manual")
+
+	s.run("host", "maintain", "fra1", "--for", "1h")
+	b.press("Overview")
+	b.sees("main", "fra/fra1 is under maintenance")
+	b.press("Hosts")
+	b.sees("table", "under maintenance")
+	b.look("maintenance")
+}
+
+func TestPage_ShowsOnlyKnownTakeoversAsGood(t *testing.T) {
+	b := openBrowser(t, startPageSites(t).address)
+	const safe, gone = `{lost: 'a/a1', outcome: 'taken_over', loss: 'unflushed', text: 'safe'}`, `{lost: 'a', outcome: 'no_copy', loss: 'everything', text: 'gone'}`
+	both := func(v string) string { return "{host: " + v + ", site: " + v + "}" }
+	for arguments, want := range map[string]string{
+		"undefined":           "warn not known",
+		both(safe):            "good safe",
+		both(safe) + ", true": "warn safe",
+		both("{..." + safe + ", outcome: 'new'}"):                   "warn safe",
+		both("{..." + safe + ", hindrance: 'no TPM'}"):              "warn safe",
+		"{host: " + safe + ", site: " + gone + ", shortfall: 'so'}": "warn with site a: gone|good host a/a1 alone: safe|bad it is not as safe as its placement says: so",
+	} {
+		got := evaluate[string](b, "import('/page/judge.js').then((m) => m.ifLost("+arguments+").map((line) => line.level + ' ' + line.text).join('|'))")
+		if got != want {
+			t.Errorf("%s shows %q, want %q", arguments, got, want)
+		}
+	}
+}
+
+func TestPage_TellsATenantOfALostHost(t *testing.T) {
+	s := startPageSites(t)
+	s.run("project", "create", "shop")
+	s.addUser(api.AddUser{Name: "bob", Project: "shop", Role: scstore.RoleOperator})
+	s.run("placement", "set", "echo", "--replicas", "ams,fra")
+	s.run("placement", "set", "shop/", "--replicas", "ams,fra")
+	at(t, s.Sites, "fra", "vm", "create", "shop/web", "--image", "echo", "--memory", "32M")
+	at(t, s.Sites, "fra", "vm", "start", "shop/web")
+	at(t, s.Sites, "fra", "volume", "create", "secret", "--size", "1M")
+	s.run("volume", "create", "shop/data", "--size", "1M")
+	s.run("placement", "set", "shop/data", "--replicas", "fra", "--mode", "sync")
+	b := s.browse("bob")
+	b.sees("main", "1 of 1")
+	b.sees("main", "All is well")
+
+	check(t, s.Kill("fra"))
+	b.sees("main", "0 of 1")
+	b.sees("main", "VM shop/web is down, because fra/fra1 does not answer")
+	b.sees("main", "volume shop/data is not as safe as its placement says")
+	b.lacks("main", "All is well", "secret")
+	b.look("tenant")
+	b.press("VMs", "shop/web")
+	b.sees("main", "If lost now")
+	b.look("tenant-machine")
+	b.press("Volumes")
+	b.sees("table", "not as safe as its placement says")
+	b.look("tenant-volumes")
+}
+
+func TestPage_SaysThatAPromoteWithoutACopyLosesEverything(t *testing.T) {
+	s := startPageSites(t)
+	for _, name := range []string{"first", "second"} {
+		at(t, s.Sites, "fra", "volume", "create", name, "--size", "8M")
+		tool(t, "qemu-io", "-f", "raw", "-c", "write 0 1M", s.Host("fra").URL(name))
+	}
+	at(t, s.Sites, "fra", "volume", "snapshot", "second@kept")
+	at(t, s.Sites, "fra", "vm", "create", "web1", "--volume", "first", "--memory", "32M")
+	at(t, s.Sites, "fra", "vm", "attach", "web1", "second")
+	b := s.browse("ann")
+	check(t, s.Kill("fra"))
+	b.press("Volumes", "first", "Promote", "Dry run")
+	b.sees("dialog", "Nothing was changed yet")
+	b.lacks("dialog", "no committed write")
+	told := func(selector, verb string) {
+		t.Helper()
+		for _, text := range []string{"Of first, everything " + verb, "Of second, everything " + verb, "second@kept"} {
+			b.sees(selector, text)
+		}
+	}
+	told("dialog", "would be lost")
+	b.look("promote-anew")
+	b.enter("Go on even if", " ")
+	b.press("Dry run", "Promote")
+	told("#notes", "is lost")
+	b.look("promoted-anew")
+}
+
+func TestPage_PlacingKeepsWhatThePlacementHas(t *testing.T) {
+	s := startPageSites(t)
+	s.run("placement", "set", "prod/", "--copies", "2")
+	for _, name := range []string{"prod/counted", "moved"} {
+		s.run("volume", "create", name, "--size", "8M")
+	}
+	s.run("placement", "set", "moved", "--replicas", "fra")
+	s.run("volume", "move", "moved", "--to", "fra", "--wait-complete")
+	c := s.Client("ams")
+	defer c.Close()
+	b := s.browse("ann")
+	place := func(name string) api.Placement {
+		t.Helper()
+		b.press("Place")
+		b.sees("#notes", name+" was placed")
+		p, err := c.Placement(t.Context(), name)
+		check(t, err)
+		return p
+	}
+
+	b.press("Volumes", "prod/counted")
+	b.sees("main", "inherited from a folder")
+	b.press("Place")
+	b.sees("dialog", "inherited from a folder")
+	b.sees("dialog code", "prod/counted --copies 2 --mode")
+	b.look("place-counted")
+	if p := place("prod/counted"); p.CopyCount != 2 {
+		t.Errorf("the number of copies is gone: %+v", p)
+	}
+
+	b.press("Volumes", "moved")
+	b.sees("main", "its former site ams")
+	b.press("Place")
+	b.sees("dialog", "A copy at ams, its former site")
+	b.enter("Or a number of copies", "3"+kb.Enter)
+	b.sees("dialog [role=alert]", "either sites or a number")
+	b.do(chromedp.KeyEvent(kb.Backspace))
+	if p := place("moved"); !slices.Equal(p.Sites, []string{"ams", "fra"}) {
+		t.Errorf("the copy at the former site is gone: %+v", p)
+	}
 }
 
 func TestPage_ShowsTextOfUsersAsText(t *testing.T) {
