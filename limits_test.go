@@ -65,7 +65,7 @@ func (c *constants) value(name string) (int64, bool) {
 
 var units = map[string]int64{
 	"": 1, "bytes": 1, "Ki": 1 << 10, "KiB": 1 << 10, "Mi": 1 << 20, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40,
-	"s": int64(time.Second), "min": int64(time.Minute), "days": int64(24 * time.Hour),
+	"s": int64(time.Second), "min": int64(time.Minute), "h": int64(time.Hour), "days": int64(24 * time.Hour),
 }
 
 func TestLimits_AreThoseOfTheCode(t *testing.T) {

@@ -47,8 +47,10 @@ func newPlacementSet(e *environ) *cobra.Command {
 		Args:  exactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch byNumber := cmd.Flags().Changed("copies"); {
-			case byNumber == (len(p.Sites) > 0):
-				return usageError(cmd, "either --replicas SITE,... or --copies N is needed")
+			case !byNumber && len(p.Sites) == 0:
+				return usageError(cmd, "--replicas SITE,... is needed, or --copies N")
+			case byNumber && len(p.Sites) > 0:
+				return usageError(cmd, "--replicas and --copies exclude each other")
 			case byNumber && p.CopyCount < 1:
 				return usageError(cmd, "--copies counts the owner's copy too, so it is at least 1")
 			case dryRun && !isFolder(args[0]):

@@ -65,6 +65,7 @@ type Cluster struct {
 	told     sync.Map                  // whereabouts by meta.DiskID, as other hosts have told them
 
 	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
+	arrivals   sync.Map // the last arrival from each host, by disk
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster
@@ -271,6 +272,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.mindReplicas)
 	c.wg.Go(c.tend)
 	c.wg.Go(func() { c.every(c.noteLeaders) })
+	c.wg.Go(func() { c.every(c.noteArrivals) })
 	c.wg.Go(c.mindPast)
 	c.wg.Go(func() { c.every(c.greet) })
 	for _, g := range groupIDs() {

@@ -265,6 +265,7 @@ type HostStatus struct {
 	meta.Host
 	Here      bool // it is this one
 	Reachable bool // a connection is open
+	Quiet     bool // it is open, and even the packets that keep it alive have stopped
 	TCP       bool // UDP does not reach it
 	RTT       time.Duration
 	Heard     bool          // there is a recent reading of its clock
@@ -300,7 +301,7 @@ func (c *Cluster) Status() Status {
 	for _, peer := range c.net.Status() {
 		d := peer.Disk.Disk()
 		links[d] = HostStatus{
-			Reachable: peer.Links > 0, TCP: peer.TCP, RTT: peer.RTT, Sent: peer.SentBytes, Received: peer.ReceivedBytes, LastErr: peer.LastErr, Skew: peer.Skew, Heard: peer.Heard,
+			Reachable: peer.Links > 0, Quiet: c.quiet(d, peer.ReceivedBytes), TCP: peer.TCP, RTT: peer.RTT, Sent: peer.SentBytes, Received: peer.ReceivedBytes, LastErr: peer.LastErr, Skew: peer.Skew, Heard: peer.Heard,
 		}
 	}
 	for d, host := range v.hosts {

@@ -32,9 +32,6 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 	})
 	pl := p.begin()
 	c := pl.choice(&f, name, true)
-	if !policy.Protects() && policy.Copies == 0 { // naming the owner's site alone has always ended the other copies
-		c.now.terms.StandIn = ""
-	}
 	next := c.resolve(policy, false)
 	var ids []scstore.VolumeID
 	p.view(g, func(s *meta.State) { ids = s.PlacedWith(r.ID, next.Placement) })

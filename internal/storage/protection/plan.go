@@ -68,7 +68,7 @@ func (p *Planner) begin() *planning {
 	pl := &planning{Planner: p, here: status.Site, homes: map[meta.HostID]meta.SiteID{}, answers: map[meta.HostID]bool{}}
 	p.view(meta.GroupNamespace, func(s *meta.State) { pl.defaults = defaultsIn(s) })
 	for _, h := range status.Hosts {
-		if pl.homes[h.Disk], pl.answers[h.Disk] = h.Site, h.Reachable; placement.Usable(h.Host) {
+		if pl.homes[h.Disk], pl.answers[h.Disk] = h.Site, h.Answers(); placement.Usable(h.Host) {
 			pl.addHost(h)
 		}
 	}
@@ -81,8 +81,8 @@ func (pl *planning) addHost(h cluster.HostStatus) {
 		i, pl.sites = len(pl.sites), append(pl.sites, site{name: h.Site, gone: true})
 	}
 	s := &pl.sites[i]
-	s.answers, s.stable, s.rtt = s.answers || h.Reachable, s.stable || !h.Transient(), max(s.rtt, h.RTT)
-	s.gone = s.gone && !h.Reachable && pl.silences.since(h.Disk) > siteGoneAfter*pl.AwayAfter
+	s.answers, s.stable, s.rtt = s.answers || h.Answers(), s.stable || !h.Transient(), max(s.rtt, h.RTT)
+	s.gone = s.gone && !h.Answers() && pl.silences.since(h.Disk) > siteGoneAfter*pl.AwayAfter
 }
 
 // choice returns the choice of a placement for a volume. With rules, only the sites count that its rules allow.

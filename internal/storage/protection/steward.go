@@ -40,9 +40,9 @@ func (s *silences) note(hosts []cluster.HostStatus) {
 	before := s.begun
 	s.begun = map[meta.HostID]time.Time{}
 	for _, h := range hosts {
-		if at, was := before[h.Disk]; !h.Reachable && was {
+		if at, was := before[h.Disk]; !h.Answers() && was {
 			s.begun[h.Disk] = at
-		} else if !h.Reachable {
+		} else if !h.Answers() {
 			s.begun[h.Disk] = time.Now()
 		}
 	}
@@ -170,12 +170,12 @@ func (s *Steward) lead(ctx context.Context, g meta.GroupID, hosts []cluster.Host
 		for _, h := range hosts {
 			away := st.IsAway(h.Disk)
 			gone := s.silences.since(h.Disk) >= s.AwayAfter && st.MaintenanceOf(h.Disk).ForMs == 0
-			if h.State == meta.HostActive && !h.Witness && (away && h.Reachable || !away && gone) {
+			if h.State == meta.HostActive && !h.Witness && (away && h.Answers() || !away && gone) {
 				marks = append(marks, meta.MarkAway{Disk: h.Disk, Away: !away})
 			}
 		}
 	})
-	silent := slices.ContainsFunc(hosts, func(h cluster.HostStatus) bool { return !h.Reachable && h.State != meta.HostRemoved })
+	silent := slices.ContainsFunc(hosts, func(h cluster.HostStatus) bool { return !h.Answers() && h.State != meta.HostRemoved })
 	if raise && !silent && time.Now().After(s.raiseAt) && !s.Log.TryRaise(ctx, g, meta.LevelPromises) {
 		s.raiseAt = time.Now().Add(raiseInterval)
 	}

@@ -30,7 +30,7 @@ func (st *state) Outlook() *Outlook {
 	status := st.Log.Status()
 	o := &Outlook{state: st, hosts: map[meta.HostID]verdict.Host{}, voters: map[meta.GroupID][]meta.HostID{}}
 	for _, h := range status.Hosts {
-		o.hosts[h.Disk] = verdict.Host{Name: h.Name, Site: h.Site, Answers: h.Reachable && h.State != meta.HostRemoved, Witness: h.Witness || h.State == meta.HostRemoved}
+		o.hosts[h.Disk] = verdict.Host{Name: h.Name, Site: h.Site, Answers: h.Answers() && h.State != meta.HostRemoved, Witness: h.Witness || h.State == meta.HostRemoved}
 	}
 	for _, g := range status.Groups {
 		o.voters[g.Group] = g.Voters

@@ -183,10 +183,8 @@ func (t trial) withoutOwner() Verdict {
 		v.Outcome, v.WithinMs, v.Why = NoCopy, 0, "no other host has a copy"
 		if slices.ContainsFunc(rescues, func(r rescue) bool { return r.loss != Everything }) {
 			v.Why = "no other host has a copy of one of the VM's disks"
-		} else if holders := t.Holders(); slices.ContainsFunc(holders, func(d meta.DiskID) bool { return !slices.Contains(t.lost, d) }) {
-			v.Why = "no host that has a copy answers"
-		} else if len(holders) > 0 {
-			v.Why = "no host at another site has a copy"
+		} else if holders := t.Holders(); len(holders) > 0 {
+			v.Why = "the hosts that have a copy are lost too, or do not answer"
 		}
 		return v
 	}

@@ -10,7 +10,7 @@ export function hosts(get, cluster) {
   const rows = members({ hosts: get('hosts') ?? cluster.hosts });
   const why = (host) => (hostState(host).level === 'bad' ? host.last_error : (host.leaving ?? host.at_risk)?.why);
   const maintenance = new Map(get('safety')?.maintenance.map((m) => [m.host, maintenanceText(m)]));
-  const maintained = (host) => maintenance.get(`${host.site}/${host.name}`);
+  const maintained = (host) => maintenance.get(host.site + '/' + host.name);
   const memory = (host) => (host.memory_bytes ? host.vm_memory_bytes / host.memory_bytes : undefined);
   const load = (host) => (host.cpus ? host.load / host.cpus : undefined);
   return [

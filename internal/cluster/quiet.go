@@ -1,0 +1,35 @@
+package cluster
+
+import (
+	"time"
+
+	"scstore/consensus/meta"
+	"scstore/propagate/quicnet"
+)
+
+// quietAfter is how long a host may send no packet before it is Quiet. A connection outlives its peer for much longer.
+const quietAfter = quicnet.KeepAlive + 3*time.Second
+
+// arrival is how many bytes had come from a host when that number was first seen.
+type arrival struct {
+	bytes uint64
+	at    time.Time
+}
+
+// noteArrivals records when packets of each host have last come.
+func (c *Cluster) noteArrivals() {
+	for _, peer := range c.net.Status() {
+		if last, ok := c.arrivals.Load(peer.Disk.Disk()); !ok || last.(arrival).bytes != peer.ReceivedBytes {
+			c.arrivals.Store(peer.Disk.Disk(), arrival{peer.ReceivedBytes, time.Now()})
+		}
+	}
+}
+
+// quiet reports whether a host, from which so many bytes have come, has sent none for a while.
+func (c *Cluster) quiet(d meta.DiskID, bytes uint64) bool {
+	last, ok := c.arrivals.Load(d)
+	return ok && last.(arrival).bytes == bytes && time.Since(last.(arrival).at) > quietAfter
+}
+
+// Answers reports whether the host is connected, and has sent a packet lately.
+func (h HostStatus) Answers() bool { return h.Reachable && !h.Quiet }
