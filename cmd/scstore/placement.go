@@ -117,7 +117,7 @@ func newPlacementGet(e *environ) *cobra.Command {
 
 // placementText describes a policy in one line.
 func placementText(p api.Placement) string {
-	from := map[bool]string{true: "; inherited from a folder"}[p.Inherited]
+	from := map[bool]string{true: "; inherited"}[p.Inherited]
 	where := "copies at " + strings.Join(p.Sites, ", ")
 	switch {
 	case len(p.Sites) == 0 && p.CopyCount < 2:

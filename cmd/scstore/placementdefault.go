@@ -74,15 +74,26 @@ func newPlacementList(e *environ) *cobra.Command {
 func newPlacementUnset(e *environ) *cobra.Command {
 	dryRun := false
 	cmd := &cobra.Command{
-		Use:   "unset FOLDER/",
-		Short: "remove the default placement of a folder",
-		Long: `Remove the default placement of a folder. Its volumes then inherit that of the nearest folder
-above it. If there is none, they keep their copies, and new volumes get none.`,
-		Args: exactArgs("FOLDER/"),
+		Use:   "unset (VOL | FOLDER/)",
+		Short: "let a volume or a folder inherit its placement again",
+		Long: `Remove the own placement of a volume, or the default of a folder. The volumes then inherit the
+default of the nearest folder above them. If there is none, they keep their copies, and new volumes
+get none. To end the copies, use scstore placement set with --copies 1.`,
+		Args: exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], DryRun: dryRun})
+			if isFolder(args[0]) {
+				return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], DryRun: dryRun})
+			} else if dryRun {
+				return usageError(cmd, "--dry-run is for the default of a folder")
+			}
+			p, err := c.UnsetPlacement(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("placement of %q: %s", args[0], placementText(p))
+			return e.print(p, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say how many volumes would change")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: only say how many volumes would change")
 	return cmd
 }

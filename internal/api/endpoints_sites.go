@@ -23,6 +23,9 @@ type Sites interface {
 	// SetPlacement sets which sites have copies of a volume, and of which kind. Errors:
 	// ErrNotFound (volume, site), ErrInvalid.
 	SetPlacement(ctx context.Context, name string, p Placement) (Placement, error)
+	// UnsetPlacement makes a volume inherit the default of its folder again. Without a default it keeps its copies.
+	// Errors: ErrNotFound; ErrInvalid for an image.
+	UnsetPlacement(ctx context.Context, name string) (Placement, error)
 	// Placement returns the policy and the state of each copy.
 	Placement(ctx context.Context, name string) (Placement, error)
 	// Move hands a volume over to another host, exactly: the new owner sees the last
@@ -126,6 +129,21 @@ var setPlacement = declare(op[namedWith[Placement], Placement]{
 // SetPlacement sets which sites have copies of a volume or an image, and of which kind.
 func (c Calls) SetPlacement(ctx context.Context, name string, req Placement) (Placement, error) {
 	return setPlacement.call(ctx, c, namedWith[Placement]{name, req})
+}
+
+var unsetPlacement = declare(op[named, Placement]{
+	id: "UnsetPlacement", route: "DELETE /v1/volumes/{name}/placement", rule: need(operator, InName),
+	serve: func(ctx context.Context, s Service, in named) (Placement, error) {
+		return s.UnsetPlacement(ctx, in.Name)
+	},
+	audit: func(in named, v Placement) Change {
+		return changed(KindVolume, in.Name, "inherits its placement", "sites", commas(v.Sites), "mode", v.Mode)
+	},
+})
+
+// UnsetPlacement makes a volume inherit the default placement of its folder.
+func (c Calls) UnsetPlacement(ctx context.Context, name string) (Placement, error) {
+	return unsetPlacement.call(ctx, c, named{name})
 }
 
 var getPlacement = declare(op[named, Placement]{

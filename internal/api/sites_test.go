@@ -50,6 +50,10 @@ func (m *memory) SetPlacement(_ context.Context, name string, p api.Placement) (
 	return p, m.fail
 }
 
+func (m *memory) UnsetPlacement(ctx context.Context, name string) (api.Placement, error) {
+	return m.SetPlacement(ctx, name, api.Placement{Inherited: true})
+}
+
 func (m *memory) Placement(_ context.Context, name string) (api.Placement, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

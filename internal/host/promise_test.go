@@ -149,9 +149,11 @@ func TestPromise_HostsOfOneSiteTakeOverFromEachOther(t *testing.T) {
 		t.Errorf("the loss of the site: %+v", v)
 	}
 	f.flush("a1", "db", 1, 2)
+	sure(f.hosts["a1"].Resize(t.Context(), "db", 2*diskBytes))(t)
 	back := f.offAndBack("a1")
 	f.awaitOwner("db", keeper)
 	f.wantBlock(keeper, "db", 1, 2)
+	f.flush(keeper, "db", 2*diskBytes/scstore.BlockSize-1, 3)
 	back()
 	f.keeperAt("db", "a")
 }

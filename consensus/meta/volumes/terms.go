@@ -28,6 +28,8 @@ type Terms struct {
 type Place struct {
 	Protect
 	Terms Terms
+	// Yields says that an inherited placement may replace one of the volume's own.
+	Yields bool
 }
 
 // Kind returns the number of the operation in the log.
@@ -63,7 +65,7 @@ func (o Place) apply(s *State) (result subject.Result) {
 	switch {
 	case v == nil:
 		return refused
-	case o.Terms.Inherited && v.hasOwnPlacement():
+	case o.Terms.Inherited && !o.Yields && v.hasOwnPlacement():
 		return v.refuse(subject.CodeStale)
 	case o.Placement.Protects():
 		result = o.Protect.apply(s)
@@ -187,5 +189,6 @@ func (t *Terms) wire(c *subject.Codec) {
 func (o Place) wire(c *subject.Codec) subject.Op {
 	o.Protect, _ = o.Protect.wire(c).(Protect)
 	o.Terms.wire(c)
+	c.Flag(&o.Yields)
 	return o
 }

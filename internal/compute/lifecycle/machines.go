@@ -101,7 +101,7 @@ type Disks interface {
 type Replicas interface {
 	MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.HostID, o replica.MoveOptions, progress func(done, total int64)) (replica.MoveReport, error)
 	// AwaitArrival waits after a move until the new owner has all of those volumes that have mode sync.
-	AwaitArrival(ctx context.Context, ids []scstore.VolumeID, to meta.HostID) error
+	AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error
 	// Acquire makes this host hold a complete copy.
 	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
 	// Stalled reports whether the requests of a volume wait, because this host's lease is over.

@@ -27,7 +27,7 @@ func (m *Manager) MigrateVM(ctx context.Context, name string, req api.Migrate, p
 		move := &migration{Manager: m, vm: vm, req: req, progress: progress}
 		err := move.run(ctx)
 		if err == nil && !req.DryRun {
-			err = m.Replicas.AwaitArrival(ctx, vm.Volumes(), move.to)
+			err = m.Replicas.AwaitArrival(ctx, vm.Volumes()...)
 		}
 		return move.report, err
 	}, func(there api.VMHost) (api.Migration, error) { return there.MigrateVM(ctx, name, req, progress) })

@@ -364,8 +364,9 @@ func (h *handle) Sync(ctx context.Context) error {
 	}
 	var all errgroup.Group // three files, whose syncs take hardly longer than one
 	all.Go(func() error { return h.fs.Sync(ctx) })
+	moved := false
 	err := h.do(ctx, false, func(f *file.File) error {
-		if f == nil || h.use.Device.ReadOnly() {
+		if moved = f != nil && h.use.Device.ReadOnly(); f == nil || moved {
 			return nil
 		}
 		if _, staged := h.use.Device.(stage); staged {
@@ -374,6 +375,9 @@ func (h *handle) Sync(ctx context.Context) error {
 		all.Go(h.syncMark)
 		return f.Sync(ctx)
 	})
+	if err == nil && moved {
+		err = h.fs.o.Volumes.AwaitArrival(command(ctx), h.id)
+	}
 	if lost := h.lost(); lost != nil {
 		err = lost
 	}

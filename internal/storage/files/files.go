@@ -48,6 +48,8 @@ type Volumes interface {
 	// Claim makes this host the owner of a file's volume, and reports false if no other host
 	// owns it. Errors: ErrBusy if it is in use at its owner.
 	Claim(ctx context.Context, inode scstore.Inode) (bool, error)
+	// AwaitArrival waits, with mode sync, until the new owner of a file's volume has what was written here.
+	AwaitArrival(ctx context.Context, id scstore.VolumeID) error
 	// Property returns a property of a file's volume by its name, without propertyPrefix.
 	// Errors: ENODATA.
 	Property(ctx context.Context, inode scstore.Inode, name string) (string, error)

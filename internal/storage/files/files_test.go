@@ -250,7 +250,9 @@ func (w *world) NewID() (id scstore.VolumeID) {
 	return id
 }
 
-func (w *world) MadeHere(scstore.VolumeID) bool                          { return true }
+func (w *world) MadeHere(scstore.VolumeID) bool                       { return true }
+func (w *world) AwaitArrival(context.Context, scstore.VolumeID) error { return nil }
+
 func (w *world) Publish(context.Context, scstore.VolumeID) (bool, error) { return false, nil }
 
 func (w *world) Elsewhere(scstore.Inode) bool {

@@ -50,6 +50,34 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 	return warnings, p.PlaceCD(ctx, f.cd, next.Placement)
 }
 
+// Yield ends the own placement of a volume, and of those that have it in common with that one. They get the default of
+// their folder. If there is none, they keep their copies until there is. Errors: those of Place.
+func (p *Planner) Yield(ctx context.Context, id scstore.VolumeID, g meta.GroupID) error {
+	var f family
+	ok := false
+	if p.view(g, func(s *meta.State) { f, ok = familyOf(s, id) }); !ok {
+		return fmt.Errorf("it has no owner: %w", scstore.ErrBusy)
+	}
+	var ops []meta.PlaceVolume
+	for i, now := range f.now {
+		if !now.terms.Inherited && (now.Mode != 0 || now.terms.Copies != 0) {
+			op := now.op(f.ids[i])
+			op.Terms.Inherited, op.Yields = true, true
+			ops = append(ops, op)
+		}
+	}
+	if len(ops) > 0 {
+		if err := p.raise(ctx); err != nil {
+			return err
+		}
+	}
+	if err := p.begin().carryOut(ctx, &f, ops); err != nil {
+		return err
+	}
+	_, err := p.Inherit(ctx, id, g)
+	return err
+}
+
 // prepare raises a group to the level that a policy needs, and reports whether it knows terms.
 func (p *Planner) prepare(ctx context.Context, r meta.Record, g meta.GroupID, policy Policy) (withTerms bool, err error) {
 	switch {

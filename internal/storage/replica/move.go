@@ -239,18 +239,19 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 
 // AwaitArrival waits after a move until the new owner has fetched the rest of those volumes that have mode sync. Until
 // then the loss of this host would stop them. Errors: ErrUnreachable if no more data arrive.
-func (s *Set) AwaitArrival(ctx context.Context, ids []scstore.VolumeID, to meta.DiskID) error {
-	what := retry.For{What: fmt.Sprintf("host %s to fetch the last writes", s.o.HostName(to)), Err: scstore.ErrUnreachable}
+func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
+	what := retry.For{What: "its new owner to fetch the last writes", Err: scstore.ErrUnreachable}
 	for _, id := range ids {
 		r, ok := s.lookup(id)
 		if !ok {
 			continue
 		}
 		if err := retry.Follow(ctx, what, pinLease, pollInterval, func() (missing int64, done bool, err error) {
-			if v, err := r.view(); err != nil || v.Placement.Mode != meta.ModeSync || len(v.Tethers) == 0 {
+			v, err := r.view()
+			if err != nil || v.Placement.Mode != meta.ModeSync || len(v.Tethers) == 0 {
 				return 0, true, err
 			}
-			there, _ := s.mover.Alive(ctx, to, id) // silence is no progress
+			there, _ := s.mover.Alive(ctx, v.Tenure.Holder, id) // silence is no progress
 			return there.MissingBytes, false, nil
 		}); err != nil {
 			return scstore.Hint(fmt.Errorf("it has moved, and still depends on its last host: %w", err), "keep that host running until scstore volume info shows nothing as missing")

@@ -256,6 +256,11 @@ func (u *use) lost() error {
 	return nil
 }
 
+// AwaitArrival is that of files.Volumes.
+func (v *FileVolumes) AwaitArrival(ctx context.Context, id scstore.VolumeID) error {
+	return v.Replicas.AwaitArrival(ctx, id)
+}
+
 // Elsewhere reports whether another host owns a file's volume, as far as this host knows.
 func (v *FileVolumes) Elsewhere(inode scstore.Inode) (yes bool) {
 	_ = v.Log.View(inode.Group, func(s *meta.State) { // a group that stands still ends the host

@@ -97,7 +97,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	}
 	m.Logger.Info("volume moved", "volume", p.Name, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
 	if f.policy.Mode == meta.ModeSync {
-		if err := m.Replicas.AwaitArrival(ctx, []scstore.VolumeID{p.ID}, to); err != nil {
+		if err := m.Replicas.AwaitArrival(ctx, p.ID); err != nil {
 			return api.MoveReport{}, err
 		}
 		r.MissingBytes = 0

@@ -50,6 +50,22 @@ func (pl *Placements) place(ctx context.Context, e entry, p api.Placement) (warn
 	return pl.Protection.Planner.Place(ctx, e.Record, e.group, e.Name, policy)
 }
 
+// UnsetPlacement makes a volume inherit the default of its folder.
+func (pl *Placements) UnsetPlacement(ctx context.Context, name string) (api.Placement, error) {
+	ctx, err := pl.names.Ready(ctx, name)
+	var p place
+	if err == nil {
+		p, err = pl.names.findVolume(ctx, name)
+	}
+	if err == nil {
+		err = pl.Protection.Planner.Yield(ctx, p.ID, p.group)
+	}
+	if err != nil {
+		return api.Placement{}, fmt.Errorf("unset the placement of %q: %w", name, err)
+	}
+	return pl.placement(ctx, p.entry)
+}
+
 // Placement returns the policy and the state of each site's copy.
 func (pl *Placements) Placement(ctx context.Context, name string) (api.Placement, error) {
 	e, err := pl.names.findPlaced(ctx, name)
