@@ -140,7 +140,7 @@ func (p Policy) encode() string {
 
 // decodePolicy reads a stored policy. ok is false for one that this release cannot carry out.
 func decodePolicy(text string) (p Policy, ok bool) {
-	if json.Unmarshal([]byte(text), &p) != nil || (p.Copies == 0) == (len(p.Sites) == 0) {
+	if json.Unmarshal([]byte(text), &p) != nil || (p.Copies == 0) == (len(p.Sites) == 0) || (p.Copies == 1) != (p.Mode == 0) {
 		return p, false
 	}
 	op := meta.PlaceVolume{Protect: meta.Protect{SetPlacement: meta.SetPlacement{ID: scstore.RootFolder, Placement: p.placement(p.Sites)}, Timing: p.timing()}, Terms: meta.PlacementTerms{Copies: p.Copies}}
