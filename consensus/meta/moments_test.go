@@ -70,6 +70,16 @@ func TestSealMoment_IsRefusedForVolumesAtDifferentHosts(t *testing.T) {
 	apply(t, s, momentOf(s, 1, 2), meta.CodeVMApart)
 }
 
+func TestSiteChoices_GatherTheCopiesOfVolumesThatAreSealedTogether(t *testing.T) {
+	const neighbour = meta.DiskID("disk-e")
+	s := made(t, sealedVM(t), meta.AdmitDisk{Disk: neighbour, Site: siteB})
+	fetch(t, s, diskB, 1)
+	fetch(t, s, neighbour, 2)
+	if one, two := s.SiteChoices(volumeID(1), siteB), s.SiteChoices(volumeID(2), siteB); one[0] != two[0] {
+		t.Errorf("the choices are %v and %v, so no disk gets a moment", one, two)
+	}
+}
+
 func TestMoment_IsKeptUntilTheNextIsComplete(t *testing.T) {
 	s := followedVM(t)
 	fetch(t, s, diskB, 1)

@@ -20,6 +20,8 @@ import (
 //  4. the one with most copies of the other volumes of its VM, so that one host has the whole VM;
 //  5. a hash of VM or volume and disk, which spreads them and moves few when a disk comes or goes.
 //
+// Volumes that are sealed together follow the choice of the first one.
+//
 // If a disk that can be relied on has a replica, the list has only such disks.
 //
 // A placement that names only the owner's site would protect nothing if the owner counted. Then the owner comes
@@ -28,6 +30,9 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 	v := s.records[id]
 	if v == nil {
 		return nil
+	}
+	if all := s.together(id); len(all) > 0 && all[0] != v && all[0].Holder == v.Holder && slices.Equal(all[0].placement.Sites, v.placement.Sites) {
+		return s.SiteChoices(all[0].ID, site) // only a disk that has all of them can have a moment
 	}
 	owned := s.siteOf(v.Holder) == site && !s.IsTransient(v.Holder) && !s.removed(v.Holder)
 	if owned && len(v.placement.Sites) > 1 {
