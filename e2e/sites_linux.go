@@ -42,6 +42,9 @@ type SitesOptions struct {
 	Witness       string   // the site whose host is a witness; not the first one
 	// Env returns additional environment variables for a site's host; nil: none.
 	Env func(site string) []string
+	// SiteOf makes Names those of hosts, and returns the site of each. So a site can have several hosts, each with its
+	// own namespace and links. Where Sites takes a site, it then takes such a name.
+	SiteOf func(host string) string
 }
 
 // Sites is a cluster on one machine. Each site is a network namespace with one host, SITE1,
@@ -91,7 +94,8 @@ func (s *Sites) join(ctx context.Context, site string, begins bool) error {
 		}
 		return s.WaitReady(ctx, site)
 	}
-	token, err := s.Run(ctx, s.o.Names[0], "host", "token", "--site", site)
+	at, _ := s.place(site)
+	token, err := s.Run(ctx, s.o.Names[0], "host", "token", "--site", at)
 	if err != nil {
 		return err
 	}
@@ -105,13 +109,22 @@ func (s *Sites) join(ctx context.Context, site string, begins bool) error {
 	return s.Start(ctx, site, "--join", "@"+file)
 }
 
+// place returns the site and the host for which one of SitesOptions.Names stands.
+func (s *Sites) place(name string) (site, host string) {
+	if s.o.SiteOf != nil {
+		return s.o.SiteOf(name), name
+	}
+	return name, HostName(name)
+}
+
 // Start starts a site's host and returns when it serves. Errors: as Serve; ErrBusy if it is
 // running.
 func (s *Sites) Start(ctx context.Context, site string, more ...string) error {
 	if s.hosts[site] != nil {
 		return fmt.Errorf("start the host of site %q: it runs: %w", site, scstore.ErrBusy)
 	}
-	args := slices.Concat([]string{"--site", site, "--name", HostName(site), "--listen", s.Addr(site, HostPort)}, s.o.Flags, more)
+	at, name := s.place(site)
+	args := slices.Concat([]string{"--site", at, "--name", name, "--listen", s.Addr(site, HostPort)}, s.o.Flags, more)
 	host, err := s.Serve(ctx, site, s.Folder(site), args...)
 	if err != nil {
 		return err
