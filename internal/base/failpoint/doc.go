@@ -9,6 +9,9 @@
 // the test sees the visit, and the point does not kill a restarted process again. Removing
 // NAME.hit releases held goroutines.
 //
+// A file with the name of a bug and the content "plant" gives the process that bug, so that a
+// test can show that its checks find it ([Planted]).
+//
 // A file "clock" in the folder changes the process's wall clock. It has the offset in the
 // format of time.ParseDuration and is read each time ([Ahead]).
 //

@@ -35,6 +35,9 @@ func Hit(point string) {
 	}
 }
 
+// Planted reports whether a test has planted a bug.
+func Planted(bug string) bool { return folder != "" && says(filepath.Join(folder, bug), "plant") }
+
 // Ahead returns how far a test has set this process's wall clock ahead.
 func Ahead() time.Duration {
 	if folder == "" {

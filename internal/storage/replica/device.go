@@ -12,6 +12,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/blockdev"
 	"scstore/fs/volume"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
@@ -283,7 +284,7 @@ func (d *device) Flush(ctx context.Context) error {
 	if err != nil || d.unpin != nil {
 		return err
 	}
-	if d.r.waits.Load() {
+	if d.r.waits.Load() && !failpoint.Planted("flush-waits-for-no-copy") {
 		err = d.r.flushToSites(ctx)
 	}
 	if err != nil || d.r.leaseHolds() {

@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/move"
 )
@@ -103,7 +104,7 @@ func (r *Replica) followTiming(v *core.View) {
 func (r *Replica) keepBounds(v *core.View, until time.Duration) time.Duration {
 	now := r.set.o.LeaseClock() // before the lags are measured, so that a delay makes the time shorter
 	changes, left, limited := core.Bounds(v, func(has scstore.Position) time.Duration {
-		if first := r.ages.Oldest(has, r.device.firstWrite()); first != 0 {
+		if first := r.ages.Oldest(has, r.device.firstWrite()); first != 0 && !failpoint.Planted("owner-ignores-lag") {
 			return r.set.now() - first
 		}
 		return 0

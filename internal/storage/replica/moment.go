@@ -10,6 +10,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/core"
 )
 
@@ -93,6 +94,9 @@ func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 	var seals sync.WaitGroup
 	for i, r := range written {
 		seals.Go(func() { errs[i] = m.sealOne(ctx, r) })
+		if failpoint.Planted("disks-sealed-apart") {
+			pause(ctx, m.set.o.SealInterval/4)
+		}
 	}
 	if m.arrived.Wait(); slices.ContainsFunc(m.unwritten, (*Replica).hasOpenEpoch) { // else they had none at the meeting either
 		m.missed.Store(true)
@@ -115,8 +119,9 @@ func (m *moment) sealOne(ctx context.Context, r *Replica) error {
 			return
 		}
 		met = true
-		m.arrived.Done()
-		m.arrived.Wait()
+		if m.arrived.Done(); !failpoint.Planted("disks-sealed-apart") {
+			m.arrived.Wait()
+		}
 	}})
 	if !met {
 		m.arrived.Done()
