@@ -28,6 +28,8 @@ type choice struct {
 	home  meta.SiteID      // of its owner
 	now   placed
 	sites []site // that its rules allow
+	// awaited says that a host of its stand-in's site has yet to join, as all must after a recovery.
+	awaited bool
 }
 
 // resolve returns the placement for a policy. Where the present one fulfils the policy, it stays as it is.
@@ -42,7 +44,7 @@ func (c choice) resolve(p Policy, inherited bool) placed {
 		} else if len(next.Sites) == 0 { // a second host of its own site keeps the copy
 			next.Sites = []meta.SiteID{c.home}
 		}
-	case slices.Equal(p.Sites, c.now.named()) && next.Copies() && slices.ContainsFunc(c.sites, func(s site) bool { return s.name == standIn }):
+	case slices.Equal(p.Sites, c.now.named()) && next.Copies() && (c.awaited || slices.ContainsFunc(c.sites, func(s site) bool { return s.name == standIn })):
 		next.Sites, next.terms.StandIn = c.now.Sites, standIn
 	}
 	return next

@@ -61,6 +61,7 @@ type planning struct {
 	answers  map[meta.HostID]bool
 	here     meta.SiteID
 	sites    []site
+	joining  []meta.SiteID // those with a host for copies that is not active yet
 }
 
 func (p *Planner) begin() *planning {
@@ -70,6 +71,8 @@ func (p *Planner) begin() *planning {
 	for _, h := range status.Hosts {
 		if pl.homes[h.Disk], pl.answers[h.Disk] = h.Site, h.Answers(); placement.Usable(h.Host) {
 			pl.addHost(h)
+		} else if h.State == meta.HostJoining && !h.Witness {
+			pl.joining = append(pl.joining, h.Site)
 		}
 	}
 	return pl
@@ -88,7 +91,7 @@ func (pl *planning) addHost(h cluster.HostStatus) {
 // choice returns the choice of a placement for a volume. With rules, only the sites count that its rules allow.
 func (pl *planning) choice(f *family, path string, rules bool) choice {
 	id, now := f.lead()
-	c := choice{id: id, home: pl.homes[f.owner], now: now, sites: slices.Clone(pl.sites)}
+	c := choice{id: id, home: pl.homes[f.owner], now: now, sites: slices.Clone(pl.sites), awaited: slices.Contains(pl.joining, now.terms.StandIn)}
 	if rules {
 		allows := pl.Placer.AllowedSites(id, f.group, path)
 		c.sites = slices.DeleteFunc(c.sites, func(s site) bool { return !allows(s.name) })
