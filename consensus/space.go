@@ -205,3 +205,6 @@ func (s *space) restore() error {
 	}
 	return nil
 }
+
+// CheckSpace returns an error if this host's disk is too full for decisions that need space. Errors: ErrNoSpace.
+func (c *Cluster) CheckSpace() error { return c.space.check(true) }

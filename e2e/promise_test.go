@@ -4,8 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -277,5 +280,56 @@ func TestPromise_ANewFileOfAMountHasTheDefaultOfItsFolderWhenItsFsyncReturns(t *
 	}
 	if got := tool(t, "sh", "-c", `cd "$0"/prod && cat new copy && tr -cd x <large | wc -c`, b); got != "small\nsmall\n6291456\n" {
 		t.Errorf("site b has %q", got)
+	}
+}
+
+//test:slow
+func TestPromise_AHostWithAFullDiskIsNoSuccessor(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	small := filepath.Join(dir, "b")
+	check(t, os.Mkdir(small, 0o700))
+	tool(t, "mount", "-t", "tmpfs", "-o", "size=400M,mode=700", "small", small)
+	t.Cleanup(func() { check(t, syscall.Unmount(small, syscall.MNT_DETACH)) })
+	s := openSites(t, e2e.SitesOptions{Binary: program, Dir: dir, RTT: 4 * time.Millisecond})
+	written := placed(t, s, "db", "--mode sync --lease 6s --degrade-after 1m")
+	tool(t, "sh", "-c", `! cat /dev/zero >"$0"/fill 2>/dev/null`, small)
+	waitVolume(t, s, "c", "db", func(w api.Where) bool {
+		return w.IfLost.Site.Outcome == api.OutcomePromote && strings.Contains(w.IfLost.Shortfall, "host b1 is full")
+	})
+	testkit.Eventually(t, "the full host says so", func() bool {
+		return strings.Contains(at(t, s, "b", "--json", "status"), "the disk of host b1 is full")
+	})
+	at(t, s, "a", "placement", "set", "new/", "--copies", "2", "--mode", "sync")
+	at(t, s, "a", "status", "--if-lost", "a")
+	for _, name := range []string{"new/1", "new/2", "new/3", "new/4"} {
+		at(t, s, "c", "volume", "create", name, "--size", "1M")
+		if p := decoded[api.Placement](t, at(t, s, "c", "--json", "placement", "get", name)); !slices.Equal(p.Sites, []string{"a"}) {
+			t.Errorf("the copy of %s is at %v", name, p.Sites)
+		}
+	}
+	check(t, os.Remove(filepath.Join(small, "fill")))
+	waitTakeover(t, s, "b", "db")
+	check(t, s.Kill("a"))
+	waitOwned(t, s, "b", "db")
+	written.expect(t, s.Host("b").URL("db"), written.acked, written.acked)
+}
+
+// A start applies old entries of the log again, in which the removed volumes are still this host's.
+//
+//test:slow
+func TestRestart_RemovedVolumesAreNoProblemAfterACrash(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, 4*time.Millisecond, 0)
+	for i := range 6 {
+		name := fmt.Sprint("gone", i)
+		placed(t, s, name, "--mode sync")
+		at(t, s, "a", "volume", "rm", "--force", name)
+	}
+	for range 3 {
+		check(t, s.Kill("a"))
+		check(t, s.Start(t.Context(), "a"))
+		at(t, s, "a", "status", "--wait")
+		testkit.Eventually(t, "status has no problem", func() bool { return !strings.Contains(at(t, s, "a", "status"), "problem") })
 	}
 }

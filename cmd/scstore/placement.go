@@ -83,7 +83,7 @@ func newPlacementSet(e *environ) *cobra.Command {
 	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "who takes over when the owner is gone: manual, auto")
 	cmd.Flags().Var(orNever{&degrade}, "degrade-after", "how long a flush waits for a site before it goes on without it, or never (default 5s)")
 	durationFlag(cmd.Flags(), &lease, "lease", "how long an owner may be silent before it is replaced (default 20s)")
-	durationFlag(cmd.Flags(), &maxLoss, "max-loss", "the span of flushed writes that a takeover may lose (default none)")
+	durationFlag(cmd.Flags(), &maxLoss, "max-loss", "the span of flushed writes that a takeover may lose, at least 4s (default none)")
 	return cmd
 }
 

@@ -82,7 +82,7 @@ func (e *environ) created(vm api.VM, err error) error {
 	if err != nil {
 		return err
 	}
-	if e.outline(vm); vm.Restart == "anywhere" {
+	if e.outline(vm); vm.Restart == "anywhere" && (vm.IfLost == nil || vm.IfLost.Host.Outcome != api.OutcomeTakenOver) {
 		e.message("another site can boot it once its disks have automatic failover: scstore placement set %s --replicas SITE,... --mode sync --failover auto", shell.Operand(vm.Disks[0].Volume))
 	}
 	return e.print(vm, nil)

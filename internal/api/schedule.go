@@ -131,6 +131,7 @@ type Figures struct {
 	MemoryBytes   int64   `json:"memory_bytes"`
 	VMMemoryBytes int64   `json:"vm_memory_bytes"` // of the VMs that run there
 	FreeBytes     int64   `json:"free_bytes"`      // on its disk
+	Full          bool    `json:"full,omitempty"`  // its disk takes no more writes
 }
 
 // Measurements is what one host knows for the scheduler.

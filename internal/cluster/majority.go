@@ -26,6 +26,9 @@ func (c *Cluster) HasMajority(g meta.GroupID) bool {
 	return err == nil && l.Known()
 }
 
+// Full reports whether this host's disk is so full that it proposes nothing that needs space.
+func (c *Cluster) Full() bool { return c.raft.CheckSpace() != nil }
+
 // Lost reports whether a group has had no leader for longer than an election takes.
 func (c *Cluster) Lost(g meta.GroupID) bool {
 	since, none := c.leaderless.Load(g)

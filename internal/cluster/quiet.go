@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"time"
 
 	"scstore/consensus/meta"
@@ -29,6 +30,13 @@ func (c *Cluster) noteArrivals() {
 func (c *Cluster) quiet(d meta.DiskID, bytes uint64) bool {
 	last, ok := c.arrivals.Load(d)
 	return ok && last.(arrival).bytes == bytes && time.Since(last.(arrival).at) > quietAfter
+}
+
+// Hears is HostStatus.Answers for one other host. It takes no lock of the log.
+func (c *Cluster) Hears(d meta.DiskID) bool {
+	return slices.ContainsFunc(c.net.Status(), func(p quicnet.PeerStatus) bool {
+		return p.Disk.Disk() == d && p.Links > 0 && !c.quiet(d, p.ReceivedBytes)
+	})
 }
 
 // Answers reports whether the host is connected, and has sent a packet lately.

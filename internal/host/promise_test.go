@@ -13,6 +13,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/api/guard"
+	"scstore/internal/cluster"
 	"scstore/internal/testkit"
 	"scstore/vmm"
 )
@@ -156,6 +157,30 @@ func TestPromise_HostsOfOneSiteTakeOverFromEachOther(t *testing.T) {
 	f.flush(keeper, "db", 2*diskBytes/scstore.BlockSize-1, 3)
 	back()
 	f.keeperAt("db", "a")
+}
+
+//test:slow
+func TestPromise_AHostThatReturnsKeepsItsCopyWhileTheNewerOnesAreDown(t *testing.T) {
+	t.Parallel()
+	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter = time.Second }}).open([]string{"b1", "c1", "d1", "a1", "a2"})
+	f.volume("a1", "db", guardedAt("a"))
+	f.awaitSuccessor("db", "a2")
+	first := f.hosts["a1"].disk()
+	back := f.offAndBack("a1")
+	f.awaitOwner("db", "a2")
+	f.flush("a2", "db", 1, 2)
+	testkit.Eventually(t, "the log says that a1 is away", func() (away bool) {
+		return !slices.ContainsFunc(cluster.VolumeGroupIDs(), func(g meta.GroupID) bool {
+			f.try(f.any().cluster.View(g, func(s *meta.State) { away = s.IsAway(first) }))
+			return !away
+		})
+	})
+	f.off("a2")
+	back()
+	time.Sleep(5 * time.Second) // the copy went within one; a slow machine only makes this test weaker
+	sure(f.hosts["a1"].Promote(t.Context(), "db", api.Promote{To: "a"}))(t)
+	f.awaitOwner("db", "a1")
+	f.wantBlock("a1", "db", 0, 1)
 }
 
 //test:slow

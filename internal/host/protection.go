@@ -27,6 +27,25 @@ func (h *Host) openProtection() *protection.Parts {
 	})
 }
 
+// Measure returns what this host has measured, and whether its disk is full.
+func (h *Host) Measure(ctx context.Context, brief bool) (api.Measurements, error) {
+	m, err := h.scheduling.Measure(ctx, brief)
+	m.Full = h.cluster.Full() || h.blocks.Stats().Full
+	return m, err
+}
+
+// fullFindings reports a disk that is full for the log. The free space does not show that, because the log has given
+// up its reserve by then.
+func (h *Host) fullFindings() []api.Finding {
+	if !h.cluster.Full() {
+		return nil
+	}
+	return []api.Finding{{
+		Severity: api.SeverityWarning, Subject: h.o.Dir, Message: "the disk of host " + h.cluster.Host() + " is full: it creates nothing, and takes nothing over",
+		Hint: "free space on this file system, or remove volumes",
+	}}
+}
+
 // DrainHost drains a host, and adds the placements that do not hold while it is off.
 func (h *Host) DrainHost(ctx context.Context, host string, req api.DrainHost) (api.DrainReport, error) {
 	out, err := h.scheduling.DrainHost(ctx, host, req)

@@ -3,6 +3,7 @@
 //
 //	world       the records as a World: of the whole cluster, or as much as one choice needs
 //	offers      the hardware of the hosts, remembered
+//	room        which hosts have a full disk, remembered
 //	placement   the questions, and the measuring of the hosts
 //	successors  the hosts that may take over after a loss
 //
@@ -39,6 +40,7 @@ type Placer struct {
 	Offers func(ctx context.Context, host meta.HostID) (api.Offers, error)
 
 	offers   offers
+	rooms    rooms
 	admitted admitted
 }
 

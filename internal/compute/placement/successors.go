@@ -3,6 +3,7 @@ package placement
 import (
 	"context"
 	"slices"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -11,19 +12,20 @@ import (
 )
 
 // Successors ranks those of some hosts that the rules allow to take a volume over, with its VM if it has one. It asks
-// them for their hardware if that is not known. It measures no host, because a guest may be down meanwhile, and because
+// them for their hardware if that is not known, and whether their disks are full. Their load does not count, because
 // the answer should be the same at every host and a moment later. The list is never nil.
 func (p *Placer) Successors(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) []verdict.Successor {
 	v, request := p.succession(id, g, holders)
+	p.learnRoom(ctx, holders, time.Second, successorPatience)
 	p.offers.forgetSilence(holders...)
 	p.learnFor(ctx, v, successorPatience, func(h *schedule.Host) bool { return slices.Contains(holders, v.Disks[h.Name]) }, *v.subject())
-	return v.successors(request, holders)
+	return p.successors(v, request, holders)
 }
 
 // KnownSuccessors is Successors without a question to another host. It is for many volumes in a row, after RefreshOffers.
 func (p *Placer) KnownSuccessors(id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) []verdict.Successor {
 	v, request := p.succession(id, g, holders)
-	return v.successors(request, holders)
+	return p.successors(v, request, holders)
 }
 
 // RefreshOffers asks the hosts that answer for their hardware, unless they have said it lately.
@@ -45,11 +47,11 @@ func (p *Placer) succession(id scstore.VolumeID, g meta.GroupID, holders []meta.
 	return v, q.Request
 }
 
-func (v *View) successors(r schedule.Request, holders []meta.HostID) []verdict.Successor {
+func (p *Placer) successors(v *View, r schedule.Request, holders []meta.HostID) []verdict.Successor {
 	list, needs := []verdict.Successor{}, v.subject().Needs
 	for _, c := range schedule.Place(&v.World, r).Hosts {
 		h := &v.Hosts[slices.IndexFunc(v.Hosts, func(h schedule.Host) bool { return h.Name == c.Host })]
-		s := verdict.Successor{Disk: v.Disks[c.Host], Lacks: h.Lacks(needs), Unknown: h.Offers == nil}
+		s := verdict.Successor{Disk: v.Disks[c.Host], Lacks: h.Lacks(needs), Unknown: h.Offers == nil, Full: p.IsFull(v.Disks[c.Host])}
 		if h.Accel == schedule.AccelNone {
 			s.Lacks = []string{"a hypervisor"}
 		}
@@ -57,5 +59,7 @@ func (v *View) successors(r schedule.Request, holders []meta.HostID) []verdict.S
 			list = append(list, s)
 		}
 	}
+	full := map[bool]int{true: 1}
+	slices.SortStableFunc(list, func(a, b verdict.Successor) int { return full[a.Full] - full[b.Full] })
 	return list
 }

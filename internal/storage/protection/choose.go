@@ -16,7 +16,7 @@ const sameDistance = 10 * time.Millisecond
 // site is a site that has a host for copies.
 type site struct {
 	name    meta.SiteID
-	answers bool
+	answers bool          // a host does whose disk is not full
 	gone    bool          // all its hosts have been silent for long
 	stable  bool          // it has a host that is neither leaving nor a spot instance
 	rtt     time.Duration // from the owner's site; 0 if that is not known

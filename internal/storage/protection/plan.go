@@ -84,7 +84,7 @@ func (pl *planning) addHost(h cluster.HostStatus) {
 		i, pl.sites = len(pl.sites), append(pl.sites, site{name: h.Site, gone: true})
 	}
 	s := &pl.sites[i]
-	s.answers, s.stable, s.rtt = s.answers || h.Answers(), s.stable || !h.Transient(), max(s.rtt, h.RTT)
+	s.answers, s.stable, s.rtt = s.answers || h.Answers() && !pl.Placer.IsFull(h.Disk), s.stable || !h.Transient(), max(s.rtt, h.RTT)
 	s.gone = s.gone && !h.Answers() && pl.silences.since(h.Disk) > siteGoneAfter*pl.AwayAfter
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -30,7 +31,7 @@ func (st *state) Outlook() *Outlook {
 	status := st.Log.Status()
 	o := &Outlook{state: st, hosts: map[meta.HostID]verdict.Host{}, voters: map[meta.GroupID][]meta.HostID{}}
 	for _, h := range status.Hosts {
-		o.hosts[h.Disk] = verdict.Host{Name: h.Name, Site: h.Site, Answers: h.Answers() && h.State != meta.HostRemoved, Witness: h.Witness || h.State == meta.HostRemoved}
+		o.hosts[h.Disk] = verdict.Host{Name: h.Name, Site: h.Site, Answers: h.Answers() && h.State != meta.HostRemoved, Witness: h.Witness || h.State == meta.HostRemoved, Full: st.Placer.IsFull(h.Disk)}
 	}
 	for _, g := range status.Groups {
 		o.voters[g.Group] = g.Voters
@@ -95,15 +96,22 @@ func (o *Outlook) rank(s *subject) {
 	}
 }
 
-// refresh asks the hosts for their hardware if that is due, and if it matters because a VM has a copy.
+// refresh asks the hosts whether their disks are full, and for their hardware, as far as that is due and matters.
 func (o *Outlook) refresh(ctx context.Context) {
-	matters := false
+	copies, machines := false, false
+	o.view(meta.GroupNamespace, func(st *meta.State) { copies = len(st.Settings().Having(meta.TagPlacement)) > 0 })
 	for _, g := range cluster.VolumeGroupIDs() {
 		o.view(g, func(st *meta.State) {
-			matters = matters || slices.ContainsFunc(st.Promised(), func(id scstore.VolumeID) bool { _, isVM := st.VMOf(id); return isVM })
+			for _, id := range st.Promised() {
+				_, isVM := st.VMOf(id)
+				copies, machines = copies || st.ProtectionOf(id).LeaseMs > 0, machines || isVM
+			}
 		})
 	}
-	if matters {
+	if copies {
+		o.Placer.RefreshRoom(ctx, slices.DeleteFunc(slices.Collect(maps.Keys(o.hosts)), func(d meta.HostID) bool { return !o.hosts[d].Answers || o.hosts[d].Witness }))
+	}
+	if machines {
 		o.Placer.RefreshOffers(ctx, func(d meta.HostID) bool { return o.hosts[d].Answers })
 	}
 }
@@ -138,14 +146,14 @@ type Standing struct {
 	Manual   string      // why no host would take it over; empty if one would
 }
 
-// Of returns the standing of a volume, or of its VM if it has one. With ask, the possible successors of a VM are asked
-// for their hardware if that is due.
+// Of returns the standing of a volume, or of its VM if it has one. With ask, the possible successors are asked
+// for their space and hardware if that is due.
 func (o *Outlook) Of(ctx context.Context, id scstore.VolumeID, g meta.GroupID, ask bool) (out Standing) {
 	s, ok := o.read(id, g)
 	if !ok || s.Owner() == "" {
 		return out
 	}
-	if holders := slices.DeleteFunc(s.Holders(), func(d meta.HostID) bool { return !o.hosts[d].Answers }); ask && len(holders) > 0 {
+	if holders := slices.DeleteFunc(s.Holders(), func(d meta.HostID) bool { return !o.hosts[d].Answers }); ask && len(holders) > 0 && (s.Machine != nil || s.Volumes[0].Protection.LeaseMs > 0) {
 		s.Successors = o.Placer.Successors(ctx, id, g, holders)
 	} else {
 		o.rank(&s)

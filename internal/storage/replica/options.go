@@ -70,6 +70,8 @@ type Options struct {
 	Wanted func(scstore.VolumeID) bool
 	// Successors ranks those of some hosts that may take a volume over, with its VM. nil: all may.
 	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
+	// Hears reports whether packets of a host arrive. It must not wait. nil: those of all hosts do.
+	Hears      func(meta.DiskID) bool
 	Projects   Projects     // nil: all volumes are in one
 	TraceDir   string       // for the traces of boots; default: beside Dir
 	Audience   Audience     // nil: nobody is told
@@ -102,6 +104,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Successors == nil {
 		o.Successors = func(context.Context, scstore.VolumeID, meta.GroupID, []meta.DiskID) []verdict.Successor { return nil }
+	}
+	if o.Hears == nil {
+		o.Hears = func(meta.DiskID) bool { return true }
 	}
 	if o.Projects == nil {
 		o.Projects = oneProject{}

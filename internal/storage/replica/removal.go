@@ -77,7 +77,8 @@ func (s *Set) forgetGone(r *Replica) {
 // isRemnant reports whether this is the copy of a volume without a record. mu is held.
 func (r *Replica) isRemnant() bool {
 	v, err := r.view()
-	return err == nil && !v.Known && v.Moved == 0 && v.Current() && r.facts.ID == r.id && !r.facts.Creating && !r.earlier && r.target == nil
+	replayed := r.doubt != nil && r.table == nil // old entries of the log have said that this host owns it
+	return err == nil && !v.Known && v.Moved == 0 && v.Current() && (r.facts.ID == r.id || replayed) && !r.facts.Creating && !r.earlier && r.target == nil
 }
 
 // becomes reports whether this host is creating a branch with this id.

@@ -266,6 +266,10 @@ func (r *Replica) release(v *core.View) {
 	head := v.Record.Head
 	elsewhere := head == (scstore.Position{}) || slices.ContainsFunc(v.CompleteHolders(head), func(d meta.DiskID) bool { return d != v.Disk })
 	r.leaving = elsewhere && (!held || v.Releasable)
+	if r.leaving && held && !v.Dispensable(s.o.Hears) {
+		r.leaving = false
+		r.reviewLater() // nothing in the log says when a host answers again
+	}
 	if !r.leaving || len(s.proposer.Reported(v.Group, r.id, v.Reported)) > 0 {
 		return
 	}

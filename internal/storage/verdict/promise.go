@@ -86,7 +86,7 @@ func lenders(s *Subject) (list []meta.DiskID) {
 func expected(v Volume, w World) bool {
 	return !slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool {
 		return !slices.ContainsFunc(w.At(site), func(d meta.DiskID) bool {
-			return w.Hosts[d].Answers && !w.Hosts[d].Witness && (d != v.Owner || len(v.Placement.Sites) > 1)
+			return w.Hosts[d].Answers && !w.Hosts[d].Witness && !w.Hosts[d].Full && (d != v.Owner || len(v.Placement.Sites) > 1)
 		})
 	})
 }

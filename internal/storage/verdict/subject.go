@@ -63,6 +63,7 @@ type Successor struct {
 	Disk    meta.DiskID
 	Lacks   []string // the hardware that the VM needs, and does not find there
 	Unknown bool     // the host has never said which hardware it has
+	Full    bool     // its disk takes no more writes
 }
 
 // Read returns the subject to which a volume belongs. It leaves Successors and Machine.CDAt to the caller, because
@@ -151,6 +152,7 @@ type Host struct {
 	Site    meta.SiteID
 	Answers bool
 	Witness bool // it holds no copies
+	Full    bool // its disk has no space for one
 }
 
 // World is the cluster as one host sees it now.

@@ -193,7 +193,7 @@ func (t trial) withoutOwner() Verdict {
 	v.Unasked = t.Machine != nil && successor.Unknown
 	if !t.majority() { // a recovery starts from one host's log, which may lack the last commits
 		v.Outcome, v.Loss, v.Torn, v.Why = NoMajority, Recent, t.torn(Recent), "no majority of the voters is left"
-	} else if v.Outcome, v.Why = TakenOver, t.whyManual(v); v.Why != "" {
+	} else if v.Outcome, v.Why = TakenOver, t.whyManual(v, successor); v.Why != "" {
 		v.Outcome = Promote
 	}
 	if v.Loss != Bounded {
@@ -251,9 +251,11 @@ func (t trial) hindrance(at Successor) string {
 }
 
 // whyManual returns why no host takes the subject over by itself; empty if one does.
-func (t trial) whyManual(v Verdict) string {
+func (t trial) whyManual(v Verdict, successor Successor) string {
 	begun := t.any(func(v Volume) bool { return v.Revoked })
 	switch {
+	case t.any(func(v Volume) bool { return v.Written && v.Placement.Mode == 0 }):
+		return "no placement keeps its copies up to date, so they may be of any age"
 	case t.any(func(v Volume) bool { return v.Protection.LeaseMs == 0 }):
 		return "failover is manual"
 	case t.any(func(v Volume) bool { return v.Protection.AcceptedMs == 0 }):
@@ -272,6 +274,8 @@ func (t trial) whyManual(v Verdict) string {
 		return "no copy has its disks as they were at one moment"
 	case v.Successor == "":
 		return "its rules allow none of the hosts that have a copy"
+	case successor.Full:
+		return fmt.Sprintf("the disk of host %s is full", t.name(successor.Disk))
 	}
 	return ""
 }

@@ -89,7 +89,9 @@ func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement
 		return api.Placement{}, err
 	}
 	f, err := pl.locator.facts(e, false)
-	out.Copies = f.copies(hosts)
+	w := api.Where{Copies: f.copies(hosts)}
+	f.markLeftovers(&w, false)
+	out.Copies = w.Copies
 	return out, err
 }
 
@@ -108,5 +110,5 @@ func notSecured(err error) error {
 	if err == nil {
 		return nil
 	}
-	return scstore.Hint(fmt.Errorf("it is done at its owner, and its copy does not have that yet: %w", err), "see scstore status; the copy follows when it can")
+	return scstore.Hint(fmt.Errorf("it is done at its owner, and its copy does not have that yet: %w", err), "see scstore status, also at the host of the copy, which may lack space; the copy follows when it can")
 }

@@ -69,6 +69,7 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		return nil, err
 	}
 	alone, err := c.alone(ctx, e, f.tenure.Holder, ask)
+	ownerSilent := err != nil && slices.Contains([]quicnet.Outcome{quicnet.OutcomeGone, quicnet.OutcomeUndecided}, peers.OutcomeOf(err))
 	if err != nil {
 		w.Unknown = aloneUnknown(w.Owner, err)
 	}
@@ -96,6 +97,9 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	w.Depends = f.dependencies(hosts, names)
 	for _, site := range f.sites() {
 		reasons := f.reasons(site, hosts, w, e.ID, names)
+		if len(reasons) == 0 && ownerSilent {
+			reasons = []string{fmt.Sprintf("its owner, host %s, does not answer, so the copy there may be needed", w.Owner)}
+		}
 		w.CanSwitchOff = append(w.CanSwitchOff, api.SwitchOff{Site: string(site), OK: len(reasons) == 0, Reason: strings.Join(reasons, "; ")})
 	}
 	return w, nil

@@ -35,6 +35,20 @@ func PlacedWhole(v *View, h *Here) bool {
 	return mine.Synced || v.Transient || !h.OnePerSite || h.leads(v, v.Choices[0])
 }
 
+// Dispensable reports whether this host can give its copy up without making a loss worse that may have happened
+// already. The log says who has the head, and not whether that host is still there. So one of them has to answer.
+// A copy that a placement wants at this site also stays until another host, which answers, has taken its part.
+func (v *View) Dispensable(hears func(meta.DiskID) bool) bool {
+	other := func(d meta.DiskID) bool { return d != v.Disk && hears(d) }
+	if v.Record.Head != (scstore.Position{}) && !slices.ContainsFunc(v.CompleteHolders(v.Record.Head), other) {
+		return false
+	}
+	if len(v.Choices) == 0 || v.Transient {
+		return true
+	}
+	return other(v.Choices[0]) && (v.Choices[0] != v.Tenure.Holder || len(v.Placement.Sites) > 1)
+}
+
 // leads reports whether this host has a newer position than the log knows of another disk. Pushed
 // positions count: a flush may rely on them.
 func (h *Here) leads(v *View, other meta.DiskID) bool {

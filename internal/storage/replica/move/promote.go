@@ -51,17 +51,18 @@ type PromoteReport struct {
 
 // promotion is a promote that this host carries out.
 type promotion struct {
-	m      *Mover
-	id     scstore.VolumeID
-	group  meta.GroupID
-	o      PromoteOptions
-	size   int64
-	owner  meta.DiskID
-	fence  scstore.Fence // the owner's, which is revoked
-	begun  bool          // it is revoked already
-	gone   bool          // the owner was removed from the cluster
-	stuck  bool          // the owner lacks blocks that no host has any more
-	others []meta.DiskID // the hosts to ask, without this one
+	m        *Mover
+	id       scstore.VolumeID
+	group    meta.GroupID
+	o        PromoteOptions
+	size     int64
+	owner    meta.DiskID
+	fence    scstore.Fence // the owner's, which is revoked
+	begun    bool          // it is revoked already
+	gone     bool          // the owner was removed from the cluster
+	stuck    bool          // the owner lacks blocks that no host has any more
+	others   []meta.DiskID // the hosts to ask, without this one
+	unplaced bool          // no copy follows the owner
 	// recovered says that the owner has committed nothing since a recovery of the cluster.
 	recovered bool
 	// lenders has an entry for each position that the owner has yet to fetch: the hosts that have it.
@@ -162,7 +163,7 @@ func (p *promotion) learn(v *core.View) error {
 	}
 	rec, now := v.Record, v.Tenure
 	p.group, p.owner, p.fence, p.stuck = v.Group, now.Holder, now.Fence, stranded(v)
-	p.size = rec.SizeBytes
+	p.size, p.unplaced = rec.SizeBytes, v.Placement.Mode == 0
 	for _, at := range v.Tethers {
 		p.lenders = append(p.lenders, v.CompleteHolders(at))
 	}
@@ -418,6 +419,9 @@ func (p *promotion) lossOf(report *PromoteReport) {
 	if report.Head == (scstore.Position{}) {
 		report.Unknown = fmt.Sprintf("what its owner wrote, up to %d bytes: nothing of it was ever committed", p.size)
 		return
+	}
+	if p.unplaced {
+		report.Unknown += "; that can be any amount, because nothing is committed regularly without a placement"
 	}
 	if p.recovered { // the log that had its later commits is lost
 		report.Unknown = fmt.Sprintf("all that its owner wrote after %s, also what it flushed or committed: the recovery of the cluster may have forgotten that", report.Head)
