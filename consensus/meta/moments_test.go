@@ -2,6 +2,7 @@ package meta_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"scstore/consensus/meta"
@@ -30,12 +31,12 @@ func sealAll(t testing.TB, s *meta.State, volumes ...byte) {
 
 func wantCommons(t *testing.T, s *meta.State, want string) {
 	t.Helper()
-	got := ""
+	var got strings.Builder
 	for _, c := range reopen(t, s).Commons(volumeID(1)) {
-		got += fmt.Sprint(c.Disk, c.Positions)
+		fmt.Fprint(&got, c.Disk, c.Positions)
 	}
-	if got != want {
-		t.Errorf("moments: got %s, want %s", got, want)
+	if got.String() != want {
+		t.Errorf("moments: got %s, want %s", got.String(), want)
 	}
 }
 

@@ -65,7 +65,7 @@ type Cluster struct {
 	told     sync.Map                  // whereabouts by meta.DiskID, as other hosts have told them
 
 	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
-	arrivals   sync.Map // the last arrival from each host, by disk
+	arrivals   sync.Map // the lastPacket of each host, by disk
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster

@@ -11,8 +11,8 @@ import (
 // quietAfter is how long a host may send no packet before it is Quiet. A connection outlives its peer for much longer.
 const quietAfter = quicnet.KeepAlive + 3*time.Second
 
-// arrival is how many bytes had come from a host when that number was first seen.
-type arrival struct {
+// lastPacket is how many bytes had come from a host when that number was first seen.
+type lastPacket struct {
 	bytes uint64
 	at    time.Time
 }
@@ -20,8 +20,8 @@ type arrival struct {
 // noteArrivals records when packets of each host have last come.
 func (c *Cluster) noteArrivals() {
 	for _, peer := range c.net.Status() {
-		if last, ok := c.arrivals.Load(peer.Disk.Disk()); !ok || last.(arrival).bytes != peer.ReceivedBytes {
-			c.arrivals.Store(peer.Disk.Disk(), arrival{peer.ReceivedBytes, time.Now()})
+		if last, ok := c.arrivals.Load(peer.Disk.Disk()); !ok || last.(lastPacket).bytes != peer.ReceivedBytes {
+			c.arrivals.Store(peer.Disk.Disk(), lastPacket{peer.ReceivedBytes, time.Now()})
 		}
 	}
 }
@@ -29,7 +29,7 @@ func (c *Cluster) noteArrivals() {
 // quiet reports whether a host, from which so many bytes have come, has sent none for a while.
 func (c *Cluster) quiet(d meta.DiskID, bytes uint64) bool {
 	last, ok := c.arrivals.Load(d)
-	return ok && last.(arrival).bytes == bytes && time.Since(last.(arrival).at) > quietAfter
+	return ok && last.(lastPacket).bytes == bytes && time.Since(last.(lastPacket).at) > quietAfter
 }
 
 // Hears is HostStatus.Answers for one other host. It takes no lock of the log.

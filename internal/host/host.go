@@ -141,7 +141,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, errors.Join(err, h.Close())
 	}
 	h.scheduling, h.condition = h.openScheduler(told), h.openHealth()
-	h.registry.MustRegister(append(h.Surveyor.Metrics(), h.Collector())...)
+	h.registry.MustRegister(append(h.Metrics(), h.Collector())...)
 	h.background(h.tellOfHost)
 	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })

@@ -171,7 +171,7 @@ func TestPromise_AHostThatReturnsKeepsItsCopyWhileTheNewerOnesAreDown(t *testing
 	f.flush("a2", "db", 1, 2)
 	testkit.Eventually(t, "the log says that a1 is away", func() (away bool) {
 		return !slices.ContainsFunc(cluster.VolumeGroupIDs(), func(g meta.GroupID) bool {
-			f.try(f.any().cluster.View(g, func(s *meta.State) { away = s.IsAway(first) }))
+			f.try(f.any().cluster.View(g, func(s *meta.State) { away = s.IsAway(first) || s.Level() < meta.LevelPromises }))
 			return !away
 		})
 	})
