@@ -13,7 +13,6 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/api/guard"
-	"scstore/internal/cluster"
 	"scstore/internal/testkit"
 	"scstore/vmm"
 )
@@ -162,25 +161,20 @@ func TestPromise_HostsOfOneSiteTakeOverFromEachOther(t *testing.T) {
 //test:slow
 func TestPromise_AHostThatReturnsKeepsItsCopyWhileTheNewerOnesAreDown(t *testing.T) {
 	t.Parallel()
-	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter = time.Second }}).open([]string{"b1", "c1", "d1", "a1", "a2"})
-	f.volume("a1", "db", guardedAt("a"))
-	f.awaitSuccessor("db", "a2")
-	first := f.hosts["a1"].disk()
-	back := f.offAndBack("a1")
-	f.awaitOwner("db", "a2")
-	f.flush("a2", "db", 1, 2)
-	testkit.Eventually(t, "the log says that a1 is away", func() (away bool) {
-		return !slices.ContainsFunc(cluster.VolumeGroupIDs(), func(g meta.GroupID) bool {
-			f.try(f.any().cluster.View(g, func(s *meta.State) { away = s.IsAway(first) || s.Level() < meta.LevelPromises }))
-			return !away
-		})
-	})
-	f.off("a2")
+	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter = 10 * time.Second }}).open([]string{"b1", "c1", "d1", "d2", "a1"})
+	f.volume("a1", "db", guardedAt("d"))
+	keeper := f.keeperAt("db", "d")
+	neighbour := map[string]string{"d1": "d2", "d2": "d1"}[keeper]
+	back := f.offAndBack(keeper)
+	f.flush("a1", "db", 1, 2)
+	f.awaitSuccessor("db", neighbour)
+	f.off("a1")
+	f.off(neighbour)
 	back()
-	time.Sleep(5 * time.Second) // the copy went within one; a slow machine only makes this test weaker
-	sure(f.hosts["a1"].Promote(t.Context(), "db", api.Promote{To: "a"}))(t)
-	f.awaitOwner("db", "a1")
-	f.wantBlock("a1", "db", 0, 1)
+	time.Sleep(6 * time.Second) // an unneeded copy goes within one; a slow machine only makes this test weaker
+	sure(f.hosts[keeper].Promote(t.Context(), "db", api.Promote{To: "d"}))(t)
+	f.awaitOwner("db", keeper)
+	f.wantBlock(keeper, "db", 0, 1)
 }
 
 //test:slow
