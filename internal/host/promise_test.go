@@ -391,3 +391,18 @@ func TestDefaults_FollowNamesNewSitesAndVMs(t *testing.T) {
 		f.wantBlock(successor, name, 0, 1)
 	}
 }
+
+func TestPromise_APlainPlacementIsKeptWithoutClosingTheWayBack(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1", "b1")
+	f.volume("a1", "db", api.Placement{Sites: []string{"b"}})
+	sure(f.hosts["a1"].Move(t.Context(), "db", api.Move{To: "b"}, nil))(t)
+	f.write("db", 1, 2)
+	f.awaitCopies(2, "db")
+	f.wantBlock("a1", "db", 1, 2)
+	f.try(f.any().cluster.View(meta.GroupNamespace, func(s *meta.State) {
+		if s.Level() >= meta.LevelPromises {
+			t.Error("earlier releases cannot open the cluster any more")
+		}
+	}))
+}

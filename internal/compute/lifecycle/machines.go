@@ -70,6 +70,8 @@ type Volumes interface {
 	// Protect gives the VM of a volume the default placement of its folder, if it has no other. With mode sync it then
 	// waits until the copy has what was done to the VM. placed are volumes that have just got a placement.
 	Protect(ctx context.Context, id scstore.VolumeID, g meta.GroupID, placed ...scstore.VolumeID) error
+	// KeepCopies makes this site keep copies of volumes that have just gone to a site of their placement.
+	KeepCopies(ctx context.Context, ids []scstore.VolumeID, g meta.GroupID)
 	// IfLost says what the loss of its host would do to the VM of a volume.
 	IfLost(ctx context.Context, id scstore.VolumeID, g meta.GroupID) *api.IfLost
 	// Takeover returns the report of a volume's last takeover, or nil.

@@ -27,6 +27,7 @@ func (m *Manager) MigrateVM(ctx context.Context, name string, req api.Migrate, p
 		move := &migration{Manager: m, vm: vm, req: req, progress: progress}
 		err := move.run(ctx)
 		if err == nil && !req.DryRun {
+			m.Volumes.KeepCopies(ctx, vm.Volumes(), vm.group)
 			err = m.Replicas.AwaitArrival(ctx, vm.Volumes()...)
 		}
 		return move.report, err
@@ -73,7 +74,6 @@ func (m *migration) run(ctx context.Context) error {
 	if err := m.plan(ctx, way); err != nil {
 		return err
 	}
-	m.keepPromise(ctx)
 	begun := time.Now()
 	switch err = m.sendCD(ctx); {
 	case err != nil:

@@ -115,15 +115,6 @@ func (p *processes) fetchCD(ctx context.Context, export string) error {
 	return nil
 }
 
-// keepPromise raises the level of a VM that has copies, if it can, so that the site which the VM leaves keeps one.
-func (m *migration) keepPromise(ctx context.Context) {
-	var p meta.Placement
-	_ = m.Log.View(m.vm.group, func(s *meta.State) { p, _ = s.PlacementOf(m.vm.Disks[0].Volume) }) // the log only fails when the host ends
-	if p.Copies() {
-		m.Log.TryRaise(ctx, m.vm.group, meta.LevelPromises)
-	}
-}
-
 // sendCD has the target fetch the image in the CD drive while the guest still runs here. A host of an earlier release
 // cannot be asked, and has said in the plan that it has the image.
 func (m *migration) sendCD(ctx context.Context) error {

@@ -89,12 +89,24 @@ func (p *Planner) prepare(ctx context.Context, r meta.Record, g meta.GroupID, po
 		return false, nil
 	case policy.Copies > 0:
 		return true, p.raise(ctx)
-	case p.Log.TryRaise(ctx, g, meta.LevelPromises):
+	}
+	p.view(g, func(s *meta.State) {
+		withTerms = s.Level() >= meta.LevelPromises || needsPromises(s, r.ID, policy.placement(policy.Sites))
+	})
+	switch {
+	case withTerms && p.Log.TryRaise(ctx, g, meta.LevelPromises):
 		return true, nil
 	case policy.Protects():
 		_, err = p.Log.Raise(ctx, g, meta.LevelFailover)
 	}
 	return false, err
+}
+
+// needsPromises reports whether a placement of a volume is only kept with meta.LevelPromises: it has a timing, the disks
+// of a VM need common moments, or a neighbour could replace a copy. Others leave the way back to earlier releases open.
+func needsPromises(s *meta.State, id scstore.VolumeID, p meta.Placement) bool {
+	vm, _ := s.VMOf(id)
+	return p.Protects() || len(vm.Disks) > 1 || !vm.Variables.IsZero() || slices.ContainsFunc(p.Sites, func(site meta.SiteID) bool { return s.CountDisks(site) > 1 })
 }
 
 // opAt returns the operation for a group that knows terms, or for one that may not.
@@ -126,18 +138,28 @@ func (pl *planning) warnings(policy Policy, allowed []site) (list []string) {
 	return list
 }
 
-// KeepFormer makes the site that a volume has left keep a copy, if the volume has gone to a site of its placement. It
-// is for a promote in a group below meta.LevelPromises, which cannot be raised while the owner is lost. From that
-// level on the log does this by itself.
-func (p *Planner) KeepFormer(ctx context.Context, id scstore.VolumeID, g meta.GroupID, from, to meta.SiteID) error {
+// KeepFormer makes the site that a volume has just left keep a copy, if the volume has gone to a site of its placement.
+// It is for groups below meta.LevelPromises, and adds the site to the placement. From that level on the log sees to it.
+// A failure does not undo the move, so it is only logged.
+func (p *Planner) KeepFormer(ctx context.Context, id scstore.VolumeID, g meta.GroupID, former meta.HostID) {
 	var now placed
+	var owner meta.Tenure
 	earlier := false
-	p.view(g, func(s *meta.State) { now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises })
-	lives := slices.ContainsFunc(p.begin().sites, func(s site) bool { return s.name == from })
-	if !earlier || !lives || !now.Copies() || !slices.Contains(now.Sites, to) || slices.Contains(now.Sites, from) || len(now.Sites) >= meta.MaxCopies {
-		return nil
+	p.view(g, func(s *meta.State) {
+		owner, _ = s.Holder(id)
+		now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises
+	})
+	if !earlier || !now.Copies() {
+		return
+	}
+	pl := p.begin()
+	from := pl.homes[former]
+	lives := slices.ContainsFunc(pl.sites, func(s site) bool { return s.name == from })
+	if !lives || !slices.Contains(now.Sites, pl.homes[owner.Holder]) || slices.Contains(now.Sites, from) || len(now.Sites) >= meta.MaxCopies {
+		return
 	}
 	now.Sites = slices.Sorted(slices.Values(append(now.Sites, from)))
-	_, err := p.Log.Propose(retry.Ensure(ctx), g, now.opAt(id, false))
-	return err
+	if _, err := p.Log.Propose(retry.Ensure(ctx), g, now.opAt(id, false)); err != nil {
+		p.Logger.Warn("the site that a volume has left does not keep a copy", "volume", id.String(), "site", from, "err", err)
+	}
 }

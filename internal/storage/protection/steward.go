@@ -163,8 +163,12 @@ func (s *Steward) lead(ctx context.Context, g meta.GroupID, hosts []cluster.Host
 	var marks []meta.MarkAway
 	raise := false
 	s.view(g, func(st *meta.State) {
-		if st.Level() < meta.LevelPromises { // its sync placements and takeovers have faults that only the new rules mend
-			raise = slices.ContainsFunc(st.Promised(), func(id scstore.VolumeID) bool { return placedIn(st, id).Protects() })
+		if st.Level() < meta.LevelPromises {
+			raise = slices.ContainsFunc(st.Promised(), func(id scstore.VolumeID) bool {
+				p := placedIn(st, id).Placement
+				p.Sites = nil // a second host at a site is no reason to close the way back unasked
+				return needsPromises(st, id, p)
+			})
 			return
 		}
 		for _, h := range hosts {

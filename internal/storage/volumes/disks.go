@@ -105,6 +105,13 @@ func (d *Disks) Protect(ctx context.Context, id scstore.VolumeID, g meta.GroupID
 	return notSecured(d.inherit(ctx, id, g, placed...))
 }
 
+// KeepCopies is that of lifecycle.Volumes.
+func (d *Disks) KeepCopies(ctx context.Context, ids []scstore.VolumeID, g meta.GroupID) {
+	for _, id := range ids {
+		d.Protection.Planner.KeepFormer(ctx, id, g, d.Here)
+	}
+}
+
 // IfLost is that of lifecycle.Volumes.
 func (d *Disks) IfLost(ctx context.Context, id scstore.VolumeID, g meta.GroupID) *api.IfLost {
 	return d.Protection.Verdicts.Outlook().Of(ctx, id, g, true).IfLost

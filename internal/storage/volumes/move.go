@@ -81,9 +81,6 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	if progress == nil {
 		progress = func(int64, int64) {}
 	}
-	if f.policy.Copies() { // so that the site which it leaves keeps a copy
-		m.Log.TryRaise(ctx, p.group, meta.LevelPromises)
-	}
 	job.EnterPhase(ctx, "data")
 	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(handOff context.Context) error {
 		if err := m.Placer.Confirm(handOff, to); err != nil {
@@ -96,6 +93,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		return api.MoveReport{}, err
 	}
 	m.Logger.Info("volume moved", "volume", p.Name, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
+	m.Protection.Planner.KeepFormer(ctx, p.ID, p.group, m.Here)
 	if f.policy.Mode == meta.ModeSync {
 		if err := m.Replicas.AwaitArrival(ctx, p.ID); err != nil {
 			return api.MoveReport{}, err
@@ -156,6 +154,11 @@ func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
 	if !m.uses.unused(ctx, s) {
 		return scstore.Hint(fmt.Errorf("the file is open there: %w", scstore.ErrBusy), "close it there, or move it: scstore volume move --to SITE NAME")
 	}
-	_, err := m.Replicas.Move(ctx, id, to.Disk(), replica.MoveOptions{}, nil)
-	return err
+	if _, err := m.Replicas.Move(ctx, id, to.Disk(), replica.MoveOptions{}, nil); err != nil {
+		return err
+	}
+	if inode, err := m.Tree.Inode(id); err == nil && inode.Group != 0 {
+		m.Protection.Planner.KeepFormer(ctx, id, inode.Group, m.Here)
+	}
+	return nil
 }

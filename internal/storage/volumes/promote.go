@@ -233,9 +233,7 @@ func (p *promotion) promote(ctx context.Context, part *promoted, to meta.HostID)
 	}
 	soon, cancel := context.WithTimeout(ctx, currentTimeout)
 	defer cancel()
-	if err := p.Protection.Planner.KeepFormer(soon, part.id, p.named.group, p.hosts[part.report.Owner].Site, p.hosts[to].Site); err != nil {
-		p.Logger.Warn("the site of its last owner does not keep a copy", "volume", part.name, "err", err)
-	}
+	p.Protection.Planner.KeepFormer(soon, part.id, p.named.group, part.report.Owner)
 	if at, err := p.names.findVolume(soon, part.name); err == nil { // without a name it is no file
 		p.sizes.wentBack(soon, at)
 	}
