@@ -291,6 +291,7 @@ func (f *fleet) setDefault(folder string, p *api.Placement) api.Default {
 	return sure(f.any().SetDefault(f.t.Context(), api.SetDefault{Folder: folder, Placement: p}))(f.t)
 }
 
+//test:slow
 func TestDefaults_NothingIsCopiedUntilSomebodyDecides(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "a1", "b1", "c1")
