@@ -125,7 +125,9 @@ func TestMount_ComesBackWithTheHost(t *testing.T) {
 		if info.Size() != int64(want) {
 			t.Fatalf("round %d: %d bytes after the restart, want %d", round, info.Size(), want)
 		}
-		_ = f.Close() // it fails like the write: its mount is gone
+		if f.Close() == nil {
+			t.Error("a written file was closed without an error, although its mount is gone")
+		}
 		f, err = os.OpenFile(f.Name(), os.O_WRONLY|os.O_APPEND, 0)
 		check(t, err)
 	}

@@ -28,7 +28,7 @@ const (
 	MaxValueBytes = 2048
 )
 
-// Tag says what a field is about.
+// Tag identifies a setting.
 type Tag uint16
 
 // The tags; stored, never renumber.

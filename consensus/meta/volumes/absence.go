@@ -14,7 +14,7 @@ type MarkAway struct {
 
 // Maintenance is a time in which nothing is taken over from a disk.
 type Maintenance struct {
-	ForMs   int64 // what is left of its lease; 0: there is none
+	ForMs   int64 // the remaining time; 0: the disk is not under maintenance
 	UntilMs int64 // by the proposer's clock; only for people
 }
 

@@ -24,7 +24,7 @@ type Terms struct {
 }
 
 // Place is Protect with terms. The zero placement ends all copies. Errors: those of SetPlacement; ErrReadOnly for an
-// image with a timing; ErrBusy for an inherited placement if the volume has one of its own.
+// image with a timing; ErrBusy for an inherited placement if the volume has one of its own, unless Yields is set.
 type Place struct {
 	Protect
 	Terms Terms

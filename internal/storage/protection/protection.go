@@ -2,6 +2,8 @@
 // do; this one gives it the facts, and acts on the answers.
 //
 //	policy        a placement as people ask for it, checked
+//	choose        the sites for a number of copies
+//	own           gives a volume a placement of its own, or ends that
 //	plan          the operations that give volumes their policies: their own ones, or those of their folders
 //	defaults      the policies of folders
 //	verdicts      the answers of package verdict, for the API

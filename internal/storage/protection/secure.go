@@ -21,9 +21,9 @@ const (
 // Securer makes commands wait as flushes do.
 type Securer struct{ *state }
 
-// Secure returns when what a command has done to a volume of this host, or to its VM, survives as a flush does. With
-// mode sync that is when the in-sync set has all writes and snapshots; with other modes it is at once. Volumes among
-// fresh have just got their placement: they wait for their first copy, if a host for it answers.
+// Secure waits until the in-sync set has all writes and snapshots of a volume of this host, and of the other volumes
+// of its VM. Without mode sync it returns at once. The volumes in fresh have just got their placement, so Secure also
+// waits for their first copy, if a host for it answers.
 // Errors: ErrUnreachable; those of a flush.
 func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupID, fresh ...scstore.VolumeID) error {
 	var ids []scstore.VolumeID

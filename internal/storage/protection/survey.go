@@ -84,7 +84,7 @@ func (o *Outlook) down() (list []api.Verdict) {
 	return list
 }
 
-// survey is the result of a look at all promises.
+// survey lists the placements that do not hold, and the volumes and VMs whose owner is silent.
 type survey struct {
 	shortfalls []found // without those that are still within their grace
 	down       []api.Verdict
