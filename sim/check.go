@@ -179,8 +179,9 @@ func (k *checker) granted(op meta.Op, old, next tenure, now meta.Record) {
 		k.lines[next] = &line{acked: begin, flushed: begin}
 	case meta.Revoke:
 		before.revoked = true
-	case meta.TakeOver:
+	case meta.TakeOver, meta.TakeOverIf:
 		before.revoked, before.lapsed = true, true
+		k.canBeSucceeded(next.id)
 	default:
 		k.w.fail("%T grants a fence", op)
 	}

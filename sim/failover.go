@@ -187,7 +187,10 @@ func (h *host) tickStandby() {
 	l, over := s.session.Lapsed(need, h.state.Session(need.Owner), s.since, now)
 	if over && l.Last.N > 0 && !slices.ContainsFunc(h.promotions, func(p *promotion) bool { return p.id == h.w.guarded }) && h.mayTake(need.Owner, l) {
 		h.w.say("%s takes %x over, fence %d", h.disk, h.w.guarded[0], l.Fence)
-		h.promotions = append(h.promotions, &promotion{id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]scstore.Position{}, lapse: &l, owner: need.Owner})
+		h.promotions = append(h.promotions, &promotion{
+			id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]scstore.Position{}, lapse: &l, owner: need.Owner,
+			takeOver: core.TakeOver(h.state, h.w.guarded, l.Fence, l.Last.N),
+		})
 	}
 	if c, v := h.copyOf(h.w.guarded), h.view(h.w.guarded); c.Fence != 0 && v.Current() && v.Owns() && v.Placement.Mode == meta.ModeSync {
 		h.push(c)

@@ -155,6 +155,14 @@ func (k *checker) answered(p put) {
 	}
 }
 
+// canBeSucceeded checks that a takeover has not revoked the fence of a volume that no copy is allowed to take.
+func (k *checker) canBeSucceeded(id scstore.VolumeID) {
+	_, inSync := k.ref.PlacementOf(id)
+	if k.w.promises() && len(inSync) == 0 && !slices.ContainsFunc(k.ref.Replicas(id), func(r meta.Replica) bool { return r.WithinMs > 0 }) {
+		k.w.fail("%x was taken from its owner, and no copy is in sync or within a bound", id[0])
+	}
+}
+
 // succeeded compares the report of a takeover with the writes that it has lost (I14, I15).
 func (k *checker) succeeded(o meta.Succeed) {
 	k.w.count.Takeovers++

@@ -34,8 +34,9 @@ type promotion struct {
 
 	loseEverything bool // start with an empty disk if no reachable host has a copy
 
-	lapse *core.Lapse // of a takeover; else nil
-	owner meta.DiskID
+	lapse    *core.Lapse // of a takeover; else nil
+	owner    meta.DiskID
+	takeOver meta.Op // as it was decided
 }
 
 // surrender keeps what was written under a fence that was revoked.
@@ -123,7 +124,7 @@ func (h *host) tickPromotions() {
 		case !ok, t.Fence > p.revoke+1, t.Fence == p.revoke+1 && t.Phase != meta.PhaseRevoked:
 			return true // done, here or elsewhere
 		case t.Fence <= p.revoke && p.lapse != nil:
-			h.ask("revoke"+p.id.String(), meta.TakeOver{ID: p.id, Fence: p.revoke, N: p.lapse.Last.N})
+			h.ask("revoke"+p.id.String(), p.takeOver)
 			return h.w.now-p.begun > time.Second
 		case t.Fence <= p.revoke:
 			h.ask("revoke"+p.id.String(), meta.Revoke{ID: p.id, Fence: p.revoke})

@@ -295,6 +295,7 @@ type (
 	PlaceVolume    = volumes.Place
 	SyncDisk       = volumes.SyncDisk
 	BoundLag       = volumes.BoundLag
+	TakeOverIf     = volumes.TakeOverIf
 	Moment         = volumes.Moment
 	Sealed         = volumes.Sealed
 	SealMoment     = volumes.SealMoment

@@ -49,7 +49,7 @@ func Volumes(op Op) (ids []scstore.VolumeID, all bool) {
 func ChangesNetworks(op Op) bool {
 	switch op.(type) {
 	case CreateNetwork, RemoveNetwork, AttachPort, DetachPort, Expose, ExposeWith, Unexpose, SetGateway, SetNameservers, SetRule, SetRuleBy, SetLevel, AddPublic, AttachPublic, RemovePublic,
-		CreateIsolated, SetRouting, SetRuleWide, AddHost, UpdateHost, RemoveDisk, OpenFence, HandOff, Revoke, Promote, TakeOver, Succeed:
+		CreateIsolated, SetRouting, SetRuleWide, AddHost, UpdateHost, RemoveDisk, OpenFence, HandOff, Revoke, Promote, TakeOver, TakeOverIf, Succeed:
 		return true
 	}
 	return false
@@ -58,7 +58,7 @@ func ChangesNetworks(op Op) bool {
 // ConcernsVMs reports whether an operation may change what a VM should do, or where.
 func ConcernsVMs(op Op) bool {
 	switch op.(type) {
-	case CreateVM, RemoveVM, SetVM, PauseVM, ReportVM, Intent, DropIntent, HandOff, Cancel, Expire, OpenFence, Revoke, Promote, TakeOver, Succeed, RemoveDisk:
+	case CreateVM, RemoveVM, SetVM, PauseVM, ReportVM, Intent, DropIntent, HandOff, Cancel, Expire, OpenFence, Revoke, Promote, TakeOver, TakeOverIf, Succeed, RemoveDisk:
 		return true
 	}
 	return false

@@ -53,7 +53,7 @@ func (c *chaos) promise() meta.Op {
 func (c *chaos) gentle() meta.Op {
 	for {
 		switch op := c.op(); op.(type) {
-		case meta.RemoveDisk, meta.Remove, meta.SetPlacement, meta.PlaceVolume, meta.Revoke, meta.TakeOver, meta.RemoveVM, meta.Freeze:
+		case meta.RemoveDisk, meta.Remove, meta.SetPlacement, meta.PlaceVolume, meta.Revoke, meta.TakeOver, meta.TakeOverIf, meta.RemoveVM, meta.Freeze:
 			if c.pick(5) == 0 {
 				return op
 			}
@@ -101,7 +101,7 @@ func (c *chaos) succession(n byte, to meta.DiskID) meta.Op {
 		}
 		return o
 	}
-	return meta.TakeOver{ID: r.ID, Fence: r.Fence, N: c.s.Session(r.Holder)}
+	return meta.TakeOverIf{TakeOver: meta.TakeOver{ID: r.ID, Fence: r.Fence, N: c.s.Session(r.Holder)}, Words: c.s.DigestWords(r.ID)}
 }
 
 // pledges is a second record of what a state has promised.
@@ -198,7 +198,7 @@ func TestChaos_PromisesHoldInEveryState(t *testing.T) {
 	t.Log(seen["volumes.SealMoment"], "moments were sealed")
 	for _, what := range []string{
 		"a moment at a copy", "a stand-in", "a bound", "a copy in sync", "volumes.Place", "volumes.MarkAway", "volumes.Maintain", "meta.Expire",
-		"volumes.HandOff", "volumes.TakeOver", "volumes.Succeed", "volumes.Freeze", "meta.RemoveDisk", "machines.ChangeVM",
+		"volumes.HandOff", "volumes.TakeOverIf", "volumes.Succeed", "volumes.Freeze", "meta.RemoveDisk", "machines.ChangeVM",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("no history has %s", what)

@@ -39,9 +39,10 @@ var promiseOps = map[string]meta.Op{
 	"seal_moment": meta.SealMoment{Volumes: []meta.Sealed{
 		{ID: volumeID(1), Fence: 1, Position: pos(1, 1)}, {ID: volumeID(2), Fence: 2, Position: pos(1, 3)},
 	}},
-	"mark_away":   meta.MarkAway{Disk: diskB, Away: true},
-	"maintain":    meta.Maintain{Disk: diskA, Maintenance: meta.Maintenance{ForMs: 600_000, UntilMs: 1_800_000_600_000}},
-	"set_setting": setting(2, meta.TagPlacement, `{"copies":2}`),
+	"take_over_if": meta.TakeOverIf{TakeOver: meta.TakeOver{ID: volumeID(1), Fence: 2, N: 7}, Words: 0xfedc_ba98_7654_3210},
+	"mark_away":    meta.MarkAway{Disk: diskB, Away: true},
+	"maintain":     meta.Maintain{Disk: diskA, Maintenance: meta.Maintenance{ForMs: 600_000, UntilMs: 1_800_000_600_000}},
+	"set_setting":  setting(2, meta.TagPlacement, `{"copies":2}`),
 }
 
 // promisesGroup is volumeGroup at meta.LevelPromises, with a second disk at site a.
@@ -305,6 +306,37 @@ func TestBoundLag_IsLoweredOnlyBeforeTheNextRenewal(t *testing.T) {
 	apply(t, s, high, meta.CodeRenewed)
 	old := boundOf(s, 1, diskB, 4000)
 	apply(t, made(t, s, automatic(1, meta.ModeAsync, siteB)), old, meta.CodeStale)
+}
+
+func TestTakeOverIf_LeavesTheVolumeToAnOwnerThatHasTakenItsWordBack(t *testing.T) {
+	for mode, say := range map[meta.Mode]func(s *meta.State, given bool){
+		meta.ModeAsync: func(s *meta.State, given bool) { bound(t, s, 1, diskB, map[bool]int64{true: 4000}[given]) },
+		meta.ModeSync:  func(s *meta.State, given bool) { made(t, s, syncDisk(s, diskB, given)) },
+	} {
+		s := made(t, promisesGroup(t), automatic(1, mode, siteB), meta.Renew{Disk: diskA, N: 1})
+		made(t, s, meta.AcceptLease{ID: volumeID(1), Fence: 1, Revision: s.ProtectionOf(volumeID(1)).Revision})
+		fetch(t, s, diskB, 1)
+		say(s, true)
+		decided := meta.TakeOverIf{TakeOver: takeOver(s, 1), Words: s.DigestWords(volumeID(1))}
+		say(s, false)
+		if apply(t, s, decided, meta.CodeStale); record(s, 1).Holder != diskA {
+			t.Errorf("mode %v: the volume has lost its owner: %+v", mode, record(s, 1))
+		}
+		say(s, true)
+		if s = made(t, reopen(t, s), decided); record(s, 1).Phase != meta.PhaseRevoked {
+			t.Errorf("mode %v: the word holds again, and the volume is not taken: %+v", mode, record(s, 1))
+		}
+	}
+}
+
+// The digest is in the log, so hosts of different releases have to agree on it.
+func TestTakeOverIf_KeepsItsDigest(t *testing.T) {
+	s := made(t, promisesGroup(t), automatic(1, meta.ModeSync, siteB), meta.Renew{Disk: diskA, N: 1})
+	fetch(t, s, diskB, 1)
+	bound(t, made(t, s, syncDisk(s, diskB, true)), 1, diskB, 4000)
+	if got := s.DigestWords(volumeID(1)); got != 0xeeb2837a46e1b562 {
+		t.Errorf("the digest is %#x", got)
+	}
 }
 
 func TestBoundLag_EndsWithWhatItIsAbout(t *testing.T) {

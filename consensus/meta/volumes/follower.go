@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"fmt"
+	"hash/fnv"
 	"slices"
 
 	"scstore"
@@ -32,6 +33,17 @@ type BoundLag struct {
 	Revision uint64 // of the placement
 	Renewal  uint64 // the latest of the owner's session; 0 if this may only raise a bound
 }
+
+// TakeOverIf is a TakeOver that takes effect only if the owner's words about the copies are still those on which its
+// proposer has decided. An owner that was merely slow may take one back at the same time. A plain TakeOver would then
+// revoke its fence, and no copy would be allowed to succeed it. Errors: those of TakeOver; ErrBusy for other words.
+type TakeOverIf struct {
+	TakeOver
+	Words uint64 // see State.DigestWords
+}
+
+// Kind returns the number of the operation in the log.
+func (TakeOverIf) Kind() subject.OpKind { return 153 }
 
 // Kind returns the number of the operation in the log.
 func (SyncDisk) Kind() subject.OpKind { return 147 }
@@ -156,6 +168,32 @@ func (o BoundLag) apply(s *State) subject.Result {
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
 
+// DigestWords covers the placements of a volume and of the others of its VM, and what their owner has said about each
+// copy. All hosts of all releases have to compute the same value.
+func (s *State) DigestWords(id scstore.VolumeID) uint64 {
+	h := fnv.New64a()
+	for _, each := range s.machines.Together(id) {
+		v := s.records[each]
+		if v == nil {
+			continue
+		}
+		fmt.Fprintf(h, "%x %d %q\n", each[:], v.protection.Revision, v.inSync)
+		for i := range v.replicas {
+			if r := &v.replicas[i]; r.synced || r.withinMs > 0 {
+				fmt.Fprintf(h, "%q %t %d\n", r.Disk, r.synced, r.withinMs)
+			}
+		}
+	}
+	return h.Sum64()
+}
+
+func (o TakeOverIf) apply(s *State) subject.Result {
+	if v, _ := s.held(o.ID, o.Fence); v != nil && s.DigestWords(o.ID) != o.Words {
+		return v.refuse(subject.CodeStale)
+	}
+	return o.TakeOver.apply(s)
+}
+
 func (v *volume) endBounds() {
 	for i := range v.replicas {
 		v.replicas[i].withinMs = 0
@@ -185,5 +223,11 @@ func (o BoundLag) wire(c *subject.Codec) subject.Op {
 	subject.Number(c, &o.WithinMs)
 	subject.Number(c, &o.Revision)
 	subject.Number(c, &o.Renewal)
+	return o
+}
+
+func (o TakeOverIf) wire(c *subject.Codec) subject.Op {
+	o.TakeOver, _ = o.TakeOver.wire(c).(TakeOver)
+	subject.Number(c, &o.Words)
 	return o
 }

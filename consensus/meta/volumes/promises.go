@@ -16,6 +16,7 @@ var PromiseOps = subject.NewOps(op.validate, op.wire, []subject.Row{
 		o, _ := op.(SealMoment)
 		return o.ids()
 	}},
+	{Op: TakeOverIf{}},
 	{Op: MarkAway{}, Traits: subject.Repeatable},
 	{Op: Maintain{}, About: subject.NoVolume},
 })

@@ -143,3 +143,13 @@ func DutyOf(v *View, f *Facts, last Renewal, now time.Duration) (d Duty) {
 	d.Accept = d.Leased && owns && v.Current() && p.AcceptedMs != p.LeaseMs
 	return d
 }
+
+// TakeOver returns the operation that begins a takeover which was decided on some state. If the level of the group
+// allows it, the operation fails once the owner has said something else about the copies.
+func TakeOver(st *meta.State, id scstore.VolumeID, f scstore.Fence, renewal uint64) meta.Op {
+	op := meta.TakeOver{ID: id, Fence: f, N: renewal}
+	if st.Level() < meta.LevelPromises {
+		return op
+	}
+	return meta.TakeOverIf{TakeOver: op, Words: st.DigestWords(id)}
+}

@@ -50,17 +50,18 @@ func (m *Mover) TakeOver(ctx context.Context, s Succession) error {
 		return err
 	}
 	if !open[0].begun {
-		if _, err := m.judge(ctx, s, open); err != nil {
+		_, revoke, err := m.judge(ctx, s, open)
+		if err != nil {
 			return err
 		}
-		if err := open[0].propose(ctx, meta.TakeOver{ID: s.Lapsed, Fence: s.Fence, N: s.N}); err != nil {
+		if err := open[0].propose(ctx, revoke); err != nil {
 			return err
 		}
 		for _, t := range open {
 			t.begun = true
 		}
 	}
-	got, err := m.judge(ctx, s, open)
+	got, _, err := m.judge(ctx, s, open)
 	if err != nil {
 		return err
 	}
@@ -75,19 +76,23 @@ func (m *Mover) TakeOver(ctx context.Context, s Succession) error {
 }
 
 // judge asks the hosts what they have, as a promote does, and returns the verdict for those that have replied about
-// every volume. Errors: ErrBusy unless that is a takeover.
-func (m *Mover) judge(ctx context.Context, s Succession, open []*takeover) (got verdict.Verdict, err error) {
+// every volume. revoke begins the takeover, unless the log has outdated that verdict by then. Errors: ErrBusy unless the
+// verdict is a takeover.
+func (m *Mover) judge(ctx context.Context, s Succession, open []*takeover) (got verdict.Verdict, revoke meta.Op, err error) {
 	var asking errgroup.Group
 	for _, t := range open {
 		asking.Go(func() error { return t.ask(ctx) })
 	}
 	if err := asking.Wait(); err != nil {
-		return got, err
+		return got, nil, err
 	}
 	var subject verdict.Subject
 	known := false
-	if err := m.o.Log.View(s.Group, func(st *meta.State) { subject, known = verdict.Read(st, s.Lapsed) }); err != nil || !known {
-		return got, cmp.Or(err, scstore.ErrNotFound)
+	if err := m.o.Log.View(s.Group, func(st *meta.State) {
+		subject, known = verdict.Read(st, s.Lapsed)
+		revoke = core.TakeOver(st, s.Lapsed, s.Fence, s.N)
+	}); err != nil || !known {
+		return got, nil, cmp.Or(err, scstore.ErrNotFound)
 	}
 	world := verdict.World{Hosts: map[meta.DiskID]verdict.Host{}}
 	for _, d := range append(subject.Holders(), subject.Owner()) {
@@ -101,9 +106,9 @@ func (m *Mover) judge(ctx context.Context, s Succession, open []*takeover) (got 
 	}
 	subject.Successors = m.o.Successors(ctx, s.Lapsed, s.Group, slices.DeleteFunc(subject.Holders(), func(d meta.DiskID) bool { return !world.Hosts[d].Answers }))
 	if got = verdict.Judge(&subject, world, []meta.DiskID{open[0].owner}); got.Outcome != verdict.TakenOver {
-		return got, scstore.Hint(fmt.Errorf("%s: %w", got.Why, scstore.ErrBusy), "start its owner, or see what scstore volume promote --dry-run would lose")
+		return got, nil, scstore.Hint(fmt.Errorf("%s: %w", got.Why, scstore.ErrBusy), "start its owner, or see what scstore volume promote --dry-run would lose")
 	}
-	return got, nil
+	return got, revoke, nil
 }
 
 // ask asks the hosts for their positions, and waits until the log has their reports. Errors: ErrBusy if it has not.
