@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 )
 
 // minVoters is the smallest number of voters that survives the loss of one.
@@ -27,19 +28,21 @@ func (h candidate) mayVote() bool {
 // seniority, and first is the cluster's first site. docs/decisions/057-voters-by-site-then-host.md has the rule.
 func chooseVoters(hosts []candidate, first meta.SiteID) []meta.DiskID {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h candidate) bool { return !h.mayVote() })
-	slices.SortStableFunc(hosts, func(a, b candidate) int { return cmp.Or(prefer(a.votes, b.votes), prefer(!a.silent, !b.silent)) })
+	slices.SortStableFunc(hosts, func(a, b candidate) int {
+		return cmp.Or(order.TrueFirst(a.votes, b.votes), order.TrueFirst(!a.silent, !b.silent))
+	})
 	if len(hosts) == 0 {
 		return nil
 	}
 	if len(hosts) < minVoters { // two voters would stop at the loss of either
 		return []meta.DiskID{slices.MinFunc(hosts, func(a, b candidate) int {
-			return cmp.Or(prefer(!a.silent, !b.silent), prefer(!a.Witness, !b.Witness), prefer(a.Site == first, b.Site == first))
+			return cmp.Or(order.TrueFirst(!a.silent, !b.silent), order.TrueFirst(!a.Witness, !b.Witness), order.TrueFirst(a.Site == first, b.Site == first))
 		}).Disk}
 	}
 	sites := bySite(hosts)
 	if len(sites) == 2 {
 		slices.SortStableFunc(sites, func(a, b []candidate) int {
-			return cmp.Or(prefer(a[0].Site == first, b[0].Site == first), prefer(len(a) > 1 && a[1].votes, len(b) > 1 && b[1].votes))
+			return cmp.Or(order.TrueFirst(a[0].Site == first, b[0].Site == first), order.TrueFirst(len(a) > 1 && a[1].votes, len(b) > 1 && b[1].votes))
 		})
 	}
 	want := max(minVoters, min(len(sites), MaxVoters))
@@ -66,15 +69,4 @@ func bySite(hosts []candidate) (sites [][]candidate) {
 		}
 	}
 	return sites
-}
-
-// prefer compares so that true comes first.
-func prefer(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }

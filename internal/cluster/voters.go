@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 )
 
 // errUnsettled says that a group does not have the recorded voters yet.
@@ -167,7 +168,7 @@ func (s *steward) drop(ctx context.Context, v *view, m consensus.Members, surplu
 		return c.Lead(ctx, s.g, v.siteThatWrites(heirs, v.writersBySite(c.writers(s.g))))
 	}
 	d := slices.MinFunc(surplus, func(a, b meta.DiskID) int {
-		return cmp.Or(prefer(!slices.Contains(up, a), !slices.Contains(up, b)), prefer(v.hosts[a].Mark.Kind == meta.MarkLeaving, v.hosts[b].Mark.Kind == meta.MarkLeaving))
+		return cmp.Or(order.TrueFirst(!slices.Contains(up, a), !slices.Contains(up, b)), order.TrueFirst(v.hosts[a].Mark.Kind == meta.MarkLeaving, v.hosts[b].Mark.Kind == meta.MarkLeaving))
 	})
 	if d == c.disk || 2*len(without(up, d)) <= len(voters)-1 || !c.TryRaise(ctx, meta.GroupNamespace, meta.LevelVoters) {
 		return errUnsettled

@@ -7,6 +7,7 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
+	"scstore/internal/base/order"
 )
 
 // What a move must gain.
@@ -78,7 +79,7 @@ func (x *index) byGain(sets []*set) []*set {
 		gains[s] = gain
 	}
 	slices.SortStableFunc(sets, func(a, b *set) int {
-		return cmp.Or(before(a.adviser() == nil, b.adviser() == nil), cmp.Compare(gains[b], gains[a]))
+		return cmp.Or(order.TrueFirst(a.adviser() == nil, b.adviser() == nil), cmp.Compare(gains[b], gains[a]))
 	})
 	return sets
 }
@@ -157,7 +158,7 @@ func (c *choice) cheapest(possible []option) option {
 	fastest := slices.MinFunc(possible, byLatency).ms
 	slow := func(o option) bool { return o.ms > fastest+enough(fastest)/2 }
 	return slices.MinFunc(possible, func(a, b option) int {
-		return cmp.Or(before(!slow(a), !slow(b)), cmp.Compare(a.perHour, b.perHour), byLatency(a, b), before(!a.spot, !b.spot), cmp.Compare(a.bytes, b.bytes))
+		return cmp.Or(order.TrueFirst(!slow(a), !slow(b)), cmp.Compare(a.perHour, b.perHour), byLatency(a, b), order.TrueFirst(!a.spot, !b.spot), cmp.Compare(a.bytes, b.bytes))
 	})
 }
 

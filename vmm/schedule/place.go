@@ -8,6 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 )
 
 // Purpose says why a VM or a volume needs a host. It decides which rules may give way:
@@ -327,8 +328,8 @@ func (x *index) machinesNamed(names []string) (list []*machine) {
 // copy, the one with more memory left.
 func (m *machine) compare(a, b *host) int {
 	left := func(h *host) float64 { return float64(h.MemoryBytes-h.memoryBytes) / float64(max(h.MemoryBytes, 1)) }
-	return cmp.Or(before(!m.crowds(a), !m.crowds(b)), cmp.Compare(m.share(a), m.share(b)), before(!a.Spot, !b.Spot), before(a == m.at, b == m.at),
-		before(m.hasCopy(a), m.hasCopy(b)), cmp.Compare(left(b), left(a)))
+	return cmp.Or(order.TrueFirst(!m.crowds(a), !m.crowds(b)), cmp.Compare(m.share(a), m.share(b)), order.TrueFirst(!a.Spot, !b.Spot), order.TrueFirst(a == m.at, b == m.at),
+		order.TrueFirst(m.hasCopy(a), m.hasCopy(b)), cmp.Compare(left(b), left(a)))
 }
 
 // crowds reports whether a VM would find too few processors at another host.

@@ -130,14 +130,3 @@ func (x *index) pick(m *machine, at *site, thrifty bool) (best *host, why string
 	}
 	return nil, ""
 }
-
-// before orders true before false.
-func before(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
-}

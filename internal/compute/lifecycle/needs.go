@@ -17,13 +17,12 @@ import (
 
 // inheritPlacement gives the parts of a VM that have no placement that of the VM.
 func (d *draft) inheritPlacement(ctx context.Context) error {
-	r, vm, g := d.records, &d.vm, d.group
 	var ops []meta.Op
 	var p meta.Placement
-	if err := r.Log.View(g, func(s *meta.State) {
-		ops = s.Inherited(vm)
-		p, _ = s.PlacementOf(vm.Disks[0].Volume)
-		d.unplaced = slices.DeleteFunc(vm.Volumes(), func(id scstore.VolumeID) bool {
+	if err := d.Log.View(d.group, func(s *meta.State) {
+		ops = s.Inherited(&d.vm)
+		p, _ = s.PlacementOf(d.vm.Disks[0].Volume)
+		d.unplaced = slices.DeleteFunc(d.vm.Volumes(), func(id scstore.VolumeID) bool {
 			own, _ := s.PlacementOf(id)
 			return own.Mode == meta.ModeSync
 		})
@@ -31,11 +30,11 @@ func (d *draft) inheritPlacement(ctx context.Context) error {
 		return err
 	}
 	for _, op := range ops {
-		if err := r.propose(ctx, g, op); err != nil {
+		if err := d.propose(ctx, d.group, op); err != nil {
 			return err
 		}
 	}
-	return r.Volumes.PlaceCD(ctx, vm.CD, p)
+	return d.Volumes.PlaceCD(ctx, d.vm.CD, p)
 }
 
 // protect is the last step of a command that has made or changed a VM: see Volumes.Protect.

@@ -8,6 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 )
 
 // sameDistance is the round trip below which two sites are equally near: less is noise.
@@ -56,7 +57,7 @@ func (c choice) others(n int) (names []meta.SiteID) {
 	list := slices.DeleteFunc(slices.Clone(c.sites), func(s site) bool { return s.name == c.home })
 	has := func(s site) bool { return c.now.Copies() && slices.Contains(c.now.Sites, s.name) }
 	slices.SortFunc(list, func(a, b site) int {
-		return cmp.Or(first(has(a) && !a.gone, has(b) && !b.gone), first(a.answers, b.answers), first(has(a), has(b)), first(a.stable, b.stable),
+		return cmp.Or(order.TrueFirst(has(a) && !a.gone, has(b) && !b.gone), order.TrueFirst(a.answers, b.answers), order.TrueFirst(has(a), has(b)), order.TrueFirst(a.stable, b.stable),
 			cmp.Compare(a.rtt/sameDistance, b.rtt/sameDistance), cmp.Compare(c.hash(a), c.hash(b)))
 	})
 	for _, s := range list[:min(n, len(list))] {
@@ -64,17 +65,6 @@ func (c choice) others(n int) (names []meta.SiteID) {
 	}
 	slices.Sort(names)
 	return names
-}
-
-// first orders that one first for which something is true.
-func first(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }
 
 func (c choice) hash(s site) uint64 {

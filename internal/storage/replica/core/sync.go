@@ -6,6 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 )
 
 // Confirmed has the newest position that each disk has told the owner it has on stable storage.
@@ -79,11 +80,10 @@ func (v *View) wanted(site meta.SiteID, told Confirmed) (m Mirror, ok bool) {
 	if len(copies) == 0 || site == v.Site && len(v.Placement.Sites) > 1 {
 		return m, false
 	}
-	last := func(is bool) int { return map[bool]int{true: 1}[is] }
 	best := slices.MinFunc(copies, func(a, b meta.Replica) int {
-		order := cmp.Or(last(a.Unreliable)-last(b.Unreliable), last(b.Synced)-last(a.Synced))
-		if order != 0 || a.Synced { // two members that are ahead in turn would both be told to leave
-			return order
+		rank := cmp.Or(order.TrueFirst(!a.Unreliable, !b.Unreliable), order.TrueFirst(a.Synced, b.Synced))
+		if rank != 0 || a.Synced { // two members that are ahead in turn would both be told to leave
+			return rank
 		}
 		return told.has(b).Compare(told.has(a))
 	})
