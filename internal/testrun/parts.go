@@ -51,6 +51,7 @@ var (
 	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
 	e2eVMs     = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks   = matching(`^e2e TestWalk_`)
+	e2eLosses  = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
 	e2ePage    = matching(`^e2e Test(Page_|Watching_Promtool)`)
 	e2ePackage = matching(`^e2e TestPackage_`)
 	pageLoad   = matching(`^e2e TestPage_TenBrowsers`) // a measurement of ten minutes
@@ -69,7 +70,8 @@ var parts = []part{
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
 	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs, tools: []string{"iptables-legacy", "ufw"}},
 	{name: "e2e-walks", targets: inE2E, tags: plain, has: e2eWalks, tools: []string{"syslinux", "/usr/lib/syslinux/mbr"}},
-	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eVMs, e2eWalks), tools: []string{"ssh"}},
+	{name: "e2e-losses", targets: inE2E, tags: plain, has: e2eLosses},
+	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eVMs, e2eWalks, e2eLosses), tools: []string{"ssh"}},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual)},
 	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
