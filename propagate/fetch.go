@@ -367,6 +367,9 @@ func (f *fetch) judge(source int, err error) time.Duration {
 		f.o.Progress(f.progress())
 	}
 	h := &f.health[source]
+	if h.gone { // a request that was still under way must not hide why the source was dropped
+		return 0
+	}
 	if h.err = err; err == nil {
 		h.failures = 0
 		return 0

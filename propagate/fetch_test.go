@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -275,6 +276,35 @@ func TestFetch_AsksForTheNextManifestWhileBlocksCome(t *testing.T) {
 			t.Errorf("windows %v, want %v", windows, want)
 		}
 	})
+}
+
+// opener is a function as a source.
+type opener func(context.Context) (propagate.Stream, error)
+
+func (f opener) Open(ctx context.Context) (propagate.Stream, error) { return f(ctx) }
+
+// The streams of a connection break together, and one on the next connection gets its answer after that.
+func TestFetch_ALateAnswerDoesNotHideWhyASourceWasDropped(t *testing.T) {
+	w, dropped, answers := newFetchWorld(t, 1, 1), make(chan struct{}), 0
+	w.o.Progress = func(propagate.Progress) {
+		if answers++; answers == propagate.MaxFailures {
+			close(dropped)
+		}
+	}
+	var requests atomic.Int64
+	w.o.Sources[0] = opener(func(ctx context.Context) (propagate.Stream, error) {
+		switch requests.Add(1) {
+		case 1: // the manifest
+		case 2:
+			<-dropped
+		default:
+			return nil, syscall.ECONNRESET
+		}
+		return w.sources[0].Open(ctx)
+	})
+	if _, err := propagate.Fetch(t.Context(), w.o); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("got %v", err)
+	}
 }
 
 func TestFetch_SaysWhyItDoesNotEnd(t *testing.T) {
