@@ -31,7 +31,7 @@ func (r running) withToken(t *testing.T, token string) *api.Client {
 // lookAtAll asks for every list and description, and expects an answer.
 func lookAtAll(t *testing.T, h running, token string) {
 	t.Helper()
-	names := strings.NewReplacer("/events", "/events?follow=0", "volumes/{name}", "volumes/there", "images/{name}", "images/base", "vms/{name}", "vms/vm", "networks/{name}", "networks/net", "hosts/{name}", "hosts/b1")
+	names := strings.NewReplacer("/events", "/events?follow=0", "/verdicts", "/verdicts?lost=b", "volumes/{name}", "volumes/there", "images/{name}", "images/base", "vms/{name}", "vms/vm", "networks/{name}", "networks/net", "hosts/{name}", "hosts/b1")
 	var all sync.WaitGroup
 	defer all.Wait()
 	for _, e := range api.Endpoints() {

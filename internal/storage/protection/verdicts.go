@@ -202,8 +202,11 @@ func (o *Outlook) volumesIn(g meta.GroupID, wanted func(meta.Record) bool) (ids 
 	return ids
 }
 
-// find returns the hosts at a SITE or SITE/HOST, or the host of a name. Errors: ErrNotFound.
+// find returns the hosts at a SITE or SITE/HOST, or the host of a name. Errors: ErrInvalid, ErrNotFound.
 func (o *Outlook) find(name string) (place string, hosts []meta.HostID, err error) {
+	if name == "" {
+		return "", nil, scstore.Hint(fmt.Errorf("no site or host is named: %w", scstore.ErrInvalid), "list the sites and hosts with scstore host ls")
+	}
 	if hosts = o.world(0).At(meta.SiteID(name)); len(hosts) > 0 {
 		return name, hosts, nil
 	}
