@@ -73,7 +73,7 @@ const (
 func (c *vmConsole) tpm(command, want string) {
 	c.t.Helper()
 	command = strings.ReplaceAll(command, " ", "")
-	c.do(`echo 8002%08x%s | xxd -r -p >/run/q && { cat /run/q >&3 && dd bs=4k count=1 <&3 2>/dev/null; } 3<>/dev/tpm0 | xxd -p -c 256 | tee /dev/stderr | grep -q '^.\{12\}00000000.*%x'`, 6+len(command)/2, command, want)
+	c.do(`echo 8002%08x%s | xxd -r -p >/run/q && { cat /run/q >&3 && dd bs=4k count=1 <&3 2>/dev/null; } 3<>/dev/tpm0 | xxd -p -c 256 | tee /dev/ttyS0 | grep -q '^.\{12\}00000000.*%x'`, 6+len(command)/2, command, want)
 }
 
 //test:slow
