@@ -169,3 +169,15 @@ func (m *memtable) sources() []cursor {
 	}
 	return out
 }
+
+// copyOf returns a memtable with the layers of one table, which later changes do not affect.
+// The copies share their nodes until then. mapMu is held exclusively.
+func (m *memtable) copyOf(table uint32) *memtable {
+	c := newMemtable()
+	for _, gen := range m.gens[table] {
+		key := layerKey{table, gen}
+		c.layers[key] = &layer{*m.layers[key].Copy()}
+	}
+	c.gens[table] = slices.Clone(m.gens[table])
+	return c
+}
