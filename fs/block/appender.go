@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"scstore"
 )
@@ -15,7 +16,7 @@ const (
 )
 
 // appender is one append stream: the open group at the end of the active segment. It has no
-// lock of its own. Store.logMu guards the log's appender, Store.ckptMu the map's.
+// lock of its own. Store.logMu guards the log's appender, Store.ckptMu the two others.
 type appender struct {
 	store  *Store
 	stream stream
@@ -28,15 +29,17 @@ type appender struct {
 	open   bool
 	last   record // the last record; a contiguous write extends it
 	lastAt int    // its place in header.body
-	copied bool   // last is a copy: it keeps its seq and is not extended
 
-	seq     uint64 // of the next record
-	written int    // slots below this are in the file
-	dirty   bool   // the header in buf is newer than the one in the file
+	// seq is that of the next record. It stays 0 in the cold stream: replay follows no such
+	// header, and none proves anything to it.
+	seq     uint64
+	written int  // slots below this are in the file
+	dirty   bool // the header in buf is newer than the one in the file
 	chain   uint32
 	started int64 // bytes of seg for which writeback was started
 
 	unsynced []*segment // written to since their last sync, oldest first
+	taken    []*segment // by the current draft of a checkpoint
 }
 
 func newAppender(s *Store, kind stream) *appender {
@@ -68,11 +71,12 @@ func (a *appender) append(r record, data []byte) (int, loc, error) {
 		n = min(int(r.count), (recordRoom-len(a.header.body)-recordSize)/4, a.seg.tableSlot-a.seg.next)
 		r.count, r.sums = uint64(n), nil
 	}
-	a.copied = r.seq != 0
-	if !a.copied {
+	if r.kind != recordRootPage { // which has the number of its checkpoint there
 		r.seq = a.seq
 	}
-	a.seq++
+	if a.seq != 0 {
+		a.seq++
+	}
 	at := a.seg.next
 	a.last, a.lastAt = r, len(a.header.body)
 	a.header.body = r.appendTo(a.header.body)
@@ -86,7 +90,7 @@ func (a *appender) append(r record, data []byte) (int, loc, error) {
 
 // extends reports whether r continues the group's last record.
 func (a *appender) extends(r *record) bool {
-	return a.open && a.header.records > 0 && !a.copied && r.seq == 0 && a.last.kind == r.kind && a.last.table == r.table &&
+	return a.open && a.header.records > 0 && a.last.kind == r.kind && a.last.table == r.table &&
 		a.last.gen == r.gen && a.last.first+a.last.count == r.first && r.kind == recordData
 }
 
@@ -167,6 +171,39 @@ func (a *appender) behind() int64 {
 	return int64(a.written)*scstore.BlockSize - a.started
 }
 
+// writeBack has the kernel start writing what is behind. It is not for the log, whose lock must
+// not be held meanwhile. An error shows at the next sync.
+func (a *appender) writeBack() {
+	if length := a.behind(); length > 0 {
+		_ = a.seg.file.WriteBack(a.started, length)
+		a.started += length
+	}
+}
+
+// room returns how many blocks the active segment still takes, if each has a record.
+func (a *appender) room() int {
+	if a.seg == nil {
+		return 0
+	}
+	return blocksIn(a.seg.tableSlot - a.seg.next - 1)
+}
+
+// blocksIn returns how many of some slots are left for blocks, if each has a record in a header.
+func blocksIn(slots int) int {
+	const recordsPerGroup = recordRoom / (recordSize + 4)
+	return max(slots, 0) * recordsPerGroup / (recordsPerGroup + 1)
+}
+
+// abandon returns the segments that the current draft took, and forgets them. The next append
+// begins another one.
+func (a *appender) abandon() (taken []*segment) {
+	if taken, a.taken = a.taken, nil; len(taken) > 0 {
+		a.seg, a.open, a.dirty = nil, false, false
+		a.unsynced = slices.DeleteFunc(a.unsynced, func(g *segment) bool { return slices.Contains(taken, g) })
+	}
+	return taken
+}
+
 // closeGroup publishes the open group. Later records go to a new one.
 func (a *appender) closeGroup() error {
 	if !a.open {
@@ -218,8 +255,8 @@ func (a *appender) leave() error {
 	return g.retire(a.store.cache)
 }
 
-// sync makes the whole stream durable, oldest segment first. It is the map stream's form of
-// Store.sync. No append may run at the same time.
+// sync makes the whole stream durable, oldest segment first. It is the other streams' form of
+// Store.Sync. No append may run at the same time.
 func (a *appender) sync() error {
 	if err := a.closeGroup(); err != nil {
 		return err

@@ -137,9 +137,10 @@ func (sel *selection) find(ctx context.Context, first, end uint64) (block uint64
 			})
 		}
 	}
-	runs := s.runs
+	l := s.layout
 	s.mapMu.RUnlock()
-	for _, r := range runs {
+	within := blocksOf(t.no, first, end)
+	for r := range l.over(&within) {
 		newer, err := s.newerThan(r, t.no, sel.after)
 		if err != nil || !newer {
 			if err != nil {
@@ -164,6 +165,7 @@ func (sel *selection) find(ctx context.Context, first, end uint64) (block uint64
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return 0, false, err
 		}
+		within.to.block = end
 	}
 	return end, found, nil
 }

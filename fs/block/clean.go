@@ -4,172 +4,160 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"sync"
-
-	"golang.org/x/time/rate"
+	"time"
 
 	"scstore"
 )
 
 const (
-	// cleanBytesPerSecond limits cleaning while space is not short.
+	// cleanBytesPerSecond limits the copies of the cleaner while space is not short.
 	cleanBytesPerSecond = 64 << 20
-	// cleanBatch is how many segments are emptied before a checkpoint frees them.
-	cleanBatch = 4
-	// maxStalledBatches without a gain end a pass: emptying nearly full segments frees less
-	// than the copies take.
-	maxStalledBatches = 4
+	// minRoundSegments is how many segments a round of the cleaner empties, if it has room and
+	// the headroom is small.
+	minRoundSegments = 4
 	// garbageMinBytes of overwritten blocks never cause cleaning.
 	garbageMinBytes = 1 << 30
+	// The headroom is the space that the cleaner tries to keep ready for guests. It is a part of
+	// all space without live data, because what is kept ready cannot collect garbage.
+	// It is at least a small part of the log, which may have garbage that is not yet counted.
+	headroomShare    = 16
+	headroomLogShare = 256
+	maxHeadroomBytes = 1 << 30
 )
 
-// errSuperseded: a block was overwritten while it was being moved.
-var errSuperseded = errors.New("overwritten meanwhile")
-
-// passes counts the cleaner's passes, for writers that wait for space.
-type passes struct {
-	mu           sync.Mutex
-	cond         sync.Cond
-	begun, ended uint64
-	gained       int  // grows if a pass reduces the log, or finds enough space
-	closed       bool // no further pass will begin
+// pressure is the cleaner's view of the store's space, in segments unless said otherwise.
+type pressure struct {
+	room      int   // that guests can take without cleaning; negative while the reserves are not whole
+	headroom  int   // that the cleaner tries to keep ready
+	deadSlots int64 // as far as they are known
+	wasteful  bool  // overwritten blocks take more space than they may on a disk with room
 }
 
-// awaitSpace requests cleaning. It returns once a caller that has to leave reserve spares
-// can take one, or with ErrNoSpace once a whole pass has freed nothing. Segments that
-// checkpoints take and return do not count as space: only a spare that is ready does. The
-// cleaner itself does not wait but ends its pass, and the next checkpoint frees what it has
-// emptied.
-//
-// Precondition: logMu is held; awaitSpace unlocks it while it waits.
-func (s *Store) awaitSpace(reserve int) error {
-	if reserve > reserveCheckpoint {
-		s.logMu.Unlock()
-		defer s.logMu.Lock()
-		for more := true; more; {
-			more = s.awaitPass(reserve)
-			if s.pool.settle(reserve) {
-				return nil
-			}
-		}
-	}
-	return fmt.Errorf("append: %w", scstore.ErrNoSpace)
+func (p pressure) short() bool { return p.room <= p.headroom }
+
+func (s *Store) pressure() pressure {
+	logBytes, liveBytes := s.logSpace()
+	p := pressure{room: s.pool.room(), deadSlots: (logBytes - liveBytes) / scstore.BlockSize}
+	p.wasteful = logBytes-liveBytes > max(garbageMinBytes, liveBytes/2)
+	slack := int64(max(p.room, 0))*s.segmentBytes() + logBytes - liveBytes
+	p.headroom = int(max(min(max(slack/headroomShare, logBytes/headroomLogShare), maxHeadroomBytes)/s.segmentBytes(), 1))
+	s.cleaning.headroom.Store(int64(p.headroom))
+	return p
 }
 
-// awaitPass returns after a pass that began after the call, or once a caller that has to
-// leave reserve spares can take one. more reports whether another attempt may succeed: the
-// pass freed space, though others may have used it all, or is not over.
-func (s *Store) awaitPass(reserve int) (more bool) {
-	c := &s.passes
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s.requestSpace()
-	next, gained := c.begun+1, c.gained
-	for c.ended < next && !c.closed && !s.pool.canTake(reserve) {
-		c.cond.Wait()
-	}
-	return c.gained > gained || c.ended < next && !c.closed
-}
-
-// note changes the counters and wakes the waiters.
-func (c *passes) note(change func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	change()
-	c.cond.Broadcast()
-}
-
-// clean is one pass of the cleaner.
+// clean is one pass of the cleaner, in the background.
 func (s *Store) clean(ctx context.Context) {
+	if err := s.cleanPass(ctx, cleanAsNeeded); err != nil && ctx.Err() == nil && !errors.Is(err, scstore.ErrNoSpace) {
+		s.logger.Warn("cleaning failed", "err", err)
+	}
+}
+
+// zeal says how much a pass of the cleaner does.
+type zeal uint8
+
+const (
+	cleanAsNeeded zeal = iota // while space is short, and slowly while much is wasted
+	cleanPromptly             // the same without pauses
+	cleanFully                // every segment with more than a little garbage
+)
+
+// cleanPass empties segments in rounds. A round is one checkpoint, so its space is free at once.
+// If guests have no room when a pass ends, they will get none until something is removed.
+func (s *Store) cleanPass(ctx context.Context, z zeal) error {
 	s.cleanMu.Lock()
 	defer s.cleanMu.Unlock()
 	s.passes.note(func() { s.passes.begun++ })
 	defer s.passes.note(func() { s.passes.ended = s.passes.begun })
-	if err := s.checkpointMode(true, false); err != nil {
-		s.logger.Warn("cleaning could not begin", "err", err)
-		return
-	}
-	s.cleanSegments(ctx, false)
-}
-
-// GC returns unused space to the file system. It empties every segment with more than a
-// little overwritten data and deletes the files that were kept for reuse. It returns the
-// number of bytes freed. Errors: those of a checkpoint, ctx's.
-func (s *Store) GC(ctx context.Context) (freed int64, err error) {
-	s.cleanMu.Lock()
-	defer s.cleanMu.Unlock()
-	before := s.fileBytes()
-	if err := s.checkpointMode(true, false); err != nil {
-		return 0, fmt.Errorf("give space back: %w", err)
-	}
-	s.cleanSegments(ctx, true)
-	if err := s.Checkpoint(); err != nil {
-		return 0, fmt.Errorf("give space back: %w", err)
-	}
-	if err := s.pool.trim(ctx); err != nil {
-		return 0, fmt.Errorf("give space back: %w", err)
-	}
-	return max(before-s.fileBytes(), 0), nil
-}
-
-// fileBytes returns the size of all segment files.
-func (s *Store) fileBytes() int64 {
-	s.pool.mu.Lock()
-	files := len(s.pool.free) + len(s.pool.spares)
-	s.pool.mu.Unlock()
-	return int64(files+s.segmentCount()) * s.segmentBytes()
-}
-
-// cleanSegments copies live blocks out of the emptiest segments. It stops when space is not
-// short and garbage is below half of the live data, or, with all, when no segment is worth
-// cleaning. A checkpoint has merged the whole map before it, so the live counts are
-// accurate.
-func (s *Store) cleanSegments(ctx context.Context, all bool) {
-	pace := rate.NewLimiter(cleanBytesPerSecond, 2*maxGroupBlocks*scstore.BlockSize)
-	fewest, stalled := s.segmentCount(), 0
-	for ctx.Err() == nil && stalled < maxStalledBatches {
-		short := s.pool.short()
-		if !short { // what was freed earlier is there, though others may take it before the waiters wake
+	defer s.cleaning.stop()
+	for counted := false; ctx.Err() == nil; {
+		began, p := time.Now(), s.pressure()
+		s.cleaning.begin(began, p)
+		if s.census.due(p.deadSlots) {
+			if err := s.Recount(ctx); err != nil {
+				return err
+			}
+			p, counted = s.pressure(), true
+		}
+		if p.room > 0 { // though others may take it before the waiting writers wake
 			s.passes.note(func() { s.passes.gained++ })
 		}
-		victims := s.victims(short || all)
-		if len(victims) == 0 || !short && !all && !s.wasteful() {
-			return
+		if !p.short() && !p.wasteful && z != cleanFully {
+			break
 		}
-		if short {
-			pace.SetLimit(rate.Inf)
+		victims := s.victims(p.short() || z == cleanFully)
+		if len(victims) == 0 {
+			if counted || s.census.changed.Load() < int64(p.room*s.slots) {
+				break
+			}
+			s.census.wanted.Store(true) // each time the room halves, and before a writer is refused
+			counted = true
+			continue
 		}
-		freed := 0
-		for _, g := range victims {
-			ok, err := s.cleanSegment(ctx, pace, g)
-			if errors.Is(err, scstore.ErrNoSpace) {
-				break // the checkpoint frees what was emptied so far
-			}
-			if err != nil {
-				s.logger.Warn("segment can't be cleaned", "segment", g.name, "err", err)
-			}
-			if ok {
-				freed++
-			}
-			if freed == cleanBatch {
+		r, err := s.cleanRound(ctx, victims, p)
+		if err != nil {
+			return err
+		}
+		counted = false
+		s.cleaning.round(time.Since(began), int64(r.freed*s.usableSlots()-r.copied), s.pool.room(), p.headroom)
+		if z == cleanAsNeeded {
+			s.rest(ctx, began.Add(time.Duration(r.copied)*scstore.BlockSize*time.Second/cleanBytesPerSecond))
+		}
+	}
+	return ctx.Err()
+}
+
+// cleanRound empties the first of the victims: half of the headroom, if their live blocks have
+// room. Errors: those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
+func (s *Store) cleanRound(ctx context.Context, victims []*segment, p pressure) (*relocation, error) {
+	before := s.segmentCount()
+	batch := s.fitting(victims, max(p.headroom/2, minRoundSegments), p)
+	if len(batch) == 0 && s.pool.borrow() { // an earlier release may have left no spare
+		batch = s.fitting(victims, 1, p)
+	}
+	if len(batch) == 0 {
+		return nil, scstore.ErrNoSpace
+	}
+	r := emptying(ctx, batch)
+	if err := s.checkpointWith(chores{move: r}); err != nil {
+		s.census.note(0) // some of its copies may be left, and are dead
+		return nil, err
+	}
+	s.pool.settle(reserveDiscards)
+	gained := max(before-s.segmentCount(), 0)
+	s.passes.note(func() { s.passes.gained += gained })
+	return r, nil
+}
+
+// fitting returns up to limit of the victims whose live blocks fit into the cold stream. It
+// leaves half of their room to the guests, who go on writing, and the map's claim to the map.
+func (s *Store) fitting(victims []*segment, limit int, p pressure) (batch []*segment) {
+	s.ckptMu.Lock()
+	room := s.cold.room()
+	s.ckptMu.Unlock()
+	spare := max(p.room, 0)/2 + reserveDiscards - reserveCheckpoint
+	room += max(min(spare, s.pool.available()-reserveCheckpoint), 0) * s.usableSlots()
+	for _, g := range victims {
+		if live := int(g.live.Load()); live <= room {
+			room -= live
+			if batch = append(batch, g); len(batch) == limit {
 				break
 			}
 		}
-		if err := s.Checkpoint(); err != nil || freed == 0 {
-			return
-		}
-		s.metrics.cleaned.Add(float64(freed))
-		s.pool.settle(reserveDiscards)
-		stalled++
-		n := s.segmentCount()
-		s.passes.note(func() { s.passes.gained += max(fewest-n, 0) })
-		if n < fewest {
-			fewest, stalled = n, 0
-		}
+	}
+	return batch
+}
+
+// rest waits until a moment, unless space becomes short.
+func (s *Store) rest(ctx context.Context, until time.Time) {
+	const step = 20 * time.Millisecond
+	for time.Now().Before(until) && ctx.Err() == nil && !s.spaceIsShort() {
+		time.Sleep(min(time.Until(until), step))
 	}
 }
+
+// spaceIsShort is a cheap form of pressure.short.
+func (s *Store) spaceIsShort() bool { return int64(s.pool.room()) <= s.cleaning.headroom.Load() }
 
 func (s *Store) segmentCount() int {
 	s.mapMu.RLock()
@@ -177,234 +165,34 @@ func (s *Store) segmentCount() int {
 	return len(s.segments)
 }
 
-// wasteful reports whether overwritten blocks take more space than they may.
-func (s *Store) wasteful() bool {
-	st := s.Stats()
-	return st.LogBytes-st.LiveBytes > max(garbageMinBytes, st.LiveBytes/2)
-}
-
-// victims returns the segments worth cleaning, the emptiest first. The live counts only
-// choose: a segment is freed after a check of every slot.
-func (s *Store) victims(short bool) []*segment {
-	s.logMu.Lock()
-	active := s.log.seg
-	s.logMu.Unlock()
-	s.mapMu.RLock()
-	var out []*segment
-	for _, g := range s.segments {
-		if g == active || g.stream != streamLog || !g.retired.Load() || g.damaged.Load() {
-			continue
-		}
-		if live := g.live.Load(); live*4 <= int64(g.slots)*2 || short && live*20 <= int64(g.slots)*19 {
-			out = append(out, g)
-		}
-	}
-	s.mapMu.RUnlock()
-	slices.SortFunc(out, func(a, b *segment) int { return cmp.Compare(a.live.Load(), b.live.Load()) })
-	return out
-}
-
-// cleanSegment moves the live blocks of g to the end of the log. If the map then refers to
-// no slot of g, the next checkpoint frees it.
+// victims returns the segments worth cleaning, the best first: those that are at least half
+// dead, or if space is short, a sixteenth. The live counts only choose: a segment is freed after
+// a check of every slot.
 //
-// Precondition: cleanMu is held. ckptMu is held throughout, so runs do not change, only
-// memtables.
-func (s *Store) cleanSegment(ctx context.Context, pace *rate.Limiter, g *segment) (freed bool, err error) {
-	s.ckptMu.Lock()
-	defer s.ckptMu.Unlock()
-	if s.segment(g.id) == nil || slices.Contains(s.emptied, g) {
-		return false, nil
+// The benefit of cleaning a segment is its dead space times the time for which that will stay
+// free, and the cost is copying the rest (Rosenblum and Ousterhout, section 3.5). So a young
+// segment, whose blocks are still dying, has to be emptier than an old one. Ids count time.
+func (s *Store) victims(short bool) []*segment {
+	type candidate struct {
+		*segment
+		score float64
 	}
-	for _, move := range []bool{true, false} { // move, then check slot by slot
-		live, err := s.walkLive(ctx, pace, g, move)
-		if err != nil {
-			return false, err
-		}
-		if !move && live == 0 {
-			s.emptied = append(s.emptied, g)
-			return true, nil
-		}
+	var found []candidate
+	now, most := s.pool.peekID(), int64(s.slots/2)
+	if short {
+		most = int64(s.usableSlots() * 15 / 16)
 	}
-	return false, nil
-}
-
-// walkLive walks the groups of g and counts, or moves, the blocks to which the map still
-// refers.
-func (s *Store) walkLive(ctx context.Context, pace *rate.Limiter, g *segment, move bool) (live int, err error) {
-	page := make([]byte, scstore.BlockSize)
-	for at := 1; at < g.next && ctx.Err() == nil; {
-		h, _, err := g.readHeader(s.id, page, at)
-		if err != nil {
-			g.damaged.Store(true)
-			s.report(Damage{Kind: DamageHeader, Segment: g.id, Slot: at, Err: err})
-			return 0, err
-		}
-		records, err := h.decode()
-		if err != nil {
-			return 0, err
-		}
-		slot := at + 1
-		for i := range records {
-			if !records[i].kind.hasSlots() {
-				continue
-			}
-			n, err := s.walkRecord(g, &records[i], slot, move)
-			if err != nil {
-				return 0, err
-			}
-			if move && n > 0 {
-				if err := pace.WaitN(ctx, n*scstore.BlockSize); err != nil {
-					return 0, fmt.Errorf("clean: %w", err)
-				}
-			}
-			live += n
-			slot += int(records[i].count)
-		}
-		at += 1 + h.dataSlots
-	}
-	return live, ctx.Err()
-}
-
-// showing returns the views in which a version of generation gen can be visible: the head,
-// and the oldest pin that can see gen. If that pin does not show the version, it was
-// overwritten earlier, and no newer pin shows it either.
-func (t *Table) showing(gen uint32) []uint32 {
-	t.pinMu.Lock()
-	defer t.pinMu.Unlock()
-	oldest := headGen
-	for pin := range t.pins {
-		if pin >= gen {
-			oldest = min(oldest, pin)
-		}
-	}
-	if oldest == headGen {
-		return []uint32{headGen}
-	}
-	return []uint32{oldest, headGen}
-}
-
-// walkRecord counts, or moves, the blocks of one record that the map still locates at slot
-// and after.
-func (s *Store) walkRecord(g *segment, r *record, slot int, move bool) (live int, err error) {
 	s.mapMu.RLock()
-	t := s.tables[r.table]
+	for _, g := range s.segments {
+		if live := max(g.live.Load(), 0); live <= most && g.covered.Load() && !g.damaged.Load() {
+			found = append(found, candidate{g, float64(int64(s.usableSlots())-live) * float64(now-g.id) / float64(live+1)})
+		}
+	}
 	s.mapMu.RUnlock()
-	if t == nil {
-		return 0, nil
+	slices.SortFunc(found, func(a, b candidate) int { return cmp.Or(cmp.Compare(b.score, a.score), cmp.Compare(a.id, b.id)) })
+	out := make([]*segment, len(found))
+	for i, c := range found {
+		out[i] = c.segment
 	}
-	n := int(r.count)
-	locs, gens, found := make([]loc, n), make([]uint32, n), make([]loc, n)
-	for _, view := range t.showing(r.gen) {
-		if _, err := s.resolve(t, view, r.first, locs, gens, false); err != nil {
-			return 0, err
-		}
-		for i, at := range locs {
-			if want := makeLoc(g.id, slot+i); at.stored() && at&^locFlags == want {
-				found[i] = want
-				if view != headGen {
-					found[i] |= locKept
-				}
-			}
-		}
-	}
-	for i := 0; i < n; {
-		run := sameRun(found[i:])
-		kept := found[i].isKept()
-		for j := range run {
-			if found[i+j].isKept() != kept {
-				run = j
-				break
-			}
-		}
-		if found[i] != 0 {
-			live += run
-			if move {
-				if err := s.moveRun(t, g, r, i, run, slot+i, kept); err != nil {
-					return live, err
-				}
-			}
-		}
-		i += run
-	}
-	return live, nil
-}
-
-// moveRun copies run blocks of r, starting with its block i, to the end of the log. It
-// leaves out a block that is overwritten meanwhile.
-func (s *Store) moveRun(t *Table, g *segment, r *record, i, run, slot int, kept bool) error {
-	data := make([]byte, run*scstore.BlockSize)
-	extent := scstore.Extent{First: scstore.BlockIndex(r.first) + scstore.BlockIndex(i), Count: uint64(run)}
-	if _, err := s.readData(t, extent, makeLoc(g.id, slot), data, false); err != nil {
-		if errors.Is(err, scstore.ErrCorrupt) {
-			g.damaged.Store(true)
-		}
-		return err
-	}
-	copied := record{kind: recordData, gen: r.gen, table: r.table, first: uint64(extent.First), count: extent.Count, seq: r.seq}
-	if kept {
-		copied.kind = recordKept
-	}
-	from := makeLoc(g.id, slot)
-	err := s.moveLocked(copied, data, from)
-	if !errors.Is(err, errSuperseded) || run == 1 {
-		if errors.Is(err, errSuperseded) {
-			return nil
-		}
-		return err
-	}
-	for n := range uint64(run) {
-		one := copied
-		one.first, one.count = copied.first+n, 1
-		err := s.moveLocked(one, data[n*scstore.BlockSize:(n+1)*scstore.BlockSize], from.plus(n))
-		if err != nil && !errors.Is(err, errSuperseded) {
-			return err
-		}
-	}
-	return nil
-}
-
-// moveLocked appends a copy of blocks that were found at from. The memtables are newer than
-// that lookup: if they locate any of the blocks elsewhere, nothing is appended. Replay
-// needs no such check, because the log contains only copies that passed it.
-func (s *Store) moveLocked(r record, data []byte, from loc) error {
-	s.logMu.Lock()
-	defer s.logMu.Unlock()
-	start := r.first
-	return s.appendLocked(r, data, reserveCheckpoint, func(r *record) error {
-		s.mapMu.RLock()
-		defer s.mapMu.RUnlock()
-		t := s.tables[r.table]
-		if t == nil || t.dead.has(r.gen) {
-			return errSuperseded
-		}
-		for _, m := range [2]*memtable{s.mem, s.frozen} {
-			if m != nil && m.differs(r, from.plus(r.first-start), t.dead) {
-				return errSuperseded
-			}
-		}
-		return nil
-	})
-}
-
-// differs reports whether the memtable maps any block of r elsewhere than to the slots at
-// at, in r's generation or a newer one that is not dead.
-func (m *memtable) differs(r *record, at loc, dead genRanges) bool {
-	for _, gen := range m.gens[r.table] {
-		if gen < r.gen {
-			break
-		}
-		if dead.has(gen) {
-			continue
-		}
-		different := false
-		m.layers[layerKey{r.table, gen}].scan(r.first, r.first+r.count, func(first, _ uint64, here loc) bool {
-			different = gen > r.gen && r.kind != recordKept ||
-				gen == r.gen && (!here.stored() || here&^locFlags != at.plus(first-r.first)&^locFlags)
-			return !different
-		})
-		if different {
-			return true
-		}
-	}
-	return false
+	return out
 }

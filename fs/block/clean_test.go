@@ -1,13 +1,36 @@
 package block
 
 import (
+	"context"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
+	"slices"
 
 	"golang.org/x/time/rate"
 )
 
 func unlimited() *rate.Limiter { return rate.NewLimiter(rate.Inf, 1<<30) }
+
+// checkpointMode is a checkpoint, after which the whole map is merged and counted if mergeAll is set.
+func (s *Store) checkpointMode(mergeAll, last bool) error {
+	if !mergeAll {
+		return s.checkpointWith(chores{last: last})
+	}
+	return errors.Join(s.mergeAll(context.Background(), allAddresses), s.countLive(context.Background()))
+}
+
+// cleanSegment is a round of the cleaner with one victim, unless the cleaner was faster.
+func (s *Store) cleanSegment(ctx context.Context, _ *rate.Limiter, g *segment) (freed bool, err error) {
+	s.cleanMu.Lock()
+	defer s.cleanMu.Unlock()
+	if !slices.Contains(s.victims(true), g) {
+		return false, nil
+	}
+	r := emptying(ctx, []*segment{g})
+	err = s.checkpointWith(chores{move: r})
+	return r.freed == 1, err
+}
 
 func checksumOf(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.Checksum(b, castagnoli))

@@ -34,59 +34,47 @@ type Holding struct {
 // Holdings counts the table's stored data by the views that show it. Holes, remote blocks and
 // the blocks of its base do not count. It reads the table's part of the map, and no data.
 //
-// Errors: ErrCorrupt if the map is unreadable, ErrBusy (retry), ctx's.
-func (t *Table) Holdings(ctx context.Context) (h Holdings, err error) {
-	for range MaxMoves {
-		if h, err = t.holdings(ctx); !errors.Is(err, errMoved) {
-			return h, err
-		}
-	}
-	return h, fmt.Errorf("count the data of volume %s: the map changes too fast: %w", t.id, scstore.ErrBusy)
-}
-
-func (t *Table) holdings(ctx context.Context) (Holdings, error) {
+// Errors: ErrCorrupt if the map is unreadable, ctx's.
+func (t *Table) Holdings(ctx context.Context) (Holdings, error) {
 	s := t.store
-	s.ckptMu.Lock()
-	defer s.ckptMu.Unlock()
-	var h Holdings
-	m := &merger{}
-	s.mapMu.Lock()
-	for _, mem := range [2]*memtable{s.mem, s.frozen} {
-		if mem != nil {
-			m.cursors = append(m.cursors, mem.copyOf(t.no).sources()...)
-		}
-	}
+	s.mapMu.RLock()
 	pins, moments := t.moments()
-	keep := tableKeep{exists: true, based: true, dead: t.dead, pins: pins}
-	runs := s.runs
-	s.mapMu.Unlock()
-	for _, r := range runs {
-		c, err := s.newRunCursor(r)
-		if err != nil {
-			return h, err
+	keeps := tableKeep{exists: true, dead: t.dead, pins: pins}
+	s.mapMu.RUnlock()
+	keep, bytes := &retention{table: func(uint32) tableKeep { return keeps }}, map[Holding]int64{}
+	for rest := blocksOf(t.no, 0, maxBlock); !rest.empty(); {
+		w, n := t.walker(), 0
+		err := w.visit(rest, func(versions []entry) bool {
+			countHoldings(bytes, keep.keep(versions), pins)
+			n++
+			return n%entriesPerPage != 0 || ctx.Err() == nil
+		})
+		if errors.Is(err, errMoved) { // go on with the new layout
+			err = nil
 		}
-		m.cursors = append(m.cursors, c)
+		if err = errors.Join(err, ctx.Err()); err != nil {
+			return Holdings{}, fmt.Errorf("count the data of volume %s: %w", t.id, err)
+		}
+		rest.from = w.reached
 	}
-	k := &retention{table: func(uint32) tableKeep { return keep }, dead: func(loc, uint64) {}}
-	bytes := map[Holding]int64{}
-	for ctx.Err() == nil {
-		versions, err := m.next()
-		if err != nil {
-			return h, err
-		}
-		if len(versions) == 0 || versions[0].table > t.no {
-			break
-		}
-		if versions[0].table == t.no {
-			countHoldings(bytes, k.keep(versions), pins)
-		}
-	}
-	h.Moments = moments
+	h := Holdings{Moments: moments}
 	for part, n := range bytes {
 		part.Bytes = n
 		h.Parts = append(h.Parts, part)
 	}
-	return h, ctx.Err()
+	return h, nil
+}
+
+// walker returns a walker over the runs and the table's part of the memtables, as they are now.
+func (t *Table) walker() *mapWalker {
+	s := t.store
+	s.mapMu.Lock()
+	defer s.mapMu.Unlock()
+	above := s.mem.copyOf(t.no).sourcesOf(t.no)
+	if s.frozen != nil {
+		above = append(above, s.frozen.sourcesOf(t.no)...)
+	}
+	return s.newMapWalker(s.layout, above...)
 }
 
 // countHoldings adds the retained versions of one interval, newest first, to bytes.

@@ -13,7 +13,7 @@ func countVersions(t *testing.T, s *Store, tab *Table, block uint64, top uint32)
 	t.Helper()
 	s.ckptMu.Lock() // a checkpoint in the background would replace the runs
 	defer s.ckptMu.Unlock()
-	for _, r := range s.runs {
+	for _, r := range s.layout.runs() {
 		if _, err := s.scan(r, tab.no, block, block+1, top, false, func(entry) verdict {
 			shown++
 			return scanBeyond
@@ -21,7 +21,7 @@ func countVersions(t *testing.T, s *Store, tab *Table, block uint64, top uint32)
 			t.Fatal(err)
 		}
 	}
-	return shown, len(s.runs)
+	return shown, len(s.layout.runs())
 }
 
 // Each mark shows the right version of a block that has more versions than fit on a page of

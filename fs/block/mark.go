@@ -2,6 +2,7 @@ package block
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,18 +18,18 @@ import (
 // of the next position arrive above it, in a later generation, as ordinary writes. Advance
 // then moves the mark over that data in one record. Rollback drops everything above a mark,
 // also in one record: it declares the generations in between dead, and no view shows them
-// from then on. Merges leave out dead entries; after one has merged the whole map, no trace
+// from then on. Merges leave out dead entries; after a sweep of the table, no trace
 // of the dead generations is left.
 
 const (
 	// MaxMarks bounds the marks of one store, because every checkpoint contains them.
 	MaxMarks = 1 << 20
 	// MaxRollbacks bounds the ranges of dead generations of one table. At the limit, a
-	// rollback first has the whole map merged.
+	// rollback first has the table's part of the map merged.
 	MaxRollbacks = 32
 )
 
-// errManyRollbacks requests a merge of the whole map.
+// errManyRollbacks requests a sweep of the table.
 var errManyRollbacks = errors.New("too many rollbacks since the map was merged")
 
 // Mark ends the current generation and keeps it under tag: until Unmark, At returns the
@@ -87,7 +88,7 @@ func (t *Table) Rollback(to scstore.Tag) error {
 		if !errors.Is(err, errManyRollbacks) {
 			return err
 		}
-		if err := t.store.checkpointMode(true, false); err != nil {
+		if err := t.store.mergeAll(context.Background(), blocksOf(t.no, 0, maxBlock)); err != nil {
 			return err
 		}
 	}
@@ -295,6 +296,7 @@ func (t *Table) dropMark(tag scstore.Tag) {
 func (t *Table) unpin(gen uint32) {
 	if t.pins[gen]--; t.pins[gen] == 0 {
 		delete(t.pins, gen)
+		t.store.census.note(0)
 	}
 }
 

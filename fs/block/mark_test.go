@@ -212,16 +212,18 @@ func TestRollback_RestoresWhatTheCleanerMoved(t *testing.T) {
 		t.Fatalf("roll back under a view: got %v, want ErrBusy", err)
 	}
 	pin.Release()
-	if err := tab.Rollback(testTag(1)); err != nil {
-		t.Fatal(err)
+	// The rollback comes after the cleaner has looked the blocks up, and before their copies are in the map.
+	late := emptying(t.Context(), []*segment{s.segment(at[0].segment())})
+	choose := late.choose
+	late.choose = func(d *draft) (survivors, error) {
+		found, err := choose(d)
+		return found, errors.Join(err, tab.Rollback(testTag(1)))
+	}
+	if err := errors.Join(s.leaveCold(t.Context()), s.checkpointWith(chores{move: late})); err != nil || late.copied == 0 {
+		t.Fatalf("%d blocks were copied: %v", late.copied, err)
 	}
 	if got := tab.Marks(); !slices.Equal(got, []scstore.Tag{testTag(1)}) {
 		t.Fatalf("marks after a rollback: got %v", got)
-	}
-	// A cleaner that found a block before the rollback must not restore it.
-	late := record{kind: recordData, gen: 1, table: tab.no, first: 3, count: 1, seq: 9}
-	if err := s.moveLocked(late, make([]byte, scstore.BlockSize), makeLoc(1, 1)); !errors.Is(err, errSuperseded) {
-		t.Fatalf("move of a dead block: got %v, want errSuperseded", err)
 	}
 	if err := tab.Unmark(testTag(1)); err != nil { // nothing but the head keeps version 1 now
 		t.Fatal(err)
@@ -417,7 +419,7 @@ func TestMerge_GoesByWhatIsDurable(t *testing.T) {
 	writeVersion(t, tab, 1, 1)
 	mustMark(t, tab, testTag(1))
 	writeVersion(t, tab, 1, 2)
-	if err := s.captureState(true); err != nil {
+	if err := s.captureState(); err != nil {
 		t.Fatal(err)
 	}
 	if err := tab.Unmark(testTag(1)); err != nil {
@@ -429,7 +431,7 @@ func TestMerge_GoesByWhatIsDurable(t *testing.T) {
 	if err := s.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.captureState(true); err != nil {
+	if err := s.captureState(); err != nil {
 		t.Fatal(err)
 	}
 	if keep := s.retained()(tab.no); len(keep.pins) != 0 {

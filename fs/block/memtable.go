@@ -28,6 +28,7 @@ type layer struct {
 type memtable struct {
 	layers map[layerKey]*layer
 	gens   map[uint32][]uint32 // table → its generations here, newest first
+	count  int                 // runs of blocks in all layers
 }
 
 func newMemtable() *memtable {
@@ -51,6 +52,12 @@ func (m *memtable) layer(table, gen uint32) *layer {
 // each run of slots that this makes dead to dead.
 func (m *memtable) put(e entry, dead func(loc, uint64)) {
 	l := m.layer(e.table, e.gen)
+	m.count -= l.Len()
+	l.put(e, dead)
+	m.count += l.Len()
+}
+
+func (l *layer) put(e entry, dead func(loc, uint64)) {
 	key, v, ok := l.before(e.end() - 1)
 	if ok && key+v.count > e.first { // else one search was enough, as for most random writes
 		l.cut(e.first, e.end(), dead)
@@ -134,21 +141,16 @@ func (m *memtable) drop(table uint32, dead func(loc, uint64)) {
 			dead(v.loc, v.count)
 			return true
 		})
+		m.count -= m.layers[key].Len()
 		delete(m.layers, key)
 	}
 	delete(m.gens, table)
 }
 
 // runs returns how many runs of blocks the memtable holds.
-func (m *memtable) runs() int {
-	n := 0
-	for _, l := range m.layers {
-		n += l.Len()
-	}
-	return n
-}
+func (m *memtable) runs() int { return m.count }
 
-// sources returns one cursor a layer, in table order, for the merge.
+// sources returns one cursor for each generation, for a merge.
 func (m *memtable) sources() []cursor {
 	keys := make([]layerKey, 0, len(m.layers))
 	for key := range m.layers {
@@ -180,4 +182,12 @@ func (m *memtable) copyOf(table uint32) *memtable {
 	}
 	c.gens[table] = slices.Clone(m.gens[table])
 	return c
+}
+
+// sourcesOf returns one cursor for each generation of a table.
+func (m *memtable) sourcesOf(table uint32) (out []cursor) {
+	for _, gen := range m.gens[table] {
+		out = append(out, &memCursor{m: m, keys: []layerKey{{table, gen}}})
+	}
+	return out
 }

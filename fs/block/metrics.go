@@ -13,6 +13,7 @@ type metrics struct {
 	cleaned     prometheus.Counter
 	mended      prometheus.Counter
 	mapBytes    prometheus.Counter
+	copiedBytes prometheus.Counter
 	lookups     prometheus.Counter
 	damage      *prometheus.CounterVec
 	registerer  prometheus.Registerer
@@ -28,6 +29,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		mended:      counter("scstore_block_mended_blocks_total", "Damaged blocks that were replaced by good ones."),
 		cleaned:     counter("scstore_block_cleaned_segments_total", "Segments emptied by the cleaner."),
 		mapBytes:    counter("scstore_block_map_written_bytes_total", "Bytes of the extent map written."),
+		copiedBytes: counter("scstore_block_copied_bytes_total", "Bytes of live blocks that the cleaner copied."),
 		lookups:     counter("scstore_block_map_walk_steps_total", "Steps of walks over the extent map: block status, changes, discards."),
 		damage: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "scstore_block_damage_total", Help: "Stored places that failed to verify.",
@@ -41,7 +43,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 }
 
 func (m *metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.syncs, m.checkpoints, m.cleaned, m.mended, m.mapBytes, m.lookups, m.damage}
+	return []prometheus.Collector{m.syncs, m.checkpoints, m.cleaned, m.mended, m.mapBytes, m.copiedBytes, m.lookups, m.damage}
 }
 
 func (m *metrics) unregister() {
@@ -84,30 +86,38 @@ func (s *Store) Stats() Stats {
 	}
 	s.logMu.Lock()
 	st.ReplayBytes, st.UnsyncedBytes, st.Poisoned = s.logBytes, s.unsynced, s.poison
+	s.logMu.Unlock()
 	s.mapMu.RLock()
-	st.Volumes, st.Segments, st.MapRuns = len(s.tables), len(s.segments), len(s.runs)
+	runs := s.layout.runs()
+	st.Volumes, st.Segments, st.MemtableRuns = len(s.tables), len(s.segments), s.mem.runs()
 	if s.byID[notesID] != nil {
 		st.Volumes-- // the notes' hidden table
 	}
-	for _, g := range s.segments {
-		if g.stream == streamLog {
-			st.LogBytes += int64(g.next) * scstore.BlockSize
-			st.LiveBytes += max(g.live.Load(), 0) * scstore.BlockSize
-		}
-	}
-	for _, r := range s.runs {
-		st.MapBytes += int64(len(r.pages)) * scstore.BlockSize
-	}
-	st.MemtableRuns = s.mem.runs()
 	s.mapMu.RUnlock()
-	s.logMu.Unlock()
+	st.LogBytes, st.LiveBytes = s.logSpace()
+	st.MapRuns, st.MapBytes = len(runs), int64(pagesOf(runs))*scstore.BlockSize
 	st.MapMemoryBytes = int64(s.cache.pages()) * scstore.BlockSize
 	s.pool.mu.Lock()
-	st.SpareSegments, st.Full = len(s.pool.spares), len(s.pool.spares) <= reserveDiscards && s.pool.exhausted()
+	st.SpareSegments, st.Full = len(s.pool.spares), len(s.pool.spares) <= s.pool.level(reserveDiscards) && s.pool.exhausted()
 	st.ReusableBytes = int64(len(s.pool.free)) * s.segmentBytes()
 	s.pool.mu.Unlock()
 	st.ReusableBytes += max(st.LogBytes-st.LiveBytes-st.LogBytes/headerShare, 0)
 	return st
+}
+
+// logSpace returns the bytes that were written to the segments with data, and an upper bound of
+// the live ones.
+func (s *Store) logSpace() (logBytes, liveBytes int64) {
+	s.mapMu.RLock()
+	defer s.mapMu.RUnlock()
+	for _, g := range s.segments {
+		if g.stream == streamLog {
+			live := max(g.live.Load(), 0)
+			logBytes += max(int64(g.used()), live) * scstore.BlockSize // some may be in a group's buffer
+			liveBytes += live * scstore.BlockSize
+		}
+	}
+	return logBytes, liveBytes
 }
 
 // headerShare is the part of the log that headers and nearly full segments may waste:
@@ -118,14 +128,17 @@ func (s *Store) segmentBytes() int64 { return int64(s.slots) * scstore.BlockSize
 
 // Room returns approximately how many bytes guests can still write: free space of the file
 // system above the reserve, and files kept for reuse. It is negative if less than the
-// reserve is free. It may not yet include blocks overwritten since the cleaner's last pass,
+// reserve is free. It may not yet include blocks overwritten since the last census,
 // or freed by a removal or a rollback: see Reclaim.
 func (s *Store) Room() int64 {
 	st := s.Stats()
-	spare := int64(max(st.SpareSegments-reserveDiscards, 0)) * s.segmentBytes()
+	spare := int64(max(st.SpareSegments-reserveDiscards-int(s.pool.extra.Load()), 0)) * s.segmentBytes()
 	return int64(st.FreeBytes) - int64(st.ReserveBytes) + spare + st.ReusableBytes
 }
 
 // Reclaim starts a pass of the cleaner in the background. The pass finds the blocks that
 // are no longer needed and frees their space where space is short.
-func (s *Store) Reclaim() { s.requestSpace() }
+func (s *Store) Reclaim() {
+	s.census.wanted.Store(true)
+	s.requestSpace()
+}

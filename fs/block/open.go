@@ -1,6 +1,7 @@
 package block
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,8 +38,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, errors.Join(err, s.closeFiles())
 	}
 	s.super = super
+	s.pool.measure()
 	s.start()
-	if err := errors.Join(ctx.Err(), s.Checkpoint()); err != nil {
+	if err := errors.Join(ctx.Err(), s.checkpointWith(chores{quick: true})); err != nil {
 		return nil, errors.Join(fmt.Errorf("open store: %w", err), s.stop(), s.closeFiles())
 	}
 	s.recovery.Took = time.Since(started)
@@ -65,10 +67,13 @@ func newStore(o Options, super superblock) *Store {
 	s := &Store{
 		id: super.id, incarnation: super.incarnation, slots: super.slots, opts: o, logger: o.Logger,
 		cache: newPageCache(o.MapMemoryBytes), metrics: newMetrics(o.Registerer),
-		nextTable: 1, nextRun: 1, mem: newMemtable(), tables: map[uint32]*Table{},
+		nextTable: 1, nextRun: 1, layout: arrange(nil), mem: newMemtable(), tables: map[uint32]*Table{},
 		byID: map[scstore.VolumeID]*Table{}, segments: map[uint64]*segment{},
 	}
-	s.log, s.mapLog = newAppender(s, streamLog), newAppender(s, streamMap)
+	s.planner.runEntries = cmp.Or(o.runEntries, uint64(super.slots/4*entriesPerPage))
+	s.log, s.mapLog, s.cold = newAppender(s, streamLog), newAppender(s, streamMap), newAppender(s, streamLog)
+	s.cold.seq = 0
+	s.census.stale.Store(true) // the root's counts are estimates
 	s.syncCond.L = &s.syncMu
 	s.passes.cond.L = &s.passes.mu
 	for i := range s.requests {
@@ -138,7 +143,7 @@ func (s *Store) tryCheckpoint() {
 		s.logger.Warn("checkpoint failed", "err", err)
 	}
 	s.toldFull = full
-	if err == nil && s.wasteful() {
+	if p := s.pressure(); err == nil && (p.wasteful || p.short() || s.census.due(p.deadSlots)) {
 		s.requestSpace()
 	}
 }
@@ -148,7 +153,7 @@ func (s *Store) tryCheckpoint() {
 // restart replays the log.
 func (s *Store) Close() error {
 	s.closeOnce.Do(func() {
-		err := s.checkpointMode(false, true)
+		err := s.checkpointWith(chores{quick: true, last: true})
 		s.closeErr = errors.Join(err, s.stop(), s.closeFiles())
 	})
 	return s.closeErr

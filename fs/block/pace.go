@@ -20,7 +20,7 @@ const (
 )
 
 // throttle slows down the writer of a record while too much data awaits the device or a
-// checkpoint.
+// checkpoint, or while the cleaner is behind.
 // Precondition: logMu is held; throttle unlocks it while it waits.
 func (s *Store) throttle(r *record) error {
 	if s.log.behind() >= writeBackBytes {
@@ -29,7 +29,7 @@ func (s *Store) throttle(r *record) error {
 	if s.unsynced >= MaxUnsyncedBytes/2 {
 		s.request(taskSync)
 	}
-	if s.logBytes >= checkpointBytes {
+	if s.logBytes >= checkpointBytes || s.mem.runs() >= s.memtableEntries() {
 		s.request(taskCheckpoint)
 	}
 	var err error
@@ -38,40 +38,43 @@ func (s *Store) throttle(r *record) error {
 		s.logMu.Unlock()
 		err = s.Sync()
 		s.logMu.Lock()
-	case s.logBytes >= MaxReplayBytes:
+	case s.logBytes >= MaxReplayBytes || s.mem.runs() >= 2*s.memtableEntries():
 		s.logMu.Unlock()
 		err = s.Checkpoint()
 		s.logMu.Lock()
-	case s.unsynced > MaxUnsyncedBytes/2 && r.kind.hasSlots():
+	case (s.unsynced > MaxUnsyncedBytes/2 || s.cleaning.active.Load()) && r.kind.hasSlots():
+		left, slots := MaxUnsyncedBytes-s.unsynced, s.log.room()
 		s.logMu.Unlock()
-		s.slowDown(int64(min(r.count, maxGroupBlocks)) * scstore.BlockSize)
+		s.slowDown(int64(min(r.count, maxGroupBlocks)), left, slots)
 		s.logMu.Lock()
 	}
 	return errors.Join(err, s.poison)
 }
 
-// slowDown delays writers one after the other, so that small writes do not reach the limit,
-// where each would wait for a whole sync.
-func (s *Store) slowDown(bytes int64) {
+// slowDown delays writers of some blocks one after the other, so that small writes do not reach
+// a limit, where each would wait for a whole sync or a round of the cleaner. unsyncedLeft is what
+// remains of MaxUnsyncedBytes, slotsLeft of the active segment.
+func (s *Store) slowDown(blocks, unsyncedLeft int64, slotsLeft int) {
 	s.paceMu.Lock()
 	defer s.paceMu.Unlock()
-	s.logMu.Lock()
-	left := MaxUnsyncedBytes - s.unsynced
-	s.logMu.Unlock()
-	if left <= 0 || left >= MaxUnsyncedBytes/2 {
-		return
-	}
-	s.syncMu.Lock()
-	took := s.syncTook
-	if s.syncing {
-		took = max(took, time.Since(s.syncBegan))
-	}
-	s.syncMu.Unlock()
 	now := time.Now()
+	var delay time.Duration
+	if unsyncedLeft < MaxUnsyncedBytes/2 {
+		s.syncMu.Lock()
+		took := s.syncTook
+		if s.syncing {
+			took = max(took, now.Sub(s.syncBegan))
+		}
+		s.syncMu.Unlock()
+		delay = pause(blocks*scstore.BlockSize, unsyncedLeft, took)
+	}
+	if s.cleaning.active.Load() {
+		delay = max(delay, s.cleaning.pause(now, blocks, int64(max(s.pool.room(), 0)*s.slots+slotsLeft), int64(s.slots)))
+	}
 	if s.paceAt.Before(now) {
 		s.paceAt = now
 	}
-	s.paceAt = s.paceAt.Add(pause(bytes, left, took))
+	s.paceAt = s.paceAt.Add(delay)
 	if ahead := s.paceAt.Sub(now); ahead >= minPause {
 		time.Sleep(ahead)
 	}

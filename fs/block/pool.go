@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,7 +19,8 @@ var errNeedSegment = errors.New("stream needs a segment")
 
 // How many spare segments each kind of append must leave. Guests leave the last ones to
 // operations that free space, those leave some to the cleaner, which frees more than it
-// takes, and all leave one to checkpoints, without which nothing is ever freed.
+// takes, and all leave one to checkpoints, without which nothing is ever freed. Guests and discards also leave
+// what a large map claims beyond that one: see pool.extra.
 const (
 	reserveNone       = 0 // for checkpoints
 	reserveCheckpoint = 1 // for the cleaner: it empties at least one segment into its own
@@ -34,7 +36,8 @@ const (
 	oftenSyncs = 64
 )
 
-// poolPollInterval is how often the filler retries on a full file system.
+// poolPollInterval is how often the filler looks at the free space, which changes if others use the
+// file system or if it grows.
 const poolPollInterval = time.Second
 
 // pool keeps segments ready: named, with reserved space and a durable header. If there are many
@@ -64,7 +67,108 @@ type pool struct {
 	closed bool
 	wake   chan struct{}
 
+	creatable int  // segments for which the file system had room when it was last measured
+	crowded   bool // less than reserveBytes were free then
+	borrowing bool // the filler makes a spare out of the reserve
+
 	syncs atomic.Int64 // of the log since take
+	extra atomic.Int64 // spares that the map claims beyond reserveCheckpoint
+}
+
+// level returns how many spares a kind of append must leave.
+func (p *pool) level(reserve int) int {
+	if reserve < reserveCleaner {
+		return reserve
+	}
+	return reserve + int(p.extra.Load())
+}
+
+// reserveForMap makes guests leave segments to the map.
+func (p *pool) reserveForMap(segments int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.extra.Store(int64(max(segments-reserveCheckpoint, 0)))
+	p.kick()
+	p.cond.Broadcast()
+}
+
+// waiveClaim lets others have what the map claims beyond one segment, until the next checkpoint.
+// It reports whether there was any.
+func (p *pool) waiveClaim() bool { return p.extra.Swap(0) > 0 }
+
+// has blocks until there are n spares, and reports true, or until no more can be made.
+func (p *pool) has(n int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.spares) < min(n, spareTarget) && p.undecided(spareTarget) {
+		p.cond.Wait()
+	}
+	return len(p.spares)+len(p.free)+p.creatable >= n && len(p.spares) >= min(n, spareTarget)
+}
+
+// files returns how many files are spares, or will be.
+func (p *pool) files() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.spares) + len(p.free)
+}
+
+// available returns how many segments can probably be taken until something is freed.
+func (p *pool) available() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := len(p.spares) + len(p.free) + p.creatable
+	if p.making {
+		n++
+	}
+	return n
+}
+
+// room is available for guests.
+func (p *pool) room() int { return p.available() - p.level(reserveDiscards) }
+
+// measure looks at the free space. If that fails, so will the next segment, with an error.
+func (p *pool) measure() {
+	u, err := p.fs.Usage()
+	if err != nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.crowded = u.FreeBytes < p.reserveBytes
+	p.creatable = int(min((max(u.FreeBytes, p.reserveBytes)-p.reserveBytes)/uint64(p.segmentBytes()), math.MaxInt32/maxSlots))
+}
+
+func (p *pool) segmentBytes() int64 { return int64(p.slots) * scstore.BlockSize }
+
+// floorBytes is the part of the reserve that is never borrowed: the index needs it to open.
+func (p *pool) floorBytes() uint64 { return min(p.reserveBytes, OpenBytes+8<<20) }
+
+// borrow has one more spare made although the reserve of the file system shrinks, and reports
+// whether that succeeded. It is the last resort of whatever frees space. The next segment that
+// is not needed as a spare is deleted to make up for it.
+func (p *pool) borrow() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.spares) >= reserveDiscards {
+		return false
+	}
+	had := len(p.spares)
+	p.borrowing = true
+	for p.kick(); p.borrowing && !p.closed && p.err == nil; {
+		p.cond.Wait()
+	}
+	return len(p.spares) > had
+}
+
+// lack adds to an ErrNoSpace how much space would let the pool have some spares.
+func (p *pool) lack(err error, spares int) error {
+	u, usageErr := p.fs.Usage()
+	if usageErr != nil {
+		return errors.Join(err, usageErr)
+	}
+	missing := int64(max(spares-p.files(), 1))*p.segmentBytes() + max(int64(p.reserveBytes)-int64(u.FreeBytes), 0)
+	return scstore.Hint(err, "add %d MiB to the store's file system, or free as much there; nothing is lost", (missing+1<<20-1)>>20)
 }
 
 // take returns a spare segment if more than reserve are left. Errors: errNeedSegment if one
@@ -73,6 +177,7 @@ func (p *pool) take(reserve int) (*segment, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.kick()
+	reserve = p.level(reserve)
 	p.hurry = p.hurry || len(p.spares) <= reserve+1 // this takes the last one
 	switch {
 	case p.closed:
@@ -93,20 +198,20 @@ func (p *pool) take(reserve int) (*segment, error) {
 // exhausted reports whether no more spares can be made until space is freed. p.mu is held.
 func (p *pool) exhausted() bool { return p.full && len(p.free) == 0 && !p.making }
 
-// starved reports whether fewer than reserve spares are left and no more can be made. Then
-// callers that must leave reserve spares may not use the rest of the active segment either:
-// they would use up the segment that the cleaner took for its copies.
+// starved reports whether a guest's append finds fewer spares than it must leave, and no more
+// can be made. Then it may not use the rest of the active segment either, which was taken for
+// records that free space.
 func (p *pool) starved(reserve int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.spares) < reserve && p.exhausted()
+	return reserve >= reserveDiscards && len(p.spares) < p.level(reserve) && p.exhausted()
 }
 
 // canTake reports whether take would return a segment now.
 func (p *pool) canTake(reserve int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.spares) > reserve
+	return len(p.spares) > p.level(reserve)
 }
 
 // peekID returns the next segment's id.
@@ -114,13 +219,6 @@ func (p *pool) peekID() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.nextID
-}
-
-// short reports whether the file system has no room for more segments.
-func (p *pool) short() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.full && len(p.free)+len(p.spares) <= spareTarget
 }
 
 // wait blocks until the pool may have changed for a caller that must leave reserve spares.
@@ -140,12 +238,12 @@ func (p *pool) settle(reserve int) bool {
 	for p.undecided(reserve) {
 		p.cond.Wait()
 	}
-	return len(p.spares) > reserve
+	return len(p.spares) > p.level(reserve)
 }
 
 // undecided reports whether a missing spare may still be made. p.mu is held.
 func (p *pool) undecided(reserve int) bool {
-	return !p.closed && p.err == nil && len(p.spares) <= reserve && !p.exhausted()
+	return !p.closed && p.err == nil && len(p.spares) <= p.level(reserve) && !p.exhausted()
 }
 
 // trim has the filler delete all files that are kept for reuse, and waits for it.
@@ -195,170 +293,6 @@ func (p *pool) give(dead []*segment) {
 	}
 	p.kick()
 	p.cond.Broadcast()
-}
-
-// fill is the filler: it runs until ctx ends.
-func (p *pool) fill(ctx context.Context) error {
-	poll := time.NewTicker(poolPollInterval)
-	defer poll.Stop()
-	for {
-		for ctx.Err() == nil && p.fillOne() {
-		}
-		select {
-		case <-ctx.Done():
-			p.mu.Lock()
-			p.closed = true
-			p.cond.Broadcast()
-			p.mu.Unlock()
-			return nil
-		case <-p.wake:
-		case <-poll.C:
-		}
-	}
-}
-
-// fillOne makes one spare, or deletes a free file, and reports whether there may be more to
-// do.
-func (p *pool) fillOne() bool {
-	p.mu.Lock()
-	if p.err != nil || p.closed {
-		p.mu.Unlock()
-		return false
-	}
-	want, haveFree := len(p.spares) < spareTarget, len(p.free)
-	var file disk.File
-	var name string
-	if haveFree > 0 && (want || haveFree > p.freeMax || p.full || p.trims) {
-		file, name = p.free[haveFree-1], p.names[haveFree-1]
-		p.free, p.names = p.free[:haveFree-1], p.names[:haveFree-1]
-		p.making = true
-	}
-	id := p.nextID
-	if want {
-		p.nextID++
-	} else {
-		p.hurry = false
-	}
-	p.mu.Unlock()
-
-	switch {
-	case want && file != nil:
-		return p.done(p.recycle(file, name, id))
-	case want:
-		return p.done(p.create(id))
-	case file != nil:
-		return p.done(nil, p.unlink(file, name))
-	}
-	return false
-}
-
-// done adds a new spare and reports whether the filler should continue.
-func (p *pool) done(g *segment, err error) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	defer p.cond.Broadcast()
-	p.making = false
-	switch {
-	case errors.Is(err, scstore.ErrNoSpace):
-		p.full = true
-		return false
-	case err != nil:
-		p.err = err
-		return false
-	}
-	p.full = false
-	if g != nil {
-		p.spares = append(p.spares, g)
-	}
-	return true
-}
-
-// create creates a segment file and reserves its space. Errors: ErrNoSpace if the reserve would be touched; no file is left then.
-func (p *pool) create(id uint64) (*segment, error) {
-	size := int64(p.slots) * scstore.BlockSize
-	u, err := p.fs.Usage()
-	if err != nil {
-		return nil, fmt.Errorf("make segment: %w", err)
-	}
-	if u.FreeBytes < uint64(size)+p.reserveBytes {
-		return nil, fmt.Errorf("make segment: %d bytes free: %w", u.FreeBytes, scstore.ErrNoSpace)
-	}
-	name := segmentName(id)
-	temp := name + disk.NewSuffix // NewSuffix marks it as incomplete: a file with a segment's name has its full length
-	f, err := p.fs.Create(temp)
-	if err != nil {
-		return nil, fmt.Errorf("make segment: %w", err)
-	}
-	g := newSegment(p.store, id, p.slots, f)
-	if err = f.Allocate(size); err == nil {
-		err = p.writeZeros(f, size)
-	}
-	if err == nil {
-		err = p.finish(g)
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("make segment %s: %w", name, err), p.unlink(f, temp))
-	}
-	if err := p.fs.Rename(temp, name); err != nil {
-		return nil, errors.Join(fmt.Errorf("make segment %s: %w", name, err), p.unlink(f, temp))
-	}
-	if err := p.fs.SyncDir(); err != nil {
-		return nil, fmt.Errorf("make segment %s: %w", name, err)
-	}
-	return g, nil
-}
-
-// writeZeros fills the file, for those who flush often. For others everything would be written twice.
-func (p *pool) writeZeros(f disk.File, size int64) error {
-	zeros := make([]byte, min(size, 1<<20))
-	for off := int64(0); off < size && p.wantsZeros(); off += int64(len(zeros)) {
-		if _, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// wantsZeros reports whether zeros in the next spare will save time.
-func (p *pool) wantsZeros() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return !p.hurry && (p.often || len(p.spares) < zeroedSpares)
-}
-
-// recycle gives a dead segment's file a new id. The old content stays, but no old header
-// verifies under the new id.
-func (p *pool) recycle(f disk.File, name string, id uint64) (*segment, error) {
-	g := newSegment(p.store, id, p.slots, f)
-	if err := p.fs.Rename(name, g.name); err != nil {
-		return nil, fmt.Errorf("recycle segment %s: %w", name, err)
-	}
-	if err := p.finish(g); err != nil {
-		return g, err
-	}
-	if err := p.fs.SyncDir(); err != nil {
-		return g, fmt.Errorf("recycle segment %s: %w", name, err)
-	}
-	return g, nil
-}
-
-// finish writes the header of a new segment and makes the file durable.
-func (p *pool) finish(g *segment) error {
-	h := segmentHeader{slots: p.slots, store: p.store, id: g.id, incarnation: p.incarnation}
-	if _, err := g.file.WriteAt(h.appendTo(nil), 0); err != nil {
-		return fmt.Errorf("make segment %s: %w", g.name, err)
-	}
-	if err := g.file.Datasync(); err != nil {
-		return fmt.Errorf("make segment %s: %w", g.name, err)
-	}
-	return nil
-}
-
-func (p *pool) unlink(f disk.File, name string) error {
-	if err := errors.Join(f.Close(), p.fs.Remove(name)); err != nil {
-		return fmt.Errorf("remove segment %s: %w", name, err)
-	}
-	return nil
 }
 
 // close closes the files of spare and free segments.

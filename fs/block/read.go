@@ -69,6 +69,7 @@ func (t *Table) readRun(view uint32, first uint64, p []byte, gaps []scstore.Piec
 	for range MaxMoves {
 		gaps = gaps[:have]
 		ok, err := t.store.resolve(t, view, first, locs, gens, now)
+		waiting := false // for the device, which was told about all blocks that follow
 		for i := 0; err == nil && ok && i < len(locs); {
 			n := sameRun(locs[i:])
 			part := p[i*scstore.BlockSize : (i+n)*scstore.BlockSize]
@@ -82,7 +83,12 @@ func (t *Table) readRun(view uint32, first uint64, p []byte, gaps []scstore.Piec
 			case locs[i].isRemote():
 				gaps = append(gaps, scstore.Piece{Extent: extent, State: scstore.PieceRemote})
 			default:
-				ok, err = t.store.readData(t, extent, locs[i], part, now)
+				try := now || !waiting && i+n < len(locs)
+				if ok, err = t.store.readData(t.ID, uint64(extent.First), locs[i], part, try); err == nil && !ok && !now {
+					t.store.prefetchAll(locs[i:])
+					ok, waiting = true, true
+					continue
+				}
 			}
 			i += n
 		}
@@ -158,10 +164,11 @@ func (s *Store) resolve(t *Table, asked uint32, first uint64, locs []loc, gens [
 			})
 		}
 	}
-	runs := s.runs
+	l := s.layout
 	s.mapMu.RUnlock()
 
-	for _, r := range runs {
+	within := blocksOf(table, first, end)
+	for r := range l.over(&within) {
 		if missing == 0 && view == headGen {
 			break
 		}
@@ -192,13 +199,15 @@ func viewOf(view uint32, dead genRanges) uint32 {
 	return view
 }
 
-// readData reads and verifies the run of blocks stored at at: steps R3 and R4.
-func (s *Store) readData(t *Table, e scstore.Extent, at loc, p []byte, now bool) (ok bool, err error) {
+// readData reads and verifies the run of blocks stored at at: steps R3 and R4. The volume and its
+// first block are for a report of damage.
+func (s *Store) readData(volume func() scstore.VolumeID, first uint64, at loc, p []byte, now bool) (ok bool, err error) {
+	count := len(p) / scstore.BlockSize
 	g := s.segment(at.segment())
 	if g == nil {
 		return false, errMoved
 	}
-	if at.slot()+int(e.Count) > int(g.visible.Load()) {
+	if at.slot()+count > int(g.visible.Load()) {
 		if err := s.Publish(); err != nil {
 			return false, err
 		}
@@ -210,7 +219,7 @@ func (s *Store) readData(t *Table, e scstore.Extent, at loc, p []byte, now bool)
 	} else if err := readFull(g.file, p, int64(at.slot())*scstore.BlockSize); err != nil {
 		return false, s.movedOr(g, fmt.Errorf("read segment %x: %w", g.id, err))
 	}
-	for i := range int(e.Count) {
+	for i := range count {
 		slot := at.slot() + i
 		sums, ok, err := g.sumPage(s.cache, slot, now)
 		if err != nil || !ok {
@@ -218,7 +227,7 @@ func (s *Store) readData(t *Table, e scstore.Extent, at loc, p []byte, now bool)
 		}
 		block := p[i*scstore.BlockSize : (i+1)*scstore.BlockSize]
 		if got := g.seed.sum(block, slot); got != sums.sum(slot) {
-			if err := s.verifyAgain(t, g, slot, uint64(e.First)+uint64(i), got); err != nil {
+			if err := s.verifyAgain(volume(), g, slot, first+uint64(i), got); err != nil {
 				return false, err
 			}
 		}
@@ -239,16 +248,16 @@ func (s *Store) movedOr(g *segment, err error) error {
 
 // verifyAgain compares got, the checksum of the data, with the one in the group's header
 // after the table's did not match: the data may be intact and the table damaged.
-func (s *Store) verifyAgain(t *Table, g *segment, slot int, block uint64, got uint32) error {
+func (s *Store) verifyAgain(volume scstore.VolumeID, g *segment, slot int, block uint64, got uint32) error {
 	want, err := g.headerSum(s.id, slot)
 	switch {
 	case g.gone.Load():
 		return errMoved
 	case err == nil && got == want:
-		s.report(Damage{Kind: DamageTable, Segment: g.id, Slot: slot, Volume: t.id, Block: block, Healed: true})
+		s.report(Damage{Kind: DamageTable, Segment: g.id, Slot: slot, Volume: volume, Block: block, Healed: true})
 		return nil
 	}
-	damaged := &DamagedError{Damage{Kind: DamageData, Segment: g.id, Slot: slot, Volume: t.id, Block: block}}
+	damaged := &DamagedError{Damage{Kind: DamageData, Segment: g.id, Slot: slot, Volume: volume, Block: block}}
 	d := damaged.Damage
 	d.Err = damaged
 	s.report(d)

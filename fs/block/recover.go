@@ -296,7 +296,7 @@ func (r *recovery) readRoot(copies map[uint32][]loc) (*root, error) {
 // load initializes the store's state from the checkpoint.
 func (r *recovery) load() error {
 	s, root := r.store, r.root
-	s.checkpoint, s.runs = root.checkpoint, root.runs
+	s.checkpoint = root.checkpoint
 	s.nextTable, s.nextRun = root.nextTable, root.nextRun
 	s.pool.nextID = max(s.pool.nextID, root.nextSegment)
 	for _, t := range root.tables {
@@ -329,8 +329,10 @@ func (r *recovery) load() error {
 				return fmt.Errorf("recover: run %d names segment %x: %w", n.id, x.at.segment(), scstore.ErrCorrupt)
 			}
 		}
+		r.note(s.findAddresses(n))
 	}
-	return nil
+	s.layout = arrange(root.runs)
+	return r.fault
 }
 
 // take adds a found segment to the store, closed to appends.

@@ -26,6 +26,9 @@ import (
 // maxZeroFill is how many blocks of zeros are written at a time: 1 MiB.
 const maxZeroFill = 256
 
+// errSuperseded: a block was overwritten between its lookup and the append of its content.
+var errSuperseded = errors.New("overwritten meanwhile")
+
 // MarkRemote records that the extents' content is at another host, with one record for each
 // extent. It then marks that state with the tag, unless the tag is zero.
 //

@@ -85,6 +85,7 @@ type rootTable struct {
 	remote      int64
 	marks       []mark
 	dead        genRanges
+	pins        []uint32 // of a capture; not stored
 }
 
 // more reports whether the table has remote blocks, marks or dead generations.

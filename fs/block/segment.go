@@ -18,7 +18,7 @@ const (
 	sumsPerPage = scstore.BlockSize / 4
 )
 
-// segment is one file of the log or map stream. Its id is never reused: a recycled file
+// segment is one file of the log, the cold stream or the map stream. Its id is never reused: a recycled file
 // becomes a new segment.
 type segment struct {
 	id        uint64
@@ -40,6 +40,9 @@ type segment struct {
 	stream stream
 	// retired: the checksum table is written and no append follows.
 	retired atomic.Bool
+	// covered: it is a retired segment of the log or the cold stream, and the runs of the
+	// checkpoint in force have all its blocks. Only such a segment is counted and cleaned.
+	covered atomic.Bool
 	// gone is set before the file is recycled. Readers check it after a read and, if it is
 	// set, look the block up again.
 	gone atomic.Bool
@@ -98,6 +101,15 @@ func (g *segment) retire(cache *pageCache) error {
 	if g.retired.Load() {
 		return nil
 	}
+	if err := g.writeSums(); err != nil {
+		return err
+	}
+	g.release(cache)
+	return nil
+}
+
+// writeSums writes the checksum table of an active segment.
+func (g *segment) writeSums() error {
 	bufs := make([][]byte, len(g.sums))
 	for i := range g.sums {
 		bufs[i] = g.sums[i].Load().data[:]
@@ -105,12 +117,24 @@ func (g *segment) retire(cache *pageCache) error {
 	if err := g.file.WriteVec(bufs, int64(g.tableSlot)*scstore.BlockSize); err != nil {
 		return fmt.Errorf("write checksum table of segment %x: %w", g.id, err)
 	}
+	return nil
+}
+
+// release retires a segment whose checksum table is written.
+func (g *segment) release(cache *pageCache) {
 	g.retired.Store(true)
 	for i := range g.sums {
 		p := g.sums[i].Swap(nil)
 		cache.add(&g.sums[i], p)
 	}
-	return nil
+}
+
+// used returns how many slots were written.
+func (g *segment) used() int {
+	if g.retired.Load() {
+		return g.next
+	}
+	return int(g.visible.Load())
 }
 
 // sumPage returns the table page that covers slot, from memory or disk. If now is set and

@@ -71,10 +71,12 @@ type Options struct {
 	Rebuild bool
 
 	// For tests: index replaces badger in the crash model, plant adds a deliberate bug,
-	// pick chooses how many of the runs a checkpoint merges.
-	index rootIndex
-	plant planted
-	pick  func(runs int) int
+	// pick chooses how many of the runs a checkpoint merges with its changes, and
+	// runEntries divides small maps like large ones. It is tiny by default if pick is set.
+	index      rootIndex
+	plant      planted
+	pick       func(runs int) int
+	runEntries uint64
 }
 
 // rootIndex says which checkpoint is in force (index.go).
@@ -101,6 +103,9 @@ func (o Options) withDefaults() (Options, error) {
 	if o.SegmentSlots == 0 {
 		o.SegmentSlots = defaultSlots(u.TotalBytes)
 	}
+	if o.runEntries == 0 && o.pick != nil {
+		o.runEntries = 24
+	}
 	if o.ReserveBytes == 0 {
 		o.ReserveBytes = max(MinReserveBytes, min(u.TotalBytes/100, 4<<30))
 	}
@@ -111,11 +116,13 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// defaultSlots returns a segment size with which even a small file system has room for
-// many.
+// defaultSlots returns a segment size with which the file system has room for 1024, so that the
+// spares take little of it. Below 16 MiB 256 are enough: the file system may grow, and each
+// segment is an open file.
 func defaultSlots(totalBytes uint64) int {
+	fit := func(slots int) uint64 { return totalBytes / scstore.BlockSize / uint64(slots) }
 	slots := maxSlots
-	for slots > minSlots && uint64(slots)*scstore.BlockSize*256 > totalBytes {
+	for slots > minSlots && fit(slots) < 256 || slots > maxSlots/4 && fit(slots) < 1024 {
 		slots /= 2
 	}
 	return slots
@@ -151,7 +158,7 @@ func defaultSlots(totalBytes uint64) int {
 //	Checkpoint  in the background: write the memtable as a sorted run, then a root that
 //	            names the runs and the place where replay begins
 //	clean       in the background: copy the live blocks of mostly overwritten segments to
-//	            the end of the log, and recycle the files
+//	            segments of their own, and recycle the files
 //
 // Sync does not hold logMu during the fdatasync: otherwise each flush of one guest would
 // stop the writes of all. Calls that arrive during a sync share the next one (group
@@ -160,8 +167,8 @@ func defaultSlots(totalBytes uint64) int {
 // The costs: a header page of 4 KiB for each flush, the copies that the cleaner makes, and
 // a lookup in the map for each read. A write looks nothing up.
 //
-// All methods are safe for concurrent use. Lock order: noteMu, createMu, ckptMu, paceMu,
-// logMu, mapMu, then the leaf locks (pool, cache, syncMu, damageMu).
+// All methods are safe for concurrent use. Lock order: noteMu, createMu, gcMu, cleanMu,
+// censusMu, ckptMu, paceMu, logMu, mapMu, then the leaf locks (pool, cache, syncMu, damageMu).
 type Store struct {
 	id          scstore.StoreID
 	incarnation uint64
@@ -173,6 +180,7 @@ type Store struct {
 	cache       *pageCache
 	pool        *pool
 	metrics     *metrics
+	planner     planner
 
 	// logMu guards the log stream, the tables' generations, and the order of writes.
 	logMu     sync.Mutex
@@ -187,7 +195,7 @@ type Store struct {
 	mapMu    sync.RWMutex
 	mem      *memtable
 	frozen   *memtable // being written as a run
-	runs     []*run    // newest first; the slice is never changed in place
+	layout   *layout
 	tables   map[uint32]*Table
 	byID     map[scstore.VolumeID]*Table
 	segments map[uint64]*segment
@@ -203,14 +211,13 @@ type Store struct {
 	createMu sync.Mutex
 	deleted  int64 // bytes of deleted volumes since one of them requested a pass of the cleaner
 
-	// ckptMu guards the map stream. It is held for a whole checkpoint, and while the
-	// cleaner empties a segment.
+	// ckptMu guards the map stream and the cold stream. It is held for a whole checkpoint.
 	ckptMu     sync.Mutex
 	mapLog     *appender
+	cold       *appender // for the cleaner's copies
 	nextRun    uint32
-	checkpoint uint64     // number of the latest one
-	capture    *capture   // of a checkpoint not yet in force; also guarded by logMu
-	emptied    []*segment // emptied by the cleaner; the next checkpoint does not list them
+	checkpoint uint64   // number of the latest root
+	capture    *capture // of a checkpoint not yet in force; also guarded by logMu
 
 	syncMu    sync.Mutex
 	syncCond  sync.Cond
@@ -230,8 +237,13 @@ type Store struct {
 	damage   []Damage
 	recovery RecoveryReport
 
-	cleanMu   sync.Mutex // held for a whole pass of the cleaner; before ckptMu
-	passes    passes     // of the cleaner
+	gcMu     sync.Mutex // held for a whole GC
+	cleanMu  sync.Mutex // held for a whole pass of the cleaner
+	passes   passes     // of the cleaner
+	cleaning cleaningPace
+	censusMu sync.Mutex // held for a whole census
+	census   census
+
 	group     *errgroup.Group
 	cancel    context.CancelCauseFunc
 	closeOnce sync.Once
@@ -261,7 +273,7 @@ func (s *Store) noteDead(at loc, count uint64) {
 // appendLog appends one record of table t with its data and applies it to the map: steps W2
 // and W3. t is nil for a record that creates a table. If the record does not fit a segment,
 // it is appended in pieces. At least reserve spare segments are left. The record gets the
-// table's current generation, unless it only moves blocks.
+// table's current generation.
 func (s *Store) appendLog(t *Table, r record, data []byte, reserve int) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
@@ -322,6 +334,11 @@ func (s *Store) appendLocked(r record, data []byte, reserve int, allow func(*rec
 // apply changes the map and the tables according to the record. Replay runs the same code
 // in the same order. logMu and mapMu are held.
 func (s *Store) apply(r *record, at loc) {
+	if r.kind == recordData {
+		s.census.note(r.count)
+	} else { // a discard of a large range may hit few blocks
+		s.census.note(min(r.count, censusRemovalBlocks))
+	}
 	switch r.kind {
 	case recordData:
 		s.mem.put(entry{r.table, r.gen, r.first, r.count, at}, s.noteDead)
@@ -366,6 +383,9 @@ func (s *Store) newLogSegment(reserve int) error {
 	case err != nil:
 		return err
 	}
+	if s.spaceIsShort() {
+		s.requestSpace()
+	}
 	s.adopt(g, streamLog)
 	if err := s.log.use(g); err != nil {
 		return s.poisonLocked(err)
@@ -379,28 +399,6 @@ func (s *Store) adopt(g *segment, kind stream) {
 	s.mapMu.Lock()
 	s.segments[g.id] = g
 	s.mapMu.Unlock()
-}
-
-// appendMap appends to the map stream. ckptMu is held.
-func (s *Store) appendMap(r record, data []byte) (int, loc, error) {
-	for {
-		n, at, err := s.mapLog.append(r, data)
-		if !errors.Is(err, errNeedSegment) {
-			return n, at, err
-		}
-		g, err := s.pool.take(reserveNone)
-		switch {
-		case errors.Is(err, errNeedSegment):
-			s.pool.wait(reserveNone)
-			continue
-		case err != nil:
-			return 0, 0, err
-		}
-		s.adopt(g, streamMap)
-		if err := s.mapLog.use(g); err != nil {
-			return 0, 0, err
-		}
-	}
 }
 
 // Publish writes everything appended so far to the page cache, so that it survives the

@@ -402,12 +402,16 @@ func (s *Store) delete(id scstore.VolumeID) error {
 	if based > 0 {
 		return fmt.Errorf("delete volume %s: %d volumes are based on it: %w", id, based, scstore.ErrBusy)
 	}
-	s.deleted += t.storedBytes(s.segmentBytes())
+	stored := t.storedBytes(max(s.segmentBytes(), min(s.census.entries.Load()/minCensusCost, censusRemovalBlocks)*scstore.BlockSize))
 	if err := s.appendLog(t, record{kind: recordDelete, table: t.no}, nil, reserveCleaner); err != nil {
 		return err
 	}
-	// A pass looks at every volume, so many small ones share it.
-	if s.deleted >= s.segmentBytes() || s.pool.short() {
+	s.census.note(uint64(stored / scstore.BlockSize))
+	if stored >= censusRemovalBlocks*scstore.BlockSize {
+		s.census.wanted.Store(true)
+	}
+	// A census looks at every volume, so many small ones share it.
+	if s.deleted += stored; s.deleted >= s.segmentBytes() || s.spaceIsShort() {
 		s.deleted = 0
 		s.requestSpace()
 	}

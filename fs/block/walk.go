@@ -101,9 +101,10 @@ func (s *Store) boundary(t *Table, first, end uint64) (uint64, error) {
 			})
 		}
 	}
-	runs := s.runs
+	l := s.layout
 	s.mapMu.RUnlock()
-	for _, r := range runs {
+	within := blocksOf(t.no, first, end)
+	for r := range l.over(&within) {
 		if end-first <= resolveBlocks {
 			break
 		}
@@ -115,6 +116,7 @@ func (s *Store) boundary(t *Table, first, end uint64) (uint64, error) {
 		}); err != nil {
 			return 0, err
 		}
+		within.to.block = end
 	}
 	return end, nil
 }

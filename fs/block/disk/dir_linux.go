@@ -26,8 +26,9 @@ type Dir struct {
 }
 
 var (
-	_ FS   = (*Dir)(nil)
-	_ File = (*dirFile)(nil)
+	_ FS         = (*Dir)(nil)
+	_ File       = (*dirFile)(nil)
+	_ Prefetcher = (*dirFile)(nil)
 )
 
 // OpenDir returns the folder at path, which must exist.

@@ -49,6 +49,12 @@ type Usage struct {
 	FreeBytes  uint64 // available to an unprivileged writer
 }
 
+// Prefetcher is a File that takes hints about coming reads.
+type Prefetcher interface {
+	// Prefetch starts reading the range into memory, and does not wait for it.
+	Prefetch(off, length int64)
+}
+
 // File is one open file. ReadAt and WriteAt may run concurrently; Datasync covers
 // every WriteAt that returned before it was called.
 type File interface {

@@ -228,6 +228,11 @@ func (f *dirFile) WriteBack(off, length int64) error {
 	}
 }
 
+// Prefetch starts readahead with fadvise. A failure only makes the later read slower.
+func (f *dirFile) Prefetch(off, length int64) {
+	_ = f.call("prefetch", func(fd int) error { return unix.Fadvise(fd, off, length, unix.FADV_WILLNEED) })
+}
+
 // Size returns the file's length.
 func (f *dirFile) Size() (int64, error) {
 	var st unix.Stat_t

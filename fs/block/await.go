@@ -1,0 +1,66 @@
+package block
+
+import (
+	"fmt"
+	"sync"
+
+	"scstore"
+)
+
+// passes counts the cleaner's passes, for writers that wait for space.
+type passes struct {
+	mu           sync.Mutex
+	cond         sync.Cond
+	begun, ended uint64
+	gained       int  // grows if a pass reduces the log, or finds room for guests
+	closed       bool // no further pass will begin
+}
+
+// awaitSpace requests cleaning. It returns once a caller that has to leave reserve spares
+// can take one, or with ErrNoSpace once a whole pass has freed nothing. Segments that
+// checkpoints take and return do not count as space: only a spare that is ready does. A
+// record that frees space then gets a segment from the map's claim, or from what is kept free on
+// the file system.
+//
+// Precondition: logMu is held; awaitSpace unlocks it while it waits.
+func (s *Store) awaitSpace(reserve int) error {
+	s.logMu.Unlock()
+	defer s.logMu.Lock()
+	for more := true; more; {
+		more = s.awaitPass(reserve)
+		if s.pool.settle(reserve) {
+			return nil
+		}
+	}
+	err := fmt.Errorf("append: %w", scstore.ErrNoSpace)
+	switch {
+	case reserve >= reserveDiscards:
+		return err
+	case s.pool.waiveClaim(), s.pool.borrow():
+		return nil
+	}
+	return s.pool.lack(err, reserveDiscards)
+}
+
+// awaitPass returns after a pass that began after the call, or once a caller that has to
+// leave reserve spares can take one. more reports whether another attempt may succeed: the
+// pass freed space, though others may have used it all, or is not over.
+func (s *Store) awaitPass(reserve int) (more bool) {
+	c := &s.passes
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.requestSpace()
+	next, gained := c.begun+1, c.gained
+	for c.ended < next && !c.closed && !s.pool.canTake(reserve) {
+		c.cond.Wait()
+	}
+	return c.gained > gained || c.ended < next && !c.closed
+}
+
+// note changes the counters and wakes the waiters.
+func (c *passes) note(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change()
+	c.cond.Broadcast()
+}

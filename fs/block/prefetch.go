@@ -1,0 +1,41 @@
+package block
+
+import (
+	"scstore"
+	"scstore/fs/block/disk"
+)
+
+// prefetchSlots is how much one hint asks for. Linux reads no more than its limit for readahead.
+const prefetchSlots = 64
+
+// prefetch has the device begin to read slots that will be needed in a moment. Hints for
+// scattered blocks let it read them in parallel, although they are then read one after the other.
+func prefetch(g *segment, slot, count int) {
+	p, ok := g.file.(disk.Prefetcher)
+	for ; ok && count > 0; slot, count = slot+prefetchSlots, count-prefetchSlots {
+		p.Prefetch(int64(slot)*scstore.BlockSize, int64(min(count, prefetchSlots))*scstore.BlockSize)
+	}
+}
+
+// prefetch prefetches a run of blocks and their checksums.
+func (s *Store) prefetch(at loc, count int) {
+	g := s.segment(at.segment())
+	if g == nil {
+		return
+	}
+	prefetch(g, at.slot(), count)
+	if page := at.slot() / sumsPerPage; g.sums[page].Load() == nil {
+		prefetch(g, g.tableSlot+page, 1)
+	}
+}
+
+// prefetchAll prefetches the stored blocks among locs.
+func (s *Store) prefetchAll(locs []loc) {
+	for len(locs) > 0 {
+		n := sameRun(locs)
+		if locs[0].stored() {
+			s.prefetch(locs[0], n)
+		}
+		locs = locs[n:]
+	}
+}
