@@ -22,18 +22,26 @@ import (
 const bareLoopName = "bench-bare-loop"
 
 func newBench(e *environ) *cobra.Command {
-	o := bench.Options{}
+	o, aged := bench.Options{}, agedFlags{}
 	kill, workingSet := false, ""
 	cmd := &cobra.Command{
-		Use:   "bench [--dir DIR] [--quick]",
+		Use:   "bench [--dir DIR] [--quick] [--aged]",
 		Short: "compare scstore with other servers on this machine",
 		Long: `Compare scstore with qemu-nbd, nbdkit and qemu-storage-daemon: the same loads on the
 same file system, in turns. Everything written to DIR is removed at the end.
+
+With --aged, measure them on a disk that is full, overwritten and shared, and compare
+each figure with its goal. The disk is an ext4 file system in a loop-mounted file in DIR,
+which needs root. Here --metric takes these names:
+  ` + strings.Join(bench.AgedMetricNames(), "\n  ") + `
 
 With --kill, kill a host (SIGKILL) under load repeatedly instead, and check that no
 acknowledged write is lost.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := aged.check(kill); err != nil {
+				return err
+			}
 			self, err := os.Executable()
 			if err != nil {
 				return fmt.Errorf("find this program: %w", err)
@@ -53,6 +61,9 @@ acknowledged write is lost.`,
 			if kill {
 				return e.benchKill(cmd.Context(), o)
 			}
+			if aged.on {
+				return e.benchAged(cmd.Context(), o, aged)
+			}
 			return e.bench(cmd.Context(), o)
 		},
 	}
@@ -60,11 +71,14 @@ acknowledged write is lost.`,
 	f.StringVar(&o.Dir, "dir", "", "an existing folder on the file system to measure (default: a temporary one)")
 	f.BoolVar(&o.Quick, "quick", false, "take only a few minutes; do not publish these figures")
 	f.BoolVar(&kill, "kill", false, "kill a host under load and check for lost writes")
+	f.BoolVar(&aged.on, "aged", false, "measure on a full, overwritten and shared disk")
+	f.StringVar(&aged.diskSize, "disk-size", "", "with --aged: size of the disk (default 16G, with --quick 2G)")
+	f.StringVar(&aged.plot, "plot", "", "with --aged: draw rate and latency over time into this SVG file")
 	f.IntVar(&o.Rounds, "rounds", 0, "how often each load runs, or how many kills (default: 5, or 10)")
 	f.StringSliceVar(&o.Peers, "peer", nil, "compare only with these: "+strings.Join(bench.KnownPeers(), ", "))
 	f.StringVar(&o.Other, "other", "", "compare also with this scstore program, such as an earlier release")
 	f.StringSliceVar(&o.Metrics, "metric", nil, "measure only these: "+strings.Join(bench.MetricNames(), ", "))
-	f.StringVar(&workingSet, "working-set", "", "size of the written data (default 8G, with --quick 1G)")
+	f.StringVar(&workingSet, "working-set", "", "size of the written data (default 8G, with --quick 1G, with --aged an eighth of the disk)")
 	durationFlag(f, &o.WriteTime, "write-time", "length of the random writes (default 1m, with --quick 5s)")
 	f.BoolVar(&o.NoFio, "no-fio", false, "leave out fio's own figures")
 	f.Uint64Var(&o.Seed, "seed", 0, "seed of the random choices")
@@ -73,13 +87,7 @@ acknowledged write is lost.`,
 
 // bench runs the measurements.
 func (e *environ) bench(ctx context.Context, o bench.Options) error {
-	o.Progress = func(p bench.Progress) {
-		left := ""
-		if p.Done > 0 {
-			left = fmt.Sprintf(", about %s left", p.Remain.Round(time.Second))
-		}
-		e.message("bench: %d of %d: %s%s", p.Done, p.Total, p.Step, left)
-	}
+	o.Progress = e.benchProgress
 	report, err := bench.Run(ctx, o)
 	switch {
 	case len(report.Rows) == 0: // nothing was measured before it
@@ -89,6 +97,62 @@ func (e *environ) bench(ctx context.Context, o bench.Options) error {
 		err = errors.Join(err, report.WriteText(e.stdout))
 	}
 	return err
+}
+
+func (e *environ) benchProgress(p bench.Progress) {
+	left := ""
+	if p.Remain > 0 {
+		left = fmt.Sprintf(", about %s left", p.Remain.Round(time.Second))
+	}
+	e.message("bench: %d of %d: %s%s", p.Done, p.Total, p.Step, left)
+}
+
+// agedFlags are the flags of bench --aged.
+type agedFlags struct {
+	on             bool
+	diskSize, plot string
+}
+
+func (a agedFlags) check(kill bool) error {
+	switch {
+	case a.on && kill:
+		return scstore.Hint(fmt.Errorf("--aged and --kill exclude each other: %w", errUsage), "run one after the other")
+	case !a.on && (a.diskSize != "" || a.plot != ""):
+		return scstore.Hint(fmt.Errorf("--disk-size and --plot belong to --aged: %w", errUsage), "add --aged")
+	}
+	return nil
+}
+
+// benchAged runs the measurements on an aged disk.
+func (e *environ) benchAged(ctx context.Context, common bench.Options, a agedFlags) (err error) {
+	o := bench.AgedOptions{Options: common}
+	o.Progress = e.benchProgress
+	if a.diskSize != "" {
+		if o.DiskBytes, err = e.size("--disk-size", a.diskSize, 1<<20); err != nil {
+			return err
+		}
+	}
+	if err := o.Validate(); err != nil {
+		return err
+	}
+	var plot *os.File
+	if a.plot != "" { // before the run, so that a wrong path does not cost an hour
+		if plot, err = os.Create(a.plot); err != nil {
+			return fmt.Errorf("--plot: %w", err)
+		}
+		defer func() { err = errors.Join(err, plot.Close()) }()
+	}
+	report, err := bench.Aged(ctx, o)
+	if plot != nil {
+		err = errors.Join(err, report.WritePlot(plot))
+	}
+	switch {
+	case len(report.Rows) == 0: // nothing was measured before it
+		return err
+	case e.json:
+		return errors.Join(err, e.print(report, nil))
+	}
+	return errors.Join(err, report.WriteText(e.stdout))
 }
 
 // benchKill runs the kills.

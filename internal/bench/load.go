@@ -53,6 +53,10 @@ type LoadOptions struct {
 	Journal *Journal
 
 	flushed func() // called for each answered FLUSH of a verified load; may be nil
+	// pick chooses the place of each request among the blocks of the working set; may be nil.
+	pick func(rng *rand.Rand, blocks int64) int64
+	// answered is called after each successful request of a load with one connection; may be nil.
+	answered func(r *request, took time.Duration)
 }
 
 func (o LoadOptions) withDefaults() LoadOptions {
@@ -367,9 +371,12 @@ func (w *worker) place(r *request) {
 // place returns the offset of the next request.
 func (l *load) place(rng *rand.Rand) int64 {
 	block := int64(0)
-	if l.o.Sequential {
+	switch {
+	case l.o.pick != nil:
+		block = l.o.pick(rng, l.blocks)
+	case l.o.Sequential:
 		block = (l.cursor.Add(1) - 1) % l.blocks
-	} else {
+	default:
 		block = rng.Int64N(l.blocks)
 	}
 	return l.o.OffsetBytes + block*int64(l.o.BlockBytes)
@@ -378,6 +385,9 @@ func (l *load) place(rng *rand.Rand) int64 {
 // done records an answered request.
 func (w *worker) done(r *request, took time.Duration) error {
 	w.stats.record(r, took)
+	if w.l.o.answered != nil {
+		w.l.o.answered(r, took)
+	}
 	j := w.l.o.Journal
 	if j == nil {
 		return nil

@@ -60,6 +60,18 @@ func (t *tailBuffer) String() string {
 
 // startProcess starts argv and waits until ready returns nil.
 func startProcess(ctx context.Context, argv []string, ready func(context.Context) error) (*process, error) {
+	p, err := spawn(argv)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.await(ctx, ready); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// spawn starts argv.
+func spawn(argv []string) (*process, error) {
 	p := &process{cmd: exec.Command(argv[0], argv[1:]...), exited: make(chan struct{})}
 	p.cmd.Stderr = &p.said
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGKILL}
@@ -70,18 +82,24 @@ func startProcess(ctx context.Context, argv []string, ready func(context.Context
 		p.err = p.cmd.Wait()
 		close(p.exited)
 	}()
+	return p, nil
+}
+
+// await waits until ready returns nil. After an error the process has ended.
+func (p *process) await(ctx context.Context, ready func(context.Context) error) error {
+	name := p.cmd.Args[0]
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
 		err := ready(ctx)
 		if err == nil {
-			return p, nil
+			return nil
 		}
 		select {
 		case <-p.exited:
-			return nil, fmt.Errorf("start %s: ended with %w: %s", argv[0], cmpErr(p.err), p.said.String())
+			return fmt.Errorf("start %s: ended with %w: %s", name, cmpErr(p.err), p.said.String())
 		case <-ctx.Done():
-			return nil, errors.Join(fmt.Errorf("start %s: does not answer: %w: %s", argv[0], err, p.said.String()), p.kill())
+			return errors.Join(fmt.Errorf("start %s: does not answer: %w: %s", name, err, p.said.String()), p.kill())
 		case <-time.After(pollInterval):
 		}
 	}
@@ -141,6 +159,31 @@ func (p *process) usage() use {
 		cpuSeconds: float64(number(11)+number(12)) / clockTicks,
 		rssBytes:   number(21) * int64(os.Getpagesize()),
 	}
+}
+
+// watchMemory samples the process's anonymous memory until the returned function is called,
+// which returns the peak in bytes. The kernel's own peak includes mapped files, which cost nothing.
+func (p *process) watchMemory() (peak func() int64) {
+	stop, result := make(chan struct{}), make(chan int64)
+	go func() {
+		tick := time.NewTicker(pollInterval)
+		defer tick.Stop()
+		for most := int64(0); ; {
+			kib, _, _ := strings.Cut(field(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid), "RssAnon"), " ")
+			n, _ := strconv.ParseInt(kib, 10, 64) // 0 if the process has ended
+			most = max(most, n<<10)
+			select {
+			case <-tick.C:
+			case <-stop:
+				result <- most
+				return
+			}
+		}
+	}()
+	return sync.OnceValue(func() int64 {
+		close(stop)
+		return <-result
+	})
 }
 
 // output runs a command and returns its trimmed output.

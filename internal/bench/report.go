@@ -69,13 +69,16 @@ type Sample struct {
 	ServerRSSBytes   int64       `json:"server_rss_bytes,omitempty"`
 	DeviceFlushes    int64       `json:"device_flushes,omitempty"` // of the whole device
 	Load             *LoadResult `json:"load,omitempty"`
+
+	neighbour neighbour // of a metric that is measured beside a stream
 }
 
 // Figure is one performance goal: the ratio of scstore's median to another target's,
 // measured with one tool. Goals apply to our load. Ratios with fio are only for comparison,
 // because fio needs more CPU time itself, which moves them towards 1.
 type Figure struct {
-	ID      string  `json:"id"` // P1 to P4, or "kept" beside another build
+	ID      string  `json:"id"`   // P1 to P4, "flush", "small", or "kept" beside another build
+	Goal    string  `json:"goal"` // in words
 	Metric  string  `json:"metric"`
 	Tool    string  `json:"tool"`
 	Against string  `json:"against"`
@@ -141,20 +144,23 @@ func median(values []float64) float64 {
 // figures compares scstore with the best peer, reads also with the bare loop, and all with another build.
 func (r *Report) figures() {
 	for _, f := range []Figure{
-		{ID: "P1", Metric: "randwrite-4k-qd32", Must: 1.5},
-		{ID: "P2", Metric: "randwrite-4k-qd32-flush32", Must: 2},
-		{ID: "P3", Metric: "randread-4k-qd32", Must: 1.1},
-		{ID: "P3", Metric: "randread-4k-qd32", Must: 0.8, Against: BareName},
-		{ID: "P3", Metric: "randread-4k-qd1", Must: 0.9},
-		{ID: "P4", Metric: "seqread-1m-qd8", Must: 1},
-		{ID: "P4", Metric: "seqwrite-1m-qd8", Must: 1},
+		{ID: "P1", Goal: "random writes", Metric: "randwrite-4k-qd32", Must: 1.5},
+		{ID: "P2", Goal: "random writes with flushes", Metric: "randwrite-4k-qd32-flush32", Must: 2},
+		{ID: "P3", Goal: "random reads", Metric: "randread-4k-qd32", Must: 1.1},
+		{ID: "P3", Goal: "random reads, near the limit", Metric: "randread-4k-qd32", Must: 0.8, Against: BareName},
+		{ID: "P3", Goal: "one read at a time", Metric: "randread-4k-qd1", Must: 0.9},
+		{ID: "P4", Goal: "sequential reads", Metric: "seqread-1m-qd8", Must: 1},
+		{ID: "P4", Goal: "sequential writes", Metric: "seqwrite-1m-qd8", Must: 1},
+		{ID: "flush", Goal: "4k write and flush, one at a time", Metric: "randwrite-4k-qd1-flush1", Must: 1},
+		{ID: "flush", Goal: "8k write and flush, one at a time", Metric: "randwrite-8k-qd1-flush1", Must: 1},
+		{ID: "small", Goal: "512-byte writes", Metric: "randwrite-512-qd32", Must: 1},
 	} {
 		for _, f.Tool = range []string{ToolLoad, ToolFio} {
 			r.figure(f)
 		}
 	}
 	for _, metric := range MetricNames() {
-		r.figure(Figure{ID: "kept", Metric: metric, Tool: ToolLoad, Against: OtherName, Must: 0.95})
+		r.figure(Figure{ID: "kept", Goal: "as fast as the other build", Metric: metric, Tool: ToolLoad, Against: OtherName, Must: 0.95})
 	}
 }
 
@@ -213,9 +219,7 @@ func (r Report) WriteText(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	m := r.Machine
 	line := func(format string, args ...any) { fmt.Fprintf(tw, format+"\n", args...) }
-	line("machine\t%s, %d CPUs, %.1f GiB, load %s", m.CPU, m.CPUs, float64(m.MemoryBytes)/(1<<30), m.LoadAverage)
-	line("kernel\t%s, %s", m.Kernel, m.Go)
-	line("disk\t%s on %s, write cache %q, %s", m.FileSystem, m.Device, m.WriteCache, rotation(m.Rotational))
+	m.writeText(tw)
 	line("setup\t%d rounds, writes %gs over %s, reads %gs over %s, started %s, took %s", r.Setup.Rounds,
 		r.Setup.WriteSeconds, gib(r.Setup.WorkingSetBytes), r.Setup.ReadSeconds, gib(r.Setup.ReadSetBytes),
 		r.Started.Format(time.RFC3339), (time.Duration(r.Seconds) * time.Second).String())
@@ -238,9 +242,9 @@ func (r Report) WriteText(w io.Writer) error {
 	}
 	if len(r.Figures) > 0 {
 		line("")
-		line("FIGURE\tMETRIC\tTOOL\tAGAINST\tRATIO\tMUST\t\tWITHIN A ROUND")
+		line("GOAL\tMETRIC\tTOOL\tAGAINST\tRATIO\tMUST\t\tWITHIN A ROUND")
 		for _, f := range r.Figures {
-			line("%s\t%s\t%s\t%s\t%.2f\t≥ %.2f\t%s\t%.2f to %.2f", f.ID, f.Metric, f.Tool, f.Against, f.Ratio, f.Must, verdict(f.OK), f.Low, f.High)
+			line("%s\t%s\t%s\t%s\t%.2f\t≥ %.2f\t%s\t%.2f to %.2f", f.Goal, f.Metric, f.Tool, f.Against, f.Ratio, f.Must, verdict(f.OK), f.Low, f.High)
 		}
 	}
 	line("")
@@ -249,6 +253,13 @@ func (r Report) WriteText(w io.Writer) error {
 	}
 	line("%s", strings.Join(r.Notes, "\n"))
 	return tw.Flush()
+}
+
+// writeText writes the lines of a report that describe the machine.
+func (m Machine) writeText(w io.Writer) {
+	fmt.Fprintf(w, "machine\t%s, %d CPUs, %.1f GiB, load %s\n", m.CPU, m.CPUs, float64(m.MemoryBytes)/(1<<30), m.LoadAverage)
+	fmt.Fprintf(w, "kernel\t%s, %s\n", m.Kernel, m.Go)
+	fmt.Fprintf(w, "disk\t%s on %s, write cache %q, %s\n", m.FileSystem, m.Device, m.WriteCache, rotation(m.Rotational))
 }
 
 // sorted returns the rows by metric in the order of MetricNames, ours first.
@@ -293,4 +304,4 @@ func rotation(rotational bool) string {
 	return "not rotational"
 }
 
-func gib(bytes int64) string { return fmt.Sprintf("%.2g GiB", float64(bytes)/(1<<30)) }
+func gib(bytes int64) string { return fmt.Sprintf("%.3g GiB", float64(bytes)/(1<<30)) }

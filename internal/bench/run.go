@@ -136,6 +136,8 @@ type metric struct {
 	short bool // cachedTime long
 	long  bool // WriteTime long, not setTime
 	noFio bool
+	// beside measures the load alone and beside a stream of writes to another export.
+	beside bool
 }
 
 // metrics returns the metrics in the order of a round: reads of data that was not
@@ -150,6 +152,8 @@ func metrics() []metric {
 		{name: "randwrite-4k-qd32-3s", unit: "ops/s", load: LoadOptions{QueueDepth: 32}, short: true, noFio: true},
 		{name: "randwrite-4k-qd32-flush32", unit: "ops/s", load: LoadOptions{QueueDepth: 32, FlushEvery: 32}, noFio: true},
 		{name: "randwrite-4k-qd1-flush1", unit: "ops/s", load: LoadOptions{QueueDepth: 1, FlushEvery: 1, FlushBarrier: true}, short: true, noFio: true},
+		{name: "randwrite-8k-qd1-flush1", unit: "ops/s", load: LoadOptions{QueueDepth: 1, BlockBytes: 8192, FlushEvery: 1, FlushBarrier: true}, short: true, noFio: true},
+		{name: "randwrite-512-qd32", unit: "ops/s", load: LoadOptions{QueueDepth: 32, BlockBytes: 512}, short: true, noFio: true},
 		{name: "seqwrite-1m-qd8", unit: "MB/s", load: LoadOptions{QueueDepth: 8, BlockBytes: mib, Sequential: true}, once: true},
 		{name: "seqread-1m-qd8-aged", unit: "MB/s", load: LoadOptions{ReadPercent: 100, QueueDepth: 8, BlockBytes: mib, Sequential: true}, aged: true, noFio: true},
 	}
@@ -203,6 +207,7 @@ type run struct {
 	o       Options
 	metrics []metric
 	targets []*target
+	streams map[*target]string // the URL of each target's second export, if a metric needs one
 	report  *Report
 	start   time.Time
 	done    int
@@ -294,6 +299,11 @@ func (r *run) measure(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	stopStreams, err := r.startStreams(ctx, dir, runDir)
+	defer func() { err = errors.Join(err, stopStreams()) }()
+	if err != nil {
+		return err
+	}
 	for round := range r.o.Rounds {
 		if err := r.round(ctx, round); err != nil {
 			return err
@@ -365,6 +375,9 @@ func (r *run) round(ctx context.Context, round int) error {
 // one measures one metric of one target, with our load and with fio.
 func (r *run) one(ctx context.Context, m metric, t *target, round int) error {
 	o := m.options(r.o, t, round)
+	if m.beside {
+		return r.besideStream(ctx, m, t, o, round)
+	}
 	if o.ReadPercent == 100 {
 		if err := warm(ctx, o); err != nil {
 			return err

@@ -99,9 +99,29 @@ type Target struct {
 // target is a running server.
 type target struct {
 	Target
-	url  string
-	proc *process // nil for a bare loop in this process
-	stop func() error
+	url    string
+	socket string   // of a peer's export, or of a store's API
+	proc   *process // nil for a bare loop in this process
+	stop   func() error
+}
+
+// isBuild reports whether the target is a build of scstore.
+func (t Target) isBuild() bool { return t.Kind == KindStore || t.Kind == KindOther }
+
+// client runs a command of a build of scstore at its host.
+func (t *target) client(ctx context.Context, args ...string) (string, error) {
+	return output(ctx, append([]string{t.Command[0], "--host", "unix:" + t.socket}, args...)...)
+}
+
+// volume returns the URL of a build's volume, which it creates if necessary.
+func (t *target) volume(ctx context.Context, name string, sizeBytes int64) (string, error) {
+	if url, err := t.client(ctx, "nbd", "url", name); err == nil {
+		return url, nil
+	}
+	if _, err := t.client(ctx, "volume", "create", name, "--size", strconv.FormatInt(sizeBytes, 10)); err != nil {
+		return "", err
+	}
+	return t.client(ctx, "nbd", "url", name)
 }
 
 // usage returns the resources that the server has used so far.
@@ -146,7 +166,7 @@ func startPeer(ctx context.Context, name, dir, runDir string, sizeBytes int64) (
 		if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return nil, fmt.Errorf("remove an old socket: %w", err)
 		}
-		t := &target{Target: Target{Name: name, Kind: KindPeer, Command: p.argv(file, socket)}, url: unixURL(socket)}
+		t := &target{Target: Target{Name: name, Kind: KindPeer, Command: p.argv(file, socket)}, url: unixURL(socket), socket: socket}
 		if t.Version, err = firstLine(ctx, p.program, "--version"); err != nil {
 			return nil, scstore.Hint(err, "install %s, or leave it out", p.program)
 		}
@@ -172,34 +192,24 @@ func startStore(ctx context.Context, binary, dir, runDir string, sizeBytes int64
 
 // startBuild is startStore for any build of scstore. The target's name is that of its folder.
 func startBuild(ctx context.Context, as Target, binary, dir, runDir string, sizeBytes int64) (*target, error) {
-	apiAddr := "unix:" + filepath.Join(runDir, as.Name+"-api.sock")
-	client := func(ctx context.Context, args ...string) (string, error) {
-		return output(ctx, append([]string{binary, "--host", apiAddr}, args...)...)
-	}
-	t := &target{Target: as}
+	t := &target{Target: as, socket: filepath.Join(runDir, as.Name+"-api.sock")}
 	t.Command = []string{
 		binary, "serve", "--dir", filepath.Join(dir, as.Name),
-		"--api", apiAddr, "--nbd", "unix:" + filepath.Join(runDir, as.Name+".sock"),
+		"--api", "unix:" + t.socket, "--nbd", "unix:" + filepath.Join(runDir, as.Name+".sock"),
 	}
 	var err error
 	if t.Version, err = firstLine(ctx, binary, "version"); err != nil {
 		return nil, err
 	}
 	t.proc, err = startProcess(ctx, t.Command, func(ctx context.Context) error {
-		_, err := client(ctx, "volume", "ls")
+		_, err := t.client(ctx, "volume", "ls")
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	t.stop = t.proc.stop
-	t.url, err = client(ctx, "nbd", "url", exportName)
-	if err != nil {
-		if _, err = client(ctx, "volume", "create", exportName, "--size", strconv.FormatInt(sizeBytes, 10)); err == nil {
-			t.url, err = client(ctx, "nbd", "url", exportName)
-		}
-	}
-	if err != nil {
+	if t.url, err = t.volume(ctx, exportName, sizeBytes); err != nil {
 		return nil, errors.Join(err, t.stop())
 	}
 	return t, nil
