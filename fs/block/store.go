@@ -225,6 +225,8 @@ type Store struct {
 	syncBegan time.Time     // start of the latest round
 	syncTook  time.Duration // duration of the latest completed round
 	synced    atomic.Uint64 // every record below this seq is durable
+	undurable atomic.Int64  // bytes appended and not yet durable
+	turns     turns
 
 	// paceMu is held by the one writer that is sleeping to slow down.
 	paceMu sync.Mutex
@@ -324,6 +326,7 @@ func (s *Store) appendLocked(r record, data []byte, reserve int, allow func(*rec
 		bytes := int64(n) * scstore.BlockSize
 		s.logBytes += bytes + recordSize
 		s.unsynced += bytes
+		s.undurable.Add(bytes)
 		if !r.kind.hasSlots() || uint64(n) == r.count {
 			return nil
 		}
@@ -482,6 +485,7 @@ func (s *Store) syncRound() error {
 	if s.log.seg != nil {
 		s.log.unsynced = []*segment{s.log.seg}
 	}
+	bytes := s.unsynced
 	s.unsynced = 0
 	s.logMu.Unlock()
 
@@ -493,6 +497,7 @@ func (s *Store) syncRound() error {
 		}
 	}
 	s.synced.Store(target)
+	s.undurable.Add(-bytes)
 	s.metrics.syncs.Inc()
 	s.pool.syncs.Add(1)
 	return nil

@@ -28,6 +28,7 @@ type Table struct {
 	quarantined atomic.Bool
 	remote      atomic.Int64 // upper bound of the map's remote blocks, in all generations
 	writes      atomic.Uint64
+	unflushed   atomic.Int64 // bytes written since its last Sync
 
 	// dead has the generations that rollbacks dropped and that may still be in the map.
 	// Guarded by Store.mapMu; changed under logMu too.
@@ -164,6 +165,9 @@ func (t *Table) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 		return err
 	}
 	t.writes.Add(1)
+	if t.unflushed.Add(int64(len(p))) > streamBytes {
+		t.store.turns.await()
+	}
 	return t.store.appendLog(t, record{kind: recordData, table: t.no, first: uint64(first), count: n}, p, reserveDiscards)
 }
 
@@ -201,6 +205,10 @@ func (t *Table) Publish() error { return t.store.Publish() }
 func (t *Table) Sync(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("sync volume %s: %w", t.id, err)
+	}
+	if own := t.unflushed.Swap(0); own > 0 && own <= commitBytes {
+		t.store.turns.beginCommit(t.store.undurable.Load() - own)
+		defer t.store.turns.endCommit()
 	}
 	return t.store.Sync()
 }
