@@ -26,6 +26,7 @@ type passes struct {
 func (s *Store) awaitSpace(reserve int) error {
 	s.logMu.Unlock()
 	defer s.logMu.Lock()
+	s.pool.retry()
 	for more := true; more; {
 		more = s.awaitPass(reserve)
 		if s.pool.settle(reserve) {

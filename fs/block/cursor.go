@@ -120,7 +120,7 @@ func (c *runCursor) next() error {
 }
 
 // maxWindowPages is how many pages a cursor reads at a time.
-const maxWindowPages = 32
+const maxWindowPages = 16
 
 // pageWindow reads the pages of a run past the cache, from which a merge would otherwise evict
 // the pages that guests need.
@@ -135,7 +135,7 @@ type pageWindow struct {
 
 // next returns the page that follows the last one.
 func (w *pageWindow) next(index uint32) (mapPage, error) {
-	return w.page(index, min(max(2*w.ahead, 1), maxWindowPages))
+	return w.page(index, min(max(4*w.ahead, 1), maxWindowPages))
 }
 
 // page returns a page, valid until the next call. If it has to read, it reads up to ahead pages.

@@ -23,16 +23,18 @@
 //	   segment and slot, so the right bytes from the wrong place fail too.
 //	I7 At the head, the newest source that knows a block is right. Versions that only a
 //	   pin shows are flagged, and reads at the head skip them.
-//	I8 Everything that a pinned generation shows stays in the map and on disk. A merge
-//	   drops a version only if no pin, mark, clone or head needs it. It goes by the marks,
-//	   clones and rollbacks that the checkpoint captured and synced: a mark that was
-//	   removed since may exist again after a crash.
+//	I8 Everything that a pinned generation shows stays in the map and on disk. A merge or
+//	   the cleaner drops a version only if no pin, mark, clone or head needs it. They go by
+//	   the state that the checkpoint captured and synced: a mark that was removed since
+//	   may exist again after a crash.
 //	I9 Moving a mark is one record, and so is a rollback: a crash leaves the state before
 //	   it or after it. Generations are never reused, so a record that names one never
 //	   changes its meaning.
 //	I10 Fetched content replaces the remote entry for which it was fetched, in that
 //	   entry's generation, or is dropped. No other view changes.
 //	I11 Changed returns every block whose content differs between its two ends.
+//	I12 A full disk has room for a checkpoint, a removal and a round of the cleaner,
+//	   whatever the size of the map.
 //
 // Lock order: see Store.
 //

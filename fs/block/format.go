@@ -92,7 +92,7 @@ func parseSegmentHeader(page []byte, store scstore.StoreID) (segmentHeader, erro
 //	14   2  records
 //	16   8  segment id
 //	24   8  incarnation
-//	32   8  seq of the first record
+//	32   8  seq of the first record; 0 in the cold stream, which is not replayed
 //	40   8  synced: all records below this seq were durable at the time of writing
 //	48   4  chain: checksum of the previous group's header, last revision
 //	52   4  revision
@@ -111,7 +111,7 @@ func parseSegmentHeader(page []byte, store scstore.StoreID) (segmentHeader, erro
 //	12  2  stored length in 512-byte units (0: count blocks)
 //	14  2  count of blocks that follow in the group (data, map and root pages)
 //	16  8  first block; for map and root pages the page number
-//	24  8  seq of the first write; a copy keeps it
+//	24  8  seq; 0 in the cold stream; for root pages the number of the checkpoint
 //	32     data and pages: 4 bytes of checksum a block
 //	       zero, discard, remote: count of blocks (8)
 //	       create: volume id (16), size in bytes (8), base table (4), base generation (4)
@@ -151,7 +151,7 @@ const (
 	recordResize   recordKind = 8 // a table's size changes
 	recordRollback recordKind = 9 // the table's generations after one of its marks are dead
 	recordMapPage  recordKind = 10
-	recordKept     recordKind = 11 // data that only a pin shows, copied by the cleaner
+	recordKept     recordKind = 11 // data that only a pin shows
 	recordRootPage recordKind = 12
 	recordFreeze   recordKind = 13 // the table becomes read-only
 	recordMark     recordKind = 14 // a generation gets a tag; if it is the current one, it ends
@@ -339,7 +339,7 @@ func (r *record) parseExtra(stored uint64, tail []byte) (err error) {
 // maxBlock bounds every block number in a record or entry.
 const maxBlock = scstore.MaxVolumeBytes / scstore.BlockSize
 
-// stream says which of the store's two append streams a group belongs to.
+// stream says whether a group has data or the map. The log and the cold stream both have data.
 type stream byte
 
 // The streams.

@@ -92,6 +92,14 @@ func (p *pool) reserveForMap(segments int) {
 	p.cond.Broadcast()
 }
 
+// retry has the filler try again at once: the file system may have grown, or others may have freed space.
+func (p *pool) retry() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.full = false
+	p.kick()
+}
+
 // waiveClaim lets others have what the map claims beyond one segment, until the next checkpoint.
 // It reports whether there was any.
 func (p *pool) waiveClaim() bool { return p.extra.Swap(0) > 0 }

@@ -265,6 +265,7 @@ func TestGC_GivesBackWhatNobodyNeeds(t *testing.T) {
 			}
 		}
 	}
+	s.pool.has(spareTarget) // the filler is done
 	full := s.Stats()
 	if err := tab.ZeroBlocks(scstore.Extent{Count: blocks}, true); err != nil {
 		t.Fatal(err)
