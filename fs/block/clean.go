@@ -26,20 +26,26 @@ const (
 	maxHeadroomBytes = 1 << 30
 )
 
+var errNoVictim = errors.New("no segment is worth cleaning")
+
 // pressure is the cleaner's view of the store's space, in segments unless said otherwise.
 type pressure struct {
 	room      int   // that guests can take without cleaning; negative while the reserves are not whole
 	headroom  int   // that the cleaner tries to keep ready
 	deadSlots int64 // as far as they are known
-	wasteful  bool  // overwritten blocks take more space than they may on a disk with room
+	liveSlots int64
+}
+
+// wasteful reports whether there is much garbage, and more than a part of the live data.
+func (p pressure) wasteful(part int64) bool {
+	return p.deadSlots > max(garbageMinBytes/scstore.BlockSize, p.liveSlots/part)
 }
 
 func (p pressure) short() bool { return p.room <= p.headroom }
 
 func (s *Store) pressure() pressure {
 	logBytes, liveBytes := s.logSpace()
-	p := pressure{room: s.pool.room(), deadSlots: (logBytes - liveBytes) / scstore.BlockSize}
-	p.wasteful = logBytes-liveBytes > max(garbageMinBytes, liveBytes/2)
+	p := pressure{room: s.pool.room(), deadSlots: (logBytes - liveBytes) / scstore.BlockSize, liveSlots: liveBytes / scstore.BlockSize}
 	slack := int64(max(p.room, 0))*s.segmentBytes() + logBytes - liveBytes
 	p.headroom = int(max(min(max(slack/headroomShare, logBytes/headroomLogShare), maxHeadroomBytes)/s.segmentBytes(), 1))
 	s.cleaning.headroom.Store(int64(p.headroom))
@@ -58,9 +64,14 @@ type zeal uint8
 
 const (
 	cleanAsNeeded zeal = iota // while space is short, and slowly while much is wasted
-	cleanPromptly             // the same without pauses
+	cleanPromptly             // while space is short or a quarter of the log is garbage, without pauses
 	cleanFully                // every segment with more than a little garbage
 )
+
+// cleans reports whether a pass goes on.
+func (z zeal) cleans(p pressure) bool {
+	return p.short() || z == cleanFully || z == cleanPromptly && p.wasteful(3) || p.wasteful(2)
+}
 
 // cleanPass empties segments in rounds. A round is one checkpoint, so its space is free at once.
 // If guests have no room when a pass ends, they will get none until something is removed.
@@ -82,19 +93,19 @@ func (s *Store) cleanPass(ctx context.Context, z zeal) error {
 		if p.room > 0 { // though others may take it before the waiting writers wake
 			s.passes.note(func() { s.passes.gained++ })
 		}
-		if !p.short() && !p.wasteful && z != cleanFully {
+		if !z.cleans(p) {
 			break
 		}
-		victims := s.victims(p.short() || z == cleanFully)
-		if len(victims) == 0 {
+		r, err := s.cleanRound(ctx, s.victims(p.short() || z != cleanAsNeeded), p)
+		if errors.Is(err, errNoVictim) || errors.Is(err, scstore.ErrNoSpace) {
+			// The counts may be old. They are renewed each time the room halves, and before a writer is refused.
 			if counted || s.census.changed.Load() < int64(p.room*s.slots) {
-				break
+				return nil
 			}
-			s.census.wanted.Store(true) // each time the room halves, and before a writer is refused
+			s.census.wanted.Store(true)
 			counted = true
 			continue
 		}
-		r, err := s.cleanRound(ctx, victims, p)
 		if err != nil {
 			return err
 		}
@@ -108,8 +119,11 @@ func (s *Store) cleanPass(ctx context.Context, z zeal) error {
 }
 
 // cleanRound empties the first of the victims: half of the headroom, if their live blocks have
-// room. Errors: those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
+// room. Errors: errNoVictim, those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
 func (s *Store) cleanRound(ctx context.Context, victims []*segment, p pressure) (*relocation, error) {
+	if len(victims) == 0 {
+		return nil, errNoVictim
+	}
 	before := s.segmentCount()
 	batch := s.fitting(victims, max(p.headroom/2, minRoundSegments), p)
 	if len(batch) == 0 && s.pool.borrow() { // an earlier release may have left no spare

@@ -10,7 +10,7 @@ import (
 )
 
 // moveBlocks is how many blocks the cleaner reads at a time.
-const moveBlocks = 1024
+const moveBlocks = 256
 
 // relocation copies blocks to the cold stream, as a part of a checkpoint.
 //

@@ -143,7 +143,7 @@ func (s *Store) tryCheckpoint() {
 		s.logger.Warn("checkpoint failed", "err", err)
 	}
 	s.toldFull = full
-	if p := s.pressure(); err == nil && (p.wasteful || p.short() || s.census.due(p.deadSlots)) {
+	if p := s.pressure(); err == nil && (cleanAsNeeded.cleans(p) || s.census.due(p.deadSlots)) {
 		s.requestSpace()
 	}
 }
