@@ -336,6 +336,15 @@ type Setting = settings.Field
 // TagPlacement is the tag of a folder's default placement.
 const TagPlacement = settings.TagPlacement
 
+// SettingTag identifies a Setting.
+type SettingTag = settings.Tag
+
+// TagLimit is the first tag of the limits for guests' requests.
+const TagLimit = settings.TagLimit
+
+// SettingsOfVM is settings.OfVM.
+var SettingsOfVM = settings.OfVM
+
 // The constants of package volumes.
 const (
 	MaxMoves          = volumes.MaxMoves

@@ -380,6 +380,19 @@ func TestMaintain_SuspendsTakeoversUntilItsLeaseEnds(t *testing.T) {
 	}
 }
 
+func TestSettings_OfAVMEndWithItsName(t *testing.T) {
+	set := meta.SetSetting{Of: meta.SettingsOfVM("prod/web1"), Field: meta.Setting{Tag: meta.TagLimit, Value: "a"}}
+	s := reopen(t, made(t, vmNames(t), meta.SetLevel{Level: meta.LevelPromises}, set))
+	if got := s.Settings().Machines(); len(got) != 1 || got[set.Of] != "prod/web1" {
+		t.Errorf("the VMs with settings: %v", got)
+	}
+	made(t, s, meta.UnnameVM{Name: "prod/web1", ID: vmID(1)})
+	if got := s.Settings().Having(meta.TagLimit); len(got) != 0 {
+		t.Errorf("%v are left", got)
+	}
+	apply(t, s, set, meta.CodeNoInode)
+}
+
 func TestSettings_ChangeOneFieldAndEndWithTheirInode(t *testing.T) {
 	s, folder := made(t, settingsState(t), makeFolder(6, "test"), setting(6, meta.TagPlacement, "a"), setting(2, meta.TagPlacement, "")), volumeID(6)
 	apply(t, s, setting(9, 1, "a"), meta.CodeNoInode)

@@ -64,7 +64,10 @@ var subjects = []struct {
 	{ops: ownOps, init: func(s *State) subject.Part { return ownPart{s} }},
 	{ops: levelOps, version: stateVersionLevel, init: func(s *State) subject.Part { return levelPart{s} }},
 	{ops: machines.Ops, version: stateVersionVMs, init: func(s *State) subject.Part {
-		return machines.Init(&s.machineState, &s.group, s.volumes(), schedules.Subject{State: &s.schedules}.Forget)
+		return machines.Init(&s.machineState, &s.group, s.volumes(), func(name string) {
+			schedules.Subject{State: &s.schedules}.Forget(name)
+			settings.Subject{State: &s.settings}.Forget(settings.OfVM(name))
+		})
 	}},
 	{ops: networks.Ops, scope: subject.ScopeNames, version: stateVersionNet, flagged: true, init: func(s *State) subject.Part {
 		return networks.Init(&s.networkState, &s.group, s.members())
@@ -101,7 +104,7 @@ var subjects = []struct {
 		return volumes.Promises{State: &s.volumeState}
 	}},
 	{ops: settings.Ops, scope: subject.ScopeNames, level: LevelPromises, init: func(s *State) subject.Part {
-		return settings.Init(&s.settings, &s.nameState)
+		return settings.Init(&s.settings, &s.nameState, &s.machineState)
 	}},
 }
 

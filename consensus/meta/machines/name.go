@@ -1,6 +1,8 @@
 package machines
 
 import (
+	"iter"
+	"maps"
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
 )
@@ -65,3 +67,6 @@ func (s *State) VMName(name string) (VMName, bool) {
 	}
 	return *n, true
 }
+
+// VMNames returns the names of all virtual machines, in no order.
+func (s *State) VMNames() iter.Seq[string] { return maps.Keys(s.vmNames) }

@@ -30,6 +30,23 @@ func (s *State) Parent(folder scstore.VolumeID) (parent scstore.VolumeID, ok boo
 	return n.folder, true
 }
 
+// FolderOf returns a folder in which a file has a name. If it has several, hosts may answer differently, so no
+// operation may depend on it.
+func (s *State) FolderOf(id scstore.VolumeID) (folder scstore.VolumeID, ok bool) {
+	n := s.tree.nodes[id]
+	if n == nil || n.Links == 0 {
+		return folder, false
+	}
+	if n.name != "" {
+		return n.folder, true
+	}
+	s.tree.names.Scan(func(e dirent) bool { // it has lost its latest name, and keeps an older one
+		folder, ok = e.folder, e.node == n
+		return !ok
+	})
+	return folder, ok
+}
+
 // Inodes returns how many inodes there are.
 func (s *State) Inodes() int { return len(s.tree.nodes) }
 

@@ -1,6 +1,6 @@
 // Package settings is the subject of the replicated state (package meta) that has what people have set for a folder or
-// a file, and so for everything below it. The root folder stands for the cluster. Only the namespace group has the
-// subject, from meta.LevelPromises on.
+// a file, and so for everything below it, or for a VM. The root folder stands for the cluster. Only the namespace group
+// has the subject, from meta.LevelPromises on.
 //
 // A record is a list of tagged fields. The state knows neither the tags nor the form of the values, so a new field
 // needs no new level, and a host of an earlier release keeps the fields that it does not know. Each operation changes
@@ -9,12 +9,14 @@
 // Invariants:
 //
 //	I1 the fields of a record are in the order of their tags, and none is empty
-//	I2 a record ends with its inode
+//	I2 a record ends with its inode, or with the name of its VM
 package settings
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
+	"iter"
 	"slices"
 
 	"scstore"
@@ -33,7 +35,8 @@ type Tag uint16
 
 // The tags; stored, never renumber.
 const (
-	TagPlacement Tag = 1 // the default placement
+	TagPlacement Tag = 1  // the default placement
+	TagLimit     Tag = 16 // to 19: the limit for guests' requests, one for each scstore.Rank from RankOperator on
 )
 
 // Field is one setting.
@@ -42,9 +45,9 @@ type Field struct {
 	Value string
 }
 
-// Set changes one field of an inode's record. The empty value removes it. Errors: ErrNotFound, ErrNoSpace.
+// Set changes one field of a record. The empty value removes it. Errors: ErrNotFound, ErrNoSpace.
 type Set struct {
-	Of scstore.VolumeID // the inode
+	Of scstore.VolumeID // the inode, or OfVM
 	Field
 }
 
@@ -58,18 +61,32 @@ type Tree interface {
 	Inode(scstore.VolumeID) (scstore.Inode, bool)
 }
 
+// Machines has the names of VMs.
+type Machines interface {
+	VMNames() iter.Seq[string]
+}
+
+// OfVM returns the id of the record of the VM with a name. It is not the VM's own id, because people may choose that
+// one, and so could name the record of a folder.
+func OfVM(name string) (id scstore.VolumeID) {
+	sum := sha256.Sum256([]byte("settings of VM " + name))
+	copy(id[:], sum[:])
+	return id
+}
+
 // State has the records. Its exported methods are queries.
 type State struct {
-	tree    Tree
-	records map[scstore.VolumeID]*record
+	tree     Tree
+	machines Machines
+	records  map[scstore.VolumeID]*record
 }
 
 // Subject is a State with the methods that only package meta calls.
 type Subject struct{ *State }
 
 // Init makes s the state of a new group.
-func Init(s *State, tree Tree) Subject {
-	*s = State{tree: tree, records: map[scstore.VolumeID]*record{}}
+func Init(s *State, tree Tree, machines Machines) Subject {
+	*s = State{tree: tree, machines: machines, records: map[scstore.VolumeID]*record{}}
 	return Subject{s}
 }
 
@@ -88,9 +105,21 @@ func (o Set) validate() error {
 
 func compareTag(f Field, tag Tag) int { return cmp.Compare(f.Tag, tag) }
 
-func (s *State) exists(id scstore.VolumeID) bool {
+func (s *State) isInode(id scstore.VolumeID) bool {
 	_, ok := s.tree.Inode(id)
 	return ok
+}
+
+func (s *State) exists(id scstore.VolumeID) bool {
+	if s.isInode(id) {
+		return true
+	}
+	for name := range s.machines.VMNames() {
+		if OfVM(name) == id {
+			return true
+		}
+	}
+	return false
 }
 
 // Apply implements subject.Part.
@@ -117,7 +146,7 @@ func (s Subject) Apply(op subject.Op) subject.Result {
 	return subject.Result{Code: subject.CodeOK, ID: o.Of}
 }
 
-// Forget is called when an inode is gone.
+// Forget is called when an inode or the name of a VM is gone.
 func (s Subject) Forget(id scstore.VolumeID) { delete(s.records, id) }
 
 // Empty implements subject.Part.
@@ -125,9 +154,10 @@ func (s Subject) Empty() bool { return len(s.records) == 0 }
 
 // Check implements subject.Part.
 func (s Subject) Check() error {
+	machines := s.Machines()
 	for id, r := range s.records {
 		bad := func(f Field) bool { return f.Value == "" || Set{id, f}.validate() != nil }
-		if !s.exists(id) || len(r.fields) == 0 || slices.ContainsFunc(r.fields, bad) || !subject.Rising(r.fields, func(a, b Field) int { return compareTag(a, b.Tag) }) {
+		if !s.isInode(id) && machines[id] == "" || len(r.fields) == 0 || slices.ContainsFunc(r.fields, bad) || !subject.Rising(r.fields, func(a, b Field) int { return compareTag(a, b.Tag) }) {
 			return subject.Corruptf("settings of inode %v", id)
 		}
 	}
@@ -163,9 +193,23 @@ func (s *State) Value(of scstore.VolumeID, tag Tag) string {
 	return ""
 }
 
-// Having returns the inodes whose own records have a field, by id.
+// Having returns the inodes and VMs whose own records have a field, by id.
 func (s *State) Having(tag Tag) []scstore.VolumeID {
 	return slices.DeleteFunc(subject.SortedBy(s.records, subject.CompareBytes[scstore.VolumeID]), func(id scstore.VolumeID) bool {
 		return s.Value(id, tag) == ""
 	})
+}
+
+// Machines returns the names of the VMs that have a record, by its id.
+func (s *State) Machines() map[scstore.VolumeID]string {
+	names := map[scstore.VolumeID]string{}
+	if len(s.records) == 0 {
+		return names
+	}
+	for name := range s.machines.VMNames() {
+		if id := OfVM(name); s.records[id] != nil {
+			names[id] = name
+		}
+	}
+	return names
 }
