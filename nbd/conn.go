@@ -263,6 +263,11 @@ func (c *conn) handle(req request) error {
 		}
 		return c.fail(req, e, message)
 	}
+	if c.export.Throttle.Limited() {
+		if err := c.awaitLimit(req); err != nil {
+			return err
+		}
+	}
 	switch req.cmd {
 	case CmdRead:
 		return c.read(req)

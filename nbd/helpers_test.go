@@ -30,6 +30,8 @@ const (
 
 // exports serves devices by name, and counts how many are open.
 type exports struct {
+	throttle *blockdev.Throttle
+
 	devices map[string]blockdev.Device
 	open    atomic.Int64
 	err     error // what Open answers, if set
@@ -85,7 +87,7 @@ func (e *exports) Open(_ context.Context, name string) (nbd.Export, error) {
 		e.held = append(e.held, since)
 		return nil
 	}
-	return nbd.Export{Device: d, Since: since, Changed: everySecond, Hold: hold, Name: name, Description: describe(name), MultiConn: true, Gate: e.gate, Revoked: e.revoked, Close: func() error {
+	return nbd.Export{Device: d, Since: since, Changed: everySecond, Hold: hold, Name: name, Description: describe(name), MultiConn: true, Gate: e.gate, Throttle: e.throttle, Revoked: e.revoked, Close: func() error {
 		e.open.Add(-1)
 		return nil
 	}}, nil

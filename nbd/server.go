@@ -61,6 +61,8 @@ type Export struct {
 	Hold  func(since string) error
 	Gate  *blockdev.Gate // shared by the connections of a volume; nil: always open
 	Close func() error
+
+	Throttle *blockdev.Throttle // delays the requests of connections, but not the calls of a File; nil: never
 }
 
 // contexts returns the metadata contexts of the export.
