@@ -79,6 +79,7 @@ var layers = map[string][]string{
 	"internal/api/guard":                {".", "internal/api", "internal/api/caller", "internal/compute/lifecycle", "internal/compute/seed", "nbd"},
 	"internal/storage/verdict":          {".", "consensus/meta"},
 	"internal/storage/protection":       {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "internal/cluster", "internal/compute/placement", "internal/storage/verdict", "internal/base/order"},
+	"internal/storage/limits":           {".", "consensus", "consensus/meta", "fs/blockdev", "internal/api", "internal/api/caller", "internal/base/shell", "internal/cluster"},
 	"internal/storage/scrub":            {".", "consensus/meta", "fs/block", "fs/block/disk", "internal/api", "internal/storage/replica", "internal/base/wallclock", "propagate/quicnet"},
 	"internal/cluster/ids":              {".", "consensus/meta", "internal/api", "internal/cluster"},
 	"internal/storage/folder":           {".", "fs/block", "fs/block/disk", "internal/api", "internal/cluster", "internal/cluster/health", "internal/storage/replica/facts", "internal/base/shell", "internal/storage/volumes", "internal/storage/mount"},
@@ -160,7 +161,7 @@ var libraries = map[string][]string{
 	"github.com/klauspost/compress":           {"internal/storage/diskfile", "propagate/codec"},
 	"github.com/mikelolasagasti/xz":           {"internal/storage/diskfile"},
 	"github.com/lni/dragonboat":               {"consensus", "consensus/consensustest", "propagate/quicnet/raftnet"},
-	"github.com/prometheus/client_golang":     {"consensus", "fs/block", "fs/volume", "internal/api", "internal/cluster", "internal/cluster/health", "internal/host", "internal/storage/protection", "internal/compute/lifecycle", "internal/network", "internal/storage/replica", "internal/compute/scheduler", "nbd", "net/overlay", "propagate/quicnet", "propagate/quicnet/raftnet"},
+	"github.com/prometheus/client_golang":     {"consensus", "fs/block", "fs/volume", "internal/api", "internal/cluster", "internal/cluster/health", "internal/host", "internal/storage/limits", "internal/storage/protection", "internal/compute/lifecycle", "internal/network", "internal/storage/replica", "internal/compute/scheduler", "nbd", "net/overlay", "propagate/quicnet", "propagate/quicnet/raftnet"},
 	"github.com/quic-go/quic-go":              {"propagate/quicnet"},
 	"google.golang.org/protobuf":              {"propagate/quicnet/raftnet"},
 	"github.com/lni/vfs":                      {"consensus"},
@@ -176,7 +177,7 @@ var libraries = map[string][]string{
 	"golang.org/x/sync":                       {"*"},
 	"golang.org/x/sys":                        {"*"}, // files named *_linux.go only
 	"golang.org/x/term":                       {"cmd/scstore"},
-	"golang.org/x/time":                       {"fs/block", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/api/audit", "net/overlay"},
+	"golang.org/x/time":                       {"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/api/audit", "net/overlay"},
 }
 
 func TestLayers_ImportsPointInward(t *testing.T) {

@@ -158,6 +158,10 @@ type JoinToken = api.JoinToken
 // space. The entry disappears when the copy is no longer wanted there.
 type Lacking = api.Lacking
 
+// Limit is the limit of one volume, VM or folder. The disks of a VM share its limit, and so do the volumes below a
+// folder that one host serves.
+type Limit = api.Limit
+
 // Line is one line of a long response. The first one has the id of its job, the last one a result or
 // an error.
 type Line = api.Line
@@ -272,6 +276,9 @@ type Published = api.Published
 // Range is a run of bytes of a volume.
 type Range = api.Range
 
+// Rates are what a limit allows. Reads and writes count together.
+type Rates = api.Rates
+
 // Received counts the bytes that a host has fetched for a volume since its start, and the bytes that it saved.
 type Received = api.Received
 
@@ -322,6 +329,9 @@ type SetDefault = api.SetDefault
 
 // SetGateway is a request to switch the NAT gateway of a network.
 type SetGateway = api.SetGateway
+
+// SetLimit is a request to replace or remove the limit of one volume, VM or folder.
+type SetLimit = api.SetLimit
 
 // SetPolicy is a request to change a Policy. A field that is nil stays; an empty one is removed.
 type SetPolicy = api.SetPolicy

@@ -21,6 +21,7 @@ type memory struct {
 	api.Accounts  // nil, too
 	api.Scheduling
 	api.Protecting
+	api.Limiting
 	api.Outside  // as well
 	api.AuditLog // nil: those that need events have their own
 

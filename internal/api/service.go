@@ -16,6 +16,7 @@ type Service interface {
 	Health
 	Sites
 	Protecting
+	Limiting
 	Mounts
 	Networks
 	Outside

@@ -79,6 +79,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 		h.Cleaner.Serve(ctx, func() { h.lost.See(log.Status().Groups, time.Now()) })
 	})
 	h.background(h.names.Serve)
+	h.background(h.enforcer.Serve)
 	h.background(h.Cleaner.DropContent)
 	h.background(h.networks.Serve)
 	if !h.o.Setup {

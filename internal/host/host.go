@@ -39,6 +39,7 @@ import (
 	"scstore/internal/network"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/folder"
+	"scstore/internal/storage/limits"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
@@ -68,6 +69,7 @@ type Host struct {
 	placer   *placement.Placer
 	finder   *dependents.Finder
 	steward  *protection.Steward
+	enforcer *limits.Enforcer
 	jobList  *job.Registry
 	lost     health.Losses
 
@@ -89,6 +91,7 @@ type Host struct {
 	network.Outside
 	*condition
 	protecting
+	api.Limiting
 	*members.Members
 	*mount.Point
 	*peers.Hosts

@@ -20,11 +20,14 @@ func (h *Host) openProtection() *protection.Parts {
 		PlaceCD: func(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
 			return h.Disks.PlaceCD(ctx, image, of)
 		},
-		MakeFolder: func(ctx context.Context, path string) (scstore.VolumeID, error) {
-			folder, _, err := h.names.MakeFolders(ctx, path, scstore.Inode{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())})
-			return folder, err
-		},
+		MakeFolder: h.makeFolder,
 	})
+}
+
+// makeFolder creates the missing folders of a path that ends with a slash, and returns the last one.
+func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, error) {
+	folder, _, err := h.names.MakeFolders(ctx, path, scstore.Inode{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())})
+	return folder, err
 }
 
 // Measure returns what this host has measured, and whether its disk is full.

@@ -38,8 +38,10 @@ func (h *Host) openServices() {
 	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
 	protector := h.openProtection()
 	h.protecting, h.steward = protector.Calls, protector.Steward
+	h.openLimits()
 	h.Volumes = volumes.New(volumes.Options{
-		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
+		Throttles: h.enforcer,
+		Here:      h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
 		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Protection: protector, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
 	})
 	h.Resolver.Volumes = h.Names
@@ -98,7 +100,7 @@ func (h *Host) openMachines() *machines {
 	return lifecycle.New(lifecycle.Options{
 		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
 		Placer: h.placer, Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
-		MovedByHand: func(ctx context.Context, name string, to meta.HostID) { h.MovedByHand(ctx, name, to) }, Registerer: h.registry,
+		MovedByHand: func(ctx context.Context, name string, to meta.HostID) { h.MovedByHand(ctx, name, to) }, WaiveLimits: h.enforcer.Waive, Registerer: h.registry,
 	})
 }
 

@@ -119,7 +119,7 @@ func (s redactor) result(v any) (known bool) {
 			s.outcome(v.Result)
 		}
 	default:
-		return s.scheduled(v) || s.protecting(v)
+		return s.scheduled(v) || s.protecting(v) || s.limiting(v)
 	}
 	return true
 }

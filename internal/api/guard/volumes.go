@@ -46,11 +46,14 @@ func (g Guard) Resize(ctx context.Context, name string, sizeBytes int64) (api.Vo
 	}, func() (api.Volume, error) { return g.s.Resize(ctx, name, sizeBytes) })
 }
 
-// Rename needs the role for both names, and counts against the quota of a new project.
+// Rename needs the role for both names, leaves no limit of a higher role, and counts against the quota of a new project.
 func (g Guard) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
 	refusal, call := caller.Need(ctx, operator, name, to), func() (api.Volume, error) { return g.s.Rename(ctx, kind, name, to) }
 	if refusal == nil {
 		refusal = g.needVolume(ctx, name)
+	}
+	if refusal == nil {
+		refusal = g.staysLimited(ctx, name, to)
 	}
 	if caller.ProjectOf(name) == caller.ProjectOf(to) {
 		return pass(ctx, g.behind, refusal, call)

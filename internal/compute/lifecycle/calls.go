@@ -153,6 +153,7 @@ func (m *Manager) stop(ctx context.Context, vm *record, force bool) (err error) 
 // awaitStop waits until a VM has stopped and its record is as wanted. Guests miss the power
 // button while they boot or wake up, so it is pressed again. After grace, unless that is 0, the power is cut.
 func (m *Manager) awaitStop(ctx context.Context, vm *record, grace time.Duration, wanted func(record) bool) error {
+	defer m.WaiveLimits(&vm.VM)()
 	begun, pressed := time.Now(), time.Now()
 	err := m.await(ctx, vm.ID, grace+shutdownLimit, "the guest to shut down", func(now record) (bool, error) {
 		if now.Report.State == meta.VMRunning || !wanted(now) {

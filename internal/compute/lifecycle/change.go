@@ -219,6 +219,7 @@ func (c *changing) plug(ctx context.Context, p vmm.Process, now vmm.Spec) error 
 	if err := checkAnswers(c.was, p); err != nil && losesDevices(&now, &rest) {
 		return err
 	}
+	defer c.WaiveLimits(&c.was.VM)()
 	now = now.Asking(rest)
 	rest.Asked = now.Asked // until the record has the change
 	if err := c.Hypervisor.Change(ctx, now, rest); err != nil {

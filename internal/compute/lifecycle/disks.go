@@ -102,6 +102,7 @@ func (p *processes) ResizeDisk(ctx context.Context, disk scstore.VolumeID, g met
 		if err != nil || process.Phase == vmm.Absent {
 			return err
 		}
+		defer p.WaiveLimits(&vm.VM)()
 		now, err := p.running(ctx, &record{PlacedVM: vm, group: g})
 		for _, d := range now.Disks {
 			if err == nil && d.Export == exportOf(disk) && !d.ReadOnly {

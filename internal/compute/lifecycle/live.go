@@ -51,7 +51,9 @@ func (m *migration) live(ctx context.Context) error {
 	defer out.cancel()
 	failpoint.Hit("vm:waits") // the target's process
 	m.enter(ctx, "memory")
+	endWaiver := m.WaiveLimits(&m.vm.VM) // the hypervisor may pause the guest for a moment
 	sent, err := m.Hypervisor.SendMemory(ctx, m.vm.ID, out.pages, m.req.BytesPerSecond, m.req.PostCopy)
+	endWaiver()
 	if err != nil {
 		return m.runHere(ctx, err)
 	}
@@ -94,6 +96,7 @@ func (m *migration) handOver(ctx context.Context, sent vmm.Sending, out *outlet)
 			return err
 		}
 		m.enter(ctx, "rest of memory")
+		defer m.WaiveLimits(&m.vm.VM)()
 		if m.req.PostCopy {
 			paused, err = sent.Switch(handOff)
 		} else if paused, err = sent.Finish(handOff); err == nil {

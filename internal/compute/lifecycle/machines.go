@@ -153,6 +153,9 @@ type Options struct {
 	Hypervisor  vmm.Hypervisor
 	Reported    func(context.Context, meta.VM, meta.VMReport)          // is told what the log knows of a run now
 	MovedByHand func(ctx context.Context, name string, to meta.HostID) // is told of a move from here that the scheduler has not asked for
+	// WaiveLimits lets the requests of a guest pass their limits until end is called. It surrounds whatever waits until
+	// the hypervisor or the guest has completed them.
+	WaiveLimits func(*meta.VM) (end func())
 	Logger      *slog.Logger
 	Registerer  prometheus.Registerer
 }

@@ -233,6 +233,7 @@ func (r *runner) do(ctx context.Context, id meta.VMID, vm *record, step vmm.Step
 		if !vm.Paused() {
 			r.Logger.Warn("a virtual machine is paused: the lease on its disks is over", "vm", vm.Name)
 		}
+		defer r.WaiveLimits(&vm.VM)()
 		return r.Hypervisor.Pause(ctx, id)
 	case vmm.Kill:
 		return r.Hypervisor.Kill(ctx, id)

@@ -44,6 +44,7 @@ func (m *Manager) ShutDown(ctx context.Context, grace time.Duration) {
 
 // awaitOff presses a guest's power button until it is off. It gives up with ctx, and when the lease on the disks ends.
 func (m *Manager) awaitOff(ctx context.Context, vm *record) (off bool) {
+	defer m.WaiveLimits(&vm.VM)()
 	var pressed time.Time
 	_ = retry.Follow(ctx, retry.For{What: "the guest", Err: scstore.ErrBusy}, doubtLimit, 4*pollPeriod, func() (struct{}, bool, error) { // off tells the result
 		if time.Since(pressed) > pressPeriod {

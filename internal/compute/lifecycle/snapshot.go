@@ -67,6 +67,7 @@ func (p *processes) snapshot(ctx context.Context, vm *record, req api.SnapshotVM
 		}
 		begun := time.Now()
 		defer func() { out.PauseMs = api.Milliseconds(time.Since(begun)) }()
+		defer p.WaiveLimits(&vm.VM)()
 		return p.Hypervisor.Still(ctx, vm.ID, req.Quiesce, take)
 	})
 	if err == nil {

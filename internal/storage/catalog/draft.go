@@ -118,6 +118,16 @@ func (c *Catalog) openDrafts(ctx context.Context, dir string) error {
 	return nil
 }
 
+// FolderOfDraft returns the folder of a file that the log does not have yet.
+func (c *Catalog) FolderOfDraft(id scstore.VolumeID) (folder scstore.VolumeID, ok bool) {
+	c.drafts.mu.Lock()
+	defer c.drafts.mu.Unlock()
+	if n := c.drafts.byID[id]; n != nil {
+		return n.folder, true
+	}
+	return folder, false
+}
+
 // Sums returns the checksums of the folder of OpenDrafts. Other files in that folder use them too.
 func (c *Catalog) Sums() *sums.Folder {
 	c.drafts.mu.Lock()

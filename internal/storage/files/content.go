@@ -68,6 +68,7 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 	if err := c.open(command(ctx), write, true); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
+	h.limits = fs.limitsOf(id)
 	if h.under = c.tenure.Load(); write {
 		c.writing.Store(h, nil)
 	}
@@ -77,8 +78,9 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 // handle is one use of a file.
 type handle struct {
 	*content
-	write bool
-	under *tenure
+	write  bool
+	under  *tenure
+	limits limits
 }
 
 // join counts a use of a file.
@@ -235,6 +237,9 @@ func (c *content) see(n *scstore.Inode) {
 
 // ReadAt reads.
 func (h *handle) ReadAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	if err := h.limits.awaitRead(ctx, h.file.Load(), len(p), off); err != nil {
+		return 0, err
+	}
 	err = h.do(ctx, false, func(f *file.File) (err error) {
 		if f != nil {
 			n, err = f.ReadAt(p, off)
@@ -326,11 +331,17 @@ func (c *content) unchanging() uint64 {
 
 // WriteAt writes.
 func (h *handle) WriteAt(ctx context.Context, p []byte, off int64) error {
+	if err := h.limits.await(ctx, int64(len(p))); err != nil {
+		return err
+	}
 	return h.change(ctx, edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true}, func(f *file.File, nowNs int64) error { return f.WriteAt(p, off, nowNs) })
 }
 
 // Zero makes a hole.
 func (h *handle) Zero(ctx context.Context, off, n int64) error {
+	if err := h.limits.await(ctx, 0); err != nil {
+		return err
+	}
 	return h.change(ctx, edit{off: off, n: n}, func(f *file.File, nowNs int64) error { return f.Zero(off, n, nowNs) })
 }
 
@@ -386,6 +397,7 @@ func (h *handle) Sync(ctx context.Context) error {
 
 // Close ends the use. After writing, the inode gets the length and the time.
 func (h *handle) Close() error {
+	h.limits.close()
 	err := h.leave(h.write)
 	if h.write {
 		h.writing.Delete(h)

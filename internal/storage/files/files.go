@@ -59,6 +59,8 @@ type Volumes interface {
 	Snapshots(inode scstore.Inode) ([]Snapshot, error)
 	OpenSnapshot(ctx context.Context, inode scstore.Inode, name string) (*Use, error)
 	Space() fusefs.Space
+	// Throttle returns the throttle of a file, which need not have a volume yet. It is valid until done is called.
+	Throttle(id scstore.VolumeID) (t *blockdev.Throttle, done func())
 }
 
 // Snapshot is a snapshot of a file's volume.

@@ -240,8 +240,10 @@ func (w *world) Open(_ context.Context, inode scstore.Inode, _ bool) (*Use, erro
 	return &Use{Device: w.volumes[inode.ID], Gate: &blockdev.Gate{}, Revoked: context.Background(), Release: func() error { return nil }}, nil
 }
 
-func (w *world) Stored(scstore.VolumeID, int64) int64 { return 0 }
-func (w *world) Space() fusefs.Space                  { return fusefs.Space{} }
+func (w *world) Stored(scstore.VolumeID, int64) int64                   { return 0 }
+func (w *world) Throttle(scstore.VolumeID) (*blockdev.Throttle, func()) { return nil, func() {} }
+
+func (w *world) Space() fusefs.Space { return fusefs.Space{} }
 
 var errUnused = errors.New("not part of these tests")
 

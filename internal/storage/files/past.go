@@ -225,8 +225,9 @@ func (w *WithPast) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.F
 
 // pastFile is an open snapshot.
 type pastFile struct {
-	use  *Use
-	file *file.File
+	use    *Use
+	file   *file.File
+	limits limits // of its file
 }
 
 func (w *WithPast) openPast(ctx context.Context, inode scstore.Inode, s Snapshot) (*pastFile, error) {
@@ -238,11 +239,14 @@ func (w *WithPast) openPast(ctx context.Context, inode scstore.Inode, s Snapshot
 	if err != nil {
 		return nil, errors.Join(err, use.Release())
 	}
-	return &pastFile{use, f}, nil
+	return &pastFile{use, f, w.limitsOf(inode.ID)}, nil
 }
 
 // ReadAt reads.
-func (p *pastFile) ReadAt(_ context.Context, b []byte, off int64) (int, error) {
+func (p *pastFile) ReadAt(ctx context.Context, b []byte, off int64) (int, error) {
+	if err := p.limits.awaitRead(ctx, p.file, len(b), off); err != nil {
+		return 0, err
+	}
 	return p.file.ReadAt(b, off)
 }
 
@@ -262,4 +266,7 @@ func (p *pastFile) Grow(context.Context, int64) error { return syscall.EROFS }
 func (p *pastFile) Sync(context.Context) error { return nil }
 
 // Close ends the use.
-func (p *pastFile) Close() error { return p.use.Release() }
+func (p *pastFile) Close() error {
+	p.limits.close()
+	return p.use.Release()
+}

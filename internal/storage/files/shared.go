@@ -114,6 +114,9 @@ func (c *content) Outdated() bool { return c.outdated.Load() }
 // Append writes at the end. Unless the file is outdated the kernel's offset counts: a program may have chosen it with
 // RWF_NOAPPEND, which the request does not show.
 func (h *handle) Append(ctx context.Context, p []byte, off int64) error {
+	if err := h.limits.await(ctx, int64(len(p))); err != nil {
+		return err
+	}
 	what := edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true, appends: true}
 	return h.change(ctx, what, func(f *file.File, nowNs int64) error {
 		if !h.outdated.Load() {

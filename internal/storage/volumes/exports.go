@@ -74,6 +74,7 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	}
 	older := &comparison{all: e.uses, p: p}
 	older.ended, older.end = context.WithCancel(u.revoked)
+	throttle, done := e.Throttles.Open(p.ID)
 	return nbd.Export{
 		Device: device, Name: p.name(), Description: string(p.kind()), Since: p.older(),
 		Changed: func(ctx context.Context, since string, off, length int64, dst []scstore.Range) ([]scstore.Range, error) {
@@ -83,7 +84,11 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 		// If another host owns the volume, a connection sees one position, and the next
 		// connection a later one.
 		MultiConn: p.readOnly() || !u.device.ReadOnly(),
-		Revoked:   older.ended, Gate: u.gate, Close: func() error { return errors.Join(older.release(), u.release()) },
+		Revoked:   older.ended, Gate: u.gate, Throttle: throttle,
+		Close: func() error {
+			done()
+			return errors.Join(older.release(), u.release())
+		},
 	}, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
+	"scstore/fs/blockdev"
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
 	"scstore/fs/volume"
@@ -254,6 +255,11 @@ func (u *use) lost() error {
 		return why
 	}
 	return nil
+}
+
+// Throttle is that of files.Volumes.
+func (v *FileVolumes) Throttle(id scstore.VolumeID) (t *blockdev.Throttle, done func()) {
+	return v.Throttles.Open(id)
 }
 
 // AwaitArrival is that of files.Volumes.

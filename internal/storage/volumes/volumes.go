@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
+	"scstore/fs/blockdev"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
@@ -64,6 +65,11 @@ type Store interface {
 	Unreadable(scstore.VolumeID) map[scstore.Tag][]uint64
 }
 
+// Throttles has the throttles of the volumes that guests use. *limits.Enforcer says more.
+type Throttles interface {
+	Open(id scstore.VolumeID) (t *blockdev.Throttle, done func())
+}
+
 // Options are the options of New, which calls none of them.
 type Options struct {
 	Here       meta.HostID // this host
@@ -80,6 +86,7 @@ type Options struct {
 	Protection *protection.Parts
 	Machines   Machines
 	Mount      Mount
+	Throttles  Throttles
 	NameOf     func(ctx context.Context, kind api.Record, id string) string // as in api.Names
 	Logger     *slog.Logger
 }
