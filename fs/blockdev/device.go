@@ -1,6 +1,6 @@
-// Package blockdev is the common base of all front ends: a disk as a guest sees it, and the gate
-// that stops the guest's requests during a hand-off. NBD and the mount both use it and do
-// not know each other.
+// Package blockdev is the common base of all front ends: a disk as a guest sees it, the gate
+// that stops the guest's requests during a hand-off, and the throttle that delays them for a
+// limit. NBD and the mount both use it and do not know each other.
 package blockdev
 
 import (

@@ -28,7 +28,7 @@ var crawl = &api.Rates{BytesPerSecond: limits.MinBytesPerSecond}
 func (r running) holdsBack(t *testing.T, export string, n int64) bool {
 	t.Helper()
 	x := sure(r.Exports.Open(t.Context(), export))(t)
-	defer x.Close()
+	defer func() { _ = x.Close() }() // nothing was written
 	return x.Throttle.Wait(n, nil, func() error { return io.EOF }) != nil
 }
 

@@ -1,8 +1,8 @@
 package machines
 
 import (
-	"iter"
-	"maps"
+	"cmp"
+
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
 )
@@ -68,5 +68,5 @@ func (s *State) VMName(name string) (VMName, bool) {
 	return *n, true
 }
 
-// VMNames returns the names of all virtual machines, in no order.
-func (s *State) VMNames() iter.Seq[string] { return maps.Keys(s.vmNames) }
+// VMNames returns the names of all virtual machines, in ascending order.
+func (s *State) VMNames() []string { return subject.SortedBy(s.vmNames, cmp.Compare[string]) }

@@ -16,7 +16,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"iter"
 	"slices"
 
 	"scstore"
@@ -63,7 +62,7 @@ type Tree interface {
 
 // Machines has the names of VMs.
 type Machines interface {
-	VMNames() iter.Seq[string]
+	VMNames() []string
 }
 
 // OfVM returns the id of the record of the VM with a name. It is not the VM's own id, because people may choose that
@@ -111,15 +110,7 @@ func (s *State) isInode(id scstore.VolumeID) bool {
 }
 
 func (s *State) exists(id scstore.VolumeID) bool {
-	if s.isInode(id) {
-		return true
-	}
-	for name := range s.machines.VMNames() {
-		if OfVM(name) == id {
-			return true
-		}
-	}
-	return false
+	return s.isInode(id) || slices.ContainsFunc(s.machines.VMNames(), func(name string) bool { return OfVM(name) == id })
 }
 
 // Apply implements subject.Part.
@@ -206,7 +197,7 @@ func (s *State) Machines() map[scstore.VolumeID]string {
 	if len(s.records) == 0 {
 		return names
 	}
-	for name := range s.machines.VMNames() {
+	for _, name := range s.machines.VMNames() {
 		if id := OfVM(name); s.records[id] != nil {
 			names[id] = name
 		}

@@ -91,6 +91,9 @@ func limitsIn(s *meta.State) map[scstore.VolumeID]limit {
 // machinesIn returns the VMs that have one of the limits, by their records.
 func machinesIn(s *meta.State, all map[scstore.VolumeID]limit) map[scstore.VolumeID]meta.VMName {
 	machines := map[scstore.VolumeID]meta.VMName{}
+	if len(all) == 0 { // so that a cluster without limits walks through no names
+		return machines
+	}
 	for id, name := range s.Settings().Machines() {
 		if _, limited := all[id]; limited {
 			machines[id], _ = s.VMName(name)
