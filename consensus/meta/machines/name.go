@@ -1,6 +1,8 @@
 package machines
 
 import (
+	"cmp"
+
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
 )
@@ -65,3 +67,6 @@ func (s *State) VMName(name string) (VMName, bool) {
 	}
 	return *n, true
 }
+
+// VMNames returns the names of all virtual machines, in ascending order.
+func (s *State) VMNames() []string { return subject.SortedBy(s.vmNames, cmp.Compare[string]) }
