@@ -333,6 +333,9 @@ type SetSetting = settings.Set
 // Setting is one field in a record of package settings.
 type Setting = settings.Field
 
+// CopyPrefix begins the names of the snapshots on which copies of files are based. People neither see nor make them.
+const CopyPrefix = ".copy-"
+
 // TagPlacement is the tag of a folder's default placement.
 const TagPlacement = settings.TagPlacement
 

@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/settings"
 )
 
@@ -43,6 +44,8 @@ var promiseOps = map[string]meta.Op{
 	"mark_away":    meta.MarkAway{Disk: diskB, Away: true},
 	"maintain":     meta.Maintain{Disk: diskA, Maintenance: meta.Maintenance{ForMs: 600_000, UntilMs: 1_800_000_600_000}},
 	"set_setting":  setting(2, meta.TagPlacement, `{"copies":2}`),
+
+	"count_snapshots": accounts.CountSnapshots{Project: "prod", Counted: true},
 }
 
 // promisesGroup is volumeGroup at meta.LevelPromises, with a second disk at site a.
@@ -394,5 +397,19 @@ func TestSettings_ChangeOneFieldAndEndWithTheirInode(t *testing.T) {
 	made(t, s, meta.Unlink{Folder: scstore.RootFolder, Name: "test", IsDir: true}, makeFolder(6, "test"))
 	if got := s.Settings().Value(folder, meta.TagPlacement); got != "" {
 		t.Errorf("a new folder has the setting %q", got)
+	}
+}
+
+func TestCountSnapshots_LastsAsLongAsItsProject(t *testing.T) {
+	project := accounts.SetProject{ID: accounts.ID{7}, Name: "prod"}
+	s := made(t, settingsState(t), project, promiseOps["count_snapshots"], project)
+	apply(t, s, accounts.CountSnapshots{Project: "none"}, meta.CodeNoName)
+	s = reopen(t, s)
+	if p, _ := s.Accounts().Project("prod"); !p.CountsSnapshots {
+		t.Error("a change of the project, or a restart, has ended it")
+	}
+	made(t, s, accounts.RemoveProject{Name: "prod"}, project)
+	if p, _ := s.Accounts().Project("prod"); p.CountsSnapshots {
+		t.Error("a new project has it")
 	}
 }

@@ -103,6 +103,9 @@ var subjects = []struct {
 	{ops: settings.Ops, scope: subject.ScopeNames, level: LevelPromises, init: func(s *State) subject.Part {
 		return settings.Init(&s.settings, &s.nameState)
 	}},
+	{ops: accounts.SnapshotOps, scope: subject.ScopeNames, level: LevelPromises, init: func(s *State) subject.Part {
+		return accounts.SnapshotQuotas{Subject: accounts.Subject{State: &s.accounts}}
+	}},
 }
 
 // Accounts returns the queries about users and projects.

@@ -16,6 +16,8 @@ type Project struct {
 	Quota        Amount        // 0: no limit
 	Networks     []string      // by name; they need not exist
 	Reservations []Reservation // in the order of the log
+
+	CountsSnapshots bool // see CountSnapshots
 }
 
 // SetProject creates a project, or changes the one with this name and id. Errors: ErrExists (the name, a
@@ -53,7 +55,7 @@ func (o SetProject) apply(s *State) subject.Code {
 	case !known && len(s.projects) >= MaxProjects:
 		return subject.CodeLimit
 	}
-	s.projects[o.Name] = &Project{ID: o.ID, Name: o.Name, Quota: o.Quota, Networks: slices.Clone(o.Networks), Reservations: old.Reservations}
+	s.projects[o.Name] = &Project{ID: o.ID, Name: o.Name, Quota: o.Quota, Networks: slices.Clone(o.Networks), Reservations: old.Reservations, CountsSnapshots: old.CountsSnapshots}
 	return subject.CodeOK
 }
 
