@@ -240,7 +240,7 @@ func (s *Set) Snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 }
 
 // CopyPrefix begins the names of the snapshots that Keep creates.
-const CopyPrefix = ".copy-"
+const CopyPrefix = meta.CopyPrefix
 
 // Keep creates a snapshot of the volume's present content, on which clones can be based, and
 // returns its position. The snapshot is named after the position, so all clones of the same content
