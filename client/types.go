@@ -82,6 +82,9 @@ type Dependent = api.Dependent
 // Diff lists ranges that may differ between two snapshots of a volume, ascending.
 type Diff = api.Diff
 
+// DiskSpace is the space of a host's file system.
+type DiskSpace = api.DiskSpace
+
 // Drain is a host that is being drained.
 type Drain = api.Drain
 
@@ -122,6 +125,12 @@ type Finding = api.Finding
 // Flow is the traffic between a port and all ports at one site.
 type Flow = api.Flow
 
+// Freed is the space that a removal makes reclaimable.
+type Freed = api.Freed
+
+// FreedAt is the part of Freed at one host.
+type FreedAt = api.FreedAt
+
 // GC is the result of a garbage collection.
 type GC = api.GC
 
@@ -139,6 +148,9 @@ type HostNotice = api.HostNotice
 
 // HostRemoval is what a removal affected, or would affect.
 type HostRemoval = api.HostRemoval
+
+// HostSpace is the space of one host.
+type HostSpace = api.HostSpace
 
 // IfLost has the verdicts on the loss of the owner of a volume or a VM.
 type IfLost = api.IfLost
@@ -256,6 +268,9 @@ type PortName = api.PortName
 // Project is a folder with members and a quota.
 type Project = api.Project
 
+// ProjectSpace is the space of a project at all hosts.
+type ProjectSpace = api.ProjectSpace
+
 // Promote is a request for a forced promotion.
 type Promote = api.Promote
 
@@ -341,8 +356,17 @@ type Site = api.Site
 // Snapshot is a named moment of a volume's content.
 type Snapshot = api.Snapshot
 
+// SnapshotSpace says what the removal of one snapshot would free. Data that it shares with another one count for neither.
+type SnapshotSpace = api.SnapshotSpace
+
 // SnapshotVM is a request for a snapshot of all disks of a VM.
 type SnapshotVM = api.SnapshotVM
+
+// Space says what takes the space of the hosts. What could not be counted is unknown, and never zero.
+type Space = api.Space
+
+// SpaceUse divides stored data by the reason to keep them. Each byte counts once. The data of a base count for the base.
+type SpaceUse = api.SpaceUse
 
 // Status is the state of a host.
 type Status = api.Status
@@ -421,6 +445,9 @@ type Verdict = api.Verdict
 
 // Volume describes a volume or an image.
 type Volume = api.Volume
+
+// VolumeSpace is the space of a volume, an image or a branch at one host.
+type VolumeSpace = api.VolumeSpace
 
 // VolumeTraffic is the use of a volume at one host.
 type VolumeTraffic = api.VolumeTraffic

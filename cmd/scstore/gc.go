@@ -15,7 +15,7 @@ func newGC(e *environ) *cobra.Command {
 		Short: "return unused space to the file system",
 		Long: `Return unused space to the file system. Removed and overwritten blocks stay in the
 host's log for a while, and the host keeps up to 4 GiB of log files for reuse: scstore
-status shows both as free for reuse. Guests need no gc, because they get that space
+df shows both as reclaimable. Guests need no gc, because they get that space
 anyway; other programs on the same file system may. The host keeps serving meanwhile. It
 copies live blocks out of files that hold only few.`,
 		Args: noArgs,

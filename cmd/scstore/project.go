@@ -26,6 +26,7 @@ func projectName(text string) string { return strings.TrimSuffix(text, "/") }
 func defineProjectFlags(f *pflag.FlagSet) {
 	f.Int64("volumes", 0, "at most so many volumes and images; 0 is no limit, for all limits")
 	f.String("bytes", "", "the limit for the sum of their sizes, such as 2T")
+	f.Bool("count-snapshots", false, "count each snapshot with its size in --bytes; --count-snapshots=false ends that")
 	f.Int64("machines", 0, "at most so many virtual machines")
 	f.String("memory", "", "the limit for their memory, such as 64G")
 	f.Int64("cpus", 0, "the limit for their processors")
@@ -41,6 +42,8 @@ func (e *environ) applyProjectFlags(f *pflag.FlagSet, p *api.SetProject) (err er
 		switch given.Name {
 		case "networks":
 			p.Networks, wrong = f.GetStringSlice(given.Name)
+		case "count-snapshots":
+			p.CountSnapshots = new(given.Value.String() == "true")
 		case "bytes", "memory":
 			if *limits[given.Name] = 0; given.Value.String() != "0" {
 				*limits[given.Name], wrong = e.size("--"+given.Name, given.Value.String(), 1)
@@ -151,8 +154,12 @@ func printProjects(w io.Writer, list ...api.Project) {
 			members = append(members, fmt.Sprintf("%s (%s)", name, p.Members[name]))
 		}
 		u, q := p.Used, p.Quota
+		bytes := of(humanSize, u.Bytes, q.Bytes)
+		if p.CountSnapshots {
+			bytes += " with snapshots"
+		}
 		fmt.Fprintln(w, strings.Join([]string{
-			p.Name, of(count, u.Volumes, q.Volumes), of(humanSize, u.Bytes, q.Bytes), of(count, u.Machines, q.Machines), of(humanSize, u.MemoryBytes, q.MemoryBytes),
+			p.Name, of(count, u.Volumes, q.Volumes), bytes, of(count, u.Machines, q.Machines), of(humanSize, u.MemoryBytes, q.MemoryBytes),
 			of(count, u.CPUs, q.CPUs), orDash(strings.Join(p.Networks, ", ")), orDash(strings.Join(members, ", ")),
 		}, "\t"))
 	}

@@ -107,8 +107,8 @@ else at unix:` + filepath.Join(defaultDir, apiSocket) + `.
 	e.timeout = retry.DefaultLimit
 	durationFlag(f, &e.timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
 	root.AddCommand(
-		newSetup(e), newServe(e), newStatus(e), newTop(e), newDoctor(e), newSupport(e), newScrub(e), newCluster(e), newGC(e),
-		newImage(e), newVolume(e), newNBD(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
+		newSetup(e), newServe(e), newStatus(e), newTop(e), newDoctor(e), newSupport(e), newScrub(e), newCluster(e), newGC(e), newDF(e),
+		newImage(e), newVolume(e), newSnapshots(e), newNBD(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
 		newJob(e), newEvents(e), newLogin(e), newLogout(e), newUser(e), newUserToken(e), newProject(e),
 		newBench(e), newBareLoop(), newManual(), newClaim(), newVersion(e),
 	)

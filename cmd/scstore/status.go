@@ -134,7 +134,7 @@ func printStatus(w io.Writer, s api.Status) {
 		}
 	}
 	line("names", "%d volumes, %d images", s.Volumes, s.Images)
-	line("disk", "%s free of %s", humanSize(s.Store.DiskFreeBytes), humanSize(s.Store.DiskTotalBytes))
+	line("disk", "%s free of %s, including %s that are reclaimable", humanSize(s.Store.DiskFreeBytes+s.Store.ReusableBytes), humanSize(s.Store.DiskTotalBytes), humanSize(s.Store.ReusableBytes))
 	line("log", "%s in %d segments, %s live, %s free for reuse", humanSize(s.Store.LogBytes), s.Store.Segments, humanSize(s.Store.LiveBytes), humanSize(s.Store.ReusableBytes))
 	for _, l := range s.Lacking {
 		line("no space", "the copy of %s takes %s: free %s for it", l.Volume, humanSize(l.NeedsBytes), humanSize(l.LacksBytes))

@@ -226,6 +226,7 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 				verb = "would remove"
 			}
 			e.message("%s virtual machine %q, and the volumes: %s", verb, r.VM.Name, orDash(strings.Join(r.Removed, ", ")))
+			e.wouldFree(r.Frees)
 			if len(r.Kept) > 0 {
 				e.message("kept: %s", strings.Join(r.Kept, ", "))
 			}
@@ -233,6 +234,6 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "cut the power of a VM that runs")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed, and change nothing")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
 	return cmd
 }

@@ -144,10 +144,16 @@ func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, sna
 		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound), "list them with scstore vm info %s", shell.Operand(name))
 	}
 	for _, each := range slices.Backward(out.Removed) { // a snapshot without a record is listed until its first disk has lost it
-		if _, err := c.Remove(ctx, api.KindVolume, each, o); err != nil {
+		r, err := c.Remove(ctx, api.KindVolume, each, o)
+		if err != nil {
 			return err
+		}
+		if r.Frees != nil {
+			out.Frees = cmp.Or(out.Frees, &api.Freed{})
+			out.Frees.Add(*r.Frees)
 		}
 	}
 	e.message("%s %s", map[bool]string{false: "removed", true: "would remove"}[o.DryRun], strings.Join(out.Removed, ", "))
+	e.wouldFree(out.Frees)
 	return e.print(out, nil)
 }

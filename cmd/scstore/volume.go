@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -108,7 +109,7 @@ acknowledged so far, flushed or not. Guests keep writing meanwhile.
 
 A snapshot copies nothing, and keeps the blocks that later writes replace. Only a volume
 with copies at other sites has to hash its latest writes. It can be exported (volume export,
-nbd url) and cloned (volume clone). volume info lists the snapshots of a volume, and
+nbd url) and cloned (volume clone). snapshot ls lists the snapshots with their space, and
 volume rm VOL@SNAP removes one. A volume has at most 1024 of them.`,
 		Args: exactArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
@@ -162,6 +163,11 @@ func newList(e *environ, kind api.Kind) *cobra.Command {
 		cmd.Flags().BoolVar(&trash, "trash", false, "list the branches of removed volumes")
 		cmd.Long = `List the volumes, each with its branches.
 
+SIZE is what a guest sees. DATA is the present content without that of the base, and STORED
+adds the older data that are kept for snapshots, copies and readers. Both are those of the
+host that answers; a dash means that it has no copy, or that counting takes too long.
+scstore df counts at all hosts.
+
 --trash lists the branches of removed volumes: writes of a former owner that came back
 after the removal. They stay until somebody removes them. On one of the listed hosts,
 volume export NAME FILE copies a branch, volume create NEW --from NAME creates a volume
@@ -196,14 +202,14 @@ func printList(w io.Writer, kind api.Kind, list []api.Volume) {
 		}
 		return
 	}
-	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tBASE\tCONNECTIONS\tOWNER")
+	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tSTORED\tBASE\tCONNECTIONS\tOWNER")
 	for _, v := range list {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), orDash(v.Base), v.Connections, ownerOf(v))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), dataSize(v.StoredBytes), orDash(v.Base), v.Connections, ownerOf(v))
 		if v.Where == nil {
 			continue
 		}
 		for _, branch := range v.Where.Branches {
-			fmt.Fprintf(w, "%s\t%s\t-\t-\t0\t-\n", branch, humanSize(v.SizeBytes))
+			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t0\t-\n", branch, humanSize(v.SizeBytes))
 		}
 	}
 }
@@ -226,12 +232,12 @@ func newInfo(e *environ, kind api.Kind) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return e.print(v, func(w io.Writer) { printInfo(w, v) })
+			return e.print(v, func(w io.Writer) { printInfo(w, v, spaceHere(cmd.Context(), c, v)) })
 		}),
 	}
 }
 
-func printInfo(w io.Writer, v api.Volume) {
+func printInfo(w io.Writer, v api.Volume, here api.Space) {
 	line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 	line("name", "%s", v.Name)
 	line("kind", "%s", v.Kind)
@@ -240,6 +246,11 @@ func printInfo(w io.Writer, v api.Volume) {
 	if v.Kind != api.KindSnapshot {
 		line("data", "%s of its own", dataSize(v.DataBytes))
 	}
+	counted := len(here.Volumes) > 0 && here.Volumes[0].ID == v.ID && here.Volumes[0].Use != nil
+	if counted {
+		u := here.Volumes[0].Use
+		line("stored", "%s at this host: %s live, %s for snapshots, %s for copies and readers", humanSize(u.Bytes()), humanSize(u.LiveBytes), humanSize(u.SnapshotBytes), humanSize(u.HeldBytes))
+	}
 	if v.Base != "" {
 		line("base", "%s", v.Base)
 	}
@@ -247,11 +258,13 @@ func printInfo(w io.Writer, v api.Volume) {
 		line("clones", "%s", strings.Join(v.Clones, ", "))
 	}
 	for _, snap := range v.Snapshots {
-		clones := ""
-		if len(snap.Clones) > 0 {
-			clones = ", cloned as " + strings.Join(snap.Clones, ", ")
+		more := ""
+		if i := slices.IndexFunc(here.Snapshots, func(s api.SnapshotSpace) bool { return s.Name == v.Name+"@"+snap.Name }); len(snap.Clones) > 0 {
+			more = ", cloned as " + strings.Join(snap.Clones, ", ")
+		} else if counted && i >= 0 {
+			more = ", its removal frees " + humanSize(here.Snapshots[i].Frees.Bytes+here.Snapshots[i].Frees.LaterBytes) + " here"
 		}
-		line("snapshot", "@%s at %s, %s%s", snap.Name, snap.Position, humanSize(snap.SizeBytes), clones)
+		line("snapshot", "@%s at %s, %s%s", snap.Name, snap.Position, humanSize(snap.SizeBytes), more)
 	}
 	line("position", "%s", v.Position)
 	if v.Digest != "" {
@@ -312,6 +325,10 @@ open NBD connections is removed only with --force, which closes them.`, kind),
 			} else {
 				e.message("%s %s %q: %s of data", verb, kind, r.Volume.Name, dataSize(r.Volume.DataBytes))
 			}
+			e.wouldFree(r.Frees)
+			if r.Frees != nil && r.Volume.Base != "" && r.Volume.Kind == api.KindVolume {
+				e.message("the data of its base %q stay", r.Volume.Base)
+			}
 			for _, whole := range r.PartOf {
 				e.message("warning: the virtual machine's snapshot %q is incomplete without it; scstore vm rm %s removes all of its parts", whole, shell.Operand(whole))
 			}
@@ -322,7 +339,7 @@ open NBD connections is removed only with --force, which closes them.`, kind),
 		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "close open NBD connections first")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed, and change nothing")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
 	return cmd
 }
 

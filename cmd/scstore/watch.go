@@ -152,7 +152,7 @@ func (e *environ) show(s state, problem error, picture bool) error {
 
 // stateLine describes a state in one line.
 func stateLine(s state) string {
-	text := fmt.Sprintf("%d volumes, %d images, %d connections, %s free", s.Volumes, s.Images, s.Conns, humanSize(s.Store.DiskFreeBytes))
+	text := fmt.Sprintf("%d volumes, %d images, %d connections, %s free", s.Volumes, s.Images, s.Conns, humanSize(s.Store.DiskFreeBytes+s.Store.ReusableBytes))
 	active, reachable := 0, 0
 	for _, h := range s.Cluster.Hosts {
 		if h.State == activeState {

@@ -82,6 +82,8 @@ type Project struct {
 	Networks []string                `json:"networks"`
 	Quota    Amount                  `json:"quota"` // 0: no limit
 	Used     Amount                  `json:"used"`
+
+	CountSnapshots bool `json:"count_snapshots,omitempty"` // the bytes of quota and use include each snapshot with its size
 }
 
 // SetProject has the settings of a project.
@@ -89,6 +91,8 @@ type SetProject struct {
 	Name     string   `json:"name,omitempty"`
 	Networks []string `json:"networks,omitempty" names:"network"`
 	Quota    Amount   `json:"quota"`
+
+	CountSnapshots *bool `json:"count_snapshots,omitempty"` // as in Project; omitted: it stays as it is
 }
 
 // Amount is a quota, or its use. VMs count whether they run or not.

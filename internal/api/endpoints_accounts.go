@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"strconv"
 
 	"scstore/internal/api/caller"
 )
@@ -259,9 +260,12 @@ func (c Calls) RemoveProject(ctx context.Context, name string, dryRun bool) (Pro
 
 // fields returns the settings for the audit log.
 func (p SetProject) fields() []string {
-	q := p.Quota
+	q, snapshots := p.Quota, ""
+	if p.CountSnapshots != nil {
+		snapshots = strconv.FormatBool(*p.CountSnapshots)
+	}
 	return []string{
 		"networks", commas(p.Networks), "volumes", number(q.Volumes), "bytes", number(q.Bytes),
-		"machines", number(q.Machines), "memory_bytes", number(q.MemoryBytes), "cpus", number(q.CPUs),
+		"machines", number(q.Machines), "memory_bytes", number(q.MemoryBytes), "cpus", number(q.CPUs), "count_snapshots", snapshots,
 	}
 }

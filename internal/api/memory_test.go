@@ -249,6 +249,10 @@ func (m *memory) GC(context.Context) (api.GC, error) {
 	return api.GC{FreedBytes: 3, DiskFreeBytes: 4}, m.fail
 }
 
+func (m *memory) Space(context.Context, api.SpaceQuery) (api.Space, error) {
+	return api.Space{}, m.fail
+}
+
 func (m *memory) Traffic(context.Context) ([]api.VolumeTraffic, error) { return nil, m.fail }
 
 func (m *memory) Scrub(ctx context.Context, _ api.Scrub, progress func(done, total int64)) (api.Report, error) {

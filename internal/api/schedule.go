@@ -132,6 +132,8 @@ type Figures struct {
 	VMMemoryBytes int64   `json:"vm_memory_bytes"` // of the VMs that run there
 	FreeBytes     int64   `json:"free_bytes"`      // on its disk
 	Full          bool    `json:"full,omitempty"`  // its disk takes no more writes
+
+	ReclaimableBytes int64 `json:"reclaimable_bytes,omitempty"` // guests can use them in addition to the free ones
 }
 
 // Measurements is what one host knows for the scheduler.

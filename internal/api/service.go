@@ -14,6 +14,7 @@ type Service interface {
 	Catalog
 	Content
 	Health
+	Spacing
 	Sites
 	Protecting
 	Mounts

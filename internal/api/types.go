@@ -56,6 +56,7 @@ type Volume struct {
 	ID          scstore.VolumeID `json:"id"`
 	SizeBytes   int64            `json:"size_bytes"`             // as seen by a guest
 	DataBytes   *int64           `json:"data_bytes,omitempty"`   // its own data, without its base; omitted if counting takes long
+	StoredBytes *int64           `json:"stored_bytes,omitempty"` // in listings: those with the older data that this host keeps; omitted likewise
 	Base        string           `json:"base,omitempty"`         // the image or snapshot on which it is based
 	Clones      []string         `json:"clones,omitempty"`       // volumes based on it, sorted
 	Snapshots   []Snapshot       `json:"snapshots,omitempty"`    // of a volume, sorted by name
@@ -110,6 +111,7 @@ type Removal struct {
 
 	// PartOf has the snapshots of VMs, as VM@SNAPSHOT, that lose a disk with this snapshot of a volume.
 	PartOf []string `json:"part_of,omitempty"`
+	Frees  *Freed   `json:"frees,omitempty"` // only in a dry run
 }
 
 // Rollback is the result of a rollback, or a preview.

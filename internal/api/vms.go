@@ -192,8 +192,9 @@ type VMList struct {
 type VMRemoval struct {
 	VM      VM       `json:"vm"`
 	DryRun  bool     `json:"dry_run"`
-	Removed []string `json:"removed"` // volumes
-	Kept    []string `json:"kept"`    // volumes that the VM used and did not create
+	Removed []string `json:"removed"`         // volumes
+	Kept    []string `json:"kept"`            // volumes that the VM used and did not create
+	Frees   *Freed   `json:"frees,omitempty"` // only in a dry run
 }
 
 // Migrate is a request to move a VM.

@@ -30,6 +30,8 @@ type Projects interface {
 	IsProject(name string) bool
 	Spend(ctx context.Context, name string, more func() (api.Amount, error), work func() error) error
 	Stored(ctx context.Context, name string) (api.Amount, error)
+	CountingSnapshots() (projects []string)
+	SnapshotBytes(ctx context.Context, name string) (int64, error)
 }
 
 // Guard is an api.Service. A call gets the checks of its endpoint's declaration. Only those that need more, such as a

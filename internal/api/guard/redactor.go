@@ -84,6 +84,11 @@ func (s redactor) result(v any) (known bool) {
 		keep(s, v, func(a api.Address) bool { return s.SeesNetwork(a.Network) })
 	case *[]api.User:
 		keep(s, v, func(u api.User) bool { return u.Name == s.user })
+	case *api.Space:
+		v.Hosts = []api.HostSpace{}
+		keep(s, &v.Projects, func(p api.ProjectSpace) bool { return s.In(p.Name) >= reader })
+		keep(s, &v.Volumes, func(v api.VolumeSpace) bool { return s.Sees(v.Name) })
+		keep(s, &v.Snapshots, func(v api.SnapshotSpace) bool { return s.Sees(v.Name) })
 	case *api.NBD:
 		keep(s, &v.Exports, func(e api.NBDExport) bool { return s.Sees(e.Name) })
 	case *api.Volume:

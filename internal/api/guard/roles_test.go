@@ -73,7 +73,7 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 var leastRoles = map[string]string{
 	"none":             "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
 	"any reader":       "Defaults Safety WhatIf Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
-	"reader":           "Schedule Diff Get Network OpenSource Placement VM VMHistory",
+	"reader":           "Space Schedule Diff Get Network OpenSource Placement VM VMHistory",
 	"operator":         "SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM",
 	"cluster reader":   "Dependents Measure FitVM Offers Status Traffic",
 	"cluster operator": "Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",

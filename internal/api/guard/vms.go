@@ -51,9 +51,28 @@ func (g Guard) connect(ctx context.Context, name string, open func() (io.ReadWri
 	return conn, err
 }
 
-// SnapshotVM also needs the role for all disks.
+// SnapshotVM also needs the role for all disks, and counts against quotas that include snapshots.
 func (g Guard) SnapshotVM(ctx context.Context, name string, req api.SnapshotVM) (api.VMSnapshot, error) {
-	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (api.VMSnapshot, error) { return g.s.SnapshotVM(ctx, name, req) })
+	return pass(ctx, g.behind, g.needDisks(ctx, operator, name, anyDisk), func() (out api.VMSnapshot, err error) {
+		if len(g.projects.CountingSnapshots()) == 0 { // the description below may have to ask another host
+			return g.s.SnapshotVM(ctx, name, req)
+		}
+		vm, err := g.s.VM(ctx, name)
+		if err != nil {
+			return out, err
+		}
+		var volumes []string
+		for _, d := range vm.Disks {
+			if !d.Seed {
+				volumes = append(volumes, d.Volume)
+			}
+		}
+		err = g.spendSnapshots(ctx, volumes, func() (err error) {
+			out, err = g.s.SnapshotVM(ctx, name, req)
+			return err
+		})
+		return out, err
+	})
 }
 
 // RollbackVM also needs the role for all disks.

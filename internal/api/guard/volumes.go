@@ -3,6 +3,8 @@ package guard
 import (
 	"cmp"
 	"context"
+	"slices"
+	"strings"
 
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
@@ -55,7 +57,46 @@ func (g Guard) Rename(ctx context.Context, kind api.Kind, name, to string) (api.
 	if caller.ProjectOf(name) == caller.ProjectOf(to) {
 		return pass(ctx, g.behind, refusal, call)
 	}
-	return spend(ctx, g.behind, refusal, to, func() (api.Amount, error) { return g.projects.Stored(ctx, name) }, call)
+	return spend(ctx, g.behind, refusal, to, func() (api.Amount, error) {
+		more, err := g.projects.Stored(ctx, name)
+		if err == nil && slices.Contains(g.projects.CountingSnapshots(), caller.ProjectOf(to)) {
+			var bytes int64
+			bytes, err = g.projects.SnapshotBytes(ctx, name)
+			more.Bytes += bytes
+		}
+		return more, err
+	}, call)
+}
+
+// CreateSnapshot counts against a quota that includes snapshots.
+func (g Guard) CreateSnapshot(ctx context.Context, name string, progress func(done, total int64)) (v api.Volume, err error) {
+	volume := name[:max(strings.LastIndex(name, "@"), 0)]
+	err = g.run(ctx, caller.Need(ctx, operator, name), &v, func() error {
+		return g.spendSnapshots(ctx, []string{volume}, func() (err error) {
+			v, err = g.s.CreateSnapshot(ctx, name, progress)
+			return err
+		})
+	})
+	return v, err
+}
+
+// spendSnapshots calls work if the projects of some volumes have room for another snapshot of each.
+func (b behind) spendSnapshots(ctx context.Context, volumes []string, work func() error) error {
+	for _, project := range b.projects.CountingSnapshots() { // in one order, so that two requests never wait for each other
+		names, inner := slices.DeleteFunc(slices.Clone(volumes), func(name string) bool { return caller.ProjectOf(name) != project }), work
+		if len(names) == 0 {
+			continue
+		}
+		more := func() (sum api.Amount, err error) {
+			for _, name := range names {
+				one, failed := b.projects.Stored(ctx, name)
+				sum.Bytes, err = sum.Bytes+one.Bytes, cmp.Or(err, failed)
+			}
+			return sum, err
+		}
+		work = func() error { return b.projects.Spend(ctx, names[0], more, inner) }
+	}
+	return work()
 }
 
 // BeginImport checks the quota before the bytes come, and again when the image gets its name.

@@ -24,8 +24,8 @@ func (a projects) IsProject(name string) (ok bool) {
 }
 
 func (a projects) describe(p accounts.Project) (api.Project, error) {
-	out := api.Project{Name: p.Name, ID: p.ID.String(), Networks: append([]string{}, p.Networks...), Quota: api.Amount(p.Quota)}
-	used, err := a.used(p.Name)
+	out := api.Project{Name: p.Name, ID: p.ID.String(), Networks: append([]string{}, p.Networks...), Quota: api.Amount(p.Quota), CountSnapshots: p.CountsSnapshots}
+	used, err := a.used(p)
 	out.Used = api.Amount(used)
 	err = errors.Join(err, a.view(func(s *accounts.State) { out.Members = s.Members(p.Name) }))
 	return out, err
@@ -68,7 +68,9 @@ func (a projects) SetProject(ctx context.Context, req api.SetProject) (api.Proje
 func (a projects) set(ctx context.Context, id accounts.ID, req api.SetProject) (api.Project, error) {
 	op := accounts.SetProject{ID: id, Name: req.Name, Quota: accounts.Amount(req.Quota), Networks: slices.Compact(slices.Sorted(slices.Values(req.Networks)))}
 	var wrong error
+	var old accounts.Project
 	err := a.log.Read(retry.Ensure(ctx), meta.GroupNamespace, func(s *meta.State) {
+		old, _ = s.Accounts().Project(req.Name)
 		for _, name := range op.Networks {
 			_, exists := s.Network(name)
 			switch other := s.Accounts().NetworkProject(name); {
@@ -80,13 +82,20 @@ func (a projects) set(ctx context.Context, id accounts.ID, req api.SetProject) (
 			}
 		}
 	})
-	if err = cmp.Or(err, wrong); err == nil {
+	counted := *cmp.Or(req.CountSnapshots, &old.CountsSnapshots)
+	if err = cmp.Or(err, wrong, meta.Command{Op: op}.Validate()); err == nil && counted != old.CountsSnapshots {
+		_, err = a.log.Raise(retry.Ensure(ctx), meta.GroupNamespace, meta.LevelPromises) // first, so that a refusal changes nothing
+	}
+	if err == nil {
 		err = a.create(ctx, op)
+	}
+	if err == nil && counted != old.CountsSnapshots {
+		err = a.propose(ctx, accounts.CountSnapshots{Project: op.Name, Counted: counted})
 	}
 	if err != nil {
 		return api.Project{}, fmt.Errorf("project %q: %w", req.Name, err)
 	}
-	return a.describe(accounts.Project{ID: op.ID, Name: op.Name, Quota: op.Quota, Networks: op.Networks})
+	return a.describe(accounts.Project{ID: op.ID, Name: op.Name, Quota: op.Quota, Networks: op.Networks, CountsSnapshots: counted})
 }
 
 // RemoveProject removes a project.

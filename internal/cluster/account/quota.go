@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -65,16 +66,12 @@ func (q quotas) fits(ctx context.Context, project string, own accounts.Reservati
 	if err := q.view(func(s *accounts.State) { p, _ = s.Project(project) }); err != nil {
 		return err
 	}
-	if own.Machines+own.CPUs+own.MemoryBytes > 0 { // the names of volumes are in the same group as the reservations
-		var all errgroup.Group
-		for _, g := range cluster.VolumeGroupIDs() {
-			all.Go(func() error { return q.log.Read(ctx, g, func(*meta.State) {}) })
-		}
-		if err := all.Wait(); err != nil {
+	if own.Machines+own.CPUs+own.MemoryBytes > 0 || p.CountsSnapshots { // the names of volumes are in the same group as the reservations
+		if err := q.readVolumeGroups(ctx); err != nil {
 			return err
 		}
 	}
-	used, err := q.used(project)
+	used, err := q.used(p)
 	if err != nil {
 		return err
 	}
@@ -90,6 +87,59 @@ func (q quotas) fits(ctx context.Context, project string, own accounts.Reservati
 	}
 }
 
+// readVolumeGroups waits until this host has applied what the groups of volumes have decided so far.
+func (q quotas) readVolumeGroups(ctx context.Context) error {
+	var all errgroup.Group
+	for _, g := range cluster.VolumeGroupIDs() {
+		all.Go(func() error { return q.log.Read(ctx, g, func(*meta.State) {}) })
+	}
+	return all.Wait()
+}
+
+// CountingSnapshots returns the projects whose quotas include snapshots, by name.
+func (q quotas) CountingSnapshots() (projects []string) {
+	_ = q.view(func(s *accounts.State) { // the log only fails when the host ends
+		for _, p := range s.Projects() {
+			if p.CountsSnapshots {
+				projects = append(projects, p.Name)
+			}
+		}
+	})
+	return projects
+}
+
+// SnapshotBytes returns the sizes of the snapshots of a volume, or of all volumes in a folder.
+func (q quotas) SnapshotBytes(ctx context.Context, name string) (int64, error) {
+	if err := q.readVolumeGroups(retry.Ensure(ctx)); err != nil {
+		return 0, err
+	}
+	sum, err := q.snapshotsAt(name)
+	return sum.Bytes, err
+}
+
+// snapshotsAt adds up the sizes of the snapshots at or below a path. A snapshot counts with its size, and not with the
+// data that it keeps now: those grow up to that size as the guest writes, and no quota refuses a write.
+func (r records) snapshotsAt(path string) (sum accounts.Amount, err error) {
+	lengths := map[scstore.VolumeID]int64{}
+	err = r.log.View(meta.GroupNamespace, func(s *meta.State) {
+		if inode, _, err := s.Resolve(path); err == nil {
+			eachFile(s, inode, func(file scstore.Inode) { lengths[file.ID] = file.SizeBytes })
+		}
+	})
+	for _, g := range cluster.VolumeGroupIDs() {
+		err = errors.Join(err, r.log.View(g, func(s *meta.State) {
+			for id, length := range lengths {
+				for _, snap := range s.Snapshots(id) {
+					if !strings.HasPrefix(snap.Name, meta.CopyPrefix) {
+						sum = sum.Plus(accounts.Amount{Bytes: min(snap.SizeBytes, length)}) // the volume of a mount's file is larger than the file
+					}
+				}
+			}
+		}))
+	}
+	return sum, err
+}
+
 // Stored returns the volumes and bytes of a volume, or of everything in a folder.
 func (q quotas) Stored(ctx context.Context, name string) (api.Amount, error) {
 	var sum accounts.Amount
@@ -97,33 +147,36 @@ func (q quotas) Stored(ctx context.Context, name string) (api.Amount, error) {
 	return api.Amount(sum), err
 }
 
-// used counts the volumes and VMs of a project.
-func (r records) used(project string) (sum accounts.Amount, err error) {
-	err = r.log.View(meta.GroupNamespace, func(s *meta.State) { sum = storedAt(s, project) })
+// used counts the volumes and VMs of a project, and its snapshots if its quota includes them.
+func (r records) used(p accounts.Project) (sum accounts.Amount, err error) {
+	if p.CountsSnapshots {
+		sum, err = r.snapshotsAt(p.Name)
+	}
+	err = errors.Join(err, r.log.View(meta.GroupNamespace, func(s *meta.State) { sum = sum.Plus(storedAt(s, p.Name)) }))
 	for _, g := range cluster.VolumeGroupIDs() {
 		err = errors.Join(err, r.log.View(g, func(s *meta.State) {
-			u := s.VMUsage(project)
+			u := s.VMUsage(p.Name)
 			sum = sum.Plus(accounts.Amount{Machines: u.VMs, MemoryBytes: u.MemoryBytes, CPUs: u.CPUs})
 		}))
 	}
 	return sum, err
 }
 
-func storedAt(s *meta.State, path string) accounts.Amount {
-	inode, _, err := s.Resolve(path)
-	if err != nil {
-		return accounts.Amount{}
+func storedAt(s *meta.State, path string) (sum accounts.Amount) {
+	if inode, _, err := s.Resolve(path); err == nil {
+		eachFile(s, inode, func(file scstore.Inode) { sum = sum.Plus(accounts.Amount{Volumes: 1, Bytes: file.SizeBytes}) })
 	}
-	return stored(s, inode)
+	return sum
 }
 
-func stored(s *meta.State, inode scstore.Inode) (sum accounts.Amount) {
+// eachFile calls f for a file, or for every file below a folder.
+func eachFile(s *meta.State, inode scstore.Inode, f func(scstore.Inode)) {
 	if inode.Type == scstore.FileRegular {
-		return accounts.Amount{Volumes: 1, Bytes: inode.SizeBytes}
+		f(inode)
+		return
 	}
 	list, _ := s.List(inode.ID, "", meta.MaxNames) // only folders have entries
 	for _, e := range list {
-		sum = sum.Plus(stored(s, e.Inode))
+		eachFile(s, e.Inode, f)
 	}
-	return sum
 }

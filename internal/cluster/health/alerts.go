@@ -15,6 +15,13 @@ import (
 // row, so a restart is none.
 const alertInterval = 5 * time.Second
 
+// The pause between two recounts of a disk that looks full. A recount reads the whole map, so a long one is followed
+// by a longer pause.
+const (
+	recountPause  = 30 * time.Second
+	recountFactor = 50
+)
+
 // alert is a problem that is there or not. Its text never changes while it lasts.
 type alert struct{ subject, text string }
 
@@ -48,11 +55,15 @@ func (a alerts) next(now []alert) (events []api.Event) {
 func (h *Health) Alert(ctx context.Context, tell func(context.Context, api.Event)) {
 	again, known := time.NewTicker(alertInterval), alerts{}
 	defer again.Stop()
+	var recountAt time.Time
 	for {
 		select {
 		case <-again.C:
 		case <-ctx.Done():
 			return
+		}
+		if begun := time.Now(); begun.After(recountAt) && h.o.Store.recount(ctx) {
+			recountAt = time.Now().Add(max(recountPause, recountFactor*time.Since(begun)))
 		}
 		st := h.o.Cluster.Status()
 		now := clusterAlerts(st)

@@ -83,8 +83,22 @@ func TestSpace_WarnsByWhatTheDiskIs(t *testing.T) {
 	}{
 		{1007 << 20, 1341 << 20, false}, {200 << 20, 1341 << 20, true}, {1 << 30, 1 << 40, true}, {100 << 30, 1 << 40, false},
 	} {
-		if got := lowSpace("d", c.free, c.total); len(got) > 0 != c.warns {
+		if got := lowSpace("d", c.free, 0, c.total); len(got) > 0 != c.warns {
 			t.Errorf("%d of %d: %v", c.free, c.total, got)
+		}
+	}
+}
+
+func TestLowSpace_CountsReclaimableSpaceAsFree(t *testing.T) {
+	for _, c := range []struct {
+		free, reclaimable int64
+		want              string // in the message and the hint
+	}{
+		{120 << 20, 2000 << 20, ""}, {120 << 20, 100 << 20, "220 MiB of 4096 MiB"}, {50 << 20, 2000 << 20, "scstore gc"},
+	} {
+		got := lowSpace("d", c.free, c.reclaimable, 4<<30)
+		if len(got) > 0 != (c.want != "") || len(got) > 0 && !strings.Contains(got[0].Message+got[0].Hint, c.want) {
+			t.Errorf("%d free and %d reclaimable: got %v, want %q", c.free, c.reclaimable, got, c.want)
 		}
 	}
 }

@@ -73,6 +73,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	}
 	send("cluster_survives_site_loss", "1 if a majority would be left without any one site.", gauge, oneIf(len(survival(st).Not) == 0), nil)
 	send("host_disk_bytes", "Size of the store's disk.", gauge, float64(store.DiskTotalBytes), nil)
+	send("host_reclaimable_bytes", "Space that guests can use in addition to the free space: removed and overwritten data.", gauge, float64(store.ReusableBytes), nil)
 	send("host_damaged_blocks", "Blocks that are known to be damaged, and are not repaired.", gauge, float64(store.DamagedBlocks), nil)
 	volumes, _ := c.h.Traffic(context.Background()) // it never fails
 	for _, v := range volumes {

@@ -21,6 +21,9 @@ const (
 	lowSpaceBytes   = 2 << 30 // free on the file system, or
 	lowSpaceShare   = 20      // percent of a small one
 	lowSpacePercent = 5
+	recountPercent  = 12 // of the disk; above the share at which docs/alerts.yml warns
+	// tightBytes is the free space below which the cluster's log refuses to create. That log cannot use reclaimable space.
+	tightBytes = 96 << 20
 )
 
 // Store examines the log of a host's volumes. The host need not run.
@@ -63,6 +66,7 @@ func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), pr
 			Message: "it was damaged, and was rebuilt from the segments without loss: " + bad.Error(),
 		})
 	}
+	s.recount(ctx)
 	report.Findings = append(report.Findings, s.checkSpace()...)
 	if poisoned := s.Blocks.Stats().Poisoned; poisoned != nil {
 		report.Findings = append(report.Findings, api.Finding{
@@ -73,19 +77,36 @@ func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), pr
 	return report, nil
 }
 
-// checkSpace warns before the disk is full.
+// checkSpace warns before the disk is full. Reclaimable space counts as free, because guests get it.
 func (s Store) checkSpace() []api.Finding {
 	st := s.Blocks.Stats()
-	return lowSpace(s.Dir, int64(st.FreeBytes), int64(st.TotalBytes))
+	return lowSpace(s.Dir, int64(st.FreeBytes), st.ReusableBytes, int64(st.TotalBytes))
 }
 
-func lowSpace(dir string, free, total int64) []api.Finding {
-	if free >= max(min(lowSpaceBytes, total/100*lowSpaceShare), total/100*lowSpacePercent) {
+// recount makes the store's figure of reclaimable space exact if the disk looks fuller than any warning or alert
+// allows, and reports whether it did. The store's own estimate lags behind overwrites and removals.
+func (s Store) recount(ctx context.Context) bool {
+	st := s.Blocks.Stats()
+	if int64(st.FreeBytes)+st.ReusableBytes >= max(lowSpaceBytes, int64(st.TotalBytes)/100*recountPercent) {
+		return false
+	}
+	_ = s.Blocks.Recount(ctx) // the estimate stays, which warns too early rather than too late
+	return true
+}
+
+func lowSpace(dir string, free, reclaimable, total int64) []api.Finding {
+	hint := "see with scstore df what takes the space; remove volumes or snapshots, or enlarge the file system; without space, writes of guests fail"
+	switch enough := max(min(lowSpaceBytes, total/100*lowSpaceShare), total/100*lowSpacePercent); {
+	case free+reclaimable < enough:
+		free += reclaimable
+	case free < min(tightBytes, enough):
+		hint = "run scstore gc, which returns reclaimable space to the file system; until then, commands that create volumes or snapshots fail"
+	default:
 		return nil
 	}
 	return []api.Finding{{
 		Severity: api.SeverityWarning, Subject: dir, Message: fmt.Sprintf("little space: %d MiB of %d MiB are free", free>>20, total>>20),
-		Hint: "free space on this file system, or remove volumes; without space, writes of guests fail",
+		Hint: hint,
 	}}
 }
 

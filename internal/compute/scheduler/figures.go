@@ -19,7 +19,8 @@ const listTimeout = 1500 * time.Millisecond
 func (h *here) figures() (f api.Figures, err error) {
 	var list []meta.PlacedVM
 	h.groups(func(s *meta.State) { list = append(list, s.ActiveVMs()...) })
-	f = api.Figures{CPUs: runtime.NumCPU(), FreeBytes: h.FreeBytes()}
+	f = api.Figures{CPUs: runtime.NumCPU()}
+	f.FreeBytes, f.ReclaimableBytes = h.FreeBytes()
 	for i := range list {
 		if vm := &list[i]; vm.Host() == h.Here && vmm.UsesDisks(vm) {
 			_, bytes := vm.Uses()

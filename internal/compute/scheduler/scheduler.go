@@ -127,7 +127,7 @@ type Options struct {
 	DataBytes func(scstore.VolumeID) (int64, bool)        // that a volume stores here, if that is known soon
 	// Fetch makes this host hold a complete copy. *replica.Set.Acquire says more.
 	Fetch     func(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
-	FreeBytes func() int64 // on this host's disk
+	FreeBytes func() (free, reclaimable int64) // on this host's disk
 	// RunJob carries out work as a job of this host.
 	RunJob     func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error
 	Tell       func(context.Context, api.Event)

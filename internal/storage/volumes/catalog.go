@@ -26,6 +26,7 @@ type Catalog struct {
 	locator *locator
 	sizes   *sizes
 	uses    *uses
+	counter *counter
 }
 
 // describe returns the API's description of a place. all has its base and its clones.
@@ -117,6 +118,7 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 		}
 		list = append(list, v)
 	}
+	c.counter.addStored(ctx, list)
 	slices.SortFunc(list, func(a, b api.Volume) int { return strings.Compare(a.Name, b.Name) })
 	return list, nil
 }

@@ -113,6 +113,9 @@ func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (ap
 	if out.ClosedConns, err = rm.retire(ctx, p, o.Force); err != nil {
 		return api.Removal{}, err
 	}
+	if p.snap != nil {
+		rm.advance(ctx, p.ID)
+	}
 	rm.Logger.Info("removed", "kind", string(p.kind()), "volume", p.name(), "connections", out.ClosedConns)
 	return out, nil
 }

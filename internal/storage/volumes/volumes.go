@@ -34,6 +34,8 @@ type Hosts interface {
 	Heard(meta.HostID) uint64
 	At(ctx context.Context, disk meta.HostID) (peers.Host, error)
 	Ask(ctx context.Context, disk meta.HostID, g meta.GroupID, f func(peers.Host) error) error
+	Client(ctx context.Context, disk meta.HostID) (*api.Client, error)
+	Silent() map[meta.HostID]bool
 }
 
 // Machines are asked before one of their disks is changed or taken. *lifecycle.Manager says more.
@@ -56,11 +58,13 @@ type Mount interface {
 	Writers(id scstore.VolumeID, pathOf func(scstore.VolumeID) string) []string
 }
 
-// Store is the local store without access to its tables: content is read through Replicas. *block.Store says more.
+// Store is the local store. Its tables are only counted: content is read through Replicas. *block.Store says more.
 type Store interface {
 	Create(block.CreateOptions) (*block.Table, error)
 	Tables() []block.TableInfo
+	Table(scstore.VolumeID) (*block.Table, error)
 	Stats() block.Stats
+	Recount(context.Context) error
 	Unreadable(scstore.VolumeID) map[scstore.Tag][]uint64
 }
 
@@ -106,6 +110,7 @@ type Volumes struct {
 	Groups      *Groups
 	Census      *Census
 	Cleaner     *Cleaner
+	Meter       *Meter
 	*records
 	*uses
 }
@@ -120,7 +125,9 @@ func New(o Options) *Volumes {
 	locator := &locator{st, v.records}
 	sizes := &sizes{st}
 	v.uses = &uses{state: st, slots: map[slotKey]*slot{}, connected: map[*use]string{}}
-	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses}
+	counter := &counter{st, make(chan struct{}, maxCounts)}
+	v.Meter = &Meter{st, v.records, v.Names, counter}
+	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
 	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}

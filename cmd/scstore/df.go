@@ -1,0 +1,230 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+const (
+	// dfRows is how many lines about volumes df prints without --all.
+	dfRows = 20
+	// infoCountTimeout limits how long a description waits for the count of a volume's space.
+	infoCountTimeout = 3 * time.Second
+	// unknownSize stands for a figure that a host has not given.
+	unknownSize = "unknown"
+)
+
+// optionalName accepts at most one argument.
+func optionalName(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 {
+		return usageError(cmd, "at most one NAME is allowed")
+	}
+	return nil
+}
+
+func newDF(e *environ) *cobra.Command {
+	all, here := false, false
+	cmd := &cobra.Command{
+		Use:   "df [NAME|FOLDER/]",
+		Short: "show what takes the space of hosts, projects and volumes",
+		Long: `Show what takes the space of hosts, projects and volumes.
+
+  LIVE         the present content of volumes, images and their copies
+  SNAPSHOTS    older data that snapshots, or the bases of clones, show
+  HELD         older data that only copies or readers need, and data without a name
+  RECLAIMABLE  removed and overwritten data, which belong to no volume any more
+  AVAILABLE    what guests can still write: the reclaimable and the free space
+
+A volume has a line for each host that stores it, and a project is the sum of all hosts.
+The data of a base count once, for the base. A host that does not answer, or runs an
+earlier release, is unknown. Members of projects see only their projects.
+
+Each host reads its map for this, which takes seconds if it is large.`,
+		Args: optionalName,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			s, err := c.Space(cmd.Context(), api.SpaceQuery{Name: strings.Join(args, ""), Here: here})
+			if err != nil {
+				return err
+			}
+			shown := s
+			if !all {
+				shown.Volumes = largest(s.Volumes, dfRows)
+			}
+			err = e.print(s, func(w io.Writer) { printSpace(w, shown) })
+			if n := len(s.Volumes) - len(shown.Volumes); n > 0 && !e.json {
+				e.message("%d lines of smaller volumes are left out; --all shows them", n)
+			}
+			e.warnUnknown(s)
+			return err
+		}),
+	}
+	cmd.Flags().BoolVar(&all, "all", false, fmt.Sprintf("show all volumes, and not only the %d largest lines; --json always does", dfRows))
+	cmd.Flags().BoolVar(&here, "here", false, "count only at the host that answers")
+	return cmd
+}
+
+// largest returns the lines of the n largest volumes, in their order. A line that is unknown goes with its volume.
+func largest(list []api.VolumeSpace, n int) []api.VolumeSpace {
+	size := map[string]int64{}
+	for _, v := range list {
+		size[v.Name] = max(size[v.Name], cmp.Or(v.Use, &api.SpaceUse{}).Bytes())
+	}
+	sorted := slices.SortedStableFunc(slices.Values(list), func(a, b api.VolumeSpace) int { return cmp.Compare(size[b.Name], size[a.Name]) })
+	kept := map[string]bool{}
+	for _, v := range sorted[:min(n, len(sorted))] {
+		kept[v.Name] = true
+	}
+	return slices.DeleteFunc(slices.Clone(list), func(v api.VolumeSpace) bool { return !kept[v.Name] })
+}
+
+func printSpace(w io.Writer, s api.Space) {
+	if len(s.Hosts) > 0 {
+		fmt.Fprintln(w, "HOST\tDISK\tLIVE\tSNAPSHOTS\tHELD\tRECLAIMABLE\tAVAILABLE")
+		for _, h := range s.Hosts {
+			total, reclaimable, available := unknownSize, unknownSize, unknownSize
+			if d := h.Disk; d != nil {
+				total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.FreeBytes+d.ReclaimableBytes)
+			}
+			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(useCells(h.Use, nil)[:3], "\t"), reclaimable, available)
+		}
+		fmt.Fprintln(w)
+	}
+	if len(s.Projects) > 0 {
+		fmt.Fprintln(w, "PROJECT\tLIVE\tSNAPSHOTS\tHELD\tSTORED")
+		for _, p := range s.Projects {
+			fmt.Fprintf(w, "%s\t%s\n", p.Name, strings.Join(useCells(&p.Use, p.UnknownHosts), "\t"))
+		}
+		fmt.Fprintln(w)
+	}
+	fmt.Fprintln(w, "VOLUME\tHOST\tLIVE\tSNAPSHOTS\tHELD\tSTORED")
+	for _, v := range s.Volumes {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", v.Name, v.Host, strings.Join(useCells(v.Use, nil), "\t"))
+	}
+}
+
+// useCells formats the three parts of a use, and their sum.
+func useCells(u *api.SpaceUse, unknownHosts []string) (cells []string) {
+	if u == nil {
+		return slices.Repeat([]string{unknownSize}, 4)
+	}
+	for _, bytes := range []int64{u.LiveBytes, u.SnapshotBytes, u.HeldBytes, u.Bytes()} {
+		cells = append(cells, partialSize(bytes, unknownHosts))
+	}
+	return cells
+}
+
+// partialSize formats a sum that may lack the parts of some hosts.
+func partialSize(bytes int64, unknownHosts []string) string {
+	switch {
+	case len(unknownHosts) == 0:
+		return humanSize(bytes)
+	case bytes == 0:
+		return unknownSize
+	}
+	return humanSize(bytes) + "+" + unknownSize
+}
+
+// warnUnknown gives each reason for an unknown figure once.
+func (e *environ) warnUnknown(s api.Space) {
+	var reasons []string
+	for _, h := range s.Hosts {
+		reasons = append(reasons, h.Unknown)
+	}
+	for _, v := range s.Volumes {
+		reasons = append(reasons, v.Unknown)
+	}
+	for _, reason := range slices.Compact(slices.Sorted(slices.Values(reasons))) {
+		if reason != "" {
+			e.message("warning: %s", reason)
+		}
+	}
+}
+
+func newSnapshots(e *environ) *cobra.Command {
+	return group("snapshot", "the snapshots of volumes, and their space", &cobra.Command{
+		Use:   "ls [VOL|FOLDER/]",
+		Short: "list snapshots, each with the space that its removal would free",
+		Long: `List snapshots, the oldest of a volume first.
+
+FREES is the space that the removal of this snapshot alone would free, at all hosts. LATER
+follows once copies have caught up and readers have ended. Data that two snapshots share
+count for neither, so a removal can enlarge the figures of its neighbours. scstore df shows
+what all snapshots of a volume keep together.
+
+volume snapshot creates a snapshot, and volume rm VOL@SNAP removes one.`,
+		Args: optionalName,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			s, err := c.Space(cmd.Context(), api.SpaceQuery{Name: cmp.Or(strings.Join(args, ""), "/")})
+			if err != nil {
+				return err
+			}
+			e.warnUnknown(s)
+			return e.print(s.Snapshots, func(w io.Writer) { printSnapshots(w, s.Snapshots) })
+		}),
+	})
+}
+
+func printSnapshots(w io.Writer, list []api.SnapshotSpace) {
+	fmt.Fprintln(w, "NAME\tCREATED\tFREES\tLATER\tCLONES")
+	for _, s := range list {
+		created, clones := "-", "no"
+		if s.CreatedAt != nil {
+			created = s.CreatedAt.Local().Format(time.RFC3339)
+		}
+		if s.HasClones {
+			clones = "yes"
+		}
+		f := s.Frees
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.Name, created, partialSize(f.Bytes, f.UnknownHosts), partialSize(f.LaterBytes, f.UnknownHosts), clones)
+	}
+}
+
+// spaceHere counts a volume at the host that answers. It returns nothing if that host cannot count it soon.
+func spaceHere(ctx context.Context, c *api.Client, v api.Volume) api.Space {
+	if v.Kind != api.KindVolume {
+		return api.Space{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, infoCountTimeout)
+	defer cancel()
+	s, _ := c.Space(ctx, api.SpaceQuery{Name: v.Name, Here: true}) // the description is useful without it
+	return s
+}
+
+// wouldFree says what the removal of a dry run would free, and when. Hosts of earlier releases do not report it.
+func (e *environ) wouldFree(f *api.Freed) {
+	if f == nil {
+		return
+	}
+	var parts []string
+	for _, at := range f.Hosts {
+		if at.Bytes > 0 {
+			parts = append(parts, humanSize(at.Bytes)+" at host "+at.Host)
+		}
+	}
+	switch {
+	case len(parts) > 1:
+		e.message("that would free %s: %s", humanSize(f.Bytes), strings.Join(parts, ", "))
+	case len(parts) == 1:
+		e.message("that would free %s", parts[0])
+	case f.LaterBytes == 0 && len(f.UnknownHosts) == 0:
+		e.message("that would free no space")
+	}
+	if f.LaterBytes > 0 {
+		e.message("%s would be freed later, when copies have caught up and readers have ended", humanSize(f.LaterBytes))
+	}
+	for _, host := range f.UnknownHosts {
+		e.message("it is unknown how much host %s would free: it does not answer, or runs an earlier release", host)
+	}
+	for _, host := range f.TrashHosts {
+		e.message("host %s was the owner, and may have writes that no other host has: they would go to the trash, and keep the data there until they are removed (scstore volume ls --trash)", host)
+	}
+}
