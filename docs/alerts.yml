@@ -30,20 +30,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has blocks that no other host can repair"
           description: See scstore doctor at that host.
+      # Reclaimable space counts as free. Hosts of release 0.3 and earlier do not report it.
       - alert: ScstoreDiskFull
-        expr: scstore_host_free_bytes < 2^30
+        expr: (scstore_host_free_bytes + scstore_host_reclaimable_bytes or scstore_host_free_bytes) < 2^30
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has less than 1 GiB free"
-          description: Move or remove volumes, then run scstore gc.
+          description: See scstore df. Remove snapshots, move or remove volumes, or enlarge the file system.
       - alert: ScstoreDiskFills
-        expr: scstore_host_free_bytes / scstore_host_disk_bytes < 0.1
+        expr: (scstore_host_free_bytes + scstore_host_reclaimable_bytes or scstore_host_free_bytes) / scstore_host_disk_bytes < 0.1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has less than a tenth of its disk free"
-          description: Move or remove volumes, then run scstore gc.
+          description: See scstore df. Remove snapshots, move or remove volumes, or enlarge the file system.
       - alert: ScstoreHostUnreachable
         expr: scstore_cluster_host_reachable == 0
         for: 5m
