@@ -110,7 +110,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(152)))
+		zero := meta.NewOp(uint8(1 + f.pick(154)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -306,7 +306,7 @@ func TestApply_WalksThroughNoMap(t *testing.T) {
 }
 
 func TestApply_IsTheSameEverywhere(t *testing.T) {
-	const histories, commands = 400, 250
+	const histories, commands = 600, 250
 	answers := map[string]map[bool]int{}
 	for seed := range uint64(histories) {
 		if err := twoHosts(t, seed, commands, meta.BugNone, answers); err != nil {

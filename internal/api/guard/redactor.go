@@ -84,11 +84,6 @@ func (s redactor) result(v any) (known bool) {
 		keep(s, v, func(a api.Address) bool { return s.SeesNetwork(a.Network) })
 	case *[]api.User:
 		keep(s, v, func(u api.User) bool { return u.Name == s.user })
-	case *api.Space:
-		v.Hosts = []api.HostSpace{}
-		keep(s, &v.Projects, func(p api.ProjectSpace) bool { return s.In(p.Name) >= reader })
-		keep(s, &v.Volumes, func(v api.VolumeSpace) bool { return s.Sees(v.Name) })
-		keep(s, &v.Snapshots, func(v api.SnapshotSpace) bool { return s.Sees(v.Name) })
 	case *api.NBD:
 		keep(s, &v.Exports, func(e api.NBDExport) bool { return s.Sees(e.Name) })
 	case *api.Volume:
@@ -124,7 +119,7 @@ func (s redactor) result(v any) (known bool) {
 			s.outcome(v.Result)
 		}
 	default:
-		return s.scheduled(v) || s.protecting(v)
+		return s.scheduled(v) || s.protecting(v) || s.space(v)
 	}
 	return true
 }

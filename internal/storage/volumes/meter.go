@@ -199,6 +199,13 @@ func (m *Meter) ask(ctx context.Context, h meta.Host, silent bool, name string, 
 	if h.Disk == m.Here {
 		a.Space, err = m.counter.count(ctx, places, name == "")
 	} else if !silent {
+		// A host that runs confirms the request at once, so one that has just failed is not awaited as long as a count.
+		heard := m.Hosts.Heard(h.Disk)
+		defer time.AfterFunc(currentTimeout, func() {
+			if m.Hosts.Heard(h.Disk) == heard {
+				cancel()
+			}
+		}).Stop()
 		var there *api.Client
 		if there, err = m.Hosts.Client(retry.Ensure(retry.Look(ctx)), h.Disk); err == nil {
 			a.Space, err = there.Space(ctx, api.SpaceQuery{Name: name, Here: true})
