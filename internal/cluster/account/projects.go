@@ -83,7 +83,10 @@ func (a projects) set(ctx context.Context, id accounts.ID, req api.SetProject) (
 		}
 	})
 	counted := *cmp.Or(req.CountSnapshots, &old.CountsSnapshots)
-	if err = cmp.Or(err, wrong, meta.Command{Op: op}.Validate()); err == nil && counted != old.CountsSnapshots {
+	if err = cmp.Or(err, wrong); err == nil {
+		err = meta.Command{Op: op}.Validate()
+	}
+	if err == nil && counted != old.CountsSnapshots {
 		_, err = a.log.Raise(retry.Ensure(ctx), meta.GroupNamespace, meta.LevelPromises) // first, so that a refusal changes nothing
 	}
 	if err == nil {
