@@ -22,6 +22,7 @@ type capture struct {
 	logBytes    int64
 	nextSegment uint64
 	retired     []*segment // since the capture before; replay does not need them
+	active      []tally
 }
 
 // chores is what a checkpoint does besides saving the changes.
@@ -100,7 +101,7 @@ func (s *Store) captureState() error {
 	if err := s.log.closeGroup(); err != nil {
 		return s.poisonLocked(err)
 	}
-	c := &capture{logBytes: s.logBytes, nextSegment: s.pool.peekID()}
+	c := &capture{logBytes: s.logBytes, nextSegment: s.pool.peekID(), active: s.activeTallies()}
 	c.replay = replayPoint{seq: s.log.seq, chain: s.log.chain}
 	if s.log.seg != nil {
 		c.replay.segment, c.replay.slot = s.log.seg.id, s.log.seg.next
@@ -236,7 +237,7 @@ func (s *Store) install(d *draft, doomed map[uint64]bool) {
 	for id, n := range d.vacated {
 		s.noteDead(makeLoc(id, 0), n)
 	}
-	s.layout, s.frozen = d.layout, nil
+	s.layout, s.frozen, s.census.active = d.layout, nil, c.active
 	for id := range doomed {
 		given = append(given, s.segments[id])
 		delete(s.segments, id)

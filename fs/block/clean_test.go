@@ -17,7 +17,8 @@ func (s *Store) checkpointMode(mergeAll, last bool) error {
 	if !mergeAll {
 		return s.checkpointWith(chores{last: last})
 	}
-	return errors.Join(s.mergeAll(context.Background(), allAddresses), s.countLive(context.Background()))
+	s.census.note(0)
+	return errors.Join(s.mergeAll(context.Background(), allAddresses), s.Recount(context.Background()))
 }
 
 // cleanSegment is a round of the cleaner with one victim, unless the cleaner was faster.

@@ -46,7 +46,7 @@ func (s *Store) GC(ctx context.Context) (freed int64, err error) {
 // fileBytes returns the size of all segment files.
 func (s *Store) fileBytes() int64 { return int64(s.pool.files()+s.segmentCount()) * s.segmentBytes() }
 
-// leaveCold retires the active segment of the cold stream, so that it is counted and cleaned too.
+// leaveCold retires the active segment of the cold stream, so that it is cleaned too.
 func (s *Store) leaveCold(ctx context.Context) error {
 	s.ckptMu.Lock()
 	g := s.cold.seg

@@ -27,6 +27,8 @@ type census struct {
 	stale atomic.Bool
 	// wanted: a caller has reason to expect that much has died.
 	wanted atomic.Bool
+	// active has the segments that were being written at the checkpoint in force. Guarded by Store.mapMu.
+	active []tally
 }
 
 // note records that some blocks were replaced, or that an unknown number may have died.
@@ -44,7 +46,26 @@ func (c *census) due(deadSlots int64) bool {
 	return c.stale.Load() && (c.wanted.Load() || c.changed.Load() > worth)
 }
 
-// Recount makes the figures of Stats exact, except for the segments that are being written. It
+// tally is the count of a segment's live slots below end.
+type tally struct {
+	segment *segment
+	end     int
+	was     int64 // the count for these slots so far
+	live    int64
+}
+
+// activeTallies returns the tallies for the segments that are being written, up to now. logMu
+// and ckptMu are held.
+func (s *Store) activeTallies() (out []tally) {
+	for _, g := range []*segment{s.log.seg, s.cold.seg} {
+		if g != nil {
+			out = append(out, tally{segment: g, end: g.next, was: g.live.Load()})
+		}
+	}
+	return out
+}
+
+// Recount makes the figures of Stats exact, for what was written before the call. It
 // reads the whole map, unless nothing has changed since it was last read.
 // Errors: those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
 func (s *Store) Recount(ctx context.Context) error {
@@ -70,25 +91,29 @@ func (s *Store) Recount(ctx context.Context) error {
 // countLive is the census. Checkpoints go on meanwhile: they only move blocks out of the
 // segments that it counts, so each count is an upper bound.
 func (s *Store) countLive(ctx context.Context) error {
-	live := map[uint64]*int64{}
-	s.mapMu.RLock()
+	live := map[uint64]*tally{}
+	s.mapMu.Lock()
 	for id, g := range s.segments {
 		if g.covered.Load() {
-			live[id] = new(int64)
+			live[id] = &tally{segment: g, end: g.slots}
 		}
 	}
-	s.mapMu.RUnlock()
+	for _, t := range s.census.active {
+		live[t.segment.id] = &t
+	}
+	s.census.active = nil
+	s.mapMu.Unlock()
 	for from := (address{}); from != endAddress; {
 		var err error
 		if from, err = s.countFrom(ctx, from, live); err != nil && !errors.Is(err, errMoved) {
 			return err
 		}
 	}
-	s.mapMu.RLock()
-	defer s.mapMu.RUnlock()
-	for id, n := range live {
-		if g := s.segments[id]; g != nil {
-			g.live.Store(*n)
+	for _, t := range live {
+		if t.end == t.segment.slots {
+			t.segment.live.Store(t.live)
+		} else { // later slots have been counted as they were written
+			t.segment.live.Add(t.live - t.was)
 		}
 	}
 	return nil
@@ -96,7 +121,7 @@ func (s *Store) countLive(ctx context.Context) error {
 
 // countFrom counts with the current layout, from an address on, and returns how far it came. It
 // also marks the partitions whose merge would drop most of their entries.
-func (s *Store) countFrom(ctx context.Context, from address, live map[uint64]*int64) (address, error) {
+func (s *Store) countFrom(ctx context.Context, from address, live map[uint64]*tally) (address, error) {
 	s.mapMu.RLock()
 	l := s.layout
 	s.mapMu.RUnlock()
@@ -114,8 +139,8 @@ func (s *Store) countFrom(ctx context.Context, from address, live map[uint64]*in
 		err := w.visit(addressRange{later(from, whole.from), whole.to}, func(versions []entry) bool {
 			for _, e := range keep.keep(versions) {
 				needed++
-				if n := live[e.loc.segment()]; n != nil && e.loc.stored() {
-					*n += int64(e.count)
+				if t := live[e.loc.segment()]; t != nil && e.loc.stored() {
+					t.live += min(int64(e.count), int64(max(t.end-e.loc.slot(), 0)))
 				}
 			}
 			return true

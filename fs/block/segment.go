@@ -41,7 +41,7 @@ type segment struct {
 	// retired: the checksum table is written and no append follows.
 	retired atomic.Bool
 	// covered: it is a retired segment of the log or the cold stream, and the runs of the
-	// checkpoint in force have all its blocks. Only such a segment is counted and cleaned.
+	// checkpoint in force have all its blocks. Only such a segment is cleaned.
 	covered atomic.Bool
 	// gone is set before the file is recycled. Readers check it after a read and, if it is
 	// set, look the block up again.
