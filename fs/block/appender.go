@@ -13,6 +13,9 @@ const (
 	// directWriteBytes is the size from which a write goes directly from the caller's
 	// buffer to the file. Smaller writes are copied to the group's buffer first.
 	directWriteBytes = 64 << 10
+	// After smallSyncs syncs in a row of at most smallSyncBytes, the log writes zeros ahead of itself.
+	smallSyncBytes = 32 << 10
+	smallSyncs     = 8
 )
 
 // appender is one append stream: the open group at the end of the active segment. It has no
@@ -178,6 +181,21 @@ func (a *appender) writeBack() {
 		_ = a.seg.file.WriteBack(a.started, length)
 		a.started += length
 	}
+}
+
+// zeroAhead fills the next slots of the active segment with zeros, if they were never written.
+// The sync that follows takes longer, and the small ones after it need not allocate.
+func (a *appender) zeroAhead() error {
+	g := a.seg
+	if g == nil || g.allocated > g.next+smallSyncBytes/scstore.BlockSize || max(g.allocated, g.next) >= g.tableSlot {
+		return nil
+	}
+	from := max(g.allocated, g.next)
+	g.allocated = min(from+len(zeros)/scstore.BlockSize, g.tableSlot)
+	if _, err := g.file.WriteAt(zeros[:(g.allocated-from)*scstore.BlockSize], int64(from)*scstore.BlockSize); err != nil {
+		return fmt.Errorf("append to segment %x: %w", g.id, err)
+	}
+	return nil
 }
 
 // room returns how many blocks the active segment still takes, if each has a record.

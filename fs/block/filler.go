@@ -114,7 +114,7 @@ func (p *pool) create(id, leaveBytes uint64) (*segment, error) {
 	}
 	g := newSegment(p.store, id, p.slots, f)
 	if err = f.Allocate(size); err == nil {
-		err = p.writeZeros(f, size)
+		g.allocated, err = p.writeZeros(f, size)
 	}
 	if err == nil {
 		err = p.finish(g)
@@ -131,16 +131,21 @@ func (p *pool) create(id, leaveBytes uint64) (*segment, error) {
 	return g, nil
 }
 
-// writeZeros fills the file, for those who flush often. For others everything would be written twice.
-func (p *pool) writeZeros(f disk.File, size int64) error {
-	zeros := make([]byte, min(size, 1<<20))
+// writeZeros fills the file, for those who flush often. For others everything would be written
+// twice. It returns how many slots it has filled.
+func (p *pool) writeZeros(f disk.File, size int64) (slots int, err error) {
 	for off := int64(0); off < size && p.wantsZeros(); off += int64(len(zeros)) {
-		if _, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off); err != nil {
-			return err
+		n, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off)
+		if err != nil {
+			return 0, err
 		}
+		slots += n / scstore.BlockSize
 	}
-	return nil
+	return slots, nil
 }
+
+// zeros is as large as the smallest segment, and is never changed.
+var zeros [minSlots * scstore.BlockSize]byte
 
 // wantsZeros reports whether zeros in the next spare will save time.
 func (p *pool) wantsZeros() bool {

@@ -253,9 +253,9 @@ func (c *copier) copyBatch(copies []entry) ([]entry, error) {
 // write appends the data of an entry to the cold stream, and the entries for it to copies.
 func (c *copier) write(copies []entry, e entry, data []byte) ([]entry, error) {
 	for len(data) > 0 {
-		n, zeros := scstore.LeadingBlocks(data)
+		n, blank := scstore.LeadingBlocks(data)
 		at := locHole
-		if !zeros {
+		if !blank {
 			var err error
 			r := record{kind: recordData, gen: e.gen, table: e.table, first: e.first, count: uint64(n)}
 			if n, at, err = c.store.appendTo(c.store.cold, r, data, reserveCheckpoint); err != nil {

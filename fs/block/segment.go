@@ -31,6 +31,9 @@ type segment struct {
 	// next is the first slot after the last group. The stream's lock guards it while the
 	// segment is active; later it is constant.
 	next int
+	// allocated: slots from here on may never have been written, so a sync of them also has to
+	// change the file system's metadata. Guarded like next.
+	allocated int
 	// visible: slots below it are in the file. Later ones need a publish first.
 	visible atomic.Int32
 	// live is an upper bound of the slots to which the map refers. It only chooses segments
@@ -74,7 +77,7 @@ func tableSlots(slots int) int { return (slots*4 + scstore.BlockSize - 1) / scst
 func newSegment(store scstore.StoreID, id uint64, slots int, file disk.File) *segment {
 	return &segment{
 		id: id, file: file, name: segmentName(id), seed: newSlotSeed(store, id),
-		slots: slots, tableSlot: slots - tableSlots(slots), next: 1,
+		slots: slots, tableSlot: slots - tableSlots(slots), next: 1, allocated: slots,
 		sums: make([]pageRef, tableSlots(slots)),
 	}
 }

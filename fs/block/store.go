@@ -183,13 +183,14 @@ type Store struct {
 	planner     planner
 
 	// logMu guards the log stream, the tables' generations, and the order of writes.
-	logMu     sync.Mutex
-	log       *appender
-	logBytes  int64 // appended since the last checkpoint
-	unsynced  int64 // bytes appended since the last sync began
-	nextTable uint32
-	marks     int   // of all tables
-	poison    error // sticky; set once a write or sync failed
+	logMu       sync.Mutex
+	log         *appender
+	logBytes    int64 // appended since the last checkpoint
+	unsynced    int64 // bytes appended since the last sync began
+	smallRounds int   // of syncs in a row
+	nextTable   uint32
+	marks       int   // of all tables
+	poison      error // sticky; set once a write or sync failed
 
 	// mapMu guards everything that a lookup reads. Memtables change under both locks.
 	mapMu    sync.RWMutex
@@ -475,7 +476,15 @@ func (s *Store) syncRound() error {
 		s.logMu.Unlock()
 		return s.poison
 	}
-	if err := s.log.closeGroup(); err != nil {
+	err := s.log.closeGroup()
+	if s.smallRounds++; s.unsynced > smallSyncBytes {
+		s.smallRounds = 0
+	}
+	small := s.smallRounds >= smallSyncs
+	if small && err == nil {
+		err = s.log.zeroAhead()
+	}
+	if err != nil {
 		defer s.logMu.Unlock()
 		return s.poisonLocked(err)
 	}
@@ -499,7 +508,9 @@ func (s *Store) syncRound() error {
 	s.synced.Store(target)
 	s.undurable.Add(-bytes)
 	s.metrics.syncs.Inc()
-	s.pool.syncs.Add(1)
+	if !small { // these see to their zeros themselves
+		s.pool.syncs.Add(1)
+	}
 	return nil
 }
 
