@@ -33,7 +33,9 @@
 //	I10 Fetched content replaces the remote entry for which it was fetched, in that
 //	   entry's generation, or is dropped. No other view changes.
 //	I11 Changed returns every block whose content differs between its two ends.
-//	I12 A full disk has room for a checkpoint, a removal and a round of the cleaner,
+//	I12 Flattening changes the content of no view but one named mark, and the base is
+//	   detached only after all copies in the log's order.
+//	I13 A full disk has room for a checkpoint, a removal and a round of the cleaner,
 //	   whatever the size of the map.
 //
 // Lock order: see Store.

@@ -113,7 +113,7 @@ func parseSegmentHeader(page []byte, store scstore.StoreID) (segmentHeader, erro
 //	16  8  first block; for map and root pages the page number
 //	24  8  seq; 0 in the cold stream; for root pages the number of the checkpoint
 //	32     data and pages: 4 bytes of checksum a block
-//	       zero, discard, remote: count of blocks (8)
+//	       zero, discard, remote, kept remote: count of blocks (8)
 //	       create: volume id (16), size in bytes (8), base table (4), base generation (4)
 //	       resize: size in bytes (8)
 //	       mark, unmark: a mark; advance: two, the removed one and the new one
@@ -158,6 +158,9 @@ const (
 	recordUnmark   recordKind = 15 // a tag is removed
 	recordAdvance  recordKind = 16 // a tag is removed, and another marks the current generation, which ends
 	recordRemote   recordKind = 17 // a range's content is at another host
+
+	recordDetach     recordKind = 24 // the table has no base any more
+	recordKeptRemote recordKind = 25 // a range that only a pin shows is at another host
 )
 
 // record is one decoded record.
@@ -220,7 +223,7 @@ func (k recordKind) extraSize(count uint64) int {
 	switch k {
 	case recordData, recordKept, recordMapPage, recordRootPage:
 		return int(count) * 4
-	case recordZero, recordDiscard, recordRemote, recordResize, recordRollback:
+	case recordZero, recordDiscard, recordRemote, recordKeptRemote, recordResize, recordRollback:
 		return 8
 	case recordCreate:
 		return 32
@@ -228,7 +231,7 @@ func (k recordKind) extraSize(count uint64) int {
 		return markSize
 	case recordAdvance:
 		return 2 * markSize
-	case recordSeal, recordDelete, recordFreeze, recordStaged:
+	case recordSeal, recordDelete, recordFreeze, recordDetach, recordStaged:
 		return 0
 	}
 	return 0
@@ -250,7 +253,7 @@ func (r *record) appendTo(b []byte) []byte {
 	switch r.kind {
 	case recordData, recordKept, recordMapPage, recordRootPage:
 		b = append(b, r.sums...)
-	case recordZero, recordDiscard, recordRemote:
+	case recordZero, recordDiscard, recordRemote, recordKeptRemote:
 		b = binary.BigEndian.AppendUint64(b, r.count)
 	case recordResize:
 		b = binary.BigEndian.AppendUint64(b, uint64(r.sizeBytes))
@@ -265,7 +268,7 @@ func (r *record) appendTo(b []byte) []byte {
 		b = r.marks.mark.appendTo(r.marks.from.appendTo(b))
 	case recordRollback:
 		b = binary.BigEndian.AppendUint64(b, uint64(r.marks.keep)<<32)
-	case recordSeal, recordDelete, recordFreeze, recordStaged:
+	case recordSeal, recordDelete, recordFreeze, recordDetach, recordStaged:
 	}
 	return b
 }
@@ -305,7 +308,7 @@ func (r *record) parseExtra(stored uint64, tail []byte) (err error) {
 	switch r.kind {
 	case recordData, recordKept, recordMapPage, recordRootPage:
 		r.count, r.sums = stored, tail
-	case recordZero, recordDiscard, recordRemote:
+	case recordZero, recordDiscard, recordRemote, recordKeptRemote:
 		r.count = binary.BigEndian.Uint64(tail)
 	case recordResize:
 		r.sizeBytes = int64(binary.BigEndian.Uint64(tail))
@@ -327,7 +330,7 @@ func (r *record) parseExtra(stored uint64, tail []byte) (err error) {
 		if binary.BigEndian.Uint32(tail[4:]) != 0 || r.marks.keep >= r.gen {
 			err = fmt.Errorf("record: rollback of generation %d to %d: %w", r.gen, r.marks.keep, scstore.ErrCorrupt)
 		}
-	case recordSeal, recordDelete, recordFreeze:
+	case recordSeal, recordDelete, recordFreeze, recordDetach:
 	case recordStaged:
 		err = fmt.Errorf("record: kind %d: %w", r.kind, scstore.ErrVersion)
 	default:

@@ -53,10 +53,12 @@ func goldenTag(n byte) scstore.Tag {
 	return scstore.Tag{Kind: scstore.TagServed, ID: [16]byte{7: 3, 15: n}}
 }
 
-// allRecords is goldenRecords and goldenMarks.
+// allRecords is goldenRecords, goldenMarks and the records of a flattening.
 func allRecords() map[string]record {
 	all := goldenRecords()
 	maps.Copy(all, goldenMarks())
+	all["detach"] = record{kind: recordDetach, table: 10, seq: 113}
+	all["kept-remote"] = record{kind: recordKeptRemote, gen: 1, table: 10, first: 16, count: 1 << 20, seq: 114}
 	return all
 }
 

@@ -367,6 +367,8 @@ func (s *Store) apply(r *record, at loc) {
 		s.tables[r.table].remote.Add(int64(r.count))
 	case recordMark, recordUnmark, recordAdvance, recordRollback:
 		s.tables[r.table].applyMarks(r)
+	case recordDetach, recordKeptRemote:
+		s.applyFlatten(r)
 	case recordMapPage, recordRootPage, recordStaged:
 		// These are not in the log stream, or the decoder refuses them.
 	}

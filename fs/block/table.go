@@ -17,7 +17,7 @@ type Table struct {
 	store   *Store
 	no      uint32
 	id      scstore.VolumeID
-	base    uint32
+	base    uint32 // guarded by Store.mapMu; changed under logMu too
 	baseGen uint32
 	based   int // tables with this base; guarded by Store.mapMu
 
@@ -25,6 +25,7 @@ type Table struct {
 	gen         atomic.Uint32 // changed under logMu
 	frozen      atomic.Bool
 	deleted     atomic.Bool
+	detached    atomic.Bool // from its base, since the store was opened
 	quarantined atomic.Bool
 	remote      atomic.Int64 // upper bound of the map's remote blocks, in all generations
 	writes      atomic.Uint64
@@ -92,9 +93,6 @@ func (s *Store) dropTable(t *Table) {
 // Base returns the table whose blocks show wherever this one was never written, or nil.
 // BaseView has the right moment of it.
 func (t *Table) Base() *Table {
-	if t.base == 0 {
-		return nil
-	}
 	t.store.mapMu.RLock()
 	defer t.store.mapMu.RUnlock()
 	return t.store.tables[t.base]
@@ -102,7 +100,7 @@ func (t *Table) Base() *Table {
 
 // BaseView returns the base as this table sees it: at the mark on which it was created, or
 // a frozen table whole. It returns nil if there is no base. The view is valid until this
-// table is deleted.
+// table is deleted or flattened; those of Bases stay valid.
 func (t *Table) BaseView() *View {
 	if base := t.Base(); base != nil {
 		return &View{table: base, gen: t.baseGen}

@@ -28,8 +28,7 @@ func (t *Table) ZeroBlocks(e scstore.Extent, discard bool) error {
 		r := record{kind: kind, table: t.no, first: uint64(run.First), count: run.Count}
 		return t.store.appendLog(t, r, nil, reserveCleaner)
 	}
-	head := &View{table: t, gen: headGen}
-	err := head.eachNonZero(e, func(x scstore.Extent) error {
+	err := eachNonZero(t, t.Bases(t), e, func(x scstore.Extent) error {
 		if run.Count > 0 && run.End() == x.First {
 			run.Count += x.Count
 			return nil
@@ -56,9 +55,8 @@ func (t *Table) writable() error {
 
 // eachNonZero calls f, in order, with the runs of an extent that may contain anything but
 // zeros, including those of bases.
-func (v *View) eachNonZero(e scstore.Extent, f func(scstore.Extent) error) error {
+func eachNonZero(v Reader, bases []*Base, e scstore.Extent, f func(scstore.Extent) error) error {
 	e = e.Clamp(scstore.Extent{Count: uint64(v.SizeBytes()) / scstore.BlockSize}) // zeros show beyond
-	base := v.table.BaseView()
 	var pieces []scstore.Piece
 	for e.Count > 0 {
 		var err error
@@ -69,8 +67,8 @@ func (v *View) eachNonZero(e scstore.Extent, f func(scstore.Extent) error) error
 			switch {
 			case p.State == scstore.PieceData, p.State == scstore.PieceRemote:
 				err = f(p.Extent)
-			case p.State == scstore.PieceAbsent && base != nil:
-				err = base.eachNonZero(p.Extent, f)
+			case p.State == scstore.PieceAbsent && len(bases) > 0:
+				err = eachNonZero(bases[0], bases[1:], p.Extent, f)
 			}
 			if err != nil {
 				return err

@@ -161,7 +161,7 @@ func (v *Volume) describe(ctx context.Context, m *Manifest, progress func(done, 
 	if m.Extents, err = v.changed(ctx, m); err != nil {
 		return err
 	}
-	chain := append([]Reader{view}, v.chain[1:]...)
+	chain := v.chainAt(view)
 	h := spanHasher{chain: chain, sizeBytes: m.SizeBytes, cache: &v.leaves, at: m.Position}
 	m.Root, err = h.root(ctx, m.Extents, progress)
 	return err
@@ -209,6 +209,25 @@ func Changed(ctx context.Context, t Changes, from, to scstore.Tag, window scstor
 		set.list[0] = set.list[0].Clamp(window)
 	}
 	return set.list, nil
+}
+
+// Link is a base whose reads depend on the reader at the top of its chain.
+type Link interface {
+	Reader
+	// Beneath returns the same base for a chain with another view at its top.
+	Beneath(top Reader) Reader
+}
+
+// chainAt returns the chain of the volume with a view in place of its head.
+func (v *Volume) chainAt(view Reader) []Reader {
+	chain := []Reader{view}
+	for _, base := range v.chain[1:] {
+		if link, ok := base.(Link); ok {
+			base = link.Beneath(view)
+		}
+		chain = append(chain, base)
+	}
+	return chain
 }
 
 // DigestExtents returns the root over the spans that the extents touch, as the chain shows
