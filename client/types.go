@@ -122,6 +122,9 @@ type Exposed = api.Exposed
 // Finding is one result of doctor.
 type Finding = api.Finding
 
+// Flatten is the result of freeing a clone from its base, or a preview.
+type Flatten = api.Flatten
+
 // Flow is the traffic between a port and all ports at one site.
 type Flow = api.Flow
 

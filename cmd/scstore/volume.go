@@ -18,7 +18,7 @@ import (
 func newVolume(e *environ) *cobra.Command {
 	return group("volume", "writable disks",
 		newVolumeCreate(e), newList(e, api.KindVolume), newInfo(e, api.KindVolume), newRename(e, api.KindVolume), newResize(e), newRemove(e, api.KindVolume), newExport(e, api.KindVolume),
-		newSnapshot(e), newClone(e), newRollback(e), newDiff(e), newMove(e), newPromote(e))
+		newSnapshot(e), newClone(e), newRollback(e), newFlatten(e), newDiff(e), newMove(e), newPromote(e))
 }
 
 func newVolumeCreate(e *environ) *cobra.Command {

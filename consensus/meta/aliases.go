@@ -303,6 +303,7 @@ type (
 	MarkAway       = volumes.MarkAway
 	Maintenance    = volumes.Maintenance
 	Maintain       = volumes.Maintain
+	Flatten        = volumes.Flatten
 	AckItem        = volumes.AckItem
 	Ack            = volumes.Ack
 	Complete       = volumes.Complete

@@ -36,6 +36,9 @@ func (c *chaos) promise() meta.Op {
 		return []meta.Op{machine(1, volumes...), changed(vm.Revision, volumes...), meta.RemoveVM{ID: vmID(1)}}[c.pick(3)]
 	case 11:
 		return intent(c.fresh(), r.Holder, d, c.together(n)...)
+	case 15:
+		n = byte(1 + c.pick(8))
+		return meta.Flatten{ID: volumeID(n), Fence: max(record(c.s, n).Fence, 1)}
 	case 12, 13, 14:
 		return c.succession(n, d)
 	}

@@ -43,6 +43,7 @@ var promiseOps = map[string]meta.Op{
 	"take_over_if": meta.TakeOverIf{TakeOver: meta.TakeOver{ID: volumeID(1), Fence: 2, N: 7}, Words: 0xfedc_ba98_7654_3210},
 	"mark_away":    meta.MarkAway{Disk: diskB, Away: true},
 	"maintain":     meta.Maintain{Disk: diskA, Maintenance: meta.Maintenance{ForMs: 600_000, UntilMs: 1_800_000_600_000}},
+	"flatten":      meta.Flatten{ID: volumeID(2), Fence: 1},
 	"set_setting":  setting(2, meta.TagPlacement, `{"copies":2}`),
 
 	"count_snapshots": accounts.CountSnapshots{Project: "prod", Counted: true},

@@ -28,6 +28,10 @@ type Catalog interface {
 	// CreateSnapshot. Errors: ErrNotFound, ErrInvalid, ErrBusy (later snapshots,
 	// connections).
 	Rollback(ctx context.Context, name string, o RemoveOptions, progress func(done, total int64)) (Rollback, error)
+	// Flatten frees a clone from its base, durably, while it is in use. It can be repeated.
+	// progress is as for CreateSnapshot. Errors: ErrNotFound, ErrInvalid, ErrNoSpace, ErrBusy
+	// (a move, branches that need the base, a host of an earlier release).
+	Flatten(ctx context.Context, name string, o FlattenOptions, progress func(done, total int64)) (Flatten, error)
 	// Resize enlarges a volume, durably. It can be repeated. Errors: ErrNotFound, ErrInvalid
 	// for a smaller size, ErrBusy during a move, ErrNoSpace.
 	Resize(ctx context.Context, name string, sizeBytes int64) (Volume, error)
@@ -56,6 +60,10 @@ type (
 		Kind Kind   `server:"kind"`
 		Name string `path:"name"`
 		Body Rename
+	}
+	flattening struct {
+		Name string `path:"name"`
+		FlattenOptions
 	}
 	diffRequest struct {
 		Name   string `path:"name"`
@@ -190,6 +198,22 @@ var rollbackVolume = declare(op[removal, Rollback]{
 // Rollback resets a volume to a snapshot, durably. The name is VOLUME@SNAPSHOT. progress, in bytes, may be nil.
 func (c Calls) Rollback(ctx context.Context, name string, o RemoveOptions, progress func(done, total int64)) (Rollback, error) {
 	return rollbackVolume.follow(ctx, c, removal{name, o}, progress)
+}
+
+var flattenVolume = declare(op[flattening, Flatten]{
+	id: "Flatten", route: "POST /v1/volumes/{name}/flatten", rule: need(operator, InName).orHost(), job: "flatten",
+	work: func(ctx context.Context, s Service, in flattening, progress progress) (Flatten, error) {
+		return s.Flatten(ctx, in.Name, in.FlattenOptions, progress)
+	},
+	audit: func(in flattening, v Flatten) Change {
+		return changed(KindVolume, in.Name, "was freed from its base", "copied_bytes", number(v.CopiedBytes)).unless(in.DryRun || !v.HadBase)
+	},
+})
+
+// Flatten frees a clone from its base while it is in use, so that the base can be removed. It can be repeated.
+// progress, in bytes, may be nil.
+func (c Calls) Flatten(ctx context.Context, name string, o FlattenOptions, progress func(done, total int64)) (Flatten, error) {
+	return flattenVolume.follow(ctx, c, flattening{name, o}, progress)
 }
 
 var diffSnapshots = declare(op[diffRequest, Diff]{

@@ -91,6 +91,13 @@ func (m *memory) CreateSnapshot(_ context.Context, name string, progress func(do
 	return v, nil
 }
 
+func (m *memory) Flatten(_ context.Context, name string, o api.FlattenOptions, progress func(done, total int64)) (api.Flatten, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	progress(1, 2)
+	return api.Flatten{Volume: name, HadBase: true, CopiedBytes: 4096, DryRun: o.DryRun}, m.fail
+}
+
 func (m *memory) Rollback(_ context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

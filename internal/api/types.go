@@ -122,6 +122,19 @@ type Rollback struct {
 	ClosedConns int    `json:"closed_connections"`
 }
 
+// FlattenOptions are the options of Flatten.
+type FlattenOptions struct {
+	DryRun bool `query:"dry_run" doc:"report how much would be copied, and change nothing"`
+}
+
+// Flatten is the result of freeing a clone from its base, or a preview.
+type Flatten struct {
+	Volume      string `json:"volume"`
+	HadBase     bool   `json:"had_base"`     // before this call
+	CopiedBytes int64  `json:"copied_bytes"` // from its bases, at the host that writes it
+	DryRun      bool   `json:"dry_run"`
+}
+
 // Status is the state of a host.
 type Status struct {
 	Version   string      `json:"version"`
@@ -280,6 +293,7 @@ type Result struct {
 	GC         *GC            `json:"gc,omitempty"`
 	Volume     *Volume        `json:"volume,omitempty"` // of a snapshot or an import
 	Rollback   *Rollback      `json:"rollback,omitempty"`
+	Flatten    *Flatten       `json:"flatten,omitempty"`
 	Move       *MoveReport    `json:"move,omitempty"`
 	Migration  *Migration     `json:"migration,omitempty"`
 	Promote    *PromoteReport `json:"promote,omitempty"`

@@ -76,7 +76,7 @@ type Record struct {
 	Phase        Phase
 	SizeBytes    int64
 	Base         scstore.VolumeID // zero: none; for a branch its volume
-	BasePosition scstore.Position // for a branch the fork
+	BasePosition scstore.Position // for a branch the fork; it stays after Flatten
 	Fence        scstore.Fence    // the highest granted; 0 before the first
 	Holder       scstore.DiskID   // the owner, who holds Fence; empty: none
 	Head         scstore.Position // zero before the first commit

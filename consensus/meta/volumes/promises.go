@@ -19,6 +19,7 @@ var PromiseOps = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: TakeOverIf{}},
 	{Op: MarkAway{}, Traits: subject.Repeatable},
 	{Op: Maintain{}, About: subject.NoVolume},
+	{Op: Flatten{}, Traits: subject.Repeatable},
 })
 
 // promise is what subject.LevelPromises adds to a volume.

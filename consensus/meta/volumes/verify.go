@@ -85,7 +85,7 @@ func (v *volume) immutable() bool {
 // checkBaseOf checks the base of a record (I3).
 func (s *State) checkBaseOf(v *volume) error {
 	if v.Base.IsZero() {
-		if v.BasePosition != (scstore.Position{}) {
+		if v.Flattened() && (v.Kind != KindVolume || s.group.Level < subject.LevelPromises) {
 			return subject.Corruptf("base position without a base")
 		}
 		return nil

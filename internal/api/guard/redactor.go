@@ -57,7 +57,7 @@ func keep[T any](s redactor, list *[]T, seen func(T) bool) {
 func (s redactor) result(v any) (known bool) {
 	switch v := v.(type) {
 	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
-		*api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
+		*api.Flatten, *api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
 		// These are only about what the caller has named.
 	case *struct{}, *api.Membership, *[]api.Project, *[]api.UserToken:
 		// The service answers with the caller's own records.

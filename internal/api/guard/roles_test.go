@@ -74,7 +74,7 @@ var leastRoles = map[string]string{
 	"none":             "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
 	"any reader":       "Limits Defaults Safety WhatIf Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
 	"reader":           "Space Schedule Diff Get Network OpenSource Placement VM VMHistory",
-	"operator":         "SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM",
+	"operator":         "Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM",
 	"cluster reader":   "Dependents Measure FitVM Offers Status Traffic",
 	"cluster operator": "Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
 	"cluster admin": "Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +

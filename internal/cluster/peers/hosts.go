@@ -22,6 +22,7 @@ type Host interface {
 	CreateVolume(ctx context.Context, req api.CreateVolume) (api.Volume, error)
 	CreateSnapshot(ctx context.Context, name string, progress func(done, total int64)) (api.Volume, error)
 	Rollback(ctx context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error)
+	Flatten(ctx context.Context, name string, o api.FlattenOptions, progress func(done, total int64)) (api.Flatten, error)
 	Resize(ctx context.Context, name string, sizeBytes int64) (api.Volume, error)
 	Remove(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error)
 	Move(ctx context.Context, name string, req api.Move, progress func(done, total int64)) (api.MoveReport, error)

@@ -70,6 +70,11 @@ func tooOld[T any]() (none T, _ error) { //nolint:unparam // the results of its 
 	return none, scstore.Hint(fmt.Errorf("its host runs an earlier release: %w", scstore.ErrVersion), "upgrade that host")
 }
 
+// Flatten is that of Host.
+func (Older) Flatten(context.Context, string, api.FlattenOptions, func(done, total int64)) (api.Flatten, error) {
+	return tooOld[api.Flatten]()
+}
+
 // CreateVolume is that of Host.
 func (Older) CreateVolume(context.Context, api.CreateVolume) (api.Volume, error) {
 	return tooOld[api.Volume]()

@@ -329,7 +329,7 @@ func (r *Replica) deleteTable() error {
 	if j := r.backfill.job; j != nil {
 		j.cancel(errStopped)
 	}
-	r.table = nil
+	r.table, r.flattening.borrows = nil, false
 	r.set.stock.remove(r)
 	r.recent.Take()
 	if err := r.set.traces.Remove(r.id); err != nil {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -18,12 +19,17 @@ const (
 	demandBlocks = 8  // of a read that does not wait for the MiB around them
 )
 
+// errNoBase says that a volume of the base chain was flattened since the chain was read.
+var errNoBase = fmt.Errorf("the volume has no base any more: %w", scstore.ErrNotFound)
+
 // fetchMissing fetches the missing blocks of an operation on the volume: step R5. m names these
 // blocks, and the volume of the base chain that lacks them. Errors: ErrUnreachable if no host with
 // the blocks replies; ctx's.
 func (r *Replica) fetchMissing(ctx context.Context, m *volume.MissingError, class quicnet.Class) error {
 	owner, at, err := r.level(m.Level, scstore.Position{})
-	if err != nil {
+	if errors.Is(err, errNoBase) {
+		return nil // the next attempt finds the blocks missing in the volume itself
+	} else if err != nil {
 		return err
 	}
 	return owner.fetchSpans(ctx, at, transfer.SpansOf(m.Extents), class)
@@ -34,7 +40,9 @@ func (r *Replica) fetchMissing(ctx context.Context, m *volume.MissingError, clas
 // background, unless many fetches are running.
 func (r *Replica) fetchDemanded(ctx context.Context, m *volume.MissingError) error {
 	owner, at, err := r.level(m.Level, scstore.Position{})
-	if err != nil {
+	if errors.Is(err, errNoBase) {
+		return nil // the next attempt finds the blocks missing in the volume itself
+	} else if err != nil {
 		return err
 	}
 	spans := transfer.SpansOf(m.Extents)
@@ -61,6 +69,9 @@ func (r *Replica) level(n int, shown scstore.Position) (*Replica, scstore.Positi
 		r.mu.Lock()
 		base, baseAt := r.facts.Base, r.facts.BasePosition
 		r.mu.Unlock()
+		if base.IsZero() && baseAt != (scstore.Position{}) {
+			return nil, at, errNoBase
+		}
 		next, ok := r.set.lookup(base)
 		if !ok {
 			return nil, at, fmt.Errorf("base of volume %s: %w", r.id, scstore.ErrNotFound)

@@ -32,7 +32,7 @@ type fill struct {
 // fillDue reports whether missing blocks should be fetched now. During a hand-off to this host they
 // are not, because its messages would wait behind them. mu is held.
 func (r *Replica) fillDue() bool {
-	return r.target == nil && r.wanted && !r.sparse && r.facts.Partial != (scstore.Position{}) && r.table != nil && r.fill == nil && r.jump == nil && r.set.now() >= r.retryAt
+	return r.target == nil && r.wanted && !r.sparse && r.facts.Partial != (scstore.Position{}) && r.table != nil && r.fill == nil && !r.flattening.running && r.jump == nil && r.set.now() >= r.retryAt
 }
 
 // startFill fetches all missing blocks in the background.
@@ -182,7 +182,7 @@ func (r *Replica) catchUp() {
 
 // baseComplete reports whether the base of the volume is complete here. mu is held.
 func (r *Replica) baseComplete() bool {
-	return r.set.hasBase(r.facts.Base, r.facts.BasePosition)
+	return !r.flattening.borrows && r.set.hasBase(r.facts.Base, r.facts.BasePosition)
 }
 
 // hasBase reports whether a base is complete here at a position. It returns true for a volume

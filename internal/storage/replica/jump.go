@@ -283,7 +283,7 @@ func (s *Set) runJump(ctx context.Context, r *Replica, j *jump, p plan) error {
 	defer done()
 	t := head.table
 	o := propagate.FetchOptions{
-		Jump:  propagate.JumpOptions{Volume: r.id, From: p.from, To: p.to, Window: t.Blocks(), Root: root},
+		Jump:  propagate.JumpOptions{Volume: r.id, From: r.changesSince(p.from), To: p.to, Window: t.Blocks(), Root: root},
 		Stage: staging{s, j, t}, Base: base, Digest: head.digest, Hole: volume.HoleSpanDigest(), Shortcut: &r.reuse, Tally: &r.tally,
 		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.from, window) },
 		Progress: func(got propagate.Progress) {

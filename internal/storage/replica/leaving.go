@@ -106,7 +106,7 @@ func (l leaving) Final(ctx context.Context, since scstore.Position) (core.Point,
 		return final, nil, err
 	}
 	changed, err := l.r.changed(ctx, since, final.Position)
-	if errors.Is(err, scstore.ErrNotFound) { // the mark was removed here, so every block may have changed
+	if errors.Is(err, scstore.ErrNotFound) || l.r.changesSince(since) == nowhere { // without a common mark, every block may have changed
 		return final, []scstore.Extent{{Count: uint64(l.SizeBytes()) / scstore.BlockSize}}, nil
 	}
 	return final, changed, err

@@ -209,7 +209,7 @@ func (m mapping) advance(ctx context.Context, from, to scstore.Position) error {
 		return err
 	}
 	for rest := t.Blocks(); rest.Count > 0; {
-		delta, err := propagate.NewJump(propagate.JumpOptions{Volume: r.id, From: from, To: to, Window: rest, Root: root})
+		delta, err := propagate.NewJump(propagate.JumpOptions{Volume: r.id, From: r.changesSince(from), To: to, Window: rest, Root: root})
 		if err != nil {
 			return err
 		}

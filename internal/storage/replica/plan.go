@@ -47,6 +47,7 @@ func (r *Replica) upkeep(v *core.View) (d due) {
 		r.set.log.Error("a volume does not grow", "volume", r.id, "err", err)
 	}
 	r.prune(v)
+	r.followFlatten(v)
 	r.noteReplaced(v)
 	r.noteInvitation(v)
 
@@ -107,7 +108,7 @@ func (r *Replica) start(d due) {
 // settled reports whether a replica has nothing to do and nothing to wait for. Then only an event
 // of the log, or an action of this host, can change that. mu is held.
 func (r *Replica) settled(v *core.View, h *core.Here, wants []scstore.Position) bool {
-	busy := r.lacks != nil || r.leaving || r.unsaved || r.jump != nil || r.fill != nil || r.moving.reports || r.backfill.lacks
+	busy := r.lacks != nil || r.leaving || r.unsaved || r.jump != nil || r.fill != nil || r.moving.reports || r.backfill.lacks || r.unflattened(v)
 	if busy || len(h.Pending) > 0 || h.Jump != nil || h.Partial != (scstore.Position{}) && !r.sparse || !h.HasAll(wants) || !r.follow && len(r.readAt()) > 0 {
 		return false
 	}

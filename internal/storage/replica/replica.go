@@ -113,9 +113,10 @@ type Replica struct {
 	fill   *fill // fetches the missing blocks
 	hurry  int   // number of callers that wait for the fill
 
-	backfill  backfilling
-	acquiring acquiring
-	invited   scstore.Position // that the owner has asked this host to fetch before a move; zero: none
+	flattening flattening
+	backfill   backfilling
+	acquiring  acquiring
+	invited    scstore.Position // that the owner has asked this host to fetch before a move; zero: none
 
 	verified struct { // digests of the spans of the last position that a jump reached
 		at    scstore.Position

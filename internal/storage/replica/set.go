@@ -78,7 +78,7 @@ type Set struct {
 	wg     sync.WaitGroup
 	wake   chan struct{} // has a token if the next tick should come at once
 
-	jumps, sealers, fillers, backfills, served, offers, pushes, takeovers, prefetches chan struct{} // each has a token for each running task
+	jumps, sealers, fillers, backfills, served, offers, pushes, takeovers, prefetches, flattenings chan struct{} // each has a token for each running task
 
 	mover    *move.Mover
 	proposer *propose.Proposer
@@ -116,7 +116,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		o: o, log: o.Logger, begun: time.Now(), wake: tokens(1),
 		jumps: tokens(MaxJumps), sealers: tokens(MaxSeals), fillers: tokens(MaxFills), backfills: tokens(MaxBackfills),
 		served: tokens(MaxServed), offers: tokens(MaxOffers), pushes: tokens(MaxPushes), takeovers: tokens(MaxTakeovers),
-		prefetches: tokens(MaxPrefetches), traces: trace.Folder{Dir: o.TraceDir},
+		prefetches: tokens(MaxPrefetches), flattenings: tokens(MaxFlattenings), traces: trace.Folder{Dir: o.TraceDir},
 		replicas: map[scstore.VolumeID]*Replica{}, noted: map[*Replica]bool{}, watch: watch{stirred: map[*Replica]bool{}},
 		links: map[meta.DiskID]*propagate.Link{}, wholeTick: wholeTick,
 	}

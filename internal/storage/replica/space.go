@@ -105,7 +105,7 @@ func (s *Set) weigh(ctx context.Context, r *Replica, p plan) error {
 	}
 	blocks, old := uint64(0), uint64(0)
 	for rest := (scstore.Extent{Count: uint64(p.size) / scstore.BlockSize}); rest.Count > 0; {
-		delta, err := propagate.NewJump(propagate.JumpOptions{Volume: r.id, From: p.from, To: p.to, Window: rest, Root: root})
+		delta, err := propagate.NewJump(propagate.JumpOptions{Volume: r.id, From: r.changesSince(p.from), To: p.to, Window: rest, Root: root})
 		if err == nil {
 			err = s.peer(p.holders[0], quicnet.ClassManifest).Manifest(ctx, delta)
 		}

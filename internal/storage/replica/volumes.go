@@ -99,12 +99,12 @@ func digests(owner, view *volume.Volume, at scstore.Position) func(number uint64
 
 // between returns a marked position that can replace from in a comparison with to: every block that
 // differs between from and to has also changed between that position and to. This holds for from
-// itself and for the zero position. If from is an ancestor of to, it also holds for the ancestors
-// of from.
+// itself and, unless the volume was flattened, for the zero position. If from is an ancestor of to,
+// it also holds for the ancestors of from.
 func (s *Set) between(r *Replica, from, to scstore.Position) (at scstore.Position, known bool) {
 	r.mu.Lock()
 	marks, shown, g := r.table.Marks(), r.table.Shows(from), r.groupID()
-	rebased := r.rebased()
+	rebased := r.rebased() || from == (scstore.Position{}) && r.everFlattened()
 	r.mu.Unlock()
 	if rebased {
 		return at, false

@@ -244,7 +244,7 @@ func (rm *Remover) namelessClones(g meta.GroupID, of slotKey) (n int, err error)
 
 // inUse returns an error that lists the clones of an image, volume or snapshot.
 func inUse(clones []string) error {
-	return scstore.Hint(fmt.Errorf("%d volumes are based on it: %w", len(clones), scstore.ErrBusy), "remove them first: %s", shell.Some(clones))
+	return scstore.Hint(fmt.Errorf("%d volumes are based on it: %w", len(clones), scstore.ErrBusy), "flatten or remove them first: %s", shell.Some(clones))
 }
 
 // hasSnapshots returns an error that lists the snapshots of a volume.

@@ -104,6 +104,7 @@ type Calls struct {
 	*Content
 	*Placements
 	*Mover
+	*Flattener
 }
 
 // Volumes has the parts of this package, connected.
@@ -142,6 +143,7 @@ func New(o Options) *Volumes {
 	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses}
 	v.Exports = &Exports{st, v.records, v.Names, v.uses}
 	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.Catalog}
+	v.Flattener = &Flattener{st, v.Names, v.Owners}
 	v.Groups = &Groups{st}
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}

@@ -22,7 +22,12 @@ func (t *Table) Blocks() scstore.Extent {
 }
 
 // Above reports whether the head holds more than the mark of a position shows.
-func (t *Table) Above(at scstore.Position) (bool, error) { return t.above(since(at)) }
+func (t *Table) Above(at scstore.Position) (bool, error) {
+	if t.Marked(at) { // also the zero position, which may have blocks of a former base
+		return t.above(Tag(at))
+	}
+	return t.above(since(at))
+}
 
 func (t *Table) above(tag scstore.Tag) (bool, error) {
 	list, err := t.Changed(context.Background(), tag, scstore.Tag{}, 0, 1)
@@ -107,7 +112,7 @@ func (t *Table) order(from, to scstore.Position) (older, newer scstore.Tag, err 
 		i, j = j, i
 	}
 	if i >= 0 {
-		older = Tag(marks[i])
+		older = since(marks[i])
 	}
 	return older, Tag(marks[j]), nil
 }

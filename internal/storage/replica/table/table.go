@@ -124,7 +124,7 @@ func (t *Table) open(pin *block.Pin, err error) (*volume.Volume, func(), error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	v, err := volume.Open(volume.Options{ID: t.ID(), View: pin, Base: Bases(t.Table)})
+	v, err := volume.Open(volume.Options{ID: t.ID(), View: pin, Base: t.bases(pin)})
 	if err != nil {
 		pin.Release()
 		return nil, nil, err
@@ -134,12 +134,12 @@ func (t *Table) open(pin *block.Pin, err error) (*volume.Volume, func(), error) 
 
 // OpenHead opens the volume as the head shows it, for reading.
 func (t *Table) OpenHead() (*volume.Volume, error) {
-	return volume.Open(volume.Options{ID: t.ID(), View: t, Base: Bases(t.Table)})
+	return volume.Open(volume.Options{ID: t.ID(), View: t, Base: t.bases(t.Table)})
 }
 
 // OpenToWrite opens the volume for writing under a fence. head is its newest position.
 func (t *Table) OpenToWrite(fence scstore.Fence, head scstore.Position) (*volume.Volume, error) {
-	return volume.Open(volume.Options{ID: t.ID(), Table: Tagged{t.Table}, Base: Bases(t.Table), Fence: fence, Head: head})
+	return volume.Open(volume.Options{ID: t.ID(), Table: Tagged{t.Table}, Base: t.bases(t.Table), Fence: fence, Head: head})
 }
 
 // Tagged adapts a table's views to package volume.
@@ -154,13 +154,23 @@ func (t Tagged) At(tag scstore.Tag) (volume.View, error) {
 	return pin, nil
 }
 
-// Bases returns a table's base chain, the nearest base first.
-func Bases(t *block.Table) (chain []volume.Reader) {
-	for b := t; b.Base() != nil; b = b.Base() {
-		chain = append(chain, b.BaseView())
+// bases returns the table's base chain below its head or one of its views, the nearest base first.
+func (t *Table) bases(top block.Reader) (chain []volume.Reader) {
+	for _, b := range t.Bases(top) {
+		chain = append(chain, link{b})
 	}
 	return chain
 }
+
+// link adapts a base to package volume.
+type link struct{ *block.Base }
+
+// Beneath implements volume.Link.
+func (l link) Beneath(top volume.Reader) volume.Reader { return link{l.Base.Beneath(top)} }
+
+// Flatten begins to free the table from its base. The zero position shows an empty volume afterwards,
+// unless it is in use.
+func (t *Table) Flatten() (*block.Flattening, error) { return t.Table.Flatten(Tag(scstore.Position{})) }
 
 // Digest returns the root of the digest tree over some extents, with their content at a position.
 func (t *Table) Digest(ctx context.Context, at scstore.Position, extents []scstore.Extent) (scstore.Digest, error) {
@@ -169,7 +179,7 @@ func (t *Table) Digest(ctx context.Context, at scstore.Position, extents []scsto
 		return scstore.Digest{}, err
 	}
 	defer pin.Release()
-	return volume.DigestExtents(ctx, append([]volume.Reader{pin}, Bases(t.Table)...), t.SizeBytes(), extents)
+	return volume.DigestExtents(ctx, append([]volume.Reader{pin}, t.bases(pin)...), t.SizeBytes(), extents)
 }
 
 // Restored reports whether the head shows a position again after Restore, with nothing staged

@@ -1,0 +1,293 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/block"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/table"
+	"scstore/propagate/quicnet"
+)
+
+// A clone is freed from its base in three steps (decision 067):
+//
+//	the owner copies the base's blocks into the clone's table   a crash leaves some blocks twice
+//	the log drops the reference to the base (meta.Flatten)      from here on the base can be removed
+//	each host copies what its table lacks, and detaches it      a review begins this again after a crash
+//
+// A host does the last step with its own copy of the base, which its store keeps until then, even if
+// the base was removed. Blocks that this copy lacks become missing blocks of the clone, which the owner has.
+
+const (
+	// MaxFlattenings limits the volumes that are freed from their bases in the background.
+	MaxFlattenings = 2
+	// flattenRetry is the pause after a failure.
+	flattenRetry = 2 * time.Second
+)
+
+// nowhere is a position that no volume has. A source that is asked for the changes since then lists every block.
+var nowhere = scstore.Position{Epoch: 1}
+
+// flattening is the state of a replica's last step. Guarded by Replica.mu.
+type flattening struct {
+	running bool
+	// borrows is set while the table may get missing blocks from its base. Nothing counts as complete
+	// meanwhile, even if the base becomes so.
+	borrows bool
+	retryAt time.Duration // now()
+	err     error         // of the last attempt
+}
+
+// based reports whether this host's copy still uses a base, or its facts say so. mu is held.
+func (r *Replica) based() bool {
+	return r.table != nil && (r.table.Base() != nil || !r.facts.Base.IsZero())
+}
+
+// everFlattened reports whether the volume was freed from a base, by the log or by this host's facts:
+// either may be the newer one. mu is held.
+func (r *Replica) everFlattened() bool {
+	if r.facts.Base.IsZero() && r.facts.BasePosition != (scstore.Position{}) {
+		return true
+	}
+	v, err := r.view()
+	if err == nil && v.Record.Kind == meta.KindBranch && v.Record.BasePosition == (scstore.Position{}) {
+		v, err = r.set.view(v.Group, v.Record.Base) // it begins where its volume began
+	}
+	return err == nil && v.Record.Flattened()
+}
+
+// changesSince returns the position since which this host asks another one for changes, if its table
+// shows from. The beginning of a flattened volume is its base at one host and empty at another, and
+// the other host may not know that yet. mu is not held.
+func (r *Replica) changesSince(from scstore.Position) scstore.Position {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if from == (scstore.Position{}) && r.everFlattened() {
+		return nowhere
+	}
+	return from
+}
+
+// unflattened reports whether the log has freed the volume from its base, and this host has not. mu is held.
+func (r *Replica) unflattened(v *core.View) bool { return v.Record.Flattened() && r.based() }
+
+// followFlatten starts to free this host's copy from its base, if that is due. mu is held.
+func (r *Replica) followFlatten(v *core.View) {
+	f := &r.flattening
+	if !r.unflattened(v) || f.running || r.set.now() < f.retryAt {
+		return
+	}
+	blank := !slices.ContainsFunc(r.table.Marks(), func(at scstore.Position) bool { return at != scstore.Position{} })
+	if blank && r.facts.Fence == 0 && r.table.Base() != nil { // no position could take the blocks
+		if !r.follows() || r.jump != nil || len(r.readers) > 0 {
+			return
+		}
+		if base := r.facts.Base; r.dropTable() == nil { // else a branch is based on its beginning, which then takes them
+			r.set.nudge(base)
+			return
+		}
+	}
+	t := r.table
+	flat, err := t.Flatten() // under mu, so that no rollback removes the marks first
+	if f.err = err; err != nil {
+		return
+	}
+	f.borrows = !r.baseComplete()
+	if f.running = r.set.take(r.set.flattenings, func(ctx context.Context) {
+		err := r.copyBase(ctx, flat, func(int64) {})
+		if err == nil {
+			err = r.detach(ctx, t, flat)
+		}
+		flat.Release()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if f.running, f.err = false, err; err != nil && ctx.Err() == nil {
+			f.retryAt = r.set.now() + flattenRetry
+			if !errors.Is(err, errStopped) {
+				r.set.log.Warn("a copy is not free of its base yet", "volume", r.id, "err", err)
+			}
+		}
+		r.ring()
+	}); !f.running {
+		flat.Release()
+	}
+}
+
+// copyBase copies the blocks of the base, and repairs damaged ones on the way. It leaves the guests their space.
+func (r *Replica) copyBase(ctx context.Context, flat *block.Flattening, copied func(bytes int64)) error {
+	for {
+		err := flat.Copy(ctx, func(bytes int64) error {
+			if !r.set.roomy() {
+				r.set.o.Blocks.Reclaim()
+				return fmt.Errorf("guests of this host need the space: %w", scstore.ErrNoSpace)
+			}
+			r.set.room.left.Add(-bytes) // a local copy can fill the disk between two checks
+			copied(bytes)
+			return nil
+		})
+		if err == nil {
+			return nil
+		}
+		if err := r.repaired(ctx, scstore.Position{}, err, quicnet.ClassRepair); err != nil {
+			return err
+		}
+	}
+}
+
+// detach ends the table's use of its base, and then says so in the facts. After a crash in between, the
+// next review finds nothing to copy and writes the facts.
+func (r *Replica) detach(ctx context.Context, t *table.Table, flat *block.Flattening) error {
+	if err := t.Sync(ctx); err != nil { // most of the wait, without mu
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.table != t || r.fill != nil && r.flattening.borrows { // that fill may have passed blocks that are missing now
+		return errStopped
+	}
+	if err := flat.Detach(); err != nil {
+		return err
+	}
+	base := r.facts.Base
+	r.facts.Base, r.flattening.borrows = scstore.VolumeID{}, false
+	r.needs.Store(needNothing)
+	r.set.nudge(base) // it may be waiting to go
+	r.set.log.Info("volume is free of its base here", "volume", r.id, "base", base)
+	return r.save()
+}
+
+// Flattener frees a clone that this host owns from its base.
+type Flattener struct{ r *Replica }
+
+// Flattener returns the flattener of a volume. Errors: ErrNotFound.
+func (s *Set) Flattener(id scstore.VolumeID) (Flattener, error) {
+	r, err := s.known(id)
+	return Flattener{r}, err
+}
+
+// begin returns the table of the volume, if this host may flatten it now, and the fence under which it writes.
+func (f Flattener) begin() (*table.Table, *block.Flattening, scstore.Fence, error) {
+	r := f.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.mayLeave(); err != nil {
+		return nil, nil, 0, err
+	}
+	flat, err := r.table.Flatten()
+	return r.table, flat, r.facts.Fence, err
+}
+
+// Check returns how many bytes are still to be copied. Errors: ErrNoSpace if they do not fit on this
+// host; ErrBusy during a move or a rollback.
+func (f Flattener) Check(ctx context.Context) (bytes int64, err error) {
+	_, flat, _, err := f.begin()
+	if err != nil {
+		return 0, err
+	}
+	defer flat.Release()
+	stored, remote, err := flat.Left(ctx)
+	if err != nil {
+		return 0, err
+	}
+	needs := stored + 2*remote // missing blocks are fetched into the base first
+	if left := f.r.set.checkRoom(); needs > max(left, 0) {
+		return stored + remote, scstore.Hint(fmt.Errorf("it takes %d MiB, and host %s has %d MiB for copies: %w",
+			(needs+1<<20-1)>>20, f.r.set.o.HostName(f.r.set.o.Disk), max(left, 0)>>20, scstore.ErrNoSpace), "free space on that host, or move the volume to another one")
+	}
+	return stored + remote, nil
+}
+
+// Run frees the volume from its base, and returns when this host's copy is free. progress gets bytes. It can
+// be repeated after any error, and continues then. Precondition: the group has meta.LevelPromises. Errors:
+// those of Check and meta.Flatten; ErrUnreachable if missing blocks of the base do not come.
+func (f Flattener) Run(ctx context.Context, progress func(done, total int64)) error {
+	r := f.r
+	v, err := r.view()
+	if err != nil {
+		return err
+	}
+	if !v.Record.Flattened() {
+		op, err := f.prepare(ctx, progress)
+		if err != nil {
+			return err
+		}
+		tethered := func(err error) bool { return errors.Is(err, scstore.ErrBusy) } // until this host's report is applied
+		if err := retry.Do(ctx, retry.For{What: "the end of a move", Err: scstore.ErrBusy}, tethered, func(ctx context.Context) error {
+			_, err := r.set.o.Log.Propose(ctx, v.Group, op)
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	r.mu.Lock()
+	r.flattening.err, r.flattening.retryAt = nil, 0
+	r.mu.Unlock()
+	r.nudge()
+	return r.wait(ctx, func() (bool, error) {
+		if err := r.flattening.err; err != nil && !errors.Is(err, scstore.ErrBusy) { // after ErrBusy another attempt follows
+			return false, err
+		}
+		return !r.based(), nil
+	})
+}
+
+// prepare makes every position here independent of the base, durably, and returns the entry that says so.
+func (f Flattener) prepare(ctx context.Context, progress func(done, total int64)) (op meta.Flatten, err error) {
+	r := f.r
+	if err := r.set.waitComplete(ctx, r, progress); err != nil {
+		return op, fmt.Errorf("wait until all of it is here: %w", err)
+	}
+	if err := f.commit(ctx); err != nil {
+		return op, err
+	}
+	t, flat, fence, err := f.begin()
+	if err != nil {
+		return op, err
+	}
+	defer flat.Release()
+	total, remote, err := flat.Left(ctx)
+	if err != nil {
+		return op, err
+	}
+	if remote > 0 {
+		return op, scstore.Hint(fmt.Errorf("not all of its base is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
+	}
+	done := int64(0)
+	if err := r.copyBase(ctx, flat, func(bytes int64) {
+		done = min(done+bytes, total)
+		progress(done, total)
+	}); err != nil {
+		return op, err
+	}
+	return meta.Flatten{ID: r.id, Fence: fence}, t.Sync(ctx)
+}
+
+// commit gives a clone that was never sealed its first position. Without one, other hosts would take
+// the volume for empty once it has no base.
+func (f Flattener) commit(ctx context.Context) error {
+	r := f.r
+	if err := r.lockSealing(ctx); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	head, nameless := r.facts.Head, r.nameless()
+	r.mu.Unlock()
+	var err error
+	if nameless {
+		var p core.Point
+		p, _, err = r.sealLocked(ctx, sealing{always: true})
+		head = p.Position
+	}
+	if r.unlockSealing(); err != nil {
+		return err
+	}
+	r.set.wakeUp()
+	return r.waitCommitted(ctx, head)
+}

@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"testing"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/volume"
+	"scstore/propagate"
+	"scstore/propagate/quicnet"
+)
+
+func TestFlatten_ANewCopyIsWholeFromASourceThatStillHasTheBase(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "A", "B")
+	a, b := w.hosts["A"], w.hosts["B"]
+	s := withSnapshots(t, w)
+	clone := w.createOn("A", meta.CreateVolume{ID: newID(), SizeBytes: testSize, Base: s.id, BasePosition: s.new, CreatedAtMs: 1}, "A")
+	a.put(clone, 3, 0)
+	head, want := a.seal(clone), a.read(clone)
+
+	// A has not applied the entry: only the request tells it to list the blocks of the base too.
+	delta, err := propagate.NewJump(propagate.JumpOptions{Volume: clone, From: nowhere, To: head, Window: scstore.Extent{Count: testSize / testBlock}, Root: root})
+	if err == nil {
+		err = b.set.peer("A", quicnet.ClassManifest).Manifest(t.Context(), delta)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if rest := propagate.Subtract([]scstore.Extent{delta.Window()}, delta.Changed()); len(propagate.Subtract(rest, delta.Zeros(volume.HoleSpanDigest()))) > 0 {
+		t.Fatalf("of %v only %v are listed as data, and not all others as zeros", delta.Window(), delta.Changed())
+	}
+
+	// A has applied it, and has not detached its table.
+	r, _ := a.set.lookup(clone)
+	r.mu.Lock()
+	r.flattening.retryAt = r.set.now() + time.Hour
+	r.mu.Unlock()
+	for _, op := range []meta.Op{meta.SetLevel{Level: meta.LevelPromises}, meta.Flatten{ID: clone, Fence: head.Fence}} {
+		if _, err := a.set.o.Log.Propose(t.Context(), r.groupID(), op); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b.acquire(clone)
+	b.showsAt(clone, head, want)
+	if b.hasTable(s.id) {
+		t.Error("the new copy has fetched the former base")
+	}
+}

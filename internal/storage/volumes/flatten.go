@@ -1,0 +1,105 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/cluster/peers"
+)
+
+// Flattener frees clones from their bases.
+type Flattener struct {
+	*state
+	names  *Names
+	owners *Owners
+}
+
+// Flatten copies the blocks that a clone takes from its base, and ends its reference to the base.
+func (fl *Flattener) Flatten(ctx context.Context, name string, o api.FlattenOptions, progress func(done, total int64)) (api.Flatten, error) {
+	if progress == nil {
+		progress = func(int64, int64) {}
+	}
+	return atOwner(ctx, fl.owners, name, func(owner peers.Host) (api.Flatten, error) {
+		return owner.Flatten(ctx, name, o, progress)
+	}, func(ctx context.Context) (out api.Flatten, err error) {
+		if ctx, err = fl.names.Ready(ctx, name); err == nil {
+			out, err = fl.flatten(ctx, name, o, progress)
+		}
+		if err != nil {
+			err = fmt.Errorf("flatten %q: %w", name, err)
+		}
+		return out, err
+	})
+}
+
+// flatten frees a clone that this host owns.
+func (fl *Flattener) flatten(ctx context.Context, name string, o api.FlattenOptions, progress func(done, total int64)) (api.Flatten, error) {
+	p, err := fl.names.find(ctx, api.KindVolume, name)
+	if err != nil {
+		return api.Flatten{}, err
+	}
+	out := api.Flatten{Volume: p.Name, DryRun: o.DryRun, HadBase: !p.Base.IsZero()}
+	if p.snap != nil || p.branch != nil {
+		return out, scstore.Hint(fmt.Errorf("it is a part of a volume: %w", scstore.ErrInvalid), "flatten all of it: scstore volume flatten %s", shell.Operand(p.Name))
+	}
+	if !out.HadBase && !p.Flattened() {
+		return out, nil
+	}
+	if err := fl.check(p); err != nil {
+		return out, err
+	}
+	here, err := fl.Replicas.Flattener(p.ID)
+	if err != nil {
+		return out, err
+	}
+	if out.CopiedBytes, err = here.Check(ctx); err != nil || o.DryRun {
+		return out, err
+	}
+	for _, g := range []meta.GroupID{meta.GroupNamespace, p.group} {
+		if _, err := fl.Log.Raise(retry.Ensure(ctx), g, meta.LevelPromises); err != nil {
+			return out, err
+		}
+	}
+	if err := here.Run(ctx, progress); err != nil {
+		return out, err
+	}
+	fl.Logger.Info("volume flattened", "volume", p.Name, "bytes", out.CopiedBytes)
+	return out, nil
+}
+
+// check returns why a clone has to keep its base for now, before anything is copied.
+func (fl *Flattener) check(p place) error {
+	if err := fl.owners.mustOwn(p); err != nil || p.Flattened() {
+		return err
+	}
+	needed, waiting := false, meta.HostID("")
+	if err := fl.Log.View(p.group, func(s *meta.State) {
+		needed = s.NeedsItsBase(p.ID)
+		for _, f := range s.Forks(p.ID) {
+			if f.Waiting {
+				waiting = f.Owner
+			}
+		}
+	}); err != nil || !needed {
+		return err
+	}
+	if waiting != "" {
+		return scstore.Hint(fmt.Errorf("host %s wrote it before a promote, and may have writes that need the base: %w", fl.hostName(waiting), scstore.ErrBusy),
+			"start that host, or remove it from the cluster")
+	}
+	var names []string
+	for _, b := range p.branches {
+		if b.BasePosition == (scstore.Position{}) {
+			names = append(names, p.Name+meta.BranchSuffix(b.Fence))
+		}
+	}
+	if len(names) == 0 {
+		return scstore.Hint(fmt.Errorf("a removed branch still needs the base: %w", scstore.ErrBusy), "start every host that has it (scstore host ls), and try again")
+	}
+	return scstore.Hint(fmt.Errorf("%d of its branches need the base: %w", len(names), scstore.ErrBusy), "export what you need of them, then remove them first: %s", shell.Some(names))
+}
