@@ -72,15 +72,16 @@ type conn struct {
 	who        insistent // if the export is read-only
 	used       bool      // there was a request
 
-	out     []byte          // replies not yet sent
-	acks    []ack           // replies in out that depend on the next publish
-	dirty   bool            // something was written since the last publish
-	holes   []scstore.Range // scratch
-	jobs    chan job        // to the workers
-	flushes *flushes        // nil before the first
-	workers int
-	wg      sync.WaitGroup
-	held    atomic.Int64 // shared: payload bytes in use by workers
+	out      []byte          // replies not yet sent
+	acks     []ack           // replies in out that depend on the next publish
+	dirty    bool            // something was written since the last publish
+	holes    []scstore.Range // scratch
+	jobs     chan job        // to the workers
+	flushes  *flushes        // nil before the first
+	lockstep lockstep
+	workers  int
+	wg       sync.WaitGroup
+	held     atomic.Int64 // shared: payload bytes in use by workers
 
 	endOnce sync.Once
 	ending  chan struct{} // shared: closed when the connection has to end
@@ -157,6 +158,7 @@ func (c *conn) need(n int) error {
 	c.w = (len(rest) + alignment - 1) &^ (alignment - 1)
 	c.r = c.w - len(rest)
 	copy(c.in[c.r:], rest)
+	c.lockstep.poll(c.sock)
 	for c.w-c.r < n {
 		k, err := c.sock.Read(c.in[c.w:])
 		c.w += k
@@ -178,9 +180,6 @@ func (c *conn) transmit() (err error) {
 		err = errors.Join(err, c.flushOut())
 		if c.jobs != nil {
 			close(c.jobs)
-		}
-		if c.flushes != nil {
-			close(c.flushes.waiting)
 		}
 		c.wg.Wait()
 		c.closeExport()
@@ -242,6 +241,7 @@ var allowedFlags = [commandCount]CommandFlags{
 
 // handle executes one request or passes it on. An error ends the connection.
 func (c *conn) handle(req request) error {
+	c.lockstep.received.Add(1)
 	if req.cmd < commandCount {
 		c.s.metrics.requests[req.cmd].Inc()
 	}

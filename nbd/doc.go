@@ -16,9 +16,10 @@
 //
 // Everything that may wait for a device leaves that goroutine. Reads that ReadNowAt
 // declines, BLOCK_STATUS and CACHE go to at most MaxWorkers workers. FLUSH and FUA go to
-// one flusher, which serves all waiting requests with one Device.Flush; an answerer sends
-// their replies. These goroutines start on first use and share a locked socket with the
-// loop.
+// one flusher at a time, which serves all waiting requests with one Device.Flush.
+// These goroutines start on first use and share a locked socket with the
+// loop. Only for a client that sends nothing while it waits for a flush, the loop flushes by
+// itself: see lockstep.
 //
 // With extended headers, one request can cover a whole volume. The server trims and zeroes it
 // in steps, and describes only as much of it as takes a short time, so that a pause does not

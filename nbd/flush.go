@@ -2,87 +2,94 @@ package nbd
 
 import (
 	"log/slog"
+	"sync"
 	"time"
 )
 
-// flushes is one connection's state for FLUSH and FUA. The flusher waits for the device and
-// the answerer for the socket. So a client that does not read its replies never blocks the
-// flusher, which is inside the gate.
+// flushes is one connection's state for FLUSH and FUA. One flusher at a time waits for the
+// device. It starts the next one before it sends its replies. So a client that does not read
+// them never blocks a flush, which is inside the gate.
 type flushes struct {
-	slots   chan struct{} // one token for each unanswered request
-	waiting chan request  // to the flusher
-	answers chan answers  // to the answerer
+	slots chan struct{} // one token for each unanswered request
+
+	mu       sync.Mutex
+	waiting  []request // for the next flush of the device
+	running  bool      // a flusher will take them
+	queuedAt uint64    // lockstep.received, when the first of them came
 }
 
-// answers are the replies after one flush of the device.
-type answers struct {
-	b []byte
-	n int // requests
-}
-
-// flush queues a FLUSH, or an applied request with FUA, for the flusher (step W4). All
+// flush queues a FLUSH, or an applied request with FUA, for a flusher (step W4). All
 // requests received before it were applied, so the next Device.Flush covers them (invariant
 // I2).
 // Precondition: admit.
 func (c *conn) flush(req request) error {
-	f := c.flushes
-	if f == nil {
-		f = &flushes{
-			slots:   make(chan struct{}, MaxFlushWaiters),
-			waiting: make(chan request, MaxFlushWaiters),
-			answers: make(chan answers, MaxFlushWaiters),
-		}
-		c.flushes = f
-		c.wg.Go(c.flusher)
-		c.wg.Go(c.answerer)
+	if c.flushes == nil {
+		c.flushes = &flushes{slots: make(chan struct{}, MaxFlushWaiters)}
 	}
+	f := c.flushes
 	select {
 	case f.slots <- struct{}{}:
 	default: // the client does not read its replies: wait for it outside the gate
 		if err := c.flushOut(); err != nil {
 			return err
 		}
-		f.slots <- struct{}{} // the answerer returns them until the loop ends
+		f.slots <- struct{}{} // sends end, at the latest with their time limit
 		if err := c.enterGate(); err != nil {
 			return err
 		}
 	}
 	c.s.metrics.flushWaiters.Inc()
 	c.export.Gate.Add()
-	f.waiting <- req // never blocks: there is room for every request with a slot
+	f.mu.Lock()
+	if f.waiting = append(f.waiting, req); len(f.waiting) == 1 {
+		f.queuedAt = c.lockstep.received.Load()
+	}
+	starts := !f.running
+	f.running = true
+	f.mu.Unlock()
+	switch {
+	case !starts:
+	case c.r == c.w && len(c.out) == 0 && !c.dirty && c.lockstep.flushesInLoop():
+		c.leaveGate() // the flusher sends
+		c.flusher()
+	default:
+		c.wg.Go(c.flusher)
+	}
 	return nil
 }
 
-// flusher makes one flush of the device for all waiting requests at a time, until the loop
-// ends.
+// flusher makes one flush of the device for all waiting requests, and answers them.
 func (c *conn) flusher() {
 	f := c.flushes
-	defer close(f.answers)
-	waiting := make([]request, 0, 64)
-	for req := range f.waiting {
-		waiting = append(waiting[:0], req)
-		for more := true; more && len(waiting) < MaxFlushWaiters; {
-			select {
-			case r, ok := <-f.waiting:
-				if more = ok; ok {
-					waiting = append(waiting, r)
-				}
-			default:
-				more = false
-			}
-		}
-		b := c.flushFor(waiting)
-		c.export.Gate.Leave(len(waiting))
-		f.answers <- answers{b: b, n: len(waiting)} // never blocks, as above
+	f.mu.Lock()
+	waiting, queuedAt := f.waiting, f.queuedAt
+	f.waiting = nil
+	f.mu.Unlock()
+
+	replies := c.flushFor(waiting, queuedAt)
+	c.export.Gate.Leave(len(waiting))
+
+	f.mu.Lock()
+	if f.running = len(f.waiting) > 0; f.running {
+		c.wg.Go(c.flusher)
 	}
+	f.mu.Unlock()
+
+	_ = c.sock.send(replies) // a failed send has closed the socket; the loop reports it
+	for range waiting {
+		<-f.slots
+	}
+	c.s.metrics.flushWaiters.Sub(float64(len(waiting)))
 }
 
 // flushFor flushes the device and returns the replies to the waiting requests, if they get
 // any.
-func (c *conn) flushFor(waiting []request) (b []byte) {
+func (c *conn) flushFor(waiting []request, queuedAt uint64) (b []byte) {
 	start := time.Now()
 	err := c.dev.Flush(c.ctx)
-	c.s.metrics.flushed(time.Since(start))
+	took := time.Since(start)
+	c.s.metrics.flushed(took)
+	c.lockstep.flushed(queuedAt, took)
 	if err != nil {
 		if c.ends(err) {
 			return nil
@@ -99,15 +106,4 @@ func (c *conn) flushFor(waiting []request) (b []byte) {
 		}
 	}
 	return b
-}
-
-// answerer sends the replies to flushes, until the flusher ends.
-func (c *conn) answerer() {
-	for a := range c.flushes.answers {
-		_ = c.sock.send(a.b) // a failed send has closed the socket; the loop reports it
-		for range a.n {
-			<-c.flushes.slots
-		}
-		c.s.metrics.flushWaiters.Sub(float64(a.n))
-	}
 }
