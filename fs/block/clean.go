@@ -132,6 +132,10 @@ func (s *Store) cleanRound(ctx context.Context, victims []*segment, p pressure) 
 	if len(batch) == 0 {
 		return nil, scstore.ErrNoSpace
 	}
+	if p.short() {
+		s.upcoming.Store(new(victims[len(batch):min(2*len(batch), len(victims))]))
+		s.request(taskPrefetch)
+	}
 	r := emptying(ctx, batch)
 	if err := s.checkpointWith(chores{move: r}); err != nil {
 		s.census.note(0) // some of its copies may be left, and are dead

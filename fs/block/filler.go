@@ -39,7 +39,8 @@ func (p *pool) fillOne() bool {
 		p.mu.Unlock()
 		return false
 	}
-	want, haveFree := len(p.spares) < p.level(spareTarget), len(p.free)
+	haveFree := len(p.free)
+	want := len(p.spares) < p.level(spareTarget) || haveFree > 0 && len(p.spares) < p.level(spareTarget+recycledSpares) && p.creatable == 0 && !p.crowded && !p.trims
 	var file disk.File
 	var name string
 	if haveFree > 0 && (want || haveFree > p.freeMax || p.crowded || p.trims) {

@@ -115,11 +115,7 @@ func emptying(ctx context.Context, victims []*segment) *relocation {
 	r := &relocation{ctx: ctx, victims: victims}
 	r.choose = func(d *draft) (survivors, error) {
 		var written []addressRange
-		for _, g := range victims {
-			if g.live.Load()*16 > int64(g.slots) {
-				prefetch(g, 0, g.slots)
-			}
-		}
+		prefetchVictims(victims)
 		for _, g := range victims {
 			var err error
 			if written, err = d.store.appendWritten(written, g); err != nil {

@@ -98,6 +98,7 @@ func (s *Store) start() {
 		taskWriteBack:  func(context.Context) { s.writeBack() },
 		taskSync:       func(context.Context) { _ = s.Sync() },
 		taskCheckpoint: func(context.Context) { s.tryCheckpoint() },
+		taskPrefetch:   func(context.Context) { s.prefetchUpcoming() },
 		taskClean:      s.clean,
 	} {
 		s.group.Go(func() error {
@@ -121,6 +122,7 @@ const (
 	taskSync                   // much is unsynced: the next flush should not pay for all of it
 	taskCheckpoint             // the log that a restart replays grows long
 	taskClean                  // space is running low
+	taskPrefetch               // the cleaner will need segments that may not be in memory
 	taskCount
 )
 

@@ -29,6 +29,9 @@ const (
 
 	// spareTarget is how many segments the filler keeps ready.
 	spareTarget = reserveDiscards + 2
+	// recycledSpares more are made of free files if the file system is full. The cleaner takes
+	// spares in bursts then, and on a busy device a guest would wait long for the next one.
+	recycledSpares = 32
 	// zeroedSpares is how many of them are filled with zeros although nobody flushes often.
 	zeroedSpares = 2
 	// oftenSyncs is how many syncs a segment has to get while it is filled until zeros in the next

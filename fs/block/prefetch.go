@@ -39,3 +39,20 @@ func (s *Store) prefetchAll(locs []loc) {
 		locs = locs[n:]
 	}
 }
+
+// prefetchVictims prefetches whole segments, unless so little of one is live that single reads cost less.
+func prefetchVictims(victims []*segment) {
+	for _, g := range victims {
+		if g.live.Load()*16 > int64(g.slots) && !g.gone.Load() {
+			prefetch(g, 0, g.slots)
+		}
+	}
+}
+
+// prefetchUpcoming prefetches the likely victims of the cleaner's next round, so that the device
+// reads them while this round copies.
+func (s *Store) prefetchUpcoming() {
+	if victims := s.upcoming.Swap(nil); victims != nil {
+		prefetchVictims(*victims)
+	}
+}

@@ -240,9 +240,10 @@ type Store struct {
 	damage   []Damage
 	recovery RecoveryReport
 
-	gcMu     sync.Mutex // held for a whole GC
-	cleanMu  sync.Mutex // held for a whole pass of the cleaner
-	passes   passes     // of the cleaner
+	gcMu     sync.Mutex                 // held for a whole GC
+	cleanMu  sync.Mutex                 // held for a whole pass of the cleaner
+	passes   passes                     // of the cleaner
+	upcoming atomic.Pointer[[]*segment] // victims to prefetch
 	cleaning cleaningPace
 	censusMu sync.Mutex // held for a whole census
 	census   census
