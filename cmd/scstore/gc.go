@@ -12,12 +12,16 @@ import (
 func newGC(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "gc",
-		Short: "return unused space to the file system",
+		Short: "return unused space to the file system, and put volumes in order",
 		Long: `Return unused space to the file system. Removed and overwritten blocks stay in the
 host's log for a while, and the host keeps up to 4 GiB of log files for reuse: scstore
 df shows both as reclaimable. Guests need no gc, because they get that space
-anyway; other programs on the same file system may. The host keeps serving meanwhile. It
-copies live blocks out of files that hold only few.`,
+anyway; other programs on the same file system may.
+
+It also rewrites the parts of volumes that random writes have scattered, which makes
+sequential reads from the disk fast again. That can copy all data of the host more than
+once, and takes up to a third more space meanwhile, if the file system has it. The host
+keeps serving. To end it early, cancel its job: what is done so far stays done.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			freed, err := c.GC(cmd.Context())

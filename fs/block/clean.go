@@ -153,7 +153,10 @@ func (s *Store) fitting(victims []*segment, limit int, p pressure) (batch []*seg
 	s.ckptMu.Lock()
 	room := s.cold.room()
 	s.ckptMu.Unlock()
-	spare := max(p.room, 0)/2 + reserveDiscards - reserveCheckpoint
+	spare := p.room/2 + 1
+	if p.room <= 0 { // guests wait anyway
+		spare = reserveDiscards - reserveCheckpoint
+	}
 	room += max(min(spare, s.pool.available()-reserveCheckpoint), 0) * s.usableSlots()
 	for _, g := range victims {
 		if live := int(g.live.Load()); live <= room {

@@ -117,10 +117,7 @@ func emptying(ctx context.Context, victims []*segment) *relocation {
 		var written []addressRange
 		prefetchVictims(victims)
 		for _, g := range victims {
-			var err error
-			if written, err = d.store.appendWritten(written, g); err != nil {
-				return nil, err
-			}
+			written = d.store.appendWritten(written, g)
 		}
 		return d.survivorsOf(victims, written)
 	}
@@ -129,7 +126,7 @@ func emptying(ctx context.Context, victims []*segment) *relocation {
 
 // appendWritten appends the addresses of all blocks that were written to a segment. If a header
 // is unreadable, it marks the segment as damaged, which keeps it.
-func (s *Store) appendWritten(written []addressRange, g *segment) ([]addressRange, error) {
+func (s *Store) appendWritten(written []addressRange, g *segment) []addressRange {
 	page := make([]byte, scstore.BlockSize)
 	for at := 1; at < g.next; {
 		h, _, err := g.readHeader(s.id, page, at)
@@ -140,7 +137,7 @@ func (s *Store) appendWritten(written []addressRange, g *segment) ([]addressRang
 		if err != nil {
 			g.damaged.Store(true)
 			s.report(Damage{Kind: DamageHeader, Segment: g.id, Slot: at, Err: err})
-			return written, nil
+			return written
 		}
 		for i := range records {
 			if r := &records[i]; r.kind.hasSlots() {
@@ -149,7 +146,7 @@ func (s *Store) appendWritten(written []addressRange, g *segment) ([]addressRang
 		}
 		at += 1 + h.dataSlots
 	}
-	return written, nil
+	return written
 }
 
 // survivorsOf looks up the addresses that were written to the victims, and returns the versions

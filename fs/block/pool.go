@@ -72,16 +72,23 @@ type pool struct {
 
 	creatable int  // segments for which the file system had room when it was last measured
 	crowded   bool // less than reserveBytes were free then
-	borrowing bool // the filler makes a spare out of the reserve
+	// logIsReserved: the active segment of the log was taken from the spares that guests must leave.
+	logIsReserved bool
+	borrowing     bool // the filler makes a spare out of the reserve
 
 	syncs atomic.Int64 // of the log since take
 	extra atomic.Int64 // spares that the map claims beyond reserveCheckpoint
+	// cleanerHasOne: the current round has taken a spare, so others need not leave one for it.
+	cleanerHasOne atomic.Bool
 }
 
 // level returns how many spares a kind of append must leave.
 func (p *pool) level(reserve int) int {
 	if reserve < reserveCleaner {
 		return reserve
+	}
+	if p.cleanerHasOne.Load() {
+		reserve--
 	}
 	return reserve + int(p.extra.Load())
 }
@@ -188,7 +195,8 @@ func (p *pool) take(reserve int) (*segment, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.kick()
-	reserve = p.level(reserve)
+	kind := reserve
+	reserve = p.level(kind)
 	p.hurry = p.hurry || len(p.spares) <= reserve+1 // this takes the last one
 	switch {
 	case p.closed:
@@ -198,7 +206,13 @@ func (p *pool) take(reserve int) (*segment, error) {
 	case len(p.spares) > reserve:
 		g := p.spares[0]
 		p.spares = slices.Delete(p.spares, 0, 1)
-		p.often = p.syncs.Swap(0) >= oftenSyncs
+		switch kind {
+		case reserveCheckpoint:
+			p.cleanerHasOne.Store(true)
+		case reserveCleaner, reserveDiscards:
+			p.often = p.syncs.Swap(0) >= oftenSyncs
+			p.logIsReserved = len(p.spares) < p.level(reserveDiscards)
+		}
 		return g, nil
 	case p.exhausted():
 		return nil, fmt.Errorf("take segment: %w", scstore.ErrNoSpace)
@@ -209,13 +223,12 @@ func (p *pool) take(reserve int) (*segment, error) {
 // exhausted reports whether no more spares can be made until space is freed. p.mu is held.
 func (p *pool) exhausted() bool { return p.full && len(p.free) == 0 && !p.making }
 
-// starved reports whether a guest's append finds fewer spares than it must leave, and no more
-// can be made. Then it may not use the rest of the active segment either, which was taken for
-// records that free space.
+// starved reports whether a guest's append may not use the rest of the active segment, because it
+// was taken for records that free space, and no other can be made for them.
 func (p *pool) starved(reserve int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return reserve >= reserveDiscards && len(p.spares) < p.level(reserve) && p.exhausted()
+	return reserve >= reserveDiscards && p.logIsReserved && len(p.spares) < p.level(reserve) && p.exhausted()
 }
 
 // canTake reports whether take would return a segment now.
@@ -290,13 +303,11 @@ func (p *pool) kick() {
 }
 
 // give makes the files of dead segments recyclable. No durable checkpoint refers to them or
-// replays them.
+// replays them. It ends a round of the cleaner.
 func (p *pool) give(dead []*segment) {
-	if len(dead) == 0 {
-		return
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.cleanerHasOne.Store(false)
 	for _, g := range dead {
 		g.gone.Store(true)
 		p.free = append(p.free, g.file)

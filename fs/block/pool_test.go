@@ -1,50 +1,57 @@
 package block
 
 import (
-	"sync/atomic"
+	"sync"
 	"testing"
 
 	"scstore"
 	"scstore/fs/block/disk/crashdisk"
 )
 
-// Zeros in a new segment make flushes cheaper. A fill without flushes does not pay for them.
+// Zeros ahead of the log make flushes cheaper, because these need not allocate. A fill without
+// flushes does not pay for them.
 func TestPool_WritesZerosForThoseWhoFlush(t *testing.T) {
-	const segments = 20
+	const segments, slots = 16, 1024
 	for name, c := range map[string]struct {
-		flushes   bool
-		few, most int64 // segments full of zeros
-	}{
-		"a fill": {false, 0, zeroedSpares + 1}, "a database": {true, segments, 2*segments + spareTarget}, // each block has a header of its own
-	} {
+		flushEvery  uint64
+		least, most int // percent of the writes that find their place written before
+	}{"a fill": {segments * slots, 0, 25}, "a database": {1, 95, 100}, "a file system": {12, 60, 100}} {
 		t.Run(name, func(t *testing.T) {
 			d := crashdisk.New(crashdisk.Options{Seed: 1, CapacityBytes: 256 << 20})
-			var zeros atomic.Int64
+			var mu sync.Mutex
+			zeroedTo, writes, prepared := map[string]int64{}, 0, 0
 			d.Fail(func(o crashdisk.Op) error {
-				if o.Kind == crashdisk.Write && o.Len == testSlots*scstore.BlockSize { // no group is as long as a segment
-					zeros.Add(1)
+				mu.Lock()
+				defer mu.Unlock()
+				switch {
+				case o.Kind != crashdisk.Write:
+				case o.Len > 64*scstore.BlockSize: // no group is as long
+					zeroedTo[o.Name] = o.Off + int64(o.Len)
+				case o.Off < zeroedTo[o.Name]:
+					prepared++
+					fallthrough
+				default:
+					writes++
 				}
 				return nil
 			})
-			s := openTest(t, d, &memoryIndex{})
-			defer s.Close()
-			tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: segments * testSlots * scstore.BlockSize})
-			p := make([]byte, scstore.BlockSize)
-			for b := range uint64(segments * testSlots) {
-				s.pool.settle(spareTarget - 1) // the filler is never behind
-				fillBlock(p, b, 1)
-				if err := tab.WriteBlocks(scstore.BlockIndex(b), p); err != nil {
-					t.Fatal(err)
-				}
-				if !c.flushes {
+			s, err := Open(t.Context(), Options{FS: d, SegmentSlots: slots, ReserveBytes: 1 << 20, index: &memoryIndex{}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: 2 * segments * slots * scstore.BlockSize})
+			for n := uint64(1); n <= segments*slots; n++ {
+				s.pool.has(spareTarget) // the filler is never behind
+				if writeVersion(t, tab, 2*n-1, 1); n%c.flushEvery != 0 {
 					continue
 				}
 				if err := s.Sync(); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if got := zeros.Load(); got < c.few || got > c.most {
-				t.Errorf("%d segments were filled with zeros, want %d to %d", got, c.few, c.most)
+			s.abandon()
+			if got := 100 * prepared / writes; got < c.least || got > c.most {
+				t.Errorf("%d %% of the writes found zeros, want %d to %d", got, c.least, c.most)
 			}
 		})
 	}
