@@ -26,7 +26,7 @@ func TestPool_WritesZerosForThoseWhoFlush(t *testing.T) {
 				switch {
 				case o.Kind != crashdisk.Write:
 				case o.Len > 64*scstore.BlockSize: // no group is as long
-					zeroedTo[o.Name] = o.Off + int64(o.Len)
+					zeroedTo[o.Name] = o.Off + o.Len
 				case o.Off < zeroedTo[o.Name]:
 					prepared++
 					fallthrough
