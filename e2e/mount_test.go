@@ -191,7 +191,7 @@ func TestMount_CpIsAClone(t *testing.T) {
 	}
 }
 
-// TestMount_ShowsWhatIsStored: holes, and the blocks that a clone shares, take no space.
+// TestMount_ShowsWhatIsStored: holes, zeros, and the blocks that a clone shares, take no space.
 func TestMount_ShowsWhatIsStored(t *testing.T) {
 	s, _, at := mounted(t)
 	stored := func(name string) int64 {
@@ -204,7 +204,7 @@ func TestMount_ShowsWhatIsStored(t *testing.T) {
 	check(t, err)
 	defer f.Close()
 	check(t, f.Truncate(1<<30))
-	_, err = f.WriteAt(make([]byte, 1<<20), 500<<20)
+	_, err = f.WriteAt(append(bytes.Repeat([]byte{1}, 1<<20), make([]byte, 1<<20)...), 500<<20)
 	check(t, err)
 	tool(t, "cp", f.Name(), filepath.Join(at, "clone"))
 	check(t, os.WriteFile(filepath.Join(at, "empty"), nil, 0o600))

@@ -54,23 +54,34 @@ func meant(err error, cmd *cobra.Command, suggestion string) error {
 }
 
 // nearestCommand returns the command that a person probably meant by a word after cmd: a
-// subcommand, or else the first few that are a level below. It returns "" if there is none.
+// subcommand, or else the first few that are a level below. If the word names a snapshot, it is
+// those that have the name of cmd elsewhere. It returns "" if there is none.
 func nearestCommand(cmd *cobra.Command, word string) string {
-	const few = 3
-	var names, below []string
+	if strings.Contains(word, "@") && cmd.HasParent() {
+		return commandsBelow(cmd.Parent(), cmd.Name())
+	}
+	var names []string
 	for _, c := range cmd.Commands() {
-		if !c.IsAvailableCommand() {
-			continue
-		}
-		names = append(names, c.Name())
-		for _, d := range c.Commands() {
-			if len(below) < few && d.IsAvailableCommand() && d.Name() == word {
-				below = append(below, d.CommandPath())
-			}
+		if c.IsAvailableCommand() {
+			names = append(names, c.Name())
 		}
 	}
 	if near := nearest(word, names); near != "" {
 		return cmd.CommandPath() + " " + near
+	}
+	return commandsBelow(cmd, word)
+}
+
+// commandsBelow names the first few commands with a name that are two levels below cmd.
+func commandsBelow(cmd *cobra.Command, name string) string {
+	const few = 3
+	var below []string
+	for _, c := range cmd.Commands() {
+		for _, d := range c.Commands() {
+			if len(below) < few && c.IsAvailableCommand() && d.IsAvailableCommand() && d.Name() == name {
+				below = append(below, d.CommandPath())
+			}
+		}
 	}
 	return strings.Join(below, " or ")
 }
