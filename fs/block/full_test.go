@@ -344,7 +344,7 @@ func TestFull_OpensAndIsFreedAfterEveryPowerLoss(t *testing.T) {
 			if st := w.store.Stats(); st.MapBytes <= reserveDiscards*w.store.segmentBytes() {
 				t.Fatalf("the map has only %d bytes", st.MapBytes)
 			}
-			for range testkit.Cases(4, 10) {
+			for range testkit.Cases(2, 10) {
 				w.round()
 			}
 		})

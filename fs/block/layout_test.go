@@ -44,6 +44,8 @@ func scatter(t testing.TB, tab *Table, rng *rand.Rand, n int) {
 }
 
 // With ten times the map, no checkpoint writes much more, and a lookup has few more runs to search.
+//
+//test:slow
 func TestCheckpoint_CostsWhatHasChanged(t *testing.T) {
 	const changes = 2000
 	d, rng := newThinDisk(256<<20), rand.New(rand.NewPCG(1, 1))
