@@ -8,8 +8,8 @@ import (
 )
 
 // Flatten ends a clone's reference to its base. Its owner proposes it when it has copied the base's blocks, so every
-// position of the clone is complete there without the base. Other disks free their own copies when they have
-// applied it, and keep what they have of the base until then. Repeating it has no effect. Errors: ErrNotFound,
+// position of the clone is complete there without the base. Each other host flattens its copy after it has
+// applied this operation, and keeps the base's blocks until it is done. A repetition has no effect. Errors: ErrNotFound,
 // ErrFenced, ErrInvalid without a base; ErrBusy before the first commit, during a move, and while NeedsItsBase.
 type Flatten struct {
 	ID    scstore.VolumeID

@@ -160,8 +160,8 @@ func (c *counter) addStored(ctx context.Context, list []api.Volume) {
 	}
 }
 
-// advance lets volumes without copies give up the data that were overwritten since their last seal, and waits a
-// moment for that. If it fails, these data stay until the next attempt.
+// advance seals volumes without copies, which frees the data that were overwritten since their last seal. It waits a
+// moment for the seals. If it fails, these data stay until the next attempt.
 func (st *state) advance(ctx context.Context, ids ...scstore.VolumeID) {
 	ctx, cancel := context.WithTimeout(ctx, advanceTimeout)
 	defer cancel()

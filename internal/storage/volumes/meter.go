@@ -316,7 +316,7 @@ func (m *Meter) whole(p place, rows []api.VolumeSpace) (f api.Freed) {
 	return f
 }
 
-// Release gives up the old data that volumes without copies hold for nobody.
+// Release frees the overwritten data that volumes without copies still keep for their last seal.
 func (m *Meter) Release(ctx context.Context) {
 	var ids []scstore.VolumeID
 	for _, t := range m.Blocks.Tables() {
