@@ -23,12 +23,13 @@ type passes struct {
 // the file system.
 //
 // Precondition: logMu is held; awaitSpace unlocks it while it waits.
-func (s *Store) awaitSpace(reserve int) error {
+func (c *cleaner) awaitSpace(reserve int) error {
+	s := c.store
 	s.logMu.Unlock()
 	defer s.logMu.Lock()
 	s.pool.retry()
 	for more := true; more; {
-		more = s.awaitPass(reserve)
+		more = c.awaitPass(reserve)
 		if s.pool.settle(reserve) {
 			return nil
 		}
@@ -46,22 +47,22 @@ func (s *Store) awaitSpace(reserve int) error {
 // awaitPass returns after a pass that began after the call, or once a caller that has to
 // leave reserve spares can take one. more reports whether another attempt may succeed: the
 // pass freed space, though others may have used it all, or is not over.
-func (s *Store) awaitPass(reserve int) (more bool) {
-	c := &s.passes
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s.requestSpace()
-	next, gained := c.begun+1, c.gained
-	for c.ended < next && !c.closed && !s.pool.canTake(reserve) {
-		c.cond.Wait()
+func (c *cleaner) awaitPass(reserve int) (more bool) {
+	p := &c.passes
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.store.requestSpace()
+	next, gained := p.begun+1, p.gained
+	for p.ended < next && !p.closed && !c.store.pool.canTake(reserve) {
+		p.cond.Wait()
 	}
-	return c.gained > gained || c.ended < next && !c.closed
+	return p.gained > gained || p.ended < next && !p.closed
 }
 
 // note changes the counters and wakes the waiters.
-func (c *passes) note(change func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (p *passes) note(change func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	change()
-	c.cond.Broadcast()
+	p.cond.Broadcast()
 }

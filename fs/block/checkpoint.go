@@ -164,7 +164,11 @@ func (s *Store) commitRoot(d *draft, clean bool) (doomed map[uint64]bool, err er
 	if err := s.spaceForIndex(); err != nil {
 		return nil, err
 	}
-	return doomed, s.index.commit(rootPointer{r.checkpoint, places})
+	if err := s.index.commit(rootPointer{r.checkpoint, places}); err != nil {
+		return doomed, err
+	}
+	s.inForce.Store(r.checkpoint)
+	return doomed, nil
 }
 
 // rootSegments lists the segments in use, by id.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -28,6 +30,16 @@ const (
 
 var errNoVictim = errors.New("no segment is worth cleaning")
 
+// cleaner frees the space of overwritten blocks: it copies the live blocks out of segments, so
+// that these can be used again. It also paces the writers, and lets them wait for space.
+type cleaner struct {
+	store    *Store
+	mu       sync.Mutex // held for a whole pass
+	passes   passes
+	pace     cleaningPace
+	upcoming atomic.Pointer[[]*segment] // victims to prefetch
+}
+
 // pressure is the cleaner's view of the store's space, in segments unless said otherwise.
 type pressure struct {
 	room      int   // that guests can take without cleaning; negative while the reserves are not whole
@@ -43,19 +55,20 @@ func (p pressure) wasteful(part int64) bool {
 
 func (p pressure) short() bool { return p.room <= p.headroom }
 
-func (s *Store) pressure() pressure {
+func (c *cleaner) pressure() pressure {
+	s := c.store
 	logBytes, liveBytes := s.logSpace()
 	p := pressure{room: s.pool.room(), deadSlots: (logBytes - liveBytes) / scstore.BlockSize, liveSlots: liveBytes / scstore.BlockSize}
 	slack := int64(max(p.room, 0))*s.segmentBytes() + logBytes - liveBytes
 	p.headroom = int(max(min(max(slack/headroomShare, logBytes/headroomLogShare), maxHeadroomBytes)/s.segmentBytes(), 1))
-	s.cleaning.headroom.Store(int64(p.headroom))
+	c.pace.headroom.Store(int64(p.headroom))
 	return p
 }
 
-// clean is one pass of the cleaner, in the background.
-func (s *Store) clean(ctx context.Context) {
-	if err := s.cleanPass(ctx, cleanAsNeeded); err != nil && ctx.Err() == nil && !errors.Is(err, scstore.ErrNoSpace) {
-		s.logger.Warn("cleaning failed", "err", err)
+// run is one pass of the cleaner, in the background.
+func (c *cleaner) run(ctx context.Context) {
+	if err := c.pass(ctx, cleanAsNeeded, nil); err != nil && ctx.Err() == nil && !errors.Is(err, scstore.ErrNoSpace) {
+		c.store.logger.Warn("cleaning failed", "err", err)
 	}
 }
 
@@ -73,30 +86,35 @@ func (z zeal) cleans(p pressure) bool {
 	return p.short() || z == cleanFully || z == cleanPromptly && p.wasteful(3) || p.wasteful(2)
 }
 
-// cleanPass empties segments in rounds. A round is one checkpoint, so its space is free at once.
+// pass empties segments in rounds. A round is one checkpoint, so its space is free at once.
 // If guests have no room when a pass ends, they will get none until something is removed.
-func (s *Store) cleanPass(ctx context.Context, z zeal) error {
-	s.cleanMu.Lock()
-	defer s.cleanMu.Unlock()
-	s.passes.note(func() { s.passes.begun++ })
-	defer s.passes.note(func() { s.passes.ended = s.passes.begun })
-	defer s.cleaning.stop()
+// watch is called before each round, and may be nil.
+func (c *cleaner) pass(ctx context.Context, z zeal, watch func(pressure)) error {
+	s := c.store
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.passes.note(func() { c.passes.begun++ })
+	defer c.passes.note(func() { c.passes.ended = c.passes.begun })
+	defer c.pace.stop()
 	for counted := false; ctx.Err() == nil; {
-		began, p := time.Now(), s.pressure()
-		s.cleaning.begin(began, p)
+		began, p := time.Now(), c.pressure()
+		c.pace.begin(began, p)
 		if s.census.due(p.deadSlots) {
 			if err := s.Recount(ctx); err != nil {
 				return err
 			}
-			p, counted = s.pressure(), true
+			p, counted = c.pressure(), true
 		}
 		if p.room > 0 { // though others may take it before the waiting writers wake
-			s.passes.note(func() { s.passes.gained++ })
+			c.passes.note(func() { c.passes.gained++ })
 		}
 		if !z.cleans(p) {
 			break
 		}
-		r, err := s.cleanRound(ctx, s.victims(p.short() || z != cleanAsNeeded), p)
+		if watch != nil {
+			watch(p)
+		}
+		r, err := c.round(ctx, s.victims(p.short() || z != cleanAsNeeded), p)
 		if errors.Is(err, errNoVictim) || errors.Is(err, scstore.ErrNoSpace) {
 			// The counts may be old. They are renewed each time the room halves, and before a writer is refused.
 			if counted || s.census.changed.Load() < int64(p.room*s.slots) {
@@ -110,30 +128,31 @@ func (s *Store) cleanPass(ctx context.Context, z zeal) error {
 			return err
 		}
 		counted = false
-		s.cleaning.round(time.Since(began), int64(r.freed*s.usableSlots()-r.copied), s.pool.room(), p.headroom)
+		c.pace.round(time.Since(began), int64(r.freed*s.usableSlots()-r.copied), s.pool.room(), p.headroom)
 		if z == cleanAsNeeded {
-			s.rest(ctx, began.Add(time.Duration(r.copied)*scstore.BlockSize*time.Second/cleanBytesPerSecond))
+			c.rest(ctx, began.Add(time.Duration(r.copied)*scstore.BlockSize*time.Second/cleanBytesPerSecond))
 		}
 	}
 	return ctx.Err()
 }
 
-// cleanRound empties the first of the victims: half of the headroom, if their live blocks have
+// round empties the first of the victims: half of the headroom, if their live blocks have
 // room. Errors: errNoVictim, those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
-func (s *Store) cleanRound(ctx context.Context, victims []*segment, p pressure) (*relocation, error) {
+func (c *cleaner) round(ctx context.Context, victims []*segment, p pressure) (*relocation, error) {
+	s := c.store
 	if len(victims) == 0 {
 		return nil, errNoVictim
 	}
 	before := s.segmentCount()
-	batch := s.fitting(victims, max(p.headroom/2, minRoundSegments), p)
+	batch := c.fitting(victims, max(p.headroom/2, minRoundSegments), p)
 	if len(batch) == 0 && s.pool.borrow() { // an earlier release may have left no spare
-		batch = s.fitting(victims, 1, p)
+		batch = c.fitting(victims, 1, p)
 	}
 	if len(batch) == 0 {
 		return nil, scstore.ErrNoSpace
 	}
 	if p.short() {
-		s.upcoming.Store(new(victims[len(batch):min(2*len(batch), len(victims))]))
+		c.upcoming.Store(new(victims[len(batch):min(2*len(batch), len(victims))]))
 		s.request(taskPrefetch)
 	}
 	r := emptying(ctx, batch)
@@ -143,13 +162,14 @@ func (s *Store) cleanRound(ctx context.Context, victims []*segment, p pressure) 
 	}
 	s.pool.settle(reserveDiscards)
 	gained := max(before-s.segmentCount(), 0)
-	s.passes.note(func() { s.passes.gained += gained })
+	c.passes.note(func() { c.passes.gained += gained })
 	return r, nil
 }
 
 // fitting returns up to limit of the victims whose live blocks fit into the cold stream. It
 // leaves half of their room to the guests, who go on writing, and the map's claim to the map.
-func (s *Store) fitting(victims []*segment, limit int, p pressure) (batch []*segment) {
+func (c *cleaner) fitting(victims []*segment, limit int, p pressure) (batch []*segment) {
+	s := c.store
 	s.ckptMu.Lock()
 	room := s.cold.room()
 	s.ckptMu.Unlock()
@@ -170,15 +190,15 @@ func (s *Store) fitting(victims []*segment, limit int, p pressure) (batch []*seg
 }
 
 // rest waits until a moment, unless space becomes short.
-func (s *Store) rest(ctx context.Context, until time.Time) {
+func (c *cleaner) rest(ctx context.Context, until time.Time) {
 	const step = 20 * time.Millisecond
-	for time.Now().Before(until) && ctx.Err() == nil && !s.spaceIsShort() {
+	for time.Now().Before(until) && ctx.Err() == nil && !c.spaceIsShort() {
 		time.Sleep(min(time.Until(until), step))
 	}
 }
 
 // spaceIsShort is a cheap form of pressure.short.
-func (s *Store) spaceIsShort() bool { return int64(s.pool.room()) <= s.cleaning.headroom.Load() }
+func (c *cleaner) spaceIsShort() bool { return int64(c.store.pool.room()) <= c.pace.headroom.Load() }
 
 func (s *Store) segmentCount() int {
 	s.mapMu.RLock()

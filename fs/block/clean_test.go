@@ -23,8 +23,8 @@ func (s *Store) checkpointMode(mergeAll, last bool) error {
 
 // cleanSegment is a round of the cleaner with one victim, unless the cleaner was faster.
 func (s *Store) cleanSegment(ctx context.Context, _ *rate.Limiter, g *segment) (freed bool, err error) {
-	s.cleanMu.Lock()
-	defer s.cleanMu.Unlock()
+	s.cleaner.mu.Lock()
+	defer s.cleaner.mu.Unlock()
 	if !slices.Contains(s.victims(true), g) {
 		return false, nil
 	}

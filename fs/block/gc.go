@@ -23,14 +23,21 @@ const (
 // that is too full for one of these steps, it does the others. It returns the number of bytes
 // freed. Errors: those of a checkpoint, ErrCorrupt if the map is unreadable, ctx's.
 func (s *Store) GC(ctx context.Context) (freed int64, err error) {
+	return s.GCWithProgress(ctx, nil)
+}
+
+// GCWithProgress is GC that reports how many bytes it has put in order or cleaned. The total is an
+// estimate, which may change. progress may be nil.
+func (s *Store) GCWithProgress(ctx context.Context, progress func(done, total int64)) (freed int64, err error) {
 	s.gcMu.Lock()
 	defer s.gcMu.Unlock()
-	before := s.fileBytes()
+	c := &collection{store: s, progress: progress}
+	before := c.fileBytes()
 	for _, step := range []func(context.Context) error{
 		s.Recount,
-		s.putInOrder,
-		s.leaveCold,
-		func(ctx context.Context) error { return s.cleanPass(ctx, cleanFully) },
+		c.putInOrder,
+		c.leaveCold,
+		c.cleanFully,
 		func(ctx context.Context) error { return s.mergeAll(ctx, allAddresses) },
 	} {
 		if err := step(ctx); err != nil && !errors.Is(err, scstore.ErrNoSpace) {
@@ -40,14 +47,33 @@ func (s *Store) GC(ctx context.Context) (freed int64, err error) {
 	if err := errors.Join(s.Checkpoint(), s.pool.trim(ctx)); err != nil {
 		return 0, fmt.Errorf("give space back: %w", err)
 	}
-	return max(before-s.fileBytes(), 0), nil
+	c.report(0)
+	return max(before-c.fileBytes(), 0), nil
+}
+
+// collection is one call of GC.
+type collection struct {
+	store    *Store
+	progress func(done, total int64)
+	done     int64 // blocks
+}
+
+// report reports the progress, given how many blocks are left.
+func (c *collection) report(left int64) {
+	if c.progress != nil {
+		c.progress(c.done*scstore.BlockSize, (c.done+max(left, 0))*scstore.BlockSize)
+	}
 }
 
 // fileBytes returns the size of all segment files.
-func (s *Store) fileBytes() int64 { return int64(s.pool.files()+s.segmentCount()) * s.segmentBytes() }
+func (c *collection) fileBytes() int64 {
+	s := c.store
+	return int64(s.pool.files()+s.segmentCount()) * s.segmentBytes()
+}
 
 // leaveCold retires the active segment of the cold stream, so that it is cleaned too.
-func (s *Store) leaveCold(ctx context.Context) error {
+func (c *collection) leaveCold(ctx context.Context) error {
+	s := c.store
 	s.ckptMu.Lock()
 	g := s.cold.seg
 	if g != nil { // syncCold has made it durable, with its checksums
@@ -61,12 +87,15 @@ func (s *Store) leaveCold(ctx context.Context) error {
 
 // putInOrder rewrites the scattered windows of all heads. Between its rounds the cleaner frees
 // what they leave behind, and serves the guests. Errors: ErrNoSpace if the disk is too full.
-func (s *Store) putInOrder(ctx context.Context) error {
+func (c *collection) putInOrder(ctx context.Context) error {
+	s := c.store
 	for from := (address{}); from != endAddress; {
-		if err := s.cleanPass(ctx, cleanPromptly); err != nil {
+		if err := s.cleaner.pass(ctx, cleanPromptly, nil); err != nil {
 			return err
 		}
-		blocks := min(s.pool.room()*s.usableSlots()/2, orderRoundBytes/scstore.BlockSize)
+		p := s.cleaner.pressure()
+		c.report(max(p.liveSlots-c.done, 0) + p.deadSlots)
+		blocks := min(p.room*s.usableSlots()/2, orderRoundBytes/scstore.BlockSize)
 		if blocks <= 0 {
 			return scstore.ErrNoSpace
 		}
@@ -78,15 +107,25 @@ func (s *Store) putInOrder(ctx context.Context) error {
 		if err := s.checkpointWith(chores{move: &relocation{ctx: ctx, choose: choose}}); err != nil {
 			return err
 		}
-		from = o.from
+		from, c.done = o.from, c.done+o.seen
 	}
 	return nil
+}
+
+// cleanFully empties every segment with more than a little garbage.
+func (c *collection) cleanFully(ctx context.Context) error {
+	dead := int64(0)
+	return c.store.cleaner.pass(ctx, cleanFully, func(p pressure) {
+		c.done, dead = c.done+max(dead-p.deadSlots, 0), p.deadSlots
+		c.report(dead)
+	})
 }
 
 // ordering finds the blocks for one round of putInOrder.
 type ordering struct {
 	from   address // where it begins; afterwards, where the next round does
 	blocks uint64  // that it may still choose
+	seen   int64   // stored blocks that it has passed, chosen or not
 
 	window []entry // what the head has stored in the current window
 	chosen survivors
@@ -125,6 +164,7 @@ func (o *ordering) endWindow() {
 		}
 	}
 	for _, e := range o.window {
+		o.seen += int64(e.count)
 		if jumps > maxJumps && e.count < orderWindowBlocks {
 			o.chosen.add(0, e)
 			o.blocks -= min(e.count, o.blocks)

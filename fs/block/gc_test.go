@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"strconv"
+	"slices"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
@@ -37,8 +38,16 @@ func TestGC_PutsAScatteredVolumeInOrderOnAFullDisk(t *testing.T) {
 		writeVersion(t, tab, uint64(b), 1)
 	}
 	want := readAll(t, tab)
-	if _, err := s.GC(t.Context()); err != nil {
+	var done []int64
+	if _, err := s.GCWithProgress(t.Context(), func(n, total int64) {
+		if done = append(done, n); n > total {
+			t.Errorf("%d of %d bytes are done", n, total)
+		}
+	}); err != nil {
 		t.Fatal(err)
+	}
+	if len(done) < 3 || !slices.IsSorted(done) || done[len(done)-1] < blocks*scstore.BlockSize {
+		t.Errorf("progress %v", done)
 	}
 	if n := requestsFor(t, tab); n > blocks/32 {
 		t.Errorf("%d requests for %d blocks", n, blocks)
@@ -51,6 +60,9 @@ func TestGC_PutsAScatteredVolumeInOrderOnAFullDisk(t *testing.T) {
 		t.Errorf("a second run copied %.0f bytes", again)
 	}
 	s.abandon()
+	if got, want := s.Stats().Checkpoint, index.pointer.checkpoint; got != want {
+		t.Errorf("checkpoint %d is said to be in force, the index has %d", got, want)
+	}
 	s, tab = reopen(t, d.Crash(rand.New(rand.NewPCG(1, 1))), index)
 	if !bytes.Equal(readAll(t, tab), want) || len(s.Damage()) > 0 {
 		t.Errorf("the content differs after a power loss, or is damaged: %+v", s.Damage())

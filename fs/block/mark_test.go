@@ -219,7 +219,7 @@ func TestRollback_RestoresWhatTheCleanerMoved(t *testing.T) {
 		found, err := choose(d)
 		return found, errors.Join(err, tab.Rollback(testTag(1)))
 	}
-	if err := errors.Join(s.leaveCold(t.Context()), s.checkpointWith(chores{move: late})); err != nil || late.copied == 0 {
+	if err := errors.Join((&collection{store: s}).leaveCold(t.Context()), s.checkpointWith(chores{move: late})); err != nil || late.copied == 0 {
 		t.Fatalf("%d blocks were copied: %v", late.copied, err)
 	}
 	if got := tab.Marks(); !slices.Equal(got, []scstore.Tag{testTag(1)}) {

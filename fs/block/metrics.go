@@ -80,7 +80,7 @@ type Stats struct {
 
 // Stats returns a snapshot of the store's figures.
 func (s *Store) Stats() Stats {
-	st := Stats{StoreID: s.id, Incarnation: s.incarnation, ReserveBytes: s.opts.ReserveBytes}
+	st := Stats{StoreID: s.id, Incarnation: s.incarnation, Checkpoint: s.inForce.Load(), ReserveBytes: s.opts.ReserveBytes}
 	if u, err := s.opts.FS.Usage(); err == nil {
 		st.FreeBytes, st.TotalBytes = u.FreeBytes, u.TotalBytes
 	}

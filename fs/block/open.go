@@ -75,7 +75,8 @@ func newStore(o Options, super superblock) *Store {
 	s.cold.seq = 0
 	s.census.stale.Store(true) // the root's counts are estimates
 	s.syncCond.L = &s.syncMu
-	s.passes.cond.L = &s.passes.mu
+	s.cleaner.store = s
+	s.cleaner.passes.cond.L = &s.cleaner.passes.mu
 	for i := range s.requests {
 		s.requests[i] = make(chan struct{}, 1)
 	}
@@ -98,8 +99,8 @@ func (s *Store) start() {
 		taskWriteBack:  func(context.Context) { s.writeBack() },
 		taskSync:       func(context.Context) { _ = s.Sync() },
 		taskCheckpoint: func(context.Context) { s.tryCheckpoint() },
-		taskPrefetch:   func(context.Context) { s.prefetchUpcoming() },
-		taskClean:      s.clean,
+		taskPrefetch:   func(context.Context) { s.cleaner.prefetchUpcoming() },
+		taskClean:      s.cleaner.run,
 	} {
 		s.group.Go(func() error {
 			for {
@@ -145,7 +146,7 @@ func (s *Store) tryCheckpoint() {
 		s.logger.Warn("checkpoint failed", "err", err)
 	}
 	s.toldFull = full
-	if p := s.pressure(); err == nil && (cleanAsNeeded.cleans(p) || s.census.due(p.deadSlots)) {
+	if p := s.cleaner.pressure(); err == nil && (cleanAsNeeded.cleans(p) || s.census.due(p.deadSlots)) {
 		s.requestSpace()
 	}
 }
@@ -167,7 +168,7 @@ func (s *Store) stop() error {
 		return nil
 	}
 	s.cancel(scstore.ErrClosed)
-	s.passes.note(func() { s.passes.closed = true })
+	s.cleaner.passes.note(func() { s.cleaner.passes.closed = true })
 	s.pool.mu.Lock()
 	s.pool.closed = true
 	s.pool.cond.Broadcast()

@@ -42,7 +42,7 @@ func (s *Store) throttle(r *record) error {
 		s.logMu.Unlock()
 		err = s.Checkpoint()
 		s.logMu.Lock()
-	case (s.unsynced > MaxUnsyncedBytes/2 || s.cleaning.active.Load()) && r.kind.hasSlots():
+	case (s.unsynced > MaxUnsyncedBytes/2 || s.cleaner.pace.active.Load()) && r.kind.hasSlots():
 		left, slots := MaxUnsyncedBytes-s.unsynced, s.log.room()
 		s.logMu.Unlock()
 		s.slowDown(int64(min(r.count, maxGroupBlocks)), left, slots)
@@ -68,8 +68,8 @@ func (s *Store) slowDown(blocks, unsyncedLeft int64, slotsLeft int) {
 		s.syncMu.Unlock()
 		delay = pause(blocks*scstore.BlockSize, unsyncedLeft, took)
 	}
-	if s.cleaning.active.Load() {
-		delay = max(delay, s.cleaning.pause(now, blocks, int64(max(s.pool.room(), 0)*s.slots+slotsLeft), int64(s.slots)))
+	if s.cleaner.pace.active.Load() {
+		delay = max(delay, s.cleaner.pace.pause(now, blocks, int64(max(s.pool.room(), 0)*s.slots+slotsLeft), int64(s.slots)))
 	}
 	if s.paceAt.Before(now) {
 		s.paceAt = now

@@ -51,8 +51,8 @@ func prefetchVictims(victims []*segment) {
 
 // prefetchUpcoming prefetches the likely victims of the cleaner's next round, so that the device
 // reads them while this round copies.
-func (s *Store) prefetchUpcoming() {
-	if victims := s.upcoming.Swap(nil); victims != nil {
+func (c *cleaner) prefetchUpcoming() {
+	if victims := c.upcoming.Swap(nil); victims != nil {
 		prefetchVictims(*victims)
 	}
 }

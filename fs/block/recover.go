@@ -297,6 +297,7 @@ func (r *recovery) readRoot(copies map[uint32][]loc) (*root, error) {
 func (r *recovery) load() error {
 	s, root := r.store, r.root
 	s.checkpoint = root.checkpoint
+	s.inForce.Store(root.checkpoint)
 	s.nextTable, s.nextRun = root.nextTable, root.nextRun
 	s.pool.nextID = max(s.pool.nextID, root.nextSegment)
 	for _, t := range root.tables {

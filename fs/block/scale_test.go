@@ -67,9 +67,9 @@ func TestDelete_ManySmallVolumesShareAPassOfTheCleaner(t *testing.T) {
 	s := openTest(t, crashdisk.New(crashdisk.Options{Seed: 1}), &memoryIndex{})
 	t.Cleanup(s.abandon)
 	passes := func() uint64 {
-		s.passes.mu.Lock()
-		defer s.passes.mu.Unlock()
-		return s.passes.begun
+		s.cleaner.passes.mu.Lock()
+		defer s.cleaner.passes.mu.Unlock()
+		return s.cleaner.passes.begun
 	}
 	blocks := uint64(s.segmentBytes()) / scstore.BlockSize
 	remove := func(volumes, each uint64) {

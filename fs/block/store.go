@@ -167,7 +167,7 @@ func defaultSlots(totalBytes uint64) int {
 // The costs: a header page of 4 KiB for each flush, the copies that the cleaner makes, and
 // a lookup in the map for each read. A write looks nothing up.
 //
-// All methods are safe for concurrent use. Lock order: noteMu, createMu, gcMu, cleanMu,
+// All methods are safe for concurrent use. Lock order: noteMu, createMu, gcMu, cleaner.mu,
 // censusMu, ckptMu, paceMu, logMu, mapMu, then the leaf locks (pool, cache, syncMu, damageMu).
 type Store struct {
 	id          scstore.StoreID
@@ -220,6 +220,8 @@ type Store struct {
 	checkpoint uint64   // number of the latest root
 	capture    *capture // of a checkpoint not yet in force; also guarded by logMu
 
+	inForce atomic.Uint64 // number of the checkpoint in force, for Stats
+
 	syncMu    sync.Mutex
 	syncCond  sync.Cond
 	syncing   bool
@@ -240,11 +242,8 @@ type Store struct {
 	damage   []Damage
 	recovery RecoveryReport
 
-	gcMu     sync.Mutex                 // held for a whole GC
-	cleanMu  sync.Mutex                 // held for a whole pass of the cleaner
-	passes   passes                     // of the cleaner
-	upcoming atomic.Pointer[[]*segment] // victims to prefetch
-	cleaning cleaningPace
+	gcMu     sync.Mutex // held for a whole GC
+	cleaner  cleaner
 	censusMu sync.Mutex // held for a whole census
 	census   census
 
@@ -300,7 +299,7 @@ func (s *Store) appendLocked(r record, data []byte, reserve int, allow func(*rec
 			return err
 		}
 		if s.pool.starved(reserve) {
-			if err := s.awaitSpace(reserve); err != nil {
+			if err := s.cleaner.awaitSpace(reserve); err != nil {
 				return err
 			}
 			continue
@@ -386,11 +385,11 @@ func (s *Store) newLogSegment(reserve int) error {
 		s.logMu.Lock()
 		return nil
 	case errors.Is(err, scstore.ErrNoSpace):
-		return s.awaitSpace(reserve)
+		return s.cleaner.awaitSpace(reserve)
 	case err != nil:
 		return err
 	}
-	if s.spaceIsShort() {
+	if s.cleaner.spaceIsShort() {
 		s.requestSpace()
 	}
 	s.adopt(g, streamLog)

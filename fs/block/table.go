@@ -417,7 +417,7 @@ func (s *Store) delete(id scstore.VolumeID) error {
 		s.census.wanted.Store(true)
 	}
 	// A census looks at every volume, so many small ones share it.
-	if s.deleted += stored; s.deleted >= s.segmentBytes() || s.spaceIsShort() {
+	if s.deleted += stored; s.deleted >= s.segmentBytes() || s.cleaner.spaceIsShort() {
 		s.deleted = 0
 		s.requestSpace()
 	}
