@@ -24,7 +24,9 @@ once, and takes up to a third more space meanwhile, if the file system has it. T
 keeps serving. To end it early, cancel its job: what is done so far stays done.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			freed, err := c.GC(cmd.Context())
+			p := e.progress("gc", 0)
+			freed, err := c.GC(cmd.Context(), p.set)
+			p.end()
 			if err != nil {
 				return err
 			}

@@ -41,7 +41,9 @@ func fetch(t *testing.T, c *api.Client, request string, header ...string) (statu
 // sparse answers with as many nil values as it can.
 type sparse struct{ api.Service }
 
-func (sparse) GC(context.Context) (api.GC, error) { return api.GC{FreedBytes: 7}, nil }
+func (sparse) GC(context.Context, func(done, total int64)) (api.GC, error) {
+	return api.GC{FreedBytes: 7}, nil
+}
 
 func (sparse) HostList(context.Context) ([]api.Peer, error) {
 	return []api.Peer{{Name: "silent", State: "active"}, {Name: "here", State: "active", Figures: &api.Figures{CPUs: 2}}}, nil

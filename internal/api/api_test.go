@@ -500,11 +500,11 @@ func TestMount_TakesAnyPath(t *testing.T) {
 func TestGC_SaysWhatCameBack(t *testing.T) {
 	m := newMemory()
 	c, _ := serve(t, m)
-	if got, err := c.GC(t.Context()); err != nil || got.FreedBytes != 3 || got.DiskFreeBytes != 4 {
+	if got, err := c.GC(t.Context(), nil); err != nil || got.FreedBytes != 3 || got.DiskFreeBytes != 4 {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	m.fail = scstore.ErrNoSpace
-	if _, err := c.GC(t.Context()); !errors.Is(err, scstore.ErrNoSpace) {
+	if _, err := c.GC(t.Context(), nil); !errors.Is(err, scstore.ErrNoSpace) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -23,8 +23,8 @@ type Health interface {
 	// Scrub is Doctor for the stored data alone: it also repairs them, and compares them with other copies.
 	// Errors: ErrNotFound, ErrBusy while another one runs.
 	Scrub(ctx context.Context, req Scrub, progress func(done, total int64)) (Report, error)
-	// GC returns unused space to the file system. Errors: ErrNoSpace.
-	GC(ctx context.Context) (GC, error)
+	// GC returns unused space to the file system. progress is in bytes, and may be nil. Errors: ErrNoSpace.
+	GC(ctx context.Context, progress func(done, total int64)) (GC, error)
 }
 
 // Mounts is the tree of names as a filesystem of the host's machine.
@@ -120,13 +120,15 @@ func (c Calls) Scrub(ctx context.Context, req Scrub, progress func(done, total i
 
 var runGC = declare(op[none, GC]{
 	id: "GC", route: "POST /v1/gc", rule: need(operator, InCluster), job: "gc",
-	serve:     func(ctx context.Context, s Service, _ none) (GC, error) { return s.GC(ctx) },
+	work: func(ctx context.Context, s Service, _ none, progress progress) (GC, error) {
+		return s.GC(ctx, progress)
+	},
 	unaudited: "it changes no volume",
 })
 
 // GC makes the host return unused space to the file system.
-func (c Calls) GC(ctx context.Context) (GC, error) {
-	return runGC.call(ctx, c, none{})
+func (c Calls) GC(ctx context.Context, progress func(done, total int64)) (GC, error) {
+	return runGC.follow(ctx, c, none{}, progress)
 }
 
 var mountTree = declare(op[mounting, Mount]{

@@ -73,7 +73,9 @@ func (s *slow) Doctor(ctx context.Context, _ func(done, total int64)) (api.Repor
 	return api.Report{VerifiedBytes: 7}, s.work(ctx)
 }
 
-func (s *slow) GC(ctx context.Context) (api.GC, error) { return api.GC{FreedBytes: 7}, s.work(ctx) }
+func (s *slow) GC(ctx context.Context, _ func(done, total int64)) (api.GC, error) {
+	return api.GC{FreedBytes: 7}, s.work(ctx)
+}
 
 // said is a log that passes on its messages.
 type said chan string
@@ -227,7 +229,7 @@ func TestClient_LeavesAHostWithoutJobs(t *testing.T) {
 	defer server.Close()
 	c := api.NewClient(api.Addr{Network: "tcp", Address: l.Addr().String()})
 	defer c.Close()
-	if _, err := c.GC(ctx); !errors.Is(err, context.Canceled) {
+	if _, err := c.GC(ctx, nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
 	<-left
@@ -238,7 +240,7 @@ func TestJobs_OfAllHostsAreThereAtEach(t *testing.T) {
 	b, _ := serveOptions(t, api.Options{Service: s, Host: "b"})
 	others := []api.Other{{Name: "b", API: func(context.Context) (*api.Client, error) { return b, nil }}}
 	a, _ := serveOptions(t, api.Options{Service: newMemory(), Host: "a", Others: func() []api.Other { return others }})
-	if _, err := a.GC(t.Context()); err != nil {
+	if _, err := a.GC(t.Context(), nil); err != nil {
 		t.Fatal(err)
 	}
 	failed := make(chan error, 1)

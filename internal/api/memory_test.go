@@ -253,7 +253,7 @@ func (m *memory) NBD(context.Context) (api.NBD, error) {
 	return api.NBD{Address: "unix:/x", Exports: []api.NBDExport{}}, m.fail
 }
 
-func (m *memory) GC(context.Context) (api.GC, error) {
+func (m *memory) GC(context.Context, func(done, total int64)) (api.GC, error) {
 	return api.GC{FreedBytes: 3, DiskFreeBytes: 4}, m.fail
 }
 

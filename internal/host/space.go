@@ -32,9 +32,9 @@ func (h *Host) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (
 }
 
 // GC is that of api.Health.
-func (h *Host) GC(ctx context.Context) (api.GC, error) {
+func (h *Host) GC(ctx context.Context, progress func(done, total int64)) (api.GC, error) {
 	h.Meter.Release(ctx)
-	return h.condition.GC(ctx)
+	return h.condition.GC(ctx, progress)
 }
 
 // freeBytes is that of scheduler.Options.

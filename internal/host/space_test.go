@@ -23,7 +23,7 @@ func (r running) put(t *testing.T, name string, first, n int) {
 // liveAfterGC returns the bytes that the store itself keeps, which it counts in another way than df does.
 func (r running) liveAfterGC(t *testing.T) int64 {
 	t.Helper()
-	done(r.GC(t.Context()))
+	done(r.GC(t.Context(), nil))
 	return r.blocks.Stats().LiveBytes
 }
 
@@ -88,7 +88,7 @@ func TestSpace_RemovalsFreeWhatTheirDryRunsPromise(t *testing.T) {
 
 	h.put(t, "p/v", 0, 5)
 	h.wantUse(t, "p/v", 8, 0, 5)
-	done(h.GC(ctx))
+	done(h.GC(ctx, nil))
 	h.wantUse(t, "p/v", 8, 0, 0)
 	removeAsPromised(t, api.KindVolume, "p/v", 8, h)
 	if err := h.cluster.View(meta.GroupNamespace, func(s *meta.State) {

@@ -66,7 +66,7 @@ func TestClone_BelongsToOneOfSeveralEqualSnapshots(t *testing.T) {
 	h.removal(t, "v@b", nil)
 	for _, name := range []string{"m", "z", "a"} {
 		h.removal(t, "v@"+name, scstore.ErrBusy)
-		done(h.GC(ctx))
+		done(h.GC(ctx, nil))
 		h.reads(t, "of-"+name, 1)
 		h.removal(t, "of-"+name, nil)
 		h.removal(t, "v@"+name, nil)
@@ -112,7 +112,7 @@ func TestClone_ByAMountKeepsNoSnapshotOfAUser(t *testing.T) {
 	}
 	h.overwrite(t, "v", 2)
 	h.removal(t, "v@s", nil)
-	done(h.GC(ctx))
+	done(h.GC(ctx, nil))
 	h.reads(t, "copy", 1)
 }
 

@@ -107,8 +107,8 @@ func (h *Health) findings() []api.Finding {
 }
 
 // GC returns space to the file system that the log keeps but does not need.
-func (h *Health) GC(ctx context.Context) (api.GC, error) {
-	freed, err := h.o.Store.Blocks.GC(ctx)
+func (h *Health) GC(ctx context.Context, progress func(done, total int64)) (api.GC, error) {
+	freed, err := h.o.Store.Blocks.GCWithProgress(ctx, progress)
 	if err != nil {
 		return api.GC{}, fmt.Errorf("free space: %w", err)
 	}
