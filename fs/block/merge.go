@@ -168,8 +168,10 @@ func (s *Store) writeRuns(m *merger, within addressRange, keep *retention, limit
 	if err := w.add(held); err != nil {
 		return nil, err
 	}
-	err := w.finish()
-	return w.made, err
+	if err := w.finish(); err != nil {
+		return nil, err
+	}
+	return w.made, nil
 }
 
 // unlimitedEntries is the limit with which writeRuns writes at most one run.
@@ -201,8 +203,11 @@ func (w *runWriter) finish() error {
 		return nil
 	}
 	r, err := w.builder.finish()
+	if err != nil {
+		return err
+	}
 	w.builder, w.made = nil, append(w.made, r)
-	return err
+	return nil
 }
 
 // joins reports whether each version of next continues the same one of held.
