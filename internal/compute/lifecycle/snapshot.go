@@ -188,9 +188,22 @@ func (p *processes) rollback(ctx context.Context, vm *record, req api.RollbackVM
 		return p.propose(ctx, vm.group, meta.ChangeVM{VM: restored.vm})
 	})
 	if err != nil && len(out.Disks) > 0 {
-		err = scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", len(out.Disks), len(with), err), "repeat the command while the VM is stopped")
+		err = partlyRolledBack(len(out.Disks), len(with), err)
 	}
 	return out, err
+}
+
+// partlyRolledBack returns the error of a rollback that has changed some disks. It wraps only a cause that leaves
+// the outcome open, because the others promise that nothing was changed.
+func partlyRolledBack(done, all int, cause error) error {
+	hint := "repeat the command before the VM starts, or its disks are of different moments"
+	if errors.Is(cause, scstore.ErrNoSpace) {
+		hint = "free space, and " + hint
+	}
+	if !errors.Is(cause, scstore.ErrIndeterminate) {
+		cause = errors.New(cause.Error())
+	}
+	return scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", done, all, cause), "%s", hint)
 }
 
 // divide returns the disks that both a VM and its snapshot have, and names the others in the result.
