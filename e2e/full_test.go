@@ -315,3 +315,74 @@ func (f *filled) goOn(from int) int {
 	f.t.Fatal("the volume is full before the disk is")
 	return 0
 }
+
+// writeSoon writes a chunk like a VM, which waits for space and tries again.
+func (f *filled) writeSoon(chunk int) {
+	f.t.Helper()
+	testkit.Eventually(f.t, "a chunk is written", func() bool { return f.write(chunk) == nil })
+}
+
+//test:slow
+func TestFull_ARemovedSnapshotLeavesRoomToOverwrite(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(smallDisk(t, "640M"), "store")
+	s := serve(t, dir)
+	run(t, s, "volume", "create", "disk", "--size", "240M") // which does not fit twice
+	f := &filled{t: t, c: dial(t, s.URL("disk")), version: make([]uint64, 240)}
+	for round := range 4 {
+		for chunk := range f.version {
+			f.writeSoon(chunk)
+		}
+		if round == 0 {
+			run(t, s, "volume", "snapshot", "disk@once")
+			run(t, s, "volume", "rm", "disk@once")
+		}
+	}
+	check(t, f.c.Flush(t.Context()))
+	check(t, s.Stop())
+	s = serve(t, dir)
+	f.c = dial(t, s.URL("disk"))
+	f.compare()
+}
+
+//test:slow
+func TestFull_AHalfDoneRollbackDoesNotSayThatNothingChanged(t *testing.T) {
+	t.Parallel()
+	const exitOther = 1
+	s := serve(t, filepath.Join(smallDisk(t, "640M"), "store"))
+	open := func(name string, chunks int) *filled {
+		return &filled{t: t, c: dial(t, s.URL(name)), version: make([]uint64, chunks)}
+	}
+	put := func(name string, chunks int, first uint64) *filled {
+		f := open(name, chunks)
+		f.next = first
+		for chunk := range chunks {
+			check(t, f.write(chunk))
+		}
+		check(t, errors.Join(f.c.Flush(t.Context()), f.c.Close()))
+		return f
+	}
+	for _, name := range []string{"one", "two", "filler"} {
+		run(t, s, "volume", "create", name, "--size", "1G")
+	}
+	run(t, s, "vm", "create", "m", "--volume", "one", "--volume", "two")
+	disks := map[string]*filled{"one": put("one", 4, 100), "two": put("two", 80, 200)}
+	run(t, s, "vm", "snapshot", "m@before")
+	put("one", 4, 300)
+	put("two", 80, 400)
+	filler := open("filler", 1024)
+	filler.writeUntilFull(0)
+	check(t, errors.Join(filler.c.Trim(t.Context(), 0, 32*mib, 0), filler.c.Close()))
+	if out, err := s.Run(t.Context(), "vm", "rollback", "m@before"); exitCode(err) != exitOther || !strings.Contains(err.Error(), "free space, and repeat") {
+		t.Fatalf("%s: %v, want exit code %d", out, err, exitOther)
+	}
+	run(t, s, "volume", "rm", "filler", "--force")
+	testkit.Eventually(t, "the rollback succeeds", func() bool {
+		_, err := s.Run(t.Context(), "vm", "rollback", "m@before")
+		return err == nil
+	})
+	for name, f := range disks {
+		f.c = dial(t, s.URL(name))
+		f.compare()
+	}
+}

@@ -42,7 +42,7 @@ func newDF(e *environ) *cobra.Command {
   SNAPSHOTS    older data that snapshots, or the bases of clones, show
   HELD         older data that only copies or readers need, and data without a name
   RECLAIMABLE  removed and overwritten data, which belong to no volume any more
-  AVAILABLE    what guests can still write: the reclaimable and the free space
+  AVAILABLE    what guests can still write: reclaimable and free space, less a reserve
 
 A volume has a line for each host that stores it, and a project is the sum of all hosts.
 The data of a base count once, for the base. A host that does not answer, or runs an
@@ -92,7 +92,7 @@ func printSpace(w io.Writer, s api.Space) {
 		for _, h := range s.Hosts {
 			total, reclaimable, available := unknownSize, unknownSize, unknownSize
 			if d := h.Disk; d != nil {
-				total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.FreeBytes+d.ReclaimableBytes)
+				total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.AvailableBytes)
 			}
 			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(useCells(h.Use, nil)[:3], "\t"), reclaimable, available)
 		}

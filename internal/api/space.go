@@ -54,6 +54,8 @@ type DiskSpace struct {
 	// ReclaimableBytes are removed and overwritten data, and files that are kept for reuse. Guests can use them in
 	// addition to the free bytes.
 	ReclaimableBytes int64 `json:"reclaimable_bytes"`
+	// AvailableBytes is about what guests can still write: both of these, without the host's reserve.
+	AvailableBytes int64 `json:"available_bytes"`
 }
 
 // ProjectSpace is the space of a project at all hosts.

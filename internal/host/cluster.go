@@ -81,6 +81,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	h.background(h.names.Serve)
 	h.background(h.enforcer.Serve)
 	h.background(h.Cleaner.DropContent)
+	h.background(h.Releaser.ReleaseWhenShort)
 	h.background(h.networks.Serve)
 	if !h.o.Setup {
 		h.background(h.machines.Serve)

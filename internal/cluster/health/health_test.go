@@ -82,6 +82,7 @@ func TestSpace_WarnsByWhatTheDiskIs(t *testing.T) {
 		warns       bool
 	}{
 		{1007 << 20, 1341 << 20, false}, {200 << 20, 1341 << 20, true}, {1 << 30, 1 << 40, true}, {100 << 30, 1 << 40, false},
+		{115 << 20, 560 << 20, true}, // only the reserve is left
 	} {
 		if got := lowSpace("d", c.free, 0, c.total); len(got) > 0 != c.warns {
 			t.Errorf("%d of %d: %v", c.free, c.total, got)

@@ -22,6 +22,8 @@ const (
 	lowSpaceShare   = 20      // percent of a small one
 	lowSpacePercent = 5
 	recountPercent  = 12 // of the disk; above the share at which docs/alerts.yml warns
+	// leastBytes is a little more than the store's reserve, so that the smallest disk warns before writes fail.
+	leastBytes = block.MinReserveBytes + 32<<20
 	// tightBytes is the free space below which the cluster's log refuses to create. That log cannot use reclaimable space.
 	tightBytes = 96 << 20
 )
@@ -97,7 +99,7 @@ func (s Store) recount(ctx context.Context) bool {
 func lowSpace(dir string, free, reclaimable, total int64) []api.Finding {
 	hint := "see with scstore df what takes the space; remove volumes or snapshots, or enlarge the file system; without space, writes of guests fail"
 	switch enough := max(min(lowSpaceBytes, total/100*lowSpaceShare), total/100*lowSpacePercent); {
-	case free+reclaimable < enough:
+	case free+reclaimable < max(enough, leastBytes):
 		free += reclaimable
 	case free < min(tightBytes, enough):
 		hint = "run scstore gc, which returns reclaimable space to the file system; until then, commands that create volumes or snapshots fail"

@@ -42,6 +42,33 @@ func (a Advancer) Advance(ctx context.Context, id scstore.VolumeID) (left scstor
 	return at, nil
 }
 
+// Holding is a volume whose newest position keeps data that nobody needs.
+type Holding struct {
+	ID scstore.VolumeID
+	// Bytes were written or discarded since that position, which keeps no more than that. Those from before a restart
+	// count as one block.
+	Bytes int64
+}
+
+// Holdings lists the volumes for which Advance is worth calling.
+func (a Advancer) Holdings() (list []Holding) {
+	for _, r := range a.Set.all() {
+		h := Holding{ID: r.id}
+		r.mu.Lock()
+		if r.device != nil && r.facts.Head != (scstore.Position{}) {
+			h.Bytes = r.device.written.Load()
+		}
+		r.mu.Unlock()
+		if h.Bytes == 0 {
+			continue
+		}
+		if _, alone := a.newest(r); alone {
+			list = append(list, h)
+		}
+	}
+	return list
+}
+
 // newest returns the newest position, and whether it is kept only because it is the newest. mu is not held.
 func (Advancer) newest(r *Replica) (at scstore.Position, alone bool) {
 	r.mu.Lock()

@@ -133,7 +133,9 @@ func (c *counter) host(ctx context.Context, volumes []api.VolumeSpace) api.HostS
 	st := c.Blocks.Stats()
 	out := api.HostSpace{
 		Host: c.hostName(c.Here), Site: string(c.Site), Use: &api.SpaceUse{},
-		Disk: &api.DiskSpace{TotalBytes: int64(st.TotalBytes), FreeBytes: int64(st.FreeBytes), ReclaimableBytes: st.ReusableBytes},
+		Disk: &api.DiskSpace{
+			TotalBytes: int64(st.TotalBytes), FreeBytes: int64(st.FreeBytes), ReclaimableBytes: st.ReusableBytes, AvailableBytes: max(c.Blocks.Room(), 0),
+		},
 	}
 	for _, v := range volumes {
 		if v.Use == nil {

@@ -315,14 +315,3 @@ func (m *Meter) whole(p place, rows []api.VolumeSpace) (f api.Freed) {
 	}
 	return f
 }
-
-// Release frees the overwritten data that volumes without copies still keep for their last seal.
-func (m *Meter) Release(ctx context.Context) {
-	var ids []scstore.VolumeID
-	for _, t := range m.Blocks.Tables() {
-		if t.Marks > 0 && !t.Frozen {
-			ids = append(ids, t.ID)
-		}
-	}
-	m.advance(ctx, ids...)
-}

@@ -65,6 +65,8 @@ type Store interface {
 	Tables() []block.TableInfo
 	Table(scstore.VolumeID) (*block.Table, error)
 	Stats() block.Stats
+	Room() int64
+	Reclaim()
 	Recount(context.Context) error
 	Unreadable(scstore.VolumeID) map[scstore.Tag][]uint64
 }
@@ -119,6 +121,7 @@ type Volumes struct {
 	Census      *Census
 	Cleaner     *Cleaner
 	Meter       *Meter
+	Releaser    Releaser
 	*records
 	*uses
 }
@@ -134,7 +137,7 @@ func New(o Options) *Volumes {
 	sizes := &sizes{st}
 	v.uses = &uses{state: st, slots: map[slotKey]*slot{}, connected: map[*use]string{}}
 	counter := &counter{st, make(chan struct{}, maxCounts)}
-	v.Meter = &Meter{st, v.records, v.Names, counter}
+	v.Meter, v.Releaser = &Meter{st, v.records, v.Names, counter}, Releaser{st}
 	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
 	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog}
