@@ -141,6 +141,7 @@ func (r *Replica) forget() (bool, error) {
 	}
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	r.refused = 0
-	r.ring()
-	return true, r.forgetFacts()
+	err := r.forgetFacts()
+	r.ring() // afterwards, so that it shows that a doubt has ended with the facts
+	return true, err
 }

@@ -541,3 +541,17 @@ func TestDrop_LeavesTheNextReplica(t *testing.T) {
 		t.Error("the replica of the new volume is gone")
 	}
 }
+
+// A start applies old entries of the log, which put a removed volume in doubt. The next review may find its record gone.
+func TestDoubt_EndsWithAForgottenVolume(t *testing.T) {
+	w := newWorld(t, "A")
+	s := w.hosts["A"].set
+	r := s.join(newID(), testGroup)
+	r.mu.Lock()
+	r.inDoubt(scstore.ErrCorrupt)
+	r.mu.Unlock()
+	w.eventually("the doubt has ended", func() bool {
+		r.nudge()
+		return len(s.Doubts()) == 0
+	})
+}
