@@ -113,6 +113,7 @@ func TestVM_TheWalksCoverEveryCommand(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestVM_AGuestChecksItselfOnAShortWalk(t *testing.T) {
 	t.Parallel()
 	w := newWalk(t, program, "wan", "wan", "lan")

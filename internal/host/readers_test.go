@@ -57,6 +57,8 @@ func (r running) awaitCopy(t *testing.T, name, host string) {
 }
 
 // TestReaders_GetTheContentOrAnError reads without a pause, in each way, while a host goes through the states of a replica.
+//
+//test:slow
 func TestReaders_GetTheContentOrAnError(t *testing.T) {
 	t.Parallel()
 	ctx, a := t.Context(), serveHost(t, Options{Site: "ams", Name: "a"})

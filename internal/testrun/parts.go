@@ -45,7 +45,8 @@ var (
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
 	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|api/guard|api/openstack|storage/replica|testrun))|` +
-		`^fs/block Test(Crash|Damage|Open)_|^nbd TestInterop_|^propagate TestReceiver_|^internal/storage/files TestFirstCalls_|^internal/host TestLives_`)
+		`^fs/block Test(Crash|Damage|Full|Open)_|^nbd Test(Interop_|Server_(RandomOperations|ClientsThatDoNotRead|DataRoundTrips))|` +
+		`^propagate TestReceiver_|^internal/storage/files TestFirstCalls_|^internal/host Test(Drain|Hardware|Lives)_`)
 
 	commands   = matching(`^cmd/scstore `)
 	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
