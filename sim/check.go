@@ -418,18 +418,20 @@ func (k *checker) disks() {
 // readable checks that a position can be read from the remaining disks. If a disk was lost
 // for good, its unique data may be lost.
 func (k *checker) readable(at spot, why string) {
-	if k.w.lostHost == nil && !k.held(at, 8) {
+	if k.w.lostHost == nil && !k.held(at, nil) {
 		k.w.fail("nobody has %x@%s any more (%s)", at.id[0], at.at, why)
 	}
 }
 
-func (k *checker) held(at spot, depth int) bool {
+// held reports whether a disk has a position, or has its changes and some disk holds their base. via has the positions
+// that wait for this one: a chain may be as long as the moves in a row, but not a circle.
+func (k *checker) held(at spot, via []scstore.Position) bool {
 	if at.at == (scstore.Position{}) {
 		return true
 	}
-	return depth > 0 && slices.ContainsFunc(k.w.data(), func(h *host) bool {
+	return !slices.Contains(via, at.at) && slices.ContainsFunc(k.w.data(), func(h *host) bool {
 		v := h.copyOf(at.id).version(at.at)
-		return !h.lost && v != nil && (v.missing == 0 || v.base != at.at && k.held(spot{at.id, v.base}, depth-1))
+		return !h.lost && v != nil && (v.missing == 0 || k.held(spot{at.id, v.base}, append(via, at.at)))
 	})
 }
 

@@ -346,7 +346,7 @@ func (w *World) unsettled() error {
 // anywhere. Only a promote to an older position helps.
 func (w *World) sourceLost(id scstore.VolumeID) bool {
 	r, ok := w.check.ref.Get(id)
-	return ok && w.lostHost != nil && !w.check.held(spot{id, r.Head}, 8)
+	return ok && w.lostHost != nil && !w.check.held(spot{id, r.Head}, nil)
 }
 
 // stranded reports whether all copies of the history were on the lost host.
