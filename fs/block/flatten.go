@@ -117,9 +117,8 @@ func (f *Flattening) each(ctx context.Context, fn func(from Reader, p scstore.Pi
 // Durability: as for WriteBlocks.
 // Errors: ErrBusy (call it again), ctx's, and those of ReadBlocks and WriteBlocks.
 func (f *Flattening) Copy(ctx context.Context, step func(bytes int64) error) error {
-	shown, head := scratches.Get().(*scratch), scratches.Get().(*scratch)
-	defer scratches.Put(shown)
-	defer scratches.Put(head)
+	l := newLookup(f.pin.table, f.pin.gen)
+	defer l.release()
 	buf := make([]byte, flattenBlocks*scstore.BlockSize)
 	err := f.each(ctx, func(from Reader, p scstore.Piece) error {
 		for e := p.Extent; e.Count > 0; {
@@ -136,7 +135,8 @@ func (f *Flattening) Copy(ctx context.Context, step func(bytes int64) error) err
 					return fmt.Errorf("its base was flattened meanwhile: %w", scstore.ErrBusy)
 				}
 			}
-			if err := f.put(uint64(e.First), int(n), data, shown, head); err != nil {
+			l.selectBlocks(uint64(e.First), int(n))
+			if err := f.put(l, data); err != nil {
 				return err
 			}
 			e = scstore.Extent{First: e.First + scstore.BlockIndex(n), Count: e.Count - n}
@@ -149,21 +149,15 @@ func (f *Flattening) Copy(ctx context.Context, step func(bytes int64) error) err
 	return nil
 }
 
-// put stores n blocks where the pinned view still knows none, as remote ones if data is nil. It looks
-// them up without the log's lock, and looks again at a run that has changed since.
-func (f *Flattening) put(first uint64, n int, data []byte, shown, head *scratch) error {
-	t, s := f.pin.table, f.pin.table.store
+// put stores the blocks that l has selected where the pinned view still knows none, as remote ones if
+// data is nil. It looks again at a run that has changed between the lookup and the append.
+func (f *Flattening) put(l *lookup, data []byte) error {
+	t, first, n, shown, head := f.pin.table, l.first, l.count, l.shown, l.head
 	for i, stuck := 0, 0; i < n; stuck++ {
 		if stuck == MaxMoves {
 			return fmt.Errorf("block %d changes too fast: %w", first+uint64(i), scstore.ErrBusy)
 		}
-		s.mapMu.RLock()
-		mem, dead := s.mem, t.dead
-		s.mapMu.RUnlock()
-		err := s.resolveAll(t, f.pin.gen, first, shown.locs[:n], shown.gens[:n])
-		if err == nil {
-			err = s.resolveAll(t, headGen, first, head.locs[:n], head.gens[:n])
-		}
+		err := l.resolve()
 		for err == nil && i < n {
 			known, hidden, run := shown.locs[i] != 0, head.locs[i] != 0, 1
 			for i+run < n && (shown.locs[i+run] != 0) == known && (head.locs[i+run] != 0) == hidden {
@@ -174,7 +168,7 @@ func (f *Flattening) put(first uint64, n int, data []byte, shown, head *scratch)
 				if data != nil {
 					part = data[i*scstore.BlockSize : (i+run)*scstore.BlockSize]
 				}
-				err = t.appendUnderneath(r, part, mem, dead)
+				err = t.appendUnderneath(r, part, l)
 			}
 			if err == nil {
 				i, stuck = i+run, 0
@@ -200,14 +194,18 @@ func flattenKind(stored, hidden bool) recordKind {
 	return recordRemote
 }
 
-// appendUnderneath appends blocks that r's generation did not know while mem was the memtable and dead
-// were the dead generations. Every later change is in that memtable. Errors: errSuperseded if there is one.
-func (t *Table) appendUnderneath(r record, data []byte, mem *memtable, dead genRanges) error {
+// appendUnderneath appends blocks that r's generation did not know when l looked them up.
+// Errors: errSuperseded if they may have changed since.
+func (t *Table) appendUnderneath(r record, data []byte, l *lookup) error {
 	s := t.store
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
 	return s.appendLocked(r, data, reserveDiscards, func(r *record) error {
 		if err := s.throttle(r); err != nil {
+			return err
+		}
+		covered, err := l.coveredByMemtable(r)
+		if err != nil {
 			return err
 		}
 		s.mapMu.RLock()
@@ -217,13 +215,13 @@ func (t *Table) appendUnderneath(r record, data []byte, mem *memtable, dead genR
 			return scstore.ErrNotFound
 		case t.quarantined.Load():
 			return t.quarantineError()
-		case s.mem != mem, !slices.Equal(t.dead, dead):
+		case !covered, !slices.Equal(t.dead, l.dead):
 			return errSuperseded
 		}
 		kept, known := r.kind == recordKept || r.kind == recordKeptRemote, false
-		for _, gen := range mem.gens[r.table] {
-			if !dead.has(gen) && (gen <= r.gen || !kept) {
-				mem.layers[layerKey{r.table, gen}].scan(r.first, r.first+r.count, func(_, _ uint64, _ loc) bool {
+		for _, gen := range s.mem.gens[r.table] {
+			if !l.dead.has(gen) && (gen <= r.gen || !kept) {
+				s.mem.layers[layerKey{r.table, gen}].scan(r.first, r.first+r.count, func(_, _ uint64, _ loc) bool {
 					known = true
 					return false
 				})

@@ -111,16 +111,16 @@ func (t *Table) fill(at scstore.Tag, e scstore.Extent, p []byte) (filled uint64,
 	if t.remote.Load() == 0 {
 		return 0, nil
 	}
-	shown, head := scratches.Get().(*scratch), scratches.Get().(*scratch)
-	defer scratches.Put(shown)
-	defer scratches.Put(head)
+	l := newLookup(t, view)
+	defer l.release()
 	for done := uint64(0); done < e.Count; {
 		n := min(e.Count-done, resolveBlocks)
 		part := p
 		if p != nil {
 			part = p[done*scstore.BlockSize : (done+n)*scstore.BlockSize]
 		}
-		got, err := t.fillPart(view, uint64(e.First)+done, int(n), part, shown, head)
+		l.selectBlocks(uint64(e.First)+done, int(n))
+		got, err := t.fillPart(l, part)
 		filled += got
 		if err != nil {
 			return filled, fmt.Errorf("fill volume %s: %w", t.id, err)
@@ -130,19 +130,12 @@ func (t *Table) fill(at scstore.Tag, e scstore.Extent, p []byte) (filled uint64,
 	return filled, nil
 }
 
-// fillPart fills up to resolveBlocks blocks, with zeros if p is nil. It looks the blocks up
-// without the log's lock and rechecks under it: every change since is in the memtable. If
-// the memtable was replaced or has newer entries for these blocks, fillPart retries.
-func (t *Table) fillPart(view uint32, first uint64, n int, p []byte, shown, head *scratch) (filled uint64, err error) {
-	s := t.store
+// fillPart fills the blocks that l has selected, with zeros if p is nil. It looks them up again
+// whenever one has changed between the lookup and the append.
+func (t *Table) fillPart(l *lookup, p []byte) (filled uint64, err error) {
+	first, n, shown, head := l.first, l.count, l.shown, l.head
 	for range MaxMoves {
-		s.mapMu.RLock()
-		mem := s.mem
-		s.mapMu.RUnlock()
-		if err := s.resolveAll(t, view, first, shown.locs[:n], shown.gens[:n]); err != nil {
-			return filled, err
-		}
-		if err := s.resolveAll(t, headGen, first, head.locs[:n], head.gens[:n]); err != nil {
+		if err := l.resolve(); err != nil {
 			return filled, err
 		}
 		for i := 0; i < n && err == nil; {
@@ -164,7 +157,7 @@ func (t *Table) fillPart(view uint32, first uint64, n int, p []byte, shown, head
 				}
 				r.count = uint64(run)
 				var got uint64
-				got, err = t.fillLocked(r, data, mem)
+				got, err = t.fillLocked(r, data, l)
 				filled += got
 			}
 			i += run
@@ -192,9 +185,8 @@ func fillRun(shown, head *scratch, i, n int) (run int, kept bool) {
 }
 
 // fillLocked appends content for remote entries of one generation and returns how many
-// blocks it appended. The entries were found while mem was the memtable. Errors:
-// errSuperseded if they may have changed since.
-func (t *Table) fillLocked(r record, p []byte, mem *memtable) (filled uint64, err error) {
+// blocks it appended. Errors: errSuperseded if the entries may have changed since l found them.
+func (t *Table) fillLocked(r record, p []byte, l *lookup) (filled uint64, err error) {
 	s := t.store
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
@@ -202,6 +194,10 @@ func (t *Table) fillLocked(r record, p []byte, mem *memtable) (filled uint64, er
 	err = s.appendLocked(r, p, reserveDiscards, func(r *record) error {
 		next = r.first
 		if err := s.throttle(r); err != nil {
+			return err
+		}
+		covered, err := l.coveredByMemtable(r)
+		if err != nil {
 			return err
 		}
 		s.mapMu.RLock()
@@ -216,7 +212,7 @@ func (t *Table) fillLocked(r record, p []byte, mem *memtable) (filled uint64, er
 				r.kind = recordData
 			}
 			return nil
-		case s.mem != mem, t.dead.has(r.gen), !mem.fillable(r, t.dead):
+		case !covered, t.dead.has(r.gen), !s.mem.fillable(r, t.dead):
 			return errSuperseded
 		}
 		return nil
