@@ -359,6 +359,9 @@ func (w *markWorld) step() error {
 		w.note(func(m *model) { delete(m.marks, some) })
 		return w.table.Unmark(some)
 	case k < 53:
+		if !some.IsZero() && w.rng.IntN(3) == 0 {
+			return w.evict(some)
+		}
 		return w.fill(some)
 	case k < 56:
 		tag := w.newTag()
@@ -440,6 +443,32 @@ func (w *markWorld) fill(at scstore.Tag) error {
 	}
 	if err == nil && filled != want {
 		return fmt.Errorf("fill %s: %d blocks, want %d", at, filled, want)
+	}
+	return err
+}
+
+// evict makes some blocks of a mark remote again. It stops before zeros, which may be stored or be a hole.
+func (w *markWorld) evict(at scstore.Tag) error {
+	first, n := w.blocks(12)
+	view, want := w.now.view(at), uint64(0)
+	var events []event
+	for i := range n {
+		at := view.content[first+i]
+		if c := w.now.cells[at]; c.value == 0 {
+			n = i
+			break
+		} else if !c.remote {
+			want++
+			events = append(events, func(m *model) { m.cells[at].remote = true })
+		}
+	}
+	if n == 0 {
+		return nil
+	}
+	w.note(events...)
+	evicted, err := w.table.Evict(at, scstore.Extent{First: scstore.BlockIndex(first), Count: n})
+	if err == nil && evicted != want {
+		return fmt.Errorf("evict %s: %d blocks, want %d", at, evicted, want)
 	}
 	return err
 }

@@ -266,7 +266,7 @@ func (f *Flattening) Detach() error {
 	return s.Sync()
 }
 
-// applyFlatten applies a record of a kind that only a Flattening writes. logMu and mapMu are held.
+// applyFlatten applies a record of a kind that release 0.3 does not know. logMu and mapMu are held.
 func (s *Store) applyFlatten(r *record) {
 	t := s.tables[r.table]
 	if r.kind == recordKeptRemote {

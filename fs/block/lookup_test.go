@@ -56,7 +56,7 @@ func TestLookup_ACheckpointDefeatsOnlyTheFirstAttempt(t *testing.T) {
 					return tab.appendUnderneath(r, p, l)
 				}
 				r.gen = l.shown.gens[block-l.first]
-				_, err := tab.fillLocked(r, p, l)
+				_, err := tab.replaceEntries(r, p, l, loc.isRemote)
 				return err
 			}
 			if err := attempt(false); !errors.Is(err, errSuperseded) {

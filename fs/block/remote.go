@@ -139,7 +139,7 @@ func (t *Table) fillPart(l *lookup, p []byte) (filled uint64, err error) {
 			return filled, err
 		}
 		for i := 0; i < n && err == nil; {
-			run, kept := fillRun(shown, head, i, n)
+			run, kept := matchingRun(shown, head, i, n, loc.isRemote)
 			if shown.locs[i].isRemote() {
 				var data []byte
 				r := record{kind: recordData, gen: shown.gens[i], table: t.no, first: first + uint64(i)}
@@ -157,7 +157,8 @@ func (t *Table) fillPart(l *lookup, p []byte) (filled uint64, err error) {
 				}
 				r.count = uint64(run)
 				var got uint64
-				got, err = t.fillLocked(r, data, l)
+				got, err = t.replaceEntries(r, data, l, loc.isRemote)
+				t.remote.Add(-int64(got))
 				filled += got
 			}
 			i += run
@@ -170,28 +171,31 @@ func (t *Table) fillPart(l *lookup, p []byte) (filled uint64, err error) {
 	return filled, fmt.Errorf("blocks %d+%d change too fast: %w", first, n, scstore.ErrBusy)
 }
 
-// fillRun returns how many blocks from i on have the same state: not remote, or remote in
-// one generation and equally hidden from the head (kept) or not.
-func fillRun(shown, head *scratch, i, n int) (run int, kept bool) {
-	hidden := func(j int) bool { return !head.locs[j].isRemote() || head.gens[j] != shown.gens[j] }
+// matchingRun returns how many blocks from i on have the same state: their entries do not match, or they
+// match, are of one generation, and are equally hidden from the head (kept) or not.
+func matchingRun(shown, head *scratch, i, n int, match func(loc) bool) (run int, kept bool) {
+	hidden := func(j int) bool { return !match(head.locs[j]) || head.gens[j] != shown.gens[j] }
 	kept = hidden(i)
 	for run = 1; i+run < n; run++ {
 		j := i + run
-		if shown.locs[j].isRemote() != shown.locs[i].isRemote() || shown.locs[i].isRemote() && (shown.gens[j] != shown.gens[i] || hidden(j) != kept) {
+		if match(shown.locs[j]) != match(shown.locs[i]) || match(shown.locs[i]) && (shown.gens[j] != shown.gens[i] || hidden(j) != kept) {
 			break
 		}
 	}
 	return run, kept
 }
 
-// fillLocked appends content for remote entries of one generation and returns how many
+// replaceEntries appends a record that replaces matching entries of one generation, and returns how many
 // blocks it appended. Errors: errSuperseded if the entries may have changed since l found them.
-func (t *Table) fillLocked(r record, p []byte, l *lookup) (filled uint64, err error) {
-	s := t.store
+func (t *Table) replaceEntries(r record, p []byte, l *lookup, match func(loc) bool) (blocks uint64, err error) {
+	s, reserve := t.store, reserveDiscards
+	if r.kind == recordRemote || r.kind == recordKeptRemote { // these free space, so a full disk takes them
+		reserve = reserveCleaner
+	}
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
 	next := r.first
-	err = s.appendLocked(r, p, reserveDiscards, func(r *record) error {
+	err = s.appendLocked(r, p, reserve, func(r *record) error {
 		next = r.first
 		if err := s.throttle(r); err != nil {
 			return err
@@ -212,31 +216,30 @@ func (t *Table) fillLocked(r record, p []byte, l *lookup) (filled uint64, err er
 				r.kind = recordData
 			}
 			return nil
-		case !covered, t.dead.has(r.gen), !s.mem.fillable(r, t.dead):
+		case !covered, t.dead.has(r.gen), !s.mem.replaceable(r, t.dead, match):
 			return errSuperseded
 		}
 		return nil
 	})
-	if filled = next - r.first; err == nil {
-		filled = r.count
+	if err != nil {
+		return next - r.first, err
 	}
-	t.remote.Add(-int64(filled))
-	return filled, err
+	return r.count, nil
 }
 
-// fillable reports whether the memtable agrees that the blocks of r are remote in r's
+// replaceable reports whether the memtable agrees that the entries for the blocks of r match in r's
 // generation and, unless r is kept for pins alone, that nothing newer hides them.
-func (m *memtable) fillable(r *record, dead genRanges) bool {
+func (m *memtable) replaceable(r *record, dead genRanges, match func(loc) bool) bool {
 	for _, gen := range m.gens[r.table] {
 		if gen < r.gen {
 			break
 		}
-		if dead.has(gen) || gen > r.gen && r.kind == recordKept {
+		if dead.has(gen) || gen > r.gen && (r.kind == recordKept || r.kind == recordKeptRemote) {
 			continue
 		}
 		good := true
 		m.layers[layerKey{r.table, gen}].scan(r.first, r.first+r.count, func(_, _ uint64, at loc) bool {
-			good = gen == r.gen && at.isRemote()
+			good = gen == r.gen && match(at)
 			return good
 		})
 		if !good {

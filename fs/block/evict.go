@@ -1,0 +1,61 @@
+package block
+
+import (
+	"errors"
+	"fmt"
+
+	"scstore"
+)
+
+// Evict is the inverse of Fill: it makes the stored blocks that a mark shows within an extent remote
+// again, and returns their number. Each entry is replaced in its own generation. So every view that shows
+// it now reports the block as remote, no other view changes, and no block counts as changed between two
+// marks. Holes stay holes. The caller must know that another host has the content.
+//
+// The space is free after the next census, like that of overwritten blocks.
+//
+// Durability: as for WriteBlocks. A crash may leave any of the blocks stored.
+// Errors: ErrNotFound if there is no such mark, ErrBusy (retry), and as for WriteBlocks.
+func (t *Table) Evict(at scstore.Tag, e scstore.Extent) (evicted uint64, err error) {
+	if err := t.check(e.First, e.Count); err != nil {
+		return 0, fmt.Errorf("evict: %w", err)
+	}
+	pin, err := t.At(at)
+	if err != nil {
+		return 0, fmt.Errorf("evict: %w", err)
+	}
+	defer pin.Release()
+	l := newLookup(t, pin.gen)
+	defer l.release()
+	for done := uint64(0); done < e.Count; done += resolveBlocks {
+		l.selectBlocks(uint64(e.First)+done, int(min(e.Count-done, resolveBlocks)))
+		n, err := t.evictPart(l)
+		if evicted += n; err != nil {
+			return evicted, fmt.Errorf("evict blocks of volume %s: %w", t.id, err)
+		}
+	}
+	return evicted, nil
+}
+
+// evictPart evicts the blocks that l has selected. It looks them up again whenever one has changed
+// between the lookup and the append.
+func (t *Table) evictPart(l *lookup) (evicted uint64, err error) {
+	first, n, shown, head := l.first, l.count, l.shown, l.head
+	for range MaxMoves {
+		err = l.resolve()
+		for i := 0; i < n && err == nil; {
+			run, kept := matchingRun(shown, head, i, n, loc.stored)
+			if shown.locs[i].stored() {
+				r := record{kind: flattenKind(false, kept), gen: shown.gens[i], table: t.no, first: first + uint64(i), count: uint64(run)}
+				var got uint64
+				got, err = t.replaceEntries(r, nil, l, loc.stored)
+				evicted += got
+			}
+			i += run
+		}
+		if !errors.Is(err, errSuperseded) {
+			return evicted, err
+		}
+	}
+	return evicted, fmt.Errorf("blocks %d+%d change too fast: %w", first, n, scstore.ErrBusy)
+}
