@@ -36,7 +36,7 @@ var layers = map[string][]string{
 	"consensus/handoff":                 {"."},
 	"consensus":                         {".", "consensus/meta", "fs/block/disk", "internal/base/invariant"},
 	"nbd":                               {".", "fs/blockdev", "internal/base/invariant"},
-	"propagate":                         {".", "propagate/codec", "propagate/wire"},
+	"propagate":                         {".", "propagate/codec", "propagate/wire", "internal/base/retry"},
 	"propagate/codec":                   {"."},
 	"propagate/reuse":                   {".", "propagate", "propagate/codec", "propagate/wire"},
 	"propagate/stripe":                  {"."},
@@ -120,7 +120,7 @@ var layers = map[string][]string{
 	"internal/storage/replica/move":     {".", "consensus/handoff", "consensus/meta", "internal/base/failpoint", "internal/api/job", "internal/storage/replica/core", "internal/storage/replica/message", "internal/base/retry", "internal/base/wallclock", "propagate/quicnet", "internal/storage/verdict"},
 	"internal/storage/replica/table":    {".", "fs/block", "fs/volume", "propagate"},
 	"internal/storage/replica/trace":    {"."},
-	"internal/storage/replica/propose":  {".", "consensus/meta"},
+	"internal/storage/replica/propose":  {".", "consensus/meta", "internal/base/retry"},
 	"internal/storage/replica/transfer": {".", "fs/block", "fs/volume", "internal/storage/replica/message", "internal/storage/replica/table", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire"},
 	"sim":                               {".", "consensus/handoff", "consensus/meta", "fs/volume", "internal/storage/replica/core", "propagate", "propagate/codec", "propagate/wire", "consensus/meta/schedules", "vmm", "vmm/schedule", "internal/storage/verdict"},
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
+	"scstore/internal/base/retry"
 	"scstore/propagate/wire"
 )
 
@@ -30,7 +31,7 @@ const (
 	manifestGrowth = 4
 	maxWindows     = 2 // with a manifest, at a time
 
-	retryMin = 50 * time.Millisecond
+	retryMin = 100 * time.Millisecond
 	retryMax = 2 * time.Second
 )
 
@@ -380,7 +381,7 @@ func (f *fetch) judge(source int, err error) time.Duration {
 			j.Drop(source)
 		}
 	}
-	return min(retryMin<<h.failures, retryMax)
+	return retry.Delay(retryMin, retryMax, h.failures)
 }
 
 // verify reads completed spans back and verifies them.

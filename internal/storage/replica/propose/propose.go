@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 )
 
 const (
@@ -65,13 +66,7 @@ type attempt struct {
 
 // pause returns how long after the attempt no other one is made: Interval, and twice as long for
 // each failure after the first.
-func (a attempt) pause() time.Duration {
-	pause := Interval
-	for n := 1; n < a.failures && pause < MaxInterval; n++ {
-		pause *= 2
-	}
-	return min(pause, MaxInterval)
-}
+func (a attempt) pause() time.Duration { return retry.Delay(Interval, MaxInterval, a.failures) }
 
 // New returns a Proposer that has nothing to report.
 func New(o Options) *Proposer {
