@@ -214,6 +214,7 @@ func (w *World) doAt(action int, h *host, c *replica) {
 			}
 		}
 	case actEvict:
+		h.full = !h.full
 		if c.id != w.guarded { // a host keeps what a placement wants
 			h.evict(c)
 		}

@@ -52,6 +52,7 @@ type host struct {
 	streaks    map[string]schedule.Streak
 	notice     *notice
 	standby    standby
+	full       bool // its disk is short of space
 	flushing   bool // the guarded volume
 	starting   bool // a process of the VM
 

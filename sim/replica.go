@@ -74,9 +74,25 @@ func (h *host) prune(c *replica, v *core.View) {
 		planted.Roots, planted.Replicas = nil, nil
 		v = &planted
 	}
+	keep := h.retain(c, v)
+	c.versions = slices.DeleteFunc(c.versions, func(v version) bool {
+		gone := slices.Contains(keep.Unmark, v.at)
+		if gone && slices.ContainsFunc(keep.GivenUp, func(k core.Keep) bool { return k.At == v.at }) {
+			h.w.count.GivenUp++
+		}
+		return gone
+	})
+}
+
+// retain asks the function of real hosts what this one keeps.
+func (h *host) retain(c *replica, v *core.View) core.Retention {
 	here := h.here(c)
-	drop := core.Needless(v, &here)
-	c.versions = slices.DeleteFunc(c.versions, func(v version) bool { return slices.Contains(drop, v.at) })
+	here.Hears = func(d meta.DiskID) bool {
+		return slices.ContainsFunc(h.w.hosts, func(o *host) bool { return o.disk == d && o.up && !h.w.cut[o.n][h.n] })
+	}
+	// Here every host of a placed site keeps a copy, as after an upgrade. So sites have several to choose from.
+	here.Asked = v.Follows(h.site) && v.Placement.Mode != meta.ModeLazy && !core.PlacedWhole(v, &here)
+	return core.Retain(v, &here, core.Space{Starved: h.full, Drained: true})
 }
 
 // report reports positions that this disk has and the log does not know.
@@ -164,31 +180,20 @@ func (h *host) wants(c *replica) scstore.Position {
 			return v.base
 		}
 	}
-	if c.Fence != 0 {
+	v := h.view(c.id)
+	keep := h.retain(c, &v)
+	for _, pin := range keep.Unpin {
+		h.ask("unpin"+c.id.String(), meta.DropPin{ID: c.id, Pin: pin})
+	}
+	to := keep.Next
+	if keep.Lazy || to == (scstore.Position{}) { // this model has no maps of lazy copies
 		return scstore.Position{}
 	}
-	p, _ := h.state.PlacementOf(c.id)
-	if !slices.Contains(p.Sites, h.site) || p.Mode == meta.ModeLazy || c.complete(r.Head) != nil {
-		return scstore.Position{}
+	if v.Stays(to) {
+		return to
 	}
-	mine := meta.PinID{0: c.id[0], 1: byte(h.n + 1), 2: byte(r.Head.Fence), 3: byte(r.Head.Epoch >> 8), 4: byte(r.Head.Epoch)}
-	var pinned scstore.Position
-	for _, pin := range h.state.Pins(c.id) {
-		if pin.Kind != meta.PinJump || pin.Disk != h.disk {
-			continue
-		}
-		if c.complete(pin.Position) != nil {
-			h.ask("unpin"+c.id.String(), meta.DropPin{ID: c.id, Pin: pin.ID})
-			continue
-		}
-		pinned = pin.Position
-	}
-	if pinned != (scstore.Position{}) {
-		return pinned
-	}
-	h.ask("pin"+c.id.String(), meta.PutPin{ID: c.id, Pin: meta.Pin{
-		ID: mine, Kind: meta.PinJump, Position: r.Head, Disk: h.disk, LeaseMs: pinLease.Milliseconds(),
-	}})
+	mine := meta.PinID{0: c.id[0], 1: byte(h.n + 1), 2: byte(to.Fence), 3: byte(to.Epoch >> 8), 4: byte(to.Epoch)}
+	h.ask("pin"+c.id.String(), meta.PutPin{ID: c.id, Pin: meta.Pin{ID: mine, Kind: meta.PinJump, Position: to, Disk: h.disk, LeaseMs: pinLease.Milliseconds()}})
 	return scstore.Position{}
 }
 

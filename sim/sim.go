@@ -66,6 +66,7 @@ type Count struct {
 	SplitWrites                                                     int // acknowledged under a revoked fence
 	SplitSteps                                                      int // steps at which two hosts acknowledged
 	Jumps, JumpsDone, JumpsInterrupted, Releases, Snapshots, Clones int
+	GivenUp                                                         int // spare positions that hosts have dropped
 	Undigested                                                      int // epochs that were committed without a digest
 	WrongBlocks                                                     int // in answers to jumps
 	Stranded                                                        int // volumes with all copies on the lost host

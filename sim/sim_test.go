@@ -118,6 +118,7 @@ func TestWorld_ReachesEachKindOfEvent(t *testing.T) {
 	per("jumps that were finished", sum.JumpsDone, 1)
 	per("jumps that were interrupted", sum.JumpsInterrupted, 2)
 	per("evictions", sum.Releases, 10)
+	per("spare positions that were given up", sum.GivenUp, 20)
 	per("epochs without a digest", sum.Undigested, 1)
 	per("wrong blocks", sum.WrongBlocks, 1)
 	per("snapshots", sum.Snapshots, 1)

@@ -16,14 +16,6 @@ import (
 // longest pause between two jumps.
 const acquirePatience = 2 * maxRetry
 
-// acquiring lists what the running calls of Acquire need of a volume. Guarded by Replica.mu.
-type acquiring struct {
-	whole int                // calls for the volume itself
-	bases []scstore.Position // one for each call for a volume that is based on it
-	// arrived counts the blocks of all jumps and backfills that have succeeded, for their progress.
-	arrived uint64
-}
-
 // Acquire makes this host hold a complete copy of an image, a branch or a volume, whatever the
 // placement says: the committed head, the snapshots and bases of clones that any host has, and the
 // positions of its own chain of bases. It returns when the log records that. progress may be nil; it
@@ -59,7 +51,7 @@ type acquired struct {
 	r      *Replica
 	at     scstore.Position
 	whole  bool
-	before uint64 // acquiring.arrived at the call
+	before uint64 // follower.arrived at the call
 }
 
 // begin tells the replicas of the chain what is needed. Their reviews fetch it.
@@ -114,15 +106,19 @@ func (s *Set) newestRecord(ctx context.Context, id scstore.VolumeID) (*Replica, 
 // enter makes the replica fetch the part. The caller calls leave, even after an error.
 func (p *acquired) enter() error {
 	r := p.r
-	defer r.nudge()
+	defer r.scheduleReview()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if p.whole {
-		r.acquiring.whole++
+	f := &r.follower
+	f.mu.Lock()
+	if p.before = f.arrived; p.whole {
+		f.acquirers++
 	} else {
-		r.acquiring.bases = append(r.acquiring.bases, p.at)
+		f.bases = append(f.bases, p.at)
 	}
-	p.before, r.retryAt, r.backfill.retryAt = r.acquiring.arrived, 0, 0
+	f.mu.Unlock()
+	f.retry.RetryAt(0)
+	r.backfill.retry.RetryAt(0)
 	if len(r.facts.Holds) > 0 || r.facts.Fence != 0 || r.facts.Acquired {
 		return nil
 	}
@@ -134,18 +130,22 @@ func (p *acquired) enter() error {
 
 func (p *acquired) leave() {
 	r := p.r
-	defer r.nudge()
+	defer r.scheduleReview()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	f := &r.follower
+	f.mu.Lock()
 	if p.whole {
-		r.acquiring.whole--
+		f.acquirers--
 	} else {
-		i := slices.Index(r.acquiring.bases, p.at)
-		r.acquiring.bases = slices.Delete(r.acquiring.bases, i, i+1)
+		i := slices.Index(f.bases, p.at)
+		f.bases = slices.Delete(f.bases, i, i+1)
 	}
-	if r.table == nil && r.acquiring.whole+len(r.acquiring.bases) == 0 {
+	last := f.acquirers+len(f.bases) == 0
+	f.mu.Unlock()
+	if r.table == nil && last {
 		r.facts.Acquired = false
-		r.setLack(nil)
+		r.follower.setLack(nil)
 	}
 }
 
@@ -175,17 +175,17 @@ func (a *acquisition) wait(ctx context.Context) error {
 				return now, false, err
 			}
 		}
-		if !now.running && (len(s.jumps) == MaxJumps || len(s.fillers) == MaxFills || len(s.backfills) == MaxBackfills) {
+		if !now.running && slices.ContainsFunc(a.parts, func(p acquired) bool { return s.fetcher.Waits(p.r.id) }) {
 			now.queued = s.now()
 		}
 		if a.progress != nil {
 			a.progress(int64(now.staged)*scstore.BlockSize, int64(now.known)*scstore.BlockSize)
 		}
-		now.left, now.running = s.complete(first), false // an attempt alone is no progress
+		now.left, now.running = first.missingBytes(), false // an attempt alone is no progress
 		return now, now.positions == 0, context.Cause(s.ctx)
 	})
 	if err == nil {
-		first.keepAcquired()
+		first.follower.keepAcquired()
 	}
 	return err
 }
@@ -212,51 +212,28 @@ func (p *acquired) look(now *advance) error {
 		}
 		return r.makeTable(v.Record.SizeBytes, v.Record.Base, v.Record.BasePosition)
 	}
-	now.staged += r.acquiring.arrived - p.before
-	now.known += r.acquiring.arrived - p.before
-	now.running = now.running || r.fill != nil
-	for _, j := range []*jump{r.jump, r.backfill.job} {
+	f := &r.follower
+	arrived := f.countArrived(0) - p.before
+	now.staged, now.known, now.running = now.staged+arrived, now.known+arrived, now.running || f.filling
+	for _, j := range []*jump{r.head.holder, r.backfill.job} {
 		if j != nil {
-			now.staged, now.known, now.running = now.staged+j.progress.Staged, now.known+j.progress.Blocks, true
+			now.staged, now.known, now.running = now.staged+j.got().Staged, now.known+j.got().Blocks, true
 		}
 	}
 	h := r.here()
 	missing := core.Unheld(&v, &h, p.at, p.whole)
-	if now.positions += missing; missing > 0 && (r.lacks != nil && r.set.now() < r.retryAt || !r.set.roomy()) {
-		return fmt.Errorf("guests of this host need the space: %w", scstore.ErrNoSpace)
+	if now.positions += missing; missing > 0 && (f.waitsForSpace() || !r.set.space.hasRoomForCopies()) {
+		return errGuestsNeedSpace
 	}
 	return nil
 }
 
 // keepAcquired keeps a new copy for a while if nothing needs it yet: its VM is still on the way.
-func (r *Replica) keepAcquired() {
+func (f *follower) keepAcquired() {
+	r := f.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if v, err := r.view(); err == nil && !v.OnlyStable() && !r.set.o.Wanted(r.id) {
-		r.keep = max(r.keep, r.set.now()+mapKeep)
+		f.keepForNow()
 	}
-}
-
-// withAcquired adds the positions that running calls of Acquire need to a rising list. mu is held.
-func (r *Replica) withAcquired(wants []scstore.Position) []scstore.Position {
-	wants = append(wants, r.acquiring.bases...)
-	slices.SortFunc(wants, scstore.Position.Compare)
-	return slices.Compact(wants)
-}
-
-// fetchImage fetches the map of an image of which this host has no copy. Reads then fetch their blocks.
-// It does nothing for other volumes. Errors: ErrAbsent if no host gives it; ctx's.
-func (s *Set) fetchImage(ctx context.Context, id scstore.VolumeID, at scstore.Position) error {
-	if r, ok := s.lookup(id); s.o.Witness || ok && r.marked(at) {
-		return nil
-	}
-	g, _ := s.groupOf(id) // without a group there is no view
-	if v, err := s.view(g, id); err != nil || !v.Live || v.Record.Kind != meta.KindImage || v.Record.Head != at {
-		return nil //nolint:nilerr // the caller says what is missing
-	}
-	err := s.fetchBase(ctx, g, id, at, "", 0)
-	if err != nil && ctx.Err() == nil {
-		err = fmt.Errorf("no host gives it: %v: %w", err, scstore.ErrAbsent)
-	}
-	return err
 }

@@ -56,7 +56,7 @@ func (h *testHost) keeps(id scstore.VolumeID) bool {
 	r.review()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.table != nil && r.wanted
+	return r.table != nil && r.retention.Wanted
 }
 
 func TestAcquire_AnImageStaysOnlyWhileItIsNeeded(t *testing.T) {
@@ -81,7 +81,7 @@ func TestAcquire_AnImageStaysOnlyWhileItIsNeeded(t *testing.T) {
 	}
 	b.showsAt(id, imageAt, data)
 	b.inDrive.Store(false)
-	b.set.nudge(id) // the timer does, which the tests have turned off
+	b.set.scheduleReview(id) // the timer does, which the tests have turned off
 	w.eventually("the extra copy is gone", func() bool { return !b.hasTable(id) && !b.claims(id, imageAt) })
 	if !a.keeps(id) {
 		t.Error("the first copy is not kept")
@@ -107,7 +107,7 @@ func TestAcquire_AVolumeWithItsSnapshotsAndBases(t *testing.T) {
 	b.showsAt(clone, head, want)
 	a.markTransient(false)
 	w.eventually("the extra copies are gone", func() bool {
-		b.set.nudge(s.id)
+		b.set.scheduleReview(s.id)
 		return !b.hasTable(clone) && !b.hasTable(s.id) && !b.hasTable(table.BackfillID(s.id))
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"scstore"
-	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
 )
 
@@ -24,21 +23,21 @@ func (a Advancer) Advance(ctx context.Context, id scstore.VolumeID) (left scstor
 	if !ok {
 		return left, nil
 	}
-	if err := r.lockSealing(ctx); err != nil {
+	if err := r.writer.sealing.lock(ctx); err != nil {
 		return left, err
 	}
-	defer r.unlockSealing()
+	defer r.writer.sealing.unlock()
 	at, worth := a.newest(r)
 	if !worth {
 		return left, nil
 	}
-	_, sealed, err := r.sealLocked(ctx, sealing{})
+	_, sealed, err := r.writer.sealLocked(ctx, sealOptions{})
 	if err != nil {
 		return left, fmt.Errorf("advance volume %s: %w", id, err)
 	} else if !sealed {
 		return left, nil
 	}
-	r.nudge()
+	r.scheduleReview()
 	return at, nil
 }
 
@@ -55,8 +54,8 @@ func (a Advancer) Holdings() (list []Holding) {
 	for _, r := range a.Set.all() {
 		h := Holding{ID: r.id}
 		r.mu.Lock()
-		if r.device != nil && r.facts.Head != (scstore.Position{}) {
-			h.Bytes = r.device.written.Load()
+		if r.writer.device != nil && r.facts.Head != (scstore.Position{}) {
+			h.Bytes = r.writer.device.written.Load()
 		}
 		r.mu.Unlock()
 		if h.Bytes == 0 {
@@ -71,16 +70,55 @@ func (a Advancer) Holdings() (list []Holding) {
 
 // newest returns the newest position, and whether it is kept only because it is the newest. mu is not held.
 func (Advancer) newest(r *Replica) (at scstore.Position, alone bool) {
+	return r.writer.newest(func(v *core.View, k core.Keep) bool {
+		return v.Followed() || k.Reason != core.ReasonOwner && k.Reason != core.ReasonReported
+	})
+}
+
+// newest returns the newest position, and whether a seal would let its mark go: no reason to keep it stays. Replica.mu
+// is not held.
+func (w *writer) newest(stays func(*core.View, core.Keep) bool) (at scstore.Position, goes bool) {
+	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
 	at = r.facts.Head
-	settled := r.role() == core.Owner && r.device != nil && r.facts.Draining == nil && r.source == nil && r.facts.Jump == nil && len(r.facts.Pending) == 0
-	if err != nil || !settled || v.Followed() || at == (scstore.Position{}) || r.facts.Partial != (scstore.Position{}) {
+	settled := r.role() == core.Owner && w.device != nil && r.facts.Jump == nil && r.facts.Partial == scstore.Position{}
+	if err != nil || !settled || at == (scstore.Position{}) || !v.Followed() && len(r.facts.Pending) > 0 {
 		return at, false
 	}
-	if slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk != v.Disk && core.NewestOf(m) == at }) {
-		return at, false // a former owner's copy keeps it
+	_, now := r.retain(&v)
+	return at, !slices.ContainsFunc(now.Keeps, func(k core.Keep) bool { return k.At == at && stays(&v, k) })
+}
+
+// advanceNow frees the blocks that were overwritten since the last seal, for a write that lacks space. It seals without
+// waiting for the timer, and waits until the marks up to the old one are gone or can be given up. It reports whether they are.
+func (w *writer) advanceNow(ctx context.Context) bool {
+	r := w.r
+	old, goes := w.newest(func(_ *core.View, k core.Keep) bool {
+		return k.Priority >= core.PriorityPromised && k.Reason != core.ReasonOwner || k.Reason == core.ReasonReader && k.Disk == ""
+	})
+	if !goes {
+		return false
 	}
-	return at, !slices.ContainsFunc(v.Roots, func(root meta.Root) bool { return root.Position == at && root.Kind != meta.RootHead })
+	r.mu.Lock()
+	marks := r.table.Marks()
+	r.mu.Unlock()
+	if _, _, err := w.seal(ctx); err != nil {
+		return false
+	}
+	r.scheduleReview()
+	for freed := false; ctx.Err() == nil; pause(ctx, reclaimPoll) {
+		r.mu.Lock()
+		freed = r.table == nil || slices.ContainsFunc(marks, func(at scstore.Position) bool { return !r.table.Marked(at) })
+		freed = freed || r.facts.Head != old && slices.ContainsFunc(r.retention.Keeps, func(k core.Keep) bool { return k.At == old && k.Priority == core.PrioritySpare })
+		passing := len(r.facts.Pending) > 0 || slices.ContainsFunc(r.retention.Keeps, func(k core.Keep) bool {
+			return k.At != r.facts.Head && (k.Reason == core.ReasonFollower || k.Reason == core.ReasonTransfer) && k.Priority == core.PriorityInUse
+		})
+		r.mu.Unlock()
+		if freed || !passing && r.reviews.requested.Load() == 0 {
+			return freed
+		}
+	}
+	return false
 }

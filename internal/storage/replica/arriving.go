@@ -43,7 +43,7 @@ func (a arriving) Join(t *move.Target, g meta.GroupID, v message.PreparedVolume)
 }
 
 func (a arriving) FetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
-	return a.r.partial(ctx, at, from)
+	return a.r.follower.fetchMap(ctx, at, from)
 }
 
 func (a arriving) Hold(sizeBytes int64, from meta.DiskID) error {
@@ -56,7 +56,7 @@ func (a arriving) Hold(sizeBytes int64, from meta.DiskID) error {
 	if size := r.size(); size != sizeBytes {
 		return fmt.Errorf("volume %s has %d bytes here and %d at host %s: %w", r.id, size, sizeBytes, r.set.o.HostName(from), scstore.ErrBusy)
 	}
-	r.hold()
+	r.writer.hold()
 	return nil
 }
 
@@ -69,15 +69,15 @@ func (a arriving) Land(v message.ReleaseVolume, at scstore.Position) error {
 	switch {
 	case v.From != at:
 		return fmt.Errorf("it follows %s, and %s is here: %w", v.From, at, scstore.ErrInvalid)
-	case r.table == nil || r.facts.Fence != 0 || r.jump != nil:
+	case r.table == nil || r.facts.Fence != 0 || r.head.holder != nil:
 		return fmt.Errorf("the table changed meanwhile: %w", scstore.ErrBusy)
 	case final == at || r.table.Marked(final):
 		return nil
 	}
-	if n := len(r.facts.Holds); n > 0 && r.facts.Holds[n-1].Compare(at) > 0 && r.facts.Holds[n-1].Compare(final) < 0 && r.headAt(r.facts.Holds[n-1]) {
+	if n := len(r.facts.Holds); n > 0 && r.facts.Holds[n-1].Compare(at) > 0 && r.facts.Holds[n-1].Compare(final) < 0 && r.head.shows(r.facts.Holds[n-1]) {
 		at = r.facts.Holds[n-1] // it was pushed since: RELEASE lists more changes than are missing
 	}
-	if !r.headAt(at) {
+	if !r.head.shows(at) {
 		return fmt.Errorf("the map of %s is not at the head any more: %w", at, scstore.ErrNotFound)
 	}
 	r.facts.Jump = &core.JumpFacts{From: at, To: final, Map: true} // after a crash, the next start discards incomplete changes
@@ -102,26 +102,14 @@ func (a arriving) Own() error {
 	v, err := r.view()
 	r.target = nil
 	switch {
-	case err != nil, !r.mayOwn(&v):
-		r.unhold(fmt.Errorf("volume %s went on to another host: %w", r.id, scstore.ErrFenced))
+	case err != nil, !r.writer.mayOwn(&v):
+		r.writer.unhold(fmt.Errorf("volume %s went on to another host: %w", r.id, scstore.ErrFenced))
 	case r.shows(v.Start):
-		err = r.adopt(v.Tenure.Fence, v.Start)
+		err = r.writer.adopt(v.Tenure.Fence, v.Start)
 	default:
-		r.learnMap(v.Tenure.Fence, v.Start)
+		r.writer.learnMap(v.Tenure.Fence, v.Start)
 	}
 	return err
-}
-
-// mayOwn reports whether this host may begin to write the volume: the state gives it a fence above
-// its floor, and its writes under a lost fence, if any, are a branch already. Precondition: mu is
-// held.
-func (r *Replica) mayOwn(v *core.View) bool {
-	return v.Owns() && v.Tenure.Fence > r.facts.Floor && r.role().Free()
-}
-
-// shows reports whether the table has the data or the map of a position. Precondition: mu is held.
-func (r *Replica) shows(at scstore.Position) bool {
-	return r.table != nil && (at == scstore.Position{} || r.table.Marked(at))
 }
 
 // LetGo returns the table to the newest position that is complete here. If there is none, the table
@@ -134,14 +122,15 @@ func (a arriving) LetGo(t *move.Target, from meta.DiskID) error {
 		return nil
 	}
 	r.target = nil
-	r.unhold(fmt.Errorf("volume %s stays at host %s: %w", r.id, r.set.o.HostName(from), scstore.ErrFenced))
-	return r.takeBack()
+	r.writer.unhold(fmt.Errorf("volume %s stays at host %s: %w", r.id, r.set.o.HostName(from), scstore.ErrFenced))
+	return r.follower.takeBack()
 }
 
 // takeBack makes the table's head show the newest complete position, or for a lazy copy the newest
-// map. Precondition: mu is held.
-func (r *Replica) takeBack() error {
-	if r.role() != core.Copy || r.jump != nil {
+// map. Precondition: Replica.mu is held.
+func (f *follower) takeBack() error {
+	r := f.r
+	if r.role() != core.Copy || r.head.holder != nil {
 		return nil
 	}
 	at, h := scstore.Position{}, r.here()
@@ -149,7 +138,7 @@ func (r *Replica) takeBack() error {
 		at = h.NewestMap(&v)
 	}
 	if at != (scstore.Position{}) {
-		err := r.settle(at)
+		err := r.head.settle(at)
 		if err == nil && !r.facts.IsComplete(at) {
 			r.facts.Partial = at
 			err = r.save()
@@ -158,22 +147,10 @@ func (r *Replica) takeBack() error {
 	}
 	for _, at := range slices.Backward(r.table.Marks()) {
 		if r.facts.IsComplete(at) {
-			return r.settle(at)
+			return r.head.settle(at)
 		}
 	}
 	return r.dropTable()
-}
-
-// dropTable removes the volume's table. Precondition: it has no complete position, and mu is held.
-func (r *Replica) dropTable() error {
-	if len(r.table.Backfilled()) > 0 { // these may be the only copies
-		return fmt.Errorf("volume %s has snapshots here: %w", r.id, scstore.ErrBusy)
-	}
-	if err := r.deleteTable(); err != nil {
-		return err
-	}
-	r.facts.Jump, r.facts.Partial, r.facts.Holds = nil, scstore.Position{}, nil
-	return r.save()
 }
 
 func (a arriving) Leave(t *move.Target) {
@@ -181,6 +158,6 @@ func (a arriving) Leave(t *move.Target) {
 	defer a.r.mu.Unlock()
 	if a.r.target == t {
 		a.r.target = nil
-		a.r.unhold(fmt.Errorf("the hand-off of volume %s has ended: %w", a.r.id, scstore.ErrFenced))
+		a.r.writer.unhold(fmt.Errorf("the hand-off of volume %s has ended: %w", a.r.id, scstore.ErrFenced))
 	}
 }

@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/volume"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/transfer"
@@ -21,56 +20,36 @@ import (
 // what this host has are fetched into the volume's backfill (package table). That changes neither the
 // table's head nor the facts, so guests, seals and hand-offs go on meanwhile.
 
-// backfilling is the state of these fetches. Guarded by Replica.mu.
-type backfilling struct {
-	token    chan struct{} // has a token while no position is being fetched; taken before mu
-	job      *jump         // the running fetch; it does not have the right to change the table's head
-	started  bool          // the task in the background is running
-	lacks    bool          // a position is missing, as of the last review
-	failures int           // of that task, in a row
-	retryAt  time.Duration // it does not start before; now()
+// backfill fetches these positions.
+type backfill struct {
+	r        *Replica
+	fetching token // is held while a position is fetched, and is taken before Replica.mu
+	retry    retry.Backoff
+	job      *jump // the running fetch, which does not change the table's head; guarded by Replica.mu
 }
 
-// has reports whether all blocks of a position are here. mu is held.
-func (r *Replica) has(at scstore.Position) bool {
-	return r.facts.IsComplete(at) || r.table.InBackfill(at)
-}
-
-// backfillDue reports whether missing positions should be fetched now. The head comes first, and so
-// do the messages of a hand-off. mu is held.
-func (r *Replica) backfillDue(v *core.View, h *core.Here) bool {
-	b := &r.backfill
-	b.lacks = len(core.Backfills(v, h)) > 0
+// due reports whether missing positions should be fetched now. The head comes first, and so
+// do the messages of a hand-off. Replica.mu is held.
+func (b *backfill) due(v *core.View) bool {
+	r := b.r
 	busy := r.facts.Partial != (scstore.Position{}) || r.source != nil || r.target != nil
-	return b.lacks && !b.started && !busy && v.Current() && r.set.now() >= b.retryAt && r.set.roomy() && r.baseComplete()
+	return len(r.retention.Backfill) > 0 && !busy && v.Current() && b.retry.Ready(r.set.now()) && r.set.space.hasRoomForCopies() && r.baseComplete()
 }
 
-// startBackfill fetches the missing positions in the background.
-func (s *Set) startBackfill(r *Replica) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	b := &r.backfill
-	b.started = b.started || s.take(s.backfills, func(ctx context.Context) {
-		err := r.backfillAll(ctx)
-		r.mu.Lock()
-		if b.started = false; err == nil {
-			b.failures = 0
-		} else {
-			b.failures = min(b.failures+1, jumpEvents)
-			b.retryAt = s.now() + backoff(b.failures)
-		}
-		r.mu.Unlock()
-		if err != nil && ctx.Err() == nil {
-			s.log.Warn("a snapshot is not here yet", "volume", r.id, "err", err)
-		}
-		s.wakeUp()
-	})
+// run is the job in the background.
+func (b *backfill) run(ctx context.Context) {
+	if err := b.fetchAll(ctx); err == nil {
+		b.retry.Succeed()
+	} else if ctx.Err() == nil {
+		b.retry.Fail(b.r.set.now(), firstRetry, maxRetry)
+		b.r.set.log.Warn("a snapshot is not here yet", "volume", b.r.id, "err", err)
+	}
 }
 
-// backfillAll tries each missing position once. After a failure it skips the positions that have the
+// fetchAll tries each missing position once. After a failure it skips the positions that have the
 // same sources, so a host that is down neither costs a timeout for each nor holds up the others.
-func (r *Replica) backfillAll(ctx context.Context) error {
-	v, list, err := r.backfills()
+func (b *backfill) fetchAll(ctx context.Context) error {
+	v, list, err := b.missing()
 	if err != nil {
 		return err
 	}
@@ -80,15 +59,16 @@ func (r *Replica) backfillAll(ctx context.Context) error {
 		if slices.ContainsFunc(failed, func(o []meta.DiskID) bool { return slices.Equal(o, from) }) {
 			continue
 		}
-		if why := r.fetchOlder(ctx, at, quicnet.ClassAsync); why != nil {
+		if why := b.fetch(ctx, at, quicnet.ClassAsync); why != nil {
 			failed, err = append(failed, from), why
 		}
 	}
 	return err
 }
 
-// backfills returns the positions that this host should fetch into the backfill.
-func (r *Replica) backfills() (core.View, []scstore.Position, error) {
+// missing returns the positions that this host should fetch into the backfill.
+func (b *backfill) missing() (core.View, []scstore.Position, error) {
+	r := b.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
@@ -102,22 +82,23 @@ func (r *Replica) backfills() (core.View, []scstore.Position, error) {
 // obtain fetches a snapshot or the base of a clone now, if the backfill would bring it later. Otherwise
 // it does nothing, and the caller finds out what is here. Errors: ErrAbsent if no host gives it;
 // ErrNoSpace; ctx's.
-func (r *Replica) obtain(ctx context.Context, at scstore.Position) error {
+func (b *backfill) obtain(ctx context.Context, at scstore.Position) error {
+	r := b.r
 	r.mu.Lock()
 	here := r.has(at) || r.table == nil
 	r.mu.Unlock()
 	if here {
 		return nil
 	}
-	v, list, err := r.backfills()
+	v, list, err := b.missing()
 	if err != nil || !slices.Contains(list, at) {
 		return err
 	}
 	if v.Owns() { // the backfill is based on a complete position
-		err = r.set.waitComplete(ctx, r, func(int64, int64) {})
+		err = r.follower.waitComplete(ctx, func(int64, int64) {})
 	}
 	if err == nil {
-		err = r.fetchOlder(ctx, at, quicnet.ClassHot)
+		err = b.fetch(ctx, at, quicnet.ClassHot)
 	}
 	if err == nil || ctx.Err() != nil || errors.Is(err, scstore.ErrNoSpace) {
 		return err
@@ -126,24 +107,22 @@ func (r *Replica) obtain(ctx context.Context, at scstore.Position) error {
 }
 
 // obtainMap is obtain for a caller to whom a map is enough.
-func (r *Replica) obtainMap(ctx context.Context, at scstore.Position) error {
-	if r.marked(at) {
+func (b *backfill) obtainMap(ctx context.Context, at scstore.Position) error {
+	if b.r.marked(at) {
 		return nil
 	}
-	return r.obtain(ctx, at)
+	return b.obtain(ctx, at)
 }
 
-// fetchOlder fetches one position, unless it is not missing any more when its turn comes.
-func (r *Replica) fetchOlder(ctx context.Context, at scstore.Position, class quicnet.Class) error {
-	select {
-	case <-r.backfill.token:
-	case <-ctx.Done():
-		return context.Cause(ctx)
+// fetch fetches one position, unless it is not missing any more when its turn comes.
+func (b *backfill) fetch(ctx context.Context, at scstore.Position, class quicnet.Class) error {
+	if err := b.fetching.lock(ctx); err != nil {
+		return err
 	}
-	defer func() { r.backfill.token <- struct{}{} }()
+	defer b.fetching.unlock()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	f, err := r.beginOlder(at, cancel)
+	f, err := b.begin(at, cancel)
 	if f == nil {
 		return err
 	}
@@ -156,7 +135,7 @@ func (r *Replica) fetchOlder(ctx context.Context, at scstore.Position, class qui
 		err = cause
 	}
 	if err = f.end(err); err != nil {
-		return fmt.Errorf("fetch position %s of volume %s: %w", at, r.id, err)
+		return fmt.Errorf("fetch position %s of volume %s: %w", at, b.r.id, err)
 	}
 	return nil
 }
@@ -167,11 +146,12 @@ type olderFetch struct {
 	job     *jump
 	table   *table.Table
 	stage   table.Stage // zero if the table has a map of the position, which is filled where it is
-	sources []meta.DiskID
+	sources []transfer.Source
 }
 
-// beginOlder prepares the fetch of a position. It returns nil if there is nothing to fetch.
-func (r *Replica) beginOlder(at scstore.Position, cancel context.CancelCauseFunc) (*olderFetch, error) {
+// begin prepares the fetch of a position. It returns nil if there is nothing to fetch.
+func (b *backfill) begin(at scstore.Position, cancel context.CancelCauseFunc) (*olderFetch, error) {
+	r := b.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
@@ -181,10 +161,10 @@ func (r *Replica) beginOlder(at scstore.Position, cancel context.CancelCauseFunc
 		return nil, err
 	case !r.baseComplete():
 		return nil, fmt.Errorf("the base of volume %s is not complete here: %w", r.id, scstore.ErrBusy)
-	case !r.set.roomy():
-		return nil, fmt.Errorf("guests of this host need the space: %w", scstore.ErrNoSpace)
+	case !r.set.space.hasRoomForCopies():
+		return nil, errGuestsNeedSpace
 	}
-	f := &olderFetch{r: r, job: &jump{from: at, to: at, cancel: cancel}, table: r.table, sources: v.Sources(at, r.set.rtt)}
+	f := &olderFetch{r: r, job: &jump{from: at, to: at, cancel: cancel}, table: r.table}
 	if !r.table.Marked(at) {
 		if f.stage, err = r.table.StageBackfill(core.Anchor(&v, &h, at), at); err != nil {
 			return nil, err
@@ -192,14 +172,15 @@ func (r *Replica) beginOlder(at scstore.Position, cancel context.CancelCauseFunc
 		f.job.from = f.stage.From
 	}
 	if from := f.job.from; from != (scstore.Position{}) && !slices.Contains(v.Kept(), from) {
-		r.keepRead(from) // a source that has dropped it lists all blocks
+		r.readers.pin(from) // a source that has dropped it lists all blocks
 	}
-	both := v.CompleteHolders(f.job.from) // the first source that answers lists the differences
-	if i := slices.IndexFunc(f.sources, func(d meta.DiskID) bool { return slices.Contains(both, d) }); i > 0 {
-		f.sources[0], f.sources[i] = f.sources[i], f.sources[0]
+	holders, both := v.Sources(at, r.set.rtt), v.CompleteHolders(f.job.from) // the first source that answers lists the differences
+	if i := slices.IndexFunc(holders, func(d meta.DiskID) bool { return slices.Contains(both, d) }); i > 0 {
+		holders[0], holders[i] = holders[i], holders[0]
 	}
-	r.backfill.job = f.job
-	r.stir()
+	f.sources = r.set.sources(&v, holders...)
+	b.job = f.job
+	r.markActive()
 	return f, nil
 }
 
@@ -211,15 +192,11 @@ func (f *olderFetch) fetch(ctx context.Context, class quicnet.Class) error {
 		return err
 	}
 	o := propagate.FetchOptions{
-		Jump:  propagate.JumpOptions{Volume: f.r.id, From: stage.From, To: stage.To, Window: stage.Blocks(), Root: root},
-		Stage: staging{s, f.job, stage.Table}, Hole: volume.HoleSpanDigest(), Tally: &f.r.tally,
-		Digest: func(number uint64, _ []scstore.Extent) (scstore.Digest, error) { return head.DigestSpan(number) },
-		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return stage.Staged(ctx, stage.From, window) },
-		Progress: func(got propagate.Progress) {
-			f.r.mu.Lock()
-			defer f.r.mu.Unlock()
-			f.job.progress = got
-		},
+		Jump:  propagate.JumpOptions{Volume: f.r.id, From: stage.From, To: stage.To, Window: stage.Blocks()},
+		Stage: staging{s, f.job, stage.Table}, Tally: &f.r.traffic.tally,
+		Digest:   func(number uint64, _ []scstore.Extent) (scstore.Digest, error) { return head.DigestSpan(number) },
+		Staged:   func(window scstore.Extent) ([]scstore.Extent, error) { return stage.Staged(ctx, stage.From, window) },
+		Progress: func(got propagate.Progress) { f.job.progress.Store(&got) },
 	}
 	if stage.From != (scstore.Position{}) {
 		base, release, err := stage.Open(stage.From)
@@ -229,20 +206,20 @@ func (f *olderFetch) fetch(ctx context.Context, class quicnet.Class) error {
 		defer release()
 		o.Base = base
 	}
-	for _, disk := range f.sources[:min(len(f.sources), propagate.MaxSources)] {
-		o.Sources = append(o.Sources, s.peer(disk, class))
-	}
-	_, err = propagate.Fetch(ctx, o)
-	return err
+	return transfer.Jump(ctx, o, f.sources, class)
 }
 
 // fillMap fetches the missing blocks of a mark that a lazy copy has left. Clones here may be based on it.
 func (f *olderFetch) fillMap(ctx context.Context, class quicnet.Class) error {
-	return f.table.EachLack(f.job.to, func(missing []scstore.Extent) error {
-		if !f.r.set.roomy() {
-			return fmt.Errorf("guests of this host need the space: %w", scstore.ErrNoSpace)
+	t, err := f.r.missingAt(f.job.to)
+	if err != nil {
+		return err
+	}
+	return f.r.set.fetcher.Fill(ctx, t, func(uint64) (quicnet.Class, error) {
+		if !f.r.set.space.hasRoomForCopies() {
+			return class, errGuestsNeedSpace
 		}
-		return f.r.fetchSpans(ctx, f.job.to, transfer.SpansOf(missing), class)
+		return class, nil
 	})
 }
 
@@ -250,11 +227,11 @@ func (f *olderFetch) fillMap(ctx context.Context, class quicnet.Class) error {
 // attempt, unless they may be wrong or take the space of guests.
 func (f *olderFetch) end(err error) error {
 	r, at := f.r, f.job.to
-	defer r.nudge()
+	defer r.scheduleReview()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.backfill.job = nil
-	delete(r.reads, f.job.from)
+	delete(r.readers.pinned, f.job.from)
 	switch staged := f.stage.Table != nil; {
 	case r.table != f.table || r.doubt != nil:
 		return errStopped
@@ -268,18 +245,19 @@ func (f *olderFetch) end(err error) error {
 	case staged:
 		err = f.stage.Arrive()
 	default:
-		err = r.holdFilled(at)
+		err = r.backfill.holdFilled(at)
 	}
 	if err == nil {
-		r.acquiring.arrived += f.job.progress.Blocks
+		r.follower.countArrived(f.job.got().Blocks)
 		r.set.log.Info("a snapshot is complete here", "volume", r.id, "position", at.String())
-		r.ring()
+		r.notifyWaiters()
 	}
 	return err
 }
 
-// holdFilled records that a mark has all its blocks now. mu is held.
-func (r *Replica) holdFilled(at scstore.Position) error {
+// holdFilled records that a mark has all its blocks now. Replica.mu is held.
+func (b *backfill) holdFilled(at scstore.Position) error {
+	r := b.r
 	if !r.table.Marked(at) || !r.lacksNothing(at) {
 		return errStopped
 	}
@@ -290,50 +268,25 @@ func (r *Replica) holdFilled(at scstore.Position) error {
 	return r.save()
 }
 
-// pruneBackfill removes the positions of the backfill that nobody needs. mu is held.
-func (r *Replica) pruneBackfill(v *core.View, h *core.Here) {
-	if !r.table.HasBackfill() || r.backfill.job != nil || !v.Current() {
+// prune removes the positions of the backfill that the retention does not keep. Replica.mu is held.
+func (b *backfill) prune(v *core.View) {
+	r := b.r
+	if !r.table.HasBackfill() || b.job != nil || !v.Current() {
 		return
 	}
-	if err := r.table.PruneBackfill(core.NeededInBackfill(v, h)); err != nil {
+	kept := r.retention.Kept()
+	if err := r.table.PruneBackfill(func(at scstore.Position) bool { return kept[at] }); err != nil {
 		r.set.log.Debug("older positions are kept", "volume", r.id, "err", err)
 	}
 }
 
-// keptByBackfill returns the positions that the backfill is based on, or that are fetched or read
-// there. mu is held.
-func (r *Replica) keptByBackfill() (list []scstore.Position) {
-	if anchor, ok := r.table.Anchor(); ok {
+// using returns the positions that the backfill is based on, or that are being fetched into it. Replica.mu is held.
+func (b *backfill) using() (list []scstore.Position) {
+	if anchor, ok := b.r.table.Anchor(); ok {
 		list = append(list, anchor)
 	}
-	if j := r.backfill.job; j != nil {
+	if j := b.job; j != nil {
 		list = append(list, j.from, j.to)
 	}
-	for d := range r.readers {
-		if r.table.InBackfill(d.at) {
-			list = append(list, d.at)
-		}
-	}
 	return list
-}
-
-// deleteTable removes the volume's table with its backfill, if there is one. Errors: ErrBusy while a
-// clone is here. mu is held.
-func (r *Replica) deleteTable() error {
-	if r.table == nil {
-		return nil
-	}
-	if err := r.table.Delete(); err != nil && !errors.Is(err, scstore.ErrNotFound) {
-		return err
-	}
-	if j := r.backfill.job; j != nil {
-		j.cancel(errStopped)
-	}
-	r.table, r.flattening.borrows = nil, false
-	r.set.stock.remove(r)
-	r.recent.Take()
-	if err := r.set.traces.Remove(r.id); err != nil {
-		r.set.log.Warn("the trace of a removed volume is left", "volume", r.id, "err", err)
-	}
-	return nil
 }

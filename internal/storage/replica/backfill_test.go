@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/replica/transfer"
 )
 
 // snapshotted is a volume with two snapshots and later writes.
@@ -53,14 +54,7 @@ func (h *testHost) handOver(id scstore.VolumeID, to *testHost) {
 
 // pauseBackfills keeps a host from fetching snapshots in the background.
 func (h *testHost) pauseBackfills() (resume func()) {
-	for range MaxBackfills {
-		h.set.backfills <- struct{}{}
-	}
-	return func() {
-		for range MaxBackfills {
-			<-h.set.backfills
-		}
-	}
+	return occupy(h.set, transfer.KindBackfill, MaxBackfills)
 }
 
 func (h *testHost) showsAt(id scstore.VolumeID, at scstore.Position, want []byte) {

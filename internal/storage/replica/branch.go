@@ -2,108 +2,85 @@ package replica
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/volume"
+	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica/core"
 )
 
 const branchRetry = 5 * time.Second // after an attempt to make a branch failed
 
-// lose ends a tenure whose fence is gone, other than by a hand-off from this host. With keep it
-// keeps the tenure's writes, because a promote waits for them. It reports whether it succeeded.
-// Precondition: mu is held.
-func (r *Replica) lose(v *core.View, keep bool) bool {
-	now := v.Record.Fence
-	cause := scstore.Hint(fmt.Errorf("volume %s: %w", r.id, &volume.FencedError{Held: r.facts.Fence, Current: now}),
-		"connect to the host that has it now; writes that were not taken over stay here as a branch")
-	if r.v != nil {
-		r.v.Revoke(max(now, r.facts.Fence+1)) // from here on nothing is acknowledged
-	}
-	var err error
-	if r.facts.Jump != nil { // a rollback is running: discard the blocks that it has copied
-		r.stopJump()
-		err = r.settle(r.facts.Head)
-	}
-	if err == nil && keep {
-		err = r.surrender()
-	}
-	if err != nil { // the review tries again
-		r.set.log.Error("what was written under a lost fence can't be kept yet", "volume", r.id, "fence", uint64(r.facts.Fence), "err", err)
-		return false
-	}
-	r.endTenure(cause)
-	return true
+// forks keeps this host's writes under lost fences until they are branches, and what promotes ask about. Guarded by
+// Replica.mu.
+type forks struct {
+	r        *Replica
+	heads    []headAt      // the latest heads that were applied here
+	current  time.Duration // the log had no later head at this time, by Options.LeaseClock; 0 if that is not known
+	reports  bool          // a promote waits for this host's writes
+	settling bool          // settle is running
+	retry    retry.Backoff // of settle
+
+	digestOf scstore.Position // the head of the leftover whose digest is cached
+	digest   scstore.Digest
+
+	// These are used without Replica.mu.
+	empty      atomic.Uint64         // the fence of a leftover that was reported to have no writes
+	takeoverAt atomic.Int64          // no attempt to take the volume over begins before, by Set.now
+	refusal    atomic.Pointer[error] // the result of the last attempt
 }
 
-// surrender marks the writes under a revoked fence, so that they stay until they are a branch.
-// Precondition: mu is held, and the volume refuses requests.
-func (r *Replica) surrender() error {
-	fence, head := r.facts.Fence, r.facts.Head
-	if r.v != nil {
-		// This seal fails at the fence, but first it waits for all running writes. After it, the
-		// table has every acknowledged write.
-		if _, err := r.v.Seal(context.Background(), nil); err != nil && !errors.Is(err, scstore.ErrFenced) {
-			return err
-		}
-		if at := r.v.Head(); at.Compare(head) > 0 {
-			head = at
-		}
-	}
-	if r.table == nil {
-		return nil // nothing was ever written here
-	}
-	left := core.Leftover{Fence: fence, Head: scstore.Position{Fence: fence, Epoch: head.Epoch + 1}}
-	if r.table.Marked(left.Head) { // by an attempt that failed
-		if err := r.table.Unmark(left.Head); err != nil {
-			return err
-		}
-	}
-	if err := r.table.Mark(left.Head); err != nil {
-		return err
-	}
-	if err := r.table.Sync(context.Background()); err != nil {
-		return err
-	}
-	if _, err := rand.Read(left.Branch[:]); err != nil {
-		return err
-	}
-	old := r.facts
-	r.facts.Left = append(slices.Clone(r.facts.Left), left)
-	r.facts.Head = left.Head
-	if err := r.save(); err != nil {
-		r.facts = old
-		return err
-	}
-	r.set.log.Warn("the right to write was lost to a promote: what was written here is kept", "volume", r.id, "fence", uint64(fence), "at", left.Head.String())
-	return nil
+// headAt is a head with the time at which this host applied it.
+type headAt struct {
+	position scstore.Position
+	at       time.Duration
+	after    time.Duration // forks.current when it was applied
+	earlier  bool          // it was applied earlier, at an unknown time
 }
 
-// reviewForks records when heads were applied. If a promote waits for this host's writes, it starts
-// settleForks in the background. Precondition: mu is held.
-func (r *Replica) reviewForks(v *core.View) {
-	r.noteHead(v.Record.Head, !v.Current())
+// noteHead records the time at which this host applied a head. again says that this host is still
+// applying old entries after a start. Then the real time is unknown, and so it is for the first
+// head after a start. Precondition: Replica.mu is held.
+func (k *forks) noteHead(head scstore.Position, again bool) {
+	heads := k.heads
+	n := len(heads)
+	switch {
+	case again:
+		heads = nil
+	case n > 0 && heads[n-1].position == head:
+		return
+	case n >= maxHeads:
+		heads = slices.Delete(heads, 0, 1)
+	}
+	k.heads = append(heads, headAt{head, k.r.set.now(), k.current, again || n == 0 && head != scstore.Position{}})
+}
+
+// review records when heads were applied. If a promote waits for this host's writes, it starts
+// settle in the background. Precondition: Replica.mu is held.
+func (k *forks) review(v *core.View) {
+	r := k.r
+	k.noteHead(v.Record.Head, !v.Current())
 	owes := len(r.facts.Left) > 0 || len(core.OwesNothing(v, r.facts.Fence, nil)) > 0
-	r.moving.reports = owes && v.Record.Phase != meta.PhaseRevoked
-	if r.moving.reports && !r.moving.settling && r.set.now() >= r.moving.retryAt {
-		r.moving.settling = r.set.spawn(func(ctx context.Context) { r.settleForks(ctx, v.Group) })
+	k.reports = owes && v.Record.Phase != meta.PhaseRevoked
+	if k.reports && !k.settling && k.retry.Ready(r.set.now()) {
+		k.settling = r.set.spawn(func(ctx context.Context) { k.settle(ctx, v.Group) })
 	}
 }
 
-// settleForks reports to the promotes that wait for this host: either a branch with its writes, or
+// settle reports to the promotes that wait for this host: either a branch with its writes, or
 // that it has none.
-func (r *Replica) settleForks(ctx context.Context, g meta.GroupID) {
+func (k *forks) settle(ctx context.Context, g meta.GroupID) {
+	r := k.r
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.moving.settling = false
+		k.settling = false
 	}()
 	v, err := r.set.view(g, r.id)
 	if err != nil || !v.Current() || v.Record.Phase == meta.PhaseRevoked { // an older state may lack a fork that waits
@@ -115,9 +92,7 @@ func (r *Replica) settleForks(ctx context.Context, g meta.GroupID) {
 	for _, l := range left {
 		if err := (&leftover{l, r, &v}).settle(ctx); err != nil && ctx.Err() == nil {
 			r.set.log.Error("what was written under a lost fence is not a branch yet", "volume", r.id, "fence", uint64(l.Fence), "err", err)
-			r.mu.Lock()
-			r.moving.retryAt = r.set.now() + branchRetry
-			r.mu.Unlock()
+			k.retry.Fail(r.set.now(), branchRetry, branchRetry)
 			return
 		}
 	}
@@ -125,7 +100,7 @@ func (r *Replica) settleForks(ctx context.Context, g meta.GroupID) {
 	settled := len(left) > 0 && len(r.facts.Left) == 0
 	r.mu.Unlock()
 	if settled { // other steps waited for this, and no entry of the log may follow to trigger them
-		r.nudge()
+		r.scheduleReview()
 	}
 	for _, o := range core.OwesNothing(&v, fence, left) {
 		if err := r.refuse(g, o.Fence); err != nil { // a restart must not write under it: no promote would wait for these writes
@@ -153,7 +128,7 @@ func (l *leftover) settle(ctx context.Context) error {
 		return err
 	case branch.Known:
 		return l.forget()
-	case fork == (meta.Fork{}) && l.v.Live && meta.Reincarnated(l.Fence, l.v.Tenure.Fence) && r.empty.Load() != uint64(l.Fence):
+	case fork == (meta.Fork{}) && l.v.Live && meta.Reincarnated(l.Fence, l.v.Tenure.Fence) && r.forks.empty.Load() != uint64(l.Fence):
 		r.set.proposer.Propose(fmt.Sprint("claim", r.id), g, meta.ClaimFork{ID: r.id, Fence: l.Fence, Disk: r.set.o.Disk})
 		return nil
 	case fork == (meta.Fork{}):
@@ -168,11 +143,11 @@ func (l *leftover) settle(ctx context.Context) error {
 		return err
 	}
 	if len(extents) == 0 || l.Head.Compare(fork.Position) <= 0 {
-		r.empty.Store(uint64(l.Fence))
+		r.forks.empty.Store(uint64(l.Fence))
 		r.set.proposer.Propose(fmt.Sprint("branch", r.id, fork.Fence), g, meta.ReportNoBranch{ID: r.id, Fence: fork.Fence, Disk: r.set.o.Disk})
 		return nil // the leftover is forgotten when the entry is applied
 	}
-	digest, err := l.digest(ctx, from)
+	digest, err := l.digest(ctx, extents)
 	if err == nil {
 		err = l.copy(ctx, from, extents)
 	}
@@ -203,17 +178,17 @@ func (l *leftover) base(fork scstore.Position) (from scstore.Position) {
 	return from
 }
 
-// digest returns the digest of the changes since a mark, or zero if some blocks are missing here.
+// digest returns the digest of the changed blocks, which identifies the branch, or zero if some blocks are missing here.
 // It caches the result.
-func (l *leftover) digest(ctx context.Context, from scstore.Position) (scstore.Digest, error) {
+func (l *leftover) digest(ctx context.Context, changed []scstore.Extent) (scstore.Digest, error) {
 	r := l.r
 	r.mu.Lock()
-	known, digest := r.moving.digestOf == l.Head, r.moving.digest
+	known, digest := r.forks.digestOf == l.Head, r.forks.digest
 	r.mu.Unlock()
 	if known {
 		return digest, nil
 	}
-	digest, err := r.digest(ctx, from, l.Head)
+	digest, err := r.table.Digest(ctx, l.Head, changed)
 	if errors.Is(err, scstore.ErrAbsent) {
 		digest, err = scstore.Digest{}, nil
 	}
@@ -222,7 +197,7 @@ func (l *leftover) digest(ctx context.Context, from scstore.Position) (scstore.D
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.moving.digestOf, r.moving.digest = l.Head, digest
+	r.forks.digestOf, r.forks.digest = l.Head, digest
 	return digest, nil
 }
 
@@ -239,23 +214,24 @@ func (l *leftover) forget() error {
 	left := r.facts.Left
 	r.facts.Left = slices.DeleteFunc(slices.Clone(left), func(o core.Leftover) bool { return o == l.Leftover })
 	if len(r.facts.Left) == 0 && r.facts.Fence == 0 && r.table != nil {
-		if err := r.rewind(&v); err != nil {
+		if err := r.forks.rewind(&v); err != nil {
 			r.facts.Left = left
 			return err
 		}
 	}
-	r.moving.reports = len(r.facts.Left) > 0
-	r.ring()
+	r.forks.reports = len(r.facts.Left) > 0
+	r.notifyWaiters()
 	if err := r.save(); err != nil {
 		return err
 	}
-	r.set.wakeUp()
+	r.set.reviewer.wakeUp()
 	return nil
 }
 
 // rewind makes the table's head show the newest mark that is in the history. Marks of positions
-// that a promote left out stay if a root refers to them. Precondition: mu is held.
-func (r *Replica) rewind(v *core.View) error {
+// that a promote left out stay if a root refers to them. Precondition: Replica.mu is held.
+func (k *forks) rewind(v *core.View) error {
+	r := k.r
 	r.facts.Holds = slices.DeleteFunc(r.facts.Holds, func(at scstore.Position) bool {
 		return !v.InHistory(at) && !v.IsRoot(at)
 	})
@@ -263,7 +239,7 @@ func (r *Replica) rewind(v *core.View) error {
 		if !v.InHistory(at) {
 			continue
 		}
-		if err := r.settle(at); err != nil {
+		if err := r.head.settle(at); err != nil {
 			return err
 		}
 		if !r.facts.IsComplete(at) {
@@ -273,7 +249,7 @@ func (r *Replica) rewind(v *core.View) error {
 	}
 	err := r.dropTable()
 	if errors.Is(err, scstore.ErrBusy) && r.table.Marked(scstore.Position{}) { // a branch here is based on a mark that was left out
-		return r.settle(scstore.Position{})
+		return r.head.settle(scstore.Position{})
 	}
 	return err
 }

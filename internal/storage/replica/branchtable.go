@@ -3,9 +3,8 @@ package replica
 import (
 	"context"
 
-	"scstore/internal/storage/replica/table"
-
 	"scstore"
+	"scstore/internal/storage/replica/table"
 )
 
 // copy creates the branch's table and its facts. After that the table never changes. Blocks that

@@ -98,7 +98,7 @@ func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
 		t.Errorf("only %d writes and %d moves took place", written, moved)
 	}
 	r, _ := owner.set.lookup(vol)
-	sealed, _, err := r.seal(t.Context())
+	sealed, _, err := r.writer.seal(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -333,11 +333,11 @@ func (s *storm) calm() {
 		owner, _ = w.hostOf(now.Holder).set.lookup(vol)
 		owner.mu.Lock()
 		defer owner.mu.Unlock()
-		return owner.acknowledges()
+		return owner.writer.acknowledges()
 	})
 	s.end()
 	s.guests.Wait()
-	sealed, _, err := owner.seal(t.Context())
+	sealed, _, err := owner.writer.seal(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

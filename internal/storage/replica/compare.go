@@ -147,21 +147,19 @@ func (r *Replica) digestOf(ctx context.Context, q message.DigestAsk) (scstore.Di
 }
 
 // answerDigest handles DIGEST?.
-func (s *Set) answerDigest(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerDigest(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseDigestAsk(request)
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.known(q.Volume)
+	r, err := sv.s.known(q.Volume)
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case s.offers <- struct{}{}:
-		defer func() { <-s.offers }()
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	if err := sv.offers.lock(ctx); err != nil {
+		return nil, err
 	}
+	defer sv.offers.unlock()
 	d, err := r.digestOf(ctx, q)
 	return message.Digest{Digest: d}.AppendTo(nil), err
 }

@@ -4,30 +4,37 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/storage/replica/propose"
 	"scstore/internal/storage/replica/table"
 )
 
 // createTimeout is the time limit of the entries that create a volume.
 const createTimeout = 40 * time.Second
 
+// creator creates volumes, and removes what is left of those whose creation has failed.
+type creator struct {
+	s          *Set
+	unfinished []*Replica // the volumes that the last process was creating; set before Start
+}
+
 // Create creates a volume that this host owns. It writes the facts first, so that the next start
 // can finish or remove the volume after a crash. Then follow the record, which has no name yet, the
 // table, and the right to write. If a clone's base is not here, its map is fetched. Errors: those
 // of meta.CreateVolume and meta.OpenFence; ErrUnreachable if no host with the base replies.
 func (s *Set) Create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) error {
-	if err := s.create(ctx, g, op); err != nil {
+	if err := s.creator.create(ctx, g, op); err != nil {
 		return fmt.Errorf("create volume %s: %w", op.ID, err)
 	}
 	return nil
 }
 
-func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) error {
+func (c *creator) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) error {
+	s := c.s
 	if err := (meta.Command{Op: op}).Validate(); err != nil {
 		return err
 	}
@@ -54,10 +61,10 @@ func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) 
 	defer cancel()
 	if _, err := s.o.Log.Propose(ctx, g, op); err != nil {
 		if errors.Is(err, scstore.ErrIndeterminate) || ctx.Err() != nil {
-			s.unmake(r, g)
+			c.unmake(r, g)
 			return err
 		}
-		return s.undo(r, err)
+		return c.undo(r, err)
 	}
 	r.mu.Lock()
 	err := r.makeTable(op.SizeBytes, op.Base, op.BasePosition)
@@ -66,14 +73,14 @@ func (s *Set) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) 
 		_, err = s.o.Log.Propose(ctx, g, meta.OpenFence{ID: op.ID, Holder: s.o.Disk})
 	}
 	if err == nil {
-		r.nudge()
-		err = r.awaitOpen(ctx, g)
+		r.scheduleReview()
+		err = r.writer.awaitOpen(ctx, g)
 	}
 	if err == nil {
 		err = context.Cause(asked)
 	}
 	if err != nil {
-		s.unmake(r, g)
+		c.unmake(r, g)
 	}
 	return err
 }
@@ -91,24 +98,25 @@ func creating(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // awaitOpen waits until this host has opened a volume that it has created.
-func (r *Replica) awaitOpen(ctx context.Context, g meta.GroupID) error {
+func (w *writer) awaitOpen(ctx context.Context, g meta.GroupID) error {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	waiting, end := retry.Wait(ctx, retry.Leader(uint64(g)))
 	defer end()
-	return r.wait(waiting, func() (bool, error) { return r.v != nil, nil })
+	return w.r.wait(waiting, func() (bool, error) { return w.volume != nil, nil })
 }
 
 // unmake removes a volume that may have a record, in the background. It ends when the record is
 // removed or is another host's, or when no proposal that creates it can still be applied. If this
 // process ends first, the next one removes the volume (sweep).
-func (s *Set) unmake(r *Replica, g meta.GroupID) {
+func (c *creator) unmake(r *Replica, g meta.GroupID) {
+	s := c.s
 	until := s.now() + createTimeout
 	s.spawn(func(ctx context.Context) {
 		for ; ctx.Err() == nil; pause(ctx, time.Second) {
-			err := s.removeOwn(ctx, g, r.id)
+			err := c.removeOwn(ctx, g, r.id)
 			if err == nil {
-				r.nudge()
+				r.scheduleReview()
 				return
 			}
 			if !errors.Is(err, scstore.ErrExists) && (!errors.Is(err, scstore.ErrNotFound) || s.now() < until) {
@@ -128,7 +136,8 @@ func (s *Set) unmake(r *Replica, g meta.GroupID) {
 
 // removeOwn removes the record of an unfinished volume. Two hosts that write one new file create volumes with
 // the same id, so the record may be that of the other one. Errors: ErrExists if it is; ErrNotFound.
-func (s *Set) removeOwn(ctx context.Context, g meta.GroupID, id scstore.VolumeID) error {
+func (c *creator) removeOwn(ctx context.Context, g meta.GroupID, id scstore.VolumeID) error {
+	s := c.s
 	var rec meta.Record
 	switch err := s.o.Log.Read(ctx, g, func(st *meta.State) { rec, _ = st.Get(id) }); {
 	case err != nil:
@@ -163,7 +172,7 @@ func (r *Replica) begin(g meta.GroupID, size int64, base scstore.VolumeID, baseA
 
 // undo removes a volume whose record was refused. If the result of the proposal is unknown, it
 // keeps the facts, and the next start decides.
-func (s *Set) undo(r *Replica, cause error) error {
+func (c *creator) undo(r *Replica, cause error) error {
 	if errors.Is(cause, scstore.ErrIndeterminate) || errors.Is(cause, context.Canceled) || errors.Is(cause, context.DeadlineExceeded) {
 		return cause
 	}
@@ -174,41 +183,6 @@ func (s *Set) undo(r *Replica, cause error) error {
 		return errors.Join(cause, err)
 	}
 	return cause
-}
-
-// fetchBase fetches at least the map of a clone's base, unless it is here. It first asks the host
-// named by first, if any, then the hosts with a complete copy of the base: a host that has the
-// clone may have only a map of the base itself.
-func (s *Set) fetchBase(ctx context.Context, g meta.GroupID, id scstore.VolumeID, at scstore.Position, first meta.DiskID, depth int) error {
-	base := s.join(id, g)
-	if base.writes() { // its head belongs to the guest, so there is no place for a map
-		if err := base.obtainMap(ctx, at); err != nil {
-			return err
-		}
-	}
-	if base.marked(at) {
-		return nil
-	}
-	v, err := s.view(g, id)
-	if err == nil && len(v.Sources(at, s.rtt)) == 0 { // this host may not have applied the position yet
-		if err = s.o.Log.Read(ctx, g, func(*meta.State) {}); err == nil {
-			v, err = s.view(g, id)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	from := v.Sources(at, s.rtt)
-	if first != "" {
-		from = append([]meta.DiskID{first}, slices.DeleteFunc(from, func(d meta.DiskID) bool { return d == first })...)
-	}
-	err = fmt.Errorf("base %s at %s: %w", id, at, scstore.ErrUnreachable)
-	for _, disk := range from {
-		if err = base.asBase(ctx, at, disk, depth); err == nil || ctx.Err() != nil {
-			return err
-		}
-	}
-	return err
 }
 
 // Reserve records in the facts that this host is creating an image, in a table with the same id.
@@ -258,12 +232,64 @@ func (s *Set) Adopt(ctx context.Context, op meta.CreateImage, g meta.GroupID) er
 		_, err = s.o.Log.Propose(ctx, g, op)
 	}
 	if err != nil {
-		return fmt.Errorf("image %s: %w", op.ID, s.undo(r, err))
+		return fmt.Errorf("image %s: %w", op.ID, s.creator.undo(r, err))
 	}
 	r.mu.Lock()
 	r.facts.Creating = false
 	err = r.save()
 	r.mu.Unlock()
-	s.wakeUp()
+	s.reviewer.wakeUp()
 	return err
+}
+
+// sweep removes the remains of volumes that this host was creating when it crashed. It first reads
+// the newest state, because some of them may be complete.
+func (c *creator) sweep(ctx context.Context) {
+	left := map[meta.GroupID][]*Replica{}
+	for _, r := range c.unfinished {
+		left[r.groupID()] = append(left[r.groupID()], r)
+	}
+	for g, list := range left {
+		for ctx.Err() == nil {
+			records := map[scstore.VolumeID]meta.Record{}
+			read, cancel := context.WithTimeout(ctx, propose.Timeout)
+			err := c.s.o.Log.Read(read, g, func(st *meta.State) {
+				for _, r := range list {
+					if rec, ok := st.Get(r.id); ok {
+						records[r.id] = rec
+					}
+				}
+			})
+			cancel()
+			if err == nil {
+				c.sweepGroup(g, list, records)
+				break
+			}
+			pause(ctx, time.Second)
+		}
+	}
+}
+
+func (c *creator) sweepGroup(g meta.GroupID, list []*Replica, records map[scstore.VolumeID]meta.Record) {
+	s := c.s
+	for _, r := range list {
+		rec, ok := records[r.id]
+		r.mu.Lock()
+		var err error
+		switch {
+		case !r.facts.Creating: // this host became its owner meanwhile
+		case !ok:
+			s.log.Info("what a crash left of a volume is removed", "volume", r.id)
+			_, err = r.forget()
+		case rec.Kind == meta.KindImage || rec.Fence != 0:
+			r.facts.Creating = false
+			err = r.save()
+		case rec.Life == meta.Live:
+			s.proposer.Propose("remove"+r.id.String(), g, meta.Remove{ID: r.id})
+		}
+		r.mu.Unlock()
+		if err != nil {
+			s.log.Warn("what a crash left of a volume is still here", "volume", r.id, "err", err)
+		}
+	}
 }

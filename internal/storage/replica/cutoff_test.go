@@ -54,7 +54,7 @@ func cutOffForLong(t *testing.T, w *moveWorld, alone *moveHost) {
 		r, _ := a.set.lookup(vol)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return at == head && at == r.facts.Head && r.device.written.Load() == 0
+		return at == head && at == r.facts.Head && r.writer.device.written.Load() == 0
 	})
 	b.shows(vol, all)
 	a.shows(vol, all)
@@ -69,8 +69,8 @@ func bounded(t *testing.T, h *moveHost) int {
 	r, _ := h.set.lookup(vol)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.facts.Pending) > maxPending || r.ages.Len() > core.MaxAges || len(history) > meta.MaxRecent+2 {
-		t.Fatalf("%d epochs wait to be committed, %d ages, %d points of the history", len(r.facts.Pending), r.ages.Len(), len(history))
+	if len(r.facts.Pending) > maxPending || r.writer.ages.Len() > core.MaxAges || len(history) > meta.MaxRecent+2 {
+		t.Fatalf("%d epochs wait to be committed, %d ages, %d points of the history", len(r.facts.Pending), r.writer.ages.Len(), len(history))
 	}
 	return len(r.table.Marks())
 }

@@ -9,11 +9,9 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/consensus/meta"
 	"scstore/fs/blockdev"
 	"scstore/fs/volume"
 	"scstore/internal/base/failpoint"
-	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
@@ -90,8 +88,8 @@ func (d *device) Release() {
 	}
 	d.release.Do(func() {
 		d.r.mu.Lock()
-		if end := d.r.readers[d]; end != nil {
-			delete(d.r.readers, d)
+		if end := d.r.readers.open[d]; end != nil {
+			delete(d.r.readers.open, d)
 			end()
 		}
 		d.r.mu.Unlock()
@@ -127,7 +125,7 @@ func (d *device) note(n int64) {
 	}
 	if d.written.Add(n) == n {
 		d.first.Store(int64(d.r.set.now()))
-		d.r.stir()
+		d.r.markActive()
 	}
 }
 
@@ -139,13 +137,13 @@ func (d *device) firstWrite() time.Duration {
 	return time.Duration(d.first.Load())
 }
 
-// fetcher fetches the missing blocks of an operation.
-type fetcher func(ctx context.Context, m *volume.MissingError) error
+// fetchFunc fetches the missing blocks of an operation.
+type fetchFunc func(ctx context.Context, t transfer.Target, missing []scstore.Extent) error
 
 // with runs a request. If blocks are missing or damaged, it fetches them and repeats the request.
 //
 // step R5
-func (d *device) with(op func(v *volume.Volume) error, fetch fetcher) error {
+func (d *device) with(op func(v *volume.Volume) error, fetch fetchFunc) error {
 	patience := time.Duration(0) // when the request fails; 0: nothing was missing so far
 	var why error                // the last error of a fetch
 	for {
@@ -169,7 +167,9 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetcher) error {
 		if patience == 0 {
 			patience = now + fetchPatience
 		}
-		if failed := d.fetch(m, patience-now, fetch); failed != nil {
+		if failed := d.fetch(m, patience-now, fetch); errors.Is(failed, scstore.ErrNoSpace) {
+			return failed
+		} else if failed != nil {
 			late := d.r.set.now() >= patience
 			if !late || why == nil { // a late error only says that the time is over
 				why = failed
@@ -185,30 +185,77 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetcher) error {
 	}
 }
 
-func (d *device) fetch(m *volume.MissingError, patience time.Duration, fetch fetcher) error {
+func (d *device) fetch(m *volume.MissingError, patience time.Duration, fetch fetchFunc) error {
 	ctx, cancel := context.WithTimeout(d.revoked, patience)
 	defer cancel()
 	r := d.r
-	r.waited.add(1, r.set.now())
-	defer func() { r.waited.add(-1, r.set.now()) }()
+	r.boots.waited.add(1, r.set.now())
+	defer func() { r.boots.waited.add(-1, r.set.now()) }()
 	if d.unpin == nil && d.Size() >= minTracedBytes && !d.missed.Swap(true) {
-		r.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace { return r.askTrace(ctx, getRecent) })
+		r.boots.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace { return r.boots.askTrace(ctx, getRecent) })
 	}
-	return fetch(ctx, m)
+	return r.fetchMissing(m, d.at, func(t transfer.Target) error { return fetch(ctx, t, m.Extents) })
 }
 
-// ReadAt reads, and waits for blocks that another host has.
+// ReadAt reads, and waits for blocks that another host has. If there is no space for them, they go only into p.
 func (d *device) ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.Range, error) {
 	have := len(holes)
 	d.noteUse(off, int64(len(p)), true)
-	err := d.with(func(v *volume.Volume) (err error) {
-		holes, err = v.ReadAt(p, off, holes[:have])
-		return err
-	}, d.fetchRead)
+	var unstored *transfer.Buffer
+	err := d.with(func(v *volume.Volume) error {
+		holes = holes[:have]
+		read := func(p []byte, off int64) (err error) {
+			holes, err = v.ReadAt(p, off, holes)
+			return err
+		}
+		if unstored != nil {
+			return unstored.EachGap(read)
+		}
+		return read(p, off)
+	}, func(ctx context.Context, t transfer.Target, missing []scstore.Extent) error {
+		if unstored == nil {
+			if err := d.fetchToStore(ctx, t, missing); !errors.Is(err, scstore.ErrNoSpace) {
+				return err
+			}
+			unstored = transfer.NewBuffer(p, off)
+		}
+		return d.r.set.fetcher.Read(ctx, t, missing, unstored)
+	})
 	if err == nil {
 		d.noteRead(off, int64(len(p)))
 	}
 	return holes, err
+}
+
+// fetchToStore fetches and stores the missing blocks of a read. For a view it fetches no others, because most of a map
+// may never be read. Errors: ErrNoSpace; those of the fetcher.
+func (d *device) fetchToStore(ctx context.Context, t transfer.Target, missing []scstore.Extent) error {
+	s := d.r.set
+	switch {
+	case d.mapped && s.space.scarce(), s.space.recent().FreeBytes <= 0:
+		s.space.wakeUp()
+		return errGuestsNeedSpace
+	case d.mapped:
+		return s.fetcher.Exactly(ctx, t, missing, quicnet.ClassDemand)
+	case d.r.boots.await(ctx, missing[0].First):
+		return nil
+	}
+	return s.fetcher.Demand(ctx, t, missing)
+}
+
+// noteRead records a read. If reads of a map are sequential, it fetches the next blocks ahead.
+func (d *device) noteRead(off, length int64) {
+	r := d.r
+	if r.traffic.read.Add(length); !d.mapped {
+		return
+	}
+	r.follower.cache.heat.Note(off, length)
+	r.follower.cache.readAt.Store(int64(r.set.now()))
+	if spans := d.ahead.After(off, length); len(spans) > 0 && !r.set.space.scarce() {
+		for _, t := range r.incompleteChain(d.at) {
+			r.set.fetcher.Ahead(t, spans)
+		}
+	}
 }
 
 // ReadNowAt reads if everything is in memory.
@@ -250,21 +297,26 @@ func (d *device) Discard(off, length int64) error {
 // counted runs a write request and counts its bytes afterwards, even if it failed, because a part
 // may have been written. If a seal comes in between, it includes the write, and the next seal finds
 // nothing new. Requests that change no block, such as a discard of holes, are not counted, and so
-// lead to no epoch.
+// lead to no epoch. If the disk is full, the request is repeated as long as the host finds something to give up.
 func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
-	changed := false
-	err := d.with(func(v *volume.Volume) error {
-		before := v.Writes()
-		err := op(v)
-		changed = changed || v.Writes() != before
-		return err
-	}, func(ctx context.Context, m *volume.MissingError) error {
-		return d.r.fetchMissing(ctx, m, quicnet.ClassDemand)
-	})
-	if n > 0 && changed && d.unpin == nil {
-		d.note(n)
+	s := d.r.set
+	for {
+		changed, gains := false, s.space.gains.Load()
+		err := d.with(func(v *volume.Volume) error {
+			before := v.Writes()
+			err := op(v)
+			changed = changed || v.Writes() != before
+			return err
+		}, func(ctx context.Context, t transfer.Target, missing []scstore.Extent) error {
+			return s.fetcher.Spans(ctx, t, missing, quicnet.ClassDemand)
+		})
+		if n > 0 && changed && d.unpin == nil {
+			d.note(n)
+		}
+		if !errors.Is(err, scstore.ErrNoSpace) || !s.space.makeRoom(d.revoked, d.r, gains) {
+			return err
+		}
 	}
-	return err
 }
 
 // Publish makes all writes survive a crash of this process.
@@ -284,17 +336,17 @@ func (d *device) Flush(ctx context.Context) error {
 	if err != nil || d.unpin != nil {
 		return err
 	}
-	if d.r.waits.Load() && !failpoint.Planted("flush-waits-for-no-copy") {
-		err = d.r.flushToSites(ctx)
+	if d.r.writer.waits.Load() && !failpoint.Planted("flush-waits-for-no-copy") {
+		err = d.r.writer.rounds.flush(ctx)
 	}
-	if err != nil || d.r.leaseHolds() {
+	if err != nil || d.r.writer.leaseHolds() {
 		return err
 	}
 	return d.r.wait(ctx, func() (bool, error) {
 		if why := d.ended.Load(); why != nil {
 			return false, *why
 		}
-		return d.r.leaseHolds(), nil
+		return d.r.writer.leaseHolds(), nil
 	})
 }
 
@@ -315,148 +367,4 @@ func (d *device) Status(off, length int64, dst []scstore.Range) ([]scstore.Range
 	}
 	defer done()
 	return v.Status(off, length, dst)
-}
-
-// Open opens a volume for a front end. At its owner the volume can be written. At the target of a
-// hand-off requests wait. At other hosts it is read-only and shows the newest complete position, or
-// the newest map of a lazy copy. Errors: ErrNotFound; ErrAbsent if there is no such position.
-func (s *Set) Open(ctx context.Context, id scstore.VolumeID) (Device, error) {
-	opened, err := s.openOrOwn(ctx, id)
-	if d, ok := opened.(*device); ok && err == nil {
-		d.expectBoot()
-	}
-	return opened, err
-}
-
-// expectBoot prepares for a guest that starts. One that arrives by a hand-off connects before this host is
-// the owner.
-func (d *device) expectBoot() {
-	if d.unpin != nil || d.v.Load() == nil || d.Size() < minTracedBytes {
-		return
-	}
-	d.r.boot.Opened()
-	d.r.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace {
-		if t := d.r.nearestBoot(ctx); t != nil {
-			return t
-		}
-		return d.r.askTrace(ctx, getRecent)
-	})
-}
-
-// openOrOwn is Open. It makes this host the owner of a volume that has none.
-func (s *Set) openOrOwn(ctx context.Context, id scstore.VolumeID) (Device, error) {
-	g, err := s.groupOf(id)
-	if err != nil {
-		return nil, fmt.Errorf("open: %w", err)
-	}
-	if d, err := s.open(g, id); d != nil || err != nil {
-		return d, err
-	}
-	// The volume has no owner, so this host may become the owner.
-	r := s.join(id, g)
-	if err := r.lockSealing(ctx); err != nil { // one call at a time, because each proposes a new fence
-		return nil, err
-	}
-	defer r.unlockSealing()
-	if d, err := s.open(g, id); d != nil || err != nil {
-		return d, err
-	}
-	if _, err := s.o.Log.Propose(ctx, g, meta.OpenFence{ID: id, Holder: s.o.Disk}); err != nil {
-		return nil, fmt.Errorf("open volume %s: take the right to write: %w", id, err)
-	}
-	r.nudge()
-	if err := r.wait(ctx, func() (bool, error) { return r.device != nil, nil }); err != nil {
-		return nil, fmt.Errorf("open volume %s: %w", id, err)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.device == nil {
-		return nil, fmt.Errorf("open volume %s: %w", id, scstore.ErrBusy)
-	}
-	return r.device, nil
-}
-
-// open opens this host's copy of the volume. It returns nil and no error if the volume has no owner
-// and this host may become the owner.
-func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
-	r, here := s.lookup(id)
-	if !here {
-		if v, err := s.view(g, id); err != nil || !v.Live {
-			return nil, errors.Join(err, fmt.Errorf("open volume %s: %w", id, scstore.ErrNotFound))
-		}
-		r = s.replica(id)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	v, err := s.view(g, id)
-	rec, t := v.Record, v.Tenure
-	switch {
-	case err != nil:
-		return nil, err
-	case v.Known && !v.Live, !v.Known && r.doubt == nil && r.device == nil: // an owner serves under its durable fence before the log was applied
-		return nil, fmt.Errorf("open volume %s: %w", id, scstore.ErrNotFound)
-	case r.doubt != nil && (!v.Known || t.Holder == s.o.Disk || t.Holder == "" && rec.Kind == meta.KindVolume):
-		return nil, fmt.Errorf("open: %w", r.doubt)
-	case r.device != nil:
-		return r.device, nil
-	case r.facts.Draining != nil && r.table != nil: // the hand-off is still in doubt after a restart
-		return r.openAt(r.facts.Draining.Final.Position)
-	}
-	at := r.facts.Newest(&v)
-	if rec.Head == at && t.Holder == "" && t.Phase != meta.PhaseRevoked && rec.Kind == meta.KindVolume && r.table != nil {
-		return nil, nil
-	}
-	if v.Owns() && t.Fence > r.facts.Floor && (at != rec.Head || at == scstore.Position{}) { // the copy here is behind
-		return nil, fmt.Errorf("open volume %s: this host has just become its owner: %w", id, scstore.ErrBusy)
-	}
-	h := r.here()
-	lazy := core.PlacedLazily(&v, &h)
-	if lazy {
-		at = h.NewestMap(&v)
-	}
-	switch {
-	case at != (scstore.Position{}):
-		return r.openAt(at)
-	case lazy:
-		return nil, scstore.Hint(fmt.Errorf("open volume %s: the lazy copy does not know a position yet: %w", id, scstore.ErrAbsent),
-			"it comes once the volume is written and a host that has it answers: scstore volume info says which; until then read it there")
-	}
-	return nil, scstore.Hint(fmt.Errorf("open volume %s: %w", id, scstore.ErrAbsent),
-		"use it at the host that has it, or place it at this site: scstore volume info says where it is")
-}
-
-// OpenAt opens one position of a volume for reading: a snapshot or an image. Errors: ErrAbsent if
-// this host has neither its data nor its map. The owner and a placed copy fetch a snapshot that they lack,
-// and any host fetches an image.
-func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
-	if err := s.fetchImage(ctx, id, at); err != nil {
-		return nil, fmt.Errorf("open image %s: %w", id, err)
-	}
-	r, ok := s.lookup(id)
-	if !ok {
-		return nil, fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrNotFound)
-	}
-	if err := r.obtainMap(ctx, at); err != nil {
-		return nil, fmt.Errorf("open volume %s: %w", id, err)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.table.Shows(at) {
-		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read it at a host that has it: see scstore volume info")
-	}
-	return r.openAt(at)
-}
-
-// openAt opens a view of a mark. mu is held.
-func (r *Replica) openAt(at scstore.Position) (Device, error) {
-	v, release, err := r.table.Open(at)
-	if err != nil {
-		return nil, err
-	}
-	d := &device{r: r, size: r.table.SizeBytes(), at: at, begun: r.set.now(), unpin: release, mapped: !r.has(at) || !r.baseComplete()}
-	var end context.CancelFunc
-	d.revoked, end = context.WithCancel(context.Background())
-	d.bind(v)
-	r.readers[d] = end
-	return d, nil
 }

@@ -51,21 +51,18 @@ func (s *Set) Doubts() (list []Doubt) {
 func (r *Replica) inDoubt(why error) {
 	r.doubt = why
 	r.set.log.Error("a volume is not served, because its facts can't be relied on", "volume", r.id, "err", why)
-	if r.v != nil {
-		r.v.Revoke(max(r.facts.Fence, r.facts.Floor) + 1)
-		_ = r.v.Close()
-		r.v = nil
-	}
-	r.stopJump()
-	r.dropDevice(why)
+	r.writer.refuseUpTo(max(r.facts.Fence, r.facts.Floor))
+	r.writer.close()
+	r.head.interrupt()
+	r.writer.dropDevice(why)
 	if r.table == nil {
 		if t, err := table.Find(r.set.o.Blocks, r.id); err == nil {
 			r.table = t
 		}
 	}
-	r.moving.reports = false
+	r.forks.reports = false
 	r.facts = core.Facts{Group: r.groupID(), Floor: r.facts.Floor}
-	r.ring()
+	r.notifyWaiters()
 }
 
 // contradicted returns an error if the applied state proves that the facts are too old: the state has
@@ -96,8 +93,9 @@ func (r *Replica) contradicted(v *core.View) error {
 	return nil
 }
 
-// contradicted is Replica.contradicted for an owner at a start, before it serves the volume.
-func (s *Set) contradicted(r *Replica, f core.Facts) error {
+// contradictedAtStart is contradicted for an owner, before it serves the volume. mu is not held.
+func (r *Replica) contradictedAtStart(f core.Facts) error {
+	s := r.set
 	if f.Fence == 0 || !slices.Contains(s.o.Groups, f.Group) {
 		return nil
 	}
@@ -153,7 +151,7 @@ func (r *Replica) provable(v *core.View) bool {
 // held.
 func (r *Replica) tellLost(v *core.View, h *core.Here) {
 	at := core.Lost(v, h)
-	if at == (scstore.Position{}) || r.jump != nil {
+	if at == (scstore.Position{}) || r.head.holder != nil {
 		return
 	}
 	s := r.set

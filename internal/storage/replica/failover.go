@@ -39,46 +39,48 @@ func (nobody) InSync(context.Context, scstore.VolumeID, meta.SiteID, bool) {}
 func (nobody) TakenOver(context.Context, scstore.VolumeID, meta.GroupID)   {}
 
 // leaseHolds reports whether the owner may answer requests now. It takes no lock.
-func (r *Replica) leaseHolds() bool {
-	until := r.until.Load()
-	return until == noLease || r.set.o.LeaseClock() < time.Duration(until)
+func (w *writer) leaseHolds() bool {
+	until := w.until.Load()
+	return until == noLease || w.r.set.o.LeaseClock() < time.Duration(until)
 }
 
 // Stalled reports whether this host owns a volume whose lease is over, so that its requests wait.
 func (s *Set) Stalled(id scstore.VolumeID) bool {
 	r, ok := s.lookup(id)
-	return ok && !r.leaseHolds()
+	return ok && !r.writer.leaseHolds()
 }
 
-// obey makes the owner's device follow the facts, until a review has more to say. mu is held.
-func (r *Replica) obey() {
-	r.waits.Store(r.facts.Waits)
-	if !r.facts.Leased {
-		r.until.Store(noLease)
+// obey makes the owner's device follow the facts, until a review has more to say. Replica.mu is held.
+func (w *writer) obey() {
+	w.waits.Store(w.r.facts.Waits)
+	if !w.r.facts.Leased {
+		w.until.Store(noLease)
 	} else {
-		r.until.CompareAndSwap(noLease, leaseOver)
+		w.until.CompareAndSwap(noLease, leaseOver)
 	}
 }
 
 // keepSession makes this host renew its session, and measure the owner's, if the volume has automatic failover.
 // It returns the latest renewal that the view includes.
-func (r *Replica) keepSession(v *core.View) core.Renewal {
+func (w *writer) keepSession(v *core.View) core.Renewal {
+	r := w.r
 	if !v.Live || v.Protection.LeaseMs == 0 || r.table == nil {
 		r.set.leases.Forget(r.id)
 		return core.Renewal{}
 	}
 	if renewal := r.set.leases.Keep(r.id, core.NeedOf(v)); renewal.N <= v.Session {
-		r.moving.current = renewal.At
+		r.forks.current = renewal.At
 		return renewal
 	}
-	r.nudge() // the renewal is newer than the view
+	r.scheduleReview() // the renewal is newer than the view
 	return core.Renewal{}
 }
 
 // followTiming makes an owner wait for other sites and for its lease, as the placement says. The facts have
-// that before the log is told, because after a start the state is not known for a while. mu is held.
-func (r *Replica) followTiming(v *core.View) {
-	renewal, f := r.keepSession(v), &r.facts
+// that before the log is told, because after a start the state is not known for a while. Replica.mu is held.
+func (w *writer) followTiming(v *core.View) {
+	r := w.r
+	renewal, f := w.keepSession(v), &r.facts
 	if f.Fence == 0 {
 		return
 	}
@@ -88,30 +90,31 @@ func (r *Replica) followTiming(v *core.View) {
 		_ = r.save() // the next save repeats it
 	}
 	if d.Until != 0 {
-		r.until.Store(int64(r.keepBounds(v, d.Until)))
+		w.until.Store(int64(w.keepBounds(v, d.Until)))
 	}
-	if r.obey(); r.gate != nil {
-		r.gate.Check()
+	if w.obey(); w.gate != nil {
+		w.gate.Check()
 	}
 	if d.Accept && (!r.unsaved || r.save() == nil) {
 		r.set.proposer.Propose("accept"+r.id.String(), v.Group, meta.AcceptLease{ID: r.id, Fence: f.Fence, Revision: v.Protection.Revision})
-		r.stir()
+		r.markActive()
 	}
 }
 
 // keepBounds proposes new bounds on the lag of the copies. It returns the end of the lease, or the earlier time at which
-// a copy would pass the bound that the log has. mu is held.
-func (r *Replica) keepBounds(v *core.View, until time.Duration) time.Duration {
+// a copy would pass the bound that the log has. Replica.mu is held.
+func (w *writer) keepBounds(v *core.View, until time.Duration) time.Duration {
+	r := w.r
 	now := r.set.o.LeaseClock() // before the lags are measured, so that a delay makes the time shorter
 	changes, left, limited := core.Bounds(v, func(has scstore.Position) time.Duration {
-		if first := r.ages.Oldest(has, r.device.firstWrite()); first != 0 && !failpoint.Planted("owner-ignores-lag") {
+		if first := w.oldestWrite(has); first != 0 && !failpoint.Planted("owner-ignores-lag") {
 			return r.set.now() - first
 		}
 		return 0
 	})
 	for _, op := range changes {
 		r.set.proposer.ProposeNow(fmt.Sprint("bound", r.id, op.Disk, op.WithinMs, op.Renewal), v.Group, op)
-		r.stir()
+		r.markActive()
 	}
 	if limited {
 		return min(until, max(now+left, 1))
@@ -134,18 +137,18 @@ func (s *Set) lapsed(id scstore.VolumeID, l core.Lapse) {
 		return
 	}
 	first := s.join(ids[0], r.groupID())
-	if int64(s.now()) < first.takeoverAt.Load() {
+	if int64(s.now()) < first.forks.takeoverAt.Load() {
 		return
 	}
-	first.takeoverAt.Store(math.MaxInt64)
-	if !s.take(s.takeovers, func(ctx context.Context) {
+	first.forks.takeoverAt.Store(math.MaxInt64)
+	if !s.take(s.slots.takeovers, func(ctx context.Context) {
 		err := s.mover.TakeOver(ctx, move.Succession{Group: r.groupID(), Lapsed: id, Volumes: ids, Fence: l.Fence, N: l.Last.N, Ago: s.o.LeaseClock() - l.Last.At, Waited: l.At - l.Last.At})
-		if told := first.refusal.Swap(&err); err != nil && ctx.Err() == nil && (told == nil || *told == nil || (*told).Error() != err.Error()) {
+		if told := first.forks.refusal.Swap(&err); err != nil && ctx.Err() == nil && (told == nil || *told == nil || (*told).Error() != err.Error()) {
 			s.log.Warn("the owner's lease is over, and the volume is not taken over", "volume", id, "err", err)
 		}
-		first.takeoverAt.Store(int64(s.now() + takeoverPause))
+		first.forks.takeoverAt.Store(int64(s.now() + takeoverPause))
 	}) {
-		first.takeoverAt.Store(0)
+		first.forks.takeoverAt.Store(0)
 	}
 }
 
@@ -159,7 +162,7 @@ func (s *Set) lagOf(id scstore.VolumeID, at scstore.Position, ago time.Duration)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	heads := r.moving.heads
+	heads := r.forks.heads
 	i := slices.IndexFunc(heads, func(h headAt) bool { return h.position.Compare(at) > 0 })
 	switch {
 	case len(heads) == 0, i == 0, i > 0 && (heads[i].earlier || heads[i].after == 0):

@@ -37,22 +37,25 @@ var nowhere = scstore.Position{Epoch: 1}
 
 // flattening is the state of a replica's last step. Guarded by Replica.mu.
 type flattening struct {
+	r       *Replica
 	running bool
 	// borrows is set while the table may get missing blocks from its base. Nothing counts as complete
 	// meanwhile, even if the base becomes so.
 	borrows bool
-	retryAt time.Duration // now()
-	err     error         // of the last attempt
+	retry   retry.Backoff
+	err     error // of the last attempt
 }
 
-// based reports whether this host's copy still uses a base, or its facts say so. mu is held.
-func (r *Replica) based() bool {
+// based reports whether this host's copy still uses a base, or its facts say so. Replica.mu is held.
+func (fl *flattening) based() bool {
+	r := fl.r
 	return r.table != nil && (r.table.Base() != nil || !r.facts.Base.IsZero())
 }
 
 // everFlattened reports whether the volume was freed from a base, by the log or by this host's facts:
-// either may be the newer one. mu is held.
-func (r *Replica) everFlattened() bool {
+// either may be the newer one. Replica.mu is held.
+func (fl *flattening) everFlattened() bool {
+	r := fl.r
 	if r.facts.Base.IsZero() && r.facts.BasePosition != (scstore.Position{}) {
 		return true
 	}
@@ -65,70 +68,71 @@ func (r *Replica) everFlattened() bool {
 
 // changesSince returns the position since which this host asks another one for changes, if its table
 // shows from. The beginning of a flattened volume is its base at one host and empty at another, and
-// the other host may not know that yet. mu is not held.
-func (r *Replica) changesSince(from scstore.Position) scstore.Position {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if from == (scstore.Position{}) && r.everFlattened() {
+// the other host may not know that yet. Replica.mu is not held.
+func (fl *flattening) changesSince(from scstore.Position) scstore.Position {
+	fl.r.mu.Lock()
+	defer fl.r.mu.Unlock()
+	if from == (scstore.Position{}) && fl.everFlattened() {
 		return nowhere
 	}
 	return from
 }
 
-// unflattened reports whether the log has freed the volume from its base, and this host has not. mu is held.
-func (r *Replica) unflattened(v *core.View) bool { return v.Record.Flattened() && r.based() }
+// due reports whether the log has freed the volume from its base, and this host has not. Replica.mu is held.
+func (fl *flattening) due(v *core.View) bool { return v.Record.Flattened() && fl.based() }
 
-// followFlatten starts to free this host's copy from its base, if that is due. mu is held.
-func (r *Replica) followFlatten(v *core.View) {
-	f := &r.flattening
-	if !r.unflattened(v) || f.running || r.set.now() < f.retryAt {
+// review starts to free this host's copy from its base, if that is due. Replica.mu is held.
+func (fl *flattening) review(v *core.View) {
+	r := fl.r
+	if !fl.due(v) || fl.running || !fl.retry.Ready(r.set.now()) {
 		return
 	}
 	blank := !slices.ContainsFunc(r.table.Marks(), func(at scstore.Position) bool { return at != scstore.Position{} })
 	if blank && r.facts.Fence == 0 && r.table.Base() != nil { // no position could take the blocks
-		if !r.follows() || r.jump != nil || len(r.readers) > 0 {
+		if h := r.here(); !h.FollowsOnly() || r.head.holder != nil || len(r.readers.open) > 0 {
 			return
 		}
 		if base := r.facts.Base; r.dropTable() == nil { // else a branch is based on its beginning, which then takes them
-			r.set.nudge(base)
+			r.set.scheduleReview(base)
 			return
 		}
 	}
 	t := r.table
 	flat, err := t.Flatten() // under mu, so that no rollback removes the marks first
-	if f.err = err; err != nil {
+	if fl.err = err; err != nil {
 		return
 	}
-	f.borrows = !r.baseComplete()
-	if f.running = r.set.take(r.set.flattenings, func(ctx context.Context) {
-		err := r.copyBase(ctx, flat, func(int64) {})
+	fl.borrows = !r.baseComplete()
+	if fl.running = r.set.take(r.set.slots.flattenings, func(ctx context.Context) {
+		err := fl.copyBase(ctx, flat, func(int64) {})
 		if err == nil {
-			err = r.detach(ctx, t, flat)
+			err = fl.detach(ctx, t, flat)
 		}
 		flat.Release()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if f.running, f.err = false, err; err != nil && ctx.Err() == nil {
-			f.retryAt = r.set.now() + flattenRetry
+		if fl.running, fl.err = false, err; err != nil && ctx.Err() == nil {
+			fl.retry.Fail(r.set.now(), flattenRetry, flattenRetry)
 			if !errors.Is(err, errStopped) {
 				r.set.log.Warn("a copy is not free of its base yet", "volume", r.id, "err", err)
 			}
 		}
-		r.ring()
-	}); !f.running {
+		r.notifyWaiters()
+	}); !fl.running {
 		flat.Release()
 	}
 }
 
 // copyBase copies the blocks of the base, and repairs damaged ones on the way. It leaves the guests their space.
-func (r *Replica) copyBase(ctx context.Context, flat *block.Flattening, copied func(bytes int64)) error {
+func (fl *flattening) copyBase(ctx context.Context, flat *block.Flattening, copied func(bytes int64)) error {
+	r := fl.r
 	for {
 		err := flat.Copy(ctx, func(bytes int64) error {
-			if !r.set.roomy() {
+			if !r.set.space.hasRoomForCopies() {
 				r.set.o.Blocks.Reclaim()
-				return fmt.Errorf("guests of this host need the space: %w", scstore.ErrNoSpace)
+				return errGuestsNeedSpace
 			}
-			r.set.room.left.Add(-bytes) // a local copy can fill the disk between two checks
+			r.set.space.spend(bytes)
 			copied(bytes)
 			return nil
 		})
@@ -143,22 +147,23 @@ func (r *Replica) copyBase(ctx context.Context, flat *block.Flattening, copied f
 
 // detach ends the table's use of its base, and then says so in the facts. After a crash in between, the
 // next review finds nothing to copy and writes the facts.
-func (r *Replica) detach(ctx context.Context, t *table.Table, flat *block.Flattening) error {
+func (fl *flattening) detach(ctx context.Context, t *table.Table, flat *block.Flattening) error {
+	r := fl.r
 	if err := t.Sync(ctx); err != nil { // most of the wait, without mu
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.table != t || r.fill != nil && r.flattening.borrows { // that fill may have passed blocks that are missing now
+	if r.table != t || r.follower.filling && fl.borrows { // that fill may have passed blocks that are missing now
 		return errStopped
 	}
 	if err := flat.Detach(); err != nil {
 		return err
 	}
 	base := r.facts.Base
-	r.facts.Base, r.flattening.borrows = scstore.VolumeID{}, false
-	r.needs.Store(needNothing)
-	r.set.nudge(base) // it may be waiting to go
+	r.facts.Base, fl.borrows = scstore.VolumeID{}, false
+	r.baseNeed.Store(uint32(core.NeedNothing))
+	r.set.scheduleReview(base) // it may be waiting to go
 	r.set.log.Info("volume is free of its base here", "volume", r.id, "base", base)
 	return r.save()
 }
@@ -177,7 +182,7 @@ func (f Flattener) begin() (*table.Table, *block.Flattening, scstore.Fence, erro
 	r := f.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.mayLeave(); err != nil {
+	if err := r.writer.mayLeave(); err != nil {
 		return nil, nil, 0, err
 	}
 	flat, err := r.table.Flatten()
@@ -197,7 +202,7 @@ func (f Flattener) Check(ctx context.Context) (bytes int64, err error) {
 		return 0, err
 	}
 	needs := stored + 2*remote // missing blocks are fetched into the base first
-	if left := f.r.set.checkRoom(); needs > max(left, 0) {
+	if left := f.r.set.space.forCopies(); needs > max(left, 0) {
 		return stored + remote, scstore.Hint(fmt.Errorf("it takes %d MiB, and host %s has %d MiB for copies: %w",
 			(needs+1<<20-1)>>20, f.r.set.o.HostName(f.r.set.o.Disk), max(left, 0)>>20, scstore.ErrNoSpace), "free space on that host, or move the volume to another one")
 	}
@@ -227,21 +232,22 @@ func (f Flattener) Run(ctx context.Context, progress func(done, total int64)) er
 		}
 	}
 	r.mu.Lock()
-	r.flattening.err, r.flattening.retryAt = nil, 0
+	r.flattening.err = nil
+	r.flattening.retry.RetryAt(0)
 	r.mu.Unlock()
-	r.nudge()
+	r.scheduleReview()
 	return r.wait(ctx, func() (bool, error) {
 		if err := r.flattening.err; err != nil && !errors.Is(err, scstore.ErrBusy) { // after ErrBusy another attempt follows
 			return false, err
 		}
-		return !r.based(), nil
+		return !r.flattening.based(), nil
 	})
 }
 
 // prepare makes every position here independent of the base, durably, and returns the entry that says so.
 func (f Flattener) prepare(ctx context.Context, progress func(done, total int64)) (op meta.Flatten, err error) {
 	r := f.r
-	if err := r.set.waitComplete(ctx, r, progress); err != nil {
+	if err := r.follower.waitComplete(ctx, progress); err != nil {
 		return op, fmt.Errorf("wait until all of it is here: %w", err)
 	}
 	if err := f.commit(ctx); err != nil {
@@ -260,7 +266,7 @@ func (f Flattener) prepare(ctx context.Context, progress func(done, total int64)
 		return op, scstore.Hint(fmt.Errorf("not all of its base is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
 	}
 	done := int64(0)
-	if err := r.copyBase(ctx, flat, func(bytes int64) {
+	if err := r.flattening.copyBase(ctx, flat, func(bytes int64) {
 		done = min(done+bytes, total)
 		progress(done, total)
 	}); err != nil {
@@ -273,21 +279,21 @@ func (f Flattener) prepare(ctx context.Context, progress func(done, total int64)
 // the volume for empty once it has no base.
 func (f Flattener) commit(ctx context.Context) error {
 	r := f.r
-	if err := r.lockSealing(ctx); err != nil {
+	if err := r.writer.sealing.lock(ctx); err != nil {
 		return err
 	}
 	r.mu.Lock()
-	head, nameless := r.facts.Head, r.nameless()
+	head, first := r.facts.Head, r.writer.needsFirstEpoch()
 	r.mu.Unlock()
 	var err error
-	if nameless {
+	if first {
 		var p core.Point
-		p, _, err = r.sealLocked(ctx, sealing{always: true})
+		p, _, err = r.writer.sealLocked(ctx, sealOptions{always: true})
 		head = p.Position
 	}
-	if r.unlockSealing(); err != nil {
+	if r.writer.sealing.unlock(); err != nil {
 		return err
 	}
-	r.set.wakeUp()
-	return r.waitCommitted(ctx, head)
+	r.set.reviewer.wakeUp()
+	return r.writer.waitCommitted(ctx, head)
 }

@@ -21,22 +21,14 @@ func TestFlatten_ANewCopyIsWholeFromASourceThatStillHasTheBase(t *testing.T) {
 	head, want := a.seal(clone), a.read(clone)
 
 	// A has not applied the entry: only the request tells it to list the blocks of the base too.
-	delta, err := propagate.NewJump(propagate.JumpOptions{Volume: clone, From: nowhere, To: head, Window: scstore.Extent{Count: testSize / testBlock}, Root: root})
-	if err == nil {
-		err = b.set.peer("A", quicnet.ClassManifest).Manifest(t.Context(), delta)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	delta := b.manifest("A", quicnet.ClassManifest, propagate.JumpOptions{Volume: clone, From: nowhere, To: head, Window: scstore.Extent{Count: testSize / testBlock}})
 	if rest := propagate.Subtract([]scstore.Extent{delta.Window()}, delta.Changed()); len(propagate.Subtract(rest, delta.Zeros(volume.HoleSpanDigest()))) > 0 {
 		t.Fatalf("of %v only %v are listed as data, and not all others as zeros", delta.Window(), delta.Changed())
 	}
 
 	// A has applied it, and has not detached its table.
 	r, _ := a.set.lookup(clone)
-	r.mu.Lock()
-	r.flattening.retryAt = r.set.now() + time.Hour
-	r.mu.Unlock()
+	r.flattening.retry.RetryAt(r.set.now() + time.Hour)
 	for _, op := range []meta.Op{meta.SetLevel{Level: meta.LevelPromises}, meta.Flatten{ID: clone, Fence: head.Fence}} {
 		if _, err := a.set.o.Log.Propose(t.Context(), r.groupID(), op); err != nil {
 			t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"scstore"
@@ -25,27 +26,31 @@ type round struct {
 	err  error // valid once done is closed
 }
 
-// rounds are those of a volume. Guarded by Replica.mu.
+// rounds are those of a volume. They have a mutex of their own, so a flush joins one without waiting for the disk.
 type rounds struct {
-	next   *round // has not begun; nil: no flush waits for one
-	flying int
-	began  time.Duration // the latest
-	gap    time.Duration // spreads them over the time that one takes
+	r       *Replica
+	running token // can be held by maxRounds at a time
+
+	mu    sync.Mutex
+	next  *round        // has not begun; nil if no flush waits for one
+	began time.Duration // when the latest one began
+	gap   time.Duration // spreads them over the time that one takes
 }
 
 // errNewFence ends a round whose epoch was sealed under an earlier fence of this host, and is never committed.
 var errNewFence = errors.New("the fence has changed")
 
-// flushToSites returns when all earlier writes are committed, and on stable storage here and at each site of the
+// flush returns when all earlier writes are committed, and on stable storage here and at each site of the
 // in-sync set. It has no time limit of its own. Errors: ErrFenced, ErrClosed; those of a seal; ctx's cause.
-func (r *Replica) flushToSites(ctx context.Context) error {
-	r.mu.Lock()
-	if r.rounds.next == nil {
-		r.rounds.next = &round{done: make(chan struct{})}
-		r.set.spawn(r.runNextRound)
+func (rs *rounds) flush(ctx context.Context) error {
+	r := rs.r
+	rs.mu.Lock()
+	if rs.next == nil {
+		rs.next = &round{done: make(chan struct{})}
+		r.set.spawn(rs.runNext)
 	}
-	mine := r.rounds.next
-	r.mu.Unlock()
+	mine := rs.next
+	rs.mu.Unlock()
 	select {
 	case <-mine.done:
 		return mine.err
@@ -69,50 +74,50 @@ func (s *Set) FlushToSites(ctx context.Context, id scstore.VolumeID) error {
 	}
 	ctx, end := retry.Wait(ctx, retry.For{What: "the copies of a sync placement", Err: scstore.ErrUnreachable})
 	defer end()
-	return r.flushToSites(ctx)
+	return r.writer.rounds.flush(ctx)
 }
 
-// runNextRound waits for the turn of the next round, and runs it.
-func (r *Replica) runNextRound(ctx context.Context) {
-	var early time.Duration
-	if r.wait(ctx, func() (bool, error) {
-		if early = 0; r.rounds.flying > 0 {
-			early = r.rounds.began + r.rounds.gap - r.set.now()
-		}
-		return r.rounds.flying < maxRounds, nil
-	}) != nil {
+// runNext waits for the turn of the next round, and runs it.
+func (rs *rounds) runNext(ctx context.Context) {
+	s := rs.r.set
+	if rs.running.lock(ctx) != nil {
 		return // the set is closed
 	}
-	if early > 0 {
+	rs.mu.Lock()
+	early := rs.began + rs.gap - s.now()
+	rs.mu.Unlock()
+	if early > 0 && len(rs.running) > 1 {
 		pause(ctx, early)
 	}
-	r.mu.Lock()
-	mine, began := r.rounds.next, r.set.now()
-	r.rounds.next, r.rounds.flying, r.rounds.began = nil, r.rounds.flying+1, began
-	r.mu.Unlock()
+	rs.mu.Lock()
+	mine, began := rs.next, s.now()
+	rs.next, rs.began = nil, began
+	rs.mu.Unlock()
+
 	for mine.err = errNewFence; errors.Is(mine.err, errNewFence); {
-		mine.err = r.runRound(ctx)
+		mine.err = rs.run(ctx)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.rounds.flying, r.rounds.gap = r.rounds.flying-1, min((r.set.now()-began)/maxRounds, maxRoundGap)
+	rs.mu.Lock()
+	rs.gap = min((s.now()-began)/maxRounds, maxRoundGap)
+	rs.mu.Unlock()
+	rs.running.unlock()
 	close(mine.done)
-	r.ring()
 }
 
-// runRound seals, commits and pushes at the same time, and waits for both.
-func (r *Replica) runRound(ctx context.Context) error {
-	if err := r.lockSealing(ctx); err != nil {
+// run seals, commits and pushes at the same time, and waits for both.
+func (rs *rounds) run(ctx context.Context) error {
+	r := rs.r
+	if err := r.writer.sealing.lock(ctx); err != nil {
 		return err
 	}
 	r.mu.Lock()
 	fence := r.facts.Fence
 	r.mu.Unlock()
-	p, _, err := r.sealLocked(ctx, sealing{unhashed: true})
-	if r.unlockSealing(); err != nil {
+	p, _, err := r.writer.sealLocked(ctx, sealOptions{unhashed: true})
+	if r.writer.sealing.unlock(); err != nil {
 		return err
 	}
-	r.nudge()
+	r.scheduleReview()
 	return r.wait(ctx, func() (bool, error) {
 		switch {
 		case r.facts.Fence <= r.facts.Floor:
@@ -121,6 +126,6 @@ func (r *Replica) runRound(ctx context.Context) error {
 			return false, errNewFence
 		}
 		v, err := r.view()
-		return v.Tenure.Fence == fence && v.Flushed(p.Position, r.mirrors.told), err
+		return v.Tenure.Fence == fence && v.Flushed(p.Position, r.writer.mirrors.told), err
 	})
 }

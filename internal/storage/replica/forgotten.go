@@ -22,14 +22,15 @@ import (
 //	no such volume       a table                            keeps it until Rescue
 
 // keepUnknown makes a branch of a copy that has no position of the history, and a later one from before the
-// recovery. A jump would overwrite it, and may never end: the owner may be lost. mu is held.
-func (r *Replica) keepUnknown(v *core.View) {
+// recovery. A jump would overwrite it, and may never end: the owner may be lost. Replica.mu is held.
+func (k *forks) keepUnknown(v *core.View) {
+	r := k.r
 	h := r.here()
 	at := core.Unknown(v, &h)
 	if at == (scstore.Position{}) {
 		return
 	}
-	r.stopJump()
+	r.head.interrupt()
 	left := core.Leftover{Fence: at.Fence, Head: at}
 	rand.Read(left.Branch[:])
 	r.facts.Left, r.facts.Floor = []core.Leftover{left}, max(r.facts.Floor, at.Fence)
@@ -66,10 +67,10 @@ func (s *Set) Rescue(id scstore.VolumeID, save func(Device) error) (err error) {
 	var d Device
 	r.mu.Lock()
 	switch n := len(r.facts.Holds); {
-	case r.device != nil:
-		d = r.device
+	case r.writer.device != nil:
+		d = r.writer.device
 	case n > 0:
-		d, err = r.openAt(r.facts.Holds[n-1])
+		d, err = r.readers.openAt(r.facts.Holds[n-1])
 	default:
 		err = fmt.Errorf("no position is complete: %w", scstore.ErrAbsent)
 	}
@@ -81,7 +82,7 @@ func (s *Set) Rescue(id scstore.VolumeID, save func(Device) error) (err error) {
 	if d.Release(); err != nil {
 		return err
 	}
-	defer r.nudge()
+	defer r.scheduleReview()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.earlier = false

@@ -35,7 +35,7 @@ func (d *device) Freeze(ctx context.Context) (Device, error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.device != d || r.v == nil {
+	if r.writer.device != d || r.writer.volume == nil {
 		return nil, fmt.Errorf("volume %s is written at another host now: %w", r.id, scstore.ErrBusy)
 	}
 	v, unpin, err := r.table.OpenPinned()

@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/internal/testkit"
 )
 
@@ -70,7 +71,7 @@ func beginNext(w *world, id scstore.VolumeID, head scstore.Position, data []byte
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		j := r.facts.Jump
-		return r.jump == nil && r.failures > 0 && j != nil && *j == core.JumpFacts{From: head, To: next}
+		return r.head.holder == nil && r.follower.retry.Failures() > 0 && j != nil && *j == core.JumpFacts{From: head, To: next}
 	})
 	return next
 }
@@ -120,13 +121,11 @@ func headAfterACrash(t *testing.T) (marked bool) {
 	b := w.hosts["B"]
 	id, head, data := wentBack(w)
 	beginNext(w, id, head, data)
-	for range MaxJumps { // no other attempt comes between
-		b.set.jumps <- struct{}{}
-	}
+	occupy(b.set, transfer.KindJump, MaxJumps) // no other attempt comes between
 	r := b.set.replica(id)
 	r.mu.Lock()
 	staged := errors.Join(r.table.WriteBlocks(7, make([]byte, testBlock)), r.table.Sync(t.Context()))
-	err := r.rollBack(head)
+	err := r.head.rollBack(head)
 	r.mu.Unlock()
 	if staged != nil || !errors.Is(err, errRevert) {
 		t.Fatalf("got %v, %v", staged, err)
@@ -135,7 +134,7 @@ func headAfterACrash(t *testing.T) (marked bool) {
 	r = b.set.replica(id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.headAt(head) {
+	if r.head.shows(head) {
 		t.Errorf("the head is said to be that of %s: %+v", head, r.facts.Jump)
 	}
 	return r.table.Table.Marked(scstore.PositionTag(scstore.TagJump, head))
@@ -154,7 +153,7 @@ func TestSet_NothingIsStagedThatTheFactsDoNotSay(t *testing.T) {
 	w.eventually("B tries twice", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.failures > 1
+		return r.follower.retry.Failures() > 1
 	})
 	r.mu.Lock()
 	if above, err := r.table.Above(first); above || err != nil {
@@ -184,7 +183,7 @@ func TestReplica_HeadDoesNotGoBackUnlessTheFactsSayIt(t *testing.T) {
 	mend := b.failFacts(id)
 	r.mu.Lock()
 	for range 2 {
-		if err := r.settle(first); err == nil {
+		if err := r.head.settle(first); err == nil {
 			t.Error("it went back")
 		}
 	}

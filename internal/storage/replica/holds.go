@@ -14,14 +14,14 @@ import (
 )
 
 // answerHolds handles HOLDS?, from a host that promotes a volume.
-func (s *Set) answerHolds(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerHolds(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseHoldsAsk(request)
 	if err != nil {
 		return nil, err
 	}
-	m, err := s.holds(ctx, q)
+	m, err := sv.holds(ctx, q)
 	if err != nil {
-		return nil, fmt.Errorf("list the positions of volume %s: %w", q.Volume, err)
+		return nil, fmt.Errorf("list the positions of volume %sv.s: %w", q.Volume, err)
 	}
 	return m.AppendTo(nil), nil
 }
@@ -29,7 +29,8 @@ func (s *Set) answerHolds(ctx context.Context, _ meta.DiskID, request []byte) ([
 // holds returns this host's positions of a volume. If the request names a fence, it first waits
 // until this host has applied the revocation and durably refuses data under that fence. So no later
 // write can make the reply wrong.
-func (s *Set) holds(ctx context.Context, q message.HoldsAsk) (message.Holds, error) {
+func (sv *server) holds(ctx context.Context, q message.HoldsAsk) (message.Holds, error) {
+	s := sv.s
 	if !slices.Contains(s.o.Groups, q.Group) {
 		return message.Holds{}, fmt.Errorf("group %d: %w", q.Group, scstore.ErrNotFound)
 	}
@@ -64,9 +65,7 @@ func (r *Replica) refuse(g meta.GroupID, f scstore.Fence) error {
 	if r.refused >= f {
 		return nil
 	}
-	if r.v != nil {
-		r.v.Revoke(f + 1)
-	}
+	r.writer.refuseUpTo(f)
 	r.facts.Floor = max(r.facts.Floor, f)
 	if r.doubt != nil {
 		return nil // in doubt this host writes under no fence, and saves no facts

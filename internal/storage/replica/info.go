@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -82,7 +83,7 @@ func (s *Set) Info(id scstore.VolumeID) (Info, error) {
 	}
 	var out Info
 	r := s.replica(id)
-	lackID, lackAt := s.firstLack(r)
+	lackID, lackAt := r.firstLack()
 	var v, lacking core.View
 	err = s.o.Log.View(g, func(st *meta.State) {
 		v, lacking = core.ViewOf(st, s.self(), id), core.ViewOf(st, s.self(), lackID)
@@ -103,13 +104,13 @@ func (s *Set) Info(id scstore.VolumeID) (Info, error) {
 			Disk: m.Disk, Site: m.Site, Position: m.Complete, Partial: m.Partial, Current: m.Complete == head, Owner: m.Disk == t.Holder,
 		})
 	}
-	s.describe(r, &out, &v, lacking.Sources(lackAt, s.rtt))
+	r.describe(&out, &v, lacking.Sources(lackAt, s.rtt))
 	return out, nil
 }
 
 // firstLack returns the volume whose blocks are missing here, which is the volume itself or its
 // nearest incomplete base, and the position that shows them.
-func (s *Set) firstLack(r *Replica) (scstore.VolumeID, scstore.Position) {
+func (r *Replica) firstLack() (scstore.VolumeID, scstore.Position) {
 	id, at := r.id, scstore.Position{}
 	for range maxChain {
 		r.mu.Lock()
@@ -122,7 +123,7 @@ func (s *Set) firstLack(r *Replica) (scstore.VolumeID, scstore.Position) {
 		if !whole || base.IsZero() {
 			return r.id, at
 		}
-		next, ok := s.lookup(base)
+		next, ok := r.set.lookup(base)
 		if !ok {
 			return base, baseAt
 		}
@@ -132,11 +133,12 @@ func (s *Set) firstLack(r *Replica) (scstore.VolumeID, scstore.Position) {
 }
 
 // describe adds the details that only this host knows.
-func (s *Set) describe(r *Replica, out *Info, v *core.View, holders []meta.DiskID) {
-	missing := s.complete(r)
+func (r *Replica) describe(out *Info, v *core.View, holders []meta.DiskID) {
+	s := r.set
+	missing := r.missingBytes()
 	r.mu.Lock()
 	if h := r.here(); core.PlacedLazily(v, &h) {
-		out.Lazy = &Lazy{Position: h.NewestMap(v), BehindFor: r.age()}
+		out.Lazy = &Lazy{Position: h.NewestMap(v), BehindFor: r.follower.age()}
 	}
 	r.mu.Unlock()
 	if out.Lazy != nil {
@@ -158,34 +160,34 @@ func (s *Set) describe(r *Replica, out *Info, v *core.View, holders []meta.DiskI
 	default:
 		out.Role = RoleNone
 	}
-	if j := r.jump; j != nil {
-		out.Jump = &Jumping{To: j.to, Blocks: j.progress.Blocks, Staged: j.progress.Staged}
+	if j := r.head.holder; j != nil {
+		out.Jump = &Jumping{To: j.to, Blocks: j.got().Blocks, Staged: j.got().Staged}
 	}
 	if missing > 0 {
 		out.Tether = &Tether{MissingBytes: missing}
 		if len(holders) > 0 {
 			out.Tether.Source = holders[0]
 		}
-		if f := r.fill; f != nil && f.filled > 0 {
-			rate := float64(f.filled) / (s.now() - f.begun).Seconds() // blocks a second
-			out.Tether.ETA = time.Duration(float64(missing/scstore.BlockSize) / rate * float64(time.Second))
+		if rate := r.follower.fillRate(); rate > 0 {
+			out.Tether.ETA = time.Duration(float64(missing) / rate * float64(time.Second))
 		}
 	}
 	if out.Role != RoleOwner {
 		return
 	}
-	if r.device != nil {
-		out.Unsealed = r.device.written.Load()
+	if r.writer.device != nil {
+		out.Unsealed = r.writer.device.written.Load()
 	}
-	out.OnlyBytes = r.onlyBytes(*out)
-	if r.exposed != 0 {
-		out.OnlyFor = s.now() - r.exposed
+	out.OnlyBytes = r.writer.onlyBytes(*out)
+	if r.writer.exposed != 0 {
+		out.OnlyFor = s.now() - r.writer.exposed
 	}
 }
 
 // onlyBytes returns how many bytes no other host has: those written after the newest position that
-// another host holds. mu is held.
-func (r *Replica) onlyBytes(in Info) int64 {
+// another host holds. Replica.mu is held.
+func (w *writer) onlyBytes(in Info) int64 {
+	r := w.r
 	if r.table == nil {
 		return 0
 	}
@@ -210,18 +212,18 @@ func (r *Replica) onlyBytes(in Info) int64 {
 }
 
 // onlySince returns the time of the oldest write that a placement sends to other sites and that
-// none of them has reported; 0 if there is none. mu is held.
-func (r *Replica) onlySince(v *core.View) time.Duration {
-	if v.Placement.Mode == meta.ModeLazy || r.facts.Fence == 0 || r.device == nil || !v.Followed() {
+// none of them has reported; 0 if there is none. Replica.mu is held.
+func (w *writer) onlySince(v *core.View) time.Duration {
+	if v.Placement.Mode == meta.ModeLazy || w.r.facts.Fence == 0 || w.device == nil || !v.Followed() {
 		return 0
 	}
 	var other scstore.Position
 	for _, m := range v.Replicas {
-		if m.Disk != r.set.o.Disk && m.Complete.Compare(other) > 0 {
+		if m.Disk != w.r.set.o.Disk && m.Complete.Compare(other) > 0 {
 			other = m.Complete
 		}
 	}
-	if first := r.ages.Oldest(other, r.device.firstWrite()); first != 0 {
+	if first := w.oldestWrite(other); first != 0 {
 		return max(first, 1)
 	}
 	return 0
@@ -242,16 +244,24 @@ func (r *Replica) dataHere(at scstore.Position) int64 {
 	return int64(scstore.CountBlocks(list)) * scstore.BlockSize
 }
 
-// lag returns the age of the oldest unreplicated write, in seconds.
-func (s *Set) lag() float64 {
-	oldest := time.Duration(0)
-	for _, r := range s.notable() {
-		if since := r.shown.Load().exposed; since != 0 && (oldest == 0 || since < oldest) {
-			oldest = since
-		}
+// Kept returns the reasons for which this host has positions of a volume. It leaves out that the log lists a position,
+// unless there is no other reason for it.
+func (s *Set) Kept(id scstore.VolumeID) []core.Keep {
+	r, ok := s.lookup(id)
+	if !ok {
+		return nil
 	}
-	if oldest == 0 {
-		return 0
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil || !v.Live || r.doubt != nil || r.table == nil {
+		return nil
 	}
-	return (s.now() - oldest).Seconds()
+	_, now := r.retain(&v)
+	explained := map[scstore.Position]bool{}
+	return slices.DeleteFunc(now.Keeps, func(k core.Keep) bool { // reports come last
+		redundant := k.Reason == core.ReasonReported && explained[k.At]
+		explained[k.At] = true
+		return redundant || k.At != now.Next && !r.table.Shows(k.At)
+	})
 }

@@ -22,6 +22,9 @@ const (
 
 // mirrors is what an owner knows of the copies of a sync placement. Guarded by Replica.mu.
 type mirrors struct {
+	r       *Replica
+	joining bool // seals wait for a site to join the in-sync set
+
 	fence scstore.Fence // under which it was learned
 	told  core.Confirmed
 	each  map[core.Mirror]*mirror
@@ -58,15 +61,12 @@ func (m *mirrors) of(which core.Mirror) *mirror {
 // begin forgets what was learned under another fence.
 func (m *mirrors) begin(fence scstore.Fence, inSync []meta.SiteID) {
 	if m.fence != fence {
-		*m = mirrors{fence: fence, told: core.Confirmed{}, each: map[core.Mirror]*mirror{}, known: inSync}
+		*m = mirrors{r: m.r, joining: m.joining, fence: fence, told: core.Confirmed{}, each: map[core.Mirror]*mirror{}, known: inSync}
 	}
 }
 
-// using returns the positions from or to which the owner pushes.
+// using returns the positions from or to which the owner is pushing.
 func (m *mirrors) using() (list []scstore.Position) {
-	for _, at := range m.told {
-		list = append(list, at)
-	}
 	for _, s := range m.each {
 		for _, p := range s.pushing {
 			list = append(list, p.from, p.to)
@@ -76,12 +76,12 @@ func (m *mirrors) using() (list []scstore.Position) {
 }
 
 // keepInSync pushes, and proposes that copies leave and join the in-sync set. It reports whether there is nothing
-// to wait for. mu is held.
-func (r *Replica) keepInSync(v *core.View) (settled bool) {
-	m := &r.mirrors
+// to wait for. Replica.mu is held.
+func (m *mirrors) keepInSync(v *core.View) (settled bool) {
+	r := m.r
 	r.traffic.degraded.Store(r.facts.Fence != 0 && len(v.Outside()) > 0)
 	if v.Placement.Mode != meta.ModeSync || r.facts.Fence == 0 {
-		*m = mirrors{}
+		*m = mirrors{r: r, joining: m.joining}
 		return true
 	}
 	if m.begin(r.facts.Fence, v.InSync); !v.Current() || !v.Owns() {
@@ -89,18 +89,18 @@ func (r *Replica) keepInSync(v *core.View) (settled bool) {
 		return false
 	}
 	m.out = v.Joiners(m.told)
-	r.push(v)
-	r.tellInSync(v)
+	m.push(v)
+	m.tellInSync(v)
 	surplus := v.Surplus(m.told)
 	for _, in := range v.Mirrors() {
-		if r.overdue(v, in) || slices.Contains(surplus, in) {
+		if m.overdue(v, in) || slices.Contains(surplus, in) {
 			m.of(in).joinAt, m.of(in).keepsUp = r.set.now()+joinPause, false
 			r.set.proposer.ProposeNow(fmt.Sprint("leave", r.id, in), v.Group, in.Leave(r.id, m.fence))
 		}
 	}
-	if len(m.out) > 0 && r.earlierCommitted(v) {
+	if len(m.out) > 0 && m.earlierCommitted(v) {
 		for _, out := range m.out {
-			r.invite(v, out)
+			m.invite(v, out)
 		}
 	}
 	if v.Protection.InSyncSinceMs == 0 {
@@ -110,29 +110,31 @@ func (r *Replica) keepInSync(v *core.View) (settled bool) {
 }
 
 // earlierCommitted reports whether the log has all writes from before this owner began to wait for copies. It starts
-// the seal that this needs. mu is held.
-func (r *Replica) earlierCommitted(v *core.View) bool {
-	e, fence := &r.mirrors.earlier, r.mirrors.fence
+// the seal that this needs. Replica.mu is held.
+func (m *mirrors) earlierCommitted(v *core.View) bool {
+	r := m.r
+	e, fence := &m.earlier, m.fence
 	if !e.sealed && !e.sealing {
 		e.sealing = r.set.spawn(func(ctx context.Context) {
-			p, _, err := r.seal(ctx)
+			p, _, err := r.writer.seal(ctx)
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if r.mirrors.fence == fence {
+			if m.fence == fence {
 				e.sealing, e.sealed, e.in = false, err == nil, p.Position
 			}
 			if err == nil {
-				r.nudge()
+				r.scheduleReview()
 			}
 		})
 	}
 	return e.sealed && v.Record.Head.Compare(e.in) >= 0
 }
 
-// overdue reports whether a mirror has lacked an epoch for longer than the timing allows. mu is held.
-func (r *Replica) overdue(v *core.View, in core.Mirror) bool {
-	s, limit := r.mirrors.of(in), time.Duration(v.Protection.DegradeMs)*time.Millisecond
-	_, has := v.Reached(in, r.mirrors.told)
+// overdue reports whether a mirror has lacked an epoch for longer than the timing allows. Replica.mu is held.
+func (m *mirrors) overdue(v *core.View, in core.Mirror) bool {
+	r := m.r
+	s, limit := m.of(in), time.Duration(v.Protection.DegradeMs)*time.Millisecond
+	_, has := v.Reached(in, m.told)
 	if has.Compare(s.lacks) >= 0 {
 		s.lacks, s.since = r.facts.Head, r.set.now()
 	}
@@ -141,57 +143,60 @@ func (r *Replica) overdue(v *core.View, in core.Mirror) bool {
 
 // invite proposes that a mirror joins the in-sync set. The log takes it only if it has its report of the
 // head. Under load there is a newer head by then. So if the mirror keeps up with the pushes, no epoch is sealed until it
-// has joined. mu is held.
-func (r *Replica) invite(v *core.View, out core.Mirror) {
-	s, head := r.mirrors.of(out), v.Record.Head
+// has joined. Replica.mu is held.
+func (m *mirrors) invite(v *core.View, out core.Mirror) {
+	r := m.r
+	s, head := m.of(out), v.Record.Head
 	if s.lacks = (scstore.Position{}); head == (scstore.Position{}) {
 		return
 	}
 	disk, reported := v.Reached(out, nil)
 	switch {
-	case reported != head || !r.joining && r.set.now() < s.joinAt:
-	case out == core.Mirror{Site: v.Site} || r.mirrors.told[disk].Compare(head) >= 0:
+	case reported != head || !m.joining && r.set.now() < s.joinAt:
+	case out == core.Mirror{Site: v.Site} || m.told[disk].Compare(head) >= 0:
 		r.set.proposer.ProposeNow(fmt.Sprint("join", r.id, out, head), v.Group, out.Join(r.id, r.facts.Fence))
 	default:
-		r.probe(s, disk, head)
+		m.probe(s, disk, head)
 	}
-	disk, _ = v.Reached(out, r.mirrors.told)
-	if r.mirrors.told[disk] != r.facts.Head && !s.keepsUp || r.joining || r.source != nil || r.set.now() < s.joinAt {
+	disk, _ = v.Reached(out, m.told)
+	if m.told[disk] != r.facts.Head && !s.keepsUp || m.joining || r.source != nil || r.set.now() < s.joinAt {
 		return
 	}
 	s.joinAt, s.keepsUp = r.set.now()+joinPause+joinPatience, false
-	r.joining = r.set.spawn(func(ctx context.Context) {
+	m.joining = r.set.spawn(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, joinPatience+4*r.set.rtt(disk))
 		defer cancel()
-		if r.lockSealing(ctx) == nil {
-			_ = r.wait(ctx, func() (bool, error) { return !slices.Contains(r.mirrors.out, out), nil }) // else another attempt follows
-			r.unlockSealing()
+		if r.writer.sealing.lock(ctx) == nil {
+			_ = r.wait(ctx, func() (bool, error) { return !slices.Contains(m.out, out), nil }) // else another attempt follows
+			r.writer.sealing.unlock()
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.joining = false
+		m.joining = false
 	})
 }
 
 // probe asks whether a host that has the head is there. A lost one may have it too, and the next flush would wait
-// for it. mu is held.
-func (r *Replica) probe(s *mirror, disk meta.DiskID, head scstore.Position) {
+// for it. Replica.mu is held.
+func (m *mirrors) probe(s *mirror, disk meta.DiskID, head scstore.Position) {
+	r := m.r
 	p, began := message.Push{Fence: r.facts.Fence, To: head}, r.set.now()
-	if len(s.pushing) == 0 && r.set.now() >= s.pushAt && r.set.take(r.set.pushes, func(ctx context.Context) {
+	if len(s.pushing) == 0 && r.set.now() >= s.pushAt && r.set.take(r.set.slots.pushes, func(ctx context.Context) {
 		_, err := r.set.mover.Alive(ctx, disk, r.id)
-		r.pushed(s, disk, p, began, head, err)
+		m.pushed(s, disk, p, began, head, err)
 	}) {
 		s.pushing = []span{{to: head}}
 	}
 }
 
-// tellInSync tells of the other sites that have left or joined the set since the last review. mu is held.
-func (r *Replica) tellInSync(v *core.View) {
+// tellInSync tells of the other sites that have left or joined the set since the last review. Replica.mu is held.
+func (m *mirrors) tellInSync(v *core.View) {
+	r := m.r
 	for _, site := range v.Placement.Sites {
-		if is := slices.Contains(v.InSync, site); site != v.Site && is != slices.Contains(r.mirrors.known, site) {
+		if is := slices.Contains(v.InSync, site); site != v.Site && is != slices.Contains(m.known, site) {
 			r.set.log.Info("the in-sync set has changed", "volume", r.id, "site", site, "in_sync", is)
 			r.set.spawn(func(ctx context.Context) { r.set.o.Audience.InSync(ctx, r.id, site, is) })
 		}
 	}
-	r.mirrors.known = v.InSync
+	m.known = v.InSync
 }

@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
@@ -190,7 +191,7 @@ func TestLazy_TheNextPositionIsTheOneThatIsLeased(t *testing.T) {
 		r.mu.Lock()
 		v, err := r.view()
 		h := r.here()
-		if got := r.nextMap(&v, &h); err != nil || got != leased {
+		if got := core.NextMap(&v, &h); err != nil || got != leased {
 			t.Errorf("the copy goes to %s, %v, and has a lease on %s", got, err, leased)
 		}
 		r.mu.Unlock()
@@ -415,7 +416,7 @@ func TestLazy_AMoveToItFillsItAndTheFormerOwnerFollows(t *testing.T) {
 		w.eventually("the copy is not what it was", func() bool {
 			r := b.set.replica(vol)
 			r.mu.Lock()
-			ended := r.target == nil && r.device == nil
+			ended := r.target == nil && r.writer.device == nil
 			r.mu.Unlock()
 			return ended && b.lacks(vol) == moveBlocks-1
 		})

@@ -32,11 +32,11 @@ func (l leaving) Join(s *move.Source) (scstore.Fence, error) {
 	r := l.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.mayLeave(); err != nil {
+	if err := r.writer.mayLeave(); err != nil {
 		return 0, err
 	}
 	r.source = s
-	r.ring()
+	r.notifyWaiters()
 	return r.facts.Fence, nil
 }
 
@@ -47,9 +47,10 @@ func (l leaving) Rejoin(s *move.Source) core.Draining {
 	return *l.r.facts.Draining
 }
 
-// mayLeave returns an error if this host can't hand the volume over now. mu is held. Errors:
+// mayLeave returns an error if this host can't hand the volume over now. Replica.mu is held. Errors:
 // ErrBusy.
-func (r *Replica) mayLeave() error {
+func (w *writer) mayLeave() error {
+	r := w.r
 	switch role := r.role(); {
 	case r.doubt != nil:
 		return r.doubt
@@ -57,9 +58,9 @@ func (r *Replica) mayLeave() error {
 		return scstore.Hint(fmt.Errorf("another move is under way: %w", scstore.ErrBusy), "wait for it to end")
 	case role != core.Owner:
 		return scstore.Hint(fmt.Errorf("this host does not write it: %w", scstore.ErrBusy), "see volume info for the host that does")
-	case r.jump != nil:
+	case r.head.holder != nil:
 		return scstore.Hint(fmt.Errorf("it is being rolled back: %w", scstore.ErrBusy), "wait for it to end")
-	case r.v == nil:
+	case w.volume == nil:
 		return fmt.Errorf("it is not open for writing: %w", scstore.ErrBusy)
 	}
 	return nil
@@ -67,7 +68,7 @@ func (r *Replica) mayLeave() error {
 
 func (l leaving) Commit(ctx context.Context) error {
 	r := l.r
-	if _, _, err := r.seal(ctx); err != nil {
+	if _, _, err := r.writer.seal(ctx); err != nil {
 		return err
 	}
 	committed := func() bool {
@@ -82,13 +83,13 @@ func (l leaving) Commit(ctx context.Context) error {
 }
 
 func (l leaving) OpenBytes(ctx context.Context, limit int64) (int64, error) {
-	return l.r.openBytes(ctx, limit)
+	return l.r.writer.openBytes(ctx, limit)
 }
 
 func (l leaving) Freeze(ctx context.Context) error {
 	r := l.r
 	r.mu.Lock()
-	gate, device := r.gate, r.device
+	gate, device := r.writer.gate, r.writer.device
 	r.mu.Unlock()
 	if device == nil {
 		return fmt.Errorf("volume %s is not written here any more: %w", r.id, scstore.ErrFenced)
@@ -101,20 +102,21 @@ func (l leaving) Freeze(ctx context.Context) error {
 }
 
 func (l leaving) Final(ctx context.Context, since scstore.Position) (core.Point, []scstore.Extent, error) {
-	final, err := l.r.last(ctx)
+	final, err := l.r.writer.last(ctx)
 	if err != nil || final.Position == since {
 		return final, nil, err
 	}
 	changed, err := l.r.changed(ctx, since, final.Position)
-	if errors.Is(err, scstore.ErrNotFound) || l.r.changesSince(since) == nowhere { // without a common mark, every block may have changed
+	if errors.Is(err, scstore.ErrNotFound) || l.r.flattening.changesSince(since) == nowhere { // without a common mark, every block may have changed
 		return final, []scstore.Extent{{Count: uint64(l.SizeBytes()) / scstore.BlockSize}}, nil
 	}
 	return final, changed, err
 }
 
 // last seals the last writes, and returns the last epoch under this host.
-func (r *Replica) last(ctx context.Context) (core.Point, error) {
-	if _, _, err := r.seal(ctx); err != nil {
+func (w *writer) last(ctx context.Context) (core.Point, error) {
+	r := w.r
+	if _, _, err := w.seal(ctx); err != nil {
 		return core.Point{}, err
 	}
 	r.mu.Lock()
@@ -158,18 +160,18 @@ func (l leaving) Resume() error {
 		switch {
 		case r.facts.Fence == 0:
 		case v.Live && meta.Reincarnated(r.facts.Fence, v.Tenure.Fence): // a review keeps its writes
-			r.nudge()
+			r.scheduleReview()
 		case !v.Live || v.Tenure.Fence > r.facts.Fence:
-			r.lose(v, v.Awaits(r.facts.Fence))
-		case r.v == nil: // after a restart
-			opened, dirty, openErr := r.openVolume()
+			r.writer.lose(v, v.Awaits(r.facts.Fence))
+		case r.writer.volume == nil: // after a restart
+			opened, dirty, openErr := r.writer.openVolume()
 			if openErr == nil {
-				r.serve(opened, dirty)
+				r.writer.serve(opened, dirty)
 			}
 			return errors.Join(err, openErr)
 		default:
-			r.device.bind(r.v)
-			r.gate.Resume()
+			r.writer.device.bind(r.writer.volume)
+			r.writer.gate.Resume()
 		}
 		return err
 	})
@@ -184,7 +186,7 @@ func (l leaving) ServeNext() error {
 		if !v.Owns() || r.facts.Fence == 0 || r.facts.Fence >= v.Tenure.Fence || v.Awaits(r.facts.Fence) {
 			return r.save() // a review does the rest
 		}
-		return r.adopt(v.Tenure.Fence, v.Start)
+		return r.writer.adopt(v.Tenure.Fence, v.Start)
 	})
 }
 
@@ -195,7 +197,7 @@ func (l leaving) GiveUp(fence scstore.Fence, to meta.DiskID) error {
 		r.source = nil
 		if r.facts.Fence != 0 && r.facts.Fence <= fence {
 			cause := fmt.Errorf("volume %s was moved to host %s: %w", r.id, r.set.o.HostName(to), scstore.ErrFenced)
-			r.endTenure(scstore.Hint(cause, "connect to the host that has it now"))
+			r.writer.endTenure(scstore.Hint(cause, "connect to the host that has it now"))
 			return nil
 		}
 		r.facts.Draining = nil
@@ -220,4 +222,121 @@ func (l leaving) Leave(s *move.Source) {
 	if l.r.source == s {
 		l.r.source = nil
 	}
+}
+
+// awaitReady waits until the volume can be handed over.
+func (l leaving) awaitReady(ctx context.Context, to meta.DiskID, o MoveOptions, progress func(done, total int64)) error {
+	r, s := l.r, l.r.set
+	if to == s.o.Disk {
+		return fmt.Errorf("it is at %s already: %w", s.o.HostName(to), scstore.ErrInvalid)
+	}
+	r.mu.Lock()
+	err := r.writer.mayLeave()
+	r.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if _, err := s.mover.Alive(ctx, to, r.id); err != nil {
+		return fmt.Errorf("host %s: %w", s.o.HostName(to), err)
+	}
+	if err := r.follower.waitComplete(ctx, progress); err != nil {
+		return fmt.Errorf("wait until all of it is here: %w", err)
+	}
+	if v, _ := r.view(); o.WaitComplete || v.Placement.Mode == meta.ModeSync && l.placesAt(to) == nil { // else flushes would wait after the move
+		if err := l.waitThere(ctx, to); err != nil {
+			return fmt.Errorf("wait until it is at %s: %w", s.o.HostName(to), err)
+		}
+	}
+	return nil
+}
+
+// commitOpen seals and commits the writes so far, if the log makes progress. So the target gets
+// their map before the hand-off, and RELEASE stays small.
+func (l leaving) commitOpen(ctx context.Context) {
+	r, s := l.r, l.r.set
+	p, sealed, err := r.writer.seal(ctx)
+	if sealed && err == nil {
+		s.reviewer.wakeUp()
+		ctx, cancel := context.WithTimeout(ctx, commitPatience)
+		defer cancel()
+		err = r.writer.waitCommitted(ctx, p.Position)
+	}
+	if err != nil {
+		s.log.Info("a move takes all that was written since the last commit along", "volume", r.id, "err", err)
+	}
+}
+
+// waitThere waits until the target has all present data. After that only later writes are missing
+// there.
+func (l leaving) waitThere(ctx context.Context, to meta.DiskID) error {
+	r, s := l.r, l.r.set
+	if err := l.placesAt(to); err != nil {
+		return err
+	}
+	if _, _, err := r.writer.seal(ctx); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	want := r.facts.Head
+	r.mu.Unlock()
+	g := r.groupID()
+	what := retry.For{What: fmt.Sprintf("host %s to fetch the data", s.o.HostName(to)), Err: scstore.ErrUnreachable}
+	invited := false // the copy of its site may be at another host
+	return retry.Follow(ctx, what, pinLease, pollInterval, func() (now thereNow, done bool, err error) {
+		v, err := s.view(g, r.id)
+		now = thereIn(&v, to)
+		done = now.complete.Compare(want) >= 0
+		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
+			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == invitation(r.id, p.Position, to).ID })
+			if !invited {
+				s.proposer.Propose("invite"+r.id.String(), g, meta.PutPin{ID: r.id, Pin: invitation(r.id, head, to)})
+			}
+		}
+		return now, done, err
+	})
+}
+
+// thereNow is the progress of another host's copy, by the log. Renewed leases count as progress.
+type thereNow struct {
+	complete, partial scstore.Position
+	renewals          uint64
+}
+
+func thereIn(v *core.View, disk meta.DiskID) (now thereNow) {
+	for _, m := range v.Replicas {
+		if m.Disk == disk {
+			now.complete, now.partial = m.Complete, m.Partial
+		}
+	}
+	for _, p := range v.Pins {
+		if p.Disk == disk {
+			now.renewals += p.Renewal
+		}
+	}
+	return now
+}
+
+// placesAt returns an error if no placement copies the volume to a host. Errors: ErrInvalid.
+func (l leaving) placesAt(to meta.DiskID) error {
+	r, s := l.r, l.r.set
+	var site meta.SiteID
+	if err := s.o.Log.View(meta.GroupNamespace, func(st *meta.State) {
+		if h, ok := st.Host(to); ok {
+			site = h.Site
+		}
+	}); err != nil || site == "" {
+		return nil // unknown here; ctx limits the wait
+	}
+	v, err := r.view()
+	if err != nil {
+		return err
+	}
+	p := v.Placement
+	if p.Mode == meta.ModeLazy && slices.Contains(p.Sites, site) {
+		return scstore.Hint(fmt.Errorf("its copy at site %s is lazy, and nothing fills it: %w", site, scstore.ErrInvalid), "place it with --mode async, or move without --wait-complete: then it is filled after the move")
+	}
+	if !slices.Contains(p.Sites, site) {
+		return scstore.Hint(fmt.Errorf("its placement does not name site %s: %w", site, scstore.ErrInvalid), "add the site with scstore placement set, or move without --wait-complete")
+	}
+	return nil
 }

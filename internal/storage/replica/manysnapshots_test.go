@@ -89,7 +89,7 @@ func TestSnapshots_AtTheLimitEverythingGoesOn(t *testing.T) {
 			w.must(b.Propose(t.Context(), moveGroup, meta.DeleteSnapshot{ID: vol, Name: fmt.Sprintf("s%04d", 2*n)}))
 		}
 		w.eventually("what the snapshots kept is kept still", func() bool {
-			b.set.wakeUp()
+			b.set.reviewer.wakeUp()
 			r, _ := b.set.lookup(vol)
 			r.mu.Lock()
 			defer r.mu.Unlock()

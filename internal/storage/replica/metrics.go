@@ -10,6 +10,7 @@ import (
 type metrics struct {
 	jumps, failed, seals prometheus.Counter
 	received, served     prometheus.Counter
+	evicted              prometheus.Counter
 	fetch                prometheus.Histogram
 }
 
@@ -23,6 +24,7 @@ func newMetrics(reg prometheus.Registerer, s *Set) *metrics {
 		seals:    counter("seals_total", "Epochs that were sealed."),
 		received: counter("received_bytes_total", "Bytes that came from other hosts for copies and for what was missing."),
 		served:   counter("served_bytes_total", "Bytes that went to other hosts for theirs."),
+		evicted:  counter("evicted_bytes_total", "Bytes of cached blocks that were evicted for lack of space."),
 		fetch: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Namespace: "scstore", Subsystem: "replica", Name: "fetch_seconds", Help: "How long a MiB took that was missing.",
 			Buckets: prometheus.ExponentialBuckets(1e-3, 2, 15),
@@ -41,19 +43,9 @@ func newMetrics(reg prometheus.Registerer, s *Set) *metrics {
 			saved("holes", func(s propagate.Savings) uint64 { return s.Holes }), saved("lineage", func(s propagate.Savings) uint64 { return s.Lineage }),
 			saved("digest", func(s propagate.Savings) uint64 { return s.Digest }), saved("compression", func(s propagate.Savings) uint64 { return s.Compression }),
 			gauge("index_bytes", "Memory of the index that finds blocks by their digest.", func() float64 { return float64(s.stock.index.Bytes()) }))
-		reg.MustRegister(m.jumps, m.failed, m.seals, m.received, m.served, m.fetch,
+		reg.MustRegister(m.jumps, m.failed, m.seals, m.received, m.served, m.evicted, m.fetch,
 			gauge("lag_seconds", "Age of the oldest write of a volume written here that is not known to be at another host.", s.lag),
 			gauge("missing_blocks", "Blocks of volumes here that are at other hosts, at most.", s.missingBlocks))
 	}
 	return m
-}
-
-func (s *Set) missingBlocks() float64 {
-	n := uint64(0)
-	for _, r := range s.notable() {
-		if t := r.shown.Load().partial; t != nil {
-			n += t.RemoteBlocks()
-		}
-	}
-	return float64(n)
 }

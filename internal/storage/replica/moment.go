@@ -43,13 +43,13 @@ func (s *Set) sealMoment(ids []scstore.VolumeID) bool {
 		all = append(all, r)
 	}
 	for _, r := range all {
-		if !r.mayJoinMoment() || !r.trySealing() {
+		if !r.writer.mayJoinMoment() || !r.writer.sealing.tryLock() {
 			m.release()
 			return true
 		}
 		m.members = append(m.members, r)
 	}
-	if !s.take(s.sealers, m.run) {
+	if !s.take(s.slots.seals, m.run) {
 		m.release()
 	}
 	return true
@@ -57,7 +57,7 @@ func (s *Set) sealMoment(ids []scstore.VolumeID) bool {
 
 func (m *moment) release() {
 	for _, r := range m.members {
-		r.unlockSealing()
+		r.writer.sealing.unlock()
 	}
 }
 
@@ -67,23 +67,21 @@ func (m *moment) run(ctx context.Context) {
 		m.set.log.Warn("the disks of a VM can't be sealed together", "volume", m.members[0].id, "err", err)
 	}
 	for _, r := range m.members {
-		r.mu.Lock()
-		r.sealed = m.set.now()
-		r.mu.Unlock()
+		r.writer.postponeSeal()
 	}
 	// A seal of one volume may get between this and the log. The log then refuses the moment, and another one follows.
 	m.release()
 	if err == nil {
 		m.set.proposer.Propose(fmt.Sprint("moment", ops[len(ops)-1]), m.members[0].groupID(), meta.Batch{Ops: ops})
 	}
-	m.set.wakeUp()
+	m.set.reviewer.wakeUp()
 }
 
 // seal seals the volumes that were written, and returns the operations that commit them and record the moment.
 func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 	var written []*Replica
 	for _, r := range m.members {
-		if r.hasOpenEpoch() {
+		if r.writer.hasOpenEpoch() {
 			written = append(written, r)
 		} else {
 			m.unwritten = append(m.unwritten, r)
@@ -98,7 +96,7 @@ func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 			pause(ctx, m.set.o.SealInterval/4)
 		}
 	}
-	if m.arrived.Wait(); slices.ContainsFunc(m.unwritten, (*Replica).hasOpenEpoch) { // else they had none at the meeting either
+	if m.arrived.Wait(); slices.ContainsFunc(m.unwritten, func(r *Replica) bool { return r.writer.hasOpenEpoch() }) { // else they had none at the meeting either
 		m.missed.Store(true)
 	}
 	if seals.Wait(); m.missed.Load() {
@@ -113,7 +111,7 @@ func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 // sealOne seals one volume. Its mark waits for the other seals.
 func (m *moment) sealOne(ctx context.Context, r *Replica) error {
 	met := false
-	_, _, err := r.sealLocked(ctx, sealing{always: true, meet: func() {
+	_, _, err := r.writer.sealLocked(ctx, sealOptions{always: true, meet: func() {
 		if met { // the seal is repeated, with later writes
 			m.missed.Store(true)
 			return
@@ -133,7 +131,7 @@ func (m *moment) operations() (ops []meta.Op, err error) {
 	var record meta.SealMoment
 	for _, r := range m.members {
 		r.mu.Lock()
-		if !r.acknowledges() || r.unsaved {
+		if !r.writer.acknowledges() || r.unsaved {
 			err = errNoMoment
 		}
 		ops = append(ops, r.facts.Commits(r.id)...)
@@ -144,15 +142,16 @@ func (m *moment) operations() (ops []meta.Op, err error) {
 }
 
 // hasOpenEpoch reports whether the owner's head lacks a write, or the volume needs its first position.
-func (r *Replica) hasOpenEpoch() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.device != nil && r.device.written.Load() != 0 || r.nameless()
+func (w *writer) hasOpenEpoch() bool {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	return w.device != nil && w.device.written.Load() != 0 || w.needsFirstEpoch()
 }
 
 // mayJoinMoment reports whether a volume can be sealed with the others now.
-func (r *Replica) mayJoinMoment() bool {
+func (w *writer) mayJoinMoment() bool {
+	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.role() == core.Owner && r.device != nil && len(r.facts.Pending) < maxPending
+	return r.role() == core.Owner && w.device != nil && len(r.facts.Pending) < maxPending
 }

@@ -11,7 +11,6 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
-	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
 	"scstore/internal/storage/replica/move"
 )
@@ -47,27 +46,6 @@ type MoveReport struct {
 	MissingBytes int64            // missing at the new owner, if it has confirmed
 }
 
-// moving has a Replica's state for promotes and forks. Guarded by Replica.mu.
-type moving struct {
-	heads    []headAt      // the latest heads that were applied here
-	current  time.Duration // the log had no later head at this time, by Options.LeaseClock; 0: not known
-	blind    scstore.Fence // under which this host will serve once it has the map; 0: no map is being fetched
-	reports  bool          // a promote waits for this host's writes
-	settling bool          // settleForks is running
-	retryAt  time.Duration // settleForks does not run before; now()
-
-	digestOf scstore.Position // a leftover's head, and the root of its branch
-	digest   scstore.Digest
-}
-
-// headAt is a head with the time at which this host applied it.
-type headAt struct {
-	position scstore.Position
-	at       time.Duration
-	after    time.Duration // moving.current when it was applied
-	earlier  bool          // it was applied earlier, at an unknown time
-}
-
 // newMover connects hand-offs and promotes with this host.
 func (s *Set) newMover() *move.Mover {
 	return move.New(move.Options{
@@ -76,7 +54,7 @@ func (s *Set) newMover() *move.Mover {
 		Drop: func(g meta.GroupID, id meta.HandOffID) {
 			s.proposer.Propose("drop"+id.String(), g, meta.DropIntent{ID: id})
 		},
-		Review:   s.review,
+		Review:   s.reviewer.review,
 		Arriving: func(id scstore.VolumeID) move.Arriving { return arriving{s.replica(id)} },
 		Doubt: func(id scstore.VolumeID) error {
 			if r, ok := s.lookup(id); ok {
@@ -84,7 +62,7 @@ func (s *Set) newMover() *move.Mover {
 			}
 			return nil
 		},
-		Holds: s.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors,
+		Holds: s.server.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors,
 	})
 }
 
@@ -98,13 +76,13 @@ func (s *Set) betweenHeads(id scstore.VolumeID, from, to scstore.Position) (time
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at := func(head scstore.Position) int {
-		return slices.IndexFunc(r.moving.heads, func(h headAt) bool { return h.position == head && !h.earlier })
+		return slices.IndexFunc(r.forks.heads, func(h headAt) bool { return h.position == head && !h.earlier })
 	}
 	i, j := at(from), at(to)
 	if i < 0 || j < 0 {
 		return 0, false
 	}
-	return r.moving.heads[j].at - r.moving.heads[i].at, true
+	return r.forks.heads[j].at - r.forks.heads[i].at, true
 }
 
 // continueHandOffs continues the hand-offs that the last process left in doubt. Their volumes are
@@ -137,26 +115,10 @@ func (r *Replica) keptByMoves() (list []scstore.Position) {
 	return list
 }
 
-// noteHead records the time at which this host applied a head. again says that this host is still
-// applying old entries after a start. Then the real time is unknown, and so it is for the first
-// head after a start. Precondition: mu is held.
-func (r *Replica) noteHead(head scstore.Position, again bool) {
-	heads := r.moving.heads
-	n := len(heads)
-	switch {
-	case again:
-		heads = nil
-	case n > 0 && heads[n-1].position == head:
-		return
-	case n >= maxHeads:
-		heads = slices.Delete(heads, 0, 1)
-	}
-	r.moving.heads = append(heads, headAt{head, r.set.now(), r.moving.current, again || n == 0 && head != scstore.Position{}})
-}
-
 // openBytes returns how many bytes were written after the last sealed position. It stops counting
-// at limit. Precondition: mu is not held.
-func (r *Replica) openBytes(ctx context.Context, limit int64) (int64, error) {
+// at limit. Precondition: Replica.mu is not held.
+func (w *writer) openBytes(ctx context.Context, limit int64) (int64, error) {
+	r := w.r
 	r.mu.Lock()
 	t, head := r.table, r.facts.Head
 	r.mu.Unlock()
@@ -206,8 +168,11 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 	}
 	var list []*Replica
 	for _, id := range ids {
-		r, err := s.readyToMove(ctx, id, to, o, progress)
-		if err != nil {
+		r, ok := s.lookup(id)
+		if !ok {
+			return MoveReport{}, fmt.Errorf("move %s: %w", id, scstore.ErrNotFound)
+		}
+		if err := (leaving{r}).awaitReady(ctx, to, o, progress); err != nil {
 			return MoveReport{}, fmt.Errorf("move %s: %w", id, err)
 		}
 		list = append(list, r)
@@ -215,7 +180,7 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 	slices.SortFunc(list, func(a, b *Replica) int { return slices.Compare(a.id[:], b.id[:]) })
 	var volumes []move.Leaving
 	for _, r := range list {
-		s.commitOpen(ctx, r)
+		leaving{r}.commitOpen(ctx)
 		volumes = append(volumes, leaving{r})
 	}
 	var id meta.HandOffID
@@ -260,142 +225,25 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 	return nil
 }
 
-// readyToMove waits until a volume can be handed over.
-func (s *Set) readyToMove(ctx context.Context, id scstore.VolumeID, to meta.DiskID, o MoveOptions, progress func(done, total int64)) (*Replica, error) {
-	r, ok := s.lookup(id)
-	if !ok {
-		return nil, scstore.ErrNotFound
-	}
-	if to == s.o.Disk {
-		return nil, fmt.Errorf("it is at %s already: %w", s.o.HostName(to), scstore.ErrInvalid)
-	}
-	r.mu.Lock()
-	err := r.mayLeave()
-	r.mu.Unlock()
-	if err != nil {
-		return nil, err
-	}
-	if _, err := s.mover.Alive(ctx, to, id); err != nil {
-		return nil, fmt.Errorf("host %s: %w", s.o.HostName(to), err)
-	}
-	if err := s.waitComplete(ctx, r, progress); err != nil {
-		return nil, fmt.Errorf("wait until all of it is here: %w", err)
-	}
-	if v, _ := r.view(); o.WaitComplete || v.Placement.Mode == meta.ModeSync && s.placesAt(r, to) == nil { // else flushes would wait after the move
-		if err := s.waitThere(ctx, r, to); err != nil {
-			return nil, fmt.Errorf("wait until it is at %s: %w", s.o.HostName(to), err)
-		}
-	}
-	return r, nil
-}
-
-// commitOpen seals and commits the writes so far, if the log makes progress. So the target gets
-// their map before the hand-off, and RELEASE stays small.
-func (s *Set) commitOpen(ctx context.Context, r *Replica) {
-	p, sealed, err := r.seal(ctx)
-	if sealed && err == nil {
-		s.wakeUp()
-		ctx, cancel := context.WithTimeout(ctx, commitPatience)
-		defer cancel()
-		err = r.waitCommitted(ctx, p.Position)
-	}
-	if err != nil {
-		s.log.Info("a move takes all that was written since the last commit along", "volume", r.id, "err", err)
-	}
-}
-
-// waitThere waits until the target has all present data. After that only later writes are missing
-// there.
-func (s *Set) waitThere(ctx context.Context, r *Replica, to meta.DiskID) error {
-	if err := s.placesAt(r, to); err != nil {
-		return err
-	}
-	if _, _, err := r.seal(ctx); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	want := r.facts.Head
-	r.mu.Unlock()
-	g := r.groupID()
-	what := retry.For{What: fmt.Sprintf("host %s to fetch the data", s.o.HostName(to)), Err: scstore.ErrUnreachable}
-	invited := false // the copy of its site may be at another host
-	return retry.Follow(ctx, what, pinLease, pollInterval, func() (now thereNow, done bool, err error) {
-		v, err := s.view(g, r.id)
-		now = thereIn(&v, to)
-		done = now.complete.Compare(want) >= 0
-		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
-			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == invitation(r.id, p.Position, to).ID })
-			if !invited {
-				s.proposer.Propose("invite"+r.id.String(), g, meta.PutPin{ID: r.id, Pin: invitation(r.id, head, to)})
-			}
-		}
-		return now, done, err
-	})
-}
-
-// thereNow is the progress of another host's copy, by the log. Renewed leases count as progress.
-type thereNow struct {
-	complete, partial scstore.Position
-	renewals          uint64
-}
-
-func thereIn(v *core.View, disk meta.DiskID) (now thereNow) {
-	for _, m := range v.Replicas {
-		if m.Disk == disk {
-			now.complete, now.partial = m.Complete, m.Partial
-		}
-	}
-	for _, p := range v.Pins {
-		if p.Disk == disk {
-			now.renewals += p.Renewal
-		}
-	}
-	return now
-}
-
-// placesAt returns an error if no placement copies the volume to a host. Errors: ErrInvalid.
-func (s *Set) placesAt(r *Replica, to meta.DiskID) error {
-	var site meta.SiteID
-	if err := s.o.Log.View(meta.GroupNamespace, func(st *meta.State) {
-		if h, ok := st.Host(to); ok {
-			site = h.Site
-		}
-	}); err != nil || site == "" {
-		return nil // unknown here; ctx limits the wait
-	}
-	v, err := r.view()
-	if err != nil {
-		return err
-	}
-	p := v.Placement
-	if p.Mode == meta.ModeLazy && slices.Contains(p.Sites, site) {
-		return scstore.Hint(fmt.Errorf("its copy at site %s is lazy, and nothing fills it: %w", site, scstore.ErrInvalid), "place it with --mode async, or move without --wait-complete: then it is filled after the move")
-	}
-	if !slices.Contains(p.Sites, site) {
-		return scstore.Hint(fmt.Errorf("its placement does not name site %s: %w", site, scstore.ErrInvalid), "add the site with scstore placement set, or move without --wait-complete")
-	}
-	return nil
-}
-
 // answerAlive handles ALIVE?: it says whether this host owns a volume.
-func (s *Set) answerAlive(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerAlive(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseAliveAsk(request)
 	if err != nil {
 		return nil, err
 	}
 	var a message.Alive
-	if r, ok := s.lookup(q.Volume); ok {
+	if r, ok := sv.s.lookup(q.Volume); ok {
 		r.mu.Lock()
 		a.Fence, a.Head = r.facts.Fence, r.facts.Head
-		a.Owns = a.Fence != 0 && a.Fence > r.facts.Floor && r.v != nil
+		a.Owns = a.Fence != 0 && a.Fence > r.facts.Floor && r.writer.volume != nil
 		doubt := r.doubt
 		r.mu.Unlock()
 		if doubt != nil {
 			return nil, doubt
 		}
 		if a.Owns {
-			a.MissingBytes = s.complete(r)
-			if a.OpenBytes, err = r.openBytes(ctx, handoff.FreezeBytes); err != nil {
+			a.MissingBytes = r.missingBytes()
+			if a.OpenBytes, err = r.writer.openBytes(ctx, handoff.FreezeBytes); err != nil {
 				return nil, err
 			}
 		}

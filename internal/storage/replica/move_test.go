@@ -58,7 +58,7 @@ func (w *moveWorld) settled(at *moveHost) {
 	w.t.Helper()
 	w.eventually("the owner is not complete", func() bool {
 		r, _ := at.set.lookup(vol)
-		return at.tenure(vol).Phase == meta.PhaseNormal && at.set.complete(r) == 0
+		return at.tenure(vol).Phase == meta.PhaseNormal && r.missingBytes() == 0
 	})
 }
 

@@ -104,7 +104,7 @@ func TestMove_SeveralVolumesGoTogetherAndBack(t *testing.T) {
 		w.eventually("the last owner lacks something", func() bool {
 			for _, id := range many {
 				r, _ := b.set.lookup(id)
-				if b.tenure(id).Phase != meta.PhaseNormal || b.set.complete(r) != 0 {
+				if b.tenure(id).Phase != meta.PhaseNormal || r.missingBytes() != 0 {
 					return false
 				}
 			}

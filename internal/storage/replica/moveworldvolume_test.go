@@ -66,7 +66,7 @@ func (h *moveHost) write(id scstore.VolumeID, blocks map[uint64]uint64) {
 func (w *moveWorld) commits(owner *moveHost, id scstore.VolumeID) {
 	w.t.Helper()
 	r, _ := owner.set.lookup(id)
-	sealed, _, err := r.seal(w.t.Context())
+	sealed, _, err := r.writer.seal(w.t.Context())
 	if err != nil {
 		w.t.Fatal(err)
 	}

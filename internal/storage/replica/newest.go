@@ -56,7 +56,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	r.mu.Lock()
 	v, err := r.view()
 	h := r.here()
-	served := r.device != nil || h.Role >= core.Owner
+	served := r.writer.device != nil || h.Role >= core.Owner
 	r.mu.Unlock()
 	owner := v.Tenure.Holder
 	if err != nil || served || !v.Live || v.Record.Kind != meta.KindVolume || owner == s.o.Disk || owner == "" && v.Tenure.Phase != meta.PhaseRevoked {
@@ -67,7 +67,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	at, err := s.askNewest(ctx, owner, id, follows, limit)
 	switch outcome := quicnet.OutcomeOf(err); {
 	case err == nil:
-		return r.openFrom(ctx, at, owner)
+		return r.readers.openFrom(ctx, at, owner)
 	case follows && (outcome != quicnet.OutcomeBusy || s.now()-begun > limit):
 		return s.Open(ctx, id)
 	case ctx.Err() != nil:
@@ -79,7 +79,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 			"update that host, or use the volume there")
 	}
 	if at, from := newestFollower(&v); from != "" {
-		return r.openFrom(ctx, at, from)
+		return r.readers.openFrom(ctx, at, from)
 	}
 	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, does not answer, and no other one is kept up to date: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
 		"start that host, or give the volume to another one with scstore volume promote")
@@ -117,7 +117,8 @@ func newestFollower(v *core.View) (at scstore.Position, from meta.DiskID) {
 
 // openFrom opens a position for reading. If it is not here, its map is fetched from another host. A
 // complete copy first gets the time to reach the position by itself.
-func (r *Replica) openFrom(ctx context.Context, at scstore.Position, from meta.DiskID) (Device, error) {
+func (rs *readers) openFrom(ctx context.Context, at scstore.Position, from meta.DiskID) (Device, error) {
+	r := rs.r
 	late := fmt.Errorf("position %s of volume %s is not known here yet: %w", at, r.id, scstore.ErrBusy)
 	soon, cancel := context.WithTimeoutCause(ctx, commitPatience, late)
 	defer cancel()
@@ -136,41 +137,29 @@ func (r *Replica) openFrom(ctx context.Context, at scstore.Position, from meta.D
 		cancel()
 	}
 	for range 2 { // the first map may be that of a running jump's target
-		if d, err := r.openMarked(at); d != nil || err != nil {
+		if d, err := rs.openMarked(at); d != nil || err != nil {
 			return d, err
 		}
-		if _, err := r.partial(ctx, at, from); err != nil {
+		if _, err := r.follower.fetchMap(ctx, at, from); err != nil {
 			return nil, fmt.Errorf("open: %w", err)
 		}
 	}
-	if d, err := r.openMarked(at); d != nil || err != nil {
+	if d, err := rs.openMarked(at); d != nil || err != nil {
 		return d, err
 	}
 	return nil, late
 }
 
-// openMarked opens a position if its data or its map are here, and else returns nil.
-func (r *Replica) openMarked(at scstore.Position) (Device, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.table == nil || !r.table.Marked(at) {
-		return nil, nil
-	}
-	r.keep = max(r.keep, r.set.now()+mapKeep)
-	r.rests.Store(false)
-	return r.openAt(at)
-}
-
 // answerNewest handles NEWEST?, from a host that reads the volume.
-func (s *Set) answerNewest(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerNewest(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseNewestAsk(request)
 	if err != nil {
 		return nil, err
 	}
 	at := scstore.Position{}
-	err = fmt.Errorf("volume %s is not written here: %w", q.Volume, scstore.ErrBusy)
-	if r, ok := s.lookup(q.Volume); ok {
-		at, err = r.lend(ctx)
+	err = fmt.Errorf("volume %sv.s is not written here: %w", q.Volume, scstore.ErrBusy)
+	if r, ok := sv.s.lookup(q.Volume); ok {
+		at, err = r.writer.lend(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -180,27 +169,28 @@ func (s *Set) answerNewest(ctx context.Context, _ meta.DiskID, request []byte) (
 
 // lend commits all writes so far, and keeps their position for a reader. Errors: ErrBusy if the
 // volume is not written here now.
-func (r *Replica) lend(ctx context.Context) (scstore.Position, error) {
-	if err := r.lockSealing(ctx); err != nil {
+func (w *writer) lend(ctx context.Context) (scstore.Position, error) {
+	r := w.r
+	if err := w.sealing.lock(ctx); err != nil {
 		return scstore.Position{}, err
 	}
 	r.mu.Lock()
-	serves, first := r.acknowledges(), r.facts.Head == scstore.Position{}
+	serves, first := w.acknowledges(), r.facts.Head == scstore.Position{}
 	r.mu.Unlock()
 	var p core.Point
 	err := fmt.Errorf("volume %s is not written here: %w", r.id, scstore.ErrBusy)
 	if serves {
-		p, _, err = r.sealLocked(ctx, sealing{always: first})
+		p, _, err = w.sealLocked(ctx, sealOptions{always: first})
 	}
 	if err == nil {
-		r.mu.Lock()
-		r.lent[p.Position] = r.set.now() + lendTime
-		r.mu.Unlock()
+		w.mu.Lock()
+		w.lent[p.Position] = r.set.now() + lendTime
+		w.mu.Unlock()
 	}
-	r.unlockSealing()
+	w.sealing.unlock()
 	if err == nil {
-		r.nudge()
-		err = r.waitCommitted(ctx, p.Position)
+		r.scheduleReview()
+		err = w.waitCommitted(ctx, p.Position)
 	}
 	if errors.Is(err, scstore.ErrFenced) || errors.Is(err, scstore.ErrReadOnly) {
 		err = fmt.Errorf("%v: %w", err, scstore.ErrBusy)
@@ -208,24 +198,16 @@ func (r *Replica) lend(ctx context.Context) (scstore.Position, error) {
 	return p.Position, err
 }
 
-// lentNow returns the positions that readers at other hosts may not have pinned yet. mu is held.
-func (r *Replica) lentNow() (list []scstore.Position) {
-	for at, until := range r.lent {
-		if r.set.now() > until {
-			delete(r.lent, at)
+// lentNow returns the positions that readers at other hosts may not have pinned yet.
+func (w *writer) lentNow() (list []scstore.Position) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for at, until := range w.lent {
+		if w.r.set.now() > until {
+			delete(w.lent, at)
 			continue
 		}
 		list = append(list, at)
 	}
 	return list
-}
-
-// keepLongReads pins the positions that have been read here for a while and have missing blocks. The
-// log keeps the newest map of a lazy copy anyway. mu is held.
-func (r *Replica) keepLongReads(v *core.View, h *core.Here) {
-	for d := range r.readers {
-		if !r.has(d.at) && r.set.now()-d.begun > longRead && (!r.follow || d.at != h.NewestMap(v)) {
-			r.keepRead(d.at)
-		}
-	}
 }

@@ -58,8 +58,8 @@ func TestSet_OffersHaveTheDigestsThatSealsMade(t *testing.T) {
 	swap := func(v *volume.Volume) *volume.Volume {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		old := r.v
-		r.v = v
+		old := r.writer.volume
+		r.writer.volume = v
 		return old
 	}
 	mine := swap(other)

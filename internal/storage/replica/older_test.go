@@ -100,8 +100,8 @@ func TestSet_CopyDoesNotGoBackToWhatTheLogSaysAfterAStart(t *testing.T) {
 	time.Sleep(4 * tickInterval) // what it does too much, it does at once
 	r, _ := b.set.lookup(id)
 	r.mu.Lock()
-	if r.jump != nil || r.facts.Jump != nil || r.facts.IsComplete(first) {
-		t.Errorf("jump %v, facts %+v: it went back", r.jump, r.facts)
+	if r.head.holder != nil || r.facts.Jump != nil || r.facts.IsComplete(first) {
+		t.Errorf("jump %v, facts %+v: it went back", r.head.holder, r.facts)
 	}
 	r.mu.Unlock()
 	b.log.hold(0)
@@ -173,7 +173,7 @@ func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
 	a.fill(id, 1)
 	at := a.seal(id)
 	r, next := a.set.replica(id), b.set.replica(id)
-	if got, err := next.partial(t.Context(), at, "A"); err != nil || got != at {
+	if got, err := next.follower.fetchMap(t.Context(), at, "A"); err != nil || got != at {
 		t.Fatalf("map: at %s, %v", got, err)
 	}
 	log := w.logs[testGroup]
@@ -189,10 +189,10 @@ func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
 	w.eventually("B owns", func() bool {
 		next.mu.Lock()
 		defer next.mu.Unlock()
-		return next.acknowledges()
+		return next.writer.acknowledges()
 	})
 	r.mu.Lock()
-	r.endTenure(scstore.ErrFenced) // as the hand-off does, which sees the entry too
+	r.writer.endTenure(scstore.ErrFenced) // as the hand-off does, which sees the entry too
 	r.mu.Unlock()
 
 	a.restartAt(func(st *meta.State) bool { return leads(st, id, "A", at) })
@@ -200,7 +200,7 @@ func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
 	r = a.set.replica(id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.facts.Fence != 0 || r.device != nil {
+	if r.facts.Fence != 0 || r.writer.device != nil {
 		t.Errorf("it writes again: %+v", r.facts)
 	}
 }
@@ -215,7 +215,7 @@ func TestPromote_WhoReportedNothingDoesNotWriteAfterARestart(t *testing.T) {
 	at := a.seal(id)
 	w.cut("A", "B")
 	w.promote(id, "B", at)
-	if _, err := b.set.holds(t.Context(), message.HoldsAsk{Volume: id, Group: testGroup, Fence: 1}); err != nil { // asked before it was promoted
+	if _, err := b.set.server.holds(t.Context(), message.HoldsAsk{Volume: id, Group: testGroup, Fence: 1}); err != nil { // asked before it was promoted
 		t.Fatal(err)
 	}
 	w.promote(id, "A", at)

@@ -11,12 +11,12 @@ import (
 
 // hasTrace reports whether a host has the blocks of a trace, and lacks others.
 func hasTrace(s *Set, id scstore.VolumeID, t trace.Trace) bool {
-	l := s.replica(id).chain()[0]
-	l.r.mu.Lock()
-	table := l.r.table
-	l.r.mu.Unlock()
-	missing, err := table.Lacks(l.at, t.Extents()...)
-	return l.lacks && err == nil && len(missing) == 0
+	chain := s.replica(id).incompleteChain(scstore.Position{})
+	if len(chain) == 0 || chain[0].Table.ID() != id {
+		return false
+	}
+	missing, err := chain[0].Table.Lacks(chain[0].At, t.Extents()...)
+	return err == nil && len(missing) == 0
 }
 
 func readChunks(t *testing.T, d Device, chunks trace.Trace) {

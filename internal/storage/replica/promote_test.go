@@ -360,7 +360,7 @@ func TestPromote_WithoutAnyCopyIsRefusedBeforeTheFenceIsRevoked(t *testing.T) {
 				_, head := a.copyAt(vol, a.disk)
 				if mapped {
 					b.set.join(vol, moveGroup)
-					if _, err := b.set.replica(vol).partial(t.Context(), head, a.disk); err != nil {
+					if _, err := b.set.replica(vol).follower.fetchMap(t.Context(), head, a.disk); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -477,7 +477,7 @@ func TestPromote_OfTwoAtOnceNoneReportsWhatTheOtherDid(t *testing.T) {
 		w.losing(nil)
 		moveNet{b}.Answer(quicnet.KindHolds, func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error) {
 			pause(ctx, 2*time.Second)
-			return b.set.answerHolds(ctx, from, request)
+			return b.set.server.answerHolds(ctx, from, request)
 		})
 		type answer struct {
 			report PromoteReport

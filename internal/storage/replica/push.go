@@ -30,10 +30,11 @@ const (
 )
 
 // push sends the sealed epochs to the mirrors that lack them. One that keeps up gets the next push before it has
-// answered. mu is held.
-func (r *Replica) push(v *core.View) {
-	m, head := &r.mirrors, r.facts.Head
-	if v.Placement.Mode != meta.ModeSync || !r.acknowledges() || r.unsaved {
+// answered. Replica.mu is held.
+func (m *mirrors) push(v *core.View) {
+	r := m.r
+	head := r.facts.Head
+	if v.Placement.Mode != meta.ModeSync || !r.writer.acknowledges() || r.unsaved {
 		return
 	}
 	served := []meta.DiskID{"", v.Disk}
@@ -54,9 +55,9 @@ func (r *Replica) push(v *core.View) {
 		}
 		p := message.Push{Volume: r.id, Fence: r.facts.Fence, SizeBytes: r.size(), From: from, To: v.NextPush(from, head)}
 		t, began := r.table, r.set.now()
-		if r.set.take(r.set.pushes, func(ctx context.Context) {
-			has, err := r.set.send(ctx, disk, t, p)
-			r.pushed(s, disk, p, began, has, err)
+		if r.set.take(r.set.slots.pushes, func(ctx context.Context) {
+			has, err := m.send(ctx, disk, t, p)
+			m.pushed(s, disk, p, began, has, err)
 		}) {
 			s.pushing = append(s.pushing, span{p.From, p.To})
 		}
@@ -64,7 +65,8 @@ func (r *Replica) push(v *core.View) {
 }
 
 // send pushes, and returns the position that the other host has afterwards.
-func (s *Set) send(ctx context.Context, to meta.DiskID, t *table.Table, p message.Push) (has scstore.Position, err error) {
+func (m *mirrors) send(ctx context.Context, to meta.DiskID, t *table.Table, p message.Push) (has scstore.Position, err error) {
+	s := m.r.set
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	if p.Runs, err = transfer.Pack(ctx, t, p.From, p.To); err != nil {
@@ -79,17 +81,18 @@ func (s *Set) send(ctx context.Context, to meta.DiskID, t *table.Table, p messag
 	return answer.Has, err
 }
 
-// pushed records the end of a push. mu is not held.
-func (r *Replica) pushed(s *mirror, disk meta.DiskID, p message.Push, began time.Duration, has scstore.Position, err error) {
+// pushed records the end of a push. Replica.mu is not held.
+func (m *mirrors) pushed(s *mirror, disk meta.DiskID, p message.Push, began time.Duration, has scstore.Position, err error) {
+	r := m.r
 	r.mu.Lock()
-	defer r.nudge()
+	defer r.scheduleReview()
 	defer r.mu.Unlock()
 	s.pushing = slices.DeleteFunc(s.pushing, func(o span) bool { return o == span{p.From, p.To} })
-	if err == nil && r.facts.Fence == p.Fence && r.mirrors.fence == p.Fence && has.Compare(p.From) > 0 && has.Compare(r.facts.Head) <= 0 && r.table.Marked(has) {
-		if s.keepsUp = r.set.now()-began < joinPatience/2+r.set.rtt(disk); has.Compare(r.mirrors.told[disk]) > 0 {
-			r.mirrors.told[disk] = has
+	if err == nil && r.facts.Fence == p.Fence && m.fence == p.Fence && has.Compare(p.From) > 0 && has.Compare(r.facts.Head) <= 0 && r.table.Marked(has) {
+		if s.keepsUp = r.set.now()-began < joinPatience/2+r.set.rtt(disk); has.Compare(m.told[disk]) > 0 {
+			m.told[disk] = has
 		}
-		r.ring()
+		r.notifyWaiters()
 		return
 	}
 	s.pushAt, s.keepsUp = r.set.now()+pushPause, false
@@ -99,7 +102,8 @@ func (r *Replica) pushed(s *mirror, disk meta.DiskID, p message.Push, began time
 }
 
 // answerPush handles PUSH.
-func (s *Set) answerPush(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerPush(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+	s := sv.s
 	p, err := message.ParsePush(request)
 	if err != nil {
 		return nil, err
@@ -109,39 +113,40 @@ func (s *Set) answerPush(ctx context.Context, _ meta.DiskID, request []byte) ([]
 	if !ok {
 		return nil, fmt.Errorf("volume %s: %w", p.Volume, scstore.ErrNotFound)
 	}
-	r.awaitPush(ctx, p.From)
-	if err := r.lockMapping(ctx); err != nil { // a hand-off to this host may be making a map
+	r.follower.awaitPush(ctx, p.From)
+	if err := r.follower.mapping.lock(ctx); err != nil { // a hand-off to this host may be making a map
 		return nil, err
 	}
-	defer r.unlockMapping()
-	has, err := r.takePush(p)
+	defer r.follower.mapping.unlock()
+	has, err := r.follower.takePush(p)
 	if err != nil {
 		return nil, fmt.Errorf("take %s of volume %s: %w", p.To, r.id, err)
 	}
-	r.nudge()
+	r.scheduleReview()
 	return message.Pushed{Has: has}.AppendTo(nil), nil
 }
 
-// awaitPush waits a moment for a push that a later one has overtaken. mu is not held.
-func (r *Replica) awaitPush(ctx context.Context, to scstore.Position) {
+// awaitPush waits a moment for a push that a later one has overtaken. Replica.mu is not held.
+func (f *follower) awaitPush(ctx context.Context, to scstore.Position) {
 	ctx, cancel := context.WithTimeout(ctx, pushPause)
 	defer cancel()
-	_ = r.wait(ctx, func() (bool, error) { // after a timeout, the reply names this copy's position
-		return slices.ContainsFunc(r.facts.Holds, func(at scstore.Position) bool { return at.Compare(to) >= 0 }), nil
+	_ = f.r.wait(ctx, func() (bool, error) { // after a timeout, the reply names this copy's position
+		return slices.ContainsFunc(f.r.facts.Holds, func(at scstore.Position) bool { return at.Compare(to) >= 0 }), nil
 	})
 }
 
 // takePush applies a push if it begins at the newest complete position, and returns that position afterwards.
 // It holds mu throughout, so a promote that has raised the floor sees all of a push or nothing.
-func (r *Replica) takePush(p message.Push) (has scstore.Position, err error) {
+func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
+	r := f.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch role := r.role(); {
-	case role != core.Copy && role != core.Target, r.table == nil, r.leaving, len(r.facts.Holds) == 0:
+	case role != core.Copy && role != core.Target, r.table == nil, f.leaving, len(r.facts.Holds) == 0:
 		return has, fmt.Errorf("this host has no copy that follows: %w", scstore.ErrBusy)
 	case p.Fence <= r.facts.Floor:
 		return has, scstore.ErrFenced
-	case !r.set.roomy():
+	case !r.set.space.hasRoomForCopies():
 		return has, scstore.ErrNoSpace
 	}
 	if has = r.facts.Holds[len(r.facts.Holds)-1]; has != p.From || r.table.Marked(p.To) {
@@ -150,8 +155,8 @@ func (r *Replica) takePush(p message.Push) (has scstore.Position, err error) {
 		}
 		return has, err
 	}
-	r.stopJump()
-	if err := errors.Join(r.grow(p.SizeBytes), r.rollBack(p.From)); err != nil {
+	r.head.interrupt()
+	if err := errors.Join(r.grow(p.SizeBytes), r.head.rollBack(p.From)); err != nil {
 		return has, err
 	}
 	r.facts.Jump = &core.JumpFacts{From: p.From, To: p.To} // I7
@@ -161,10 +166,7 @@ func (r *Replica) takePush(p message.Push) (has scstore.Position, err error) {
 	if err := transfer.Unpack(r.table, p.Runs); err != nil {
 		return has, err
 	}
-	r.retryAt = r.set.now() + pushPause
-	defer r.ring()
-	return p.To, r.markComplete(p.To)
+	f.retry.RetryAt(r.set.now() + pushPause)
+	defer r.notifyWaiters()
+	return p.To, r.head.markComplete(p.To)
 }
-
-// ahead reports whether this copy has a pushed position that is not committed yet. mu is held.
-func (r *Replica) ahead(v *core.View) bool { return slices.ContainsFunc(r.facts.Holds, v.Ahead) }

@@ -28,9 +28,7 @@ func (r *Replica) bury(v *core.View) {
 	held := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return len(m.Holds) > 0 })
 	waiting := slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Waiting })
 	r.set.proposer.Hold(v.Group, r.id, nil)
-	if r.needs.Swap(needNothing) != needNothing && v.BaseHere {
-		r.set.join(v.Record.Base, v.Group).nudge()
-	}
+	r.tellBase(v, core.NeedNothing)
 	switch {
 	case !gone:
 	case len(mine.Holds) > 0:
@@ -40,22 +38,25 @@ func (r *Replica) bury(v *core.View) {
 	}
 }
 
-// drop ends a replica whose volume was removed and forgotten. A volume with the same id may have been created since,
+// unregister ends a replica whose volume was removed and forgotten. A volume with the same id may have been created since,
 // which has a replica of its own. mu is held.
-func (s *Set) drop(r *Replica) {
+func (r *Replica) unregister() {
+	s := r.set
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.replicas[r.id] == r {
 		delete(s.replicas, r.id)
 	}
 	delete(s.noted, r)
+	s.space.note(r, hold{})
 }
 
 // forgetGone removes the copy of a volume without a record. The log deletes a record only after
 // every host has reported that its copy is gone. So this copy is a remnant, and nothing needs it.
 // There are two exceptions: a volume that this host is creating has no record yet, and a branch gets
 // its record last. mu is not held.
-func (s *Set) forgetGone(r *Replica) {
+func (r *Replica) forgetGone() {
+	s := r.set
 	r.mu.Lock()
 	remnant := r.isRemnant()
 	r.mu.Unlock()
@@ -102,7 +103,7 @@ func (s *Set) Remove(ctx context.Context, id scstore.VolumeID) error {
 		return err
 	}
 	r.group.CompareAndSwap(0, uint64(g))
-	r.nudge()
+	r.scheduleReview()
 	err = r.wait(ctx, func() (bool, error) { return r.table == nil && r.facts.Fence == 0, nil })
 	if err != nil {
 		return fmt.Errorf("remove the copy of volume %s: %w", id, err)
@@ -128,11 +129,11 @@ func (s *Set) Join(id scstore.VolumeID, g meta.GroupID) meta.GroupID {
 // forget removes the copy of a removed volume. It returns false if writes under a lost fence have
 // to become a branch first. mu is held.
 func (r *Replica) forget() (bool, error) {
-	if r.v != nil || r.device != nil {
-		r.endTenure(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
+	if r.writer.volume != nil || r.writer.device != nil {
+		r.writer.endTenure(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
 	}
-	r.stopJump()
-	r.endReaders(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
+	r.head.interrupt()
+	r.readers.endAll(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
 	if len(r.facts.Left) > 0 {
 		return false, nil
 	}
@@ -142,6 +143,6 @@ func (r *Replica) forget() (bool, error) {
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	r.refused = 0
 	err := r.forgetFacts()
-	r.ring() // afterwards, so that it shows that a doubt has ended with the facts
+	r.notifyWaiters() // afterwards, so that it shows that a doubt has ended with the facts
 	return true, err
 }

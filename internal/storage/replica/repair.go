@@ -12,6 +12,7 @@ import (
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
 
@@ -39,7 +40,7 @@ func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position,
 	}
 	r.mu.Lock()
 	v, _ := r.view() // without it no host is asked
-	asks := core.RepairSources(&v, read, r.mirrors.told, s.rtt)
+	asks := core.RepairSources(&v, read, r.writer.mirrors.told, s.rtt)
 	r.mu.Unlock()
 	var tried []string
 	for _, ask := range asks {
@@ -65,7 +66,7 @@ func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position,
 // repairFrom asks one host for the block.
 func (s *Set) repairFrom(ctx context.Context, id scstore.VolumeID, d block.Damage, ask core.RepairSource, class quicnet.Class) (ok bool, failed error) {
 	for _, at := range ask.Positions[:min(len(ask.Positions), MaxRepairPositions)] {
-		p, err := s.peer(ask.Disk, class).Block(ctx, id, at, scstore.BlockIndex(d.Block))
+		p, err := transfer.Block(ctx, transfer.Host{Hosts: &s.hosts, Disk: ask.Disk}, class, id, at, scstore.BlockIndex(d.Block))
 		if err == nil {
 			ok, err = s.o.Blocks.Mend(d, p)
 		}
@@ -114,14 +115,4 @@ func (s *Set) repairFound(ctx context.Context) {
 		}
 		again = next
 	}
-}
-
-// Volumes returns the volumes of which this host has data, by id.
-func (s *Set) Volumes() (ids []scstore.VolumeID) {
-	for _, r := range s.all() {
-		if r.hasTable() {
-			ids = append(ids, r.id)
-		}
-	}
-	return ids
 }

@@ -23,14 +23,3 @@ func (s *Set) Resize(ctx context.Context, id scstore.VolumeID, sizeBytes int64) 
 	defer r.mu.Unlock()
 	return r.grow(sizeBytes)
 }
-
-// grow enlarges the copy here to a size of the volume that was decided. mu is held.
-func (r *Replica) grow(size int64) error {
-	if r.table == nil || r.table.SizeBytes() >= size {
-		return nil
-	}
-	if err := r.table.Resize(size); err != nil {
-		return fmt.Errorf("enlarge the copy of volume %s here: %w", r.id, err)
-	}
-	return nil
-}

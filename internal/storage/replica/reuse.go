@@ -162,14 +162,6 @@ func (k *stock) read(ctx context.Context, r *Replica, limit uint64) (n uint64) {
 	return n
 }
 
-// intake returns how fetches of a class get their blocks. A guest does not wait for a further round trip.
-func (r *Replica) intake(class quicnet.Class) transfer.Intake {
-	if class == quicnet.ClassDemand {
-		return transfer.Intake{Tally: &r.tally}
-	}
-	return transfer.Intake{Shortcut: &r.reuse, Tally: &r.tally}
-}
-
 // Received returns what the hosts with copies of a volume have received for it since they have started. It
 // leaves out those that do not answer at once.
 func (s *Set) Received(ctx context.Context, id scstore.VolumeID) map[meta.DiskID]propagate.Savings {
@@ -185,18 +177,18 @@ func (s *Set) Received(ctx context.Context, id scstore.VolumeID) map[meta.DiskID
 
 func (s *Set) receivedHere(id scstore.VolumeID) (got propagate.Savings) {
 	if r, ok := s.lookup(id); ok {
-		got = r.tally.Sum()
+		got = r.traffic.tally.Sum()
 	}
 	return got
 }
 
 // answerReceived answers KindReceived: a volume's id. The answer has the fields of propagate.Savings, in
 // 8 bytes each.
-func (s *Set) answerReceived(_ context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerReceived(_ context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
 	if len(request) != len(scstore.VolumeID{}) {
 		return nil, fmt.Errorf("request of %d bytes: %w", len(request), scstore.ErrInvalid)
 	}
-	return binary.Append(nil, binary.BigEndian, s.receivedHere(scstore.VolumeID(request)))
+	return binary.Append(nil, binary.BigEndian, sv.s.receivedHere(scstore.VolumeID(request)))
 }
 
 const (

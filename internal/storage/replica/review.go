@@ -1,13 +1,9 @@
 package replica
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"slices"
 
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
 )
@@ -17,48 +13,6 @@ import (
 // replica has its own goroutine for reviews, so a volume that waits for its disk delays no other
 // one. A view is read with Replica.mu held. So no replica acts on a view that is older than its
 // previous one.
-
-// follow reviews the volumes that are concerned by each event of a group, after it was applied
-// here.
-func (s *Set) follow(ctx context.Context, g meta.GroupID, w Watcher) {
-	s.review(g, nil)
-	current := false
-	for {
-		e, err := w.Next(ctx)
-		if err != nil {
-			if ctx.Err() == nil && !errors.Is(err, scstore.ErrClosed) {
-				s.log.Error("the log is not followed any more", "group", uint64(g), "err", err)
-			}
-			return
-		}
-		ids := concerned(e)
-		if !current {
-			_ = s.o.Log.View(g, func(st *meta.State) { current = s.self().IsCurrent(st) })
-			if current { // some decisions need a current state
-				ids = nil
-			}
-		}
-		if ids == nil || len(ids) > 0 {
-			s.review(g, ids)
-		}
-	}
-}
-
-// concerned returns the volumes that an event concerns, nil for all. A refused command changes nothing:
-// a review would only propose it again.
-func concerned(e consensus.Event) []scstore.VolumeID {
-	if e.Gap {
-		return nil
-	}
-	if !e.Changes(func(meta.Op) bool { return true }) {
-		return []scstore.VolumeID{}
-	}
-	ids, all := meta.Volumes(e.Command.Op)
-	if all {
-		return nil
-	}
-	return append([]scstore.VolumeID{}, ids...)
-}
 
 // self returns this host's identity for package core.
 func (s *Set) self() core.Self { return core.Self{Disk: s.o.Disk, Site: s.o.Site, Boot: s.o.Boot} }
@@ -80,105 +34,11 @@ func (s *Set) view(g meta.GroupID, id scstore.VolumeID) (v core.View, err error)
 // older one.
 func (r *Replica) view() (core.View, error) { return r.set.view(r.groupID(), r.id) }
 
-// review makes the hand-offs of a group, and the replicas of some of its volumes, act on the
-// applied state. nil stands for all volumes. It does not wait for them. It creates a replica for
-// each volume that should have a copy here and has none.
-func (s *Set) review(g meta.GroupID, ids []scstore.VolumeID) {
-	s.mover.Review(g)
-	all := ids == nil
-	var members []*Replica // of the group, even if it has no record of them any more
-	if all {
-		members, ids = s.membersOf(g)
-	}
-	type record struct {
-		id     scstore.VolumeID
-		wanted bool
-	}
-	var records []record
-	err := s.o.Log.View(g, func(st *meta.State) {
-		for _, id := range ids {
-			if rec, ok := st.Get(id); ok && !st.Arriving(id) {
-				p, _ := st.PlacementOf(id)
-				records = append(records, record{id, rec.Holder == s.o.Disk || rec.Life == meta.Live && slices.Contains(p.Sites, s.o.Site)})
-			} else if !ok { // gone, or in another group
-				records = append(records, record{id, false})
-			}
-		}
-		if all {
-			for _, m := range st.MissingAt(s.o.Site) {
-				records = append(records, record{m.ID, true})
-			}
-		}
-	})
-	if err != nil {
-		if !errors.Is(err, scstore.ErrClosed) {
-			s.log.Error("the state can't be read", "group", uint64(g), "err", err)
-		}
-		return
-	}
-	for _, rec := range records {
-		r, known := s.lookup(rec.id)
-		if !known && rec.wanted {
-			r, known = s.replica(rec.id), true
-		}
-		if known {
-			r.group.CompareAndSwap(0, uint64(g)) // else see changeGroup
-			if !all || r.groupID() == g {
-				r.nudge()
-			}
-		}
-	}
-	for _, r := range members {
-		r.nudge()
-	}
-}
-
-// membersOf returns the replicas of a group, and the volumes whose group is not known yet.
-func (s *Set) membersOf(g meta.GroupID) (members []*Replica, unknown []scstore.VolumeID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, r := range s.replicas {
-		switch r.groupID() {
-		case g:
-			members = append(members, r)
-		case 0:
-			unknown = append(unknown, id)
-		}
-	}
-	return members, unknown
-}
-
-// nudge starts a review of a volume's replica, if there is one.
-func (s *Set) nudge(id scstore.VolumeID) {
-	if r, ok := s.lookup(id); ok {
-		r.nudge()
-	} else {
-		s.leases.Forget(id)
-	}
-}
-
-// nudge starts a review of the replica in the background. If one is running, another one follows.
-func (r *Replica) nudge() {
-	if r.nudges.Add(1) == 1 {
-		r.set.spawn(r.answerNudges)
-	}
-}
-
-func (r *Replica) answerNudges(ctx context.Context) {
-	for ctx.Err() == nil {
-		n := r.nudges.Load()
-		r.review()
-		if r.nudges.CompareAndSwap(n, 0) {
-			return
-		}
-	}
-}
-
 // review acts on the applied state, then starts the tasks that are due.
 func (r *Replica) review() {
-	var d due
-	gone := false
+	sealDue, gone := false, false
 	r.mu.Lock()
+	r.follower.next = plan{}
 	v, err := r.view()
 	if err == nil && v.Moved != 0 {
 		v, err = r.changeGroup(v)
@@ -186,30 +46,34 @@ func (r *Replica) review() {
 	if err == nil { // after an error, the next event or tick reviews it
 		switch gone = !v.Known; {
 		case gone && r.buried && v.Moved == 0:
-			r.set.drop(r)
+			r.unregister()
 		case !gone && r.buried && v.Live: // a new volume with this id, and a replica of its own
 		case !gone:
 			r.earlier = false
 			if r.takeRole(&v); v.Live && r.doubt == nil {
-				r.keepUnknown(&v)
+				r.forks.keepUnknown(&v)
 			}
 			if !v.Live || r.doubt == nil { // in doubt, this host does not know whether it has writes to keep
-				r.reviewForks(&v)
+				r.forks.review(&v)
 			}
-			r.ring()
-			r.rests.Store(true) // any event from here on resets it
+			r.notifyWaiters()
+			r.reviews.idle.Store(true) // any event from here on resets it
 			if v.Live && r.doubt == nil {
-				d = r.upkeep(&v)
+				r.upkeep(&v)
+				sealDue = r.writer.sealDue(&v)
 			} else {
 				r.set.leases.Forget(r.id)
+				r.set.space.note(r, hold{})
 			}
 		}
 	}
 	r.mu.Unlock()
 	if gone {
-		r.set.forgetGone(r)
+		r.forgetGone()
 	}
-	r.start(d)
+	if sealDue {
+		r.writer.sealByTime(v.Together)
+	}
 }
 
 // changeGroup follows the record of the volume to another group, once this host has applied its
@@ -226,17 +90,18 @@ func (r *Replica) changeGroup(old core.View) (core.View, error) {
 
 // doing describes this host's running work on the volume. mu is held.
 func (r *Replica) doing() core.Doing {
-	return core.Doing{Table: r.table != nil, Doubtful: r.doubt != nil, Source: r.source != nil, Target: r.target != nil, Learning: r.moving.blind}
+	return core.Doing{Table: r.table != nil, Doubtful: r.doubt != nil, Source: r.source != nil, Target: r.target != nil, Learning: r.writer.awaitedFence}
 }
 
 // role returns this host's role for the volume. mu is held.
 func (r *Replica) role() core.Role { return core.RoleOf(&r.facts, r.doing()) }
 
-// here describes this host's copy of the volume for package core. mu is held.
+// here describes this host's copy of the volume for package core, without its uses. mu is held.
 func (r *Replica) here() core.Here {
+	asked, _ := r.follower.demands()
 	return core.Here{
-		Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(), Rolling: r.facts.Fence != 0 && r.jump != nil,
-		Asked: r.asked(),
+		Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(),
+		Rolling: r.facts.Fence != 0 && r.head.holder != nil, Asked: asked, Owes: r.forks.reports,
 	}
 }
 
@@ -262,11 +127,11 @@ func (r *Replica) takeRole(v *core.View) {
 		case core.Refuse:
 			r.raiseFloor(v.Floor())
 		case core.Surrender, core.Yield:
-			ok = r.lose(v, step == core.Surrender)
+			ok = r.writer.lose(v, step == core.Surrender)
 		case core.Adopt:
-			ok = r.adopt(v.Tenure.Fence, v.Start) == nil
+			ok = r.writer.adopt(v.Tenure.Fence, v.Start) == nil
 		case core.Learn:
-			ok = r.learnMap(v.Tenure.Fence, v.Start)
+			ok = r.writer.learnMap(v.Tenure.Fence, v.Start)
 		}
 		if !ok {
 			return
@@ -277,76 +142,8 @@ func (r *Replica) takeRole(v *core.View) {
 // raiseFloor makes this host refuse data under a fence and all lower ones, durably. mu is held.
 func (r *Replica) raiseFloor(f scstore.Fence) {
 	r.facts.Floor = f
-	if r.v != nil {
-		r.v.Revoke(f + 1)
-	}
+	r.writer.refuseUpTo(f)
 	if r.table != nil || r.facts.Fence != 0 {
 		_ = r.save() // the next save repeats it; until then this host confirms nothing
 	}
-}
-
-// prune removes the marks of positions that nobody needs. mu is held.
-func (r *Replica) prune(v *core.View) {
-	h := r.here()
-	for _, at := range core.Abandoned(v, &h) {
-		r.facts.DropComplete(at)
-	}
-	h.Using, h.UnderWay = r.using(), r.set.proposer.Reported(v.Group, r.id, v.Reported)
-	h.Tight = r.yields != scstore.Position{}
-	r.pruneBackfill(v, &h)
-	for _, at := range core.Needless(v, &h) {
-		if r.drop(at); at == r.yields {
-			r.set.roomMade()
-		}
-	}
-}
-
-// drop removes the mark of a position, unless a clone here is based on it. mu is held.
-func (r *Replica) drop(at scstore.Position) {
-	held := r.facts.IsComplete(at)
-	r.facts.DropComplete(at)
-	if err := r.table.Unmark(at); err != nil {
-		if held {
-			r.facts.AddComplete(at)
-		}
-		r.set.log.Debug("a position is kept", "volume", r.id, "position", at.String(), "err", err)
-	}
-}
-
-// using returns the positions that this host reads, hands over, or jumps from or to. mu is held.
-func (r *Replica) using() []scstore.Position {
-	list := slices.Concat(r.keptByMoves(), r.readAt(), r.lentNow(), r.mirrors.using(), r.keptByBackfill())
-	if r.jump != nil {
-		list = append(list, r.jump.from, r.jump.to)
-	}
-	return list
-}
-
-// endLeftOut closes the front ends that read positions which a promote left out of the history. mu is
-// held.
-func (r *Replica) endLeftOut(v *core.View) {
-	for d, end := range r.readers {
-		if p, known := v.Point(d.at); known && p.Line != 0 && !v.IsRoot(d.at) {
-			cause := fmt.Errorf("position %s of volume %s was left out by a promote: %w", d.at, r.id, scstore.ErrFenced)
-			end() // the front ends first, as in dropDevice
-			d.ended.Store(&cause)
-		}
-	}
-}
-
-// report adds the positions of this host that the log does not know yet to the next report. It
-// returns false if there are any. mu is held.
-func (r *Replica) report(v *core.View, h *core.Here) (reported bool) {
-	var items []meta.AckItem
-	if r.follow {
-		items = core.UnreportedMap(v, h)
-	}
-	if items = append(items, core.Unreported(v, h)...); r.leaving {
-		items = nil
-	}
-	items = slices.DeleteFunc(items, func(i meta.AckItem) bool { return i.Complete && i.Position == r.yields })
-	if !r.unsaved && r.set.proposer.Hold(v.Group, r.id, items) {
-		r.set.wakeUp()
-	}
-	return len(items) == 0
 }

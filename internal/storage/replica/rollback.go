@@ -18,7 +18,7 @@ func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.
 		return 0, err
 	}
 	r.mu.Lock()
-	err = r.mayGoBack(at)
+	err = r.writer.mayGoBack(at)
 	t := r.table
 	r.mu.Unlock()
 	if err != nil {
@@ -40,14 +40,14 @@ func (s *Set) RollBack(ctx context.Context, id scstore.VolumeID, at scstore.Posi
 	if err != nil {
 		return err
 	}
-	if err := r.lockSealing(ctx); err != nil { // no other epoch until this one is committed
+	if err := r.writer.sealing.lock(ctx); err != nil { // no other epoch until this one is committed
 		return err
 	}
-	defer r.unlockSealing()
-	sealed, err := r.goBack(ctx, at, progress)
-	r.nudge() // reviews ignored the volume meanwhile
+	defer r.writer.sealing.unlock()
+	sealed, err := r.writer.goBack(ctx, at, progress)
+	r.scheduleReview() // reviews ignored the volume meanwhile
 	if err == nil {
-		err = r.waitCommitted(ctx, sealed)
+		err = r.writer.waitCommitted(ctx, sealed)
 	}
 	if err != nil {
 		return fmt.Errorf("back to position %s: %w", at, err)
@@ -62,7 +62,7 @@ func (s *Set) toRollBack(ctx context.Context, id scstore.VolumeID, at scstore.Po
 	if err != nil || !r.writes() {
 		return r, err
 	}
-	return r, r.obtain(ctx, at)
+	return r, r.backfill.obtain(ctx, at)
 }
 
 // writes reports whether this host writes the volume.
@@ -72,21 +72,13 @@ func (r *Replica) writes() bool {
 	return r.facts.Fence != 0
 }
 
-// known returns a volume's replica. Errors: ErrNotFound.
-func (s *Set) known(id scstore.VolumeID) (*Replica, error) {
-	r, ok := s.lookup(id)
-	if !ok {
-		return nil, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
-	}
-	return r, nil
-}
-
-// mayGoBack returns an error if this host can't roll the volume back now. mu is held.
-func (r *Replica) mayGoBack(at scstore.Position) error {
+// mayGoBack returns an error if this host can't roll the volume back now. Replica.mu is held.
+func (w *writer) mayGoBack(at scstore.Position) error {
+	r := w.r
 	switch {
-	case !r.acknowledges() || r.device == nil:
+	case !w.acknowledges() || w.device == nil:
 		return r.notWritten()
-	case r.source != nil || r.jump != nil:
+	case r.source != nil || r.head.holder != nil:
 		return scstore.Hint(fmt.Errorf("a move or another rollback is under way: %w", scstore.ErrBusy), "wait for it to end")
 	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
 		return scstore.Hint(fmt.Errorf("not all of it is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
@@ -98,44 +90,45 @@ func (r *Replica) mayGoBack(at scstore.Position) error {
 
 // goBack copies the content of a position into a new epoch, and returns the new epoch's position.
 // The caller has the token of sealing.
-func (r *Replica) goBack(ctx context.Context, at scstore.Position, progress func(done, total int64)) (scstore.Position, error) {
-	d, err := r.stopRequests(ctx, at)
+func (w *writer) goBack(ctx context.Context, at scstore.Position, progress func(done, total int64)) (scstore.Position, error) {
+	d, err := w.stopRequests(ctx, at)
 	if err != nil {
 		return scstore.Position{}, err
 	}
-	defer r.resumeRequests(d)
+	defer w.resumeRequests(d)
 	// The writes so far get their own epoch. After a failure the volume returns to that one.
-	head, _, err := r.sealLocked(ctx, sealing{always: true})
+	head, _, err := w.sealLocked(ctx, sealOptions{always: true})
 	if err != nil {
 		return scstore.Position{}, err
 	}
-	j, ctx, err := r.beginRollBack(ctx, head.Position, at)
+	j, ctx, err := w.beginRollBack(ctx, head.Position, at)
 	if err != nil {
 		return scstore.Position{}, err
 	}
 	var sealed core.Point
-	err = r.table.Restore(ctx, at, j.do, progress)
+	err = w.r.table.Restore(ctx, at, j.do, progress)
 	if err == nil {
-		sealed, _, err = r.sealLocked(ctx, sealing{always: true})
+		sealed, _, err = w.sealLocked(ctx, sealOptions{always: true})
 	}
-	return sealed.Position, r.endRollBack(j, head.Position, err)
+	return sealed.Position, w.endRollBack(j, head.Position, err)
 }
 
 // stopRequests pauses the volume's requests at the gate, and refuses those that bypass it.
-func (r *Replica) stopRequests(ctx context.Context, at scstore.Position) (*device, error) {
+func (w *writer) stopRequests(ctx context.Context, at scstore.Position) (*device, error) {
+	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.mayGoBack(at); err != nil {
+	if err := w.mayGoBack(at); err != nil {
 		return nil, err
 	}
-	gate, d := r.gate, r.device
+	gate, d := w.gate, w.device
 	r.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, handoff.FreezeTimeout)
 	err := gate.Pause(ctx)
 	cancel()
 	r.mu.Lock()
 	if err == nil {
-		err = r.mayGoBack(at)
+		err = w.mayGoBack(at)
 	}
 	if err != nil {
 		gate.Resume()
@@ -146,21 +139,22 @@ func (r *Replica) stopRequests(ctx context.Context, at scstore.Position) (*devic
 }
 
 // resumeRequests undoes stopRequests, if this host still owns the volume.
-func (r *Replica) resumeRequests(d *device) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.device == d && r.v != nil {
-		d.bind(r.v)
-		r.gate.Resume()
+func (w *writer) resumeRequests(d *device) {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	if w.device == d && w.volume != nil {
+		d.bind(w.volume)
+		w.gate.Resume()
 	}
 }
 
 // beginRollBack takes the right to change the table's head. From here until the next seal, the
 // facts tell a start to discard everything above the mark of head.
-func (r *Replica) beginRollBack(ctx context.Context, head, at scstore.Position) (*jump, context.Context, error) {
+func (w *writer) beginRollBack(ctx context.Context, head, at scstore.Position) (*jump, context.Context, error) {
+	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.mayGoBack(at); err != nil {
+	if err := w.mayGoBack(at); err != nil {
 		return nil, nil, err
 	}
 	r.facts.Jump = &core.JumpFacts{From: head}
@@ -168,32 +162,34 @@ func (r *Replica) beginRollBack(ctx context.Context, head, at scstore.Position) 
 		r.facts.Jump = nil
 		return nil, nil, err
 	}
-	j, ctx := r.beginJump(ctx, head, at)
+	j, ctx := r.head.take(ctx, head, at)
 	return j, ctx, nil
 }
 
 // endRollBack releases the right. If the epoch was not sealed, it first returns the table's head to
 // its old content. If that fails, the volume is not served until a restart, which repeats it.
-func (r *Replica) endRollBack(j *jump, head scstore.Position, err error) error {
+func (w *writer) endRollBack(j *jump, head scstore.Position, err error) error {
+	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.endJump(j)
+	r.head.release(j)
 	if err == nil || r.facts.Head != head || r.facts.Jump == nil || r.facts.Fence == 0 {
 		return err
 	}
-	if failed := r.undoRollBack(); failed != nil {
+	if failed := w.undoRollBack(); failed != nil {
 		err = scstore.Hint(errors.Join(err, failed), "restart this host: the volume is then as it was before the rollback")
 		r.set.log.Error("a rollback failed, and the volume is not served until a restart", "volume", r.id, "err", err)
-		r.dropDevice(err)
+		w.dropDevice(err)
 	}
 	return err
 }
 
 // undoRollBack returns the table's head to the position at which a rollback began. It updates the
 // facts before new writes are possible. Otherwise the next start would discard these writes, too.
-// mu is held.
-func (r *Replica) undoRollBack() error {
-	if err := r.settleToWrite(r.facts.Head); err != nil {
+// Replica.mu is held.
+func (w *writer) undoRollBack() error {
+	r := w.r
+	if err := r.head.settleToWrite(r.facts.Head); err != nil {
 		return err
 	}
 	r.facts.Jump = nil

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
 
@@ -21,37 +22,17 @@ import (
 const maxPending = 4
 
 // seal ends the open epoch if it has writes, and reports whether it did. It returns the point of
-// the newest epoch. mu is not held.
-func (r *Replica) seal(ctx context.Context) (core.Point, bool, error) {
-	if err := r.lockSealing(ctx); err != nil {
+// the newest epoch. Replica.mu is not held.
+func (w *writer) seal(ctx context.Context) (core.Point, bool, error) {
+	if err := w.sealing.lock(ctx); err != nil {
 		return core.Point{}, false, err
 	}
-	defer r.unlockSealing()
-	return r.sealLocked(ctx, sealing{})
+	defer w.sealing.unlock()
+	return w.sealLocked(ctx, sealOptions{})
 }
 
-func (r *Replica) lockSealing(ctx context.Context) error {
-	select {
-	case <-r.sealing:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("seal volume %s: %w", r.id, context.Cause(ctx))
-	}
-}
-
-func (r *Replica) trySealing() bool {
-	select {
-	case <-r.sealing:
-		return true
-	default:
-		return false
-	}
-}
-
-func (r *Replica) unlockSealing() { r.sealing <- struct{}{} }
-
-// sealing says how to seal.
-type sealing struct {
+// sealOptions says how to seal.
+type sealOptions struct {
 	always   bool // also without writes
 	unhashed bool // a flush waits, and the epoch is pushed
 	progress func(done, total int64)
@@ -61,9 +42,10 @@ type sealing struct {
 // sealLocked ends the open epoch: step W5. It hashes
 // the epoch only if copies at other sites will ask for digests (decision 048). The caller has the
 // token of sealing, and does not hold mu.
-func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool, error) {
+func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, bool, error) {
+	r := w.r
 	r.mu.Lock()
-	v, d, head := r.v, r.device, r.headPoint()
+	v, d, head := w.volume, w.device, w.headPoint()
 	missing := r.facts.Partial != (scstore.Position{}) || !r.baseComplete()
 	unsaved, refused := r.unsaved, r.notWritten()
 	state, _ := r.view() // after an error nothing is hashed, which is always allowed
@@ -79,12 +61,12 @@ func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool
 		}
 		return head, false, nil
 	}
-	undo := r.beginSeal(d)
-	m, err := r.sealVolume(ctx, v, volume.SealOptions{Unhashed: !state.Followed() || how.unhashed, Progress: how.progress, Meet: how.meet})
+	undo := w.beginSeal(d)
+	m, err := w.sealVolume(ctx, v, volume.SealOptions{Unhashed: !state.Followed() || how.unhashed, Progress: how.progress, Meet: how.meet})
 	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err == nil && r.v != v {
+	if err == nil && w.volume != v {
 		err = fmt.Errorf("seal volume %s: %w", r.id, scstore.ErrFenced)
 	}
 	if err != nil {
@@ -101,27 +83,44 @@ func (r *Replica) sealLocked(ctx context.Context, how sealing) (core.Point, bool
 	if p.Complete {
 		r.facts.AddComplete(p.Position)
 	}
-	r.sealed = r.set.now()
-	r.ages.Sealed(p.Position, time.Duration(state.Protection.MaxLossMs)*time.Millisecond)
+	w.mu.Lock()
+	w.sealedAt = r.set.now()
+	w.ages.Sealed(p.Position, time.Duration(state.Protection.MaxLossMs)*time.Millisecond)
+	w.mu.Unlock()
 	r.set.metrics.seals.Inc()
 	// commitPending proposes the epoch only after the facts are written.
 	return p, true, r.save()
 }
 
-// beginSeal moves the count and the age of the open writes to the epoch that is about to be sealed. undo moves them
-// back, with mu held.
-func (r *Replica) beginSeal(d *device) (undo func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	first := d.firstWrite()
+// beginSeal moves the count and the age of the open writes to the epoch that is about to be sealed. undo moves them back.
+func (w *writer) beginSeal(d *device) (undo func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	first := cmp.Or(d.firstWrite(), w.r.set.now())
 	n := d.written.Swap(0)
-	r.ages.Sealing(cmp.Or(first, r.set.now()))
+	w.ages.Sealing(first)
 	return func() {
-		if r.ages.Sealing(0); n > 0 {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.ages.Sealing(0); n > 0 {
 			d.note(n)
-			d.first.Store(int64(cmp.Or(first, r.set.now())))
+			d.first.Store(int64(first))
 		}
 	}
+}
+
+// postponeSeal makes the next seal by time wait for a whole interval.
+func (w *writer) postponeSeal() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sealedAt = w.r.set.now()
+}
+
+// sinceSeal returns the time since the last seal.
+func (w *writer) sinceSeal() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.r.set.now() - w.sealedAt
 }
 
 // notWritten returns the error for a command that needs the volume's owner, which this host is not: the
@@ -134,8 +133,9 @@ func (r *Replica) notWritten() error {
 }
 
 // headPoint returns the last sealed epoch. If it is in the history already, only its position is
-// set. mu is held.
-func (r *Replica) headPoint() core.Point {
+// set. Replica.mu is held.
+func (w *writer) headPoint() core.Point {
+	r := w.r
 	if n := len(r.facts.Pending); n > 0 {
 		return r.facts.Pending[n-1]
 	}
@@ -144,7 +144,8 @@ func (r *Replica) headPoint() core.Point {
 
 // sealVolume seals the volume. The digest of a span
 // covers all of its blocks. So if a span was written in part, its missing blocks are fetched first.
-func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, o volume.SealOptions) (volume.Manifest, error) {
+func (w *writer) sealVolume(ctx context.Context, v *volume.Volume, o volume.SealOptions) (volume.Manifest, error) {
+	r := w.r
 	if o.Unhashed {
 		return v.SealWith(ctx, o)
 	}
@@ -157,57 +158,62 @@ func (r *Replica) sealVolume(ctx context.Context, v *volume.Volume, o volume.Sea
 			}
 			continue
 		}
-		if err := r.fetchMissing(ctx, missing, quicnet.ClassHot); err != nil {
+		if err := r.fetchMissing(missing, scstore.Position{}, func(t transfer.Target) error {
+			return r.set.fetcher.Spans(ctx, t, missing.Extents, quicnet.ClassHot)
+		}); err != nil {
 			return m, fmt.Errorf("seal volume %s: %w", r.id, err)
 		}
 	}
 }
 
-// sealDue reports whether it is time to seal an epoch for copies at other sites. mu is held.
-func (r *Replica) sealDue(v *core.View) bool {
-	if r.role() != core.Owner || r.device == nil || r.device.written.Load() == 0 && !r.nameless() && !v.MomentDue() {
+// sealDue reports whether it is time to seal an epoch for copies at other sites. Replica.mu is held.
+func (w *writer) sealDue(v *core.View) bool {
+	r := w.r
+	if r.role() != core.Owner || w.device == nil || w.device.written.Load() == 0 && !w.needsFirstEpoch() && !v.MomentDue() {
 		return false
 	}
-	return len(r.facts.Pending) < maxPending && r.set.now()-r.sealed >= r.set.o.SealInterval && (v.Followed() || r.headless()) && !v.Outruns(r.facts.Head, r.mirrors.told)
+	return len(r.facts.Pending) < maxPending && w.sinceSeal() >= r.set.o.SealInterval && (v.Followed() || w.headMarkMissing()) && !v.Outruns(r.facts.Head, w.mirrors.told)
 }
 
-// nameless reports whether the volume was never written, and needs a position that another host can
+// needsFirstEpoch reports whether the volume was never written, and needs a position that another host can
 // copy: a clone has the content of its base, a successor needs something to continue from, and a blank disk without a
-// copy would stop the promote of its VM. A new file has no size, and needs none. mu is held.
-func (r *Replica) nameless() bool {
-	return r.facts.Head == scstore.Position{} && (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased || r.size() > 0) || r.headless()
+// copy would stop the promote of its VM. A new file has no size, and needs none. Replica.mu is held.
+func (w *writer) needsFirstEpoch() bool {
+	r := w.r
+	return r.facts.Head == scstore.Position{} && (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased || r.size() > 0) || w.headMarkMissing()
 }
 
-// headless reports whether an owner has no mark of its head, which a recovery has set back. mu is held.
-func (r *Replica) headless() bool {
+// headMarkMissing reports whether an owner has no mark of its head, which a recovery has set back. Replica.mu is held.
+func (w *writer) headMarkMissing() bool {
+	r := w.r
 	return r.facts.Head != scstore.Position{} && meta.Reincarnated(r.facts.Head.Fence, r.facts.Fence) && !r.table.Marked(r.facts.Head)
 }
 
 // sealByTime seals an epoch in the background, together with the volumes of its VM if there are such.
-func (r *Replica) sealByTime(together []scstore.VolumeID) {
-	if len(together) > 0 && r.set.sealMoment(together) || !r.trySealing() {
+func (w *writer) sealByTime(together []scstore.VolumeID) {
+	r := w.r
+	if len(together) > 0 && r.set.sealMoment(together) || !w.sealing.tryLock() {
 		return
 	}
-	if !r.set.take(r.set.sealers, func(ctx context.Context) {
-		defer r.unlockSealing()
+	if !r.set.take(r.set.slots.seals, func(ctx context.Context) {
+		defer w.sealing.unlock()
 		r.mu.Lock()
-		how := sealing{always: r.nameless()}
+		how := sealOptions{always: w.needsFirstEpoch()}
 		r.mu.Unlock()
-		if _, _, err := r.sealLocked(ctx, how); err != nil && ctx.Err() == nil {
+		if _, _, err := w.sealLocked(ctx, how); err != nil && ctx.Err() == nil {
 			r.set.log.Warn("an epoch can't be sealed", "volume", r.id, "err", err)
-			r.mu.Lock()
-			r.sealed = r.set.now()
-			r.mu.Unlock()
+			w.postponeSeal()
 		}
-		r.set.wakeUp()
+		r.set.reviewer.wakeUp()
 	}) {
-		r.unlockSealing()
+		w.sealing.unlock()
 	}
 }
 
 // commitPending proposes the sealed epochs, unchanged, until they are in the history: step W6. It
-// leaves out the last epoch of a hand-off, which the hand-off's own entry commits. mu is held.
-func (r *Replica) commitPending() {
+// leaves out the last epoch of a hand-off, which the hand-off's own entry commits. Replica.mu is held.
+func (w *writer) commitPending() {
+	r := w.r
 	if r.facts.Fence == 0 || len(r.facts.Pending) == 0 || r.unsaved && r.save() != nil {
 		return
 	}
@@ -258,10 +264,10 @@ func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 	if !ok {
 		return scstore.Position{}, scstore.ErrNotFound
 	}
-	if err := r.lockSealing(ctx); err != nil { // no further epoch before the name
+	if err := r.writer.sealing.lock(ctx); err != nil { // no further epoch before the name
 		return scstore.Position{}, err
 	}
-	defer r.unlockSealing()
+	defer r.writer.sealing.unlock()
 	r.mu.Lock()
 	g, first := r.groupID(), r.facts.Head == scstore.Position{}
 	busy := r.facts.Draining != nil || r.source != nil
@@ -269,7 +275,7 @@ func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 	if busy {
 		return scstore.Position{}, fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
 	}
-	p, _, err := r.sealLocked(ctx, sealing{always: first, progress: progress})
+	p, _, err := r.writer.sealLocked(ctx, sealOptions{always: first, progress: progress})
 	if err != nil {
 		return scstore.Position{}, err
 	}
@@ -277,12 +283,13 @@ func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 	if name == CopyPrefix {
 		op.Name += p.Position.String()
 	}
-	return p.Position, r.commitNamed(ctx, g, op)
+	return p.Position, r.writer.commitNamed(ctx, g, op)
 }
 
 // commitNamed commits the sealed epochs and the name of the last one in a single entry, so that a
-// snapshot waits for one round trip. The entry may be applied twice. mu is not held.
-func (r *Replica) commitNamed(ctx context.Context, g meta.GroupID, name meta.Snapshot) error {
+// snapshot waits for one round trip. The entry may be applied twice. Replica.mu is not held.
+func (w *writer) commitNamed(ctx context.Context, g meta.GroupID, name meta.Snapshot) error {
+	r := w.r
 	var result meta.Result
 	again := func(err error) bool { return len(result.Each) == 0 && retry.Repeatable(err) }
 	return retry.Do(ctx, retry.Leader(uint64(g)), again, func(ctx context.Context) (err error) {
@@ -303,7 +310,8 @@ func (r *Replica) commitNamed(ctx context.Context, g meta.GroupID, name meta.Sna
 }
 
 // waitCommitted waits until a sealed epoch is in the history.
-func (r *Replica) waitCommitted(ctx context.Context, at scstore.Position) error {
+func (w *writer) waitCommitted(ctx context.Context, at scstore.Position) error {
+	r := w.r
 	ctx, end := retry.Wait(ctx, retry.Leader(uint64(r.groupID())))
 	defer end()
 	return r.wait(ctx, func() (bool, error) {

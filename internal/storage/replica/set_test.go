@@ -179,7 +179,7 @@ func TestSet_ReplicasComeToRestAndWakeUp(t *testing.T) {
 	id := w.create("A", testSize, "A", "B")
 	rest := func(h *testHost) func() bool {
 		r := h.set.replica(id)
-		return func() bool { return r.rests.Load() }
+		return func() bool { return r.reviews.idle.Load() }
 	}
 	for n := range uint64(3) {
 		if err := a.device(id).WriteAt(randomBytes(testBlock, n), int64(n)*testBlock); err != nil {
@@ -206,12 +206,12 @@ func TestSet_WritesThatNobodyFollowsLetItRest(t *testing.T) {
 	id := w.create("A", testSize)
 	a.fill(id, 1)
 	r := a.set.replica(id)
-	w.eventually("A rests", r.rests.Load)
+	w.eventually("A rests", r.reviews.idle.Load)
 	at := a.seal(id)
 	if err := a.device(id).WriteAt(randomBytes(testBlock, 2), 0); err != nil {
 		t.Fatal(err)
 	}
-	w.eventually("A rests again", r.rests.Load)
+	w.eventually("A rests again", r.reviews.idle.Load)
 	w.place(id, "A", "B")
 	w.eventually("what was written since is at B", func() bool {
 		var head scstore.Position
@@ -331,7 +331,7 @@ func TestSet_OwnerProposesAfterARestartWhatItSealedBefore(t *testing.T) {
 		if err := a.device(id).WriteAt(randomBytes(testBlock, n+10), int64(n)*testBlock); err != nil {
 			t.Fatal(err)
 		}
-		p, did, err := r.seal(t.Context())
+		p, did, err := r.writer.seal(t.Context())
 		if err != nil || !did {
 			t.Fatalf("seal: %v, %v", did, err)
 		}
@@ -404,7 +404,7 @@ func TestSet_AFailedCreationLeavesTheVolumeOfAnotherHost(t *testing.T) {
 	if err := r.begin(testGroup, testSize, scstore.VolumeID{}, scstore.Position{}); err != nil {
 		t.Fatal(err)
 	}
-	a.set.unmake(r, testGroup)
+	a.set.creator.unmake(r, testGroup)
 	w.eventually("A has given up", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -534,9 +534,9 @@ func TestDrop_LeavesTheNextReplica(t *testing.T) {
 	w := newWorld(t, "A")
 	s, id := w.hosts["A"].set, newID()
 	first := s.replica(id)
-	s.drop(first)
+	first.unregister()
 	next := s.replica(id)
-	s.drop(first)
+	first.unregister()
 	if now, known := s.lookup(id); !known || now != next {
 		t.Error("the replica of the new volume is gone")
 	}
@@ -551,7 +551,7 @@ func TestDoubt_EndsWithAForgottenVolume(t *testing.T) {
 	r.inDoubt(scstore.ErrCorrupt)
 	r.mu.Unlock()
 	w.eventually("the doubt has ended", func() bool {
-		r.nudge()
+		r.scheduleReview()
 		return len(s.Doubts()) == 0
 	})
 }

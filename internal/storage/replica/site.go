@@ -36,8 +36,9 @@ func (s *Set) sharesSite() (yes bool) {
 }
 
 // noteReplaced puts a copy of an earlier release under the rule of one for each site, once its site is
-// about to get a second one to replace it. So only one of the two stays if this host does. mu is held.
-func (r *Replica) noteReplaced(v *core.View) {
+// about to get a second one to replace it. So only one of the two stays if this host does. Replica.mu is held.
+func (f *follower) noteReplaced(v *core.View) {
+	r := f.r
 	others := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Site == v.Site && m.Disk != v.Disk })
 	if r.table != nil && !r.facts.OnePerSite && v.Transient && len(v.Choices) > 1 && !others && v.Current() {
 		r.facts.OnePerSite = true
@@ -52,21 +53,20 @@ func invitation(id scstore.VolumeID, at scstore.Position, to meta.DiskID) meta.P
 }
 
 // noteInvitation makes this host fetch a copy from an invitation on, for as long as it has a lease. The
-// copy then stays until the hand-off has had time to begin. mu is held.
-func (r *Replica) noteInvitation(v *core.View) {
+// copy then stays until the hand-off has had time to begin.
+func (f *follower) noteInvitation(v *core.View) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	leased := false
 	for _, pin := range v.Pins {
 		if pin.Kind == meta.PinJump && pin.Disk == v.Disk {
 			leased = true
-			if pin.ID == invitation(r.id, pin.Position, v.Disk).ID {
-				r.invited = pin.Position
+			if pin.ID == invitation(v.ID, pin.Position, v.Disk).ID {
+				f.invited = pin.Position
 			}
 		}
 	}
-	if mine, _ := v.Mine(); r.invited != (scstore.Position{}) && (!leased || mine.Complete.Compare(r.invited) >= 0) {
-		r.invited, r.keep = scstore.Position{}, max(r.keep, r.set.now()+mapKeep)
+	if mine, _ := v.Mine(); f.invited != (scstore.Position{}) && (!leased || mine.Complete.Compare(f.invited) >= 0) {
+		f.invited, f.keepUntil = scstore.Position{}, f.r.set.now()+mapKeep
 	}
 }
-
-// asked reports whether Acquire or a move waits for a complete copy here. mu is held.
-func (r *Replica) asked() bool { return r.acquiring.whole > 0 || r.invited != scstore.Position{} }

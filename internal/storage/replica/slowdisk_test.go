@@ -56,7 +56,7 @@ func TestSet_SlowDiskHoldsUpOneVolume(t *testing.T) {
 
 	a.log.disconnect(true)
 	r, _ := a.set.lookup(other)
-	sealed, _, err := r.seal(t.Context())
+	sealed, _, err := r.writer.seal(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -241,12 +241,12 @@ func TestSpace_SiteThatIsDroppedFreesItsCopy(t *testing.T) {
 	w.cut("A", "C") // and C gets it from nobody
 	w.cut("B", "C")
 	w.place(id, "A", "C")
-	b.set.wakeUp()
+	b.set.reviewer.wakeUp()
 	w.eventually("its host says that nobody wants it", func() bool {
 		r, _ := b.set.lookup(id)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return len(r.readers) == 1
+		return len(r.readers.open) == 1
 	})
 	if b.gone(id) {
 		t.Error("a copy that is read, and the last but one, is gone")

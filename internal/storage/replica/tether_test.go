@@ -23,7 +23,7 @@ func (w *world) handOver(id scstore.VolumeID, from, to meta.DiskID) scstore.Posi
 	var rec meta.Record
 	w.hosts[from].view(func(st *meta.State) { rec, _ = st.Get(id) })
 	r := w.hosts[to].set.replica(id)
-	if at, err := r.partial(w.t.Context(), rec.Head, from); err != nil || at != rec.Head {
+	if at, err := r.follower.fetchMap(w.t.Context(), rec.Head, from); err != nil || at != rec.Head {
 		w.t.Fatalf("map: at %s, %v", at, err)
 	}
 	h := meta.HandOffID{1, byte(rec.Fence)}
@@ -34,22 +34,31 @@ func (w *world) handOver(id scstore.VolumeID, from, to meta.DiskID) scstore.Posi
 	w.eventually("the new owner serves", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.v != nil
+		return r.writer.volume != nil
 	})
 	return rec.Head
 }
 
-// stopFill keeps the background from bringing what is missing.
-func stopFill(s *Set) (resume func()) {
-	for range MaxFills {
-		s.fillers <- struct{}{}
+// occupy takes all turns of a kind of work in the background, and returns when it has them.
+func occupy(s *Set, kind transfer.Kind, turns int) (resume func()) {
+	resumed, running := make(chan struct{}), make(chan struct{}, turns)
+	for range turns {
+		s.fetcher.Submit(transfer.Job{Volume: newID(), Kind: kind, Run: func(ctx context.Context) {
+			running <- struct{}{}
+			select {
+			case <-resumed:
+			case <-ctx.Done():
+			}
+		}})
 	}
-	return func() {
-		for range MaxFills {
-			<-s.fillers
-		}
+	for range turns {
+		<-running
 	}
+	return sync.OnceFunc(func() { close(resumed) })
 }
+
+// stopFill keeps the background from bringing what is missing.
+func stopFill(s *Set) (resume func()) { return occupy(s, transfer.KindFill, MaxFills) }
 
 func TestSet_MissingBlocksAreFetchedOnceForManyReaders(t *testing.T) {
 	w := newWorld(t, "A", "B")
@@ -94,7 +103,7 @@ func TestSet_MissingBlocksAreFetchedOnceForManyReaders(t *testing.T) {
 	w.eventually("the tether has ended", func() bool {
 		tethered := true
 		b.view(func(st *meta.State) { tethered = len(st.Tethers(id)) > 0 })
-		return !tethered && b.claims(id, start) && b.set.complete(b.set.replica(id)) == 0
+		return !tethered && b.claims(id, start) && b.set.replica(id).missingBytes() == 0
 	})
 	w.cut("A", "B")
 	if !bytes.Equal(b.read(id), data) {
@@ -116,7 +125,7 @@ func TestSet_MiBsOfZerosAreNotFetched(t *testing.T) {
 	a.seal(id)
 	resume := stopFill(b.set)
 	w.handOver(id, "A", "B")
-	if got, want := b.set.complete(b.set.replica(id)), int64(testSize-2<<20); got != want {
+	if got, want := b.set.replica(id).missingBytes(), int64(testSize-2<<20); got != want {
 		t.Errorf("%d bytes are missing, want %d", got, want)
 	}
 	w.cut("A", "B")
@@ -126,7 +135,7 @@ func TestSet_MiBsOfZerosAreNotFetched(t *testing.T) {
 	}
 	w.heal("A", "B")
 	resume()
-	w.eventually("the tether has ended", func() bool { return b.set.complete(b.set.replica(id)) == 0 })
+	w.eventually("the tether has ended", func() bool { return b.set.replica(id).missingBytes() == 0 })
 	if !bytes.Equal(b.read(id), data) {
 		t.Error("the volume differs")
 	}
@@ -150,12 +159,12 @@ func TestSet_SmallReadDoesNotWaitForTheMiBAroundIt(t *testing.T) {
 	r.mu.Lock()
 	stuck := transfer.Key{Volume: id, At: r.facts.Partial, MiB: 3}
 	r.mu.Unlock()
-	b.set.flights.Join(stuck, false, func(ctx context.Context) error { // the MiB is on its way, and does not come
+	b.set.fetcher.Flights.Join(stuck, false, func(ctx context.Context) error { // the MiB is on its way, and does not come
 		<-ctx.Done()
 		return ctx.Err()
 	})
 	d := b.device(id)
-	const at, most = 3<<20 + 5*testBlock, demandBlocks * testBlock
+	const at, most = 3<<20 + 5*testBlock, transfer.DemandBlocks * testBlock
 	p := make([]byte, most)
 	if _, err := d.ReadAt(p, at, nil); err != nil {
 		t.Fatal(err)
@@ -185,14 +194,14 @@ func TestSet_BackgroundEndsTheTetherAlsoAfterARestart(t *testing.T) {
 		t.Errorf("info: %+v, tether %+v, %v", info, info.Tether, err)
 	}
 	b.restart() // with nothing but its facts
-	if b.set.complete(b.set.replica(id)) == 0 {
+	if b.set.replica(id).missingBytes() == 0 {
 		t.Error("nothing is missing after the restart")
 	}
 	w.heal("A", "B")
 	w.eventually("B is complete", func() bool {
 		tethered := true
 		b.view(func(st *meta.State) { tethered = len(st.Tethers(id)) > 0 })
-		return !tethered && b.set.complete(b.set.replica(id)) == 0
+		return !tethered && b.set.replica(id).missingBytes() == 0
 	})
 	at := b.seal(id)
 	w.eventually("A follows", func() bool { return a.claims(id, at) })
@@ -206,16 +215,14 @@ func TestSet_MapKeepsWhatAJumpStaged(t *testing.T) {
 	a, b := w.hosts["A"], w.hosts["B"]
 	id, data, at := behind(t, w)
 	staged := w.sent("A", "B")
-	for range MaxJumps { // as many as there are: no jump begins
-		b.set.jumps <- struct{}{}
-	}
+	occupy(b.set, transfer.KindJump, MaxJumps) // as many as there are: no jump begins
 	resume := stopFill(b.set)
 	w.heal("A", "B")
 	r := b.set.replica(id)
-	if got, err := r.partial(t.Context(), at, "A"); err != nil || got != at {
+	if got, err := r.follower.fetchMap(t.Context(), at, "A"); err != nil || got != at {
 		t.Fatalf("map: at %s, %v", got, err)
 	}
-	missing := b.set.complete(r)
+	missing := r.missingBytes()
 	if missing == 0 || missing > testSize-staged/2 {
 		t.Errorf("%d bytes are missing, of %d, after %d came", missing, testSize, staged)
 	}
@@ -237,12 +244,12 @@ func TestSet_PositionOfASealThatFailedIsNotHeld(t *testing.T) {
 	w.cut("A", "B")
 	r := b.set.replica(id)
 	r.mu.Lock()
-	r.sealed = b.set.now() + time.Hour // only this test seals
+	r.writer.sealedAt = b.set.now() + time.Hour // only this test seals
 	r.mu.Unlock()
 	if err := b.device(id).WriteAt(make([]byte, testBlock), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := r.seal(t.Context()); !errors.Is(err, scstore.ErrUnreachable) { // the span's other blocks are at A
+	if _, _, err := r.writer.seal(t.Context()); !errors.Is(err, scstore.ErrUnreachable) { // the span's other blocks are at A
 		t.Fatalf("seal: %v, want ErrUnreachable", err)
 	}
 	w.heal("A", "B")
@@ -271,7 +278,7 @@ func TestSet_BlocksThatNobodyHasFailInTheEnd(t *testing.T) {
 		t.Errorf("a whole block is not taken: %v", err)
 	}
 	r := b.set.replica(id)
-	if err := r.fetchSpans(t.Context(), r.facts.Partial, []uint64{0}, 1); !errors.Is(err, scstore.ErrUnreachable) {
+	if err := b.set.fetcher.Spans(t.Context(), r.incompleteChain(scstore.Position{})[0], []scstore.Extent{transfer.SpanExtent(0)}, 1); !errors.Is(err, scstore.ErrUnreachable) {
 		t.Errorf("fetch: %v, want ErrUnreachable", err)
 	}
 }
@@ -309,7 +316,7 @@ func TestSet_CopyThatAPromoteLeftOutComesBack(t *testing.T) {
 		r := c.set.replica(id)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.v != nil
+		return r.writer.volume != nil
 	})
 	p := randomBytes(32*testBlock, 6)
 	if err := c.device(id).WriteAt(p, 50*testBlock); err != nil {
@@ -335,9 +342,7 @@ func TestSet_MapThatABranchIsBasedOnIsCompletedWhereItIs(t *testing.T) {
 	a.fill(id, 1)
 	first := a.seal(id)
 	w.eventually("B has a copy", func() bool { return b.claims(id, first) })
-	for range MaxJumps { // as many as there are: no jump begins
-		b.set.jumps <- struct{}{}
-	}
+	resumeJumps := occupy(b.set, transfer.KindJump, MaxJumps)
 	resume := stopFill(b.set)
 	a.fill(id, 2)
 	between, err := a.set.Snapshot(t.Context(), id, "between", nil) // a stop on B's way
@@ -358,12 +363,8 @@ func TestSet_MapThatABranchIsBasedOnIsCompletedWhereItIs(t *testing.T) {
 		return len(r.facts.Left) == 0 && r.facts.Fence == 0
 	})
 	r := b.set.replica(id)
-	r.mu.Lock()
-	r.failures = 1 // the map does not get complete at once, so the stop before it comes first
-	r.mu.Unlock()
-	for range MaxJumps {
-		<-b.set.jumps
-	}
+	r.follower.retry.Fail(0, 0, 0) // the map does not get complete at once, so the stop before it comes first
+	resumeJumps()
 	w.eventually("B has the snapshot", func() bool { return b.holds(id, between) })
 	resume()
 	head := a.seal(id)
@@ -386,7 +387,7 @@ func TestSet_CloneIsMadeWhereItsBaseIsNot(t *testing.T) {
 	a.seal(base)
 	resume := stopFill(b.set)
 	clone := w.createOn("B", meta.CreateVolume{ID: newID(), SizeBytes: testSize, Base: base, BasePosition: at, CreatedAtMs: 1})
-	if b.set.complete(b.set.replica(clone)) == 0 {
+	if b.set.replica(clone).missingBytes() == 0 {
 		t.Error("nothing is missing of the clone")
 	}
 	p := randomBytes(100, 3)
@@ -550,7 +551,7 @@ func TestSet_FenceThatIsGivenAgainKeepsWhatWasWritten(t *testing.T) {
 	w.eventually("the volume is written under the new fence", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.facts.Fence == fence && r.acknowledges()
+		return r.facts.Fence == fence && r.writer.acknowledges()
 	})
 	at := a.seal(id)
 	if at.Fence != fence || !bytes.Equal(a.read(id), data) {
@@ -575,7 +576,7 @@ func TestSet_RoleThatCouldNotBeTakenIsTakenLater(t *testing.T) {
 	w.eventually("the new fence is tried", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.later
+		return r.reviews.delayed.Load()
 	})
 	r.mu.Lock()
 	if r.facts.Fence == fence {
@@ -586,7 +587,7 @@ func TestSet_RoleThatCouldNotBeTakenIsTakenLater(t *testing.T) {
 	w.eventually("the volume is written under the new fence, though nothing else happens", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.facts.Fence == fence && r.acknowledges()
+		return r.facts.Fence == fence && r.writer.acknowledges()
 	})
 	if !bytes.Equal(a.read(id), data) {
 		t.Error("what was written is gone")
@@ -605,14 +606,15 @@ func TestSet_AFormerOwnerKeepsWhatTheNewOneFetches(t *testing.T) {
 	w.handOver(id, "A", "B")
 	r := a.set.replica(id)
 	w.eventually("no placement wants the former owner's copy", func() bool {
+		r.follower.mu.Lock()
+		r.follower.keepUntil = 0
+		r.follower.mu.Unlock()
+		r.review()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		v, err := r.view()
-		r.keep = 0
-		unwanted := err == nil && r.unwanted(&v, nil)
-		if r.leaving || r.released {
+		if r.follower.leaving || r.table == nil {
 			t.Error("it gives the copy up")
 		}
-		return unwanted
+		return !r.retention.Wanted
 	})
 }

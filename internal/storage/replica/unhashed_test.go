@@ -2,10 +2,12 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"testing"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -49,13 +51,7 @@ func TestSet_MapsHaveNoDigests(t *testing.T) {
 	w.hosts["A"].fill(id, 1)
 	at := w.hosts["A"].seal(id)
 	for class, want := range map[quicnet.Class]uint64{quicnet.ClassManifest: testSize / testBlock, quicnet.ClassAsync: 0} {
-		delta, err := propagate.NewJump(propagate.JumpOptions{Volume: id, To: at, Window: scstore.Extent{Count: testSize / testBlock}, Root: root})
-		if err == nil {
-			err = w.hosts["B"].set.peer("A", class).Manifest(t.Context(), delta)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		delta := w.hosts["B"].manifest("A", class, propagate.JumpOptions{Volume: id, To: at, Window: scstore.Extent{Count: testSize / testBlock}})
 		if got := scstore.CountBlocks(delta.Zeros(scstore.Digest{})); got != want {
 			t.Errorf("%s: %d blocks without a digest, want %d", class, got, want)
 		}
@@ -86,4 +82,16 @@ func TestSnapshot_MovesAtOnce(t *testing.T) {
 		defer d.Release()
 		a.same(d, first)
 	})
+}
+
+// manifest asks another host for the changes of a window that one manifest covers.
+func (h *testHost) manifest(from meta.DiskID, class quicnet.Class, o propagate.JumpOptions) (delta *propagate.Jump) {
+	h.w.t.Helper()
+	if err := transfer.Manifests(h.w.t.Context(), transfer.Host{Hosts: &h.set.hosts, Disk: from}, class, o, func(got *propagate.Jump) error {
+		delta = cmp.Or(delta, got)
+		return nil
+	}); err != nil {
+		h.w.t.Fatal(err)
+	}
+	return delta
 }

@@ -27,10 +27,10 @@ func TestSet_CopyGoesOnFromWhatItVerified(t *testing.T) {
 			r, _ := b.set.lookup(vol)
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if r.verified.spans == nil || r.verified.at != at {
-				t.Fatalf("the copy is at %s, and what it remembers is of %s", at, r.verified.at)
+			if r.follower.verified.spans == nil || r.follower.verified.at != at {
+				t.Fatalf("the copy is at %s, and what it remembers is of %s", at, r.follower.verified.at)
 			}
-			return r.verified.spans
+			return r.follower.verified.spans
 		}
 		first := next(1)
 		if next(2) != first {
@@ -82,7 +82,7 @@ func TestSet_CopyRemembersNothingOfSpansThatBecameZeros(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer view.Close()
-		got, err := r.verified.spans.DigestSpan(view, 0, scstore.Position{}, nil) // nothing has changed since
+		got, err := r.follower.verified.spans.DigestSpan(view, 0, scstore.Position{}, nil) // nothing has changed since
 		if err != nil || got != volume.HoleSpanDigest() {
 			t.Errorf("a span of zeros has the digest %s, %v", got, err)
 		}
@@ -114,9 +114,9 @@ func TestSet_CopyGoesOnWithoutAMarkOfTheHistory(t *testing.T) {
 			err = branch.Freeze()
 		}
 		if err == nil {
-			err = r.rewind(&core.View{}) // nothing is in the history
+			err = r.forks.rewind(&core.View{}) // nothing is in the history
 		}
-		begins := r.headAt(scstore.Position{})
+		begins := r.head.shows(scstore.Position{})
 		r.mu.Unlock()
 		if err != nil || !begins {
 			t.Fatalf("the head is at the beginning: %t, %v", begins, err)

@@ -161,7 +161,7 @@ func (h *testHost) openAt(upTo int) {
 	if err != nil {
 		h.w.t.Fatal(err)
 	}
-	h.set.wholeTick = time.Hour // so that what wakes a replica at rest is enough
+	h.set.reviewer.idleInterval = time.Hour // so that what wakes a replica at rest is enough
 	h.net.up(true)
 	h.log.start()
 	if err := h.set.Start(); err != nil {

@@ -100,11 +100,11 @@ func readDevice(t *testing.T, d Device) []byte {
 func (h *testHost) seal(id scstore.VolumeID) scstore.Position {
 	h.w.t.Helper()
 	r, _ := h.set.lookup(id)
-	p, _, err := r.seal(h.w.t.Context())
+	p, _, err := r.writer.seal(h.w.t.Context())
 	if err != nil {
 		h.w.t.Fatal(err)
 	}
-	h.set.wakeUp()
+	h.set.reviewer.wakeUp()
 	h.w.eventually("the epoch is committed", func() bool {
 		var rec meta.Record
 		h.view(func(st *meta.State) { rec, _ = st.Get(id) })

@@ -87,13 +87,6 @@ func Anchor(v *View, h *Here, to scstore.Position) scstore.Position {
 	return h.Newest(v)
 }
 
-// NeededInBackfill returns a function that says whether a position has to stay in the backfill. The
-// reasons are those of Needless. Precondition: the state is current.
-func NeededInBackfill(v *View, h *Here) func(scstore.Position) bool {
-	needed := h.needed(v)
-	return func(at scstore.Position) bool { return needed[at] }
-}
-
 // Unheld counts the positions that this host lacks, or that the log does not know it to have. With
 // whole these are at or a later position of the history, and all kept ones that any host has.
 // Otherwise it is at alone.

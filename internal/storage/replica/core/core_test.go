@@ -1,7 +1,6 @@
 package core
 
 import (
-	"slices"
 	"testing"
 
 	"scstore"
@@ -66,26 +65,5 @@ func TestNext_IsTheStepThatTheStateAsksFor(t *testing.T) {
 		if got := Next(&c.view, &h); got != c.want {
 			t.Errorf("%s: step %d, want %d", name, got, c.want)
 		}
-	}
-}
-
-func TestNeedless_KeepsWhatAnythingNeeds(t *testing.T) {
-	v := volume(other)
-	v.History = []meta.Point{{Position: at(1, 1)}, {Position: at(1, 2)}, {Position: at(1, 3)}, {Position: at(1, 4)}, {Position: at(1, 5)}}
-	v.Roots = append([]meta.Root{{Kind: meta.RootSnapshot, Position: at(1, 1)}}, v.Roots...)
-	h := Here{
-		Facts: &Facts{Holds: []scstore.Position{at(1, 1), at(1, 2), at(1, 3), at(1, 4)}}, Doing: Doing{Table: true},
-		Marks: []scstore.Position{{}, at(1, 1), at(1, 2), at(1, 3), at(1, 4)}, Using: []scstore.Position{at(1, 3)},
-	}
-	if got := Needless(&v, &h); !slices.Equal(got, []scstore.Position{at(1, 2)}) {
-		t.Errorf("got %v, want 1.2: 1.1 is a snapshot, 1.3 is read, 1.4 is the newest", got)
-	}
-	h.UnderWay = []scstore.Position{at(1, 2)}
-	if got := Needless(&v, &h); len(got) > 0 {
-		t.Errorf("got %v, and a report that names it is under way", got)
-	}
-	h.UnderWay, v.Reported = nil, 2<<32
-	if got := Needless(&v, &h); len(got) > 0 {
-		t.Errorf("got %v by a state that may be old", got)
 	}
 }

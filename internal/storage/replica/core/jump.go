@@ -175,8 +175,8 @@ func NextCopy(v *View, h *Here, wanted []scstore.Position, waiting bool) (to scs
 
 // nextStop returns the next position to fetch. Positions that clones on this host need come first.
 // Then comes the oldest snapshot or base of a clone that is newer than the copy, or of which the
-// copy has only a map. One that no host has any more is no stop. The last one is the head, or the next moment of
-// a VM.
+// copy has only a map, or that another copy at this site is fetching. One that no host has any more is no stop. The
+// last one is the head, or the next moment of a VM.
 func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	for _, at := range wanted {
 		if _, known := v.Point(at); known && !h.Has(at) {
@@ -192,7 +192,8 @@ func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	}
 	for _, root := range v.Roots { // rising
 		at := root.Position
-		if keeps(root) && at.Compare(last) <= 0 && (at.Compare(shown) > 0 || h.Marked(at)) && v.InHistory(at) && !h.Has(at) && v.HeldElsewhere(at) {
+		stop := keeps(root) && (at.Compare(shown) > 0 || h.Marked(at)) || at.Compare(shown) > 0 && v.neighbourFetches(root)
+		if stop && at.Compare(last) <= 0 && v.InHistory(at) && !h.Has(at) && v.HeldElsewhere(at) {
 			return at
 		}
 	}
@@ -202,11 +203,43 @@ func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	return scstore.Position{}
 }
 
+// neighbourFetches reports whether a root is the target of another host of this site. If this host stops there, the
+// blocks cross the WAN only once. The view does not have the site of a host that has nothing yet, so that one counts too.
+func (v *View) neighbourFetches(root meta.Root) bool {
+	far := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == root.Disk && m.Site != v.Site })
+	return (root.Kind == meta.RootJump || root.Kind == meta.RootMoment) && root.Disk != v.Disk && root.Disk != "" && !far
+}
+
+// neighbourFor returns a host of this site that lacks a position, and will fetch fewer bytes over the WAN for it than this
+// one, because it is further. Of two that are equally far, the chosen one goes first. So no two hosts wait for each other.
+func neighbourFor(v *View, h *Here, to scstore.Position) meta.DiskID {
+	shown := h.Newest(v)
+	if len(v.Choices) == 0 || v.Placement.Mode == meta.ModeSync && shown != (scstore.Position{}) { // flushes must not wait for a detour
+		return ""
+	}
+	var best meta.Replica
+	for _, m := range v.Replicas {
+		further := m.Complete.Compare(shown) > 0 || m.Complete == shown && m.Disk == v.Choices[0]
+		switch {
+		case m.Site != v.Site || m.Disk == v.Disk || !h.hears(m.Disk):
+		case holds(m, to):
+			return ""
+		case further && m.Complete.Compare(to) < 0 && m.Complete.Compare(best.Complete) > 0:
+			best = m
+		}
+	}
+	return best.Disk
+}
+
 // NextMap is NextCopy for a lazy copy. It returns the oldest position, newer than the copy, that is
 // a snapshot, the base of a clone, or leased by this disk; otherwise the head. The head may advance
-// before this disk has a lease on it.
+// before this disk has a lease on it. If a jump was running when the copy became lazy, its target comes
+// first, so that the staged blocks are used.
 func NextMap(v *View, h *Here) scstore.Position {
 	shown := h.NewestMap(v)
+	if j := h.Jump; j != nil && !j.Map && v.InHistory(j.To) && j.To.Compare(shown) > 0 && v.HeldElsewhere(j.To) {
+		return j.To
+	}
 	for _, root := range v.Roots { // rising
 		mine := root.Kind == meta.RootJump && root.Disk == v.Disk
 		if (keeps(root) || mine) && root.Position.Compare(shown) > 0 && v.InHistory(root.Position) {

@@ -7,138 +7,139 @@ import (
 	"scstore/consensus/meta"
 )
 
-// Needless returns the positions whose marks this host can remove. A mark is needed as long as
-//
-//   - a root refers to its position,
-//   - the log says that this disk has the position, or a report on its way says so,
-//   - another copy shows the position and may ask for the changes since, unless space is tight, or
-//   - the position may still enter the history.
-//
-// The newest mark always stays, because it identifies the content of the table's head. Needless
-// returns nothing before the state is current: an old state may lack a root that exists now.
-func Needless(v *View, h *Here) (list []scstore.Position) {
-	if len(h.Marks) < 2 || !v.Current() {
-		return nil
-	}
-	needed := h.needed(v)
-	for _, at := range h.Marks[:len(h.Marks)-1] {
-		settled := at.Compare(v.Record.Head) <= 0 || h.Fence == 0 && (!h.IsComplete(at) || !v.Ahead(at)) || at.Fence < h.Fence
-		if settled && at != (scstore.Position{}) && !needed[at] {
-			list = append(list, at)
-		}
-	}
-	return list
-}
+// staleEpochs is how far a copy that is not fetching has to be behind until it is taken for stuck.
+const staleEpochs = 16
 
-// needed returns a set: a volume with a thousand snapshots has as many marks.
-func (h *Here) needed(v *View) map[scstore.Position]bool {
-	need := map[scstore.Position]bool{h.Head: true, h.Partial: true, h.Newest(v): true}
-	add := func(list ...scstore.Position) {
-		for _, at := range list {
-			need[at] = true
-		}
-	}
-	add(h.Using...)
-	add(h.UnderWay...)
-	for _, p := range h.Pending {
-		add(p.Position)
-	}
-	if j := h.Jump; j != nil {
-		add(j.From, j.To)
-	}
-	if d := h.Draining; d != nil {
-		add(d.Final.Position)
-	}
-	for _, l := range h.Left {
-		add(l.Head)
-	}
+// reasons returns all reasons for which the host has positions, or should have them.
+func (r *Retention) reasons(v *View, h *Here) []Keep {
+	list := keepList{keeps: make([]Keep, 0, 2*len(v.Roots)+8), whole: !r.OnDemand, here: h}
+	list.addOwn(v, r)
 	for _, root := range v.Roots {
-		add(root.Position)
+		list.addRoot(v, root)
 	}
-	for _, other := range v.Replicas { // their next jumps begin there
-		if !h.Tight {
-			add(NewestOf(other))
+	for _, other := range v.Replicas {
+		if other.Disk != v.Disk {
+			list.addFollower(v, other)
 		}
 	}
-	mine, _ := v.Mine()
-	add(mine.Partial)
-	add(mine.Holds...)
 	for _, f := range v.Forks {
 		if f.Waiting {
-			add(f.Position)
+			list.add(PriorityPromised, ReasonBranch, "", f.Position)
 		}
 	}
-	return need
-}
-
-// NewestOf returns the newest position that a disk shows, complete or as a map.
-func NewestOf(m meta.Replica) scstore.Position {
-	if m.Partial.Compare(m.Complete) > 0 {
-		return m.Partial
-	}
-	return m.Complete
-}
-
-// Unreported returns the complete positions of this disk that the log does not know yet. It leaves
-// out those that are neither the newest nor a root.
-func Unreported(v *View, h *Here) (items []meta.AckItem) {
-	mine, _ := v.Mine()
-	newest := h.Newest(v)
-	for _, at := range slices.Concat(h.Holds, h.claimed(v)) {
-		if at != newest && !v.IsRoot(at) {
-			continue
-		}
-		_, reported := slices.BinarySearchFunc(mine.Holds, at, scstore.Position.Compare)
-		if _, known := v.Point(at); known && !reported {
-			items = append(items, meta.AckItem{ID: v.ID, Position: at, Complete: true})
-		}
-	}
-	return items
-}
-
-// UnreportedMap is Unreported for the map of a lazy copy.
-func UnreportedMap(v *View, h *Here) []meta.AckItem {
-	mine, _ := v.Mine()
-	at := h.NewestMap(v)
-	if at.Compare(h.Newest(v)) <= 0 || at == mine.Partial || at.Compare(mine.Complete) <= 0 {
-		return nil
-	}
-	return []meta.AckItem{{ID: v.ID, Position: at}}
-}
-
-// Lost returns a position that this host lacks although the log says that it has it, zero for none.
-// The log has to be corrected, so that no host relies on it. Only copies are checked: owners, hosts
-// in a hand-off and keepers have their positions as long as their facts are reliable.
-func Lost(v *View, h *Here) scstore.Position {
-	if !v.Current() || h.Fence != 0 || h.Role == InDoubt || h.Role == Source || h.Role == Target || len(h.Left) > 0 {
-		return scstore.Position{}
+	list.add(PriorityInUse, ReasonReader, "", h.Reading...)
+	list.add(PriorityInUse, ReasonTransfer, "", h.Using...)
+	if j := h.Jump; j != nil {
+		list.add(PriorityInUse, ReasonTransfer, "", j.From, j.To)
 	}
 	mine, _ := v.Mine()
-	for _, at := range mine.Holds {
-		if !h.IsComplete(at) && !h.Marked(at) && (!h.InBackfill(at) || at == v.Record.Head) {
-			return at
-		}
-	}
-	return scstore.Position{}
+	list.add(PriorityPromised, ReasonMoment, "", mine.Kept)
+	list.add(PriorityInUse, ReasonReported, "", slices.Concat(mine.Holds, h.UnderWay, []scstore.Position{mine.Partial})...)
+	return list.keeps
 }
 
-// OwesNothing returns the forks that wait for this host although it has no writes for them.
-func OwesNothing(v *View, fence scstore.Fence, left []Leftover) (list []meta.Fork) {
-	for _, f := range v.Forks {
-		kept := slices.ContainsFunc(left, func(l Leftover) bool { return v.ForkOf(l) == f })
-		if f.Waiting && f.Owner == v.Disk && (fence == 0 || fence > f.Fence) && !kept {
-			list = append(list, f)
-		}
-	}
-	return list
+// keepList collects the reasons of one volume.
+type keepList struct {
+	keeps []Keep
+	whole bool // the host should have all blocks of what it keeps
+	here  *Here
 }
 
-// ForkOf returns the fork that waits for a leftover, zero for none.
-func (v *View) ForkOf(l Leftover) meta.Fork {
-	for _, f := range v.Forks {
-		if f.Waiting && f.Owner == v.Disk && f.Fence >= l.Fence {
-			return f
+func (l *keepList) add(p Priority, why Reason, disk meta.DiskID, positions ...scstore.Position) {
+	for _, at := range positions {
+		if at != (scstore.Position{}) {
+			l.keeps = append(l.keeps, Keep{At: at, Whole: l.whole || l.here.Has(at), Priority: p, Reason: why, Disk: disk})
 		}
 	}
-	return meta.Fork{}
+}
+
+// addOwn adds the positions that this host writes, shows or fetches next.
+func (l *keepList) addOwn(v *View, r *Retention) {
+	h := l.here
+	for _, p := range h.Pending {
+		l.add(PriorityGuest, ReasonOwner, "", p.Position)
+	}
+	if d := h.Draining; d != nil {
+		l.add(PriorityGuest, ReasonHandOff, "", d.Final.Position)
+	}
+	for _, left := range h.Left {
+		l.add(PriorityGuest, ReasonBranch, "", left.Head)
+	}
+	l.add(PriorityGuest, ReasonClone, "", h.Bases...)
+
+	shown := []scstore.Position{h.Newest(v), h.Partial, r.Next}
+	if h.Fence != 0 {
+		shown = append(shown, h.Head)
+	}
+	if h.Marked(v.Record.Head) || h.InBackfill(v.Record.Head) {
+		shown = append(shown, v.Record.Head)
+	}
+	for _, at := range shown {
+		switch {
+		case h.Fence != 0:
+			l.add(PriorityGuest, ReasonOwner, "", at)
+		case h.Target || h.Learning != 0:
+			l.add(PriorityGuest, ReasonHandOff, "", at)
+		case requested(v, h):
+			l.add(PriorityPromised, ReasonRequest, "", at)
+		case PlacedWhole(v, h):
+			l.add(PriorityPromised, ReasonPlacement, "", at)
+		case len(h.Bases) > 0:
+			l.add(PriorityGuest, ReasonClone, "", at)
+		case r.OnDemand && !h.Has(at):
+			l.add(PriorityCache, ReasonCache, "", at)
+		default:
+			l.add(PrioritySpare, ReasonUnplacedCopy, "", at)
+		}
+	}
+}
+
+// addRoot adds a position that the log keeps. The head is among the host's own positions.
+func (l *keepList) addRoot(v *View, root meta.Root) {
+	disk := root.Disk
+	if disk == v.Disk {
+		disk = ""
+	}
+	priority, why := PriorityInUse, ReasonTransfer
+	switch root.Kind {
+	case meta.RootHead:
+		return
+	case meta.RootSnapshot:
+		priority, why = PriorityPromised, ReasonSnapshot
+	case meta.RootClone:
+		priority, why = PriorityPromised, ReasonClone
+	case meta.RootTether:
+		priority, why = PriorityPromised, ReasonHandOff
+	case meta.RootFork:
+		priority, why = PriorityPromised, ReasonBranch
+	case meta.RootMoment:
+		why = ReasonMoment
+	case meta.RootRead, meta.RootMap:
+		why = ReasonReader
+	case meta.RootJump:
+	}
+	if priority == PriorityInUse && l.absent(v, disk) {
+		priority, why = PrioritySpare, ReasonAbsentHost
+	}
+	l.add(priority, why, disk, root.Position)
+}
+
+// addFollower adds the positions at which the next transfer to another copy begins. Without them this host
+// can't say what has changed, and the two have to compare the whole volume.
+func (l *keepList) addFollower(v *View, other meta.Replica) {
+	priority, why, at := PrioritySpare, ReasonFollower, NewestOf(other)
+	fetching := slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.Disk == other.Disk })
+	switch {
+	case l.absent(v, other.Disk):
+		why = ReasonAbsentHost
+	case other.Synced, fetching, v.Follows(other.Site) && at.Epoch+staleEpochs > v.Record.Head.Epoch:
+		priority = PriorityInUse
+	}
+	l.add(priority, why, other.Disk, at, l.here.Confirmed[other.Disk])
+}
+
+// absent reports whether another host does not answer, and neither writes the volume nor is waited for by its flushes.
+func (l *keepList) absent(v *View, disk meta.DiskID) bool {
+	synced := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == disk && m.Synced })
+	return disk != "" && disk != v.Tenure.Holder && !synced && !l.here.hears(disk)
 }

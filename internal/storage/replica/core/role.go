@@ -114,14 +114,32 @@ type Here struct {
 	Marks   []scstore.Position // of the table, the oldest first
 	Rolling bool               // an owner's rollback is running
 	Asked   bool               // a caller waits for a complete copy, whatever the placement says
-	Tight   bool               // its old positions take the space that the next one needs
+	Owes    bool               // a promote waits for this host's writes under a lost fence
 	// Backfilled lists the positions in the volume's backfill, rising. They are complete, and not in Holds.
 	Backfilled []scstore.Position
-	// Using lists positions that this host reads, hands over, or jumps from or to.
-	Using []scstore.Position
-	// UnderWay lists positions in reports of this disk that the log may still apply.
-	UnderWay []scstore.Position
+	Uses
 }
+
+// Uses says what a host is doing with a volume's positions. Only Retain needs it.
+type Uses struct {
+	Reading  []scstore.Position // are open for reading here
+	Using    []scstore.Position // are being handed over, fetched or pushed, or such a transfer begins there
+	UnderWay []scstore.Position // are in reports of this disk that the log may still apply
+	// Bases lists the positions of which clones on this host need all blocks, rising. BaseOfMaps says that a
+	// lazy clone on this host is based on the volume.
+	Bases      []scstore.Position
+	BaseOfMaps bool
+	InDrive    bool // a VM of this host has the image in its drive
+	Mapping    bool // a map is being fetched, for a reader, a clone or a hand-off
+	// WaitsForSpace says that the next position did not fit. Yields is the old position without which it would.
+	WaitsForSpace bool
+	Yields        scstore.Position
+	Confirmed     Confirmed // what the copies of a sync placement have told their owner
+	// Hears reports whether packets of another host arrive. If it is nil, those of all hosts do.
+	Hears func(meta.DiskID) bool
+}
+
+func (h *Here) hears(disk meta.DiskID) bool { return h.Hears == nil || h.Hears(disk) }
 
 // Marked reports whether the table shows a position, in whole or as a map.
 func (h *Here) Marked(at scstore.Position) bool { return slices.Contains(h.Marks, at) }

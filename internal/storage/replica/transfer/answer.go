@@ -53,13 +53,15 @@ var errUnasked = fmt.Errorf("a manifest in an answer with blocks: %w", scstore.E
 
 // filling stores the blocks of such a reply.
 type filling struct {
-	t  *table.Table
-	at scstore.Tag
+	t      *table.Table
+	at     scstore.Tag
+	stored func(bytes int64)
 }
 
 // WriteBlocks stores those of the blocks that are missing.
 func (f filling) WriteBlocks(first scstore.BlockIndex, p []byte) error {
-	_, err := f.t.Fill(f.at, first, p)
+	blocks, err := f.t.Fill(f.at, first, p)
+	f.stored(int64(blocks) * scstore.BlockSize)
 	return err
 }
 

@@ -27,7 +27,7 @@ func (s *shown) plain() bool {
 
 // show updates the part for status and metrics. mu is held.
 func (r *Replica) show() {
-	now := shown{doubt: r.doubt, lacks: r.lacks, exposed: r.exposed}
+	now := shown{doubt: r.doubt, lacks: r.follower.lacking(), exposed: r.writer.exposed}
 	if r.facts.Partial != (scstore.Position{}) {
 		now.partial = r.table
 	}
@@ -71,4 +71,28 @@ func (s *Set) Unsafe(lag time.Duration) (list []scstore.VolumeID) {
 		}
 	}
 	return list
+}
+
+// lag returns the age of the oldest unreplicated write, in seconds.
+func (s *Set) lag() float64 {
+	oldest := time.Duration(0)
+	for _, r := range s.notable() {
+		if since := r.shown.Load().exposed; since != 0 && (oldest == 0 || since < oldest) {
+			oldest = since
+		}
+	}
+	if oldest == 0 {
+		return 0
+	}
+	return (s.now() - oldest).Seconds()
+}
+
+func (s *Set) missingBlocks() float64 {
+	n := uint64(0)
+	for _, r := range s.notable() {
+		if t := r.shown.Load().partial; t != nil {
+			n += t.RemoteBlocks()
+		}
+	}
+	return float64(n)
 }

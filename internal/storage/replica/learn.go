@@ -20,40 +20,42 @@ const learnInterval = 200 * time.Millisecond
 // again, and returns false if this host is closing.
 //
 // Writes of whole blocks could be acknowledged before the map is here. That would save a round trip
-// in a rare case, and would need a second kind of table (decision 018). Precondition: mu is held.
-func (r *Replica) learnMap(fence scstore.Fence, start scstore.Position) bool {
-	if r.moving.blind == fence {
+// in a rare case, and would need a second kind of table (decision 018). Precondition: Replica.mu is held.
+func (w *writer) learnMap(fence scstore.Fence, start scstore.Position) bool {
+	r := w.r
+	if w.awaitedFence == fence {
 		return true
 	}
 	g := r.groupID()
-	if !r.set.spawn(func(ctx context.Context) { r.learn(ctx, g, fence, start) }) {
+	if !r.set.spawn(func(ctx context.Context) { w.learn(ctx, g, fence, start) }) {
 		return false
 	}
 	if v, err := r.view(); err == nil && r.table == nil { // a guest that connects now keeps the size that it is told
 		r.facts.SizeBytes = max(r.facts.SizeBytes, v.Record.SizeBytes)
 	}
-	r.moving.blind = fence
-	r.hold()
+	w.awaitedFence = fence
+	w.hold()
 	r.set.log.Info("this host owns a volume, and waits for its map", "volume", r.id, "fence", uint64(fence), "from", start.String())
 	return true
 }
 
 // learn tries to fetch the map of the fence's start until it has it, or another host has a newer
 // fence.
-func (r *Replica) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence, start scstore.Position) {
+func (w *writer) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence, start scstore.Position) {
+	r := w.r
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.moving.blind == fence {
-			r.moving.blind = 0
+		if w.awaitedFence == fence {
+			w.awaitedFence = 0
 		}
 	}()
 	for ctx.Err() == nil {
 		r.mu.Lock()
 		v, err := r.set.view(g, r.id)
-		gone := err == nil && (!r.mayOwn(&v) || v.Tenure.Fence != fence)
-		if gone && r.moving.blind == fence {
-			r.unhold(fmt.Errorf("volume %s went on to another host: %w", r.id, scstore.ErrFenced))
+		gone := err == nil && (!w.mayOwn(&v) || v.Tenure.Fence != fence)
+		if gone && w.awaitedFence == fence {
+			w.unhold(fmt.Errorf("volume %s went on to another host: %w", r.id, scstore.ErrFenced))
 		}
 		r.mu.Unlock()
 		if gone {
@@ -61,10 +63,10 @@ func (r *Replica) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence
 		}
 		var from []meta.DiskID
 		if err == nil {
-			from = r.holders(&v)
+			from = w.holders(&v)
 		}
 		for _, disk := range from {
-			if err = r.learnFrom(ctx, g, disk, fence, start); err == nil {
+			if err = w.learnFrom(ctx, g, disk, fence, start); err == nil {
 				return
 			}
 			if ctx.Err() == nil {
@@ -78,7 +80,8 @@ func (r *Replica) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence
 // holders returns the hosts that may have the map of the tenure's start: those with a complete
 // copy, then the latest owners. If the start is the zero position, only the base is needed, and
 // this host may have that itself.
-func (r *Replica) holders(v *core.View) []meta.DiskID {
+func (w *writer) holders(v *core.View) []meta.DiskID {
+	r := w.r
 	if v.Start == (scstore.Position{}) {
 		base, err := r.set.view(v.Group, v.Record.Base)
 		if err != nil {
@@ -97,9 +100,10 @@ func (r *Replica) holders(v *core.View) []meta.DiskID {
 
 // learnFrom fetches the map from one host, and begins to serve the volume. If a jump was running,
 // the first map may be that of the jump's target (see partial).
-func (r *Replica) learnFrom(ctx context.Context, g meta.GroupID, from meta.DiskID, fence scstore.Fence, start scstore.Position) error {
+func (w *writer) learnFrom(ctx context.Context, g meta.GroupID, from meta.DiskID, fence scstore.Fence, start scstore.Position) error {
+	r := w.r
 	for range 2 {
-		at, err := r.partial(ctx, start, from)
+		at, err := r.follower.fetchMap(ctx, start, from)
 		if err != nil {
 			return err
 		}
@@ -113,10 +117,10 @@ func (r *Replica) learnFrom(ctx context.Context, g meta.GroupID, from meta.DiskI
 	switch {
 	case err != nil:
 		return err
-	case !r.mayOwn(&v) || v.Tenure.Fence != fence:
+	case !w.mayOwn(&v) || v.Tenure.Fence != fence:
 		return fmt.Errorf("volume %s: fence %d: %w", r.id, fence, scstore.ErrFenced)
 	case !r.shows(start):
 		return fmt.Errorf("volume %s: the map of %s is not here: %w", r.id, start, scstore.ErrAbsent)
 	}
-	return r.adopt(fence, start)
+	return w.adopt(fence, start)
 }

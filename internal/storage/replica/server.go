@@ -3,14 +3,65 @@ package replica
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
+	"scstore/propagate/quicnet"
 	"scstore/propagate/wire"
 )
+
+// server answers the requests of other hosts.
+type server struct {
+	s      *Set
+	served token // can be held by MaxServed requests for blocks and manifests
+	offers token // can be held by MaxOffers of these, which read the blocks that they describe
+
+	mu    sync.Mutex
+	links map[meta.DiskID]*propagate.Link // to hosts that asked for something
+}
+
+// register makes the network bring requests to the server.
+func (sv *server) register(net Net) {
+	net.Handle(quicnet.KindVolumes, sv.serve)
+	net.Answer(quicnet.KindHolds, sv.answerHolds)
+	net.Answer(quicnet.KindAlive, sv.answerAlive)
+	net.Answer(quicnet.KindNewest, sv.answerNewest)
+	net.Answer(quicnet.KindPush, sv.answerPush)
+	net.Answer(quicnet.KindDigest, sv.answerDigest)
+	net.Answer(quicnet.KindTrace, sv.answerTrace)
+	net.Answer(quicnet.KindReceived, sv.answerReceived)
+}
+
+// serve handles one request of another host.
+func (sv *server) serve(ctx context.Context, from meta.DiskID, class quicnet.Class, stream propagate.Stream) error {
+	s := sv.s
+	if !sv.served.tryLock() {
+		return fmt.Errorf("host %s asks for more than %d things at once: %w", s.o.HostName(from), MaxServed, scstore.ErrBusy)
+	}
+	defer sv.served.unlock()
+	if s.ctx.Err() != nil {
+		return errClosing
+	}
+	counted := transfer.Counted{Stream: stream, Sent: s.metrics.served}
+	maps := class == quicnet.ClassManifest // in all releases; copies use ClassAsync
+	return propagate.Serve(ctx, counted, library{s, maps}, sv.link(from))
+}
+
+// link returns the measurements of the connection to a host.
+func (sv *server) link(to meta.DiskID) *propagate.Link {
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	l := sv.links[to]
+	if l == nil {
+		l = new(propagate.Link)
+		sv.links[to] = l
+	}
+	return l
+}
 
 var _ propagate.Library = library{}
 
@@ -27,14 +78,12 @@ type library struct {
 // block.
 func (l library) Offer(ctx context.Context, m wire.ManifestRequest) (propagate.Offer, func(), error) {
 	s := l.s
-	select {
-	case s.offers <- struct{}{}:
-	case <-ctx.Done():
+	if s.server.offers.lock(ctx) != nil {
 		return propagate.Offer{}, nil, fmt.Errorf("offer volume %s: %w", m.Volume, scstore.ErrBusy)
 	}
-	o, release, err := s.offer(ctx, m)
+	o, release, err := s.server.offer(ctx, m)
 	if err != nil {
-		<-s.offers
+		s.server.offers.unlock()
 		return o, nil, fmt.Errorf("offer volume %s at %s: %w", m.Volume, m.To, err)
 	}
 	if l.maps {
@@ -42,18 +91,18 @@ func (l library) Offer(ctx context.Context, m wire.ManifestRequest) (propagate.O
 	}
 	return o, func() {
 		release()
-		<-s.offers
+		s.server.offers.unlock()
 	}, nil
 }
 
-func (s *Set) offer(ctx context.Context, m wire.ManifestRequest) (propagate.Offer, func(), error) {
-	r, ok := s.lookup(m.Volume)
+func (sv *server) offer(ctx context.Context, m wire.ManifestRequest) (propagate.Offer, func(), error) {
+	r, ok := sv.s.lookup(m.Volume)
 	if !ok {
 		return propagate.Offer{}, nil, scstore.ErrNotFound
 	}
-	from, known := s.between(r, m.From, m.To)
+	from, known := sv.between(r, m.From, m.To)
 	r.mu.Lock()
-	t, owner := r.table, r.v
+	t, owner := r.table, r.writer.volume
 	whole := t != nil && r.has(m.To)
 	if t.InBackfill(m.To) {
 		owner = nil // its seals have hashed other positions
@@ -69,7 +118,7 @@ func (s *Set) offer(ctx context.Context, m wire.ManifestRequest) (propagate.Offe
 	if err != nil {
 		return propagate.Offer{}, nil, err
 	}
-	o := propagate.Offer{Request: m, SizeBytes: t.SizeBytes(), Digest: digests(owner, v, m.To), Root: root}
+	o := propagate.Offer{Request: m, SizeBytes: t.SizeBytes(), Digest: digests(owner, v, m.To), Root: transfer.Root}
 	changed := func(window scstore.Extent) ([]scstore.Extent, error) {
 		if !known {
 			return []scstore.Extent{window}, nil
@@ -101,10 +150,10 @@ func digests(owner, view *volume.Volume, at scstore.Position) func(number uint64
 // differs between from and to has also changed between that position and to. This holds for from
 // itself and, unless the volume was flattened, for the zero position. If from is an ancestor of to,
 // it also holds for the ancestors of from.
-func (s *Set) between(r *Replica, from, to scstore.Position) (at scstore.Position, known bool) {
+func (sv *server) between(r *Replica, from, to scstore.Position) (at scstore.Position, known bool) {
 	r.mu.Lock()
 	marks, shown, g := r.table.Marks(), r.table.Shows(from), r.groupID()
-	rebased := r.rebased() || from == (scstore.Position{}) && r.everFlattened()
+	rebased := r.rebased() || from == (scstore.Position{}) && r.flattening.everFlattened()
 	r.mu.Unlock()
 	if rebased {
 		return at, false
@@ -112,7 +161,7 @@ func (s *Set) between(r *Replica, from, to scstore.Position) (at scstore.Positio
 	if shown || from == (scstore.Position{}) {
 		return from, true
 	}
-	if err := s.o.Log.View(g, func(st *meta.State) {
+	if err := sv.s.o.Log.View(g, func(st *meta.State) {
 		if yes, sure := st.IsAncestor(r.id, from, to); !yes || !sure {
 			return
 		}
@@ -143,11 +192,9 @@ func (l library) Open(_ context.Context, id scstore.VolumeID, at scstore.Positio
 	if !ok {
 		return nil, nil, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
 	}
-	r.mu.Lock()
-	t := r.table
-	r.mu.Unlock()
-	if t == nil {
-		return nil, nil, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
+	t, err := r.currentTable()
+	if err != nil {
+		return nil, nil, err
 	}
 	v, release, err := t.Open(at)
 	if err != nil {

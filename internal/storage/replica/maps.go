@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -10,64 +11,66 @@ import (
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
 
-// partial fetches the map of a volume at a position, from another host. It stops a running jump. To
+// fetchMap fetches the map of a volume at a position, from another host. It stops a running jump. To
 // keep the blocks that the jump has staged, it maps the jump's target first. It returns the
 // position of the newest mark: usually at, but the jump's target if the other host can't list the
-// changes between the two. Calls for one volume run one after the other. mu is not held.
-func (r *Replica) partial(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
-	if err := r.lockMapping(ctx); err != nil {
+// changes between the two. Calls for one volume run one after the other. Replica.mu is not held.
+func (f *follower) fetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
+	if err := f.mapping.lock(ctx); err != nil {
 		return scstore.Position{}, err
 	}
-	defer r.unlockMapping()
-	got, err := r.makePartial(ctx, at, from, 0)
+	defer f.mapping.unlock()
+	got, err := f.makeMap(ctx, at, from, 0)
 	if err != nil {
-		return got, fmt.Errorf("map of volume %s at %s: %w", r.id, at, err)
+		return got, fmt.Errorf("map of volume %s at %s: %w", f.r.id, at, err)
 	}
 	return got, nil
 }
 
-// lockMapping waits for the token of mapping. Two concurrent calls would take the table's head from
-// each other for ever.
-func (r *Replica) lockMapping(ctx context.Context) error {
-	select {
-	case <-r.mapping:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("map of volume %s: %w", r.id, context.Cause(ctx))
+// advanceMap fetches the map of a copy's next position. That is a lazy copy, or one with missing blocks that no host
+// has any more at its present position.
+func (f *follower) advanceMap(ctx context.Context, p plan) {
+	r := f.r
+	var err error
+	for _, disk := range p.holders {
+		if _, err = f.fetchMap(ctx, p.to, disk); err == nil || ctx.Err() != nil {
+			break
+		}
+		err = fmt.Errorf("host %s: %w", r.set.o.HostName(disk), err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err == nil {
+		f.succeeded(0)
+	} else if ctx.Err() == nil {
+		f.retry.Fail(r.set.now(), firstRetry, maxRetry)
+		r.set.log.Warn("a copy does not know the next position yet", "volume", r.id, "to", p.to.String(), "err", err)
 	}
 }
 
-func (r *Replica) unlockMapping() { r.mapping <- struct{}{} }
-
 // asBase fetches the map of a position on which a clone here is based, unless the mark exists. The
 // table's head may show another position afterwards.
-func (r *Replica) asBase(ctx context.Context, at scstore.Position, from meta.DiskID, depth int) error {
-	if err := r.lockMapping(ctx); err != nil {
+func (f *follower) asBase(ctx context.Context, at scstore.Position, from meta.DiskID, depth int) error {
+	if err := f.mapping.lock(ctx); err != nil {
 		return err
 	}
-	defer r.unlockMapping()
-	if r.marked(at) {
+	defer f.mapping.unlock()
+	if f.r.marked(at) {
 		return nil
 	}
-	got, err := r.makePartial(ctx, at, from, depth)
+	got, err := f.makeMap(ctx, at, from, depth)
 	if err == nil && got != at {
 		err = scstore.ErrAbsent
 	}
 	if err != nil {
-		return fmt.Errorf("base %s at %s: %w", r.id, at, err)
+		return fmt.Errorf("base %s at %s: %w", f.r.id, at, err)
 	}
 	return nil
-}
-
-// marked reports whether the table or its backfill has a mark of a position.
-func (r *Replica) marked(at scstore.Position) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.table.Shows(at)
 }
 
 // mapKeep is how long a new map stays although nothing needs it yet. The clone or the hand-off for
@@ -77,8 +80,9 @@ const mapKeep = 2 * time.Minute
 // maxChain limits the length of a chain of bases.
 const maxChain = 64
 
-// makePartial is partial, without the token. Precondition: the caller has the token of mapping.
-func (r *Replica) makePartial(ctx context.Context, at scstore.Position, from meta.DiskID, depth int) (scstore.Position, error) {
+// makeMap is partial, without the token. Precondition: the caller has the token of mapping.
+func (f *follower) makeMap(ctx context.Context, at scstore.Position, from meta.DiskID, depth int) (scstore.Position, error) {
+	r := f.r
 	v, err := r.record()
 	if err != nil {
 		return scstore.Position{}, err
@@ -91,16 +95,16 @@ func (r *Replica) makePartial(ctx context.Context, at scstore.Position, from met
 			return scstore.Position{}, err
 		}
 	}
-	j, ctx, way, err := r.beginMap(ctx, at, &v)
+	j, ctx, way, err := f.beginMap(ctx, at, &v)
 	if err != nil || j == nil {
 		return at, err
 	}
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.endJump(j)
+		r.head.release(j)
 	}()
-	m := mapping{r, j, from}
+	m := mapping{r, j, r.set.sources(&v, from)[0]}
 	for i := 1; i < len(way); i++ {
 		if err := m.advance(ctx, way[i-1], way[i]); err != nil {
 			if i > 1 && ctx.Err() == nil {
@@ -128,33 +132,28 @@ func (r *Replica) record() (core.View, error) {
 	return v, err
 }
 
-func (r *Replica) hasTable() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.table != nil
-}
-
 // beginMap prepares the table for a map. It returns a list of positions: the head shows the first
 // one, and the others have to be mapped in this order. If the map is here already, it returns no
 // jump.
-func (r *Replica) beginMap(ctx context.Context, at scstore.Position, v *core.View) (*jump, context.Context, []scstore.Position, error) {
+func (f *follower) beginMap(ctx context.Context, at scstore.Position, v *core.View) (*jump, context.Context, []scstore.Position, error) {
+	r := f.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.doubt != nil {
 		return nil, ctx, nil, r.doubt
 	}
-	r.stopJump()
-	if !r.follow {
-		r.keep = r.set.now() + mapKeep
+	r.head.interrupt()
+	if !r.retention.Follows {
+		f.keepForNow()
 	}
 	if r.facts.Fence != 0 {
 		return nil, ctx, nil, fmt.Errorf("volume %s is written here: %w", r.id, scstore.ErrBusy)
 	}
 	if r.table != nil && r.table.Marked(at) && at != (scstore.Position{}) {
-		if r.headAt(at) {
+		if r.head.shows(at) {
 			return nil, ctx, nil, nil
 		}
-		return nil, ctx, nil, r.settle(at) // later epochs are written above it
+		return nil, ctx, nil, r.head.settle(at) // later epochs are written above it
 	}
 	if err := r.makeTable(v.Record.SizeBytes, v.Record.Base, v.Record.BasePosition); err != nil {
 		return nil, ctx, nil, err
@@ -169,11 +168,11 @@ func (r *Replica) beginMap(ctx context.Context, at scstore.Position, v *core.Vie
 		if staged.To != at {
 			way = append(way, staged.To)
 		}
-	} else if err := r.settle(way[0]); err != nil {
+	} else if err := r.head.settle(way[0]); err != nil {
 		return nil, ctx, nil, err
 	}
 	way = append(way, at)
-	j, ctx := r.beginJump(ctx, way[0], at)
+	j, ctx := r.head.take(ctx, way[0], at)
 	return j, ctx, way, nil
 }
 
@@ -181,7 +180,7 @@ func (r *Replica) beginMap(ctx context.Context, at scstore.Position, v *core.Vie
 type mapping struct {
 	r      *Replica
 	jump   *jump
-	source meta.DiskID
+	source transfer.Source
 }
 
 // advance turns the head from a map of one position into a map of another. It marks the changed
@@ -191,12 +190,12 @@ func (m mapping) advance(ctx context.Context, from, to scstore.Position) error {
 	var newer []scstore.Extent // that were read here
 	r.mu.Lock()
 	t, staged := r.table, r.facts.Jump
-	if r.jump != m.jump {
+	if r.head.holder != m.jump {
 		r.mu.Unlock()
 		return errStopped
 	}
 	if staged != nil && (staged.From != from || staged.To != to) { // left by a crash in this function
-		if err := r.settle(from); err != nil {
+		if err := r.head.settle(from); err != nil {
 			r.mu.Unlock()
 			return err
 		}
@@ -208,23 +207,15 @@ func (m mapping) advance(ctx context.Context, from, to scstore.Position) error {
 	if err != nil {
 		return err
 	}
-	for rest := t.Blocks(); rest.Count > 0; {
-		delta, err := propagate.NewJump(propagate.JumpOptions{Volume: r.id, From: r.changesSince(from), To: to, Window: rest, Root: root})
-		if err != nil {
+	changes := propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(from), To: to, Window: t.Blocks()}
+	if err := transfer.Manifests(ctx, m.source, quicnet.ClassManifest, changes, func(delta *propagate.Jump) error {
+		again, err := r.follower.cache.readBefore(t, from, delta.Changed())
+		if newer = append(newer, again...); err != nil {
 			return err
 		}
-		if err := r.set.peer(m.source, quicnet.ClassManifest).Manifest(ctx, delta); err != nil {
-			return err
-		}
-		again, err := r.readBefore(t, from, delta.Changed())
-		if err == nil {
-			err = m.window(ctx, t, from, delta, staged != nil)
-		}
-		if err != nil {
-			return err
-		}
-		newer = append(newer, again...)
-		rest = scstore.Extent{First: delta.Window().End(), Count: uint64(rest.End() - delta.Window().End())}
+		return m.window(ctx, t, from, delta, staged != nil)
+	}); err != nil {
+		return err
 	}
 	return m.arrive(to, newer)
 }
@@ -232,7 +223,7 @@ func (m mapping) advance(ctx context.Context, from, to scstore.Position) error {
 // window enters the changes of one manifest, which covers a part of the volume, in the map.
 func (m mapping) window(ctx context.Context, t *table.Table, from scstore.Position, delta *propagate.Jump, staged bool) error {
 	zeros := delta.Zeros(volume.HoleSpanDigest())
-	m.r.tally.Add(propagate.Savings{Holes: scstore.CountBlocks(zeros) * scstore.BlockSize})
+	m.r.traffic.tally.Add(propagate.Savings{Holes: scstore.CountBlocks(zeros) * scstore.BlockSize})
 	list := propagate.Subtract(delta.Changed(), zeros)
 	if staged {
 		here, err := t.Staged(ctx, from, delta.Window())
@@ -257,24 +248,70 @@ func (m mapping) arrive(to scstore.Position, newer []scstore.Extent) error {
 	r := m.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.jump != m.jump {
+	if r.head.holder != m.jump {
 		return errStopped
 	}
-	if err := r.table.Mark(to); err != nil {
-		return err
-	}
-	if err := r.table.DropRestored(); err != nil {
-		return err
-	}
-	if err := r.table.Sync(context.Background()); err != nil {
+	if err := r.head.markStaged(to); err != nil {
 		return err
 	}
 	r.facts.Jump, r.facts.Partial = nil, to
 	if err := r.save(); err != nil {
 		return err
 	}
-	r.addNewer(newer)
-	r.ring()
-	r.set.wakeUp()
+	r.follower.cache.addNewer(newer)
+	r.notifyWaiters()
+	r.set.reviewer.wakeUp()
 	return nil
+}
+
+// fetchBase fetches at least the map of a clone's base, unless it is here. It first asks the host
+// named by first, if any, then the hosts with a complete copy of the base: a host that has the
+// clone may have only a map of the base itself.
+func (s *Set) fetchBase(ctx context.Context, g meta.GroupID, id scstore.VolumeID, at scstore.Position, first meta.DiskID, depth int) error {
+	base := s.join(id, g)
+	if base.writes() { // its head belongs to the guest, so there is no place for a map
+		if err := base.backfill.obtainMap(ctx, at); err != nil {
+			return err
+		}
+	}
+	if base.marked(at) {
+		return nil
+	}
+	v, err := s.view(g, id)
+	if err == nil && len(v.Sources(at, s.rtt)) == 0 { // this host may not have applied the position yet
+		if err = s.o.Log.Read(ctx, g, func(*meta.State) {}); err == nil {
+			v, err = s.view(g, id)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	from := v.Sources(at, s.rtt)
+	if first != "" {
+		from = append([]meta.DiskID{first}, slices.DeleteFunc(from, func(d meta.DiskID) bool { return d == first })...)
+	}
+	err = fmt.Errorf("base %s at %s: %w", id, at, scstore.ErrUnreachable)
+	for _, disk := range from {
+		if err = base.follower.asBase(ctx, at, disk, depth); err == nil || ctx.Err() != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// fetchImage fetches the map of an image of which this host has no copy. Reads then fetch their blocks.
+// It does nothing for other volumes. Errors: ErrAbsent if no host gives it; ctx's.
+func (s *Set) fetchImage(ctx context.Context, id scstore.VolumeID, at scstore.Position) error {
+	if r, ok := s.lookup(id); s.o.Witness || ok && r.marked(at) {
+		return nil
+	}
+	g, _ := s.groupOf(id) // without a group there is no view
+	if v, err := s.view(g, id); err != nil || !v.Live || v.Record.Kind != meta.KindImage || v.Record.Head != at {
+		return nil //nolint:nilerr // the caller says what is missing
+	}
+	err := s.fetchBase(ctx, g, id, at, "", 0)
+	if err != nil && ctx.Err() == nil {
+		err = fmt.Errorf("no host could supply the image: %v: %w", err, scstore.ErrAbsent)
+	}
+	return err
 }

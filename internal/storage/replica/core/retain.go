@@ -1,0 +1,229 @@
+package core
+
+import (
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+)
+
+// Keep is one reason to have a position on this host. The position may still have to be fetched.
+type Keep struct {
+	At       scstore.Position
+	Whole    bool // all its blocks should be here; otherwise its map is enough
+	Priority Priority
+	Reason   Reason
+	Disk     meta.DiskID // the other host for which it is kept, if there is one
+}
+
+// BaseNeed says how much of a clone's base has to be on the clone's host.
+type BaseNeed uint32
+
+// The needs, in ascending order.
+const (
+	NeedNothing BaseNeed = iota
+	NeedMap
+	NeedAll
+)
+
+// Retention is everything that a host should have of one volume, and what it has to do to get there.
+type Retention struct {
+	Keeps   []Keep // a position may have several
+	GivenUp []Keep // these would be among Keeps if there were space, or if the placement still named their host
+
+	Wanted   bool // something needs the copy; otherwise it goes as soon as the log allows
+	Lazy     bool // only maps are needed, for a lazy placement or for the base of a lazy clone
+	Follows  bool // the lazy copy's map follows the head
+	OnDemand bool // missing blocks are fetched only for reads
+	Base     BaseNeed
+
+	Next      scstore.Position   // the position to fetch now; zero for none
+	Priority  Priority           // of that fetch, and of missing blocks
+	Neighbour meta.DiskID        // a host of this site that will soon have Next, and is worth waiting for
+	Backfill  []scstore.Position // older positions to fetch, the newest first
+
+	Unpin   []meta.PinID       // leases to end: this host's own, and those of absent hosts
+	Release []scstore.Position // complete positions to give up, if the log agrees
+	Revoke  []scstore.Position // complete positions that only absent hosts need, to be reported as lost
+	Unmark  []scstore.Position // marks to remove
+	Evict   []scstore.Position // maps whose blocks are a cache
+}
+
+// Retain decides what a host keeps of a volume. It is the only place where that is decided: the review of a
+// replica carries the result out, the simulation runs it, and volume info and df show its reasons.
+func Retain(v *View, h *Here, space Space) Retention {
+	var r Retention
+	r.chooseForm(v, h, space)
+	r.chooseNext(v, h)
+	for _, k := range r.reasons(v, h) {
+		if r.givesUp(v, h, k, space) {
+			r.GivenUp = append(r.GivenUp, k)
+		} else {
+			r.Keeps = append(r.Keeps, k)
+		}
+	}
+	if v.Current() { // an old state may lack a root that exists now
+		r.chooseRemovals(v, h, space)
+	}
+	return r
+}
+
+// Kept returns the set of the positions in Keeps. A volume with a thousand snapshots has as many.
+func (r *Retention) Kept() map[scstore.Position]bool {
+	kept := make(map[scstore.Position]bool, len(r.Keeps))
+	for _, k := range r.Keeps {
+		kept[k.At] = true
+	}
+	return kept
+}
+
+// HasSpare reports whether the host would give something up if space became scarce, or is about to.
+func (r *Retention) HasSpare() bool {
+	return len(r.GivenUp) > 0 || slices.ContainsFunc(r.Keeps, func(k Keep) bool { return k.Priority == PrioritySpare })
+}
+
+// FollowsOnly reports whether this host only copies the writes of another one, and no promote waits for it.
+func (h *Here) FollowsOnly() bool { return (h.Role == Copy || h.Role == Absent) && !h.Owes }
+
+// chooseForm decides whether the host has a complete copy, a map, or nothing.
+func (r *Retention) chooseForm(v *View, h *Here, space Space) {
+	whole, lazily := PlacedWhole(v, h), PlacedLazily(v, h)
+	free := h.FollowsOnly() && h.HasAll(h.Bases)
+	r.Lazy = free && (lazily || h.BaseOfMaps && !whole)
+	r.Follows = r.Lazy && lazily
+	r.OnDemand = r.Lazy || free && v.Record.Kind == meta.KindVolume && !whole
+
+	mayGo := h.Table && h.FollowsOnly() && v.Tenure.Holder != v.Disk && v.Current() && len(h.Bases) == 0 && !h.Mapping
+	spare := len(v.Placement.Sites) == 0 && !h.Acquired && !space.givesUpSpare()
+	r.Wanted = !mayGo || whole || v.lazyHere() || requested(v, h) || spare
+
+	mapOnly := h.FollowsOnly() && lazily || r.OnDemand && h.Table && len(h.Holds) == 0
+	switch {
+	case len(h.Bases) > 0, !mapOnly && (h.Table || h.Target || h.Fence != 0 || whole):
+		r.Base = NeedAll
+	case mapOnly, h.BaseOfMaps:
+		r.Base = NeedMap
+	}
+	switch {
+	case !h.FollowsOnly(), len(h.Bases) > 0, h.Asked:
+		r.Priority = PriorityGuest
+	case whole:
+		r.Priority = PriorityPromised
+	case !r.OnDemand:
+		r.Priority = PrioritySpare
+	}
+}
+
+// lazyHere reports whether the placement is lazy and names this host's site.
+func (v *View) lazyHere() bool { return v.Placement.Mode == meta.ModeLazy && v.Follows(v.Site) }
+
+// requested reports whether something other than a placement needs the copy.
+func requested(v *View, h *Here) bool {
+	switch {
+	case v.Tenure.Phase == meta.PhaseRevoked: // the promote may continue from any copy, and the others may be lost
+		return true
+	case h.Asked, h.InDrive:
+		return true
+	case h.Acquired:
+		return len(h.Holds) > 0 && v.OnlyStable()
+	}
+	return v.Record.Kind == meta.KindBranch
+}
+
+// chooseNext decides which positions the host fetches.
+func (r *Retention) chooseNext(v *View, h *Here) {
+	r.Backfill = Backfills(v, h)
+	follower := (h.Role == Absent || h.Role == Copy) && !v.Owns() && v.Record.Life == meta.Live && v.Record.Head != scstore.Position{}
+	pushed := slices.ContainsFunc(h.Holds, v.Ahead) && h.HasAll(h.Bases)
+	switch {
+	case !follower, pushed, !v.Current(): // an old state could send the copy back
+	case r.Follows:
+		r.Next = NextMap(v, h)
+		r.Unpin = MapUnpins(v, h, r.Next)
+	case !r.Lazy:
+		r.Next, r.Unpin = NextCopy(v, h, h.Bases, h.WaitsForSpace)
+		r.Neighbour = neighbourFor(v, h, r.Next)
+	}
+}
+
+// givesUp reports whether a reason does not count now.
+func (r *Retention) givesUp(v *View, h *Here, k Keep, space Space) bool {
+	switch {
+	case !v.Current(), k.Disk == "":
+		return false
+	case k.Reason == ReasonFollower && h.Yields != scstore.Position{}:
+		return true // this copy's own progress needs the space
+	case k.Reason == ReasonAbsentHost && v.unplaced(k.Disk):
+		return true // that host deletes its copy when it returns
+	}
+	return k.Priority == PrioritySpare && space.givesUpSpare()
+}
+
+// unplaced reports whether a disk has a copy at a site that the placement leaves out.
+func (v *View) unplaced(disk meta.DiskID) bool {
+	return len(v.Placement.Sites) > 0 && slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool {
+		return m.Disk == disk && !slices.Contains(v.Placement.Sites, m.Site)
+	})
+}
+
+// chooseRemovals decides what goes, from what is kept.
+func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
+	kept := r.Kept()
+	// The newest mark always stays, because it identifies the content of the table's head.
+	for _, at := range h.Marks[:max(len(h.Marks)-1, 0)] {
+		decided := at.Compare(v.Record.Head) <= 0 || h.Fence == 0 && (!h.IsComplete(at) || !v.Ahead(at)) || at.Fence < h.Fence
+		if decided && at != (scstore.Position{}) && !kept[at] {
+			r.Unmark = append(r.Unmark, at)
+		}
+	}
+	for _, k := range r.GivenUp {
+		if k.Reason == ReasonAbsentHost {
+			r.withdrawFrom(v, k)
+		}
+	}
+	if h.IsComplete(h.Yields) && MayYield(v, h) {
+		r.Release = append(r.Release, h.Yields)
+	}
+	if !h.FollowsOnly() || v.Tenure.Phase == meta.PhaseRevoked || v.Record.Kind == meta.KindBranch || r.Wanted && !r.OnDemand {
+		return
+	}
+	if r.Follows && space.givesUpSpare() && v.Dispensable(h.hears) {
+		r.Release = append(r.Release, slices.DeleteFunc(slices.Clone(h.Holds), func(at scstore.Position) bool { return h.relies(v, at) })...)
+	}
+	for _, at := range slices.Backward(h.Marks) { // earlier maps may share blocks with a complete position
+		if at == (scstore.Position{}) || h.IsComplete(at) {
+			break
+		}
+		r.Evict = append(r.Evict, at)
+	}
+}
+
+// withdrawFrom ends the claims that an absent host has on a position in the log. Its leases can be ended by any host.
+// Its map and its moment are roots for as long as some host has the position, so this one reports it as lost.
+func (r *Retention) withdrawFrom(v *View, k Keep) {
+	for _, pin := range v.Pins {
+		if pin.Disk == k.Disk && pin.Position == k.At && !slices.Contains(r.Unpin, pin.ID) {
+			r.Unpin = append(r.Unpin, pin.ID)
+		}
+	}
+	needed := slices.ContainsFunc(r.Keeps, func(o Keep) bool { return o.At == k.At && o.Reason != ReasonReported })
+	rooted := slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
+		return root.Position == k.At && (root.Kind == meta.RootMap || root.Kind == meta.RootMoment)
+	})
+	// Such a report also takes sites that lack the head out of the in-sync set.
+	if rooted && !needed && len(v.InSync) == 0 && !slices.Contains(r.Revoke, k.At) {
+		r.Revoke = append(r.Revoke, k.At)
+	}
+}
+
+// relies reports whether a reader, a clone or a transfer counts on all blocks of a position being here.
+func (h *Here) relies(v *View, at scstore.Position) bool {
+	return slices.Contains(h.Reading, at) || slices.Contains(h.Using, at) || slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
+		return root.Position == at && (root.Kind == meta.RootClone || root.Kind == meta.RootTether || root.Kind == meta.RootFork)
+	})
+}
+
+// MayYield reports whether a copy may give up the position Here.Yields, to make room for its next one.
+func MayYield(v *View, h *Here) bool {
+	return h.FollowsOnly() && !v.IsRoot(h.Yields) && !slices.Contains(h.Using, h.Yields) && len(h.Reading) == 0 && v.HeldElsewhere(v.Record.Head)
+}

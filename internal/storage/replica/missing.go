@@ -1,0 +1,123 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/volume"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/transfer"
+)
+
+// errNoBase says that a volume of the base chain was flattened since the chain was read.
+var errNoBase = fmt.Errorf("the volume has no base any more: %w", scstore.ErrNotFound)
+
+// sources returns other hosts as sources of a volume's blocks.
+func (s *Set) sources(v *core.View, disks ...meta.DiskID) (list []transfer.Source) {
+	for _, disk := range disks {
+		local := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == disk && m.Site == v.Site })
+		list = append(list, transfer.Host{Hosts: &s.hosts, Disk: disk, Remote: !local})
+	}
+	return list
+}
+
+// missingAt describes a position of the volume for the fetcher. mu is not held. Errors: ErrNotFound.
+func (r *Replica) missingAt(at scstore.Position) (transfer.Target, error) {
+	t, err := r.currentTable()
+	r.follower.cache.empty.Store(false)
+	return transfer.Target{Table: t, At: at, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
+		v, _ := r.view() // without it no host is asked
+		all, n := r.set.sources(&v, v.AnySources(at, r.set.rtt)...), len(v.Sources(at, r.set.rtt))
+		return all[:n:n], all[n:]
+	}}, err
+}
+
+// fetchMissing calls fetch for the missing blocks of an operation on the volume: step R5. m names these blocks, and the
+// volume of the base chain that lacks them. shown is the position of the operation, zero for the head.
+func (r *Replica) fetchMissing(m *volume.MissingError, shown scstore.Position, fetch func(transfer.Target) error) error {
+	lacking, at, err := r.level(m.Level, shown)
+	if errors.Is(err, errNoBase) {
+		return nil // the next attempt finds the blocks missing in the volume itself
+	} else if err != nil {
+		return err
+	}
+	t, err := lacking.missingAt(at)
+	if err != nil {
+		return err
+	}
+	return fetch(t)
+}
+
+// level returns the replica at level n of the volume's base chain, and the position at which its
+// missing blocks are fetched. Level 0 is the volume itself. shown is the position that the caller
+// reads, zero for the head. An epoch that was sealed here after a hand-off is not known to other
+// hosts yet. It lacks the same blocks as the position of the hand-off, so they are fetched at that
+// one.
+func (r *Replica) level(n int, shown scstore.Position) (*Replica, scstore.Position, error) {
+	at := shown
+	for range n {
+		r.mu.Lock()
+		base, baseAt := r.facts.Base, r.facts.BasePosition
+		r.mu.Unlock()
+		if base.IsZero() && baseAt != (scstore.Position{}) {
+			return nil, at, errNoBase
+		}
+		next, ok := r.set.lookup(base)
+		if !ok {
+			return nil, at, fmt.Errorf("base of volume %s: %w", r.id, scstore.ErrNotFound)
+		}
+		r, at = next, baseAt
+	}
+	if n == 0 {
+		r.mu.Lock()
+		if p := r.facts.Partial; p != (scstore.Position{}) && (at == (scstore.Position{}) || p.Compare(at) < 0) {
+			at = p
+		}
+		r.mu.Unlock()
+	}
+	return r, at, nil
+}
+
+// incompleteChain returns the volume and its bases, as far as they have missing blocks. shown is as for level.
+func (r *Replica) incompleteChain(shown scstore.Position) (list []transfer.Target) {
+	for n := range maxChain {
+		next, at, err := r.level(n, shown)
+		if err != nil {
+			break
+		}
+		next.mu.Lock()
+		lacks := next.table != nil && next.table.RemoteBlocks() > 0 && at != scstore.Position{} && !next.has(at)
+		next.mu.Unlock()
+		if t, err := next.missingAt(at); lacks && err == nil {
+			list = append(list, t)
+		}
+	}
+	return list
+}
+
+// missingBytes returns how many bytes of a volume and its bases are missing here. The result may be too
+// high for bases, but 0 is exact.
+func (r *Replica) missingBytes() (missingBytes int64) {
+	s := r.set
+	r.mu.Lock()
+	t, base := r.table, r.facts.Base
+	whole := r.facts.Partial == (scstore.Position{})
+	r.mu.Unlock()
+	if t == nil {
+		return 0
+	}
+	if !whole {
+		missingBytes = int64(t.RemoteBlocks()) * scstore.BlockSize
+		list, err := t.RemoteIn(s.ctx, t.Blocks())
+		if err == nil {
+			missingBytes = max(int64(scstore.CountBlocks(list)), 1) * scstore.BlockSize // blocks that only older marks lack count as one
+		}
+	}
+	if next, ok := s.lookup(base); ok && !base.IsZero() {
+		missingBytes += next.missingBytes()
+	}
+	return missingBytes
+}

@@ -1,0 +1,139 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+)
+
+// readers are the open views of a replica's positions. Other hosts must keep each position that is read here and has
+// missing blocks. The log tells them: it lists the map of a lazy copy, and a pin for each other such position. A map
+// moves to the next position only when these pins are in the log. Guarded by Replica.mu.
+type readers struct {
+	r      *Replica
+	open   map[*device]func()                 // the function closes the device's front ends
+	pinned map[scstore.Position]time.Duration // when the pins were last proposed or renewed, by Set.now
+}
+
+// positions returns the positions that are read.
+func (rs *readers) positions() (list []scstore.Position) {
+	for d := range rs.open {
+		if !slices.Contains(list, d.at) {
+			list = append(list, d.at)
+		}
+	}
+	return list
+}
+
+// incomplete returns those of the positions that have missing blocks.
+func (rs *readers) incomplete() []scstore.Position {
+	return slices.DeleteFunc(rs.positions(), rs.r.has)
+}
+
+// pin pins a position that is read here, or renews the pin after a third of its lease.
+func (rs *readers) pin(at scstore.Position) {
+	r, s := rs.r, rs.r.set
+	if asked, ok := rs.pinned[at]; ok && s.now()-asked < pinLease/3 {
+		return
+	}
+	if s.proposer.Propose("read"+r.id.String()+at.String(), r.groupID(), newPin(s.o.Disk, r.id, at, meta.PinRead)) {
+		rs.pinned[at] = s.now()
+	}
+}
+
+// openAt opens a view of a mark. Replica.mu is held.
+func (rs *readers) openAt(at scstore.Position) (Device, error) {
+	r := rs.r
+	v, release, err := r.table.Open(at)
+	if err != nil {
+		return nil, err
+	}
+	d := &device{r: r, size: r.table.SizeBytes(), at: at, begun: r.set.now(), unpin: release, mapped: !r.has(at) || !r.baseComplete()}
+	var end context.CancelFunc
+	d.revoked, end = context.WithCancel(context.Background())
+	d.bind(v)
+	rs.open[d] = end
+	return d, nil
+}
+
+// openMarked opens a position if its data or its map are here, and else returns nil.
+func (rs *readers) openMarked(at scstore.Position) (Device, error) {
+	r := rs.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.table == nil || !r.table.Marked(at) {
+		return nil, nil
+	}
+	r.follower.keepForNow()
+	r.markActive()
+	return rs.openAt(at)
+}
+
+// pinLongReads pins the positions that have been read here for a while and have missing blocks. The
+// log keeps the newest map of a lazy copy anyway. Replica.mu is held.
+func (rs *readers) pinLongReads(v *core.View, h *core.Here) {
+	r := rs.r
+	for d := range rs.open {
+		if !r.has(d.at) && r.set.now()-d.begun > longRead && (!r.retention.Follows || d.at != h.NewestMap(v)) {
+			rs.pin(d.at)
+		}
+	}
+}
+
+// allPinned reports whether the log keeps every position that is read here and has missing
+// blocks. It proposes pins for the others. Replica.mu is held.
+func (rs *readers) allPinned(v *core.View) bool {
+	kept := true
+	for _, at := range rs.incomplete() {
+		kept = kept && slices.ContainsFunc(v.Roots, func(o meta.Root) bool {
+			return o.Position == at && (o.Kind == meta.RootRead && o.Disk == v.Disk || o.Kind == meta.RootSnapshot || o.Kind == meta.RootClone)
+		})
+		rs.pin(at)
+	}
+	return kept
+}
+
+// renewPins renews the pins of positions that are read here, and releases those that are no longer
+// read. Replica.mu is held.
+func (rs *readers) renewPins(v *core.View) {
+	r := rs.r
+	read := rs.incomplete()
+	if j := r.backfill.job; j != nil {
+		read = append(read, j.from)
+	}
+	for _, pin := range v.Pins {
+		switch {
+		case pin.Kind != meta.PinRead || pin.Disk != v.Disk:
+		case slices.Contains(read, pin.Position):
+			rs.pin(pin.Position)
+		default:
+			delete(rs.pinned, pin.Position)
+			r.set.proposer.Propose("unread"+r.id.String(), r.groupID(), meta.DropPin{ID: r.id, Pin: pin.ID})
+		}
+	}
+}
+
+// endAll closes the front ends that read a position. Replica.mu is held.
+func (rs *readers) endAll(cause error) {
+	for d, end := range rs.open {
+		end() // the front ends first, as in dropDevice
+		d.ended.Store(&cause)
+	}
+}
+
+// endLeftOut closes the front ends that read positions which a promote left out of the history. Replica.mu is
+// held.
+func (rs *readers) endLeftOut(v *core.View) {
+	for d, end := range rs.open {
+		if p, known := v.Point(d.at); known && p.Line != 0 && !v.IsRoot(d.at) {
+			cause := fmt.Errorf("position %s of volume %s was left out by a promote: %w", d.at, rs.r.id, scstore.ErrFenced)
+			end() // the front ends first, as in dropDevice
+			d.ended.Store(&cause)
+		}
+	}
+}

@@ -1,0 +1,322 @@
+package replica
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/blockdev"
+	"scstore/fs/volume"
+	"scstore/internal/storage/replica/core"
+)
+
+// writer serves a volume at its owner: it has the open volume and the device of the front ends, seals epochs,
+// and makes flushes wait for other sites. A tenure is the time from the grant of a fence to its loss.
+type writer struct {
+	r *Replica
+
+	// A tenure begins and ends together with a change of the facts, so Replica.mu guards these.
+	volume *volume.Volume // open for writing; nil without a tenure
+	// The target of a hand-off opens the device early, and requests wait until it is the owner. It stays the same
+	// device, so these connections continue.
+	device       *device
+	gate         *blockdev.Gate
+	revoke       context.CancelCauseFunc // closes the device's front ends
+	awaitedFence scstore.Fence           // under which this host will serve once it has the map; 0 if none is being fetched
+	exposed      time.Duration           // the time of the oldest write that no copy has, as of the last review; 0 if there is none
+	mirrors      mirrors
+
+	// Requests read these without a lock.
+	waits atomic.Bool  // flushes wait for the in-sync set
+	until atomic.Int64 // the end of the owner's lease, by Options.LeaseClock; noLease, or leaseOver
+
+	sealing token // is held while a seal runs, and is taken before Replica.mu
+	rounds  rounds
+
+	// mu guards the times below, which are those of Set.now. It is a leaf.
+	mu       sync.Mutex
+	sealedAt time.Duration                      // of the last seal, or of the last attempt
+	ages     core.Ages                          // of the writes of this tenure
+	lent     map[scstore.Position]time.Duration // until when positions are kept for readers at other hosts
+}
+
+// acknowledges reports whether requests are answered here: I4. Replica.mu is held.
+func (w *writer) acknowledges() bool {
+	r := w.r
+	return w.volume != nil && r.facts.Fence > r.facts.Floor && r.facts.Draining == nil
+}
+
+// adopt begins to serve writes under a fence. start is the position at which the fence begins; its
+// data or its map are here. Later writes of this host, under an earlier fence of its own, stay and
+// become part of the next epoch. An open device stays open. After an error nothing has changed, and
+// another review follows soon. Replica.mu is held.
+func (w *writer) adopt(fence scstore.Fence, start scstore.Position) error {
+	r := w.r
+	if err := w.adoptNow(fence, start); err != nil {
+		r.reviewLater()
+		return err
+	}
+	r.set.log.Info("volume is written here", "volume", r.id, "fence", uint64(fence), "from", start.String(), "missing_blocks", r.table.RemoteBlocks())
+	r.notifyWaiters()
+	r.set.reviewer.wakeUp()
+	return nil
+}
+
+func (w *writer) adoptNow(fence scstore.Fence, start scstore.Position) error {
+	r := w.r
+	if r.table == nil {
+		return fmt.Errorf("own volume %s from %s on: nothing of it is here: %w", r.id, start, scstore.ErrAbsent)
+	}
+	if r.facts.Fence == 0 {
+		r.head.interrupt()
+		if err := r.head.settleToWrite(start); err != nil {
+			return fmt.Errorf("own volume %s: %w", r.id, err)
+		}
+	}
+	state, err := r.view()
+	if err != nil {
+		return err
+	}
+	old := r.facts
+	r.facts.Waits = state.Placement.Mode == meta.ModeSync
+	r.facts.Leased = state.Protection.AcceptedMs > 0 || old.Fence != 0 && old.Leased
+	r.facts.Fence, r.facts.Head, r.facts.Pending, r.facts.Draining = fence, start, nil, nil
+	r.facts.Jump, r.facts.Creating, r.facts.Acquired = nil, false, false
+	if start != (scstore.Position{}) && !r.facts.IsComplete(start) && r.table.Marked(start) {
+		r.facts.Partial = start
+	}
+	v, dirty, err := w.openVolume()
+	if err == nil {
+		if err = r.save(); err == nil {
+			w.serve(v, dirty)
+			w.followTiming(&state)
+			return nil
+		}
+		_ = v.Close() // it has no writes, so nothing is lost
+	}
+	r.facts = old
+	return err
+}
+
+// openVolume opens the volume under the fence of the facts. dirty reports whether there are writes
+// that are in no epoch. Replica.mu is held.
+func (w *writer) openVolume() (v *volume.Volume, dirty bool, err error) {
+	r := w.r
+	if dirty, err = r.head.written(r.facts.Head); err != nil {
+		return nil, false, err
+	}
+	v, err = r.table.OpenToWrite(r.facts.Fence, r.facts.Head)
+	return v, dirty, err
+}
+
+// serve binds the device to the volume that was opened under the fence of the facts. mu
+// is held.
+func (w *writer) serve(v *volume.Volume, dirty bool) {
+	r := w.r
+	old := w.volume
+	w.volume = v
+	if w.obey(); w.device == nil {
+		w.openDevice()
+	}
+	w.mu.Lock()
+	w.ages = core.AgesAfter(r.facts.Head)
+	w.mu.Unlock()
+	if dirty {
+		w.device.note(scstore.BlockSize)
+		w.device.first.Store(int64(core.LongAgo))
+	}
+	w.device.bind(v)
+	if r.facts.Floor >= r.facts.Fence {
+		v.Revoke(r.facts.Floor + 1)
+	}
+	if old != nil {
+		_ = old.Close() // its writes are in the table already
+	}
+	r.readers.endAll(fmt.Errorf("volume %s is written here now: %w", r.id, scstore.ErrBusy))
+	w.gate.Resume()
+}
+
+// openDevice creates the device of a tenure, with its gate. Replica.mu is held.
+func (w *writer) openDevice() {
+	r := w.r
+	w.gate = &blockdev.Gate{Valid: w.leaseHolds}
+	w.device = &device{r: r, size: r.size(), gate: w.gate}
+	w.device.revoked, w.revoke = context.WithCancelCause(context.Background())
+}
+
+// hold opens the device of a hand-off's target. Its requests wait at the gate until this host owns
+// the volume. Replica.mu is held.
+func (w *writer) hold() {
+	if w.device == nil {
+		w.openDevice()
+		_ = w.gate.Pause(context.Background()) // does not wait: the device is new
+		w.r.readers.endAll(fmt.Errorf("volume %s is being handed over to this host: %w", w.r.id, scstore.ErrBusy))
+	}
+}
+
+// unhold closes the device that hold opened, unless this host owns the volume by now. Replica.mu is held.
+func (w *writer) unhold(cause error) {
+	if w.device != nil && w.volume == nil {
+		w.dropDevice(cause)
+	}
+}
+
+// dropDevice closes the front ends of a tenure. It cancels their context before requests begin to fail,
+// so that they do not pass these errors on to their clients. Replica.mu is held.
+func (w *writer) dropDevice(cause error) {
+	if w.device == nil {
+		return
+	}
+	w.revoke(cause)
+	w.device.ended.Store(&cause)
+	w.device.bind(nil)
+	w.device = nil
+	w.r.notifyWaiters()
+}
+
+// endTenure ends this host's right to write the volume, which is read-only here from then on.
+// Writes since the last seal are discarded. Replica.mu is held.
+func (w *writer) endTenure(cause error) {
+	r := w.r
+	w.refuseUpTo(r.facts.Fence)
+	w.close()
+	if r.facts.Fence != 0 && r.table != nil {
+		if dirty, err := r.head.written(r.facts.Head); dirty || err != nil {
+			r.facts.Jump = &core.JumpFacts{From: r.facts.Head}
+		}
+	}
+	// After a restart, an old state may still say that this host has the fence.
+	r.facts.Floor = max(r.facts.Floor, r.facts.Fence)
+	r.facts.Fence, r.facts.Pending, r.facts.Draining = 0, nil, nil
+	r.facts.Waits, r.facts.Leased = false, false
+	if err := r.save(); err != nil {
+		// The floor of the facts keeps a restart from writing under that fence.
+		r.set.log.Warn("the end of a tenure is not on disk", "volume", r.id, "err", err)
+	}
+	w.dropDevice(cause)
+	w.obey()
+	r.set.log.Info("volume is not written here any more", "volume", r.id, "cause", cause)
+	r.notifyWaiters()
+}
+
+// mayOwn reports whether this host may begin to write the volume: the state gives it a fence above
+// its floor, and its writes under a lost fence, if any, are a branch already. Precondition: Replica.mu is
+// held.
+func (w *writer) mayOwn(v *core.View) bool {
+	return v.Owns() && v.Tenure.Fence > w.r.facts.Floor && w.r.role().Free()
+}
+
+// lose ends a tenure whose fence is gone, other than by a hand-off from this host. With keep it
+// keeps the tenure's writes, because a promote waits for them. It reports whether it succeeded.
+// Precondition: Replica.mu is held.
+func (w *writer) lose(v *core.View, keep bool) bool {
+	r := w.r
+	now := v.Record.Fence
+	cause := scstore.Hint(fmt.Errorf("volume %s: %w", r.id, &volume.FencedError{Held: r.facts.Fence, Current: now}),
+		"connect to the host that has it now; writes that were not taken over stay here as a branch")
+	if w.volume != nil {
+		w.volume.Revoke(max(now, r.facts.Fence+1)) // from here on nothing is acknowledged
+	}
+	var err error
+	if r.facts.Jump != nil { // a rollback is running: discard the blocks that it has copied
+		r.head.interrupt()
+		err = r.head.settle(r.facts.Head)
+	}
+	if err == nil && keep {
+		err = w.surrender()
+	}
+	if err != nil { // the review tries again
+		r.set.log.Error("what was written under a lost fence can't be kept yet", "volume", r.id, "fence", uint64(r.facts.Fence), "err", err)
+		return false
+	}
+	w.endTenure(cause)
+	return true
+}
+
+// surrender marks the writes under a revoked fence, so that they stay until they are a branch.
+// Precondition: Replica.mu is held, and the volume refuses requests.
+func (w *writer) surrender() error {
+	r := w.r
+	fence, head := r.facts.Fence, r.facts.Head
+	if w.volume != nil {
+		// This seal fails at the fence, but first it waits for all running writes. After it, the
+		// table has every acknowledged write.
+		if _, err := w.volume.Seal(context.Background(), nil); err != nil && !errors.Is(err, scstore.ErrFenced) {
+			return err
+		}
+		if at := w.volume.Head(); at.Compare(head) > 0 {
+			head = at
+		}
+	}
+	if r.table == nil {
+		return nil // nothing was ever written here
+	}
+	left := core.Leftover{Fence: fence, Head: scstore.Position{Fence: fence, Epoch: head.Epoch + 1}}
+	if r.table.Marked(left.Head) { // by an attempt that failed
+		if err := r.table.Unmark(left.Head); err != nil {
+			return err
+		}
+	}
+	if err := r.table.Mark(left.Head); err != nil {
+		return err
+	}
+	if err := r.table.Sync(context.Background()); err != nil {
+		return err
+	}
+	if _, err := rand.Read(left.Branch[:]); err != nil {
+		return err
+	}
+	old := r.facts
+	r.facts.Left = append(slices.Clone(r.facts.Left), left)
+	r.facts.Head = left.Head
+	if err := r.save(); err != nil {
+		r.facts = old
+		return err
+	}
+	r.set.log.Warn("the right to write was lost to a promote: what was written here is kept", "volume", r.id, "fence", uint64(fence), "at", left.Head.String())
+	return nil
+}
+
+// catchUp records that epochs are complete which were sealed while blocks of the base were missing.
+// It does so once the base is complete. Replica.mu is held.
+func (w *writer) catchUp() {
+	r := w.r
+	f := &r.facts
+	if f.Fence == 0 || f.Partial != (scstore.Position{}) || f.Head == (scstore.Position{}) || f.IsComplete(f.Head) || !r.baseComplete() || w.headMarkMissing() {
+		return
+	}
+	r.holdMarked(scstore.Position{})
+	for i := range f.Pending {
+		f.Pending[i].Complete = true
+	}
+	_ = r.save() // the next save repeats it
+}
+
+// close closes the open volume, whose writes are in the table already. Replica.mu is held.
+func (w *writer) close() {
+	if w.volume != nil {
+		_ = w.volume.Close()
+		w.volume = nil
+	}
+}
+
+// refuseUpTo makes the open volume refuse requests under a fence and all lower ones. Replica.mu is held.
+func (w *writer) refuseUpTo(f scstore.Fence) {
+	if w.volume != nil {
+		w.volume.Revoke(f + 1)
+	}
+}
+
+// oldestWrite returns the time of the oldest write that a position lacks; 0 if it lacks none. Replica.mu is held.
+func (w *writer) oldestWrite(has scstore.Position) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.ages.Oldest(has, w.device.firstWrite())
+}
