@@ -43,6 +43,8 @@ func newDF(e *environ) *cobra.Command {
   HELD         older data that only copies or readers need, and data without a name
   RECLAIMABLE  removed and overwritten data, which belong to no volume any more
   AVAILABLE    what guests can still write: reclaimable and free space, less a reserve
+  KEPT FOR     why a host has a volume's data, and for which other host; volume info
+               at that host explains each reason
 
 A volume has a line for each host that stores it, and a project is the sum of all hosts.
 The data of a base count once, for the base. A host that does not answer, or runs an
@@ -105,9 +107,9 @@ func printSpace(w io.Writer, s api.Space) {
 		}
 		fmt.Fprintln(w)
 	}
-	fmt.Fprintln(w, "VOLUME\tHOST\tLIVE\tSNAPSHOTS\tHELD\tSTORED")
+	fmt.Fprintln(w, "VOLUME\tHOST\tLIVE\tSNAPSHOTS\tHELD\tSTORED\tKEPT FOR")
 	for _, v := range s.Volumes {
-		fmt.Fprintf(w, "%s\t%s\t%s\n", v.Name, v.Host, strings.Join(useCells(v.Use, nil), "\t"))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.Name, v.Host, strings.Join(useCells(v.Use, nil), "\t"), keptCell(v.Kept))
 	}
 }
 

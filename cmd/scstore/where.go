@@ -32,6 +32,9 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 				humanSize(r.SavedByHoles), humanSize(r.SavedByLineage), humanSize(r.SavedByDigest), humanSize(r.SavedByCompression))
 		}
 	}
+	for _, k := range w.Kept {
+		line("kept here", "%s", describeKept(k))
+	}
 	if w.OnlyBytes > 0 {
 		since := ""
 		if w.OnlyForMs > 0 {

@@ -41,11 +41,16 @@ func textEnums() map[string][]string {
 		"Placement.mode":                                  {"", "async", "lazy", "sync"},
 		"Placement.failover":                              {"", "manual", "auto"},
 		"Where.here":                                      {"owner", "replica", "lazy", "partial", "none"},
-		"Where.phase":                                     {"normal", "moving", "tethered", "revoked", "frozen", "in doubt"},
-		"Network.overlay CreateNetwork.overlay":           {api.OverlayQUIC, api.OverlayKernel},
-		"Exit.kind":                                       {api.ExitKernel, api.ExitUser, api.ExitNone},
-		"NetRule.direction SetRule.direction":             {api.RuleIn, api.RuleOut, api.RuleSource},
-		"UserToken.kind":                                  {"token", "login", "certificate"},
+		"KeptFor.priority":                                {"cache", "spare", "in-use", "promised", "guest"},
+		"KeptFor.reason": {
+			"owner", "branch", "snapshot", "clone", "placement", "request", "hand-off", "moment", "reader", "transfer", "reported", "follower",
+			"absent-host", "unplaced-copy", "cache",
+		},
+		"Where.phase":                           {"normal", "moving", "tethered", "revoked", "frozen", "in doubt"},
+		"Network.overlay CreateNetwork.overlay": {api.OverlayQUIC, api.OverlayKernel},
+		"Exit.kind":                             {api.ExitKernel, api.ExitUser, api.ExitNone},
+		"NetRule.direction SetRule.direction":   {api.RuleIn, api.RuleOut, api.RuleSource},
+		"UserToken.kind":                        {"token", "login", "certificate"},
 	} {
 		for place := range strings.FieldsSeq(places) {
 			all[place] = values

@@ -186,6 +186,8 @@ type Where struct {
 	Branches   []string         `json:"branches,omitempty"` // NAME@diverged-FENCE
 	Protection *Protection      `json:"protection,omitempty"`
 	IfLost     *IfLost          `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
+	// Kept says why the responding host keeps positions of the volume, the highest priority first.
+	Kept []KeptFor `json:"kept,omitempty"`
 	// Depends lists the data that hosts lack, and which hosts have them.
 	Depends []Dependency `json:"depends,omitempty"`
 	// CanSwitchOff says for each site with a copy whether it can be switched off now

@@ -72,6 +72,7 @@ type VolumeSpace struct {
 	Host    string           `json:"host"`
 	Use     *SpaceUse        `json:"use,omitempty"`
 	Unknown string           `json:"unknown,omitempty"` // why use is missing
+	Kept    []KeptFor        `json:"kept,omitempty"`    // why the host has it, the highest priority first
 }
 
 // SnapshotSpace says what the removal of one snapshot would free. Data that it shares with another one count for neither.
@@ -118,4 +119,15 @@ func (f *Freed) Add(more Freed) {
 	}
 	f.UnknownHosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.UnknownHosts, more.UnknownHosts))))
 	f.TrashHosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.TrashHosts, more.TrashHosts))))
+}
+
+// KeptFor is one reason for which a host keeps positions of a volume.
+type KeptFor struct {
+	Reason string `json:"reason"`
+	// Priority says what goes when the host is short of space: first cache, then spare, and nothing else.
+	Priority  string           `json:"priority"`
+	Host      string           `json:"host,omitempty"` // the other host for which they are kept
+	Whole     bool             `json:"whole"`          // with all their blocks; otherwise as maps
+	Positions int              `json:"positions"`      // how many
+	Newest    scstore.Position `json:"newest"`
 }

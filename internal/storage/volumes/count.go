@@ -91,7 +91,7 @@ func (c *counter) count(ctx context.Context, places []place, whole bool) (out ap
 	host, counted := c.hostName(c.Here), map[scstore.VolumeID]bool{}
 	add := func(name string, id scstore.VolumeID, k space.Keepers, live bool) {
 		counted[id] = true
-		row := api.VolumeSpace{Name: name, ID: id, Host: host}
+		row := api.VolumeSpace{Name: name, ID: id, Host: host, Kept: c.keptFor(id)}
 		sum, err := c.tally(ctx, id, k, live)
 		if errors.Is(err, scstore.ErrNotFound) {
 			return

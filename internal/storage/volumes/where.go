@@ -82,6 +82,7 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	f.markLeftovers(w, ask && err == nil && alone.bytes == 0)
 	if ask {
 		c.askMaps(ctx, e, f, w.Copies)
+		w.Kept = c.keptFor(e.ID)
 	}
 	asking.Wait()
 	addReceived(w.Copies, received, hosts.Name)
