@@ -263,6 +263,9 @@ func (f *Flattening) Detach() error {
 	if err != nil && !errors.Is(err, errSuperseded) {
 		return fmt.Errorf("detach volume %s from its base: %w", t.id, err)
 	}
+	if err == nil {
+		t.NoteAll() // the copies are in an old generation
+	}
 	return s.Sync()
 }
 

@@ -168,7 +168,7 @@ func defaultSlots(totalBytes uint64) int {
 // a lookup in the map for each read. A write looks nothing up.
 //
 // All methods are safe for concurrent use. Lock order: noteMu, createMu, gcMu, cleaner.mu,
-// censusMu, ckptMu, paceMu, logMu, mapMu, then the leaf locks (pool, cache, syncMu, damageMu).
+// censusMu, ckptMu, paceMu, logMu, mapMu, then the leaf locks (pool, cache, syncMu, damageMu, written).
 type Store struct {
 	id          scstore.StoreID
 	incarnation uint64
@@ -230,6 +230,8 @@ type Store struct {
 	synced    atomic.Uint64 // every record below this seq is durable
 	undurable atomic.Int64  // bytes appended and not yet durable
 	turns     turns
+
+	written writtenTables
 
 	// paceMu is held by the one writer that is sleeping to slow down.
 	paceMu sync.Mutex

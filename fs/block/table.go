@@ -30,6 +30,8 @@ type Table struct {
 	remote      atomic.Int64 // upper bound of the map's remote blocks, in all generations
 	writes      atomic.Uint64
 	unflushed   atomic.Int64 // bytes written since its last Sync
+	noted       atomic.Bool  // it is in Store.written
+	unnoted     atomic.Int32 // callers of Unnoted that have not ended
 
 	// dead has the generations that rollbacks dropped and that may still be in the map.
 	// Guarded by Store.mapMu; changed under logMu too.
@@ -78,6 +80,7 @@ func (t *Table) Frozen() bool { return t.frozen.Load() }
 // dropTable removes a table. logMu and mapMu are held.
 func (s *Store) dropTable(t *Table) {
 	t.deleted.Store(true)
+	s.written.take(t)
 	delete(s.tables, t.no)
 	delete(s.byID, t.id)
 	s.mem.drop(t.no, s.noteDead)
@@ -126,6 +129,7 @@ func (t *Table) admit(r *record) error {
 	r.gen = t.gen.Load()
 	switch {
 	case r.kind == recordData:
+		t.noteWrite(r.gen)
 		return nil
 	case r.gen >= maxGen && (r.kind == recordSeal || r.marks != nil && r.kind != recordUnmark):
 		return fmt.Errorf("volume %s: no generation after %d: %w", t.id, r.gen, scstore.ErrInvalid)
