@@ -30,6 +30,7 @@ const (
 	KindDigest   Kind = 23 // request: a host reads a part of a volume; the answer is its digest
 	KindTrace    Kind = 24 // request: asks for the order in which a guest reads a volume, or tells it
 	KindReceived Kind = 25 // request: the bytes that a host has fetched and saved for a volume
+	KindContent  Kind = 26 // stream: blocks of any volume by their sums, for a host of the same site
 
 	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/cluster/peers)
 	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/cluster/peers)
@@ -49,7 +50,7 @@ const (
 var kindNames = map[Kind]string{
 	KindRaftMessages: "raft messages", KindRaftSnapshots: "raft snapshots", KindLead: "lead", KindHello: "hello", KindPast: "past", KindEntries: "entries",
 	KindVolumes: "volumes", KindPrepare: "prepare", KindRelease: "release", KindHolds: "holds", KindAlive: "alive", KindNewest: "newest", KindPush: "push", KindDigest: "digest",
-	KindTrace: "trace", KindReceived: "received",
+	KindTrace: "trace", KindReceived: "received", KindContent: "content",
 	KindForward: "forward", KindConsole: "console", KindMemory: "memory", KindAPI: "api", KindFrame: "frame", KindStraggler: "straggler", KindConnections: "connections",
 	kindRenew: "renew", kindAuthorityKey: "authority key", kindClock: "clock", kindCertify: "certify",
 }
