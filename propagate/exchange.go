@@ -45,6 +45,9 @@ func (v *Receiver) Get(ctx context.Context, s Source, id RequestID, m wire.Block
 	return err
 }
 
+// Source returns the host that is asked.
+func (x *Exchange) Source() Source { return x.source }
+
 // HasSums reports whether Sums may be called.
 func (x *Exchange) HasSums() bool {
 	s, ok := x.source.(SumSource)

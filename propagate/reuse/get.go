@@ -19,6 +19,8 @@ const (
 	minBlocks = 16
 	// maxMissed is for how many blocks sums are requested although none is found: 64 MiB.
 	maxMissed = 16 << 10
+	// maxMissedNearby is the same for asking the other hosts of the site: 16 MiB.
+	maxMissedNearby = 4 << 10
 	// foundPays is for how many sums a block that was found pays.
 	foundPays = 64
 	// probeEvery: beyond maxMissed, one request in this many asks for sums.
@@ -37,6 +39,20 @@ type Host interface {
 	ReadBlock(at Place, p []byte) bool
 	// Prepare is that of propagate.Shortcut. It may add the host's volumes to the Index.
 	Prepare(ctx context.Context, blocks uint64)
+	// Awaited reports whether a guest may be waiting for the transfers of a volume.
+	Awaited(id scstore.VolumeID) bool
+	// Staging says that a Getter writes to a volume until end is called, and adds these blocks to the Index.
+	Staging(id scstore.VolumeID) (end func())
+	// Nearby asks the hosts that are nearer than the source for blocks. It returns the content of each, verified,
+	// or nil for it; the list is nil if none was found. sure is false if nobody has looked through all that it has.
+	Nearby(ctx context.Context, source propagate.Source, q Query) (blocks [][]byte, sure bool)
+}
+
+// Query names blocks by their content.
+type Query struct {
+	Volume scstore.VolumeID // that needs them; its project decides where they may come from
+	Salt   uint64
+	Sums   wire.Sums
 }
 
 // Getter gets blocks for one volume. Safe for concurrent use.
@@ -45,9 +61,7 @@ type Getter struct {
 	Index  *Index
 	Volume scstore.VolumeID
 
-	mu      sync.Mutex
-	missed  int // sums that found nothing and were not paid for
-	skipped int // requests without sums
+	asking, nearby odds // of asking the source for sums, and other hosts for blocks
 }
 
 var _ propagate.Shortcut = (*Getter)(nil)
@@ -69,48 +83,76 @@ func Hash(first scstore.BlockIndex, p []byte, add func(key uint64, block scstore
 	}
 }
 
-// worth reports whether a request should ask for sums.
-func (g *Getter) worth(blocks int) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.missed >= maxMissed {
-		if g.skipped++; g.skipped%probeEvery != 0 {
+// odds ends a kind of question while it finds nothing. Safe for concurrent use.
+type odds struct {
+	mu      sync.Mutex
+	missed  int // blocks that were not found and not paid for
+	skipped int // requests without the question
+}
+
+// poor reports whether so many blocks were missed.
+func (o *odds) poor(limit int) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.missed >= limit
+}
+
+// worth reports whether a request should ask, and counts its blocks as missed then.
+func (o *odds) worth(blocks, limit int) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.missed >= limit {
+		if o.skipped++; o.skipped%probeEvery != 0 {
 			return false
 		}
 	}
-	g.missed = min(g.missed+blocks, maxMissed)
+	o.missed = min(o.missed+blocks, limit)
 	return true
 }
 
-func (g *Getter) found(blocks int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.missed = max(g.missed-blocks*foundPays, 0)
+// count adds blocks that were missed, and subtracts what those pay for that were found.
+func (o *odds) count(missed, found, limit int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.missed = min(max(o.missed+missed-found*foundPays, 0), limit)
+}
+
+// Prepare is that of propagate.Shortcut. A transfer does not wait for the Index if nothing is found for its
+// volume, or if it would delay a guest.
+func (g *Getter) Prepare(ctx context.Context, blocks uint64) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if g.asking.poor(maxMissed) || g.Awaited(g.Volume) {
+		cancel()
+	}
+	g.Host.Prepare(ctx, blocks)
 }
 
 // Get is that of propagate.Shortcut.
 func (g *Getter) Get(ctx context.Context, x *propagate.Exchange) error {
 	project := g.Project(g.Volume)
-	r := &request{Getter: g, x: x, project: project, add: g.Index.Adder(g.Volume, project), allowed: map[scstore.VolumeID]bool{}}
-	if n := int(scstore.CountBlocks(x.Request.Extents)); n < minBlocks || !x.HasSums() || !g.worth(n) {
+	defer g.Staging(g.Volume)()
+	r := &request{Getter: g, x: x, add: g.Index.Adder(g.Volume, project), finder: Finder{Host: g.Host, Index: g.Index, Project: project}}
+	r.probes = g.asking.poor(maxMissed)
+	if n := int(scstore.CountBlocks(x.Request.Extents)); n < minBlocks || !x.HasSums() || !g.asking.worth(n, maxMissed) {
 		return x.Fetch(ctx, x.Request.Extents, func(first scstore.BlockIndex, p []byte) { Hash(first, p, r.add) })
 	}
 	rest, err := r.sums(ctx)
 	if err == nil {
-		rest, err = r.stage(rest)
+		rest, err = r.local(rest)
 	}
 	if err != nil {
 		return err
 	}
 	own, later, others, release := g.Index.claims.take(project, rest)
-	if own, err = r.stage(own); err == nil { // another request may have ended just before
+	if own, err = r.local(own); err == nil { // another request may have ended just before
 		err = r.fetch(ctx, own)
 	}
 	if release(); err != nil || len(later) == 0 {
 		return err
 	}
 	await(ctx, others)
-	if later, err = r.stage(later); err != nil {
+	if later, err = r.local(later); err != nil {
 		return err
 	}
 	return r.fetch(ctx, later)
@@ -135,20 +177,18 @@ func await(ctx context.Context, others map[chan struct{}]bool) {
 // request is one call of Get.
 type request struct {
 	*Getter
-	x       *propagate.Exchange
-	project string
-	salt    uint64
-	add     func(key uint64, block scstore.BlockIndex)
-	allowed map[scstore.VolumeID]bool
-	places  []Place
+	x      *propagate.Exchange
+	finder Finder
+	add    func(key uint64, block scstore.BlockIndex)
+	probes bool // it is one of the few that still ask for sums
 }
 
 // sums returns the requested blocks that the source has.
 func (r *request) sums(ctx context.Context) (list []wanted, err error) {
 	var salt [8]byte
 	rand.Read(salt[:])
-	r.salt = binary.BigEndian.Uint64(salt[:])
-	sums, err := r.x.Sums(ctx, r.salt)
+	r.finder.Salt = binary.BigEndian.Uint64(salt[:])
+	sums, err := r.x.Sums(ctx, r.finder.Salt)
 	if err != nil {
 		return nil, err
 	}
@@ -162,57 +202,66 @@ func (r *request) sums(ctx context.Context) (list []wanted, err error) {
 	return list, nil
 }
 
-// stage stages the blocks that this host has, and returns the others.
-func (r *request) stage(list []wanted) (rest []wanted, err error) {
-	hole, found := wire.SumOf(zeros[:], r.salt), 0
-	out := runs{x: r.x}
-	var block [scstore.BlockSize]byte
-	var next Place // after the previous block, if that was found
-	for _, w := range list {
+// stage stages zeros, and the blocks whose content get returns. It returns the others, and how many it got.
+func (r *request) stage(list []wanted, get func(i int) []byte) (rest []wanted, found int, err error) {
+	hole, out := wire.SumOf(zeros[:], r.finder.Salt), runs{x: r.x}
+	var got []wanted
+	for i, w := range list {
 		if w.sum == hole {
 			err = out.add(w.block, nil)
-		} else if next = r.find(w.sum, next, block[:]); next != (Place{}) {
-			err = out.add(w.block, block[:])
-			next.Block++
-			found++
+		} else if p := get(i); p != nil {
+			got, err = append(got, w), out.add(w.block, p)
 		} else {
 			rest = append(rest, w)
 		}
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 	}
-	r.found(found)
-	return rest, out.flush()
+	if err := out.flush(); err != nil {
+		return nil, 0, err
+	}
+	for _, w := range got { // this volume may outlive the one that they came from
+		r.add(w.sum.Key, w.block)
+	}
+	r.asking.count(0, len(got), maxMissed)
+	return rest, len(got), nil
 }
 
-// find reads a block with the sum into p, and returns its place, or the zero Place. It tries guess first:
-// files have many blocks, so a full Index that knows one of them finds the rest.
-func (r *request) find(sum wire.Sum, guess Place, p []byte) Place {
-	has := func(at Place) bool { return r.ReadBlock(at, p) && wire.SumOf(p, r.salt) == sum }
-	if guess != (Place{}) && has(guess) {
-		return guess
-	}
-	r.places = r.Index.find(r.places[:0], sum.Key)
-	for _, at := range r.places {
-		may, known := r.allowed[at.Volume]
-		if !known {
-			may = r.MayReuse(r.project, at.Volume)
-			r.allowed[at.Volume] = may
-		}
-		if !may {
-			continue
-		}
-		if has(at) {
-			return at
-		}
-		r.Index.forget(sum.Key, at)
-	}
-	return Place{}
+// local stages the blocks that this host has, and returns the others.
+func (r *request) local(list []wanted) (rest []wanted, err error) {
+	rest, _, err = r.stage(list, func(i int) []byte { return r.finder.Find(list[i].sum) })
+	return rest, err
 }
 
-// fetch gets blocks from the source, and adds them to the Index.
+// borrow stages the blocks that nearby hosts have, and returns the others.
+func (r *request) borrow(ctx context.Context, list []wanted) (rest []wanted, err error) {
+	if len(list) == 0 || !r.probes && !r.nearby.worth(0, maxMissedNearby) {
+		return list, nil
+	}
+	q := Query{Volume: r.Volume, Salt: r.finder.Salt, Sums: make(wire.Sums, len(list))}
+	for i, w := range list {
+		q.Sums[i] = w.sum
+	}
+	blocks, sure := r.Nearby(ctx, r.x.Source(), q)
+	found := 0
+	if rest = list; blocks != nil {
+		rest, found, err = r.stage(list, func(i int) []byte { return blocks[i] })
+	}
+	missed := 0
+	if sure {
+		missed = len(rest)
+	}
+	r.nearby.count(missed, found, maxMissedNearby)
+	return rest, err
+}
+
+// fetch gets blocks from nearby hosts or else from the source, and adds them to the Index.
 func (r *request) fetch(ctx context.Context, list []wanted) error {
+	list, err := r.borrow(ctx, list)
+	if err != nil {
+		return err
+	}
 	var extents []scstore.Extent
 	keys := make(map[scstore.BlockIndex]uint64, len(list))
 	for _, w := range list {

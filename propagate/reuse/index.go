@@ -10,7 +10,7 @@ import (
 const (
 	// MaxEntries is for 16 GiB of different blocks, in 48 MiB.
 	MaxEntries = 4 << 20
-	// MaxVolumes is how many volumes it knows. A further one takes the number of the oldest.
+	// MaxVolumes is how many volumes it knows. A further one takes the number of a removed one, or of the oldest.
 	MaxVolumes = 16 << 10
 
 	shards = 256 // each grows alone, so that growing needs little more memory
@@ -41,7 +41,7 @@ type shard struct {
 
 // volume is one that has a number. A key has one entry for each project.
 type volume struct {
-	id      scstore.VolumeID
+	id      scstore.VolumeID // zero once it is removed
 	project string
 }
 
@@ -57,37 +57,57 @@ type Index struct {
 
 	mu      sync.RWMutex
 	volumes []volume // by number - 1
-	numbers map[volume]uint16
+	numbers map[scstore.VolumeID]uint16
+	free    []uint16 // the numbers of removed volumes, the oldest first
 	next    int
+	twins   twins
 }
 
-// number returns the number of a volume, and gives it one if necessary.
+// number returns the number of a volume, and gives it one if necessary. Entries with the number of a removed
+// volume still lead to twins, so such a number is used again as late as possible.
 func (x *Index) number(v volume) uint16 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if n, ok := x.numbers[v]; ok {
-		return n
+	n, ok := x.numbers[v.id]
+	switch {
+	case ok:
+	case len(x.volumes) < MaxVolumes:
+		x.volumes = append(x.volumes, v)
+		n = uint16(len(x.volumes))
+	case len(x.free) > 0:
+		n, x.free = x.free[0], x.free[1:]
+	default:
+		n, x.next = uint16(x.next+1), (x.next+1)%MaxVolumes
+		delete(x.numbers, x.volumes[n-1].id) // its entries now fail to verify
 	}
 	if x.numbers == nil {
-		x.numbers = map[volume]uint16{}
+		x.numbers = map[scstore.VolumeID]uint16{}
 	}
-	i := x.next
-	if x.next = (i + 1) % MaxVolumes; i == len(x.volumes) {
-		x.volumes = append(x.volumes, volume{})
-	}
-	delete(x.numbers, x.volumes[i]) // its entries now fail to verify
-	x.volumes[i], x.numbers[v] = v, uint16(i+1)
-	return uint16(i + 1)
+	x.volumes[n-1], x.numbers[v.id] = v, n
+	return n
 }
 
-func (x *Index) volume(e entry) volume {
+// Remove says that a volume is gone, so that its entries are the first to be replaced.
+func (x *Index) Remove(id scstore.VolumeID) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if n, ok := x.numbers[id]; ok {
+		delete(x.numbers, id)
+		x.volumes[n-1].id, x.free, x.twins.stale = scstore.VolumeID{}, append(x.free, n), true
+	}
+}
+
+func (x *Index) project(e entry) string {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	return x.volumes[e.volume-1]
+	return x.volumes[e.volume-1].project
 }
 
-func (x *Index) place(e entry) Place {
-	return Place{x.volume(e).id, scstore.BlockIndex(e.high)<<32 | scstore.BlockIndex(e.block)}
+// gone reports whether the volume with a number was removed. mu is held.
+func (x *Index) gone(number uint16) bool { return x.volumes[number-1].id.IsZero() }
+
+func (e entry) spot() spot {
+	return spot{e.volume, scstore.BlockIndex(e.high)<<32 | scstore.BlockIndex(e.block)}
 }
 
 // lock returns the locked shard of a key, and the part of the key that entries keep.
@@ -126,8 +146,8 @@ func (s *shard) grow() {
 	}
 }
 
-// Adder returns a function that records blocks of a volume. It keeps an earlier place of the same content in
-// the project.
+// Adder returns a function that records blocks of a volume. If the project has an entry for the same content,
+// the block becomes its twin.
 func (x *Index) Adder(id scstore.VolumeID, project string) func(key uint64, block scstore.BlockIndex) {
 	number, limit := x.number(volume{id, project}), MaxEntries
 	if x.Entries > 0 {
@@ -137,7 +157,10 @@ func (x *Index) Adder(id scstore.VolumeID, project string) func(key uint64, bloc
 		s, part := x.lock(key)
 		defer s.mu.Unlock()
 		for _, e := range s.bucket(part) {
-			if e.key == part && e.volume != 0 && x.volume(e).project == project {
+			if e.key == part && e.volume != 0 && x.project(e) == project {
+				x.mu.Lock()
+				defer x.mu.Unlock()
+				x.twins.link(e.spot(), spot{number, block}, x.gone)
 				return
 			}
 		}
@@ -145,7 +168,7 @@ func (x *Index) Adder(id scstore.VolumeID, project string) func(key uint64, bloc
 		for !s.put(e) {
 			if 2*len(s.buckets)*ways*shards > limit {
 				s.evicted++
-				s.bucket(part)[s.evicted%ways] = e
+				*x.victim(s.bucket(part), s.evicted) = e
 				return
 			}
 			s.grow()
@@ -153,31 +176,70 @@ func (x *Index) Adder(id scstore.VolumeID, project string) func(key uint64, bloc
 	}
 }
 
-// find appends the places where a block with the key may be.
-func (x *Index) find(places []Place, key uint64) []Place {
-	s, part := x.lock(key)
-	defer s.mu.Unlock()
-	for _, e := range s.bucket(part) {
-		if e.key == part && e.volume != 0 {
-			places = append(places, x.place(e))
+// victim returns the entry of a full bucket that is worth least: one that leads nowhere, or else one of the
+// volume that has most. So a guest that keeps writing replaces its own entries, and not those of an image.
+// turn decides between equals.
+func (x *Index) victim(b *bucket, turn uint32) (worst *entry) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	most := 0
+	for i := range uint32(ways) {
+		e, n := &b[(turn+i)%ways], 0
+		if x.gone(e.volume) && !x.twins.near(e.spot()) {
+			return e
+		}
+		for _, other := range b {
+			if other.volume == e.volume {
+				n++
+			}
+		}
+		if n > most {
+			worst, most = e, n
 		}
 	}
-	return places
+	return worst
 }
 
-// forget removes a place that has other content now.
-func (x *Index) forget(key uint64, at Place) {
+// lead is an entry and its twins, without the places in removed volumes.
+type lead struct {
+	entry  entry
+	places []Place
+}
+
+// find returns where a block with the key may be.
+func (x *Index) find(key uint64) (leads []lead) {
+	s, part := x.lock(key)
+	defer s.mu.Unlock()
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	for _, e := range s.bucket(part) {
+		if e.key != part || e.volume == 0 {
+			continue
+		}
+		l := lead{entry: e}
+		for at := range x.twins.with(e.spot()) {
+			if !x.gone(at.volume) {
+				l.places = append(l.places, Place{x.volumes[at.volume-1].id, at.block})
+			}
+		}
+		leads = append(leads, l)
+	}
+	return leads
+}
+
+// forget removes an entry whose places all have other content now.
+func (x *Index) forget(key uint64, e entry) {
 	s, part := x.lock(key)
 	defer s.mu.Unlock()
 	b := s.bucket(part)
-	for i, e := range b {
-		if e.key == part && e.volume != 0 && x.place(e) == at {
+	for i := range b {
+		if b[i] == e {
 			b[i] = entry{}
 		}
 	}
 }
 
-// Bytes returns the memory of the entries.
+// Bytes returns the memory of the entries, and about that of their twins.
 func (x *Index) Bytes() (n int) {
 	for i := range x.shards {
 		s := &x.shards[i]
@@ -185,5 +247,7 @@ func (x *Index) Bytes() (n int) {
 		n += len(s.buckets) * ways * 12
 		s.mu.Unlock()
 	}
-	return n
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return n + x.twins.bytes()
 }

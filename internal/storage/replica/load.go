@@ -62,7 +62,7 @@ func (r *Replica) load() error {
 		return err
 	}
 	r.table = t
-	r.set.stock.add(r)
+	r.set.stock.Add(r.id)
 	if r.facts.Head == (scstore.Position{}) && r.facts.Fence == 0 && !r.facts.Creating { // a crash may have followed right after its creation
 		if err := t.MarkBeginning(); err != nil { // the next start repeats it
 			r.set.log.Warn("an empty table can't be used", "volume", r.id, "err", err)

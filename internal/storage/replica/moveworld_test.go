@@ -318,7 +318,7 @@ func (h *moveHost) dump() {
 	for _, r := range h.set.all() {
 		r.mu.Lock()
 		h.w.t.Logf("%s: volume %s: %+v, jump %+v, draining %+v, marks %v, source %v, target %v, moving %+v",
-			h.site, r.id, r.facts, r.facts.Jump, r.facts.Draining, r.table.Marks(), r.source != nil, r.target != nil, r.forks)
+			h.site, r.id, r.facts, r.facts.Jump, r.facts.Draining, r.table.Marks(), r.source != nil, r.target != nil, r.forks.reports)
 		r.mu.Unlock()
 		_ = h.View(moveGroup, func(st *meta.State) {
 			rec, _ := st.Get(r.id)

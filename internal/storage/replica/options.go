@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/lease"
+	"scstore/internal/storage/replica/stock"
 	"scstore/internal/storage/verdict"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
@@ -118,3 +119,13 @@ func (o *Options) setDefaults() {
 		o.Audience = nobody{}
 	}
 }
+
+// Projects says which volumes may share content.
+type Projects = stock.Projects
+
+// oneProject is a cluster without projects.
+type oneProject struct{}
+
+func (oneProject) Of(scstore.VolumeID) string { return "" }
+
+func (oneProject) IsPublic(scstore.VolumeID) bool { return false }

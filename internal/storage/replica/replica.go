@@ -81,7 +81,7 @@ func newReplica(s *Set, id scstore.VolumeID) *Replica {
 	r := &Replica{set: s, id: id, wakeup: make(chan struct{})}
 	r.shown.Store(&shown{})
 	r.traffic.tally.Total = &s.tally
-	r.traffic.reuse.Host, r.traffic.reuse.Index, r.traffic.reuse.Volume = &s.stock, &s.stock.index, id
+	r.traffic.reuse.Host, r.traffic.reuse.Index, r.traffic.reuse.Volume = s.stock, &s.stock.Index, id
 	r.writer = writer{
 		r: r, sealing: newToken(), lent: map[scstore.Position]time.Duration{},
 		rounds: rounds{r: r, running: make(token, maxRounds)}, mirrors: mirrors{r: r},

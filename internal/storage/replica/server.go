@@ -27,6 +27,7 @@ type server struct {
 // register makes the network bring requests to the server.
 func (sv *server) register(net Net) {
 	net.Handle(quicnet.KindVolumes, sv.serve)
+	net.Handle(quicnet.KindContent, sv.s.stock.Serve)
 	net.Answer(quicnet.KindHolds, sv.answerHolds)
 	net.Answer(quicnet.KindAlive, sv.answerAlive)
 	net.Answer(quicnet.KindNewest, sv.answerNewest)

@@ -17,6 +17,7 @@ import (
 	"scstore/internal/storage/replica/lease"
 	"scstore/internal/storage/replica/move"
 	"scstore/internal/storage/replica/propose"
+	"scstore/internal/storage/replica/stock"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
@@ -81,7 +82,7 @@ type Set struct {
 	mover    *move.Mover
 	proposer *propose.Proposer
 	leases   *lease.Keeper
-	stock    stock
+	stock    *stock.Stock
 	traces   trace.Folder
 	tally    propagate.Tally // of all volumes
 
@@ -110,7 +111,10 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.server = server{s: s, served: make(token, MaxServed), offers: make(token, MaxOffers), links: map[meta.DiskID]*propagate.Link{}}
 	s.space = reclaimer{s: s, wake: make(chan struct{}, 1), turn: newToken(), holders: map[*Replica]hold{}}
 	s.creator.s = s
-	s.stock.s, s.stock.unread = s, map[*Replica]bool{}
+	s.stock = stock.New(stock.Options{
+		Blocks: o.Blocks, Net: o.Net, Projects: o.Projects, Spawn: s.spawn, Logger: o.Logger,
+		Cluster: stock.Applied{Disk: o.Disk, Site: o.Site, Groups: o.Groups, View: o.Log.View},
+	})
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.proposer = propose.New(propose.Options{Disk: o.Disk, Boot: o.Boot, Groups: o.Groups, Log: o.Log, Logger: o.Logger, Now: s.now, Spawn: s.spawn})
 	s.leases = lease.New(lease.Options{Disk: o.Disk, Log: o.Log, Now: o.LeaseClock, Renewed: s.scheduleReview, Lapsed: s.lapsed})

@@ -37,7 +37,6 @@ func (r *Replica) makeTable(size int64, base scstore.VolumeID, baseAt scstore.Po
 		return err
 	}
 	r.table = t
-	r.set.stock.add(r)
 	return nil
 }
 
@@ -82,7 +81,7 @@ func (r *Replica) deleteTable() error {
 		j.cancel(errStopped)
 	}
 	r.table, r.flattening.borrows = nil, false
-	r.set.stock.remove(r)
+	r.set.stock.Remove(r.id)
 	r.boots.recent.Take()
 	if err := r.set.traces.Remove(r.id); err != nil {
 		r.set.log.Warn("the trace of a removed volume is left", "volume", r.id, "err", err)

@@ -1,12 +1,17 @@
 package replica
 
 import (
+	"context"
+	"encoding/binary"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/propagate"
+	"scstore/propagate/quicnet"
 	"scstore/propagate/reuse"
 )
 
@@ -74,4 +79,70 @@ func (s *Set) Waited(id scstore.VolumeID) time.Duration {
 		return r.boots.waited.add(0, s.now())
 	}
 	return 0
+}
+
+// Received returns what the hosts with copies of a volume have received for it since they have started. It
+// leaves out those that do not answer at once.
+func (s *Set) Received(ctx context.Context, id scstore.VolumeID) map[meta.DiskID]propagate.Savings {
+	all := map[meta.DiskID]propagate.Savings{s.o.Disk: s.receivedHere(id)}
+	for disk, b := range s.askHolders(ctx, id, quicnet.KindReceived, id[:]) {
+		var got propagate.Savings
+		if _, err := binary.Decode(b, binary.BigEndian, &got); err == nil {
+			all[disk] = got
+		}
+	}
+	return all
+}
+
+func (s *Set) receivedHere(id scstore.VolumeID) (got propagate.Savings) {
+	if r, ok := s.lookup(id); ok {
+		got = r.traffic.tally.Sum()
+	}
+	return got
+}
+
+// answerReceived answers KindReceived: a volume's id. The answer has the fields of propagate.Savings, in
+// 8 bytes each.
+func (sv *server) answerReceived(_ context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+	if len(request) != len(scstore.VolumeID{}) {
+		return nil, fmt.Errorf("request of %d bytes: %w", len(request), scstore.ErrInvalid)
+	}
+	return binary.Append(nil, binary.BigEndian, sv.s.receivedHere(scstore.VolumeID(request)))
+}
+
+const (
+	// MaxAsked is how many holders of a volume get a request that nothing depends on.
+	MaxAsked = 8
+	// askSlack is how much longer than three round trips they may take.
+	askSlack = 300 * time.Millisecond
+)
+
+// askHolders sends such a request to the other hosts with a copy or a map of a volume, and returns the answers.
+func (s *Set) askHolders(ctx context.Context, id scstore.VolumeID, kind quicnet.Kind, request []byte) map[meta.DiskID][]byte {
+	g, err := s.groupOf(id)
+	if err != nil {
+		return nil
+	}
+	v, _ := s.view(g, id) // without it nobody is asked
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	answers, asked := map[meta.DiskID][]byte{}, 0
+	for _, m := range v.Replicas {
+		rtt := s.o.Net.RTT(m.Disk)
+		if m.Disk == s.o.Disk || rtt == 0 || s.o.Net.Version(m.Disk) < quicnet.WireSums || asked == MaxAsked {
+			continue
+		}
+		asked++
+		asking.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, 3*rtt+askSlack)
+			defer cancel()
+			if b, err := s.o.Net.Request(ctx, m.Disk, quicnet.ClassManifest, kind, request); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[m.Disk] = b
+			}
+		})
+	}
+	asking.Wait()
+	return answers
 }
