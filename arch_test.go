@@ -122,7 +122,7 @@ var layers = map[string][]string{
 	"internal/storage/replica/table":    {".", "fs/block", "fs/volume", "propagate"},
 	"internal/storage/replica/trace":    {"."},
 	"internal/storage/replica/propose":  {".", "consensus/meta", "internal/base/retry"},
-	"internal/storage/replica/transfer": {".", "fs/block", "fs/volume", "internal/storage/replica/message", "internal/storage/replica/table", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire", "internal/base/order"},
+	"internal/storage/replica/transfer": {".", "fs/block", "fs/volume", "internal/storage/replica/message", "internal/storage/replica/table", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire", "internal/base/order", "internal/storage/replica/trace"},
 	"sim":                               {".", "consensus/handoff", "consensus/meta", "fs/volume", "internal/storage/replica/core", "propagate", "propagate/codec", "propagate/wire", "consensus/meta/schedules", "vmm", "vmm/schedule", "internal/storage/verdict"},
 
 	// The subjects of the replicated state. None imports another.

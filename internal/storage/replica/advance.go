@@ -11,7 +11,7 @@ import (
 
 // Advancer moves the newest position of a volume without copies up to its present content.
 //
-// The mark of the newest position always stays (core.Needless), and with it every block that was overwritten since.
+// The mark of the newest position always stays (core.Retain), and with it every block that was overwritten since.
 // Only volumes with copies are sealed by time. So without a further seal, the removal of the last snapshot of any
 // other volume would free nothing.
 type Advancer struct{ Set *Set }

@@ -4,10 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -20,21 +17,14 @@ import (
 // a round trip for each read meanwhile. So the blocks that it will probably read go first, and fills pause:
 // those of the last boot if it starts, and those that it used last if it has moved.
 
-const (
-	prefetchChunks = 8  // of one request: 512 KiB
-	prefetchAtOnce = 12 // requests; a read that the trace lacks waits behind them
-)
-
 // boots records the order in which a guest reads a volume, and fetches missing blocks in that order. It is safe for
 // concurrent use.
 type boots struct {
-	r      *Replica
-	boot   trace.Boot
-	recent trace.Recent
-	waited stopwatch // for blocks of other hosts
-
-	mu     sync.Mutex                    // is a leaf
-	coming map[trace.Chunk]chan struct{} // is closed when the request for the chunk has ended
+	r        *Replica
+	boot     trace.Boot
+	recent   trace.Recent
+	waited   trace.Stopwatch // for blocks of other hosts
+	prefetch transfer.Prefetch
 }
 
 const (
@@ -61,7 +51,7 @@ func (d *device) noteUse(off, length int64, read bool) {
 	}
 	d.r.boots.recent.Use(off, length)
 	if read && d.r.boots.boot.Read(off, length) {
-		d.r.boots.waited.reset()
+		d.r.boots.waited.Reset()
 		d.r.set.spawn(func(ctx context.Context) { d.r.boots.record(ctx, d.revoked) })
 	}
 }
@@ -154,7 +144,8 @@ func (b *boots) startPrefetch(revoked context.Context, find func(context.Context
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(revoked, cancel)()
-		if err := b.prefetch(ctx, find(ctx)); err != nil && ctx.Err() == nil {
+		t := find(ctx)
+		if err := r.set.fetcher.Prefetch(ctx, &b.prefetch, r.incompleteChain(scstore.Position{}), t, r.set.space.hasRoomForCopies); err != nil && ctx.Err() == nil {
 			r.set.log.Debug("not all was fetched ahead of the guest", "volume", r.id, "err", err)
 		}
 	}})
@@ -172,64 +163,6 @@ func (b *boots) nearestTrace(ctx context.Context) trace.Trace {
 		}
 	}
 	return nil
-}
-
-func (b *boots) prefetch(ctx context.Context, t trace.Trace) error {
-	s, chain := b.r.set, b.r.incompleteChain(scstore.Position{})
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(prefetchAtOnce)
-	for part := range slices.Chunk(t, prefetchChunks) {
-		if ctx.Err() != nil || !s.space.hasRoomForCopies() {
-			break
-		}
-		g.Go(func() error {
-			defer b.expect(part)()
-			for _, target := range chain {
-				if err := s.fetcher.Blocks(ctx, target, part.Extents(), quicnet.ClassHot); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	return g.Wait()
-}
-
-// expect lets reads wait for some chunks, until the caller calls done.
-func (b *boots) expect(part trace.Trace) (done func()) {
-	ended := make(chan struct{})
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.coming == nil {
-		b.coming = map[trace.Chunk]chan struct{}{}
-	}
-	for _, c := range part {
-		b.coming[c] = ended
-	}
-	return func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		for _, c := range part {
-			delete(b.coming, c)
-		}
-		close(ended)
-	}
-}
-
-// await waits for the request that brings a block. It returns false at once if there is none.
-func (b *boots) await(ctx context.Context, block scstore.BlockIndex) bool {
-	b.mu.Lock()
-	ended := b.coming[trace.ChunkOf(block)]
-	b.mu.Unlock()
-	if ended == nil {
-		return false
-	}
-	select {
-	case <-ended:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // answerTrace answers KindTrace.

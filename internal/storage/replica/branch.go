@@ -21,8 +21,7 @@ const branchRetry = 5 * time.Second // after an attempt to make a branch failed
 // Replica.mu.
 type forks struct {
 	r        *Replica
-	heads    []headAt      // the latest heads that were applied here
-	current  time.Duration // the log had no later head at this time, by Options.LeaseClock; 0 if that is not known
+	heads    core.Heads
 	reports  bool          // a promote waits for this host's writes
 	settling bool          // settle is running
 	retry    retry.Backoff // of settle
@@ -36,36 +35,11 @@ type forks struct {
 	refusal    atomic.Pointer[error] // the result of the last attempt
 }
 
-// headAt is a head with the time at which this host applied it.
-type headAt struct {
-	position scstore.Position
-	at       time.Duration
-	after    time.Duration // forks.current when it was applied
-	earlier  bool          // it was applied earlier, at an unknown time
-}
-
-// noteHead records the time at which this host applied a head. again says that this host is still
-// applying old entries after a start. Then the real time is unknown, and so it is for the first
-// head after a start. Precondition: Replica.mu is held.
-func (k *forks) noteHead(head scstore.Position, again bool) {
-	heads := k.heads
-	n := len(heads)
-	switch {
-	case again:
-		heads = nil
-	case n > 0 && heads[n-1].position == head:
-		return
-	case n >= maxHeads:
-		heads = slices.Delete(heads, 0, 1)
-	}
-	k.heads = append(heads, headAt{head, k.r.set.now(), k.current, again || n == 0 && head != scstore.Position{}})
-}
-
 // review records when heads were applied. If a promote waits for this host's writes, it starts
 // settle in the background. Precondition: Replica.mu is held.
 func (k *forks) review(v *core.View) {
 	r := k.r
-	k.noteHead(v.Record.Head, !v.Current())
+	k.heads.Note(v.Record.Head, r.set.now(), !v.Current())
 	owes := len(r.facts.Left) > 0 || len(core.OwesNothing(v, r.facts.Fence, nil)) > 0
 	k.reports = owes && v.Record.Phase != meta.PhaseRevoked
 	if k.reports && !k.settling && k.retry.Ready(r.set.now()) {

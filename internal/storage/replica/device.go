@@ -189,8 +189,8 @@ func (d *device) fetch(m *volume.MissingError, patience time.Duration, fetch fet
 	ctx, cancel := context.WithTimeout(d.revoked, patience)
 	defer cancel()
 	r := d.r
-	r.boots.waited.add(1, r.set.now())
-	defer func() { r.boots.waited.add(-1, r.set.now()) }()
+	r.boots.waited.Add(1, r.set.now())
+	defer func() { r.boots.waited.Add(-1, r.set.now()) }()
 	if d.unpin == nil && d.Size() >= minTracedBytes && !d.missed.Swap(true) {
 		r.boots.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace { return r.boots.askTrace(ctx, getRecent) })
 	}
@@ -237,7 +237,7 @@ func (d *device) fetchToStore(ctx context.Context, t transfer.Target, missing []
 		return errGuestsNeedSpace
 	case d.mapped:
 		return s.fetcher.Exactly(ctx, t, missing, quicnet.ClassDemand)
-	case d.r.boots.await(ctx, missing[0].First):
+	case d.r.boots.prefetch.Await(ctx, missing[0].First):
 		return nil
 	}
 	return s.fetcher.Demand(ctx, t, missing)

@@ -65,30 +65,10 @@ func (r *Replica) inDoubt(why error) {
 	r.notifyWaiters()
 }
 
-// contradicted returns an error if the applied state proves that the facts are too old: the state has
-// an entry that only this host can have caused, and the facts do not mention it. An old state is
-// enough for this proof. mu is held.
+// contradicted returns an error if the applied state proves that the facts are too old. mu is held.
 func (r *Replica) contradicted(v *core.View) error {
-	rec, t := v.Record, v.Tenure
-	if t.Holder != r.set.o.Disk || t.Phase == meta.PhaseRevoked {
-		return nil
-	}
-	older := func(format string, args ...any) error {
-		return scstore.Hint(fmt.Errorf("volume %s: "+format+": %w", append(append([]any{r.id}, args...), scstore.ErrCorrupt)...), facts.HintDoubt)
-	}
-	committed := rec.Head.Fence == t.Fence // an epoch of this tenure is committed, which only this host can do
-	switch {
-	case r.facts.Fence == t.Fence && committed && rec.Head.Compare(r.facts.Head) > 0:
-		return older("the log has position %s of this host, whose store knows only %s", rec.Head, r.facts.Head)
-	case r.facts.Fence != 0 || t.Fence <= r.facts.Floor || len(r.facts.Left) > 0:
-		return nil
-	case committed:
-		return older("the log has position %s of this host, whose store does not know that it wrote the volume", rec.Head)
-	}
-	start := v.Start
-	mine, _ := v.Mine()
-	if slices.Contains(mine.Holds, start) && start != (scstore.Position{}) && !r.table.Shows(start) {
-		return older("the log says that this host has position %s, and its store does not have it", start)
+	if why := core.Contradiction(v, &r.facts, r.table.Shows(v.Start)); why != "" {
+		return scstore.Hint(fmt.Errorf("volume %s: %s: %w", r.id, why, scstore.ErrCorrupt), facts.HintDoubt)
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func (w *writer) keepSession(v *core.View) core.Renewal {
 		return core.Renewal{}
 	}
 	if renewal := r.set.leases.Keep(r.id, core.NeedOf(v)); renewal.N <= v.Session {
-		r.forks.current = renewal.At
+		r.forks.heads.Current = renewal.At
 		return renewal
 	}
 	r.scheduleReview() // the renewal is newer than the view
@@ -162,13 +162,6 @@ func (s *Set) lagOf(id scstore.VolumeID, at scstore.Position, ago time.Duration)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	heads := r.forks.heads
-	i := slices.IndexFunc(heads, func(h headAt) bool { return h.position.Compare(at) > 0 })
-	switch {
-	case len(heads) == 0, i == 0, i > 0 && (heads[i].earlier || heads[i].after == 0):
-		return 0, false
-	case i > 0:
-		lag = max(s.o.LeaseClock()-ago-heads[i].after, 0)
-	}
-	return lag + s.o.SealInterval*3/2, true // a write waits for the next seal, and that for its commit
+	lag, ok = r.forks.heads.Lag(at, s.o.LeaseClock()-ago)
+	return lag + s.o.SealInterval*3/2, ok // a write waits for the next seal, and that for its commit
 }

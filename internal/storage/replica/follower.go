@@ -2,8 +2,6 @@ package replica
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"slices"
 	"sync"
 	"time"
@@ -17,7 +15,6 @@ import (
 )
 
 const (
-	pinLease = 60 * time.Second // of a position that other hosts keep for this one; renewed after a third of it
 	// A failed fetch is repeated after firstRetry, then after twice as long each time, up to maxRetry.
 	firstRetry = time.Second
 	maxRetry   = 30 * time.Second
@@ -157,28 +154,13 @@ func (f *follower) awaitsNeighbour(v *core.View, to scstore.Position) bool {
 	return neighbour != "" && now-f.awaited.since < patience
 }
 
-// newPin returns the lease of a kind that a disk takes on a position.
-func newPin(disk meta.DiskID, id scstore.VolumeID, at scstore.Position, kind meta.PinKind) meta.PutPin {
-	return meta.PutPin{ID: id, Pin: meta.Pin{ID: pinIDOf(disk, id, at, kind), Kind: kind, Position: at, Disk: disk, LeaseMs: pinLease.Milliseconds()}}
-}
-
-func pinIDOf(disk meta.DiskID, id scstore.VolumeID, at scstore.Position, kind meta.PinKind) (pin meta.PinID) {
-	h := sha256.New()
-	h.Write([]byte{byte(kind)})
-	h.Write(id[:])
-	h.Write([]byte(disk))
-	h.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(at.Fence)), uint64(at.Epoch)))
-	copy(pin[:], h.Sum(nil))
-	return pin
-}
-
 // leased reports whether other hosts keep the target of a jump. If not, it proposes a lease. Replica.mu is held.
 func (f *follower) leased(v *core.View, to scstore.Position) bool {
 	stays := v.Stays(to)
 	switch {
 	case stays:
 	case v.Placement.Mode == meta.ModeSync && to == v.Record.Head:
-		f.r.set.proposer.Propose("pin"+v.ID.String(), v.Group, meta.PinHead{PutPin: newPin(v.Disk, v.ID, to, meta.PinJump)})
+		f.r.set.proposer.Propose("pin"+v.ID.String(), v.Group, meta.PinHead{PutPin: core.NewPin(v.Disk, v.ID, to, meta.PinJump)})
 	default:
 		f.proposeLease(v, to)
 	}
@@ -186,7 +168,7 @@ func (f *follower) leased(v *core.View, to scstore.Position) bool {
 }
 
 func (f *follower) proposeLease(v *core.View, at scstore.Position) {
-	if f.r.set.proposer.Propose("pin"+v.ID.String(), v.Group, newPin(v.Disk, v.ID, at, meta.PinJump)) {
+	if f.r.set.proposer.Propose("pin"+v.ID.String(), v.Group, core.NewPin(v.Disk, v.ID, at, meta.PinJump)) {
 		f.leasedAt = timedPosition{at, f.r.set.now()}
 	}
 }
@@ -194,7 +176,7 @@ func (f *follower) proposeLease(v *core.View, at scstore.Position) {
 // renewLease renews the lease on the target of the running jump, when a third of it has passed since this host last
 // proposed it. A lease from before this start is renewed at once. Replica.mu is held.
 func (f *follower) renewLease(v *core.View, to scstore.Position) {
-	due := f.leasedAt.at != to || f.r.set.now()-f.leasedAt.since >= pinLease/3
+	due := f.leasedAt.at != to || f.r.set.now()-f.leasedAt.since >= core.PinLease/3
 	if due && slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.Kind == meta.PinJump && p.Disk == v.Disk && p.Position == to }) {
 		f.proposeLease(v, to)
 	}

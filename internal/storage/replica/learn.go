@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"scstore"
@@ -77,8 +76,8 @@ func (w *writer) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence,
 	}
 }
 
-// holders returns the hosts that may have the map of the tenure's start: those with a complete
-// copy, then the latest owners. If the start is the zero position, only the base is needed, and
+// holders returns the hosts that may have the map of the tenure's start.
+// If the start is the zero position, only the base is needed, and
 // this host may have that itself.
 func (w *writer) holders(v *core.View) []meta.DiskID {
 	r := w.r
@@ -89,17 +88,11 @@ func (w *writer) holders(v *core.View) []meta.DiskID {
 		}
 		return append(base.Sources(v.Record.BasePosition, r.set.rtt), r.set.o.Disk)
 	}
-	list := v.CompleteHolders(v.Start)
-	for _, g := range slices.Backward(v.Grants) {
-		if g.Holder != "" && g.Fence < v.Tenure.Fence && g.Fence+2 >= v.Tenure.Fence && !slices.Contains(list, g.Holder) {
-			list = append(list, g.Holder)
-		}
-	}
-	return slices.DeleteFunc(list, func(d meta.DiskID) bool { return d == r.set.o.Disk })
+	return v.StartHolders()
 }
 
 // learnFrom fetches the map from one host, and begins to serve the volume. If a jump was running,
-// the first map may be that of the jump's target (see partial).
+// the first map may be that of the jump's target (see fetchMap).
 func (w *writer) learnFrom(ctx context.Context, g meta.GroupID, from meta.DiskID, fence scstore.Fence, start scstore.Position) error {
 	r := w.r
 	for range 2 {

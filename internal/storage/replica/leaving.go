@@ -282,38 +282,18 @@ func (l leaving) waitThere(ctx context.Context, to meta.DiskID) error {
 	g := r.groupID()
 	what := retry.For{What: fmt.Sprintf("host %s to fetch the data", s.o.HostName(to)), Err: scstore.ErrUnreachable}
 	invited := false // the copy of its site may be at another host
-	return retry.Follow(ctx, what, pinLease, pollInterval, func() (now thereNow, done bool, err error) {
+	return retry.Follow(ctx, what, core.PinLease, pollInterval, func() (now core.CopyProgress, done bool, err error) {
 		v, err := s.view(g, r.id)
-		now = thereIn(&v, to)
-		done = now.complete.Compare(want) >= 0
+		now = v.ProgressOf(to)
+		done = now.Complete.Compare(want) >= 0
 		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
-			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == invitation(r.id, p.Position, to).ID })
+			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == core.Invitation(r.id, p.Position, to).ID })
 			if !invited {
-				s.proposer.Propose("invite"+r.id.String(), g, meta.PutPin{ID: r.id, Pin: invitation(r.id, head, to)})
+				s.proposer.Propose("invite"+r.id.String(), g, meta.PutPin{ID: r.id, Pin: core.Invitation(r.id, head, to)})
 			}
 		}
 		return now, done, err
 	})
-}
-
-// thereNow is the progress of another host's copy, by the log. Renewed leases count as progress.
-type thereNow struct {
-	complete, partial scstore.Position
-	renewals          uint64
-}
-
-func thereIn(v *core.View, disk meta.DiskID) (now thereNow) {
-	for _, m := range v.Replicas {
-		if m.Disk == disk {
-			now.complete, now.partial = m.Complete, m.Partial
-		}
-	}
-	for _, p := range v.Pins {
-		if p.Disk == disk {
-			now.renewals += p.Renewal
-		}
-	}
-	return now
 }
 
 // placesAt returns an error if no placement copies the volume to a host. Errors: ErrInvalid.

@@ -80,7 +80,7 @@ const mapKeep = 2 * time.Minute
 // maxChain limits the length of a chain of bases.
 const maxChain = 64
 
-// makeMap is partial, without the token. Precondition: the caller has the token of mapping.
+// makeMap is fetchMap, without the token. Precondition: the caller has the token of mapping.
 func (f *follower) makeMap(ctx context.Context, at scstore.Position, from meta.DiskID, depth int) (scstore.Position, error) {
 	r := f.r
 	v, err := r.record()

@@ -11,6 +11,7 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
 	"scstore/internal/storage/replica/move"
 )
@@ -21,8 +22,6 @@ const (
 	commitPatience = 5 * time.Second
 	// pollInterval is the time between two checks of a copy's progress.
 	pollInterval = 20 * time.Millisecond
-	// maxHeads limits how many commits of a volume are remembered with their times.
-	maxHeads = 64
 )
 
 // MoveOptions configures a move.
@@ -75,14 +74,7 @@ func (s *Set) betweenHeads(id scstore.VolumeID, from, to scstore.Position) (time
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at := func(head scstore.Position) int {
-		return slices.IndexFunc(r.forks.heads, func(h headAt) bool { return h.position == head && !h.earlier })
-	}
-	i, j := at(from), at(to)
-	if i < 0 || j < 0 {
-		return 0, false
-	}
-	return r.forks.heads[j].at - r.forks.heads[i].at, true
+	return r.forks.heads.Between(from, to)
 }
 
 // continueHandOffs continues the hand-offs that the last process left in doubt. Their volumes are
@@ -211,7 +203,7 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 		if !ok {
 			continue
 		}
-		if err := retry.Follow(ctx, what, pinLease, pollInterval, func() (missing int64, done bool, err error) {
+		if err := retry.Follow(ctx, what, core.PinLease, pollInterval, func() (missing int64, done bool, err error) {
 			v, err := r.view()
 			if err != nil || v.Placement.Mode != meta.ModeSync || len(v.Tethers) == 0 {
 				return 0, true, err

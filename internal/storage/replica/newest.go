@@ -20,7 +20,7 @@ import (
 // are read. The volume stays where it is, and so does the right to write it.
 //
 // The owner keeps the position in memory at first, so that most reads need no entry of the log.
-// The host of a longer read pins the position (keepLongReads).
+// The host of a longer read pins the position (readers.pinLongReads).
 
 const (
 	// newestPatience, with a few round trips, is how long an open waits for the owner if the copy
@@ -78,7 +78,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 		return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, runs an older release: %w", id, s.o.HostName(owner), scstore.ErrAbsent),
 			"update that host, or use the volume there")
 	}
-	if at, from := newestFollower(&v); from != "" {
+	if at, from := v.NewestFollower(); from != "" {
 		return r.readers.openFrom(ctx, at, from)
 	}
 	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, does not answer, and no other one is kept up to date: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
@@ -102,17 +102,6 @@ func (s *Set) askNewest(ctx context.Context, owner meta.DiskID, id scstore.Volum
 	}
 	m, err := message.ParseNewest(b)
 	return m.At, err
-}
-
-// newestFollower returns the newest position that another host has completely, if a placement keeps
-// that copy up to date.
-func newestFollower(v *core.View) (at scstore.Position, from meta.DiskID) {
-	for _, m := range v.Replicas {
-		if m.Disk != v.Tenure.Holder && m.Disk != v.Disk && v.Follows(m.Site) && v.InHistory(m.Complete) && m.Complete.Compare(at) > 0 {
-			at, from = m.Complete, m.Disk
-		}
-	}
-	return at, from
 }
 
 // openFrom opens a position for reading. If it is not here, its map is fetched from another host. A

@@ -38,10 +38,10 @@ func (rs *readers) incomplete() []scstore.Position {
 // pin pins a position that is read here, or renews the pin after a third of its lease.
 func (rs *readers) pin(at scstore.Position) {
 	r, s := rs.r, rs.r.set
-	if asked, ok := rs.pinned[at]; ok && s.now()-asked < pinLease/3 {
+	if asked, ok := rs.pinned[at]; ok && s.now()-asked < core.PinLease/3 {
 		return
 	}
-	if s.proposer.Propose("read"+r.id.String()+at.String(), r.groupID(), newPin(s.o.Disk, r.id, at, meta.PinRead)) {
+	if s.proposer.Propose("read"+r.id.String()+at.String(), r.groupID(), core.NewPin(s.o.Disk, r.id, at, meta.PinRead)) {
 		rs.pinned[at] = s.now()
 	}
 }

@@ -46,12 +46,6 @@ func (f *follower) noteReplaced(v *core.View) {
 	}
 }
 
-// invitation returns the lease with which an owner asks another host to fetch a position before a move,
-// although its site has its copy elsewhere.
-func invitation(id scstore.VolumeID, at scstore.Position, to meta.DiskID) meta.Pin {
-	return meta.Pin{ID: pinIDOf(to, id, at, 0), Kind: meta.PinJump, Position: at, Disk: to, LeaseMs: pinLease.Milliseconds()}
-}
-
 // noteInvitation makes this host fetch a copy from an invitation on, for as long as it has a lease. The
 // copy then stays until the hand-off has had time to begin.
 func (f *follower) noteInvitation(v *core.View) {
@@ -61,7 +55,7 @@ func (f *follower) noteInvitation(v *core.View) {
 	for _, pin := range v.Pins {
 		if pin.Kind == meta.PinJump && pin.Disk == v.Disk {
 			leased = true
-			if pin.ID == invitation(v.ID, pin.Position, v.Disk).ID {
+			if pin.ID == core.Invitation(v.ID, pin.Position, v.Disk).ID {
 				f.invited = pin.Position
 			}
 		}

@@ -47,36 +47,11 @@ func (s *Set) Traffic() (list []Traffic) {
 	return list
 }
 
-// stopwatch measures the time during which at least one request waits. Safe for concurrent use.
-type stopwatch struct {
-	mu      sync.Mutex
-	waiting int
-	since   time.Duration
-	total   time.Duration
-}
-
-// add counts requests that begin or end to wait, and returns the total.
-func (w *stopwatch) add(requests int, now time.Duration) time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.waiting > 0 {
-		w.total += max(now-w.since, 0)
-	}
-	w.waiting, w.since = w.waiting+requests, max(w.since, now)
-	return w.total
-}
-
-func (w *stopwatch) reset() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.total = 0
-}
-
 // Waited returns how long requests for a volume have waited for blocks of other hosts, since it was
 // last booted from here.
 func (s *Set) Waited(id scstore.VolumeID) time.Duration {
 	if r, ok := s.lookup(id); ok {
-		return r.boots.waited.add(0, s.now())
+		return r.boots.waited.Add(0, s.now())
 	}
 	return 0
 }

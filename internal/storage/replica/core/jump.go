@@ -1,9 +1,7 @@
 package core
 
 import (
-	"cmp"
 	"slices"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -89,51 +87,6 @@ func (h *Here) NewestMap(v *View) scstore.Position {
 		}
 	}
 	return scstore.Position{}
-}
-
-// Sources returns the other disks that have a position completely, the best first: those of this
-// site, then the owner, then others, each by round trip.
-func (v *View) Sources(at scstore.Position, rtt func(meta.DiskID) time.Duration) []meta.DiskID {
-	rank := map[meta.DiskID]int{}
-	for _, m := range v.Replicas {
-		switch {
-		case m.Disk == v.Disk || !slices.Contains(m.Holds, at):
-		case m.Site == v.Site:
-			rank[m.Disk] = 0
-		case m.Disk == v.Tenure.Holder:
-			rank[m.Disk] = 1
-		default:
-			rank[m.Disk] = 2
-		}
-	}
-	list := make([]meta.DiskID, 0, len(rank))
-	for disk := range rank {
-		list = append(list, disk)
-	}
-	slices.SortFunc(list, func(a, b meta.DiskID) int {
-		return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(rtt(a), rtt(b)), cmp.Compare(a, b))
-	})
-	return list
-}
-
-// AnySources returns the Sources of a position, followed by the disks that may have a part of it,
-// the latest owners first.
-func (v *View) AnySources(at scstore.Position, rtt func(meta.DiskID) time.Duration) []meta.DiskID {
-	list := v.Sources(at, rtt)
-	add := func(disk meta.DiskID) {
-		if disk != "" && disk != v.Disk && !slices.Contains(list, disk) {
-			list = append(list, disk)
-		}
-	}
-	for _, g := range slices.Backward(v.Grants) {
-		if g.Fence <= at.Fence+1 {
-			add(g.Holder)
-		}
-	}
-	for _, m := range v.Replicas {
-		add(m.Disk)
-	}
-	return list
 }
 
 // Stays reports whether other hosts keep a position while this one jumps to it. They keep
@@ -266,31 +219,4 @@ func MapUnpins(v *View, h *Here, to scstore.Position) (unpin []meta.PinID) {
 		}
 	}
 	return unpin
-}
-
-// RepairSource is a disk that may have a block, and the positions at which to ask it, the likeliest first.
-type RepairSource struct {
-	Disk      meta.DiskID
-	Positions []scstore.Position
-}
-
-// RepairSources returns the other disks with a copy, the nearest first. read is the position at which a damaged block
-// was read; zero if it is the newest one, or not known.
-func RepairSources(v *View, read scstore.Position, told Confirmed, rtt func(meta.DiskID) time.Duration) (list []RepairSource) {
-	mine, _ := v.Mine()
-	for _, m := range v.Replicas {
-		all := append([]scstore.Position{read, told[m.Disk], m.Complete, mine.Complete}, m.Holds...) // an owner keeps what its copies show
-		slices.Reverse(all[4:])
-		s := RepairSource{Disk: m.Disk}
-		for _, at := range all {
-			if at != (scstore.Position{}) && !slices.Contains(s.Positions, at) {
-				s.Positions = append(s.Positions, at)
-			}
-		}
-		if m.Disk != v.Disk && len(m.Holds) > 0 {
-			list = append(list, s)
-		}
-	}
-	slices.SortStableFunc(list, func(a, b RepairSource) int { return cmp.Compare(rtt(a.Disk), rtt(b.Disk)) })
-	return list
 }

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"fmt"
+
 	"scstore"
 	"scstore/consensus/meta"
 )
@@ -18,4 +20,24 @@ func Unknown(v *View, h *Here) scstore.Position {
 		return scstore.Position{}
 	}
 	return at
+}
+
+// Contradiction says how the applied state proves that an owner's facts are too old, and is empty if it does not. The
+// proof is an entry that only this host can have caused, and that the facts do not mention. An old state is enough for
+// that. hasStart says whether the store shows the position at which the tenure begins.
+func Contradiction(v *View, f *Facts, hasStart bool) string {
+	head, t := v.Record.Head, v.Tenure
+	committed := head.Fence == t.Fence // an epoch of this tenure is committed, which only this host can do
+	mine, _ := v.Mine()
+	switch {
+	case t.Holder != v.Disk || t.Phase == meta.PhaseRevoked:
+	case f.Fence == t.Fence && committed && head.Compare(f.Head) > 0:
+		return fmt.Sprintf("the log has position %s of this host, whose store knows only %s", head, f.Head)
+	case f.Fence != 0 || t.Fence <= f.Floor || len(f.Left) > 0:
+	case committed:
+		return fmt.Sprintf("the log has position %s of this host, whose store does not know that it wrote the volume", head)
+	case holds(mine, v.Start) && v.Start != scstore.Position{} && !hasStart:
+		return fmt.Sprintf("the log says that this host has position %s, and its store does not have it", v.Start)
+	}
+	return ""
 }
