@@ -15,6 +15,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster/peers"
 	"scstore/vmm"
 )
 
@@ -27,48 +28,59 @@ const (
 	pressPeriod = 5 * time.Second
 )
 
-// atOwner carries out a call for a VM: with here if this host owns its disks, else with there at the host
-// that does, as far as this one knows. Only the owner waits for the latest decisions about the VM. If it
-// answers that it does not own the disks any more, this host learns them, and tries again. It also repeats a
-// call whose host ended before it answered, if the call is repeatable: it has the same effect if it is carried
-// out twice.
+// atOwner is peers.AtOwner for a call for a VM, whose owner is the host that owns its disks. Only that host waits for
+// the latest decisions about the VM.
 func atOwner[T any](ctx context.Context, m *Manager, what, name string, repeatable bool,
 	here func(context.Context, *record) (T, error), there func(api.VMHost) (T, error),
-) (out T, err error) {
-	_, passedOn := caller.Host(ctx)
-	learn := passedOn
-	again := func(err error) bool {
-		learn = true
-		return errors.Is(err, scstore.ErrFenced) && !passedOn || repeatable && errors.Is(err, scstore.ErrIndeterminate)
-	}
-	host := retry.For{What: "the host of virtual machine " + name, Err: scstore.ErrIndeterminate}
-	err = retry.Work(retry.Ensure(ctx), host, again, func(ctx context.Context) error {
-		vm, err := m.named(name)
-		if learn || err != nil || vm.Host() == "" || m.here(&vm) {
-			vm, err = m.latest(ctx, name)
-		}
-		switch {
-		case errors.Is(err, scstore.ErrNotFound):
-			return err
-		case err != nil:
-		case vm.Host() == "":
-			err = scstore.Hint(fmt.Errorf("no host owns all of its disks: %w", scstore.ErrBusy), "see scstore vm info %s, and bring the disks to one host with scstore volume move or promote", shell.Operand(name))
-		case m.here(&vm):
-			out, err = here(ctx, &vm)
-		case passedOn:
-			err = fmt.Errorf("it is at host %s now: %w", m.hosts().Place(vm.Host()), scstore.ErrFenced)
-		default:
-			err = m.Hosts.AskOwner(ctx, vm.Host(), vm.Disks[0].Volume, vm.group, func(host api.VMHost) (err error) {
-				out, err = there(host)
-				return err
-			})
-		}
+) (T, error) {
+	var vm record
+	failed := func(err error) error {
 		if err != nil {
-			return fmt.Errorf("%s virtual machine %q: %w", what, name, err)
+			err = fmt.Errorf("%s virtual machine %q: %w", what, name, err)
 		}
-		return nil
+		return err
+	}
+	return peers.AtOwner(ctx, peers.Call[T]{
+		Repeatable: repeatable,
+		Wait:       retry.For{What: "the host of virtual machine " + name, Err: scstore.ErrIndeterminate},
+		Find: func(ctx context.Context, outdated bool) (ask func() (T, error), err error) {
+			if vm, err = m.withOwner(ctx, name, outdated); errors.Is(err, scstore.ErrNotFound) {
+				return nil, err
+			}
+			if err != nil || m.here(&vm) {
+				return nil, failed(err)
+			}
+			return func() (out T, err error) {
+				err = m.Hosts.AskOwner(ctx, vm.Host(), vm.Disks[0].Volume, vm.group, func(host api.VMHost) (err error) {
+					out, err = there(host)
+					return err
+				})
+				return out, failed(err)
+			}, nil
+		},
+		Here: func(ctx context.Context) (out T, err error) {
+			if m.here(&vm) {
+				out, err = here(ctx, &vm)
+			} else {
+				err = fmt.Errorf("it is at host %s now: %w", m.hosts().Place(vm.Host()), scstore.ErrFenced)
+			}
+			return out, failed(err)
+		},
 	})
-	return out, err
+}
+
+// withOwner returns a VM whose disks one host owns. The applied state is enough only to pass a call on for the first
+// time. Errors: those of latest; ErrBusy.
+func (m *Manager) withOwner(ctx context.Context, name string, outdated bool) (record, error) {
+	_, passedOn := caller.Host(ctx)
+	vm, err := m.named(name)
+	if outdated || passedOn || err != nil || vm.Host() == "" || m.here(&vm) {
+		vm, err = m.latest(ctx, name)
+	}
+	if err == nil && vm.Host() == "" {
+		err = scstore.Hint(fmt.Errorf("no host owns all of its disks: %w", scstore.ErrBusy), "see scstore vm info %s, and bring the disks to one host with scstore volume move or promote", shell.Operand(name))
+	}
+	return vm, err
 }
 
 // StartVM starts a VM.

@@ -8,8 +8,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/api/caller"
-	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/peers"
 	"scstore/propagate/quicnet"
@@ -22,35 +20,31 @@ type Owners struct {
 	names   *Names
 }
 
-// atOwner carries out a command for a volume at its owner: with there if that is another host, as far
-// as this one knows, else with here. Only the owner waits for the latest decisions of the cluster. If
-// it answers that it does not own the volume any more, this host learns them, and tries again.
+// atOwner is peers.AtOwner for a command for a volume. Only the owner waits for the latest decisions of the cluster,
+// in here. The command does not wait for a volume that keeps moving.
 //
 // Errors: ErrUnreachable, ErrRemoved and ErrBusy (nothing was done), ErrIndeterminate, and those of the
 // owner.
-func atOwner[T any](ctx context.Context, o *Owners, name string, there func(peers.Host) (T, error), here func(context.Context) (T, error)) (out T, err error) {
-	ctx = retry.Ensure(ctx)
-	if _, passedOn := caller.Host(ctx); passedOn {
-		return here(ctx)
+func atOwner[T any](ctx context.Context, o *Owners, name string, there func(peers.Host) (T, error), here func(context.Context) (T, error)) (T, error) {
+	find := func(ctx context.Context, outdated bool) (ask func() (T, error), err error) {
+		if outdated {
+			if ctx, err = o.names.Ready(ctx, name); err != nil {
+				return nil, err
+			}
+		}
+		if owned, elsewhere := o.elsewhere(name); elsewhere {
+			ask = func() (out T, err error) {
+				err = o.ask(ctx, owned, func(owner peers.Host) (err error) {
+					out, err = there(owner)
+					return err
+				})
+				return out, err
+			}
+		}
+		return ask, nil
 	}
-	for range 2 {
-		owned, elsewhere := o.elsewhere(name)
-		if !elsewhere {
-			out, err = here(ctx)
-		} else {
-			err = o.ask(ctx, owned, func(owner peers.Host) (err error) {
-				out, err = there(owner)
-				return err
-			})
-		}
-		if !errors.Is(err, scstore.ErrFenced) {
-			return out, err
-		}
-		if ctx, err = o.names.Ready(ctx, name); err != nil {
-			return out, err
-		}
-	}
-	return out, scstore.Hint(fmt.Errorf("%q moves from host to host: %w", name, scstore.ErrBusy), "try again")
+	moves := scstore.Hint(fmt.Errorf("%q moves from host to host: %w", name, scstore.ErrBusy), "try again")
+	return peers.AtOwner(ctx, peers.Call[T]{Find: find, Here: here, GiveUp: moves})
 }
 
 // elsewhere returns the volume to which a name belongs, if another host owns it.
