@@ -296,7 +296,6 @@ type (
 	SyncDisk       = volumes.SyncDisk
 	BoundLag       = volumes.BoundLag
 	TakeOverIf     = volumes.TakeOverIf
-	Moment         = volumes.Moment
 	Sealed         = volumes.Sealed
 	SealMoment     = volumes.SealMoment
 	Common         = volumes.Common
