@@ -66,11 +66,11 @@ func TestCatalog_IsTheTreeOfTheCommands(t *testing.T) {
 func told(t *testing.T, feed *catalog.Feed, want meta.Change) {
 	t.Helper()
 	for {
-		e, err := feed.Next(t.Context())
+		changes, err := feed.Next(t.Context())
 		if err != nil {
 			t.Fatalf("%+v was not told: %v", want, err)
 		}
-		if slices.Contains(e.Changes, want) {
+		if slices.Contains(changes, want) {
 			return
 		}
 	}

@@ -7,17 +7,11 @@ import (
 	"scstore/consensus/meta"
 )
 
-// Feed delivers the changes of the tree by all hosts, in the order of the log.
+// Feed delivers the changes of the tree by all hosts, in the order of the log. It skips some if its reader falls behind,
+// or if the state comes from another host. So a reader needs another way to learn of those.
 type Feed struct{ watcher *consensus.Watcher }
 
-// Event is the effect of one log command.
-type Event struct {
-	Changes []meta.Change
-	Gap     bool // events were skipped: anything may have changed
-}
-
-// Follow starts a feed of future changes. To keep a copy of the tree, call Follow first and
-// read the tree afterwards: the feed may repeat a change that the copy has already.
+// Follow starts a feed of future changes.
 func (c *Catalog) Follow() (*Feed, error) {
 	w, err := c.log.Watch(meta.GroupNamespace)
 	if err != nil {
@@ -26,15 +20,15 @@ func (c *Catalog) Follow() (*Feed, error) {
 	return &Feed{w}, nil
 }
 
-// Next waits for the next event. Errors: ctx's cause; ErrClosed.
-func (f *Feed) Next(ctx context.Context) (Event, error) {
+// Next waits for the changes of the next command that has some. Errors: ctx's cause; ErrClosed.
+func (f *Feed) Next(ctx context.Context) ([]meta.Change, error) {
 	for {
 		e, err := f.watcher.Next(ctx)
 		if err != nil {
-			return Event{}, err
+			return nil, err
 		}
-		if changes := meta.Changes(e.Command.Op, e.Result); e.Gap || len(changes) > 0 {
-			return Event{Changes: changes, Gap: e.Gap}, nil
+		if changes := meta.Changes(e.Command.Op, e.Result); len(changes) > 0 {
+			return changes, nil
 		}
 	}
 }

@@ -367,11 +367,11 @@ func (fs *FS) nextChanges(ctx context.Context) ([]fusefs.Changed, error) {
 	if list := fs.takeInvalid(wake); len(list) > 0 {
 		return list, nil
 	}
-	e, err := fs.feed.Next(waiting)
+	changes, err := fs.feed.Next(waiting)
 	if waiting.Err() != nil && ctx.Err() == nil {
 		err = nil
 	}
-	return fs.theirs(e.Changes), err
+	return fs.theirs(changes), err
 }
 
 // theirs returns the changes that the kernel does not know (I3).

@@ -238,11 +238,11 @@ func (c *Cleaner) DropContent(ctx context.Context) {
 	var removals errgroup.Group
 	removals.SetLimit(maxRemovals)
 	for {
-		event, err := feed.Next(ctx)
+		changes, err := feed.Next(ctx)
 		if err != nil {
 			break
 		}
-		for _, gone := range event.Changes {
+		for _, gone := range changes {
 			if gone.Content == 0 || !c.leads(gone.Content) {
 				continue
 			}
