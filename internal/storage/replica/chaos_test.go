@@ -21,15 +21,15 @@ import (
 func TestMove_ManyMovesUnderFaultsLoseNothing(t *testing.T) {
 	for seed := range testkit.Cases[uint64](2, moveSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) { moveUnderFaults(t, w, rand.New(rand.NewPCG(seed, 1))) })
+			inVirtualTime(t, 3, func(t *testing.T, w *world) { moveUnderFaults(t, w, rand.New(rand.NewPCG(seed, 1))) })
 		})
 	}
 }
 
-func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
-	w.create(vol, w.hosts[0], w.hosts...)
+func moveUnderFaults(t *testing.T, w *world, rng *rand.Rand) {
+	w.hosts["A"].createSmall(vol, w.all...)
 	want := map[uint64]uint64{}
-	written, moved, end := 0, 0, uint64(moveBlocks)
+	written, moved, end := 0, 0, uint64(smallBlocks)
 	lossy := rand.New(rand.NewPCG(rng.Uint64(), 2))
 	w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind != quicnet.KindAlive && lossy.IntN(8) == 0 })
 	w.refusing(func(meta.DiskID, meta.Op) error {
@@ -39,21 +39,21 @@ func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
 		return nil
 	})
 	for n := range 40 {
-		owner := w.hosts[0]
-		for _, h := range w.hosts {
+		owner := w.hosts["A"]
+		for _, h := range w.all {
 			if h.disk == h.tenure(vol).Holder {
 				owner = h
 			}
 		}
 		if rng.IntN(4) == 0 {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			if size := moveBlocks + uint64(n); owner.set.Resize(ctx, vol, int64(size)*scstore.BlockSize) == nil {
+			if size := smallBlocks + uint64(n); owner.set.Resize(ctx, vol, int64(size)*scstore.BlockSize) == nil {
 				end = size
 			}
 			cancel()
 		}
 		change := map[uint64]uint64{rng.Uint64N(8): uint64(n + 1), 100 + rng.Uint64N(300): uint64(n + 1), end - 1: uint64(n + 1)}
-		if owner.put(vol, change) == nil {
+		if owner.tryWrite(vol, change) == nil {
 			want = merged(want, change)
 			written++
 		} else {
@@ -61,15 +61,15 @@ func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
 				delete(want, at)
 			}
 		}
-		other := w.hosts[rng.IntN(3)]
+		other := w.all[rng.IntN(3)]
 		switch rng.IntN(4) {
 		case 0:
 			w.isolate(other, true)
 			time.Sleep(time.Duration(rng.IntN(5000)) * time.Millisecond)
 			w.isolate(other, false)
 		case 1:
-			other.stop()
-			other.start()
+			other.close()
+			other.resume()
 		default:
 			if other == owner {
 				continue
@@ -84,10 +84,10 @@ func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
 	w.losing(nil)
 	w.refusing(nil)
 	last := map[uint64]uint64{1000: 77}
-	var owner *moveHost
+	var owner *testHost
 	w.eventually("nobody writes in the end", func() bool {
-		for _, h := range w.hosts {
-			if h.disk == h.tenure(vol).Holder && h.put(vol, last) == nil {
+		for _, h := range w.all {
+			if h.disk == h.tenure(vol).Holder && h.tryWrite(vol, last) == nil {
 				owner = h
 			}
 		}
@@ -103,14 +103,14 @@ func moveUnderFaults(t *testing.T, w *moveWorld, rng *rand.Rand) {
 		t.Fatal(err)
 	}
 	w.eventually("not all copies are at the last position", func() bool {
-		for _, h := range w.hosts {
+		for _, h := range w.all {
 			if at, head := owner.copyAt(vol, h.disk); at != head || head.Compare(sealed.Position) < 0 {
 				return false
 			}
 		}
 		return true
 	})
-	for _, h := range w.hosts {
+	for _, h := range w.all {
 		h.shows(vol, merged(want, last))
 	}
 }
@@ -124,7 +124,7 @@ func TestPromote_ManyUnderFaultsLoseNothingUnsaid(t *testing.T) {
 	worlds := 0
 	for seed := range testkit.Cases[uint64](2, promoteSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
 				s := newStorm(w, rand.New(rand.NewPCG(seed, 3)))
 				s.blow(50)
 				s.calm()
@@ -143,23 +143,23 @@ func TestPromote_ManyUnderFaultsLoseNothingUnsaid(t *testing.T) {
 
 // storm is what happens to a world with one volume while guests write.
 type storm struct {
-	w       *moveWorld
+	w       *world
 	l       *ledger
 	rng     *rand.Rand
-	off     map[*moveHost]bool // cut off
-	down    map[*moveHost]bool
+	off     map[*testHost]bool // cut off
+	down    map[*testHost]bool
 	guests  sync.WaitGroup
 	errands sync.WaitGroup // moves and promotes under way
 	end     context.CancelFunc
 }
 
 // newStorm makes the volume, and has its guests begin.
-func newStorm(w *moveWorld, rng *rand.Rand) *storm {
-	s := &storm{w: w, l: newLedger(w), rng: rng, off: map[*moveHost]bool{}, down: map[*moveHost]bool{}}
-	w.create(vol, w.hosts[0], w.hosts...)
+func newStorm(w *world, rng *rand.Rand) *storm {
+	s := &storm{w: w, l: newLedger(w), rng: rng, off: map[*testHost]bool{}, down: map[*testHost]bool{}}
+	w.hosts["A"].createSmall(vol, w.all...)
 	ctx, end := context.WithCancel(w.t.Context())
 	s.end = end
-	for _, h := range w.hosts {
+	for _, h := range w.all {
 		g := &guest{h: h, l: s.l, rng: rand.New(rand.NewPCG(rng.Uint64(), 4))}
 		s.guests.Go(func() { g.run(ctx) })
 	}
@@ -192,11 +192,11 @@ func (s *storm) blow(steps int) {
 		case 2:
 			s.kill(s.victim())
 		case 3:
-			h := s.w.hosts[s.rng.IntN(len(s.w.hosts))]
-			h.stop()
+			h := s.w.all[s.rng.IntN(len(s.w.all))]
+			h.close()
 			s.start(h)
 		case 4, 5, 6:
-			s.bringBack(s.w.hosts[s.rng.IntN(len(s.w.hosts))])
+			s.bringBack(s.w.all[s.rng.IntN(len(s.w.all))])
 		case 7, 8:
 			s.move()
 		default:
@@ -207,8 +207,8 @@ func (s *storm) blow(steps int) {
 }
 
 // connected returns the hosts that the log and the others reach: there always is one.
-func (s *storm) connected() (list []*moveHost) {
-	for _, h := range s.w.hosts {
+func (s *storm) connected() (list []*testHost) {
+	for _, h := range s.w.all {
 		if !s.off[h] && !s.down[h] {
 			list = append(list, h)
 		}
@@ -217,28 +217,28 @@ func (s *storm) connected() (list []*moveHost) {
 }
 
 // victim returns a host that something happens to: often the owner.
-func (s *storm) victim() *moveHost {
+func (s *storm) victim() *testHost {
 	if owner := s.connected()[0].tenure(vol).Holder; owner != "" && s.rng.IntN(2) == 0 {
-		return s.w.hostOf(owner)
+		return s.w.hosts[owner]
 	}
-	return s.w.hosts[s.rng.IntN(len(s.w.hosts))]
+	return s.w.all[s.rng.IntN(len(s.w.all))]
 }
 
-func (s *storm) cutOff(h *moveHost) {
+func (s *storm) cutOff(h *testHost) {
 	if list := s.connected(); len(list) > 1 || list[0] != h {
 		s.w.isolate(h, true)
 		s.off[h] = true
 	}
 }
 
-func (s *storm) kill(h *moveHost) {
+func (s *storm) kill(h *testHost) {
 	if list := s.connected(); len(list) > 1 || list[0] != h {
-		h.stop()
+		h.close()
 		s.down[h] = true
 	}
 }
 
-func (s *storm) start(h *moveHost) {
+func (s *storm) start(h *testHost) {
 	if !s.down[h] || s.rng.IntN(2) == 0 {
 		s.startBehind(h)
 		delete(s.down, h)
@@ -246,20 +246,18 @@ func (s *storm) start(h *moveHost) {
 }
 
 // startBehind starts a host that reads the log again: for a while it knows what once was.
-func (s *storm) startBehind(h *moveHost) {
-	s.w.mu.Lock()
-	entries := len(s.w.entries[moveGroup])
-	s.w.mu.Unlock()
-	h.startBehind(s.rng.IntN(entries + 1))
+func (s *storm) startBehind(h *testHost) {
+	entries := len(s.w.entries(testGroup))
+	h.resumeAt(s.rng.IntN(entries + 1))
 	d := time.Duration(s.rng.IntN(2000)) * time.Millisecond
 	s.errands.Go(func() {
 		time.Sleep(d)
-		h.readOn()
+		h.log.hold(0)
 	})
 }
 
 // bringBack starts a host that is down, or connects it again.
-func (s *storm) bringBack(h *moveHost) {
+func (s *storm) bringBack(h *testHost) {
 	if s.down[h] {
 		s.startBehind(h)
 		delete(s.down, h)
@@ -270,7 +268,7 @@ func (s *storm) bringBack(h *moveHost) {
 }
 
 // errand does something at a host, in the background, until its patience ends.
-func (s *storm) errand(h *moveHost, f func(ctx context.Context, set *Set)) {
+func (s *storm) errand(h *testHost, f func(ctx context.Context, set *Set)) {
 	life, leave, up := h.enter()
 	if !up {
 		return
@@ -287,9 +285,9 @@ func (s *storm) errand(h *moveHost, f func(ctx context.Context, set *Set)) {
 // move has the owner hand the volume over.
 func (s *storm) move() {
 	list := s.connected()
-	owner, to := list[0].tenure(vol).Holder, s.w.hosts[s.rng.IntN(len(s.w.hosts))]
+	owner, to := list[0].tenure(vol).Holder, s.w.all[s.rng.IntN(len(s.w.all))]
 	if owner != "" && to.disk != owner {
-		s.errand(s.w.hostOf(owner), func(ctx context.Context, set *Set) {
+		s.errand(s.w.hosts[owner], func(ctx context.Context, set *Set) {
 			_, _ = set.Move(ctx, vol, to.disk, MoveOptions{}, nil) // the log says what came of it
 		})
 	}
@@ -300,7 +298,7 @@ func (s *storm) promote() {
 	list := s.connected()
 	at, to := list[s.rng.IntN(len(list))], meta.DiskID("")
 	if s.rng.IntN(3) == 0 {
-		to = s.w.hosts[s.rng.IntN(len(s.w.hosts))].disk
+		to = s.w.all[s.rng.IntN(len(s.w.all))].disk
 	}
 	s.errand(at, func(ctx context.Context, set *Set) {
 		if report, err := set.Promote(ctx, vol, to, PromoteOptions{}); err == nil {
@@ -314,7 +312,7 @@ func (s *storm) calm() {
 	t, w := s.w.t, s.w
 	w.losing(nil)
 	w.refusing(nil)
-	for _, h := range w.hosts {
+	for _, h := range w.all {
 		if s.down[h] {
 			s.startBehind(h)
 		}
@@ -323,14 +321,14 @@ func (s *storm) calm() {
 	s.errands.Wait()
 	var owner *Replica
 	w.eventually("nobody writes in the end", func() bool {
-		now := w.hosts[0].tenure(vol)
+		now := w.hosts["A"].tenure(vol)
 		if now.Phase == meta.PhaseRevoked { // a promote was cut off
-			if report, err := w.hosts[0].set.Promote(t.Context(), vol, "", PromoteOptions{}); err == nil {
+			if report, err := w.hosts["A"].set.Promote(t.Context(), vol, "", PromoteOptions{}); err == nil {
 				s.l.promoted(report)
 			}
 			return false
 		}
-		owner, _ = w.hostOf(now.Holder).set.lookup(vol)
+		owner, _ = w.hosts[now.Holder].set.lookup(vol)
 		owner.mu.Lock()
 		defer owner.mu.Unlock()
 		return owner.writer.acknowledges()
@@ -342,15 +340,15 @@ func (s *storm) calm() {
 		t.Fatal(err)
 	}
 	w.eventually("not all copies are at the last position", func() bool {
-		for _, h := range w.hosts {
-			if at, head := w.hosts[0].copyAt(vol, h.disk); at != head || head.Compare(sealed.Position) < 0 {
+		for _, h := range w.all {
+			if at, head := w.hosts["A"].copyAt(vol, h.disk); at != head || head.Compare(sealed.Position) < 0 {
 				return false
 			}
 		}
 		return true
 	})
 	w.eventually("somebody waits for an old owner", func() (ok bool) {
-		_ = w.hosts[0].View(moveGroup, func(st *meta.State) {
+		w.hosts["A"].view(func(st *meta.State) {
 			ok = !slices.ContainsFunc(st.Forks(vol), func(f meta.Fork) bool { return f.Waiting })
 		})
 		return ok

@@ -12,21 +12,21 @@ import (
 // TestSet_LongCutOff has an owner write for long while it, or the copy, is cut off: what
 // waits to be told or fetched does not grow with what is written.
 func TestSet_LongCutOff(t *testing.T) {
-	for name, alone := range map[string]int{"the owner": 0, "the copy": 1} {
+	for name, alone := range map[string]meta.DiskID{"the owner": "A", "the copy": "B"} {
 		t.Run(name, func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) { cutOffForLong(t, w, w.hosts[alone]) })
+			inVirtualTime(t, 3, func(t *testing.T, w *world) { cutOffForLong(t, w, w.hosts[alone]) })
 		})
 	}
 }
 
-func cutOffForLong(t *testing.T, w *moveWorld, alone *moveHost) {
+func cutOffForLong(t *testing.T, w *world, alone *testHost) {
 	const spans, perSpan, pause = 3, 60, 10 * time.Second // each write is sealed before the next
-	a, b := w.hosts[0], w.hosts[1]
-	w.create(vol, a, a, b)
+	a, b := w.hosts["A"], w.hosts["B"]
+	a.createSmall(vol, a, b)
 	all := map[uint64]uint64{}
 	write := func(n uint64) {
 		t.Helper()
-		part := map[uint64]uint64{n % moveBlocks: n, (7 * n) % moveBlocks: n}
+		part := map[uint64]uint64{n % smallBlocks: n, (7 * n) % smallBlocks: n}
 		a.write(vol, part)
 		all = merged(all, part)
 	}
@@ -62,10 +62,10 @@ func cutOffForLong(t *testing.T, w *moveWorld, alone *moveHost) {
 
 // bounded checks what an owner keeps in memory and on disk of what nobody took, and returns
 // the number of marks.
-func bounded(t *testing.T, h *moveHost) int {
+func bounded(t *testing.T, h *testHost) int {
 	t.Helper()
 	var history []meta.Point
-	_ = h.View(moveGroup, func(st *meta.State) { history = st.History(vol) }) // its lock comes before Replica.mu
+	h.view(func(st *meta.State) { history = st.History(vol) }) // its lock comes before Replica.mu
 	r, _ := h.set.lookup(vol)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/facts"
 )
 
@@ -19,14 +20,14 @@ import (
 // to hold after it was started again.
 type factsRole struct {
 	name  string
-	setup func(w *moveWorld, early func(*moveHost)) (h *moveHost, check func())
+	setup func(w *world, early func(*testHost)) (h *testHost, check func())
 }
 
 func factsRoles() []factsRole {
 	first, second, third := map[uint64]uint64{0: 1, 5: 2, 900: 3}, map[uint64]uint64{5: 20, 6: 21}, map[uint64]uint64{6: 30, 7: 31}
 	// owned writes a volume at h in three steps, with a snapshot of the first; the last is
 	// flushed only. It returns what has to hold.
-	owned := func(w *moveWorld, h *moveHost, early func(*moveHost)) func() {
+	owned := func(w *world, h *testHost, early func(*testHost)) func() {
 		h.write(vol, first)
 		golden, err := h.set.Snapshot(w.t.Context(), vol, "golden", nil)
 		if err != nil {
@@ -34,7 +35,7 @@ func factsRoles() []factsRole {
 		}
 		early(h)
 		h.write(vol, second)
-		w.commits(h, vol)
+		h.seal(vol)
 		h.write(vol, third)
 		_, before := h.copyAt(vol, h.disk)
 		return func() {
@@ -47,7 +48,7 @@ func factsRoles() []factsRole {
 			defer d.Release()
 			h.same(d, merged(first, map[uint64]uint64{6: 0, 7: 0}))
 			h.write(vol, map[uint64]uint64{8: 40})
-			w.commits(h, vol)
+			h.seal(vol)
 			_, after := h.copyAt(vol, h.disk)
 			if after.Epoch <= before.Epoch {
 				w.t.Errorf("%s follows %s", after, before)
@@ -55,68 +56,68 @@ func factsRoles() []factsRole {
 			h.shows(vol, merged(first, second, third, map[uint64]uint64{8: 40}))
 		}
 	}
-	follows := func(w *moveWorld, from, to *moveHost) {
+	follows := func(w *world, from, to *testHost) {
 		w.t.Helper()
 		w.eventually(fmt.Sprintf("%s does not follow", to.site), func() bool { at, head := from.copyAt(vol, to.disk); return at == head })
 	}
 	return []factsRole{
-		{"owner alone", func(w *moveWorld, early func(*moveHost)) (*moveHost, func()) {
-			a := w.hosts[0]
-			w.create(vol, a)
+		{"owner alone", func(w *world, early func(*testHost)) (*testHost, func()) {
+			a := w.hosts["A"]
+			a.createSmall(vol)
 			return a, owned(w, a, early)
 		}},
-		{"owner with copies", func(w *moveWorld, early func(*moveHost)) (*moveHost, func()) {
-			a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
-			w.create(vol, a, a, b, c)
+		{"owner with copies", func(w *world, early func(*testHost)) (*testHost, func()) {
+			a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
+			a.createSmall(vol, a, b, c)
 			check := owned(w, a, early)
 			return a, func() {
 				check()
-				for _, h := range []*moveHost{b, c} {
+				for _, h := range []*testHost{b, c} {
 					follows(w, a, h)
 					h.shows(vol, merged(first, second, third, map[uint64]uint64{8: 40}))
 				}
 			}
 		}},
-		{"copy", func(w *moveWorld, early func(*moveHost)) (*moveHost, func()) {
-			a, b := w.hosts[0], w.hosts[1]
-			w.create(vol, a, a, b)
+		{"copy", func(w *world, early func(*testHost)) (*testHost, func()) {
+			a, b := w.hosts["A"], w.hosts["B"]
+			a.createSmall(vol, a, b)
 			a.write(vol, first)
-			w.commits(a, vol)
+			a.seal(vol)
 			follows(w, a, b)
 			early(b)
 			a.write(vol, second)
-			w.commits(a, vol)
+			a.seal(vol)
 			follows(w, a, b)
 			return b, func() {
 				b.shows(vol, merged(first, second))
 				a.write(vol, third)
-				w.commits(a, vol)
+				a.seal(vol)
 				follows(w, a, b)
 				b.shows(vol, merged(first, second, third))
 			}
 		}},
-		{"owner after a move", func(w *moveWorld, early func(*moveHost)) (*moveHost, func()) {
-			a, b := w.hosts[0], w.hosts[1]
-			w.create(vol, a, a, b)
+		{"owner after a move", func(w *world, early func(*testHost)) (*testHost, func()) {
+			a, b := w.hosts["A"], w.hosts["B"]
+			a.createSmall(vol, a, b)
 			a.write(vol, map[uint64]uint64{901: 4})
-			w.commits(a, vol)
+			a.seal(vol)
 			follows(w, a, b)
 			w.moveTo(a, b)
-			w.eventually("the target does not own it", func() bool { return b.put(vol, nil) == nil })
+			w.eventually("the target does not own it", func() bool { return b.tryWrite(vol, nil) == nil })
 			return b, owned(w, b, early)
 		}},
-		{"owner before a move", func(w *moveWorld, early func(*moveHost)) (*moveHost, func()) {
-			a, b := w.hosts[0], w.hosts[1]
-			w.create(vol, a, a, b)
+		{"owner before a move", func(w *world, early func(*testHost)) (*testHost, func()) {
+			a, b := w.hosts["A"], w.hosts["B"]
+			a.createSmall(vol, a, b)
 			a.write(vol, first)
-			w.commits(a, vol)
+			a.seal(vol)
 			early(a)
 			a.write(vol, second)
 			w.moveTo(a, b)
-			w.eventually("the target does not own it", func() bool { return b.put(vol, third) == nil })
-			w.commits(b, vol)
+			w.eventually("the target does not own it", func() bool { return b.tryWrite(vol, third) == nil })
+			b.seal(vol)
 			return a, func() {
-				if err := a.put(vol, third); err == nil {
+				if err := a.tryWrite(vol, third); err == nil {
 					w.t.Error("the source of a move takes writes")
 				}
 				follows(w, b, a)
@@ -124,20 +125,20 @@ func factsRoles() []factsRole {
 				b.shows(vol, merged(first, second, third))
 			}
 		}},
-		{"fenced owner with a leftover", func(w *moveWorld, early func(*moveHost)) (*moveHost, func()) {
-			a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
+		{"fenced owner with a leftover", func(w *world, early func(*testHost)) (*testHost, func()) {
+			a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 			early(a)
 			o := loseOwner(w)
 			if _, err := c.set.Promote(w.t.Context(), vol, "", PromoteOptions{}); err != nil {
 				w.t.Fatal(err)
 			}
 			w.losing(nil)
-			w.eventually("the new owner does not write", func() bool { return b.put(vol, map[uint64]uint64{7: 50}) == nil })
+			w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 			return a, func() {
 				w.isolate(a, false)
 				var branches []meta.Record
 				w.eventually("there is no branch", func() bool {
-					_ = b.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+					b.view(func(st *meta.State) { branches = st.Branches(vol) })
 					return len(branches) == 1
 				})
 				opened, err := a.set.OpenAt(w.t.Context(), branches[0].ID, branches[0].Head)
@@ -240,8 +241,6 @@ func copyFolder(t *testing.T, from, to string) {
 	}
 }
 
-func (h *moveHost) factsDir() string { return filepath.Join(h.dir, "replicas") }
-
 // Whatever happens to the files of facts while a host is stopped, in whatever role: nothing
 // is lost, no number of an epoch is used twice, and the host goes on as it would have. What
 // is not understood is still there.
@@ -251,25 +250,25 @@ func TestFacts_WhateverHappensToTheFilesNothingIsLost(t *testing.T) {
 	for _, role := range factsRoles() {
 		for _, damage := range factsDamages() {
 			t.Run(role.name+"/"+strings.ReplaceAll(damage.name, " ", "_"), func(t *testing.T) {
-				inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-					early := filepath.Join(w.hosts[0].dir, "early")
-					for i, h := range w.hosts { // so that there is more than one file
+				inVirtualTime(t, 3, func(t *testing.T, w *world) {
+					early := filepath.Join(w.hosts["A"].dir, "early")
+					for i, h := range w.all { // so that there is more than one file
 						other := scstore.VolumeID{77, byte(i)}
-						w.create(other, h)
+						h.createSmall(other)
 						h.write(other, map[uint64]uint64{1: 9})
 					}
-					h, check := role.setup(w, func(h *moveHost) { copyFolder(t, h.factsDir(), early) })
-					foreign := w.hosts[0]
+					h, check := role.setup(w, func(h *testHost) { copyFolder(t, h.factsDir(), early) })
+					foreign := w.hosts["A"]
 					if foreign == h {
-						foreign = w.hosts[1]
+						foreign = w.hosts["B"]
 					}
-					h.stop()
+					h.close()
 					stray := filepath.Join(h.factsDir(), "notes of the administrator.txt")
 					damage.do(t, h.factsDir(), early, foreign.factsDir())
 					if err := errors.Join(os.MkdirAll(h.factsDir(), 0o700), os.WriteFile(stray, []byte("mine"), 0o600)); err != nil {
 						t.Fatal(err)
 					}
-					h.start()
+					h.resume()
 					if list := h.set.Doubts(); len(list) > 0 {
 						t.Fatalf("in doubt: %v", list)
 					}
@@ -277,8 +276,8 @@ func TestFacts_WhateverHappensToTheFilesNothingIsLost(t *testing.T) {
 					if b, err := os.ReadFile(stray); err != nil || string(b) != "mine" {
 						t.Errorf("a file that is not understood: %q, %v", b, err)
 					}
-					h.stop()
-					h.start() // the files were mended
+					h.close()
+					h.resume() // the files were mended
 					if list := h.set.Doubts(); len(list) > 0 {
 						t.Fatalf("in doubt after one more start: %v", list)
 					}
@@ -291,25 +290,42 @@ func TestFacts_WhateverHappensToTheFilesNothingIsLost(t *testing.T) {
 var _ = time.Second
 
 // loseFacts removes both copies of what a host that is stopped knows of a volume.
-func (h *moveHost) loseFacts(id scstore.VolumeID) {
+func (h *testHost) loseFacts(id scstore.VolumeID) {
 	h.w.t.Helper()
 	h.openStore()
 	gone := os.Remove(filepath.Join(h.factsDir(), facts.FileName(id)))
 	if errors.Is(gone, os.ErrNotExist) {
 		gone = nil
 	}
-	if err := errors.Join(h.store.DropNote(id), h.store.Close(), gone); err != nil {
+	if err := errors.Join(h.blocks.DropNote(id), h.blocks.Close(), gone); err != nil {
+		h.w.t.Fatal(err)
+	}
+}
+
+// rewriteFacts writes both copies of what a host that is stopped knows of a volume.
+func (h *testHost) rewriteFacts(f core.Facts) {
+	h.w.t.Helper()
+	h.openStore()
+	f.Generation++
+	b, err := facts.Encode(&f)
+	if err == nil {
+		err = h.blocks.PutNote(f.ID, b)
+	}
+	if err == nil {
+		err = os.WriteFile(filepath.Join(h.factsDir(), facts.FileName(f.ID)), b, 0o600)
+	}
+	if err = errors.Join(err, h.blocks.Close()); err != nil {
 		h.w.t.Fatal(err)
 	}
 }
 
 // doubts expects a host to have doubts about vol alone, and to write the volume other.
-func (h *moveHost) doubts(other scstore.VolumeID) {
+func (h *testHost) doubts(other scstore.VolumeID) {
 	h.w.t.Helper()
 	if list := h.set.Doubts(); len(list) != 1 || list[0].Volume != vol {
 		h.w.t.Fatalf("doubts: %v", list)
 	}
-	if err := h.put(vol, map[uint64]uint64{9: 99}); !errors.Is(err, scstore.ErrCorrupt) {
+	if err := h.tryWrite(vol, map[uint64]uint64{9: 99}); !errors.Is(err, scstore.ErrCorrupt) {
 		h.w.t.Errorf("written in doubt: %v, want ErrCorrupt", err)
 	}
 	if _, err := h.set.Snapshot(h.w.t.Context(), vol, "s", nil); !errors.Is(err, scstore.ErrCorrupt) {
@@ -333,16 +349,16 @@ type doubtful struct {
 	other                scstore.VolumeID
 }
 
-func newDoubtful(w *moveWorld, placed ...*moveHost) doubtful {
+func newDoubtful(w *world, placed ...*testHost) doubtful {
 	w.t.Helper()
 	o := doubtful{
 		first: map[uint64]uint64{0: 1, 5: 2, 900: 3}, second: map[uint64]uint64{5: 20, 6: 21}, third: map[uint64]uint64{6: 30, 7: 31},
 		other: scstore.VolumeID{78},
 	}
-	a := w.hosts[0]
-	w.create(o.other, a)
+	a := w.hosts["A"]
+	a.createSmall(o.other)
 	a.write(o.other, map[uint64]uint64{1: 9})
-	w.create(vol, a, placed...)
+	a.createSmall(vol, placed...)
 	a.write(vol, o.first)
 	var err error
 	if o.golden, err = a.set.Snapshot(w.t.Context(), vol, "golden", nil); err != nil {
@@ -351,23 +367,23 @@ func newDoubtful(w *moveWorld, placed ...*moveHost) doubtful {
 	return o
 }
 
-func (o doubtful) goOn(w *moveWorld) {
+func (o doubtful) goOn(w *world) {
 	w.t.Helper()
-	a := w.hosts[0]
+	a := w.hosts["A"]
 	a.write(vol, o.second)
-	w.commits(a, vol)
+	a.seal(vol)
 	a.write(vol, o.third)
 }
 
 // branchAt waits for the branch of what the old owner, host a, had, and opens it.
-func branchAt(w *moveWorld, at *moveHost) Device {
+func branchAt(w *world, at *testHost) Device {
 	w.t.Helper()
 	var branches []meta.Record
 	w.eventually("there is no branch", func() bool {
-		_ = at.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+		at.view(func(st *meta.State) { branches = st.Branches(vol) })
 		return len(branches) == 1
 	})
-	d, err := w.hosts[0].set.OpenAt(w.t.Context(), branches[0].ID, branches[0].Head)
+	d, err := w.hosts["A"].set.OpenAt(w.t.Context(), branches[0].ID, branches[0].Head)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -380,18 +396,18 @@ func branchAt(w *moveWorld, at *moveHost) Device {
 func TestDoubt_OfAnOwnerEndsWithAPromote(t *testing.T) {
 	for _, copies := range []int{0, 2} {
 		t.Run(fmt.Sprint(copies, " copies"), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				a, by := w.hosts[0], w.hosts[0]
-				placed := []*moveHost{a}
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				a, by := w.hosts["A"], w.hosts["A"]
+				placed := []*testHost{a}
 				if copies > 0 {
-					placed, by = w.hosts, w.hosts[1]
+					placed, by = w.all, w.hosts["B"]
 				}
 				o := newDoubtful(w, placed...)
 				o.goOn(w)
 				w.eventually("the copy is not there", func() bool { at, head := a.copyAt(vol, by.disk); return at == head })
-				a.stop()
+				a.close()
 				a.loseFacts(vol)
-				a.start()
+				a.resume()
 				a.doubts(o.other)
 				var d Device
 				w.eventually("the snapshot in doubt can't be read", func() bool {
@@ -401,8 +417,8 @@ func TestDoubt_OfAnOwnerEndsWithAPromote(t *testing.T) {
 				})
 				a.same(d, merged(o.first, map[uint64]uint64{6: 0}))
 				d.Release()
-				a.stop()
-				a.start() // nothing was removed, and it is still in doubt
+				a.close()
+				a.resume() // nothing was removed, and it is still in doubt
 				a.doubts(o.other)
 
 				report, err := by.set.Promote(t.Context(), vol, "", PromoteOptions{})
@@ -412,9 +428,9 @@ func TestDoubt_OfAnOwnerEndsWithAPromote(t *testing.T) {
 				branch := branchAt(w, by)
 				defer branch.Release()
 				a.same(branch, merged(o.first, o.second, o.third))
-				w.eventually("it is not written again", func() bool { return by.put(vol, map[uint64]uint64{8: 50}) == nil })
+				w.eventually("it is not written again", func() bool { return by.tryWrite(vol, map[uint64]uint64{8: 50}) == nil })
 				by.shows(vol, merged(o.first, o.second, map[uint64]uint64{7: 0, 8: 50}))
-				w.commits(by, vol)
+				by.seal(vol)
 				w.eventually("a is no copy", func() bool { at, head := by.copyAt(vol, a.disk); return at == head })
 				a.shows(vol, merged(o.first, o.second, map[uint64]uint64{7: 0, 8: 50}))
 				if list := a.set.Doubts(); len(list) > 0 {
@@ -427,14 +443,14 @@ func TestDoubt_OfAnOwnerEndsWithAPromote(t *testing.T) {
 
 // A copy of whose facts nothing is left is made anew of its marks and the log.
 func TestDoubt_OfACopyEndsByItself(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		o := newDoubtful(w, a, b)
 		follows := func() bool { at, head := a.copyAt(vol, b.disk); return at == head }
 		w.eventually("b does not follow", follows)
-		b.stop()
+		b.close()
 		b.loseFacts(vol)
-		b.start()
+		b.resume()
 		o.goOn(w)
 		w.eventually("b does not follow", follows)
 		b.shows(vol, merged(o.first, o.second))
@@ -449,28 +465,28 @@ func TestDoubt_OfACopyEndsByItself(t *testing.T) {
 func TestDoubt_OfAStoreThatWasPutBack(t *testing.T) {
 	for _, files := range []bool{false, true} {
 		t.Run(fmt.Sprint("with its files: ", files), func(t *testing.T) {
-			inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-				a, b := w.hosts[0], w.hosts[1]
+			inVirtualTime(t, 2, func(t *testing.T, w *world) {
+				a, b := w.hosts["A"], w.hosts["B"]
 				o := newDoubtful(w, a, b)
-				folders := []string{"segments", "index"}
+				folders := []string{"data", "index"}
 				if files {
 					folders = append(folders, "replicas")
 				}
-				a.stop()
-				early := filepath.Join(w.hosts[0].dir, "early")
+				a.close()
+				early := filepath.Join(w.hosts["A"].dir, "early")
 				for _, name := range folders {
 					copyFolder(t, filepath.Join(a.dir, name), filepath.Join(early, name))
 				}
-				a.start()
+				a.resume()
 				o.goOn(w)
 				w.eventually("b does not follow", func() bool { at, head := a.copyAt(vol, b.disk); return at == head })
 				_, head := a.copyAt(vol, a.disk)
-				a.stop()
+				a.close()
 				for _, name := range folders {
 					copyFolder(t, filepath.Join(early, name), filepath.Join(a.dir, name))
 				}
-				a.start()
-				if err := a.put(vol, map[uint64]uint64{9: 99}); !errors.Is(err, scstore.ErrCorrupt) {
+				a.resume()
+				if err := a.tryWrite(vol, map[uint64]uint64{9: 99}); !errors.Is(err, scstore.ErrCorrupt) {
 					t.Fatalf("an older store is written to: %v, want ErrCorrupt", err)
 				}
 				w.eventually("the log counts on what is not there", func() bool {
@@ -480,8 +496,8 @@ func TestDoubt_OfAStoreThatWasPutBack(t *testing.T) {
 				if _, err := b.set.Promote(t.Context(), vol, "", PromoteOptions{}); err != nil {
 					t.Fatal(err)
 				}
-				w.eventually("it is not written again", func() bool { return b.put(vol, map[uint64]uint64{8: 50}) == nil })
-				w.commits(b, vol)
+				w.eventually("it is not written again", func() bool { return b.tryWrite(vol, map[uint64]uint64{8: 50}) == nil })
+				b.seal(vol)
 				want := merged(o.first, o.second, map[uint64]uint64{8: 50, 9: 0})
 				b.shows(vol, want)
 				w.eventually("a is no copy", func() bool { at, head := b.copyAt(vol, a.disk); return at == head })
@@ -493,11 +509,11 @@ func TestDoubt_OfAStoreThatWasPutBack(t *testing.T) {
 
 // Check names what is wrong, changes nothing, and says whether another copy is whole.
 func TestCheck_NamesWhatIsWrong(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a := w.hosts[0]
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a := w.hosts["A"]
 		o := newDoubtful(w, a)
 		o.goOn(w)
-		a.stop()
+		a.close()
 		path := filepath.Join(a.factsDir(), facts.FileName(vol))
 		whole, err := os.ReadFile(path)
 		if err != nil {
@@ -506,8 +522,8 @@ func TestCheck_NamesWhatIsWrong(t *testing.T) {
 		check := func(what string, healed bool, want string) {
 			t.Helper()
 			a.openStore()
-			findings, err := facts.Check(t.Context(), a.factsDir(), a.disk, a.store)
-			if err = errors.Join(err, a.store.Close()); err != nil {
+			findings, err := facts.Check(t.Context(), a.factsDir(), a.disk, a.blocks)
+			if err = errors.Join(err, a.blocks.Close()); err != nil {
 				t.Fatal(err)
 			}
 			if want == "" {
@@ -558,7 +574,7 @@ func TestCheck_NamesWhatIsWrong(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.openStore()
-		if err := errors.Join(a.store.PutNote(vol, whole), a.store.Close()); err != nil {
+		if err := errors.Join(a.blocks.PutNote(vol, whole), a.blocks.Close()); err != nil {
 			t.Fatal(err)
 		}
 		write(path, whole)

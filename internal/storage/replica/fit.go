@@ -21,7 +21,6 @@ type lack struct {
 // Lacking is a copy that waits for space on this host.
 type Lacking struct {
 	ID         scstore.VolumeID
-	To         scstore.Position
 	NeedsBytes int64 // that it would write, as far as is known
 	LacksBytes int64 // that have to be freed before it starts again
 }
@@ -30,7 +29,7 @@ type Lacking struct {
 func (s *Set) Lacking() (list []Lacking) {
 	for _, r := range s.notable() {
 		if l := r.shown.Load().lacks; l != nil {
-			list = append(list, Lacking{ID: r.id, To: l.to, NeedsBytes: l.needs})
+			list = append(list, Lacking{ID: r.id, NeedsBytes: l.needs})
 		}
 	}
 	if len(list) > 0 {

@@ -14,7 +14,7 @@ import (
 
 const (
 	guestBlocks = 64 // that guests use of a volume
-	guestStride = moveBlocks / guestBlocks
+	guestStride = smallBlocks / guestBlocks
 )
 
 // picture is the number that each of the guests' blocks shows.
@@ -25,7 +25,7 @@ const unread = ^uint64(0)
 
 // guest uses a volume at one host: it writes whenever the host lets it, and looks otherwise.
 type guest struct {
-	h   *moveHost
+	h   *testHost
 	l   *ledger
 	rng *rand.Rand
 }
@@ -92,7 +92,7 @@ func (g *guest) write(ctx context.Context, d *device, v *volume.Volume) {
 // look reads all blocks that the guests use, as far as they are here.
 func (g *guest) look(v *volume.Volume) (shown picture) { return look(g.h, v) }
 
-func look(h *moveHost, v *volume.Volume) (shown picture) {
+func look(h *testHost, v *volume.Volume) (shown picture) {
 	p := make([]byte, scstore.BlockSize)
 	for i := range shown {
 		_, err := v.ReadAt(p, int64(i*guestStride)*scstore.BlockSize, nil)
@@ -110,7 +110,7 @@ func look(h *moveHost, v *volume.Volume) (shown picture) {
 }
 
 // numberOf returns the number that a block's content was made of.
-func (h *moveHost) numberOf(p []byte) uint64 {
+func (h *testHost) numberOf(p []byte) uint64 {
 	n := binary.BigEndian.Uint64(p) / contentFactor
 	if !slices.Equal(p, content(n)) {
 		h.w.t.Errorf("%s shows a block that nobody has written: it begins with %x", h.site, p[:16])

@@ -77,6 +77,7 @@ func beginNext(w *world, id scstore.VolumeID, head scstore.Position, data []byte
 }
 
 func TestSet_CopyThatIsKilledAfterItWentBackGoesOnFromThere(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	b := w.hosts["B"]
 	id, head, data := wentBack(w)
@@ -90,6 +91,7 @@ func TestSet_CopyThatIsKilledAfterItWentBackGoesOnFromThere(t *testing.T) {
 }
 
 func TestMove_TheTargetIsKilledAfterItWentBackAndServesWhatItWasHanded(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id, _, data := wentBack(w)
@@ -141,6 +143,7 @@ func headAfterACrash(t *testing.T) (marked bool) {
 }
 
 func TestSet_NothingIsStagedThatTheFactsDoNotSay(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -168,6 +171,7 @@ func TestSet_NothingIsStagedThatTheFactsDoNotSay(t *testing.T) {
 }
 
 func TestReplica_HeadDoesNotGoBackUnlessTheFactsSayIt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -202,6 +206,7 @@ func TestReplica_HeadDoesNotGoBackUnlessTheFactsSayIt(t *testing.T) {
 // A rollback that fails while somebody reads what it has copied so far is undone by
 // copying. What is written after it stays.
 func TestRollBack_WhatIsWrittenAfterOneThatFailedStaysAfterARestart(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id, at, _, now := changedSince(t, w)
@@ -234,6 +239,7 @@ func TestRollBack_WhatIsWrittenAfterOneThatFailedStaysAfterARestart(t *testing.T
 }
 
 func TestSet_CopyBeginsInATableThatACrashLeftEmpty(t *testing.T) {
+	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		w := newWorld(t, "A", "B")
 		a, b := w.hosts["A"], w.hosts["B"]

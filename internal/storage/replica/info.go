@@ -23,35 +23,15 @@ const (
 	RoleNone    Role = "none"
 )
 
-// Info describes a volume and the hosts that hold its data, as this host sees them.
+// Info has what only this host knows about its copy of a volume.
 type Info struct {
-	Role   Role
-	Owner  meta.DiskID // empty: there is none
-	Fence  scstore.Fence
-	Phase  meta.Phase
-	Head   scstore.Position // the newest committed
-	Here   scstore.Position // the newest complete position here
-	Copies []Copy
+	Role Role
 	// Data that only the owner has, and since when. Exact at the owner.
 	OnlyBytes int64
 	OnlyFor   time.Duration
-	Lazy      *Lazy // nil: there is no lazy copy here
-	Unsealed  int64 // bytes written here since the last seal
-	Pending   int   // epochs that are sealed here and not committed yet
+	Lazy      *Lazy // nil if there is no lazy copy here
 	Tether    *Tether
-	Jump      *Jumping
-	Branches  []scstore.VolumeID
-	Doubt     error // why this host does not serve the volume; nil: it is not in doubt
-}
-
-// Copy is one host's copy of a volume.
-type Copy struct {
-	Disk     meta.DiskID
-	Site     meta.SiteID
-	Position scstore.Position // complete there
-	Partial  scstore.Position // of its map, zero for none
-	Current  bool             // Position is the newest committed one
-	Owner    bool
+	Doubt     error // why this host does not serve the volume; nil if it is not in doubt
 }
 
 // Lazy describes a lazy copy here.
@@ -69,43 +49,23 @@ type Tether struct {
 	ETA          time.Duration // 0: not known
 }
 
-// Jumping is a copy on its way to another position.
-type Jumping struct {
-	To             scstore.Position
-	Blocks, Staged uint64 // changed and fetched ones, in the manifests so far
-}
-
 // Info describes a volume. Errors: ErrNotFound.
 func (s *Set) Info(id scstore.VolumeID) (Info, error) {
 	g, err := s.groupOf(id)
 	if err != nil {
 		return Info{}, fmt.Errorf("volume info: %w", err)
 	}
-	var out Info
 	r := s.replica(id)
 	lackID, lackAt := r.firstLack()
 	var v, lacking core.View
-	err = s.o.Log.View(g, func(st *meta.State) {
-		v, lacking = core.ViewOf(st, s.self(), id), core.ViewOf(st, s.self(), lackID)
-		for _, b := range st.Branches(id) {
-			out.Branches = append(out.Branches, b.ID)
-		}
-	})
+	err = s.o.Log.View(g, func(st *meta.State) { v, lacking = core.ViewOf(st, s.self(), id), core.ViewOf(st, s.self(), lackID) })
 	if err == nil && !v.Live {
 		err = fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
 	}
 	if err != nil {
 		return Info{}, fmt.Errorf("volume info: %w", err)
 	}
-	t, head := v.Tenure, v.Record.Head
-	out.Owner, out.Fence, out.Phase, out.Head = t.Holder, t.Fence, t.Phase, head
-	for _, m := range v.Replicas {
-		out.Copies = append(out.Copies, Copy{
-			Disk: m.Disk, Site: m.Site, Position: m.Complete, Partial: m.Partial, Current: m.Complete == head, Owner: m.Disk == t.Holder,
-		})
-	}
-	r.describe(&out, &v, lacking.Sources(lackAt, s.rtt))
-	return out, nil
+	return r.describe(&v, lacking.Sources(lackAt, s.rtt)), nil
 }
 
 // firstLack returns the volume whose blocks are missing here, which is the volume itself or its
@@ -132,8 +92,8 @@ func (r *Replica) firstLack() (scstore.VolumeID, scstore.Position) {
 	return id, at
 }
 
-// describe adds the details that only this host knows.
-func (r *Replica) describe(out *Info, v *core.View, holders []meta.DiskID) {
+// describe returns the Info. holders have the blocks that are missing here.
+func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 	s := r.set
 	missing := r.missingBytes()
 	r.mu.Lock()
@@ -146,22 +106,18 @@ func (r *Replica) describe(out *Info, v *core.View, holders []meta.DiskID) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out.Here, out.Doubt = r.facts.Newest(v), r.doubt
-	out.Pending = len(r.facts.Pending)
+	out.Doubt = r.doubt
 	switch {
 	case r.facts.Fence != 0:
 		out.Role = RoleOwner
 	case r.target != nil:
 		out.Role = RoleTarget
-	case out.Here != scstore.Position{}:
+	case r.facts.Newest(v) != scstore.Position{}:
 		out.Role = RoleReplica
 	case r.table != nil:
 		out.Role = RolePartial
 	default:
 		out.Role = RoleNone
-	}
-	if j := r.head.holder; j != nil {
-		out.Jump = &Jumping{To: j.to, Blocks: j.got().Blocks, Staged: j.got().Staged}
 	}
 	if missing > 0 {
 		out.Tether = &Tether{MissingBytes: missing}
@@ -172,41 +128,35 @@ func (r *Replica) describe(out *Info, v *core.View, holders []meta.DiskID) {
 			out.Tether.ETA = time.Duration(float64(missing) / rate * float64(time.Second))
 		}
 	}
-	if out.Role != RoleOwner {
-		return
+	if out.Role == RoleOwner {
+		if out.OnlyBytes = r.writer.onlyBytes(v); r.writer.exposed != 0 {
+			out.OnlyFor = s.now() - r.writer.exposed
+		}
 	}
-	if r.writer.device != nil {
-		out.Unsealed = r.writer.device.written.Load()
-	}
-	out.OnlyBytes = r.writer.onlyBytes(*out)
-	if r.writer.exposed != 0 {
-		out.OnlyFor = s.now() - r.writer.exposed
-	}
+	return out
 }
 
 // onlyBytes returns how many bytes no other host has: those written after the newest position that
 // another host holds. Replica.mu is held.
-func (w *writer) onlyBytes(in Info) int64 {
+func (w *writer) onlyBytes(v *core.View) int64 {
 	r := w.r
 	if r.table == nil {
 		return 0
 	}
-	var other scstore.Position
-	for _, c := range in.Copies {
-		if !c.Owner && c.Position.Compare(other) > 0 {
-			other = c.Position
-		}
+	other, unsealed := v.NewestElsewhere(), int64(0)
+	if w.device != nil {
+		unsealed = w.device.written.Load()
 	}
 	if other != (scstore.Position{}) && !r.table.Marked(other) {
-		return in.Unsealed // no mark here shows the other copy's position: this is the best estimate
+		return unsealed // no mark here shows the other copy's position: this is the best estimate
 	}
 	list, err := r.table.Since(r.set.ctx, other)
 	if err != nil {
-		return in.Unsealed
+		return unsealed
 	}
 	remote, err := r.table.RemoteIn(r.set.ctx, r.table.Blocks())
 	if err != nil {
-		return in.Unsealed
+		return unsealed
 	}
 	return int64(scstore.CountBlocks(propagate.Subtract(list, remote))) * scstore.BlockSize
 }
@@ -217,13 +167,7 @@ func (w *writer) onlySince(v *core.View) time.Duration {
 	if v.Placement.Mode == meta.ModeLazy || w.r.facts.Fence == 0 || w.device == nil || !v.Followed() {
 		return 0
 	}
-	var other scstore.Position
-	for _, m := range v.Replicas {
-		if m.Disk != w.r.set.o.Disk && m.Complete.Compare(other) > 0 {
-			other = m.Complete
-		}
-	}
-	if first := w.oldestWrite(other); first != 0 {
+	if first := w.oldestWrite(v.NewestElsewhere()); first != 0 {
 		return max(first, 1)
 	}
 	return 0

@@ -38,12 +38,10 @@ func (c *counts) add(o counts) {
 // more.
 func (l *ledger) judge() *judge {
 	j := &judge{
-		l: l, st: meta.NewGroup(moveGroup), begin: map[scstore.Fence]maybe{1: {}}, kept: map[scstore.Fence]bool{},
+		l: l, st: meta.NewGroup(testGroup), begin: map[scstore.Fence]maybe{1: {}}, kept: map[scstore.Fence]bool{},
 		forks: map[scstore.Fence]fork{},
 	}
-	l.w.mu.Lock()
-	entries := slices.Clone(l.w.entries[moveGroup])
-	l.w.mu.Unlock()
+	entries := l.w.entries(testGroup)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range entries {
@@ -233,7 +231,7 @@ func (j *judge) wrote(f scstore.Fence, block int) bool {
 
 // showsBranch returns what a branch shows at its owner.
 func (j *judge) showsBranch(rec meta.Record, o fork) (shown picture) {
-	h := j.l.w.hostOf(o.owner)
+	h := j.l.w.hosts[o.owner]
 	opened, err := h.set.OpenAt(j.l.w.t.Context(), rec.ID, rec.Head)
 	if err != nil {
 		j.errorf("the branch of fence %d: %v", rec.Fence, err)

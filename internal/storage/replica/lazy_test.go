@@ -14,19 +14,9 @@ import (
 	"scstore/propagate/quicnet"
 )
 
-// placeIn sets a volume's placement.
-func (w *moveWorld) placeIn(mode meta.Mode, id scstore.VolumeID, hosts ...*moveHost) {
-	w.t.Helper()
-	p := meta.Placement{Mode: mode, Failover: meta.FailoverManual}
-	for _, h := range hosts {
-		p.Sites = append(p.Sites, h.site)
-	}
-	w.must(w.hosts[0].Propose(w.t.Context(), moveGroup, meta.SetPlacement{ID: id, Placement: p}))
-}
-
 // mapAt returns the position of a map that a disk has, by the log.
-func (h *moveHost) mapAt(id scstore.VolumeID) (at scstore.Position) {
-	_ = h.View(moveGroup, func(st *meta.State) {
+func (h *testHost) mapAt(id scstore.VolumeID) (at scstore.Position) {
+	h.view(func(st *meta.State) {
 		for _, r := range st.Replicas(id) {
 			if r.Disk == h.disk {
 				at = r.Partial
@@ -37,7 +27,7 @@ func (h *moveHost) mapAt(id scstore.VolumeID) (at scstore.Position) {
 }
 
 // knowsNewest waits until a host's lazy copy shows the head, and the log knows it.
-func (w *moveWorld) knowsNewest(h *moveHost, id scstore.VolumeID) {
+func (w *world) knowsNewest(h *testHost, id scstore.VolumeID) {
 	w.t.Helper()
 	w.eventually("the lazy copy does not know the newest position", func() bool {
 		_, head := h.copyAt(id, h.disk)
@@ -45,8 +35,8 @@ func (w *moveWorld) knowsNewest(h *moveHost, id scstore.VolumeID) {
 	})
 }
 
-// lacks returns how many blocks the head of a host's copy lacks.
-func (h *moveHost) lacks(id scstore.VolumeID) uint64 {
+// remoteBlocks returns how many blocks the head of a host's copy lacks.
+func (h *testHost) remoteBlocks(id scstore.VolumeID) uint64 {
 	h.w.t.Helper()
 	r := h.set.replica(id)
 	r.mu.Lock()
@@ -63,7 +53,7 @@ func (h *moveHost) lacks(id scstore.VolumeID) uint64 {
 }
 
 // lazyInfo returns what a host says of its lazy copy.
-func (h *moveHost) lazyInfo(id scstore.VolumeID) Lazy {
+func (h *testHost) lazyInfo(id scstore.VolumeID) Lazy {
 	h.w.t.Helper()
 	i, err := h.set.Info(id)
 	if err != nil || i.Lazy == nil {
@@ -73,23 +63,23 @@ func (h *moveHost) lazyInfo(id scstore.VolumeID) Lazy {
 }
 
 // lazily is a world in which host a writes a volume that is placed lazily at b.
-func lazily(w *moveWorld) (a, b *moveHost, blocks map[uint64]uint64) {
+func lazily(w *world) (a, b *testHost, blocks map[uint64]uint64) {
 	w.t.Helper()
-	a, b = w.hosts[0], w.hosts[1]
-	w.create(vol, a)
-	w.placeIn(meta.ModeLazy, vol, a, b)
+	a, b = w.hosts["A"], w.hosts["B"]
+	a.createSmall(vol)
+	w.placeIn(meta.ModeLazy, vol, "A", "B")
 	blocks = map[uint64]uint64{}
-	for n := range uint64(moveBlocks) {
+	for n := range uint64(smallBlocks) {
 		blocks[n] = n + 1
 	}
 	a.write(vol, blocks)
-	w.commits(a, vol)
+	a.seal(vol)
 	w.knowsNewest(b, vol)
 	return a, b, blocks
 }
 
 // snapshot names a volume as it is now, and returns the position.
-func (w *moveWorld) snapshot(owner *moveHost, id scstore.VolumeID, name string) scstore.Position {
+func (w *world) snapshot(owner *testHost, id scstore.VolumeID, name string) scstore.Position {
 	w.t.Helper()
 	at, err := owner.set.Snapshot(w.t.Context(), id, name, nil)
 	if err != nil {
@@ -99,34 +89,34 @@ func (w *moveWorld) snapshot(owner *moveHost, id scstore.VolumeID, name string) 
 }
 
 func TestLazy_ACopyKnowsWhatIsNewestAndFetchesWhatIsRead(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, blocks := lazily(w)
-		if n := b.lacks(vol); n != moveBlocks {
-			t.Errorf("nobody read, and the copy lacks %d blocks of %d", n, moveBlocks)
+		if n := b.remoteBlocks(vol); n != smallBlocks {
+			t.Errorf("nobody read, and the copy lacks %d blocks of %d", n, smallBlocks)
 		}
 		b.shows(vol, map[uint64]uint64{5: 6, 900: 901})
-		if n := b.lacks(vol); n != moveBlocks-2 {
-			t.Errorf("two blocks were read, and the copy lacks %d of %d", n, moveBlocks)
+		if n := b.remoteBlocks(vol); n != smallBlocks-2 {
+			t.Errorf("two blocks were read, and the copy lacks %d of %d", n, smallBlocks)
 		}
 		if at, head := b.copyAt(vol, b.disk); at != (scstore.Position{}) || head == at {
 			t.Errorf("the lazy copy counts as complete at %s", at)
 		}
 		_, head := a.copyAt(vol, a.disk)
-		if got := b.lazyInfo(vol); got.Position != head || got.BehindFor != 0 || got.HereBytes != 2*scstore.BlockSize || got.MissingBytes != (moveBlocks-2)*scstore.BlockSize {
+		if got := b.lazyInfo(vol); got.Position != head || got.BehindFor != 0 || got.HereBytes != 2*scstore.BlockSize || got.MissingBytes != (smallBlocks-2)*scstore.BlockSize {
 			t.Errorf("what is said of the copy: %+v", got)
 		}
 		newer := map[uint64]uint64{6: 60, 7: 0}
 		a.write(vol, newer)
-		w.commits(a, vol)
+		a.seal(vol)
 		w.knowsNewest(b, vol)
-		w.cut(a, b, true)
+		w.cut("A", "B")
 		b.shows(vol, map[uint64]uint64{5: 6, 900: 901}) // what did not change is here
-		w.cut(a, b, false)
+		w.heal("A", "B")
 		b.shows(vol, merged(blocks, newer))
-		if n := b.lacks(vol); n != 0 {
+		if n := b.remoteBlocks(vol); n != 0 {
 			t.Errorf("all was read, and the copy lacks %d blocks", n)
 		}
-		w.cut(a, b, true)
+		w.cut("A", "B")
 		b.shows(vol, merged(blocks, newer))
 		if at, _ := b.copyAt(vol, b.disk); at != (scstore.Position{}) {
 			t.Errorf("the lazy copy counts as complete at %s", at)
@@ -135,7 +125,7 @@ func TestLazy_ACopyKnowsWhatIsNewestAndFetchesWhatIsRead(t *testing.T) {
 }
 
 func TestLazy_AReaderKeepsItsPositionWhileTheCopyGoesOn(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, blocks := lazily(w)
 		old, err := b.set.Open(t.Context(), vol)
 		if err != nil {
@@ -146,7 +136,7 @@ func TestLazy_AReaderKeepsItsPositionWhileTheCopyGoesOn(t *testing.T) {
 			newer := map[uint64]uint64{10: 1000 + n, 20 + n: 2000 + n}
 			a.write(vol, newer)
 			now = merged(now, newer)
-			w.commits(a, vol)
+			a.seal(vol)
 			w.knowsNewest(b, vol)
 		}
 		time.Sleep(3 * time.Minute) // longer than a lease
@@ -155,7 +145,7 @@ func TestLazy_AReaderKeepsItsPositionWhileTheCopyGoesOn(t *testing.T) {
 		old.Release()
 		w.eventually("what nobody reads any more is kept", func() bool {
 			kept := 0
-			_ = b.View(moveGroup, func(st *meta.State) { kept = len(st.Pins(vol)) })
+			b.view(func(st *meta.State) { kept = len(st.Pins(vol)) })
 			return kept == 0
 		})
 		w.eventually("marks stay", func() bool {
@@ -169,14 +159,14 @@ func TestLazy_AReaderKeepsItsPositionWhileTheCopyGoesOn(t *testing.T) {
 }
 
 func TestLazy_TheNextPositionIsTheOneThatIsLeased(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, _ := lazily(w)
-		w.cut(a, b, true) // no map comes
+		w.cut("A", "B") // no map comes
 		a.write(vol, map[uint64]uint64{1: 10})
-		w.commits(a, vol)
+		a.seal(vol)
 		var leased scstore.Position
 		w.eventually("there is no lease on the head", func() bool {
-			_ = a.View(moveGroup, func(st *meta.State) {
+			a.view(func(st *meta.State) {
 				for _, pin := range st.Pins(vol) {
 					if pin.Kind == meta.PinJump && pin.Disk == b.disk {
 						leased = pin.Position
@@ -186,7 +176,7 @@ func TestLazy_TheNextPositionIsTheOneThatIsLeased(t *testing.T) {
 			return leased != scstore.Position{}
 		})
 		a.write(vol, map[uint64]uint64{1: 11})
-		w.commits(a, vol)
+		a.seal(vol)
 		r := b.set.replica(vol)
 		r.mu.Lock()
 		v, err := r.view()
@@ -195,24 +185,24 @@ func TestLazy_TheNextPositionIsTheOneThatIsLeased(t *testing.T) {
 			t.Errorf("the copy goes to %s, %v, and has a lease on %s", got, err, leased)
 		}
 		r.mu.Unlock()
-		w.cut(a, b, false)
+		w.heal("A", "B")
 		w.knowsNewest(b, vol)
 		b.shows(vol, map[uint64]uint64{1: 11})
 	})
 }
 
 func TestLazy_SnapshotsAreReadAndGoWhenTheyAreRemoved(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		old := map[uint64]uint64{1: 1, 2: 2, 700: 3}
 		a.write(vol, old)
 		first := w.snapshot(a, vol, "first") // before it is placed
-		w.placeIn(meta.ModeLazy, vol, a, b)
+		w.placeIn(meta.ModeLazy, vol, "A", "B")
 		a.write(vol, map[uint64]uint64{2: 20, 3: 30})
 		second := w.snapshot(a, vol, "second")
 		a.write(vol, map[uint64]uint64{1: 100, 2: 200, 3: 300, 700: 0})
-		w.commits(a, vol)
+		a.seal(vol)
 		w.knowsNewest(b, vol)
 		for at, want := range map[scstore.Position]map[uint64]uint64{first: merged(old, map[uint64]uint64{3: 0}), second: merged(old, map[uint64]uint64{2: 20, 3: 30})} {
 			d, err := b.set.OpenAt(t.Context(), vol, at)
@@ -223,7 +213,7 @@ func TestLazy_SnapshotsAreReadAndGoWhenTheyAreRemoved(t *testing.T) {
 			d.Release()
 		}
 		b.shows(vol, map[uint64]uint64{1: 100, 2: 200, 3: 300, 700: 0})
-		w.must(a.Propose(t.Context(), moveGroup, meta.DeleteSnapshot{ID: vol, Name: "first"}))
+		w.must(testGroup, meta.DeleteSnapshot{ID: vol, Name: "first"})
 		r := b.set.replica(vol)
 		w.eventually("the mark of a removed snapshot stays", func() bool { return !r.marked(first) })
 		if !r.marked(second) {
@@ -236,35 +226,35 @@ func TestLazy_SnapshotsAreReadAndGoWhenTheyAreRemoved(t *testing.T) {
 }
 
 func TestLazy_WithoutASourceAReadSaysWhichHostAndLaterItSucceeds(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, _ := lazily(w)
 		d, err := b.set.Open(t.Context(), vol)
 		if err != nil {
 			t.Fatal(err)
 		}
 		b.same(d, map[uint64]uint64{3: 4})
-		a.stop()
+		a.close()
 		_, err = d.ReadAt(make([]byte, scstore.BlockSize), 500*scstore.BlockSize, nil)
 		if !errors.Is(err, scstore.ErrAbsent) || !strings.Contains(err.Error(), string(a.disk)) {
 			t.Errorf("a block that nobody can send: %v", err)
 		}
 		b.same(d, map[uint64]uint64{3: 4})
-		a.start()
+		a.resume()
 		b.same(d, map[uint64]uint64{500: 501})
 		d.Release()
-		a.stop()
+		a.close()
 		d, err = b.set.Open(t.Context(), vol) // it opens although its source is down
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer d.Release()
-		time.AfterFunc(10*time.Second, a.start)
+		time.AfterFunc(10*time.Second, a.resume)
 		b.same(d, map[uint64]uint64{501: 502}) // a read waits for a source that comes back soon
 	})
 }
 
 func TestLazy_ARestartedHostGoesOnWithWhatItHad(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, blocks := lazily(w)
 		b.shows(vol, map[uint64]uint64{5: 6})
 		// Its next map is cut off in the middle.
@@ -275,12 +265,12 @@ func TestLazy_ARestartedHostGoesOnWithWhatItHad(t *testing.T) {
 		})
 		newer := map[uint64]uint64{6: 60}
 		a.write(vol, newer)
-		w.commits(a, vol)
+		a.seal(vol)
 		w.eventually("the copy asked for no map", func() bool { w.hooks.Lock(); defer w.hooks.Unlock(); return cut })
-		b.stop()
+		b.close()
 		a.write(vol, map[uint64]uint64{8: 80})
-		w.commits(a, vol)
-		b.start()
+		a.seal(vol)
+		b.resume()
 		b.shows(vol, map[uint64]uint64{5: 6}) // at the old position, at once and without a source
 		w.losing(nil)
 		w.knowsNewest(b, vol)
@@ -289,26 +279,26 @@ func TestLazy_ARestartedHostGoesOnWithWhatItHad(t *testing.T) {
 }
 
 func TestLazy_BecomesACompleteCopyAndAMapAgain(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
-		w.placeIn(meta.ModeLazy, vol, a, b)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
+		w.placeIn(meta.ModeLazy, vol, "A", "B")
 		old := map[uint64]uint64{1: 1, 2: 2, 700: 3}
 		a.write(vol, old)
 		snap := w.snapshot(a, vol, "s")
 		newer := map[uint64]uint64{2: 20, 3: 30}
 		a.write(vol, newer)
-		w.commits(a, vol)
+		a.seal(vol)
 		w.knowsNewest(b, vol)
 		b.shows(vol, map[uint64]uint64{1: 1})
-		w.placeIn(meta.ModeAsync, vol, a, b)
+		w.placeIn(meta.ModeAsync, vol, "A", "B")
 		w.eventually("the copy is not filled", func() bool {
 			at, head := b.copyAt(vol, b.disk)
 			claimed := false
-			_ = b.View(moveGroup, func(st *meta.State) { claimed = len(st.CompleteHolders(vol, snap)) == 2 })
+			b.view(func(st *meta.State) { claimed = len(st.CompleteHolders(vol, snap)) == 2 })
 			return at == head && claimed
 		})
-		w.cut(a, b, true)
+		w.cut("A", "B")
 		b.shows(vol, merged(old, newer))
 		d, err := b.set.OpenAt(t.Context(), vol, snap)
 		if err != nil {
@@ -316,16 +306,16 @@ func TestLazy_BecomesACompleteCopyAndAMapAgain(t *testing.T) {
 		}
 		b.same(d, old)
 		d.Release()
-		w.cut(a, b, false)
+		w.heal("A", "B")
 
 		full, _ := b.copyAt(vol, b.disk)
-		w.placeIn(meta.ModeLazy, vol, a, b)
+		w.placeIn(meta.ModeLazy, vol, "A", "B")
 		latest := map[uint64]uint64{4: 40, 700: 70}
 		a.write(vol, latest)
-		w.commits(a, vol)
+		a.seal(vol)
 		w.knowsNewest(b, vol)
 		time.Sleep(time.Minute)
-		if n := b.lacks(vol); n != 2 {
+		if n := b.remoteBlocks(vol); n != 2 {
 			t.Errorf("two blocks are newer, and the copy lacks %d", n)
 		}
 		if at, _ := b.copyAt(vol, b.disk); at != full {
@@ -336,57 +326,57 @@ func TestLazy_BecomesACompleteCopyAndAMapAgain(t *testing.T) {
 }
 
 func TestLazy_WhatWasReadAndBecameNewerIsFetchedUnasked(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, blocks := lazily(w)
 		b.shows(vol, map[uint64]uint64{5: 6, 6: 7})
 		newer := map[uint64]uint64{5: 50, 6: 60, 7: 70, 900: 90}
 		a.write(vol, newer)
-		w.commits(a, vol)
+		a.seal(vol)
 		w.knowsNewest(b, vol)
-		w.eventually("what was read before is not fetched", func() bool { return b.lacks(vol) == moveBlocks-2 })
+		w.eventually("what was read before is not fetched", func() bool { return b.remoteBlocks(vol) == smallBlocks-2 })
 		time.Sleep(time.Minute)
-		if n := b.lacks(vol); n != moveBlocks-2 {
+		if n := b.remoteBlocks(vol); n != smallBlocks-2 {
 			t.Errorf("more was fetched than was read before: %d blocks are missing", n)
 		}
-		w.cut(a, b, true)
+		w.cut("A", "B")
 		b.shows(vol, map[uint64]uint64{5: 50, 6: 60})
-		w.cut(a, b, false)
+		w.heal("A", "B")
 		b.shows(vol, merged(blocks, newer))
 	})
 }
 
 func TestLazy_ACloneWhoseBaseIsElsewhere(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		blocks := map[uint64]uint64{}
-		for n := range uint64(moveBlocks) {
+		for n := range uint64(smallBlocks) {
 			blocks[n] = n + 1
 		}
 		a.write(vol, blocks)
 		at := w.snapshot(a, vol, "golden")
 		clone := scstore.VolumeID{8}
-		op := meta.CreateVolume{ID: clone, SizeBytes: moveBlocks * scstore.BlockSize, Base: vol, BasePosition: at, CreatedAtMs: 1}
-		if err := a.set.Create(t.Context(), moveGroup, op); err != nil {
+		op := meta.CreateVolume{ID: clone, SizeBytes: smallBlocks * scstore.BlockSize, Base: vol, BasePosition: at, CreatedAtMs: 1}
+		if err := a.set.Create(t.Context(), testGroup, op); err != nil {
 			t.Fatal(err)
 		}
-		w.placeIn(meta.ModeLazy, clone, a, b)
+		w.placeIn(meta.ModeLazy, clone, "A", "B")
 		own := map[uint64]uint64{3: 300}
 		a.write(clone, own)
-		w.commits(a, clone)
+		a.seal(clone)
 		w.knowsNewest(b, clone)
 		b.shows(clone, map[uint64]uint64{3: 300, 4: 5})
 		time.Sleep(time.Minute)
-		if n := b.lacks(vol); n != moveBlocks-1 {
-			t.Errorf("one block of the base was read, and it lacks %d of %d", n, moveBlocks)
+		if n := b.remoteBlocks(vol); n != smallBlocks-1 {
+			t.Errorf("one block of the base was read, and it lacks %d of %d", n, smallBlocks)
 		}
 		b.shows(clone, merged(blocks, own))
-		b.stop()
-		b.start()
-		w.cut(a, b, true)
+		b.close()
+		b.resume()
+		w.cut("A", "B")
 		b.shows(clone, merged(blocks, own))
-		w.cut(a, b, false)
-		w.placeIn(meta.ModeAsync, clone, a, b)
+		w.heal("A", "B")
+		w.placeIn(meta.ModeAsync, clone, "A", "B")
 		w.eventually("the clone is not complete with its base", func() bool {
 			have, head := b.copyAt(clone, b.disk)
 			base, _ := b.copyAt(vol, b.disk)
@@ -396,7 +386,7 @@ func TestLazy_ACloneWhoseBaseIsElsewhere(t *testing.T) {
 }
 
 func TestLazy_AMoveToItFillsItAndTheFormerOwnerFollows(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b, blocks := lazily(w)
 		b.shows(vol, map[uint64]uint64{5: 6})
 		// A move that is taken back leaves the copy as it was.
@@ -418,7 +408,7 @@ func TestLazy_AMoveToItFillsItAndTheFormerOwnerFollows(t *testing.T) {
 			r.mu.Lock()
 			ended := r.target == nil && r.writer.device == nil
 			r.mu.Unlock()
-			return ended && b.lacks(vol) == moveBlocks-1
+			return ended && b.remoteBlocks(vol) == smallBlocks-1
 		})
 		b.shows(vol, map[uint64]uint64{5: 6})
 
@@ -428,31 +418,31 @@ func TestLazy_AMoveToItFillsItAndTheFormerOwnerFollows(t *testing.T) {
 		w.moveTo(a, b)
 		newer := map[uint64]uint64{6: 60, 7: 70}
 		b.write(vol, newer)
-		w.eventually("the new owner does not get all of it", func() bool { at, head := b.copyAt(vol, b.disk); return at == head && b.lacks(vol) == 0 })
-		w.commits(b, vol)
+		w.eventually("the new owner does not get all of it", func() bool { at, head := b.copyAt(vol, b.disk); return at == head && b.remoteBlocks(vol) == 0 })
+		b.seal(vol)
 		w.eventually("the former owner does not follow", func() bool {
 			_, head := a.copyAt(vol, a.disk)
 			return a.mapAt(vol) == head || func() bool { at, _ := a.copyAt(vol, a.disk); return at == head }()
 		})
 		a.shows(vol, merged(blocks, newer))
-		w.cut(a, b, true)
+		w.cut("A", "B")
 		b.shows(vol, merged(blocks, newer))
 		a.shows(vol, merged(blocks, newer))
 	})
 }
 
 func TestLazy_APromoteTakesItBackToTheFork(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
-		w.create(vol, a)
-		w.placeIn(meta.ModeAsync, vol, a, c)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
+		a.createSmall(vol)
+		w.placeIn(meta.ModeAsync, vol, "A", "C")
 		kept := map[uint64]uint64{1: 1, 2: 2}
 		a.write(vol, kept)
 		w.eventually("the copy is not complete", func() bool { at, head := c.copyAt(vol, c.disk); return at == head && head != scstore.Position{} })
-		w.cut(a, c, true)
-		w.placeIn(meta.ModeLazy, vol, a, b, c)
+		w.cut("A", "C")
+		w.placeIn(meta.ModeLazy, vol, "A", "B", "C")
 		a.write(vol, map[uint64]uint64{2: 20, 3: 30})
-		w.commits(a, vol)
+		a.seal(vol)
 		w.knowsNewest(b, vol)
 		b.shows(vol, map[uint64]uint64{2: 20})
 		w.isolate(a, true)
@@ -464,30 +454,30 @@ func TestLazy_APromoteTakesItBackToTheFork(t *testing.T) {
 			t.Errorf("a map at another host is no copy, and the report says %+v", report)
 		}
 		newer := map[uint64]uint64{4: 40}
-		w.eventually("the new owner does not write", func() bool { return c.put(vol, newer) == nil })
-		w.commits(c, vol)
+		w.eventually("the new owner does not write", func() bool { return c.tryWrite(vol, newer) == nil })
+		c.seal(vol)
 		w.knowsNewest(b, vol)
 		b.shows(vol, merged(kept, newer, map[uint64]uint64{3: 0}))
 	})
 }
 
 func TestLazy_ASiteThatIsNotWantedAnyMoreGivesItsMapBack(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b, _ := lazily(w)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		_, b, _ := lazily(w)
 		b.shows(vol, map[uint64]uint64{5: 6})
-		w.placeIn(meta.ModeLazy, vol, a)
+		w.placeIn(meta.ModeLazy, vol, "A")
 		w.eventually("the map stays", func() bool { return !b.set.replica(vol).hasTable() && b.mapAt(vol) == scstore.Position{} })
 		if _, err := b.set.Open(t.Context(), vol); !errors.Is(err, scstore.ErrAbsent) {
 			t.Errorf("it opens: %v", err)
 		}
-		w.placeIn(meta.ModeLazy, vol, a, b)
+		w.placeIn(meta.ModeLazy, vol, "A", "B")
 		w.knowsNewest(b, vol)
 		b.shows(vol, map[uint64]uint64{5: 6, 7: 8})
 	})
 }
 
 func TestLazy_ReadsInOrderAreFetchedAhead(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		_, b, blocks := lazily(w)
 		d, err := b.set.Open(t.Context(), vol)
 		if err != nil {
@@ -503,9 +493,9 @@ func TestLazy_ReadsInOrderAreFetchedAhead(t *testing.T) {
 				t.Fatalf("block %d differs", n)
 			}
 		}
-		w.eventually("nothing comes ahead", func() bool { return b.lacks(vol) <= moveBlocks-2*transfer.SpanBlocks })
+		w.eventually("nothing comes ahead", func() bool { return b.remoteBlocks(vol) <= smallBlocks-2*transfer.SpanBlocks })
 		time.Sleep(time.Minute)
-		if n := b.lacks(vol); n < moveBlocks-2*transfer.SpanBlocks {
+		if n := b.remoteBlocks(vol); n < smallBlocks-2*transfer.SpanBlocks {
 			t.Errorf("one MiB was read, and the copy lacks only %d blocks", n)
 		}
 	})

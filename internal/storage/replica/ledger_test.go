@@ -17,7 +17,7 @@ type written struct {
 
 // tenancy is what guests wrote under one fence.
 type tenancy struct {
-	host   *moveHost
+	host   *testHost
 	begin  *picture // what the volume showed before; nil if nobody looked
 	writes []written
 }
@@ -25,7 +25,7 @@ type tenancy struct {
 // ledger keeps what guests were told, and what hosts showed, of one volume. In the end it
 // compares that with the log.
 type ledger struct {
-	w *moveWorld
+	w *world
 
 	mu      sync.Mutex
 	number  uint64 // of the latest write
@@ -34,7 +34,7 @@ type ledger struct {
 	reports []PromoteReport
 }
 
-func newLedger(w *moveWorld) *ledger {
+func newLedger(w *world) *ledger {
 	return &ledger{w: w, under: map[scstore.Fence]*tenancy{}, shown: map[scstore.Position]picture{}}
 }
 
@@ -47,7 +47,7 @@ func (l *ledger) next() uint64 {
 }
 
 // isNew notes that a host serves under a fence, and reports whether that was not known.
-func (l *ledger) isNew(h *moveHost, f scstore.Fence) bool {
+func (l *ledger) isNew(h *testHost, f scstore.Fence) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if t := l.under[f]; t != nil {
@@ -73,7 +73,7 @@ func (l *ledger) wrote(f scstore.Fence, p written) {
 }
 
 // showed enters what a host shows at a position: the same as every other host, at any time.
-func (l *ledger) showed(h *moveHost, at scstore.Position, p picture) {
+func (l *ledger) showed(h *testHost, at scstore.Position, p picture) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	known, seen := l.shown[at]
@@ -91,7 +91,7 @@ func (l *ledger) showed(h *moveHost, at scstore.Position, p picture) {
 
 // inspect enters what all hosts that are up have completely.
 func (l *ledger) inspect() {
-	for _, h := range l.w.hosts {
+	for _, h := range l.w.all {
 		if _, leave, up := h.enter(); up {
 			l.inspectHost(h)
 			leave()
@@ -99,7 +99,7 @@ func (l *ledger) inspect() {
 	}
 }
 
-func (l *ledger) inspectHost(h *moveHost) {
+func (l *ledger) inspectHost(h *testHost) {
 	r, ok := h.set.lookup(vol)
 	if !ok {
 		return

@@ -15,9 +15,9 @@ import (
 )
 
 // nothingOf reports whether a host has neither a table nor facts of a volume.
-func (h *moveHost) nothingOf(id scstore.VolumeID) bool {
-	_, err := h.store.Table(id)
-	notes, failed := h.store.Notes(h.w.t.Context())
+func (h *testHost) nothingOf(id scstore.VolumeID) bool {
+	_, err := h.blocks.Table(id)
+	notes, failed := h.blocks.Notes(h.w.t.Context())
 	if failed != nil {
 		h.w.t.Fatal(failed)
 	}
@@ -33,9 +33,9 @@ func (h *moveHost) nothingOf(id scstore.VolumeID) bool {
 // Whoever asks for a volume may go away at any moment of its making: it is made and taken
 // back, and nothing of it is left, neither a record nor a table.
 func TestCreate_CutOffLeavesNothing(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a := w.hosts[0]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a := w.hosts["A"]
+		a.createSmall(vol)
 		a.write(vol, map[uint64]uint64{0: 1})
 		golden, err := a.set.Snapshot(t.Context(), vol, "golden", nil)
 		if err != nil {
@@ -64,8 +64,8 @@ func TestCreate_CutOffLeavesNothing(t *testing.T) {
 				}
 				return nil
 			})
-			err := a.set.Create(ctx, moveGroup, meta.CreateVolume{
-				ID: id, SizeBytes: moveBlocks * scstore.BlockSize, Base: vol, BasePosition: golden, CreatedAtMs: 1,
+			err := a.set.Create(ctx, testGroup, meta.CreateVolume{
+				ID: id, SizeBytes: smallBlocks * scstore.BlockSize, Base: vol, BasePosition: golden, CreatedAtMs: 1,
 			})
 			cut()
 			w.refusing(nil)
@@ -74,18 +74,18 @@ func TestCreate_CutOffLeavesNothing(t *testing.T) {
 			}
 			w.eventually(fmt.Sprintf("round %d: something is left", round), func() bool {
 				known := false
-				_ = a.View(moveGroup, func(st *meta.State) { _, known = st.Get(id) })
+				a.view(func(st *meta.State) { _, known = st.Get(id) })
 				return !known && a.nothingOf(id)
 			})
 		}
-		w.must(a.Propose(t.Context(), moveGroup, meta.DeleteSnapshot{ID: vol, Name: "golden"}))
+		w.must(testGroup, meta.DeleteSnapshot{ID: vol, Name: "golden"})
 	})
 }
 
 // What was removed long ago is not made once more by the log that a start reads again.
 func TestRemoval_TheLogThatIsReadAgainLeavesNothing(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		var gone []scstore.VolumeID
 		for i := range 20 {
 			id := scstore.VolumeID{9, byte(i)}
@@ -94,24 +94,24 @@ func TestRemoval_TheLogThatIsReadAgainLeavesNothing(t *testing.T) {
 			if i%2 == 1 {
 				owner, copied = b, a
 			}
-			w.create(id, owner, a, b)
+			owner.createSmall(id, a, b)
 			owner.write(id, map[uint64]uint64{0: 1})
-			w.commits(owner, id)
+			owner.seal(id)
 			w.eventually("there is no copy", func() bool { at, head := owner.copyAt(id, copied.disk); return at == head })
-			w.must(a.Propose(t.Context(), moveGroup, meta.Remove{ID: id}))
+			w.must(testGroup, meta.Remove{ID: id})
 			w.eventually("it is not forgotten", func() bool {
 				known := false
-				_ = a.View(moveGroup, func(st *meta.State) { _, known = st.Get(id) })
+				a.view(func(st *meta.State) { _, known = st.Get(id) })
 				return !known && a.nothingOf(id) && b.nothingOf(id)
 			})
 		}
 		for _, slowly := range []bool{true, false} {
-			b.stop()
-			b.startBehind(1)
-			for slowly && b.readEntry() {
+			b.close()
+			b.resumeAt(1)
+			for slowly && b.log.step() {
 				time.Sleep(50 * time.Millisecond)
 			}
-			b.readOn()
+			b.log.hold(0)
 			time.Sleep(time.Minute) // virtual
 			for _, id := range gone {
 				if !b.nothingOf(id) {
@@ -125,27 +125,27 @@ func TestRemoval_TheLogThatIsReadAgainLeavesNothing(t *testing.T) {
 // What an owner wrote under a fence that it lost is kept when it returns, although the
 // volume was removed meanwhile.
 func TestRemoval_WhatAFencedOwnerWroteIsInTheTrash(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 		o := loseOwner(w)
 		if _, err := c.set.Promote(t.Context(), vol, "", PromoteOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		w.losing(nil)
-		a.stop()
-		w.must(b.Propose(t.Context(), moveGroup, meta.Remove{ID: vol}))
-		a.start()
+		a.close()
+		w.must(testGroup, meta.Remove{ID: vol})
+		a.resume()
 		w.isolate(a, false)
 		var branches []meta.Record
 		w.eventually("there is no branch", func() bool {
-			_ = b.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+			b.view(func(st *meta.State) { branches = st.Branches(vol) })
 			return len(branches) == 1
 		})
 		if branches[0].Life != meta.Trash {
 			t.Errorf("the branch is %+v, want it in the trash", branches[0])
 		}
-		a.stop()
-		a.start()
+		a.close()
+		a.resume()
 		time.Sleep(time.Minute) // virtual
 		opened, err := a.set.OpenAt(t.Context(), branches[0].ID, branches[0].Head)
 		if err != nil {

@@ -38,16 +38,16 @@ func TestLimits_TheStoreBearsWhatTheStateKeeps(t *testing.T) {
 //
 //test:slow
 func TestSnapshots_AtTheLimitEverythingGoesOn(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		content := map[uint64]uint64{}
-		write := func(h *moveHost, n uint64) {
+		write := func(h *testHost, n uint64) {
 			change := map[uint64]uint64{0: n + 1, 1 + n%40: n + 1}
 			content = merged(content, change)
 			h.write(vol, change)
 		}
-		snapshot := func(h *moveHost, n int) error {
+		snapshot := func(h *testHost, n int) error {
 			_, err := h.set.Snapshot(t.Context(), vol, fmt.Sprintf("s%04d", n), nil)
 			return err
 		}
@@ -57,7 +57,7 @@ func TestSnapshots_AtTheLimitEverythingGoesOn(t *testing.T) {
 				t.Fatalf("snapshot %d: %v", n, err)
 			}
 		}
-		refused := func(h *moveHost) {
+		refused := func(h *testHost) {
 			t.Helper()
 			if manySnapshots < meta.MaxSnapshots {
 				return
@@ -86,7 +86,7 @@ func TestSnapshots_AtTheLimitEverythingGoesOn(t *testing.T) {
 		write(b, 5001)
 		refused(b)
 		for n := range manySnapshots / 2 {
-			w.must(b.Propose(t.Context(), moveGroup, meta.DeleteSnapshot{ID: vol, Name: fmt.Sprintf("s%04d", 2*n)}))
+			w.must(testGroup, meta.DeleteSnapshot{ID: vol, Name: fmt.Sprintf("s%04d", 2*n)})
 		}
 		w.eventually("what the snapshots kept is kept still", func() bool {
 			b.set.reviewer.wakeUp()
@@ -114,9 +114,9 @@ func TestSnapshots_AtTheLimitEverythingGoesOn(t *testing.T) {
 }
 
 // snapshotAt returns the position of a snapshot.
-func (w *moveWorld) snapshotAt(id scstore.VolumeID, name string) (at scstore.Position) {
+func (w *world) snapshotAt(id scstore.VolumeID, name string) (at scstore.Position) {
 	w.t.Helper()
-	_ = w.hosts[0].View(moveGroup, func(st *meta.State) {
+	w.hosts["A"].view(func(st *meta.State) {
 		for _, s := range st.Snapshots(id) {
 			if s.Name == name {
 				at = s.Position

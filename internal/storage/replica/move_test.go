@@ -15,7 +15,7 @@ import (
 var vol = scstore.VolumeID{7}
 
 // moveTo moves a volume and requires that it works.
-func (w *moveWorld) moveTo(from, to *moveHost) MoveReport {
+func (w *world) moveTo(from, to *testHost) MoveReport {
 	w.t.Helper()
 	report, err := from.set.Move(w.t.Context(), vol, to.disk, MoveOptions{}, nil)
 	if err != nil {
@@ -32,9 +32,9 @@ func (w *moveWorld) moveTo(from, to *moveHost) MoveReport {
 
 // What was never sealed is committed before the hand-off: so the target knows of the zeros.
 func TestMove_OfAVolumeThatWasNeverSealedKnowsItsZeros(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		d, err := a.set.Open(t.Context(), vol)
 		if err != nil {
 			t.Fatal(err)
@@ -49,12 +49,12 @@ func TestMove_OfAVolumeThatWasNeverSealedKnowsItsZeros(t *testing.T) {
 		if n := r.table.RemoteBlocks(); n != 0 {
 			t.Errorf("%d blocks of zeros are remote", n)
 		}
-		b.shows(vol, map[uint64]uint64{0: 0, moveBlocks - 1: 0})
+		b.shows(vol, map[uint64]uint64{0: 0, smallBlocks - 1: 0})
 	})
 }
 
 // settled waits until the volume's owner has all of it.
-func (w *moveWorld) settled(at *moveHost) {
+func (w *world) settled(at *testHost) {
 	w.t.Helper()
 	w.eventually("the owner is not complete", func() bool {
 		r, _ := at.set.lookup(vol)
@@ -63,9 +63,9 @@ func (w *moveWorld) settled(at *moveHost) {
 }
 
 func TestMove_TheTargetHasNothing(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		first := map[uint64]uint64{0: 1, 5: 2, 900: 3}
 		a.write(vol, first)
 		if report := w.moveTo(a, b); report.Fence != 2 || report.Position.Fence != 1 || report.Pause <= 0 {
@@ -73,7 +73,7 @@ func TestMove_TheTargetHasNothing(t *testing.T) {
 		}
 		b.shows(vol, merged(first, map[uint64]uint64{1: 0}))
 		b.write(vol, map[uint64]uint64{5: 9})
-		if err := a.put(vol, map[uint64]uint64{6: 1}); err == nil {
+		if err := a.tryWrite(vol, map[uint64]uint64{6: 1}); err == nil {
 			t.Error("the old owner still takes writes")
 		}
 		a.shows(vol, first)
@@ -84,9 +84,9 @@ func TestMove_TheTargetHasNothing(t *testing.T) {
 }
 
 func TestMove_AVolumeThatWasNeverWritten(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		w.moveTo(a, b)
 		b.shows(vol, map[uint64]uint64{3: 0})
 		b.write(vol, map[uint64]uint64{3: 4})
@@ -96,9 +96,9 @@ func TestMove_AVolumeThatWasNeverWritten(t *testing.T) {
 }
 
 func TestMove_TheTargetHasEverything(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		first := map[uint64]uint64{0: 1, 5: 2, 900: 3}
 		a.write(vol, first)
 		report, err := a.set.Move(t.Context(), vol, b.disk, MoveOptions{WaitComplete: true}, nil)
@@ -114,9 +114,9 @@ func TestMove_TheTargetHasEverything(t *testing.T) {
 }
 
 func TestMove_TheTargetHasAPart(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		first := map[uint64]uint64{}
 		for i := range uint64(300) {
 			first[3*i] = i + 1
@@ -137,9 +137,9 @@ func TestMove_TheTargetHasAPart(t *testing.T) {
 }
 
 func TestMove_ThereAndBackTwice(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		want := map[uint64]uint64{}
 		from, to := a, b
 		for n := range uint64(4) {
@@ -156,9 +156,9 @@ func TestMove_ThereAndBackTwice(t *testing.T) {
 }
 
 func TestMove_AConnectionAtTheTargetWaitsAndGoesOn(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		a.write(vol, map[uint64]uint64{1: 1})
 		var early Device
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -186,9 +186,9 @@ func TestMove_AConnectionAtTheTargetWaitsAndGoesOn(t *testing.T) {
 }
 
 func TestMove_ReleaseIsLost(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		first := map[uint64]uint64{0: 1, 5: 2}
 		a.write(vol, first)
 		w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind == quicnet.KindRelease })
@@ -200,9 +200,9 @@ func TestMove_ReleaseIsLost(t *testing.T) {
 }
 
 func TestMove_TheEntryOfTheSourceIsLostAndTheTargetsDecides(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		a.write(vol, map[uint64]uint64{0: 1})
 		w.refusing(func(from meta.DiskID, op meta.Op) error {
 			if _, ok := op.(meta.HandOff); ok && from == a.disk {
@@ -218,11 +218,11 @@ func TestMove_TheEntryOfTheSourceIsLostAndTheTargetsDecides(t *testing.T) {
 func TestMove_EntriesThatGetLostDoNotHoldUpTheNext(t *testing.T) {
 	for _, name := range []string{"source", "target"} {
 		t.Run(name, func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				a, b := w.hosts[0], w.hosts[1]
-				w.create(vol, a)
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				a, b := w.hosts["A"], w.hosts["B"]
+				a.createSmall(vol)
 				a.write(vol, map[uint64]uint64{0: 1})
-				by := map[string]*moveHost{"source": a, "target": b}[name]
+				by := map[string]*testHost{"source": a, "target": b}[name]
 				var first time.Time
 				w.refusing(func(from meta.DiskID, op meta.Op) error {
 					if _, ok := op.(meta.HandOff); !ok {
@@ -252,9 +252,9 @@ func noHandOff(_ meta.DiskID, op meta.Op) error {
 }
 
 func TestMove_CancelledTheSourceServesOnUnderTheNextFence(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		first := map[uint64]uint64{0: 1, 5: 2}
 		a.write(vol, first)
 		opened, err := a.set.Open(t.Context(), vol)
@@ -281,9 +281,9 @@ func TestMove_CancelledTheSourceServesOnUnderTheNextFence(t *testing.T) {
 }
 
 func TestMove_TheTargetDiesBeforeTheEntry(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		first := map[uint64]uint64{0: 1, 5: 2}
 		a.write(vol, first)
 		dead := false
@@ -300,25 +300,25 @@ func TestMove_TheTargetDiesBeforeTheEntry(t *testing.T) {
 			t.Fatalf("got %v, want that it was taken back", err)
 		}
 		w.refusing(nil)
-		b.stop()
+		b.close()
 		a.write(vol, map[uint64]uint64{6: 3})
 		w.losing(nil)
-		b.start()
+		b.resume()
 		w.moveTo(a, b)
 		b.shows(vol, merged(first, map[uint64]uint64{6: 3}))
 	})
 }
 
 func TestMove_TheTargetIsUnreachable(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		w.losing(func(_, to meta.DiskID, kind quicnet.Kind) bool { return to == b.disk && kind == quicnet.KindPrepare })
 		if _, err := a.set.Move(t.Context(), vol, b.disk, MoveOptions{}, nil); !errors.Is(err, scstore.ErrUnreachable) {
 			t.Fatalf("got %v, want ErrUnreachable", err)
 		}
 		a.write(vol, map[uint64]uint64{0: 1})
-		w.cut(a, b, true)
+		w.cut("A", "B")
 		begun := time.Now()
 		if _, err := a.set.Move(t.Context(), vol, b.disk, MoveOptions{}, nil); !errors.Is(err, scstore.ErrUnreachable) {
 			t.Fatalf("got %v, want ErrUnreachable", err)
@@ -326,17 +326,17 @@ func TestMove_TheTargetIsUnreachable(t *testing.T) {
 		if took := time.Since(begun); took > 10*time.Second { // of virtual time
 			t.Errorf("it took %v to say that a host is down", took)
 		}
-		w.cut(a, b, false)
+		w.heal("A", "B")
 		w.losing(nil)
 		w.moveTo(a, b)
 	})
 }
 
 // restartInDoubt has a source end between its mark and the decision.
-func restartInDoubt(t *testing.T, w *moveWorld, want map[uint64]uint64) {
+func restartInDoubt(t *testing.T, w *world, want map[uint64]uint64) {
 	t.Helper()
-	a, b := w.hosts[0], w.hosts[1]
-	w.create(vol, a)
+	a, b := w.hosts["A"], w.hosts["B"]
+	a.createSmall(vol)
 	a.write(vol, want)
 	doubt := make(chan struct{})
 	closed := false
@@ -359,15 +359,15 @@ func restartInDoubt(t *testing.T, w *moveWorld, want map[uint64]uint64) {
 		failed <- err
 	}()
 	<-doubt
-	a.stop()
+	a.close()
 	if err := <-failed; !errors.Is(err, scstore.ErrIndeterminate) {
 		t.Errorf("a move that was left in doubt: %v", err)
 	}
 }
 
 func TestMove_TheSourceRestartsInDoubtAndTheTargetHasIt(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		first := map[uint64]uint64{0: 1, 5: 2}
 		restartInDoubt(t, w, first)
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -377,10 +377,10 @@ func TestMove_TheSourceRestartsInDoubtAndTheTargetHasIt(t *testing.T) {
 			return nil
 		})
 		w.eventually("the target's entry does not decide", func() bool { return b.tenure(vol).Holder == b.disk })
-		a.start()
-		w.eventually("the target does not write", func() bool { return b.put(vol, map[uint64]uint64{6: 3}) == nil })
+		a.resume()
+		w.eventually("the target does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{6: 3}) == nil })
 		b.shows(vol, merged(first, map[uint64]uint64{6: 3}))
-		if err := a.put(vol, map[uint64]uint64{7: 3}); err == nil {
+		if err := a.tryWrite(vol, map[uint64]uint64{7: 3}); err == nil {
 			t.Error("the old owner takes writes after its restart")
 		}
 		a.shows(vol, first)
@@ -388,37 +388,35 @@ func TestMove_TheSourceRestartsInDoubtAndTheTargetHasIt(t *testing.T) {
 }
 
 func TestMove_TheSourceRestartsInDoubtAndKeepsIt(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a := w.hosts[0]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a := w.hosts["A"]
 		first := map[uint64]uint64{0: 1, 5: 2}
 		restartInDoubt(t, w, first)
-		a.start()
+		a.resume()
 		a.shows(vol, first) // for reading, while it is in doubt
-		if err := a.put(vol, map[uint64]uint64{7: 3}); err == nil {
+		if err := a.tryWrite(vol, map[uint64]uint64{7: 3}); err == nil {
 			t.Error("a source in doubt takes writes after its restart")
 		}
 		w.refusing(noHandOff)
 		w.eventually("it is not cancelled", func() bool { return a.tenure(vol).Fence == 2 })
-		w.eventually("the source does not write", func() bool { return a.put(vol, map[uint64]uint64{6: 3}) == nil })
+		w.eventually("the source does not write", func() bool { return a.tryWrite(vol, map[uint64]uint64{6: 3}) == nil })
 		a.shows(vol, merged(first, map[uint64]uint64{6: 3}))
 		w.refusing(nil)
-		w.moveTo(a, w.hosts[2])
-		w.hosts[2].shows(vol, merged(first, map[uint64]uint64{6: 3}))
+		w.moveTo(a, w.hosts["C"])
+		w.hosts["C"].shows(vol, merged(first, map[uint64]uint64{6: 3}))
 	})
 }
 
 func TestMove_TheTargetRestartsAfterTheEntry(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		first := map[uint64]uint64{0: 1, 5: 2}
 		a.write(vol, first)
 		w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind == quicnet.KindRelease })
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
 			if _, ok := op.(meta.HandOff); ok {
-				b.mu.Lock()
-				b.deaf = true
-				b.mu.Unlock()
+				b.log.disconnect(true)
 			}
 			return nil
 		})
@@ -427,35 +425,35 @@ func TestMove_TheTargetRestartsAfterTheEntry(t *testing.T) {
 			t.Fatalf("got %+v, %v, want a move that the target has not heard of", report, err)
 		}
 		w.refusing(nil)
-		b.stop()
-		b.deaf = false
+		b.close()
+		b.log.disconnect(false)
 		w.losing(nil)
-		b.start()
-		w.eventually("the target does not write", func() bool { return b.put(vol, map[uint64]uint64{6: 3}) == nil })
+		b.resume()
+		w.eventually("the target does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{6: 3}) == nil })
 		b.shows(vol, merged(first, map[uint64]uint64{6: 3}))
 	})
 }
 
 func TestMove_AnIntentFromBeforeARestartIsTakenBack(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
-		w.must(b.Propose(t.Context(), moveGroup, meta.Intent{Move: meta.Move{
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
+		w.must(testGroup, meta.Intent{Move: meta.Move{
 			ID: meta.HandOffID{9}, From: a.disk, To: b.disk, Volumes: []scstore.VolumeID{vol}, LeaseMs: 600_000,
-		}}))
+		}})
 		w.eventually("the intent still stands", func() bool { return a.tenure(vol).Move.IsZero() })
 		w.moveTo(a, b)
 	})
 }
 
 func TestMove_RefusedWhereItMakesNoSense(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		for _, c := range []struct {
-			at   *moveHost
+			at   *testHost
 			id   scstore.VolumeID
-			to   *moveHost
+			to   *testHost
 			o    MoveOptions
 			want error
 		}{
@@ -468,16 +466,16 @@ func TestMove_RefusedWhereItMakesNoSense(t *testing.T) {
 			}
 		}
 		w.moveTo(a, b)
-		if _, err := a.set.Move(t.Context(), vol, w.hosts[2].disk, MoveOptions{}, nil); !errors.Is(err, scstore.ErrBusy) {
+		if _, err := a.set.Move(t.Context(), vol, w.hosts["C"].disk, MoveOptions{}, nil); !errors.Is(err, scstore.ErrBusy) {
 			t.Errorf("a move by a host that does not own: got %v, want ErrBusy", err)
 		}
 	})
 }
 
 func TestMove_WhoStopsWaitingIsTold(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		for kind, want := range map[quicnet.Kind]error{quicnet.KindPrepare: context.DeadlineExceeded, 0: scstore.ErrIndeterminate} {
 			w.losing(func(_, _ meta.DiskID, k quicnet.Kind) bool { return k == kind })
 			w.refusing(func(_ meta.DiskID, op meta.Op) error {

@@ -38,9 +38,9 @@ func (w *said) has(part string) bool {
 // A move that gets no further ends at the command's limit, says what it waited for, and
 // leaves the volume as it was.
 func TestMove_WithoutProgressEndsAtTheLimit(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
-		w.create(vol, a)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
+		a.createSmall(vol)
 		written := map[uint64]uint64{0: 1, 5: 2, 900: 3}
 		a.write(vol, written)
 		var decided atomic.Bool // from then on no data move
@@ -72,9 +72,9 @@ func TestMove_WithoutProgressEndsAtTheLimit(t *testing.T) {
 
 // In doubt a move has no limit: it says what it waits for, and goes on once the log does.
 func TestMove_InDoubtSaysWhatItWaitsFor(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		written := map[uint64]uint64{0: 1, 5: 2}
 		a.write(vol, written)
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -111,7 +111,7 @@ func TestMove_InDoubtSaysWhatItWaitsFor(t *testing.T) {
 		if err == nil {
 			owner = b
 		}
-		w.eventually("nobody writes it", func() bool { return owner.put(vol, map[uint64]uint64{7: 9}) == nil })
+		w.eventually("nobody writes it", func() bool { return owner.tryWrite(vol, map[uint64]uint64{7: 9}) == nil })
 		owner.shows(vol, merged(written, map[uint64]uint64{7: 9}))
 	})
 }

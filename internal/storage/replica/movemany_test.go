@@ -18,27 +18,27 @@ import (
 var many = []scstore.VolumeID{{7}, {8}, {9}}
 
 // machine makes them at host a, and returns what was written to each.
-func machine(w *moveWorld) []map[uint64]uint64 {
+func machine(w *world) []map[uint64]uint64 {
 	w.t.Helper()
-	a, b := w.hosts[0], w.hosts[1]
+	a, b := w.hosts["A"], w.hosts["B"]
 	want := []map[uint64]uint64{{0: 1, 5: 2, 900: 3}, {0: 11, 6: 12}, {}}
-	w.create(many[0], a, a, b)
-	w.create(many[1], a)
-	w.create(many[2], a)
+	a.createSmall(many[0], a, b)
+	a.createSmall(many[1])
+	a.createSmall(many[2])
 	a.write(many[0], want[0])
 	w.eventually("the copy is not complete", func() bool {
 		at, head := a.copyAt(many[0], b.disk)
 		return at == head && head != scstore.Position{}
 	})
 	a.write(many[1], want[1])
-	w.commits(a, many[1])
+	a.seal(many[1])
 	want[0][5] = 4
 	a.write(many[0], map[uint64]uint64{5: 4})
 	return want
 }
 
 // handOff begins to hand all those volumes over at once.
-func (h *moveHost) handOff(id byte, to *moveHost) *move.Source {
+func (h *testHost) handOff(id byte, to *testHost) *move.Source {
 	h.w.t.Helper()
 	var list []move.Leaving
 	for _, v := range many {
@@ -54,29 +54,27 @@ func (h *moveHost) handOff(id byte, to *moveHost) *move.Source {
 
 // held fails unless one host writes all the volumes, under this fence, and no other does;
 // and unless all show what was written.
-func (w *moveWorld) held(at *moveHost, f scstore.Fence, want []map[uint64]uint64) {
+func (w *world) held(at *testHost, f scstore.Fence, want []map[uint64]uint64) {
 	w.t.Helper()
 	for i, id := range many {
 		if got := at.tenure(id); got.Holder != at.disk || got.Fence != f || !got.Move.IsZero() {
 			w.t.Errorf("volume %s: the right is %+v, want fence %d at %s", id, got, f, at.site)
 		}
 		more := map[uint64]uint64{uint64(300 + f): uint64(i) + 50}
-		w.eventually("a volume is not written", func() bool { return at.put(id, more) == nil })
+		w.eventually("a volume is not written", func() bool { return at.tryWrite(id, more) == nil })
 		want[i] = merged(want[i], more)
 		at.shows(id, want[i])
-		for _, h := range w.hosts {
-			if h != at && h.put(id, more) == nil {
+		for _, h := range w.all {
+			if h != at && h.tryWrite(id, more) == nil {
 				w.t.Errorf("%s and %s take writes of volume %s", at.site, h.site, id)
 			}
 		}
 	}
 }
 
-// entries counts what the log has of a hand-off.
-func (w *moveWorld) handOffs(id byte) (n int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.entries[moveGroup] {
+// handOffs counts what the log has of a hand-off.
+func (w *world) handOffs(id byte) (n int) {
+	for _, c := range w.entries(testGroup) {
 		if op, ok := c.Op.(meta.HandOff); ok && op.ID == (meta.HandOffID{id}) {
 			n++
 			if len(op.Volumes) != len(many) {
@@ -88,11 +86,11 @@ func (w *moveWorld) handOffs(id byte) (n int) {
 }
 
 func TestMove_SeveralVolumesGoTogetherAndBack(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		want := machine(w)
-		for n, from := range []*moveHost{a, b, a} {
-			to := map[*moveHost]*moveHost{a: b, b: a}[from]
+		for n, from := range []*testHost{a, b, a} {
+			to := map[*testHost]*testHost{a: b, b: a}[from]
 			if _, err := from.handOff(byte(n+1), to).Result(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -118,33 +116,31 @@ func TestMove_SeveralVolumesGoTogetherAndBack(t *testing.T) {
 }
 
 func TestMove_SeveralVolumesStayTogether(t *testing.T) {
-	lost := func(kind quicnet.Kind) func(*moveWorld) {
-		return func(w *moveWorld) {
+	lost := func(kind quicnet.Kind) func(*world) {
+		return func(w *world) {
 			w.losing(func(_, _ meta.DiskID, k quicnet.Kind) bool { return k == kind })
 		}
 	}
 	for name, c := range map[string]struct {
-		fail  func(w *moveWorld)
+		fail  func(w *world)
 		fence scstore.Fence // that the owner has in the end
 	}{
 		"the target does not hear of it": {lost(quicnet.KindPrepare), 1},
 		"no map comes":                   {lost(quicnet.KindVolumes), 1},
-		"the entry is not taken":         {func(w *moveWorld) { w.refusing(noHandOff) }, 2},
-		"the target dies in doubt": {func(w *moveWorld) {
-			b := w.hosts[1]
+		"the entry is not taken":         {func(w *world) { w.refusing(noHandOff) }, 2},
+		"the target dies in doubt": {func(w *world) {
+			b := w.hosts["B"]
 			w.refusing(func(from meta.DiskID, op meta.Op) error {
 				if _, ok := op.(meta.HandOff); ok {
-					b.mu.Lock()
-					b.deaf = true
-					b.mu.Unlock()
+					b.log.disconnect(true)
 				}
 				return noHandOff(from, op)
 			})
 		}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				a, b := w.hosts[0], w.hosts[1]
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				a, b := w.hosts["A"], w.hosts["B"]
 				want := machine(w)
 				c.fail(w)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -154,7 +150,7 @@ func TestMove_SeveralVolumesStayTogether(t *testing.T) {
 				}
 				w.losing(nil)
 				w.refusing(nil)
-				b.hear(true)
+				b.log.disconnect(false)
 				w.eventually("it is not decided", func() bool { return a.tenure(many[2]).Move.IsZero() })
 				w.held(a, c.fence, want)
 				if _, err := a.handOff(2, b).Result(t.Context()); err != nil {
@@ -169,15 +165,13 @@ func TestMove_SeveralVolumesStayTogether(t *testing.T) {
 func TestMove_SeveralVolumesWithoutReleaseGoTogether(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		t.Run(fmt.Sprint("the target restarts: ", restarts), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				a, b := w.hosts[0], w.hosts[1]
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				a, b := w.hosts["A"], w.hosts["B"]
 				want := machine(w)
 				w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind == quicnet.KindRelease })
 				w.refusing(func(_ meta.DiskID, op meta.Op) error {
 					if _, ok := op.(meta.HandOff); ok && restarts {
-						b.mu.Lock()
-						b.deaf = true
-						b.mu.Unlock()
+						b.log.disconnect(true)
 					}
 					return nil
 				})
@@ -186,9 +180,9 @@ func TestMove_SeveralVolumesWithoutReleaseGoTogether(t *testing.T) {
 				}
 				w.refusing(nil)
 				if restarts {
-					b.stop()
-					b.hear(true)
-					b.start()
+					b.close()
+					b.log.disconnect(false)
+					b.resume()
 				}
 				w.held(b, 2, want)
 			})
@@ -198,7 +192,7 @@ func TestMove_SeveralVolumesWithoutReleaseGoTogether(t *testing.T) {
 
 // stopInDoubt has the source of a hand-off of all volumes end between its marks and the
 // decision.
-func stopInDoubt(w *moveWorld, to *moveHost) {
+func stopInDoubt(w *world, to *testHost) {
 	w.t.Helper()
 	doubt, stop := context.WithCancel(w.t.Context())
 	w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -211,17 +205,17 @@ func stopInDoubt(w *moveWorld, to *moveHost) {
 		}
 		return nil
 	})
-	src := w.hosts[0].handOff(1, to)
+	src := w.hosts["A"].handOff(1, to)
 	<-doubt.Done()
-	w.hosts[0].stop()
+	w.hosts["A"].close()
 	if _, err := src.Result(w.t.Context()); !errors.Is(err, scstore.ErrIndeterminate) {
 		w.t.Errorf("a move that was left in doubt: %v", err)
 	}
 }
 
 func TestMove_SeveralVolumesInDoubtOverARestartGoTogether(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		want := machine(w)
 		stopInDoubt(w, b)
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -231,25 +225,26 @@ func TestMove_SeveralVolumesInDoubtOverARestartGoTogether(t *testing.T) {
 			return nil
 		})
 		w.eventually("the target's entry does not decide", func() bool { return b.tenure(many[0]).Holder == b.disk })
-		a.start()
+		a.resume()
 		w.held(b, 2, want)
 	})
 }
 
 func TestMove_SeveralVolumesOfWhichOneWasMarkedStayTogether(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		want := machine(w)
 		w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind == quicnet.KindRelease })
+		set := a.set
 		stopInDoubt(w, b)
 		for _, id := range many[1:] { // as if it had ended after its first mark: nothing has left
-			r, _ := a.set.lookup(id)
+			r, _ := set.lookup(id)
 			facts := r.facts
 			facts.Draining = nil
 			a.rewriteFacts(facts)
 		}
-		a.start()
-		if err := a.put(many[0], map[uint64]uint64{7: 1}); err == nil {
+		a.resume()
+		if err := a.tryWrite(many[0], map[uint64]uint64{7: 1}); err == nil {
 			t.Error("a volume in doubt takes writes after a restart")
 		}
 		more := map[uint64]uint64{8: 1}
@@ -267,8 +262,8 @@ func TestMove_SeveralVolumesOfWhichOneWasMarkedStayTogether(t *testing.T) {
 }
 
 func TestMove_SeveralVolumesOfWhichOneIsPromotedAwayStay(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		want := machine(w)
 		doubt, refused := context.WithCancel(t.Context())
 		w.refusing(func(from meta.DiskID, op meta.Op) error {
@@ -279,23 +274,23 @@ func TestMove_SeveralVolumesOfWhichOneIsPromotedAwayStay(t *testing.T) {
 		})
 		src := a.handOff(1, b)
 		<-doubt.Done()
-		w.must(b.Propose(t.Context(), moveGroup, meta.Revoke{ID: many[1], Fence: 1}))
+		w.must(testGroup, meta.Revoke{ID: many[1], Fence: 1})
 		if _, err := src.Result(t.Context()); err == nil {
 			t.Fatal("it was handed over, want that it was taken back in doubt")
 		}
 		w.refusing(nil)
 		w.eventually("the other volumes are not written", func() bool {
-			return a.put(many[0], map[uint64]uint64{8: 1}) == nil && a.put(many[2], map[uint64]uint64{8: 1}) == nil
+			return a.tryWrite(many[0], map[uint64]uint64{8: 1}) == nil && a.tryWrite(many[2], map[uint64]uint64{8: 1}) == nil
 		})
 		a.shows(many[0], merged(want[0], map[uint64]uint64{8: 1}))
-		if err := a.put(many[1], map[uint64]uint64{8: 1}); err == nil {
+		if err := a.tryWrite(many[1], map[uint64]uint64{8: 1}); err == nil {
 			t.Error("a volume that was revoked takes writes")
 		}
 		report, err := b.set.Promote(t.Context(), many[1], a.disk, PromoteOptions{})
 		if err != nil || report.To != a.disk {
 			t.Fatalf("got %+v, %v", report, err)
 		}
-		w.eventually("the promoted volume is not written", func() bool { return a.put(many[1], map[uint64]uint64{8: 1}) == nil })
+		w.eventually("the promoted volume is not written", func() bool { return a.tryWrite(many[1], map[uint64]uint64{8: 1}) == nil })
 		for _, id := range []scstore.VolumeID{many[0], many[2]} {
 			if got := a.tenure(id); got.Fence != 1 || got.Holder != a.disk {
 				t.Errorf("volume %s: the right is %+v", id, got)
@@ -307,8 +302,8 @@ func TestMove_SeveralVolumesOfWhichOneIsPromotedAwayStay(t *testing.T) {
 // The users of volumes stop in the middle of a hand-off: what they write until then arrives. If
 // they cannot stop, nothing is handed over.
 func TestMove_TogetherOnceTheirUsersAreReady(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		want := machine(w)
 		stays := errors.New("the guest does not stop")
 		for _, fails := range []error{stays, nil} {

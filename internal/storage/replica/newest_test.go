@@ -48,6 +48,7 @@ func (h *testHost) newest(id scstore.VolumeID) []byte {
 }
 
 func TestOpenNewest_ShowsWhatWasAcknowledgedAndTakesNothing(t *testing.T) {
+	t.Parallel()
 	for has, prepare := range copies {
 		t.Run(has, func(t *testing.T) {
 			w := newWorld(t, "A", "B")

@@ -31,6 +31,7 @@ func (h *testHost) checkDigests(id scstore.VolumeID, at scstore.Position, data [
 // TestSet_OffersHaveTheDigestsThatSealsMade shows that an owner is not read and hashed again
 // for what its seals have hashed, by an owner whose seals have hashed something else.
 func TestSet_OffersHaveTheDigestsThatSealsMade(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id := w.create("A", testSize)
@@ -72,6 +73,7 @@ func TestSet_OffersHaveTheDigestsThatSealsMade(t *testing.T) {
 // TestSet_JumpGoesThroughAllWindows copies a volume of which each of three manifests is about
 // a part, over a link that is cut on the way.
 func TestSet_JumpGoesThroughAllWindows(t *testing.T) {
+	t.Parallel()
 	const size, part = 2 << 30, 2 << 20
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]

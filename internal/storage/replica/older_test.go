@@ -15,9 +15,9 @@ import (
 // A copy that brought an older position for a clone, and gave that up again, goes on from
 // its newest one.
 func TestSet_CopyThatBroughtAnOlderPositionGoesOnFromTheNewest(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, b)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, b)
 		want := map[uint64]uint64{0: 1, 5: 2}
 		a.write(vol, want)
 		golden, err := a.set.Snapshot(t.Context(), vol, "golden", nil)
@@ -28,7 +28,7 @@ func TestSet_CopyThatBroughtAnOlderPositionGoesOnFromTheNewest(t *testing.T) {
 			t.Helper()
 			want = merged(want, more)
 			a.write(vol, more)
-			w.commits(a, vol)
+			a.seal(vol)
 			w.eventually("b does not follow", func() bool { at, head := a.copyAt(vol, b.disk); return at == head })
 			b.shows(vol, want)
 		}
@@ -47,17 +47,17 @@ func TestSet_CopyThatBroughtAnOlderPositionGoesOnFromTheNewest(t *testing.T) {
 		}
 
 		clone := scstore.VolumeID{8}
-		w.must(a.Propose(t.Context(), moveGroup, meta.CreateVolume{
-			ID: clone, SizeBytes: moveBlocks * scstore.BlockSize, Base: vol, BasePosition: golden, CreatedAtMs: 1,
-		}))
-		w.must(a.Propose(t.Context(), moveGroup, meta.SetPlacement{ID: clone, Placement: meta.Placement{
+		w.must(testGroup, meta.CreateVolume{
+			ID: clone, SizeBytes: smallBlocks * scstore.BlockSize, Base: vol, BasePosition: golden, CreatedAtMs: 1,
+		})
+		w.must(testGroup, meta.SetPlacement{ID: clone, Placement: meta.Placement{
 			Mode: meta.ModeAsync, Failover: meta.FailoverManual, Sites: []meta.SiteID{b.site},
-		}}))
+		}})
 		w.eventually("the clone's base is not at b", held)
 		b.shows(vol, want)
-		w.must(a.Propose(t.Context(), moveGroup, meta.Remove{ID: clone}))
+		w.must(testGroup, meta.Remove{ID: clone})
 		w.eventually("the snapshot is still needed", func() bool {
-			_, err := a.Propose(t.Context(), moveGroup, meta.DeleteSnapshot{ID: vol, Name: "golden"})
+			_, err := a.log.Propose(t.Context(), testGroup, meta.DeleteSnapshot{ID: vol, Name: "golden"})
 			return err == nil
 		})
 		time.Sleep(time.Minute) // virtual: b gives up what nobody needs
@@ -70,6 +70,7 @@ func TestSet_CopyThatBroughtAnOlderPositionGoesOnFromTheNewest(t *testing.T) {
 // The log that a start reads again passes through what was so before. A copy that is
 // further does not go back to it.
 func TestSet_CopyDoesNotGoBackToWhatTheLogSaysAfterAStart(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -121,6 +122,7 @@ func leads(st *meta.State, id scstore.VolumeID, disk meta.DiskID, head scstore.P
 // What an owner wrote under a fence that it lost is kept while the log that a start reads
 // again is not yet where the fence was lost: nobody seems to wait for it there.
 func TestPromote_WhatWasKeptStaysWhileTheLogIsReadAgain(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -167,6 +169,7 @@ func TestPromote_WhatWasKeptStaysWhileTheLogIsReadAgain(t *testing.T) {
 // A fence that was handed over is not taken up again by a state of before, also if the
 // host ended before it noted that another fence was given.
 func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -176,14 +179,11 @@ func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
 	if got, err := next.follower.fetchMap(t.Context(), at, "A"); err != nil || got != at {
 		t.Fatalf("map: at %s, %v", got, err)
 	}
-	log := w.logs[testGroup]
-	log.mu.Lock()
-	a.log.hold(len(log.entries)) // the review does not see what follows
-	log.mu.Unlock()
+	a.log.hold(len(w.entries(testGroup))) // the review does not see what follows
 	var rec meta.Record
 	b.view(func(st *meta.State) { rec, _ = st.Get(id) })
 	h := meta.HandOffID{1}
-	w.appendAll(testGroup,
+	w.append(testGroup,
 		meta.Intent{Move: meta.Move{ID: h, From: "A", To: "B", Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000}},
 		meta.HandOff{ID: h, To: "B", Volumes: []meta.Handed{{ID: id, Fence: rec.Fence, Parent: rec.Parent, Final: at, Digest: rec.Digest}}})
 	w.eventually("B owns", func() bool {
@@ -208,6 +208,7 @@ func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
 // Who said that there is nothing of its fence does not write under it later, also if
 // nothing of the volume was ever there.
 func TestPromote_WhoReportedNothingDoesNotWriteAfterARestart(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -239,6 +240,7 @@ func TestPromote_WhoReportedNothingDoesNotWriteAfterARestart(t *testing.T) {
 // Who is asked for an older position by somebody who is at one that it never had does not
 // leave out what changed between the two.
 func TestSet_CopyGoesBackWithAHostThatNeverHadItsPosition(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B", "C")
 	a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 	id := w.create("A", testSize, "A", "B", "C")

@@ -29,6 +29,7 @@ func readChunks(t *testing.T, d Device, chunks trace.Trace) {
 }
 
 func TestPrefetch_ACloneBootsLikeTheLastOne(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "a", "b")
 	a, b := w.hosts["a"], w.hosts["b"]
 	base := w.create("a", minTracedBytes)
@@ -64,6 +65,7 @@ func TestPrefetch_ACloneBootsLikeTheLastOne(t *testing.T) {
 }
 
 func TestPrefetch_WhatTheGuestUsedLastFollowsIt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "a", "b")
 	a, b := w.hosts["a"], w.hosts["b"]
 	id := w.create("a", minTracedBytes)

@@ -25,10 +25,10 @@ type lostOwner struct {
 
 // loseOwner has a write what b gets, then what is committed and b does not get, then what
 // is not committed; and cuts a off.
-func loseOwner(w *moveWorld) (o lostOwner) {
+func loseOwner(w *world) (o lostOwner) {
 	w.t.Helper()
-	a, b := w.hosts[0], w.hosts[1]
-	w.create(vol, a, a, b)
+	a, b := w.hosts["A"], w.hosts["B"]
+	a.createSmall(vol, a, b)
 	o.kept = map[uint64]uint64{0: 1, 5: 2, 900: 3}
 	a.write(vol, o.kept)
 	w.eventually("the copy is not complete", func() bool {
@@ -52,8 +52,8 @@ func loseOwner(w *moveWorld) (o lostOwner) {
 }
 
 func TestPromote_ReportsWhatIsLostAndTheOldOwnersBranchHoldsIt(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 		o := loseOwner(w)
 		report, err := c.set.Promote(t.Context(), vol, "", PromoteOptions{})
 		if err != nil {
@@ -66,13 +66,13 @@ func TestPromote_ReportsWhatIsLostAndTheOldOwnersBranchHoldsIt(t *testing.T) {
 		if !slices.Equal(report.Reachable, []meta.DiskID{b.disk, c.disk}) || !slices.Equal(report.Silent, []meta.DiskID{a.disk}) || report.Bytes != nil || report.Unknown == "" {
 			t.Errorf("the report says %+v", report)
 		}
-		w.eventually("the new owner does not write", func() bool { return b.put(vol, map[uint64]uint64{7: 50}) == nil })
+		w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 		b.shows(vol, merged(o.kept, map[uint64]uint64{6: 0, 7: 50, 200: 0}))
 
 		w.isolate(a, false)
 		var branches []meta.Record
 		w.eventually("there is no branch", func() bool {
-			_ = b.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+			b.view(func(st *meta.State) { branches = st.Branches(vol) })
 			return len(branches) == 1
 		})
 		br := branches[0]
@@ -95,8 +95,8 @@ func TestPromote_ReportsWhatIsLostAndTheOldOwnersBranchHoldsIt(t *testing.T) {
 }
 
 func TestPromote_ToAHostWithoutACopyShowsTheSizeBeforeTheMapComes(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		b, c := w.hosts[1], w.hosts[2]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		b, c := w.hosts["B"], w.hosts["C"]
 		loseOwner(w) // no map gets through
 		report, err := b.set.Promote(t.Context(), vol, c.disk, PromoteOptions{})
 		if err != nil {
@@ -116,13 +116,13 @@ func TestPromote_ToAHostWithoutACopyShowsTheSizeBeforeTheMapComes(t *testing.T) 
 func TestPromote_SecondsAreKnownToWhoSawTheCommits(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		t.Run(fmt.Sprint("restarted: ", restarted), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				b := w.hosts[1]
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				b := w.hosts["B"]
 				o := loseOwner(w)
 				if restarted { // and reads the log again, entry by entry
-					b.stop()
-					b.startBehind(1)
-					for b.readEntry() {
+					b.close()
+					b.resumeAt(1)
+					for b.log.step() {
 						time.Sleep(100 * time.Millisecond)
 					}
 				}
@@ -140,27 +140,27 @@ func TestPromote_SecondsAreKnownToWhoSawTheCommits(t *testing.T) {
 }
 
 func TestPromote_TheOldOwnerRestartsAndItsBranchHoldsWhatItFlushed(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		o := loseOwner(w)
-		a.stop()
+		a.close()
 		if _, err := b.set.Promote(t.Context(), vol, "", PromoteOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		w.losing(nil)
-		a.start() // it does not know yet
+		a.resume() // it does not know yet
 		a.write(vol, map[uint64]uint64{201: 41})
 		o.lost[201] = 41
-		a.stop()
-		a.start()
+		a.close()
+		a.resume()
 		w.isolate(a, false)
 		var branches []meta.Record
 		w.eventually("there is no branch", func() bool {
-			_ = b.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+			b.view(func(st *meta.State) { branches = st.Branches(vol) })
 			return len(branches) == 1
 		})
-		a.stop()
-		a.start()
+		a.close()
+		a.resume()
 		w.eventually("the branch is not here after a restart", func() bool {
 			opened, err := a.set.OpenAt(t.Context(), branches[0].ID, branches[0].Head)
 			if err != nil {
@@ -176,9 +176,9 @@ func TestPromote_TheOldOwnerRestartsAndItsBranchHoldsWhatItFlushed(t *testing.T)
 }
 
 func TestPromote_NoBranchOfNothing(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		first := map[uint64]uint64{0: 1}
 		a.write(vol, first)
 		w.eventually("the copy is not complete", func() bool {
@@ -193,10 +193,10 @@ func TestPromote_NoBranchOfNothing(t *testing.T) {
 		if report.Epochs != 0 || report.Bytes == nil || *report.Bytes != 0 || report.Seconds == nil || *report.Seconds != 0 {
 			t.Errorf("nothing is lost, and the report says %+v", report)
 		}
-		w.eventually("the new owner does not write", func() bool { return b.put(vol, map[uint64]uint64{1: 5}) == nil })
+		w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{1: 5}) == nil })
 		w.isolate(a, false)
 		w.eventually("the old owner does not report", func() (ok bool) {
-			_ = b.View(moveGroup, func(st *meta.State) {
+			b.view(func(st *meta.State) {
 				ok = !slices.ContainsFunc(st.Forks(vol), func(f meta.Fork) bool { return f.Waiting }) && len(st.Branches(vol)) == 0
 			})
 			return ok
@@ -210,12 +210,12 @@ func TestPromote_NoBranchOfNothing(t *testing.T) {
 }
 
 func TestPromote_RefusedWhileTheOwnerAnswers(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		a.write(vol, map[uint64]uint64{0: 1})
 		for _, dry := range []bool{true, false} {
-			for _, h := range []*moveHost{a, b} {
+			for _, h := range []*testHost{a, b} {
 				if _, err := h.set.Promote(t.Context(), vol, b.disk, PromoteOptions{DryRun: dry}); !errors.Is(err, scstore.ErrBusy) {
 					t.Errorf("asked of %s, dry %v: got %v, want ErrBusy", h.site, dry, err)
 				}
@@ -229,19 +229,15 @@ func TestPromote_RefusedWhileTheOwnerAnswers(t *testing.T) {
 }
 
 func TestPromote_ADryRunChangesNothing(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 		o := loseOwner(w)
 		w.eventually("the log does not come to rest", func() bool {
-			w.mu.Lock()
-			n := len(w.entries[moveGroup])
-			w.mu.Unlock()
+			n := len(w.entries(testGroup))
 			time.Sleep(10 * time.Second)
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			return n == len(w.entries[moveGroup])
+			return n == len(w.entries(testGroup))
 		})
-		before := len(w.entries[moveGroup])
+		before := len(w.entries(testGroup))
 		report, err := c.set.Promote(t.Context(), vol, "", PromoteOptions{DryRun: true})
 		if err != nil {
 			t.Fatal(err)
@@ -249,8 +245,8 @@ func TestPromote_ADryRunChangesNothing(t *testing.T) {
 		if !report.DryRun || report.Epochs != o.epochs || report.Position != o.at || report.To != b.disk {
 			t.Errorf("the report says %+v, want %+v", report, o)
 		}
-		if len(w.entries[moveGroup]) != before {
-			t.Errorf("a dry run made %d entries", len(w.entries[moveGroup])-before)
+		if len(w.entries(testGroup)) != before {
+			t.Errorf("a dry run made %d entries", len(w.entries(testGroup))-before)
 		}
 		w.losing(nil)
 		w.isolate(a, false)
@@ -260,8 +256,8 @@ func TestPromote_ADryRunChangesNothing(t *testing.T) {
 }
 
 func TestPromote_GoesOnAfterItWasCutOff(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		b, c := w.hosts[1], w.hosts[2]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		b, c := w.hosts["B"], w.hosts["C"]
 		o := loseOwner(w)
 		w.losing(nil)
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -281,17 +277,17 @@ func TestPromote_GoesOnAfterItWasCutOff(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if report.Epochs != o.epochs || report.To != c.disk || report.Complete || report.Owner != w.hosts[0].disk {
+		if report.Epochs != o.epochs || report.To != c.disk || report.Complete || report.Owner != w.hosts["A"].disk {
 			t.Errorf("the report says %+v, want %+v", report, o)
 		}
-		w.eventually("the new owner does not write", func() bool { return c.put(vol, map[uint64]uint64{7: 50}) == nil })
+		w.eventually("the new owner does not write", func() bool { return c.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 		c.shows(vol, merged(o.kept, map[uint64]uint64{6: 0, 7: 50}))
 	})
 }
 
 func TestPromote_TheOwnerReturnsBeforeItIsDoneAndNothingIsLost(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
 		o := loseOwner(w)
 		w.losing(nil)
 		w.refusing(func(_ meta.DiskID, op meta.Op) error {
@@ -305,7 +301,7 @@ func TestPromote_TheOwnerReturnsBeforeItIsDoneAndNothingIsLost(t *testing.T) {
 		}
 		w.refusing(nil)
 		w.isolate(a, false)
-		w.eventually("the owner does not give up", func() bool { return a.put(vol, map[uint64]uint64{7: 1}) != nil })
+		w.eventually("the owner does not give up", func() bool { return a.tryWrite(vol, map[uint64]uint64{7: 1}) != nil })
 		report, err := b.set.Promote(t.Context(), vol, "", PromoteOptions{})
 		if err != nil {
 			t.Fatal(err)
@@ -314,7 +310,7 @@ func TestPromote_TheOwnerReturnsBeforeItIsDoneAndNothingIsLost(t *testing.T) {
 			t.Errorf("the report says %+v, want nothing lost and the old owner", report)
 		}
 		delete(o.lost, 200) // not committed: it is in the branch
-		w.eventually("the old owner does not write again", func() bool { return a.put(vol, map[uint64]uint64{7: 50}) == nil })
+		w.eventually("the old owner does not write again", func() bool { return a.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 		a.shows(vol, merged(o.kept, o.lost, map[uint64]uint64{7: 50, 200: 0}))
 	})
 }
@@ -322,24 +318,24 @@ func TestPromote_TheOwnerReturnsBeforeItIsDoneAndNothingIsLost(t *testing.T) {
 func TestPromote_BackToTheOldOwnerItWritesThoughNothingElseHappens(t *testing.T) {
 	for _, committed := range []bool{false, true} {
 		t.Run(fmt.Sprint("something was committed: ", committed), func(t *testing.T) {
-			inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-				a, b := w.hosts[0], w.hosts[1]
-				w.create(vol, a) // placed nowhere: no other host makes entries
+			inVirtualTime(t, 2, func(t *testing.T, w *world) {
+				a, b := w.hosts["A"], w.hosts["B"]
+				a.createSmall(vol) // placed nowhere: no other host makes entries
 				want := map[uint64]uint64{0: 0, 5: 0, 7: 50}
 				if committed {
 					a.write(vol, map[uint64]uint64{5: 2})
-					w.commits(a, vol)
+					a.seal(vol)
 					want[5] = 2
 				}
 				a.write(vol, map[uint64]uint64{0: 1})
 				w.isolate(a, true)
-				w.must(b.Propose(t.Context(), moveGroup, meta.Revoke{ID: vol, Fence: 1}))
+				w.must(testGroup, meta.Revoke{ID: vol, Fence: 1})
 				w.isolate(a, false)
-				w.eventually("the owner does not give up", func() bool { return a.put(vol, map[uint64]uint64{7: 1}) != nil })
+				w.eventually("the owner does not give up", func() bool { return a.tryWrite(vol, map[uint64]uint64{7: 1}) != nil })
 				if report, err := b.set.Promote(t.Context(), vol, a.disk, PromoteOptions{LoseEverything: true}); err != nil || report.To != a.disk {
 					t.Fatalf("got %+v, %v", report, err)
 				}
-				w.eventually("the old owner does not write again", func() bool { return a.put(vol, map[uint64]uint64{7: 50}) == nil })
+				w.eventually("the old owner does not write again", func() bool { return a.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 				a.shows(vol, want) // what was not committed is in the branch
 			})
 		})
@@ -351,21 +347,21 @@ func TestPromote_BackToTheOldOwnerItWritesThoughNothingElseHappens(t *testing.T)
 func TestPromote_WithoutAnyCopyIsRefusedBeforeTheFenceIsRevoked(t *testing.T) {
 	for _, mapped := range []bool{false, true} {
 		t.Run(fmt.Sprint("a host has the map: ", mapped), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
-				w.create(vol, a)
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
+				a.createSmall(vol)
 				written := map[uint64]uint64{0: 1, 5: 2, 900: 3}
 				a.write(vol, written)
-				w.commits(a, vol)
+				a.seal(vol)
 				_, head := a.copyAt(vol, a.disk)
 				if mapped {
-					b.set.join(vol, moveGroup)
+					b.set.join(vol, testGroup)
 					if _, err := b.set.replica(vol).follower.fetchMap(t.Context(), head, a.disk); err != nil {
 						t.Fatal(err)
 					}
 				}
 				w.isolate(a, true)
-				for _, h := range []*moveHost{b, c} {
+				for _, h := range []*testHost{b, c} {
 					_, err := h.set.Promote(t.Context(), vol, "", PromoteOptions{})
 					if !errors.Is(err, scstore.ErrUnreachable) || !strings.Contains(fmt.Sprint(err), fmt.Sprintf("committed epochs: %d", head.Epoch)) {
 						t.Errorf("asked of %s: %v", h.site, err)
@@ -393,13 +389,13 @@ func TestPromote_WithoutAnyCopyIsRefusedBeforeTheFenceIsRevoked(t *testing.T) {
 				if !report.Anew || report.Position != (scstore.Position{}) || report.Epochs != uint64(report.Head.Epoch) || report.Epochs == 0 || report.To != b.disk || report.Owner != a.disk {
 					t.Errorf("the report says %+v", report)
 				}
-				w.eventually("the new owner does not write", func() bool { return b.put(vol, map[uint64]uint64{7: 50}) == nil })
+				w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 				b.shows(vol, map[uint64]uint64{0: 0, 5: 0, 6: 0, 7: 50, 900: 0})
 
 				w.isolate(a, false)
 				var branches []meta.Record
 				w.eventually("there is no branch", func() bool {
-					_ = b.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+					b.view(func(st *meta.State) { branches = st.Branches(vol) })
 					return len(branches) == 1
 				})
 				opened, err := a.set.OpenAt(t.Context(), branches[0].ID, branches[0].Head)
@@ -419,28 +415,28 @@ func TestPromote_WithoutAnyCopyIsRefusedBeforeTheFenceIsRevoked(t *testing.T) {
 func TestPromote_ACloneBeginsAnewWithItsBase(t *testing.T) {
 	clone := scstore.VolumeID{0x70}
 	base := map[uint64]uint64{0: 1, 5: 2, 900: 3}
-	setUp := func(t *testing.T, w *moveWorld, placed ...*moveHost) {
-		a := w.hosts[0]
-		w.create(vol, a, placed...)
+	setUp := func(t *testing.T, w *world, placed ...*testHost) {
+		a := w.hosts["A"]
+		a.createSmall(vol, placed...)
 		a.write(vol, base)
-		w.commits(a, vol)
+		a.seal(vol)
 		_, golden := a.copyAt(vol, a.disk)
-		w.must(a.Propose(t.Context(), moveGroup, meta.Snapshot{ID: vol, Name: "golden", Position: golden}))
+		w.must(testGroup, meta.Snapshot{ID: vol, Name: "golden", Position: golden})
 		for _, h := range placed {
 			w.eventually("the base is not copied", func() bool { at, _ := a.copyAt(vol, h.disk); return at == golden })
 		}
-		op := meta.CreateVolume{ID: clone, SizeBytes: moveBlocks * scstore.BlockSize, Base: vol, BasePosition: golden, CreatedAtMs: 1}
-		if err := a.set.Create(t.Context(), moveGroup, op); err != nil {
+		op := meta.CreateVolume{ID: clone, SizeBytes: smallBlocks * scstore.BlockSize, Base: vol, BasePosition: golden, CreatedAtMs: 1}
+		if err := a.set.Create(t.Context(), testGroup, op); err != nil {
 			t.Fatal(err)
 		}
 		a.write(clone, map[uint64]uint64{0: 10, 6: 11})
-		w.commits(a, clone)
+		a.seal(clone)
 		w.isolate(a, true)
 	}
 	for _, far := range []bool{false, true} {
 		t.Run(fmt.Sprint("to a host without the base: ", far), func(t *testing.T) {
-			inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-				b, c := w.hosts[1], w.hosts[2]
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				b, c := w.hosts["B"], w.hosts["C"]
 				setUp(t, w, b)
 				to, want := meta.DiskID(""), b
 				if far {
@@ -450,14 +446,14 @@ func TestPromote_ACloneBeginsAnewWithItsBase(t *testing.T) {
 				if err != nil || !report.Anew || report.To != want.disk || report.Complete == far {
 					t.Fatalf("the report says %+v, %v", report, err)
 				}
-				w.eventually("the new owner does not write", func() bool { return want.put(clone, map[uint64]uint64{7: 50}) == nil })
+				w.eventually("the new owner does not write", func() bool { return want.tryWrite(clone, map[uint64]uint64{7: 50}) == nil })
 				want.shows(clone, merged(base, map[uint64]uint64{6: 0, 7: 50}))
 			})
 		})
 	}
 	t.Run("refused without the base", func(t *testing.T) {
-		inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-			c := w.hosts[2]
+		inVirtualTime(t, 3, func(t *testing.T, w *world) {
+			c := w.hosts["C"]
 			setUp(t, w)
 			_, err := c.set.Promote(t.Context(), clone, "", PromoteOptions{LoseEverything: true})
 			if !errors.Is(err, scstore.ErrUnreachable) {
@@ -471,11 +467,11 @@ func TestPromote_ACloneBeginsAnewWithItsBase(t *testing.T) {
 }
 
 func TestPromote_OfTwoAtOnceNoneReportsWhatTheOtherDid(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		b, c := w.hosts[1], w.hosts[2]
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		b, c := w.hosts["B"], w.hosts["C"]
 		o := loseOwner(w)
 		w.losing(nil)
-		moveNet{b}.Answer(quicnet.KindHolds, func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error) {
+		b.net.Answer(quicnet.KindHolds, func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error) {
 			pause(ctx, 2*time.Second)
 			return b.set.server.answerHolds(ctx, from, request)
 		})
@@ -496,6 +492,6 @@ func TestPromote_OfTwoAtOnceNoneReportsWhatTheOtherDid(t *testing.T) {
 		if got := <-late; got.err == nil && (got.report.Epochs != o.epochs || got.report.Head != o.head) {
 			t.Errorf("the other promote reports %+v, want %+v", got.report, o)
 		}
-		w.eventually("the new owner does not write", func() bool { return b.put(vol, map[uint64]uint64{7: 50}) == nil })
+		w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 	})
 }

@@ -41,7 +41,7 @@ type reclaimer struct {
 	unseen   atomic.Int64                // bytes stored since
 	starving atomic.Int32                // writes and promised copies that wait for space
 	drained  atomic.Bool                 // see core.Space
-	gains    atomic.Uint64               // counts the times that something was given up
+	gains    atomic.Uint64               // counts the times that data were let go
 
 	turn      token         // is held during a round, and guards the two times
 	nextCount time.Duration // no round in the background counts the live blocks before

@@ -18,8 +18,12 @@ func (r *Replica) prune(v *core.View, h *core.Here) {
 	keep := &r.retention
 	r.backfill.prune(v)
 	for _, at := range keep.Unmark {
-		if r.drop(at) && (len(keep.GivenUp) > 0 || at == r.follower.yields) {
+		switch {
+		case !r.drop(at):
+		case len(keep.GivenUp) > 0, at == r.follower.yields:
 			r.set.space.freed()
+		case h.Fence != 0: // the blocks that guests have overwritten since are free now
+			r.set.space.gains.Add(1)
 		}
 	}
 	mine, _ := v.Mine()

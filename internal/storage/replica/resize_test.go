@@ -9,6 +9,7 @@ import (
 )
 
 func TestResize_CopiesGrowAndSnapshotsStay(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B", "C")
 	a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 	id := w.create("A", testSize, "A", "B")
@@ -72,19 +73,19 @@ func (r *Replica) tableSize() int64 {
 }
 
 func TestResize_IsFollowedByAMoveAtOnce(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		a.write(vol, map[uint64]uint64{1: 1})
-		w.commits(a, vol)
+		a.seal(vol)
 		w.eventually("B has no copy", func() bool { at, head := a.copyAt(vol, b.disk); return at == head })
-		if err := a.set.Resize(t.Context(), vol, 2*moveBlocks*scstore.BlockSize); err != nil {
+		if err := a.set.Resize(t.Context(), vol, 2*smallBlocks*scstore.BlockSize); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := a.set.Move(t.Context(), vol, b.disk, MoveOptions{}, nil); err != nil {
 			t.Fatal(err)
 		}
-		b.write(vol, map[uint64]uint64{2*moveBlocks - 1: 2})
-		b.shows(vol, map[uint64]uint64{1: 1, moveBlocks: 0, 2*moveBlocks - 1: 2})
+		b.write(vol, map[uint64]uint64{2*smallBlocks - 1: 2})
+		b.shows(vol, map[uint64]uint64{1: 1, smallBlocks: 0, 2*smallBlocks - 1: 2})
 	})
 }

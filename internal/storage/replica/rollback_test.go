@@ -39,6 +39,7 @@ func changedSince(t *testing.T, w *world, placed ...meta.DiskID) (id scstore.Vol
 }
 
 func TestRollBack_CopiesFollowAndWhatWasBetweenStays(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id, at, then, now := changedSince(t, w, "A", "B")
@@ -107,6 +108,7 @@ func interrupted(ctx context.Context, s *Set, id scstore.VolumeID, at scstore.Po
 }
 
 func TestRollBack_GivenUpInTheMiddleChangesNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a := w.hosts["A"]
 	id, at, then, now := changedSince(t, w, "A", "B")
@@ -136,6 +138,7 @@ func TestRollBack_GivenUpInTheMiddleChangesNothing(t *testing.T) {
 }
 
 func TestRollBack_AHostThatEndsInTheMiddleComesBackWithTheVolumeAsItWas(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id, at, then, now := changedSince(t, w)
@@ -160,9 +163,9 @@ func TestRollBack_AHostThatEndsInTheMiddleComesBackWithTheVolumeAsItWas(t *testi
 }
 
 func TestRollBack_APromoteInTheMiddleKeepsWhatWasThereBefore(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		first := map[uint64]uint64{0: 1, 5: 2, 900: 3}
 		a.write(vol, first)
 		at, err := a.set.Snapshot(t.Context(), vol, "before", nil)
@@ -193,7 +196,7 @@ func TestRollBack_APromoteInTheMiddleKeepsWhatWasThereBefore(t *testing.T) {
 		}
 		var branches []meta.Record
 		w.eventually("there is no branch", func() bool {
-			_ = b.View(moveGroup, func(st *meta.State) { branches = st.Branches(vol) })
+			b.view(func(st *meta.State) { branches = st.Branches(vol) })
 			return len(branches) == 1
 		})
 		opened, err := a.set.OpenAt(t.Context(), branches[0].ID, branches[0].Head)
@@ -202,7 +205,7 @@ func TestRollBack_APromoteInTheMiddleKeepsWhatWasThereBefore(t *testing.T) {
 		}
 		defer opened.Release()
 		a.same(opened, merged(first, since))
-		w.eventually("the new owner does not write", func() bool { return b.put(vol, map[uint64]uint64{7: 50}) == nil })
+		w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 		b.shows(vol, merged(first, map[uint64]uint64{7: 50, 1000: 0}))
 		w.eventually("the old owner is no copy of what followed", func() bool {
 			got, head := b.copyAt(vol, a.disk)

@@ -64,6 +64,7 @@ func checkNumbered(t *testing.T, p []byte, blocks int) (last uint64) {
 }
 
 func TestSet_CopyFollowsUnderWritesAndShowsCommittedPositionsOnly(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -125,6 +126,7 @@ func behind(t *testing.T, w *world) (id scstore.VolumeID, data []byte, at scstor
 }
 
 func TestSet_JumpGoesOnWhereItWasCut(t *testing.T) {
+	t.Parallel()
 	for name, between := range map[string]func(w *world){
 		"cut":               func(*world) {},
 		"receiver restarts": func(w *world) { w.hosts["B"].restart() },
@@ -147,6 +149,7 @@ func TestSet_JumpGoesOnWhereItWasCut(t *testing.T) {
 }
 
 func TestSet_SnapshotIsAtBothSitesAndEqual(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -174,6 +177,7 @@ func TestSet_SnapshotIsAtBothSitesAndEqual(t *testing.T) {
 }
 
 func TestSet_ReplicasComeToRestAndWakeUp(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -201,6 +205,7 @@ func TestSet_ReplicasComeToRestAndWakeUp(t *testing.T) {
 // TestSet_WritesThatNobodyFollowsLetItRest: what is sealed on demand alone has no moment
 // that ticks would have to wait for, until a placement gives it one.
 func TestSet_WritesThatNobodyFollowsLetItRest(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -224,6 +229,7 @@ func TestSet_WritesThatNobodyFollowsLetItRest(t *testing.T) {
 }
 
 func TestSet_SnapshotWaitsForTheLogOnce(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id := w.create("A", testSize)
@@ -240,9 +246,6 @@ func TestSet_SnapshotWaitsForTheLogOnce(t *testing.T) {
 	r.mu.Lock()
 	g := r.groupID()
 	r.mu.Unlock()
-	l := w.logs[g]
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	// Each proposal that is waited for costs a guest's host a round trip.
 	named := func(ops ...meta.Op) (commits, names bool) {
 		for _, op := range ops {
@@ -255,7 +258,7 @@ func TestSet_SnapshotWaitsForTheLogOnce(t *testing.T) {
 		}
 		return commits, names
 	}
-	for _, c := range l.entries {
+	for _, c := range w.entries(g) {
 		batch, ok := c.Op.(meta.Batch)
 		if !ok {
 			continue
@@ -268,6 +271,7 @@ func TestSet_SnapshotWaitsForTheLogOnce(t *testing.T) {
 }
 
 func TestSet_SnapshotWaitsForAMajority(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id := w.create("A", testSize)
@@ -290,6 +294,7 @@ func TestSet_SnapshotWaitsForAMajority(t *testing.T) {
 }
 
 func TestSet_CloneComesAfterItsBase(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	base := w.create("A", testSize)
@@ -319,6 +324,7 @@ func TestSet_CloneComesAfterItsBase(t *testing.T) {
 }
 
 func TestSet_OwnerProposesAfterARestartWhatItSealedBefore(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a := w.hosts["A"]
 	id := w.create("A", testSize)
@@ -356,6 +362,7 @@ func TestSet_OwnerProposesAfterARestartWhatItSealedBefore(t *testing.T) {
 }
 
 func TestSet_PruneKeepsWhatIsNeededAndNoMore(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -398,6 +405,7 @@ func TestSet_PruneKeepsWhatIsNeededAndNoMore(t *testing.T) {
 
 // Host A does not learn that its proposal was refused, because B has made a volume with that id.
 func TestSet_AFailedCreationLeavesTheVolumeOfAnotherHost(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, id := w.hosts["A"], w.create("B", testSize)
 	r := a.set.replica(id)
@@ -418,6 +426,7 @@ func TestSet_AFailedCreationLeavesTheVolumeOfAnotherHost(t *testing.T) {
 }
 
 func TestSet_RemovedVolumeGoesEverywhereAndIsForgotten(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -449,6 +458,7 @@ func TestSet_RemovedVolumeGoesEverywhereAndIsForgotten(t *testing.T) {
 }
 
 func TestSet_StartRemovesWhatACrashLeftOfNewVolumes(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	kept := w.create("A", testSize)
@@ -490,6 +500,7 @@ func TestSet_StartRemovesWhatACrashLeftOfNewVolumes(t *testing.T) {
 }
 
 func TestSet_ImageIsAdoptedAndPlaced(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id, at := newID(), scstore.Position{Fence: 1, Epoch: 1}
@@ -531,6 +542,7 @@ func TestSet_ImageIsAdoptedAndPlaced(t *testing.T) {
 // TestDrop_LeavesTheNextReplica: a removed volume can be created again under its id while the replica of the first
 // one still ends.
 func TestDrop_LeavesTheNextReplica(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	s, id := w.hosts["A"].set, newID()
 	first := s.replica(id)
@@ -544,6 +556,7 @@ func TestDrop_LeavesTheNextReplica(t *testing.T) {
 
 // A start applies old entries of the log, which put a removed volume in doubt. The next review may find its record gone.
 func TestDoubt_EndsWithAForgottenVolume(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	s := w.hosts["A"].set
 	r := s.join(newID(), testGroup)

@@ -2,11 +2,15 @@ package replica
 
 import (
 	"bytes"
+	"context"
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/propagate/quicnet"
 )
 
 // twoSites has the hosts A1 and A2 at site a, and B1 to B3 at site b.
@@ -114,8 +118,8 @@ func TestSite_AMoveWaitsForAHostThatWasNotChosen(t *testing.T) {
 	if _, err := a.set.Move(t.Context(), id, to.disk, MoveOptions{WaitComplete: true}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if !to.holds(id, head) || !bytes.Equal(to.read(id), data) {
-		t.Error("the target did not get it before the move")
+	if w.sent("A1", to.disk) > testSize/20 || !to.holds(id, head) || !bytes.Equal(to.read(id), data) {
+		t.Error("the target did not get it from its own site before the move")
 	}
 	if w.onlyCopyAtB(id, head) != to {
 		t.Error("the owner does not count for its site")
@@ -202,5 +206,43 @@ func TestSite_ALostOwnerDoesNotCountAsTheCopy(t *testing.T) {
 		}
 		w.must(testGroup, meta.Promote{ID: id, Fence: 2, Position: heads[id], Holder: spare.disk})
 		w.onlyCopyAtB(id, heads[id], spare) // at the third host
+	}
+}
+
+// The owner keeps writing, so the neighbour never has the very position that the new copy asks for at first.
+func TestSite_ACopyComesFromItsOwnSite(t *testing.T) {
+	t.Parallel()
+	const size = 32 * mib
+	w := newWorld(t, "A1", "B1", "B2")
+	w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind == quicnet.KindContent }) // that would find the blocks too
+	a := w.hosts["A1"]
+	id := w.create("A1", size, "A1", "B1")
+	data := a.fill(id, 1)
+	first := w.onlyCopyAtB(id, a.seal(id))
+	second := w.hosts[map[meta.DiskID]meta.DiskID{"B1": "B2", "B2": "B1"}[first.disk]]
+
+	ctx, stop := context.WithCancel(t.Context())
+	var guest sync.WaitGroup
+	guest.Go(func() {
+		for d, n := a.device(id), uint64(0); ctx.Err() == nil; n++ {
+			copy(data, randomBytes(testBlock, 2+n))
+			if err := d.WriteAt(data[:testBlock], 0); err != nil {
+				t.Error(err)
+			}
+			pause(ctx, time.Millisecond)
+		}
+	})
+	err := second.set.Acquire(t.Context(), id, nil)
+	d := second.device(id)
+	defer d.Release()
+	stop()
+	if guest.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(readDevice(t, d)[testBlock:], data[testBlock:]) {
+		t.Error("the copy differs")
+	}
+	if far := w.sent("A1", second.disk); far > size/20 {
+		t.Errorf("%d of %d bytes came over the WAN", far, size)
 	}
 }

@@ -45,6 +45,7 @@ func (f gatedFile) Datasync() error {
 // host gives up the right to write one volume. The log is applied and read meanwhile, and what
 // was sealed of another volume gets into the history.
 func TestSet_SlowDiskHoldsUpOneVolume(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a := w.hosts["A"]
 	a.close()

@@ -72,6 +72,7 @@ const mib = 1 << 20
 
 //test:slow
 func TestSpace_CopyThatDoesNotFitGivesBackAndBeginsAgain(t *testing.T) {
+	t.Parallel()
 	for name, help := range map[string]func(w *world, id scstore.VolumeID){
 		"what is not needed is discarded at the owner": func(w *world, id scstore.VolumeID) {
 			d := w.hosts["A"].device(id)
@@ -130,6 +131,7 @@ func TestSpace_CopyThatDoesNotFitGivesBackAndBeginsAgain(t *testing.T) {
 //
 //test:slow
 func TestSpace_CopyGoesOnWhenOnlyItsOldContentIsInTheWay(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(d Device) error{
 		"trimmed": func(d Device) error {
 			p := randomBytes(40*mib, 2)
@@ -183,6 +185,7 @@ func TestSpace_CopyGoesOnWhenOnlyItsOldContentIsInTheWay(t *testing.T) {
 }
 
 func TestSpace_CopyThatDoesNotFitIsForgottenWhenItIsNotWanted(t *testing.T) {
+	t.Parallel()
 	w := newSmallWorld(t, 32*mib)
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", 48*mib)
@@ -201,6 +204,7 @@ func TestSpace_CopyThatDoesNotFitIsForgottenWhenItIsNotWanted(t *testing.T) {
 //
 //test:slow
 func TestSpace_FullAndFreeAgainAndAgain(t *testing.T) {
+	t.Parallel()
 	w := newSmallWorld(t, 20*mib)
 	a, b := w.hosts["A"], w.hosts["B"]
 	small := w.create("A", 2*mib, "A", "B")
@@ -230,6 +234,7 @@ func TestSpace_FullAndFreeAgainAndAgain(t *testing.T) {
 }
 
 func TestSpace_SiteThatIsDroppedFreesItsCopy(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B", "C")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", 4*mib, "A", "B")
@@ -274,6 +279,7 @@ func TestSpace_SiteThatIsDroppedFreesItsCopy(t *testing.T) {
 }
 
 func TestSpace_LastCompleteCopyStaysWhateverThePlacement(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", 4*mib, "A", "B")

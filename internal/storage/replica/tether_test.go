@@ -29,7 +29,7 @@ func (w *world) handOver(id scstore.VolumeID, from, to meta.DiskID) scstore.Posi
 	h := meta.HandOffID{1, byte(rec.Fence)}
 	// Right after each other: an intent that no source stands behind is taken back.
 	handed := meta.HandOff{ID: h, To: to, Volumes: []meta.Handed{{ID: id, Fence: rec.Fence, Parent: rec.Parent, Final: rec.Head, Digest: rec.Digest}}}
-	w.appendAll(testGroup, meta.Intent{Move: meta.Move{ID: h, From: from, To: to, Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000}}, handed)
+	w.append(testGroup, meta.Intent{Move: meta.Move{ID: h, From: from, To: to, Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000}}, handed)
 	w.must(testGroup, handed)
 	w.eventually("the new owner serves", func() bool {
 		r.mu.Lock()
@@ -61,6 +61,7 @@ func occupy(s *Set, kind transfer.Kind, turns int) (resume func()) {
 func stopFill(s *Set) (resume func()) { return occupy(s, transfer.KindFill, MaxFills) }
 
 func TestSet_MissingBlocksAreFetchedOnceForManyReaders(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -112,6 +113,7 @@ func TestSet_MissingBlocksAreFetchedOnceForManyReaders(t *testing.T) {
 }
 
 func TestSet_MiBsOfZerosAreNotFetched(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -148,6 +150,7 @@ func TestSet_MiBsOfZerosAreNotFetched(t *testing.T) {
 }
 
 func TestSet_SmallReadDoesNotWaitForTheMiBAroundIt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -175,6 +178,7 @@ func TestSet_SmallReadDoesNotWaitForTheMiBAroundIt(t *testing.T) {
 }
 
 func TestSet_BackgroundEndsTheTetherAlsoAfterARestart(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -211,6 +215,7 @@ func TestSet_BackgroundEndsTheTetherAlsoAfterARestart(t *testing.T) {
 }
 
 func TestSet_MapKeepsWhatAJumpStaged(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id, data, at := behind(t, w)
@@ -234,6 +239,7 @@ func TestSet_MapKeepsWhatAJumpStaged(t *testing.T) {
 }
 
 func TestSet_PositionOfASealThatFailedIsNotHeld(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A") // so that B's seals hash
@@ -265,6 +271,7 @@ func TestSet_PositionOfASealThatFailedIsNotHeld(t *testing.T) {
 }
 
 func TestSet_BlocksThatNobodyHasFailInTheEnd(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", 1<<20)
@@ -293,6 +300,7 @@ func (w *world) promote(id scstore.VolumeID, to meta.DiskID, at scstore.Position
 }
 
 func TestSet_CopyThatAPromoteLeftOutComesBack(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B", "C")
 	a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 	id := w.create("A", testSize, "A", "B", "C")
@@ -336,6 +344,7 @@ func TestSet_CopyThatAPromoteLeftOutComesBack(t *testing.T) {
 }
 
 func TestSet_MapThatABranchIsBasedOnIsCompletedWhereItIs(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize, "A", "B")
@@ -375,6 +384,7 @@ func TestSet_MapThatABranchIsBasedOnIsCompletedWhereItIs(t *testing.T) {
 }
 
 func TestSet_CloneIsMadeWhereItsBaseIsNot(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	base := w.create("A", testSize)
@@ -409,6 +419,7 @@ func TestSet_CloneIsMadeWhereItsBaseIsNot(t *testing.T) {
 }
 
 func TestSet_CloneOfACloneWhoseBaseIsOnlyAMapThere(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B", "C")
 	a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
 	base := w.create("A", testSize)
@@ -444,6 +455,7 @@ func TestSet_CloneOfACloneWhoseBaseIsOnlyAMapThere(t *testing.T) {
 }
 
 func TestSet_ClonesThatAreMadeAtOnceShareTheMapsOfTheirBase(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	base := w.create("A", testSize)
@@ -481,6 +493,7 @@ func TestSet_ClonesThatAreMadeAtOnceShareTheMapsOfTheirBase(t *testing.T) {
 }
 
 func TestSet_CloneThatWasNeverWrittenIsCopiedWithItsBase(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	base := w.create("A", testSize)
@@ -518,6 +531,7 @@ func TestSet_CloneThatWasNeverWrittenIsCopiedWithItsBase(t *testing.T) {
 }
 
 func TestSet_LargeVolumeComesInSeveralWindows(t *testing.T) {
+	t.Parallel()
 	const size = 65 << 30 // more than wire.MaxWindowBlocks
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
@@ -542,6 +556,7 @@ func TestSet_LargeVolumeComesInSeveralWindows(t *testing.T) {
 }
 
 func TestSet_FenceThatIsGivenAgainKeepsWhatWasWritten(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id := w.create("A", testSize)
@@ -566,6 +581,7 @@ func TestSet_FenceThatIsGivenAgainKeepsWhatWasWritten(t *testing.T) {
 }
 
 func TestSet_RoleThatCouldNotBeTakenIsTakenLater(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A")
 	a := w.hosts["A"]
 	id := w.create("A", testSize)
@@ -596,6 +612,7 @@ func TestSet_RoleThatCouldNotBeTakenIsTakenLater(t *testing.T) {
 
 // The placed copy may be down, and the new owner would then have nobody to fetch from.
 func TestSet_AFormerOwnerKeepsWhatTheNewOneFetches(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B", "C")
 	a := w.hosts["A"]
 	id := w.create("A", testSize, "C")

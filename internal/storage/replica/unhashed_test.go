@@ -15,6 +15,7 @@ import (
 // TestSnapshot_IsNotHashedUntilAnotherHostNeedsIt takes a snapshot of a volume without copies, kills
 // the host, and then places a copy.
 func TestSnapshot_IsNotHashedUntilAnotherHostNeedsIt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	a, b := w.hosts["A"], w.hosts["B"]
 	id := w.create("A", testSize)
@@ -46,6 +47,7 @@ func TestSnapshot_IsNotHashedUntilAnotherHostNeedsIt(t *testing.T) {
 
 // TestSet_MapsHaveNoDigests asks for a manifest as a map and as a copy do.
 func TestSet_MapsHaveNoDigests(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "A", "B")
 	id := w.create("A", testSize)
 	w.hosts["A"].fill(id, 1)
@@ -60,9 +62,9 @@ func TestSet_MapsHaveNoDigests(t *testing.T) {
 
 // TestSnapshot_MovesAtOnce moves a volume whose snapshot was not hashed, and back.
 func TestSnapshot_MovesAtOnce(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
 		first, change := map[uint64]uint64{0: 1, 5: 2, 900: 3}, map[uint64]uint64{5: 4}
 		a.write(vol, first)
 		at, err := a.set.Snapshot(t.Context(), vol, "s", nil)

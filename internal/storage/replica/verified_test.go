@@ -12,16 +12,16 @@ import (
 // TestSet_CopyGoesOnFromWhatItVerified has a copy follow an owner. What it verified is of use
 // for the next step, until the volume is written here.
 func TestSet_CopyGoesOnFromWhatItVerified(t *testing.T) {
-	inMoveWorld(t, 3, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		all := map[uint64]uint64{}
 		next := func(n uint64) *volume.Verified {
 			t.Helper()
 			part := map[uint64]uint64{n: n, 500 + n: n}
 			a.write(vol, part)
 			all = merged(all, part)
-			w.commits(a, vol)
+			a.seal(vol)
 			w.eventually("the copy is not complete", func() bool { at, head := a.copyAt(vol, b.disk); return at == head })
 			at, _ := a.copyAt(vol, b.disk)
 			r, _ := b.set.lookup(vol)
@@ -51,9 +51,9 @@ func TestSet_CopyGoesOnFromWhatItVerified(t *testing.T) {
 // TestSet_CopyRemembersNothingOfSpansThatBecameZeros has a copy follow an owner that zeros a whole
 // span: it comes without a digest, and the next step must not be verified with the old one.
 func TestSet_CopyRemembersNothingOfSpansThatBecameZeros(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		all := map[uint64]uint64{}
 		for i := range uint64(volume.SpanBlocks) {
 			all[i] = 1
@@ -61,7 +61,7 @@ func TestSet_CopyRemembersNothingOfSpansThatBecameZeros(t *testing.T) {
 		a.write(vol, all)
 		follows := func() {
 			t.Helper()
-			w.commits(a, vol)
+			a.seal(vol)
 			w.eventually("the copy is not complete", func() bool { at, head := a.copyAt(vol, b.disk); return at == head })
 		}
 		follows()
@@ -92,13 +92,13 @@ func TestSet_CopyRemembersNothingOfSpansThatBecameZeros(t *testing.T) {
 // TestSet_CopyGoesOnWithoutAMarkOfTheHistory has a copy whose marks were all left out by promotes,
 // while a branch on the same host is based on one of them: the table has to stay.
 func TestSet_CopyGoesOnWithoutAMarkOfTheHistory(t *testing.T) {
-	inMoveWorld(t, 2, func(t *testing.T, w *moveWorld) {
-		a, b := w.hosts[0], w.hosts[1]
-		w.create(vol, a, a, b)
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, b)
 		a.write(vol, map[uint64]uint64{1: 1, 500: 2})
 		follows := func() (at scstore.Position) {
 			t.Helper()
-			w.commits(a, vol)
+			a.seal(vol)
 			w.eventually("the copy is not complete", func() bool {
 				var head scstore.Position
 				at, head = a.copyAt(vol, b.disk)

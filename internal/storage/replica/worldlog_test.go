@@ -2,7 +2,9 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,79 +13,140 @@ import (
 	"scstore/consensus/meta"
 )
 
-// groupLog is a log that never fails; hosts may be cut off from it.
-type groupLog struct {
-	mu      sync.Mutex
-	entries []meta.Command
-	grown   chan struct{}
+// entries returns what a group has decided. The log never fails; hosts may be cut off from it.
+func (w *world) entries(g meta.GroupID) []meta.Command {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clip(w.logs[g])
 }
 
-func newGroupLog() *groupLog { return &groupLog{grown: make(chan struct{})} }
-
-func (w *world) append(g meta.GroupID, op meta.Op) int { return w.appendAll(g, op) }
-
-// appendAll appends operations with nothing between them.
-func (w *world) appendAll(g meta.GroupID, ops ...meta.Op) int {
-	l := w.logs[g]
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// append appends operations with nothing between them, and has every host apply them that may. It returns the number
+// of the last one.
+func (w *world) append(g meta.GroupID, ops ...meta.Op) int {
+	w.mu.Lock()
 	for _, op := range ops {
-		l.entries = append(l.entries, meta.Command{Op: op})
+		w.logs[g] = append(w.logs[g], meta.Command{Op: op})
 	}
-	close(l.grown)
-	l.grown = make(chan struct{})
-	return len(l.entries)
+	n := len(w.logs[g])
+	w.mu.Unlock()
+	for _, h := range w.all {
+		h.log.catchUp()
+	}
+	return n
+}
+
+// must appends an operation, which takes as long as a proposal. It fails the test if that is refused.
+func (w *world) must(g meta.GroupID, op meta.Op) meta.Result {
+	w.t.Helper()
+	time.Sleep(2 * w.pace.delay)
+	n := w.append(g, op)
+	for _, h := range w.all {
+		if r, applied, _ := h.log.result(g, n); applied {
+			if err := r.Err(); err != nil {
+				w.t.Fatalf("%T is refused: %v", op, err)
+			}
+			return r
+		}
+	}
+	return meta.Result{}
+}
+
+// A function for refusing returns these for failures that are no refusals.
+var (
+	errLost       = errors.New("it got lost")        // on its way, and nobody says so
+	errAnswerLost = errors.New("the answer is lost") // the proposal is taken
+)
+
+// refusing sets which proposals of hosts fail.
+func (w *world) refusing(f func(from meta.DiskID, op meta.Op) error) {
+	w.hooks.Lock()
+	defer w.hooks.Unlock()
+	w.refuse = f
+}
+
+func (w *world) refusal(from meta.DiskID, op meta.Op) error {
+	w.hooks.Lock()
+	defer w.hooks.Unlock()
+	if w.refuse == nil {
+		return nil
+	}
+	return w.refuse(from, op)
 }
 
 // testLog is one host's part of the logs.
 type testLog struct {
-	h      *testHost
-	groups map[meta.GroupID]*hostGroup
-	cancel context.CancelFunc
-	ctx    context.Context
-	wg     sync.WaitGroup
+	h *testHost
 
-	mu   sync.Mutex
-	off  bool // no majority is reached
-	upTo int  // how many of the test group's entries are applied; 0: all
+	mu       sync.Mutex
+	groups   map[meta.GroupID]*hostGroup
+	watchers map[*testWatcher]meta.GroupID
+	applied  chan struct{} // closed and replaced with each entry
+	off      bool          // no majority is reached, and nothing is applied
+	held     bool          // only upTo entries of the test group are applied
+	upTo     int
 }
 
 // hostGroup is a host's state of a group.
 type hostGroup struct {
-	log *groupLog
+	state   *meta.State
+	results []meta.Result // of all that was applied
+}
 
-	mu       sync.Mutex
-	state    *meta.State
-	results  []meta.Result
-	applied  chan struct{} // closed and replaced with each entry
-	watchers map[*testWatcher]bool
+func (g *hostGroup) apply(c meta.Command) consensus.Event {
+	r := g.state.Apply(c)
+	g.results = append(g.results, r)
+	return consensus.Event{Index: uint64(len(g.results)), Applied: g.state.Applied(), Command: c, Result: r}
 }
 
 func newTestLog(h *testHost) *testLog {
-	l := &testLog{h: h, groups: map[meta.GroupID]*hostGroup{}}
-	l.ctx, l.cancel = context.WithCancel(context.Background())
-	for g, log := range h.w.logs {
-		l.groups[g] = &hostGroup{log: log, state: meta.NewGroup(g), applied: make(chan struct{}), watchers: map[*testWatcher]bool{}}
-	}
+	l := &testLog{h: h, groups: map[meta.GroupID]*hostGroup{}, watchers: map[*testWatcher]meta.GroupID{}, applied: make(chan struct{})}
+	l.forget()
 	return l
 }
 
-func (l *testLog) start() {
-	for _, g := range l.groups {
-		l.wg.Go(func() { l.follow(g) })
+// forget empties the state of a closed host, and connects it to the log.
+func (l *testLog) forget() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.off = false
+	for _, g := range []meta.GroupID{meta.GroupNamespace, testGroup} {
+		l.groups[g] = &hostGroup{state: meta.NewGroup(g)}
 	}
 }
 
-func (l *testLog) close() {
-	l.cancel()
-	l.wg.Wait()
+// rewind gives a closed host the state after so many entries of the test group, and holds it there.
+func (l *testLog) rewind(entries int) {
+	g := &hostGroup{state: meta.NewGroup(testGroup)}
+	for _, c := range l.h.w.entries(testGroup)[:entries] {
+		g.apply(c)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.groups[testGroup], l.held, l.upTo = g, true, entries
 }
 
 // disconnect cuts the host off from the log, or connects it again.
-func (l *testLog) disconnect(off bool) {
+func (l *testLog) disconnect(off bool) { l.alter(func() { l.off = off }) }
+
+// hold has only so many of the test group's entries applied, 0 all.
+func (l *testLog) hold(upTo int) { l.alter(func() { l.held, l.upTo = upTo > 0, upTo }) }
+
+// step has a host that is held apply one more entry. It reports false if that is all, and the host is held no more.
+func (l *testLog) step() (more bool) {
+	l.alter(func() {
+		l.upTo++
+		more = l.upTo < len(l.h.w.entries(testGroup))
+		l.held = more
+	})
+	return more
+}
+
+// alter changes what the host may apply, and applies that.
+func (l *testLog) alter(f func()) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.off = off
+	f()
+	l.mu.Unlock()
+	l.catchUp()
 }
 
 func (l *testLog) cut() bool {
@@ -92,110 +155,79 @@ func (l *testLog) cut() bool {
 	return l.off
 }
 
-// hold has only so many of the test group's entries applied, 0 all.
-func (l *testLog) hold(upTo int) {
+// catchUp applies what was decided, as far as the host may.
+func (l *testLog) catchUp() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.upTo = upTo
+	if l.off || l.h.living() == nil {
+		return
+	}
+	for _, id := range []meta.GroupID{meta.GroupNamespace, testGroup} {
+		g, entries := l.groups[id], l.h.w.entries(id)
+		if id == testGroup && l.held {
+			entries = entries[:min(len(entries), l.upTo)]
+		}
+		for len(g.results) < len(entries) {
+			e := g.apply(entries[len(g.results)])
+			for w, watched := range l.watchers {
+				if watched == id {
+					w.publish(e)
+				}
+			}
+			close(l.applied)
+			l.applied = make(chan struct{})
+		}
+	}
 }
 
-func (l *testLog) held(g *hostGroup, n int) bool {
+// result returns the result of the n-th entry, or a channel that says when to ask again.
+func (l *testLog) result(g meta.GroupID, n int) (r meta.Result, applied bool, again <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return g == l.groups[testGroup] && l.upTo > 0 && n >= l.upTo
-}
-
-// catchUp waits until the host has applied what was appended before, as far as it may.
-func (l *testLog) catchUp(ctx context.Context) error {
-	for _, g := range l.groups {
-		g.log.mu.Lock()
-		n := len(g.log.entries)
-		g.log.mu.Unlock()
-		for l.held(g, n-1) {
-			n--
-		}
-		if _, err := g.await(ctx, n); err != nil {
-			return err
-		}
+	if results := l.groups[g].results; len(results) >= n {
+		return results[n-1], true, nil
 	}
-	return nil
+	return r, false, l.applied
 }
 
-// follow applies a group's entries.
-func (l *testLog) follow(g *hostGroup) {
-	for n := 0; ; n++ {
-		for {
-			g.log.mu.Lock()
-			there, grown := len(g.log.entries) > n, g.log.grown
-			g.log.mu.Unlock()
-			if there && !l.cut() && !l.held(g, n) {
-				break
-			}
-			select {
-			case <-grown:
-			case <-time.After(5 * time.Millisecond):
-			case <-l.ctx.Done():
-				return
-			}
-		}
-		if l.ctx.Err() != nil {
-			return
-		}
-		g.log.mu.Lock()
-		c := g.log.entries[n]
-		g.log.mu.Unlock()
-		g.apply(c)
-	}
-}
-
-func (g *hostGroup) apply(c meta.Command) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	r := g.state.Apply(c)
-	g.results = append(g.results, r)
-	close(g.applied)
-	g.applied = make(chan struct{})
-	for w := range g.watchers {
-		w.publish(consensus.Event{Index: uint64(len(g.results)), Applied: g.state.Applied(), Command: c, Result: r})
-	}
-}
-
-// await waits until the n-th entry is applied.
-func (g *hostGroup) await(ctx context.Context, n int) (meta.Result, error) {
+// await waits until the n-th entry is applied. It gives up when ctx or the host ends.
+func (l *testLog) await(ctx context.Context, g meta.GroupID, n int) (r meta.Result, applied bool) {
+	life := l.h.living()
 	for {
-		g.mu.Lock()
-		done, applied := len(g.results) >= n, g.applied
-		var r meta.Result
-		if done {
-			r = g.results[n-1]
-		}
-		g.mu.Unlock()
-		if done {
-			return r, nil
+		r, applied, again := l.result(g, n)
+		if applied || life == nil {
+			return r, applied
 		}
 		select {
-		case <-applied:
+		case <-again:
 		case <-ctx.Done():
-			return r, fmt.Errorf("%w: %w", scstore.ErrIndeterminate, context.Cause(ctx))
+			return r, false
+		case <-life.Done():
+			return r, false
 		}
 	}
 }
 
 // Propose appends an operation and waits until it is applied here.
 func (l *testLog) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
-	if err := (meta.Command{Op: op}).Validate(); err != nil {
+	if err := errors.Join(context.Cause(ctx), meta.Command{Op: op}.Validate()); err != nil {
 		return meta.Result{}, err
 	}
-	if l.cut() {
+	w := l.h.w
+	failed := w.refusal(l.h.disk, op)
+	switch {
+	case errors.Is(failed, errLost):
+		<-ctx.Done()
+		return meta.Result{}, fmt.Errorf("%v: %w", failed, scstore.ErrIndeterminate)
+	case failed != nil && !errors.Is(failed, errAnswerLost):
+		return meta.Result{}, failed
+	case l.cut():
 		return meta.Result{}, scstore.ErrNoMajority
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(l.ctx, cancel)()
-	n := l.h.w.append(g, op)
-	r, err := l.groups[g].await(ctx, n)
-	if err != nil {
-		return r, err
+	time.Sleep(2 * w.pace.delay) // to a majority
+	r, applied := l.await(ctx, g, w.append(g, op))
+	if failed != nil || !applied {
+		return meta.Result{}, scstore.ErrIndeterminate
 	}
 	return r, r.Err()
 }
@@ -207,10 +239,9 @@ func (l *testLog) ProposeSoon(ctx context.Context, g meta.GroupID, op meta.Op) (
 
 // View looks at the state.
 func (l *testLog) View(g meta.GroupID, f func(*meta.State)) error {
-	group := l.groups[g]
-	group.mu.Lock()
-	defer group.mu.Unlock()
-	f(group.state)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f(l.groups[g].state)
 	return nil
 }
 
@@ -219,14 +250,8 @@ func (l *testLog) Read(ctx context.Context, g meta.GroupID, f func(*meta.State))
 	if l.cut() {
 		return scstore.ErrNoMajority
 	}
-	group := l.groups[g]
-	group.log.mu.Lock()
-	n := len(group.log.entries)
-	group.log.mu.Unlock()
-	if n > 0 {
-		if _, err := group.await(ctx, n); err != nil {
-			return err
-		}
+	if _, applied := l.await(ctx, g, len(l.h.w.entries(g))); !applied {
+		return errors.Join(scstore.ErrNoMajority, context.Cause(ctx))
 	}
 	return l.View(g, f)
 }
@@ -234,19 +259,18 @@ func (l *testLog) Read(ctx context.Context, g meta.GroupID, f func(*meta.State))
 // Lead has nothing to do: every host is as near to the log.
 func (l *testLog) Lead(context.Context, meta.GroupID, ...meta.DiskID) error { return nil }
 
-// Watch delivers events.
+// Watch delivers what is applied from now on.
 func (l *testLog) Watch(g meta.GroupID) (Watcher, error) {
-	group := l.groups[g]
-	w := &testWatcher{group: group, wake: make(chan struct{}, 1)}
-	group.mu.Lock()
-	defer group.mu.Unlock()
-	group.watchers[w] = true
+	w := &testWatcher{log: l, wake: make(chan struct{}, 1)}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.watchers[w] = g
 	return w, nil
 }
 
 type testWatcher struct {
-	group *hostGroup
-	wake  chan struct{}
+	log  *testLog
+	wake chan struct{}
 
 	mu     sync.Mutex
 	events []consensus.Event
@@ -286,9 +310,9 @@ func (w *testWatcher) Next(ctx context.Context) (consensus.Event, error) {
 }
 
 func (w *testWatcher) Close() {
-	w.group.mu.Lock()
-	delete(w.group.watchers, w)
-	w.group.mu.Unlock()
+	w.log.mu.Lock()
+	delete(w.log.watchers, w)
+	w.log.mu.Unlock()
 	w.mu.Lock()
 	w.closed = true
 	w.mu.Unlock()

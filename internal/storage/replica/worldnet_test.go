@@ -2,9 +2,9 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,67 +14,82 @@ import (
 	"scstore/propagate/quicnet"
 )
 
+type (
+	answerFunc = func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error)
+	streamFunc = func(ctx context.Context, from meta.DiskID, class quicnet.Class, s propagate.Stream) error
+)
+
 // testNet is one host's end of the network.
 type testNet struct {
-	h        *testHost
-	answers  map[quicnet.Kind]func(context.Context, meta.DiskID, []byte) ([]byte, error)
-	handlers map[quicnet.Kind]func(context.Context, meta.DiskID, quicnet.Class, propagate.Stream) error
-	wg       sync.WaitGroup
+	h *testHost
 
-	mu   sync.Mutex
-	open bool
+	mu       sync.Mutex
+	answers  map[quicnet.Kind]answerFunc
+	handlers map[quicnet.Kind]streamFunc
 }
 
-func (n *testNet) up(yes bool) {
+func newTestNet(h *testHost) *testNet {
+	return &testNet{h: h, answers: map[quicnet.Kind]answerFunc{}, handlers: map[quicnet.Kind]streamFunc{}}
+}
+
+// passes takes the time of a message between this host and another, and reports whether it arrives.
+func (n *testNet) passes(to meta.DiskID, kind quicnet.Kind) bool {
+	w := n.h.w
+	w.hooks.Lock()
+	lost := w.lose != nil && w.lose(n.h.disk, to, kind) || w.isCut(n.h.disk, to)
+	w.hooks.Unlock()
+	time.Sleep(w.pace.delay)
+	return !lost
+}
+
+// reach enters another host, and returns its end of the network.
+func (n *testNet) reach(to meta.DiskID, kind quicnet.Kind) (other *testNet, life context.Context, leave func(), err error) {
+	if h := n.h.w.hosts[to]; n.passes(to, kind) && h != nil {
+		if life, leave, up := h.enter(); up {
+			return h.net, life, leave, nil
+		}
+	}
+	return nil, nil, nil, fmt.Errorf("host %s: %w", to, scstore.ErrUnreachable)
+}
+
+func (n *testNet) serves(kind quicnet.Kind) (answerFunc, streamFunc) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.open = yes
-}
-
-// enter counts a handler, unless the host is down.
-func (n *testNet) enter() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.open {
-		n.wg.Add(1)
-	}
-	return n.open
-}
-
-// reach returns the other end. It has to be left (wg.Done).
-func (n *testNet) reach(to meta.DiskID) (*testNet, error) {
-	other := n.h.w.hosts[to]
-	if other == nil || n.h.w.isCut(n.h.disk, to) || !other.net.enter() {
-		return nil, fmt.Errorf("host %s: %w", to, scstore.ErrUnreachable)
-	}
-	return other.net, nil
+	return n.answers[kind], n.handlers[kind]
 }
 
 func (n *testNet) Request(ctx context.Context, to meta.DiskID, _ quicnet.Class, kind quicnet.Kind, payload []byte) ([]byte, error) {
-	other, err := n.reach(to)
+	other, life, leave, err := n.reach(to, kind)
 	if err != nil {
 		return nil, err
 	}
-	defer other.wg.Done()
-	f := other.answers[kind]
+	defer leave()
+	f, _ := other.serves(kind)
 	if f == nil {
 		return nil, scstore.ErrVersion
 	}
-	b, err := f(ctx, n.h.disk, payload)
-	if n.h.w.isCut(n.h.disk, to) {
-		return nil, fmt.Errorf("host %s: %w", to, scstore.ErrUnreachable)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(life, cancel)()
+	answer, err := f(ctx, n.h.disk, slices.Clone(payload))
+	if !n.passes(to, kind) {
+		return nil, fmt.Errorf("host %s: %w", to, scstore.ErrIndeterminate)
 	}
-	return b, err
+	return answer, err
 }
 
 func (n *testNet) OpenStream(_ context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind) (propagate.Stream, error) {
-	other, err := n.reach(to)
+	mine := n.h.living()
+	if mine == nil {
+		return nil, errCut
+	}
+	other, life, leave, err := n.reach(to, kind)
 	if err != nil {
 		return nil, err
 	}
-	f := other.handlers[kind]
+	_, f := other.serves(kind)
 	if f == nil {
-		other.wg.Done()
+		leave()
 		return nil, scstore.ErrVersion
 	}
 	w := n.h.w
@@ -83,31 +98,35 @@ func (n *testNet) OpenStream(_ context.Context, to meta.DiskID, class quicnet.Cl
 	near := &testStream{w: w, r: downR, wr: upW, link: [2]meta.DiskID{n.h.disk, to}}
 	far := &testStream{w: w, r: upR, wr: downW, link: [2]meta.DiskID{to, n.h.disk}}
 	w.mu.Lock()
-	w.streams[near], w.streams[far] = near.link, far.link
+	w.streams[far] = true
 	w.opened[near.link]++
 	w.mu.Unlock()
 	go func() {
-		defer other.wg.Done()
-		ctx, cancel := context.WithCancel(context.Background())
+		defer leave()
+		ctx, cancel := context.WithCancel(life)
 		defer cancel()
-		if err := f(ctx, n.h.disk, class, far); err != nil {
-			_ = downW.CloseWithError(err)
-		}
+		defer context.AfterFunc(life, far.sever)()
+		defer context.AfterFunc(mine, far.sever)()
+		_ = downW.CloseWithError(f(ctx, n.h.disk, class, far))
 		_ = far.Close()
 	}()
 	return near, nil
 }
 
-// RTT is not known.
 func (n *testNet) Version(meta.DiskID) uint16 { return quicnet.WireMax }
 
-func (n *testNet) RTT(meta.DiskID) time.Duration { return time.Millisecond }
+// RTT is never 0, which would say that it is not known.
+func (n *testNet) RTT(meta.DiskID) time.Duration { return max(2*n.h.w.pace.delay, time.Millisecond) }
 
-func (n *testNet) Answer(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error)) {
+func (n *testNet) Answer(kind quicnet.Kind, f answerFunc) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	n.answers[kind] = f
 }
 
-func (n *testNet) Handle(kind quicnet.Kind, f func(ctx context.Context, from meta.DiskID, class quicnet.Class, s propagate.Stream) error) {
+func (n *testNet) Handle(kind quicnet.Kind, f streamFunc) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	n.handlers[kind] = f
 }
 
@@ -119,7 +138,7 @@ type testStream struct {
 	link [2]meta.DiskID // this end's host, the other's
 }
 
-var errCut = errors.New("the link is cut")
+var errCut = fmt.Errorf("the link is cut: %w", scstore.ErrUnreachable)
 
 func (s *testStream) Read(p []byte) (int, error) { return s.r.Read(p) }
 
@@ -138,6 +157,12 @@ func (s *testStream) Close() error {
 	s.w.mu.Unlock()
 	_ = s.r.CloseWithError(io.ErrClosedPipe)
 	return s.wr.Close()
+}
+
+// sever ends the stream with an error for both ends.
+func (s *testStream) sever() {
+	_ = s.r.CloseWithError(errCut)
+	_ = s.wr.CloseWithError(errCut)
 }
 
 // carry counts bytes and reports whether the link still takes them. At the limit it cuts the link in the same step:
@@ -163,27 +188,10 @@ func (w *world) cut(a, b meta.DiskID) {
 
 func (w *world) cutLocked(a, b meta.DiskID) {
 	w.cuts[[2]meta.DiskID{a, b}], w.cuts[[2]meta.DiskID{b, a}] = true, true
-	for s, link := range w.streams {
-		if link == [2]meta.DiskID{a, b} || link == [2]meta.DiskID{b, a} {
-			_ = s.r.CloseWithError(errCut)
-			_ = s.wr.CloseWithError(errCut)
+	for s := range w.streams {
+		if s.link == [2]meta.DiskID{a, b} || s.link == [2]meta.DiskID{b, a} {
+			s.sever()
 		}
-	}
-}
-
-// cutStreams ends the streams of a host.
-func (w *world) cutStreams(d meta.DiskID) {
-	w.mu.Lock()
-	var gone []*testStream
-	for s, link := range w.streams {
-		if link[0] == d || link[1] == d {
-			gone = append(gone, s)
-		}
-	}
-	w.mu.Unlock()
-	for _, s := range gone {
-		_ = s.r.CloseWithError(errCut)
-		_ = s.wr.CloseWithError(errCut)
 	}
 }
 
@@ -216,4 +224,25 @@ func (w *world) limit(from, to meta.DiskID, bytes int64) {
 	defer w.mu.Unlock()
 	link := [2]meta.DiskID{from, to}
 	w.limits[link] = w.bytes[link] + bytes
+}
+
+// isolate cuts a host off from all others and from the log, or mends that.
+func (w *world) isolate(h *testHost, off bool) {
+	for _, o := range w.all {
+		switch {
+		case o == h:
+		case off:
+			w.cut(h.disk, o.disk)
+		default:
+			w.heal(h.disk, o.disk)
+		}
+	}
+	h.log.disconnect(off)
+}
+
+// losing sets which messages are lost.
+func (w *world) losing(f func(from, to meta.DiskID, kind quicnet.Kind) bool) {
+	w.hooks.Lock()
+	defer w.hooks.Unlock()
+	w.lose = f
 }

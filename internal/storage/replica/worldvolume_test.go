@@ -1,7 +1,9 @@
 package replica
 
 import (
+	"bytes"
 	"encoding/binary"
+	"maps"
 	"math/rand/v2"
 	"testing"
 
@@ -24,9 +26,6 @@ func (w *world) create(at meta.DiskID, size int64, placed ...meta.DiskID) scstor
 
 func (w *world) createOn(at meta.DiskID, op meta.CreateVolume, placed ...meta.DiskID) scstore.VolumeID {
 	w.t.Helper()
-	if err := w.hosts[at].log.Read(w.t.Context(), testGroup, func(*meta.State) {}); err != nil { // so that it knows the base
-		w.t.Fatal(err)
-	}
 	if err := w.hosts[at].set.Create(w.t.Context(), testGroup, op); err != nil {
 		w.t.Fatal(err)
 	}
@@ -36,10 +35,29 @@ func (w *world) createOn(at meta.DiskID, op meta.CreateVolume, placed ...meta.Di
 	return op.ID
 }
 
+// smallBlocks is the size of a small volume: 4 MiB.
+const smallBlocks = 1024
+
+// createSmall is create for a small volume with a given id.
+func (h *testHost) createSmall(id scstore.VolumeID, placed ...*testHost) {
+	h.w.t.Helper()
+	var disks []meta.DiskID
+	for _, p := range placed {
+		disks = append(disks, p.disk)
+	}
+	h.w.createOn(h.disk, meta.CreateVolume{ID: id, SizeBytes: smallBlocks * scstore.BlockSize, CreatedAtMs: 1}, disks...)
+}
+
 // place has a volume at the sites of hosts.
 func (w *world) place(id scstore.VolumeID, hosts ...meta.DiskID) {
 	w.t.Helper()
-	p := meta.Placement{Mode: meta.ModeAsync, Failover: meta.FailoverManual}
+	w.placeIn(meta.ModeAsync, id, hosts...)
+}
+
+// placeIn is place with another mode.
+func (w *world) placeIn(mode meta.Mode, id scstore.VolumeID, hosts ...meta.DiskID) {
+	w.t.Helper()
+	p := meta.Placement{Mode: mode, Failover: meta.FailoverManual}
 	for _, d := range hosts {
 		p.Sites = append(p.Sites, siteOf(d))
 	}
@@ -132,4 +150,91 @@ func (h *testHost) claims(id scstore.VolumeID, at scstore.Position) (yes bool) {
 		}
 	})
 	return yes
+}
+
+// contentFactor keeps the words of blocks with different numbers apart.
+const contentFactor = 1_000_003
+
+// content is what a block with a number holds.
+func content(n uint64) []byte {
+	b := make([]byte, scstore.BlockSize)
+	if n != 0 {
+		for i := 0; i < len(b); i += 8 {
+			binary.BigEndian.PutUint64(b[i:], n*contentFactor+uint64(i))
+		}
+	}
+	return b
+}
+
+// tryWrite writes numbers to blocks through a front end.
+func (h *testHost) tryWrite(id scstore.VolumeID, blocks map[uint64]uint64) error {
+	d, err := h.set.Open(h.w.t.Context(), id)
+	if err != nil {
+		return err
+	}
+	defer d.Release()
+	for at, n := range blocks {
+		if err := d.WriteAt(content(n), int64(at)*scstore.BlockSize); err != nil {
+			return err
+		}
+	}
+	return d.Flush(h.w.t.Context())
+}
+
+// write is tryWrite that has to succeed.
+func (h *testHost) write(id scstore.VolumeID, blocks map[uint64]uint64) {
+	h.w.t.Helper()
+	if err := h.tryWrite(id, blocks); err != nil {
+		h.w.t.Fatalf("write at %s: %v", h.site, err)
+	}
+}
+
+// shows compares a volume with what is expected of some blocks.
+func (h *testHost) shows(id scstore.VolumeID, blocks map[uint64]uint64) {
+	h.w.t.Helper()
+	d := h.device(id)
+	defer d.Release()
+	h.same(d, blocks)
+}
+
+func (h *testHost) same(d Device, blocks map[uint64]uint64) {
+	h.w.t.Helper()
+	got := make([]byte, scstore.BlockSize)
+	for at, n := range blocks {
+		if _, err := d.ReadAt(got, int64(at)*scstore.BlockSize, nil); err != nil {
+			h.w.t.Fatalf("read block %d at %s: %v", at, h.site, err)
+		}
+		if !bytes.Equal(got, content(n)) {
+			h.w.t.Errorf("block %d at %s does not hold %d", at, h.site, n)
+		}
+	}
+}
+
+// tenure returns what a host's state says of a volume's right.
+func (h *testHost) tenure(id scstore.VolumeID) (t meta.Tenure) {
+	h.view(func(st *meta.State) { t, _ = st.Holder(id) })
+	return t
+}
+
+// copyAt returns where a disk has a complete copy, by the log.
+func (h *testHost) copyAt(id scstore.VolumeID, disk meta.DiskID) (at, head scstore.Position) {
+	h.view(func(st *meta.State) {
+		rec, _ := st.Get(id)
+		head = rec.Head
+		for _, r := range st.Replicas(id) {
+			if r.Disk == disk {
+				at = r.Complete
+			}
+		}
+	})
+	return at, head
+}
+
+// merged returns what is there after all of these writes.
+func merged(list ...map[uint64]uint64) map[uint64]uint64 {
+	all := map[uint64]uint64{}
+	for _, m := range list {
+		maps.Copy(all, m)
+	}
+	return all
 }

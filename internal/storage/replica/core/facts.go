@@ -81,11 +81,6 @@ func (f *Facts) IsComplete(at scstore.Position) bool {
 	return found
 }
 
-// AreComplete reports whether all of some positions are complete here.
-func (f *Facts) AreComplete(list []scstore.Position) bool {
-	return !slices.ContainsFunc(list, func(at scstore.Position) bool { return !f.IsComplete(at) })
-}
-
 // AddComplete enters a position that is complete here.
 func (f *Facts) AddComplete(at scstore.Position) {
 	if i, found := slices.BinarySearchFunc(f.Holds, at, scstore.Position.Compare); !found {

@@ -124,3 +124,13 @@ func RepairSources(v *View, read scstore.Position, told Confirmed, rtt func(meta
 	slices.SortStableFunc(list, func(a, b RepairSource) int { return cmp.Compare(rtt(a.Disk), rtt(b.Disk)) })
 	return list
 }
+
+// NewestElsewhere returns the newest position that another disk has completely, or zero.
+func (v *View) NewestElsewhere() (at scstore.Position) {
+	for _, m := range v.Replicas {
+		if m.Disk != v.Disk && m.Complete.Compare(at) > 0 {
+			at = m.Complete
+		}
+	}
+	return at
+}

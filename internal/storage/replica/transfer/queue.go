@@ -127,13 +127,6 @@ func (f *Fetcher) dispatch(kind Kind) {
 	}
 }
 
-// Has reports whether a volume has a job of a kind, waiting or running.
-func (f *Fetcher) Has(id scstore.VolumeID, kind Kind) bool {
-	f.queue.mu.Lock()
-	defer f.queue.mu.Unlock()
-	return f.queue.jobs[jobKey{id, kind}] != nil
-}
-
 // Waits reports whether a job of a volume waits for those of other volumes.
 func (f *Fetcher) Waits(id scstore.VolumeID) bool {
 	f.queue.mu.Lock()
