@@ -450,14 +450,14 @@ func (w *markWorld) fill(at scstore.Tag) error {
 // evict makes some blocks of a mark remote again. It stops before zeros, which may be stored or be a hole.
 func (w *markWorld) evict(at scstore.Tag) error {
 	first, n := w.blocks(12)
-	view, want := w.now.view(at), uint64(0)
+	view, want, hidden := w.now.view(at), uint64(0), w.rng.IntN(4) > 0
 	var events []event
 	for i := range n {
 		at := view.content[first+i]
 		if c := w.now.cells[at]; c.value == 0 {
 			n = i
 			break
-		} else if !c.remote {
+		} else if !c.remote && (hidden || w.now.head.content[first+i] == at) {
 			want++
 			events = append(events, func(m *model) { m.cells[at].remote = true })
 		}
@@ -466,7 +466,7 @@ func (w *markWorld) evict(at scstore.Tag) error {
 		return nil
 	}
 	w.note(events...)
-	evicted, err := w.table.Evict(at, scstore.Extent{First: scstore.BlockIndex(first), Count: n})
+	evicted, err := w.table.Evict(at, scstore.Extent{First: scstore.BlockIndex(first), Count: n}, hidden)
 	if err == nil && evicted != want {
 		return fmt.Errorf("evict %s: %d blocks, want %d", at, evicted, want)
 	}

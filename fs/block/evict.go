@@ -12,11 +12,13 @@ import (
 // it now reports the block as remote, no other view changes, and no block counts as changed between two
 // marks. Holes stay holes. The caller must know that another host has the content.
 //
+// Blocks that the head does not show are evicted only with hidden, because release 0.3 cannot read their record.
+//
 // The space is free after the next census, like that of overwritten blocks.
 //
 // Durability: as for WriteBlocks. A crash may leave any of the blocks stored.
 // Errors: ErrNotFound if there is no such mark, ErrBusy (retry), and as for WriteBlocks.
-func (t *Table) Evict(at scstore.Tag, e scstore.Extent) (evicted uint64, err error) {
+func (t *Table) Evict(at scstore.Tag, e scstore.Extent, hidden bool) (evicted uint64, err error) {
 	if err := t.check(e.First, e.Count); err != nil {
 		return 0, fmt.Errorf("evict: %w", err)
 	}
@@ -29,7 +31,7 @@ func (t *Table) Evict(at scstore.Tag, e scstore.Extent) (evicted uint64, err err
 	defer l.release()
 	for done := uint64(0); done < e.Count; done += resolveBlocks {
 		l.selectBlocks(uint64(e.First)+done, int(min(e.Count-done, resolveBlocks)))
-		n, err := t.evictPart(l)
+		n, err := t.evictPart(l, hidden)
 		if evicted += n; err != nil {
 			return evicted, fmt.Errorf("evict blocks of volume %s: %w", t.id, err)
 		}
@@ -39,13 +41,13 @@ func (t *Table) Evict(at scstore.Tag, e scstore.Extent) (evicted uint64, err err
 
 // evictPart evicts the blocks that l has selected. It looks them up again whenever one has changed
 // between the lookup and the append.
-func (t *Table) evictPart(l *lookup) (evicted uint64, err error) {
+func (t *Table) evictPart(l *lookup, hidden bool) (evicted uint64, err error) {
 	first, n, shown, head := l.first, l.count, l.shown, l.head
 	for range MaxMoves {
 		err = l.resolve()
 		for i := 0; i < n && err == nil; {
 			run, kept := matchingRun(shown, head, i, n, loc.stored)
-			if shown.locs[i].stored() {
+			if shown.locs[i].stored() && (hidden || !kept) {
 				r := record{kind: flattenKind(false, kept), gen: shown.gens[i], table: t.no, first: first + uint64(i), count: uint64(run)}
 				var got uint64
 				got, err = t.replaceEntries(r, nil, l, loc.stored)

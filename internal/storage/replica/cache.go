@@ -31,6 +31,9 @@ type cache struct {
 	heat   transfer.Heat
 	readAt atomic.Int64 // the time of the last read, by Set.now
 	empty  atomic.Bool  // the last eviction has left nothing, and no block was fetched since
+	// needsLevel is set if blocks had to stay that only older positions show. Release 0.3 could not open the store
+	// after their eviction, so the group has to be at meta.LevelPromises first.
+	needsLevel atomic.Bool
 
 	mu    sync.Mutex         // is a leaf
 	newer []scstore.Extent   // blocks that were read, and have changed since; ascending
@@ -160,7 +163,10 @@ func (c *cache) evictExtents(t *table.Table, at scstore.Position, list []scstore
 		return 0, errStopped
 	}
 	for _, e := range list {
-		n, err := t.Evict(table.Tag(at), e)
+		n, err := t.Evict(table.Tag(at), e, v.Promises)
+		if n < e.Count && !v.Promises {
+			c.needsLevel.Store(true)
+		}
 		if blocks += n; err != nil {
 			return blocks, err
 		}

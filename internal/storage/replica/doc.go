@@ -3,10 +3,11 @@
 // blocks. It also creates, removes and rolls back volumes. Subpackages have the parts that can be
 // read alone:
 //
-//	core      roles of a host, and the rules by which it acts on the replicated state. Start here
+//	core      roles of a host, what it keeps, and the rules by which it acts. Start here
 //	facts     the durable facts of each volume
 //	table     the store's table of a volume, by positions
-//	transfer  blocks and manifests from other hosts
+//	transfer  the fetcher: blocks and manifests from other hosts
+//	stock     blocks that this host or its site has already, by their content
 //	trace     the order in which guests read
 //	move      hand-offs and promotes; message has their messages
 //	propose   proposals and reports to the log, in the background
@@ -27,7 +28,7 @@
 //	                    blocks, keep them with a mark, and add the epoch to facts.Pending
 //	W6  commitPending   propose the epoch, repeatedly and unchanged, until the log has it
 //	W7  review          this host has applied the entry: the epoch is part of the history
-//	W8  plan, runJump   at another site: lease the newest epoch, fetch its manifest and its blocks,
+//	W8  follower.jump   at another site: lease the newest epoch, fetch its manifest and its blocks,
 //	                    verify them, and mark the position. Epochs in between are skipped
 //	W9  report          that site reports the position to the log (propose.Proposer)
 //
@@ -53,9 +54,9 @@
 //	   Facts.Jump is on disk before the first of these blocks is written, and is removed only after
 //	   they are durable. So the newest mark stays even if no one needs its position.
 //
-// Lock order: Replica.mu, a clone's before its base's; the mutexes of package move; Set.mu or that
-// of package propose; the log's own lock. Only Replica.mu may be held while the local disk works.
-// No lock is held while this host waits for the network or for an entry of the log. The log's lock
+// Lock order: Replica.mu, a clone's before its base's; those of the writer, the follower, the fetcher or
+// package move; Set.mu or that of package propose; the log's own lock. Only Replica.mu may be held while the local disk works.
+// No mutex is held while this host waits for the network or for an entry of the log. The log's lock
 // is held only to copy a volume's part of the state (Set.view). So a slow disk delays the volumes
 // that wait for it, and no group.
 package replica

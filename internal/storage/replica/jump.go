@@ -69,6 +69,7 @@ func (f *follower) jump(ctx context.Context) {
 	}
 	j, jumping := r.head.take(ctx, p.from, p.to)
 	j.copies = true
+	defer f.cache.empty.Store(false) // the staged blocks become a cache if the copy becomes lazy
 	r.mu.Unlock()
 
 	err := f.weigh(jumping, p)

@@ -27,8 +27,11 @@ func (s *Set) sources(v *core.View, disks ...meta.DiskID) (list []transfer.Sourc
 // missingAt describes a position of the volume for the fetcher. mu is not held. Errors: ErrNotFound.
 func (r *Replica) missingAt(at scstore.Position) (transfer.Target, error) {
 	t, err := r.currentTable()
-	r.follower.cache.empty.Store(false)
-	return transfer.Target{Table: t, At: at, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
+	stored := func(bytes int64) {
+		r.follower.cache.empty.Store(false)
+		r.set.space.spend(bytes)
+	}
+	return transfer.Target{Table: t, At: at, Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
 		v, _ := r.view() // without it no host is asked
 		all, n := r.set.sources(&v, v.AnySources(at, r.set.rtt)...), len(v.Sources(at, r.set.rtt))
 		return all[:n:n], all[n:]

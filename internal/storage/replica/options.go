@@ -72,7 +72,9 @@ type Options struct {
 	// Successors ranks those of some hosts that may take a volume over, with its VM. nil: all may.
 	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
 	// Hears reports whether packets of a host arrive. It must not wait. nil: those of all hosts do.
-	Hears      func(meta.DiskID) bool
+	Hears func(meta.DiskID) bool
+	// Raise brings a group to a level, if all hosts know it. nil: no group is raised.
+	Raise      func(context.Context, meta.GroupID, meta.Level) (bool, error)
 	Projects   Projects     // nil: all volumes are in one
 	TraceDir   string       // for the traces of boots; default: beside Dir
 	Audience   Audience     // nil: nobody is told
@@ -108,6 +110,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Hears == nil {
 		o.Hears = func(meta.DiskID) bool { return true }
+	}
+	if o.Raise == nil {
+		o.Raise = func(context.Context, meta.GroupID, meta.Level) (bool, error) { return false, scstore.ErrBusy }
 	}
 	if o.Projects == nil {
 		o.Projects = oneProject{}

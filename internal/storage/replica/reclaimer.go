@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 )
 
@@ -42,6 +44,8 @@ type reclaimer struct {
 	starving atomic.Int32                // writes and promised copies that wait for space
 	drained  atomic.Bool                 // see core.Space
 	gains    atomic.Uint64               // counts the times that data were let go
+
+	raising retry.Backoff
 
 	turn      token         // is held during a round, and guards the two times
 	nextCount time.Duration // no round in the background counts the live blocks before
@@ -149,7 +153,12 @@ func (sp *reclaimer) round(ctx context.Context, urgent bool) (spare []*Replica) 
 		sp.drained.Store(false)
 		return nil
 	}
-	if caches := sp.list(func(r *Replica, h hold) bool { return h.cache && !r.follower.cache.empty.Load() }); sp.evict(ctx, caches, space.EvictBytes()) {
+	evicted := sp.evict(ctx, space.EvictBytes())
+	if !evicted && space.Scarce() {
+		sp.raiseLevels(ctx)
+		evicted = sp.evict(ctx, space.EvictBytes())
+	}
+	if evicted {
 		sp.drained.Store(false)
 		sp.gains.Add(1)
 		sp.count(ctx)
@@ -173,8 +182,26 @@ func (sp *reclaimer) round(ctx context.Context, urgent bool) (spare []*Replica) 
 	return spare
 }
 
+// raiseLevels lets caches evict the blocks that only older positions show.
+func (sp *reclaimer) raiseLevels(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reclaimPatience)
+	defer cancel()
+	for _, r := range sp.list(func(r *Replica, h hold) bool { return h.cache && r.follower.cache.needsLevel.Load() }) {
+		if !sp.raising.Ready(sp.s.now()) {
+			return
+		} else if _, err := sp.s.o.Raise(ctx, r.groupID(), meta.LevelPromises); err != nil {
+			sp.raising.Fail(sp.s.now(), reclaimPause, reclaimPause)
+			sp.s.log.Warn("blocks that were read at an older position stay until their reader ends", "volume", r.id, "err", err)
+			return
+		}
+		r.follower.cache.needsLevel.Store(false)
+		r.follower.cache.empty.Store(false)
+	}
+}
+
 // evict evicts some bytes of caches, first of those that were read longest ago, and reports whether there were any.
-func (sp *reclaimer) evict(ctx context.Context, caches []*Replica, bytes int64) bool {
+func (sp *reclaimer) evict(ctx context.Context, bytes int64) bool {
+	caches := sp.list(func(r *Replica, h hold) bool { return h.cache && !r.follower.cache.empty.Load() })
 	readAt := map[*Replica]int64{}
 	for _, r := range caches {
 		readAt[r] = r.follower.cache.readAt.Load()

@@ -35,7 +35,10 @@ func (r *Replica) prune(v *core.View, h *core.Here) {
 	for _, at := range keep.Release {
 		if slices.Contains(mine.Holds, at) {
 			r.set.proposer.Release(v.Group, r.id, at, false)
-		} else if !slices.Contains(h.UnderWay, at) {
+			continue
+		}
+		r.set.proposer.Hold(v.Group, r.id, nil) // first, so that no report is sent after the check
+		if !slices.Contains(r.set.proposer.Reported(v.Group, r.id, v.Reported), at) {
 			r.follower.becomeMap(at, at == h.NewestMap(v))
 		}
 	}

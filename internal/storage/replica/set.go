@@ -121,7 +121,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.metrics = newMetrics(o.Registerer, s)
 	s.hosts = transfer.Hosts{Net: o.Net, Name: o.HostName, RTT: s.rtt, Hears: o.Hears, Received: s.metrics.received}
 	s.fetcher = transfer.NewFetcher(transfer.Options{
-		Spawn: s.spawn, Now: s.now, Ended: s.reviewer.wakeUp, Stored: s.space.spend, Took: func(d time.Duration) { s.metrics.fetch.Observe(d.Seconds()) },
+		Spawn: s.spawn, Now: s.now, Ended: s.reviewer.wakeUp, Took: func(d time.Duration) { s.metrics.fetch.Observe(d.Seconds()) },
 	})
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)

@@ -163,13 +163,15 @@ func TestShortage_GuestsGetTheSpaceOfCaches(t *testing.T) {
 	w := newSmallWorld(t, 48*mib)
 	a, b := w.hosts["A"], w.hosts["B"]
 	base := w.create("A", 16*mib)
-	a.fillSeeded(base)
+	if err := a.device(base).WriteAt(slices.Concat(randomBytes(mib, 14), randomBytes(mib, 15)), 14*mib); err != nil {
+		t.Fatal(err)
+	}
 	at, err := a.set.Snapshot(t.Context(), base, "golden", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	id := w.createOn("A", meta.CreateVolume{ID: newID(), SizeBytes: 16 * mib, Base: base, BasePosition: at, CreatedAtMs: 1})
-	for n := range int64(4) {
+	for n := range int64(14) {
 		if err := a.device(id).WriteAt(randomBytes(mib, uint64(n)), n*mib); err != nil {
 			t.Fatal(err)
 		}
@@ -184,11 +186,16 @@ func TestShortage_GuestsGetTheSpaceOfCaches(t *testing.T) {
 	next := a.seal(id)
 	w.eventually("the map has moved on", func() bool { return b.set.replica(id).marked(next) })
 
-	local := w.create("B", 36*mib)
+	local := w.create("B", 40*mib)
 	data := b.fill(local, 1) // fails if a write is refused
 	if readSeeded(t, d); !bytes.Equal(b.read(local), data) {
 		t.Error("the guest's volume differs")
 	}
+	b.view(func(st *meta.State) {
+		if st.Level() < meta.LevelPromises {
+			t.Error("the store has records that release 0.3 cannot read, and the level does not keep that release out")
+		}
+	})
 }
 
 func TestShortage_ALazyCopyGivesUpThePositionThatItOnceHadWhole(t *testing.T) {

@@ -165,6 +165,10 @@ func (h *testHost) resume() {
 		Disk: h.disk, Site: h.site, Boot: h.boot, Dir: h.factsDir(), Groups: []meta.GroupID{meta.GroupNamespace, testGroup},
 		Blocks: h.blocks, Log: h.log, Net: h.net, SealInterval: h.w.pace.sealInterval, Logger: testLogger(h),
 		Wanted: func(scstore.VolumeID) bool { return h.inDrive.Load() }, Projects: &h.w.projects,
+		Raise: func(ctx context.Context, g meta.GroupID, l meta.Level) (bool, error) {
+			_, err := h.log.Propose(ctx, g, meta.SetLevel{Level: l})
+			return err == nil, err
+		},
 		Hears: func(d meta.DiskID) bool { return !h.w.hosts[d].silent.Load() },
 	})
 	if err != nil {

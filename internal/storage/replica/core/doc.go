@@ -3,6 +3,8 @@
 // volume (Here). The package has no goroutines, clock, disk or network. Package replica runs it on
 // a real host, and package sim in a simulated world.
 //
+// Retain decides which positions a host keeps and fetches, and what it gives up when space is short.
+//
 // A host has one Role for each volume. RoleOf derives it from the host's facts on disk and from
 // the work that is running, so there is no second record that could differ. Next compares the role
 // with the applied state and returns one step. The host carries it out and calls Next again, until

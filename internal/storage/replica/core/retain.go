@@ -178,7 +178,7 @@ func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
 	}
 	for _, k := range r.GivenUp {
 		if k.Reason == ReasonAbsentHost {
-			r.withdrawFrom(v, k)
+			r.withdrawFrom(v, h, k)
 		}
 	}
 	if h.IsComplete(h.Yields) && MayYield(v, h) {
@@ -190,8 +190,9 @@ func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
 	if r.Follows && space.givesUpSpare() && v.Dispensable(h.hears) {
 		r.Release = append(r.Release, slices.DeleteFunc(slices.Clone(h.Holds), func(at scstore.Position) bool { return h.relies(v, at) })...)
 	}
+	mine, _ := v.Mine()
 	for _, at := range slices.Backward(h.Marks) { // earlier maps may share blocks with a complete position
-		if at == (scstore.Position{}) || h.IsComplete(at) {
+		if at == (scstore.Position{}) || h.IsComplete(at) || holds(mine, at) {
 			break
 		}
 		r.Evict = append(r.Evict, at)
@@ -200,7 +201,7 @@ func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
 
 // withdrawFrom ends the claims that an absent host has on a position in the log. Its leases can be ended by any host.
 // Its map and its moment are roots for as long as some host has the position, so this one reports it as lost.
-func (r *Retention) withdrawFrom(v *View, k Keep) {
+func (r *Retention) withdrawFrom(v *View, h *Here, k Keep) {
 	for _, pin := range v.Pins {
 		if pin.Disk == k.Disk && pin.Position == k.At && !slices.Contains(r.Unpin, pin.ID) {
 			r.Unpin = append(r.Unpin, pin.ID)
@@ -211,14 +212,16 @@ func (r *Retention) withdrawFrom(v *View, k Keep) {
 		return root.Position == k.At && (root.Kind == meta.RootMap || root.Kind == meta.RootMoment)
 	})
 	// Such a report also takes sites that lack the head out of the in-sync set.
-	if rooted && !needed && len(v.InSync) == 0 && !slices.Contains(r.Revoke, k.At) {
+	if rooted && !needed && h.Has(k.At) && len(v.InSync) == 0 && !slices.Contains(r.Revoke, k.At) {
 		r.Revoke = append(r.Revoke, k.At)
 	}
 }
 
-// relies reports whether a reader, a clone or a transfer counts on all blocks of a position being here.
+// relies reports whether a reader, a clone or a transfer counts on all blocks of a position being here, or whether this
+// is the last copy of a position that the log keeps.
 func (h *Here) relies(v *View, at scstore.Position) bool {
-	return slices.Contains(h.Reading, at) || slices.Contains(h.Using, at) || slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
+	last := v.IsRoot(at) && !v.HeldElsewhere(at)
+	return last || slices.Contains(h.Reading, at) || slices.Contains(h.Using, at) || slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
 		return root.Position == at && (root.Kind == meta.RootClone || root.Kind == meta.RootTether || root.Kind == meta.RootFork)
 	})
 }

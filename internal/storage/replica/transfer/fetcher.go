@@ -30,11 +30,10 @@ const (
 // Options configures a Fetcher. All fields are required.
 type Options struct {
 	// Spawn runs f in the background. It returns false if the host is closing.
-	Spawn  func(f func(ctx context.Context)) bool
-	Now    func() time.Duration // of a monotonic clock
-	Ended  func()               // is called after each job
-	Stored func(bytes int64)    // is told of the blocks that were stored in maps
-	Took   func(time.Duration)  // is told how long the fetch of a MiB took
+	Spawn func(f func(ctx context.Context)) bool
+	Now   func() time.Duration // of a monotonic clock
+	Ended func()               // is called after each job
+	Took  func(time.Duration)  // is told how long the fetch of a MiB took
 }
 
 // Fetcher gets what the volumes of one host lack. It runs the work in the background by priority, fetches each block
@@ -60,6 +59,7 @@ type Target struct {
 	Sources  func() (complete, partial []Source)
 	Shortcut propagate.Shortcut
 	Tally    *propagate.Tally
+	Stored   func(bytes int64) // is told of the blocks that were stored
 }
 
 // Spans fetches the MiBs in which some blocks lie. Errors: those of Blocks.
@@ -151,7 +151,7 @@ func (f *Fetcher) Read(ctx context.Context, t Target, extents []scstore.Extent, 
 // Blocks fetches and stores those of the wanted blocks that are missing, in one request. Errors: ErrUnreachable if
 // no source has them; ErrNoSpace and others of the table.
 func (f *Fetcher) Blocks(ctx context.Context, t Target, wanted []scstore.Extent, class quicnet.Class) error {
-	return t.fetch(ctx, class, filling{t.Table, table.Tag(t.At), f.o.Stored}, func() ([]scstore.Extent, error) { return t.Table.Lacks(t.At, wanted...) })
+	return t.fetch(ctx, class, filling{t.Table, table.Tag(t.At), t.Stored}, func() ([]scstore.Extent, error) { return t.Table.Lacks(t.At, wanted...) })
 }
 
 // start fetches a MiB, or only some of its blocks, in the background. If the same fetch is running, it returns that.
