@@ -1,14 +1,19 @@
 package e2e_test
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
+	"scstore/e2e"
 	"scstore/fs/fusefs/fusefstest"
 	"scstore/internal/api"
 	"scstore/internal/testkit"
@@ -146,4 +151,94 @@ func TestFull_TheLogOfOneSiteWaits(t *testing.T) {
 	c.hosts["a"].server = nil
 	f.c = dial(t, c.start(t, "a").URL("disk"))
 	f.compare()
+}
+
+// volumeAt returns what a host says about a volume.
+func volumeAt(t *testing.T, s *e2e.Server, name string) (info api.Volume) {
+	t.Helper()
+	check(t, json.Unmarshal([]byte(run(t, s, "--json", "volume", "info", name)), &info))
+	return info
+}
+
+// writeAll writes each chunk once, and flushes.
+func (f *filled) writeAll() {
+	f.t.Helper()
+	for chunk := range f.version {
+		if err := f.write(chunk); err != nil {
+			f.t.Fatalf("write chunk %d: %v", chunk, err)
+		}
+	}
+	check(f.t, f.c.Flush(f.t.Context()))
+}
+
+// awaitCopy waits until the host of a site has all of a volume, or its map, as the owner has written it.
+func awaitCopy(t *testing.T, owner *e2e.Server, name, site string) {
+	t.Helper()
+	testkit.Eventually(t, site+" has the newest position", func() bool {
+		run(t, owner, "volume", "snapshot", name+"@seen")
+		run(t, owner, "volume", "rm", name+"@seen")
+		w := volumeAt(t, owner, name).Where
+		return slices.ContainsFunc(w.Copies, func(o api.CopyInfo) bool { return o.Site == site && (o.Position == w.Head || o.Partial == w.Head) })
+	})
+}
+
+//test:slow
+func TestFull_ACopyThatIsSwitchedOffLeavesTheOwnerItsSpace(t *testing.T) {
+	for _, mode := range []string{"async", "lazy"} {
+		t.Run(mode, func(t *testing.T) {
+			c := threeOnLoopback(t, filepath.Join(smallDisk(t, "1G"), "store"))
+			a := c.hosts["a"].server
+			run(t, a, "volume", "create", "disk", "--size", "480M")
+			run(t, a, "placement", "set", "disk", "--replicas", "a,b", "--mode", mode)
+			f := &filled{t: t, c: dial(t, a.URL("disk")), version: make([]uint64, 480)}
+			f.writeAll()
+			awaitCopy(t, a, "disk", "b")
+			check(t, c.hosts["b"].server.Stop())
+			c.hosts["b"].server = nil
+			check(t, f.write(0))
+			testkit.Eventually(t, "df says for whom data are held", func() bool { return strings.Contains(run(t, a, "df", "disk", "--here"), "absent-host:b1") })
+
+			f.writeAll()
+			f.writeAll()
+			c.start(t, "b")
+			awaitCopy(t, a, "disk", "b")
+			f.c = dial(t, c.hosts["b"].server.URL("disk"))
+			f.compare()
+		})
+	}
+}
+
+//test:slow
+func TestFull_ALazyCopyReadsMoreThanItsDiskBesideAGuest(t *testing.T) {
+	const diskMiB = 512
+	c := threeOnLoopback(t, filepath.Join(smallDisk(t, fmt.Sprint(diskMiB, "M")), "store"))
+	a, b := c.hosts["a"].server, c.hosts["b"].server
+	const chunks = 3 * diskMiB
+	run(t, b, "volume", "create", "large", "--size", fmt.Sprint(chunks, "M"))
+	large := &filled{t: t, c: dial(t, b.URL("large")), version: make([]uint64, chunks)}
+	large.writeAll()
+	run(t, b, "placement", "set", "large", "--replicas", "a,b", "--mode", "lazy")
+	awaitCopy(t, b, "large", "a")
+	large.c = dial(t, a.URL("large"))
+
+	run(t, a, "volume", "create", "local", "--size", "200M")
+	local := &filled{t: t, c: dial(t, a.URL("local")), version: make([]uint64, 200)}
+	ctx, stop := context.WithCancel(t.Context())
+	var guest sync.WaitGroup
+	defer guest.Wait()
+	defer stop()
+	guest.Go(func() {
+		for n := 0; ctx.Err() == nil; n++ {
+			if err := local.write(n * 7 % 200); err != nil {
+				t.Errorf("write %d of the local guest: %v", n, err)
+				return
+			}
+		}
+	})
+	began := time.Now()
+	large.compare()
+	stop()
+	guest.Wait()
+	local.compare()
+	t.Logf("%d MiB were read in %s, while the guest wrote %d MiB", chunks, time.Since(began).Round(time.Second), local.next)
 }
