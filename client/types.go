@@ -169,6 +169,9 @@ type JobList = api.JobList
 // JoinToken describes a token without its secret.
 type JoinToken = api.JoinToken
 
+// KeptFor is one reason for which a host keeps positions of a volume.
+type KeptFor = api.KeptFor
+
 // Lacking is a copy for which a host has no space. The host starts it again once there is
 // space. The entry disappears when the copy is no longer wanted there.
 type Lacking = api.Lacking
