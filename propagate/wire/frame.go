@@ -181,10 +181,15 @@ func appendExtent(b []byte, e scstore.Extent) []byte {
 // maxBlocks is the size of the largest volume in blocks.
 const maxBlocks = scstore.MaxVolumeBytes / scstore.BlockSize
 
-// appendExtents appends extents that are in ascending order and do not touch.
+// appendExtents appends extents that are in ascending order. It joins those that touch, because the format has only one
+// way to say each set of blocks.
 func appendExtents(b []byte, extents []scstore.Extent) []byte {
 	at := scstore.BlockIndex(0)
-	for _, e := range extents {
+	for i := 0; i < len(extents); {
+		e := extents[i]
+		for i++; i < len(extents) && extents[i].First == e.End(); i++ {
+			e.Count += extents[i].Count
+		}
 		b = binary.AppendUvarint(b, uint64(e.First-at))
 		b = binary.AppendUvarint(b, e.Count)
 		at = e.End()

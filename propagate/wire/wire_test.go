@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 
 	"scstore"
@@ -246,4 +247,17 @@ func FuzzParseEnd(f *testing.F) {
 
 func FuzzParseRefusal(f *testing.F) {
 	fuzzParse(f, "refusal", wire.ParseRefusal, func(m wire.Refusal) []byte { return m.AppendTo(nil) })
+}
+
+// A store reports neighbouring blocks apart if they are of different generations.
+func TestExtents_ThatTouchAreSentAsOne(t *testing.T) {
+	m := wire.BlocksRequest{Volume: scstore.VolumeID{1}, Position: scstore.Position{Fence: 1, Epoch: 1}}
+	m.Extents = []scstore.Extent{{First: 0, Count: 3}, {First: 3, Count: 1}, {First: 4, Count: 2}, {First: 9, Count: 1}}
+	_, body, err := wire.ReadFrame(bytes.NewReader(m.AppendTo(nil)), nil)
+	if err == nil {
+		m, err = wire.ParseBlocksRequest(body)
+	}
+	if want := []scstore.Extent{{First: 0, Count: 6}, {First: 9, Count: 1}}; err != nil || !slices.Equal(m.Extents, want) {
+		t.Errorf("got %v, %v, want %v", m.Extents, err, want)
+	}
 }
