@@ -175,7 +175,7 @@ func (f *fetch) manifests(ctx context.Context) error {
 		}
 		j, err := f.manifest(ctx, rest, spans)
 		if err == nil {
-			err = f.prepare(j)
+			err = f.prepare(ctx, j)
 		}
 		if err != nil {
 			if ctx.Err() != nil {
@@ -196,8 +196,8 @@ func (f *fetch) manifests(ctx context.Context) error {
 	return nil
 }
 
-// prepare tells a jump what it need not request: zeros, and blocks that are staged already.
-func (f *fetch) prepare(j *Jump) error {
+// prepare tells a jump what it need not request: zeros, and blocks that are staged or here already.
+func (f *fetch) prepare(ctx context.Context, j *Jump) error {
 	zeros := j.Zeros(f.o.Hole)
 	for _, e := range zeros {
 		if err := f.o.Stage.ZeroBlocks(e); err != nil {
@@ -206,11 +206,23 @@ func (f *fetch) prepare(j *Jump) error {
 	}
 	j.Have(zeros)
 	f.o.Tally.Add(Savings{Holes: scstore.CountBlocks(zeros) * scstore.BlockSize})
-	if f.o.Staged == nil {
+	if f.o.Staged != nil {
+		staged, err := f.o.Staged(j.Window())
+		if j.Have(staged); err != nil {
+			return err
+		}
+	}
+	if f.o.Base == nil {
 		return nil
 	}
-	staged, err := f.o.Staged(j.Window())
-	j.Have(staged)
+	same, err := j.unchanged(func(number uint64, changed []scstore.Extent) (scstore.Digest, error) {
+		if err := context.Cause(ctx); err != nil {
+			return scstore.Digest{}, err
+		}
+		return f.o.Digest(number, changed)
+	})
+	j.Have(same)
+	f.o.Tally.Add(Savings{Lineage: scstore.CountBlocks(same) * scstore.BlockSize})
 	return err
 }
 
