@@ -184,7 +184,7 @@ func awaitCopy(t *testing.T, owner *e2e.Server, name, site string) {
 
 //test:slow
 func TestFull_ACopyThatIsSwitchedOffLeavesTheOwnerItsSpace(t *testing.T) {
-	for _, mode := range []string{"async", "lazy"} {
+	for _, mode := range []string{"async", "lazy", "sync"} {
 		t.Run(mode, func(t *testing.T) {
 			c := threeOnLoopback(t, filepath.Join(smallDisk(t, "1G"), "store"))
 			a := c.hosts["a"].server
@@ -193,11 +193,11 @@ func TestFull_ACopyThatIsSwitchedOffLeavesTheOwnerItsSpace(t *testing.T) {
 			f := &filled{t: t, c: dial(t, a.URL("disk")), version: make([]uint64, 480)}
 			f.writeAll()
 			awaitCopy(t, a, "disk", "b")
-			check(t, c.hosts["b"].server.Stop())
-			c.hosts["b"].server = nil
-			check(t, f.write(0))
-			testkit.Eventually(t, "df says for whom data are held", func() bool { return strings.Contains(run(t, a, "df", "disk", "--here"), "absent-host:b1") })
-
+			check(t, c.hosts["b"].server.Kill())
+			if c.hosts["b"].server = nil; mode == "lazy" { // otherwise the disk is full before the host is missed
+				check(t, f.write(0))
+				testkit.Eventually(t, "df says for whom data are held", func() bool { return strings.Contains(run(t, a, "df", "disk", "--here"), "absent-host:b1") })
+			}
 			f.writeAll()
 			f.writeAll()
 			c.start(t, "b")

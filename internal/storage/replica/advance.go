@@ -91,34 +91,20 @@ func (w *writer) newest(stays func(*core.View, core.Keep) bool) (at scstore.Posi
 	return at, !slices.ContainsFunc(now.Keeps, func(k core.Keep) bool { return k.At == at && stays(&v, k) })
 }
 
-// advanceNow frees the blocks that were overwritten since the last seal, for a write that lacks space. It seals without
-// waiting for the timer, and waits until the marks up to the old one are gone or can be given up. It reports whether they are.
-func (w *writer) advanceNow(ctx context.Context) bool {
-	r := w.r
-	old, goes := w.newest(func(_ *core.View, k core.Keep) bool {
+// advanceNow seals without waiting for the timer, if that frees the blocks that were overwritten since the last seal. It is
+// for a write that lacks space.
+func (w *writer) advanceNow(ctx context.Context) {
+	if _, goes := w.newest(func(_ *core.View, k core.Keep) bool {
 		return k.Priority >= core.PriorityPromised && k.Reason != core.ReasonOwner || k.Reason == core.ReasonReader && k.Disk == ""
-	})
-	if !goes {
-		return false
+	}); goes {
+		_, _, _ = w.seal(ctx) // if it fails, the write is refused
+		w.r.scheduleReview()
 	}
+}
+
+// handingOver reports whether a hand-off from this host is running. mu is not held.
+func (r *Replica) handingOver() bool {
 	r.mu.Lock()
-	marks := r.table.Marks()
-	r.mu.Unlock()
-	if _, _, err := w.seal(ctx); err != nil {
-		return false
-	}
-	r.scheduleReview()
-	for freed := false; ctx.Err() == nil; pause(ctx, reclaimPoll) {
-		r.mu.Lock()
-		freed = r.table == nil || slices.ContainsFunc(marks, func(at scstore.Position) bool { return !r.table.Marked(at) })
-		freed = freed || r.facts.Head != old && slices.ContainsFunc(r.retention.Keeps, func(k core.Keep) bool { return k.At == old && k.Priority == core.PrioritySpare })
-		passing := len(r.facts.Pending) > 0 || slices.ContainsFunc(r.retention.Keeps, func(k core.Keep) bool {
-			return k.At != r.facts.Head && (k.Reason == core.ReasonFollower || k.Reason == core.ReasonTransfer) && k.Priority == core.PriorityInUse
-		})
-		r.mu.Unlock()
-		if freed || !passing && r.reviews.requested.Load() == 0 {
-			return freed
-		}
-	}
-	return false
+	defer r.mu.Unlock()
+	return r.source != nil
 }

@@ -215,12 +215,7 @@ func (f *olderFetch) fillMap(ctx context.Context, class quicnet.Class) error {
 	if err != nil {
 		return err
 	}
-	return f.r.set.fetcher.Fill(ctx, t, func(uint64) (quicnet.Class, error) {
-		if !f.r.set.space.hasRoomForCopies() {
-			return class, errGuestsNeedSpace
-		}
-		return class, nil
-	})
+	return f.r.set.fetcher.Fill(ctx, t, func(uint64) (quicnet.Class, error) { return class, nil }, f.r.set.space.checkRoom)
 }
 
 // end records the position as complete, if the fetch has succeeded. Staged blocks stay for the next

@@ -2,6 +2,8 @@ package replica
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"scstore"
 	"scstore/internal/storage/replica/table"
@@ -11,6 +13,10 @@ import (
 // are missing here stay remote.
 func (l *leftover) copy(ctx context.Context, from scstore.Position, extents []scstore.Extent) error {
 	r := l.r
+	if err := r.set.slots.branch.lock(ctx); err != nil { // one at a time, so that they do not share space that is enough for one
+		return err
+	}
+	defer r.set.slots.branch.unlock()
 	r.mu.Lock()
 	own, base, baseAt := r.table, r.facts.Base, r.facts.BasePosition
 	r.mu.Unlock()
@@ -25,12 +31,15 @@ func (l *leftover) copy(ctx context.Context, from scstore.Position, extents []sc
 			return err
 		}
 	}
+	if err := l.fits(extents); err != nil {
+		return err
+	}
 	branch, err := table.Create(r.set.o.Blocks, l.Branch, own.SizeBytes(), base, baseAt)
 	if err != nil {
 		return err
 	}
 	if err := branch.CopyFrom(ctx, own, l.Head, extents); err != nil {
-		return err
+		return errors.Join(err, branch.Delete()) // half a branch only takes space
 	}
 	if err := branch.Mark(l.Head); err != nil {
 		return err
@@ -39,6 +48,18 @@ func (l *leftover) copy(ctx context.Context, from scstore.Position, extents []sc
 		return err
 	}
 	return l.keep(branch, base, baseAt)
+}
+
+// fits returns ErrNoSpace if a copy of some blocks would take the space of guests. Then status shows what is missing.
+func (l *leftover) fits(extents []scstore.Extent) error {
+	needs, left := int64(scstore.CountBlocks(extents))*scstore.BlockSize, l.r.set.space.forCopies()
+	l.r.mu.Lock()
+	defer l.r.mu.Unlock()
+	if l.r.follower.setLack(nil); needs <= left {
+		return nil
+	}
+	l.r.follower.setLack(&lack{l.Head, needs})
+	return fmt.Errorf("it takes %d bytes, and %d are left for copies: %w", needs, max(left, 0), scstore.ErrNoSpace)
 }
 
 // keep writes the facts of the branch.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,6 @@ import (
 
 const (
 	fetchPatience = 30 * time.Second // how long a request waits for a missing block before it fails
-	maxAttempts   = 8                // of a write that finds the disk full
 	fetchPause    = 200 * time.Millisecond
 )
 
@@ -301,7 +301,7 @@ func (d *device) Discard(off, length int64) error {
 // lead to no epoch. If the disk is full, the request is repeated as long as the host finds something to give up.
 func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
 	s := d.r.set
-	for attempt := 1; ; attempt++ {
+	for refusedAt := time.Duration(0); ; {
 		changed, gains := false, s.space.gains.Load()
 		err := d.with(func(v *volume.Volume) error {
 			before := v.Writes()
@@ -314,7 +314,10 @@ func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
 		if n > 0 && changed && d.unpin == nil {
 			d.note(n)
 		}
-		if !errors.Is(err, scstore.ErrNoSpace) || attempt == maxAttempts || !s.space.makeRoom(d.revoked, d.r, gains) {
+		if !errors.Is(err, scstore.ErrNoSpace) {
+			return err
+		}
+		if refusedAt = cmp.Or(refusedAt, s.now()); !s.space.makeRoom(d.revoked, d.r, gains, refusedAt) {
 			return err
 		}
 	}

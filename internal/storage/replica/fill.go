@@ -45,7 +45,7 @@ func (f *follower) fillAll(ctx context.Context) {
 			f.setFill(progress)
 			progress.blocks += blocks
 			return f.fillClass()
-		})
+		}, s.space.checkRoom)
 	}
 	f.setFill(fillProgress{})
 
@@ -80,7 +80,7 @@ func (f *follower) fillRate() float64 {
 }
 
 // fillClass returns the class for the next part of a fill, or an error if it should stop. Reads still fetch the blocks
-// that they need. Errors: ErrNoSpace, ErrBusy.
+// that they need. Errors: ErrBusy.
 func (f *follower) fillClass() (quicnet.Class, error) {
 	r := f.r
 	r.mu.Lock()
@@ -88,8 +88,6 @@ func (f *follower) fillClass() (quicnet.Class, error) {
 	r.mu.Unlock()
 	if stop {
 		return 0, errStopped
-	} else if !r.set.space.hasRoomForCopies() {
-		return 0, errGuestsNeedSpace
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -118,7 +116,7 @@ func (f *follower) filled(t *table.Table, at scstore.Position) error {
 		r.facts.Pending[i].Complete = true
 	}
 	r.facts.Partial, f.yields = scstore.Position{}, scstore.Position{}
-	f.retry.Succeed()
+	f.succeeded(0)
 	if err := r.save(); err != nil {
 		return err
 	}

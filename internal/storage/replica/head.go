@@ -208,10 +208,11 @@ func (hd *head) markStaged(to scstore.Position) error {
 	return t.Sync(context.Background())
 }
 
-// discardStaged discards the blocks that are staged above the mark of a position. Replica.mu is held, and the right is free.
+// discardStaged discards what is above the mark of a position: staged blocks, and positions that were given up.
+// Replica.mu is held, and the right is free.
 func (hd *head) discardStaged(from scstore.Position) {
 	r := hd.r
-	if r.table == nil || r.facts.Jump == nil {
+	if r.table == nil || r.facts.Jump == nil && hd.shows(from) {
 		return
 	}
 	if err := hd.rollBack(from); err != nil {

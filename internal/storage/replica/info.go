@@ -202,10 +202,11 @@ func (s *Set) Kept(id scstore.VolumeID) []core.Keep {
 		return nil
 	}
 	_, now := r.retain(&v)
-	explained := map[scstore.Position]bool{}
+	explained, seen := map[scstore.Position]bool{}, map[core.Keep]bool{}
 	return slices.DeleteFunc(now.Keeps, func(k core.Keep) bool { // reports come last
-		redundant := k.Reason == core.ReasonReported && explained[k.At]
-		explained[k.At] = true
+		reason := core.Keep{At: k.At, Reason: k.Reason, Disk: k.Disk}
+		redundant := seen[reason] || k.Reason == core.ReasonReported && explained[k.At]
+		explained[k.At], seen[reason] = true, true
 		return redundant || k.At != now.Next && !r.table.Shows(k.At)
 	})
 }

@@ -41,6 +41,7 @@ type mirrors struct {
 
 // mirror is the state of one member of the set, or of one that should join. Times are now().
 type mirror struct {
+	disk           meta.DiskID      // that got the last push
 	pushing        []span           // in flight, oldest first
 	keepsUp        bool             // it has taken the last push, and soon
 	lacks          scstore.Position // the oldest epoch that it was seen to lack; zero: none
@@ -65,11 +66,14 @@ func (m *mirrors) begin(fence scstore.Fence, inSync []meta.SiteID) {
 	}
 }
 
-// using returns the positions from or to which the owner is pushing.
+// using returns the positions from or to which the owner is pushing. A push to a host that does not answer only waits
+// for its timeout.
 func (m *mirrors) using() (list []scstore.Position) {
 	for _, s := range m.each {
-		for _, p := range s.pushing {
-			list = append(list, p.from, p.to)
+		if len(s.pushing) > 0 && m.r.set.o.Hears(s.disk) {
+			for _, p := range s.pushing {
+				list = append(list, p.from, p.to)
+			}
 		}
 	}
 	return list
@@ -185,7 +189,7 @@ func (m *mirrors) probe(s *mirror, disk meta.DiskID, head scstore.Position) {
 		_, err := r.set.mover.Alive(ctx, disk, r.id)
 		m.pushed(s, disk, p, began, head, err)
 	}) {
-		s.pushing = []span{{to: head}}
+		s.pushing, s.disk = []span{{to: head}}, disk
 	}
 }
 

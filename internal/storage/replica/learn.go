@@ -76,9 +76,8 @@ func (w *writer) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence,
 	}
 }
 
-// holders returns the hosts that may have the map of the tenure's start.
-// If the start is the zero position, only the base is needed, and
-// this host may have that itself.
+// holders returns the hosts that may have the map of the tenure's start. If that is the zero position, only the
+// base is needed, and this host may have that itself.
 func (w *writer) holders(v *core.View) []meta.DiskID {
 	r := w.r
 	if v.Start == (scstore.Position{}) {

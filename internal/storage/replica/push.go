@@ -45,6 +45,7 @@ func (m *mirrors) push(v *core.View) {
 		}
 		served = append(served, disk)
 		s := m.of(to)
+		s.disk = disk
 		if n := len(s.pushing); n > 0 && (!s.keepsUp || n >= maxRounds) {
 			continue
 		} else if n > 0 && s.pushing[n-1].to.Compare(from) > 0 {

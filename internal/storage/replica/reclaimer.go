@@ -23,11 +23,13 @@ const (
 	measureAge = time.Second
 	// countShare limits the time that the reclaimer spends on counting the store's live blocks to this part.
 	countShare = 10
-	// reclaimPatience is how long a guest's write waits for the log and for other hosts to let data go. If that was
-	// in vain, no write waits for them during reclaimPause.
-	reclaimPatience = 3 * time.Second
+	// A refused write waits for the log and for other hosts to let data go. After followPatience, copies lose the
+	// position from which they would continue. reclaimPatience is enough to notice that a host is gone, and less than the
+	// timeouts of guests. If it was in vain, no write waits during reclaimPause.
+	followPatience  = 3 * time.Second
+	reclaimPatience = 15 * time.Second
 	reclaimPause    = 30 * time.Second
-	reclaimPoll     = 10 * time.Millisecond
+	reclaimPoll     = 20 * time.Millisecond
 )
 
 // errGuestsNeedSpace stops work in the background before the disk is full.
@@ -39,11 +41,11 @@ type reclaimer struct {
 	s    *Set
 	wake chan struct{} // has an element if the next round should come at once
 
-	last     atomic.Pointer[measurement] // nil if there is no valid one
-	unseen   atomic.Int64                // bytes stored since
-	starving atomic.Int32                // writes and promised copies that wait for space
-	drained  atomic.Bool                 // see core.Space
-	gains    atomic.Uint64               // counts the times that data were let go
+	last             atomic.Pointer[measurement] // nil if there is no valid one
+	unseen           atomic.Int64                // bytes stored since
+	starving         atomic.Int32                // writes and promised copies that wait for space
+	drained, overdue atomic.Bool                 // see core.Space
+	gains            atomic.Uint64               // counts the times that data were let go
 
 	raising retry.Backoff
 
@@ -64,13 +66,13 @@ type measurement struct {
 // hold says what a replica can give up.
 type hold struct {
 	cache, spare bool
-	going        bool // it is giving something up
+	going        bool // something is about to go, or may go when other hosts have moved on
 }
 
 // current returns the space as it was last measured. It never waits for the store.
 func (sp *reclaimer) current() core.Space {
 	m := cmp.Or(sp.last.Load(), &measurement{})
-	return core.Space{FreeBytes: m.free, TotalBytes: m.total, Starved: sp.starving.Load() > 0, Drained: sp.drained.Load()}
+	return core.Space{FreeBytes: m.free, TotalBytes: m.total, Starved: sp.starving.Load() > 0, Drained: sp.drained.Load(), Overdue: sp.overdue.Load()}
 }
 
 // measure returns the space as it is now.
@@ -93,6 +95,14 @@ func (sp *reclaimer) recent() core.Space {
 func (sp *reclaimer) forCopies() int64 { return sp.measure().ForCopies() }
 
 func (sp *reclaimer) hasRoomForCopies() bool { return sp.recent().ForCopies() > 0 }
+
+// checkRoom returns ErrNoSpace if copies have no room.
+func (sp *reclaimer) checkRoom() error {
+	if !sp.hasRoomForCopies() {
+		return errGuestsNeedSpace
+	}
+	return nil
+}
 
 func (sp *reclaimer) scarce() bool { return sp.recent().Scarce() }
 
@@ -146,45 +156,36 @@ func (sp *reclaimer) run(ctx context.Context) {
 }
 
 // round takes the next step if space is short: it evicts caches, and when there are none, it lets the reviews give up
-// spare positions. It returns the replicas that have such positions. The caller holds the turn.
-func (sp *reclaimer) round(ctx context.Context, urgent bool) (spare []*Replica) {
+// spare positions. The caller holds the turn.
+func (sp *reclaimer) round(ctx context.Context, urgent bool) {
 	space := sp.measure()
 	if space.EvictBytes() == 0 {
 		sp.drained.Store(false)
-		return nil
+		return
 	}
 	evicted := sp.evict(ctx, space.EvictBytes())
 	if !evicted && space.Scarce() {
 		sp.raiseLevels(ctx)
 		evicted = sp.evict(ctx, space.EvictBytes())
 	}
-	if evicted {
+	switch held := len(sp.list(func(_ *Replica, h hold) bool { return h.spare || urgent && h.going })) > 0; {
+	case evicted:
 		sp.drained.Store(false)
 		sp.gains.Add(1)
 		sp.count(ctx)
-		return nil
-	}
-	spare = sp.list(func(_ *Replica, h hold) bool { return h.spare })
-	if len(spare) > 0 && space.Scarce() && !space.Drained { // a spare position is dear to replace, so the shortage has to be certain
-		if !urgent && sp.s.now() < sp.nextCount {
-			return nil
-		}
-		space = sp.count(ctx)
-	}
-	if sp.drained.Store(len(spare) > 0 && space.Scarce()); !sp.drained.Load() {
-		return nil
-	}
-	if urgent || !space.Drained {
-		for _, r := range spare {
-			r.scheduleReview()
+	case !held || !space.Scarce():
+		sp.drained.Store(false)
+	case !space.Drained && (urgent || sp.s.now() >= sp.nextCount):
+		if sp.count(ctx).Scarce() { // a spare position is dear to replace, so the shortage has to be certain
+			sp.drained.Store(true)
+			sp.reviewHolders()
 		}
 	}
-	return spare
 }
 
 // raiseLevels lets caches evict the blocks that only older positions show.
 func (sp *reclaimer) raiseLevels(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, reclaimPatience)
+	ctx, cancel := context.WithTimeout(ctx, followPatience)
 	defer cancel()
 	for _, r := range sp.list(func(r *Replica, h hold) bool { return h.cache && r.follower.cache.needsLevel.Load() }) {
 		if !sp.raising.Ready(sp.s.now()) {
@@ -229,36 +230,49 @@ func (sp *reclaimer) count(ctx context.Context) core.Space {
 }
 
 // makeRoom gives something up for a write to a volume that the store has refused, and reports whether another attempt may
-// succeed. gains is the value of that counter before the write. If nothing can be given up, it returns at once.
-func (sp *reclaimer) makeRoom(ctx context.Context, r *Replica, gains uint64) bool {
+// succeed. gains is the value of that counter before the write, and since is when the store first refused it. If nothing
+// can be given up, makeRoom returns at once.
+func (sp *reclaimer) makeRoom(ctx context.Context, r *Replica, gains uint64, since time.Duration) bool {
 	sp.starving.Add(1)
 	defer sp.starving.Add(-1)
-	if sp.turn.lock(ctx) != nil {
+	left := since + reclaimPatience - sp.s.now()
+	ctx, cancel := context.WithTimeout(ctx, left)
+	defer cancel()
+	if left <= 0 || sp.turn.lock(ctx) != nil {
 		return false
 	}
 	defer sp.turn.unlock()
-	gained := func() bool { return sp.gains.Load() != gains }
-	if gained() {
-		return true
+	defer sp.overdue.Store(false)
+	for sealed := false; sp.gains.Load() == gains; pause(ctx, reclaimPoll) {
+		if ctx.Err() != nil {
+			sp.nextWait = sp.s.now() + reclaimPause
+			return false
+		}
+		sp.overdue.Store(sp.s.now()-since > followPatience)
+		if sp.round(ctx, true); sp.gains.Load() != gains {
+			break
+		} else if sp.s.now() < sp.nextWait || r.handingOver() { // the hand-off waits for this write
+			return false
+		} else if !sealed {
+			sealed = true
+			r.writer.advanceNow(ctx)
+		}
+		reviewing := func(r *Replica) bool { return r.reviews.requested.Load() > 0 }
+		for asked := append(sp.reviewHolders(), r); slices.ContainsFunc(asked, reviewing) && ctx.Err() == nil; {
+			pause(ctx, time.Millisecond)
+		}
+		if len(sp.list(func(_ *Replica, h hold) bool { return h.going || h.spare && !sp.drained.Load() })) == 0 {
+			return sp.gains.Load() != gains
+		}
 	}
-	spare := sp.round(ctx, true)
-	if gained() || sp.s.now() < sp.nextWait {
-		return gained()
+	return true
+}
+
+// reviewHolders starts reviews of the replicas that may give up positions, and returns them.
+func (sp *reclaimer) reviewHolders() []*Replica {
+	list := sp.list(func(_ *Replica, h hold) bool { return h.spare || h.going })
+	for _, r := range list {
+		r.scheduleReview()
 	}
-	ctx, cancel := context.WithTimeout(ctx, reclaimPatience)
-	defer cancel()
-	going := func() bool {
-		return slices.ContainsFunc(spare, func(r *Replica) bool { return r.reviews.requested.Load() > 0 }) ||
-			len(sp.list(func(_ *Replica, h hold) bool { return h.going })) > 0
-	}
-	for !gained() && ctx.Err() == nil && going() {
-		pause(ctx, reclaimPoll)
-	}
-	if !gained() && ctx.Err() == nil && r.writer.advanceNow(ctx) {
-		sp.freed()
-	}
-	if !gained() && ctx.Err() != nil {
-		sp.nextWait = sp.s.now() + reclaimPause
-	}
-	return gained()
+	return list
 }

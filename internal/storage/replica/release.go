@@ -20,7 +20,8 @@ func (r *Replica) prune(v *core.View, h *core.Here) {
 	for _, at := range keep.Unmark {
 		switch {
 		case !r.drop(at):
-		case len(keep.GivenUp) > 0, at == r.follower.yields:
+		case at == r.follower.yields, slices.ContainsFunc(keep.GivenUp, func(k core.Keep) bool { return k.At == at }):
+			r.set.log.Info("an old position was given up", "volume", r.id, "position", at.String())
 			r.set.space.freed()
 		case h.Fence != 0: // the blocks that guests have overwritten since are free now
 			r.set.space.gains.Add(1)

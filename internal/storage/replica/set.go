@@ -71,7 +71,7 @@ type Set struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
-	slots  struct{ seals, pushes, takeovers, flattenings token } // each is held by the running tasks of its kind
+	slots  struct{ seals, pushes, takeovers, flattenings, branch token } // each is held by the running tasks of its kind
 
 	reviewer reviewer
 	server   server
@@ -106,7 +106,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		replicas: map[scstore.VolumeID]*Replica{}, noted: map[*Replica]bool{},
 	}
 	s.slots.seals, s.slots.pushes = make(token, MaxSeals), make(token, MaxPushes)
-	s.slots.takeovers, s.slots.flattenings = make(token, MaxTakeovers), make(token, MaxFlattenings)
+	s.slots.takeovers, s.slots.flattenings, s.slots.branch = make(token, MaxTakeovers), make(token, MaxFlattenings), newToken()
 	s.reviewer = reviewer{s: s, wake: make(chan struct{}, 1), idleInterval: idleInterval, active: map[*Replica]bool{}}
 	s.server = server{s: s, served: make(token, MaxServed), offers: make(token, MaxOffers), links: map[meta.DiskID]*propagate.Link{}}
 	s.space = reclaimer{s: s, wake: make(chan struct{}, 1), turn: newToken(), holders: map[*Replica]hold{}}

@@ -234,3 +234,86 @@ func TestShortage_APromisedCopyStaysAndTheWriteIsRefused(t *testing.T) {
 		t.Errorf("the write returns %v, or the copy has suffered", err)
 	}
 }
+
+// The host of the copy has not been missed yet. Few blocks have changed when it returns, although the owner can't say which.
+//
+//test:slow
+func TestShortage_AWriteDoesNotFailForACopyThatHasJustStopped(t *testing.T) {
+	t.Parallel()
+	w := newSmallWorld(t, 48*mib)
+	copyHost, owner := w.hosts["A"], w.hosts["B"]
+	id := w.create("B", 24*mib, "A", "B")
+	owner.fill(id, 1)
+	old := owner.seal(id)
+	w.eventually("the copy is complete and has no lease", func() (done bool) {
+		owner.view(func(st *meta.State) { done = len(st.Pins(id)) == 0 })
+		return done && copyHost.claims(id, old)
+	})
+	copyHost.close()
+	owner.fill(id, 2) // fails if a write is refused
+	data := owner.fill(id, 1)
+	copy(data[5*mib:], randomBytes(testBlock, 3))
+	if err := owner.device(id).WriteAt(data[5*mib:6*mib], 5*mib); err != nil || owner.set.replica(id).marked(old) {
+		t.Fatalf("the write returns %v, or the old position is still here", err)
+	}
+	at := owner.seal(id)
+	copyHost.open()
+	copyHost.showsEventually(id, at, data)
+	r := copyHost.set.replica(id)
+	if saved := r.traffic.tally.Sum(); saved.Lineage < 22*mib {
+		t.Errorf("the copy has stored again what it had: %+v", saved)
+	}
+}
+
+// The log forgets an old position once it is released.
+//
+//test:slow
+func TestShortage_ACopyThatWasOffForLongMakesRoomForItsNextPosition(t *testing.T) {
+	t.Parallel()
+	w := newSmallWorld(t, 48*mib)
+	a, b := w.hosts["A"], w.hosts["B"]
+	id := w.create("A", 26*mib, "A", "B")
+	a.fill(id, 1)
+	old := a.seal(id)
+	w.eventually("the copy is complete", func() bool { return b.claims(id, old) })
+	b.switchOff()
+	for n := range uint64(meta.MaxRecent + 1) {
+		a.write(id, map[uint64]uint64{0: n + 1})
+		a.seal(id)
+	}
+	data := a.fill(id, 2)
+	at := a.seal(id)
+	b.switchOn()
+	w.eventually("the copy is complete again", func() bool { return b.claims(id, at) && b.lacks(id) == 0 })
+	if !bytes.Equal(b.read(id), data) {
+		t.Error("the copy differs")
+	}
+}
+
+func TestShortage_ABranchThatDoesNotFitLeavesGuestsTheirSpace(t *testing.T) {
+	t.Parallel()
+	w := newSmallWorld(t, 48*mib)
+	a, b := w.hosts["A"], w.hosts["B"]
+	id := w.create("B", 28*mib, "A", "B")
+	b.write(id, map[uint64]uint64{0: 1})
+	start := b.seal(id)
+	w.eventually("the copy is complete", func() bool { return a.claims(id, start) })
+	w.isolate(b, true)
+	data := b.fill(id, 1)
+	w.promote(id, "A", start)
+	w.isolate(b, false)
+	w.eventually("the lack of space is shown", func() bool { return b.lacks(id) > 0 })
+	b.fill(w.create("B", 8*mib), 2) // fails if a write is refused
+
+	b.close()
+	b.capacity += 64 * mib
+	b.open()
+	var branches []meta.Record
+	w.eventually("there is a branch", func() bool {
+		b.view(func(st *meta.State) { branches = st.Branches(id) })
+		return len(branches) == 1
+	})
+	if !bytes.Equal(b.read(branches[0].ID), data) {
+		t.Error("the branch differs from what was written")
+	}
+}

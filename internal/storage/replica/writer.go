@@ -116,8 +116,7 @@ func (w *writer) openVolume() (v *volume.Volume, dirty bool, err error) {
 	return v, dirty, err
 }
 
-// serve binds the device to the volume that was opened under the fence of the facts. mu
-// is held.
+// serve binds the device to the volume that was opened under the fence of the facts. Replica.mu is held.
 func (w *writer) serve(v *volume.Volume, dirty bool) {
 	r := w.r
 	old := w.volume

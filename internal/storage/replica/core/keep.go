@@ -18,7 +18,7 @@ func (r *Retention) reasons(v *View, h *Here) []Keep {
 		list.addRoot(v, root)
 	}
 	for _, other := range v.Replicas {
-		if other.Disk != v.Disk {
+		if other.Disk != v.Disk && other.Disk != v.Tenure.Holder {
 			list.addFollower(v, other)
 		}
 	}
@@ -114,7 +114,11 @@ func (l *keepList) addRoot(v *View, root meta.Root) {
 		priority, why = PriorityPromised, ReasonBranch
 	case meta.RootMoment:
 		why = ReasonMoment
-	case meta.RootRead, meta.RootMap:
+	case meta.RootMap:
+		if why = ReasonReader; disk == "" { // this host's own map is among its own positions, too
+			return
+		}
+	case meta.RootRead:
 		why = ReasonReader
 	case meta.RootJump:
 	}
@@ -140,6 +144,5 @@ func (l *keepList) addFollower(v *View, other meta.Replica) {
 
 // absent reports whether another host does not answer, and neither writes the volume nor is waited for by its flushes.
 func (l *keepList) absent(v *View, disk meta.DiskID) bool {
-	synced := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == disk && m.Synced })
-	return disk != "" && disk != v.Tenure.Holder && !synced && !l.here.hears(disk)
+	return disk != "" && disk != v.Tenure.Holder && !v.synced(disk) && !l.here.hears(disk)
 }

@@ -82,6 +82,15 @@ func (r *Retention) HasSpare() bool {
 	return len(r.GivenUp) > 0 || slices.ContainsFunc(r.Keeps, func(k Keep) bool { return k.Priority == PrioritySpare })
 }
 
+// Passing reports whether the host has an old position that the copy of another host needs, and no snapshot or guest. It
+// goes when that copy has moved on, or when its host has turned out to be absent.
+func (r *Retention) Passing(h *Here) bool {
+	return slices.ContainsFunc(r.Keeps, func(k Keep) bool {
+		forCopy := k.Disk != "" && k.Priority == PriorityInUse && k.Reason != ReasonReader
+		return forCopy && h.Marked(k.At) && !slices.ContainsFunc(r.Keeps, func(o Keep) bool { return o.At == k.At && o.Priority > PriorityInUse })
+	})
+}
+
 // FollowsOnly reports whether this host only copies the writes of another one, and no promote waits for it.
 func (h *Here) FollowsOnly() bool { return (h.Role == Copy || h.Role == Absent) && !h.Owes }
 
@@ -153,10 +162,17 @@ func (r *Retention) givesUp(v *View, h *Here, k Keep, space Space) bool {
 		return false
 	case k.Reason == ReasonFollower && h.Yields != scstore.Position{}:
 		return true // this copy's own progress needs the space
+	case k.Reason == ReasonFollower && space.Overdue && space.givesUpSpare():
+		return !v.synced(k.Disk)
 	case k.Reason == ReasonAbsentHost && v.unplaced(k.Disk):
 		return true // that host deletes its copy when it returns
 	}
 	return k.Priority == PrioritySpare && space.givesUpSpare()
+}
+
+// synced reports whether flushes wait for a disk.
+func (v *View) synced(disk meta.DiskID) bool {
+	return slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == disk && m.Synced })
 }
 
 // unplaced reports whether a disk has a copy at a site that the placement leaves out.

@@ -22,6 +22,8 @@ type Space struct {
 	TotalBytes int64
 	// Starved says that a write of a guest, or a copy that a placement promises, waits for space.
 	Starved bool
+	// Overdue says that such a write has waited for the copies at other hosts to move on, and they have not.
+	Overdue bool
 	// Drained says that the host has found no more cached blocks to evict.
 	Drained bool
 }

@@ -99,9 +99,9 @@ func (f *Fetcher) Ahead(t Target, spans []uint64) {
 }
 
 // Fill goes through a target once, and fetches all missing blocks. It calls next with the number of blocks of each
-// part before it fetches them. next returns their class, or an error that ends the fill. With quicnet.ClassAsync the
-// fill pauses while prefetches run.
-func (f *Fetcher) Fill(ctx context.Context, t Target, next func(blocks uint64) (quicnet.Class, error)) error {
+// part before it fetches them, and next returns their class. It calls room before each MiB. An error of either ends
+// the fill. With quicnet.ClassAsync the fill pauses while prefetches run.
+func (f *Fetcher) Fill(ctx context.Context, t Target, next func(blocks uint64) (quicnet.Class, error), room func() error) error {
 	return t.Table.EachLack(t.At, func(missing []scstore.Extent) error {
 		class, err := next(scstore.CountBlocks(missing))
 		if err != nil {
@@ -118,7 +118,12 @@ func (f *Fetcher) Fill(ctx context.Context, t Target, next func(blocks uint64) (
 			if running.Err() != nil {
 				break
 			}
-			flights.Go(func() error { return f.start(t, span, nil, class).Wait(running) })
+			flights.Go(func() error {
+				if err := room(); err != nil {
+					return err
+				}
+				return f.start(t, span, nil, class).Wait(running)
+			})
 		}
 		if err := flights.Wait(); err != nil {
 			return err
