@@ -16,8 +16,9 @@ package stock
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,8 +81,10 @@ var _ reuse.Host = (*Stock)(nil)
 
 // New returns a Stock that knows no blocks yet.
 func New(o Options) *Stock {
+	var first [8]byte // so that neighbours do not take a round of this start for one of the last
+	rand.Read(first[:])
 	return &Stock{
-		o: o, serving: make(chan struct{}, MaxServed), round: round{number: rand.Uint64()},
+		o: o, serving: make(chan struct{}, MaxServed), round: round{number: binary.BigEndian.Uint64(first[:])},
 		scans:      scans{credit: reuse.MaxEntries, due: map[scstore.VolumeID]time.Time{}},
 		neighbours: map[scstore.DiskID]*neighbour{}, askers: map[scstore.DiskID]asker{},
 	}
