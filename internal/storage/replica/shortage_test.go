@@ -290,6 +290,7 @@ func TestShortage_ACopyThatWasOffForLongMakesRoomForItsNextPosition(t *testing.T
 	}
 }
 
+//test:slow
 func TestShortage_ABranchThatDoesNotFitLeavesGuestsTheirSpace(t *testing.T) {
 	t.Parallel()
 	w := newSmallWorld(t, 48*mib)
