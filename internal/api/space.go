@@ -124,7 +124,7 @@ func (f *Freed) Add(more Freed) {
 // KeptFor is one reason for which a host keeps positions of a volume.
 type KeptFor struct {
 	Reason string `json:"reason"`
-	// Priority says what goes when the host is short of space: first cache, then spare, and nothing else.
+	// Priority says what goes when the host is short of space: first cache, then spare, and last the old position of a slow follower.
 	Priority  string           `json:"priority"`
 	Host      string           `json:"host,omitempty"` // the other host for which they are kept
 	Whole     bool             `json:"whole"`          // with all their blocks; otherwise as maps

@@ -3,7 +3,8 @@ package core
 // Priority orders what a host keeps. It fetches higher priorities first, and gives up lower ones first.
 type Priority uint8
 
-// The priorities, in ascending order. Only the first two are ever given up for space.
+// The priorities, in ascending order. The first two are given up for space. Of the others, only a position
+// with ReasonFollower may go: for a write that has waited (Space.Overdue), or for this copy's next position.
 const (
 	PriorityCache    Priority = iota // blocks of a map, which a read can fetch again
 	PrioritySpare                    // it only saves a later transfer
