@@ -21,7 +21,7 @@ func (sv *server) answerHolds(ctx context.Context, _ meta.DiskID, request []byte
 	}
 	m, err := sv.holds(ctx, q)
 	if err != nil {
-		return nil, fmt.Errorf("list the positions of volume %sv.s: %w", q.Volume, err)
+		return nil, fmt.Errorf("list the positions of volume %s: %w", q.Volume, err)
 	}
 	return m.AppendTo(nil), nil
 }

@@ -146,7 +146,7 @@ func (sv *server) answerNewest(ctx context.Context, _ meta.DiskID, request []byt
 		return nil, err
 	}
 	at := scstore.Position{}
-	err = fmt.Errorf("volume %sv.s is not written here: %w", q.Volume, scstore.ErrBusy)
+	err = fmt.Errorf("volume %s is not written here: %w", q.Volume, scstore.ErrBusy)
 	if r, ok := sv.s.lookup(q.Volume); ok {
 		at, err = r.writer.lend(ctx)
 	}
