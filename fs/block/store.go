@@ -282,12 +282,19 @@ func (s *Store) noteDead(at loc, count uint64) {
 func (s *Store) appendLog(t *Table, r record, data []byte, reserve int) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	return s.appendLocked(r, data, reserve, func(r *record) error {
-		if err := s.throttle(r); err != nil {
+	begun := false
+	err := s.appendLocked(r, data, reserve, func(rest *record) error {
+		begun = rest.count < r.count
+		if err := s.throttle(rest); err != nil {
 			return err
 		}
-		return t.admit(r)
+		return t.admit(rest)
 	})
+	isWrite := r.kind == recordData || r.kind == recordZero || r.kind == recordDiscard
+	if isWrite && (begun || !errors.Is(err, scstore.ErrNoSpace)) {
+		t.writes.Add(1)
+	}
+	return err
 }
 
 // appendLocked is appendLog with logMu held. It calls allow before each piece, because

@@ -166,14 +166,14 @@ func (t *Table) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 	if err := t.check(first, n); err != nil {
 		return err
 	}
-	t.writes.Add(1)
 	if t.unflushed.Add(int64(len(p))) > streamBytes {
 		t.store.turns.await()
 	}
 	return t.store.appendLog(t, record{kind: recordData, table: t.no, first: uint64(first), count: n}, p, reserveDiscards)
 }
 
-// Writes counts the attempts to write, zero or discard blocks since the store was opened.
+// Writes counts the attempts to write, zero or discard blocks since the store was opened, except
+// those that found no space for any block.
 func (t *Table) Writes() uint64 { return t.writes.Load() }
 
 // Freeze makes the table permanently read-only and its content durable, so that the volume

@@ -24,7 +24,6 @@ func (t *Table) ZeroBlocks(e scstore.Extent, discard bool) error {
 		if run.Count == 0 {
 			return nil
 		}
-		t.writes.Add(1)
 		r := record{kind: kind, table: t.no, first: uint64(run.First), count: run.Count}
 		return t.store.appendLog(t, r, nil, reserveCleaner)
 	}

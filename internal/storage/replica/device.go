@@ -297,8 +297,9 @@ func (d *device) Discard(off, length int64) error {
 
 // counted runs a write request and counts its bytes afterwards, even if it failed, because a part
 // may have been written. If a seal comes in between, it includes the write, and the next seal finds
-// nothing new. Requests that change no block, such as a discard of holes, are not counted, and so
-// lead to no epoch. If the disk is full, the request is repeated as long as the host finds something to give up.
+// nothing new. Requests that change no block, such as a discard of holes or a refused write, are not
+// counted, and so lead to no epoch. If the disk is full, the request is repeated as long as the host
+// finds something to give up.
 func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
 	s := d.r.set
 	for refusedAt := time.Duration(0); ; {

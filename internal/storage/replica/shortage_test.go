@@ -235,6 +235,31 @@ func TestShortage_APromisedCopyStaysAndTheWriteIsRefused(t *testing.T) {
 	}
 }
 
+// Each epoch takes some of the space that the store keeps for discards and removals. A write that was stored in part
+// does need one, or the copy would differ from the owner.
+func TestShortage_ARefusedWriteMakesAnEpochOnlyIfItStoredSomething(t *testing.T) {
+	t.Parallel()
+	w := newSmallWorld(t, 12*mib)
+	copyHost, owner := w.hosts["A"], w.hosts["B"]
+	id := w.create("B", 16*mib)
+	d := owner.device(id)
+	for _, size := range []int{16 * mib, mib} { // the first is cut short, and the second takes what is left
+		if err := d.WriteAt(randomBytes(size, 1), int64(16*mib-size)); !errors.Is(err, scstore.ErrNoSpace) {
+			t.Fatalf("a write of %d bytes returns %v", size, err)
+		}
+	}
+	before := owner.seal(id)
+	if err := d.WriteAt(randomBytes(mib, 2), 14*mib); !errors.Is(err, scstore.ErrNoSpace) {
+		t.Fatalf("a write to the full disk returns %v", err)
+	}
+	if after := owner.seal(id); after != before {
+		t.Errorf("a write that stored nothing has led from %s to %s", before, after)
+	}
+	w.place(id, "A", "B")
+	w.eventually("the copy is complete", func() bool { return copyHost.claims(id, before) })
+	copyHost.showsEventually(id, before, owner.read(id))
+}
+
 // The host of the copy has not been missed yet. Few blocks have changed when it returns, although the owner can't say which.
 //
 //test:slow
