@@ -55,7 +55,8 @@ func (f *follower) fillAll(ctx context.Context) {
 		err = f.filled(t.Table, at)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
-		if errors.Is(err, scstore.ErrNoSpace) {
+		if errors.Is(err, scstore.ErrNoSpace) && r.table == t.Table {
+			f.setLack(&lack{at, int64(t.Table.RemoteBlocks()) * scstore.BlockSize})
 			s.o.Blocks.Reclaim()
 		}
 		f.retry.Fail(s.now(), fillRetry, fillRetry)

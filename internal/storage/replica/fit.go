@@ -92,17 +92,17 @@ func (f *follower) weigh(ctx context.Context, p plan) error {
 	}); err != nil {
 		return err
 	}
-	left := r.set.space.forCopies()
-	if needs <= left {
+	space := r.set.space.measure()
+	if needs <= space.ForCopies() {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if f.setLack(&lack{p.to, needs}); needs <= left+frees {
+	if f.setLack(&lack{p.to, needs}); space.FitsInPlace(needs, frees) {
 		f.yields = p.from
 		return fmt.Errorf("it takes %d bytes, which are free only without those of the present position: %w", needs, scstore.ErrNoSpace)
 	}
-	return fmt.Errorf("it takes %d bytes, and %d are left for copies: %w", needs, max(left, 0), scstore.ErrNoSpace)
+	return fmt.Errorf("it takes %d bytes, and %d are left for copies: %w", needs, max(space.ForCopies(), 0), scstore.ErrNoSpace)
 }
 
 // onlyAt returns the blocks among some extents that are stored here for one position of the copy alone.

@@ -81,6 +81,9 @@ func (f *follower) review(v *core.View, h *core.Here) {
 			r.set.proposer.Propose("unpin"+r.id.String(), v.Group, meta.DropPin{ID: r.id, Pin: pin})
 		}
 	}
+	if !r.retention.Grows(h) {
+		f.setLack(nil)
+	}
 	f.noteAge(v, h)
 	f.next = f.plan(v, h)
 	submit := func(kind transfer.Kind, run func(context.Context)) {
@@ -109,7 +112,6 @@ func (f *follower) plan(v *core.View, h *core.Here) plan {
 		return plan{}
 	}
 	if r.retention.Follows {
-		f.setLack(nil)
 		if j := r.facts.Jump; j != nil && !j.Map && j.To != (scstore.Position{}) && v.Current() && !v.HeldElsewhere(j.To) {
 			r.head.discardStaged(j.From) // it was jumping when it became lazy, and no host has the target any more
 		}

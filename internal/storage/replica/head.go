@@ -31,7 +31,6 @@ type jump struct {
 	from, to scstore.Position
 	cancel   context.CancelCauseFunc
 	copies   bool             // it fetches data for a placement or a clone; false for a rollback and for a map
-	unseen   atomic.Int64     // bytes staged since the free space was checked
 	verified *volume.Verified // digests of the copy as it changes; nil for a map and a backfill
 	progress atomic.Pointer[propagate.Progress]
 

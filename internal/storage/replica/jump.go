@@ -24,25 +24,15 @@ type staging struct {
 // WriteBlocks stages blocks. If the disk is full the jump ends, because another source would not
 // help.
 func (g staging) WriteBlocks(first scstore.BlockIndex, p []byte) error {
-	err := g.spend(len(p))
+	err := g.s.space.checkRoom()
 	if err == nil {
 		err = g.j.do(func() error { return g.t.WriteBlocks(first, p) })
+		g.s.space.spend(int64(len(p)))
 	}
 	if errors.Is(err, scstore.ErrNoSpace) {
 		g.j.cancel(err)
 	}
 	return err
-}
-
-// spend counts staged bytes. Errors: ErrNoSpace if guests need the space.
-func (g staging) spend(bytes int) error {
-	if g.j.unseen.Add(int64(bytes)) < measureEvery {
-		return nil
-	}
-	if g.j.unseen.Store(0); g.s.space.forCopies() <= 0 {
-		return errGuestsNeedSpace
-	}
-	return nil
 }
 
 // ZeroBlocks stages zeros. Spans of zeros come without a digest, so it removes the cached digests

@@ -164,7 +164,7 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 	if err := r.save(); err != nil {
 		return has, err
 	}
-	if err := transfer.Unpack(r.table, p.Runs); err != nil {
+	if err := transfer.Unpack(r.table, p.Runs, r.set.space.spend); err != nil {
 		return has, err
 	}
 	f.retry.RetryAt(r.set.now() + pushPause)

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
@@ -17,7 +19,7 @@ import (
 )
 
 const (
-	// measureEvery is how many bytes copies and caches store between two measurements of the free space.
+	// measureEvery is how many bytes copies and caches store at most between two measurements of the free space.
 	measureEvery = 4 << 20
 	// measureAge is how long a measurement is valid otherwise, and the time between two rounds of the reclaimer.
 	measureAge = time.Second
@@ -47,10 +49,11 @@ type reclaimer struct {
 	drained, overdue atomic.Bool                 // see core.Space
 	gains            atomic.Uint64               // counts the times that data were let go
 
-	raising retry.Backoff
+	raising  retry.Backoff
+	counting singleflight.Group // lets the parallel writes of copies share one count
 
-	turn      token         // is held during a round, and guards the two times
-	nextCount time.Duration // no round in the background counts the live blocks before
+	turn      token         // is held during a round, and guards nextWait
+	nextCount atomic.Int64  // no round in the background counts the live blocks before this time
 	nextWait  time.Duration // no write waits for the log before
 
 	mu      sync.Mutex        // is a leaf
@@ -96,8 +99,11 @@ func (sp *reclaimer) forCopies() int64 { return sp.measure().ForCopies() }
 
 func (sp *reclaimer) hasRoomForCopies() bool { return sp.recent().ForCopies() > 0 }
 
-// checkRoom returns ErrNoSpace if copies have no room.
+// checkRoom returns ErrNoSpace if copies have no room. The store's estimate includes overwritten blocks, so it counts first.
 func (sp *reclaimer) checkRoom() error {
+	if !sp.hasRoomForCopies() {
+		<-sp.counting.DoChan("", func() (any, error) { return sp.count(sp.s.ctx), nil })
+	}
 	if !sp.hasRoomForCopies() {
 		return errGuestsNeedSpace
 	}
@@ -108,7 +114,7 @@ func (sp *reclaimer) scarce() bool { return sp.recent().Scarce() }
 
 // spend counts bytes that were stored for a copy or a cache, which can fill a disk between two rounds.
 func (sp *reclaimer) spend(bytes int64) {
-	if sp.unseen.Add(bytes) >= measureEvery && sp.measure().EvictBytes() > 0 {
+	if sp.unseen.Add(bytes) >= min(measureEvery, sp.current().ForCopies()) && sp.measure().EvictBytes() > 0 {
 		sp.wakeUp()
 	}
 }
@@ -175,7 +181,7 @@ func (sp *reclaimer) round(ctx context.Context, urgent bool) {
 		sp.count(ctx)
 	case !held || !space.Scarce():
 		sp.drained.Store(false)
-	case !space.Drained && (urgent || sp.s.now() >= sp.nextCount):
+	case !space.Drained && (urgent || int64(sp.s.now()) >= sp.nextCount.Load()):
 		if sp.count(ctx).Scarce() { // a spare position is dear to replace, so the shortage has to be certain
 			sp.drained.Store(true)
 			sp.reviewHolders()
@@ -225,7 +231,7 @@ func (sp *reclaimer) count(ctx context.Context) core.Space {
 	if err := sp.s.o.Blocks.Recount(ctx); err != nil && ctx.Err() == nil {
 		sp.s.log.Warn("the free space is only estimated", "err", err)
 	}
-	sp.nextCount = began + countShare*(sp.s.now()-began)
+	sp.nextCount.Store(int64(began + countShare*(sp.s.now()-began)))
 	return sp.measure()
 }
 

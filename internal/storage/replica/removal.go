@@ -137,6 +137,7 @@ func (r *Replica) forget() (bool, error) {
 	if len(r.facts.Left) > 0 {
 		return false, nil
 	}
+	r.follower.setLack(nil)
 	if err := r.deleteTable(); err != nil {
 		return false, err // ErrBusy: a clone is here
 	}

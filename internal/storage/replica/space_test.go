@@ -17,6 +17,7 @@ type smallDisk struct {
 	disk.FS
 	dir      string
 	capacity uint64
+	foreign  uint64 // further bytes of the file system, which other programs have filled
 }
 
 // indexSpace is what a store wants free for its index when it opens.
@@ -31,7 +32,7 @@ func (d *smallDisk) Usage() (disk.Usage, error) {
 		}
 	}
 	free := d.capacity - min(d.capacity, used)
-	return disk.Usage{TotalBytes: d.capacity, FreeBytes: free}, err
+	return disk.Usage{TotalBytes: d.capacity + d.foreign, FreeBytes: free}, err
 }
 
 // newSmallWorld makes hosts A and B, of which B has a disk of so many bytes beside what

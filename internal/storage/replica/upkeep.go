@@ -65,7 +65,7 @@ func (r *Replica) retain(v *core.View) (core.Here, core.Retention) {
 	h.Uses = core.Uses{
 		Reading: r.readers.positions(), Using: slices.Concat(r.keptByMoves(), r.writer.lentNow(), r.writer.mirrors.using(), r.backfill.using()),
 		UnderWay: s.proposer.Reported(v.Group, r.id, v.Reported), InDrive: v.Record.Kind == meta.KindImage && h.Table && s.o.Wanted(r.id),
-		WaitsForSpace: f.waitsForSpace(), Yields: f.yields, Confirmed: r.writer.mirrors.told, Hears: s.o.Hears,
+		LacksSpace: f.lacking() != nil, WaitsForSpace: f.waitsForSpace(), Yields: f.yields, Confirmed: r.writer.mirrors.told, Hears: s.o.Hears,
 	}
 	if j := r.head.holder; j != nil {
 		h.Using, h.Mapping = append(h.Using, j.from, j.to), !j.copies

@@ -127,6 +127,7 @@ type testHost struct {
 	silent  atomic.Bool // the other hosts have noticed that it does not answer
 
 	capacity uint64    // of its disk in bytes; 0: that of the real one
+	foreign  uint64    // see smallDisk
 	gate     *syncGate // of its disk, if not nil
 
 	mu     sync.Mutex
@@ -198,7 +199,7 @@ func (h *testHost) openStore() {
 	}
 	o := block.Options{FS: data, IndexDir: filepath.Join(h.dir, "index"), SegmentSlots: 1024, ReserveBytes: 1 << 20, MapMemoryBytes: h.w.pace.mapBytes}
 	if h.capacity > 0 {
-		o.FS, o.SegmentSlots, o.ReserveBytes = &smallDisk{FS: data, dir: filepath.Join(h.dir, "data"), capacity: h.capacity}, 256, indexSpace+1<<20
+		o.FS, o.SegmentSlots, o.ReserveBytes = &smallDisk{FS: data, dir: filepath.Join(h.dir, "data"), capacity: h.capacity, foreign: h.foreign}, 256, indexSpace+1<<20
 	}
 	if h.gate != nil {
 		h.gate.FS, o.FS = o.FS, h.gate

@@ -129,7 +129,8 @@ func NextCopy(v *View, h *Here, wanted []scstore.Position, waiting bool) (to scs
 // nextStop returns the next position to fetch. Positions that clones on this host need come first.
 // Then comes the oldest snapshot or base of a clone that is newer than the copy, or of which the
 // copy has only a map, or that another copy at this site is fetching. One that no host has any more is no stop. The
-// last one is the head, or the next moment of a VM.
+// last one is the head, or the next moment of a VM. A moment that did not fit is skipped, because the guest may have
+// discarded data since. The log names a later one when the copy has passed it.
 func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	for _, at := range wanted {
 		if _, known := v.Point(at); known && !h.Has(at) {
@@ -140,7 +141,7 @@ func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 		return scstore.Position{}
 	}
 	shown, last := h.Newest(v), v.Record.Head
-	if mine, _ := v.Mine(); len(v.Together) > 0 && v.InHistory(mine.Next) && !h.Asked {
+	if mine, _ := v.Mine(); len(v.Together) > 0 && v.InHistory(mine.Next) && !h.Asked && !h.LacksSpace {
 		last = mine.Next
 	}
 	for _, root := range v.Roots { // rising

@@ -44,7 +44,7 @@ type Retention struct {
 
 	Unpin   []meta.PinID       // leases to end: this host's own, and those of absent hosts
 	Release []scstore.Position // complete positions to give up, if the log agrees
-	Revoke  []scstore.Position // complete positions that only absent hosts need, to be reported as lost
+	Revoke  []scstore.Position // complete positions that only absent or stuck copies need, to be reported as lost
 	Unmark  []scstore.Position // marks to remove
 	Evict   []scstore.Position // maps whose blocks are a cache
 }
@@ -83,12 +83,17 @@ func (r *Retention) HasSpare() bool {
 }
 
 // Passing reports whether the host has an old position that the copy of another host needs, and no snapshot or guest. It
-// goes when that copy has moved on, or when its host has turned out to be absent.
+// goes when that copy has moved on, when its host has turned out to be absent, or with the next moment of a VM.
 func (r *Retention) Passing(h *Here) bool {
 	return slices.ContainsFunc(r.Keeps, func(k Keep) bool {
-		forCopy := k.Disk != "" && k.Priority == PriorityInUse && k.Reason != ReasonReader
+		forCopy := (k.Disk != "" || k.Reason == ReasonMoment) && k.Priority == PriorityInUse && k.Reason != ReasonReader
 		return forCopy && h.Marked(k.At) && !slices.ContainsFunc(r.Keeps, func(o Keep) bool { return o.At == k.At && o.Priority > PriorityInUse })
 	})
+}
+
+// Grows reports whether the host still has to store blocks for a copy or a branch, and so can lack space for them.
+func (r *Retention) Grows(h *Here) bool {
+	return len(h.Left) > 0 || !r.Lazy && r.Next != scstore.Position{} || !r.OnDemand && h.Partial != scstore.Position{}
 }
 
 // FollowsOnly reports whether this host only copies the writes of another one, and no promote waits for it.
@@ -162,7 +167,7 @@ func (r *Retention) givesUp(v *View, h *Here, k Keep, space Space) bool {
 		return false
 	case k.Reason == ReasonFollower && h.Yields != scstore.Position{}:
 		return true // this copy's own progress needs the space
-	case k.Reason == ReasonFollower && space.Overdue && space.givesUpSpare():
+	case (k.Reason == ReasonFollower || k.Reason == ReasonMoment) && space.Overdue && space.givesUpSpare():
 		return !v.synced(k.Disk)
 	case k.Reason == ReasonAbsentHost && v.unplaced(k.Disk):
 		return true // that host deletes its copy when it returns
@@ -194,7 +199,10 @@ func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
 	}
 	for _, k := range r.GivenUp {
 		if k.Reason == ReasonAbsentHost {
-			r.withdrawFrom(v, h, k)
+			r.endLeases(v, k)
+		}
+		if k.Reason == ReasonAbsentHost || k.Reason == ReasonMoment {
+			r.revoke(v, h, k)
 		}
 	}
 	if h.IsComplete(h.Yields) && MayYield(v, h) {
@@ -215,14 +223,18 @@ func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
 	}
 }
 
-// withdrawFrom ends the claims that an absent host has on a position in the log. Its leases can be ended by any host.
-// Its map and its moment are roots for as long as some host has the position, so this one reports it as lost.
-func (r *Retention) withdrawFrom(v *View, h *Here, k Keep) {
+// endLeases ends the leases that an absent host has on a position. Any host may do that.
+func (r *Retention) endLeases(v *View, k Keep) {
 	for _, pin := range v.Pins {
 		if pin.Disk == k.Disk && pin.Position == k.At && !slices.Contains(r.Unpin, pin.ID) {
 			r.Unpin = append(r.Unpin, pin.ID)
 		}
 	}
+}
+
+// revoke ends the claim that the map or the next moment of another host has on a position. These are roots for as long as
+// some host has the position, so this one reports it as lost.
+func (r *Retention) revoke(v *View, h *Here, k Keep) {
 	needed := slices.ContainsFunc(r.Keeps, func(o Keep) bool { return o.At == k.At && o.Reason != ReasonReported })
 	rooted := slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
 		return root.Position == k.At && (root.Kind == meta.RootMap || root.Kind == meta.RootMoment)

@@ -139,6 +139,38 @@ func TestRetain_NoShortageTakesWhatGuestsUseOrPlacementsPromise(t *testing.T) {
 	}
 }
 
+func TestRetain_AMomentThatAnotherCopyLacksGoesOnlyForAWriteThatHasWaited(t *testing.T) {
+	overdue := scarce
+	overdue.Overdue = true
+	for name, c := range map[string]struct {
+		space Space
+		also  []meta.Root
+		goes  bool
+	}{
+		"no write has waited":     {space: scarce},
+		"a write has waited":      {space: overdue, goes: true},
+		"it is the latest moment": {space: overdue, also: []meta.Root{{Kind: meta.RootMoment, Position: at(1, 2)}}},
+		"a snapshot names it":     {space: overdue, also: []meta.Root{{Kind: meta.RootSnapshot, Position: at(1, 2)}}},
+		"the copy has a lease":    {space: overdue, also: []meta.Root{{Kind: meta.RootJump, Position: at(1, 2), Disk: other}}},
+	} {
+		v, h := history(self)
+		v.Roots = slices.Concat([]meta.Root{{Kind: meta.RootMoment, Position: at(1, 2), Disk: other}}, c.also, v.Roots)
+		if got := slices.Contains(Retain(&v, &h, c.space).Revoke, at(1, 2)); got != c.goes {
+			t.Errorf("%s: the moment goes: %v, want %v", name, got, c.goes)
+		}
+	}
+}
+
+func TestSpace_ACopyStaysCompleteRatherThanRaceGuestsForTheLastBytes(t *testing.T) {
+	s := Space{FreeBytes: maxCopyReserve + 1<<20, TotalBytes: 100 << 30}
+	if s.FitsInPlace(2<<20, 2<<20) {
+		t.Error("a copy gives up its position although only 1 MiB would be left")
+	}
+	if !s.FitsInPlace(2<<20, 1<<30) {
+		t.Error("a copy does not follow a discard of 1 GiB")
+	}
+}
+
 func TestSpace_TakesItsStepsInOrder(t *testing.T) {
 	for _, total := range []int64{64 << 20, 10 << 30, 100 << 40} {
 		for free := total; free > 0; free -= free/20 + 1 {

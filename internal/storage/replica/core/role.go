@@ -131,7 +131,9 @@ type Uses struct {
 	BaseOfMaps bool
 	InDrive    bool // a VM of this host has the image in its drive
 	Mapping    bool // a map is being fetched, for a reader, a clone or a hand-off
-	// WaitsForSpace says that the next position did not fit. Yields is the old position without which it would.
+	// LacksSpace says that the next position did not fit, and WaitsForSpace that another attempt is not due yet. Yields
+	// is the old position without which it would fit.
+	LacksSpace    bool
 	WaitsForSpace bool
 	Yields        scstore.Position
 	Confirmed     Confirmed // what the copies of a sync placement have told their owner

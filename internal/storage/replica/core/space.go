@@ -30,6 +30,8 @@ type Space struct {
 
 func (s Space) headroom() int64 { return min(s.TotalBytes/headroomShare, maxHeadroom) }
 
+func (s Space) copyReserve() int64 { return min(s.TotalBytes/copyReserveShare, maxCopyReserve) }
+
 // Scarce reports whether the host keeps nothing that it can do without.
 func (s Space) Scarce() bool { return s.Starved || s.FreeBytes < s.headroom()/2 }
 
@@ -43,8 +45,12 @@ func (s Space) EvictBytes() int64 {
 }
 
 // ForCopies returns how many bytes copies may still use. It is negative if guests need the space.
-func (s Space) ForCopies() int64 {
-	return s.FreeBytes - min(s.TotalBytes/copyReserveShare, maxCopyReserve)
+func (s Space) ForCopies() int64 { return s.FreeBytes - s.copyReserve() }
+
+// FitsInPlace reports whether a copy may free some bytes of its present position to store those of its next one. In
+// between it is incomplete, and it would stay so if guests took the space first. So it needs a margin.
+func (s Space) FitsInPlace(needs, frees int64) bool {
+	return needs+s.copyReserve() <= s.ForCopies()+frees
 }
 
 // givesUpSpare reports whether positions of PrioritySpare go.

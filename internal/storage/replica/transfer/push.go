@@ -68,14 +68,16 @@ func encode(from *block.Pin, runs []message.Run) error {
 	return nil
 }
 
-// Unpack writes the runs of a push to a table's head. Errors: ErrCorrupt; those of the table.
-func Unpack(t *table.Table, runs []message.Run) (err error) {
+// Unpack writes the runs of a push to a table's head, and tells stored the bytes that each one takes. Errors: ErrCorrupt;
+// those of the table.
+func Unpack(t *table.Table, runs []message.Run, stored func(bytes int64)) (err error) {
 	buf := make([]byte, codec.MaxRunBytes)
 	for _, r := range runs {
 		if r.Codec == codec.Hole {
 			err = t.ZeroBlocks(r.Extent, false)
 		} else if err = codec.Decode(r.Codec, r.Data, nil, buf[:r.Count*scstore.BlockSize]); err == nil {
 			err = t.WriteBlocks(r.First, buf[:r.Count*scstore.BlockSize])
+			stored(int64(r.Count) * scstore.BlockSize)
 		}
 		if err != nil {
 			return err
