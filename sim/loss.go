@@ -26,7 +26,7 @@ func (h *host) sealedAt(c *replica) {
 			s.first = h.leaseClock()
 		}
 		s.ages.Sealing(s.first)
-		s.ages.Sealed(c.Head, time.Duration(h.w.maxLossMs)*time.Millisecond)
+		s.ages.Sealed(c.Head)
 		s.first = 0
 	}
 }

@@ -37,7 +37,9 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 	}
 	if w.OnlyBytes > 0 {
 		since := ""
-		if w.OnlyForMs > 0 {
+		if w.OnlyForLonger {
+			since = ", the oldest for more than " + milliseconds(w.OnlyForMs)
+		} else if w.OnlyForMs > 0 {
 			since = ", the oldest for " + milliseconds(w.OnlyForMs)
 		}
 		line("only copy", "%s only at %s%s", humanSize(w.OnlyBytes), owner, since)

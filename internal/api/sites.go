@@ -172,20 +172,22 @@ type Map struct {
 
 // Where lists the hosts that have a volume's data.
 type Where struct {
-	Owner      string           `json:"owner"` // host that writes; empty: none
-	Site       string           `json:"site"`
-	Here       string           `json:"here"` // role of the responding host: owner, replica, lazy, partial, none
-	Phase      string           `json:"phase"`
-	Fence      scstore.Fence    `json:"fence"`
-	Head       scstore.Position `json:"head"` // newest committed position
-	Copies     []CopyInfo       `json:"copies"`
-	OnlyBytes  int64            `json:"only_bytes"`        // data that only the owner has, flushed or not
-	OnlyForMs  int64            `json:"only_for_ms"`       // for how long; 0 if no other site should have a copy
-	Unknown    string           `json:"unknown,omitempty"` // why the two fields above are unknown, or this may be outdated
-	Tether     *Tether          `json:"tether,omitempty"`
-	Branches   []string         `json:"branches,omitempty"` // NAME@diverged-FENCE
-	Protection *Protection      `json:"protection,omitempty"`
-	IfLost     *IfLost          `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
+	Owner     string           `json:"owner"` // host that writes; empty: none
+	Site      string           `json:"site"`
+	Here      string           `json:"here"` // role of the responding host: owner, replica, lazy, partial, none
+	Phase     string           `json:"phase"`
+	Fence     scstore.Fence    `json:"fence"`
+	Head      scstore.Position `json:"head"` // newest committed position
+	Copies    []CopyInfo       `json:"copies"`
+	OnlyBytes int64            `json:"only_bytes"`        // data that only the owner has, flushed or not
+	OnlyForMs int64            `json:"only_for_ms"`       // for how long; 0 if no other site should have a copy
+	Unknown   string           `json:"unknown,omitempty"` // why the two fields above are unknown, or this may be outdated
+	// OnlyForLonger says that OnlyForMs is a lower bound: the oldest write is from before a restart or a change of the owner.
+	OnlyForLonger bool        `json:"only_for_longer,omitempty"`
+	Tether        *Tether     `json:"tether,omitempty"`
+	Branches      []string    `json:"branches,omitempty"` // NAME@diverged-FENCE
+	Protection    *Protection `json:"protection,omitempty"`
+	IfLost        *IfLost     `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
 	// Kept says why the responding host keeps positions of the volume, the highest priority first.
 	Kept []KeptFor `json:"kept,omitempty"`
 	// Depends lists the data that hosts lack, and which hosts have them.

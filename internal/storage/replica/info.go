@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -27,11 +28,12 @@ const (
 type Info struct {
 	Role Role
 	// Data that only the owner has, and since when. Exact at the owner.
-	OnlyBytes int64
-	OnlyFor   time.Duration
-	Lazy      *Lazy // nil if there is no lazy copy here
-	Tether    *Tether
-	Doubt     error // why this host does not serve the volume; nil if it is not in doubt
+	OnlyBytes     int64
+	OnlyFor       time.Duration
+	OnlyForLonger bool  // OnlyFor is a lower bound
+	Lazy          *Lazy // nil if there is no lazy copy here
+	Tether        *Tether
+	Doubt         error // why this host does not serve the volume; nil if it is not in doubt
 }
 
 // Lazy describes a lazy copy here.
@@ -129,8 +131,8 @@ func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 		}
 	}
 	if out.Role == RoleOwner {
-		if out.OnlyBytes = r.writer.onlyBytes(v); r.writer.exposed != 0 {
-			out.OnlyFor = s.now() - r.writer.exposed
+		if out.OnlyBytes = r.writer.onlyBytes(v); r.writer.exposed.since != 0 {
+			out.OnlyFor, out.OnlyForLonger = s.now()-r.writer.exposed.since, r.writer.exposed.earlier
 		}
 	}
 	return out
@@ -161,16 +163,23 @@ func (w *writer) onlyBytes(v *core.View) int64 {
 	return int64(scstore.CountBlocks(propagate.Subtract(list, remote))) * scstore.BlockSize
 }
 
-// onlySince returns the time of the oldest write that a placement sends to other sites and that
-// none of them has reported; 0 if there is none. Replica.mu is held.
-func (w *writer) onlySince(v *core.View) time.Duration {
+// exposure describes the oldest write that a placement sends to other sites, and that none of them has reported.
+type exposure struct {
+	since   time.Duration // by Set.now; 0 if there is no such write
+	earlier bool          // the write happened at an unknown time before that
+}
+
+// exposure returns the present exposure. Writes from before a restart or a promote have no known time, so they count from
+// the first review that finds them. Replica.mu is held.
+func (w *writer) exposure(v *core.View) exposure {
 	if v.Placement.Mode == meta.ModeLazy || w.r.facts.Fence == 0 || w.device == nil || !v.Followed() {
-		return 0
+		return exposure{}
 	}
-	if first := w.oldestWrite(v.NewestElsewhere()); first != 0 {
-		return max(first, 1)
+	first := w.oldestWrite(v.NewestElsewhere())
+	if first == core.LongAgo {
+		return cmp.Or(w.exposed, exposure{since: max(w.r.set.now(), 1), earlier: true})
 	}
-	return 0
+	return exposure{since: first}
 }
 
 // dataHere returns how many bytes of a position's data are here, 0 if they can't be counted.

@@ -85,7 +85,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	}
 	w.mu.Lock()
 	w.sealedAt = r.set.now()
-	w.ages.Sealed(p.Position, time.Duration(state.Protection.MaxLossMs)*time.Millisecond)
+	w.ages.Sealed(p.Position)
 	w.mu.Unlock()
 	r.set.metrics.seals.Inc()
 	// commitPending proposes the epoch only after the facts are written.

@@ -27,7 +27,7 @@ func (s *shown) plain() bool {
 
 // show updates the part for status and metrics. mu is held.
 func (r *Replica) show() {
-	now := shown{doubt: r.doubt, lacks: r.follower.lacking(), exposed: r.writer.exposed}
+	now := shown{doubt: r.doubt, lacks: r.follower.lacking(), exposed: r.writer.exposed.since}
 	if r.facts.Partial != (scstore.Position{}) {
 		now.partial = r.table
 	}

@@ -49,7 +49,7 @@ func (r *Replica) upkeep(v *core.View) {
 	r.tellLost(v, &h)
 	w.catchUp()
 	f.review(v, &h)
-	w.exposed = w.onlySince(v)
+	w.exposed = w.exposure(v)
 	r.show()
 	going := len(keep.Release)+len(keep.Revoke) > 0 || f.leaving || len(keep.GivenUp) > 0 && len(keep.Unpin) > 0
 	r.set.space.note(r, hold{cache: h.Table && len(keep.Evict) > 0, spare: h.Table && keep.HasSpare(), going: h.Table && (going || keep.Passing(&h) || len(h.Pending) > 0)})

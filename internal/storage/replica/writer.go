@@ -30,7 +30,7 @@ type writer struct {
 	gate         *blockdev.Gate
 	revoke       context.CancelCauseFunc // closes the device's front ends
 	awaitedFence scstore.Fence           // under which this host will serve once it has the map; 0 if none is being fetched
-	exposed      time.Duration           // the time of the oldest write that no copy has, as of the last review; 0 if there is none
+	exposed      exposure                // as of the last review
 	mirrors      mirrors
 
 	// Requests read these without a lock.

@@ -86,7 +86,7 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	}
 	asking.Wait()
 	addReceived(w.Copies, received, hosts.Name)
-	w.OnlyBytes, w.OnlyForMs = alone.bytes, alone.age.Milliseconds()
+	w.OnlyBytes, w.OnlyForMs, w.OnlyForLonger = alone.bytes, alone.age.Milliseconds(), alone.older
 	if alone.missing > 0 {
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
 	}
@@ -204,6 +204,7 @@ func (c *locator) mapOf(ctx context.Context, disk meta.HostID, e entry) *api.Map
 type ownerFacts struct {
 	bytes   int64         // written, and on no other host
 	age     time.Duration // of the oldest of these writes
+	older   bool          // age is a lower bound
 	missing int64         // still to be fetched
 	source  string        // host that has the missing data
 	eta     time.Duration // until all are fetched; 0 if unknown
@@ -235,7 +236,7 @@ func (c *locator) alone(ctx context.Context, e entry, owner meta.HostID, ask boo
 		return ownerFacts{}, fmt.Errorf("the answer is incomplete: %w", scstore.ErrInvalid)
 	}
 	w := v.Where
-	out := ownerFacts{bytes: w.OnlyBytes, age: time.Duration(w.OnlyForMs) * time.Millisecond, doubtful: w.Phase == phaseInDoubt}
+	out := ownerFacts{bytes: w.OnlyBytes, age: time.Duration(w.OnlyForMs) * time.Millisecond, older: w.OnlyForLonger, doubtful: w.Phase == phaseInDoubt}
 	if w.Tether != nil {
 		out.missing, out.source, out.eta = w.Tether.MissingBytes, w.Tether.Source, time.Duration(w.Tether.EtaMs)*time.Millisecond
 	}
@@ -248,7 +249,7 @@ func (c *locator) own(e entry) (ownerFacts, error) {
 	if err != nil {
 		return ownerFacts{}, err
 	}
-	out := ownerFacts{bytes: i.OnlyBytes, age: i.OnlyFor, doubtful: i.Doubt != nil}
+	out := ownerFacts{bytes: i.OnlyBytes, age: i.OnlyFor, older: i.OnlyForLonger, doubtful: i.Doubt != nil}
 	if t := i.Tether; t != nil {
 		out.missing, out.source, out.eta = t.MissingBytes, c.hostName(t.Source), t.ETA
 	}

@@ -43,21 +43,21 @@ func (a *Ages) Len() int { return len(a.epochs) }
 // Sealing is called when a seal begins, with the time of the epoch's first write, and with 0 if it has failed.
 func (a *Ages) Sealing(first time.Duration) { a.sealing = first }
 
-// Sealed is called when the seal has made a position. Beyond MaxAges, the two entries that are closest in time become
-// one, which makes the later writes look older than they are.
-func (a *Ages) Sealed(at scstore.Position, limit time.Duration) {
+// Sealed is called when the seal has made a position. Beyond MaxAges, two neighbouring entries become one, which makes the
+// later writes look older than they are. The pair is chosen so that this error is the smallest share of their age.
+func (a *Ages) Sealed(at scstore.Position) {
 	a.epochs, a.sealing = append(a.epochs, age{at, cmp.Or(a.sealing, LongAgo)}), 0
 	n := len(a.epochs)
 	if n <= MaxAges {
 		return
 	}
-	if a.epochs[n-1].first-a.epochs[1].first > limit { // no bound reaches back so far
-		a.from, a.epochs = a.epochs[0].at, slices.Delete(a.epochs, 0, 1)
-		return
+	now := a.epochs[n-1].first
+	overstates := func(i int) float64 {
+		return float64(now-a.epochs[i-1].first) / float64(max(now-a.epochs[i+1].first, 1))
 	}
 	closest := 1
 	for i := 2; i < n-exactAges; i++ {
-		if a.epochs[i+1].first-a.epochs[i-1].first < a.epochs[closest+1].first-a.epochs[closest-1].first {
+		if overstates(i) < overstates(closest) {
 			closest = i
 		}
 	}

@@ -25,27 +25,28 @@ func TestAges_Oldest(t *testing.T) {
 	want(at(1, 5), 7, 7)
 	a.Sealing(7)
 	want(at(1, 5), 9, 7)
-	a.Sealed(at(2, 6), time.Minute)
+	a.Sealed(at(2, 6))
 	want(at(1, 5), 9, 7)
 	want(at(2, 6), 9, 9)
-	a.Sealed(at(2, 7), time.Minute) // its beginning was not seen
+	a.Sealed(at(2, 7)) // its beginning was not seen
 	want(at(2, 6), 9, LongAgo)
 }
 
-func TestAges_NeverMakeAWriteYounger(t *testing.T) {
+func TestAges_NeverMakeAWriteYoungerOrMuchOlder(t *testing.T) {
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 1))
-	for _, limit := range []time.Duration{0, 4 * time.Second, time.Minute, 24 * time.Hour} {
+	for _, longestPause := range []int{1, 12, 28} { // up to 2^n milliseconds
 		a, now := AgesAfter(scstore.Position{}), time.Second
 		var truth []time.Duration // of the epochs after each
-		for n := range 4 * MaxAges {
-			now += time.Duration(1+random.IntN(1<<random.IntN(12))) * ms
+		for n := range 40 * MaxAges {
+			now += time.Duration(1+random.IntN(1<<random.IntN(longestPause))) * ms
 			truth = append(truth, now)
 			a.Sealing(now)
-			a.Sealed(at(1, scstore.Epoch(n+1)), limit)
-			has := random.IntN(n + 1)
-			got := a.Oldest(at(1, scstore.Epoch(has)), 0)
-			if got > truth[has] || got != truth[has] && n-has < exactAges || got == LongAgo && now-truth[has] <= limit || a.Len() > MaxAges {
-				t.Fatalf("limit %v: %d of %d epochs lack a write of %v, want %v; %d entries", limit, has, n+1, got, truth[has], a.Len())
+			a.Sealed(at(1, scstore.Epoch(n+1)))
+			for _, has := range []int{random.IntN(n + 1), n - random.IntN(min(n+1, 2*MaxAges))} {
+				got := a.Oldest(at(1, scstore.Epoch(has)), 0)
+				if got > truth[has] || got != truth[has] && n-has < exactAges || truth[has]-got > (now-truth[has])/4 || a.Len() > MaxAges {
+					t.Fatalf("at %v, %d of %d epochs lack a write of %v, want %v; %d entries", now, has, n+1, got, truth[has], a.Len())
+				}
 			}
 		}
 	}

@@ -26,6 +26,7 @@ function copyState(where, copy, cluster) {
 function lag(v, cluster) {
   if (!copies(v.where).length) return '';
   if (v.where.unknown || isSilent(cluster, v.where.owner) || copies(v.where).every((copy) => isSilent(cluster, copy.host))) return 'not known';
+  if (v.where.only_for_longer) return `over ${duration(v.where.only_for_ms)}`;
   return v.where.only_for_ms ? duration(v.where.only_for_ms) : lagging(v) ? 'behind' : 'none';
 }
 
