@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"scstore"
@@ -139,7 +140,7 @@ func (f *follower) waitComplete(ctx context.Context, progress func(done, total i
 	defer hurry(-1)
 	total := r.missingBytes()
 	missing := retry.For{What: "the blocks that are at another host only", Err: scstore.ErrUnreachable}
-	return retry.Follow(ctx, missing, 0, tickInterval, func() (int64, bool, error) {
+	err := retry.Follow(ctx, missing, 0, tickInterval, func() (int64, bool, error) {
 		left := r.missingBytes()
 		if left > 0 {
 			progress(max(total-left, 0), total)
@@ -150,4 +151,8 @@ func (f *follower) waitComplete(ctx context.Context, progress func(done, total i
 		}
 		return left, left == 0, nil
 	})
+	if l := f.lacking(); l != nil && errors.Is(err, scstore.ErrUnreachable) {
+		return scstore.Hint(fmt.Errorf("host %s cannot store the last %d bytes: %w", s.o.HostName(s.o.Disk), l.needs, scstore.ErrNoSpace), "free space there")
+	}
+	return err
 }

@@ -282,7 +282,7 @@ func (l leaving) waitThere(ctx context.Context, to meta.DiskID) error {
 	g := r.groupID()
 	what := retry.For{What: fmt.Sprintf("host %s to fetch the data", s.o.HostName(to)), Err: scstore.ErrUnreachable}
 	invited := false // the copy of its site may be at another host
-	return retry.Follow(ctx, what, core.PinLease, pollInterval, func() (now core.CopyProgress, done bool, err error) {
+	err := retry.Follow(ctx, what, core.PinLease, pollInterval, func() (now core.CopyProgress, done bool, err error) {
 		v, err := s.view(g, r.id)
 		now = v.ProgressOf(to)
 		done = now.Complete.Compare(want) >= 0
@@ -294,6 +294,10 @@ func (l leaving) waitThere(ctx context.Context, to meta.DiskID) error {
 		}
 		return now, done, err
 	})
+	if errors.Is(err, scstore.ErrUnreachable) {
+		return scstore.Hint(err, "see scstore status at that host: it may lack the space for the copy")
+	}
+	return err
 }
 
 // placesAt returns an error if no placement copies the volume to a host. Errors: ErrInvalid.

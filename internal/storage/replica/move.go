@@ -49,7 +49,7 @@ type MoveReport struct {
 func (s *Set) newMover() *move.Mover {
 	return move.New(move.Options{
 		Self: s.self(), Groups: s.o.Groups, Log: s.o.Log, Net: s.o.Net, Logger: s.log, HostName: s.o.HostName, RTT: s.rtt, Now: s.now,
-		Full: func() bool { return s.o.Blocks.Stats().Full },
+		Full: func() bool { return s.o.Blocks.Stats().Full }, Lacks: s.space.lacks,
 		Drop: func(g meta.GroupID, id meta.HandOffID) {
 			s.proposer.Propose("drop"+id.String(), g, meta.DropIntent{ID: id})
 		},

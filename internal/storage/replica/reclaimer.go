@@ -110,6 +110,22 @@ func (sp *reclaimer) checkRoom() error {
 	return nil
 }
 
+// lacks returns how much space is missing to fetch some bytes, even if all caches are evicted. No Replica.mu is held.
+func (sp *reclaimer) lacks(ctx context.Context, needs int64) int64 {
+	if needs == 0 || needs <= sp.forCopies() {
+		return 0
+	}
+	needs -= sp.count(ctx).ForCopies()
+	for _, r := range sp.list(func(_ *Replica, h hold) bool { return h.cache }) {
+		r.mu.Lock()
+		maps, arrives := r.retention.Evict, r.target != nil
+		if r.mu.Unlock(); needs > 0 && len(maps) > 0 && !arrives {
+			needs -= r.dataHere(maps[0])
+		}
+	}
+	return max(needs, 0)
+}
+
 func (sp *reclaimer) scarce() bool { return sp.recent().Scarce() }
 
 // spend counts bytes that were stored for a copy or a cache, which can fill a disk between two rounds.

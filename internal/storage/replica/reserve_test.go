@@ -2,11 +2,14 @@ package replica
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 )
 
 // These tests are about copies that do not fit. They must starve neither the guests of their host nor those of the owner.
@@ -186,5 +189,83 @@ func TestReserve_TheCopyOfAVMThatIsStuckDoesNotFillTheOwnersDisk(t *testing.T) {
 	copyHost.open()
 	if w.awaitMoment("A", id, owner.seal(id)); !bytes.Equal(copyHost.read(id), data) {
 		t.Error("the copy differs")
+	}
+}
+
+// newCopyThatLacksSpace returns a volume of A whose copy at B shows its first MiB, and has no room for the rest.
+func newCopyThatLacksSpace(w *world) (id scstore.VolumeID, data []byte) {
+	a, b := w.hosts["A"], w.hosts["B"]
+	id = w.create("A", 48*mib, "A", "B")
+	a.write(id, map[uint64]uint64{0: 1})
+	at := a.seal(id)
+	w.eventually("the copy is complete", func() bool { return b.claims(id, at) })
+	a.fillInOneEpoch(id, 1)
+	w.eventually("the copy lacks space", func() bool { return b.lacks(id) > 0 })
+	return id, a.read(id)
+}
+
+// The new owner could neither store the writes of its guest, nor hand the volume back.
+//
+//test:slow
+func TestReserve_AMoveThatDoesNotFitIsRefused(t *testing.T) {
+	t.Parallel()
+	w := newWorldWithReserve(t)
+	a, b := w.hosts["A"], w.hosts["B"]
+	id, data := newCopyThatLacksSpace(w)
+	if _, err := a.set.Move(t.Context(), id, "B", MoveOptions{}, nil); !errors.Is(err, scstore.ErrNoSpace) {
+		t.Fatalf("move: got %v, want ErrNoSpace", err)
+	}
+	if err := a.device(id).Discard(4*mib, 44*mib); err != nil {
+		t.Fatal(err)
+	}
+	clear(data[4*mib:])
+	w.eventually("the smaller volume moves", func() bool {
+		_, err := a.set.Move(t.Context(), id, "B", MoveOptions{}, nil)
+		return err == nil
+	})
+	if !bytes.Equal(b.read(id), data) {
+		t.Error("the volume differs at its new owner")
+	}
+}
+
+//test:slow
+func TestReserve_CachesMakeRoomForAMove(t *testing.T) {
+	t.Parallel()
+	w := newWorldWithReserve(t)
+	a, b := w.hosts["A"], w.hosts["B"]
+	b.foreign -= 768 * mib // the headroom of a larger disk would leave no room for a cache
+	b.capacity += 32 * mib
+	b.restart()
+	cached, id := w.create("A", 32*mib), w.create("A", 56*mib)
+	a.fillSeeded(cached)
+	reader := w.openLazy(cached, a.seal(cached))
+	readSeeded(t, reader)
+	data := a.fill(id, 1)
+	if left := b.set.space.forCopies(); left >= 56*mib {
+		t.Fatalf("the volume fits beside the cache: %d bytes are left", left)
+	}
+	if _, err := a.set.Move(t.Context(), id, "B", MoveOptions{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("all blocks have arrived", func() bool { return b.set.replica(id).missingBytes() == 0 })
+	if !bytes.Equal(b.read(id), data) {
+		t.Error("the volume differs at its new owner")
+	}
+}
+
+// Guests can take the space between the hand-off and the arrival of the blocks.
+//
+//test:slow
+func TestReserve_AnOwnerWithoutRoomForItsBlocksSaysWhyItCannotHandOver(t *testing.T) {
+	t.Parallel()
+	w := newWorldWithReserve(t)
+	a, b := w.hosts["A"], w.hosts["B"]
+	id := w.create("A", 48*mib)
+	a.fill(id, 1)
+	a.seal(id)
+	w.handOver(id, "A", "B")
+	w.eventually("the owner lacks space", func() bool { return b.lacks(id) > 0 })
+	if _, err := b.set.Move(retry.Begin(t.Context(), time.Second, nil), id, "A", MoveOptions{}, nil); !errors.Is(err, scstore.ErrNoSpace) {
+		t.Errorf("move: got %v, want ErrNoSpace", err)
 	}
 }

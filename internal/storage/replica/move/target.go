@@ -337,6 +337,9 @@ func (t *Target) prepare() error {
 		}
 		at = append(at, p)
 	}
+	if err := t.checkSpace(ctx); err != nil {
+		return err
+	}
 	for i, v := range t.here {
 		if err := v.Hold(t.volumes[i].SizeBytes, t.from); err != nil {
 			return err
@@ -344,6 +347,22 @@ func (t *Target) prepare() error {
 	}
 	t.at = at
 	return nil
+}
+
+// checkSpace refuses volumes whose missing blocks do not fit. Their guests would find the disk full, and the volumes
+// could not move on, because only an owner with all blocks hands over. Errors: ErrNoSpace.
+func (t *Target) checkSpace(ctx context.Context) error {
+	o, needs := &t.all.o, int64(0)
+	for _, v := range t.here {
+		needs += v.MissingBytes()
+	}
+	lacks := o.Lacks(ctx, needs)
+	if lacks <= 0 {
+		return nil
+	}
+	mib := func(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
+	return scstore.Hint(fmt.Errorf("host %s has to fetch %d MiB, and lacks %d MiB for them: %w", o.HostName(o.Self.Disk), mib(needs), mib(lacks), scstore.ErrNoSpace),
+		"free space there, or move to another host")
 }
 
 // land adds the last epochs, from RELEASE, to the maps: it marks the changed blocks as remote. It
