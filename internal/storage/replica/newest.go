@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"scstore"
@@ -140,7 +142,7 @@ func (rs *readers) openFrom(ctx context.Context, at scstore.Position, from meta.
 }
 
 // answerNewest handles NEWEST?, from a host that reads the volume.
-func (sv *server) answerNewest(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerNewest(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseNewestAsk(request)
 	if err != nil {
 		return nil, err
@@ -148,7 +150,7 @@ func (sv *server) answerNewest(ctx context.Context, _ meta.DiskID, request []byt
 	at := scstore.Position{}
 	err = fmt.Errorf("volume %s is not written here: %w", q.Volume, scstore.ErrBusy)
 	if r, ok := sv.s.lookup(q.Volume); ok {
-		at, err = r.writer.lend(ctx)
+		at, err = r.writer.lend(ctx, from)
 	}
 	if err != nil {
 		return nil, err
@@ -158,7 +160,7 @@ func (sv *server) answerNewest(ctx context.Context, _ meta.DiskID, request []byt
 
 // lend commits all writes so far, and keeps their position for a reader. Errors: ErrBusy if the
 // volume is not written here now.
-func (w *writer) lend(ctx context.Context) (scstore.Position, error) {
+func (w *writer) lend(ctx context.Context, to meta.DiskID) (scstore.Position, error) {
 	r := w.r
 	if err := w.sealing.lock(ctx); err != nil {
 		return scstore.Position{}, err
@@ -173,7 +175,7 @@ func (w *writer) lend(ctx context.Context) (scstore.Position, error) {
 	}
 	if err == nil {
 		w.mu.Lock()
-		w.lent[p.Position] = r.set.now() + lendTime
+		w.lent[core.Loan{At: p.Position, To: to}] = r.set.now() + lendTime
 		w.mu.Unlock()
 	}
 	w.sealing.unlock()
@@ -188,15 +190,9 @@ func (w *writer) lend(ctx context.Context) (scstore.Position, error) {
 }
 
 // lentNow returns the positions that readers at other hosts may not have pinned yet.
-func (w *writer) lentNow() (list []scstore.Position) {
+func (w *writer) lentNow() []core.Loan {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for at, until := range w.lent {
-		if w.r.set.now() > until {
-			delete(w.lent, at)
-			continue
-		}
-		list = append(list, at)
-	}
-	return list
+	maps.DeleteFunc(w.lent, func(_ core.Loan, until time.Duration) bool { return w.r.set.now() > until })
+	return slices.Collect(maps.Keys(w.lent))
 }

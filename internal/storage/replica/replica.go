@@ -83,7 +83,7 @@ func newReplica(s *Set, id scstore.VolumeID) *Replica {
 	r.traffic.tally.Total = &s.tally
 	r.traffic.reuse.Host, r.traffic.reuse.Index, r.traffic.reuse.Volume = s.stock, &s.stock.Index, id
 	r.writer = writer{
-		r: r, sealing: newToken(), lent: map[scstore.Position]time.Duration{},
+		r: r, sealing: newToken(), lent: map[core.Loan]time.Duration{},
 		rounds: rounds{r: r, running: make(token, maxRounds)}, mirrors: mirrors{r: r},
 	}
 	r.follower = follower{r: r, mapping: newToken(), cache: cache{r: r}}

@@ -63,6 +63,24 @@ func TestShortage_ACopyThatIsSwitchedOffDoesNotFillTheOwnersDisk(t *testing.T) {
 	}
 }
 
+// The owner keeps the position of a read at another host for a minute, without a lease in the log.
+func TestShortage_AReadAtAHostThatIsOffSinceDoesNotFillTheOwnersDisk(t *testing.T) {
+	t.Parallel()
+	w := newSmallWorld(t, 48*mib)
+	copyHost, owner := w.hosts["A"], w.hosts["B"]
+	id := w.create("B", 24*mib, "A", "B")
+	data := owner.fill(id, 1)
+	copyHost.showsEventually(id, owner.seal(id), data)
+	copyHost.newest(id)
+	copyHost.switchOff()
+	for seed := range uint64(2) { // fails if a write is refused
+		data = owner.fill(id, 2+seed)
+	}
+	if !bytes.Equal(owner.read(id), data) {
+		t.Error("the volume differs")
+	}
+}
+
 func TestShortage_ACopyThatIsOffAndNoLongerPlacedHoldsNothing(t *testing.T) {
 	t.Parallel()
 	for name, mode := range modes {

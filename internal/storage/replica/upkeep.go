@@ -63,7 +63,7 @@ func (r *Replica) upkeep(v *core.View) {
 func (r *Replica) retain(v *core.View) (core.Here, core.Retention) {
 	s, f, h := r.set, &r.follower, r.here()
 	h.Uses = core.Uses{
-		Reading: r.readers.positions(), Using: slices.Concat(r.keptByMoves(), r.writer.lentNow(), r.writer.mirrors.using(), r.backfill.using()),
+		Reading: r.readers.positions(), Using: slices.Concat(r.keptByMoves(), r.writer.mirrors.using(), r.backfill.using()), Lent: r.writer.lentNow(),
 		UnderWay: s.proposer.Reported(v.Group, r.id, v.Reported), InDrive: v.Record.Kind == meta.KindImage && h.Table && s.o.Wanted(r.id),
 		LacksSpace: f.lacking() != nil, WaitsForSpace: f.waitsForSpace(), Yields: f.yields, Confirmed: r.writer.mirrors.told, Hears: s.o.Hears,
 	}

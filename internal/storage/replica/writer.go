@@ -42,9 +42,9 @@ type writer struct {
 
 	// mu guards the times below, which are those of Set.now. It is a leaf.
 	mu       sync.Mutex
-	sealedAt time.Duration                      // of the last seal, or of the last attempt
-	ages     core.Ages                          // of the writes of this tenure
-	lent     map[scstore.Position]time.Duration // until when positions are kept for readers at other hosts
+	sealedAt time.Duration               // of the last seal, or of the last attempt
+	ages     core.Ages                   // of the writes of this tenure
+	lent     map[core.Loan]time.Duration // until when positions are kept for readers at other hosts
 }
 
 // acknowledges reports whether requests are answered here: I4. Replica.mu is held.

@@ -29,6 +29,13 @@ func (r *Retention) reasons(v *View, h *Here) []Keep {
 	}
 	list.add(PriorityInUse, ReasonReader, "", h.Reading...)
 	list.add(PriorityInUse, ReasonTransfer, "", h.Using...)
+	for _, loan := range h.Lent {
+		if list.absent(v, loan.To) {
+			list.add(PrioritySpare, ReasonAbsentHost, loan.To, loan.At)
+		} else {
+			list.add(PriorityInUse, ReasonTransfer, loan.To, loan.At)
+		}
+	}
 	if j := h.Jump; j != nil {
 		list.add(PriorityInUse, ReasonTransfer, "", j.From, j.To)
 	}

@@ -249,12 +249,12 @@ func (r *Retention) revoke(v *View, h *Here, k Keep) {
 // is the last copy of a position that the log keeps.
 func (h *Here) relies(v *View, at scstore.Position) bool {
 	last := v.IsRoot(at) && !v.HeldElsewhere(at)
-	return last || slices.Contains(h.Reading, at) || slices.Contains(h.Using, at) || slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
+	return last || slices.Contains(h.Reading, at) || h.uses(at) || slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
 		return root.Position == at && (root.Kind == meta.RootClone || root.Kind == meta.RootTether || root.Kind == meta.RootFork)
 	})
 }
 
 // MayYield reports whether a copy may give up the position Here.Yields, to make room for its next one.
 func MayYield(v *View, h *Here) bool {
-	return h.FollowsOnly() && !v.IsRoot(h.Yields) && !slices.Contains(h.Using, h.Yields) && len(h.Reading) == 0 && v.HeldElsewhere(v.Record.Head)
+	return h.FollowsOnly() && !v.IsRoot(h.Yields) && !h.uses(h.Yields) && len(h.Reading) == 0 && v.HeldElsewhere(v.Record.Head)
 }

@@ -124,6 +124,7 @@ type Here struct {
 type Uses struct {
 	Reading  []scstore.Position // are open for reading here
 	Using    []scstore.Position // are being handed over, fetched or pushed, or such a transfer begins there
+	Lent     []Loan             // were named to readers at other hosts, which may not have pinned them yet
 	UnderWay []scstore.Position // are in reports of this disk that the log may still apply
 	// Bases lists the positions of which clones on this host need all blocks, rising. BaseOfMaps says that a
 	// lazy clone on this host is based on the volume.
@@ -139,6 +140,17 @@ type Uses struct {
 	Confirmed     Confirmed // what the copies of a sync placement have told their owner
 	// Hears reports whether packets of another host arrive. If it is nil, those of all hosts do.
 	Hears func(meta.DiskID) bool
+}
+
+// Loan is a position that an owner keeps for a reader at another host.
+type Loan struct {
+	At scstore.Position
+	To meta.DiskID
+}
+
+// uses reports whether a transfer from or to this host needs a position.
+func (h *Here) uses(at scstore.Position) bool {
+	return slices.Contains(h.Using, at) || slices.ContainsFunc(h.Lent, func(l Loan) bool { return l.At == at })
 }
 
 func (h *Here) hears(disk meta.DiskID) bool { return h.Hears == nil || h.Hears(disk) }
