@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -102,6 +103,10 @@ as NAME@diverged-FENCE, which can be read, exported and compared.`,
 					e.message("volume %q: %s would become the owner; nothing was changed", r.Volume, r.To)
 				} else {
 					e.message("volume %q: %s is the owner now", r.Volume, r.To)
+				}
+				anew := func(r api.PromoteReport) bool { return r.Anew }
+				if r.DryRun && !req.LoseEverything && (r.Anew || slices.ContainsFunc(r.Others, anew)) {
+					e.message("no host that answers has a complete copy, so the promote needs --lose-everything")
 				}
 				return e.print(r, func(w io.Writer) { printPromote(w, r) })
 			})
