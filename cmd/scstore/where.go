@@ -42,7 +42,11 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		} else if w.OnlyForMs > 0 {
 			since = ", the oldest for " + milliseconds(w.OnlyForMs)
 		}
-		line("only copy", "%s only at %s%s", humanSize(w.OnlyBytes), owner, since)
+		size := humanSize(w.OnlyBytes)
+		if w.OnlyAtMost {
+			size = "up to " + size
+		}
+		line("only copy", "%s only at %s%s", size, owner, since)
 	}
 	printProtection(line, w.Protection)
 	printIfLost(line, w.IfLost)

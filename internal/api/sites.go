@@ -182,6 +182,8 @@ type Where struct {
 	OnlyBytes int64            `json:"only_bytes"`        // data that only the owner has, flushed or not
 	OnlyForMs int64            `json:"only_for_ms"`       // for how long; 0 if no other site should have a copy
 	Unknown   string           `json:"unknown,omitempty"` // why the two fields above are unknown, or this may be outdated
+	// OnlyAtMost says that OnlyBytes is an upper bound: the owner no longer has the position that the best copy shows.
+	OnlyAtMost bool `json:"only_at_most,omitempty"`
 	// OnlyForLonger says that OnlyForMs is a lower bound: the oldest write is from before a restart or a change of the owner.
 	OnlyForLonger bool        `json:"only_for_longer,omitempty"`
 	Tether        *Tether     `json:"tether,omitempty"`

@@ -68,3 +68,22 @@ func TestExposure_FromBeforeARestartIsALowerBound(t *testing.T) {
 		})
 	})
 }
+
+func TestExposure_IsNotLostWithThePositionOfTheCopy(t *testing.T) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		a, id := w.hosts["A"], afterAnHourWithACopy(w)
+		old := a.seal(id)
+		w.hosts["B"].switchOff()
+		a.write(id, map[uint64]uint64{1: 2, 2: 2, 3: 2})
+		a.seal(id)
+		if got := a.exposure(id); got.OnlyBytes != 3*scstore.BlockSize || got.OnlyAtMost {
+			t.Errorf("%d bytes (or fewer: %v) are only at the owner, want three blocks", got.OnlyBytes, got.OnlyAtMost)
+		}
+		w.place(id, "A")
+		w.eventually("the position is given up", func() bool { return !a.set.replica(id).marked(old) })
+		w.place(id, "A", "B")
+		if got := a.exposure(id); got.OnlyBytes != 4*scstore.BlockSize || !got.OnlyAtMost {
+			t.Errorf("%d bytes (or fewer: %v) are only at the owner, want at most its four blocks", got.OnlyBytes, got.OnlyAtMost)
+		}
+	})
+}

@@ -9,7 +9,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
-	"scstore/propagate"
 )
 
 // Role is a host's relation to a volume, as users see it. Package core has more roles.
@@ -27,8 +26,9 @@ const (
 // Info has what only this host knows about its copy of a volume.
 type Info struct {
 	Role Role
-	// Data that only the owner has, and since when. Exact at the owner.
+	// Data that only the owner has, and since when. Only the owner knows them.
 	OnlyBytes     int64
+	OnlyAtMost    bool // OnlyBytes is an upper bound
 	OnlyFor       time.Duration
 	OnlyForLonger bool  // OnlyFor is a lower bound
 	Lazy          *Lazy // nil if there is no lazy copy here
@@ -130,37 +130,12 @@ func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 			out.Tether.ETA = time.Duration(float64(missing) / rate * float64(time.Second))
 		}
 	}
-	if out.Role == RoleOwner {
-		if out.OnlyBytes = r.writer.onlyBytes(v); r.writer.exposed.since != 0 {
+	if out.Role == RoleOwner && r.table != nil {
+		if out.OnlyBytes, out.OnlyAtMost = r.table.StoredSince(s.ctx, v.NewestElsewhere()); r.writer.exposed.since != 0 {
 			out.OnlyFor, out.OnlyForLonger = s.now()-r.writer.exposed.since, r.writer.exposed.earlier
 		}
 	}
 	return out
-}
-
-// onlyBytes returns how many bytes no other host has: those written after the newest position that
-// another host holds. Replica.mu is held.
-func (w *writer) onlyBytes(v *core.View) int64 {
-	r := w.r
-	if r.table == nil {
-		return 0
-	}
-	other, unsealed := v.NewestElsewhere(), int64(0)
-	if w.device != nil {
-		unsealed = w.device.written.Load()
-	}
-	if other != (scstore.Position{}) && !r.table.Marked(other) {
-		return unsealed // no mark here shows the other copy's position: this is the best estimate
-	}
-	list, err := r.table.Since(r.set.ctx, other)
-	if err != nil {
-		return unsealed
-	}
-	remote, err := r.table.RemoteIn(r.set.ctx, r.table.Blocks())
-	if err != nil {
-		return unsealed
-	}
-	return int64(scstore.CountBlocks(propagate.Subtract(list, remote))) * scstore.BlockSize
 }
 
 // exposure describes the oldest write that a placement sends to other sites, and that none of them has reported.

@@ -21,6 +21,7 @@ type facts struct {
 	bases    []level                         // its bases, nearest first
 	origins  map[scstore.VolumeID][]string   // the snapshots of each of them: see originsOf
 	depends  []lacking
+	forks    []meta.Fork
 	old      string // why the records may be outdated; empty if they are not
 }
 
@@ -104,7 +105,7 @@ func (f *facts) read(s *meta.State, id scstore.VolumeID, exposed bool) {
 	if !exposed {
 		return
 	}
-	f.depends = f.lacks(s, id)
+	f.depends, f.forks = f.lacks(s, id), s.Forks(id)
 	f.exposed = map[meta.SiteID][]meta.Exposure{}
 	holders := slices.Clone(f.replicas)
 	for _, l := range f.bases {
@@ -207,6 +208,11 @@ func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id 
 	case hosts[owner].State == meta.HostRemoved:
 		add("the volume's owner, host %s, was removed: make another host the owner first (scstore volume promote)", hosts.Name(owner))
 	}
+	for _, fork := range f.forks {
+		if fork.Waiting && hosts[fork.Owner].Site == site {
+			add("host %s owned the volume before a promote, and may have writes that are not a branch yet", hosts.Name(fork.Owner))
+		}
+	}
 	for _, x := range f.exposed[site] {
 		if x.ID != id {
 			add("it has the only complete copy of the volume's base %s", names[x.ID])
@@ -236,7 +242,9 @@ func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id 
 		}
 	}
 	if hosts[f.tenure.Holder].Site == site {
-		if w.OnlyBytes > 0 {
+		if w.OnlyAtMost {
+			add("host %s has up to %d bytes that no other host has", w.Owner, w.OnlyBytes)
+		} else if w.OnlyBytes > 0 {
 			add("host %s has %d bytes that no other host has", w.Owner, w.OnlyBytes)
 		}
 		if w.Unknown != "" {

@@ -49,7 +49,11 @@ func TestReasons_SayWhyASiteMustStay(t *testing.T) {
 	if got := f.reasons("lon", somewhere(), w, scstore.VolumeID{}, nil); len(got) != 1 || got[0] != f.old {
 		t.Errorf("of a state that may be old: %q", got)
 	}
-	f.old = ""
+	f.old, f.forks = "", []meta.Fork{{Owner: "5", Waiting: true}, {Owner: "5"}, {Owner: "2", Waiting: true}}
+	if got := f.reasons("lon", somewhere(), w, scstore.VolumeID{}, nil); len(got) != 1 || !strings.HasPrefix(got[0], "host d owned the volume") {
+		t.Errorf("of a former owner that has not reported: %q", got)
+	}
+	f.forks = nil
 	// Every kind of root has a reason.
 	for kind := meta.RootHead; kind <= meta.RootMoment; kind++ {
 		f.exposed["lon"] = []meta.Exposure{{LastCopy: true, Root: meta.Root{Kind: kind}}}

@@ -86,7 +86,8 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	}
 	asking.Wait()
 	addReceived(w.Copies, received, hosts.Name)
-	w.OnlyBytes, w.OnlyForMs, w.OnlyForLonger = alone.bytes, alone.age.Milliseconds(), alone.older
+	w.OnlyBytes, w.OnlyAtMost = alone.bytes, alone.fewer && alone.bytes > 0
+	w.OnlyForMs, w.OnlyForLonger = alone.age.Milliseconds(), alone.older
 	if alone.missing > 0 {
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
 	}
@@ -203,6 +204,7 @@ func (c *locator) mapOf(ctx context.Context, disk meta.HostID, e entry) *api.Map
 // has, and the data that it lacks.
 type ownerFacts struct {
 	bytes   int64         // written, and on no other host
+	fewer   bool          // bytes is an upper bound
 	age     time.Duration // of the oldest of these writes
 	older   bool          // age is a lower bound
 	missing int64         // still to be fetched
@@ -236,7 +238,7 @@ func (c *locator) alone(ctx context.Context, e entry, owner meta.HostID, ask boo
 		return ownerFacts{}, fmt.Errorf("the answer is incomplete: %w", scstore.ErrInvalid)
 	}
 	w := v.Where
-	out := ownerFacts{bytes: w.OnlyBytes, age: time.Duration(w.OnlyForMs) * time.Millisecond, older: w.OnlyForLonger, doubtful: w.Phase == phaseInDoubt}
+	out := ownerFacts{bytes: w.OnlyBytes, fewer: w.OnlyAtMost, age: time.Duration(w.OnlyForMs) * time.Millisecond, older: w.OnlyForLonger, doubtful: w.Phase == phaseInDoubt}
 	if w.Tether != nil {
 		out.missing, out.source, out.eta = w.Tether.MissingBytes, w.Tether.Source, time.Duration(w.Tether.EtaMs)*time.Millisecond
 	}
@@ -249,7 +251,7 @@ func (c *locator) own(e entry) (ownerFacts, error) {
 	if err != nil {
 		return ownerFacts{}, err
 	}
-	out := ownerFacts{bytes: i.OnlyBytes, age: i.OnlyFor, older: i.OnlyForLonger, doubtful: i.Doubt != nil}
+	out := ownerFacts{bytes: i.OnlyBytes, fewer: i.OnlyAtMost, age: i.OnlyFor, older: i.OnlyForLonger, doubtful: i.Doubt != nil}
 	if t := i.Tether; t != nil {
 		out.missing, out.source, out.eta = t.MissingBytes, c.hostName(t.Source), t.ETA
 	}

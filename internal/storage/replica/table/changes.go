@@ -45,6 +45,26 @@ func (t *Table) Since(ctx context.Context, at scstore.Position) ([]scstore.Exten
 	return direct(at)
 }
 
+// StoredSince returns how many bytes were written since a position, without remote blocks. If the position has no mark
+// here, it counts from the newest older one that has, and atMost is true. So it is if the map cannot be read.
+func (t *Table) StoredSince(ctx context.Context, at scstore.Position) (bytes int64, atMost bool) {
+	from := scstore.Position{}
+	for _, mark := range t.Marks() {
+		if mark.Compare(at) <= 0 && mark.Compare(from) > 0 {
+			from = mark
+		}
+	}
+	if t.Marked(at) {
+		from = at
+	}
+	list, err := t.Since(ctx, from)
+	if err != nil {
+		return t.SizeBytes(), true
+	}
+	remote, err := t.RemoteIn(ctx, t.Blocks())
+	return int64(scstore.CountBlocks(propagate.Subtract(list, remote))) * scstore.BlockSize, from != at || err != nil
+}
+
 // BytesSince returns how many bytes were written since a position. It stops counting at limit; 0
 // means no limit.
 func (t *Table) BytesSince(ctx context.Context, at scstore.Position, limit int64) (n int64, err error) {
