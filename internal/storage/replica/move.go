@@ -61,7 +61,8 @@ func (s *Set) newMover() *move.Mover {
 			}
 			return nil
 		},
-		Holds: s.server.holds, Between: s.betweenHeads, Lag: s.lagOf, TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors,
+		Alive: s.server.alive, Holds: s.server.holds, Between: s.betweenHeads, Lag: s.lagOf,
+		TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors,
 	})
 }
 
@@ -217,28 +218,32 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 	return nil
 }
 
-// answerAlive handles ALIVE?: it says whether this host owns a volume.
+// answerAlive handles the request ALIVE? of another host.
 func (sv *server) answerAlive(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseAliveAsk(request)
 	if err != nil {
 		return nil, err
 	}
-	var a message.Alive
-	if r, ok := sv.s.lookup(q.Volume); ok {
-		r.mu.Lock()
-		a.Fence, a.Head = r.facts.Fence, r.facts.Head
-		a.Owns = a.Fence != 0 && a.Fence > r.facts.Floor && r.writer.volume != nil
-		doubt := r.doubt
-		r.mu.Unlock()
-		if doubt != nil {
-			return nil, doubt
-		}
-		if a.Owns {
-			a.MissingBytes = r.missingBytes()
-			if a.OpenBytes, err = r.writer.openBytes(ctx, handoff.FreezeBytes); err != nil {
-				return nil, err
-			}
-		}
+	a, err := sv.alive(ctx, q.Volume)
+	if err != nil {
+		return nil, err
 	}
 	return a.AppendTo(nil), nil
+}
+
+// alive says whether this host owns a volume. Errors: ErrCorrupt if the volume is in doubt.
+func (sv *server) alive(ctx context.Context, id scstore.VolumeID) (a message.Alive, err error) {
+	r, ok := sv.s.lookup(id)
+	if !ok {
+		return a, nil
+	}
+	r.mu.Lock()
+	a.Fence, a.Head, err = r.facts.Fence, r.facts.Head, r.doubt
+	a.Owns = a.Fence != 0 && a.Fence > r.facts.Floor && r.writer.volume != nil
+	r.mu.Unlock()
+	if err == nil && a.Owns {
+		a.MissingBytes = r.missingBytes()
+		a.OpenBytes, err = r.writer.openBytes(ctx, handoff.FreezeBytes)
+	}
+	return a, err
 }

@@ -495,3 +495,33 @@ func TestPromote_OfTwoAtOnceNoneReportsWhatTheOtherDid(t *testing.T) {
 		w.eventually("the new owner does not write", func() bool { return b.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
 	})
 }
+
+func TestPromote_ReturnsWhenTheNewOwnerTakesWrites(t *testing.T) {
+	for _, hosts := range [][2]meta.DiskID{{"B", "B"}, {"C", "B"}, {"B", "C"}, {"C", "C"}} { // only B has a copy
+		t.Run(fmt.Sprintf("at %s to %s", hosts[0], hosts[1]), func(t *testing.T) {
+			inVirtualTime(t, 3, func(t *testing.T, w *world) {
+				by, to := w.hosts[hosts[0]], w.hosts[hosts[1]]
+				o := loseOwner(w)
+				w.losing(nil)
+				if report, err := by.set.Promote(t.Context(), vol, to.disk, PromoteOptions{}); err != nil || report.Unconfirmed {
+					t.Fatalf("got %+v, %v", report, err)
+				}
+				to.write(vol, map[uint64]uint64{7: 50})
+				to.shows(vol, merged(o.kept, map[uint64]uint64{7: 50}))
+			})
+		})
+	}
+}
+
+func TestPromote_SaysThatTheNewOwnerDoesNotServeYet(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		b, c := w.hosts["B"], w.hosts["C"]
+		o := loseOwner(w) // transfers are lost from here on, so C gets no map
+		if report, err := b.set.Promote(t.Context(), vol, c.disk, PromoteOptions{}); err != nil || !report.Unconfirmed {
+			t.Fatalf("got %+v, %v", report, err)
+		}
+		w.losing(nil)
+		w.eventually("the new owner does not write", func() bool { return c.tryWrite(vol, map[uint64]uint64{7: 50}) == nil })
+		c.shows(vol, merged(o.kept, map[uint64]uint64{7: 50}))
+	})
+}

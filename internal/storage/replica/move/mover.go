@@ -38,6 +38,7 @@ import (
 	"scstore"
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
 	"scstore/internal/storage/verdict"
@@ -149,6 +150,7 @@ type Options struct {
 	// This host's copy of a volume.
 	Arriving func(scstore.VolumeID) Arriving
 	Doubt    func(scstore.VolumeID) error // the reason, if the volume is in doubt
+	Alive    func(context.Context, scstore.VolumeID) (message.Alive, error)
 	Holds    func(context.Context, message.HoldsAsk) (message.Holds, error)
 	// Between returns the time between two commits, if this host applied both.
 	Between func(id scstore.VolumeID, from, to scstore.Position) (time.Duration, bool)
@@ -232,6 +234,9 @@ func (m *Mover) Continue(id meta.HandOffID, to meta.DiskID, volumes []Leaving) e
 // Alive asks a host whether it owns a volume. Errors: ErrUnreachable and others of the network;
 // ErrCorrupt if the volume is in doubt there.
 func (m *Mover) Alive(ctx context.Context, disk meta.DiskID, id scstore.VolumeID) (message.Alive, error) {
+	if disk == m.o.Self.Disk {
+		return m.o.Alive(ctx, id)
+	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second+4*m.o.RTT(disk))
 	defer cancel()
 	b, err := m.o.Net.Request(ctx, disk, quicnet.ClassRaft, quicnet.KindAlive, message.AliveAsk{Volume: id}.AppendTo(nil))
@@ -239,6 +244,22 @@ func (m *Mover) Alive(ctx context.Context, disk meta.DiskID, id scstore.VolumeID
 		return message.Alive{}, err
 	}
 	return message.ParseAlive(b)
+}
+
+// awaitOwner polls a host until it serves a volume under a fence above the old one, for at most confirmPatience. The
+// log makes a host the owner before that host has applied the entry. Until then its clients would get a read-only copy.
+func (m *Mover) awaitOwner(ctx context.Context, disk meta.DiskID, id scstore.VolumeID, old scstore.Fence) (missingBytes int64, confirmed bool) {
+	ctx, cancel := context.WithTimeout(ctx, confirmPatience)
+	defer cancel()
+	confirmed = retry.Until(ctx, confirmPatience, func() bool {
+		answer, err := m.Alive(ctx, disk, id)
+		if err != nil || !answer.Owns || answer.Fence <= old {
+			return false
+		}
+		missingBytes = answer.MissingBytes
+		return true
+	})
+	return missingBytes, confirmed
 }
 
 // Review makes the hand-offs of a group read the applied state. It also drops intents of this host

@@ -47,6 +47,9 @@ type PromoteReport struct {
 	Unknown   string           // describes losses that no reachable host can know
 	Anew      bool             // the volume begins again, empty or as its base: all writes are lost
 	SizeBytes int64            // of the volume
+
+	// Unconfirmed says that To is the owner, but has not reported in time that it serves the volume.
+	Unconfirmed bool
 }
 
 // promotion is a promote that this host carries out.
@@ -81,7 +84,8 @@ type promotion struct {
 //
 // Promote asks the hosts for their positions twice. The first time it changes nothing, and ends if
 // no host has a usable position. The second time follows after the fence was revoked, when no host
-// accepts data under it any more. So the second replies are final.
+// accepts data under it any more. So the second replies are final. Promote returns when the new
+// owner serves the volume, or has not confirmed that for confirmPatience.
 //
 // An interrupted promote can be repeated from any host. Errors: ErrBusy if the owner replies;
 // ErrNotFound; ErrInvalid; ErrNoMajority; ErrUnreachable if no reachable host has a copy;
@@ -129,6 +133,8 @@ func (p *promotion) run(ctx context.Context, to meta.DiskID) (PromoteReport, err
 		return report, scstore.Hint(fmt.Errorf("its fence is revoked, and no host has the next: %w", err), "repeat the promote")
 	}
 	p.m.o.Logger.Warn("volume promoted", "volume", p.id, "to", report.To, "position", report.Position.String(), "lost_epochs", report.Epochs)
+	_, confirmed := p.m.awaitOwner(ctx, report.To, p.id, p.fence)
+	report.Unconfirmed = !confirmed
 	return report, nil
 }
 

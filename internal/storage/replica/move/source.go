@@ -494,16 +494,11 @@ func (s *Source) Confirm(ctx context.Context) (missingBytes int64, confirmed boo
 	ctx, cancel := context.WithTimeout(ctx, confirmPatience)
 	defer cancel()
 	for i, v := range s.volumes {
-		if !retry.Until(ctx, confirmPatience, func() bool {
-			answer, err := s.all.Alive(ctx, s.to, v.ID())
-			if err != nil || !answer.Owns || answer.Fence <= s.fences[i] {
-				return false
-			}
-			missingBytes += answer.MissingBytes
-			return true
-		}) {
+		missing, serves := s.all.awaitOwner(ctx, s.to, v.ID(), s.fences[i])
+		if !serves {
 			return missingBytes, false
 		}
+		missingBytes += missing
 	}
 	return missingBytes, true
 }
