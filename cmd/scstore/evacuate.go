@@ -82,6 +82,9 @@ func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) e
 		if l.Migration != nil {
 			missing += l.Migration.MissingBytes
 			e.warnAffinity(l.Migration.Warnings)
+			if l.Migration.Unconfirmed {
+				e.warnUnconfirmed(l.Migration.From, l.Migration.To)
+			}
 		}
 	}
 	if missing > 0 {
@@ -99,7 +102,7 @@ func printEvacuation(w io.Writer, list []api.EvacuatedVM) {
 		case m.DryRun:
 			fmt.Fprintf(w, "%s\t%s\t%s\t-\t-\twould move\n", l.VM, l.From, m.To)
 		default:
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\tmoved\n", l.VM, l.From, m.To, pauseText(m.PauseMs), humanSize(m.MissingBytes))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\tmoved\n", l.VM, l.From, m.To, pauseText(m.PauseMs), missingText(m))
 		}
 	}
 }

@@ -42,6 +42,9 @@ The hosts then decide it without you, once; scstore volume info shows the result
 					return err
 				}
 				e.message("volume %q: %s is the owner now", r.Volume, r.To)
+				if r.Unconfirmed {
+					e.warnUnconfirmed(r.From, r.To)
+				}
 				return e.print(r, func(w io.Writer) { printMove(w, r) })
 			})
 		},
@@ -49,6 +52,11 @@ The hosts then decide it without you, once; scstore volume info shows the result
 	cmd.Flags().StringVar(&req.To, "to", "", "the new owner's site, or one host of it as SITE/HOST")
 	cmd.Flags().BoolVar(&req.WaitComplete, "wait-complete", false, "move the data first")
 	return cmd
+}
+
+// warnUnconfirmed reports a move that is decided, although its target has not answered since.
+func (e *environ) warnUnconfirmed(from, to string) {
+	e.message("%s has not confirmed the move: leave %s running until scstore volume info says that it can be switched off", to, from)
 }
 
 func printMove(w io.Writer, r api.MoveReport) {
@@ -59,11 +67,14 @@ func printMove(w io.Writer, r api.MoveReport) {
 	line("pause", "%s", pauseText(r.PauseMs))
 	line("round trip", "%s", pauseText(r.RTTMs))
 	line("total", "%s", pauseText(r.TotalMs))
-	if r.MissingBytes == 0 {
+	switch {
+	case r.Unconfirmed:
+		line("missing", "unknown")
+	case r.MissingBytes == 0:
 		line("missing", "nothing")
-		return
+	default:
+		line("missing", "%s, fetched in the background", humanSize(r.MissingBytes))
 	}
-	line("missing", "%s, fetched in the background", humanSize(r.MissingBytes))
 	if r.OnlyAt != "" {
 		line("only at", "%s, until it is fetched", r.OnlyAt)
 	}
@@ -103,6 +114,11 @@ as NAME@diverged-FENCE, which can be read, exported and compared.`,
 					e.message("volume %q: %s would become the owner; nothing was changed", r.Volume, r.To)
 				} else {
 					e.message("volume %q: %s is the owner now", r.Volume, r.To)
+				}
+				for _, each := range append([]api.PromoteReport{r}, r.Others...) {
+					if each.Unconfirmed {
+						e.message("%s has not confirmed that it serves volume %q: see scstore status at that host", each.To, each.Volume)
+					}
 				}
 				anew := func(r api.PromoteReport) bool { return r.Anew }
 				if r.DryRun && !req.LoseEverything && (r.Anew || slices.ContainsFunc(r.Others, anew)) {

@@ -116,6 +116,9 @@ func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req a
 	} else {
 		e.message("virtual machine %q is at %s now", r.VM, r.To)
 	}
+	if r.Unconfirmed {
+		e.warnUnconfirmed(r.From, r.To)
+	}
 	return e.print(r, func(w io.Writer) {
 		line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 		line("from", "%s", r.From)
@@ -134,8 +137,16 @@ func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req a
 		if r.PauseMs > 0 {
 			line("pause", "%s at most", pauseText(r.PauseMs))
 		}
-		line("missing", "%s, fetched when it is read", humanSize(r.MissingBytes))
+		line("missing", "%s, fetched when it is read", missingText(&r))
 	})
+}
+
+// missingText says how much of a VM's disks its new host still has to fetch.
+func missingText(m *api.Migration) string {
+	if m.Unconfirmed {
+		return "unknown"
+	}
+	return humanSize(m.MissingBytes)
 }
 
 // moveVM moves a VM. A move that is interrupted may have happened all the same: then the result

@@ -239,6 +239,10 @@ type MoveReport struct {
 	TotalMs      float64          `json:"total_ms"`
 	MissingBytes int64            `json:"missing_bytes"` // not yet at the new owner
 	OnlyAt       string           `json:"only_at,omitempty"`
+
+	// Unconfirmed says that the new owner has not reported in time that it serves the volume. It may lack more than
+	// MissingBytes.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
 // Promote is a request for a forced promotion.
@@ -267,6 +271,9 @@ type PromoteReport struct {
 	Unknown   string           `json:"unknown"`   // what no reachable host can know: the owner's open epoch
 	Reachable []string         `json:"reachable"` // hosts that answered
 	Silent    []string         `json:"silent"`    // hosts that did not
+
+	// Unconfirmed says that the new owner has not reported in time that it serves the volume.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 
 	// Snapshots has the names of the volume's snapshots that lie in the lost epochs.
 	Snapshots []string `json:"lost_snapshots,omitempty"`

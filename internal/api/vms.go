@@ -227,6 +227,9 @@ type Migration struct {
 	DiskBytes    int64   `json:"disk_bytes"` // data of the disks, without their images
 	RTTMs        float64 `json:"rtt_ms"`
 	MissingBytes int64   `json:"missing_bytes"` // not yet at the new host; fetched when they are read
+	// Unconfirmed says that the new host has not reported in time that it serves the disks. It may lack more than
+	// MissingBytes.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// PauseMs is the time from the guest's pause until the old host knows that it runs at the new
 	// one; 0 if the guest was shut down.
 	PauseMs float64 `json:"pause_ms"`

@@ -109,7 +109,7 @@ func (m *migration) handOver(ctx context.Context, sent vmm.Sending, out *outlet)
 		m.enter(ctx, "hand-off")
 		return err
 	}}, nil)
-	m.report.MissingBytes = moved.MissingBytes
+	m.report.MissingBytes, m.report.Unconfirmed = moved.MissingBytes, !moved.Confirmed
 	return paused, err
 }
 

@@ -257,7 +257,7 @@ func (m *migration) cold(ctx context.Context) (err error) {
 	if err != nil {
 		return m.runHere(ctx, err)
 	}
-	m.report.MissingBytes = moved.MissingBytes
+	m.report.MissingBytes, m.report.Unconfirmed = moved.MissingBytes, !moved.Confirmed
 	m.Logger.Info("virtual machine moved", "vm", m.vm.Name, "to", m.report.To, "pause", moved.Pause, "missing_bytes", moved.MissingBytes)
 	if m.vm.Wanted != meta.VMRunning {
 		return nil

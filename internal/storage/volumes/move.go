@@ -103,8 +103,9 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	out := api.MoveReport{
 		Volume: p.Name, From: hosts.Name(r.From), To: hosts.Name(r.To), Position: r.Position, Fence: r.Fence,
 		PauseMs: api.Milliseconds(r.Pause), RTTMs: api.Milliseconds(r.RTT), TotalMs: api.Milliseconds(r.Total), MissingBytes: r.MissingBytes,
+		Unconfirmed: !r.Confirmed,
 	}
-	if r.MissingBytes > 0 && m.onlyAt(p.entry, r) {
+	if (r.MissingBytes > 0 || !r.Confirmed) && m.onlyAt(p.entry, r) {
 		out.OnlyAt = out.From
 	}
 	return out, nil

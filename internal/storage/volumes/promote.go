@@ -231,7 +231,7 @@ func (p *promotion) promote(ctx context.Context, part *promoted, to meta.HostID)
 	if err != nil || p.req.DryRun {
 		return p.about(part, err)
 	}
-	soon, cancel := context.WithTimeout(ctx, currentTimeout)
+	soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), currentTimeout) // the promote is decided, even if ctx has ended
 	defer cancel()
 	p.Protection.Planner.KeepFormer(soon, part.id, p.named.group, part.report.Owner)
 	if at, err := p.names.findVolume(soon, part.name); err == nil { // without a name it is no file
@@ -253,6 +253,6 @@ func promoteReport(part *promoted, hosts cluster.Hosts) api.PromoteReport {
 		Snapshots: lost, Volume: part.name, DryRun: r.DryRun, Owner: hosts.Name(r.Owner), To: hosts.Name(r.To),
 		Position: r.Position, Head: r.Head, Fence: r.Fence,
 		Epochs: r.Epochs, Bytes: r.Bytes, Extents: r.Extents, Seconds: r.Seconds, Unknown: r.Unknown, Anew: r.Anew, SizeBytes: r.SizeBytes,
-		Reachable: hosts.Names(r.Reachable), Silent: hosts.Names(r.Silent),
+		Reachable: hosts.Names(r.Reachable), Silent: hosts.Names(r.Silent), Unconfirmed: r.Unconfirmed,
 	}
 }
