@@ -81,6 +81,7 @@ func randomCommand(random *rand.Rand) meta.Command {
 	return openFence(n)
 }
 
+//test:slow
 func TestCluster_EqualMembersHaveTheSamePast(t *testing.T) {
 	for seed := range seeds(4) {
 		inWorld(t, 3, func(t *testing.T, w *world) {

@@ -171,6 +171,7 @@ add chain ip cloud from { type nat hook input priority 100; }; add rule ip cloud
 	testkit.Eventually(t, "the port answers at the public address", func() bool { return (&publicWorld{t: t}).answer(w.ns, public) != "" })
 }
 
+//test:slow
 func TestGateway_ConnectionsOutlastARestartAndAddressesAReload(t *testing.T) {
 	t.Parallel()
 	w := newPublicWorld(t, func(*publicWorld) {})
@@ -201,6 +202,7 @@ func TestGateway_ConnectionsOutlastARestartAndAddressesAReload(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestGateway_GuestsReachThePublicAddresses(t *testing.T) {
 	t.Parallel()
 	w := newPublicWorld(t, func(*publicWorld) {})

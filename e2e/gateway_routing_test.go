@@ -18,6 +18,7 @@ func pings(t *testing.T, ns, to string) {
 	})
 }
 
+//test:slow
 func TestGateway_IsolatedNetworksHaveTheSameSubnetAndStayApart(t *testing.T) {
 	t.Parallel()
 	w, ports := newWorld(t, ""), []string{netns(t, "ours"), netns(t, "theirs")}
@@ -50,6 +51,7 @@ func TestGateway_IsolatedNetworksHaveTheSameSubnetAndStayApart(t *testing.T) {
 	filtered(t, w.a, ports[0], "250.1.0.2")
 }
 
+//test:slow
 func TestGateway_PeersRoutesAndAVirtualAddress(t *testing.T) {
 	t.Parallel()
 	const virtual, pod = "10.20.0.100", "10.244.1.5"

@@ -155,6 +155,7 @@ func useDatagrams(t *testing.T, w *world, ns string) {
 	}
 }
 
+//test:slow
 func TestGateway_APublicAddressAndRulesMoveWithThePort(t *testing.T) {
 	t.Parallel()
 	const public = "192.0.2.7"

@@ -92,6 +92,8 @@ func TestSites_JoinAndCopyWhileUDPIsBlocked(t *testing.T) {
 }
 
 // A tenant's transfer must not show what another tenant has.
+//
+//test:slow
 func TestSites_ContentIsReusedWithinAProject(t *testing.T) {
 	t.Parallel()
 	s := openSites(t, e2e.SitesOptions{Binary: program, Names: []string{"a", "b"}})

@@ -127,6 +127,8 @@ func TestServer_AClientThatDoesNotReadIsCutOff(t *testing.T) {
 
 // Clients that ask for much and read nothing do not use up the host's memory, and others get
 // theirs.
+//
+//test:slow
 func TestServer_ClientsThatDoNotReadKeepNoMemory(t *testing.T) {
 	const long = nbd.MaxPayload
 	d := nbdtest.NewMemDevice(long, false, nbdtest.Hooks{})

@@ -306,6 +306,8 @@ func TestJump_FetchesAgainWhatFailsToVerify(t *testing.T) {
 
 // TestReceiver_SurvivesHostileFrames feeds frames that were changed at random: any
 // error will do, but nothing is staged that was not asked for, and no panic.
+//
+//test:slow
 func TestReceiver_SurvivesHostileFrames(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	for range 1000 {

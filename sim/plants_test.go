@@ -16,6 +16,7 @@ var lastCaught = map[sim.Bug]uint64{
 	sim.BugFlushUnchecked: 273, sim.BugIgnoresBound: 80, sim.BugTakesAnyCopy: 44,
 }
 
+//test:slow
 func TestWorld_PlantedBugsAreCaught(t *testing.T) {
 	for name, bug := range map[string]sim.Bug{
 		"the doubt rule is ignored":                 sim.BugIgnoreDoubt,

@@ -393,6 +393,8 @@ func TestWorld_RandomHistories(t *testing.T) {
 
 // TestWorld_HistoriesMeetEveryAnswer: the histories are no idle talk. Their seeds are
 // fixed, so that this does not depend on luck.
+//
+//test:slow
 func TestWorld_HistoriesMeetEveryAnswer(t *testing.T) {
 	counts := map[meta.Code]int{}
 	for seed := range uint64(modelChecks / 5) {

@@ -175,6 +175,8 @@ func TestOpen_FilesThatAreGoneOrAnothersAreRefused(t *testing.T) {
 
 // TestOpen_WhatTheSystemRefusesIsNoDamage fails each read and each open of a file in turn:
 // the store is not opened, nothing is called corrupt, and nothing is cut off.
+//
+//test:slow
 func TestOpen_WhatTheSystemRefusesIsNoDamage(t *testing.T) {
 	d, index := newLost(t)
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.EMFILE} {

@@ -61,6 +61,7 @@ func (w *world) setBack(a, b, c *host, lost, gained, starts int) {
 	w.eventually("c has it", func() bool { return w.has(c, 3, 100+gained-1) })
 }
 
+//test:slow
 func TestCluster_AHostWithAnotherPastEnds(t *testing.T) {
 	for _, row := range []struct{ lost, gained, starts int }{
 		{5, 2, 0}, {2, 5, 0}, {3, 3, 0}, {1, 1, 1}, {5, 2, 4}, {1, 6, 4},

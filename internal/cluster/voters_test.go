@@ -148,6 +148,7 @@ func TestVotes_TheOnlyOneMovesAndReturns(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestVotes_SurviveTheLossOfAnyHost(t *testing.T) {
 	for sites, voters := range map[string][]int{"aaa": {0, 1, 2}, "aab": {0, 1, 2}, "abb": {0, 1, 2}, "abba": {0, 1, 3}, "aabbcc": {0, 2, 4}} {
 		t.Run(sites, func(t *testing.T) {

@@ -25,6 +25,8 @@ func mountAt(t *testing.T, h running) mount.Files {
 }
 
 // Each kind of work begins before the drain. What it has made must be there when the drained host is off.
+//
+//test:slow
 func TestDrain_WaitsForWorkInFlight(t *testing.T) {
 	t.Parallel()
 	f, ctx := newFleet(t, "a1", "b1"), t.Context()

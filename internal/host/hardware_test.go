@@ -24,6 +24,7 @@ func (o olderCPU) Check(ctx context.Context) (vmm.Accel, error) {
 	return a, err
 }
 
+//test:slow
 func TestHardware_AVMGetsWhatItsHostsShareAndGoesToNoneWithLess(t *testing.T) {
 	t.Parallel()
 	f := (&fleet{t: t, tune: func(o *Options) {
@@ -80,6 +81,7 @@ func (o accelerated) Check(ctx context.Context) (vmm.Accel, error) {
 	return a, err
 }
 
+//test:slow
 func TestHardware_AHostWithoutKVMWeakensNoVMAndGetsOneOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	f := (&fleet{t: t, tune: func(o *Options) {

@@ -60,6 +60,7 @@ func awaitResult(t *testing.T, what string, result <-chan error) error {
 	return <-result
 }
 
+//test:slow
 func TestLimits_FollowNamesHostsAndRestartsAndDelayNoCommand(t *testing.T) {
 	t.Parallel()
 	f, ctx := newFleet(t, "a1", "b1"), t.Context()

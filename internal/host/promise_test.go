@@ -393,6 +393,7 @@ func TestDefaults_FollowNamesNewSitesAndVMs(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestPromise_APlainPlacementIsKeptWithoutClosingTheWayBack(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "a1", "b1")

@@ -44,9 +44,9 @@ var (
 	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
-	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|api/guard|api/openstack|storage/replica|testrun))|` +
-		`^fs/block Test(Crash|Damage|Full|Open)_|^nbd Test(Interop_|Server_(RandomOperations|ClientsThatDoNotRead|DataRoundTrips))|` +
-		`^propagate TestReceiver_|^internal/storage/files TestFirstCalls_|^internal/host Test(Drain|Hardware|Lives)_`)
+	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|api/guard|api/openstack|host|storage/replica|testrun))|` +
+		`^fs/block Test(Crash|Damage|Flatten|Full|GC|Note|Open|Space)_|^fs/block TestPool_WritesZeros|^vmm(/schedule)? |` +
+		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 
 	commands   = matching(`^cmd/scstore `)
 	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)

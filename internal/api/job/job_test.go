@@ -80,6 +80,7 @@ func TestRegistry_KeepsJobsOverARestart(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestRegistry_ManyJobsStayWithinTheLimits(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "jobs")
 	r := open(t, path)

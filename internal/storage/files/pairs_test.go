@@ -245,6 +245,8 @@ func shape(list ...[]byte) string {
 
 // TestFirstCalls_AtOnce: whatever two programs do first with a new file at the same time, the result is
 // that of one after the other.
+//
+//test:slow
 func TestFirstCalls_AtOnce(t *testing.T) {
 	rounds := 12
 	if invariant.Enabled { // with the race detector each takes ten times as long
@@ -310,6 +312,8 @@ func atOnce(t *testing.T, fs *FS, id fusefs.ID, name string, calls ...firstCall)
 
 // TestFirstCalls_Killed: the process is killed at each step of a call, and the next one begins with
 // another call. What was acknowledged is there.
+//
+//test:slow
 func TestFirstCalls_Killed(t *testing.T) {
 	for i, a := range firstCalls {
 		for j, b := range firstCalls {

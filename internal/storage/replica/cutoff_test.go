@@ -11,6 +11,8 @@ import (
 
 // TestSet_LongCutOff has an owner write for long while it, or the copy, is cut off: what
 // waits to be told or fetched does not grow with what is written.
+//
+//test:slow
 func TestSet_LongCutOff(t *testing.T) {
 	for name, alone := range map[string]meta.DiskID{"the owner": "A", "the copy": "B"} {
 		t.Run(name, func(t *testing.T) {

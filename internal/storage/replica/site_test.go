@@ -172,6 +172,8 @@ func TestSite_FlushedWritesSurviveAReplacedCopyAndTheOwner(t *testing.T) {
 }
 
 // A promote has two entries in the log. Between them the volume has no owner, and the lost one may look like the better copy.
+//
+//test:slow
 func TestSite_ALostOwnerDoesNotCountAsTheCopy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "B1", "B2", "B3")
