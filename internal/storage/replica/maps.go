@@ -25,6 +25,12 @@ func (f *follower) fetchMap(ctx context.Context, at scstore.Position, from meta.
 		return scstore.Position{}, err
 	}
 	defer f.mapping.unlock()
+	f.r.mu.Lock()
+	reserved := f.r.target != nil && !slices.Contains(f.r.target.Named(f.r.id), at)
+	f.r.mu.Unlock()
+	if reserved { // RELEASE continues the prepared map; with another one, the guest would pause for a further round trip
+		return scstore.Position{}, fmt.Errorf("volume %s is being handed over to this host: %w", f.r.id, scstore.ErrBusy)
+	}
 	got, err := f.makeMap(ctx, at, from, 0)
 	if err != nil {
 		return got, fmt.Errorf("map of volume %s at %s: %w", f.r.id, at, err)

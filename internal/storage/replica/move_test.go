@@ -506,3 +506,30 @@ func TestMove_WhoStopsWaitingIsTold(t *testing.T) {
 		}
 	})
 }
+
+// RELEASE lists the changes since the map that the target has prepared. If a reader replaced that map, the guest would
+// wait a further round trip for a new one.
+func TestMove_AReaderAtTheTargetLeavesThePreparedMapInPlace(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol)
+		a.write(vol, map[uint64]uint64{0: 1})
+		lateReader := func(ctx context.Context) error { // it had asked the owner for its position before the target was ready
+			a.write(vol, map[uint64]uint64{1: 2})
+			if d, err := b.set.replica(vol).readers.openFrom(ctx, a.seal(vol), a.disk); err == nil {
+				d.Release()
+			} else if !errors.Is(err, scstore.ErrBusy) { // OpenNewest tries again only after this error
+				return err
+			}
+			a.write(vol, map[uint64]uint64{2: 3})
+			w.losing(func(_, _ meta.DiskID, kind quicnet.Kind) bool { return kind == quicnet.KindVolumes })
+			return nil
+		}
+		if _, err := a.set.Move(t.Context(), vol, b.disk, MoveOptions{Ready: lateReader}, nil); err != nil {
+			t.Fatal(err)
+		}
+		b.write(vol, map[uint64]uint64{3: 4})
+		w.losing(nil)
+		b.shows(vol, map[uint64]uint64{0: 1, 1: 2, 2: 3, 3: 4})
+	})
+}
