@@ -232,7 +232,11 @@ func (w *World) moveSome(h *host) {
 			volumes = append(volumes, id)
 		}
 	}
-	if to := w.anyData(); to != h && len(volumes) > 0 {
+	switch to := w.anyData(); {
+	case to == h || len(volumes) == 0:
+	case w.announces() && !w.one(4):
+		h.announce(to, volumes)
+	default:
 		h.move(to, volumes)
 	}
 }

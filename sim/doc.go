@@ -15,6 +15,7 @@
 //	log.go      one replicated log as seen from outside
 //	host.go     durable state, restart, writes and flushes, fences
 //	move.go     both sides of a hand-off
+//	announce.go hand-offs that wait for a write at their destination
 //	replica.go  jumps, reports, what may be deleted
 //	promote.go  forced promotes, and the branches of fenced-out owners
 //	failover.go flushes that wait for other sites, leases, takeovers
@@ -52,6 +53,8 @@
 //	I14 A takeover from the in-sync set keeps every flush that was answered.
 //	I15 No copy lacks the writes of a longer span than its bound in the log. Any other takeover
 //	    loses no longer a span than it reports, and than the placement allows.
+//	I16 A read at the destination of an announced move sees the last acknowledged write, and an
+//	    announcement moves its volumes at most once.
 //
 // Rules for hosts that worlds have shown to be necessary:
 //

@@ -153,7 +153,11 @@ func (h *host) start() {
 		for _, v := range m.op.Volumes {
 			s.volumes = append(s.volumes, v.ID)
 		}
-		s.core, s.todo = handoff.Restarted(s.id, m.finals, 2*h.w.delay, h.w.now)
+		restart := handoff.Restarted
+		if handoff.IsAnnounced(s.id) {
+			restart = handoff.Resumed
+		}
+		s.core, s.todo = restart(s.id, m.finals, 2*h.w.delay, h.w.now)
 		h.sources = append(h.sources, s)
 		h.pumpSource(s)
 	}

@@ -321,6 +321,7 @@ func (h *host) endTarget(t *target) {
 }
 
 func (h *host) ready(id meta.HandOffID) {
+	h.requested(id)
 	for _, s := range h.sources {
 		if s.id == id {
 			s.todo = append(s.todo, s.core.TargetReady(h.w.now)...)
@@ -376,8 +377,9 @@ func (h *host) tickMoves() {
 			h.pumpTarget(t)
 		}
 	}
-	for _, m := range h.state.Moves() { // announced before a restart
-		if m.From == h.disk && !slices.ContainsFunc(h.sources, func(s *source) bool { return s.id == m.ID }) {
+	h.tickAnnouncements()
+	for _, m := range h.state.Moves() { // intended before a restart
+		if m.From == h.disk && !handoff.IsAnnounced(m.ID) && !slices.ContainsFunc(h.sources, func(s *source) bool { return s.id == m.ID }) {
 			h.ask("drop"+m.ID.String(), meta.DropIntent{ID: m.ID})
 		}
 	}

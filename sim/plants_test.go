@@ -24,6 +24,7 @@ func TestWorld_PlantedBugsAreCaught(t *testing.T) {
 		"a proposal's return is acted on":           sim.BugTrustProposal,
 		"the last of hand-off and cancel counts":    sim.BugLastCounts,
 		"an epoch's number is used again":           sim.BugReusedEpoch,
+		"a frozen source answers forwarded reads":   sim.BugReadsInDoubt,
 		"a root is dropped":                         sim.BugDroppedRoot,
 		"a confirmed pin is not kept":               sim.BugDroppedPin,
 		"data are deleted before the release":       sim.BugReleaseEarly,

@@ -46,6 +46,7 @@ const (
 	BugFlushesAlone       // a flush in mode sync does not wait for the in-sync set
 	BugIgnoresBound       // an owner acknowledges although a copy has passed its bound
 	BugTakesAnyCopy       // a successor takes over from a copy without a bound
+	BugReadsInDoubt       // a source answers forwarded reads after its freeze
 )
 
 // Options are the options of Run.
@@ -59,6 +60,7 @@ type Options struct {
 type Count struct {
 	Writes, Flushes, Reads                                          int
 	Moves, HandedOff, Cancelled, Dropped, DroppedInDoubt            int
+	Requested, ForwardedReads                                       int // announced hand-offs that a write has begun; reads at their destinations
 	TetheredMoves                                                   int // to an owner that lacks blocks
 	Blind                                                           int // owners that began without a map
 	Crashes, RestartsInDoubt, Lost                                  int

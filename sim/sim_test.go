@@ -103,6 +103,8 @@ func TestWorld_ReachesEachKindOfEvent(t *testing.T) {
 	}
 	per("settled worlds", sum.Settled, 1)
 	per("hand-offs", sum.HandedOff, 1)
+	per("announced hand-offs", sum.Requested, 2)
+	per("reads at their destinations", sum.ForwardedReads, 1)
 	per("cancelled hand-offs", sum.Cancelled, 20)
 	per("dropped hand-offs", sum.Dropped, 50)
 	per("hand-offs dropped in doubt", sum.DroppedInDoubt, 200)

@@ -139,6 +139,9 @@ func (s *Source) Failed(now time.Duration) []Action {
 		return []Action{ProposeDrop}
 	case Draining, Sealing:
 		s.enter(Aborted, now)
+		if IsAnnounced(s.id) {
+			return []Action{Resume}
+		}
 		return []Action{Resume, ProposeDrop}
 	case Doubt, Gone, Kept, Aborted:
 	}
@@ -180,7 +183,7 @@ func (s *Source) Tick(now time.Duration) []Action {
 		return []Action{ProposeIntent}
 	case s.phase != Doubt:
 		return s.Failed(now)
-	case s.cancel || now-s.since >= patience(s.rtt):
+	case s.cancel || now-s.since >= patience(s.rtt) && !IsAnnounced(s.id):
 		s.cancel = true
 		return []Action{ProposeCancel}
 	}
