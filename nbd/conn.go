@@ -44,6 +44,12 @@ func isDisconnect(err error) bool {
 		errors.Is(err, os.ErrDeadlineExceeded)
 }
 
+// hasLeft reports whether the error that ends a connection means that the client has closed it.
+func hasLeft(err error) bool {
+	return errors.Is(err, errDisconnect) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
+
 // conn is one connection. Its loop owns all fields except those marked shared.
 type conn struct {
 	s     *Server
@@ -71,6 +77,8 @@ type conn struct {
 	readOnly   bool
 	who        insistent // if the export is read-only
 	used       bool      // there was a request
+	wrote      bool      // there was a valid one that changes the device
+	standby    *standby  // nil unless dev is that of export.Standby
 
 	out      []byte          // replies not yet sent
 	acks     []ack           // replies in out that depend on the next publish
@@ -176,13 +184,25 @@ func (c *conn) need(n int) error {
 // is in progress, and the export is closed.
 func (c *conn) transmit() (err error) {
 	c.out = append(c.newOut(), c.out...)
+	detach := func(bool, bool) {}
+	if c.export.Attach != nil {
+		detach = c.export.Attach()
+	}
+	if c.export.Standby != nil {
+		c.enterStandby()
+	}
 	defer func() {
-		err = errors.Join(err, c.flushOut())
-		if c.jobs != nil {
-			close(c.jobs)
+		ended := c.isEnding()
+		if c.standby != nil {
+			defer c.standby.stop()
+			if !errors.Is(err, errDisconnect) { // nobody waits for the reads, and their owner may never answer
+				c.standby.stop()
+			}
 		}
-		c.wg.Wait()
+		err = errors.Join(err, c.flushOut())
+		c.joinWorkers()
 		c.closeExport()
+		detach(!ended && (hasLeft(err) || hasLeft(c.sock.err)), c.wrote) // nobody sends any more
 	}()
 	for {
 		n := c.framing.requestBytes()
@@ -198,6 +218,15 @@ func (c *conn) transmit() (err error) {
 			return err
 		}
 	}
+}
+
+// joinWorkers waits until all requests that the loop has passed on are answered.
+func (c *conn) joinWorkers() {
+	if c.jobs != nil {
+		close(c.jobs)
+	}
+	c.wg.Wait()
+	c.jobs, c.workers = nil, 0
 }
 
 // closeExport closes the export and returns the connection's slot, once.
@@ -263,6 +292,12 @@ func (c *conn) handle(req request) error {
 		}
 		return c.fail(req, e, message)
 	}
+	c.wrote = c.wrote || req.changes()
+	if c.standby != nil {
+		if err := c.leaveStandby(); err != nil {
+			return err
+		}
+	}
 	if c.export.Throttle.Limited() {
 		if err := c.awaitLimit(req); err != nil {
 			return err
@@ -324,6 +359,11 @@ func (c *conn) admit(n int) error {
 	return c.enterGate()
 }
 
+// changes reports whether a request changes the device.
+func (r request) changes() bool {
+	return r.cmd == CmdWrite || r.cmd == CmdWriteZeroes || r.cmd == CmdTrim
+}
+
 // check returns why a request cannot be executed.
 func (c *conn) check(req request) (e Errno, message string) {
 	c.used = true
@@ -338,7 +378,6 @@ func (c *conn) check(req request) (e Errno, message string) {
 		allowed &^= cmdFlagPayload
 	case framingExtended:
 	}
-	isWrite := req.cmd == CmdWrite || req.cmd == CmdWriteZeroes || req.cmd == CmdTrim
 	switch {
 	case req.cmd == CmdBlockStatus && c.framing == framingExtended && req.flags&cmdFlagPayload != 0:
 		return EINVAL, "the payload does not name the negotiated metadata context"
@@ -346,7 +385,7 @@ func (c *conn) check(req request) (e Errno, message string) {
 		return EINVAL, "flag not allowed for this command"
 	case req.cmd == CmdFlush:
 		return 0, "" // offset and length are reserved
-	case isWrite && c.readOnly:
+	case req.changes() && c.readOnly:
 		return EPERM, "export is read-only"
 	case req.offset > uint64(c.size) || req.length > uint64(c.size)-req.offset:
 		if req.cmd == CmdWrite || req.cmd == CmdWriteZeroes {

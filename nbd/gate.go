@@ -1,5 +1,7 @@
 package nbd
 
+import "io"
+
 // enterGate is called before the device is used. If it has to wait, it sends the pending
 // replies first. An error ends the connection.
 func (c *conn) enterGate() error {
@@ -10,10 +12,16 @@ func (c *conn) enterGate() error {
 	if err := c.flushOut(); err != nil {
 		return err
 	}
+	waits := g.Shut()
 	if !g.Enter(c.ending) {
 		return errEnding
 	}
 	c.inside = true
+	// The kernel's client gives a slow connection up, and repeats its requests on another one. Executing them here too
+	// could overwrite later writes.
+	if waits && c.sock.hungUp() {
+		return io.EOF
+	}
 	return nil
 }
 

@@ -63,6 +63,11 @@ type Export struct {
 	Close func() error
 
 	Throttle *blockdev.Throttle // delays the requests of connections, but not the calls of a File; nil: never
+
+	Standby *Standby // nil: Device is used from the start
+	// Attach, if not nil, is called when a connection begins to use the export, and not for a query of the handshake.
+	// detach is called after Close. left says that the client has ended the connection, and wrote that it sent a change.
+	Attach func() (detach func(left, wrote bool))
 }
 
 // contexts returns the metadata contexts of the export.
