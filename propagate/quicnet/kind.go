@@ -20,17 +20,20 @@ const (
 	KindEntries Kind = 11 // request: compares the entries of a group's log, if KindPast finds a difference
 	KindWhere   Kind = 12 // request: the addresses of a third host
 
-	KindVolumes  Kind = 16 // stream: manifests and blocks (propagate.Serve)
-	KindPrepare  Kind = 17 // request: a hand-off's PREPARE; the answer is READY
-	KindRelease  Kind = 18 // request: a hand-off's RELEASE
-	KindHolds    Kind = 19 // request: the state of a host's copy, after a promote's revoke was applied
-	KindAlive    Kind = 20 // request: checks that the owner answers, and returns what only it has
-	KindNewest   Kind = 21 // request: the owner commits what was written, for a host that reads the volume
-	KindPush     Kind = 22 // request: an epoch for a copy in mode sync; the answer is what it has
-	KindDigest   Kind = 23 // request: a host reads a part of a volume; the answer is its digest
-	KindTrace    Kind = 24 // request: asks for the order in which a guest reads a volume, or tells it
-	KindReceived Kind = 25 // request: the bytes that a host has fetched and saved for a volume
-	KindContent  Kind = 26 // stream: blocks of any volume by their sums, for a host of the same site
+	KindVolumes   Kind = 16 // stream: manifests and blocks (propagate.Serve)
+	KindPrepare   Kind = 17 // request: a hand-off's PREPARE; the answer is READY
+	KindRelease   Kind = 18 // request: a hand-off's RELEASE
+	KindHolds     Kind = 19 // request: the state of a host's copy, after a promote's revoke was applied
+	KindAlive     Kind = 20 // request: checks that the owner answers, and returns what only it has
+	KindNewest    Kind = 21 // request: the owner commits what was written, for a host that reads the volume
+	KindPush      Kind = 22 // request: an epoch for a copy in mode sync; the answer is what it has
+	KindDigest    Kind = 23 // request: a host reads a part of a volume; the answer is its digest
+	KindTrace     Kind = 24 // request: asks for the order in which a guest reads a volume, or tells it
+	KindReceived  Kind = 25 // request: the bytes that a host has fetched and saved for a volume
+	KindContent   Kind = 26 // stream: blocks of any volume by their sums, for a host of the same site
+	KindNotice    Kind = 27 // request: an owner tells the destination of an announced move
+	KindReady     Kind = 28 // request: that destination asks for the hand-off
+	KindForwardIO Kind = 29 // request: it passes a client's read or flush to the owner
 
 	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/cluster/peers)
 	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/cluster/peers)
@@ -50,7 +53,7 @@ const (
 var kindNames = map[Kind]string{
 	KindRaftMessages: "raft messages", KindRaftSnapshots: "raft snapshots", KindLead: "lead", KindHello: "hello", KindPast: "past", KindEntries: "entries",
 	KindVolumes: "volumes", KindPrepare: "prepare", KindRelease: "release", KindHolds: "holds", KindAlive: "alive", KindNewest: "newest", KindPush: "push", KindDigest: "digest",
-	KindTrace: "trace", KindReceived: "received", KindContent: "content",
+	KindTrace: "trace", KindReceived: "received", KindContent: "content", KindNotice: "notice", KindReady: "ready", KindForwardIO: "forwarded I/O",
 	KindForward: "forward", KindConsole: "console", KindMemory: "memory", KindAPI: "api", KindFrame: "frame", KindStraggler: "straggler", KindConnections: "connections",
 	kindRenew: "renew", kindAuthorityKey: "authority key", kindClock: "clock", kindCertify: "certify",
 }

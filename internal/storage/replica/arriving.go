@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,6 +18,23 @@ import (
 type arriving struct{ r *Replica }
 
 var _ move.Arriving = arriving{}
+
+// keptJumpBlocks is how much a running jump must have fetched to be worth the round trips for the map of its target.
+const keptJumpBlocks = 64 << 20 / scstore.BlockSize
+
+// Nearest prefers the newest position that is here, because a guest waits, and preparing from there needs no other host.
+func (a arriving) Nearest(g meta.GroupID) scstore.Position {
+	r := a.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, _ := r.set.view(g, r.id) // the log only fails when the host ends
+	h := r.here()
+	shown := h.NewestMap(&v)
+	if j := r.head.holder; j != nil && v.InHistory(j.to) && (shown == scstore.Position{} || j.got().Blocks > keptJumpBlocks) {
+		return j.to
+	}
+	return cmp.Or(shown, v.Record.Head)
+}
 
 // Join reserves the volume for the hand-off. From here on no jump changes it.
 func (a arriving) Join(t *move.Target, g meta.GroupID, v message.PreparedVolume) error {

@@ -48,6 +48,7 @@ type follower struct {
 	acquirers int                // running calls of Acquire for this volume
 	bases     []scstore.Position // one for each running call of Acquire for a volume that is based on this one
 	invited   scstore.Position   // that the owner has asked this host to fetch before a move, or zero
+	expected  bool               // a move to this host is announced
 	keepUntil time.Duration      // the copy stays at least until then
 	hurry     int                // callers that wait for the missing blocks
 	arrived   uint64             // blocks of all jumps and backfills that have succeeded
@@ -203,7 +204,7 @@ func (f *follower) countArrived(blocks uint64) uint64 {
 func (f *follower) demands() (whole bool, bases []scstore.Position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.acquirers > 0 || f.invited != scstore.Position{}, slices.Clone(f.bases)
+	return f.acquirers > 0 || f.expected || f.invited != scstore.Position{}, slices.Clone(f.bases)
 }
 
 // keepForNow makes the copy stay for mapKeep, although nothing needs it yet.

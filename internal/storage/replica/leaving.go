@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"scstore"
+	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
@@ -40,11 +41,15 @@ func (l leaving) Join(s *move.Source) (scstore.Fence, error) {
 	return r.facts.Fence, nil
 }
 
-func (l leaving) Rejoin(s *move.Source) core.Draining {
+func (l leaving) Rejoin(s *move.Source) (mark core.Draining, intact bool) {
 	l.r.mu.Lock()
 	defer l.r.mu.Unlock()
 	l.r.source = s
-	return *l.r.facts.Draining
+	if mark = *l.r.facts.Draining; l.r.table == nil || l.r.doubt != nil || l.r.facts.Head != mark.Final.Position {
+		return mark, false
+	}
+	written, err := l.r.head.written(mark.Final.Position)
+	return mark, err == nil && !written
 }
 
 // mayLeave returns an error if this host can't hand the volume over now. Replica.mu is held. Errors:
@@ -190,13 +195,20 @@ func (l leaving) ServeNext() error {
 	})
 }
 
+// ErrFollowed is the cause of Device.Revoked after an announced move.
+var ErrFollowed = fmt.Errorf("it has followed its writer: %w", scstore.ErrFenced)
+
 // GiveUp ends the right to write after the hand-off. The last position stays complete here, so that
 // it can be read here and fetched by other hosts.
 func (l leaving) GiveUp(fence scstore.Fence, to meta.DiskID) error {
 	return l.end(func(r *Replica, _ *core.View) error {
 		r.source = nil
 		if r.facts.Fence != 0 && r.facts.Fence <= fence {
-			cause := fmt.Errorf("volume %s was moved to host %s: %w", r.id, r.set.o.HostName(to), scstore.ErrFenced)
+			cause := scstore.ErrFenced
+			if d := r.facts.Draining; d != nil && handoff.IsAnnounced(d.ID) {
+				cause = ErrFollowed
+			}
+			cause = fmt.Errorf("volume %s was moved to host %s: %w", r.id, r.set.o.HostName(to), cause)
 			r.writer.endTenure(scstore.Hint(cause, "connect to the host that has it now"))
 			return nil
 		}

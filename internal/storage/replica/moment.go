@@ -26,6 +26,7 @@ type moment struct {
 	set       *Set
 	members   []*Replica // ascending
 	unwritten []*Replica // those that need no new epoch
+	always    bool       // each gets a new epoch, written or not
 	arrived   sync.WaitGroup
 	missed    atomic.Bool
 }
@@ -81,7 +82,7 @@ func (m *moment) run(ctx context.Context) {
 func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 	var written []*Replica
 	for _, r := range m.members {
-		if r.writer.hasOpenEpoch() {
+		if m.always || r.writer.hasOpenEpoch() {
 			written = append(written, r)
 		} else {
 			m.unwritten = append(m.unwritten, r)

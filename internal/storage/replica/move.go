@@ -54,6 +54,7 @@ func (s *Set) newMover() *move.Mover {
 			s.proposer.Propose("drop"+id.String(), g, meta.DropIntent{ID: id})
 		},
 		Review:   s.reviewer.review,
+		Leaving:  func(id scstore.VolumeID) move.Leaving { return leaving{s.replica(id)} },
 		Arriving: func(id scstore.VolumeID) move.Arriving { return arriving{s.replica(id)} },
 		Doubt: func(id scstore.VolumeID) error {
 			if r, ok := s.lookup(id); ok {

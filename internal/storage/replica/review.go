@@ -44,6 +44,7 @@ func (r *Replica) review() {
 		v, err = r.changeGroup(v)
 	}
 	if err == nil { // after an error, the next event or tick reviews it
+		r.writer.reviewStandby(&v)
 		switch gone = !v.Known; {
 		case gone && r.buried && v.Moved == 0:
 			r.unregister()

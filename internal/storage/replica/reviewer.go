@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus"
+	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 )
 
@@ -155,6 +156,11 @@ func (rv *reviewer) review(g meta.GroupID, ids []scstore.VolumeID) {
 			}
 		}
 		if all {
+			for _, m := range st.Moves() {
+				for _, id := range m.Volumes {
+					records = append(records, record{id, m.To == s.o.Disk && handoff.IsAnnounced(m.ID)})
+				}
+			}
 			for _, m := range st.MissingAt(s.o.Site) {
 				records = append(records, record{m.ID, true})
 			}

@@ -35,6 +35,8 @@ func (sv *server) register(net Net) {
 	net.Answer(quicnet.KindDigest, sv.answerDigest)
 	net.Answer(quicnet.KindTrace, sv.answerTrace)
 	net.Answer(quicnet.KindReceived, sv.answerReceived)
+	net.Answer(quicnet.KindNotice, Announcer{sv.s}.answer)
+	net.Answer(quicnet.KindForwardIO, sv.answerForward)
 }
 
 // serve handles one request of another host.

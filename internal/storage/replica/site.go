@@ -47,10 +47,11 @@ func (f *follower) noteReplaced(v *core.View) {
 }
 
 // noteInvitation makes this host fetch a copy from an invitation on, for as long as it has a lease. The
-// copy then stays until the hand-off has had time to begin.
+// copy then stays until the hand-off has had time to begin. An announcement is an invitation to follow the head.
 func (f *follower) noteInvitation(v *core.View) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.expected = v.Expected() && v.Current()
 	leased := false
 	for _, pin := range v.Pins {
 		if pin.Kind == meta.PinJump && pin.Disk == v.Disk {

@@ -29,6 +29,7 @@ type writer struct {
 	device       *device
 	gate         *blockdev.Gate
 	revoke       context.CancelCauseFunc // closes the device's front ends
+	standby      *Standby                // has the next device while a move to this host is announced; else nil
 	awaitedFence scstore.Fence           // under which this host will serve once it has the map; 0 if none is being fetched
 	exposed      exposure                // as of the last review
 	mirrors      mirrors
@@ -140,14 +141,24 @@ func (w *writer) serve(v *volume.Volume, dirty bool) {
 	}
 	r.readers.endAll(fmt.Errorf("volume %s is written here now: %w", r.id, scstore.ErrBusy))
 	w.gate.Resume()
+	w.endStandby()
 }
 
-// openDevice creates the device of a tenure, with its gate. Replica.mu is held.
+// openDevice opens the device of a tenure, whose gate is shut. The clients of a standby have it already. Replica.mu is held.
 func (w *writer) openDevice() {
-	r := w.r
-	w.gate = &blockdev.Gate{Valid: w.leaseHolds}
-	w.device = &device{r: r, size: r.size(), gate: w.gate}
-	w.device.revoked, w.revoke = context.WithCancelCause(context.Background())
+	if sb := w.standby; sb != nil {
+		w.device, w.revoke = sb.held, sb.revoke
+	} else {
+		w.device, w.revoke = w.newDevice(w.r.size())
+	}
+	w.gate = w.device.gate
+}
+
+func (w *writer) newDevice(size int64) (d *device, revoke context.CancelCauseFunc) {
+	d = &device{r: w.r, size: size, gate: &blockdev.Gate{Valid: w.leaseHolds}}
+	d.revoked, revoke = context.WithCancelCause(context.Background())
+	_ = d.gate.Pause(context.Background()) // does not wait: the device is new
+	return d, revoke
 }
 
 // hold opens the device of a hand-off's target. Its requests wait at the gate until this host owns
@@ -155,7 +166,6 @@ func (w *writer) openDevice() {
 func (w *writer) hold() {
 	if w.device == nil {
 		w.openDevice()
-		_ = w.gate.Pause(context.Background()) // does not wait: the device is new
 		w.r.readers.endAll(fmt.Errorf("volume %s is being handed over to this host: %w", w.r.id, scstore.ErrBusy))
 	}
 }
@@ -177,6 +187,7 @@ func (w *writer) dropDevice(cause error) {
 	w.device.ended.Store(&cause)
 	w.device.bind(nil)
 	w.device = nil
+	w.endStandby()
 	w.r.notifyWaiters()
 }
 

@@ -68,9 +68,9 @@ func PlacedLazily(v *View, h *Here) bool {
 	return len(h.Holds) > 0 || len(h.Marks) > 1 || !v.elsewhere(func(m meta.Replica) bool { return NewestOf(m) != scstore.Position{} })
 }
 
-// Followed reports whether the placement wants a copy at another host.
+// Followed reports whether the placement, or an announced move, wants a copy at another host.
 func (v *View) Followed() bool {
-	return v.Placement.Mode != 0 && slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != v.Site || v.Transient || len(v.Choices) > 1 })
+	return v.Destination != "" || v.Placement.Mode != 0 && slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != v.Site || v.Transient || len(v.Choices) > 1 })
 }
 
 // Follows reports whether the placement keeps a copy at a site up to date.

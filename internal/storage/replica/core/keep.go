@@ -143,7 +143,7 @@ func (l *keepList) addFollower(v *View, other meta.Replica) {
 	switch {
 	case l.absent(v, other.Disk):
 		why = ReasonAbsentHost
-	case other.Synced, fetching, v.Follows(other.Site) && at.Epoch+staleEpochs > v.Record.Head.Epoch:
+	case other.Synced, fetching, other.Disk == v.Destination, v.Follows(other.Site) && at.Epoch+staleEpochs > v.Record.Head.Epoch:
 		priority = PriorityInUse
 	}
 	l.add(priority, why, other.Disk, at, l.here.Confirmed[other.Disk])

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"scstore"
+	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 )
 
@@ -32,16 +33,17 @@ type View struct {
 	Moved meta.GroupID // to which the record went; 0 unless it did
 	Live  bool         // Known, and not removed
 
-	Record   meta.Record
-	Tenure   meta.Tenure
-	Start    scstore.Position // of the tenure; zero if nothing was committed before
-	History  []meta.Point     // rising; positions that a promote left out included
-	Roots    []meta.Root      // rising
-	Replicas []meta.Replica   // by disk
-	Grants   []meta.Grant     // rising
-	Forks    []meta.Fork      // rising
-	Pins     []meta.Pin
-	Tethers  []scstore.Position
+	Record      meta.Record
+	Tenure      meta.Tenure
+	Destination meta.DiskID      // of an announced move; empty without one
+	Start       scstore.Position // of the tenure; zero if nothing was committed before
+	History     []meta.Point     // rising; positions that a promote left out included
+	Roots       []meta.Root      // rising
+	Replicas    []meta.Replica   // by disk
+	Grants      []meta.Grant     // rising
+	Forks       []meta.Fork      // rising
+	Pins        []meta.Pin
+	Tethers     []scstore.Position
 
 	Placement  meta.Placement
 	Choices    []meta.DiskID // for the complete copy at this site, the chosen one first; none if it should have none
@@ -64,6 +66,10 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 		return v
 	}
 	v.Tenure, v.Live = st.Holder(id)
+	if handoff.IsAnnounced(v.Tenure.Move) {
+		moves := st.Moves()
+		v.Destination = moves[slices.IndexFunc(moves, func(m meta.Move) bool { return m.ID == v.Tenure.Move })].To
+	}
 	v.History, v.Roots, v.Replicas, v.Grants = st.History(id), st.Roots(id), st.Replicas(id), st.Grants(id)
 	v.Forks, v.Pins, v.Tethers, v.Clones = st.Forks(id), st.Pins(id), st.Tethers(id), st.Clones(id)
 	v.Placement, v.InSync = st.PlacementOf(id)
@@ -87,6 +93,28 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 
 // Current is Self.IsCurrent for the state of this view.
 func (v *View) Current() bool { return v.Reported>>32 == v.Boot }
+
+// Expected reports whether a move to this host is announced.
+func (v *View) Expected() bool { return v.Destination != "" && v.Destination == v.Disk }
+
+// Displaces reports whether a guest at this host, which last opened the volume under a fence, may find other content than
+// it has written: another host has had the volume since, or a promote has left writes out.
+func (v *View) Displaces(since scstore.Fence) bool {
+	if !v.Owns() && !v.Expected() || v.PromotedSince(since) {
+		return true
+	}
+	for _, g := range v.Grants {
+		if g.Fence == since+1 && g.Holder == v.Disk {
+			since++
+		}
+	}
+	return since < v.Tenure.Fence
+}
+
+// PromotedSince reports whether a promote has revoked a fence or a later one.
+func (v *View) PromotedSince(since scstore.Fence) bool {
+	return slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Fence >= since })
+}
 
 // MomentDue reports whether the owner has to record a moment even if nothing is written: a volume of the VM was sealed
 // alone, or the VM has got another volume or placement.

@@ -27,6 +27,8 @@
 //	PUSHED  "SCMT"  position
 //	DIGEST? "SCMD"  16 volume, position, 8 first block, 8 blocks
 //	DIGEST  "SCME"  32 digest
+//	NOTICE  "SCMW"  8 step, 16 hand-off, 8 group, 2 volumes, each: 16 id
+//	FORWARD "SCMF"  16 volume, 1 flags (1: flush), 8 offset, 8 length
 //
 // Volumes rise by id; extents ascend, do not touch and lie within the volume; uvarints
 // are in their shortest form. So each value has exactly one encoding.

@@ -53,7 +53,11 @@ func moveMessages() map[string]moveMessage {
 	}}
 	pushed := Pushed{at(6, 80)}
 	dq, d := DigestAsk{one, at(6, 80), scstore.Extent{First: 256, Count: 4096}}, Digest{scstore.Digest{7, 7}}
+	notice, forward := Notice{StepExpect, id, 3, []scstore.VolumeID{one, two}}, Forward{Volume: one, Offset: 513, Length: 8192}
 	return map[string]moveMessage{
+		"notice":  {notice, notice.AppendTo(nil), parsed(ParseNotice)},
+		"forward": {forward, forward.AppendTo(nil), parsed(ParseForward)},
+
 		"push":   {push, push.AppendTo(nil), parsed(ParsePush)},
 		"pushed": {pushed, pushed.AppendTo(nil), parsed(ParsePushed)},
 
@@ -181,6 +185,10 @@ func FuzzMessages(f *testing.F) {
 				t.Errorf("%s: %x is read as %+v, which is %x", name, b, m, m.AppendTo(nil))
 			}
 		}
+		notice, err := ParseNotice(b)
+		check("notice", notice, err)
+		forward, err := ParseForward(b)
+		check("forward", forward, err)
 		p, err := ParsePrepare(b)
 		check("prepare", p, err)
 		y, err := ParseReady(b)

@@ -60,32 +60,33 @@ func (s *Source) drain() []handoff.Action {
 func (s *Source) sealFinal() []handoff.Action {
 	ctx, cancel := context.WithTimeout(s.early, max(s.steps.Due()-s.all.o.Now(), time.Millisecond))
 	defer cancel()
-	var finals []core.Point
-	m := message.Release{ID: s.id, Group: s.group}
+	finals := make([]core.Point, len(s.volumes))
+	m := message.Release{ID: s.id, Group: s.group, Volumes: make([]message.ReleaseVolume, len(s.volumes))}
 	s.mu.Lock()
 	ready := s.news.ready
 	s.mu.Unlock()
-	for i, v := range s.volumes {
+	if err := together(len(s.volumes), func(i int) error {
+		v := s.volumes[i]
 		final, changed, err := v.Final(ctx, ready[i])
-		if err != nil {
-			return s.failed(err)
-		}
-		finals = append(finals, final)
+		finals[i] = final
 		final.Complete = false
 		size := v.SizeBytes()
-		m.Volumes = append(m.Volumes, message.ReleaseVolume{
+		m.Volumes[i] = message.ReleaseVolume{
 			ID: v.ID(), SizeBytes: size, Fence: s.fences[i], Final: final, From: ready[i],
 			Changed: message.Coarsen(changed, uint64(size)/scstore.BlockSize, message.MaxReleaseExtents/len(s.volumes)),
-		})
+		}
+		return err
+	}); err != nil {
+		return s.failed(err)
 	}
 	s.finals, s.release = finals, m.AppendTo(nil)
 	if err := handoff.CheckFinals(s.ids(), s.coreFinals()); err != nil {
 		return s.failed(err)
 	}
-	for i, v := range s.volumes {
-		if err := v.Mark(core.Draining{ID: s.id, To: s.to, Volumes: s.ids(), Final: s.finals[i], Fence: s.fences[i]}); err != nil {
-			return s.failed(err)
-		}
+	if err := together(len(s.volumes), func(i int) error {
+		return s.volumes[i].Mark(core.Draining{ID: s.id, To: s.to, Volumes: s.ids(), Final: s.finals[i], Fence: s.fences[i]})
+	}); err != nil {
+		return s.failed(err)
 	}
 	failpoint.Hit("source:draining") // the marks are durable, and nothing has left
 	todo := s.steps.Sealed(s.coreFinals(), s.all.o.Now())

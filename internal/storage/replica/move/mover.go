@@ -17,6 +17,9 @@
 //	------------ both apply the entry that decides, and act on nothing else ------------
 //	ends the connections                     serves the waiting requests
 //
+// An announced hand-off (announced.go) has no PREPARE. Its intent waits in the log until a client
+// writes at the target, which then prepares from its own copy and sends READY.
+//
 // A hand-off moves one or more volumes, all of them or none. A promote (promote.go) works without
 // the old owner: it revokes the owner's fence, asks the other hosts for their positions, and gives
 // the volume to one of them.
@@ -34,6 +37,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"scstore"
 	"scstore/consensus/handoff"
@@ -87,7 +92,8 @@ type Leaving interface {
 	// Errors: ErrBusy.
 	Join(s *Source) (scstore.Fence, error)
 	// Rejoin is Join after a restart, for a volume whose facts have the mark of the hand-off.
-	Rejoin(s *Source) core.Draining
+	// intact says that the volume still ends at the mark's final position.
+	Rejoin(s *Source) (mark core.Draining, intact bool)
 
 	// Commit seals the writes so far, and waits until their epoch is in the history.
 	Commit(ctx context.Context) error
@@ -113,6 +119,8 @@ type Leaving interface {
 // Arriving is a volume that another host hands over to this one. A hand-off calls the methods from
 // FetchMap on in this order, and only one of Own and LetGo.
 type Arriving interface {
+	// Nearest returns the position from which an announced hand-off continues best.
+	Nearest(g meta.GroupID) scstore.Position
 	// Join makes the volume part of a hand-off. Errors: ErrBusy, ErrFenced.
 	Join(t *Target, g meta.GroupID, v message.PreparedVolume) error
 
@@ -148,6 +156,7 @@ type Options struct {
 	Review   func(meta.GroupID, []scstore.VolumeID) // makes volumes act on the applied state
 
 	// This host's copy of a volume.
+	Leaving  func(scstore.VolumeID) Leaving
 	Arriving func(scstore.VolumeID) Arriving
 	Doubt    func(scstore.VolumeID) error // the reason, if the volume is in doubt
 	Alive    func(context.Context, scstore.VolumeID) (message.Alive, error)
@@ -172,14 +181,16 @@ type Mover struct {
 	wg      sync.WaitGroup
 	sources map[meta.HandOffID]*Source
 	targets map[meta.HandOffID]*Target
+	taking  map[meta.HandOffID]bool // announced hand-offs for which Take has a goroutine
 }
 
 // New registers the handlers of hand-offs. Precondition: the network is not started yet.
 func New(o Options) *Mover {
-	m := &Mover{o: o, sources: map[meta.HandOffID]*Source{}, targets: map[meta.HandOffID]*Target{}}
+	m := &Mover{o: o, sources: map[meta.HandOffID]*Source{}, targets: map[meta.HandOffID]*Target{}, taking: map[meta.HandOffID]bool{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	o.Net.Answer(quicnet.KindPrepare, m.answerPrepare)
 	o.Net.Answer(quicnet.KindRelease, m.answerRelease)
+	o.Net.Answer(quicnet.KindReady, m.answerReady)
 	return m
 }
 
@@ -188,22 +199,8 @@ func New(o Options) *Mover {
 func (m *Mover) Begin(id meta.HandOffID, to meta.DiskID, volumes []Leaving, ready func(context.Context) error) (*Source, error) {
 	s := m.newSource(id, to, volumes)
 	s.ready = ready
-	for i, v := range s.volumes {
-		err := error(nil)
-		if v.Group() != s.group {
-			err = fmt.Errorf("volume %s is in another group: %w", v.ID(), scstore.ErrInvalid)
-		} else {
-			var fence scstore.Fence
-			fence, err = v.Join(s)
-			s.fences = append(s.fences, fence)
-		}
-		if err != nil {
-			s.stop(err)
-			for _, joined := range s.volumes[:i] {
-				joined.Leave(s)
-			}
-			return nil, err
-		}
+	if err := s.join(); err != nil {
+		return nil, err
 	}
 	steps, todo := handoff.NewSource(id, s.rtt, m.o.Now())
 	if !s.begin(steps, todo) {
@@ -217,15 +214,19 @@ func (m *Mover) Begin(id meta.HandOffID, to meta.DiskID, volumes []Leaving, read
 // none, neither was sent, and the log may cancel it safely. Errors: ErrCorrupt.
 func (m *Mover) Continue(id meta.HandOffID, to meta.DiskID, volumes []Leaving) error {
 	s := m.newSource(id, to, volumes)
+	restart := handoff.Resumed
 	for _, v := range s.volumes {
-		d := v.Rejoin(s)
+		d, intact := v.Rejoin(s)
+		if !handoff.IsAnnounced(id) || !intact || !slices.Equal(d.Volumes, s.ids()) {
+			restart = handoff.Restarted
+		}
 		if d.To != to || v.Group() != s.group {
 			return fmt.Errorf("volume %s: hand-off %s to %s and to %s: %w", v.ID(), id, to, d.To, scstore.ErrCorrupt)
 		}
 		s.finals = append(s.finals, d.Final)
 		s.fences = append(s.fences, d.Fence)
 	}
-	steps, todo := handoff.Restarted(id, s.coreFinals(), s.rtt, m.o.Now())
+	steps, todo := restart(id, s.coreFinals(), s.rtt, m.o.Now())
 	s.begin(steps, todo)
 	m.o.Logger.Warn("hand-off in doubt after a restart", "hand_off", id, "to", to, "volumes", len(volumes))
 	return nil
@@ -263,7 +264,7 @@ func (m *Mover) awaitOwner(ctx context.Context, disk meta.DiskID, id scstore.Vol
 }
 
 // Review makes the hand-offs of a group read the applied state. It also drops intents of this host
-// that have no Source, because the host restarted since.
+// that have no Source, because the host restarted since. Those of announced hand-offs stay.
 func (m *Mover) Review(g meta.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -282,7 +283,7 @@ func (m *Mover) Review(g meta.GroupID) {
 		return // the volumes' reviews say so
 	}
 	for _, move := range intended {
-		if move.From == m.o.Self.Disk && m.sources[move.ID] == nil {
+		if move.From == m.o.Self.Disk && m.sources[move.ID] == nil && !handoff.IsAnnounced(move.ID) {
 			m.o.Drop(g, move.ID)
 		}
 	}
@@ -333,4 +334,14 @@ func sorted(volumes []Leaving) []Leaving {
 		x, y := a.ID(), b.ID()
 		return slices.Compare(x[:], y[:])
 	})
+}
+
+// together runs a step for each of n volumes at the same time, so that they share round trips and syncs of the disk. It
+// returns the first error.
+func together(n int, step func(i int) error) error {
+	var all errgroup.Group
+	for i := range n {
+		all.Go(func() error { return step(i) })
+	}
+	return all.Wait()
 }

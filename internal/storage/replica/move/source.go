@@ -78,6 +78,30 @@ func (m *Mover) newSource(id meta.HandOffID, to meta.DiskID, volumes []Leaving) 
 	return s
 }
 
+// join makes the volumes part of the hand-off, all of them or none. Errors: ErrInvalid, ErrBusy.
+func (s *Source) join() error {
+	for _, v := range s.volumes {
+		if v.Group() != s.group {
+			return s.abandon(fmt.Errorf("volume %s is in another group: %w", v.ID(), scstore.ErrInvalid))
+		}
+		fence, err := v.Join(s)
+		if err != nil {
+			return s.abandon(err)
+		}
+		s.fences = append(s.fences, fence)
+	}
+	return nil
+}
+
+// abandon ends a hand-off that has not begun, and returns the cause.
+func (s *Source) abandon(cause error) error {
+	s.stop(cause)
+	for _, v := range s.volumes {
+		v.Leave(s)
+	}
+	return cause
+}
+
 // begin starts the loop. It reports false if the Mover is closing.
 func (s *Source) begin(steps *handoff.Source, todo []handoff.Action) bool {
 	s.steps = steps
@@ -269,6 +293,9 @@ func (s *Source) failed(err error) []handoff.Action {
 	s.mu.Lock()
 	s.cause = cmp.Or(s.cause, err)
 	s.mu.Unlock()
+	if handoff.IsAnnounced(s.id) { // no command waits for its result
+		s.all.o.Logger.Warn("an announced hand-off has failed, and will be repeated", "hand_off", s.id, "err", err)
+	}
 	return s.steps.Failed(s.all.o.Now())
 }
 
@@ -392,6 +419,9 @@ func (s *Source) propose(busy *atomic.Int32, op meta.Op) {
 
 // sendRelease sends RELEASE. The reply only confirms its arrival.
 func (s *Source) sendRelease() {
+	if s.release == nil { // after a restart, the target fetches the map instead
+		return
+	}
 	s.all.some(&s.sending, maxSends, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, sendPatience)
 		defer cancel()
@@ -406,7 +436,9 @@ func (s *Source) sendRelease() {
 // end removes the hand-off after its last step.
 func (s *Source) end() {
 	s.all.mu.Lock()
-	delete(s.all.sources, s.id)
+	if s.all.sources[s.id] == s { // else it is the next attempt of an announced hand-off
+		delete(s.all.sources, s.id)
+	}
 	s.all.mu.Unlock()
 	for _, v := range s.volumes {
 		v.Leave(s)

@@ -66,20 +66,30 @@ func (m *Mover) answerPrepare(ctx context.Context, from meta.DiskID, request []b
 	select {
 	case <-t.prepared:
 	case <-t.done:
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if t.why == nil {
-			return nil, fmt.Errorf("hand-off %s is decided: %w", q.ID, scstore.ErrFenced)
+		if err := t.failure(); err != nil {
+			return nil, fmt.Errorf("prepare hand-off %s: %w", q.ID, err)
 		}
-		return nil, fmt.Errorf("prepare hand-off %s: %w", q.ID, t.why)
+		return nil, fmt.Errorf("hand-off %s is decided: %w", q.ID, scstore.ErrFenced)
 	case <-ctx.Done():
 		return nil, fmt.Errorf("prepare hand-off %s: not yet ready: %w", q.ID, scstore.ErrBusy)
 	}
-	answer := message.Ready{ID: q.ID}
+	return t.ready().AppendTo(nil), nil
+}
+
+// failure returns why the hand-off has ended without a decision, or nil.
+func (t *Target) failure() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.why
+}
+
+// ready returns READY. Precondition: the target is prepared.
+func (t *Target) ready() message.Ready {
+	answer := message.Ready{ID: t.id}
 	for i, v := range t.volumes {
 		answer.Volumes = append(answer.Volumes, message.ReadyVolume{ID: v.ID, At: t.at[i]})
 	}
-	return answer.AppendTo(nil), nil
+	return answer
 }
 
 // targetFor returns the hand-off of a PREPARE, and begins it if it is new. Before that, a
@@ -309,6 +319,9 @@ func (t *Target) do(ctx context.Context, a handoff.Action) []handoff.Action {
 		return t.steps.Prepared()
 	case handoff.SendReady:
 		close(t.prepared) // answerPrepare waits for it
+		if handoff.IsAnnounced(t.id) {
+			t.all.start(t.request)
+		}
 	case handoff.ProposeHandOff:
 		t.propose()
 	case handoff.Own:
@@ -329,13 +342,12 @@ func (t *Target) do(ctx context.Context, a handoff.Action) []handoff.Action {
 func (t *Target) prepare() error {
 	ctx, cancel := context.WithTimeout(t.early, handoff.PrepareTimeout)
 	defer cancel()
-	var at []scstore.Position
-	for i, v := range t.here {
-		p, err := v.FetchMap(ctx, t.volumes[i].At, t.from)
-		if err != nil {
-			return err
-		}
-		at = append(at, p)
+	at := make([]scstore.Position, len(t.here))
+	if err := together(len(t.here), func(i int) (err error) {
+		at[i], err = t.here[i].FetchMap(ctx, t.volumes[i].At, t.from)
+		return err
+	}); err != nil {
+		return err
 	}
 	if err := t.checkSpace(ctx); err != nil {
 		return err
@@ -352,6 +364,9 @@ func (t *Target) prepare() error {
 // checkSpace refuses volumes whose missing blocks do not fit. Their guests would find the disk full, and the volumes
 // could not move on, because only an owner with all blocks hands over. Errors: ErrNoSpace.
 func (t *Target) checkSpace(ctx context.Context) error {
+	if handoff.IsAnnounced(t.id) { // that was checked before the guest came here
+		return nil
+	}
 	o, needs := &t.all.o, int64(0)
 	for _, v := range t.here {
 		needs += v.MissingBytes()
@@ -370,13 +385,13 @@ func (t *Target) checkSpace(ctx context.Context) error {
 // that READY named, RELEASE is of no use. Then this host fetches the whole map after it has applied
 // the entry.
 func (t *Target) land(m message.Release) bool {
-	for i, v := range m.Volumes {
-		if err := t.here[i].Land(v, t.at[i]); err != nil {
-			t.all.o.Logger.Warn("hand-off: RELEASE can't be used", "volume", v.ID, "hand_off", t.id, "err", err)
-			return false
+	return together(len(m.Volumes), func(i int) error {
+		err := t.here[i].Land(m.Volumes[i], t.at[i])
+		if err != nil {
+			t.all.o.Logger.Warn("hand-off: RELEASE can't be used", "volume", m.Volumes[i].ID, "hand_off", t.id, "err", err)
 		}
-	}
-	return true
+		return err
+	}) == nil
 }
 
 // awaitRelease waits up to two round trips for RELEASE, if the entry was applied before it came.
