@@ -19,6 +19,12 @@ type Address = api.Address
 // Amount is a quota, or its use. VMs count whether they run or not.
 type Amount = api.Amount
 
+// Announce is a request for a move that waits for the first write at its destination.
+type Announce = api.Announce
+
+// Announcement is a move that waits for the first write at its destination.
+type Announcement = api.Announcement
+
 // Applied is its result.
 type Applied = api.Applied
 
@@ -51,6 +57,9 @@ type Cost = api.Cost
 
 // CreateNetwork is a request for a network.
 type CreateNetwork = api.CreateNetwork
+
+// CreateSnapshots is a request for snapshots that belong together.
+type CreateSnapshots = api.CreateSnapshots
 
 // CreateVM is a request for a new VM. Its disk is a new volume of its name: a clone of
 // Image, or empty with SizeBytes alone. Or its disks are Volumes, which exist. Or it is a clone of
@@ -175,6 +184,12 @@ type KeptFor = api.KeptFor
 // Lacking is a copy for which a host has no space. The host starts it again once there is
 // space. The entry disappears when the copy is no longer wanted there.
 type Lacking = api.Lacking
+
+// Libvirt says how the guests of libvirt reach a host.
+type Libvirt = api.Libvirt
+
+// LibvirtEvent is a call of libvirt's hook, with the parts of the domain that belong to scstore.
+type LibvirtEvent = api.LibvirtEvent
 
 // Limit is the limit of one volume, VM or folder. The disks of a VM share its limit, and so do the volumes below a
 // folder that one host serves.
@@ -470,3 +485,6 @@ type VolumeTraffic = api.VolumeTraffic
 
 // Where lists the hosts that have a volume's data.
 type Where = api.Where
+
+// Writers lists the programs that can write a volume at one host.
+type Writers = api.Writers

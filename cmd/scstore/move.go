@@ -1,10 +1,12 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -12,9 +14,9 @@ import (
 )
 
 func newMove(e *environ) *cobra.Command {
-	req := api.Move{}
+	var o moveFlags
 	cmd := &cobra.Command{
-		Use:   "move VOL --to SITE[/HOST]",
+		Use:   "move VOL... --to SITE[/HOST] [--on-write]",
 		Short: "hand a volume over to another host, without losing writes",
 		Long: `Hand a volume over to another host: a planned hand-off. The new owner sees the last
 write that the old one acknowledged. Writes pause for one and a half round trips, whatever
@@ -23,35 +25,75 @@ at once when they are read. Until then only the old site has them; the report an
 volume info say how much that is. With --wait-complete the data move first and the right
 to write last.
 
-Connections to the old owner end; clients continue at the new owner. Only a migration
-opens the new owner's export earlier: its writes wait there until the hand-off.
+Connections to the old owner end; clients continue at the new owner.
+
+--on-write is for a guest that another hypervisor migrates. It announces the move of one or
+more volumes, and returns. Their blocks begin to flow, and their exports at the destination
+are writable. Reads there see what the owner has acknowledged. The first write there hands
+all of them over, and so does the end of the owner's last writing connection.
 
 Both owners and a majority of the sites must answer. If the old owner is gone, use
 scstore volume promote. Exit code 9 means that the connection broke during the hand-off.
 The hosts then decide it without you, once; scstore volume info shows the result.`,
-		Args: exactArgs("VOL"),
+		Args: someArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := parseTo(cmd, req.To); err != nil {
+			if err := o.check(cmd, args); err != nil {
 				return err
 			}
 			return e.withClient(func(c *api.Client) error {
-				p := e.progress("move "+args[0], 0)
-				r, err := c.Move(cmd.Context(), args[0], req, p.set)
-				p.end()
-				if err != nil {
-					return err
+				switch {
+				case o.cancel:
+					return e.cancelAnnouncements(cmd.Context(), c, args)
+				case o.onWrite:
+					return e.announce(cmd.Context(), c, api.Announce{Volumes: args, To: o.To, ExpiresMs: max(o.expires.Milliseconds(), 1), WaitComplete: o.WaitComplete})
 				}
-				e.message("volume %q: %s is the owner now", r.Volume, r.To)
-				if r.Unconfirmed {
-					e.warnUnconfirmed(r.From, r.To)
-				}
-				return e.print(r, func(w io.Writer) { printMove(w, r) })
+				return e.move(cmd.Context(), c, args[0], o.Move)
 			})
 		},
 	}
-	cmd.Flags().StringVar(&req.To, "to", "", "the new owner's site, or one host of it as SITE/HOST")
-	cmd.Flags().BoolVar(&req.WaitComplete, "wait-complete", false, "move the data first")
+	cmd.Flags().StringVar(&o.To, "to", "", "the new owner's site, or one host of it as SITE/HOST")
+	cmd.Flags().BoolVar(&o.WaitComplete, "wait-complete", false, "move the data first")
+	cmd.Flags().BoolVar(&o.IfUnused, "if-unused", false, "refuse while a guest or a program can write the volume")
+	cmd.Flags().BoolVar(&o.onWrite, "on-write", false, "announce the move, and make it with the first write at the destination")
+	cmd.Flags().BoolVar(&o.cancel, "cancel", false, "cancel an announced move")
+	o.expires = api.DefaultExpiry
+	durationFlag(cmd.Flags(), &o.expires, "expires", "with --on-write, how long the announcement lasts without a client at the destination")
 	return cmd
+}
+
+// moveFlags has the flags of volume move.
+type moveFlags struct {
+	api.Move
+	onWrite, cancel bool
+	expires         time.Duration
+}
+
+func (o moveFlags) check(cmd *cobra.Command, volumes []string) error {
+	switch expires := cmd.Flags().Changed("expires"); {
+	case o.cancel && (o.Move != api.Move{} || o.onWrite || expires):
+		return usageError(cmd, "--cancel takes only the names of volumes")
+	case o.cancel:
+		return nil
+	case o.onWrite && o.IfUnused:
+		return usageError(cmd, "--on-write is for volumes that are in use, so it does not take --if-unused")
+	case !o.onWrite && (expires || len(volumes) > 1):
+		return usageError(cmd, "several volumes, and --expires, need --on-write")
+	}
+	return parseTo(cmd, o.To)
+}
+
+func (e *environ) move(ctx context.Context, c *api.Client, name string, req api.Move) error {
+	p := e.progress("move "+name, 0)
+	r, err := c.Move(ctx, name, req, p.set)
+	p.end()
+	if err != nil {
+		return err
+	}
+	e.message("volume %q: %s is the owner now", r.Volume, r.To)
+	if r.Unconfirmed {
+		e.warnUnconfirmed(r.From, r.To)
+	}
+	return e.print(r, func(w io.Writer) { printMove(w, r) })
 }
 
 // warnUnconfirmed reports a move that is decided, although its target has not answered since.

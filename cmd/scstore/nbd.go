@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -20,7 +21,7 @@ import (
 const reconnectDelay = 300
 
 func newNBD(e *environ) *cobra.Command {
-	return group("nbd", "list NBD exports, print their URLs, issue client certificates", newNBDList(e), newNBDURL(e), newNBDCertificate(e))
+	return group("nbd", "list NBD exports, print their URLs, attach them, issue client certificates", newNBDList(e), newNBDURL(e), newNBDAttach(e), newNBDCertificate(e))
 }
 
 func newNBDList(e *environ) *cobra.Command {
@@ -51,7 +52,7 @@ func access(x api.NBDExport) string {
 }
 
 func newNBDURL(e *environ) *cobra.Command {
-	qemu, folder := false, ""
+	qemu, xml, folder, target := false, false, "", ""
 	cmd := &cobra.Command{
 		Use:   "url NAME",
 		Short: "print the NBD URL of a volume or an image",
@@ -64,24 +65,43 @@ or have the shell read them:
   eval "qemu-system-x86_64 ... $(scstore nbd url NAME --qemu)"
 
 With --tls, they are for another machine, which has a client's certificate in that folder
-(scstore nbd certificate). qemu-img takes no nbds URL, but the same options as QEMU.`,
+(scstore nbd certificate). qemu-img takes no nbds URL, but the same options as QEMU.
+
+With --libvirt, print the <disk> element for a domain (see scstore libvirt setup).`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			n, err := c.NBD(cmd.Context())
-			if err != nil {
+			if xml && (qemu || folder != "") || !xml && cmd.Flags().Changed("target") {
+				return usageError(cmd, "--target needs --libvirt, which takes neither --qemu nor --tls")
+			}
+			n, x, err := findExport(cmd.Context(), c, args[0])
+			switch {
+			case err != nil:
 				return err
+			case xml:
+				return e.printDiskXML(n, x, target)
 			}
-			for _, x := range n.Exports {
-				if x.Name == args[0] || x.ID == args[0] {
-					return e.printURL(n, x, qemu, folder)
-				}
-			}
-			return scstore.Hint(fmt.Errorf("export %q: %w", args[0], scstore.ErrNotFound), "list the names with scstore nbd ls")
+			return e.printURL(n, x, qemu, folder)
 		}),
 	}
 	cmd.Flags().BoolVar(&qemu, "qemu", false, "print the -blockdev and -device options of qemu instead")
+	cmd.Flags().BoolVar(&xml, "libvirt", false, "print the <disk> element for libvirt instead")
+	cmd.Flags().StringVar(&target, "target", "vda", "with --libvirt, the disk's name in the domain: vdb for a second disk, sda for SCSI")
 	cmd.Flags().StringVar(&folder, "tls", "", "folder with a client's certificate: connect with TLS")
 	return cmd
+}
+
+// findExport returns the export with a name or an id, and the list that has it.
+func findExport(ctx context.Context, c *api.Client, name string) (api.NBD, api.NBDExport, error) {
+	n, err := c.NBD(ctx)
+	if err != nil {
+		return n, api.NBDExport{}, err
+	}
+	for _, x := range n.Exports {
+		if x.Name == name || x.ID == name {
+			return n, x, nil
+		}
+	}
+	return n, api.NBDExport{}, scstore.Hint(fmt.Errorf("export %q: %w", name, scstore.ErrNotFound), "list the names with scstore nbd ls")
 }
 
 // printURL prints how to reach an export. folder has the certificate of a client with TLS; empty:

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/userinput"
+	"scstore/internal/compute/libvirt"
 )
 
 func newNet(e *environ) *cobra.Command {
@@ -187,11 +188,14 @@ func newNetDetach(e *environ) *cobra.Command {
 }
 
 func newNetQEMU(e *environ) *cobra.Command {
-	return &cobra.Command{
+	xml := false
+	cmd := &cobra.Command{
 		Use:   "qemu NETWORK PORT",
 		Short: "print the options of qemu for a port of a virtual machine",
 		Long: `Print the options that connect a virtual machine with its port (scstore net attach --disk),
-quoted for a shell. Either may be restarted without the other.`,
+quoted for a shell. Either may be restarted without the other.
+
+With --libvirt, print the <interface> element for a domain (see scstore libvirt setup).`,
 		Args: exactArgs("NETWORK", "PORT"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			n, err := c.Network(cmd.Context(), args[0])
@@ -200,6 +204,9 @@ quoted for a shell. Either may be restarted without the other.`,
 			}
 			for _, p := range n.Ports {
 				if p.Name == args[1] && p.Machine {
+					if xml {
+						return e.printXML(libvirt.CardXML(n, p))
+					}
 					options := qemuNetOptions(n, p)
 					return e.print(struct {
 						Options []string `json:"options"`
@@ -210,6 +217,8 @@ quoted for a shell. Either may be restarted without the other.`,
 				"create it with scstore net attach --disk VOLUME")
 		}),
 	}
+	cmd.Flags().BoolVar(&xml, "libvirt", false, "print the <interface> element for libvirt instead")
+	return cmd
 }
 
 // qemuNetOptions returns the arguments that connect a QEMU VM with its port.

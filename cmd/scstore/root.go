@@ -108,7 +108,7 @@ else at unix:` + filepath.Join(defaultDir, apiSocket) + `.
 	durationFlag(f, &e.timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
 	root.AddCommand(
 		newSetup(e), newServe(e), newStatus(e), newTop(e), newDoctor(e), newSupport(e), newScrub(e), newCluster(e), newGC(e), newDF(e),
-		newImage(e), newVolume(e), newSnapshots(e), newNBD(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newLimit(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
+		newImage(e), newVolume(e), newSnapshots(e), newNBD(e), newLibvirt(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newLimit(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
 		newJob(e), newEvents(e), newLogin(e), newLogout(e), newUser(e), newUserToken(e), newProject(e),
 		newBench(e), newBareLoop(), newManual(), newClaim(), newVersion(e),
 	)
@@ -151,6 +151,11 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		}
 		return nil
 	}
+}
+
+// someArgs requires this argument at least once.
+func someArgs(name string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error { return exactArgs(name)(cmd, args[:min(len(args), 1)]) }
 }
 
 // optionalArg takes this argument, or none.

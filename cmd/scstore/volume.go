@@ -102,17 +102,23 @@ for example with growpart and resize2fs.`,
 
 func newSnapshot(e *environ) *cobra.Command {
 	return &cobra.Command{
-		Use:   "snapshot VOL@SNAP",
-		Short: "create a snapshot of a volume",
+		Use:   "snapshot VOL@SNAP...",
+		Short: "create a snapshot of a volume, or of several at one moment",
 		Long: `Create a snapshot: the volume's current content under a name. It includes every write
 acknowledged so far, flushed or not. Guests keep writing meanwhile.
+
+Name all disks of a guest in one command, and their snapshots show the same moment, as
+after a loss of power. These volumes must have one owner.
 
 A snapshot copies nothing, and keeps the blocks that later writes replace. Only a volume
 with copies at other sites has to hash its latest writes. It can be exported (volume export,
 nbd url) and cloned (volume clone). snapshot ls lists the snapshots with their space, and
 volume rm VOL@SNAP removes one. A volume has at most 1024 of them.`,
-		Args: exactArgs("VOL@SNAP"),
+		Args: someArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if len(args) > 1 {
+				return e.snapshotTogether(cmd.Context(), c, args)
+			}
 			p := e.progress("snapshot "+args[0], 0)
 			v, err := c.CreateSnapshot(cmd.Context(), args[0], p.set)
 			p.end()
@@ -123,6 +129,19 @@ volume rm VOL@SNAP removes one. A volume has at most 1024 of them.`,
 			return e.print(v, nil)
 		}),
 	}
+}
+
+func (e *environ) snapshotTogether(ctx context.Context, c *api.Client, names []string) error {
+	p := e.progress("snapshots", 0)
+	list, err := c.CreateSnapshots(ctx, api.CreateSnapshots{Names: names}, p.set)
+	p.end()
+	if err != nil {
+		return err
+	}
+	for _, v := range list.Volumes {
+		e.message("snapshot %q: %s at position %s", v.Name, humanSize(v.SizeBytes), v.Position)
+	}
+	return e.print(list, nil)
 }
 
 func newClone(e *environ) *cobra.Command {

@@ -17,6 +17,9 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		owner = hostAt(w.Site, w.Owner)
 	}
 	line("owner", "%s, fence %d, %s", owner, w.Fence, w.Phase)
+	if a := w.Announced; a != nil {
+		printAnnouncement(line, *a)
+	}
 	line("head", "%s", w.Head)
 	line("here", "%s", w.Here)
 	for _, c := range w.Copies {

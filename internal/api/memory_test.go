@@ -22,6 +22,8 @@ type memory struct {
 	api.Scheduling
 	api.Protecting
 	api.Limiting
+	api.Announcing
+	api.LibvirtService
 	api.Outside  // as well
 	api.AuditLog // nil: those that need events have their own
 

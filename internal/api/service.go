@@ -16,6 +16,8 @@ type Service interface {
 	Health
 	Spacing
 	Sites
+	Announcing
+	LibvirtService
 	Protecting
 	Limiting
 	Mounts

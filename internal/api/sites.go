@@ -185,11 +185,12 @@ type Where struct {
 	// OnlyAtMost says that OnlyBytes is an upper bound: the owner no longer has the position that the best copy shows.
 	OnlyAtMost bool `json:"only_at_most,omitempty"`
 	// OnlyForLonger says that OnlyForMs is a lower bound: the oldest write is from before a restart or a change of the owner.
-	OnlyForLonger bool        `json:"only_for_longer,omitempty"`
-	Tether        *Tether     `json:"tether,omitempty"`
-	Branches      []string    `json:"branches,omitempty"` // NAME@diverged-FENCE
-	Protection    *Protection `json:"protection,omitempty"`
-	IfLost        *IfLost     `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
+	OnlyForLonger bool          `json:"only_for_longer,omitempty"`
+	Tether        *Tether       `json:"tether,omitempty"`
+	Announced     *Announcement `json:"announced,omitempty"` // a move that waits for a write at its destination
+	Branches      []string      `json:"branches,omitempty"`  // NAME@diverged-FENCE
+	Protection    *Protection   `json:"protection,omitempty"`
+	IfLost        *IfLost       `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
 	// Kept says why the responding host keeps positions of the volume, the highest priority first.
 	Kept []KeptFor `json:"kept,omitempty"`
 	// Depends lists the data that hosts lack, and which hosts have them.
@@ -223,8 +224,9 @@ type Tether struct {
 
 // Move is a request for a planned hand-off.
 type Move struct {
-	To           string `json:"to" names:"place"` // SITE or SITE/HOST
-	WaitComplete bool   `json:"wait_complete"`    // transfer all data first
+	To           string `json:"to" names:"place"`    // SITE or SITE/HOST
+	WaitComplete bool   `json:"wait_complete"`       // transfer all data first
+	IfUnused     bool   `json:"if_unused,omitempty"` // refuse while a program can write it at the owner
 }
 
 // MoveReport is the result of a hand-off.

@@ -200,6 +200,7 @@ type Mount struct {
 type NBD struct {
 	Address    string      `json:"address"`               // unix:/path or host:port
 	AddressTLS string      `json:"address_tls,omitempty"` // host:port where clients use TLS; empty: none
+	Libvirt    string      `json:"libvirt,omitempty"`     // the socket for the guests of libvirt; empty: none
 	Exports    []NBDExport `json:"exports"`               // sorted by name
 }
 
@@ -288,20 +289,22 @@ type Line struct {
 
 // Result is the result of a job: one of these, or none.
 type Result struct {
-	Acquired   *Acquire       `json:"acquired,omitempty"`
-	Report     *Report        `json:"report,omitempty"` // of doctor
-	GC         *GC            `json:"gc,omitempty"`
-	Volume     *Volume        `json:"volume,omitempty"` // of a snapshot or an import
-	Rollback   *Rollback      `json:"rollback,omitempty"`
-	Flatten    *Flatten       `json:"flatten,omitempty"`
-	Move       *MoveReport    `json:"move,omitempty"`
-	Migration  *Migration     `json:"migration,omitempty"`
-	Promote    *PromoteReport `json:"promote,omitempty"`
-	Evacuation *Evacuation    `json:"evacuation,omitempty"`
-	VMSnapshot *VMSnapshot    `json:"vm_snapshot,omitempty"`
-	VMRollback *VMRollback    `json:"vm_rollback,omitempty"`
-	Applied    *Applied       `json:"applied,omitempty"`
-	Departure  *DrainReport   `json:"departure,omitempty"`
+	Acquired     *Acquire       `json:"acquired,omitempty"`
+	Report       *Report        `json:"report,omitempty"` // of doctor
+	GC           *GC            `json:"gc,omitempty"`
+	Volume       *Volume        `json:"volume,omitempty"` // of a snapshot or an import
+	Rollback     *Rollback      `json:"rollback,omitempty"`
+	Flatten      *Flatten       `json:"flatten,omitempty"`
+	Move         *MoveReport    `json:"move,omitempty"`
+	Announcement *Announcement  `json:"announcement,omitempty"`
+	Snapshots    *List          `json:"snapshots,omitempty"`
+	Migration    *Migration     `json:"migration,omitempty"`
+	Promote      *PromoteReport `json:"promote,omitempty"`
+	Evacuation   *Evacuation    `json:"evacuation,omitempty"`
+	VMSnapshot   *VMSnapshot    `json:"vm_snapshot,omitempty"`
+	VMRollback   *VMRollback    `json:"vm_rollback,omitempty"`
+	Applied      *Applied       `json:"applied,omitempty"`
+	Departure    *DrainReport   `json:"departure,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

@@ -8,12 +8,14 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/compute/libvirt"
 	"scstore/nbd"
 	"scstore/vmm/qemu"
 )
@@ -97,7 +99,7 @@ func (h *Host) offers(ctx context.Context, host meta.HostID) (api.Offers, error)
 
 // guestFindings reports what keeps guests from running, or from their networks.
 func (h *Host) guestFindings(ctx context.Context) []api.Finding {
-	return append(h.Findings(ctx), h.FirewallFindings()...)
+	return slices.Concat(h.Findings(ctx), h.FirewallFindings(), libvirt.Doctor{Socket: h.libvirt, NBD: h.o.nbdAddr.Address}.Findings(ctx))
 }
 
 // shutDownGuests shuts the guests down if the machine is shutting down. When only scstore stops, they run on.

@@ -35,6 +35,7 @@ import (
 	"scstore/internal/cluster/members"
 	"scstore/internal/cluster/peers"
 	"scstore/internal/compute/dependents"
+	"scstore/internal/compute/libvirt"
 	"scstore/internal/compute/placement"
 	"scstore/internal/network"
 	"scstore/internal/storage/catalog"
@@ -70,6 +71,7 @@ type Host struct {
 	finder   *dependents.Finder
 	steward  *protection.Steward
 	enforcer *limits.Enforcer
+	libvirt  *libvirt.Socket
 	jobList  *job.Registry
 	lost     health.Losses
 
@@ -92,6 +94,7 @@ type Host struct {
 	*condition
 	protecting
 	api.Limiting
+	api.LibvirtService
 	*members.Members
 	*mount.Point
 	*peers.Hosts
@@ -149,6 +152,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })
 	h.openServers(secure)
+	h.openPlatforms()
 	if err := h.MountAgain(ctx, o.Mount); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}

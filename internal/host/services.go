@@ -40,8 +40,8 @@ func (h *Host) openServices() {
 	h.protecting, h.steward = protector.Calls, protector.Steward
 	h.openLimits()
 	h.Volumes = volumes.New(volumes.Options{
-		Throttles: h.enforcer,
-		Here:      h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
+		Throttles: h.enforcer, Moved: h.tellOfMove,
+		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
 		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Protection: protector, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
 	})
 	h.Resolver.Volumes = h.Names
@@ -71,9 +71,6 @@ func (h *Host) measure(ctx context.Context, host meta.HostID) (api.Measurements,
 	}
 	return there.Measure(ctx, true)
 }
-
-// NBD lists the exports with their URLs.
-func (h *Host) NBD(ctx context.Context) (api.NBD, error) { return h.Exports.NBD(ctx) }
 
 // AttachPort attaches a port. One at the disk of a VM comes after the cards that the VM has.
 func (h *Host) AttachPort(ctx context.Context, name, port string, req api.AttachPort) (api.Port, error) {

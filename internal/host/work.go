@@ -21,7 +21,7 @@ func (h *Host) work() (list []api.Dependent) {
 		}
 	}
 	for _, name := range slices.Concat(h.Exports.Connected(), h.OpenFiles()) {
-		list = append(list, api.Dependent{Kind: api.DependsClient, Name: name, Hint: "end the program that has it open over NBD or through the mount, or let it use another host"})
+		list = append(list, api.Dependent{Kind: api.DependsClient, Name: name, Hint: "end the program that has it open over NBD or through the mount, or let it use another host, as with virsh migrate"})
 	}
 	return list
 }

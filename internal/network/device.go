@@ -99,6 +99,9 @@ func (n *Networks) lost(d *device, err error) {
 // openDevice opens the network device or the socket of a port.
 func (n *Networks) openDevice(d *device, network *meta.Network, p meta.Port) (overlay.Device, error) {
 	if p.Kind == meta.PortSocket {
+		if pair := pairOf(deviceName(network, p)); pair.Exists() {
+			return pair.Open()
+		}
 		return n.openSocketLocked(n.socketPath(network, p)), nil
 	}
 	var err error

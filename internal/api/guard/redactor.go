@@ -66,6 +66,8 @@ func (s redactor) result(v any) (known bool) {
 	case *api.PromoteReport:
 		v.Warnings = s.texts(v.Warnings)
 		keep(s, &v.Others, func(o api.PromoteReport) bool { return s.Sees(o.Volume) })
+	case *api.Announcement:
+		keep(s, &v.Volumes, s.Sees)
 	case *api.VMSnapshot:
 		keep(s, &v.Volumes, s.Sees)
 	case *api.VMRollback:
@@ -92,13 +94,7 @@ func (s redactor) result(v any) (known bool) {
 		s.volume(&v.Volume)
 		keep(s, &v.PartOf, s.Sees)
 	case *api.VM:
-		if v.Detail = s.text(v.Detail); !s.Sees(v.CDROM) {
-			v.CDROM = ""
-		}
-		keep(s, &v.Disks, func(d api.VMDisk) bool { return d.Volume == "" || s.Sees(d.Volume) })
-		s.snapshots(v)
-		s.ifLost(v.IfLost)
-		keep(s, &v.Nets, func(n api.VMNet) bool { return s.SeesNetwork(n.Network) })
+		s.vm(v)
 	case *[]api.VMUsage:
 		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
 	case *api.VMRemoval:
@@ -133,6 +129,16 @@ func (s redactor) outcome(r *api.Result) {
 	}
 }
 
+func (s redactor) vm(v *api.VM) {
+	if v.Detail = s.text(v.Detail); !s.Sees(v.CDROM) {
+		v.CDROM = ""
+	}
+	keep(s, &v.Disks, func(d api.VMDisk) bool { return d.Volume == "" || s.Sees(d.Volume) })
+	s.snapshots(v)
+	s.ifLost(v.IfLost)
+	keep(s, &v.Nets, func(n api.VMNet) bool { return s.SeesNetwork(n.Network) })
+}
+
 // snapshots removes the hidden volumes from the snapshots of a VM.
 func (s redactor) snapshots(v *api.VM) {
 	for name, disks := range v.SnapshotDisks {
@@ -155,6 +161,9 @@ func (s redactor) volume(v *api.Volume) {
 	}
 	if w := v.Where; w != nil {
 		s.ifLost(w.IfLost)
+		if w.Announced != nil {
+			s.result(w.Announced)
+		}
 		keep(s, &w.Depends, func(d api.Dependency) bool { return s.Sees(d.Volume) })
 		for i := range w.CanSwitchOff {
 			w.CanSwitchOff[i].Reason = s.text(w.CanSwitchOff[i].Reason)

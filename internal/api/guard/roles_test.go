@@ -74,10 +74,10 @@ var leastRoles = map[string]string{
 	"none":             "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
 	"any reader":       "Limits Defaults Safety WhatIf Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
 	"reader":           "Space Schedule Diff Get Network OpenSource Placement VM VMHistory",
-	"operator":         "Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM",
-	"cluster reader":   "Dependents Measure FitVM Offers Status Traffic",
+	"operator":         "Announce CancelAnnouncement CreateSnapshots Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM",
+	"cluster reader":   "VolumeWriters Dependents Measure FitVM Offers Status Traffic",
 	"cluster operator": "Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
-	"cluster admin": "Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
+	"cluster admin": "LibvirtHook SetLibvirt Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
 		"RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }
 
@@ -96,6 +96,8 @@ func reaches(ctx context.Context, name string) (yes bool) {
 			for _, field := range arg.Fields() {
 				if field.Kind() == reflect.String {
 					field.SetString("prod/x")
+				} else if list, ok := field.Addr().Interface().(*[]string); ok {
+					*list = []string{"prod/x"}
 				}
 			}
 		}

@@ -83,6 +83,21 @@ func (g Guard) CreateSnapshot(ctx context.Context, name string, progress func(do
 	return v, err
 }
 
+// CreateSnapshots is CreateSnapshot for several volumes.
+func (g Guard) CreateSnapshots(ctx context.Context, req api.CreateSnapshots, progress func(done, total int64)) (list api.List, err error) {
+	var volumes []string
+	for _, name := range req.Names {
+		volumes = append(volumes, name[:max(strings.LastIndex(name, "@"), 0)])
+	}
+	err = g.run(ctx, caller.Need(ctx, operator, req.Names...), &list, func() error {
+		return g.spendSnapshots(ctx, volumes, func() (err error) {
+			list, err = g.s.CreateSnapshots(ctx, req, progress)
+			return err
+		})
+	})
+	return list, err
+}
+
 // spendSnapshots calls work if the projects of some volumes have room for another snapshot of each.
 func (b behind) spendSnapshots(ctx context.Context, volumes []string, work func() error) error {
 	for _, project := range b.projects.CountingSnapshots() { // in one order, so that two requests never wait for each other

@@ -27,6 +27,7 @@ type Catalog struct {
 	sizes   *sizes
 	uses    *uses
 	counter *counter
+	writers *Writers
 }
 
 // describe returns the API's description of a place. all has its base and its clones.
@@ -189,7 +190,11 @@ func (c *Catalog) rename(ctx context.Context, kind api.Kind, name, to string) er
 	names := c.Tree
 	inode, from, err := names.Place(name)
 	if err != nil || inode.Type != scstore.FileFolder || name == "" {
-		if _, err := c.names.lookup(kind, name); err != nil {
+		e, err := c.names.lookup(kind, name)
+		if err == nil {
+			err = c.writers.checkNoDomain(ctx, e.Holder, place{entry: e}, "shut that guest down first, and change the name in its definition too")
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -263,7 +268,7 @@ func (c *Catalog) resize(ctx context.Context, p place, sizeBytes int64) error {
 	if err := checkVolumeSize(sizeBytes); err != nil {
 		return err
 	}
-	if err := c.owners.mustOwn(p); err != nil {
+	if err := c.owners.mustStay(p); err != nil {
 		return err
 	}
 	return c.Machines.ResizeDisk(ctx, p.ID, p.group, sizeBytes, func() error { return c.grow(ctx, p, sizeBytes) })

@@ -143,7 +143,7 @@ func (d *Disks) Full() bool { return d.Blocks.Stats().Full }
 
 // Writers is that of lifecycle.Disks.
 func (d *Disks) Writers(id scstore.VolumeID) []string {
-	return append(d.uses.clients(id), d.Mount.Writers(id, d.records.pathOf)...)
+	return d.writers.here(id)
 }
 
 // Takeover is that of lifecycle.Volumes.

@@ -17,6 +17,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/internal/compute/lifecycle"
+	"scstore/internal/storage/guests"
 	"scstore/nbd"
 	"scstore/vmm"
 )
@@ -28,6 +29,8 @@ type Exports struct {
 	records *records
 	names   *Names
 	uses    *uses
+	writers *Writers
+	watcher *Watcher
 }
 
 // List returns all names.
@@ -51,26 +54,28 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 		return nbd.Export{}, fmt.Errorf("open export: %w", err)
 	}
 	if strings.HasPrefix(name, byID) {
+		if guests.IsManaged(ctx) {
+			return nbd.Export{}, fmt.Errorf("export %q is for the VMs that scstore runs: %w", name, scstore.ErrNotFound)
+		}
 		if x, arrives := e.Machines.Arriving(p.Record, p.group); arrives {
 			return x, nil
 		}
+	} else if lost, err := e.lostUse(ctx, p, name); err != nil {
+		return nbd.Export{}, err
+	} else if lost != nil {
+		return e.lostExport(p, *lost), nil
 	}
-	u, err := e.uses.open(ctx, p, true)
+	u, standby, err := e.open(ctx, p, name)
 	if err != nil {
 		return nbd.Export{}, fmt.Errorf("open export %q: %w", name, err)
 	}
-	if !strings.HasPrefix(name, byID) {
-		u.connects(p.name())
-	}
-	if shown := e.shown(ctx, p, name, u.device); !shown.ReadOnly() && !strings.HasPrefix(name, byID) {
-		u.writes(nbdClient(ctx)) // then shown once more: either its VM sees this writer, or this writer sees the VM
-	}
-	device, err := fileSize(e.shown(ctx, p, name, u.device))
+	device, err := e.deviceFor(ctx, p, name, u, standby != nil)
 	if err != nil {
 		return nbd.Export{}, errors.Join(fmt.Errorf("open export %q: %w", name, err), u.release())
 	}
+	var attach func() func(left, wrote bool)
 	if !device.ReadOnly() && !strings.HasPrefix(name, byID) { // the mount lets nobody write the disks of a VM
-		device = besideMount{device, p.ID, e.Mount}
+		device, attach = besideMount{device, p.ID, e.Mount}, e.attach(ctx, p, name, u)
 	}
 	older := &comparison{all: e.uses, p: p}
 	older.ended, older.end = context.WithCancel(u.revoked)
@@ -84,7 +89,7 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 		// If another host owns the volume, a connection sees one position, and the next
 		// connection a later one.
 		MultiConn: p.readOnly() || !u.device.ReadOnly(),
-		Revoked:   older.ended, Gate: u.gate, Throttle: throttle,
+		Revoked:   older.ended, Gate: u.gate, Throttle: throttle, Standby: standby, Attach: attach,
 		Close: func() error {
 			done()
 			return errors.Join(older.release(), u.release())
@@ -92,11 +97,42 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	}, nil
 }
 
+// open begins the use of an export.
+func (e *Exports) open(ctx context.Context, p place, name string) (*use, *nbd.Standby, error) {
+	if sb := e.standby(ctx, p, name); sb != nil {
+		return e.openStandby(ctx, p, sb)
+	}
+	u, err := e.uses.open(ctx, p, true)
+	return u, nil, err
+}
+
+// deviceFor returns the device of a use as its client sees it, and records that client.
+func (e *Exports) deviceFor(ctx context.Context, p place, name string, u *use, announced bool) (blockdev.Device, error) {
+	if !strings.HasPrefix(name, byID) {
+		readOnly := e.shown(ctx, p, name, u.device).ReadOnly()
+		if u.connects(p.name()); !readOnly {
+			u.writes(nbdClient(ctx)) // then shown once more: either its VM sees this writer, or this writer sees the VM
+		}
+		if err := e.admitGuest(ctx, p, readOnly, announced); err != nil {
+			return nil, err
+		}
+	}
+	if announced {
+		return u.device, nil
+	}
+	return fileSize(e.shown(ctx, p, name, u.device))
+}
+
 // Connected returns the exports that NBD clients have open, apart from the VMs of this host.
-func (e *Exports) Connected() []string {
+func (e *Exports) Connected() (names []string) {
+	for _, u := range e.writers.guests.Find(func(u guests.Use) bool { return u.Connections == 0 }) {
+		if name, ok := e.names.NameHere(u.Volume.String()); ok && !u.Displaced { // it connects with its next request
+			names = append(names, name)
+		}
+	}
 	e.uses.mu.Lock()
 	defer e.uses.mu.Unlock()
-	return slices.Collect(maps.Values(e.uses.connected))
+	return slices.AppendSeq(names, maps.Values(e.uses.connected))
 }
 
 // byID begins the export's name of a volume that is named by its id.
@@ -145,13 +181,15 @@ func fileSize(d blockdev.Device) (blockdev.Device, error) {
 // shown returns a volume as the clients of an export see it: while a VM uses it, only that VM
 // can write it. An account needs the role operator for that.
 func (e *Exports) shown(ctx context.Context, p place, export string, d blockdev.Device) blockdev.Device {
-	if strings.HasPrefix(export, byID) {
+	if strings.HasPrefix(export, byID) || e.mayWrite(ctx, p, export) {
 		return d
 	}
-	if vm, ok := e.Machines.MachineOf(p.ID, p.group); ok && vmm.UsesDisks(&vm) || caller.Need(ctx, scstore.RoleOperator, export) != nil {
-		return readOnly{d}
-	}
-	return d
+	return readOnly{d}
+}
+
+func (e *Exports) mayWrite(ctx context.Context, p place, export string) bool {
+	vm, ok := e.Machines.MachineOf(p.ID, p.group)
+	return (!ok || !vmm.UsesDisks(&vm)) && caller.Need(ctx, scstore.RoleOperator, export) == nil
 }
 
 // readOnly is a device that can only be read.
@@ -178,7 +216,7 @@ func (e *Exports) NBD(context.Context) (api.NBD, error) {
 			secure = nbd.Address{Network: "tls", Addr: e.NBDTLS, Export: p.name()}.String()
 		}
 		out.Exports = append(out.Exports, api.NBDExport{
-			Name: p.name(), ID: p.id(), URLTLS: secure, Kind: p.kind(), SizeBytes: p.sizeBytes(), ReadOnly: p.readOnly() || e.ownedElsewhere(p) || used[p.ID],
+			Name: p.name(), ID: p.id(), URLTLS: secure, Kind: p.kind(), SizeBytes: p.sizeBytes(), ReadOnly: p.readOnly() || e.ownedElsewhere(p) && !e.expects(p) || used[p.ID],
 			URL: addr.String(), Connections: e.uses.connections(p.key()),
 		})
 	}
@@ -187,6 +225,9 @@ func (e *Exports) NBD(context.Context) (api.NBD, error) {
 
 // nbdClient names the client for which an export is opened.
 func nbdClient(ctx context.Context) string {
+	if guest, ok := guestOf(ctx); ok {
+		return guest.String()
+	}
 	address, pid := nbd.ClientOf(ctx)
 	if pid != 0 {
 		return shell.Process(pid)

@@ -74,7 +74,7 @@ func (fl *Flattener) flatten(ctx context.Context, name string, o api.FlattenOpti
 
 // check returns why a clone has to keep its base for now, before anything is copied.
 func (fl *Flattener) check(p place) error {
-	if err := fl.owners.mustOwn(p); err != nil || p.Flattened() {
+	if err := fl.owners.mustStay(p); err != nil || p.Flattened() {
 		return err
 	}
 	needed, waiting := false, meta.HostID("")

@@ -27,11 +27,15 @@ type Mover struct {
 	locator *locator
 	sizes   *sizes
 	uses    *uses
+	writers *Writers
 }
 
 // Move hands a volume over to another host.
 func (m *Mover) Move(ctx context.Context, name string, req api.Move, progress func(done, total int64)) (api.MoveReport, error) {
 	return atOwner(ctx, m.owners, name, func(owner peers.Host) (api.MoveReport, error) {
+		if req.IfUnused { // release 0.1 would ignore it
+			return withCurrentRelease(owner, func(c *api.Client) (api.MoveReport, error) { return c.Move(ctx, name, req, progress) })
+		}
 		return owner.Move(ctx, name, req, progress)
 	}, func(ctx context.Context) (out api.MoveReport, err error) {
 		var p place
@@ -39,7 +43,7 @@ func (m *Mover) Move(ctx context.Context, name string, req api.Move, progress fu
 			p, err = m.names.findVolume(ctx, name)
 		}
 		if err == nil {
-			err = m.owners.mustOwn(p)
+			err = m.owners.mustStay(p)
 		}
 		if err == nil {
 			out, err = m.move(ctx, p, req, progress)
@@ -61,34 +65,29 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	if err != nil {
 		return api.MoveReport{}, err
 	}
-	if f.tenure.Holder == "" {
-		return api.MoveReport{}, scstore.Hint(fmt.Errorf("it has no owner: %w", scstore.ErrBusy), "complete the promote that was started: scstore volume promote --to SITE %s", shell.Operand(p.Name))
-	}
-	if at := hosts.Place(f.tenure.Holder); req.To == at || strings.HasPrefix(at, req.To+"/") {
-		return api.MoveReport{}, scstore.Hint(fmt.Errorf("host %s owns it already: %w", hosts.Name(f.tenure.Holder), scstore.ErrExists), "name another site or host")
-	}
-	if err := m.checkStopped(p); err != nil {
-		return api.MoveReport{}, err
-	}
-	q := placement.Query{Request: schedule.Request{Machine: p.Name, Purpose: schedule.Migrate, To: req.To}, Volume: p.ID, Group: p.group}
-	if bytes := m.sizes.dataBytes(p.ID, time.Now().Add(walkBudget)); bytes != nil {
-		q.DataBytes = *bytes
-	}
-	to, err := m.target(ctx, q)
+	to, err := m.destination(ctx, []place{p}, req.To)
 	if err != nil {
 		return api.MoveReport{}, err
 	}
-	if progress == nil {
-		progress = func(int64, int64) {}
+	if req.IfUnused {
+		s := m.uses.slot(p.key())
+		s.mu.Lock() // prevents new uses meanwhile
+		defer s.mu.Unlock()
+	}
+	if err := m.checkClients(ctx, p, req); err != nil {
+		return api.MoveReport{}, err
 	}
 	job.EnterPhase(ctx, "data")
 	r, err := m.Replicas.Move(ctx, p.ID, to, replica.MoveOptions{WaitComplete: req.WaitComplete, Ready: func(handOff context.Context) error {
 		if err := m.Placer.Confirm(handOff, to); err != nil {
 			return err
 		}
+		if err := m.checkClients(handOff, p, req); err != nil { // one may have come since the first check
+			return err
+		}
 		job.EnterPhase(ctx, "hand-off")
 		return m.checkStopped(p) // from the intent on, it cannot start any more
-	}}, progress)
+	}}, orSilent(progress))
 	if err != nil {
 		return api.MoveReport{}, err
 	}
@@ -110,6 +109,49 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	}
 	return out, nil
 }
+
+// checkClients refuses a move that would take a volume from a client that has to keep it. Errors: ErrBusy.
+func (m *Mover) checkClients(ctx context.Context, p place, req api.Move) error {
+	if req.IfUnused {
+		return m.writers.checkNone(ctx, m.Here, p)
+	}
+	return m.writers.checkNoDomain(ctx, m.Here, p, "migrate that guest with virsh migrate --live, or shut it down")
+}
+
+// destination returns the host at a place that can take all of some volumes, which have one owner.
+func (m *Mover) destination(ctx context.Context, volumes []place, to string) (meta.HostID, error) {
+	hosts, err := m.hostsByDisk()
+	if err != nil {
+		return "", err
+	}
+	first := volumes[0]
+	if first.Holder == "" {
+		return "", scstore.Hint(fmt.Errorf("it has no owner: %w", scstore.ErrBusy), "complete the promote that was started: scstore volume promote --to SITE %s", shell.Operand(first.Name))
+	}
+	if isAt(hosts.Place(first.Holder), to) {
+		return "", scstore.Hint(fmt.Errorf("host %s owns it already: %w", hosts.Name(first.Holder), scstore.ErrExists), "name another site or host")
+	}
+	q := placement.Query{Request: schedule.Request{Machine: first.Name, Purpose: schedule.Migrate, To: to}, Volume: first.ID, Group: first.group}
+	deadline := time.Now().Add(walkBudget)
+	for _, p := range volumes {
+		if err := m.checkStopped(p); err != nil {
+			return "", err
+		}
+		if bytes := m.sizes.dataBytes(p.ID, deadline); bytes != nil {
+			q.DataBytes += *bytes
+		}
+	}
+	host, err := m.target(ctx, q)
+	for _, p := range volumes[1:] {
+		if err == nil {
+			err = m.Placer.Allows(host, p.ID)
+		}
+	}
+	return host, err
+}
+
+// isAt reports whether a host, written as SITE/HOST, is the one that a place names, or is at that site.
+func isAt(host, place string) bool { return host == place || strings.HasPrefix(host, place+"/") }
 
 // checkStopped returns an error if a VM should run on a volume. The log refuses that too, unless the VM
 // migrates: it cannot tell whose hand-off this is. Errors: ErrBusy.
@@ -154,6 +196,9 @@ func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
 	defer s.mu.Unlock()
 	if !m.uses.unused(ctx, s) {
 		return scstore.Hint(fmt.Errorf("the file is open there: %w", scstore.ErrBusy), "close it there, or move it: scstore volume move --to SITE NAME")
+	}
+	if err := m.uses.checkNoIdleGuest(id); err != nil {
+		return err
 	}
 	if _, err := m.Replicas.Move(ctx, id, to.Disk(), replica.MoveOptions{}, nil); err != nil {
 		return err

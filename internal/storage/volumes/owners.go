@@ -67,6 +67,14 @@ func (o *Owners) mustOwn(p place) error {
 	return fmt.Errorf("%q is written by host %s now: %w", p.Name, name, scstore.ErrFenced)
 }
 
+// mustStay is mustOwn for a change that is not possible while a move is announced. Errors: also ErrBusy.
+func (o *Owners) mustStay(p place) error {
+	if err := o.mustOwn(p); err != nil {
+		return err
+	}
+	return o.checkNotAnnounced(p.entry)
+}
+
 // ask asks the owner of a volume. Afterwards the user's next command here sees the changes.
 func (o *Owners) ask(ctx context.Context, e entry, f func(peers.Host) error) error {
 	err := o.Hosts.Ask(ctx, e.Holder, e.group, f)

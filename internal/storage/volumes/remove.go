@@ -101,7 +101,7 @@ func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (ap
 	case p.branch == nil && p.snap == nil && len(p.branches) > 0:
 		return api.Removal{}, hasBranches(p.entry)
 	case v.Connections > 0 && !o.Force && !rm.uses.ends(ctx, p):
-		return api.Removal{}, connected(v)
+		return api.Removal{}, rm.catalog.connected(ctx, p, v)
 	}
 	out := api.Removal{Volume: v, DryRun: o.DryRun, ClosedConns: v.Connections}
 	if p.snap != nil {
@@ -271,7 +271,10 @@ func branchNames(e entry) (names []string) {
 }
 
 // connected returns an error for a volume in use.
-func connected(v api.Volume) error {
+func (c *Catalog) connected(ctx context.Context, p place, v api.Volume) error {
+	if err := c.writers.checkNoDomain(ctx, c.Here, p, "shut that guest down; with --force it loses the disk until it is started anew"); err != nil {
+		return err
+	}
 	return scstore.Hint(fmt.Errorf("it has %d NBD connections: %w", v.Connections, scstore.ErrBusy),
 		"disconnect its users, or close the connections with --force")
 }

@@ -29,9 +29,9 @@ type Snapshots struct {
 
 // CreateSnapshot seals the open epoch of a volume and names its position VOL@SNAP.
 func (sn *Snapshots) CreateSnapshot(ctx context.Context, name string, progress func(done, total int64)) (api.Volume, error) {
-	vol, snap, ok := sn.names.cut(name)
-	if !ok || snap == "" {
-		return api.Volume{}, scstore.Hint(fmt.Errorf("snapshot %q: %w", name, scstore.ErrInvalid), "write VOLUME@SNAPSHOT, like web1@before-update")
+	vol, snap, err := sn.split(name)
+	if err != nil {
+		return api.Volume{}, err
 	}
 	return atOwner(ctx, sn.owners, name, func(owner peers.Host) (api.Volume, error) {
 		return owner.CreateSnapshot(ctx, name, progress)
@@ -45,6 +45,15 @@ func (sn *Snapshots) CreateSnapshot(ctx context.Context, name string, progress f
 		}
 		return sn.catalog.Get(ctx, api.KindVolume, name)
 	})
+}
+
+// split returns the parts of VOLUME@SNAPSHOT. Errors: ErrInvalid.
+func (sn *Snapshots) split(name string) (volume, snap string, err error) {
+	volume, snap, ok := sn.names.cut(name)
+	if !ok || snap == "" {
+		err = scstore.Hint(fmt.Errorf("snapshot %q: %w", name, scstore.ErrInvalid), "write VOLUME@SNAPSHOT, like web1@before-update")
+	}
+	return volume, snap, err
 }
 
 // secure waits until a command has reached the copy of a volume with mode sync.
@@ -66,6 +75,18 @@ func (sn *Snapshots) snapshot(ctx context.Context, name, vol, snap string, progr
 	if err != nil {
 		return err
 	}
+	if err := sn.prepare(ctx, e, snap); err != nil {
+		return err
+	}
+	if _, err := sn.Replicas.Snapshot(ctx, e.ID, snap, progress); err != nil {
+		return sn.untilComplete(e, err)
+	}
+	sn.Logger.Info("snapshot created", "volume", vol, "snapshot", snap)
+	return nil
+}
+
+// prepare checks that this host can give a volume a snapshot of this name.
+func (sn *Snapshots) prepare(ctx context.Context, e entry, snap string) error {
 	op := meta.Snapshot{ID: e.ID, Name: snap, Position: scstore.Position{Epoch: 1}, CreatedAtMs: wallclock.Now().UnixMilli()}
 	if err := (meta.Command{Op: op}).Validate(); err != nil { // before the work, not after it
 		return err
@@ -74,19 +95,12 @@ func (sn *Snapshots) snapshot(ctx context.Context, name, vol, snap string, progr
 	case isKept(meta.Snap{Name: snap}):
 		return scstore.Hint(scstore.ErrInvalid, "names that begin with %s are those of copies", replica.CopyPrefix)
 	case e.snapshot(snap) != nil:
-		return scstore.Hint(scstore.ErrExists, "choose another name, or remove it first: scstore volume rm %s", shell.Operand(name))
+		return scstore.Hint(scstore.ErrExists, "choose another name, or remove it first: scstore volume rm %s", shell.Operand(e.Name+"@"+snap))
 	}
-	if err := sn.owners.mustOwn(place{entry: e}); err != nil {
+	if err := sn.owners.mustStay(place{entry: e}); err != nil {
 		return err
 	}
-	if err := sn.Machines.ForgetPart(ctx, meta.VMSnapshotDisk{Volume: e.ID, Position: e.Head}, snap); err != nil {
-		return err
-	}
-	if _, err := sn.Replicas.Snapshot(ctx, e.ID, snap, progress); err != nil {
-		return sn.untilComplete(e, err)
-	}
-	sn.Logger.Info("snapshot created", "volume", vol, "snapshot", snap)
-	return nil
+	return sn.Machines.ForgetPart(ctx, meta.VMSnapshotDisk{Volume: e.ID, Position: e.Head}, snap)
 }
 
 // untilComplete adds to an error that a volume is busy how long that lasts, if the reason is that
@@ -129,7 +143,7 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 		err = scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list them with scstore volume info %s", shell.Operand(name))
 	}
 	if err == nil {
-		err = sn.owners.mustOwn(p)
+		err = sn.owners.mustStay(p)
 	}
 	if err != nil {
 		return api.Rollback{}, err
@@ -150,7 +164,7 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 	case len(later) > 0:
 		return out, scstore.Hint(fmt.Errorf("newer snapshots exist (%d): %w", len(later), scstore.ErrBusy), "remove them first: %s", shell.Some(later))
 	case v.Connections > 0 && !o.Force && !sn.uses.ends(ctx, whole):
-		return out, connected(v)
+		return out, sn.catalog.connected(ctx, whole, v)
 	}
 	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil || o.DryRun {
 		return out, err

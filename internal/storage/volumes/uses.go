@@ -13,12 +13,14 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/blockdev"
 	"scstore/internal/base/shell"
+	"scstore/internal/storage/guests"
 	"scstore/internal/storage/replica"
 )
 
 // uses opens volumes and counts their users, so that a command can wait for them or end them (I2).
 type uses struct {
 	*state
+	guests *guests.Registry
 
 	mu        sync.Mutex
 	slots     map[slotKey]*slot
@@ -125,6 +127,17 @@ func (us *uses) drain(ctx context.Context, p place, s *slot, force bool) (closed
 		if err := us.Machines.CheckUnused(ctx, p.ID, p.group); err != nil {
 			return 0, err
 		}
+		if err := us.checkNotAnnounced(p.entry); err != nil {
+			return 0, err
+		}
+		if err := us.checkNoIdleGuest(p.ID); err != nil && !force {
+			return 0, scstore.Hint(err, "shut that guest down, or take the disk from it with --force")
+		}
+		defer func() {
+			if err == nil {
+				us.guests.Displace(p.ID)
+			}
+		}()
 	}
 	us.mu.Lock()
 	closed = s.conns
@@ -153,6 +166,17 @@ func (us *uses) drain(ctx context.Context, p place, s *slot, force bool) (closed
 	case <-ctx.Done():
 		return 0, fmt.Errorf("connections did not end within %s: %w", drainTimeout, scstore.ErrBusy)
 	}
+}
+
+// checkNoIdleGuest returns an error if a guest has a volume as its disk, and has not connected since a restart of this
+// host. Errors: ErrBusy.
+func (us *uses) checkNoIdleGuest(id scstore.VolumeID) error {
+	for _, u := range us.guests.Find(func(u guests.Use) bool { return u.Volume == id && u.Connections == 0 }) {
+		if !u.Displaced {
+			return fmt.Errorf("it is a disk of %s: %w", u.Process, scstore.ErrBusy)
+		}
+	}
+	return nil
 }
 
 // clients names the NBD clients that can write a volume.
@@ -250,6 +274,12 @@ func (us *uses) open(ctx context.Context, p place, conn bool) (*use, error) {
 	if err != nil {
 		return nil, errors.Join(err, u.release())
 	}
+	u.bind(p, d)
+	return u, nil
+}
+
+// bind gives a use its device.
+func (u *use) bind(p place, d replica.Device) {
 	u.device, u.gate, u.freeze = d, d.Gate(), d.Freeze
 	if p.readOnly() {
 		u.device = sized{d, p.capacity()} // the volume may have grown since
@@ -264,7 +294,6 @@ func (us *uses) open(ctx context.Context, p place, conn bool) (*use, error) {
 		cancel()
 		d.Release()
 	}
-	return u, nil
 }
 
 // device opens a place: a volume in its current state, everything else at its position.

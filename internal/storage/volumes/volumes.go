@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 
 	"scstore"
+	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/fs/blockdev"
@@ -17,6 +19,7 @@ import (
 	"scstore/internal/cluster/peers"
 	"scstore/internal/compute/placement"
 	"scstore/internal/storage/catalog"
+	"scstore/internal/storage/guests"
 	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
 	"scstore/nbd"
@@ -94,6 +97,7 @@ type Options struct {
 	Mount      Mount
 	Throttles  Throttles
 	NameOf     func(ctx context.Context, kind api.Record, id string) string // as in api.Names
+	Moved      func(ctx context.Context, name, from, to string)             // is told when an announced move has happened
 	Logger     *slog.Logger
 }
 
@@ -107,6 +111,8 @@ type Calls struct {
 	*Placements
 	*Mover
 	*Flattener
+	*Announcer
+	*Writers
 }
 
 // Volumes has the parts of this package, connected.
@@ -122,6 +128,8 @@ type Volumes struct {
 	Cleaner     *Cleaner
 	Meter       *Meter
 	Releaser    Releaser
+	Watcher     *Watcher
+	Guests      *guests.Registry
 	*records
 	*uses
 }
@@ -135,16 +143,20 @@ func New(o Options) *Volumes {
 	making := &making{ids: map[scstore.VolumeID]bool{}}
 	locator := &locator{st, v.records}
 	sizes := &sizes{st}
-	v.uses = &uses{state: st, slots: map[slotKey]*slot{}, connected: map[*use]string{}}
+	v.Guests = guests.Open(filepath.Join(o.Dir, guestsName), st.announcements().Displaced, o.Logger)
+	v.uses = &uses{state: st, guests: v.Guests, slots: map[slotKey]*slot{}, connected: map[*use]string{}}
+	v.Writers = &Writers{st, v.records, v.Names, v.uses, v.Guests}
 	counter := &counter{st, make(chan struct{}, maxCounts)}
 	v.Meter, v.Releaser = &Meter{st, v.records, v.Names, counter}, Releaser{st}
-	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter}
+	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.Writers}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
 	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}
-	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses}
-	v.Exports = &Exports{st, v.records, v.Names, v.uses}
+	v.Watcher = &Watcher{state: st, writers: v.Writers, wake: make(chan struct{}, 1), watched: map[handoff.Announcement]*watched{}}
+	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.Writers}
+	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}
+	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.Writers, v.Watcher}
 	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.Catalog}
 	v.Flattener = &Flattener{st, v.Names, v.Owners}
 	v.Groups = &Groups{st}

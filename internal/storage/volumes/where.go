@@ -64,6 +64,9 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		Owner: hosts.Name(f.tenure.Holder), Site: string(hosts[f.tenure.Holder].Site), Here: f.here(c.Here),
 		Phase: f.tenure.Phase.String(), Fence: f.tenure.Fence, Head: f.head, Copies: f.copies(hosts), Branches: branchNames(e),
 	}
+	if f.tenure.Phase == meta.PhaseMoving {
+		w.Announced = c.records.announced(e.ID)
+	}
 	standing := outlook.Of(ctx, e.ID, e.group, ask)
 	if err := c.Log.View(e.group, func(s *meta.State) { w.IfLost, w.Protection = standing.IfLost, protectionOf(s, e.ID, hosts, standing) }); err != nil {
 		return nil, err

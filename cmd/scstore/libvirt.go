@@ -1,0 +1,223 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/compute/libvirt"
+)
+
+const (
+	// hostPatience is how long the start of a domain waits for a host that is starting too, as after a boot.
+	hostPatience = 30 * time.Second
+	// releasePatience limits the hook after a domain has ended. libvirt blocks that domain meanwhile.
+	releasePatience = 10 * time.Second
+)
+
+func newLibvirt(e *environ) *cobra.Command {
+	return group("libvirt", "let the guests of libvirt use scstore's disks, and migrate on them", newLibvirtSetup(e), newLibvirtHook(e))
+}
+
+// libvirtSetup has the flags of libvirt setup.
+type libvirtSetup struct {
+	socket, user   string
+	remove, dryRun bool
+}
+
+// libvirtReport is the result of libvirt setup.
+type libvirtReport struct {
+	api.Libvirt
+	Files    []string `json:"files"`    // that were written or removed
+	Reloaded bool     `json:"reloaded"` // a running daemon was told to look for hooks
+	DryRun   bool     `json:"dry_run"`
+}
+
+func newLibvirtSetup(e *environ) *cobra.Command {
+	var o libvirtSetup
+	cmd := &cobra.Command{
+		Use:   "setup",
+		Short: "connect the libvirt of this machine with its scstore host",
+		Long: `Connect the libvirt of this machine with its scstore host. Run it as root, once on each
+machine. It can be repeated, and does not disturb running guests.
+
+The host opens an NBD socket for the user as whom QEMU runs, and AppArmor gets a rule for
+it. libvirt gets the hook /etc/libvirt/hooks/qemu.d/scstore, and is reloaded. From then on
+virsh start brings a domain's volumes to this host unless something writes them, and they
+follow virsh migrate --live. Other domains are not affected.
+
+scstore nbd url NAME --libvirt prints the XML of a disk.`,
+		Args: noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			if o.remove && (o.socket != "" || o.user != "") {
+				return usageError(cmd, "--remove takes neither --socket nor --user")
+			}
+			r, err := e.setUpLibvirt(cmd.Context(), c, o)
+			if err != nil {
+				return err
+			}
+			e.explainLibvirt(r)
+			return e.print(r, func(w io.Writer) {
+				if r.Socket != "" {
+					fmt.Fprintf(w, "socket\t%s, for user %d\n", r.Socket, r.UID)
+				}
+				for _, file := range r.Files {
+					fmt.Fprintf(w, "file\t%s\n", file)
+				}
+			})
+		}),
+	}
+	cmd.Flags().StringVar(&o.socket, "socket", "", "the guests' NBD socket, the same at all hosts (default: as before, or "+libvirt.DefaultSocket+")")
+	cmd.Flags().StringVar(&o.user, "user", "", "the user as whom QEMU runs (default: from /etc/libvirt/qemu.conf)")
+	cmd.Flags().BoolVar(&o.remove, "remove", false, "remove the socket, the rule and the hook")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list what would change, and change nothing")
+	return cmd
+}
+
+func (e *environ) explainLibvirt(r libvirtReport) {
+	switch folder := libvirt.ClosedFolder(r.Libvirt); {
+	case r.DryRun:
+		e.message("nothing was changed")
+	case r.Socket == "":
+		e.message("libvirt is no longer connected with this host")
+	case folder != "":
+		e.message("QEMU's user may be unable to reach the socket; if so, run: chmod o+x %s", shell.Operand(folder))
+	case r.Reloaded:
+		e.message("libvirt is connected with this host")
+	default:
+		e.message("no running libvirt daemon was found; it uses the hook from its next start on")
+	}
+}
+
+func (e *environ) setUpLibvirt(ctx context.Context, c *api.Client, o libvirtSetup) (r libvirtReport, err error) {
+	in, err := e.libvirtInstallation(ctx, c, o)
+	if err != nil {
+		return r, err
+	}
+	changes, err := in.Plan()
+	if err == nil && !o.remove {
+		r.Socket = in.Sockets[0]
+		r.UID, err = libvirt.QEMUUser("", o.user)
+	}
+	r.DryRun, r.Files = o.dryRun, []string{}
+	for _, change := range changes {
+		r.Files = append(r.Files, change.Path)
+	}
+	if err != nil || o.dryRun {
+		return r, err
+	}
+	if os.Geteuid() != 0 {
+		return r, scstore.Hint(fmt.Errorf("change the files of libvirt: %w", scstore.ErrDenied), "run the command as root")
+	}
+	if _, err := c.SetLibvirt(ctx, r.Libvirt); err != nil {
+		return r, err
+	}
+	for _, change := range changes {
+		if err := change.Apply(); err != nil {
+			return r, err
+		}
+	}
+	if daemon := libvirt.Daemon(); daemon != nil {
+		r.Reloaded, err = true, daemon.Signal(syscall.SIGHUP)
+	}
+	return r, err
+}
+
+// libvirtInstallation finds out how the hook reaches the host.
+func (e *environ) libvirtInstallation(ctx context.Context, c *api.Client, o libvirtSetup) (in libvirt.Installation, err error) {
+	addr, _, err := e.target()
+	if err != nil || addr.Network != "unix" {
+		return in, scstore.Hint(fmt.Errorf("the hook needs the unix socket of this machine's host, not %s: %w", addr, scstore.ErrInvalid), "add --host %s", shell.Quote("unix:"+filepath.Join(defaultDir, apiSocket)))
+	}
+	n, err := c.NBD(ctx)
+	if err != nil || o.remove {
+		return in, err
+	}
+	socket, socketErr := filepath.Abs(cmp.Or(o.socket, n.Libvirt, libvirt.DefaultSocket))
+	path, pathErr := filepath.Abs(addr.Address)
+	in.API, in.Sockets = "unix:"+path, []string{socket}
+	if own, _ := api.ParseAddr(n.Address); own.Network == "unix" {
+		in.Sockets = append(in.Sockets, own.Address)
+	}
+	in.Program, err = os.Executable()
+	return in, errors.Join(err, socketErr, pathErr)
+}
+
+func newLibvirtHook(e *environ) *cobra.Command {
+	var sockets []string
+	cmd := &cobra.Command{
+		Use:    "hook OPERATION",
+		Short:  "act on a call of libvirt's hook, with the domain's XML on standard input",
+		Hidden: true,
+		Args:   exactArgs("OPERATION"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			text, err := io.ReadAll(io.LimitReader(e.stdin, libvirt.MaxDomainBytes+1))
+			if err != nil {
+				return err
+			}
+			domain, err := libvirt.ParseDomain(text)
+			if err != nil && slices.ContainsFunc(sockets, func(s string) bool { return bytes.Contains(text, []byte(s)) }) {
+				return err
+			}
+			if event, concerns := domain.Event(args[0], sockets); concerns {
+				return callHook(cmd.Context(), c, event)
+			}
+			return nil
+		}),
+	}
+	cmd.Flags().StringArrayVar(&sockets, "socket", nil, "an NBD socket of the host")
+	return cmd
+}
+
+// callHook passes an event to the host. It prints nothing, because libvirt would take that for a new XML.
+func callHook(ctx context.Context, c *api.Client, event api.LibvirtEvent) error {
+	switch event.Operation {
+	case libvirt.OpRestore, libvirt.OpPrepare:
+		retry.Until(ctx, hostPatience, func() bool {
+			_, err := c.Cluster(ctx)
+			return err == nil || api.Answered(err)
+		})
+	case libvirt.OpRelease:
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, releasePatience)
+		defer cancel()
+	}
+	return c.LibvirtHook(ctx, event)
+}
+
+// printDiskXML is nbd url --libvirt. A volume is writable in it at any host, because the hook brings the volume there.
+func (e *environ) printDiskXML(n api.NBD, x api.NBDExport, target string) error {
+	own, isUnix := strings.CutPrefix(n.Address, "unix:")
+	if n.Libvirt == "" && !isUnix {
+		return scstore.Hint(fmt.Errorf("the host has no socket for libvirt: %w", scstore.ErrNotFound), "run scstore libvirt setup first")
+	}
+	text, err := libvirt.DiskXML(cmp.Or(n.Libvirt, own), x.Name, target, x.Kind != api.KindVolume)
+	if err != nil {
+		return err
+	}
+	if n.Libvirt == "" {
+		e.message("QEMU's user may lack access to this socket, and the disk will not follow its guest: run scstore libvirt setup, and then this command again")
+	}
+	return e.printXML(text)
+}
+
+func (e *environ) printXML(text string) error {
+	return e.print(struct {
+		XML string `json:"xml"`
+	}{text}, func(w io.Writer) { fmt.Fprintln(w, text) })
+}

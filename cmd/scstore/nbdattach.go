@@ -1,0 +1,56 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/nbd/kernel"
+)
+
+func newNBDAttach(e *environ) *cobra.Command {
+	connections := 4
+	cmd := &cobra.Command{
+		Use:   "attach NAME /dev/nbdN",
+		Short: "make a volume a block device of this machine",
+		Long: `Make a volume, an image or a snapshot a block device, through the kernel's NBD driver. Run
+it as root on the host's machine. It needs Linux 5.14 or later, and modprobe nbd.
+
+The command keeps running and connects again when scstore restarts. Requests wait for up to
+five minutes meanwhile; with nbd-client they would fail. To detach the device, unmount it,
+and then end the command with Ctrl-C or SIGTERM.
+
+If the volume moves to another host, all requests to the device fail from then on.`,
+		Args: exactArgs("NAME", "/dev/nbdN"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			n, x, err := findExport(cmd.Context(), c, args[0])
+			if err != nil {
+				return err
+			}
+			// The host has to see this process, to keep it from a volume that has changed without it.
+			if addr, _, _ := e.target(); addr.Network != "unix" || !strings.HasPrefix(n.Address, "unix:") {
+				return scstore.Hint(fmt.Errorf("attach %q: this needs the host's unix sockets: %w", x.Name, scstore.ErrInvalid), "run it on the host's machine, or use nbd-client")
+			}
+			d, err := kernel.Attach(cmd.Context(), x.URL, args[1], connections)
+			if err != nil {
+				return err
+			}
+			e.message("%s is %q (%s) until this command ends", args[1], x.Name, access(x))
+			printed := e.print(x, nil)
+			d.Keep(cmd.Context(), func(err error) {
+				if err != nil {
+					e.message("%s waits for its host: %v", args[1], err)
+				} else {
+					e.message("%s is connected again", args[1])
+				}
+			})
+			return errors.Join(printed, d.Close())
+		}),
+	}
+	cmd.Flags().IntVar(&connections, "connections", connections, "how many connections share the requests")
+	return cmd
+}

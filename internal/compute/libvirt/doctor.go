@@ -1,0 +1,109 @@
+package libvirt
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+	"scstore/internal/storage/guests"
+)
+
+const setupHint = "run scstore libvirt setup, as root"
+
+// Doctor finds what keeps the guests of libvirt from their disks.
+type Doctor struct {
+	Socket *Socket
+	NBD    string // the host's ordinary socket
+}
+
+func finding(severity api.Severity, hint, format string, args ...any) api.Finding {
+	return api.Finding{Severity: severity, Subject: "libvirt", Message: fmt.Sprintf(format, args...), Hint: hint}
+}
+
+// Findings returns none for a host that libvirt does not use.
+func (d Doctor) Findings(ctx context.Context) (list []api.Finding) {
+	settings, err := d.Socket.Settings()
+	running, root := domains(d.Socket.Guests), ""
+	if len(running) > 0 {
+		root = rootOf(running[0])
+	}
+	switch {
+	case err != nil:
+		list = append(list, finding(api.SeverityError, setupHint, "the socket for its guests is not open: %v", err))
+	case settings.Socket != "":
+		list = checkSetup(root, settings)
+	case len(running) > 0:
+		list = append(list, finding(api.SeverityWarning, setupHint, "%s uses this host, and cannot migrate without scstore's hook", running[0]))
+	}
+	displaced := processes(d.Socket.Guests.Find(func(u guests.Use) bool { return u.Displaced }))
+	for _, p := range running {
+		if slices.Contains(displaced, p) {
+			list = append(list, finding(api.SeverityError, "unless it is migrating, end it here: virsh destroy "+shell.Operand(p.Domain),
+				"%s cannot continue, because a disk of it was taken by another host, rolled back or removed", p))
+		} else {
+			list = append(list, checkDomain(ctx, p, []string{settings.Socket, d.NBD})...)
+		}
+	}
+	return list
+}
+
+// checkSetup examines what scstore libvirt setup has left below a root folder.
+func checkSetup(root string, settings api.Libvirt) (list []api.Finding) {
+	if !executable(root + hookPath) {
+		list = append(list, finding(api.SeverityError, setupHint, "the hook %s is missing, so disks do not follow their guests", hookPath))
+	}
+	if _, err := os.Stat(settings.Socket); err != nil {
+		list = append(list, finding(api.SeverityError, setupHint, "the socket for its guests is gone: %v", err))
+	}
+	if uid, err := QEMUUser(root, ""); err == nil && uid != 0 && uid != settings.UID {
+		list = append(list, finding(api.SeverityWarning, setupHint, "QEMU runs as user %d, and %s belongs to user %d", uid, settings.Socket, settings.UID))
+	}
+	if folder := ClosedFolder(settings); folder != "" {
+		list = append(list, finding(api.SeverityWarning, "chmod o+x "+shell.Operand(folder), "QEMU's user may be unable to pass %s on the way to its socket", folder))
+	}
+	if profile, err := os.ReadFile(root + profilePath); err == nil {
+		rules, _ := os.ReadFile(root + rulesPath) // a missing file has no rule
+		if !strings.Contains(string(rules), settings.Socket) {
+			list = append(list, finding(api.SeverityWarning, setupHint, "%s has no rule for %s, so AppArmor keeps guests from it", rulesPath, settings.Socket))
+		} else if !strings.Contains(string(profile), "<local/abstractions/libvirt-qemu>") {
+			list = append(list, finding(api.SeverityWarning, "add this line to it: include <local/abstractions/libvirt-qemu>", "%s does not include scstore's rule", profilePath))
+		}
+	}
+	return list
+}
+
+// ClosedFolder returns a folder above the socket that its user can pass only by a group, or "".
+func ClosedFolder(settings api.Libvirt) string {
+	for folder := filepath.Dir(settings.Socket); settings.UID != 0 && len(folder) > 1; folder = filepath.Dir(folder) {
+		var st syscall.Stat_t
+		if syscall.Stat(folder, &st) == nil && st.Mode&0o001 == 0 && int(st.Uid) != settings.UID {
+			return folder
+		}
+	}
+	return ""
+}
+
+// checkDomain reports whether a running domain would survive a restart of this host.
+func checkDomain(ctx context.Context, p guests.Process, sockets []string) (list []api.Finding) {
+	var domain Domain
+	text, err := virsh(ctx, p, "dumpxml", p.UUID)
+	if err == nil {
+		domain, err = ParseDomain([]byte(text))
+	}
+	if err != nil {
+		return []api.Finding{finding(api.SeverityWarning, "install libvirt-clients, and run scstore serve as root", "%s could not be resumed after a restart of scstore: %v", p, err)}
+	}
+	for _, k := range domain.disksAt(sockets) {
+		if !k.waits() {
+			list = append(list, finding(api.SeverityWarning, "give its <driver> error_policy='stop' rerror_policy='stop' with virsh edit; that takes effect when the domain starts",
+				"disk %s of %s would get I/O errors during a restart of scstore", k.Target.Device, p))
+		}
+	}
+	return list
+}

@@ -1,0 +1,112 @@
+package libvirt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"scstore"
+	"scstore/internal/api"
+)
+
+// The operations of libvirt's hook on which scstore acts (https://libvirt.org/hooks.html).
+const (
+	OpMigrate = "migrate" // at the destination of a migration, just before OpPrepare
+	OpRestore = "restore" // before the OpPrepare of a guest with saved memory
+	OpPrepare = "prepare" // before each start of QEMU; a failure refuses the start
+	OpRelease = "release" // after QEMU has ended, or has not started
+)
+
+const (
+	// arrivalSpan is how long after OpMigrate an OpPrepare counts as that migration.
+	arrivalSpan = time.Minute
+	// MaxArrivals limits the migrations that are between these two operations.
+	MaxArrivals = 4096
+)
+
+// Disks brings volumes to this host. volumes.Platform says more.
+type Disks interface {
+	Start(ctx context.Context, names []string) error
+	Restore(ctx context.Context, names []string) error
+	Receive(ctx context.Context, names []string) error
+	Release(ctx context.Context, names []string) error
+}
+
+// Cards makes the network devices of guests. network.GuestCards says more.
+type Cards interface {
+	Add(ctx context.Context, device string) error
+	Remove(device string) error
+}
+
+// Hook is a host's side of libvirt's hook. It is safe for concurrent use.
+type Hook struct {
+	Disks Disks
+	Cards Cards
+
+	mu       sync.Mutex
+	arrivals map[string]time.Time // by domain, the time of its OpMigrate
+}
+
+// LibvirtHook is that of api.LibvirtService.
+func (h *Hook) LibvirtHook(ctx context.Context, e api.LibvirtEvent) error {
+	switch e.Operation {
+	case OpMigrate:
+		return h.expect(e)
+	case OpRestore:
+		if len(e.Volumes) == 0 {
+			return nil
+		}
+		return h.Disks.Restore(ctx, e.Volumes)
+	case OpPrepare:
+		return h.prepare(ctx, e)
+	case OpRelease:
+		err := h.Disks.Release(ctx, e.Volumes)
+		for _, card := range e.Cards {
+			err = errors.Join(err, h.Cards.Remove(card))
+		}
+		return err
+	}
+	return fmt.Errorf("operation %q of libvirt's hook: %w", e.Operation, scstore.ErrInvalid)
+}
+
+// expect only takes a note, because libvirt also calls it for an offline migration, which nothing follows. If a restart
+// loses the note, the migration looks like a start, and is refused because the guest writes its disks.
+func (h *Hook) expect(e api.LibvirtEvent) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.arrivals, func(_ string, since time.Time) bool { return time.Since(since) > arrivalSpan })
+	if len(h.arrivals) >= MaxArrivals {
+		return fmt.Errorf("%d migrations have begun within %v: %w", MaxArrivals, arrivalSpan, scstore.ErrBusy)
+	} else if h.arrivals == nil {
+		h.arrivals = map[string]time.Time{}
+	}
+	h.arrivals[e.Domain] = time.Now()
+	return nil
+}
+
+func (h *Hook) arrives(domain string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	since, ok := h.arrivals[domain]
+	delete(h.arrivals, domain)
+	return ok && time.Since(since) <= arrivalSpan
+}
+
+func (h *Hook) prepare(ctx context.Context, e api.LibvirtEvent) error {
+	bring := h.Disks.Start
+	if h.arrives(e.Domain) {
+		bring = h.Disks.Receive
+	}
+	for _, card := range e.Cards {
+		if err := h.Cards.Add(ctx, card); err != nil {
+			return err
+		}
+	}
+	if len(e.Volumes) == 0 {
+		return nil
+	}
+	return bring(ctx, e.Volumes)
+}

@@ -1,0 +1,176 @@
+package libvirt
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"scstore"
+	"scstore/internal/base/shell"
+)
+
+// The files of libvirt and AppArmor.
+const (
+	configFolder = "/etc/libvirt"
+	hookPath     = configFolder + "/hooks/qemu.d/scstore"
+	profilePath  = "/etc/apparmor.d/abstractions/libvirt-qemu"
+	rulesPath    = "/etc/apparmor.d/local/abstractions/libvirt-qemu"
+
+	// ruleMark ends the lines that scstore adds to the rules. The package's postrm finds them by it.
+	ruleMark = " # scstore"
+)
+
+// script is the hook. libvirt kills a running guest if the operation reconnect fails, so the script decides by itself,
+// without the program, which operations may fail.
+const script = `#!/bin/sh
+# Written by scstore libvirt setup. It brings a domain's disks to this host, and ignores other domains.
+hook() { [ ! -x %s ] || %s -- "$1"; }
+case $2 in
+migrate | restore | prepare) hook "$2" ;;
+release) hook "$2" || true ;;
+esac
+`
+
+// Installation describes the files that connect libvirt with a host.
+type Installation struct {
+	Root    string   // of the file system; empty for the real one
+	Program string   // absolute path of scstore
+	API     string   // the host's address, as for --host
+	Sockets []string // its NBD sockets, first that for libvirt; none: the files are removed
+}
+
+// Change is the new content of a file.
+type Change struct {
+	Path    string
+	Content []byte // nil: the file is removed
+	mode    fs.FileMode
+}
+
+// IsHook reports whether the file is the hook, which libvirt looks for only when it starts or reloads.
+func (c Change) IsHook() bool { return strings.HasSuffix(c.Path, hookPath) }
+
+// Plan returns the files that have to change. Errors: ErrNotFound if libvirt is not installed; ErrInvalid.
+func (in Installation) Plan() (changes []Change, err error) {
+	if _, err := os.Stat(in.Root + configFolder); err != nil && len(in.Sockets) > 0 {
+		return nil, scstore.Hint(fmt.Errorf("libvirt's folder %s: %w", configFolder, scstore.ErrNotFound), "install it first: apt install libvirt-daemon-system libvirt-clients")
+	}
+	if len(in.Sockets) > 0 && strings.ContainsAny(in.Sockets[0], "\"\\\n*?[]{}") {
+		return nil, fmt.Errorf("socket %q has a character that AppArmor would misread: %w", in.Sockets[0], scstore.ErrInvalid)
+	}
+	for _, file := range []struct {
+		path    string
+		mode    fs.FileMode
+		content func(old []byte) []byte
+	}{{rulesPath, 0o644, in.rules}, {hookPath, 0o755, in.hook}} {
+		path := in.Root + file.path
+		old, err := os.ReadFile(path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if c := (Change{path, file.content(old), file.mode}); !bytes.Equal(old, c.Content) || c.IsHook() && old != nil && !executable(path) {
+			changes = append(changes, c)
+		}
+	}
+	return changes, nil
+}
+
+func executable(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&0o100 != 0
+}
+
+func (in Installation) hook([]byte) []byte {
+	if len(in.Sockets) == 0 {
+		return nil
+	}
+	argv := []string{in.Program, "--host", in.API, "libvirt", "hook"}
+	for _, socket := range in.Sockets {
+		argv = append(argv, "--socket", socket)
+	}
+	argv = shell.QuoteAll(argv)
+	return fmt.Appendf(nil, script, argv[0], strings.Join(argv, " "))
+}
+
+// rules returns AppArmor's local rules for guests, with all lines that scstore has not written.
+func (in Installation) rules(old []byte) []byte {
+	if _, err := os.Stat(in.Root + profilePath); err != nil {
+		return old
+	}
+	rules := []byte{}
+	for line := range strings.Lines(string(old)) {
+		if line = strings.TrimSuffix(line, "\n"); !strings.HasSuffix(line, ruleMark) {
+			rules = fmt.Appendln(rules, line)
+		}
+	}
+	if len(in.Sockets) > 0 {
+		rules = fmt.Appendf(rules, "\"%s\" rw,%s\n", in.Sockets[0], ruleMark)
+	}
+	return rules
+}
+
+// Apply makes the change. The file is replaced in one step, from outside the folder of the hooks, because libvirt may
+// run anything in there at any time.
+func (c Change) Apply() error {
+	if c.Content == nil {
+		return os.Remove(c.Path)
+	}
+	folder := filepath.Dir(c.Path)
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(folder), ".scstore-")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(c.Content)
+	if err = errors.Join(err, f.Chmod(c.mode), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), c.Path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+var userSetting = regexp.MustCompile(`(?m)^[ \t]*user[ \t]*=[ \t]*["']([^"']+)["']`)
+
+// QEMUUser returns the id of a user. Without a name it is the user of libvirt's qemu.conf, or else the usual one of
+// Debian or Fedora. Errors: ErrNotFound.
+func QEMUUser(root, name string) (uid int, err error) {
+	names := []string{"libvirt-qemu", "qemu"}
+	config, _ := os.ReadFile(root + configFolder + "/qemu.conf") // libvirt does not need it either
+	if set := userSetting.FindSubmatch(config); name != "" {
+		names = []string{name}
+	} else if set != nil {
+		names = []string{string(set[1])}
+	}
+	for _, name := range names {
+		if u, err := user.Lookup(name); err == nil {
+			name = u.Uid
+		}
+		if uid, err := strconv.Atoi(name); err == nil {
+			return uid, nil
+		}
+	}
+	return 0, scstore.Hint(fmt.Errorf("user %s: %w", strings.Join(names, " or "), scstore.ErrNotFound), "name the user as whom libvirt runs QEMU with --user")
+}
+
+// Daemon returns the process of the running libvirt daemon, or nil.
+func Daemon() *os.Process {
+	for _, name := range []string{"virtqemud", "libvirtd"} {
+		text, _ := os.ReadFile("/run/" + name + ".pid") // without it there is no process 0 below
+		pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+		if comm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); strings.TrimSpace(string(comm)) == name {
+			p, _ := os.FindProcess(pid) // it does not fail on Linux
+			return p
+		}
+	}
+	return nil
+}

@@ -1,0 +1,70 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+
+	"scstore"
+	"scstore/internal/storage/guests"
+	"scstore/nbd"
+)
+
+// lostUse returns the use of a client whose memory no longer matches what the export p shows, or nil. Errors: ErrBusy if
+// its volume is intact under another name.
+func (e *Exports) lostUse(ctx context.Context, p place, name string) (*guests.Use, error) {
+	u, known := e.useOf(ctx, p)
+	switch {
+	case known && u.Displaced && (u.Managed || u.Migrated || u.Device != "" || e.expects(p)):
+		return &u, nil
+	case known && u.Displaced && e.announcements().Changed(p.ID, u.Fence): // any other QEMU may wait for its volume to return
+		return &u, nil
+	case known || u.PID == 0:
+		return nil, nil
+	}
+	former := e.writers.guests.Find(func(o guests.Use) bool {
+		return o.Process == u.Process && o.Export == guests.ExportSum(name) && (o.Connections == 0 || o.Displaced)
+	})
+	switch {
+	case len(former) == 0:
+		return nil, nil
+	case former[0].Displaced:
+		return &former[0], nil
+	}
+	return nil, fmt.Errorf("%s has had another volume under this name, and waits until volume %s has it again: %w", u.Process, former[0].Volume, scstore.ErrBusy)
+}
+
+// lostExport returns the export for such a client. Every request fails. A refused connection would not do: QEMU flushes
+// before it quits, and would wait for its whole reconnect delay.
+func (e *Exports) lostExport(p place, u guests.Use) nbd.Export {
+	u.Connections = 0
+	return nbd.Export{
+		Device: lostDisk{p.sizeBytes()}, Name: p.name(), Close: func() error { return nil },
+		Attach: func() func(left, wrote bool) {
+			detach := e.writers.guests.Attach(u)
+			return func(left, _ bool) { detach(left, false) }
+		},
+	}
+}
+
+var errLost = fmt.Errorf("the volume has changed without this guest, which must be started anew: %w", scstore.ErrDenied)
+
+// lostDisk is a blockdev.Device that looks writable, and fails every request.
+type lostDisk struct{ size int64 }
+
+func (d lostDisk) Size() int64                 { return d.size }
+func (lostDisk) ReadOnly() bool                { return false }
+func (lostDisk) WriteAt([]byte, int64) error   { return errLost }
+func (lostDisk) Zero(_, _ int64, _ bool) error { return errLost }
+func (lostDisk) Discard(_, _ int64) error      { return errLost }
+func (lostDisk) Publish() error                { return errLost }
+func (lostDisk) Flush(context.Context) error   { return errLost }
+
+func (lostDisk) ReadAt(_ []byte, _ int64, holes []scstore.Range) ([]scstore.Range, error) {
+	return holes, errLost
+}
+
+func (lostDisk) ReadNowAt(_ []byte, _ int64, holes []scstore.Range) ([]scstore.Range, bool, error) {
+	return holes, false, errLost
+}
+
+func (lostDisk) Status(_, _ int64, dst []scstore.Range) ([]scstore.Range, error) { return dst, errLost }

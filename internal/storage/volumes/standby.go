@@ -1,0 +1,114 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/storage/guests"
+	"scstore/internal/storage/replica"
+	"scstore/nbd"
+)
+
+// This file has what exports do for the guests of other platforms, which scstore knows only as NBD clients.
+
+// standby returns the standby of an export, if a move to this host is announced and the client may write.
+func (e *Exports) standby(ctx context.Context, p place, name string) (sb *replica.Standby) {
+	if !e.expects(p) || !e.mayWrite(ctx, p, name) {
+		return nil
+	}
+	retry.Until(ctx, currentTimeout, func() bool { // after a start, this host first has to know that its state is current
+		sb = e.announcements().Standby(p.ID, p.group)
+		return sb != nil || !e.expects(p)
+	})
+	return sb
+}
+
+// expects reports whether a move of a volume to this host is announced.
+func (e *Exports) expects(p place) bool {
+	if p.readOnly() || p.Phase != meta.PhaseMoving {
+		return false
+	}
+	a, ok := e.announcements().Of(p.ID)
+	return ok && a.To == e.Here
+}
+
+// admitGuest refuses a QEMU that would damage a volume, or itself. It counts as a writer already, so that two
+// of them see each other. Errors: ErrBusy, ErrReadOnly.
+func (e *Exports) admitGuest(ctx context.Context, p place, readOnly, announced bool) error {
+	if p.readOnly() || !announced && !guests.IsManaged(ctx) {
+		return nil
+	}
+	u, known := e.useOf(ctx, p)
+	switch {
+	case known && (readOnly || u.Displaced): // libvirt lets QEMU accept a read-only export, and the disk would stay so
+		return fmt.Errorf("the volume cannot be written here now: %w", scstore.ErrReadOnly)
+	case known || readOnly || u.Domain == "":
+		return nil
+	case announced && !u.Incoming:
+		// The hook cannot tell a live migration from a start that follows virsh migrate --offline.
+		if err := e.writers.checkNone(ctx, p.Holder, p); err != nil {
+			return err
+		}
+	}
+	// The hook sees neither a disk that is added to a running domain, nor a start that has not opened its disks yet.
+	return e.writers.checkNone(ctx, e.Here, p, u.String())
+}
+
+// useOf returns the use of a volume by the client of ctx, if that is a QEMU that has had it open before. Otherwise only the
+// process is set, and only for a QEMU.
+func (e *Exports) useOf(ctx context.Context, p place) (u guests.Use, known bool) {
+	guest, ok := guestOf(ctx)
+	if !ok || p.readOnly() {
+		return u, false
+	}
+	if list := e.writers.guests.Find(func(u guests.Use) bool { return u.Volume == p.ID && u.Process == guest }); len(list) > 0 {
+		return list[0], true
+	}
+	return guests.Use{Process: guest}, false
+}
+
+func guestOf(ctx context.Context) (guests.Process, bool) {
+	_, pid := nbd.ClientOf(ctx)
+	return guests.Identify(pid)
+}
+
+// attach returns nbd.Export.Attach for a writable export.
+func (e *Exports) attach(ctx context.Context, p place, name string, u *use) func() func(left, wrote bool) {
+	return func() func(left, wrote bool) {
+		since, detach := time.Now(), func(bool, bool) {}
+		guest, isGuest := guestOf(ctx)
+		if isGuest {
+			detach = e.writers.guests.Attach(guests.Use{Process: guest, Volume: p.ID, Export: guests.ExportSum(name), Fence: p.Fence, Managed: guests.IsManaged(ctx)})
+		}
+		if p.Phase == meta.PhaseMoving {
+			e.watcher.wakeUp()
+		}
+		return func(left, wrote bool) {
+			if detach(left, errors.Is(context.Cause(u.revoked), replica.ErrFollowed)); left {
+				e.watcher.leaves(departure{p.ID, since, wrote || isGuest})
+			}
+		}
+	}
+}
+
+// openStandby opens a volume at the destination of its announced move.
+func (e *Exports) openStandby(ctx context.Context, p place, sb *replica.Standby) (*use, *nbd.Standby, error) {
+	u, err := e.uses.join(p, true)
+	if err != nil {
+		return nil, nil, err
+	}
+	u.bind(p, sb.Device())
+	ctx, cancel := context.WithTimeout(ctx, currentTimeout)
+	defer cancel()
+	remote, err := fileSize(sb.Remote(ctx))
+	if err != nil {
+		return nil, nil, errors.Join(err, u.release())
+	}
+	u.device = sized{u.device, remote.Size()}
+	return u, &nbd.Standby{Open: sb.Remote, Take: sb.Take, Over: sb.Over()}, nil
+}
