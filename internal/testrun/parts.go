@@ -33,6 +33,8 @@ var (
 	inRace = []string{"test-all", "race"}
 	// Two processors that run timers of one synctest bubble crash the race detector (golang/go#78156).
 	oneCPU = []string{"-cpu=1"}
+
+	forLibvirt = []string{"/etc/libvirt/qemu.conf", "virsh", "nbd-client"}
 )
 
 // Sets of tests.
@@ -48,14 +50,17 @@ var (
 		`^fs/block Test(Crash|Damage|Flatten|Full|GC|Note|Open|Space)_|^fs/block TestPool_WritesZeros|^vmm(/schedule)? |` +
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 
-	commands   = matching(`^cmd/scstore `)
-	e2eDisks   = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
-	e2eVMs     = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
-	e2eWalks   = matching(`^e2e TestWalk_`)
-	e2eLosses  = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
-	e2ePage    = matching(`^e2e Test(Page_|Watching_Promtool)`)
-	e2ePackage = matching(`^e2e TestPackage_`)
-	pageLoad   = matching(`^e2e TestPage_TenBrowsers`) // a measurement of ten minutes
+	commands     = matching(`^cmd/scstore `)
+	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
+	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
+	e2eWalks     = matching(`^e2e TestWalk_`)
+	e2eLosses    = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
+	e2ePage      = matching(`^e2e Test(Page_|Watching_Promtool)`)
+	e2ePackage   = matching(`^e2e TestPackage_`)
+	e2eLibvirt   = matching(`^e2e Test(Libvirt|KernelNBD)_`)
+	libvirtKills = matching(`^e2e Test(Libvirt_Killed|KernelNBD_)`)
+	libvirtPeers = matching(`^e2e TestLibvirt_BesideItsPeers`) // a measurement
+	pageLoad     = matching(`^e2e TestPage_TenBrowsers`)       // a measurement of ten minutes
 )
 
 // parts run one after the other, so that tests of whole hosts have the cores to themselves. Split a part of test-all
@@ -81,6 +86,8 @@ var parts = []part{
 	{name: "invariants", targets: inRace, tags: checked, has: serial},
 	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},
 	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad), tools: []string{"chromium", "/usr/share/novnc", "promtool"}},
+	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtPeers), tools: forLibvirt},
+	{name: "libvirt-kills", targets: inAll, tags: "plants,soak", has: libvirtKills, tools: forLibvirt},
 	{name: "package", targets: inAll, tags: "plants,soak", has: e2ePackage, tools: []string{"chromium", "mmdebstrap", "systemd-nspawn"}},
 
 	{name: "soak", tags: soak, has: every, flags: []string{"-timeout=12h"}, tools: []string{"all"}},
