@@ -61,6 +61,7 @@ func (d debian) run(script, action string) (said, ran string) {
 	d.t.Helper()
 	const mounts = `mount -t overlay -o lowerdir=$0/usr:/usr none /usr; mount -t overlay -o lowerdir=$0/etc:/etc none /etc
 mount --bind $0/etc/apparmor.d /etc/apparmor.d; mount -t tmpfs none /run; mount -t tmpfs none /var/lib
+[ ! -d /etc/libvirt ] || mount -t tmpfs none /etc/libvirt
 mkdir -p /run/systemd/system /var/lib/scstore; exec sh scripts/package/$1 $2`
 	d.write("log", "")
 	cmd := exec.CommandContext(d.t.Context(), "unshare", "--mount", "sh", "-ec", mounts, d.dir, script, action)

@@ -66,7 +66,8 @@ func TestGuides_FirstExamplesRun(t *testing.T) {
 		page, err := os.ReadFile(path)
 		check(t, err)
 		name, steps := filepath.Base(path), firstExample(string(page))
-		if steps == nil || name == "install.md" { // that one needs systemd: see TestPackage_TwoSites
+		// These two change the machine, so TestPackage_TwoSites and startLibvirts run their commands in namespaces.
+		if steps == nil || name == "install.md" || name == "libvirt.md" {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
