@@ -1,0 +1,146 @@
+package userinput
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"scstore"
+)
+
+const day = 24 * time.Hour
+
+// maxTimeBytes is longer than any way to write a time or a duration.
+const maxTimeBytes = 100
+
+var (
+	durationPart = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?([a-z]+)[ ,]*`)
+	units        = map[string]time.Duration{
+		"s": time.Second, "sec": time.Second, "second": time.Second, "m": time.Minute, "min": time.Minute, "minute": time.Minute,
+		"h": time.Hour, "hr": time.Hour, "hour": time.Hour, "d": day, "day": day, "w": 7 * day, "week": 7 * day, "ms": time.Millisecond,
+	}
+)
+
+// Duration reads a length of time such as 90s, 1d12h or "2 weeks".
+func Duration(text string) (d time.Duration, ok bool) {
+	sum := 0.0
+	for rest := strings.Join(strings.Fields(text), " "); rest != "" && len(text) <= maxTimeBytes; ok = true {
+		part := durationPart.FindStringSubmatch(rest)
+		if part == nil {
+			return 0, false
+		}
+		n, _ := strconv.ParseFloat(part[1], 64) // the pattern allows only numbers
+		unit := cmp.Or(units[part[2]], units[strings.TrimSuffix(part[2], "s")])
+		if sum += n * float64(unit); unit == 0 || sum >= math.MaxInt64/2 {
+			return 0, false
+		}
+		rest = rest[len(part[0]):]
+	}
+	return time.Duration(sum), ok
+}
+
+// ShowDuration writes a length of time in its two largest units, in a form that Duration reads.
+func ShowDuration(d time.Duration) (text string) {
+	places := 0
+	for _, name := range []string{"d", "h", "m", "s"} {
+		if n := d / units[name]; n > 0 && places < 2 {
+			text += fmt.Sprint(int64(n), name)
+		}
+		if d %= units[name]; text != "" {
+			places++
+		}
+	}
+	return cmp.Or(text, "0s")
+}
+
+// timePattern has the groups date, time of day and zone.
+var timePattern = regexp.MustCompile(`^(?:(\d{4}-\d\d-\d\d|(?i:today|yesterday))[Tt ])?(\d\d?:\d\d(?::\d\d(?:[.,]\d{1,9})?)?) ?(\S*)$`)
+
+// Time reads a moment as people write it: 09:15, "yesterday 09:15", "2026-12-29 09:15", RFC 3339, "10m ago" or now. A
+// zone may follow the time of day. Without one it is that of now, and without a date it is today. Errors: ErrInvalid.
+func Time(text string, now time.Time) (time.Time, error) {
+	text = strings.Join(strings.Fields(text), " ")
+	invalid := func(why, hint string) (time.Time, error) {
+		return time.Time{}, scstore.Hint(fmt.Errorf("time %.60q %s: %w", text, why, scstore.ErrInvalid), "%s", hint)
+	}
+	if length, relative := strings.CutSuffix(text, " ago"); strings.EqualFold(text, "now") {
+		return now, nil
+	} else if d, ok := Duration(length); ok && relative {
+		return now.Add(-d), nil
+	}
+	parts := timePattern.FindStringSubmatch(text)
+	if _, err := time.Parse(time.DateOnly, text); err == nil || strings.EqualFold(text, "yesterday") {
+		return invalid("is ambiguous without a time of day", fmt.Sprintf("write it like '%s 09:15'", text))
+	} else if parts == nil || len(text) > maxTimeBytes {
+		return invalid("is in no known form", "write it like 09:15, '2026-12-29 09:15', 2026-12-29T09:15:00Z or '10m ago'")
+	}
+	zone, abbreviation := zoneNamed(parts[3], now.Location())
+	reading, err := clockReading(parts[1], parts[2], now.In(zone))
+	if err != nil {
+		return invalid("is not in the calendar", "write the date as YEAR-MONTH-DAY, and the time of day with 24 hours")
+	}
+	const exact = "2006-01-02 15:04:05.999 -07:00"
+	switch found := occurrences(reading, zone, abbreviation); {
+	case len(found) == 0 && abbreviation != "":
+		return invalid("names a zone that is not yours at that date", "write the time of day with 24 hours, and the zone like +02:00, UTC or Europe/Berlin")
+	case len(found) == 0:
+		return invalid("does not exist, because summer time has skipped that hour", "name a time before or after it")
+	case len(found) > 1:
+		return invalid("is ambiguous, because the end of summer time has repeated that hour", fmt.Sprintf("write '%s' or '%s'", found[0].Format(exact), found[1].Format(exact)))
+	case parts[1] == "" && found[0].After(now):
+		return invalid("is in the future, as it is "+now.In(zone).Format("15:04:05 MST")+" now", fmt.Sprintf("add the day: 'yesterday %s'", text))
+	default:
+		return found[0], nil
+	}
+}
+
+// zoneNamed returns the zone with a name or an offset. Anything else is taken for an abbreviation of the usual zone,
+// because abbreviations such as CST mean different things around the world.
+func zoneNamed(name string, usual *time.Location) (zone *time.Location, abbreviation string) {
+	if slices.Contains([]string{"Z", "UTC", "GMT"}, strings.ToUpper(name)) {
+		return time.UTC, ""
+	}
+	for _, layout := range []string{"-07:00", "-0700", "-07"} {
+		if t, err := time.Parse(layout, name); err == nil {
+			_, offset := t.Zone()
+			return time.FixedZone("", offset), ""
+		}
+	}
+	if strings.Contains(name, "/") {
+		if zone, err := time.LoadLocation(name); err == nil {
+			return zone, ""
+		}
+	}
+	return usual, name
+}
+
+// clockReading returns a date and a time of day as if they were in UTC.
+func clockReading(date, clock string, now time.Time) (time.Time, error) {
+	switch year, month, today := now.Date(); strings.ToLower(date) {
+	case "", "today":
+		date = now.Format(time.DateOnly)
+	case "yesterday":
+		date = time.Date(year, month, today-1, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
+	}
+	if strings.Count(clock, ":") == 1 {
+		clock += ":00"
+	}
+	return time.Parse(time.DateTime, date+" "+clock)
+}
+
+// occurrences returns the moments at which the clocks of a zone have shown a reading, the earlier one first.
+func occurrences(reading time.Time, zone *time.Location, abbreviation string) (list []time.Time) {
+	for _, around := range []time.Duration{-day, day} {
+		_, offset := reading.Add(around).In(zone).Zone()
+		t := reading.Add(-time.Duration(offset) * time.Second).In(zone)
+		if name, actual := t.Zone(); actual == offset && (abbreviation == "" || strings.EqualFold(name, abbreviation)) && !slices.ContainsFunc(list, t.Equal) {
+			list = append(list, t)
+		}
+	}
+	return list
+}
