@@ -158,6 +158,7 @@ const (
 	LevelRouting        = subject.LevelRouting
 	LevelScopes         = subject.LevelScopes
 	LevelClones         = subject.LevelClones
+	LevelHistory        = subject.LevelHistory
 	LevelPromises       = subject.LevelPromises
 	LevelVoters         = subject.LevelVoters
 	LevelOrigins        = subject.LevelOrigins
@@ -472,6 +473,7 @@ type (
 	AddPublic      = networks.AddPublic
 	AttachPublic   = networks.AttachPublic
 	RemovePublic   = networks.RemovePublic
+	CopyNetwork    = networks.CopyNetwork
 	CreateIsolated = networks.CreateIsolated
 	Routing        = networks.Routing
 	Route          = networks.Route

@@ -49,7 +49,7 @@ func Volumes(op Op) (ids []scstore.VolumeID, all bool) {
 func ChangesNetworks(op Op) bool {
 	switch op.(type) {
 	case CreateNetwork, RemoveNetwork, AttachPort, DetachPort, Expose, ExposeWith, Unexpose, SetGateway, SetNameservers, SetRule, SetRuleBy, SetLevel, AddPublic, AttachPublic, RemovePublic,
-		CreateIsolated, SetRouting, SetRuleWide, AddHost, UpdateHost, RemoveDisk, OpenFence, HandOff, Revoke, Promote, TakeOver, TakeOverIf, Succeed:
+		CreateIsolated, CopyNetwork, SetRouting, SetRuleWide, AddHost, UpdateHost, RemoveDisk, OpenFence, HandOff, Revoke, Promote, TakeOver, TakeOverIf, Succeed:
 		return true
 	}
 	return false

@@ -61,3 +61,14 @@ func (s *State) Inherited(vm *VM) (ops []Op) {
 	}
 	return ops
 }
+
+// Definition returns the operations that create a stopped VM with the definition of a record, without its snapshots.
+func Definition(vm *VM) []Op {
+	plain := VM{
+		ID: vm.ID, Name: vm.Name, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes, Disks: vm.Disks, Seed: vm.Seed,
+		Kernel: vm.Kernel, Arguments: vm.Arguments, Restart: vm.Restart, CreatedAtMs: vm.CreatedAtMs, Wanted: VMStopped,
+	}
+	whole := plain
+	whole.Settings = vm.Settings
+	return []Op{CreateVM{VM: plain}, ChangeVM{VM: whole}, SetVMLayout{ID: vm.ID, Layout: vm.Layout}, SetVMIdentity{ID: vm.ID, Identity: vm.Identity}}
+}

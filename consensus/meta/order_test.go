@@ -89,6 +89,7 @@ var (
 		reflect.TypeFor[meta.SetRuleWide]():        {routingOps["set_rule_wide"]},
 		reflect.TypeFor[meta.SetRouting]():         {routingOps["set_routing"], meta.SetRouting{Network: "blue"}},
 		reflect.TypeFor[accounts.DeriveToken]():    {childOfAnn(3, 1), childOfAnn(4, 2), childOfAnn(5, 3)},
+		reflect.TypeFor[meta.Flatten]():            {meta.Flatten{ID: volumeID(6), Fence: 1}},
 		reflect.TypeFor[meta.Mark]():               {meta.Mark{}, meta.Mark{Kind: meta.MarkRisk}},
 	}
 	someNames = []string{"web1", "web1", "db", "blue", "prod", "alpha", "s", "user.a", "new", ""}
@@ -110,7 +111,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(154)))
+		zero := meta.NewOp(uint8(1 + f.pick(168)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -173,8 +174,10 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		addVolume(t, a, 6)
 	case 4, 10:
 		a = promisesState(t)
+	case 22:
+		a = withPoints(t, 6)
 	case 16:
-		a = twins(t)
+		a = made(t, twins(t), meta.OpenFence{ID: volumeID(6), Holder: diskA}, meta.CommitEpoch{ID: volumeID(6), Fence: 1, Epoch: 1})
 	case 11, 20:
 		a = made(t, leasedVM(t, meta.RestartNo), meta.SetVM{ID: vmID(1), Wanted: meta.VMStopped}, vmReport(1, meta.VMStopped, diskA))
 	case 14:
@@ -192,6 +195,9 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		switch {
 		case len(sent) > 0 && random.IntN(8) == 0:
 			c = sent[len(sent)-1-random.IntN(min(len(sent), 40))]
+
+		case seed%24 == 22 && random.IntN(3) == 0:
+			c.Op = other.past()
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:
 			c.Op = other.op()
 		}

@@ -109,6 +109,9 @@ var subjects = []struct {
 	{ops: accounts.SnapshotOps, scope: subject.ScopeNames, level: LevelPromises, init: func(s *State) subject.Part {
 		return accounts.SnapshotQuotas{Subject: accounts.Subject{State: &s.accounts}}
 	}},
+	{ops: volumes.PastOps, scope: subject.ScopeVolumes, level: LevelHistory, init: func(s *State) subject.Part {
+		return volumes.Pasts{State: &s.volumeState}
+	}},
 }
 
 // Accounts returns the queries about users and projects.
@@ -122,6 +125,9 @@ func (s *State) Annex() *annex.State { return &s.annex }
 
 // Settings returns the queries about the settings of folders.
 func (s *State) Settings() *settings.State { return &s.settings }
+
+// Past returns the queries about restore points and the trash.
+func (s *State) Past() volumes.Past { return volumes.PastOf(&s.volumeState) }
 
 // The subjects on which others depend.
 

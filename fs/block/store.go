@@ -33,7 +33,7 @@ const (
 	// MaxPins bounds the pinned generations of one table, and so the versions of a block.
 	// It exceeds what users and the replicated state can hold at once, with snapshots and
 	// leased positions. So seals, copies and moves always have room.
-	MaxPins = 2048
+	MaxPins = 2560
 	// maxLayers is how many generations of a table the memtable may have before a
 	// checkpoint merges them. A lookup searches each one.
 	maxLayers = 32

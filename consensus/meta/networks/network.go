@@ -41,6 +41,7 @@ type Network struct {
 	Nameservers []netip.Addr // that DHCP names; empty: the service address
 	Alias       netip.Addr   // of an isolated network: see AtHost
 	Routing     Routing
+	CopyOf      Original // zero unless CopyNetwork has made it
 }
 
 // PortKind is the kind of a port.
@@ -90,8 +91,8 @@ func (n *Network) number(a netip.Addr) uint16 {
 // MAC returns the Ethernet address that belongs to an address of the network. An address
 // always has the same one, so entries in the ARP tables of guests never become wrong.
 func (n *Network) MAC(addr netip.Addr) [6]byte {
-	a := addr.As4()
-	return [6]byte{0x02, byte(n.VNI >> 16), byte(n.VNI >> 8), byte(n.VNI), a[2], a[3]}
+	a, vni := addr.As4(), cmp.Or(n.CopyOf.VNI, n.VNI)
+	return [6]byte{0x02, byte(vni >> 16), byte(vni >> 8), byte(vni), a[2], a[3]}
 }
 
 // last returns the number of the last address that a port can have; the one after it is for

@@ -25,6 +25,7 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: ExposeWith{}, Level: subject.LevelGateways, Traits: subject.Makes, About: subject.NoVolume},
 	{Op: SetRuleBy{}, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetNameservers{}, Level: subject.LevelAnnex, About: subject.NoVolume},
+	{Op: CopyNetwork{}, Level: subject.LevelHistory, Traits: subject.Makes, About: subject.NoVolume},
 	{Op: CreateIsolated{}, Level: subject.LevelRouting, Traits: subject.Makes, About: subject.NoVolume},
 	{Op: SetRouting{}, Level: subject.LevelRouting, About: subject.NoVolume},
 	{Op: SetRuleWide{}, Level: subject.LevelRouting, About: subject.NoVolume},

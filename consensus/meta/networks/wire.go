@@ -109,6 +109,10 @@ func (s Subject) Wire(c *subject.Codec) {
 			addr4(c, &n.Alias)
 			n.Routing.wire(c)
 		}
+		if s.group.Level >= subject.LevelHistory {
+			subject.Text(c, &n.CopyOf.Name, MaxLabelBytes)
+			subject.Word(c, &n.CopyOf.VNI)
+		}
 	})
 	subject.Table(c, s.exposed, MaxExposed, cmp.Compare[uint16], func(e *Exposed) uint16 { return e.Listen }, func(c *subject.Codec, e *Exposed) {
 		if e.wire(c); gateways {

@@ -35,6 +35,7 @@ type Tag uint16
 // The tags; stored, never renumber.
 const (
 	TagPlacement Tag = 1  // the default placement
+	TagHistory   Tag = 2  // the history policy
 	TagLimit     Tag = 16 // to 19: the limit for guests' requests, one for each scstore.Rank from RankOperator on
 )
 
@@ -182,6 +183,14 @@ func (s *State) Value(of scstore.VolumeID, tag Tag) string {
 		}
 	}
 	return ""
+}
+
+// Fields returns all fields of an inode's own record.
+func (s *State) Fields(of scstore.VolumeID) []Field {
+	if r := s.records[of]; r != nil {
+		return slices.Clone(r.fields)
+	}
+	return nil
 }
 
 // Having returns the inodes and VMs whose own records have a field, by id.

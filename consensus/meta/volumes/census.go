@@ -37,8 +37,15 @@ func (v *volume) census() counted {
 	if v.Life == Tombstone {
 		return c
 	}
-	c.writer = v.Holder
-	if v.Life == Live && !v.passage.Arriving {
+	if !v.past.empty() {
+		length := subject.Codec{Mode: subject.Counting}
+		v.past.wire(&length)
+		c.withPast, c.pastBytes = v.ID, length.Count
+	}
+	if !v.inTrash() {
+		c.writer = v.Holder
+	}
+	if v.Life == Live && !v.passage.Arriving && !v.inTrash() {
 		c.kind = v.Kind
 		if v.Kind != KindBranch {
 			c.live = v.ID
@@ -57,6 +64,8 @@ func (v *volume) census() counted {
 // tally adds a record's part to the counts, or removes it if n is -1.
 func (s *State) tally(c counted, n int) {
 	s.bytes += n * c.bytes
+	s.pastBytes += n * c.pastBytes
+	add(s.withPast, c.withPast, n)
 	add(s.writers, c.writer, n)
 	add(s.based, c.base, n)
 	add(s.kinds, c.kind, n)

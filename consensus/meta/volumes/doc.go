@@ -5,7 +5,7 @@
 //
 //	I3  the base of a record, if it is in this state, is an image, a branch or a snapshot at
 //	    the position in the record, and has a reference to the record; a base with references
-//	    is not removed
+//	    is not removed. From subject.LevelHistory on, the reference alone may keep that position
 //	I4  one history: fences increase by one; a grant names the exact position where the
 //	    previous fence ends, and no later position of that fence is in the history; at most
 //	    one disk holds a fence, and none between Revoke and Promote

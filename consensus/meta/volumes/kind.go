@@ -74,6 +74,7 @@ type Record struct {
 	Kind         Kind
 	Life         Life
 	Phase        Phase
+	InTrash      bool // see Removal; like Phase it is shown, not stored
 	SizeBytes    int64
 	Base         scstore.VolumeID // zero: none; for a branch its volume
 	BasePosition scstore.Position // for a branch the fork; it stays after Flatten

@@ -99,7 +99,7 @@ func (s *State) keeps(id scstore.VolumeID, snapshot string) bool {
 	switch clone := s.records[id]; {
 	case clone == nil: // it is in another group, so its size is unknown
 		return true
-	case clone.Kind == KindBranch: // its reference keeps the position
+	case clone.Kind == KindBranch, clone.inTrash(): // its reference keeps the position
 		return false
 	}
 	return !slices.ContainsFunc(s.Origins(id), func(other Snap) bool { return other.Name != snapshot })

@@ -230,6 +230,7 @@ func (s *State) rewind(v *volume, at scstore.Position, loss Loss) {
 			p.Line = revoked
 		}
 	}
+	v.past.drop(func(p RestorePoint) bool { return p.Position.Compare(at) > 0 })
 	v.pins = slices.DeleteFunc(v.pins, func(p Pin) bool { return p.Kind == PinJump && p.Position.Compare(at) > 0 })
 	for i := range v.replicas {
 		if r := &v.replicas[i]; r.Partial.Compare(at) > 0 {
@@ -282,7 +283,7 @@ func (o RegisterBranch) apply(s *State) subject.Result {
 	fork.Waiting = false
 	v.protection.reported(o.Fence, o.Bytes)
 	life := Live
-	if v.Life == Tombstone {
+	if v.Life == Tombstone || v.inTrash() {
 		life = Trash
 	}
 	s.create(&volume{

@@ -13,7 +13,7 @@ import (
 // record returns the exported form of a record.
 func (s *State) record(v *volume) Record {
 	r := v.Record
-	r.Phase = v.phase()
+	r.Phase, r.InTrash = v.phase(), v.inTrash()
 	return r
 }
 
@@ -39,7 +39,7 @@ func (s *State) Tombstones() []Record {
 
 // Trash returns the branches of removed volumes, by id.
 func (s *State) Trash() []Record {
-	return s.filter(func(v *volume) bool { return v.Life == Trash })
+	return s.filter(func(v *volume) bool { return v.Life == Trash && !v.inTrash() })
 }
 
 // Snapshotted returns the volumes with snapshots, by id.
@@ -88,25 +88,30 @@ type RootKind uint8
 
 // The kinds of roots.
 const (
-	RootHead     RootKind = 1 // the newest
-	RootSnapshot RootKind = 2
-	RootClone    RootKind = 3 // the base of a clone or branch
-	RootRead     RootKind = 4 // a reader
-	RootJump     RootKind = 5 // the position to which replicas are moving
-	RootTether   RootKind = 6 // handed over, but the new owner does not have all data yet
-	RootFork     RootKind = 7 // an old owner has not reported
-	RootMap      RootKind = 8 // a replica that knows which blocks are newest there, and fetches them on read
-	RootMoment   RootKind = 9 // of a VM: the latest, or one that a copy is fetching
+	RootHead      RootKind = 1 // the newest
+	RootSnapshot  RootKind = 2
+	RootClone     RootKind = 3  // the base of a clone or branch
+	RootRead      RootKind = 4  // a reader
+	RootJump      RootKind = 5  // the position to which replicas are moving
+	RootTether    RootKind = 6  // handed over, but the new owner does not have all data yet
+	RootFork      RootKind = 7  // an old owner has not reported
+	RootMap       RootKind = 8  // a replica that knows which blocks are newest there, and fetches them on read
+	RootMoment    RootKind = 9  // of a VM: the latest, or one that a copy is fetching
+	RootPoint     RootKind = 10 // a restore point
+	RootMilestone RootKind = 11 // a restore point that outlasts those around it, so that no copy skips it
 )
 
 // String returns the kind's name.
 func (k RootKind) String() string {
-	names := [...]string{"none", "head", "snapshot", "clone", "read", "jump", "hand-off", "fork", "map", "moment"}
+	names := [...]string{"none", "head", "snapshot", "clone", "read", "jump", "hand-off", "fork", "map", "moment", "restore point", "restore point"}
 	if int(k) < len(names) {
 		return names[k]
 	}
 	return "unknown"
 }
+
+// IsPoint reports whether the kind is that of a restore point.
+func (k RootKind) IsPoint() bool { return k == RootPoint || k == RootMilestone }
 
 // Root is one reason to keep a position of a volume.
 type Root struct {
@@ -373,10 +378,10 @@ func (s *State) exposures(ids []scstore.VolumeID, disks []scstore.DiskID) []Expo
 	var list []Exposure
 	for _, id := range ids {
 		v := s.records[id]
-		if v == nil || v.Life == Tombstone {
+		if v == nil || v.Life == Tombstone || PastOf(s).Expendable(id) {
 			continue
 		}
-		writer := v.Holder != "" && slices.Contains(disks, v.Holder)
+		writer := !v.inTrash() && v.Holder != "" && slices.Contains(disks, v.Holder)
 		seen := false
 		for _, root := range s.Roots(id) {
 			if root.Kind == RootMoment { // a later one takes its place
@@ -434,7 +439,7 @@ func (s Subject) Orphans(inodeOf func(scstore.VolumeID) (scstore.Inode, bool), o
 		v := s.records[id]
 		inode, named := inodeOf(id)
 		named = named && inode.Group == s.group.ID
-		if v.Life == Live && v.Kind != KindBranch && !named {
+		if v.Life == Live && v.Kind != KindBranch && !named && !v.inTrash() {
 			list = append(list, Orphan{ID: id})
 		}
 		for _, r := range v.refs {

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"fmt"
+	"slices"
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
@@ -30,7 +31,8 @@ type CreateImage struct {
 }
 
 // Remove turns a record into a tombstone. Its name is removed before (Unlink). Errors:
-// ErrNotFound, ErrBusy while another record is based on it, a move is in progress, or a VM has it.
+// ErrNotFound, ErrBusy while another record is based on it, a move is in progress, a VM has it, or it
+// is in the trash.
 type Remove struct{ ID scstore.VolumeID }
 
 // Forget removes a tombstone once all of its data are deleted. Errors: ErrNotFound,
@@ -182,7 +184,7 @@ func (s *State) baseElsewhere(id scstore.VolumeID) bool {
 
 // checkBase checks whether a volume of this size can have this base (I3).
 func (s *State) checkBase(base *volume, clone scstore.VolumeID, at scstore.Position, sizeBytes int64) subject.Code {
-	if base == nil || base.Life == Tombstone {
+	if base == nil || base.Life == Tombstone || base.inTrash() {
 		return subject.CodeBadBase
 	}
 	size, ok := base.cloneable(at, s.group.Level)
@@ -195,6 +197,10 @@ func (s *State) checkBase(base *volume, clone scstore.VolumeID, at scstore.Posit
 		}
 	} else if len(base.refs) >= MaxRefs {
 		return subject.CodeLimit
+	}
+	named := slices.ContainsFunc(base.snapshots, func(snap Snap) bool { return snap.Position == at })
+	if base.Kind == KindVolume && !named && s.namedPositions(base) >= subject.MaxSnapshots {
+		return subject.CodeManySnapshots
 	}
 	return subject.CodeOK
 }
@@ -209,14 +215,22 @@ func (o Remove) apply(s *State) subject.Result {
 		return subject.Result{Code: subject.CodeNoVolume}
 	case v.passage != passage{}:
 		return subject.Result{Code: subject.CodeFrozen, ID: id}
-	case len(v.refs) > 0:
+	case len(v.refs) > 0, v.inTrash():
 		return subject.Result{Code: subject.CodeInUse, ID: id}
+	}
+	return s.bury(v)
+}
+
+// bury turns a record into a tombstone, unless it moves or a VM has it.
+func (s *State) bury(v *volume) subject.Result {
+	id := v.ID
+	switch {
 	case !v.intent.IsZero():
 		return subject.Result{Code: subject.CodeMoving, ID: id}
 	case s.machines.Uses(id):
 		return subject.Result{Code: subject.CodeVMDisk, ID: id}
 	}
-	v.Life = Tombstone
+	v.Life, v.past = Tombstone, past{}
 	v.revoked = false // no host will be promoted: its end is final
 	v.snapshots, v.pins, v.tethers, v.inSync = nil, nil, nil, nil
 	s.endMoments(v)

@@ -181,7 +181,7 @@ func (o Freeze) apply(s *State) subject.Result {
 	}
 	v.passage, v.lastPassage = want, o.N
 	s.endMoments(v) // they do not go along
-	if v.counted.bytes+len(v.exportTerms()) > MaxImportBytes {
+	if !s.fitToExport(v) {
 		v.passage = passage{}
 		s.changed(v)
 		return v.refuse(subject.CodeStays)
@@ -204,7 +204,7 @@ func (o Unfreeze) apply(s *State) subject.Result {
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
 
-// Export returns a frozen record for Import. Its Terms follow it, if it has any. A group below subject.LevelPromises
+// Export returns a frozen record for Import. Its Terms and its past follow it, if it has any. A group below their levels
 // refuses such a record.
 func (s *State) Export(id scstore.VolumeID) (record string, ok bool) {
 	v := s.records[id]
@@ -213,7 +213,7 @@ func (s *State) Export(id scstore.VolumeID) (record string, ok bool) {
 	}
 	c := subject.Codec{Mode: subject.Writing}
 	v.wire(&c)
-	return string(c.Bytes) + v.exportTerms(), true
+	return string(c.Bytes) + v.exportLater(), true
 }
 
 func (o Import) apply(s *State) subject.Result {
@@ -224,6 +224,9 @@ func (o Import) apply(s *State) subject.Result {
 	c := subject.Codec{Mode: subject.Reading, Bytes: []byte(o.Record)}
 	if v.wire(&c); len(c.Bytes) > 0 && s.group.Level >= subject.LevelPromises {
 		v.wireTerms(&c)
+	}
+	if len(c.Bytes) > 0 && s.group.Level >= subject.LevelHistory {
+		v.past.wire(&c)
 	}
 	if c.Failed || v.terms.validate(v.placement) != nil || len(c.Bytes) > 0 || v.Kind != KindVolume || v.Life != Live || v.revoked || !v.intent.IsZero() || v.waiting() ||
 		v.passage != (passage{Peer: s.group.ID, N: o.N}) || v.lastPassage != o.N || o.From == s.group.ID {

@@ -354,8 +354,9 @@ func (s *State) checkReleases(v *volume, r *replica, drop []scstore.Position) su
 	if r.synced { // it may have a flush that the log does not know of yet
 		return subject.CodeLastCopy
 	}
+	roots := v.rootPositions()
 	for _, at := range drop {
-		if !r.holds(at) {
+		if _, root := slices.BinarySearchFunc(roots, at, comparePositions); !root || !r.holds(at) {
 			continue
 		}
 		if code := s.checkRelease(v, r.Disk, at); code != subject.CodeOK {
@@ -365,13 +366,10 @@ func (s *State) checkReleases(v *volume, r *replica, drop []scstore.Position) su
 	return subject.CodeOK
 }
 
-// checkRelease checks whether the other disks have enough copies of a position.
+// checkRelease checks whether the other disks have enough copies of a position that is a root.
 func (s *State) checkRelease(v *volume, d scstore.DiskID, at scstore.Position) subject.Code {
 	if v.Holder == d && at == v.Head {
 		return subject.CodeHolder
-	}
-	if !v.isRoot(at) {
-		return subject.CodeOK
 	}
 	remain := 0
 	sites := map[scstore.SiteID]bool{}

@@ -123,7 +123,7 @@ func (o Snapshot) apply(s *State) subject.Result {
 		return v.refuse(subject.CodeLeftOut)
 	case !v.completeAnywhere(o.Position):
 		return v.refuse(subject.CodeIncomplete)
-	case len(v.snapshots) >= subject.MaxSnapshots:
+	case s.namedPositions(v) >= subject.MaxSnapshots:
 		return v.refuse(subject.CodeManySnapshots)
 	case s.full():
 		return v.refuse(subject.CodeLimit)

@@ -54,6 +54,9 @@ type State struct {
 
 	promised  map[scstore.VolumeID]int // see Promised; each is 1
 	undecided int
+
+	withPast  map[scstore.VolumeID]int // see Past.Volumes; each is 1
+	pastBytes int                      // encoded length of their pasts
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -73,6 +76,7 @@ func Init(s *State, group *subject.Group, machines Machines) Subject {
 		kinds:    map[Kind]int{},
 		noted:    map[scstore.VolumeID]int{},
 		promised: map[scstore.VolumeID]int{},
+		withPast: map[scstore.VolumeID]int{},
 		forwards: map[scstore.VolumeID]*Forwarding{},
 	}
 	return Subject{s}

@@ -34,6 +34,9 @@ func (s Subject) Check() error {
 	if !maps.Equal(walk.kinds, s.kinds) || !maps.Equal(walk.noted, s.noted) || walk.live != s.live || !maps.Equal(walk.promised, s.promised) || walk.undecided != s.undecided {
 		return subject.Corruptf("records %v %v, noted %v; counted as %v %v, %v", walk.kinds, walk.live, walk.noted, s.kinds, s.live, s.noted)
 	}
+	if walk.pastBytes != s.pastBytes || !maps.Equal(walk.withPast, s.withPast) {
+		return subject.Corruptf("%d pasts of %d bytes; counted as %d of %d", len(walk.withPast), walk.pastBytes, len(s.withPast), s.pastBytes)
+	}
 	for id, d := range s.disks {
 		if subject.ValidateDisk(id) != nil || d.RemovedAt > s.group.Applied || d.RemovedAt == 0 && subject.ValidateSite(d.Site) != nil || d.Seq > subject.MaxCounter || d.Renewal > subject.MaxCounter {
 			return subject.Corruptf("disk %q", id)
@@ -67,7 +70,7 @@ func (s *State) checkRecord(v *volume) error {
 			return err
 		}
 	}
-	return subject.ValidateAll(s.checkBaseOf(v), v.checkPoints(), v.checkGrants(), s.checkReplicas(v), v.checkRoots(), s.checkRefs(v), s.checkForks(v), v.checkPlacement())
+	return subject.ValidateAll(s.checkBaseOf(v), v.checkPoints(), v.checkGrants(), s.checkReplicas(v), v.checkRoots(), s.checkRefs(v), s.checkForks(v), v.checkPlacement(), v.checkPast())
 }
 
 // immutable reports whether the record has no fields that only volumes have (I6).
@@ -104,10 +107,15 @@ func (s *State) checkBaseOf(v *volume) error {
 	case v.Kind == KindBranch:
 		return nil
 	}
-	if base.Life == Tombstone || !base.isBaseFor(v) {
+	if base.Life == Tombstone || !base.isBaseFor(v) && !s.keepsBasesUnnamed(base) {
 		return subject.Corruptf("base %v at %v is no image or snapshot, or larger", v.Base, v.BasePosition)
 	}
 	return nil
+}
+
+// keepsBasesUnnamed reports whether the reference of a clone may be all that keeps its base's position.
+func (s *State) keepsBasesUnnamed(base *volume) bool {
+	return base.Kind == KindVolume && s.group.Level >= subject.LevelHistory
 }
 
 // isBaseFor reports whether a record has a position for a volume that is based on it. Snapshots
@@ -182,13 +190,15 @@ func (s *State) checkReplicas(v *volume) error {
 	if !subject.Rising(v.replicas, func(a, b replica) int { return cmp.Compare(a.Disk, b.Disk) }) || len(v.replicas) > MaxReplicas {
 		return subject.Corruptf("replicas are not in order")
 	}
+	roots := v.rootPositions()
 	for i := range v.replicas {
 		r := &v.replicas[i]
 		if r.Disk == "" || s.removed(r.Disk) || !subject.Rising(r.Holds, comparePositions) {
 			return subject.Corruptf("replica of disk %q", r.Disk)
 		}
 		for _, at := range r.Holds {
-			if v.point(at) == nil || at != v.newest(r) && !v.isRoot(at) && !r.keepsForMoment(at) {
+			_, root := slices.BinarySearchFunc(roots, at, comparePositions)
+			if v.point(at) == nil || at != v.newest(r) && !root && !r.keepsForMoment(at) {
 				return subject.Corruptf("disk %q holds %v, which is not kept", r.Disk, at)
 			}
 		}
@@ -253,7 +263,7 @@ func (s *State) checkRefs(v *volume) error {
 		case v.Life == Tombstone && !branch:
 			return subject.Corruptf("tombstone is the base of %v", r.Clone)
 		}
-		if _, ok := v.cloneable(r.Position, s.group.Level); !ok && !branch {
+		if _, ok := v.cloneable(r.Position, s.group.Level); !ok && !branch && !s.keepsBasesUnnamed(v) {
 			return subject.Corruptf("reference of %v at %v, which is no snapshot", r.Clone, r.Position)
 		}
 	}

@@ -23,7 +23,7 @@ const (
 
 	// MaxPoints is the maximum of positions of a volume that are kept for any reason. A
 	// host's store and its replies must be able to hold as many.
-	MaxPoints = MaxRecent + subject.MaxSnapshots + MaxBranches + MaxPins + MaxTethers + MaxForks + 4*MaxReplicas + 2
+	MaxPoints = MaxRecent + subject.MaxSnapshots + MaxRestorePoints + MaxBranches + MaxPins + MaxTethers + MaxForks + 4*MaxReplicas + 2
 )
 
 // Point is a position of a volume.
@@ -126,6 +126,7 @@ type volume struct {
 	protection Protection // not in wire: see Protections
 	origin     string     // not in wire: see OriginNames
 	promise               // not in wire: see Promises
+	past       past       // not in wire: see Pasts
 
 	passage     passage // between two groups; zero for none
 	lastPassage uint64  // number of the latest
@@ -142,6 +143,9 @@ type counted struct {
 	kind                  Kind             // 0: it does not count
 	noted, live, promised scstore.VolumeID // its own id, if it is
 	undecided             bool
+
+	withPast  scstore.VolumeID // its own id, if it has one
+	pastBytes int
 }
 
 func comparePoint(p Point, at scstore.Position) int  { return p.Position.Compare(at) }
@@ -313,7 +317,27 @@ func (v *volume) cloneable(at scstore.Position, level subject.Level) (sizeBytes 
 			sizeBytes, ok = snap.SizeBytes, true
 		}
 	}
+	for _, p := range v.past.points {
+		if p.Position == at && (!ok || p.SizeBytes < sizeBytes) {
+			sizeBytes, ok = p.SizeBytes, true
+		}
+	}
 	return sizeBytes, ok
+}
+
+// namedPositions counts the snapshots, and the other positions on which clones are based: restore points that are gone,
+// and removed snapshots of clones in the trash. subject.MaxSnapshots limits them together.
+func (s *State) namedPositions(v *volume) int {
+	bases := map[scstore.Position]bool{}
+	for _, r := range v.refs {
+		if clone := s.records[r.Clone]; clone == nil || clone.Kind != KindBranch {
+			bases[r.Position] = true
+		}
+	}
+	for _, snap := range v.snapshots {
+		delete(bases, snap.Position)
+	}
+	return len(v.snapshots) + len(bases)
 }
 
 // waiting reports whether a report of an old owner is missing.
@@ -358,7 +382,7 @@ func (v *volume) roots() []Root {
 	v.eachMomentRoot(func(at scstore.Position, d scstore.DiskID) {
 		roots = append(roots, Root{Kind: RootMoment, Position: at, Disk: d})
 	})
-	return roots
+	return v.past.appendRoots(roots)
 }
 
 // follows reports whether a replica has the manifest of a position of which others have all
@@ -381,6 +405,9 @@ func (v *volume) rootPositions() []scstore.Position {
 	}
 	for i := range v.snapshots {
 		add(v.snapshots[i].Position)
+	}
+	for i := range v.past.points {
+		add(v.past.points[i].Position)
 	}
 	for i := range v.refs {
 		add(v.refs[i].Position)

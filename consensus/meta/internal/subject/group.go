@@ -61,8 +61,9 @@ const (
 	LevelScopes   Level = 12 // tokens have scopes, and users names with @; VMs can be paused, and have config drives
 	LevelClones   Level = 13 // release 0.4: a clone keeps only the snapshot from which it was made
 	LevelPromises Level = 14 // the log knows what each copy lacks; former sites keep copies; folders have settings
+	LevelHistory  Level = 15 // volumes have restore points and go to a trash; drills copy networks
 
-	MaxLevel = LevelPromises // what this release knows
+	MaxLevel = LevelHistory // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.
