@@ -106,6 +106,15 @@ type DrainReport = api.DrainReport
 // DrainedVM is what became of one VM.
 type DrainedVM = api.DrainedVM
 
+// Drill is a request for a drill.
+type Drill = api.Drill
+
+// DrillReport is the result of a drill.
+type DrillReport = api.DrillReport
+
+// DrillVerdict is the result of a drill for one VM.
+type DrillVerdict = api.DrillVerdict
+
 // Error is the JSON form of an error.
 type Error = api.Error
 
@@ -143,6 +152,9 @@ type Freed = api.Freed
 // FreedAt is the part of Freed at one host.
 type FreedAt = api.FreedAt
 
+// FromTrash names a volume or a VM in the trash.
+type FromTrash = api.FromTrash
+
 // GC is the result of a garbage collection.
 type GC = api.GC
 
@@ -155,6 +167,18 @@ type GuestFile = api.GuestFile
 // GuestKey is the public half of a key pair.
 type GuestKey = api.GuestKey
 
+// History is the past of a volume or a VM.
+type History = api.History
+
+// HistoryChange is the result of SetHistory.
+type HistoryChange = api.HistoryChange
+
+// HistoryPolicy says which past states of a volume or a VM are kept.
+type HistoryPolicy = api.HistoryPolicy
+
+// HistorySetting is the policy of a folder or a volume.
+type HistorySetting = api.HistorySetting
+
 // HostNotice says why a host takes no new VMs.
 type HostNotice = api.HostNotice
 
@@ -166,6 +190,9 @@ type HostSpace = api.HostSpace
 
 // IfLost has the verdicts on the loss of the owner of a volume or a VM.
 type IfLost = api.IfLost
+
+// InTrash says how long something can be brought back.
+type InTrash = api.InTrash
 
 // Job is a long piece of work of a host: an import, an export, a snapshot, a rollback, a move, a
 // promote, a migration, an evacuation, a departure, an applied plan, doctor or gc.
@@ -321,6 +348,9 @@ type Received = api.Received
 // Removal is the result of a removal, or a preview.
 type Removal = api.Removal
 
+// Removed is a volume or a VM in the trash.
+type Removed = api.Removed
+
 // Rename is a new name.
 type Rename = api.Rename
 
@@ -329,6 +359,9 @@ type Report = api.Report
 
 // Resize is a new size.
 type Resize = api.Resize
+
+// RestorePoint is a past state of a volume, or of all disks of a VM.
+type RestorePoint = api.RestorePoint
 
 // Result is the result of a job: one of these, or none.
 type Result = api.Result
@@ -354,6 +387,9 @@ type Schedule = api.Schedule
 // ScheduleOption is what a site would mean for a VM's set.
 type ScheduleOption = api.ScheduleOption
 
+// ScheduledSnapshot says whether a policy keeps a snapshot that a schedule has taken, and why.
+type ScheduledSnapshot = api.ScheduledSnapshot
+
 // Scrub is a request to verify and repair what a host stores.
 type Scrub = api.Scrub
 
@@ -365,6 +401,9 @@ type SetDefault = api.SetDefault
 
 // SetGateway is a request to switch the NAT gateway of a network.
 type SetGateway = api.SetGateway
+
+// SetHistory is a request to replace or remove a policy.
+type SetHistory = api.SetHistory
 
 // SetLimit is a request to replace or remove the limit of one volume, VM or folder.
 type SetLimit = api.SetLimit
@@ -426,6 +465,12 @@ type Token = api.Token
 
 // TrafficList is the use of the volumes at one host.
 type TrafficList = api.TrafficList
+
+// Undelete is a request to bring something back.
+type Undelete = api.Undelete
+
+// Undeleted is the result of Undelete.
+type Undeleted = api.Undeleted
 
 // User is an account.
 type User = api.User

@@ -101,3 +101,10 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} was not renewed"
           description: That needs a majority with the same time. See scstore doctor.
+      - alert: ScstoreHistoryNotKept
+        expr: scstore_history_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of a history that is too short, or of a drill that has failed or is overdue"
+          description: scstore status names the volume or the VM, and the cause.

@@ -46,6 +46,7 @@ func firstExample(page string) (steps []step) {
 // guideNeeds has what a guide takes for granted.
 var guideNeeds = map[string]string{
 	"backup.md":    "scstore volume create prod/web1 --size 1M",
+	"history.md":   "scstore volume create prod/web1 --size 1M",
 	"failover.md":  "scstore image import disk.raw images/debian-12",
 	"scheduler.md": "scstore image import disk.raw boot && scstore vm create web1 --image boot",
 	"networks.md":  `ln -s "$(command -v busybox)" ping`,

@@ -42,7 +42,7 @@ type usage struct {
 }
 
 // TestSites_IdleWithAThousandVolumes prints the resources that three idle hosts use:
-// without volumes, then with 1,000 of them, each at two sites.
+// without volumes, then with 1,000 of them, each at two sites, and then with a history policy for all.
 func TestSites_IdleWithAThousandVolumes(t *testing.T) {
 	s := startSites(t, soakRTT, soakRate)
 	idle(t, s, "no volumes")
@@ -52,6 +52,8 @@ func TestSites_IdleWithAThousandVolumes(t *testing.T) {
 	waitPlaced(t, s)
 	t.Logf("all of them at two sites after %s", time.Since(began).Round(time.Second))
 	idle(t, s, fmt.Sprint(idleVolumes, " volumes"))
+	at(t, s, "a", "history", "set", "/", "--keep", "7d")
+	idle(t, s, fmt.Sprint(idleVolumes, " volumes with a history"))
 }
 
 // TestAlone_Idle prints the resources that an idle host without others uses.

@@ -201,5 +201,6 @@ func (c *testCluster) loseHost(t testing.TB) {
 		}
 	}
 	check(t, c.hosts["b1"].Stop())
+	c.user.binary = c.program // an earlier release cannot open a folder with a trash
 	c.run(t, "a1", "doctor", "--dir", c.folder("b1"))
 }

@@ -196,6 +196,7 @@ func (w *trial) carryOut(b *blow, v *ward, f *fate) error {
 		}
 		w.tally.add("takeovers that outran the last reading, and differ from it")
 	}
+	w.expectPoints(v, s.Owner)
 	return w.expectSnapshot(v, f)
 }
 

@@ -97,6 +97,10 @@ func (w *trial) step(victim string) {
 			v = oneOf(w, w.wards...)
 		}
 	}
+	if w.focus.bug == "" && w.dice.IntN(4) == 0 {
+		oneOf(w, w.lookBack, w.undelete, w.drill)(v)
+		return
+	}
 	switch n := w.dice.IntN(testkit.Cases(14, 20)); { // the steps from 14 on take seconds
 	case n < 4:
 		if v = oneOf(w, w.wards...); v.host != victim {

@@ -177,6 +177,9 @@ func newTrial(t *testing.T, seed uint64, f focus, figures *tally) *trial {
 		w.draft(oneOf(w, home, home, oneOf(w, w.dataHosts()...)), i == 0, w.dice.IntN(4) == 0)
 	}
 	w.all(w.create)
+	if f.bug == "" && seed%2 == 0 {
+		w.keepHistory("/")
+	}
 	w.awaitPromises()
 	return w
 }

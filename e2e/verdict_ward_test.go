@@ -29,6 +29,7 @@ type ward struct {
 	takenAt time.Time // of the last takeover that was compared with the ledger
 	// steady says that its promise has held, and that only commands have happened since, which have to keep it.
 	steady   bool
+	torn     bool   // a loss has left its disks from different moments, which its ledger has then taken over
 	snapshot string // the latest one; empty: none
 	shot     picture
 
@@ -240,6 +241,7 @@ func (v *ward) burst(ctx context.Context, disks []*nbd.Client, dice *rand.Rand) 
 // hold compares what a ward has with what was said about the changes that had been acknowledged by some time.
 func (w *trial) hold(v *ward, said api.Verdict, got picture, by time.Time) {
 	short := v.lacks(got, by)
+	v.torn = v.torn || short.torn
 	for _, kind := range short.against(said) {
 		w.broken(kind, "%s: %v; it was said: %s", v.name, short, said.Text)
 	}

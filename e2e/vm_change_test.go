@@ -30,6 +30,7 @@ ln -s /bin/busybox /sbin/hwclock # the agent sets no clock without it
 for button in /dev/input/event*; do
 	(dd if=$button bs=24 count=1 >/dev/null 2>&1 && poweroff -f) &
 done
+[ -n "$startup" ] && mount -t ext4 $startup /disk && . /disk/startup
 printf "\n@ready\n" # UEFI leaves its codes on the line
 while read -r id line; do
 	eval "$line"

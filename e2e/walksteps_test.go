@@ -161,6 +161,29 @@ func (w *walk) rollback() {
 	}
 }
 
+// rollBackAndForth returns to a restore point, and undoes that. The history stays on for the rest of the walk.
+func (w *walk) rollBackAndForth() {
+	w.do("history", "set", w.name, "--keep", "1h")
+	points := decoded[api.History](w.t, w.do("--json", "history", "ls", w.name)).Points
+	w.check() // it writes what the rollback undoes
+	w.do("vm", "stop", "--force", w.name)
+	undo := decoded[api.VMRollback](w.t, w.do("--json", "vm", "rollback", w.name, "--at", points[len(points)-1].Name)).Undo
+	w.do("vm", "rollback", w.name+"@"+undo)
+	w.boot("vm", "start", w.name)
+}
+
+func (w *walk) undelete() {
+	if w.saved != nil {
+		w.do("vm", "rm", w.name+"@saved")
+		w.saved = nil
+	}
+	w.do("net", "unexpose", w.exposed)
+	w.do("vm", "rm", "--force", w.name)
+	w.do("vm", "undelete", w.name)
+	w.expose(w.exposed)
+	w.boot("vm", "start", w.name)
+}
+
 // visit starts another VM in the networks of this one, lets its guest check itself, and removes it. disks are what it
 // must find, without their names.
 func (w *walk) visit(name string, disks []checkedDisk) {

@@ -40,6 +40,8 @@ func newDF(e *environ) *cobra.Command {
 
   LIVE         the present content of volumes, images and their copies
   SNAPSHOTS    older data that snapshots, or the bases of clones, show
+  HISTORY      older data that only restore points show, if there are any
+  TRASH        removed volumes that are still kept, if there are any
   HELD         older data that only copies or readers need, and data without a name
   RECLAIMABLE  removed and overwritten data, which belong to no volume any more
   AVAILABLE    what guests can still write: reclaimable and free space, less a reserve
@@ -89,39 +91,76 @@ func largest(list []api.VolumeSpace, n int) []api.VolumeSpace {
 }
 
 func printSpace(w io.Writer, s api.Space) {
+	columns := useColumnsOf(s)
 	if len(s.Hosts) > 0 {
-		fmt.Fprintln(w, "HOST\tDISK\tLIVE\tSNAPSHOTS\tHELD\tRECLAIMABLE\tAVAILABLE")
+		fmt.Fprintln(w, "HOST\tDISK\t"+columns.heading()+"\tRECLAIMABLE\tAVAILABLE")
 		for _, h := range s.Hosts {
 			total, reclaimable, available := unknownSize, unknownSize, unknownSize
 			if d := h.Disk; d != nil {
 				total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.AvailableBytes)
 			}
-			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(useCells(h.Use, nil)[:3], "\t"), reclaimable, available)
+			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(columns.cells(h.Use, nil)[:len(columns)], "\t"), reclaimable, available)
 		}
 		fmt.Fprintln(w)
 	}
 	if len(s.Projects) > 0 {
-		fmt.Fprintln(w, "PROJECT\tLIVE\tSNAPSHOTS\tHELD\tSTORED")
+		fmt.Fprintln(w, "PROJECT\t"+columns.heading()+"\tSTORED")
 		for _, p := range s.Projects {
-			fmt.Fprintf(w, "%s\t%s\n", p.Name, strings.Join(useCells(&p.Use, p.UnknownHosts), "\t"))
+			fmt.Fprintf(w, "%s\t%s\n", p.Name, strings.Join(columns.cells(&p.Use, p.UnknownHosts), "\t"))
 		}
 		fmt.Fprintln(w)
 	}
-	fmt.Fprintln(w, "VOLUME\tHOST\tLIVE\tSNAPSHOTS\tHELD\tSTORED\tKEPT FOR")
+	fmt.Fprintln(w, "VOLUME\tHOST\t"+columns.heading()+"\tSTORED\tKEPT FOR")
 	for _, v := range s.Volumes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.Name, v.Host, strings.Join(useCells(v.Use, nil), "\t"), keptCell(v.Kept))
+		kept := keptCell(v.Kept)
+		if v.InTrash {
+			kept = "trash"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.Name, v.Host, strings.Join(columns.cells(v.Use, nil), "\t"), kept)
 	}
 }
 
-// useCells formats the three parts of a use, and their sum.
-func useCells(u *api.SpaceUse, unknownHosts []string) (cells []string) {
+// useColumn shows one part of a use.
+type useColumn struct {
+	name     string
+	optional bool // it is left out while all its figures are zero
+	bytes    func(*api.SpaceUse) int64
+}
+
+type useColumns []useColumn
+
+func useColumnsOf(s api.Space) useColumns {
+	return slices.DeleteFunc(useColumns{
+		{"LIVE", false, func(u *api.SpaceUse) int64 { return u.LiveBytes }},
+		{"SNAPSHOTS", false, func(u *api.SpaceUse) int64 { return u.SnapshotBytes }},
+		{"HISTORY", true, func(u *api.SpaceUse) int64 { return u.HistoryBytes }},
+		{"TRASH", true, func(u *api.SpaceUse) int64 { return u.TrashBytes }},
+		{"HELD", false, func(u *api.SpaceUse) int64 { return u.HeldBytes }},
+	}, func(c useColumn) bool {
+		has := func(u *api.SpaceUse) bool { return u != nil && c.bytes(u) > 0 }
+		return c.optional && !slices.ContainsFunc(s.Hosts, func(h api.HostSpace) bool { return has(h.Use) }) &&
+			!slices.ContainsFunc(s.Projects, func(p api.ProjectSpace) bool { return has(&p.Use) }) &&
+			!slices.ContainsFunc(s.Volumes, func(v api.VolumeSpace) bool { return has(v.Use) })
+	})
+}
+
+func (columns useColumns) heading() string {
+	var names []string
+	for _, c := range columns {
+		names = append(names, c.name)
+	}
+	return strings.Join(names, "\t")
+}
+
+// cells formats the parts of a use, and their sum.
+func (columns useColumns) cells(u *api.SpaceUse, unknownHosts []string) (cells []string) {
 	if u == nil {
-		return slices.Repeat([]string{unknownSize}, 4)
+		return slices.Repeat([]string{unknownSize}, len(columns)+1)
 	}
-	for _, bytes := range []int64{u.LiveBytes, u.SnapshotBytes, u.HeldBytes, u.Bytes()} {
-		cells = append(cells, partialSize(bytes, unknownHosts))
+	for _, c := range columns {
+		cells = append(cells, partialSize(c.bytes(u), unknownHosts))
 	}
-	return cells
+	return append(cells, partialSize(u.Bytes(), unknownHosts))
 }
 
 // partialSize formats a sum that may lack the parts of some hosts.
@@ -158,7 +197,7 @@ func newSnapshots(e *environ) *cobra.Command {
 		Long: `List snapshots, the oldest of a volume first.
 
 FREES is the space that the removal of this snapshot alone would free, at all hosts. LATER
-follows once copies have caught up and readers have ended. Data that two snapshots share
+follows once no copy, reader or restore point needs it. Data that two snapshots share
 count for neither, so a removal can enlarge the figures of its neighbours. scstore df shows
 what all snapshots of a volume keep together.
 
@@ -221,7 +260,7 @@ func (e *environ) wouldFree(f *api.Freed) {
 		e.message("that would free no space")
 	}
 	if f.LaterBytes > 0 {
-		e.message("%s would be freed later, when copies have caught up and readers have ended", humanSize(f.LaterBytes))
+		e.message("%s would be freed later, when copies, readers, restore points and the trash no longer need them", humanSize(f.LaterBytes))
 	}
 	for _, host := range f.UnknownHosts {
 		e.message("it is unknown how much host %s would free: it does not answer, or runs an earlier release", host)

@@ -5,10 +5,12 @@ import (
 	"strings"
 	"time"
 
+	"scstore/internal/base/userinput"
+
 	"github.com/spf13/pflag"
 )
 
-// duration is the value of a flag: what time.ParseDuration takes, or a number of days.
+// duration is the value of a flag: what time.ParseDuration takes, or what userinput.Duration takes.
 type duration time.Duration
 
 // durationFlag defines a flag. Its default is the present value of d.
@@ -18,6 +20,10 @@ func durationFlag(f *pflag.FlagSet, d *time.Duration, name, usage string) {
 
 // Set parses the text.
 func (d *duration) Set(text string) error {
+	if parsed, ok := userinput.Duration(text); ok {
+		*d = duration(parsed)
+		return nil
+	}
 	text, factor := strings.ReplaceAll(text, " ", ""), time.Duration(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok {
 		text, factor = days+"h", 24

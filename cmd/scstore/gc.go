@@ -18,6 +18,9 @@ host's log for a while, and the host keeps up to 4 GiB of log files for reuse: s
 df shows both as reclaimable. Guests need no gc, because they get that space
 anyway; other programs on the same file system may.
 
+First it purges the removed volumes and the restore points of this host that no history
+policy promises, so those removals and rollbacks cannot be undone any more.
+
 It also rewrites the parts of volumes that random writes have scattered, which makes
 sequential reads from the disk fast again. That can copy all data of the host more than
 once, and takes up to a third more space meanwhile, if the file system has it. The host

@@ -15,7 +15,8 @@ import (
 func newVM(e *environ) *cobra.Command {
 	return group("vm", "virtual machines",
 		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMPause(e), newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
-		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), newVMRollback(e), newVMClone(e), newVMImport(e))
+		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), atMoment(e, api.SubjectVM, newVMRollback(e)), atMoment(e, api.SubjectVM, newVMClone(e)),
+		newUndelete(e, api.SubjectVM), newVMDrill(e), newVMImport(e))
 }
 
 // diskNames returns the names of a VM's disks, without its seed and variables.
@@ -206,8 +207,8 @@ func newVMRemove(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm VM[@SNAP]",
 		Short: "remove a virtual machine, or one of its snapshots",
-		Long: `Remove a virtual machine, for good, with the disk that was created with it. Volumes that
-it was given with --volume stay.
+		Long: `Remove a virtual machine with the disk that was created with it. Volumes that it was given
+with --volume stay. It goes to the trash, from which vm undelete brings it back; --purge is final.
 
 A VM that runs is removed only with --force, which cuts its power.
 
@@ -219,7 +220,7 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 			}
 			r, err := c.RemoveVM(cmd.Context(), args[0], o)
 			if err != nil {
-				return err
+				return purgeInstead(cmd.Context(), e, c, api.FromTrash{Kind: api.SubjectVM, Name: args[0], DryRun: o.DryRun}, o.Purge, err)
 			}
 			verb := "removed"
 			if r.DryRun {
@@ -227,6 +228,7 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 			}
 			e.message("%s virtual machine %q, and the volumes: %s", verb, r.VM.Name, orDash(strings.Join(r.Removed, ", ")))
 			e.wouldFree(r.Frees)
+			tellTrash(e, api.SubjectVM, r.VM.Name, r.Trash, o)
 			if len(r.Kept) > 0 {
 				e.message("kept: %s", strings.Join(r.Kept, ", "))
 			}
@@ -234,6 +236,7 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "cut the power of a VM that runs")
+	cmd.Flags().BoolVar(&o.Purge, "purge", false, "remove it for good, instead of keeping it in the trash")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
 	return cmd
 }

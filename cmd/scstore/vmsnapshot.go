@@ -51,18 +51,19 @@ first writes its file systems out and freezes them, so that they need no recover
 }
 
 func newVMRollback(e *environ) *cobra.Command {
-	dryRun := false
+	dryRun, restart := false, false
 	cmd := &cobra.Command{
-		Use:   "rollback VM@SNAP",
-		Short: "return all disks of a virtual machine to a snapshot",
-		Long: `Return all disks of a stopped virtual machine to a snapshot. Everything written since is lost:
---dry-run says how much that is. Only the latest snapshot can be used; remove later ones first.
+		Use:   "rollback (VM@SNAP | VM --at TIME)",
+		Short: "return all disks of a virtual machine to a snapshot or a moment",
+		Long: `Return all disks of a stopped virtual machine to a snapshot. --dry-run says how much was written
+since. The present content is kept as a restore point first, so the rollback can be undone, and
+later snapshots stay. --restart cuts the power of a VM that runs, and starts it afterwards.
 Firmware, disk bus and card model return too. Its size, its networks, and disks that were
 attached or detached since stay as they are. A snapshot that has lost the part of a disk
 that is still attached is refused.`,
 		Args: exactArgs("VM@SNAP"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
-			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun})
+			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart})
 			if err != nil {
 				return err
 			}
@@ -75,10 +76,17 @@ that is still attached is refused.`,
 			if len(r.Detached) > 0 {
 				e.message("detached since, and unchanged: %s", strings.Join(r.Detached, ", "))
 			}
+			if r.Restarted && r.DryRun {
+				e.message("would cut the power of %q, return its disks, and start it again", r.VM)
+			} else if r.Restarted {
+				e.message("started %q again", r.VM)
+			}
+			tellUndo(e, api.SubjectVM, r.VM, r.Undo, r.DryRun)
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be lost, and change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be replaced, and change nothing")
+	cmd.Flags().BoolVar(&restart, "restart", false, "cut the power of a VM that runs, and start it afterwards")
 	return cmd
 }
 
@@ -86,8 +94,8 @@ func newVMClone(e *environ) *cobra.Command {
 	var req api.CreateVM
 	memory := ""
 	cmd := &cobra.Command{
-		Use:   "clone VM@SNAP NEW",
-		Short: "create a virtual machine from a snapshot of another one",
+		Use:   "clone (VM@SNAP | VM --at TIME) NEW",
+		Short: "create a virtual machine from a snapshot or a moment of another one",
 		Long: `Create a virtual machine whose disks are clones of those of another one, which copies nothing.
 It gets the disks and the hardware of the snapshot, and the size, networks, firewall rules,
 --sites and other settings that the other one has now, with addresses of its own.

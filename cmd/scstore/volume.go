@@ -17,8 +17,9 @@ import (
 
 func newVolume(e *environ) *cobra.Command {
 	return group("volume", "writable disks",
-		newVolumeCreate(e), newList(e, api.KindVolume), newInfo(e, api.KindVolume), newRename(e, api.KindVolume), newResize(e), newRemove(e, api.KindVolume), newExport(e, api.KindVolume),
-		newSnapshot(e), newClone(e), newRollback(e), newFlatten(e), newDiff(e), newMove(e), newPromote(e))
+		newVolumeCreate(e), newList(e, api.KindVolume), newInfo(e, api.KindVolume), newRename(e, api.KindVolume), newResize(e), newRemove(e, api.KindVolume), newUndelete(e, api.SubjectVolume),
+		atMoment(e, api.SubjectVolume, newExport(e, api.KindVolume)),
+		newSnapshot(e), atMoment(e, api.SubjectVolume, newClone(e)), atMoment(e, api.SubjectVolume, newRollback(e)), newFlatten(e), newDiff(e), newMove(e), newPromote(e))
 }
 
 func newVolumeCreate(e *environ) *cobra.Command {
@@ -146,14 +147,14 @@ func (e *environ) snapshotTogether(ctx context.Context, c *api.Client, names []s
 
 func newClone(e *environ) *cobra.Command {
 	return &cobra.Command{
-		Use:   "clone VOL@SNAP NEW",
-		Short: "create a volume from a snapshot",
+		Use:   "clone (VOL@SNAP | VOL --at TIME) NEW",
+		Short: "create a volume from a snapshot or a moment",
 		Long: `Create a volume with the content of a snapshot. Nothing is copied; the snapshot cannot
 be removed while the clone exists. The same as volume create NEW --from.`,
 		Args: exactArgs("VOL@SNAP", "NEW"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !strings.Contains(args[0], "@") {
-				return scstore.Hint(fmt.Errorf("clone %q: it is not a snapshot: %w", args[0], scstore.ErrInvalid),
+				return scstore.Hint(fmt.Errorf("clone %q without --at TIME: it is not a snapshot: %w", args[0], scstore.ErrInvalid),
 					"create one first: scstore volume snapshot %s", shell.Operand(args[0]+"@NAME"))
 			}
 			return e.createVolume(cmd.Context(), api.CreateVolume{Name: args[1], From: args[0]})
@@ -190,7 +191,7 @@ scstore df counts at all hosts.
 --trash lists the branches of removed volumes: writes of a former owner that came back
 after the removal. They stay until somebody removes them. On one of the listed hosts,
 volume export NAME FILE copies a branch, volume create NEW --from NAME creates a volume
-from it, and volume rm NAME removes it.`
+from it, and volume rm NAME removes it. scstore trash ls lists the removed volumes themselves.`
 	}
 	return cmd
 }
@@ -200,6 +201,9 @@ func (e *environ) listTrash(ctx context.Context, c *api.Client) error {
 	list, err := c.List(ctx, api.KindTrash)
 	if err != nil {
 		return err
+	}
+	if removed, _ := c.ListRemoved(ctx); len(removed) > 0 { // an earlier release has none
+		e.message("these are only branches; scstore trash ls lists the removed volumes and VMs")
 	}
 	return e.print(api.List{Volumes: list}, func(w io.Writer) {
 		fmt.Fprintln(w, "NAME\tVOLUME\tSIZE\tWRITTEN\tKEPT\tHOSTS")
@@ -269,6 +273,9 @@ func printInfo(w io.Writer, v api.Volume, here api.Space) {
 	if counted {
 		u := here.Volumes[0].Use
 		line("stored", "%s at this host: %s live, %s for snapshots, %s for copies and readers", humanSize(u.Bytes()), humanSize(u.LiveBytes), humanSize(u.SnapshotBytes), humanSize(u.HeldBytes))
+		if u.HistoryBytes > 0 {
+			line("history", "restore points keep the other %s", humanSize(u.HistoryBytes))
+		}
 	}
 	if v.Base != "" {
 		line("base", "%s", v.Base)
@@ -324,7 +331,7 @@ func newRemove(e *environ, kind api.Kind) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
 		Short: fmt.Sprintf("remove one %s", kind),
-		Long: fmt.Sprintf(`Remove one %s and its data, for good. A volume's snapshot is VOL@SNAP. The name of an
+		Long: fmt.Sprintf(`Remove one %s and its data. A volume's snapshot is VOL@SNAP. The name of an
 empty folder removes that.
 
 The base of a volume is never removed, nor a volume that has snapshots. A disk with
@@ -333,7 +340,7 @@ open NBD connections is removed only with --force, which closes them.`, kind),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.Remove(cmd.Context(), kind, args[0], o)
 			if err != nil {
-				return err
+				return purgeInstead(cmd.Context(), e, c, api.FromTrash{Kind: api.SubjectVolume, Name: args[0], DryRun: o.DryRun}, o.Purge, err)
 			}
 			verb := "removed"
 			if r.DryRun {
@@ -345,6 +352,9 @@ open NBD connections is removed only with --force, which closes them.`, kind),
 				e.message("%s %s %q: %s of data", verb, kind, r.Volume.Name, dataSize(r.Volume.DataBytes))
 			}
 			e.wouldFree(r.Frees)
+			if r.Volume.Kind == api.KindVolume {
+				tellTrash(e, api.SubjectVolume, r.Volume.Name, r.Trash, o)
+			}
 			if r.Frees != nil && r.Volume.Base != "" && r.Volume.Kind == api.KindVolume {
 				e.message("the data of its base %q stay", r.Volume.Base)
 			}
@@ -359,19 +369,25 @@ open NBD connections is removed only with --force, which closes them.`, kind),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "close open NBD connections first")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
+	cmd.Long += `
+
+A volume goes to the trash, from which volume undelete brings it back. Images and snapshots are
+removed for good.`
+	if kind == api.KindVolume {
+		cmd.Flags().BoolVar(&o.Purge, "purge", false, "remove it for good, instead of keeping it in the trash")
+	}
 	return cmd
 }
 
 func newRollback(e *environ) *cobra.Command {
 	var o api.RemoveOptions
 	cmd := &cobra.Command{
-		Use:   "rollback VOL@SNAP",
-		Short: "return a volume to a snapshot",
-		Long: `Return a volume to a snapshot. Everything written since is lost: --dry-run says how
-much that is.
+		Use:   "rollback (VOL@SNAP | VOL --at TIME)",
+		Short: "return a volume to a snapshot or a moment",
+		Long: `Return a volume to a snapshot. --dry-run says how much was written since. The present
+content is kept as a restore point first, so the rollback can be undone, and later snapshots stay.
 
-Only the volume's latest snapshot can be used; remove later ones first. Open NBD
-connections prevent it, unless --force closes them. A virtual machine that uses the volume
+Open NBD connections prevent it, unless --force closes them. A virtual machine that uses the volume
 has to be stopped first, with or without --force.`,
 		Args: exactArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
@@ -382,11 +398,12 @@ has to be stopped first, with or without --force.`,
 				return err
 			}
 			e.rolledBack(r)
+			tellUndo(e, api.SubjectVolume, r.Snapshot[:max(strings.LastIndex(r.Snapshot, "@"), 0)], r.Undo, r.DryRun)
 			return e.print(r, nil)
 		}),
 	}
 	cmd.Flags().BoolVar(&o.Force, "force", false, "close open NBD connections first")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be replaced, and change nothing")
 	return cmd
 }
 

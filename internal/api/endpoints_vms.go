@@ -246,8 +246,8 @@ var rollbackVM = declare(op[namedWith[RollbackVM], VMRollback]{
 	serve: func(ctx context.Context, s Service, in namedWith[RollbackVM]) (VMRollback, error) {
 		return s.RollbackVM(ctx, in.Name, in.Body)
 	},
-	audit: func(in namedWith[RollbackVM], _ VMRollback) Change {
-		return changed(EventVM, in.Name, "was rolled back to "+in.Body.Snapshot, "snapshot", in.Body.Snapshot).unless(in.Body.DryRun)
+	audit: func(in namedWith[RollbackVM], v VMRollback) Change {
+		return changed(EventVM, in.Name, "was rolled back to "+in.Body.Snapshot, "snapshot", in.Body.Snapshot, "undo", v.Undo).unless(in.Body.DryRun)
 	},
 })
 

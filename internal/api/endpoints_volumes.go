@@ -25,8 +25,7 @@ type Catalog interface {
 	// at this host.
 	Diff(ctx context.Context, name, since string, offset int64) (Diff, error)
 	// Rollback resets a volume to VOLUME@SNAPSHOT, durably. progress is as for
-	// CreateSnapshot. Errors: ErrNotFound, ErrInvalid, ErrBusy (later snapshots,
-	// connections).
+	// CreateSnapshot. Errors: ErrNotFound, ErrInvalid, ErrBusy (connections).
 	Rollback(ctx context.Context, name string, o RemoveOptions, progress func(done, total int64)) (Rollback, error)
 	// Flatten frees a clone from its base, durably, while it is in use. It can be repeated.
 	// progress is as for CreateSnapshot. Errors: ErrNotFound, ErrInvalid, ErrNoSpace, ErrBusy
@@ -191,7 +190,7 @@ var rollbackVolume = declare(op[removal, Rollback]{
 	},
 	audit: func(in removal, v Rollback) Change {
 		volume, _, _ := strings.Cut(in.Name, "@")
-		return changed(KindVolume, volume, "was rolled back to "+in.Name, "snapshot", in.Name, "lost_bytes", number(v.LostBytes)).unless(in.DryRun)
+		return changed(KindVolume, volume, "was rolled back to "+in.Name, "snapshot", in.Name, "lost_bytes", number(v.LostBytes), "undo", v.Undo).unless(in.DryRun)
 	},
 })
 

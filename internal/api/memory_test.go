@@ -22,6 +22,9 @@ type memory struct {
 	api.Scheduling
 	api.Protecting
 	api.Limiting
+	api.Histories
+	api.Undeleting
+	api.Drilling
 	api.Announcing
 	api.LibvirtService
 	api.Outside  // as well

@@ -147,8 +147,6 @@ func oneOf[T ~string](name string, value T, values []T) error {
 // parseParam sets a field. Errors: ErrInvalid.
 func parseParam(field reflect.Value, name, text string) (err error) {
 	switch v := field.Addr().Interface().(type) {
-	case *string:
-		*v = text
 	case *bool:
 		*v, err = strconv.ParseBool(text)
 	case *int64:
@@ -159,8 +157,10 @@ func parseParam(field reflect.Value, name, text string) (err error) {
 		*v = uint16(n)
 	case *time.Duration:
 		*v, err = time.ParseDuration(text)
-	default:
-		err = v.(encoding.TextUnmarshaler).UnmarshalText([]byte(text))
+	case encoding.TextUnmarshaler:
+		err = v.UnmarshalText([]byte(text))
+	default: // a text, or one of several words
+		field.SetString(text)
 	}
 	if err != nil {
 		return fmt.Errorf("%s %.40q: %w", name, text, scstore.ErrInvalid)

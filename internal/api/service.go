@@ -20,6 +20,9 @@ type Service interface {
 	LibvirtService
 	Protecting
 	Limiting
+	Histories
+	Undeleting
+	Drilling
 	Mounts
 	Networks
 	Outside

@@ -26,16 +26,22 @@ type SpaceUse struct {
 	LiveBytes     int64 `json:"live_bytes"`     // the present content
 	SnapshotBytes int64 `json:"snapshot_bytes"` // older data that snapshots, or the bases of clones, show
 	HeldBytes     int64 `json:"held_bytes"`     // older data that only copies or readers need, and data without a name
+	HistoryBytes  int64 `json:"history_bytes"`  // older data that restore points show, and no snapshot
+	TrashBytes    int64 `json:"trash_bytes"`    // all data of removed volumes that are still kept
 }
 
 // Bytes returns the sum.
-func (u SpaceUse) Bytes() int64 { return u.LiveBytes + u.SnapshotBytes + u.HeldBytes }
+func (u SpaceUse) Bytes() int64 {
+	return u.LiveBytes + u.SnapshotBytes + u.HeldBytes + u.HistoryBytes + u.TrashBytes
+}
 
 // Add adds another use.
 func (u *SpaceUse) Add(more SpaceUse) {
 	u.LiveBytes += more.LiveBytes
 	u.SnapshotBytes += more.SnapshotBytes
 	u.HeldBytes += more.HeldBytes
+	u.HistoryBytes += more.HistoryBytes
+	u.TrashBytes += more.TrashBytes
 }
 
 // HostSpace is the space of one host.
@@ -71,8 +77,9 @@ type VolumeSpace struct {
 	ID      scstore.VolumeID `json:"id"`
 	Host    string           `json:"host"`
 	Use     *SpaceUse        `json:"use,omitempty"`
-	Unknown string           `json:"unknown,omitempty"` // why use is missing
-	Kept    []KeptFor        `json:"kept,omitempty"`    // why the host has it, the highest priority first
+	Unknown string           `json:"unknown,omitempty"`  // why use is missing
+	Kept    []KeptFor        `json:"kept,omitempty"`     // why the host has it, the highest priority first
+	InTrash bool             `json:"in_trash,omitempty"` // it was removed, and had this name
 }
 
 // SnapshotSpace says what the removal of one snapshot would free. Data that it shares with another one count for neither.
@@ -86,7 +93,7 @@ type SnapshotSpace struct {
 // Freed is the space that a removal makes reclaimable.
 type Freed struct {
 	Bytes        int64     `json:"bytes"`                   // at once, at all hosts that are not unknown
-	LaterBytes   int64     `json:"later_bytes"`             // more, once copies have caught up and readers have ended
+	LaterBytes   int64     `json:"later_bytes"`             // more, once copies, readers and restore points do not need them
 	Hosts        []FreedAt `json:"hosts,omitempty"`         // the parts of these sums, by host
 	UnknownHosts []string  `json:"unknown_hosts,omitempty"` // have data of it that were not counted
 	// TrashHosts are former owners that may have writes which no other host has. These go to the trash, and keep the

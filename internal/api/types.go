@@ -101,6 +101,7 @@ type CreateVolume struct {
 type RemoveOptions struct {
 	Force  bool `query:"force" doc:"close open connections, or stop the VM, first"`
 	DryRun bool `query:"dry_run" doc:"only report what would happen"`
+	Purge  bool `query:"purge" doc:"remove it for good, instead of keeping it in the trash"`
 }
 
 // Removal is the result of a removal, or a preview.
@@ -112,6 +113,7 @@ type Removal struct {
 	// PartOf has the snapshots of VMs, as VM@SNAPSHOT, that lose a disk with this snapshot of a volume.
 	PartOf []string `json:"part_of,omitempty"`
 	Frees  *Freed   `json:"frees,omitempty"` // only in a dry run
+	Trash  *InTrash `json:"trash,omitempty"` // nil: it cannot be brought back
 }
 
 // Rollback is the result of a rollback, or a preview.
@@ -120,6 +122,7 @@ type Rollback struct {
 	LostBytes   int64  `json:"lost_bytes"` // in blocks written since the snapshot
 	DryRun      bool   `json:"dry_run"`
 	ClosedConns int    `json:"closed_connections"`
+	Undo        string `json:"undo,omitempty"` // the name of the restore point with the content from before; empty: there is none
 }
 
 // FlattenOptions are the options of Flatten.
@@ -305,6 +308,7 @@ type Result struct {
 	VMRollback   *VMRollback    `json:"vm_rollback,omitempty"`
 	Applied      *Applied       `json:"applied,omitempty"`
 	Departure    *DrainReport   `json:"departure,omitempty"`
+	Drill        *DrillReport   `json:"drill,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

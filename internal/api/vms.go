@@ -195,6 +195,7 @@ type VMRemoval struct {
 	Removed []string `json:"removed"`         // volumes
 	Kept    []string `json:"kept"`            // volumes that the VM used and did not create
 	Frees   *Freed   `json:"frees,omitempty"` // only in a dry run
+	Trash   *InTrash `json:"trash,omitempty"` // nil: it cannot be brought back
 }
 
 // Migrate is a request to move a VM.

@@ -74,16 +74,19 @@ type VMSnapshot struct {
 type RollbackVM struct {
 	Snapshot string `json:"snapshot"`
 	DryRun   bool   `json:"dry_run,omitempty"`
+	Restart  bool   `json:"restart,omitempty"` // cut the power of a VM that runs, and start it afterwards
 }
 
 // VMRollback is its result, or a preview.
 type VMRollback struct {
-	VM       string     `json:"vm"`
-	Snapshot string     `json:"snapshot"`
-	DryRun   bool       `json:"dry_run"`
-	Disks    []Rollback `json:"disks"`
-	Kept     []string   `json:"kept"`               // disks that are not in the snapshot, which stay as they are
-	Detached []string   `json:"detached,omitempty"` // volumes in the snapshot that the VM has no more; they stay too
+	VM        string     `json:"vm"`
+	Snapshot  string     `json:"snapshot"`
+	DryRun    bool       `json:"dry_run"`
+	Disks     []Rollback `json:"disks"`
+	Kept      []string   `json:"kept"`               // disks that are not in the snapshot, which stay as they are
+	Detached  []string   `json:"detached,omitempty"` // volumes in the snapshot that the VM has no more; they stay too
+	Undo      string     `json:"undo,omitempty"`     // the name of the restore point with the content from before; empty: there is none
+	Restarted bool       `json:"restarted,omitempty"`
 }
 
 // VMUsage is the resource usage of a VM during the last second.

@@ -62,7 +62,8 @@ type Cluster struct {
 	closeErr  error
 
 	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
-	told     sync.Map                  // whereabouts by meta.DiskID, as other hosts have told them
+	levels   heardLevels
+	told     sync.Map // whereabouts by meta.DiskID, as other hosts have told them
 
 	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
 	arrivals   sync.Map // the lastPacket of each host, by disk
@@ -273,6 +274,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.tend)
 	c.wg.Go(func() { c.every(c.noteLeaders) })
 	c.wg.Go(func() { c.every(c.noteArrivals) })
+	c.wg.Go(func() { c.every(func() { c.levels.refresh(c) }) })
 	c.wg.Go(c.mindPast)
 	c.wg.Go(func() { c.every(c.greet) })
 	for _, g := range groupIDs() {

@@ -18,27 +18,15 @@ import (
 // group had that level already. Errors: ErrBusy if a host runs an earlier release or does not
 // answer, with a hint; those of Propose. It can be repeated.
 func (c *Cluster) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error) {
-	var hosts []meta.Host
-	if err := c.Read(ctx, meta.GroupNamespace, func(s *meta.State) {
-		if s.Level() < level { // else no host of an earlier release is left
-			hosts = s.Hosts()
-		}
-	}); err != nil {
+	if err := c.Read(ctx, meta.GroupNamespace, func(*meta.State) {}); err != nil {
 		return false, err
 	}
 	known := false
 	if err := c.View(g, func(s *meta.State) { known = s.Level() >= level }); err != nil || known {
 		return false, err
 	}
-	for _, h := range hosts {
-		if h.State == meta.HostRemoved || h.Disk == c.disk {
-			continue
-		}
-		if knows, err := c.askLevel(ctx, h.Disk); err != nil {
-			return false, scstore.Hint(fmt.Errorf("host %s does not say which release it runs: %v: %w", h.Name, err, scstore.ErrBusy), "start it, or remove it from the cluster")
-		} else if knows < level {
-			return false, scstore.Hint(fmt.Errorf("host %s runs an earlier release: %w", h.Name, scstore.ErrBusy), "upgrade it")
-		}
+	if err := c.levels.checkAll(ctx, c, level); err != nil {
+		return false, err
 	}
 	if _, err := c.Propose(ctx, g, meta.SetLevel{Level: level}); err != nil {
 		return false, err
@@ -69,6 +57,11 @@ func (c *Cluster) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level
 		c.log.Warn("the cluster keeps the rules of an earlier release", "level", uint64(level), "err", err)
 	}
 	return err == nil
+}
+
+// CanRaise reports whether TryRaise would succeed now. It changes nothing.
+func (c *Cluster) CanRaise(ctx context.Context, level meta.Level) bool {
+	return c.levels.checkAll(ctx, c, level) == nil
 }
 
 // Answers reports whether a host answers now. Status only knows when it was last heard.

@@ -18,4 +18,5 @@ type Log interface {
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
 	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
+	CanRaise(ctx context.Context, level meta.Level) bool
 }

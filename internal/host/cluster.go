@@ -44,11 +44,12 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	if err := h.openEvents(); err != nil {
 		return err
 	}
+	h.openHistory()
 	h.placer = &placement.Placer{Log: log, Measure: h.measure, Offers: h.offers}
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
 		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
-		Projects: &projects{view: log.View}, TraceDir: filepath.Join(h.o.Dir, folder.Traces),
+		Past: h.past.Sweeper, Projects: &projects{view: log.View}, TraceDir: filepath.Join(h.o.Dir, folder.Traces),
 		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
 	})

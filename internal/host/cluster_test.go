@@ -192,7 +192,7 @@ func TestCluster_OfOneHost(t *testing.T) {
 		t.Error(err)
 	}
 	for _, name := range []string{"clone", "v@one", "v", "guest"} {
-		if _, err := a.Remove(ctx, api.KindVolume, name, api.RemoveOptions{Force: true}); err != nil {
+		if _, err := a.Remove(ctx, api.KindVolume, name, api.RemoveOptions{Force: true, Purge: true}); err != nil {
 			t.Errorf("remove %q: %v", name, err)
 		}
 	}

@@ -79,7 +79,7 @@ func (c *clones) verify(host string, names ...string) {
 func (c *clones) remove(kind api.Kind, name string) (awaitGone func()) {
 	c.t.Helper()
 	id := sure(c.any().Get(c.t.Context(), kind, name))(c.t).ID
-	sure(c.any().Remove(c.t.Context(), kind, name, api.RemoveOptions{}))(c.t)
+	sure(c.any().Remove(c.t.Context(), kind, name, api.RemoveOptions{Purge: true}))(c.t)
 	return func() {
 		c.t.Helper()
 		for host, h := range c.hosts {

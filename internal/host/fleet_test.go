@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"scstore"
@@ -24,6 +25,8 @@ type fleet struct {
 	hosts map[string]running // that are switched on
 	names []string           // of all hosts, in the order in which they joined
 	tune  func(*Options)
+
+	drilled sync.Map // by the name of a VM: a func(host string, s vmm.Spec) bool that says whether its clone answers
 }
 
 func newFleet(t *testing.T, names ...string) *fleet {
@@ -54,7 +57,11 @@ func (f *fleet) join(name string) {
 
 func (f *fleet) serve(o Options) {
 	f.t.Helper()
-	o.hypervisor = &guests{Hypervisor: f.real, list: map[meta.VMID]*guest{}}
+	o.hypervisor = &guests{Hypervisor: f.real, list: map[meta.VMID]*guest{}, examine: func(s vmm.Spec) bool {
+		_, name, _ := strings.Cut(s.Name, "/")
+		examine, known := f.drilled.Load(name)
+		return known && examine.(func(string, vmm.Spec) bool)(o.Name, s)
+	}}
 	if os.Getenv("SCSTORE_TEST_LOG") != "" {
 		o.Logger = slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo})).With("at", o.Name)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/vmm"
 )
 
@@ -16,6 +17,8 @@ import (
 // their disks through the exports that a QEMU would use.
 type guests struct {
 	vmm.Hypervisor // says what guests can have here
+
+	examine func(vmm.Spec) bool
 
 	mu   sync.Mutex
 	list map[meta.VMID]*guest
@@ -100,7 +103,11 @@ func (*guests) Close() error                                                    
 func (*guests) ResizeDisk(context.Context, meta.VMID, int, string, int64) error    { return nil }
 func (*guests) Still(_ context.Context, _ meta.VMID, _ bool, f func() error) error { return f() }
 
-func (*guests) Identity(context.Context, meta.VMID) (vmm.Identity, error) {
+// Identity answers only for the clones of drills, if their test is content with them.
+func (g *guests) Identity(ctx context.Context, id meta.VMID) (vmm.Identity, error) {
+	if s, err := g.Spec(ctx, id); err == nil && api.InDrill(s.Name) && g.examine != nil && g.examine(s) {
+		return vmm.Identity{}, nil
+	}
 	return vmm.Identity{}, scstore.ErrUnreachable
 }
 

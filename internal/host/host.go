@@ -40,6 +40,7 @@ import (
 	"scstore/internal/network"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/folder"
+	"scstore/internal/storage/history"
 	"scstore/internal/storage/limits"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/protection"
@@ -70,6 +71,7 @@ type Host struct {
 	placer   *placement.Placer
 	finder   *dependents.Finder
 	steward  *protection.Steward
+	past     *history.Parts
 	enforcer *limits.Enforcer
 	libvirt  *libvirt.Socket
 	jobList  *job.Registry
@@ -94,6 +96,9 @@ type Host struct {
 	*condition
 	protecting
 	api.Limiting
+	api.Histories
+	api.Undeleting
+	api.Drilling
 	api.LibvirtService
 	*members.Members
 	*mount.Point
@@ -151,6 +156,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	h.background(h.tellOfHost)
 	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })
+	h.serveHistory()
 	h.openServers(secure)
 	h.openPlatforms()
 	if err := h.MountAgain(ctx, o.Mount); err != nil {

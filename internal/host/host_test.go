@@ -110,6 +110,7 @@ func TestHost_NamesAndDataAgreeWhateverRaces(t *testing.T) {
 			t.Errorf("actor %d did nothing", i)
 		}
 	}
+	sure(h.GC(ctx, nil))(t) // it empties the trash
 	all, err := h.Census.Named()
 	if err != nil {
 		t.Fatal(err)

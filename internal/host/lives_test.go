@@ -100,6 +100,7 @@ func (l *life) step() {
 	steps := []func(*modelVM){
 		l.power, l.power, l.scribble, l.scribble, l.scribble, l.attach, l.attach, l.detach, l.snapshot, l.snapshot, l.clone, l.rollback,
 		l.protect, l.migrate, l.migrate, l.migrateServer, l.replaceHost, l.loseHost, l.remove,
+		l.remember, l.remember, l.goBack, l.goBack, l.undelete, l.drill,
 	}
 	pick(l, steps)(pick(l, l.vms))
 }
@@ -253,7 +254,7 @@ func (l *life) rollback(vm *modelVM) {
 	}
 	s := pick(l, list)
 	l.t.Logf("roll back to %s@%s", vm, s.name)
-	refused := vm.running || l.superseded(s)
+	refused := vm.running
 	for _, dry := range []bool{true, false} {
 		_, err := l.client().RollbackVM(l.t.Context(), vm.name, api.RollbackVM{Snapshot: s.name, DryRun: dry})
 		if l.outcome(err, refused) && dry {

@@ -29,6 +29,7 @@ type modelVM struct {
 	sites      []string
 	apart      *modelVM
 	origin     *modelSnapshot
+	moment     *modelSnapshot // the first restore point of its history, which is never thinned out
 }
 
 func (vm *modelVM) String() string { return vm.name + " at " + vm.host }
@@ -164,13 +165,6 @@ func (l *life) awaitSpare(vm *modelVM) {
 	})
 }
 
-// superseded reports whether a rollback to a snapshot would discard a later one.
-func (m *model) superseded(s *modelSnapshot) bool {
-	return slices.ContainsFunc(m.snapshots[slices.Index(m.snapshots, s)+1:], func(later *modelSnapshot) bool {
-		return slices.ContainsFunc(later.disks, func(d *modelDisk) bool { return slices.Contains(s.disks, d) && slices.Contains(s.vm.disks, d) })
-	})
-}
-
 func (vm *modelVM) volumes() []string {
 	names := slices.Clone(vm.parts)
 	for _, d := range vm.disks {
@@ -256,6 +250,11 @@ func (l *life) compareSnapshots() {
 	for _, s := range l.snapshots {
 		for i, d := range s.disks {
 			l.wantContent(l.ownerOf(d.name), d.name+"@"+s.name, s.contents[i])
+		}
+	}
+	for _, vm := range l.vms {
+		if s := vm.moment; s != nil {
+			l.wantContent(vm.host, s.disks[0].name+"@"+s.name, s.contents[0])
 		}
 	}
 	if !bytes.Equal(l.read(l.host(), inProject("cd")), l.cd) {

@@ -24,6 +24,7 @@ import (
 	"scstore/internal/compute/dependents"
 	"scstore/internal/compute/lifecycle"
 	"scstore/internal/compute/scheduler"
+	"scstore/internal/compute/undelete"
 	"scstore/internal/network"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/replica/core"
@@ -40,7 +41,7 @@ func (h *Host) openServices() {
 	h.protecting, h.steward = protector.Calls, protector.Steward
 	h.openLimits()
 	h.Volumes = volumes.New(volumes.Options{
-		Throttles: h.enforcer, Moved: h.tellOfMove,
+		History: h.past, Throttles: h.enforcer, Moved: h.tellOfMove,
 		Here: h.disk(), Site: h.cluster.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
 		Log: h.cluster, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: h.placer, Protection: protector, Machines: h, Mount: h, NameOf: h.NameOf, Logger: h.log,
 	})
@@ -94,7 +95,10 @@ func (h *Host) openMachines() *machines {
 	if hypervisor == nil {
 		hypervisor = qemu.New(qemu.Options{Dir: filepath.Join(h.o.Dir, vmsName), ServeDisks: h.serveGuest, OpenDisk: h.openGuestDisk, Logger: h.log})
 	}
+	trash := &undelete.Service{Log: h.cluster, Sweeper: h.past.Sweeper, Volumes: h.Trash, Networks: h.networks}
+	h.Undeleting = trash
 	return lifecycle.New(lifecycle.Options{
+		History: h.past, Trash: trash,
 		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
 		Placer: h.placer, Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(), Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
 		MovedByHand: func(ctx context.Context, name string, to meta.HostID) { h.MovedByHand(ctx, name, to) }, WaiveLimits: h.enforcer.Waive, Registerer: h.registry,
@@ -135,7 +139,8 @@ func (h *Host) openHealth() *condition {
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.guestFindings, Prices: func() []api.Finding { return h.PriceFindings() },
 		Alerts: func() []api.Finding { return slices.Concat(h.fullFindings(), h.NoticeFindings(), h.o.Settings()) }, Losses: &h.lost, Logger: h.log,
-		Shortfalls: h.Surveyor.Findings, Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
+		Shortfalls: func() []api.Finding { return slices.Concat(h.Surveyor.Findings(), h.past.Steward.Findings()) },
+		Drains:     h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }
 

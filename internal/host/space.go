@@ -33,6 +33,7 @@ func (h *Host) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (
 
 // GC is that of api.Health.
 func (h *Host) GC(ctx context.Context, progress func(done, total int64)) (api.GC, error) {
+	h.past.Sweeper.GiveUpUnpromised(ctx)
 	h.Releaser.ReleaseAll(ctx)
 	return h.condition.GC(ctx, progress)
 }

@@ -40,7 +40,7 @@ func removeAsPromised(t *testing.T, kind api.Kind, name string, units int64, hos
 	if f.Bytes != units*spaceUnit || f.LaterBytes != 0 || len(f.UnknownHosts) > 0 {
 		t.Fatalf("%s: the dry run promises %+v, want %d bytes", name, f, units*spaceUnit)
 	}
-	done(hosts[0].Remove(t.Context(), kind, name, api.RemoveOptions{}))
+	done(hosts[0].Remove(t.Context(), kind, name, api.RemoveOptions{Purge: true}))
 	testkit.Eventually(t, name+" is freed", func() bool { // the hosts' notes about their volumes take a few blocks
 		freed := before - live()
 		return max(freed-f.Bytes, f.Bytes-freed) < spaceUnit/2

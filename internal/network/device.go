@@ -8,6 +8,7 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/net/overlay"
+	"scstore/net/probe"
 )
 
 // device is the device of a port of this host.
@@ -15,6 +16,7 @@ type device struct {
 	place     meta.Place
 	router    netip.Addr         // its default route; zero: none
 	namespace *overlay.Namespace // nil: the host's own
+	probe     *probe.Probe       // of the host's port in a copied network; otherwise nil
 	err       error              // why it is not open
 }
 
@@ -104,6 +106,10 @@ func (n *Networks) openDevice(d *device, network *meta.Network, p meta.Port) (ov
 		}
 		return n.openSocketLocked(n.socketPath(network, p)), nil
 	}
+	if p.Kind == meta.PortGateway && network.CopyOf.VNI != 0 {
+		d.probe = probe.New(network.MAC(network.Addr(p)), network.Addr(p))
+		return d.probe, nil
+	}
 	var err error
 	if p.Kind == meta.PortGateway {
 		d.namespace, err = overlay.NewNamespace()
@@ -168,4 +174,17 @@ func (n *Networks) socketPath(network *meta.Network, p meta.Port) string {
 
 func portID(n *meta.Network, p meta.Port) overlay.PortID {
 	return overlay.PortID{VNI: n.VNI, MAC: n.MAC(n.Addr(p))}
+}
+
+// Knock is probe.Probe.Knock for a TCP port of a card in a copied network, in which this host has a port of the kind
+// meta.PortGateway.
+func Knock(n *Networks, c Card, port uint16) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for id, d := range n.devices {
+		if addr := c.Network.Addr(c.Port); id.VNI == c.Network.VNI && d.probe != nil {
+			return d.probe.Knock(c.Network.MAC(addr), netip.AddrPortFrom(addr, port))
+		}
+	}
+	return false
 }

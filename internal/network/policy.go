@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -61,7 +62,7 @@ type basis struct {
 
 // convert converts a network for the overlay of a host.
 func (b basis) convert(n *meta.Network, here meta.HostID, public []meta.Public) vswitch.Network {
-	out := vswitch.Network{Name: n.Name, VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
+	out := vswitch.Network{Name: cmp.Or(n.CopyOf.Name, n.Name), VNI: n.VNI, Subnet: n.Subnet, MTU: int(n.MTU), Service: n.Service(), ServiceMAC: n.MAC(n.Service()), Gateway: n.Gateway, Nameservers: n.Nameservers}
 	out.Peers, out.Router, out.Interface = b.peers, n.Routing.Router, n.Routing.Interface
 	out.Routes, out.GuestRoutes = switchRoutes(n.Routing.Routes), switchRoutes(n.Routing.GuestRoutes)
 	rules, holders := n.RulesByPort(), map[string]meta.HostID{}

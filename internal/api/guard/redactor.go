@@ -115,7 +115,7 @@ func (s redactor) result(v any) (known bool) {
 			s.outcome(v.Result)
 		}
 	default:
-		return s.scheduled(v) || s.protecting(v) || s.limiting(v) || s.space(v)
+		return s.scheduled(v) || s.protecting(v) || s.limiting(v) || s.space(v) || s.history(v)
 	}
 	return true
 }

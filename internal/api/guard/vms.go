@@ -141,8 +141,12 @@ func (g Guard) clone(ctx context.Context, req *api.CreateVM) (more api.Amount, e
 		return more, err
 	}
 	source, err := g.s.VM(ctx, req.From)
+	var disks []api.VMDisk
+	if err == nil {
+		disks, err = g.atSnapshot(ctx, &source, req.Snapshot)
+	}
 	seeds := slices.DeleteFunc(source.Disks, func(d api.VMDisk) bool { return !d.Seed })
-	for _, d := range slices.Concat(source.SnapshotDisks[req.Snapshot], seeds) {
+	for _, d := range slices.Concat(disks, seeds) {
 		if caller.RightsOf(ctx).In(caller.ProjectOf(d.Volume)) < reader {
 			return more, fmt.Errorf("virtual machine %q: a disk of its snapshot is in another project: %w", req.From, scstore.ErrDenied)
 		}

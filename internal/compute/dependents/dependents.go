@@ -298,7 +298,7 @@ func (q *query) addGroup(s *meta.State) {
 	vmOf := func(id scstore.VolumeID) string { vm, _ := s.VMOf(id); return vm.Name }
 	for _, x := range s.CanSwitchOff(q.gone...) {
 		record, _ := s.Get(x.ID)
-		switch owned := record.Holder == q.host && record.Kind == meta.KindVolume; {
+		switch owned := record.Holder == q.host && record.Kind == meta.KindVolume && !record.InTrash; {
 		case owned && vmOf(x.ID) != "":
 			q.add(api.DependsVM, vmOf(x.ID), x.ID, s.Group()).disks = slices.DeleteFunc(s.Together(x.ID), func(id scstore.VolumeID) bool {
 				tenure, _ := s.Holder(id)
@@ -327,7 +327,7 @@ func (q *query) addGroup(s *meta.State) {
 
 // Matters reports whether the loss of a position is a loss for users. One that only a reader or a copy uses is not.
 func Matters(x meta.Exposure) bool {
-	return x.LastCopy && slices.Contains([]meta.RootKind{meta.RootHead, meta.RootSnapshot, meta.RootClone, meta.RootTether}, x.Root.Kind)
+	return x.LastCopy && slices.Contains([]meta.RootKind{meta.RootHead, meta.RootSnapshot, meta.RootClone, meta.RootTether, meta.RootPoint, meta.RootMilestone}, x.Root.Kind)
 }
 
 // addSync adds a volume whose flushes wait for the host, or that the host would take over: until another host of its
@@ -336,7 +336,7 @@ func (q *query) addSync(s *meta.State, r meta.Record) {
 	site := q.hosts[q.host].Site
 	p, inSync := s.PlacementOf(r.ID)
 	earlier := s.Level() < meta.LevelPromises
-	if r.Holder == q.host || !p.Protects() || earlier && !slices.Contains(inSync, site) || q.hosts[r.Holder].Site == site && len(p.Sites) > 1 {
+	if r.Holder == q.host || r.InTrash || !p.Protects() || earlier && !slices.Contains(inSync, site) || q.hosts[r.Holder].Site == site && len(p.Sites) > 1 {
 		return
 	}
 	serves := func(copy meta.Replica) bool {

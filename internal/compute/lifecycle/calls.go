@@ -232,18 +232,19 @@ func (m *Manager) remove(ctx context.Context, vm *record, o api.RemoveOptions) (
 	if err != nil {
 		return out, err
 	}
+	policy := m.History.PolicyOf(vm.Disks[0].Volume, vm.group)
 	for _, d := range out.VM.Disks {
 		if !d.Made || d.Volume == "" { // without a name it is removed by itself
 			out.Kept = append(out.Kept, cmp.Or(d.Volume, d.ID.String()))
 			continue
 		}
-		if err := m.Volumes.Remove(ctx, d.Volume, true); err != nil {
+		if err := m.Volumes.Remove(ctx, d.Volume, api.RemoveOptions{DryRun: true}, policy); err != nil {
 			return out, fmt.Errorf("its disk %q: %w", d.Volume, err)
 		}
 		out.Removed = append(out.Removed, d.Volume)
 	}
-	if o.DryRun {
-		return out, nil
+	if out.Trash, err = m.Trash.KeepVM(ctx, &vm.VM, vm.group, cards, policy, o); err != nil || o.DryRun {
+		return out, err
 	}
 	if err := m.stop(ctx, vm, true); err != nil {
 		return out, err
@@ -262,7 +263,7 @@ func (m *Manager) remove(ctx context.Context, vm *record, o api.RemoveOptions) (
 		return out, fmt.Errorf("the VM is gone, and its ports are left: %w", err)
 	}
 	for _, name := range out.Removed {
-		if err := m.Volumes.Remove(ctx, name, false); err != nil {
+		if err := m.Volumes.Remove(ctx, name, o, policy); err != nil {
 			return out, fmt.Errorf("the VM is gone, and its disk %q is left: %w", name, err)
 		}
 	}

@@ -50,6 +50,9 @@ func (m *making) inherit(ctx context.Context) (o origin, err error) {
 		return o, m.incomplete(&from, s.Name, lost, "clone")
 	}
 	setHardware(&from.VM, s.Hardware)
+	if then, isPoint := machineAt(m.Log, &from, req.Snapshot); isPoint {
+		from.CPUs, from.MemoryBytes, from.Variables = then.CPUs, then.MemoryBytes, then.Variables
+	}
 	for _, d := range s.Disks {
 		if d.Volume != from.Variables && vmm.Equipped(from.CPUModel) {
 			o.serials = append(o.serials, serial{from.Identity.SerialOf(d.Volume), slices.Contains(from.Layout.UUIDSerials, d.Volume)})

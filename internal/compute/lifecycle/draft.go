@@ -128,7 +128,7 @@ func (d *draft) discard(ctx context.Context) (err error) {
 		err = errors.Join(err, d.Networks.DetachPort(ctx, network, portName(d.vm.Name)))
 	}
 	for _, name := range d.made {
-		err = errors.Join(err, d.Volumes.Remove(ctx, name, false))
+		err = errors.Join(err, d.Volumes.Discard(ctx, name))
 	}
 	return err
 }

@@ -63,16 +63,16 @@ func (t *timeline) end(now time.Time) []api.MigrationStep {
 	return t.steps
 }
 
-// history has the latest moves of VMs from this host, the oldest first. A machine's name may be another
+// migrations has the latest moves of VMs from this host, the oldest first. A machine's name may be another
 // one's now. Safe for concurrent use.
-type history struct {
+type migrations struct {
 	mu    sync.Mutex
 	ids   []meta.VMID
 	moves []api.Migration
 }
 
 // remember adds a move.
-func (h *history) remember(id meta.VMID, move api.Migration, failed error) {
+func (h *migrations) remember(id meta.VMID, move api.Migration, failed error) {
 	if failed != nil {
 		move.Error = failed.Error()
 	}
@@ -83,7 +83,7 @@ func (h *history) remember(id meta.VMID, move api.Migration, failed error) {
 }
 
 // of returns the moves of a VM.
-func (h *history) of(id meta.VMID) []api.Migration {
+func (h *migrations) of(id meta.VMID) []api.Migration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	list := []api.Migration{}

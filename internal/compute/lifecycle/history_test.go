@@ -35,7 +35,7 @@ func TestTimeline_StepsFollowEachOther(t *testing.T) {
 }
 
 func TestHistory_HasTheLatestMoves(t *testing.T) {
-	h := &history{}
+	h := &migrations{}
 	one, other := meta.VMID{1}, meta.VMID{2}
 	h.remember(one, api.Migration{To: "lost"}, nil)
 	for range MaxHistory - 2 {

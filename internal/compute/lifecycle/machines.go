@@ -6,7 +6,7 @@
 //	process   one process: who may act on it, what it needs here
 //	run       the loop that brings each process to its record
 //	spec      the devices of a process, from its record
-//	calls, describe, create, clone, change, snapshot, screen, usage, move   the API's calls
+//	calls, describe, create, clone, change, snapshot, rollback, screen, usage, move   the API's calls
 //	draft, settings                 a record that a command creates or changes: its volumes and ports, its other fields
 //	live, memory, arrive, forecast  a move of a running VM: the old host, the streams, the new host, how long it takes
 //	disks, seed                     what VMs use, and who else may
@@ -36,6 +36,8 @@ import (
 	"scstore/internal/cluster"
 	"scstore/internal/compute/placement"
 	"scstore/internal/network"
+	"scstore/internal/storage/history"
+	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/replica/core"
 	"scstore/nbd"
@@ -57,8 +59,10 @@ type Volumes interface {
 	Image(ctx context.Context, name string) (scstore.VolumeID, error)
 	// Create creates a volume, in a certain group unless that is 0.
 	Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error)
-	// Remove removes one. With dryRun it only returns why that is impossible, apart from its VM.
-	Remove(ctx context.Context, name string, dryRun bool) error
+	// Remove removes one whose VM had a history policy, or none. A dry run only returns why that is impossible, apart from its VM.
+	Remove(ctx context.Context, name string, o api.RemoveOptions, former rules.Policy) error
+	// Discard removes a volume or a snapshot for good that a command has made before it failed.
+	Discard(ctx context.Context, name string) error
 	// Grow enlarges one of which no guest knows.
 	Grow(ctx context.Context, name string, sizeBytes int64) error
 	// Gather moves the records of volumes into one group. Errors: ErrInvalid.
@@ -83,6 +87,11 @@ type Snapshots interface {
 	Snapshot(ctx context.Context, volume, snapshot string) error
 	// Rollback returns a volume to VOLUME@SNAPSHOT.
 	Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error)
+}
+
+// Trash keeps removed VMs. *undelete.Service says more.
+type Trash interface {
+	KeepVM(ctx context.Context, vm *meta.VM, g meta.GroupID, cards []network.Card, p rules.Policy, o api.RemoveOptions) (*api.InTrash, error)
 }
 
 // Disks are the volumes at this host.
@@ -144,6 +153,8 @@ type Options struct {
 	Log         WatchedLog
 	Volumes     Volumes
 	Snapshots   Snapshots
+	History     *history.Parts
+	Trash       Trash
 	Disks       Disks
 	Replicas    Replicas
 	Placer      *placement.Placer
@@ -164,7 +175,7 @@ type Options struct {
 type Manager struct {
 	*processes
 	runner
-	history history
+	history migrations
 	counts  counts
 }
 

@@ -11,7 +11,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/api/job"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/vmm"
@@ -75,7 +74,7 @@ func (p *processes) snapshot(ctx context.Context, vm *record, req api.SnapshotVM
 	}
 	if err != nil {
 		for _, name := range made {
-			err = errors.Join(err, p.Volumes.Remove(retry.Anew(ctx), name, false))
+			err = errors.Join(err, p.Volumes.Discard(retry.Anew(ctx), name))
 		}
 		return out, err
 	}
@@ -135,95 +134,4 @@ func (p *processes) snapshotAll(ctx context.Context, volumes []string, snapshot 
 		}
 	}
 	return made, err
-}
-
-// RollbackVM returns the disks of a VM to a snapshot, after each of them was checked.
-func (m *Manager) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
-	return atOwner(ctx, m, "roll back", name, true, func(ctx context.Context, vm *record) (api.VMRollback, error) { return m.rollback(ctx, vm, req) },
-		func(there api.VMHost) (api.VMRollback, error) { return there.RollbackVM(ctx, name, req) })
-}
-
-func (p *processes) rollback(ctx context.Context, vm *record, req api.RollbackVM) (out api.VMRollback, err error) {
-	out = api.VMRollback{VM: vm.Name, Snapshot: req.Snapshot, DryRun: req.DryRun, Kept: []string{}}
-	s, err := p.snapshotNamed(vm, req.Snapshot)
-	if err != nil {
-		return out, err
-	}
-	with := p.divide(vm, s, &out)
-	if len(with) == 0 {
-		return out, scstore.Hint(fmt.Errorf("it has no disk of that snapshot any more: %w", scstore.ErrInvalid), "attach them again: %s", shell.Some(out.Detached))
-	}
-	// A disk without its part would keep its present content beside the older one of the others.
-	if lost := slices.DeleteFunc(p.lostParts(s), func(id scstore.VolumeID) bool { return !slices.Contains(with, id) }); len(lost) > 0 {
-		return out, p.incomplete(vm, s.Name, lost, "rollback")
-	}
-	restored := draft{vm: vm.Clone()}
-	setHardware(&restored.vm, s.Hardware)
-	if err := restored.check(len(vm.Disks), 0); err != nil {
-		return out, fmt.Errorf("the hardware of the snapshot: %w", err)
-	}
-	each := func(ctx context.Context, dryRun bool) error {
-		out.Disks = nil
-		for _, id := range with {
-			r, err := p.Snapshots.Rollback(ctx, p.nameOf(id)+"@"+req.Snapshot, dryRun)
-			if err != nil {
-				return err
-			}
-			out.Disks = append(out.Disks, r)
-		}
-		return nil
-	}
-	if err := each(ctx, true); err != nil || req.DryRun {
-		return out, err
-	}
-	job.NoReturn(ctx)
-	err = p.alone(ctx, vm.ID, func() error { // so no process starts between two disks
-		ctx := retry.Anew(ctx)
-		if err := p.nextGeneration(ctx, &restored.vm, vm.group); err != nil { // first: one too many does no harm
-			return err
-		}
-		if err := each(ctx, false); err != nil || s.Hardware == vm.Hardware() {
-			return err
-		}
-		return p.propose(ctx, vm.group, meta.ChangeVM{VM: restored.vm})
-	})
-	if err != nil && len(out.Disks) > 0 {
-		err = partlyRolledBack(len(out.Disks), len(with), err)
-	}
-	return out, err
-}
-
-// partlyRolledBack returns the error of a rollback that has changed some disks. It wraps only a cause that leaves
-// the outcome open, because the others promise that nothing was changed.
-func partlyRolledBack(done, all int, cause error) error {
-	hint := "repeat the command before the VM starts, or its disks are of different moments"
-	if errors.Is(cause, scstore.ErrNoSpace) {
-		hint = "free space, and " + hint
-	}
-	if !errors.Is(cause, scstore.ErrIndeterminate) {
-		cause = errors.New(cause.Error())
-	}
-	return scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", done, all, cause), "%s", hint)
-}
-
-// divide returns the disks that both a VM and its snapshot have, and names the others in the result.
-func (p *processes) divide(vm *record, s meta.VMSnapshot, out *api.VMRollback) (both []scstore.VolumeID) {
-	now := writtenBy(&vm.VM)
-	for _, d := range s.Disks {
-		if slices.Contains(now, d.Volume) {
-			both = append(both, d.Volume)
-		} else {
-			out.Detached = append(out.Detached, p.nameOf(d.Volume))
-		}
-	}
-	for _, id := range now {
-		if !slices.Contains(both, id) {
-			out.Kept = append(out.Kept, p.nameOf(id))
-		}
-	}
-	return both
-}
-
-func setHardware(vm *meta.VM, h meta.VMHardware) {
-	vm.CPUModel, vm.Firmware, vm.Bus, vm.NIC = h.CPUModel, h.Firmware, h.Bus, h.NIC
 }

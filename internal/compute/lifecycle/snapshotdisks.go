@@ -12,6 +12,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 )
 
@@ -33,8 +34,32 @@ func (r records) snapsOf(id scstore.VolumeID) (list []meta.Snap) {
 	return slices.DeleteFunc(list, func(s meta.Snap) bool { return strings.HasPrefix(s.Name, replica.CopyPrefix) })
 }
 
-// snapOf returns one of them.
+// pointOf returns the restore point of a volume with a name, in whichever group it is.
+func pointOf(log cluster.State, id scstore.VolumeID, name string) (p meta.RestorePoint, has bool) {
+	atMs, isPoint := rules.ParsePointName(name)
+	for _, g := range cluster.VolumeGroupIDs() {
+		if isPoint && !has {
+			_ = log.View(g, func(s *meta.State) { // the log only fails when the host ends
+				if _, removed := s.Past().Removal(id); !removed {
+					p, has = s.Past().Point(id, atMs)
+				}
+			})
+		}
+	}
+	return p, has
+}
+
+// machineAt returns a VM as it was at a restore point.
+func machineAt(log cluster.State, vm *record, name string) (rules.Machine, bool) {
+	p, _ := pointOf(log, vm.Disks[0].Volume, name)
+	return rules.DecodeMachine(p.Machine)
+}
+
+// snapOf returns a restore point or a snapshot of a volume.
 func (r records) snapOf(id scstore.VolumeID, name string) (meta.Snap, bool) {
+	if p, has := pointOf(r.Log, id, name); has {
+		return meta.Snap{Name: name, Position: p.Position, SizeBytes: p.SizeBytes, CreatedAtMs: p.AtMs}, true
+	}
 	for _, s := range r.snapsOf(id) {
 		if s.Name == name {
 			return s, true
@@ -175,8 +200,17 @@ func (r records) anyVM(is func(record) bool) bool {
 	return slices.ContainsFunc(all, is)
 }
 
-// snapshotNamed returns a snapshot of a VM. Errors: ErrNotFound.
+// snapshotNamed returns a restore point or a snapshot of a VM. Errors: ErrNotFound.
 func (r records) snapshotNamed(vm *record, name string) (meta.VMSnapshot, error) {
+	if then, has := machineAt(r.Log, vm, name); has {
+		s := meta.VMSnapshot{Name: name, Hardware: then.Hardware()}
+		then.Seed = scstore.VolumeID{} // no guest writes it
+		for _, id := range then.Volumes() {
+			part, _ := pointOf(r.Log, id, name) // lostParts finds one that is gone
+			s.Disks = append(s.Disks, meta.VMSnapshotDisk{Volume: id, Position: part.Position})
+		}
+		return s, nil
+	}
 	for _, s := range r.snapshots(vm) {
 		if s.Name == name {
 			return s, nil

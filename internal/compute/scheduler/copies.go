@@ -34,7 +34,7 @@ func (h *here) exposures(gone func(*meta.Host) bool) map[scstore.VolumeID]exposu
 	h.groups(func(s *meta.State) {
 		for _, x := range s.CanSwitchOff(disks...) {
 			record, _ := s.Get(x.ID)
-			owned := record.Holder == h.Here && record.Kind == meta.KindVolume
+			owned := record.Holder == h.Here && record.Kind == meta.KindVolume && !record.InTrash
 			if !owned && (!dependents.Matters(x) || !slices.Contains(s.CompleteHolders(x.ID, x.Root.Position), h.Here)) {
 				continue
 			}

@@ -65,8 +65,9 @@ type Volumes interface {
 
 // Snapshot is a snapshot of a file's volume.
 type Snapshot struct {
-	Name string // without that of the file
-	At   time.Time
+	Name  string // without that of the file
+	At    time.Time
+	Point bool // it is a restore point
 }
 
 // Use is one use of an open volume.

@@ -20,6 +20,9 @@ import (
 // precedence.
 const pastName = ".snapshots"
 
+// historyName is the same for restore points, of which a file may have hundreds.
+const historyName = ".history"
+
 const listedAtOnce = 1000 // entries
 
 // WithPast is a filesystem with a folder pastName in each folder. A snapshot has the name that
@@ -35,6 +38,7 @@ type WithPast struct {
 type past struct {
 	attr   fusefs.Attr
 	folder fusefs.ID     // whose files the folder shows
+	points bool          // the folder is historyName
 	file   scstore.Inode // of which this is a snapshot
 	at     Snapshot
 }
@@ -75,26 +79,26 @@ func (w *WithPast) Get(ctx context.Context, id fusefs.ID) (fusefs.Attr, error) {
 // Lookup returns the inode with a name.
 func (w *WithPast) Lookup(ctx context.Context, folder fusefs.ID, name string) (fusefs.Attr, error) {
 	if p, ok := w.past(folder); ok {
-		return w.snapshot(ctx, p.folder, name)
+		return w.snapshot(ctx, p, name)
 	}
 	a, err := w.FS.Lookup(ctx, folder, name)
-	if name != pastName || !errors.Is(err, scstore.ErrNotFound) {
+	if name != pastName && name != historyName || !errors.Is(err, scstore.ErrNotFound) {
 		return a, err
 	}
 	if a, err = w.FS.Get(ctx, folder); err != nil {
 		return a, err
 	}
 	a.Mode, a.Links = syscall.S_IFDIR|0o555, 2
-	return w.keep(past{attr: a, folder: folder}, folder, pastName), nil
+	return w.keep(past{attr: a, folder: folder, points: name == historyName}, folder, name), nil
 }
 
 // snapshot returns the inode of FILE@SNAPSHOT. The file's name may contain an @ too.
-func (w *WithPast) snapshot(ctx context.Context, folder fusefs.ID, name string) (fusefs.Attr, error) {
+func (w *WithPast) snapshot(ctx context.Context, in past, name string) (fusefs.Attr, error) {
 	for i := range name {
 		if name[i] != '@' {
 			continue
 		}
-		inode, err := w.o.Catalog.Lookup(folder, name[:i])
+		inode, err := w.o.Catalog.Lookup(in.folder, name[:i])
 		if err != nil {
 			continue
 		}
@@ -103,7 +107,7 @@ func (w *WithPast) snapshot(ctx context.Context, folder fusefs.ID, name string) 
 			return fusefs.Attr{}, err
 		}
 		for _, s := range list {
-			if s.Name == name[i+1:] {
+			if s.Name == name[i+1:] && s.Point == in.points {
 				return w.snapshotOf(ctx, inode, s)
 			}
 		}
@@ -121,7 +125,10 @@ func (w *WithPast) snapshotOf(ctx context.Context, inode scstore.Inode, s Snapsh
 	if err != nil {
 		return a, errors.Join(err, f.Close())
 	}
-	a.Mode, a.Links, a.Size, a.Used = a.Mode&^0o222, 1, t.Length, storedIn(f.file)
+	a.Mode, a.Links, a.Size, a.Used = a.Mode&^0o222, 1, t.Length, t.Length
+	if !s.Point { // a listing would read the whole map for each of them
+		a.Used = storedIn(f.file)
+	}
 	a.Ctime, a.Mtime = s.At, s.At
 	if t.MtimeNs != 0 {
 		a.Mtime = time.Unix(0, t.MtimeNs)
@@ -147,7 +154,7 @@ func (w *WithPast) List(ctx context.Context, folder fusefs.ID, after string, lim
 				return nil, err
 			}
 			for _, s := range snapshots {
-				if name := e.Name + "@" + s.Name; name > after {
+				if name := e.Name + "@" + s.Name; name > after && s.Point == p.points {
 					list = append(list, fusefs.Entry{Name: name, Mode: syscall.S_IFREG})
 				}
 			}

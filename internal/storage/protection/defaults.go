@@ -37,6 +37,9 @@ func defaultsIn(s *meta.State) defaults {
 
 // of returns the policy of the nearest folder above a name that has one.
 func (d defaults) of(path string) (Policy, bool) {
+	if api.InDrill(path) {
+		return Policy{}, false
+	}
 	for {
 		path = path[:strings.LastIndex(strings.TrimSuffix(path, "/"), "/")+1]
 		if p, ok := d[path]; ok || path == "" {

@@ -33,7 +33,7 @@ func (f *family) lead() (scstore.VolumeID, placed) { return f.ids[len(f.ids)-1],
 // familyOf returns the family of a volume. ok is false unless it is a live volume with an owner.
 func familyOf(s *meta.State, id scstore.VolumeID) (f family, ok bool) {
 	r, known := s.Get(id)
-	if !known || r.Life != meta.Live || r.Kind != meta.KindVolume || r.Holder == "" {
+	if !known || r.Life != meta.Live || r.InTrash || r.Kind != meta.KindVolume || r.Holder == "" {
 		return f, false
 	}
 	f = family{group: s.Group(), ids: []scstore.VolumeID{id}, owner: r.Holder}

@@ -194,7 +194,7 @@ func (o *Outlook) each(g meta.GroupID, ids []scstore.VolumeID, f func(*subject))
 func (o *Outlook) volumesIn(g meta.GroupID, wanted func(meta.Record) bool) (ids []scstore.VolumeID) {
 	o.view(g, func(s *meta.State) {
 		for _, r := range s.Records() {
-			if r.Kind == meta.KindVolume && wanted(r) {
+			if r.Kind == meta.KindVolume && !r.InTrash && wanted(r) {
 				ids = append(ids, r.ID)
 			}
 		}

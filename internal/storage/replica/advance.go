@@ -41,6 +41,26 @@ func (a Advancer) Advance(ctx context.Context, id scstore.VolumeID) (left scstor
 	return at, nil
 }
 
+// Commit seals what was written to a volume of this host, and returns when the log has that position. Other hosts can
+// copy only such positions. It does nothing for the volume of another host.
+func (a Advancer) Commit(ctx context.Context, id scstore.VolumeID) error {
+	r, ok := a.Set.lookup(id)
+	if !ok {
+		return nil
+	}
+	r.mu.Lock()
+	owns := r.role() == core.Owner
+	if r.mu.Unlock(); !owns {
+		return nil
+	}
+	head, _, err := r.writer.seal(ctx)
+	if err != nil {
+		return err
+	}
+	r.scheduleReview()
+	return r.writer.waitCommitted(ctx, head.Position)
+}
+
 // Holding is a volume whose newest position keeps data that nobody needs.
 type Holding struct {
 	ID scstore.VolumeID

@@ -127,6 +127,7 @@ func (d *device) note(n int64) {
 	if d.written.Add(n) == n {
 		d.first.Store(int64(d.r.set.now()))
 		d.r.markActive()
+		d.r.set.written.add(d.r)
 	}
 }
 

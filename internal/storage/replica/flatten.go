@@ -189,9 +189,9 @@ func (f Flattener) begin() (*table.Table, *block.Flattening, scstore.Fence, erro
 	return r.table, flat, r.facts.Fence, err
 }
 
-// Check returns how many bytes are still to be copied. Errors: ErrNoSpace if they do not fit on this
-// host; ErrBusy during a move or a rollback.
-func (f Flattener) Check(ctx context.Context) (bytes int64, err error) {
+// Check returns how many bytes are still to be copied. Except in a dry run, it empties the trash as far as they need
+// that. Errors: ErrNoSpace if they do not fit on this host; ErrBusy during a move or a rollback.
+func (f Flattener) Check(ctx context.Context, dryRun bool) (bytes int64, err error) {
 	_, flat, _, err := f.begin()
 	if err != nil {
 		return 0, err
@@ -202,7 +202,11 @@ func (f Flattener) Check(ctx context.Context) (bytes int64, err error) {
 		return 0, err
 	}
 	needs := stored + 2*remote // missing blocks are fetched into the base first
-	if left := f.r.set.space.forCopies(); needs > max(left, 0) {
+	left := f.r.set.space.forCopies()
+	if needs > max(left, 0) && !dryRun {
+		left = f.r.set.space.emptyTrashFor(ctx, needs).ForCopies()
+	}
+	if needs > max(left, 0) {
 		return stored + remote, scstore.Hint(fmt.Errorf("it takes %d MiB, and host %s has %d MiB for copies: %w",
 			(needs+1<<20-1)>>20, f.r.set.o.HostName(f.r.set.o.Disk), max(left, 0)>>20, scstore.ErrNoSpace), "free space on that host, or move the volume to another one")
 	}

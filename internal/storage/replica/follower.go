@@ -177,10 +177,12 @@ func (f *follower) proposeLease(v *core.View, at scstore.Position) {
 }
 
 // renewLease renews the lease on the target of the running jump, when a third of it has passed since this host last
-// proposed it. A lease from before this start is renewed at once. Replica.mu is held.
+// proposed it. A lease from before this start is renewed at once. A jump to a restore point begins without a lease, and
+// takes one if it lasts so long that the point may be thinned out. Replica.mu is held.
 func (f *follower) renewLease(v *core.View, to scstore.Position) {
 	due := f.leasedAt.at != to || f.r.set.now()-f.leasedAt.since >= core.PinLease/3
-	if due && slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.Kind == meta.PinJump && p.Disk == v.Disk && p.Position == to }) {
+	thinned := !v.Stays(to) && slices.ContainsFunc(v.Roots, func(r meta.Root) bool { return r.Kind.IsPoint() && r.Position == to })
+	if thinned || due && slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.Kind == meta.PinJump && p.Disk == v.Disk && p.Position == to }) {
 		f.proposeLease(v, to)
 	}
 }

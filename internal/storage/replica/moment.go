@@ -7,10 +7,12 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/failpoint"
+	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica/core"
 )
 
@@ -29,6 +31,7 @@ type moment struct {
 	always    bool       // each gets a new epoch, written or not
 	arrived   sync.WaitGroup
 	missed    atomic.Bool
+	metAt     time.Time // by the wall clock
 }
 
 // sealMoment seals some volumes together in the background, unless one of them is busy. It returns false if this host
@@ -97,7 +100,9 @@ func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 			pause(ctx, m.set.o.SealInterval/4)
 		}
 	}
-	if m.arrived.Wait(); slices.ContainsFunc(m.unwritten, func(r *Replica) bool { return r.writer.hasOpenEpoch() }) { // else they had none at the meeting either
+	m.arrived.Wait()
+	m.metAt = wallclock.Now()
+	if slices.ContainsFunc(m.unwritten, func(r *Replica) bool { return r.writer.hasOpenEpoch() }) { // else they had none at the meeting either
 		m.missed.Store(true)
 	}
 	if seals.Wait(); m.missed.Load() {

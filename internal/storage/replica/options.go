@@ -75,6 +75,7 @@ type Options struct {
 	Hears func(meta.DiskID) bool
 	// Raise brings a group to a level, if all hosts know it. nil: no group is raised.
 	Raise      func(context.Context, meta.GroupID, meta.Level) (bool, error)
+	Past       Past         // nil: there is none
 	Projects   Projects     // nil: all volumes are in one
 	TraceDir   string       // for the traces of boots; default: beside Dir
 	Audience   Audience     // nil: nobody is told
@@ -113,6 +114,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Raise == nil {
 		o.Raise = func(context.Context, meta.GroupID, meta.Level) (bool, error) { return false, scstore.ErrBusy }
+	}
+	if o.Past == nil {
+		o.Past = noPast{}
 	}
 	if o.Projects == nil {
 		o.Projects = oneProject{}

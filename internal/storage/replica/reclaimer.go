@@ -54,6 +54,7 @@ type reclaimer struct {
 
 	turn      token         // is held during a round, and guards nextWait
 	nextCount atomic.Int64  // no round in the background counts the live blocks before this time
+	nextPast  atomic.Int64  // the same for giveUpPast
 	nextWait  time.Duration // no write waits for the log before
 
 	mu      sync.Mutex        // is a leaf
@@ -110,12 +111,13 @@ func (sp *reclaimer) checkRoom() error {
 	return nil
 }
 
-// lacks returns how much space is missing to fetch some bytes, even if all caches are evicted. No Replica.mu is held.
+// lacks returns how much space is missing to fetch some bytes, even if all caches are evicted. It empties the trash
+// as far as they need that. No Replica.mu is held.
 func (sp *reclaimer) lacks(ctx context.Context, needs int64) int64 {
 	if needs == 0 || needs <= sp.forCopies() {
 		return 0
 	}
-	needs -= sp.count(ctx).ForCopies()
+	needs -= sp.emptyTrashFor(ctx, needs).ForCopies()
 	for _, r := range sp.list(func(_ *Replica, h hold) bool { return h.cache }) {
 		r.mu.Lock()
 		maps, arrives := r.retention.Evict, r.target != nil
@@ -177,8 +179,8 @@ func (sp *reclaimer) run(ctx context.Context) {
 	})
 }
 
-// round takes the next step if space is short: it evicts caches, and when there are none, it lets the reviews give up
-// spare positions. The caller holds the turn.
+// round takes the next step if space is short: it evicts caches, empties the trash, lets the reviews give up spare
+// positions, and drops restore points. The caller holds the turn.
 func (sp *reclaimer) round(ctx context.Context, urgent bool) {
 	space := sp.measure()
 	if space.EvictBytes() == 0 {
@@ -190,14 +192,16 @@ func (sp *reclaimer) round(ctx context.Context, urgent bool) {
 		sp.raiseLevels(ctx)
 		evicted = sp.evict(ctx, space.EvictBytes())
 	}
+	mayCount := urgent || int64(sp.s.now()) >= sp.nextCount.Load()
 	switch held := len(sp.list(func(_ *Replica, h hold) bool { return h.spare || urgent && h.going })) > 0; {
 	case evicted:
 		sp.drained.Store(false)
 		sp.gains.Add(1)
 		sp.count(ctx)
+	case space.Scarce() && sp.giveUpPast(ctx, urgent, held):
 	case !held || !space.Scarce():
 		sp.drained.Store(false)
-	case !space.Drained && (urgent || int64(sp.s.now()) >= sp.nextCount.Load()):
+	case !space.Drained && mayCount:
 		if sp.count(ctx).Scarce() { // a spare position is dear to replace, so the shortage has to be certain
 			sp.drained.Store(true)
 			sp.reviewHolders()
@@ -284,7 +288,7 @@ func (sp *reclaimer) makeRoom(ctx context.Context, r *Replica, gains uint64, sin
 			pause(ctx, time.Millisecond)
 		}
 		if len(sp.list(func(_ *Replica, h hold) bool { return h.going || h.spare && !sp.drained.Load() })) == 0 {
-			return sp.gains.Load() != gains
+			return sp.gains.Load() != gains || sp.giveUpPast(ctx, true, false)
 		}
 	}
 	return true

@@ -173,6 +173,7 @@ func (w *writer) endRollBack(j *jump, head scstore.Position, err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.head.release(j)
+	w.recorded.device = nil // it has not counted what the rollback wrote
 	if err == nil || r.facts.Head != head || r.facts.Jump == nil || r.facts.Fence == 0 {
 		return err
 	}

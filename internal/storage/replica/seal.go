@@ -61,7 +61,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 		}
 		return head, false, nil
 	}
-	undo := w.beginSeal(d)
+	written, undo := w.beginSeal(d)
 	m, err := w.sealVolume(ctx, v, volume.SealOptions{Unhashed: !state.Followed() || how.unhashed, Progress: how.progress, Meet: how.meet})
 	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
 	r.mu.Lock()
@@ -74,6 +74,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 		return core.Point{}, false, err
 	}
 	r.facts.Pending = append(r.facts.Pending, p)
+	w.recorded.bytes += written
 	// From here on, blocks that a rollback has copied belong to the epoch.
 	r.facts.Head, r.facts.Jump = p.Position, nil
 	if missing && r.facts.Partial == (scstore.Position{}) && r.baseComplete() { // the missing blocks have arrived meanwhile, for this mark too
@@ -93,13 +94,13 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 }
 
 // beginSeal moves the count and the age of the open writes to the epoch that is about to be sealed. undo moves them back.
-func (w *writer) beginSeal(d *device) (undo func()) {
+func (w *writer) beginSeal(d *device) (written int64, undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	first := cmp.Or(d.firstWrite(), w.r.set.now())
 	n := d.written.Swap(0)
 	w.ages.Sealing(first)
-	return func() {
+	return n, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if w.ages.Sealing(0); n > 0 {

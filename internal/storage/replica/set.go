@@ -67,6 +67,7 @@ type Set struct {
 	facts   *facts.Keeper
 	metrics *metrics
 	begun   time.Time
+	written writtenVolumes
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"slices"
 
 	"scstore"
@@ -18,6 +19,9 @@ func (r *Replica) upkeep(v *core.View) {
 	w.commitPending() // before the work on the disk: a flush may wait for it
 	inSync := w.mirrors.keepInSync(v)
 	r.readers.endLeftOut(v)
+	if v.Record.InTrash {
+		r.readers.endAll(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
+	}
 	if err := r.grow(v.Record.SizeBytes); err != nil {
 		r.set.log.Error("a volume does not grow", "volume", r.id, "err", err)
 	}
@@ -63,7 +67,7 @@ func (r *Replica) upkeep(v *core.View) {
 func (r *Replica) retain(v *core.View) (core.Here, core.Retention) {
 	s, f, h := r.set, &r.follower, r.here()
 	h.Uses = core.Uses{
-		Reading: r.readers.positions(), Using: slices.Concat(r.keptByMoves(), r.writer.mirrors.using(), r.backfill.using()), Lent: r.writer.lentNow(),
+		Reading: r.readers.positions(), Using: slices.Concat(r.keptByMoves(), r.writer.mirrors.using(), r.backfill.using(), r.writer.recorded.kept), Lent: r.writer.lentNow(),
 		UnderWay: s.proposer.Reported(v.Group, r.id, v.Reported), InDrive: v.Record.Kind == meta.KindImage && h.Table && s.o.Wanted(r.id),
 		LacksSpace: f.lacking() != nil, WaitsForSpace: f.waitsForSpace(), Yields: f.yields, Confirmed: r.writer.mirrors.told, Hears: s.o.Hears,
 	}

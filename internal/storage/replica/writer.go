@@ -33,6 +33,7 @@ type writer struct {
 	awaitedFence scstore.Fence           // under which this host will serve once it has the map; 0 if none is being fetched
 	exposed      exposure                // as of the last review
 	mirrors      mirrors
+	recorded     recorded
 
 	// Requests read these without a lock.
 	waits atomic.Bool  // flushes wait for the in-sync set

@@ -3,7 +3,7 @@
 //
 // Invariants:
 //
-//	I1 Each stored byte counts once: as live, else for snapshots, else as held.
+//	I1 Each stored byte counts once: as live, else for snapshots, else for the history, else as held.
 //	I2 A byte counts for the removal of a snapshot only if no other snapshot and no clone shows it.
 package space
 
@@ -16,6 +16,7 @@ import (
 type Keepers struct {
 	Snapshots map[scstore.Position][]string // the names of those that people can remove
 	Bases     map[scstore.Position]bool     // clones or branches are based on them
+	Points    map[scstore.Position]bool     // restore points have them
 	Needed    map[scstore.Position]bool     // copies or readers need them for now
 	// Yields is a position that is given up when a snapshot is removed: the newest one, at the volume's owner.
 	Yields scstore.Position
@@ -25,6 +26,7 @@ type Keepers struct {
 type Tally struct {
 	LiveBytes     int64 // the volume shows them now
 	SnapshotBytes int64 // only snapshots or the bases of clones show them
+	HistoryBytes  int64 // restore points show them, and none of the above
 	HeldBytes     int64 // only copies or readers need them
 	Frees         map[string]Freed
 }
@@ -36,7 +38,7 @@ type Freed struct {
 }
 
 // before counts the keepers of all earlier moments, so that those of a run of moments are a difference.
-type before struct{ snapshots, bases, needs int }
+type before struct{ snapshots, bases, points, needs int }
 
 // Add adds the data of a table. live says whether its head is the volume's content; that of a backfill is not.
 func (t *Tally) Add(h block.Holdings, k Keepers, live bool) {
@@ -47,6 +49,8 @@ func (t *Tally) Add(h block.Holdings, k Keepers, live bool) {
 		switch {
 		case part.Head && live:
 			t.LiveBytes += part.Bytes
+		case snapshots+bases == 0 && to.points > from.points:
+			t.HistoryBytes += part.Bytes
 		case snapshots+bases == 0:
 			t.HeldBytes += part.Bytes
 		default:
@@ -88,7 +92,10 @@ func (k Keepers) sum(moments []block.Moment) (names []string, sums []before) {
 			if k.Bases[at] {
 				next.bases++
 			}
-			if k.Needed[at] || len(k.Snapshots[at]) == 0 && at != k.Yields {
+			if k.Points[at] {
+				next.points++
+			}
+			if k.Needed[at] || k.Points[at] || len(k.Snapshots[at]) == 0 && at != k.Yields {
 				next.needs++
 			}
 		}

@@ -69,7 +69,7 @@ type Successor struct {
 // Read returns the subject to which a volume belongs. It leaves Successors and Machine.CDAt to the caller, because
 // other groups decide them. ok is false unless the state has such a volume.
 func Read(st *meta.State, id scstore.VolumeID) (s Subject, ok bool) {
-	if r, known := st.Get(id); !known || r.Life != meta.Live || r.Kind != meta.KindVolume {
+	if r, known := st.Get(id); !known || r.Life != meta.Live || r.InTrash || r.Kind != meta.KindVolume {
 		return s, false
 	}
 	vm, isVM := st.VMOf(id)

@@ -10,6 +10,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
 )
 
@@ -178,7 +179,7 @@ func (c *Cleaner) removeOrphans(ctx context.Context, g meta.GroupID, seen *ages,
 	var records []meta.Record
 	err := c.Log.View(g, func(s *meta.State) {
 		for _, r := range s.Records() {
-			if r.Life == meta.Live && r.Kind != meta.KindBranch && !s.Arriving(r.ID) && s.Clones(r.ID) == 0 && mayGo(r) {
+			if r.Life == meta.Live && !r.InTrash && r.Kind != meta.KindBranch && !s.Arriving(r.ID) && s.Clones(r.ID) == 0 && mayGo(r) {
 				records = append(records, r)
 			}
 		}
@@ -247,6 +248,9 @@ func (c *Cleaner) DropContent(ctx context.Context) {
 				continue
 			}
 			removals.Go(func() error {
+				if c.mayReturn(ctx, gone) {
+					return nil
+				}
 				if _, err := c.propose(ctx, gone.Content, meta.Remove{ID: gone.ID}); err != nil && !errors.Is(err, scstore.ErrNotFound) && ctx.Err() == nil {
 					c.Logger.Debug("the content of a removed file stays for the sweep", "volume", gone.ID.String(), "err", err)
 				}
@@ -255,6 +259,21 @@ func (c *Cleaner) DropContent(ctx context.Context) {
 		}
 	}
 	_ = removals.Wait() // none has an error
+}
+
+// mayReturn reports whether the content of a deleted inode is in the trash, or has been brought back from there.
+func (c *Cleaner) mayReturn(ctx context.Context, gone meta.Change) (yes bool) {
+	hasTrash := false
+	_ = c.Log.View(gone.Content, func(s *meta.State) { // the log only fails when the host ends
+		_, yes = s.Past().Removal(gone.ID)
+		hasTrash = s.Level() >= meta.LevelHistory
+	})
+	if yes || !hasTrash {
+		return yes
+	}
+	// A volume gets its inode back before it leaves the trash, so this read sees that.
+	err := c.Log.Read(retry.Ensure(ctx), meta.GroupNamespace, func(s *meta.State) { _, yes = s.Inode(gone.ID) })
+	return yes || err != nil
 }
 
 // withoutName returns the records of a group that are not the content of a file in the namespace, and won't be. A

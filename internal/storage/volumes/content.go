@@ -15,6 +15,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/replica"
 	"scstore/internal/storage/replica/table"
 )
 
@@ -22,6 +23,8 @@ const (
 	// publishBytes of an import are published together: enough for large writes, and few
 	// enough to keep the memory small.
 	publishBytes = 4 << 20
+	// maxRefusals limits how often a write of an import is repeated after the trash has given way.
+	maxRefusals = 8
 	// walkBudget limits the time for counting a volume's data in a description.
 	walkBudget = time.Second
 )
@@ -107,7 +110,11 @@ type importing struct {
 
 // WriteAt writes data.
 func (i *importing) WriteAt(p []byte, off int64) error {
-	if err := i.v.WriteAt(p, off); err != nil {
+	err := i.v.WriteAt(p, off)
+	for n := 0; n < maxRefusals && errors.Is(err, scstore.ErrNoSpace) && replica.EmptyTrash(i.c.Replicas); n++ {
+		err = i.v.WriteAt(p, off)
+	}
+	if err != nil {
 		return err
 	}
 	return i.wrote(len(p))

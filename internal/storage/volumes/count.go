@@ -33,12 +33,16 @@ type counter struct {
 
 // keepers reads from the records why this host keeps positions of a volume.
 func (c *counter) keepers(p place) (k space.Keepers, err error) {
-	k = space.Keepers{Snapshots: map[scstore.Position][]string{}, Bases: map[scstore.Position]bool{}, Needed: map[scstore.Position]bool{}}
+	k = space.Keepers{Snapshots: map[scstore.Position][]string{}, Bases: map[scstore.Position]bool{}, Points: map[scstore.Position]bool{}, Needed: map[scstore.Position]bool{}}
 	id := p.key().id
 	err = c.Log.View(p.group, func(s *meta.State) {
 		for _, root := range s.Roots(id) {
 			switch clone, _ := s.Get(root.Clone); {
 			case clone.Life == meta.Tombstone: // the removal of its snapshot waits until it is forgotten
+			case root.Kind.IsPoint():
+				k.Points[root.Position] = true
+			case clone.InTrash:
+				k.Needed[root.Position] = true
 			case root.Kind == meta.RootSnapshot && !isKept(meta.Snap{Name: root.Name}):
 				k.Snapshots[root.Position] = append(k.Snapshots[root.Position], root.Name)
 			case root.Kind == meta.RootSnapshot, root.Kind == meta.RootClone:
@@ -89,16 +93,16 @@ func (c *counter) count(ctx context.Context, places []place, whole bool) (out ap
 		return out, scstore.Hint(fmt.Errorf("count the stored data: other counts are running: %w", scstore.ErrBusy), "try again")
 	}
 	host, counted := c.hostName(c.Here), map[scstore.VolumeID]bool{}
-	add := func(name string, id scstore.VolumeID, k space.Keepers, live bool) {
+	add := func(name string, id scstore.VolumeID, k space.Keepers, live, inTrash bool) {
 		counted[id] = true
-		row := api.VolumeSpace{Name: name, ID: id, Host: host, Kept: c.keptFor(id)}
+		row := api.VolumeSpace{Name: name, ID: id, Host: host, Kept: c.keptFor(id), InTrash: inTrash}
 		sum, err := c.tally(ctx, id, k, live)
 		if errors.Is(err, scstore.ErrNotFound) {
 			return
 		} else if err != nil {
 			row.Unknown = fmt.Sprintf("host %s could not count it: %v", host, err)
-		} else {
-			row.Use = &api.SpaceUse{LiveBytes: sum.LiveBytes, SnapshotBytes: sum.SnapshotBytes, HeldBytes: sum.HeldBytes}
+		} else if row.Use = new(useOf(sum)); inTrash {
+			row.Use, sum.Frees = &api.SpaceUse{TrashBytes: row.Use.Bytes()}, nil
 		}
 		out.Volumes = append(out.Volumes, row)
 		for snapshot, f := range sum.Frees {
@@ -112,17 +116,21 @@ func (c *counter) count(ctx context.Context, places []place, whole bool) (out ap
 		if err != nil {
 			return out, err
 		}
-		add(p.name(), p.key().id, k, p.branch != nil || p.Life == meta.Live)
+		add(p.name(), p.key().id, k, p.branch != nil || p.Life == meta.Live, p.InTrash && p.branch == nil)
 	}
 	if whole {
 		for _, t := range c.Blocks.Tables() {
 			if !counted[t.ID] && !table.IsBackfill(t) {
-				add(t.ID.String(), t.ID, space.Keepers{}, false)
+				add(t.ID.String(), t.ID, space.Keepers{}, false, false)
 			}
 		}
 		out.Hosts = []api.HostSpace{c.host(ctx, out.Volumes)}
 	}
 	return out, nil
+}
+
+func useOf(t space.Tally) api.SpaceUse {
+	return api.SpaceUse{LiveBytes: t.LiveBytes, SnapshotBytes: t.SnapshotBytes, HistoryBytes: t.HistoryBytes, HeldBytes: t.HeldBytes}
 }
 
 // host returns the figures of this host, which stores these volumes.
@@ -157,7 +165,7 @@ func (c *counter) addStored(ctx context.Context, list []api.Volume) {
 		if err != nil || v.Kind == api.KindImage || len(t.Marks()) == 0 { // it has no older data, but for a reader's
 			v.StoredBytes = v.DataBytes
 		} else if sum, err := c.tally(ctx, v.ID, space.Keepers{}, true); err == nil {
-			v.StoredBytes = new(sum.LiveBytes + sum.SnapshotBytes + sum.HeldBytes)
+			v.StoredBytes = new(useOf(sum).Bytes())
 		}
 	}
 }

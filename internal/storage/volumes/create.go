@@ -153,7 +153,7 @@ func (c *Creator) create(ctx context.Context, name string, base place, op meta.C
 	if op.Base.IsZero() {
 		wait = retry.Leader(uint64(g))
 	}
-	named := base.snap != nil && c.needsOrigin(ctx, g, op.Base, op.BasePosition)
+	named := base.snap != nil && !base.point && c.needsOrigin(ctx, g, op.Base, op.BasePosition)
 	ended := func() {}
 	defer func() { ended() }()
 	if err := retry.Work(ctx, wait, retry.Passing, func(ctx context.Context) error {

@@ -8,6 +8,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/storage/history/rules"
 )
 
 // Disks is what virtual machines need of volumes.
@@ -45,16 +46,22 @@ func (d *Disks) Create(ctx context.Context, req api.CreateVolume, g meta.GroupID
 }
 
 // Remove is that of lifecycle.Volumes.
-func (d *Disks) Remove(ctx context.Context, name string, dryRun bool) error {
-	o := api.RemoveOptions{Force: true, DryRun: dryRun}
-	if !dryRun {
-		_, err := d.remover.Remove(ctx, api.KindVolume, name, o)
+func (d *Disks) Remove(ctx context.Context, name string, with api.RemoveOptions, former rules.Policy) error {
+	o := removing{RemoveOptions: with, former: former}
+	if o.Force = true; !o.DryRun {
+		_, err := d.remover.removeAtOwner(ctx, api.KindVolume, name, o)
 		return err
 	}
 	p, err := d.names.find(ctx, api.KindVolume, name)
 	if err == nil {
 		_, err = d.remover.remove(ctx, p, o)
 	}
+	return err
+}
+
+// Discard is that of lifecycle.Volumes.
+func (d *Disks) Discard(ctx context.Context, name string) error {
+	_, err := d.remover.removeAtOwner(ctx, api.KindVolume, name, removing{RemoveOptions: api.RemoveOptions{Force: true, Purge: true}, unused: true})
 	return err
 }
 
@@ -124,7 +131,11 @@ func (d *Disks) Snapshot(ctx context.Context, volume, snapshot string) error {
 
 // Rollback is that of lifecycle.Volumes.
 func (d *Disks) Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error) {
-	return d.snapshots.Rollback(ctx, name, api.RemoveOptions{DryRun: dryRun}, nil)
+	out, err := d.snapshots.rollback(ctx, name, api.RemoveOptions{DryRun: dryRun}, false, nil)
+	if err != nil {
+		err = fmt.Errorf("roll back to %q: %w", name, err)
+	}
+	return out, err
 }
 
 // DataBytes is that of lifecycle.Disks.

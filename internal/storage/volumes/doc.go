@@ -9,6 +9,7 @@
 //	Owners, locator                other hosts: the owner of a volume, and its copies
 //	Catalog, Creator, Remover, Snapshots, Content, Placements, Mover   the API's calls
 //	Exports, FileVolumes, Disks    volumes for NBD, the mount and virtual machines
+//	Trash                          removed volumes that can be brought back
 //	Groups, Census, Cleaner        all volumes: their groups, problems and remainders
 //
 // Invariants:

@@ -229,6 +229,8 @@ func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id 
 			add("it has the only complete copy of the newest epoch")
 		case meta.RootSnapshot:
 			add("it has the only complete copy of snapshot %s", x.Root.Name)
+		case meta.RootPoint, meta.RootMilestone:
+			add("it has the only complete copy of some restore points")
 		case meta.RootClone:
 			add("it has the only complete copy of a position on which clones are based")
 		case meta.RootTether:

@@ -22,6 +22,7 @@ import (
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/files"
+	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 )
 
@@ -372,7 +373,7 @@ func (v *FileVolumes) Place(ctx context.Context, inode scstore.Inode, sites stri
 	return err
 }
 
-// Snapshots returns the snapshots of a file's volume.
+// Snapshots returns the snapshots and the restore points of a file's volume.
 func (v *FileVolumes) Snapshots(inode scstore.Inode) (list []files.Snapshot, err error) {
 	if inode.Group == 0 {
 		return nil, nil
@@ -381,6 +382,14 @@ func (v *FileVolumes) Snapshots(inode scstore.Inode) (list []files.Snapshot, err
 	for _, s := range e.snaps {
 		list = append(list, files.Snapshot{Name: s.Name, At: time.UnixMilli(s.CreatedAtMs)})
 	}
+	if err != nil {
+		return list, err
+	}
+	err = v.Log.View(e.group, func(s *meta.State) {
+		for _, p := range s.Past().Points(e.ID) {
+			list = append(list, files.Snapshot{Name: rules.PointName(p.AtMs), At: time.UnixMilli(p.AtMs), Point: true})
+		}
+	})
 	return list, err
 }
 
@@ -390,11 +399,11 @@ func (v *FileVolumes) OpenSnapshot(ctx context.Context, inode scstore.Inode, nam
 	if err != nil {
 		return nil, err
 	}
-	s := e.snapshot(name)
-	if s == nil {
+	p, ok := v.records.past(e, name)
+	if !ok {
 		return nil, fmt.Errorf("snapshot %q: %w", name, scstore.ErrNotFound)
 	}
-	u, err := v.uses.open(ctx, place{entry: e, snap: s}, false)
+	u, err := v.uses.open(ctx, p, false)
 	if err != nil {
 		return nil, err
 	}

@@ -57,7 +57,7 @@ func (fl *Flattener) flatten(ctx context.Context, name string, o api.FlattenOpti
 	if err != nil {
 		return out, err
 	}
-	if out.CopiedBytes, err = here.Check(ctx); err != nil || o.DryRun {
+	if out.CopiedBytes, err = here.Check(ctx, o.DryRun); err != nil || o.DryRun {
 		return out, err
 	}
 	for _, g := range []meta.GroupID{meta.GroupNamespace, p.group} {

@@ -80,6 +80,12 @@ func (m *Meter) selected(ctx context.Context, name string) (list []place, err er
 	var all []entry
 	if name == "" || strings.HasSuffix(name, "/") {
 		all, err = m.records.entries()
+		m.eachInTrash(func(r meta.Record, g meta.GroupID, file removedFile) {
+			if file.Name == "" || !m.History.Sweeper.SameProject(file.Label) { // it counts for no project
+				file.Name = r.ID.String()
+			}
+			all = append(all, entry{Record: r, Name: file.Name, group: g})
+		})
 		all = slices.DeleteFunc(all, func(e entry) bool { return name != "/" && !strings.HasPrefix(e.Name, name) })
 	} else {
 		kind := api.KindVolume
@@ -276,6 +282,16 @@ func (m *Meter) snapshots(places []place, rows []api.VolumeSpace, answers []answ
 		}
 	}
 	return list
+}
+
+// HistoryBytes counts the data of a volume at this host that only its restore points keep.
+func (m *Meter) HistoryBytes(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (int64, error) {
+	k, err := m.counter.keepers(place{entry: entry{Record: meta.Record{ID: id}, group: g}})
+	if err != nil {
+		return 0, err
+	}
+	sum, err := m.counter.tally(ctx, id, k, true)
+	return sum.HistoryBytes, err
 }
 
 // Frees returns what the removal of volumes, images, branches or snapshots would free, each of another volume.

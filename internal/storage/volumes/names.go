@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/storage/history/rules"
 )
 
 // Names finds the meaning of a name, and decides when this host has to catch up with the cluster for that.
@@ -139,8 +140,10 @@ func (n *Names) findHere(ctx context.Context, kind api.Kind, name string) (place
 	if err != nil {
 		return place{}, err
 	}
-	if s := e.snapshot(snap); s != nil {
-		return place{entry: e, snap: s}, nil
+	if p, ok := n.records.past(e, snap); ok {
+		return p, nil
+	} else if _, isPoint := rules.ParsePointName(snap); isPoint {
+		return place{}, scstore.Hint(fmt.Errorf("restore point %q: %w", name, scstore.ErrNotFound), "list those that are still kept with scstore history ls %s", shell.Operand(vol))
 	}
 	if b, ok := e.branch(name); ok {
 		return place{entry: e, branch: &b}, nil

@@ -12,6 +12,7 @@ import (
 type place struct {
 	entry               // for a branch that of its volume
 	snap   *meta.Snap   // nil for the current state
+	point  bool         // snap stands for a restore point
 	branch *meta.Record // nil except for a branch
 }
 

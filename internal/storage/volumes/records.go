@@ -11,6 +11,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 )
 
@@ -37,6 +38,21 @@ func (e *entry) snapshot(name string) *meta.Snap {
 		return nil
 	}
 	return &e.snaps[i]
+}
+
+// past returns the restore point of a volume with a name, or else its snapshot.
+func (rs *records) past(e entry, name string) (p place, ok bool) {
+	if s := e.snapshot(name); s != nil {
+		p, ok = place{entry: e, snap: s}, true
+	}
+	if atMs, isPoint := rules.ParsePointName(name); isPoint {
+		_ = rs.Log.View(e.group, func(s *meta.State) { // the log only fails when the host ends
+			if point, has := s.Past().Point(e.ID, atMs); has {
+				p, ok = place{entry: e, point: true, snap: &meta.Snap{Name: name, Position: point.Position, SizeBytes: point.SizeBytes, CreatedAtMs: atMs}}, true
+			}
+		})
+	}
+	return p, ok
 }
 
 // ownSnaps returns the snapshots that people made.
@@ -162,7 +178,7 @@ func (rs *records) named(ids []scstore.VolumeID) (list []entry, err error) {
 
 // sortBranches sorts by fence and leaves out removed branches.
 func sortBranches(list []meta.Record) []meta.Record {
-	list = slices.DeleteFunc(list, func(r meta.Record) bool { return r.Life != meta.Live })
+	list = slices.DeleteFunc(list, func(r meta.Record) bool { return r.Life != meta.Live || r.InTrash })
 	slices.SortFunc(list, func(a, b meta.Record) int { return cmp.Compare(a.Fence, b.Fence) })
 	return list
 }

@@ -64,7 +64,12 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 	if err := gs.Protection.Planner.Loosen(ctx, id, from, to); err != nil {
 		return err
 	}
-	if err := gs.Log.View(from, func(s *meta.State) { pass.N = s.NextPassage(id) }); err != nil {
+	hasPast := false
+	err := gs.Log.View(from, func(s *meta.State) { pass.N, hasPast = s.NextPassage(id), s.Past().Has(id) })
+	if err == nil && hasPast {
+		_, err = gs.Log.Raise(retry.Ensure(ctx), to, meta.LevelHistory)
+	}
+	if err != nil {
 		return err
 	}
 	if _, err := gs.propose(ctx, pass.From, meta.Freeze{ID: pass.ID, To: to, N: pass.N}); err != nil {

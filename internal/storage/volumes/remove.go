@@ -13,6 +13,9 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/history"
+	"scstore/internal/storage/history/rules"
+	"scstore/internal/storage/replica"
 )
 
 // Remover removes names, and then their records (I1).
@@ -23,18 +26,30 @@ type Remover struct {
 	owners  *Owners
 	uses    *uses
 	catalog *Catalog
+	trash   *Trash
+}
+
+// removing is a request for a removal.
+type removing struct {
+	api.RemoveOptions
+	former rules.Policy // of the VM that had the volume until a moment ago
+	unused bool         // a command that has failed has made it, so no lock protects it
 }
 
 // Remove removes a volume or an image with its data, a snapshot, a branch or an empty
 // folder.
 func (rm *Remover) Remove(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error) {
+	return rm.removeAtOwner(ctx, kind, name, removing{RemoveOptions: o})
+}
+
+func (rm *Remover) removeAtOwner(ctx context.Context, kind api.Kind, name string, o removing) (api.Removal, error) {
 	return atOwner(ctx, rm.owners, name, func(owner peers.Host) (api.Removal, error) {
-		return owner.Remove(ctx, kind, name, o)
+		return owner.Remove(ctx, kind, name, o.RemoveOptions)
 	}, func(ctx context.Context) (api.Removal, error) { return rm.removeHere(ctx, kind, name, o) })
 }
 
 // removeHere removes what no other host owns.
-func (rm *Remover) removeHere(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error) {
+func (rm *Remover) removeHere(ctx context.Context, kind api.Kind, name string, o removing) (api.Removal, error) {
 	ctx, err := rm.names.Ready(ctx, name)
 	if err != nil {
 		return api.Removal{}, fmt.Errorf("remove %s %q: %w", kind, name, err)
@@ -78,6 +93,8 @@ func (rm *Remover) removeFolder(ctx context.Context, name string, inode scstore.
 	switch {
 	case err == nil && len(list) > 0:
 		err = meta.Result{Code: meta.CodeNotEmpty}.Err()
+	case rm.History.LocksFolder(name):
+		err = scstore.Hint(fmt.Errorf("it has a locked history policy: %w", scstore.ErrDenied), "remove that first: scstore history rm %s", shell.Operand(name+"/"))
 	case err == nil && !dryRun:
 		err = rm.Tree.Unlink(ctx, folder, path.Base(name), true)
 	}
@@ -85,7 +102,14 @@ func (rm *Remover) removeFolder(ctx context.Context, name string, inode scstore.
 }
 
 // remove removes a place.
-func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (api.Removal, error) {
+func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal, error) {
+	policy := rules.Join(o.former, rm.History.PolicyOf(p.ID, p.group))
+	if o.unused {
+		policy = rules.Policy{}
+	}
+	if err := checkRemovable(p, policy); err != nil {
+		return api.Removal{}, err
+	}
 	v, err := rm.catalog.info(ctx, p)
 	clones := v.Clones
 	if err == nil && p.snap != nil {
@@ -96,8 +120,8 @@ func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (ap
 		return api.Removal{}, err
 	case len(clones) > 0:
 		return api.Removal{}, inUse(clones)
-	case len(v.Snapshots) > 0:
-		return api.Removal{}, hasSnapshots(v)
+	case !p.readOnly() && len(unscheduled(p.entry)) > 0:
+		return api.Removal{}, hasSnapshots(p.entry)
 	case p.branch == nil && p.snap == nil && len(p.branches) > 0:
 		return api.Removal{}, hasBranches(p.entry)
 	case v.Connections > 0 && !o.Force && !rm.uses.ends(ctx, p):
@@ -107,10 +131,18 @@ func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (ap
 	if p.snap != nil {
 		out.PartOf = rm.Machines.SnapshotsWith(p.ID, p.group, *p.snap)
 	}
+	var label *history.Label
+	if !p.readOnly() {
+		if label, err = rm.trash.Plan(ctx, p.Name, p.group, policy, o.RemoveOptions); err != nil {
+			return api.Removal{}, err
+		} else if label != nil {
+			out.Trash = new(label.Describe())
+		}
+	}
 	if o.DryRun {
 		return out, nil
 	}
-	if out.ClosedConns, err = rm.retire(ctx, p, o.Force); err != nil {
+	if out.ClosedConns, err = rm.retire(ctx, p, o.Force, label); err != nil {
 		return api.Removal{}, err
 	}
 	if p.snap != nil {
@@ -120,9 +152,22 @@ func (rm *Remover) remove(ctx context.Context, p place, o api.RemoveOptions) (ap
 	return out, nil
 }
 
-// retire ends all uses of a place, removes its name and deletes its data. It returns the
-// number of closed connections.
-func (rm *Remover) retire(ctx context.Context, p place, force bool) (closed int, err error) {
+// checkRemovable refuses a restore point, and a snapshot that a locked policy keeps.
+func checkRemovable(p place, policy rules.Policy) error {
+	if p.point {
+		return scstore.Hint(fmt.Errorf("it is a restore point: %w", scstore.ErrInvalid), "these go by their policy, or with scstore gc if there is none")
+	} else if p.snap == nil || policy.LockMs == 0 || !policy.Schedules() {
+		return nil
+	}
+	if _, scheduled := rules.Scheduled(*p.snap); scheduled {
+		return scstore.Hint(fmt.Errorf("a locked history policy keeps it: %w", scstore.ErrDenied), "see scstore history ls %s", shell.Operand(p.Name))
+	}
+	return nil
+}
+
+// retire ends all uses of a place and removes its name. With a label its data go to the trash, and otherwise they are
+// deleted. It returns the number of closed connections.
+func (rm *Remover) retire(ctx context.Context, p place, force bool, label *history.Label) (closed int, err error) {
 	s := rm.uses.slot(p.key())
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,12 +177,12 @@ func (rm *Remover) retire(ctx context.Context, p place, force bool) (closed int,
 	if closed, err = rm.uses.drain(ctx, p, s, force); err != nil {
 		return 0, err
 	}
-	return closed, rm.erase(ctx, p, s)
+	return closed, rm.erase(ctx, p, s, label)
 }
 
 // erase removes the name, then the record. Every host deletes its data once it has applied
 // that. If the record cannot be removed, it gets its name back.
-func (rm *Remover) erase(ctx context.Context, p place, s *slot) error {
+func (rm *Remover) erase(ctx context.Context, p place, s *slot, label *history.Label) error {
 	var err error
 	if p.snap != nil {
 		err = rm.freeSnapshot(ctx, p)
@@ -149,6 +194,8 @@ func (rm *Remover) erase(ctx context.Context, p place, s *slot) error {
 	case err != nil:
 	case p.snap != nil:
 		_, err = rm.propose(ctx, p.group, meta.DeleteSnapshot{ID: p.ID, Name: p.snap.Name})
+	case label != nil, rm.trash.waitsForClones(p):
+		err = rm.discard(ctx, p, label)
 	case p.branch != nil:
 		_, err = rm.propose(ctx, p.group, meta.Remove{ID: p.branch.ID})
 	default:
@@ -161,8 +208,26 @@ func (rm *Remover) erase(ctx context.Context, p place, s *slot) error {
 	return nil
 }
 
-// unlink removes a volume or an image.
-func (rm *Remover) unlink(ctx context.Context, p place) error {
+// discard puts a record into the trash, and then removes its name.
+func (rm *Remover) discard(ctx context.Context, p place, label *history.Label) error {
+	if label != nil && label.Kept && p.branch == nil { // a drain copies it, and must not leave its last writes behind
+		if err := (replica.Advancer{Set: rm.Replicas}).Commit(ctx, p.ID); err != nil {
+			return fmt.Errorf("keep its last writes for the trash: %w", err)
+		}
+	}
+	atMs, err := rm.trash.mark(ctx, p, label)
+	if err != nil || p.branch != nil {
+		return err
+	}
+	if _, err = rm.removeName(retry.Anew(ctx), p); err != nil && !errors.Is(err, scstore.ErrIndeterminate) {
+		_, undone := rm.propose(retry.Anew(ctx), p.group, meta.TakeFromTrash{ID: p.ID, AtMs: atMs})
+		return errors.Join(err, undone)
+	}
+	return err
+}
+
+// removeName removes the name of a volume or an image, and returns its folder.
+func (rm *Remover) removeName(ctx context.Context, p place) (scstore.VolumeID, error) {
 	if p.Fence > 1 { // a former owner may bring writes back, which the trash lists under this name
 		if err := rm.records.SaveNames(); err != nil {
 			rm.Logger.Debug("cannot save the names", "err", err)
@@ -170,12 +235,18 @@ func (rm *Remover) unlink(ctx context.Context, p place) error {
 	}
 	_, folder, err := rm.Tree.Place(p.Name)
 	if err != nil {
-		return err
+		return folder, err
 	}
+	// Treat the file as open, so that it can get its name back.
+	_, err = rm.propose(ctx, meta.GroupNamespace, meta.Unlink{Folder: folder, Name: path.Base(p.Name), ID: p.ID, Open: true, AtNs: wallclock.Now().UnixNano()})
+	return folder, err
+}
+
+// unlink removes a volume or an image for good.
+func (rm *Remover) unlink(ctx context.Context, p place) error {
 	name := path.Base(p.Name)
-	// Treat the file as open: if the removal is refused below, it gets its name back.
-	unlink := meta.Unlink{Folder: folder, Name: name, ID: p.ID, Open: true, AtNs: wallclock.Now().UnixNano()}
-	if _, err := rm.propose(ctx, meta.GroupNamespace, unlink); err != nil {
+	folder, err := rm.removeName(ctx, p)
+	if err != nil {
 		return err
 	}
 	// The name is gone, so the rest is completed whether the client waits or not.
@@ -224,7 +295,7 @@ func (rm *Remover) namelessClones(g meta.GroupID, of slotKey) (n int, err error)
 			}
 		}
 		for _, id := range ids {
-			if r, ok := s.Get(id); ok && r.Kind != meta.KindBranch {
+			if r, ok := s.Get(id); ok && r.Kind != meta.KindBranch && !r.InTrash {
 				clones = append(clones, r)
 			}
 		}
@@ -247,12 +318,19 @@ func inUse(clones []string) error {
 	return scstore.Hint(fmt.Errorf("%d volumes are based on it: %w", len(clones), scstore.ErrBusy), "flatten or remove them first: %s", shell.Some(clones))
 }
 
-// hasSnapshots returns an error that lists the snapshots of a volume.
-func hasSnapshots(v api.Volume) error {
-	var names []string
-	for _, s := range v.Snapshots {
-		names = append(names, v.Name+"@"+s.Name)
+// unscheduled returns the names of the snapshots that people have taken of a volume. The others go with the volume.
+func unscheduled(e entry) (names []string) {
+	for _, s := range e.snaps {
+		if _, scheduled := rules.Scheduled(s); !scheduled {
+			names = append(names, e.Name+"@"+s.Name)
+		}
 	}
+	return names
+}
+
+// hasSnapshots returns an error that lists these.
+func hasSnapshots(e entry) error {
+	names := unscheduled(e)
 	return scstore.Hint(fmt.Errorf("it has %d snapshots: %w", len(names), scstore.ErrBusy), "remove them first: %s", shell.Some(names))
 }
 

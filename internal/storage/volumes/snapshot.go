@@ -13,6 +13,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/history"
 	"scstore/internal/storage/replica"
 )
 
@@ -91,7 +92,9 @@ func (sn *Snapshots) prepare(ctx context.Context, e entry, snap string) error {
 	if err := (meta.Command{Op: op}).Validate(); err != nil { // before the work, not after it
 		return err
 	}
-	switch {
+	switch hidden, _ := sn.names.records.past(e, snap); {
+	case hidden.point:
+		return scstore.Hint(scstore.ErrExists, "a restore point has this name")
 	case isKept(meta.Snap{Name: snap}):
 		return scstore.Hint(scstore.ErrInvalid, "names that begin with %s are those of copies", replica.CopyPrefix)
 	case e.snapshot(snap) != nil:
@@ -120,14 +123,17 @@ func (sn *Snapshots) untilComplete(e entry, err error) error {
 	return scstore.Hint(err, "repeat it when this host has all data of the volume: %d MiB are still being fetched from host %s%s", own.missing>>20, own.source, left)
 }
 
-// Rollback returns a volume to a snapshot. Later writes are lost. Later snapshots must be
-// removed first, so that none is lost by mistake.
+// Rollback returns a volume to a snapshot or a restore point. It first keeps the present content as a restore point.
+// Later snapshots stay.
 func (sn *Snapshots) Rollback(ctx context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error) {
+	if o.Purge {
+		return api.Rollback{}, fmt.Errorf("roll back to %q: only a removal can purge: %w", name, scstore.ErrInvalid)
+	}
 	return atOwner(ctx, sn.owners, name, func(owner peers.Host) (api.Rollback, error) {
 		return owner.Rollback(ctx, name, o, progress)
 	}, func(ctx context.Context) (out api.Rollback, err error) {
 		if ctx, err = sn.names.Ready(ctx, name); err == nil {
-			out, err = sn.rollback(ctx, name, o, progress)
+			out, err = sn.rollback(ctx, name, o, true, progress)
 		}
 		if err != nil {
 			err = fmt.Errorf("roll back to %q: %w", name, err)
@@ -136,8 +142,9 @@ func (sn *Snapshots) Rollback(ctx context.Context, name string, o api.RemoveOpti
 	})
 }
 
-// rollback returns a volume that this host owns to a snapshot.
-func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOptions, progress func(done, total int64)) (api.Rollback, error) {
+// rollback returns a volume that this host owns to a snapshot. Without alone, the caller has kept the present content
+// of its VM.
+func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOptions, alone bool, progress func(done, total int64)) (api.Rollback, error) {
 	p, err := sn.names.find(ctx, api.KindVolume, name)
 	if err == nil && p.snap == nil {
 		err = scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list them with scstore volume info %s", shell.Operand(name))
@@ -154,17 +161,15 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 	}
 	v := sn.catalog.describe(whole, nil)
 	out := api.Rollback{Snapshot: p.name(), DryRun: o.DryRun, ClosedConns: v.Connections}
-	var later []string
-	for _, s := range v.Snapshots {
-		if s.Position.Compare(p.snap.Position) > 0 {
-			later = append(later, p.Name+"@"+s.Name)
-		}
-	}
-	switch {
-	case len(later) > 0:
-		return out, scstore.Hint(fmt.Errorf("newer snapshots exist (%d): %w", len(later), scstore.ErrBusy), "remove them first: %s", shell.Some(later))
-	case v.Connections > 0 && !o.Force && !sn.uses.ends(ctx, whole):
+	if v.Connections > 0 && !o.Force && !sn.uses.ends(ctx, whole) {
 		return out, sn.catalog.connected(ctx, whole, v)
+	}
+	var pause *history.Pause
+	if alone && !o.DryRun {
+		if pause, err = sn.History.Recorder.Pause(ctx, p.ID, p.group, p.snap.Name); err != nil {
+			return out, err
+		}
+		defer pause.End()
 	}
 	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil || o.DryRun {
 		return out, err
@@ -174,6 +179,11 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 	defer s.mu.Unlock()
 	if out.ClosedConns, err = sn.uses.drain(ctx, whole, s, o.Force); err != nil {
 		return out, err
+	}
+	if alone {
+		if out.Undo, err = pause.KeepPresent(ctx, meta.PointUndo); err != nil {
+			return out, err
+		}
 	}
 	if err := sn.Replicas.RollBack(ctx, p.ID, p.snap.Position, progress); err != nil {
 		return out, err

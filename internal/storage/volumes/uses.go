@@ -80,7 +80,10 @@ func (us *uses) dropSlot(id slotKey, s *slot) {
 
 // join counts a use, until its release. Errors: ErrNotFound.
 func (us *uses) join(p place, conn bool) (*use, error) {
-	s := us.slot(p.key())
+	s := &slot{revoked: context.Background()} // no command waits for the users of a restore point
+	if !p.point {
+		s = us.slot(p.key())
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.removed {

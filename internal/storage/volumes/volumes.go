@@ -20,6 +20,7 @@ import (
 	"scstore/internal/compute/placement"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/guests"
+	"scstore/internal/storage/history"
 	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
 	"scstore/nbd"
@@ -93,6 +94,7 @@ type Options struct {
 	Hosts      Hosts
 	Placer     *placement.Placer
 	Protection *protection.Parts
+	History    *history.Parts
 	Machines   Machines
 	Mount      Mount
 	Throttles  Throttles
@@ -127,6 +129,7 @@ type Volumes struct {
 	Census      *Census
 	Cleaner     *Cleaner
 	Meter       *Meter
+	Trash       *Trash
 	Releaser    Releaser
 	Watcher     *Watcher
 	Guests      *guests.Registry
@@ -150,7 +153,8 @@ func New(o Options) *Volumes {
 	v.Meter, v.Releaser = &Meter{st, v.records, v.Names, counter}, Releaser{st}
 	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.Writers}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
-	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog}
+	v.Trash = &Trash{st, v.Names}
+	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog, v.Trash}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}
 	v.Watcher = &Watcher{state: st, writers: v.Writers, wake: make(chan struct{}, 1), watched: map[handoff.Announcement]*watched{}}

@@ -28,10 +28,14 @@ func (h *Here) claimed(v *View) []scstore.Position {
 	return slices.DeleteFunc(slices.Clone(h.Backfilled), func(at scstore.Position) bool { return at == v.Record.Head })
 }
 
-// Kept returns the positions of the snapshots and of the bases of clones, ascending, each once.
-func (v *View) Kept() (list []scstore.Position) {
+// Kept returns the positions of the snapshots, the restore points and the bases of clones, ascending, each once.
+func (v *View) Kept() []scstore.Position {
+	return v.positions(func(root meta.Root) bool { return keeps(root) || root.Kind.IsPoint() })
+}
+
+func (v *View) positions(of func(meta.Root) bool) (list []scstore.Position) {
 	for _, root := range v.Roots {
-		if keeps(root) {
+		if of(root) {
 			list = append(list, root.Position)
 		}
 	}
@@ -56,8 +60,11 @@ func Backfills(v *View, h *Here) (list []scstore.Position) {
 	if !v.Live || !h.Table || !owner && (h.Role != Copy || !PlacedWhole(v, h)) {
 		return nil
 	}
-	shown := h.Newest(v)
-	for _, at := range slices.Backward(v.Kept()) {
+	shown, kept := h.Newest(v), v.Kept()
+	if !owner && v.pointsAfter(shown) > closeBehind { // the link is needed for the newest writes
+		kept = v.positions(keeps)
+	}
+	for _, at := range slices.Backward(kept) {
 		if h.Has(at) || !v.HeldElsewhere(at) {
 			continue
 		}
@@ -105,7 +112,8 @@ func Unheld(v *View, h *Here, at scstore.Position, whole bool) (n int) {
 	if at != (scstore.Position{}) && (mine.Complete.Compare(at) < 0 || !h.IsComplete(mine.Complete)) {
 		n++
 	}
-	for _, kept := range v.Kept() {
+	// A guest makes new restore points all the time, so nobody can wait for those.
+	for _, kept := range v.positions(func(root meta.Root) bool { return keeps(root) || root.Kind.IsPoint() && root.Position.Compare(at) <= 0 }) {
 		if !held(kept) && (h.Has(kept) || v.HeldElsewhere(kept)) {
 			n++
 		}

@@ -22,7 +22,7 @@ func PlacedWhole(v *View, h *Here) bool {
 	switch {
 	case h.Asked:
 		return true
-	case len(v.Choices) == 0:
+	case len(v.Choices) == 0, v.Expendable && len(h.Holds) == 0:
 		return false
 	case v.Choices[0] == v.Disk:
 		return true
@@ -90,16 +90,31 @@ func (h *Here) NewestMap(v *View) scstore.Position {
 }
 
 // Stays reports whether other hosts keep a position while this one jumps to it. They keep
-// snapshots, bases of clones, positions that this disk leases, its next moment, and all positions of images and
+// snapshots, bases of clones, the newest restore points, positions that this disk leases, its next moment, and all positions of images and
 // branches.
 func (v *View) Stays(at scstore.Position) bool {
 	return v.Record.Kind != meta.KindVolume || slices.ContainsFunc(v.Roots, func(r meta.Root) bool {
-		return r.Position == at && (keeps(r) || (r.Kind == meta.RootJump || r.Kind == meta.RootMoment) && r.Disk == v.Disk)
+		return r.Position == at && (keeps(r) || r.Kind == meta.RootPoint && v.pointsAfter(at) < closeBehind || (r.Kind == meta.RootJump || r.Kind == meta.RootMoment) && r.Disk == v.Disk)
 	})
 }
 
 // keeps reports whether a root keeps its position until somebody removes it.
 func keeps(r meta.Root) bool { return r.Kind == meta.RootSnapshot || r.Kind == meta.RootClone }
+
+// closeBehind is how many restore points a copy may lack and still fetch each one in turn. One that is further behind
+// skips all but the milestones, so that a block that is written again and again crosses a slow link only once a minute.
+// The backfill brings the others when the copy has caught up.
+const closeBehind = 8
+
+// pointsAfter counts the positions of restore points that are newer than one.
+func (v *View) pointsAfter(at scstore.Position) (n int) {
+	for _, root := range v.Roots { // rising
+		if root.Kind.IsPoint() && root.Position.Compare(at) > 0 {
+			n, at = n+1, root.Position
+		}
+	}
+	return n
+}
 
 // NextCopy returns the next position of a copy, zero for none, and the leases that it releases.
 // wanted lists the positions that clones on this host need. A copy that is waiting for space
@@ -144,9 +159,13 @@ func nextStop(v *View, h *Here, wanted []scstore.Position) scstore.Position {
 	if mine, _ := v.Mine(); len(v.Together) > 0 && v.InHistory(mine.Next) && !h.Asked && !h.LacksSpace {
 		last = mine.Next
 	}
+	near := v.pointsAfter(shown) <= closeBehind
 	for _, root := range v.Roots { // rising
 		at := root.Position
 		stop := keeps(root) && (at.Compare(shown) > 0 || h.Marked(at)) || at.Compare(shown) > 0 && v.neighbourFetches(root)
+		if root.Kind.IsPoint() { // the target of a move gets the head first, and the history afterwards
+			stop = at.Compare(shown) > 0 && (near || root.Kind == meta.RootMilestone && len(v.Choices) > 0 && !h.LacksSpace)
+		}
 		if stop && at.Compare(last) <= 0 && v.InHistory(at) && !h.Has(at) && v.HeldElsewhere(at) {
 			return at
 		}

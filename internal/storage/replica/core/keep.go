@@ -113,6 +113,10 @@ func (l *keepList) addRoot(v *View, root meta.Root) {
 		return
 	case meta.RootSnapshot:
 		priority, why = PriorityPromised, ReasonSnapshot
+	case meta.RootPoint, meta.RootMilestone:
+		if priority, why = PriorityPromised, ReasonHistory; !l.whole && !l.here.Has(root.Position) { // a lazy copy has no history
+			return
+		}
 	case meta.RootClone:
 		priority, why = PriorityPromised, ReasonClone
 	case meta.RootTether:

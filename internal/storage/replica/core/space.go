@@ -12,7 +12,8 @@ const (
 // Space is the free space of a host. As it runs out, the host takes these steps in order:
 //
 //	less than the headroom is free   it evicts cached blocks
-//	less than half of it             reads store nothing; once no cache is left, it gives up spare positions
+//	less than half of it             reads store nothing; once no cache is left, it gives up the trash, spare
+//	                                 positions and restore points, in this order
 //	less than the copies' reserve    copies stop growing
 //	nothing                          writes of guests fail
 //
@@ -43,6 +44,9 @@ func (s Space) EvictBytes() int64 {
 	}
 	return max(s.headroom()-s.FreeBytes, 0) + s.headroom()/2
 }
+
+// ShortBytes returns how much of the trash or of restore points should go now. It is a little more than ends the scarcity.
+func (s Space) ShortBytes() int64 { return max(s.headroom()/2-s.FreeBytes, 0) + s.headroom()/8 }
 
 // ForCopies returns how many bytes copies may still use. It is negative if guests need the space.
 func (s Space) ForCopies() int64 { return s.FreeBytes - s.copyReserve() }

@@ -55,6 +55,7 @@ type View struct {
 	Session    uint64             // number of this disk's latest renewal
 	BaseHere   bool               // the record of the volume's base is in the same group
 	Clones     int
+	Expendable bool // it is in the trash, and nothing promises it
 	Releasable bool // the log would release this disk from a copy that no placement wants here
 }
 
@@ -76,7 +77,7 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Promises, v.Together = st.Level() >= meta.LevelPromises, st.SealedTogether(id)
 	v.AtMoment = len(v.Together) > 0 && st.AtMoment(id)
-	v.Start = v.StartOf(v.Tenure.Fence)
+	v.Start, v.Expendable = v.StartOf(v.Tenure.Fence), st.Past().Expendable(id)
 	_, v.BaseHere = st.Get(v.Record.Base)
 	placed := slices.Contains(v.Placement.Sites, self.Site)
 	if placed && v.Placement.Mode != meta.ModeLazy {

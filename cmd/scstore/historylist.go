@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+// barWidth is the length of the bar for the highest rate of changes.
+const barWidth = 20
+
+func newHistoryList(e *environ) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "ls [NAME | FOLDER/]",
+		Short: "list the restore points of a volume or a VM, or the policies",
+		Long: `List the restore points of a volume or a virtual machine, the oldest first, and its scheduled snapshots.
+Without a name, or with that of a folder, list the policies.
+
+CHANGED is what was written since the point before, and the bar shows that per second. A mass
+encryption is a run of long bars: the point above the first one is the last without it. HOSTS have
+the point. Give its time to --at, in volume clone, export and rollback, and in vm clone, rollback and drill.`,
+		Args: optionalName,
+	}
+	of := subjectFlags(cmd)
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		name := strings.Join(args, "")
+		if of() == "" && (name == "" || isFolder(name)) {
+			return listHistoryPolicies(cmd.Context(), e, c, strings.TrimPrefix(name, "/"))
+		}
+		h, err := c.History(cmd.Context(), api.HistoryQuery{Name: name, Of: of()})
+		if err != nil {
+			return err
+		}
+		err = e.print(h, func(w io.Writer) { printTimeline(w, h) })
+		warnAll(e, h.Warnings)
+		return err
+	})
+	return cmd
+}
+
+// listHistoryPolicies lists the policies in a folder and above it.
+func listHistoryPolicies(ctx context.Context, e *environ, c *api.Client, folder string) error {
+	list, err := c.HistoryPolicies(ctx)
+	if err != nil {
+		return err
+	}
+	list = slices.DeleteFunc(list, func(s api.HistorySetting) bool {
+		above := s.Name == "/" || isFolder(s.Name) && strings.HasPrefix(folder, s.Name)
+		return !above && !strings.HasPrefix(s.Name, folder)
+	})
+	return e.print(list, func(w io.Writer) {
+		fmt.Fprintln(w, "NAME\tPOLICY\tWAITING CHANGE")
+		for _, s := range list {
+			change := "-"
+			if s.NextAt != nil {
+				change = fmt.Sprintf("from %s: %s", showTime(*s.NextAt), historyFlags(s.Next))
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, historyFlags(s.Policy), change)
+		}
+	})
+}
+
+func printTimeline(w io.Writer, h api.History) {
+	rates, highest := make([]float64, len(h.Points)), 1.0
+	for i := 1; i < len(rates); i++ {
+		rates[i] = float64(h.Points[i].ChangedBytes) / max(h.Points[i].At.Sub(h.Points[i-1].At).Seconds(), 1)
+		highest = max(highest, rates[i])
+	}
+	fmt.Fprintln(w, "TIME\tCHANGED\tHOSTS\tRATE")
+	for i, p := range h.Points {
+		changed, bar := humanSize(p.ChangedBytes), strings.Repeat("#", int(barWidth*rates[i]/highest))
+		if i == 0 {
+			changed = "-"
+		}
+		if p.BeforeRollback {
+			bar = strings.TrimSpace(bar + " (before a rollback)")
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.At.Local().Format(momentLayout), changed, strings.Join(p.Hosts, ","), bar)
+	}
+	if fmt.Fprintln(w); len(h.Snapshots) > 0 {
+		printScheduled(w, h.Snapshots)
+		fmt.Fprintln(w)
+	}
+	fmt.Fprintf(w, "policy\t%s\n", historyFlags(h.Policy))
+	if h.CapBytes > 0 {
+		fmt.Fprintf(w, "cap\t%s\n", humanSize(h.CapBytes))
+	}
+	if d := h.LastDrill; d != nil {
+		fmt.Fprintf(w, "last drill\t%s: %s\n", showTime(d.At), drillText(*d))
+	}
+}
+
+func printScheduled(w io.Writer, list []api.ScheduledSnapshot) {
+	if len(list) > 0 {
+		fmt.Fprintln(w, "SNAPSHOT\tFATE\tREASON")
+	}
+	for _, s := range list {
+		fate := "expires"
+		if s.Stays {
+			fate = "stays"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, fate, strings.Join(s.Reasons, ", "))
+	}
+}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+)
+
+// shortID is how much of an id the trash shows. Its commands accept any beginning.
+const shortID = 8
+
+func newTrash(e *environ) *cobra.Command {
+	return group("trash", "removed volumes and VMs that can be brought back", &cobra.Command{
+		Use:   "ls",
+		Short: "list the removed volumes and VMs",
+		Long: `List what volume undelete and vm undelete can bring back, the latest removal first.
+
+PROMISED says whether a history policy keeps it until the time shown. Anything else goes earlier when a
+host needs the space, and with scstore gc.`,
+		Args: noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			list, err := c.ListRemoved(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return e.print(list, func(w io.Writer) { printRemoved(w, list) })
+		}),
+	}, newTrashRemove(e))
+}
+
+func printRemoved(w io.Writer, list []api.Removed) {
+	fmt.Fprintln(w, "NAME\tKIND\tID\tSIZE\tREMOVED\tUNTIL\tPROMISED")
+	for _, r := range list {
+		promised := "no"
+		if r.Promised {
+			promised = "yes"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%.*s\t%s\t%s\t%s\t%s\n", r.Name, r.Kind, shortID, r.ID, humanSize(r.SizeBytes), showTime(r.RemovedAt), showTime(r.Until), promised)
+	}
+}
+
+func trashFlags(cmd *cobra.Command, req *api.FromTrash) {
+	cmd.Flags().StringVar(&req.ID, "id", "", "which one, by its ID in scstore trash ls; without it, the last that was removed under this name")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what would happen, and change nothing")
+}
+
+func newTrashRemove(e *environ) *cobra.Command {
+	var req api.FromTrash
+	cmd := &cobra.Command{
+		Use:   "rm NAME",
+		Short: "purge a removed volume or VM, for good",
+		Long: `Purge a removed volume, or a removed virtual machine with its volumes in the trash. That is final. If a VM
+and a volume had the name, the VM is meant. Something in use that has the same name is not touched.`,
+		Args: exactArgs("NAME"),
+	}
+	of := subjectFlags(cmd)
+	trashFlags(cmd, &req)
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		req.Name, req.Kind = args[0], cmp.Or(of(), api.SubjectVM)
+		err := purgeRemoved(cmd.Context(), e, c, req)
+		if req.Kind = api.SubjectVolume; of() == "" && errors.Is(err, scstore.ErrNotFound) {
+			return purgeRemoved(cmd.Context(), e, c, req)
+		}
+		return err
+	})
+	return cmd
+}
+
+func purgeRemoved(ctx context.Context, e *environ, c *api.Client, req api.FromTrash) error {
+	r, err := c.Purge(ctx, req)
+	if err != nil {
+		return err
+	}
+	verb := "purged"
+	if req.DryRun {
+		verb = "would purge"
+	}
+	e.message("%s %s %q, which was removed at %s", verb, r.Kind, r.Name, showTime(r.RemovedAt))
+	return e.print(r, nil)
+}
+
+// purgeInstead lets rm --purge find in the trash what it has not found in use. Otherwise it returns the removal's error.
+func purgeInstead(ctx context.Context, e *environ, c *api.Client, req api.FromTrash, purge bool, refusal error) error {
+	if purge && errors.Is(refusal, scstore.ErrNotFound) {
+		if err := purgeRemoved(ctx, e, c, req); !errors.Is(err, scstore.ErrNotFound) {
+			return err
+		}
+	}
+	return refusal
+}
+
+func newUndelete(e *environ, kind api.Subject) *cobra.Command {
+	req := api.Undelete{FromTrash: api.FromTrash{Kind: kind}}
+	cmd := &cobra.Command{
+		Use:   "undelete NAME [--as NEW]",
+		Short: "bring a removed volume back",
+		Long:  "Bring a volume back from the trash, with its history, its placement and its limit. scstore trash ls lists them.",
+		Args:  exactArgs("NAME"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			req.Name = args[0]
+			out, err := c.Undelete(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			verb := "brought back"
+			if out.DryRun {
+				verb = "would bring back"
+			}
+			if e.message("%s %s %q, which was removed at %s", verb, kind, out.Name, showTime(out.Removed.RemovedAt)); kind == api.SubjectVM {
+				e.message("with the volumes: %s; start it with scstore vm start %s", orDash(strings.Join(out.Volumes, ", ")), shell.Operand(out.Name))
+			}
+			warnAll(e, out.Warnings)
+			return e.print(out, nil)
+		}),
+	}
+	if kind == api.SubjectVM {
+		cmd.Short = "bring a removed virtual machine back"
+		cmd.Long = `Bring a virtual machine back from the trash, stopped. It has its disks, its settings and its firewall rules
+again, and its addresses unless other ports have taken them. scstore trash ls lists what can be brought back.`
+	}
+	cmd.Flags().StringVar(&req.As, "as", "", "another name for it")
+	trashFlags(cmd, &req.FromTrash)
+	return cmd
+}
+
+// tellTrash says whether and how long a removal can be undone.
+func tellTrash(e *environ, kind api.Subject, name string, t *api.InTrash, o api.RemoveOptions) {
+	if t == nil {
+		if !o.Purge && !api.InDrill(name) {
+			e.message("warning: it is not kept in the trash, which needs all hosts to have answered with release 0.4 or later once")
+		}
+		return
+	}
+	until := showTime(t.Until)
+	if !t.Promised {
+		until += ", or until its space is needed"
+	}
+	if o.DryRun {
+		e.message("it would first stay in the trash until %s; --purge frees the space at once", until)
+	} else {
+		e.message("it stays in the trash until %s: scstore %s undelete %s", until, kind, shell.Operand(name))
+	}
+}

@@ -1,0 +1,210 @@
+package drill
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/consensus/meta/schedules"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/history/rules"
+)
+
+// hostDigits is how much of a host's id is in the names of its stage.
+const hostDigits = 8
+
+// stage has the clones of one drill, and the copies of their networks. Its folder is made first and removed last.
+type stage struct {
+	Options
+	folder  string
+	network string            // begins the names of the copies
+	copies  map[string]string // of networks, by the names of their originals
+}
+
+func newStage(o Options) *stage {
+	id := string(o.Here[:min(len(o.Here), hostDigits)])
+	return &stage{o, api.DrillPrefix + id, "drill-" + id + "-", map[string]string{}}
+}
+
+// view reads a group as this host has applied it. That only fails when the host ends.
+func (st *stage) view(g meta.GroupID, f func(*meta.State)) { _ = st.Log.View(g, f) }
+
+func (st *stage) pathOf(id scstore.VolumeID) (path string) {
+	st.view(meta.GroupNamespace, func(s *meta.State) { path, _ = s.Path(id) })
+	return path
+}
+
+func (st *stage) propose(ctx context.Context, g meta.GroupID, ops ...meta.Op) error {
+	for _, op := range ops {
+		if _, err := st.Log.Propose(ctx, g, op); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// build creates the clones, stopped.
+func (st *stage) build(ctx context.Context, subjects []*subject, req api.Drill) error {
+	for _, sub := range subjects {
+		st.view(meta.GroupNamespace, func(s *meta.State) { sub.verdict.Host = cluster.HostsOf(s).Place(st.Here) })
+		defer st.dropPoint(ctx, sub) // from then on the clones keep its positions
+		if err := st.choosePoint(retry.Begin(ctx, 0, nil), sub, req.At); err != nil {
+			return err
+		}
+	}
+	for _, sub := range subjects {
+		if err := st.clone(retry.Begin(ctx, 0, nil), sub); errors.Is(err, scstore.ErrNoMajority) {
+			return err
+		} else if err != nil {
+			return failure{fmt.Errorf("clone %s: %w", sub.Name, err)}
+		}
+	}
+	for _, name := range st.copies { // after the guests have got their addresses
+		if req.Port == 0 {
+			break
+		}
+		port := meta.AttachPort{Network: name, Name: st.network + "probe", Place: meta.Place{Kind: meta.PortGateway, Host: st.Here}}
+		if err := st.propose(ctx, meta.GroupNamespace, port); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropPoint removes the point that only this drill has needed.
+func (st *stage) dropPoint(ctx context.Context, sub *subject) {
+	var ops []meta.Op
+	st.view(sub.group, func(s *meta.State) {
+		for _, id := range sub.Volumes() {
+			if p, has := s.Past().DrillPoint(id); has && p.AtMs == sub.pointMs {
+				ops = append(ops, meta.DropPoints{ID: id, AtMs: []int64{p.AtMs}})
+			}
+		}
+	})
+	if len(ops) > 0 {
+		_ = st.propose(retry.Anew(ctx), sub.group, meta.Batch{Ops: ops}) // otherwise history.Sweeper does it
+	}
+}
+
+// clone creates a VM that its guest cannot tell from the subject, but for its UUID and its empty CD drive. It has the same
+// seed, so cloud-init does not take it for a new instance.
+func (st *stage) clone(ctx context.Context, sub *subject) error {
+	then, clones := st.machine(sub), map[scstore.VolumeID]scstore.VolumeID{}
+	if len(then.Disks) == 0 {
+		return fmt.Errorf("its restore point has just been thinned out: %w", scstore.ErrNotFound)
+	}
+	for _, id := range then.Volumes() {
+		v, err := st.Host.CreateVolume(ctx, api.CreateVolume{Name: st.folder + "/" + id.String(), From: st.pathOf(id) + "@" + rules.PointName(sub.pointMs)})
+		if err != nil {
+			return err
+		}
+		clones[id] = v.ID
+	}
+	vm := twin(&sub.VM, then, clones)
+	vm.Name, vm.CreatedAtMs = st.folder+"/"+sub.Name, wallclock.Now().UnixMilli()
+	rand.Read(vm.ID[:])
+	err := st.addCards(ctx, sub, &vm)
+	if err == nil {
+		err = st.propose(ctx, sub.group, meta.Definition(&vm)...)
+	}
+	if err != nil {
+		return err
+	}
+	sub.clone = vm
+	stays := schedules.SetPolicy{Policy: schedules.Policy{Name: vm.Name, Mode: schedules.Off}}
+	return st.propose(ctx, meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: vm.Name, ID: vm.ID, Group: sub.group}}, stays)
+}
+
+// twin returns the record of a VM as it was at a point, with clones in place of its volumes.
+func twin(source *meta.VM, then rules.Machine, clones map[scstore.VolumeID]scstore.VolumeID) meta.VM {
+	vm := source.Clone()
+	vm.CPUs, vm.MemoryBytes, vm.CPUModel, vm.Firmware, vm.Bus, vm.NIC = then.CPUs, then.MemoryBytes, then.CPUModel, then.Firmware, then.Bus, then.NIC
+	vm.Seed, vm.Variables, vm.CD, vm.Boot = clones[then.Seed], clones[then.Variables], scstore.VolumeID{}, ""
+	vm.Restart, vm.Autostart, vm.Disks, vm.Identity.Serials, vm.Layout.UUIDSerials = meta.RestartNo, 0, nil, nil, nil
+	for _, id := range then.Disks {
+		vm.Disks = append(vm.Disks, meta.VMDisk{Volume: clones[id], Made: slices.Contains(source.Disks, meta.VMDisk{Volume: id, Made: true})})
+		vm.Identity.Serials = append(vm.Identity.Serials, meta.VMSerial{Disk: clones[id], Of: source.Identity.SerialOf(id)})
+		if slices.Contains(source.Layout.UUIDSerials, id) {
+			vm.Layout.UUIDSerials = append(vm.Layout.UUIDSerials, clones[id])
+		}
+	}
+	return vm
+}
+
+// addCards gives a clone the ports of its subject, in copies of their networks.
+func (st *stage) addCards(ctx context.Context, sub *subject, vm *meta.VM) error {
+	cards, err := st.Networks.Cards(sub.Volumes()...)
+	if err != nil {
+		return err
+	}
+	for _, c := range cards {
+		if st.copies[c.Network.Name] == "" {
+			// Cards without a number are in the order of their networks' names, so the copies keep that order.
+			name := st.network + c.Network.Name
+			if suffix := fmt.Sprintf("-%x", c.Network.VNI); len(name) > meta.MaxLabelBytes {
+				name = name[:meta.MaxLabelBytes-len(suffix)] + suffix
+			}
+			if err := st.propose(ctx, meta.GroupNamespace, meta.CopyNetwork{Name: name, Of: c.Network.Name, CreatedAtMs: vm.CreatedAtMs}); err != nil {
+				return err
+			}
+			st.copies[c.Network.Name] = name
+		}
+		port := api.AttachPort{Disk: st.pathOf(vm.Disks[0].Volume), Address: c.Network.Addr(c.Port).String()}
+		if _, err := st.Networks.AttachPort(ctx, st.copies[c.Network.Name], c.Port.Name, port); err != nil {
+			return err
+		}
+	}
+	for i, name := range vm.Cards {
+		vm.Cards[i] = st.copies[name]
+	}
+	return nil
+}
+
+// clear removes all that a drill of this host has made.
+func (st *stage) clear(ctx context.Context) (err error) {
+	var vms, volumes []string
+	var networks []meta.Op
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		folder, _, missing := s.Resolve(st.folder)
+		if missing != nil {
+			return
+		}
+		entries, _ := s.List(folder.ID, "", MaxVMs*meta.MaxMoveVolumes) // what is no folder has none
+		for _, e := range entries {
+			volumes = append(volumes, st.folder+"/"+e.Name)
+		}
+		volumes = append(volumes, st.folder)
+		vms = slices.DeleteFunc(s.VMNames(), func(name string) bool { return !strings.HasPrefix(name, st.folder+"/") })
+		for _, n := range s.Networks() {
+			if n.CopyOf.VNI != 0 && strings.HasPrefix(n.Name, st.network) {
+				for _, p := range n.Ports {
+					networks = append(networks, meta.DetachPort{Network: n.Name, Name: p.Name})
+				}
+				networks = append(networks, meta.RemoveNetwork{Name: n.Name})
+			}
+		}
+	})
+	goOn := func() bool { return err == nil || errors.Is(err, scstore.ErrNotFound) } // a VM takes ports and volumes along
+	final := api.RemoveOptions{Force: true, Purge: true}
+	for i := 0; i < len(vms) && goOn(); i++ {
+		_, err = st.Host.RemoveVM(retry.Begin(ctx, 0, nil), vms[i], final)
+	}
+	for i := 0; i < len(networks) && goOn(); i++ {
+		err = st.propose(retry.Begin(ctx, 0, nil), meta.GroupNamespace, networks[i])
+	}
+	for i := 0; i < len(volumes) && goOn(); i++ {
+		_, err = st.Host.Remove(retry.Begin(ctx, 0, nil), api.KindVolume, volumes[i], final)
+	}
+	if goOn() {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,160 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/job"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/storage/history"
+	"scstore/vmm"
+)
+
+// RollbackVM returns the disks of a VM to a snapshot or a restore point, after each of them was checked.
+func (m *Manager) RollbackVM(ctx context.Context, name string, req api.RollbackVM) (api.VMRollback, error) {
+	return atOwner(ctx, m, "roll back", name, true, func(ctx context.Context, vm *record) (api.VMRollback, error) {
+		r := rollback{Manager: m, vm: vm, req: req, out: api.VMRollback{VM: vm.Name, Snapshot: req.Snapshot, DryRun: req.DryRun, Kept: []string{}}}
+		err := r.run(ctx)
+		return r.out, err
+	}, func(there api.VMHost) (api.VMRollback, error) { return there.RollbackVM(ctx, name, req) })
+}
+
+// rollback is one call of RollbackVM at the host of the VM.
+type rollback struct {
+	*Manager
+	vm       *record
+	req      api.RollbackVM
+	out      api.VMRollback
+	disks    []scstore.VolumeID // that return
+	restored meta.VM            // the record afterwards
+}
+
+func (r *rollback) run(ctx context.Context) error {
+	pause, err := r.History.Recorder.Pause(ctx, r.vm.Disks[0].Volume, r.vm.group, r.req.Snapshot)
+	if err != nil {
+		return err
+	}
+	end := sync.OnceFunc(pause.End)
+	defer end()
+	if err := r.plan(); err != nil {
+		return err
+	}
+	if r.out.Restarted = r.req.Restart && vmm.UsesDisks(&r.vm.PlacedVM); r.out.Restarted {
+		if r.req.DryRun { // the guest goes on writing, so there is nothing to count
+			return nil
+		}
+		job.NoReturn(ctx)
+		if err := r.stop(ctx, r.vm, true); err != nil {
+			return err
+		}
+	}
+	if err = r.each(ctx, true); err == nil && !r.req.DryRun {
+		err = r.carryOut(ctx, pause)
+	}
+	if end(); !r.out.Restarted {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("it is stopped now: %w", err)
+	}
+	if _, err := r.StartVM(retry.Anew(ctx), r.vm.Name); err != nil {
+		return fmt.Errorf("its disks have returned, and it is stopped: %v", err)
+	}
+	return nil
+}
+
+// plan finds the disks and the hardware that return.
+func (r *rollback) plan() error {
+	s, err := r.snapshotNamed(r.vm, r.req.Snapshot)
+	if err != nil {
+		return err
+	}
+	if r.disks = r.divide(r.vm, s, &r.out); len(r.disks) == 0 {
+		return scstore.Hint(fmt.Errorf("it has no disk of that snapshot any more: %w", scstore.ErrInvalid), "attach them again: %s", shell.Some(r.out.Detached))
+	}
+	// A disk without its part would keep its present content beside the older one of the others.
+	if lost := slices.DeleteFunc(r.lostParts(s), func(id scstore.VolumeID) bool { return !slices.Contains(r.disks, id) }); len(lost) > 0 {
+		return r.incomplete(r.vm, s.Name, lost, "rollback")
+	}
+	r.restored = r.vm.Clone()
+	setHardware(&r.restored, s.Hardware)
+	if err := (&draft{vm: r.restored}).check(len(r.vm.Disks), 0); err != nil {
+		return fmt.Errorf("the hardware of the snapshot: %w", err)
+	}
+	return nil
+}
+
+func (r *rollback) each(ctx context.Context, dryRun bool) error {
+	for _, id := range r.disks {
+		one, err := r.Snapshots.Rollback(ctx, r.nameOf(id)+"@"+r.req.Snapshot, dryRun)
+		if err != nil {
+			return err
+		}
+		r.out.Disks = append(r.out.Disks, one)
+	}
+	return nil
+}
+
+// carryOut keeps the present as a restore point, and then returns the disks one by one.
+func (r *rollback) carryOut(ctx context.Context, pause *history.Pause) error {
+	job.NoReturn(ctx)
+	r.out.Disks = nil
+	err := r.alone(ctx, r.vm.ID, func() (err error) { // so no process starts between two disks
+		ctx := retry.Anew(ctx)
+		if r.out.Undo, err = pause.KeepPresent(ctx, meta.PointUndo); err != nil {
+			return err
+		}
+		if err := r.nextGeneration(ctx, &r.restored, r.vm.group); err != nil { // first: one too many does no harm
+			return err
+		}
+		if err := r.each(ctx, false); err != nil || r.restored.Hardware() == r.vm.Hardware() {
+			return err
+		}
+		return r.propose(ctx, r.vm.group, meta.ChangeVM{VM: r.restored})
+	})
+	if err != nil && len(r.out.Disks) > 0 {
+		err = partlyRolledBack(len(r.out.Disks), len(r.disks), err)
+	}
+	return err
+}
+
+// partlyRolledBack returns the error of a rollback that has changed some disks. It wraps only a cause that leaves
+// the outcome open, because the others promise that nothing was changed.
+func partlyRolledBack(done, all int, cause error) error {
+	hint := "repeat the command before the VM starts, or its disks are of different moments"
+	if errors.Is(cause, scstore.ErrNoSpace) {
+		hint = "free space, and " + hint
+	}
+	if !errors.Is(cause, scstore.ErrIndeterminate) {
+		cause = errors.New(cause.Error())
+	}
+	return scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", done, all, cause), "%s", hint)
+}
+
+// divide returns the disks that both a VM and its snapshot have, and names the others in the result.
+func (p *processes) divide(vm *record, s meta.VMSnapshot, out *api.VMRollback) (both []scstore.VolumeID) {
+	now := writtenBy(&vm.VM)
+	for _, d := range s.Disks {
+		if slices.Contains(now, d.Volume) {
+			both = append(both, d.Volume)
+		} else {
+			out.Detached = append(out.Detached, p.nameOf(d.Volume))
+		}
+	}
+	for _, id := range now {
+		if !slices.Contains(both, id) {
+			out.Kept = append(out.Kept, p.nameOf(id))
+		}
+	}
+	return both
+}
+
+func setHardware(vm *meta.VM, h meta.VMHardware) {
+	vm.CPUModel, vm.Firmware, vm.Bus, vm.NIC = h.CPUModel, h.Firmware, h.Bus, h.NIC
+}

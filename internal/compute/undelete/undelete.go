@@ -1,0 +1,217 @@
+// Package undelete lists removed volumes and VMs, brings them back and purges them. It changes only the log, so it works
+// at any host, also while the host with the data is down.
+//
+// The definition of a removed VM is a memo of its first disk. So it lasts no longer than that volume, whether the volume
+// was removed with the VM, later, or not at all.
+//
+// Concurrency: all methods of Service are safe for concurrent use.
+package undelete
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/retry"
+	"scstore/internal/cluster"
+	"scstore/internal/network"
+	"scstore/internal/storage/history"
+	"scstore/internal/storage/history/rules"
+)
+
+// currentTimeout is how long a listing waits for the latest decisions.
+const currentTimeout = 3 * time.Second
+
+// Volumes is the trash of volumes. *volumes.Trash says more.
+type Volumes interface {
+	Plan(ctx context.Context, name string, g meta.GroupID, p rules.Policy, o api.RemoveOptions) (*history.Label, error)
+	Volumes() []history.RemovedVolume
+	CheckName(v history.RemovedVolume, name string) error
+	Restore(ctx context.Context, v history.RemovedVolume, name string) error
+}
+
+// Networks are the tenants' networks. *network.Networks says more.
+type Networks interface {
+	AttachPort(ctx context.Context, network, name string, req api.AttachPort) (api.Port, error)
+	CopyRules(ctx context.Context, from network.Card, network, port string) error
+}
+
+// Service has the API's calls.
+type Service struct {
+	Log      history.Membership
+	Sweeper  *history.Sweeper
+	Volumes  Volumes
+	Networks Networks
+}
+
+var _ api.Undeleting = (*Service)(nil)
+
+// item is a volume or a VM in the trash.
+type item struct {
+	history.Label
+	group   meta.GroupID
+	owner   meta.HostID
+	volumes []history.RemovedVolume // those of a VM that are in the trash too
+	vm      *removedVM              // nil for a volume
+}
+
+func (it *item) describe() api.Removed {
+	out := api.Removed{Kind: api.SubjectVolume, Name: it.Name, InTrash: it.Describe()}
+	for _, v := range it.volumes {
+		out.ID, out.SizeBytes, out.Promised = v.ID.String(), out.SizeBytes+v.SizeBytes, out.Promised && v.Kept
+	}
+	if it.vm != nil {
+		out.Kind, out.ID = api.SubjectVM, it.vm.record.ID.String()
+	}
+	return out
+}
+
+func (s *Service) catchUp(ctx context.Context) error {
+	var all errgroup.Group
+	for _, g := range append(cluster.VolumeGroupIDs(), meta.GroupNamespace) {
+		all.Go(func() error { return s.Log.Read(ctx, g, func(*meta.State) {}) })
+	}
+	return all.Wait()
+}
+
+// items returns what the caller may see, the latest removal first.
+func (s *Service) items(ctx context.Context) (list []item) {
+	byID := map[scstore.VolumeID]history.RemovedVolume{}
+	for _, v := range s.Volumes.Volumes() {
+		if s.Sweeper.Visible(ctx, v.Label) {
+			byID[v.ID], list = v, append(list, item{Label: v.Label, group: v.Group, owner: v.Owner, volumes: []history.RemovedVolume{v}})
+		}
+	}
+	for _, it := range s.machines(byID) {
+		if s.Sweeper.Visible(ctx, it.Label) {
+			list = append(list, it)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b item) int { return cmp.Compare(b.AtMs, a.AtMs) })
+	return list
+}
+
+// ListRemoved is that of api.Undeleting.
+func (s *Service) ListRemoved(ctx context.Context) ([]api.Removed, error) {
+	soon, cancel := context.WithTimeout(retry.Look(ctx), currentTimeout)
+	defer cancel()
+	_ = s.catchUp(soon) // without a majority it shows what this host knows
+	list := []api.Removed{}
+	for _, it := range s.items(ctx) {
+		list = append(list, it.describe())
+	}
+	return list, nil
+}
+
+// find returns the item of a request, if the caller may change all its volumes. Errors: ErrNotFound, ErrDenied.
+func (s *Service) find(ctx context.Context, req api.FromTrash) (it item, err error) {
+	if req.Kind != api.SubjectVM && req.Kind != api.SubjectVolume {
+		return it, fmt.Errorf("kind %.40q, want volume or vm: %w", req.Kind, scstore.ErrInvalid)
+	} else if err := s.catchUp(ctx); err != nil {
+		return it, err
+	}
+	for _, it := range s.items(ctx) {
+		if r := it.describe(); r.Kind == req.Kind && r.Name == req.Name && strings.HasPrefix(r.ID, req.ID) {
+			for _, v := range it.volumes {
+				err = cmp.Or(err, caller.Need(ctx, scstore.RoleOperator, v.Name))
+			}
+			return it, err
+		}
+	}
+	return it, scstore.Hint(fmt.Errorf("it is not in the trash: %w", scstore.ErrNotFound), "list what can be brought back with scstore trash ls")
+}
+
+// Undelete is that of api.Undeleting.
+func (s *Service) Undelete(ctx context.Context, req api.Undelete) (api.Undeleted, error) {
+	out, err := s.undelete(retry.Ensure(ctx), req)
+	if err != nil {
+		return api.Undeleted{}, fmt.Errorf("undelete %q: %w", req.Name, err)
+	}
+	return out, nil
+}
+
+func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undeleted, err error) {
+	it, err := s.find(ctx, req.FromTrash)
+	if err != nil {
+		return out, err
+	}
+	if req.As == "" && !s.Sweeper.SameProject(it.Label) {
+		return out, scstore.Hint(fmt.Errorf("its folder is no longer the project from which it was removed: %w", scstore.ErrDenied), "choose its name with --as")
+	}
+	out = api.Undeleted{Removed: it.describe(), Name: cmp.Or(req.As, it.Name), Volumes: []string{}, DryRun: req.DryRun}
+	if it.vm != nil {
+		if err := s.checkVM(ctx, &it, out.Name); err != nil {
+			return out, err
+		}
+		out.Amount = api.Amount{Machines: 1, CPUs: int64(it.vm.record.CPUs), MemoryBytes: it.vm.record.MemoryBytes}
+	}
+	for _, v := range it.volumes {
+		name := renamed(v.Name, it.Name, out.Name)
+		if err := s.Volumes.CheckName(v, name); err != nil {
+			return out, err
+		}
+		out.Volumes, out.Amount.Volumes, out.Amount.Bytes = append(out.Volumes, name), out.Amount.Volumes+1, out.Amount.Bytes+v.SizeBytes
+	}
+	if !slices.ContainsFunc(s.Log.Status().Hosts, func(h cluster.HostStatus) bool {
+		return h.Disk == it.owner && h.State != meta.HostRemoved && h.Answers()
+	}) {
+		out.Warnings = append(out.Warnings, "its host does not answer: start that host, or continue from a copy with scstore volume promote")
+	}
+	for i := 0; i < len(it.volumes) && err == nil && !req.DryRun; i++ {
+		err = s.Volumes.Restore(ctx, it.volumes[i], out.Volumes[i])
+	}
+	if err == nil && it.vm != nil && !req.DryRun {
+		err = s.restoreVM(retry.Anew(ctx), &it, &out)
+	}
+	return out, err
+}
+
+// renamed returns the name of a volume whose VM, or which itself, comes back under another name.
+func renamed(volume, was, is string) string {
+	if suffix, ok := strings.CutPrefix(volume, was); ok && (suffix == "" || suffix[0] == '.') {
+		return is + suffix
+	} else if was != is {
+		return is + "." + path.Base(volume)
+	}
+	return volume
+}
+
+// Purge is that of api.Undeleting.
+func (s *Service) Purge(ctx context.Context, req api.FromTrash) (api.Removed, error) {
+	ctx = retry.Ensure(ctx)
+	it, err := s.find(ctx, req)
+	if err == nil {
+		err = s.purge(ctx, &it, req.DryRun)
+	}
+	if err != nil {
+		return api.Removed{}, fmt.Errorf("purge %q: %w", req.Name, err)
+	}
+	return it.describe(), nil
+}
+
+func (s *Service) purge(ctx context.Context, it *item, dryRun bool) error {
+	err := s.Sweeper.CheckUnlocked(it.Label)
+	for _, v := range it.volumes {
+		err = cmp.Or(err, s.Sweeper.CheckUnlocked(v.Label))
+	}
+	if err != nil || dryRun {
+		return err
+	}
+	if it.vm != nil {
+		err = s.setMemo(ctx, &it.vm.record, it.group, "")
+	}
+	for i := 0; i < len(it.volumes) && err == nil; i++ {
+		err = s.Sweeper.Purge(retry.Anew(ctx), it.volumes[i].ID, it.group)
+	}
+	return err
+}

@@ -1,0 +1,83 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/storage/history/rules"
+)
+
+// Label says what a removed volume or VM was called, whose it was, and how long it stays. It is stored as JSON, so the
+// names of its fields there must not change.
+type Label struct {
+	Name          string `json:"name"`
+	Project       string `json:"project,omitempty"` // the id, because the name may be given to another tenant
+	AtMs          int64  `json:"at_ms"`
+	UntilMs       int64  `json:"until_ms"`
+	Kept          bool   `json:"kept,omitempty"`            // a policy promises it until then
+	LockedUntilMs int64  `json:"locked_until_ms,omitempty"` // nobody purges it before
+}
+
+// DecodeLabel reads the label in a JSON object, which may have other fields too. It returns zero for an empty text.
+func DecodeLabel(text string) (l Label) {
+	_ = json.Unmarshal([]byte(text), &l) // as above
+	return l
+}
+
+func (st *state) projectID(name string) (id string) {
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		if p, exists := s.Accounts().Project(caller.ProjectOf(name)); exists {
+			id = hex.EncodeToString(p.ID[:])
+		}
+	})
+	return id
+}
+
+// LabelFor returns the label for something that is removed now, under a policy or none.
+func (sw *Sweeper) LabelFor(name string, p rules.Policy) Label {
+	_, now := sw.now()
+	l := Label{Name: name, Project: sw.projectID(name), AtMs: now.UnixMilli(), Kept: p.KeepMs > 0 || p.Schedules()}
+	if l.UntilMs = l.AtMs + max(cmp.Or(p.KeepMs, rules.Grace.Milliseconds()), p.LockMs); p.LockMs > 0 {
+		l.Kept, l.LockedUntilMs = true, l.AtMs+p.LockMs
+	}
+	return l
+}
+
+// SameProject reports whether the name in a label still belongs to the project that has removed it.
+func (sw *Sweeper) SameProject(l Label) bool { return sw.projectID(l.Name) == l.Project }
+
+// Visible reports whether the caller may know of a removed thing.
+func (sw *Sweeper) Visible(ctx context.Context, l Label) bool {
+	rights := caller.RightsOf(ctx)
+	return rights.SeesAll() || rights.Sees(l.Name) && sw.SameProject(l)
+}
+
+// CheckUnlocked returns an error while a lock forbids the purge of something. Errors: ErrDenied.
+func (sw *Sweeper) CheckUnlocked(l Label) error {
+	if now, _ := sw.now(); now.UnixMilli() < l.LockedUntilMs {
+		return fmt.Errorf("a locked history policy keeps it in the trash until at least %s: %w", time.UnixMilli(l.LockedUntilMs).UTC().Format(time.RFC3339), scstore.ErrDenied)
+	}
+	return nil
+}
+
+// Describe returns the API's form of a label.
+func (l Label) Describe() api.InTrash {
+	return api.InTrash{RemovedAt: time.UnixMilli(l.AtMs).UTC(), Until: time.UnixMilli(l.UntilMs).UTC(), Promised: l.Kept}
+}
+
+// RemovedVolume is a volume that can be brought back.
+type RemovedVolume struct {
+	Label
+	ID        scstore.VolumeID
+	Group     meta.GroupID
+	SizeBytes int64
+	Owner     meta.HostID
+}

@@ -1,0 +1,201 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/history/rules"
+)
+
+// MaxTrash limits the removed volumes of one group of the log that no policy promises. Beyond it the oldest are purged.
+const MaxTrash = 1024
+
+const (
+	sweepInterval = 2 * time.Second
+	// settleTime is how long something may look like a remainder while a command is still working on it.
+	settleTime = 2 * time.Minute
+	// maxSkew is how far this host's clock may be ahead of another host's before it lets nothing expire.
+	maxSkew = time.Minute
+)
+
+// Sweeper ends what is kept only for a time, or only while there is space.
+type Sweeper struct {
+	*state
+	recorder *Recorder
+}
+
+// trashed is a record in the trash.
+type trashed struct {
+	meta.Removal
+	id                                 scstore.VolumeID
+	group                              meta.GroupID
+	expendable, hasClones, baseInTrash bool
+}
+
+// trash returns the content of the trash: first what cannot be brought back anyway, then in the order of the removals.
+func (sw *Sweeper) trash() (list []trashed) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		sw.view(g, func(s *meta.State) {
+			for _, id := range withPast(s) {
+				if removal, is := s.Past().Removal(id); is {
+					r, _ := s.Get(id)
+					_, baseInTrash := s.Past().Removal(r.Base)
+					list = append(list, trashed{removal, id, g, s.Past().Expendable(id), s.Past().HasClones(id), baseInTrash})
+				}
+			}
+		})
+	}
+	slices.SortFunc(list, func(a, b trashed) int { return cmp.Compare(min(a.AtMs, a.UntilMs), min(b.AtMs, b.UntilMs)) })
+	return list
+}
+
+// Purge ends a removal for good. A volume that is still the base of others stays for them, and cannot be brought back.
+// Errors: ErrBusy if it has a name (I3); ErrNoMajority.
+func (sw *Sweeper) Purge(ctx context.Context, id scstore.VolumeID, g meta.GroupID) error {
+	t := trashed{id: id, group: g}
+	sw.view(g, func(s *meta.State) {
+		t.Removal, _ = s.Past().Removal(id)
+		t.hasClones = s.Past().HasClones(id)
+	})
+	return sw.purge(ctx, t)
+}
+
+func (sw *Sweeper) purge(ctx context.Context, t trashed) error {
+	if named, err := sw.named(ctx, t.id); err != nil {
+		return err
+	} else if named || t.AtMs == 0 {
+		return fmt.Errorf("another command is removing it or bringing it back: %w", scstore.ErrBusy)
+	}
+	var op meta.Op = meta.Purge{ID: t.id, AtMs: t.AtMs}
+	if t.hasClones {
+		op = meta.PutInTrash{ID: t.id, Removal: meta.Removal{AtMs: t.AtMs}}
+	}
+	if err := sw.propose(ctx, t.group, op); !errors.Is(err, scstore.ErrNotFound) {
+		return err
+	}
+	return nil
+}
+
+// named reports whether a volume has a name, after all decisions so far.
+func (sw *Sweeper) named(ctx context.Context, id scstore.VolumeID) (yes bool, err error) {
+	ctx, cancel := context.WithTimeout(retry.Ensure(ctx), proposeTimeout)
+	defer cancel()
+	err = sw.Log.Read(ctx, meta.GroupNamespace, func(s *meta.State) { _, yes = s.Path(id) })
+	return yes, err
+}
+
+// suspicions remembers since when things have looked like remainders, in each round without a break.
+type suspicions struct{ before, now map[suspect]time.Time }
+
+type suspect struct {
+	id   scstore.VolumeID
+	atMs int64
+}
+
+// settled records a suspicion, and reports whether it has lasted for settleTime.
+func (s *suspicions) settled(id scstore.VolumeID, atMs int64) bool {
+	key := suspect{id, atMs}
+	s.now[key] = cmp.Or(s.before[key], time.Now())
+	return time.Since(s.now[key]) >= settleTime
+}
+
+// Serve sweeps the groups that this host leads, until ctx ends. The rounds take a fixed share of one processor.
+func (sw *Sweeper) Serve(ctx context.Context) {
+	if !sw.awaitCurrent(ctx) {
+		return
+	}
+	var inTrash, inUse suspicions
+	for pause, pointsAt := sweepInterval, time.Now(); sleep(ctx, pause, nil); {
+		begun, trash := time.Now(), sw.trash()
+		pause = min(max(sweepInterval, restFactor*time.Since(begun)), time.Minute)
+		if slices.ContainsFunc(sw.Log.Status().Hosts, func(h cluster.HostStatus) bool { return h.Heard && h.Answers() && h.Skew < -maxSkew }) {
+			continue
+		}
+		inTrash = suspicions{inTrash.now, map[suspect]time.Time{}}
+		err := sw.sweepTrash(ctx, trash, &inTrash)
+		if time.Since(pointsAt) >= settleTime {
+			inUse, pointsAt = suspicions{inUse.now, map[suspect]time.Time{}}, time.Now()
+			err = errors.Join(err, sw.sweepPoints(ctx, &inUse))
+		}
+		if err != nil && ctx.Err() == nil {
+			sw.Logger.Debug("what has expired stays until the next round", "err", err)
+		}
+	}
+}
+
+func (st *state) leads(g meta.GroupID) bool {
+	leader, ok := st.Log.Leader(g)
+	return ok && leader == st.Here
+}
+
+// sweepTrash purges what has expired. It takes the mark from a volume that an interrupted command has left with a name.
+func (sw *Sweeper) sweepTrash(ctx context.Context, trash []trashed, seen *suspicions) (err error) {
+	now, _ := sw.now()
+	newer := map[meta.GroupID]int{}
+	for _, t := range slices.Backward(trash) {
+		if !t.Kept {
+			newer[t.group]++
+		}
+		named := false
+		sw.view(meta.GroupNamespace, func(s *meta.State) { _, named = s.Path(t.id) })
+		switch {
+		case !sw.leads(t.group), named && !seen.settled(t.id, t.AtMs):
+		case named:
+			if named, _ = sw.named(ctx, t.id); named { // without a majority it stays as it is
+				err = errors.Join(err, sw.propose(ctx, t.group, meta.TakeFromTrash{ID: t.id, AtMs: t.AtMs}))
+			}
+		case t.UntilMs == 0 && t.hasClones:
+		case now.UnixMilli() >= t.UntilMs, !t.Kept && newer[t.group] > MaxTrash:
+			err = errors.Join(err, sw.purge(ctx, t))
+		}
+	}
+	return err
+}
+
+// sweepPoints drops old restore points without a policy, those that an interrupted drill has left, and expired VMs.
+func (sw *Sweeper) sweepPoints(ctx context.Context, seen *suspicions) (err error) {
+	now, _ := sw.now()
+	for _, f := range sw.families(withPast) {
+		if !sw.leads(f.group) {
+			continue
+		}
+		unpromised := !f.inTrash && sw.policyOf(sw.policies(), &f).KeepMs == 0 && seen.settled(f.lead(), 0)
+		var ops []meta.Op
+		sw.view(f.group, func(s *meta.State) {
+			for _, id := range f.ids {
+				op := meta.DropPoints{ID: id}
+				for _, p := range s.Past().Points(id) {
+					if unpromised && now.Sub(time.UnixMilli(p.AtMs)) > rules.Grace {
+						op.AtMs = append(op.AtMs, p.AtMs)
+					}
+				}
+				if p, has := s.Past().DrillPoint(id); has && seen.settled(id, p.AtMs) {
+					op.AtMs = append(op.AtMs, p.AtMs)
+				}
+				if len(op.AtMs) > 0 {
+					ops = append(ops, op)
+				}
+				if vm := s.Past().Memo(id, meta.MemoRemovedVM); vm != "" && now.UnixMilli() >= DecodeLabel(vm).UntilMs {
+					ops = append(ops, meta.SetMemo{ID: id, Memo: meta.MemoRemovedVM})
+				}
+			}
+		})
+		for _, op := range ops {
+			if err = sw.catchUp(retry.Ensure(ctx)); err != nil || unpromised && sw.policyOf(sw.policies(), &f).KeepMs > 0 {
+				return err
+			}
+			if err = sw.propose(ctx, f.group, op); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

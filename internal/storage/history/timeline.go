@@ -1,0 +1,204 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/history/rules"
+)
+
+// currentTimeout is how long a listing waits for the latest decisions. Without a majority it shows what this host knows.
+const currentTimeout = 3 * time.Second
+
+// Timelines lists restore points.
+type Timelines struct{ *state }
+
+// subject is what a name stands for: a volume, or a VM by its first disk.
+type subject struct {
+	family
+	volume scstore.VolumeID
+	isVM   bool
+}
+
+// find returns the subject with a name. of is as in api.HistoryQuery. Errors: ErrNotFound, ErrInvalid.
+func (st *state) find(name string, of api.Subject) (sub subject, err error) {
+	if of != "" && of != api.SubjectVM && of != api.SubjectVolume {
+		return sub, fmt.Errorf("kind %.40q, want volume or vm: %w", of, scstore.ErrInvalid)
+	}
+	var inode scstore.Inode
+	var named meta.VMName
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		if of != api.SubjectVM && name != "" {
+			inode, _, _ = s.Resolve(name) // it stays zero
+		}
+		if of != api.SubjectVolume {
+			named, _ = s.VMName(name)
+		}
+	})
+	g, ok := inode.Group, false
+	if sub.volume = inode.ID; named.Group != 0 {
+		st.view(named.Group, func(s *meta.State) {
+			if vm, known := s.VM(named.ID); known && (inode.Group == 0 || slices.Contains(vm.Volumes(), inode.ID)) {
+				sub.volume, sub.isVM, g = vm.Disks[0].Volume, true, named.Group
+			}
+		})
+	}
+	if g != 0 {
+		sub.family, ok = st.familyOf(sub.volume, g)
+	}
+	switch {
+	case ok:
+		return sub, nil
+	case inode.Type == scstore.FileFolder:
+		return sub, scstore.Hint(fmt.Errorf("it is a folder: %w", scstore.ErrInvalid), "name a volume or a VM; to set the policy of the folder, end its name with a slash")
+	case inode.Type == scstore.FileRegular:
+		return sub, fmt.Errorf("it is an image or an empty file, and has no history: %w", scstore.ErrInvalid)
+	}
+	return sub, scstore.Hint(scstore.ErrNotFound, "list the names with scstore volume ls and scstore vm ls, and what was removed with scstore trash ls")
+}
+
+// History is that of api.Histories.
+func (tl *Timelines) History(ctx context.Context, q api.HistoryQuery) (api.History, error) {
+	out, err := tl.history(ctx, q)
+	if err != nil {
+		return api.History{}, fmt.Errorf("history of %q: %w", q.Name, err)
+	}
+	return out, nil
+}
+
+func (tl *Timelines) history(ctx context.Context, q api.HistoryQuery) (out api.History, err error) {
+	soon, cancel := context.WithTimeout(retry.Look(ctx), currentTimeout)
+	defer cancel()
+	if err := tl.catchUp(soon); err != nil {
+		out.Warnings = append(out.Warnings, "this host has no majority, and may not know the newest restore points")
+	}
+	sub, err := tl.find(q.Name, q.Of)
+	if err != nil {
+		return out, err
+	}
+	p := tl.policyOf(tl.policies(), &sub.family)
+	out.Name, out.VM, out.Policy, out.LastDrill = q.Name, sub.isVM, describePolicy(p), tl.lastDrill(&sub.family)
+	if p.KeepMs > 0 {
+		out.CapBytes = p.Cap(sub.sizeBytes)
+	}
+	if text := tl.shortfall(&sub.family, p); text != "" {
+		out.Warnings = append(out.Warnings, "its history "+text)
+	}
+	points := tl.points(&sub)
+	if q.At == "" {
+		out.Snapshots = describeDecisions(sub.name, tl.decisions(&sub.family, p))
+	} else if points, err = tl.choose(points, q, &out); err != nil {
+		return out, err
+	}
+	out.Points = []api.RestorePoint{}
+	for _, p := range points {
+		out.Points = append(out.Points, tl.describe(p, sub.isVM && q.At != ""))
+	}
+	return out, nil
+}
+
+// point is a restore point of all volumes of a subject.
+type point struct {
+	meta.RestorePoint // with the sum of ChangedBytes
+	holders           []meta.HostID
+	disks             []api.VMDisk
+}
+
+// points returns the restore points of a subject that some host has. Those of a VM leave out the disks that it has lost since.
+func (tl *Timelines) points(sub *subject) (list []point) {
+	tl.view(sub.group, func(s *meta.State) {
+		for _, first := range s.Past().Points(sub.volume) {
+			p, ids := point{RestorePoint: first, holders: s.CompleteHolders(sub.volume, first.Position)}, []scstore.VolumeID{sub.volume}
+			var m rules.Machine
+			if sub.isVM {
+				m, _ = rules.DecodeMachine(first.Machine)
+				ids = m.Volumes()
+			}
+			p.ChangedBytes = 0
+			for _, id := range ids {
+				part, has := s.Past().Point(id, first.AtMs)
+				if holders := s.CompleteHolders(id, part.Position); slices.Contains(sub.ids, id) {
+					p.holders = slices.DeleteFunc(p.holders, func(d meta.HostID) bool { return !has || !slices.Contains(holders, d) })
+				}
+				p.ChangedBytes += part.ChangedBytes
+				p.disks = append(p.disks, api.VMDisk{ID: id, SizeBytes: part.SizeBytes, Seed: id == m.Seed, Variables: id == m.Variables})
+			}
+			if len(p.holders) > 0 && len(ids) > 0 {
+				list = append(list, p)
+			}
+		}
+	})
+	return list
+}
+
+// choose returns the one point that a query names. It passes over those that only silent hosts have, with a warning.
+func (tl *Timelines) choose(points []point, q api.HistoryQuery, out *api.History) ([]point, error) {
+	at, err := time.Parse(time.RFC3339Nano, q.At)
+	if err != nil {
+		return nil, fmt.Errorf("time %.60q, want the form of RFC 3339: %w", q.At, scstore.ErrInvalid)
+	} else if len(points) == 0 {
+		return nil, scstore.Hint(fmt.Errorf("it has no restore points: %w", scstore.ErrNotFound), "keep them from now on: scstore history set %s --keep 7d", shell.Operand(q.Name))
+	}
+	var plain []meta.RestorePoint
+	for _, p := range points {
+		plain = append(plain, p.RestorePoint)
+	}
+	best, err := rules.Choose(plain, at)
+	switch now := wallclock.Now(); {
+	case err != nil:
+		return nil, err
+	case points[best].AtMs == at.UnixMilli():
+		return points[best : best+1], nil
+	case at.Sub(now) > currentTimeout:
+		return nil, fmt.Errorf("%s is in the future: it is %s now: %w", at.Format(time.RFC3339), now.In(at.Location()).Format(time.RFC3339), scstore.ErrInvalid)
+	case out.Policy == nil || out.Policy.KeepMs == 0:
+		out.Warnings = append(out.Warnings, "no policy keeps its history, so it may have been written between this restore point and that time")
+	}
+	hosts := tl.Log.Status().Hosts
+	for i := best; i >= 0; i-- {
+		if points[i].AtMs > at.UnixMilli() || !slices.ContainsFunc(hosts, func(h cluster.HostStatus) bool { return h.Answers() && slices.Contains(points[i].holders, h.Disk) }) {
+			continue
+		}
+		if i < best {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("restore point %s is nearer, but only hosts that do not answer have it", rules.PointName(points[best].AtMs)))
+		}
+		return points[i : i+1], nil
+	}
+	return nil, fmt.Errorf("only host %s has its restore point of that time: %w", tl.Log.HostName(points[best].holders[0]), scstore.ErrUnreachable)
+}
+
+func (tl *Timelines) describe(p point, withMachine bool) api.RestorePoint {
+	out := api.RestorePoint{Name: rules.PointName(p.AtMs), At: time.UnixMilli(p.AtMs).UTC(), ChangedBytes: p.ChangedBytes, BeforeRollback: p.Kind == meta.PointUndo}
+	tl.view(meta.GroupNamespace, func(s *meta.State) {
+		for _, d := range p.holders {
+			h, _ := s.Host(d)
+			out.Hosts = append(out.Hosts, string(h.Site)+"/"+h.Name)
+		}
+		if !withMachine {
+			return
+		}
+		m, _ := rules.DecodeMachine(p.Machine)
+		out.CPUs, out.MemoryBytes, out.Disks = int(m.CPUs), m.MemoryBytes, p.disks
+		for i := range out.Disks {
+			out.Disks[i].Volume, _ = s.Path(out.Disks[i].ID)
+		}
+	})
+	slices.Sort(out.Hosts)
+	return out
+}
+
+func describeDecisions(of string, decisions []rules.Decision) (list []api.ScheduledSnapshot) {
+	for _, d := range decisions {
+		list = append(list, api.ScheduledSnapshot{Name: of + "@" + d.Name, At: d.At.UTC(), Stays: d.Stays, Reasons: d.Reasons})
+	}
+	return list
+}

@@ -1,0 +1,72 @@
+package replica
+
+import (
+	"context"
+
+	"scstore"
+	"scstore/internal/storage/replica/core"
+)
+
+// Past is the data that the log keeps only while there is space for them. *history.Sweeper says more about the methods.
+// Each returns when this host has let the data go, and reports whether there were any.
+type Past interface {
+	// Any reports whether this host may have such data. It does not wait.
+	Any() bool
+	EmptyTrash(ctx context.Context, bytes int64) bool
+	// Shorten drops restore points. With onlyIfEnough it drops none unless they can free so many bytes.
+	Shorten(ctx context.Context, bytes int64, onlyIfEnough bool) bool
+}
+
+// noPast is the Past of a Set without a history.
+type noPast struct{}
+
+func (noPast) Any() bool                                 { return false }
+func (noPast) EmptyTrash(context.Context, int64) bool    { return false }
+func (noPast) Shorten(context.Context, int64, bool) bool { return false }
+
+// giveUpPast frees some of the trash, or else some restore points, and reports whether it did. spare says that the host
+// has spare positions, which go before restore points. Neither can be replaced, so the shortage has to be certain.
+func (sp *reclaimer) giveUpPast(ctx context.Context, urgent, spare bool) bool {
+	past := sp.s.o.Past
+	if !urgent && int64(sp.s.now()) < sp.nextPast.Load() || !past.Any() {
+		return false
+	}
+	space := sp.count(ctx)
+	sp.nextPast.Store(sp.nextCount.Load())
+	if !space.Scarce() {
+		return false
+	}
+	bytes, forCopy := space.ShortBytes(), !urgent && !core.Space{FreeBytes: space.FreeBytes, TotalBytes: space.TotalBytes}.Scarce()
+	if forCopy { // one that would not fit anyway must not cost the whole history
+		bytes = scstore.MaxVolumeBytes
+		for _, l := range sp.s.Lacking() {
+			bytes = min(bytes, l.LacksBytes)
+		}
+	}
+	if !past.EmptyTrash(ctx, bytes) && (spare && !space.Drained || !past.Shorten(ctx, bytes, forCopy)) {
+		return false
+	}
+	sp.freed()
+	sp.count(ctx)
+	return true
+}
+
+// emptyTrashFor frees trash until copies have room for some bytes, and returns the space then.
+func (sp *reclaimer) emptyTrashFor(ctx context.Context, needs int64) core.Space {
+	space := sp.count(ctx)
+	for needs > space.ForCopies() && sp.s.o.Past.EmptyTrash(ctx, needs-space.ForCopies()) {
+		sp.freed()
+		space = sp.count(ctx)
+	}
+	return space
+}
+
+// EmptyTrash frees some trash for a write that does not go through a Device, and that the store has refused. It reports
+// whether another attempt may succeed.
+func EmptyTrash(s *Set) bool {
+	if !s.o.Past.EmptyTrash(s.ctx, s.space.measure().ShortBytes()) {
+		return s.space.count(s.ctx).ForCopies() > 0 // a round in the background may have come first
+	}
+	s.space.freed()
+	return true
+}
