@@ -51,7 +51,7 @@ var (
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 
 	commands     = matching(`^cmd/scstore `)
-	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|Kill|Mount|Tools)_`)
+	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|History|Kill|Mount|Tools)_`)
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks     = matching(`^e2e TestWalk_`)
 	e2eLosses    = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
@@ -88,6 +88,7 @@ var parts = []part{
 	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad), tools: []string{"chromium", "/usr/share/novnc", "promtool"}},
 	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtPeers), tools: forLibvirt},
 	{name: "libvirt-kills", targets: inAll, tags: "plants,soak", has: libvirtKills, tools: forLibvirt},
+	{name: "postgres", targets: inAll, tags: "plants,soak", has: matching(`^e2e TestPostgres_`), tools: []string{"/usr/lib/postgresql"}},
 	{name: "package", targets: inAll, tags: "plants,soak", has: e2ePackage, tools: []string{"chromium", "mmdebstrap", "systemd-nspawn"}},
 
 	{name: "soak", tags: soak, has: every, flags: []string{"-timeout=12h"}, tools: []string{"all"}},
