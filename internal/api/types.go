@@ -77,7 +77,8 @@ type Snapshot struct {
 	Position  scstore.Position `json:"position"`
 	SizeBytes int64            `json:"size_bytes"` // the volume's size at that moment
 	CreatedAt *time.Time       `json:"created_at,omitempty"`
-	Clones    []string         `json:"clones,omitempty"` // volumes based on it, sorted
+	Clones    []string         `json:"clones,omitempty"`    // volumes based on it, sorted
+	Scheduled bool             `json:"scheduled,omitempty"` // a history policy has taken it, and it is removed with its volume
 }
 
 // MaxDamageListed bounds Volume.DamagedAt.

@@ -18,6 +18,11 @@ import (
 // group had that level already. Errors: ErrBusy if a host runs an earlier release or does not
 // answer, with a hint; those of Propose. It can be repeated.
 func (c *Cluster) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error) {
+	return raise(ctx, c, g, level, &heardLevels{})
+}
+
+// raise is Raise, with what is known of hosts that do not answer.
+func raise(ctx context.Context, c *Cluster, g meta.GroupID, level meta.Level, heard *heardLevels) (bool, error) {
 	if err := c.Read(ctx, meta.GroupNamespace, func(*meta.State) {}); err != nil {
 		return false, err
 	}
@@ -25,7 +30,7 @@ func (c *Cluster) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (
 	if err := c.View(g, func(s *meta.State) { known = s.Level() >= level }); err != nil || known {
 		return false, err
 	}
-	if err := c.levels.checkAll(ctx, c, level); err != nil {
+	if err := heard.checkAll(ctx, c, level); err != nil {
 		return false, err
 	}
 	if _, err := c.Propose(ctx, g, meta.SetLevel{Level: level}); err != nil {
@@ -48,7 +53,7 @@ func (c *Cluster) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level
 		return false
 	}
 	ctx = retry.Ensure(ctx)
-	_, err := c.Raise(ctx, meta.GroupNamespace, level)
+	_, err := raise(ctx, c, meta.GroupNamespace, level, &c.levels)
 	if err == nil {
 		_, err = c.Raise(ctx, g, level)
 	}

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os/exec"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
+	"scstore/internal/testkit"
 )
 
 // agedBytes is the size of the volumes that are measured.
@@ -66,13 +68,32 @@ func fio(t *testing.T, h running, pattern string, flags ...string) float64 {
 	return result.Jobs[0].Read.IOPS + result.Jobs[0].Write.IOPS
 }
 
+// awaitQuiet waits until this process is nearly idle, so that one host's cleaner does not run in the other's turn.
+func awaitQuiet(t *testing.T) {
+	const interval = 500 * time.Millisecond
+	used := func() time.Duration {
+		var u syscall.Rusage
+		sure(0, syscall.Getrusage(syscall.RUSAGE_SELF, &u))(t)
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	testkit.Eventually(t, "the hosts are idle", func() bool {
+		before := used()
+		time.Sleep(interval)
+		return used()-before < interval/10
+	})
+}
+
 // TestHistory_BesideAVolumeWithout is a measurement. Two hosts have got the same writes, and take turns.
 func TestHistory_BesideAVolumeWithout(t *testing.T) {
 	plain, kept := agedHost(t, false), agedHost(t, true)
-	for _, job := range [][2]string{{"randread", "1"}, {"randread", "32"}, {"randwrite", "1"}, {"randwrite", "32"}, {"randread", "1"}, {"randread", "32"}} {
+	for _, job := range [][2]string{{"randwrite", "1"}, {"randwrite", "32"}, {"randread", "1"}, {"randread", "32"}} {
 		var rates [2][]float64
 		for range 5 {
 			for i, h := range []running{plain, kept} {
+				if job[0] == "randread" { // both read from the page cache
+					fio(t, h, "read", "--bs=1M", "--iodepth=8")
+				}
+				awaitQuiet(t)
 				rates[i] = append(rates[i], fio(t, h, job[0], "--bs=4k", "--iodepth="+job[1], "--runtime=3", "--time_based", "--end_fsync=1"))
 				slices.Sort(rates[i])
 			}

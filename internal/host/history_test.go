@@ -3,6 +3,7 @@ package host
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -246,9 +247,9 @@ func TestDrill_AFailureIsAProblemUntilOnePasses(t *testing.T) {
 }
 
 //test:slow
-func TestDrill_RunsOnASchedule(t *testing.T) {
+func TestDrill_RunsOnAScheduleOrIsOverdue(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, "a1", "b1")
+	f := newFleet(t, "a1", "b1", "c1")
 	f.vm("a1", api.CreateVM{Name: "m"})
 	sure(f.any().SetPlacement(t.Context(), "m", api.Placement{Sites: []string{"b"}}))(t)
 	f.write("m", 1, 1)
@@ -258,4 +259,13 @@ func TestDrill_RunsOnASchedule(t *testing.T) {
 	})
 	f.keepHistory("a1", "m", api.HistoryPolicy{KeepMs: anHour.KeepMs, DrillEveryMs: anHour.KeepMs})
 	testkit.Eventually(t, "a drill has passed", func() bool { last := f.history("m").LastDrill; return last != nil && last.Passed })
+
+	// The host that would begin the next drill is down, and a day passes.
+	last := f.history("m").LastDrill
+	last.At = last.At.Add(-24 * time.Hour)
+	f.off("a1")
+	f.settle()
+	_, g, _ := f.any().Disks.Find(t.Context(), "m")
+	sure(f.any().cluster.Propose(t.Context(), g, meta.SetMemo{ID: f.any().mustGet(t, "m").ID, Memo: meta.MemoDrill, Text: string(sure(json.Marshal(last))(t))}))(t)
+	f.awaitProblem("c1", "the drill of m is overdue", true)
 }

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica/table"
 )
 
@@ -62,6 +63,7 @@ func (c *Catalog) describe(p place, all []entry) api.Volume {
 func describeSnapshots(e entry, all []entry) (list []api.Snapshot) {
 	for _, s := range e.snaps {
 		out := api.Snapshot{Name: s.Name, Position: s.Position, SizeBytes: place{entry: e, snap: &s}.sizeBytes(), CreatedAt: atMs(s.CreatedAtMs)}
+		_, out.Scheduled = rules.Scheduled(s)
 		for _, other := range all {
 			if other.Base == e.ID && slices.Contains(other.origins, s.Name) {
 				out.Clones = append(out.Clones, other.Name)

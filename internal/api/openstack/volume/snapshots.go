@@ -43,9 +43,13 @@ func snapshotRoutes(r cloud.Router) {
 	r.Metadata("/snapshots/{id}/metadata", cloud.EditorOf(snapshotTable, getSnapshot), http.StatusOK)
 }
 
-// SnapshotsOf returns the snapshots of a volume that clients see.
+// SnapshotsOf returns the snapshots of a volume that clients see. Those of a history policy are not among them: a client
+// cannot delete a volume with snapshots, and has not made these.
 func SnapshotsOf(c *cloud.Call, v Volume) (list []snapshot) {
 	for _, real := range v.Native.Snapshots {
+		if real.Scheduled {
+			continue
+		}
 		id := cloud.DerivedID(v.ID, real.Name)
 		s, found := snapshotTable.Lookup(c, id)
 		if !found {
