@@ -154,3 +154,62 @@ func interruptDrill(t *testing.T, s *e2e.Sites) {
 	})
 	drill.Wait()
 }
+
+func TestHistory_UnderALockAFloodLeavesTheCleanPoints(t *testing.T) {
+	t.Parallel()
+	s, clean := serve(t, filepath.Join(smallDisk(t, "400M"), "store")), map[string]string{}
+	keep := func() { run(t, s, "history", "set", "/", "--keep", "1h", "--lock", "1h") } // it waits for a restore point
+	for _, v := range []struct {
+		name          string
+		chunks, times int
+	}{{"quiet", 1, 1}, {"flooded", 30, 10}} {
+		run(t, s, "volume", "create", v.name, "--size", fmt.Sprint(v.chunks, "M"))
+		f := &filled{t: t, c: dial(t, s.URL(v.name)), version: make([]uint64, v.chunks)}
+		f.writeAll()
+		keep()
+		tool(t, "qemu-io", "-f", "raw", "-c", "write -P 1 0 4k", s.URL(v.name))
+		content := run(t, s, "volume", "export", v.name, "-")
+		testkit.Eventually(t, "a point has the clean content", func() bool { return run(t, s, "volume", "export", v.name, "-", "--at", "now") == content })
+		points := ask[api.History](t, s, "history", "ls", v.name).Points
+		clean[v.name+"@"+points[len(points)-1].Name] = content
+		for range v.times {
+			f.writeAll()
+			keep()
+		}
+	}
+	testkit.Eventually(t, "points have given way", func() bool { return strings.Contains(run(t, s, "status"), "for lack of space") })
+	for point, want := range clean {
+		if run(t, s, "volume", "export", point, "-") != want {
+			t.Errorf("%s has another content", point)
+		}
+	}
+}
+
+// The second disk does not fit twice, because a volume that is in use has the space. Once that is in the trash, it fits.
+func TestHistory_AVMDoesNotStartOnHalfARollback(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(smallDisk(t, "512M"), "store")
+	s, sizes := serve(t, dir), map[string]int{"small": 1, "large": 60, "other": 85}
+	t.Cleanup(func() { check(t, e2e.KillMachines(dir)) })
+	fill := func(verb, name string, value int) {
+		tool(t, "qemu-io", "-f", "raw", "-c", fmt.Sprintf("%s -P %d 0 %dM", verb, value, sizes[name]), s.URL(name))
+	}
+	for name, size := range sizes {
+		run(t, s, "volume", "create", name, "--size", fmt.Sprint(size, "M"))
+		fill("write", name, 1)
+	}
+	run(t, s, "vm", "create", "m", "--volume", "small", "--volume", "large", "--memory", "32M")
+	run(t, s, "vm", "snapshot", "m@s")
+	fill("write", "small", 2)
+	fill("write", "large", 2)
+	fails(t, s, 1, []string{"only 1 of 2 disks", "undo it with"}, "vm", "rollback", "m@s")
+	check(t, s.Kill())
+	s = serve(t, dir)
+	fails(t, s, 8, []string{"different moments", "vm rollback m@s"}, "vm", "start", "m")
+	run(t, s, "volume", "rm", "other")
+	run(t, s, "vm", "rollback", "m@s")
+	fill("read", "small", 1)
+	fill("read", "large", 1)
+	run(t, s, "vm", "start", "m")
+	run(t, s, "vm", "stop", "--force", "m")
+}

@@ -74,11 +74,13 @@ func warnAll(e *environ, warnings []string) {
 }
 
 // tellUndo says how a rollback is undone.
-func tellUndo(e *environ, of api.Subject, name, point string, dryRun bool) {
+func tellUndo(e *environ, of api.Subject, name, point string, dryRun, restarted bool) {
 	switch {
 	case dryRun:
 	case point == "":
 		e.message("warning: this cannot be undone, because not all hosts are known to run release 0.4 or later")
+	case restarted:
+		e.message("to undo this: scstore %s rollback --restart %s", of, shell.Operand(name+"@"+point))
 	default:
 		e.message("to undo this: scstore %s rollback %s", of, shell.Operand(name+"@"+point))
 	}

@@ -81,7 +81,7 @@ that is still attached is refused.`,
 			} else if r.Restarted {
 				e.message("started %q again", r.VM)
 			}
-			tellUndo(e, api.SubjectVM, r.VM, r.Undo, r.DryRun)
+			tellUndo(e, api.SubjectVM, r.VM, r.Undo, r.DryRun, r.Restarted)
 			return e.print(r, nil)
 		}),
 	}

@@ -398,7 +398,7 @@ has to be stopped first, with or without --force.`,
 				return err
 			}
 			e.rolledBack(r)
-			tellUndo(e, api.SubjectVolume, r.Snapshot[:max(strings.LastIndex(r.Snapshot, "@"), 0)], r.Undo, r.DryRun)
+			tellUndo(e, api.SubjectVolume, r.Snapshot[:max(strings.LastIndex(r.Snapshot, "@"), 0)], r.Undo, r.DryRun, false)
 			return e.print(r, nil)
 		}),
 	}

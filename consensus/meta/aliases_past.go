@@ -31,6 +31,7 @@ const (
 	MemoDrill        = volumes.MemoDrill
 	MemoLock         = volumes.MemoLock
 	MemoRemovedVM    = volumes.MemoRemovedVM
+	MemoRollback     = volumes.MemoRollback
 	PointDrill       = volumes.PointDrill
 	PointTimed       = volumes.PointTimed
 	PointUndo        = volumes.PointUndo

@@ -126,15 +126,38 @@ func TestHistory_KeepsToItsCapAndSaysSo(t *testing.T) {
 	}
 }
 
+func TestHistory_TheCapSparesThePointThatUndoesARollback(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1")
+	h := f.any()
+	sure(h.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 2 << 20}))(t)
+	sure(h.CreateSnapshot(ctx, "v@empty", nil))(t)
+	write(t, h.dial(t, "v"), fill(1, 2<<20), 0)
+	f.keepHistory("a1", "v", api.HistoryPolicy{KeepMs: anHour.KeepMs, MaxBytes: 1 << 20})
+	undo := sure(h.Rollback(ctx, "v@empty", api.RemoveOptions{Force: true}, nil))(t).Undo
+	c := h.dial(t, "v")
+	for value := range byte(3) {
+		f.pointAfter("v", func() { write(t, c, fill(100+value, 2<<20), 0) })
+	}
+	f.awaitProblem("a1", "for lack of space", true)
+	f.wantBlock("a1", "v@"+undo, 1, 1)
+}
+
 func TestHistory_AClonesHardwareIsThatOfItsMoment(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1")
 	f.vm("a1", api.CreateVM{Name: "m"})
-	first := f.keepHistory("a1", "m", anHour).Points[0]
+	sure(f.any().SetHistory(ctx, api.SetHistory{Name: "/", Policy: &anHour}))(t)
+	testkit.Eventually(t, "its history has begun", func() bool { return len(f.history("m").Points) > 0 })
+	first := f.history("m").Points[0]
 	sure(f.any().CreateVolume(ctx, api.CreateVolume{Name: "data", SizeBytes: diskBytes}))(t)
+	f.keepHistory("a1", "data", api.HistoryPolicy{KeepMs: 1000})
 	second := f.pointAfter("m", func() {
 		sure(f.any().ChangeVM(ctx, "m", api.ChangeVM{Attach: []string{"data"}, MemoryBytes: 2 << 20}))(t)
 	})
+	if p := f.history("m").Policy; *p != anHour {
+		t.Errorf("the attached disk has shortened the policy to %+v", p)
+	}
 	for i, p := range []api.RestorePoint{first, second} {
 		clone := sure(f.any().CreateVM(ctx, api.CreateVM{Name: fmt.Sprint("c", i), From: "m", Snapshot: p.Name}))(t)
 		if len(clone.Disks) != i+1 || clone.MemoryBytes != int64(i+1)<<20 {

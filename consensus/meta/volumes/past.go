@@ -50,7 +50,8 @@ const (
 	MemoLock      MemoKind = 0 // the locked policy that holds for the volume
 	MemoRemovedVM MemoKind = 1 // the removed VM of which it was the first disk
 	MemoDrill     MemoKind = 2 // the last drill of the VM of which it is the first disk
-	memoKinds              = 3
+	MemoRollback  MemoKind = 3 // the unfinished rollback of that VM
+	memoKinds              = 4
 )
 
 // SetMemo replaces a memo of a volume. The empty text removes it. Errors: ErrNotFound, ErrReadOnly, ErrNoSpace.

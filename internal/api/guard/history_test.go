@@ -40,6 +40,11 @@ func TestTrash_IsOnlyItsOwnProjects(t *testing.T) {
 	if list, space := must(next.ListRemoved(ctx)), must(next.Space(ctx, api.SpaceQuery{})); len(list)+len(space.Volumes) > 0 {
 		t.Errorf("the next tenant sees %+v and %+v", list, space.Volumes)
 	}
+	testkit.Eventually(t, "the next tenant has the events up to its own account, and none of the volume", func() bool {
+		seen := map[string]bool{}
+		must(0, next.Events(ctx, api.EventFilter{}, func(e api.Event) error { seen[e.Subject] = true; return nil }))
+		return seen["next"] && !seen["p/db"]
+	})
 	refused(t, "the next tenant brings it back", errorOf(next.Undelete(ctx, api.Undelete{FromTrash: db, As: "p/mine"})), scstore.ErrNotFound)
 	refused(t, "the next tenant purges it", errorOf(next.Purge(ctx, db)), scstore.ErrNotFound)
 	refused(t, "an admin gives it to the next tenant by mistake", errorOf(s.Undelete(ctx, api.Undelete{FromTrash: db})), scstore.ErrDenied)

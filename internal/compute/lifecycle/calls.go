@@ -91,7 +91,7 @@ func (m *Manager) StartVM(ctx context.Context, name string) (api.VM, error) {
 			err = m.fits(vm.MemoryBytes, vm.ID)
 		}
 		if err == nil && !vmm.UsesDisks(&vm.PlacedVM) {
-			err = m.checkWriters(ctx, vm)
+			err = m.checkStartable(ctx, vm)
 		}
 		if err != nil {
 			return api.VM{}, err

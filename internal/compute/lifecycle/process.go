@@ -152,7 +152,7 @@ func (p *processes) start(ctx context.Context, vm *record) error {
 	if err := p.fits(vm.MemoryBytes, vm.ID); err != nil {
 		return err
 	}
-	if err := p.checkWriters(ctx, vm); err != nil { // who was faster than StartVM
+	if err := p.checkStartable(ctx, vm); err != nil { // who was faster than StartVM
 		return err
 	}
 	spec, err := p.spec(vm)

@@ -113,28 +113,57 @@ func (r *rollback) carryOut(ctx context.Context, pause *history.Pause) error {
 		if err := r.nextGeneration(ctx, &r.restored, r.vm.group); err != nil { // first: one too many does no harm
 			return err
 		}
-		if err := r.each(ctx, false); err != nil || r.restored.Hardware() == r.vm.Hardware() {
-			return err
-		}
-		return r.propose(ctx, r.vm.group, meta.ChangeVM{VM: r.restored})
+		return r.markedUnfinished(ctx, r.restore)
 	})
 	if err != nil && len(r.out.Disks) > 0 {
-		err = partlyRolledBack(len(r.out.Disks), len(r.disks), err)
+		err = r.partlyRolledBack(err)
 	}
 	return err
 }
 
+func (r *rollback) restore(ctx context.Context) error {
+	if err := r.each(ctx, false); err != nil || r.restored.Hardware() == r.vm.Hardware() {
+		return err
+	}
+	return r.propose(ctx, r.vm.group, meta.ChangeVM{VM: r.restored})
+}
+
+// markedUnfinished keeps the VM from starting until a function has returned all its disks.
+func (r *rollback) markedUnfinished(ctx context.Context, restore func(context.Context) error) error {
+	earlier := r.unfinishedRollback(r.vm)
+	if r.out.Undo == "" || len(r.disks) == 1 && earlier.To == "" { // without restore points the log has no memos either
+		return restore(ctx)
+	}
+	if earlier.To != "" && earlier.Undo != r.req.Snapshot { // nobody wants the mixture back
+		r.out.Undo = earlier.Undo
+	}
+	if err := r.setUnfinished(ctx, r.vm, unfinished{r.req.Snapshot, r.out.Undo}); err != nil {
+		return err
+	}
+	switch err := restore(ctx); {
+	case err == nil:
+		return r.setUnfinished(retry.Anew(ctx), r.vm, unfinished{})
+	case len(r.out.Disks) == 0 && (errors.Is(err, scstore.ErrNoSpace) || errors.Is(err, scstore.ErrBusy)): // nothing has changed
+		return errors.Join(err, r.setUnfinished(retry.Anew(ctx), r.vm, earlier))
+	default:
+		return err
+	}
+}
+
 // partlyRolledBack returns the error of a rollback that has changed some disks. It wraps only a cause that leaves
 // the outcome open, because the others promise that nothing was changed.
-func partlyRolledBack(done, all int, cause error) error {
+func (r *rollback) partlyRolledBack(cause error) error {
 	hint := "repeat the command before the VM starts, or its disks are of different moments"
+	if r.out.Undo != "" {
+		hint = "repeat the command, or undo it with scstore vm rollback " + shell.Operand(r.vm.Name+"@"+r.out.Undo) + "; the VM does not start until then"
+	}
 	if errors.Is(cause, scstore.ErrNoSpace) {
 		hint = "free space, and " + hint
 	}
 	if !errors.Is(cause, scstore.ErrIndeterminate) {
 		cause = errors.New(cause.Error())
 	}
-	return scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", done, all, cause), "%s", hint)
+	return scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", len(r.out.Disks), len(r.disks), cause), "%s", hint)
 }
 
 // divide returns the disks that both a VM and its snapshot have, and names the others in the result.

@@ -12,6 +12,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 )
@@ -101,6 +102,11 @@ func (r records) incomplete(vm *record, snapshot string, lost []scstore.VolumeID
 		names = append(names, r.nameOf(id)+"@"+snapshot)
 	}
 	err := fmt.Errorf("snapshot %q is incomplete without %s, which was removed or lost: %w", vm.Name+"@"+snapshot, shell.Some(names), scstore.ErrNotFound)
+	var removal meta.Removal
+	_ = r.Log.View(vm.group, func(s *meta.State) { removal, _ = s.Past().Removal(lost[0]) }) // the log only fails when the host ends
+	if _, isPoint := rules.ParsePointName(snapshot); isPoint && removal.UntilMs != 0 {
+		return scstore.Hint(err, "that disk is in the trash: scstore volume undelete %s", shell.Operand(history.DecodeLabel(removal.Details).Name))
+	}
 	return scstore.Hint(err, "use another snapshot, or the parts that are left, one by one: scstore volume %s %s", shell.Quote(verb), shell.Operand("DISK@"+snapshot))
 }
 

@@ -48,11 +48,19 @@ func (rec *Recorder) enforceCap(ctx context.Context, f *family, u *usage, p rule
 		}
 		counted += bytes
 	}
+	// A rollback has promised that it can be undone, so its point does not count for a day.
+	now, _ := rec.now()
+	undoes := func(_ *meta.State, _ scstore.VolumeID, p meta.RestorePoint) bool {
+		return p.Kind == meta.PointUndo && now.Sub(time.UnixMilli(p.AtMs)) < rules.Grace
+	}
+	for _, c := range rec.costsOf(f, undoes) {
+		counted = max(counted-c.Bytes, 0)
+	}
 	u.written.Add(-written)
 	if u.counted, u.nextCount = counted, begun.Add(countShare*time.Since(begun)); counted <= limit {
 		return true
 	}
-	costs := rec.costsOf(f, func(*meta.State, scstore.VolumeID, meta.RestorePoint) bool { return true })
+	costs := rec.costsOf(f, func(s *meta.State, id scstore.VolumeID, p meta.RestorePoint) bool { return !undoes(s, id, p) })
 	var times []int64
 	for _, c := range rules.GiveWay(costs, p.LockMs > 0) {
 		if times, counted = append(times, c.AtMs), counted-c.Bytes; counted <= limit {

@@ -55,12 +55,13 @@ func (t *table) above(path string, f func(rules.Setting)) {
 	}
 }
 
-// resolve returns the policy of a family: that of its volumes, or else that of the nearest folders. The locked policies
-// of all folders above it hold in addition. of selects the policy of a setting.
+// resolve returns the policy of a family: that of its first volume, or else that of the nearest folders. The locked
+// policies of all folders above it hold in addition. So do those of its other volumes, since attaching a disk must not
+// shorten a history. of selects the policy of a setting.
 func (t *table) resolve(f *family, of func(rules.Setting) rules.Policy) rules.Policy {
-	var own, inherited, locked rules.Policy
-	for _, id := range f.ids {
-		own = rules.Join(own, of(t.volumes[id]))
+	var others, inherited, locked rules.Policy
+	for _, id := range f.ids[1:] {
+		others = rules.Join(others, of(t.volumes[id]))
 	}
 	for _, path := range append([]string{f.name}, f.paths...) {
 		var nearest rules.Policy
@@ -71,7 +72,7 @@ func (t *table) resolve(f *family, of func(rules.Setting) rules.Policy) rules.Po
 		})
 		inherited = rules.Join(inherited, nearest)
 	}
-	return rules.Join(locked, cmp.Or(own, inherited))
+	return rules.Join(locked, rules.Join(cmp.Or(of(t.volumes[f.lead()]), inherited), others))
 }
 
 // family is a volume, or all volumes of a VM.

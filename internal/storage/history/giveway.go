@@ -63,8 +63,8 @@ func (sw *Sweeper) EmptyTrash(ctx context.Context, bytes int64) (freed bool) {
 			for _, part := range holdings.Parts {
 				bytes -= part.Bytes
 			}
-			if name := DecodeLabel(t.Details).Name; t.UntilMs != 0 {
-				sw.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("removed volume %s has left the trash early, to free space at host %s", name, sw.Log.HostName(sw.Here))})
+			if l := DecodeLabel(t.Details); t.UntilMs != 0 && sw.SameProject(l) { // a later tenant must not hear of it
+				sw.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: l.Name, Text: fmt.Sprintf("removed volume %s has left the trash early, to free space at host %s", l.Name, sw.Log.HostName(sw.Here))})
 			}
 			retry.Until(ctx, letGoTimeout, func() bool { return !sw.stores(t.id) && (!t.baseInTrash || sw.forgotten(t)) })
 			purged, freed = true, true
@@ -103,9 +103,9 @@ func (sw *Sweeper) victims() (list []victim) {
 	for _, f := range sw.families(withPast) {
 		class, newest, newestHere := sw.classOf(&f), meta.RestorePoint{}, false
 		order := int64(0)
-		for i, c := range rules.GiveWay(sw.recorder.costsOf(&f, here), class == withLock) {
+		for _, c := range rules.GiveWay(sw.recorder.costsOf(&f, here), class == withLock) {
 			if order = max(order, c.AtMs); class == withLock {
-				order = int64(i)
+				order = -c.Weight
 			}
 			list = append(list, victim{c, &f, class, order})
 		}
@@ -137,13 +137,16 @@ func (sw *Sweeper) classOf(f *family) int {
 }
 
 // Shorten drops restore points that this host stores, at all hosts, until about so many bytes may be free.
-func (sw *Sweeper) Shorten(ctx context.Context, bytes int64, onlyIfEnough bool) bool {
-	list := sw.victims()
-	if onlyIfEnough && sw.storedBy(ctx, list) < bytes {
+//
+// A locked history gives up more than the points of a flood only when somebody waits. Even then one call takes only
+// points of about one weight, because the space of a flood is often enough.
+func (sw *Sweeper) Shorten(ctx context.Context, need replica.Need) bool {
+	list := slices.DeleteFunc(sw.victims(), func(v victim) bool { return v.class >= withLock && !v.InFlood() && !need.Starved })
+	if need.OnlyIfEnough && sw.storedBy(ctx, list) < need.Bytes {
 		return false
 	}
 	n := 0
-	for ; n < len(list) && bytes > 0 && list[n].class == list[0].class; n++ {
+	for bytes := need.Bytes; n < len(list) && bytes > 0 && list[n].class == list[0].class && (n == 0 || 2*list[n].Weight >= list[0].Weight); n++ {
 		bytes -= list[n].Bytes
 	}
 	return sw.sacrifice(ctx, list[:n])

@@ -117,13 +117,19 @@ func (f *family) problem(what, hint, format string, args ...any) problem {
 	return problem{api.Finding{Severity: api.SeverityWarning, Subject: f.name, Message: fmt.Sprintf(format, args...), Hint: hint}, what, f.owner}
 }
 
-// pointProblems reports a history that is shorter than its policy, or that gets no new points.
+// pointProblems reports a history that is shorter than its policy, or that gets no new points, and an interrupted rollback.
 func (s *Steward) pointProblems(f *family, p rules.Policy) (list []problem) {
 	if text := s.shortfall(f, p); text != "" {
 		hint := "see what it takes with scstore df; then free space, or change --max-size or --keep with scstore history set"
 		list = append(list, f.problem("window", hint, "the history of %s %s", f.name, text))
 	}
-	if _, failed := s.recorder.status(f); p.KeepMs > 0 && failed.err != nil && time.Since(failed.since) > failingAfter {
+	spared, failed := s.recorder.status(f)
+	s.view(f.group, func(state *meta.State) {
+		if f.owner == s.Here && f.machine != "" && len(spared) == 0 && state.Past().Memo(f.lead(), meta.MemoRollback) != "" {
+			list = append(list, f.problem("rollback", "repeat scstore vm rollback", "a rollback of %s is not complete, so it cannot start", f.name))
+		}
+	})
+	if p.KeepMs > 0 && failed.err != nil && time.Since(failed.since) > failingAfter {
 		list = append(list, f.problem("points", "", "%s has got no restore point for %v: %v", f.name, time.Since(failed.since).Round(time.Second), failed.err))
 	}
 	return list

@@ -13,16 +13,23 @@ type Past interface {
 	// Any reports whether this host may have such data. It does not wait.
 	Any() bool
 	EmptyTrash(ctx context.Context, bytes int64) bool
-	// Shorten drops restore points. With onlyIfEnough it drops none unless they can free so many bytes.
-	Shorten(ctx context.Context, bytes int64, onlyIfEnough bool) bool
+	// Shorten drops restore points.
+	Shorten(ctx context.Context, need Need) bool
+}
+
+// Need is a shortage of space.
+type Need struct {
+	Bytes        int64
+	OnlyIfEnough bool // nothing shall go unless so many bytes can be freed
+	Starved      bool // a write or a copy waits for them
 }
 
 // noPast is the Past of a Set without a history.
 type noPast struct{}
 
-func (noPast) Any() bool                                 { return false }
-func (noPast) EmptyTrash(context.Context, int64) bool    { return false }
-func (noPast) Shorten(context.Context, int64, bool) bool { return false }
+func (noPast) Any() bool                              { return false }
+func (noPast) EmptyTrash(context.Context, int64) bool { return false }
+func (noPast) Shorten(context.Context, Need) bool     { return false }
 
 // giveUpPast frees some of the trash, or else some restore points, and reports whether it did. spare says that the host
 // has spare positions, which go before restore points. Neither can be replaced, so the shortage has to be certain.
@@ -43,7 +50,7 @@ func (sp *reclaimer) giveUpPast(ctx context.Context, urgent, spare bool) bool {
 			bytes = min(bytes, l.LacksBytes)
 		}
 	}
-	if !past.EmptyTrash(ctx, bytes) && (spare && !space.Drained || !past.Shorten(ctx, bytes, forCopy)) {
+	if !past.EmptyTrash(ctx, bytes) && (spare && !space.Drained || !past.Shorten(ctx, Need{bytes, forCopy, urgent || space.Starved})) {
 		return false
 	}
 	sp.freed()
@@ -59,6 +66,19 @@ func (sp *reclaimer) emptyTrashFor(ctx context.Context, needs int64) core.Space 
 		space = sp.count(ctx)
 	}
 	return space
+}
+
+// emptyTrashIfScarce comes before a command that writes only a few records. It may follow a removal that was meant to make
+// room for it, and cannot wait for the next round.
+func (sp *reclaimer) emptyTrashIfScarce(ctx context.Context) {
+	if !sp.scarce() && !sp.s.o.Blocks.Stats().Full || sp.turn.lock(ctx) != nil {
+		return
+	}
+	defer sp.turn.unlock()
+	if space := sp.measure(); space.Scarce() && sp.s.o.Past.EmptyTrash(ctx, space.ShortBytes()) {
+		sp.freed()
+		sp.count(ctx)
+	}
 }
 
 // EmptyTrash frees some trash for a write that does not go through a Device, and that the store has refused. It reports

@@ -239,6 +239,7 @@ func (w *writer) commitPending() {
 // not the owner, ErrCorrupt if the volume is in doubt here; ErrExists; ErrBusy during a move;
 // ErrNoMajority.
 func (s *Set) Snapshot(ctx context.Context, id scstore.VolumeID, name string, progress func(done, total int64)) (scstore.Position, error) {
+	s.space.emptyTrashIfScarce(ctx)
 	at, err := s.snapshot(retry.Ensure(ctx), id, name, progress)
 	if err != nil {
 		return at, fmt.Errorf("snapshot %q of volume %s: %w", name, id, err)

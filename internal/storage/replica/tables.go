@@ -206,6 +206,7 @@ func (s *Set) Resize(ctx context.Context, id scstore.VolumeID, sizeBytes int64) 
 	if err != nil {
 		return err
 	}
+	s.space.emptyTrashIfScarce(ctx)
 	if _, err := s.o.Log.Propose(ctx, r.groupID(), meta.Resize{ID: id, SizeBytes: sizeBytes}); err != nil {
 		return fmt.Errorf("resize volume %s: %w", id, err)
 	}

@@ -71,6 +71,8 @@ type Cost struct {
 	AtMs       int64
 	Bytes      int64
 	DurationMs int64 // until the next point
+	// Weight is the lower of the rates before and after it, in bytes a millisecond. GiveWay sets it under a lock.
+	Weight int64
 }
 
 // GiveWay sorts the points of a history, which are given oldest first, into the order in which they go for lack of space.
@@ -83,11 +85,15 @@ func GiveWay(costs []Cost, locked bool) []Cost {
 		return costs
 	}
 	rate := func(c Cost) int64 { return c.Bytes / max(c.DurationMs, Interval.Milliseconds()) }
-	weight := map[int64]int64{}
+	weighed := slices.Clone(costs)
 	for i, c := range costs {
-		if weight[c.AtMs] = -1; i > 0 {
-			weight[c.AtMs] = min(rate(costs[i-1]), rate(c))
+		if weighed[i].Weight = -1; i > 0 {
+			weighed[i].Weight = min(rate(costs[i-1]), rate(c))
 		}
 	}
-	return slices.SortedStableFunc(slices.Values(costs), func(a, b Cost) int { return cmp.Compare(weight[b.AtMs], weight[a.AtMs]) })
+	slices.SortStableFunc(weighed, func(a, b Cost) int { return cmp.Compare(b.Weight, a.Weight) })
+	return weighed
 }
+
+// InFlood reports whether a point has shown its volume only for a moment, amid writes of a megabyte a second or more.
+func (c Cost) InFlood() bool { return c.Weight >= 1000 && c.DurationMs <= 3*Interval.Milliseconds() }
