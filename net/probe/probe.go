@@ -5,7 +5,8 @@
 package probe
 
 import (
-	"math/rand/v2"
+	"crypto/rand"
+	"encoding/binary"
 	"net"
 	"net/netip"
 	"sync"
@@ -45,7 +46,10 @@ func (p *Probe) Knock(mac [6]byte, to netip.AddrPort) bool {
 		return true
 	}
 	p.accepted[to] = false
-	p.send(mac[:], to, &layers.TCP{SrcPort: layers.TCPPort(firstPort + rand.N(ports)), Seq: rand.Uint32(), SYN: true, Window: 1024})
+	var random [4]byte
+	rand.Read(random[:])
+	seq := binary.BigEndian.Uint32(random[:])
+	p.send(mac[:], to, &layers.TCP{SrcPort: layers.TCPPort(firstPort + seq%ports), Seq: seq, SYN: true, Window: 1024})
 	return false
 }
 

@@ -271,7 +271,7 @@ func (s *Service) boot(ctx context.Context, sub *subject, req api.Drill) error {
 	}
 	for ; err == nil && !answers(); time.Sleep(pollPeriod) {
 		var now meta.PlacedVM
-		switch err = cmp.Or(context.Cause(ctx), s.o.Log.View(sub.group, func(st *meta.State) { now, _ = st.VM(sub.clone.ID) })); {
+		switch err = errors.Join(context.Cause(ctx), s.o.Log.View(sub.group, func(st *meta.State) { now, _ = st.VM(sub.clone.ID) })); {
 		case now.Wanted != meta.VMRunning:
 			err = fmt.Errorf("the guest has ended before it answered%s", prefixed(": ", now.Report.Detail))
 		case time.Since(begun) > within:

@@ -64,7 +64,7 @@ func (r *rollback) run(ctx context.Context) error {
 		return fmt.Errorf("it is stopped now: %w", err)
 	}
 	if _, err := r.StartVM(retry.Anew(ctx), r.vm.Name); err != nil {
-		return fmt.Errorf("its disks have returned, and it is stopped: %v", err)
+		return fmt.Errorf("its disks have returned, and it is stopped: %s", err.Error()) // its code would say that nothing has changed
 	}
 	return nil
 }

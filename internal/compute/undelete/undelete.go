@@ -202,7 +202,9 @@ func (s *Service) Purge(ctx context.Context, req api.FromTrash) (api.Removed, er
 func (s *Service) purge(ctx context.Context, it *item, dryRun bool) error {
 	err := s.Sweeper.CheckUnlocked(it.Label)
 	for _, v := range it.volumes {
-		err = cmp.Or(err, s.Sweeper.CheckUnlocked(v.Label))
+		if err == nil {
+			err = s.Sweeper.CheckUnlocked(v.Label)
+		}
 	}
 	if err != nil || dryRun {
 		return err
