@@ -208,3 +208,10 @@ func TestChaos_PromisesHoldInEveryState(t *testing.T) {
 		}
 	}
 }
+
+// In this history a copy gives up its last position while it is fetching a moment, which another copy keeps for it.
+func TestChaos_AMomentEndsWithTheCopyThatFetchesIt(t *testing.T) {
+	if err := promisesHistory(t, 832621872, map[string]int{}); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -471,9 +471,15 @@ func (v *volume) prune() {
 		_, found := slices.BinarySearchFunc(kept, p.Position, comparePositions)
 		return !found
 	})
+	rootEnded := false // the moment that a replica was fetching is a root only as long as that replica exists
 	v.replicas = slices.DeleteFunc(v.replicas, func(r replica) bool {
-		return len(r.Holds) == 0 && r.Partial == scstore.Position{} && r.Disk != v.Holder
+		empty := len(r.Holds) == 0 && r.Partial == scstore.Position{} && r.Disk != v.Holder
+		rootEnded = rootEnded || empty && r.next.N != 0
+		return empty
 	})
+	if rootEnded {
+		v.prune()
+	}
 	v.forks = slices.DeleteFunc(v.forks, func(f Fork) bool {
 		return !f.Waiting && !slices.ContainsFunc(v.points, func(p Point) bool { return p.Line == f.Fence })
 	})
