@@ -465,7 +465,7 @@ func TestSites_RemovalIsForTheOwnerToCarryOut(t *testing.T) {
 	if _, err := c.Remove(ctx, api.KindImage, "base", api.RemoveOptions{}); !errors.Is(err, scstore.ErrBusy) {
 		t.Errorf("remove what has a clone: %v", err)
 	}
-	r, err := c.Remove(ctx, api.KindVolume, "v", api.RemoveOptions{Force: true})
+	r, err := c.Remove(ctx, api.KindVolume, "v", api.RemoveOptions{Force: true, Purge: true})
 	if err != nil || r.ClosedConns != 1 {
 		t.Errorf("got %+v, %v", r, err)
 	}

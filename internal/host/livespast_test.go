@@ -18,11 +18,12 @@ func present(vm *modelVM, name string) *modelSnapshot {
 	return s
 }
 
-// remember gives a VM a history, and returns once it has a restore point of the present.
+// remember gives a VM a history, and notes the content of its first restore point.
 func (l *life) remember(vm *modelVM) {
 	l.t.Logf("keep the history of %s", vm)
+	first := len(l.history(vm.name).Points) == 0 // a later point may come a second after its writes
 	h := l.keepHistory(l.host(), vm.name, api.HistoryPolicy{KeepMs: time.Hour.Milliseconds()})
-	if len(h.Points) == 1 {
+	if first {
 		vm.moment = present(vm, h.Points[0].Name)
 	}
 	l.scribble(vm)

@@ -36,6 +36,9 @@ func lookAtAll(t *testing.T, h running, token string) {
 	defer all.Wait()
 	for _, e := range api.Endpoints() {
 		path, get := strings.CutPrefix(names.Replace(e.Route), "GET ")
+		if e.ID == "History" {
+			path += "?name=there"
+		}
 		if !get || e.Rule.Role > scstore.RoleReader || strings.Contains(path, "{") || e.Response == nil && e.ID != "Metrics" && e.ID != "Events" || e.ID == "Diff" {
 			continue
 		}

@@ -108,6 +108,8 @@ func TestSites_VolumesOfARemovedHost(t *testing.T) {
 		}
 	}
 	testkit.Eventually(t, "nothing is left", func() bool {
+		sure(a.GC(ctx, nil))(t) // it empties the trash
+		sure(b.GC(ctx, nil))(t)
 		list, err := a.List(ctx, api.KindVolume)
 		return err == nil && len(list) == 0 && len(a.blocks.Tables()) == 0 && len(b.blocks.Tables()) == 0
 	})

@@ -180,7 +180,7 @@ func TestSpace_WritesOfAFormerOwnerStayInTheTrash(t *testing.T) {
 	if f := done(b.Remove(ctx, api.KindVolume, "v", api.RemoveOptions{DryRun: true})).Frees; f.Bytes != 8*spaceUnit || !slices.Equal(f.TrashHosts, []string{"a"}) {
 		t.Errorf("the dry run promises %+v", f)
 	}
-	done(b.Remove(ctx, api.KindVolume, "v", api.RemoveOptions{}))
+	done(b.Remove(ctx, api.KindVolume, "v", api.RemoveOptions{Purge: true}))
 	a = serveHost(t, Options{Dir: a.o.Dir})
 	var trash []api.Volume
 	testkit.Eventually(t, "the writes are in the trash", func() bool {

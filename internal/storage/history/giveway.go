@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/fs/block"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
@@ -49,11 +50,13 @@ func (sw *Sweeper) EmptyTrash(ctx context.Context, bytes int64) (freed bool) {
 	for purged := true; purged && bytes > 0; { // the purge of a clone may allow that of its base
 		purged = false
 		for _, t := range sw.trash() {
-			stored, err := sw.Blocks.Table(t.id)
-			if err != nil || !t.expendable || t.hasClones || bytes <= 0 {
+			if !t.expendable || t.hasClones || bytes <= 0 || !sw.keepsSpaceHere(t) {
 				continue
 			}
-			holdings, _ := stored.Holdings(ctx) // without the count, the next volume goes too
+			var holdings block.Holdings
+			if stored, err := sw.Blocks.Table(t.id); err == nil {
+				holdings, _ = stored.Holdings(ctx) // without the count, the next volume goes too
+			}
 			if err := sw.purge(ctx, t); errors.Is(err, scstore.ErrBusy) {
 				continue
 			} else if err != nil {
@@ -71,6 +74,17 @@ func (sw *Sweeper) EmptyTrash(ctx context.Context, bytes int64) (freed bool) {
 		}
 	}
 	return freed
+}
+
+// keepsSpaceHere reports whether this host stores a removed volume, or a removed base that cannot go before it.
+func (sw *Sweeper) keepsSpaceHere(t trashed) bool {
+	var chain []scstore.VolumeID
+	sw.view(t.group, func(s *meta.State) {
+		for r, _ := s.Get(t.id); s.Past().Expendable(r.ID); r, _ = s.Get(r.Base) {
+			chain = append(chain, r.ID)
+		}
+	})
+	return slices.ContainsFunc(chain, sw.stores)
 }
 
 func (sw *Sweeper) forgotten(t trashed) bool {
