@@ -51,7 +51,7 @@ first writes its file systems out and freezes them, so that they need no recover
 }
 
 func newVMRollback(e *environ) *cobra.Command {
-	dryRun, restart := false, false
+	var dryRun, restart, keepNewer bool
 	cmd := &cobra.Command{
 		Use:   "rollback (VM@SNAP | VM --at TIME)",
 		Short: "return all disks of a virtual machine to a snapshot or a moment",
@@ -63,7 +63,7 @@ attached or detached since stay as they are. A snapshot that has lost the part o
 that is still attached is refused.`,
 		Args: exactArgs("VM@SNAP"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
-			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart})
+			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart, KeepNewer: keepNewer})
 			if err != nil {
 				return err
 			}
@@ -86,6 +86,7 @@ that is still attached is refused.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be replaced, and change nothing")
+	cmd.Flags().BoolVar(&keepNewer, "keep-newer", false, "go back past newer snapshots of a VM without a history policy; they stay")
 	cmd.Flags().BoolVar(&restart, "restart", false, "cut the power of a VM that runs, and start it afterwards")
 	return cmd
 }

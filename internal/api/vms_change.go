@@ -75,6 +75,8 @@ type RollbackVM struct {
 	Snapshot string `json:"snapshot"`
 	DryRun   bool   `json:"dry_run,omitempty"`
 	Restart  bool   `json:"restart,omitempty"` // cut the power of a VM that runs, and start it afterwards
+	// KeepNewer goes back past newer snapshots, which stay. Only a VM without a history policy needs it.
+	KeepNewer bool `json:"keep_newer,omitempty"`
 }
 
 // VMRollback is its result, or a preview.

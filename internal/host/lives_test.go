@@ -256,7 +256,7 @@ func (l *life) rollback(vm *modelVM) {
 	l.t.Logf("roll back to %s@%s", vm, s.name)
 	refused := vm.running
 	for _, dry := range []bool{true, false} {
-		_, err := l.client().RollbackVM(l.t.Context(), vm.name, api.RollbackVM{Snapshot: s.name, DryRun: dry})
+		_, err := l.client().RollbackVM(l.t.Context(), vm.name, api.RollbackVM{Snapshot: s.name, DryRun: dry, KeepNewer: true})
 		if l.outcome(err, refused) && dry {
 			l.compare()
 		}

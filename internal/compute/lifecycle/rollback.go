@@ -82,10 +82,28 @@ func (r *rollback) plan() error {
 	if lost := slices.DeleteFunc(r.lostParts(s), func(id scstore.VolumeID) bool { return !slices.Contains(r.disks, id) }); len(lost) > 0 {
 		return r.incomplete(r.vm, s.Name, lost, "rollback")
 	}
+	if err := r.checkNewer(); err != nil {
+		return err
+	}
 	r.restored = r.vm.Clone()
 	setHardware(&r.restored, s.Hardware)
 	if err := (&draft{vm: r.restored}).check(len(r.vm.Disks), 0); err != nil {
 		return fmt.Errorf("the hardware of the snapshot: %w", err)
+	}
+	return nil
+}
+
+// checkNewer keeps a refusal on which programs of release 0.3 rely, for the requests that these can make. Errors: ErrBusy.
+func (r *rollback) checkNewer() error {
+	if r.req.KeepNewer || r.req.Restart || r.unfinishedRollback(r.vm).To != "" || !r.History.PolicyOf(r.vm.Disks[0].Volume, r.vm.group).IsZero() {
+		return nil
+	}
+	for _, id := range r.disks {
+		all := r.snapsOf(id)
+		i := slices.IndexFunc(all, func(s meta.Snap) bool { return s.Name == r.req.Snapshot })
+		if i >= 0 && slices.ContainsFunc(all, func(s meta.Snap) bool { return s.Position.Compare(all[i].Position) > 0 }) {
+			return scstore.Hint(fmt.Errorf("newer snapshots exist: %w", scstore.ErrBusy), "go back past them with --keep-newer; they stay")
+		}
 	}
 	return nil
 }
