@@ -411,7 +411,7 @@ func (l *life) remove(vm *modelVM) {
 			_, err := l.client().RemoveVM(l.t.Context(), vm.name, api.RemoveOptions{Force: true, DryRun: dry})
 			l.outcome(err, refused)
 		}
-		vm.disks[0].foreign = vm.server // it was made as a volume, which only OpenStack removes with the server
+		vm.disks[0].foreign = vm.disks[0].foreign || vm.server // it was made as a volume, which only OpenStack removes with the server
 	}
 	if !refused {
 		l.drop(vm)
