@@ -81,6 +81,19 @@ func (sp *reclaimer) emptyTrashIfScarce(ctx context.Context) {
 	}
 }
 
+// emptyTrashAfterRefusal frees trash for bytes that the store has refused. It first waits for a round in the background,
+// which may have purged something and not yet have counted that as a gain.
+func (sp *reclaimer) emptyTrashAfterRefusal(ctx context.Context, bytes int64) {
+	if sp.turn.lock(ctx) != nil {
+		return
+	}
+	defer sp.turn.unlock()
+	if sp.s.o.Past.EmptyTrash(ctx, bytes) {
+		sp.freed()
+	}
+	sp.count(ctx)
+}
+
 // EmptyTrash frees some trash for a write that does not go through a Device, and that the store has refused. It reports
 // whether another attempt may succeed.
 func EmptyTrash(s *Set) bool {

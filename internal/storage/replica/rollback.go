@@ -36,17 +36,21 @@ func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.
 // Errors: ErrNotFound; ErrReadOnly if this host is not the owner; ErrAbsent if blocks of the
 // position are missing here and no host gives them; ErrBusy if blocks of the volume are missing, or during a move; ErrFenced.
 func (s *Set) RollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
-	gains := s.space.gains.Load()
-	err := s.rollBack(ctx, id, at, progress)
-	if !errors.Is(err, scstore.ErrNoSpace) {
-		return err
+	for attempt := 1; ; attempt++ {
+		gains := s.space.gains.Load()
+		err := s.rollBack(ctx, id, at, progress)
+		if !errors.Is(err, scstore.ErrNoSpace) || attempt == rollbackAttempts {
+			return err
+		}
+		needs, _ := s.WrittenSince(ctx, id, at) // after an error the trash stays
+		if s.space.emptyTrashAfterRefusal(ctx, needs); s.space.gains.Load() == gains {
+			return err
+		}
 	}
-	needs, _ := s.WrittenSince(ctx, id, at) // after an error the trash stays
-	if s.space.emptyTrashFor(ctx, needs); s.space.gains.Load() == gains {
-		return err
-	}
-	return s.rollBack(ctx, id, at, progress)
 }
+
+// rollbackAttempts limits how often a rollback is tried while the host keeps finding space for it.
+const rollbackAttempts = 3
 
 func (s *Set) rollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
 	r, err := s.toRollBack(ctx, id, at)
