@@ -18,6 +18,9 @@ TESTRUN     := $(GO) run ./internal/testrun -seed=$(SEED) -packages='$(PKGS)'
 export CGO_ENABLED := 0
 export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath
 
+# scripts/install-tools puts programs from conda-forge there.
+export PATH := $(PATH):$(CURDIR)/build/conda/bin
+
 .PHONY: help
 help: ## list targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14

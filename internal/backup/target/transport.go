@@ -1,0 +1,94 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"scstore"
+)
+
+const (
+	defaultStall = 20 * time.Second
+	// MaxIdleConnections limits the connections to one endpoint that stay open between requests.
+	MaxIdleConnections = 32
+)
+
+// transport counts and paces the requests to an endpoint. It has no proxy (I3).
+type transport struct {
+	*http.Transport
+	meter *Meter
+}
+
+func newTransport(c Config, m *Meter) (transport, error) {
+	stall, secure := cmp.Or(c.Stall, defaultStall), &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.Authority != "" {
+		if secure.RootCAs = x509.NewCertPool(); !secure.RootCAs.AppendCertsFromPEM([]byte(c.Authority)) {
+			return transport{}, fmt.Errorf("the certificate authority is no certificate in PEM: %w", scstore.ErrInvalid)
+		}
+	}
+	return transport{&http.Transport{
+		TLSClientConfig: secure, MaxIdleConnsPerHost: MaxIdleConnections, IdleConnTimeout: stall * 3 / 4, DisableCompression: true,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := (&net.Dialer{Timeout: stall}).DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return impatientConn{conn, stall}, nil
+		},
+	}, m}, nil
+}
+
+// RoundTrip is that of http.RoundTripper.
+func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	switch {
+	case req.Method == http.MethodPut:
+		t.meter.Writes.Add(1)
+	case req.Method == http.MethodPost, req.Method == http.MethodDelete:
+		t.meter.Deletes.Add(1)
+	case req.URL.Query().Has("prefix"):
+		t.meter.Lists.Add(1)
+	default:
+		t.meter.Reads.Add(1)
+	}
+	ctx := req.Context()
+	if req.ContentLength > 0 {
+		req = req.Clone(ctx)
+		req.Body = t.meter.pace(ctx, req.Body, &t.meter.SentBytes)
+	}
+	resp, err := t.Transport.RoundTrip(req)
+	if ctx.Err() == nil && (err != nil || mayPass(resp.StatusCode)) {
+		t.meter.Failures.Add(1)
+	}
+	if err == nil {
+		resp.Body = t.meter.pace(ctx, resp.Body, &t.meter.ReceivedBytes)
+	}
+	return resp, err
+}
+
+// mayPass reports whether the status of an answer says that the same request may succeed later.
+func mayPass(status int) bool {
+	return status == http.StatusTooManyRequests || status == http.StatusRequestTimeout || status >= http.StatusInternalServerError && status != http.StatusNotImplemented
+}
+
+// impatientConn fails when no byte has moved in either direction for some time. A limit on the whole request would be
+// too short for a slow link, or too long for a dead one.
+type impatientConn struct {
+	net.Conn
+	stall time.Duration
+}
+
+func (c impatientConn) Read(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.stall)) // the read reports a closed connection
+	return c.Conn.Read(p)
+}
+
+func (c impatientConn) Write(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.stall)) // the write reports a closed connection
+	return c.Conn.Write(p)
+}
