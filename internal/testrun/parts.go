@@ -46,7 +46,7 @@ var (
 	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
-	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(bench|api/guard|api/openstack|host|storage/replica|testrun))|` +
+	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|api/guard|api/openstack|host|storage/replica|testrun))|` +
 		`^fs/block Test(Crash|Damage|Flatten|Full|GC|Note|Open|Space)_|^fs/block TestPool_WritesZeros|^vmm(/schedule)? |` +
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 
@@ -89,6 +89,7 @@ var parts = []part{
 	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtPeers), tools: forLibvirt},
 	{name: "libvirt-kills", targets: inAll, tags: "plants,soak", has: libvirtKills, tools: forLibvirt},
 	{name: "postgres", targets: inAll, tags: "plants,soak", has: matching(`^e2e TestPostgres_`), tools: []string{"/usr/lib/postgresql"}},
+	{name: "s3", targets: inAll, tags: "plants,soak", flags: []string{"-p=1"}, has: matching(` TestS3_`), tools: []string{"weed"}},
 	{name: "package", targets: inAll, tags: "plants,soak", has: e2ePackage, tools: []string{"chromium", "mmdebstrap", "systemd-nspawn"}},
 
 	{name: "soak", tags: soak, has: every, flags: []string{"-timeout=12h"}, tools: []string{"all"}},

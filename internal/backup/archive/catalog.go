@@ -1,0 +1,127 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"scstore"
+	"scstore/internal/backup/target"
+)
+
+// AllSeries lists the series that have manifests, those of bases too.
+func (a *Archive) AllSeries(ctx context.Context) (list []SeriesID, err error) {
+	folders, err := a.store.Folders(ctx, manifestFolder)
+	for _, name := range folders {
+		if id, ok := parseName[SeriesID](name); ok {
+			list = append(list, id)
+		}
+	}
+	return list, err
+}
+
+// Backups lists the backups of a series, the oldest first.
+func (a *Archive) Backups(ctx context.Context, series SeriesID) ([]Backup, error) {
+	objects, err := a.store.List(ctx, series.in(manifestFolder))
+	return backupsAmong(series, objects), err
+}
+
+func backupsAmong(series SeriesID, objects []target.Object) (list []Backup) {
+	for _, o := range objects {
+		if stamp, ok := parseName[Stamp](o.Name); ok {
+			list = append(list, Backup{series, stamp})
+		}
+	}
+	slices.SortFunc(list, func(a, b Backup) int {
+		return cmp.Or(cmp.Compare(a.ClockMs, b.ClockMs), cmp.Compare(a.AtMs, b.AtMs), bytes.Compare(a.Sum[:], b.Sum[:]))
+	})
+	return slices.Compact(list)
+}
+
+// Shelf is the backups of one series that have the same label.
+type Shelf struct {
+	Backups []Backup  // the oldest first
+	Sample  *Manifest // the newest that can be read; nil if none can
+	Damage  error     // why the newest cannot be read, if so
+}
+
+// Newest returns the last of its backups.
+func (s *Shelf) Newest() Backup { return s.Backups[len(s.Backups)-1] }
+
+// Marked returns the series that have had backups of a name. A lost marker is not noticed.
+func (a *Archive) Marked(ctx context.Context, name string) (list []SeriesID, err error) {
+	markers, err := a.store.List(ctx, nameFolder+encodeName(a.keys.hashLabel(Label{Name: name}).Name))
+	for _, o := range markers {
+		if m, ok := parseName[nameMarker](o.Name); ok && !slices.Contains(list, m.Series) {
+			list = append(list, m.Series)
+		}
+	}
+	return list, err
+}
+
+// Shelves returns the backups of a name, or with the empty name all but those of bases. Errors: those of Check.
+func (a *Archive) Shelves(ctx context.Context, name string) (list []Shelf, err error) {
+	var series []SeriesID
+	if name != "" {
+		if series, err = a.Marked(ctx, name); err == nil {
+			list, err = a.shelvesIn(ctx, series, name)
+		}
+	}
+	if err != nil || len(list) > 0 {
+		return list, err
+	} else if err := a.Check(ctx); err != nil {
+		return nil, err
+	} else if series, err = a.AllSeries(ctx); err != nil {
+		return nil, err
+	}
+	return a.shelvesIn(ctx, series, name)
+}
+
+func (a *Archive) shelvesIn(ctx context.Context, series []SeriesID, name string) (list []Shelf, err error) {
+	wanted, ofBases := a.keys.hashLabel(Label{Name: name}).Name, a.keys.hashLabel(Label{Kind: KindBase})
+	var mu sync.Mutex
+	err = inParallel(ctx, requestsAtOnce, series, func(ctx context.Context, id SeriesID) error {
+		backups, err := a.Backups(ctx, id)
+		byLabel := map[labelHash][]Backup{}
+		for _, b := range backups {
+			if b.Label != ofBases && (name == "" || b.Label.Name == wanted) {
+				byLabel[b.Label] = append(byLabel[b.Label], b)
+			}
+		}
+		for _, backups := range byLabel {
+			shelf, err := a.shelfOf(ctx, backups)
+			if err != nil {
+				return err
+			}
+			mu.Lock()
+			list = append(list, shelf)
+			mu.Unlock()
+		}
+		return err
+	})
+	slices.SortFunc(list, func(x, y Shelf) int { return cmp.Compare(x.Newest().AtMs, y.Newest().AtMs) })
+	return list, err
+}
+
+func (a *Archive) shelfOf(ctx context.Context, backups []Backup) (s Shelf, err error) {
+	s.Backups = backups
+	for _, b := range slices.Backward(backups) {
+		if s.Sample, err = a.Manifest(ctx, b); !errors.Is(err, scstore.ErrCorrupt) {
+			return s, err
+		}
+		s.Damage = cmp.Or(s.Damage, err)
+	}
+	return s, nil
+}
+
+// StoredBytes returns the length of the packs of a series, without those of its bases.
+func (a *Archive) StoredBytes(ctx context.Context, series SeriesID) (sum int64, err error) {
+	packs, err := a.store.List(ctx, series.in(packFolder))
+	for _, o := range packs {
+		sum += o.Bytes
+	}
+	return sum, err
+}
