@@ -474,6 +474,8 @@ type (
 	AttachPublic   = networks.AttachPublic
 	RemovePublic   = networks.RemovePublic
 	CopyNetwork    = networks.CopyNetwork
+	SetOriginal    = networks.SetOriginal
+	Original       = networks.Original
 	CreateIsolated = networks.CreateIsolated
 	Routing        = networks.Routing
 	Route          = networks.Route

@@ -5,22 +5,26 @@ import (
 	"scstore/consensus/meta/volumes"
 )
 
-// Restore points and the trash; see package volumes.
+// Restore points, backups and the trash; see package volumes.
 //
 //nolint:revive // documented there
 type (
-	AddDrillPoint = volumes.AddDrillPoint
-	AddPoint      = volumes.AddPoint
-	DropPoints    = volumes.DropPoints
-	MemoKind      = volumes.MemoKind
-	PointKind     = volumes.PointKind
-	PointPart     = volumes.PointPart
-	Purge         = volumes.Purge
-	PutInTrash    = volumes.PutInTrash
-	Removal       = volumes.Removal
-	RestorePoint  = volumes.RestorePoint
-	SetMemo       = volumes.SetMemo
-	TakeFromTrash = volumes.TakeFromTrash
+	AddDrillPoint  = volumes.AddDrillPoint
+	AddPoint       = volumes.AddPoint
+	BackupMark     = volumes.BackupMark
+	BeginRestore   = volumes.BeginRestore
+	DropBackupMark = volumes.DropBackupMark
+	DropPoints     = volumes.DropPoints
+	MemoKind       = volumes.MemoKind
+	PointKind      = volumes.PointKind
+	PointPart      = volumes.PointPart
+	Purge          = volumes.Purge
+	PutInTrash     = volumes.PutInTrash
+	Removal        = volumes.Removal
+	RestorePoint   = volumes.RestorePoint
+	SetBackupMark  = volumes.SetBackupMark
+	SetMemo        = volumes.SetMemo
+	TakeFromTrash  = volumes.TakeFromTrash
 )
 
 // Their constants.
@@ -39,3 +43,17 @@ const (
 	RootPoint        = volumes.RootPoint
 	TagHistory       = settings.TagHistory
 )
+
+// The constants of backups.
+const (
+	MaxBackupMarks     = volumes.MaxBackupMarks
+	MaxBackupPositions = volumes.MaxBackupPositions
+	MaxProblemBytes    = volumes.MaxProblemBytes
+	MemoBackupDrill    = volumes.MemoBackupDrill
+	MemoRestore        = volumes.MemoRestore
+	RootBackup         = volumes.RootBackup
+	TagBackup          = settings.TagBackup
+)
+
+// Restored is that of package volumes.
+var Restored = volumes.Restored

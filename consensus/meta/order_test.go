@@ -111,7 +111,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(168)))
+		zero := meta.NewOp(uint8(1 + f.pick(172)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {
@@ -196,6 +196,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		case len(sent) > 0 && random.IntN(8) == 0:
 			c = sent[len(sent)-1-random.IntN(min(len(sent), 40))]
 
+		case seed%24 == 14 && n == 0: // random fields hardly ever name a fork that waits
+			c.Op = meta.ClaimFork{ID: volumeID(1), Fence: 1, Disk: diskA}
 		case seed%24 == 22 && random.IntN(3) == 0:
 			c.Op = other.past()
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:

@@ -2,6 +2,7 @@ package meta_test
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -25,6 +26,11 @@ var pastOps = map[string]meta.Op{
 	"purge":           meta.Purge{ID: volumeID(1), AtMs: 5},
 	"set_memo":        meta.SetMemo{ID: volumeID(1), Memo: meta.MemoDrill, Text: "passed"},
 	"copy_network":    meta.CopyNetwork{Name: "drill", Of: "prod", CreatedAtMs: 5},
+
+	"set_backup_mark":  meta.SetBackupMark{ID: volumeID(1), Holder: diskB, Mark: meta.BackupMark{Target: "far", Positions: []scstore.Position{pos(1, 3)}, AtMs: 5, Problem: "late", Note: "note"}},
+	"drop_backup_mark": meta.DropBackupMark{ID: volumeID(1), Target: "far", OnlyPositions: true},
+	"begin_restore":    meta.BeginRestore{ID: volumeID(1), Holder: diskB, Source: "source"},
+	"set_original":     meta.SetOriginal{Network: "drill", Original: meta.Original{Name: "prod", VNI: 7}},
 }
 
 // pointOf returns the operation that makes a restore point of some volumes' heads.
@@ -90,7 +96,7 @@ func (c *chaos) past() meta.Op {
 	n, atMs := byte(1+c.pick(5)), int64(1+c.pick(12))
 	id := volumeID(n)
 	removal, _ := c.s.Past().Removal(id)
-	switch c.pick(12) {
+	switch r, _ := c.s.Get(id); c.pick(16) {
 	case 0:
 		return meta.DropPoints{ID: id, AtMs: []int64{atMs, atMs + 1}, CutAtMs: int64(c.pick(2))}
 	case 1:
@@ -106,6 +112,14 @@ func (c *chaos) past() meta.Op {
 	case 7:
 		p := c.s.Past().Newest(id)
 		return meta.CreateVolume{ID: c.id(), SizeBytes: p.SizeBytes, Base: id, BasePosition: p.Position}
+	case 8, 9:
+		mark := c.s.Past().Backup(id, fmt.Sprint("target", c.pick(6)))
+		mark.Target, mark.Positions = cmp.Or(mark.Target, fmt.Sprint("target", c.pick(6))), append([]scstore.Position{r.Head}, mark.Positions...)
+		return meta.SetBackupMark{ID: id, Holder: r.Holder, Mark: mark}
+	case 10:
+		return meta.DropBackupMark{ID: id, Target: fmt.Sprint("target", c.pick(6)), OnlyPositions: c.pick(2) == 0}
+	case 11:
+		return meta.BeginRestore{ID: id, Holder: c.disk(), Source: "source"}
 	}
 	return pointOf(c.s, atMs, c.together(n)...)
 }
@@ -134,7 +148,7 @@ func TestChaos_EveryPastKeepsTheInvariantsAndIsReadBack(t *testing.T) {
 		}
 	}
 	for name, op := range pastOps {
-		if seen[fmt.Sprintf("%T", op)] == 0 && name != "copy_network" {
+		if seen[fmt.Sprintf("%T", op)] == 0 && name != "copy_network" && name != "set_original" {
 			t.Errorf("no history has %s", name)
 		}
 	}

@@ -1,11 +1,15 @@
 package networks
 
-import "scstore/consensus/meta/internal/subject"
+import (
+	"cmp"
+
+	"scstore/consensus/meta/internal/subject"
+)
 
 // Original is the network of which another one is a copy. Guests of the copy see its names and Ethernet addresses,
 // because many of them find their cards by these.
 type Original struct {
-	Name string
+	Name string // empty for a network that was restored from a backup, and is an ordinary one otherwise
 	VNI  uint32
 }
 
@@ -30,7 +34,7 @@ func (o CopyNetwork) apply(s *State) subject.Result {
 	}
 	r := CreateIsolated{CreateNetwork{Name: o.Name, Subnet: of.Subnet, MTU: of.MTU, CreatedAtMs: o.CreatedAtMs}}.apply(s)
 	if r.Code == subject.CodeOK {
-		s.networks[o.Name].CopyOf = Original{of.Name, of.VNI}
+		s.networks[o.Name].CopyOf = Original{of.Name, cmp.Or(of.CopyOf.VNI, of.VNI)}
 	}
 	return r
 }
@@ -39,5 +43,37 @@ func (o CopyNetwork) wire(c *subject.Codec) subject.Op {
 	subject.Text(c, &o.Name, MaxLabelBytes)
 	subject.Text(c, &o.Of, MaxLabelBytes)
 	subject.Number(c, &o.CreatedAtMs)
+	return o
+}
+
+// SetOriginal makes a new network a copy of one that is only in a backup. Errors: ErrNotFound; ErrBusy if it has ports.
+type SetOriginal struct {
+	Network string
+	Original
+}
+
+// Kind returns the number of the operation in the log.
+func (SetOriginal) Kind() subject.OpKind { return 172 }
+
+func (o SetOriginal) validate() error {
+	return subject.ValidateAll(validateLabel("network", o.Network), validateLabel("network", cmp.Or(o.Name, o.Network)))
+}
+
+func (o SetOriginal) apply(s *State) subject.Result {
+	switch n := s.networks[o.Network]; {
+	case n == nil:
+		return subject.Result{Code: subject.CodeNoNetwork}
+	case len(n.Ports) > 0:
+		return subject.Result{Code: subject.CodeStale}
+	default:
+		n.CopyOf = o.Original
+	}
+	return subject.Result{Code: subject.CodeOK}
+}
+
+func (o SetOriginal) wire(c *subject.Codec) subject.Op {
+	subject.Text(c, &o.Network, MaxLabelBytes)
+	subject.Text(c, &o.Name, MaxLabelBytes)
+	subject.Word(c, &o.VNI)
 	return o
 }

@@ -41,7 +41,7 @@ type Network struct {
 	Nameservers []netip.Addr // that DHCP names; empty: the service address
 	Alias       netip.Addr   // of an isolated network: see AtHost
 	Routing     Routing
-	CopyOf      Original // zero unless CopyNetwork has made it
+	CopyOf      Original // see CopyNetwork and SetOriginal
 }
 
 // PortKind is the kind of a port.

@@ -26,6 +26,7 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: SetRuleBy{}, Level: subject.LevelOrigins, About: subject.NoVolume},
 	{Op: SetNameservers{}, Level: subject.LevelAnnex, About: subject.NoVolume},
 	{Op: CopyNetwork{}, Level: subject.LevelHistory, Traits: subject.Makes, About: subject.NoVolume},
+	{Op: SetOriginal{}, Level: subject.LevelHistory, About: subject.NoVolume},
 	{Op: CreateIsolated{}, Level: subject.LevelRouting, Traits: subject.Makes, About: subject.NoVolume},
 	{Op: SetRouting{}, Level: subject.LevelRouting, About: subject.NoVolume},
 	{Op: SetRuleWide{}, Level: subject.LevelRouting, About: subject.NoVolume},

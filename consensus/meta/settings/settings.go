@@ -36,6 +36,7 @@ type Tag uint16
 const (
 	TagPlacement Tag = 1  // the default placement
 	TagHistory   Tag = 2  // the history policy
+	TagBackup    Tag = 3  // the backup policies
 	TagLimit     Tag = 16 // to 19: the limit for guests' requests, one for each scstore.Rank from RankOperator on
 )
 
@@ -193,9 +194,14 @@ func (s *State) Fields(of scstore.VolumeID) []Field {
 	return nil
 }
 
+// All returns the inodes and VMs that have a record, by id.
+func (s *State) All() []scstore.VolumeID {
+	return subject.SortedBy(s.records, subject.CompareBytes[scstore.VolumeID])
+}
+
 // Having returns the inodes and VMs whose own records have a field, by id.
 func (s *State) Having(tag Tag) []scstore.VolumeID {
-	return slices.DeleteFunc(subject.SortedBy(s.records, subject.CompareBytes[scstore.VolumeID]), func(id scstore.VolumeID) bool {
+	return slices.DeleteFunc(s.All(), func(id scstore.VolumeID) bool {
 		return s.Value(id, tag) == ""
 	})
 }

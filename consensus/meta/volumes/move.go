@@ -308,7 +308,7 @@ func (v *volume) tether(to scstore.DiskID) {
 	r := v.replicaOf(to)
 	switch {
 	case v.Head == scstore.Position{} || r.holds(v.Head):
-		v.tethers = nil
+		v.tethers, v.past.memos[MemoRestore] = nil, ""
 	case len(v.tethers) == 0 || v.tethers[len(v.tethers)-1] != v.Head:
 		v.tethers = append(v.tethers, v.Head)
 		r.Partial = v.Head

@@ -31,6 +31,9 @@ var PastOps = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: TakeFromTrash{}, About: subject.One(func(o TakeFromTrash) scstore.VolumeID { return o.ID })},
 	{Op: Purge{}, About: subject.One(func(o Purge) scstore.VolumeID { return o.ID })},
 	{Op: SetMemo{}, About: subject.NoVolume},
+	{Op: SetBackupMark{}, Traits: subject.Batchable, About: subject.One(func(o SetBackupMark) scstore.VolumeID { return o.ID })},
+	{Op: DropBackupMark{}, Traits: subject.Batchable, About: subject.One(func(o DropBackupMark) scstore.VolumeID { return o.ID })},
+	{Op: BeginRestore{}, About: subject.One(func(o BeginRestore) scstore.VolumeID { return o.ID })},
 })
 
 // past is what subject.LevelHistory adds to a record.
@@ -39,6 +42,7 @@ type past struct {
 	cutAtMs int64          // when points last went for lack of space; 0: never
 	removal Removal        // zero unless the record is in the trash
 	memos   [memoKinds]string
+	backups []BackupMark // by target
 }
 
 // MemoKind identifies a text that hosts keep with a volume, whatever its name and its owner are. The state does not
@@ -47,11 +51,13 @@ type MemoKind uint8
 
 // The kinds of memos; stored, never renumber.
 const (
-	MemoLock      MemoKind = 0 // the locked policy that holds for the volume
-	MemoRemovedVM MemoKind = 1 // the removed VM of which it was the first disk
-	MemoDrill     MemoKind = 2 // the last drill of the VM of which it is the first disk
-	MemoRollback  MemoKind = 3 // the unfinished rollback of that VM
-	memoKinds              = 4
+	MemoLock        MemoKind = 0 // the locked policy that holds for the volume
+	MemoRemovedVM   MemoKind = 1 // the removed VM of which it was the first disk
+	MemoDrill       MemoKind = 2 // the last drill of the VM of which it is the first disk
+	MemoRollback    MemoKind = 3 // the unfinished rollback of that VM
+	MemoRestore     MemoKind = 4 // the backup in which its missing blocks are
+	MemoBackupDrill MemoKind = 5 // as MemoDrill, for the last drill from a backup
+	memoKinds                = 6
 )
 
 // SetMemo replaces a memo of a volume. The empty text removes it. Errors: ErrNotFound, ErrReadOnly, ErrNoSpace.
@@ -92,7 +98,7 @@ func (o SetMemo) wire(c *subject.Codec) subject.Op {
 }
 
 func (p *past) empty() bool {
-	return len(p.points) == 0 && p.cutAtMs == 0 && p.removal == Removal{} && p.memos == [memoKinds]string{}
+	return len(p.points)+len(p.backups) == 0 && p.cutAtMs == 0 && p.removal == Removal{} && p.memos == [memoKinds]string{}
 }
 
 func (p *past) wire(c *subject.Codec) {
@@ -102,6 +108,7 @@ func (p *past) wire(c *subject.Codec) {
 	for i := range p.memos {
 		subject.Text(c, &p.memos[i], MaxMemoBytes)
 	}
+	subject.List(c, &p.backups, MaxBackupMarks, wireBackupMark)
 }
 
 // exportLater returns what later levels add to a record that goes to another group: its terms, and then its past.
@@ -159,7 +166,7 @@ func (v *volume) checkPast() error {
 		}
 		times[p.AtMs] = true
 	}
-	return nil
+	return v.checkBackups()
 }
 
 // Pasts is the subject.Part of PastOps. Its records are a field of the volumes.

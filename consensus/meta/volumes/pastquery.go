@@ -76,3 +76,17 @@ func (q Past) HasClones(id scstore.VolumeID) bool {
 	v := q.s.records[id]
 	return v != nil && q.s.hasClones(v)
 }
+
+// Backups returns the marks of a volume's backups, by target. Their lists must not be changed.
+func (q Past) Backups(id scstore.VolumeID) []BackupMark { return slices.Clone(q.of(id).backups) }
+
+// Backup returns one of Backups; zero if there is none for the target.
+func (q Past) Backup(id scstore.VolumeID, target string) BackupMark {
+	if m, _ := subject.Find(q.of(id).backups, target, compareBackupMark); m != nil {
+		return *m
+	}
+	return BackupMark{}
+}
+
+// Restoring reports whether some blocks of a volume are still only in a backup.
+func (q Past) Restoring(id scstore.VolumeID) bool { return q.Memo(id, MemoRestore) != "" }

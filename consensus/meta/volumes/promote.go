@@ -230,7 +230,7 @@ func (s *State) rewind(v *volume, at scstore.Position, loss Loss) {
 			p.Line = revoked
 		}
 	}
-	v.past.drop(func(p RestorePoint) bool { return p.Position.Compare(at) > 0 })
+	v.past.rewind(at)
 	v.pins = slices.DeleteFunc(v.pins, func(p Pin) bool { return p.Kind == PinJump && p.Position.Compare(at) > 0 })
 	for i := range v.replicas {
 		if r := &v.replicas[i]; r.Partial.Compare(at) > 0 {

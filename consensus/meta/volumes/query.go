@@ -99,19 +99,20 @@ const (
 	RootMoment    RootKind = 9  // of a VM: the latest, or one that a copy is fetching
 	RootPoint     RootKind = 10 // a restore point
 	RootMilestone RootKind = 11 // a restore point that outlasts those around it, so that no copy skips it
+	RootBackup    RootKind = 12 // a backup has it, or is getting it
 )
 
 // String returns the kind's name.
 func (k RootKind) String() string {
-	names := [...]string{"none", "head", "snapshot", "clone", "read", "jump", "hand-off", "fork", "map", "moment", "restore point", "restore point"}
+	names := [...]string{"none", "head", "snapshot", "clone", "read", "jump", "hand-off", "fork", "map", "moment", "restore point", "restore point", "backup"}
 	if int(k) < len(names) {
 		return names[k]
 	}
 	return "unknown"
 }
 
-// IsPoint reports whether the kind is that of a restore point.
-func (k RootKind) IsPoint() bool { return k == RootPoint || k == RootMilestone }
+// IsPoint reports whether the kind is that of a restore point, or of a backup, which hosts copy in the same way.
+func (k RootKind) IsPoint() bool { return k == RootPoint || k == RootMilestone || k == RootBackup }
 
 // Root is one reason to keep a position of a volume.
 type Root struct {

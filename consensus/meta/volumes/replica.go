@@ -286,7 +286,7 @@ func (s *State) untether(v *volume, r *replica, at scstore.Position) {
 		return
 	}
 	if n := len(v.tethers); n > 0 && at.Compare(v.tethers[n-1]) >= 0 {
-		v.tethers = nil
+		v.tethers, v.past.memos[MemoRestore] = nil, ""
 		r.hold(v.Head)
 	}
 }

@@ -23,7 +23,7 @@ const (
 
 	// MaxPoints is the maximum of positions of a volume that are kept for any reason. A
 	// host's store and its replies must be able to hold as many.
-	MaxPoints = MaxRecent + subject.MaxSnapshots + MaxRestorePoints + MaxBranches + MaxPins + MaxTethers + MaxForks + 4*MaxReplicas + 2
+	MaxPoints = MaxRecent + subject.MaxSnapshots + MaxRestorePoints + MaxBackupMarks*MaxBackupPositions + MaxBranches + MaxPins + MaxTethers + MaxForks + 4*MaxReplicas + 2
 )
 
 // Point is a position of a volume.
@@ -382,6 +382,9 @@ func (v *volume) roots() []Root {
 	v.eachMomentRoot(func(at scstore.Position, d scstore.DiskID) {
 		roots = append(roots, Root{Kind: RootMoment, Position: at, Disk: d})
 	})
+	for _, at := range v.past.backupPositions() {
+		roots = append(roots, Root{Kind: RootBackup, Position: at})
+	}
 	return v.past.appendRoots(roots)
 }
 
@@ -408,6 +411,9 @@ func (v *volume) rootPositions() []scstore.Position {
 	}
 	for i := range v.past.points {
 		add(v.past.points[i].Position)
+	}
+	for _, p := range v.past.backupPositions() {
+		add(p)
 	}
 	for i := range v.refs {
 		add(v.refs[i].Position)
