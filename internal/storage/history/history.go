@@ -10,6 +10,7 @@
 //	schedule    at the owner: scheduled snapshots and drills
 //	sweeper     at a group's leader: removes what has expired
 //	giveway     at a host that is short of space: empties the trash, and drops points
+//	followers   families and moments for backups
 //	label       whose a removed thing is
 //
 // Invariants:
@@ -86,6 +87,7 @@ type Parts struct {
 	Recorder *Recorder
 	Steward  *Steward
 	Sweeper  *Sweeper
+	Families Families
 }
 
 // New returns the parts of a host.
@@ -94,6 +96,7 @@ func New(o Options) *Parts {
 	p.Recorder = &Recorder{state: st, tracks: map[scstore.VolumeID]*track{}, wanted: map[scstore.VolumeID]meta.GroupID{}, wake: make(chan struct{}, 1)}
 	p.Steward = &Steward{state: st, recorder: p.Recorder, wake: make(chan struct{}, 1)}
 	p.Sweeper = &Sweeper{state: st, recorder: p.Recorder}
+	p.Families = Families{p.Recorder}
 	p.Calls = Calls{&Policies{st, p.Steward}, &Timelines{st}}
 	return p
 }

@@ -165,23 +165,27 @@ func checkPolicy(asked *api.HistoryPolicy) (p rules.Policy, err error) {
 
 // targetOf finds the subject of a request. A folder need not exist. Errors: ErrNotFound, ErrInvalid, ErrDenied.
 func (ps *Policies) targetOf(ctx context.Context, req api.SetHistory, wanted rules.Policy) (to target, err error) {
-	path, isFolder := strings.CutSuffix(req.Name, "/")
-	if !isFolder || req.Of != "" {
+	if !strings.HasSuffix(req.Name, "/") || req.Of != "" {
 		sub, err := ps.find(req.Name, req.Of)
 		if err == nil && wanted.DrillEveryMs > 0 && sub.machine == "" {
 			err = fmt.Errorf("only a virtual machine can have drills: %w", scstore.ErrInvalid)
 		}
 		return target{volume: sub.volume}, cmp.Or(err, caller.Need(ctx, scstore.RoleOperator, sub.paths...))
 	}
+	return target{folder: strings.TrimPrefix(req.Name, "/")}, ps.checkFolder(req.Name)
+}
+
+func (st *state) checkFolder(name string) (err error) {
+	path := strings.TrimSuffix(name, "/")
 	if path != "" && meta.ValidateName(path) != nil {
-		return to, scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write it like prod/db/, or a slash alone for the whole cluster")
+		return scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write it like prod/db/, or a slash alone for the whole cluster")
 	}
-	ps.view(meta.GroupNamespace, func(s *meta.State) {
+	st.view(meta.GroupNamespace, func(s *meta.State) {
 		if inode, _, missing := s.Resolve(path); missing == nil && inode.Type != scstore.FileFolder {
 			err = scstore.Hint(fmt.Errorf("it is not a folder: %w", scstore.ErrInvalid), "leave out the slash")
 		}
 	})
-	return target{folder: strings.TrimPrefix(req.Name, "/")}, err
+	return err
 }
 
 // forecast adds to a report what a table means for some families.

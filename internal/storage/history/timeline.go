@@ -61,7 +61,7 @@ func (st *state) find(name string, of api.Subject) (sub subject, err error) {
 	case inode.Type == scstore.FileFolder:
 		return sub, scstore.Hint(fmt.Errorf("it is a folder: %w", scstore.ErrInvalid), "name a volume or a VM; to set the policy of the folder, end its name with a slash")
 	case inode.Type == scstore.FileRegular:
-		return sub, fmt.Errorf("it is an image or an empty file, and has no history: %w", scstore.ErrInvalid)
+		return sub, fmt.Errorf("it is an image or an empty file, and has no history or backups of its own: %w", scstore.ErrInvalid)
 	}
 	return sub, scstore.Hint(scstore.ErrNotFound, "list the names with scstore volume ls and scstore vm ls, and what was removed with scstore trash ls")
 }

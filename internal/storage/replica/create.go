@@ -28,13 +28,14 @@ type creator struct {
 // of meta.CreateVolume and meta.OpenFence; ErrUnreachable if no host with the base replies.
 func (s *Set) Create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) error {
 	s.space.emptyTrashIfScarce(ctx)
-	if err := s.creator.create(ctx, g, op); err != nil {
+	if err := s.creator.create(ctx, g, op, nil); err != nil {
 		return fmt.Errorf("create volume %s: %w", op.ID, err)
 	}
 	return nil
 }
 
-func (c *creator) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) error {
+// create is Create. from is nil unless the volume is restored from a backup.
+func (c *creator) create(ctx context.Context, g meta.GroupID, op meta.CreateVolume, from *Restoration) error {
 	s := c.s
 	if err := (meta.Command{Op: op}).Validate(); err != nil {
 		return err
@@ -69,9 +70,13 @@ func (c *creator) create(ctx context.Context, g meta.GroupID, op meta.CreateVolu
 	}
 	r.mu.Lock()
 	err := r.makeTable(op.SizeBytes, op.Base, op.BasePosition)
+	var own meta.Op = meta.OpenFence{ID: op.ID, Holder: s.o.Disk}
+	if err == nil && from != nil {
+		own, err = meta.BeginRestore{ID: op.ID, Holder: s.o.Disk, Source: from.Memo}, from.mapInto(r.table)
+	}
 	r.mu.Unlock()
 	if err == nil {
-		_, err = s.o.Log.Propose(ctx, g, meta.OpenFence{ID: op.ID, Holder: s.o.Disk})
+		_, err = s.o.Log.Propose(ctx, g, own)
 	}
 	if err == nil {
 		r.scheduleReview()

@@ -169,7 +169,7 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetchFunc) error {
 		if patience == 0 {
 			patience = now + fetchPatience
 		}
-		if failed := d.fetch(m, patience-now, fetch); errors.Is(failed, scstore.ErrNoSpace) {
+		if failed := d.fetch(m, patience-now, fetch); errors.Is(failed, scstore.ErrNoSpace) || errors.Is(failed, transfer.ErrDamagedBackup) {
 			return failed
 		} else if failed != nil {
 			late := d.r.set.now() >= patience
@@ -234,7 +234,7 @@ func (d *device) ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.R
 func (d *device) fetchToStore(ctx context.Context, t transfer.Target, missing []scstore.Extent) error {
 	s := d.r.set
 	switch {
-	case d.mapped && s.space.scarce(), s.space.recent().FreeBytes <= 0:
+	case (d.mapped || t.Backup != nil) && s.space.scarce(), s.space.recent().FreeBytes <= 0:
 		s.space.wakeUp()
 		return errGuestsNeedSpace
 	case d.mapped:

@@ -39,7 +39,10 @@ func (f *follower) fillAll(ctx context.Context) {
 		return
 	}
 	t, err := r.missingAt(at)
-	if err == nil {
+	longestPause := fillRetry
+	if err == nil && t.Backup != nil {
+		longestPause, err = restoreRetry, f.restoreAll(ctx, t)
+	} else if err == nil {
 		progress := fillProgress{begun: s.now()}
 		s.stock.Prepare(ctx, t.Table.RemoteBlocks())
 		err = s.fetcher.Fill(ctx, t, func(blocks uint64) (quicnet.Class, error) {
@@ -55,12 +58,14 @@ func (f *follower) fillAll(ctx context.Context) {
 	if f.filling = false; err == nil {
 		err = f.filled(t.Table, at)
 	}
-	if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
+	if errors.Is(err, errRestorePaused) {
+		f.retry.RetryAt(s.now() + fillRetry)
+	} else if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
 		if errors.Is(err, scstore.ErrNoSpace) && r.table == t.Table {
 			f.setLack(&lack{at, int64(t.Table.RemoteBlocks()) * scstore.BlockSize})
 			s.o.Blocks.Reclaim()
 		}
-		f.retry.Fail(s.now(), fillRetry, fillRetry)
+		f.retry.Fail(s.now(), fillRetry, longestPause)
 		s.log.Warn("what is missing of a volume did not come", "volume", r.id, "position", at.String(), "err", err)
 	}
 }
@@ -140,6 +145,9 @@ func (f *follower) waitComplete(ctx context.Context, progress func(done, total i
 	defer hurry(-1)
 	total := r.missingBytes()
 	missing := retry.For{What: "the blocks that are at another host only", Err: scstore.ErrUnreachable}
+	if r.backup() != nil {
+		missing.What = "the rest of its restore from a backup"
+	}
 	err := retry.Follow(ctx, missing, 0, tickInterval, func() (int64, bool, error) {
 		left := r.missingBytes()
 		if left > 0 {

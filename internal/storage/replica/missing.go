@@ -31,7 +31,7 @@ func (r *Replica) missingAt(at scstore.Position) (transfer.Target, error) {
 		r.follower.cache.empty.Store(false)
 		r.set.space.spend(bytes)
 	}
-	return transfer.Target{Table: t, At: at, Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
+	return transfer.Target{Table: t, At: at, Backup: r.backup(), Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
 		v, _ := r.view() // without it no host is asked
 		all, n := r.set.sources(&v, v.AnySources(at, r.set.rtt)...), len(v.Sources(at, r.set.rtt))
 		return all[:n:n], all[n:]

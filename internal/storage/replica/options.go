@@ -76,6 +76,7 @@ type Options struct {
 	// Raise brings a group to a level, if all hosts know it. nil: no group is raised.
 	Raise      func(context.Context, meta.GroupID, meta.Level) (bool, error)
 	Past       Past         // nil: there is none
+	Backups    Backups      // nil: no volume is restored
 	Projects   Projects     // nil: all volumes are in one
 	TraceDir   string       // for the traces of boots; default: beside Dir
 	Audience   Audience     // nil: nobody is told

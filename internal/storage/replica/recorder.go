@@ -101,6 +101,8 @@ func (w *writer) mayRecord() error {
 	switch {
 	case err != nil:
 		return err
+	case v.Restoring:
+		return errRestoring
 	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
 		return fmt.Errorf("its host is still fetching its blocks: %w", scstore.ErrBusy)
 	case r.source != nil:

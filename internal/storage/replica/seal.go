@@ -266,6 +266,9 @@ func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 	if !ok {
 		return scstore.Position{}, scstore.ErrNotFound
 	}
+	if r.backup() != nil {
+		return scstore.Position{}, errRestoring
+	}
 	if err := r.writer.sealing.lock(ctx); err != nil { // no further epoch before the name
 		return scstore.Position{}, err
 	}

@@ -94,7 +94,9 @@ func readVolume(st *meta.State, id scstore.VolumeID) Volume {
 		v.Owner = grants[len(grants)-2].Holder
 	}
 	for _, at := range st.Tethers(id) {
-		v.Borrowed = append(v.Borrowed, st.CompleteHolders(id, at))
+		if !st.Past().Restoring(id) { // no host lends those blocks
+			v.Borrowed = append(v.Borrowed, st.CompleteHolders(id, at))
+		}
 	}
 	for range maxBases {
 		base, here := st.Get(rec.Base)

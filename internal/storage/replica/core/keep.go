@@ -117,6 +117,10 @@ func (l *keepList) addRoot(v *View, root meta.Root) {
 		if priority, why = PriorityPromised, ReasonHistory; !l.whole && !l.here.Has(root.Position) { // a lazy copy has no history
 			return
 		}
+	case meta.RootBackup:
+		if priority, why = PriorityPromised, ReasonBackup; !l.whole && !l.here.Has(root.Position) {
+			return
+		}
 	case meta.RootClone:
 		priority, why = PriorityPromised, ReasonClone
 	case meta.RootTether:

@@ -40,12 +40,13 @@ const (
 	ReasonUnplacedCopy               // no placement wants this complete copy, which makes a move to this host quick
 	ReasonCache                      // it is a map, with the blocks that were read here
 	ReasonHistory                    // it is a restore point
+	ReasonBackup                     // the next backup sends the changes since then
 )
 
 // String names the reason. The API uses these names.
 func (r Reason) String() string {
 	return [...]string{
 		"owner", "branch", "snapshot", "clone", "placement", "request", "hand-off", "moment", "reader", "transfer", "reported", "follower",
-		"absent-host", "unplaced-copy", "cache", "history",
+		"absent-host", "unplaced-copy", "cache", "history", "backup",
 	}[r]
 }

@@ -133,7 +133,7 @@ func (v *View) Flushed(at scstore.Position, told Confirmed) bool {
 // Borrows reports whether the owner lacks data of a hand-off that only one site has. A flush covers these too, and the
 // owner could not go on without that site. After a promote there is no second site to wait for.
 func (v *View) Borrows() bool {
-	if slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Fence == v.Tenure.Fence-1 }) {
+	if v.Restoring || slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Fence == v.Tenure.Fence-1 }) {
 		return false
 	}
 	return slices.ContainsFunc(v.Tethers, func(at scstore.Position) bool {

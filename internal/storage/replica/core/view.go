@@ -44,6 +44,7 @@ type View struct {
 	Forks       []meta.Fork      // rising
 	Pins        []meta.Pin
 	Tethers     []scstore.Position
+	Restoring   bool // the blocks of its tether are in a backup
 
 	Placement  meta.Placement
 	Choices    []meta.DiskID // for the complete copy at this site, the chosen one first; none if it should have none
@@ -77,7 +78,7 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Promises, v.Together = st.Level() >= meta.LevelPromises, st.SealedTogether(id)
 	v.AtMoment = len(v.Together) > 0 && st.AtMoment(id)
-	v.Start, v.Expendable = v.StartOf(v.Tenure.Fence), st.Past().Expendable(id)
+	v.Start, v.Expendable, v.Restoring = v.StartOf(v.Tenure.Fence), st.Past().Expendable(id), st.Past().Restoring(id)
 	_, v.BaseHere = st.Get(v.Record.Base)
 	placed := slices.Contains(v.Placement.Sites, self.Site)
 	if placed && v.Placement.Mode != meta.ModeLazy {

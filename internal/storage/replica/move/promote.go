@@ -193,7 +193,7 @@ func (p *promotion) learn(v *core.View) error {
 // stranded reports whether the owner waits for blocks that no host has any more. Then only a
 // promote to an older position helps.
 func stranded(v *core.View) bool {
-	return slices.ContainsFunc(v.Tethers, func(at scstore.Position) bool { return len(v.CompleteHolders(at)) == 0 })
+	return !v.Restoring && slices.ContainsFunc(v.Tethers, func(at scstore.Position) bool { return len(v.CompleteHolders(at)) == 0 })
 }
 
 // hosts returns the hosts to ask: all active ones and those with a copy, without this one. It

@@ -57,6 +57,7 @@ type Target struct {
 	// Sources returns those that have the position completely, and those that may have parts of it. It is called
 	// for each request, because they change while a fill runs.
 	Sources  func() (complete, partial []Source)
+	Backup   Backup // has the blocks instead of the Sources; nil unless the volume is being restored
 	Shortcut propagate.Shortcut
 	Tally    *propagate.Tally
 	Stored   func(bytes int64) // is told of the blocks that were stored
@@ -197,6 +198,11 @@ func (t Target) fetch(ctx context.Context, class quicnet.Class, into propagate.S
 	missing, err := lacks()
 	if err != nil || len(missing) == 0 {
 		return err
+	}
+	if t.Backup != nil {
+		ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+		defer cancel()
+		return t.Backup.Read(ctx, missing, into)
 	}
 	complete, partial := t.Sources()
 	var errs []error

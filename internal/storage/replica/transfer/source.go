@@ -12,8 +12,7 @@ import (
 	"scstore/propagate/quicnet"
 )
 
-// Source is a place from which positions of volumes can be read. Host is one. Storage that is not a host can be one
-// by answering its streams with propagate.Serve, which needs only a propagate.Library.
+// Source is a place from which positions of volumes can be read. Host is one.
 type Source interface {
 	// Name is for messages.
 	Name() string
