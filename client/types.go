@@ -10,6 +10,9 @@ type Acquire = api.Acquire
 // AddAddress is a request for a public address.
 type AddAddress = api.AddAddress
 
+// AddBackupTarget is a request for a target.
+type AddBackupTarget = api.AddBackupTarget
+
 // AddUser is a request for a user, with a first role.
 type AddUser = api.AddUser
 
@@ -33,6 +36,52 @@ type ApplySchedule = api.ApplySchedule
 
 // AttachPort is a request for a port.
 type AttachPort = api.AttachPort
+
+// BackUp is a request for backups now.
+type BackUp = api.BackUp
+
+// Backup is one backup at a target.
+type Backup = api.Backup
+
+// BackupDamage is an object that is missing or damaged, with the backups of one name that may need it.
+type BackupDamage = api.BackupDamage
+
+// BackupList is what targets have.
+type BackupList = api.BackupList
+
+// BackupOutcome is the result for one subject and target.
+type BackupOutcome = api.BackupOutcome
+
+// BackupPolicy says that a volume, a VM or everything in a folder is backed up to a target.
+type BackupPolicy = api.BackupPolicy
+
+// BackupPolicyChange is the result of SetBackupPolicy.
+type BackupPolicyChange = api.BackupPolicyChange
+
+// BackupRemoval is the result of RemoveBackups.
+type BackupRemoval = api.BackupRemoval
+
+// BackupReport is the result of BackUp.
+type BackupReport = api.BackupReport
+
+// BackupSeries is the backups that one VM or volume has got under one name.
+type BackupSeries = api.BackupSeries
+
+// BackupStatus is what a cluster knows about its backups without asking a target.
+type BackupStatus = api.BackupStatus
+
+// BackupSubject is a VM, a volume or the settings, with the backups at one target.
+type BackupSubject = api.BackupSubject
+
+// BackupTarget is a folder or a bucket for backups. No answer has its key or its credentials, and a caller without a role
+// in the cluster gets only its name and its lock.
+type BackupTarget = api.BackupTarget
+
+// BackupTraffic counts the requests to a target, and the bytes of their content.
+type BackupTraffic = api.BackupTraffic
+
+// BackupVerification is the result of VerifyBackups.
+type BackupVerification = api.BackupVerification
 
 // Certificate proves that a client belongs to an account.
 type Certificate = api.Certificate
@@ -212,6 +261,9 @@ type KeptFor = api.KeptFor
 // space. The entry disappears when the copy is no longer wanted there.
 type Lacking = api.Lacking
 
+// LastBackup is the newest backup of a volume or a VM, as part of a Verdict.
+type LastBackup = api.LastBackup
+
 // Libvirt says how the guests of libvirt reach a host.
 type Libvirt = api.Libvirt
 
@@ -228,6 +280,9 @@ type Line = api.Line
 
 // List is the response to a listing, sorted by name.
 type List = api.List
+
+// LiveRestore is a volume of which some blocks are still only in a backup.
+type LiveRestore = api.LiveRestore
 
 // Login is a request for a token.
 type Login = api.Login
@@ -348,6 +403,9 @@ type Received = api.Received
 // Removal is the result of a removal, or a preview.
 type Removal = api.Removal
 
+// RemoveBackups is a request to delete backups of a name. It has one of All, Before and ID.
+type RemoveBackups = api.RemoveBackups
+
 // Removed is a volume or a VM in the trash.
 type Removed = api.Removed
 
@@ -360,8 +418,14 @@ type Report = api.Report
 // Resize is a new size.
 type Resize = api.Resize
 
+// RestoreBackup is a request to restore a VM, a volume or the settings at the host that gets it.
+type RestoreBackup = api.RestoreBackup
+
 // RestorePoint is a past state of a volume, or of all disks of a VM.
 type RestorePoint = api.RestorePoint
+
+// Restored is the result of RestoreBackup.
+type Restored = api.Restored
 
 // Result is the result of a job: one of these, or none.
 type Result = api.Result
@@ -392,6 +456,12 @@ type ScheduledSnapshot = api.ScheduledSnapshot
 
 // Scrub is a request to verify and repair what a host stores.
 type Scrub = api.Scrub
+
+// SetBackupPolicy is a request to replace or remove a policy.
+type SetBackupPolicy = api.SetBackupPolicy
+
+// SetBackupTarget has the settings of a target that can change. Those that are missing stay as they are.
+type SetBackupTarget = api.SetBackupTarget
 
 // SetDNS is a request for the name servers of a network's guests.
 type SetDNS = api.SetDNS
@@ -466,6 +536,9 @@ type Token = api.Token
 // TrafficList is the use of the volumes at one host.
 type TrafficList = api.TrafficList
 
+// Transfer is the progress of a backup or a restore, in bytes of the volumes.
+type Transfer = api.Transfer
+
 // Undelete is a request to bring something back.
 type Undelete = api.Undelete
 
@@ -518,6 +591,9 @@ type VMUsage = api.VMUsage
 // Verdict says what happens to a volume or a VM if a host or a site is lost now. A takeover acts on the same answer.
 // Hosts that do not answer count as lost too.
 type Verdict = api.Verdict
+
+// VerifyBackups is a request to check backups.
+type VerifyBackups = api.VerifyBackups
 
 // Volume describes a volume or an image.
 type Volume = api.Volume

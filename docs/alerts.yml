@@ -108,3 +108,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows of a history that is too short, or of a drill that has failed or is overdue"
           description: scstore status names the volume or the VM, and the cause.
+      - alert: ScstoreBackupNotKept
+        expr: scstore_backup_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of a backup that is late or damaged, or of a restore that does not go on"
+          description: scstore backup ls names the volume or the VM, and the cause.

@@ -65,6 +65,7 @@ var walkSteps = []walkStep{
 	{"undone rollback", []string{"rollback"}, (*walk).rollBackAndForth},
 	{"undelete", []string{"rm", "undelete"}, (*walk).undelete},
 	{"drill", []string{"drill"}, func(w *walk) { w.do("vm", "drill", w.name, "--to", w.site) }},
+	{"live restore", []string{"rm", "drill"}, (*walk).restore},
 	{"clone", []string{"clone", "rm"}, (*walk).clone},
 	{"import", []string{"import", "rm"}, (*walk).importOther},
 	{"live migration", []string{"migrate"}, func(w *walk) { w.move("vm", "migrate", w.name, "--to", w.other()) }},

@@ -300,3 +300,26 @@ func (w *walk) killHost() {
 	check(w.t, w.hosts[w.site].Kill())
 	w.start(w.site)
 }
+
+// restore replaces the VM by its backup, at the other site.
+func (w *walk) restore() {
+	if w.saved != nil {
+		w.do("vm", "rm", w.name+"@saved")
+		w.saved = nil
+	}
+	if !strings.Contains(w.do("backup", "target", "ls"), "nas") {
+		w.do("backup", "target", "add", "nas", filepath.Join(w.dir, "backups"), "--key-file", filepath.Join(w.dir, "backup.key"))
+	}
+	w.do("net", "unexpose", w.exposed)
+	w.do("backup", "now", w.name, "--to", "nas")
+	w.doAt(w.other(), "vm", "drill", w.name, "--from", "nas")
+	var removal api.VMRemoval
+	check(w.t, json.Unmarshal([]byte(w.do("vm", "rm", "--force", "--purge", "--json", w.name)), &removal))
+	for _, volume := range removal.Kept {
+		w.do("volume", "rm", "--force", "--purge", volume)
+	}
+	w.site = w.other()
+	w.doAt(w.site, "backup", "restore", w.name, "--from", "nas")
+	w.expose(w.exposed)
+	w.boot("vm", "start", w.name)
+}

@@ -29,9 +29,14 @@ func showTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05
 // atFlag declares --at, and returns a function that gives its value as the API takes it; empty without the flag.
 func atFlag(cmd *cobra.Command) func() (string, error) {
 	cmd.Long += timeHelp
-	text := cmd.Flags().String("at", "", "use the restore point of this time, such as 09:15 or '10m ago'")
+	return timeFlag(cmd, "at", "use the restore point of this time, such as 09:15 or '10m ago'")
+}
+
+// timeFlag is atFlag for any flag that takes a time.
+func timeFlag(cmd *cobra.Command, name, usage string) func() (string, error) {
+	text := cmd.Flags().String(name, "", usage)
 	return func() (string, error) {
-		if !cmd.Flags().Changed("at") {
+		if !cmd.Flags().Changed(name) {
 			return "", nil
 		}
 		at, err := userinput.Time(*text, wallclock.Now())

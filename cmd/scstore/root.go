@@ -108,7 +108,7 @@ else at unix:` + filepath.Join(defaultDir, apiSocket) + `.
 	durationFlag(f, &e.timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
 	root.AddCommand(
 		newSetup(e), newServe(e), newStatus(e), newTop(e), newDoctor(e), newSupport(e), newScrub(e), newCluster(e), newGC(e), newDF(e),
-		newImage(e), newVolume(e), newSnapshots(e), newNBD(e), newLibvirt(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newHistory(e), newTrash(e), newLimit(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
+		newImage(e), newVolume(e), newSnapshots(e), newNBD(e), newLibvirt(e), newMount(e), newUmount(e), newSite(e), newHost(e), newPlacement(e), newHistory(e), newTrash(e), newBackup(e), newLimit(e), newNet(e), newVM(e), newSchedule(e), newSim(e),
 		newJob(e), newEvents(e), newLogin(e), newLogout(e), newUser(e), newUserToken(e), newProject(e),
 		newBench(e), newBareLoop(), newManual(), newClaim(), newVersion(e),
 	)

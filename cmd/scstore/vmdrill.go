@@ -19,16 +19,20 @@ func newVMDrill(e *environ) *cobra.Command {
 	var req api.Drill
 	within := 5 * time.Minute
 	cmd := &cobra.Command{
-		Use:   "drill VM... [--to SITE] [--at TIME]",
-		Short: "test whether virtual machines would boot at another site",
+		Use:   "drill VM... [--to SITE | --from TARGET] [--at TIME]",
+		Short: "test whether virtual machines would boot at another site, or from a backup",
 		Long: `Boot clones of virtual machines at the host that would take them over, from that host's data alone. They
 have their usual addresses on isolated copies of their networks, where they reach only each other. The
 VMs themselves run on, and their copies keep following.
+
+With --from, the clones boot from their backups alone, at the host that gets the command. --at then
+chooses among the backups, and the VMs need not exist in this cluster.
 
 A clone passes when its agent (qemu-guest-agent) answers, or with --port when it accepts a connection.
 Then everything is removed. A failed drill is a problem in scstore status until another one passes.
 scstore history set --drill-every repeats drills on a schedule.`,
 		Example: `  scstore vm drill web1
+  scstore vm drill web1 --from nas
   scstore vm drill prod/db prod/app --to eu --port 22 --at '1h ago'`,
 		Args: someArgs("VM"),
 	}
@@ -55,6 +59,7 @@ scstore history set --drill-every repeats drills on a schedule.`,
 		return errDrillFailed
 	})
 	cmd.Flags().StringVar(&req.To, "to", "", "the SITE or SITE/HOST of the drill; without it, the one that would take the first VM over")
+	cmd.Flags().StringVar(&req.From, "from", "", "boot from the backups at this target")
 	cmd.Flags().Uint16Var(&req.Port, "port", 0, "wait for this TCP port of each guest, instead of its agent")
 	durationFlag(cmd.Flags(), &within, "within", "how long a guest may take to answer")
 	return cmd

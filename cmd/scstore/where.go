@@ -57,11 +57,7 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		line("unknown", "%s", w.Unknown)
 	}
 	if t := w.Tether; t != nil {
-		left := "remaining time unknown"
-		if t.EtaMs > 0 {
-			left = "about " + milliseconds(t.EtaMs) + " left"
-		}
-		line("fetches", "%s from %s, %s", humanSize(t.MissingBytes), cmp.Or(t.Source, "no host: none has them"), left)
+		line("fetches", "%s", tetherText(t))
 	}
 	for _, d := range w.Depends {
 		on := "at no known host"
@@ -148,3 +144,14 @@ func milliseconds(ms int64) string {
 
 // pauseText formats milliseconds.
 func pauseText(ms float64) string { return fmt.Sprintf("%.0f ms", ms) }
+
+func tetherText(t *api.Tether) string {
+	source, left := cmp.Or(t.Source, "no host: none has them"), "remaining time unknown"
+	if t.FromBackup {
+		source = "its backup"
+	}
+	if t.EtaMs > 0 {
+		left = "about " + milliseconds(t.EtaMs) + " left"
+	}
+	return fmt.Sprintf("%s from %s, %s", humanSize(t.MissingBytes), source, left)
+}

@@ -30,8 +30,9 @@ type op[In, Out any] struct {
 	serve func(ctx context.Context, s Service, in In) (Out, error)
 	work  func(ctx context.Context, s Service, in In, progress progress) (Out, error)
 
-	job   string // the kind of its job, whose Result has a field of type *Out; empty: it is none
-	plain bool   // the job answers with Out, and never with lines
+	job   string          // the kind of its job, whose Result has a field of type *Out; empty: it is none
+	plain bool            // the job answers with Out, and never with lines
+	about func(In) string // the name in the body that the job is about, so that its tenant sees it
 
 	// audit describes the change for the audit log. An endpoint that is no GET has it, or unaudited says why not.
 	audit     func(In, Out) Change

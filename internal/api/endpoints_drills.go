@@ -25,6 +25,7 @@ func InDrill(name string) bool { return strings.HasPrefix(name, DrillPrefix) }
 type Drill struct {
 	With     []string `json:"with,omitempty" names:"vm"`  // further VMs; all boot together, and reach each other
 	To       string   `json:"to,omitempty" names:"place"` // SITE or SITE/HOST; empty: the host that would take the first one over
+	From     string   `json:"from,omitempty"`             // a backup target, from which the VMs boot at the host that gets the request
 	At       string   `json:"at,omitempty"`               // as in HistoryQuery; empty: the newest data of that host
 	Port     uint16   `json:"port,omitempty"`             // a guest passes when it accepts a TCP connection there; 0: when its agent answers
 	WithinMs int64    `json:"within_ms,omitempty"`        // how long a guest may take; 0: five minutes
@@ -42,11 +43,12 @@ type DrillVerdict struct {
 	VM      string    `json:"vm"`
 	At      time.Time `json:"at"`
 	Host    string    `json:"host,omitempty"` // SITE/HOST
+	From    string    `json:"from,omitempty"` // as in Drill
 	Passed  bool      `json:"passed"`
 	Failure string    `json:"failure,omitempty"`
 	Port    uint16    `json:"port,omitempty"`    // as in Drill
 	BootMs  int64     `json:"boot_ms,omitempty"` // from the start of the clone until it has answered
-	Point   string    `json:"point,omitempty"`   // the restore point, if a time was asked for
+	Point   string    `json:"point,omitempty"`   // the time of the backup, or of the restore point that was asked for
 	// DataAgeMs is how far the data were behind the VM when the drill began. It is missing if that is unknown.
 	DataAgeMs *int64 `json:"data_age_ms,omitempty"`
 }

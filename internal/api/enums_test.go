@@ -44,7 +44,7 @@ func textEnums() map[string][]string {
 		"KeptFor.priority":                                {"cache", "spare", "in-use", "promised", "guest"},
 		"KeptFor.reason": {
 			"owner", "branch", "snapshot", "clone", "placement", "request", "hand-off", "moment", "reader", "transfer", "reported", "follower",
-			"absent-host", "unplaced-copy", "cache", "history",
+			"absent-host", "unplaced-copy", "cache", "history", "backup",
 		},
 		"Where.phase":                           {"normal", "moving", "tethered", "revoked", "frozen", "in doubt"},
 		"Network.overlay CreateNetwork.overlay": {api.OverlayQUIC, api.OverlayKernel},

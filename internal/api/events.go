@@ -48,12 +48,15 @@ const (
 	EventProject = "project"
 	EventCloud   = "openstack" // an object that only the OpenStack API has
 	EventGap     = "gap"       // events are missing here
+
+	EventBackup       = "backup" // its subject is a VM, a volume or a folder
+	EventBackupTarget = "backup-target"
 )
 
 // eventKinds has all of them.
 var eventKinds = []string{
 	string(KindVolume), string(KindImage), string(KindSnapshot), string(KindFolder), EventVM, EventNetwork, EventPort, EventExposed, EventAddress, EventMount,
-	EventHost, EventSite, EventAlert, EventJob, EventAccount, EventProject, EventCloud, EventGap,
+	EventHost, EventSite, EventAlert, EventJob, EventAccount, EventProject, EventCloud, EventGap, EventBackup, EventBackupTarget,
 }
 
 // Event is a change that people want to know of.

@@ -25,6 +25,7 @@ type memory struct {
 	api.Histories
 	api.Undeleting
 	api.Drilling
+	api.Backups
 	api.Announcing
 	api.LibvirtService
 	api.Outside  // as well

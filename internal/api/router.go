@@ -79,6 +79,9 @@ func (o *op[In, Out]) register(m router) {
 // serveJob answers in lines, or with the result alone. The parameter stream decides, or else the header Accept.
 func (o *op[In, Out]) serveJob(s *Server, w http.ResponseWriter, r *http.Request, in In) {
 	var out Out
+	if o.about != nil {
+		r.SetPathValue("name", o.about(in))
+	}
 	work := func(ctx context.Context, progress progress) (result Result, err error) {
 		out, err = o.run(ctx, s.service, in, progress)
 		*resultField[Out](&result) = &out

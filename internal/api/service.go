@@ -23,6 +23,7 @@ type Service interface {
 	Histories
 	Undeleting
 	Drilling
+	Backups
 	Mounts
 	Networks
 	Outside

@@ -217,7 +217,8 @@ type SwitchOff struct {
 
 // Tether describes the data that a new owner still lacks.
 type Tether struct {
-	Source       string `json:"source"` // host that has them
+	Source       string `json:"source"`                // host that has them
+	FromBackup   bool   `json:"from_backup,omitempty"` // no host has them: the volume is being restored
 	MissingBytes int64  `json:"missing_bytes"`
 	EtaMs        int64  `json:"eta_ms,omitempty"` // 0: unknown
 }

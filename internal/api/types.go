@@ -310,6 +310,10 @@ type Result struct {
 	Applied      *Applied       `json:"applied,omitempty"`
 	Departure    *DrainReport   `json:"departure,omitempty"`
 	Drill        *DrillReport   `json:"drill,omitempty"`
+
+	Backup       *BackupReport       `json:"backup,omitempty"`
+	Verification *BackupVerification `json:"verification,omitempty"`
+	Pruned       *BackupRemoval      `json:"pruned,omitempty"`
 }
 
 // Milliseconds converts a duration for fields whose names end with Ms.

@@ -51,6 +51,8 @@ type Verdict struct {
 	Hindrance     string   `json:"hindrance,omitempty"`      // why the VM could not start there at all
 	LostSnapshots []string `json:"lost_snapshots,omitempty"` // VOLUME@SNAPSHOT; at most MaxVerdictSnapshots
 
+	Backup *LastBackup `json:"backup,omitempty"` // what is left if all copies are lost
+
 	Text string `json:"text"` // all of this in one sentence
 }
 
@@ -67,6 +69,9 @@ func (v *Verdict) Describe() string {
 		OutcomeContinues: "it goes on at " + v.Owner, OutcomeTakenOver: "another host takes over: " + successor, OutcomePromote: "a person has to promote it: " + v.Why,
 		OutcomeWaits: "it has to wait: " + v.Why, OutcomeNoMajority: "a person has to recover the cluster and promote it: " + v.Why, OutcomeNoCopy: v.Why,
 	}[v.Outcome]}
+	if v.Loss == LossEverything && v.Backup != nil && v.Backup.At != nil {
+		parts[0] = "all that is not in its backup is lost"
+	}
 	switch {
 	case v.Hindrance != "":
 		parts = append(parts, "it cannot start there: "+v.Hindrance)
@@ -80,6 +85,9 @@ func (v *Verdict) Describe() string {
 	}
 	if n := len(v.LostSnapshots); n > 0 && v.Loss != LossEverything {
 		parts = append(parts, "no other host has "+strings.Join(v.LostSnapshots[:min(n, maxNamed)], ", ")+map[bool]string{true: " and more"}[n > maxNamed])
+	}
+	if v.Backup != nil && (v.Loss == LossEverything || v.Backup.Problem != "") {
+		parts = append(parts, v.Backup.describe())
 	}
 	return strings.Join(parts, "; ")
 }

@@ -27,7 +27,7 @@ func (h *Host) openHistory() {
 // serveHistory begins the work in the background. Scheduled snapshots count against quotas, and are no events.
 func (h *Host) serveHistory() {
 	drills := drill.New(drill.Options{
-		Here: h.disk(), Log: h.cluster, Host: h, Hosts: h.Hosts, Networks: h.networks, Recorder: h.past.Recorder, Tell: h.audit.Tell, Logger: h.log,
+		Here: h.disk(), Log: h.cluster, Host: h, Hosts: h.Hosts, Networks: h.networks, Recorder: h.past.Recorder, Backups: h.backups.Restorer, Tell: h.audit.Tell, Logger: h.log,
 		Answers: func(ctx context.Context, id meta.VMID) bool {
 			who, err := h.Hypervisor.Identity(ctx, id)
 			return err == nil || who.Name != ""

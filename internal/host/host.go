@@ -28,6 +28,7 @@ import (
 	"scstore/internal/api/openstack"
 	"scstore/internal/api/openstack/compute"
 	"scstore/internal/api/page"
+	"scstore/internal/backup"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/account"
 	"scstore/internal/cluster/health"
@@ -72,6 +73,7 @@ type Host struct {
 	finder   *dependents.Finder
 	steward  *protection.Steward
 	past     *history.Parts
+	backups  *backup.Parts
 	enforcer *limits.Enforcer
 	libvirt  *libvirt.Socket
 	jobList  *job.Registry
@@ -99,6 +101,7 @@ type Host struct {
 	api.Histories
 	api.Undeleting
 	api.Drilling
+	api.Backups
 	api.LibvirtService
 	*members.Members
 	*mount.Point
@@ -157,6 +160,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })
 	h.serveHistory()
+	h.serveBackups()
 	h.openServers(secure)
 	h.openPlatforms()
 	if err := h.MountAgain(ctx, o.Mount); err != nil {

@@ -139,8 +139,10 @@ func (h *Host) openHealth() *condition {
 		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String()},
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census, Machines: h.guestFindings, Prices: func() []api.Finding { return h.PriceFindings() },
 		Alerts: func() []api.Finding { return slices.Concat(h.fullFindings(), h.NoticeFindings(), h.o.Settings()) }, Losses: &h.lost, Logger: h.log,
-		Shortfalls: func() []api.Finding { return slices.Concat(h.Surveyor.Findings(), h.past.Steward.Findings()) },
-		Drains:     h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
+		Shortfalls: func() []api.Finding {
+			return slices.Concat(h.Surveyor.Findings(), h.past.Steward.Findings(), h.backups.Findings())
+		},
+		Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }
 

@@ -106,7 +106,7 @@ func (n *Networks) openDevice(d *device, network *meta.Network, p meta.Port) (ov
 		}
 		return n.openSocketLocked(n.socketPath(network, p)), nil
 	}
-	if p.Kind == meta.PortGateway && network.CopyOf.VNI != 0 {
+	if p.Kind == meta.PortGateway && network.CopyOf.Name != "" {
 		d.probe = probe.New(network.MAC(network.Addr(p)), network.Addr(p))
 		return d.probe, nil
 	}

@@ -55,7 +55,7 @@ func (n *Networks) hasGateway(network meta.Network) bool {
 func (n *Networks) setGateways(ctx context.Context, list []meta.Network, exposed []meta.Exposed) (changed bool, err error) {
 	for _, network := range list {
 		wanted := slices.ContainsFunc(exposed, func(e meta.Exposed) bool { return e.Network == network.Name })
-		if wanted == n.hasGateway(network) || network.CopyOf.VNI != 0 { // that port of a copy is for Knock
+		if wanted == n.hasGateway(network) || network.CopyOf.Name != "" { // that port of a copy is for Knock
 			continue
 		}
 		var op meta.Op = meta.DetachPort{Network: network.Name, Name: n.gatewayName()}

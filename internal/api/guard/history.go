@@ -26,7 +26,7 @@ func (g Guard) Undelete(ctx context.Context, req api.Undelete) (api.Undeleted, e
 // Drill also needs a role for all disks.
 func (g Guard) Drill(ctx context.Context, name string, req api.Drill) (api.DrillReport, error) {
 	for _, vm := range append([]string{name}, req.With...) {
-		if err := g.needDisks(ctx, operator, vm, anyDisk); err != nil {
+		if err := g.needDisks(ctx, operator, vm, anyDisk); err != nil && req.From == "" { // the disks of a backup are checked when it is read
 			return api.DrillReport{}, err
 		}
 	}

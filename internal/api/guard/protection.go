@@ -11,7 +11,7 @@ func (s redactor) protecting(v any) (known bool) {
 		keep(s, v, func(each api.Verdict) bool { return s.Sees(each.Name) })
 	case *api.Verdict:
 		if !s.Sees(v.Name) { // the volume is a disk of a VM in another project
-			v.Name = ""
+			v.Name, v.Backup = "", nil
 		}
 		keep(s, &v.LostSnapshots, s.Sees)
 		v.Text = v.Describe()

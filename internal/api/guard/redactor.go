@@ -115,7 +115,7 @@ func (s redactor) result(v any) (known bool) {
 			s.outcome(v.Result)
 		}
 	default:
-		return s.scheduled(v) || s.protecting(v) || s.limiting(v) || s.space(v) || s.history(v)
+		return s.scheduled(v) || s.protecting(v) || s.limiting(v) || s.space(v) || s.history(v) || s.backups(v)
 	}
 	return true
 }
@@ -195,7 +195,7 @@ func (s redactor) event(e *api.Event) (seen bool) {
 	switch e.Kind {
 	case api.EventGap:
 		e.Text, seen = "events may be missing here", true
-	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventVM, api.EventJob, api.EventCloud, api.EventAlert:
+	case string(api.KindVolume), string(api.KindImage), string(api.KindSnapshot), string(api.KindFolder), api.EventVM, api.EventJob, api.EventCloud, api.EventAlert, api.EventBackup:
 		seen = s.Sees(e.Subject)
 	case api.EventNetwork, api.EventPort:
 		network, _, _ := strings.Cut(e.Subject, "/")

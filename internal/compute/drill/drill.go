@@ -1,12 +1,13 @@
-// Package drill proves that VMs would boot at another site: it starts clones of them there, and records what happens.
+// Package drill proves that VMs would boot at another site, or from a backup: it starts clones of them there, and records what happens.
 //
 //	drill   the API's call: where the drill runs, and its verdicts
 //	data    the restore point that each clone gets, and its age
 //	stage   the clones and their networks, and their removal
+//	restore a clone from a backup instead
 //
 // Invariants:
 //
-//	I1 A clone is based only on positions that the host of the drill has completely.
+//	I1 A clone is based only on positions that the host of the drill has completely, or only on a backup.
 //	I2 A host runs one drill at a time, and all that the drill makes has the host's id in its name. So the host finds
 //	   what a crash has left, without a record.
 //
@@ -30,6 +31,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/backup"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/userinput"
 	"scstore/internal/base/wallclock"
@@ -65,6 +67,7 @@ type Options struct {
 	Hosts    *peers.Hosts
 	Networks *network.Networks
 	Recorder *history.Recorder
+	Backups  *backup.Restorer
 	// Answers reports whether the agent of a guest at this host answers.
 	Answers func(context.Context, meta.VMID) bool
 	Tell    func(context.Context, api.Event)
@@ -84,11 +87,12 @@ func New(o Options) *Service { return &Service{o, make(chan struct{}, 1)} }
 
 // subject is one VM in a drill.
 type subject struct {
-	meta.PlacedVM
-	group   meta.GroupID
-	verdict api.DrillVerdict
-	pointMs int64   // of which its clone is made
-	clone   meta.VM // zero until it exists
+	meta.PlacedVM // only the name, if the VM is only in a backup
+	group         meta.GroupID
+	verdict       api.DrillVerdict
+	pointMs       int64   // of which its clone is made
+	clone         meta.VM // zero until it exists
+	cloneGroup    meta.GroupID
 }
 
 // failure says that the VMs could not be taken over as they are. It is a verdict, and no error of the command.
@@ -109,7 +113,7 @@ func (s *Service) drill(ctx context.Context, name string, req api.Drill) (out ap
 		return out, err
 	}
 	host := s.o.Here
-	if _, passedOn := caller.Host(ctx); !passedOn {
+	if _, passedOn := caller.Host(ctx); !passedOn && req.From == "" {
 		host, err = s.chooseHost(ctx, subjects, req.To)
 	}
 	if err == nil && host != s.o.Here {
@@ -143,22 +147,27 @@ func (s *Service) subjects(ctx context.Context, names []string, req api.Drill) (
 	switch {
 	case len(names) > MaxVMs || len(slices.Compact(slices.Sorted(slices.Values(names)))) < len(names):
 		return nil, fmt.Errorf("want up to %d different VMs: %w", MaxVMs, scstore.ErrInvalid)
+	case req.From != "" && req.To != "":
+		return nil, scstore.Hint(fmt.Errorf("a drill from a backup runs at the host that gets the command: %w", scstore.ErrInvalid), "leave out --to")
 	case req.WithinMs < 0 || req.WithinMs > MaxWithin.Milliseconds():
 		return nil, fmt.Errorf("a guest may get at most an hour to answer: %w", scstore.ErrInvalid)
 	}
 	for _, name := range names {
 		var named meta.VMName
-		sub, known := &subject{verdict: api.DrillVerdict{VM: name, At: wallclock.Now().UTC(), Port: req.Port}}, false
+		sub, known := &subject{verdict: api.DrillVerdict{VM: name, At: wallclock.Now().UTC(), Port: req.Port, From: req.From}}, false
 		if err = s.o.Log.Read(ctx, meta.GroupNamespace, func(st *meta.State) { named, known = st.VMName(name) }); known {
 			sub.group, err = named.Group, s.o.Log.Read(ctx, named.Group, func(st *meta.State) { sub.PlacedVM, known = st.VM(named.ID) })
 		}
 		if err != nil {
 			return nil, err
+		} else if req.From != "" {
+			sub.Name, list = name, append(list, sub)
+			continue
 		} else if !known || api.InDrill(name) {
 			return nil, scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list them with scstore vm ls")
 		}
 		if cards, err := s.o.Networks.Cards(sub.Volumes()...); err == nil && len(cards) == 0 && req.Port != 0 {
-			return nil, scstore.Hint(fmt.Errorf("%s has no network card: %w", name, scstore.ErrInvalid), "leave out the port to wait for the guest's agent")
+			return nil, errNoCard(name)
 		}
 		for _, g := range []meta.GroupID{meta.GroupNamespace, sub.group} {
 			if _, err := s.o.Log.Raise(ctx, g, meta.LevelHistory); err != nil {
@@ -168,6 +177,10 @@ func (s *Service) subjects(ctx context.Context, names []string, req api.Drill) (
 		list = append(list, sub)
 	}
 	return list, nil
+}
+
+func errNoCard(name string) error {
+	return scstore.Hint(fmt.Errorf("%s has no network card: %w", name, scstore.ErrInvalid), "leave out the port to wait for the guest's agent")
 }
 
 // chooseHost returns a host at a place that has copies of all VMs. It prefers the one that would take the first VM over.
@@ -271,7 +284,7 @@ func (s *Service) boot(ctx context.Context, sub *subject, req api.Drill) error {
 	}
 	for ; err == nil && !answers(); time.Sleep(pollPeriod) {
 		var now meta.PlacedVM
-		switch err = errors.Join(context.Cause(ctx), s.o.Log.View(sub.group, func(st *meta.State) { now, _ = st.VM(sub.clone.ID) })); {
+		switch err = errors.Join(context.Cause(ctx), s.o.Log.View(sub.cloneGroup, func(st *meta.State) { now, _ = st.VM(sub.clone.ID) })); {
 		case now.Wanted != meta.VMRunning:
 			err = fmt.Errorf("the guest has ended before it answered%s", prefixed(": ", now.Report.Detail))
 		case time.Since(begun) > within:
@@ -294,9 +307,15 @@ func (s *Service) record(ctx context.Context, sub *subject) error {
 	if v.DataAgeMs != nil {
 		e.Fields["data_age_ms"] = fmt.Sprint(*v.DataAgeMs)
 	}
-	s.o.Tell(ctx, e)
+	memo := meta.MemoDrill
+	if v.From != "" {
+		memo, e.Fields["from"] = meta.MemoBackupDrill, v.From
+	}
+	if s.o.Tell(ctx, e); len(sub.Disks) == 0 {
+		return nil
+	}
 	text, _ := json.Marshal(v) // it has only numbers and texts
-	_, err := s.o.Log.Propose(ctx, sub.group, meta.SetMemo{ID: sub.Disks[0].Volume, Memo: meta.MemoDrill, Text: string(text)})
+	_, err := s.o.Log.Propose(ctx, sub.group, meta.SetMemo{ID: sub.Disks[0].Volume, Memo: memo, Text: string(text)})
 	return err
 }
 

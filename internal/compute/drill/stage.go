@@ -15,6 +15,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
+	"scstore/internal/compute/blueprint"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -55,13 +56,20 @@ func (st *stage) propose(ctx context.Context, g meta.GroupID, ops ...meta.Op) er
 func (st *stage) build(ctx context.Context, subjects []*subject, req api.Drill) error {
 	for _, sub := range subjects {
 		st.view(meta.GroupNamespace, func(s *meta.State) { sub.verdict.Host = cluster.HostsOf(s).Place(st.Here) })
+		if req.From != "" {
+			continue
+		}
 		defer st.dropPoint(ctx, sub) // from then on the clones keep its positions
 		if err := st.choosePoint(retry.Begin(ctx, 0, nil), sub, req.At); err != nil {
 			return err
 		}
 	}
 	for _, sub := range subjects {
-		if err := st.clone(retry.Begin(ctx, 0, nil), sub); errors.Is(err, scstore.ErrNoMajority) {
+		if req.From != "" {
+			if err := st.restore(retry.Begin(ctx, 0, nil), sub, req); err != nil {
+				return err
+			}
+		} else if err := st.clone(retry.Begin(ctx, 0, nil), sub); errors.Is(err, scstore.ErrNoMajority) {
 			return err
 		} else if err != nil {
 			return failure{fmt.Errorf("clone %s: %w", sub.Name, err)}
@@ -108,64 +116,66 @@ func (st *stage) clone(ctx context.Context, sub *subject) error {
 		}
 		clones[id] = v.ID
 	}
-	vm := twin(&sub.VM, then, clones)
-	vm.Name, vm.CreatedAtMs = st.folder+"/"+sub.Name, wallclock.Now().UnixMilli()
-	rand.Read(vm.ID[:])
-	err := st.addCards(ctx, sub, &vm)
-	if err == nil {
-		err = st.propose(ctx, sub.group, meta.Definition(&vm)...)
-	}
+	cards, err := st.copyNetworks(ctx, sub)
 	if err != nil {
 		return err
 	}
-	sub.clone = vm
-	stays := schedules.SetPolicy{Policy: schedules.Policy{Name: vm.Name, Mode: schedules.Off}}
-	return st.propose(ctx, meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: vm.Name, ID: vm.ID, Group: sub.group}}, stays)
+	sub.cloneGroup = sub.group
+	return st.createClone(ctx, sub, blueprint.WithVolumes(new(asItWas(&sub.VM, then)), clones), cards)
 }
 
-// twin returns the record of a VM as it was at a point, with clones in place of its volumes.
-func twin(source *meta.VM, then rules.Machine, clones map[scstore.VolumeID]scstore.VolumeID) meta.VM {
+// asItWas returns the record of a VM at a restore point.
+func asItWas(source *meta.VM, then rules.Machine) meta.VM {
 	vm := source.Clone()
 	vm.CPUs, vm.MemoryBytes, vm.CPUModel, vm.Firmware, vm.Bus, vm.NIC = then.CPUs, then.MemoryBytes, then.CPUModel, then.Firmware, then.Bus, then.NIC
-	vm.Seed, vm.Variables, vm.CD, vm.Boot = clones[then.Seed], clones[then.Variables], scstore.VolumeID{}, ""
-	vm.Restart, vm.Autostart, vm.Disks, vm.Identity.Serials, vm.Layout.UUIDSerials = meta.RestartNo, 0, nil, nil, nil
+	vm.Seed, vm.Variables, vm.Disks = then.Seed, then.Variables, nil
 	for _, id := range then.Disks {
-		vm.Disks = append(vm.Disks, meta.VMDisk{Volume: clones[id], Made: slices.Contains(source.Disks, meta.VMDisk{Volume: id, Made: true})})
-		vm.Identity.Serials = append(vm.Identity.Serials, meta.VMSerial{Disk: clones[id], Of: source.Identity.SerialOf(id)})
-		if slices.Contains(source.Layout.UUIDSerials, id) {
-			vm.Layout.UUIDSerials = append(vm.Layout.UUIDSerials, clones[id])
-		}
+		vm.Disks = append(vm.Disks, meta.VMDisk{Volume: id, Made: slices.Contains(source.Disks, meta.VMDisk{Volume: id, Made: true})})
 	}
 	return vm
 }
 
-// addCards gives a clone the ports of its subject, in copies of their networks.
-func (st *stage) addCards(ctx context.Context, sub *subject, vm *meta.VM) error {
+// copyNetworks copies the networks of a subject, and returns its cards.
+func (st *stage) copyNetworks(ctx context.Context, sub *subject) (list []blueprint.Card, err error) {
 	cards, err := st.Networks.Cards(sub.Volumes()...)
-	if err != nil {
-		return err
-	}
 	for _, c := range cards {
-		if st.copies[c.Network.Name] == "" {
-			// Cards without a number are in the order of their networks' names, so the copies keep that order.
-			name := st.network + c.Network.Name
-			if suffix := fmt.Sprintf("-%x", c.Network.VNI); len(name) > meta.MaxLabelBytes {
-				name = name[:meta.MaxLabelBytes-len(suffix)] + suffix
-			}
-			if err := st.propose(ctx, meta.GroupNamespace, meta.CopyNetwork{Name: name, Of: c.Network.Name, CreatedAtMs: vm.CreatedAtMs}); err != nil {
-				return err
-			}
-			st.copies[c.Network.Name] = name
+		if n := &c.Network; err == nil && st.copies[n.Name] == "" {
+			st.copies[n.Name] = st.nameOfCopy(n.Name, n.VNI)
+			err = st.propose(ctx, meta.GroupNamespace, meta.CopyNetwork{Name: st.copies[n.Name], Of: n.Name, CreatedAtMs: wallclock.Now().UnixMilli()})
 		}
-		port := api.AttachPort{Disk: st.pathOf(vm.Disks[0].Volume), Address: c.Network.Addr(c.Port).String()}
-		if _, err := st.Networks.AttachPort(ctx, st.copies[c.Network.Name], c.Port.Name, port); err != nil {
+		list = append(list, blueprint.Card{Network: c.Network.Name, Port: c.Port.Name, Address: c.Network.Addr(c.Port).String()})
+	}
+	return list, err
+}
+
+// nameOfCopy keeps the order of the networks' names, because cards without a number are in that order.
+func (st *stage) nameOfCopy(network string, vni uint32) string {
+	name := st.network + network
+	if suffix := fmt.Sprintf("-%x", vni); len(name) > meta.MaxLabelBytes {
+		name = name[:meta.MaxLabelBytes-len(suffix)] + suffix
+	}
+	return name
+}
+
+// createClone creates a VM whose volumes exist, with its cards in the copies of their networks.
+func (st *stage) createClone(ctx context.Context, sub *subject, vm meta.VM, cards []blueprint.Card) error {
+	vm.Name, vm.CreatedAtMs = st.folder+"/"+sub.Name, wallclock.Now().UnixMilli()
+	vm.CD, vm.Boot, vm.Restart, vm.Autostart = scstore.VolumeID{}, "", meta.RestartNo, 0
+	rand.Read(vm.ID[:])
+	for _, c := range cards {
+		if _, err := st.Networks.AttachPort(ctx, st.copies[c.Network], c.Port, api.AttachPort{Disk: st.pathOf(vm.Disks[0].Volume), Address: c.Address}); err != nil {
 			return err
 		}
 	}
 	for i, name := range vm.Cards {
 		vm.Cards[i] = st.copies[name]
 	}
-	return nil
+	if err := st.propose(ctx, sub.cloneGroup, meta.Definition(&vm)...); err != nil {
+		return err
+	}
+	sub.clone = vm
+	stays := schedules.SetPolicy{Policy: schedules.Policy{Name: vm.Name, Mode: schedules.Off}}
+	return st.propose(ctx, meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: vm.Name, ID: vm.ID, Group: sub.cloneGroup}}, stays)
 }
 
 // clear removes all that a drill of this host has made.
@@ -184,7 +194,7 @@ func (st *stage) clear(ctx context.Context) (err error) {
 		volumes = append(volumes, st.folder)
 		vms = slices.DeleteFunc(s.VMNames(), func(name string) bool { return !strings.HasPrefix(name, st.folder+"/") })
 		for _, n := range s.Networks() {
-			if n.CopyOf.VNI != 0 && strings.HasPrefix(n.Name, st.network) {
+			if n.Isolated() && strings.HasPrefix(n.Name, st.network) {
 				for _, p := range n.Ports {
 					networks = append(networks, meta.DetachPort{Network: n.Name, Name: p.Name})
 				}

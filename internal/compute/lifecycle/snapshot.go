@@ -25,7 +25,7 @@ func (m *Manager) SnapshotVM(ctx context.Context, name string, req api.SnapshotV
 			return out, err
 		}
 		// What was written since a move is complete nowhere, until the rest of the disks is here. The guest runs meanwhile.
-		if err := m.await(ctx, vm.ID, 0, "the rest of its disks to arrive from its last host", func(now record) (bool, error) { return !m.disksArrive(&now), nil }); err != nil {
+		if err := m.await(ctx, vm.ID, 0, "the rest of its disks to arrive from its last host or its backup", func(now record) (bool, error) { return !m.disksArrive(&now), nil }); err != nil {
 			return out, scstore.Hint(err, "repeat the command once scstore volume info %s shows no missing blocks", shell.Operand(m.nameOf(vm.Disks[0].Volume)))
 		}
 		return m.snapshot(ctx, vm, req)

@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -24,7 +23,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/network"
+	"scstore/internal/compute/blueprint"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
 )
@@ -40,18 +39,12 @@ type Volumes interface {
 	Restore(ctx context.Context, v history.RemovedVolume, name string) error
 }
 
-// Networks are the tenants' networks. *network.Networks says more.
-type Networks interface {
-	AttachPort(ctx context.Context, network, name string, req api.AttachPort) (api.Port, error)
-	CopyRules(ctx context.Context, from network.Card, network, port string) error
-}
-
 // Service has the API's calls.
 type Service struct {
 	Log      history.Membership
 	Sweeper  *history.Sweeper
 	Volumes  Volumes
-	Networks Networks
+	Networks blueprint.Networks
 }
 
 var _ api.Undeleting = (*Service)(nil)
@@ -62,7 +55,7 @@ type item struct {
 	group   meta.GroupID
 	owner   meta.HostID
 	volumes []history.RemovedVolume // those of a VM that are in the trash too
-	vm      *removedVM              // nil for a volume
+	vm      *blueprint.Machine      // nil for a volume
 }
 
 func (it *item) describe() api.Removed {
@@ -71,7 +64,7 @@ func (it *item) describe() api.Removed {
 		out.ID, out.SizeBytes, out.Promised = v.ID.String(), out.SizeBytes+v.SizeBytes, out.Promised && v.Kept
 	}
 	if it.vm != nil {
-		out.Kind, out.ID = api.SubjectVM, it.vm.record.ID.String()
+		out.Kind, out.ID = api.SubjectVM, it.vm.Record.ID.String()
 	}
 	return out
 }
@@ -153,10 +146,10 @@ func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undel
 		if err := s.checkVM(ctx, &it, out.Name); err != nil {
 			return out, err
 		}
-		out.Amount = api.Amount{Machines: 1, CPUs: int64(it.vm.record.CPUs), MemoryBytes: it.vm.record.MemoryBytes}
+		out.Amount = api.Amount{Machines: 1, CPUs: int64(it.vm.Record.CPUs), MemoryBytes: it.vm.Record.MemoryBytes}
 	}
 	for _, v := range it.volumes {
-		name := renamed(v.Name, it.Name, out.Name)
+		name := blueprint.Renamed(v.Name, it.Name, out.Name)
 		if err := s.Volumes.CheckName(v, name); err != nil {
 			return out, err
 		}
@@ -174,16 +167,6 @@ func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undel
 		err = s.restoreVM(retry.Anew(ctx), &it, &out)
 	}
 	return out, err
-}
-
-// renamed returns the name of a volume whose VM, or which itself, comes back under another name.
-func renamed(volume, was, is string) string {
-	if suffix, ok := strings.CutPrefix(volume, was); ok && (suffix == "" || suffix[0] == '.') {
-		return is + suffix
-	} else if was != is {
-		return is + "." + path.Base(volume)
-	}
-	return volume
 }
 
 // Purge is that of api.Undeleting.
@@ -210,7 +193,7 @@ func (s *Service) purge(ctx context.Context, it *item, dryRun bool) error {
 		return err
 	}
 	if it.vm != nil {
-		err = s.setMemo(ctx, &it.vm.record, it.group, "")
+		err = s.setMemo(ctx, &it.vm.Record, it.group, "")
 	}
 	for i := 0; i < len(it.volumes) && err == nil; i++ {
 		err = s.Sweeper.Purge(retry.Anew(ctx), it.volumes[i].ID, it.group)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -126,7 +127,29 @@ func (o *Outlook) judge(s *subject, place string, lost []meta.HostID) api.Verdic
 	for _, snap := range got.Snapshots[:min(len(got.Snapshots), api.MaxVerdictSnapshots)] {
 		out.LostSnapshots = append(out.LostSnapshots, cmp.Or(o.pathOf(snap.Volume), snap.Volume.String())+"@"+snap.Name)
 	}
+	out.Backup = o.lastBackup(s)
 	out.Text = out.Describe()
+	return out
+}
+
+// lastBackup returns the newest backup of a subject at any target; nil if none was ever attempted.
+func (o *Outlook) lastBackup(s *subject) *api.LastBackup {
+	var marks []meta.BackupMark
+	o.view(s.group, func(st *meta.State) {
+		first := s.Volumes[0].ID
+		if vm, has := st.VMOf(first); has {
+			first = vm.Disks[0].Volume
+		}
+		marks = slices.DeleteFunc(st.Past().Backups(first), func(m meta.BackupMark) bool { return m.Note == "" })
+	})
+	if len(marks) == 0 {
+		return nil
+	}
+	newest := slices.MaxFunc(marks, func(a, b meta.BackupMark) int { return cmp.Compare(a.AtMs, b.AtMs) })
+	out := &api.LastBackup{Target: newest.Target, Problem: newest.Problem}
+	if newest.AtMs != 0 {
+		out.At = new(time.UnixMilli(newest.AtMs).UTC())
+	}
 	return out
 }
 

@@ -107,7 +107,9 @@ func (c *Census) Problems() (list []string) {
 		c.Logger.Debug("not all volumes can be described", "err", err) // an unreadable group is reported separately
 	}
 	for _, e := range all {
+		restoring := false
 		_ = c.Log.View(e.group, func(s *meta.State) { // as above
+			restoring = s.Past().Restoring(e.ID)
 			if problem := degraded(s, e); problem != "" {
 				list = append(list, problem)
 			}
@@ -115,6 +117,7 @@ func (c *Census) Problems() (list []string) {
 		switch {
 		case e.Phase == meta.PhaseRevoked:
 			list = append(list, fmt.Sprintf("volume %s has no owner: a promote was started and did not end", e.Name))
+		case restoring: // package backup reports it
 		case e.Phase == meta.PhaseTethered && e.Holder != c.Here:
 			list = append(list, fmt.Sprintf("volume %s depends on another host: host %s does not have all of it yet", e.Name, c.Log.HostName(e.Holder)))
 		case e.Kind != meta.KindVolume || e.Holder != c.Here || time.Now().After(budget):

@@ -39,7 +39,7 @@ func (c *counter) keepers(p place) (k space.Keepers, err error) {
 		for _, root := range s.Roots(id) {
 			switch clone, _ := s.Get(root.Clone); {
 			case clone.Life == meta.Tombstone: // the removal of its snapshot waits until it is forgotten
-			case root.Kind.IsPoint():
+			case root.Kind.IsPoint() && root.Kind != meta.RootBackup:
 				k.Points[root.Position] = true
 			case clone.InTrash:
 				k.Needed[root.Position] = true

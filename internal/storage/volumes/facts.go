@@ -62,6 +62,7 @@ func (f *facts) lacks(s *meta.State, id scstore.VolumeID) (list []lacking) {
 	for _, r := range f.replicas {
 		owner := r.Disk == f.tenure.Holder
 		switch {
+		case s.Past().Restoring(id): // it depends on no host
 		case owner:
 			for _, at := range s.Tethers(id) {
 				without(r.Disk, level{id, at})
@@ -231,6 +232,7 @@ func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id 
 			add("it has the only complete copy of snapshot %s", x.Root.Name)
 		case meta.RootPoint, meta.RootMilestone:
 			add("it has the only complete copy of some restore points")
+		case meta.RootBackup: // without it, the next backup only sends more
 		case meta.RootClone:
 			add("it has the only complete copy of a position on which clones are based")
 		case meta.RootTether:

@@ -131,6 +131,7 @@ type Volumes struct {
 	Meter       *Meter
 	Trash       *Trash
 	Releaser    Releaser
+	Restorer    Restorer
 	Watcher     *Watcher
 	Guests      *guests.Registry
 	*records
@@ -153,7 +154,7 @@ func New(o Options) *Volumes {
 	v.Meter, v.Releaser = &Meter{st, v.records, v.Names, counter}, Releaser{st}
 	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.Writers}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
-	v.Trash = &Trash{st, v.Names}
+	v.Trash, v.Restorer = &Trash{st, v.Names}, Restorer{v.Creator}
 	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog, v.Trash}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}

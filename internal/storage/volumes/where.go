@@ -93,6 +93,7 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	w.OnlyForMs, w.OnlyForLonger = alone.age.Milliseconds(), alone.older
 	if alone.missing > 0 {
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
+		_ = c.Log.View(e.group, func(s *meta.State) { w.Tether.FromBackup = s.Past().Restoring(e.ID) }) // the log only fails when the host ends
 	}
 	names, err := c.baseNames(f)
 	if err != nil {

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+func newBackup(e *environ) *cobra.Command {
+	return group("backup", "back VMs and volumes up to a folder or a bucket, and restore them",
+		newBackupTarget(e), newBackupSet(e), newBackupUnset(e), newBackupNow(e), newBackupList(e), newBackupRestore(e), newBackupVerify(e), newBackupRemove(e))
+}
+
+func newBackupSet(e *environ) *cobra.Command {
+	var req api.SetBackupPolicy
+	keep, every := time.Duration(0), 10*time.Second
+	cmd := &cobra.Command{
+		Use:   "set (NAME | FOLDER/) --to TARGET --keep 30d [--every 10s]",
+		Short: "set the backup policy of a VM, a volume or a folder",
+		Long: `Back a virtual machine or a volume up whenever it has changed, at most once in each interval. The first
+backup begins at once, in the background, and each later one sends only the changes.
+
+The policy of a folder holds for everything below it that has none of its own for the same target. A slash
+alone stands for the whole cluster, with its accounts, projects, networks and policies. A policy for
+another target holds in addition.
+
+Older backups are thinned out like restore points, and deleted after --keep. The newest one always stays.`,
+		Example: `  scstore backup set web1 --to nas --keep 30d
+  scstore backup set / --to cloud --keep 90d --every 1h`,
+		Args: exactArgs("NAME"),
+	}
+	of := subjectFlags(cmd)
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		if req.Target == "" || keep == 0 {
+			return usageError(cmd, "a policy needs --to and --keep")
+		} else if every < time.Second {
+			return usageError(cmd, "--every must be at least 1s")
+		}
+		req.Name, req.Of, req.KeepMs, req.EveryMs = args[0], of(), keep.Milliseconds(), every.Milliseconds()
+		return setBackupPolicy(cmd.Context(), e, c, req)
+	})
+	cmd.Flags().StringVar(&req.Target, "to", "", "the target")
+	durationFlag(cmd.Flags(), &keep, "keep", "keep backups for so long, such as 30d")
+	durationFlag(cmd.Flags(), &every, "every", "the least time between two backups")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what the policy would cover, and change nothing")
+	return cmd
+}
+
+func newBackupUnset(e *environ) *cobra.Command {
+	req := api.SetBackupPolicy{Remove: true}
+	cmd := &cobra.Command{
+		Use:   "unset (NAME | FOLDER/) [--to TARGET]",
+		Short: "remove a backup policy",
+		Long: `Remove the backup policy of a virtual machine, a volume or a folder. That of the folder above holds then.
+Without one, its backups stay until scstore backup rm deletes them.`,
+		Args: exactArgs("NAME"),
+	}
+	of := subjectFlags(cmd)
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		req.Name, req.Of = args[0], of()
+		return setBackupPolicy(cmd.Context(), e, c, req)
+	})
+	cmd.Flags().StringVar(&req.Target, "to", "", "only the policy for this target")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what would change, and change nothing")
+	return cmd
+}
+
+func setBackupPolicy(ctx context.Context, e *environ, c *api.Client, req api.SetBackupPolicy) error {
+	out, err := c.SetBackupPolicy(ctx, req)
+	if err != nil {
+		return err
+	}
+	is := "is"
+	if out.DryRun {
+		is = "would be"
+	}
+	e.message("the backup policy of %q %s: %s", req.Name, is, backupFlags(out.Policies))
+	if len(out.Previous) > 0 && !slices.Equal(out.Previous, out.Policies) {
+		e.message("before: %s", backupFlags(out.Previous))
+	}
+	if !req.Remove && isFolder(req.Name) {
+		e.message("the folder has %s now", counted(out.Covers, "VM or volume", "VMs and volumes"))
+	}
+	if !req.Remove && !req.DryRun {
+		e.message("backups run in the background: scstore backup ls shows them, and scstore backup now waits for one")
+	}
+	warnAll(e, out.Warnings)
+	return e.print(out, nil)
+}
+
+// backupFlags returns policies as the flags that set them.
+func backupFlags(list []api.BackupPolicy) string {
+	var each []string
+	for _, p := range list {
+		each = append(each, fmt.Sprintf("--to %s --keep %s --every %s", p.Target, showMs(p.KeepMs), showMs(p.EveryMs)))
+	}
+	return cmp.Or(strings.Join(each, ", and "), "none")
+}
+
+func newBackupNow(e *environ) *cobra.Command {
+	var req api.BackUp
+	cmd := &cobra.Command{
+		Use:   "now [NAME | FOLDER/] [--to TARGET]",
+		Short: "make a backup now, and wait for it",
+		Long: `Back a virtual machine, a volume or a folder up to the targets of its policies, and wait until they have
+all that was written so far. Without a name, the command does that for the whole cluster.
+
+With --to it needs no policy. Such backups stay until scstore backup rm deletes them, or a policy is set.`,
+		Example: `  scstore backup now web1
+  scstore backup now --settings --to nas`,
+		Args: optionalName,
+	}
+	of := subjectFlags(cmd)
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		req.Name, req.Of = strings.Join(args, ""), of()
+		p := e.progress("back up "+cmp.Or(req.Name, "/"), 0)
+		out, err := c.BackUp(cmd.Context(), req, p.set)
+		if p.end(); err != nil {
+			return err
+		} else if err := e.print(out, func(w io.Writer) { printBackupReport(w, out) }); err != nil {
+			return err
+		}
+		if failed := slices.DeleteFunc(slices.Clone(out.Backups), func(b api.BackupOutcome) bool { return b.Failure == "" }); len(failed) > 0 {
+			return fmt.Errorf("%d of %d backups have failed", len(failed), len(out.Backups))
+		}
+		return nil
+	})
+	cmd.Flags().StringVar(&req.Target, "to", "", "the target; without it, those of the policies")
+	cmd.Flags().BoolVar(&req.Settings, "settings", false, "only the cluster's accounts, projects, networks and policies")
+	return cmd
+}
+
+func printBackupReport(w io.Writer, report api.BackupReport) {
+	fmt.Fprintln(w, "NAME\tTARGET\tBACKUP OF\tRESULT")
+	for _, b := range report.Backups {
+		at, result := showMoment(b.At), fmt.Sprintf("read %s, sent %s", humanSize(b.ReadBytes), humanSize(b.SentBytes))
+		if b.Failure != "" {
+			at, result = "-", "failed: "+oneLine(b.Failure)
+		} else if b.Unchanged {
+			result = "unchanged since"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", backupName(b.Name), b.Target, at, result)
+	}
+}
+
+func showMoment(t time.Time) string { return t.Local().Format(momentLayout) }
+
+func backupName(name string) string {
+	if name == api.SettingsName {
+		return "(settings)"
+	}
+	return cmp.Or(oneLine(name), "(unknown)")
+}
+
+// settingsFlag declares --settings for a command that takes either it or a name, and returns a function that gives the name.
+func settingsFlag(cmd *cobra.Command) func(args []string) (string, error) {
+	settings := cmd.Flags().Bool("settings", false, "the cluster's accounts, projects, networks and policies, instead of a name")
+	return func(args []string) (string, error) {
+		switch name := strings.Join(args, ""); {
+		case *settings == (name != ""):
+			return "", usageError(cmd, "want either a NAME or --settings")
+		case isFolder(name):
+			return "", usageError(cmd, "name one VM or volume, and not a folder")
+		default:
+			return cmp.Or(name, api.SettingsName), nil
+		}
+	}
+}

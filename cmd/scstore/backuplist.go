@@ -1,0 +1,122 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore/internal/api"
+)
+
+func newBackupList(e *environ) *cobra.Command {
+	var q api.BackupQuery
+	cmd := &cobra.Command{
+		Use:   "ls [NAME | FOLDER/] [--from TARGET]",
+		Short: "show how the backups stand, or list those at a target",
+		Long: `Without a name and a target, show the policies, the newest backup of each VM and volume, the running
+restores, and the traffic of each target. That asks no target.
+
+With --from, list what the target has, also from other clusters and of VMs that were removed. With the
+name of a VM or a volume, list each of its backups. A slash alone also lists those of the settings.`,
+		Example: `  scstore backup ls
+  scstore backup ls --from nas
+  scstore backup ls web1`,
+		Args: optionalName,
+	}
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		if q.Name = strings.Join(args, ""); q == (api.BackupQuery{}) {
+			return showBackupStatus(cmd.Context(), e, c)
+		}
+		out, err := c.ListBackups(cmd.Context(), q)
+		if err != nil {
+			return err
+		}
+		warnAll(e, out.Warnings)
+		return e.print(out, func(w io.Writer) { printBackupSeries(w, out.Series) })
+	})
+	cmd.Flags().StringVar(&q.Target, "from", "", "list the backups at this target")
+	return cmd
+}
+
+func showBackupStatus(ctx context.Context, e *environ, c *api.Client) error {
+	status, err := c.BackupStatus(ctx)
+	if err != nil {
+		return err
+	}
+	if warnAll(e, status.Warnings); len(status.Targets) == 0 {
+		e.message("there is no backup target: an admin adds one with scstore backup target add")
+	} else if len(status.Subjects)+len(status.Restores) == 0 {
+		e.message("this cluster has made no backups; scstore backup ls --from %s lists what that target has", status.Targets[0].Name)
+	}
+	return e.print(status, func(w io.Writer) {
+		printBackupTargets(w, status.Targets)
+		printSection(w, "POLICY OF\tTARGET\tKEEP\tEVERY", status.Policies, policyCells)
+		printSection(w, "NAME\tTARGET\tKEEP\tEVERY\tNEWEST BACKUP\tSTATE", status.Subjects, subjectCells)
+		printSection(w, "RESTORING\tTARGET\tPROGRESS", status.Restores, func(r api.LiveRestore) []string {
+			return []string{r.Volume, r.Target, withProblem(transferText(r.Progress), r.Problem)}
+		})
+	})
+}
+
+// printSection prints a further table, unless it is empty.
+func printSection[T any](w io.Writer, header string, rows []T, cells func(T) []string) {
+	if len(rows) > 0 {
+		fmt.Fprintf(w, "\n%s\n", header)
+	}
+	for _, row := range rows {
+		fmt.Fprintln(w, oneLine(strings.Join(cells(row), "\t")))
+	}
+}
+
+func policyCells(p api.BackupPolicy) []string {
+	return []string{p.Name, p.Target, periodOrDash(p.KeepMs), periodOrDash(p.EveryMs)}
+}
+
+func subjectCells(s api.BackupSubject) []string {
+	newest, state := "none", "waits for its first backup"
+	if s.Name = backupName(s.Name); s.NewestAt != nil {
+		newest, state = showMoment(*s.NewestAt), "has changed since"
+	}
+	switch s.State {
+	case api.BackupCurrent:
+		state = "up to date"
+	case api.BackupRunning:
+		state = "running: " + transferText(s.Progress)
+	case api.BackupUnknown:
+		state = "unknown"
+	case api.BackupChanged:
+	}
+	if d := s.LastDrill; d != nil && d.Passed {
+		state += "; drill passed " + showTime(d.At)
+	}
+	return append(policyCells(s.BackupPolicy), newest, withProblem(state, s.Problem))
+}
+
+func withProblem(text, problem string) string { return strings.TrimSuffix(text+"; "+problem, "; ") }
+
+func transferText(t *api.Transfer) string {
+	if t == nil {
+		return "nothing yet"
+	}
+	text := fmt.Sprintf("%s of %s, %s/s", humanSize(t.DoneBytes), humanSize(t.TotalBytes), humanSize(t.BytesPerSecond))
+	if t.LeftMs > 0 {
+		text += ", " + showMs(max(t.LeftMs, 1000)) + " left"
+	}
+	return text
+}
+
+func printBackupSeries(w io.Writer, list []api.BackupSeries) {
+	var each []api.Backup
+	fmt.Fprintln(w, "NAME\tKIND\tTARGET\tBACKUPS\tOLDEST\tNEWEST\tSIZE\tSTORED\tCLUSTER")
+	for _, s := range list {
+		cluster := "this"
+		if each = append(each, s.Backups...); s.OtherCluster {
+			cluster = "other"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", backupName(s.Name), s.Kind, s.Target, s.Count, showTime(s.OldestAt), showTime(s.At), humanSize(s.SizeBytes), humanSize(s.StoredBytes), cluster)
+	}
+	printSection(w, "BACKUP OF\tID\tKIND\tTARGET", each, func(b api.Backup) []string { return []string{showMoment(b.At), b.ID, string(b.Kind), b.Target} })
+}

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+)
+
+func newBackupRemove(e *environ) *cobra.Command {
+	var req api.RemoveBackups
+	cmd := &cobra.Command{
+		Use:   "rm NAME --from TARGET (--all | --before TIME | --id ID)",
+		Short: "delete backups for good",
+		Long: `Delete backups of a name for good, whichever cluster has made them. A policy deletes only its own, so this
+is the way to free the space of a VM that was removed, or of a cluster that is gone. Only an admin of the
+cluster may do it.
+
+A backup stays if Object Lock protects it, if a restore reads it, or if a policy continues from it.`,
+		Example: `  scstore backup rm web1 --from nas --before '30d ago' --dry-run
+  scstore backup rm web1 --from nas --all`,
+		Args: optionalName,
+	}
+	name, before := settingsFlag(cmd), timeFlag(cmd, "before", "those that are older than this time")
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
+		if req.Name, err = name(args); err != nil {
+			return err
+		} else if req.Before, err = before(); err != nil {
+			return err
+		} else if req.Target == "" || !req.All && req.Before+req.ID == "" {
+			return usageError(cmd, "want --from, and one of --all, --before and --id; a policy is removed with scstore backup unset")
+		}
+		return removeBackups(cmd.Context(), e, c, req)
+	})
+	f := cmd.Flags()
+	f.StringVar(&req.Target, "from", "", "the target")
+	f.BoolVar(&req.All, "all", false, "all backups of the name")
+	f.StringVar(&req.ID, "id", "", "the backup with this id, as scstore backup ls NAME shows it")
+	f.BoolVar(&req.DryRun, "dry-run", false, "count them, and change nothing")
+	cmd.MarkFlagsMutuallyExclusive("all", "before", "id")
+	return cmd
+}
+
+func removeBackups(ctx context.Context, e *environ, c *api.Client, req api.RemoveBackups) error {
+	out, err := c.RemoveBackups(ctx, req)
+	if err != nil {
+		return err
+	}
+	backups := func(n int) string { return counted(n, "backup", "backups") }
+	if out.DryRun {
+		e.message("would delete up to %s of %s", backups(out.Removed), backupName(req.Name))
+	} else {
+		e.message("deleted %s of %s, and freed %s", backups(out.Removed), backupName(req.Name), humanSize(out.FreedBytes))
+	}
+	switch err := e.print(out, nil); {
+	case err != nil:
+		return err
+	case out.Locked > 0:
+		return fmt.Errorf("the target's Object Lock still protects %s: %w", backups(out.Locked), scstore.ErrDenied)
+	case out.InUse > 0:
+		return scstore.Hint(fmt.Errorf("a policy or a restore still needs %s: %w", backups(out.InUse), scstore.ErrBusy), "see scstore backup ls; remove a policy with scstore backup unset")
+	}
+	return nil
+}

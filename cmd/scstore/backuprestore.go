@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/base/shell"
+)
+
+// restorePatience is how long --wait goes on while a restore has a problem that may pass.
+const restorePatience = time.Minute
+
+func newBackupRestore(e *environ) *cobra.Command {
+	var req api.RestoreBackup
+	start, wait := false, false
+	cmd := &cobra.Command{
+		Use:   "restore NAME --from TARGET [--at TIME] [--as NEW]",
+		Short: "create a VM or a volume from a backup, and use it at once",
+		Long: `Create a virtual machine or a volume from its newest backup, at the host that gets the command. It can be
+used at once: the host fetches what is read first, and the rest in the background, also after a crash.
+Until that is complete, it needs the target. A restore never replaces what has the name already.
+
+A VM gets its disks, firmware, hardware, cards and firewall rules back, and its networks if the cluster
+lacks them. With --volume, only its disks are restored.
+
+--settings adds the accounts, projects, networks and policies of folders that the cluster lacks. On a new
+cluster, do that first, so that tenants find their backups.`,
+		Example: `  scstore backup restore web1 --from nas --start
+  scstore backup restore web1 --from nas --at 'yesterday 09:15' --as web1-old
+  scstore backup restore --settings --from nas`,
+		Args: optionalName,
+	}
+	name, of, at := settingsFlag(cmd), subjectFlags(cmd), timeFlag(cmd, "at", "the newest backup that is not later than this time, such as 09:15 or '2h ago'")
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
+		if req.Name, err = name(args); err != nil {
+			return err
+		} else if req.At, err = at(); err != nil {
+			return err
+		} else if req.Target == "" {
+			return usageError(cmd, "--from is missing")
+		}
+		if req.Of = of(); start {
+			req.Of = api.SubjectVM
+		}
+		return restoreBackup(cmd.Context(), e, c, req, start, wait)
+	})
+	f := cmd.Flags()
+	f.StringVar(&req.Target, "from", "", "the target")
+	f.StringVar(&req.As, "as", "", "the name that it gets")
+	f.StringVar(&req.ID, "id", "", "the backup with this id, as scstore backup ls NAME shows it")
+	f.BoolVar(&start, "start", false, "start the VM")
+	f.BoolVar(&wait, "wait", false, "return only when all blocks have arrived")
+	f.BoolVar(&req.DryRun, "dry-run", false, "report what would be restored, and change nothing")
+	cmd.MarkFlagsMutuallyExclusive("at", "id")
+	cmd.MarkFlagsMutuallyExclusive("start", "volume", "settings")
+	return cmd
+}
+
+func restoreBackup(ctx context.Context, e *environ, c *api.Client, req api.RestoreBackup, start, wait bool) error {
+	out, err := c.RestoreBackup(ctx, req)
+	if err != nil {
+		return err
+	}
+	if tellRestored(e, &out); out.DryRun || len(out.Volumes) == 0 {
+		return e.print(out, nil)
+	}
+	if start {
+		if _, err := c.StartVM(ctx, out.Name); err != nil {
+			return err
+		}
+		e.message("started %q", out.Name)
+	} else if out.VM {
+		e.message("to start it: scstore vm start %s", shell.Operand(out.Name))
+	}
+	if !wait {
+		e.message("until all its blocks have arrived, it needs the target and has no copies: scstore backup ls shows the progress")
+	} else if err := awaitRestore(ctx, e, c, &out); err != nil {
+		return fmt.Errorf("the restore of %q is not complete: %w", out.Name, err)
+	}
+	return e.print(out, nil)
+}
+
+func tellRestored(e *environ, out *api.Restored) {
+	restored, added, what := "restored", "added", "volume "+strings.Join(out.Volumes, ", ")
+	if out.DryRun {
+		restored, added = "would restore", "would add"
+	}
+	if out.VM {
+		what = fmt.Sprintf("VM %q with %s", out.Name, what)
+	} else if len(out.Volumes) == 0 {
+		what = counted(len(out.Settings), "missing setting", "missing settings")
+	}
+	e.message("%s %s from the backup of %s", restored, what, showMoment(out.Backup.At))
+	for _, setting := range out.Settings {
+		e.message("%s %s", added, setting)
+	}
+	warnAll(e, out.Warnings)
+}
+
+// awaitRestore returns when no volume of a restore needs its backup any more.
+func awaitRestore(ctx context.Context, e *environ, c *api.Client, of *api.Restored) error {
+	const poll = 250 * time.Millisecond
+	p, totals := e.progress("restore "+of.Name, 0), map[string]int64{}
+	defer p.end()
+	for wellAt := time.Now(); ; time.Sleep(poll) {
+		status, err := c.BackupStatus(ctx)
+		if err != nil {
+			return err
+		}
+		running := slices.DeleteFunc(status.Restores, func(r api.LiveRestore) bool { return !slices.Contains(of.Volumes, r.Volume) })
+		p.set(restoreProgress(running, totals))
+		switch i := slices.IndexFunc(running, func(r api.LiveRestore) bool { return r.Problem != "" }); {
+		case len(running) == 0:
+			for i := 0; i < len(of.Volumes) && err == nil; i++ { // one that was removed is not listed either
+				_, err = c.Get(ctx, api.KindVolume, of.Volumes[i])
+			}
+			return err
+		case i < 0:
+			wellAt = time.Now()
+		case running[i].Damaged:
+			return scstore.Hint(fmt.Errorf("%s: %w", running[i].Problem, scstore.ErrCorrupt), "reads of those blocks fail; find a sound backup with scstore backup verify")
+		case time.Since(wellAt) > restorePatience:
+			return scstore.Hint(errors.New(running[i].Problem), "its host keeps trying: see scstore backup ls")
+		}
+	}
+}
+
+// restoreProgress adds up the progress of some volumes. totals remembers those that are complete.
+func restoreProgress(running []api.LiveRestore, totals map[string]int64) (done, total int64) {
+	left := int64(0)
+	for _, r := range running {
+		if p := r.Progress; p != nil {
+			totals[r.Volume], left = p.TotalBytes, left+p.TotalBytes-p.DoneBytes
+		}
+	}
+	for _, bytes := range totals {
+		total += bytes
+	}
+	return total - left, total
+}

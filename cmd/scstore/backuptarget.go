@@ -1,0 +1,257 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/base/userinput"
+)
+
+// maxSecretFileBytes limits a file with a key, credentials or certificates.
+const maxSecretFileBytes = 32 << 10
+
+func newBackupTarget(e *environ) *cobra.Command {
+	return group("target", "manage the folders and buckets that get backups", newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
+}
+
+// targetFlags are the settings of a target that can change.
+type targetFlags struct {
+	credentials, authority, bandwidth string
+	lock                              time.Duration
+}
+
+func (t *targetFlags) declare(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&t.credentials, "credentials-file", "", "a file like ~/.aws/credentials with the keys of the bucket")
+	f.StringVar(&t.authority, "ca-file", "", "the certificate authority of the endpoint, if the hosts do not know it")
+	f.StringVar(&t.bandwidth, "bandwidth", "", "the most bytes that each host transfers in a second, such as 20M; 0 for no cap")
+	durationFlag(f, &t.lock, "lock", "let nobody delete a new backup for so long, such as 14d; the bucket needs Object Lock")
+}
+
+func (t *targetFlags) read(e *environ, cmd *cobra.Command) (req api.SetBackupTarget, err error) {
+	if cmd.Flags().Changed("lock") {
+		req.LockMs = new(t.lock.Milliseconds())
+	}
+	if cmd.Flags().Changed("bandwidth") {
+		if req.BytesPerSecond = new(int64); t.bandwidth != "0" {
+			*req.BytesPerSecond, err = e.size("--bandwidth", strings.TrimSuffix(t.bandwidth, "/s"), 1)
+		}
+	}
+	if err == nil && t.authority != "" {
+		req.Authority, err = userinput.TextFile(t.authority, maxSecretFileBytes)
+	}
+	if err != nil || t.credentials == "" {
+		return req, err
+	}
+	text, err := userinput.TextFile(t.credentials, maxSecretFileBytes)
+	if err != nil {
+		return req, err
+	} else if req.AccessKey, req.SecretKey, err = userinput.S3Credentials(text); err != nil {
+		return req, fmt.Errorf("file %q: %w", t.credentials, err)
+	}
+	return req, nil
+}
+
+func newBackupTargetAdd(e *environ) *cobra.Command {
+	var req api.AddBackupTarget
+	var flags targetFlags
+	keyFile := ""
+	cmd := &cobra.Command{
+		Use:   "add NAME (s3://BUCKET/PREFIX | FOLDER) --key-file FILE",
+		Short: "add a folder or an S3 bucket as a target",
+		Long: `Add a target for backups, or one to restore from. The command tests it at every host.
+
+Backups are encrypted with the key in --key-file. If that file does not exist, a key is made. Keep the
+file outside the cluster: without it, nobody can restore anything.
+
+A folder, such as an NFS mount, must have the same path at all hosts. A bucket must exist. Its endpoint,
+region and credentials come from the flags, or else from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID
+and AWS_SECRET_ACCESS_KEY. The hosts contact nothing but that endpoint.`,
+		Example: `  scstore backup target add nas /mnt/backup --key-file backup.key
+  scstore backup target add cloud s3://backups/prod --endpoint https://s3.example.com \
+      --credentials-file s3.txt --key-file backup.key --lock 14d`,
+		Args: exactArgs("NAME", "LOCATION"),
+	}
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
+		if req.Name, req.URL = args[0], args[1]; keyFile == "" {
+			return usageError(cmd, "--key-file is missing")
+		} else if req.SetBackupTarget, err = flags.read(e, cmd); err != nil {
+			return err
+		} else if err := completeLocation(e, &req); err != nil {
+			return err
+		}
+		return addBackupTarget(cmd.Context(), e, c, req, keyFile)
+	})
+	flags.declare(cmd)
+	cmd.Flags().StringVar(&keyFile, "key-file", "", "the file with the key of the backups; it is created if it does not exist")
+	cmd.Flags().StringVar(&req.Endpoint, "endpoint", "", "the server of the bucket, such as https://s3.example.com")
+	cmd.Flags().StringVar(&req.Region, "region", "", "the region of the bucket; without it, the server is asked")
+	return cmd
+}
+
+// completeLocation makes the path of a folder absolute, and takes from the environment what a bucket lacks.
+func completeLocation(e *environ, req *api.AddBackupTarget) (err error) {
+	if !strings.HasPrefix(req.URL, "s3://") {
+		if first, _, _ := strings.Cut(req.URL, "/"); req.URL != "" && !strings.Contains(first, ":") { // the host refuses SERVER:PATH and other URLs
+			req.URL, err = filepath.Abs(req.URL)
+		}
+		return err
+	}
+	req.Endpoint = cmp.Or(req.Endpoint, e.getenv("AWS_ENDPOINT_URL_S3"), e.getenv("AWS_ENDPOINT_URL"))
+	if req.Region = cmp.Or(req.Region, e.getenv("AWS_REGION"), e.getenv("AWS_DEFAULT_REGION")); req.Endpoint != "" && !strings.Contains(req.Endpoint, "://") {
+		req.Endpoint = "https://" + req.Endpoint
+	}
+	if req.AccessKey == "" {
+		if req.AccessKey, req.SecretKey = e.getenv("AWS_ACCESS_KEY_ID"), e.getenv("AWS_SECRET_ACCESS_KEY"); e.getenv("AWS_SESSION_TOKEN") != "" {
+			return userinput.ErrTemporaryCredentials
+		}
+	}
+	return nil
+}
+
+func addBackupTarget(ctx context.Context, e *environ, c *api.Client, req api.AddBackupTarget, keyFile string) error {
+	key, created, err := readOrCreateKey(keyFile)
+	if err != nil {
+		return fmt.Errorf("key file %q: %w", keyFile, err)
+	}
+	req.Key = hex.EncodeToString(key)
+	t, err := c.AddBackupTarget(ctx, req)
+	// After any other error the target may know the key, so the file has to stay.
+	refused := errors.Is(err, scstore.ErrDenied) || errors.Is(err, scstore.ErrInvalid) || errors.Is(err, scstore.ErrExists) || errors.Is(err, scstore.ErrVersion)
+	if created && refused {
+		e.message("%s does not exist, so a new key was tried", keyFile)
+		return errors.Join(err, os.Remove(keyFile))
+	} else if created {
+		e.message("warning: a new key is in %s; keep a copy outside the cluster, because no backup can be restored without it", keyFile)
+	}
+	if err != nil {
+		return err
+	}
+	e.message("added backup target %q at %s, with key %s", t.Name, t.URL, t.KeyID)
+	warnAll(e, t.Warnings)
+	return e.print(t, nil)
+}
+
+// readOrCreateKey returns the key of a file. A new file is durable before any host learns its key.
+func readOrCreateKey(path string) (key []byte, created bool, err error) {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		content, err := userinput.File(path, maxSecretFileBytes)
+		if err == nil {
+			key, err = userinput.BackupKey(content)
+		}
+		return key, false, err
+	}
+	key = make([]byte, userinput.BackupKeyBytes)
+	rand.Read(key)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, false, err
+	}
+	_, err = fmt.Fprintf(f, "# The key of scstore backups. Keep it secret, and keep a copy outside the cluster.\n%x\n", key)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return nil, false, errors.Join(err, os.Remove(path))
+	}
+	folder, err := os.Open(filepath.Dir(path))
+	if err == nil {
+		err = errors.Join(folder.Sync(), folder.Close())
+	}
+	return key, true, err
+}
+
+func newBackupTargetSet(e *environ) *cobra.Command {
+	var flags targetFlags
+	cmd := &cobra.Command{
+		Use:   "set NAME",
+		Short: "change the credentials, the lock or the bandwidth cap of a target",
+		Long: `Change a target, and test it at every host. Without flags, the command only tests it. A new cap also
+holds for running transfers. --lock 0 stops locking new backups; existing locks cannot be shortened.`,
+		Example: "  scstore backup target set cloud --bandwidth 20M",
+		Args:    exactArgs("NAME"),
+	}
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		req, err := flags.read(e, cmd)
+		if err != nil {
+			return err
+		}
+		t, err := c.SetBackupTarget(cmd.Context(), args[0], req)
+		if err != nil {
+			return err
+		}
+		warnAll(e, t.Warnings)
+		return e.print(t, func(w io.Writer) { printBackupTargets(w, []api.BackupTarget{t}) })
+	})
+	flags.declare(cmd)
+	return cmd
+}
+
+func newBackupTargetList(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "ls",
+		Short: "list the targets",
+		Long:  "List the targets, with the bytes and requests of all hosts since each of them was started.",
+		Args:  noArgs,
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			status, err := c.BackupStatus(cmd.Context())
+			if err != nil {
+				return err
+			}
+			warnAll(e, status.Warnings)
+			return e.print(status.Targets, func(w io.Writer) { printBackupTargets(w, status.Targets) })
+		}),
+	}
+}
+
+func printBackupTargets(w io.Writer, list []api.BackupTarget) {
+	fmt.Fprintln(w, "TARGET\tLOCATION\tLOCK\tCAP\tSENT\tRECEIVED\tREQUESTS")
+	for _, t := range list {
+		limit, traffic := "-", "-\t-\t-"
+		if t.BytesPerSecond > 0 {
+			limit = humanSize(t.BytesPerSecond) + "/s"
+		}
+		if n := t.Traffic; n != nil {
+			if traffic = fmt.Sprintf("%s\t%s\t%d", humanSize(n.SentBytes), humanSize(n.ReceivedBytes), n.Requests()); n.Failures > 0 {
+				traffic += fmt.Sprintf(" (%d failed)", n.Failures)
+			}
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.Name, cmp.Or(oneLine(t.URL), "-"), periodOrDash(t.LockMs), limit, traffic)
+	}
+}
+
+func periodOrDash(ms int64) string {
+	if ms == 0 {
+		return "-"
+	}
+	return showMs(ms)
+}
+
+func newBackupTargetRemove(e *environ) *cobra.Command {
+	return &cobra.Command{
+		Use:   "rm NAME",
+		Short: "make the cluster forget a target",
+		Long: `Make the cluster forget a target, with its key and its credentials. The backups there stay, and can be
+restored once it is added again with its key file. New backups then begin anew.`,
+		Args: exactArgs("NAME"),
+		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			t, err := c.RemoveBackupTarget(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			e.message("removed backup target %q; the backups at %s stay, and need key %s", t.Name, t.URL, t.KeyID)
+			return e.print(t, nil)
+		}),
+	}
+}

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/internal/api"
+)
+
+func newBackupVerify(e *environ) *cobra.Command {
+	var req api.VerifyBackups
+	sample := ""
+	cmd := &cobra.Command{
+		Use:   "verify [NAME | FOLDER/] [--from TARGET] [--sample 5%]",
+		Short: "check that backups are complete and undamaged",
+		Long: `Check backups at their targets. The command reads every manifest and index, checks that each pack is there,
+and reads all data, or with --sample a random part of them. It fails if anything is damaged or missing.
+
+The next backup sends damaged blocks again, and under a policy it begins at once. Earlier backups that need
+a damaged object stay as they are. To prove that a VM boots, use scstore vm drill --from TARGET.`,
+		Example: `  scstore backup verify
+  scstore backup verify prod/ --from cloud --sample 5%`,
+		Args: optionalName,
+	}
+	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		percent, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(sample, "%")), 64)
+		if err != nil || math.IsNaN(percent) || percent < 0 || percent > 100 {
+			return usageError(cmd, "--sample must be between 0% and 100%")
+		}
+		req.Name, req.SamplePercent = strings.Join(args, ""), &percent
+		p := e.progress("verify", 0)
+		out, err := c.VerifyBackups(cmd.Context(), req, p.set)
+		if p.end(); err != nil {
+			return err
+		}
+		warnAll(e, out.Warnings)
+		if err := e.print(out, func(w io.Writer) { printBackupDamage(w, out.Damage) }); err != nil {
+			return err
+		} else if out.DamagedBackups > 0 {
+			return fmt.Errorf("%d of %s may not restore completely: %w", out.DamagedBackups, counted(out.Backups, "backup", "backups"), scstore.ErrCorrupt)
+		}
+		e.message("no damage in %s: their structure and %s of data were checked", counted(out.Backups, "backup", "backups"), humanSize(out.ReadBytes))
+		return nil
+	})
+	cmd.Flags().StringVar(&req.Target, "from", "", "the target; without it, all")
+	cmd.Flags().StringVar(&sample, "sample", "100%", "the part of the data that is read; 0% checks only the structure")
+	return cmd
+}
+
+func printBackupDamage(w io.Writer, list []api.BackupDamage) {
+	for _, d := range list {
+		fault := "damaged"
+		if d.Missing {
+			fault = "missing"
+		}
+		fmt.Fprintf(w, "%s at target %s: object %s is %s\n", backupName(d.Name), d.Target, d.Object, fault)
+		fmt.Fprintf(w, "  it belongs to %s, from %s to %s\n", counted(d.Backups, "backup", "backups"), showMoment(d.FirstAt), showMoment(d.LastAt))
+		if d.Replaced {
+			fmt.Fprintln(w, "  the next backup will not need it")
+		}
+	}
+}

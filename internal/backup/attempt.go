@@ -1,0 +1,263 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
+	"scstore/internal/base/failpoint"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/replica"
+)
+
+const (
+	// patientAttempts is how often a backup waits for the content of the last one, before it sends everything instead.
+	patientAttempts = 12
+	watchInterval   = 500 * time.Millisecond
+	// reachTimeout limits the first requests of an attempt, so that a target that hangs is a failure too.
+	reachTimeout = testTimeout
+)
+
+// attempt is one backup. Its steps, and what a crash after each leaves:
+//
+//	reach    reads the newest manifest                      nothing
+//	seal     records the pending positions                  positions, which the next attempt replaces
+//	write    stores the packs, and records a new session    packs, which are pruned after archive.Grace
+//	commit   stores the manifest                            a sound backup, from whose parent the next one continues
+//	finish   records the backup as the newest
+type attempt struct {
+	job     *job
+	subject *subject
+	gauge   *gauge
+	patient bool
+
+	record  record
+	damaged []string
+	until   time.Time // of the Object Lock
+	pending atomic.Pointer[positions]
+	options archive.WriteOptions
+	outcome api.BackupOutcome
+}
+
+// watch records when the backup becomes late. It returns when the backup has to end, so that it never holds up a move,
+// a removal or a guest that needs space.
+func (a *attempt) watch(ctx context.Context) error {
+	j, was := a.job, a.subject
+	for sleep(ctx, watchInterval) {
+		s, ok := j.subjectAt(j.key)
+		switch pending := a.pending.Load(); {
+		case !ok || !s.InUse || s.Owner != j.Here:
+			return fmt.Errorf("it was moved or removed meanwhile: %w", scstore.ErrBusy)
+		case s.place == nil || s.place.ID != was.place.ID || was.policy.exists() && !s.policy.exists():
+			return fmt.Errorf("its policy or its target was removed meanwhile: %w", scstore.ErrNotFound)
+		case pending != nil && !j.keeps(was, *pending):
+			return fmt.Errorf("a host has needed the space of the moment that was being sent: %w", scstore.ErrNoSpace)
+		}
+		if late := j.lateness(s.policy); late != "" {
+			_ = j.update(ctx, was, nil, func(r *record) { r.Late = late }) // otherwise the next round does it
+		}
+	}
+	return nil
+}
+
+func (a *attempt) run(ctx context.Context) error {
+	j, s := a.job, a.subject
+	a.record = j.recordOf(s)
+	lane := s.place.later
+	if len(a.record.Anchors) == 0 || !j.keeps(s, a.record.newest().Positions) {
+		lane = s.place.first
+	}
+	if len(lane) == cap(lane) {
+		retry.Tell(ctx, "other backups of its host")
+	}
+	if err := lane.take(ctx); err != nil {
+		return err
+	}
+	defer lane.end()
+	var damageVersion uint64
+	a.damaged, damageVersion = j.damageOf(&a.record)
+	a.until = archive.LockedUntil(j.Families.Now(), milliseconds(s.place.LockMs))
+	newest, err := a.reach(ctx)
+	if err != nil {
+		return err
+	} else if newest != nil && len(a.damaged) == 0 && !j.changed(s, &a.record) {
+		a.outcome = api.BackupOutcome{Backup: describeBackup(s.target, newest.Label, newest.Backup), Unchanged: true}
+		return nil
+	}
+	if err := a.sealAndSend(ctx, newest); err != nil {
+		return err
+	}
+	return putEntry[[]string](ctx, j.state, damageKey+a.record.Series.String(), damageVersion, nil)
+}
+
+// reach returns the newest backup; nil if there is none that can be read. It comes first, so that nothing is sealed for a
+// target that is down.
+func (a *attempt) reach(ctx context.Context) (*archive.Manifest, error) {
+	if len(a.record.Anchors) > 0 {
+		return a.load(ctx, a.record.newest())
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, reachTimeout, errNoAnswer)
+	defer cancel()
+	return nil, a.subject.place.Check(ctx)
+}
+
+// load reads the manifest of an anchor, and renews the locks of what a child would inherit. It returns nil for a damaged one.
+func (a *attempt) load(ctx context.Context, from anchor) (*archive.Manifest, error) {
+	s := a.subject
+	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), reachTimeout, errNoAnswer)
+	defer cancel()
+	m, err := s.place.Manifest(soon, from.Backup)
+	if err == nil && a.until.UnixMilli() > from.LockedUntilMs {
+		if err = s.place.Lock(ctx, m, a.until); err == nil {
+			err = a.job.update(ctx, s, nil, func(r *record) {
+				if r.newest().Backup == from.Backup {
+					r.Anchors[0].LockedUntilMs = a.until.UnixMilli()
+				}
+			})
+		}
+	}
+	if a.isDamage(ctx, err) {
+		return nil, nil
+	}
+	return m, err
+}
+
+// isDamage reports whether an error is damage at the target, and makes that an event.
+func (a *attempt) isDamage(ctx context.Context, err error) bool {
+	damage, is := errors.AsType[*archive.DamageError](err)
+	if is {
+		a.job.Tell(ctx, api.Event{Kind: api.EventBackup, Subject: a.subject.Name, Text: a.subject.sentence(damage.Error() + ", so the next one does not build on the last")})
+	}
+	return is
+}
+
+func (j *job) lockDue(s *subject, newest anchor) bool {
+	return archive.LockedUntil(j.Families.Now(), milliseconds(s.place.LockMs)).UnixMilli() > newest.LockedUntilMs
+}
+
+// seal makes the log keep the present moment of the subject, and returns its time.
+func (a *attempt) seal(ctx context.Context) (at time.Time, err error) {
+	j, s, pending := a.job, a.subject, positions{}
+	keep := func(moment replica.Recording) error {
+		for _, v := range moment.Volumes {
+			pending[v.ID] = v.Position
+		}
+		at = moment.At
+		return j.update(ctx, s, &moment, func(r *record) { r.Pending, a.record.Series = pending, r.Series })
+	}
+	if len(s.IDs) == 0 {
+		err = keep(replica.Recording{At: wallclock.Now()})
+	} else if err = j.Families.Seal(ctx, s.Family, keep); err == nil && !j.keeps(s, pending) {
+		err = fmt.Errorf("its last writes are not committed yet: %w", scstore.ErrBusy)
+	}
+	if err == nil {
+		a.pending.Store(&pending)
+	}
+	return at, err
+}
+
+func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) error {
+	j, s, sealedAt := a.job, a.subject, time.Now()
+	at, err := a.seal(ctx)
+	if err != nil {
+		return err
+	}
+	d, err := j.describe(s)
+	if err != nil {
+		return err
+	}
+	atMs := at.UnixMilli() + 1 // rounded up, so that it has no write from after its time
+	a.options = archive.WriteOptions{
+		Series: a.record.Series, Label: d.Label, Definition: json.RawMessage(encode(d.Definition)), AtMs: atMs, ClockMs: nextClock(a.record.newest().Backup, atMs, sealedAt.Sub(j.seenAt), s.policy),
+		Damaged: a.damaged, LockedUntil: a.until, ClaimBase: a.claimBase, Progress: a.gauge.set,
+	}
+	disks := &exports{state: j.state, subject: s}
+	defer disks.close()
+	if err := disks.open(d.Disks, *a.pending.Load()); err != nil {
+		return err
+	}
+	m, err := a.send(ctx, disks, newest)
+	if err != nil {
+		return err
+	}
+	failpoint.Hit("backup:committed")
+	if err := a.finish(ctx, m, &d); err != nil {
+		return err
+	}
+	j.written, j.seenAt = m.Backup, sealedAt
+	return nil
+}
+
+// send writes the backup as a child of the newest anchor that can be continued, or else as a whole.
+func (a *attempt) send(ctx context.Context, disks *exports, newest *archive.Manifest) (*archive.Manifest, error) {
+	for i, from := range a.record.Anchors {
+		if !a.job.keeps(a.subject, from.Positions) || i > 0 && len(a.damaged) > 0 {
+			continue
+		}
+		inputs, err := disks.since(ctx, from.Positions)
+		if err != nil && a.patient && disks.mayArrive(from.Positions) {
+			return nil, fmt.Errorf("%v: %w", err, scstore.ErrBusy)
+		} else if err != nil {
+			continue
+		}
+		parent := newest
+		if i > 0 {
+			if parent, err = a.load(ctx, from); err != nil {
+				return nil, err
+			}
+		}
+		if parent != nil {
+			if m, err := a.write(ctx, parent, inputs); !a.isDamage(ctx, err) {
+				return m, err
+			}
+			break
+		}
+	}
+	inputs, err := disks.since(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	return a.write(ctx, nil, inputs)
+}
+
+func (a *attempt) write(ctx context.Context, parent *archive.Manifest, inputs []archive.Input) (*archive.Manifest, error) {
+	j, o := a.job, a.options
+	o.Parent, o.SameSession = parent, parent != nil && parent.Backup == j.written
+	j.written = archive.Backup{}
+	w := a.subject.place.NewWriter(o)
+	failpoint.Hit("backup:sealed")
+	err := w.Write(ctx, inputs)
+	if id := w.ID(); err == nil && !o.SameSession {
+		err = j.update(ctx, a.subject, nil, func(r *record) { r.noteSession(archive.ID{Session: id.Session, Number: id.Number - 1}) })
+	}
+	if err != nil {
+		w.Abandon(ctx)
+		return nil, err
+	}
+	failpoint.Hit("backup:written")
+	m, err := w.Commit(ctx)
+	a.outcome.ReadBytes, a.outcome.SentBytes = w.Bytes()
+	return m, err
+}
+
+func (a *attempt) finish(ctx context.Context, m *archive.Manifest, d *description) error {
+	made := anchor{m.Backup, *a.pending.Load(), max(a.until.UnixMilli(), 0)}
+	a.outcome.Backup = describeBackup(a.subject.target, m.Label, m.Backup)
+	return a.job.update(ctx, a.subject, nil, func(r *record) {
+		if len(a.damaged) > 0 {
+			r.Anchors = nil
+		}
+		r.Series, r.Anchors = m.Backup.Series, a.job.usefulAnchors(a.subject, slices.Insert(r.Anchors, 0, made))
+		r.Pending, r.Kind, r.Fingerprint = nil, m.Kind, d.fingerprint()
+		r.noteSession(m.Backup.ID)
+	})
+}

@@ -1,0 +1,179 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"scstore"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/wallclock"
+)
+
+// MaxSearches limits the listings and verifications that run at one host. Restores do not count.
+const MaxSearches = 8
+
+// Catalog lists, verifies and deletes what the targets have.
+type Catalog struct {
+	*state
+	searches turn
+}
+
+// begin admits a search, and returns its targets. The caller ends the turn. Errors: ErrBusy, ErrNotFound.
+func (c *Catalog) begin(ctx context.Context, target string) ([]*place, error) {
+	c.look(ctx)
+	places, err := c.targets.chosen(target)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case c.searches <- struct{}{}:
+		return places, nil
+	default:
+		return nil, fmt.Errorf("this host runs %d listings or verifications of backups already: %w", MaxSearches, scstore.ErrBusy)
+	}
+}
+
+func describeBackup(target string, l archive.Label, b archive.Backup) api.Backup {
+	return api.Backup{Name: l.Name, Kind: api.BackupKind(l.Kind), Target: target, ID: b.ShortID(), At: timeOf(b.AtMs)}
+}
+
+// labelOf returns the label of a shelf; zero if none of its manifests can be read.
+func labelOf(s *archive.Shelf) archive.Label { return cmp.Or(s.Sample, &archive.Manifest{}).Label }
+
+// shelves returns the backups of a name or a folder that the caller may see. A tenant sees those of its project, and not
+// those of an earlier project of the same name.
+func (c *Catalog) shelves(ctx context.Context, p *place, name string, exact bool) ([]archive.Shelf, error) {
+	wanted, rights := "", caller.RightsOf(ctx)
+	if exact {
+		wanted = name
+	}
+	list, err := p.Shelves(target.Urgent(ctx), wanted)
+	return slices.DeleteFunc(list, func(s archive.Shelf) bool {
+		l := labelOf(&s)
+		visible := rights.SeesAll() || l.Project != "" && rights.Sees(l.Name) && c.Families.ProjectID(l.Name) == l.Project
+		return !visible || s.Sample != nil && !within(l.Name, name)
+	}), p.failed(err)
+}
+
+func isExact(name string) bool { return name != "" && !isFolder(name) }
+
+// ListBackups is that of api.Backups. If it is asked for several targets, one that fails is a warning.
+func (c *Catalog) ListBackups(ctx context.Context, q api.BackupQuery) (api.BackupList, error) {
+	out := api.BackupList{Series: []api.BackupSeries{}}
+	places, err := c.begin(ctx, q.Target)
+	if err != nil {
+		return out, err
+	}
+	defer c.searches.end()
+	for _, p := range places {
+		if err := c.list(ctx, p, q.Name, &out); err != nil && len(places) == 1 {
+			return api.BackupList{}, err
+		} else if err != nil {
+			out.Warnings = append(out.Warnings, err.Error())
+		}
+	}
+	slices.SortStableFunc(out.Series, func(a, b api.BackupSeries) int { return strings.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+func (c *Catalog) list(ctx context.Context, p *place, name string, out *api.BackupList) error {
+	const sizesAtOnce = 8
+	shelves, err := c.shelves(ctx, p, name, isExact(name))
+	if err != nil {
+		return err
+	}
+	series := make([]api.BackupSeries, len(shelves))
+	sizes, ctx := errgroup.WithContext(target.Urgent(ctx))
+	sizes.SetLimit(sizesAtOnce)
+	for i, s := range shelves {
+		if series[i] = c.describeShelf(p, &s, labelOf(&s).Name == name); s.Damage != nil {
+			out.Warnings = append(out.Warnings, p.failed(s.Damage).Error())
+		}
+		sizes.Go(func() (err error) {
+			series[i].StoredBytes, err = p.StoredBytes(ctx, s.Newest().Series)
+			return err
+		})
+	}
+	if err := sizes.Wait(); err != nil {
+		return p.failed(err)
+	}
+	out.Series = append(out.Series, slices.DeleteFunc(series, func(s api.BackupSeries) bool { return s.Name == "" })...)
+	return nil
+}
+
+func (c *Catalog) describeShelf(p *place, s *archive.Shelf, oneByOne bool) api.BackupSeries {
+	m := cmp.Or(s.Sample, &archive.Manifest{})
+	out := api.BackupSeries{Backup: describeBackup(p.Name, m.Label, s.Newest()), OldestAt: timeOf(s.Backups[0].AtMs), Count: len(s.Backups), OtherCluster: m.Cluster != c.clusterID()}
+	for _, d := range m.Disks {
+		out.SizeBytes += d.LengthBytes
+	}
+	for i := 0; oneByOne && i < len(s.Backups); i++ {
+		out.Backups = append(out.Backups, describeBackup(p.Name, m.Label, s.Backups[i]))
+	}
+	return out
+}
+
+// recorded is a subject that has backups.
+type recorded struct {
+	subject
+	record
+}
+
+// recordsAt returns the subjects of this cluster that have backups at a target.
+func (st *state) recordsAt(p *place) map[archive.SeriesID]*recorded {
+	all := map[archive.SeriesID]*recorded{}
+	for _, s := range st.subjects() {
+		if s.target != p.Name {
+			continue
+		} else if r := st.recordOf(&s); len(r.Anchors) > 0 {
+			all[r.Series] = &recorded{s, r}
+		}
+	}
+	return all
+}
+
+// lostNewest returns the damage if the target lacks the backup that the log knows as the newest of a subject.
+func (st *state) lostNewest(ctx context.Context, r *recorded, shelves []archive.Shelf) (*archive.DamageError, error) {
+	newest := r.newest().Backup
+	if slices.ContainsFunc(shelves, func(s archive.Shelf) bool { return s.Newest().Series == r.Series && slices.Contains(s.Backups, newest) }) {
+		return nil, nil
+	}
+	_, err := r.place.Manifest(ctx, newest)
+	damage, is := errors.AsType[*archive.DamageError](err)
+	if !is {
+		return nil, err
+	} else if now := st.recordOf(&r.subject); now.newest().Backup != newest { // it was pruned meanwhile
+		return nil, nil
+	}
+	return damage, nil
+}
+
+func errNoBackup(p *place) error {
+	return scstore.Hint(fmt.Errorf("target %s has no such backup: %w", p.Name, scstore.ErrNotFound), "list what it has with scstore backup ls --from %s", shell.Quote(p.Name))
+}
+
+// parseTime reads the time of a request. The empty text is later than any backup. Errors: ErrInvalid.
+func parseTime(text string) (ms int64, err error) {
+	if text == "" {
+		return math.MaxInt64, nil
+	}
+	at, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return 0, fmt.Errorf("time %.40q, want the form 2026-12-29T09:15:00Z: %w", text, scstore.ErrInvalid)
+	} else if at.After(wallclock.Now().Add(time.Minute)) {
+		return 0, fmt.Errorf("%s is in the future: %w", text, scstore.ErrInvalid)
+	}
+	return at.UnixMilli(), nil
+}

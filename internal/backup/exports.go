@@ -1,0 +1,114 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/file"
+	"scstore/internal/backup/archive"
+	"scstore/internal/storage/replica"
+)
+
+// exports has the open volumes of one attempt.
+type exports struct {
+	*state
+	subject *subject
+	disks   []archive.Disk
+	opened  []*replica.Export // one for each of disks, and then bases
+}
+
+func (e *exports) export(id scstore.VolumeID, at scstore.Position) (*replica.Export, error) {
+	x, err := replica.OpenExport(e.Replicas(), id, at)
+	if err == nil {
+		e.opened = append(e.opened, x)
+	}
+	return x, err
+}
+
+func (e *exports) open(disks []archive.Disk, at positions) error {
+	for _, d := range disks {
+		x, err := e.export(d.ID, at[d.ID])
+		if err != nil {
+			return err
+		}
+		trailer, isFile, err := file.ReadTrailer(x.Reader())
+		if err != nil {
+			return err
+		}
+		if d.SizeBytes = max(d.SizeBytes, x.Reader().Size()); isFile {
+			d.LengthBytes = trailer.Length
+		} else {
+			d.LengthBytes = d.SizeBytes
+		}
+		e.disks = append(e.disks, d)
+	}
+	return nil
+}
+
+func (e *exports) close() {
+	for _, x := range e.opened {
+		x.Close()
+	}
+}
+
+// since returns the disks with their changes since some positions. A disk without one comes whole, with its bases.
+func (e *exports) since(ctx context.Context, from positions) (list []archive.Input, err error) {
+	for i, d := range e.disks {
+		x := e.opened[i]
+		in := archive.Input{Disk: d, Source: x, Boot: x.Boot()}
+		if at, has := from[d.ID]; has {
+			in.Continues = true
+			in.Source, err = x.Since(ctx, at)
+		} else {
+			in.Bases, err = e.basesOf(x)
+		}
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, in)
+	}
+	return list, nil
+}
+
+// mayArrive reports whether hosts that answer have all of some positions.
+func (e *exports) mayArrive(at positions) (yes bool) {
+	silent := e.Hosts().Silent()
+	e.view(e.subject.Group, func(s *meta.State) {
+		yes = !slices.ContainsFunc(e.subject.IDs, func(id scstore.VolumeID) bool {
+			position, has := at[id]
+			return has && !slices.ContainsFunc(s.CompleteHolders(id, position), func(h meta.HostID) bool { return !silent[h] })
+		})
+	})
+	return yes
+}
+
+// basesOf opens the chain beneath a volume, the lowest first.
+func (e *exports) basesOf(clone *replica.Export) (list []archive.BaseInput, err error) {
+	for !clone.Base.IsZero() {
+		base, err := e.export(clone.Base, clone.BaseAt)
+		if err != nil {
+			return nil, err
+		}
+		identity := fmt.Sprint(base.ID, " ", base.At, " ", e.birthOf(base, clone.ID), " ", base.Base, " ", base.BaseAt)
+		list, clone = slices.Insert(list, 0, archive.BaseInput{Identity: identity, SizeBytes: base.Reader().Size(), Source: base}), base
+	}
+	return list, nil
+}
+
+// birthOf returns what tells a position of a base from the same position in a twin of this cluster, which has other content
+// if it was sealed after the two have parted. That is the time of its snapshot, or without one the id of the clone.
+func (e *exports) birthOf(base *replica.Export, clone scstore.VolumeID) (text string) {
+	e.view(e.subject.Group, func(s *meta.State) {
+		snapshots := s.Snapshots(base.ID)
+		if r, _ := s.Get(base.ID); r.Kind == meta.KindImage {
+			text = "image"
+		} else if i := slices.IndexFunc(snapshots, func(snap meta.Snap) bool { return snap.Position == base.At }); i >= 0 {
+			text = fmt.Sprint(snapshots[i].CreatedAtMs)
+		}
+	})
+	return cmp.Or(text, clone.String())
+}

@@ -1,0 +1,248 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/replica"
+)
+
+const (
+	// idlePoll is the longest time until a change is noticed whose backup is due. It costs no request.
+	idlePoll = 10 * time.Second
+	// A failed backup is repeated after a pause that grows between these two.
+	firstRetry, lastRetry = time.Second, time.Minute
+	// A backup that is due is late when it has failed for failingFor. Otherwise it gets its interval, and at least slowFor.
+	failingFor, slowFor = 10 * time.Second, 5 * time.Minute
+	// settleTime is how long a volume waits for its first backup, since it may be the disk of a VM that is being created or removed.
+	settleTime = 3 * time.Second
+)
+
+// job is what the owner remembers about one subject.
+type job struct {
+	*state
+	key   jobKey
+	users atomic.Int32
+	turn  turn // is held during a backup and during pruning
+
+	// The holder of the turn uses these.
+	written    archive.Backup // by the last attempt, if that has succeeded
+	seenAt     time.Time      // when the newest backup was made or first seen, by the monotonic clock
+	aloneSince time.Time      // since when it is a volume without a VM
+
+	recording sync.Mutex // is held while the record is changed
+
+	mu       sync.Mutex // is a leaf
+	noticed  circumstances
+	nextAt   time.Time
+	dueSince time.Time // zero unless a backup is due
+	failures int
+	failure  error
+	progress *gauge // nil unless a backup runs
+}
+
+// circumstances are what makes a job look at its subject again at once when it changes.
+type circumstances struct {
+	policy policy
+	place  *place
+	damage uint64
+}
+
+func (j *job) notice(s *subject, r *record) {
+	_, damage := j.damageOf(r)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if now := (circumstances{s.policy, s.place, damage}); now != j.noticed {
+		j.noticed, j.nextAt = now, time.Time{}
+	}
+}
+
+// takeIfDue takes the turn if it is time to look at the subject.
+func (j *job) takeIfDue() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if time.Now().Before(j.nextAt) {
+		return false
+	}
+	select {
+	case j.turn <- struct{}{}:
+		j.nextAt = time.Now().Add(lastRetry)
+		return true
+	default:
+		return false
+	}
+}
+
+// follow does what is due, and ends the turn.
+func (j *job) follow(ctx context.Context) {
+	defer j.turn.end()
+	pause, err := firstRetry, error(nil)
+	if s, ok := j.subjectAt(j.key); ok && s.InUse && s.Owner == j.Here {
+		pause, err = j.step(ctx, &s)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if err != nil && ctx.Err() == nil {
+		pause = retry.Delay(firstRetry, lastRetry, max(j.failures, 1))
+		j.Logger.Warn("a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
+	}
+	if !j.nextAt.IsZero() {
+		j.nextAt = time.Now().Add(pause)
+	}
+}
+
+// step returns when the subject has to be looked at again.
+func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err error) {
+	r := j.recordOf(s)
+	if !s.policy.exists() || s.place == nil {
+		j.note(nil)
+		return idlePoll, j.tidy(ctx, s, &r)
+	}
+	damaged, _ := j.damageOf(&r)
+	every := milliseconds(s.policy.EveryMs)
+	// The wall clock counts the time before this host has become the owner, and the other one goes on if that is set back.
+	wait := every - max(wallclock.Now().Sub(timeOf(r.newest().Backup.AtMs)), time.Since(j.seenAt))
+	switch {
+	case !j.settled(s, &r):
+		return tickInterval, nil
+	case len(damaged) > 0, r.Late != "", j.lockDue(s, r.newest()), wait <= 0 && j.changed(s, &r):
+		_, err = j.backUp(ctx, s, nil)
+		return 0, err
+	case !r.Scheduled:
+		return 0, j.update(ctx, s, nil, func(*record) {})
+	case r.Pruning.KeepMs > s.policy.KeepMs:
+		j.prune(ctx, s)
+	}
+	if wait <= 0 {
+		wait = every
+	}
+	return min(wait, idlePoll), nil
+}
+
+// settled reports whether a subject is what it will stay.
+func (j *job) settled(s *subject, r *record) bool {
+	if slices.ContainsFunc(j.Creating(), func(name string) bool { return s.Name == name || strings.HasPrefix(s.Name, name+".") }) {
+		return false
+	} else if s.kind() != archive.KindVolume || r.Kind == archive.KindVolume {
+		j.aloneSince = time.Time{}
+		return true
+	}
+	j.aloneSince = cmp.Or(j.aloneSince, time.Now())
+	return time.Since(j.aloneSince) >= settleTime
+}
+
+// tidy frees what the log keeps for a subject without a policy. The positions of a backup on request stay for the next one.
+func (j *job) tidy(ctx context.Context, s *subject, r *record) error {
+	marked := slices.ContainsFunc(s.IDs, func(id scstore.VolumeID) bool { return j.markOf(s, id).Target != "" })
+	if len(r.Anchors) == 0 && (marked || len(s.IDs) == 0) {
+		return j.dropRecord(ctx, s, false)
+	}
+	if r.Scheduled {
+		if err := j.dropRecord(ctx, s, true); err != nil {
+			return err
+		}
+	} else if len(r.Pending) == 0 {
+		return nil
+	}
+	return j.update(ctx, s, nil, func(r *record) { r.Pending, r.Late, r.Pruning.Problem = nil, "", "" })
+}
+
+// update changes the record, and tells when a backup has become late or is not late any more.
+func (j *job) update(ctx context.Context, s *subject, sealed *replica.Recording, change func(*record)) error {
+	j.recording.Lock()
+	defer j.recording.Unlock()
+	r := j.recordOf(s)
+	was, stored := r.Late, encode(r)
+	if r.TargetID == "" {
+		r.TargetID, r.Series = s.place.ID, archive.NewSeries()
+	}
+	r.Scheduled = s.policy.exists()
+	r.Pruning.KeepMs = max(r.Pruning.KeepMs, s.policy.KeepMs) // so that a shorter one is noticed
+	if change(&r); sealed == nil && encode(r) == stored {
+		return nil
+	} else if err := j.storeRecord(ctx, s, &r, sealed); err != nil {
+		return err
+	}
+	if was == "" && r.Late != "" {
+		j.alert(ctx, s.Name, s.sentence(r.Late), "begun")
+	} else if was != "" && r.Late == "" {
+		j.alert(ctx, s.Name, "no longer: "+s.sentence(was), "ended")
+	}
+	return nil
+}
+
+func (st *state) alert(ctx context.Context, name, text, state string) {
+	st.Tell(ctx, api.Event{Kind: api.EventAlert, Subject: name, Text: text, Fields: map[string]string{"state": state}})
+}
+
+// note records the outcome of an attempt.
+func (j *job) note(err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.failure, j.progress, j.failures = err, nil, j.failures+1; err == nil {
+		j.failures, j.dueSince = 0, time.Time{}
+	}
+}
+
+// lateness says why the backup is late; empty if it is not.
+func (j *job) lateness(p policy) string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	overdue, slow := time.Since(j.dueSince), max(milliseconds(p.EveryMs), slowFor)
+	switch {
+	case !p.exists() || j.dueSince.IsZero():
+	case j.failure != nil && (overdue >= slow || overdue >= failingFor && !errors.Is(j.failure, scstore.ErrBusy)):
+		return clip("it is late: " + j.failure.Error())
+	case overdue >= slow:
+		return "it is late, and still under way"
+	}
+	return ""
+}
+
+func clip(problem string) string {
+	return strings.ToValidUTF8(problem[:min(len(problem), meta.MaxProblemBytes)], "")
+}
+
+// backUp makes a backup, and prunes if that is due. The caller has the turn. tell is nil unless somebody has asked for it.
+func (j *job) backUp(ctx context.Context, s *subject, tell func(done, total int64)) (api.BackupOutcome, error) {
+	a := &attempt{job: j, subject: s, gauge: &gauge{tell: tell}}
+	j.mu.Lock()
+	j.dueSince, j.progress, a.patient = cmp.Or(j.dueSince, time.Now()), a.gauge, j.failures < patientAttempts
+	j.mu.Unlock()
+
+	running, stop := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() { stop(a.watch(running)) })
+	err := a.run(running)
+	if err != nil && running.Err() != nil {
+		err = context.Cause(running)
+	}
+	stop(nil)
+	watching.Wait()
+
+	j.note(err)
+	late := j.lateness(s.policy)
+	if r := j.recordOf(s); len(r.Pending) > 0 || r.Late != late {
+		_ = j.update(ctx, s, nil, func(r *record) { // otherwise the next step does it
+			if r.Pending = nil; err == nil || late != "" {
+				r.Late = late
+			}
+		})
+	}
+	if r := j.recordOf(s); err == nil && (r.pruningDue(s) || tell != nil && r.Pruning.Problem != "") {
+		j.prune(ctx, s)
+	}
+	return a.outcome, err
+}

@@ -1,0 +1,145 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
+	"scstore/internal/storage/history"
+	"scstore/internal/storage/history/rules"
+)
+
+// Policies changes policies.
+type Policies struct{ *state }
+
+// holder is the folder or the volume that has a policy. The policy of a VM is that of its first disk.
+type holder struct {
+	volume scstore.VolumeID // zero for a folder
+	folder string           // as in policyTable
+}
+
+func (h holder) covers(f *history.Family) bool {
+	below := func(path string) bool { return strings.HasPrefix(path, h.folder) }
+	return f.InUse && (slices.Contains(f.IDs, h.volume) || h.volume.IsZero() && (below(f.Name) || slices.ContainsFunc(f.Paths, below)))
+}
+
+// edit returns a copy of the table, and in it the policies of a holder, which the caller may change.
+func (t *policyTable) edit(h holder) (*policyTable, byTarget) {
+	next, own := &policyTable{folders: maps.Clone(t.folders), volumes: maps.Clone(t.volumes)}, byTarget{}
+	if h.volume.IsZero() {
+		maps.Copy(own, t.folders[h.folder])
+		next.folders[h.folder] = own
+	} else {
+		maps.Copy(own, t.volumes[h.volume])
+		next.volumes[h.volume] = own
+	}
+	return next, own
+}
+
+// SetBackupPolicy is that of api.Backups.
+func (ps *Policies) SetBackupPolicy(ctx context.Context, req api.SetBackupPolicy) (api.BackupPolicyChange, error) {
+	out, err := ps.set(retry.Ensure(ctx), req)
+	if err != nil {
+		return api.BackupPolicyChange{}, fmt.Errorf("backup policy of %q: %w", req.Name, err)
+	}
+	return out, nil
+}
+
+func (ps *Policies) set(ctx context.Context, req api.SetBackupPolicy) (out api.BackupPolicyChange, err error) {
+	if err := ps.Families.CatchUp(ctx); err != nil {
+		return out, err
+	}
+	h, err := ps.holderOf(ctx, req.Name, req.Of)
+	if err != nil {
+		return out, err
+	}
+	next, own := ps.policyTable().edit(h)
+	if out.Previous = own.describe(req.Name); !req.Remove {
+		own[req.Target], err = ps.check(ctx, req.BackupPolicy)
+	} else if maps.DeleteFunc(own, func(target string, _ policy) bool { return cmp.Or(req.Target, target) == target }); len(own) == len(out.Previous) {
+		err = scstore.Hint(fmt.Errorf("it has none of its own: %w", scstore.ErrNotFound), "list the policies with scstore backup ls")
+	}
+	if out.Policies, out.DryRun = own.describe(req.Name), req.DryRun; err == nil {
+		err = ps.forecast(next, h, own, &out)
+	}
+	if err != nil || req.DryRun {
+		return out, err
+	}
+	if h.volume.IsZero() {
+		if h.volume, err = ps.MakeFolder(ctx, h.folder); err != nil {
+			return out, err
+		}
+	}
+	_, err = ps.Log.Propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: h.volume, Field: meta.Setting{Tag: meta.TagBackup, Value: own.encode()}})
+	return out, err
+}
+
+// check converts the policy of a request. A tenant cannot undercut that of the whole cluster, or a stolen account could
+// make the backups expire. Errors: ErrInvalid, ErrNotFound, ErrDenied.
+func (ps *Policies) check(ctx context.Context, req api.BackupPolicy) (policy, error) {
+	p, least := policy{req.KeepMs, cmp.Or(req.EveryMs, DefaultEvery.Milliseconds())}, ps.policyTable().folders[""][req.Target]
+	if !validPeriod(p.KeepMs) || !validPeriod(p.EveryMs) {
+		return p, fmt.Errorf("its retention and its interval must be between a second and %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
+	}
+	if least.exists() && (p.KeepMs < least.KeepMs || p.EveryMs > least.EveryMs) && caller.NeedCluster(ctx, scstore.RoleOperator) != nil {
+		return p, scstore.Hint(fmt.Errorf("it would keep less than the policy of the whole cluster: %w", scstore.ErrDenied), "see that one with scstore backup ls")
+	}
+	_, err := ps.targets.named(req.Target)
+	return p, err
+}
+
+// holderOf finds what a name stands for. A folder need not exist. Errors: ErrNotFound, ErrInvalid, ErrDenied.
+func (st *state) holderOf(ctx context.Context, name string, of api.Subject) (h holder, err error) {
+	if isFolder(name) && of == "" {
+		return holder{folder: strings.TrimPrefix(name, "/")}, st.Families.CheckFolder(name)
+	}
+	f, err := st.Families.Named(name, of)
+	if err != nil {
+		return h, err
+	} else if !f.InUse {
+		return h, fmt.Errorf("it belongs to a drill: %w", scstore.ErrInvalid)
+	}
+	return holder{volume: f.IDs[max(slices.Index(f.Paths, name), 0)]}, needFamily(ctx, &f)
+}
+
+func needFamily(ctx context.Context, f *history.Family) error {
+	return caller.Need(ctx, scstore.RoleOperator, append([]string{f.Name}, f.Paths...)...)
+}
+
+// forecast adds to a report what a table would change. Errors: ErrNoSpace.
+func (ps *Policies) forecast(next *policyTable, h holder, own byTarget, out *api.BackupPolicyChange) error {
+	var others, shortened []string
+	targets := len(own)
+	for _, f := range ps.Families.With(next.concerned) {
+		if !h.covers(&f) {
+			continue
+		}
+		before, after := ps.policyTable().resolve(&f), next.resolve(&f)
+		if out.Covers, targets = out.Covers+1, max(targets, len(after)); !maps.Equal(after, own) {
+			others = append(others, f.Name)
+		}
+		if slices.ContainsFunc(after.describe(""), func(p api.BackupPolicy) bool { return p.KeepMs < before[p.Target].KeepMs }) {
+			shortened = append(shortened, f.Name)
+		}
+	}
+	if targets > meta.MaxBackupMarks {
+		return fmt.Errorf("a volume or a VM has backups at no more than %d targets: %w", meta.MaxBackupMarks, scstore.ErrNoSpace)
+	}
+	if slices.Sort(others); len(others) > 0 {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("another policy holds for %s, instead or in addition: scstore backup ls shows the result", shell.Some(others)))
+	}
+	if slices.Sort(shortened); len(shortened) > 0 {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("this shortens the retention of %s, whose older backups are then deleted for good", shell.Some(shortened)))
+	}
+	return nil
+}

@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
+)
+
+// The limits of targets. The last three hold for each host and target. First backups have their own, because they may take
+// hours and must not delay the others.
+const (
+	MaxTargets      = 16
+	MaxFirstBackups = 2
+	MaxLaterBackups = 6
+	MaxPrunings     = 2
+)
+
+// targetsKey is the entry of the annex with a list of targetRecord.
+const targetsKey = "backup/targets"
+
+// targetRecord is a target as the log has it. It is stored as JSON, so the names of its fields there must not change.
+type targetRecord struct {
+	Name string `json:"name"`
+	// ID is random, so a later target of this name is another one.
+	ID string `json:"id"`
+	target.Config
+	Key            archive.Key `json:"key"`
+	LockMs         int64       `json:"lock_ms,omitempty"`
+	BytesPerSecond int64       `json:"bytes_per_second,omitempty"`
+}
+
+func (t *targetRecord) describe() api.BackupTarget {
+	return api.BackupTarget{Name: t.Name, URL: t.URL, Endpoint: t.Endpoint, KeyID: t.Key.ID(), LockMs: t.LockMs, BytesPerSecond: t.BytesPerSecond}
+}
+
+// place is an open target. It never changes; a change of the record gives a new one.
+type place struct {
+	targetRecord
+	*archive.Archive
+	*usage
+	store target.Store
+}
+
+// usage is this host's use of a target, which outlasts changes of its record.
+type usage struct {
+	meter                 *target.Meter
+	first, later, pruning turn
+}
+
+func openPlace(record targetRecord, u *usage) (*place, error) {
+	if u == nil {
+		u = &usage{meter: target.NewMeter(), first: make(turn, MaxFirstBackups), later: make(turn, MaxLaterBackups), pruning: make(turn, MaxPrunings)}
+	}
+	u.meter.Cap(record.BytesPerSecond)
+	store, err := target.Open(record.Config, u.meter)
+	if err != nil {
+		return nil, err
+	}
+	return &place{record, archive.Open(store, record.Key), u, store}, nil
+}
+
+// failed names the target in an error, unless that is nil.
+func (p *place) failed(err error) error {
+	if err != nil {
+		return fmt.Errorf("target %s: %w", p.Name, err)
+	}
+	return nil
+}
+
+// registry has the targets as this host has applied them.
+type registry struct {
+	state *state
+
+	mu      sync.Mutex
+	version uint64
+	open    map[string]*place // is replaced, and never changed
+}
+
+// all returns the targets by name.
+func (r *registry) all() map[string]*place {
+	var version uint64
+	r.state.view(meta.GroupNamespace, func(s *meta.State) { version = s.Annex().Entry(targetsKey).Version })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if version == r.version {
+		return r.open
+	}
+	records, version := entry[[]targetRecord](r.state, targetsKey)
+	next := map[string]*place{}
+	for _, record := range records {
+		if old := cmp.Or(r.open[record.Name], &place{}); old.targetRecord == record {
+			next[record.Name] = old
+		} else if p, err := openPlace(record, old.usage); err == nil {
+			next[record.Name] = p
+		} else {
+			r.state.Logger.Error("a backup target cannot be used", "target", record.Name, "err", err)
+		}
+	}
+	r.open, r.version = next, version
+	return next
+}
+
+// named returns a target. Errors: ErrNotFound.
+func (r *registry) named(name string) (*place, error) {
+	if p := r.all()[name]; p != nil {
+		return p, nil
+	}
+	return nil, scstore.Hint(fmt.Errorf("backup target %.64q: %w", name, scstore.ErrNotFound), "list the targets with scstore backup target ls; an admin adds one with scstore backup target add")
+}
+
+// sorted returns all targets in the order of their names.
+func (r *registry) sorted() []*place {
+	return slices.SortedFunc(maps.Values(r.all()), func(a, b *place) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// chosen returns one target, or all for the empty name. Errors: ErrNotFound, also if there is none.
+func (r *registry) chosen(name string) ([]*place, error) {
+	if name != "" {
+		p, err := r.named(name)
+		return []*place{p}, err
+	} else if list := r.sorted(); len(list) > 0 {
+		return list, nil
+	}
+	return nil, scstore.Hint(fmt.Errorf("the cluster has no backup target: %w", scstore.ErrNotFound), "an admin adds one with scstore backup target add")
+}

@@ -1,0 +1,337 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"scstore"
+
+	"golang.org/x/sync/errgroup"
+
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster"
+	"scstore/internal/compute/blueprint"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/volumes"
+)
+
+// Restorer creates VMs and volumes from backups.
+type Restorer struct {
+	*state
+	catalog *Catalog
+}
+
+// restoration is one restore, until its volumes exist. After that the replicas go on by themselves.
+type restoration struct {
+	*state
+	place      *place
+	manifest   *archive.Manifest
+	definition definition
+	machine    *blueprint.Machine                    // nil unless a VM is restored
+	ids        map[scstore.VolumeID]scstore.VolumeID // of the new volumes, by those in the backup
+	out        api.Restored
+}
+
+func (r *restoration) warn(format string, args ...any) {
+	r.out.Warnings = append(r.out.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (r *restoration) builder() blueprint.Builder {
+	return blueprint.Builder{Log: r.Log, Networks: r.Networks, Warn: r.warn}
+}
+
+// RestoreBackup is that of api.Backups.
+func (rs *Restorer) RestoreBackup(ctx context.Context, req api.RestoreBackup) (api.Restored, error) {
+	ctx = target.Urgent(retry.Ensure(ctx))
+	r, err := rs.begin(ctx, req)
+	if err == nil && req.Name == api.SettingsName {
+		err = r.restoreSettings(ctx, req)
+	} else if err == nil {
+		if err = r.plan(req); err == nil && !req.DryRun {
+			err = r.create(ctx)
+		}
+	}
+	if errors.Is(err, scstore.ErrCorrupt) {
+		err = scstore.Hint(err, "find the sound backups with scstore backup verify, and choose one with --at")
+	}
+	if err != nil {
+		return api.Restored{}, fmt.Errorf("restore %q: %w", req.Name, err)
+	}
+	return r.out, nil
+}
+
+// begin finds and reads the backup of a request, if the caller may have all its disks.
+func (rs *Restorer) begin(ctx context.Context, req api.RestoreBackup) (r *restoration, err error) {
+	r = &restoration{state: rs.state, ids: map[scstore.VolumeID]scstore.VolumeID{}, out: api.Restored{Name: cmp.Or(req.As, req.Name), Volumes: []string{}, DryRun: req.DryRun}}
+	if err := rs.Families.CatchUp(ctx); err != nil {
+		return nil, err
+	} else if r.place, err = rs.targets.named(req.Target); err != nil {
+		return nil, err
+	}
+	b, err := rs.catalog.choose(ctx, r.place, req, r.warn)
+	if err != nil {
+		return nil, err
+	} else if r.manifest, err = r.place.Manifest(ctx, b); err != nil {
+		return nil, r.place.failed(err)
+	}
+	r.out.Backup = describeBackup(req.Target, r.manifest.Label, b)
+	for _, d := range r.manifest.Disks {
+		if caller.ProjectOf(d.Name) != caller.ProjectOf(req.Name) && caller.NeedCluster(ctx, scstore.RoleOperator) != nil {
+			return nil, fmt.Errorf("one of its disks was in another project: %w", scstore.ErrDenied)
+		}
+		var id scstore.VolumeID
+		rand.Read(id[:])
+		r.ids[d.ID] = id
+	}
+	return r, r.readDefinition(req.Of != api.SubjectVolume)
+}
+
+// readDefinition reads what the manifest says beyond its disks. Errors: ErrVersion.
+func (r *restoration) readDefinition(withVM bool) error {
+	m := r.manifest
+	understood := json.Unmarshal(m.Definition, &r.definition) == nil && (len(m.Disks) > 0) != (m.Name == api.SettingsName)
+	if vm := r.definition.VM; understood && withVM && vm != nil {
+		r.machine = vm.Read()
+		understood = r.machine != nil && !slices.ContainsFunc(r.machine.Record.Volumes(), func(id scstore.VolumeID) bool { return m.Disk(id) == nil })
+	}
+	if !understood {
+		return scstore.Hint(fmt.Errorf("this release cannot read its definition: %w", scstore.ErrVersion), "use the release that has made it; with --volume, only the disks are restored")
+	}
+	return nil
+}
+
+// plan chooses the names, and checks that they are free. Errors: ErrExists, ErrInvalid, ErrDenied.
+func (r *restoration) plan(req api.RestoreBackup) error {
+	if now := r.Families.ProjectID(req.Name); req.As == "" && now != "" && now != r.manifest.Project {
+		return scstore.Hint(fmt.Errorf("its folder is not the project in which it was backed up: %w", scstore.ErrDenied), "to give it to the present one all the same, repeat its name with --as")
+	}
+	taken, err := false, meta.ValidateName(r.out.Name)
+	if r.out.VM = r.machine != nil; r.out.VM {
+		r.out.Amount = api.Amount{Machines: 1, CPUs: int64(r.machine.Record.CPUs), MemoryBytes: r.machine.Record.MemoryBytes}
+		r.view(meta.GroupNamespace, func(s *meta.State) { _, taken = s.VMName(r.out.Name) })
+	}
+	if taken {
+		err = fmt.Errorf("virtual machine %q: %w", r.out.Name, scstore.ErrExists)
+	}
+	for i := 0; i < len(r.manifest.Disks) && err == nil; i++ {
+		d := r.manifest.Disks[i]
+		name := blueprint.Renamed(d.Name, req.Name, r.out.Name)
+		if slices.Contains(r.out.Volumes, name) { // two disks from different folders
+			name += fmt.Sprint("-", i+1)
+		}
+		r.out.Volumes, r.out.Amount.Volumes, r.out.Amount.Bytes = append(r.out.Volumes, name), r.out.Amount.Volumes+1, r.out.Amount.Bytes+d.LengthBytes
+		err = r.Volumes().Restorer.CheckName(name)
+	}
+	if errors.Is(err, scstore.ErrExists) {
+		return scstore.Hint(err, "a restore replaces nothing: choose another name with --as, or remove that one first")
+	}
+	return err
+}
+
+// create creates the volumes, and then the VM. After an error it removes them again. A crash between the two leaves sound
+// volumes without a VM.
+func (r *restoration) create(ctx context.Context) error {
+	g, named, err := r.createVolumes(ctx)
+	if ctx = retry.Anew(ctx); err == nil && r.machine != nil {
+		err = r.createVM(ctx, g)
+	}
+	if err != nil {
+		r.undo(ctx, named)
+		return err
+	}
+	r.restorePolicies(ctx, g)
+	return nil
+}
+
+func (r *restoration) undo(ctx context.Context, named []string) {
+	var ports []meta.Op
+	r.view(meta.GroupNamespace, func(s *meta.State) {
+		for _, n := range s.NetworksAt(slices.Collect(maps.Values(r.ids))...) {
+			for _, p := range n.Ports {
+				ports = append(ports, meta.DetachPort{Network: n.Name, Name: p.Name})
+			}
+		}
+	})
+	var err error
+	for i := 0; i < len(ports) && err == nil; i++ {
+		_, err = r.propose(ctx, meta.GroupNamespace, ports[i])
+	}
+	for i := 0; i < len(named) && err == nil; i++ {
+		err = r.Volumes().Disks.Discard(ctx, named[i])
+	}
+	if err != nil {
+		r.Logger.Warn("a failed restore has left volumes", "volume", r.out.Name, "err", err)
+	}
+}
+
+// createVolumes gives each name in the result a volume.
+func (r *restoration) createVolumes(ctx context.Context) (g meta.GroupID, named []string, err error) {
+	r.place.DropCaches() // a drill has to prove what the target has now
+	list := make([]volumes.Restored, len(r.manifest.Disks))
+	disks, reading := errgroup.WithContext(ctx)
+	var unheld atomic.Pointer[error]
+	for i := range list {
+		d := &r.manifest.Disks[i]
+		list[i] = volumes.Restored{ID: r.ids[d.ID], Name: r.out.Volumes[i], SizeBytes: d.SizeBytes, LengthBytes: d.LengthBytes}
+		disks.Go(func() (err error) {
+			if err := r.place.Hold(reading, r.manifest.Backup, list[i].ID); err != nil {
+				unheld.Store(&err)
+			}
+			list[i].Restoration, err = r.outline(reading, d)
+			return err
+		})
+	}
+	if err = disks.Wait(); err == nil {
+		_, err = r.place.Manifest(ctx, r.manifest.Backup) // this makes the holds certain
+	}
+	if why := unheld.Load(); why != nil {
+		r.warn("the target cannot be written, so another cluster that uses it could delete the backup during the restore: %v", *why)
+	}
+	if err = r.place.failed(err); err == nil {
+		r.warnOfSpace(list)
+		g, named, err = r.Volumes().Restorer.Create(ctx, list)
+	}
+	for i := 0; i < len(list) && err != nil; i++ {
+		_ = r.place.Release(ctx, r.manifest.Backup, list[i].ID) // otherwise it ends after archive.Grace
+	}
+	return g, named, err
+}
+
+func (r *restoration) outline(ctx context.Context, d *archive.Disk) (out replica.Restoration, err error) {
+	reader, err := r.place.OpenDisk(ctx, r.manifest, d)
+	if err != nil {
+		return out, err
+	}
+	out.Memo = encode(origin{r.place.Name, r.manifest.Backup, d.ID})
+	out.Boot, _ = reader.Boot(ctx) // without it, the guest only boots more slowly
+	out.Outline, err = reader.Outline(ctx)
+	return out, err
+}
+
+func (r *restoration) warnOfSpace(list []volumes.Restored) {
+	needed := int64(0)
+	for i, v := range list {
+		needed += int64(min(scstore.CountBlocks(v.Outline), r.manifest.Disks[i].StoredBlocks())) * scstore.BlockSize
+	}
+	if room := r.Blocks.Room(); needed > room {
+		r.warn("it needs up to %d MiB, and this host has %d MiB free; until all of it fits, it depends on the target", needed>>20, max(room, 0)>>20)
+	}
+}
+
+// adaptVM gives the VM its new name and volumes. It keeps its UUID only if it is the same VM, and tells its guest that time has gone back.
+func (r *restoration) adaptVM(name string) {
+	vm := blueprint.WithVolumes(&r.machine.Record, r.ids)
+	isCopy := name != vm.Name
+	for _, g := range cluster.VolumeGroupIDs() {
+		r.view(g, func(s *meta.State) {
+			_, taken := s.VM(vm.ID)
+			isCopy = isCopy || taken
+		})
+	}
+	if isCopy {
+		rand.Read(vm.ID[:])
+		vm.Autostart, vm.CreatedAtMs = 0, wallclock.Now().UnixMilli()
+	}
+	vm.Name, vm.Identity.Generation = name, vm.Identity.Generation+1
+	r.machine.Record = vm
+}
+
+func (r *restoration) createVM(ctx context.Context, g meta.GroupID) error {
+	r.adaptVM(r.out.Name)
+	if caller.NeedCluster(ctx, scstore.RoleOperator) == nil {
+		r.addNetworks(ctx)
+	}
+	vm := &r.machine.Record
+	r.view(meta.GroupNamespace, func(s *meta.State) {
+		if path, named := s.Path(vm.CD); !vm.CD.IsZero() && (!named || path != r.definition.CD) {
+			r.warn("its CD drive is empty, because image %s is not part of a backup", r.definition.CD)
+			vm.CD, vm.Boot = scstore.VolumeID{}, ""
+		}
+		for i, c := range r.machine.Cards { // in another cluster, only its name says which network is meant
+			now, _ := s.Network(c.Network)
+			r.machine.Cards[i].VNI, r.machine.Cards[i].Volume = now.VNI, r.ids[c.Volume]
+		}
+	})
+	return r.builder().CreateVM(ctx, r.machine, g)
+}
+
+// addNetworks creates those networks of the definition that the cluster lacks.
+func (r *restoration) addNetworks(ctx context.Context) {
+	for _, n := range r.definition.Networks {
+		exists := false
+		r.view(meta.GroupNamespace, func(s *meta.State) { _, exists = s.Network(n.Name) })
+		if !exists {
+			r.add("network "+n.Name, func() error { return r.builder().CreateNetwork(ctx, n) })
+		}
+	}
+}
+
+// add creates a part of the settings, unless this is a dry run, and reports it.
+func (r *restoration) add(what string, create func() error) {
+	if !r.out.DryRun {
+		if err := create(); err != nil {
+			r.warn("%s is not restored, or not all of it: %v", what, err)
+			return
+		}
+	}
+	r.out.Settings = append(r.out.Settings, what)
+}
+
+// restorePolicies gives the volumes their limits, and under their own names their history policies too. It does not bring
+// back a backup policy, or a test of a restore in another cluster would begin to write to the target.
+func (r *restoration) restorePolicies(ctx context.Context, g meta.GroupID) {
+	ops, err := decodeOps[meta.SetSetting](r.definition.Policies)
+	for _, op := range ops {
+		if op.Of = r.ids[op.Of]; err == nil && (op.Tag != meta.TagHistory || r.out.Name == r.manifest.Name) {
+			_, err = r.propose(ctx, meta.GroupNamespace, op)
+		}
+	}
+	if err != nil {
+		r.warn("it lacks its history policy or its limits: %v", err)
+	}
+	if len(r.definition.Sites) > 0 {
+		r.warn("it had a placement of its own, for the sites %v: set one again with scstore placement set", r.definition.Sites)
+	}
+	if f, ok := r.Families.Of(r.ids[r.manifest.Disks[0].ID], g); ok && len(r.policyTable().resolve(&f)) == 0 {
+		r.warn("no backup policy holds for it yet: set one with scstore backup set")
+	}
+}
+
+// Rehearsal is a VM of a backup whose volumes exist, for a drill.
+type Rehearsal struct {
+	*blueprint.Machine
+	Networks []blueprint.Network
+	Group    meta.GroupID
+	At       time.Time
+}
+
+// Rehearse restores the volumes of a VM into a folder. The caller creates the VM, and removes everything, also after an error.
+func (rs *Restorer) Rehearse(ctx context.Context, req api.RestoreBackup, folder string) (out Rehearsal, err error) {
+	ctx, req.Of = target.Urgent(ctx), api.SubjectVM
+	r, err := rs.begin(ctx, req)
+	if err != nil {
+		return out, err
+	} else if r.machine == nil {
+		return out, fmt.Errorf("it is no virtual machine: %w", scstore.ErrInvalid)
+	}
+	for _, d := range r.manifest.Disks {
+		r.out.Volumes = append(r.out.Volumes, folder+"/"+r.ids[d.ID].String())
+	}
+	g, _, err := r.createVolumes(ctx)
+	r.adaptVM(folder + "/" + req.Name)
+	return Rehearsal{r.machine, r.definition.Networks, g, r.out.Backup.At}, err
+}

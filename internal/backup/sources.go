@@ -1,0 +1,300 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/replica/transfer"
+	"scstore/propagate"
+)
+
+// holdEvery is how often a running restore tells pruners that it still needs its backup.
+const holdEvery = archive.Grace / 4
+
+// origin is meta.MemoRestore. It is stored as JSON, so the names of its fields there must not change.
+type origin struct {
+	Target string           `json:"target"`
+	Backup archive.Backup   `json:"backup"`
+	Disk   scstore.VolumeID `json:"disk"`
+}
+
+func decodeOrigin(memo string) (o origin) {
+	_ = json.Unmarshal([]byte(memo), &o) // without a target, each read is an error
+	return o
+}
+
+// liveRestore is a volume that is being restored.
+type liveRestore struct {
+	origin
+	id    scstore.VolumeID
+	name  string // empty in the trash
+	owner meta.HostID
+}
+
+// restores returns those of the whole cluster.
+func (st *state) restores() (list []liveRestore) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		st.view(g, func(s *meta.State) {
+			for _, id := range s.Past().Volumes() {
+				if memo := s.Past().Memo(id, meta.MemoRestore); memo != "" {
+					r, _ := s.Get(id)
+					list = append(list, liveRestore{origin: decodeOrigin(memo), id: id, owner: r.Holder})
+				}
+			}
+		})
+	}
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		for i := range list {
+			list[i].name, _ = s.Path(list[i].id)
+		}
+	})
+	return list
+}
+
+func (st *state) restoringFrom() map[archive.Backup]bool {
+	backups := map[archive.Backup]bool{}
+	for _, r := range st.restores() {
+		backups[r.Backup] = true
+	}
+	return backups
+}
+
+// Sources supplies the missing blocks of the volumes that this host is restoring.
+type Sources struct {
+	*state
+
+	mu   sync.Mutex // is a leaf
+	open map[scstore.VolumeID]*source
+}
+
+var _ replica.Backups = (*Sources)(nil)
+
+// Source is that of replica.Backups.
+func (ss *Sources) Source(id scstore.VolumeID, memo string) transfer.Backup {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if ss.open[id] == nil {
+		ss.open[id] = &source{state: ss.state, origin: decodeOrigin(memo), id: id, opening: make(turn, 1)}
+	}
+	return ss.open[id]
+}
+
+func (ss *Sources) all() map[scstore.VolumeID]*source {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	return maps.Clone(ss.open)
+}
+
+// Serve renews the holds of running restores, and ends those of finished ones, until ctx ends.
+func (ss *Sources) Serve(ctx context.Context) {
+	for sleep(ctx, time.Second) {
+		open := ss.all()
+		if len(open) == 0 {
+			continue
+		}
+		for _, r := range ss.restores() {
+			if s := open[r.id]; s != nil {
+				delete(open, r.id)
+				s.tend(ctx, r.name)
+			} else if r.owner == ss.Here { // it waits for other volumes
+				ss.Source(r.id, encode(r.origin))
+			}
+		}
+		for id, s := range open {
+			s.end(ctx)
+			ss.mu.Lock()
+			delete(ss.open, id)
+			ss.mu.Unlock()
+		}
+	}
+}
+
+func (ss *Sources) describe(r liveRestore) api.LiveRestore {
+	out := api.LiveRestore{Volume: r.name, Target: r.Target}
+	ss.mu.Lock()
+	s := ss.open[r.id]
+	ss.mu.Unlock()
+	if s != nil {
+		s.measure()
+		out.Progress = s.gauge.read()
+		if err := s.failure.Load(); err != nil {
+			out.Problem, out.Damaged = (*err).Error(), errors.Is(*err, transfer.ErrDamagedBackup)
+		}
+	} else if r.owner != ss.Here && ss.Hosts().Silent()[r.owner] {
+		out.Problem = "its host does not answer"
+	}
+	return out
+}
+
+// findings returns the restores that do not go on, and the others.
+func (ss *Sources) findings() (stuck, running []api.Finding) {
+	if len(ss.targets.all()) == 0 {
+		return nil, nil
+	}
+	for _, r := range ss.restores() {
+		f := api.Finding{Severity: api.SeverityWarning, Subject: r.name, Hint: "see scstore backup ls; the restore goes on by itself whenever it can"}
+		switch problem := ss.describe(r).Problem; {
+		case r.name == "" || api.InDrill(r.name):
+		case problem != "":
+			f.Message = stalled(r.name, problem)
+			stuck = append(stuck, f)
+		default:
+			f.Message = fmt.Sprintf("volume %s depends on target %s until its restore is complete", r.name, r.Target)
+			running = append(running, f)
+		}
+	}
+	return stuck, running
+}
+
+func stalled(name, problem string) string {
+	return fmt.Sprintf("the restore of %s does not go on: %s", name, problem)
+}
+
+// source is one disk of a backup, from which a volume is being restored.
+type source struct {
+	*state
+	origin
+	id      scstore.VolumeID
+	count   atomic.Pointer[count]
+	ended   atomic.Bool
+	gauge   gauge
+	failure atomic.Pointer[error] // of the last attempt to read all of it
+
+	opening turn // guards the next two
+	place   *place
+	reader  *archive.Reader
+
+	// Only Sources.Serve uses these.
+	heldAt  time.Time
+	alerted bool
+}
+
+// open returns the reader, anew after a change of the target's credentials.
+func (s *source) open(ctx context.Context) (*archive.Reader, error) {
+	if err := s.opening.take(ctx); err != nil {
+		return nil, err
+	}
+	defer s.opening.end()
+	p, err := s.targets.named(s.Target)
+	if err != nil || p == s.place {
+		return s.reader, err
+	}
+	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), reachTimeout, errNoAnswer)
+	defer cancel()
+	m, err := p.Manifest(ctx, s.Backup)
+	if err != nil {
+		return nil, err
+	}
+	reader, err := p.OpenDisk(ctx, m, m.Disk(s.Disk))
+	if err == nil {
+		s.place, s.reader = p, reader
+	}
+	return reader, err
+}
+
+// explain names the target. It does not wrap damage as ErrCorrupt, which stands for a block of this host's own disk.
+func (s *source) explain(err error) error {
+	if damage, is := errors.AsType[*archive.DamageError](err); is {
+		return fmt.Errorf("%w: target %s: %s", transfer.ErrDamagedBackup, s.Target, damage.Error())
+	} else if errors.Is(err, scstore.ErrUnreachable) || errors.Is(err, scstore.ErrDenied) {
+		return fmt.Errorf("target %s: %w", s.Target, err)
+	}
+	return err
+}
+
+// Read is that of transfer.Backup.
+func (s *source) Read(ctx context.Context, extents []scstore.Extent, to propagate.Stage) error {
+	reader, err := s.open(ctx)
+	if err == nil {
+		err = reader.Read(target.Urgent(ctx), extents, to)
+	}
+	return s.explain(err)
+}
+
+// ReadAll is that of transfer.Backup.
+func (s *source) ReadAll(ctx context.Context, to transfer.Restoring) error {
+	reader, err := s.open(ctx)
+	if err == nil {
+		err = reader.ReadAll(ctx, arriving{to, s}, func(blocks, needed uint64) {
+			s.count.Store(&count{int64(blocks), int64(needed), s.remoteBlocks()})
+			s.measure()
+		})
+	}
+	if err = s.explain(err); err != nil {
+		s.failure.Store(&err)
+	} else {
+		s.end(ctx) // before anybody learns that the restore is complete
+	}
+	return err
+}
+
+// arriving ends the failure of a source when blocks arrive again.
+type arriving struct {
+	transfer.Restoring
+	source *source
+}
+
+func (a arriving) WriteBlocks(first scstore.BlockIndex, p []byte) error {
+	a.source.failure.Store(nil)
+	return a.Restoring.WriteBlocks(first, p)
+}
+
+// count is an exact count of a restore's blocks, with the store's own count at that time. That one is too high after a
+// restart, but falls with each block that arrives.
+type count struct{ blocks, needed, remote int64 }
+
+func (s *source) remoteBlocks() int64 {
+	if t, err := s.Blocks.Table(s.id); err == nil {
+		return int64(t.RemoteBlocks())
+	}
+	return 0
+}
+
+func (s *source) measure() {
+	if c := s.count.Load(); c != nil {
+		needed := min(max(c.needed-(c.remote-s.remoteBlocks()), 0), c.needed)
+		s.gauge.set((c.blocks-needed)*scstore.BlockSize, c.blocks*scstore.BlockSize)
+	}
+}
+
+// tend renews the hold, and tells when the restore stalls or goes on again.
+func (s *source) tend(ctx context.Context, name string) {
+	s.measure()
+	if err := s.failure.Load(); (err != nil) != s.alerted && name != "" {
+		if s.alerted = err != nil; s.alerted {
+			s.alert(ctx, name, stalled(name, (*err).Error()), "begun")
+		} else {
+			s.alert(ctx, name, fmt.Sprintf("the restore of %s goes on", name), "ended")
+		}
+	}
+	if p := s.targets.all()[s.Target]; p != nil && !s.ended.Load() && time.Since(s.heldAt) > holdEvery {
+		soon, cancel := context.WithTimeout(ctx, reachTimeout)
+		defer cancel()
+		s.heldAt = time.Now()
+		_ = p.Hold(soon, s.Backup, s.id) // there are three more attempts before the last hold ends
+	}
+}
+
+// end follows the end of the restore, or the purge of its volume.
+func (s *source) end(ctx context.Context) {
+	s.ended.Store(true)
+	if p := s.targets.all()[s.Target]; p != nil {
+		soon, cancel := context.WithTimeout(ctx, reachTimeout)
+		defer cancel()
+		_ = p.Release(soon, s.Backup, s.id) // otherwise the hold ends after archive.Grace
+		p.DropCaches()
+	}
+}

@@ -1,0 +1,270 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
+	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster"
+	"scstore/internal/storage/history/rules"
+)
+
+const (
+	// MinBytesPerSecond is the lowest bandwidth cap. Below it, parallel connections would seem dead.
+	MinBytesPerSecond = 100_000
+	testTimeout       = 30 * time.Second
+)
+
+var targetName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
+
+// Targets adds, changes and removes targets.
+type Targets struct{ *state }
+
+func aboutTarget(name string, err *error) {
+	if *err != nil {
+		*err = fmt.Errorf("backup target %.64q: %w", name, *err)
+	}
+}
+
+// AddBackupTarget is that of api.Backups.
+func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget) (out api.BackupTarget, err error) {
+	defer aboutTarget(req.Name, &err)
+	record := targetRecord{Name: req.Name, ID: rand.Text(), Config: target.Config{URL: req.URL, Endpoint: req.Endpoint, Region: req.Region}}
+	key, err := hex.DecodeString(req.Key)
+	switch {
+	case !targetName.MatchString(req.Name):
+		return out, fmt.Errorf("its name must have up to 63 letters, digits, dots, dashes and underscores: %w", scstore.ErrInvalid)
+	case err != nil || len(key) != len(record.Key):
+		return out, fmt.Errorf("its key must have 64 hexadecimal digits: %w", scstore.ErrInvalid)
+	case record.IsFolder() && strings.HasPrefix(filepath.Clean(req.URL)+"/", ts.Dir+"/"):
+		return out, fmt.Errorf("it lies in the folder of this host's store: %w", scstore.ErrInvalid)
+	}
+	record.Key = archive.Key(key)
+	return ts.change(ctx, req.Name, func(list []targetRecord, i int) ([]targetRecord, error) {
+		if i >= 0 {
+			return nil, scstore.Hint(scstore.ErrExists, "change it with scstore backup target set, or choose another name")
+		} else if len(list) == MaxTargets {
+			return nil, fmt.Errorf("a cluster has at most %d targets: %w", MaxTargets, scstore.ErrNoSpace)
+		} else if i = slices.IndexFunc(list, record.sameLocation); i >= 0 {
+			return nil, fmt.Errorf("target %s has the same location: %w", list[i].Name, scstore.ErrExists)
+		}
+		err := prepare(ctx, &record, req.SetBackupTarget, true)
+		return append(list, record), err
+	})
+}
+
+func (t *targetRecord) sameLocation(other targetRecord) bool {
+	return path.Clean(t.URL) == path.Clean(other.URL) && path.Clean(t.Endpoint) == path.Clean(other.Endpoint)
+}
+
+// SetBackupTarget is that of api.Backups.
+func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.SetBackupTarget) (out api.BackupTarget, err error) {
+	defer aboutTarget(name, &err)
+	return ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
+		if i < 0 {
+			return nil, errNoTarget
+		}
+		return list, prepare(ctx, &list[i], req, false)
+	})
+}
+
+var errNoTarget = scstore.Hint(scstore.ErrNotFound, "list the targets with scstore backup target ls")
+
+// RemoveBackupTarget is that of api.Backups.
+func (ts *Targets) RemoveBackupTarget(ctx context.Context, name string) (out api.BackupTarget, err error) {
+	defer aboutTarget(name, &err)
+	_, err = ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
+		if i < 0 {
+			return nil, errNoTarget
+		}
+		out = list[i].describe()
+		return slices.Delete(list, i, i+1), ts.checkUnused(name)
+	})
+	return out, err
+}
+
+func (ts *Targets) checkUnused(name string) error {
+	for _, p := range ts.listPolicies() {
+		if p.Target == name {
+			return scstore.Hint(fmt.Errorf("the policy of %s uses it: %w", p.Name, scstore.ErrBusy), "remove that with scstore backup unset --to %s %s", shell.Quote(name), shell.Operand(p.Name))
+		}
+	}
+	for _, r := range ts.restores() {
+		if r.Target == name {
+			return scstore.Hint(fmt.Errorf("%s is still being restored from it: %w", cmp.Or(r.name, "a volume in the trash"), scstore.ErrBusy), "wait for the end of that (scstore backup ls), or purge the volume")
+		}
+	}
+	return nil
+}
+
+// change replaces the list of targets, and tests the named one at all hosts. edit gets its index, or -1.
+func (ts *Targets) change(ctx context.Context, name string, edit func([]targetRecord, int) ([]targetRecord, error)) (out api.BackupTarget, err error) {
+	ctx = retry.Ensure(ctx)
+	if err := ts.Families.CatchUp(ctx); err != nil {
+		return out, err
+	}
+	list, version := entry[[]targetRecord](ts.state, targetsKey)
+	if list, err = edit(list, slices.IndexFunc(list, func(t targetRecord) bool { return t.Name == name })); err != nil {
+		return out, err
+	}
+	for _, g := range append(cluster.VolumeGroupIDs(), meta.GroupNamespace) {
+		if _, err := ts.Log.Raise(ctx, g, meta.LevelHistory); err != nil {
+			return out, err
+		}
+	}
+	if err := putEntry(ctx, ts.state, targetsKey, version, &list); err != nil {
+		return out, err
+	}
+	if p := ts.targets.all()[name]; p != nil {
+		out = p.describe()
+		out.Warnings = ts.testEverywhere(ctx, p)
+	}
+	return out, nil
+}
+
+// apply changes the settings of a record. Errors: ErrInvalid.
+func (t *targetRecord) apply(req api.SetBackupTarget) error {
+	t.AccessKey, t.SecretKey, t.Authority = cmp.Or(req.AccessKey, t.AccessKey), cmp.Or(req.SecretKey, t.SecretKey), cmp.Or(req.Authority, t.Authority)
+	t.LockMs, t.BytesPerSecond = *cmp.Or(req.LockMs, &t.LockMs), *cmp.Or(req.BytesPerSecond, &t.BytesPerSecond)
+	switch {
+	case t.LockMs != 0 && !validPeriod(t.LockMs):
+		return fmt.Errorf("a lock lasts from a second to %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
+	case t.BytesPerSecond != 0 && t.BytesPerSecond < MinBytesPerSecond:
+		return fmt.Errorf("a bandwidth cap is at least %d bytes a second: %w", MinBytesPerSecond, scstore.ErrInvalid)
+	}
+	return nil
+}
+
+// prepare changes a record, and checks it against its target. A new target that is empty gets an archive. One that has an
+// archive may be read-only, which is enough for a restore.
+func prepare(ctx context.Context, t *targetRecord, req api.SetBackupTarget, isNew bool) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, testTimeout, errNoAnswer)
+	defer cancel()
+	if err := t.apply(req); err != nil {
+		return err
+	}
+	p, err := openDetecting(ctx, t)
+	if err != nil {
+		return err
+	}
+	defer p.store.Close()
+	if isNew && t.IsFolder() {
+		if err := os.Mkdir(t.URL, 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
+			return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "name a folder that the service can write, such as one below /mnt or /srv")
+		}
+	}
+	err = p.Check(ctx)
+	empty := isNew && errors.Is(err, archive.ErrEmpty)
+	if empty {
+		err = p.Probe(ctx)
+	}
+	if err == nil && req.LockMs != nil && t.LockMs > 0 {
+		err = p.ProbeLock(ctx, wallclock.Now())
+	}
+	if err == nil && empty {
+		err = p.Create(ctx)
+	}
+	return err
+}
+
+var errNoAnswer = fmt.Errorf("it has not answered within %v: %w", testTimeout, scstore.ErrUnreachable)
+
+// openDetecting opens a target, and records whether it has Object Lock. Errors: ErrInvalid if it should, and has not.
+func openDetecting(ctx context.Context, t *targetRecord) (*place, error) {
+	p, err := openPlace(*t, nil)
+	if err != nil || t.Versions {
+		return p, err
+	}
+	defer p.store.Close()
+	if t.Versions, err = p.store.CanLock(ctx); err != nil {
+		return nil, err
+	} else if t.LockMs > 0 && !t.Versions {
+		return nil, scstore.Hint(fmt.Errorf("it has no Object Lock, or does not say so to these credentials: %w", scstore.ErrInvalid), "use a bucket that was created with Object Lock, or leave out --lock")
+	}
+	return openPlace(*t, nil)
+}
+
+// TestBackupTarget is that of api.Backups.
+func (ts *Targets) TestBackupTarget(ctx context.Context, name string) (api.BackupTarget, error) {
+	ts.look(ctx)
+	p, err := ts.targets.named(name)
+	if err != nil {
+		return api.BackupTarget{}, err
+	}
+	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), testTimeout, errNoAnswer)
+	defer cancel()
+	if err = p.Check(ctx); err == nil {
+		err = p.Probe(ctx)
+	}
+	return p.describe(), err
+}
+
+// testEverywhere returns a warning for each host that could not back up to a target.
+func (ts *Targets) testEverywhere(ctx context.Context, p *place) (warnings []string) {
+	var mu sync.Mutex
+	var tests sync.WaitGroup
+	for _, h := range ts.storingHosts() {
+		tests.Go(func() {
+			var err error
+			if h.Disk == ts.Here {
+				_, err = ts.TestBackupTarget(ctx, p.Name)
+			} else if there, unreachable := ts.client(ctx, h.Disk); unreachable != nil {
+				err = unreachable
+			} else {
+				_, err = there.TestBackupTarget(ctx, p.Name)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				warnings = append(warnings, fmt.Sprintf("host %s cannot back up to it: %v", h.Name, err))
+			}
+		})
+	}
+	tests.Wait()
+	if slices.Sort(warnings); p.IsFolder() && sameFileSystem(p.URL, ts.Dir) {
+		warnings = append(warnings, "it is on the same file system as this host's store, so it shares that one's space and its fate")
+	}
+	return warnings
+}
+
+func sameFileSystem(a, b string) bool {
+	var x, y syscall.Stat_t
+	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
+}
+
+// storingHosts returns the hosts that may own volumes.
+func (st *state) storingHosts() []cluster.HostStatus {
+	return slices.DeleteFunc(st.Log.Status().Hosts, func(h cluster.HostStatus) bool { return h.State == meta.HostRemoved || h.Witness })
+}
+
+// client returns the API of another host. Errors: ErrUnreachable at once if it does not answer.
+func (st *state) client(ctx context.Context, host meta.HostID) (*api.Client, error) {
+	if host == "" {
+		return nil, fmt.Errorf("it has no owner now: %w", scstore.ErrBusy)
+	} else if st.Hosts().Silent()[host] {
+		return nil, fmt.Errorf("host %s does not answer: %w", st.Log.HostName(host), scstore.ErrUnreachable)
+	}
+	return st.Hosts().Client(ctx, host)
+}

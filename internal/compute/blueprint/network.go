@@ -1,0 +1,69 @@
+package blueprint
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"strings"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+)
+
+// Network is a network without its ports.
+type Network struct {
+	Name     string       `json:"name"`
+	Subnet   netip.Prefix `json:"subnet"`
+	MTU      uint16       `json:"mtu"`
+	Kernel   bool         `json:"kernel,omitempty"`
+	Gateway  bool         `json:"gateway,omitempty"`
+	Isolated bool         `json:"isolated,omitempty"`
+	VNI      uint32       `json:"vni"`      // that is part of its Ethernet addresses
+	Commands []byte       `json:"commands"` // its name servers, its routes, and the rules of its groups
+}
+
+// NetworkOf describes a network.
+func NetworkOf(n *meta.Network) Network {
+	ops := []meta.Op{meta.SetNameservers{Network: n.Name, Servers: n.Nameservers}}
+	if !n.Kernel {
+		ops = append(ops, meta.SetRouting{Network: n.Name, Routing: n.Routing})
+	}
+	groups := encodeRules(n, func(r meta.Rule) bool { return r.Port == "" && !strings.HasPrefix(r.Group, api.ManagedGroups) })
+	return Network{n.Name, n.Subnet, n.MTU, n.Kernel, n.Gateway, n.Isolated(), cmp.Or(n.CopyOf.VNI, n.VNI), append(EncodeOps(ops...), groups...)}
+}
+
+// CreateNetwork creates a network whose ports get the Ethernet addresses that they had, since many guests find their
+// cards by these. Precondition: the namespace has meta.LevelHistory.
+func (b Builder) CreateNetwork(ctx context.Context, n Network) error {
+	stored, err := DecodeOps(n.Commands)
+	if err != nil {
+		return err
+	}
+	req := api.CreateNetwork{Name: n.Name, Subnet: n.Subnet.String(), MTU: int(n.MTU), Gateway: n.Gateway, Isolated: n.Isolated}
+	if n.Kernel {
+		req.Overlay = api.OverlayKernel
+	}
+	if _, err := b.Networks.CreateNetwork(ctx, req); err != nil {
+		return err
+	}
+	ops := []meta.Op{meta.SetOriginal{Network: n.Name, Original: meta.Original{VNI: n.VNI}}}
+	for _, op := range stored { // whatever the stored commands say, they change only this network
+		switch op := op.(type) {
+		case meta.SetNameservers:
+			ops = append(ops, meta.SetNameservers{Network: n.Name, Servers: op.Servers})
+		case meta.SetRouting:
+			ops = append(ops, meta.SetRouting{Network: n.Name, Routing: op.Routing})
+		case meta.SetRuleWide:
+			ops = append(ops, addRule(ctx, n.Name, op.Rule))
+		}
+	}
+	return b.propose(ctx, meta.GroupNamespace, ops...)
+}
+
+// addRule returns the operation that adds a rule. Only an admin of the cluster can let guests reach hosts.
+func addRule(ctx context.Context, network string, r meta.Rule) meta.Op {
+	r.Opens = r.Opens && caller.NeedCluster(ctx, scstore.RoleAdmin) == nil
+	return meta.SetRuleWide{SetRule: meta.SetRule{Network: network, Rule: r}}
+}

@@ -1,0 +1,28 @@
+package host
+
+import (
+	"scstore/internal/backup"
+	"scstore/internal/cluster/peers"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/volumes"
+)
+
+// openBackups opens backups and restores. The replicas need them, so they reach those and the volumes through h.
+func (h *Host) openBackups() {
+	h.backups = backup.New(backup.Options{
+		Here: h.disk(), Log: h.cluster, Families: h.past.Families, Blocks: h.blocks, Networks: h.networks, Creating: h.placer.Creating,
+		Replicas: func() *replica.Set { return h.replicas }, Volumes: func() *volumes.Volumes { return h.Volumes }, Hosts: func() *peers.Hosts { return h.Hosts },
+		MakeFolder: h.makeFolder, Dir: h.o.Dir, Tell: h.audit.Tell, Logger: h.log,
+	})
+	h.Backups = h.backups.Calls
+}
+
+// serveBackups begins the work in the background.
+func (h *Host) serveBackups() {
+	if h.o.Setup {
+		return
+	}
+	h.registry.MustRegister(h.backups.Collector())
+	h.background(h.backups.Follower.Serve)
+	h.background(h.backups.Sources.Serve)
+}

@@ -1,0 +1,58 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/api"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/replica"
+)
+
+// Restorer creates the volumes of a backup.
+type Restorer struct{ creator *Creator }
+
+// Restored is a volume that gets the content of a backup.
+type Restored struct {
+	ID          scstore.VolumeID
+	Name        string
+	SizeBytes   int64
+	LengthBytes int64 // that the mount shows
+	replica.Restoration
+}
+
+// CheckName returns why no new volume can have a name. Errors: ErrInvalid, ErrExists.
+func (r Restorer) CheckName(name string) error {
+	return r.creator.names.checkNewName(api.KindVolume, name)
+}
+
+// Create creates volumes at this host, in one group. All records come before the first name, since the cleaner removes
+// records without names after an error or a crash. named lists the volumes that have got theirs, also after an error.
+func (r Restorer) Create(ctx context.Context, list []Restored) (g meta.GroupID, named []string, err error) {
+	c := r.creator
+	end, err := c.Placer.BeginCreation(c.Here, list[0].Name, nil, false)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer end()
+	g = c.Log.PickGroup()
+	if _, err := c.Log.Raise(ctx, g, meta.LevelHistory); err != nil {
+		return 0, nil, err
+	}
+	for _, v := range list {
+		defer c.making.makes(v.ID)()
+		op := meta.CreateVolume{ID: v.ID, SizeBytes: v.SizeBytes, CreatedAtMs: wallclock.Now().UnixMilli()}
+		if err := (replica.Restorer{Set: c.Replicas}).Create(ctx, g, op, v.Restoration); err != nil {
+			return 0, nil, err
+		}
+	}
+	for _, v := range list {
+		if err := c.link(ctx, v.Name, scstore.Inode{ID: v.ID, Mode: volumeMode, SizeBytes: v.LengthBytes, Group: g}); err != nil {
+			return 0, named, fmt.Errorf("volume %q: %w", v.Name, err)
+		}
+		named = append(named, v.Name)
+	}
+	return g, named, nil
+}
