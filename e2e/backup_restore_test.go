@@ -227,3 +227,21 @@ func TestBackup_TheFirstFormatRestores(t *testing.T) {
 		}
 	}
 }
+
+func TestBackup_FilesThatWereJustWrittenThroughTheMount(t *testing.T) {
+	t.Parallel()
+	mount := t.TempDir()
+	host := serve(t, filepath.Join(t.TempDir(), "store"))
+	run(t, host, backupTarget(t.TempDir())...)
+	run(t, host, "mount", mount)
+	defer run(t, host, "umount", mount)
+	for i, asked := range []string{"0", "/", "2", "/"} {
+		name, content := fmt.Sprint(i), random(1+i*100_001, 1)
+		check(t, os.WriteFile(filepath.Join(mount, name), content, 0o600))
+		run(t, host, "backup", "now", asked, "--to", "nas")
+		run(t, host, "backup", "restore", name, "--from", "nas", "--as", name+".restored", "--wait")
+		if got, err := os.ReadFile(filepath.Join(mount, name+".restored")); !bytes.Equal(got, content) {
+			t.Errorf("file %s has %d other bytes: %v", name, len(got), err)
+		}
+	}
+}

@@ -116,7 +116,7 @@ func printBackupSeries(w io.Writer, list []api.BackupSeries) {
 		if each = append(each, s.Backups...); s.OtherCluster {
 			cluster = "other"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", backupName(s.Name), s.Kind, s.Target, s.Count, showTime(s.OldestAt), showTime(s.At), humanSize(s.SizeBytes), humanSize(s.StoredBytes), cluster)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", backupName(s.Name), s.Kind, s.Target, s.Count, showMoment(s.OldestAt), showMoment(s.At), humanSize(s.SizeBytes), humanSize(s.StoredBytes), cluster)
 	}
 	printSection(w, "BACKUP OF\tID\tKIND\tTARGET", each, func(b api.Backup) []string { return []string{showMoment(b.At), b.ID, string(b.Kind), b.Target} })
 }

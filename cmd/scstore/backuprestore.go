@@ -29,7 +29,7 @@ used at once: the host fetches what is read first, and the rest in the backgroun
 Until that is complete, it needs the target. A restore never replaces what has the name already.
 
 A VM gets its disks, firmware, hardware, cards and firewall rules back, and its networks if the cluster
-lacks them. With --volume, only its disks are restored.
+lacks them. With --volume, only its disks are restored; the name of one disk restores that alone.
 
 --settings adds the accounts, projects, networks and policies of folders that the cluster lacks. On a new
 cluster, do that first, so that tenants find their backups.`,

@@ -141,7 +141,11 @@ func addBackupTarget(ctx context.Context, e *environ, c *api.Client, req api.Add
 	if err != nil {
 		return err
 	}
-	e.message("added backup target %q at %s, with key %s", t.Name, t.URL, t.KeyID)
+	content := "it has been used before: scstore backup ls --from " + t.Name + " lists its backups"
+	if t.Created {
+		content = "it is new, and has no backups"
+	}
+	e.message("added backup target %q at %s, with key %s; %s", t.Name, t.URL, t.KeyID, content)
 	warnAll(e, t.Warnings)
 	return e.print(t, nil)
 }

@@ -15,6 +15,7 @@ type BackupTarget struct {
 	LockMs         int64          `json:"lock_ms,omitempty"`          // for how long Object Lock protects each backup
 	BytesPerSecond int64          `json:"bytes_per_second,omitempty"` // the cap of each host
 	Traffic        *BackupTraffic `json:"traffic,omitempty"`          // of the hosts that answer, since each was started
+	Created        bool           `json:"created,omitempty"`          // it was empty when it was added; only that answer says so
 	Warnings       []string       `json:"warnings,omitempty"`
 }
 

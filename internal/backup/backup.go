@@ -56,6 +56,8 @@ type Options struct {
 	Hosts    func() *peers.Hosts
 	// Creating returns the names of the VMs and volumes that this host is creating.
 	Creating func() []string
+	// Settle returns when what the mount has written to a file is in its volume.
+	Settle func(ctx context.Context, file scstore.VolumeID) error
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
 	Dir        string // of this host's store

@@ -52,7 +52,7 @@ func describeBackup(target string, l archive.Label, b archive.Backup) api.Backup
 // labelOf returns the label of a shelf; zero if none of its manifests can be read.
 func labelOf(s *archive.Shelf) archive.Label { return cmp.Or(s.Sample, &archive.Manifest{}).Label }
 
-// shelves returns the backups of a name or a folder that the caller may see. A tenant sees those of its project, and not
+// shelves returns the backups of a name or a folder and the related ones, as far as the caller may see them. A tenant sees those of its project, and not
 // those of an earlier project of the same name.
 func (c *Catalog) shelves(ctx context.Context, p *place, name string, exact bool) ([]archive.Shelf, error) {
 	wanted, rights := "", caller.RightsOf(ctx)
@@ -63,8 +63,24 @@ func (c *Catalog) shelves(ctx context.Context, p *place, name string, exact bool
 	return slices.DeleteFunc(list, func(s archive.Shelf) bool {
 		l := labelOf(&s)
 		visible := rights.SeesAll() || l.Project != "" && rights.Sees(l.Name) && c.Families.ProjectID(l.Name) == l.Project
-		return !visible || s.Sample != nil && !within(l.Name, name)
+		return !visible || s.Sample != nil && !s.Related && !within(l.Name, name)
 	}), p.failed(err)
+}
+
+// withoutRelated returns the shelves that have the name which was asked for, and a sentence about the others.
+func withoutRelated(shelves []archive.Shelf) (named []archive.Shelf, remark string) {
+	var others []string
+	for _, s := range shelves {
+		if !s.Related {
+			named = append(named, s)
+		} else {
+			others = append(others, cmp.Or(labelOf(&s).Name, "something whose manifests are damaged"))
+		}
+	}
+	if slices.Sort(others); len(others) > 0 {
+		remark = fmt.Sprintf("it has been renamed or has been a disk of a VM, so see also the backups of %s", shell.Some(slices.Compact(others)))
+	}
+	return named, remark
 }
 
 func isExact(name string) bool { return name != "" && !isFolder(name) }
@@ -93,6 +109,10 @@ func (c *Catalog) list(ctx context.Context, p *place, name string, out *api.Back
 	shelves, err := c.shelves(ctx, p, name, isExact(name))
 	if err != nil {
 		return err
+	}
+	shelves, remark := withoutRelated(shelves)
+	if remark != "" {
+		out.Warnings = append(out.Warnings, remark)
 	}
 	series := make([]api.BackupSeries, len(shelves))
 	sizes, ctx := errgroup.WithContext(target.Urgent(ctx))

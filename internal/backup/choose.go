@@ -39,13 +39,19 @@ func (c *Catalog) choose(ctx context.Context, p *place, req api.RestoreBackup, w
 	if err != nil {
 		return none, err
 	}
-	list := c.candidates(shelves, req, atMs)
-	if len(list) == 0 && len(c.candidates(shelves, api.RestoreBackup{ID: req.ID}, atMs)) > 0 {
-		return none, fmt.Errorf("its backup is that of a volume, and not of a virtual machine: %w", scstore.ErrInvalid)
-	} else if len(list) == 0 && len(shelves) > 0 && req.At != "" {
-		return none, scstore.Hint(fmt.Errorf("it has no backup that is as old as %s: %w", req.At, scstore.ErrNotFound), "list its backups with scstore backup ls %s", shell.Operand(req.Name))
+	list, err := c.candidates(ctx, p, shelves, req, atMs)
+	if err != nil {
+		return none, p.failed(err)
 	} else if len(list) == 0 {
-		return none, errNoBackup(p)
+		return none, whyNone(p, shelves, req)
+	} else if req.Of == api.SubjectVM && !list[0].preferred {
+		return none, fmt.Errorf("its backup is that of a volume, and not of a virtual machine: %w", scstore.ErrInvalid)
+	}
+	newer := slices.DeleteFunc(shelves, func(s archive.Shelf) bool {
+		return !slices.ContainsFunc(s.Backups, func(b archive.Backup) bool { return b.AtMs > list[0].AtMs && b.AtMs <= atMs })
+	})
+	if _, remark := withoutRelated(newer); remark != "" && req.ID == "" {
+		warn("this may not be its last state: %s", remark)
 	}
 	for _, other := range list[1:] {
 		if other.AtMs > list[0].AtMs || !list[0].own && other.label.Cluster != list[0].label.Cluster {
@@ -55,21 +61,42 @@ func (c *Catalog) choose(ctx context.Context, p *place, req api.RestoreBackup, w
 	return list[0].Backup, nil
 }
 
-// candidates returns one backup for each shelf that has a fitting one, the best first.
-func (c *Catalog) candidates(shelves []archive.Shelf, req api.RestoreBackup, atMs int64) (list []candidate) {
+func whyNone(p *place, shelves []archive.Shelf, req api.RestoreBackup) error {
+	if len(shelves) == 0 {
+		return errNoBackup(p)
+	}
+	which := "no such backup"
+	if req.At != "" {
+		which = "no backup that is as old as " + req.At
+	}
+	_, remark := withoutRelated(shelves)
+	return scstore.Hint(fmt.Errorf("it has %s under this name: %w", which, scstore.ErrNotFound), "%s", cmp.Or(remark, "list its backups with scstore backup ls "+shell.Operand(req.Name)))
+}
+
+// candidates returns one backup for each shelf that has a fitting one, the best first. That of a VM also fits the name of
+// one of its disks, which has no backups of its own from the time that it is attached.
+func (c *Catalog) candidates(ctx context.Context, p *place, shelves []archive.Shelf, req api.RestoreBackup, atMs int64) (list []candidate, _ error) {
 	for _, s := range shelves {
-		l, unknown := labelOf(&s), s.Sample == nil
-		for _, b := range slices.Backward(s.Backups) {
-			if b.AtMs <= atMs && cmp.Or(req.ID, b.ShortID()) == b.ShortID() && (req.Of != api.SubjectVM || l.Kind != archive.KindVolume) {
-				list = append(list, candidate{b, l, l.Kind != archive.KindVolume || req.Of == api.SubjectVolume, unknown || l.Cluster == c.clusterID()})
-				break
-			}
+		fitting := slices.DeleteFunc(slices.Clone(s.Backups), func(b archive.Backup) bool { return b.AtMs > atMs || cmp.Or(req.ID, b.ShortID()) != b.ShortID() })
+		if len(fitting) == 0 {
+			continue
 		}
+		b, l := fitting[len(fitting)-1], labelOf(&s)
+		if s.Related {
+			m, err := p.Manifest(ctx, b)
+			if err != nil {
+				return nil, err
+			} else if !slices.ContainsFunc(m.Disks, func(d archive.Disk) bool { return d.Name == req.Name }) {
+				continue
+			}
+			l.Kind = archive.KindVolume
+		}
+		list = append(list, candidate{b, l, l.Kind != archive.KindVolume || req.Of == api.SubjectVolume, s.Sample == nil || l.Cluster == c.clusterID()})
 	}
 	slices.SortFunc(list, func(a, b candidate) int {
 		return cmp.Or(order.TrueFirst(a.preferred, b.preferred), order.TrueFirst(a.own, b.own), cmp.Compare(b.AtMs, a.AtMs))
 	})
-	return list
+	return list, nil
 }
 
 // checkNewest returns an error if this cluster knows of a backup that the request means, and that the target has lost.
@@ -77,8 +104,6 @@ func (c *Catalog) checkNewest(ctx context.Context, p *place, req api.RestoreBack
 	f, unknown := c.Families.Named(req.Name, req.Of)
 	if unknown != nil {
 		return nil //nolint:nilerr // then only the target knows its backups
-	} else if len(shelves) == 0 && f.Name != req.Name {
-		return scstore.Hint(fmt.Errorf("it is a disk of a VM, and has no backups of its own: %w", scstore.ErrNotFound), "name the VM; with --volume, only its disks are restored")
 	}
 	s := c.subjectOf(f, p.Name)
 	r := &recorded{s, c.recordOf(&s)}

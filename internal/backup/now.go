@@ -41,7 +41,8 @@ func (t *Trigger) BackUp(ctx context.Context, req api.BackUp, progress func(done
 	sum := progressSum{tell: progress}
 	for i, s := range subjects {
 		all.Go(func() (err error) {
-			if out.Backups[i], err = t.atOwner(retry.Begin(ctx, 0, func(what string) { retry.Tell(ctx, what) }), s.key(), sum.part()); err != nil {
+			if out.Backups[i], err = t.atOwner(retry.Begin(ctx, 0, func(what string) { retry.Tell(ctx, what) }), &s, sum.part()); err != nil {
+				t.Logger.Warn("a requested backup has failed", "volume", s.Name, "target", s.target, "err", err)
 				out.Backups[i] = api.BackupOutcome{Backup: api.Backup{Name: s.Name, Kind: api.BackupKind(s.kind()), Target: s.target}, Failure: err.Error()}
 			}
 			return err
@@ -108,10 +109,11 @@ func (t *Trigger) families(ctx context.Context, req api.BackUp) (list []history.
 }
 
 // atOwner makes a backup at the host that owns its subject. It waits for a move to end.
-func (t *Trigger) atOwner(ctx context.Context, key jobKey, progress func(done, total int64)) (out api.BackupOutcome, err error) {
+func (t *Trigger) atOwner(ctx context.Context, of *subject, progress func(done, total int64)) (out api.BackupOutcome, err error) {
 	_, passedOn := caller.Host(ctx)
 	busy := func(err error) bool { return errors.Is(err, scstore.ErrBusy) && !passedOn }
-	err = retry.Work(ctx, retry.For{What: "its host to be ready for a backup", Err: scstore.ErrBusy}, busy, func(ctx context.Context) error {
+	key, what := of.key(), "the end of a restore, a move or a rollback of "+of.title()
+	err = retry.Work(ctx, retry.For{What: what, Err: scstore.ErrBusy}, busy, func(ctx context.Context) error {
 		s, err := t.current(key)
 		if err == nil && (s.Owner == t.Here || passedOn) {
 			out, err = t.here(ctx, key, progress)
@@ -159,11 +161,6 @@ func (t *Trigger) here(ctx context.Context, key jobKey, progress func(done, tota
 		return out, err
 	} else if s.Owner != t.Here {
 		return out, fmt.Errorf("another host has become its owner: %w", scstore.ErrBusy)
-	}
-	for _, path := range s.Paths {
-		if _, _, err := t.Volumes().Disks.Find(ctx, path); err != nil { // this brings the writes of a mount into the volume
-			return out, err
-		}
 	}
 	return j.backUp(ctx, &s, progress)
 }

@@ -64,10 +64,14 @@ func (ps *Policies) set(ctx context.Context, req api.SetBackupPolicy) (out api.B
 		return out, err
 	}
 	next, own := ps.policyTable().edit(h)
+	byTenant, ofCluster := caller.NeedCluster(ctx, scstore.RoleOperator) != nil, own.ofCluster()
 	if out.Previous = own.describe(req.Name); !req.Remove {
-		own[req.Target], err = ps.check(ctx, req.BackupPolicy)
+		own[req.Target], err = ps.check(req.BackupPolicy, byTenant)
 	} else if maps.DeleteFunc(own, func(target string, _ policy) bool { return cmp.Or(req.Target, target) == target }); len(own) == len(out.Previous) {
 		err = scstore.Hint(fmt.Errorf("it has none of its own: %w", scstore.ErrNotFound), "list the policies with scstore backup ls")
+	}
+	if byTenant && !maps.Equal(own.ofCluster(), ofCluster) {
+		err = fmt.Errorf("an operator of the cluster has set it: %w", scstore.ErrDenied)
 	}
 	if out.Policies, out.DryRun = own.describe(req.Name), req.DryRun; err == nil {
 		err = ps.forecast(next, h, own, &out)
@@ -84,15 +88,14 @@ func (ps *Policies) set(ctx context.Context, req api.SetBackupPolicy) (out api.B
 	return out, err
 }
 
-// check converts the policy of a request. A tenant cannot undercut that of the whole cluster, or a stolen account could
-// make the backups expire. Errors: ErrInvalid, ErrNotFound, ErrDenied.
-func (ps *Policies) check(ctx context.Context, req api.BackupPolicy) (policy, error) {
-	p, least := policy{req.KeepMs, cmp.Or(req.EveryMs, DefaultEvery.Milliseconds())}, ps.policyTable().folders[""][req.Target]
+// check converts the policy of a request. Errors: ErrInvalid, ErrNotFound, ErrDenied.
+func (ps *Policies) check(req api.BackupPolicy, byTenant bool) (policy, error) {
+	p, least := policy{req.KeepMs, cmp.Or(req.EveryMs, DefaultEvery.Milliseconds()), byTenant}, ps.policyTable().above(req.Name, byTarget.ofCluster)[req.Target]
 	if !validPeriod(p.KeepMs) || !validPeriod(p.EveryMs) {
 		return p, fmt.Errorf("its retention and its interval must be between a second and %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
 	}
-	if least.exists() && (p.KeepMs < least.KeepMs || p.EveryMs > least.EveryMs) && caller.NeedCluster(ctx, scstore.RoleOperator) != nil {
-		return p, scstore.Hint(fmt.Errorf("it would keep less than the policy of the whole cluster: %w", scstore.ErrDenied), "see that one with scstore backup ls")
+	if least.exists() && (p.KeepMs < least.KeepMs || p.EveryMs > least.EveryMs) && byTenant {
+		return p, scstore.Hint(fmt.Errorf("it would keep less than a policy that an operator of the cluster has set above it: %w", scstore.ErrDenied), "see that one with scstore backup ls")
 	}
 	_, err := ps.targets.named(req.Target)
 	return p, err
@@ -100,6 +103,9 @@ func (ps *Policies) check(ctx context.Context, req api.BackupPolicy) (policy, er
 
 // holderOf finds what a name stands for. A folder need not exist. Errors: ErrNotFound, ErrInvalid, ErrDenied.
 func (st *state) holderOf(ctx context.Context, name string, of api.Subject) (h holder, err error) {
+	if err := st.settleFiles(ctx, name); err != nil {
+		return h, err
+	}
 	if isFolder(name) && of == "" {
 		return holder{folder: strings.TrimPrefix(name, "/")}, st.Families.CheckFolder(name)
 	}
@@ -110,6 +116,26 @@ func (st *state) holderOf(ctx context.Context, name string, of api.Subject) (h h
 		return h, fmt.Errorf("it belongs to a drill: %w", scstore.ErrInvalid)
 	}
 	return holder{volume: f.IDs[max(slices.Index(f.Paths, name), 0)]}, needFamily(ctx, &f)
+}
+
+// settleFiles waits until the files that were just written through this host's mount have their volumes.
+func (st *state) settleFiles(ctx context.Context, name string) (err error) {
+	var files []scstore.VolumeID
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		if isFolder(name) {
+			s.Files(func(path string, inode scstore.Inode) {
+				if within(path, name) {
+					files = append(files, inode.ID)
+				}
+			})
+		} else if inode, _, missing := s.Resolve(name); missing == nil {
+			files = append(files, inode.ID)
+		}
+	})
+	for i := 0; i < len(files) && err == nil; i++ {
+		err = st.Settle(ctx, files[i])
+	}
+	return err
 }
 
 func needFamily(ctx context.Context, f *history.Family) error {
@@ -125,7 +151,7 @@ func (ps *Policies) forecast(next *policyTable, h holder, own byTarget, out *api
 			continue
 		}
 		before, after := ps.policyTable().resolve(&f), next.resolve(&f)
-		if out.Covers, targets = out.Covers+1, max(targets, len(after)); !maps.Equal(after, own) {
+		if out.Covers, targets = out.Covers+1, max(targets, len(after)); !slices.Equal(after.describe(""), own.describe("")) {
 			others = append(others, f.Name)
 		}
 		if slices.ContainsFunc(after.describe(""), func(p api.BackupPolicy) bool { return p.KeepMs < before[p.Target].KeepMs }) {

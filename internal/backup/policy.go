@@ -22,6 +22,9 @@ const DefaultEvery = 10 * time.Second
 type policy struct {
 	KeepMs  int64 `json:"keep_ms"`
 	EveryMs int64 `json:"every_ms"`
+	// ByTenant says that an account without a role in the cluster has set it. Such a policy only adds to the others, or a
+	// stolen account could make the backups expire.
+	ByTenant bool `json:"by_tenant,omitempty"`
 }
 
 func (p policy) exists() bool { return p.KeepMs > 0 }
@@ -100,23 +103,37 @@ func (t *policyTable) resolve(f *history.Family) byTarget {
 	} else if len(f.IDs) == 0 {
 		return t.folders[""]
 	}
+	all := t.among(f, func(ps byTarget) byTarget { return ps })
+	all.join(t.among(f, byTarget.ofCluster))
+	return all
+}
+
+// ofCluster returns the policies that no tenant has set.
+func (ps byTarget) ofCluster() byTarget {
+	ps = maps.Clone(ps)
+	maps.DeleteFunc(ps, func(_ string, p policy) bool { return p.ByTenant })
+	return ps
+}
+
+// among is resolve for some of the policies.
+func (t *policyTable) among(f *history.Family, some func(byTarget) byTarget) byTarget {
 	all := byTarget{}
 	for _, path := range append([]string{f.Name}, f.Paths...) {
-		all.join(t.above(path))
+		all.join(t.above(path, some))
 	}
-	maps.Copy(all, t.volumes[f.IDs[0]])
+	maps.Copy(all, some(t.volumes[f.IDs[0]]))
 	for _, id := range f.IDs[1:] {
-		all.join(t.volumes[id])
+		all.join(some(t.volumes[id]))
 	}
 	return all
 }
 
 // above returns, for each target, the policy of the nearest folder above a name.
-func (t *policyTable) above(path string) byTarget {
+func (t *policyTable) above(path string, some func(byTarget) byTarget) byTarget {
 	nearest := byTarget{}
 	for path != "" {
 		path = path[:strings.LastIndex(strings.TrimSuffix(path, "/"), "/")+1]
-		for target, p := range t.folders[path] {
+		for target, p := range some(t.folders[path]) {
 			nearest[target] = cmp.Or(nearest[target], p)
 		}
 	}
@@ -127,7 +144,7 @@ func (t *policyTable) above(path string) byTarget {
 func (ps byTarget) join(others byTarget) {
 	for target, other := range others {
 		p := cmp.Or(ps[target], other)
-		ps[target] = policy{max(p.KeepMs, other.KeepMs), min(p.EveryMs, other.EveryMs)}
+		ps[target] = policy{KeepMs: max(p.KeepMs, other.KeepMs), EveryMs: min(p.EveryMs, other.EveryMs)}
 	}
 }
 

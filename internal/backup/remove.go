@@ -64,8 +64,11 @@ func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBa
 	marked, err := p.Marked(ctx, req.Name)
 	chosen := map[archive.SeriesID][]archive.Backup{}
 	for i := 0; i < len(marked) && req.ID == ""; i++ {
-		chosen[marked[i]] = nil
+		if !slices.ContainsFunc(shelves, func(s archive.Shelf) bool { return s.Newest().Series == marked[i] }) {
+			chosen[marked[i]] = nil
+		}
 	}
+	shelves, _ = withoutRelated(shelves)
 	for _, s := range shelves {
 		for _, b := range s.Backups {
 			if b.AtMs < beforeMs && cmp.Or(req.ID, b.ShortID()) == b.ShortID() {
@@ -73,7 +76,7 @@ func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBa
 			}
 		}
 	}
-	if err == nil && len(chosen) == 0 {
+	if err == nil && len(chosen) == 0 && (len(shelves) == 0 || req.ID != "") {
 		return nil, errNoBackup(p)
 	}
 	return chosen, p.failed(err)

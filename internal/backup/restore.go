@@ -89,6 +89,9 @@ func (rs *Restorer) begin(ctx context.Context, req api.RestoreBackup) (r *restor
 		return nil, r.place.failed(err)
 	}
 	r.out.Backup = describeBackup(req.Target, r.manifest.Label, b)
+	if r.manifest.Name != req.Name { // it is one disk of a VM
+		req.Of, r.manifest.Disks = api.SubjectVolume, slices.DeleteFunc(r.manifest.Disks, func(d archive.Disk) bool { return d.Name != req.Name })
+	}
 	for _, d := range r.manifest.Disks {
 		if caller.ProjectOf(d.Name) != caller.ProjectOf(req.Name) && caller.NeedCluster(ctx, scstore.RoleOperator) != nil {
 			return nil, fmt.Errorf("one of its disks was in another project: %w", scstore.ErrDenied)
@@ -216,7 +219,7 @@ func (r *restoration) outline(ctx context.Context, d *archive.Disk) (out replica
 	if err != nil {
 		return out, err
 	}
-	out.Memo = encode(origin{r.place.Name, r.manifest.Backup, d.ID})
+	out.Memo = encode(origin{api.LastBackup{Target: r.place.Name, At: &r.out.Backup.At}, r.manifest.Backup, d.ID})
 	out.Boot, _ = reader.Boot(ctx) // without it, the guest only boots more slowly
 	out.Outline, err = reader.Outline(ctx)
 	return out, err
@@ -296,7 +299,7 @@ func (r *restoration) add(what string, create func() error) {
 func (r *restoration) restorePolicies(ctx context.Context, g meta.GroupID) {
 	ops, err := decodeOps[meta.SetSetting](r.definition.Policies)
 	for _, op := range ops {
-		if op.Of = r.ids[op.Of]; err == nil && (op.Tag != meta.TagHistory || r.out.Name == r.manifest.Name) {
+		if op.Of = r.ids[op.Of]; err == nil && !op.Of.IsZero() && (op.Tag != meta.TagHistory || r.out.Name == r.manifest.Name) {
 			_, err = r.propose(ctx, meta.GroupNamespace, op)
 		}
 	}

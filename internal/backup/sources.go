@@ -26,9 +26,9 @@ const holdEvery = archive.Grace / 4
 
 // origin is meta.MemoRestore. It is stored as JSON, so the names of its fields there must not change.
 type origin struct {
-	Target string           `json:"target"`
-	Backup archive.Backup   `json:"backup"`
-	Disk   scstore.VolumeID `json:"disk"`
+	api.LastBackup                  // package protection reads this part
+	Backup         archive.Backup   `json:"backup"`
+	Disk           scstore.VolumeID `json:"disk"`
 }
 
 func decodeOrigin(memo string) (o origin) {
@@ -205,10 +205,10 @@ func (s *source) open(ctx context.Context) (*archive.Reader, error) {
 	return reader, err
 }
 
-// explain names the target. It does not wrap damage as ErrCorrupt, which stands for a block of this host's own disk.
+// explain names the target.
 func (s *source) explain(err error) error {
 	if damage, is := errors.AsType[*archive.DamageError](err); is {
-		return fmt.Errorf("%w: target %s: %s", transfer.ErrDamagedBackup, s.Target, damage.Error())
+		return fmt.Errorf("%w: target %s: %w", transfer.ErrDamagedBackup, s.Target, damage)
 	} else if errors.Is(err, scstore.ErrUnreachable) || errors.Is(err, scstore.ErrDenied) {
 		return fmt.Errorf("target %s: %w", s.Target, err)
 	}

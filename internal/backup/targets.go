@@ -62,7 +62,8 @@ func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget)
 		return out, fmt.Errorf("it lies in the folder of this host's store: %w", scstore.ErrInvalid)
 	}
 	record.Key = archive.Key(key)
-	return ts.change(ctx, req.Name, func(list []targetRecord, i int) ([]targetRecord, error) {
+	created := false
+	out, err = ts.change(ctx, req.Name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i >= 0 {
 			return nil, scstore.Hint(scstore.ErrExists, "change it with scstore backup target set, or choose another name")
 		} else if len(list) == MaxTargets {
@@ -70,9 +71,11 @@ func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget)
 		} else if i = slices.IndexFunc(list, record.sameLocation); i >= 0 {
 			return nil, fmt.Errorf("target %s has the same location: %w", list[i].Name, scstore.ErrExists)
 		}
-		err := prepare(ctx, &record, req.SetBackupTarget, true)
+		created, err = prepare(ctx, &record, req.SetBackupTarget, true)
 		return append(list, record), err
 	})
+	out.Created = created
+	return out, err
 }
 
 func (t *targetRecord) sameLocation(other targetRecord) bool {
@@ -86,7 +89,8 @@ func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.Set
 		if i < 0 {
 			return nil, errNoTarget
 		}
-		return list, prepare(ctx, &list[i], req, false)
+		_, err := prepare(ctx, &list[i], req, false)
+		return list, err
 	})
 }
 
@@ -159,24 +163,24 @@ func (t *targetRecord) apply(req api.SetBackupTarget) error {
 
 // prepare changes a record, and checks it against its target. A new target that is empty gets an archive. One that has an
 // archive may be read-only, which is enough for a restore.
-func prepare(ctx context.Context, t *targetRecord, req api.SetBackupTarget, isNew bool) error {
+func prepare(ctx context.Context, t *targetRecord, req api.SetBackupTarget, isNew bool) (empty bool, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, testTimeout, errNoAnswer)
 	defer cancel()
 	if err := t.apply(req); err != nil {
-		return err
+		return false, err
 	}
 	p, err := openDetecting(ctx, t)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer p.store.Close()
 	if isNew && t.IsFolder() {
 		if err := os.Mkdir(t.URL, 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
-			return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "name a folder that the service can write, such as one below /mnt or /srv")
+			return false, scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "name a folder that the service can write, such as one below /mnt or /srv")
 		}
 	}
 	err = p.Check(ctx)
-	empty := isNew && errors.Is(err, archive.ErrEmpty)
+	empty = isNew && errors.Is(err, archive.ErrEmpty)
 	if empty {
 		err = p.Probe(ctx)
 	}
@@ -186,7 +190,7 @@ func prepare(ctx context.Context, t *targetRecord, req api.SetBackupTarget, isNe
 	if err == nil && empty {
 		err = p.Create(ctx)
 	}
-	return err
+	return empty, err
 }
 
 var errNoAnswer = fmt.Errorf("it has not answered within %v: %w", testTimeout, scstore.ErrUnreachable)

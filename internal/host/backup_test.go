@@ -340,3 +340,29 @@ func TestBackups_TheHolesOfAHugeVolumeCostNothing(t *testing.T) {
 		t.Errorf("its last block is wrong, or it takes too much: %+v", h.blocks.Stats())
 	}
 }
+
+func TestBackups_TheNameOfAVolumeLeadsToItsLastState(t *testing.T) {
+	t.Parallel()
+	ctx, f, next := t.Context(), newFleet(t, "a1"), newFleet(t, "a1")
+	next.addTarget(f.addTarget(t.TempDir()))
+	restore := func(as string) api.Restored {
+		return sure(next.any().RestoreBackup(ctx, api.RestoreBackup{Name: "data", Target: "nas", As: as}))(t)
+	}
+	f.noisyVolume("data", diskBytes)
+	f.backUp("data")
+	f.vm("a1", api.CreateVM{Name: "m"})
+	sure(f.any().ChangeVM(ctx, "m", api.ChangeVM{Attach: []string{"data"}}))(t)
+	f.write("data", 1, 7)
+	f.backUp("data")
+	if out := restore("attached"); out.VM || len(out.Volumes) != 1 || !bytes.Equal(next.readAll("a1", "attached"), f.readAll("a1", "data")) {
+		t.Errorf("it is not the disk as the VM has it: %+v", out)
+	}
+	sure(f.any().ChangeVM(ctx, "m", api.ChangeVM{Detach: []string{"data"}}))(t)
+	f.backUp("m")
+	if out := restore("detached"); !strings.Contains(out.Warnings[0], "see also the backups of m") {
+		t.Errorf("an older state comes without a word: %+v", out)
+	}
+	if out := sure(next.any().RemoveBackups(ctx, api.RemoveBackups{Name: "data", Target: "nas", All: true, DryRun: true}))(t); out.Removed+out.InUse != 1 {
+		t.Errorf("the backups of the VM would go with it: %+v", out)
+	}
+}

@@ -1,6 +1,9 @@
 package host
 
 import (
+	"context"
+
+	"scstore"
 	"scstore/internal/backup"
 	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/replica"
@@ -12,6 +15,7 @@ func (h *Host) openBackups() {
 	h.backups = backup.New(backup.Options{
 		Here: h.disk(), Log: h.cluster, Families: h.past.Families, Blocks: h.blocks, Networks: h.networks, Creating: h.placer.Creating,
 		Replicas: func() *replica.Set { return h.replicas }, Volumes: func() *volumes.Volumes { return h.Volumes }, Hosts: func() *peers.Hosts { return h.Hosts },
+		Settle:     func(ctx context.Context, file scstore.VolumeID) error { return h.Settle(ctx, file) },
 		MakeFolder: h.makeFolder, Dir: h.o.Dir, Tell: h.audit.Tell, Logger: h.log,
 	})
 	h.Backups = h.backups.Calls

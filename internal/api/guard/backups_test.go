@@ -41,6 +41,14 @@ func TestBackups_AreOnlyTheirOwnProjects(t *testing.T) {
 	refused(t, "into another project", restore(tenant, "p/db", "", "q/x"), scstore.ErrNotFound)
 	refused(t, "the settings", restore(tenant, "/", "", ""), scstore.ErrDenied)
 	refused(t, "less than the cluster keeps", errorOf(tenant.SetBackupPolicy(ctx, policy("p/", time.Second))), scstore.ErrDenied)
+	must(s.SetBackupPolicy(ctx, policy("p/", 3*time.Hour)))
+	refused(t, "in place of an admin's policy", errorOf(tenant.SetBackupPolicy(ctx, policy("p/", 2*time.Hour))), scstore.ErrDenied)
+	refused(t, "the removal of that", errorOf(tenant.SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: "p/"}, Remove: true})), scstore.ErrDenied)
+	must(tenant.SetBackupPolicy(ctx, policy("p/db", 4*time.Hour)))
+	must(s.SetBackupPolicy(ctx, policy("p/", 5*time.Hour)))
+	if db := must(tenant.BackupStatus(ctx)).Subjects[0]; db.KeepMs != (5 * time.Hour).Milliseconds() {
+		t.Errorf("its earlier policy undercuts the admin's: %+v", db)
+	}
 	must(0, restore(tenant, "p/db", "", "p/old"))
 	refused(t, "beyond the quota", restore(tenant, "p/db", "", "p/older"), scstore.ErrNoSpace)
 

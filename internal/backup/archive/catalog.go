@@ -46,6 +46,9 @@ type Shelf struct {
 	Backups []Backup  // the oldest first
 	Sample  *Manifest // the newest that can be read; nil if none can
 	Damage  error     // why the newest cannot be read, if so
+	// Related says that it has another name than the one that was asked for. That was the name of one of its disks, or
+	// its own before or after a rename.
+	Related bool
 }
 
 // Newest returns the last of its backups.
@@ -62,12 +65,12 @@ func (a *Archive) Marked(ctx context.Context, name string) (list []SeriesID, err
 	return list, err
 }
 
-// Shelves returns the backups of a name, or with the empty name all but those of bases. Errors: those of Check.
+// Shelves returns the backups of a name and the related ones, or with the empty name all but those of bases. Errors: those of Check.
 func (a *Archive) Shelves(ctx context.Context, name string) (list []Shelf, err error) {
 	var series []SeriesID
 	if name != "" {
 		if series, err = a.Marked(ctx, name); err == nil {
-			list, err = a.shelvesIn(ctx, series, name)
+			list, err = a.shelvesIn(ctx, series, name, true)
 		}
 	}
 	if err != nil || len(list) > 0 {
@@ -77,25 +80,26 @@ func (a *Archive) Shelves(ctx context.Context, name string) (list []Shelf, err e
 	} else if series, err = a.AllSeries(ctx); err != nil {
 		return nil, err
 	}
-	return a.shelvesIn(ctx, series, name)
+	return a.shelvesIn(ctx, series, name, name == "")
 }
 
-func (a *Archive) shelvesIn(ctx context.Context, series []SeriesID, name string) (list []Shelf, err error) {
+func (a *Archive) shelvesIn(ctx context.Context, series []SeriesID, name string, anyName bool) (list []Shelf, err error) {
 	wanted, ofBases := a.keys.hashLabel(Label{Name: name}).Name, a.keys.hashLabel(Label{Kind: KindBase})
 	var mu sync.Mutex
 	err = inParallel(ctx, requestsAtOnce, series, func(ctx context.Context, id SeriesID) error {
 		backups, err := a.Backups(ctx, id)
 		byLabel := map[labelHash][]Backup{}
 		for _, b := range backups {
-			if b.Label != ofBases && (name == "" || b.Label.Name == wanted) {
+			if b.Label != ofBases && (anyName || b.Label.Name == wanted) {
 				byLabel[b.Label] = append(byLabel[b.Label], b)
 			}
 		}
-		for _, backups := range byLabel {
+		for label, backups := range byLabel {
 			shelf, err := a.shelfOf(ctx, backups)
 			if err != nil {
 				return err
 			}
+			shelf.Related = name != "" && label.Name != wanted
 			mu.Lock()
 			list = append(list, shelf)
 			mu.Unlock()

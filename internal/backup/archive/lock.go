@@ -26,9 +26,9 @@ func (a *Archive) Lock(ctx context.Context, m *Manifest, until time.Time) error 
 	if until.IsZero() {
 		return nil
 	}
-	needed := map[string]bool{}
-	prefixes := map[string]bool{a.formatName(): true, m.Backup.Object(): true, m.Backup.nameMarker(): true}
-	maps.Copy(needed, prefixes)
+	needed := a.nameMarkers(m)
+	needed[a.formatName()], needed[m.Backup.Object()] = true, true
+	prefixes := maps.Clone(needed)
 	var bases []Ref
 	for _, d := range m.Disks {
 		needed[d.Boot.Pack.name(m.Backup.Series)] = true

@@ -142,14 +142,24 @@ func (b Backup) MarshalText() ([]byte, error) { return []byte(encodeName(b)), ni
 // UnmarshalText is that of encoding.TextUnmarshaler.
 func (b *Backup) UnmarshalText(text []byte) error { return unmarshalName(text, b) }
 
-// nameMarker leads from a name to a series. It only makes the search quick.
+// nameMarker leads from a name to a series.
 type nameMarker struct {
 	Name   [8]byte
 	Series SeriesID
 }
 
-func (b Backup) nameMarker() string {
-	return nameFolder + encodeName(nameMarker{b.Label.Name, b.Series})
+// nameMarkers returns the markers for the name of a backup, and for those of its disks. m may be nil.
+func (a *Archive) nameMarkers(m *Manifest) map[string]bool {
+	markers := map[string]bool{}
+	if m == nil {
+		return markers
+	}
+	for _, d := range append([]Disk{{Name: m.Name}}, m.Disks...) {
+		if d.Name != "" {
+			markers[nameFolder+encodeName(nameMarker{a.keys.hashLabel(Label{Name: d.Name}).Name, m.Backup.Series})] = true
+		}
+	}
+	return markers
 }
 
 // useMarker announces that a backup and its descendants need a base.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -175,19 +176,25 @@ func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
 		w.Abandon(ctx)
 		return nil, err
 	}
-	if m.Kind != KindBase && (w.o.Parent == nil || w.o.Parent.Name != m.Name) {
-		if err := store.Put(ctx, m.Backup.nameMarker(), nil, w.o.LockedUntil); err != nil {
-			return nil, err
-		}
-	}
-	if name := w.archive.formatName(); w.o.Parent == nil && !w.o.LockedUntil.IsZero() {
-		if err := w.archive.lockAmong(ctx, name, map[string]bool{name: true}, w.o.LockedUntil); err != nil {
-			return nil, err
-		}
+	if err := w.makeFindable(ctx); err != nil {
+		return nil, err
 	}
 	sealed := w.archive.keys.seal(plain, m.Backup.boundTo())
 	m.Backup.Sum, w.progress.sent = sumOf(sealed), w.progress.sent+int64(len(sealed))
 	return m, store.Put(ctx, m.Backup.Object(), sealed, w.o.LockedUntil)
+}
+
+// makeFindable stores and locks what leads a new cluster to the backup, as far as the parent has not.
+func (w *Writer) makeFindable(ctx context.Context) error {
+	a := w.archive
+	if name := a.formatName(); w.o.Parent == nil && !w.o.LockedUntil.IsZero() {
+		if err := a.lockAmong(ctx, name, map[string]bool{name: true}, w.o.LockedUntil); err != nil {
+			return err
+		}
+	}
+	stored := a.nameMarkers(w.o.Parent)
+	markers := slices.DeleteFunc(slices.Collect(maps.Keys(a.nameMarkers(&w.manifest))), func(name string) bool { return stored[name] })
+	return inParallel(ctx, requestsAtOnce, markers, func(ctx context.Context, name string) error { return a.store.Put(ctx, name, nil, w.o.LockedUntil) })
 }
 
 // confirm checks that no pruner has removed what the backup needs (I4).

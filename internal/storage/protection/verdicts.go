@@ -3,6 +3,7 @@ package protection
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -132,18 +133,23 @@ func (o *Outlook) judge(s *subject, place string, lost []meta.HostID) api.Verdic
 	return out
 }
 
-// lastBackup returns the newest backup of a subject at any target; nil if none was ever attempted.
+// lastBackup returns the newest backup of a subject at any target, or the one from which it is being restored. It is nil
+// if none was ever attempted.
 func (o *Outlook) lastBackup(s *subject) *api.LastBackup {
 	var marks []meta.BackupMark
+	var source *api.LastBackup
 	o.view(s.group, func(st *meta.State) {
 		first := s.Volumes[0].ID
 		if vm, has := st.VMOf(first); has {
 			first = vm.Disks[0].Volume
 		}
 		marks = slices.DeleteFunc(st.Past().Backups(first), func(m meta.BackupMark) bool { return m.Note == "" })
+		for _, v := range s.Volumes {
+			_ = json.Unmarshal([]byte(st.Past().Memo(v.ID, meta.MemoRestore)), &source) // most volumes have none
+		}
 	})
-	if len(marks) == 0 {
-		return nil
+	if len(marks) == 0 || source != nil {
+		return source
 	}
 	newest := slices.MaxFunc(marks, func(a, b meta.BackupMark) int { return cmp.Compare(a.AtMs, b.AtMs) })
 	out := &api.LastBackup{Target: newest.Target, Problem: newest.Problem}

@@ -219,7 +219,7 @@ func (p *promotion) checkLoss(lost []*promoted) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("no host that answers has a complete copy of %s, so no volume of the VM was promoted: %w", shell.Some(bare), scstore.ErrUnreachable),
-		"start host %s, or go on without all that was written to these: --lose-everything", p.hosts.Name(lost[0].report.Owner))
+		"start host %s, restore a backup, or go on without all that was written to these: --lose-everything", p.hosts.Name(lost[0].report.Owner))
 }
 
 // promote gives one volume to a host, or reports what that would lose.

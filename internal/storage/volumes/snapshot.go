@@ -113,7 +113,7 @@ func (sn *Snapshots) untilComplete(e entry, err error) error {
 		return err
 	}
 	own, failed := sn.locator.own(e)
-	if failed != nil || own.missing == 0 {
+	if failed != nil || own.missing == 0 || own.source == "" {
 		return err
 	}
 	left := ""

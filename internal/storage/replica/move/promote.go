@@ -403,7 +403,7 @@ func (p *promotion) mayGoOn(c core.Choice) error {
 	case p.o.LoseEverything || p.o.DryRun:
 		return nil
 	}
-	hint := "go on without all that was written: --lose-everything"
+	hint := "restore a backup, or go on without all that was written: --lose-everything"
 	err := fmt.Errorf("nothing of it was ever committed, all of it is at its owner alone: %w", scstore.ErrUnreachable)
 	more := ""
 	if c.Record.Head != (scstore.Position{}) {
@@ -411,7 +411,7 @@ func (p *promotion) mayGoOn(c core.Choice) error {
 		more = " or another one that has a copy (see volume info)"
 	}
 	if !p.gone {
-		hint = "start host " + p.m.o.HostName(p.owner) + more + ", or " + hint
+		hint = "start host " + p.m.o.HostName(p.owner) + more + ", " + hint
 	}
 	return scstore.Hint(err, "%s", hint)
 }
