@@ -47,6 +47,7 @@ func Start(t testing.TB) *Server {
 	}
 	for i, part := range []string{"s3", "master", "volume", "filer"} {
 		args = append(args, fmt.Sprintf("-%s.port=%d", part, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", part, ports[2*i+1]))
+		t.Cleanup(func() { _ = os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", part, ports[2*i+1])) }) // no flag moves these
 	}
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), "weed", args...)
 	cmd.Dir = dir
