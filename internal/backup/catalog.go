@@ -89,7 +89,10 @@ func isExact(name string) bool { return name != "" && !isFolder(name) }
 func (c *Catalog) ListBackups(ctx context.Context, q api.BackupQuery) (api.BackupList, error) {
 	out := api.BackupList{Series: []api.BackupSeries{}}
 	places, err := c.begin(ctx, q.Target)
-	if err != nil {
+	if q.Target == "" && errors.Is(err, scstore.ErrNotFound) {
+		out.Warnings = []string{"the cluster has no backup target"}
+		return out, nil
+	} else if err != nil {
 		return out, err
 	}
 	defer c.searches.end()

@@ -58,9 +58,12 @@ func (from *Restoration) mapInto(t *table.Table) error {
 
 // backup returns the source of a volume that is being restored, or nil.
 func (r *Replica) backup() transfer.Backup {
-	memo := ""
-	_ = r.set.o.Log.View(r.groupID(), func(s *meta.State) { memo = s.Past().Memo(r.id, meta.MemoRestore) }) // without a state the caller tries again
-	if memo == "" || r.set.o.Backups == nil {
+	memo, g := "", r.groupID()
+	if g == 0 || r.set.o.Backups == nil { // a volume in doubt may have no group
+		return nil
+	}
+	_ = r.set.o.Log.View(g, func(s *meta.State) { memo = s.Past().Memo(r.id, meta.MemoRestore) }) // without a state the caller tries again
+	if memo == "" {
 		return nil
 	}
 	return r.set.o.Backups.Source(r.id, memo)
