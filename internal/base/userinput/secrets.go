@@ -19,13 +19,13 @@ const BackupKeyBytes = 32
 // Its errors never quote the file. Errors: ErrInvalid.
 func BackupKey(file []byte) ([]byte, error) {
 	text, notText := Text(file)
-	digits := ""
+	var digits strings.Builder
 	for line := range strings.Lines(text) {
 		line, _, _ = strings.Cut(line, "#")
-		digits += strings.Join(strings.Fields(line), "")
+		digits.WriteString(strings.Join(strings.Fields(line), ""))
 	}
 	for _, decode := range []func(string) ([]byte, error){hex.DecodeString, base64.StdEncoding.DecodeString} {
-		if key, err := decode(digits); err == nil && len(key) == BackupKeyBytes {
+		if key, err := decode(digits.String()); err == nil && len(key) == BackupKeyBytes {
 			return key, nil
 		}
 	}
