@@ -132,7 +132,7 @@ func TestHouse_FilesAndFunctionsAreShort(t *testing.T) {
 		if f.test {
 			continue
 		}
-		if n := strings.Count(f.text, "\n"); n > maxFileLines && !ast.IsGenerated(f.syntax) {
+		if n := strings.Count(f.text, "\n"); n > maxFileLines {
 			t.Errorf("%s has %d lines, more than %d: two subjects in one file?", f.path, n, maxFileLines)
 		}
 		for _, decl := range f.syntax.Decls {

@@ -4,41 +4,14 @@ package client
 
 import "scstore/internal/api"
 
-// Acquire asks a host for a complete copy of a volume, an image or a branch, with its snapshots and bases.
-type Acquire = api.Acquire
-
-// AddAddress is a request for a public address.
-type AddAddress = api.AddAddress
-
-// AddBackupTarget is a request for a target.
-type AddBackupTarget = api.AddBackupTarget
-
-// AddUser is a request for a user, with a first role.
-type AddUser = api.AddUser
-
 // Address is a public address.
 type Address = api.Address
-
-// Amount is a quota, or its use. VMs count whether they run or not.
-type Amount = api.Amount
-
-// Announce is a request for a move that waits for the first write at its destination.
-type Announce = api.Announce
 
 // Announcement is a move that waits for the first write at its destination.
 type Announcement = api.Announcement
 
 // Applied is its result.
 type Applied = api.Applied
-
-// ApplySchedule is a request to carry out the plan.
-type ApplySchedule = api.ApplySchedule
-
-// AttachPort is a request for a port.
-type AttachPort = api.AttachPort
-
-// BackUp is a request for backups now.
-type BackUp = api.BackUp
 
 // Backup is one backup at a target.
 type Backup = api.Backup
@@ -86,37 +59,14 @@ type BackupVerification = api.BackupVerification
 // Certificate proves that a client belongs to an account.
 type Certificate = api.Certificate
 
-// ChangeVM is a request to change a VM. Empty fields change nothing.
-type ChangeVM = api.ChangeVM
-
 // Cluster describes the cluster as known to one host.
 type Cluster = api.Cluster
 
 // ClusterSummary is the cluster in brief; see Sites.Cluster.
 type ClusterSummary = api.ClusterSummary
 
-// ConfigDrive is what a guest of OpenStack is told about its server.
-type ConfigDrive = api.ConfigDrive
-
-// CopyInfo is one host's copy of a volume.
-type CopyInfo = api.CopyInfo
-
 // Cost is what the cluster costs, now and after the plan.
 type Cost = api.Cost
-
-// CreateNetwork is a request for a network.
-type CreateNetwork = api.CreateNetwork
-
-// CreateSnapshots is a request for snapshots that belong together.
-type CreateSnapshots = api.CreateSnapshots
-
-// CreateVM is a request for a new VM. Its disk is a new volume of its name: a clone of
-// Image, or empty with SizeBytes alone. Or its disks are Volumes, which exist. Or it is a clone of
-// the VM From.
-type CreateVM = api.CreateVM
-
-// CreateVolume is a request for a new volume.
-type CreateVolume = api.CreateVolume
 
 // DecidedMove is a part of a Decision.
 type DecidedMove = api.DecidedMove
@@ -126,9 +76,6 @@ type Decision = api.Decision
 
 // Default is the placement that the volumes in a folder and below it inherit, unless they have their own.
 type Default = api.Default
-
-// Demand is the traffic of a VM, both ways, with the clients at a site or with another VM.
-type Demand = api.Demand
 
 // Dependency is data that a host lacks of a volume that it owns or serves, or of that
 // volume's base.
@@ -146,17 +93,11 @@ type DiskSpace = api.DiskSpace
 // Drain is a host that is being drained.
 type Drain = api.Drain
 
-// DrainHost is a request that a host leaves, or stays after all.
-type DrainHost = api.DrainHost
-
 // DrainReport is what became of the VMs and data of a host that leaves, or the plan for them.
 type DrainReport = api.DrainReport
 
 // DrainedVM is what became of one VM.
 type DrainedVM = api.DrainedVM
-
-// Drill is a request for a drill.
-type Drill = api.Drill
 
 // DrillReport is the result of a drill.
 type DrillReport = api.DrillReport
@@ -166,9 +107,6 @@ type DrillVerdict = api.DrillVerdict
 
 // Error is the JSON form of an error.
 type Error = api.Error
-
-// Evacuate is a request to move all VMs away from a place.
-type Evacuate = api.Evacuate
 
 // EvacuatedVM is a VM that has to leave its host. Hosts are SITE/HOST.
 type EvacuatedVM = api.EvacuatedVM
@@ -181,10 +119,6 @@ type Event = api.Event
 
 // Exit says how a host leads a network to the outside.
 type Exit = api.Exit
-
-// Exposed is a TCP port of a network's port that is reachable from outside: every host listens
-// on a port of its own and relays connections.
-type Exposed = api.Exposed
 
 // Finding is one result of doctor.
 type Finding = api.Finding
@@ -201,29 +135,17 @@ type Freed = api.Freed
 // FreedAt is the part of Freed at one host.
 type FreedAt = api.FreedAt
 
-// FromTrash names a volume or a VM in the trash.
-type FromTrash = api.FromTrash
-
 // GC is the result of a garbage collection.
 type GC = api.GC
 
 // Group is a group of the log.
 type Group = api.Group
 
-// GuestFile is a file for a guest.
-type GuestFile = api.GuestFile
-
-// GuestKey is the public half of a key pair.
-type GuestKey = api.GuestKey
-
 // History is the past of a volume or a VM.
 type History = api.History
 
 // HistoryChange is the result of SetHistory.
 type HistoryChange = api.HistoryChange
-
-// HistoryPolicy says which past states of a volume or a VM are kept.
-type HistoryPolicy = api.HistoryPolicy
 
 // HistorySetting is the policy of a folder or a volume.
 type HistorySetting = api.HistorySetting
@@ -264,12 +186,6 @@ type Lacking = api.Lacking
 // LastBackup is the newest backup of a volume or a VM, as part of a Verdict.
 type LastBackup = api.LastBackup
 
-// Libvirt says how the guests of libvirt reach a host.
-type Libvirt = api.Libvirt
-
-// LibvirtEvent is a call of libvirt's hook, with the parts of the domain that belong to scstore.
-type LibvirtEvent = api.LibvirtEvent
-
 // Limit is the limit of one volume, VM or folder. The disks of a VM share its limit, and so do the volumes below a
 // folder that one host serves.
 type Limit = api.Limit
@@ -284,26 +200,11 @@ type List = api.List
 // LiveRestore is a volume of which some blocks are still only in a backup.
 type LiveRestore = api.LiveRestore
 
-// Login is a request for a token.
-type Login = api.Login
-
-// Maintain is a request to suspend takeovers from a host.
-type Maintain = api.Maintain
-
 // Maintenance is a time in which no other host takes over the volumes and VMs of a host.
 type Maintenance = api.Maintenance
 
-// Map is the state of a lazy copy, as reported by its host.
-type Map = api.Map
-
 // Measurements is what one host knows for the scheduler.
 type Measurements = api.Measurements
-
-// Membership is a role in a project, or in the cluster.
-type Membership = api.Membership
-
-// Migrate is a request to move a VM.
-type Migrate = api.Migrate
 
 // Migration is the result of a move, or a preview. In the preview of a VM that runs,
 // MemoryBytes, PauseMs and TotalMs are what to expect at the rate of BytesPerSecond, which was
@@ -315,9 +216,6 @@ type MigrationStep = api.MigrationStep
 
 // Mount is where the tree of names is mounted.
 type Mount = api.Mount
-
-// Move is a request for a planned hand-off.
-type Move = api.Move
 
 // MoveReport is the result of a hand-off.
 type MoveReport = api.MoveReport
@@ -335,20 +233,8 @@ type NetRule = api.NetRule
 // Network is a network with its ports.
 type Network = api.Network
 
-// NewCertificate asks for a client's certificate.
-type NewCertificate = api.NewCertificate
-
-// NewToken is a request for a token.
-type NewToken = api.NewToken
-
-// NewUserToken is a request for a token.
-type NewUserToken = api.NewUserToken
-
 // Offers is the hardware that a host has for VMs.
 type Offers = api.Offers
-
-// Password is a new password.
-type Password = api.Password
 
 // Path is the way from the host that answers to another one.
 type Path = api.Path
@@ -356,9 +242,6 @@ type Path = api.Path
 // Peer is a host of the cluster. Only the list of hosts has its figures, from cpus to free_bytes, and only if it
 // answers. Otherwise they are 0 in JSON, and Figures is nil in Go.
 type Peer = api.Peer
-
-// Placement is a volume's policy.
-type Placement = api.Placement
 
 // Planned is the plan for one VM.
 type Planned = api.Planned
@@ -369,24 +252,14 @@ type Policy = api.Policy
 // Port is a port of a network.
 type Port = api.Port
 
-// PortName names a port.
-type PortName = api.PortName
-
 // Project is a folder with members and a quota.
 type Project = api.Project
 
 // ProjectSpace is the space of a project at all hosts.
 type ProjectSpace = api.ProjectSpace
 
-// Promote is a request for a forced promotion.
-type Promote = api.Promote
-
 // PromoteReport is the result of a forced promotion, or a preview.
 type PromoteReport = api.PromoteReport
-
-// Protection says what would happen if the owner of a volume were lost now. Only placements with mode sync or
-// automatic failover have one.
-type Protection = api.Protection
 
 // Published says whether a file has content.
 type Published = api.Published
@@ -394,32 +267,14 @@ type Published = api.Published
 // Range is a run of bytes of a volume.
 type Range = api.Range
 
-// Rates are what a limit allows. Reads and writes count together.
-type Rates = api.Rates
-
-// Received counts the bytes that a host has fetched for a volume since its start, and the bytes that it saved.
-type Received = api.Received
-
 // Removal is the result of a removal, or a preview.
 type Removal = api.Removal
-
-// RemoveBackups is a request to delete backups of a name. It has one of All, Before and ID.
-type RemoveBackups = api.RemoveBackups
 
 // Removed is a volume or a VM in the trash.
 type Removed = api.Removed
 
-// Rename is a new name.
-type Rename = api.Rename
-
 // Report is the result of doctor.
 type Report = api.Report
-
-// Resize is a new size.
-type Resize = api.Resize
-
-// RestoreBackup is a request to restore a VM, a volume or the settings at the host that gets it.
-type RestoreBackup = api.RestoreBackup
 
 // RestorePoint is a past state of a volume, or of all disks of a VM.
 type RestorePoint = api.RestorePoint
@@ -433,15 +288,6 @@ type Result = api.Result
 // Rollback is the result of a rollback, or a preview.
 type Rollback = api.Rollback
 
-// RollbackVM is a request to return the disks of a VM to a snapshot.
-type RollbackVM = api.RollbackVM
-
-// Route sends the packets for a subnet to the port with an address.
-type Route = api.Route
-
-// Routing says where the packets go that are not for a network's own subnet.
-type Routing = api.Routing
-
 // Safety says how the volumes and VMs that the caller may see stand against losses.
 type Safety = api.Safety
 
@@ -454,39 +300,6 @@ type ScheduleOption = api.ScheduleOption
 // ScheduledSnapshot says whether a policy keeps a snapshot that a schedule has taken, and why.
 type ScheduledSnapshot = api.ScheduledSnapshot
 
-// Scrub is a request to verify and repair what a host stores.
-type Scrub = api.Scrub
-
-// SetBackupPolicy is a request to replace or remove a policy.
-type SetBackupPolicy = api.SetBackupPolicy
-
-// SetBackupTarget has the settings of a target that can change. Those that are missing stay as they are.
-type SetBackupTarget = api.SetBackupTarget
-
-// SetDNS is a request for the name servers of a network's guests.
-type SetDNS = api.SetDNS
-
-// SetDefault is a request to set the placement that the volumes in a folder inherit.
-type SetDefault = api.SetDefault
-
-// SetGateway is a request to switch the NAT gateway of a network.
-type SetGateway = api.SetGateway
-
-// SetHistory is a request to replace or remove a policy.
-type SetHistory = api.SetHistory
-
-// SetLimit is a request to replace or remove the limit of one volume, VM or folder.
-type SetLimit = api.SetLimit
-
-// SetPolicy is a request to change a Policy. A field that is nil stays; an empty one is removed.
-type SetPolicy = api.SetPolicy
-
-// SetProject has the settings of a project.
-type SetProject = api.SetProject
-
-// SetRule is a request to add or remove a firewall rule.
-type SetRule = api.SetRule
-
 // Shortfall is a volume or a VM for which a loss would be worse than its placement promises.
 type Shortfall = api.Shortfall
 
@@ -498,9 +311,6 @@ type Snapshot = api.Snapshot
 
 // SnapshotSpace says what the removal of one snapshot would free. Data that it shares with another one count for neither.
 type SnapshotSpace = api.SnapshotSpace
-
-// SnapshotVM is a request for a snapshot of all disks of a VM.
-type SnapshotVM = api.SnapshotVM
 
 // Space says what takes the space of the hosts. What could not be counted is unknown, and never zero.
 type Space = api.Space
@@ -520,9 +330,6 @@ type Survival = api.Survival
 // SwitchOff is the answer for one site.
 type SwitchOff = api.SwitchOff
 
-// Takeover is the report of an automatic failover. Times are by the clock of the host that has carried it out.
-type Takeover = api.Takeover
-
 // Tether describes the data that a new owner still lacks.
 type Tether = api.Tether
 
@@ -538,9 +345,6 @@ type TrafficList = api.TrafficList
 
 // Transfer is the progress of a backup or a restore, in bytes of the volumes.
 type Transfer = api.Transfer
-
-// Undelete is a request to bring something back.
-type Undelete = api.Undelete
 
 // Undeleted is the result of Undelete.
 type Undeleted = api.Undeleted
@@ -567,9 +371,6 @@ type VMHistory = api.VMHistory
 // VMList is the response to a listing, sorted by name.
 type VMList = api.VMList
 
-// VMNeeds is what a VM needs of a host. An empty field needs nothing.
-type VMNeeds = api.VMNeeds
-
 // VMNet is a network card of a VM: its port in a network.
 type VMNet = api.VMNet
 
@@ -591,9 +392,6 @@ type VMUsage = api.VMUsage
 // Verdict says what happens to a volume or a VM if a host or a site is lost now. A takeover acts on the same answer.
 // Hosts that do not answer count as lost too.
 type Verdict = api.Verdict
-
-// VerifyBackups is a request to check backups.
-type VerifyBackups = api.VerifyBackups
 
 // Volume describes a volume or an image.
 type Volume = api.Volume
