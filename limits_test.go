@@ -81,21 +81,19 @@ func TestLimits_AreThoseOfTheCode(t *testing.T) {
 	compared := 0
 	for line := range strings.Lines(string(page)) {
 		cells := strings.Split(line, "|")
-		if len(cells) != 6 || !strings.Contains(cells[4], "`") {
+		if len(cells) == 1 || cells[1] == " Limit " || cells[1] == "---" {
 			continue
 		}
-		values, names := strings.Split(cells[2], ";"), strings.Fields(strings.ReplaceAll(cells[4], "`", ""))
-		if len(values) != len(names) {
-			t.Fatalf("%d values for %d constants: %s", len(values), len(names), line)
+		if len(cells) != 5 {
+			t.Fatalf("want a limit, its value and its constant: %s", line)
 		}
-		for i, name := range names {
-			digits, unit, _ := strings.Cut(strings.TrimSpace(values[i]), " ")
-			n, _ := strconv.ParseInt(strings.ReplaceAll(digits, ",", ""), 10, 64)
-			if want, ok := c.value(name); !ok || n*units[unit] != want {
-				t.Errorf("%s is %d (found: %v), not%s", name, want, ok, values[i])
-			}
-			compared++
+		value, name := strings.TrimSpace(cells[2]), strings.Trim(cells[3], " `")
+		digits, unit, _ := strings.Cut(value, " ")
+		n, _ := strconv.ParseInt(strings.ReplaceAll(digits, ",", ""), 10, 64)
+		if want, ok := c.value(name); !ok || n*units[unit] != want {
+			t.Errorf("%s is %d (found: %v), not %s", name, want, ok, value)
 		}
+		compared++
 	}
 	if compared < 100 {
 		t.Errorf("only %d limits were compared", compared)
