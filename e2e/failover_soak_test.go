@@ -26,7 +26,7 @@ func spanOf(times []time.Duration) string {
 	return fmt.Sprintf("%.1f (%.1f to %.1f)", times[len(times)/2].Seconds(), times[0].Seconds(), times[len(times)-1].Seconds())
 }
 
-// TestFailover_AHundredLosses writes the table of docs/failover.md. Its clusters mostly wait: run it with -parallel 6.
+// TestFailover_AHundredLosses writes a table of docs/benchmarks.md. Its clusters mostly wait: run it with -parallel 6.
 func TestFailover_AHundredLosses(t *testing.T) {
 	for _, rtt := range []time.Duration{20 * time.Millisecond, 80 * time.Millisecond} {
 		for lease, rounds := range map[string]int{"5s": *lossRounds, "10s": 2, "20s": 2} {
@@ -119,7 +119,7 @@ func inSync(t *testing.T, s *e2e.Sites, sites string) {
 	waitVolume(t, s, "a", "disk", func(w api.Where) bool { return strings.Join(w.Protection.InSync, ",") == sites })
 }
 
-// TestSync_ThePrice writes the table of docs/failover.md: flushes a second, then median, p99 and longest in ms.
+// TestSync_ThePrice writes a table of docs/benchmarks.md: flushes a second, then median, p99 and longest in ms.
 func TestSync_ThePrice(t *testing.T) {
 	for _, rtt := range []time.Duration{20 * time.Millisecond, 80 * time.Millisecond} {
 		t.Run(rtt.String(), func(t *testing.T) {
