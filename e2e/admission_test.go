@@ -35,7 +35,7 @@ const (
 	raftDropMetric = "scstore_raftnet_dropped_total"
 )
 
-// The exit codes of refusals; docs/operations.md lists them.
+// The exit codes of refusals; docs/reference.md lists them.
 const (
 	exitExists  = 4
 	exitInvalid = 5

@@ -16,16 +16,16 @@ import (
 
 var (
 	exampleBlock = regexp.MustCompile(`\n\n((?: {4}.*\n)+)`)
-	exampleLine  = regexp.MustCompile(`^ {4}(?:\$ |(\w+)# )?((?:scstore|curl|ip) .*)`)
+	exampleLine  = regexp.MustCompile(`^ {4}(?:\$ |(\w+)# )?((?:scstore|curl|ip|cp|truncate) .*)`)
 )
 
 // step is a command of a guide.
 type step struct {
 	site, command string
-	refused       bool // the guide shows its hint
+	refused       bool // the guide says that it fails
 }
 
-// firstExample returns the commands of the first block that begins with one. Its other lines are output.
+// firstExample returns the commands of the first block that begins with one. It skips the other lines.
 func firstExample(page string) (steps []step) {
 	for _, block := range exampleBlock.FindAllStringSubmatch(page, -1) {
 		if !exampleLine.MatchString(block[1]) {
@@ -33,9 +33,7 @@ func firstExample(page string) (steps []step) {
 		}
 		for line := range strings.Lines(block[1]) {
 			if m := exampleLine.FindStringSubmatch(line); m != nil {
-				steps = append(steps, step{site: m[1], command: strings.TrimSuffix(m[2], " &")})
-			} else if strings.HasPrefix(line, "    hint: ") {
-				steps[len(steps)-1].refused = true
+				steps = append(steps, step{site: m[1], command: m[2], refused: strings.Contains(line, "# fails")})
 			}
 		}
 		break
@@ -43,16 +41,33 @@ func firstExample(page string) (steps []step) {
 	return steps
 }
 
+const (
+	needsVolume = "scstore volume create prod/web1 --size 1M"
+	needsImage  = "scstore image import disk.raw images/debian-12"
+	needsVM     = needsImage + " && scstore vm create web1 --image images/debian-12 --memory 64M"
+	needsKey    = `mkdir .ssh && ssh-keygen -q -t ed25519 -N "" -f .ssh/id_ed25519`
+)
+
 // guideNeeds has what a guide takes for granted.
 var guideNeeds = map[string]string{
-	"backup.md":    "scstore volume create prod/web1 --size 1M",
-	"history.md":   "scstore volume create prod/web1 --size 1M",
-	"failover.md":  "scstore image import disk.raw images/debian-12",
-	"scheduler.md": "scstore image import disk.raw boot && scstore vm create web1 --image boot",
-	"networks.md":  `ln -s "$(command -v busybox)" ping`,
-	"sites.md":     "ip address add 192.0.2.10/32 dev lo",
-	"openstack.md": "scstore net create default --subnet 10.30.0.0/24 --gateway",
-	"vms.md":       `mkdir .ssh && ssh-keygen -q -t ed25519 -N "" -f .ssh/id_ed25519`,
+	"backup.md":      needsVolume,
+	"history.md":     needsVolume,
+	"replication.md": needsVolume,
+	"failover.md":    needsImage,
+	"files.md":       "mkdir scs && cp disk.raw debian-12.raw",
+	"migration.md":   needsVM + " && scstore vm start web1",
+	"scheduler.md":   needsVM,
+	"networks.md":    needsImage + ` && ln -s "$(command -v busybox)" ping`,
+	"openstack.md":   "scstore net create default --subnet 10.30.0.0/24 --gateway",
+	"tour.md":        needsKey,
+	"vms.md":         needsKey,
+}
+
+// laterExamples names the sections whose first example runs after the guide's.
+var laterExamples = map[string][]string{
+	"networks.md": {"Containers and namespaces"},
+	"tour.md":     {"Undo a change"},
+	"volumes.md":  {"Remove an image that has clones"},
 }
 
 // endless has the commands that run until they are interrupted, and what they print when they work.
@@ -71,12 +86,23 @@ func TestGuides_FirstExamplesRun(t *testing.T) {
 		if steps == nil || name == "install.md" || name == "libvirt.md" {
 			continue
 		}
+		for _, heading := range laterExamples[name] {
+			_, rest, found := strings.Cut(string(page), "## "+heading)
+			if !found {
+				t.Fatalf("%s has no section %q", name, heading)
+			}
+			steps = append(steps, firstExample(rest)...)
+		}
 		t.Run(name, func(t *testing.T) {
-			g := openGuide(t, strings.HasPrefix(steps[0].command, "scstore serve"))
+			g := openGuide(t, strings.HasPrefix(steps[0].command, "scstore setup"))
 			g.run(step{command: `for f in debian-12 debian-12-generic-amd64; do qemu-img convert -O qcow2 disk.raw $f.qcow2; done`})
 			g.run(step{command: guideNeeds[name]})
 			for _, s := range steps {
-				g.run(s)
+				if strings.HasPrefix(s.command, "scstore setup") {
+					g.setup(s.command)
+				} else {
+					g.run(s)
+				}
 			}
 		})
 	}
@@ -99,9 +125,18 @@ func openGuide(t *testing.T, ownHost bool) *guide {
 	check(t, os.Symlink(program, filepath.Join(g.home, "scstore")))
 	if g.store = g.sites.Folder("ams"); ownHost {
 		check(t, g.sites.Stop("ams")) // for its ports
-		g.store = filepath.Join(g.home, "store")
 	}
 	return g
+}
+
+// setup runs a command of scstore setup with its own settings, and starts the host as the service would.
+func (g *guide) setup(command string) {
+	g.t.Helper()
+	g.store = filepath.Join(g.home, "store")
+	check(g.t, os.WriteFile(filepath.Join(g.home, "scstore.yaml"), []byte("dir: "+g.store+"\nlisten: :7401\n"), 0o600))
+	g.run(step{command: strings.Replace(command, "setup", "setup --config scstore.yaml --no-start", 1)})
+	g.t.Cleanup(func() { check(g.t, e2e.KillMachines(g.home)) })
+	g.run(step{command: "scstore serve --config scstore.yaml"})
 }
 
 func (g *guide) run(s step) {
@@ -121,7 +156,7 @@ func (g *guide) run(s step) {
 	check(t, err)
 	defer output.Close()
 	said := func() string { text, _ := os.ReadFile(output.Name()); return string(text) }
-	script := strings.NewReplacer("/var/lib/scstore", store, "/backup", g.home).Replace(s.command)
+	script := strings.NewReplacer("/var/lib/scstore", store, "/backup", g.home, "/mnt", g.home).Replace(s.command)
 	cmd := g.sites.Command(context.WithoutCancel(t.Context()), site, "sh", "-ec", script)
 	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = g.home, strings.NewReader("correct horse battery\n"), output, output
 	cmd.Env = append(os.Environ(), "HOME="+g.home, "PATH="+g.home+":"+os.Getenv("PATH"), "SCSTORE_API=unix:"+filepath.Join(store, "api.sock"))

@@ -33,7 +33,7 @@ func rejoin(t *testing.T, s *e2e.Sites, site string) {
 }
 
 // Sites c, d and e are lost, and later return. Site a, which recovers, knows less than the others have decided: the
-// worst choice. The steps are those of docs/failures.md.
+// worst choice. The steps are those of docs/failover.md.
 //
 //test:slow
 func TestRecover_ThreeOfFiveVotersAreLost(t *testing.T) {
