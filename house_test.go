@@ -298,12 +298,8 @@ func TestHouse_CommandsOfTheReadmeAreMakeTargets(t *testing.T) {
 			t.Errorf("README.md does not say \"make %s\"", target)
 		}
 	}
-	for _, doc := range []string{"README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "docs/operations.md", "docs/sites.md"} {
-		b, err := os.ReadFile(doc)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range regexp.MustCompile("(?m)(?:`|^ +|^\\$ )make ([a-z0-9-]+)").FindAllStringSubmatch(string(b), -1) {
+	for doc, text := range documents(t, "*.md", "docs/*.md") {
+		for _, m := range regexp.MustCompile("(?m)(?:`|^ +|^\\$ )make ([a-z0-9-]+)").FindAllStringSubmatch(text, -1) {
 			if !regexp.MustCompile(`(?m)^` + m[1] + `:`).Match(makefile) {
 				t.Errorf("%s says \"make %s\", which is no target", doc, m[1])
 			}
