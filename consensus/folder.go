@@ -33,7 +33,7 @@ func refuseSettingsFiles() error {
 	for _, name := range []string{"dragonboat-soft-settings.json", "dragonboat-hard-settings.json"} {
 		if _, err := os.Lstat(name); err == nil {
 			err := fmt.Errorf("file %q in the current folder changes the raft log's constants: %w", name, scstore.ErrInvalid)
-			return scstore.Hint(err, "remove it, or start scstore in another folder")
+			return scstore.Hint(err, "remove the file, or start scstore in another folder")
 		}
 	}
 	return nil
@@ -78,12 +78,12 @@ func claimFolder(under vfs.FS, dir string, want member) error {
 		got, err := readMember(under, under.PathJoin(dir, name))
 		switch {
 		case errors.Is(err, scstore.ErrCorrupt):
-			bad = scstore.Hint(fmt.Errorf("file %q: %w", name, err), "put this file back from a backup; nothing was changed")
+			bad = scstore.Hint(fmt.Errorf("file %q: %w", name, err), "restore this file from a backup; nothing was changed")
 		case err != nil:
 			return err
 		case got != want:
 			err := fmt.Errorf("file %q belongs to disk %v of cluster %v, not to %v of %v: %w", name, got.disk, got.cluster, want.disk, want.cluster, scstore.ErrInvalid)
-			return scstore.Hint(err, "put back the files that belong together; nothing was changed")
+			return scstore.Hint(err, "restore these files from the same backup of this host; nothing was changed")
 		default:
 			whole++
 		}
@@ -93,7 +93,7 @@ func claimFolder(under vfs.FS, dir string, want member) error {
 		return bad
 	case whole == 0 && found[libraryFlagName]:
 		return scstore.Hint(fmt.Errorf("files %q and %q are missing: %w", memberName, memberCopyName, scstore.ErrCorrupt),
-			"put this file back from a backup; nothing was changed")
+			"restore this file from a backup; nothing was changed")
 	case whole < 2:
 		if err := writeMember(under, dir, want); err != nil {
 			return err

@@ -137,4 +137,4 @@ const leaveHint = "keep the whole folder, and at another host promote this host'
 	"remove this host (scstore host remove), and join with an empty folder"
 
 // replaceHint says what to do with a host whose history differs from that of the others.
-const replaceHint = "if the folder was restored from an older copy, put the newer one back; else " + leaveHint
+const replaceHint = "if the folder was restored from an older copy, put the newer one back; otherwise " + leaveHint

@@ -267,7 +267,7 @@ func (d *admission) anotherCluster(t *testing.T) {
 	check(t, err)
 	astray := change(t, strings.TrimSpace(token), func(token *authority.Token) { token.Addresses = []string{d.s.Addr("a", e2e.HostPort)} })
 	d.refuses(t, "a", refusedMetric, "certificate", "peer refused & reason=certificate & no handshake & peer="+d.s.Addr("b", newPort), func() {
-		d.join(t, t.TempDir(), astray, "new", exitInvalid, "does not show the authority")
+		d.join(t, t.TempDir(), astray, "new", exitInvalid, "does not have the certificate authority")
 	})
 	check(t, x.Stop())
 	// Its certificate, used by a client that does not verify the others'.

@@ -347,8 +347,8 @@ func TestGateway_ANameThatMeansTwoPortsIsRefused(t *testing.T) {
 		run(t, s, "volume", "create", vm[0], "--size", "1M")
 		run(t, s, "vm", "create", vm[0], "--volume", vm[0], "--memory", "32M", "--net", vm[1])
 	}
-	fails(t, s, 5, []string{"not its own"}, "net", "expose", "prod/web:22", "--port", "9000")
-	fails(t, s, 5, []string{"not its own"}, "net", "rule", "add", "prod/web", "--in", "tcp/22")
+	fails(t, s, 5, []string{"an unrelated port"}, "net", "expose", "prod/web:22", "--port", "9000")
+	fails(t, s, 5, []string{"an unrelated port"}, "net", "rule", "add", "prod/web", "--in", "tcp/22")
 	if x := ask[api.Exposed](t, s, "net", "expose", "test/web:22", "--port", "9000"); x.Network != "prod" {
 		t.Errorf("exposed %+v", x)
 	}

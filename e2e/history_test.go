@@ -205,7 +205,7 @@ func TestHistory_AVMDoesNotStartOnHalfARollback(t *testing.T) {
 	fails(t, s, 1, []string{"only 1 of 2 disks", "undo it with"}, "vm", "rollback", "m@s")
 	check(t, s.Kill())
 	s = serve(t, dir)
-	fails(t, s, 8, []string{"different moments", "vm rollback m@s"}, "vm", "start", "m")
+	fails(t, s, 8, []string{"different points in time", "vm rollback m@s"}, "vm", "start", "m")
 	run(t, s, "volume", "rm", "other")
 	run(t, s, "vm", "rollback", "m@s")
 	fill("read", "small", 1)

@@ -268,7 +268,7 @@ func TestMount_AFileGoesToWhoWritesIt(t *testing.T) {
 			t.Errorf("open for writing at %s while it is open at %s: %v, want EBUSY", other, site, err)
 		}
 		testkit.Eventually(t, "host "+other+" says why it refused the file", func() bool {
-			return strings.Contains(s.Host(other).Said(), "the file is open there")
+			return strings.Contains(s.Host(other).Said(), "the file is open on that host")
 		})
 		got, err := os.ReadFile(f.Name())
 		check(t, errors.Join(err, f.Close()))

@@ -31,7 +31,7 @@ func TestNotices_AManualDrainOutlastsANoticeAndARestart(t *testing.T) {
 func TestNotices_ASourceThatKeepsFailingIsAnAlert(t *testing.T) {
 	t.Parallel()
 	spot := startSpotHost(t, startSites(t, 10*time.Millisecond, 0))
-	const problem = "host spot cannot follow its provider's notices"
+	const problem = "host spot cannot read its provider's termination notices"
 	await := func(event string, lasts bool) {
 		testkit.Wait{Limit: 2 * bootLimit}.Until(t, event, func() bool { return strings.Contains(run(t, spot.Server, "events"), event) })
 		if status := run(t, spot.Server, "status"); strings.Contains(status, problem) != lasts {

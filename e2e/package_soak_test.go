@@ -197,7 +197,7 @@ ls /usr/share/man/man1/scstore-setup.1.gz /usr/share/bash-completion/completions
 	}
 	a.do(`echo 'scrub-every: 1s' >>/etc/scstore/scstore.yaml; systemctl reload scstore; timeout 90 sh -c 'until scstore scrub --last; do sleep 1; done'`)
 	a.do(`echo 'scrub-evry: 2s' >>/etc/scstore/scstore.yaml; if systemctl reload scstore; then exit 1; fi
-scstore status | grep 'would not start again'; sed -i '$d' /etc/scstore/scstore.yaml; systemctl reload scstore`)
+scstore status | grep 'would fail to restart'; sed -i '$d' /etc/scstore/scstore.yaml; systemctl reload scstore`)
 	b.do(`rm /etc/scstore/scstore.yaml.store; systemctl restart scstore; systemctl stop scstore
 mount -t tmpfs missing /var/lib/scstore; if systemctl start scstore; then exit 1; fi; systemctl stop scstore
 journalctl -u scstore | grep 'was set up before'; [ ! -e /var/lib/scstore/store.json ]

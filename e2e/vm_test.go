@@ -384,7 +384,7 @@ func TestVM_BadInputChangesNothing(t *testing.T) {
 	}
 	fails(t, s, 3, []string{"site"}, "vm", "migrate", "vm", "--to", "nowhere")
 	fails(t, s, 3, []string{"no host remembers", "--to"}, "vm", "migrate", "vm", "--back")
-	fails(t, s, 3, []string{"while it runs"}, "vm", "console", "vm")
+	fails(t, s, 3, []string{"only a running VM"}, "vm", "console", "vm")
 
 	// A kernel that is none: the VM says so, and stays stopped.
 	do("vm", "create", "broken", "--size", "1M", "--kernel", filepath.Join(dir, "store.json"))

@@ -26,7 +26,7 @@ func Negotiate(ctx context.Context, url string) (n Negotiated, err error) {
 	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
 	socket, ok := nc.(interface{ File() (*os.File, error) })
 	if !ok {
-		return n, fmt.Errorf("dial %s: it is no plain socket: %w", url, scstore.ErrInvalid)
+		return n, fmt.Errorf("dial %s: it is not a plain socket: %w", url, scstore.ErrInvalid)
 	}
 	h := &clientHandshake{nc: nc, br: bufio.NewReader(nc)} // a server sends nothing unasked, so nothing stays in the buffer
 	info, err := h.open(a.Export, false)

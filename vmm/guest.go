@@ -24,7 +24,7 @@ type Guest struct {
 
 // Fits returns an error if the guest cannot run, or continue, at a host. Errors: ErrVersion.
 func (g Guest) Fits(there Accel) error {
-	const cold = "choose another host, or let it boot there: --cold"
+	const cold = "choose another host, or shut the VM down for the move: scstore vm migrate VM --to SITE --cold"
 	offers, vendor := there.Offers(), VendorOf(g.Model, g.Accel, g.Vendor) // earlier releases send their host's
 	if g.Accel == "" {
 		offers = there.Bootable()
@@ -40,7 +40,7 @@ func (g Guest) Fits(there Accel) error {
 	case g.Processor != "" && g.Processor != there.Processor:
 		return scstore.Hint(fmt.Errorf("the guest sees the processor of its host (--cpu host), and this host has another one: %w", scstore.ErrVersion), cold)
 	case g.Cards && !there.Cards:
-		return scstore.Hint(fmt.Errorf("it has a network card, for which the QEMU of this host is too old: %w", scstore.ErrVersion), "install QEMU 7.2 or later there")
+		return scstore.Hint(fmt.Errorf("it has a network card, for which the QEMU of this host is too old: %w", scstore.ErrVersion), "install QEMU 7.2 or later on that host")
 	case g.Accel == KVM && there.Name != KVM:
 		return scstore.Hint(fmt.Errorf("the guest uses KVM, and this host emulates (%s): %w", there.Why, scstore.ErrVersion), cold)
 	case g.Accel == Emulation && there.Name == KVM && HardwareOf(g.Model).CPU == HostCPU: // its host may have found KVM since it started
@@ -49,7 +49,7 @@ func (g Guest) Fits(there Accel) error {
 		return scstore.Hint(fmt.Errorf("the guest sees a processor by %s, and this host has one by %s: %w", vendor, there.Vendor, scstore.ErrVersion), cold)
 	case g.PostCopy && !there.PostCopy:
 		return scstore.Hint(fmt.Errorf("this host can't receive memory while the guest runs: %w", scstore.ErrVersion),
-			"leave out --post-copy, or allow userfaultfd there: sysctl vm.unprivileged_userfaultfd=1")
+			"run scstore vm migrate without --post-copy, or allow userfaultfd on the destination: sysctl vm.unprivileged_userfaultfd=1")
 	}
 	return nil
 }

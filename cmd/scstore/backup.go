@@ -15,7 +15,7 @@ import (
 )
 
 func newBackup(e *environ) *cobra.Command {
-	return group("backup", "back VMs and volumes up to a folder or a bucket, and restore them",
+	return group("backup", "back up VMs and volumes to a folder or an S3 bucket, and restore them",
 		newBackupTarget(e), newBackupSet(e), newBackupUnset(e), newBackupNow(e), newBackupList(e), newBackupRestore(e), newBackupVerify(e), newBackupRemove(e))
 }
 
@@ -25,14 +25,16 @@ func newBackupSet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set (NAME | FOLDER/) --to TARGET --keep 30d [--every 10s]",
 		Short: "set the backup policy of a VM, a volume or a folder",
-		Long: `Back a virtual machine or a volume up whenever it has changed, at most once in each interval. The first
-backup begins at once, in the background, and each later one sends only the changes.
+		Long: `Back up a virtual machine or a volume whenever it has changed, at most once per interval
+(--every). The first backup starts immediately in the background. Later backups send only
+the changes.
 
-The policy of a folder holds for everything below it that has none of its own for the same target. A slash
-alone stands for the whole cluster, with its accounts, projects, networks and policies. A policy for
-another target holds in addition.
+A folder's policy applies to every VM and volume below it that has no policy of its own for
+the same target. The folder / covers the whole cluster, including its accounts, projects,
+networks and policies. Policies for different targets apply side by side.
 
-Older backups are thinned out like restore points, and deleted after --keep. The newest one always stays.`,
+Older backups are thinned out over time, and deleted once they are older than --keep. The
+newest backup is always kept.`,
 		Example: `  scstore backup set web1 --to nas --keep 30d
   scstore backup set / --to cloud --keep 90d --every 1h`,
 		Args: exactArgs("NAME"),
@@ -47,9 +49,9 @@ Older backups are thinned out like restore points, and deleted after --keep. The
 		req.Name, req.Of, req.KeepMs, req.EveryMs = args[0], of(), keep.Milliseconds(), every.Milliseconds()
 		return setBackupPolicy(cmd.Context(), e, c, req)
 	})
-	cmd.Flags().StringVar(&req.Target, "to", "", "the target")
-	durationFlag(cmd.Flags(), &keep, "keep", "keep backups for so long, such as 30d")
-	durationFlag(cmd.Flags(), &every, "every", "the least time between two backups")
+	cmd.Flags().StringVar(&req.Target, "to", "", "name of the backup target")
+	durationFlag(cmd.Flags(), &keep, "keep", "how long to keep backups, such as 30d")
+	durationFlag(cmd.Flags(), &every, "every", "minimum time between two backups")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what the policy would cover, and change nothing")
 	return cmd
 }
@@ -59,8 +61,9 @@ func newBackupUnset(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "unset (NAME | FOLDER/) [--to TARGET]",
 		Short: "remove a backup policy",
-		Long: `Remove the backup policy of a virtual machine, a volume or a folder. That of the folder above holds then.
-Without one, its backups stay until scstore backup rm deletes them.`,
+		Long: `Remove the backup policy of a virtual machine, a volume or a folder. The policy of the
+parent folder then applies. If there is none, existing backups are kept until you delete
+them with scstore backup rm.`,
 		Args: exactArgs("NAME"),
 	}
 	of := subjectFlags(cmd)
@@ -68,7 +71,7 @@ Without one, its backups stay until scstore backup rm deletes them.`,
 		req.Name, req.Of = args[0], of()
 		return setBackupPolicy(cmd.Context(), e, c, req)
 	})
-	cmd.Flags().StringVar(&req.Target, "to", "", "only the policy for this target")
+	cmd.Flags().StringVar(&req.Target, "to", "", "remove only the policy for this target")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what would change, and change nothing")
 	return cmd
 }
@@ -110,10 +113,12 @@ func newBackupNow(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "now [NAME | FOLDER/] [--to TARGET]",
 		Short: "make a backup now, and wait for it",
-		Long: `Back a virtual machine, a volume or a folder up to the targets of its policies, and wait until they have
-all that was written so far. Without a name, the command does that for the whole cluster.
+		Long: `Back up a virtual machine, a volume or a folder to the targets of its policies, and wait
+until the targets have everything written so far. Without a name, the command backs up the
+whole cluster.
 
-With --to it needs no policy. Such backups stay until scstore backup rm deletes them, or a policy is set.`,
+With --to, no policy is needed. Such backups are kept until you delete them with scstore
+backup rm, or set a policy.`,
 		Example: `  scstore backup now web1
   scstore backup now --settings --to nas`,
 		Args: optionalName,
@@ -133,8 +138,8 @@ With --to it needs no policy. Such backups stay until scstore backup rm deletes 
 		}
 		return nil
 	})
-	cmd.Flags().StringVar(&req.Target, "to", "", "the target; without it, those of the policies")
-	cmd.Flags().BoolVar(&req.Settings, "settings", false, "only the cluster's accounts, projects, networks and policies")
+	cmd.Flags().StringVar(&req.Target, "to", "", "the backup target (default: the targets of the policies)")
+	cmd.Flags().BoolVar(&req.Settings, "settings", false, "back up only the cluster's accounts, projects, networks and policies")
 	return cmd
 }
 
@@ -162,11 +167,11 @@ func backupName(name string) string {
 
 // settingsFlag declares --settings for a command that takes either it or a name, and returns a function that gives the name.
 func settingsFlag(cmd *cobra.Command) func(args []string) (string, error) {
-	settings := cmd.Flags().Bool("settings", false, "the cluster's accounts, projects, networks and policies, instead of a name")
+	settings := cmd.Flags().Bool("settings", false, "select the cluster's accounts, projects, networks and policies instead of a VM or volume")
 	return func(args []string) (string, error) {
 		switch name := strings.Join(args, ""); {
 		case *settings == (name != ""):
-			return "", usageError(cmd, "want either a NAME or --settings")
+			return "", usageError(cmd, "specify either a NAME or --settings")
 		case isFolder(name):
 			return "", usageError(cmd, "name one VM or volume, and not a folder")
 		default:

@@ -15,12 +15,13 @@ func newBackupList(e *environ) *cobra.Command {
 	var q api.BackupQuery
 	cmd := &cobra.Command{
 		Use:   "ls [NAME | FOLDER/] [--from TARGET]",
-		Short: "show how the backups stand, or list those at a target",
-		Long: `Without a name and a target, show the policies, the newest backup of each VM and volume, the running
-restores, and the traffic of each target. That asks no target.
+		Short: "show the status of backups, or list the backups at a target",
+		Long: `Without arguments, show the backup policies, the newest backup of each VM and volume, the
+running restores, and the traffic of each target. This does not contact any target.
 
-With --from, list what the target has, also from other clusters and of VMs that were removed. With the
-name of a VM or a volume, list each of its backups. A slash alone also lists those of the settings.`,
+With --from, list the contents of a target, including backups of removed VMs and from other
+clusters. With the name of a VM or a volume, list each of its backups. The name / also lists
+the backups of the cluster's settings.`,
 		Example: `  scstore backup ls
   scstore backup ls --from nas
   scstore backup ls web1`,

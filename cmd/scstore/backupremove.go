@@ -14,32 +14,33 @@ func newBackupRemove(e *environ) *cobra.Command {
 	var req api.RemoveBackups
 	cmd := &cobra.Command{
 		Use:   "rm NAME --from TARGET (--all | --before TIME | --id ID)",
-		Short: "delete backups for good",
-		Long: `Delete backups of a name for good, whichever cluster has made them. A policy deletes only its own, so this
-is the way to free the space of a VM that was removed, or of a cluster that is gone. Only an admin of the
-cluster may do it.
+		Short: "delete backups permanently",
+		Long: `Permanently delete backups of a VM or a volume, no matter which cluster made them. A policy
+deletes only its own backups, so use this command to free the space of a removed VM or of a
+cluster that no longer exists. You must be a cluster admin.
 
-A backup stays if Object Lock protects it, if a restore reads it, or if a policy continues from it.`,
+A backup is kept if Object Lock protects it, if a restore is reading it, or if a policy
+needs it as the base of the next backup.`,
 		Example: `  scstore backup rm web1 --from nas --before '30d ago' --dry-run
   scstore backup rm web1 --from nas --all`,
 		Args: optionalName,
 	}
-	name, before := settingsFlag(cmd), timeFlag(cmd, "before", "those that are older than this time")
+	name, before := settingsFlag(cmd), timeFlag(cmd, "before", "delete the backups that are older than this time")
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 		if req.Name, err = name(args); err != nil {
 			return err
 		} else if req.Before, err = before(); err != nil {
 			return err
 		} else if req.Target == "" || !req.All && req.Before+req.ID == "" {
-			return usageError(cmd, "want --from, and one of --all, --before and --id; a policy is removed with scstore backup unset")
+			return usageError(cmd, "specify --from and one of --all, --before and --id; to remove a policy, use scstore backup unset")
 		}
 		return removeBackups(cmd.Context(), e, c, req)
 	})
 	f := cmd.Flags()
-	f.StringVar(&req.Target, "from", "", "the target")
-	f.BoolVar(&req.All, "all", false, "all backups of the name")
-	f.StringVar(&req.ID, "id", "", "the backup with this id, as scstore backup ls NAME shows it")
-	f.BoolVar(&req.DryRun, "dry-run", false, "count them, and change nothing")
+	f.StringVar(&req.Target, "from", "", "name of the backup target")
+	f.BoolVar(&req.All, "all", false, "delete all backups of NAME")
+	f.StringVar(&req.ID, "id", "", "select the backup with this ID (see scstore backup ls NAME)")
+	f.BoolVar(&req.DryRun, "dry-run", false, "count the backups that would be deleted, and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("all", "before", "id")
 	return cmd
 }

@@ -24,21 +24,23 @@ func newBackupRestore(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore NAME --from TARGET [--at TIME] [--as NEW]",
 		Short: "create a VM or a volume from a backup, and use it at once",
-		Long: `Create a virtual machine or a volume from its newest backup, at the host that gets the command. It can be
-used at once: the host fetches what is read first, and the rest in the background, also after a crash.
-Until that is complete, it needs the target. A restore never replaces what has the name already.
+		Long: `Create a virtual machine or a volume from its newest backup, on the host that receives the
+command. You can use it immediately: the host fetches blocks on demand, and copies the rest
+in the background, resuming after a crash. The target must stay reachable until the restore
+is complete. A restore never overwrites an existing VM or volume.
 
-A VM gets its disks, firmware, hardware, cards and firewall rules back, and its networks if the cluster
-lacks them. With --volume, only its disks are restored; the name of one disk restores that alone.
+A VM is restored with its disks, firmware, hardware, network cards and firewall rules.
+Missing networks are created. With --volume, only the VM's disks are restored. To restore a
+single disk, give its name.
 
---settings adds the accounts, projects, networks and policies of folders that the cluster lacks. On a new
-cluster, do that first, so that tenants find their backups.`,
+--settings restores the accounts, projects, networks and folder policies that the cluster
+lacks. On a new cluster, restore the settings first, so that tenants can find their backups.`,
 		Example: `  scstore backup restore web1 --from nas --start
   scstore backup restore web1 --from nas --at 'yesterday 09:15' --as web1-old
   scstore backup restore --settings --from nas`,
 		Args: optionalName,
 	}
-	name, of, at := settingsFlag(cmd), subjectFlags(cmd), timeFlag(cmd, "at", "the newest backup that is not later than this time, such as 09:15 or '2h ago'")
+	name, of, at := settingsFlag(cmd), subjectFlags(cmd), timeFlag(cmd, "at", "use the newest backup made at or before this time, such as 09:15 or '2h ago'")
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 		if req.Name, err = name(args); err != nil {
 			return err
@@ -53,10 +55,10 @@ cluster, do that first, so that tenants find their backups.`,
 		return restoreBackup(cmd.Context(), e, c, req, start, wait)
 	})
 	f := cmd.Flags()
-	f.StringVar(&req.Target, "from", "", "the target")
-	f.StringVar(&req.As, "as", "", "the name that it gets")
-	f.StringVar(&req.ID, "id", "", "the backup with this id, as scstore backup ls NAME shows it")
-	f.BoolVar(&start, "start", false, "start the VM")
+	f.StringVar(&req.Target, "from", "", "name of the backup target")
+	f.StringVar(&req.As, "as", "", "restore under this name")
+	f.StringVar(&req.ID, "id", "", "select the backup with this ID (see scstore backup ls NAME)")
+	f.BoolVar(&start, "start", false, "start the restored VM")
 	f.BoolVar(&wait, "wait", false, "return only when all blocks have arrived")
 	f.BoolVar(&req.DryRun, "dry-run", false, "report what would be restored, and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("at", "id")
@@ -126,9 +128,9 @@ func awaitRestore(ctx context.Context, e *environ, c *api.Client, of *api.Restor
 		case i < 0:
 			wellAt = time.Now()
 		case running[i].Damaged:
-			return scstore.Hint(fmt.Errorf("%s: %w", running[i].Problem, scstore.ErrCorrupt), "reads of those blocks fail; find a sound backup with scstore backup verify")
+			return scstore.Hint(fmt.Errorf("%s: %w", running[i].Problem, scstore.ErrCorrupt), "the damaged blocks cannot be read; find an intact backup with scstore backup verify")
 		case time.Since(wellAt) > restorePatience:
-			return scstore.Hint(errors.New(running[i].Problem), "its host keeps trying: see scstore backup ls")
+			return scstore.Hint(errors.New(running[i].Problem), "the host keeps retrying the restore: see scstore backup ls")
 		}
 	}
 }

@@ -25,7 +25,7 @@ import (
 const maxSecretFileBytes = 32 << 10
 
 func newBackupTarget(e *environ) *cobra.Command {
-	return group("target", "manage the folders and buckets that get backups", newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
+	return group("target", "manage backup targets: the folders and S3 buckets that store backups", newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
 }
 
 // targetFlags are the settings of a target that can change.
@@ -36,10 +36,10 @@ type targetFlags struct {
 
 func (t *targetFlags) declare(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.credentials, "credentials-file", "", "a file like ~/.aws/credentials with the keys of the bucket")
-	f.StringVar(&t.authority, "ca-file", "", "the certificate authority of the endpoint, if the hosts do not know it")
-	f.StringVar(&t.bandwidth, "bandwidth", "", "the most bytes that each host transfers in a second, such as 20M; 0 for no cap")
-	durationFlag(f, &t.lock, "lock", "let nobody delete a new backup for so long, such as 14d; the bucket needs Object Lock")
+	f.StringVar(&t.credentials, "credentials-file", "", "file with the bucket's access keys, in the format of ~/.aws/credentials")
+	f.StringVar(&t.authority, "ca-file", "", "PEM file with the endpoint's certificate authority, if the hosts do not already trust it")
+	f.StringVar(&t.bandwidth, "bandwidth", "", "bandwidth limit of each host in bytes per second, such as 20M; 0 means no limit")
+	durationFlag(f, &t.lock, "lock", "protect new backups from deletion for this long, such as 14d; requires a bucket with Object Lock")
 }
 
 func (t *targetFlags) read(e *environ, cmd *cobra.Command) (req api.SetBackupTarget, err error) {
@@ -73,10 +73,11 @@ func newBackupTargetAdd(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME (s3://BUCKET/PREFIX | FOLDER) --key-file FILE",
 		Short: "add a folder or an S3 bucket as a target",
-		Long: `Add a target for backups, or one to restore from. The command tests it at every host.
+		Long: `Add a target to back up to, or to restore from. The command tests the target from every
+host.
 
-Backups are encrypted with the key in --key-file. If that file does not exist, a key is made. Keep the
-file outside the cluster: without it, nobody can restore anything.
+Backups are encrypted with the key in --key-file. If the file does not exist, the command
+generates a key. Keep the file outside the cluster: no backup can be restored without it.
 
 A folder, such as an NFS mount, must have the same path at all hosts. A bucket must exist. Its endpoint,
 region and credentials come from the flags, or else from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID
@@ -97,9 +98,9 @@ and AWS_SECRET_ACCESS_KEY. The hosts contact nothing but that endpoint.`,
 		return addBackupTarget(cmd.Context(), e, c, req, keyFile)
 	})
 	flags.declare(cmd)
-	cmd.Flags().StringVar(&keyFile, "key-file", "", "the file with the key of the backups; it is created if it does not exist")
-	cmd.Flags().StringVar(&req.Endpoint, "endpoint", "", "the server of the bucket, such as https://s3.example.com")
-	cmd.Flags().StringVar(&req.Region, "region", "", "the region of the bucket; without it, the server is asked")
+	cmd.Flags().StringVar(&keyFile, "key-file", "", "file with the encryption key of the backups; created if it does not exist")
+	cmd.Flags().StringVar(&req.Endpoint, "endpoint", "", "URL of the S3 server, such as https://s3.example.com")
+	cmd.Flags().StringVar(&req.Region, "region", "", "region of the bucket (default: ask the server)")
 	return cmd
 }
 
@@ -181,8 +182,9 @@ func newBackupTargetSet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "change the credentials, the lock or the bandwidth cap of a target",
-		Long: `Change a target, and test it at every host. Without flags, the command only tests it. A new cap also
-holds for running transfers. --lock 0 stops locking new backups; existing locks cannot be shortened.`,
+		Long: `Change a target, and test it from every host. Without flags, the command only runs the test.
+A new bandwidth limit also applies to running transfers. --lock 0 stops locking new backups;
+existing locks cannot be shortened.`,
 		Example: "  scstore backup target set cloud --bandwidth 20M",
 		Args:    exactArgs("NAME"),
 	}
@@ -206,8 +208,9 @@ func newBackupTargetList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "list the targets",
-		Long:  "List the targets, with the bytes and requests of all hosts since each of them was started.",
-		Args:  noArgs,
+		Long: `List the backup targets. The byte and request counts are totals for all hosts, each since
+its last start.`,
+		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			status, err := c.BackupStatus(cmd.Context())
 			if err != nil {
@@ -245,9 +248,10 @@ func periodOrDash(ms int64) string {
 func newBackupTargetRemove(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rm NAME",
-		Short: "make the cluster forget a target",
-		Long: `Make the cluster forget a target, with its key and its credentials. The backups there stay, and can be
-restored once it is added again with its key file. New backups then begin anew.`,
+		Short: "remove a target from the cluster, and keep its backups",
+		Long: `Remove a target, its key and its credentials from the cluster. The backups at the target are
+kept. To restore them, add the target again with its key file. New backups then start from
+scratch.`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			t, err := c.RemoveBackupTarget(cmd.Context(), args[0])

@@ -19,11 +19,13 @@ func newBackupVerify(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify [NAME | FOLDER/] [--from TARGET] [--sample 5%]",
 		Short: "check that backups are complete and undamaged",
-		Long: `Check backups at their targets. The command reads every manifest and index, checks that each pack is there,
-and reads all data, or with --sample a random part of them. It fails if anything is damaged or missing.
+		Long: `Check backups at their targets. The command reads every manifest and index, checks that
+every data file exists, and reads all data, or a random part with --sample. It fails if
+anything is damaged or missing.
 
-The next backup sends damaged blocks again, and under a policy it begins at once. Earlier backups that need
-a damaged object stay as they are. To prove that a VM boots, use scstore vm drill --from TARGET.`,
+The next backup uploads damaged blocks again; under a policy, that backup starts
+immediately. Earlier backups that depend on a damaged object are not repaired. To prove that
+a VM boots, use scstore vm drill --from TARGET.`,
 		Example: `  scstore backup verify
   scstore backup verify prod/ --from cloud --sample 5%`,
 		Args: optionalName,
@@ -48,8 +50,8 @@ a damaged object stay as they are. To prove that a VM boots, use scstore vm dril
 		e.message("no damage in %s: their structure and %s of data were checked", counted(out.Backups, "backup", "backups"), humanSize(out.ReadBytes))
 		return nil
 	})
-	cmd.Flags().StringVar(&req.Target, "from", "", "the target; without it, all")
-	cmd.Flags().StringVar(&sample, "sample", "100%", "the part of the data that is read; 0% checks only the structure")
+	cmd.Flags().StringVar(&req.Target, "from", "", "check only this target (default: all targets)")
+	cmd.Flags().StringVar(&sample, "sample", "100%", "percentage of the data to read; 0% checks only the structure")
 	return cmd
 }
 

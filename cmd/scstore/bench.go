@@ -26,9 +26,10 @@ func newBench(e *environ) *cobra.Command {
 	kill, workingSet := false, ""
 	cmd := &cobra.Command{
 		Use:   "bench [--dir DIR] [--quick] [--aged]",
-		Short: "compare scstore with other servers on this machine",
-		Long: `Compare scstore with qemu-nbd, nbdkit and qemu-storage-daemon: the same loads on the
-same file system, in turns. Everything written to DIR is removed at the end.
+		Short: "benchmark scstore against other NBD servers on this machine",
+		Long: `Compare scstore with qemu-nbd, nbdkit and qemu-storage-daemon. Each server runs the same
+workloads on the same file system, one at a time. Everything written to DIR is removed at
+the end.
 
 With --aged, measure them on a disk that is full, overwritten and shared, and compare
 each figure with its goal. The disk is an ext4 file system in a loop-mounted file in DIR,
@@ -74,13 +75,13 @@ acknowledged write is lost.`,
 	f.BoolVar(&aged.on, "aged", false, "measure on a full, overwritten and shared disk")
 	f.StringVar(&aged.diskSize, "disk-size", "", "with --aged: size of the disk (default 16G, with --quick 2G)")
 	f.StringVar(&aged.plot, "plot", "", "with --aged: draw rate and latency over time into this SVG file")
-	f.IntVar(&o.Rounds, "rounds", 0, "how often each load runs, or how many kills (default: 5, or 10)")
-	f.StringSliceVar(&o.Peers, "peer", nil, "compare only with these: "+strings.Join(bench.KnownPeers(), ", "))
-	f.StringVar(&o.Other, "other", "", "compare also with this scstore program, such as an earlier release")
+	f.IntVar(&o.Rounds, "rounds", 0, "number of runs of each workload (default 5), or of kills with --kill (default 10)")
+	f.StringSliceVar(&o.Peers, "peer", nil, "compare only with these servers: "+strings.Join(bench.KnownPeers(), ", "))
+	f.StringVar(&o.Other, "other", "", "also compare with this scstore binary, such as an earlier release")
 	f.StringSliceVar(&o.Metrics, "metric", nil, "measure only these: "+strings.Join(bench.MetricNames(), ", "))
 	f.StringVar(&workingSet, "working-set", "", "size of the written data (default 8G, with --quick 1G, with --aged an eighth of the disk)")
-	durationFlag(f, &o.WriteTime, "write-time", "length of the random writes (default 1m, with --quick 5s)")
-	f.BoolVar(&o.NoFio, "no-fio", false, "leave out fio's own figures")
+	durationFlag(f, &o.WriteTime, "write-time", "duration of the random write test (default 1m, with --quick 5s)")
+	f.BoolVar(&o.NoFio, "no-fio", false, "skip the measurements with fio")
 	f.Uint64Var(&o.Seed, "seed", 0, "seed of the random choices")
 	return cmd
 }
@@ -118,7 +119,7 @@ func (a agedFlags) check(kill bool) error {
 	case a.on && kill:
 		return scstore.Hint(fmt.Errorf("--aged and --kill exclude each other: %w", errUsage), "run one after the other")
 	case !a.on && (a.diskSize != "" || a.plot != ""):
-		return scstore.Hint(fmt.Errorf("--disk-size and --plot belong to --aged: %w", errUsage), "add --aged")
+		return scstore.Hint(fmt.Errorf("--disk-size and --plot require --aged: %w", errUsage), "add --aged")
 	}
 	return nil
 }

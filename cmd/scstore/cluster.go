@@ -15,22 +15,26 @@ import (
 )
 
 func newCluster(e *environ) *cobra.Command {
-	return group("cluster", "continue after the loss of a majority", newClusterRecover(e))
+	return group("cluster", "recover a cluster that has permanently lost its quorum", newClusterRecover(e))
 }
 
 func newClusterRecover(e *environ) *cobra.Command {
 	dir, dryRun, lost := "", false, false
 	cmd := &cobra.Command{
 		Use:   "recover --dir DIR (--dry-run | --majority-is-lost)",
-		Short: "make a new cluster of what one stopped host knows",
-		Long: `Continue a cluster whose majority is lost for good, from what one stopped host knows. What
-the cluster has decided after that is forgotten. If the lost hosts are only cut off, they
-go on as a cluster of their own.
+		Short: "rebuild the cluster from the state of one stopped host",
+		Long: `Recover a cluster that has permanently lost a majority of its voters, using the state of one
+surviving host. Decisions that never reached this host are lost. Make sure that the other
+hosts are really gone: if they are only cut off, they keep running as a separate cluster.
 
-Stop the remaining hosts, and run --dry-run at each. Recover at the one that knows most
-decisions, and start it. Start the others with --join and a token of it: they keep their
-volumes. Then promote the volumes of the lost hosts. A lost host that returns is refused
-until it joins in the same way; its writes since become branches.`,
+  1. Stop the surviving hosts, and run this command with --dry-run on each of them.
+  2. Run it with --majority-is-lost on the host that knows the most decisions.
+  3. Start that host, and create a join token on it for each other survivor.
+  4. Join the other survivors with --join TOKEN. They keep their volumes.
+  5. Promote the volumes of the lost hosts (scstore volume promote).
+
+If a lost host returns, it is refused until it joins in the same way. Writes that it
+accepted in the meantime are kept as branches of their volumes.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir == "" || dryRun == lost {
@@ -44,7 +48,7 @@ until it joins in the same way; its writes since become branches.`,
 				e.message("warning: this host has never voted for a site, so no other host can join it; recover at one that has")
 			}
 			if dryRun {
-				e.message("dry run: nothing was changed; --majority-is-lost does it")
+				e.message("dry run: nothing was changed; to recover, repeat the command with --majority-is-lost instead")
 			} else {
 				e.message("recovered; start this host (scstore serve --dir %s), and each remaining one with --join and a token (scstore host token --site SITE)", shell.Quote(dir))
 			}
@@ -53,7 +57,7 @@ until it joins in the same way; its writes since become branches.`,
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "the folder of a stopped host")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what the host knows, and change nothing")
-	cmd.Flags().BoolVar(&lost, "majority-is-lost", false, "recover: the other voters will not continue the old cluster")
+	cmd.Flags().BoolVar(&lost, "majority-is-lost", false, "confirm that the other voters are permanently gone, and recover")
 	return cmd
 }
 

@@ -59,7 +59,7 @@ func configFlags() (*pflag.FlagSet, *serveFlags) {
 func (c *config) read(flags *pflag.FlagSet) (settings, error) {
 	text, err := userinput.TextFile(c.path, maxConfigBytes)
 	if errors.Is(err, scstore.ErrNotFound) {
-		return nil, scstore.Hint(fmt.Errorf("the configuration %q: %w", c.path, scstore.ErrNotFound), "scstore setup --config %s writes one", shell.Quote(c.path))
+		return nil, scstore.Hint(fmt.Errorf("the configuration %q: %w", c.path, scstore.ErrNotFound), "create the file with scstore setup --config %s", shell.Quote(c.path))
 	} else if err != nil {
 		return nil, err
 	}
@@ -91,13 +91,13 @@ func parseConfig(text string) (settings, error) {
 	case len(file.Content) == 0 || file.Content[0].Tag == "!!null":
 		return all, nil
 	case file.Content[0].Kind != yaml.MappingNode:
-		return nil, scstore.Hint(fmt.Errorf("it has no keys: %w", scstore.ErrInvalid), "write lines such as site: ams")
+		return nil, scstore.Hint(fmt.Errorf("the file has no keys: %w", scstore.ErrInvalid), "write lines such as site: ams")
 	}
 	flags, _ := configFlags()
 	for pair := range slices.Chunk(file.Content[0].Content, 2) {
 		key := pair[0].Value
 		if _, twice := all[key]; twice {
-			return nil, fmt.Errorf("line %d: the key %s is there twice: %w", pair[0].Line, key, scstore.ErrInvalid)
+			return nil, fmt.Errorf("line %d: the key %s appears twice: %w", pair[0].Line, key, scstore.ErrInvalid)
 		}
 		if all[key], err = valuesOf(flags, key, pair[1]); err != nil {
 			return nil, fmt.Errorf("line %d: %w", pair[0].Line, err)

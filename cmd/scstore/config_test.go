@@ -41,13 +41,13 @@ func TestConfig_SaysWhatIsWrong(t *testing.T) {
 		"site: a\nsocket_mode: 1": "line 2: unknown key \"socket_mode\": invalid; did you mean socket-mode?",
 		"--site: a":               "did you mean site?",
 		"config: other.yaml":      "unknown key",
-		"site: a\nsite: b":        "line 2: the key site is there twice",
+		"site: a\nsite: b":        "line 2: the key site appears twice",
 		"site: [a, b]":            "site takes a plain value",
 		"site: &x a\nname: *x":    "name takes a plain value",
 		"scrub-every: 30":         "write a number and its unit",
 		"spot: perhaps":           `spot "perhaps"`,
 		"join: @token":            "put quotes around",
-		"site=ams":                "it has no keys",
+		"site=ams":                "the file has no keys",
 		"site: a\n---\nname: b":   "several documents",
 	} {
 		_, err := parseConfig(text)

@@ -35,24 +35,25 @@ func newDF(e *environ) *cobra.Command {
 	all, here := false, false
 	cmd := &cobra.Command{
 		Use:   "df [NAME|FOLDER/]",
-		Short: "show what takes the space of hosts, projects and volumes",
-		Long: `Show what takes the space of hosts, projects and volumes.
+		Short: "show disk usage by host, project and volume",
+		Long: `Show disk usage by host, project and volume.
 
-  LIVE         the present content of volumes, images and their copies
-  SNAPSHOTS    older data that snapshots, or the bases of clones, show
-  HISTORY      older data that only restore points show, if there are any
+  LIVE         the current content of volumes, images and their copies
+  SNAPSHOTS    older data kept for snapshots, or for the bases of clones
+  HISTORY      older data kept only for restore points, if there are any
   TRASH        removed volumes that are still kept, if there are any
   HELD         older data that only copies or readers need, and data without a name
-  RECLAIMABLE  removed and overwritten data, which belong to no volume any more
-  AVAILABLE    what guests can still write: reclaimable and free space, less a reserve
-  KEPT FOR     why a host has a volume's data, and for which other host; volume info
-               at that host explains each reason
+  RECLAIMABLE  removed and overwritten data that no volume needs any more
+  AVAILABLE    space left for guests: reclaimable plus free space, minus a reserve
+  KEPT FOR     why a host stores a volume's data, and for which other host; run
+               scstore volume info on the storing host for details
 
-A volume has a line for each host that stores it, and a project is the sum of all hosts.
-The data of a base count once, for the base. A host that does not answer, or runs an
-earlier release, is unknown. Members of projects see only their projects.
+A volume has one line for each host that stores it. A project's line is the total for all
+hosts. Data that clones share with their base count only for the base. Usage is shown as
+unknown for a host that is unreachable or runs an earlier release. Project members see only
+their own projects.
 
-Each host reads its map for this, which takes seconds if it is large.`,
+Each host scans its extent map, which can take several seconds on a large store.`,
 		Args: optionalName,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			s, err := c.Space(cmd.Context(), api.SpaceQuery{Name: strings.Join(args, ""), Here: here})
@@ -71,8 +72,8 @@ Each host reads its map for this, which takes seconds if it is large.`,
 			return err
 		}),
 	}
-	cmd.Flags().BoolVar(&all, "all", false, fmt.Sprintf("show all volumes, and not only the %d largest lines; --json always does", dfRows))
-	cmd.Flags().BoolVar(&here, "here", false, "count only at the host that answers")
+	cmd.Flags().BoolVar(&all, "all", false, fmt.Sprintf("show all volumes instead of the %d largest; implied by --json", dfRows))
+	cmd.Flags().BoolVar(&here, "here", false, "count only on the host that receives the command")
 	return cmd
 }
 
@@ -191,17 +192,18 @@ func (e *environ) warnUnknown(s api.Space) {
 }
 
 func newSnapshots(e *environ) *cobra.Command {
-	return group("snapshot", "the snapshots of volumes, and their space", &cobra.Command{
+	return group("snapshot", "list volume snapshots and the space that they use", &cobra.Command{
 		Use:   "ls [VOL|FOLDER/]",
 		Short: "list snapshots, each with the space that its removal would free",
-		Long: `List snapshots, the oldest of a volume first.
+		Long: `List the snapshots of each volume, oldest first.
 
-FREES is the space that the removal of this snapshot alone would free, at all hosts. LATER
-follows once no copy, reader or restore point needs it. Data that two snapshots share
-count for neither, so a removal can enlarge the figures of its neighbours. scstore df shows
-what all snapshots of a volume keep together.
+FREES is the space that removing only this snapshot would free, across all hosts. LATER is
+additional space that is freed once no copy, reader or restore point needs it. Data shared
+by two snapshots count for neither, so removing a snapshot can raise the figures of its
+neighbours. scstore df shows the total for all snapshots of a volume.
 
-volume snapshot creates a snapshot, and volume rm VOL@SNAP removes one.`,
+Create a snapshot with scstore volume snapshot, and remove one with scstore volume rm
+VOL@SNAP.`,
 		Args: optionalName,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			s, err := c.Space(cmd.Context(), api.SpaceQuery{Name: cmp.Or(strings.Join(args, ""), "/")})

@@ -24,7 +24,7 @@ type difference struct {
 func newDiff(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "diff VOL@A VOL@B",
-		Short: "list what was written between two snapshots",
+		Short: "list the byte ranges written between two snapshots",
 		Long: `List the ranges of a volume that were written between two of its snapshots, in bytes.
 Some of them may have the same content as before.
 
@@ -95,7 +95,7 @@ func checkExport(ctx context.Context, c *api.Client, file *os.File, since, name 
 			return nil
 		}
 	}
-	return scstore.Hint(fmt.Errorf("it has %d bytes, unlike %s: %w", info.Size(), since, scstore.ErrInvalid), "export the snapshot to a new file, without --since")
+	return scstore.Hint(fmt.Errorf("the file has %d bytes, unlike %s: %w", info.Size(), since, scstore.ErrInvalid), "export the snapshot to a new file, without --since")
 }
 
 // exportSize returns the exact length of an export, which it begins and breaks off. In a listing, the

@@ -15,19 +15,19 @@ func newDoctor(e *environ) *cobra.Command {
 	dir, rebuild := "", false
 	cmd := &cobra.Command{
 		Use:   "doctor [--dir DIR [--rebuild-index]]",
-		Short: "check a host and what it stores",
-		Long: `Check a host: everything that it stores, its sockets, its space, its versions. The host
-keeps serving meanwhile.
+		Short: "check a host and its data for problems",
+		Long: `Check a host's stored data, sockets, free space and versions. The host keeps serving during
+the check.
 
-With --dir, check a folder that no host serves: each of its files, and everything in
-the store. A damaged volume is listed with its name, its id and the ranges that cannot
-be read. --rebuild-index first rebuilds a damaged or lost index from the log.
+With --dir, check the folder of a stopped host, including every file and all stored data.
+Each damaged volume is listed with its name, its ID and its unreadable ranges.
+--rebuild-index first rebuilds a damaged or lost index from the log.
 
-Exit code 20 means that there is at least one error among the findings.`,
+Exit code 20 means that the check found at least one error.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if rebuild && dir == "" {
-				return usageError(cmd, "--rebuild-index wants --dir: the host must not be running")
+				return usageError(cmd, "--rebuild-index requires --dir: the host must not be running")
 			}
 			report, err := e.examine(cmd.Context(), dir, rebuild)
 			if err != nil {
@@ -45,7 +45,7 @@ Exit code 20 means that there is at least one error among the findings.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", "", "examine this folder, which no host serves")
+	cmd.Flags().StringVar(&dir, "dir", "", "check this folder of a stopped host")
 	cmd.Flags().BoolVar(&rebuild, "rebuild-index", false, "rebuild the index from the log first")
 	return cmd
 }

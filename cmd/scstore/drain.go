@@ -16,7 +16,7 @@ import (
 )
 
 func newHostDrain(e *environ) *cobra.Command {
-	return drainCommand(e, "drain", "move everything away from a host before it is switched off or taken")
+	return drainCommand(e, "drain", "move all VMs and volumes off a host before it is shut down")
 }
 
 func newHostLeaving(e *environ) *cobra.Command {
@@ -29,25 +29,29 @@ func drainCommand(e *environ, verb, short string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   verb + " [HOST] [--by TIME] [--cancel] [--dry-run]",
 		Short: short,
-		Long: `Move everything away from a host, by default the one that is asked. It takes no new VMs or
-volumes, and passes its vote on. Its VMs go, the most important first (vm set --priority). Those
-whose memory fits into the time move live. The others are shut down and boot at their new host;
-a guest that takes too long loses its power. Other volumes are handed over, and other hosts fetch
-the images and snapshots that only this one has.
+		Long: `Move all VMs and volumes off a host, by default the host that receives the command. The host
+stops accepting new VMs and volumes, and hands its vote to another host.
 
-Exit code 0 means that the host can be switched off. Otherwise the command names what still
-depends on it, such as a public address. It waits for the host's imports and other jobs, for
-programs that have a volume open there, and for the NAT connections that moved guests still
-have through it: until TIME, and for its own work a minute longer.
+VMs move in order of priority (scstore vm set --priority). A VM migrates live if its memory
+can be sent before the deadline (--by). Otherwise it is shut down and booted on its new
+host; a guest that shuts down too slowly is powered off. The remaining volumes are handed
+over, and other hosts fetch the images and snapshots that exist only on the drained host.
 
-The host stays a member, and keeps itself empty until --cancel, or until it is started after TIME.
-serve --notices does all this when the provider announces the end.`,
+Exit code 0 means that the host can be switched off. Otherwise the command lists everything
+that still depends on the host, such as a public address. The command waits until the
+deadline for the host's imports and other jobs, for programs that have its volumes open, and
+for the NAT connections that migrated guests still have through it. Running moves get one
+extra minute.
+
+The host remains a cluster member. It stays empty until you use --cancel, or until it is
+started after the deadline. A host with the notices setting (see scstore serve --help)
+drains itself when its cloud provider announces its termination.`,
 		Args: optionalArg("HOST"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if cmd.Flags().Changed("by") {
 				left, err := timeLeft(by, time.Now())
 				if req.Cancel {
-					err = errors.New("--cancel takes no time")
+					err = errors.New("a deadline cannot be combined with --cancel")
 				}
 				if err != nil {
 					return usageError(cmd, fmt.Sprintf("--by %q: %v", by, err))
@@ -65,7 +69,7 @@ serve --notices does all this when the provider announces the end.`,
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVar(&by, "by", "", "when it will be gone: 2m, 17:30 or 2027-01-05T17:30:00Z (default: in an hour)")
+	f.StringVar(&by, "by", "", "deadline for the drain, such as 2m, 17:30 or 2027-01-05T17:30:00Z (default: in an hour)")
 	f.BoolVar(&req.Cancel, "cancel", false, "end the drain: the host accepts VMs again")
 	f.BoolVar(&req.DryRun, "dry-run", false, "show the plan, and move nothing")
 	return cmd
@@ -90,9 +94,9 @@ func timeLeft(text string, now time.Time) (time.Duration, error) {
 	}
 	switch {
 	case !known:
-		return 0, errors.New("write a time with its unit, such as 120s, or one of the clock, such as 17:30 or 2027-01-05T17:30:00Z")
+		return 0, errors.New("write a duration such as 120s, or a time such as 17:30 or 2027-01-05T17:30:00Z")
 	case time.Duration(left) < time.Second:
-		return 0, errors.New("that is not in the future")
+		return 0, errors.New("the time is not in the future")
 	}
 	return time.Duration(left), nil
 }

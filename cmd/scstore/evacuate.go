@@ -17,16 +17,17 @@ func newVMEvacuate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "evacuate --site SITE[/HOST] [--to SITE[/HOST]] [--dry-run]",
 		Short: "move all virtual machines away from a site or a host",
-		Long: `Move all virtual machines away from a site, or from one host of it, some at a time. Those
-that run continue to run, as with scstore vm migrate.
+		Long: `Move all virtual machines off a site, or off one of its hosts, a few at a time. Running VMs
+migrate live, as with scstore vm migrate.
 
-Each VM goes to a host that its rules allow and that has capacity, preferably to one with a
-copy of its disks. Affinity gives way only if no host keeps it. If a host cannot run the
-VM, the next one is tried. --to limits the choice to a site or a host.
+Each VM goes to a host that its rules allow and that has capacity, preferably one with a
+copy of its disks. An affinity rule is broken only if no host satisfies it. If a host cannot
+run the VM, the next host is tried. --to limits the choice to a site or a host.
 
-The result lists where each VM went, or why it stayed. The command fails if one stayed;
-repeat it to try those again. Blocks of the disks that a new host lacks are fetched
-afterwards: the old site must run until then. scstore host drain waits for that.`,
+The result lists where each VM went, or why it stayed. The command fails if any VM stayed;
+run it again to retry those VMs. The new hosts fetch missing disk blocks afterwards, so keep
+the old site running until they have finished. scstore host drain also waits for these
+blocks.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if err = parsePlace(cmd, "--site", o.From); err == nil && o.To != "" {
@@ -45,11 +46,11 @@ afterwards: the old site must run until then. scstore host drain waits for that.
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.From, "site", "", "the site to leave, or one host of it as SITE/HOST")
-	f.StringVar(&o.To, "to", "", "the new site, or one host of it as SITE/HOST (default: all others)")
+	f.StringVar(&o.From, "site", "", "the site to evacuate, or a single host as SITE/HOST")
+	f.StringVar(&o.To, "to", "", "the destination site, or a single host as SITE/HOST (default: any other)")
 	f.IntVar(&o.Parallel, "parallel", 2, "how many VMs move at the same time")
-	f.StringVar(&rate, "bandwidth", "", "send at most this much memory a second, for all VMs together, such as 10M")
-	f.BoolVar(&o.DryRun, "dry-run", false, "check the other hosts, and move nothing")
+	f.StringVar(&rate, "bandwidth", "", "total bandwidth limit for the VMs' memory in bytes per second, such as 10M")
+	f.BoolVar(&o.DryRun, "dry-run", false, "check the destination hosts, and move nothing")
 	return cmd
 }
 
@@ -60,7 +61,7 @@ func (e *environ) bandwidth(text string) (int64, error) {
 	}
 	n, err := e.size("--bandwidth", text, 1)
 	if err == nil && n == 0 {
-		err = scstore.Hint(fmt.Errorf("--bandwidth %q: %w", text, scstore.ErrInvalid), "write bytes a second, like 10M, or omit it for no limit")
+		err = scstore.Hint(fmt.Errorf("--bandwidth %q: %w", text, scstore.ErrInvalid), "write a rate in bytes per second, such as 10M, or omit the flag for no limit")
 	}
 	return n, err
 }

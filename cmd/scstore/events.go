@@ -23,13 +23,13 @@ func newEvents(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "events",
 		Short: "show the audit log: who changed what",
-		Long: `Show the changes of the cluster, the oldest first: what was done with volumes, snapshots,
-images, VMs, networks, ports, sites and hosts, who asked for it, and problems that
-began and ended. Every host shows the same.
+		Long: `Show the cluster's audit log, oldest event first. It records changes to volumes, snapshots,
+images, VMs, networks, ports, sites and hosts, who requested each change, and when problems
+began and ended. Every host shows the same log.
 
-With --follow, it goes on with new changes, and starts with those unless --since names an
-earlier point. --since takes a time, such as 2026-01-31T12:00:00Z, a duration, such as 2h
-or 7d, or the number of an event, after which it continues.
+--follow prints new events as they happen. Add --since to include earlier ones. --since
+takes a time such as 2026-01-31T12:00:00Z, a duration such as 2h or 7d, or the number of the
+last event that you have seen.
 
 With --json, each event is one line, so the output can be kept as a record.`,
 		Args: noArgs,
@@ -45,8 +45,8 @@ With --json, each event is one line, so the output can be kept as a record.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&which.Follow, "follow", "f", false, "continue with new events")
-	f.StringVar(&since, "since", "", "begin at a time, a duration ago, or after the event with this number")
+	f.BoolVarP(&which.Follow, "follow", "f", false, "keep running, and print new events as they happen")
+	f.StringVar(&since, "since", "", "show events since this time, for this duration, or after this event number")
 	f.StringVar(&which.Kind, "kind", "", "only events of one kind, such as volume or alert")
 	f.StringVar(&which.Subject, "subject", "", "only events about this name, or a folder's contents")
 	return cmd
@@ -55,7 +55,7 @@ With --json, each event is one line, so the output can be kept as a record.`,
 // eventFlags defines the flags of a host that keeps events.
 func eventFlags(f *pflag.FlagSet, o *host.Options) {
 	durationFlag(f, &o.KeepEvents, "keep-events", "how long this host keeps the events of the cluster (default 30d)")
-	f.IntVar(&o.MaxEvents, "max-events", 0, "how many events it keeps (default 100000)")
+	f.IntVar(&o.MaxEvents, "max-events", 0, "maximum number of events that this host keeps (default 100000)")
 }
 
 // parseSince reads the value of --since.

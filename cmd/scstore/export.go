@@ -31,15 +31,17 @@ func newExport(e *environ, kind api.Kind) *cobra.Command {
 	force, since := false, ""
 	note := "An image never changes."
 	if kind == api.KindVolume {
-		note = "What is exported is\nthe volume at one moment, as a guest that loses power would leave it; it may be\nwritten to meanwhile."
+		note = `The export is crash-consistent: it shows the volume at a single moment, even if a guest
+keeps writing.`
 	}
 	cmd := &cobra.Command{
 		Use:   "export NAME FILE",
-		Short: fmt.Sprintf("write the bytes of one %s to a raw file", kind),
-		Long: fmt.Sprintf(`Write the bytes of one %s to a raw file, with holes where there are zeros.
-FILE may be "-": raw bytes to standard output. %s
+		Short: fmt.Sprintf("export the %s to a raw file", kind),
+		Long: fmt.Sprintf(`Export the %s to a sparse raw file. If FILE is "-", write to standard output.
 
-The file appears under its name only once it is whole and on the disk.`, kind, note),
+%s
+
+The file gets its final name only when it is complete and synced to disk.`, kind, note),
 		Args: exactArgs("NAME", "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since != "" {
@@ -51,10 +53,10 @@ The file appears under its name only once it is whole and on the disk.`, kind, n
 	if kind == api.KindVolume {
 		cmd.Long += `
 
---since VOL@OLD brings FILE, an earlier export of that snapshot, up to date with a newer
-one. It reads and writes only what has changed. If it fails, FILE has a mixture of both,
-until the same command succeeds.`
-		cmd.Flags().StringVar(&since, "since", "", "update FILE, which is an export of this snapshot")
+--since VOL@OLD updates FILE, an earlier export of the snapshot VOL@OLD, to a newer
+snapshot. Only the changed ranges are read and written. If the update fails, FILE contains a
+mix of both snapshots until the same command succeeds.`
+		cmd.Flags().StringVar(&since, "since", "", "update FILE incrementally; it must be an export of this snapshot")
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "replace FILE if it exists")
 	return cmd
@@ -127,7 +129,7 @@ func fileError(err error) error {
 		return nil
 	}
 	if isNoSpace(err) {
-		return scstore.Hint(fmt.Errorf("write the file: %w", scstore.ErrNoSpace), "free space where FILE is, or choose another place")
+		return scstore.Hint(fmt.Errorf("write the file: %w", scstore.ErrNoSpace), "free space on the file system of the output file, or choose another path")
 	}
 	return fmt.Errorf("write the file: %w", err)
 }
@@ -137,7 +139,7 @@ func checkTarget(file string, force bool) error {
 	info, err := os.Lstat(file)
 	switch {
 	case file == "" || strings.HasSuffix(file, "/"):
-		return scstore.Hint(fmt.Errorf("it names no file: %w", scstore.ErrInvalid), "name the file to write")
+		return scstore.Hint(fmt.Errorf("the path has no file name: %w", scstore.ErrInvalid), "name the file to write")
 	case errors.Is(err, os.ErrNotExist):
 		return nil
 	case err != nil:
@@ -145,7 +147,7 @@ func checkTarget(file string, force bool) error {
 	case info.IsDir():
 		return scstore.Hint(fmt.Errorf("it is a directory: %w", scstore.ErrInvalid), "name the file to write")
 	case !info.Mode().IsRegular():
-		return scstore.Hint(fmt.Errorf("it is not a regular file: %w", scstore.ErrInvalid), "write to standard output, and from there: scstore ... export NAME - | dd of=%s bs=1M", shell.Quote(file))
+		return scstore.Hint(fmt.Errorf("it is not a regular file: %w", scstore.ErrInvalid), "export to standard output, and use a pipe: scstore ... export NAME - | dd of=%s bs=1M", shell.Quote(file))
 	case !force:
 		return scstore.Hint(fmt.Errorf("the file: %w", scstore.ErrExists), "choose another name, or replace it with --force")
 	}
@@ -185,10 +187,10 @@ func publishFile(tmp *os.File, file string, force bool) error {
 // exportStdout writes raw bytes, including zeros.
 func (e *environ) exportStdout(ctx context.Context, kind api.Kind, name string) error {
 	if e.stdout.isTerminal() {
-		return scstore.Hint(fmt.Errorf("export: standard output is a terminal: %w", scstore.ErrInvalid), "name a file, or pipe the bytes somewhere")
+		return scstore.Hint(fmt.Errorf("export: standard output is a terminal: %w", scstore.ErrInvalid), "give a file name, or redirect the output")
 	}
 	if e.json {
-		return scstore.Hint(fmt.Errorf("export to standard output with --json: %w", errUsage), "standard output can have only one of them")
+		return scstore.Hint(fmt.Errorf("export to standard output with --json: %w", errUsage), "export to a file, or leave out --json")
 	}
 	return e.withClient(func(c *api.Client) error {
 		w := bufio.NewWriterSize(e.stdout, copyBytes)

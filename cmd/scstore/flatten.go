@@ -10,15 +10,15 @@ func newFlatten(e *environ) *cobra.Command {
 	var o api.FlattenOptions
 	cmd := &cobra.Command{
 		Use:   "flatten VOL",
-		Short: "free a clone from its base",
-		Long: `Free a clone from its base, so that the image or snapshot can be removed. The clone gets
-its own copy of the blocks that it has shared: --dry-run says how much that is. Guests
-continue meanwhile. The clone's snapshots, and clones of them, keep their content and
-are freed too.
+		Short: "make a clone independent of its base",
+		Long: `Make a clone independent of its base, so that the base image or snapshot can be removed. The
+clone gets its own copy of the shared blocks; --dry-run shows their size. Guests keep
+running. The clone's snapshots, and their clones, keep their content and also stop depending
+on the base.
 
-The command ends when the host that writes the volume is done. Hosts with copies follow
-by themselves, and keep their data of the base until then. If the command is interrupted,
-repeat it: it continues where it stopped.`,
+The command returns when the volume's owner has finished. Hosts with copies catch up in the
+background, and keep the base's data until then. If the command is interrupted, run it again
+to resume.`,
 		Args: exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			p := e.progress("flatten "+args[0], 0)

@@ -12,19 +12,19 @@ import (
 func newGC(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "gc",
-		Short: "return unused space to the file system, and put volumes in order",
-		Long: `Return unused space to the file system. Removed and overwritten blocks stay in the
-host's log for a while, and the host keeps up to 4 GiB of log files for reuse: scstore
-df shows both as reclaimable. Guests need no gc, because they get that space
-anyway; other programs on the same file system may.
+		Short: "return unused space to the file system, and defragment volumes",
+		Long: `Return unused space to the file system. Removed and overwritten blocks stay in the host's
+log for a while, and the host keeps up to 4 GiB of log files for reuse. scstore df shows
+both as reclaimable. Guests can use this space without gc, but other programs on the same
+file system cannot.
 
-First it purges the removed volumes and the restore points of this host that no history
-policy promises, so those removals and rollbacks cannot be undone any more.
+The command first purges this host's removed volumes and restore points, unless a history
+policy protects them. After that, those removals and rollbacks can no longer be undone.
 
-It also rewrites the parts of volumes that random writes have scattered, which makes
-sequential reads from the disk fast again. That can copy all data of the host more than
-once, and takes up to a third more space meanwhile, if the file system has it. The host
-keeps serving. To end it early, cancel its job: what is done so far stays done.`,
+It also defragments volumes, which makes sequential reads fast again after many random
+writes. Defragmenting can copy all of the host's data more than once, and temporarily uses
+up to a third more space if available. The host keeps serving. To stop early, use scstore
+job cancel; the work done so far is kept.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			p := e.progress("gc", 0)

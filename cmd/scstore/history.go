@@ -14,13 +14,13 @@ import (
 )
 
 func newHistory(e *environ) *cobra.Command {
-	return group("history", "keep volumes and VMs as they were at any moment", newHistorySet(e), newHistoryList(e), newHistoryRemove(e))
+	return group("history", "manage restore points and scheduled snapshots of volumes and VMs", newHistorySet(e), newHistoryList(e), newHistoryRemove(e))
 }
 
 // subjectFlags declares --vm and --volume, and returns a function that gives the choice; empty without one.
 func subjectFlags(cmd *cobra.Command) func() api.Subject {
-	vm := cmd.Flags().Bool("vm", false, "the name is that of a virtual machine")
-	volume := cmd.Flags().Bool("volume", false, "the name is that of a volume")
+	vm := cmd.Flags().Bool("vm", false, "treat the name as a virtual machine")
+	volume := cmd.Flags().Bool("volume", false, "treat the name as a volume")
 	cmd.MarkFlagsMutuallyExclusive("vm", "volume")
 	return func() api.Subject {
 		if *vm {
@@ -39,18 +39,21 @@ func newHistorySet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set (NAME | FOLDER/) --keep 7d",
 		Short: "set the history policy of a volume, a VM or a folder",
-		Long: `Set which past states of a volume or a virtual machine are kept. The policy of a folder holds for
-everything below it that has none of its own, and a slash alone stands for the whole cluster. The
-command replaces the whole policy; --dry-run shows what would expire.
+		Long: `Set which past states of a volume or a virtual machine are kept. A folder's policy applies
+to everything below it that has no policy of its own, and the folder / covers the whole
+cluster. The command replaces the whole policy; --dry-run shows what would expire.
 
---keep makes restore points without pausing the guest: a second apart for the last two minutes, then
-ever wider. All disks of a VM share each point. What is removed stays in the trash for the same time.
+--keep creates restore points without pausing the guest. They are one second apart for the
+last two minutes, and are thinned out as they age. Each restore point covers all disks of a
+VM. Removed volumes and VMs stay in the trash for the same period.
 
---hourly, --daily, --weekly and --monthly keep a named snapshot for so many periods. The guest's
-agent, if there is one, freezes its file systems for them.
+--hourly, --daily, --weekly and --monthly take scheduled snapshots, and keep them for that
+many periods. If the guest runs qemu-guest-agent, its file systems are frozen for each
+snapshot.
 
-After --lock, a change that keeps less takes effect only after that delay, and nothing can be purged.
-Only an admin of the cluster locks a policy, or changes a locked one.`,
+--lock protects the history: a change that shortens retention takes effect only after the
+given delay, and nothing can be purged. Only a cluster admin can lock a policy or change a
+locked one.`,
 		Example: `  scstore history set web1 --keep 7d
   scstore history set prod/ --keep 2d --daily 14 --monthly 6 --zone Europe/Berlin --lock 3d
   scstore history set prod/db --keep 7d --drill-every 1w --drill-port 5432`,
@@ -67,16 +70,16 @@ Only an admin of the cluster locks a policy, or changes a locked one.`,
 		return setHistory(cmd.Context(), e, c, api.SetHistory{Name: args[0], Of: of(), Policy: &p, DryRun: dryRun})
 	})
 	f := cmd.Flags()
-	durationFlag(f, &keep, "keep", "keep restore points for so long, such as 12h or 7d")
-	f.StringVar(&size, "max-size", "", "the most that the restore points of each volume or VM may take; without it, three times its size and at least 8G")
-	f.IntVar(&p.Hourly, "hourly", 0, "keep a snapshot for so many hours")
-	f.IntVar(&p.Daily, "daily", 0, "keep a snapshot for so many days")
-	f.IntVar(&p.Weekly, "weekly", 0, "keep a snapshot for so many weeks, which begin on Monday")
-	f.IntVar(&p.Monthly, "monthly", 0, "keep a snapshot for so many months")
-	f.StringVar(&p.Zone, "zone", "", "the time zone of these periods, such as Europe/Berlin; without it, UTC")
-	durationFlag(f, &drill, "drill-every", "run scstore vm drill for each VM so often")
-	f.Uint16Var(&p.DrillPort, "drill-port", 0, "the TCP port for which these drills wait; without it, the guest's agent")
-	durationFlag(f, &lock, "lock", "delay every change that keeps less by so long, such as 3d")
+	durationFlag(f, &keep, "keep", "how long to keep restore points, such as 12h or 7d")
+	f.StringVar(&size, "max-size", "", "space limit for the restore points of each volume or VM (default: three times its size, at least 8G)")
+	f.IntVar(&p.Hourly, "hourly", 0, "keep an hourly snapshot for this many hours")
+	f.IntVar(&p.Daily, "daily", 0, "keep a daily snapshot for this many days")
+	f.IntVar(&p.Weekly, "weekly", 0, "keep a weekly snapshot for this many weeks; weeks begin on Monday")
+	f.IntVar(&p.Monthly, "monthly", 0, "keep a monthly snapshot for this many months")
+	f.StringVar(&p.Zone, "zone", "", "time zone of the snapshot schedule, such as Europe/Berlin (default UTC)")
+	durationFlag(f, &drill, "drill-every", "run scstore vm drill for each VM at this interval")
+	f.Uint16Var(&p.DrillPort, "drill-port", 0, "TCP port that a guest must open to pass a drill (default: wait for the guest agent)")
+	durationFlag(f, &lock, "lock", "delay changes that shorten retention by this long, such as 3d")
 	f.BoolVar(&dryRun, "dry-run", false, "report what would stay and what would expire, and change nothing")
 	return cmd
 }
@@ -85,9 +88,10 @@ func newHistoryRemove(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm (NAME | FOLDER/)",
 		Short: "remove a history policy",
-		Long: `Remove the history policy of a volume, a virtual machine or a folder. That of the folder above holds
-then. Without one, restore points go when they are a day old, or with scstore gc, and scheduled
-snapshots stay until somebody removes them. A locked policy holds until its delay is over.`,
+		Long: `Remove the history policy of a volume, a virtual machine or a folder. The policy of the
+parent folder then applies. If there is none, restore points are deleted after a day or by
+scstore gc, and scheduled snapshots are kept until you remove them. A locked policy stays in
+effect until its delay has passed.`,
 		Args: exactArgs("NAME"),
 	}
 	of, dryRun := subjectFlags(cmd), cmd.Flags().Bool("dry-run", false, "report what would expire, and change nothing")

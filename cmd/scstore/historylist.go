@@ -19,12 +19,15 @@ func newHistoryList(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ls [NAME | FOLDER/]",
 		Short: "list the restore points of a volume or a VM, or the policies",
-		Long: `List the restore points of a volume or a virtual machine, the oldest first, and its scheduled snapshots.
-Without a name, or with that of a folder, list the policies.
+		Long: `List the restore points of a volume or a virtual machine, oldest first, and its scheduled
+snapshots. With a folder, or without a name, list the history policies.
 
-CHANGED is what was written since the point before, and the bar shows that per second. A mass
-encryption is a run of long bars: the point above the first one is the last without it. HOSTS have
-the point. Give its time to --at, in volume clone, export and rollback, and in vm clone, rollback and drill.`,
+CHANGED is the amount written since the previous restore point, and the bar shows the write
+rate. Encryption by ransomware appears as a run of long bars; the restore point just above
+the run is the last clean one. HOSTS lists the hosts that store the restore point.
+
+To use a restore point, pass its time as --at to volume clone, volume export, volume
+rollback, vm clone, vm rollback or vm drill.`,
 		Args: optionalName,
 	}
 	of := subjectFlags(cmd)

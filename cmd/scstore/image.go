@@ -13,7 +13,7 @@ import (
 )
 
 func newImage(e *environ) *cobra.Command {
-	return group("image", "immutable disks that volumes can be based on",
+	return group("image", "manage images: read-only disks that volumes are cloned from",
 		newImport(e), newExport(e, api.KindImage), newList(e, api.KindImage), newInfo(e, api.KindImage), newRename(e, api.KindImage), newRemove(e, api.KindImage))
 }
 
@@ -30,27 +30,26 @@ func newImport(e *environ) *cobra.Command {
 	var o importOptions
 	cmd := &cobra.Command{
 		Use:   "import FILE NAME",
-		Short: "make an image from a file",
-		Long: `Make an image from a file. The format is detected from the content, not from the name:
+		Short: "import a disk file as an image",
+		Long: `Import a disk file as an image. The format is detected from the content, not from the name:
 
   raw        a plain disk; a VHD of fixed size loses its footer
   qcow2, vmdk, vdi, vhdx, vpc (VHD)
-             converted by qemu-img on the way, without a temporary copy
+             converted by qemu-img on the fly, without a temporary copy
   OVA, tar   the disk in it; --disk names it if there are several
   gzip, xz, zstd, bzip2, lz4
-             unpacked on the way. A raw disk is read twice unless --size gives its
+             unpacked on the fly. A raw disk is read twice unless --size gives its
              size; another format is unpacked into TMPDIR first
 
-They can be nested, as in disk.qcow2.xz, or disk.raw in a .tar.gz. Other files (zip,
-7z, backups, saved states, ...) are refused; --format raw takes the bytes unchanged.
-FILE may be "-" for standard input; a pipe of raw bytes needs --size.
+Formats can be nested, as in disk.qcow2.xz, or disk.raw in a .tar.gz. Other files (zip, 7z,
+backups, saved states, ...) are refused; --format raw takes the bytes unchanged. FILE may be
+"-" for standard input; a pipe of raw bytes needs --size.
 
-A truncated image, or one that a VM has open, is refused. Zeros take no space. The
-image is durable when the command returns; if it fails or is interrupted, nothing of
-it remains.
+A truncated image, or one that a VM has open, is refused. Zeros take no space. The image is
+durable when the command returns; a failed or interrupted import leaves nothing behind.
 
-A file that refers to other files (a backing file, an extent beside it) is read
-only with --allow-external: whoever made the file chose what it refers to.`,
+A file that refers to other files (a backing file, a separate extent) is read only with
+--allow-external, because an untrusted image could point at any file on this machine.`,
 		Args: exactArgs("FILE", "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := e.importImage(cmd.Context(), args[0], args[1], o)
@@ -62,9 +61,9 @@ only with --allow-external: whoever made the file chose what it refers to.`,
 	}
 	cmd.Flags().StringVar(&o.format, "format", "", "format of the disk: "+strings.Join(qemuFormats, ", ")+" (default: detected from the content)")
 	cmd.Flags().StringVar(&o.size, "size", "", "exact size of the disk, for raw bytes from a pipe")
-	cmd.Flags().StringVar(&o.disk, "disk", "", "the file in an archive that is the disk")
+	cmd.Flags().StringVar(&o.disk, "disk", "", "the archive member to import, if the archive has several disks")
 	cmd.Flags().BoolVar(&o.external, "allow-external", false, "also read the other files that FILE refers to")
-	cmd.Flags().StringVar(&o.beside, "beside", "", "an image or a volume: clones of both can then be disks of one VM")
+	cmd.Flags().StringVar(&o.beside, "beside", "", "store the image in the same consensus group as this image or volume, so that one VM can use clones of both")
 	return cmd
 }
 
@@ -111,7 +110,7 @@ func (e *environ) checkSizeFlag(text string, diskBytes int64) error {
 	}
 	n, err := e.size("--size", text, diskfile.SectorSize)
 	if err == nil && n != diskBytes {
-		err = scstore.Hint(fmt.Errorf("--size is %d bytes, the disk has %d: %w", n, diskBytes, scstore.ErrInvalid), "leave --size out, the size is known")
+		err = scstore.Hint(fmt.Errorf("--size is %d bytes, the disk has %d: %w", n, diskBytes, scstore.ErrInvalid), "leave out --size: the size is detected from the file")
 	}
 	return err
 }
@@ -123,9 +122,9 @@ func checkSize(n int64) (int64, error) {
 		return 0, scstore.Hint(fmt.Errorf("it is empty: %w", scstore.ErrInvalid), "name a disk image")
 	case n < 0 || n > scstore.MaxVolumeBytes:
 		return 0, scstore.Hint(fmt.Errorf("a disk of %d bytes: %w", n, scstore.ErrInvalid),
-			"the largest disk has %d bytes (%s)", int64(scstore.MaxVolumeBytes), humanSize(scstore.MaxVolumeBytes))
+			"the maximum disk size is %d bytes (%s)", int64(scstore.MaxVolumeBytes), humanSize(scstore.MaxVolumeBytes))
 	case n%diskfile.SectorSize != 0:
-		return 0, scstore.Hint(fmt.Errorf("%d bytes is not a multiple of %d, so it is no disk image: %w", n, diskfile.SectorSize, scstore.ErrInvalid),
+		return 0, scstore.Hint(fmt.Errorf("%d bytes is not a multiple of %d, so the file is not a disk image: %w", n, diskfile.SectorSize, scstore.ErrInvalid),
 			"if the file is truncated, fetch it again; if only zeros are missing at its end, add them with truncate -s %%%d", diskfile.SectorSize)
 	}
 	return (n + scstore.BlockSize - 1) / scstore.BlockSize * scstore.BlockSize, nil

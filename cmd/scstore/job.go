@@ -14,7 +14,7 @@ import (
 )
 
 func newJob(e *environ) *cobra.Command {
-	return group("job", "long work of the hosts: see it, wait for it, cancel it", newJobList(e), newJobInfo(e), newJobWait(e), newJobCancel(e))
+	return group("job", "list, wait for and cancel long-running operations", newJobList(e), newJobInfo(e), newJobWait(e), newJobCancel(e))
 }
 
 func newJobList(e *environ) *cobra.Command {
@@ -22,9 +22,8 @@ func newJobList(e *environ) *cobra.Command {
 		Use:   "ls",
 		Short: "list the jobs of all hosts",
 		Long: `List the jobs of all hosts: imports, exports, snapshots, rollbacks, moves, promotes,
-migrations, evacuations, doctor and gc. A job goes on when the command that began it is
-gone. Only an import or an export ends with its command. Each host keeps the jobs that have
-ended for a day, at most 1000.`,
+migrations, evacuations, doctor and gc. A job keeps running if the command that started it
+exits, except for imports and exports. Each host keeps up to 1000 finished jobs for a day.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.Jobs(cmd.Context())
@@ -47,7 +46,7 @@ ended for a day, at most 1000.`,
 func newJobInfo(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "info ID",
-		Short: "describe a job: its phases, its progress, its result",
+		Short: "show the phases, progress and result of a job",
 		Args:  exactArgs("ID"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			j, err := c.Job(cmd.Context(), args[0], 0)
@@ -62,9 +61,9 @@ func newJobInfo(e *environ) *cobra.Command {
 func newJobWait(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "wait ID",
-		Short: "wait for the end of a job",
-		Long: `Wait for the end of a job, and print it with its result. If the job has failed, the command
-fails with the same error. Ctrl-C ends only the command.`,
+		Short: "wait for a job to finish",
+		Long: `Wait for a job to finish, and print its result. If the job fails, the command fails with the
+same error. Ctrl-C stops waiting, but does not cancel the job.`,
 		Args: exactArgs("ID"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			j, err := e.await(cmd.Context(), c, args[0])
@@ -83,8 +82,8 @@ func newJobCancel(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "cancel ID",
 		Short: "cancel a job",
-		Long: `Cancel a job, and wait for its end. No partial results are left. A move or a migration that
-has passed the point of no return can no longer be cancelled.`,
+		Long: `Cancel a job, and wait until it has stopped. No partial results are left. A move or a
+migration that has passed the point of no return can no longer be cancelled.`,
 		Args: exactArgs("ID"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			j, err := c.CancelJob(cmd.Context(), args[0])

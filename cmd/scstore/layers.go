@@ -180,6 +180,6 @@ func (d *diskImage) qemuCheck(ctx context.Context, layers []layer) error {
 
 // unclean is the error for an image that a program did not close.
 func unclean(path string) error {
-	return scstore.Hint(fmt.Errorf("it was not closed: %w", scstore.ErrInvalid),
-		"stop the VM if one uses it, then repair it: qemu-img check -r all %s", shell.Operand(path))
+	return scstore.Hint(fmt.Errorf("the image was not closed cleanly: %w", scstore.ErrInvalid),
+		"if the image is in use, stop the VM; then repair the image: qemu-img check -r all %s", shell.Operand(path))
 }

@@ -31,7 +31,7 @@ const (
 )
 
 func newLibvirt(e *environ) *cobra.Command {
-	return group("libvirt", "let the guests of libvirt use scstore's disks, and migrate on them", newLibvirtSetup(e), newLibvirtHook(e))
+	return group("libvirt", "use scstore volumes as disks of libvirt guests, with live migration", newLibvirtSetup(e), newLibvirtHook(e))
 }
 
 // libvirtSetup has the flags of libvirt setup.
@@ -52,14 +52,14 @@ func newLibvirtSetup(e *environ) *cobra.Command {
 	var o libvirtSetup
 	cmd := &cobra.Command{
 		Use:   "setup",
-		Short: "connect the libvirt of this machine with its scstore host",
-		Long: `Connect the libvirt of this machine with its scstore host. Run it as root, once on each
-machine. It can be repeated, and does not disturb running guests.
+		Short: "connect libvirt to the scstore host on this machine",
+		Long: `Connect libvirt to the scstore host on this machine. Run the command as root, once on each
+machine. It is safe to repeat, and does not disturb running guests.
 
-The host opens an NBD socket for the user as whom QEMU runs, and AppArmor gets a rule for
-it. libvirt gets the hook /etc/libvirt/hooks/qemu.d/scstore, and is reloaded. From then on
-virsh start brings a domain's volumes to this host unless something writes them, and they
-follow virsh migrate --live. Other domains are not affected.
+The command opens an NBD socket for QEMU's user, adds an AppArmor rule for the socket,
+installs the hook /etc/libvirt/hooks/qemu.d/scstore, and reloads libvirt. From then on,
+virsh start moves a domain's volumes to this host unless they have another writer, and virsh
+migrate --live moves them with the guest. Domains without scstore disks are not affected.
 
 scstore nbd url NAME --libvirt prints the XML of a disk.`,
 		Args: noArgs,
@@ -82,8 +82,8 @@ scstore nbd url NAME --libvirt prints the XML of a disk.`,
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&o.socket, "socket", "", "the guests' NBD socket, the same at all hosts (default: as before, or "+libvirt.DefaultSocket+")")
-	cmd.Flags().StringVar(&o.user, "user", "", "the user as whom QEMU runs (default: from /etc/libvirt/qemu.conf)")
+	cmd.Flags().StringVar(&o.socket, "socket", "", "path of the guests' NBD socket; must be the same on all hosts (default: the current path, or "+libvirt.DefaultSocket+")")
+	cmd.Flags().StringVar(&o.user, "user", "", "the user that QEMU runs as (default: from /etc/libvirt/qemu.conf)")
 	cmd.Flags().BoolVar(&o.remove, "remove", false, "remove the socket, the rule and the hook")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list what would change, and change nothing")
 	return cmd

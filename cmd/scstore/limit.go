@@ -19,12 +19,12 @@ import (
 const limitOperand = "(VOL | FOLDER/ | --vm VM)"
 
 func newLimit(e *environ) *cobra.Command {
-	return group("limit", "limit the operations and bytes a second of volumes, VMs and folders", newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitRemove(e))
+	return group("limit", "limit the IOPS and bandwidth of volumes, VMs and folders", newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitRemove(e))
 }
 
 // limitTarget declares --vm, and returns a function that makes a request of the command's operand.
 func limitTarget(cmd *cobra.Command) func(name string) api.SetLimit {
-	isVM := cmd.Flags().Bool("vm", false, "the name is that of a virtual machine")
+	isVM := cmd.Flags().Bool("vm", false, "treat the name as a virtual machine")
 	return func(name string) api.SetLimit {
 		switch {
 		case *isVM:
@@ -42,12 +42,13 @@ func newLimitSet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set " + limitOperand,
 		Short: "set the limit of a volume, a folder or a VM",
-		Long: `Limit the operations and bytes a second of guests, over NBD, in a mount and in VMs. Reads and
-writes count together. Requests beyond the limit wait; none fails. The command replaces the whole
-limit, and it holds at once for volumes that are in use.
+		Long: `Limit IOPS and bandwidth. A limit applies to VMs, NBD clients and mounted files, and counts
+reads and writes together. Requests over the limit are delayed, and never fail. The command
+replaces the whole limit, and takes effect immediately, even on volumes in use.
 
-The disks of a VM share its limit. The volumes below a folder share that of the folder, at each host
-that serves some of them. A slash alone stands for all volumes. Where several limits apply, all hold.`,
+The disks of a VM share the VM's limit. The volumes below a folder share the folder's limit,
+which each host enforces separately. The folder / covers all volumes. If several limits
+apply, all of them are enforced.`,
 		Example: `  scstore limit set prod/db --iops 5000 --bandwidth 200M
   scstore limit set --vm prod/web1 --iops 500 --burst 1m
   scstore limit set test/ --bandwidth 100M`,
@@ -68,9 +69,9 @@ that serves some of them. A slash alone stands for all volumes. Where several li
 		return e.setLimit(cmd.Context(), c, req)
 	})
 	f := cmd.Flags()
-	f.Int64Var(&rates.IOPS, "iops", 0, "operations a second; without it, any number")
-	f.StringVar(&bandwidth, "bandwidth", "", "bytes a second, such as 100M; without it, any number")
-	durationFlag(f, &burst, "burst", "save up the unused allowance of so much time, to be used at full speed")
+	f.Int64Var(&rates.IOPS, "iops", 0, "maximum operations per second (default: unlimited)")
+	f.StringVar(&bandwidth, "bandwidth", "", "maximum bytes per second, such as 100M (default: unlimited)")
+	durationFlag(f, &burst, "burst", "allow bursts at full speed by saving up unused allowance for up to this long")
 	return cmd
 }
 
@@ -121,7 +122,7 @@ func newLimitList(e *environ) *cobra.Command {
 func newLimitGet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get " + limitOperand,
-		Short: "list the limits that hold for a volume, in a folder, or for the disks of a VM",
+		Short: "list the limits that apply to a volume, a folder or a VM",
 		Args:  exactArgs("NAME"),
 	}
 	target := limitTarget(cmd)

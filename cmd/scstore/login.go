@@ -74,15 +74,18 @@ func newLogin(e *environ) *cobra.Command {
 	user := ""
 	cmd := &cobra.Command{
 		Use:   "login https://HOST:PORT[#FINGERPRINT] [--user NAME]",
-		Short: "log in at a host, which becomes the default",
-		Long: `Log in with a password, for a week. Later commands use this host and this account, unless
---host or SCSTORE_API name another host. The login is in ~/.config/scstore/login.json.
+		Short: "log in to a host, and make it the default for later commands",
+		Long: `Log in with a password. The login is valid for a week, and is saved in
+~/.config/scstore/login.json. Later commands use this host and account, unless --host or
+SCSTORE_API selects another host. Scripts can pass the password on standard input.
 
-The fingerprint is that of the cluster's authority: scstore status shows it at the host.
-Without it, the first login trusts the authority that answers, and prints its fingerprint.
-From then on no other one is accepted. Scripts give the password on standard input.
+The fingerprint identifies the cluster's certificate authority; run scstore status on the
+host to see it. If you omit it, the first login trusts the certificate authority that the
+host presents, and prints its fingerprint. No other certificate authority is accepted after
+that.
 
-A host without a majority gives a login that can only look, at that host, for an hour.`,
+A host that has lost quorum grants a read-only login, valid for an hour and only on that
+host.`,
 		Args: exactArgs("https://HOST:PORT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !strings.Contains(args[0], "/") {
@@ -153,10 +156,10 @@ func (e *environ) login(ctx context.Context, addr api.Addr, user string) error {
 	}
 	e.message("logged in at %s as %s, until %s", addr.Place(), user, l.Token.ExpiresAt.Local().Format(time.DateTime))
 	if l.Token.ReadOnly {
-		e.message("this host has no majority, so the login can only look, and only there: log in again when the majority is back")
+		e.message("this host has no majority, so the login is read-only and works only on this host: log in again when the majority is back")
 	}
 	if e.getenv("SCSTORE_API") != "" {
-		e.message("SCSTORE_API is set, and comes before the login")
+		e.message("SCSTORE_API is set, and takes precedence over the login")
 	}
 	l.Token.Text = ""
 	return e.print(l, nil)
@@ -165,7 +168,7 @@ func (e *environ) login(ctx context.Context, addr api.Addr, user string) error {
 func newLogout(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "logout",
-		Short: "end the login; the local socket is the default again",
+		Short: "log out, and make the local socket the default again",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			l, addr, err := e.readLogin()

@@ -20,9 +20,9 @@ const momentLayout = "2006-01-02 15:04:05.000 MST"
 // timeHelp is the part of a command's help that explains --at.
 const timeHelp = `
 
-With --at, the command takes the newest restore point that is not later than a time: 09:15,
-'yesterday 09:15', '2026-12-29 09:15', 2026-12-29T09:15:00Z or '10m ago'. A time without a zone
-is in that of this machine. scstore history ls NAME lists the points.`
+With --at, the command uses the newest restore point at or before the given time, such as
+09:15, 'yesterday 09:15', '2026-12-29 09:15', 2026-12-29T09:15:00Z or '10m ago'. The default
+time zone is this machine's. scstore history ls NAME lists the restore points.`
 
 func showTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
 

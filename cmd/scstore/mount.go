@@ -15,13 +15,15 @@ func newMount(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mount DIR",
 		Short: "mount all volumes and images as files",
-		Long: `Mount all names at a folder on the host's machine. Volumes and images are files there,
-and files that programs create there are volumes: they can be moved, placed, snapshotted
-and exported over NBD by their names.
+		Long: `Mount the store on a folder of the host's machine. Volumes and images appear as files. Every
+file that a program creates in the mount is a volume, which you can move, place, snapshot
+and export over NBD.
 
-The host mounts the folder now and at each start, until scstore umount. serve --mount DIR
-does it for one start only. Each file can be written at one host at a time: the one that
-opened it last for writing. Every host reads what was written before the file was opened.`,
+The host mounts the folder now and at every start, until you run scstore umount. Only one
+host at a time can write a file: the host that last opened it for writing. A reader on any
+host sees all writes made before it opened the file.
+
+To mount for a single run of the host, use scstore serve --mount DIR.`,
 		Args: exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.mounting(args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Mount(cmd.Context(), dir, options) })

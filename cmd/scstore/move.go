@@ -18,23 +18,23 @@ func newMove(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "move VOL... --to SITE[/HOST] [--on-write]",
 		Short: "hand a volume over to another host, without losing writes",
-		Long: `Hand a volume over to another host: a planned hand-off. The new owner sees the last
-write that the old one acknowledged. Writes pause for one and a half round trips, whatever
-the size of the volume. Blocks that the new owner lacks are fetched in the background, and
-at once when they are read. Until then only the old site has them; the report and scstore
-volume info say how much that is. With --wait-complete the data move first and the right
-to write last.
+		Long: `Make another host the owner of a volume, without losing any acknowledged write. Writes pause
+for one and a half round trips, regardless of the volume's size. Connections to the old
+owner are closed, and clients must connect to the new owner.
 
-Connections to the old owner end; clients continue at the new owner.
+The new owner fetches missing blocks in the background, or on demand when they are read.
+Until then, only the old site has those blocks; the report and scstore volume info show the
+amount. --wait-complete copies the data first, and changes the owner afterwards.
 
---on-write is for a guest that another hypervisor migrates. It announces the move of one or
-more volumes, and returns. Their blocks begin to flow, and their exports at the destination
-are writable. Reads there see what the owner has acknowledged. The first write there hands
-all of them over, and so does the end of the owner's last writing connection.
+Use --on-write when another hypervisor migrates the guest. The command announces the move of
+one or more volumes, and returns. Their blocks start copying, and their exports at the
+destination become writable. Reads at the destination see every acknowledged write. All the
+volumes change owner on the first write at the destination, or when the last writer
+disconnects from the old owner.
 
-Both owners and a majority of the sites must answer. If the old owner is gone, use
-scstore volume promote. Exit code 9 means that the connection broke during the hand-off.
-The hosts then decide it without you, once; scstore volume info shows the result.`,
+Both hosts and a majority of the sites must be reachable. If the old owner is lost, use
+scstore volume promote. Exit code 9 means that the connection broke during the hand-off. The
+hosts then complete or cancel the move on their own; scstore volume info shows the result.`,
 		Args: someArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.check(cmd, args); err != nil {
@@ -51,10 +51,10 @@ The hosts then decide it without you, once; scstore volume info shows the result
 			})
 		},
 	}
-	cmd.Flags().StringVar(&o.To, "to", "", "the new owner's site, or one host of it as SITE/HOST")
-	cmd.Flags().BoolVar(&o.WaitComplete, "wait-complete", false, "move the data first")
+	cmd.Flags().StringVar(&o.To, "to", "", "the new owner's site, or a specific host as SITE/HOST")
+	cmd.Flags().BoolVar(&o.WaitComplete, "wait-complete", false, "copy all data before changing the owner")
 	cmd.Flags().BoolVar(&o.IfUnused, "if-unused", false, "refuse while a guest or a program can write the volume")
-	cmd.Flags().BoolVar(&o.onWrite, "on-write", false, "announce the move, and make it with the first write at the destination")
+	cmd.Flags().BoolVar(&o.onWrite, "on-write", false, "announce the move now, and complete it on the first write at the destination")
 	cmd.Flags().BoolVar(&o.cancel, "cancel", false, "cancel an announced move")
 	o.expires = api.DefaultExpiry
 	durationFlag(cmd.Flags(), &o.expires, "expires", "with --on-write, how long the announcement lasts without a client at the destination")
@@ -126,22 +126,21 @@ func newPromote(e *environ) *cobra.Command {
 	req := api.Promote{}
 	cmd := &cobra.Command{
 		Use:   "promote VOL --to SITE[/HOST] [--dry-run]",
-		Short: "make another host the owner of a volume whose owner is gone",
-		Long: `Make another host the owner of a volume whose owner is gone: a forced promotion. The
-history continues from the newest position that the reachable hosts can complete. Later
-writes that the old owner acknowledged are left out. The report says how much that is, and
-what no reachable host can know. Use --dry-run first.
+		Short: "fail a volume over to another host when its owner is lost",
+		Long: `Force a failover: make another host the owner of a volume whose owner is lost. The volume
+continues from the newest complete state on the reachable hosts. Later writes are left out,
+even if the old owner acknowledged them. The report shows the known loss, and says where the
+loss cannot be determined. Use --dry-run first.
 
 The volumes of a VM are promoted together: all of them, or none.
 
-If no reachable host has a complete copy, because the volume was placed nowhere else or
-only lazily, only its owner has the data. Promote then refuses, changes nothing and says
-how much the owner has committed. With --lose-everything the volume starts again as an
-empty disk, or with the content of its base.
+If the volume has no copies, or only lazy ones, only its owner has all the data. The command
+then changes nothing, and reports how much the owner had committed. With --lose-everything,
+the volume starts again as an empty disk, or with the content of its base.
 
-If the owner answers, nothing is done: use scstore volume move instead. If the owner comes
-back later, it stops writing at once. Everything that it has and the history lacks is kept
-as NAME@diverged-FENCE, which can be read, exported and compared.`,
+If the owner is reachable, the command is refused: use scstore volume move instead. If the
+old owner returns after a promote, it stops writing immediately. The writes that were left
+out are kept as the branch NAME@diverged-FENCE, which you can read, export and compare.`,
 		Args: exactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := parseTo(cmd, req.To); err != nil {
@@ -170,7 +169,7 @@ as NAME@diverged-FENCE, which can be read, exported and compared.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&req.To, "to", "", "the new owner's site, or one host of it as SITE/HOST")
+	cmd.Flags().StringVar(&req.To, "to", "", "the new owner's site, or a specific host as SITE/HOST")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what would be lost, and change nothing")
 	cmd.Flags().BoolVar(&req.LoseEverything, "lose-everything", false, "start with an empty disk, or with the base, if no reachable host has a complete copy")
 	return cmd

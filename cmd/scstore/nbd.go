@@ -64,8 +64,9 @@ or have the shell read them:
 
   eval "qemu-system-x86_64 ... $(scstore nbd url NAME --qemu)"
 
-With --tls, they are for another machine, which has a client's certificate in that folder
-(scstore nbd certificate). qemu-img takes no nbds URL, but the same options as QEMU.
+With --tls DIR, the output is for a remote machine that has a client certificate in DIR (see
+scstore nbd certificate). qemu-img does not accept nbds URLs; give it the QEMU options
+instead.
 
 With --libvirt, print the <disk> element for a domain (see scstore libvirt setup).`,
 		Args: exactArgs("NAME"),
@@ -86,7 +87,7 @@ With --libvirt, print the <disk> element for a domain (see scstore libvirt setup
 	cmd.Flags().BoolVar(&qemu, "qemu", false, "print the -blockdev and -device options of qemu instead")
 	cmd.Flags().BoolVar(&xml, "libvirt", false, "print the <disk> element for libvirt instead")
 	cmd.Flags().StringVar(&target, "target", "vda", "with --libvirt, the disk's name in the domain: vdb for a second disk, sda for SCSI")
-	cmd.Flags().StringVar(&folder, "tls", "", "folder with a client's certificate: connect with TLS")
+	cmd.Flags().StringVar(&folder, "tls", "", "connect with TLS, using the client certificate in this folder")
 	return cmd
 }
 

@@ -16,13 +16,14 @@ func newNBDAttach(e *environ) *cobra.Command {
 	connections := 4
 	cmd := &cobra.Command{
 		Use:   "attach NAME /dev/nbdN",
-		Short: "make a volume a block device of this machine",
-		Long: `Make a volume, an image or a snapshot a block device, through the kernel's NBD driver. Run
-it as root on the host's machine. It needs Linux 5.14 or later, and modprobe nbd.
+		Short: "attach a volume as a block device on this machine",
+		Long: `Attach a volume, an image or a snapshot as a block device, through the kernel's NBD driver.
+Run the command as root on the host's machine. It needs Linux 5.14 or later, and modprobe
+nbd.
 
-The command keeps running and connects again when scstore restarts. Requests wait for up to
-five minutes meanwhile; with nbd-client they would fail. To detach the device, unmount it,
-and then end the command with Ctrl-C or SIGTERM.
+The command keeps running and reconnects when scstore restarts. Requests wait for up to five
+minutes meanwhile; with nbd-client they would fail. To detach the device, unmount it, and
+then end the command with Ctrl-C or SIGTERM.
 
 If the volume moves to another host, all requests to the device fail from then on.`,
 		Args: exactArgs("NAME", "/dev/nbdN"),
@@ -33,7 +34,7 @@ If the volume moves to another host, all requests to the device fail from then o
 			}
 			// The host has to see this process, to keep it from a volume that has changed without it.
 			if addr, _, _ := e.target(); addr.Network != "unix" || !strings.HasPrefix(n.Address, "unix:") {
-				return scstore.Hint(fmt.Errorf("attach %q: this needs the host's unix sockets: %w", x.Name, scstore.ErrInvalid), "run it on the host's machine, or use nbd-client")
+				return scstore.Hint(fmt.Errorf("attach %q: this needs the host's unix sockets: %w", x.Name, scstore.ErrInvalid), "run the command on the host's machine, or use nbd-client")
 			}
 			d, err := kernel.Attach(cmd.Context(), x.URL, args[1], connections)
 			if err != nil {
@@ -51,6 +52,6 @@ If the volume moves to another host, all requests to the device fail from then o
 			return errors.Join(printed, d.Close())
 		}),
 	}
-	cmd.Flags().IntVar(&connections, "connections", connections, "how many connections share the requests")
+	cmd.Flags().IntVar(&connections, "connections", connections, "number of parallel NBD connections")
 	return cmd
 }

@@ -18,14 +18,15 @@ import (
 func newNBDCertificate(e *environ) *cobra.Command {
 	return withPasswordFlag(&cobra.Command{
 		Use:   "certificate USER DIR",
-		Short: "write a client's certificate for TLS",
-		Long: `Write a folder with a client's certificate, its key, and the certificate of the cluster's
-authority: client-cert.pem, client-key.pem, ca-cert.pem. QEMU and libnbd use such folders
-(scstore nbd url --tls), and so does scstore: --host https://HOST:PORT#DIR.
+		Short: "issue a TLS client certificate",
+		Long: `Write a client certificate, its key and the cluster's CA certificate to a folder, as
+client-cert.pem, client-key.pem and ca-cert.pem. QEMU and libnbd can use the folder (see
+scstore nbd url --tls), and so can scstore, with --host https://HOST:PORT#DIR.
 
-Whoever has the folder has the roles of the user (scstore user add), for a year or until
-scstore token rm revokes it. The key is made here and leaves this machine only if you copy
-the folder. Repeat the command for a new certificate.`,
+Anyone who has the folder can act with the user's roles (see scstore user add). The
+certificate is valid for a year, unless you revoke it with scstore token rm. The key is
+generated locally, and is never sent to the host. Run the command again to get a new
+certificate.`,
 		Args: exactArgs("USER", "DIR"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			password, err := e.ownPassword(cmd)
@@ -54,7 +55,7 @@ func writeCertificate(dir string, cert api.Certificate, key []byte) error {
 		err = readErr
 	}
 	if err == nil && readErr == nil && !bytes.Equal(old, []byte(cert.Authority)) {
-		return scstore.Hint(fmt.Errorf("folder %q is for the hosts of another authority: %w", dir, scstore.ErrExists), "choose another folder")
+		return scstore.Hint(fmt.Errorf("folder %q has a certificate from another certificate authority: %w", dir, scstore.ErrExists), "choose another folder")
 	}
 	for _, file := range []struct {
 		name    string

@@ -18,7 +18,7 @@ import (
 )
 
 func newNet(e *environ) *cobra.Command {
-	return group("net", "networks of virtual machines and containers across sites",
+	return group("net", "manage virtual networks that connect VMs and containers across sites",
 		newNetCreate(e), newNetList(e), newNetInfo(e), newNetRemove(e), newNetAttach(e), newNetDetach(e),
 		newNetQEMU(e), newNetExpose(e), newNetUnexpose(e), newNetFlows(e), newNetSet(e), newNetRule(e), newNetAddress(e))
 }
@@ -28,20 +28,21 @@ func newNetCreate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NETWORK --subnet CIDR [--gateway]",
 		Short: "create a network",
-		Long: `Create a network that all hosts of the cluster share. Its ports reach each other as if they
-were on one switch, wherever they are, and no port of another network.
+		Long: `Create a virtual network that spans all hosts of the cluster. VMs and containers connect to
+it through ports. The ports of a network reach each other as if they were on one switch, and
+are isolated from other networks.
 
-Each port gets an address of the subnet, which it keeps when it moves to another host. The
-first address is that of the network's service: DHCP, DNS for PORT.NETWORK.internal, pings.
+Each port gets an address from the subnet, and keeps it when it moves to another host. The
+subnet's first address serves DHCP and DNS (PORT.NETWORK.internal), and answers pings.
 
-With --gateway, that address is also the ports' router: each host leads the ports that it has
-to the internet, and answers for all names and for the time (NTP). They never reach hosts or
-private ranges, unless a rule opens them. The network "default" is created in this way when
-it gets its first port.
+With --gateway, the first address is also the default router. Each host gives its local
+ports internet access through NAT, resolves public DNS names, and serves NTP. Ports cannot
+reach the hosts or private address ranges unless a firewall rule allows it. The network
+"default" is created automatically, with a gateway, on first use.
 
-With --overlay kernel, the kernel carries frames between network devices of hosts at one
-site. That is many times faster, but not encrypted: use it only where nobody else can reach
-UDP port 4789 of the hosts. Between sites, frames are always encrypted.`,
+With --overlay kernel, traffic between network devices within a site uses the kernel's
+VXLAN. This is many times faster, but not encrypted: use it only if no untrusted machine can
+reach UDP port 4789 on the hosts. Traffic between sites is always encrypted.`,
 		Args: exactArgs("NETWORK"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if req.Subnet == "" {
@@ -60,10 +61,10 @@ UDP port 4789 of the hosts. Between sites, frames are always encrypted.`,
 		},
 	}
 	cmd.Flags().StringVar(&req.Subnet, "subnet", "", "IPv4 subnet of the ports, such as 10.20.0.0/24")
-	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "give its ports the internet, by NAT at their hosts")
-	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "other networks, and the hosts, may use the same subnet")
-	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC, "how frames travel inside a site: quic or kernel")
-	cmd.Flags().IntVar(&req.MTU, "mtu", 0, "largest packet of the ports in bytes (default 1350, which fits paths of 1460 bytes)")
+	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "give the network internet access through NAT on each host")
+	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "allow the subnet to overlap with other networks and with the hosts' addresses")
+	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC, "transport within a site: quic (encrypted) or kernel (VXLAN, not encrypted)")
+	cmd.Flags().IntVar(&req.MTU, "mtu", 0, "MTU of the ports in bytes (default 1350, which needs a path MTU of 1460)")
 	return cmd
 }
 
@@ -148,18 +149,18 @@ func newNetAttach(e *environ) *cobra.Command {
 	var req api.AttachPort
 	cmd := &cobra.Command{
 		Use:   "attach NETWORK PORT",
-		Short: "create a port at this host",
-		Long: `Create a port at the host that the command uses, and a network device for it. The device is
-up and has the port's address. It exists as long as the port is there and the host serves,
-and comes back when the host does.
+		Short: "create a network port on this host",
+		Long: `Create a port and its network device on the host that receives the command. The device is
+brought up with the port's address. It exists while the host is running, and is recreated
+when the host restarts.
 
-With --disk, the port is for the virtual machine with that volume. It is always at the host
-that owns the volume, so a move of the volume moves it too. scstore net qemu prints the
+With --disk, the port is for the virtual machine that uses the given volume. The port
+follows the volume when the volume moves to another host. scstore net qemu prints the
 options for QEMU.
 
-With --move, a port that is elsewhere moves and keeps its address and its MAC address. The
-device at the other host is removed, and open connections continue here if the program that
-has them moved too.`,
+--move moves an existing port to this host, with its IP and MAC addresses, and removes the
+device on the old host. Open connections survive if the program that uses them has moved
+too.`,
 		Args: exactArgs("NETWORK", "PORT"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			p, err := c.AttachPort(cmd.Context(), args[0], args[1], req)
@@ -169,17 +170,17 @@ has them moved too.`,
 			return e.print(p, func(w io.Writer) { printPorts(w, []api.Port{p}) })
 		}),
 	}
-	cmd.Flags().StringVar(&req.Netns, "netns", "", "put the device into this network namespace: a name (ip netns), a process in it, or a path")
-	cmd.Flags().StringVar(&req.Disk, "disk", "", "the port is for the virtual machine with this volume")
+	cmd.Flags().StringVar(&req.Netns, "netns", "", "put the device into this network namespace: a name (ip netns), a process ID, or a path")
+	cmd.Flags().StringVar(&req.Disk, "disk", "", "create the port for the virtual machine that uses this volume")
 	cmd.Flags().StringVar(&req.Address, "ip", "", "address of the port (default the lowest free one)")
-	cmd.Flags().BoolVar(&req.Move, "move", false, "take the port from where it is")
+	cmd.Flags().BoolVar(&req.Move, "move", false, "move an existing port from another host to this one")
 	return cmd
 }
 
 func newNetDetach(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "detach NETWORK PORT",
-		Short: "remove a port, at whichever host it is",
+		Short: "remove a port, on any host",
 		Args:  exactArgs("NETWORK", "PORT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.withClient(func(c *api.Client) error { return c.DetachPort(cmd.Context(), args[0], args[1]) })
@@ -191,9 +192,9 @@ func newNetQEMU(e *environ) *cobra.Command {
 	xml := false
 	cmd := &cobra.Command{
 		Use:   "qemu NETWORK PORT",
-		Short: "print the options of qemu for a port of a virtual machine",
+		Short: "print the QEMU options for a virtual machine's port",
 		Long: `Print the options that connect a virtual machine with its port (scstore net attach --disk),
-quoted for a shell. Either may be restarted without the other.
+quoted for a shell. QEMU and scstore can be restarted independently.
 
 With --libvirt, print the <interface> element for a domain (see scstore libvirt setup).`,
 		Args: exactArgs("NETWORK", "PORT"),
@@ -236,17 +237,18 @@ func newNetExpose(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "expose [NETWORK/]PORT:TCPPORT --port N",
 		Short: "make a TCP port reachable from outside",
-		Long: `Listen on a TCP port at every host of the cluster, and relay connections to a port of a
-network, wherever it is. Connections stay open when the port moves.
+		Long: `Forward a TCP port of every host in the cluster to a network port, on whichever host that
+port is. PORT can also be the name of a virtual machine. Connections stay open when the port
+moves.
 
-Anybody who can reach a host can connect, unless --from names the clients, or a firewall
-rule of the port denies their address. PORT may also be a virtual machine. With
---proxy-protocol each connection begins with the client's address, for servers that
-understand it (PROXY protocol, version 2).
+Anyone who can reach a host can connect, unless --from restricts the clients or one of the
+port's firewall rules denies them. --proxy-protocol passes the client's address to servers
+that support version 2 of the PROXY protocol.
 
-With --name, that name in the DNS points at the hosts of the port's site that answer, or at
-all others if none does. It needs the primary server of its zone, and a key for updates
-(RFC 2136). Repeat the command to change --from or the name.`,
+With --name, scstore keeps a DNS name pointing at the reachable hosts of the port's site, or
+at all other hosts if that site is down. This requires the zone's primary name server
+(--dns-server) and a key for RFC 2136 updates (--dns-key). Run the command again to change
+--from or --name.`,
 		Args: exactArgs("PORT:TCPPORT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, target, found := strings.Cut(args[0], ":")
@@ -259,7 +261,7 @@ all others if none does. It needs the primary server of its zone, and a key for 
 				req.Network, req.Port = network, port
 			}
 			if (req.Name == "") != (req.Server == "") || (req.Name == "") != (keyFile == "") {
-				return usageError(cmd, "--name, --dns-server and --dns-key belong together")
+				return usageError(cmd, "--name, --dns-server and --dns-key must be used together")
 			}
 			if keyFile != "" {
 				if req.Key, err = userinput.TextFile(keyFile, maxKeysBytes); err != nil {
@@ -285,23 +287,23 @@ all others if none does. It needs the primary server of its zone, and a key for 
 		},
 	}
 	cmd.Flags().Uint16Var(&req.Listen, "port", 0, "TCP port on which the hosts listen")
-	cmd.Flags().StringSliceVar(&req.From, "from", nil, "an address or subnet of clients that may connect; repeat it for more (default all)")
-	cmd.Flags().StringVar(&req.Name, "name", "", "a name in the DNS to keep pointing at the hosts")
-	cmd.Flags().StringVar(&req.Server, "dns-server", "", "HOST[:PORT] that takes updates of that name")
-	cmd.Flags().StringVar(&keyFile, "dns-key", "", "file with the key for them, as tsig-keygen prints it")
-	cmd.Flags().BoolVar(&req.Proxy, "proxy-protocol", false, "begin each connection with the client's address")
+	cmd.Flags().StringSliceVar(&req.From, "from", nil, "allow only clients from this address or subnet; may be repeated (default: all)")
+	cmd.Flags().StringVar(&req.Name, "name", "", "DNS name to keep pointing at the hosts")
+	cmd.Flags().StringVar(&req.Server, "dns-server", "", "name server that accepts updates for --name, as HOST[:PORT]")
+	cmd.Flags().StringVar(&keyFile, "dns-key", "", "file with the TSIG key for DNS updates, as printed by tsig-keygen")
+	cmd.Flags().BoolVar(&req.Proxy, "proxy-protocol", false, "send the client's address to the server with the PROXY protocol")
 	return cmd
 }
 
 func newNetUnexpose(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unexpose N",
-		Short: "stop listening on a TCP port, and end its connections",
+		Short: "stop forwarding a TCP port, and close its connections",
 		Args:  exactArgs("N"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			listen, err := strconv.ParseUint(args[0], 10, 16)
 			if err != nil {
-				return usageError(cmd, fmt.Sprintf("%q is no TCP port", args[0]))
+				return usageError(cmd, fmt.Sprintf("%q is not a valid TCP port", args[0]))
 			}
 			return e.withClient(func(c *api.Client) error { return c.Unexpose(cmd.Context(), uint16(listen)) })
 		},

@@ -15,18 +15,19 @@ func newNetSet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NETWORK [--gateway[=false]] [--dns ADDRESS,...] [--peers NETWORK,...] [--routes CIDR=ADDRESS,...]",
 		Short: "change the gateway, the name servers or the routing of a network",
-		Long: `Give a network a gateway or take it away, or name other name servers. Guests learn of both when they
-next ask by DHCP, at the latest after 12 hours. A change of the gateway creates the devices of network
-namespaces anew. Only the network's own name server knows the names of its ports.
+		Long: `Turn a network's gateway on or off, or change its name servers or routes. Guests pick up a
+new gateway or name server when they renew their DHCP lease, within 12 hours. Changing the
+gateway recreates the devices in network namespaces. Only the built-in name server resolves
+the names of ports.
 
-Two networks reach each other once each names the other in --peers. A list replaces the one before,
-and "" empties it.`,
+Two networks can reach each other once each lists the other in --peers. A new list replaces
+the previous one, and "" clears it.`,
 		Args: exactArgs("NETWORK"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 			var n api.Network
 			changed := cmd.Flags().Changed
 			if !changed("gateway") && !changed("dns") && !routing.given(cmd) {
-				return usageError(cmd, "nothing to change: name --gateway, --gateway=false, --dns, --peers or a route")
+				return usageError(cmd, "nothing to change: specify --gateway, --gateway=false, --dns, --peers or a route")
 			}
 			if routing.given(cmd) {
 				n, err = routing.set(cmd, c, args[0])
@@ -44,8 +45,8 @@ and "" empties it.`,
 			return e.print(n, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&gateway, "gateway", false, "give its ports the internet, by NAT at their hosts")
-	cmd.Flags().StringSliceVar(&servers, "dns", nil, "name servers for its guests, at most three; \"\": its own")
+	cmd.Flags().BoolVar(&gateway, "gateway", false, "give the network internet access through NAT on each host")
+	cmd.Flags().StringSliceVar(&servers, "dns", nil, `up to three name servers for the guests; "" selects the built-in one`)
 	routing.add(cmd)
 	return cmd
 }
@@ -58,7 +59,7 @@ func (e *environ) tellExit(n api.Network) {
 }
 
 func newNetAddress(e *environ) *cobra.Command {
-	return group("address", "public addresses of hosts that belong to VMs", newAddressAdd(e), newAddressAttach(e),
+	return group("address", "manage public IP addresses for VMs", newAddressAdd(e), newAddressAttach(e),
 		&cobra.Command{
 			Use: "ls", Short: "list the public addresses", Args: noArgs,
 			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
@@ -70,7 +71,7 @@ func newNetAddress(e *environ) *cobra.Command {
 			}),
 		},
 		&cobra.Command{
-			Use: "detach ADDRESS", Short: "take a public address from its port", Args: exactArgs("ADDRESS"),
+			Use: "detach ADDRESS", Short: "detach a public address from its port", Args: exactArgs("ADDRESS"),
 			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 				return e.printAddress(c.AttachAddress(cmd.Context(), args[0], api.PortName{}))
 			}),
@@ -87,15 +88,15 @@ func newAddressAdd(e *environ) *cobra.Command {
 	holder := ""
 	cmd := &cobra.Command{
 		Use:   "add ADDRESS [--host HOST]",
-		Short: "add an address that a host has besides its own",
-		Long: `Add an address that a host has besides its own, so that a VM can get it. Configure it on a
-device of that host first (ip address add), or have it routed there.`,
+		Short: "register a spare IP address of a host for use by VMs",
+		Long: `Register a spare IP address of a host, so that you can attach it to a VM. First configure
+the address on one of the host's interfaces (ip address add), or have it routed to the host.`,
 		Args: exactArgs("ADDRESS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.withClient(func(c *api.Client) error { return e.printAddress(c.AddAddress(cmd.Context(), args[0], holder)) })
 		},
 	}
-	cmd.Flags().Var(hostFlag{&e.host, &holder}, "host", "the name of the host that has it (default the one that is asked); an address names that one, as always")
+	cmd.Flags().Var(hostFlag{&e.host, &holder}, "host", "name of the host that has the address (default: the host that receives the command); an API address works like the global --host")
 	return cmd
 }
 
@@ -117,10 +118,11 @@ func (f hostFlag) Set(text string) error {
 func newAddressAttach(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "attach ADDRESS PORT",
-		Short: "give a public address to a VM",
-		Long: `Give a public address to a port, NETWORK/PORT or a VM, in a network with a gateway. All of
-its traffic with the outside then passes the address's host, wherever the VM runs. It
-stays closed from outside until scstore net rule add opens something.`,
+		Short: "attach a public address to a VM",
+		Long: `Attach a public address to a VM or a port (PORT or NETWORK/PORT). The network must have a
+gateway. All of the VM's external traffic then passes through the host that has the address,
+wherever the VM runs. The firewall blocks incoming connections until you allow them with
+scstore net rule add.`,
 		Args: exactArgs("ADDRESS", "PORT"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			p, err := findPort(cmd.Context(), c, args[1])

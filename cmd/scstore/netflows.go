@@ -14,13 +14,13 @@ import (
 func newNetFlows(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "flows",
-		Short: "show who talks to the virtual machines, and the traffic of this host's ports",
-		Long: `Show how much each port of this host has exchanged with the ports at each site, since its
-device was created.
+		Short: "show the network traffic of VMs and of this host's ports, by site",
+		Long: `Show how much traffic each port on this host has exchanged with each site since its device
+was created.
 
-A second table has the demand on all virtual machines of the cluster, which the scheduler
-follows: their traffic with the clients at each site, and with each other. RATE is smoothed
-over half an hour. These counts move with a VM, and begin again when its host restarts.`,
+A second table shows the traffic that the scheduler uses to place VMs: between each VM and
+its clients at each site, and between VMs. RATE is averaged over half an hour. A VM's
+counters move with it, and are reset when its host restarts.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.Flows(cmd.Context())

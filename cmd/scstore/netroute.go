@@ -17,10 +17,10 @@ type routingFlags struct {
 
 func (o *routingFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringSliceVar(&o.peers, "peers", nil, "networks whose ports it reaches, if they name it too")
-	f.StringSliceVar(&o.routes, "routes", nil, "CIDR=ADDRESS: the hosts send packets for that subnet to that port")
-	f.StringSliceVar(&o.guestRoutes, "guest-routes", nil, "CIDR=ADDRESS: routes that its guests get by DHCP")
-	f.StringVar(&o.router, "router", "", "the default route that its guests get by DHCP; \"\": its gateway")
+	f.StringSliceVar(&o.peers, "peers", nil, "networks to peer with; each of them must list this network too")
+	f.StringSliceVar(&o.routes, "routes", nil, "static routes as CIDR=ADDRESS: the hosts forward packets for CIDR to the port with ADDRESS")
+	f.StringSliceVar(&o.guestRoutes, "guest-routes", nil, "routes to announce to guests by DHCP, as CIDR=ADDRESS")
+	f.StringVar(&o.router, "router", "", `default router to announce to guests by DHCP; "" selects the network's gateway`)
 }
 
 func (*routingFlags) given(cmd *cobra.Command) bool {

@@ -41,7 +41,7 @@ func findPort(ctx context.Context, c *api.Client, name string) (api.PortName, er
 	if len(found) == 0 {
 		found = cards
 	} else if err == nil && len(found) == 1 && !slices.Contains(cards, found[0]) {
-		return api.PortName{}, scstore.Hint(fmt.Errorf("%q is a virtual machine, and also a port in network %q that is not its own: %w", name, found[0].Network, scstore.ErrInvalid),
+		return api.PortName{}, scstore.Hint(fmt.Errorf("%q is both a virtual machine and an unrelated port in network %q: %w", name, found[0].Network, scstore.ErrInvalid),
 			"write NETWORK/PORT as scstore vm info shows it, or with the id of the network")
 	}
 	switch len(found) {
@@ -55,28 +55,28 @@ func findPort(ctx context.Context, c *api.Client, name string) (api.PortName, er
 
 func newNetRule(e *environ) *cobra.Command {
 	add := newRuleChange(e, false)
-	add.Use, add.Short = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]", "add a rule to a port or a group"
-	add.Long = `Add a rule for connections. Their answers always pass, and the rules move with the port.
-PORT is a port, NETWORK/PORT or a VM. TRAFFIC is tcp/443, udp/5000-5100, tcp, icmp,
-icmp/TYPE[/CODE], ip/NUMBER or all.
+	add.Use, add.Short = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]", "add a firewall rule to a port or a group"
+	add.Long = `Add a firewall rule. The firewall is stateful, so replies are always allowed. Rules move
+with their port. PORT is a port, NETWORK/PORT or a VM. TRAFFIC is tcp/443, udp/5000-5100,
+tcp, icmp, icmp/TYPE[/CODE], ip/NUMBER or all.
 
-Without a rule, a port talks with its whole network, begins connections to the internet if
-the network has a gateway, and takes none from there. Of the rules that fit, the one with the
-smallest subnet decides; then the one with the fewest ports; then one that denies.
-What a higher role has denied, a lower one can neither allow nor remove.
+By default, a port can talk to its whole network, can connect to the internet if the network
+has a gateway, and accepts no connections from the internet. If several rules match, the
+smallest subnet wins, then the narrowest port range, then a deny rule. You cannot override
+or remove a deny rule that was set by a higher role.
 
-Hosts, private ranges and link-local addresses stay closed, unless an admin of the cluster
-names them with --to.
+Hosts, private ranges and link-local addresses are blocked unless a cluster admin allows
+them with --to.
 
   scstore net rule add web1 --in tcp/443 --from 0.0.0.0/0
   scstore net rule add db --in all --deny
   scstore net rule add db --in tcp/5432 --from 10.20.0.2
-  scstore net rule add --group blue/web --in tcp/443     a rule of a group, which begins with it
-  scstore net rule add web1 --group web                  the port joins the group
-  scstore net rule add web1 --source 10.20.0.100         it may also send from that address`
+  scstore net rule add --group blue/web --in tcp/443     the first rule creates the group
+  scstore net rule add web1 --group web                  add the port to the group
+  scstore net rule add web1 --source 10.20.0.100         allow another source address`
 	remove := newRuleChange(e, true)
-	remove.Use, remove.Short = "rm PORT FLAG...", "remove a rule, named as when it was added; its connections end"
-	return group("rule", "the firewall of a network's ports", add, newRuleList(e), remove)
+	remove.Use, remove.Short = "rm PORT FLAG...", "remove a firewall rule, given as in rule add, and close the connections it allowed"
+	return group("rule", "manage the firewall rules of ports", add, newRuleList(e), remove)
 }
 
 // ruleFlags are those that name a rule.
@@ -101,13 +101,13 @@ func newRuleChange(e *environ, remove bool) *cobra.Command {
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.in, "in", "", "the traffic of connections to the port")
-	f.StringVar(&o.out, "out", "", "the traffic of connections that the port begins")
-	f.StringVar(&o.from, "from", "", "with --in: the address or subnet of the other end (default any)")
-	f.StringVar(&o.to, "to", "", "with --out: the same")
+	f.StringVar(&o.in, "in", "", "match incoming connections of this kind, such as tcp/443")
+	f.StringVar(&o.out, "out", "", "match outgoing connections of this kind, such as udp/53")
+	f.StringVar(&o.from, "from", "", "with --in: the source address or subnet (default any)")
+	f.StringVar(&o.to, "to", "", "with --out: the destination address or subnet (default any)")
 	f.StringVar(&o.source, "source", "", "an address or subnet from which the port may also send, such as a virtual IP")
-	f.BoolVar(&o.deny, "deny", false, "the rule denies them")
-	f.StringVar(&o.group, "group", "", "[NETWORK/]GROUP: without a port, the rule is for this group")
+	f.BoolVar(&o.deny, "deny", false, "deny the matching connections instead of allowing them")
+	f.StringVar(&o.group, "group", "", "the rule's group, as [NETWORK/]GROUP; with a port, change the port's membership in the group")
 	return cmd
 }
 
@@ -118,10 +118,10 @@ func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (netw
 	case len(args) == 0 && o.group == "":
 		return "", r, usageError(cmd, "name a port, or a --group")
 	case joins && r != api.NetRule{}:
-		return "", r, usageError(cmd, "a rule is for a port or for a group; both alone put the port into the group")
+		return "", r, usageError(cmd, "a rule is for a port or for a group, not both; to add the port to the group, leave out the other flags")
 	case joins:
 	case o.source != "" && r != api.NetRule{Peer: o.source}:
-		return "", r, usageError(cmd, "--source names no connections")
+		return "", r, usageError(cmd, "--source cannot be combined with flags that match connections")
 	case o.source != "":
 		r.Direction = api.RuleSource
 	case o.in != "" && o.out+o.to == "":
@@ -129,7 +129,7 @@ func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (netw
 	case o.out != "" && o.in+o.from == "":
 		r.Direction = api.RuleOut
 	default:
-		return "", r, usageError(cmd, "name either --in, perhaps with --from, or --out, perhaps with --to")
+		return "", r, usageError(cmd, "specify either --in, optionally with --from, or --out, optionally with --to")
 	}
 	if before, after, both := strings.Cut(o.group, "/"); both {
 		network, r.Group = before, after
@@ -139,7 +139,7 @@ func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (netw
 	if len(args) > 0 {
 		p, err := findPort(cmd.Context(), c, args[0])
 		if r.Port = p.Port; err == nil && cmp.Or(network, p.Network) != p.Network {
-			err = usageError(cmd, "the group is of another network than the port")
+			err = usageError(cmd, "the group and the port are in different networks")
 		}
 		return p.Network, r, err
 	}
@@ -156,7 +156,7 @@ func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (netw
 func newRuleList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls [PORT]",
-		Short: "list the rules, or those that hold for one port",
+		Short: "list all firewall rules, or the rules that apply to one port",
 		Args:  optionalArg("PORT"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			list, err := c.Networks(cmd.Context())

@@ -27,7 +27,7 @@ func (o *output) Write(p []byte) (int, error) {
 	switch {
 	case err == nil:
 	case isNoSpace(err):
-		o.err = scstore.Hint(fmt.Errorf("write to standard output: %w", scstore.ErrNoSpace), "free space where the output goes; the command itself has been executed")
+		o.err = scstore.Hint(fmt.Errorf("write to standard output: %w", scstore.ErrNoSpace), "free space for the output; the command itself was carried out")
 	default:
 		o.err = fmt.Errorf("write to standard output: %w", err)
 	}

@@ -212,7 +212,7 @@ func copyStream(ctx context.Context, in *diskfile.Stream, size int64, out *api.S
 			return context.Cause(ctx)
 		case n < len(p) && errors.Is(err, io.EOF):
 			return scstore.Hint(fmt.Errorf("import: the input ended after %d of %d bytes: %w", off+int64(n), size, scstore.ErrInvalid),
-				"--size is the exact size; if it is right, the input is truncated")
+				"check that --size is the exact size of the disk; if it is, the input is truncated")
 		case err != nil && !errors.Is(err, io.EOF):
 			return fmt.Errorf("read: %w", err)
 		}
@@ -253,5 +253,5 @@ func checkEnd(ctx context.Context, in *diskfile.Stream, tail []byte, size int64)
 			return nil
 		}
 	}
-	return scstore.Hint(fmt.Errorf("import: the input has more than %d bytes: %w", size, scstore.ErrInvalid), "--size is the exact size")
+	return scstore.Hint(fmt.Errorf("import: the input has more than %d bytes: %w", size, scstore.ErrInvalid), "set --size to the exact size of the disk")
 }

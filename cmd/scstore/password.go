@@ -94,7 +94,7 @@ func (e *environ) passwordLines(names []string) ([]string, error) {
 
 // withPasswordFlag adds the flag that ownPassword reads.
 func withPasswordFlag(cmd *cobra.Command) *cobra.Command {
-	cmd.Flags().Bool("password", false, "ask for your password; without it, the result expires with your login or token, unless you are an admin")
+	cmd.Flags().Bool("password", false, "confirm with your password, so that the new credential can outlive your login or token; admins do not need this")
 	return cmd
 }
 

@@ -12,29 +12,34 @@ import (
 )
 
 func newPlacement(e *environ) *cobra.Command {
-	return group("placement", "which sites hold copies of a volume", newPlacementSet(e), newPlacementGet(e), newPlacementList(e), newPlacementUnset(e))
+	return group("placement", "choose which sites keep copies of a volume", newPlacementSet(e), newPlacementGet(e), newPlacementList(e), newPlacementUnset(e))
 }
 
-const placementSetHelp = `Choose the sites that have copies of a volume, besides the owner's: by name with --replicas,
-or by number with --copies, which counts the owner's too. The command returns when the sites
-have agreed; the copies follow. scstore placement get shows their progress.
+const placementSetHelp = `Choose the sites that keep copies of a volume. Either list the sites with --replicas, or
+give the total number of copies, including the owner's, with --copies. The command returns
+once the placement is recorded, and the data are copied in the background. scstore placement
+get shows the progress.
 
-  async  the copy follows the owner, a second or so behind it
-  sync   a flush returns when the copy has it, a round trip later; a site that is down or
-         slow is left out after --degrade-after, until it has caught up
-  lazy   the copy knows which blocks are newest and fetches them on read; it depends on a
-         site with the data, and cannot replace that site if it is lost
+--mode selects how the copies are updated:
 
-With --failover manual, a person replaces a lost owner by scstore volume promote. With auto,
-the owner needs a lease, and stalls without a majority of the sites. When its lease is over, a
-host that is in sync takes over, or one that lacks at most --max-loss. All disks of a VM
-get such a placement together.
+  async  the copy lags about a second behind the owner
+  sync   a flush waits one round trip, until the copy has the data; a site that is down or
+         slow is skipped after --degrade-after, until it has caught up
+  lazy   the copy tracks which blocks are newest, and fetches them when they are read; it
+         depends on a site with the data, and cannot take over if that site is lost
 
-If the volume moves to one of these sites, the site that it leaves keeps the copy. If you name
-only the owner's site, a second host there keeps it. --copies 1 ends all copies.
+With --failover manual, you replace a lost owner with scstore volume promote. With
+--failover auto, the owner needs a lease, and its I/O stalls if it cannot reach a majority
+of the sites. When the lease expires, another host takes over if it is in sync, or at most
+--max-loss behind. Such a placement is applied to all disks of a VM together.
 
-A name that ends with a slash is a folder, and a slash alone is the whole cluster. That sets a
-default for all volumes below it that have no placement of their own, also for future ones.`
+A name that ends with a slash is a folder, and / is the whole cluster. A folder's placement
+is the default for all current and future volumes below it that have no placement of their
+own.
+
+If the volume moves to one of the listed sites, the site that it leaves keeps a copy
+instead. If you list only the owner's site, a second host at that site keeps the copy.
+--copies 1 removes all copies except the owner's.`
 
 func newPlacementSet(e *environ) *cobra.Command {
 	p := api.Placement{}
@@ -42,7 +47,7 @@ func newPlacementSet(e *environ) *cobra.Command {
 	dryRun := false
 	cmd := &cobra.Command{
 		Use:   "set (VOL | FOLDER/) (--replicas SITE,... | --copies N) [--mode async|sync|lazy] [--failover manual|auto]",
-		Short: "choose the sites that have copies of a volume, or of all in a folder",
+		Short: "choose the sites that keep copies of a volume, or of all volumes in a folder",
 		Long:  placementSetHelp,
 		Args:  exactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -54,7 +59,7 @@ func newPlacementSet(e *environ) *cobra.Command {
 			case byNumber && p.CopyCount < 1:
 				return usageError(cmd, "--copies counts the owner's copy too, so it is at least 1")
 			case dryRun && !isFolder(args[0]):
-				return usageError(cmd, "--dry-run is for the default of a folder")
+				return usageError(cmd, "--dry-run works only with a folder")
 			}
 			for i, site := range p.Sites {
 				p.Sites[i] = strings.TrimSpace(site)
@@ -76,14 +81,14 @@ func newPlacementSet(e *environ) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().IntVar(&p.CopyCount, "copies", 0, "how many sites have a copy, the owner's included; scstore chooses them")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: only say how many volumes would change")
+	cmd.Flags().IntVar(&p.CopyCount, "copies", 0, "number of sites with a copy, including the owner's; scstore chooses the sites")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: report how many volumes would change, and change nothing")
 	cmd.Flags().StringSliceVar(&p.Sites, "replicas", nil, "the sites that have copies, separated by commas")
-	cmd.Flags().StringVar(&p.Mode, "mode", "async", "how copies follow: async, sync, lazy")
-	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "who takes over when the owner is gone: manual, auto")
-	cmd.Flags().Var(orNever{&degrade}, "degrade-after", "how long a flush waits for a site before it goes on without it, or never (default 5s)")
-	durationFlag(cmd.Flags(), &lease, "lease", "how long an owner may be silent before it is replaced (default 20s)")
-	durationFlag(cmd.Flags(), &maxLoss, "max-loss", "the span of flushed writes that a takeover may lose, at least 4s (default none)")
+	cmd.Flags().StringVar(&p.Mode, "mode", "async", "replication mode: async, sync or lazy")
+	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "how a lost owner is replaced: manual or auto")
+	cmd.Flags().Var(orNever{&degrade}, "degrade-after", "with --mode sync: how long a flush waits before it skips a slow site, or never (default 5s)")
+	durationFlag(cmd.Flags(), &lease, "lease", "with --failover auto: how long an owner may be unreachable before it is replaced (default 20s)")
+	durationFlag(cmd.Flags(), &maxLoss, "max-loss", "with --failover auto: how far behind a copy may be and still take over, at least 4s (default: no loss)")
 	return cmd
 }
 

@@ -76,15 +76,15 @@ func newPlacementUnset(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "unset (VOL | FOLDER/)",
 		Short: "let a volume or a folder inherit its placement again",
-		Long: `Remove the own placement of a volume, or the default of a folder. The volumes then inherit the
-default of the nearest folder above them. If there is none, they keep their copies, and new volumes
-get none. To end the copies, use scstore placement set with --copies 1.`,
+		Long: `Remove the placement that was set on a volume or a folder. The affected volumes then inherit
+the default of the nearest parent folder. If there is no default, they keep their copies,
+and new volumes get none. To remove the copies, use scstore placement set NAME --copies 1.`,
 		Args: exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if isFolder(args[0]) {
 				return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], DryRun: dryRun})
 			} else if dryRun {
-				return usageError(cmd, "--dry-run is for the default of a folder")
+				return usageError(cmd, "--dry-run works only with a folder")
 			}
 			p, err := c.UnsetPlacement(cmd.Context(), args[0])
 			if err != nil {
@@ -94,6 +94,6 @@ get none. To end the copies, use scstore placement set with --copies 1.`,
 			return e.print(p, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: only say how many volumes would change")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: report how many volumes would change, and change nothing")
 	return cmd
 }

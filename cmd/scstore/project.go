@@ -17,20 +17,20 @@ import (
 )
 
 func newProject(e *environ) *cobra.Command {
-	return group("project", "folders with members and a quota", newProjectCreate(e), newProjectSet(e), newProjectList(e), newProjectRemove(e))
+	return group("project", "manage projects: folders with members and a quota", newProjectCreate(e), newProjectSet(e), newProjectList(e), newProjectRemove(e))
 }
 
 // projectName also takes a project as people write a folder: "prod/".
 func projectName(text string) string { return strings.TrimSuffix(text, "/") }
 
 func defineProjectFlags(f *pflag.FlagSet) {
-	f.Int64("volumes", 0, "at most so many volumes and images; 0 is no limit, for all limits")
-	f.String("bytes", "", "the limit for the sum of their sizes, such as 2T")
-	f.Bool("count-snapshots", false, "count each snapshot with its size in --bytes; --count-snapshots=false ends that")
-	f.Int64("machines", 0, "at most so many virtual machines")
-	f.String("memory", "", "the limit for their memory, such as 64G")
-	f.Int64("cpus", 0, "the limit for their processors")
-	f.StringSlice("networks", nil, "the networks that its members see and use, with commas")
+	f.Int64("volumes", 0, "maximum number of volumes and images; for every quota, 0 means no limit")
+	f.String("bytes", "", "maximum total size of volumes and images, such as 2T")
+	f.Bool("count-snapshots", false, "count the size of each snapshot towards --bytes; turn off with --count-snapshots=false")
+	f.Int64("machines", 0, "maximum number of virtual machines")
+	f.String("memory", "", "maximum total memory of the virtual machines, such as 64G")
+	f.Int64("cpus", 0, "maximum total number of virtual CPUs")
+	f.StringSlice("networks", nil, "networks that the project's members can see and use, separated by commas")
 }
 
 // applyProjectFlags changes the settings whose flags were given.
@@ -71,9 +71,9 @@ func (e *environ) saveProject(cmd *cobra.Command, req api.SetProject, send func(
 func newProjectCreate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME",
-		Short: "make a folder a project",
-		Long: `Make a folder a project. All volumes, images and VMs whose names begin with NAME/
-belong to it, also those that exist. scstore user role adds members.`,
+		Short: "create a project",
+		Long: `Create a project from the folder NAME. All existing and future volumes, images and VMs whose
+names begin with NAME/ belong to the project. Add members with scstore user role.`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			return e.saveProject(cmd, api.SetProject{Name: projectName(args[0])}, c.CreateProject)
@@ -87,8 +87,9 @@ func newProjectSet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME",
 		Short: "change the quota or the networks of a project",
-		Long:  "Change the settings that you name. A project above its quota keeps everything, and cannot grow.",
-		Args:  exactArgs("NAME"),
+		Long: `Change a project's quota or networks. Settings that you omit stay unchanged. A project that
+exceeds its quota keeps everything, but cannot grow.`,
+		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			list, err := c.Projects(cmd.Context())
 			if err != nil {
@@ -108,7 +109,7 @@ func newProjectSet(e *environ) *cobra.Command {
 func newProjectList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
-		Short: "list your projects with their members, use and quotas",
+		Short: "list your projects with their members, usage and quotas",
 		Args:  noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.Projects(cmd.Context())
@@ -135,7 +136,7 @@ func newProjectRemove(e *environ) *cobra.Command {
 			return e.print(p, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be removed")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be removed, and change nothing")
 	return cmd
 }
 

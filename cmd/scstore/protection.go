@@ -79,13 +79,14 @@ func newHostMaintain(e *environ) *cobra.Command {
 	end := false
 	cmd := &cobra.Command{
 		Use:   "maintain HOST (--for DURATION | --end)",
-		Short: "keep other hosts from taking over while a host is stopped",
-		Long: `Suspend automatic failover from a host, for at most 24 hours. Its volumes and VMs then wait for
-it, however long their leases are, and no neighbour replaces its copies. Use it before a reboot or
-an upgrade that may outlast a lease. When the time is over, takeovers happen as usual.
+		Short: "suspend automatic failover while a host is down for maintenance",
+		Long: `Suspend automatic failover for a host, for up to 24 hours. Its volumes and VMs wait for the
+host to return even if their leases expire, and its copies are not rebuilt on other hosts.
+Use this before a reboot or an upgrade that may take longer than a lease. Automatic failover
+resumes when the time is up.
 
-Give the command while the host runs. To keep its VMs running instead, use scstore host drain.
-scstore volume promote works during a maintenance too.`,
+Run the command before you stop the host. To keep its VMs running instead, use scstore host
+drain. scstore volume promote still works during maintenance.`,
 		Args: exactArgs("HOST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if end == (duration >= time.Millisecond) {
@@ -105,7 +106,7 @@ scstore volume promote works during a maintenance too.`,
 			})
 		},
 	}
-	durationFlag(cmd.Flags(), &duration, "for", "how long, from now on")
+	durationFlag(cmd.Flags(), &duration, "for", "duration of the maintenance, starting now")
 	cmd.Flags().BoolVar(&end, "end", false, "end the maintenance now")
 	return cmd
 }

@@ -165,15 +165,15 @@ func (d *diskImage) qemuImg(ctx context.Context, args ...string) ([]byte, error)
 
 // external is the error for an image that refers to other files without permission.
 func external(other string) error {
-	return scstore.Hint(fmt.Errorf("it refers to %s: %w", other, scstore.ErrInvalid),
-		"if you trust who made the file, --allow-external reads both")
+	return scstore.Hint(fmt.Errorf("the image refers to %s: %w", other, scstore.ErrInvalid),
+		"if you trust the source of the image, add --allow-external to read both files")
 }
 
 // validate refuses an image that cannot be imported completely, or that refers to files
 // that the user has not permitted.
 func (d *diskImage) validate(ctx context.Context, o importOptions) error {
 	if d.Encrypted {
-		return scstore.Hint(fmt.Errorf("it is encrypted: %w", scstore.ErrInvalid), "convert it first, with its secret: qemu-img convert")
+		return scstore.Hint(fmt.Errorf("the image is encrypted: %w", scstore.ErrInvalid), "decrypt the image first with qemu-img convert")
 	}
 	layers := []layer{d.layer()}
 	for _, name := range d.others() {
@@ -182,12 +182,12 @@ func (d *diskImage) validate(ctx context.Context, o importOptions) error {
 			return err
 		}
 		if d.in.path == "" || d.in.depth > 0 {
-			return scstore.Hint(fmt.Errorf("it refers to %q, which cannot be found from here: %w", other, scstore.ErrInvalid),
-				"unpack it, bring that file too, and name the image")
+			return scstore.Hint(fmt.Errorf("the image refers to %q, which cannot be found from here: %w", other, scstore.ErrInvalid),
+				"unpack the image, put the missing file beside it, and import the unpacked image")
 		}
 		if _, err := os.Stat(other); errors.Is(err, os.ErrNotExist) {
-			return scstore.Hint(fmt.Errorf("it refers to %q, which does not exist: %w", other, scstore.ErrInvalid),
-				"bring that file too, or give its new place: qemu-img rebase -u -b NEW FILE")
+			return scstore.Hint(fmt.Errorf("the image refers to %q, which does not exist: %w", other, scstore.ErrInvalid),
+				"provide the missing file, or point the image at its new path: qemu-img rebase -u -b NEW FILE")
 		}
 		if !o.external {
 			return external(strconv.Quote(other))
@@ -215,8 +215,8 @@ func (d *diskImage) validate(ctx context.Context, o importOptions) error {
 func localFile(name string) (string, error) {
 	path := strings.TrimPrefix(name, "file:")
 	if protocol, _, found := strings.Cut(path, ":"); found && !strings.Contains(protocol, "/") {
-		return "", scstore.Hint(fmt.Errorf("it refers to %q, which is not the path of a file: %w", name, scstore.ErrInvalid),
-			"if you trust who made the file, join both first: qemu-img convert -O qcow2 FILE NEW")
+		return "", scstore.Hint(fmt.Errorf("the image refers to %q, which is not the path of a file: %w", name, scstore.ErrInvalid),
+			"if you trust the source of the image, merge it into one file first: qemu-img convert -O qcow2 FILE NEW")
 	}
 	return path, nil
 }
@@ -257,5 +257,5 @@ func runQemuImg(ctx context.Context, out io.Writer, extra []*os.File, args ...st
 	case strings.Contains(e.Complaint, "log that needs to be replayed"):
 		return unclean("FILE")
 	}
-	return scstore.Hint(err, "qemu-img info and qemu-img check say more; with --format raw the bytes are imported unchanged")
+	return scstore.Hint(err, "run qemu-img info or qemu-img check for details; with --format raw the bytes are imported unchanged")
 }

@@ -62,7 +62,7 @@ func copyFile(ctx context.Context, f *os.File, base, size int64, out *api.Stream
 // changed is the error for a file that changed while it was read.
 func changed(name string) error {
 	return scstore.Hint(fmt.Errorf("import %q: it changed while it was read: %w", name, scstore.ErrBusy),
-		"stop what writes to it, then import it again")
+		"stop the program that writes to the file, then import it again")
 }
 
 // writeData writes p without its blocks of zeros. off is a multiple of the block size.

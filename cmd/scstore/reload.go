@@ -87,16 +87,16 @@ func (r *runningConfig) findings() []api.Finding {
 	f := api.Finding{Severity: api.SeverityWarning, Subject: "settings"}
 	switch p, err := r.propose(); {
 	case err != nil:
-		f.Severity, f.Message = api.SeverityError, fmt.Sprintf("this host would not start again with its settings: %v", err)
+		f.Severity, f.Message = api.SeverityError, fmt.Sprintf("this host would fail to restart with its current settings: %v", err)
 		f.Hint = "correct " + shell.Quote(r.path)
 		if hinted, ok := errors.AsType[*scstore.HintError](err); ok {
 			f.Hint += ": " + hinted.Hint
 		}
 	case p.later != nil:
-		f.Message = fmt.Sprintf("changes in %s are not in force until a restart: %s", r.path, strings.Join(p.later, ", "))
-		f.Hint = "restart the host (systemctl restart scstore); its VMs run on"
+		f.Message = fmt.Sprintf("changes in %s take effect only after a restart: %s", r.path, strings.Join(p.later, ", "))
+		f.Hint = "restart the host (systemctl restart scstore); its VMs keep running"
 	case p.soon != nil:
-		f.Message = fmt.Sprintf("changes in %s are not in force until a reload: %s", r.path, strings.Join(p.soon, ", "))
+		f.Message = fmt.Sprintf("changes in %s take effect only after a reload: %s", r.path, strings.Join(p.soon, ", "))
 		f.Hint = "run systemctl reload scstore, or send SIGHUP"
 	default:
 		return nil

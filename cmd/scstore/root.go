@@ -72,25 +72,28 @@ func run(ctx context.Context, args []string, e *environ) int {
 func newRoot(e *environ) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "scstore",
-		Short: "a store for VM disks",
+		Short: "store VM disks at several sites, and move running VMs between them",
 		Long: `scstore keeps VM disks at several sites, and moves the VMs between the sites while they run.
 It also serves the disks as block devices over NBD, and as files.
 
-  scstore setup                      make this machine a host, as a service
-  scstore serve --dir DIR            run a store; needs no configuration
-  scstore image import FILE NAME     import a disk image
-  scstore volume create NAME --from IMAGE
-  scstore nbd url NAME               the URL for qemu, nbdcopy and others
-  scstore mount DIR                  all of them as files
-  scstore vm create NAME --image IMAGE, scstore vm start NAME
-                                     run a virtual machine on such a disk
+  scstore setup                            set up this machine as a host, and start its service
+  scstore image import FILE IMAGE          import a disk image
+  scstore vm create NAME --image IMAGE     create a virtual machine from the image
+  scstore vm start NAME                    start the virtual machine
 
-  scstore serve --site SITE --listen HOST:PORT [--join TOKEN]
-                                     the same in several sites
-  scstore volume move NAME --to SITE hand a volume over to another site
+  scstore host token --site SITE           create a token that lets a new host join
+  scstore setup --join TOKEN               join the cluster; run this on the new host
+  scstore placement set / --copies 2       keep every disk at two sites
+  scstore vm migrate NAME --to SITE        move a running VM to another site
 
-A client command finds its host by --host, else by SCSTORE_API, else by scstore login,
-else at unix:` + filepath.Join(defaultDir, apiSocket) + `.
+  scstore volume create NAME --from IMAGE  create a disk for another hypervisor
+  scstore nbd url NAME                     print its URL for qemu, nbdcopy and others
+  scstore volume move NAME --to SITE       hand the volume over to another site
+  scstore mount DIR                        mount all volumes and images as files
+  scstore serve --dir DIR                  run a host in the foreground, without the service
+
+Commands connect to the host given by --host, SCSTORE_API or scstore login, in that order.
+The default is unix:` + filepath.Join(defaultDir, apiSocket) + `.
 
 ` + exitHelp(),
 		Args:              noArgs,

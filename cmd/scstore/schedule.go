@@ -19,15 +19,17 @@ func newSchedule(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "schedule [--explain VM] [--cost]",
 		Short: "show where virtual machines should run, and why",
-		Long: `Show the scheduler's plan: for each virtual machine the mean round trip of its clients, now
-and where it should be, and the reason why it moves or stays. This command moves nothing.
+		Long: `Show the scheduler's plan. For each virtual machine, the plan gives the mean round-trip time
+of its clients at the current and at the proposed site, and the reason why the VM moves or
+stays. This command moves nothing.
 
-The scheduler follows the clients that come through net expose, public addresses and other
-ports, and then prefers the cheaper host (serve --prices). VMs that talk much with each
-other move as one. A move must gain 10 ms and 10 % for three checks in a row, five minutes
-apart, and a cooldown of an hour follows each move.
+The scheduler places a VM near the clients that reach it through exposed ports, public
+addresses and other network ports. Its second criterion is the price of the host (see
+--prices in scstore serve --help). VMs that exchange a lot of traffic move together. A move
+must save 10 ms and 10 % in three consecutive checks, five minutes apart, and is followed by
+a one-hour cooldown.
 
-By itself it moves only VMs that you have given to it:
+The scheduler moves a VM automatically only if you enable it:
 
   scstore vm set web1 --schedule auto
   scstore vm set prod/ --sites ams,fra --hours 22:00-06:00     # a whole folder`,
@@ -52,8 +54,8 @@ By itself it moves only VMs that you have given to it:
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&explain, "explain", "", "say why this VM is where it is, site by site")
-	cmd.Flags().BoolVar(&cost, "cost", false, "say what the cluster costs an hour, and what the plan would change")
+	cmd.Flags().StringVar(&explain, "explain", "", "explain the choice of site for this VM")
+	cmd.Flags().BoolVar(&cost, "cost", false, "show the cluster's hourly cost, and how the plan would change it")
 	cmd.AddCommand(newScheduleApply(e), newScheduleHistory(e), newScheduleRules(e))
 	return cmd
 }
@@ -142,9 +144,10 @@ func newScheduleApply(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "apply [VM...]",
 		Short: "carry out the plan now",
-		Long: `Carry out the plan that scstore schedule shows, or the part about some VMs and their
-sets. This includes VMs in mode advise, and does not wait for checks, cooldowns or hours.
-VMs move live, one after another. The first one that cannot move ends the command.`,
+		Long: `Carry out the plan that scstore schedule shows. If you name VMs, only they and the VMs that
+move with them are affected. The command includes VMs in advise mode, and does not wait for
+checks, cooldowns or allowed hours. VMs migrate live, one at a time. The command stops at
+the first VM that cannot move.`,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			done, err := c.ApplySchedule(cmd.Context(), api.ApplySchedule{VMs: args})
 			if err != nil {
@@ -163,8 +166,9 @@ func newScheduleHistory(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "history [VM]",
 		Short: "list the latest moves, with their reasons",
-		Long:  "List the latest 256 decisions, the oldest first, or those about one VM.",
-		Args:  optionalArg("VM"),
+		Long: `List the scheduler's last 256 decisions, oldest first. If you name a VM, list only the
+decisions about that VM.`,
+		Args: optionalArg("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			list, err := c.Decisions(cmd.Context())
 			if err != nil {
@@ -193,8 +197,8 @@ func printDecisions(w io.Writer, list []api.Decision) {
 func newScheduleRules(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rules",
-		Short: "list what was set for VMs and folders",
-		Long:  "List what scstore vm set has told the scheduler about VMs and folders.",
+		Short: "list the scheduling rules of VMs and folders",
+		Long:  "List the scheduling rules of VMs and folders. Change them with scstore vm set.",
 		Args:  noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.Policies(cmd.Context())

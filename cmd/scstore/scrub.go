@@ -15,12 +15,12 @@ func newScrub(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "scrub [VOL] [--rate SIZE] [--last]",
 		Short: "find and repair damaged blocks, and compare the copies",
-		Long: `Read all that a host stores, or one volume. A block that fails its checksum is replaced
-by a good one from another host. Then each copy at another host is compared with this
-one by digests, and repaired in the same way. The host keeps serving meanwhile.
+		Long: `Verify all data on a host, or one volume. A block that fails its checksum is replaced with a
+good one from another host. The copies on other hosts are then compared with this host's by
+digest, and repaired in the same way. The host keeps serving during the scrub.
 
-A host also does this by itself: see --scrub-every of scstore serve.
-Exit code 20 means that something is damaged and could not be repaired.`,
+Hosts also scrub automatically; see --scrub-every in scstore serve --help. Exit code 20
+means that some damage could not be repaired.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 			if len(args) > 0 {
@@ -46,7 +46,7 @@ Exit code 20 means that something is damaged and could not be repaired.`,
 			return err
 		}),
 	}
-	cmd.Flags().StringVar(&rate, "rate", "", "read at most this much a second, such as 50M (default: no limit)")
-	cmd.Flags().BoolVar(&req.Last, "last", false, "only show the report of the last scrub of all volumes")
+	cmd.Flags().StringVar(&rate, "rate", "", "maximum read rate in bytes per second, such as 50M (default: no limit)")
+	cmd.Flags().BoolVar(&req.Last, "last", false, "show the report of the last full scrub instead of starting one")
 	return cmd
 }

@@ -21,46 +21,51 @@ import (
 	"scstore/internal/host"
 )
 
-const serveHelp = `Run the store in a folder, which is created if it does not exist. No configuration is
-necessary. The command prints "ready" on standard error, and notifies systemd, once it
-serves. SIGTERM or SIGINT stops it cleanly; a second signal stops it at once, which loses
-no flushed write either.
+const serveHelp = `Run a host in the foreground. To run it as a systemd service instead, use scstore setup.
 
-The sockets have mode 0600: who can use them can use the store. --socket-mode and
---socket-group admit other users, who also need access to the folder. Sockets that systemd
-has opened (FileDescriptorName=nbd or api) replace these and keep their modes.
+The host keeps its data in the folder --dir, which is created if necessary. No configuration
+is required. Once the host is serving, it prints "ready" on standard error and notifies
+systemd. SIGTERM or SIGINT stops it cleanly. A second signal stops it immediately, still
+without losing flushed writes.
+
+Local clients connect through unix sockets with mode 0600. Anyone who can open the sockets
+has full access to the store. --socket-mode and --socket-group admit other users, who also
+need access to the folder. Sockets passed in by systemd (FileDescriptorName=nbd or api)
+replace the default sockets, and keep their own modes.
 
 Clients on other machines use TLS:
 
   scstore serve --api https://:7443 --nbd nbds://:10809
 
-These addresses come beside the sockets. Clients need a certificate: scstore nbd certificate.
+The host listens on these addresses in addition to the sockets. Issue client certificates
+with scstore nbd certificate.
 
-Every host belongs to a cluster: hosts at one or several sites that agree on who writes a
-volume and which data is the newest. A new folder starts a cluster of one host, at the
-site "default" unless --site names another one. No port is open to other machines until
---listen is given, now or at a later start. From then on other hosts can join with a token
-from a host of the cluster (scstore host token). Volumes stay where they are until they
-are moved or placed at another site.
+Every host belongs to a cluster, whose hosts agree on who writes each volume and which data
+is the newest. A new folder starts a one-host cluster at the site given by --site. Other
+hosts can join once you set --listen, now or at a later start. Each needs a token from
+scstore host token. Volumes stay where they are until you move them or place them at another
+site.
 
-The hosts connect at --listen (UDP, else TCP), encrypted and with certificates of the cluster's
-own. Other hosts are told this machine's addresses; behind NAT, use --advertise to say
-where they find it. A host that joins listens on :7400 unless --listen says otherwise.
+Hosts connect to each other's --listen address over UDP, and fall back to TCP. Connections
+are encrypted, with certificates from the cluster's own certificate authority. A host
+advertises its machine's addresses; behind NAT, set the public address with --advertise. A
+joining host listens on :7400 by default.
 
-A token admits one host once, so keep it secret until then. Give it as @FILE or in
-SCSTORE_JOIN_TOKEN, because everybody on the machine can read command lines. The folder
-stores the cluster, --site, --name, --listen, --advertise, --witness and --spot. Every start needs
-the other flags again, such as --api, --nbd and --openstack: keep them in the file of --config.
+A token admits one host, so keep it secret until it is used. Pass it as @FILE or in
+SCSTORE_JOIN_TOKEN, because every user of the machine can read command lines. The folder
+remembers the cluster, --site, --name, --listen, --advertise, --witness and --spot. Other
+flags, such as --api, --nbd and --openstack, are needed at every start, so keep them in a
+settings file (--config).
 
-The file of --config is YAML. Its keys are the flags below without their dashes, json and
-quiet. A flag that may be repeated takes a list. The command line comes before the file.
-SIGHUP reads it again: quiet, socket-mode, socket-group, scrub-every and scrub-rate take
-effect. The log, status and doctor name other changes, which need a restart, and a mistake
-with which the next start would fail. --check only looks for such mistakes, also while
-the host runs.
+The settings file is YAML. Its keys are the flags below without their dashes, plus json and
+quiet. A repeatable flag takes a list. The command line overrides the file. SIGHUP reloads
+the file, and applies quiet, socket-mode, socket-group, scrub-every and scrub-rate. Other
+changes need a restart. The log, scstore status and scstore doctor report pending changes,
+and mistakes that would make the next start fail. --check validates the settings and exits;
+you can use it while the host is running.
 
-With a file that scstore setup has used, the host refuses an empty folder, such as the
-mount point of a missing disk.`
+Once scstore setup has used a settings file, the host refuses to start with an empty folder,
+such as the mount point of a missing disk.`
 
 // serveFlags are the values of the flags of serve.
 type serveFlags struct {
@@ -72,7 +77,7 @@ func newServe(e *environ) *cobra.Command {
 	flags, file, check := new(serveFlags), "", false
 	cmd := &cobra.Command{
 		Use:   "serve --dir DIR [--site SITE] [--listen HOST:PORT] [--join TOKEN]",
-		Short: "run the store in a folder",
+		Short: "run a host in the foreground",
 		Long:  serveHelp,
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -91,7 +96,7 @@ func newServe(e *environ) *cobra.Command {
 		},
 	}
 	flags.define(cmd.Flags())
-	cmd.Flags().StringVar(&file, "config", "", "file with the values of flags, such as "+defaultConfig)
+	cmd.Flags().StringVar(&file, "config", "", "YAML settings file, such as "+defaultConfig)
 	cmd.Flags().BoolVar(&check, "check", false, "only check that a host can start with these flags and settings")
 	return cmd
 }
@@ -109,16 +114,16 @@ func (e *environ) checkSettings(o host.Options, conf *config) error {
 
 func (s *serveFlags) define(f *pflag.FlagSet) {
 	o := &s.o
-	f.StringVar(&o.Dir, "dir", defaultDir, "the store's folder")
+	f.StringVar(&o.Dir, "dir", defaultDir, "folder in which the host stores its data")
 	doorFlags(f, o)
-	f.StringVar(&o.Site, "site", "", "the site of this host (default: default, or the token's)")
-	f.StringVar(&o.Name, "name", "", "this host's name in the cluster (default: the machine's, with a number if that is taken)")
-	f.StringVar(&o.Listen, "listen", "", "UDP address for the other hosts, host:port (default: none; with --join :7400)")
-	f.StringArrayVar(&o.Advertise, "advertise", nil, "where the other hosts find this one, host:port; may be repeated; auto: the machine's addresses again")
+	f.StringVar(&o.Site, "site", "", `this host's site (default: the site of the join token, otherwise "default")`)
+	f.StringVar(&o.Name, "name", "", "this host's name in the cluster (default: the hostname, plus a number if the name is taken)")
+	f.StringVar(&o.Listen, "listen", "", "host:port on which to listen for other hosts (default: none; with --join :7400)")
+	f.StringArrayVar(&o.Advertise, "advertise", nil, "host:port at which other hosts reach this one; may be repeated; auto resets it to the machine's addresses")
 	f.StringVar(&s.join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
-	f.BoolVar(&o.Witness, "witness", false, "only vote, and have no volumes: a small third site for two others")
-	f.Var(orNever{&o.ScrubEvery}, "scrub-every", "time between two runs of scstore scrub, or never (default 30d)")
-	f.StringVar(&s.scrubRate, "scrub-rate", "", "how much these read a second (default 50M)")
+	f.BoolVar(&o.Witness, "witness", false, "make this host a witness, which counts towards the quorum but stores no volumes")
+	f.Var(orNever{&o.ScrubEvery}, "scrub-every", "interval between automatic scrubs, or never (default 30d)")
+	f.StringVar(&s.scrubRate, "scrub-rate", "", "read rate of automatic scrubs in bytes per second (default 50M)")
 	eventFlags(f, o)
 	scheduleFlags(f, o)
 	f.StringVar(&s.mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
@@ -157,14 +162,14 @@ func (s *serveFlags) options(e *environ) (host.Options, error) {
 
 // doorFlags adds the flags that say where clients find the host, and who may enter.
 func doorFlags(f *pflag.FlagSet, o *host.Options) {
-	f.Var(listenFlag{&o.API, &o.APITLS}, "api", "address of the API (default unix:DIR/api.sock); https://HOST:PORT comes beside it")
-	f.Var(listenFlag{&o.NBD, &o.NBDTLS}, "nbd", "address of the NBD server (default unix:DIR/nbd.sock); nbds://HOST:PORT comes beside it")
-	f.StringVar(&o.OpenStack, "openstack", "", "HOST:PORT at which to serve the APIs of OpenStack, with TLS and accounts")
-	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM file with the certificate for https and nbds (default: one by the cluster's authority)")
-	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with its key")
-	f.StringVar(&o.Mount, "mount", "", "folder at which to mount all names as files (default: that of scstore mount)")
-	f.StringVar(&o.MountNamespace, "mount-namespace", "", "where to mount, for a host that has mounts of its own: /proc/1/ns/mnt")
-	f.StringVar(&o.NBDDefault, "nbd-default", "", "the export of NBD clients that name none")
+	f.Var(listenFlag{&o.API, &o.APITLS}, "api", "address of the API (default unix:DIR/api.sock); https://HOST:PORT adds a TLS listener")
+	f.Var(listenFlag{&o.NBD, &o.NBDTLS}, "nbd", "address of the NBD server (default unix:DIR/nbd.sock); nbds://HOST:PORT adds a TLS listener")
+	f.StringVar(&o.OpenStack, "openstack", "", "serve the OpenStack APIs on this HOST:PORT, with TLS and authentication")
+	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM file with the certificate for https and nbds (default: issued by the cluster's certificate authority)")
+	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with the private key for --tls-cert")
+	f.StringVar(&o.Mount, "mount", "", "mount all volumes and images on this folder (default: the folder set with scstore mount)")
+	f.StringVar(&o.MountNamespace, "mount-namespace", "", "mount namespace in which to mount, such as /proc/1/ns/mnt, if the host runs in a private one")
+	f.StringVar(&o.NBDDefault, "nbd-default", "", "export to serve to NBD clients that do not ask for one by name")
 	f.StringVar(&o.SocketMode, "socket-mode", "", "mode of the unix sockets, octal (default 0600)")
 	f.StringVar(&o.SocketGroup, "socket-group", "", "group of the unix sockets, by name or number")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow host:port addresses without TLS, open to everybody who reaches them")
@@ -172,11 +177,11 @@ func doorFlags(f *pflag.FlagSet, o *host.Options) {
 
 // scheduleFlags adds the flags for the scheduler, and for a host that its provider may take.
 func scheduleFlags(f *pflag.FlagSet, o *host.Options) {
-	f.BoolVar(&o.Spot, "spot", false, "its provider may take this host: it never votes, and its data get copies elsewhere")
-	f.StringVar(&o.Notices, "notices", "", "leave when the provider announces the end: aws, gcp, azure, or a URL (default: ask nobody)")
-	durationFlag(f, &o.NoticeTime, "notice-time", "how long the host lives after a notice that names no time (default 30s)")
+	f.BoolVar(&o.Spot, "spot", false, "mark this host as a spot instance: it never votes, and its data are copied to other hosts")
+	f.StringVar(&o.Notices, "notices", "", "drain the host on a termination notice from aws, gcp, azure or a URL (default: off)")
+	durationFlag(f, &o.NoticeTime, "notice-time", "time allowed for the drain if a termination notice has no deadline (default 30s)")
 	f.StringVar(&o.Prices, "prices", "", "file with the prices of the cluster's hosts and traffic; read again when it changes")
-	durationFlag(f, &o.SchedulePeriod, "schedule-period", "time between the scheduler's checks; the same at all hosts (default 5m)")
+	durationFlag(f, &o.SchedulePeriod, "schedule-period", "time between the scheduler's checks; must be the same on all hosts (default 5m)")
 }
 
 // listenFlag is the flag for the addresses of a front end, which may have one without TLS and one with.

@@ -21,20 +21,21 @@ import (
 	"scstore/internal/host"
 )
 
-const setupHelp = `Make this machine a host, and start its service, now and at each boot. On a terminal the
-command asks what it must know. With flags it asks nothing.
+const setupHelp = `Set up this machine as a host, start its service, and enable the service at boot. On a
+terminal, the command prompts for its settings unless you pass flags.
 
-  scstore setup --site ams                the first host
-  scstore host token --site fra > token   at the first host, for the next one
-  scstore setup --join @token             at the next one
+  scstore setup --site ams                on the first host: create a cluster
+  scstore host token --site fra > token   on the first host: create a join token
+  scstore setup --join @token             on the new host: join the cluster
 
-The hosts need UDP port 7400 of each other, and browsers TCP port 7443 for the page. The
-first host creates the account admin, and prints its password once. All other settings
-are in the configuration file, which the command writes if it is missing. It is safe to
-repeat the command. To change the address, stop the service first.
+In the firewall, open UDP port 7400 between the hosts, and TCP port 7443 for the web page.
+The first host creates the account admin, and prints its password once. All other settings
+are in the settings file, which the command creates if it is missing. It is safe to repeat
+the command. To change the address, stop the service first.
 
-From now on the host refuses an empty folder, such as the mount point of a missing disk.
-A file beside the configuration, with .store after its name, records which store it has.`
+After setup, the host refuses to start with an empty folder, such as the mount point of a
+missing disk. The ID of its store is recorded next to the settings file, in a file that ends
+in .store.`
 
 const (
 	// hostPort is the UDP port between hosts.
@@ -65,7 +66,7 @@ func newSetup(e *environ) *cobra.Command {
 	file, noStart := "", false
 	cmd := &cobra.Command{
 		Use:   "setup [--site SITE | --join TOKEN] [--address HOST[:PORT]]",
-		Short: "make this machine a host, and start its service",
+		Short: "set up this machine as a host, and start its service",
 		Long:  setupHelp,
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -73,7 +74,7 @@ func newSetup(e *environ) *cobra.Command {
 				return usageError(cmd, "the service reads "+defaultConfig+", so another --config needs --no-start")
 			}
 			if _, err := os.Stat("/run/systemd/system"); err != nil && !noStart {
-				return scstore.Hint(fmt.Errorf("systemd does not run here: %w", scstore.ErrNotFound), "add --no-start, and start the host in your own way")
+				return scstore.Hint(fmt.Errorf("systemd is not running on this machine: %w", scstore.ErrNotFound), "add --no-start, and start the host yourself")
 			}
 			if os.Geteuid() != 0 && !noStart {
 				return scstore.Hint(fmt.Errorf("only root can start the service: %w", scstore.ErrDenied), "run the command with sudo")
@@ -87,13 +88,13 @@ func newSetup(e *environ) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&a.site, "site", "", "the site of this host (default: default, or the token's)")
-	f.StringVar(&a.name, "name", "", "this host's name in the cluster (default: the machine's)")
-	f.StringVar(&a.address, "address", "", "where the other hosts find this one (default: the machine's addresses)")
+	f.StringVar(&a.site, "site", "", `this host's site (default: the site of the join token, otherwise "default")`)
+	f.StringVar(&a.name, "name", "", "this host's name in the cluster (default: the hostname)")
+	f.StringVar(&a.address, "address", "", "address at which other hosts reach this one (default: the machine's addresses)")
 	f.StringVar(&a.join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
-	f.BoolVar(&a.witness, "witness", false, "only vote, and have no volumes: a small third site for two others")
-	f.StringVar(&file, "config", defaultConfig, "the configuration file")
-	f.BoolVar(&noStart, "no-start", false, "prepare the folder, and leave the start to you")
+	f.BoolVar(&a.witness, "witness", false, "make this host a witness, which counts towards the quorum but stores no volumes")
+	f.StringVar(&file, "config", defaultConfig, "path of the settings file")
+	f.BoolVar(&noStart, "no-start", false, "prepare the host, but do not start the service")
 	return cmd
 }
 
@@ -104,7 +105,7 @@ func (a *answers) ask(e *environ, fd int) (err error) {
 			*answer = strings.TrimSpace(*answer)
 		}
 	}
-	if one(&a.join, "To join a cluster, paste a token of scstore host token. For a new one, press Enter: "); a.join == "" {
+	if one(&a.join, "To join a cluster, paste a token from scstore host token. To create a new cluster, press Enter: "); a.join == "" {
 		one(&a.site, "The name of this site, such as ams or office: ")
 	}
 	one(&a.address, "The address at which other hosts reach this one. For the machine's own, press Enter: ")
@@ -125,7 +126,7 @@ func (a answers) into(s *serveFlags, file string) error {
 		{"site", inFile.Site, o.Site}, {"name", inFile.Name, o.Name}, {"advertise", strings.Join(inFile.Advertise, ", "), strings.Join(o.Advertise, ", ")},
 	} {
 		if v.file != "" && v.file != v.answer {
-			return scstore.Hint(fmt.Errorf("you ask for %s, but %s has %s: %s, which counts at each start: %w", v.answer, file, v.key, v.file, scstore.ErrInvalid),
+			return scstore.Hint(fmt.Errorf("you asked for %s, but %s sets %s: %s, which would override it at every start: %w", v.answer, file, v.key, v.file, scstore.ErrInvalid),
 				"change or remove that key, and repeat the command")
 		}
 	}
@@ -190,12 +191,12 @@ func runningHost(ctx context.Context, o host.Options, claim host.Claim) (result 
 	result = resultOf(s)
 	if o.Join != "" && s.Cluster.HostsKnown == 1 || cmp.Or(o.Site, result.Site) != result.Site || cmp.Or(o.Name, result.Host) != result.Host {
 		return result, true, scstore.Hint(fmt.Errorf("this machine is host %s of site %s already: %w", result.Host, result.Site, scstore.ErrExists),
-			"to begin again without its data, stop the service, and move %s and %s away", shell.Quote(o.Dir), shell.Quote(string(claim)))
+			"to start over without the existing data, stop the service, and move %s and %s away", shell.Quote(o.Dir), shell.Quote(string(claim)))
 	}
 	changes, err := host.Verify(o)
 	if err == nil && (changes.Addresses || changes.Rejoin) {
-		err = scstore.Hint(fmt.Errorf("host %s runs, and changes its address or joins again only at a start: %w", result.Host, scstore.ErrBusy),
-			"stop it (systemctl stop scstore), and repeat the command; its VMs wait for their disks meanwhile")
+		err = scstore.Hint(fmt.Errorf("host %s is running, and must be stopped to change its address or to join again: %w", result.Host, scstore.ErrBusy),
+			"stop the host (systemctl stop scstore), and repeat the command; its VMs wait for their disks meanwhile")
 	}
 	return result, true, err
 }
@@ -228,7 +229,7 @@ func (e *environ) prepareHost(ctx context.Context, o host.Options, conf *config)
 func startService(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--now", "scstore.service").CombinedOutput()
 	if err != nil {
-		return scstore.Hint(fmt.Errorf("start the service: %s: %w", oneLine(string(out)), err), "see journalctl -u scstore; the package and make install bring the service")
+		return scstore.Hint(fmt.Errorf("start the service: %s: %w", oneLine(string(out)), err), "see journalctl -u scstore; if the unit is missing, install the package or run make install")
 	}
 	return nil
 }

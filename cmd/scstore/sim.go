@@ -17,10 +17,10 @@ func newSim(e *environ) *cobra.Command {
 	example := false
 	cmd := &cobra.Command{
 		Use:   "sim FILE",
-		Short: "try the scheduler on sites and clients that you describe",
-		Long: `Run the scheduler through days of demand, in seconds, and compare it with: leaving the
-VMs where they are, the best fixed site, moving each VM greedily every five minutes,
-and the best that is possible for who knows the future. No host is needed.
+		Short: "simulate the scheduler on a scenario of sites and clients",
+		Long: `Simulate days of client traffic in a few seconds, and compare the scheduler with four other
+strategies: leaving the VMs where they are, the best fixed site, moving each VM greedily
+every five minutes, and the optimum with perfect foresight. No host is needed.
 
   scstore sim --example > mine.txt
   scstore sim mine.txt
@@ -29,10 +29,11 @@ The file has lines of these forms, and comments after #. Times count from midnig
 
 ` + days.Syntax + `
 
-ROUND TRIP is the mean of all requests, with their questions to other VMs. A move sends
-the memory 1.25 times over its host's link. Until then the VM stays, and its clients wait
-300 ms longer. RESTARTS are moves that did not fit into a notice. DOWN is the sum for all VMs
-and days: 0.1 s for a live move, a minute for a restart, and the time without a host.`,
+ROUND TRIP is the mean latency of all requests, including their calls to other VMs. A move
+sends 1.25 times the VM's memory over its host's link. During the move, the VM stays on its
+old host, and its clients wait 300 ms longer. RESTARTS counts the moves that could not
+finish live within a termination notice. DOWN is the total downtime of all VMs: 0.1 s per
+live move, a minute per restart, and any time without a host.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if example {
 				return noArgs(cmd, args)
@@ -63,6 +64,6 @@ and days: 0.1 s for a live move, a minute for a restart, and the time without a 
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&example, "example", false, "print a scenario to begin with")
+	cmd.Flags().BoolVar(&example, "example", false, "print an example scenario")
 	return cmd
 }

@@ -17,7 +17,7 @@ import (
 const defaultTokenValid = time.Hour
 
 func newSite(e *environ) *cobra.Command {
-	return group("site", "failure domains of the cluster", newSiteList(e), newSiteRemove(e))
+	return group("site", "manage sites, the failure domains of the cluster", newSiteList(e), newSiteRemove(e))
 }
 
 func newSiteList(e *environ) *cobra.Command {
@@ -59,16 +59,16 @@ func newSiteRemove(e *environ) *cobra.Command {
 }
 
 func newHost(e *environ) *cobra.Command {
-	return group("host", "the hosts of the cluster", newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostMaintain(e), newHostRemove(e))
+	return group("host", "manage the hosts of the cluster", newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostMaintain(e), newHostRemove(e))
 }
 
 func newHostList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "list the hosts of the cluster",
-		Long: `List the hosts of the cluster, as known to the host that answers. RTT, SENT and RECEIVED
-describe its connection to each one. That uses UDP, unless REACHABLE says yes/tcp.
-A second table has the resources of those that answer.`,
+		Long: `List the hosts of the cluster, as seen by the host that receives the command. RTT, SENT and
+RECEIVED describe its connection to each other host. Connections use UDP unless REACHABLE
+shows yes/tcp. A second table shows the resources of the reachable hosts.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			hosts, err := c.HostList(cmd.Context())
@@ -133,12 +133,16 @@ func newHostToken(e *environ) *cobra.Command {
 	req := api.NewToken{Valid: defaultTokenValid}
 	cmd := &cobra.Command{
 		Use:   "token [--site SITE] [--valid 1h]",
-		Short: "make a token with which one host can join",
-		Long: `Make and print a token that admits one host to the cluster, once, until it expires. A
-site that does not exist yet is created. Keep the token secret until it is used:
+		Short: "create a token that lets one host join the cluster",
+		Long: `Create and print a single-use token that lets one host join the cluster. The site is created
+if it does not exist. Keep the token secret until it is used.
 
-  scstore host token --site b > token
-  scstore serve --dir DIR --site b --listen HOST:PORT --join @token   # on the new host`,
+  scstore host token --site fra > token
+  scstore setup --join @token             # on the new host
+
+To run the new host without the systemd service, use this command instead of setup:
+
+  scstore serve --dir DIR --join @token`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if req.Valid <= 0 {
@@ -161,8 +165,8 @@ site that does not exist yet is created. Keep the token secret until it is used:
 			})
 		},
 	}
-	cmd.Flags().StringVar(&req.Site, "site", "", "the new host's site (default: that of the host that is asked)")
-	durationFlag(cmd.Flags(), &req.Valid, "valid", "how long it is valid")
+	cmd.Flags().StringVar(&req.Site, "site", "", "the new host's site (default: the site of the host that receives the command)")
+	durationFlag(cmd.Flags(), &req.Valid, "valid", "how long the token is valid")
 	cmd.AddCommand(newTokenList(e), newTokenRemove(e))
 	return cmd
 }
@@ -194,9 +198,10 @@ joined with a token: no other host can use it.`,
 func newTokenRemove(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rm ID",
-		Short: "make a token invalid",
-		Long:  "Make a token invalid. A host that has joined with it stays (host remove).",
-		Args:  exactArgs("ID"),
+		Short: "revoke a join token",
+		Long: `Revoke a join token. A host that has already joined with it stays in the cluster; to remove
+the host, use scstore host remove.`,
+		Args: exactArgs("ID"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			t, err := c.RemoveToken(cmd.Context(), args[0])
 			if err != nil {
@@ -212,15 +217,15 @@ func newHostRemove(e *environ) *cobra.Command {
 	var o api.RemoveOptions
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
-		Short: "remove a host from the cluster for good",
-		Long: `Remove a host from the cluster for good: it no longer counts for a majority, its
-certificate is refused, and its copies are forgotten. It cannot come back; its machine
-can, with an empty folder and a new token. A host that was only stopped need not be
-removed: it catches up when it is started.
+		Short: "remove a host from the cluster permanently",
+		Long: `Permanently remove a host from the cluster. The host no longer counts towards the quorum,
+its certificate is refused, and its copies are forgotten. The machine can only rejoin as a
+new host, with an empty folder and a new token. You do not need to remove a host that was
+merely stopped: it catches up when it starts.
 
-A host is not removed while only it has the newest data of a volume, or while a port uses
-one of its public addresses: drain it or promote its volumes first, or use --force, which
-loses them.`,
+The command is refused if only this host has the newest data of a volume, or if a port uses
+one of its public addresses. Drain the host or promote its volumes first. --force removes
+the host anyway, and loses those data and addresses.`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.RemoveHost(cmd.Context(), args[0], o)
@@ -243,7 +248,7 @@ loses them.`,
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&o.Force, "force", false, "remove it even if only this host has some data, or a public address in use")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "remove the host even if this loses data, or a public address that is in use")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")
 	return cmd
 }

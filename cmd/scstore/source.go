@@ -146,8 +146,8 @@ func (in *input) openRaw(ctx context.Context, o importOptions) (*source, error) 
 	}
 	if n == in.sizeBytes {
 		if format := misnamed(in.name, o); format != "" {
-			return nil, scstore.Hint(fmt.Errorf("it is not %s: it is truncated, or something else: %w", format, scstore.ErrInvalid),
-				"fetch it again; with --format raw the bytes are imported unchanged")
+			return nil, scstore.Hint(fmt.Errorf("it is not %s: it is truncated, or has another format: %w", format, scstore.ErrInvalid),
+				"fetch the file again; to import its bytes unchanged, use scstore image import FILE NAME --format raw")
 		}
 	}
 	head := make([]byte, min(diskfile.LengthBytes, n))

@@ -280,7 +280,7 @@ func TestImport_ACutDiskIsRefused(t *testing.T) {
 		"a file": write(t, filepath.Join(dir, "cut.img"), cut), "in zstd": write(t, filepath.Join(dir, "cut.img.zst"), compressed(t, "zstd", cut)),
 	} {
 		_, err := imported(t.Context(), nil, file, importOptions{})
-		refused(t, name, err, scstore.ErrInvalid, "needs 2097152 bytes, but there are 1048576")
+		refused(t, name, err, scstore.ErrInvalid, "needs 2097152 bytes, but the file has only 1048576")
 	}
 	if got, err := imported(t.Context(), nil, filepath.Join(dir, "cut.img"), importOptions{format: "raw"}); err != nil || !bytes.Equal(got, cut) {
 		t.Errorf("as raw bytes: %v", err)

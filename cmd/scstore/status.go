@@ -28,16 +28,16 @@ func newStatus(e *environ) *cobra.Command {
 		Short: "show the state of the host and its cluster",
 		Long: `Show the state of the host, and of its cluster as the host sees it.
 
---wait first waits until the host answers, is admitted to its cluster, and sees a leader
-and a majority in every group; then every command can work. It does not wait for
-anything else, such as another host that is down, or little space: that is shown as a
-problem. It waits for a minute, or for --timeout; then the exit code names the cause: 10,
-the host does not answer; 17, too few hosts do; 8, it is being admitted.
+--watch refreshes the status every second until you interrupt it. Without a terminal, it
+prints one line per second.
 
---watch shows the state every second until it is stopped; without a terminal it prints a
-line each time.
+--if-lost lists what would happen to each volume and VM if a site or a host were lost now.
 
---if-lost lists what would happen to each volume and VM if a site or a host were lost now.`,
+--wait first waits until the cluster is ready for commands: the host responds, has joined
+its cluster, and sees a leader and a quorum in every consensus group. Other problems, such
+as a host that is down or low disk space, are reported but not waited for. After a minute,
+or after --timeout, the command fails with exit code 10 if the host does not respond, 17 if
+there is no quorum, or 8 if the host is still joining.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if wait && watch {
@@ -68,7 +68,7 @@ line each time.
 		},
 	}
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the host and its cluster can be used")
-	cmd.Flags().BoolVar(&watch, "watch", false, "show it every second")
+	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the status every second")
 	cmd.Flags().StringVar(&ifLost, "if-lost", "", "show what the loss of this site or host would do")
 	return cmd
 }

@@ -33,11 +33,11 @@ func newSupport(e *environ) *cobra.Command {
 	force := false
 	cmd := &cobra.Command{
 		Use:   "support FILE.zip",
-		Short: "collect what a host says about itself, for a report of a fault",
+		Short: "collect a host's diagnostics for a bug report",
 		Long: `Collect the status, lists, jobs, events, metrics and profiles of a host in a ZIP file.
 
-It has names, addresses, tags and descriptions. It has no data of volumes, user data,
-keys, tokens or passwords. Add the host's log yourself: journalctl -u scstore.`,
+The file contains names, addresses, tags and descriptions. It contains no volume data, user
+data, keys, tokens or passwords. Add the host's log yourself: journalctl -u scstore.`,
 		Args: exactArgs("FILE"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if _, err := c.Status(cmd.Context()); err != nil {

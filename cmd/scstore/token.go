@@ -12,7 +12,7 @@ import (
 )
 
 func newUserToken(e *environ) *cobra.Command {
-	return group("token", "tokens of users, for programs (for hosts that join: host token)", newUserTokenNew(e), newUserTokenList(e), newUserTokenRemove(e))
+	return group("token", "manage API tokens (for join tokens, see scstore host token)", newUserTokenNew(e), newUserTokenList(e), newUserTokenRemove(e))
 }
 
 func newUserTokenNew(e *environ) *cobra.Command {
@@ -20,9 +20,9 @@ func newUserTokenNew(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "new [USER]",
 		Short: "print a new token",
-		Long: `Print a new token for your account, or as an admin for a user. It is shown only once, has
-the user's roles, and works at every host. scstore reads it from SCSTORE_TOKEN; other
-programs send the header "Authorization: Bearer TOKEN".`,
+		Long: `Create and print an API token for your account. Admins can name another user. The token is
+shown only once, has the user's roles, and works at every host. scstore reads it from
+SCSTORE_TOKEN; other programs send the header "Authorization: Bearer TOKEN".`,
 		Args: optionalArg("USER"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			password, err := e.ownPassword(cmd)
@@ -38,16 +38,16 @@ programs send the header "Authorization: Bearer TOKEN".`,
 			return e.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Text) })
 		}),
 	}
-	durationFlag(cmd.Flags(), &req.Valid, "valid", "how long it is valid, such as 12h or 90d (default 30d)")
-	cmd.Flags().StringVar(&req.Project, "project", "", "limit it to this project")
-	cmd.Flags().StringVar(&req.Note, "note", "", "its purpose, for token ls")
+	durationFlag(cmd.Flags(), &req.Valid, "valid", "how long the token is valid, such as 12h or 90d (default 30d)")
+	cmd.Flags().StringVar(&req.Project, "project", "", "restrict the token to this project")
+	cmd.Flags().StringVar(&req.Note, "note", "", "a description of the token, shown by scstore token ls")
 	return withPasswordFlag(cmd)
 }
 
 func newUserTokenList(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
-		Short: "list your tokens, logins and certificates; as an admin, all",
+		Short: "list your tokens, logins and certificates; admins see everyone's",
 		Args:  noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.UserTokens(cmd.Context())

@@ -56,12 +56,14 @@ func newTop(e *environ) *cobra.Command {
 	orders := strings.Join(slices.Sorted(maps.Keys(topOrders)), ", ")
 	cmd := &cobra.Command{
 		Use:   "top [--sort ORDER] [--once]",
-		Short: "show VMs and volumes by their use, every second",
-		Long: `Show the VMs of the cluster and the volumes that are used at this host, the busiest
-first. On a terminal, the first letter of an order sorts by it, and q ends the command.
-Elsewhere it prints one picture after the other; with --json each is a line.
+		Short: "show the busiest VMs and volumes, updated every second",
+		Long: `Show the cluster's VMs and the volumes in use on this host, busiest first. On a terminal,
+press the first letter of a sort key (see --sort) to change the order, and q to quit.
+Without a terminal, the command prints one sample after another; with --json, each sample is
+one line.
 
-The lag of a volume is the age of the oldest write that no placed copy has.`,
+A volume's lag is the age of its oldest write that has not reached any copy in its
+placement.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			if _, known := topOrders[order]; !known {
@@ -87,7 +89,7 @@ The lag of a volume is the age of the oldest write that no placed copy has.`,
 		}),
 	}
 	cmd.Flags().StringVar(&order, "sort", "cpus", "the order: "+orders)
-	cmd.Flags().BoolVar(&once, "once", false, "show one picture, and end")
+	cmd.Flags().BoolVar(&once, "once", false, "print one sample, and exit")
 	return cmd
 }
 

@@ -19,13 +19,14 @@ import (
 const shortID = 8
 
 func newTrash(e *environ) *cobra.Command {
-	return group("trash", "removed volumes and VMs that can be brought back", &cobra.Command{
+	return group("trash", "list and purge removed volumes and VMs", &cobra.Command{
 		Use:   "ls",
 		Short: "list the removed volumes and VMs",
-		Long: `List what volume undelete and vm undelete can bring back, the latest removal first.
+		Long: `List the removed volumes and VMs, most recent first. Restore them with scstore volume
+undelete or scstore vm undelete.
 
-PROMISED says whether a history policy keeps it until the time shown. Anything else goes earlier when a
-host needs the space, and with scstore gc.`,
+PROMISED shows whether a history policy guarantees that the entry is kept until the time
+shown. Other entries are purged earlier if a host needs the space, or if you run scstore gc.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			list, err := c.ListRemoved(cmd.Context())
@@ -49,7 +50,7 @@ func printRemoved(w io.Writer, list []api.Removed) {
 }
 
 func trashFlags(cmd *cobra.Command, req *api.FromTrash) {
-	cmd.Flags().StringVar(&req.ID, "id", "", "which one, by its ID in scstore trash ls; without it, the last that was removed under this name")
+	cmd.Flags().StringVar(&req.ID, "id", "", "ID of the entry in scstore trash ls (default: the most recent entry with this name)")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what would happen, and change nothing")
 }
 
@@ -57,9 +58,10 @@ func newTrashRemove(e *environ) *cobra.Command {
 	var req api.FromTrash
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
-		Short: "purge a removed volume or VM, for good",
-		Long: `Purge a removed volume, or a removed virtual machine with its volumes in the trash. That is final. If a VM
-and a volume had the name, the VM is meant. Something in use that has the same name is not touched.`,
+		Short: "permanently delete a volume or a VM from the trash",
+		Long: `Permanently delete a volume from the trash, or a virtual machine together with its removed
+volumes. This cannot be undone. If both a VM and a volume had the name, the VM is purged. A
+volume or VM of the same name outside the trash is not affected.`,
 		Args: exactArgs("NAME"),
 	}
 	of := subjectFlags(cmd)
@@ -102,9 +104,10 @@ func newUndelete(e *environ, kind api.Subject) *cobra.Command {
 	req := api.Undelete{FromTrash: api.FromTrash{Kind: kind}}
 	cmd := &cobra.Command{
 		Use:   "undelete NAME [--as NEW]",
-		Short: "bring a removed volume back",
-		Long:  "Bring a volume back from the trash, with its history, its placement and its limit. scstore trash ls lists them.",
-		Args:  exactArgs("NAME"),
+		Short: "restore a volume from the trash",
+		Long: `Restore a volume from the trash, with its history, placement and limit. scstore trash ls
+lists the removed volumes.`,
+		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			req.Name = args[0]
 			out, err := c.Undelete(cmd.Context(), req)
@@ -123,11 +126,12 @@ func newUndelete(e *environ, kind api.Subject) *cobra.Command {
 		}),
 	}
 	if kind == api.SubjectVM {
-		cmd.Short = "bring a removed virtual machine back"
-		cmd.Long = `Bring a virtual machine back from the trash, stopped. It has its disks, its settings and its firewall rules
-again, and its addresses unless other ports have taken them. scstore trash ls lists what can be brought back.`
+		cmd.Short = "restore a virtual machine from the trash"
+		cmd.Long = `Restore a virtual machine from the trash, with its disks, settings and firewall rules. The
+VM is not started. It gets its addresses back unless other ports have taken them. scstore
+trash ls lists the removed VMs.`
 	}
-	cmd.Flags().StringVar(&req.As, "as", "", "another name for it")
+	cmd.Flags().StringVar(&req.As, "as", "", "restore under this name")
 	trashFlags(cmd, &req.FromTrash)
 	return cmd
 }

@@ -11,14 +11,14 @@ import (
 	"scstore/internal/api"
 )
 
-const rolesHelp = `A role holds in one project, or in the whole cluster:
+const rolesHelp = `A role applies to one project, or to the whole cluster:
 
-  reader    lists, describes and reads, also the content of disks
-  operator  also creates, writes, moves and removes volumes and VMs
-  admin     also gives roles; in the cluster, also manages accounts, projects and hosts`
+  reader    can list, inspect and read, including the content of disks
+  operator  can also create, write, move and remove volumes and VMs
+  admin     can also grant roles; a cluster admin also manages accounts, projects and hosts`
 
 func newUser(e *environ) *cobra.Command {
-	return group("user", "accounts for clients on other machines", newUserAdd(e), newUserList(e), newUserRole(e), newUserPasswd(e), newUserRemove(e))
+	return group("user", "manage user accounts for remote access", newUserAdd(e), newUserList(e), newUserRole(e), newUserPasswd(e), newUserRemove(e))
 }
 
 // roleFlags say where a role holds.
@@ -28,8 +28,8 @@ type roleFlags struct {
 }
 
 func (f *roleFlags) define(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.project, "project", "", "the role holds in this project")
-	cmd.Flags().BoolVar(&f.cluster, "cluster", false, "the role holds in the whole cluster")
+	cmd.Flags().StringVar(&f.project, "project", "", "apply the role to this project")
+	cmd.Flags().BoolVar(&f.cluster, "cluster", false, "apply the role to the whole cluster")
 }
 
 func (f *roleFlags) membership(cmd *cobra.Command, role string) (api.Membership, error) {
@@ -83,7 +83,7 @@ func newUserAdd(e *environ) *cobra.Command {
 	}
 	where.define(cmd)
 	cmd.Flags().StringVar(&role, "role", "", "reader, operator or admin")
-	cmd.Flags().BoolVar(&noPassword, "no-password", false, "for a program, which uses tokens or certificates")
+	cmd.Flags().BoolVar(&noPassword, "no-password", false, "create a service account, which uses only tokens or certificates")
 	return cmd
 }
 
@@ -111,9 +111,12 @@ func newUserRole(e *environ) *cobra.Command {
 	var where roleFlags
 	cmd := &cobra.Command{
 		Use:   "role NAME ROLE --project PROJECT|--cluster",
-		Short: "give a user a role, or take it with the role none",
-		Long:  rolesHelp + "\n\nThe role none takes it away. A user who loses a right loses all connections.",
-		Args:  exactArgs("NAME", "ROLE"),
+		Short: "grant or revoke a user's role",
+		Long: rolesHelp + `
+
+To revoke a role, set it to none. When a user loses a permission, all of the user's
+connections are closed.`,
+		Args: exactArgs("NAME", "ROLE"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			m, err := where.membership(cmd, args[1])
 			if err == nil {
@@ -133,10 +136,11 @@ func newUserRole(e *environ) *cobra.Command {
 func newUserPasswd(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "passwd [NAME]",
-		Short: "change your password, or set that of a user",
-		Long: `Change the password of your login: the command asks for the old one and the new one. Admins
-of the cluster can name a user, and need only the new one. Scripts give them as lines on
-standard input. The user's logins end; tokens and certificates stay.`,
+		Short: "change your password, or reset another user's",
+		Long: `Change your password. The command asks for the old and the new password. A cluster admin can
+name another user, and needs only the new password. Scripts can pass the passwords on
+standard input, one per line. The user is logged out everywhere; tokens and certificates
+stay valid.`,
 		Args: optionalArg("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			l, _, _ := e.readLogin() // without one, the user must be named
@@ -179,7 +183,7 @@ func newUserRemove(e *environ) *cobra.Command {
 			return e.print(u, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be removed")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be removed, and change nothing")
 	return cmd
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 func newVM(e *environ) *cobra.Command {
-	return group("vm", "virtual machines",
+	return group("vm", "manage virtual machines",
 		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMPause(e), newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
 		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), atMoment(e, api.SubjectVM, newVMRollback(e)), atMoment(e, api.SubjectVM, newVMClone(e)),
 		newUndelete(e, api.SubjectVM), newVMDrill(e), newVMImport(e))
@@ -40,7 +40,8 @@ func newVMInfo(e *environ) *cobra.Command {
 		Use:   "info VM [--history]",
 		Short: "describe one virtual machine",
 		Long: `Describe one virtual machine. With --history, list its latest moves to other hosts instead,
-with the time of each step, and its last takeover. Each host remembers the moves from it until it restarts.`,
+with the duration of each step, and its last failover. A host remembers its outgoing moves
+only until it restarts.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if history {
@@ -53,7 +54,7 @@ with the time of each step, and its last takeover. Each host remembers the moves
 			return e.print(vm, func(w io.Writer) { printVM(w, vm) })
 		}),
 	}
-	cmd.Flags().BoolVar(&history, "history", false, "list its latest moves")
+	cmd.Flags().BoolVar(&history, "history", false, "list the VM's latest moves")
 	return cmd
 }
 
@@ -137,14 +138,14 @@ func newVMRestart(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restart VM [--force]",
 		Short: "shut a virtual machine down and start it again",
-		Long: `Shut a virtual machine down as vm stop does, and start it again. Unlike a reboot of the guest,
-this applies the changes that wait for its next start. One that is stopped is started.`,
+		Long: `Shut a virtual machine down as vm stop does, and start it again. Unlike a reboot of the
+guest, this applies pending configuration changes. A stopped VM is simply started.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.RestartVM(cmd.Context(), args[0], force) })
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "cut its power instead")
+	cmd.Flags().BoolVar(&force, "force", false, "power the VM off instead of shutting it down")
 	return cmd
 }
 
@@ -152,8 +153,8 @@ func newVMStart(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "start VM",
 		Short: "start a virtual machine",
-		Long: `Start a virtual machine at the host that owns its disks. The command returns when the
-guest boots. A VM that runs stays as it is. If its guest is asleep or paused, it continues.`,
+		Long: `Start a virtual machine at the host that owns its disks. The command returns when the guest
+boots. A paused or sleeping guest is resumed. If the VM is already running, nothing changes.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StartVM(cmd.Context(), args[0]) })
@@ -164,9 +165,10 @@ guest boots. A VM that runs stays as it is. If its guest is asleep or paused, it
 func newVMPause(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "pause VM",
-		Short: "stop the processors of a virtual machine",
-		Long:  `Stop the processors of a guest until vm start. It keeps its memory, and stays paused when it moves live.`,
-		Args:  exactArgs("VM"),
+		Short: "pause a virtual machine",
+		Long: `Pause a virtual machine until you resume it with scstore vm start. The guest keeps its
+memory, and stays paused during and after a live migration.`,
+		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.PauseVM(cmd.Context(), args[0]) })
 		},
@@ -178,15 +180,15 @@ func newVMStop(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop VM [--force]",
 		Short: "shut a virtual machine down",
-		Long: `Shut a virtual machine down: ask its agent and press its power button, again and again,
-and wait up to a minute until the guest has switched itself off. --force cuts the power:
-writes that the guest has not flushed are lost.`,
+		Long: `Shut down a virtual machine. The command repeatedly asks the guest agent and presses the
+ACPI power button, and waits up to a minute for the guest to power off. --force powers the
+VM off immediately, which loses any writes that the guest has not flushed.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StopVM(cmd.Context(), args[0], force) })
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "cut the power")
+	cmd.Flags().BoolVar(&force, "force", false, "power the VM off instead of shutting it down")
 	return cmd
 }
 
@@ -207,12 +209,14 @@ func newVMRemove(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm VM[@SNAP]",
 		Short: "remove a virtual machine, or one of its snapshots",
-		Long: `Remove a virtual machine with the disk that was created with it. Volumes that it was given
-with --volume stay. It goes to the trash, from which vm undelete brings it back; --purge is final.
+		Long: `Remove a virtual machine and the disk that was created with it. Volumes that were attached
+with --volume are kept. The VM goes to the trash, and scstore vm undelete restores it.
+--purge deletes it permanently instead.
 
-A VM that runs is removed only with --force, which cuts its power.
+A running VM is removed only with --force, which powers it off.
 
-With VM@SNAP, remove that snapshot from each of its disks instead.`,
+With VM@SNAP, the command removes that snapshot from all of the VM's disks, and keeps the
+VM.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if name, snapshot, ok := strings.Cut(args[0], "@"); ok {
@@ -235,8 +239,8 @@ With VM@SNAP, remove that snapshot from each of its disks instead.`,
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&o.Force, "force", false, "cut the power of a VM that runs")
-	cmd.Flags().BoolVar(&o.Purge, "purge", false, "remove it for good, instead of keeping it in the trash")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "power the VM off if it is running")
+	cmd.Flags().BoolVar(&o.Purge, "purge", false, "delete permanently, bypassing the trash")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
 	return cmd
 }

@@ -31,19 +31,21 @@ func newVMConsole(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "console VM [--graphical]",
 		Short: "attach to the serial console of a virtual machine, or to its screen",
-		Long: `Attach to the serial console of a virtual machine that runs. It begins with the recent
-output. Every key goes to the guest, except for Ctrl+], which leaves the console; the
-VM continues. If the VM moves or starts again, its new console follows. The
-guest must use its serial line: console=ttyS0 for a Linux kernel.
+		Long: `Attach to the serial console of a running virtual machine, starting with its recent output.
+Press Ctrl+] to detach; the VM keeps running. All other keys go to the guest. The console
+reconnects if the VM moves or restarts. The guest must use its serial port (console=ttyS0
+for Linux).
 
 Without a terminal, standard input goes to the guest, and the output continues until the
 VM stops or the command is interrupted.
 
-With --graphical, offer its screen to VNC viewers until the command is interrupted, and
-print how to open it. The picture follows the VM too. The viewers need no password:
-the socket is only for you, but any user of this computer can reach a port of --listen.
-With --ticket, print an address for a viewer in a web page (noVNC) instead. It works once,
-within a minute.`,
+With --graphical, the command serves the VM's screen over VNC until you interrupt it, and
+prints how to connect. The screen also follows the VM when it moves. There is no VNC
+password: only you can open the default socket, but any user of this computer can connect to
+a --listen port.
+
+With --ticket, the command prints an address for a browser-based viewer (noVNC) instead. The
+address can be used once, within a minute.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if screen != (screenOptions{}) {
@@ -57,9 +59,9 @@ within a minute.`,
 			return e.talk(cmd.Context(), c, args[0], console)
 		}),
 	}
-	cmd.Flags().BoolVar(&screen.graphical, "graphical", false, "offer its screen by VNC")
-	cmd.Flags().StringVar(&screen.listen, "listen", "", "offer the screen at this port of 127.0.0.1, not at a socket; 0: any")
-	cmd.Flags().BoolVar(&screen.ticket, "ticket", false, "print an address at which a web page can open the screen once")
+	cmd.Flags().BoolVar(&screen.graphical, "graphical", false, "serve the VM's screen over VNC")
+	cmd.Flags().StringVar(&screen.listen, "listen", "", "serve VNC on this port of 127.0.0.1 instead of a unix socket; 0 picks a free port")
+	cmd.Flags().BoolVar(&screen.ticket, "ticket", false, "print a single-use address for a browser-based VNC viewer")
 	return cmd
 }
 

@@ -26,25 +26,26 @@ func newVMCreate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create VM (--image IMAGE [--size 20G] | --volume VOL...)",
 		Short: "create a virtual machine",
-		Long: `Create a virtual machine, which vm start then starts.
+		Long: `Create a virtual machine. Start it with scstore vm start, and change it later with scstore
+vm set.
 
-With --image, its disk is a new volume of the same name: a clone of an image or a snapshot,
-which copies nothing. With --volume, its disks are volumes that exist; it boots from the
-first one. With --kernel, it boots that kernel instead, and --size alone gives it an empty
-disk.
+With --image, the VM's disk is a copy-on-write clone of an image or a snapshot, and has the
+same name as the VM. With --volume, the VM uses existing volumes, and boots from the first
+one. --size alone creates an empty disk. --kernel boots a Linux kernel directly.
 
-To install a system, name an empty disk and the installer: --size 20G --cdrom IMAGE. Then
-use its screen: vm console --graphical. Guests without drivers for virtio, such as Windows,
-need --disk-bus sata --nic e1000e. Windows 11 also needs --os windows --secure-boot --tpm.
+--net connects the VM to a network. The guest gets its address by DHCP, and keeps it when
+the VM moves. --net default provides internet access through NAT, and needs no setup.
 
---user-data and --ssh-key configure guests that have cloud-init: the VM gets a small
-read-only disk for its data source NoCloud, VM.seed.
+--user-data and --ssh-key configure guests that run cloud-init. The data are passed on a
+small read-only NoCloud disk named VM.seed.
 
-With --net, it gets a port in that network, which moves with it, and asks for its address by
-DHCP. --net default leads to the internet, and needs no preparation. vm set changes all this later.
+To install an operating system, use an empty disk and an installer image (--size 20G --cdrom
+IMAGE), and open the screen with scstore vm console VM --graphical. Guests without virtio
+drivers, such as Windows, need --disk-bus sata --nic e1000e. Windows 11 also needs --os
+windows --secure-boot --tpm.
 
-The VM runs at the host that owns its disks, on the best processor that all of its
-hosts can give. --restart on-failure starts it again when it fails, after a pause that grows.`,
+The VM runs on the host that owns its disks, with the best CPU model that all of its hosts
+support. --restart on-failure restarts a failed VM, with an increasing delay.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.req.Name = args[0]
@@ -59,17 +60,17 @@ hosts can give. --restart on-failure starts it again when it fails, after a paus
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.req.Image, "image", "", "the image or snapshot to base its disk on")
-	f.StringVar(&o.size, "size", "", "size of that disk, such as 20G")
-	f.StringArrayVar(&o.req.Volumes, "volume", nil, "an existing volume as its disk; repeat it for more")
-	f.StringArrayVar(&o.req.Networks, "net", nil, "a network to connect it to; repeat it for more")
-	f.StringArrayVar(&o.req.IPs, "ip", nil, "its address in that network, or auto; one for each --net, in their order")
-	f.StringVar(&o.req.UUID, "uuid", "", "its id, which the guest sees in SMBIOS; default: a random one")
+	f.StringVar(&o.req.Image, "image", "", "image or snapshot to clone as the VM's disk")
+	f.StringVar(&o.size, "size", "", "size of the new disk, such as 20G")
+	f.StringArrayVar(&o.req.Volumes, "volume", nil, "existing volume to use as a disk; may be repeated")
+	f.StringArrayVar(&o.req.Networks, "net", nil, "network to connect the VM to; may be repeated")
+	f.StringArrayVar(&o.req.IPs, "ip", nil, "the VM's IP address, or auto; give one for each --net, in the same order")
+	f.StringVar(&o.req.UUID, "uuid", "", "the VM's UUID, which the guest sees in SMBIOS (default: random)")
 	f.IntVar(&o.req.CPUs, "cpus", 1, "number of processors")
-	f.StringVar(&o.memory, "memory", "1G", "size of its memory")
-	f.StringVar(&o.req.Restart, "restart", "no", "what to do when it fails: no, on-failure, or anywhere (also after a takeover of its disks)")
+	f.StringVar(&o.memory, "memory", "1G", "amount of memory, such as 2G")
+	f.StringVar(&o.req.Restart, "restart", "no", "restart policy: no, on-failure, or anywhere (also restart on another host after a failover)")
 	f.StringVar(&o.kernel, "kernel", "", "file with a Linux kernel to boot")
-	f.StringVar(&o.initrd, "initrd", "", "file with the kernel's initial file system")
+	f.StringVar(&o.initrd, "initrd", "", "initial RAM disk for --kernel")
 	f.StringVar(&o.req.Arguments, "append", "", "the kernel's command line")
 	f.StringVar(&o.userData, "user-data", "", "file with cloud-init's user data")
 	f.StringVar(&o.sshKey, "ssh-key", "", "file with public keys for the guest's default user")
@@ -119,7 +120,7 @@ func (o *createVM) complete(e *environ) (err error) {
 			return fmt.Errorf("%s: file %q: %w", file.flag, file.path, err)
 		}
 		if total += len(content); total > api.MaxBootBytes {
-			return fmt.Errorf("kernel, initrd and configuration may have %s together: %w", humanSize(api.MaxBootBytes), scstore.ErrInvalid)
+			return fmt.Errorf("kernel, initrd and configuration must not exceed %s in total: %w", humanSize(api.MaxBootBytes), scstore.ErrInvalid)
 		}
 	}
 	return nil
@@ -135,9 +136,9 @@ func publicKeys(path string, content []byte) ([]string, error) {
 	if errors.Is(err, userinput.ErrPrivateKey) {
 		public := path + ".pub"
 		if _, missing := os.Stat(public); missing != nil {
-			return nil, scstore.Hint(err, "make the public key from it with ssh-keygen -y, and name that file")
+			return nil, scstore.Hint(err, "extract the public key with ssh-keygen -y, and pass that file instead")
 		}
-		return nil, scstore.Hint(err, "name the public key: --ssh-key %s", shell.Quote(public))
+		return nil, scstore.Hint(err, "use the public key instead: --ssh-key %s", shell.Quote(public))
 	}
 	return keys, err
 }

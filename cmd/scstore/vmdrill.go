@@ -21,16 +21,18 @@ func newVMDrill(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drill VM... [--to SITE | --from TARGET] [--at TIME]",
 		Short: "test whether virtual machines would boot at another site, or from a backup",
-		Long: `Boot clones of virtual machines at the host that would take them over, from that host's data alone. They
-have their usual addresses on isolated copies of their networks, where they reach only each other. The
-VMs themselves run on, and their copies keep following.
+		Long: `Rehearse a failover. The command boots clones of the virtual machines on the host that would
+take them over, using only that host's data. The clones keep their usual addresses, but run
+on isolated networks where they reach only each other. The original VMs and their
+replication keep running.
 
-With --from, the clones boot from their backups alone, at the host that gets the command. --at then
-chooses among the backups, and the VMs need not exist in this cluster.
+With --from, the clones boot from backups, on the host that receives the command. --at then
+selects the backup, and the VMs do not have to exist in this cluster.
 
-A clone passes when its agent (qemu-guest-agent) answers, or with --port when it accepts a connection.
-Then everything is removed. A failed drill is a problem in scstore status until another one passes.
-scstore history set --drill-every repeats drills on a schedule.`,
+A clone passes when its qemu-guest-agent responds or, with --port, when it accepts a
+connection. The clones and their networks are then removed. scstore status reports a failed
+drill until a later one passes. To run drills on a schedule, use scstore history set
+--drill-every.`,
 		Example: `  scstore vm drill web1
   scstore vm drill web1 --from nas
   scstore vm drill prod/db prod/app --to eu --port 22 --at '1h ago'`,
@@ -58,7 +60,7 @@ scstore history set --drill-every repeats drills on a schedule.`,
 		}
 		return errDrillFailed
 	})
-	cmd.Flags().StringVar(&req.To, "to", "", "the SITE or SITE/HOST of the drill; without it, the one that would take the first VM over")
+	cmd.Flags().StringVar(&req.To, "to", "", "SITE or SITE/HOST on which to run the drill (default: the failover host of the first VM)")
 	cmd.Flags().StringVar(&req.From, "from", "", "boot from the backups at this target")
 	cmd.Flags().Uint16Var(&req.Port, "port", 0, "wait for this TCP port of each guest, instead of its agent")
 	durationFlag(cmd.Flags(), &within, "within", "how long a guest may take to answer")

@@ -45,15 +45,16 @@ func newVMImport(e *environ) *cobra.Command {
 	var o importVM
 	cmd := &cobra.Command{
 		Use:   "import FILE [VM]",
-		Short: "create a virtual machine from one of libvirt, Proxmox, VMware or VirtualBox",
-		Long: `Create a virtual machine from the description of one that is shut down: a libvirt domain
-(virsh dumpxml), a Proxmox configuration (/etc/pve/qemu-server/ID.conf), an OVF or an OVA.
-The command lists all that it leaves out. Its disks become the images VM.image, VM.image2 and
-so on, and the VM gets clones of them. If it fails, nothing remains. Flags such as
---firmware and --memory replace what the description says.
+		Short: "import a virtual machine from libvirt, Proxmox, VMware or VirtualBox",
+		Long: `Import a virtual machine from a libvirt domain (virsh dumpxml), a Proxmox configuration
+(/etc/pve/qemu-server/ID.conf), an OVF or an OVA. Shut down the original VM first. Its disks
+become the images VM.image, VM.image2 and so on, and the new VM uses clones of them. The
+command lists every setting that it does not import. Flags such as --firmware and --memory
+override the imported settings. A failed import leaves nothing behind.
 
-This command reads the files that the description names, wherever they are. So try --dry-run
-first, which lists them. --disk names another file for a disk.`,
+The command reads any disk file that the VM definition refers to, anywhere on this machine.
+Run it with --dry-run first to list these files. Use --disk to read a disk from another
+file.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				return nil
@@ -72,20 +73,20 @@ first, which lists them. --disk names another file for a disk.`,
 				m.Name = args[1]
 			}
 			if m.Name == "" {
-				return usageError(cmd, "the file names no VM: name it after the file")
+				return usageError(cmd, "the file does not contain a VM name: add a name after the file argument")
 			}
 			return o.run(cmd.Context(), e, c, m)
 		}),
 	}
 	f := cmd.Flags()
-	f.StringArrayVar(&o.disks, "disk", nil, "KEY=FILE: where a disk is, such as scsi0=/tmp/disk.qcow2; --dry-run shows the keys")
-	f.StringArrayVar(&o.networks, "net", nil, "a network to connect it to; repeat it for more")
-	f.StringVar(&o.configuration, "configuration", "", "which of the configurations of an OVF; default: its own default")
+	f.StringArrayVar(&o.disks, "disk", nil, "location of a disk as KEY=FILE, such as scsi0=/tmp/disk.qcow2; --dry-run shows the keys")
+	f.StringArrayVar(&o.networks, "net", nil, "network to connect the VM to; may be repeated")
+	f.StringVar(&o.configuration, "configuration", "", "OVF configuration to import (default: the OVF's default)")
 	f.IntVar(&o.cpus, "cpus", 0, "number of processors")
-	f.StringVar(&o.memory, "memory", "", "size of its memory")
-	f.StringVar(&o.uuid, "uuid", "", "its id, which the guest sees in SMBIOS")
+	f.StringVar(&o.memory, "memory", "", "amount of memory, such as 2G")
+	f.StringVar(&o.uuid, "uuid", "", "the VM's UUID, which the guest sees in SMBIOS")
 	o.settings.declare(f)
-	f.BoolVar(&o.external, "allow-external", false, "also read the backing files of its disks")
+	f.BoolVar(&o.external, "allow-external", false, "also read the backing files of the VM's disks")
 	f.BoolVar(&o.dryRun, "dry-run", false, "report what would be imported, and change nothing")
 	return cmd
 }
@@ -192,7 +193,7 @@ func printForeign(w io.Writer, m vmfile.Machine) {
 // check finds the mistakes before the disks are copied, which takes long.
 func (o *importVM) check(ctx context.Context, e *environ, c *api.Client, m *vmfile.Machine) error {
 	for _, d := range m.Disks {
-		where := "say where it is: --disk " + shell.Quote(d.Key+"=FILE")
+		where := "give the path of the disk: --disk " + shell.Quote(d.Key+"=FILE")
 		if d.Elsewhere != "" {
 			return scstore.Hint(fmt.Errorf("its disk %s is at %q, not beside the description: %w", d.Key, d.Elsewhere, scstore.ErrInvalid), "%s", where)
 		}
@@ -206,10 +207,10 @@ func (o *importVM) check(ctx context.Context, e *environ, c *api.Client, m *vmfi
 		}
 	}
 	if _, err := c.VM(ctx, m.Name); err == nil {
-		return scstore.Hint(scstore.ErrExists, "name another one after the file")
+		return scstore.Hint(scstore.ErrExists, "add a different VM name after the file argument")
 	}
 	if _, err := c.Get(ctx, api.KindVolume, m.Name); err == nil {
-		return scstore.Hint(fmt.Errorf("a volume has its name: %w", scstore.ErrExists), "name another one after the file")
+		return scstore.Hint(fmt.Errorf("a volume has the same name: %w", scstore.ErrExists), "add a different VM name after the file argument")
 	}
 	if err := o.checkDefinition(ctx, c, m); err != nil {
 		return err

@@ -50,12 +50,14 @@ func newVMList(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ls [--tag TAG] [--usage]",
 		Short: "list the virtual machines",
-		Long: `List the virtual machines. The guest of one that is asleep has suspended itself: vm start
-wakes it. After vm pause a guest is paused until vm start. It is also paused while it waits
-for space on its host or for a new lease on its disks, and then continues by itself.
+		Long: `List the virtual machines.
 
---usage measures them for a second: busy processors, memory in use, bytes a second of their
-disks and networks, and the mean time of a request to a disk. --sort then orders by use.`,
+A VM is "asleep" if its guest has suspended itself, and "paused" after scstore vm pause.
+scstore vm start resumes it in both cases. A VM is also "paused" while it waits for disk
+space or for a new lease on its disks; it then resumes automatically.
+
+--usage measures the VMs for one second, and shows their CPU and memory usage, disk and
+network throughput, and mean disk latency. --sort can then order the list by usage.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			switch {
@@ -79,11 +81,11 @@ disks and networks, and the mean time of a request to a disk. --sort then orders
 		}),
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&o.tags, "tag", nil, "only VMs with this tag; repeat it for those with all")
+	f.StringSliceVar(&o.tags, "tag", nil, "only VMs with this tag; if repeated, a VM must have all the tags")
 	f.StringVar(&o.state, "state", "", "only VMs in this state, such as running")
 	f.StringVar(&o.site, "site", "", "only VMs at this SITE or SITE/HOST")
 	f.StringVar(&o.order, "sort", "name", "the order: "+orders)
-	f.BoolVar(&o.usage, "usage", false, "show what they use now")
+	f.BoolVar(&o.usage, "usage", false, "show current CPU, memory, disk and network usage")
 	return cmd
 }
 

@@ -26,26 +26,26 @@ func newVMMigrate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "migrate VM (--to SITE[/HOST] | --back) [--dry-run]",
 		Short: "move a virtual machine with its disks to another host",
-		Long: `Move a virtual machine with its disks to another host, while it runs. Its memory is sent
-first. Then the guest is paused for a few round trips: the rest of its memory follows, and
-one entry in the cluster's log hands over all disks and the VM's place. The size of the
-disks does not matter: blocks that the new host lacks are fetched when they are read.
+		Long: `Live-migrate a virtual machine and its disks to another host. The memory is copied while the
+guest runs. The guest then pauses for a few round trips, while the remaining memory is sent
+and the VM and all its disks change owner in one atomic step. If anything fails before that
+step, the guest keeps running on the old host. The size of the disks does not matter,
+because the new host fetches missing blocks on demand.
 
-If anything fails before that entry, the guest continues where it was.
+--dry-run checks the destination, measures the bandwidth for about a second, and estimates
+how long the migration and the pause would take. It moves nothing.
 
---back undoes the latest move: it moves the VM to the host that it came from. Unless its
-disks are placed at other sites, that host still has a copy of them, which is up to date.
+--back returns the VM to its previous host. That host still has an up-to-date copy of the
+disks, unless they are placed at other sites.
 
-A guest that changes its memory faster than the network carries it is paused for long. With
---post-copy it continues at the other host at once, and most of its memory follows. The risk:
-until all has arrived, neither host has the whole memory. If the network or one of the hosts
-fails then, the guest is lost, as in a power cut, and vm start boots it again.
+--cold shuts the guest down and boots it on the new host, which uses less bandwidth. Add
+--force to power the guest off instead of shutting it down.
 
---cold shuts the guest down and boots it at the other host, which needs less of the network.
-With --force it cuts the power instead.
-
---dry-run moves nothing. It checks the other host, measures how much the network carries for
-up to a second or so, and says how long the move and the guest's pause would take.`,
+A guest that changes its memory faster than the network can copy it will see a long pause.
+With --post-copy, the guest resumes on the new host immediately, and most of its memory
+follows. This is risky, because neither host has the whole memory until the transfer ends.
+If the network or either host fails in that time, the guest crashes as in a power cut, and
+you must boot it with scstore vm start.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if !back {
@@ -75,14 +75,14 @@ up to a second or so, and says how long the move and the guest's pause would tak
 			})
 		},
 	}
-	cmd.Flags().StringVar(&req.To, "to", "", "the new site, or one host of it as SITE/HOST")
-	cmd.Flags().BoolVar(&back, "back", false, "move it to the host that it came from")
+	cmd.Flags().StringVar(&req.To, "to", "", "the destination site, or a specific host as SITE/HOST")
+	cmd.Flags().BoolVar(&back, "back", false, "move the VM back to its previous host")
 	cmd.Flags().BoolVar(&req.Cold, "cold", false, "shut the guest down, and boot it at the other host")
-	cmd.Flags().BoolVar(&req.Force, "force", false, "with --cold: cut the power")
-	cmd.Flags().BoolVar(&req.PostCopy, "post-copy", false, "let most of the memory follow the guest; if the network fails then, the guest is lost")
-	cmd.Flags().StringVar(&rate, "bandwidth", "", "send at most this much memory a second, such as 10M")
-	cmd.Flags().BoolVar(&req.IgnoreAffinity, "ignore-affinity", false, "allow a place that breaks a rule of vm set --apart")
-	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "check the other host, and move nothing")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "with --cold: power the guest off instead of shutting it down")
+	cmd.Flags().BoolVar(&req.PostCopy, "post-copy", false, "resume the guest before all its memory has arrived; a network failure in that time crashes the guest")
+	cmd.Flags().StringVar(&rate, "bandwidth", "", "bandwidth limit for the VM's memory in bytes per second, such as 10M")
+	cmd.Flags().BoolVar(&req.IgnoreAffinity, "ignore-affinity", false, "allow a destination that breaks an anti-affinity rule (vm set --apart)")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "check the destination and estimate the duration, but move nothing")
 	return cmd
 }
 
@@ -97,7 +97,7 @@ func cameFrom(ctx context.Context, c *api.Client, name string) (string, error) {
 			return m.From, nil
 		}
 	}
-	return "", scstore.Hint(fmt.Errorf("virtual machine %q: no host remembers a move of it: %w", name, scstore.ErrNotFound), "name the site with --to")
+	return "", scstore.Hint(fmt.Errorf("virtual machine %q: no host remembers its last move: %w", name, scstore.ErrNotFound), "name the site with --to")
 }
 
 func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req api.Migrate) error {
@@ -164,7 +164,7 @@ func moveVM(ctx context.Context, c *api.Client, name string, req api.Migrate, pr
 		vm, asked := c.VM(after, name)
 		switch {
 		case asked != nil:
-			return m, scstore.Hint(err, "see where it is: scstore vm info %s", shell.Operand(name))
+			return m, scstore.Hint(err, "see where the VM is now: scstore vm info %s", shell.Operand(name))
 		case vm.State != api.VMMoving && strings.HasPrefix(vm.Host+"/", req.To+"/"):
 			return api.Migration{VM: name, To: vm.Host}, nil
 		case vm.State != api.VMMoving:

@@ -23,12 +23,12 @@ type vmRules struct {
 }
 
 func (o *vmRules) declare(f *pflag.FlagSet) {
-	f.StringVar(&o.mode, "schedule", "", "what the scheduler does about it: off, advise or auto (default advise); none: as its folder")
-	f.StringVar(&o.hours, "hours", "", "when the scheduler may move it, in UTC, such as 22:00-06:00; or none")
-	f.IntVar(&o.priority, "priority", 0, "1 to 100 (default 50): higher ones leave a host first; 0: as its folder")
-	f.StringSliceVar(&o.near, "near", nil, "affinity: the VMs at whose site it must run, or none")
-	f.StringSliceVar(&o.apart, "apart", nil, "anti-affinity: the VMs at whose site it must not run, or none")
-	f.StringSliceVar(&o.sites, "sites", nil, "the sites at which it may be, or none for all")
+	f.StringVar(&o.mode, "schedule", "", "scheduler mode: off, advise or auto (default advise); none inherits the folder's mode")
+	f.StringVar(&o.hours, "hours", "", "hours in which the scheduler may move the VM, in UTC, such as 22:00-06:00, or none")
+	f.IntVar(&o.priority, "priority", 0, "priority from 1 to 100 (default 50); higher priorities leave a draining host first; 0 inherits the folder's")
+	f.StringSliceVar(&o.near, "near", nil, "affinity: VMs that must run at the same site as this one, or none")
+	f.StringSliceVar(&o.apart, "apart", nil, "anti-affinity: VMs that must not run at the same site as this one, or none")
+	f.StringSliceVar(&o.sites, "sites", nil, "sites at which the VM may run; none removes the restriction")
 }
 
 // request returns the change that the flags name; nil if they name none.

@@ -54,7 +54,7 @@ func (e *environ) showScreen(cmd *cobra.Command, c *api.Client, name string, o s
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, network, address)
 	if err != nil {
-		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrBusy), "name another port with --listen, or 0 for any")
+		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrBusy), "choose another port with --listen, or use --listen 0 for any free port")
 	}
 	defer l.Close()
 	if err := e.printScreen(name, l.Addr()); err != nil {
@@ -123,7 +123,7 @@ func (e *environ) printTicket(ctx context.Context, c *api.Client, name string) e
 	if at := c.Addr(); at.Network != "unix" {
 		url = map[bool]string{true: "ws://", false: "wss://"}[at.Scheme == ""] + at.Address + t.Path
 	} else {
-		e.message("a web page needs this path below the host's address of serve --api https://HOST:PORT")
+		e.message("to use this path in a web page, append it to the host's HTTPS API address, https://HOST:PORT")
 	}
 	return e.print(struct {
 		api.Ticket

@@ -29,27 +29,27 @@ type vmSettings struct {
 }
 
 func (o *vmSettings) declare(f *pflag.FlagSet) {
-	f.StringVar(&o.CDROM, "cdrom", "", "the image in its CD drive, or none")
-	f.StringVar(&o.Boot, "boot", "", "what it tries to boot first: disk (default) or cdrom")
+	f.StringVar(&o.CDROM, "cdrom", "", "image to insert into the CD drive, or none")
+	f.StringVar(&o.Boot, "boot", "", "first boot device: disk (default) or cdrom")
 	f.StringVar(&o.Firmware, "firmware", "", "bios (default) or uefi")
-	f.StringVar(&o.DiskBus, "disk-bus", "", "the kind of its disks: virtio (default), scsi or sata")
-	f.StringVar(&o.NIC, "nic", "", "the kind of its network cards: virtio (default) or e1000e")
-	f.StringVar(&o.CPU, "cpu", "", "its processor: auto (default: the best level that its hosts share), a level such as x86-64-v3, a model of QEMU, or host")
-	f.StringVar(&o.Machine, "machine", "", "its chipset: pc (default) or q35")
-	f.StringVar(&o.OS, "os", "", "linux (default), or windows for the features of Hyper-V and a clock in local time")
-	f.BoolVar(&o.SecureBoot, "secure-boot", false, "boot only signed systems; it brings UEFI and q35")
-	f.BoolVar(&o.TPM, "tpm", false, "give it a TPM 2.0, whose state moves with it; it brings UEFI")
-	f.StringVar(&o.Description, "description", "", "a text about it")
-	f.StringSliceVar(&o.Tags, "tag", nil, "add a tag; repeat it for more")
-	f.BoolVar(&o.autostart, "autostart", false, "start it when its host has booted; --autostart=false ends that")
-	f.IntVar(&o.Autostart, "start-order", usualOrder, "the same, at a place from 1 to 9999: lower ones start first")
+	f.StringVar(&o.DiskBus, "disk-bus", "", "disk bus: virtio (default), scsi or sata")
+	f.StringVar(&o.NIC, "nic", "", "network card model: virtio (default) or e1000e")
+	f.StringVar(&o.CPU, "cpu", "", "CPU model: auto (default: the best level that all the VM's hosts support), a level such as x86-64-v3, a QEMU model, or host")
+	f.StringVar(&o.Machine, "machine", "", "chipset: pc (default) or q35")
+	f.StringVar(&o.OS, "os", "", "guest system: linux (default), or windows, which enables Hyper-V features and a local-time clock")
+	f.BoolVar(&o.SecureBoot, "secure-boot", false, "enable Secure Boot; implies UEFI and q35")
+	f.BoolVar(&o.TPM, "tpm", false, "add a TPM 2.0, whose state moves with the VM; implies UEFI")
+	f.StringVar(&o.Description, "description", "", "free-form description of the VM")
+	f.StringSliceVar(&o.Tags, "tag", nil, "add a tag; may be repeated")
+	f.BoolVar(&o.autostart, "autostart", false, "start the VM when its host boots; turn off with --autostart=false")
+	f.IntVar(&o.Autostart, "start-order", usualOrder, "position in the autostart order, from 1 (first) to 9999; implies --autostart")
 }
 
 // read returns the settings.
 func (o *vmSettings) read(cmd *cobra.Command) (api.VMSettings, error) {
 	s, ordered := o.VMSettings, cmd.Flags().Changed("start-order")
 	if ordered && (s.Autostart < 1 || cmd.Flags().Changed("autostart") && !o.autostart) {
-		return s, usageError(cmd, "--start-order wants a place from 1 on, and no --autostart=false")
+		return s, usageError(cmd, "--start-order must be at least 1, and cannot be combined with --autostart=false")
 	}
 	if !ordered && !o.autostart {
 		s.Autostart = 0
@@ -81,17 +81,18 @@ func newVMSet(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set VM FLAG...",
 		Short: "change a virtual machine",
-		Long: `Change a virtual machine. One that runs gets at once: network cards, a CD, more processors
-and more memory, up to four times what it was started with. Memory grows in steps of 128M, if
-it was started with 1G or more. All else takes effect when it is next stopped and started; the
-command says what waits, and so does vm info. A reboot of the guest is not enough.
+		Long: `Change a virtual machine. Some changes apply to a running VM immediately: network cards, the
+CD, and additional CPUs and memory, up to four times the amount that the VM started with.
+Memory is hot-plugged in steps of 128M, and only if the VM started with at least 1G. All
+other changes take effect when the VM is next stopped and started; a reboot inside the guest
+is not enough. This command and scstore vm info list the pending changes.
 
-After --ssh-key, --net or --rm-net, cloud-init takes the VM for a new instance at its
-next start: it runs the user data again, and makes new host keys.
+After --ssh-key, --net or --rm-net, cloud-init treats the VM as a new instance at its next
+start: it runs the user data again, and generates new SSH host keys.
 
---schedule, --hours, --priority, --near, --apart and --sites are for the scheduler (scstore
-schedule). Each replaces what was set before. They can also be set for a folder, whose name
-ends with a slash; / has all VMs. Rules that contradict each other are refused.`,
+--schedule, --hours, --priority, --near, --apart and --sites set rules for the scheduler
+(see scstore schedule). Each flag replaces its previous value. You can also set them on a
+folder by ending its name with a slash; / covers all VMs. Contradictory rules are refused.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := o.request(e, cmd)
@@ -112,13 +113,13 @@ ends with a slash; / has all VMs. Rules that contradict each other are refused.`
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.rest.CPUs, "cpus", 0, "number of processors")
-	f.StringVar(&o.memory, "memory", "", "size of its memory")
-	f.StringVar(&o.rest.Restart, "restart", "", "what to do when it fails: no, on-failure, or anywhere (also after a takeover of its disks)")
-	f.StringArrayVar(&o.rest.AddNetworks, "net", nil, "connect it to a network; repeat it for more")
-	f.StringArrayVar(&o.rest.RemoveNetworks, "rm-net", nil, "take it out of a network, where it loses its address")
+	f.StringVar(&o.memory, "memory", "", "amount of memory, such as 2G")
+	f.StringVar(&o.rest.Restart, "restart", "", "restart policy: no, on-failure, or anywhere (also restart on another host after a failover)")
+	f.StringArrayVar(&o.rest.AddNetworks, "net", nil, "connect the VM to a network; may be repeated")
+	f.StringArrayVar(&o.rest.RemoveNetworks, "rm-net", nil, "disconnect the VM from a network, and release its address")
 	f.StringSliceVar(&o.rest.RemoveTags, "rm-tag", nil, "remove a tag")
 	f.StringVar(&o.sshKey, "ssh-key", "", "file with further public keys for the guest's default user")
-	f.BoolVar(&o.rest.NewHardware, "new-hardware", false, "give it the newest hardware, with the best processor that its hosts share")
+	f.BoolVar(&o.rest.NewHardware, "new-hardware", false, "upgrade to the newest virtual hardware, and the best CPU model that all the VM's hosts support")
 	o.settings.declare(f)
 	o.rules.declare(f)
 	return cmd
@@ -152,7 +153,7 @@ func (o *setVM) request(e *environ, cmd *cobra.Command) (api.ChangeVM, error) {
 		req.AddSSHKeys, err = keysIn(o.sshKey)
 	}
 	if err == nil && given("cpus") && req.CPUs < 1 {
-		err = usageError(cmd, "--cpus wants a number from 1 on")
+		err = usageError(cmd, "--cpus must be at least 1")
 	}
 	return req, err
 }
@@ -187,10 +188,11 @@ func (e *environ) change(ctx context.Context, name string, req api.ChangeVM) err
 func newVMAttach(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "attach VM VOL",
-		Short: "give a virtual machine another disk",
-		Long: `Give a virtual machine a volume as another disk. A guest that runs gets it at once, unless its
-disks are SATA. vm info has its serial number, by which the guest finds it in /dev/disk/by-id.
-The volume must be at the VM's host, and moves with the VM from now on.`,
+		Short: "attach a volume to a virtual machine",
+		Long: `Attach a volume to a virtual machine as an additional disk. A running guest sees the disk
+immediately, unless the VM uses SATA. scstore vm info shows the disk's serial number, which
+identifies it in the guest's /dev/disk/by-id. The volume must be on the VM's host, and moves
+with the VM from then on.`,
 		Args: exactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.change(cmd.Context(), args[0], api.ChangeVM{Attach: args[1:]})
@@ -201,9 +203,10 @@ The volume must be at the VM's host, and moves with the VM from now on.`,
 func newVMDetach(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "detach VM VOL",
-		Short: "take a disk from a virtual machine",
-		Long: `Take a disk from a virtual machine. The volume stays. Unmount it in the guest first: what the
-guest has not written yet is lost. The command waits up to 30 s until the guest lets it go.`,
+		Short: "detach a disk from a virtual machine",
+		Long: `Detach a disk from a virtual machine. The volume is kept. Unmount the disk in the guest
+first, or unwritten data will be lost. The command waits up to 30 s for the guest to release
+the disk.`,
 		Args: exactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return e.change(cmd.Context(), args[0], api.ChangeVM{Detach: args[1:]})

@@ -31,11 +31,11 @@ func newVMSnapshot(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot VM@SNAP [--quiesce]",
 		Short: "create a snapshot of all disks of a virtual machine",
-		Long: `Create a snapshot of each disk of a virtual machine, all of one instant. A guest that runs is
-paused meanwhile, for about one round trip to the other sites. Its memory is not kept.
+		Long: `Snapshot all disks of a virtual machine at the same instant. A running guest pauses for
+about one round trip to the other sites. Its memory is not saved.
 
-The disks are then as after a power cut. With --quiesce, the guest's agent (qemu-guest-agent)
-first writes its file systems out and freezes them, so that they need no recovery.`,
+The snapshot is crash-consistent. With --quiesce, qemu-guest-agent first flushes and freezes
+the guest's file systems, so that they need no recovery.`,
 		Args: exactArgs("VM@SNAP"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
 			s, err := c.SnapshotVM(cmd.Context(), name, api.SnapshotVM{Snapshot: snapshot, Quiesce: quiesce})
@@ -54,13 +54,15 @@ func newVMRollback(e *environ) *cobra.Command {
 	var dryRun, restart, keepNewer bool
 	cmd := &cobra.Command{
 		Use:   "rollback (VM@SNAP | VM --at TIME)",
-		Short: "return all disks of a virtual machine to a snapshot or a moment",
-		Long: `Return all disks of a stopped virtual machine to a snapshot. --dry-run says how much was written
-since. The present content is kept as a restore point first, so the rollback can be undone, and
-later snapshots stay. --restart cuts the power of a VM that runs, and starts it afterwards.
-Firmware, disk bus and card model return too. Its size, its networks, and disks that were
-attached or detached since stay as they are. A snapshot that has lost the part of a disk
-that is still attached is refused.`,
+		Short: "roll back all disks of a virtual machine to a snapshot or a point in time",
+		Long: `Roll back all disks of a stopped virtual machine to a snapshot. --dry-run shows how much has
+been written since the snapshot. The current content is saved as a restore point first, so
+you can undo the rollback. Later snapshots are kept. --restart powers off a running VM, and
+starts it again afterwards.
+
+The firmware, disk bus and network card model are rolled back too. CPUs, memory, networks,
+and disks that were attached or detached after the snapshot stay as they are. The rollback
+is refused if the snapshot was removed from a disk that is still attached.`,
 		Args: exactArgs("VM@SNAP"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
 			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart, KeepNewer: keepNewer})
@@ -86,8 +88,8 @@ that is still attached is refused.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be replaced, and change nothing")
-	cmd.Flags().BoolVar(&keepNewer, "keep-newer", false, "go back past newer snapshots of a VM without a history policy; they stay")
-	cmd.Flags().BoolVar(&restart, "restart", false, "cut the power of a VM that runs, and start it afterwards")
+	cmd.Flags().BoolVar(&keepNewer, "keep-newer", false, "allow a VM without a history policy to roll back past newer snapshots, which are kept")
+	cmd.Flags().BoolVar(&restart, "restart", false, "power off a running VM, and start it again after the rollback")
 	return cmd
 }
 
@@ -96,12 +98,12 @@ func newVMClone(e *environ) *cobra.Command {
 	memory := ""
 	cmd := &cobra.Command{
 		Use:   "clone (VM@SNAP | VM --at TIME) NEW",
-		Short: "create a virtual machine from a snapshot or a moment of another one",
-		Long: `Create a virtual machine whose disks are clones of those of another one, which copies nothing.
-It gets the disks and the hardware of the snapshot, and the size, networks, firewall rules,
---sites and other settings that the other one has now, with addresses of its own.
-A guest with cloud-init takes the new name, and makes new host keys. A snapshot that has
-lost the part of a disk is refused.`,
+		Short: "clone a virtual machine from a snapshot or a point in time",
+		Long: `Create a virtual machine whose disks are copy-on-write clones of another VM's disks. The
+disks and hardware come from the snapshot. CPUs, memory, networks, firewall rules, --sites
+and other settings come from the source VM as it is now. The clone gets its own addresses. A
+guest with cloud-init takes the new name, and generates new SSH host keys. The command is
+refused if the snapshot was removed from one of the disks.`,
 		Args: exactArgs("VM@SNAP", "NEW"),
 		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) (err error) {
 			req.Name, req.From, req.Snapshot = cmd.Flags().Arg(1), name, snapshot
@@ -113,9 +115,9 @@ lost the part of a disk is refused.`,
 			return e.created(c.CreateVM(cmd.Context(), req))
 		}),
 	}
-	cmd.Flags().IntVar(&req.CPUs, "cpus", 0, "another number of processors")
-	cmd.Flags().StringVar(&memory, "memory", "", "another size of its memory")
-	cmd.Flags().StringArrayVar(&req.Networks, "net", nil, "another network; repeat it for more")
+	cmd.Flags().IntVar(&req.CPUs, "cpus", 0, "number of processors (default: same as the source VM)")
+	cmd.Flags().StringVar(&memory, "memory", "", "amount of memory (default: same as the source VM)")
+	cmd.Flags().StringArrayVar(&req.Networks, "net", nil, "network to use instead of the source VM's networks; may be repeated")
 	return cmd
 }
 
@@ -150,7 +152,7 @@ func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, sna
 		}
 	}
 	if len(out.Removed) == 0 {
-		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound), "list them with scstore vm info %s", shell.Operand(name))
+		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound), "list the VM's snapshots with scstore vm info %s", shell.Operand(name))
 	}
 	for _, each := range slices.Backward(out.Removed) { // a snapshot without a record is listed until its first disk has lost it
 		r, err := c.Remove(ctx, api.KindVolume, each, o)

@@ -16,7 +16,7 @@ import (
 )
 
 func newVolume(e *environ) *cobra.Command {
-	return group("volume", "writable disks",
+	return group("volume", "manage volumes: writable disks",
 		newVolumeCreate(e), newList(e, api.KindVolume), newInfo(e, api.KindVolume), newRename(e, api.KindVolume), newResize(e), newRemove(e, api.KindVolume), newUndelete(e, api.SubjectVolume),
 		atMoment(e, api.SubjectVolume, newExport(e, api.KindVolume)),
 		newSnapshot(e), atMoment(e, api.SubjectVolume, newClone(e)), atMoment(e, api.SubjectVolume, newRollback(e)), newFlatten(e), newDiff(e), newMove(e), newPromote(e))
@@ -27,13 +27,12 @@ func newVolumeCreate(e *environ) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME [--size 20G] [--from IMAGE|VOL@SNAP]",
 		Short: "create a volume, empty or as a clone of an image or a snapshot",
-		Long: `Create an empty volume, or with --from a clone of an image or a snapshot, which copies
-nothing.
+		Long: `Create an empty volume, or with --from a copy-on-write clone of an image or a snapshot.
 
-A clone has the size of its base unless --size asks for more. The units
-of --size are powers of 1024. A size with a unit, such as 1.1G, is rounded up to a
-multiple of 4096; a plain number of bytes must be one. The volume is durable when
-the command returns.`,
+A clone has the size of its base unless --size asks for more. The units of --size are powers
+of 1024. A size with a unit, such as 1.1G, is rounded up to a multiple of 4096; a plain
+number of bytes must already be such a multiple. The volume is durable when the command
+returns.`,
 		Args: exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := api.CreateVolume{Name: args[0], From: from}
@@ -51,7 +50,7 @@ the command returns.`,
 		},
 	}
 	cmd.Flags().StringVar(&size, "size", "", "size of the disk, such as 20G")
-	cmd.Flags().StringVar(&from, "from", "", "the image or snapshot to base it on")
+	cmd.Flags().StringVar(&from, "from", "", "image or snapshot to clone")
 	return cmd
 }
 
@@ -75,9 +74,9 @@ func newResize(e *environ) *cobra.Command {
 		Long: `Enlarge a volume. The new part reads as zeros. Volumes never shrink. --size is as in
 volume create.
 
-A VM of scstore vm sees the new size at once. Other NBD clients see it when they
-connect again. To use the space, enlarge the partition and the file system in the guest,
-for example with growpart and resize2fs.`,
+A VM that scstore runs sees the new size at once. Other NBD clients see it when they
+reconnect. To use the space, enlarge the partition and the file system in the guest, for
+example with growpart and resize2fs.`,
 		Args: exactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if size == "" {
@@ -105,16 +104,16 @@ func newSnapshot(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "snapshot VOL@SNAP...",
 		Short: "create a snapshot of a volume, or of several at one moment",
-		Long: `Create a snapshot: the volume's current content under a name. It includes every write
-acknowledged so far, flushed or not. Guests keep writing meanwhile.
+		Long: `Save the current content of a volume as a named snapshot. The snapshot includes every write
+acknowledged so far, flushed or not. Guests are not paused.
 
-Name all disks of a guest in one command, and their snapshots show the same moment, as
-after a loss of power. These volumes must have one owner.
+To get a crash-consistent snapshot of several disks, name them all in one command. The
+volumes must have the same owner.
 
-A snapshot copies nothing, and keeps the blocks that later writes replace. Only a volume
-with copies at other sites has to hash its latest writes. It can be exported (volume export,
-nbd url) and cloned (volume clone). snapshot ls lists the snapshots with their space, and
-volume rm VOL@SNAP removes one. A volume has at most 1024 of them.`,
+A snapshot copies no data; it keeps the blocks that later writes replace. If the volume has
+copies at other sites, its latest writes are hashed first. You can export a snapshot (volume
+export, nbd url), clone it (volume clone) and remove it (volume rm VOL@SNAP). scstore
+snapshot ls lists snapshots and their space. A volume can have up to 1024 snapshots.`,
 		Args: someArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if len(args) > 1 {
@@ -148,14 +147,14 @@ func (e *environ) snapshotTogether(ctx context.Context, c *api.Client, names []s
 func newClone(e *environ) *cobra.Command {
 	return &cobra.Command{
 		Use:   "clone (VOL@SNAP | VOL --at TIME) NEW",
-		Short: "create a volume from a snapshot or a moment",
+		Short: "create a volume from a snapshot or a point in time",
 		Long: `Create a volume with the content of a snapshot. Nothing is copied; the snapshot cannot
 be removed while the clone exists. The same as volume create NEW --from.`,
 		Args: exactArgs("VOL@SNAP", "NEW"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !strings.Contains(args[0], "@") {
 				return scstore.Hint(fmt.Errorf("clone %q without --at TIME: it is not a snapshot: %w", args[0], scstore.ErrInvalid),
-					"create one first: scstore volume snapshot %s", shell.Operand(args[0]+"@NAME"))
+					"create a snapshot first: scstore volume snapshot %s", shell.Operand(args[0]+"@NAME"))
 			}
 			return e.createVolume(cmd.Context(), api.CreateVolume{Name: args[1], From: args[0]})
 		},
@@ -181,17 +180,18 @@ func newList(e *environ, kind api.Kind) *cobra.Command {
 	}
 	if kind == api.KindVolume {
 		cmd.Flags().BoolVar(&trash, "trash", false, "list the branches of removed volumes")
-		cmd.Long = `List the volumes, each with its branches.
+		cmd.Long = `List the volumes and their branches. A branch contains writes of a former owner that were
+left out by a failover.
 
-SIZE is what a guest sees. DATA is the present content without that of the base, and STORED
-adds the older data that are kept for snapshots, copies and readers. Both are those of the
-host that answers; a dash means that it has no copy, or that counting takes too long.
-scstore df counts at all hosts.
+SIZE is the disk size that a guest sees. DATA is the current content, excluding data shared
+with the base. STORED adds the older data kept for snapshots, copies and readers. DATA and
+STORED are measured on the host that receives the command; a dash means that the host has no
+copy, or that counting took too long. scstore df counts on all hosts.
 
---trash lists the branches of removed volumes: writes of a former owner that came back
-after the removal. They stay until somebody removes them. On one of the listed hosts,
-volume export NAME FILE copies a branch, volume create NEW --from NAME creates a volume
-from it, and volume rm NAME removes it. scstore trash ls lists the removed volumes themselves.`
+--trash lists the branches of removed volumes, which appear when a former owner returns
+after the removal. They are kept until you remove them. On one of the listed hosts, you can
+export a branch (volume export NAME FILE), create a volume from it (volume create NEW --from
+NAME), or remove it (volume rm NAME). scstore trash ls lists the removed volumes themselves.`
 	}
 	return cmd
 }
@@ -312,8 +312,8 @@ func newRename(e *environ, kind api.Kind) *cobra.Command {
 	return &cobra.Command{
 		Use:   "mv NAME NEW",
 		Short: fmt.Sprintf("rename one %s, or a folder", kind),
-		Long: fmt.Sprintf(`Give one %s another name, or a folder with all that is in it. Nothing is copied, and
-guests that use it notice nothing. Folders of the new name that are missing are made.`, kind),
+		Long: fmt.Sprintf(`Rename one %s, or a folder with all its contents. No data are copied, and running guests are
+not affected. Missing parent folders are created.`, kind),
 		Args: exactArgs("NAME", "NEW"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			v, err := c.Rename(cmd.Context(), kind, args[0], args[1])
@@ -331,11 +331,11 @@ func newRemove(e *environ, kind api.Kind) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
 		Short: fmt.Sprintf("remove one %s", kind),
-		Long: fmt.Sprintf(`Remove one %s and its data. A volume's snapshot is VOL@SNAP. The name of an
-empty folder removes that.
+		Long: fmt.Sprintf(`Remove one %s and its data. You can also remove a snapshot, written as VOL@SNAP, or an empty
+folder.
 
-The base of a volume is never removed, nor a volume that has snapshots. A disk with
-open NBD connections is removed only with --force, which closes them.`, kind),
+You cannot remove the base of a clone, or a volume that has snapshots. A disk with open NBD
+connections is removed only with --force, which closes them.`, kind),
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.Remove(cmd.Context(), kind, args[0], o)
@@ -371,10 +371,10 @@ open NBD connections is removed only with --force, which closes them.`, kind),
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
 	cmd.Long += `
 
-A volume goes to the trash, from which volume undelete brings it back. Images and snapshots are
-removed for good.`
+A volume goes to the trash, and scstore volume undelete restores it. Images and snapshots
+are deleted permanently.`
 	if kind == api.KindVolume {
-		cmd.Flags().BoolVar(&o.Purge, "purge", false, "remove it for good, instead of keeping it in the trash")
+		cmd.Flags().BoolVar(&o.Purge, "purge", false, "delete permanently, bypassing the trash")
 	}
 	return cmd
 }
@@ -383,12 +383,13 @@ func newRollback(e *environ) *cobra.Command {
 	var o api.RemoveOptions
 	cmd := &cobra.Command{
 		Use:   "rollback (VOL@SNAP | VOL --at TIME)",
-		Short: "return a volume to a snapshot or a moment",
-		Long: `Return a volume to a snapshot. --dry-run says how much was written since. The present
-content is kept as a restore point first, so the rollback can be undone, and later snapshots stay.
+		Short: "roll back a volume to a snapshot or a point in time",
+		Long: `Roll back a volume to a snapshot. --dry-run shows how much has been written since the
+snapshot. The current content is saved as a restore point first, so you can undo the
+rollback. Later snapshots are kept.
 
-Open NBD connections prevent it, unless --force closes them. A virtual machine that uses the volume
-has to be stopped first, with or without --force.`,
+The rollback is refused while the volume has NBD connections, unless --force closes them. A
+virtual machine that uses the volume must be stopped first, even with --force.`,
 		Args: exactArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			p := e.progress("roll back to "+args[0], 0)

@@ -201,7 +201,7 @@ func (s *Store) spaceForIndex() error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("commit checkpoint: %d bytes free on the store's file system: %w", u.FreeBytes, scstore.ErrNoSpace),
-		"free space there: nothing is lost")
+		"free space on that file system; nothing is lost")
 }
 
 // doomed returns the segments that the next root does not list: map segments without a page

@@ -186,7 +186,7 @@ func (p *pool) lack(err error, spares int) error {
 		return errors.Join(err, usageErr)
 	}
 	missing := int64(max(spares-p.files(), 1))*p.segmentBytes() + max(int64(p.reserveBytes)-int64(u.FreeBytes), 0)
-	return scstore.Hint(err, "add %d MiB to the store's file system, or free as much there; nothing is lost", (missing+1<<20-1)>>20)
+	return scstore.Hint(err, "add %d MiB to the store's file system, or free that much space on it; nothing is lost", (missing+1<<20-1)>>20)
 }
 
 // take returns a spare segment if more than reserve are left. Errors: errNeedSegment if one

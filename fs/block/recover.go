@@ -85,7 +85,7 @@ func (r *recovery) checkLength(g *segment) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("recover: segment %s ends at byte %d of %d: %w", g.name, size, int64(g.slots)*scstore.BlockSize, scstore.ErrCorrupt),
-		"put back this file of the segments from a backup; nothing was changed")
+		"restore this segment file from a backup; nothing was changed")
 }
 
 // openSegments opens every segment file and reads its first two headers.
@@ -198,7 +198,7 @@ func (r *recovery) findRoot() error {
 				return nil
 			}
 			return scstore.Hint(fmt.Errorf("recover: checkpoint %d: %w", n, errors.Join(err, scstore.ErrCorrupt)),
-				"put back segments and index from the same backup; nothing was changed")
+				"restore the segments and index folders from the same backup; nothing was changed")
 		}
 	}
 	return nil
@@ -308,7 +308,7 @@ func (r *recovery) load() error {
 		g := r.found[rs.id]
 		if g == nil {
 			return scstore.Hint(fmt.Errorf("recover: segment %s of checkpoint %d is missing: %w", segmentName(rs.id), root.checkpoint, scstore.ErrCorrupt),
-				"put back this file of the segments from a backup; nothing was changed")
+				"restore this segment file from a backup; nothing was changed")
 		}
 		if err := r.checkLength(g.segment); err != nil {
 			return err
@@ -321,7 +321,7 @@ func (r *recovery) load() error {
 	for _, g := range r.found {
 		if g.first != nil && g.first.stream == streamLog && g.first.incarnation > root.incarnation {
 			return scstore.Hint(fmt.Errorf("recover: checkpoint %d is older than the log in segment %s: %w", root.checkpoint, g.name, scstore.ErrCorrupt),
-				"put back segments and index from the same backup; nothing was changed")
+				"restore the segments and index folders from the same backup; nothing was changed")
 		}
 	}
 	for _, n := range root.runs {

@@ -440,7 +440,7 @@ func (s *Store) publishLocked() error {
 func (s *Store) poisonLocked(err error) error {
 	if s.poison == nil {
 		s.poison = scstore.Hint(fmt.Errorf("%w: %w", scstore.ErrPoisoned, err),
-			"check the disk and restart scstore: it replays what the disk holds")
+			"check the disk, then restart scstore to recover the data on it")
 		s.logger.Error("store is poisoned: writes are refused until a restart", "err", err)
 	}
 	return s.poison

@@ -59,7 +59,7 @@ func parseSuperblock(page []byte) (superblock, error) {
 	}
 	if version := binary.BigEndian.Uint16(page[8:]); version != superVersion {
 		return b, scstore.Hint(fmt.Errorf("superblock: format version %d, this scstore knows %d: %w", version, superVersion, scstore.ErrVersion),
-			"use the scstore that made this store")
+			"use the version of scstore that created this store")
 	}
 	b.slots = int(binary.BigEndian.Uint32(page[12:]))
 	b.incarnation = binary.BigEndian.Uint64(page[32:])
@@ -91,9 +91,9 @@ func openSuperblock(o Options) (superblock, error) {
 		b = found.superblock
 	case errors.Is(err, fs.ErrNotExist):
 		return b, scstore.Hint(fmt.Errorf("open store: the segments are gone, or cannot be read: %w", scstore.ErrCorrupt),
-			"put back the segments of this store from a backup; nothing was changed")
+			"restore the segments of this store from a backup; nothing was changed")
 	case errors.Is(err, scstore.ErrCorrupt):
-		return b, scstore.Hint(fmt.Errorf("open store: %w", err), "put back the file %q of the segments from a backup; nothing was changed", superName)
+		return b, scstore.Hint(fmt.Errorf("open store: %w", err), "restore the file %q in the segments folder from a backup; nothing was changed", superName)
 	case err != nil:
 		return b, err
 	}
@@ -115,16 +115,16 @@ func (s *survey) checkOwner(want, super scstore.StoreID) error {
 	for _, other := range s.stores {
 		if other.id != want {
 			return scstore.Hint(fmt.Errorf("open store: the segments are those of store %s, not of %s: %s: %w", other.id, want, other.segment, scstore.ErrInvalid),
-				"put back the segments that belong together; nothing was changed")
+				"restore all segments from the same backup of this store; nothing was changed")
 		}
 	}
 	switch {
 	case super != want && len(s.stores) > 0:
 		return scstore.Hint(fmt.Errorf("open store: the superblock is that of store %s, not of %s: %w", super, want, scstore.ErrInvalid),
-			"move the file %q of the segments away: it is rebuilt at the next start; nothing was changed", superName)
+			"move the file %q out of the segments folder: it is rebuilt at the next start; nothing was changed", superName)
 	case super != want:
 		return scstore.Hint(fmt.Errorf("open store: the segments are those of store %s, not of %s: %w", super, want, scstore.ErrInvalid),
-			"put back the files that belong together; nothing was changed")
+			"restore these files from the same backup of this host; nothing was changed")
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func (t *Table) admit(r *record) error {
 
 func (t *Table) quarantineError() error {
 	return scstore.Hint(fmt.Errorf("volume %s: a part of the log that may hold its writes is unreadable: %w", t.id, scstore.ErrCorrupt),
-		"restore it from another site, an image or a backup; scstore doctor says where the log is damaged")
+		"restore the volume from another site, an image or a backup; scstore doctor says where the log is damaged")
 }
 
 func (t *Table) check(first scstore.BlockIndex, count uint64) error {

@@ -202,7 +202,7 @@ func (f *File) resize(nowNs int64, to func(int64) int64) error {
 	before := f.length()
 	length := to(before)
 	if f.fixed && length < before {
-		return scstore.Hint(fmt.Errorf("shorten a disk: %w: %w", scstore.ErrInvalid, syscall.EPERM), "write to it without truncating it, or create a new file")
+		return scstore.Hint(fmt.Errorf("shorten a disk: %w: %w", scstore.ErrInvalid, syscall.EPERM), "write to the file without truncating it, or create a new file")
 	}
 	if length < 0 || length > f.most() {
 		return fmt.Errorf("set the length to %d, the maximum is %d: %w: %w", length, f.most(), scstore.ErrInvalid, syscall.EFBIG)

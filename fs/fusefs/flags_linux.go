@@ -51,7 +51,7 @@ func parseFlags(options string) (uintptr, error) {
 			for _, f := range mountFlags {
 				names = append(names, f.name)
 			}
-			return 0, scstore.Hint(fmt.Errorf("mount option %q: %w", option, scstore.ErrInvalid), "leave it out; these exist: %s", strings.Join(names, ", "))
+			return 0, scstore.Hint(fmt.Errorf("mount option %q: %w", option, scstore.ErrInvalid), "remove the option; the supported options are: %s", strings.Join(names, ", "))
 		}
 	}
 	return flags, nil

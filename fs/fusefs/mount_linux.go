@@ -155,7 +155,7 @@ func prepare(namespace, dir string) error {
 	err := unix.Stat(dir, &here)
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return scstore.Hint(fmt.Errorf("no such folder: %w", scstore.ErrNotFound), "create it first")
+		return scstore.Hint(fmt.Errorf("no such folder: %w", scstore.ErrNotFound), "create the folder first")
 	case err != nil:
 		return err
 	case here.Mode&unix.S_IFMT != unix.S_IFDIR:

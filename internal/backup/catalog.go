@@ -184,7 +184,7 @@ func (st *state) lostNewest(ctx context.Context, r *recorded, shelves []archive.
 }
 
 func errNoBackup(p *place) error {
-	return scstore.Hint(fmt.Errorf("target %s has no such backup: %w", p.Name, scstore.ErrNotFound), "list what it has with scstore backup ls --from %s", shell.Quote(p.Name))
+	return scstore.Hint(fmt.Errorf("target %s has no such backup: %w", p.Name, scstore.ErrNotFound), "list the target's backups with scstore backup ls --from %s", shell.Quote(p.Name))
 }
 
 // parseTime reads the time of a request. The empty text is later than any backup. Errors: ErrInvalid.

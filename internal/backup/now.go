@@ -79,7 +79,7 @@ func (t *Trigger) requested(ctx context.Context, req api.BackUp) (list []subject
 		}
 	}
 	if len(list) == 0 {
-		return nil, scstore.Hint(fmt.Errorf("no backup policy holds for it: %w", scstore.ErrNotFound), "set one with scstore backup set, or name a target with --to")
+		return nil, scstore.Hint(fmt.Errorf("no backup policy applies to it: %w", scstore.ErrNotFound), "set a policy with scstore backup set, or choose a target: scstore backup now NAME --to TARGET")
 	}
 	return list, nil
 }

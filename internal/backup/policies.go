@@ -68,10 +68,10 @@ func (ps *Policies) set(ctx context.Context, req api.SetBackupPolicy) (out api.B
 	if out.Previous = own.describe(req.Name); !req.Remove {
 		own[req.Target], err = ps.check(req.BackupPolicy, byTenant)
 	} else if maps.DeleteFunc(own, func(target string, _ policy) bool { return cmp.Or(req.Target, target) == target }); len(own) == len(out.Previous) {
-		err = scstore.Hint(fmt.Errorf("it has none of its own: %w", scstore.ErrNotFound), "list the policies with scstore backup ls")
+		err = scstore.Hint(fmt.Errorf("it has no policy of its own: %w", scstore.ErrNotFound), "list the policies with scstore backup ls")
 	}
 	if byTenant && !maps.Equal(own.ofCluster(), ofCluster) {
-		err = fmt.Errorf("an operator of the cluster has set it: %w", scstore.ErrDenied)
+		err = fmt.Errorf("the policy was set by an operator of the cluster: %w", scstore.ErrDenied)
 	}
 	if out.Policies, out.DryRun = own.describe(req.Name), req.DryRun; err == nil {
 		err = ps.forecast(next, h, own, &out)
@@ -95,7 +95,7 @@ func (ps *Policies) check(req api.BackupPolicy, byTenant bool) (policy, error) {
 		return p, fmt.Errorf("its retention and its interval must be between a second and %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
 	}
 	if least.exists() && (p.KeepMs < least.KeepMs || p.EveryMs > least.EveryMs) && byTenant {
-		return p, scstore.Hint(fmt.Errorf("it would keep less than a policy that an operator of the cluster has set above it: %w", scstore.ErrDenied), "see that one with scstore backup ls")
+		return p, scstore.Hint(fmt.Errorf("the policy would keep less than the one that an operator of the cluster has set on a parent folder: %w", scstore.ErrDenied), "see the parent folder's policy with scstore backup ls")
 	}
 	_, err := ps.targets.named(req.Target)
 	return p, err
@@ -162,7 +162,7 @@ func (ps *Policies) forecast(next *policyTable, h holder, own byTarget, out *api
 		return fmt.Errorf("a volume or a VM has backups at no more than %d targets: %w", meta.MaxBackupMarks, scstore.ErrNoSpace)
 	}
 	if slices.Sort(others); len(others) > 0 {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("another policy holds for %s, instead or in addition: scstore backup ls shows the result", shell.Some(others)))
+		out.Warnings = append(out.Warnings, fmt.Sprintf("another policy applies to %s, instead or in addition: scstore backup ls shows the result", shell.Some(others)))
 	}
 	if slices.Sort(shortened); len(shortened) > 0 {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("this shortens the retention of %s, whose older backups are then deleted for good", shell.Some(shortened)))

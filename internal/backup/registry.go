@@ -130,5 +130,5 @@ func (r *registry) chosen(name string) ([]*place, error) {
 	} else if list := r.sorted(); len(list) > 0 {
 		return list, nil
 	}
-	return nil, scstore.Hint(fmt.Errorf("the cluster has no backup target: %w", scstore.ErrNotFound), "an admin adds one with scstore backup target add")
+	return nil, scstore.Hint(fmt.Errorf("the cluster has no backup target: %w", scstore.ErrNotFound), "ask an admin to add a target with scstore backup target add")
 }

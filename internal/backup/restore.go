@@ -66,7 +66,7 @@ func (rs *Restorer) RestoreBackup(ctx context.Context, req api.RestoreBackup) (a
 		}
 	}
 	if errors.Is(err, scstore.ErrCorrupt) {
-		err = scstore.Hint(err, "find the sound backups with scstore backup verify, and choose one with --at")
+		err = scstore.Hint(err, "find an intact backup with scstore backup verify, and select it: scstore backup restore NAME --at TIME")
 	}
 	if err != nil {
 		return api.Restored{}, fmt.Errorf("restore %q: %w", req.Name, err)
@@ -112,7 +112,7 @@ func (r *restoration) readDefinition(withVM bool) error {
 		understood = r.machine != nil && !slices.ContainsFunc(r.machine.Record.Volumes(), func(id scstore.VolumeID) bool { return m.Disk(id) == nil })
 	}
 	if !understood {
-		return scstore.Hint(fmt.Errorf("this release cannot read its definition: %w", scstore.ErrVersion), "use the release that has made it; with --volume, only the disks are restored")
+		return scstore.Hint(fmt.Errorf("this release cannot read its definition: %w", scstore.ErrVersion), "use the release that made the backup, or restore only the disks: scstore backup restore NAME --volume")
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (r *restoration) readDefinition(withVM bool) error {
 // plan chooses the names, and checks that they are free. Errors: ErrExists, ErrInvalid, ErrDenied.
 func (r *restoration) plan(req api.RestoreBackup) error {
 	if now := r.Families.ProjectID(req.Name); req.As == "" && now != "" && now != r.manifest.Project {
-		return scstore.Hint(fmt.Errorf("its folder is not the project in which it was backed up: %w", scstore.ErrDenied), "to give it to the present one all the same, repeat its name with --as")
+		return scstore.Hint(fmt.Errorf("the folder now belongs to a different project than when the backup was made: %w", scstore.ErrDenied), "to restore into the current project anyway, repeat the name: scstore backup restore NAME --as NAME")
 	}
 	taken, err := false, meta.ValidateName(r.out.Name)
 	if r.out.VM = r.machine != nil; r.out.VM {
@@ -140,7 +140,7 @@ func (r *restoration) plan(req api.RestoreBackup) error {
 		err = r.Volumes().Restorer.CheckName(name)
 	}
 	if errors.Is(err, scstore.ErrExists) {
-		return scstore.Hint(err, "a restore replaces nothing: choose another name with --as, or remove that one first")
+		return scstore.Hint(err, "a restore never overwrites: remove the existing VM or volume first, or choose another name with scstore backup restore NAME --as NEW")
 	}
 	return err
 }
@@ -310,7 +310,7 @@ func (r *restoration) restorePolicies(ctx context.Context, g meta.GroupID) {
 		r.warn("it had a placement of its own, for the sites %v: set one again with scstore placement set", r.definition.Sites)
 	}
 	if f, ok := r.Families.Of(r.ids[r.manifest.Disks[0].ID], g); ok && len(r.policyTable().resolve(&f)) == 0 {
-		r.warn("no backup policy holds for it yet: set one with scstore backup set")
+		r.warn("no backup policy applies to it yet: set one with scstore backup set")
 	}
 }
 
@@ -329,7 +329,7 @@ func (rs *Restorer) Rehearse(ctx context.Context, req api.RestoreBackup, folder 
 	if err != nil {
 		return out, err
 	} else if r.machine == nil {
-		return out, fmt.Errorf("it is no virtual machine: %w", scstore.ErrInvalid)
+		return out, fmt.Errorf("it is not a virtual machine: %w", scstore.ErrInvalid)
 	}
 	for _, d := range r.manifest.Disks {
 		r.out.Volumes = append(r.out.Volumes, folder+"/"+r.ids[d.ID].String())

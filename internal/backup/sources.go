@@ -145,7 +145,7 @@ func (ss *Sources) findings() (stuck, running []api.Finding) {
 		return nil, nil
 	}
 	for _, r := range ss.restores() {
-		f := api.Finding{Severity: api.SeverityWarning, Subject: r.name, Hint: "see scstore backup ls; the restore goes on by itself whenever it can"}
+		f := api.Finding{Severity: api.SeverityWarning, Subject: r.name, Hint: "see scstore backup ls; the restore resumes automatically"}
 		switch problem := ss.describe(r).Problem; {
 		case r.name == "" || api.InDrill(r.name):
 		case problem != "":

@@ -65,7 +65,7 @@ func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget)
 	created := false
 	out, err = ts.change(ctx, req.Name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i >= 0 {
-			return nil, scstore.Hint(scstore.ErrExists, "change it with scstore backup target set, or choose another name")
+			return nil, scstore.Hint(scstore.ErrExists, "change the existing target with scstore backup target set, or choose another name")
 		} else if len(list) == MaxTargets {
 			return nil, fmt.Errorf("a cluster has at most %d targets: %w", MaxTargets, scstore.ErrNoSpace)
 		} else if i = slices.IndexFunc(list, record.sameLocation); i >= 0 {
@@ -112,12 +112,12 @@ func (ts *Targets) RemoveBackupTarget(ctx context.Context, name string) (out api
 func (ts *Targets) checkUnused(name string) error {
 	for _, p := range ts.listPolicies() {
 		if p.Target == name {
-			return scstore.Hint(fmt.Errorf("the policy of %s uses it: %w", p.Name, scstore.ErrBusy), "remove that with scstore backup unset --to %s %s", shell.Quote(name), shell.Operand(p.Name))
+			return scstore.Hint(fmt.Errorf("the policy of %s uses it: %w", p.Name, scstore.ErrBusy), "remove the policy with scstore backup unset --to %s %s", shell.Quote(name), shell.Operand(p.Name))
 		}
 	}
 	for _, r := range ts.restores() {
 		if r.Target == name {
-			return scstore.Hint(fmt.Errorf("%s is still being restored from it: %w", cmp.Or(r.name, "a volume in the trash"), scstore.ErrBusy), "wait for the end of that (scstore backup ls), or purge the volume")
+			return scstore.Hint(fmt.Errorf("%s is still being restored from it: %w", cmp.Or(r.name, "a volume in the trash"), scstore.ErrBusy), "wait for the restore to finish (scstore backup ls), or purge the volume")
 		}
 	}
 	return nil
@@ -176,7 +176,7 @@ func prepare(ctx context.Context, t *targetRecord, req api.SetBackupTarget, isNe
 	defer p.store.Close()
 	if isNew && t.IsFolder() {
 		if err := os.Mkdir(t.URL, 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
-			return false, scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "name a folder that the service can write, such as one below /mnt or /srv")
+			return false, scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "choose a folder that the service can write to, such as one below /mnt or /srv")
 		}
 	}
 	err = p.Check(ctx)
@@ -205,7 +205,7 @@ func openDetecting(ctx context.Context, t *targetRecord) (*place, error) {
 	if t.Versions, err = p.store.CanLock(ctx); err != nil {
 		return nil, err
 	} else if t.LockMs > 0 && !t.Versions {
-		return nil, scstore.Hint(fmt.Errorf("it has no Object Lock, or does not say so to these credentials: %w", scstore.ErrInvalid), "use a bucket that was created with Object Lock, or leave out --lock")
+		return nil, scstore.Hint(fmt.Errorf("the target has no Object Lock, or these credentials may not read its lock configuration: %w", scstore.ErrInvalid), "use a bucket that was created with Object Lock, or run scstore backup target add (or set) without --lock")
 	}
 	return openPlace(*t, nil)
 }

@@ -95,7 +95,7 @@ func (o AgedOptions) Validate() error {
 	}
 	if len(o.trials()) > 0 && os.Geteuid() != 0 {
 		return scstore.Hint(fmt.Errorf("make a disk to age: only root may mount a loop device: %w", scstore.ErrDenied),
-			"run it as root, or add --metric flush-4k,flush-8k,small-writes,large-reads,neighbour")
+			"run the benchmark as root, or add --metric flush-4k,flush-8k,small-writes,large-reads,neighbour")
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func Aged(ctx context.Context, o AgedOptions) (AgedReport, error) {
 	start, r := time.Now(), newAgedReport(o, m)
 	if len(o.trials()) > 0 && uint64(o.DiskBytes) > m.FreeBytes {
 		return AgedReport{}, scstore.Hint(fmt.Errorf("measure in %q: %d bytes free, %d needed: %w", o.Dir, m.FreeBytes, o.DiskBytes, scstore.ErrNoSpace),
-			"name a smaller --disk-size or another folder")
+			"choose a smaller --disk-size or another folder")
 	}
 	if err = r.measureInTurns(ctx, o); err == nil {
 		err = r.measureOnDisk(ctx, o)

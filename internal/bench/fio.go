@@ -88,7 +88,7 @@ func fioVersion(ctx context.Context) (string, error) {
 	defer cancel()
 	v, err := firstLine(ctx, "fio", "--version")
 	if err != nil {
-		return "", scstore.Hint(err, "install fio, or leave it out")
+		return "", scstore.Hint(err, "install fio, or run scstore bench --no-fio")
 	}
 	return strings.TrimSpace(v), nil
 }

@@ -260,7 +260,7 @@ func checkSpace(o Options, m Machine) error {
 	}
 	if uint64(need) > m.FreeBytes {
 		return scstore.Hint(fmt.Errorf("measure in %q: %d bytes free, %d needed: %w", o.Dir, m.FreeBytes, need, scstore.ErrNoSpace),
-			"name a smaller working set, fewer peers or another folder")
+			"choose a smaller working set, fewer peers or another folder")
 	}
 	return nil
 }

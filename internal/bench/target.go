@@ -168,7 +168,7 @@ func startPeer(ctx context.Context, name, dir, runDir string, sizeBytes int64) (
 		}
 		t := &target{Target: Target{Name: name, Kind: KindPeer, Command: p.argv(file, socket)}, url: unixURL(socket), socket: socket}
 		if t.Version, err = firstLine(ctx, p.program, "--version"); err != nil {
-			return nil, scstore.Hint(err, "install %s, or leave it out", p.program)
+			return nil, scstore.Hint(err, "install %s, or select other servers with scstore bench --peer NAME", p.program)
 		}
 		if t.proc, err = startProcess(ctx, t.Command, answers(t.url)); err != nil {
 			return nil, err

@@ -37,7 +37,7 @@ func (c *Cluster) socket(ctx context.Context) (net.PacketConn, string, error) {
 	}
 	if listen == "" {
 		if len(c.o.Advertise) > 0 {
-			return nil, "", scstore.Hint(fmt.Errorf("--advertise %s, but this host has no port: %w", c.o.Advertise[0], scstore.ErrInvalid),
+			return nil, "", scstore.Hint(fmt.Errorf("--advertise %s, but this host does not listen for other hosts: %w", c.o.Advertise[0], scstore.ErrInvalid),
 				"open one, for example with --listen %s", DefaultListen)
 		}
 		return newNoPort(), "", nil

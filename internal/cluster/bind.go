@@ -28,15 +28,15 @@ func ExplainListen(flags, address string, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fail(scstore.ErrBusy, "stop the process that listens there, or choose another address: %s", flags)
+		return fail(scstore.ErrBusy, "stop the process that uses the port, or choose another address with %s", flags)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fail(scstore.ErrInvalid, "listen on an address of this machine, such as :PORT for all of them: %s; other hosts are told the address of a router in front of it with --advertise", flags)
 	case errors.Is(err, syscall.EACCES), errors.Is(err, syscall.EPERM):
-		return fail(scstore.ErrInvalid, "choose a port from 1024 on: %s; or give the process the capability CAP_NET_BIND_SERVICE", flags)
+		return fail(scstore.ErrInvalid, "choose a port of 1024 or higher with %s, or give the process the capability CAP_NET_BIND_SERVICE", flags)
 	case errors.Is(err, syscall.EAFNOSUPPORT):
-		return fail(scstore.ErrInvalid, "this machine does not support that version of IP: choose %s", flags)
+		return fail(scstore.ErrInvalid, "this machine does not support that IP version: choose another address with %s", flags)
 	case errors.As(err, &name), errors.As(err, &word):
-		return fail(scstore.ErrInvalid, "check the name and the port: %s", flags)
+		return fail(scstore.ErrInvalid, "check the host name and the port in %s", flags)
 	}
 	return fmt.Errorf("listen on %s: %w", address, err)
 }

@@ -22,8 +22,8 @@ func TestExplainListen_SaysWhatTheKernelSaid(t *testing.T) {
 	}{
 		taken.LocalAddr().String(): {scstore.ErrBusy, "stop the process"},
 		"192.0.2.1:7400":           {scstore.ErrInvalid, "--advertise"},
-		"127.0.0.1:70000":          {scstore.ErrInvalid, "check the name and the port"},
-		"no-such-host.invalid:1":   {scstore.ErrInvalid, "check the name and the port"},
+		"127.0.0.1:70000":          {scstore.ErrInvalid, "check the host name and the port"},
+		"no-such-host.invalid:1":   {scstore.ErrInvalid, "check the host name and the port"},
 	} {
 		_, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", address)
 		got := ExplainListen("--listen", address, err)

@@ -41,7 +41,7 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 	for _, f := range lost {
 		f.Healed = now.Format > 0
 		if !f.Healed {
-			f.Err = scstore.Hint(f.Err, "put the file back as this host left it when it stopped last")
+			f.Err = scstore.Hint(f.Err, "restore the file to its state when this host last stopped")
 		}
 		findings = append(findings, f)
 	}
@@ -51,7 +51,7 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 	keys := filepath.Join(dir, keysName)
 	id, err := authority.Check(keys)
 	if err == nil && (id.Disk != store || id.Cluster != scstore.ClusterID(now.Cluster)) {
-		err = scstore.Hint(fmt.Errorf("the keys are those of %s: %w", id, scstore.ErrInvalid), "put back the files that belong together")
+		err = scstore.Hint(fmt.Errorf("the keys belong to %s: %w", id, scstore.ErrInvalid), "restore these files from the same backup of this host")
 	}
 	if errors.Is(err, scstore.ErrNotFound) {
 		err = scstore.Hint(err, "take a token at another host (scstore host token) and start with --join TOKEN: nothing else is lost")

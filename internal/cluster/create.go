@@ -29,7 +29,7 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 		switch {
 		case err == nil:
 			return nil, scstore.Hint(fmt.Errorf("this host's keys are here, but %s and its copy are not: %w", placeName, scstore.ErrCorrupt),
-				"put the file back as this host left it when it stopped last; nothing was changed")
+				"restore the file to its state when this host last stopped; nothing was changed")
 		case token == nil:
 			if err := c.found(listen); err != nil {
 				return nil, err
@@ -65,8 +65,8 @@ func (c *Cluster) identity() authority.Identity {
 // checkKeys refuses the keys of another host.
 func (c *Cluster) checkKeys(keys *authority.Keys) error {
 	if got, want := keys.Identity(), c.identity(); got != want {
-		return scstore.Hint(fmt.Errorf("the keys are those of %s, this is %s: %w", got, want, scstore.ErrInvalid),
-			"put back the files that belong together; nothing was changed")
+		return scstore.Hint(fmt.Errorf("the keys belong to %s, but this is %s: %w", got, want, scstore.ErrInvalid),
+			"restore these files from the same backup of this host; nothing was changed")
 	}
 	return nil
 }

@@ -200,7 +200,7 @@ func readPlace(dir, name string, store scstore.StoreID) (place, error) {
 	}
 	if p.Disk != id(store) {
 		return place{}, scstore.Hint(fmt.Errorf("%q is of disk %s, the store is %s: %w", path, meta.ClusterID(p.Disk), store, scstore.ErrInvalid),
-			"move this file away: its copy takes its place; nothing was changed")
+			"move this file away, and the host will use its second copy; nothing was changed")
 	}
 	return p, nil
 }
@@ -227,7 +227,7 @@ func openPlace(dir string, store scstore.StoreID, log *slog.Logger) (*placeFile,
 		return f, nil
 	}
 	if f.now.Format == 0 {
-		return nil, scstore.Hint(bad, "put the file back as this host left it when it stopped last; nothing was changed")
+		return nil, scstore.Hint(bad, "restore the file to its state when this host last stopped; nothing was changed")
 	}
 	log.Warn("restoring a damaged file from its copy", "err", bad)
 	return f, nil

@@ -57,9 +57,9 @@ func (l *heardLevels) checkAll(ctx context.Context, c *Cluster, level meta.Level
 			knows, err = last, nil
 		}
 		if err != nil {
-			return scstore.Hint(fmt.Errorf("host %s does not say which release it runs: %v: %w", h.Name, err, scstore.ErrBusy), "start it, or remove it from the cluster")
+			return scstore.Hint(fmt.Errorf("cannot find out which release host %s runs: %v: %w", h.Name, err, scstore.ErrBusy), "start that host, or remove it from the cluster")
 		} else if knows < level {
-			return scstore.Hint(fmt.Errorf("host %s runs an earlier release: %w", h.Name, scstore.ErrBusy), "upgrade it")
+			return scstore.Hint(fmt.Errorf("host %s runs an earlier release: %w", h.Name, scstore.ErrBusy), "upgrade that host")
 		}
 	}
 	return nil

@@ -34,7 +34,7 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 		return authority.Token{}, err
 	}
 	if c.Addr() == "" {
-		return authority.Token{}, scstore.Hint(fmt.Errorf("make a token: this host has no port for others to join through: %w", scstore.ErrInvalid),
+		return authority.Token{}, scstore.Hint(fmt.Errorf("make a token: this host does not listen for other hosts: %w", scstore.ErrInvalid),
 			"start it again with --listen, such as scstore serve --dir %s --listen %s", shell.Quote(c.o.Dir), DefaultListen)
 	}
 	known := false
@@ -146,7 +146,7 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 	case !ok:
 		return Removal{}, scstore.Hint(fmt.Errorf("no such host: %w", scstore.ErrNotFound), "see scstore host ls")
 	case h.Disk == c.disk:
-		return Removal{}, scstore.Hint(fmt.Errorf("this is the host itself: %w", scstore.ErrInvalid), "remove it from another host")
+		return Removal{}, scstore.Hint(fmt.Errorf("a host cannot remove itself: %w", scstore.ErrInvalid), "run the command on another host")
 	}
 	r := Removal{Host: h.Name, Disk: h.Disk, Site: h.Site}
 	for _, g := range VolumeGroupIDs() {
@@ -229,7 +229,7 @@ func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.DiskID) er
 	}
 	replica, ok := m.Has(disk)
 	if !ok {
-		return fmt.Errorf("host %s is no member of group %d: %w", c.HostName(d), g, scstore.ErrNotFound)
+		return fmt.Errorf("host %s is not a member of group %d: %w", c.HostName(d), g, scstore.ErrNotFound)
 	}
 	return c.raft.Promote(ctx, g, replica)
 }

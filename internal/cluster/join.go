@@ -124,7 +124,7 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 	case errors.Is(err, scstore.ErrUnreachable):
 		return nil, scstore.Hint(err, "check that this host can reach the addresses in the token over UDP or TCP, or make a token at another host")
 	case errors.Is(err, scstore.ErrInvalid):
-		return nil, scstore.Hint(err, "make another token at a host of the cluster with scstore host token")
+		return nil, scstore.Hint(err, "create a new token with scstore host token on a host of the cluster")
 	case errors.Is(err, scstore.ErrExists):
 		return nil, scstore.Hint(err, "give this host another name: scstore serve --name NAME")
 	case errors.Is(err, scstore.ErrFenced):

@@ -66,7 +66,7 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 		return c.setSpot(ctx)
 	}
 	if c.Witness() && !self.Witness {
-		c.fail(scstore.Hint(fmt.Errorf("a host that knows no witnesses has admitted this one: %w", scstore.ErrVersion), "upgrade the hosts, remove this one, and join again with an empty folder"))
+		c.fail(scstore.Hint(fmt.Errorf("this witness was admitted by a host whose release does not support witnesses: %w", scstore.ErrVersion), "upgrade the hosts, remove this one, and join again with an empty folder"))
 		return nil
 	}
 	if self.State == meta.HostJoining {

@@ -104,7 +104,7 @@ func (o Options) validate() error {
 		return fmt.Errorf("disk id is zero: %w", scstore.ErrInvalid)
 	}
 	if o.Spot && o.Witness {
-		return scstore.Hint(fmt.Errorf("a witness that never votes: %w", scstore.ErrInvalid), "leave out --spot or --witness")
+		return scstore.Hint(fmt.Errorf("a witness must vote, so it cannot be a spot host: %w", scstore.ErrInvalid), "leave out --spot or --witness")
 	}
 	if o.Site != "" {
 		if err := checkSite(o.Site); err != nil {
@@ -119,7 +119,7 @@ func (o Options) validate() error {
 	}
 	if o.Listen != "" {
 		if _, port, err := net.SplitHostPort(o.Listen); err != nil || port == "" {
-			return scstore.Hint(fmt.Errorf("listen on %q: want host:port: %w", o.Listen, scstore.ErrInvalid), "for example --listen %s", DefaultListen)
+			return scstore.Hint(fmt.Errorf("listen on %q: want host:port: %w", o.Listen, scstore.ErrInvalid), "write the address as in --listen %s", DefaultListen)
 		}
 	}
 	return o.validateAdvertise()
@@ -149,7 +149,7 @@ func notInHost(r rune) bool { return r <= ' ' || r >= 0x7f }
 // checkSite checks a site's name. Errors: ErrInvalid.
 func checkSite(site meta.SiteID) error {
 	if err := (meta.Command{Op: meta.RemoveSite{Name: site}}).Validate(); err != nil {
-		return scstore.Hint(err, "name a site in one word, such as fra1")
+		return scstore.Hint(err, "use a single word as the site name, such as fra1")
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func ReadRemains(ctx context.Context, dir string, store scstore.StoreID) (*Remai
 		return nil, errors.Join(err, unread)
 	}
 	if self, _ := r.States[meta.GroupNamespace].Host(store.Disk()); self.State != meta.HostActive {
-		return nil, scstore.Hint(fmt.Errorf("host %s is no active member of its cluster: %w", p.Host, scstore.ErrInvalid), "recover at another host")
+		return nil, scstore.Hint(fmt.Errorf("host %s is not an active member of its cluster: %w", p.Host, scstore.ErrInvalid), "recover at another host")
 	}
 	return r, nil
 }

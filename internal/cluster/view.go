@@ -194,7 +194,7 @@ func (c *Cluster) follow(ctx context.Context, w *consensus.Watcher) {
 func (c *Cluster) resolve(_ context.Context, disk scstore.StoreID) ([]string, error) {
 	h, ok := c.view.Load().hosts[disk.Disk()]
 	if !ok {
-		return nil, fmt.Errorf("disk %s is no host of the cluster: %w", disk, scstore.ErrNotFound)
+		return nil, fmt.Errorf("disk %s is not a host of the cluster: %w", disk, scstore.ErrNotFound)
 	}
 	if h.State == meta.HostRemoved {
 		return nil, fmt.Errorf("host %s: %w", h.Name, scstore.ErrRemoved)

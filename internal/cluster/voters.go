@@ -223,7 +223,7 @@ func (c *Cluster) mindReplicas() {
 				continue
 			}
 			if err := c.rejoin(g, next); err != nil && c.ctx.Err() == nil && !errors.Is(err, scstore.ErrClosed) {
-				c.fail(scstore.Hint(err, "start this host again"))
+				c.fail(scstore.Hint(err, "restart this host"))
 			}
 		}
 	}

@@ -54,7 +54,7 @@ func (e guestExports) Open(ctx context.Context, name string) (nbd.Export, error)
 	}
 	ended, ok := grant(name)
 	if !ok {
-		return nbd.Export{}, fmt.Errorf("export %q is no disk of this VM: %w", name, scstore.ErrNotFound)
+		return nbd.Export{}, fmt.Errorf("export %q is not a disk of this VM: %w", name, scstore.ErrNotFound)
 	}
 	x, err := e.Exports.Open(ctx, name)
 	if err != nil {

@@ -170,7 +170,7 @@ func checkSocket(a api.Addr) error {
 	if err == nil {
 		_ = conn.Close() // it was only a test
 	}
-	return scstore.Hint(fmt.Errorf("socket %s is in use: %w", a.Address, scstore.ErrBusy), "stop the process that listens there, or choose another path")
+	return scstore.Hint(fmt.Errorf("socket %s is in use: %w", a.Address, scstore.ErrBusy), "stop the process that listens on the socket, or choose another path")
 }
 
 // socketListener removes its file on Close.

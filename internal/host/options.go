@@ -180,7 +180,7 @@ func (o *Options) validate() error {
 		}
 	}
 	if (o.TLSCert == "") != (o.TLSKey == "") {
-		return fmt.Errorf("--tls-cert and --tls-key belong together: %w", scstore.ErrInvalid)
+		return fmt.Errorf("--tls-cert and --tls-key must be used together: %w", scstore.ErrInvalid)
 	}
 	if o.apiAddr == o.nbdAddr && !strings.HasSuffix(o.apiAddr.Address, ":0") {
 		return fmt.Errorf("--api and --nbd are both %s: %w", o.apiAddr, scstore.ErrInvalid)
@@ -233,7 +233,7 @@ func (o *Options) checkGiven(l net.Listener, front string) (net.Listener, error)
 	var err error
 	switch asked := map[string]string{socketAPI: o.API, socketNBD: o.NBD}[front]; {
 	case asked != o.defaultAddr(front):
-		err = scstore.Hint(fmt.Errorf("--%s %s, but systemd has opened %s for it: %w", front, asked, l.Addr(), scstore.ErrInvalid), "leave one of them out")
+		err = scstore.Hint(fmt.Errorf("--%s %s, but systemd has opened %s for it: %w", front, asked, l.Addr(), scstore.ErrInvalid), "set the address either in the socket unit or in the host's settings, not in both")
 	case l.Addr().Network() != "unix" && !o.Insecure:
 		err = scstore.Hint(fmt.Errorf("the socket %s of systemd is open to everybody who can reach it: %w", l.Addr(), scstore.ErrInvalid),
 			"use a unix socket, or --insecure if the network is protected")

@@ -44,7 +44,7 @@ func (h *Host) fullFindings() []api.Finding {
 		return nil
 	}
 	return []api.Finding{{
-		Severity: api.SeverityWarning, Subject: h.o.Dir, Message: "the disk of host " + h.cluster.Host() + " is full: it creates nothing, and takes nothing over",
+		Severity: api.SeverityWarning, Subject: h.o.Dir, Message: "the disk of host " + h.cluster.Host() + " is full: the host cannot create volumes or take over from other hosts",
 		Hint: "free space on this file system, or remove volumes",
 	}}
 }

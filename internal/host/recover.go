@@ -35,7 +35,7 @@ func Recover(ctx context.Context, o Options, dryRun bool) (report api.Recovery, 
 		return report, nil
 	}
 	if err := remains.Recover(ctx); err != nil {
-		return report, scstore.Hint(fmt.Errorf("recover: %w", err), "repeat the command: the host does not start before it has ended")
+		return report, scstore.Hint(fmt.Errorf("recover: %w", err), "repeat the command: the host cannot start until the recovery is complete")
 	}
 	return report, nil
 }

@@ -66,7 +66,7 @@ func (o *Options) verifyAddresses() error {
 			return err
 		}
 		if slices.ContainsFunc(taken, func(other *net.UDPAddr) bool { return overlap(at, other) }) {
-			return scstore.Hint(fmt.Errorf("port %d is named twice: %w", at.Port, scstore.ErrInvalid), "give --api, --nbd and --openstack ports of their own")
+			return scstore.Hint(fmt.Errorf("port %d is used twice: %w", at.Port, scstore.ErrInvalid), "give --api, --nbd and --openstack ports of their own")
 		}
 		taken = append(taken, at)
 	}

@@ -117,7 +117,7 @@ var uses = []struct {
 		_, err := h.Resize(ctx, "disk", 1<<20)
 		return err
 	}},
-	{"grow", "", "", "another command moves it", func(ctx context.Context, h running, _ mount.Files) error {
+	{"grow", "", "", "another command is moving", func(ctx context.Context, h running, _ mount.Files) error {
 		_, err := h.Resize(ctx, "disk", h.mustSize(ctx)+1<<20)
 		return err
 	}},

@@ -10,7 +10,7 @@ import (
 
 // work returns what depends on this host and has no record in the log: what it creates, its jobs, and its clients.
 func (h *Host) work() (list []api.Dependent) {
-	const wait = "wait for its end, or cancel it (scstore job ls); then repeat the command"
+	const wait = "wait for the job to finish, or cancel it (scstore job ls); then repeat the command"
 	creating := h.placer.Creating()
 	for _, name := range creating {
 		list = append(list, api.Dependent{Kind: api.DependsCreation, Name: name, Hint: wait})
@@ -21,7 +21,7 @@ func (h *Host) work() (list []api.Dependent) {
 		}
 	}
 	for _, name := range slices.Concat(h.Exports.Connected(), h.OpenFiles()) {
-		list = append(list, api.Dependent{Kind: api.DependsClient, Name: name, Hint: "end the program that has it open over NBD or through the mount, or let it use another host, as with virsh migrate"})
+		list = append(list, api.Dependent{Kind: api.DependsClient, Name: name, Hint: "stop the program that has the volume open over NBD or through the mount, or let it use another host, as with virsh migrate"})
 	}
 	return list
 }

@@ -68,7 +68,7 @@ func (n *Networks) CreateNetwork(ctx context.Context, req api.CreateNetwork) (ap
 		req.MTU = overlay.MTU
 	}
 	if req.Overlay != "" && req.Overlay != api.OverlayQUIC && req.Overlay != api.OverlayKernel {
-		return api.Network{}, scstore.Hint(fmt.Errorf("overlay %q: %w", req.Overlay, scstore.ErrInvalid), "use --overlay quic or --overlay kernel")
+		return api.Network{}, scstore.Hint(fmt.Errorf("overlay %q: %w", req.Overlay, scstore.ErrInvalid), "choose the overlay quic or kernel, as in scstore net create NAME --subnet CIDR --overlay quic")
 	}
 	op := meta.CreateNetwork{
 		Name: req.Name, Subnet: subnet, MTU: uint16(min(max(req.MTU, 0), 1<<16-1)), Kernel: req.Overlay == api.OverlayKernel, CreatedAtMs: wallclock.Now().UnixMilli(),
@@ -103,7 +103,7 @@ func (n *Networks) checkSubnet(subnet netip.Prefix) error {
 		for _, address := range h.Addresses {
 			a, failed := netip.ParseAddrPort(address)
 			if failed == nil && h.State != meta.HostRemoved && subnet.Contains(a.Addr().Unmap()) {
-				return scstore.Hint(fmt.Errorf("subnet %s has the address %s of host %s: %w", subnet, a.Addr(), h.Name, scstore.ErrInvalid), "choose a subnet that nothing else uses")
+				return scstore.Hint(fmt.Errorf("subnet %s contains the address %s of host %s: %w", subnet, a.Addr(), h.Name, scstore.ErrInvalid), "choose a subnet that nothing else uses")
 			}
 		}
 	}
@@ -132,7 +132,7 @@ func (n *Networks) checkOwn(name string) error {
 			p, failed := netip.ParsePrefix(address.String())
 			if failed == nil && p.Overlaps(list[i].Subnet) && (!strings.HasPrefix(device.Name, devicePrefix) || list[i].Isolated() && !strings.HasPrefix(device.Name, own)) {
 				return scstore.Hint(fmt.Errorf("subnet %s overlaps %s of this host's device %s: %w", list[i].Subnet, p.Masked(), device.Name, scstore.ErrInvalid),
-					"put the port into a network namespace (--netns), or use a network with another subnet")
+					"put the port into a network namespace (scstore net attach NETWORK PORT --netns NAME), or use a network with another subnet")
 			}
 		}
 	}
@@ -314,7 +314,7 @@ func (n *Networks) networkOf(ctx context.Context, req api.Exposed) (string, erro
 			continue
 		}
 		if found != "" {
-			return "", scstore.Hint(fmt.Errorf("networks %q and %q have a port %q: %w", found, n.Name, req.Port, scstore.ErrInvalid), "write NETWORK/PORT:TCPPORT")
+			return "", scstore.Hint(fmt.Errorf("networks %q and %q both have a port %q: %w", found, n.Name, req.Port, scstore.ErrInvalid), "write NETWORK/PORT:TCPPORT")
 		}
 		found = n.Name
 	}

@@ -162,7 +162,7 @@ func (n *Networks) FirewallFindings() (list []api.Finding) {
 	}
 	for _, l := range n.exits.candidates {
 		o, blocked := n.exits.obstacles[l.Device]
-		f := api.Finding{Severity: api.SeverityWarning, Subject: "firewall", Hint: "run this, and add it to the firewall's configuration: " + o.Remedy}
+		f := api.Finding{Severity: api.SeverityWarning, Subject: "firewall", Hint: "run this command, and add it to the firewall's configuration: " + o.Remedy}
 		if f.Message = o.Chain + " drops the packets of guests, so their public addresses do not work"; len(l.Public) == 0 {
 			f.Message = o.Chain + " drops the packets of guests, so NAT is done in user space: more slowly, and without pings"
 		}

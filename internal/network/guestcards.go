@@ -26,7 +26,7 @@ func (c GuestCards) Add(ctx context.Context, device string) error {
 	}
 	return c.change(device, func(pair overlay.Pair, network *meta.Network) error {
 		if network == nil {
-			return scstore.Hint(fmt.Errorf("no port has the device %s: %w", device, scstore.ErrNotFound), "replace the domain's <interface> with that of scstore net qemu NETWORK PORT --libvirt")
+			return scstore.Hint(fmt.Errorf("no port has the device %s: %w", device, scstore.ErrNotFound), "replace the domain's <interface> with the output of scstore net qemu NETWORK PORT --libvirt")
 		}
 		return pair.Create(int(network.MTU))
 	})

@@ -169,17 +169,17 @@ func (o Outside) AddAddress(ctx context.Context, address, host string) (api.Addr
 		op := meta.AddPublic{Addr: a}
 		for _, h := range hosts {
 			if slices.Contains(advertised(h), a) {
-				return nil, scstore.Hint(fmt.Errorf("the cluster reaches host %s there: %w", h.Name, scstore.ErrInvalid), "name an address that a host has besides its own, or use scstore net expose")
+				return nil, scstore.Hint(fmt.Errorf("the cluster uses this address to reach host %s: %w", h.Name, scstore.ErrInvalid), "choose a spare address of a host, or forward a port with scstore net expose")
 			}
 			if h.State != meta.HostRemoved && (host == h.Name || host == hosts.Place(h.Disk) || host == "" && h.Disk == o.n.o.Here) {
 				op.Host = h.Disk
 			}
 		}
 		if op.Host == o.n.o.Here && o.n.needs(a) {
-			return nil, scstore.Hint(fmt.Errorf("this host itself is reached there, and would be cut off: %w", scstore.ErrInvalid), "name an address that the host has besides its own, or use scstore net expose")
+			return nil, scstore.Hint(fmt.Errorf("this host uses the address itself, and would be cut off: %w", scstore.ErrInvalid), "choose a spare address of the host, or forward a port with scstore net expose")
 		}
 		if err == nil && op.Host == "" {
-			err = scstore.Hint(fmt.Errorf("host %q: %w", host, scstore.ErrNotFound), "list them with scstore host ls")
+			err = scstore.Hint(fmt.Errorf("host %q: %w", host, scstore.ErrNotFound), "list the hosts with scstore host ls")
 		}
 		return op, err
 	})

@@ -69,7 +69,7 @@ func Attach(ctx context.Context, url, path string, connections int) (*Device, er
 func (d *Device) connect() error {
 	first := d.conns[0]
 	if first.Flags&nbd.FlagCanMultiConn == 0 { // the next connection would show other content
-		return scstore.Hint(fmt.Errorf("another host writes the volume: %w", scstore.ErrBusy), "move it to this host, or attach a snapshot")
+		return scstore.Hint(fmt.Errorf("another host writes the volume: %w", scstore.ErrBusy), "move the volume to this host, or attach a snapshot")
 	}
 	err := d.command(cmdConnect, number(attrSize, uint64(first.Size)), number(attrBlockSize, sectorBytes), number(attrServerFlags, uint64(first.Flags)),
 		number(attrTimeout, requestSeconds), number(attrDeadTimeout, reconnectSeconds), sockets(d.conns[1:]...))

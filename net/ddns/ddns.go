@@ -44,7 +44,7 @@ func Key(text string) (string, error) {
 			return strings.Join(parts, ":"), nil
 		}
 	}
-	return "", scstore.Hint(fmt.Errorf("it is no key for updates: %w", scstore.ErrInvalid), "use the output of tsig-keygen, or a line such as hmac-sha256:NAME:SECRET")
+	return "", scstore.Hint(fmt.Errorf("it is not a valid TSIG key: %w", scstore.ErrInvalid), "use the output of tsig-keygen, or a line such as hmac-sha256:NAME:SECRET")
 }
 
 // Name is a name at a server.
@@ -95,7 +95,7 @@ func (n Name) zone(ctx context.Context, name string) (string, error) {
 			return r.Header().Name, nil
 		}
 	}
-	return "", scstore.Hint(fmt.Errorf("name server %s has no zone for %s: %w", n.Server, n.Name, scstore.ErrInvalid), "name the primary server of its zone")
+	return "", scstore.Hint(fmt.Errorf("name server %s has no zone for %s: %w", n.Server, n.Name, scstore.ErrInvalid), "use the primary name server of the zone")
 }
 
 // ask sends a signed message.
@@ -110,7 +110,7 @@ func (n Name) ask(ctx context.Context, m *dns.Msg) (*dns.Msg, error) {
 	answer, _, err := c.ExchangeContext(ctx, m.SetTsig(key, dns.Fqdn(algorithm), fudge, time.Now().Unix()), server)
 	switch {
 	case answer != nil && (err != nil || answer.Rcode == dns.RcodeNotAuth):
-		return nil, scstore.Hint(fmt.Errorf("name server %s does not accept the key: %w", n.Server, scstore.ErrInvalid), "compare the key, and the clocks of both")
+		return nil, scstore.Hint(fmt.Errorf("name server %s does not accept the key: %w", n.Server, scstore.ErrInvalid), "check the key, and that the clocks of this host and the name server agree")
 	case err != nil:
 		return nil, fmt.Errorf("name server %s: %v: %w", n.Server, err, scstore.ErrUnreachable)
 	}

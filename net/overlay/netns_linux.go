@@ -79,7 +79,7 @@ func OpenNamespace(name string) (*Namespace, error) {
 	file, err := os.Open(namespacePath(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, scstore.Hint(fmt.Errorf("network namespace %q: %w", NamespaceText(name), scstore.ErrNotFound),
-			"list those of this host with ip netns, or create it with ip netns add; for a container, name a process in it")
+			"list this host's namespaces with ip netns, or create one with ip netns add; for a container, give the ID of one of its processes")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the network namespace %q: %w", NamespaceText(name), err)
@@ -96,10 +96,10 @@ func OpenNamespace(name string) (*Namespace, error) {
 func (n *Namespace) check(name string) error {
 	text, kind := NamespaceText(name), unix.Statfs_t{}
 	if err := unix.Fstatfs(int(n.file.Fd()), &kind); err != nil || kind.Type != unix.NSFS_MAGIC {
-		return fmt.Errorf("%q is no network namespace: %w", text, scstore.ErrInvalid)
+		return fmt.Errorf("%q is not a network namespace: %w", text, scstore.ErrInvalid)
 	}
 	if own, err := os.Stat(ownNamespace); text != name && err == nil && n.same(own) {
-		return scstore.Hint(fmt.Errorf("network namespace %q is that of this host: %w", text, scstore.ErrInvalid), "name a process of the container, or leave out --netns")
+		return scstore.Hint(fmt.Errorf("network namespace %q is the host's own: %w", text, scstore.ErrInvalid), "give the ID of a process in the container, or run scstore net attach without --netns")
 	}
 	return nil
 }

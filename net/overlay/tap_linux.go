@@ -56,7 +56,7 @@ func OpenTAP(n *Namespace, o TAP) (Device, error) {
 func explain(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrInvalid), "run scstore serve as root, or with CAP_NET_ADMIN and CAP_SYS_ADMIN")
+		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrInvalid), "run the scstore host as root, or with CAP_NET_ADMIN and CAP_SYS_ADMIN")
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENODEV), errors.Is(err, unix.ENXIO):
 		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrInvalid), "provide %s: modprobe tun", tunDevice)
 	case errors.Is(err, unix.EBUSY):

@@ -141,7 +141,7 @@ func (c *clocks) agreed(alone bool) error {
 	}
 	if 2*near <= len(list) {
 		return scstore.Hint(fmt.Errorf("clocks are up to %s apart: %w", (list[len(list)-1]-list[0]).Round(time.Second), scstore.ErrBusy),
-			"set the clocks of the hosts: scstore doctor names those that are off")
+			"synchronize the clocks of the hosts; scstore doctor shows which clocks are wrong")
 	}
 	return nil
 }

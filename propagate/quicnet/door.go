@@ -135,7 +135,7 @@ func (n *Net) timely(p Peer, cert *x509.Certificate) error {
 	err := fmt.Errorf("the certificate of %s is valid from %s to %s, and here it is %s; its clock is %s this host's: %w", p.Host,
 		stamp(cert.NotBefore), stamp(cert.NotAfter), stamp(now), Apart(skew), scstore.ErrInvalid)
 	return refuse(reasonCertificate, scstore.Hint(err,
-		"compare the clocks of the two hosts; a host that was off until its certificate ended joins again with a new token"))
+		"compare the clocks of the two hosts; if a host's certificate expired while it was off, it must join again with a new token"))
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

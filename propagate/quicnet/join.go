@@ -349,6 +349,6 @@ func pinned(token authority.Token, chain []*x509.Certificate) (*authority.Author
 		}
 		return a, nil
 	}
-	return nil, scstore.Hint(fmt.Errorf("who answers does not show the authority that the token names: %w", scstore.ErrInvalid),
-		"make a token at a host of the cluster that is to be joined, and check the address in it")
+	return nil, scstore.Hint(fmt.Errorf("the responding host does not have the certificate authority that the token expects: %w", scstore.ErrInvalid),
+		"create a token on a host of the cluster that you want to join, and check the address which that host advertises")
 }

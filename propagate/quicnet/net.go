@@ -82,7 +82,7 @@ func Open(ctx context.Context, o Options) (*Net, error) {
 	if conn == nil {
 		var err error
 		if conn, err = new(net.ListenConfig).ListenPacket(ctx, "udp", o.Listen); err != nil {
-			return nil, scstore.Hint(fmt.Errorf("listen on %s: %v: %w", o.Listen, err, scstore.ErrBusy), "find the process that uses the UDP port, or choose another with --listen")
+			return nil, scstore.Hint(fmt.Errorf("listen on %s: %v: %w", o.Listen, err, scstore.ErrBusy), "stop the process that uses the UDP port, or choose another listen address")
 		}
 	}
 	n := &Net{
@@ -254,7 +254,7 @@ func (n *Net) peer(disk scstore.StoreID) (*peer, error) {
 		return nil, errClosed()
 	}
 	if disk == n.o.Keys.Identity().Disk || disk == (scstore.StoreID{}) {
-		return nil, fmt.Errorf("disk %s is no peer: %w", disk, scstore.ErrInvalid)
+		return nil, fmt.Errorf("disk %s is not a peer: %w", disk, scstore.ErrInvalid)
 	}
 	p := n.peers[disk]
 	if p == nil {
@@ -340,7 +340,7 @@ func resolveUDP(ctx context.Context, address string) (net.Addr, error) {
 	}
 	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: port is no number: %w", address, scstore.ErrInvalid)
+		return nil, fmt.Errorf("address %q: port is not a number: %w", address, scstore.ErrInvalid)
 	}
 	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil || len(found) == 0 {

@@ -52,7 +52,7 @@ func (m *machine) hasAgent(ctx context.Context) error {
 	if err := m.command(ctx, "query-chardev", nil, &ports); err != nil || slices.Contains(ports, port{"agent", true}) {
 		return err
 	}
-	return scstore.Hint(fmt.Errorf("no agent runs in the guest: %w", scstore.ErrUnreachable), "install qemu-guest-agent there, and start it")
+	return scstore.Hint(fmt.Errorf("no agent runs in the guest: %w", scstore.ErrUnreachable), "install qemu-guest-agent in the guest, and start it")
 }
 
 func (m *machine) talk(ctx context.Context, f func(session) error) error {

@@ -86,7 +86,7 @@ func (m *machine) expect(ctx context.Context, postCopy bool) error {
 	if postCopy {
 		if err := m.command(ctx, "migrate-set-capabilities", capabilities{[]capability{{postCopyRAM, true}}}, nil); err != nil {
 			return scstore.Hint(fmt.Errorf("this host can't receive memory while the guest runs: %w", err),
-				"leave out --post-copy, or allow userfaultfd there: sysctl vm.unprivileged_userfaultfd=1")
+				"run scstore vm migrate without --post-copy, or allow userfaultfd on the destination: sysctl vm.unprivileged_userfaultfd=1")
 		}
 	}
 	return m.command(ctx, "migrate-incoming", uri{"unix:" + incomingName}, nil)

@@ -89,7 +89,7 @@ func checkBlocks(table string) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("without KVM, this QEMU would crash if it sent the memory that was added to the running guest: %w", scstore.ErrInvalid),
-		"move it with --cold, or stop and start it first")
+		"use scstore vm migrate VM --to SITE --cold, or stop and start the VM first")
 }
 
 // pause pauses a guest that runs. goOn lets it continue, unless a migration has sent all of its memory; it

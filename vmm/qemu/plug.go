@@ -165,8 +165,8 @@ func (m *machine) unplug(ctx context.Context, d device) error {
 		_ = m.command(ctx, "device_del", options{"id": deviceID(d.name)}, nil) // refused while it is under way, and afterwards
 		has, err := m.plugged(ctx)
 		if err == nil && has(d.name) {
-			err = scstore.Hint(fmt.Errorf("the guest has not given up the device within %v: %w", unplugTimeout, scstore.ErrBusy),
-				"end its use in the guest, or stop the VM; then repeat the command. If the guest gives it up before that, it gets it back")
+			err = scstore.Hint(fmt.Errorf("the guest has not released the device within %v: %w", unplugTimeout, scstore.ErrBusy),
+				"stop using the device in the guest, or stop the VM, then repeat the command; if the guest releases the device in the meantime, it is attached again")
 		}
 		return err
 	})

@@ -52,7 +52,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 	if err != nil {
 		_ = lock.Close() // if no process has got it
 		if s.Hardware().Has(vmm.TPM) && host.TPMRemedy != "" {
-			err = scstore.Hint(err, "AppArmor may keep swtpm from its state; run this: %s", host.TPMRemedy)
+			err = scstore.Hint(err, "AppArmor may be denying swtpm access to its state; run this: %s", host.TPMRemedy)
 		}
 		return errors.Join(err, h.Kill(context.WithoutCancel(ctx), s.ID))
 	}

@@ -37,7 +37,7 @@ func findOVMF(sizeBytes int64, secure bool) (ovmf, error) {
 			return f, nil
 		}
 	}
-	return ovmf{}, scstore.Hint(fmt.Errorf("this host has no UEFI firmware that fits: %w", scstore.ErrNotFound), "install the same OVMF on all hosts; Debian's package is ovmf")
+	return ovmf{}, scstore.Hint(fmt.Errorf("this host has no suitable UEFI firmware: %w", scstore.ErrNotFound), "install the same OVMF on all hosts; Debian's package is ovmf")
 }
 
 // Variables returns new variables for UEFI.

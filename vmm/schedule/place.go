@@ -381,7 +381,7 @@ func (r Ranking) Err() error {
 	case RuleApart, RuleNear:
 		kind, hint = scstore.ErrInvalid, "see scstore schedule rules, and change them with scstore vm set --near or --apart"
 	case RuleDraining:
-		kind, hint = scstore.ErrNoSpace, "use another host, or keep this one: scstore host drain --cancel HOST"
+		kind, hint = scstore.ErrNoSpace, "use another host, or cancel the drain: scstore host drain --cancel HOST"
 	case RuleAnswers:
 		kind, hint = scstore.ErrUnreachable, "see scstore host ls"
 	case RuleHardware:
@@ -389,7 +389,7 @@ func (r Ranking) Err() error {
 	case RuleKVM:
 		kind, hint = scstore.ErrNoSpace, "use a host with KVM, or name this host to have the VM emulated"
 	case RuleMemory, RuleSpace:
-		kind, hint = scstore.ErrNoSpace, "stop VMs or free space there, or use another host"
+		kind, hint = scstore.ErrNoSpace, "stop VMs or free space on that host, or use another host"
 	}
 	return scstore.Hint(fmt.Errorf("%s: %w", r.Why(), kind), "%s", hint)
 }

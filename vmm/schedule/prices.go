@@ -102,7 +102,7 @@ func parsePrice(word string) (float64, error) {
 	}
 	price, err := strconv.ParseFloat(text, 64)
 	if err != nil || !(price >= 0 && price <= maxPrice) {
-		return 0, scstore.Hint(fmt.Errorf("price %.20q: %w", word, scstore.ErrInvalid), "write a number from 0 on, like 0.07")
+		return 0, scstore.Hint(fmt.Errorf("price %.20q: %w", word, scstore.ErrInvalid), "write a non-negative number, such as 0.07")
 	}
 	return price, nil
 }

@@ -93,7 +93,7 @@ func validateEntryName(name string) error {
 	case len(name) > maxNameBytes:
 		return fmt.Errorf("name of %d bytes is longer than %d: %w", len(name), maxNameBytes, subject.WithErrno(scstore.ErrInvalid, syscall.ENAMETOOLONG))
 	case name == "", name == ".", name == "..", strings.ContainsAny(name, "/\x00"):
-		return fmt.Errorf("%q is no name for a file: %w", name, scstore.ErrInvalid)
+		return fmt.Errorf("%q is not a valid file name: %w", name, scstore.ErrInvalid)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ type RemovePublic struct{ Addr netip.Addr }
 
 func validatePublic(a netip.Addr) error {
 	if !a.Is4() || !a.IsGlobalUnicast() {
-		return fmt.Errorf("%s is no IPv4 address that a machine could have: %w", a, scstore.ErrInvalid)
+		return fmt.Errorf("%s is not a usable IPv4 host address: %w", a, scstore.ErrInvalid)
 	}
 	return nil
 }

@@ -140,7 +140,7 @@ func validateLabel(what, name string) error {
 	odd := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
 	if name == "" || len(name) > MaxLabelBytes || strings.ContainsFunc(name, odd) || name[0] == '-' || name[len(name)-1] == '-' {
 		err := fmt.Errorf("%s name %q: %w", what, name, scstore.ErrInvalid)
-		return scstore.Hint(err, "use 1 to %d of a-z, 0-9 and '-', with '-' neither first nor last", MaxLabelBytes)
+		return scstore.Hint(err, "use 1 to %d characters from a-z, 0-9 and '-', and do not begin or end with '-'", MaxLabelBytes)
 	}
 	return nil
 }
@@ -150,7 +150,7 @@ func (o CreateNetwork) validate() error {
 	switch {
 	case !p.Addr().Is4() || p.Masked() != p || p.Bits() < MinSubnetBits || p.Bits() > MaxSubnetBits:
 		return scstore.Hint(fmt.Errorf("subnet %s: %w", p, scstore.ErrInvalid),
-			"name the first address and the length of an IPv4 subnet, /%d to /%d, such as 10.20.0.0/24", MinSubnetBits, MaxSubnetBits)
+			"write an IPv4 subnet in CIDR notation, from /%d to /%d, such as 10.20.0.0/24", MinSubnetBits, MaxSubnetBits)
 	case p.Addr().IsLoopback(), p.Addr().IsMulticast(), p.Addr().IsLinkLocalUnicast(), p.Addr().As4()[0] == 0, p.Addr().As4()[0] >= 224:
 		return fmt.Errorf("subnet %s is reserved for another purpose: %w", p, scstore.ErrInvalid)
 	case o.MTU < MinNetworkMTU || o.MTU > MaxNetworkMTU:

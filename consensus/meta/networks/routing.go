@@ -111,7 +111,7 @@ func (o SetRouting) validate() error {
 
 func validateSubnet(p netip.Prefix) error {
 	if !p.IsValid() || !p.Addr().Is4() || p != p.Masked() {
-		return fmt.Errorf("%s is no IPv4 subnet: %w", p, scstore.ErrInvalid)
+		return fmt.Errorf("%s is not an IPv4 subnet: %w", p, scstore.ErrInvalid)
 	}
 	return nil
 }

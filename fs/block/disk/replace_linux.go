@@ -170,7 +170,7 @@ func Explain(err error) error {
 	case unix.ENOMEM:
 		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrBusy), "free memory; nothing was changed")
 	case unix.EIO:
-		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrPoisoned), "check the device (dmesg, smartctl): it does not read or write this file")
+		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrPoisoned), "check the device (dmesg, smartctl): it failed to read or write this file")
 	case unix.ENOSPC, unix.EDQUOT:
 		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrNoSpace), "free space on this file system")
 	default:

@@ -173,5 +173,5 @@ func need(has, want scstore.Role, what, name string) error {
 }
 
 func denied(want scstore.Role, where string) error {
-	return scstore.Hint(fmt.Errorf("this needs the role %s for %s: %w", want, where, scstore.ErrDenied), "ask an admin for it; scstore user ls shows your roles")
+	return scstore.Hint(fmt.Errorf("this needs the role %s for %s: %w", want, where, scstore.ErrDenied), "ask an admin for this role; scstore user ls shows your roles")
 }

@@ -29,7 +29,7 @@ func (b behind) staysLimited(ctx context.Context, name, to string) error {
 	limits, err := b.s.Limits(ctx)
 	for _, l := range limits {
 		if l.SetBy > rank && l.Encloses(name) && !l.Encloses(to) {
-			return scstore.Hint(fmt.Errorf("%q would leave folder %q, which a higher role has limited: %w", name, l.Folder, scstore.ErrDenied), "choose a name in that folder, or ask an admin")
+			return scstore.Hint(fmt.Errorf("%q would leave folder %q, whose limit was set by a higher role: %w", name, l.Folder, scstore.ErrDenied), "choose a name in that folder, or ask an admin")
 		}
 	}
 	return err

@@ -67,7 +67,7 @@ func (b behind) needPort(ctx context.Context, network, port string) error {
 	}
 	n, _ := b.s.Network(ctx, network) // the call itself reports the error
 	if slices.ContainsFunc(n.Ports, func(p api.Port) bool { return p.Name == port && p.RestrictedBy > rank }) {
-		return scstore.Hint(fmt.Errorf("port %q has a firewall rule of a higher role: %w", port, scstore.ErrDenied), "ask an admin to remove it; scstore net rule ls lists it")
+		return scstore.Hint(fmt.Errorf("port %q has a firewall rule set by a higher role: %w", port, scstore.ErrDenied), "ask an admin to remove the rule; scstore net rule ls lists the rules")
 	}
 	return b.unlocked(ctx, b.locks.MachineAt(network, port))
 }

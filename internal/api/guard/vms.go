@@ -153,7 +153,7 @@ func (g Guard) clone(ctx context.Context, req *api.CreateVM) (more api.Amount, e
 		more.Volumes, more.Bytes = more.Volumes+1, more.Bytes+d.SizeBytes
 	}
 	if len(req.Networks) == 0 && slices.ContainsFunc(source.Nets, func(n api.VMNet) bool { return caller.NeedNetwork(ctx, operator, n.Network) != nil }) {
-		return more, scstore.Hint(fmt.Errorf("virtual machine %q is in a network of another project: %w", req.From, scstore.ErrDenied), "name the clone's networks with --net")
+		return more, scstore.Hint(fmt.Errorf("virtual machine %q is in a network of another project: %w", req.From, scstore.ErrDenied), "choose the clone's networks: scstore vm clone VM@SNAP NEW --net NETWORK")
 	}
 	more.Machines, more.MemoryBytes, more.CPUs = 1, cmp.Or(req.MemoryBytes, source.MemoryBytes), int64(cmp.Or(req.CPUs, source.CPUs))
 	return more, g.redactor(ctx).answer(nil, err)

@@ -130,7 +130,7 @@ func (r *Registry) add(j *Job) error {
 		}
 	}
 	if running >= j.class.limit() {
-		return scstore.Hint(fmt.Errorf("%d jobs at once: %w", running, scstore.ErrBusy), "wait until one of them has ended: scstore job ls")
+		return scstore.Hint(fmt.Errorf("%d jobs are already running: %w", running, scstore.ErrBusy), "wait for a job to finish: scstore job ls")
 	}
 	r.forgetLocked()
 	r.jobs = append(r.jobs, j)
@@ -263,7 +263,7 @@ func (r *Registry) find(id string) (*Job, error) {
 
 // NotFound returns the error for an unknown id.
 func NotFound(id string) error {
-	return scstore.Hint(fmt.Errorf("job %.20q: %w", id, scstore.ErrNotFound), "list them with scstore job ls: they are kept for a day")
+	return scstore.Hint(fmt.Errorf("job %.20q: %w", id, scstore.ErrNotFound), "list the jobs with scstore job ls; finished jobs are kept for a day")
 }
 
 // Wait returns a job once it has ended, or as it is when ctx ends. Errors: ErrNotFound.
@@ -310,7 +310,7 @@ func (r *Registry) Cancel(ctx context.Context, id string) (Info, error) {
 	switch {
 	case j.info.EndedAt != nil:
 	case j.info.NoReturn:
-		return Info{}, scstore.Hint(fmt.Errorf("job %s has passed the point of no return: %w", id, scstore.ErrBusy), "wait for its end with scstore job wait")
+		return Info{}, scstore.Hint(fmt.Errorf("job %s has passed the point of no return: %w", id, scstore.ErrBusy), "wait for the job to finish with scstore job wait")
 	default:
 		j.cancel(&cancelled{caller.Of(ctx)})
 	}

@@ -187,7 +187,7 @@ func TestRequests_AreRefusedWithASentence(t *testing.T) {
 		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "gateway_ip": "10.3.0.1"`, 400, "gateway"},
 		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "host_routes": [{}]`, 400, "nexthop"},
 		{neutron + "/subnets", subnet, `"cidr": "10.2.0.0/24", "dns_nameservers": ["127.0.0.1"]`, 400, "name server"},
-		{neutron + "/ports", `{"ports": [{"network_id": "` + network + `"}, {%s}]}`, `"network_id": "` + network + `", "allowed_address_pairs": [{}]`, 400, "no address"},
+		{neutron + "/ports", `{"ports": [{"network_id": "` + network + `"}, {%s}]}`, `"network_id": "` + network + `", "allowed_address_pairs": [{}]`, 400, "not a valid address"},
 		{images, `{%s}`, `"visibility": "public"`, 403, "admin"},
 		{images, `{%s}`, `"hw_watchdog_action": "reset"`, 400, "will not ignore"},
 		{volumes, `{"volume": {%s}}`, `"size": 1, "multiattach": true`, 400, "will not ignore"},

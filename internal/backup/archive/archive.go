@@ -93,7 +93,7 @@ func (e *DamageError) Error() string {
 func (*DamageError) Unwrap() error { return scstore.ErrCorrupt }
 
 // ErrEmpty says that a target has no archive.
-var ErrEmpty = scstore.Hint(fmt.Errorf("it is empty or not mounted, since its object %s%s-* is missing: %w", formatFolder, formatVersion, scstore.ErrUnreachable),
+var ErrEmpty = scstore.Hint(fmt.Errorf("the target is empty or not mounted, since its object %s%s-* is missing: %w", formatFolder, formatVersion, scstore.ErrUnreachable),
 	"check that the folder is mounted at this host; if the target was emptied, remove it and add it again")
 
 // Check returns nil if the target has an archive of this version and key. Errors: ErrEmpty, ErrVersion; ErrDenied for another key.

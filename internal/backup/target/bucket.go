@@ -55,13 +55,13 @@ type bucket struct {
 func openBucket(c Config, m *Meter) (*bucket, error) {
 	name, prefix, _ := strings.Cut(strings.TrimPrefix(c.URL, s3Scheme), "/")
 	if err := s3utils.CheckValidBucketName(name); err != nil || strings.Contains(name, ":") {
-		return nil, scstore.Hint(fmt.Errorf("the name of the bucket: %w", scstore.ErrInvalid), "write s3://BUCKET/PREFIX, and name the server with --endpoint")
+		return nil, scstore.Hint(fmt.Errorf("the name of the bucket: %w", scstore.ErrInvalid), "give the bucket and its server separately: scstore backup target add NAME s3://BUCKET/PREFIX --endpoint URL")
 	}
 	endpoint, err := url.Parse(c.Endpoint)
 	if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Scheme+"://"+endpoint.Host != strings.TrimSuffix(c.Endpoint, "/") {
-		return nil, scstore.Hint(fmt.Errorf("a bucket needs the address of its server, without a path: %w", scstore.ErrInvalid), "write it like --endpoint https://s3.example.com")
+		return nil, scstore.Hint(fmt.Errorf("a bucket needs the address of its server, without a path: %w", scstore.ErrInvalid), "give the server's URL: scstore backup target add NAME s3://BUCKET --endpoint https://s3.example.com")
 	} else if c.AccessKey == "" || c.SecretKey == "" {
-		return nil, scstore.Hint(fmt.Errorf("a bucket needs an access key and a secret key: %w", scstore.ErrInvalid), "use --credentials-file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		return nil, scstore.Hint(fmt.Errorf("a bucket needs an access key and a secret key: %w", scstore.ErrInvalid), "run scstore backup target add with --credentials-file FILE, or with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY set")
 	}
 	b := &bucket{name: name, prefix: strings.TrimLeft(path.Clean("/"+prefix)+"/", "/"), versions: c.Versions}
 	if b.transport, err = newTransport(c, m); err != nil {
@@ -110,7 +110,7 @@ func explainAnswer(err error) error {
 	case err == nil, errors.Is(err, errManyObjects):
 		return err
 	case untrusted:
-		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrDenied), "name the server's certificate authority with --ca-file")
+		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrDenied), "give the server's certificate authority: run scstore backup target add (or set) with --ca-file FILE")
 	case !answered:
 		return fmt.Errorf("%w: %w", err, scstore.ErrUnreachable)
 	case answer.Code == minio.NoSuchKey, answer.Code == minio.NoSuchVersion:

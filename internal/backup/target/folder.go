@@ -75,7 +75,7 @@ func explainFileError(err error) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w: %w", err, scstore.ErrNotFound)
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return scstore.Hint(fmt.Errorf("the target is full: %w", scstore.ErrNoSpace), "free space there, or delete backups with scstore backup rm")
+		return scstore.Hint(fmt.Errorf("the target is full: %w", scstore.ErrNoSpace), "free space on the target, or delete backups with scstore backup rm")
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("%w: %w", err, scstore.ErrDenied)
 	}

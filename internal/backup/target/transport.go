@@ -29,7 +29,7 @@ func newTransport(c Config, m *Meter) (transport, error) {
 	stall, secure := cmp.Or(c.Stall, defaultStall), &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.Authority != "" {
 		if secure.RootCAs = x509.NewCertPool(); !secure.RootCAs.AppendCertsFromPEM([]byte(c.Authority)) {
-			return transport{}, fmt.Errorf("the certificate authority is no certificate in PEM: %w", scstore.ErrInvalid)
+			return transport{}, fmt.Errorf("the certificate authority is not a PEM certificate: %w", scstore.ErrInvalid)
 		}
 	}
 	return transport{&http.Transport{

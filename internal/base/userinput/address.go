@@ -21,9 +21,9 @@ func Subnet(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(first + "/" + length)
 	switch {
 	case !found || err != nil:
-		return p, scstore.Hint(invalid, "write a first address and a length, such as 10.20.0.0/24")
+		return p, scstore.Hint(invalid, "write a subnet in CIDR notation, such as 10.20.0.0/24")
 	case p != p.Masked():
-		return p, scstore.Hint(fmt.Errorf("%s is an address in it: %w", first, invalid), "write %s if you mean the subnet of that address", p.Masked())
+		return p, scstore.Hint(fmt.Errorf("%s is a host address, not the start of the subnet: %w", first, invalid), "write %s if you mean the subnet of that address", p.Masked())
 	}
 	return p, nil
 }

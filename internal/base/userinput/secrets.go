@@ -32,7 +32,7 @@ func BackupKey(file []byte) ([]byte, error) {
 	if len(file) == BackupKeyBytes && (notText != nil || !utf8.Valid(file)) { // a passphrase of this length is no key
 		return file, nil
 	}
-	return nil, scstore.Hint(fmt.Errorf("it is no key, which has 64 hexadecimal digits: %w", scstore.ErrInvalid), "for a new target, name a file that does not exist yet, and a key is made")
+	return nil, scstore.Hint(fmt.Errorf("it is not a valid key of 64 hexadecimal digits: %w", scstore.ErrInvalid), "to generate a key for a new target, give the path of a file that does not exist yet")
 }
 
 // S3Credentials reads the keys of a bucket from a file like ~/.aws/credentials, or from one that sets environment variables.

@@ -32,7 +32,7 @@ func SSHKeys(text string) ([]string, error) {
 			continue
 		}
 		if err := checkSSHKey(line); err != nil {
-			return nil, scstore.Hint(fmt.Errorf("line %d is no public key of OpenSSH: %w: %w", number, err, scstore.ErrInvalid), "%s", otherForm(line))
+			return nil, scstore.Hint(fmt.Errorf("line %d is not an OpenSSH public key: %w: %w", number, err, scstore.ErrInvalid), "%s", otherForm(line))
 		}
 		keys = append(keys, line)
 	}

@@ -23,7 +23,7 @@ func File(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(path, "~"):
-		return nil, scstore.Hint(fmt.Errorf("file %q: %w", path, scstore.ErrNotFound), "write a space before ~ and no =, so that the shell replaces it")
+		return nil, scstore.Hint(fmt.Errorf("file %q: %w", path, scstore.ErrNotFound), "the shell did not expand ~: separate the flag and the path with a space instead of =")
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, scstore.Hint(fmt.Errorf("file %q: %w", path, scstore.ErrNotFound), "check the path; this command reads the file, not the host")
 	case err != nil:
@@ -64,7 +64,7 @@ func Text(b []byte) (string, error) {
 	b = bytes.TrimLeft(b, string(byteOrderMark))
 	if at := notText(b); at >= 0 {
 		return "", scstore.Hint(fmt.Errorf("it is not text in UTF-8, in line %d: %w", bytes.Count(b[:at], []byte("\n"))+1, scstore.ErrInvalid),
-			"save it as text with the encoding UTF-8")
+			"save the file as UTF-8 text")
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(b)), nil
 }

@@ -59,5 +59,5 @@ func checkUserData(text string) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("cloud-init would ignore it, because of its first line: %w", scstore.ErrInvalid),
-		"begin it with the line #cloud-config, or a script with #!/bin/sh")
+		"begin the file with the line #cloud-config, or with #!/bin/sh for a script")
 }

@@ -103,7 +103,7 @@ func (r records) create(ctx context.Context, op meta.Op) error {
 func (r records) user(ctx context.Context, name string) (u accounts.User, err error) {
 	ok := false
 	if err = r.current(ctx, func(s *accounts.State) { u, ok = s.User(name) }); err == nil && !ok {
-		err = scstore.Hint(fmt.Errorf("user %q: %w", name, scstore.ErrNotFound), "list them with scstore user ls, or add one with scstore user add")
+		err = scstore.Hint(fmt.Errorf("user %q: %w", name, scstore.ErrNotFound), "list the users with scstore user ls, or add one with scstore user add")
 	}
 	return u, err
 }
@@ -112,7 +112,7 @@ func (r records) user(ctx context.Context, name string) (u accounts.User, err er
 func (r records) project(ctx context.Context, name string) (p accounts.Project, err error) {
 	ok := false
 	if err = r.current(ctx, func(s *accounts.State) { p, ok = s.Project(name) }); err == nil && !ok {
-		err = scstore.Hint(fmt.Errorf("project %q: %w", name, scstore.ErrNotFound), "list them with scstore project ls, or make one with scstore project create")
+		err = scstore.Hint(fmt.Errorf("project %q: %w", name, scstore.ErrNotFound), "list the projects with scstore project ls, or create one with scstore project create")
 	}
 	return p, err
 }

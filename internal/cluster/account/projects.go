@@ -78,7 +78,7 @@ func (a projects) set(ctx context.Context, id accounts.ID, req api.SetProject) (
 			case other != "":
 				wrong = fmt.Errorf("network %q belongs to project %q: %w", name, other, scstore.ErrExists)
 			case !exists:
-				wrong = scstore.Hint(fmt.Errorf("network %q: %w", name, scstore.ErrNotFound), "list them with scstore net ls")
+				wrong = scstore.Hint(fmt.Errorf("network %q: %w", name, scstore.ErrNotFound), "list the networks with scstore net ls")
 			}
 		}
 	})

@@ -83,7 +83,7 @@ func (q quotas) fits(ctx context.Context, project string, own accounts.Reservati
 		return scstore.ErrBusy
 	default:
 		return scstore.Hint(fmt.Errorf("the quota of project %q allows %s: %w", project, excess, scstore.ErrNoSpace),
-			"remove something, or ask an admin for more: scstore project set %s --help", shell.Operand(project))
+			"free some of the project's resources, or ask an admin to raise the quota: scstore project set %s --help", shell.Operand(project))
 	}
 }
 

@@ -80,7 +80,7 @@ func (a tokens) Login(ctx context.Context, req api.Login, address string) (api.U
 // NewUserToken creates a token.
 func (a tokens) NewUserToken(ctx context.Context, req api.NewUserToken) (api.UserToken, error) {
 	if req.User == "" {
-		return api.UserToken{}, scstore.Hint(fmt.Errorf("a token for nobody: %w", scstore.ErrInvalid), "name its user: scstore token new USER")
+		return api.UserToken{}, scstore.Hint(fmt.Errorf("a token needs a user: %w", scstore.ErrInvalid), "specify the user: scstore token new USER")
 	}
 	if req.Valid < 0 || req.Valid > MaxTokenLife {
 		return api.UserToken{}, fmt.Errorf("a token for %s, want at most ten years: %w", req.Valid, scstore.ErrInvalid)
@@ -101,7 +101,7 @@ func (a tokens) NewUserToken(ctx context.Context, req api.NewUserToken) (api.Use
 		parent = nil // OpenStack's requests have no place for the password
 	}
 	if parent != nil && wallclock.Now().Add(req.Valid).UnixMilli() > parent.ExpiresAtMs {
-		return api.UserToken{}, scstore.Hint(fmt.Errorf("a token for %s would outlive your %s: %w", req.Valid, parent.Kind, scstore.ErrDenied), "add --password, choose a shorter time, or ask an admin")
+		return api.UserToken{}, scstore.Hint(fmt.Errorf("a token for %s would outlive your %s: %w", req.Valid, parent.Kind, scstore.ErrDenied), "confirm with your password (scstore token new --password, or scstore nbd certificate --password), choose a shorter validity, or ask an admin")
 	}
 	return a.issue(ctx, u, parent, t, cmp.Or(req.Valid, TokenLife), req.Secret)
 }
@@ -137,7 +137,7 @@ func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token
 	}
 	err := propose(ctx, op)
 	if errors.Is(err, scstore.ErrNoSpace) {
-		err = scstore.Hint(err, "a user has at most %d: revoke some with scstore token rm", accounts.MaxTokens)
+		err = scstore.Hint(err, "a user can have at most %d tokens: revoke some with scstore token rm", accounts.MaxTokens)
 	}
 	if err != nil {
 		return api.UserToken{}, fmt.Errorf("make a %s for %q: %w", t.Kind, u.Name, err)

@@ -95,7 +95,7 @@ func (v visit) passIn(s *accounts.State) pass {
 // onlyLooks returns the answer to all else that a visit asks for.
 func (r records) onlyLooks() error {
 	if !r.log.HasMajority(meta.GroupNamespace) {
-		return scstore.Hint(fmt.Errorf("this login can only look: %w", scstore.ErrNoMajority), "nothing was changed; bring the other hosts back, and log in again")
+		return scstore.Hint(fmt.Errorf("this login is read-only: %w", scstore.ErrNoMajority), "nothing was changed; bring the other hosts back, and log in again")
 	}
-	return scstore.Hint(fmt.Errorf("this login was made without a majority, and can only look: %w", scstore.ErrDenied), "log in again")
+	return scstore.Hint(fmt.Errorf("this login was made without a majority, and is read-only: %w", scstore.ErrDenied), "log in again")
 }

@@ -43,7 +43,7 @@ func (d Entrance) check() []api.Finding {
 	}
 	if a.Network != "unix" {
 		return []api.Finding{{
-			Severity: api.SeverityInfo, Subject: a.String(), Message: "everybody who reaches this address can use it",
+			Severity: api.SeverityInfo, Subject: a.String(), Message: "anyone who can reach this address can use it without authentication",
 			Hint: "use a unix socket, or TLS: serve --api https://HOST:PORT --nbd nbds://HOST:PORT",
 		}}
 	}
@@ -57,7 +57,7 @@ func (d Entrance) check() []api.Finding {
 	case info.Mode().Perm()&^fs.FileMode(d.mode.Load())&0o077 != 0:
 		return []api.Finding{{
 			Severity: api.SeverityWarning, Subject: a.String(), Message: fmt.Sprintf("others may use the socket: its mode is %04o", info.Mode().Perm()),
-			Hint: fmt.Sprintf("if that is not meant: chmod %04o %s", d.mode.Load(), shell.Quote(a.Address)),
+			Hint: fmt.Sprintf("if this is not intended: chmod %04o %s", d.mode.Load(), shell.Quote(a.Address)),
 		}}
 	}
 	return nil

@@ -149,7 +149,7 @@ func (h *Health) check(st cluster.Status) (findings []api.Finding) {
 }
 
 func (d Doubt) finding() api.Finding {
-	f := api.Finding{Severity: api.SeverityError, Subject: d.Name, VolumeID: d.ID.String(), Message: "this host does not serve it: " + d.Err.Error()}
+	f := api.Finding{Severity: api.SeverityError, Subject: d.Name, VolumeID: d.ID.String(), Message: "this host does not serve the volume: " + d.Err.Error()}
 	if d.Name != f.VolumeID {
 		f.Volume = d.Name
 	}

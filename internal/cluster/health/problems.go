@@ -16,7 +16,7 @@ const skewLimit = 2 * time.Second
 
 func hostProblems(st cluster.Status) (list []string) {
 	if st.Notice != "" {
-		list = append(list, st.Notice+": one of the two listens on a wrong address, or this host was a member there and has to join again")
+		list = append(list, st.Notice+": either one of the two hosts listens on the wrong address, or this host was a member of that cluster and has to join again")
 	}
 	for _, h := range st.Hosts {
 		switch {
@@ -74,7 +74,7 @@ func checkPasts(st cluster.Status) (findings []api.Finding) {
 		if h.Strayed && !h.Here && h.State != meta.HostRemoved {
 			findings = append(findings, api.Finding{
 				Severity: api.SeverityError, Subject: "host " + h.Name, Message: strayed(h),
-				Hint: "the host that most others contradict ends with exit code 11 and says what to do",
+				Hint: "the host that disagrees with the majority stops with exit code 11; follow the instructions in its log",
 			})
 		}
 	}
@@ -107,7 +107,7 @@ func checkHosts(st cluster.Status) (findings []api.Finding) {
 		if h.Here || h.State == meta.HostRemoved || h.Reachable || h.LastErr == nil {
 			continue
 		}
-		hint := "start it; if it is lost for good, remove it: scstore host remove " + h.Name
+		hint := "start the host; if it is permanently lost, remove it: scstore host remove " + h.Name
 		if quicnet.IsForeign(h.LastErr) {
 			hint = fmt.Sprintf("if its folder was lost, remove it (scstore host remove %s), empty the new folder and join again with --join TOKEN", h.Name)
 		}

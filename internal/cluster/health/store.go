@@ -65,7 +65,7 @@ func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), pr
 	if bad := s.Blocks.Recovery().IndexDamage; bad != nil {
 		report.Findings = append(report.Findings, api.Finding{
 			Severity: api.SeverityInfo, Subject: s.Index, Path: filepath.Join(s.Dir, s.Index),
-			Message: "it was damaged, and was rebuilt from the segments without loss: " + bad.Error(),
+			Message: "the index was damaged, and was rebuilt from the segments without loss: " + bad.Error(),
 		})
 	}
 	s.recount(ctx)
@@ -97,7 +97,7 @@ func (s Store) recount(ctx context.Context) bool {
 }
 
 func lowSpace(dir string, free, reclaimable, total int64) []api.Finding {
-	hint := "see with scstore df what takes the space; remove volumes or snapshots, or enlarge the file system; without space, writes of guests fail"
+	hint := "guest writes fail when the disk is full: check the usage with scstore df, then remove volumes or snapshots, or enlarge the file system"
 	switch enough := max(min(lowSpaceBytes, total/100*lowSpaceShare), total/100*lowSpacePercent); {
 	case free+reclaimable < max(enough, leastBytes):
 		free += reclaimable
@@ -125,7 +125,7 @@ func (s Store) checkNames(all []Volume) (findings []api.Finding) {
 		case !ok:
 			findings = append(findings, api.Finding{
 				Severity: api.SeverityError, Subject: v.Name, Message: fmt.Sprintf("the data of this %s are not in the log", s.Kind(v.Kind)),
-				Hint: "restore the folder from a backup, or remove the name",
+				Hint: "restore the folder from a backup, or remove the volume or image",
 			})
 		case size != v.SizeBytes:
 			findings = append(findings, api.Finding{
@@ -168,7 +168,7 @@ func (s Store) checkDamage(all []Volume) (findings []api.Finding) {
 				Severity: api.SeverityError, Subject: cmp.Or(names[t.ID], t.ID.String()), Volume: names[t.ID], VolumeID: t.ID.String(),
 				Ranges:  []api.Range{{LengthBytes: t.SizeBytes}},
 				Message: "not served: a part of the log that may hold its writes is unreadable",
-				Hint:    "restore it from a backup",
+				Hint:    "restore the volume from a backup",
 			})
 		}
 	}
@@ -192,16 +192,16 @@ func unreadable(v Volume, byMark map[scstore.Tag][]uint64) (findings []api.Findi
 	}
 	hint := "write these ranges again, from a backup or another copy"
 	if v.Kind == meta.KindImage {
-		hint = "let scstore scrub repair it from another copy, or import it again"
+		hint = "run scstore scrub to repair the image from another copy, or import it again"
 	}
 	add("", byMark[scstore.Tag{}], hint)
 	for _, snap := range v.Snapshots {
 		add("@"+snap.Name, byMark[scstore.PositionTag(scstore.TagSealed, snap.Position)],
-			"let scstore scrub repair it from another copy, or remove the snapshot: scstore volume rm "+shell.Operand(name+"@"+snap.Name))
+			"run scstore scrub to repair the damage from another copy, or remove the snapshot: scstore volume rm "+shell.Operand(name+"@"+snap.Name))
 	}
 	if len(findings) == 0 && len(byMark) > 0 {
 		findings = append(findings, api.Finding{
-			Severity: api.SeverityWarning, Subject: name, Message: "an older state, which is kept for its copies, has damaged blocks; the volume has none", Hint: "run scstore scrub",
+			Severity: api.SeverityWarning, Subject: name, Message: "an older state that is kept for the volume's copies has damaged blocks; the current content is intact", Hint: "run scstore scrub",
 		})
 	}
 	return findings

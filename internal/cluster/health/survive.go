@@ -61,7 +61,7 @@ func survival(st cluster.Status) api.Survival {
 
 // survivalAdvice says how to survive the loss of any site, and of any host. silent are the voters that do not answer.
 func survivalAdvice(sites int, silent []string) (forSites, forHosts string) {
-	forHosts = "that takes three active hosts that have no --spot and are not leaving"
+	forHosts = "you need three active hosts that are neither spot hosts nor being drained"
 	switch {
 	case len(silent) > 0:
 		forHosts = fmt.Sprintf("start host %s, or replace it", strings.Join(silent, " and "))
@@ -71,5 +71,5 @@ func survivalAdvice(sites int, silent []string) (forSites, forHosts string) {
 	case sites == 2:
 		return "add a third site; a witness will do: scstore serve --witness", forHosts
 	}
-	return "three sites need an active host without --spot, and a moment to give them a vote", forHosts
+	return "three sites each need an active host that is not a spot host; a new site takes a moment to get its vote", forHosts
 }

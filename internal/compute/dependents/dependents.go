@@ -197,7 +197,7 @@ func (f *Finder) connections(ctx context.Context, q *query) (list []Dependent) {
 func (f *Finder) nat(via meta.HostID) []api.Dependent {
 	list := []api.Dependent{}
 	for _, port := range f.NATVia(via) {
-		list = append(list, api.Dependent{Kind: api.DependsNAT, Name: port, Hint: "end these connections in the guest: new ones leave through its own host"})
+		list = append(list, api.Dependent{Kind: api.DependsNAT, Name: port, Hint: "close these connections in the guest; new connections use the NAT of its current host"})
 	}
 	return list
 }
@@ -278,7 +278,7 @@ func (q *query) addAddresses(list []meta.Public) {
 		if a.Host == q.host && a.Port != "" {
 			d := q.add(api.DependsAddress, a.Addr.String(), scstore.VolumeID{}, 0)
 			d.Stuck, d.Why = true, fmt.Sprintf("port %s of network %s receives and sends through it", a.Port, a.Network)
-			d.Hint = "an address cannot leave its host: take it from the port with scstore net address detach " + shell.Operand(a.Addr.String())
+			d.Hint = "a public address cannot move to another host: detach it with scstore net address detach " + shell.Operand(a.Addr.String())
 		}
 	}
 }
@@ -289,7 +289,7 @@ func (q *query) addVote() {
 		return
 	}
 	if d := q.add(api.DependsVote, "", scstore.VolumeID{}, 0); !q.other(func(h meta.Host) bool { return !h.Spot }) {
-		d.Stuck, d.Why, d.Hint = true, "no other host may vote", "add a host without --spot"
+		d.Stuck, d.Why, d.Hint = true, "no other host may vote", "add a host that is not a spot host"
 	}
 }
 
@@ -356,6 +356,6 @@ func (q *query) addSync(s *meta.State, r meta.Record) {
 		q.add(api.DependsSync, "", r.ID, s.Group())
 	case p.Mode == meta.ModeSync && s.ProtectionOf(r.ID).DegradeMs == 0:
 		d := q.add(api.DependsSync, "", r.ID, s.Group())
-		d.Stuck, d.Why, d.Hint = true, "its site has no other host", "change its placement with scstore placement set"
+		d.Stuck, d.Why, d.Hint = true, "its site has no other host", "change the volume's placement with scstore placement set"
 	}
 }

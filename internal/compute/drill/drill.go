@@ -148,7 +148,7 @@ func (s *Service) subjects(ctx context.Context, names []string, req api.Drill) (
 	case len(names) > MaxVMs || len(slices.Compact(slices.Sorted(slices.Values(names)))) < len(names):
 		return nil, fmt.Errorf("want up to %d different VMs: %w", MaxVMs, scstore.ErrInvalid)
 	case req.From != "" && req.To != "":
-		return nil, scstore.Hint(fmt.Errorf("a drill from a backup runs at the host that gets the command: %w", scstore.ErrInvalid), "leave out --to")
+		return nil, scstore.Hint(fmt.Errorf("a drill from a backup runs at the host that gets the command: %w", scstore.ErrInvalid), "run scstore vm drill --from TARGET without --to")
 	case req.WithinMs < 0 || req.WithinMs > MaxWithin.Milliseconds():
 		return nil, fmt.Errorf("a guest may get at most an hour to answer: %w", scstore.ErrInvalid)
 	}
@@ -164,7 +164,7 @@ func (s *Service) subjects(ctx context.Context, names []string, req api.Drill) (
 			sub.Name, list = name, append(list, sub)
 			continue
 		} else if !known || api.InDrill(name) {
-			return nil, scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list them with scstore vm ls")
+			return nil, scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list the VMs with scstore vm ls")
 		}
 		if cards, err := s.o.Networks.Cards(sub.Volumes()...); err == nil && len(cards) == 0 && req.Port != 0 {
 			return nil, errNoCard(name)
@@ -195,7 +195,7 @@ func (s *Service) chooseHost(ctx context.Context, subjects []*subject, to string
 		return h.State == meta.HostRemoved || to == "" && h.Disk == subjects[0].Host() || to != "" && !slices.Contains([]string{string(h.Site), h.Name, place(h)}, to)
 	})
 	if len(hosts) == 0 && to != "" {
-		return "", scstore.Hint(fmt.Errorf("site or host %q: %w", to, scstore.ErrNotFound), "list them with scstore host ls")
+		return "", scstore.Hint(fmt.Errorf("site or host %q: %w", to, scstore.ErrNotFound), "list the sites and hosts with scstore host ls")
 	}
 	hosts = slices.DeleteFunc(hosts, func(h cluster.HostStatus) bool {
 		return slices.ContainsFunc(subjects, func(sub *subject) bool { return !s.hasCopy(sub, h.Disk) })
@@ -205,7 +205,7 @@ func (s *Service) chooseHost(ctx context.Context, subjects []*subject, to string
 	case to != "" || len(subjects) > 1:
 		return "", scstore.Hint(fmt.Errorf("no host %s has a complete copy of all disks: %w", cmp.Or(prefixed("at ", to), "elsewhere"), scstore.ErrInvalid), "see scstore volume info, and scstore placement set")
 	default:
-		return "", failure{errors.New("no other host has a complete copy of all its disks; give it a placement, or name its own site with --to")}
+		return "", failure{errors.New("no other host has a complete copy of all its disks; give the disks a placement, or run the drill at the VM's own site: scstore vm drill VM --to SITE")}
 	}
 	for _, wanted := range []string{lost.Site.Successor, lost.Host.Successor, ""} {
 		if i := slices.IndexFunc(hosts, func(h cluster.HostStatus) bool { return h.Answers() && cmp.Or(wanted, place(h)) == place(h) }); i >= 0 {

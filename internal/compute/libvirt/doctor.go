@@ -35,7 +35,7 @@ func (d Doctor) Findings(ctx context.Context) (list []api.Finding) {
 	}
 	switch {
 	case err != nil:
-		list = append(list, finding(api.SeverityError, setupHint, "the socket for its guests is not open: %v", err))
+		list = append(list, finding(api.SeverityError, setupHint, "the socket for libvirt's guests is not open: %v", err))
 	case settings.Socket != "":
 		list = checkSetup(root, settings)
 	case len(running) > 0:
@@ -44,8 +44,8 @@ func (d Doctor) Findings(ctx context.Context) (list []api.Finding) {
 	displaced := processes(d.Socket.Guests.Find(func(u guests.Use) bool { return u.Displaced }))
 	for _, p := range running {
 		if slices.Contains(displaced, p) {
-			list = append(list, finding(api.SeverityError, "unless it is migrating, end it here: virsh destroy "+shell.Operand(p.Domain),
-				"%s cannot continue, because a disk of it was taken by another host, rolled back or removed", p))
+			list = append(list, finding(api.SeverityError, "unless the domain is migrating, stop it on this host: virsh destroy "+shell.Operand(p.Domain),
+				"%s cannot continue, because one of its disks was taken over by another host, rolled back or removed", p))
 		} else {
 			list = append(list, checkDomain(ctx, p, []string{settings.Socket, d.NBD})...)
 		}
@@ -59,20 +59,20 @@ func checkSetup(root string, settings api.Libvirt) (list []api.Finding) {
 		list = append(list, finding(api.SeverityError, setupHint, "the hook %s is missing, so disks do not follow their guests", hookPath))
 	}
 	if _, err := os.Stat(settings.Socket); err != nil {
-		list = append(list, finding(api.SeverityError, setupHint, "the socket for its guests is gone: %v", err))
+		list = append(list, finding(api.SeverityError, setupHint, "the socket for libvirt's guests is gone: %v", err))
 	}
 	if uid, err := QEMUUser(root, ""); err == nil && uid != 0 && uid != settings.UID {
 		list = append(list, finding(api.SeverityWarning, setupHint, "QEMU runs as user %d, and %s belongs to user %d", uid, settings.Socket, settings.UID))
 	}
 	if folder := ClosedFolder(settings); folder != "" {
-		list = append(list, finding(api.SeverityWarning, "chmod o+x "+shell.Operand(folder), "QEMU's user may be unable to pass %s on the way to its socket", folder))
+		list = append(list, finding(api.SeverityWarning, "chmod o+x "+shell.Operand(folder), "QEMU's user may lack the permission to traverse %s, which it needs to reach the socket", folder))
 	}
 	if profile, err := os.ReadFile(root + profilePath); err == nil {
 		rules, _ := os.ReadFile(root + rulesPath) // a missing file has no rule
 		if !strings.Contains(string(rules), settings.Socket) {
-			list = append(list, finding(api.SeverityWarning, setupHint, "%s has no rule for %s, so AppArmor keeps guests from it", rulesPath, settings.Socket))
+			list = append(list, finding(api.SeverityWarning, setupHint, "%s has no rule for %s, so AppArmor denies guests access to it", rulesPath, settings.Socket))
 		} else if !strings.Contains(string(profile), "<local/abstractions/libvirt-qemu>") {
-			list = append(list, finding(api.SeverityWarning, "add this line to it: include <local/abstractions/libvirt-qemu>", "%s does not include scstore's rule", profilePath))
+			list = append(list, finding(api.SeverityWarning, "add this line to the file: include <local/abstractions/libvirt-qemu>", "%s does not include scstore's rule", profilePath))
 		}
 	}
 	return list
@@ -97,11 +97,11 @@ func checkDomain(ctx context.Context, p guests.Process, sockets []string) (list 
 		domain, err = ParseDomain([]byte(text))
 	}
 	if err != nil {
-		return []api.Finding{finding(api.SeverityWarning, "install libvirt-clients, and run scstore serve as root", "%s could not be resumed after a restart of scstore: %v", p, err)}
+		return []api.Finding{finding(api.SeverityWarning, "install libvirt-clients, and run the scstore host as root", "%s could not be resumed after a restart of scstore: %v", p, err)}
 	}
 	for _, k := range domain.disksAt(sockets) {
 		if !k.waits() {
-			list = append(list, finding(api.SeverityWarning, "give its <driver> error_policy='stop' rerror_policy='stop' with virsh edit; that takes effect when the domain starts",
+			list = append(list, finding(api.SeverityWarning, "add error_policy='stop' rerror_policy='stop' to the disk's <driver> with virsh edit; the change takes effect when the domain next starts",
 				"disk %s of %s would get I/O errors during a restart of scstore", k.Target.Device, p))
 		}
 	}

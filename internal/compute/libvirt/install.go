@@ -59,7 +59,7 @@ func (c Change) IsHook() bool { return strings.HasSuffix(c.Path, hookPath) }
 // Plan returns the files that have to change. Errors: ErrNotFound if libvirt is not installed; ErrInvalid.
 func (in Installation) Plan() (changes []Change, err error) {
 	if _, err := os.Stat(in.Root + configFolder); err != nil && len(in.Sockets) > 0 {
-		return nil, scstore.Hint(fmt.Errorf("libvirt's folder %s: %w", configFolder, scstore.ErrNotFound), "install it first: apt install libvirt-daemon-system libvirt-clients")
+		return nil, scstore.Hint(fmt.Errorf("libvirt's folder %s: %w", configFolder, scstore.ErrNotFound), "install libvirt first: apt install libvirt-daemon-system libvirt-clients")
 	}
 	if len(in.Sockets) > 0 && strings.ContainsAny(in.Sockets[0], "\"\\\n*?[]{}") {
 		return nil, fmt.Errorf("socket %q has a character that AppArmor would misread: %w", in.Sockets[0], scstore.ErrInvalid)
@@ -159,7 +159,7 @@ func QEMUUser(root, name string) (uid int, err error) {
 			return uid, nil
 		}
 	}
-	return 0, scstore.Hint(fmt.Errorf("user %s: %w", strings.Join(names, " or "), scstore.ErrNotFound), "name the user as whom libvirt runs QEMU with --user")
+	return 0, scstore.Hint(fmt.Errorf("user %s: %w", strings.Join(names, " or "), scstore.ErrNotFound), "specify the user that QEMU runs as: scstore libvirt setup --user USER")
 }
 
 // Daemon returns the process of the running libvirt daemon, or nil.

@@ -84,7 +84,7 @@ func (s *Socket) open(want api.Libvirt) (stop func(), err error) {
 	}
 	if err := os.Lchown(want.Socket, want.UID, -1); err != nil {
 		_ = l.Close() // nobody has used it
-		return nil, scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrDenied), "run scstore serve as root")
+		return nil, scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrDenied), "run the scstore host as root")
 	}
 	ctx, cancel := context.WithCancel(guests.Managed(context.Background()))
 	s.Serve(ctx, l)
@@ -132,7 +132,7 @@ func (s *Socket) change(want api.Libvirt) error {
 		s.stop = nil
 	}
 	if running := domains(s.Guests); s.stop != nil && len(running) > 0 {
-		return scstore.Hint(fmt.Errorf("%s uses the disks of this host: %w", running[0], scstore.ErrBusy), "shut it down or migrate it first")
+		return scstore.Hint(fmt.Errorf("%s uses the disks of this host: %w", running[0], scstore.ErrBusy), "shut down or migrate the domain first")
 	}
 	stop, err := s.open(want)
 	if err != nil {

@@ -147,7 +147,7 @@ func (m *Manager) stop(ctx context.Context, vm *record, force bool) (err error) 
 	if force || vm.Report.State != meta.VMRunning {
 		_, err = m.want(ctx, vm, meta.VMStopped)
 	} else if p, failed := m.Hypervisor.Process(ctx, vm.ID); failed == nil && p.Phase == vmm.Waiting {
-		err = scstore.Hint(fmt.Errorf("%s: %w", p.Detail, scstore.ErrBusy), "free some space, or cut its power: scstore vm stop --force %s", shell.Operand(vm.Name))
+		err = scstore.Hint(fmt.Errorf("%s: %w", p.Detail, scstore.ErrBusy), "free some space, or power the VM off: scstore vm stop --force %s", shell.Operand(vm.Name))
 	} else if err = m.unpause(ctx, vm); err == nil {
 		err = m.Hypervisor.PowerDown(ctx, vm.ID)
 	}
@@ -184,7 +184,7 @@ func (m *Manager) awaitStop(ctx context.Context, vm *record, grace time.Duration
 		return p.Phase == vmm.Absent, err
 	})
 	if errors.Is(err, scstore.ErrBusy) {
-		return scstore.Hint(err, "a slow guest may still shut down; one without ACPI ignores the power button: cut its power with scstore vm stop --force %s", shell.Operand(vm.Name))
+		return scstore.Hint(err, "the guest may be slow, or may ignore the ACPI power button; wait, or power it off with scstore vm stop --force %s", shell.Operand(vm.Name))
 	}
 	return err
 }
@@ -221,7 +221,7 @@ func (m *Manager) remove(ctx context.Context, vm *record, o api.RemoveOptions) (
 		return out, err
 	}
 	if out.VM.State != api.VMStopped && out.VM.State != api.VMFailed && !o.Force {
-		return out, scstore.Hint(fmt.Errorf("it is %s: %w", out.VM.State, scstore.ErrBusy), "stop it first: scstore vm stop %s", shell.Operand(vm.Name))
+		return out, scstore.Hint(fmt.Errorf("it is %s: %w", out.VM.State, scstore.ErrBusy), "stop the VM first: scstore vm stop %s", shell.Operand(vm.Name))
 	}
 	cards, err := m.cardsOf(&vm.PlacedVM)
 	for _, c := range cards {
@@ -283,7 +283,7 @@ func (m *Manager) Console(ctx context.Context, name string) (io.ReadWriteCloser,
 		return m.onceStarted(ctx, vm.ID, m.Hypervisor.Console)
 	}, func(there api.VMHost) (io.ReadWriteCloser, error) { return there.Console(ctx, name) })
 	if err != nil {
-		return nil, scstore.Hint(err, "a VM has a console while it runs: scstore vm ls")
+		return nil, scstore.Hint(err, "only a running VM has a console; check its state with scstore vm ls")
 	}
 	return console, nil
 }

@@ -100,7 +100,7 @@ func (c *changing) planDisks(ctx context.Context) error {
 		c.vm.Disks = slices.DeleteFunc(c.vm.Disks, func(d meta.VMDisk) bool { return d.Volume == v.ID })
 	}
 	if len(c.vm.Disks) == 0 {
-		return scstore.Hint(fmt.Errorf("it would have no disk: %w", scstore.ErrInvalid), "attach another one first: scstore vm attach %s VOLUME", shell.Operand(c.vm.Name))
+		return scstore.Hint(fmt.Errorf("the VM would have no disk: %w", scstore.ErrInvalid), "attach another disk first: scstore vm attach %s VOLUME", shell.Operand(c.vm.Name))
 	}
 	for _, name := range c.req.Attach {
 		id, err := c.free(ctx, name)
@@ -214,7 +214,7 @@ func (c *changing) plug(ctx context.Context, p vmm.Process, now vmm.Spec) error 
 	}
 	rest, ok := now.Without(want)
 	if !ok {
-		return scstore.Hint(fmt.Errorf("a disk on SATA stays while the VM runs: %w", scstore.ErrBusy), "stop it first: scstore vm stop %s", shell.Operand(c.vm.Name))
+		return scstore.Hint(fmt.Errorf("a SATA disk cannot be detached while the VM is running: %w", scstore.ErrBusy), "stop the VM first: scstore vm stop %s", shell.Operand(c.vm.Name))
 	}
 	if err := checkAnswers(c.was, p); err != nil && losesDevices(&now, &rest) {
 		return err

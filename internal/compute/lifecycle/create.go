@@ -144,7 +144,7 @@ func (m *making) chooseID(ctx context.Context) error {
 	}
 	_, taken, err := m.find(m.vm.ID, func(g meta.GroupID, f func(*meta.State)) error { return m.Log.Read(ctx, g, f) })
 	if taken {
-		return scstore.Hint(fmt.Errorf("another VM has UUID %s: %w", m.req.UUID, scstore.ErrExists), "name another one with --uuid, or let scstore choose: --uuid ''")
+		return scstore.Hint(fmt.Errorf("another VM has UUID %s: %w", m.req.UUID, scstore.ErrExists), "choose another UUID, or get a random one: run scstore vm create (or import) with --uuid ''")
 	}
 	return err
 }
@@ -155,8 +155,8 @@ func (m *making) checkName(ctx context.Context) error {
 		return err
 	}
 	if vm, err := m.named(m.req.Name); err == nil {
-		return scstore.Hint(fmt.Errorf("there is one with %d disks: %w", len(vm.Disks), scstore.ErrExists),
-			"choose another name, or remove it first: scstore vm rm %s", shell.Operand(m.req.Name))
+		return scstore.Hint(fmt.Errorf("a VM with this name and %d disks: %w", len(vm.Disks), scstore.ErrExists),
+			"choose another name, or remove the existing VM first: scstore vm rm %s", shell.Operand(m.req.Name))
 	}
 	return nil
 }
@@ -194,15 +194,15 @@ func (m *making) define(ctx context.Context, source origin) error {
 	req := m.req
 	switch {
 	case len(req.Volumes) > 0 && (req.Image != "" || req.SizeBytes != 0 || len(req.MoreImages) > 0):
-		return scstore.Hint(fmt.Errorf("volumes, and an image or a size: %w", scstore.ErrInvalid), "use either --volume, or --image and --size")
+		return scstore.Hint(fmt.Errorf("existing volumes cannot be combined with an image or a size: %w", scstore.ErrInvalid), "use either scstore vm create VM --volume VOLUME, or scstore vm create VM --image IMAGE --size SIZE")
 	case len(req.Volumes) == 0 && req.Image == "" && req.SizeBytes == 0:
-		return scstore.Hint(fmt.Errorf("no disk: %w", scstore.ErrInvalid), "name an --image, a --volume, or the --size of an empty disk")
+		return scstore.Hint(fmt.Errorf("no disk: %w", scstore.ErrInvalid), "choose a disk: run scstore vm create with --image, with --volume, or with --size for an empty one")
 	case req.Image == "" && req.SizeBytes != 0 && len(req.Kernel) == 0 && req.CDROM == "":
-		return scstore.Hint(fmt.Errorf("an empty disk, and nothing to boot: %w", scstore.ErrInvalid), "name an --image, a --cdrom, or a --kernel")
+		return scstore.Hint(fmt.Errorf("the disk is empty, so the VM has nothing to boot: %w", scstore.ErrInvalid), "choose an image, an installer CD or a kernel: run scstore vm create with --image, --cdrom or --kernel")
 	case len(req.Kernel) == 0 && (len(req.Initrd) > 0 || req.Arguments != ""):
-		return scstore.Hint(fmt.Errorf("an initrd or arguments without a kernel: %w", scstore.ErrInvalid), "name the --kernel, too")
+		return scstore.Hint(fmt.Errorf("an initrd or kernel arguments require a kernel: %w", scstore.ErrInvalid), "add a kernel: scstore vm create VM --kernel FILE")
 	case len(req.IPs) > len(req.Networks):
-		return scstore.Hint(fmt.Errorf("%d addresses for %d networks: %w", len(req.IPs), len(req.Networks), scstore.ErrInvalid), "name a --net for each --ip")
+		return scstore.Hint(fmt.Errorf("%d addresses for %d networks: %w", len(req.IPs), len(req.Networks), scstore.ErrInvalid), "give one network for each address: scstore vm create VM --net NETWORK --ip ADDRESS")
 	}
 	m.vm = meta.VM{
 		Name: req.Name, CPUModel: source.model, Kernel: len(req.Kernel) > 0, Arguments: req.Arguments,
@@ -242,14 +242,14 @@ func (m *making) checkBoot(ctx context.Context) error {
 		return err
 	}
 	return scstore.Hint(fmt.Errorf("image %q has no boot loader for a BIOS: %w", m.req.Image, scstore.ErrInvalid),
-		"try --firmware uefi, or name a --kernel; for a disk that will be filled later: scstore volume create %s --from %s, and --volume", shell.Operand(m.req.Name), shell.Quote(m.req.Image))
+		"run scstore vm create with --firmware uefi or --kernel FILE; if the disk will be filled later, run scstore volume create %s --from %s, and create the VM from that volume", shell.Operand(m.req.Name), shell.Quote(m.req.Image))
 }
 
 // makeDisks creates the VM's disks. The first one is a volume of its name.
 func (m *making) makeDisks(ctx context.Context) error {
 	v, err := m.make(ctx, api.CreateVolume{Name: m.req.Name, SizeBytes: m.req.SizeBytes, From: m.req.Image})
 	if errors.Is(err, scstore.ErrExists) {
-		return scstore.Hint(err, "to use that volume as its disk: --volume %s", shell.Quote(m.req.Name))
+		return scstore.Hint(err, "to use the existing volume as the VM's disk: scstore vm create VM --volume %s", shell.Quote(m.req.Name))
 	}
 	for i := 0; err == nil; i++ {
 		if m.vm.Disks = append(m.vm.Disks, meta.VMDisk{Volume: v, Made: true}); i == len(m.req.MoreImages) {

@@ -49,7 +49,7 @@ func (p *processes) CheckNoCD(image scstore.VolumeID) error {
 	list, err := p.collect(func(s *meta.State) []meta.PlacedVM { return s.VMsWithCD(image) })
 	if len(list) > 0 {
 		name := list[0].Name
-		return scstore.Hint(fmt.Errorf("it is in the drive of virtual machine %q: %w", name, scstore.ErrBusy), "take it out first: scstore vm set %s --cdrom none", shell.Operand(name))
+		return scstore.Hint(fmt.Errorf("the image is in the CD drive of virtual machine %q: %w", name, scstore.ErrBusy), "eject the image first: scstore vm set %s --cdrom none", shell.Operand(name))
 	}
 	return err
 }
@@ -60,11 +60,11 @@ func UsedBy(vm *meta.PlacedVM) error {
 	err := fmt.Errorf("it is a disk of virtual machine %q, which is %s: %w", vm.Name, state, scstore.ErrBusy)
 	switch {
 	case state == api.VMMoving:
-		return scstore.Hint(err, "wait until it has moved, and stop it then: scstore vm stop %s", shell.Operand(vm.Name))
+		return scstore.Hint(err, "wait until the VM has moved, then stop it: scstore vm stop %s", shell.Operand(vm.Name))
 	case !vmm.UsesDisks(vm):
-		return scstore.Hint(err, "its process is still ending: try again")
+		return scstore.Hint(err, "the VM's process is still exiting: try again")
 	}
-	return scstore.Hint(err, "stop it first: scstore vm stop %s", shell.Operand(vm.Name))
+	return scstore.Hint(err, "stop the VM first: scstore vm stop %s", shell.Operand(vm.Name))
 }
 
 // DisksInUse returns the volumes that VMs use.

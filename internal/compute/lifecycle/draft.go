@@ -65,14 +65,14 @@ func (d *draft) free(ctx context.Context, name string) (scstore.VolumeID, error)
 		return v.ID, err
 	}
 	if vm, ok := d.MachineOf(v.ID, g); ok && vm.ID != d.vm.ID {
-		return v.ID, scstore.Hint(fmt.Errorf("volume %q is a disk of a virtual machine, %q: %w", name, vm.Name, scstore.ErrBusy), "list them with scstore vm ls")
+		return v.ID, scstore.Hint(fmt.Errorf("volume %q is a disk of a virtual machine, %q: %w", name, vm.Name, scstore.ErrBusy), "list the VMs with scstore vm ls")
 	}
 	if err := d.checkSites(v.ID, g); err != nil && !slices.Contains(d.vm.Volumes(), v.ID) {
 		return v.ID, err
 	}
 	if v.Holder != d.Self.Disk {
 		hosts := d.hosts()
-		err = scstore.Hint(fmt.Errorf("volume %q is written at host %s, and the VM is at %s: %w", name, hosts.Name(v.Holder), hosts.Name(d.Self.Disk), scstore.ErrBusy),
+		err = scstore.Hint(fmt.Errorf("volume %q is owned by host %s, and the VM is at %s: %w", name, hosts.Name(v.Holder), hosts.Name(d.Self.Disk), scstore.ErrBusy),
 			"move the volume first: scstore volume move %s --to %s", shell.Operand(name), shell.Quote(hosts.Place(d.Self.Disk)))
 	}
 	return v.ID, err
@@ -84,8 +84,8 @@ func (d *draft) addCard(ctx context.Context, network, address string) error {
 	name, disk := portName(d.vm.Name), d.nameOf(d.vm.Disks[0].Volume)
 	_, taken, err := d.Networks.Port(ctx, network, name)
 	if err == nil && taken {
-		err = scstore.Hint(fmt.Errorf("network %q has a port %q: %w", network, name, scstore.ErrExists),
-			"leave out --net, and choose another name for its port: scstore net attach %s PORT --disk %s", shell.Operand(network), shell.Quote(disk))
+		err = scstore.Hint(fmt.Errorf("network %q already has a port %q: %w", network, name, scstore.ErrExists),
+			"leave out this network, and attach a port with another name: scstore net attach %s PORT --disk %s", shell.Operand(network), shell.Quote(disk))
 	}
 	if err == nil || errors.Is(err, scstore.ErrNotFound) { // that creates the default network, or refuses
 		_, err = d.Networks.AttachPort(ctx, network, name, api.AttachPort{Disk: disk, Address: address})
@@ -117,7 +117,7 @@ func (d *draft) check(disks, others int) error {
 		return err
 	}
 	if d.vm.Bus == meta.VMSATA && disks > vmm.MaxSATA {
-		return scstore.Hint(fmt.Errorf("%d disks on SATA, at most %d: %w", disks, vmm.MaxSATA, scstore.ErrInvalid), "use --disk-bus scsi or virtio")
+		return scstore.Hint(fmt.Errorf("%d disks on SATA, at most %d: %w", disks, vmm.MaxSATA, scstore.ErrInvalid), "choose the disk bus scsi or virtio, as in scstore vm set VM --disk-bus scsi")
 	}
 	return vmm.CheckSize(d.vm.CPUs, d.vm.MemoryBytes, disks+others)
 }

@@ -57,7 +57,7 @@ func askedHardware(h vmm.Hardware, req *api.ChangeVM) (vmm.Hardware, error) {
 	case machine == q35, machine == "" && h.Has(vmm.SecureBoot):
 		h.Machine = vmm.Q35
 	case machine == pc && h.Has(vmm.SecureBoot):
-		return h, scstore.Hint(fmt.Errorf("only q35 can protect the keys of Secure Boot: %w", scstore.ErrInvalid), "use --machine q35, or --secure-boot=false")
+		return h, scstore.Hint(fmt.Errorf("Secure Boot requires the machine type q35: %w", scstore.ErrInvalid), "run scstore vm create (or set) with --machine q35, or with --secure-boot=false")
 	case machine == pc:
 		h.Machine = vmm.PC
 	case machine != "":
@@ -150,12 +150,12 @@ func (d *draft) chooseFirmware(was, h vmm.Hardware, req *api.ChangeVM) error {
 	case !h.Has(vmm.SecureBoot) && !h.Has(vmm.TPM):
 		return nil
 	case word(req.Firmware) == bios, d.vm.Firmware == "" && d.vm.CPUModel != "": // a system that a BIOS has booted would not boot any more
-		return scstore.Hint(fmt.Errorf("Secure Boot and a TPM need UEFI: %w", scstore.ErrInvalid), "use --firmware uefi, or --secure-boot=false --tpm=false") //nolint:staticcheck // a name
+		return scstore.Hint(fmt.Errorf("Secure Boot and a TPM need UEFI: %w", scstore.ErrInvalid), "run scstore vm create (or set) with --firmware uefi, or with --secure-boot=false --tpm=false") //nolint:staticcheck // a name
 	case gains(vmm.SecureBoot) && !d.vm.Variables.IsZero():
-		return scstore.Hint(fmt.Errorf("its UEFI variables were made without the keys of Secure Boot: %w", scstore.ErrInvalid),
+		return scstore.Hint(fmt.Errorf("the VM's UEFI variables were created without Secure Boot keys: %w", scstore.ErrInvalid),
 			"clone a snapshot of its disk into a new VM: scstore vm create NEW --image %s@SNAPSHOT --secure-boot", shell.Operand(d.nameOf(d.vm.Disks[0].Volume)))
 	case gains(vmm.TPM) && !d.vm.Variables.IsZero() && d.vm.Active():
-		return scstore.Hint(fmt.Errorf("a TPM cannot be added while it runs: %w", scstore.ErrBusy), "stop it first: scstore vm stop %s", shell.Operand(d.vm.Name))
+		return scstore.Hint(fmt.Errorf("a TPM cannot be added while the VM is running: %w", scstore.ErrBusy), "stop the VM first: scstore vm stop %s", shell.Operand(d.vm.Name))
 	}
 	d.vm.Firmware = cmp.Or(d.vm.Firmware, meta.VMUEFI)
 	return nil

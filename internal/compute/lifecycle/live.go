@@ -141,7 +141,7 @@ func follow(ctx context.Context, sent vmm.Sending, out *outlet) error {
 	case err = <-out.confirmed:
 	}
 	if err != nil {
-		return scstore.Hint(fmt.Errorf("the guest is lost: a part of its memory did not arrive: %w", err), "start it again with scstore vm start; its disks have all that it had flushed")
+		return scstore.Hint(fmt.Errorf("the guest is lost: a part of its memory did not arrive: %w", err), "boot the VM with scstore vm start; its disks have all the writes that the guest flushed")
 	}
 	return nil
 }

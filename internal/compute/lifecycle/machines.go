@@ -200,7 +200,7 @@ func (m *Manager) Findings(ctx context.Context) (list []api.Finding) {
 	const subject = "virtual machines"
 	if err != nil {
 		e, _ := api.NewError(err)
-		f := api.Finding{Severity: api.SeverityInfo, Subject: subject, Message: "none can run here: " + e.Message, Hint: e.Hint}
+		f := api.Finding{Severity: api.SeverityInfo, Subject: subject, Message: "VMs cannot run on this host: " + e.Message, Hint: e.Hint}
 		if here {
 			f.Severity = api.SeverityWarning
 		}
@@ -208,20 +208,20 @@ func (m *Manager) Findings(ctx context.Context) (list []api.Finding) {
 	}
 	if here && accel.Name != vmm.KVM {
 		list = append(list, api.Finding{
-			Severity: api.SeverityInfo, Subject: subject, Message: "they run on emulated processors, which are slow: " + accel.Why,
+			Severity: api.SeverityInfo, Subject: subject, Message: "VMs run on emulated processors, which are slow: " + accel.Why,
 			Hint: "use a machine with KVM, or turn on nested virtualization",
 		})
 	}
 	if accel.TPMRemedy != "" {
 		list = append(list, api.Finding{
-			Severity: api.SeverityInfo, Subject: subject, Message: "those with a TPM may not start: the AppArmor profile of swtpm lacks the rules for their folder",
+			Severity: api.SeverityInfo, Subject: subject, Message: "VMs with a TPM may fail to start: the AppArmor profile of swtpm has no rules for their folder",
 			Hint: "run this: " + accel.TPMRemedy,
 		})
 	}
 	if len(accel.Unconfined) > 0 {
 		list = append(list, api.Finding{
-			Severity: api.SeverityInfo, Subject: subject, Message: "they are not fully confined: " + strings.Join(accel.Unconfined, "; "),
-			Hint: "for the guests of strangers, run scstore as root, with the QEMU and the kernel of a current distribution",
+			Severity: api.SeverityInfo, Subject: subject, Message: "VMs are not fully confined: " + strings.Join(accel.Unconfined, "; "),
+			Hint: "to host untrusted guests, run scstore as root, with the QEMU and kernel of a current distribution",
 		})
 	}
 	return list

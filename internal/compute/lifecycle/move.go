@@ -57,7 +57,7 @@ func (m *migration) enter(ctx context.Context, step string) {
 func (m *migration) run(ctx context.Context) error {
 	way := vmm.WayOf(&m.vm.PlacedVM, m.req.Cold)
 	if way == vmm.Wait {
-		return scstore.Hint(fmt.Errorf("it is starting, stopping or moving: %w", scstore.ErrBusy), "repeat this once scstore vm info %s says that it runs", shell.Operand(m.vm.Name))
+		return scstore.Hint(fmt.Errorf("the VM is starting, stopping or moving: %w", scstore.ErrBusy), "try again once scstore vm info %s shows that the VM is running", shell.Operand(m.vm.Name))
 	}
 	if m.req.DryRun {
 		if err := m.plan(ctx, way); err != nil || way != vmm.Live {
@@ -95,7 +95,7 @@ func (m *migration) run(ctx context.Context) error {
 func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 	m.report = api.Migration{VM: m.vm.Name, DryRun: m.req.DryRun, From: m.hosts().Place(m.vm.Host()), Disks: len(m.vm.Disks)}
 	if strings.HasPrefix(m.report.From+"/", m.req.To+"/") {
-		return scstore.Hint(fmt.Errorf("it is at host %s already: %w", m.report.From, scstore.ErrExists), "name another site or host")
+		return scstore.Hint(fmt.Errorf("it is at host %s already: %w", m.report.From, scstore.ErrExists), "choose another site or host")
 	}
 	for _, id := range m.vm.Volumes() {
 		bytes, _ := m.Disks.DataBytes(id)
@@ -111,7 +111,7 @@ func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 		err = vmm.NoHost(m.vm.Name, c.Ranking)
 	}
 	if err != nil && c.Rule() == schedule.RuleApart {
-		err = scstore.Hint(err, "name another host, or break the rule with --ignore-affinity")
+		err = scstore.Hint(err, "choose another host, or override the rule: scstore vm migrate VM --to SITE --ignore-affinity")
 	}
 	if err != nil {
 		return fmt.Errorf("to site or host %q: %w", m.req.To, err)
@@ -238,7 +238,7 @@ func (m *Manager) FitVM(ctx context.Context, needs api.VMNeeds) error {
 		err = m.Placer.Admit(m.Self.Disk, "", nil, false)
 	}
 	if err == nil && m.Disks.Full() {
-		err = scstore.Hint(fmt.Errorf("its disk is full: %w", scstore.ErrNoSpace), "free space there, or move to another host")
+		err = scstore.Hint(fmt.Errorf("its disk is full: %w", scstore.ErrNoSpace), "free space on the destination host, or choose another host")
 	}
 	if err != nil {
 		return err
@@ -292,7 +292,7 @@ func (m *migration) stopForMove(ctx context.Context) error {
 func (m *migration) runHere(ctx context.Context, why error) error {
 	now, known, err := m.find(m.vm.ID, m.Log.View)
 	if m.vm.Wanted == meta.VMRunning && now.Wanted == meta.VMStopped && now.Report.State == meta.VMStopped {
-		return scstore.Hint(fmt.Errorf("its guest was shut down meanwhile: %w", scstore.ErrBusy), "repeat the command: it moves the VM as it is, stopped")
+		return scstore.Hint(fmt.Errorf("its guest was shut down meanwhile: %w", scstore.ErrBusy), "repeat the command to move the stopped VM")
 	}
 	if err != nil || !known || now.Wanted != meta.VMMoving && now.Wanted != meta.VMMigrating {
 		return why

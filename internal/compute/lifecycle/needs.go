@@ -80,7 +80,7 @@ func (d *draft) checkSites(id scstore.VolumeID, g meta.GroupID) error {
 	rules := d.rulesOf(d.vm.Name)
 	if i := slices.IndexFunc(p.Sites, func(site meta.SiteID) bool { return !rules.Allows(site) }); i >= 0 {
 		return scstore.Hint(fmt.Errorf("volume %q has a copy at site %s, which the rules of %s do not allow: %w", d.nameOf(id), p.Sites[i], d.vm.Name, scstore.ErrInvalid),
-			"change its placement first: scstore placement set")
+			"change the volume's placement first: scstore placement set")
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func (p *processes) fetchCD(ctx context.Context, export string) error {
 		return nil
 	}
 	if err := p.Replicas.Acquire(ctx, imageOf(export), nil); err != nil {
-		return scstore.Hint(fmt.Errorf("fetch the image in its CD drive: %w", err), "start a host that has it, or take it out with scstore vm set VM --cdrom none")
+		return scstore.Hint(fmt.Errorf("fetch the image in its CD drive: %w", err), "start a host that has the image, or eject it with scstore vm set VM --cdrom none")
 	}
 	return nil
 }

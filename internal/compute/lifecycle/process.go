@@ -104,7 +104,7 @@ func (t *turns) occupy(id meta.VMID) (ended func(), err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.busy[id] {
-		return nil, scstore.Hint(fmt.Errorf("another command moves it, or changes it: %w", scstore.ErrBusy), "wait until that has ended")
+		return nil, scstore.Hint(fmt.Errorf("another command is moving or changing the VM: %w", scstore.ErrBusy), "wait for the other command to finish")
 	}
 	t.busy[id] = true
 	return func() {
@@ -135,7 +135,7 @@ func (p *processes) claim(vm *record) (ended func(), err error) {
 	}
 	now, _, err := p.find(vm.ID, p.Log.View)
 	if err == nil && now.Revision != vm.Revision {
-		err = scstore.Hint(fmt.Errorf("another command has changed it meanwhile: %w", scstore.ErrBusy), "repeat the command")
+		err = scstore.Hint(fmt.Errorf("another command changed the VM in the meantime: %w", scstore.ErrBusy), "repeat the command")
 	}
 	if err != nil {
 		ended()
@@ -216,7 +216,7 @@ func (p *processes) fits(bytes int64, id meta.VMID) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("it needs %d MiB of memory; host %s has %d MiB, of which other VMs have %d MiB: %w",
-		bytes>>20, p.hosts().Name(p.Self.Disk), total>>20, used>>20, scstore.ErrNoSpace), "give it less --memory, or stop others")
+		bytes>>20, p.hosts().Name(p.Self.Disk), total>>20, used>>20, scstore.ErrNoSpace), "stop other VMs, or reduce this VM's memory: scstore vm set VM --memory SIZE")
 }
 
 // checkWriters returns an error while others than a VM can write its disks. One that is just closing them
@@ -229,7 +229,7 @@ func (p *processes) checkWriters(ctx context.Context, vm *record) error {
 		var writers []string
 		if !retry.Until(ctx, closePatience, func() bool { writers = p.Disks.Writers(d.Volume); return len(writers) == 0 }) {
 			return scstore.Hint(fmt.Errorf("its disk %q is open for writing by %s: %w", p.nameOf(d.Volume), strings.Join(writers[:min(len(writers), maxWriters)], ", "), scstore.ErrBusy),
-				"end that program or let it close the disk, then repeat the command: two writers would destroy its file systems")
+				"stop that program or let it close the disk, then repeat the command: two writers would destroy its file systems")
 		}
 	}
 	return nil

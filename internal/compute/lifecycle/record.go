@@ -85,7 +85,7 @@ func (r records) named(name string) (vm record, err error) {
 		err = r.Log.View(n.Group, func(s *meta.State) { vm.PlacedVM, known = s.VM(n.ID) })
 	}
 	if err == nil && !known {
-		err = scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list them with scstore vm ls")
+		err = scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list the VMs with scstore vm ls")
 	}
 	return vm, err
 }

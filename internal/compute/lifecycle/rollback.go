@@ -76,7 +76,7 @@ func (r *rollback) plan() error {
 		return err
 	}
 	if r.disks = r.divide(r.vm, s, &r.out); len(r.disks) == 0 {
-		return scstore.Hint(fmt.Errorf("it has no disk of that snapshot any more: %w", scstore.ErrInvalid), "attach them again: %s", shell.Some(r.out.Detached))
+		return scstore.Hint(fmt.Errorf("none of the snapshot's disks is still attached to the VM: %w", scstore.ErrInvalid), "attach these disks again: %s", shell.Some(r.out.Detached))
 	}
 	// A disk without its part would keep its present content beside the older one of the others.
 	if lost := slices.DeleteFunc(r.lostParts(s), func(id scstore.VolumeID) bool { return !slices.Contains(r.disks, id) }); len(lost) > 0 {
@@ -102,7 +102,7 @@ func (r *rollback) checkNewer() error {
 		all := r.snapsOf(id)
 		i := slices.IndexFunc(all, func(s meta.Snap) bool { return s.Name == r.req.Snapshot })
 		if i >= 0 && slices.ContainsFunc(all, func(s meta.Snap) bool { return s.Position.Compare(all[i].Position) > 0 }) {
-			return scstore.Hint(fmt.Errorf("newer snapshots exist: %w", scstore.ErrBusy), "go back past them with --keep-newer; they stay")
+			return scstore.Hint(fmt.Errorf("newer snapshots exist: %w", scstore.ErrBusy), "to roll back anyway and keep the newer snapshots, use scstore vm rollback VM@SNAP --keep-newer")
 		}
 	}
 	return nil
@@ -171,7 +171,7 @@ func (r *rollback) markedUnfinished(ctx context.Context, restore func(context.Co
 // partlyRolledBack returns the error of a rollback that has changed some disks. It wraps only a cause that leaves
 // the outcome open, because the others promise that nothing was changed.
 func (r *rollback) partlyRolledBack(cause error) error {
-	hint := "repeat the command before the VM starts, or its disks are of different moments"
+	hint := "repeat the command before you start the VM, or its disks will be from different points in time"
 	if r.out.Undo != "" {
 		hint = "repeat the command, or undo it with scstore vm rollback " + shell.Operand(r.vm.Name+"@"+r.out.Undo) + "; the VM does not start until then"
 	}
@@ -181,7 +181,7 @@ func (r *rollback) partlyRolledBack(cause error) error {
 	if !errors.Is(cause, scstore.ErrIndeterminate) {
 		cause = errors.New(cause.Error())
 	}
-	return scstore.Hint(fmt.Errorf("only %d of %d disks have returned: %w", len(r.out.Disks), len(r.disks), cause), "%s", hint)
+	return scstore.Hint(fmt.Errorf("only %d of %d disks were rolled back: %w", len(r.out.Disks), len(r.disks), cause), "%s", hint)
 }
 
 // divide returns the disks that both a VM and its snapshot have, and names the others in the result.

@@ -48,7 +48,7 @@ func (m *Manager) screenNow(ctx context.Context, name string) (io.ReadWriteClose
 		if now, _ := m.running(ctx, vm); now.CPUModel != "" && !vmm.Equipped(now.CPUModel) {
 			return nil, scstore.Hint(fmt.Errorf("its hardware has no screen: %w", scstore.ErrVersion), "run scstore vm set %s --new-hardware, then stop and start it", shell.Operand(name))
 		}
-		return nil, scstore.Hint(err, "a VM has a screen while it runs: scstore vm ls")
+		return nil, scstore.Hint(err, "only a running VM has a screen; check its state with scstore vm ls")
 	}, func(there api.VMHost) (io.ReadWriteCloser, error) { return there.Screen(ctx, name) })
 }
 

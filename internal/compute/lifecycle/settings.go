@@ -47,7 +47,7 @@ func (d *draft) apply(ctx context.Context, req *api.ChangeVM) (err error) {
 // set applies the parts of a request that name no other record. Errors: ErrInvalid.
 func set(vm *meta.VM, req *api.ChangeVM) error {
 	if i := slices.Index(restarts, req.Restart); i < 0 {
-		return scstore.Hint(fmt.Errorf("restart policy %q: %w", req.Restart, scstore.ErrInvalid), "use --restart no, --restart on-failure or --restart anywhere")
+		return scstore.Hint(fmt.Errorf("restart policy %q: %w", req.Restart, scstore.ErrInvalid), "choose no, on-failure or anywhere, as in scstore vm set VM --restart on-failure")
 	} else if i > 0 {
 		vm.Restart = meta.VMRestart(i)
 	}

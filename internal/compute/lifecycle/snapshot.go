@@ -88,7 +88,7 @@ func (p *processes) checkSnapshot(vm *record, snapshot string) (volumes []string
 	if slices.ContainsFunc(old.Disks, func(d meta.VMSnapshotDisk) bool {
 		return p.hasPart(snapshot, d) && (d == old.Disks[0] || slices.Contains(writtenBy(&vm.VM), d.Volume))
 	}) {
-		return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore vm rm %s", shell.Operand(vm.Name+"@"+snapshot))
+		return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove the existing snapshot first: scstore vm rm %s", shell.Operand(vm.Name+"@"+snapshot))
 	}
 	for _, id := range writtenBy(&vm.VM) {
 		if err := (meta.Command{Op: meta.Snapshot{ID: id, Name: snapshot, Position: scstore.Position{Epoch: 1}}}).Validate(); err != nil {
@@ -99,7 +99,7 @@ func (p *processes) checkSnapshot(vm *record, snapshot string) (volumes []string
 		case name == "":
 			return nil, fmt.Errorf("its disk %s has no name: %w", id, scstore.ErrNotFound)
 		case taken:
-			return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove it first: scstore volume rm %s", shell.Operand(name+"@"+snapshot))
+			return nil, scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrExists), "choose another name, or remove the existing snapshot first: scstore volume rm %s", shell.Operand(name+"@"+snapshot))
 		}
 		volumes = append(volumes, name)
 	}

@@ -107,7 +107,7 @@ func (r records) incomplete(vm *record, snapshot string, lost []scstore.VolumeID
 	if _, isPoint := rules.ParsePointName(snapshot); isPoint && removal.UntilMs != 0 {
 		return scstore.Hint(err, "that disk is in the trash: scstore volume undelete %s", shell.Operand(history.DecodeLabel(removal.Details).Name))
 	}
-	return scstore.Hint(err, "use another snapshot, or the parts that are left, one by one: scstore volume %s %s", shell.Quote(verb), shell.Operand("DISK@"+snapshot))
+	return scstore.Hint(err, "use another snapshot, or use the remaining disk snapshots individually: scstore volume %s %s", shell.Quote(verb), shell.Operand("DISK@"+snapshot))
 }
 
 // snapshots returns those of a VM, by name. They include the parts that are lost.
@@ -222,7 +222,7 @@ func (r records) snapshotNamed(vm *record, name string) (meta.VMSnapshot, error)
 			return s, nil
 		}
 	}
-	return meta.VMSnapshot{}, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+name, scstore.ErrNotFound), "list them with scstore vm info %s", shell.Operand(vm.Name))
+	return meta.VMSnapshot{}, scstore.Hint(fmt.Errorf("snapshot %q: %w", vm.Name+"@"+name, scstore.ErrNotFound), "list the VM's snapshots with scstore vm info %s", shell.Operand(vm.Name))
 }
 
 // recordSnapshot records the snapshots that the disks of a VM have just got. A crash before it leaves one without a record.

@@ -36,7 +36,7 @@ func (r records) setUnfinished(ctx context.Context, vm *record, u unfinished) er
 // checkStartable returns why a guest must not get its disks. Errors: ErrBusy.
 func (p *processes) checkStartable(ctx context.Context, vm *record) error {
 	if u := p.unfinishedRollback(vm); u.To != "" {
-		return scstore.Hint(fmt.Errorf("its last rollback is not complete, so its disks may be of different moments: %w", scstore.ErrBusy),
+		return scstore.Hint(fmt.Errorf("its last rollback is not complete, so its disks may be from different points in time: %w", scstore.ErrBusy),
 			"complete it with scstore vm rollback %s, or undo it with scstore vm rollback %s", shell.Operand(vm.Name+"@"+u.To), shell.Operand(vm.Name+"@"+u.Undo))
 	}
 	return p.checkWriters(ctx, vm)

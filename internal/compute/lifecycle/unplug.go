@@ -20,8 +20,8 @@ func checkAnswers(vm *record, p vmm.Process) error {
 	if p.Phase == vmm.Running && !p.Asleep && !vm.Paused() {
 		return nil
 	}
-	return scstore.Hint(fmt.Errorf("its guest is paused or asleep, and cannot give up a device: %w", scstore.ErrBusy),
-		"let it continue (scstore vm start %s), or stop it (scstore vm stop %s); then repeat the command", shell.Operand(vm.Name), shell.Operand(vm.Name))
+	return scstore.Hint(fmt.Errorf("its guest is paused or asleep, and cannot release a device: %w", scstore.ErrBusy),
+		"resume the VM (scstore vm start %s), or stop it (scstore vm stop %s); then repeat the command", shell.Operand(vm.Name), shell.Operand(vm.Name))
 }
 
 // putBack gives a guest the devices back that it has given up although its record still has them. Precondition: nothing

@@ -79,7 +79,7 @@ func New(text string) (*Source, error) {
 		address = map[string]string{"aws": linkLocal, "gcp": "http://metadata.google.internal", "azure": linkLocal}[name]
 	}
 	if u, err := url.Parse(address); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" {
-		return nil, scstore.Hint(fmt.Errorf("notices from %.80q: %w", text, scstore.ErrInvalid), "write aws, gcp, azure, or the URL of such a service, like http://127.0.0.1:1338")
+		return nil, scstore.Hint(fmt.Errorf("notices from %.80q: %w", text, scstore.ErrInvalid), "write aws, gcp, azure, or the URL of a compatible metadata service, like http://127.0.0.1:1338")
 	}
 	s.client = client{strings.TrimSuffix(strings.TrimRight(address, "/"), gcpPath), &http.Client{
 		Transport:     &http.Transport{IdleConnTimeout: time.Minute},

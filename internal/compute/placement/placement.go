@@ -170,7 +170,7 @@ func (v *View) CheckPlace(place string) error {
 	}
 	switch {
 	case !known:
-		return scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with the token of scstore host token --site %s", shell.Quote(site))
+		return scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with a token from scstore host token --site %s", shell.Quote(site))
 	case byHost:
 		return scstore.Hint(fmt.Errorf("site %q has no active host %q: %w", site, name, scstore.ErrNotFound), "list the hosts with scstore host ls")
 	}

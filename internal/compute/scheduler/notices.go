@@ -50,8 +50,8 @@ func (s *noticeState) findings(host string, now time.Time) []api.Finding {
 	}
 	return []api.Finding{{
 		Severity: api.SeverityWarning, Subject: "notices",
-		Message: fmt.Sprintf("host %s cannot follow its provider's notices, and may be taken without warning", host),
-		Hint:    "check --notices and the metadata service: " + strings.ReplaceAll(s.err.Error(), "\n", "; "),
+		Message: fmt.Sprintf("host %s cannot read its provider's termination notices, and may be shut down without warning", host),
+		Hint:    "check the host's notices setting and the metadata service: " + strings.ReplaceAll(s.err.Error(), "\n", "; "),
 	}}
 }
 

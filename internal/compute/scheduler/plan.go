@@ -18,7 +18,7 @@ import (
 )
 
 func noMachine(name string) error {
-	return scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list them with scstore vm ls")
+	return scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrNotFound), "list the VMs with scstore vm ls")
 }
 
 // Schedule returns the plan of the deciding host, which knows how long a gain has lasted. If that does not

@@ -229,7 +229,7 @@ func (p *policies) PriceFindings() (list []api.Finding) {
 	defer p.mu.Unlock()
 	if p.problem != nil {
 		e, _ := api.NewError(p.problem)
-		return []api.Finding{{Severity: api.SeverityWarning, Subject: "prices", Message: fmt.Sprintf("%s is not in force: %s", p.settings.Prices, e.Message), Hint: e.Hint}}
+		return []api.Finding{{Severity: api.SeverityWarning, Subject: "prices", Message: fmt.Sprintf("%s was not applied: %s", p.settings.Prices, e.Message), Hint: e.Hint}}
 	}
 	if unknown := p.prices().Unknown(p.recorded().Hosts); len(unknown) > 0 {
 		list = append(list, api.Finding{

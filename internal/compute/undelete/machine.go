@@ -84,13 +84,13 @@ func (s *Service) checkVM(ctx context.Context, it *item, name string) error {
 	for _, g := range cluster.VolumeGroupIDs() {
 		_ = s.Log.View(g, func(st *meta.State) { // the log only fails when the host ends
 			if _, taken := st.VM(it.vm.Record.ID); taken {
-				refusal = scstore.Hint(fmt.Errorf("another VM has its UUID: %w", scstore.ErrExists), "bring back its disks alone, with scstore volume undelete")
+				refusal = scstore.Hint(fmt.Errorf("another VM has its UUID: %w", scstore.ErrExists), "restore only the VM's disks, with scstore volume undelete")
 			}
 		})
 	}
 	err := s.Log.View(meta.GroupNamespace, func(st *meta.State) {
 		if other, taken := st.VMName(name); taken && other.ID != it.vm.Record.ID {
-			refusal = scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrExists), "choose another name with --as")
+			refusal = scstore.Hint(fmt.Errorf("virtual machine %q: %w", name, scstore.ErrExists), "choose another name: scstore vm undelete NAME --as NEW")
 		}
 		for _, id := range it.vm.Record.Volumes() { // one that was not removed may be another tenant's by now
 			if path, named := st.Path(id); named && caller.Need(ctx, scstore.RoleOperator, path) != nil {

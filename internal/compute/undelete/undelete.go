@@ -121,7 +121,7 @@ func (s *Service) find(ctx context.Context, req api.FromTrash) (it item, err err
 			return it, err
 		}
 	}
-	return it, scstore.Hint(fmt.Errorf("it is not in the trash: %w", scstore.ErrNotFound), "list what can be brought back with scstore trash ls")
+	return it, scstore.Hint(fmt.Errorf("it is not in the trash: %w", scstore.ErrNotFound), "list the removed volumes and VMs with scstore trash ls")
 }
 
 // Undelete is that of api.Undeleting.
@@ -139,7 +139,7 @@ func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undel
 		return out, err
 	}
 	if req.As == "" && !s.Sweeper.SameProject(it.Label) {
-		return out, scstore.Hint(fmt.Errorf("its folder is no longer the project from which it was removed: %w", scstore.ErrDenied), "choose its name with --as")
+		return out, scstore.Hint(fmt.Errorf("its folder now belongs to a different project than when it was removed: %w", scstore.ErrDenied), "give the name explicitly: scstore vm undelete NAME --as NEW, or scstore volume undelete NAME --as NEW")
 	}
 	out = api.Undeleted{Removed: it.describe(), Name: cmp.Or(req.As, it.Name), Volumes: []string{}, DryRun: req.DryRun}
 	if it.vm != nil {

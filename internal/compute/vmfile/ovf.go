@@ -31,7 +31,7 @@ func (m *Machine) ovf(envelope node, archive bool) error {
 	envelope = modernized(envelope)
 	systems := systemsIn(envelope)
 	if len(systems) != 1 {
-		return scstore.Hint(invalid("an OVF with %d VMs", len(systems)), "export each VM by itself")
+		return scstore.Hint(invalid("an OVF with %d VMs", len(systems)), "export each VM separately")
 	}
 	system, hardware := systems[0], systems[0].at("VirtualHardwareSection")
 	m.Name, m.Description = cmp.Or(system.text("Name"), system.attr("id")), system.text("AnnotationSection", "Annotation")

@@ -91,7 +91,7 @@ func Read(from io.Reader, configuration string) (Machine, error) {
 		}
 	}
 	if configuration != "" && !slices.Contains(m.Configurations, configuration) {
-		return Machine{}, scstore.Hint(invalid("it has no configuration %q", configuration), "it has: %s", cmp.Or(strings.Join(m.Configurations, ", "), "none"))
+		return Machine{}, scstore.Hint(invalid("it has no configuration %q", configuration), "the available configurations are: %s", cmp.Or(strings.Join(m.Configurations, ", "), "none"))
 	}
 	return m, m.finish()
 }
@@ -126,7 +126,7 @@ func description(from io.Reader) (_ io.Reader, archive bool, err error) {
 			return inArchive{members, path.Dir(member.Name)}, true, nil
 		}
 	}
-	return nil, false, scstore.Hint(invalid("an archive without an OVF"), "unpack it, and name the description")
+	return nil, false, scstore.Hint(invalid("an archive without an OVF"), "unpack the archive, and import the file that defines the VM")
 }
 
 // inArchive is a description with its folder in an archive.
@@ -145,7 +145,7 @@ func invalid(format string, args ...any) error {
 }
 
 func unknown() error {
-	return scstore.Hint(invalid("it describes no virtual machine"), "name a domain of libvirt, a configuration of Proxmox, an OVF or an OVA; a disk alone is for scstore image import")
+	return scstore.Hint(invalid("it describes no virtual machine"), "give a libvirt domain, a Proxmox configuration, an OVF or an OVA; to import only a disk, use scstore image import")
 }
 
 func (m *Machine) parse(text string, archive bool) error {

@@ -52,7 +52,7 @@ func Check(i Image) error {
 // CutOff is the error for a truncated image.
 func CutOff() error {
 	return scstore.Hint(fmt.Errorf("the image is damaged or truncated: %w", scstore.ErrInvalid),
-		"fetch it again; qemu-img check says more")
+		"fetch the image again; run qemu-img check for details")
 }
 
 // unsound is the error for contradictory tables.

@@ -46,7 +46,7 @@ const (
 const (
 	hintUnpack  = "unpack it and import the disk that is in it"
 	hintConvert = "convert it first: qemu-img convert -O qcow2 FILE NEW"
-	hintNoDisk  = "name the file of a disk"
+	hintNoDisk  = "give the path of a disk image"
 	hintRestore = "restore the backup with the program that made it, then import the disk"
 )
 
@@ -108,16 +108,16 @@ var signatures = []signature{
 	{0, "\x3a\xff\x26\xed", foreign("an Android sparse image", "convert it first: simg2img FILE DISK")},
 	{0, "ANDROID!", foreign("an Android boot image", hintNoDisk)},
 	{0, "CrAU", foreign("an Android OTA payload", hintNoDisk)},
-	{0, "VMA\x00", foreign("a Proxmox backup (VMA)", "unpack it first: vma extract FILE FOLDER, then import the disk-*.raw of it")},
+	{0, "VMA\x00", foreign("a Proxmox backup (VMA)", "unpack it first: vma extract FILE FOLDER, then import FOLDER/disk-*.raw")},
 	{0, "\x2f\x7f\x41\xed\x91\xfd\x0f\xcd", foreign("an index of a Proxmox backup (fidx)", hintRestore)},
 	{0, "\x1c\x91\x4e\xa5\x19\xba\xb3\xcd", foreign("an index of a Proxmox backup (didx)", hintRestore)},
-	{0, "QEVM", foreign("a saved state of a VM (QEMU)", "name the VM's disk, not its memory")},
-	{0, "LibvirtQemudSave", foreign("a saved state of a VM (libvirt)", "name the VM's disk, not its memory")},
-	{0, "LibvirtQemudPart", foreign("a saved state of a VM (libvirt)", "name the VM's disk, not its memory")},
-	{0, "LinuxGuestRecord", foreign("a saved state of a VM (Xen)", "name the VM's disk, not its memory")},
-	{0, "\x7fVirtualBox SavedState", foreign("a saved state of a VM (VirtualBox)", "name the VM's disk, not its memory")},
-	{0, "\xd2\xbe\xd2\xbe", foreign("a saved state of a VM (VMware)", "name the VM's disk, not its memory")},
-	{0, "KDUMP   ", foreign("a memory dump", "name the VM's disk, not its memory")},
+	{0, "QEVM", foreign("a saved state of a VM (QEMU)", "import the VM's disk, not its saved memory")},
+	{0, "LibvirtQemudSave", foreign("a saved state of a VM (libvirt)", "import the VM's disk, not its saved memory")},
+	{0, "LibvirtQemudPart", foreign("a saved state of a VM (libvirt)", "import the VM's disk, not its saved memory")},
+	{0, "LinuxGuestRecord", foreign("a saved state of a VM (Xen)", "import the VM's disk, not its saved memory")},
+	{0, "\x7fVirtualBox SavedState", foreign("a saved state of a VM (VirtualBox)", "import the VM's disk, not its saved memory")},
+	{0, "\xd2\xbe\xd2\xbe", foreign("a saved state of a VM (VMware)", "import the VM's disk, not its saved memory")},
+	{0, "KDUMP   ", foreign("a memory dump", "import the VM's disk, not its saved memory")},
 	{0, "partclone-image", foreign("a partclone image", "restore it to a raw file first: partclone.restore -C -s FILE -o DISK")},
 	{0, "rbd diff v1\n", foreign("an rbd diff", "export the whole image instead: rbd export IMAGE DISK")},
 	{0, "rbd diff v2\n", foreign("an rbd diff", "export the whole image instead: rbd export IMAGE DISK")},
@@ -135,7 +135,7 @@ var signatures = []signature{
 	{0, "WithouFreSpacExt", foreign("a Parallels image", hintConvert)},
 	{0, "Bochs Virtual HD Image", foreign("a Bochs image", hintConvert)},
 	{0, "#!/bin/sh\n#V2.0 Format\n", foreign("a cloop image", hintConvert)},
-	{0, "LUKS\xba\xbe", foreign("a LUKS container", "decrypt it first with qemu-img convert, or say --format raw to import it as it is, encrypted")},
+	{0, "LUKS\xba\xbe", foreign("a LUKS container", "decrypt it first with qemu-img convert, or import it encrypted with scstore image import FILE NAME --format raw")},
 
 	{0, "\x7fELF", foreign("an ELF program", hintNoDisk)},
 	{0, "%PDF-", foreign("a PDF document", hintNoDisk)},

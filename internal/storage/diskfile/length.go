@@ -35,7 +35,7 @@ func Whole(head []byte, sizeBytes int64) error {
 	for _, l := range lengths {
 		n := l.bytes(full)
 		if n > uint64(sizeBytes) {
-			return scstore.Hint(fmt.Errorf("its %s needs %d bytes, but there are %d: it was cut: %w", l.what, n, sizeBytes, scstore.ErrInvalid), hintFetch)
+			return scstore.Hint(fmt.Errorf("its %s needs %d bytes, but the file has only %d, so it is truncated: %w", l.what, n, sizeBytes, scstore.ErrInvalid), hintFetch)
 		}
 		if n > 0 {
 			break

@@ -37,7 +37,7 @@ func Tail(tail []byte, sizeBytes int64) (diskBytes int64, err error) {
 	case !ok:
 		return 0, scstore.Hint(fmt.Errorf("it ends with a VHD footer that is damaged: %w", scstore.ErrInvalid), hintFetch)
 	case kind != vhdFixed:
-		return 0, scstore.Hint(fmt.Errorf("it ends as a VHD image and does not begin as one: %w", scstore.ErrInvalid), hintFetch)
+		return 0, scstore.Hint(fmt.Errorf("the file has a VHD footer, but no VHD header: %w", scstore.ErrInvalid), hintFetch)
 	case current != uint64(sizeBytes-TailBytes):
 		return 0, scstore.Hint(fmt.Errorf("its VHD footer says that the disk has %d bytes, but there are %d: %w", current, sizeBytes-TailBytes, scstore.ErrInvalid), hintFetch)
 	}
@@ -45,7 +45,7 @@ func Tail(tail []byte, sizeBytes int64) (diskBytes int64, err error) {
 }
 
 // hintFetch is the hint for incomplete images.
-const hintFetch = "fetch it again; with --format raw the bytes are imported unchanged"
+const hintFetch = "fetch the file again; to import its bytes unchanged, use scstore image import FILE NAME --format raw"
 
 // parseFooter reads a VHD footer. Precondition: b has TailBytes.
 func parseFooter(b []byte) (currentBytes uint64, kind uint32, ok bool) {

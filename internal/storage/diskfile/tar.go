@@ -113,9 +113,9 @@ func (a *archive) verdict() error {
 		return fmt.Errorf("the tar archive has no file %q: %w", a.member, scstore.ErrNotFound)
 	case len(a.disks) == 0:
 		return scstore.Hint(fmt.Errorf("it is a tar archive without a disk: %w", scstore.ErrInvalid),
-			"if a file in it is one, name it with --disk; tar -t lists them")
+			"list the archive with tar -t, and select the disk with scstore image import FILE NAME --disk MEMBER")
 	case len(a.disks) > 1:
-		return scstore.Hint(fmt.Errorf("the tar archive has several disks: %s: %w", strings.Join(quoted(a.disks), ", "), scstore.ErrInvalid), "name one of them with --disk")
+		return scstore.Hint(fmt.Errorf("the tar archive has several disks: %s: %w", strings.Join(quoted(a.disks), ", "), scstore.ErrInvalid), "select one disk with scstore image import FILE NAME --disk MEMBER")
 	}
 	return nil
 }

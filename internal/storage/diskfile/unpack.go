@@ -106,7 +106,7 @@ func Unpack(r io.Reader, member string) (*Stream, error) {
 
 // NotArchive is the error for a member name if the file is no archive.
 func NotArchive(k Kind) error {
-	return scstore.Hint(fmt.Errorf("it is %s, and has no members: %w", k.Name, scstore.ErrInvalid), "--disk is for tar archives and OVA files")
+	return scstore.Hint(fmt.Errorf("it is %s, and has no members: %w", k.Name, scstore.ErrInvalid), "run scstore image import without --disk, which is for tar archives and OVA files")
 }
 
 // Refuse is the error for a kind of file that is no disk.
@@ -274,7 +274,7 @@ func (s *Stream) finish() error {
 }
 
 // hintPacked is the hint for incomplete layers.
-const hintPacked = "fetch it again, or unpack it first; with --format raw the bytes are imported unchanged"
+const hintPacked = "fetch the file again, or unpack it first; to import its bytes unchanged, use scstore image import FILE NAME --format raw"
 
 // readError converts errors of layers to ErrInvalid.
 func (s *Stream) readError(err error) error {
@@ -289,7 +289,7 @@ func (s *Stream) readError(err error) error {
 func damaged(where string, err error) error {
 	switch {
 	case errors.Is(err, xz.ErrMemlimit), errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
-		return scstore.Hint(fmt.Errorf("it wants more than %d bytes of memory to unpack: %w", MaxDictBytes, scstore.ErrInvalid),
+		return scstore.Hint(fmt.Errorf("it needs more than %d bytes of memory to unpack: %w", MaxDictBytes, scstore.ErrInvalid),
 			"unpack it first: xz -dc, or zstd -dc --long=31")
 	case isOther(err):
 		return err

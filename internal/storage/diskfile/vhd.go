@@ -21,7 +21,7 @@ func checkVHD(f File) error {
 	case !ok:
 		return unsound("its header is not that of a VHD image")
 	case kind == vhdDifferencing:
-		return scstore.Hint(fmt.Errorf("it is a differencing VHD, which has only what differs from its parent: %w", scstore.ErrInvalid),
+		return scstore.Hint(fmt.Errorf("it is a differencing VHD, which contains only the changes to its parent: %w", scstore.ErrInvalid),
 			"merge it with its parent first")
 	case kind != vhdDynamic:
 		return unsound("its header names no kind of VHD image")

@@ -126,7 +126,7 @@ func vhdxSizes(f File, region vhdxPart) (blockBytes, diskBytes, sectorBytes uint
 	const hasParent = 2
 	switch {
 	case flags&hasParent != 0:
-		return 0, 0, 0, scstore.Hint(fmt.Errorf("it is a differencing VHDX, which has only what differs from its parent: %w", scstore.ErrInvalid),
+		return 0, 0, 0, scstore.Hint(fmt.Errorf("it is a differencing VHDX, which contains only the changes to its parent: %w", scstore.ErrInvalid),
 			"merge it with its parent first")
 	case blockBytes < vhdxUnit || blockBytes > 256<<20 || blockBytes&(blockBytes-1) != 0 || sectorBytes != 512 && sectorBytes != 4096:
 		return 0, 0, 0, unsound("its metadata are damaged")

@@ -152,7 +152,7 @@ func checkSparse(f File, alone bool) (sectors uint64, err error) {
 		return 0, err
 	}
 	if alone && x.descriptor == 0 {
-		return 0, scstore.Hint(fmt.Errorf("it is one extent of a VMDK in several files: %w", scstore.ErrInvalid), "name the descriptor, and say --allow-external")
+		return 0, scstore.Hint(fmt.Errorf("it is one extent of a VMDK in several files: %w", scstore.ErrInvalid), "import the descriptor file instead: scstore image import FILE NAME --allow-external")
 	}
 	if x.directory == vmdkAtEnd {
 		// The last sectors are a marker, the header again, and a marker of zeros.

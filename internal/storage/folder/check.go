@@ -70,7 +70,7 @@ func findingOf(severity api.Severity, path string, err error) api.Finding {
 }
 
 // mended is the hint for a file that has a second copy or can be rebuilt from others.
-const mended = "nothing: the next start rebuilds it"
+const mended = "no action is needed: the next start rebuilds the index"
 
 // CheckFiles examines the files of a folder except the segments, without changing them, and
 // reads the records in the folder's log. If the folder is not a store, or is in use, it

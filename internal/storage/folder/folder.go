@@ -129,7 +129,7 @@ func Refused(err error) error {
 func checkFolder(path string, create bool) error {
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return scstore.Hint(fmt.Errorf("folder %q: %w", path, scstore.ErrNotFound), "name the folder of a store with --dir")
+		return scstore.Hint(fmt.Errorf("folder %q: %w", path, scstore.ErrNotFound), "set --dir to the data folder of a host")
 	}
 	if err != nil {
 		return Refused(fmt.Errorf("read folder %q: %w", path, err))
@@ -147,7 +147,7 @@ func checkFolder(path string, create bool) error {
 			}
 			if len(inside) > 0 {
 				return scstore.Hint(fmt.Errorf("folder %q has %s, but neither %s nor %s: %w", path, e.Name(), markName, segmentsName, scstore.ErrCorrupt),
-					"put %s back from a backup; nothing was changed", segmentsName)
+					"restore %s from a backup; nothing was changed", segmentsName)
 			}
 		case lockName, markName + disk.NewSuffix, "lost+found": // an interrupted first start; a mount point
 		default:
@@ -156,10 +156,10 @@ func checkFolder(path string, create bool) error {
 	}
 	if foreign != "" {
 		return scstore.Hint(fmt.Errorf("folder %q is not a store and not empty: it contains %q: %w", path, foreign, scstore.ErrInvalid),
-			"name an empty folder, or the folder of a store")
+			"choose an empty folder, or the folder of an existing store")
 	}
 	if !create {
-		return scstore.Hint(fmt.Errorf("folder %q is empty: %w", path, scstore.ErrNotFound), "name the folder of a store with --dir")
+		return scstore.Hint(fmt.Errorf("folder %q is empty: %w", path, scstore.ErrNotFound), "set --dir to the data folder of a host")
 	}
 	return nil
 }
@@ -253,7 +253,7 @@ func (f *Folder) recallMark(version string, damaged bool) (mark, error) {
 		rand.Read(id[:])
 	case errors.Is(err, scstore.ErrNotFound), errors.Is(err, scstore.ErrCorrupt):
 		return m, scstore.Hint(fmt.Errorf("%s of folder %q is damaged or missing, and so are its segments: %w", markName, f.path, scstore.ErrCorrupt),
-			"put %s and %s back from a backup; nothing was changed", markName, segmentsName)
+			"restore %s and %s from a backup; nothing was changed", markName, segmentsName)
 	case err != nil:
 		return m, err
 	default:
@@ -288,8 +288,7 @@ func (f *Folder) writeMark(m mark) error {
 }
 
 // hintOlder is the hint for segments that are older than store.json.
-const hintOlder = "put back the folders segments and index as this host left them when it stopped last; if the older ones are all that is left, " +
-	"move " + markName + " away: then the host starts with them, and what was written since is lost"
+const hintOlder = "restore the segments and index folders to their state when this host last stopped; if only older versions are left, move " + markName + " away: the host then starts with the older data, and later writes are lost"
 
 // Opened records that the store has segments and is in a cluster, and how often they were
 // opened. From then on, missing segments are never mistaken for a new store, and older ones
@@ -345,7 +344,7 @@ func (f *Folder) OpenBlocks(ctx context.Context, o block.Options) (*block.Store,
 	segments, err := disk.OpenDir(filepath.Join(f.path, segmentsName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, scstore.Hint(fmt.Errorf("folder %q has no %s: %w", f.path, segmentsName, scstore.ErrCorrupt),
-			"put %s back from a backup; nothing was changed", segmentsName)
+			"restore %s from a backup; nothing was changed", segmentsName)
 	}
 	if err != nil {
 		return nil, err

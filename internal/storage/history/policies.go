@@ -130,7 +130,7 @@ func (ps *Policies) set(ctx context.Context, req api.SetHistory) (out api.Histor
 		return next
 	})
 	if wanted.IsZero() && was.Policy.IsZero() {
-		return out, scstore.Hint(fmt.Errorf("it has none of its own: %w", scstore.ErrNotFound), "list the policies with scstore history ls")
+		return out, scstore.Hint(fmt.Errorf("it has no policy of its own: %w", scstore.ErrNotFound), "list the policies with scstore history ls")
 	}
 	if err := caller.NeedCluster(ctx, scstore.RoleAdmin); err != nil && was.Policy.LockMs+wanted.LockMs > 0 {
 		return out, fmt.Errorf("lock a policy, or change a locked one: %w", err)
@@ -178,7 +178,7 @@ func (ps *Policies) targetOf(ctx context.Context, req api.SetHistory, wanted rul
 func (st *state) checkFolder(name string) (err error) {
 	path := strings.TrimSuffix(name, "/")
 	if path != "" && meta.ValidateName(path) != nil {
-		return scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write it like prod/db/, or a slash alone for the whole cluster")
+		return scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write a folder such as prod/db/, or / for the whole cluster")
 	}
 	st.view(meta.GroupNamespace, func(s *meta.State) {
 		if inode, _, missing := s.Resolve(path); missing == nil && inode.Type != scstore.FileFolder {
@@ -215,7 +215,7 @@ func (ps *Policies) forecast(t *table, covered []family, asked rules.Policy, out
 		}
 	}
 	if slices.Sort(others); len(others) > 0 {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("another policy holds for %s, instead or in addition: scstore history ls NAME shows the result", shell.Some(others)))
+		out.Warnings = append(out.Warnings, fmt.Sprintf("another policy applies to %s, instead or in addition: scstore history ls NAME shows the result", shell.Some(others)))
 	}
 }
 

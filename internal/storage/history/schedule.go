@@ -42,7 +42,7 @@ func zoneOf(p rules.Policy) (*time.Location, error) {
 	}
 	zone, err := time.LoadLocation(p.Zone)
 	if err != nil || p.Zone == "Local" {
-		return time.UTC, scstore.Hint(fmt.Errorf("time zone %.80q: %w", p.Zone, scstore.ErrInvalid), "write it like Europe/Berlin or UTC")
+		return time.UTC, scstore.Hint(fmt.Errorf("time zone %.80q: %w", p.Zone, scstore.ErrInvalid), "write a time zone such as Europe/Berlin or UTC")
 	}
 	zones.Store(p.Zone, zone)
 	return zone, nil
@@ -252,7 +252,7 @@ func (sc *scheduler) problems(f *family, p rules.Policy) (list []problem) {
 	if f.machine == "" {
 		return list
 	}
-	hint := "repeat it when the cause is gone: scstore vm drill " + shell.Operand(f.name)
+	hint := "fix the cause, then repeat the drill: scstore vm drill " + shell.Operand(f.name)
 	if last := sc.lastDrill(f); last != nil && !last.Passed {
 		list = append(list, f.problem("drill", hint, "the last drill of %s has failed: %s", f.name, last.Failure))
 	} else if late, grace := sc.drillLateBy(f, p); late > grace {

@@ -120,7 +120,7 @@ func (f *family) problem(what, hint, format string, args ...any) problem {
 // pointProblems reports a history that is shorter than its policy, or that gets no new points, and an interrupted rollback.
 func (s *Steward) pointProblems(f *family, p rules.Policy) (list []problem) {
 	if text := s.shortfall(f, p); text != "" {
-		hint := "see what it takes with scstore df; then free space, or change --max-size or --keep with scstore history set"
+		hint := "check the usage with scstore df; then free space, or change the policy: scstore history set NAME --keep TIME --max-size SIZE"
 		list = append(list, f.problem("window", hint, "the history of %s %s", f.name, text))
 	}
 	spared, failed := s.recorder.status(f)

@@ -63,7 +63,7 @@ func (st *state) find(name string, of api.Subject) (sub subject, err error) {
 	case inode.Type == scstore.FileRegular:
 		return sub, fmt.Errorf("it is an image or an empty file, and has no history or backups of its own: %w", scstore.ErrInvalid)
 	}
-	return sub, scstore.Hint(scstore.ErrNotFound, "list the names with scstore volume ls and scstore vm ls, and what was removed with scstore trash ls")
+	return sub, scstore.Hint(scstore.ErrNotFound, "list the names with scstore volume ls and scstore vm ls, and removed ones with scstore trash ls")
 }
 
 // History is that of api.Histories.
@@ -146,7 +146,7 @@ func (tl *Timelines) choose(points []point, q api.HistoryQuery, out *api.History
 	if err != nil {
 		return nil, fmt.Errorf("time %.60q, want the form of RFC 3339: %w", q.At, scstore.ErrInvalid)
 	} else if len(points) == 0 {
-		return nil, scstore.Hint(fmt.Errorf("it has no restore points: %w", scstore.ErrNotFound), "keep them from now on: scstore history set %s --keep 7d", shell.Operand(q.Name))
+		return nil, scstore.Hint(fmt.Errorf("it has no restore points: %w", scstore.ErrNotFound), "start keeping restore points: scstore history set %s --keep 7d", shell.Operand(q.Name))
 	}
 	var plain []meta.RestorePoint
 	for _, p := range points {

@@ -52,11 +52,11 @@ type stored struct {
 func (r stored) check() error {
 	switch {
 	case r.IOPS == 0 && r.BytesPerSecond == 0:
-		return scstore.Hint(fmt.Errorf("it limits nothing: %w", scstore.ErrInvalid), "give --iops or --bandwidth, or remove the limit with scstore limit rm")
+		return scstore.Hint(fmt.Errorf("the limit has neither IOPS nor a bandwidth: %w", scstore.ErrInvalid), "set at least one, as in scstore limit set NAME --iops 500 --bandwidth 100M, or remove the limit with scstore limit rm")
 	case r.IOPS < 0 || r.IOPS > MaxIOPS:
 		return fmt.Errorf("%d operations a second, want 1 to %d: %w", r.IOPS, MaxIOPS, scstore.ErrInvalid)
 	case r.BytesPerSecond != 0 && (r.BytesPerSecond < MinBytesPerSecond || r.BytesPerSecond > MaxBytesPerSecond):
-		return scstore.Hint(fmt.Errorf("%d bytes a second, want %d KiB to %d TiB: %w", r.BytesPerSecond, MinBytesPerSecond>>10, MaxBytesPerSecond>>40, scstore.ErrInvalid), "write it with a unit, such as 100M")
+		return scstore.Hint(fmt.Errorf("%d bytes a second, want %d KiB to %d TiB: %w", r.BytesPerSecond, MinBytesPerSecond>>10, MaxBytesPerSecond>>40, scstore.ErrInvalid), "write the bandwidth with a unit, such as 100M")
 	case r.BurstMs < blockdev.MinBurst.Milliseconds() || r.BurstMs > MaxBurst.Milliseconds():
 		return fmt.Errorf("a burst of %d ms, want %v to %v: %w", r.BurstMs, blockdev.MinBurst, MaxBurst, scstore.ErrInvalid)
 	}
@@ -202,7 +202,7 @@ func (sv *Service) set(ctx context.Context, out *api.Limit, rates *api.Rates) er
 	case len(ranks) == 0 && rates == nil:
 		return scstore.Hint(fmt.Errorf("it has none: %w", scstore.ErrNotFound), "list the limits with scstore limit ls")
 	case len(ranks) > 0 && slices.Max(ranks) > rank:
-		return scstore.Hint(fmt.Errorf("the role %v has set it: %w", slices.Max(ranks), scstore.ErrDenied), "ask somebody with that role to change it")
+		return scstore.Hint(fmt.Errorf("the limit was set by the role %v: %w", slices.Max(ranks), scstore.ErrDenied), "ask somebody with that role to change it")
 	}
 	if _, err = sv.Log.Raise(ctx, meta.GroupNamespace, meta.LevelPromises); err == nil && id.IsZero() {
 		id, err = sv.MakeFolder(ctx, out.Folder)
@@ -242,7 +242,7 @@ func checkName(l api.Limit) error {
 	path, slash := strings.CutSuffix(l.Folder, "/")
 	odd := func(part string) bool { return part == "" || part == "." || part == ".." }
 	if l.Folder != "" && (!slash || path != "" && slices.ContainsFunc(strings.Split(path, "/"), odd)) {
-		return scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write it like prod/db/, or a slash alone for the whole cluster")
+		return scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write a folder such as prod/db/, or / for the whole cluster")
 	}
 	return nil
 }
@@ -277,11 +277,11 @@ func recordOf(s *meta.State, l api.Limit) (none scstore.VolumeID, err error) {
 	case l.Folder != "" && inode.Type != scstore.FileFolder:
 		return none, scstore.Hint(fmt.Errorf("it is not a folder: %w", scstore.ErrInvalid), "leave out the slash to limit that volume")
 	case l.Volume != "" && inode.Type == scstore.FileFolder && missing == nil:
-		return none, scstore.Hint(fmt.Errorf("it is a folder: %w", scstore.ErrInvalid), "end it with a slash: %s", shell.Quote(l.Volume+"/"))
+		return none, scstore.Hint(fmt.Errorf("it is a folder: %w", scstore.ErrInvalid), "end the folder's name with a slash: %s", shell.Quote(l.Volume+"/"))
 	case l.Volume != "" && (missing != nil || inode.Type != scstore.FileRegular):
 		hint := "list the names with scstore volume ls; a snapshot has the limit of its volume"
 		if isVM {
-			hint = "add --vm for the virtual machine with this name"
+			hint = "to select the virtual machine with this name, run scstore limit set (or rm, ls) with --vm"
 		}
 		return none, scstore.Hint(fmt.Errorf("volume: %w", scstore.ErrNotFound), "%s", hint)
 	}

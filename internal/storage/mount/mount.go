@@ -112,9 +112,9 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
 	case m.fuse != nil && m.at == at:
 		return nil
 	case m.fuse != nil && m.at.Dir == dir:
-		return scstore.Hint(fmt.Errorf("the tree is mounted there with the options %q: %w", m.at.Options, scstore.ErrBusy), "to change them: scstore umount %s, then mount it again", shell.Quote(dir))
+		return scstore.Hint(fmt.Errorf("the store is already mounted on this folder with the options %q: %w", m.at.Options, scstore.ErrBusy), "to change the options, run scstore umount %s, then mount again", shell.Quote(dir))
 	case m.fuse != nil:
-		return scstore.Hint(fmt.Errorf("the tree is mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another folder too: mount --bind %s DIR", shell.Quote(m.at.Dir))
+		return scstore.Hint(fmt.Errorf("the store is already mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another folder too: mount --bind %s DIR", shell.Quote(m.at.Dir))
 	}
 	m.files, err = files.New(ctx, files.Options{Catalog: m.o.Tree, Volumes: m.o.Volumes, Dir: filepath.Join(m.o.Dir, openName), Logger: m.o.Logger})
 	if err != nil {
@@ -143,7 +143,7 @@ func (m *Point) Unmount(_ context.Context, dir string) error {
 		if users := mountUsers(dir); len(users) > 0 {
 			err = fmt.Errorf("%w: used by %s", err, strings.Join(users, ", "))
 		}
-		return scstore.Hint(err, "end these programs, or see all users with fuser -vm %s", shell.Quote(dir))
+		return scstore.Hint(err, "stop these programs; to list every process that uses the mount, run fuser -vm %s", shell.Quote(dir))
 	}
 	m.fuse = nil
 	err := m.files.Close()

@@ -118,9 +118,9 @@ func (f *Folders) checkFolder(ctx context.Context, name string) (path string, er
 	odd := func(part string) bool { return part == "" || part == "." || part == ".." }
 	switch path = strings.TrimPrefix(name, "/"); {
 	case !strings.HasSuffix(name, "/"):
-		return "", scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "end it with a slash: %s", shell.Quote(name+"/"))
+		return "", scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "end the folder's name with a slash: %s", shell.Quote(name+"/"))
 	case name != "/" && slices.ContainsFunc(strings.Split(strings.TrimSuffix(name, "/"), "/"), odd):
-		return "", scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write it like prod/db/, or a slash alone for the whole cluster")
+		return "", scstore.Hint(fmt.Errorf("it is not the name of a folder: %w", scstore.ErrInvalid), "write a folder such as prod/db/, or / for the whole cluster")
 	}
 	for _, g := range cluster.VolumeGroupIDs() {
 		if err := f.Log.Read(ctx, g, func(*meta.State) {}); err != nil {
@@ -182,7 +182,7 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the owner of %s does not answer: the default applies when it is back", shell.Some(later)))
 	}
 	if err := placing.Wait(); err != nil {
-		return scstore.Hint(fmt.Errorf("it is set, and not all volumes have it yet: %w", err), "their owners complete that; repeat the command to wait for it")
+		return scstore.Hint(fmt.Errorf("the default is set, but has not reached all volumes yet: %w", err), "the volumes' owners apply it in the background; repeat the command to wait for them")
 	}
 	return nil
 }

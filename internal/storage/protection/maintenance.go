@@ -38,7 +38,7 @@ func (m *Maintainer) maintain(ctx context.Context, name string, forMs int64) (ou
 	case i < 0:
 		return out, scstore.Hint(scstore.ErrNotFound, "list the hosts with scstore host ls")
 	case forMs != 0 && (forMs < 1000 || forMs > MaxMaintenance.Milliseconds()):
-		return out, scstore.Hint(fmt.Errorf("the time is out of range: %w", scstore.ErrInvalid), "--for is 1s to 24h; repeat the command for a longer time")
+		return out, scstore.Hint(fmt.Errorf("the time is out of range: %w", scstore.ErrInvalid), "choose a duration from 1s to 24h, as in scstore host maintenance HOST --for 1h; repeat the command later to extend it")
 	}
 	op := meta.Maintain{Disk: hosts[i].Disk}
 	if out.Host = string(hosts[i].Site) + "/" + hosts[i].Name; forMs > 0 {

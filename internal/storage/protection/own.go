@@ -82,9 +82,9 @@ func (p *Planner) Yield(ctx context.Context, id scstore.VolumeID, g meta.GroupID
 func (p *Planner) prepare(ctx context.Context, r meta.Record, g meta.GroupID, policy Policy) (withTerms bool, err error) {
 	switch {
 	case r.Kind != meta.KindVolume && policy.Protects():
-		return false, scstore.Hint(fmt.Errorf("nobody writes it: %w", scstore.ErrInvalid), "use --mode async and --failover manual")
+		return false, scstore.Hint(fmt.Errorf("it is read-only, so sync mode and automatic failover do not apply: %w", scstore.ErrInvalid), "use scstore placement set NAME --replicas SITE,... --mode async --failover manual")
 	case r.Kind != meta.KindVolume && policy.Copies > 0:
-		return false, scstore.Hint(fmt.Errorf("an image has no owner from which to count copies: %w", scstore.ErrInvalid), "name its sites with --replicas")
+		return false, scstore.Hint(fmt.Errorf("an image has no owner from which to count copies: %w", scstore.ErrInvalid), "list the sites instead: scstore placement set IMAGE --replicas SITE,...")
 	case r.Kind != meta.KindVolume || policy.Mode == meta.ModeLazy:
 		return false, nil
 	case policy.Copies > 0:

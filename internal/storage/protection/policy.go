@@ -37,9 +37,9 @@ func ParsePolicy(req api.Placement, known []meta.Site) (p Policy, err error) {
 	mode, failover := slices.Index(modes, cmp.Or(req.Mode, "async")), slices.Index(failovers, cmp.Or(req.Failover, "manual"))
 	switch {
 	case mode < 0:
-		return p, scstore.Hint(fmt.Errorf("mode %q: %w", req.Mode, scstore.ErrInvalid), "use --mode async, --mode sync or --mode lazy")
+		return p, scstore.Hint(fmt.Errorf("mode %q: %w", req.Mode, scstore.ErrInvalid), "choose async, sync or lazy, as in scstore placement set NAME --copies 2 --mode async")
 	case failover < 0:
-		return p, scstore.Hint(fmt.Errorf("failover %q: %w", req.Failover, scstore.ErrInvalid), "use --failover manual or --failover auto")
+		return p, scstore.Hint(fmt.Errorf("failover %q: %w", req.Failover, scstore.ErrInvalid), "choose manual or auto, as in scstore placement set NAME --copies 2 --failover manual")
 	}
 	p.Mode, p.Failover = meta.Mode(mode), meta.Failover(failover)
 	if err := p.setTiming(req); err != nil {
@@ -62,13 +62,13 @@ func (p *Policy) setCopies(n int) error {
 	what, hint := "", ""
 	switch {
 	case n == 0:
-		what, hint = "no site", "name the sites that should have a copy, like --replicas ams,fra, or their number, like --copies 2"
+		what, hint = "no site", "list the sites (scstore placement set NAME --replicas ams,fra), or give their number (scstore placement set NAME --copies 2)"
 	case n < 0 || n > meta.MaxCopies:
-		what, hint = fmt.Sprint(n, " copies"), fmt.Sprint("--copies is 1 to ", meta.MaxCopies, ", and counts the owner's")
+		what, hint = fmt.Sprint(n, " copies"), fmt.Sprint("choose a number of copies from 1 to ", meta.MaxCopies, ", including the owner's")
 	case p.Mode == meta.ModeLazy:
-		what, hint = "a lazy copy has no data, so it does not count", "name its site with --replicas"
+		what, hint = "a lazy copy has no data, so it does not count", "list the sites instead: scstore placement set NAME --replicas SITE,... --mode lazy"
 	case n == 1 && p.placement(nil).Protects():
-		what, hint = "one copy is the owner's alone, so no flush waits and no host takes over", "use --copies 2, or leave out --mode and --failover"
+		what, hint = "sync mode and automatic failover need a copy besides the owner's", "run scstore placement set with --copies 2, or without --mode and --failover"
 	case n == 1:
 		*p = Policy{Copies: 1}
 		return nil
@@ -91,19 +91,19 @@ func (p *Policy) setTiming(req api.Placement) error {
 	what, hint := "", ""
 	switch {
 	case !sync && req.DegradeAfterMs != 0:
-		what, hint = "a time to degrade, and no flush waits", "add --mode sync, or leave out --degrade-after"
+		what, hint = "a degrade timeout requires sync mode", "run scstore placement set with --mode sync, or without --degrade-after"
 	case !auto && (req.LeaseMs != 0 || req.MaxLossMs != 0):
-		what, hint = "a lease or a loss, and no host takes over", "add --failover auto, or leave out --lease and --max-loss"
+		what, hint = "a lease or a maximum loss requires automatic failover", "run scstore placement set with --failover auto, or without --lease and --max-loss"
 	case auto && p.Mode == meta.ModeLazy:
-		what, hint = "a lazy copy cannot take over", "use --mode sync or --mode async"
+		what, hint = "a lazy copy cannot take over", "run scstore placement set with --mode sync or --mode async"
 	case auto && !sync && p.MaxLossMs == 0:
-		what, hint = "a copy in mode async lacks the last writes, and no loss is allowed", "use --mode sync, or allow a loss, like --max-loss 10s"
+		what, hint = "automatic failover to an async copy can lose the last writes, but no loss is allowed", "run scstore placement set with --mode sync, or with an allowed loss such as --max-loss 10s"
 	case outside(p.DegradeMs, 1):
-		what, hint = "the time to degrade is out of range", "--degrade-after is 1ms to 24h, or never"
+		what, hint = "the degrade timeout is out of range", "scstore placement set --degrade-after accepts 1ms to 24h, or never"
 	case outside(p.LeaseMs, meta.MinLeaseMs):
-		what, hint = "the lease is out of range", "--lease is 3s to 24h"
+		what, hint = "the lease is out of range", "scstore placement set --lease accepts 3s to 24h"
 	case outside(p.MaxLossMs, meta.MinLossMs):
-		what, hint = "the loss is out of range", "--max-loss is 4s to 24h"
+		what, hint = "the maximum loss is out of range", "scstore placement set --max-loss accepts 4s to 24h"
 	default:
 		return nil
 	}

@@ -60,7 +60,7 @@ func run(ctx context.Context, policy *confine.Policy, out io.Writer, extra []*os
 	err := start()
 	if errors.Is(err, exec.ErrNotFound) {
 		return scstore.Hint(fmt.Errorf("qemu-img is not installed: %w", scstore.ErrNotFound),
-			"install it (Debian: apt install qemu-utils), or use --format raw if the file is a plain disk")
+			"install qemu-img (Debian: apt install qemu-utils), or use scstore image import FILE NAME --format raw if the file is a plain disk")
 	}
 	if err != nil {
 		return fmt.Errorf("start qemu-img: %w", err)

@@ -225,7 +225,7 @@ func (an Announcer) notify(ctx context.Context, to meta.DiskID, m message.Notice
 	case quicnet.OutcomeOf(err) == quicnet.OutcomeRefused && errors.Is(err, scstore.ErrNotFound):
 		return scstore.Hint(fmt.Errorf("host %s runs an earlier release: %w", host, scstore.ErrVersion), "update that host")
 	case errors.Is(err, scstore.ErrNoSpace):
-		return scstore.Hint(fmt.Errorf("host %s: %w", host, err), "free space there, or move to another host")
+		return scstore.Hint(fmt.Errorf("host %s: %w", host, err), "free space on the destination host, or choose another host")
 	}
 	return fmt.Errorf("host %s: %w", host, err)
 }

@@ -103,7 +103,7 @@ func (b *backfill) obtain(ctx context.Context, at scstore.Position) error {
 	if err == nil || ctx.Err() != nil || errors.Is(err, scstore.ErrNoSpace) {
 		return err
 	}
-	return scstore.Hint(fmt.Errorf("position %s is not here yet: %v: %w", at, err, scstore.ErrAbsent), "start a host that has it: see scstore volume info")
+	return scstore.Hint(fmt.Errorf("position %s is not here yet: %v: %w", at, err, scstore.ErrAbsent), "start a host that has the data: see scstore volume info")
 }
 
 // obtainMap is obtain for a caller to whom a map is enough.

@@ -579,6 +579,6 @@ func TestCheck_NamesWhatIsWrong(t *testing.T) {
 		}
 		write(path, whole)
 		write(stray, nil)
-		check("a stray file", true, "not one that scstore reads")
+		check("a stray file", true, "does not recognize this file")
 	})
 }

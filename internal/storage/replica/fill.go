@@ -160,7 +160,7 @@ func (f *follower) waitComplete(ctx context.Context, progress func(done, total i
 		return left, left == 0, nil
 	})
 	if l := f.lacking(); l != nil && errors.Is(err, scstore.ErrUnreachable) {
-		return scstore.Hint(fmt.Errorf("host %s cannot store the last %d bytes: %w", s.o.HostName(s.o.Disk), l.needs, scstore.ErrNoSpace), "free space there")
+		return scstore.Hint(fmt.Errorf("host %s cannot store the last %d bytes: %w", s.o.HostName(s.o.Disk), l.needs, scstore.ErrNoSpace), "free space on that host")
 	}
 	return err
 }

@@ -207,7 +207,7 @@ func (f Flattener) Check(ctx context.Context, dryRun bool) (bytes int64, err err
 		left = f.r.set.space.emptyTrashFor(ctx, needs).ForCopies()
 	}
 	if needs > max(left, 0) {
-		return stored + remote, scstore.Hint(fmt.Errorf("it takes %d MiB, and host %s has %d MiB for copies: %w",
+		return stored + remote, scstore.Hint(fmt.Errorf("flattening needs %d MiB, but host %s has only %d MiB for copies: %w",
 			(needs+1<<20-1)>>20, f.r.set.o.HostName(f.r.set.o.Disk), max(left, 0)>>20, scstore.ErrNoSpace), "free space on that host, or move the volume to another one")
 	}
 	return stored + remote, nil
@@ -267,7 +267,7 @@ func (f Flattener) prepare(ctx context.Context, progress func(done, total int64)
 		return op, err
 	}
 	if remote > 0 {
-		return op, scstore.Hint(fmt.Errorf("not all of its base is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
+		return op, scstore.Hint(fmt.Errorf("part of the volume's base has not reached this host yet: %w", scstore.ErrBusy), "wait until scstore volume info shows no missing blocks")
 	}
 	done := int64(0)
 	if err := r.flattening.copyBase(ctx, flat, func(bytes int64) {

@@ -60,11 +60,11 @@ func (w *writer) mayLeave() error {
 	case r.doubt != nil:
 		return r.doubt
 	case role == core.Source, role == core.InDoubt, role == core.Target:
-		return scstore.Hint(fmt.Errorf("another move is under way: %w", scstore.ErrBusy), "wait for it to end")
+		return scstore.Hint(fmt.Errorf("another move is under way: %w", scstore.ErrBusy), "wait for that operation to finish, then try again")
 	case role != core.Owner:
-		return scstore.Hint(fmt.Errorf("this host does not write it: %w", scstore.ErrBusy), "see volume info for the host that does")
+		return scstore.Hint(fmt.Errorf("this host does not own the volume: %w", scstore.ErrBusy), "find the owner with scstore volume info")
 	case r.head.holder != nil:
-		return scstore.Hint(fmt.Errorf("it is being rolled back: %w", scstore.ErrBusy), "wait for it to end")
+		return scstore.Hint(fmt.Errorf("it is being rolled back: %w", scstore.ErrBusy), "wait for that operation to finish, then try again")
 	case w.volume == nil:
 		return fmt.Errorf("it is not open for writing: %w", scstore.ErrBusy)
 	}
@@ -209,7 +209,7 @@ func (l leaving) GiveUp(fence scstore.Fence, to meta.DiskID) error {
 				cause = ErrFollowed
 			}
 			cause = fmt.Errorf("volume %s was moved to host %s: %w", r.id, r.set.o.HostName(to), cause)
-			r.writer.endTenure(scstore.Hint(cause, "connect to the host that has it now"))
+			r.writer.endTenure(scstore.Hint(cause, "connect to the volume's new owner"))
 			return nil
 		}
 		r.facts.Draining = nil
@@ -329,10 +329,10 @@ func (l leaving) placesAt(to meta.DiskID) error {
 	}
 	p := v.Placement
 	if p.Mode == meta.ModeLazy && slices.Contains(p.Sites, site) {
-		return scstore.Hint(fmt.Errorf("its copy at site %s is lazy, and nothing fills it: %w", site, scstore.ErrInvalid), "place it with --mode async, or move without --wait-complete: then it is filled after the move")
+		return scstore.Hint(fmt.Errorf("its copy at site %s is lazy, so it never becomes complete: %w", site, scstore.ErrInvalid), "change the copy with scstore placement set --mode async, or run scstore volume move without --wait-complete to copy the data after the move")
 	}
 	if !slices.Contains(p.Sites, site) {
-		return scstore.Hint(fmt.Errorf("its placement does not name site %s: %w", site, scstore.ErrInvalid), "add the site with scstore placement set, or move without --wait-complete")
+		return scstore.Hint(fmt.Errorf("its placement does not name site %s: %w", site, scstore.ErrInvalid), "add the site with scstore placement set, or run scstore volume move without --wait-complete")
 	}
 	return nil
 }

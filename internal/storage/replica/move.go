@@ -213,7 +213,7 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 			there, _ := s.mover.Alive(ctx, v.Tenure.Holder, id) // silence is no progress
 			return there.MissingBytes, false, nil
 		}); err != nil {
-			return scstore.Hint(fmt.Errorf("it has moved, and still depends on its last host: %w", err), "keep that host running until scstore volume info shows nothing as missing")
+			return scstore.Hint(fmt.Errorf("the volume has moved, but still depends on its previous host: %w", err), "keep that host running until scstore volume info shows no missing blocks")
 		}
 	}
 	return nil

@@ -83,7 +83,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	if at, from := v.NewestFollower(); from != "" {
 		return r.readers.openFrom(ctx, at, from)
 	}
-	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, does not answer, and no other one is kept up to date: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
+	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, its owner, does not answer, and no other host has an up-to-date copy: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
 		"start that host, or give the volume to another one with scstore volume promote")
 }
 

@@ -97,10 +97,10 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 		return r.readers.openAt(at)
 	case lazy:
 		return nil, scstore.Hint(fmt.Errorf("open volume %s: the lazy copy does not know a position yet: %w", id, scstore.ErrAbsent),
-			"it comes once the volume is written and a host that has it answers: scstore volume info says which; until then read it there")
+			"read the volume on a host that has it (see scstore volume info); the lazy copy becomes readable once the volume has been written and such a host is reachable")
 	}
 	return nil, scstore.Hint(fmt.Errorf("open volume %s: %w", id, scstore.ErrAbsent),
-		"use it at the host that has it, or place it at this site: scstore volume info says where it is")
+		"use the volume on a host that has it (see scstore volume info), or place it at this site")
 }
 
 // OpenAt opens one position of a volume for reading: a snapshot or an image. Errors: ErrAbsent if
@@ -120,7 +120,7 @@ func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Positi
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.table.Shows(at) {
-		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read it at a host that has it: see scstore volume info")
+		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read the volume on a host that has it: see scstore volume info")
 	}
 	return r.readers.openAt(at)
 }

@@ -91,5 +91,5 @@ func (f *follower) restoreAll(ctx context.Context, t transfer.Target) error {
 
 var (
 	errRestorePaused = fmt.Errorf("the volume was removed: %w", scstore.ErrNotFound)
-	errRestoring     = scstore.Hint(fmt.Errorf("it is still being restored from a backup: %w", scstore.ErrBusy), "repeat the command when that is complete: scstore backup ls shows the progress")
+	errRestoring     = scstore.Hint(fmt.Errorf("it is still being restored from a backup: %w", scstore.ErrBusy), "repeat the command when the restore is complete: scstore backup ls shows the progress")
 )

@@ -96,11 +96,11 @@ func (w *writer) mayGoBack(at scstore.Position) error {
 	case !w.acknowledges() || w.device == nil:
 		return r.notWritten()
 	case r.source != nil || r.head.holder != nil:
-		return scstore.Hint(fmt.Errorf("a move or another rollback is under way: %w", scstore.ErrBusy), "wait for it to end")
+		return scstore.Hint(fmt.Errorf("a move or another rollback is under way: %w", scstore.ErrBusy), "wait for that operation to finish, then try again")
 	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
-		return scstore.Hint(fmt.Errorf("not all of it is here: %w", scstore.ErrBusy), "wait until volume info shows nothing as missing")
+		return scstore.Hint(fmt.Errorf("some of the data have not reached this host yet: %w", scstore.ErrBusy), "wait until scstore volume info shows no missing blocks")
 	case !r.has(at) || !r.table.Shows(at):
-		return scstore.Hint(fmt.Errorf("position %s is not here: %w", at, scstore.ErrAbsent), "no host is known to have it: see volume info")
+		return scstore.Hint(fmt.Errorf("position %s is not here: %w", at, scstore.ErrAbsent), "no host is known to have these data: see scstore volume info")
 	}
 	return nil
 }

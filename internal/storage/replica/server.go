@@ -115,7 +115,7 @@ func (sv *server) offer(ctx context.Context, m wire.ManifestRequest) (propagate.
 		return propagate.Offer{}, nil, fmt.Errorf("not all of it, or of its base, has been fetched yet: %w", scstore.ErrBusy)
 	}
 	if !whole {
-		return propagate.Offer{}, nil, fmt.Errorf("not all of it is here: %w", scstore.ErrNotFound)
+		return propagate.Offer{}, nil, fmt.Errorf("some of the data have not reached this host yet: %w", scstore.ErrNotFound)
 	}
 	v, release, err := t.Open(m.To)
 	if err != nil {

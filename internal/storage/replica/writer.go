@@ -231,7 +231,7 @@ func (w *writer) lose(v *core.View, keep bool) bool {
 	r := w.r
 	now := v.Record.Fence
 	cause := scstore.Hint(fmt.Errorf("volume %s: %w", r.id, &volume.FencedError{Held: r.facts.Fence, Current: now}),
-		"connect to the host that has it now; writes that were not taken over stay here as a branch")
+		"connect to the volume's new owner; writes that it did not receive stay here as a branch")
 	if w.volume != nil {
 		w.volume.Revoke(max(now, r.facts.Fence+1)) // from here on nothing is acknowledged
 	}

@@ -130,7 +130,7 @@ func (s *Scrubber) last() (r api.Report, err error) {
 		return r, err
 	}
 	if json.Unmarshal(text, &r) != nil || r.EndedAt == nil {
-		return r, scstore.Hint(fmt.Errorf("the report of a scrub: %w", scstore.ErrNotFound), "make one: scstore scrub")
+		return r, scstore.Hint(fmt.Errorf("the report of a scrub: %w", scstore.ErrNotFound), "run a scrub first: scstore scrub")
 	}
 	return r, nil
 }
@@ -177,7 +177,7 @@ func (r *run) all(ctx context.Context, name string, progress func(done, total in
 		}
 	}
 	if name != "" && len(tables) == 0 {
-		return scstore.Hint(fmt.Errorf("this host has nothing of %q: %w", name, scstore.ErrNotFound), "see scstore volume info for the hosts that have it")
+		return scstore.Hint(fmt.Errorf("this host stores no data of %q: %w", name, scstore.ErrNotFound), "see scstore volume info for the hosts that have it")
 	}
 	for _, t := range tables {
 		if err := r.volume(ctx, t, func(bytes int64) { done += bytes; progress(done, total) }); err != nil && !errors.Is(err, scstore.ErrNotFound) { // else it was removed

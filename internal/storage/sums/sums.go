@@ -127,14 +127,14 @@ func (d *Folder) Check(also func(*os.File) bool) error {
 			continue
 		}
 		path := filepath.Join(d.dir, e.name)
-		damaged := fmt.Errorf("file %s, which has a new file of the mount, has lost what was synced: %w", path, scstore.ErrCorrupt)
+		damaged := fmt.Errorf("file %s, which stores a file newly created in the mount, has lost synced data: %w", path, scstore.ErrCorrupt)
 		switch whole, err := e.matches(path, also); {
 		case errors.Is(err, fs.ErrNotExist):
-			return scstore.Hint(damaged, "put it back, or go on without it: touch %s", shell.Quote(path+lostSuffix))
+			return scstore.Hint(damaged, "restore the file, or continue without it: touch %s", shell.Quote(path+lostSuffix))
 		case err != nil:
 			return err
 		case !whole:
-			return scstore.Hint(damaged, "put it back as it was, or go on without it: mv %s %s", shell.Quote(path), shell.Quote(path+lostSuffix))
+			return scstore.Hint(damaged, "restore the file, or continue without it: mv %s %s", shell.Quote(path), shell.Quote(path+lostSuffix))
 		}
 	}
 	return nil

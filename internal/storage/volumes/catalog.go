@@ -263,9 +263,9 @@ func (c *Catalog) resize(ctx context.Context, p place, sizeBytes int64) error {
 	case p.readOnly():
 		return scstore.Hint(fmt.Errorf("it is a snapshot: %w", scstore.ErrReadOnly), "create a larger volume from it: scstore volume create NEW --from %s --size SIZE", shell.Operand(p.name()))
 	case p.capacity() == file.Capacity:
-		return scstore.Hint(fmt.Errorf("it was created as a file of a mount: %w", scstore.ErrInvalid), "change its length there, with truncate(1)")
+		return scstore.Hint(fmt.Errorf("it was created as a file in a mount: %w", scstore.ErrInvalid), "resize the file in the mount, with truncate(1)")
 	case sizeBytes < p.capacity():
-		return scstore.Hint(fmt.Errorf("%d bytes is less than its %d: %w", sizeBytes, p.capacity(), scstore.ErrInvalid), "volumes only grow; copy the data to a smaller one")
+		return scstore.Hint(fmt.Errorf("%d bytes is less than its current size of %d: %w", sizeBytes, p.capacity(), scstore.ErrInvalid), "volumes only grow; copy the data to a smaller one")
 	}
 	if err := checkVolumeSize(sizeBytes); err != nil {
 		return err

@@ -161,7 +161,7 @@ func (i *importing) Commit(ctx context.Context) (api.Volume, error) {
 	}
 	i.c.awaitCopy(ctx, m.Volume, i.group, m.Position)
 	if err := i.c.placeImage(retry.Anew(ctx), m.Volume, i.group, i.name); err != nil {
-		return api.Volume{}, scstore.Hint(fmt.Errorf("image %q is imported, and has no second copy: %w", i.name, err), "give it one with scstore placement set")
+		return api.Volume{}, scstore.Hint(fmt.Errorf("image %q is imported, and has no second copy: %w", i.name, err), "add a copy with scstore placement set")
 	}
 	i.c.Logger.Info("image imported", "image", i.name, "bytes", m.SizeBytes)
 	return i.c.catalog.Get(ctx, api.KindImage, i.name)

@@ -107,7 +107,7 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 		if op.SizeBytes < base.capacity() {
 			return scstore.Hint(
 				fmt.Errorf("create volume %q: %d bytes is less than the %d of %s %q: %w", req.Name, op.SizeBytes, base.sizeBytes(), base.kind(), req.From, scstore.ErrInvalid),
-				"leave out the size to use that of the base")
+				"leave out the size to use the size of the base")
 		}
 	}
 	if err := checkVolumeSize(op.SizeBytes); err != nil {
@@ -126,7 +126,7 @@ func checkVolumeSize(n int64) error {
 	case n <= 0:
 		return scstore.Hint(fmt.Errorf("%d bytes: %w", n, scstore.ErrInvalid), "write a size like 20G")
 	case n > scstore.MaxVolumeBytes:
-		return scstore.Hint(fmt.Errorf("%d bytes: %w", n, scstore.ErrInvalid), "the largest volume has %d bytes (64 TiB)", int64(scstore.MaxVolumeBytes))
+		return scstore.Hint(fmt.Errorf("%d bytes: %w", n, scstore.ErrInvalid), "the maximum volume size is %d bytes (64 TiB)", int64(scstore.MaxVolumeBytes))
 	case n%scstore.BlockSize != 0:
 		return scstore.Hint(fmt.Errorf("%d bytes is not a multiple of %d: %w", n, scstore.BlockSize, scstore.ErrInvalid),
 			"round it up to %d", wholeBlocks(n))

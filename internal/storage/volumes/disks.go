@@ -96,8 +96,8 @@ func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
 	if stays, err := d.groups.staysInGroup(p); err != nil {
 		return err
 	} else if stays {
-		return scstore.Hint(fmt.Errorf("volume %q has a base or clones in another group of the log than the VM: %w", name, scstore.ErrInvalid),
-			"use a volume without a base, or a clone of an image that was imported with --beside one of the VM's disks")
+		return scstore.Hint(fmt.Errorf("volume %q has a base or clones in a different consensus group than the VM: %w", name, scstore.ErrInvalid),
+			"use a volume without a base, or import the image next to one of the VM's disks, and clone it: scstore image import FILE NAME --beside DISK")
 	}
 	return d.groups.Regroup(ctx, p.ID, p.group, g)
 }

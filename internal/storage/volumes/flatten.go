@@ -45,7 +45,7 @@ func (fl *Flattener) flatten(ctx context.Context, name string, o api.FlattenOpti
 	}
 	out := api.Flatten{Volume: p.Name, DryRun: o.DryRun, HadBase: !p.Base.IsZero()}
 	if p.snap != nil || p.branch != nil {
-		return out, scstore.Hint(fmt.Errorf("it is a part of a volume: %w", scstore.ErrInvalid), "flatten all of it: scstore volume flatten %s", shell.Operand(p.Name))
+		return out, scstore.Hint(fmt.Errorf("it is a part of a volume: %w", scstore.ErrInvalid), "flatten the whole volume: scstore volume flatten %s", shell.Operand(p.Name))
 	}
 	if !out.HadBase && !p.Flattened() {
 		return out, nil
@@ -89,7 +89,7 @@ func (fl *Flattener) check(p place) error {
 		return err
 	}
 	if waiting != "" {
-		return scstore.Hint(fmt.Errorf("host %s wrote it before a promote, and may have writes that need the base: %w", fl.hostName(waiting), scstore.ErrBusy),
+		return scstore.Hint(fmt.Errorf("host %s owned the volume before a promote, and may have writes that need the base: %w", fl.hostName(waiting), scstore.ErrBusy),
 			"start that host, or remove it from the cluster")
 	}
 	var names []string
@@ -99,7 +99,7 @@ func (fl *Flattener) check(p place) error {
 		}
 	}
 	if len(names) == 0 {
-		return scstore.Hint(fmt.Errorf("a removed branch still needs the base: %w", scstore.ErrBusy), "start every host that has it (scstore host ls), and try again")
+		return scstore.Hint(fmt.Errorf("a removed branch still needs the base: %w", scstore.ErrBusy), "start every host that has the branch (scstore host ls), and try again")
 	}
-	return scstore.Hint(fmt.Errorf("%d of its branches need the base: %w", len(names), scstore.ErrBusy), "export what you need of them, then remove them first: %s", shell.Some(names))
+	return scstore.Hint(fmt.Errorf("%d of its branches need the base: %w", len(names), scstore.ErrBusy), "export the branches that you need, then remove them: %s", shell.Some(names))
 }

@@ -129,7 +129,7 @@ func (m *Mover) destination(ctx context.Context, volumes []place, to string) (me
 		return "", scstore.Hint(fmt.Errorf("it has no owner: %w", scstore.ErrBusy), "complete the promote that was started: scstore volume promote --to SITE %s", shell.Operand(first.Name))
 	}
 	if isAt(hosts.Place(first.Holder), to) {
-		return "", scstore.Hint(fmt.Errorf("host %s owns it already: %w", hosts.Name(first.Holder), scstore.ErrExists), "name another site or host")
+		return "", scstore.Hint(fmt.Errorf("host %s owns it already: %w", hosts.Name(first.Holder), scstore.ErrExists), "choose another site or host")
 	}
 	q := placement.Query{Request: schedule.Request{Machine: first.Name, Purpose: schedule.Migrate, To: to}, Volume: first.ID, Group: first.group}
 	deadline := time.Now().Add(walkBudget)
@@ -195,7 +195,7 @@ func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
 	s.mu.Lock() // prevents new uses meanwhile
 	defer s.mu.Unlock()
 	if !m.uses.unused(ctx, s) {
-		return scstore.Hint(fmt.Errorf("the file is open there: %w", scstore.ErrBusy), "close it there, or move it: scstore volume move --to SITE NAME")
+		return scstore.Hint(fmt.Errorf("the file is open on that host: %w", scstore.ErrBusy), "close the file on that host, or move the volume: scstore volume move --to SITE NAME")
 	}
 	if err := m.uses.checkNoIdleGuest(id); err != nil {
 		return err

@@ -143,12 +143,12 @@ func (n *Names) findHere(ctx context.Context, kind api.Kind, name string) (place
 	if p, ok := n.records.past(e, snap); ok {
 		return p, nil
 	} else if _, isPoint := rules.ParsePointName(snap); isPoint {
-		return place{}, scstore.Hint(fmt.Errorf("restore point %q: %w", name, scstore.ErrNotFound), "list those that are still kept with scstore history ls %s", shell.Operand(vol))
+		return place{}, scstore.Hint(fmt.Errorf("restore point %q: %w", name, scstore.ErrNotFound), "list the remaining restore points with scstore history ls %s", shell.Operand(vol))
 	}
 	if b, ok := e.branch(name); ok {
 		return place{entry: e, branch: &b}, nil
 	}
-	return place{}, scstore.Hint(fmt.Errorf("snapshot %q: %w", name, scstore.ErrNotFound), "list them with scstore volume info %s", shell.Operand(vol))
+	return place{}, scstore.Hint(fmt.Errorf("snapshot %q: %w", name, scstore.ErrNotFound), "list the snapshots with scstore volume info %s", shell.Operand(vol))
 }
 
 // cut splits VOL@SNAP. A mount makes files with an '@' in their names, which come first.
@@ -182,14 +182,14 @@ func (n *Names) checkNewName(kind api.Kind, name string) error {
 	}
 	if ok {
 		return scstore.Hint(fmt.Errorf("%s %q: %w", KindOf(taken.Kind), name, scstore.ErrExists),
-			"choose another name, or remove it first: scstore %s rm %s", KindOf(taken.Kind), shell.Operand(name))
+			"choose another name, or remove the existing one first: scstore %s rm %s", KindOf(taken.Kind), shell.Operand(name))
 	}
 	inode, err := n.Tree.Resolve(name)
 	switch errno, _ := errors.AsType[syscall.Errno](err); {
 	case err == nil:
 		return scstore.Hint(fmt.Errorf("%s %q: there is a %v: %w", kind, name, inode.Type, scstore.ErrExists), "choose another name")
 	case errno == syscall.ENOTDIR:
-		return scstore.Hint(fmt.Errorf("%s %q: a part of its path is no folder: %w", kind, name, scstore.ErrExists), "choose another name")
+		return scstore.Hint(fmt.Errorf("%s %q: a part of its path is not a folder: %w", kind, name, scstore.ErrExists), "choose another name")
 	}
 	return nil
 }
@@ -226,7 +226,7 @@ func (n *Names) MachineWith(name string) string {
 func (n *Names) findPlaced(ctx context.Context, name string) (entry, error) {
 	p, err := n.find(ctx, "", name)
 	if err == nil && (p.snap != nil || p.branch != nil) {
-		err = scstore.Hint(fmt.Errorf("%q has the placement of its volume: %w", name, scstore.ErrInvalid), "name the volume: %s", p.Name)
+		err = scstore.Hint(fmt.Errorf("%q has the placement of its volume: %w", name, scstore.ErrInvalid), "use the volume's name: %s", p.Name)
 	}
 	return p.entry, err
 }
@@ -235,7 +235,7 @@ func (n *Names) findPlaced(ctx context.Context, name string) (entry, error) {
 func (n *Names) findVolume(ctx context.Context, name string) (place, error) {
 	p, err := n.find(ctx, api.KindVolume, name)
 	if err == nil && (p.snap != nil || p.branch != nil) {
-		err = scstore.Hint(fmt.Errorf("%q is not a volume: %w", name, scstore.ErrInvalid), "name the volume: %s", p.Name)
+		err = scstore.Hint(fmt.Errorf("%q is not a volume: %w", name, scstore.ErrInvalid), "use the volume's name: %s", p.Name)
 	}
 	return p, err
 }

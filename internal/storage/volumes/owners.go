@@ -43,7 +43,7 @@ func atOwner[T any](ctx context.Context, o *Owners, name string, there func(peer
 		}
 		return ask, nil
 	}
-	moves := scstore.Hint(fmt.Errorf("%q moves from host to host: %w", name, scstore.ErrBusy), "try again")
+	moves := scstore.Hint(fmt.Errorf("%q keeps changing its owner: %w", name, scstore.ErrBusy), "try again")
 	return peers.AtOwner(ctx, peers.Call[T]{Find: find, Here: here, GiveUp: moves})
 }
 

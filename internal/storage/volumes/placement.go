@@ -110,5 +110,5 @@ func notSecured(err error) error {
 	if err == nil {
 		return nil
 	}
-	return scstore.Hint(fmt.Errorf("it is done at its owner, and its copy does not have that yet: %w", err), "see scstore status, also at the host of the copy, which may lack space; the copy follows when it can")
+	return scstore.Hint(fmt.Errorf("the owner has made the change, but the copy has not received it yet: %w", err), "the copy catches up automatically; run scstore status here and on the copy's host, which may be out of space")
 }

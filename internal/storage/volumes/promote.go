@@ -159,7 +159,7 @@ func (p *promotion) target(ctx context.Context) (to meta.HostID, warnings []stri
 	case err != nil:
 		return "", nil, err
 	case len(c.Hosts) == 0 && c.Rule() == 0 && p.req.To != "":
-		return "", nil, scstore.Hint(fmt.Errorf("host %s has it: %w", p.hosts.Name(first.Owner), scstore.ErrInvalid), "name another host, or none")
+		return "", nil, scstore.Hint(fmt.Errorf("host %s is the current owner: %w", p.hosts.Name(first.Owner), scstore.ErrInvalid), "choose another host, or leave the choice to scstore")
 	case len(c.Hosts) == 0:
 		return "", nil, c.Err()
 	}
@@ -174,7 +174,7 @@ func (p *promotion) checkJoin(done *promoted) error {
 	split := slices.ContainsFunc(p.parts, func(part *promoted) bool { return part.alive == nil })
 	if at := p.hosts.Place(owner); p.req.To != "" && p.req.To != at && !strings.HasPrefix(at, p.req.To+"/") {
 		if split {
-			return scstore.Hint(fmt.Errorf("volume %q of its VM is at host %s: %w", done.name, at, scstore.ErrInvalid), "promote the rest to that host: --to %s", shell.Quote(at))
+			return scstore.Hint(fmt.Errorf("volume %q of its VM is at host %s: %w", done.name, at, scstore.ErrInvalid), "promote the remaining volumes to that host: scstore volume promote NAME --to %s", shell.Quote(at))
 		}
 	} else if named := p.parts[0]; named.alive == nil || len(p.parts) > 1 && p.wasPromoted(named) || split {
 		return nil
@@ -219,7 +219,7 @@ func (p *promotion) checkLoss(lost []*promoted) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("no host that answers has a complete copy of %s, so no volume of the VM was promoted: %w", shell.Some(bare), scstore.ErrUnreachable),
-		"start host %s, restore a backup, or go on without all that was written to these: --lose-everything", p.hosts.Name(lost[0].report.Owner))
+		"start host %s, restore a backup, or discard everything that was written to these volumes: scstore volume promote NAME --to SITE --lose-everything", p.hosts.Name(lost[0].report.Owner))
 }
 
 // promote gives one volume to a host, or reports what that would lose.

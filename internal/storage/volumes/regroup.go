@@ -28,8 +28,8 @@ func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, er
 		case err != nil:
 			return 0, err
 		case stays && fixed != "" && p.group != g:
-			return 0, scstore.Hint(fmt.Errorf("volumes %q and %q are bound to different groups of the log, by bases, clones, mode sync or automatic failover: %w", fixed, p.Name, scstore.ErrInvalid),
-				"create them as clones of one image or snapshot: these are in its group; or place one with --mode async for now")
+			return 0, scstore.Hint(fmt.Errorf("volumes %q and %q are bound to different consensus groups by their bases, clones, sync mode or automatic failover: %w", fixed, p.Name, scstore.ErrInvalid),
+				"clone both volumes from the same image or snapshot, or switch one of them to async for now with scstore placement set --mode async")
 		case stays && fixed == "":
 			g, fixed = p.group, p.Name
 		}
@@ -84,7 +84,7 @@ func (gs *Groups) checkNoPort(id scstore.VolumeID) (err error) {
 		for _, n := range s.NetworksAt(id) {
 			if i := slices.IndexFunc(n.Ports, func(o meta.Port) bool { return o.Volume == id }); i >= 0 {
 				err = scstore.Hint(fmt.Errorf("it has port %q of network %q: %w", n.Ports[i].Name, n.Name, scstore.ErrBusy),
-					"detach that first: scstore net detach %s %s", shell.Operand(n.Name), shell.Operand(n.Ports[i].Name))
+					"detach the port first: scstore net detach %s %s", shell.Operand(n.Name), shell.Operand(n.Ports[i].Name))
 			}
 		}
 	})

@@ -94,7 +94,7 @@ func (rm *Remover) removeFolder(ctx context.Context, name string, inode scstore.
 	case err == nil && len(list) > 0:
 		err = meta.Result{Code: meta.CodeNotEmpty}.Err()
 	case rm.History.LocksFolder(name):
-		err = scstore.Hint(fmt.Errorf("it has a locked history policy: %w", scstore.ErrDenied), "remove that first: scstore history rm %s", shell.Operand(name+"/"))
+		err = scstore.Hint(fmt.Errorf("it has a locked history policy: %w", scstore.ErrDenied), "remove the policy first: scstore history rm %s", shell.Operand(name+"/"))
 	case err == nil && !dryRun:
 		err = rm.Tree.Unlink(ctx, folder, path.Base(name), true)
 	}
@@ -155,7 +155,7 @@ func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal
 // checkRemovable refuses a restore point, and a snapshot that a locked policy keeps.
 func checkRemovable(p place, policy rules.Policy) error {
 	if p.point {
-		return scstore.Hint(fmt.Errorf("it is a restore point: %w", scstore.ErrInvalid), "these go by their policy, or with scstore gc if there is none")
+		return scstore.Hint(fmt.Errorf("it is a restore point: %w", scstore.ErrInvalid), "restore points expire according to the history policy; without a policy, scstore gc removes them")
 	} else if p.snap == nil || policy.LockMs == 0 || !policy.Schedules() {
 		return nil
 	}
@@ -337,7 +337,7 @@ func hasSnapshots(e entry) error {
 // hasBranches returns an error that lists the branches of a volume.
 func hasBranches(e entry) error {
 	names := branchNames(e)
-	return scstore.Hint(fmt.Errorf("it has %d branches: %w", len(names), scstore.ErrBusy), "export what you need of them, then remove them first: %s", shell.Some(names))
+	return scstore.Hint(fmt.Errorf("it has %d branches: %w", len(names), scstore.ErrBusy), "export the branches that you need, then remove them: %s", shell.Some(names))
 }
 
 // branchNames returns the names of a volume's branches.
@@ -350,9 +350,9 @@ func branchNames(e entry) (names []string) {
 
 // connected returns an error for a volume in use.
 func (c *Catalog) connected(ctx context.Context, p place, v api.Volume) error {
-	if err := c.writers.checkNoDomain(ctx, c.Here, p, "shut that guest down; with --force it loses the disk until it is started anew"); err != nil {
+	if err := c.writers.checkNoDomain(ctx, c.Here, p, "shut that guest down first; if you run scstore volume rm (or rollback) with --force, the guest loses the disk until it is restarted"); err != nil {
 		return err
 	}
 	return scstore.Hint(fmt.Errorf("it has %d NBD connections: %w", v.Connections, scstore.ErrBusy),
-		"disconnect its users, or close the connections with --force")
+		"disconnect the clients, or close their connections by force, as in scstore volume rm NAME --force")
 }

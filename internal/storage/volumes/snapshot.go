@@ -96,9 +96,9 @@ func (sn *Snapshots) prepare(ctx context.Context, e entry, snap string) error {
 	case hidden.point:
 		return scstore.Hint(scstore.ErrExists, "a restore point has this name")
 	case isKept(meta.Snap{Name: snap}):
-		return scstore.Hint(scstore.ErrInvalid, "names that begin with %s are those of copies", replica.CopyPrefix)
+		return scstore.Hint(scstore.ErrInvalid, "names that begin with %s are reserved for copies", replica.CopyPrefix)
 	case e.snapshot(snap) != nil:
-		return scstore.Hint(scstore.ErrExists, "choose another name, or remove it first: scstore volume rm %s", shell.Operand(e.Name+"@"+snap))
+		return scstore.Hint(scstore.ErrExists, "choose another name, or remove the existing snapshot first: scstore volume rm %s", shell.Operand(e.Name+"@"+snap))
 	}
 	if err := sn.owners.mustStay(place{entry: e}); err != nil {
 		return err
@@ -120,7 +120,7 @@ func (sn *Snapshots) untilComplete(e entry, err error) error {
 	if own.eta > 0 {
 		left = fmt.Sprintf(", for about %s", own.eta.Round(time.Second))
 	}
-	return scstore.Hint(err, "repeat it when this host has all data of the volume: %d MiB are still being fetched from host %s%s", own.missing>>20, own.source, left)
+	return scstore.Hint(err, "try again when this host has all data of the volume: %d MiB are still being fetched from host %s%s", own.missing>>20, own.source, left)
 }
 
 // Rollback returns a volume to a snapshot or a restore point. It first keeps the present content as a restore point.
@@ -147,7 +147,7 @@ func (sn *Snapshots) Rollback(ctx context.Context, name string, o api.RemoveOpti
 func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOptions, alone bool, progress func(done, total int64)) (api.Rollback, error) {
 	p, err := sn.names.find(ctx, api.KindVolume, name)
 	if err == nil && p.snap == nil {
-		err = scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list them with scstore volume info %s", shell.Operand(name))
+		err = scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list the snapshots with scstore volume info %s", shell.Operand(name))
 	}
 	if err == nil {
 		err = sn.owners.mustStay(p)
@@ -216,7 +216,7 @@ func (sn *Snapshots) diff(ctx context.Context, name, since string, offset int64)
 	}
 	extents, err := sn.Replicas.Diff(ctx, to.ID, from.snap.Position, to.snap.Position, scstore.BlockIndex(offset/scstore.BlockSize), api.MaxDiffRanges)
 	if errors.Is(err, scstore.ErrNotFound) {
-		err = scstore.Hint(fmt.Errorf("this host does not have both: %w", scstore.ErrAbsent), "ask a host that has them: see scstore volume info %s", shell.Operand(to.Name))
+		err = scstore.Hint(fmt.Errorf("this host does not have both snapshots: %w", scstore.ErrAbsent), "run the command on a host that has them: see scstore volume info %s", shell.Operand(to.Name))
 	}
 	if err != nil {
 		return out, err

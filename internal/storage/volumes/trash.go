@@ -39,7 +39,7 @@ type removedFile struct {
 func (t *Trash) Plan(ctx context.Context, name string, g meta.GroupID, p rules.Policy, o api.RemoveOptions) (*history.Label, error) {
 	switch {
 	case o.Purge && p.LockMs > 0:
-		return nil, scstore.Hint(fmt.Errorf("its history policy is locked: %w", scstore.ErrDenied), "remove it without --purge, so that it goes to the trash")
+		return nil, scstore.Hint(fmt.Errorf("its history policy is locked: %w", scstore.ErrDenied), "run scstore volume rm (or vm rm) without --purge, which moves it to the trash")
 	case o.Purge, api.InDrill(name), o.DryRun && !t.Log.CanRaise(ctx, meta.LevelHistory), !o.DryRun && !t.Log.TryRaise(ctx, g, meta.LevelHistory):
 		return nil, nil
 	}
@@ -116,7 +116,7 @@ func (t *Trash) CheckName(v history.RemovedVolume, name string) error {
 	}
 	err := t.names.checkNewName(api.KindVolume, name)
 	if errors.Is(err, scstore.ErrExists) {
-		return scstore.Hint(fmt.Errorf("name %q: %w", name, scstore.ErrExists), "choose another name with --as")
+		return scstore.Hint(fmt.Errorf("name %q: %w", name, scstore.ErrExists), "choose another name: scstore volume undelete NAME --as NEW")
 	}
 	return err
 }

@@ -134,7 +134,7 @@ func (us *uses) drain(ctx context.Context, p place, s *slot, force bool) (closed
 			return 0, err
 		}
 		if err := us.checkNoIdleGuest(p.ID); err != nil && !force {
-			return 0, scstore.Hint(err, "shut that guest down, or take the disk from it with --force")
+			return 0, scstore.Hint(err, "shut that guest down, or take the disk from it: run scstore volume rollback (or rm) with --force")
 		}
 		defer func() {
 			if err == nil {
@@ -146,7 +146,7 @@ func (us *uses) drain(ctx context.Context, p place, s *slot, force bool) (closed
 	closed = s.conns
 	if closed > 0 && !force {
 		us.mu.Unlock()
-		return 0, scstore.Hint(fmt.Errorf("%d NBD connections: %w", closed, scstore.ErrBusy), "disconnect its users, or close the connections with --force")
+		return 0, scstore.Hint(fmt.Errorf("%d NBD connections: %w", closed, scstore.ErrBusy), "disconnect the clients, or close their connections: run scstore volume rollback (or rm) with --force")
 	}
 	if s.users == 0 {
 		us.mu.Unlock()
@@ -310,7 +310,7 @@ func (us *uses) device(ctx context.Context, p place) (replica.Device, error) {
 		err = fmt.Errorf("%s %q is not at this host: %w", p.kind(), p.name(), scstore.ErrAbsent)
 	}
 	if errors.Is(err, scstore.ErrAbsent) && p.branch != nil && p.branch.Life == meta.Trash {
-		return nil, scstore.Hint(err, "use it at a host that has it: scstore volume ls --trash")
+		return nil, scstore.Hint(err, "use the branch on a host that has it: scstore volume ls --trash")
 	}
 	if errors.Is(err, scstore.ErrAbsent) {
 		return nil, scstore.Hint(err, "use it at a host that has it (scstore volume info %s), or place it at this site: scstore placement set --replicas SITE,... %s", shell.Operand(p.Name), shell.Operand(p.Name))

@@ -130,7 +130,7 @@ func (a *Authority) Key() ([]byte, error) {
 
 // errNoKey is the error of a host that cannot sign.
 func errNoKey() error {
-	return scstore.Hint(fmt.Errorf("this host does not hold the authority's key: %w", scstore.ErrNotFound), "ask a voter of the cluster")
+	return scstore.Hint(fmt.Errorf("this host does not hold the certificate authority's key: %w", scstore.ErrNotFound), "run the command on a voting host; scstore site ls lists the voters")
 }
 
 // Issue signs a certificate for the identity over the request's key. It is valid from now
@@ -188,7 +188,7 @@ func (a *Authority) Verify(der []byte, now time.Time) (Identity, error) {
 	if err := a.verify(cert, now, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth); err != nil {
 		wrapped := fmt.Errorf("verify a certificate: %w: %w", err, scstore.ErrInvalid)
 		if untimely := (x509.CertificateInvalidError{}); errors.As(err, &untimely) && untimely.Reason == x509.Expired {
-			return Identity{}, scstore.Hint(wrapped, "compare the clocks of the two hosts; a host that was off until its certificate ended joins again with a new token")
+			return Identity{}, scstore.Hint(wrapped, "compare the clocks of the two hosts; if a host's certificate expired while it was off, it must join again with a new token")
 		}
 		return Identity{}, wrapped
 	}

@@ -193,7 +193,7 @@ func (f folder) damaged(name string, err error) error {
 	case resetFile, joinKeyFile:
 		return scstore.Hint(err, "move this file away: a new one is created")
 	case authorityKeyFile:
-		return scstore.Hint(err, "put this file back from a backup, or from another host of the cluster that has it; nothing was changed")
+		return scstore.Hint(err, "restore this file from a backup, or from another host of the cluster that has it; nothing was changed")
 	}
 	return scstore.Hint(err, "put this file back from a backup, or move the folder %s away, take a token at another host (scstore host token) and start with --join TOKEN", f.dir)
 }
@@ -212,7 +212,7 @@ func (f folder) load(name string, secret bool, types ...string) ([][]byte, error
 	}
 	if secret && info.Mode().Perm()&0o077 != 0 {
 		return nil, scstore.Hint(fmt.Errorf("load %s: mode %04o lets others read a secret: %w", f.path(name), info.Mode().Perm(), scstore.ErrInvalid),
-			"chmod 600 %s, and renew what others may have read", shell.Quote(f.path(name)))
+			"chmod 600 %s, and replace any secret that others may have read", shell.Quote(f.path(name)))
 	}
 	sealed, err := io.ReadAll(io.LimitReader(file, maxFileBytes+1))
 	if err != nil {

@@ -262,7 +262,7 @@ func (k *Keys) HoldKey(pkcs8 []byte) error {
 	}
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok {
-		return fmt.Errorf("the authority's key is no ECDSA key: %w", scstore.ErrInvalid)
+		return fmt.Errorf("the authority's key is not an ECDSA key: %w", scstore.ErrInvalid)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -111,7 +111,7 @@ func (t Token) Encode() string {
 // ParseToken parses the text of Encode and ignores surrounding blanks. It does not check
 // the expiry. Errors: ErrInvalid; ErrVersion.
 func ParseToken(text string) (Token, error) {
-	malformed := scstore.Hint(fmt.Errorf("the token is incomplete or mistyped: %w", scstore.ErrInvalid), "copy the whole word that `scstore host token` printed")
+	malformed := scstore.Hint(fmt.Errorf("the token is incomplete or mistyped: %w", scstore.ErrInvalid), "copy the whole token that `scstore host token` printed")
 	text = strings.TrimSpace(text)
 	body, ok := strings.CutPrefix(text, TokenPrefix)
 	if !ok || len(text) > MaxTokenText {

@@ -154,7 +154,7 @@ func networkTest(name, text string, t reflect.Type) (test, error) {
 	case noSubnet == nil && t == reflect.TypeFor[netip.Prefix]():
 		text = p.String()
 	default:
-		return nil, Bad("Invalid input for %s: %.50q is no address.", name, text)
+		return nil, Bad("Invalid input for %s: %.50q is not a valid address.", name, text)
 	}
 	return func(v any) bool { return Equal(v, text) }, nil
 }

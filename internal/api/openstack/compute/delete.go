@@ -99,7 +99,7 @@ func postponeDeletion(c *cloud.Call, s *instance) error {
 		return cloud.Gone(err)
 	}
 	return scstore.Hint(fmt.Errorf("remove virtual machine %q: host %s: %w", s.Machine, s.vm.Host, scstore.ErrUnreachable),
-		"the server is deleted, and its VM follows once that host answers or is removed")
+		"the server is deleted, and its VM will be deleted once that host answers or is removed")
 }
 
 // takeApart removes the VM of a server and the cluster's ports. Disks that this API has made stay.

@@ -131,7 +131,7 @@ func checkCertificate(text string) error {
 			return nil
 		}
 	}
-	return cloud.Bad("Keypair data is invalid: it is no certificate in PEM.")
+	return cloud.Bad("Keypair data is invalid: it is not a PEM certificate.")
 }
 
 func createKeypair(c *cloud.Call) (any, error) {

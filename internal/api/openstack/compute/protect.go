@@ -78,7 +78,7 @@ func (r Restrictions) AnyLocked() bool {
 func (r Restrictions) CheckUnprotected(id scstore.VolumeID, name string) error {
 	volume := cloud.IDOf(id)
 	if i, found := seq.Find(image.Table.All(r.c), func(i image.Image) bool { return i.Protected && i.Volume == volume }); found {
-		return scstore.Hint(fmt.Errorf("image %q is protected: %w", name, scstore.ErrDenied), "end that first: openstack image set --unprotected %s", shell.Quote(i.ID))
+		return scstore.Hint(fmt.Errorf("image %q is protected: %w", name, scstore.ErrDenied), "remove the protection first: openstack image set --unprotected %s", shell.Quote(i.ID))
 	}
 	return nil
 }

@@ -193,7 +193,7 @@ func createCredential(c *cloud.Call) (any, error) {
 	}
 	t, err := c.Service.NewUserToken(c.Ctx, want)
 	if err != nil {
-		return nil, scstore.Hint(err, "a credential outlives the token that makes it only within an hour of a login with a password")
+		return nil, scstore.Hint(err, "to create a credential that outlives your token, log in with a password first, and create it within an hour")
 	}
 	k.Token = t.ID
 	body := describeCredential(c, k)

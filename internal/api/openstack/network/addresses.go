@@ -18,7 +18,7 @@ func (l Network) asked(f FixedIP) (subnet string, a netip.Addr, err error) {
 	})
 	switch {
 	case !found && f.Address != "":
-		return "", a, cloud.Bad("%.40q is no address for a port in that subnet or network.", f.Address)
+		return "", a, cloud.Bad("%.40q is not a valid address for a port in that subnet or network.", f.Address)
 	case !found:
 		return "", a, cloud.Bad("The network does not have that subnet.")
 	case f == FixedIP{}:

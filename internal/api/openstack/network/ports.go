@@ -231,7 +231,7 @@ func setPairs(c *cloud.Call, p *Port, list []pair) error {
 	for _, one := range list {
 		switch {
 		case !parsePeer(one.Address).IsValid():
-			return cloud.Bad("Invalid input for allowed_address_pairs: %.50q is no address or subnet.", one.Address)
+			return cloud.Bad("Invalid input for allowed_address_pairs: %.50q is not a valid address or subnet.", one.Address)
 		case one.MAC != "" && !strings.EqualFold(one.MAC, SubnetOf(c, *p).MAC(*p)):
 			return cloud.Bad("An allowed address pair has the mac_address of its port.")
 		case slices.Contains(p.Pairs, pair{Address: one.Address}), len(p.Pairs) == maxPairs:

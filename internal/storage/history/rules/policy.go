@@ -81,15 +81,15 @@ func (p Policy) Check() error {
 	case min(p.Hourly, p.Daily, p.Weekly, p.Monthly) < 0, max(p.Hourly, p.Daily, p.Weekly, p.Monthly, p.Hourly+p.Daily+p.Weekly+p.Monthly) > MaxScheduled:
 		return invalid("a schedule keeps between 0 and %d snapshots in all", MaxScheduled)
 	case p.KeepMs == 0 && !p.Schedules() && p.DrillEveryMs == 0:
-		return scstore.Hint(invalid("it keeps nothing"), "give --keep or a schedule such as --daily 7, or remove the policy with scstore history rm")
+		return scstore.Hint(invalid("it keeps nothing"), "set a retention time or a schedule, as in scstore history set NAME --keep 7d --daily 7, or remove the policy with scstore history rm")
 	case p.MaxBytes != 0 && p.MaxBytes < MinBytes:
-		return scstore.Hint(invalid("a cap of %d bytes is less than 1 MiB", p.MaxBytes), "write it with a unit, such as 50G")
+		return scstore.Hint(invalid("a cap of %d bytes is less than 1 MiB", p.MaxBytes), "write the size with a unit, such as 50G")
 	case p.MaxBytes != 0 && p.KeepMs == 0:
-		return scstore.Hint(invalid("a cap limits only restore points, and the policy keeps none"), "give --keep too")
+		return scstore.Hint(invalid("a maximum size applies only to restore points, but the policy keeps none"), "add a retention time, as in scstore history set NAME --keep 7d --max-size 50G")
 	case p.Zone != "" && !p.Schedules():
-		return scstore.Hint(invalid("a time zone has no effect without a schedule"), "give --hourly, --daily, --weekly or --monthly too")
+		return scstore.Hint(invalid("a time zone has no effect without a schedule"), "add an hourly, daily, weekly or monthly schedule, as in scstore history set NAME --daily 7 --zone ZONE")
 	case p.DrillPort != 0 && p.DrillEveryMs == 0:
-		return scstore.Hint(invalid("a port has no effect without drills"), "give --drill-every too")
+		return scstore.Hint(invalid("a port has no effect without drills"), "add a drill interval, as in scstore history set NAME --keep 7d --drill-every 1w --drill-port PORT")
 	}
 	return nil
 }

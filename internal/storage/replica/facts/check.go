@@ -44,7 +44,7 @@ func Check(ctx context.Context, dir string, host meta.DiskID, log Notes) (findin
 	for _, name := range others {
 		findings = append(findings, Finding{
 			Path: filepath.Join(dir, name), Healed: true,
-			Message: "this file is not one that scstore reads; it is left alone",
+			Message: "scstore does not recognize this file, and ignores it",
 			Hint:    "move it elsewhere if you do not need it here",
 		})
 	}
@@ -65,10 +65,10 @@ func (c *record) check(dir string) (findings []Finding) {
 		add(false, hint.Hint, "%v", got.Doubt)
 		return findings
 	}
-	const mended = "nothing: the next start of this host mends it"
+	const mended = "no action is needed: the host repairs the file at its next start"
 	switch {
 	case errors.Is(c.fileErr, scstore.ErrNotFound) && got.known:
-		add(true, mended, "the file with what must not be forgotten of volume %s is missing; the log has a copy", c.id)
+		add(true, mended, "the state file of volume %s is missing; the log has a copy", c.id)
 	case c.fileErr != nil && !errors.Is(c.fileErr, scstore.ErrNotFound) && got.known:
 		add(true, mended, "the file with what must not be forgotten of volume %s is of no use (%v); the log has a copy", c.id, c.fileErr)
 	case c.fileErr != nil && !errors.Is(c.fileErr, scstore.ErrNotFound), c.fileErr == nil && !got.known:

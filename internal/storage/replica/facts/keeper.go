@@ -87,7 +87,7 @@ func (k *Keeper) Recall(ctx context.Context) (map[scstore.VolumeID]Recalled, err
 	for _, c := range list {
 		for _, err := range []error{c.noteErr, c.fileErr} {
 			if errors.Is(err, scstore.ErrVersion) {
-				return nil, scstore.Hint(fmt.Errorf("facts of volume %s: %w", c.id, err), "use the scstore that wrote this folder")
+				return nil, scstore.Hint(fmt.Errorf("facts of volume %s: %w", c.id, err), "use the version of scstore that wrote this folder")
 			}
 		}
 		got := c.settle()

@@ -33,7 +33,7 @@ type settled struct {
 }
 
 // HintDoubt is the hint for a volume in doubt.
-const HintDoubt = "nothing of it was removed; if the files of this host were put back or exchanged, stop it and put back what belongs together; else let a host go on from the newest position that is known: scstore volume promote"
+const HintDoubt = "no data were removed; if this host's files were restored or swapped, stop the host and restore a matching set; otherwise continue from the newest known position with scstore volume promote"
 
 // settle decides by the table of the package comment.
 func (c *record) settle() settled {
@@ -43,7 +43,7 @@ func (c *record) settle() settled {
 	missing := errors.Is(c.noteErr, scstore.ErrNotFound)
 	switch {
 	case c.noteErr == nil && c.fileErr == nil && c.file.Generation > c.note.Generation:
-		return doubt("the store is older than what it wrote down of volume %s: generation %d, and the file says %d", c.id, c.note.Generation, c.file.Generation)
+		return doubt("the store is older than the state file of volume %s: the store has generation %d, the file %d", c.id, c.note.Generation, c.file.Generation)
 	case c.noteErr == nil:
 		return settled{
 			Recalled: Recalled{Facts: c.note}, known: true, stale: c.fileErr != nil || c.file.Generation < c.note.Generation,

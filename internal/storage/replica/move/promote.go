@@ -130,7 +130,7 @@ func (p *promotion) run(ctx context.Context, to meta.DiskID) (PromoteReport, err
 	report.Fence = p.fence + 1
 	op := meta.Promote{ID: p.id, Fence: report.Fence, Position: report.Position, Holder: report.To, Loss: report.loss()}
 	if err := p.propose(ctx, op); err != nil {
-		return report, scstore.Hint(fmt.Errorf("its fence is revoked, and no host has the next: %w", err), "repeat the promote")
+		return report, scstore.Hint(fmt.Errorf("the old owner is fenced, but the volume has no new owner yet: %w", err), "run scstore volume promote again")
 	}
 	p.m.o.Logger.Warn("volume promoted", "volume", p.id, "to", report.To, "position", report.Position.String(), "lost_epochs", report.Epochs)
 	_, confirmed := p.m.awaitOwner(ctx, report.To, p.id, p.fence)
@@ -177,7 +177,7 @@ func (p *promotion) learn(v *core.View) error {
 	case rec.Kind != meta.KindVolume:
 		return fmt.Errorf("a %s: %w", rec.Kind, scstore.ErrReadOnly)
 	case now.Fence == 0:
-		return scstore.Hint(fmt.Errorf("it was never written: %w", scstore.ErrInvalid), "create it anew where it is needed")
+		return scstore.Hint(fmt.Errorf("it was never written: %w", scstore.ErrInvalid), "create the volume again on the host that needs it")
 	case now.Phase == meta.PhaseRevoked:
 		p.begun, p.fence = true, now.Fence-1
 		for _, f := range v.Forks {
@@ -224,7 +224,7 @@ func (p *promotion) checkTarget(to meta.DiskID) error {
 	case to == "" || to == p.m.o.Self.Disk || slices.Contains(p.others, to):
 		return nil
 	case to == p.owner:
-		return scstore.Hint(fmt.Errorf("host %s has it: %w", p.m.o.HostName(to), scstore.ErrInvalid), "name another host, or none")
+		return scstore.Hint(fmt.Errorf("host %s is the current owner: %w", p.m.o.HostName(to), scstore.ErrInvalid), "choose another host, or leave the choice to scstore")
 	}
 	return fmt.Errorf("host %s: %w", p.m.o.HostName(to), scstore.ErrNotFound)
 }
@@ -278,9 +278,9 @@ func mayTake(owner string, err error) error {
 	case quicnet.OutcomeGone, quicnet.OutcomeRemoved, quicnet.OutcomeUndecided:
 		return nil
 	case quicnet.OutcomeAnswered:
-		return scstore.Hint(fmt.Errorf("its owner, host %s, answers: %w", owner, scstore.ErrBusy), "use volume move: it loses nothing")
+		return scstore.Hint(fmt.Errorf("its owner, host %s, answers: %w", owner, scstore.ErrBusy), "use scstore volume move instead, which loses no writes")
 	case quicnet.OutcomeRefused:
-		return scstore.Hint(fmt.Errorf("its owner, host %s, is there and refuses the question: %v: %w", owner, err, scstore.ErrBusy), "use volume move: it loses nothing")
+		return scstore.Hint(fmt.Errorf("its owner, host %s, is reachable but refused the request: %v: %w", owner, err, scstore.ErrBusy), "use scstore volume move instead, which loses no writes")
 	case quicnet.OutcomeBusy:
 	}
 	return scstore.Hint(fmt.Errorf("its owner, host %s, cannot be asked now: %v: %w", owner, err, scstore.ErrBusy), "try again in a moment")
@@ -338,7 +338,7 @@ func (p *promotion) ask(ctx context.Context, revoked scstore.Fence) error {
 func (p *promotion) choose(ctx context.Context, to meta.DiskID, report *PromoteReport) error {
 	p.sort(report)
 	if to != "" && !slices.Contains(report.Reachable, to) {
-		return scstore.Hint(fmt.Errorf("host %s does not answer: %w", p.m.o.HostName(to), scstore.ErrUnreachable), "name another host, or none")
+		return scstore.Hint(fmt.Errorf("host %s does not answer: %w", p.m.o.HostName(to), scstore.ErrUnreachable), "choose another host, or leave the choice to scstore")
 	}
 	var told []scstore.Position
 	for _, m := range p.answers {
@@ -392,23 +392,23 @@ func (p *promotion) mayGoOn(c core.Choice) error {
 	over := p.begun && (c.Record.Holder != "" || c.Record.Fence != p.fence+1) // another promote has ended this one
 	switch {
 	case over && !p.o.DryRun:
-		return scstore.Hint(fmt.Errorf("it was promoted meanwhile: %w", scstore.ErrBusy), "see volume info for the host that has it")
+		return scstore.Hint(fmt.Errorf("it was promoted meanwhile: %w", scstore.ErrBusy), "find the new owner with scstore volume info")
 	case c.At != (scstore.Position{}):
 		return nil
 	case c.Told != (scstore.Position{}):
-		return scstore.Hint(fmt.Errorf("a host has a copy of it, and the log does not say so yet: %w", scstore.ErrBusy), "try again in a moment")
+		return scstore.Hint(fmt.Errorf("a host has a copy that the cluster has not recorded yet: %w", scstore.ErrBusy), "try again in a moment")
 	case len(c.Disks) == 0:
 		return scstore.Hint(fmt.Errorf("no host that answers has a complete copy, nor its base: %w", scstore.ErrUnreachable),
-			"start a host that has one (see volume info); if all of them were removed, remove it with scstore volume rm, or its VM with scstore vm rm")
+			"start a host that has a copy (see scstore volume info); if all such hosts were removed, remove the volume with scstore volume rm, or its VM with scstore vm rm")
 	case p.o.LoseEverything || p.o.DryRun:
 		return nil
 	}
-	hint := "restore a backup, or go on without all that was written: --lose-everything"
-	err := fmt.Errorf("nothing of it was ever committed, all of it is at its owner alone: %w", scstore.ErrUnreachable)
+	hint := "restore a backup, or discard everything that was written: scstore volume promote NAME --to SITE --lose-everything"
+	err := fmt.Errorf("no write was ever committed, so only the owner has the data: %w", scstore.ErrUnreachable)
 	more := ""
 	if c.Record.Head != (scstore.Position{}) {
 		err = fmt.Errorf("no host that answers has a complete copy, all that was written would be lost, committed epochs: %d: %w", c.Record.Head.Epoch, scstore.ErrUnreachable)
-		more = " or another one that has a copy (see volume info)"
+		more = " or another one that has a copy (see scstore volume info)"
 	}
 	if !p.gone {
 		hint = "start host " + p.m.o.HostName(p.owner) + more + ", " + hint

@@ -503,7 +503,7 @@ func (s *Source) Result(ctx context.Context) (Result, error) {
 		case <-s.done:
 		case <-s.doubt:
 			return Result{}, scstore.Hint(fmt.Errorf("in doubt, %s: %w", context.Cause(ctx).Error(), scstore.ErrIndeterminate),
-				"the volume waits until the log has decided, which it does by itself; see volume info")
+				"the cluster will complete or cancel the move automatically, and I/O waits until then; see scstore volume info")
 		}
 	}
 	s.mu.Lock()
@@ -512,7 +512,7 @@ func (s *Source) Result(ctx context.Context) (Result, error) {
 	case handoff.Gone:
 		return Result{Position: s.news.finals[0].Position, Fence: s.fences[0] + 1, Pause: s.news.at - s.frozen}, nil
 	case handoff.Kept, handoff.Aborted:
-		return Result{}, scstore.Hint(fmt.Errorf("taken back: %w", s.reason()), "the volume is written here as before; try again once the cause is gone")
+		return Result{}, scstore.Hint(fmt.Errorf("taken back: %w", s.reason()), "the volume stays with its current owner; fix the cause, and try again")
 	case handoff.Doubt:
 		return Result{}, fmt.Errorf("this host is closing, in doubt: %w", scstore.ErrIndeterminate)
 	case handoff.Preparing, handoff.Shrinking, handoff.Draining, handoff.Sealing:

@@ -106,7 +106,7 @@ func (m *Mover) judge(ctx context.Context, s Succession, open []*takeover) (got 
 	}
 	subject.Successors = m.o.Successors(ctx, s.Lapsed, s.Group, slices.DeleteFunc(subject.Holders(), func(d meta.DiskID) bool { return !world.Hosts[d].Answers }))
 	if got = verdict.Judge(&subject, world, []meta.DiskID{open[0].owner}); got.Outcome != verdict.TakenOver {
-		return got, nil, scstore.Hint(fmt.Errorf("%s: %w", got.Why, scstore.ErrBusy), "start its owner, or see what scstore volume promote --dry-run would lose")
+		return got, nil, scstore.Hint(fmt.Errorf("%s: %w", got.Why, scstore.ErrBusy), "start the volume's owner, or see what scstore volume promote --dry-run would lose")
 	}
 	return got, revoke, nil
 }

@@ -118,7 +118,7 @@ func (m *Mover) targetFor(ctx context.Context, from meta.DiskID, q message.Prepa
 			return nil, fmt.Errorf("it is not intended: %w", scstore.ErrFenced)
 		}
 		if m.o.Full() {
-			return nil, scstore.Hint(fmt.Errorf("host %s: %w", m.o.HostName(m.o.Self.Disk), scstore.ErrNoSpace), "free space there, or move to another host")
+			return nil, scstore.Hint(fmt.Errorf("host %s: %w", m.o.HostName(m.o.Self.Disk), scstore.ErrNoSpace), "free space on the destination host, or choose another host")
 		}
 		var err error
 		if t, err = m.newTarget(from, q); err != nil {
@@ -377,7 +377,7 @@ func (t *Target) checkSpace(ctx context.Context) error {
 	}
 	mib := func(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 	return scstore.Hint(fmt.Errorf("host %s has to fetch %d MiB, and lacks %d MiB for them: %w", o.HostName(o.Self.Disk), mib(needs), mib(lacks), scstore.ErrNoSpace),
-		"free space there, or move to another host")
+		"free space on the destination host, or choose another host")
 }
 
 // land adds the last epochs, from RELEASE, to the maps: it marks the changed blocks as remote. It
