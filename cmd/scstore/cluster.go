@@ -50,7 +50,8 @@ accepted in the meantime are kept as branches of their volumes.`,
 			if dryRun {
 				e.message("dry run: nothing was changed; to recover, repeat the command with --majority-is-lost instead")
 			} else {
-				e.message("recovered; start this host (scstore serve --dir %s), and each remaining one with --join and a token (scstore host token --site SITE)", shell.Quote(dir))
+				e.message("recovered; start this host (%s), create a token for each remaining host (scstore host token --site SITE), and join it with %s",
+					shell.Host().Start(dir), shell.Host().Join())
 			}
 			return e.print(r, func(w io.Writer) { printRecovery(w, r) })
 		},

@@ -18,7 +18,7 @@ import (
 
 const (
 	// defaultConfig is the file that the service reads.
-	defaultConfig  = "/etc/scstore/scstore.yaml"
+	defaultConfig  = shell.SettingsFile
 	maxConfigBytes = 64 << 10
 )
 

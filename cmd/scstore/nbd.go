@@ -110,7 +110,7 @@ func findExport(ctx context.Context, c *api.Client, name string) (api.NBD, api.N
 func (e *environ) printURL(n api.NBD, x api.NBDExport, qemu bool, folder string) error {
 	if folder != "" {
 		if n.AddressTLS == "" {
-			return scstore.Hint(fmt.Errorf("the host has no NBD address with TLS: %w", scstore.ErrNotFound), "start it with scstore serve --nbd nbds://HOST:PORT")
+			return scstore.Hint(fmt.Errorf("the host has no NBD address with TLS: %w", scstore.ErrNotFound), "%s", shell.Host().RestartWith("nbd", "nbds://HOST:PORT"))
 		}
 		var err error
 		if folder, err = filepath.Abs(folder); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 )
 
 func newSchedule(e *environ) *cobra.Command {
@@ -136,7 +137,7 @@ func printCost(w io.Writer, c *api.Cost) {
 		fmt.Fprintf(w, "Then no VM runs at: %s.\n", strings.Join(c.Freed, ", "))
 	}
 	if c.HostsPerHour+c.TrafficPerHour == 0 {
-		fmt.Fprintln(w, "Nothing has a price: name a file with scstore serve --prices.")
+		fmt.Fprintf(w, "Nothing has a price: %s.\n", shell.Host().RestartWith("prices", "FILE"))
 	}
 }
 

@@ -243,7 +243,9 @@ func (e *environ) printSetup(r setupResult, file string) error {
 		if r.User != "" {
 			fmt.Fprintf(w, "user\t%s\npassword\t%s (shown once; scstore user passwd %s changes it)\n", r.User, r.Password, r.User)
 		}
-		if !r.Started {
+		if !r.Started && file == defaultConfig && shell.Host() == shell.AsService {
+			fmt.Fprintln(w, "start it\tsystemctl enable --now scstore")
+		} else if !r.Started {
 			fmt.Fprintf(w, "start it\tscstore serve --config %s\n", shell.Quote(file))
 		}
 		fmt.Fprintln(w, "a first image\tscstore image import FILE NAME")

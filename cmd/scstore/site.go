@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 )
 
 // defaultTokenValid is the default validity of a token.
@@ -160,7 +161,8 @@ To run the new host without the systemd service, use this command instead of set
 				if err != nil {
 					return err
 				}
-				e.message("token %s for one host of site %q, until %s", t.ID, t.Site, t.ExpiresAt.Local().Format(time.RFC3339))
+				e.message("token %s for one host of site %q, until %s (save it in a file on the new host, and run: %s)",
+					t.ID, t.Site, t.ExpiresAt.Local().Format(time.RFC3339), shell.Host().Command("--join @FILE"))
 				return e.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Text) })
 			})
 		},

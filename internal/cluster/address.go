@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/shell"
 )
 
 const (
@@ -38,7 +39,7 @@ func (c *Cluster) socket(ctx context.Context) (net.PacketConn, string, error) {
 	if listen == "" {
 		if len(c.o.Advertise) > 0 {
 			return nil, "", scstore.Hint(fmt.Errorf("--advertise %s, but this host does not listen for other hosts: %w", c.o.Advertise[0], scstore.ErrInvalid),
-				"open one, for example with --listen %s", DefaultListen)
+				"%s", shell.Host().RestartWith("listen", DefaultListen))
 		}
 		return newNoPort(), "", nil
 	}

@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"scstore"
+	"scstore/internal/base/shell"
 )
 
 // ExplainListen adds a sentinel and a hint to the error of a listen on address. flags, such as
@@ -21,6 +22,7 @@ import (
 func ExplainListen(flags, address string, err error) error {
 	var name *net.DNSError
 	var word *net.AddrError
+	flags = shell.Host().Settings(flags)
 	fail := func(kind error, hint string, args ...any) error {
 		return scstore.Hint(fmt.Errorf("listen on %s: %v: %w", address, err, kind), hint, args...)
 	}
@@ -30,13 +32,14 @@ func ExplainListen(flags, address string, err error) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fail(scstore.ErrBusy, "stop the process that uses the port, or choose another address with %s", flags)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fail(scstore.ErrInvalid, "listen on an address of this machine, such as :PORT for all of them: %s; other hosts are told the address of a router in front of it with --advertise", flags)
+		return fail(scstore.ErrInvalid, "set %s to an address of this machine, or to :PORT for all of them; behind NAT, set %s to the public address",
+			flags, shell.Host().Settings("--advertise"))
 	case errors.Is(err, syscall.EACCES), errors.Is(err, syscall.EPERM):
 		return fail(scstore.ErrInvalid, "choose a port of 1024 or higher with %s, or give the process the capability CAP_NET_BIND_SERVICE", flags)
 	case errors.Is(err, syscall.EAFNOSUPPORT):
 		return fail(scstore.ErrInvalid, "this machine does not support that IP version: choose another address with %s", flags)
 	case errors.As(err, &name), errors.As(err, &word):
-		return fail(scstore.ErrInvalid, "check the host name and the port in %s", flags)
+		return fail(scstore.ErrInvalid, "check the host name and the port of %s", flags)
 	}
 	return fmt.Errorf("listen on %s: %w", address, err)
 }

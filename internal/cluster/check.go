@@ -10,6 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/shell"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -54,7 +55,7 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 		err = scstore.Hint(fmt.Errorf("the keys belong to %s: %w", id, scstore.ErrInvalid), "restore these files from the same backup of this host")
 	}
 	if errors.Is(err, scstore.ErrNotFound) {
-		err = scstore.Hint(err, "take a token at another host (scstore host token) and start with --join TOKEN: nothing else is lost")
+		err = scstore.Hint(err, "create a token on another host (scstore host token), and run %s on this one; nothing else is lost", shell.Host().Join())
 	}
 	if err != nil {
 		findings = append(findings, Finding{Path: keys, Err: err})

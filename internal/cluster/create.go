@@ -48,10 +48,12 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 		return c.join(ctx, *token, conn, listen)
 	}
 	if p.Stage == stageMember {
-		return nil, scstore.Hint(fmt.Errorf("this host's keys are gone: %w", scstore.ErrCorrupt), "put %s back from a backup, or take a token at another host (scstore host token --site %s) and start with --join TOKEN", c.keysDir(), shell.Quote(string(p.Site)))
+		return nil, scstore.Hint(fmt.Errorf("this host's keys are gone: %w", scstore.ErrCorrupt),
+			"restore %s from a backup, or create a token on another host (scstore host token --site %s) and run %s on this one",
+			c.keysDir(), shell.Quote(string(p.Site)), shell.Host().Join())
 	}
 	return nil, scstore.Hint(fmt.Errorf("this host was about to join cluster %s and has no keys yet: %w", meta.ClusterID(p.Cluster), scstore.ErrInvalid),
-		"start it again with the same --join TOKEN")
+		"run %s again with the same token", shell.Host().Join())
 }
 
 func (c *Cluster) keysDir() string { return filepath.Join(c.o.Dir, keysName) }

@@ -35,7 +35,7 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 	}
 	if c.Addr() == "" {
 		return authority.Token{}, scstore.Hint(fmt.Errorf("make a token: this host does not listen for other hosts: %w", scstore.ErrInvalid),
-			"start it again with --listen, such as scstore serve --dir %s --listen %s", shell.Quote(c.o.Dir), DefaultListen)
+			"%s", shell.Host().RestartWith("listen", DefaultListen))
 	}
 	known := false
 	v := &view{}

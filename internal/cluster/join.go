@@ -13,6 +13,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )
@@ -126,7 +127,7 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 	case errors.Is(err, scstore.ErrInvalid):
 		return nil, scstore.Hint(err, "create a new token with scstore host token on a host of the cluster")
 	case errors.Is(err, scstore.ErrExists):
-		return nil, scstore.Hint(err, "give this host another name: scstore serve --name NAME")
+		return nil, scstore.Hint(err, "give this host another name: %s", shell.Host().Command("--name NAME --join TOKEN"))
 	case errors.Is(err, scstore.ErrFenced):
 		return nil, scstore.Hint(err, "join again with an empty folder")
 	case errors.Is(err, scstore.ErrDenied):

@@ -10,6 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/shell"
 	"scstore/propagate/quicnet"
 )
 
@@ -149,7 +150,8 @@ func (c *Cluster) checkFenced(ctx context.Context) {
 		left := c.Incarnation() > 1 && c.view.Load().replica(meta.GroupNamespace, p.Disk.Disk()) == 0 // it is in an earlier incarnation
 		if p.Links == 0 && errors.Is(p.LastErr, scstore.ErrFenced) && !left {
 			err := fmt.Errorf("%s refuses this host: %w", c.HostName(p.Disk.Disk()), p.LastErr)
-			c.fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty folder; if the cluster is of a later incarnation, keep the folder, and start with --join TOKEN"))
+			c.fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty folder; "+
+				"if the cluster was rebuilt with scstore cluster recover, keep the folder, and run %s", shell.Host().Join()))
 			return
 		}
 	}

@@ -33,7 +33,8 @@ func (c *Cluster) noticed(n quicnet.Notice) {
 		return
 	}
 	c.fail(scstore.Hint(fmt.Errorf("%s, and this cluster is new and empty: %w", text, scstore.ErrExists),
-		"if this host was a member there, remove it there (scstore host remove %s), empty the folder and start with --join TOKEN; else listen on another port", shell.Operand(n.To.Host)))
+		"if this host was a member of that cluster, remove it from the cluster (scstore host remove %s), empty the folder and run %s; otherwise listen on another port",
+		shell.Operand(n.To.Host), shell.Host().Join()))
 }
 
 // untouched reports whether this host is alone in its cluster, and nothing was created in

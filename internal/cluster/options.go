@@ -16,6 +16,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/shell"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -119,7 +120,7 @@ func (o Options) validate() error {
 	}
 	if o.Listen != "" {
 		if _, port, err := net.SplitHostPort(o.Listen); err != nil || port == "" {
-			return scstore.Hint(fmt.Errorf("listen on %q: want host:port: %w", o.Listen, scstore.ErrInvalid), "write the address as in --listen %s", DefaultListen)
+			return scstore.Hint(fmt.Errorf("listen on %q: want host:port: %w", o.Listen, scstore.ErrInvalid), "set %s to an address such as %s", shell.Host().Settings("--listen"), DefaultListen)
 		}
 	}
 	return o.validateAdvertise()

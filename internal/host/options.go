@@ -16,6 +16,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/internal/compute/scheduler"
 	"scstore/vmm"
@@ -159,7 +160,7 @@ func (o *Options) validate() error {
 		}
 		if addr.Network != "unix" && !o.Insecure {
 			return scstore.Hint(fmt.Errorf("%s %s is open to everybody who can reach it: %w", front.flag, addr, scstore.ErrInvalid),
-				"use a unix socket, %s://%s for clients with TLS, or --insecure if the network is protected", front.scheme, addr)
+				"use a unix socket or TLS (%s://%s), or enable %s if the network is protected", front.scheme, addr, shell.Host().Settings("--insecure"))
 		}
 		*front.addr = addr
 		if front.secure == "" {
@@ -236,7 +237,7 @@ func (o *Options) checkGiven(l net.Listener, front string) (net.Listener, error)
 		err = scstore.Hint(fmt.Errorf("--%s %s, but systemd has opened %s for it: %w", front, asked, l.Addr(), scstore.ErrInvalid), "set the address either in the socket unit or in the host's settings, not in both")
 	case l.Addr().Network() != "unix" && !o.Insecure:
 		err = scstore.Hint(fmt.Errorf("the socket %s of systemd is open to everybody who can reach it: %w", l.Addr(), scstore.ErrInvalid),
-			"use a unix socket, or --insecure if the network is protected")
+			"use a unix socket, or enable %s if the network is protected", shell.Host().Settings("--insecure"))
 	default:
 		return l, nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"scstore"
 	"scstore/fs/block/disk"
+	"scstore/internal/base/shell"
 )
 
 // maxPEMBytes bounds the files of a certificate and its key.
@@ -52,7 +53,7 @@ func (c *ownCertificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	}
 	if c.good == nil {
 		return nil, scstore.Hint(fmt.Errorf("read the certificate %q and its key %q: %v: %w", c.cert, c.key, err, scstore.ErrInvalid),
-			"name two PEM files that belong together, as --tls-cert and --tls-key")
+			"set %s to the PEM files of a certificate and its key", shell.Host().Settings("--tls-cert and --tls-key"))
 	}
 	if err.Error() != c.complained {
 		c.complained = err.Error()

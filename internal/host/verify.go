@@ -14,6 +14,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/internal/storage/folder"
 )
@@ -66,7 +67,7 @@ func (o *Options) verifyAddresses() error {
 			return err
 		}
 		if slices.ContainsFunc(taken, func(other *net.UDPAddr) bool { return overlap(at, other) }) {
-			return scstore.Hint(fmt.Errorf("port %d is used twice: %w", at.Port, scstore.ErrInvalid), "give --api, --nbd and --openstack ports of their own")
+			return scstore.Hint(fmt.Errorf("port %d is used twice: %w", at.Port, scstore.ErrInvalid), "use different ports for %s", shell.Host().Settings("--api, --nbd and --openstack"))
 		}
 		taken = append(taken, at)
 	}

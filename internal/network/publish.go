@@ -13,6 +13,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/net/ddns"
 )
 
@@ -66,7 +67,7 @@ func (n *Networks) targets(e meta.Exposed) (near []netip.Addr, err error) {
 	}
 	switch {
 	case err == nil && len(all) == 0:
-		err = scstore.Hint(fmt.Errorf("no host has an address for name %s: %w", e.Name, scstore.ErrInvalid), "start the hosts with --advertise ADDRESS:PORT")
+		err = scstore.Hint(fmt.Errorf("no host has an address for name %s: %w", e.Name, scstore.ErrInvalid), "on each host, %s", shell.Host().RestartWith("advertise", "ADDRESS:PORT"))
 	case len(near) == 0:
 		near = all
 	}

@@ -1,5 +1,6 @@
 // Package shell quotes words so that users can paste commands from hints into a shell.
-// These contain paths, and names that users chose. It also names processes as a shell's user finds them.
+// These contain paths, and names that users chose. It also names processes as a shell's user finds them,
+// and knows which commands start this machine's host.
 package shell
 
 import (

@@ -44,7 +44,7 @@ func (d Entrance) check() []api.Finding {
 	if a.Network != "unix" {
 		return []api.Finding{{
 			Severity: api.SeverityInfo, Subject: a.String(), Message: "anyone who can reach this address can use it without authentication",
-			Hint: "use a unix socket, or TLS: serve --api https://HOST:PORT --nbd nbds://HOST:PORT",
+			Hint: "set " + shell.Host().Settings("--api and --nbd") + " to unix sockets, or to TLS addresses (https://HOST:PORT, nbds://HOST:PORT)",
 		}}
 	}
 	info, err := os.Lstat(a.Address)
@@ -52,7 +52,7 @@ func (d Entrance) check() []api.Finding {
 	case err != nil:
 		return []api.Finding{{
 			Severity: api.SeverityError, Subject: a.String(), Message: "the socket is gone: " + err.Error(),
-			Hint: "restart scstore serve, which creates it again",
+			Hint: shell.Host().Restart() + " to recreate the socket",
 		}}
 	case info.Mode().Perm()&^fs.FileMode(d.mode.Load())&0o077 != 0:
 		return []api.Finding{{

@@ -7,6 +7,7 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/propagate/quicnet"
 )
@@ -101,15 +102,15 @@ func checkHosts(st cluster.Status) (findings []api.Finding) {
 		findings = append(findings, api.Finding{Severity: api.SeverityWarning, Subject: "cluster", Message: message, Hint: hint})
 	}
 	if st.Notice != "" {
-		add(st.Notice, "if this host was a member there, empty its folder and join again with --join TOKEN; else listen on another port")
+		add(st.Notice, "if this host was a member of that cluster, stop it, empty its folder and join again with "+shell.Host().Join()+"; otherwise listen on another port")
 	}
 	for _, h := range st.Hosts {
 		if h.Here || h.State == meta.HostRemoved || h.Reachable || h.LastErr == nil {
 			continue
 		}
-		hint := "start the host; if it is permanently lost, remove it: scstore host remove " + h.Name
+		hint := "start it; if the host is permanently lost, remove it: scstore host remove " + h.Name
 		if quicnet.IsForeign(h.LastErr) {
-			hint = fmt.Sprintf("if its folder was lost, remove it (scstore host remove %s), empty the new folder and join again with --join TOKEN", h.Name)
+			hint = fmt.Sprintf("if its folder was lost, remove the host (scstore host remove %s), empty its new folder and join again with %s", h.Name, shell.Host().Join())
 		}
 		add(fmt.Sprintf("host %s of site %s is not reachable: %v", h.Name, h.Site, h.LastErr), hint)
 	}

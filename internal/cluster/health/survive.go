@@ -7,6 +7,7 @@ import (
 
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 )
 
@@ -62,14 +63,15 @@ func survival(st cluster.Status) api.Survival {
 // survivalAdvice says how to survive the loss of any site, and of any host. silent are the voters that do not answer.
 func survivalAdvice(sites int, silent []string) (forSites, forHosts string) {
 	forHosts = "you need three active hosts that are neither spot hosts nor being drained"
+	witness := shell.Host().Command("--witness --join TOKEN")
 	switch {
 	case len(silent) > 0:
 		forHosts = fmt.Sprintf("start host %s, or replace it", strings.Join(silent, " and "))
 		return forHosts, forHosts
 	case sites == 1:
-		return "add a second site, and a witness at a third: scstore serve --witness", forHosts
+		return "add a second site, and a witness at a third: " + witness, forHosts
 	case sites == 2:
-		return "add a third site; a witness will do: scstore serve --witness", forHosts
+		return "add a third site; a witness will do: " + witness, forHosts
 	}
 	return "three sites each need an active host that is not a spot host; a new site takes a moment to get its vote", forHosts
 }

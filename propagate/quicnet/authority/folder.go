@@ -195,7 +195,8 @@ func (f folder) damaged(name string, err error) error {
 	case authorityKeyFile:
 		return scstore.Hint(err, "restore this file from a backup, or from another host of the cluster that has it; nothing was changed")
 	}
-	return scstore.Hint(err, "put this file back from a backup, or move the folder %s away, take a token at another host (scstore host token) and start with --join TOKEN", f.dir)
+	return scstore.Hint(err, "restore this file from a backup, or move the folder %s away, create a token on another host (scstore host token) and run %s on this one",
+		f.dir, shell.Host().Join())
 }
 
 // load reads a file of PEM blocks with these types, in order. It refuses a secret that
