@@ -59,6 +59,12 @@ type BackupVerification = api.BackupVerification
 // Certificate proves that a client belongs to an account.
 type Certificate = api.Certificate
 
+// Chart is the load of a VM or a host over time.
+type Chart = api.Chart
+
+// ChartPoint has the means of one step. A figure that was not measured is missing.
+type ChartPoint = api.ChartPoint
+
 // Cluster describes the cluster as known to one host.
 type Cluster = api.Cluster
 
@@ -137,6 +143,9 @@ type FreedAt = api.FreedAt
 
 // GC is the result of a garbage collection.
 type GC = api.GC
+
+// GradedVM is a VM with its grade.
+type GradedVM = api.GradedVM
 
 // Group is a group of the log.
 type Group = api.Group

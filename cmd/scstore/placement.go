@@ -133,7 +133,7 @@ func placementText(p api.Placement) string {
 		where += " and at its former site " + p.FormerSite
 	}
 	if len(p.Sites) > 0 && p.CopyCount > 0 {
-		where = fmt.Sprintf("%d copies: the owner's, and %s", p.CopyCount, where)
+		where = fmt.Sprintf("%d copies including the owner's, placed %s", p.CopyCount, strings.TrimPrefix(where, "copies "))
 	}
 	parts := []string{where, p.Mode, "failover " + p.Failover}
 	if p.DegradeAfterMs == api.Never {

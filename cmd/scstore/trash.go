@@ -87,6 +87,9 @@ func purgeRemoved(ctx context.Context, e *environ, c *api.Client, req api.FromTr
 		verb = "would purge"
 	}
 	e.message("%s %s %q, which was removed at %s", verb, r.Kind, r.Name, showTime(r.RemovedAt))
+	if r.PartOf != "" {
+		e.message("warning: the removed VM %q cannot be undeleted without this volume", r.PartOf)
+	}
 	return e.print(r, nil)
 }
 

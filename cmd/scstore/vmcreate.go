@@ -65,6 +65,7 @@ support. --restart on-failure restarts a failed VM, with an increasing delay.`,
 	f.StringArrayVar(&o.req.Volumes, "volume", nil, "existing volume to use as a disk; may be repeated")
 	f.StringArrayVar(&o.req.Networks, "net", nil, "network to connect the VM to; may be repeated")
 	f.StringArrayVar(&o.req.IPs, "ip", nil, "the VM's IP address, or auto; give one for each --net, in the same order")
+	f.StringVar(&o.req.At, "site", "", "the SITE or SITE/HOST at which to create the VM (default: the host that gets the command)")
 	f.StringVar(&o.req.UUID, "uuid", "", "the VM's UUID, which the guest sees in SMBIOS (default: random)")
 	f.IntVar(&o.req.CPUs, "cpus", 1, "number of processors")
 	f.StringVar(&o.memory, "memory", "1G", "amount of memory, such as 2G")

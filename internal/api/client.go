@@ -180,7 +180,7 @@ func (c *Client) ImportBeside(ctx context.Context, name, beside string, sizeByte
 		return Volume{}, fmt.Errorf("import %q: %w", name, context.Cause(ctx))
 	case sent.done && errors.Is(err, scstore.ErrUnreachable):
 		return Volume{}, scstore.Hint(fmt.Errorf("import %q: the connection broke before the answer: %w", name, scstore.ErrIndeterminate),
-			"look with scstore image info %s", shell.Operand(name))
+			"check whether the image exists: scstore image info %s", shell.Operand(name))
 	}
 	return Volume{}, err
 }
@@ -384,7 +384,7 @@ func (c *Client) sendWith(ctx context.Context, life *life, method, path string, 
 		return nil, fmt.Errorf("%s answers %s to %s %s: %w", c.addr.Place(), resp.Status, method, path, scstore.ErrInvalid)
 	}
 	if resp.StatusCode == http.StatusNotFound && strings.HasPrefix(e.Message, method+" ") { // all releases say so of unknown paths
-		return nil, scstore.Hint(fmt.Errorf("%s does not know this call: %w", c.addr, scstore.ErrVersion), "it needs a host of the release of this program: compare scstore version and scstore status")
+		return nil, scstore.Hint(fmt.Errorf("%s does not know this call: %w", c.addr, scstore.ErrVersion), "the host may run an older release than this command: compare scstore version and scstore status")
 	}
 	return nil, e.Err()
 }
@@ -404,7 +404,7 @@ func (c *Client) broken(ctx context.Context, err error) error {
 		return err
 	}
 	return scstore.Hint(fmt.Errorf("no answer from %s: %v: %w", c.addr.Place(), err, scstore.ErrUnreachable),
-		"start the host with scstore serve, or name another one with --host or SCSTORE_API")
+		"start the host with %s, or choose another one with --host or SCSTORE_API", shell.Host().Start("DIR"))
 }
 
 // drainClose reads the rest of a response, up to a limit, so that its connection can be

@@ -179,7 +179,7 @@ func (t *tickets) take(text string, now time.Time) (ticket, error) {
 	defer t.mu.Unlock()
 	found, ok := t.list[text]
 	if delete(t.list, text); !ok || now.After(found.expires) {
-		return ticket{}, scstore.Hint(fmt.Errorf("the ticket was used, has expired, or is of another host: %w", scstore.ErrNotFound), "ask for a new one")
+		return ticket{}, scstore.Hint(fmt.Errorf("the ticket was used, has expired, or was issued by another host: %w", scstore.ErrNotFound), "ask for a new one")
 	}
 	return found, nil
 }

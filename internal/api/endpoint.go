@@ -41,7 +41,7 @@ type op[In, Out any] struct {
 	created bool   // the status is 201
 	maxBody int64  // 0: MaxRequestBytes
 	content string // the media type of a response that is no JSON
-	upload  bool   // the request's body is a stream (stream.go)
+	upload  bool   // the request's body is a file or a stream of frames
 	summary string // for an endpoint without a method of Client
 
 	params []param

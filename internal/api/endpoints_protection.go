@@ -12,6 +12,8 @@ import (
 type Protecting interface {
 	// Safety returns what is worse than placements promise, as far as the caller may see it. It needs no majority.
 	Safety(ctx context.Context) (Safety, error)
+	// Grades lists the VMs by name, each with how well it is protected now. It needs no majority.
+	Grades(ctx context.Context) ([]GradedVM, error)
 	// WhatIf returns the verdicts on all volumes and VMs that the loss of a SITE or a SITE/HOST would affect, by name.
 	// Errors: ErrNotFound.
 	WhatIf(ctx context.Context, place string) ([]Verdict, error)
@@ -37,6 +39,16 @@ var getSafety = declare(op[none, Safety]{
 // Safety returns the volumes and VMs for which a loss would be worse than their placements promise.
 func (c Calls) Safety(ctx context.Context) (Safety, error) {
 	return getSafety.call(ctx, c, none{})
+}
+
+var listGrades = declare(op[none, []GradedVM]{
+	id: "Grades", route: "GET /v1/grades", rule: need(reader, InAny),
+	serve: func(ctx context.Context, s Service, _ none) ([]GradedVM, error) { return s.Grades(ctx) },
+})
+
+// Grades says in one word for each VM how well it is protected now.
+func (c Calls) Grades(ctx context.Context) ([]GradedVM, error) {
+	return listGrades.call(ctx, c, none{})
 }
 
 var listVerdicts = declare(op[losing, []Verdict]{

@@ -103,6 +103,7 @@ var openAPI []byte
 func (s *Server) routes(o Options) http.Handler {
 	m := router{s, http.NewServeMux(), map[string]bool{}}
 	importData.stream(m, s.importImage)
+	uploadFile.stream(m, s.uploadImage)
 	exportData.stream(m, s.export)
 	openConsole.stream(m, func(w http.ResponseWriter, r *http.Request, in named) { s.upgrade(w, r, in.Name, s.service.Console) })
 	openScreen.stream(m, func(w http.ResponseWriter, r *http.Request, in named) { s.upgrade(w, r, in.Name, s.service.Screen) })

@@ -31,6 +31,8 @@ type Removed struct {
 	ID   string  `json:"id"`
 	InTrash
 	SizeBytes int64 `json:"size_bytes"` // of a VM: its volumes that are in the trash
+	// PartOf is the removed VM that cannot be undeleted without this volume.
+	PartOf string `json:"part_of,omitempty"`
 }
 
 // FromTrash names a volume or a VM in the trash.

@@ -31,7 +31,7 @@ func (e *Evacuation) Err() error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("%d of %d virtual machines stay at %s: virtual machine %q: %w", len(stayed), len(e.VMs), e.From, stayed[0].VM, stayed[0].Error.Err()),
-		"repeat the command once the reasons are gone: it moves the others")
+		"fix the cause, and repeat the command to move the remaining VMs")
 }
 
 // evacuate is a job. The service begins another one for each move.

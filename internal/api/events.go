@@ -135,7 +135,7 @@ func parseFilter(r *http.Request, q selecting) (f EventFilter, err error) {
 		f.Since, err = time.Parse(time.RFC3339, q.Since)
 	}
 	if err != nil {
-		return f, scstore.Hint(fmt.Errorf("read the request: %v: %w", err, scstore.ErrInvalid), "after is the number of an event or latest, since a time such as 2026-01-31T12:00:00Z")
+		return f, scstore.Hint(fmt.Errorf("read the request: %v: %w", err, scstore.ErrInvalid), "the parameter after takes an event number or the word latest, and since takes a time such as 2026-01-31T12:00:00Z")
 	}
 	return f, nil
 }

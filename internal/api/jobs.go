@@ -43,7 +43,7 @@ func (j *Job) Err() error {
 	case j.Failure != nil:
 		return j.Failure.Err()
 	case j.State == job.Broken:
-		return scstore.Hint(fmt.Errorf("host %s ended during %s %s: %w", j.Host, j.Kind, j.About, scstore.ErrIndeterminate), "check what came of it")
+		return scstore.Hint(fmt.Errorf("host %s ended during %s %s: %w", j.Host, j.Kind, j.About, scstore.ErrIndeterminate), "check whether the job took effect before you repeat it")
 	}
 	return nil
 }

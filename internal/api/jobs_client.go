@@ -59,7 +59,7 @@ func (c *Client) leave(attached context.Context, id string, why error) error {
 		return why
 	}
 	if err != nil && c.Waiting != nil {
-		c.Waiting("the end of what can no longer be cancelled")
+		c.Waiting("the job to finish, because it can no longer be cancelled")
 	}
 	<-ctx.Done()
 	return scstore.Hint(fmt.Errorf("%w, and job %s goes on", why, id), "follow it with scstore job wait %s", shell.Operand(id))

@@ -26,6 +26,7 @@ type memory struct {
 	api.Undeleting
 	api.Drilling
 	api.Backups
+	api.Charting
 	api.Announcing
 	api.LibvirtService
 	api.Outside  // as well

@@ -141,7 +141,7 @@ func oneOf[T ~string](name string, value T, values []T) error {
 	if value == "" || slices.Contains(values, value) {
 		return nil
 	}
-	return scstore.Hint(fmt.Errorf("%s %.40q: %w", name, value, scstore.ErrInvalid), "it is one of %q", values)
+	return scstore.Hint(fmt.Errorf("%s %.40q: %w", name, value, scstore.ErrInvalid), "the valid values are %q", values)
 }
 
 // parseParam sets a field. Errors: ErrInvalid.

@@ -216,7 +216,7 @@ func (d *DrainReport) Err() error {
 		err = fmt.Errorf("%d volumes and images depend on %s, such as %s: %w", len(d.Left), d.Host, strings.Join(d.Left[:min(len(d.Left), 3)], ", "), scstore.ErrBusy)
 	}
 	if err != nil {
-		return scstore.Hint(err, "keep the host running if you can, and repeat the command once the reasons are gone")
+		return scstore.Hint(err, "keep the host running if you can, fix the cause, and repeat the command")
 	}
 	return nil
 }

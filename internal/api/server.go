@@ -41,6 +41,7 @@ const (
 // Options configures a server.
 type Options struct {
 	Service  Service
+	Unpacker Unpacker            // nil: uploads of files are refused
 	Gatherer prometheus.Gatherer // served at /metrics; nil: no metrics
 	Ready    func() bool         // served at /readyz; nil: always
 	Page     http.Handler        // the files of the web page, at / and below /page/; nil: there is none
@@ -58,6 +59,7 @@ type Options struct {
 // Server serves the API. Safe for concurrent use.
 type Server struct {
 	service   Service
+	unpacker  Unpacker
 	jobs      jobs
 	log       *slog.Logger
 	http      *http.Server
@@ -93,7 +95,7 @@ func NewServer(o Options) *Server {
 		o.Show = func(_ context.Context, j Job) Job { return j }
 	}
 	s := &Server{
-		service: o.Service, jobs: jobs{o.Jobs, o.Host, o.Others, o.Tell, o.Show}, log: o.Logger,
+		service: o.Service, unpacker: o.Unpacker, jobs: jobs{o.Jobs, o.Host, o.Others, o.Tell, o.Show}, log: o.Logger,
 		life: ctx, cancel: cancel, streams: share.New(MaxStreams), followers: share.New(MaxFollowers),
 	}
 	stopping, stop := context.WithCancel(ctx)

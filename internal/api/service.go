@@ -15,6 +15,7 @@ type Service interface {
 	Content
 	Health
 	Spacing
+	Charting
 	Sites
 	Announcing
 	LibvirtService

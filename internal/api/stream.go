@@ -233,7 +233,7 @@ func NewStreamReader(r io.Reader) (*StreamReader, error) {
 	if h.Offset > scstore.MaxVolumeBytes {
 		return nil, scstore.Hint(
 			fmt.Errorf("a volume of %d bytes: %w", h.Offset, scstore.ErrInvalid),
-			"the largest volume has %d bytes (64 TiB)", int64(scstore.MaxVolumeBytes))
+			"a volume can have at most %d bytes (64 TiB)", int64(scstore.MaxVolumeBytes))
 	}
 	s.sizeBytes = int64(h.Offset)
 	return s, nil

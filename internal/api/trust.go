@@ -120,7 +120,7 @@ func (a Addr) check(state tls.ConnectionState) error {
 
 func (a Addr) distrusted(err error) error {
 	return scstore.Hint(fmt.Errorf("the certificate of %s is not trusted: %v: %w", a.Place(), err, scstore.ErrInvalid),
-		"name the authority, as scstore status shows it at the host: https://HOST:PORT#FINGERPRINT")
+		"add the fingerprint that scstore status shows on the host: https://HOST:PORT#FINGERPRINT")
 }
 
 // host returns the host's name or IP address.

@@ -98,6 +98,7 @@ type IfLost struct {
 	Site Verdict `json:"site"` // all hosts of its site
 	// Shortfall says how that is worse than the placement promises; empty if it is not.
 	Shortfall string `json:"shortfall,omitempty"`
+	Grade     Grade  `json:"grade,omitempty"`
 }
 
 // Shortfall is a volume or a VM for which a loss would be worse than its placement promises.

@@ -33,6 +33,9 @@ type CreateVM struct {
 	Restart     string   `json:"restart,omitempty"`                  // "no", "on-failure" or "anywhere"; empty: no
 	VMSettings
 
+	// At is the SITE or SITE/HOST for a VM with new disks; empty: the host that answers. A clone cannot have it.
+	At string `json:"at,omitempty" names:"place"`
+
 	// CardOrder has the networks of ports that Volumes have already, in the order of the guest's cards. Those of
 	// Networks follow them, in their order.
 	CardOrder []string `json:"card_order,omitempty" names:"network"`

@@ -47,6 +47,7 @@ import (
 	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/scrub"
+	"scstore/internal/storage/upload"
 	"scstore/internal/storage/volumes"
 	"scstore/nbd"
 )
@@ -102,6 +103,7 @@ type Host struct {
 	api.Undeleting
 	api.Drilling
 	api.Backups
+	api.Charting
 	api.LibvirtService
 	*members.Members
 	*mount.Point
@@ -161,6 +163,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })
 	h.serveHistory()
 	h.serveBackups()
+	h.serveCharts()
 	h.openServers(secure)
 	h.openPlatforms()
 	if err := h.MountAgain(ctx, o.Mount); err != nil {
@@ -180,6 +183,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	h.api = api.NewServer(api.Options{
 		Service: compute.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.audit.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
 		Jobs: h.jobList, Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
+		Unpacker: upload.New(h.o.Dir, func() int64 { free, _ := h.freeBytes(); return min(free, max(h.blocks.Room(), 0)) }),
 	})
 	h.jobs.Store(h.api)
 	h.background(h.scheduling.Serve)

@@ -7,6 +7,8 @@ func (s redactor) protecting(v any) (known bool) {
 	switch v := v.(type) {
 	case *api.Safety: // the service has counted and listed only the caller's own
 		keep(s, &v.Down, func(api.Verdict) bool { return true })
+	case *[]api.GradedVM:
+		keep(s, v, func(each api.GradedVM) bool { return s.Sees(each.VM) })
 	case *[]api.Verdict:
 		keep(s, v, func(each api.Verdict) bool { return s.Sees(each.Name) })
 	case *api.Verdict:

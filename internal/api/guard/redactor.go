@@ -57,7 +57,7 @@ func keep[T any](s redactor, list *[]T, seen func(T) bool) {
 func (s redactor) result(v any) (known bool) {
 	switch v := v.(type) {
 	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
-		*api.Flatten, *api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
+		*api.Flatten, *api.Chart, *api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
 		// These are only about what the caller has named.
 	case *struct{}, *api.Membership, *[]api.Project, *[]api.UserToken:
 		// The service answers with the caller's own records.
@@ -178,7 +178,10 @@ func places(c *api.Cluster) api.Cluster {
 		out.Sites = append(out.Sites, api.Site{Name: site.Name, ID: site.ID, Hosts: site.Hosts})
 	}
 	for _, h := range c.Hosts {
-		shown := api.Peer{Name: h.Name, ID: h.ID, Site: h.Site, State: h.State, Here: h.Here, Reachable: h.Reachable, RTTMs: h.RTTMs}
+		shown := api.Peer{Name: h.Name, ID: h.ID, Site: h.Site, State: h.State, Here: h.Here, Reachable: h.Reachable, RTTMs: h.RTTMs, Witness: h.Witness}
+		if h.Leaving != nil {
+			shown.Leaving = &api.HostNotice{Why: "it is being drained", At: h.Leaving.At}
+		}
 		if h.LastError != "" { // the error itself has addresses
 			shown.LastError = "it does not answer"
 		}

@@ -27,6 +27,9 @@ type making struct {
 
 // CreateVM creates a VM. Its disks come first, then its record, then its name.
 func (m *Manager) CreateVM(ctx context.Context, req api.CreateVM) (out api.VM, err error) {
+	if req.At != "" {
+		return m.createAt(retry.Ensure(ctx), req)
+	}
 	if _, passedOn := caller.Host(ctx); len(req.Volumes) > 0 && !passedOn {
 		ctx := retry.Ensure(ctx)
 		if v, g, err := m.Volumes.Find(ctx, req.Volumes[0]); err == nil && v.Holder != "" && v.Holder != m.Self.Disk {

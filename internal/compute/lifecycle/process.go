@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
@@ -124,7 +126,8 @@ func (t *turns) isBusy(id meta.VMID) bool {
 type processes struct {
 	records
 	*turns
-	arrivals arrivals
+	arrivals  arrivals
+	measuring singleflight.Group // see usageHere
 }
 
 // claim is occupy for a command that relies on a record. Errors: ErrBusy, also if another command has just

@@ -67,7 +67,7 @@ func (r *runner) watchRevival(ctx context.Context, vm *record) {
 	sent := func() (bytes int64) {
 		traffic := r.traffic(ctx)
 		for _, id := range vm.Volumes() {
-			bytes += traffic[id].sentBytes
+			bytes += traffic[id].SentBytes
 		}
 		return bytes
 	}

@@ -56,10 +56,11 @@ type item struct {
 	owner   meta.HostID
 	volumes []history.RemovedVolume // those of a VM that are in the trash too
 	vm      *blueprint.Machine      // nil for a volume
+	partOf  string                  // as in api.Removed
 }
 
 func (it *item) describe() api.Removed {
-	out := api.Removed{Kind: api.SubjectVolume, Name: it.Name, InTrash: it.Describe()}
+	out := api.Removed{PartOf: it.partOf, Kind: api.SubjectVolume, Name: it.Name, InTrash: it.Describe()}
 	for _, v := range it.volumes {
 		out.ID, out.SizeBytes, out.Promised = v.ID.String(), out.SizeBytes+v.SizeBytes, out.Promised && v.Kept
 	}
@@ -85,10 +86,17 @@ func (s *Service) items(ctx context.Context) (list []item) {
 			byID[v.ID], list = v, append(list, item{Label: v.Label, group: v.Group, owner: v.Owner, volumes: []history.RemovedVolume{v}})
 		}
 	}
+	volumes, neededBy := len(list), map[scstore.VolumeID]string{}
 	for _, it := range s.machines(byID) {
 		if s.Sweeper.Visible(ctx, it.Label) {
 			list = append(list, it)
+			for _, v := range it.volumes {
+				neededBy[v.ID] = it.Name
+			}
 		}
+	}
+	for i := range volumes {
+		list[i].partOf = neededBy[list[i].volumes[0].ID]
 	}
 	slices.SortStableFunc(list, func(a, b item) int { return cmp.Compare(b.AtMs, a.AtMs) })
 	return list

@@ -55,6 +55,7 @@ type Options struct {
 type Calls struct {
 	*Verdicts
 	*Surveyor
+	*Grader
 	*Folders
 	*Maintainer
 }
@@ -79,7 +80,7 @@ func New(o Options) *Parts {
 	p.Verdicts, p.Maintainer, p.Securer = &Verdicts{st}, &Maintainer{st}, &Securer{st}
 	p.Planner = &Planner{st, silences}
 	p.Folders = &Folders{st, p.Planner}
-	p.Surveyor = &Surveyor{state: st}
+	p.Surveyor, p.Grader = &Surveyor{state: st}, &Grader{state: st}
 	p.Steward = &Steward{state: st, planner: p.Planner, surveyor: p.Surveyor, silences: silences}
 	return p
 }

@@ -189,7 +189,7 @@ func (o *Outlook) Of(ctx context.Context, id scstore.VolumeID, g meta.GroupID, a
 	}
 	w, owner := o.world(g), s.Owner()
 	home := o.hosts[owner].Site
-	out.IfLost = &api.IfLost{Host: o.judge(&s, o.place(owner), []meta.HostID{owner}), Site: o.judge(&s, string(home), w.At(home))}
+	out.IfLost = o.ifLost(&s)
 	if list := verdict.Shortfalls(&s.Subject, w); len(list) > 0 {
 		out.IfLost.Shortfall = list[0].Describe(w)
 	}

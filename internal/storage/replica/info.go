@@ -147,7 +147,8 @@ type exposure struct {
 // exposure returns the present exposure. Writes from before a restart or a promote have no known time, so they count from
 // the first review that finds them. Replica.mu is held.
 func (w *writer) exposure(v *core.View) exposure {
-	if !v.Placement.Copies() || w.r.facts.Fence == 0 || w.device == nil || !v.Followed() {
+	replicated := v.Placement.Copies() && w.r.facts.Fence != 0 && w.device != nil && v.Followed()
+	if w.r.traffic.replicated.Store(replicated); !replicated {
 		return exposure{}
 	}
 	first := w.oldestWrite(v.NewestElsewhere())

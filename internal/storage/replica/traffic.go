@@ -21,6 +21,7 @@ type traffic struct {
 	reuse         reuse.Getter
 	read, written atomic.Int64 // bytes
 	degraded      atomic.Bool
+	replicated    atomic.Bool // this host writes it, and another one should have a copy
 }
 
 // Traffic describes the use of a volume at this host.
@@ -45,6 +46,25 @@ func (s *Set) Traffic() (list []Traffic) {
 		}
 	}
 	return list
+}
+
+// Lag returns the highest Traffic.Lag of some volumes. It is nil if this host replicates none of them, because a lag of
+// zero would look safe.
+func (s *Set) Lag(ids []scstore.VolumeID) *time.Duration {
+	var highest time.Duration
+	known := false
+	for _, id := range ids {
+		if r, ok := s.lookup(id); ok && r.traffic.replicated.Load() {
+			known = true
+			if since := r.shown.Load().exposed; since != 0 {
+				highest = max(highest, s.now()-since)
+			}
+		}
+	}
+	if !known {
+		return nil
+	}
+	return &highest
 }
 
 // Waited returns how long requests for a volume have waited for blocks of other hosts, since it was

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/md5"
 	"crypto/sha512"
-	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -21,16 +20,13 @@ import (
 	"scstore/internal/api/openstack/cloud"
 	"scstore/internal/base/share"
 	"scstore/internal/storage/diskfile"
-	"scstore/internal/storage/qemuimg"
+	"scstore/internal/storage/upload"
 )
 
 // MaxUploads is how many files of images a host takes at once. Each may fill a part of its free space meanwhile.
 const MaxUploads = 4
 
-const (
-	pieceBytes  = 1 << 20
-	convertTime = time.Hour
-)
+const pieceBytes = 1 << 20
 
 // uploads are those that a host takes now, by project.
 var uploads = cloud.Local[share.Pool]{New: func() *share.Pool { return share.New(MaxUploads) }}
@@ -105,15 +101,6 @@ func Abandon(c *cloud.Call, i Image) error {
 		return nil
 	})
 	return cloud.Gone(err)
-}
-
-// scratchFile returns a file without a name.
-func scratchFile(c *cloud.Call) (*os.File, error) {
-	f, err := os.CreateTemp(c.Dir, "upload-")
-	if err != nil {
-		return nil, err
-	}
-	return f, os.Remove(f.Name())
 }
 
 // uploadSpace returns how many bytes an upload may take at this host.
@@ -199,7 +186,7 @@ func receive(c *cloud.Call, i Image) error {
 	if err != nil {
 		return err
 	}
-	file, err := scratchFile(c)
+	file, err := upload.Stage{Dir: c.Dir}.NewFile()
 	if err != nil {
 		return err
 	}
@@ -234,7 +221,7 @@ func tooLarge(room int64) error {
 }
 
 // unpack returns the raw disk in a file. It refuses a file that is not what its format says, and one that names
-// other files. Source: docs/interop/qcow2.txt of QEMU.
+// other files.
 func unpack(c *cloud.Call, file *os.File, format string, room int64) (*os.File, error) {
 	head := make([]byte, diskfile.HeadBytes)
 	n, _ := file.ReadAt(head, 0) // a short file is found out below
@@ -245,44 +232,15 @@ func unpack(c *cloud.Call, file *os.File, format string, room int64) (*os.File, 
 		return file, nil
 	case kind.ID != diskfile.FormatQcow2:
 		return nil, cloud.Bad("The image's disk_format is qcow2, and the file is not.")
-	case binary.BigEndian.Uint64(head[8:]) != 0 || diskfile.Qcow2HasDataFile(head):
+	}
+	disk, _, err := upload.Stage{Dir: c.Dir, MaxBytes: room}.Convert(c.Ctx, file, diskfile.FormatQcow2)
+	switch {
+	case errors.Is(err, upload.ErrNotAlone):
 		return nil, cloud.Bad("The file refers to another one. Join them first: qemu-img convert -O qcow2 FILE NEW.")
+	case errors.Is(err, scstore.ErrNoSpace):
+		return nil, tooLarge(room)
 	}
-	disk, err := scratchFile(c)
-	if err != nil {
-		return nil, err
-	}
-	if err = convertQcow2(c, file, disk, room); err != nil {
-		return nil, errors.Join(err, disk.Close())
-	}
-	return disk, nil
-}
-
-func convertQcow2(c *cloud.Call, file, disk *os.File, room int64) error {
-	c, cancel := c.Within(convertTime)
-	defer cancel()
-	const from, to = "/proc/self/fd/3", "/proc/self/fd/4"
-	var out bytes.Buffer
-	var needs struct{ Required int64 }
-	run := func(args ...string) error {
-		return qemuimg.RunConfined(c.Ctx, qemuimg.Limit(&out, cloud.MaxBodyBytes), []*os.File{file, disk}, args...)
-	}
-	info, err := file.Stat()
-	if err == nil {
-		err = diskfile.Check(diskfile.Image{Format: diskfile.FormatQcow2, File: diskfile.File{ReaderAt: file, Size: info.Size()}})
-	}
-	if err == nil {
-		err = run("measure", "--output=json", "-O", "qcow2", "-f", "qcow2", from)
-	}
-	if err == nil {
-		err = json.Unmarshal(out.Bytes(), &needs)
-	}
-	if err != nil {
-		return err
-	} else if needs.Required > room {
-		return tooLarge(room)
-	}
-	return run("convert", "-q", "-f", "qcow2", "-O", "raw", from, to)
+	return disk, err
 }
 
 // Source reads a volume like a file.
