@@ -10,6 +10,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -24,7 +26,10 @@ import (
 	"scstore/internal/testkit"
 )
 
-var picturesDir = flag.String("page.pictures", "", "folder for pictures of the page")
+var (
+	picturesDir  = flag.String("page.pictures", "", "folder for pictures of the page")
+	pagePatience = flag.Duration("page.patience", 0, "how long to wait for the page, to see a failure sooner")
+)
 
 // browser is a headless Chromium with the page of a host. It is used by keys alone, as a person may do.
 type browser struct {
@@ -74,7 +79,7 @@ func openBrowser(t *testing.T, address string) *browser {
 			t.Errorf("the browser reports %q", faults)
 		}
 	})
-	b.do(chromedp.EmulateViewport(1360, 850), chromedp.Navigate(b.origin))
+	b.do(chromedp.EmulateViewport(1360, 850), chromedp.Navigate(b.origin+"/"))
 	_, err := chromedp.CallBrowser(b.ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: b.downloads})
 	check(t, err)
 	return b
@@ -129,7 +134,7 @@ func (b *browser) text(selector string) string {
 // until waits until a script is true.
 func (b *browser) until(script string) {
 	b.t.Helper()
-	testkit.Wait{Explain: func() { b.t.Logf("the page says:\n%s", b.text("body")) }}.Until(b.t, script, func() bool {
+	testkit.Wait{Limit: *pagePatience, Explain: func() { b.t.Logf("the page says:\n%s", b.text("body")) }}.Until(b.t, script, func() bool {
 		ok, _ := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("!!("+script+")")) // it fails during a reload
 		return ok
 	})
@@ -155,7 +160,7 @@ func (b *browser) lacks(selector string, texts ...string) {
 // reach presses Tab until the control with a label has the focus.
 func (b *browser) reach(label string) {
 	b.t.Helper()
-	has := fmt.Sprintf("((e) => e?.matches('a, button, input, select, textarea') && e.checkVisibility() && (e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText).startsWith(%q))", label)
+	has := fmt.Sprintf("((e) => e?.matches('a, button, input, select, textarea, summary') && e.checkVisibility() && (e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText).startsWith(%q))", label)
 	b.until("[...(document.querySelector('dialog[open]') ?? document).querySelectorAll('*')].some(" + has + ")")
 	for range 300 {
 		if evaluate[bool](b, has+"(document.activeElement)") {
@@ -181,6 +186,33 @@ func (b *browser) press(labels ...string) {
 	}
 }
 
+// fill takes pairs of a label and the keys for its control.
+func (b *browser) fill(pairs ...string) {
+	b.t.Helper()
+	for pair := range slices.Chunk(pairs, 2) {
+		b.enter(pair[0], pair[1])
+	}
+}
+
+func (b *browser) chooseFile(path string) {
+	b.t.Helper()
+	b.reach("File")
+	b.do(chromedp.SetUploadFiles("dialog input[type=file]", []string{path}))
+}
+
+// confirm checks the open dialog and the flags of the command that it shows. Then it presses its button, and waits for a note.
+func (b *browser) confirm(verb, note string) {
+	b.t.Helper()
+	const submit = "dialog form > .buttons button:not([type])"
+	b.sees(submit, verb)
+	b.look("dialog-" + regexp.MustCompile(`\W+`).ReplaceAllString(b.text("dialog h2"), "-"))
+	tool(b.t, "bash", "-ec", `set -o pipefail; scstore() { "$0" "$@" --help | grep "^  scstore $1 $2" || exit 1; }; `+b.text("dialog .command code"), program)
+	evaluate[bool](b, fmt.Sprintf("document.querySelector('#notes').replaceChildren(), document.querySelector(%q).focus(), true", submit))
+	b.do(chromedp.KeyEvent(kb.Enter))
+	b.sees("#notes", note)
+	evaluate[bool](b, "document.querySelector('#notes').replaceChildren(), true")
+}
+
 func (b *browser) logIn(user, password string) {
 	b.t.Helper()
 	b.enter("User", user)
@@ -198,6 +230,7 @@ func (b *browser) look(name string) {
 	}{{"-dark", "dark", 1360, 850}, {"-phone", "light", 375, 740}, {"", "light", 1360, 850}} {
 		b.do(chromedp.EmulateViewport(v.width, v.height))
 		evaluate[string](b, fmt.Sprintf("document.documentElement.dataset.theme = %q", v.theme))
+		evaluate[float64](b, "new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))") // charts follow the size
 		if faults := evaluate[[]string](b, string(audit)); len(faults) > 0 {
 			b.t.Errorf("%s%s: %q", name, v.name, faults[:min(len(faults), 5)])
 		}

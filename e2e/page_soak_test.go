@@ -53,6 +53,12 @@ type pageSites struct {
 }
 
 func startPageSites(t *testing.T) pageSites {
+	s := startEmptyPageSites(t)
+	s.run("image", "import", echoImage(t), "echo")
+	return s
+}
+
+func startEmptyPageSites(t *testing.T) pageSites {
 	s := pageSites{t: t, Sites: openSites(t, e2e.SitesOptions{
 		Binary: program, Names: []string{"ams", "fra", "nyc"}, RTT: 80 * time.Millisecond, BitsPerSecond: 100e6, Flags: []string{"--api", "https://:7443"},
 	})}
@@ -60,7 +66,6 @@ func startPageSites(t *testing.T) pageSites {
 	check(t, s.SetLink("ams", "fra", 10*time.Millisecond, 100e6))
 	s.address = forward(t, func() (net.Conn, error) { return s.Dial(t.Context(), "ams", "tcp", s.Addr("ams", 7443)) })
 	s.addUser(api.AddUser{Name: "ann", Role: scstore.RoleAdmin})
-	s.run("image", "import", echoImage(t), "echo")
 	return s
 }
 
@@ -123,7 +128,7 @@ func TestPage_LogsInAndRunsAMachine(t *testing.T) {
 	b.press("VMs", "Create a VM")
 	b.enter("Name", "web1")
 	b.enter("Memory", "much"+kb.Enter)
-	b.sees("dialog", "is no size")
+	b.sees("dialog", "is not a valid size")
 	b.reach("Name")
 	b.enter("Memory", "32M")
 	b.look("create")
@@ -146,11 +151,12 @@ func TestPage_LogsInAndRunsAMachine(t *testing.T) {
 	b.press("Snapshot")
 	b.enter("Name of the snapshot", "second")
 	s.paste(b)
-	b.sees("main", "first, second")
+	b.sees("table", "first")
+	b.sees("table", "second")
 	b.press("Stop")
 	b.enter("Cut the power", " ")
 	b.press("Stop")
-	b.sees("main", "It does not run")
+	b.sees("[data-key=VM] .badge", "stopped")
 	b.press("Start", "Start")
 	b.sees("main", "running")
 	b.press("Log out")
@@ -352,7 +358,7 @@ func TestPage_SaysThatAPromoteWithoutACopyLosesEverything(t *testing.T) {
 	b := s.browse("ann")
 	check(t, s.Kill("fra"))
 	b.press("Volumes", "first", "Promote", "Dry run")
-	b.sees("dialog", "Nothing was changed yet")
+	b.sees("dialog", "nothing has been changed yet")
 	b.lacks("dialog", "no committed write")
 	told := func(selector, verb string) {
 		t.Helper()
@@ -427,6 +433,7 @@ func TestPage_ShowsTextOfUsersAsText(t *testing.T) {
 	b.press("vm <script>")
 	b.sees("main", `</dd><script>alert(3)</script>\u202e`)
 	b.look("text-machine")
+	showTextInAllViews(s, b, markup)
 	var want []string
 	for _, name := range names {
 		shown := strings.ReplaceAll(name, "\u202e", `\u202e`)
@@ -454,6 +461,28 @@ func TestPage_ShowsTextOfUsersAsText(t *testing.T) {
 	}
 }
 
+// showTextInAllViews begins at the page of the VM whose name ends with a text, and whose disk has that name.
+func showTextInAllViews(s pageSites, b *browser, text string) {
+	s.run("vm", "start", "vm "+text)
+	s.run("vm", "snapshot", "vm "+text+"@<u>")
+	s.run("image", "import", echoImage(s.t), "image "+text)
+	s.run("volume", "create", "--size", "1M", "in "+text+"/gone")
+	s.run("history", "set", "in "+text+"/", "--keep", "1d")
+	s.run("volume", "rm", "in "+text+"/gone")
+	s.run("token", "new", "ann", "--note", text)
+	s.run("backup", "target", "add", "vault", s.t.TempDir(), "--key-file", filepath.Join(s.t.TempDir(), "key"))
+	s.run("backup", "now", "vm "+text, "--to", "vault")
+	b.sees("table", "<u>")
+	for _, view := range []string{"Disks and network", "Charts", "Images", "Policies", "Backups", "vault", "Trash", "Space", "Accounts"} {
+		b.press(view)
+		if view == "Charts" {
+			b.sees("time-chart", "Busy")
+		}
+		b.sees("main", text)
+		b.look("text-" + view)
+	}
+}
+
 // firstColumn waits for a CSV file, and returns its first column without the title.
 func firstColumn(t *testing.T, file string) (column []string) {
 	var text []byte
@@ -474,7 +503,7 @@ func TestPage_ShowsAReaderOnlyTheOwnProject(t *testing.T) {
 		s.run("vm", "create", name, "--image", "echo")
 	}
 	b := s.browse("bob")
-	for _, view := range []string{"Hosts", "Networks", "Scheduler", "Jobs", "Events", "Volumes", "Overview", "VMs", "shop/web"} {
+	for _, view := range []string{"Images", "Policies", "Backups", "Trash", "Space", "Accounts", "Hosts", "Networks", "Scheduler", "Jobs", "Events", "Volumes", "Overview", "VMs", "shop/web"} {
 		b.press(view)
 		b.sees("main h1", view)
 		b.look("reader")

@@ -60,7 +60,7 @@ var (
 	e2eLibvirt   = matching(`^e2e Test(Libvirt|KernelNBD)_`)
 	libvirtKills = matching(`^e2e Test(Libvirt_Killed|KernelNBD_)`)
 	libvirtPeers = matching(`^e2e TestLibvirt_BesideItsPeers`) // a measurement
-	pageLoad     = matching(`^e2e TestPage_TenBrowsers`)       // a measurement of ten minutes
+	pageLoad     = matching(`^e2e TestPage_.*WithAThousand`)   // measurements of up to ten minutes
 )
 
 // parts run one after the other, so that tests of whole hosts have the cores to themselves. Split a part of test-all
@@ -85,7 +85,7 @@ var parts = []part{
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
 	{name: "invariants", targets: inRace, tags: checked, has: serial},
 	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},
-	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad), tools: []string{"chromium", "/usr/share/novnc", "promtool"}},
+	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad), tools: []string{"chromium", "/usr/share/novnc", "promtool", "xorriso"}},
 	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtPeers), tools: forLibvirt},
 	{name: "libvirt-kills", targets: inAll, tags: "plants,soak", has: libvirtKills, tools: forLibvirt},
 	{name: "postgres", targets: inAll, tags: "plants,soak", has: matching(`^e2e TestPostgres_`), tools: []string{"/usr/lib/postgresql"}},

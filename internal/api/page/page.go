@@ -2,7 +2,8 @@
 // same for everybody, and hold no data of the cluster but the name of the host.
 //
 // The folder files has plain modules, which browsers run as they are. main.js begins; live.js keeps answers of the
-// API fresh; a file in views turns them into elements; actions.js has all that changes something.
+// API fresh; a file in views turns them into elements; the files in actions have all that changes something.
+// The folder uplot is the library that draws the charts.
 //
 // Invariants:
 //
@@ -54,7 +55,7 @@ func New(host, noVNC string) *Page { return &Page{host, os.DirFS(noVNC)} }
 
 // ServeHTTP serves one file. Browsers ask whether it has changed at each load, so an upgrade shows at once.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name, content, err := p.file(r.URL.Path)
+	name, content, err := p.file(r.URL.Path, r.TLS != nil)
 	if err != nil || types[path.Ext(name)] == "" {
 		http.NotFound(w, r)
 		return
@@ -69,15 +70,15 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(content))
 }
 
-// file returns the file at a path.
-func (p *Page) file(at string) (name string, content []byte, err error) {
+// file returns the file at a path. Only connections with TLS have accounts; behind a proxy, the browser cannot tell.
+func (p *Page) file(at string, accounts bool) (name string, content []byte, err error) {
 	if at == "/" {
 		_, absent := fs.Stat(p.noVNC, "core/rfb.js")
 		var text bytes.Buffer
 		err = index.Execute(&text, struct {
-			Host   string
-			Screen bool
-		}{p.host, absent == nil})
+			Host             string
+			Screen, Accounts bool
+		}{p.host, absent == nil, accounts})
 		return "index.html", text.Bytes(), err
 	}
 	if name, ok := strings.CutPrefix(at, "/page/novnc/"); ok && path.Ext(name) == ".js" {

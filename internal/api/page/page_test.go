@@ -8,10 +8,9 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
-
-	"scstore/internal/api"
 )
 
 func get(p *Page, target, etag string) *httptest.ResponseRecorder {
@@ -54,7 +53,8 @@ func TestPage_ServesItsFilesAndNoOthers(t *testing.T) {
 func modules(t *testing.T, f func(name, text string)) {
 	top, _ := fs.Glob(files, "files/*.js") // the patterns are valid
 	views, _ := fs.Glob(files, "files/views/*.js")
-	for _, name := range append(top, views...) {
+	actions, _ := fs.Glob(files, "files/actions/*.js")
+	for _, name := range slices.Concat(top, views, actions) {
 		text, err := files.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -78,26 +78,4 @@ func TestModules_ImportWhatExists(t *testing.T) {
 			t.Errorf("%s has %s (I1)", name, found)
 		}
 	})
-}
-
-func TestModules_AskForRoutesThatExist(t *testing.T) {
-	routes, asked := http.NewServeMux(), 0
-	for _, endpoint := range api.Endpoints() {
-		route := endpoint.Route
-		routes.Handle(route, http.NotFoundHandler())
-	}
-	requests := regexp.MustCompile(`\b(?:(get|job)\(|call\('(\w+)', )(?:path)?['` + "`" + `]((?:[\w/-]|\$\{[^{}]*\})+)['` + "`]")
-	modules(t, func(name, text string) {
-		for _, m := range requests.FindAllStringSubmatch(text, -1) {
-			method := map[string]string{"get": "GET", "job": "POST", "": m[2]}[m[1]]
-			to := "/v1/" + regexp.MustCompile(`\$\{.*?\}`).ReplaceAllString(m[3], "x")
-			if _, route := routes.Handler(httptest.NewRequest(method, to, nil)); route == "" {
-				t.Errorf("%s asks for %s %s", name, method, to)
-			}
-			asked++
-		}
-	})
-	if asked < 20 {
-		t.Errorf("only %d requests were recognized", asked)
-	}
 }

@@ -1,28 +1,52 @@
-// The dialog of an action, and the notes that say what came of it.
+// The dialog of an action. An action is an object with these properties:
+//
+//   title, text, verb  its heading, an introduction, and the label of its button
+//   danger             it destroys or interrupts something
+//   fields             see fields.js
+//   command(v, dry)    the command line that does the same with the fields' values v
+//   dryRun(v)          returns what would happen; the action runs only with values whose dry run was shown
+//   run(v)             carries it out, and may return a note
+//   keep               what run returns stays in the dialog, because it is shown only once
 
 import { fill, h } from './dom.js';
+import { adaptHint, fieldSet } from './fields.js';
 import { changed } from './live.js';
-import { problem } from './parts.js';
+import { note } from './notes.js';
+import { loading, problem } from './parts.js';
 
-const noteTime = 10000; // ms
 const dialog = document.querySelector('dialog');
+const closer = (label) => h('button', { type: 'button', onclick: () => dialog.close() }, label);
+const titleOf = (text) => h('h2', { id: 'dialog-title' }, text);
 
-// note shows a sentence for a while, and an error or an element until it is closed.
-export function note(what) {
-  const lasting = what instanceof Error ? problem(what) : what instanceof Node && what;
-  const e = h('div.note', lasting || h('div.alert.good', h('p', what)), h('button', { type: 'button', onclick: () => e.remove() }, 'Close'));
-  document.getElementById('notes').append(e);
-  if (!lasting) setTimeout(() => e.remove(), noteTime);
-  changed();
+function open(content) {
+  dialog.replaceChildren(content);
+  if (!dialog.open) dialog.showModal();
+  dialog.querySelector(':is(input, select, textarea, button):enabled').focus();
+  document.activeElement.select?.();
 }
 
-// ask opens the dialog of an action: {title, text, verb, danger, fields, command, dryRun, run}. The last three are
-// functions of the fields' values. The action runs only with values whose dry run was shown; run may return a note.
-// A field is {name, label, value, optional}, with type (checkbox, textarea) or options.
+dialog.onclose = () => dialog.open || dialog.replaceChildren(); // no password or token stays in the page
+
+const tell = (title, content) => open(h('form', titleOf(title), content, h('div.buttons', closer('Close'))));
+
+// askAfter opens the dialog of an action that needs answers of the host first. prepare returns the action.
+export async function askAfter(prepare) {
+  const waiting = loading();
+  tell('One moment', waiting);
+  try {
+    const action = await prepare();
+    if (waiting.isConnected && dialog.open) ask(action);
+  } catch (error) {
+    if (waiting.isConnected && dialog.open) tell('This is not possible now', problem(error));
+  }
+}
+
+// ask opens the dialog of an action. If there is nothing to type or to choose, its dry run begins at once.
 export function ask(action) {
+  const fields = (action.fields ?? []).filter(Boolean);
+  const { values, elements } = fieldSet(fields);
   const [command, outcome, submit] = [h('code'), h('div', { role: 'alert' }), h(action.danger ? 'button.danger' : 'button.primary')];
   let tried = !action.dryRun;
-  const values = () => Object.fromEntries([...form.elements].filter((e) => e.name).map((e) => [e.name, e.type === 'checkbox' ? e.checked : e.value.trim()]));
   const show = () => {
     fill(command, action.command(values(), !tried));
     fill(submit, tried ? action.verb : 'Dry run');
@@ -32,44 +56,34 @@ export function ask(action) {
     fill(outcome);
     show();
   };
+  const run = async (given) => {
+    const result = await action.run(given);
+    changed(true);
+    if (action.keep) return tell(action.title, result);
+    if (form.isConnected) dialog.close();
+    if (result) note(result);
+  };
+  const tryOut = async (given) => {
+    const report = await action.dryRun(given);
+    tried = JSON.stringify(given) === JSON.stringify(values());
+    fill(outcome, tried && report);
+  };
   const onsubmit = async (event) => {
-    event.preventDefault();
+    event?.preventDefault();
     if (submit.ariaDisabled) return;
     submit.ariaDisabled = 'true'; // a disabled button would lose the focus
     fill(outcome, h('p.muted', 'Working…'));
-    const given = values();
-    try {
-      if (tried) {
-        const text = await action.run(given);
-        if (form.isConnected) dialog.close();
-        if (text) note(text);
-        changed();
-      } else {
-        const report = await action.dryRun(given);
-        tried = JSON.stringify(given) === JSON.stringify(values());
-        fill(outcome, tried && report);
-      }
-    } catch (error) {
-      if (form.isConnected && dialog.open) fill(outcome, problem(error));
-      else note(error);
-    }
+    await (tried ? run : tryOut)(values()).catch((error) => {
+      if (!form.isConnected || !dialog.open) return note(error);
+      fill(outcome, problem({ message: error.message, hint: adaptHint(error.hint, fields, command.textContent) }));
+    });
     submit.ariaDisabled = null;
     show();
+    outcome.scrollIntoView({ block: 'nearest' });
   };
-  const form = h('form', { oninput, onsubmit },
-    h('h2', { id: 'dialog-title' }, action.title), action.text && h('p', action.text), (action.fields ?? []).map(field), outcome,
-    h('div.command', h('span.muted', 'The same as a command'), command),
-    h('div.buttons', h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'), submit));
-  dialog.replaceChildren(form);
+  const form = h('form', { oninput, onsubmit }, titleOf(action.title), action.text && h('p', action.text), elements, outcome,
+    h('div.command', h('span.muted', 'Equivalent command'), command), h('div.buttons', closer('Cancel'), submit));
   show();
-  dialog.showModal();
-  document.activeElement.select?.();
-}
-
-function field({ name, label, value, optional, type, options }) {
-  if (type === 'checkbox') return h('label.check', h('input', { name, type, checked: value }), label);
-  const common = { name, required: !optional, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' };
-  if (type === 'textarea') return h('label', label, h('textarea', { ...common, rows: 2 }));
-  if (!options) return h('label', label, h('input', { ...common, value }));
-  return h('label', label, h('select', common, options.map((o) => h('option', { value: o, selected: o === value }, o || 'none'))));
+  open(form);
+  if (action.dryRun && fields.every((field) => field.type === 'checkbox')) onsubmit();
 }

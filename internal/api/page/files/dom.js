@@ -2,7 +2,7 @@
 
 import { visible } from './text.js';
 
-const svgTags = new Set(['svg', 'g', 'line', 'circle', 'text']);
+const svgTags = new Set(['svg', 'g', 'line', 'circle', 'rect', 'text']);
 
 // h returns an element: h('a.name', {href}, 'text'). The attributes may be left out; functions among them are
 // handlers. Children may be nested in arrays; null, undefined and booleans are left out.
@@ -45,5 +45,6 @@ function patchElement(old, wanted) {
   for (const { name, value } of wanted.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   for (const name in old.handlers) old[name] = null;
   Object.assign(old, wanted.handlers, { handlers: wanted.handlers });
-  patch(old, wanted);
+  if (old.type === 'checkbox') old.checked = wanted.checked;
+  if (!old.localName.includes('-')) patch(old, wanted); // a custom element makes its own children
 }

@@ -9,7 +9,14 @@ const verdict = (level, text) => ({ level, text });
 
 export const hostOf = (place) => place?.split('/').at(-1);
 export const siteOf = (place) => place?.split('/')[0];
+export const placeOf = (host) => `${host.site}/${host.name}`;
+export const ownerOf = ({ where }) => where?.owner && `${where.site}/${where.owner}`;
+export const isOff = (vm) => vm.state === 'stopped' || vm.state === 'failed';
 export const members = (cluster) => cluster.hosts.filter((host) => host.state !== 'removed');
+
+// nearestAbove returns the policy of the innermost folder that contains a name.
+export const nearestAbove = (name, policies) =>
+  policies.filter((p) => p.name === '/' || (p.name.endsWith('/') && name.startsWith(p.name))).sort((a, b) => b.name.length - a.name.length)[0];
 
 // silent reports whether a host is known not to answer. Hosts that have nothing to say to each other are not connected.
 export const silent = (host) => !!host && !host.here && !host.reachable && !!host.last_error;
@@ -17,7 +24,7 @@ export const isSilent = (cluster, name) => silent(members(cluster).find((host) =
 
 // machineTrouble returns nothing if all is well. use is missing unless the machine runs.
 export function machineTrouble(vm, use, cluster) {
-  if (vm.state !== 'stopped' && isSilent(cluster, hostOf(vm.host))) return verdict('bad', `its host ${hostOf(vm.host)} does not answer`);
+  if (isSilent(cluster, hostOf(vm.host))) return verdict('bad', `its host ${hostOf(vm.host)} does not answer`);
   if (vm.state === 'failed' || vm.state === 'paused') return verdict('bad', vm.detail || `it is ${vm.state}`);
   if (vm.restarts) return verdict('warn', `it has failed and was restarted ${count(vm.restarts, 'time')}`);
   if (use?.latency_ms > 100) return verdict('warn', `its disks take ${duration(use.latency_ms)} for a request`);
@@ -32,7 +39,7 @@ export function machineState(vm, cluster, down) {
 
 export function hostState(host) {
   if (silent(host)) return verdict('bad', 'does not answer');
-  if (host.leaving) return verdict('warn', 'leaving');
+  if (host.leaving) return verdict('warn', 'draining');
   if (host.at_risk) return verdict('warn', 'at risk');
   return verdict(host.state === 'active' ? 'good' : 'warn', host.witness ? 'witness' : host.state);
 }
@@ -42,6 +49,25 @@ export const copies = (where) => (where?.copies ?? []).filter((copy) => !copy.ow
 
 const written = (where) => where.head.epoch > 0 || where.head.fence > 0;
 export const behind = (where, copy) => written(where) && !copy.current && !copy.lazy;
+
+// copyState says how a copy stands against the volume.
+export function copyState(where, copy, cluster) {
+  if (isSilent(cluster, copy.host)) return { level: 'bad', text: 'does not answer' };
+  if (behind(where, copy)) return { level: 'warn', text: copy.position.fence === where.head.fence ? `${count(where.head.epoch - copy.position.epoch, 'epoch')} behind` : 'behind' };
+  return copy.lazy ? { level: 'idle', text: 'lazy' } : { level: 'good', text: 'current' };
+}
+
+// grades explains the grades of the API, from the best to the worst.
+export const grades = {
+  failover: { level: 'good', text: 'automatic failover', meaning: 'Boots at another site by itself if its site is lost.' },
+  other_site: { level: 'info', text: 'copy at another site', meaning: 'Its data survive the loss of its site. A person brings it back.' },
+  same_site: { level: 'warn', text: 'copy at the same site', meaning: 'Survives the loss of its host, but not of its site.' },
+  backup_only: { level: 'warn', text: 'backup only', meaning: 'Has to be restored from a backup if its host is lost.' },
+  none: { level: 'bad', text: 'unprotected', meaning: 'Has neither a working replica nor a backup.' },
+  down: { level: 'bad', text: 'host is down', meaning: 'Its host does not answer.' },
+  unknown: { level: 'idle', text: 'not known', meaning: 'The host has not assessed it.' },
+};
+export const gradeOf = (grade) => grades[grade] ?? grades.unknown;
 
 // lossLevel returns the colour of a verdict of the API. Values that this page does not know are not good.
 function lossLevel(v) {

@@ -2,19 +2,29 @@
 // figures change without one. A hidden tab asks for nothing.
 
 import { call, events } from './api.js';
+import { loadRights } from './rights.js';
 
 const period = 3000; // ms between two requests for a path
 const longPeriod = 15000; // for lists that may have thousands of entries
+const slowPeriod = 60000;
 const shortPeriod = 300; // after an event, and for the jobs while one runs
 const patience = 20000; // for an answer
 const maxEvents = 500;
 
 export const runningJobs = 'jobs?state=running';
-const long = new Set(['volumes', 'images', 'jobs', 'schedule', 'schedule/history']);
 
-const sources = new Map(); // by path: {value, error, at, took, busy, stale}
+// periods has the paths that are asked for less often. The slow ones make hosts count or ask a backup target, so events of
+// other people do not refresh them either.
+const periods = [
+  [/^(space|backups)\b/, slowPeriod],
+  [/^(volumes|images|jobs|schedule|schedule\/history|grades|backup|removed|users|projects|user-tokens)$|\/chart\?/, longPeriod],
+  [/^(usage|vms)$/, 2 * period],
+];
+
+const sources = new Map(); // by path: {value, error, period, at, took, busy, stale}
 let wanted = new Set();
 let draw = () => {};
+let rightsStale = false;
 
 // recent has the latest events of the last day, the oldest first.
 export const recent = [];
@@ -23,6 +33,7 @@ export const recent = [];
 export function start(f) {
   draw = f;
   setInterval(refresh, 100);
+  setInterval(refreshRights, period);
   follow();
 }
 
@@ -35,19 +46,26 @@ export function reading(f) {
   wanted = new Set();
   const result = f((path) => {
     wanted.add(path);
-    if (!sources.has(path)) sources.set(path, { at: -Infinity, took: 0 });
+    if (!sources.has(path)) sources.set(path, { at: -Infinity, took: 0, period: periods.find(([pattern]) => pattern.test(path))?.[1] ?? period });
     return sources.get(path).value;
   });
-  for (const [path, s] of sources) if (!wanted.has(path) && performance.now() - s.at > 4 * longPeriod) sources.delete(path);
+  for (const [path, s] of sources) if (!wanted.has(path) && (s.error || performance.now() - s.at > 4 * longPeriod)) sources.delete(path);
   return [result, [...wanted].map((path) => sources.get(path).error).filter(Boolean)];
 }
 
 // failing reports whether the last request for a path has failed. Its answer is then missing or old.
 export const failing = (path) => !!sources.get(path)?.error;
 
-// changed says that all answers may be out of date.
-export function changed() {
-  for (const s of sources.values()) s.stale = true;
+// changed says that all answers may be out of date. own means that an action of this page has ended.
+export function changed(own) {
+  for (const s of sources.values()) s.stale ||= own || s.period < slowPeriod;
+  if (own) for (const path of sources.keys()) if (!wanted.has(path)) sources.delete(path); // the next view shows nothing from before
+}
+
+function refreshRights() {
+  if (!rightsStale || document.hidden) return;
+  rightsStale = false;
+  loadRights().then(draw, () => { rightsStale = true; });
 }
 
 function refresh() {
@@ -55,7 +73,7 @@ function refresh() {
   for (const path of document.hidden ? [] : wanted) {
     const s = sources.get(path);
     const soon = s.stale || (path === runningJobs && s.value?.jobs.length);
-    const pause = soon ? shortPeriod : long.has(path) ? longPeriod : period;
+    const pause = soon ? shortPeriod : s.period;
     const due = Math.floor(now / pause) > Math.floor(s.at / pause); // all at the same moments, so that they agree
     if (!s.busy && due && now - s.at >= Math.min(s.took, longPeriod)) load(path, s); // a slow host gets a rest
   }
@@ -84,6 +102,7 @@ async function follow() {
       for await (const e of document.hidden ? [] : events(from, hidden.signal)) {
         if (recent.push(e) > maxEvents) recent.shift();
         changed();
+        rightsStale ||= e.kind === 'account' || e.kind === 'project';
       }
     } catch {
       // The other requests show that the host does not answer.

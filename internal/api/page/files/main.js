@@ -1,27 +1,41 @@
 // The start of the page: the login, and the view that the address names.
 
-import { call, logIn, logOut, login } from './api.js';
+import { logIn, logOut, login } from './api.js';
 import { fill, h } from './dom.js';
 import { reading, start } from './live.js';
 import { loading, problem } from './parts.js';
+import { loadRights } from './rights.js';
+import { accounts } from './views/accounts.js';
+import { backups } from './views/backups.js';
 import { serialConsole, screen } from './views/console.js';
 import { events } from './views/events.js';
-import { hosts } from './views/hosts.js';
+import { host, hosts } from './views/hosts.js';
+import { images } from './views/images.js';
 import { jobs } from './views/jobs.js';
-import { machine, machines } from './views/machines.js';
+import { machine } from './views/machine.js';
+import { machines } from './views/machines.js';
 import { networks } from './views/networks.js';
 import { overview } from './views/overview.js';
+import { policies } from './views/policies.js';
 import { scheduler } from './views/scheduler.js';
+import { space } from './views/space.js';
+import { trash } from './views/trash.js';
 import { volume, volumes } from './views/volumes.js';
 
-// A view is a function of get (see reading), the cluster, and the name in the address. It returns elements.
+// A view is a function of get (see reading), the cluster, and the name and the tab in the address. It returns elements.
 const views = {
   '': { title: 'Overview', list: overview },
   machines: { title: 'VMs', list: machines, one: machine },
+  images: { title: 'Images', list: images },
   volumes: { title: 'Volumes', list: volumes, one: volume },
-  hosts: { title: 'Hosts', list: hosts },
   networks: { title: 'Networks', list: networks },
+  policies: { title: 'Policies', list: policies },
+  backups: { title: 'Backups', list: backups },
+  trash: { title: 'Trash', list: trash },
+  hosts: { title: 'Hosts', list: hosts, one: host },
+  space: { title: 'Space', list: space },
   scheduler: { title: 'Scheduler', list: scheduler },
+  accounts: { title: 'Accounts', list: accounts },
   jobs: { title: 'Jobs', list: jobs },
   events: { title: 'Events', list: events },
 };
@@ -33,22 +47,22 @@ const $ = (selector) => document.querySelector(selector);
 let leave = new AbortController();
 
 function route() {
-  const [, key = '', name = ''] = location.hash.split('/');
+  const [, key = '', name = '', tab = ''] = location.hash.split('/');
   try {
-    return { key: Object.hasOwn(views, key) || Object.hasOwn(consoles, key) ? key : '', name: decodeURIComponent(name) };
+    return { key: Object.hasOwn(views, key) || Object.hasOwn(consoles, key) ? key : '', name: decodeURIComponent(name), tab };
   } catch {
     return { key: '', name: '' }; // a broken address
   }
 }
 
 function draw() {
-  const { key, name } = route();
+  const { key, name, tab } = route();
   const view = views[key];
   let outdated = false;
   const [content, errors] = reading((get) => {
     const cluster = get('cluster');
     outdated = cluster?.majority === false;
-    return cluster && view && (name && view.one ? view.one : view.list)(get, cluster, name);
+    return cluster && view && (name && view.one ? view.one : view.list)(get, cluster, name, tab);
   });
   const lost = errors.some((e) => e.code === 'unreachable');
   if (view) fill($('main'), h('div', errors.slice(0, 1).map(problem)), h(lost ? 'div.old' : 'div', content || (!errors.length && loading())));
@@ -68,13 +82,12 @@ function navigate() {
   document.title = `${name || views[key]?.title} · scstore at ${document.body.dataset.host}`;
   consoles[key]?.($('main'), name, leave.signal);
   draw();
+  $('nav [aria-current]').scrollIntoView({ block: 'nearest', inline: 'center' });
 }
 
-// enter shows the views. Without TLS there are no accounts, and everybody may do everything.
+// enter shows the views.
 async function enter() {
-  const roles = login() ? (await call('GET', 'users')).find((u) => u.name === login().user)?.roles ?? [] : [{ role: 'admin' }];
-  document.body.dataset.acts = !login()?.read_only && roles.some((r) => r.role !== 'reader');
-  document.body.dataset.all = roles.some((r) => !r.project);
+  await loadRights();
   [$('#login').hidden, $('#frame').hidden, $('#logout').hidden] = [true, false, !login()];
   let asked = false;
   start(() => {
@@ -108,5 +121,5 @@ addEventListener('keydown', (event) => {
   $('input[type=search]').focus();
 });
 
-if (login() || location.protocol === 'http:') enter().catch(askForLogin);
+if (login() || document.body.dataset.accounts !== 'true') enter().catch(askForLogin);
 else askForLogin();

@@ -31,12 +31,32 @@ export function placementText({ sites, copy_count: number, former_site: former, 
   return where + (inherited ? '; inherited from a folder' : '');
 }
 
-// parseSize reads a size as the command does: 20G, 1.5 GiB. Errors: for any other text.
-export function parseSize(text) {
-  const [, number, unit] = /^(\d+(?:\.\d+)?) *([KMGT])(?:iB)?$/i.exec(text) ?? [];
-  if (!unit) throw Object.assign(new Error(`"${text}" is no size`), { hint: 'write a number and its unit, such as 512M or 20G' });
-  return Math.round(number * 1024 ** (1 + 'KMGT'.indexOf(unit.toUpperCase())));
+// sentence turns a message of the API into a sentence. Only some first words are capitalized, because others may be names.
+export const sentence = (text) => text.replace(/^(a|all|an|check|choose|it|its|no|nothing|the|there|this|write|with)\b(?= )/, (word) => word[0].toUpperCase() + word.slice(1));
+
+export const rate = (n) => n != null && `${bytes(n)}/s`;
+export const ago = (at) => `${moment(at)} (${duration(Math.max(1000, Math.round((Date.now() - new Date(at)) / 1000) * 1000))} ago)`;
+
+export const drillText = (d) => `${d.passed ? 'passed' : 'failed'} at ${moment(d.at)}${d.from ? `, from the backup at ${d.from}` : ''}: ` +
+  (d.passed ? `the guest answered at ${d.host} after ${duration(d.boot_ms ?? 0)}` : d.failure);
+
+// retentionText says what a history policy keeps.
+export const retentionText = (p) => [
+  p.keep_ms && `restore points for ${duration(p.keep_ms)}`, ...['hourly', 'daily', 'weekly', 'monthly'].map((period) => p[period] && count(p[period], `${period} snapshot`)),
+  p.drill_every_ms && `a drill every ${duration(p.drill_every_ms)}`, p.lock_ms && `locked for ${duration(p.lock_ms)}`,
+].filter(Boolean).join(', ');
+
+export function ruleText({ direction, traffic, peer = 'any address', deny, group }) {
+  if (!direction) return `Member of the group ${group}`;
+  if (direction === 'source') return `May also send from ${peer}`;
+  return `${deny ? 'Deny' : 'Allow'} ${direction === 'in' ? `incoming ${traffic} from` : `outgoing ${traffic} to`} ${peer}`;
 }
+
+const dependentKinds = {
+  vm: 'VM', arriving: 'the arrival of', creation: 'the creation of', copy: 'the only copy of', sync: 'the synchronous copy of', client: 'a client of',
+  address: 'the public address', nat: 'NAT connections of', vote: 'its vote',
+};
+export const dependentText = ({ kind, name, why }) => [dependentKinds[kind] ?? kind, name, why && `(${why})`].filter(Boolean).join(' ');
 
 // quote returns a word for a shell. Unseen characters need the quotes $'...', which bash and zsh have.
 export function quote(word) {
@@ -46,12 +66,15 @@ export function quote(word) {
   return `$'${word.replace(/['\\]/g, '\\$&').replace(unseen, octets)}'`;
 }
 
-// command returns a command line. A flag is left out unless it has a value; true means that it takes none.
-export function command(words, name, flags = {}) {
+// command returns a command line with one operand or a list of them. A flag is left out unless it has a value; true means that it takes none.
+export function command(words, operands, flags = {}) {
   const given = Object.entries(flags).flatMap(([flag, v]) => (v === true ? [`--${flag}`] : v ? [`--${flag}`, quote(v)] : []));
-  const line = name.startsWith('-') ? [...given, '--', quote(name)] : [quote(name), ...given];
+  const list = [operands].flat();
+  const line = list.some((name) => name.startsWith('-')) ? [...given, '--', ...list.map(quote)] : [...list.map(quote), ...given];
   return ['scstore', words, ...line].join(' ');
 }
+
+export const commands = (...lines) => lines.filter(Boolean).join(' &&\n');
 
 // csv returns rows in the form of RFC 4180. A text that a spreadsheet would run as a formula gets an apostrophe.
 export function csv(rows) {

@@ -11,7 +11,7 @@ const pause = 2000; // ms until a lost connection is made again
 function frame(main, name, flags, body, ...buttons) {
   const state = h('div', { role: 'status' });
   main.append(heading(name, buttons, h('a.button', { href: address('machines', name) }, 'Back to the VM')), state, body,
-    h('div.command', h('span.muted', 'The same as a command'), h('code', command('vm console', name, flags))));
+    h('div.command', h('span.muted', 'Equivalent command'), h('code', command('vm console', name, flags))));
   return state;
 }
 

@@ -13,6 +13,6 @@ export const events = () => [
     { title: 'Who', wide: true, value: (e) => e.by || e.host },
     { title: 'Kind', wide: true, value: (e) => e.kind },
     { title: 'What', value: (e) => e.text },
-  ], 'There were no events in the last day.')),
+  ], { empty: 'There were no events in the last day.' })),
   h('p.muted', 'These are the latest of the last day. ', h('code', 'scstore events'), ' has all.'),
 ];

@@ -1,9 +1,10 @@
 // Long work: the jobs that run, with their phases, and those that have ended.
 
-import { cancelJob } from '../actions.js';
+import { cancelJob } from '../actions/jobs.js';
 import { h } from '../dom.js';
 import { runningJobs } from '../live.js';
 import { badge, button, heading } from '../parts.js';
+import { mayChange } from '../rights.js';
 import { table } from '../table.js';
 import { bytes, duration, moment } from '../text.js';
 
@@ -20,9 +21,11 @@ function stepsOf({ kind, phases: begun = [] }) {
   return live ? steps.concat(liveSteps.slice(begun.length).map((name) => ({ name }))) : steps;
 }
 
+const kindOf = (job) => (job.kind === 'leaving' ? 'drain' : job.kind);
+
 // jobCards shows jobs that run.
 export const jobCards = (list = []) => h('div', list.map((job) => h('section.card.job', { 'data-key': job.id },
-  h('div.heading', h('h2', `${job.kind} ${job.about ?? ''}`, h('span.muted', ` at ${job.host}`)), !job.no_return && button('Cancel', () => cancelJob(job))),
+  h('div.heading', h('h2', `${kindOf(job)} ${job.about ?? ''}`, h('span.muted', ` at ${job.host}`)), !job.no_return && mayChange(job.about ?? '') && button('Cancel', () => cancelJob(job))),
   phases(stepsOf(job)),
   h('progress', { 'aria-label': 'progress of the phase', max: job.total_bytes || null, value: job.total_bytes ? job.done_bytes : null }),
   h('p.muted', !!job.total_bytes && `${bytes(job.done_bytes)} of ${bytes(job.total_bytes)}`, !!job.left_ms && `, ${duration(job.left_ms)} left`, job.waiting && ` waiting for ${job.waiting}`))));
@@ -37,13 +40,13 @@ export function jobs(get) {
     jobCards(running),
     h('div.card', table('job', all.jobs.filter((job) => job.state !== 'running').reverse(), [
       { title: 'Begun', wide: true, value: (job) => moment(job.begun_at) },
-      { title: 'Kind', value: (job) => job.kind + (dry(job) ? ', dry run' : '') },
+      { title: 'Kind', value: (job) => kindOf(job) + (dry(job) ? ', dry run' : '') },
       { title: 'About', value: (job) => job.about },
       { title: 'State', value: (job) => [job.state, job.error?.message].filter(Boolean).join(': '),
         show: (job) => [badge({ level: { done: 'good', cancelled: 'idle' }[job.state] ?? 'bad', text: job.state }), job.error && h('p.why', job.error.message)] },
       { title: 'Took', wide: true, unit: 'ms', value: took, show: (job) => duration(took(job)) },
       { title: 'Host', wide: true, value: (job) => job.host },
       { title: 'User', wide: true, value: (job) => job.asker },
-    ], 'No job has ended in the last day.')),
+    ], { empty: 'No job has ended in the last day.' })),
   ];
 }

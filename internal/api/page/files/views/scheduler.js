@@ -1,9 +1,10 @@
 // The scheduler's plan, and what it has decided.
 
-import { applyPlan } from '../actions.js';
+import { applyPlan } from '../actions/jobs.js';
 import { h } from '../dom.js';
 import { runningJobs } from '../live.js';
 import { badge, button, card, heading, link } from '../parts.js';
+import { hasRole } from '../rights.js';
 import { table } from '../table.js';
 import { duration, moment } from '../text.js';
 import { jobCards } from './jobs.js';
@@ -14,7 +15,7 @@ export function scheduler(get) {
   const moves = plan.vms.filter((p) => p.to);
   const trip = (p) => !!p.now_ms && duration(p.now_ms) + (p.to ? ` → ${duration(p.expected_ms ?? 0)}` : '');
   return [
-    heading('Scheduler', !!moves.length && button('Apply the plan', () => applyPlan(moves), 'primary')),
+    heading('Scheduler', !!moves.length && hasRole('operator') && button('Apply the plan', () => applyPlan(moves), 'primary')),
     jobCards(jobs?.filter((job) => job.kind === 'apply' || job.kind === 'migrate')),
     card('Plan', table('VM', [...moves, ...plan.vms.filter((p) => !p.to)], [
       { title: 'VM', value: (p) => p.vm, show: (p) => link('machines', p.vm) },
@@ -22,7 +23,7 @@ export function scheduler(get) {
       { title: 'To', value: (p) => p.to || 'stays', show: (p) => badge({ level: p.to ? 'warn' : 'idle', text: p.to || 'stays' }) },
       { title: 'Why', value: (p) => [p.reason, p.wait, p.advice].filter(Boolean).join('; ') },
       { title: 'Round trip of clients', wide: true, unit: 'ms', value: (p) => p.now_ms, show: trip },
-    ])),
+    ], { key: 'plan' })),
     decisions && card('Decisions', table('decision', decisions.toReversed(), [
       { title: 'When', value: (d) => moment(d.at) },
       { title: 'Moves', value: (d) => d.moves.map((m) => `${m.vm}: ${m.from} → ${m.to}`).join('; ') },

@@ -1,0 +1,90 @@
+// Where the copies of a volume, a VM or a folder are kept, and what happens when a host is lost.
+
+import { call, path } from '../api.js';
+import { ask, askAfter } from '../dialog.js';
+import { members } from '../judge.js';
+import { durationText, parseCount, parseDuration, refuse } from '../parse.js';
+import { command, commands, count, placementText } from '../text.js';
+import { preview, warned, warnings } from './common.js';
+import { forAll } from './several.js';
+
+// placementForm returns the fields for a placement, and functions that turn their values into flags and into a request. It
+// begins with the present placement, so that all copies stay unless a person changes a field.
+function placementForm(now, cluster) {
+  const kept = [...(now.sites ?? []), now.former_site].filter(Boolean);
+  const sites = [...new Set([...members(cluster).filter((host) => !host.witness).map((host) => host.site), ...kept])];
+  const chosen = (v) => sites.filter((site) => v['at ' + site]);
+  const times = (v) => ({ degrade_after_ms: v.mode === 'sync' ? now.degrade_after_ms : 0, lease_ms: v.failover === 'auto' ? now.lease_ms : 0 }); // they stay while they apply
+  return {
+    fields: [
+      ...sites.map((site) => ({
+        name: 'at ' + site, label: `A copy at ${site}${site === now.former_site ? ', its former site' : ''}`, type: 'checkbox', value: !now.copy_count && kept.includes(site),
+      })),
+      { name: 'copies', label: 'Or a number of copies', value: now.copy_count, optional: true, help: 'scstore then chooses the sites. The original counts, so 1 means no second copy.' },
+      { name: 'mode', label: 'Replication', value: now.mode, options: [
+        ['async', 'Asynchronous: copies follow within moments'], ['sync', 'Synchronous: each flush waits for a copy'], ['lazy', 'Lazy: data are copied only when read; no protection']] },
+      { name: 'failover', label: 'Failover', value: now.failover, options: [['manual', 'Manual: a person decides'], ['auto', 'Automatic: another host takes over']] },
+      { name: 'max-loss', label: 'Acceptable loss of recent writes', value: durationText(now.max_loss_ms), optional: true, when: (v) => v.failover === 'auto',
+        help: 'For example 30s. Asynchronous replication needs this for an automatic failover.' },
+    ],
+    flags: (v) => ({
+      replicas: chosen(v).join(), copies: v.copies, mode: v.mode, failover: v.failover, 'max-loss': v['max-loss'],
+      'degrade-after': times(v).degrade_after_ms < 0 ? 'never' : durationText(times(v).degrade_after_ms), lease: durationText(times(v).lease_ms),
+    }),
+    request(v) {
+      if (!chosen(v).length === !v.copies) refuse('choose either sites or a number of copies');
+      return { sites: chosen(v), copy_count: parseCount(v.copies, 'number of copies', 1), mode: v.mode, failover: v.failover, max_loss_ms: parseDuration(v['max-loss']), ...times(v) };
+    },
+  };
+}
+
+const presentText = (now) => `Now: ${placementText(now)}. A site that you leave out loses its copy.${now.inherited ? ' After a change here, the default of the folder no longer applies.' : ''}`;
+
+export const placeVolume = ({ name }, cluster) => askAfter(async () => {
+  const now = await call('GET', path`volumes/${name}/placement`);
+  const form = placementForm(now, cluster);
+  return {
+    title: `Place ${name}`,
+    text: presentText(now),
+    verb: 'Place',
+    fields: form.fields,
+    command: (v) => command('placement set', name, form.flags(v)),
+    run: (v) => call('PUT', path`volumes/${name}/placement`, form.request(v)).then((set) => warned(`${name} was placed.`, set.warnings)),
+  };
+});
+
+// protectMachines sets the placement of the first disks, which the host extends to the whole VMs.
+export const protectMachines = (vms, cluster) => askAfter(async () => {
+  const now = vms.length === 1 && await call('GET', path`volumes/${vms[0].disks[0].volume}/placement`);
+  const form = placementForm(now || {}, cluster);
+  return forAll(vms, {
+    title: 'Protect',
+    text: now ? presentText(now) : 'This replaces their placements. A site that you leave out loses its copies.',
+    verb: 'Protect',
+    fields: [...form.fields, vms.some((vm) => vm.restart !== 'anywhere') &&
+      { name: 'restart', label: 'Boot the VM at the host that takes over', type: 'checkbox', value: true, when: (v) => v.failover === 'auto' }],
+    command: (vm, v) => commands(v.restart && command('vm set', vm.name, { restart: 'anywhere' }), command('placement set', vm.disks[0].volume, form.flags(v))),
+    async run(vm, v) {
+      const request = form.request(v);
+      if (v.restart) await call('POST', path`vms/${vm.name}/change`, { restart: 'anywhere' });
+      const set = await call('PUT', path`volumes/${vm.disks[0].volume}/placement`, request);
+      return warned(`The placement of ${vm.name} was saved.`, set.warnings);
+    },
+  });
+});
+
+// setDefault gives a folder a default placement.
+export function setDefault(folder, now, cluster) {
+  const form = placementForm(now, cluster);
+  const set = (v, dry) => call('POST', 'placements', { folder, placement: form.request(v), dry_run: dry });
+  const where = folder === '/' ? 'the whole cluster' : folder;
+  ask({
+    title: `Copies for ${where}`,
+    text: 'This is the default for all present and future volumes that have no placement of their own.',
+    verb: 'Set the default',
+    fields: form.fields,
+    command: (v, dry) => command('placement set', folder, { ...form.flags(v), 'dry-run': dry }),
+    dryRun: (v) => set(v, true).then((d) => preview(`${count(d.changed ?? 0, 'volume')} would get another placement.`, warnings(d.warnings))),
+    run: (v) => set(v, false).then((d) => warned(`The default for ${where} was set, and ${count(d.changed ?? 0, 'volume')} got another placement.`, d.warnings)),
+  });
+}
