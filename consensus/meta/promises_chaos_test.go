@@ -215,3 +215,10 @@ func TestChaos_AMomentEndsWithTheCopyThatFetchesIt(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// In this history a branch asks for the id of a record that was forwarded to another group.
+func TestChaos_ABranchCannotTakeTheIDOfAForwardedRecord(t *testing.T) {
+	if err := promisesHistory(t, 890152926, map[string]int{}); err != nil {
+		t.Fatal(err)
+	}
+}
