@@ -62,7 +62,12 @@ func (r running) hasBlock(ctx context.Context, export string, block int, value b
 func (f *fleet) awaitProblem(host, text string, there bool) {
 	f.t.Helper()
 	testkit.Eventually(f.t, fmt.Sprintf("the problem %q is there: %v", text, there), func() bool {
-		return strings.Contains(sure(f.hosts[host].Cluster(f.t.Context()))(f.t).Problem, text) == there
+		status := sure(f.hosts[host].Status(f.t.Context()))(f.t)
+		problems := []string{status.Cluster.Problem} // it names only the first, which may be a host that is down
+		for _, alert := range status.Alerts {
+			problems = append(problems, alert.Message)
+		}
+		return strings.Contains(strings.Join(problems, "\n"), text) == there
 	})
 }
 
