@@ -81,6 +81,21 @@ func TestPage_ChangesMachines(t *testing.T) {
 	b.act("Detach db.disk2", "Detach", "was detached")
 	s.shows("vm info db", "!db.disk2", "!203.0.113.7", "!blue")
 	s.shows("net ls --json", "!tcp/5432", `!"exposed"`)
+	cloneAndChangeSeveral(s, b)
+}
+
+// cloneAndChangeSeveral begins at the page of the VM db.
+func cloneAndChangeSeveral(s pageSites, b *browser) {
+	b.press("Clone")
+	b.fill("Name", "db\r")
+	b.sees("dialog [role=alert]", "exists")
+	b.takeFaults() // the refusal
+	s.shows("vm info db", "!clone-")
+	b.press("Cancel", "Summary", "Protect")
+	b.fill("Or a number", "1", "Replication", "Async", "Failover", "Manual")
+	b.press("Dry run")
+	b.sees("dialog", "It would lose 1 of its 2 copies, synchronous replication, automatic failover")
+	b.press("Cancel")
 	b.act("Clone", "Clone", "db-clone was created")
 
 	s.run("vm", "create", "other", "--image", "echo", "--memory", "32M")
@@ -174,6 +189,28 @@ func TestPage_KeepsAndRestoresData(t *testing.T) {
 		t.Errorf("want only the refused file: %q", faults)
 	}
 	s.shows("image ls", "!large", "!old")
+}
+
+func TestPage_RescuesTheWritesOfABranch(t *testing.T) {
+	s := startPageSites(t)
+	at(t, s.Sites, "fra", "volume", "create", "data", "--size", "8M")
+	s.run("placement", "set", "data", "--replicas", "ams")
+	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 1 0 1M", s.Host("fra").URL("data"))
+	waitCurrent(t, s.Sites, "fra", "data", "ams")
+	check(t, s.Cut("fra"))
+	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 2 0 1M", s.Host("fra").URL("data"))
+	s.run("volume", "promote", "data", "--to", "ams")
+	check(t, s.Heal("fra"))
+	b := s.browse("ann")
+	b.press("Volumes", "data")
+	b.act("Clone data@diverged", "Clone", "was created")
+	if content := s.exported("data-clone"); !bytes.HasPrefix(content, bytes.Repeat([]byte{2}, mib)) {
+		t.Error("the clone lacks the writes of the branch")
+	}
+	b.act("Remove", "Remove", "was removed")
+	b.press("Volumes", "data")
+	b.act("Remove data@diverged", "Remove", "was removed")
+	s.shows("volume info data", "!diverged")
 }
 
 func TestPage_ManagesHostsAndAccounts(t *testing.T) {

@@ -136,6 +136,7 @@ func installOnThePage(b *browser, iso, project string) {
 	b.confirm("Save", "was changed")
 	b.press("Protect")
 	b.fill("Or a number of copies", "2", "Replication", "Sync", "Failover", "Auto")
+	b.press("Dry run")
 	b.confirm("Protect", "was saved")
 	b.sees("main .lead", "automatic failover")
 	b.press("Migrate")
@@ -160,6 +161,7 @@ func goBackOnThePage(b *browser, name string) {
 
 	b.press("Remove")
 	b.sees("dialog", "It stays in the trash")
+	b.lacks("dialog", "at once")
 	b.confirm("Remove", "was removed")
 	b.sees("main", "There are no VMs")
 	b.press("Trash", "Undelete "+name)

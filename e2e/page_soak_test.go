@@ -236,7 +236,7 @@ func promoteOnThePage(s pageSites, b *browser) {
 	b.press("Volumes", "archive", "Place")
 	b.enter("A copy at ams", " ")
 	b.look("place")
-	b.press("Place")
+	b.press("Dry run", "Place")
 	b.sees("main", "copies at ams")
 	tool(s.t, "qemu-io", "-f", "raw", "-c", "write 0 1M", s.Host("nyc").URL("archive"))
 	waitCurrent(s.t, s.Sites, "nyc", "archive", "ams")
@@ -263,6 +263,9 @@ func promoteOnThePage(s pageSites, b *browser) {
 	b.sees("#notes", "now belongs to")
 	b.sees("#notes", "and did not commit")
 	b.sees("main dl", "ams/ams1")
+	s.shows("events --kind job", "(promote archive) has ended: done (a dry run")
+	b.press("Jobs")
+	b.sees("table", "promote (dry run)")
 }
 
 func TestPage_SaysThatAMachineHasNoCopy(t *testing.T) {
@@ -387,7 +390,7 @@ func TestPage_PlacingKeepsWhatThePlacementHas(t *testing.T) {
 	b := s.browse("ann")
 	place := func(name string) api.Placement {
 		t.Helper()
-		b.press("Place")
+		b.press("Dry run", "Place")
 		b.sees("#notes", name+" was placed")
 		p, err := c.Placement(t.Context(), name)
 		check(t, err)
@@ -475,8 +478,13 @@ func showTextInAllViews(s pageSites, b *browser, text string) {
 	b.sees("table", "<u>")
 	for _, view := range []string{"Disks and network", "Charts", "Images", "Policies", "Backups", "vault", "Trash", "Space", "Accounts"} {
 		b.press(view)
-		if view == "Charts" {
+		switch view {
+		case "Disks and network":
+			b.sees("main", "Network cards")
+		case "Charts":
 			b.sees("time-chart", "Busy")
+		default:
+			b.sees("main h1", view)
 		}
 		b.sees("main", text)
 		b.look("text-" + view)

@@ -72,7 +72,7 @@ func listHistoryPolicies(ctx context.Context, e *environ, c *api.Client, folder 
 func printTimeline(w io.Writer, h api.History) {
 	rates, highest := make([]float64, len(h.Points)), 1.0
 	for i := 1; i < len(rates); i++ {
-		rates[i] = float64(h.Points[i].ChangedBytes) / max(h.Points[i].At.Sub(h.Points[i-1].At).Seconds(), 1)
+		rates[i] = float64(h.Points[i].ChangedBytes) / max(float64(h.Points[i].ChangedWithinMs)/1000, 1)
 		highest = max(highest, rates[i])
 	}
 	fmt.Fprintln(w, "TIME\tCHANGED\tHOSTS\tRATE")

@@ -120,6 +120,8 @@ func jobState(j *api.Job) string {
 	switch {
 	case j.Failure != nil:
 		return fmt.Sprintf("%s: %s", j.State, oneLine(j.Failure.Message))
+	case j.Ended() && j.DryRun:
+		return string(j.State) + " (dry run)"
 	case j.Ended():
 		return string(j.State)
 	case j.Waiting != "":

@@ -111,9 +111,10 @@ type RestorePoint struct {
 	Name string    `json:"name"` // it stands for a snapshot's name in a clone, an export, a diff or a rollback
 	At   time.Time `json:"at"`
 	// ChangedBytes were written or discarded since the point before it. A block that was written twice may count twice.
-	ChangedBytes   int64    `json:"changed_bytes"`
-	BeforeRollback bool     `json:"before_rollback,omitempty"`
-	Hosts          []string `json:"hosts"` // that have all of it, as SITE/HOST
+	ChangedBytes    int64    `json:"changed_bytes"`
+	ChangedWithinMs int64    `json:"changed_within_ms"` // about so long before it; earlier, the volume was idle
+	BeforeRollback  bool     `json:"before_rollback,omitempty"`
+	Hosts           []string `json:"hosts"` // that have all of it, as SITE/HOST
 
 	// These describe a VM at that time. Only a point that was chosen by its time has them.
 	CPUs        int      `json:"cpus,omitempty"`

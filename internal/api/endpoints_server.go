@@ -141,7 +141,7 @@ func (s *Server) routes(o Options) http.Handler {
 
 func (s *Server) unknown(w http.ResponseWriter, r *http.Request) {
 	s.fail(w, r, scstore.Hint(fmt.Errorf("%s %q: %w", r.Method, r.URL.Path, scstore.ErrNotFound),
-		"the client and the host may be of different versions: compare scstore version and scstore status"))
+		"the client and the host may be of different versions: compare scstore version and scstore status; a slash in a name must be sent as %%2F, and a proxy must not decode it"))
 }
 
 // probe answers a monitor. It needs no account, so it gives no reason.

@@ -82,10 +82,14 @@ func (s *Server) complete(ctx context.Context, j *job.Job, kind, about string, w
 	}
 	state, kept := outcomeOf(result, err)
 	if j.End(state, kept) {
-		s.jobs.tell(ctx, Event{
+		e := Event{
 			Kind: EventJob, Subject: about, Text: fmt.Sprintf("job %s (%s) has ended: %s", j.ID(), strings.TrimSpace(kind+" "+about), state),
 			Fields: map[string]string{"job": j.ID(), "kind": kind, "state": string(state)},
-		})
+		}
+		if j.IsDryRun() {
+			e.Text, e.Fields["dry_run"] = e.Text+" (a dry run, which changed nothing)", "true"
+		}
+		s.jobs.tell(ctx, e)
 	}
 	return err
 }

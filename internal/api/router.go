@@ -83,6 +83,9 @@ func (o *op[In, Out]) serveJob(s *Server, w http.ResponseWriter, r *http.Request
 		r.SetPathValue("name", o.about(in))
 	}
 	work := func(ctx context.Context, progress progress) (result Result, err error) {
+		if isDryRun(reflect.ValueOf(in)) {
+			job.MarkDryRun(ctx)
+		}
 		out, err = o.run(ctx, s.service, in, progress)
 		*resultField[Out](&result) = &out
 		return result, err
@@ -100,6 +103,15 @@ func (o *op[In, Out]) serveJob(s *Server, w http.ResponseWriter, r *http.Request
 	}
 	err := s.outliving(r, o.job, func(ctx context.Context, j *job.Job) (Result, error) { return work(ctx, j.Progress) })
 	s.reply(w, r, o.status(), out, err)
+}
+
+// isDryRun reports whether the field DryRun is set in a request or in its body.
+func isDryRun(request reflect.Value) bool {
+	if request.Kind() != reflect.Struct {
+		return false
+	}
+	flag := request.FieldByName("DryRun")
+	return flag.IsValid() && flag.Bool() || isDryRun(request.FieldByName("Body"))
 }
 
 // answer serves an endpoint that the server answers itself.

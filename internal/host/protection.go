@@ -33,9 +33,22 @@ func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, e
 // Measure returns what this host has measured, and whether its disk is full.
 func (h *Host) Measure(ctx context.Context, brief bool) (api.Measurements, error) {
 	m, err := h.scheduling.Measure(ctx, brief)
-	m.Full = h.cluster.Full() || h.blocks.Stats().Full
+	m.Full = h.diskIsFull()
 	return m, err
 }
+
+// HostList adds whether the disk of this host is full. The other hosts say so in their measurements.
+func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
+	list, err := h.scheduling.HostList(ctx)
+	for _, host := range list {
+		if host.Here && host.Figures != nil {
+			host.Full = h.diskIsFull()
+		}
+	}
+	return list, err
+}
+
+func (h *Host) diskIsFull() bool { return h.cluster.Full() || h.blocks.Stats().Full }
 
 // fullFindings reports a disk that is full for the log. The free space does not show that, because the log has given
 // up its reserve by then.

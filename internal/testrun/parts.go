@@ -55,6 +55,7 @@ var (
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks     = matching(`^e2e TestWalk_`)
 	e2eLosses    = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
+	pageJobs     = matching(`^e2e TestPage_(ADaysWork|Changes|Keeps|Manages|Rescues)`)
 	e2ePage      = matching(`^e2e Test(Page_|Watching_Promtool)`)
 	e2ePackage   = matching(`^e2e TestPackage_`)
 	e2eLibvirt   = matching(`^e2e Test(Libvirt|KernelNBD)_`)
@@ -85,7 +86,8 @@ var parts = []part{
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
 	{name: "invariants", targets: inRace, tags: checked, has: serial},
 	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},
-	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad), tools: []string{"chromium", "/usr/share/novnc", "promtool", "xorriso"}},
+	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad, pageJobs), tools: []string{"chromium", "/usr/share/novnc", "promtool"}},
+	{name: "page-jobs", targets: inAll, tags: "plants,soak", has: pageJobs, tools: []string{"chromium", "xorriso"}},
 	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtPeers), tools: forLibvirt},
 	{name: "libvirt-kills", targets: inAll, tags: "plants,soak", has: libvirtKills, tools: forLibvirt},
 	{name: "postgres", targets: inAll, tags: "plants,soak", has: matching(`^e2e TestPostgres_`), tools: []string{"/usr/lib/postgresql"}},

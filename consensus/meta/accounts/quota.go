@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
@@ -40,10 +41,23 @@ func (a Amount) Plus(b Amount) Amount {
 func (a Amount) Excess(used, more Amount) string {
 	for i, limit := range a.fields() {
 		if u, m := *used.fields()[i], *more.fields()[i]; *limit > 0 && m > 0 && m > *limit-u {
+			if rest, isSize := strings.CutPrefix(units[i], "bytes"); isSize {
+				return fmt.Sprintf("%s%s; it has %s, and this needs %s more", sizeText(*limit), rest, sizeText(u), sizeText(m))
+			}
 			return fmt.Sprintf("%d %s; it has %d, and this needs %d more", *limit, units[i], u, m)
 		}
 	}
 	return ""
+}
+
+func sizeText(n int64) string {
+	switch {
+	case n >= 1<<30:
+		return fmt.Sprintf("%.2f GiB", float64(n)/(1<<30))
+	case n >= 1<<20:
+		return fmt.Sprintf("%.2f MiB", float64(n)/(1<<20))
+	}
+	return fmt.Sprint(n, " bytes")
 }
 
 // Reservation is an amount that a request is about to add to a project.

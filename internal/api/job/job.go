@@ -46,6 +46,7 @@ type Info struct {
 	Caller   string `json:"asker,omitempty"` // see package caller
 	State    State  `json:"state"`
 	NoReturn bool   `json:"no_return,omitempty"` // it can no longer be cancelled
+	DryRun   bool   `json:"dry_run,omitempty"`   // it only reports what would happen
 
 	Phases     []Phase    `json:"phases,omitempty"`  // the last one is the present one
 	Waiting    string     `json:"waiting,omitempty"` // what it waits for: a leader, another host
@@ -102,6 +103,20 @@ func checkID(id string) error {
 		return fmt.Errorf("%.20q is not the id of a job: %w", id, scstore.ErrInvalid)
 	}
 	return nil
+}
+
+// MarkDryRun records that the job of a context changes nothing.
+func MarkDryRun(ctx context.Context) {
+	if j := Of(ctx); j != nil {
+		j.change(func(i *Info) { i.DryRun = true })
+	}
+}
+
+// IsDryRun reports whether the job was marked as one.
+func (j *Job) IsDryRun() bool {
+	j.all.mu.Lock()
+	defer j.all.mu.Unlock()
+	return j.info.DryRun
 }
 
 // ID returns the job's id.

@@ -108,7 +108,8 @@ func (tl *Timelines) history(ctx context.Context, q api.HistoryQuery) (out api.H
 
 // point is a restore point of all volumes of a subject.
 type point struct {
-	meta.RestorePoint // with the sum of ChangedBytes
+	meta.RestorePoint       // with the sum of ChangedBytes
+	withinMs          int64 // as api.RestorePoint.ChangedWithinMs
 	holders           []meta.HostID
 	disks             []api.VMDisk
 }
@@ -116,14 +117,15 @@ type point struct {
 // points returns the restore points of a subject that some host has. Those of a VM leave out the disks that it has lost since.
 func (tl *Timelines) points(sub *subject) (list []point) {
 	tl.view(sub.group, func(s *meta.State) {
-		for _, first := range s.Past().Points(sub.volume) {
+		all := s.Past().Points(sub.volume)
+		for i, first := range all {
 			p, ids := point{RestorePoint: first, holders: s.CompleteHolders(sub.volume, first.Position)}, []scstore.VolumeID{sub.volume}
 			var m rules.Machine
 			if sub.isVM {
 				m, _ = rules.DecodeMachine(first.Machine)
 				ids = m.Volumes()
 			}
-			p.ChangedBytes = 0
+			p.ChangedBytes, p.withinMs = 0, rules.WrittenWithinMs(all, i)
 			for _, id := range ids {
 				part, has := s.Past().Point(id, first.AtMs)
 				if holders := s.CompleteHolders(id, part.Position); slices.Contains(sub.ids, id) {
@@ -177,7 +179,7 @@ func (tl *Timelines) choose(points []point, q api.HistoryQuery, out *api.History
 }
 
 func (tl *Timelines) describe(p point, withMachine bool) api.RestorePoint {
-	out := api.RestorePoint{Name: rules.PointName(p.AtMs), At: time.UnixMilli(p.AtMs).UTC(), ChangedBytes: p.ChangedBytes, BeforeRollback: p.Kind == meta.PointUndo}
+	out := api.RestorePoint{Name: rules.PointName(p.AtMs), At: time.UnixMilli(p.AtMs).UTC(), ChangedBytes: p.ChangedBytes, ChangedWithinMs: p.withinMs, BeforeRollback: p.Kind == meta.PointUndo}
 	tl.view(meta.GroupNamespace, func(s *meta.State) {
 		for _, d := range p.holders {
 			h, _ := s.Host(d)

@@ -42,7 +42,7 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 	}
 	warnings = pl.warnings(policy, c.sites)
 	if len(ids) > 1 {
-		warnings = append(warnings, fmt.Sprintf("%d volumes of its VM have this placement now: they are taken over together", len(ids)))
+		warnings = append(warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(ids)))
 	}
 	if former := f.now[0].terms.StandIn; former != "" && policy.Copies == 0 && !slices.Contains(next.Sites, former) {
 		warnings = append(warnings, fmt.Sprintf("site %s has kept a copy since the volume left it, and does not any more", former))

@@ -5,6 +5,7 @@ import { count, duration, moment, percent } from './text.js';
 
 export const rank = { bad: 0, warn: 1, good: 2, idle: 3 };
 
+const usualLag = 5000; // ms
 const verdict = (level, text) => ({ level, text });
 
 export const hostOf = (place) => place?.split('/').at(-1);
@@ -39,6 +40,7 @@ export function machineState(vm, cluster, down) {
 
 export function hostState(host) {
   if (silent(host)) return verdict('bad', 'does not answer');
+  if (host.full) return verdict('bad', 'disk is full');
   if (host.leaving) return verdict('warn', 'draining');
   if (host.at_risk) return verdict('warn', 'at risk');
   return verdict(host.state === 'active' ? 'good' : 'warn', host.witness ? 'witness' : host.state);
@@ -54,6 +56,7 @@ export const behind = (where, copy) => written(where) && !copy.current && !copy.
 export function copyState(where, copy, cluster) {
   if (isSilent(cluster, copy.host)) return { level: 'bad', text: 'does not answer' };
   if (behind(where, copy)) return { level: 'warn', text: copy.position.fence === where.head.fence ? `${count(where.head.epoch - copy.position.epoch, 'epoch')} behind` : 'behind' };
+  if (!copy.lazy && where.only_for_ms > usualLag) return { level: 'warn', text: `${duration(where.only_for_ms)} behind` }; // the owner cannot commit its writes
   return copy.lazy ? { level: 'idle', text: 'lazy' } : { level: 'good', text: 'current' };
 }
 

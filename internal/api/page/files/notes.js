@@ -12,7 +12,7 @@ const notes = document.getElementById('notes');
 export function note(what) {
   const lasting = what instanceof Error ? problem({ message: what.message, hint: adaptHint(what.hint) }) : what instanceof Node && what;
   const e = h('div.note', lasting || h('div.alert.good', h('p', what)), h('button', { type: 'button', onclick: () => e.remove() }, 'Close'));
-  notes.append(e);
+  notes.prepend(e);
   if (!lasting) setTimeout(() => e.remove(), noteTime);
   changed(true);
 }
@@ -25,7 +25,7 @@ export function withProgress(title, work) {
   const report = (part, text) => fill(state, h('p', title), h('progress', { value: part, 'aria-label': title }), h('p.muted', text, ' Keep this tab open.'));
   const warn = (event) => event.preventDefault();
   report(0, '');
-  notes.append(e);
+  notes.prepend(e);
   addEventListener('beforeunload', warn);
   work(report, cancelled.signal).then(note, note).finally(() => {
     removeEventListener('beforeunload', warn);

@@ -39,6 +39,17 @@ func widthMs(ageMs int64) int64 {
 	return ladder[i].width.Milliseconds()
 }
 
+// WrittenWithinMs returns how long before a point its changes began, at most. Thin keeps the last point of each period, so
+// a point has only the writes of its own period, however long the volume was idle before that.
+func WrittenWithinMs(points []meta.RestorePoint, i int) int64 {
+	p, second := points[i], Interval.Milliseconds()
+	age := points[len(points)-1].ClockMs - p.ClockMs
+	if i == 0 || age <= denseFor.Milliseconds() {
+		return second
+	}
+	return min(p.ClockMs-points[i-1].ClockMs, p.ClockMs%widthMs(age)+second)
+}
+
 // Thin returns the times of the restore points that a history of some length does not need any more.
 //
 // Ages are counted back from the newest point, by the clock of the volume (I1). Of each period the last point stays,

@@ -26,6 +26,9 @@ export const preview = (...lines) => report('warn', h('strong', 'Dry run: nothin
 // warned returns a note, which stays on the screen if it has warnings.
 export const warned = (text, list) => (list?.length ? report('warn', text, warnings(list)) : text);
 
+// aboutPlacement drops the remark that the placement of a disk extends to its VM, for a user who has asked for just that.
+export const aboutPlacement = (list = []) => list.filter((w) => !w.endsWith('volumes of its VM have this placement now'));
+
 // stillNeeded returns a warning if the report of a move says that data have yet to follow.
 export const stillNeeded = (m) => (m.unconfirmed || m.missing_bytes ? [`data are still being fetched from ${m.from}, so drain that host before you switch it off`] : []);
 
@@ -44,7 +47,7 @@ export const purgeField = { name: 'purge', label: 'Delete permanently instead of
 // removalText says whether the result of a removal can be undone, and what it frees.
 export const removalText = ({ trash, frees }) => [
   trash ? `It stays in the trash until ${moment(trash.until)}${trash.promised ? '' : ', unless its space is needed earlier'}.` : 'This cannot be undone.',
-  frees && `It frees ${bytes(frees.bytes)} at once${frees.later_bytes ? `, and ${bytes(frees.later_bytes)} later` : ''}.`,
+  frees && (trash ? `Only then are ${bytes(frees.bytes + frees.later_bytes)} freed.` : `It frees ${bytes(frees.bytes)} at once${frees.later_bytes ? `, and ${bytes(frees.later_bytes)} later` : ''}.`),
   frees?.unknown_hosts?.length && `The data at ${frees.unknown_hosts.join(', ')} could not be counted.`,
 ].filter(Boolean).join(' ');
 

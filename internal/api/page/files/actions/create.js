@@ -7,7 +7,7 @@ import { parseDuration, parseList, parseSize, refuse } from '../parse.js';
 import { address } from '../parts.js';
 import { hasRole, mayUseNetwork } from '../rights.js';
 import { command, commands } from '../text.js';
-import { fullName, nameFields, names, report, targets, warned, warnings } from './common.js';
+import { aboutPlacement, fullName, nameFields, names, report, targets, warned, warnings } from './common.js';
 import { edited, firmwareField, furtherFields, labelFields, publicKeys, settingsOf, sizeFields } from './settings.js';
 
 const placements = { async: { mode: 'async', failover: 'manual' }, auto: { mode: 'sync', failover: 'auto' } };
@@ -53,7 +53,7 @@ async function finish({ name, disks }, v) {
   const remarks = [];
   for (const [i, [failure, step]] of steps.entries()) {
     try {
-      remarks.push(...(await step()).warnings ?? []);
+      remarks.push(...aboutPlacement((await step()).warnings));
     } catch (error) {
       return report('bad', `VM ${name} was created, but ${failure}: ${error.message}`, i < steps.length - 1 && 'The remaining steps were skipped, and the VM is stopped.', warnings(remarks));
     }

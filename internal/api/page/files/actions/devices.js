@@ -19,6 +19,7 @@ export const addDisk = (vm, cluster) => askAfter(async () => {
   const attach = (name) => change(vm.name, { attach: [name] }, `Volume ${name} is now a disk of ${vm.name}.`);
   return {
     title: `Add a disk to ${vm.name}`,
+    text: 'In the guest, mount it by its UUID or serial number, because device names can change at the next start.',
     verb: 'Add',
     fields: [
       { name: 'existing', label: 'Volume', options: [['', 'A new, empty one'], ...names(free)], optional: true },

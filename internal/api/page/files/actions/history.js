@@ -4,6 +4,7 @@
 import { call, path, query } from '../api.js';
 import { ask, askAfter } from '../dialog.js';
 import { isOff } from '../judge.js';
+import { note } from '../notes.js';
 import { durationText, parseCount, parseDuration, parseSize, sizeText } from '../parse.js';
 import { address } from '../parts.js';
 import { hasRole } from '../rights.js';
@@ -81,19 +82,30 @@ export function rollBackVolume({ name }, state) {
   });
 }
 
-// clone takes a snapshot of a VM first if it gets no state. A second attempt with another name uses the same snapshot.
-export function clone({ name, of }, state) {
+// clonePresent removes its snapshot again if the clone is refused.
+async function clonePresent(from, snapshot, name) {
+  const { volumes } = await call('POST', path`vms/${from}/snapshot`, { snapshot });
+  try {
+    await call('POST', 'vms', { name, from, snapshot });
+  } catch (error) {
+    const parts = error.code === 'indeterminate' ? [] : volumes.map((volume) => `${volume}@${snapshot}`).reverse();
+    for (const part of parts) await call('DELETE', path`volumes/${part}`).catch(note);
+    throw error;
+  }
+}
+
+// clone takes a snapshot of a VM first if it gets no state.
+export function clone({ name, of, cdrom }, state) {
   const snapshot = state?.name ?? `clone-${timestampName()}`;
-  let exists = !!state;
   ask({
     title: `Clone ${name}`,
-    text: `The clone is created at host ${document.body.dataset.host} from ${state?.label ?? 'a new snapshot'}. It takes space only for what it changes.`,
+    text: `The clone is created at host ${document.body.dataset.host} from ${state?.label ?? `a new snapshot, ${snapshot}`}. It takes space only for what it changes.${cdrom ? ' Its CD drive is empty.' : ''}`,
     verb: 'Clone',
     fields: nameFields('Name of the clone', { value: `${hasRole('operator') ? name : name.replace(/^[^/]*\//, '')}-clone` }).map((f) => (f.options ? { ...f, value: name.split('/')[0] } : f)),
-    command: (v) => commands(!exists && command('vm snapshot', `${name}@${snapshot}`), command(`${of} clone`, [`${name}@${snapshot}`, fullName(v)])),
+    command: (v) => commands(!state && command('vm snapshot', `${name}@${snapshot}`), command(`${of} clone`, [`${name}@${snapshot}`, fullName(v)])),
     async run(v) {
-      exists ||= !!await call('POST', path`vms/${name}/snapshot`, { snapshot });
-      if (of === 'vm') await call('POST', 'vms', { name: fullName(v), from: name, snapshot });
+      if (!state) await clonePresent(name, snapshot, fullName(v));
+      else if (of === 'vm') await call('POST', 'vms', { name: fullName(v), from: name, snapshot });
       else await call('POST', 'volumes', { name: fullName(v), from: `${name}@${snapshot}` });
       location.hash = address(of === 'vm' ? 'machines' : 'volumes', fullName(v));
       return `The clone ${fullName(v)} was created.`;

@@ -48,7 +48,7 @@ function drained(r) {
   return report(drainWarnings(r).length ? 'warn' : 'good', `Host ${r.host} is drained, and can be switched off.`, drainWarnings(r));
 }
 
-export const drainHost = ({ name }) => ask({
+export const drainHost = ({ name, full }) => ask({
   title: `Drain ${name}`,
   text: 'Its VMs and volumes move to other hosts, and it takes no new ones until you end the drain.',
   verb: 'Drain',
@@ -57,7 +57,9 @@ export const drainHost = ({ name }) => ask({
   command: (v, dry) => command('host drain', name, { ...v, 'dry-run': dry }),
   dryRun: ({ by }) => call('POST', path`hosts/${name}/leaving`, { within_ms: parseDuration(by), dry_run: true }).then((r) => {
     const moving = r.vms.filter((vm) => vm.way !== 'stays');
-    return preview(`${count(moving.length, 'VM')} and ${count(r.volumes, 'other volume')} would move.`, remaining(r), drainWarnings(r), moving.map((vm) => `${vm.vm} → ${vm.to}: ${ways[vm.way] ?? vm.way}`));
+    return preview(`${count(moving.length, 'VM')} and ${count(r.volumes, 'other volume')} would move.`,
+      full && h('strong', 'The disk of this host is full. If other programs have used up its reserve, the drain fails until you free some space.'),
+      remaining(r), drainWarnings(r), moving.map((vm) => `${vm.vm} → ${vm.to}: ${ways[vm.way] ?? vm.way}`));
   }),
   run: ({ by }) => job(path`hosts/${name}/leaving`, { within_ms: parseDuration(by) }, (r) => drained(r.departure)),
 });
@@ -98,7 +100,7 @@ export function removeHost({ name }) {
     fields: [{ name: 'force', label: 'Remove it even if data are lost', type: 'checkbox' }],
     command: (v, dry) => command('host remove', name, { ...v, 'dry-run': dry }),
     dryRun: (v) => remove(v, true).then((r) => preview(`The cluster would lose its copies of ${count(r.volumes, 'volume')}.`,
-      r.only_there.length && h('strong', `No other host has the newest data of ${r.only_there.join(', ')}.`), r.dependents?.map((d) => `Still on the host: ${dependentText(d)}.`))),
+      r.only_there.length && h('strong', `It still owns these volumes, or has the only current copy of them: ${r.only_there.join(', ')}.`), r.dependents?.map((d) => `Still on the host: ${dependentText(d)}.`))),
     async run(v) {
       leavePage('hosts', name);
       await remove(v, false);

@@ -2,10 +2,11 @@
 
 import { call, path } from '../api.js';
 import { ask, askAfter } from '../dialog.js';
+import { h } from '../dom.js';
 import { members } from '../judge.js';
 import { durationText, parseCount, parseDuration, refuse } from '../parse.js';
 import { command, commands, count, placementText } from '../text.js';
-import { preview, warned, warnings } from './common.js';
+import { aboutPlacement, preview, warned, warnings } from './common.js';
 import { forAll } from './several.js';
 
 // placementForm returns the fields for a placement, and functions that turn their values into flags and into a request. It
@@ -38,7 +39,21 @@ function placementForm(now, cluster) {
   };
 }
 
-const presentText = (now) => `Now: ${placementText(now)}. A site that you leave out loses its copy.${now.inherited ? ' After a change here, the default of the folder no longer applies.' : ''}`;
+const copyCount = (p) => p.copy_count || (p.copies?.filter((copy) => !copy.leftover || copy.owner).length ?? 1);
+
+// comparison says which protection a volume would give up for a new placement.
+async function comparison(name, next) {
+  const now = await call('GET', path`volumes/${name}/placement`);
+  const kept = (now.copies ?? []).filter((copy) => !copy.owner && !copy.leftover && !copy.lazy);
+  const losses = [
+    ...kept.filter((copy) => next.mode === 'lazy' || (!next.copy_count && !next.sites.includes(copy.site))).map((copy) => `its copy at ${copy.site}/${copy.host}`),
+    next.copy_count && next.copy_count < copyCount(now) && `${copyCount(now) - next.copy_count} of its ${copyCount(now)} copies`,
+    now.mode === 'sync' && next.mode !== 'sync' && 'synchronous replication', now.failover === 'auto' && next.failover !== 'auto' && 'automatic failover',
+  ].filter(Boolean);
+  return [`${name} would have ${placementText(next)}.`, losses.length && h('strong', `It would lose ${losses.join(', ')}.`)];
+}
+
+const presentText = (now) => `Now: ${placementText(now)}.${now.inherited ? ' After a change here, the default of the folder no longer applies.' : ''}`;
 
 export const placeVolume = ({ name }, cluster) => askAfter(async () => {
   const now = await call('GET', path`volumes/${name}/placement`);
@@ -49,6 +64,7 @@ export const placeVolume = ({ name }, cluster) => askAfter(async () => {
     verb: 'Place',
     fields: form.fields,
     command: (v) => command('placement set', name, form.flags(v)),
+    dryRun: (v) => comparison(name, form.request(v)).then(preview),
     run: (v) => call('PUT', path`volumes/${name}/placement`, form.request(v)).then((set) => warned(`${name} was placed.`, set.warnings)),
   };
 });
@@ -56,19 +72,20 @@ export const placeVolume = ({ name }, cluster) => askAfter(async () => {
 // protectMachines sets the placement of the first disks, which the host extends to the whole VMs.
 export const protectMachines = (vms, cluster) => askAfter(async () => {
   const now = vms.length === 1 && await call('GET', path`volumes/${vms[0].disks[0].volume}/placement`);
-  const form = placementForm(now || {}, cluster);
+  const form = placementForm(now || { copy_count: 2 }, cluster);
   return forAll(vms, {
     title: 'Protect',
-    text: now ? presentText(now) : 'This replaces their placements. A site that you leave out loses its copies.',
+    text: now ? presentText(now) : 'This replaces their placements.',
     verb: 'Protect',
     fields: [...form.fields, vms.some((vm) => vm.restart !== 'anywhere') &&
       { name: 'restart', label: 'Boot the VM at the host that takes over', type: 'checkbox', value: true, when: (v) => v.failover === 'auto' }],
     command: (vm, v) => commands(v.restart && command('vm set', vm.name, { restart: 'anywhere' }), command('placement set', vm.disks[0].volume, form.flags(v))),
+    dryRun: async (vm, v) => comparison(vm.disks[0].volume, form.request(v)),
     async run(vm, v) {
       const request = form.request(v);
       if (v.restart) await call('POST', path`vms/${vm.name}/change`, { restart: 'anywhere' });
       const set = await call('PUT', path`volumes/${vm.disks[0].volume}/placement`, request);
-      return warned(`The placement of ${vm.name} was saved.`, set.warnings);
+      return warned(`The placement of ${vm.name} was saved.`, aboutPlacement(set.warnings));
     },
   });
 });

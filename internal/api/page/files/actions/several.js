@@ -29,6 +29,12 @@ function summary(title, outcomes) {
   return failed.length || remarks.length ? report(failed.length ? 'bad' : 'warn', text, failed.map((o) => `${o.vm.name}: ${o.error.message}`), remarks) : text;
 }
 
+// previewAll fails if no VM would get through, so that the dialog does not offer to go on.
+function previewAll(outcomes) {
+  if (outcomes.every((o) => o.error)) throw outcomes[0].error;
+  return preview(outcomes.map((o) => o.result ?? `${o.vm.name} is refused now: ${o.error.message}`));
+}
+
 // forAll returns an action for a dialog. The functions command, dryRun and run of the given one take a VM first, and its
 // dryRun returns lines. Its title is followed by the name or the number of the VMs.
 export function forAll(vms, { title, text, command, dryRun, run, ...rest }) {
@@ -43,7 +49,7 @@ export function forAll(vms, { title, text, command, dryRun, run, ...rest }) {
     title: heading,
     text: [names(vms).slice(0, maxNamed).join(', '), vms.length > maxNamed && ` and ${vms.length - maxNamed} more`, '. ', text],
     command: lines,
-    dryRun: dryRun && (async (v) => preview((await each(vms, (vm) => dryRun(vm, v))).map((o) => o.result ?? `${o.vm.name} is refused: ${o.error.message}`))),
+    dryRun: dryRun && ((v) => each(vms, (vm) => dryRun(vm, v)).then(previewAll)),
     run: (v) => withProgress(heading, async (progress, signal) => summary(heading, await each(vms, (vm) => run(vm, v), progress, signal))),
   };
 }

@@ -61,10 +61,10 @@ export const moveVolume = (volume, cluster) => ask({
 
 export const closeField = { name: 'force', label: 'Close open connections first', type: 'checkbox' };
 
-// removeVolume also takes the name of a snapshot, VOLUME@SNAPSHOT.
+// removeVolume also takes the name of a snapshot or of a branch.
 export function removeVolume(name) {
   const remove = (v, dry) => call('DELETE', path`volumes/${name}` + query({ ...v, dry_run: dry }));
-  const kind = name.includes('@') ? 'Snapshot' : 'Volume';
+  const kind = name.includes('@diverged-') ? 'Branch' : name.includes('@') ? 'Snapshot' : 'Volume';
   ask({
     title: `Remove ${name}`,
     verb: 'Remove',

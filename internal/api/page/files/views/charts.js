@@ -12,7 +12,7 @@ const short = (n) => String(Number(n.toPrecision(2)));
 const time = (ms) => (ms < 1 ? `${short(ms)}\u00a0ms` : duration(ms));
 
 const kinds = (size, isHost) => [
-  { title: 'Processors', lines: [['Busy', 'cpus']], format: short, top: size.cpus || 1 },
+  { title: 'Processors', lines: [['Busy', 'cpus']], format: (n) => (size.cpus ? `${short(100 * n / size.cpus)}\u00a0%` : short(n)), top: size.cpus || 1 },
   { title: 'Memory', lines: [['In use', 'memory_bytes']], format: bytes, binary: true, top: size.memory_bytes || 1024 },
   { title: 'Disk throughput', lines: [['Read', 'read_bytes_per_second'], ['Written', 'written_bytes_per_second']], format: rate, binary: true, top: 1024 },
   { title: 'Disk latency', lines: [['Mean', 'latency_ms']], format: time, empty: 'No disk request of a VM was measured in this period.' },

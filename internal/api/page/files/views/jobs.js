@@ -21,7 +21,7 @@ function stepsOf({ kind, phases: begun = [] }) {
   return live ? steps.concat(liveSteps.slice(begun.length).map((name) => ({ name }))) : steps;
 }
 
-const kindOf = (job) => (job.kind === 'leaving' ? 'drain' : job.kind);
+const kindOf = (job) => (job.kind === 'leaving' ? 'drain' : job.kind) + (job.dry_run ? ' (dry run)' : '');
 
 // jobCards shows jobs that run.
 export const jobCards = (list = []) => h('div', list.map((job) => h('section.card.job', { 'data-key': job.id },
@@ -32,7 +32,6 @@ export const jobCards = (list = []) => h('div', list.map((job) => h('section.car
 
 export function jobs(get) {
   const [all, running] = [get('jobs'), get(runningJobs)?.jobs];
-  const dry = (job) => Object.values(job.result ?? {}).some((r) => r.dry_run);
   const took = (job) => new Date(job.ended_at ?? job.begun_at) - new Date(job.begun_at);
   return all && [
     heading('Jobs'),
@@ -40,7 +39,7 @@ export function jobs(get) {
     jobCards(running),
     h('div.card', table('job', all.jobs.filter((job) => job.state !== 'running').reverse(), [
       { title: 'Begun', wide: true, value: (job) => moment(job.begun_at) },
-      { title: 'Kind', value: (job) => kindOf(job) + (dry(job) ? ', dry run' : '') },
+      { title: 'Kind', value: kindOf },
       { title: 'About', value: (job) => job.about },
       { title: 'State', value: (job) => [job.state, job.error?.message].filter(Boolean).join(': '),
         show: (job) => [badge({ level: { done: 'good', cancelled: 'idle' }[job.state] ?? 'bad', text: job.state }), job.error && h('p.why', job.error.message)] },

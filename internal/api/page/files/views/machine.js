@@ -1,5 +1,6 @@
 // The page of one VM.
 
+import { restoreBackup } from '../actions/backups.js';
 import { clone } from '../actions/history.js';
 import { migrateMachines, pauseMachines, removeMachines, restartMachines, snapshotMachines, startMachines, stopMachines } from '../actions/machines.js';
 import { promoteVolume } from '../actions/promote.js';
@@ -11,6 +12,7 @@ import { failing, runningJobs } from '../live.js';
 import { address, badge, button, card, facts, gauge, heading, link, panel } from '../parts.js';
 import { mayChange } from '../rights.js';
 import { bytes, count, duration, moment, rate, sentence } from '../text.js';
+import { branches } from './branches.js';
 import { charts } from './charts.js';
 import { devices, guestDisks } from './devices.js';
 import { jobCards, phases } from './jobs.js';
@@ -27,7 +29,13 @@ const tabs = new Map([
 ]);
 
 function buttons(vm, cluster) {
-  if (vm.grade === grades.down) return button('Promote', () => promoteVolume(vm.disks[0].volume, { ...vm.if_lost?.host, owner: vm.host }, cluster), 'primary');
+  if (vm.grade === grades.down) {
+    const verdict = { ...vm.if_lost?.host, owner: vm.host };
+    return [
+      button('Promote', () => promoteVolume(vm.disks[0].volume, verdict, cluster), verdict.loss === 'everything' ? '' : 'primary'),
+      verdict.backup?.at && button('Restore a backup', () => restoreBackup({ name: vm.name, target: verdict.backup.target })),
+    ];
+  }
   const open = (view, label) => h('a.button', { href: address(view, vm.name) }, label);
   return [
     isOff(vm) ? button('Start', () => startMachines([vm]), 'primary') : [
@@ -61,6 +69,7 @@ function summary(get, vm, cluster) {
     name, created_at: volumes[0]?.snapshots?.find((s) => s.name === name)?.created_at, incomplete: Object.hasOwn(vm.incomplete_snapshots ?? {}, name),
   }));
   return [
+    branches(volumes),
     h('div.columns', safety(get, vm, volumes, cluster), description(vm)),
     past(get, vm, snapshots),
     moves.length > 0 && card('Migrations', moves.slice(-5).reverse().map(migration)),

@@ -25,7 +25,7 @@ export function overview(get, cluster) {
   const answering = members(cluster).filter((host) => !silent(host));
   return [
     heading('Overview'),
-    trouble(vms, status, cluster, safety),
+    trouble(vms, status, { ...cluster, hosts }, safety),
     jobCards(get(runningJobs)?.jobs),
     h('div.tiles',
       tile('machines', 'VMs', `${running} of ${vms.length}`, 'running'),
@@ -50,7 +50,7 @@ function protection(vms) {
   const counts = Object.values(grades).map((grade) => [grade, vms.filter((vm) => vm.grade === grade).length]).filter(([, n]) => n);
   return card('Protection of the VMs', stack('VMs by protection', counts.map(([grade, n]) => [grade.level, n])), h('div.grades', counts.map(([grade, n]) =>
     h('a', { href: '#/machines', 'data-key': grade.text, onclick() { presetFilter('VM', `"${grade.text}"`); } },
-      h('span', h('strong', n.toLocaleString('en')), ' ', badge(grade)), h('span.muted', grade.meaning)))));
+      h('span', h('strong', count(n, 'VM')), ' ', badge(grade)), h('span.muted', grade.meaning)))));
 }
 
 const unknownSafety = { shortfalls: [], shortfall_count: 0, down: [], down_count: 0, undecided: 0, maintenance: [] };
@@ -65,6 +65,8 @@ function trouble(vms, { alerts = [], cluster: summary }, cluster, safety = unkno
   const todo = (hint) => hint && h('p.muted', 'What to do: ', hint);
   const items = [
     some(alerts, (a) => h(a.severity === 'error' ? 'div.alert.bad' : 'div.alert.warn', h('p', a.message), todo(a.hint)), 'problem', 'volumes'),
+    some(cluster.hosts.filter((host) => host.full), (host) => h('div.alert.bad', h('p', 'The disk of host ', link('hosts', host.name), ' is full.'),
+      todo(['see under ', h('a', { href: '#/space' }, 'Space'), ' what would free some'])), 'host', 'hosts'),
     some(safety.down, (v) => h('div.alert.bad', h('p', v.vm ? 'VM ' : 'Volume ', link(v.vm ? 'machines' : 'volumes', v.name), ` is ${downText(v)}`)), 'outage', 'volumes', safety.down_count),
     some(ill, (vm) => h(`div.alert.${vm.trouble.level}`, { 'data-key': vm.name }, h('p', 'VM ', link('machines', vm.name), ': ', vm.trouble.text)), 'VM', 'machines'),
     some(safety.shortfalls, (s) => h('div.alert.warn', h('p', s.text), todo(s.hint)), 'shortfall', 'volumes', safety.shortfall_count),

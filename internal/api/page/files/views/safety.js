@@ -14,7 +14,8 @@ import { historyOf } from './past.js';
 function copyLines(volumes, cluster) {
   const all = volumes.flatMap(({ where }) => copies(where).map((copy) => ({ at: `${copy.site}/${copy.host}`, ...copyState(where, copy, cluster) })));
   const worst = (states) => (states.length < volumes.length ? { level: 'warn', text: 'lacks a disk' } : states.sort((a, b) => rank[a.level] - rank[b.level])[0]);
-  return all.length ? [...Map.groupBy(all, (copy) => copy.at)].map(([at, states]) => h('p', `${at} `, badge(worst(states)))) : 'none';
+  return all.length ? [...Map.groupBy(all, (copy) => copy.at)].map(([at, states]) => h('p', `${at} `, badge(worst(states))))
+    : volumes.some(({ where }) => where?.copies.some((copy) => copy.leftover)) ? 'only an old one, which is no longer updated' : 'none';
 }
 
 // unreplicated says how much only the VM's own host has.

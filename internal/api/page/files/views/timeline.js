@@ -26,23 +26,23 @@ function pickAt(points, time) {
   set({ picked: point, miss: point ? '' : `There is no restore point from ${moment(time)} or earlier.` });
 }
 
-// changesByBar spreads the bytes of each point over the time since the point before it. Older points lie further apart,
-// so without this, steady writing would look like bursts in the past. position turns a point into a fraction of bars.
+// changesByBar spreads the bytes of each point over the time in which they were written. Older points cover more time,
+// so without this, steady writing would look like bursts in the past. position turns a time into a fraction of bars.
 function changesByBar(points, position) {
   const sums = new Array(bars).fill(0);
-  points.forEach((point, i) => {
-    const end = position(point);
-    const start = Math.min(position(points[i - 1] ?? point), end - 1e-6);
+  for (const point of points) {
+    const end = position(timeOf(point));
+    const start = position(timeOf(point) - Math.max(1, point.changed_within_ms));
     for (let bar = Math.max(0, Math.floor(start)); bar < end; bar++) sums[bar] += point.changed_bytes * (Math.min(end, bar + 1) - Math.max(start, bar)) / (end - start);
-  });
+  }
   return sums;
 }
 
 function drawing(points, chosen, step) {
   const to = timeOf(points.at(-1));
   const from = Math.min(Math.max(timeOf(points[0]), to - state.span), to - bars * 1000);
-  const position = (point) => bars * (timeOf(point) - from) / (to - from);
-  const barOf = (point) => Math.min(bars - 1, Math.floor(position(point)));
+  const position = (time) => bars * (time - from) / (to - from);
+  const barOf = (point) => Math.min(bars - 1, Math.floor(position(timeOf(point))));
   const shown = points.filter((p) => timeOf(p) >= from);
   const sums = changesByBar(points, position);
   const most = Math.max(...sums);

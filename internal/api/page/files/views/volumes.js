@@ -11,6 +11,7 @@ import { badge, button, card, facts, heading, link, reasons } from '../parts.js'
 import { mayChange, mayCreate } from '../rights.js';
 import { compare, table } from '../table.js';
 import { bytes, duration, moment, placementText } from '../text.js';
+import { branches } from './branches.js';
 import { jobCards } from './jobs.js';
 import { past } from './past.js';
 
@@ -37,7 +38,7 @@ export function volumes(get, cluster) {
   return [
     heading('Volumes', mayCreate() && button('Create a volume', createVolume, 'primary')),
     h('div.card', table('volume', rows, [
-      { title: 'Name', value: (v) => v.name, show: (v) => link('volumes', v.name) },
+      { title: 'Name', value: (v) => v.name, show: (v) => [link('volumes', v.name), v.where?.branches && h('p.why.warn', 'has a branch')] },
       size,
       { title: 'Owner', value: ownerOf, show: (v) => ownerCell(v, cluster) },
       { title: 'Copies', wide: true, value: (v) => copies(v.where).map((c) => c.site).join(' '), show: (v) => copies(v.where).map((c) => {
@@ -63,12 +64,13 @@ export function volume(get, cluster, name) {
       alone && [button('Move', () => moveVolume(v, cluster)), button('Rename', () => renameVolume(v)), button('Remove', () => removeVolume(v.name))],
     ]),
     h('div', w?.unknown && h('div.alert.warn', h('p', w.unknown))),
+    branches([v]),
     jobCards(jobs?.filter((job) => job.about === v.name)),
     h('div.columns',
       card('Volume', facts({
         Size: bytes(v.size_bytes), 'Its own data': v.data_bytes != null && bytes(v.data_bytes), Base: v.base, Owner: ownerCell(v, cluster),
         'Still to fetch': w?.tether && `${bytes(w.tether.missing_bytes)} from ${w.tether.source}`,
-        Snapshots: !alone && v.snapshots?.map((s) => s.name).join(', '), Branches: w?.branches?.join(', '), Created: v.created_at && moment(v.created_at),
+        Snapshots: !alone && v.snapshots?.map((s) => s.name).join(', '), Created: v.created_at && moment(v.created_at),
       })),
       card('Protection', facts({
         'If lost now': reasons(losses(v)), 'Judged with': w?.if_lost?.site.vm && ['all disks of its VM ', w.if_lost.site.name && link('machines', w.if_lost.site.name)],
