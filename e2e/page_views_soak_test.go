@@ -48,6 +48,9 @@ func TestPage_AllViewsWithAThousandMachines(t *testing.T) {
 	guest.expect("@ready")
 	guest.do("(while sleep 1; do dd if=/dev/urandom of=/dev/vda bs=4k count=$((RANDOM / 512 + 1)) conv=fsync 2>/dev/null; done &)")
 	s.fleet(29, 1)
+	for _, name := range []string{"web1", "db4", "web7", "db10", "web13", "db16", "web19", "db22", "web25", "db28"} {
+		s.run("vm", "set", "shop/"+name, "--restart", "anywhere")
+	}
 	s.run("volume", "rm", "data/disk0")
 	s.run("backup", "target", "add", "vault", t.TempDir(), "--key-file", filepath.Join(t.TempDir(), "key"))
 	s.run("backup", "set", "shop/", "--to", "vault", "--keep", "30d")
@@ -76,6 +79,7 @@ func TestPage_AllViewsWithAThousandMachines(t *testing.T) {
 	b.sees("main", "30 of 1000")
 	b.lookAtAllViews("1000")
 	check(t, s.Kill("fra"))
-	b.sees("main", "host is down")
+	b.sees("main .alert", "Host fra/fra1 does not answer")
+	b.sees("main", "2 of 3")
 	b.lookAtAllViews("down")
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -99,7 +100,7 @@ func (b *uploadBody) Read(p []byte) (int, error) {
 	n, err := b.request.Body.Read(p)
 	b.doneBytes += int64(n)
 	b.progress(b.doneBytes, max(b.request.ContentLength, 0))
-	if err != nil && err != io.EOF {
+	if err != nil && !errors.Is(err, io.EOF) {
 		err = fmt.Errorf("the connection ended after %d bytes: %v: %w", b.doneBytes, err, scstore.ErrUnreachable)
 	}
 	return n, err

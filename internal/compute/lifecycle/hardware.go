@@ -57,7 +57,7 @@ func askedHardware(h vmm.Hardware, req *api.ChangeVM) (vmm.Hardware, error) {
 	case machine == q35, machine == "" && h.Has(vmm.SecureBoot):
 		h.Machine = vmm.Q35
 	case machine == pc && h.Has(vmm.SecureBoot):
-		return h, scstore.Hint(fmt.Errorf("Secure Boot requires the machine type q35: %w", scstore.ErrInvalid), "run scstore vm create (or set) with --machine q35, or with --secure-boot=false")
+		return h, scstore.Hint(fmt.Errorf("the machine type must be q35 for Secure Boot: %w", scstore.ErrInvalid), "run scstore vm create (or set) with --machine q35, or with --secure-boot=false")
 	case machine == pc:
 		h.Machine = vmm.PC
 	case machine != "":

@@ -139,7 +139,7 @@ func copyData(ctx context.Context, from io.Reader, off int64, write func(p []byt
 	r := bufio.NewReaderSize(from, pieceBytes)
 	for ctx.Err() == nil {
 		piece, ended := r.Peek(pieceBytes)
-		if ended != nil && ended != io.EOF { //nolint:errorlint // an error that wraps io.EOF is no regular end
+		if ended != nil && ended != io.EOF { // an error that wraps io.EOF is no regular end
 			return off, ended
 		}
 		for rest := piece; len(rest) > 0; {

@@ -57,6 +57,7 @@ export function copyState(where, copy, cluster) {
   if (isSilent(cluster, copy.host)) return { level: 'bad', text: 'does not answer' };
   if (behind(where, copy)) return { level: 'warn', text: copy.position.fence === where.head.fence ? `${count(where.head.epoch - copy.position.epoch, 'epoch')} behind` : 'behind' };
   if (!copy.lazy && where.only_for_ms > usualLag) return { level: 'warn', text: `${duration(where.only_for_ms)} behind` }; // the owner cannot commit its writes
+  if (!copy.lazy && isSilent(cluster, where.owner)) return { level: 'idle', text: 'may be behind' };
   return copy.lazy ? { level: 'idle', text: 'lazy' } : { level: 'good', text: 'current' };
 }
 

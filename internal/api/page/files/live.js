@@ -43,13 +43,14 @@ export const redraw = () => draw();
 // reading calls f with a function that returns the last answer for a path, and keeps these paths fresh from now on.
 // It returns the result of f, and the errors of the paths.
 export function reading(f) {
+  // A view that is opened again must not show an old answer as the present state.
+  for (const [path, s] of sources) if (!wanted.has(path) && (s.error || performance.now() - s.at > period)) sources.delete(path);
   wanted = new Set();
   const result = f((path) => {
     wanted.add(path);
     if (!sources.has(path)) sources.set(path, { at: -Infinity, took: 0, period: periods.find(([pattern]) => pattern.test(path))?.[1] ?? period });
     return sources.get(path).value;
   });
-  for (const [path, s] of sources) if (!wanted.has(path) && (s.error || performance.now() - s.at > 4 * longPeriod)) sources.delete(path);
   return [result, [...wanted].map((path) => sources.get(path).error).filter(Boolean)];
 }
 

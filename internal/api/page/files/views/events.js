@@ -9,7 +9,7 @@ import { moment } from '../text.js';
 export const events = () => [
   heading('Events'),
   h('div.card', table('event', recent.toReversed(), [
-    { title: 'When', value: (e) => moment(e.at) },
+    { title: 'When', value: (e) => moment(e.at), show: (e) => h('span.place', moment(e.at).replace('\u00a0', ' ')) },
     { title: 'Who', wide: true, value: (e) => e.by || e.host },
     { title: 'Kind', wide: true, value: (e) => e.kind },
     { title: 'What', value: (e) => e.text },

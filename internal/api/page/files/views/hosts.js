@@ -26,7 +26,7 @@ export function hosts(get, cluster) {
     heading('Hosts', hasRole('admin') && button('Add a host', () => addHost(cluster), 'primary')),
     h('div.card', table('host', rows, [
       { title: 'Name', value: (host) => host.name, show: (host) => [hasRole('reader') ? link('hosts', host.name) : h('strong', host.name), host.spot && h('span.tag', 'spot')] },
-      { title: 'Site', value: (host) => host.site },
+      { title: 'Site', value: (host) => host.site, show: (host) => h('span.place', host.site) },
       { title: 'State', value: (host) => [hostState(host).text, maintained(host)].filter(Boolean).join(', '),
         show: (host) => [badge(hostState(host)), why(host) && h('p.why', why(host)), maintained(host) && h('p.why.warn', maintained(host))] },
       { title: 'Round trip', wide: true, unit: 'ms', value: (host) => host.rtt_ms, show: (host) => (host.here ? 'this host' : host.reachable && duration(host.rtt_ms ?? 0)) },

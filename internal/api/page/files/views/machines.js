@@ -16,7 +16,7 @@ export function judge(vm, use, cluster, safety, grade) {
   const down = safety?.down.find((v) => v.vm && v.name === vm.name);
   const shortfall = safety?.shortfalls.find((s) => (s.vm ? s.name === vm.name : vm.disks?.some((d) => d.volume === s.name)));
   const trouble = down ? { level: 'bad', text: `it is ${downText(down)}` } : machineTrouble(vm, use, cluster);
-  return { ...vm, use, down, shortfall, verdict: machineState(vm, cluster, down), trouble, grade: gradeOf(isSilent(cluster, hostOf(vm.host)) ? 'down' : grade) };
+  return { ...vm, use, down, shortfall, verdict: machineState(vm, cluster, down), trouble, grade: gradeOf(down || isSilent(cluster, hostOf(vm.host)) ? 'down' : grade) };
 }
 
 // judged returns the machines with their use and their trouble, the worst first.

@@ -15,7 +15,7 @@ export function networks(get, cluster) {
     heading('Networks', hasRole('operator') && button('Create a network', createNetwork, 'primary')),
     h('div.card', table('network', list, [
       { title: 'Name', value: (n) => n.name },
-      { title: 'Subnet', value: (n) => n.subnet },
+      { title: 'Subnet', value: (n) => n.subnet, show: (n) => h('span.place', n.subnet) },
       { title: 'Internet', wide: true, value: (n) => (n.gateway ? 'yes' : 'no') },
       { title: 'Domain', wide: true, value: (n) => n.domain },
       { title: 'MTU', wide: true, unit: 'bytes', value: (n) => n.mtu },
