@@ -155,6 +155,7 @@ func interruptDrill(t *testing.T, s *e2e.Sites) {
 	drill.Wait()
 }
 
+//test:slow
 func TestHistory_UnderALockAFloodLeavesTheCleanPoints(t *testing.T) {
 	t.Parallel()
 	s, clean := serve(t, filepath.Join(smallDisk(t, "400M"), "store")), map[string]string{}

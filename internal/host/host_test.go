@@ -52,6 +52,7 @@ func importImage(h *Host, name string) error {
 	return nil
 }
 
+//test:slow
 func TestHost_NamesAndDataAgreeWhateverRaces(t *testing.T) {
 	dir := t.TempDir()
 	h := open(t, dir)
