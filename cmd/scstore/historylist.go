@@ -24,7 +24,7 @@ snapshots. With a folder, or without a name, list the history policies.
 
 CHANGED is the amount written since the previous restore point, and the bar shows the write
 rate. Encryption by ransomware appears as a run of long bars; the restore point just above
-the run is the last clean one. HOSTS lists the hosts that store the restore point.
+the run is the last one before the encryption. HOSTS lists the hosts that store the point.
 
 To use a restore point, pass its time as --at to volume clone, volume export, volume
 rollback, vm clone, vm rollback or vm drill.`,
