@@ -18,6 +18,8 @@ type walk struct {
 	*checkedVM
 	detached []checkedDisk
 	saved    map[string]string // the text of each disk in the snapshot; nil without one
+	trashed  []string          // the clones in the trash
+	restored bool              // from a backup
 	made     int               // volumes and other VMs
 }
 

@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"scstore"
@@ -144,4 +145,47 @@ func TestRegroup_ClonesStayWithTheirBase(t *testing.T) {
 	if _, want := find("base1"); err != nil || g != want || free != want {
 		t.Errorf("gathered in %d, %v, with the free one in %d, want %d", g, err, free, want)
 	}
+}
+
+func TestRegroup_TheRemedyOfEachRefusalWorks(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), newClones(t, "a1", "b1")
+	a := c.hosts["a1"]
+	c.clone("a1", "v", "old")
+	c.put("v", 1, 1)
+	c.snapshot("v", "s")
+	c.clone("a1", "live", "v@s")
+	c.clone("a1", "trashed", "v@s")
+	sure(a.Remove(ctx, api.KindVolume, "trashed", api.RemoveOptions{}))(t)
+	c.place("v", api.Placement{Sites: []string{"b"}, Mode: "sync"})
+	_, from, err := a.Disks.Find(ctx, "v")
+	c.try(err)
+	groups := cluster.VolumeGroupIDs()
+	to := groups[(int(from-groups[0])+1)%len(groups)]
+	for _, step := range []struct {
+		cause  string
+		remedy func()
+	}{
+		{"its base", func() { c.flatten("a1", "v") }},
+		{"its clones", func() { c.flatten("a1", "live") }},
+		{"clones in the trash", func() { sure(a.Purge(ctx, api.FromTrash{Kind: "volume", Name: "trashed"}))(t) }},
+		{"sync mode", func() { c.place("v", api.Placement{Sites: []string{"b"}}) }},
+	} {
+		testkit.Eventually(t, "the data of purged clones are deleted", func() bool {
+			err = a.Disks.Join(ctx, "v", to)
+			return err == nil || !strings.Contains(err.Error(), "not deleted yet")
+		})
+		if !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(err.Error(), step.cause) {
+			t.Fatalf("got %v, want a refusal because of %s", err, step.cause)
+		}
+		step.remedy()
+	}
+	c.try(a.Disks.Join(ctx, "v", to))
+	if _, got, err := a.Disks.Find(ctx, "v"); err != nil || got != to {
+		t.Errorf("the volume is in group %d (%v), want %d", got, err, to)
+	}
+	c.put("v", 2, 2)
+	c.awaitCopies(2, "v")
+	c.verify("a1", "v", "v@s", "live")
+	c.verify("b1", "v", "v@s")
 }

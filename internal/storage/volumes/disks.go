@@ -93,11 +93,10 @@ func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
 	if err != nil || p.group == g {
 		return err
 	}
-	if stays, err := d.groups.staysInGroup(p); err != nil {
+	if bound, err := d.groups.findBond(p); err != nil {
 		return err
-	} else if stays {
-		return scstore.Hint(fmt.Errorf("volume %q has a base or clones in a different consensus group than the VM: %w", name, scstore.ErrInvalid),
-			"use a volume without a base, or import the image next to one of the VM's disks, and clone it: scstore image import FILE NAME --beside DISK")
+	} else if bound != nil {
+		return scstore.Hint(fmt.Errorf("volume %q cannot join the VM's consensus group because of %s: %w", name, bound.cause, scstore.ErrInvalid), "%s", bound.remedy)
 	}
 	return d.groups.Regroup(ctx, p.ID, p.group, g)
 }

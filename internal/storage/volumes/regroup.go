@@ -24,13 +24,12 @@ type Groups struct {
 func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, error) {
 	g, fixed := volumes[0].group, ""
 	for _, p := range volumes {
-		switch stays, err := gs.staysInGroup(p); {
+		switch bound, err := gs.findBond(p); {
 		case err != nil:
 			return 0, err
-		case stays && fixed != "" && p.group != g:
-			return 0, scstore.Hint(fmt.Errorf("volumes %q and %q are bound to different consensus groups by their bases, clones, sync mode or automatic failover: %w", fixed, p.Name, scstore.ErrInvalid),
-				"clone both volumes from the same image or snapshot, or switch one of them to async for now with scstore placement set --mode async")
-		case stays && fixed == "":
+		case bound != nil && fixed != "" && p.group != g:
+			return 0, scstore.Hint(fmt.Errorf("volume %q cannot join the consensus group of %q because of %s: %w", p.Name, fixed, bound.cause, scstore.ErrInvalid), "%s", bound.remedy)
+		case bound != nil && fixed == "":
 			g, fixed = p.group, p.Name
 		}
 	}
@@ -44,13 +43,10 @@ func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, er
 	return g, nil
 }
 
-// staysInGroup reports whether a volume can't change its group.
-func (gs *Groups) staysInGroup(p place) (stays bool, err error) {
-	err = gs.Log.View(p.group, func(s *meta.State) {
-		placement, _ := s.PlacementOf(p.ID)
-		stays = !p.Base.IsZero() || s.Clones(p.ID) > 0 || placement.Protects() && !s.TermsOf(p.ID).Inherited
-	})
-	return stays, err
+// findBond returns what keeps a volume in its group, or nil.
+func (gs *Groups) findBond(p place) (bound *bond, err error) {
+	err = gs.Log.View(p.group, func(s *meta.State) { bound = bondOf(s, p) })
+	return bound, err
 }
 
 // Regroup moves a volume's record to another group. Guests write on meanwhile. Whatever ends this
