@@ -180,3 +180,15 @@ func TestWalk_ADiskThatIsGivenUpTooLateComesBack(t *testing.T) {
 	check(t, guest.conn.Close())
 	w.check()
 }
+
+// The clone in the trash keeps the former disk in its group, and the restored VM usually gets another one.
+//
+//test:slow
+func TestWalk_ARestoredVMGetsAFormerDiskBack(t *testing.T) {
+	t.Parallel()
+	w := newWalk(t, program, "wan", "wan", "lan")
+	for _, take := range []func(*walk){(*walk).clone, (*walk).detach, (*walk).restore, (*walk).attach} {
+		take(w)
+	}
+	w.check()
+}
