@@ -164,14 +164,17 @@ func (v *checkedVM) check() {
 
 // dhcpScript configures a card from its lease. Only the first card gets the default route and the name server.
 const dhcpScript = `#!/bin/sh\n[ $1 = bound ] || exit 0\necho $ip >/run/lease\nip addr replace $ip/$mask dev $interface\n` +
-	`[ $interface != eth0 ] || { ip route replace default via $router; echo nameserver $dns >/etc/resolv.conf; }\n`
+	`[ $interface != $(head -n 1 /run/cards) ] || { ip route replace default via $router; echo nameserver $dns >/etc/resolv.conf; }\n`
 
+// checkCards takes the cards in their order on the PCI bus. Their names follow the order in which the driver has found
+// them, which can differ if a card is plugged in while the driver loads.
 func (v *checkedVM) checkCards(guest *vmConsole) {
 	v.t.Helper()
 	guest.do(`mkdir -p /etc && printf '%s' >/run/dhcp && chmod +x /run/dhcp`, dhcpScript)
 	guest.do(`wait_for '[ $(ls /sys/class/net | grep -c eth) = %d ]'`, len(v.cards))
+	guest.do(`for card in /sys/class/net/eth*; do readlink $card; done | sort | sed 's,.*/,,' >/run/cards`)
 	for i, card := range v.cards {
-		guest.do(`rm -f /run/lease; ip link set eth%d up && udhcpc -i eth%[1]d -n -q -t 30 -T 1 -s /run/dhcp; cat /run/lease; grep -qxF %s /run/lease`, i, card.address)
+		guest.do(`rm -f /run/lease; card=$(sed -n %dp /run/cards); ip link set $card up && udhcpc -i $card -n -q -t 30 -T 1 -s /run/dhcp; cat /run/lease; grep -qxF %s /run/lease`, i+1, card.address)
 	}
 }
 
