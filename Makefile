@@ -99,7 +99,7 @@ golden: ## rewrite the golden files and show the differences
 
 .PHONY: release-data
 release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields
-	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(Folders|Programs)' -release.commit=$(COMMIT)
+	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(Folders|Programs)OfLater' -release.commit=$(COMMIT)
 	git status --short e2e/testdata/release
 
 .PHONY: vuln

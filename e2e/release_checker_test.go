@@ -10,6 +10,9 @@ import (
 // and compares the answers of the CLI and of the OpenStack API with its manifest.
 const checkerName = "check.py"
 
+// checkerFolder has the checker of a release whose own folder has what make release-data has recorded.
+const checkerFolder = "checker"
+
 // runChecker runs the checker of a release, which is named by its commit.
 func runChecker(t *testing.T, commit string, archives ...string) {
 	for _, name := range archives {
@@ -56,6 +59,15 @@ func TestRelease_InterfaceOfTheThird(t *testing.T) {
 func TestRelease_ProgramOfTheThirdGoesOnWorking(t *testing.T) {
 	t.Parallel()
 	callEverything(t, program, releasedProgram(t, thirdRelease))
+}
+
+// fourthRelease is the commit of release 0.4.
+const fourthRelease = "8350834"
+
+//test:slow
+func TestRelease_FoldersBackupsAndInterfaceOfTheFourth(t *testing.T) {
+	t.Parallel()
+	runChecker(t, filepath.Join(fourthRelease, checkerFolder), "interface", "backups", "cleaned-killed", "policies-clean", "policies-killed", "trash-clean", "trash-killed")
 }
 
 // TestRelease_FoldersOpenYearsLater starts hosts whose certificates have long expired.

@@ -60,12 +60,22 @@ type archivedVolume struct {
 // newRelease is a commit that is recorded before the tests: make release-data.
 var newRelease = flag.String("release.commit", "", "record this commit in "+releaseData)
 
-// TestRelease_FoldersOpenWhole starts this program on the folders of each release.
+// TestRelease_FoldersOpenWhole starts this program on the folders of the first release.
 func TestRelease_FoldersOpenWhole(t *testing.T) {
+	t.Parallel()
+	checkFolders(t, func(commit string) bool { return commit == firstRelease })
+}
+
+//test:slow
+func TestRelease_FoldersOfLaterReleasesOpenWhole(t *testing.T) {
 	t.Parallel()
 	if *newRelease != "" {
 		makeRelease(t, *newRelease)
 	}
+	checkFolders(t, func(commit string) bool { return commit != firstRelease })
+}
+
+func checkFolders(t *testing.T, wanted func(commit string) bool) {
 	manifests, err := filepath.Glob(filepath.Join(releaseData, "*", manifestName))
 	check(t, err)
 	if len(manifests) == 0 {
@@ -74,6 +84,8 @@ func TestRelease_FoldersOpenWhole(t *testing.T) {
 	for _, manifest := range manifests {
 		if _, err := os.Stat(filepath.Join(filepath.Dir(manifest), checkerName)); err == nil {
 			continue // see runChecker
+		} else if !wanted(filepath.Base(filepath.Dir(manifest))) {
+			continue
 		}
 		text, err := os.ReadFile(manifest)
 		check(t, err)

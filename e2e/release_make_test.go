@@ -129,7 +129,7 @@ func describe(t testing.TB, s *e2e.Server, placed map[string][]string) (list []a
 			v := archivedVolume{Name: listed.Name, Kind: kind, SizeBytes: listed.SizeBytes, Placement: placed[listed.Name], Use: slices.Contains([]string{"prod/db", "split"}, listed.Name)}
 			if v.SizeBytes > 0 {
 				info := ask[api.Volume](t, s, string(kind), "info", v.Name)
-				v.Base = info.Base
+				v.SizeBytes, v.Base = info.SizeBytes, info.Base // a list may have the exact length of a file, which check does not read
 				for _, snapshot := range info.Snapshots {
 					v.Snapshots = append(v.Snapshots, snapshot.Name)
 				}

@@ -20,24 +20,41 @@ const recordings = 3
 // notCalled are commands that no script here calls: they take long, or have no result.
 var notCalled = []string{"", "bench", "completion", "help", "serve"}
 
+// firstRelease is the commit of release 0.1.
+const firstRelease = "1f40248"
+
 // TestRelease_ProgramsGoOnWorking calls every command: with this program, whose flags and fields
 // must be those of each release or more, and with the program of each release, whose requests this
 // one must answer as the release did.
 func TestRelease_ProgramsGoOnWorking(t *testing.T) {
 	t.Parallel()
+	checkContracts(t, func(commit string) bool { return commit == firstRelease })
+}
+
+// TestRelease_ProgramsOfLaterReleasesGoOnWorking does the same for the other releases that have a contract.
+//
+//test:slow
+func TestRelease_ProgramsOfLaterReleasesGoOnWorking(t *testing.T) {
+	t.Parallel()
 	if *newRelease != "" {
 		recordContract(t, *newRelease)
 	}
+	checkContracts(t, func(commit string) bool { return commit != firstRelease })
+}
+
+func checkContracts(t *testing.T, wanted func(commit string) bool) {
 	files, err := filepath.Glob(filepath.Join(releaseData, "*", contractName))
 	check(t, err)
-	if len(files) == 0 {
-		t.Fatalf("%s has no contract", releaseData)
-	}
 	released := map[string][]string{} // by commit
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		check(t, err)
-		released[filepath.Base(filepath.Dir(file))] = strings.Split(strings.TrimSpace(string(text)), "\n")
+		if commit := filepath.Base(filepath.Dir(file)); wanted(commit) {
+			released[commit] = strings.Split(strings.TrimSpace(string(text)), "\n")
+		}
+	}
+	if len(released) == 0 {
+		t.Fatalf("%s has no such contract", releaseData)
 	}
 	t.Run("new", func(t *testing.T) {
 		t.Parallel()
@@ -70,8 +87,8 @@ func recordContract(t *testing.T, commit string) {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				u := callEverything(t, binary, binary)
-				if list := u.uncalled(); len(list) > 0 {
-					t.Errorf("this test has to call these, too: %q", list)
+				if list := withoutChecked(commit, u.uncalled()); len(list) > 0 {
+					t.Errorf("this test or the checker of the release has to cover these, too: %q", list)
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -93,6 +110,13 @@ func recordContract(t *testing.T, commit string) {
 	dir := filepath.Join(releaseData, commit)
 	check(t, os.MkdirAll(dir, 0o755))
 	check(t, os.WriteFile(filepath.Join(dir, contractName), []byte(strings.Join(always, "\n")+"\n"), 0o644))
+}
+
+// withoutChecked removes the commands whose flags and routes the checker of a release has recorded.
+func withoutChecked(commit string, commands []string) []string {
+	recorded, _ := os.ReadFile(filepath.Join(releaseData, commit, checkerFolder, "commands.txt")) // a release need not have one
+	lines := strings.Split(string(recorded), "\n")
+	return slices.DeleteFunc(commands, func(command string) bool { return slices.Contains(lines, "scstore "+command) })
 }
 
 // callEverything calls every command of a program at hosts that run another one.
