@@ -134,7 +134,8 @@ func (w *writer) record(previous scstore.Position) meta.PointPart {
 	return part
 }
 
-// Unsealed reports whether this host has written a volume beyond a position.
+// Unsealed reports whether this host may have written a volume beyond a position. False is a promise, so it is true
+// while a seal runs, and while the host has not counted the writes from before its restart.
 func (rec Recorder) Unsealed(id scstore.VolumeID, at scstore.Position) bool {
 	r, ok := rec.Set.lookup(id)
 	if !ok {
@@ -142,7 +143,8 @@ func (rec Recorder) Unsealed(id scstore.VolumeID, at scstore.Position) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.facts.Fence != 0 && (r.facts.Head != at || r.writer.device != nil && r.writer.device.written.Load() != 0)
+	w := &r.writer
+	return r.facts.Fence != 0 && (r.facts.Head != at || w.device == nil || w.device.written.Load() != 0 || w.midSeal.Load())
 }
 
 // TakeWritten returns the volumes that have begun a new epoch since the last call.

@@ -66,6 +66,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	w.midSeal.Store(false)
 	if err == nil && w.volume != v {
 		err = fmt.Errorf("seal volume %s: %w", r.id, scstore.ErrFenced)
 	}
@@ -98,6 +99,7 @@ func (w *writer) beginSeal(d *device) (written int64, undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	first := cmp.Or(d.firstWrite(), w.r.set.now())
+	w.midSeal.Store(true)
 	n := d.written.Swap(0)
 	w.ages.Sealing(first)
 	return n, func() {

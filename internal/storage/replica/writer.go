@@ -41,6 +41,9 @@ type writer struct {
 
 	sealing token // is held while a seal runs, and is taken before Replica.mu
 	rounds  rounds
+	// midSeal says that a seal has taken writes from the device's count, and that the head does not have them yet. It is
+	// set before the count is reset, and cleared under Replica.mu.
+	midSeal atomic.Bool
 
 	// mu guards the times below, which are those of Set.now. It is a leaf.
 	mu       sync.Mutex
