@@ -10,9 +10,12 @@ import (
 	"log"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httputil"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -20,6 +23,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"scstore/e2e"
+	"scstore/internal/api"
 	"scstore/internal/backup/target/targettest"
 	"scstore/internal/testkit"
 )
@@ -55,6 +59,97 @@ func TestS3_ANewHostRestoresAfterAnAttackWithTheCredentials(t *testing.T) {
 	run(t, host, "backup", "verify")
 	if run(t, host, "backup", "restore", "v", "--from", "s3", "--wait"); !bytes.Equal(contentOf(t, host, "v"), data) {
 		t.Error("it has other bytes")
+	}
+}
+
+// strictFront passes requests on to a server. Like MinIO and Ceph, it lets only a request that bypasses governance change
+// the mode of a retention, and these credentials may not. While noVersionDeletes is set, they may not delete versions either.
+func strictFront(t *testing.T, server *targettest.Server, noVersionDeletes *atomic.Bool) (address string) {
+	t.Helper()
+	proxy := &httputil.ReverseProxy{Transport: &http.Transport{DisableKeepAlives: true}, Rewrite: func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme, r.Out.URL.Host = "http", server.Address
+	}}
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		bucket, key, _ := strings.Cut(r.URL.Path[1:], "/")
+		query := r.URL.Query()
+		if r.Method == http.MethodPut && query.Has("retention") {
+			if mode, _, err := server.Client.GetObjectRetention(r.Context(), bucket, key, query.Get("versionId")); err == nil && *mode == minio.Governance {
+				http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+				return
+			}
+		} else if query.Has("delete") && noVersionDeletes.Load() {
+			asked, _ := io.ReadAll(r.Body)
+			refusals := strings.NewReplacer("<Delete>", "<DeleteResult>", "</Delete>", "</DeleteResult>", "<Object>", "<Error><Code>AccessDenied</Code>", "</Object>", "</Error>")
+			fmt.Fprint(w, refusals.Replace(string(asked)))
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(front.Close)
+	return front.Listener.Addr().String()
+}
+
+// storedMiB returns the size of all versions in a bucket.
+func storedMiB(t *testing.T, server *targettest.Server, bucket string) (sum float64) {
+	t.Helper()
+	for o := range server.Client.ListObjectsIter(t.Context(), bucket, minio.ListObjectsOptions{Recursive: true, WithVersions: true}) {
+		check(t, o.Err)
+		sum += float64(o.Size) / mib
+	}
+	return sum
+}
+
+func TestS3_ALockWorksBesideADefaultRetentionInGovernanceMode(t *testing.T) {
+	server, outside, data := targettest.Start(t), t.TempDir(), random(8*mib, 1)
+	bucket, address := server.Bucket(t, true), strictFront(t, server, new(atomic.Bool))
+	check(t, server.Client.SetObjectLockConfig(t.Context(), bucket, new(minio.Governance), new(uint(1)), new(minio.Days)))
+	host := serve(t, filepath.Join(t.TempDir(), "store"))
+	if added := answerOf[api.BackupTarget](t, host, bucketTarget(t, outside, address, bucket, "--lock", "14d")...); !strings.Contains(fmt.Sprint(added.Warnings), "default retention of 1d") {
+		t.Errorf("it does not tell of the default: %v", added.Warnings)
+	}
+	run(t, host, "volume", "create", "v", "--size", "8M")
+	writeAt(t, host, "v", data, 0)
+	run(t, host, "backup", "now", "v", "--to", "s3")
+	if stored := storedMiB(t, server, bucket); stored > 9 {
+		t.Errorf("the bucket has %.1f MiB", stored)
+	}
+	check(t, host.Kill())
+	server.Attack(t, bucket) // it bypasses governance
+
+	host = serve(t, filepath.Join(t.TempDir(), "store"))
+	run(t, host, bucketTarget(t, outside, address, bucket)...)
+	if run(t, host, "backup", "restore", "v", "--from", "s3", "--wait"); !bytes.Equal(contentOf(t, host, "v"), data) {
+		t.Error("it has other bytes")
+	}
+}
+
+func TestS3_AVersionedBucketIsFreedOrSaysWhyNot(t *testing.T) {
+	server, outside, noVersionDeletes := targettest.Start(t), t.TempDir(), new(atomic.Bool)
+	bucket, address := server.Bucket(t, false), strictFront(t, server, noVersionDeletes)
+	check(t, server.Client.EnableVersioning(t.Context(), bucket))
+	host := serve(t, filepath.Join(t.TempDir(), "store"))
+	noVersionDeletes.Store(true)
+	check(t, os.WriteFile(outside+"/key", []byte(strings.Repeat("5c", 32)), 0o600))
+	fails(t, host, 19, []string{"s3:DeleteObjectVersion"}, bucketTarget(t, outside, address, bucket)...)
+	noVersionDeletes.Store(false)
+	run(t, host, bucketTarget(t, outside, address, bucket)...)
+	run(t, host, "volume", "create", "v", "--size", "8M")
+	run(t, host, "backup", "set", "v", "--to", "s3", "--keep", "1s", "--every", "1d")
+
+	noVersionDeletes.Store(true)
+	seed := uint64(0)
+	testkit.Eventually(t, "the missing right is a problem", func() bool {
+		seed++
+		writeAt(t, host, "v", random(8*mib, seed), 0)
+		run(t, host, "backup", "now")
+		return strings.Contains(run(t, host, "backup", "ls"), "s3:DeleteObjectVersion")
+	})
+	noVersionDeletes.Store(false)
+	run(t, host, "backup", "unset", "v")
+	before := storedMiB(t, server, bucket)
+	freed := float64(answerOf[api.BackupRemoval](t, host, "backup", "rm", "v", "--from", "s3", "--all").FreedBytes) / mib
+	if after := storedMiB(t, server, bucket); after > 0.01 || freed < before-0.1 {
+		t.Errorf("%.2f of %.2f MiB are said to be freed, and %.2f are left", freed, before, after)
 	}
 }
 

@@ -14,9 +14,6 @@ import (
 	"scstore/internal/testkit"
 )
 
-// firstRelease is the release with which these tests compare.
-const firstRelease = "1f40248"
-
 // countingInit is a guest that writes one numbered sector after the other, each with a flush. At a
 // line on its console it waits for another write. At "end" it stops, and compares the disk with
 // what it wrote.

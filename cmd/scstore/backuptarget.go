@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -23,6 +24,9 @@ import (
 
 // maxSecretFileBytes limits a file with a key, credentials or certificates.
 const maxSecretFileBytes = 32 << 10
+
+// amazonRegional matches those of Amazon's endpoints that name a region.
+var amazonRegional = regexp.MustCompile(`[.-][a-z]{2}(-[a-z]+)+-\d+\.(vpce\.)?amazonaws\.com(\.cn)?(:\d+)?/?$`)
 
 func newBackupTarget(e *environ) *cobra.Command {
 	return group("target", "manage backup targets: the folders and S3 buckets that store backups", newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
@@ -81,7 +85,8 @@ generates a key. Keep the file outside the cluster: no backup can be restored wi
 
 A folder, such as an NFS mount, must have the same path at all hosts. A bucket must exist. Its endpoint,
 region and credentials come from the flags, or else from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID
-and AWS_SECRET_ACCESS_KEY. The hosts contact nothing but that endpoint.`,
+and AWS_SECRET_ACCESS_KEY. The hosts contact nothing but that endpoint, except that Amazon's global
+one, s3.amazonaws.com, stands for the endpoint of the bucket's region.`,
 		Example: `  scstore backup target add nas /mnt/backup --key-file backup.key
   scstore backup target add cloud s3://backups/prod --endpoint https://s3.example.com \
       --credentials-file s3.txt --key-file backup.key --lock 14d`,
@@ -113,8 +118,11 @@ func completeLocation(e *environ, req *api.AddBackupTarget) (err error) {
 		return err
 	}
 	req.Endpoint = cmp.Or(req.Endpoint, e.getenv("AWS_ENDPOINT_URL_S3"), e.getenv("AWS_ENDPOINT_URL"))
-	if req.Region = cmp.Or(req.Region, e.getenv("AWS_REGION"), e.getenv("AWS_DEFAULT_REGION")); req.Endpoint != "" && !strings.Contains(req.Endpoint, "://") {
+	if req.Endpoint != "" && !strings.Contains(req.Endpoint, "://") {
 		req.Endpoint = "https://" + req.Endpoint
+	}
+	if !amazonRegional.MatchString(req.Endpoint) { // the region in such a name counts for more than that of the shell
+		req.Region = cmp.Or(req.Region, e.getenv("AWS_REGION"), e.getenv("AWS_DEFAULT_REGION"))
 	}
 	if req.AccessKey == "" {
 		if req.AccessKey, req.SecretKey = e.getenv("AWS_ACCESS_KEY_ID"), e.getenv("AWS_SECRET_ACCESS_KEY"); e.getenv("AWS_SESSION_TOKEN") != "" {

@@ -15,7 +15,6 @@ import (
 	"scstore/internal/backup/target"
 	"scstore/internal/base/failpoint"
 	"scstore/internal/base/retry"
-	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica"
 )
 
@@ -23,16 +22,14 @@ const (
 	// patientAttempts is how often a backup waits for the content of the last one, before it sends everything instead.
 	patientAttempts = 12
 	watchInterval   = 500 * time.Millisecond
-	// reachTimeout limits the first requests of an attempt, so that a target that hangs is a failure too.
-	reachTimeout = testTimeout
 )
 
 // attempt is one backup. Its steps, and what a crash after each leaves:
 //
-//	reach    reads the newest manifest                      nothing
-//	seal     records the pending positions                  positions, which the next attempt replaces
-//	write    stores the packs, and records a new session    packs, which are pruned after archive.Grace
-//	commit   stores the manifest                            a sound backup, from whose parent the next one continues
+//	reach    reads the newest manifest                       nothing
+//	seal     records the pending positions                   positions, which the next attempt replaces
+//	write    records the attempt, and stores the packs       packs, which the next pruning deletes
+//	commit   stores the manifest, and confirms the backup    a sound backup, from whose parent the next one continues
 //	finish   records the backup as the newest
 type attempt struct {
 	job     *job
@@ -46,6 +43,9 @@ type attempt struct {
 	pending atomic.Pointer[positions]
 	options archive.WriteOptions
 	outcome api.BackupOutcome
+	// fruitless are sessions that have left nothing at the target. The record forgets them, or a day of failures would
+	// displace the others.
+	fruitless []archive.Session
 }
 
 // watch records when the backup becomes late. It returns when the backup has to end, so that it never holds up a move,
@@ -85,11 +85,16 @@ func (a *attempt) run(ctx context.Context) error {
 	defer lane.end()
 	var damageVersion uint64
 	a.damaged, damageVersion = j.damageOf(&a.record)
-	a.until = archive.LockedUntil(j.Families.Now(), milliseconds(s.place.LockMs))
-	newest, err := a.reach(ctx)
-	if err != nil {
-		return err
-	} else if newest != nil && len(a.damaged) == 0 && !j.changed(s, &a.record) {
+	a.until = j.lockedUntil(s)
+	changed := len(a.damaged) > 0 || j.changed(s, &a.record)
+	newest := j.written
+	if last := a.record.newest(); !changed || !j.hasWritten(last.Backup) || j.lockDue(s, last) {
+		var err error
+		if newest, err = a.reach(ctx); err != nil {
+			return err
+		}
+	}
+	if newest != nil && !changed {
 		a.outcome = api.BackupOutcome{Backup: describeBackup(s.target, newest.Label, newest.Backup), Unchanged: true}
 		return nil
 	}
@@ -99,13 +104,13 @@ func (a *attempt) run(ctx context.Context) error {
 	return putEntry[[]string](ctx, j.state, damageKey+a.record.Series.String(), damageVersion, nil)
 }
 
-// reach returns the newest backup; nil if there is none that can be read. It comes first, so that nothing is sealed for a
-// target that is down.
+// reach returns the newest backup; nil if there is none that can be read. It comes first unless the last attempt has succeeded, so
+// that nothing is sealed again and again for a target that is down.
 func (a *attempt) reach(ctx context.Context) (*archive.Manifest, error) {
 	if len(a.record.Anchors) > 0 {
 		return a.load(ctx, a.record.newest())
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, reachTimeout, errNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(ctx, archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
 	return nil, a.subject.place.Check(ctx)
 }
@@ -113,7 +118,7 @@ func (a *attempt) reach(ctx context.Context) (*archive.Manifest, error) {
 // load reads the manifest of an anchor, and renews the locks of what a child would inherit. It returns nil for a damaged one.
 func (a *attempt) load(ctx context.Context, from anchor) (*archive.Manifest, error) {
 	s := a.subject
-	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), reachTimeout, errNoAnswer)
+	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
 	m, err := s.place.Manifest(soon, from.Backup)
 	if err == nil && a.until.UnixMilli() > from.LockedUntilMs {
@@ -140,8 +145,16 @@ func (a *attempt) isDamage(ctx context.Context, err error) bool {
 	return is
 }
 
+// hasWritten reports whether a backup is that of the last attempt. The caller has the turn.
+func (j *job) hasWritten(b archive.Backup) bool { return j.written != nil && j.written.Backup == b }
+
+// lockedUntil returns the end of the Object Lock for what is stored now; zero without a lock.
+func (j *job) lockedUntil(s *subject) time.Time {
+	return archive.LockedUntil(j.Families.Now(), milliseconds(s.place.LockMs))
+}
+
 func (j *job) lockDue(s *subject, newest anchor) bool {
-	return archive.LockedUntil(j.Families.Now(), milliseconds(s.place.LockMs)).UnixMilli() > newest.LockedUntilMs
+	return j.lockedUntil(s).UnixMilli() > newest.LockedUntilMs
 }
 
 // seal makes the log keep the present moment of the subject, and returns its time.
@@ -152,10 +165,15 @@ func (a *attempt) seal(ctx context.Context) (at time.Time, err error) {
 			pending[v.ID] = v.Position
 		}
 		at = moment.At
-		return j.update(ctx, s, &moment, func(r *record) { r.Pending, a.record.Series = pending, r.Series })
+		return j.update(ctx, s, &moment, func(r *record) {
+			r.Pending, a.record.Series = pending, r.Series
+			if last := r.newest().Backup; j.hasWritten(last) { // this usually saves write a proposal
+				r.noteAttempt(session{ID: last.ID}.next())
+			}
+		})
 	}
 	if len(s.IDs) == 0 {
-		err = keep(replica.Recording{At: wallclock.Now()})
+		err = keep(replica.Recording{At: j.wallClock()})
 	} else if err = j.Families.Seal(ctx, s.Family, keep); err == nil && !j.keeps(s, pending) {
 		err = fmt.Errorf("its last writes are not committed yet: %w", scstore.ErrBusy)
 	}
@@ -178,7 +196,7 @@ func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) err
 	atMs := at.UnixMilli() + 1 // rounded up, so that it has no write from after its time
 	a.options = archive.WriteOptions{
 		Series: a.record.Series, Label: d.Label, Definition: json.RawMessage(encode(d.Definition)), AtMs: atMs, ClockMs: nextClock(a.record.newest().Backup, atMs, sealedAt.Sub(j.seenAt), s.policy),
-		Damaged: a.damaged, LockedUntil: a.until, ClaimBase: a.claimBase, Progress: a.gauge.set,
+		Damaged: a.damaged, LockedUntil: func() time.Time { return j.lockedUntil(s) }, Progress: a.gauge.set,
 	}
 	disks := &exports{state: j.state, subject: s}
 	defer disks.close()
@@ -193,7 +211,7 @@ func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) err
 	if err := a.finish(ctx, m, &d); err != nil {
 		return err
 	}
-	j.written, j.seenAt = m.Backup, sealedAt
+	j.written, j.seenAt = m, sealedAt
 	return nil
 }
 
@@ -231,20 +249,22 @@ func (a *attempt) send(ctx context.Context, disks *exports, newest *archive.Mani
 
 func (a *attempt) write(ctx context.Context, parent *archive.Manifest, inputs []archive.Input) (*archive.Manifest, error) {
 	j, o := a.job, a.options
-	o.Parent, o.SameSession = parent, parent != nil && parent.Backup == j.written
-	j.written = archive.Backup{}
+	o.Parent, o.SameSession = parent, parent != nil && j.hasWritten(parent.Backup)
+	j.written = nil
 	w := a.subject.place.NewWriter(o)
-	failpoint.Hit("backup:sealed")
-	err := w.Write(ctx, inputs)
-	if id := w.ID(); err == nil && !o.SameSession {
-		err = j.update(ctx, a.subject, nil, func(r *record) { r.noteSession(archive.ID{Session: id.Session, Number: id.Number - 1}) })
-	}
-	if err != nil {
-		w.Abandon(ctx)
+	if err := j.update(ctx, a.subject, nil, func(r *record) { r.noteAttempt(w.ID()) }); err != nil {
 		return nil, err
 	}
-	failpoint.Hit("backup:written")
-	m, err := w.Commit(ctx)
+	failpoint.Hit("backup:sealed")
+	var m *archive.Manifest
+	err := w.Write(ctx, inputs)
+	if err == nil {
+		failpoint.Hit("backup:written")
+		m, err = w.Commit(ctx)
+	}
+	if err != nil && w.Abandon(ctx) && !o.SameSession {
+		a.fruitless = append(a.fruitless, w.ID().Session)
+	}
 	a.outcome.ReadBytes, a.outcome.SentBytes = w.Bytes()
 	return m, err
 }
@@ -258,6 +278,6 @@ func (a *attempt) finish(ctx context.Context, m *archive.Manifest, d *descriptio
 		}
 		r.Series, r.Anchors = m.Backup.Series, a.job.usefulAnchors(a.subject, slices.Insert(r.Anchors, 0, made))
 		r.Pending, r.Kind, r.Fingerprint = nil, m.Kind, d.fingerprint()
-		r.noteSession(m.Backup.ID)
+		r.noteSession(session{m.Backup.ID, true})
 	})
 }

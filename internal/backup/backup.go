@@ -10,6 +10,8 @@
 //	catalog, verify, remove   the API's calls that ask the targets
 //	restore, sources     a live restore, and the blocks that it still needs
 //	settings             accounts, projects, networks and policies
+//	disks, exports       the volumes of this host
+//	claim                turns among the hosts of the cluster
 //	giveway              at a host that is short of space
 //
 // Invariants:
@@ -17,7 +19,8 @@
 //	I1 The owner of a VM or a volume writes and prunes its backups, and the leader of the namespace those of the settings.
 //	I2 The log keeps the positions of the newest backup, so any owner can send only the changes. They give way to guests.
 //	I3 A policy deletes only backups that the log of this cluster knows to be its own.
-//	I4 No request goes to a target for something that has not changed, but to renew an Object Lock.
+//	I4 No request goes to a target for something that has not changed, but to renew an Object Lock or to repeat a
+//	   pruning that has failed.
 //
 // Concurrency: all exported methods are safe for concurrent use.
 package backup
@@ -35,25 +38,25 @@ import (
 	"scstore/consensus/meta/annex"
 	"scstore/fs/block"
 	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
 	"scstore/internal/base/retry"
-	"scstore/internal/cluster/peers"
+	"scstore/internal/base/wallclock"
 	"scstore/internal/network"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/replica"
-	"scstore/internal/storage/volumes"
 )
 
 // Options are the options of New, which calls none of them.
 type Options struct {
 	Here     meta.HostID
 	Log      history.Membership
-	Families history.Families
+	Families Families
+	Disks    Disks
 	Blocks   *block.Store
 	Networks *network.Networks
-	// These are opened later, because the replicas need Sources.
-	Replicas func() *replica.Set
-	Volumes  func() *volumes.Volumes
-	Hosts    func() *peers.Hosts
+	// Hosts is opened later, because the replicas need Sources.
+	Hosts func() Hosts
 	// Creating returns the names of the VMs and volumes that this host is creating.
 	Creating func() []string
 	// Settle returns when what the mount has written to a file is in its volume.
@@ -63,6 +66,31 @@ type Options struct {
 	Dir        string // of this host's store
 	Tell       func(context.Context, api.Event)
 	Logger     *slog.Logger
+
+	// The simulation of this package replaces these.
+	wallClock func() time.Time
+	openStore func(target.Config, *target.Meter) (target.Store, error)
+	plant     archive.Plant
+}
+
+// Families finds VMs and volumes, and seals them. history.Families is one, and says more about the methods.
+type Families interface {
+	Of(id scstore.VolumeID, g meta.GroupID) (history.Family, bool)
+	Named(name string, of api.Subject) (history.Family, error)
+	With(of func(*meta.State) []scstore.VolumeID) []history.Family
+	CheckFolder(name string) error
+	ProjectID(name string) string
+	CatchUp(ctx context.Context) error
+	AwaitCurrent(ctx context.Context) bool
+	Version() uint64
+	Now() time.Time
+	Seal(ctx context.Context, of history.Family, keep func(replica.Recording) error) error
+}
+
+// Hosts reaches the other hosts. *peers.Hosts is one, and says more about the methods.
+type Hosts interface {
+	Silent() map[meta.HostID]bool
+	Client(ctx context.Context, host meta.HostID) (*api.Client, error)
 }
 
 // Calls has the API's calls.
@@ -86,7 +114,11 @@ type Parts struct {
 
 // New returns the parts of a host.
 func New(o Options) *Parts {
+	if o.wallClock == nil {
+		o.wallClock, o.openStore = wallclock.Now, target.Open
+	}
 	st := &state{Options: o}
+	st.claims = &claims{state: st, held: map[string]bool{}}
 	st.targets = &registry{state: st, open: map[string]*place{}}
 	follower := &Follower{state: st, jobs: map[jobKey]*job{}}
 	sources := &Sources{state: st, open: map[scstore.VolumeID]*source{}}
@@ -105,6 +137,7 @@ const (
 type state struct {
 	Options
 	targets  *registry
+	claims   *claims
 	policies atomic.Pointer[policyTable]
 }
 

@@ -18,7 +18,6 @@ import (
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
 	"scstore/internal/base/shell"
-	"scstore/internal/base/wallclock"
 )
 
 // MaxSearches limits the listings and verifications that run at one host. Restores do not count.
@@ -188,14 +187,14 @@ func errNoBackup(p *place) error {
 }
 
 // parseTime reads the time of a request. The empty text is later than any backup. Errors: ErrInvalid.
-func parseTime(text string) (ms int64, err error) {
+func (st *state) parseTime(text string) (ms int64, err error) {
 	if text == "" {
 		return math.MaxInt64, nil
 	}
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil {
 		return 0, fmt.Errorf("time %.40q, want the form 2026-12-29T09:15:00Z: %w", text, scstore.ErrInvalid)
-	} else if at.After(wallclock.Now().Add(time.Minute)) {
+	} else if at.After(st.wallClock().Add(time.Minute)) {
 		return 0, fmt.Errorf("%s is in the future: %w", text, scstore.ErrInvalid)
 	}
 	return at.UnixMilli(), nil

@@ -26,7 +26,7 @@ type candidate struct {
 // choose returns the backup that a request means. If several VMs or volumes have had the name, it prefers a VM, then one
 // of this cluster, and then the newest. warn is told of the others. Errors: ErrNotFound, ErrInvalid, ErrCorrupt.
 func (c *Catalog) choose(ctx context.Context, p *place, req api.RestoreBackup, warn func(string, ...any)) (none archive.Backup, err error) {
-	atMs, err := parseTime(req.At)
+	atMs, err := c.parseTime(req.At)
 	if err != nil {
 		return none, err
 	} else if req.Name == "" || req.At != "" && req.ID != "" || req.Of != "" && req.Of != api.SubjectVM && req.Of != api.SubjectVolume {

@@ -8,9 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/file"
 	"scstore/internal/backup/archive"
-	"scstore/internal/storage/replica"
 )
 
 // exports has the open volumes of one attempt.
@@ -18,11 +16,11 @@ type exports struct {
 	*state
 	subject *subject
 	disks   []archive.Disk
-	opened  []*replica.Export // one for each of disks, and then bases
+	opened  []*Export // one for each of disks, and then bases
 }
 
-func (e *exports) export(id scstore.VolumeID, at scstore.Position) (*replica.Export, error) {
-	x, err := replica.OpenExport(e.Replicas(), id, at)
+func (e *exports) export(id scstore.VolumeID, at scstore.Position) (*Export, error) {
+	x, err := e.Disks.Export(id, at)
 	if err == nil {
 		e.opened = append(e.opened, x)
 	}
@@ -35,12 +33,12 @@ func (e *exports) open(disks []archive.Disk, at positions) error {
 		if err != nil {
 			return err
 		}
-		trailer, isFile, err := file.ReadTrailer(x.Reader())
+		length, isFile, err := x.FileLength()
 		if err != nil {
 			return err
 		}
-		if d.SizeBytes = max(d.SizeBytes, x.Reader().Size()); isFile {
-			d.LengthBytes = trailer.Length
+		if d.SizeBytes = max(d.SizeBytes, x.SizeBytes); isFile {
+			d.LengthBytes = length
 		} else {
 			d.LengthBytes = d.SizeBytes
 		}
@@ -59,7 +57,7 @@ func (e *exports) close() {
 func (e *exports) since(ctx context.Context, from positions) (list []archive.Input, err error) {
 	for i, d := range e.disks {
 		x := e.opened[i]
-		in := archive.Input{Disk: d, Source: x, Boot: x.Boot()}
+		in := archive.Input{Disk: d, Source: x, Boot: x.Boot}
 		if at, has := from[d.ID]; has {
 			in.Continues = true
 			in.Source, err = x.Since(ctx, at)
@@ -87,21 +85,21 @@ func (e *exports) mayArrive(at positions) (yes bool) {
 }
 
 // basesOf opens the chain beneath a volume, the lowest first.
-func (e *exports) basesOf(clone *replica.Export) (list []archive.BaseInput, err error) {
+func (e *exports) basesOf(clone *Export) (list []archive.BaseInput, err error) {
 	for !clone.Base.IsZero() {
 		base, err := e.export(clone.Base, clone.BaseAt)
 		if err != nil {
 			return nil, err
 		}
 		identity := fmt.Sprint(base.ID, " ", base.At, " ", e.birthOf(base, clone.ID), " ", base.Base, " ", base.BaseAt)
-		list, clone = slices.Insert(list, 0, archive.BaseInput{Identity: identity, SizeBytes: base.Reader().Size(), Source: base}), base
+		list, clone = slices.Insert(list, 0, archive.BaseInput{Identity: identity, SizeBytes: base.SizeBytes, Source: base}), base
 	}
 	return list, nil
 }
 
 // birthOf returns what tells a position of a base from the same position in a twin of this cluster, which has other content
 // if it was sealed after the two have parted. That is the time of its snapshot, or without one the id of the clone.
-func (e *exports) birthOf(base *replica.Export, clone scstore.VolumeID) (text string) {
+func (e *exports) birthOf(base *Export, clone scstore.VolumeID) (text string) {
 	e.view(e.subject.Group, func(s *meta.State) {
 		snapshots := s.Snapshots(base.ID)
 		if r, _ := s.Get(base.ID); r.Kind == meta.KindImage {

@@ -34,7 +34,7 @@ func (f *Follower) jobOf(key jobKey) (j *job, release func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if j = f.jobs[key]; j == nil {
-		j = &job{state: f.state, key: key, turn: make(turn, 1), seenAt: time.Now()}
+		j = &job{state: f.state, key: key, turn: make(turn, 1), begun: time.Now(), seenAt: time.Now()}
 		f.jobs[key] = j
 	}
 	j.users.Add(1)

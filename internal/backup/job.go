@@ -15,7 +15,6 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/base/retry"
-	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica"
 )
 
@@ -24,6 +23,9 @@ const (
 	idlePoll = 10 * time.Second
 	// A failed backup is repeated after a pause that grows between these two.
 	firstRetry, lastRetry = time.Second, time.Minute
+	// The pause grows to lastLockedRetry while attempts leave more than tolerableWaste bytes that a lock protects.
+	lastLockedRetry = 6 * time.Hour
+	tolerableWaste  = 1 << 20
 	// A backup that is due is late when it has failed for failingFor. Otherwise it gets its interval, and at least slowFor.
 	failingFor, slowFor = 10 * time.Second, 5 * time.Minute
 	// settleTime is how long a volume waits for its first backup, since it may be the disk of a VM that is being created or removed.
@@ -34,13 +36,16 @@ const (
 type job struct {
 	*state
 	key   jobKey
+	begun time.Time
 	users atomic.Int32
 	turn  turn // is held during a backup and during pruning
 
 	// The holder of the turn uses these.
-	written    archive.Backup // by the last attempt, if that has succeeded
-	seenAt     time.Time      // when the newest backup was made or first seen, by the monotonic clock
-	aloneSince time.Time      // since when it is a volume without a VM
+	written    *archive.Manifest // by the last attempt, if that has succeeded
+	seenAt     time.Time         // when the newest backup was made or first seen, by the monotonic clock
+	reprune    retry.Backoff     // after a pruning that has failed, by the time since begun
+	wasteful   int               // attempts since the last backup that have left locked data
+	aloneSince time.Time         // since when it is a volume without a VM
 
 	recording sync.Mutex // is held while the record is changed
 
@@ -96,6 +101,9 @@ func (j *job) follow(ctx context.Context) {
 	defer j.mu.Unlock()
 	if err != nil && ctx.Err() == nil {
 		pause = retry.Delay(firstRetry, lastRetry, max(j.failures, 1))
+		if j.wasteful > 0 {
+			pause = retry.Delay(lastRetry, lastLockedRetry, j.wasteful)
+		}
 		j.Logger.Warn("a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
 	}
 	if !j.nextAt.IsZero() {
@@ -113,7 +121,7 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 	damaged, _ := j.damageOf(&r)
 	every := milliseconds(s.policy.EveryMs)
 	// The wall clock counts the time before this host has become the owner, and the other one goes on if that is set back.
-	wait := every - max(wallclock.Now().Sub(timeOf(r.newest().Backup.AtMs)), time.Since(j.seenAt))
+	wait := every - max(j.wallClock().Sub(timeOf(r.newest().Backup.AtMs)), time.Since(j.seenAt))
 	switch {
 	case !j.settled(s, &r):
 		return tickInterval, nil
@@ -122,7 +130,7 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 		return 0, err
 	case !r.Scheduled:
 		return 0, j.update(ctx, s, nil, func(*record) {})
-	case r.Pruning.KeepMs > s.policy.KeepMs:
+	case r.Pruning.KeepMs > s.policy.KeepMs, j.mayPruneAgain(&r):
 		j.prune(ctx, s)
 	}
 	if wait <= 0 {
@@ -156,7 +164,7 @@ func (j *job) tidy(ctx context.Context, s *subject, r *record) error {
 	} else if len(r.Pending) == 0 {
 		return nil
 	}
-	return j.update(ctx, s, nil, func(r *record) { r.Pending, r.Late, r.Pruning.Problem = nil, "", "" })
+	return j.update(ctx, s, nil, func(r *record) { r.Pending, r.Late, r.Pruning.Problem, r.Pruning.Failed = nil, "", "", false })
 }
 
 // update changes the record, and tells when a backup has become late or is not late any more.
@@ -167,7 +175,10 @@ func (j *job) update(ctx context.Context, s *subject, sealed *replica.Recording,
 	was, stored := r.Late, encode(r)
 	if r.TargetID == "" {
 		r.TargetID, r.Series = s.place.ID, archive.NewSeries()
+	} else if !r.Ledgered {
+		r.Pruning.Rebuild = true
 	}
+	r.Ledgered = true
 	r.Scheduled = s.policy.exists()
 	r.Pruning.KeepMs = max(r.Pruning.KeepMs, s.policy.KeepMs) // so that a shorter one is noticed
 	if change(&r); sealed == nil && encode(r) == stored {
@@ -232,16 +243,24 @@ func (j *job) backUp(ctx context.Context, s *subject, tell func(done, total int6
 	stop(nil)
 	watching.Wait()
 
+	if err == nil {
+		j.wasteful = 0
+	} else if a.outcome.SentBytes > tolerableWaste && s.place.LockMs+s.place.DefaultRetentionMs > 0 {
+		j.wasteful++
+	}
 	j.note(err)
 	late := j.lateness(s.policy)
-	if r := j.recordOf(s); len(r.Pending) > 0 || r.Late != late {
+	if r := j.recordOf(s); len(r.Pending) > 0 || r.Late != late || len(a.fruitless) > 0 {
 		_ = j.update(ctx, s, nil, func(r *record) { // otherwise the next step does it
+			for _, id := range a.fruitless {
+				r.forgetSession(id)
+			}
 			if r.Pending = nil; err == nil || late != "" {
 				r.Late = late
 			}
 		})
 	}
-	if r := j.recordOf(s); err == nil && (r.pruningDue(s) || tell != nil && r.Pruning.Problem != "") {
+	if r := j.recordOf(s); err == nil && (r.pruningDue(s) || j.mayPruneAgain(&r) || tell != nil && r.Pruning.Problem != "") {
 		j.prune(ctx, s)
 	}
 	return a.outcome, err

@@ -15,6 +15,7 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	jobs "scstore/internal/api/job"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/history"
 )
@@ -142,7 +143,8 @@ func (t *Trigger) there(ctx context.Context, s *subject, progress func(done, tot
 	if len(s.IDs) > 0 {
 		req = api.BackUp{Name: s.Name, Of: api.Subject(s.kind()), Target: s.target}
 	}
-	report, err := owner.BackUp(ctx, req, progress)
+	// One request may ask a host for several backups, and for the same one again, so each is a job of its own there.
+	report, err := owner.BackUp(jobs.Step(ctx), req, progress)
 	if err != nil {
 		return out, err
 	}

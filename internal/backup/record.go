@@ -12,7 +12,7 @@ import (
 )
 
 // MaxSessions limits the sessions that a record remembers. The backups of a forgotten one count as another cluster's.
-const MaxSessions = 900
+const MaxSessions = 700
 
 // Further entries of the annex.
 const (
@@ -40,11 +40,27 @@ type record struct {
 	Pending     positions    `json:"pending,omitempty"`     // of the backup that is being written
 	Kind        archive.Kind `json:"kind,omitempty"`        // of the newest backup
 	Fingerprint string       `json:"fingerprint,omitempty"` // of its description
-	// Sessions has the last complete backup of each session of this cluster (I3).
-	Sessions  []archive.ID `json:"sessions,omitempty"`
-	Scheduled bool         `json:"scheduled,omitempty"` // it has a policy
-	Late      string       `json:"late,omitempty"`      // why a backup is overdue
-	Pruning   pruning      `json:"pruning,omitzero"`
+	// Sessions has the sessions of this cluster (I3), the latest last.
+	Sessions  []session `json:"sessions,omitempty"`
+	Scheduled bool      `json:"scheduled,omitempty"` // it has a policy
+	Late      string    `json:"late,omitempty"`      // why a backup is overdue
+	Pruning   pruning   `json:"pruning,omitzero"`
+	// Ledgered is missing if a host of release 0.4 has written the record last. Such a host keeps no ledger at the target.
+	Ledgered bool `json:"ledgered,omitempty"`
+}
+
+// session is the last complete backup of a session.
+type session struct {
+	archive.ID
+	// Exact says that this cluster has begun no later attempt in the session. Otherwise the next one may have become a
+	// backup without a record, as after a crash.
+	Exact bool `json:"exact,omitempty"`
+}
+
+func (s session) next() archive.ID { return archive.ID{Session: s.Session, Number: s.Number + 1} }
+
+func (s session) includes(id archive.ID) bool {
+	return s.Session == id.Session && (id.Number <= s.Number || !s.Exact && id == s.next())
 }
 
 // newest returns the newest backup; zero if there is none.
@@ -55,14 +71,43 @@ func (r *record) newest() anchor {
 	return r.Anchors[0]
 }
 
-// owns reports whether this cluster has written a backup. The last one of a session may not be recorded, after a crash.
+// owns reports whether this cluster has written a backup.
 func (r *record) owns(b archive.Backup) bool {
-	return slices.ContainsFunc(r.Sessions, func(last archive.ID) bool { return last.Session == b.Session && b.Number <= last.Number+1 })
+	return slices.ContainsFunc(r.Sessions, func(s session) bool { return s.includes(b.ID) })
 }
 
-func (r *record) noteSession(last archive.ID) {
-	r.Sessions = append(slices.DeleteFunc(r.Sessions, func(id archive.ID) bool { return id.Session == last.Session }), last)
+// noteAttempt comes before an attempt stores anything.
+func (r *record) noteAttempt(id archive.ID) {
+	r.noteSession(session{ID: archive.ID{Session: id.Session, Number: id.Number - 1}})
+}
+
+func (r *record) noteSession(latest session) {
+	r.forgetSession(latest.Session)
+	r.Sessions = append(r.Sessions, latest)
 	r.Sessions = r.Sessions[max(len(r.Sessions)-MaxSessions, 0):]
+}
+
+func (r *record) forgetSession(id archive.Session) {
+	r.Sessions = slices.DeleteFunc(r.Sessions, func(s session) bool { return s.Session == id })
+}
+
+// knowledge returns what the record tells a pruner. An attempt is running as long as its positions are pending.
+func (r *record) knowledge() (o archive.PruneOptions) {
+	o.Rebuild = r.TargetID != "" && (!r.Ledgered || r.Pruning.Rebuild)
+	for _, a := range r.Anchors {
+		o.Expected = append(o.Expected, a.Backup)
+	}
+	for i, s := range r.Sessions {
+		o.Finished = append(o.Finished, s.ID)
+		switch {
+		case s.Exact:
+		case i == len(r.Sessions)-1 && len(r.Pending) > 0:
+			o.Running = append(o.Running, s.next())
+		default:
+			o.Ended = append(o.Ended, s.next())
+		}
+	}
+	return o
 }
 
 func (r *record) anchors(b archive.Backup) bool {
@@ -95,8 +140,8 @@ func (st *state) keeps(s *subject, at positions) bool {
 	})
 }
 
-// storeRecord replaces the record of a subject of this host. A position that has given way stays dropped; only a moment
-// that was just sealed adds one. Errors: ErrBusy if another host owns the subject.
+// storeRecord replaces the record of a subject. A position that has given way stays dropped; only a moment
+// that was just sealed adds one. Errors: ErrBusy if the subject has got another owner.
 func (st *state) storeRecord(ctx context.Context, s *subject, r *record, sealed *replica.Recording) error {
 	if len(s.IDs) == 0 {
 		_, version := entry[record](st, settingsKey+s.target)
@@ -116,7 +161,7 @@ func (st *state) storeRecord(ctx context.Context, s *subject, r *record, sealed 
 		if i == 0 {
 			mark.AtMs, mark.Problem, mark.Note = r.newest().Backup.AtMs, r.Late, encode(r)
 		}
-		ops = append(ops, meta.SetBackupMark{ID: id, Holder: st.Here, Mark: mark})
+		ops = append(ops, meta.SetBackupMark{ID: id, Holder: s.Owner, Mark: mark})
 	}
 	result, err := st.propose(ctx, s.Group, meta.Batch{Ops: ops})
 	for i := len(ops) - len(s.IDs); i < len(result.Each) && err == nil; i++ {

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -36,6 +37,10 @@ type targetRecord struct {
 	Key            archive.Key `json:"key"`
 	LockMs         int64       `json:"lock_ms,omitempty"`
 	BytesPerSecond int64       `json:"bytes_per_second,omitempty"`
+	// Identity is that of archive.Options. It is empty if the target could not be written, or was added by release 0.4.
+	Identity string `json:"identity,omitempty"`
+	// DefaultRetentionMs is how long the bucket locks objects that are stored without a lock.
+	DefaultRetentionMs int64 `json:"default_retention_ms,omitempty"`
 }
 
 func (t *targetRecord) describe() api.BackupTarget {
@@ -56,16 +61,28 @@ type usage struct {
 	first, later, pruning turn
 }
 
-func openPlace(record targetRecord, u *usage) (*place, error) {
+func newUsage() *usage {
+	return &usage{meter: target.NewMeter(), first: make(turn, MaxFirstBackups), later: make(turn, MaxLaterBackups), pruning: make(turn, MaxPrunings)}
+}
+
+// openPlace opens a target that has an archive. u is nil unless this host has used it before.
+func (st *state) openPlace(record targetRecord, u *usage) (*place, error) {
+	return st.openAt(record, archive.Landmark(record.Key, record.Identity), u)
+}
+
+func (st *state) openAt(record targetRecord, landmark string, u *usage) (*place, error) {
 	if u == nil {
-		u = &usage{meter: target.NewMeter(), first: make(turn, MaxFirstBackups), later: make(turn, MaxLaterBackups), pruning: make(turn, MaxPrunings)}
+		u = newUsage()
 	}
 	u.meter.Cap(record.BytesPerSecond)
-	store, err := target.Open(record.Config, u.meter)
+	config := record.Config
+	config.Landmark = landmark
+	store, err := st.openStore(config, u.meter)
 	if err != nil {
 		return nil, err
 	}
-	return &place{record, archive.Open(store, record.Key), u, store}, nil
+	claim := func(ctx context.Context, name string) (func(), error) { return st.claims.claim(ctx, record.ID, name) }
+	return &place{record, archive.Open(store, record.Key, archive.Options{Identity: record.Identity, Claim: claim, Plant: st.plant}), u, store}, nil
 }
 
 // failed names the target in an error, unless that is nil.
@@ -99,7 +116,7 @@ func (r *registry) all() map[string]*place {
 	for _, record := range records {
 		if old := cmp.Or(r.open[record.Name], &place{}); old.targetRecord == record {
 			next[record.Name] = old
-		} else if p, err := openPlace(record, old.usage); err == nil {
+		} else if p, err := r.state.openPlace(record, old.usage); err == nil {
 			next[record.Name] = p
 		} else {
 			r.state.Logger.Error("a backup target cannot be used", "target", record.Name, "err", err)

@@ -1,16 +1,19 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/base/retry"
-	"scstore/internal/base/wallclock"
 )
 
 // RemoveBackups is that of api.Backups.
@@ -37,23 +40,33 @@ func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.Ba
 		return err
 	}
 	records, restoring := c.recordsAt(p), c.restoringFrom()
-	for series, all := range chosen {
+	for _, series := range slices.SortedFunc(maps.Keys(chosen), func(a, b archive.SeriesID) int { return bytes.Compare(a[:], b[:]) }) {
 		r := cmp.Or(records[series], &recorded{})
-		list := slices.DeleteFunc(slices.Clone(all), func(b archive.Backup) bool {
+		list := slices.DeleteFunc(slices.Clone(chosen[series]), func(b archive.Backup) bool {
 			return restoring[b] || r.policy.exists() && (r.anchors(b) || r.owns(b) && b.ClockMs > r.newest().Backup.ClockMs)
 		})
-		if out.InUse += len(all) - len(list); req.DryRun {
-			out.Removed += len(list)
-		} else if err := c.removeFrom(ctx, p, series, r, list, out); err != nil {
-			return p.failed(err)
+		out.InUse += len(chosen[series]) - len(list)
+		if err := c.removeFrom(ctx, p, series, r, list, out); err != nil {
+			return p.failed(afterRemovals(err, req, out.Removed))
 		}
 	}
 	return nil
 }
 
+// afterRemovals adds to the error of a removal what has been deleted all the same, and how to go on.
+func afterRemovals(err error, req api.RemoveBackups, removed int) error {
+	if removed > 0 {
+		err = fmt.Errorf("%d of them are deleted, but their space is not freed: %w", removed, err)
+	}
+	if way := wayOut(err, req.Name, req.Target); way != "" {
+		return scstore.Hint(err, "%s", strings.TrimPrefix(way, "; "))
+	}
+	return err
+}
+
 // chooseToRemove returns the backups of a request by their series. That of an interrupted removal may have none left.
 func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBackups) (map[archive.SeriesID][]archive.Backup, error) {
-	beforeMs, err := parseTime(req.Before)
+	beforeMs, err := c.parseTime(req.Before)
 	if err != nil {
 		return nil, err
 	}
@@ -82,17 +95,34 @@ func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBa
 	return chosen, p.failed(err)
 }
 
-// removeFrom deletes backups of one series. The log forgets its newest one first, so that it never names one that is gone.
+// removeFrom deletes backups of one series.
 func (c *Catalog) removeFrom(ctx context.Context, p *place, series archive.SeriesID, r *recorded, list []archive.Backup, out *api.BackupRemoval) error {
-	if newest := r.newest(); slices.Contains(list, newest.Backup) && newest.LockedUntilMs > wallclock.Now().UnixMilli() {
-		out.Locked++
-		list = slices.DeleteFunc(list, func(b archive.Backup) bool { return b == newest.Backup })
-	} else if slices.Contains(list, newest.Backup) {
-		if err := c.dropRecord(ctx, &r.subject, false); err != nil {
-			return err
-		}
+	o := r.knowledge()
+	o.Ordered, o.DryRun = true, out.DryRun
+	o.Drop = func([]archive.Backup) []archive.Backup { return list }
+	result, err := p.Prune(ctx, series, o)
+	out.Removed += len(result.Gone)
+	out.Locked += len(result.Locked)
+	out.InUse += result.InUse
+	out.FreedBytes += result.FreedBytes
+	if !out.DryRun && slices.Contains(result.Gone, r.newest().Backup) {
+		err = errors.Join(err, c.stepBack(retry.Anew(ctx), &r.subject, &result))
 	}
-	result, err := p.Prune(ctx, series, archive.PruneOptions{Now: c.Families.Now(), Finished: r.Sessions, Drop: func([]archive.Backup) []archive.Backup { return list }})
-	out.Removed, out.Locked, out.InUse, out.FreedBytes = out.Removed+result.Removed, out.Locked+result.Locked, out.InUse+result.InUse, out.FreedBytes+result.FreedBytes
 	return err
+}
+
+// stepBack follows the deletion of the backup that the log knows as the newest. The record then names the newest one that is
+// left, so that the series goes on, and a later policy knows which backups are this cluster's. After a crash before it, the log
+// names a backup that is gone, until the next one is made.
+func (c *Catalog) stepBack(ctx context.Context, s *subject, result *archive.Pruned) error {
+	r := c.recordOf(s)
+	if !slices.Contains(result.Gone, r.newest().Backup) || len(r.Pending) > 0 {
+		return nil
+	}
+	left := slices.DeleteFunc(slices.Clone(result.Backups), func(b archive.Backup) bool { return !r.owns(b) || slices.Contains(result.Gone, b) })
+	if len(left) == 0 || s.Owner == "" {
+		return c.dropRecord(ctx, s, false)
+	}
+	r.Anchors, r.Fingerprint = []anchor{{Backup: left[len(left)-1]}}, ""
+	return c.storeRecord(ctx, s, &r, nil)
 }

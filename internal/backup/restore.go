@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -22,7 +21,6 @@ import (
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
 	"scstore/internal/base/retry"
-	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
 	"scstore/internal/compute/blueprint"
 	"scstore/internal/storage/replica"
@@ -137,7 +135,7 @@ func (r *restoration) plan(req api.RestoreBackup) error {
 			name += fmt.Sprint("-", i+1)
 		}
 		r.out.Volumes, r.out.Amount.Volumes, r.out.Amount.Bytes = append(r.out.Volumes, name), r.out.Amount.Volumes+1, r.out.Amount.Bytes+d.LengthBytes
-		err = r.Volumes().Restorer.CheckName(name)
+		err = r.Disks.CheckName(name)
 	}
 	if errors.Is(err, scstore.ErrExists) {
 		return scstore.Hint(err, "a restore never overwrites: remove the existing VM or volume first, or choose another name with scstore backup restore NAME --as NEW")
@@ -174,7 +172,7 @@ func (r *restoration) undo(ctx context.Context, named []string) {
 		_, err = r.propose(ctx, meta.GroupNamespace, ports[i])
 	}
 	for i := 0; i < len(named) && err == nil; i++ {
-		err = r.Volumes().Disks.Discard(ctx, named[i])
+		err = r.Disks.Discard(ctx, named[i])
 	}
 	if err != nil {
 		r.Logger.Warn("a failed restore has left volumes", "volume", r.out.Name, "err", err)
@@ -185,33 +183,35 @@ func (r *restoration) undo(ctx context.Context, named []string) {
 func (r *restoration) createVolumes(ctx context.Context) (g meta.GroupID, named []string, err error) {
 	r.place.DropCaches() // a drill has to prove what the target has now
 	list := make([]volumes.Restored, len(r.manifest.Disks))
+	ids := make([]scstore.VolumeID, len(list))
 	disks, reading := errgroup.WithContext(ctx)
-	var unheld atomic.Pointer[error]
 	for i := range list {
 		d := &r.manifest.Disks[i]
-		list[i] = volumes.Restored{ID: r.ids[d.ID], Name: r.out.Volumes[i], SizeBytes: d.SizeBytes, LengthBytes: d.LengthBytes}
+		ids[i] = r.ids[d.ID]
+		list[i] = volumes.Restored{ID: ids[i], Name: r.out.Volumes[i], SizeBytes: d.SizeBytes, LengthBytes: d.LengthBytes}
 		disks.Go(func() (err error) {
-			if err := r.place.Hold(reading, r.manifest.Backup, list[i].ID); err != nil {
-				unheld.Store(&err)
-			}
 			list[i].Restoration, err = r.outline(reading, d)
 			return err
 		})
 	}
-	if err = disks.Wait(); err == nil {
-		_, err = r.place.Manifest(ctx, r.manifest.Backup) // this makes the holds certain
-	}
-	if why := unheld.Load(); why != nil {
-		r.warn("the target cannot be written, so another cluster that uses it could delete the backup during the restore: %v", *why)
-	}
-	if err = r.place.failed(err); err == nil {
+	disks.Go(func() error { return r.hold(reading, ids) })
+	if err = r.place.failed(disks.Wait()); err == nil {
 		r.warnOfSpace(list)
-		g, named, err = r.Volumes().Restorer.Create(ctx, list)
+		g, named, err = r.Disks.Create(ctx, list)
 	}
-	for i := 0; i < len(list) && err != nil; i++ {
-		_ = r.place.Release(ctx, r.manifest.Backup, list[i].ID) // otherwise it ends after archive.Grace
+	if err != nil {
+		_ = r.place.Release(ctx, r.manifest.Backup, ids...) // otherwise it ends after archive.Grace
 	}
 	return g, named, err
+}
+
+// hold keeps the pruners of all clusters from the backup.
+func (r *restoration) hold(ctx context.Context, ids []scstore.VolumeID) error {
+	if err := r.place.Hold(ctx, r.manifest.Backup, ids...); err != nil {
+		r.warn("the target cannot be written, so another cluster that uses it could delete the backup during the restore: %v", err)
+	}
+	_, err := r.place.Manifest(ctx, r.manifest.Backup) // otherwise the hold has come too late
+	return err
 }
 
 func (r *restoration) outline(ctx context.Context, d *archive.Disk) (out replica.Restoration, err error) {
@@ -230,7 +230,7 @@ func (r *restoration) warnOfSpace(list []volumes.Restored) {
 	for i, v := range list {
 		needed += int64(min(scstore.CountBlocks(v.Outline), r.manifest.Disks[i].StoredBlocks())) * scstore.BlockSize
 	}
-	if room := r.Blocks.Room(); needed > room {
+	if room := r.Disks.Room(); needed > room {
 		r.warn("it needs up to %d MiB, and this host has %d MiB free; until all of it fits, it depends on the target", needed>>20, max(room, 0)>>20)
 	}
 }
@@ -247,7 +247,7 @@ func (r *restoration) adaptVM(name string) {
 	}
 	if isCopy {
 		rand.Read(vm.ID[:])
-		vm.Autostart, vm.CreatedAtMs = 0, wallclock.Now().UnixMilli()
+		vm.Autostart, vm.CreatedAtMs = 0, r.wallClock().UnixMilli()
 	}
 	vm.Name, vm.Identity.Generation = name, vm.Identity.Generation+1
 	r.machine.Record = vm

@@ -2,12 +2,17 @@ package backup
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
+	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/base/failpoint"
+	"scstore/internal/base/shell"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -22,6 +27,8 @@ type pruning struct {
 	ClockMs int64  `json:"clock_ms"`
 	KeepMs  int64  `json:"keep_ms"`
 	Problem string `json:"problem,omitempty"`
+	Failed  bool   `json:"failed,omitempty"`  // so it is repeated, even if nothing changes
+	Rebuild bool   `json:"rebuild,omitempty"` // as in archive.PruneOptions
 }
 
 // nextClock returns the clock of a new backup. It advances by the time that this host has seen pass, or by the wall clock
@@ -39,6 +46,11 @@ func (r *record) pruningDue(s *subject) bool {
 	return s.policy.exists() && r.newest().Backup.ClockMs-r.Pruning.ClockMs >= interval
 }
 
+// mayPruneAgain reports whether it is time to repeat a pruning that has failed. The caller has the turn.
+func (j *job) mayPruneAgain(r *record) bool {
+	return r.Pruning.Failed && j.reprune.Ready(time.Since(j.begun))
+}
+
 // expired returns the backups that a retention does not need, by the ladder of the history.
 func expired(backups []archive.Backup, keepMs int64) (list []archive.Backup) {
 	points := make([]meta.RestorePoint, len(backups))
@@ -53,6 +65,7 @@ func expired(backups []archive.Backup, keepMs int64) (list []archive.Backup) {
 
 // prune deletes the backups that the policy does not keep. A failure is a problem until the next pruning. The caller has the turn.
 func (j *job) prune(ctx context.Context, was *subject) {
+	j.reprune.Fail(time.Since(j.begun), lastRetry, pruneEvery) // until it has succeeded
 	limited, cancel := context.WithTimeout(ctx, pruneTimeout)
 	defer cancel()
 	if was.place.pruning.take(limited) != nil {
@@ -66,22 +79,56 @@ func (j *job) prune(ctx context.Context, was *subject) {
 	if !current || !ok || s.Owner != j.Here || !s.policy.exists() || len(r.Anchors) == 0 {
 		return
 	}
-	restoring := j.restoringFrom()
-	result, err := s.place.Prune(limited, r.Series, archive.PruneOptions{
-		Now: j.Families.Now(), Finished: r.Sessions, LockedFor: milliseconds(s.place.LockMs),
-		Drop: func(all []archive.Backup) []archive.Backup {
-			own := slices.DeleteFunc(all, func(b archive.Backup) bool { return !r.owns(b) })
-			return slices.DeleteFunc(expired(own, s.policy.KeepMs), func(b archive.Backup) bool { return r.anchors(b) || restoring[b] })
-		},
-	})
+	restoring, o := j.restoringFrom(), r.knowledge()
+	if s.place.LockMs > 0 {
+		o.LockedSince = j.Families.Now().Add(-milliseconds(s.place.LockMs))
+	}
+	o.Drop = func(all []archive.Backup) []archive.Backup {
+		own := slices.DeleteFunc(all, func(b archive.Backup) bool { return !r.owns(b) })
+		return slices.DeleteFunc(expired(own, s.policy.KeepMs), func(b archive.Backup) bool { return r.anchors(b) || restoring[b] })
+	}
+	result, err := s.place.Prune(limited, r.Series, o)
 	failpoint.Hit("backup:pruned")
+	if ctx.Err() != nil {
+		return
+	} else if err == nil {
+		j.reprune.Succeed()
+	}
 	_ = j.update(ctx, &s, nil, func(r *record) { // otherwise it is pruned again
-		done := pruning{ClockMs: r.newest().Backup.ClockMs, KeepMs: s.policy.KeepMs}
-		if err != nil {
-			done.Problem = clip("old ones cannot be deleted: " + err.Error())
-		} else if slices.ContainsFunc(result.Backups, func(b archive.Backup) bool { return !r.owns(b) }) {
-			done.Problem = "a copy of this cluster has written backups of it too, which this one never deletes"
-		}
-		r.Pruning, r.Sessions = done, slices.DeleteFunc(r.Sessions, func(id archive.ID) bool { return err == nil && !result.Sessions[id.Session] })
+		problem := pruningProblem(&s, r, &result, err)
+		r.Pruning = pruning{ClockMs: r.newest().Backup.ClockMs, KeepMs: s.policy.KeepMs, Problem: clip(problem), Failed: err != nil, Rebuild: o.Rebuild && err != nil}
+		r.Sessions = slices.DeleteFunc(r.Sessions, func(each session) bool { return err == nil && !result.Sessions[each.Session] })
 	})
+}
+
+// pruningProblem says what people should know about a pruning; empty if there is nothing.
+func pruningProblem(s *subject, r *record, result *archive.Pruned, err error) string {
+	overdue := func(b archive.Backup) bool {
+		return r.newest().Backup.ClockMs-b.ClockMs > max(s.policy.KeepMs, 2*s.place.LockMs)
+	}
+	switch {
+	case err != nil:
+		return "old ones cannot be deleted: " + err.Error() + wayOut(err, s.Name, s.target)
+	case slices.ContainsFunc(result.Backups, func(b archive.Backup) bool { return !r.owns(b) }):
+		return "a copy of this cluster has written backups of it too, which this one never deletes"
+	case slices.ContainsFunc(result.Locked, overdue):
+		return "expired ones cannot be deleted, because the bucket locks them for longer than the policy keeps them"
+	}
+	return ""
+}
+
+// wayOut returns the end of a sentence about an error of a pruning, which says how to get past it; empty if time will do that.
+func wayOut(err error, name, target string) string {
+	if lost, is := errors.AsType[*archive.LostBackupError](err); is {
+		operand := shell.Operand(name)
+		if name == api.SettingsName {
+			operand = "--settings"
+		}
+		return fmt.Sprintf("; bring its objects back, or give it up with scstore backup rm --from %s --id %s %s", shell.Quote(target), lost.Backup.ShortID(), operand)
+	} else if errors.Is(err, archive.ErrLedgerLost) {
+		return fmt.Sprintf("; scstore backup verify --from %s --sample 0%% rebuilds it", shell.Quote(target))
+	} else if hinted, is := errors.AsType[*scstore.HintError](err); is {
+		return "; " + hinted.Hint
+	}
+	return ""
 }

@@ -192,7 +192,7 @@ func (s *source) open(ctx context.Context) (*archive.Reader, error) {
 	if err != nil || p == s.place {
 		return s.reader, err
 	}
-	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), reachTimeout, errNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
 	m, err := p.Manifest(ctx, s.Backup)
 	if err != nil {
@@ -225,11 +225,13 @@ func (s *source) Read(ctx context.Context, extents []scstore.Extent, to propagat
 }
 
 // ReadAll is that of transfer.Backup.
-func (s *source) ReadAll(ctx context.Context, to transfer.Restoring) error {
+func (s *source) ReadAll(ctx context.Context, to transfer.Restoring) error { return s.readAll(ctx, to) }
+
+func (s *source) readAll(ctx context.Context, to archive.Destination) error {
 	reader, err := s.open(ctx)
 	if err == nil {
 		err = reader.ReadAll(ctx, arriving{to, s}, func(blocks, needed uint64) {
-			s.count.Store(&count{int64(blocks), int64(needed), s.remoteBlocks()})
+			s.count.Store(&count{int64(blocks), int64(needed), s.Disks.RemoteBlocks(s.id)})
 			s.measure()
 		})
 	}
@@ -243,29 +245,22 @@ func (s *source) ReadAll(ctx context.Context, to transfer.Restoring) error {
 
 // arriving ends the failure of a source when blocks arrive again.
 type arriving struct {
-	transfer.Restoring
+	archive.Destination
 	source *source
 }
 
 func (a arriving) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 	a.source.failure.Store(nil)
-	return a.Restoring.WriteBlocks(first, p)
+	return a.Destination.WriteBlocks(first, p)
 }
 
 // count is an exact count of a restore's blocks, with the store's own count at that time. That one is too high after a
 // restart, but falls with each block that arrives.
 type count struct{ blocks, needed, remote int64 }
 
-func (s *source) remoteBlocks() int64 {
-	if t, err := s.Blocks.Table(s.id); err == nil {
-		return int64(t.RemoteBlocks())
-	}
-	return 0
-}
-
 func (s *source) measure() {
 	if c := s.count.Load(); c != nil {
-		needed := min(max(c.needed-(c.remote-s.remoteBlocks()), 0), c.needed)
+		needed := min(max(c.needed-(c.remote-s.Disks.RemoteBlocks(s.id)), 0), c.needed)
 		s.gauge.set((c.blocks-needed)*scstore.BlockSize, c.blocks*scstore.BlockSize)
 	}
 }
@@ -281,7 +276,7 @@ func (s *source) tend(ctx context.Context, name string) {
 		}
 	}
 	if p := s.targets.all()[s.Target]; p != nil && !s.ended.Load() && time.Since(s.heldAt) > holdEvery {
-		soon, cancel := context.WithTimeout(ctx, reachTimeout)
+		soon, cancel := context.WithTimeout(ctx, archive.ReachTimeout)
 		defer cancel()
 		s.heldAt = time.Now()
 		_ = p.Hold(soon, s.Backup, s.id) // there are three more attempts before the last hold ends
@@ -292,7 +287,7 @@ func (s *source) tend(ctx context.Context, name string) {
 func (s *source) end(ctx context.Context) {
 	s.ended.Store(true)
 	if p := s.targets.all()[s.Target]; p != nil {
-		soon, cancel := context.WithTimeout(ctx, reachTimeout)
+		soon, cancel := context.WithTimeout(ctx, archive.ReachTimeout)
 		defer cancel()
 		_ = p.Release(soon, s.Backup, s.id) // otherwise the hold ends after archive.Grace
 		p.DropCaches()

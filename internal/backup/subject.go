@@ -14,7 +14,6 @@ import (
 	"scstore/internal/compute/blueprint"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
-	"scstore/internal/storage/replica"
 )
 
 // subject is a VM, a volume or the settings, together with one target. The settings are a family without volumes.
@@ -225,7 +224,7 @@ func (st *state) changed(s *subject, r *record) bool {
 		})
 	})
 	if !same || slices.ContainsFunc(s.IDs, func(id scstore.VolumeID) bool {
-		return replica.Recorder{Set: st.Replicas()}.Unsealed(id, newest.Positions[id])
+		return st.Disks.Unsealed(id, newest.Positions[id])
 	}) {
 		return true
 	}

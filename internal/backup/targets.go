@@ -5,18 +5,12 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -26,16 +20,12 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/userinput"
-	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
 	"scstore/internal/storage/history/rules"
 )
 
-const (
-	// MinBytesPerSecond is the lowest bandwidth cap. Below it, parallel connections would seem dead.
-	MinBytesPerSecond = 100_000
-	testTimeout       = 30 * time.Second
-)
+// MinBytesPerSecond is the lowest bandwidth cap. Below it, parallel connections would seem dead.
+const MinBytesPerSecond = 100_000
 
 var targetName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
@@ -71,7 +61,7 @@ func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget)
 		} else if i = slices.IndexFunc(list, record.sameLocation); i >= 0 {
 			return nil, fmt.Errorf("target %s has the same location: %w", list[i].Name, scstore.ErrExists)
 		}
-		created, err = prepare(ctx, &record, req.SetBackupTarget, true)
+		created, err = ts.prepare(ctx, &record, req.SetBackupTarget, true)
 		return append(list, record), err
 	})
 	out.Created = created
@@ -89,7 +79,7 @@ func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.Set
 		if i < 0 {
 			return nil, errNoTarget
 		}
-		_, err := prepare(ctx, &list[i], req, false)
+		_, err := ts.prepare(ctx, &list[i], req, false)
 		return list, err
 	})
 }
@@ -159,103 +149,6 @@ func (t *targetRecord) apply(req api.SetBackupTarget) error {
 		return fmt.Errorf("a bandwidth cap is at least %d bytes a second: %w", MinBytesPerSecond, scstore.ErrInvalid)
 	}
 	return nil
-}
-
-// prepare changes a record, and checks it against its target. A new target that is empty gets an archive. One that has an
-// archive may be read-only, which is enough for a restore.
-func prepare(ctx context.Context, t *targetRecord, req api.SetBackupTarget, isNew bool) (empty bool, _ error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, testTimeout, errNoAnswer)
-	defer cancel()
-	if err := t.apply(req); err != nil {
-		return false, err
-	}
-	p, err := openDetecting(ctx, t)
-	if err != nil {
-		return false, err
-	}
-	defer p.store.Close()
-	if isNew && t.IsFolder() {
-		if err := os.Mkdir(t.URL, 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
-			return false, scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "choose a folder that the service can write to, such as one below /mnt or /srv")
-		}
-	}
-	err = p.Check(ctx)
-	empty = isNew && errors.Is(err, archive.ErrEmpty)
-	if empty {
-		err = p.Probe(ctx)
-	}
-	if err == nil && req.LockMs != nil && t.LockMs > 0 {
-		err = p.ProbeLock(ctx, wallclock.Now())
-	}
-	if err == nil && empty {
-		err = p.Create(ctx)
-	}
-	return empty, err
-}
-
-var errNoAnswer = fmt.Errorf("it has not answered within %v: %w", testTimeout, scstore.ErrUnreachable)
-
-// openDetecting opens a target, and records whether it has Object Lock. Errors: ErrInvalid if it should, and has not.
-func openDetecting(ctx context.Context, t *targetRecord) (*place, error) {
-	p, err := openPlace(*t, nil)
-	if err != nil || t.Versions {
-		return p, err
-	}
-	defer p.store.Close()
-	if t.Versions, err = p.store.CanLock(ctx); err != nil {
-		return nil, err
-	} else if t.LockMs > 0 && !t.Versions {
-		return nil, scstore.Hint(fmt.Errorf("the target has no Object Lock, or these credentials may not read its lock configuration: %w", scstore.ErrInvalid), "use a bucket that was created with Object Lock, or run scstore backup target add (or set) without --lock")
-	}
-	return openPlace(*t, nil)
-}
-
-// TestBackupTarget is that of api.Backups.
-func (ts *Targets) TestBackupTarget(ctx context.Context, name string) (api.BackupTarget, error) {
-	ts.look(ctx)
-	p, err := ts.targets.named(name)
-	if err != nil {
-		return api.BackupTarget{}, err
-	}
-	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), testTimeout, errNoAnswer)
-	defer cancel()
-	if err = p.Check(ctx); err == nil {
-		err = p.Probe(ctx)
-	}
-	return p.describe(), err
-}
-
-// testEverywhere returns a warning for each host that could not back up to a target.
-func (ts *Targets) testEverywhere(ctx context.Context, p *place) (warnings []string) {
-	var mu sync.Mutex
-	var tests sync.WaitGroup
-	for _, h := range ts.storingHosts() {
-		tests.Go(func() {
-			var err error
-			if h.Disk == ts.Here {
-				_, err = ts.TestBackupTarget(ctx, p.Name)
-			} else if there, unreachable := ts.client(ctx, h.Disk); unreachable != nil {
-				err = unreachable
-			} else {
-				_, err = there.TestBackupTarget(ctx, p.Name)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				warnings = append(warnings, fmt.Sprintf("host %s cannot back up to it: %v", h.Name, err))
-			}
-		})
-	}
-	tests.Wait()
-	if slices.Sort(warnings); p.IsFolder() && sameFileSystem(p.URL, ts.Dir) {
-		warnings = append(warnings, "it is on the same file system as this host's store, so it shares that one's space and its fate")
-	}
-	return warnings
-}
-
-func sameFileSystem(a, b string) bool {
-	var x, y syscall.Stat_t
-	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
 // storingHosts returns the hosts that may own volumes.

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -38,17 +39,29 @@ func (c *Catalog) VerifyBackups(ctx context.Context, req api.VerifyBackups, prog
 	}
 	defer c.searches.end()
 	random, sum := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)), progressSum{tell: progress}
+	var failures []error
 	for _, p := range places {
 		v := verification{c, p, p.NewVerifier(func() bool { return 100*random.Float64() < percent }, sum.part()), c.recordsAt(p), &out}
 		if err := v.run(ctx, req.Name); err != nil {
-			return api.BackupVerification{}, fmt.Errorf("verify backups: %w", err)
+			failures = append(failures, err)
 		}
 		out.ReadBytes += v.verifier.ReadBytes()
+	}
+	if len(failures) > 0 {
+		return api.BackupVerification{}, fmt.Errorf("verify backups: %s%w", outcomeSoFar(&out), errors.Join(failures...))
 	}
 	if out.Backups == 0 {
 		return out, scstore.Hint(fmt.Errorf("there is no such backup to verify: %w", scstore.ErrNotFound), "list the backups with scstore backup ls --from TARGET")
 	}
 	return out, nil
+}
+
+// outcomeSoFar begins the error of a verification in which a target has failed, and others may have been checked.
+func outcomeSoFar(out *api.BackupVerification) string {
+	if out.Backups == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d backups were checked, of which %d are damaged, but not all of ", out.Backups, out.DamagedBackups)
 }
 
 func (v *verification) run(ctx context.Context, name string) error {
@@ -72,8 +85,25 @@ func (v *verification) run(ctx context.Context, name string) error {
 			return v.place.failed(err)
 		}
 		v.report(ctx, labelOf(&s).Name, s.Backups, damage)
+		if err := v.place.CheckLedger(ctx, s.Newest().Series); errors.Is(err, archive.ErrLedgerLost) {
+			v.rebuildLedger(ctx, &s, err)
+		} else if err != nil {
+			return v.place.failed(err)
+		}
 	}
 	return nil
+}
+
+// rebuildLedger makes a new ledger from what the target lists and the key opens.
+func (v *verification) rebuildLedger(ctx context.Context, s *archive.Shelf, lost error) {
+	series, outcome := s.Newest().Series, "it has been rebuilt"
+	o := cmp.Or(v.records[series], &recorded{}).knowledge()
+	o.Rebuild, o.RecordOnly = true, true
+	o.Drop = func([]archive.Backup) []archive.Backup { return nil }
+	if _, err := v.place.Prune(ctx, series, o); err != nil {
+		outcome = "it cannot be rebuilt: " + err.Error()
+	}
+	v.out.Warnings = append(v.out.Warnings, fmt.Sprintf("%s at target %s: %v; %s", labelOf(s).Name, v.place.Name, lost, outcome))
 }
 
 // report adds the result for some backups of one series, the oldest of which comes first.

@@ -70,7 +70,7 @@ func (f *fleet) readAll(host, name string) []byte {
 // wantRestored restores a backup of a volume under a new name, and compares it.
 func (f *fleet) wantRestored(b api.Backup, want []byte) {
 	f.t.Helper()
-	out := sure(f.any().RestoreBackup(f.t.Context(), api.RestoreBackup{Name: b.Name, Target: "nas", ID: b.ID, As: "restored/" + b.ID}))(f.t)
+	out := sure(f.any().RestoreBackup(f.t.Context(), api.RestoreBackup{Name: b.Name, Target: b.Target, ID: b.ID, As: "restored/" + b.ID}))(f.t)
 	if !bytes.Equal(f.readAll(f.on()[0], out.Name), want) {
 		f.t.Errorf("the backup of %s at %v has other bytes", b.Name, b.At)
 	}

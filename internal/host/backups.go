@@ -5,7 +5,6 @@ import (
 
 	"scstore"
 	"scstore/internal/backup"
-	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/volumes"
 )
@@ -14,7 +13,8 @@ import (
 func (h *Host) openBackups() {
 	h.backups = backup.New(backup.Options{
 		Here: h.disk(), Log: h.cluster, Families: h.past.Families, Blocks: h.blocks, Networks: h.networks, Creating: h.placer.Creating,
-		Replicas: func() *replica.Set { return h.replicas }, Volumes: func() *volumes.Volumes { return h.Volumes }, Hosts: func() *peers.Hosts { return h.Hosts },
+		Disks:      backup.HostDisks{Blocks: h.blocks, Replicas: func() *replica.Set { return h.replicas }, Volumes: func() *volumes.Volumes { return h.Volumes }},
+		Hosts:      func() backup.Hosts { return h.Hosts },
 		Settle:     func(ctx context.Context, file scstore.VolumeID) error { return h.Settle(ctx, file) },
 		MakeFolder: h.makeFolder, Dir: h.o.Dir, Tell: h.audit.Tell, Logger: h.log,
 	})

@@ -5,10 +5,12 @@
 // index of blocks, and newer runs hide older ones. Blocks and indexes are frames, which are compressed and encrypted one by
 // one and stored in packs.
 //
-//	key, names, manifest, index   the format
-//	writer, runwriter, packer     a new backup
-//	reader, catalog               what is there
-//	prune, verify, lock           maintenance
+//	key, names, manifest, index          the format of what a restore needs
+//	register, ledger, markers, hold      what says, without a listing, which backups exist and which are needed
+//	writer, runwriter, packer, commit    a new backup
+//	reader, catalog                      what is there
+//	survey, plan, prune, prunebase       deleting
+//	verify, lock, probe                  maintenance
 //
 // Invariants:
 //
@@ -16,15 +18,17 @@
 //	I2 Each reference has the hash of what it refers to, beginning with the name of the manifest. So not even somebody who
 //	   has the key can change what a backup restores.
 //	I3 A backup needs only what it has written itself, the bases that it has announced, and what its parent needs.
-//	I4 A writer stores a pack, then confirms that its parent exists, and then stores its manifest. A pruner deletes
-//	   manifests, then lists packs, and then lists manifests. So at least one of them notices the other, and they need no lock.
+//	I4 A writer enters its backup in the journal, and then reads that its parent exists and that its attempt is not
+//	   abandoned. A pruner deletes manifests and abandons attempts, and then reads the journal before it deletes a pack. So
+//	   at least one of them notices the other, and they need no lock.
+//	I5 Nothing is deleted because of what a listing leaves out, of a name that the key does not vouch for, or of a time
+//	   by another clock than this process's own.
 //
 // Concurrency: Archive and Reader are safe for concurrent use. A Writer is not.
 package archive
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -45,29 +49,52 @@ const (
 	MaxCachedFrames = 32 // of blocks: 32 MiB
 
 	maxLockedBases = 1024
+	maxLastPages   = 1 << 14
 	requestsAtOnce = 16 // small ones, of one call
 )
+
+// Options are the options of Open. All of them may be zero.
+type Options struct {
+	// Identity is the one with which Identify was called. Without it, any archive with the key counts as this one.
+	Identity string
+	// Claim waits until no other caller in the cluster has claimed a name, and claims it.
+	Claim func(ctx context.Context, name string) (release func(), err error)
+	Plant Plant
+}
 
 // Archive is the backups at one target.
 type Archive struct {
 	store   target.Store
 	keys    keys
+	o       Options
 	uploads chan struct{}
 
 	pages   *lru.Cache[Ref, []entry]
 	frames  *lru.Cache[Ref, []byte]
 	flights singleflight.Group
 
-	lockedBases *lru.Cache[Ref, time.Time] // by their runs, so that not every clone renews the same locks
+	lockedBases *lru.Cache[Ref, time.Time]   // by their runs, so that not every clone renews the same locks
+	lastPages   *lru.Cache[SeriesID, uint32] // of the journals
+
+	watch, partialRegisters watch
 }
 
 // Open returns an archive without contacting its target.
-func Open(store target.Store, key Key) *Archive {
-	a := &Archive{store: store, keys: key.derive(), uploads: make(chan struct{}, MaxUploads)}
+func Open(store target.Store, key Key, o Options) *Archive {
+	a := &Archive{store: store, keys: key.derive(), o: o, uploads: make(chan struct{}, MaxUploads)}
 	a.pages, _ = lru.New[Ref, []entry](MaxCachedPages) // the sizes are positive
 	a.frames, _ = lru.New[Ref, []byte](MaxCachedFrames)
 	a.lockedBases, _ = lru.New[Ref, time.Time](maxLockedBases)
+	a.lastPages, _ = lru.New[SeriesID, uint32](maxLastPages)
+	a.watch.series, a.partialRegisters.series = map[SeriesID]map[string]sighting{}, map[SeriesID]map[string]sighting{}
 	return a
+}
+
+func (a *Archive) claim(ctx context.Context, name string) (release func(), err error) {
+	if a.o.Claim == nil {
+		return func() {}, nil
+	}
+	return a.o.Claim(ctx, name)
 }
 
 // DropCaches frees the memory of what was read, so that the next reads go to the target.
@@ -91,82 +118,6 @@ func (e *DamageError) Error() string {
 
 // Unwrap returns ErrCorrupt.
 func (*DamageError) Unwrap() error { return scstore.ErrCorrupt }
-
-// ErrEmpty says that a target has no archive.
-var ErrEmpty = scstore.Hint(fmt.Errorf("the target is empty or not mounted, since its object %s%s-* is missing: %w", formatFolder, formatVersion, scstore.ErrUnreachable),
-	"check that the folder is mounted at this host; if the target was emptied, remove it and add it again")
-
-// Check returns nil if the target has an archive of this version and key. Errors: ErrEmpty, ErrVersion; ErrDenied for another key.
-func (a *Archive) Check(ctx context.Context) error {
-	list, err := a.store.List(ctx, formatFolder)
-	if err != nil {
-		return err
-	}
-	err = ErrEmpty
-	for _, o := range list {
-		switch parts := formatPattern.FindStringSubmatch(o.Name); {
-		case o.Name == a.formatName():
-			return nil
-		case parts == nil:
-		case parts[1] != formatVersion:
-			err = fmt.Errorf("its backups have format %s: %w", parts[1], scstore.ErrVersion)
-		default:
-			err = scstore.Hint(fmt.Errorf("wrong key: the target was made with key %s, and this is key %s: %w", parts[2], a.keys.id(), scstore.ErrDenied),
-				"use the key file with which the target was first added")
-		}
-	}
-	return err
-}
-
-// Create begins an archive at a target for which Check has returned ErrEmpty. If only the object that names the key was
-// lost, a manifest proves whether this is that key. Errors: ErrDenied.
-func (a *Archive) Create(ctx context.Context) error {
-	all, err := a.AllSeries(ctx)
-	if err != nil {
-		return err
-	}
-	var unreadable error
-	for _, series := range all {
-		list, err := a.Backups(ctx, series)
-		if err != nil {
-			return err
-		} else if len(list) == 0 {
-			continue
-		}
-		if _, unreadable = a.Manifest(ctx, list[0]); unreadable == nil {
-			break
-		}
-	}
-	if errors.Is(unreadable, scstore.ErrCorrupt) {
-		return fmt.Errorf("wrong key: it opens none of the backups that are there: %w", scstore.ErrDenied)
-	} else if unreadable != nil {
-		return unreadable
-	}
-	return a.store.Put(ctx, a.formatName(), nil, time.Time{})
-}
-
-// Probe writes an object, finds it, reads a part of it and deletes it.
-func (a *Archive) Probe(ctx context.Context) error {
-	name := probeFolder + rand.Text()
-	if err := a.store.Put(ctx, name, []byte(name), time.Time{}); err != nil {
-		return fmt.Errorf("write an object: %w", err)
-	}
-	list, err := a.store.List(ctx, name)
-	if err != nil {
-		return fmt.Errorf("list objects: %w", err)
-	} else if len(list) == 0 {
-		return fmt.Errorf("a new object is not listed at once, so old backups could not be deleted safely: %w", scstore.ErrInvalid)
-	}
-	if got, err := a.store.Get(ctx, list[0], 1, int64(len(name))); err != nil {
-		return fmt.Errorf("read an object: %w", err)
-	} else if string(got) != name[1:] {
-		return &DamageError{Object: name}
-	}
-	if _, err := a.store.Remove(ctx, list); err != nil {
-		return fmt.Errorf("delete an object: %w", err)
-	}
-	return nil
-}
 
 // fetch reads a part of an object whose hash is known. If the current version is missing or differs, it looks for an
 // earlier one that matches, since Object Lock protects only versions. Errors: a *DamageError; those of the store.
@@ -192,10 +143,15 @@ func (a *Archive) fetch(ctx context.Context, name string, offset, length int64, 
 			candidates = append(candidates, slices.DeleteFunc(versions, func(o target.Object) bool { return o.Version == "" })...)
 		}
 	}
-	if damage.Missing { // a folder that is not mounted has lost nothing
-		if err := a.Check(ctx); err != nil {
-			return nil, err
-		}
+	// A target that is away has lost nothing. It may have returned before the check, so the request is repeated.
+	if err := a.Check(ctx); err != nil {
+		return nil, err
+	}
+	content, err := a.store.Get(ctx, target.Object{Name: name}, offset, length)
+	if err == nil && sumOf(content) == want {
+		return content, nil
+	} else if err != nil && !errors.Is(err, scstore.ErrNotFound) {
+		return nil, err
 	}
 	return nil, damage
 }
@@ -226,4 +182,9 @@ func inParallel[T any](ctx context.Context, limit int, list []T, f func(context.
 		return err
 	}
 	return context.Cause(ctx)
+}
+
+// together makes some calls at the same time, and stops at the first error.
+func together(ctx context.Context, calls ...func(context.Context) error) error {
+	return inParallel(ctx, len(calls), calls, func(ctx context.Context, call func(context.Context) error) error { return call(ctx) })
 }

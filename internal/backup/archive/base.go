@@ -26,7 +26,7 @@ func (w *Writer) useBase(ctx context.Context, in BaseInput) (m *Manifest, err er
 	if m, err = w.findBase(ctx, series); m == nil && err == nil {
 		m, err = w.writeBase(ctx, series, in)
 	} else if err == nil {
-		err = w.archive.Lock(ctx, m, w.o.LockedUntil)
+		err = w.archive.Lock(ctx, m, w.o.lockedUntil())
 	}
 	if err != nil {
 		return nil, err
@@ -37,18 +37,20 @@ func (w *Writer) useBase(ctx context.Context, in BaseInput) (m *Manifest, err er
 
 // announceUse keeps pruners from a base. It comes before the look at the base's manifest, as in I4.
 func (w *Writer) announceUse(ctx context.Context, base SeriesID) error {
-	return w.archive.store.Put(ctx, useFolder+encodeName(useMarker{base, w.o.Series, w.manifest.Backup.Attempt}), nil, time.Time{})
+	use := marked{w.archive.usesOf(base), useMarker{base, w.o.Series, w.manifest.Backup.Attempt}.name()}
+	w.marked = append(w.marked, use)
+	return use.add(ctx, time.Time{}, use.name)
 }
 
 // findBase returns the newest backup of a base; nil if there is none, or if that one is damaged.
 func (w *Writer) findBase(ctx context.Context, series SeriesID) (*Manifest, error) {
-	list, err := w.archive.Backups(ctx, series)
+	list, err := w.archive.listedBackups(ctx, series)
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
 	m, err := w.archive.Manifest(ctx, list[len(list)-1])
 	if err == nil && len(m.Disks) == 1 {
-		if err = w.checkUndamaged(ctx, m.Disks[0].allRuns(series)); err == nil {
+		if err = w.checkBase(ctx, m.Disks[0].allRuns(series)); err == nil {
 			return m, nil
 		}
 	}
@@ -58,23 +60,39 @@ func (w *Writer) findBase(ctx context.Context, series SeriesID) (*Manifest, erro
 	return nil, err
 }
 
-func (w *Writer) writeBase(ctx context.Context, series SeriesID, in BaseInput) (*Manifest, error) {
-	if w.o.ClaimBase != nil {
-		release, err := w.o.ClaimBase(ctx, series)
+// checkBase returns a *DamageError if a base that another writer has stored lacks a pack, or has one that is known to be damaged.
+func (w *Writer) checkBase(ctx context.Context, runs []placedRun) error {
+	for _, r := range runs {
+		packs, err := w.archive.packsOf(ctx, r)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		defer release()
-		if m, err := w.findBase(ctx, series); err != nil {
-			return nil, err
-		} else if m != nil { // the writer of another clone was first
-			return m, w.archive.Lock(ctx, m, w.o.LockedUntil)
+		refs := make([]Ref, len(packs))
+		for i, p := range packs {
+			refs[i] = p.Content
 		}
+		if err := w.archive.probePacks(ctx, r.series, refs); err != nil {
+			return err
+		}
+	}
+	return w.checkUndamaged(ctx, runs)
+}
+
+func (w *Writer) writeBase(ctx context.Context, series SeriesID, in BaseInput) (*Manifest, error) {
+	release, err := w.archive.claim(ctx, series.String()) // otherwise a policy for many clones would make each host send their image
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if m, err := w.findBase(ctx, series); err != nil {
+		return nil, err
+	} else if m != nil { // the writer of another clone was first
+		return m, w.archive.Lock(ctx, m, w.o.lockedUntil())
 	}
 	base := w.archive.NewWriter(WriteOptions{Series: series, Label: Label{Kind: KindBase}, AtMs: w.o.AtMs, LockedUntil: w.o.LockedUntil})
 	base.progress = w.progress
+	defer base.Abandon(ctx)
 	if err := base.Write(ctx, []Input{{Disk: Disk{SizeBytes: in.SizeBytes}, Source: in.Source}}); err != nil {
-		base.Abandon(ctx)
 		return nil, err
 	}
 	return base.Commit(ctx)

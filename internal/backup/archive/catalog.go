@@ -23,8 +23,42 @@ func (a *Archive) AllSeries(ctx context.Context) (list []SeriesID, err error) {
 	return list, err
 }
 
-// Backups lists the backups of a series, the oldest first.
+// Backups returns the backups of a series, the oldest first: those that its ledger has, even if they are lost, and those
+// that are listed. Where the ledger is complete, a listed one that it lacks counts only if the key opens it.
 func (a *Archive) Backups(ctx context.Context, series SeriesID) ([]Backup, error) {
+	var l ledger
+	var listed []Backup
+	if err := together(ctx, func(ctx context.Context) (err error) {
+		l, err = a.readLedger(ctx, series)
+		return err
+	}, func(ctx context.Context) (err error) {
+		listed, err = a.listedBackups(ctx, series)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	list := l.backups()
+	if !l.complete() {
+		return sortedBackups(append(list, listed...)), nil
+	}
+	entered := setOf(list)
+	var mu sync.Mutex
+	err := inParallel(ctx, requestsAtOnce, slices.DeleteFunc(listed, func(b Backup) bool { return entered[b] }), func(ctx context.Context, b Backup) error {
+		if _, err := a.Manifest(ctx, b); isDamage(err) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		list = append(list, b)
+		return nil
+	})
+	return sortedBackups(list), err
+}
+
+// listedBackups returns what one listing shows of a series.
+func (a *Archive) listedBackups(ctx context.Context, series SeriesID) ([]Backup, error) {
 	objects, err := a.store.List(ctx, series.in(manifestFolder))
 	return backupsAmong(series, objects), err
 }
@@ -35,10 +69,24 @@ func backupsAmong(series SeriesID, objects []target.Object) (list []Backup) {
 			list = append(list, Backup{series, stamp})
 		}
 	}
+	return sortedBackups(list)
+}
+
+// sortedBackups puts the oldest first, and drops repeated ones.
+func sortedBackups(list []Backup) []Backup {
 	slices.SortFunc(list, func(a, b Backup) int {
-		return cmp.Or(cmp.Compare(a.ClockMs, b.ClockMs), cmp.Compare(a.AtMs, b.AtMs), bytes.Compare(a.Sum[:], b.Sum[:]))
+		return cmp.Or(cmp.Compare(a.ClockMs, b.ClockMs), cmp.Compare(a.AtMs, b.AtMs), bytes.Compare(a.Sum[:], b.Sum[:]), compareIDs(a.ID, b.ID))
 	})
 	return slices.Compact(list)
+}
+
+// byName groups the versions of a listing.
+func byName(list []target.Object) map[string][]target.Object {
+	versions := make(map[string][]target.Object, len(list))
+	for _, o := range list {
+		versions[o.Name] = append(versions[o.Name], o)
+	}
+	return versions
 }
 
 // Shelf is the backups of one series that have the same label.
@@ -54,11 +102,11 @@ type Shelf struct {
 // Newest returns the last of its backups.
 func (s *Shelf) Newest() Backup { return s.Backups[len(s.Backups)-1] }
 
-// Marked returns the series that have had backups of a name. A lost marker is not noticed.
+// Marked returns the series that have had backups of a name.
 func (a *Archive) Marked(ctx context.Context, name string) (list []SeriesID, err error) {
-	markers, err := a.store.List(ctx, nameFolder+encodeName(a.keys.hashLabel(Label{Name: name}).Name))
-	for _, o := range markers {
-		if m, ok := parseName[nameMarker](o.Name); ok && !slices.Contains(list, m.Series) {
+	markers, err := a.namesOf(a.keys.hashLabel(Label{Name: name}).Name).all(ctx)
+	for _, marker := range markers {
+		if m, ok := parseName[nameMarker](marker); ok && !slices.Contains(list, m.Series) {
 			list = append(list, m.Series)
 		}
 	}
@@ -106,7 +154,9 @@ func (a *Archive) shelvesIn(ctx context.Context, series []SeriesID, name string,
 		}
 		return err
 	})
-	slices.SortFunc(list, func(x, y Shelf) int { return cmp.Compare(x.Newest().AtMs, y.Newest().AtMs) })
+	slices.SortFunc(list, func(x, y Shelf) int {
+		return cmp.Or(cmp.Compare(x.Newest().AtMs, y.Newest().AtMs), cmp.Compare(x.Newest().Object(), y.Newest().Object()))
+	})
 	return list, err
 }
 

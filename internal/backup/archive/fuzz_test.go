@@ -11,6 +11,7 @@ import (
 	"scstore/internal/testkit"
 
 	"scstore"
+	"scstore/internal/backup/target"
 )
 
 var someRef = Ref{Pack: PackID{Attempt: Attempt{ID: ID{7, 1}}}, Offset: 5, Length: 100}
@@ -69,6 +70,26 @@ func FuzzManifest(f *testing.F) {
 			if _, again := parseManifest(sure(json.Marshal(m))(t)); !again {
 				t.Errorf("%+v cannot be written again", m)
 			}
+		}
+	})
+}
+
+// A ledger is written by somebody who has the key, and may say anything. The plan must still spare every backup that is not chosen.
+func FuzzCheckpoint(f *testing.F) {
+	one, other := Backup{Stamp: Stamp{Attempt: Attempt{ID: ID{7, 1}}}}, Backup{Stamp: Stamp{Attempt: Attempt{ID{7, 2}, 7}}}
+	f.Add(sure(json.Marshal(checkpoint{Kept: []Backup{one}, Deleting: []Backup{other}, Settled: watermarks{other.ID}, EndPage: 1}))(f))
+	f.Fuzz(func(t *testing.T, plain []byte) {
+		e := &evidence{manifests: map[string][]target.Object{}, packs: map[string][]target.Object{}, packIDs: map[string]PackID{}, read: map[Backup]reading{}}
+		if json.Unmarshal(plain, &e.ledger.checkpoint) != nil {
+			return
+		}
+		for _, b := range e.ledger.Kept {
+			e.manifests[b.Object()], e.packs[b.firstPack()] = []target.Object{{Name: b.Object()}}, []target.Object{{Name: b.firstPack()}}
+			e.packIDs[b.firstPack()] = PackID{Attempt: b.Attempt}
+			e.read[b] = reading{opened: true, needs: &needs{}}
+		}
+		if p := makePlan(e, nil); len(p.drop)+len(p.garbage) > 0 {
+			t.Errorf("the plan deletes %v and %v", p.drop, p.garbage)
 		}
 	})
 }

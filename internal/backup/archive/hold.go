@@ -13,17 +13,20 @@ func holdName(b Backup, restored scstore.VolumeID) string {
 	return PackID{Attempt: Attempt{ID{Session(binary.BigEndian.Uint64(restored[:])), b.Number + 1}, b.Session}}.name(b.Series)
 }
 
-// Hold keeps the pruners of all clusters from a backup while a volume is restored from it. It lasts for Grace, and can be
-// repeated. It is only certain if the manifest can be read afterwards (I4).
-func (a *Archive) Hold(ctx context.Context, b Backup, restored scstore.VolumeID) error {
-	return a.store.Put(ctx, holdName(b, restored), nil, time.Time{})
+func holdNames(b Backup, restored []scstore.VolumeID) (names []string) {
+	for _, id := range restored {
+		names = append(names, holdName(b, id))
+	}
+	return names
+}
+
+// Hold keeps the pruners of all clusters from a backup while volumes are restored from it. It lasts for at least Grace, and
+// can be repeated. It has come too late unless the manifest can be read afterwards.
+func (a *Archive) Hold(ctx context.Context, b Backup, restored ...scstore.VolumeID) error {
+	return a.holdsOf(b.Series).add(ctx, time.Time{}, holdNames(b, restored)...)
 }
 
 // Release ends a Hold.
-func (a *Archive) Release(ctx context.Context, b Backup, restored scstore.VolumeID) error {
-	versions, err := a.store.List(ctx, holdName(b, restored))
-	if err == nil && len(versions) > 0 {
-		_, err = a.store.Remove(ctx, versions)
-	}
-	return err
+func (a *Archive) Release(ctx context.Context, b Backup, restored ...scstore.VolumeID) error {
+	return a.holdsOf(b.Series).remove(ctx, holdNames(b, restored)...)
 }

@@ -52,17 +52,20 @@ func (k keys) id() string { return hex.EncodeToString(k.hide("key")[:8]) }
 // codecsAtOnce limits the processors that all backups of a host take from its guests.
 const codecsAtOnce = 4
 
-// The options of both are valid.
+// The options of all three are valid.
 var (
 	encoder = sync.OnceValue(func() *zstd.Encoder {
 		e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), codecsAtOnce)), zstd.WithWindowSize(frameBlocks*scstore.BlockSize), zstd.WithEncoderCRC(false))
 		return e
 	})
-	decoder = sync.OnceValue(func() *zstd.Decoder {
-		d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(codecsAtOnce), zstd.WithDecoderMaxMemory(MaxFrameBytes))
-		return d
-	})
+	decoder         = sync.OnceValue(func() *zstd.Decoder { return newDecoder(codecsAtOnce, MaxFrameBytes) })
+	registerDecoder = sync.OnceValue(func() *zstd.Decoder { return newDecoder(1, maxRegisterBytes) })
 )
+
+func newDecoder(atOnce int, limit uint64) *zstd.Decoder {
+	d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(atOnce), zstd.WithDecoderMaxMemory(limit))
+	return d
+}
 
 // seal compresses and encrypts a frame, and binds it to a text. The nonce is random, because a host that is restored from
 // a snapshot would repeat any counter.
@@ -76,13 +79,17 @@ func (k keys) seal(plain []byte, boundTo string) []byte {
 
 // open is the reverse of seal. It overwrites the frame.
 func (k keys) open(frame []byte, boundTo string) (plain []byte, ok bool) {
+	return k.openWith(decoder(), frame, boundTo)
+}
+
+func (k keys) openWith(d *zstd.Decoder, frame []byte, boundTo string) (plain []byte, ok bool) {
 	n := k.content.NonceSize()
 	if len(frame) < n {
 		return nil, false
 	}
 	compressed, err := k.content.Open(frame[n:n], frame[:n], frame[n:], []byte(boundTo))
 	if err == nil {
-		plain, err = decoder().DecodeAll(compressed, nil)
+		plain, err = d.DecodeAll(compressed, nil)
 	}
 	return plain, err == nil
 }

@@ -2,9 +2,12 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"scstore"
@@ -26,12 +29,12 @@ func (a *Archive) Lock(ctx context.Context, m *Manifest, until time.Time) error 
 	if until.IsZero() {
 		return nil
 	}
-	needed := a.nameMarkers(m)
-	needed[a.formatName()], needed[m.Backup.Object()] = true, true
-	prefixes := maps.Clone(needed)
+	needed := map[string]bool{m.Backup.Object(): true}
 	var bases []Ref
 	for _, d := range m.Disks {
-		needed[d.Boot.Pack.name(m.Backup.Series)] = true
+		if d.Boot != (Ref{}) {
+			needed[d.Boot.Pack.name(m.Backup.Series)] = true
+		}
 		for _, r := range d.allRuns(m.Backup.Series) {
 			if r.series != m.Backup.Series || m.Kind == KindBase {
 				if done, _ := a.lockedBases.Get(r.Directory); !done.Before(until) {
@@ -43,16 +46,15 @@ func (a *Archive) Lock(ctx context.Context, m *Manifest, until time.Time) error 
 			if err != nil {
 				return err
 			}
-			prefixes[r.series.in(packFolder)] = true
 			for _, p := range packs {
 				needed[p.Content.Pack.name(r.series)] = true
 			}
 		}
 	}
-	for prefix := range prefixes {
-		if err := a.lockAmong(ctx, prefix, needed, until); err != nil {
-			return err
-		}
+	if err := a.lockObjects(ctx, slices.Sorted(maps.Keys(needed)), until); err != nil {
+		return err
+	} else if err := a.lockMarkers(ctx, slices.Sorted(maps.Keys(a.nameMarkers(m))), until); err != nil {
+		return err
 	}
 	for _, run := range bases {
 		a.lockedBases.Add(run, until)
@@ -60,37 +62,77 @@ func (a *Archive) Lock(ctx context.Context, m *Manifest, until time.Time) error 
 	return nil
 }
 
-func (a *Archive) lockAmong(ctx context.Context, prefix string, needed map[string]bool, until time.Time) error {
-	objects, err := a.store.List(ctx, prefix)
-	if err != nil {
+// lockMarkers locks some empty objects, and those by which the archive is recognized. It stores a lost one again.
+func (a *Archive) lockMarkers(ctx context.Context, names []string, until time.Time) error {
+	if until.IsZero() {
+		return nil
+	} else if err := a.Check(ctx); err != nil {
 		return err
 	}
-	objects = slices.DeleteFunc(objects, func(o target.Object) bool { return !needed[o.Name] })
-	return inParallel(target.Patient(ctx), requestsAtOnce, objects, func(ctx context.Context, o target.Object) error {
-		if err := a.store.Lock(ctx, o, until); err != nil {
-			return fmt.Errorf("renew the lock of object %s: %w", o.Name, err)
+	for _, name := range slices.Compact(append(names, a.keys.formatName(), a.keys.landmark(a.o.Identity))) {
+		err := a.lockObjects(ctx, []string{name}, until)
+		if isDamage(err) {
+			err = a.store.Put(ctx, name, nil, until)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lockObjects locks all versions of some objects. Errors: a *DamageError; those of the store.
+func (a *Archive) lockObjects(ctx context.Context, names []string, until time.Time) error {
+	versions, listed := map[string][]target.Object{}, map[string]bool{}
+	for _, name := range names {
+		prefix := name
+		if strings.HasPrefix(name, packFolder) {
+			prefix, _ = path.Split(name)
+		}
+		if listed[prefix] {
+			continue
+		}
+		objects, err := a.store.List(ctx, prefix)
+		if err != nil {
+			return err
+		}
+		listed[prefix] = true
+		maps.Copy(versions, byName(objects))
+	}
+	return inParallel(target.Patient(ctx), requestsAtOnce, names, func(ctx context.Context, name string) error {
+		if err := a.lockObject(ctx, name, versions[name], until); err != nil {
+			return fmt.Errorf("renew the lock of object %s: %w", name, err)
 		}
 		return nil
 	})
 }
 
-// ProbeLock checks that the target refuses to delete a locked object, since some servers accept a lock and ignore it.
-// The empty object stays until the next probe. Errors: ErrInvalid.
-func (a *Archive) ProbeLock(ctx context.Context, now time.Time) error {
-	const period = 20 * time.Minute // more than the difference between clocks that S3 allows
-	name := probeFolder + "lock"
-	if err := a.store.Put(ctx, name, nil, now.Add(period)); err != nil {
-		return fmt.Errorf("write a locked object: %w", err)
+// lockObject locks the listed versions of an object, or the current one if the listing has left it out. A version that has
+// the bucket's default retention in governance mode may refuse the lock. Then the object is stored again, with the lock.
+func (a *Archive) lockObject(ctx context.Context, name string, versions []target.Object, until time.Time) error {
+	current, locked := target.Object{Name: name}, false
+	if !slices.ContainsFunc(versions, func(o target.Object) bool { return !o.Replaced }) {
+		versions = append(versions, current)
 	}
-	versions, err := a.store.List(ctx, name)
-	if err == nil {
-		_, err = a.store.Remove(ctx, versions)
+	var refusal error
+	for _, o := range versions {
+		switch err := a.store.Lock(ctx, o, until); {
+		case err == nil:
+			locked = true
+		case errors.Is(err, scstore.ErrDenied), errors.Is(err, scstore.ErrInvalid):
+			refusal = err
+		case !errors.Is(err, scstore.ErrNotFound):
+			return err
+		}
 	}
-	if err == nil {
-		versions, err = a.store.List(ctx, name)
+	if locked {
+		return nil
+	} else if refusal == nil {
+		return &DamageError{Object: name, Missing: true}
 	}
-	if err == nil && len(versions) == 0 {
-		return fmt.Errorf("the server has deleted a locked object: %w", scstore.ErrInvalid)
+	content, err := a.store.Get(ctx, current, 0, packBytes+2*maxSealedBytes)
+	if err != nil {
+		return refusal
 	}
-	return err
+	return a.store.Put(ctx, name, content, until)
 }

@@ -49,7 +49,21 @@ func (w *Writer) planMerge(ctx context.Context, runs []Run, source Source, newBl
 		m.kept = runs[:runsToKeep(runs, newBlocks)]
 	}
 	old := place(w.o.Series, runs[len(m.kept):])
-	if m.merged, err = w.archive.openRuns(ctx, old); err != nil || len(old) == 0 {
+	if len(old) == 0 {
+		return m, nil
+	}
+	packs := make([][]packInfo, len(old))
+	reads := []func(context.Context) error{func(ctx context.Context) (err error) {
+		m.merged, err = w.archive.openRuns(ctx, old)
+		return err
+	}}
+	for i, r := range old {
+		reads = append(reads, func(ctx context.Context) (err error) {
+			packs[i], err = w.archive.packsOf(ctx, r)
+			return err
+		})
+	}
+	if err := together(ctx, reads...); err != nil {
 		return m, err
 	}
 	needed := map[PackID]uint64{}
@@ -59,13 +73,7 @@ func (w *Writer) planMerge(ctx context.Context, runs []Run, source Source, newBl
 	}); err != nil {
 		return m, err
 	}
-	for _, r := range old {
-		packs, err := w.archive.packsOf(ctx, r)
-		if err != nil {
-			return m, err
-		}
-		m.inherited = append(m.inherited, slices.DeleteFunc(packs, func(p packInfo) bool { return p.Content.Offset > 0 || needed[p.Content.Pack] == 0 })...)
-	}
+	m.inherited = slices.DeleteFunc(slices.Concat(packs...), func(p packInfo) bool { return p.Content.Offset > 0 || needed[p.Content.Pack] == 0 })
 	m.retire(needed, func(p PackID) bool { return w.isDamaged(w.o.Series, p) })
 	return m, nil
 }

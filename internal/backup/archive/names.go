@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/hex"
@@ -18,6 +19,7 @@ const (
 	packFolder     = "packs/"   // SERIES/PackID
 	nameFolder     = "names/"   // nameMarker, empty
 	useFolder      = "uses/"    // useMarker, empty
+	ledgerFolder   = "ledgers/" // registers
 	probeFolder    = "probes/"
 
 	formatVersion = "1"
@@ -25,7 +27,7 @@ const (
 
 var formatPattern = regexp.MustCompile(`^` + formatFolder + `(\d{1,9})-([0-9a-f]{16})$`)
 
-func (a *Archive) formatName() string { return formatFolder + formatVersion + "-" + a.keys.id() }
+func (k keys) formatName() string { return formatFolder + formatVersion + "-" + k.id() }
 
 func encodeName[T any](record T) string {
 	b, _ := binary.Append(nil, binary.BigEndian, record) // all records have a fixed size
@@ -43,6 +45,11 @@ func parseName[T any](name string) (record T, ok bool) {
 		_, err = binary.Decode(b, binary.BigEndian, &record)
 	}
 	return record, err == nil
+}
+
+func isNameOf[T any](name string) bool {
+	_, is := parseName[T](name)
+	return is
 }
 
 func unmarshalName[T any](text []byte, record *T) error {
@@ -86,6 +93,10 @@ func newSession() Session {
 type ID struct {
 	Session Session `json:"session,string"`
 	Number  uint32  `json:"number"`
+}
+
+func compareIDs(a, b ID) int {
+	return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Number, b.Number))
 }
 
 // Attempt is a backup that may not have a manifest.
@@ -148,15 +159,15 @@ type nameMarker struct {
 	Series SeriesID
 }
 
-// nameMarkers returns the markers for the name of a backup, and for those of its disks. m may be nil.
-func (a *Archive) nameMarkers(m *Manifest) map[string]bool {
-	markers := map[string]bool{}
+// nameMarkers returns the markers for the name of a backup and for those of its disks, each with its hidden name. m may be nil.
+func (a *Archive) nameMarkers(m *Manifest) map[string][8]byte {
+	markers := map[string][8]byte{}
 	if m == nil {
 		return markers
 	}
 	for _, d := range append([]Disk{{Name: m.Name}}, m.Disks...) {
-		if d.Name != "" {
-			markers[nameFolder+encodeName(nameMarker{a.keys.hashLabel(Label{Name: d.Name}).Name, m.Backup.Series})] = true
+		if hidden := a.keys.hashLabel(Label{Name: d.Name}).Name; d.Name != "" {
+			markers[nameFolder+encodeName(nameMarker{hidden, m.Backup.Series})] = hidden
 		}
 	}
 	return markers
@@ -167,3 +178,5 @@ type useMarker struct {
 	Base, User SeriesID
 	By         Attempt
 }
+
+func (u useMarker) name() string { return useFolder + encodeName(u) }

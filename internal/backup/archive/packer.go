@@ -24,12 +24,13 @@ const (
 type packer struct {
 	archive     *Archive
 	series      SeriesID
-	lockedUntil time.Time
+	lockedUntil func() time.Time
 
 	open    PackID
 	content []byte
 	blocks  uint32
 	closed  []packInfo // of the present run
+	stored  []Ref      // all closed packs, without sums
 
 	uploads   errgroup.Group
 	failure   atomic.Pointer[error]
@@ -76,10 +77,11 @@ func (p *packer) close(ctx context.Context) error {
 	}
 	name, content := p.open.name(p.series), p.content
 	p.closed, p.sentBytes = append(p.closed, p.info()), p.sentBytes+int64(len(content))
+	p.stored = append(p.stored, Ref{Pack: p.open, Length: uint32(len(content))})
 	p.open.Index, p.content, p.blocks = p.open.Index+1, nil, 0
 	p.uploads.Go(func() error {
 		defer func() { <-p.archive.uploads }()
-		err := p.archive.store.Put(target.Patient(ctx), name, content, p.lockedUntil)
+		err := p.archive.store.Put(target.Patient(ctx), name, content, p.lockedUntil())
 		if err != nil {
 			p.failure.CompareAndSwap(nil, &err)
 		}
@@ -95,7 +97,7 @@ func (p *packer) endRun(ctx context.Context) error {
 	return err
 }
 
-// finish returns when all packs are stored. There is at least one, because packs announce an attempt to pruners (I4).
+// finish returns when all packs are stored. There is at least one, because packs show an attempt to pruners.
 func (p *packer) finish(ctx context.Context) (err error) {
 	if p.open.Index == 0 {
 		err = p.close(ctx)

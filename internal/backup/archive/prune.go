@@ -2,284 +2,349 @@ package archive
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"maps"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
+	"scstore"
 	"scstore/internal/backup/target"
 )
 
-// Grace is how long an unfinished attempt counts as alive after it has stored its last pack.
-const Grace = 24 * time.Hour
-
-// PruneOptions says what to delete of a series.
+// PruneOptions says what to delete of a series, and what the log of the caller's cluster knows about it.
 type PruneOptions struct {
-	Now time.Time
-	// Drop chooses among the backups, the oldest of which comes first.
+	// Drop chooses among the authentic backups, the oldest of which comes first. Only a caller that sets Ordered may return others.
 	Drop func([]Backup) []Backup
-	// Finished are backups that are known to be complete, and so are the earlier ones of their sessions. Without this knowledge
-	// the packs of a deleted backup may stay for Grace.
-	Finished []ID
-	// LockedFor is the least time for which objects are locked. No deletion of a younger one is attempted.
-	LockedFor time.Duration
+	// Ordered says that a person has asked for these deletions. The manifests then go even if no pack can.
+	Ordered bool
+	// Rebuild says that the ledger may be lost or outdated, so the target has the last word on which backups exist.
+	Rebuild bool
+	DryRun  bool
+	// RecordOnly makes it write the checkpoint, and delete nothing.
+	RecordOnly bool
+
+	Expected []Backup // have been completed
+	Finished []ID     // have been completed, and so have the earlier ones of their sessions
+	Ended    []ID     // attempts that have failed
+	Running  []ID     // attempts that are running, or will be continued
+
+	// LockedSince is the time from which objects are still locked; zero if none are. No deletion of those is attempted.
+	LockedSince time.Time
 }
 
 // Pruned is the result of Prune.
 type Pruned struct {
 	Backups    []Backup // that remain, the oldest first
-	Removed    int
-	Locked     int // backups that were chosen, and stay because of Object Lock
-	InUse      int // backups that were chosen, and stay because a restore or an unfinished backup needs them
+	Gone       []Backup // that were deleted, or in a dry run would be
+	Locked     []Backup // that were chosen, and stay because of Object Lock
+	InUse      int      // backups that were chosen, and stay because a restore or an unfinished backup needs them
 	FreedBytes int64
-	// Sessions are those that have backups, or packs that are younger than Grace.
+	// Sessions are those that have backups or packs.
 	Sessions map[Session]bool
 }
 
 // pruner is one call of Prune.
 type pruner struct {
-	*Archive
+	*surveyor
 	PruneOptions
-	series   SeriesID
-	finished map[Session]uint32
-	result   *Pruned
-}
-
-// inventory is what a series has at the target.
-type inventory struct {
-	packs, manifests []target.Object
-	backups          []Backup
-	listed           map[ID]bool
-	alive            map[Attempt]bool // attempts that may still store a manifest
+	result Pruned
 }
 
 // Prune deletes backups of a series, and then all that the others do not need. It may be interrupted anywhere, and may run
-// at the same time as any writer or pruner of any cluster (I4). Errors: a *DamageError if it cannot know what is needed.
+// at the same time as any writer or pruner of any cluster. Its steps, and what a crash after each leaves:
+//
+//	plan      reads the evidence, and decides (I5)                  nothing
+//	announce  writes the checkpoint and the abandoned attempts      backups that the next pruner deletes
+//	drop      deletes manifests, and reads that they are gone       packs that the next pruner deletes
+//	plan      reads the evidence again, for writers meanwhile (I4)
+//	sweep     deletes packs, bases and obsolete registers
+//
+// The result is valid after an error too. Errors: a *LostBackupError or ErrLedgerLost; those of the store and of Check.
 func (a *Archive) Prune(ctx context.Context, series SeriesID, o PruneOptions) (Pruned, error) {
-	p := &pruner{a, o, series, map[Session]uint32{}, &Pruned{Sessions: map[Session]bool{}}}
-	for _, id := range o.Finished {
-		p.finished[id.Session] = id.Number
-	}
-	if err := a.Check(ctx); err != nil {
-		return Pruned{}, err
-	}
-	before, err := p.survey(ctx)
+	release, err := a.claim(ctx, checkpointName(series))
 	if err != nil {
 		return Pruned{}, err
 	}
-	after, err := p.dropBackups(ctx, before)
-	if err == nil {
-		p.result.Backups, err = after.backups, p.sweep(ctx, after)
-	}
-	return *p.result, err
+	defer release()
+	p := &pruner{surveyor: a.newSurveyor(series, &o), PruneOptions: o}
+	err = p.run(ctx)
+	return p.result, err
 }
 
-// survey lists packs before manifests. So the manifest of each listed pack is listed too, or has not been stored yet.
-func (p *pruner) survey(ctx context.Context) (inv inventory, err error) {
-	if inv.packs, err = p.store.List(ctx, p.series.in(packFolder)); err == nil {
-		inv.manifests, err = p.store.List(ctx, p.series.in(manifestFolder))
+func (p *pruner) run(ctx context.Context) error {
+	first, err := p.planDeletions(ctx)
+	if err != nil {
+		return err
 	}
-	inv.backups, inv.listed, inv.alive = backupsAmong(p.series, inv.manifests), map[ID]bool{}, map[Attempt]bool{}
-	for _, b := range inv.backups {
-		inv.listed[b.ID], p.finished[b.Session], p.result.Sessions[b.Session] = true, max(p.finished[b.Session], b.Number), true
+	p.result.Backups, p.result.InUse = p.backups(), first.spared
+	if p.RecordOnly {
+		return p.record(ctx)
+	} else if first.obstacle != nil && (!p.Ordered || errors.Is(first.obstacle, ErrLedgerLost)) {
+		return first.obstacle
+	} else if p.DryRun {
+		p.result.Gone = first.drop
+		return nil
 	}
-	for _, o := range inv.packs {
-		if id, ok := parseName[PackID](o.Name); ok && p.recent(o) {
-			if p.result.Sessions[id.Session] = true; id.Number > p.finished[id.Session] {
-				inv.alive[id.Attempt] = true
-			}
+	announced, err := p.announce(ctx, &first)
+	if err != nil {
+		return err
+	} else if err := p.dropBackups(ctx, first.drop); err != nil {
+		return err
+	} else if err := p.survey(ctx); err != nil {
+		return err
+	}
+	gone := p.result.Gone
+	second, err := p.plan(ctx, setOf(gone))
+	if err != nil {
+		return err
+	}
+	p.result.Backups, p.result.Sessions = second.keep, p.sessions(second.keep)
+	if second.obstacle == nil && first.obstacle == nil {
+		err = p.sweep(ctx, &second, gone)
+	}
+	if err == nil && (!announced || len(p.ledger.Deleting) > 0) {
+		err = p.writeCheckpoint(ctx, second.keep, nil)
+	}
+	if err != nil {
+		return err
+	} else if first.obstacle != nil {
+		return first.obstacle
+	} else if second.obstacle != nil {
+		return second.obstacle
+	}
+	empty := len(second.keep) == 0 && !second.busy
+	if empty { // nothing would lead to packs that no listing has shown
+		if err := p.archive.confirmGone(ctx, namesOf(slices.Concat(gone, p.ledger.journal), Backup.firstPack)); err != nil {
+			return err
 		}
 	}
-	return inv, err
+	return p.tidy(ctx, empty)
 }
 
-func (p *pruner) recent(o target.Object) bool { return p.Now.Sub(o.Modified) < Grace }
-
-// dropBackups deletes manifests, and returns the inventory afterwards.
-func (p *pruner) dropBackups(ctx context.Context, inv inventory) (inventory, error) {
-	parents, versions := map[ID]bool{}, byName(inv.manifests)
-	for attempt := range inv.alive {
-		id, _ := attempt.parent()
-		parents[id] = true
+// record writes a checkpoint with all that two surveys have found.
+func (p *pruner) record(ctx context.Context) error {
+	if err := p.survey(ctx); err != nil {
+		return err
 	}
-	var doomed []target.Object
-	chosen := slices.DeleteFunc(p.Drop(slices.Clone(inv.backups)), func(b Backup) bool {
-		if parents[b.ID] {
-			p.result.InUse++
+	return p.writeCheckpoint(ctx, p.backups(), nil)
+}
+
+// planDeletions makes the first plan. It also finishes the deletions that an earlier pruner has begun.
+func (p *pruner) planDeletions(ctx context.Context) (plan, error) {
+	if err := p.survey(ctx); err != nil {
+		return plan{}, err
+	}
+	chosen := map[Backup]bool{}
+	for _, b := range sortedBackups(slices.Concat(p.Drop(p.backups()), p.ledger.Deleting)) {
+		if slices.ContainsFunc(p.manifests[b.Object()], p.stillLocked) {
+			p.result.Locked = append(p.result.Locked, b)
 		} else {
-			doomed = append(doomed, versions[b.Object()]...)
+			chosen[b] = true
 		}
-		return parents[b.ID]
-	})
-	if len(doomed) == 0 {
-		return inv, nil
-	} else if _, err := p.remove(ctx, doomed); err != nil {
-		return inv, err
 	}
-	after, err := p.survey(ctx)
-	p.result.Removed = len(slices.DeleteFunc(slices.Clone(chosen), func(b Backup) bool { return after.listed[b.ID] }))
-	p.result.Locked = len(chosen) - p.result.Removed
-	return after, err
+	return p.plan(ctx, chosen)
 }
 
-// remove deletes objects, and reports whether all of them are gone.
-func (p *pruner) remove(ctx context.Context, objects []target.Object) (gone bool, err error) {
-	unlocked := slices.DeleteFunc(slices.Clone(objects), func(o target.Object) bool { return p.LockedFor > 0 && p.Now.Sub(o.Modified) < p.LockedFor })
-	if len(unlocked) == 0 {
-		return len(objects) == 0, nil
+func (p *pruner) stillLocked(o target.Object) bool {
+	return !p.LockedSince.IsZero() && o.Modified.After(p.LockedSince)
+}
+
+// announce records a plan at the target, and reports whether it could. A target that is full takes no record, and has to
+// be pruned all the more. That is safe, because the next plan then finds that no attempt has been abandoned.
+func (p *pruner) announce(ctx context.Context, first *plan) (bool, error) {
+	err := p.writeCheckpoint(ctx, first.keep, first.drop)
+	if err == nil && len(first.abandon) > 0 {
+		err = writeRegister(ctx, p.archive, abandonedName(p.series), p.abandoned.with(first.abandon...).trimmed(p.sessions(nil)))
 	}
-	locked, err := p.store.Remove(ctx, unlocked)
-	stays := byName(locked)
+	if errors.Is(err, scstore.ErrNoSpace) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// writeCheckpoint replaces all pages of the journal but the last.
+func (p *pruner) writeCheckpoint(ctx context.Context, kept, deleting []Backup) error {
+	l := &p.ledger
+	next := checkpoint{Kept: kept, Deleting: deleting, FirstPage: l.endPage, EndPage: l.endPage}
+	if len(l.lastPage.Backups) > 0 {
+		next.FirstPage--
+	}
+	if len(kept)+len(deleting) == 0 { // tidy may delete the pages
+		next.EndPage = next.FirstPage
+	}
+	next.Settled = p.settled().trimmed(p.sessions(slices.Concat(kept, deleting, l.journal)))
+	return writeRegister(ctx, p.archive, checkpointName(p.series), next)
+}
+
+// sessions returns the sessions of some backups, and of all packs.
+func (p *pruner) sessions(backups []Backup) map[Session]bool {
+	sessions := map[Session]bool{}
+	for _, b := range backups {
+		sessions[b.Session] = true
+	}
+	for _, id := range p.packIDs {
+		sessions[id.Session] = true
+	}
+	return sessions
+}
+
+// dropBackups deletes manifests. Only a request for each of them shows that it is gone.
+func (p *pruner) dropBackups(ctx context.Context, backups []Backup) error {
+	var objects []target.Object
+	for _, b := range backups {
+		objects = append(objects, p.manifests[b.Object()]...)
+	}
+	locked, err := p.remove(ctx, objects)
+	if err != nil {
+		return err
+	}
+	for _, b := range p.backups() {
+		if locked[b.Object()] {
+			p.result.Locked = append(p.result.Locked, b)
+			p.read[b] = reading{opened: true} // the ledger has vouched for it, so the next survey need not read it
+		}
+	}
+	backups = slices.DeleteFunc(slices.Clone(backups), func(b Backup) bool { return locked[b.Object()] })
+	if err := p.archive.confirmGone(ctx, namesOf(backups, Backup.Object)); err != nil {
+		return err
+	}
+	for _, b := range backups {
+		p.read[b] = reading{gone: true}
+	}
+	p.result.Gone = backups
+	return nil
+}
+
+// confirmGone returns an error if one of some objects exists. The check comes first, because a stand-in for the target
+// would have accepted their deletion, and would lack them too.
+func (a *Archive) confirmGone(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	} else if err := a.Check(ctx); err != nil {
+		return err
+	}
+	return inParallel(ctx, requestsAtOnce, names, func(ctx context.Context, name string) error {
+		_, err := a.store.Get(ctx, target.Object{Name: name}, 0, 1)
+		if err == nil {
+			return fmt.Errorf("the target has not listed or not deleted object %s: %w", name, scstore.ErrUnreachable)
+		} else if errors.Is(err, scstore.ErrNotFound) {
+			return nil
+		}
+		return err
+	})
+}
+
+func namesOf(backups []Backup, name func(Backup) string) []string {
+	names := make([]string, len(backups))
+	for i, b := range backups {
+		names[i] = name(b)
+	}
+	return names
+}
+
+// firstPack returns the name of the one pack that every backup has stored.
+func (b Backup) firstPack() string { return PackID{Attempt: b.Attempt}.name(b.Series) }
+
+// remove deletes objects, and returns the names of those that a lock protects.
+func (p *pruner) remove(ctx context.Context, objects []target.Object) (locked map[string]bool, err error) {
+	locked = map[string]bool{}
+	var unlocked []target.Object
+	for _, o := range objects {
+		if p.stillLocked(o) {
+			locked[o.Name] = true
+		} else {
+			unlocked = append(unlocked, o)
+		}
+	}
+	if len(unlocked) == 0 {
+		return locked, nil
+	}
+	refused, err := p.archive.store.Remove(ctx, unlocked)
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range refused {
+		locked[o.Name] = true
+	}
 	for _, o := range unlocked {
-		if stays[o.Name] == nil && err == nil {
+		if !locked[o.Name] {
 			p.result.FreedBytes += o.Bytes
 		}
 	}
-	return err == nil && len(locked) == 0 && len(unlocked) == len(objects), err
+	return locked, nil
 }
 
-// needs is what the backups of a series have inherited.
-type needs struct {
-	mu    sync.Mutex
-	runs  map[Ref]bool
-	packs map[PackID]bool
-	bases map[SeriesID]bool
-}
-
-// mark finds what the backups need beyond their own packs. It skips those whose parent is listed too (I3).
-func (p *pruner) mark(ctx context.Context, inv inventory) (*needs, error) {
-	n := &needs{runs: map[Ref]bool{}, packs: map[PackID]bool{}, bases: map[SeriesID]bool{}}
-	heirs := slices.DeleteFunc(slices.Clone(inv.backups), func(b Backup) bool {
-		parent, has := b.parent()
-		return !has || inv.listed[parent]
-	})
-	return n, inParallel(ctx, requestsAtOnce, heirs, func(ctx context.Context, b Backup) error {
-		m, err := p.Manifest(ctx, b)
-		if err != nil {
+// sweep deletes the garbage of the second plan. It spares the attempts that the target does not show as abandoned (I4).
+func (p *pruner) sweep(ctx context.Context, second *plan, gone []Backup) error {
+	unannounced := setOf(second.abandon)
+	for at := range p.attempts() { // a writer of release 0.4 confirms its parent only before it stores its manifest
+		if parent, _ := at.parent(); !p.abandoned.covers(at.ID) && slices.ContainsFunc(gone, func(b Backup) bool { return b.ID == parent }) {
+			second.busy = true
+			return nil
+		}
+	}
+	locked, err := p.remove(ctx, slices.DeleteFunc(slices.Clone(second.garbage), func(o target.Object) bool { return unannounced[p.packIDs[o.Name].ID] }))
+	if err != nil {
+		return err
+	}
+	if len(second.staleHolds) > 0 {
+		if err := p.archive.holdsOf(p.series).remove(ctx, second.staleHolds...); err != nil {
 			return err
 		}
-		for _, r := range n.addManifest(m) {
-			packs, err := p.packsOf(ctx, placedRun{p.series, r})
-			if err != nil {
-				return err
-			}
-			n.addPacks(packs)
-		}
-		return nil
-	})
-}
-
-// addManifest returns the runs that no other manifest has had.
-func (n *needs) addManifest(m *Manifest) (unread []Run) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, d := range m.Disks {
-		n.packs[d.Boot.Pack] = true
-		for _, base := range d.Bases {
-			n.bases[base.Backup.Series] = true
-		}
-		for _, r := range d.Runs {
-			if !n.runs[r.Directory] {
-				n.runs[r.Directory], unread = true, append(unread, r)
-			}
-		}
 	}
-	return unread
-}
-
-func (n *needs) addPacks(list []packInfo) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, p := range list {
-		n.packs[p.Content.Pack] = true
-	}
-}
-
-// sweep deletes the packs and the bases that nothing needs.
-func (p *pruner) sweep(ctx context.Context, inv inventory) error {
-	for attempt := range inv.alive {
-		if parent, has := attempt.parent(); has && !inv.listed[parent] {
-			return nil // it may have confirmed its parent just before that was deleted, and nobody knows what it needs
-		}
-	}
-	n, err := p.mark(ctx, inv)
-	if err != nil {
-		return err
-	}
-	packsGone, err := p.remove(ctx, p.garbage(inv, n.packs))
-	if err != nil {
-		return err
-	}
-	basesGone, err := p.releaseBases(ctx, inv, n.bases)
-	if err == nil && packsGone && basesGone && len(inv.backups)+len(inv.alive) == 0 {
-		err = p.removeNames(ctx)
-	}
+	released, err := p.releaseBases(ctx, slices.DeleteFunc(second.unusedUses, func(use useMarker) bool { return unannounced[use.By.ID] }))
+	second.busy = second.busy || len(locked) > 0 || len(unannounced) > 0 || !released
 	return err
 }
 
-func (p *pruner) garbage(inv inventory, inherited map[PackID]bool) []target.Object {
-	return slices.DeleteFunc(slices.Concat(inv.packs, inv.manifests), func(o target.Object) bool {
-		if id, isPack := parseName[PackID](o.Name); isPack {
-			return inherited[id] || inv.listed[id.ID] || inv.alive[id.Attempt]
-		}
-		return !strings.HasSuffix(o.Name, target.PartialSuffix) || p.recent(o)
-	})
-}
-
-// releaseBases withdraws the markers that the series does not need any more. If one is the last of its base, the base
-// goes first, so that a crash leaves no base that nobody looks at again.
-func (p *pruner) releaseBases(ctx context.Context, inv inventory, inherited map[SeriesID]bool) (allGone bool, err error) {
-	markers, err := p.store.List(ctx, useFolder)
+// tidy deletes the registers that are obsolete, and of a series that is empty all of them and its names.
+func (p *pruner) tidy(ctx context.Context, empty bool) error {
+	registers, err := p.archive.store.List(ctx, p.series.in(ledgerFolder))
 	if err != nil {
-		return false, err
+		return err
 	}
-	unused := map[SeriesID][]target.Object{}
-	for _, o := range markers {
-		m, ok := parseName[useMarker](o.Name)
-		alive := inv.alive[m.By] || p.recent(o) && m.By.Number > p.finished[m.By.Session]
-		if ok && m.User == p.series && !inherited[m.Base] && !inv.listed[m.By.ID] && !alive {
-			unused[m.Base] = append(unused[m.Base], o)
+	signs := map[string]string{}
+	for _, o := range registers {
+		if target.IsPartial(o.Name) {
+			signs[o.Name] = fmt.Sprint(o.Bytes)
 		}
 	}
-	allGone = true
-	for base, own := range unused {
-		ofBase := &pruner{p.Archive, p.PruneOptions, base, map[Session]uint32{}, p.result}
-		done, err := ofBase.dropBase(ctx, byName(own))
-		if allGone = allGone && done; done && err == nil {
-			_, err = p.store.Remove(ctx, own)
-		}
-		if err != nil {
-			return false, err
-		}
+	silent := p.archive.partialRegisters.silent(p.series, signs)
+	locked, err := p.archive.store.Remove(ctx, slices.DeleteFunc(registers, func(o target.Object) bool {
+		page, isPage := pageNumber(p.series, o.Name)
+		obsolete := silent[o.Name] || o.Replaced && isRegister(p.series, o.Name) || isPage && (empty || page < p.ledger.FirstPage)
+		return !obsolete
+	}))
+	if err != nil || !empty || len(locked) > 0 {
+		return err
 	}
-	return allGone, nil
+	// Without the checkpoint, a page would claim backups that were deleted.
+	if err := p.archive.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
+		return err
+	} else if err := p.archive.removeAll(ctx, p.series.in(ledgerFolder), checkpointName(p.series), abandonedName(p.series)); err != nil {
+		return err
+	}
+	return p.removeNames(ctx)
 }
 
-// dropBase deletes the series of a base unless it has other markers than some. It reports whether these may go.
-func (p *pruner) dropBase(ctx context.Context, except map[string][]target.Object) (done bool, err error) {
-	used := func() (bool, error) {
-		markers, err := p.store.List(ctx, useFolder+p.series.String())
-		return slices.ContainsFunc(markers, func(o target.Object) bool { return except[o.Name] == nil }), err
-	}
-	inv, err := p.survey(ctx)
-	if err != nil {
-		return false, err
-	}
-	for _, objects := range [][]target.Object{inv.manifests, inv.packs} {
-		if inUse, err := used(); inUse || err != nil {
-			return true, err
-		} else if gone, err := p.remove(ctx, objects); !gone {
-			return false, err
-		}
-	}
-	return true, nil
-}
-
-// removeNames removes the markers that lead to an empty series.
+// removeNames removes the markers that lead to an empty series: the listed ones, and those of the backups that it has had.
 func (p *pruner) removeNames(ctx context.Context) error {
-	markers, err := p.store.List(ctx, nameFolder)
-	if err == nil {
-		_, err = p.remove(ctx, slices.DeleteFunc(markers, func(o target.Object) bool { return !strings.HasSuffix(o.Name, p.series.String()) }))
+	objects, err := p.archive.store.List(ctx, nameFolder)
+	markers := map[string]nameMarker{}
+	for _, o := range objects {
+		if m, ok := parseName[nameMarker](o.Name); ok && m.Series == p.series {
+			markers[o.Name] = m
+		}
+	}
+	for _, b := range slices.Concat(p.result.Gone, p.ledger.journal) {
+		m := nameMarker{b.Label.Name, p.series}
+		markers[nameFolder+encodeName(m)] = m
+	}
+	for _, name := range slices.Sorted(maps.Keys(markers)) {
+		if err == nil {
+			err = p.archive.namesOf(markers[name].Name).remove(ctx, name)
+		}
 	}
 	return err
 }

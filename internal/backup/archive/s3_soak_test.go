@@ -42,7 +42,7 @@ func TestS3_TheSuite(t *testing.T) {
 	for name, locking := range map[string]bool{"plain": false, "by version": true} {
 		t.Run(name, func(t *testing.T) {
 			open := inBucket(target.Config{Endpoint: "http://" + s.Address, Versions: locking}, s.Bucket(t, locking), target.NewMeter())
-			if sure(open(t).CanLock(t.Context()))(t) != locking {
+			if sure(open(t).Inspect(t.Context()))(t).CanLock != locking {
 				t.Error("Object Lock is not recognized")
 			}
 			runSuite(t, open)
@@ -115,11 +115,12 @@ func TestS3_ObjectLockOutlastsTheCredentials(t *testing.T) {
 	o, disk := w.owner("v", image), image.scribbled(w.random, 9, 50)
 	check(t, o.backUp(disk)) // it stands for one whose lock is over
 
-	o.options.LockedUntil = LockedUntil(time.Now(), time.Hour)
-	check(t, o.archive.Lock(ctx, o.options.Parent, o.options.LockedUntil))
-	check(t, w.open().Lock(ctx, o.options.Parent, o.options.LockedUntil.Add(-time.Minute)))
+	until := LockedUntil(time.Now(), time.Hour)
+	o.options.LockedUntil = func() time.Time { return until }
+	check(t, o.archive.Lock(ctx, o.options.Parent, until))
+	check(t, w.open().Lock(ctx, o.options.Parent, until.Add(-time.Minute)))
 	check(t, o.backUp(append(disk, 7)))
-	if result := sure(o.prune(2*Grace, everything))(t); result.Locked != 2 {
+	if result := sure(o.prune(everything))(t); len(result.Locked) != 2 {
 		t.Errorf("the pruner: %+v", result)
 	}
 	check(t, w.owner("unlocked").backUp(image))

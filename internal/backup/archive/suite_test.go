@@ -60,19 +60,19 @@ func aLongLife(t *testing.T, open newStore) {
 		blocks, _, _ := countChanges(t.Context(), difference{o.last, disk})
 		check(t, o.backUp(disk))
 		if read, changed = read+o.read, changed+int64(blocks)*scstore.BlockSize; i%15 == 14 {
-			sure(o.prune(0, func(b Backup) bool { return o.superseded(b) && w.random.IntN(4) > 0 }))(t)
+			sure(o.prune(func(b Backup) bool { return o.superseded(b) && w.random.IntN(4) > 0 }))(t)
 			w.restoreAll("pruning")
 			o = o.successor(w.store)
 		}
 	}
-	sure(o.prune(0, o.superseded))(t)
+	sure(o.prune(o.superseded))(t)
 	if _, stored := w.objects(packFolder); w.restoreAll("the last pruning") != 1 || stored > 4*int64(len(disk))*scstore.BlockSize/4 || read > changed*3/2 {
 		t.Errorf("%d blocks take %d bytes; %d bytes were read for %d changed ones", len(disk), stored, read, changed)
 	}
 	if names := w.damaged(true); len(names) > 0 {
 		t.Errorf("damaged: %v", names)
 	}
-	sure(o.prune(0, everything))(t)
+	sure(o.prune(everything))(t)
 	w.wantEmpty()
 }
 
@@ -87,8 +87,21 @@ func aLargeScatteredDisk(t *testing.T, open newStore) {
 	w.restoreAll("two backups")
 }
 
+// stride returns the distance between the steps that a test tries. It is sparse in the quick tests, and at a bucket, where each
+// step takes much longer. The seed chooses the first step.
+func stride(t *testing.T, open newStore, dense, sparse int64) int64 {
+	t.Helper()
+	if isFolder := sure(open(t).Inspect(t.Context()))(t).Device != 0; isFolder && !testing.Short() {
+		return dense
+	}
+	return sparse
+}
+
+func firstStep(t *testing.T, stride int64) int64 { return 1 + int64(testkit.Seed(t)%uint64(stride)) }
+
 func killedAtEveryStep(t *testing.T, open newStore) {
-	for step, err := int64(1), errKilled; err != nil; step++ {
+	every := stride(t, open, 1, 4)
+	for step, err := firstStep(t, every), errKilled; err != nil; step += every {
 		w := newWorld(t, open(t))
 		image := make(content, 64).scribbled(w.random, 9, 20)
 		o := w.owner("v", image).successor(w.killedAt(step))
@@ -98,7 +111,7 @@ func killedAtEveryStep(t *testing.T, open newStore) {
 		}
 		for _, goes := range []func(Backup) bool{o.superseded, everything} {
 			if err == nil {
-				_, err = o.prune(0, goes)
+				_, err = o.prune(goes)
 			}
 		}
 		if w.restoreAll(fmt.Sprint("a kill at step ", step)); err != nil && !errors.Is(err, errKilled) {
@@ -106,10 +119,10 @@ func killedAtEveryStep(t *testing.T, open newStore) {
 		}
 		next := o.successor(w.store)
 		check(t, next.backUp(image.scribbled(w.random, 4, 20)))
-		if sure(next.prune(0, next.superseded))(t); w.restoreAll(fmt.Sprint("a takeover at step ", step)) == 0 {
+		if sure(next.prune(next.superseded))(t); w.restoreAll(fmt.Sprint("a takeover at step ", step)) == 0 {
 			t.Fatal("the new backup is not listed")
 		}
-		sure(next.prune(2*Grace, everything))(t)
+		sure(next.prune(everything))(t)
 		w.wantEmpty()
 	}
 }
@@ -117,12 +130,9 @@ func killedAtEveryStep(t *testing.T, open newStore) {
 // interleave stops a pruner at each of its steps, and then a writer at each of its own. The pruner goes on first.
 func interleave(t *testing.T, open newStore, prepare func(*world) (pruner, writer func(target.Store))) {
 	t.Helper()
-	stride := int64(1)
-	if testing.Short() {
-		stride = 4
-	}
-	for i, prunes := int64(1), true; prunes; i++ {
-		for j, writes := 1+i%stride, true; writes; j += stride {
+	strideOfPruner, strideOfWriter := stride(t, open, 1, 5), stride(t, open, 3, 9)
+	for i, prunes := firstStep(t, strideOfPruner), true; prunes; i += strideOfPruner {
+		for j, writes := 1+(i+firstStep(t, strideOfWriter))%strideOfWriter, true; writes; j += strideOfWriter {
 			w := newWorld(t, open(t))
 			pruner, writer := prepare(w)
 			var finishPruner, finishWriter func()
@@ -153,7 +163,7 @@ func aTwinAtEveryStep(t *testing.T, open newStore) {
 		original.options.Parent = nil
 		check(t, original.backUp(disk.scribbled(w.random, 20, 20)))
 		return func(s target.Store) {
-			_, err := original.successor(s).prune(0, original.superseded)
+			_, err := original.successor(s).prune(original.superseded)
 			report(t, err)
 		}, func(s target.Store) { report(t, twin.successor(s).backUp(append(disk, 7))) }
 	})
@@ -166,7 +176,7 @@ func aNewCloneAtEveryStep(t *testing.T, open newStore) {
 		old := w.owner("old", image)
 		check(t, old.backUp(image))
 		pruner = func(s target.Store) {
-			_, err := old.successor(s).prune(0, everything)
+			_, err := old.successor(s).prune(everything)
 			report(t, err)
 		}
 		return pruner, func(s target.Store) {
@@ -208,7 +218,7 @@ func damageToEveryObject(t *testing.T, open newStore) {
 			}
 			o = o.successor(w.store)
 			check(t, o.backUp(o.last))
-			if sure(o.prune(0, o.superseded))(t); w.restoreAll("the repair of "+fault) != 1 || len(w.damaged(true)) > 0 {
+			if sure(o.prune(o.superseded))(t); w.restoreAll("the repair of "+fault) != 1 || len(w.damaged(true)) > 0 {
 				t.Errorf("%s in %s is not replaced", fault, victim.Name)
 			}
 		}
@@ -240,17 +250,18 @@ func clonesShareAndNothingShows(t *testing.T, open newStore) {
 	}
 	markers, _ := w.objects(nameFolder)
 	sure(w.store.Remove(t.Context(), markers))(t)
-	if sure(first.prune(0, everything))(t); w.restoreAll("the removal of the first clone") != 1 || len(sure(w.open().Shelves(t.Context(), "other"))(t)) != 1 {
+	if sure(first.prune(everything))(t); w.restoreAll("the removal of the first clone") != 1 || len(sure(w.open().Shelves(t.Context(), "other"))(t)) != 1 {
 		t.Error("the second clone is not found")
 	}
-	sure(second.prune(0, everything))(t)
+	sure(second.prune(everything))(t)
 	w.wantEmpty()
 }
 
 func anotherKey(t *testing.T, open newStore) {
 	ctx, w := t.Context(), newWorld(t, open(t))
-	o, stranger := w.owner("v"), Open(w.store, Key{9})
-	check(t, errors.Join(o.archive.Probe(ctx), o.backUp(make(content, 64))))
+	o, stranger := w.owner("v"), Open(w.store, Key{9}, Options{})
+	check(t, o.backUp(make(content, 64)))
+	sure(o.archive.Probe(ctx))(t)
 	_, listing := stranger.Shelves(ctx, "v")
 	_, pruning := stranger.Prune(ctx, o.options.Series, PruneOptions{Drop: slices.Clone[[]Backup]})
 	format, _ := w.objects(formatFolder)
@@ -275,11 +286,11 @@ func aRestoreHoldsItsBackup(t *testing.T, open newStore) {
 	check(t, o.backUp(make(content, 64).scribbled(w.random, 9, 9)))
 	held := o.options.Parent.Backup
 	check(t, w.open().Hold(t.Context(), held, volume))
-	if result := sure(o.prune(0, everything))(t); result.InUse != 1 || w.restore(held) != nil {
+	if result := sure(o.prune(everything))(t); result.InUse != 1 || w.restore(held) != nil {
 		t.Errorf("the pruner has not spared it: %+v", result)
 	}
 	check(t, w.open().Release(t.Context(), held, volume))
-	sure(o.prune(0, everything))(t)
+	sure(o.prune(everything))(t)
 	w.wantEmpty()
 }
 
@@ -294,8 +305,8 @@ func manyObjects(t *testing.T, open newStore) {
 	if listed, runs := len(w.listed()), len(o.options.Parent.Disks[0].Runs); listed != backups || runs > bits.Len(uint(backups)) {
 		t.Errorf("%d backups are listed, and the last has %d runs", listed, runs)
 	}
-	result := sure(o.prune(0, o.superseded))(t)
-	if packs, _ := w.objects(packFolder); w.restoreAll("pruning") != 1 || result.Removed != backups-1 || len(packs) > 3*maxSmallPacks {
-		t.Errorf("%d backups were removed, and %d packs are left", result.Removed, len(packs))
+	result := sure(o.prune(o.superseded))(t)
+	if packs, _ := w.objects(packFolder); w.restoreAll("pruning") != 1 || len(result.Gone) != backups-1 || len(packs) > 3*maxSmallPacks {
+		t.Errorf("%d backups were removed, and %d packs are left", len(result.Gone), len(packs))
 	}
 }

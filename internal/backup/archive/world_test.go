@@ -132,7 +132,7 @@ func newWorld(t *testing.T, store target.Store) *world {
 }
 
 // open returns the archive as a process sees it that has just started.
-func (w *world) open() *Archive { return Open(w.store, testKey) }
+func (w *world) open() *Archive { return Open(w.store, testKey, Options{}) }
 
 // owner writes a series. A copy of it is a twin.
 type owner struct {
@@ -143,6 +143,7 @@ type owner struct {
 	last    content // of options.Parent
 	read    int64   // by the last backup
 	done    []ID
+	failed  []ID
 }
 
 func (w *world) owner(name string, bases ...content) *owner {
@@ -152,7 +153,7 @@ func (w *world) owner(name string, bases ...content) *owner {
 // successor returns another process that knows what this one has recorded, and reaches the target through a store.
 func (o *owner) successor(store target.Store) *owner {
 	next := *o
-	next.archive, next.options.SameSession, next.done = Open(store, testKey), false, slices.Clone(o.done)
+	next.archive, next.options.SameSession, next.done = Open(store, testKey, Options{}), false, slices.Clone(o.done)
 	return &next
 }
 
@@ -180,6 +181,9 @@ func (o *owner) backUp(now content) error {
 	if err == nil {
 		m, err = w.Commit(o.t.Context())
 	}
+	if err != nil {
+		o.failed = append(slices.Clone(o.failed), w.ID())
+	}
 	if o.options.SameSession = err == nil; err == nil {
 		o.options.Parent, o.options.Damaged, o.last, o.done = m, nil, now, append(o.done, m.Backup.ID)
 		o.read, _ = w.Bytes()
@@ -190,8 +194,8 @@ func (o *owner) backUp(now content) error {
 	return err
 }
 
-func (o *owner) prune(later time.Duration, goes func(Backup) bool) (Pruned, error) {
-	return o.archive.Prune(o.t.Context(), o.options.Series, PruneOptions{Now: time.Now().Add(later), Finished: o.done, Drop: func(all []Backup) []Backup {
+func (o *owner) prune(goes func(Backup) bool) (Pruned, error) {
+	return o.archive.Prune(o.t.Context(), o.options.Series, PruneOptions{Finished: o.done, Ended: o.failed, Drop: func(all []Backup) []Backup {
 		return slices.DeleteFunc(all, func(b Backup) bool { return !goes(b) })
 	}})
 }

@@ -3,9 +3,7 @@ package archive
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -41,15 +39,22 @@ type WriteOptions struct {
 	Parent *Manifest // nil: it has none
 	// SameSession says that this process has written the parent, and has not attempted another backup of the series since.
 	SameSession bool
-	Damaged     []string  // the names of objects that the backup must not need, or the beginnings of such names
-	LockedUntil time.Time // of the objects that it writes, and of new bases; see also Archive.Lock
+	Damaged     []string // the names of objects that the backup must not need, or the beginnings of such names
+	// LockedUntil returns the end of the lock for an object that is stored now, and for new bases; see also Archive.Lock.
+	// It may be nil.
+	LockedUntil func() time.Time
 
-	// ClaimBase waits until no other writer is sending a base. It only saves space and time, and may be nil.
-	ClaimBase func(ctx context.Context, base SeriesID) (release func(), err error)
-	Progress  func(done, total int64) // of the bytes that are read; may be nil
+	Progress func(done, total int64) // of the bytes that are read; may be nil
 }
 
-// Writer writes one backup. After an error of Write, the caller should call Abandon.
+func (o *WriteOptions) lockedUntil() time.Time {
+	if o.LockedUntil == nil {
+		return time.Time{}
+	}
+	return o.LockedUntil()
+}
+
+// Writer writes one backup. After an error, the caller should call Abandon.
 type Writer struct {
 	archive  *Archive
 	o        WriteOptions
@@ -57,7 +62,9 @@ type Writer struct {
 	progress *progress
 	manifest Manifest
 	newBases []Backup
-	begun    time.Time
+	marked   []marked
+	// committing says that the manifest may have been stored.
+	committing bool
 }
 
 // progress counts the bytes of a backup together with those of its new bases.
@@ -80,9 +87,9 @@ func (a *Archive) NewWriter(o WriteOptions) *Writer {
 			attempt.Session = p.Backup.Session
 		}
 	}
-	w := &Writer{archive: a, o: o, progress: &progress{tell: o.Progress}, begun: time.Now().Round(0)}
+	w := &Writer{archive: a, o: o, progress: &progress{tell: o.Progress}}
 	w.manifest = Manifest{Label: o.Label, Definition: o.Definition, Backup: Backup{o.Series, Stamp{Attempt: attempt, AtMs: o.AtMs, ClockMs: o.ClockMs, Label: a.keys.hashLabel(o.Label)}}}
-	w.packer = &packer{archive: a, series: o.Series, lockedUntil: o.LockedUntil, open: PackID{Attempt: attempt}}
+	w.packer = &packer{archive: a, series: o.Series, lockedUntil: w.o.lockedUntil, open: PackID{Attempt: attempt}}
 	w.packer.uploads.SetLimit(uploadsAtOnce)
 	return w
 }
@@ -95,12 +102,35 @@ func (w *Writer) Bytes() (read, sent int64) { return w.progress.done, w.progress
 
 // Write stores the disks, but not the manifest. Errors: a *DamageError if the parent cannot be continued; those of the
 // store and of the sources.
-func (w *Writer) Write(ctx context.Context, inputs []Input) (err error) {
+func (w *Writer) Write(ctx context.Context, inputs []Input) error {
+	return together(ctx, w.reachParent, func(ctx context.Context) error { return w.writeDisks(ctx, inputs) })
+}
+
+// ReachTimeout limits the first request of a backup, so that a target that hangs is a failure too.
+const ReachTimeout = 30 * time.Second
+
+// ErrNoAnswer is the cause when that time is over.
+var ErrNoAnswer = fmt.Errorf("it has not answered within %v: %w", ReachTimeout, scstore.ErrUnreachable)
+
+// reachParent runs beside the first uploads, so that a caller who has kept the parent's manifest need not wait for it.
+func (w *Writer) reachParent(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), ReachTimeout, ErrNoAnswer)
+	defer cancel()
+	return w.confirmParent(ctx)
+}
+
+func (w *Writer) writeDisks(ctx context.Context, inputs []Input) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
 		_ = w.packer.uploads.Wait() // after an error, nothing goes on in the background
+		w.progress.sent += w.packer.sentBytes
 	}()
+	if w.o.Parent == nil { // a lock that the target refuses must not be found out after the upload
+		if err := w.archive.lockMarkers(ctx, nil, w.o.lockedUntil()); err != nil {
+			return err
+		}
+	}
 	blocks, changed := make([]uint64, len(inputs)), make([]bool, len(inputs))
 	for i, in := range inputs {
 		if blocks[i], changed[i], err = countChanges(ctx, in.Source); err != nil {
@@ -118,9 +148,7 @@ func (w *Writer) Write(ctx context.Context, inputs []Input) (err error) {
 		}
 		w.manifest.Disks = append(w.manifest.Disks, d)
 	}
-	err = w.packer.finish(ctx)
-	w.progress.sent += w.packer.sentBytes
-	return err
+	return w.packer.finish(ctx)
 }
 
 func bootHash(trace []byte) string { return encodeName(sumOf(trace)) }
@@ -162,101 +190,4 @@ func (w *Writer) writeRun(ctx context.Context, d *Disk, in Input, blocks uint64)
 	run, err := out.finish(ctx, m.inherited)
 	d.Runs = append(slices.Clone(m.kept), run)
 	return err
-}
-
-// Commit stores the manifest, which makes the backup exist. After an error it may exist all the same.
-func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
-	m, store := &w.manifest, w.archive.store
-	plain, err := json.Marshal(m)
-	if _, valid := parseManifest(plain); err != nil || !valid || len(plain) > MaxFrameBytes {
-		return nil, fmt.Errorf("the description of the backup is beyond the limits of the format: %w", scstore.ErrInvalid)
-	}
-	ctx = target.Patient(ctx)
-	if err := w.confirm(ctx); err != nil {
-		w.Abandon(ctx)
-		return nil, err
-	}
-	if err := w.makeFindable(ctx); err != nil {
-		return nil, err
-	}
-	sealed := w.archive.keys.seal(plain, m.Backup.boundTo())
-	m.Backup.Sum, w.progress.sent = sumOf(sealed), w.progress.sent+int64(len(sealed))
-	return m, store.Put(ctx, m.Backup.Object(), sealed, w.o.LockedUntil)
-}
-
-// makeFindable stores and locks what leads a new cluster to the backup, as far as the parent has not.
-func (w *Writer) makeFindable(ctx context.Context) error {
-	a := w.archive
-	if name := a.formatName(); w.o.Parent == nil && !w.o.LockedUntil.IsZero() {
-		if err := a.lockAmong(ctx, name, map[string]bool{name: true}, w.o.LockedUntil); err != nil {
-			return err
-		}
-	}
-	stored := a.nameMarkers(w.o.Parent)
-	markers := slices.DeleteFunc(slices.Collect(maps.Keys(a.nameMarkers(&w.manifest))), func(name string) bool { return stored[name] })
-	return inParallel(ctx, requestsAtOnce, markers, func(ctx context.Context, name string) error { return a.store.Put(ctx, name, nil, w.o.LockedUntil) })
-}
-
-// confirm checks that no pruner has removed what the backup needs (I4).
-func (w *Writer) confirm(ctx context.Context) (err error) {
-	if time.Since(w.begun) > Grace/2 { // a pruner may have taken it for dead meanwhile
-		err = w.confirmPacks(ctx)
-	}
-	if err == nil && w.o.Parent != nil {
-		_, err = w.archive.Manifest(ctx, w.o.Parent.Backup)
-	} else if err == nil {
-		err = w.archive.Check(ctx)
-	}
-	for i := 0; i < len(w.newBases) && err == nil; i++ {
-		if err = w.announceUse(ctx, w.newBases[i].Series); err == nil {
-			_, err = w.archive.Manifest(ctx, w.newBases[i])
-		}
-	}
-	return err
-}
-
-// confirmPacks gives a sign of life, and then looks whether all packs are still there.
-func (w *Writer) confirmPacks(ctx context.Context) error {
-	if err := errors.Join(w.packer.close(ctx), w.packer.finish(ctx)); err != nil {
-		return err
-	}
-	stored, err := w.ownPacks(ctx)
-	if err != nil {
-		return err
-	}
-	names := byName(stored)
-	for id := (PackID{Attempt: w.packer.open.Attempt}); id != w.packer.open; id.Index++ {
-		if name := id.name(w.o.Series); names[name] == nil {
-			return &DamageError{Object: name, Missing: true}
-		}
-	}
-	return nil
-}
-
-func (w *Writer) ownPacks(ctx context.Context) ([]target.Object, error) {
-	return w.archive.store.List(ctx, w.o.Series.in(packFolder)+encodeName(w.packer.open.Attempt))
-}
-
-// abandonTimeout limits the removal of an attempt, also when its host is stopping.
-const abandonTimeout = 2 * time.Second
-
-// Abandon removes the packs of a backup whose manifest was never sent. What it leaves is pruned after Grace.
-func (w *Writer) Abandon(ctx context.Context) {
-	if w.packer.open.Index == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
-	defer cancel()
-	if stored, err := w.ownPacks(ctx); err == nil {
-		_, _ = w.archive.store.Remove(ctx, stored) // as above
-	}
-}
-
-// byName groups the versions of a listing.
-func byName(list []target.Object) map[string][]target.Object {
-	versions := make(map[string][]target.Object, len(list))
-	for _, o := range list {
-		versions[o.Name] = append(versions[o.Name], o)
-	}
-	return versions
 }

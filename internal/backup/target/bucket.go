@@ -7,7 +7,6 @@ import (
 	"crypto/md5"
 	"crypto/tls"
 	"encoding/base64"
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
@@ -23,8 +22,6 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
-
-	"scstore/internal/base/retry"
 )
 
 const (
@@ -33,23 +30,14 @@ const (
 	// The client repeats a request, such as one page of a listing, a few times by itself. After that the whole call
 	// is repeated with longer pauses.
 	clientAttempts = 3
-	shortPatience  = 5 * time.Second
-	longPatience   = 2 * time.Minute
-	firstPause     = 200 * time.Millisecond
-	longestPause   = 10 * time.Second
 )
-
-type patientKey struct{}
-
-// Patient returns a context for requests in the middle of long work. They outlast a longer failure of the server.
-func Patient(ctx context.Context) context.Context { return context.WithValue(ctx, patientKey{}, true) }
 
 // bucket is a Store at an S3 server.
 type bucket struct {
 	client       *minio.Client
 	transport    transport
 	name, prefix string
-	versions     bool
+	versioning   versioning
 }
 
 func openBucket(c Config, m *Meter) (*bucket, error) {
@@ -63,7 +51,8 @@ func openBucket(c Config, m *Meter) (*bucket, error) {
 	} else if c.AccessKey == "" || c.SecretKey == "" {
 		return nil, scstore.Hint(fmt.Errorf("a bucket needs an access key and a secret key: %w", scstore.ErrInvalid), "run scstore backup target add with --credentials-file FILE, or with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY set")
 	}
-	b := &bucket{name: name, prefix: strings.TrimLeft(path.Clean("/"+prefix)+"/", "/"), versions: c.Versions}
+	b := &bucket{name: name, prefix: strings.TrimLeft(path.Clean("/"+prefix)+"/", "/")}
+	b.versioning.known = c.Versions
 	if b.transport, err = newTransport(c, m); err != nil {
 		return nil, err
 	}
@@ -72,30 +61,13 @@ func openBucket(c Config, m *Meter) (*bucket, error) {
 	}); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, scstore.ErrInvalid)
 	}
-	b.client.SetS3EnableDualstack(false)
+	b.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	return b, nil
 }
 
-// repeat makes a call until it succeeds, is refused, or has failed for too long.
-func repeat(ctx context.Context, call func() error) error {
-	patience := shortPatience
-	if ctx.Value(patientKey{}) != nil {
-		patience = longPatience
-	}
-	var since time.Time
-	for failures := 1; ; failures++ {
-		err := explainAnswer(call())
-		if ctx.Err() != nil { // the client then ends a listing without an error (I2)
-			return context.Cause(ctx)
-		}
-		if since = cmp.Or(since, time.Now()); !errors.Is(err, scstore.ErrUnreachable) || time.Since(since) > patience {
-			return err
-		}
-		select {
-		case <-time.After(retry.Delay(firstPause, longestPause, failures)):
-		case <-ctx.Done():
-		}
-	}
+// request makes a call of the client until it succeeds, is refused, or has failed for too long.
+func request(ctx context.Context, call func() error) error {
+	return repeat(ctx, func() error { return explainAnswer(call()) })
 }
 
 // explainAnswer gives an error of the client its sentinel.
@@ -115,8 +87,8 @@ func explainAnswer(err error) error {
 		return fmt.Errorf("%w: %w", err, scstore.ErrUnreachable)
 	case answer.Code == minio.NoSuchKey, answer.Code == minio.NoSuchVersion:
 		sentinel = scstore.ErrNotFound
-	case answer.StatusCode == http.StatusInsufficientStorage, answer.Code == "QuotaExceeded":
-		sentinel = scstore.ErrNoSpace
+	case answer.StatusCode == http.StatusInsufficientStorage, strings.Contains(answer.Code, "QuotaExceeded"):
+		sentinel = errFull
 	case mayPass(answer.StatusCode), slices.Contains([]string{"RequestTimeout", "InternalError", "SlowDown", "BadDigest"}, answer.Code):
 		sentinel = scstore.ErrUnreachable
 	case answer.StatusCode == http.StatusForbidden, answer.StatusCode == http.StatusUnauthorized, answer.Code == minio.AccessDenied:
@@ -131,8 +103,9 @@ func (b *bucket) Put(ctx context.Context, name string, content []byte, lockedUnt
 	if !lockedUntil.IsZero() {
 		o.Mode, o.RetainUntilDate = minio.Compliance, lockedUntil.UTC()
 	}
-	return repeat(ctx, func() error {
-		_, err := minio.Core{Client: b.client}.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(content), int64(len(content)), base64.StdEncoding.EncodeToString(sum[:]), "", o)
+	return request(ctx, func() error {
+		info, err := minio.Core{Client: b.client}.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(content), int64(len(content)), base64.StdEncoding.EncodeToString(sum[:]), "", o)
+		b.versioning.notice(info.VersionID)
 		return err
 	})
 }
@@ -143,13 +116,14 @@ func (b *bucket) Get(ctx context.Context, o Object, offset, length int64) (conte
 	if err := options.SetRange(offset, offset+length-1); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, scstore.ErrInvalid)
 	}
-	err = repeat(ctx, func() error {
+	err = request(ctx, func() error {
 		body, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+o.Name, options)
 		if content = nil; minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
 			return nil
 		} else if err != nil {
 			return err
 		}
+		b.versioning.notice(info.VersionID)
 		received := bytes.NewBuffer(make([]byte, 0, min(info.Size, length)+bytes.MinRead))
 		_, err = received.ReadFrom(io.LimitReader(body, length))
 		content = received.Bytes()
@@ -172,17 +146,27 @@ func (b *bucket) Folders(ctx context.Context, folder string) (names []string, er
 	return names, err
 }
 
-func (b *bucket) list(ctx context.Context, prefix string, folders bool) (list []Object, err error) {
-	err = repeat(ctx, func() error {
+func (b *bucket) list(ctx context.Context, prefix string, folders bool) ([]Object, error) {
+	if b.versioning.worthListing() {
+		list, err := b.listPages(ctx, prefix, folders, true)
+		if !b.versioning.learn(err) {
+			return list, err
+		}
+	}
+	return b.listPages(ctx, prefix, folders, false)
+}
+
+func (b *bucket) listPages(ctx context.Context, prefix string, folders, versions bool) (list []Object, err error) {
+	err = request(ctx, func() error {
 		list = nil
-		for info := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix, WithVersions: b.versions, FetchOwner: new(false)}) {
+		for info := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix, WithVersions: versions, FetchOwner: new(false)}) {
 			switch {
 			case info.Err != nil:
 				return info.Err
 			case len(list) == MaxListed:
 				return errManyObjects
 			case !info.IsDeleteMarker && strings.HasSuffix(info.Key, "/") == folders:
-				list = append(list, Object{strings.TrimPrefix(info.Key, b.prefix), info.VersionID, info.Size, info.LastModified})
+				list = append(list, Object{strings.TrimPrefix(info.Key, b.prefix), info.VersionID, info.Size, info.LastModified, versions && !info.IsLatest})
 			}
 		}
 		return nil
@@ -193,9 +177,12 @@ func (b *bucket) list(ctx context.Context, prefix string, folders bool) (list []
 // Remove is that of Store.
 func (b *bucket) Remove(ctx context.Context, objects []Object) (locked []Object, err error) {
 	const mostInOneRequest = 1000
+	if b.versioning.unlistable() {
+		return nil, errVersionsUnlistable
+	}
 	for some := range slices.Chunk(objects, mostInOneRequest) {
 		var refused []Object
-		if err := repeat(ctx, func() (err error) {
+		if err := request(ctx, func() (err error) {
 			refused, err = b.removeBatch(ctx, some)
 			return err
 		}); err != nil {
@@ -203,58 +190,35 @@ func (b *bucket) Remove(ctx context.Context, objects []Object) (locked []Object,
 		}
 		locked = append(locked, refused...)
 	}
-	return locked, nil
+	if len(locked) == 0 {
+		return nil, nil
+	}
+	// Servers refuse a locked version with the same code as a missing right. The oldest is the least likely to be locked.
+	return locked, b.checkLocked(ctx, slices.MinFunc(locked, func(x, y Object) int { return x.Modified.Compare(y.Modified) }))
 }
 
-func (b *bucket) removeBatch(ctx context.Context, objects []Object) (locked []Object, err error) {
+// removeBatch returns the versions that the server has refused to delete.
+func (b *bucket) removeBatch(ctx context.Context, objects []Object) (refused []Object, err error) {
 	queue := make(chan minio.ObjectInfo, len(objects))
 	for _, o := range objects {
 		queue <- minio.ObjectInfo{Key: b.prefix + o.Name, VersionID: o.Version}
 	}
 	close(queue)
 	for failed := range b.client.RemoveObjects(ctx, b.name, queue, minio.RemoveObjectsOptions{}) {
-		switch answer := minio.ToErrorResponse(failed.Err); {
-		case answer.Code == minio.NoSuchKey:
-		case b.versions && answer.StatusCode == 0 && (answer.Code == minio.AccessDenied || answer.Code == "InvalidRequest"): // about this object alone
-			locked = append(locked, Object{Name: strings.TrimPrefix(failed.ObjectName, b.prefix), Version: failed.VersionID})
+		code := minio.ToErrorResponse(failed.Err).Code
+		i := slices.IndexFunc(objects, func(o Object) bool {
+			return b.prefix+o.Name == failed.ObjectName && cmp.Or(failed.VersionID, o.Version) == o.Version
+		})
+		switch {
+		case code == minio.NoSuchKey:
+		case i >= 0 && objects[i].Version != "" && slices.Contains([]string{minio.AccessDenied, "InvalidRequest", "RetentionPolicyNotMet"}, code):
+			refused = append(refused, objects[i])
 		default:
 			err = cmp.Or(err, failed.Err)
 		}
 	}
-	return locked, err
-}
-
-// Lock is that of Store.
-func (b *bucket) Lock(ctx context.Context, o Object, until time.Time) error {
-	return repeat(ctx, func() error {
-		options := minio.PutObjectRetentionOptions{Mode: new(minio.Compliance), RetainUntilDate: new(until.UTC()), VersionID: o.Version}
-		refusal := b.client.PutObjectRetention(ctx, b.name, b.prefix+o.Name, options)
-		if refusal == nil {
-			return nil
-		}
-		mode, present, err := b.client.GetObjectRetention(ctx, b.name, b.prefix+o.Name, o.Version)
-		if err == nil && *mode == minio.Compliance && present != nil && !present.Before(until) {
-			return nil
-		}
-		return refusal
-	})
-}
-
-// CanLock is that of Store. Servers without Object Lock refuse the question in many ways.
-func (b *bucket) CanLock(ctx context.Context) (yes bool, err error) {
-	err = repeat(ctx, func() error {
-		state, _, _, _, err := b.client.GetObjectLockConfig(ctx, b.name)
-		if _, otherDocument := errors.AsType[xml.UnmarshalError](err); otherDocument {
-			return nil
-		}
-		yes = state == "Enabled"
-		return err
-	})
-	if errors.Is(err, scstore.ErrUnreachable) || ctx.Err() != nil {
-		return false, err
-	}
-	return yes, nil
+	return refused, err
 }
 
 // Close is that of Store.
-func (b *bucket) Close() { b.transport.CloseIdleConnections() }
+func (b *bucket) Close() { b.transport.closeIdleConnections() }

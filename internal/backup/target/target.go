@@ -3,8 +3,11 @@
 // Invariants:
 //
 //	I1 An object is visible completely or not at all, and it is durable when Put returns.
-//	I2 A listing is complete, or it is an error. The pruner deletes what a listing does not account for.
-//	I3 No address is contacted but that of the configured endpoint: no proxy, redirect or metadata service.
+//	I2 A listing that is known to have broken off is an error. A server can still leave objects out without saying so,
+//	   so callers must not conclude from a listing that an object does not exist.
+//	I3 No address is contacted but that of the configured endpoint: no proxy, redirect or metadata service. Amazon's
+//	   global endpoint stands for that of the bucket's region.
+//	I4 A call that names a folder with a landmark has its effect in that folder, or fails.
 //
 // Concurrency: all methods are safe for concurrent use, and return soon after their context has ended.
 package target
@@ -22,14 +25,31 @@ import (
 // MaxListed limits the objects of one listing.
 const MaxListed = 1 << 22
 
-var errManyObjects = fmt.Errorf("there are more than %d objects: %w", MaxListed, scstore.ErrNoSpace)
+var (
+	errManyObjects = fmt.Errorf("there are more than %d objects: %w", MaxListed, scstore.ErrNoSpace)
+	errFull        = scstore.Hint(fmt.Errorf("the target is full: %w", scstore.ErrNoSpace), "free space on the target, or delete backups with scstore backup rm")
+)
+
+// ErrAway says that the location of a target is empty, or has something else.
+var ErrAway = scstore.Hint(fmt.Errorf("the target is not mounted, was emptied, or was replaced by another one: %w", scstore.ErrUnreachable),
+	"check that the right folder is mounted at this host; if the target was emptied, remove it and add it again")
 
 // Object is one version of a stored object.
 type Object struct {
 	Name     string // with slashes between its parts
 	Version  string // empty: the current one
 	Bytes    int64
-	Modified time.Time
+	Modified time.Time // by the clock of the target, which may be wrong
+	Replaced bool      // it is a version that a later one hides
+}
+
+// Traits say what kind of place a target is.
+type Traits struct {
+	Versions bool // it keeps overwritten and deleted objects until their versions are deleted
+	CanLock  bool // it has Object Lock
+	// DefaultRetention is the time for which it locks objects that are stored without a lock.
+	DefaultRetention time.Duration
+	Device           uint64 // of a folder's file system
 }
 
 // Store is a place for objects. Each method may fail with ErrUnreachable or ErrDenied.
@@ -38,17 +58,17 @@ type Store interface {
 	Put(ctx context.Context, name string, content []byte, lockedUntil time.Time) error
 	// Get reads a part of an object. The result is shorter if the object ends earlier. Errors: ErrNotFound.
 	Get(ctx context.Context, o Object, offset, length int64) ([]byte, error)
-	// List returns the objects of one folder whose names have a prefix. With Config.Versions it returns each version,
-	// also those that an overwrite or a delete marker hides.
+	// List returns the objects of one folder whose names have a prefix. If the target keeps versions it returns each of
+	// them, also those that an overwrite or a delete marker hides.
 	List(ctx context.Context, prefix string) ([]Object, error)
 	// Folders returns the names of the folders directly below one, whose name ends with a slash.
 	Folders(ctx context.Context, folder string) ([]string, error)
-	// Remove deletes objects, and returns those that a lock protects. A missing object is no error.
+	// Remove deletes listed objects for good, and returns those that a lock protects. A missing object is no error.
 	Remove(ctx context.Context, objects []Object) (locked []Object, err error)
 	// Lock extends the lock of an object. A longer lock stays as it is.
 	Lock(ctx context.Context, o Object, until time.Time) error
-	// CanLock reports whether the place has Object Lock.
-	CanLock(ctx context.Context) (bool, error)
+	// Inspect asks the target for its traits. Errors: ErrInvalid if it cannot be used as it is configured.
+	Inspect(ctx context.Context) (Traits, error)
 	// Close ends idle connections.
 	Close()
 }
@@ -62,7 +82,11 @@ type Config struct {
 	AccessKey string `json:"access_key,omitempty"`
 	SecretKey string `json:"secret_key,omitempty"`
 	Authority string `json:"authority,omitempty"` // certificates in PEM that replace the system's
-	Versions  bool   `json:"versions,omitempty"`  // the bucket has Object Lock, so objects are listed and deleted by version
+	Versions  bool   `json:"versions,omitempty"`  // the bucket is known to keep versions, so objects are listed and deleted by version
+
+	// Landmark names an object that tells a folder from the bare mount point beneath it, and from another mount (I4).
+	// It is empty only while a target is being added.
+	Landmark string `json:"-"`
 
 	Stall time.Duration `json:"-"` // after which a connection without progress is given up; 0: defaultStall
 }
@@ -77,8 +101,8 @@ func Open(c Config, m *Meter) (Store, error) {
 		return openBucket(c, m)
 	case !c.IsFolder():
 		return nil, scstore.Hint(fmt.Errorf("its location is neither a bucket nor a folder: %w", scstore.ErrInvalid), "write a location such as s3://BUCKET/PREFIX or /mnt/backup")
-	case c != Config{URL: c.URL}:
+	case c != Config{URL: c.URL, Landmark: c.Landmark}:
 		return nil, fmt.Errorf("a folder has no endpoint, region, credentials or certificate: %w", scstore.ErrInvalid)
 	}
-	return &folder{root: filepath.Clean(c.URL), meter: m, calls: make(chan struct{}, MaxFolderCalls)}, nil
+	return &folder{root: filepath.Clean(c.URL), landmark: c.Landmark, meter: m, calls: make(chan struct{}, MaxFolderCalls)}, nil
 }

@@ -15,14 +15,17 @@ import (
 
 const (
 	defaultStall = 20 * time.Second
-	// MaxIdleConnections limits the connections to one endpoint that stay open between requests.
+	largeUpload  = 64 << 10
+	// MaxIdleConnections limits the connections of each kind to one endpoint that stay open between requests.
 	MaxIdleConnections = 32
 )
 
 // transport counts and paces the requests to an endpoint. It has no proxy (I3).
 type transport struct {
-	*http.Transport
-	meter *Meter
+	// Large uploads have their own connections, whose congestion windows have grown. On one that has only carried small
+	// requests, a pack takes twice as long.
+	small, large *http.Transport
+	meter        *Meter
 }
 
 func newTransport(c Config, m *Meter) (transport, error) {
@@ -32,7 +35,7 @@ func newTransport(c Config, m *Meter) (transport, error) {
 			return transport{}, fmt.Errorf("the certificate authority is not a PEM certificate: %w", scstore.ErrInvalid)
 		}
 	}
-	return transport{&http.Transport{
+	small := &http.Transport{
 		TLSClientConfig: secure, MaxIdleConnsPerHost: MaxIdleConnections, IdleConnTimeout: stall * 3 / 4, DisableCompression: true,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := (&net.Dialer{Timeout: stall}).DialContext(ctx, network, address)
@@ -41,7 +44,13 @@ func newTransport(c Config, m *Meter) (transport, error) {
 			}
 			return impatientConn{conn, stall}, nil
 		},
-	}, m}, nil
+	}
+	return transport{small, small.Clone(), m}, nil
+}
+
+func (t transport) closeIdleConnections() {
+	t.small.CloseIdleConnections()
+	t.large.CloseIdleConnections()
 }
 
 // RoundTrip is that of http.RoundTripper.
@@ -61,14 +70,22 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		req = req.Clone(ctx)
 		req.Body = t.meter.pace(ctx, req.Body, &t.meter.SentBytes)
 	}
-	resp, err := t.Transport.RoundTrip(req)
+	connections := t.small
+	if req.ContentLength >= largeUpload {
+		connections = t.large
+	}
+	resp, err := connections.RoundTrip(req)
+	if err == nil {
+		err = checkAnswer(req, resp)
+	}
 	if ctx.Err() == nil && (err != nil || mayPass(resp.StatusCode)) {
 		t.meter.Failures.Add(1)
 	}
-	if err == nil {
-		resp.Body = t.meter.pace(ctx, resp.Body, &t.meter.ReceivedBytes)
+	if err != nil {
+		return nil, err
 	}
-	return resp, err
+	resp.Body = t.meter.pace(ctx, resp.Body, &t.meter.ReceivedBytes)
+	return resp, nil
 }
 
 // mayPass reports whether the status of an answer says that the same request may succeed later.

@@ -1,0 +1,237 @@
+package archive
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/internal/backup/target"
+)
+
+// maxProbedPacks is the number of packs up to which they are confirmed one by one. Providers charge ten times as much for a listing.
+const maxProbedPacks = 8
+
+// Commit makes the backup exist, and returns when the target has shown that it has all of it. Its steps, and what a
+// crash after each leaves:
+//
+//	mark      stores the markers of its names                            markers that lead to nothing
+//	confirm   reads that the packs, the parent and the bases are there   packs, which a pruner deletes
+//	store     stores the manifest                                        a sound backup that only listings show
+//	enter     appends it to the journal                                  a sound backup
+//	recheck   reads all that back, and that no pruner has come between (I4)
+//
+// After an error the backup may exist all the same. Errors: a *DamageError if something that it needs is gone.
+func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
+	a, m := w.archive, &w.manifest
+	plain, err := json.Marshal(m)
+	if _, valid := parseManifest(plain); err != nil || !valid || len(plain) > MaxFrameBytes {
+		return nil, fmt.Errorf("the description of the backup is beyond the limits of the format: %w", scstore.ErrInvalid)
+	}
+	ctx = target.Patient(ctx)
+	if err := w.makeFindable(ctx); err != nil {
+		return nil, err
+	}
+	if !w.isSmallStep() {
+		if err := together(ctx, w.confirmPacks, w.confirmAncestors); err != nil {
+			return nil, err
+		}
+	}
+	sealed := a.keys.seal(plain, m.Backup.boundTo())
+	m.Backup.Sum = sumOf(sealed)
+	w.progress.sent += int64(len(sealed))
+	w.committing = true
+	var end journalEnd
+	if err := together(ctx, func(ctx context.Context) error {
+		return a.store.Put(ctx, m.Backup.Object(), sealed, w.o.lockedUntil())
+	}, func(ctx context.Context) (err error) {
+		end, err = a.findJournalEnd(ctx, w.o.Series)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	return m, w.enter(ctx, end)
+}
+
+// isSmallStep reports whether the backup adds only a few packs to its parent. Then confirm is left to recheck, which saves a
+// round trip, and withdraws the backup if a pack is missing.
+func (w *Writer) isSmallStep() bool {
+	return w.o.Parent != nil && len(w.marked) == 0 && len(w.packer.stored) <= maxProbedPacks
+}
+
+// errEntryLost says that the journal lacks an entry that was just appended.
+var errEntryLost = fmt.Errorf("the target has not kept the entry of the backup in its journal: %w", scstore.ErrUnreachable)
+
+// enter appends the backup to the journal, and again if a copy of the cluster has overwritten that page meanwhile.
+func (w *Writer) enter(ctx context.Context, end journalEnd) error {
+	const mostTries = 3
+	a := w.archive
+	for try := 1; ; try++ {
+		// If the manifest has gone to a stand-in for the target, then either this check or the reading back fails.
+		err := together(ctx, a.Check, func(ctx context.Context) error { return a.appendToJournal(ctx, end, w.manifest.Backup, w.o.Parent) })
+		if err == nil {
+			err = w.recheck(ctx, end.number)
+		}
+		if !errors.Is(err, errEntryLost) || try == mostTries {
+			return err
+		} else if end, err = a.findJournalEnd(ctx, w.o.Series); err != nil {
+			return err
+		}
+	}
+}
+
+// makeFindable stores the markers that lead a new cluster to the backup, as far as the parent has not.
+func (w *Writer) makeFindable(ctx context.Context) error {
+	stored, wanted := w.archive.nameMarkers(w.o.Parent), w.archive.nameMarkers(&w.manifest)
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		if _, has := stored[name]; has {
+			continue
+		} else if err := w.archive.namesOf(wanted[name]).add(ctx, w.o.lockedUntil(), name); err != nil {
+			return err
+		}
+		w.marked = append(w.marked, marked{w.archive.namesOf(wanted[name]), name})
+	}
+	return nil
+}
+
+// marked is a marker that a writer has stored.
+type marked struct {
+	markers
+	name string
+}
+
+// confirmPacks checks that the target has each pack of the attempt in its full length.
+func (w *Writer) confirmPacks(ctx context.Context) error {
+	if w.archive.planted(PlantNoConfirmation) {
+		return nil
+	} else if err := w.archive.Check(ctx); err != nil {
+		return err
+	}
+	return w.archive.probePacks(ctx, w.o.Series, w.packer.stored)
+}
+
+// probePacks returns a *DamageError unless some packs exist, and are as long as their references say.
+func (a *Archive) probePacks(ctx context.Context, series SeriesID, packs []Ref) error {
+	if len(packs) > maxProbedPacks {
+		objects, err := a.store.List(ctx, series.in(packFolder))
+		if err != nil {
+			return err
+		}
+		versions := byName(objects)
+		packs = slices.DeleteFunc(slices.Clone(packs), func(pack Ref) bool {
+			return slices.ContainsFunc(versions[pack.Pack.name(series)], func(o target.Object) bool { return o.Bytes >= pack.end() })
+		})
+	}
+	return inParallel(ctx, requestsAtOnce, packs, func(ctx context.Context, pack Ref) error {
+		name := pack.Pack.name(series)
+		last, err := a.store.Get(ctx, target.Object{Name: name}, max(pack.end()-1, 0), 1)
+		if errors.Is(err, scstore.ErrNotFound) {
+			return &DamageError{Object: name, Missing: true}
+		} else if err == nil && len(last) == 0 && pack.Length > 0 {
+			return &DamageError{Object: name}
+		}
+		return err
+	})
+}
+
+// confirmAncestors checks that the parent and the new bases exist, and that the markers were not stored somewhere else.
+func (w *Writer) confirmAncestors(ctx context.Context) error {
+	if err := w.confirmParent(ctx); err != nil {
+		return err
+	} else if err := inParallel(ctx, requestsAtOnce, w.newBases, w.confirmManifest); err != nil {
+		return err
+	}
+	return inParallel(ctx, requestsAtOnce, w.marked, func(ctx context.Context, m marked) error {
+		index, err := m.indexed(ctx)
+		if err == nil && index[m.name] == "" {
+			return fmt.Errorf("the target has not kept object %s: %w", m.index, scstore.ErrUnreachable)
+		}
+		return err
+	})
+}
+
+func (w *Writer) confirmParent(ctx context.Context) error {
+	if w.o.Parent == nil {
+		return nil
+	}
+	return w.confirmManifest(ctx, w.o.Parent.Backup)
+}
+
+func (w *Writer) confirmManifest(ctx context.Context, b Backup) error {
+	_, err := w.archive.Manifest(ctx, b)
+	return err
+}
+
+// recheck follows the entry in the journal. Any pruner that reads the journal from now on keeps what the backup needs. An
+// earlier one has deleted the parent or recorded the attempt as abandoned before it has deleted a pack (I4).
+func (w *Writer) recheck(ctx context.Context, page uint32) error {
+	if w.archive.planted(PlantNoConfirmation) {
+		return nil
+	}
+	a, made := w.archive, w.manifest.Backup
+	overtaken := together(ctx, w.checkNotAbandoned, w.confirmParent, func(ctx context.Context) error {
+		if w.isSmallStep() {
+			return a.probePacks(ctx, made.Series, w.packer.stored)
+		}
+		return a.probePacks(ctx, made.Series, w.packer.stored[:1]) // the ledger of a series without backups may be deleted after its packs
+	}, func(ctx context.Context) error {
+		return w.confirmManifest(ctx, made)
+	}, func(ctx context.Context) error {
+		entered, _, err := peekRegister[journalPage](ctx, a, pageName(made.Series, page))
+		if !slices.Contains(entered.Backups, made) && (err == nil || isDamage(err)) {
+			return errEntryLost
+		}
+		return err
+	})
+	if isDamage(overtaken) {
+		w.withdraw(ctx)
+	}
+	return overtaken
+}
+
+func (w *Writer) checkNotAbandoned(ctx context.Context) error {
+	abandoned, _, err := peekRegister[watermarks](ctx, w.archive, abandonedName(w.o.Series))
+	if isDamage(err) { // a pruner would have replaced it
+		return nil
+	}
+	for _, pack := range w.packer.stored {
+		if abandoned.covers(pack.Pack.ID) {
+			return &DamageError{Object: pack.Pack.name(w.o.Series), Missing: true}
+		}
+	}
+	return err
+}
+
+// withdraw deletes a backup that may have lost packs, so that no restore chooses it. Otherwise a verification names it.
+func (w *Writer) withdraw(ctx context.Context) {
+	const timeout = time.Minute
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	made := w.manifest.Backup
+	_, _ = w.archive.Prune(ctx, made.Series, PruneOptions{Ordered: true, Drop: func([]Backup) []Backup { return []Backup{made} }}) // as above
+}
+
+// abandonTimeout limits the removal of an attempt, also when its host is stopping.
+const abandonTimeout = 2 * time.Second
+
+// Abandon removes the packs of a backup unless its manifest may have been stored, and reports whether it has. A pruner
+// deletes what it leaves.
+func (w *Writer) Abandon(ctx context.Context) (removed bool) {
+	if w.committing {
+		return false
+	} else if w.packer.open.Index == 0 {
+		return len(w.marked) == 0
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+	defer cancel()
+	stored, err := w.archive.store.List(ctx, w.o.Series.in(packFolder)+encodeName(w.packer.open.Attempt))
+	if err != nil {
+		return false
+	}
+	locked, err := w.archive.store.Remove(ctx, stored)
+	return err == nil && len(locked)+len(w.marked) == 0
+}

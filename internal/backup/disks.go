@@ -1,0 +1,102 @@
+package backup
+
+import (
+	"context"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/fs/block"
+	"scstore/fs/file"
+	"scstore/internal/backup/archive"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/volumes"
+)
+
+// Disks is the content of the volumes at this host.
+type Disks interface {
+	// Unsealed reports whether this host may have written a volume beyond a position.
+	Unsealed(id scstore.VolumeID, at scstore.Position) bool
+	// Export opens a position that the log keeps. The caller closes it. Errors: ErrNotFound.
+	Export(id scstore.VolumeID, at scstore.Position) (*Export, error)
+
+	// CheckName returns why no new volume can have a name. Errors: ErrInvalid, ErrExists.
+	CheckName(name string) error
+	// Create creates volumes whose blocks are in a backup. named lists those that have got their names, also after an error.
+	Create(ctx context.Context, list []volumes.Restored) (g meta.GroupID, named []string, err error)
+	// Discard removes a volume that Create has made.
+	Discard(ctx context.Context, name string) error
+	// RemoteBlocks returns an upper bound on the blocks that a restored volume lacks.
+	RemoteBlocks(id scstore.VolumeID) int64
+	// Room returns the free bytes.
+	Room() int64
+}
+
+// Export is one position of a volume. As a source it differs from its base.
+type Export struct {
+	archive.Source
+	ID scstore.VolumeID
+	At scstore.Position
+	// Base and BaseAt are what lies beneath it; zero if nothing does.
+	Base   scstore.VolumeID
+	BaseAt scstore.Position
+
+	SizeBytes int64
+	Boot      []byte
+	// FileLength returns the length of a file of the mount, and false for any other volume.
+	FileLength func() (bytes int64, isFile bool, err error)
+	// Since returns it as a source that differs from an earlier position. Errors: ErrAbsent.
+	Since func(ctx context.Context, from scstore.Position) (archive.Source, error)
+	Close func()
+}
+
+// HostDisks is the Disks of a host. Its replicas and volumes are opened later, because they need Sources.
+type HostDisks struct {
+	Blocks   *block.Store
+	Replicas func() *replica.Set
+	Volumes  func() *volumes.Volumes
+}
+
+// Unsealed is that of Disks.
+func (d HostDisks) Unsealed(id scstore.VolumeID, at scstore.Position) bool {
+	return replica.Recorder{Set: d.Replicas()}.Unsealed(id, at)
+}
+
+// Export is that of Disks.
+func (d HostDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, error) {
+	x, err := replica.OpenExport(d.Replicas(), id, at)
+	if err != nil {
+		return nil, err
+	}
+	return &Export{
+		Source: x, ID: id, At: at, Base: x.Base, BaseAt: x.BaseAt, SizeBytes: x.Reader().Size(), Boot: x.Boot(), Close: x.Close,
+		FileLength: func() (int64, bool, error) {
+			trailer, isFile, err := file.ReadTrailer(x.Reader())
+			return trailer.Length, isFile, err
+		},
+		Since: func(ctx context.Context, from scstore.Position) (archive.Source, error) { return x.Since(ctx, from) },
+	}, nil
+}
+
+// CheckName is that of Disks.
+func (d HostDisks) CheckName(name string) error { return d.Volumes().Restorer.CheckName(name) }
+
+// Create is that of Disks.
+func (d HostDisks) Create(ctx context.Context, list []volumes.Restored) (meta.GroupID, []string, error) {
+	return d.Volumes().Restorer.Create(ctx, list)
+}
+
+// Discard is that of Disks.
+func (d HostDisks) Discard(ctx context.Context, name string) error {
+	return d.Volumes().Disks.Discard(ctx, name)
+}
+
+// RemoteBlocks is that of Disks.
+func (d HostDisks) RemoteBlocks(id scstore.VolumeID) int64 {
+	if t, err := d.Blocks.Table(id); err == nil {
+		return int64(t.RemoteBlocks())
+	}
+	return 0
+}
+
+// Room is that of Disks.
+func (d HostDisks) Room() int64 { return d.Blocks.Room() }
