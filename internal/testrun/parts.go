@@ -43,7 +43,9 @@ var (
 	store    = matching(`^(fs|nbd)[/ ]`)
 	replicas = matching(`^internal/storage/replica[/ ]`)
 	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
-	serial   = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
+	// These take minutes with all their seeds, and would take an hour under the race detector.
+	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
+	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
 	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|api/guard|api/openstack|host|storage/replica|testrun))|` +
@@ -72,7 +74,8 @@ var parts = []part{
 	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
 	{name: "store", targets: inAll, tags: plain, has: store},
-	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd)},
+	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd, backupSeeds)},
+	{name: "backups", targets: inAll, tags: plain, has: backupSeeds},
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
 	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs, tools: []string{"iptables-legacy", "ufw"}},
@@ -82,7 +85,7 @@ var parts = []part{
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual)},
 	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
-	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas)},
+	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas, backupSeeds)},
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
 	{name: "invariants", targets: inRace, tags: checked, has: serial},
 	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},

@@ -1,0 +1,212 @@
+package backup
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+)
+
+var simKey = archive.Key{7}
+
+// stored is what the model knows about a manifest that a simulated cluster has stored.
+type stored struct {
+	archive.Backup
+	name    string // of its volume at that time
+	content content
+	done    bool // a command or the status has reported it
+	ordered bool // somebody has asked to delete it
+}
+
+// pendingRestore is a volume that is being restored.
+type pendingRestore struct {
+	memo   string
+	from   *stored
+	unheld bool // the command has warned that others could delete the backup
+}
+
+// model says which backups must exist, and what they must contain. It watches the target, and never reads a ledger.
+type model struct {
+	target   *hostileTarget
+	fail     func(format string, args ...any)
+	everyone []*simCluster // also those that are lost
+	all      []*stored
+	byName   map[string]*stored // by the name of the manifest
+	sealing  map[*process]*disk // the volume of which each process makes a backup; nil for its settings
+	junk     []string
+	// ordering is the removal that is running, if any. It also covers backups that are stored meanwhile.
+	ordering *api.RemoveBackups
+	dirty    bool // something was deleted since the last audit
+}
+
+func parseManifestName(name string) (b archive.Backup, ok bool) {
+	rest, ok := strings.CutPrefix(name, "backups/")
+	return b, ok && b.UnmarshalText([]byte(strings.Replace(rest, "/", "", 1))) == nil
+}
+
+// direct returns the archive as somebody sees it to whom the target tells the truth.
+func (m *model) direct() *archive.Archive {
+	return archive.Open(&client{hostileTarget: m.target}, simKey, archive.Options{})
+}
+
+// noteStored is hostileTarget.stored. It leaves out the manifests of images and settings.
+func (m *model) noteStored(by *client, name string) {
+	b, isManifest := parseManifestName(name)
+	d := m.sealing[by.process]
+	if !isManifest || d == nil || m.byName[name] != nil || m.isImage(b.Series) {
+		return
+	}
+	s := &stored{Backup: b, name: d.name, content: d.head}
+	m.all, m.byName[name], d.line = append(m.all, s), s, append(d.line, name)
+	if m.ordering != nil {
+		m.order(*m.ordering)
+	}
+}
+
+// isImage tells the series of an image from that of its clone.
+func (m *model) isImage(series archive.SeriesID) bool {
+	for _, in := range []objects{m.target.objects, m.target.standIn} {
+		for name := range in {
+			if strings.HasPrefix(name, "uses/"+series.String()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (m *model) exists(s *stored) bool { return m.target.has(s.Object()) }
+
+// checkDeletion is hostileTarget.deleting.
+func (m *model) checkDeletion(by *client, names []string) {
+	m.dirty = m.dirty || len(names) > 0
+	for _, name := range names {
+		if s := m.byName[name]; s != nil && s.done && !s.ordered && !slices.ContainsFunc(m.everyone, func(c *simCluster) bool { return m.mayExpire(c, s) }) {
+			m.fail("%s deletes backup %s of %s, which is within its retention", by.process.name, s.ShortID(), s.name)
+		} else if _, looksReal := parseManifestName(name); slices.Contains(m.junk, name) && (!looksReal || m.ordering == nil) {
+			m.fail("%s deletes %s, which it has not written", by.process.name, name)
+		}
+	}
+}
+
+// mayExpire reports whether a policy of a cluster may delete a backup. A later one of the same volume has to stand in for it,
+// by being beyond the retention itself, or by being close. No step of the thinning is wider than a quarter of its age.
+func (m *model) mayExpire(c *simCluster, s *stored) bool {
+	for _, d := range c.disks {
+		if c.leastKeep == 0 || !slices.Contains(d.line, s.Object()) {
+			continue
+		}
+		now := int64(0)
+		for _, name := range d.line {
+			now = max(now, m.byName[name].ClockMs)
+		}
+		for _, name := range d.line {
+			later := m.byName[name]
+			if later != s && later.ClockMs >= s.ClockMs && (now-later.ClockMs >= c.leastKeep.Milliseconds() || later.ClockMs-s.ClockMs <= (now-s.ClockMs)/4) {
+				s.ordered = true
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// order notes that a request asks to delete backups.
+func (m *model) order(req api.RemoveBackups) {
+	before, _ := time.Parse(time.RFC3339, req.Before)
+	for _, s := range m.all {
+		if s.name == req.Name && !req.DryRun && (req.All || req.ID == s.ShortID() || req.Before != "" && s.AtMs < before.UnixMilli()) {
+			s.ordered = true
+		}
+	}
+}
+
+func (m *model) withID(id string) *stored {
+	for _, s := range m.all {
+		if strings.HasPrefix(hex.EncodeToString(s.Sum[:]), id) {
+			return s
+		}
+	}
+	return nil
+}
+
+// reported notes that a backup was called done, and checks that the target has it.
+func (m *model) reported(id string, want *content) {
+	s := m.withID(id)
+	switch {
+	case s == nil:
+		m.fail("backup %s is reported as done, and has never reached the target", id)
+	case want != nil && s.content != *want:
+		m.fail("backup %s is reported as done, and lacks a write", id)
+	case !s.done:
+		s.done = true
+		m.check(m.direct(), s)
+	}
+}
+
+// check restores a backup, unless it was rightly deleted.
+func (m *model) check(a *archive.Archive, s *stored) {
+	if s.ordered && !m.exists(s) {
+		return
+	}
+	got, err := readWhole(a, s.Backup)
+	if err != nil || got != s.content {
+		m.fail("backup %s of %s was done, and restores as %v instead of %v: %v", s.ShortID(), s.name, got, s.content, err)
+	}
+}
+
+func readWhole(a *archive.Archive, b archive.Backup) (content, error) {
+	ctx, to := context.Background(), newArrival()
+	manifest, err := a.Manifest(ctx, b)
+	if err != nil {
+		return content{}, err
+	}
+	reader, err := a.OpenDisk(ctx, manifest, &manifest.Disks[0])
+	if err == nil {
+		err = reader.ReadAll(ctx, to, func(uint64, uint64) {})
+	}
+	return to.got, err
+}
+
+// audit checks every backup that was done, if anything has been deleted.
+func (m *model) audit() {
+	if !m.dirty {
+		return
+	}
+	a := m.direct()
+	for _, s := range m.all {
+		if s.done {
+			m.check(a, s)
+		}
+	}
+	m.dirty = false
+}
+
+// checkChoice fails if a restore by name has passed over a later backup of the same volume.
+func (m *model) checkChoice(req api.RestoreBackup, chosen *stored) {
+	if chosen.name != req.Name {
+		m.fail("a restore of %s gives a backup of %s", req.Name, chosen.name)
+	}
+	var lines [][]string
+	for _, c := range m.everyone {
+		for _, d := range c.disks {
+			if i := slices.Index(d.line, chosen.Object()); i >= 0 {
+				lines = append(lines, d.line[i+1:])
+			}
+		}
+	}
+	passedOver := func(name string) bool {
+		s := m.byName[name]
+		return s.done && !s.ordered && s.name == req.Name && s.ClockMs > chosen.ClockMs
+	}
+	if req.ID == "" && req.At == "" && slices.ContainsFunc(lines, func(line []string) bool { return slices.ContainsFunc(line, passedOver) }) {
+		m.fail("a restore of %s gives backup %s, although there is a later one", req.Name, chosen.ShortID())
+	}
+}
+
+func (s *stored) String() string { return fmt.Sprintf("%s of %s", s.ShortID(), s.name) }
