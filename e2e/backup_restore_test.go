@@ -173,6 +173,7 @@ func TestBackup_GivesWayToAGuestWhileItsTargetIsDownOrSlow(t *testing.T) {
 	const size, chunk = 800 * mib, 16 * mib
 	host, outside := serve(t, filepath.Join(smallDisk(t, "1600M"), "store")), t.TempDir()
 	overwrite := func(seed uint64) []byte {
+		t.Helper()
 		p := random(chunk, seed)
 		for offset := int64(0); offset < size; offset += chunk {
 			writeAt(t, host, "v", p, offset)

@@ -207,10 +207,11 @@ func (r *restoration) createVolumes(ctx context.Context) (g meta.GroupID, named 
 
 // hold keeps the pruners of all clusters from the backup.
 func (r *restoration) hold(ctx context.Context, ids []scstore.VolumeID) error {
-	if err := r.place.Hold(ctx, r.manifest.Backup, ids...); err != nil {
+	err := r.place.Hold(ctx, r.manifest.Backup, ids...)
+	if err != nil && !errors.Is(err, scstore.ErrCorrupt) {
 		r.warn("the target cannot be written, so another cluster that uses it could delete the backup during the restore: %v", err)
+		return nil
 	}
-	_, err := r.place.Manifest(ctx, r.manifest.Backup) // otherwise the hold has come too late
 	return err
 }
 

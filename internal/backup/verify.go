@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -69,7 +70,7 @@ func (v *verification) run(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	for _, r := range v.records {
+	for _, r := range slices.SortedFunc(maps.Values(v.records), func(a, b *recorded) int { return cmp.Compare(a.Name, b.Name) }) {
 		if !r.InUse || !within(r.Name, name) || !caller.RightsOf(ctx).Sees(r.Name) {
 			continue
 		}

@@ -136,14 +136,18 @@ func (a *Archive) shelvesIn(ctx context.Context, series []SeriesID, name string,
 	var mu sync.Mutex
 	err = inParallel(ctx, requestsAtOnce, series, func(ctx context.Context, id SeriesID) error {
 		backups, err := a.Backups(ctx, id)
+		var labels []labelHash
 		byLabel := map[labelHash][]Backup{}
 		for _, b := range backups {
-			if b.Label != ofBases && (anyName || b.Label.Name == wanted) {
-				byLabel[b.Label] = append(byLabel[b.Label], b)
+			if b.Label == ofBases || !anyName && b.Label.Name != wanted {
+				continue
+			} else if byLabel[b.Label] == nil {
+				labels = append(labels, b.Label)
 			}
+			byLabel[b.Label] = append(byLabel[b.Label], b)
 		}
-		for label, backups := range byLabel {
-			shelf, err := a.shelfOf(ctx, backups)
+		for _, label := range labels {
+			shelf, err := a.shelfOf(ctx, byLabel[label])
 			if err != nil {
 				return err
 			}

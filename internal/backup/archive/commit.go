@@ -145,13 +145,7 @@ func (w *Writer) confirmAncestors(ctx context.Context) error {
 	} else if err := inParallel(ctx, requestsAtOnce, w.newBases, w.confirmManifest); err != nil {
 		return err
 	}
-	return inParallel(ctx, requestsAtOnce, w.marked, func(ctx context.Context, m marked) error {
-		index, err := m.indexed(ctx)
-		if err == nil && index[m.name] == "" {
-			return fmt.Errorf("the target has not kept object %s: %w", m.index, scstore.ErrUnreachable)
-		}
-		return err
-	})
+	return inParallel(ctx, requestsAtOnce, w.marked, func(ctx context.Context, m marked) error { return m.confirm(ctx, m.name) })
 }
 
 func (w *Writer) confirmParent(ctx context.Context) error {

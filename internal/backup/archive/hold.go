@@ -21,9 +21,15 @@ func holdNames(b Backup, restored []scstore.VolumeID) (names []string) {
 }
 
 // Hold keeps the pruners of all clusters from a backup while volumes are restored from it. It lasts for at least Grace, and
-// can be repeated. It has come too late unless the manifest can be read afterwards.
+// can be repeated. Errors: a *DamageError if the backup is gone already; those of the store.
 func (a *Archive) Hold(ctx context.Context, b Backup, restored ...scstore.VolumeID) error {
-	return a.holdsOf(b.Series).add(ctx, time.Time{}, holdNames(b, restored)...)
+	holds, names := a.holdsOf(b.Series), holdNames(b, restored)
+	if err := holds.add(ctx, time.Time{}, names...); err != nil {
+		return err
+	} else if _, err := a.Manifest(ctx, b); err != nil {
+		return err
+	}
+	return holds.confirm(ctx, names...)
 }
 
 // Release ends a Hold.

@@ -3,10 +3,12 @@ package archive
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"scstore"
 	"scstore/internal/backup/target"
 )
 
@@ -83,6 +85,15 @@ func (m markers) add(ctx context.Context, lockedUntil time.Time, names ...string
 			index[name] = rand.Text()
 		}
 	})
+}
+
+// confirm reads that the index has some markers, which may have gone to a stand-in for the target.
+func (m markers) confirm(ctx context.Context, names ...string) error {
+	index, err := m.indexed(ctx)
+	if err == nil && slices.ContainsFunc(names, func(name string) bool { return index[name] == "" }) {
+		return fmt.Errorf("the target has not kept object %s: %w", m.index, scstore.ErrUnreachable)
+	}
+	return err
 }
 
 // remove deletes markers. The objects go last, because they lead the next pruner here after a crash.

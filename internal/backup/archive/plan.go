@@ -162,7 +162,7 @@ func (e *evidence) liveAttempts() (live map[Attempt]bool, over []ID) {
 	ancestors := e.ancestors(attempts)
 	for at, sign := range attempts {
 		ended := e.abandoned.covers(at.ID) || e.finished.covers(at.ID) || e.ended[at.ID] || ancestors.covers(at.ID)
-		if ended || e.silent[sign] && !e.running[at.ID] {
+		if ended || e.silent[sign] {
 			over = append(over, at.ID)
 		} else {
 			live[at] = true

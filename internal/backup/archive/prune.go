@@ -27,7 +27,7 @@ type PruneOptions struct {
 	Expected []Backup // have been completed
 	Finished []ID     // have been completed, and so have the earlier ones of their sessions
 	Ended    []ID     // attempts that have failed
-	Running  []ID     // attempts that are running, or will be continued
+	Running  []ID     // attempts that were running when the log last heard of them
 
 	// LockedSince is the time from which objects are still locked; zero if none are. No deletion of those is attempted.
 	LockedSince time.Time
