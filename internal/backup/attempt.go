@@ -198,7 +198,7 @@ func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) err
 		Series: a.record.Series, Label: d.Label, Definition: json.RawMessage(encode(d.Definition)), AtMs: atMs, ClockMs: nextClock(a.record.newest().Backup, atMs, sealedAt.Sub(j.seenAt), s.policy),
 		Damaged: a.damaged, LockedUntil: func() time.Time { return j.lockedUntil(s) }, Progress: a.gauge.set,
 	}
-	disks := &exports{state: j.state, subject: s}
+	disks := &exports{state: j.state, subject: s, inUse: &j.reading}
 	defer disks.close()
 	if err := disks.open(d.Disks, *a.pending.Load()); err != nil {
 		return err
@@ -234,7 +234,7 @@ func (a *attempt) send(ctx context.Context, disks *exports, newest *archive.Mani
 			}
 		}
 		if parent != nil {
-			if m, err := a.write(ctx, parent, inputs); !a.isDamage(ctx, err) {
+			if m, err := a.write(ctx, disks, parent, inputs); ctx.Err() != nil || !a.isDamage(ctx, err) {
 				return m, err
 			}
 			break
@@ -244,10 +244,10 @@ func (a *attempt) send(ctx context.Context, disks *exports, newest *archive.Mani
 	if err != nil {
 		return nil, err
 	}
-	return a.write(ctx, nil, inputs)
+	return a.write(ctx, disks, nil, inputs)
 }
 
-func (a *attempt) write(ctx context.Context, parent *archive.Manifest, inputs []archive.Input) (*archive.Manifest, error) {
+func (a *attempt) write(ctx context.Context, disks *exports, parent *archive.Manifest, inputs []archive.Input) (*archive.Manifest, error) {
 	j, o := a.job, a.options
 	o.Parent, o.SameSession = parent, parent != nil && j.hasWritten(parent.Backup)
 	j.written = nil
@@ -261,6 +261,9 @@ func (a *attempt) write(ctx context.Context, parent *archive.Manifest, inputs []
 	if err == nil {
 		failpoint.Hit("backup:written")
 		m, err = w.Commit(ctx)
+	}
+	if err != nil && ctx.Err() != nil { // a guest may be waiting for the space, and the target may be slow to delete
+		disks.close()
 	}
 	if err != nil && w.Abandon(ctx) && !o.SameSession {
 		a.fruitless = append(a.fruitless, w.ID().Session)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -15,6 +16,7 @@ import (
 type exports struct {
 	*state
 	subject *subject
+	inUse   *atomic.Bool // is true from open until close
 	disks   []archive.Disk
 	opened  []*Export // one for each of disks, and then bases
 }
@@ -28,6 +30,7 @@ func (e *exports) export(id scstore.VolumeID, at scstore.Position) (*Export, err
 }
 
 func (e *exports) open(disks []archive.Disk, at positions) error {
+	e.inUse.Store(true)
 	for _, d := range disks {
 		x, err := e.export(d.ID, at[d.ID])
 		if err != nil {
@@ -47,10 +50,13 @@ func (e *exports) open(disks []archive.Disk, at positions) error {
 	return nil
 }
 
+// close may be called again.
 func (e *exports) close() {
 	for _, x := range e.opened {
 		x.Close()
 	}
+	e.opened = nil
+	e.inUse.Store(false)
 }
 
 // since returns the disks with their changes since some positions. A disk without one comes whole, with its bases.

@@ -25,10 +25,13 @@ const (
 type yielding struct {
 	replica.Past
 	*state
+	follower *Follower
 }
 
 // Past adds to the history of a host what its backups can give up for space.
-func (p *Parts) Past(history replica.Past) replica.Past { return yielding{history, p.Follower.state} }
+func (p *Parts) Past(history replica.Past) replica.Past {
+	return yielding{history, p.Follower.state, p.Follower}
+}
 
 // Any is that of replica.Past.
 func (y yielding) Any() bool { return len(y.targets.all()) > 0 || y.Past.Any() }
@@ -87,8 +90,12 @@ func (y yielding) giveUp(ctx context.Context, s *subject) bool {
 	if s.InUse {
 		y.Tell(ctx, api.Event{Kind: api.EventBackup, Subject: s.Name, Text: s.sentence("the next one sends everything, because host " + y.Log.HostName(y.Here) + " has needed space")})
 	}
+	// A running backup may be reading the newest position, which the log keeps anyway. The caller can seal the volume to
+	// free that one, but only after the backup has closed it.
+	j, release := y.follower.jobOf(s.key())
+	defer release()
 	retry.Until(ctx, letGoTimeout, func() bool {
-		return !slices.ContainsFunc(s.IDs, func(id scstore.VolumeID) bool { return y.lingers(s.Group, id, kept[id]) })
+		return !j.reading.Load() && !slices.ContainsFunc(s.IDs, func(id scstore.VolumeID) bool { return y.lingers(s.Group, id, kept[id]) })
 	})
 	return true
 }

@@ -91,7 +91,7 @@ func (w *Writer) writeBase(ctx context.Context, series SeriesID, in BaseInput) (
 	}
 	base := w.archive.NewWriter(WriteOptions{Series: series, Label: Label{Kind: KindBase}, AtMs: w.o.AtMs, LockedUntil: w.o.LockedUntil})
 	base.progress = w.progress
-	defer base.Abandon(ctx)
+	w.lastBase = base
 	if err := base.Write(ctx, []Input{{Disk: Disk{SizeBytes: in.SizeBytes}, Source: in.Source}}); err != nil {
 		return nil, err
 	}

@@ -215,6 +215,9 @@ const abandonTimeout = 2 * time.Second
 // Abandon removes the packs of a backup unless its manifest may have been stored, and reports whether it has. A pruner
 // deletes what it leaves.
 func (w *Writer) Abandon(ctx context.Context) (removed bool) {
+	if w.lastBase != nil {
+		w.lastBase.Abandon(ctx)
+	}
 	if w.committing {
 		return false
 	} else if w.packer.open.Index == 0 {

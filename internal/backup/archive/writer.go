@@ -62,6 +62,7 @@ type Writer struct {
 	progress *progress
 	manifest Manifest
 	newBases []Backup
+	lastBase *Writer // of the last base that it has begun to send; nil if there is none
 	marked   []marked
 	// committing says that the manifest may have been stored.
 	committing bool
