@@ -19,6 +19,7 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
+	"scstore/internal/base/invariant"
 	"scstore/internal/testkit"
 )
 
@@ -587,12 +588,16 @@ func (s *simulation) checkExpiry(c *simCluster) {
 	}
 }
 
-// seeds returns the seeds of a test: the first few with -short, and otherwise as many as the flag says.
+// seeds returns the seeds of a test: the first few with -short and in the builds for the race detector, where each takes
+// seconds, and otherwise as many as the flag says.
 func seeds(t *testing.T, few uint64) (first, end uint64) {
 	if *onlySeed != 0 {
 		return *onlySeed, *onlySeed + 1
 	}
 	first = testkit.Seed(t)
+	if invariant.Enabled {
+		return first, first + few
+	}
 	return first, first + testkit.Cases(few, *simSeeds)
 }
 

@@ -43,7 +43,7 @@ var (
 	store    = matching(`^(fs|nbd)[/ ]`)
 	replicas = matching(`^internal/storage/replica[/ ]`)
 	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
-	// These take minutes with all their seeds, and would take an hour under the race detector.
+	// These take minutes with all their seeds.
 	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
@@ -85,7 +85,7 @@ var parts = []part{
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual)},
 	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
-	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas, backupSeeds)},
+	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas)},
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
 	{name: "invariants", targets: inRace, tags: checked, has: serial},
 	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},
