@@ -258,13 +258,16 @@ func TestBackups_BesideRestic(t *testing.T) {
 		rewriteOnePercent(t, d, s, rng, 1)
 		backUp()
 	}
-	f.restic(theirs, "backup", d.v1)
+	_, added := f.cost(theirs, func() { f.restic(theirs, "backup", d.v1) })
+	t.Logf("restic stores the aged disk in %.0f further MiB", added)
 	remove()
 	s, _ = f.host(ours)
 	compare("the whole restore after 44 such backups", func() {
 		f.firstRead(s, "4 GiB", 0)
 		testkit.Eventually(t, "the restore is complete", func() bool { time.Sleep(200 * time.Millisecond); return !restoring(t, s) })
 	}, "restore", "latest", "--sparse", "--target", f.dir+"/restored")
+	traffic := answerOf[api.BackupStatus](t, s, "backup", "ls").Targets[0].Traffic
+	t.Logf("the restore has received %d MiB in %d requests", traffic.ReceivedBytes/mib, traffic.Requests())
 	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", d.v1, s.URL("v"))
 }
 

@@ -128,7 +128,7 @@ func awaitRestore(ctx context.Context, e *environ, c *api.Client, of *api.Restor
 		case i < 0:
 			wellAt = time.Now()
 		case running[i].Damaged:
-			return scstore.Hint(fmt.Errorf("%s: %w", running[i].Problem, scstore.ErrCorrupt), "the damaged blocks cannot be read; find an intact backup with scstore backup verify")
+			return scstore.Hint(fmt.Errorf("%s: %w", running[i].Problem, scstore.ErrCorrupt), api.DamagedRestoreHint)
 		case time.Since(wellAt) > restorePatience:
 			return scstore.Hint(errors.New(running[i].Problem), "the host keeps retrying the restore: see scstore backup ls")
 		}

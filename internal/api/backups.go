@@ -136,6 +136,21 @@ type LiveRestore struct {
 	Progress *Transfer `json:"progress,omitempty"` // missing while it is unknown
 	Problem  string    `json:"problem,omitempty"`  // why it does not go on; its host keeps trying
 	Damaged  bool      `json:"damaged,omitempty"`  // the problem is an object that is missing or damaged
+	// Unreadable is what that damage costs. The restore ends when these ranges are overwritten, or the objects are back.
+	Unreadable *Unreadable `json:"unreadable,omitempty"`
+}
+
+// DamagedRestoreHint says how a restore from a damaged backup can be finished.
+const DamagedRestoreHint = "put the object back, or overwrite the ranges that scstore backup ls --json lists, and the restore ends; scstore backup verify finds an intact backup"
+
+// MaxUnreadableRanges limits Unreadable.Ranges.
+const MaxUnreadableRanges = 1000
+
+// Unreadable is the parts of a volume that a damaged backup cannot supply, as of the last attempt to fetch them.
+type Unreadable struct {
+	Bytes  int64   `json:"bytes"`
+	Count  int     `json:"count"`  // of all ranges
+	Ranges []Range `json:"ranges"` // the first of them
 }
 
 // BackUp is a request for backups now.

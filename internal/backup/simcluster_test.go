@@ -53,7 +53,10 @@ func (d difference) Read(first scstore.BlockIndex, p []byte) error {
 	return nil
 }
 
-// arrival is an archive.Destination. It begins with numbers that no disk has.
+// notArrived is a number that no disk has.
+const notArrived = 1 << 63
+
+// arrival is a volume that is being restored.
 type arrival struct {
 	mu  sync.Mutex
 	got content
@@ -62,7 +65,7 @@ type arrival struct {
 func newArrival() *arrival {
 	a := &arrival{}
 	for i := range a.got {
-		a.got[i] = 1 << 63
+		a.got[i] = notArrived
 	}
 	return a
 }
@@ -81,6 +84,16 @@ func (a *arrival) ZeroBlocks(e scstore.Extent) error {
 	return a.WriteBlocks(e.First, make([]byte, e.Count*scstore.BlockSize))
 }
 
+func (a *arrival) EachUnreadable(f func(scstore.Extent)) error {
+	for i, number := range a.got {
+		if number == notArrived {
+			f(scstore.Extent{First: scstore.BlockIndex(i), Count: 1})
+		}
+	}
+	return nil
+}
+
+func (*arrival) AdoptOverwrites(context.Context) error  { return nil }
 func (*arrival) Lacks(e scstore.Extent) (uint64, error) { return e.Count, nil }
 func (*arrival) Await(context.Context) error            { return nil }
 

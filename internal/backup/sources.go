@@ -115,6 +115,9 @@ func (ss *Sources) Serve(ctx context.Context) {
 		}
 		for id, s := range open {
 			s.end(ctx)
+			if s.alerted != "" {
+				s.alert(ctx, s.alerted, fmt.Sprintf("the restore of %s has ended", s.alerted), "ended")
+			}
 			ss.mu.Lock()
 			delete(ss.open, id)
 			ss.mu.Unlock()
@@ -132,6 +135,9 @@ func (ss *Sources) describe(r liveRestore) api.LiveRestore {
 		out.Progress = s.gauge.read()
 		if err := s.failure.Load(); err != nil {
 			out.Problem, out.Damaged = (*err).Error(), errors.Is(*err, transfer.ErrDamagedBackup)
+			if left, is := errors.AsType[*unreadableError](*err); is {
+				out.Unreadable = &left.Unreadable
+			}
 		}
 	} else if r.owner != ss.Here && ss.Hosts().Silent()[r.owner] {
 		out.Problem = "its host does not answer"
@@ -146,10 +152,13 @@ func (ss *Sources) findings() (stuck, running []api.Finding) {
 	}
 	for _, r := range ss.restores() {
 		f := api.Finding{Severity: api.SeverityWarning, Subject: r.name, Hint: "see scstore backup ls; the restore resumes automatically"}
-		switch problem := ss.describe(r).Problem; {
+		switch now := ss.describe(r); {
 		case r.name == "" || api.InDrill(r.name):
-		case problem != "":
-			f.Message = stalled(r.name, problem)
+		case now.Problem != "":
+			f.Message = stalled(r.name, now.Problem)
+			if now.Damaged {
+				f.Hint = api.DamagedRestoreHint
+			}
 			stuck = append(stuck, f)
 		default:
 			f.Message = fmt.Sprintf("volume %s depends on target %s until its restore is complete", r.name, r.Target)
@@ -179,7 +188,7 @@ type source struct {
 
 	// Only Sources.Serve uses these.
 	heldAt  time.Time
-	alerted bool
+	alerted string // the name of the volume while there is an alert about it
 }
 
 // open returns the reader, anew after a change of the target's credentials.
@@ -227,7 +236,7 @@ func (s *source) Read(ctx context.Context, extents []scstore.Extent, to propagat
 // ReadAll is that of transfer.Backup.
 func (s *source) ReadAll(ctx context.Context, to transfer.Restoring) error { return s.readAll(ctx, to) }
 
-func (s *source) readAll(ctx context.Context, to archive.Destination) error {
+func (s *source) readAll(ctx context.Context, to restoring) error {
 	reader, err := s.open(ctx)
 	if err == nil {
 		err = reader.ReadAll(ctx, arriving{to, s}, func(blocks, needed uint64) {
@@ -235,7 +244,10 @@ func (s *source) readAll(ctx context.Context, to archive.Destination) error {
 			s.measure()
 		})
 	}
-	if err = s.explain(err); err != nil {
+	if err = s.explain(err); errors.Is(err, transfer.ErrDamagedBackup) {
+		err = settleDamage(ctx, to, err)
+	}
+	if err != nil {
 		s.failure.Store(&err)
 	} else {
 		s.end(ctx) // before anybody learns that the restore is complete
@@ -268,12 +280,12 @@ func (s *source) measure() {
 // tend renews the hold, and tells when the restore stalls or goes on again.
 func (s *source) tend(ctx context.Context, name string) {
 	s.measure()
-	if err := s.failure.Load(); (err != nil) != s.alerted && name != "" {
-		if s.alerted = err != nil; s.alerted {
-			s.alert(ctx, name, stalled(name, (*err).Error()), "begun")
-		} else {
-			s.alert(ctx, name, fmt.Sprintf("the restore of %s goes on", name), "ended")
-		}
+	if err := s.failure.Load(); err != nil && s.alerted == "" && name != "" {
+		s.alert(ctx, name, stalled(name, (*err).Error()), "begun")
+		s.alerted = name
+	} else if err == nil && s.alerted != "" {
+		s.alert(ctx, s.alerted, fmt.Sprintf("the restore of %s goes on", s.alerted), "ended")
+		s.alerted = ""
 	}
 	if p := s.targets.all()[s.Target]; p != nil && !s.ended.Load() && time.Since(s.heldAt) > holdEvery {
 		soon, cancel := context.WithTimeout(ctx, archive.ReachTimeout)

@@ -7,9 +7,11 @@ type piece struct {
 	entry
 	series SeriesID
 	fresh  bool // its blocks have no frame yet
+	// lost is the damage of the page that would say where its blocks are; nil for any other piece.
+	lost *DamageError
 }
 
-func (p piece) zeros() bool { return !p.fresh && p.Frame == Ref{} }
+func (p piece) zeros() bool { return !p.fresh && p.lost == nil && p.Frame == Ref{} }
 
 // from returns the part of a piece from a block on.
 func (p piece) from(first scstore.BlockIndex) piece {

@@ -3,6 +3,7 @@ package archive
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"sort"
 
@@ -126,6 +127,8 @@ func (a *Archive) packsOf(ctx context.Context, r placedRun) (list []packInfo, er
 type openRun struct {
 	series SeriesID
 	pages  []pageRef
+	// tolerant makes a damaged page a lost piece instead of an error, so that the rest of the disk can be read.
+	tolerant bool
 }
 
 func (a *Archive) openRuns(ctx context.Context, runs []placedRun) ([]openRun, error) {
@@ -135,7 +138,7 @@ func (a *Archive) openRuns(ctx context.Context, runs []placedRun) ([]openRun, er
 	for i, r := range runs {
 		reads.Go(func() error {
 			pages, err := readList(ctx, a, r.series, r.Directory, parseDirectory)
-			list[i] = openRun{r.series, pages}
+			list[i] = openRun{series: r.series, pages: pages}
 			return err
 		})
 	}
@@ -168,21 +171,49 @@ func overlapping[T any](list []T, window scstore.Extent, extent func(*T) scstore
 	return list[:sort.Search(len(list), func(i int) bool { return extent(&list[i]).First >= window.End() })]
 }
 
+// page reads one page of a run. Errors: those of Archive.fetch.
+func (a *Archive) page(ctx context.Context, series SeriesID, p pageRef) ([]entry, error) {
+	page, err := cached(ctx, a, a.pages, p.Page, func() ([]entry, error) { return readList(ctx, a, series, p.Page, parsePage) })
+	if err == nil && (len(page) == 0 || page[0].First != p.First || page[len(page)-1].End() != p.End()) {
+		return nil, p.Page.damage(series)
+	}
+	return page, err
+}
+
+// pagesAtOnce is how many pages of a run a scan reads together.
+const pagesAtOnce = 8
+
+// readAhead fills the cache with the first of some pages, unless it has the very first. It leaves damage to the reader of each page.
+func (a *Archive) readAhead(ctx context.Context, series SeriesID, pages []pageRef) error {
+	if len(pages) == 1 || a.pages.Contains(pages[0].Page) {
+		return nil
+	}
+	return inParallel(ctx, pagesAtOnce, pages[:min(len(pages), pagesAtOnce)], func(ctx context.Context, p pageRef) error {
+		if _, err := a.page(ctx, series, p); !isDamage(err) {
+			return err
+		}
+		return nil
+	})
+}
+
 // scan returns the entries of a run within a window.
 func (a *Archive) scan(ctx context.Context, r openRun, window scstore.Extent) cursor {
 	pages := overlapping(r.pages, window, func(p *pageRef) scstore.Extent { return p.Extent })
 	var entries []entry
 	return func() (piece, error) {
-		for ; len(entries) == 0; pages = pages[1:] {
+		for len(entries) == 0 {
 			if len(pages) == 0 {
 				return piece{}, nil
+			} else if err := a.readAhead(ctx, r.series, pages); err != nil {
+				return piece{}, err
 			}
 			p := pages[0]
-			page, err := cached(ctx, a, a.pages, p.Page, func() ([]entry, error) { return readList(ctx, a, r.series, p.Page, parsePage) })
-			if err != nil {
+			pages = pages[1:]
+			page, err := a.page(ctx, r.series, p)
+			if damage, is := errors.AsType[*DamageError](err); is && r.tolerant {
+				return piece{entry: entry{Extent: p.Clamp(window)}, lost: damage}, nil
+			} else if err != nil {
 				return piece{}, err
-			} else if len(page) == 0 || page[0].First != p.First || page[len(page)-1].End() != p.End() {
-				return piece{}, p.Page.damage(r.series)
 			}
 			entries = overlapping(page, window, func(e *entry) scstore.Extent { return e.Extent })
 		}

@@ -26,6 +26,7 @@ func newFolder(t *testing.T) target.Store {
 
 // suite is what must hold at every kind of target.
 var suite = map[string]func(*testing.T, newStore){
+	"a damaged page":              aDamagedPageCostsOnlyItsBlocks,
 	"a long life":                 aLongLife,
 	"a large and scattered disk":  aLargeScatteredDisk,
 	"killed at every step":        killedAtEveryStep,
@@ -308,5 +309,24 @@ func manyObjects(t *testing.T, open newStore) {
 	result := sure(o.prune(o.superseded))(t)
 	if packs, _ := w.objects(packFolder); w.restoreAll("pruning") != 1 || len(result.Gone) != backups-1 || len(packs) > 3*maxSmallPacks {
 		t.Errorf("%d backups were removed, and %d packs are left", len(result.Gone), len(packs))
+	}
+}
+
+func aDamagedPageCostsOnlyItsBlocks(t *testing.T, open newStore) {
+	ctx, w := t.Context(), newWorld(t, open(t))
+	o, disk := w.owner("v"), make(content, 30_000).scribbled(w.random, 8000, 1)
+	check(t, o.backUp(disk))
+	m := o.options.Parent
+	r := sure(w.open().OpenDisk(ctx, m, &m.Disks[0]))(t)
+	victim := r.runs[0].pages[1]
+	name := victim.Page.Pack.name(m.Backup.Series)
+	pack := sure(w.store.Get(ctx, target.Object{Name: name}, 0, 2*packBytes))(t)
+	pack[victim.Page.Offset] ^= 1
+	check(t, o.archive.removeAll(ctx, name, name))
+	check(t, w.store.Put(ctx, name, pack, time.Time{}))
+
+	c := &comparison{t: t, want: disk}
+	if err := r.ReadAll(ctx, c, func(uint64, uint64) {}); !isDamage(err) || c.arrived.Load() != int64(len(disk))-int64(victim.Count) {
+		t.Errorf("%d of %d blocks have arrived, and the page spans %d: %v", c.arrived.Load(), len(disk), victim.Count, err)
 	}
 }

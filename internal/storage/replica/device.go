@@ -165,12 +165,17 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetchFunc) error {
 			}
 			continue
 		}
+		if errors.Is(why, transfer.ErrDamagedBackup) {
+			return why
+		}
 		now := d.r.set.now()
 		if patience == 0 {
 			patience = now + fetchPatience
 		}
-		if failed := d.fetch(m, patience-now, fetch); errors.Is(failed, scstore.ErrNoSpace) || errors.Is(failed, transfer.ErrDamagedBackup) {
+		if failed := d.fetch(m, patience-now, fetch); errors.Is(failed, scstore.ErrNoSpace) {
 			return failed
+		} else if errors.Is(failed, transfer.ErrDamagedBackup) { // the damage may be in blocks that were only read ahead
+			why = failed
 		} else if failed != nil {
 			late := d.r.set.now() >= patience
 			if !late || why == nil { // a late error only says that the time is over

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"scstore"
 	"scstore/internal/storage/replica/table"
@@ -48,6 +49,52 @@ func (r Restoring) ZeroBlocks(e scstore.Extent) error {
 		}
 	}
 	return err
+}
+
+// EachUnreadable calls f, in order, with the blocks that have neither arrived nor been overwritten.
+func (r Restoring) EachUnreadable(f func(scstore.Extent)) error {
+	t := r.target.Table
+	return table.EachPiece(t.Table, t.Blocks(), func(p scstore.Piece) error {
+		if p.State == scstore.PieceRemote {
+			f(p.Extent)
+		}
+		return nil
+	})
+}
+
+// AdoptOverwrites ends a restore from a damaged backup, once all blocks that have not arrived are overwritten. The restored
+// position gets their new content, because only a complete position can be copied. The overwrites are made durable
+// first. After a crash in between, the next attempt comes here again. Errors: ErrAbsent if a block is not overwritten.
+func (r Restoring) AdoptOverwrites(ctx context.Context) error {
+	t, buffer := r.target.Table, make([]byte, SpanBlocks*scstore.BlockSize)
+	if err := t.Sync(ctx); err != nil {
+		return err
+	}
+	return t.EachLack(r.target.At, func(missing []scstore.Extent) error {
+		for _, m := range missing {
+			for first := m.First; first < m.End(); first += SpanBlocks {
+				blocks := min(uint64(m.End()-first), SpanBlocks)
+				if err := r.adopt(first, buffer[:blocks*scstore.BlockSize]); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
+
+func (r Restoring) adopt(first scstore.BlockIndex, p []byte) error {
+	if err := r.mayGoOn(); err != nil {
+		return err
+	}
+	clear(p)
+	gaps, _, err := r.target.Table.ReadBlocks(first, p, nil, false)
+	if err != nil {
+		return err
+	} else if slices.ContainsFunc(gaps, func(gap scstore.Piece) bool { return gap.State == scstore.PieceRemote }) {
+		return fmt.Errorf("the blocks from %d on are not all overwritten: %w", first, scstore.ErrAbsent)
+	}
+	return r.WriteBlocks(first, p)
 }
 
 // Await returns when the next blocks may be requested. Those of a boot go first.
