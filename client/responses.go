@@ -47,7 +47,7 @@ type BackupStatus = api.BackupStatus
 type BackupSubject = api.BackupSubject
 
 // BackupTarget is a folder or a bucket for backups. No answer has its key or its credentials, and a caller without a role
-// in the cluster gets only its name and its lock.
+// in the cluster gets only its name, its lock, and how it is used and verified.
 type BackupTarget = api.BackupTarget
 
 // BackupTraffic counts the requests to a target, and the bytes of their content.
@@ -357,6 +357,9 @@ type Transfer = api.Transfer
 
 // Undeleted is the result of Undelete.
 type Undeleted = api.Undeleted
+
+// Unreadable is the parts of a volume that a damaged backup cannot supply, as of the last attempt to fetch them.
+type Unreadable = api.Unreadable
 
 // User is an account.
 type User = api.User

@@ -249,11 +249,24 @@ func TestBackups_BesideRestic(t *testing.T) {
 		peerSeconds, peerAdded := f.cost(theirs, func() { f.restic(theirs, restic...) })
 		t.Logf("%s: %.2f s and %.1f MiB; restic %.2f s and %.1f MiB; ratios %.3f and %.3f", what, seconds, added, peerSeconds, peerAdded, seconds/peerSeconds, added/peerAdded)
 	}
+	restore := func(what string) {
+		empty, remove := f.host(ours)
+		defer remove()
+		compare(what, func() {
+			f.firstRead(empty, "4 GiB", 0)
+			testkit.Eventually(t, "the restore is complete", func() bool { time.Sleep(200 * time.Millisecond); return !restoring(t, empty) })
+		}, "restore", "latest", "--sparse", "--target", f.dir+"/restored")
+		traffic := answerOf[api.BackupStatus](t, empty, "backup", "ls").Targets[0].Traffic
+		t.Logf("the restore has received %d MiB in %d requests", traffic.ReceivedBytes/mib, traffic.Requests())
+		tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", d.v1, empty.URL("v"))
+		check(t, os.RemoveAll(f.dir+"/restored"))
+	}
 	compare(fmt.Sprintf("the first backup of %d MiB", blockCount(d.data)/256), backUp, "backup", d.v1)
 	for _, blocks := range []uint64{wanFileBlocks, wanFileBlocks, wanFileBlocks, 1} {
 		rewriteOnePercent(t, d, s, rng, blocks)
 		compare(fmt.Sprintf("1 %% in runs of %d blocks", blocks), backUp, "backup", d.v1)
 	}
+	restore("the whole restore after 4 such backups")
 	for range 40 {
 		rewriteOnePercent(t, d, s, rng, 1)
 		backUp()
@@ -261,14 +274,7 @@ func TestBackups_BesideRestic(t *testing.T) {
 	_, added := f.cost(theirs, func() { f.restic(theirs, "backup", d.v1) })
 	t.Logf("restic stores the aged disk in %.0f further MiB", added)
 	remove()
-	s, _ = f.host(ours)
-	compare("the whole restore after 44 such backups", func() {
-		f.firstRead(s, "4 GiB", 0)
-		testkit.Eventually(t, "the restore is complete", func() bool { time.Sleep(200 * time.Millisecond); return !restoring(t, s) })
-	}, "restore", "latest", "--sparse", "--target", f.dir+"/restored")
-	traffic := answerOf[api.BackupStatus](t, s, "backup", "ls").Targets[0].Traffic
-	t.Logf("the restore has received %d MiB in %d requests", traffic.ReceivedBytes/mib, traffic.Requests())
-	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", d.v1, s.URL("v"))
+	restore("the whole restore after 44 such backups")
 }
 
 // A measurement for docs/benchmarks.md: ten copies of the disk, spread over a volume of 64 TiB.

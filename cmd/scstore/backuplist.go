@@ -17,7 +17,8 @@ func newBackupList(e *environ) *cobra.Command {
 		Use:   "ls [NAME | FOLDER/] [--from TARGET]",
 		Short: "show the status of backups, or list the backups at a target",
 		Long: `Without arguments, show the backup policies, the newest backup of each VM and volume, the
-running restores, and the traffic of each target. This does not contact any target.
+running restores, and the traffic and last verification of each target. This does not contact
+any target.
 
 With --from, list the contents of a target, including backups of removed VMs and from other
 clusters. With the name of a VM or a volume, list each of its backups. The name / also lists
@@ -54,6 +55,7 @@ func showBackupStatus(ctx context.Context, e *environ, c *api.Client) error {
 	}
 	return e.print(status, func(w io.Writer) {
 		printBackupTargets(w, status.Targets)
+		printTargetProblems(w, status.Targets)
 		printSection(w, "POLICY OF\tTARGET\tKEEP\tEVERY", status.Policies, policyCells)
 		printSection(w, "NAME\tTARGET\tKEEP\tEVERY\tNEWEST BACKUP\tSTATE", status.Subjects, subjectCells)
 		printSection(w, "RESTORING\tTARGET\tPROGRESS", status.Restores, func(r api.LiveRestore) []string {
@@ -90,6 +92,9 @@ func subjectCells(s api.BackupSubject) []string {
 		state = "unknown"
 	case api.BackupChanged:
 	}
+	if s.KeepMs == 0 {
+		state += "; no policy"
+	}
 	if d := s.LastDrill; d != nil && d.Passed {
 		state += "; drill passed " + showTime(d.At)
 	}
@@ -115,9 +120,14 @@ func printBackupSeries(w io.Writer, list []api.BackupSeries) {
 	for _, s := range list {
 		cluster := "this"
 		if each = append(each, s.Backups...); s.OtherCluster {
-			cluster = "other"
+			cluster = "other " + api.ShortClusterID(s.Cluster)
+		}
+		if s.RestoredFrom != "" && s.RestoredFrom != s.Cluster {
+			cluster += ", restored from " + api.ShortClusterID(s.RestoredFrom)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", backupName(s.Name), s.Kind, s.Target, s.Count, showMoment(s.OldestAt), showMoment(s.At), humanSize(s.SizeBytes), humanSize(s.StoredBytes), cluster)
 	}
-	printSection(w, "BACKUP OF\tID\tKIND\tTARGET", each, func(b api.Backup) []string { return []string{showMoment(b.At), b.ID, string(b.Kind), b.Target} })
+	printSection(w, "BACKUP OF\tID\tKIND\tTARGET\tCLUSTER", each, func(b api.Backup) []string {
+		return []string{showMoment(b.At), b.ID, string(b.Kind), b.Target, api.ShortClusterID(b.Cluster)}
+	})
 }

@@ -17,7 +17,8 @@ func newBackupRemove(e *environ) *cobra.Command {
 		Short: "delete backups permanently",
 		Long: `Permanently delete backups of a VM or a volume, no matter which cluster made them. A policy
 deletes only its own backups, so use this command to free the space of a removed VM or of a
-cluster that no longer exists. You must be a cluster admin.
+cluster that no longer exists. You must be a cluster admin. If several clusters have backups
+of the name, choose one with --cluster.
 
 A backup is kept if Object Lock protects it, if a restore is reading it, or if a policy
 needs it as the base of the next backup.`,
@@ -40,6 +41,7 @@ needs it as the base of the next backup.`,
 	f.StringVar(&req.Target, "from", "", "name of the backup target")
 	f.BoolVar(&req.All, "all", false, "delete all backups of NAME")
 	f.StringVar(&req.ID, "id", "", "select the backup with this ID (see scstore backup ls NAME)")
+	f.StringVar(&req.Cluster, "cluster", "", clusterUsage)
 	f.BoolVar(&req.DryRun, "dry-run", false, "count the backups that would be deleted, and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("all", "before", "id")
 	return cmd

@@ -18,6 +18,8 @@ import (
 // restorePatience is how long --wait goes on while a restore has a problem that may pass.
 const restorePatience = time.Minute
 
+const clusterUsage = `select the backups of one cluster: its ID (see scstore backup ls --from TARGET), or "this"`
+
 func newBackupRestore(e *environ) *cobra.Command {
 	var req api.RestoreBackup
 	start, wait := false, false
@@ -32,6 +34,10 @@ is complete. A restore never overwrites an existing VM or volume.
 A VM is restored with its disks, firmware, hardware, network cards and firewall rules.
 Missing networks are created. With --volume, only the VM's disks are restored. To restore a
 single disk, give its name.
+
+If the name could mean backups of several clusters, timelines or volumes, the command takes
+those that the existing VM or volume of that name descends from. Otherwise it lists the
+candidates, and you choose with --cluster or --id.
 
 --settings restores the accounts, projects, networks and folder policies that the cluster
 lacks. On a new cluster, restore the settings first, so that tenants can find their backups.`,
@@ -58,6 +64,7 @@ lacks. On a new cluster, restore the settings first, so that tenants can find th
 	f.StringVar(&req.Target, "from", "", "name of the backup target")
 	f.StringVar(&req.As, "as", "", "restore under this name")
 	f.StringVar(&req.ID, "id", "", "select the backup with this ID (see scstore backup ls NAME)")
+	f.StringVar(&req.Cluster, "cluster", "", clusterUsage)
 	f.BoolVar(&start, "start", false, "start the restored VM")
 	f.BoolVar(&wait, "wait", false, "return only when all blocks have arrived")
 	f.BoolVar(&req.DryRun, "dry-run", false, "report what would be restored, and change nothing")
@@ -100,7 +107,11 @@ func tellRestored(e *environ, out *api.Restored) {
 	} else if len(out.Volumes) == 0 {
 		what = counted(len(out.Settings), "missing setting", "missing settings")
 	}
-	e.message("%s %s from the backup of %s", restored, what, showMoment(out.Backup.At))
+	source := showMoment(out.Backup.At)
+	if out.OtherCluster {
+		source += ", made by cluster " + api.ShortClusterID(out.Backup.Cluster)
+	}
+	e.message("%s %s from the backup of %s", restored, what, source)
 	for _, setting := range out.Settings {
 		e.message("%s %s", added, setting)
 	}

@@ -35,7 +35,8 @@ func newBackupTarget(e *environ) *cobra.Command {
 // targetFlags are the settings of a target that can change.
 type targetFlags struct {
 	credentials, authority, bandwidth string
-	lock                              time.Duration
+	lock, verifyEvery                 time.Duration
+	readOnly                          bool
 }
 
 func (t *targetFlags) declare(cmd *cobra.Command) {
@@ -44,11 +45,19 @@ func (t *targetFlags) declare(cmd *cobra.Command) {
 	f.StringVar(&t.authority, "ca-file", "", "PEM file with the endpoint's certificate authority, if the hosts do not already trust it")
 	f.StringVar(&t.bandwidth, "bandwidth", "", "bandwidth limit of each host in bytes per second, such as 20M; 0 means no limit")
 	durationFlag(f, &t.lock, "lock", "protect new backups from deletion for this long, such as 14d; requires a bucket with Object Lock")
+	durationFlag(f, &t.verifyEvery, "verify-every", "time between automatic verifications of a sample; a new target has 1d, and 0 turns them off")
+	f.BoolVar(&t.readOnly, "read-only", false, "only restore from the target and never change it, as for a rehearsal; --read-only=false ends that")
 }
 
 func (t *targetFlags) read(e *environ, cmd *cobra.Command) (req api.SetBackupTarget, err error) {
 	if cmd.Flags().Changed("lock") {
 		req.LockMs = new(t.lock.Milliseconds())
+	}
+	if cmd.Flags().Changed("verify-every") {
+		req.VerifyEveryMs = new(t.verifyEvery.Milliseconds())
+	}
+	if cmd.Flags().Changed("read-only") {
+		req.ReadOnly = &t.readOnly
 	}
 	if cmd.Flags().Changed("bandwidth") {
 		if req.BytesPerSecond = new(int64); t.bandwidth != "0" {
@@ -109,18 +118,28 @@ one, s3.amazonaws.com, stands for the endpoint of the bucket's region.`,
 	return cmd
 }
 
+// absoluteLocation makes the path of a folder absolute. It leaves URLs and SERVER:PATH to the host.
+func absoluteLocation(location string) (string, error) {
+	if first, _, _ := strings.Cut(location, "/"); location == "" || strings.Contains(first, ":") {
+		return location, nil
+	}
+	return filepath.Abs(location)
+}
+
+func endpointURL(endpoint string) string {
+	if endpoint != "" && !strings.Contains(endpoint, "://") {
+		return "https://" + endpoint
+	}
+	return endpoint
+}
+
 // completeLocation makes the path of a folder absolute, and takes from the environment what a bucket lacks.
 func completeLocation(e *environ, req *api.AddBackupTarget) (err error) {
 	if !strings.HasPrefix(req.URL, "s3://") {
-		if first, _, _ := strings.Cut(req.URL, "/"); req.URL != "" && !strings.Contains(first, ":") { // the host refuses SERVER:PATH and other URLs
-			req.URL, err = filepath.Abs(req.URL)
-		}
+		req.URL, err = absoluteLocation(req.URL)
 		return err
 	}
-	req.Endpoint = cmp.Or(req.Endpoint, e.getenv("AWS_ENDPOINT_URL_S3"), e.getenv("AWS_ENDPOINT_URL"))
-	if req.Endpoint != "" && !strings.Contains(req.Endpoint, "://") {
-		req.Endpoint = "https://" + req.Endpoint
-	}
+	req.Endpoint = endpointURL(cmp.Or(req.Endpoint, e.getenv("AWS_ENDPOINT_URL_S3"), e.getenv("AWS_ENDPOINT_URL")))
 	if !amazonRegional.MatchString(req.Endpoint) { // the region in such a name counts for more than that of the shell
 		req.Region = cmp.Or(req.Region, e.getenv("AWS_REGION"), e.getenv("AWS_DEFAULT_REGION"))
 	}
@@ -187,18 +206,26 @@ func readOrCreateKey(path string) (key []byte, created bool, err error) {
 
 func newBackupTargetSet(e *environ) *cobra.Command {
 	var flags targetFlags
+	var location, endpoint, region string
 	cmd := &cobra.Command{
 		Use:   "set NAME",
-		Short: "change the credentials, the lock or the bandwidth cap of a target",
+		Short: "change the settings or the location of a target",
 		Long: `Change a target, and test it from every host. Without flags, the command only runs the test.
 A new bandwidth limit also applies to running transfers. --lock 0 stops locking new backups;
-existing locks cannot be shortened.`,
+existing locks cannot be shortened.
+
+Use --endpoint or --location when the target has moved. The new place must have the same
+objects. Running backups and restores continue there.`,
 		Example: "  scstore backup target set cloud --bandwidth 20M",
 		Args:    exactArgs("NAME"),
 	}
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 		req, err := flags.read(e, cmd)
 		if err != nil {
+			return err
+		}
+		req.Endpoint, req.Region = endpointURL(endpoint), region
+		if req.URL, err = absoluteLocation(location); err != nil {
 			return err
 		}
 		t, err := c.SetBackupTarget(cmd.Context(), args[0], req)
@@ -209,6 +236,9 @@ existing locks cannot be shortened.`,
 		return e.print(t, func(w io.Writer) { printBackupTargets(w, []api.BackupTarget{t}) })
 	})
 	flags.declare(cmd)
+	cmd.Flags().StringVar(&location, "location", "", "new folder or s3://BUCKET/PREFIX of the same target")
+	cmd.Flags().StringVar(&endpoint, "endpoint", "", "new URL of the S3 server")
+	cmd.Flags().StringVar(&region, "region", "", "new region of the bucket")
 	return cmd
 }
 
@@ -225,13 +255,16 @@ its last start.`,
 				return err
 			}
 			warnAll(e, status.Warnings)
-			return e.print(status.Targets, func(w io.Writer) { printBackupTargets(w, status.Targets) })
+			return e.print(status.Targets, func(w io.Writer) {
+				printBackupTargets(w, status.Targets)
+				printTargetProblems(w, status.Targets)
+			})
 		}),
 	}
 }
 
 func printBackupTargets(w io.Writer, list []api.BackupTarget) {
-	fmt.Fprintln(w, "TARGET\tLOCATION\tLOCK\tCAP\tSENT\tRECEIVED\tREQUESTS")
+	fmt.Fprintln(w, "TARGET\tLOCATION\tLOCK\tCAP\tSENT\tRECEIVED\tREQUESTS\tVERIFIED")
 	for _, t := range list {
 		limit, traffic := "-", "-\t-\t-"
 		if t.BytesPerSecond > 0 {
@@ -242,7 +275,29 @@ func printBackupTargets(w io.Writer, list []api.BackupTarget) {
 				traffic += fmt.Sprintf(" (%d failed)", n.Failures)
 			}
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.Name, cmp.Or(oneLine(t.URL), "-"), periodOrDash(t.LockMs), limit, traffic)
+		location := cmp.Or(oneLine(t.URL), "-")
+		if t.ReadOnly {
+			location += " (read-only)"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", t.Name, location, periodOrDash(t.LockMs), limit, traffic, verifiedText(&t))
+	}
+}
+
+func verifiedText(t *api.BackupTarget) string {
+	last := "never"
+	if t.VerifiedAt != nil {
+		last = showMoment(*t.VerifiedAt)
+	}
+	if t.VerifyEveryMs == 0 {
+		return last + " (no schedule)"
+	}
+	return last + " (every " + showMs(t.VerifyEveryMs) + ")"
+}
+
+// printTargetProblems follows a table of targets with what their verifications have found.
+func printTargetProblems(w io.Writer, list []api.BackupTarget) {
+	for _, t := range list {
+		printSection(w, "PROBLEMS AT "+t.Name, t.Warnings, func(problem string) []string { return []string{problem} })
 	}
 }
 

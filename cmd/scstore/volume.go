@@ -321,6 +321,7 @@ not affected. Missing parent folders are created.`, kind),
 				return err
 			}
 			e.message("%s %q is %q now", v.Kind, args[0], v.Name)
+			warnAll(e, v.Warnings)
 			return e.print(v, nil)
 		}),
 	}

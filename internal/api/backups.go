@@ -6,7 +6,7 @@ import (
 )
 
 // BackupTarget is a folder or a bucket for backups. No answer has its key or its credentials, and a caller without a role
-// in the cluster gets only its name and its lock.
+// in the cluster gets only its name, its lock, and how it is used and verified.
 type BackupTarget struct {
 	Name           string         `json:"name"`
 	URL            string         `json:"url,omitempty"`
@@ -17,6 +17,10 @@ type BackupTarget struct {
 	Traffic        *BackupTraffic `json:"traffic,omitempty"`          // of the hosts that answer, since each was started
 	Created        bool           `json:"created,omitempty"`          // it was empty when it was added; only that answer says so
 	Warnings       []string       `json:"warnings,omitempty"`
+
+	ReadOnly      bool       `json:"read_only,omitempty"`
+	VerifyEveryMs int64      `json:"verify_every_ms,omitempty"` // 0: it is not verified on a schedule
+	VerifiedAt    *time.Time `json:"verified_at,omitempty"`     // the last verification that covered all names; damage is in the warnings
 }
 
 // BackupTraffic counts the requests to a target, and the bytes of their content.
@@ -50,6 +54,13 @@ type SetBackupTarget struct {
 	Authority      string `json:"authority,omitempty"`        // certificates in PEM that the endpoint's is checked against
 	LockMs         *int64 `json:"lock_ms,omitempty"`          // 0: new backups are not locked
 	BytesPerSecond *int64 `json:"bytes_per_second,omitempty"` // 0: no cap
+	ReadOnly       *bool  `json:"read_only,omitempty"`        // the cluster only restores from it, and never changes it
+	VerifyEveryMs  *int64 `json:"verify_every_ms,omitempty"`  // 0: it is not verified on a schedule
+
+	// These are as in AddBackupTarget. The new location must have the same target, or a copy of it.
+	URL      string `json:"url,omitempty"`
+	Endpoint string `json:"endpoint,omitempty"`
+	Region   string `json:"region,omitempty"`
 }
 
 // BackupPolicy says that a volume, a VM or everything in a folder is backed up to a target.
@@ -182,7 +193,16 @@ type Backup struct {
 	Target string     `json:"target"`
 	ID     string     `json:"id,omitempty"`
 	At     time.Time  `json:"at,omitzero"` // the moment of its content
+
+	FullID  string `json:"full_id,omitempty"` // begins with ID; nobody can forge another backup that has it
+	Cluster string `json:"cluster,omitempty"` // the id of the one that has made it
 }
+
+// ThisCluster stands in a request for the id of the cluster that gets it.
+const ThisCluster = "this"
+
+// ShortClusterID returns the beginning of a cluster's id, which is enough for a request.
+func ShortClusterID(id string) string { return id[:min(len(id), 8)] }
 
 // BackupQuery selects backups.
 type BackupQuery struct {
@@ -204,7 +224,8 @@ type BackupSeries struct {
 	SizeBytes    int64     `json:"size_bytes"`   // of its disks
 	StoredBytes  int64     `json:"stored_bytes"` // at the target, under all its names and without shared images
 	OtherCluster bool      `json:"other_cluster,omitempty"`
-	Backups      []Backup  `json:"backups,omitempty"` // the oldest first; only if its name was asked for
+	Backups      []Backup  `json:"backups,omitempty"`       // the oldest first; only if its name was asked for
+	RestoredFrom string    `json:"restored_from,omitempty"` // the cluster from whose backup it was restored itself
 }
 
 // RestoreBackup is a request to restore a VM, a volume or the settings at the host that gets it.
@@ -216,18 +237,21 @@ type RestoreBackup struct {
 	ID     string  `json:"id,omitempty"` // instead of a time
 	As     string  `json:"as,omitempty"`
 	DryRun bool    `json:"dry_run,omitempty"`
+	// Cluster selects the backups of one cluster, by the beginning of its id or by "this".
+	Cluster string `json:"cluster,omitempty"`
 }
 
 // Restored is the result of RestoreBackup.
 type Restored struct {
-	Backup   Backup   `json:"backup"`
-	Name     string   `json:"name"`
-	VM       bool     `json:"vm"`
-	Volumes  []string `json:"volumes"`
-	Amount   Amount   `json:"amount"`             // that counts against a quota
-	Settings []string `json:"settings,omitempty"` // the accounts, projects, networks and policies that were added
-	DryRun   bool     `json:"dry_run"`
-	Warnings []string `json:"warnings,omitempty"`
+	Backup       Backup   `json:"backup"`
+	Name         string   `json:"name"`
+	VM           bool     `json:"vm"`
+	Volumes      []string `json:"volumes"`
+	Amount       Amount   `json:"amount"`             // that counts against a quota
+	Settings     []string `json:"settings,omitempty"` // the accounts, projects, networks and policies that were added
+	DryRun       bool     `json:"dry_run"`
+	Warnings     []string `json:"warnings,omitempty"`
+	OtherCluster bool     `json:"other_cluster,omitempty"` // has made the backup
 }
 
 // VerifyBackups is a request to check backups.
@@ -271,6 +295,8 @@ type RemoveBackups struct {
 	Before string `json:"before,omitempty"` // a time in the form of RFC 3339
 	ID     string `json:"id,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
+	// Cluster is as in RestoreBackup. Without an id, it is needed if several clusters have backups of the name.
+	Cluster string `json:"cluster,omitempty"`
 }
 
 // BackupRemoval is the result of RemoveBackups.

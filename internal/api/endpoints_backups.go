@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"strconv"
 	"time"
 
 	"scstore"
@@ -55,11 +56,12 @@ var setBackupTarget = declare(op[namedWith[SetBackupTarget], BackupTarget]{
 		return s.SetBackupTarget(ctx, in.Name, in.Body)
 	},
 	audit: func(_ namedWith[SetBackupTarget], t BackupTarget) Change {
-		return changed(EventBackupTarget, t.Name, "was changed", "lock_ms", number(t.LockMs), "bytes_per_second", number(t.BytesPerSecond))
+		return changed(EventBackupTarget, t.Name, "was changed", "lock_ms", number(t.LockMs), "bytes_per_second", number(t.BytesPerSecond),
+			"url", t.URL, "endpoint", t.Endpoint, "read_only", strconv.FormatBool(t.ReadOnly), "verify_every_ms", number(t.VerifyEveryMs))
 	},
 })
 
-// SetBackupTarget changes the credentials, the lock or the bandwidth cap of a target, and tests it at all hosts.
+// SetBackupTarget changes the settings or the location of a target, and tests it at all hosts.
 func (c Calls) SetBackupTarget(ctx context.Context, name string, req SetBackupTarget) (BackupTarget, error) {
 	return setBackupTarget.call(ctx, c, namedWith[SetBackupTarget]{name, req})
 }
@@ -169,7 +171,8 @@ var restoreBackup = declare(op[with[RestoreBackup], Restored]{
 })
 
 // RestoreBackup creates a VM or a volume from a backup. It can be used at once, and its blocks follow. For the name "/" it
-// adds the accounts, projects, networks and policies that the cluster lacks. It never replaces anything.
+// adds the accounts, projects, networks and policies that the cluster lacks. It never replaces anything. If the request
+// could mean several backups, it fails as invalid and lists them.
 func (c Calls) RestoreBackup(ctx context.Context, req RestoreBackup) (Restored, error) {
 	return restoreBackup.call(ctx, c, with[RestoreBackup]{req})
 }

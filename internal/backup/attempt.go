@@ -26,9 +26,10 @@ const (
 
 // attempt is one backup. Its steps, and what a crash after each leaves:
 //
+//	resume   completes an interrupted backup                 as after write, commit or finish
 //	reach    reads the newest manifest                       nothing
 //	seal     records the pending positions                   positions, which the next attempt replaces
-//	write    records the attempt, and stores the packs       packs, which the next pruning deletes
+//	write    records the attempt, and stores the packs       a draft, or packs that the next pruning deletes
 //	commit   stores the manifest, and confirms the backup    a sound backup, from whose parent the next one continues
 //	finish   records the backup as the newest
 type attempt struct {
@@ -37,16 +38,20 @@ type attempt struct {
 	gauge   *gauge
 	patient bool
 
-	record  record
-	damaged []string
-	until   time.Time // of the Object Lock
-	pending atomic.Pointer[positions]
-	options archive.WriteOptions
-	outcome api.BackupOutcome
+	record        record
+	damaged       []string
+	damageVersion uint64
+	advanced      bool      // it has left a new draft
+	until         time.Time // of the Object Lock
+	pending       atomic.Pointer[positions]
+	options       archive.WriteOptions
+	outcome       api.BackupOutcome
 	// fruitless are sessions that have left nothing at the target. The record forgets them, or a day of failures would
 	// displace the others.
 	fruitless []archive.Session
 }
+
+var errRelocated = fmt.Errorf("its target has got another location meanwhile: %w", scstore.ErrBusy)
 
 // watch records when the backup becomes late. It returns when the backup has to end, so that it never holds up a move,
 // a removal or a guest that needs space.
@@ -59,6 +64,10 @@ func (a *attempt) watch(ctx context.Context) error {
 			return fmt.Errorf("it was moved or removed meanwhile: %w", scstore.ErrBusy)
 		case s.place == nil || s.place.ID != was.place.ID || was.policy.exists() && !s.policy.exists():
 			return fmt.Errorf("its policy or its target was removed meanwhile: %w", scstore.ErrNotFound)
+		case !s.place.sameLocation(was.place.targetRecord):
+			return errRelocated
+		case s.place.ReadOnly:
+			return target.ErrReadOnly
 		case pending != nil && !j.keeps(was, *pending):
 			return fmt.Errorf("a host has needed the space of the moment that was being sent: %w", scstore.ErrNoSpace)
 		}
@@ -83,9 +92,11 @@ func (a *attempt) run(ctx context.Context) error {
 		return err
 	}
 	defer lane.end()
-	var damageVersion uint64
-	a.damaged, damageVersion = j.damageOf(&a.record)
-	a.until = j.lockedUntil(s)
+	a.readLog()
+	if err := a.resume(ctx); err != nil {
+		return err
+	}
+	a.readLog()
 	changed := len(a.damaged) > 0 || j.changed(s, &a.record)
 	newest := j.written
 	if last := a.record.newest(); !changed || !j.hasWritten(last.Backup) || j.lockDue(s, last) {
@@ -94,14 +105,17 @@ func (a *attempt) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if newest != nil && !changed {
+	if newest != nil && !changed && len(j.damagedAmong(newest.BaseIDs())) == 0 {
 		a.outcome = api.BackupOutcome{Backup: describeBackup(s.target, newest.Label, newest.Backup), Unchanged: true}
 		return nil
 	}
-	if err := a.sealAndSend(ctx, newest); err != nil {
-		return err
-	}
-	return putEntry[[]string](ctx, j.state, damageKey+a.record.Series.String(), damageVersion, nil)
+	return a.sealAndSend(ctx, newest)
+}
+
+func (a *attempt) readLog() {
+	a.record = a.job.recordOf(a.subject)
+	a.damaged, a.damageVersion = a.job.damageOf(&a.record)
+	a.until = a.job.lockedUntil(a.subject)
 }
 
 // reach returns the newest backup; nil if there is none that can be read. It comes first unless the last attempt has succeeded, so
@@ -195,8 +209,7 @@ func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) err
 	}
 	atMs := at.UnixMilli() + 1 // rounded up, so that it has no write from after its time
 	a.options = archive.WriteOptions{
-		Series: a.record.Series, Label: d.Label, Definition: json.RawMessage(encode(d.Definition)), AtMs: atMs, ClockMs: nextClock(a.record.newest().Backup, atMs, sealedAt.Sub(j.seenAt), s.policy),
-		Damaged: a.damaged, LockedUntil: func() time.Time { return j.lockedUntil(s) }, Progress: a.gauge.set,
+		Label: d.Label, Definition: json.RawMessage(encode(d.Definition)), AtMs: atMs, ClockMs: nextClock(a.record.newest().Backup, atMs, sealedAt.Sub(j.seenAt), s.policy),
 	}
 	disks := &exports{state: j.state, subject: s, inUse: &j.reading}
 	defer disks.close()
@@ -208,11 +221,7 @@ func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) err
 		return err
 	}
 	failpoint.Hit("backup:committed")
-	if err := a.finish(ctx, m, &d); err != nil {
-		return err
-	}
-	j.written, j.seenAt = m, sealedAt
-	return nil
+	return a.finish(ctx, m, d.fingerprint(), sealedAt)
 }
 
 // send writes the backup as a child of the newest anchor that can be continued, or else as a whole.
@@ -247,9 +256,23 @@ func (a *attempt) send(ctx context.Context, disks *exports, newest *archive.Mani
 	return a.write(ctx, disks, nil, inputs)
 }
 
+// writeOptions adds to the options of the moment those of one try to send it.
+func (a *attempt) writeOptions(parent *archive.Manifest) archive.WriteOptions {
+	j, s, o := a.job, a.subject, a.options
+	now := j.recordOf(s)
+	o.Series, o.Parent, o.Progress = a.record.Series, parent, a.gauge.set
+	o.SameSession = parent != nil && o.Draft == nil && j.hasWritten(parent.Backup)
+	o.Lineage = &archive.Lineage{Follows: now.follows(), Host: j.Log.HostName(j.Here), Origin: j.descentOf(s.key().first).Origin}
+	o.Damaged, o.DamagedBases = a.damaged, j.damagedBases()
+	o.LockedUntil = func() time.Time { return j.lockedUntil(s) }
+	o.Drafting = func(ctx context.Context) error {
+		return j.update(ctx, s, nil, func(r *record) { r.Draft = draftRunning })
+	}
+	return o
+}
+
 func (a *attempt) write(ctx context.Context, disks *exports, parent *archive.Manifest, inputs []archive.Input) (*archive.Manifest, error) {
-	j, o := a.job, a.options
-	o.Parent, o.SameSession = parent, parent != nil && j.hasWritten(parent.Backup)
+	j, o := a.job, a.writeOptions(parent)
 	j.written = nil
 	w := a.subject.place.NewWriter(o)
 	if err := j.update(ctx, a.subject, nil, func(r *record) { r.noteAttempt(w.ID()) }); err != nil {
@@ -268,19 +291,32 @@ func (a *attempt) write(ctx context.Context, disks *exports, parent *archive.Man
 	if err != nil && w.Abandon(ctx) && !o.SameSession {
 		a.fruitless = append(a.fruitless, w.ID().Session)
 	}
-	a.outcome.ReadBytes, a.outcome.SentBytes = w.Bytes()
+	read, sent := w.Bytes()
+	a.outcome.ReadBytes += read
+	a.outcome.SentBytes += sent
+	a.advanced = w.Advanced()
 	return m, err
 }
 
-func (a *attempt) finish(ctx context.Context, m *archive.Manifest, d *description) error {
+// finish records a backup as the newest. It has replaced the damage that the attempt has known.
+func (a *attempt) finish(ctx context.Context, m *archive.Manifest, fingerprint string, sealedAt time.Time) error {
+	j, s, bases := a.job, a.subject, m.BaseIDs()
+	if now := j.targets.all()[s.target]; now != nil && !now.sameLocation(s.place.targetRecord) {
+		return errRelocated
+	}
 	made := anchor{m.Backup, *a.pending.Load(), max(a.until.UnixMilli(), 0)}
-	a.outcome.Backup = describeBackup(a.subject.target, m.Label, m.Backup)
-	return a.job.update(ctx, a.subject, nil, func(r *record) {
+	a.outcome.Backup = describeBackup(s.target, m.Label, m.Backup)
+	if err := j.update(ctx, s, nil, func(r *record) {
 		if len(a.damaged) > 0 {
 			r.Anchors = nil
 		}
-		r.Series, r.Anchors = m.Backup.Series, a.job.usefulAnchors(a.subject, slices.Insert(r.Anchors, 0, made))
-		r.Pending, r.Kind, r.Fingerprint = nil, m.Kind, d.fingerprint()
+		r.Series, r.Anchors = m.Backup.Series, j.usefulAnchors(s, slices.Insert(r.Anchors, 0, made))
+		r.Kind, r.Fingerprint, r.Bases = m.Kind, fingerprint, bases[:min(len(bases), archive.MaxBases)]
 		r.noteSession(session{m.Backup.ID, true})
-	})
+		r.endAttempt(false)
+	}); err != nil {
+		return err
+	}
+	j.written, j.seenAt = m, sealedAt
+	return putEntry[[]string](ctx, j.state, damageKey+m.Backup.Series.String(), a.damageVersion, nil)
 }

@@ -2,13 +2,15 @@
 // format, and package target the storage.
 //
 //	registry, targets    the targets in the log, and the API's calls about them
-//	policy, policies     which policy holds for what, and the API's call
+//	policy, policies, rename   which policy holds for what, and what changes that
 //	subject, record      what is backed up to one target, and what the log keeps about that
 //	follower, job        at the owner: when a backup is due, and when it is late
-//	attempt, retention   one backup, and the removal of old ones
+//	attempt, resume, retention   one backup, and the removal of old ones
 //	now, status          the API's calls that ask the owners
 //	catalog, verify, remove   the API's calls that ask the targets
-//	restore, sources     a live restore, and the blocks that it still needs
+//	patrol, verdict, damage   scheduled verifications, and what the log keeps of any verification
+//	choose, meant, descent    which backup a name means
+//	restore, sources, unreadable   a live restore, and the blocks that it still needs
 //	settings             accounts, projects, networks and policies
 //	disks, exports       the volumes of this host
 //	claim                turns among the hosts of the cluster
@@ -19,8 +21,8 @@
 //	I1 The owner of a VM or a volume writes and prunes its backups, and the leader of the namespace those of the settings.
 //	I2 The log keeps the positions of the newest backup, so any owner can send only the changes. They give way to guests.
 //	I3 A policy deletes only backups that the log of this cluster knows to be its own.
-//	I4 No request goes to a target for something that has not changed, but to renew an Object Lock or to repeat a
-//	   pruning that has failed.
+//	I4 No request goes to a target for something that has not changed, but to renew an Object Lock, to repeat a
+//	   pruning that has failed, or for the scheduled verification.
 //
 // Concurrency: all exported methods are safe for concurrent use.
 package backup
@@ -28,6 +30,7 @@ package backup
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -68,9 +71,10 @@ type Options struct {
 	Logger     *slog.Logger
 
 	// The simulation of this package replaces these.
-	wallClock func() time.Time
-	openStore func(target.Config, *target.Meter) (target.Store, error)
-	plant     archive.Plant
+	wallClock   func() time.Time
+	openStore   func(target.Config, *target.Meter) (target.Store, error)
+	plant       archive.Plant
+	eagerDrafts bool
 }
 
 // Families finds VMs and volumes, and seals them. history.Families is one, and says more about the methods.
@@ -120,9 +124,9 @@ func New(o Options) *Parts {
 	st := &state{Options: o}
 	st.claims = &claims{state: st, held: map[string]bool{}}
 	st.targets = &registry{state: st, open: map[string]*place{}}
-	follower := &Follower{state: st, jobs: map[jobKey]*job{}}
-	sources := &Sources{state: st, open: map[scstore.VolumeID]*source{}}
 	catalog := &Catalog{st, make(chan struct{}, MaxSearches)}
+	follower := &Follower{state: st, patrol: patrol{catalog: catalog}, jobs: map[jobKey]*job{}}
+	sources := &Sources{state: st, open: map[scstore.VolumeID]*source{}}
 	return &Parts{Calls{&Targets{st}, &Policies{st}, &Trigger{st, follower}, &Reporter{st, follower, sources}, catalog, &Restorer{st, catalog}}, follower, sources}
 }
 
@@ -177,6 +181,21 @@ func putEntry[T any](ctx context.Context, st *state, key string, version uint64,
 		return nil
 	}
 	_, err := st.propose(ctx, meta.GroupNamespace, op)
+	return err
+}
+
+// changeEntry edits an entry of the annex, and again if another host has changed it meanwhile.
+func changeEntry[T any](ctx context.Context, st *state, key string, edit func(*T)) (err error) {
+	const mostTries = 5
+	for range mostTries {
+		value, version := entry[T](st, key)
+		before := encode(value)
+		if edit(&value); encode(value) == before {
+			return nil
+		} else if err = putEntry(ctx, st, key, version, &value); !errors.Is(err, scstore.ErrBusy) {
+			break
+		}
+	}
 	return err
 }
 

@@ -45,24 +45,29 @@ func (c *Catalog) begin(ctx context.Context, target string) ([]*place, error) {
 }
 
 func describeBackup(target string, l archive.Label, b archive.Backup) api.Backup {
-	return api.Backup{Name: l.Name, Kind: api.BackupKind(l.Kind), Target: target, ID: b.ShortID(), At: timeOf(b.AtMs)}
+	return api.Backup{Name: l.Name, Kind: api.BackupKind(l.Kind), Target: target, ID: b.ShortID(), FullID: b.FullID(), Cluster: l.Cluster, At: timeOf(b.AtMs)}
 }
 
 // labelOf returns the label of a shelf; zero if none of its manifests can be read.
 func labelOf(s *archive.Shelf) archive.Label { return cmp.Or(s.Sample, &archive.Manifest{}).Label }
 
-// shelves returns the backups of a name or a folder and the related ones, as far as the caller may see them. A tenant sees those of its project, and not
-// those of an earlier project of the same name.
+// maySee reports whether the caller may see a backup. A tenant sees those of its project, and not those of an earlier project
+// of the same name.
+func (c *Catalog) maySee(ctx context.Context, l archive.Label) bool {
+	rights := caller.RightsOf(ctx)
+	return rights.SeesAll() || l.Project != "" && rights.Sees(l.Name) && c.Families.ProjectID(l.Name) == l.Project
+}
+
+// shelves returns the backups of a name or a folder and the related ones, as far as the caller may see them.
 func (c *Catalog) shelves(ctx context.Context, p *place, name string, exact bool) ([]archive.Shelf, error) {
-	wanted, rights := "", caller.RightsOf(ctx)
+	wanted := ""
 	if exact {
 		wanted = name
 	}
 	list, err := p.Shelves(target.Urgent(ctx), wanted)
 	return slices.DeleteFunc(list, func(s archive.Shelf) bool {
 		l := labelOf(&s)
-		visible := rights.SeesAll() || l.Project != "" && rights.Sees(l.Name) && c.Families.ProjectID(l.Name) == l.Project
-		return !visible || s.Sample != nil && !s.Related && !within(l.Name, name)
+		return !c.maySee(ctx, l) || s.Sample != nil && !s.Related && !within(l.Name, name)
 	}), p.failed(err)
 }
 
@@ -138,6 +143,9 @@ func (c *Catalog) list(ctx context.Context, p *place, name string, out *api.Back
 func (c *Catalog) describeShelf(p *place, s *archive.Shelf, oneByOne bool) api.BackupSeries {
 	m := cmp.Or(s.Sample, &archive.Manifest{})
 	out := api.BackupSeries{Backup: describeBackup(p.Name, m.Label, s.Newest()), OldestAt: timeOf(s.Backups[0].AtMs), Count: len(s.Backups), OtherCluster: m.Cluster != c.clusterID()}
+	if m.Lineage != nil {
+		out.RestoredFrom = m.Lineage.Origin.Cluster
+	}
 	for _, d := range m.Disks {
 		out.SizeBytes += d.LengthBytes
 	}
@@ -153,13 +161,13 @@ type recorded struct {
 	record
 }
 
-// recordsAt returns the subjects of this cluster that have backups at a target.
+// recordsAt returns the subjects of this cluster that have backups or a draft at a target.
 func (st *state) recordsAt(p *place) map[archive.SeriesID]*recorded {
 	all := map[archive.SeriesID]*recorded{}
 	for _, s := range st.subjects() {
 		if s.target != p.Name {
 			continue
-		} else if r := st.recordOf(&s); len(r.Anchors) > 0 {
+		} else if r := st.recordOf(&s); len(r.Anchors) > 0 || r.Draft != noDraft {
 			all[r.Series] = &recorded{s, r}
 		}
 	}
@@ -186,10 +194,13 @@ func errNoBackup(p *place) error {
 	return scstore.Hint(fmt.Errorf("target %s has no such backup: %w", p.Name, scstore.ErrNotFound), "list the target's backups with scstore backup ls --from %s", shell.Quote(p.Name))
 }
 
-// parseTime reads the time of a request. The empty text is later than any backup. Errors: ErrInvalid.
+// anyTime is later than any backup.
+const anyTime = math.MaxInt64
+
+// parseTime reads the time of a request. The empty text is anyTime. Errors: ErrInvalid.
 func (st *state) parseTime(text string) (ms int64, err error) {
 	if text == "" {
-		return math.MaxInt64, nil
+		return anyTime, nil
 	}
 	at, err := time.Parse(time.RFC3339, text)
 	if err != nil {

@@ -16,6 +16,8 @@ import (
 type Disks interface {
 	// Unsealed reports whether this host may have written a volume beyond a position.
 	Unsealed(id scstore.VolumeID, at scstore.Position) bool
+	// Obtain fetches an older position that the log keeps, unless this host has it. Errors: ErrBusy, ErrAbsent.
+	Obtain(ctx context.Context, id scstore.VolumeID, at scstore.Position) error
 	// Export opens a position that the log keeps. The caller closes it. Errors: ErrNotFound.
 	Export(id scstore.VolumeID, at scstore.Position) (*Export, error)
 
@@ -39,6 +41,7 @@ type Export struct {
 	// Base and BaseAt are what lies beneath it; zero if nothing does.
 	Base   scstore.VolumeID
 	BaseAt scstore.Position
+	Whole  archive.Source // includes what lies beneath it
 
 	SizeBytes int64
 	Boot      []byte
@@ -61,6 +64,11 @@ func (d HostDisks) Unsealed(id scstore.VolumeID, at scstore.Position) bool {
 	return replica.Recorder{Set: d.Replicas()}.Unsealed(id, at)
 }
 
+// Obtain is that of Disks.
+func (d HostDisks) Obtain(ctx context.Context, id scstore.VolumeID, at scstore.Position) error {
+	return replica.PrepareExport(ctx, d.Replicas(), id, at)
+}
+
 // Export is that of Disks.
 func (d HostDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, error) {
 	x, err := replica.OpenExport(d.Replicas(), id, at)
@@ -68,7 +76,7 @@ func (d HostDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, er
 		return nil, err
 	}
 	return &Export{
-		Source: x, ID: id, At: at, Base: x.Base, BaseAt: x.BaseAt, SizeBytes: x.Reader().Size(), Boot: x.Boot(), Close: x.Close,
+		Source: x, Whole: x.Whole(), ID: id, At: at, Base: x.Base, BaseAt: x.BaseAt, SizeBytes: x.Reader().Size(), Boot: x.Boot(), Close: x.Close,
 		FileLength: func() (int64, bool, error) {
 			trailer, isFile, err := file.ReadTrailer(x.Reader())
 			return trailer.Length, isFile, err

@@ -27,7 +27,7 @@ func (ts *Targets) prepare(ctx context.Context, t *targetRecord, req api.SetBack
 	if err := t.apply(req); err != nil {
 		return false, err
 	}
-	if isNew && t.IsFolder() {
+	if isNew && t.IsFolder() && !t.ReadOnly {
 		if err := target.MakeFolder(ctx, t.URL); errors.Is(err, archive.ErrNoAnswer) {
 			return false, err
 		} else if err != nil {
@@ -44,7 +44,9 @@ func (ts *Targets) prepare(ctx context.Context, t *targetRecord, req api.SetBack
 	defer p.store.Close()
 	err = p.Check(ctx)
 	empty = isNew && errors.Is(err, target.ErrAway)
-	if empty {
+	if empty && t.ReadOnly {
+		return false, scstore.Hint(fmt.Errorf("there are no backups at this location: %w", scstore.ErrInvalid), "check the location, and that it is mounted")
+	} else if empty {
 		_, err = p.Probe(ctx)
 	}
 	if err == nil && req.LockMs != nil && t.LockMs > 0 {
@@ -85,10 +87,10 @@ func (ts *Targets) TestBackupTarget(ctx context.Context, name string) (api.Backu
 	if err != nil {
 		return api.BackupTarget{}, err
 	}
-	out := p.describe()
+	out := ts.describeTarget(&p.targetRecord)
 	ctx, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
-	if err := p.Check(ctx); err != nil {
+	if err := p.Check(ctx); err != nil || p.ReadOnly {
 		return out, err
 	}
 	storedAt, err := p.Probe(ctx)
@@ -120,7 +122,9 @@ func (ts *Targets) testEverywhere(ctx context.Context, p *place) (warnings []str
 			mu.Lock()
 			defer mu.Unlock()
 			warnings = append(warnings, tested.Warnings...)
-			if err != nil {
+			if err != nil && p.ReadOnly {
+				warnings = append(warnings, fmt.Sprintf("host %s cannot restore from it: %v", h.Name, err))
+			} else if err != nil {
 				warnings = append(warnings, fmt.Sprintf("host %s cannot back up to it: %v", h.Name, err))
 			}
 		})

@@ -45,6 +45,7 @@ func (e *exports) open(disks []archive.Disk, at positions) error {
 		} else {
 			d.LengthBytes = d.SizeBytes
 		}
+		d.Position = x.At
 		e.disks = append(e.disks, d)
 	}
 	return nil
@@ -73,6 +74,9 @@ func (e *exports) since(ctx context.Context, from positions) (list []archive.Inp
 		if err != nil {
 			return nil, err
 		}
+		if len(in.Bases) > archive.MaxBases { // it shares nothing then, like a flattened clone
+			in.Source, in.Bases = x.Whole, nil
+		}
 		list = append(list, in)
 	}
 	return list, nil
@@ -90,9 +94,9 @@ func (e *exports) mayArrive(at positions) (yes bool) {
 	return yes
 }
 
-// basesOf opens the chain beneath a volume, the lowest first.
+// basesOf opens the chain beneath a volume, the lowest first. It stops when there are more than a manifest can have.
 func (e *exports) basesOf(clone *Export) (list []archive.BaseInput, err error) {
-	for !clone.Base.IsZero() {
+	for !clone.Base.IsZero() && len(list) <= archive.MaxBases {
 		base, err := e.export(clone.Base, clone.BaseAt)
 		if err != nil {
 			return nil, err

@@ -23,6 +23,7 @@ const (
 // Follower makes the backups of everything that this host owns, when they are due.
 type Follower struct {
 	*state
+	patrol   patrol
 	findings atomic.Pointer[[]api.Finding]
 
 	mu   sync.Mutex // is a leaf
@@ -58,6 +59,7 @@ func (f *Follower) Serve(ctx context.Context) {
 	if !f.Families.AwaitCurrent(ctx) {
 		return
 	}
+	running.Go(func() { f.patrol.serve(ctx) })
 	var owned []*job
 	var surveyed time.Time
 	for version, rest := uint64(0), time.Duration(0); ctx.Err() == nil; sleep(ctx, tickInterval) {
@@ -89,6 +91,9 @@ func (f *Follower) survey(subjects []subject) (owned []*job) {
 			j.notice(&s, &r)
 			owned, wanted[j.key] = append(owned, j), true
 		}
+	}
+	for _, p := range f.targets.sorted() {
+		findings = append(findings, f.findingsAt(p)...)
 	}
 	f.findings.Store(&findings)
 	f.mu.Lock()

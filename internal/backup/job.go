@@ -126,7 +126,7 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 	switch {
 	case !j.settled(s, &r):
 		return tickInterval, nil
-	case len(damaged) > 0, r.Late != "", j.lockDue(s, r.newest()), wait <= 0 && j.changed(s, &r):
+	case len(damaged) > 0, r.Late != "", r.Draft != noDraft, j.lockDue(s, r.newest()), wait <= 0 && j.changed(s, &r):
 		_, err = j.backUp(ctx, s, nil)
 		return 0, err
 	case !r.Scheduled:
@@ -152,20 +152,25 @@ func (j *job) settled(s *subject, r *record) bool {
 	return time.Since(j.aloneSince) >= settleTime
 }
 
-// tidy frees what the log keeps for a subject without a policy. The positions of a backup on request stay for the next one.
+// tidy frees what the log keeps for a subject without a policy. The positions of a backup on request stay for the next one,
+// and so do those of a draft.
 func (j *job) tidy(ctx context.Context, s *subject, r *record) error {
 	marked := slices.ContainsFunc(s.IDs, func(id scstore.VolumeID) bool { return j.markOf(s, id).Target != "" })
-	if len(r.Anchors) == 0 && (marked || len(s.IDs) == 0) {
+	if len(r.Anchors) == 0 && r.Draft == noDraft && (marked || len(s.IDs) == 0) {
 		return j.dropRecord(ctx, s, false)
 	}
 	if r.Scheduled {
 		if err := j.dropRecord(ctx, s, true); err != nil {
 			return err
 		}
+		j.Tell(ctx, api.Event{Kind: api.EventBackup, Subject: s.Name, Text: s.sentence("no policy applies to it any more, so it gets no further backups")})
 	} else if len(r.Pending) == 0 {
 		return nil
 	}
-	return j.update(ctx, s, nil, func(r *record) { r.Pending, r.Late, r.Pruning.Problem, r.Pruning.Failed = nil, "", "", false })
+	return j.update(ctx, s, nil, func(r *record) {
+		r.endAttempt(true)
+		r.Late, r.Pruning.Problem, r.Pruning.Failed = "", "", false
+	})
 }
 
 // update changes the record, and tells when a backup has become late or is not late any more.
@@ -246,17 +251,20 @@ func (j *job) backUp(ctx context.Context, s *subject, tell func(done, total int6
 
 	if err == nil {
 		j.wasteful = 0
-	} else if a.outcome.SentBytes > tolerableWaste && s.place.LockMs+s.place.DefaultRetentionMs > 0 {
+	} else if a.outcome.SentBytes > tolerableWaste && !a.advanced && s.place.LockMs+s.place.DefaultRetentionMs > 0 {
 		j.wasteful++
 	}
 	j.note(err)
 	late := j.lateness(s.policy)
 	if r := j.recordOf(s); len(r.Pending) > 0 || r.Late != late || len(a.fruitless) > 0 {
-		_ = j.update(ctx, s, nil, func(r *record) { // otherwise the next step does it
+		soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), currentTimeout) // also after the client has hung up
+		defer cancel()
+		_ = j.update(soon, s, nil, func(r *record) { // otherwise the next step does it
 			for _, id := range a.fruitless {
 				r.forgetSession(id)
 			}
-			if r.Pending = nil; err == nil || late != "" {
+			r.endAttempt(err != nil)
+			if err == nil || late != "" {
 				r.Late = late
 			}
 		})

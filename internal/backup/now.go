@@ -131,7 +131,8 @@ func (t *Trigger) current(key jobKey) (subject, error) {
 	if !ok || !s.InUse || s.place == nil {
 		return s, fmt.Errorf("it or its target was removed: %w", scstore.ErrNotFound)
 	}
-	return s, nil
+	_, err := t.targets.writable(s.target)
+	return s, err
 }
 
 func (t *Trigger) there(ctx context.Context, s *subject, progress func(done, total int64)) (out api.BackupOutcome, err error) {

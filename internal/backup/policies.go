@@ -97,7 +97,7 @@ func (ps *Policies) check(req api.BackupPolicy, byTenant bool) (policy, error) {
 	if least.exists() && (p.KeepMs < least.KeepMs || p.EveryMs > least.EveryMs) && byTenant {
 		return p, scstore.Hint(fmt.Errorf("the policy would keep less than the one that an operator of the cluster has set on a parent folder: %w", scstore.ErrDenied), "see the parent folder's policy with scstore backup ls")
 	}
-	_, err := ps.targets.named(req.Target)
+	_, err := ps.targets.writable(req.Target)
 	return p, err
 }
 

@@ -14,11 +14,8 @@ import (
 // MaxSessions limits the sessions that a record remembers. The backups of a forgotten one count as another cluster's.
 const MaxSessions = 700
 
-// Further entries of the annex.
-const (
-	settingsKey = "backup/settings/" // with the name of a target: the record of the settings
-	damageKey   = "backup/damage/"   // with a series: what a verification has found, as for archive.WriteOptions
-)
+// settingsKey, with the name of a target, is the entry of the annex that has the record of the settings.
+const settingsKey = "backup/settings/"
 
 // positions has one position for each volume of a family.
 type positions map[scstore.VolumeID]scstore.Position
@@ -38,6 +35,8 @@ type record struct {
 	// Anchors has the newest backup first. The others are for copies that do not have its positions yet, and may take over.
 	Anchors     []anchor     `json:"anchors,omitempty"`
 	Pending     positions    `json:"pending,omitempty"`     // of the backup that is being written
+	Draft       draftState   `json:"draft,omitempty"`       // of that backup
+	Bases       []string     `json:"bases,omitempty"`       // the short ids of those of the newest backup
 	Kind        archive.Kind `json:"kind,omitempty"`        // of the newest backup
 	Fingerprint string       `json:"fingerprint,omitempty"` // of its description
 	// Sessions has the sessions of this cluster (I3), the latest last.
@@ -76,9 +75,24 @@ func (r *record) owns(b archive.Backup) bool {
 	return slices.ContainsFunc(r.Sessions, func(s session) bool { return s.includes(b.ID) })
 }
 
+// follows returns archive.Lineage.Follows for the next backup.
+func (r *record) follows() (marks []archive.ID) {
+	for _, s := range r.Sessions {
+		if s.Exact {
+			marks = append(marks, s.ID)
+		} else {
+			marks = append(marks, s.next())
+		}
+	}
+	return marks
+}
+
 // noteAttempt comes before an attempt stores anything.
 func (r *record) noteAttempt(id archive.ID) {
 	r.noteSession(session{ID: archive.ID{Session: id.Session, Number: id.Number - 1}})
+	if r.Draft == draftInterrupted {
+		r.Draft = draftRunning
+	}
 }
 
 func (r *record) noteSession(latest session) {
@@ -92,6 +106,7 @@ func (r *record) forgetSession(id archive.Session) {
 }
 
 // knowledge returns what the record tells a pruner. An attempt is running as long as its positions are pending.
+// A draft may need the packs of any attempt.
 func (r *record) knowledge() (o archive.PruneOptions) {
 	o.Rebuild = r.TargetID != "" && (!r.Ledgered || r.Pruning.Rebuild)
 	for _, a := range r.Anchors {
@@ -101,7 +116,7 @@ func (r *record) knowledge() (o archive.PruneOptions) {
 		o.Finished = append(o.Finished, s.ID)
 		switch {
 		case s.Exact:
-		case i == len(r.Sessions)-1 && len(r.Pending) > 0:
+		case r.Draft != noDraft, i == len(r.Sessions)-1 && len(r.Pending) > 0:
 			o.Running = append(o.Running, s.next())
 		default:
 			o.Ended = append(o.Ended, s.next())
@@ -184,11 +199,6 @@ func (st *state) dropRecord(ctx context.Context, s *subject, onlyPositions bool)
 	}
 	_, version := entry[record](st, settingsKey+s.target)
 	return putEntry[record](ctx, st, settingsKey+s.target, version, nil)
-}
-
-// damageOf returns what the next backup of a series has to replace.
-func (st *state) damageOf(r *record) (objects []string, version uint64) {
-	return entry[[]string](st, damageKey+r.Series.String())
 }
 
 // usefulAnchors returns the first of some anchors, and each further one that a placed copy has without having a newer one.

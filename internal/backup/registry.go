@@ -41,10 +41,28 @@ type targetRecord struct {
 	Identity string `json:"identity,omitempty"`
 	// DefaultRetentionMs is how long the bucket locks objects that are stored without a lock.
 	DefaultRetentionMs int64 `json:"default_retention_ms,omitempty"`
+	ReadOnly           bool  `json:"read_only,omitempty"`
+	// VerifyEveryMs is the time between scheduled verifications. 0 is DefaultVerifyEvery, and a negative one is never.
+	VerifyEveryMs int64 `json:"verify_every_ms,omitempty"`
+	AddedAtMs     int64 `json:"added_at_ms,omitempty"` // 0 if release 0.4 has added it
 }
 
-func (t *targetRecord) describe() api.BackupTarget {
-	return api.BackupTarget{Name: t.Name, URL: t.URL, Endpoint: t.Endpoint, KeyID: t.Key.ID(), LockMs: t.LockMs, BytesPerSecond: t.BytesPerSecond}
+// verifyEveryMs returns 0 if the target is not verified on a schedule.
+func (t *targetRecord) verifyEveryMs() int64 {
+	if t.VerifyEveryMs < 0 || t.ReadOnly {
+		return 0
+	}
+	return cmp.Or(t.VerifyEveryMs, DefaultVerifyEvery.Milliseconds())
+}
+
+func (st *state) describeTarget(t *targetRecord) api.BackupTarget {
+	out := api.BackupTarget{
+		Name: t.Name, URL: t.URL, Endpoint: t.Endpoint, KeyID: t.Key.ID(), LockMs: t.LockMs, BytesPerSecond: t.BytesPerSecond, ReadOnly: t.ReadOnly, VerifyEveryMs: t.verifyEveryMs(),
+	}
+	if atMs := st.verdictOn(t).AtMs; atMs != 0 {
+		out.VerifiedAt = new(timeOf(atMs))
+	}
+	return out
 }
 
 // place is an open target. It never changes; a change of the record gives a new one.
@@ -81,8 +99,11 @@ func (st *state) openAt(record targetRecord, landmark string, u *usage) (*place,
 	if err != nil {
 		return nil, err
 	}
+	if record.ReadOnly {
+		store = target.ReadOnly(store)
+	}
 	claim := func(ctx context.Context, name string) (func(), error) { return st.claims.claim(ctx, record.ID, name) }
-	return &place{record, archive.Open(store, record.Key, archive.Options{Identity: record.Identity, Claim: claim, Plant: st.plant}), u, store}, nil
+	return &place{record, archive.Open(store, record.Key, archive.Options{Identity: record.Identity, Claim: claim, Plant: st.plant, EagerDrafts: st.eagerDrafts}), u, store}, nil
 }
 
 // failed names the target in an error, unless that is nil.
@@ -132,6 +153,15 @@ func (r *registry) named(name string) (*place, error) {
 		return p, nil
 	}
 	return nil, scstore.Hint(fmt.Errorf("backup target %.64q: %w", name, scstore.ErrNotFound), "list the targets with scstore backup target ls; an admin adds one with scstore backup target add")
+}
+
+// writable returns a target that this cluster may change. Errors: ErrNotFound, ErrReadOnly.
+func (r *registry) writable(name string) (*place, error) {
+	p, err := r.named(name)
+	if err == nil && p.ReadOnly {
+		return nil, p.failed(target.ErrReadOnly)
+	}
+	return p, err
 }
 
 // sorted returns all targets in the order of their names.

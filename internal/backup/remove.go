@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/base/retry"
+	"scstore/internal/base/shell"
 )
 
 // RemoveBackups is that of api.Backups.
@@ -31,7 +32,7 @@ func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.Ba
 	} else if err := c.Families.CatchUp(ctx); err != nil {
 		return err
 	}
-	p, err := c.targets.named(req.Target)
+	p, err := c.targets.writable(req.Target)
 	if err != nil {
 		return err
 	}
@@ -42,6 +43,9 @@ func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.Ba
 	records, restoring := c.recordsAt(p), c.restoringFrom()
 	for _, series := range slices.SortedFunc(maps.Keys(chosen), func(a, b archive.SeriesID) int { return bytes.Compare(a[:], b[:]) }) {
 		r := cmp.Or(records[series], &recorded{})
+		if err := c.giveUpDraft(ctx, req, r); err != nil {
+			return err
+		}
 		list := slices.DeleteFunc(slices.Clone(chosen[series]), func(b archive.Backup) bool {
 			return restoring[b] || r.policy.exists() && (r.anchors(b) || r.owns(b) && b.ClockMs > r.newest().Backup.ClockMs)
 		})
@@ -75,24 +79,59 @@ func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBa
 		return nil, err
 	}
 	marked, err := p.Marked(ctx, req.Name)
+	if err != nil {
+		return nil, p.failed(err)
+	}
 	chosen := map[archive.SeriesID][]archive.Backup{}
 	for i := 0; i < len(marked) && req.ID == ""; i++ {
 		if !slices.ContainsFunc(shelves, func(s archive.Shelf) bool { return s.Newest().Series == marked[i] }) {
 			chosen[marked[i]] = nil
 		}
 	}
-	shelves, _ = withoutRelated(shelves)
+	if shelves, err = c.shelvesToRemove(shelves, req); err != nil {
+		return nil, err
+	}
+	var ids []string
 	for _, s := range shelves {
 		for _, b := range s.Backups {
-			if b.AtMs < beforeMs && cmp.Or(req.ID, b.ShortID()) == b.ShortID() {
+			if b.AtMs < beforeMs && (req.ID == "" || b.HasID(req.ID)) {
 				chosen[b.Series] = append(chosen[b.Series], b)
+				ids = append(ids, b.FullID())
 			}
 		}
 	}
-	if err == nil && len(chosen) == 0 && (len(shelves) == 0 || req.ID != "") {
+	if req.ID != "" && len(ids) > 1 {
+		return nil, scstore.Hint(fmt.Errorf("several backups have this short id: %s: %w", shell.Some(ids), scstore.ErrInvalid), "give one of the full ids")
+	} else if len(chosen) == 0 && (len(shelves) == 0 || req.ID != "") {
 		return nil, errNoBackup(p)
 	}
-	return chosen, p.failed(err)
+	return chosen, nil
+}
+
+// shelvesToRemove returns the shelves that a request means. They are those of one cluster, or cleaning up after a rehearsal
+// would delete the backups of production. Errors: ErrInvalid, ErrNotFound.
+func (c *Catalog) shelvesToRemove(shelves []archive.Shelf, req api.RemoveBackups) ([]archive.Shelf, error) {
+	shelves, _ = withoutRelated(shelves)
+	shelves, err := c.ofCluster(shelves, req.Cluster)
+	if clusters := c.clustersOf(shelves); len(clusters) > 1 && req.ID == "" {
+		err := fmt.Errorf("%s have backups of this name: %w", strings.Join(clusters, " and "), scstore.ErrInvalid)
+		return nil, scstore.Hint(err, "say whose backups to delete, with --cluster ID or --cluster this")
+	}
+	return those(shelves, func(s archive.Shelf) bool { return s.Sample != nil || req.Cluster == "" }), err
+}
+
+// giveUpDraft lets the removal of all backups include an interrupted one that no policy will continue.
+func (c *Catalog) giveUpDraft(ctx context.Context, req api.RemoveBackups, r *recorded) error {
+	resting := r.Draft == draftInterrupted || r.Draft != noDraft && !r.InUse
+	if !req.All || !resting || r.policy.exists() || !c.namesCluster(req.Cluster, c.clusterID()) {
+		return nil
+	}
+	if r.endAttempt(false); req.DryRun {
+		return nil
+	} else if r.Owner == "" {
+		return c.dropRecord(ctx, &r.subject, false)
+	}
+	return c.storeRecord(ctx, &r.subject, &r.record, nil)
 }
 
 // removeFrom deletes backups of one series.
@@ -101,6 +140,9 @@ func (c *Catalog) removeFrom(ctx context.Context, p *place, series archive.Serie
 	o.Ordered, o.DryRun = true, out.DryRun
 	o.Drop = func([]archive.Backup) []archive.Backup { return list }
 	result, err := p.Prune(ctx, series, o)
+	if !out.DryRun {
+		c.recheckAfterDeletion(ctx, p, result.Gone)
+	}
 	out.Removed += len(result.Gone)
 	out.Locked += len(result.Locked)
 	out.InUse += result.InUse

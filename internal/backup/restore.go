@@ -41,6 +41,7 @@ type restoration struct {
 	definition definition
 	machine    *blueprint.Machine                    // nil unless a VM is restored
 	ids        map[scstore.VolumeID]scstore.VolumeID // of the new volumes, by those in the backup
+	postponed  []folderField                         // of the settings
 	out        api.Restored
 }
 
@@ -80,13 +81,11 @@ func (rs *Restorer) begin(ctx context.Context, req api.RestoreBackup) (r *restor
 	} else if r.place, err = rs.targets.named(req.Target); err != nil {
 		return nil, err
 	}
-	b, err := rs.catalog.choose(ctx, r.place, req, r.warn)
-	if err != nil {
+	if r.manifest, err = rs.catalog.choose(ctx, r.place, req, r.warn); err != nil {
 		return nil, err
-	} else if r.manifest, err = r.place.Manifest(ctx, b); err != nil {
-		return nil, r.place.failed(err)
 	}
-	r.out.Backup = describeBackup(req.Target, r.manifest.Label, b)
+	r.out.Backup = describeBackup(req.Target, r.manifest.Label, r.manifest.Backup)
+	r.out.OtherCluster = r.manifest.Cluster != rs.clusterID()
 	if r.manifest.Name != req.Name { // it is one disk of a VM
 		req.Of, r.manifest.Disks = api.SubjectVolume, slices.DeleteFunc(r.manifest.Disks, func(d archive.Disk) bool { return d.Name != req.Name })
 	}
@@ -154,6 +153,10 @@ func (r *restoration) create(ctx context.Context) error {
 		r.undo(ctx, named)
 		return err
 	}
+	for _, d := range r.manifest.Disks {
+		r.recordDescent(ctx, descent{ID: r.ids[d.ID], Disk: d.ID})
+	}
+	r.forgetDescents(ctx, 2*len(r.ids))
 	r.restorePolicies(ctx, g)
 	return nil
 }
@@ -326,6 +329,9 @@ type Rehearsal struct {
 // Rehearse restores the volumes of a VM into a folder. The caller creates the VM, and removes everything, also after an error.
 func (rs *Restorer) Rehearse(ctx context.Context, req api.RestoreBackup, folder string) (out Rehearsal, err error) {
 	ctx, req.Of = target.Urgent(ctx), api.SubjectVM
+	if l := rs.livingOf(req); l != nil && len(l.Anchors) > 0 { // a drill is about the VM's own backups
+		req.Cluster = api.ThisCluster
+	}
 	r, err := rs.begin(ctx, req)
 	if err != nil {
 		return out, err

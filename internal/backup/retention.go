@@ -94,6 +94,7 @@ func (j *job) prune(ctx context.Context, was *subject) {
 	} else if err == nil {
 		j.reprune.Succeed()
 	}
+	j.recheckAfterDeletion(ctx, s.place, result.Gone)
 	_ = j.update(ctx, &s, nil, func(r *record) { // otherwise it is pruned again
 		problem := pruningProblem(&s, r, &result, err)
 		r.Pruning = pruning{ClockMs: r.newest().Backup.ClockMs, KeepMs: s.policy.KeepMs, Problem: clip(problem), Failed: err != nil, Rebuild: o.Rebuild && err != nil}

@@ -99,6 +99,9 @@ func (r *restoration) restoreSettings(ctx context.Context, req api.RestoreBackup
 			r.addField(ctx, path, op)
 		}
 	}
+	if !req.DryRun && (r.out.OtherCluster || len(r.postponed) > 0) {
+		r.recordDescent(ctx, descent{Postponed: r.postponed[:min(len(r.postponed), maxPostponed)]})
+	}
 	return nil
 }
 
@@ -146,26 +149,29 @@ func (r *restoration) missingAccounts(s *meta.State, ops []meta.Op) (list []addi
 
 // addField gives a folder a policy, unless it has one of that kind, or the policy needs sites or targets that are missing.
 func (r *restoration) addField(ctx context.Context, path string, op meta.SetSetting) {
-	what, exists := fmt.Sprintf("the %s of %s", cmp.Or(fieldNames[op.Tag], "limit"), cmp.Or(path, "/")), false
+	what, field := fmt.Sprintf("the %s of %s", cmp.Or(fieldNames[op.Tag], "limit"), cmp.Or(path, "/")), folderField{path, op.Tag}
 	var missing []string
 	r.view(meta.GroupNamespace, func(s *meta.State) {
-		folder, _, _ := s.Resolve(strings.TrimSuffix(path, "/")) // a missing one has no settings
-		exists = s.Settings().Value(folder.ID, op.Tag) != ""
 		for _, site := range r.definition.Sites {
 			if op.Tag == meta.TagPlacement && !slices.Contains(sitesOf(s), site) {
-				missing = append(missing, "site "+string(site))
+				missing = append(missing, "add site "+string(site))
 			}
 		}
 	})
 	for _, p := range decodePolicies(op.Value).describe(path) {
-		if op.Tag == meta.TagBackup && r.targets.all()[p.Target] == nil {
-			missing = append(missing, "target "+p.Target)
+		switch to := r.targets.all()[p.Target]; {
+		case op.Tag != meta.TagBackup:
+		case to == nil:
+			missing = append(missing, "add target "+p.Target)
+		case to.ReadOnly:
+			missing = append(missing, "make target "+p.Target+" writable")
 		}
 	}
 	switch {
-	case exists:
+	case !r.lacksField(field):
 	case len(missing) > 0:
-		r.warn("%s is not restored: add %s and repeat the command, or set it anew", what, strings.Join(missing, " and "))
+		r.postponed = append(r.postponed, field)
+		r.warn("%s is not restored: %s and repeat the command, or set it anew", what, strings.Join(missing, " and "))
 	default:
 		r.add(what, func() (err error) {
 			if op.Of, err = r.MakeFolder(ctx, path); err == nil {

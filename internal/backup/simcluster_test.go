@@ -106,7 +106,16 @@ type disk struct {
 	base      scstore.VolumeID
 	restoring *pendingRestore // nil unless it lacks blocks
 	// line has the manifests that this volume has stored, in this cluster or before the cluster was copied.
-	line []string
+	line    []string
+	id      scstore.VolumeID
+	origin  *stored          // nil unless it was restored
+	moments map[int64]moment // by the times that backups give them
+}
+
+// moment is a volume as it was sealed for a backup.
+type moment struct {
+	name    string
+	content content
 }
 
 // simCluster is a cluster of one host. Its log is the real state machine, and its disks are models.
@@ -118,7 +127,7 @@ type simCluster struct {
 	mu      sync.Mutex
 	groups  map[meta.GroupID]*meta.State
 	disks   map[scstore.VolumeID]*disk
-	image   scstore.VolumeID
+	image   scstore.VolumeID // tells a cluster and its copies from others too
 	reports uint64
 	// leastKeep is the shortest retention that any of its policies has had; 0 without one.
 	leastKeep time.Duration
@@ -161,6 +170,7 @@ func (c *simCluster) copyAs(name string) *simCluster {
 	for id, d := range c.disks {
 		copied := *d
 		copied.sealed, copied.line = maps.Clone(d.sealed), slices.Clone(d.line)
+		copied.moments = maps.Clone(d.moments)
 		twin.disks[id] = &copied
 	}
 	return twin
@@ -188,7 +198,7 @@ func (c *simCluster) now() time.Time { return time.Now().Add(c.clockAhead) }
 func (c *simCluster) link(id scstore.VolumeID, name string) {
 	inode := scstore.Inode{ID: id, Type: scstore.FileRegular, Mode: 0o600, SizeBytes: simBlocks * scstore.BlockSize, Group: simGroup}
 	c.must(meta.GroupNamespace, meta.Make{Folder: scstore.RootFolder, Name: name, Inode: inode})
-	c.disks[id].name = name
+	c.disks[id].name, c.disks[id].id = name, id
 }
 
 // named returns the volume with a name; nil if there is none.
@@ -254,14 +264,14 @@ type process struct {
 	cluster  *simCluster
 	name     string
 	killedAt time.Time // zero: never
-	sealed   func(d *disk)
+	exported func(d *disk)
 }
 
 func (p *process) dead() bool { return !p.killedAt.IsZero() && time.Now().After(p.killedAt) }
 
 // start begins a new process of the host.
-func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, sealed func(*disk)) {
-	p := &process{cluster: c, name: name, sealed: sealed}
+func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, exported func(*disk)) {
+	p := &process{cluster: c, name: name, exported: exported}
 	log, logger := simLog{p}, slog.New(slog.DiscardHandler)
 	p.Families = history.New(history.Options{Here: simHost, Log: log, Logger: logger}).Families
 	p.Parts = New(Options{
@@ -270,7 +280,7 @@ func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, s
 		Settle:     func(context.Context, scstore.VolumeID) error { return nil },
 		MakeFolder: func(context.Context, string) (scstore.VolumeID, error) { return scstore.RootFolder, nil },
 		Tell:       func(context.Context, api.Event) {},
-		wallClock:  c.now, plant: plant,
+		wallClock:  c.now, plant: plant, eagerDrafts: h.seed%2 == 0,
 		openStore: func(target.Config, *target.Meter) (target.Store, error) { return &client{h, p}, nil },
 	})
 	c.process = p
@@ -342,7 +352,10 @@ func (f simFamilies) Seal(_ context.Context, of history.Family, keep func(replic
 		c.must(simGroup, meta.CommitEpoch{ID: id, Fence: at.Fence, Parent: record.Head, Epoch: at.Epoch})
 		d.sealed[at], d.unsealed = d.head, false
 	}
-	f.process.sealed(d)
+	if d.moments == nil {
+		d.moments = map[int64]moment{}
+	}
+	d.moments[c.now().UnixMilli()+1] = moment{d.name, d.head}
 	return keep(replica.Recording{At: c.now(), Volumes: []meta.PointPart{{Sealed: meta.Sealed{ID: id, Fence: record.Fence, Position: at}}}})
 }
 
@@ -354,9 +367,14 @@ func (s simDisks) Unsealed(id scstore.VolumeID, _ scstore.Position) bool {
 	return s.process.cluster.disks[id].unsealed
 }
 
+func (simDisks) Obtain(context.Context, scstore.VolumeID, scstore.Position) error { return nil }
+
 func (s simDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, error) {
 	c := s.process.cluster
 	d := c.disks[id]
+	if id != c.image {
+		s.process.exported(d)
+	}
 	x := &Export{
 		Source: difference{to: d.sealed[at]}, ID: id, At: at, SizeBytes: simBlocks * scstore.BlockSize, Close: func() {},
 		FileLength: func() (int64, bool, error) { return 0, false, nil },

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 )
@@ -17,8 +18,12 @@ var simKey = archive.Key{7}
 // stored is what the model knows about a manifest that a simulated cluster has stored.
 type stored struct {
 	archive.Backup
-	name    string // of its volume at that time
-	content content
+	moment
+	cluster *simCluster
+	volume  scstore.VolumeID
+	earlier []string // the manifests of its timeline
+	origin  *stored
+	spoiled bool // the simulation has damaged it
 	done    bool // a command or the status has reported it
 	ordered bool // somebody has asked to delete it
 }
@@ -40,8 +45,9 @@ type model struct {
 	sealing  map[*process]*disk // the volume of which each process makes a backup; nil for its settings
 	junk     []string
 	// ordering is the removal that is running, if any. It also covers backups that are stored meanwhile.
-	ordering *api.RemoveBackups
-	dirty    bool // something was deleted since the last audit
+	ordering  *api.RemoveBackups
+	continued int  // backups whose parent is an attempt that has stored no manifest
+	dirty     bool // something was deleted since the last audit
 }
 
 func parseManifestName(name string) (b archive.Backup, ok bool) {
@@ -61,7 +67,10 @@ func (m *model) noteStored(by *client, name string) {
 	if !isManifest || d == nil || m.byName[name] != nil || m.isImage(b.Series) {
 		return
 	}
-	s := &stored{Backup: b, name: d.name, content: d.head}
+	s := &stored{Backup: b, moment: d.moments[b.AtMs], cluster: by.process.cluster, volume: d.id, earlier: slices.Clone(d.line), origin: d.origin}
+	if b.ParentSession != 0 && !slices.ContainsFunc(m.all, func(p *stored) bool { return p.ID == archive.ID{Session: b.ParentSession, Number: b.Number - 1} }) {
+		m.continued++
+	}
 	m.all, m.byName[name], d.line = append(m.all, s), s, append(d.line, name)
 	if m.ordering != nil {
 		m.order(*m.ordering)
@@ -120,7 +129,7 @@ func (m *model) mayExpire(c *simCluster, s *stored) bool {
 func (m *model) order(req api.RemoveBackups) {
 	before, _ := time.Parse(time.RFC3339, req.Before)
 	for _, s := range m.all {
-		if s.name == req.Name && !req.DryRun && (req.All || req.ID == s.ShortID() || req.Before != "" && s.AtMs < before.UnixMilli()) {
+		if s.name == req.Name && !req.DryRun && s.isOf(req.Cluster) && (req.All || req.ID == s.ShortID() || req.Before != "" && s.AtMs < before.UnixMilli()) {
 			s.ordered = true
 		}
 	}
@@ -143,6 +152,8 @@ func (m *model) reported(id string, want *content) {
 		m.fail("backup %s is reported as done, and has never reached the target", id)
 	case want != nil && s.content != *want:
 		m.fail("backup %s is reported as done, and lacks a write", id)
+	case want != nil && s.spoiled:
+		m.fail("backup %s is reported as done, and is known to be damaged", id)
 	case !s.done:
 		s.done = true
 		m.check(m.direct(), s)
@@ -151,7 +162,7 @@ func (m *model) reported(id string, want *content) {
 
 // check restores a backup, unless it was rightly deleted.
 func (m *model) check(a *archive.Archive, s *stored) {
-	if s.ordered && !m.exists(s) {
+	if s.spoiled || s.ordered && !m.exists(s) {
 		return
 	}
 	got, err := readWhole(a, s.Backup)
@@ -185,28 +196,6 @@ func (m *model) audit() {
 		}
 	}
 	m.dirty = false
-}
-
-// checkChoice fails if a restore by name has passed over a later backup of the same volume.
-func (m *model) checkChoice(req api.RestoreBackup, chosen *stored) {
-	if chosen.name != req.Name {
-		m.fail("a restore of %s gives a backup of %s", req.Name, chosen.name)
-	}
-	var lines [][]string
-	for _, c := range m.everyone {
-		for _, d := range c.disks {
-			if i := slices.Index(d.line, chosen.Object()); i >= 0 {
-				lines = append(lines, d.line[i+1:])
-			}
-		}
-	}
-	passedOver := func(name string) bool {
-		s := m.byName[name]
-		return s.done && !s.ordered && s.name == req.Name && s.ClockMs > chosen.ClockMs
-	}
-	if req.ID == "" && req.At == "" && slices.ContainsFunc(lines, func(line []string) bool { return slices.ContainsFunc(line, passedOver) }) {
-		m.fail("a restore of %s gives backup %s, although there is a later one", req.Name, chosen.ShortID())
-	}
 }
 
 func (s *stored) String() string { return fmt.Sprintf("%s of %s", s.ShortID(), s.name) }

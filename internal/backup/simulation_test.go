@@ -212,7 +212,7 @@ func (s *simulation) drawFaults() (f faults) {
 }
 
 func (s *simulation) changeSurroundings(c *simCluster, name string) {
-	switch s.random.IntN(16) {
+	switch s.random.IntN(17) {
 	case 0, 1, 2, 3:
 		s.wait(pick(s, 15*time.Second, 5*time.Minute, 2*time.Hour, 26*time.Hour))
 	case 4, 5, 6:
@@ -239,6 +239,8 @@ func (s *simulation) changeSurroundings(c *simCluster, name string) {
 	case 15:
 		s.say("%s restarts", c.name)
 		s.start(c)
+	case 16:
+		s.spoil()
 	}
 }
 
@@ -422,6 +424,9 @@ func (s *simulation) follow(c *simCluster) {
 
 func (s *simulation) drawRemoval(c *simCluster, name string) api.RemoveBackups {
 	req := api.RemoveBackups{Name: name, Target: simTarget, DryRun: s.chance(0.1)}
+	if s.chance(0.5) {
+		req.Cluster = pick(s, s.everyone...).id()
+	}
 	switch kind := s.random.IntN(4); {
 	case kind == 0 || len(s.all) == 0:
 		req.All = true
@@ -443,31 +448,6 @@ func (s *simulation) removeBackups(c *simCluster, req api.RemoveBackups) {
 	s.count("deleted backups", out.Removed)
 }
 
-func (s *simulation) restore(c *simCluster, name string) {
-	req := api.RestoreBackup{Name: name, Target: simTarget, As: pick(s, simNames...)}
-	if _, d := c.named(req.As); d != nil {
-		req.As = fmt.Sprint("r", len(s.steps))
-	}
-	if len(s.all) > 0 && s.chance(0.3) {
-		wanted := pick(s, s.all...)
-		req.Name, req.ID = wanted.name, wanted.ShortID()
-	}
-	out, err := c.process.RestoreBackup(s.t.Context(), req)
-	s.say("%s restores %s (id %q) as %s: %s %q, %v", c.name, req.Name, req.ID, req.As, out.Backup.ID, out.Warnings, err)
-	if wanted := s.withID(req.ID); err != nil && req.ID != "" && s.calm && wanted.done && !wanted.ordered {
-		s.fail("backup %v cannot be restored although nothing is wrong: %v", wanted, err)
-	}
-	if err != nil {
-		s.count("refused restores", 1)
-		return
-	}
-	chosen := s.withID(out.Backup.ID)
-	s.checkChoice(req, chosen)
-	_, d := c.named(req.As)
-	d.restoring.from = chosen
-	d.restoring.unheld = slices.ContainsFunc(out.Warnings, func(w string) bool { return strings.Contains(w, "cannot be written") })
-}
-
 // finishRestores fetches the blocks of a cluster's restores, as its replicas would.
 func (s *simulation) finishRestores(c *simCluster) {
 	for _, id := range c.ids() {
@@ -482,7 +462,7 @@ func (s *simulation) finishRestores(c *simCluster) {
 		switch {
 		case err == nil && to.got != pending.from.content:
 			s.fail("backup %v is restored as %v instead of %v", pending.from, to.got, pending.from.content)
-		case err != nil && s.calm && !pending.unheld && pending.from.done:
+		case err != nil && s.calm && !pending.unheld && pending.from.done && !pending.from.spoiled:
 			s.fail("the restore of backup %v has lost its source: %v", pending.from, err)
 		case err == nil:
 			s.count("restores", 1)
@@ -500,9 +480,10 @@ func (s *simulation) inspect(c *simCluster, name string) {
 	_, listing := c.process.ListBackups(ctx, api.BackupQuery{Name: pick(s, name, ""), Target: simTarget})
 	_, status := c.process.BackupStatus(ctx)
 	_, setting := c.process.SetBackupTarget(ctx, simTarget, api.SetBackupTarget{})
+	scheduled := c.process.Follower.patrol.verify(ctx, c.process.Follower.targets.all()[simTarget])
 	out, err := c.process.VerifyBackups(ctx, api.VerifyBackups{}, nil)
 	s.say("%s verifies: %+v, %v", c.name, out, err)
-	if err := errors.Join(listing, status, setting); err != nil && s.calm {
+	if err := errors.Join(listing, status, setting, scheduled); err != nil && s.calm {
 		s.fail("a command fails although nothing is wrong: %v", err)
 	} else if err != nil && !errors.Is(err, scstore.ErrNotFound) {
 		s.count("failed listings", 1)
@@ -524,7 +505,10 @@ func (s *simulation) windUp() {
 			s.fail("remove a policy: %v", err)
 		}
 	}
-	names := []string{api.SettingsName}
+	names, clusters := append([]string{api.SettingsName}, simNames...), []string{""}
+	for _, each := range s.everyone {
+		clusters = append(clusters, each.id())
+	}
 	for _, b := range s.all {
 		names = append(names, b.name)
 	}
@@ -533,7 +517,9 @@ func (s *simulation) windUp() {
 	for range 4 {
 		s.wait(4 * archive.Grace) // locks of a clock that was ahead end too
 		for _, name := range names {
-			s.removeBackups(c, api.RemoveBackups{Name: name, Target: simTarget, All: true})
+			for _, id := range slices.Compact(slices.Sorted(slices.Values(clusters))) {
+				s.removeBackups(c, api.RemoveBackups{Name: name, Target: simTarget, All: true, Cluster: id})
+			}
 		}
 	}
 	s.audit()
@@ -542,6 +528,7 @@ func (s *simulation) windUp() {
 			s.fail("backup %v cannot be deleted", b)
 		}
 	}
+	s.count("continued backups", s.continued)
 	s.count("packs that are left", len(s.target.names("packs/")))
 }
 
@@ -614,7 +601,7 @@ func TestSimulation_EveryBackupThatWasDoneRestores(t *testing.T) {
 		}
 	}
 	t.Log(counts)
-	for _, what := range []string{"backups", "failed backups", "deleted backups", "restores", "old archives"} {
+	for _, what := range []string{"backups", "failed backups", "deleted backups", "restores", "old archives", "ambiguous restores", "damaged packs", "continued backups"} {
 		if counts[what] == 0 && end-first >= 40 {
 			t.Errorf("the seeds have had no %s", what)
 		}

@@ -182,6 +182,8 @@ type source struct {
 	gauge   gauge
 	failure atomic.Pointer[error] // of the last attempt to read all of it
 
+	manifest atomic.Pointer[archive.Manifest] // nil until it has been read, and after reportDamage
+
 	opening turn // guards the next two
 	place   *place
 	reader  *archive.Reader
@@ -191,7 +193,7 @@ type source struct {
 	alerted string // the name of the volume while there is an alert about it
 }
 
-// open returns the reader, anew after a change of the target's credentials.
+// open returns the reader, anew after a change of the target's credentials or location.
 func (s *source) open(ctx context.Context) (*archive.Reader, error) {
 	if err := s.opening.take(ctx); err != nil {
 		return nil, err
@@ -207,6 +209,7 @@ func (s *source) open(ctx context.Context) (*archive.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.manifest.Store(m)
 	reader, err := p.OpenDisk(ctx, m, m.Disk(s.Disk))
 	if err == nil {
 		s.place, s.reader = p, reader
@@ -245,6 +248,7 @@ func (s *source) readAll(ctx context.Context, to restoring) error {
 		})
 	}
 	if err = s.explain(err); errors.Is(err, transfer.ErrDamagedBackup) {
+		s.reportDamage(ctx, err)
 		err = settleDamage(ctx, to, err)
 	}
 	if err != nil {
@@ -253,6 +257,15 @@ func (s *source) readAll(ctx context.Context, to restoring) error {
 		s.end(ctx) // before anybody learns that the restore is complete
 	}
 	return err
+}
+
+// reportDamage tells the cluster, once, of damage to one of its own backups.
+func (s *source) reportDamage(ctx context.Context, err error) {
+	damage, _ := errors.AsType[*archive.DamageError](err)
+	p, m := s.targets.all()[s.Target], s.manifest.Swap(nil)
+	if p != nil && m != nil && m.Cluster == s.clusterID() {
+		s.suspect(ctx, p, m, damage.Object)
+	}
 }
 
 // arriving ends the failure of a source when blocks arrive again.
@@ -266,7 +279,7 @@ func (a arriving) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 	return a.Destination.WriteBlocks(first, p)
 }
 
-// count is an exact count of a restore's blocks, with the store's own count at that time. That one is too high after a
+// count is a count of a restore's blocks, with the store's own count at that time. That one is too high after a
 // restart, but falls with each block that arrives.
 type count struct{ blocks, needed, remote int64 }
 

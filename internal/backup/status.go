@@ -48,7 +48,10 @@ func (rp *Reporter) BackupStatus(ctx context.Context) (api.BackupStatus, error) 
 func (rp *Reporter) known(onlyOwned bool) api.BackupStatus {
 	out := api.BackupStatus{Targets: []api.BackupTarget{}, Policies: rp.listPolicies(), Subjects: []api.BackupSubject{}, Restores: []api.LiveRestore{}}
 	for _, p := range rp.targets.sorted() {
-		t, m := p.describe(), p.meter
+		t, m := rp.describeTarget(&p.targetRecord), p.meter
+		for _, f := range rp.findingsAt(p) {
+			t.Warnings = append(t.Warnings, f.Message)
+		}
 		t.Traffic = &api.BackupTraffic{
 			SentBytes: m.SentBytes.Load(), ReceivedBytes: m.ReceivedBytes.Load(), Reads: m.Reads.Load(), Writes: m.Writes.Load(), Lists: m.Lists.Load(), Deletes: m.Deletes.Load(), Failures: m.Failures.Load(),
 		}

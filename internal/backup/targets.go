@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"path"
 	"path/filepath"
@@ -48,18 +49,16 @@ func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget)
 		return out, fmt.Errorf("its name must have up to 63 letters, digits, dots, dashes and underscores: %w", scstore.ErrInvalid)
 	case err != nil || len(key) != len(record.Key):
 		return out, fmt.Errorf("its key must have 64 hexadecimal digits: %w", scstore.ErrInvalid)
-	case record.IsFolder() && strings.HasPrefix(filepath.Clean(req.URL)+"/", ts.Dir+"/"):
-		return out, fmt.Errorf("it lies in the folder of this host's store: %w", scstore.ErrInvalid)
 	}
-	record.Key = archive.Key(key)
+	record.Key, record.AddedAtMs = archive.Key(key), ts.wallClock().UnixMilli()
 	created := false
 	out, err = ts.change(ctx, req.Name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i >= 0 {
 			return nil, scstore.Hint(scstore.ErrExists, "change the existing target with scstore backup target set, or choose another name")
 		} else if len(list) == MaxTargets {
 			return nil, fmt.Errorf("a cluster has at most %d targets: %w", MaxTargets, scstore.ErrNoSpace)
-		} else if i = slices.IndexFunc(list, record.sameLocation); i >= 0 {
-			return nil, fmt.Errorf("target %s has the same location: %w", list[i].Name, scstore.ErrExists)
+		} else if err := ts.checkLocation(&record, list); err != nil {
+			return nil, err
 		}
 		created, err = ts.prepare(ctx, &record, req.SetBackupTarget, true)
 		return append(list, record), err
@@ -72,16 +71,59 @@ func (t *targetRecord) sameLocation(other targetRecord) bool {
 	return path.Clean(t.URL) == path.Clean(other.URL) && path.Clean(t.Endpoint) == path.Clean(other.Endpoint)
 }
 
+// checkLocation returns why a target cannot be where its record says. Errors: ErrInvalid, ErrExists.
+func (ts *Targets) checkLocation(t *targetRecord, all []targetRecord) error {
+	if t.IsFolder() && strings.HasPrefix(filepath.Clean(t.URL)+"/", ts.Dir+"/") {
+		return fmt.Errorf("it lies in the folder of this host's store: %w", scstore.ErrInvalid)
+	}
+	for _, other := range all {
+		if other.ID != t.ID && t.sameLocation(other) {
+			return fmt.Errorf("target %s has the same location: %w", other.Name, scstore.ErrExists)
+		}
+	}
+	return nil
+}
+
 // SetBackupTarget is that of api.Backups.
 func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.SetBackupTarget) (out api.BackupTarget, err error) {
 	defer aboutTarget(name, &err)
-	return ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
+	moved := false
+	out, err = ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i < 0 {
 			return nil, errNoTarget
 		}
+		if moved = list[i].relocate(req); moved {
+			if err := ts.checkLocation(&list[i], list); err != nil {
+				return nil, err
+			}
+		}
 		_, err := ts.prepare(ctx, &list[i], req, false)
+		if moved && errors.Is(err, target.ErrAway) {
+			err = scstore.Hint(fmt.Errorf("the new location does not have this target: %w", scstore.ErrInvalid), "mount it there, or copy all its objects there first; add any other location as a new target")
+		} else if err == nil && list[i].ReadOnly {
+			err = ts.checkNoPolicy(name)
+		}
 		return list, err
 	})
+	if p := ts.targets.all()[name]; err == nil && moved && p != nil {
+		ts.verifySoon(ctx, p)
+		out.Warnings = append(out.Warnings, "if the new location is a copy, run scstore backup verify before you delete the original")
+	}
+	return out, err
+}
+
+// relocate gives a record the location of a request, and reports whether that is another one.
+func (t *targetRecord) relocate(req api.SetBackupTarget) (moved bool) {
+	before := *t
+	if t.URL = cmp.Or(req.URL, t.URL); t.IsFolder() {
+		t.Config = target.Config{URL: t.URL}
+	}
+	t.Endpoint, t.Region = cmp.Or(req.Endpoint, t.Endpoint), cmp.Or(req.Region, t.Region)
+	if t.sameLocation(before) {
+		return false
+	}
+	t.Versions = false // the new server is asked
+	return true
 }
 
 var errNoTarget = scstore.Hint(scstore.ErrNotFound, "list the targets with scstore backup target ls")
@@ -89,21 +131,33 @@ var errNoTarget = scstore.Hint(scstore.ErrNotFound, "list the targets with scsto
 // RemoveBackupTarget is that of api.Backups.
 func (ts *Targets) RemoveBackupTarget(ctx context.Context, name string) (out api.BackupTarget, err error) {
 	defer aboutTarget(name, &err)
+	var key string
 	_, err = ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i < 0 {
 			return nil, errNoTarget
 		}
-		out = list[i].describe()
+		out = ts.describeTarget(&list[i])
+		key = verdictKey + list[i].ID
 		return slices.Delete(list, i, i+1), ts.checkUnused(name)
 	})
+	if _, version := entry[verdict](ts.state, key); err == nil {
+		_ = putEntry[verdict](ctx, ts.state, key, version, nil) // nothing reads one that stays
+	}
 	return out, err
 }
 
-func (ts *Targets) checkUnused(name string) error {
+func (ts *Targets) checkNoPolicy(name string) error {
 	for _, p := range ts.listPolicies() {
 		if p.Target == name {
 			return scstore.Hint(fmt.Errorf("the policy of %s uses it: %w", p.Name, scstore.ErrBusy), "remove the policy with scstore backup unset --to %s %s", shell.Quote(name), shell.Operand(p.Name))
 		}
+	}
+	return nil
+}
+
+func (ts *Targets) checkUnused(name string) error {
+	if err := ts.checkNoPolicy(name); err != nil {
+		return err
 	}
 	for _, r := range ts.restores() {
 		if r.Target == name {
@@ -132,7 +186,7 @@ func (ts *Targets) change(ctx context.Context, name string, edit func([]targetRe
 		return out, err
 	}
 	if p := ts.targets.all()[name]; p != nil {
-		out = p.describe()
+		out = ts.describeTarget(&p.targetRecord)
 		out.Warnings = ts.testEverywhere(ctx, p)
 	}
 	return out, nil
@@ -142,7 +196,16 @@ func (ts *Targets) change(ctx context.Context, name string, edit func([]targetRe
 func (t *targetRecord) apply(req api.SetBackupTarget) error {
 	t.AccessKey, t.SecretKey, t.Authority = cmp.Or(req.AccessKey, t.AccessKey), cmp.Or(req.SecretKey, t.SecretKey), cmp.Or(req.Authority, t.Authority)
 	t.LockMs, t.BytesPerSecond = *cmp.Or(req.LockMs, &t.LockMs), *cmp.Or(req.BytesPerSecond, &t.BytesPerSecond)
+	t.ReadOnly = *cmp.Or(req.ReadOnly, &t.ReadOnly)
+	verifyEveryMs := *cmp.Or(req.VerifyEveryMs, new(int64))
+	if req.VerifyEveryMs != nil {
+		t.VerifyEveryMs = cmp.Or(verifyEveryMs, -1)
+	}
 	switch {
+	case verifyEveryMs != 0 && !validPeriod(verifyEveryMs):
+		return fmt.Errorf("the time between verifications is from a second to %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
+	case t.ReadOnly && (verifyEveryMs != 0 || req.LockMs != nil && t.LockMs != 0):
+		return fmt.Errorf("a read-only target gets no backups that this cluster could lock, or verify on a schedule: %w", scstore.ErrInvalid)
 	case t.LockMs != 0 && !validPeriod(t.LockMs):
 		return fmt.Errorf("a lock lasts from a second to %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
 	case t.BytesPerSecond != 0 && t.BytesPerSecond < MinBytesPerSecond:

@@ -14,18 +14,31 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target"
 )
-
-// maxRecordedDamage limits the names of objects that the log keeps for one series.
-const maxRecordedDamage = 256
 
 // verification checks the backups at one target.
 type verification struct {
 	*Catalog
-	place    *place
-	verifier *archive.Verifier
-	records  map[archive.SeriesID]*recorded
-	out      *api.BackupVerification
+	place     *place
+	verifier  *archive.Verifier
+	random    *rand.Rand
+	records   map[archive.SeriesID]*recorded
+	before    verdict
+	scheduled bool // it checks only some backups, and only those of this cluster
+
+	out        *api.BackupVerification
+	unrecorded error // why the log lacks some of its results
+}
+
+// newVerification returns one that reads each pack with a chance, which may depend on the number of packs in its run.
+func (c *Catalog) newVerification(p *place, out *api.BackupVerification, chance func(packs int) float64, progress func(done, total int64)) *verification {
+	v := &verification{Catalog: c, place: p, records: c.recordsAt(p), before: c.verdictOn(&p.targetRecord), out: out}
+	v.random = rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0))
+	v.verifier = p.NewVerifier(func(object string, packs int) bool {
+		return v.before.suspects(object) || v.random.Float64() < chance(packs)
+	}, progress)
+	return v
 }
 
 // VerifyBackups is that of api.Backups.
@@ -39,12 +52,15 @@ func (c *Catalog) VerifyBackups(ctx context.Context, req api.VerifyBackups, prog
 		return out, err
 	}
 	defer c.searches.end()
-	random, sum := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)), progressSum{tell: progress}
+	sum := progressSum{tell: progress}
 	var failures []error
 	for _, p := range places {
-		v := verification{c, p, p.NewVerifier(func() bool { return 100*random.Float64() < percent }, sum.part()), c.recordsAt(p), &out}
+		v := c.newVerification(p, &out, func(int) float64 { return percent / 100 }, sum.part())
 		if err := v.run(ctx, req.Name); err != nil {
 			failures = append(failures, err)
+		}
+		if v.unrecorded != nil {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("the result for target %s is not recorded, so repeat the command: %v", p.Name, v.unrecorded))
 		}
 		out.ReadBytes += v.verifier.ReadBytes()
 	}
@@ -65,34 +81,116 @@ func outcomeSoFar(out *api.BackupVerification) string {
 	return fmt.Sprintf("%d backups were checked, of which %d are damaged, but not all of ", out.Backups, out.DamagedBackups)
 }
 
+// run checks the backups of a name or a folder. Errors: those of the target.
 func (v *verification) run(ctx context.Context, name string) error {
+	begun := v.wallClock()
+	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
+	defer cancel()
+	if err := v.place.Check(soon); err != nil {
+		return v.place.failed(err)
+	}
 	shelves, err := v.shelves(ctx, v.place, name, isExact(name))
 	if err != nil {
 		return err
 	}
+	inScope := func(each string) bool { return within(each, name) && caller.RightsOf(ctx).Sees(each) }
+	if shelves, err = v.withUnlisted(ctx, shelves, inScope); err != nil {
+		return v.place.failed(err)
+	}
+	for _, s := range shelves {
+		if v.scheduled && s.Sample != nil && s.Sample.Cluster != v.clusterID() && !v.before.doubts(s.Newest()) {
+			continue
+		} else if err := v.checkShelf(ctx, &s); err != nil {
+			return v.place.failed(err)
+		}
+	}
+	if within("", name) && caller.RightsOf(ctx).SeesAll() {
+		v.recorded(v.changeVerdict(ctx, v.place, func(now *verdict) {
+			now.AtMs, now.Failure, now.Answered = begun.UnixMilli(), "", max(now.Answered, v.before.Asked)
+		}))
+	}
+	return nil
+}
+
+// recorded takes the outcome of a change of the log, and reports whether it has succeeded.
+func (v *verification) recorded(err error) bool {
+	if err != nil {
+		v.unrecorded = err
+	}
+	return err == nil
+}
+
+// withUnlisted adds the shelves that the log knows, and that the listing has left out. It reports the newest backups that are
+// lost, and forgets the damage of those that have been deleted.
+func (v *verification) withUnlisted(ctx context.Context, shelves []archive.Shelf, inScope func(name string) bool) ([]archive.Shelf, error) {
+	var known []archive.Backup
 	for _, r := range slices.SortedFunc(maps.Values(v.records), func(a, b *recorded) int { return cmp.Compare(a.Name, b.Name) }) {
-		if !r.InUse || !within(r.Name, name) || !caller.RightsOf(ctx).Sees(r.Name) {
+		if !r.InUse || len(r.Anchors) == 0 || !inScope(r.Name) {
 			continue
 		}
 		if lost, err := v.lostNewest(ctx, r, shelves); err != nil {
-			return v.place.failed(err)
+			return nil, err
 		} else if b := r.newest().Backup; lost != nil {
 			v.report(ctx, r.Name, []archive.Backup{b}, map[archive.Backup][]archive.DamageError{b: {*lost}})
+		} else {
+			known = append(known, b)
 		}
 	}
-	for _, s := range shelves {
-		damage, err := v.verifier.Series(ctx, s.Backups)
-		if err != nil {
-			return v.place.failed(err)
+	for _, d := range those(v.before.Damage, func(d damagedShelf) bool { return inScope(d.Name) }) {
+		known = append(known, d.Newest)
+	}
+	for _, b := range known {
+		if slices.ContainsFunc(shelves, func(s archive.Shelf) bool { return b.SharesShelf(s.Newest()) }) {
+			continue
 		}
-		v.report(ctx, labelOf(&s).Name, s.Backups, damage)
-		if err := v.place.CheckLedger(ctx, s.Newest().Series); errors.Is(err, archive.ErrLedgerLost) {
-			v.rebuildLedger(ctx, &s, err)
-		} else if err != nil {
-			return v.place.failed(err)
+		switch s, err := v.place.ShelfWith(ctx, b); {
+		case err != nil:
+			return nil, err
+		case len(s.Backups) == 0:
+			v.note(ctx, damagedShelf{Newest: b})
+		case v.maySee(ctx, labelOf(&s)):
+			shelves = append(shelves, s)
 		}
 	}
-	return nil
+	return shelves, nil
+}
+
+// checkShelf checks the backups of one name. A scheduled verification checks all of them only if it has a reason.
+func (v *verification) checkShelf(ctx context.Context, s *archive.Shelf) error {
+	backups := s.Backups
+	if v.scheduled && len(backups) > patrolBackups && !v.before.doubts(s.Newest()) {
+		backups = []archive.Backup{s.Newest()}
+		for _, i := range v.random.Perm(len(s.Backups) - 1)[:patrolBackups-1] {
+			backups = append(backups, s.Backups[i])
+		}
+	}
+	damage, err := v.verifier.Series(ctx, backups)
+	if err == nil && len(damage) > 0 && len(backups) < len(s.Backups) {
+		backups = s.Backups
+		damage, err = v.verifier.Series(ctx, backups)
+	}
+	if err != nil {
+		return err
+	}
+	v.note(ctx, v.report(ctx, labelOf(s).Name, backups, damage))
+	if v.scheduled { // a new ledger has to believe listings, so a person decides on that
+		return nil
+	} else if err = v.place.CheckLedger(ctx, s.Newest().Series); errors.Is(err, archive.ErrLedgerLost) {
+		v.rebuildLedger(ctx, s, err)
+		return nil
+	}
+	return err
+}
+
+// note enters the result for a shelf in the verdict, and ends its alert if it is sound again.
+func (v *verification) note(ctx context.Context, found damagedShelf) {
+	i := slices.IndexFunc(v.before.Damage, func(d damagedShelf) bool { return d.has(found.Newest) })
+	if i < 0 && found.Backups == 0 {
+		return
+	}
+	if v.recorded(v.changeVerdict(ctx, v.place, func(now *verdict) { now.note(found) })) && found.Backups == 0 {
+		v.alert(ctx, v.before.Damage[i].Name, "no longer: "+v.before.Damage[i].sentence(v.place), "ended")
+	}
 }
 
 // rebuildLedger makes a new ledger from what the target lists and the key opens.
@@ -107,14 +205,18 @@ func (v *verification) rebuildLedger(ctx context.Context, s *archive.Shelf, lost
 	v.out.Warnings = append(v.out.Warnings, fmt.Sprintf("%s at target %s: %v; %s", labelOf(s).Name, v.place.Name, lost, outcome))
 }
 
-// report adds the result for some backups of one series, the oldest of which comes first.
-func (v *verification) report(ctx context.Context, name string, backups []archive.Backup, damage map[archive.Backup][]archive.DamageError) {
-	if v.out.Backups, v.out.DamagedBackups = v.out.Backups+len(backups), v.out.DamagedBackups+len(damage); len(damage) == 0 {
-		return
+// report adds the result for some backups of one shelf, and sums it up. If any are damaged, the oldest comes first.
+func (v *verification) report(ctx context.Context, name string, backups []archive.Backup, damage map[archive.Backup][]archive.DamageError) damagedShelf {
+	found := damagedShelf{Name: name, Newest: backups[0], Backups: len(damage)}
+	v.out.Backups += len(backups)
+	v.out.DamagedBackups += len(damage)
+	if len(damage) == 0 {
+		return found
 	}
 	replaced, index := v.orderReplacement(ctx, backups[0].Series, damage), map[string]int{}
 	for _, b := range backups {
 		for _, d := range damage[b] {
+			found.add(b, d.Object)
 			if _, known := index[d.Object]; !known && len(v.out.Damage) < api.MaxBackupDamage {
 				index[d.Object] = len(v.out.Damage)
 				v.out.Damage = append(v.out.Damage, api.BackupDamage{
@@ -122,27 +224,32 @@ func (v *verification) report(ctx context.Context, name string, backups []archiv
 				})
 			}
 			if i, listed := index[d.Object]; listed {
-				v.out.Damage[i].Backups, v.out.Damage[i].LastAt = v.out.Damage[i].Backups+1, timeOf(b.AtMs)
+				v.out.Damage[i].Backups++
+				v.out.Damage[i].LastAt = timeOf(b.AtMs)
 			}
 		}
 	}
-	v.alert(ctx, name, fmt.Sprintf("%d of the backups of %s at target %s are damaged", len(damage), cmp.Or(name, "an unknown volume"), v.place.Name), "begun")
+	if !v.scheduled || !v.before.doubts(found.Newest) {
+		v.alert(ctx, name, found.sentence(v.place), "begun")
+	}
+	return found
 }
 
-// orderReplacement tells the owner of a series, through the log, which damaged objects its next backup would inherit.
+// orderReplacement keeps later backups from inheriting damage, and returns the objects that the series' next one replaces.
 func (v *verification) orderReplacement(ctx context.Context, series archive.SeriesID, damage map[archive.Backup][]archive.DamageError) (objects []string) {
+	v.recorded(v.recordDamagedBases(ctx, v.verifier.DamagedBases()))
 	r := v.records[series]
+	if r == nil {
+		return nil
+	}
+	now := v.recordOf(&r.subject)
 	for b, list := range damage {
-		for i := 0; r != nil && (r.anchors(b) || b.ClockMs > r.newest().Backup.ClockMs) && i < len(list); i++ {
+		inherited := r.anchors(b) || now.owns(b) && b.ClockMs > r.newest().Backup.ClockMs // it may have been made meanwhile
+		for i := 0; inherited && i < len(list); i++ {
 			objects = append(objects, list[i].Object)
 		}
 	}
-	if len(objects) == 0 {
-		return nil
-	}
-	known, version := v.damageOf(&r.record)
-	if err := putEntry(ctx, v.state, damageKey+series.String(), version, new(archive.Summarize(append(known, objects...), maxRecordedDamage))); err != nil {
-		v.out.Warnings = append(v.out.Warnings, fmt.Sprintf("the damage of %s is not recorded, so repeat the command: %v", r.title(), err))
+	if len(objects) == 0 || !v.recorded(v.recordDamage(ctx, series, objects)) {
 		return nil
 	}
 	return objects

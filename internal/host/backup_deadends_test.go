@@ -2,10 +2,15 @@ package host
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"scstore"
 	"scstore/internal/api"
@@ -55,5 +60,121 @@ func TestBackups_ADamagedRestoreEndsWhenItsRangesAreOverwritten(t *testing.T) {
 	sure(h.Move(ctx, "hurt", api.Move{To: "b"}, func(int64, int64) {}))(t)
 	if !bytes.Equal(f.readAll("b1", "hurt"), want) {
 		t.Error("it has other bytes at the other site")
+	}
+}
+
+// interruptBackup begins a backup, and cancels it once the target has a draft.
+func (f *fleet) interruptBackup(name, folder string) {
+	f.t.Helper()
+	ctx, cancel := context.WithCancel(f.t.Context())
+	defer cancel()
+	_, err := f.any().BackUp(ctx, api.BackUp{Name: name, Target: "nas"}, func(done, _ int64) {
+		if done >= 20<<20 && ctx.Err() == nil { // the backup waits for this function
+			for drafts := []string(nil); len(drafts) == 0 && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+				drafts, _ = filepath.Glob(folder + "/ledgers/*/draft")
+			}
+			cancel()
+		}
+	})
+	if !errors.Is(err, context.Canceled) {
+		f.t.Fatalf("the backup was not interrupted: %v", err)
+	}
+}
+
+func TestBackups_AnInterruptedOneContinues(t *testing.T) {
+	t.Parallel()
+	for after, meanwhile := range map[string]func(f *fleet) (owner string){
+		"a restart": func(f *fleet) string {
+			dir := f.any().o.Dir
+			f.off("a1")
+			f.serve(Options{Dir: dir, Name: "a1"})
+			f.settle()
+			return "a1"
+		},
+		"a move": func(f *fleet) string {
+			sure(f.any().Move(f.t.Context(), "v", api.Move{To: "b"}, func(int64, int64) {}))(f.t)
+			return "b1"
+		},
+	} {
+		t.Run(after, func(t *testing.T) {
+			t.Parallel()
+			f := newFleet(t, "a1", "b1")
+			folder, first := f.addTarget(t.TempDir()), f.largeVolume("v")
+			f.interruptBackup("v", folder)
+			f.write("v", 1, 7)
+			f.write("v", 7000, 7)
+			owner := meanwhile(f)
+			out := f.backUp("v")
+			if out.SentBytes > int64(len(first))-6<<20 {
+				t.Errorf("it has sent %d bytes", out.SentBytes)
+			}
+			f.wantRestored(f.backups("v")[0], first)
+			f.wantRestored(out.Backup, f.readAll(owner, "v"))
+		})
+	}
+}
+
+func TestBackups_AnInterruptedOneCanBeDeleted(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1")
+	folder, want := f.addTarget(t.TempDir()), f.largeVolume("v")
+	f.interruptBackup("v", folder)
+	sure(f.any().RemoveBackups(t.Context(), api.RemoveBackups{Name: "v", Target: "nas", All: true}))(t)
+	if left := packsIn(t, folder); len(left) > 0 {
+		t.Errorf("these packs are left: %v", left)
+	}
+	f.wantRestored(f.backUp("v").Backup, want)
+}
+
+func TestBackups_ATargetMovesDuringARestore(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1")
+	folder, want := f.addTarget(filepath.Join(t.TempDir(), "old")), f.largeVolume("v")
+	f.backUp("v")
+	f.capTarget(100_000)
+	sure(f.any().RestoreBackup(ctx, api.RestoreBackup{Name: "v", Target: "nas", As: "w"}))(t)
+	f.try(os.Rename(folder, folder+".new"))
+	if _, err := f.any().SetBackupTarget(ctx, "nas", api.SetBackupTarget{URL: t.TempDir()}); !errors.Is(err, scstore.ErrInvalid) {
+		t.Errorf("a move to an empty folder: %v", err)
+	}
+	sure(f.any().SetBackupTarget(ctx, "nas", api.SetBackupTarget{URL: folder + ".new", BytesPerSecond: new(int64)}))(t)
+	if f.awaitBackups(); !bytes.Equal(f.readAll("a1", "w"), want) || !f.backUp("v").Unchanged {
+		t.Error("it has other bytes, or the backups begin anew")
+	}
+}
+
+//test:slow
+func TestBackups_OfACloneAtTheEndOfALongChain(t *testing.T) {
+	t.Parallel()
+	ctx, f, name := t.Context(), newFleet(t, "a1"), "v0"
+	f.addTarget(t.TempDir())
+	f.noisyVolume(name, 1<<20)
+	for depth := 1; depth <= 67; depth++ {
+		sure(f.any().CreateSnapshot(ctx, name+"@s", nil))(t)
+		name = sure(f.any().CreateVolume(ctx, api.CreateVolume{Name: fmt.Sprint("v", depth), From: name + "@s"}))(t).Name
+		for i := range 2 {
+			if f.write(name, 2*depth+i, 7); depth >= 64 {
+				f.wantRestored(f.backUp(name).Backup, f.readAll("a1", name))
+			}
+		}
+	}
+}
+
+func TestBackups_ARenameSaysWhatItEnds(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1")
+	f.addTarget(t.TempDir())
+	f.noisyVolume("prod/db/v", 1<<20)
+	f.backupPolicy("prod/", 2*time.Hour, time.Hour)
+	f.backupPolicy("brief/", time.Hour, time.Hour)
+	for _, step := range []struct{ from, to, want string }{
+		{"prod/db/v", "prod/db/w", "[]"},
+		{"prod", "live", "[]"},
+		{"live/db", "brief/db", "shortens the retention of brief/db/w at target nas"},
+		{"brief/db/w", "w", "ends the backups of w at target nas"},
+	} {
+		if got := sure(f.any().Rename(t.Context(), api.KindVolume, step.from, step.to))(t).Warnings; !strings.Contains(fmt.Sprint(got), step.want) {
+			t.Errorf("from %s to %s: %v", step.from, step.to, got)
+		}
 	}
 }

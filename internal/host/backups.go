@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"scstore"
+	"scstore/internal/api"
 	"scstore/internal/backup"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/volumes"
@@ -29,4 +30,13 @@ func (h *Host) serveBackups() {
 	h.registry.MustRegister(h.backups.Collector())
 	h.background(h.backups.Follower.Serve)
 	h.background(h.backups.Sources.Serve)
+}
+
+// Rename renames a volume, an image or a folder, and says if that takes anything away from the backup policy of a folder.
+func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
+	v, err := h.Volumes.Rename(ctx, kind, name, to)
+	if err == nil {
+		v.Warnings = h.backups.RenameWarnings(name, to)
+	}
+	return v, err
 }

@@ -13,13 +13,19 @@ func (g Guard) RestoreBackup(ctx context.Context, req api.RestoreBackup) (api.Re
 	if req.Name == api.SettingsName {
 		return g.Calls.RestoreBackup(ctx, req)
 	}
+	var ofChoice []string // a restore by id has no warnings about other backups
 	return spend(ctx, g.behind, caller.Need(ctx, operator, req.Name, req.As), cmp.Or(req.As, req.Name), func() (api.Amount, error) {
 		trial := req
 		trial.DryRun = true
 		out, err := g.Calls.RestoreBackup(ctx, trial)
-		req.ID, req.At = out.Backup.ID, "" // a larger one may be made meanwhile
+		req.ID, req.At = out.Backup.FullID, "" // a larger one may be made meanwhile
+		ofChoice = out.Warnings
 		return out.Amount, err
-	}, func() (api.Restored, error) { return g.Calls.RestoreBackup(ctx, req) })
+	}, func() (api.Restored, error) {
+		out, err := g.Calls.RestoreBackup(ctx, req)
+		out.Warnings = append(ofChoice, out.Warnings...)
+		return out, err
+	})
 }
 
 // backups removes the hidden parts of what is said about backups.
@@ -33,7 +39,7 @@ func (s redactor) backups(v any) (known bool) {
 		keep(s, &v.Restores, func(r api.LiveRestore) bool { return s.Sees(r.Volume) })
 		v.Warnings = s.texts(v.Warnings)
 	case *api.BackupTarget:
-		*v = api.BackupTarget{Name: v.Name, LockMs: v.LockMs}
+		*v = api.BackupTarget{Name: v.Name, LockMs: v.LockMs, ReadOnly: v.ReadOnly, VerifyEveryMs: v.VerifyEveryMs, VerifiedAt: v.VerifiedAt}
 	case *api.BackupSubject:
 		if v.Problem = s.text(v.Problem); v.LastDrill != nil && s.Sees(v.LastDrill.VM) {
 			s.result(v.LastDrill)

@@ -155,6 +155,7 @@ func (s redactor) volume(v *api.Volume) {
 	if !s.Sees(v.Base) {
 		v.Base = ""
 	}
+	v.Warnings = s.texts(v.Warnings)
 	keep(s, &v.Clones, s.Sees)
 	for i := range v.Snapshots {
 		keep(s, &v.Snapshots[i].Clones, s.Sees)

@@ -8,7 +8,8 @@
 //	key, names, manifest, index          the format of what a restore needs
 //	register, ledger, markers, hold      what says, without a listing, which backups exist and which are needed
 //	writer, runwriter, packer, commit    a new backup
-//	reader, catalog                      what is there
+//	draft, resume                        one that is interrupted
+//	reader, download, catalog, lineage   what is there
 //	survey, plan, prune, prunebase       deleting
 //	verify, lock, probe                  maintenance
 //
@@ -60,6 +61,8 @@ type Options struct {
 	// Claim waits until no other caller in the cluster has claimed a name, and claims it.
 	Claim func(ctx context.Context, name string) (release func(), err error)
 	Plant Plant
+	// EagerDrafts makes writers store a draft after each frame, so that tests need no large disks.
+	EagerDrafts bool
 }
 
 // Archive is the backups at one target.

@@ -45,6 +45,7 @@ func (w *Writer) announceUse(ctx context.Context, base SeriesID) error {
 // findBase returns the newest backup of a base; nil if there is none, or if that one is damaged.
 func (w *Writer) findBase(ctx context.Context, series SeriesID) (*Manifest, error) {
 	list, err := w.archive.listedBackups(ctx, series)
+	list = slices.DeleteFunc(list, w.isDamagedBase)
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
@@ -89,7 +90,26 @@ func (w *Writer) writeBase(ctx context.Context, series SeriesID, in BaseInput) (
 	} else if m != nil { // the writer of another clone was first
 		return m, w.archive.Lock(ctx, m, w.o.lockedUntil())
 	}
-	base := w.archive.NewWriter(WriteOptions{Series: series, Label: Label{Kind: KindBase}, AtMs: w.o.AtMs, LockedUntil: w.o.LockedUntil})
+	draft, err := w.archive.Draft(ctx, series, w.o.DamagedBases)
+	if err != nil {
+		return nil, err
+	} else if draft != nil {
+		if m, err := w.sendBase(ctx, series, in, draft); err == nil {
+			return m, w.archive.Lock(ctx, m, w.o.lockedUntil()) // the locks of the adopted packs end earlier
+		} else if !isDamage(err) {
+			return nil, err
+		}
+	}
+	return w.sendBase(ctx, series, in, nil)
+}
+
+// sendBase writes the backup of a base. Its content never changes, so it can complete the draft of any clone's writer.
+func (w *Writer) sendBase(ctx context.Context, series SeriesID, in BaseInput, draft *Draft) (*Manifest, error) {
+	o := WriteOptions{Series: series, Label: Label{Kind: KindBase}, AtMs: w.o.AtMs, LockedUntil: w.o.LockedUntil, DamagedBases: w.o.DamagedBases, Draft: draft}
+	if w.o.Drafting != nil {
+		o.Drafting = w.drafter.announce
+	}
+	base := w.archive.NewWriter(o)
 	base.progress = w.progress
 	w.lastBase = base
 	if err := base.Write(ctx, []Input{{Disk: Disk{SizeBytes: in.SizeBytes}, Source: in.Source}}); err != nil {
@@ -117,3 +137,5 @@ func (w *Writer) checkUndamaged(ctx context.Context, runs []placedRun) error {
 func (w *Writer) isDamaged(series SeriesID, p PackID) bool {
 	return slices.ContainsFunc(w.o.Damaged, func(prefix string) bool { return strings.HasPrefix(p.name(series), prefix) })
 }
+
+func (w *Writer) isDamagedBase(b Backup) bool { return slices.Contains(w.o.DamagedBases, b.ShortID()) }

@@ -164,6 +164,15 @@ func (a *Archive) shelvesIn(ctx context.Context, series []SeriesID, name string,
 	return list, err
 }
 
+// ShelfWith returns the shelf on which a backup is or was. It may be empty.
+func (a *Archive) ShelfWith(ctx context.Context, b Backup) (Shelf, error) {
+	backups, err := a.Backups(ctx, b.Series)
+	if err != nil {
+		return Shelf{}, err
+	}
+	return a.shelfOf(ctx, slices.DeleteFunc(backups, func(other Backup) bool { return !b.SharesShelf(other) }))
+}
+
 func (a *Archive) shelfOf(ctx context.Context, backups []Backup) (s Shelf, err error) {
 	s.Backups = backups
 	for _, b := range slices.Backward(backups) {

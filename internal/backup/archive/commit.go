@@ -54,13 +54,17 @@ func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
 	}); err != nil {
 		return nil, err
 	}
-	return m, w.enter(ctx, end)
+	if err := w.enter(ctx, end); err != nil {
+		return nil, err
+	}
+	w.drafter.discard(ctx)
+	return m, nil
 }
 
 // isSmallStep reports whether the backup adds only a few packs to its parent. Then confirm is left to recheck, which saves a
 // round trip, and withdraws the backup if a pack is missing.
 func (w *Writer) isSmallStep() bool {
-	return w.o.Parent != nil && len(w.marked) == 0 && len(w.packer.stored) <= maxProbedPacks
+	return w.o.Parent != nil && w.o.Draft == nil && len(w.marked) == 0 && len(w.packer.stored) <= maxProbedPacks
 }
 
 // errEntryLost says that the journal lacks an entry that was just appended.
@@ -88,7 +92,7 @@ func (w *Writer) enter(ctx context.Context, end journalEnd) error {
 func (w *Writer) makeFindable(ctx context.Context) error {
 	stored, wanted := w.archive.nameMarkers(w.o.Parent), w.archive.nameMarkers(&w.manifest)
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		if _, has := stored[name]; has {
+		if _, has := stored[name]; has || slices.ContainsFunc(w.marked, func(m marked) bool { return m.name == name }) {
 			continue
 		} else if err := w.archive.namesOf(wanted[name]).add(ctx, w.o.lockedUntil(), name); err != nil {
 			return err
@@ -111,8 +115,10 @@ func (w *Writer) confirmPacks(ctx context.Context) error {
 	} else if err := w.archive.Check(ctx); err != nil {
 		return err
 	}
-	return w.archive.probePacks(ctx, w.o.Series, w.packer.stored)
+	return w.archive.probePacks(ctx, w.o.Series, w.ownPacks())
 }
+
+func (w *Writer) ownPacks() []Ref { return slices.Concat(w.adopted, w.packer.stored) }
 
 // probePacks returns a *DamageError unless some packs exist, and are as long as their references say.
 func (a *Archive) probePacks(ctx context.Context, series SeriesID, packs []Ref) error {
@@ -167,7 +173,7 @@ func (w *Writer) recheck(ctx context.Context, page uint32) error {
 		return nil
 	}
 	a, made := w.archive, w.manifest.Backup
-	overtaken := together(ctx, w.checkNotAbandoned, w.confirmParent, func(ctx context.Context) error {
+	overtaken := together(ctx, w.checkNotAbandoned, w.checkDraftNotDeleted, w.confirmParent, func(ctx context.Context) error {
 		if w.isSmallStep() {
 			return a.probePacks(ctx, made.Series, w.packer.stored)
 		}
@@ -192,7 +198,7 @@ func (w *Writer) checkNotAbandoned(ctx context.Context) error {
 	if isDamage(err) { // a pruner would have replaced it
 		return nil
 	}
-	for _, pack := range w.packer.stored {
+	for _, pack := range w.ownPacks() {
 		if abandoned.covers(pack.Pack.ID) {
 			return &DamageError{Object: pack.Pack.name(w.o.Series), Missing: true}
 		}
@@ -212,8 +218,13 @@ func (w *Writer) withdraw(ctx context.Context) {
 // abandonTimeout limits the removal of an attempt, also when its host is stopping.
 const abandonTimeout = 2 * time.Second
 
-// Abandon removes the packs of a backup unless its manifest may have been stored, and reports whether it has. A pruner
-// deletes what it leaves.
+// Advanced reports whether a writer that has failed has left a new draft, of the backup or of a base.
+func (w *Writer) Advanced() bool {
+	return w.drafter.keptPacks > 0 || w.lastBase != nil && w.lastBase.Advanced()
+}
+
+// Abandon removes the packs of a backup unless its manifest or a draft may need them, and reports whether nothing is left.
+// A pruner deletes what it leaves.
 func (w *Writer) Abandon(ctx context.Context) (removed bool) {
 	if w.lastBase != nil {
 		w.lastBase.Abandon(ctx)
@@ -229,6 +240,9 @@ func (w *Writer) Abandon(ctx context.Context) (removed bool) {
 	if err != nil {
 		return false
 	}
-	locked, err := w.archive.store.Remove(ctx, stored)
-	return err == nil && len(locked)+len(w.marked) == 0
+	locked, err := w.archive.store.Remove(ctx, slices.DeleteFunc(stored, func(o target.Object) bool {
+		pack, isPack := parseName[PackID](o.Name)
+		return isPack && pack.Index < w.drafter.keptPacks
+	}))
+	return err == nil && len(locked)+len(w.marked) == 0 && !w.Advanced()
 }

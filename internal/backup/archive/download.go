@@ -14,6 +14,7 @@ import (
 const (
 	// A download sorts so many pieces at a time by their packs, and reads up to rangeBytes in each of rangesAtOnce requests.
 	piecesAtOnce = 64 << 10
+	firstPieces  = 24 << 10 // fewer, because the link waits for them
 	rangeBytes   = 2 << 20
 	rangesAtOnce = 12
 	// gapBytes is the most that a request reads in vain between two frames, to save another request.
@@ -32,26 +33,17 @@ type Destination interface {
 // download is one call of ReadAll.
 type download struct {
 	*Reader
-	to     Destination
-	damage firstDamage
+	to      Destination
+	damage  firstDamage
+	counted func(blocks, needed uint64)
 }
 
-// ReadAll fetches everything that a destination lacks: first the zeros, which cost only the index, and then the blocks
-// in the order of their packs. It goes on after damaged blocks and pages, and reports the first of them at the end.
-// Between the two steps, counted gets the blocks of the disk that are not zeros, and how many of them are needed.
+// ReadAll fetches everything that a destination lacks, in the order of the packs. It goes on after damaged blocks and
+// pages, and reports the first of them at the end. While the first blocks arrive it delivers all zeros, which cost only the
+// index. Then counted gets the blocks of the disk that are not zeros, and how many of them are needed.
 func (r *Reader) ReadAll(ctx context.Context, to Destination, counted func(blocks, needed uint64)) error {
-	var blocks, needed uint64
-	if err := r.walk(ctx, r.blocks(), func(p piece) error {
-		lacks, err := to.Lacks(p.Extent)
-		blocks, needed = blocks+p.Count, needed+lacks
-		return err
-	}, to.ZeroBlocks); err != nil {
-		return err
-	}
-	counted(blocks, needed)
-
 	// The next batch is planned while the last one arrives, so that the link never rests.
-	d, batches := &download{Reader: r, to: to}, make(chan [][]wantedFrame)
+	d, batches := &download{Reader: r, to: to, counted: counted}, make(chan [][]wantedFrame)
 	work, ctx := errgroup.WithContext(ctx)
 	work.SetLimit(1 + rangesAtOnce)
 	work.Go(func() error {
@@ -69,9 +61,14 @@ func (r *Reader) ReadAll(ctx context.Context, to Destination, counted func(block
 // plan sends the requests for the blocks that the destination lacks.
 func (d *download) plan(ctx context.Context, batches chan<- [][]wantedFrame) error {
 	var pieces []piece
+	limit := firstPieces
 	send := func() error {
 		batches <- ranges(byFrame(pieces))
 		pieces = nil
+		if limit == firstPieces {
+			limit = piecesAtOnce
+			return d.zeroAndCount(ctx)
+		}
 		return context.Cause(ctx)
 	}
 	if err := d.walk(ctx, d.blocks(), func(p piece) error {
@@ -80,7 +77,7 @@ func (d *download) plan(ctx context.Context, batches chan<- [][]wantedFrame) err
 		} else if p.lost != nil {
 			return d.damage.note(p.lost)
 		}
-		if pieces = append(pieces, p); len(pieces) == piecesAtOnce {
+		if pieces = append(pieces, p); len(pieces) == limit {
 			return send()
 		}
 		return nil
@@ -88,6 +85,20 @@ func (d *download) plan(ctx context.Context, batches chan<- [][]wantedFrame) err
 		return err
 	}
 	return send()
+}
+
+func (d *download) zeroAndCount(ctx context.Context) error {
+	var blocks, needed uint64
+	err := d.walk(ctx, d.blocks(), func(p piece) error {
+		lacks, err := d.to.Lacks(p.Extent)
+		blocks += p.Count
+		needed += lacks
+		return err
+	}, d.to.ZeroBlocks)
+	if err == nil {
+		d.counted(blocks, needed)
+	}
+	return err
 }
 
 // ranges groups frames that one request can read.

@@ -30,6 +30,8 @@ const (
 // journalPage is stored as JSON, like the next two. So the names of their fields there must not change.
 type journalPage struct {
 	Backups []Backup `json:"backups"`
+	// Begins says that its first backup builds on no other, even if it is the child of an interrupted attempt.
+	Begins bool `json:"begins,omitempty"`
 }
 
 type checkpoint struct {
@@ -89,7 +91,7 @@ func pageNumber(series SeriesID, name string) (uint32, bool) {
 
 func isOfLedger(series SeriesID, name string) bool {
 	_, isPage := pageNumber(series, name)
-	return isPage || name == checkpointName(series) || name == abandonedName(series)
+	return isPage || name == checkpointName(series) || name == abandonedName(series) || name == draftName(series)
 }
 
 // isRegister reports whether a name is that of a register of a series, and not that of another program's file.
@@ -101,6 +103,7 @@ func isRegister(series SeriesID, name string) bool {
 type ledger struct {
 	checkpoint
 	checkpointed bool
+	begins       bool // as in the first page
 	journal      []Backup
 	endPage      uint32 // follows the last page that exists
 	lastPage     journalPage
@@ -115,7 +118,7 @@ func (l *ledger) backups() []Backup {
 
 // complete reports whether the ledger reaches back to the beginning of its series.
 func (l *ledger) complete() bool {
-	return l.damage == nil && (l.checkpointed || len(l.journal) > 0 && l.journal[0].ParentSession == 0)
+	return l.damage == nil && (l.checkpointed || l.begins || len(l.journal) > 0 && l.journal[0].ParentSession == 0)
 }
 
 // readLedger reads the ledger of a series. Errors: those of the store and of Check.
@@ -141,6 +144,7 @@ func (a *Archive) readLedger(ctx context.Context, series SeriesID) (l ledger, er
 		}
 		l.journal = append(l.journal, page.Backups...)
 		l.lastPage = page
+		l.begins = l.begins || page.Begins
 		l.endPage++
 		if found && len(page.Backups) < pageBackups && l.endPage >= l.EndPage {
 			return l.within(series), nil
@@ -226,6 +230,7 @@ func (a *Archive) appendToJournal(ctx context.Context, end journalEnd, b Backup,
 	if parent != nil && len(end.Backups) > 0 && !slices.Contains(end.Backups, parent.Backup) {
 		end.Backups = append(end.Backups, parent.Backup)
 	}
+	end.Begins = end.Begins || parent == nil && end.number == 0 && len(end.Backups) == 0
 	end.Backups = append(end.Backups, b)
 	a.lastPages.Add(b.Series, end.number)
 	return writeRegister(ctx, a, pageName(b.Series, end.number), end.journalPage)

@@ -43,7 +43,8 @@ func (k keys) hashLabel(l Label) labelHash {
 // Manifest describes one backup. It is stored as JSON, so the names of its fields there must not change.
 type Manifest struct {
 	Label
-	Disks []Disk `json:"disks,omitempty"`
+	Lineage *Lineage `json:"lineage,omitempty"` // nil for a base, and in the manifests of release 0.4
+	Disks   []Disk   `json:"disks,omitempty"`
 	// Definition describes the VM, or the settings. This package does not interpret it.
 	Definition json.RawMessage `json:"definition,omitempty"`
 
@@ -56,7 +57,8 @@ type Disk struct {
 	Name      string           `json:"name,omitempty"`
 	SizeBytes int64            `json:"size_bytes"`
 	// LengthBytes is less than SizeBytes for a file of the mount.
-	LengthBytes int64 `json:"length_bytes,omitempty"`
+	LengthBytes int64            `json:"length_bytes,omitempty"`
+	Position    scstore.Position `json:"position,omitzero"` // in the history of the volume; release 0.4 has left it out
 
 	Bases []Base `json:"bases,omitempty"` // the lowest first
 	Runs  []Run  `json:"runs,omitempty"`  // the oldest first
@@ -120,6 +122,17 @@ func (m *Manifest) Disk(id scstore.VolumeID) *Disk {
 		}
 	}
 	return nil
+}
+
+// BaseIDs returns the sorted short ids of the bases of all disks.
+func (m *Manifest) BaseIDs() (ids []string) {
+	for _, d := range m.Disks {
+		for _, base := range d.Bases {
+			ids = append(ids, base.Backup.ShortID())
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 func (d *Disk) valid() bool {

@@ -25,7 +25,6 @@ var wholeDisk = scstore.Extent{Count: maxBlocks}
 // It rewrites their index, but not their blocks. Only the last blocks of packs that are mostly overwritten, tiny or damaged
 // are sent again, from the volume. So packs become free without anybody downloading or changing one.
 type merge struct {
-	kept      []Run
 	merged    []openRun
 	inherited []packInfo
 	retired   map[PackID]bool
@@ -44,11 +43,8 @@ func runsToKeep(runs []Run, newBlocks uint64) int {
 }
 
 // planMerge reads the index of the runs that a new one replaces. Errors: a *DamageError; those of the store and the source.
-func (w *Writer) planMerge(ctx context.Context, runs []Run, source Source, newBlocks uint64) (m merge, err error) {
-	if len(w.o.Damaged) == 0 {
-		m.kept = runs[:runsToKeep(runs, newBlocks)]
-	}
-	old := place(w.o.Series, runs[len(m.kept):])
+func (w *Writer) planMerge(ctx context.Context, runs []Run, source Source) (m merge, err error) {
+	old := place(w.o.Series, runs)
 	if len(old) == 0 {
 		return m, nil
 	}

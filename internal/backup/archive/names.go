@@ -141,6 +141,19 @@ func (b Backup) Object() string { return b.Series.in(manifestFolder) + encodeNam
 // ShortID is what people use to tell backups of the same name and time apart.
 func (b Backup) ShortID() string { return hex.EncodeToString(b.Sum[:6]) }
 
+// SharesShelf reports whether two backups have the same series and the same label.
+func (b Backup) SharesShelf(other Backup) bool {
+	return b.Series == other.Series && b.Label == other.Label
+}
+
+// FullID is the id of which nobody can forge a second backup, not even with the key.
+func (b Backup) FullID() string { return hex.EncodeToString(b.Sum[:]) }
+
+// HasID reports whether a text is the short id of a backup, its full id, or something between the two.
+func (b Backup) HasID(id string) bool {
+	return len(id) >= len(b.ShortID()) && strings.HasPrefix(b.FullID(), strings.ToLower(id))
+}
+
 // boundTo returns the text to which the manifest is bound, so that it cannot be given another name.
 func (b Backup) boundTo() string {
 	b.Sum = Sum{}

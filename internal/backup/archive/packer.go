@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,8 +34,21 @@ type packer struct {
 	stored  []Ref      // all closed packs, without sums
 
 	uploads   errgroup.Group
+	convoy    *convoy
 	failure   atomic.Pointer[error]
 	sentBytes int64
+}
+
+// convoy is the uploads between two drafts.
+type convoy struct {
+	sync.WaitGroup
+	failed atomic.Bool
+}
+
+// nextConvoy returns the uploads since the last call, and the convoy that later ones will join.
+func (p *packer) nextConvoy() (last, next *convoy) {
+	last, p.convoy = p.convoy, &convoy{}
+	return last, p.convoy
 }
 
 // add appends a sealed frame to the open pack.
@@ -79,10 +93,14 @@ func (p *packer) close(ctx context.Context) error {
 	p.closed, p.sentBytes = append(p.closed, p.info()), p.sentBytes+int64(len(content))
 	p.stored = append(p.stored, Ref{Pack: p.open, Length: uint32(len(content))})
 	p.open.Index, p.content, p.blocks = p.open.Index+1, nil, 0
+	convoy := p.convoy
+	convoy.Add(1)
 	p.uploads.Go(func() error {
+		defer convoy.Done()
 		defer func() { <-p.archive.uploads }()
 		err := p.archive.store.Put(target.Patient(ctx), name, content, p.lockedUntil())
 		if err != nil {
+			convoy.failed.Store(true)
 			p.failure.CompareAndSwap(nil, &err)
 		}
 		return err

@@ -147,7 +147,7 @@ func (e *evidence) ancestors(attempts map[Attempt]string) (found watermarks) {
 	for _, b := range slices.Backward(e.backups()) {
 		add(b.Attempt)
 	}
-	for _, at := range slices.SortedFunc(maps.Keys(attempts), func(x, y Attempt) int { return cmp.Compare(y.Number, x.Number) }) {
+	for _, at := range youngestFirst(attempts) {
 		if found.covers(at.ID) {
 			add(at)
 		}
@@ -155,17 +155,23 @@ func (e *evidence) ancestors(attempts map[Attempt]string) (found watermarks) {
 	return found
 }
 
+func youngestFirst(attempts map[Attempt]string) []Attempt {
+	return slices.SortedFunc(maps.Keys(attempts), func(x, y Attempt) int { return cmp.Compare(y.Number, x.Number) })
+}
+
 // liveAttempts returns the attempts and holds that may be running, and the attempts that are over.
 func (e *evidence) liveAttempts() (live map[Attempt]bool, over []ID) {
 	live = map[Attempt]bool{}
 	attempts := e.attempts()
 	ancestors := e.ancestors(attempts)
-	for at, sign := range attempts {
+	continued := map[ID]bool{} // an interrupted attempt is silent while its child runs
+	for _, at := range youngestFirst(attempts) {
 		ended := e.abandoned.covers(at.ID) || e.finished.covers(at.ID) || e.ended[at.ID] || ancestors.covers(at.ID)
-		if ended || e.silent[sign] {
+		if ended || e.silent[attempts[at]] && !continued[at.ID] {
 			over = append(over, at.ID)
 		} else {
-			live[at] = true
+			parent, _ := at.parent()
+			live[at], continued[parent] = true, true
 		}
 	}
 	for name := range e.holds {

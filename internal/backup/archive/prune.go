@@ -322,7 +322,7 @@ func (p *pruner) tidy(ctx context.Context, empty bool) error {
 	// Without the checkpoint, a page would claim backups that were deleted.
 	if err := p.archive.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
 		return err
-	} else if err := p.archive.removeAll(ctx, p.series.in(ledgerFolder), checkpointName(p.series), abandonedName(p.series)); err != nil {
+	} else if err := p.archive.removeAll(ctx, p.series.in(ledgerFolder), checkpointName(p.series), abandonedName(p.series), draftName(p.series)); err != nil {
 		return err
 	}
 	return p.removeNames(ctx)

@@ -48,13 +48,22 @@ func peekRegister[T any](ctx context.Context, a *Archive, name string) (value T,
 	return value, true, nil
 }
 
-// writeRegister replaces a register. Errors: ErrNoSpace; those of the store.
-func writeRegister[T any](ctx context.Context, a *Archive, name string, value T) error {
+// sealRegister returns the bytes of a register. Errors: ErrNoSpace.
+func sealRegister[T any](a *Archive, name string, value T) ([]byte, error) {
 	plain, err := json.Marshal(value)
 	if err != nil || len(plain) > maxRegisterBytes/2 {
-		return fmt.Errorf("object %s would be too large: %w", name, scstore.ErrNoSpace)
+		return nil, fmt.Errorf("object %s would be too large: %w", name, scstore.ErrNoSpace)
 	}
-	return a.store.Put(ctx, name, a.keys.seal(plain, name), time.Time{})
+	return a.keys.seal(plain, name), nil
+}
+
+// writeRegister replaces a register. Errors: ErrNoSpace; those of the store.
+func writeRegister[T any](ctx context.Context, a *Archive, name string, value T) error {
+	sealed, err := sealRegister(a, name, value)
+	if err != nil {
+		return err
+	}
+	return a.store.Put(ctx, name, sealed, time.Time{})
 }
 
 // removeAll deletes all versions of the objects with some names, which have a common prefix.

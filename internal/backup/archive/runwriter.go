@@ -25,7 +25,11 @@ type runWriter struct {
 	packer    *packer
 	source    Source
 	omitZeros bool // nothing lies beneath the run
-	read      func(bytes int64)
+	progress  *progress
+	inherited []packInfo         // the packs of earlier attempts to which its entries refer
+	start     scstore.BlockIndex // an interrupted attempt has stored the blocks before this one
+	// stored is called when the blocks before next are in packs.
+	stored func(ctx context.Context, next scstore.BlockIndex) error
 
 	buffer  []byte
 	open    batch
@@ -37,7 +41,11 @@ type runWriter struct {
 
 // add appends a piece. It reads the blocks of a fresh one.
 func (w *runWriter) add(ctx context.Context, p piece) error {
-	if !p.fresh {
+	rest := p.from(w.start)
+	if p.fresh {
+		w.progress.skip(p.Count - rest.Count)
+	}
+	if p = rest; p.Count > 0 && !p.fresh {
 		return w.append(ctx, p, nil)
 	}
 	for p.Count > 0 {
@@ -59,7 +67,7 @@ func (w *runWriter) addBlocks(ctx context.Context, e scstore.Extent) error {
 	} else if err := w.source.Read(e.First, w.buffer); err != nil {
 		return fmt.Errorf("read the volume: %w", err)
 	}
-	w.read(int64(bytes))
+	w.progress.read(int64(bytes))
 	for block := range slices.Chunk(w.buffer, scstore.BlockSize) {
 		_, zeros := scstore.LeadingBlocks(block)
 		p := piece{entry: entry{Extent: scstore.Extent{First: e.First, Count: 1}}, fresh: !zeros}
@@ -126,37 +134,37 @@ func (w *runWriter) store(ctx context.Context, b batch) (err error) {
 			w.outline.add(b.pieces[i].Extent)
 		}
 		if w.page = append(w.page, b.pieces[i].entry); len(w.page) == pageEntries {
-			err = w.endPage(ctx)
+			w.pages, err = w.withOpenPage(ctx)
+			w.page = w.page[:0]
 		}
 	}
-	return err
+	if err != nil || b.sealed == nil {
+		return err
+	}
+	return w.stored(ctx, b.pieces[len(b.pieces)-1].End())
 }
 
-func (w *runWriter) endPage(ctx context.Context) error {
+// withOpenPage stores the open page as it is now, and returns the directory with it.
+func (w *runWriter) withOpenPage(ctx context.Context) ([]pageRef, error) {
 	if len(w.page) == 0 {
-		return nil
+		return w.pages, nil
 	}
 	ref, err := w.packer.addPlain(ctx, encodeList(w.page))
 	first, end := w.page[0].First, w.page[len(w.page)-1].End()
-	w.page, w.pages = w.page[:0], append(w.pages, pageRef{scstore.Extent{First: first, Count: uint64(end - first)}, ref})
-	return err
+	return append(w.pages, pageRef{scstore.Extent{First: first, Count: uint64(end - first)}, ref}), err
 }
 
-// finish stores the rest of the run. inherited are the packs of earlier backups to which its entries refer.
-func (w *runWriter) finish(ctx context.Context, inherited []packInfo) (run Run, err error) {
-	if err = w.endBatch(ctx, 0); err == nil {
-		err = w.endPage(ctx)
-	}
-	if err == nil {
-		run.Directory, err = w.packer.addPlain(ctx, encodeList(w.pages))
-	}
-	if err == nil {
-		run.Outline, err = w.packer.addPlain(ctx, encodeList(w.outline))
-	}
+// storeIndex returns a run with the batches that are stored so far. The writer can go on afterwards.
+func (w *runWriter) storeIndex(ctx context.Context) (run Run, _ error) {
+	pages, err := w.withOpenPage(ctx)
 	if err != nil {
 		return run, err
+	} else if run.Directory, err = w.packer.addPlain(ctx, encodeList(pages)); err != nil {
+		return run, err
+	} else if run.Outline, err = w.packer.addPlain(ctx, encodeList(w.outline)); err != nil {
+		return run, err
 	}
-	for some := range slices.Chunk(append(inherited, w.packer.infos()...), tableEntries) {
+	for some := range slices.Chunk(slices.Concat(w.inherited, w.packer.infos()), tableEntries) {
 		ref, err := w.packer.addPlain(ctx, encodeList(some))
 		if err != nil {
 			return run, err
@@ -165,6 +173,18 @@ func (w *runWriter) finish(ctx context.Context, inherited []packInfo) (run Run, 
 		for _, p := range some {
 			run.Weight += uint64(p.Blocks)
 		}
+	}
+	return run, nil
+}
+
+// finish stores the rest of the run.
+func (w *runWriter) finish(ctx context.Context) (Run, error) {
+	if err := w.endBatch(ctx, 0); err != nil {
+		return Run{}, err
+	}
+	run, err := w.storeIndex(ctx)
+	if err != nil {
+		return run, err
 	}
 	return run, w.packer.endRun(ctx)
 }

@@ -27,6 +27,7 @@ func newFolder(t *testing.T) target.Store {
 // suite is what must hold at every kind of target.
 var suite = map[string]func(*testing.T, newStore){
 	"a damaged page":              aDamagedPageCostsOnlyItsBlocks,
+	"interrupted again and again": interruptedAgainAndAgain,
 	"a long life":                 aLongLife,
 	"a large and scattered disk":  aLargeScatteredDisk,
 	"killed at every step":        killedAtEveryStep,

@@ -17,20 +17,23 @@ const packsAtOnce = 4
 // Verifier checks backups at the target, without any cache. It checks each run and each pack once, however many backups share it.
 type Verifier struct {
 	archive  *Archive
-	sample   func() bool
+	sample   Sample
 	progress func(done, total int64)
 
-	stored map[SeriesID]map[string]int64 // the lengths of the packs
-	runs   map[Ref][]DamageError
+	stored       map[SeriesID]map[string]int64 // the lengths of the packs
+	runs         map[Ref][]DamageError
+	damagedBases []string
 
 	mu          sync.Mutex
 	packs       map[Ref]*DamageError
 	done, total int64
 }
 
-// NewVerifier returns a Verifier, which is not safe for concurrent use. sample decides for each pack whether all its bytes
-// are read. Indexes are always read.
-func (a *Archive) NewVerifier(sample func() bool, progress func(done, total int64)) *Verifier {
+// Sample decides whether all bytes of a pack are read. It gets its name, and the number of packs in its run.
+type Sample func(object string, packs int) bool
+
+// NewVerifier returns a Verifier, which is not safe for concurrent use. It reads all indexes, whatever the sample says.
+func (a *Archive) NewVerifier(sample Sample, progress func(done, total int64)) *Verifier {
 	return &Verifier{archive: a, sample: sample, progress: progress, stored: map[SeriesID]map[string]int64{}, runs: map[Ref][]DamageError{}, packs: map[Ref]*DamageError{}}
 }
 
@@ -81,10 +84,23 @@ func (v *Verifier) backup(ctx context.Context, b Backup) (list []DamageError, er
 			}
 			list = append(list, v.runs[r.Directory]...)
 		}
+		v.noteDamagedBases(d.Bases)
 	}
 	slices.SortFunc(list, func(a, b DamageError) int { return strings.Compare(a.Object, b.Object) })
 	return slices.Compact(list), nil
 }
+
+func (v *Verifier) noteDamagedBases(checked []Base) {
+	for _, base := range checked {
+		damaged := slices.ContainsFunc(base.Runs, func(r Run) bool { return len(v.runs[r.Directory]) > 0 })
+		if id := base.Backup.ShortID(); damaged && !slices.Contains(v.damagedBases, id) {
+			v.damagedBases = append(v.damagedBases, id)
+		}
+	}
+}
+
+// DamagedBases returns what it has found so far for WriteOptions.DamagedBases.
+func (v *Verifier) DamagedBases() []string { return v.damagedBases }
 
 func (v *Verifier) run(ctx context.Context, r placedRun) (list []DamageError, err error) {
 	packs, err := v.archive.packsOf(ctx, r)
@@ -137,13 +153,19 @@ func (v *Verifier) checkPacks(ctx context.Context, series SeriesID, packs []pack
 			v.stored[series][o.Name] = max(v.stored[series][o.Name], o.Bytes)
 		}
 	}
+	count := 0
+	for _, p := range packs {
+		if p.Content.Offset == 0 { // the others are lists
+			count++
+		}
+	}
 	var toRead []Ref
 	for _, p := range packs {
 		ref := p.Content
 		if _, known := v.packs[ref]; known || ref.Offset > 0 {
 			continue
 		}
-		if v.packs[ref] = nil; v.stored[series][ref.Pack.name(series)] < ref.end() || v.sample() {
+		if v.packs[ref] = nil; v.stored[series][ref.Pack.name(series)] < ref.end() || v.sample(ref.Pack.name(series), count) {
 			toRead, v.total = append(toRead, ref), v.total+ref.end()
 		}
 	}

@@ -256,7 +256,7 @@ func (w *world) restoreAll(after string) int {
 
 // damaged returns the objects that a verification names.
 func (w *world) damaged(readAll bool) (names []string) {
-	v := w.open().NewVerifier(func() bool { return readAll }, func(int64, int64) {})
+	v := w.open().NewVerifier(func(string, int) bool { return readAll }, func(int64, int64) {})
 	for _, b := range w.listed() {
 		for _, d := range sure(v.Series(w.t.Context(), []Backup{b}))(w.t)[b] {
 			names = append(names, d.Object)

@@ -29,6 +29,25 @@ type Export struct {
 	since   scstore.Position // zero: the changes are those to the base
 }
 
+// PrepareExport fetches a position that an earlier owner has sealed. Errors: ErrBusy while the volume itself is arriving;
+// ErrAbsent, ErrNotFound.
+func PrepareExport(ctx context.Context, s *Set, id scstore.VolumeID, at scstore.Position) error {
+	r, err := s.known(id)
+	if err != nil {
+		return err
+	} else if err := r.backfill.obtain(ctx, at); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.facts.Partial != (scstore.Position{}) || !r.baseComplete() {
+		return errStillFetching
+	}
+	return nil
+}
+
+var errStillFetching = fmt.Errorf("its host is still fetching its blocks: %w", scstore.ErrBusy)
+
 // OpenExport opens a position that the log keeps. The caller must call Close. Errors: ErrNotFound.
 func OpenExport(s *Set, id scstore.VolumeID, at scstore.Position) (*Export, error) {
 	r, err := s.known(id)
@@ -79,6 +98,13 @@ func (x *Export) Since(ctx context.Context, from scstore.Position) (*Export, err
 	since := *x
 	since.since = from
 	return &since, nil
+}
+
+// Whole returns the same export with all its blocks as changes, also those of its bases. It is closed together with x.
+func (x *Export) Whole() *Export {
+	whole := *x
+	whole.Base, whole.BaseAt = scstore.VolumeID{}, scstore.Position{}
+	return &whole
 }
 
 // Read reads whole blocks, and repairs damaged ones from other hosts.

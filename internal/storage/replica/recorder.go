@@ -104,7 +104,7 @@ func (w *writer) mayRecord() error {
 	case v.Restoring:
 		return errRestoring
 	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
-		return fmt.Errorf("its host is still fetching its blocks: %w", scstore.ErrBusy)
+		return errStillFetching
 	case r.source != nil:
 		return fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
 	case !joins || v.Outruns(r.facts.Head, w.mirrors.told):

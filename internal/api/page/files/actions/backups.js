@@ -54,16 +54,24 @@ export const backUpNow = ({ name, of }) => askAfter(async () => ({
   }),
 }));
 
+function sourceText(series, all) {
+  if (series.other_cluster) return `, cluster ${series.cluster.slice(0, 8)}`;
+  return all.some((s) => s.other_cluster) ? ', this cluster' : '';
+}
+
 export const restoreBackup = ({ name, target }) => askAfter(async () => {
   const list = await call('GET', 'backups' + query({ name, from: target }));
-  const backups = list.series.flatMap((s) => s.backups ?? []).sort((a, b) => Date.parse(b.at) - Date.parse(a.at));
+  const backups = list.series.flatMap((s) => (s.backups ?? []).map((b) => ({ ...b, label: moment(b.at) + sourceText(s, list.series) }))).sort((a, b) => Date.parse(b.at) - Date.parse(a.at));
   if (!backups.length) refuse(`no backup of ${name} was found at ${target}`, list.warnings?.join('; '));
+  // The newest backup may be that of a rehearsal or a namesake, so only the one that the cluster would choose is preselected.
+  const meant = await call('POST', 'backup/restore', { name, target, as: `${name}-${Date.now()}`, dry_run: true }).catch((refusal) => ({ refusal }));
+  const options = [...(meant.backup ? [] : [['', 'Choose one']]), ...backups.map((b) => [b.id, `${b.label} (${b.id})`])];
   const renamed = ({ as }) => (as === name ? '' : as);
   return {
     title: `Restore ${name}`,
     text: `This creates a new VM or volume at host ${document.body.dataset.host}, and overwrites nothing. You can use it while its data are still being fetched.`,
     verb: 'Restore',
-    fields: [{ name: 'id', label: 'Backup', options: backups.map((b) => [b.id, moment(b.at)]), half: true }, { name: 'as', label: 'Name', value: `${name}-restored`, half: true }],
+    fields: [{ name: 'id', label: 'Backup', options, value: meant.backup?.id, help: meant.refusal?.message }, { name: 'as', label: 'Name', value: `${name}-restored` }],
     command: (v) => command('backup restore', name, { from: target, id: v.id, as: renamed(v) }),
     async run(v) {
       const r = await call('POST', 'backup/restore', { name, target, id: v.id, as: renamed(v) });
@@ -110,9 +118,10 @@ export function addTarget() {
       { name: 'access_key', label: 'Access key', half: true, when: bucket },
       { name: 'secret_key', label: 'Secret key', type: 'password', half: true, when: bucket },
       { name: 'key', label: 'Encryption key', type: 'textarea', value: newKey, help: 'This key is new. For a target that already has backups, paste their key instead.' },
+      { name: 'read_only', label: 'Only restore from it, as for a rehearsal', type: 'checkbox' },
       { name: 'saved', label: 'I have saved the encryption key outside the cluster', type: 'checkbox', required: true, help: 'It is not shown again. If the cluster is lost, no backup can be restored without it.' },
     ],
-    command: (v) => command('backup target add', [v.name || 'NAME', v.url || 'LOCATION'], { 'key-file': 'FILE', endpoint: v.endpoint, region: v.region }),
+    command: (v) => command('backup target add', [v.name || 'NAME', v.url || 'LOCATION'], { 'key-file': 'FILE', endpoint: v.endpoint, region: v.region, 'read-only': v.read_only }),
     run: ({ saved, key, endpoint, ...v }) => call('POST', 'backup/targets', {
       ...v, key: key.replace(/^#.*|\s/gm, ''), endpoint: endpoint && !endpoint.includes('://') ? `https://${endpoint}` : endpoint,
     }).then((r) => warned(`Backup target ${v.name} was added.`, r.warnings)),

@@ -45,8 +45,9 @@ export const renameVolume = ({ name }) => ask({
   command: ({ to }) => command('volume mv', [name, to]),
   async run(v) {
     leavePage('volumes', name);
-    location.hash = address('volumes', (await call('POST', path`volumes/${name}/rename`, v)).name);
-    return `The volume is now named ${v.to}.`;
+    const r = await call('POST', path`volumes/${name}/rename`, v);
+    location.hash = address('volumes', r.name);
+    return warned(`The volume is now named ${v.to}.`, r.warnings);
   },
 });
 

@@ -15,6 +15,10 @@ const progress = (p) => p && gauge('progress', p.done_bytes / (p.total_bytes || 
 const actions = (s) => s.kind !== 'settings' && (s.at || s.newest_at) && mayChange(s.name) &&
   [rowButton('Restore', s.name, () => restoreBackup(s)), rowButton('Verify', s.name, () => verifyBackups(s))];
 
+const targetFacts = (t) => [
+  t.read_only && 'read-only', t.lock_ms && `backups are locked for ${duration(t.lock_ms)}`, t.verified_at ? `last verified ${moment(t.verified_at)}` : 'not verified yet',
+].filter(Boolean).join(', ');
+
 function stateOf({ state, problem }) {
   if (problem) return { level: 'bad', text: 'failing' };
   return { level: { current: 'good', changed: 'idle', running: 'info' }[state] ?? 'warn', text: state === 'changed' ? 'changed since' : state };
@@ -26,6 +30,7 @@ function stored(get, target) {
   return [heading(`Backups at ${target}`), alerts(list?.warnings), h('div.card', !list ? loading() : table('stored name', list.series, [
     nameColumn,
     { title: 'Newest', value: (s) => moment(s.at) },
+    { title: 'Cluster', wide: true, value: (s) => (s.other_cluster ? s.cluster.slice(0, 8) : 'this') },
     { title: 'Oldest', wide: true, value: (s) => moment(s.oldest_at) },
     { title: 'Backups', wide: true, unit: 'number', value: (s) => s.count },
     { title: 'Stored', wide: true, unit: 'bytes', value: (s) => s.stored_bytes, show: (s) => bytes(s.stored_bytes) },
@@ -37,8 +42,8 @@ export function backups(get, _cluster, target) {
   const status = get('backup');
   return status && [
     heading('Backups', hasRole('admin') && button('Add a target', addTarget, 'primary')),
-    alerts(status.warnings),
-    card('Targets', status.targets.map((t) => item(t.name, [link('backups', t.name), ' ', h('span.muted', t.url, t.lock_ms && ` (backups are locked for ${duration(t.lock_ms)})`)],
+    alerts([status, ...status.targets].flatMap((each) => each.warnings ?? [])),
+    card('Targets', status.targets.map((t) => item(t.name, [link('backups', t.name), ' ', h('span.muted', t.url, ` (${targetFacts(t)})`)],
       hasRole('admin') && rowButton('Remove', t.name, () => removeTarget(t)))),
     h('p.remark', status.targets.length ? 'Open a target to see all its backups, including those of removed VMs.' : 'There is no target yet. Backups go to an S3 bucket or a shared folder, encrypted.')),
     status.restores.length > 0 && card('Restores in progress', status.restores.map((r) =>

@@ -1,0 +1,50 @@
+package backup
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"scstore/internal/backup/archive"
+)
+
+func TestFitting_DoubtsTimesThatGoBack(t *testing.T) {
+	hour := time.Hour.Milliseconds()
+	for name, c := range map[string]struct {
+		hours []int64 // of the backups, in the order in which they were made
+		atMs  int64
+		want  []int64 // one is a choice, and two are a refusal
+	}{
+		"a right clock":                 {[]int64{10, 12, 14}, 13 * hour, []int64{12}},
+		"behind, and before the change": {[]int64{10, 12, 3}, 11 * hour, []int64{3, 10}},
+		"behind, and after the change":  {[]int64{10, 12, 3}, 13 * hour, []int64{3, 12}},
+		"behind, without a time":        {[]int64{10, 12, 3}, anyTime, []int64{3}},
+		"set right again":               {[]int64{10, 3, 14}, 15 * hour, []int64{14}},
+		"ahead for a while":             {[]int64{10, 90, 14}, 15 * hour, []int64{14, 10}},
+	} {
+		var line []archive.Backup
+		for _, h := range c.hours {
+			line = append(line, archive.Backup{Stamp: archive.Stamp{AtMs: h * hour}})
+		}
+		var got []int64
+		for _, fit := range meant(fitting(line, c.atMs), nil, "") {
+			got = append(got, fit.Backup.AtMs/hour)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestChoice_TwoBackupsWithOneShortIDAreAmbiguous(t *testing.T) {
+	genuine := archive.Backup{Stamp: archive.Stamp{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 7}}}
+	forged := archive.Backup{Stamp: archive.Stamp{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 8}, AtMs: 1}}
+	for id, want := range map[string]int{genuine.ShortID(): 2, genuine.FullID(): 1, genuine.ShortID()[:4]: 0} {
+		ch := &choice{}
+		ch.req.ID = id
+		list, err := ch.fittingOn(t.Context(), &archive.Shelf{Backups: []archive.Backup{genuine, forged}})
+		if err != nil || len(list) != want {
+			t.Errorf("id %s fits %d backups, want %d: %v", id, len(list), want, err)
+		}
+	}
+}

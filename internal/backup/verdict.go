@@ -1,0 +1,117 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore/internal/api"
+	"scstore/internal/backup/archive"
+)
+
+// verdictKey, with the id of a target, is the entry of the annex that has its verdict.
+const verdictKey = "backup/verdict/"
+
+// The limits of a verdict.
+const maxDamagedShelves, maxSuspects = 48, 4
+
+// verdict is what the verifications of a target have found. It is stored as JSON, like the next type, so the names of its
+// fields there must not change.
+type verdict struct {
+	AtMs    int64          `json:"at_ms,omitempty"`   // when the last one of the whole target began
+	Failure string         `json:"failure,omitempty"` // of the scheduled one since
+	Damage  []damagedShelf `json:"damage,omitempty"`
+	// The schedule does not wait while Asked is greater than Answered.
+	Asked    int `json:"asked,omitempty"`
+	Answered int `json:"answered,omitempty"`
+}
+
+// damagedShelf is the damaged backups of one name.
+type damagedShelf struct {
+	Name    string         `json:"name"`
+	Newest  archive.Backup `json:"newest"`
+	Backups int            `json:"backups"`
+	// Suspects are some of the objects. Every verification reads them, or damage that a sample has found would be forgotten.
+	Suspects []string `json:"suspects"`
+}
+
+func (d damagedShelf) has(b archive.Backup) bool { return b.SharesShelf(d.Newest) }
+
+// add notes an object that a backup needs. The backups come in their order, and the objects of the newest are kept.
+func (d *damagedShelf) add(b archive.Backup, object string) {
+	d.Newest = b
+	d.Suspects = append(slices.DeleteFunc(d.Suspects, func(known string) bool { return known == object }), object)
+	d.Suspects = d.Suspects[max(len(d.Suspects)-maxSuspects, 0):]
+}
+
+func (v *verdict) suspects(object string) bool {
+	return slices.ContainsFunc(v.Damage, func(d damagedShelf) bool { return slices.Contains(d.Suspects, object) })
+}
+
+func (v *verdict) doubts(b archive.Backup) bool {
+	return slices.ContainsFunc(v.Damage, func(d damagedShelf) bool { return d.has(b) })
+}
+
+// note replaces what the verdict says about a shelf. One without backups is sound.
+func (v *verdict) note(now damagedShelf) {
+	v.Damage = slices.DeleteFunc(v.Damage, func(d damagedShelf) bool { return d.has(now.Newest) })
+	if now.Backups > 0 && len(v.Damage) < maxDamagedShelves {
+		v.Damage = append(v.Damage, now)
+	}
+}
+
+func (st *state) verdictOn(t *targetRecord) verdict {
+	v, _ := entry[verdict](st, verdictKey+t.ID)
+	return v
+}
+
+func (st *state) changeVerdict(ctx context.Context, p *place, edit func(*verdict)) error {
+	return changeEntry(ctx, st, verdictKey+p.ID, edit)
+}
+
+// verifySoon brings the next scheduled verification of a target forward.
+func (st *state) verifySoon(ctx context.Context, p *place) {
+	_ = st.changeVerdict(ctx, p, func(v *verdict) { v.Asked++ }) // otherwise it comes at its usual time
+}
+
+// recheckAfterDeletion lets the problem of damaged backups end soon after the last of them has gone.
+func (st *state) recheckAfterDeletion(ctx context.Context, p *place, gone []archive.Backup) {
+	if slices.ContainsFunc(st.verdictOn(&p.targetRecord).Damage, func(d damagedShelf) bool { return slices.Contains(gone, d.Newest) }) {
+		st.verifySoon(ctx, p)
+	}
+}
+
+// suspect follows damage that a restore has met in a backup of this cluster, since later backups may need the same object.
+func (st *state) suspect(ctx context.Context, p *place, m *archive.Manifest, object string) {
+	_ = st.changeVerdict(ctx, p, func(v *verdict) { // the restore has an alert of its own
+		if !v.doubts(m.Backup) && len(v.Damage) < maxDamagedShelves {
+			v.note(damagedShelf{Name: m.Name, Newest: m.Backup, Backups: 1, Suspects: []string{object}})
+			v.Asked++
+		}
+	})
+}
+
+// findingsAt returns the problems that verifications have found at a target.
+func (st *state) findingsAt(p *place) (list []api.Finding) {
+	v := st.verdictOn(&p.targetRecord)
+	if v.Failure != "" && p.verifyEveryMs() > 0 {
+		list = append(list, api.Finding{
+			Severity: api.SeverityWarning, Subject: api.SettingsName, Message: fmt.Sprintf("the scheduled verification of target %s has failed %s", p.Name, v.Failure),
+			Hint: "test the target with scstore backup target set NAME; the verification is repeated automatically",
+		})
+	}
+	for _, d := range v.Damage {
+		list = append(list, api.Finding{
+			Severity: api.SeverityWarning, Subject: cmp.Or(d.Name, api.SettingsName), Message: d.sentence(p),
+			Hint: "put their objects back, or delete them with scstore backup rm, and then run scstore backup verify --sample 0%",
+		})
+	}
+	return list
+}
+
+func (d damagedShelf) sentence(p *place) string {
+	return fmt.Sprintf("%d of the backups of %s at target %s are damaged; the last of them is %s of %s",
+		d.Backups, cmp.Or(d.Name, "an unknown volume"), p.Name, d.Newest.ShortID(), timeOf(d.Newest.AtMs).Format(time.RFC3339))
+}
