@@ -153,6 +153,29 @@ func TestS3_AVersionedBucketIsFreedOrSaysWhyNot(t *testing.T) {
 	}
 }
 
+func TestS3_TheEndpointChangesDuringARestore(t *testing.T) {
+	server, data := targettest.Start(t), random(30*mib, 1)
+	old := httptest.NewServer(&httputil.ReverseProxy{Transport: &http.Transport{DisableKeepAlives: true}, ErrorLog: log.New(io.Discard, "", 0), Rewrite: func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme, r.Out.URL.Host = "http", server.Address
+	}})
+	defer old.Close()
+	host := serve(t, filepath.Join(t.TempDir(), "store"))
+	run(t, host, bucketTarget(t, t.TempDir(), old.Listener.Addr().String(), server.Bucket(t, false))...)
+	run(t, host, "volume", "create", "v", "--size", "30M")
+	writeAt(t, host, "v", data, 0)
+	run(t, host, "backup", "now", "v", "--to", "s3")
+	run(t, host, "backup", "target", "set", "s3", "--bandwidth", "100K")
+	run(t, host, "backup", "restore", "v", "--from", "s3", "--as", "w")
+	check(t, old.Listener.Close())
+	old.CloseClientConnections()
+
+	run(t, host, "backup", "target", "set", "s3", "--endpoint", "http://"+server.Address, "--bandwidth", "0")
+	testkit.Eventually(t, "the restore is complete", func() bool { return !restoring(t, host) })
+	if !bytes.Equal(contentOf(t, host, "w"), data) {
+		t.Error("it has other bytes")
+	}
+}
+
 // farBucket is an S3 server that site a reaches at site b, 50 ms away at 200 Mbit/s.
 type farBucket struct {
 	*targettest.Server
@@ -235,6 +258,18 @@ func rewriteOnePercent(t *testing.T, d wanDisk, s *e2e.Server, rng *rand.Rand, r
 	check(t, errors.Join(c.Flush(t.Context()), c.Close(), file.Close()))
 }
 
+// logScheduledVerification reports what one scheduled verification costs. The target was added more than a minute ago.
+func logScheduledVerification(t *testing.T, s *e2e.Server) {
+	t.Helper()
+	target := func() api.BackupTarget { return answerOf[api.BackupStatus](t, s, "backup", "ls").Targets[0] }
+	before := target().Traffic
+	run(t, s, "backup", "target", "set", "s3", "--verify-every", "1m")
+	testkit.Eventually(t, "the target is verified", func() bool { time.Sleep(time.Second); return target().VerifiedAt != nil })
+	after := target().Traffic
+	t.Logf("a scheduled verification and a test of the target: %d requests and %d MiB", after.Requests()-before.Requests(), (after.ReceivedBytes-before.ReceivedBytes)/mib)
+	run(t, s, "backup", "target", "set", "s3", "--verify-every", "0")
+}
+
 // A measurement for docs/benchmarks.md.
 func TestBackups_BesideRestic(t *testing.T) {
 	f, rng := newFarBucket(t), rand.New(rand.NewPCG(1, 1))
@@ -271,6 +306,7 @@ func TestBackups_BesideRestic(t *testing.T) {
 		rewriteOnePercent(t, d, s, rng, 1)
 		backUp()
 	}
+	logScheduledVerification(t, s)
 	_, added := f.cost(theirs, func() { f.restic(theirs, "backup", d.v1) })
 	t.Logf("restic stores the aged disk in %.0f further MiB", added)
 	remove()

@@ -51,7 +51,7 @@ func showBackupStatus(ctx context.Context, e *environ, c *api.Client) error {
 	if warnAll(e, status.Warnings); len(status.Targets) == 0 {
 		e.message("there is no backup target: an admin adds one with scstore backup target add")
 	} else if len(status.Subjects)+len(status.Restores) == 0 {
-		e.message("this cluster has made no backups; scstore backup ls --from %s lists what that target has", status.Targets[0].Name)
+		e.message("no present VM or volume has a backup or a policy; scstore backup ls --from %s lists what that target has", status.Targets[0].Name)
 	}
 	return e.print(status, func(w io.Writer) {
 		printBackupTargets(w, status.Targets)

@@ -21,7 +21,9 @@ cluster that no longer exists. You must be a cluster admin. If several clusters 
 of the name, choose one with --cluster.
 
 A backup is kept if Object Lock protects it, if a restore is reading it, or if a policy
-needs it as the base of the next backup.`,
+needs it as the base of the next backup. The command then deletes the others, and fails.
+It covers every VM or volume that has had the name, but among several it spares those that
+have a policy under another name now.`,
 		Example: `  scstore backup rm web1 --from nas --before '30d ago' --dry-run
   scstore backup rm web1 --from nas --all`,
 		Args: optionalName,

@@ -21,7 +21,7 @@ func newBackupVerify(e *environ) *cobra.Command {
 		Short: "check that backups are complete and undamaged",
 		Long: `Check backups at their targets. The command reads every manifest and index, checks that
 every data file exists, and reads all data, or a random part with --sample. It fails if
-anything is damaged or missing.
+anything that a restore needs is damaged or missing.
 
 The next backup uploads damaged blocks again; under a policy, that backup starts
 immediately. Earlier backups that depend on a damaged object are not repaired. To prove that

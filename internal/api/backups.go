@@ -152,7 +152,7 @@ type LiveRestore struct {
 }
 
 // DamagedRestoreHint says how a restore from a damaged backup can be finished.
-const DamagedRestoreHint = "put the object back, or overwrite the ranges that scstore backup ls --json lists, and the restore ends; scstore backup verify finds an intact backup"
+const DamagedRestoreHint = "put the object back, or overwrite the ranges that scstore backup ls --json lists, and the restore ends; or remove the volume and restore an intact backup"
 
 // MaxUnreadableRanges limits Unreadable.Ranges.
 const MaxUnreadableRanges = 1000

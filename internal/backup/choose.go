@@ -19,11 +19,12 @@ import (
 // choice gathers the candidates for one request. meant.go has the rule that decides between them.
 type choice struct {
 	*Catalog
-	place  *place
-	req    api.RestoreBackup
-	atMs   int64
-	living *living // nil if there is none, or if the request names a backup or another cluster
-	all    []candidate
+	place      *place
+	req        api.RestoreBackup
+	atMs       int64
+	living     *living // nil if there is none, or if the request names a backup or another cluster
+	all        []candidate
+	formerName string // under which the living has a backup that fits the time; empty if it has none
 }
 
 // choose returns the backup that a request means. warn is told of newer ones. Errors: ErrNotFound, ErrCorrupt; ErrInvalid,
@@ -57,6 +58,9 @@ func (c *Catalog) choose(ctx context.Context, p *place, req api.RestoreBackup, w
 		return nil, whyNone(p, shelves, req)
 	case len(list) > 1 || list[0].misdated:
 		return nil, ch.errAmbiguous(ctx, list)
+	case ch.formerName != "" && ch.living.isNamesake(list[0]):
+		err := fmt.Errorf("what has this name now was called %s then, and the name was that of another %s: %w", ch.formerName, list[0].Kind, scstore.ErrInvalid)
+		return nil, scstore.Hint(err, "restore the name %s for the first, or use --id %s for the other", shell.Quote(ch.formerName), shell.Quote(list[0].Backup.ShortID()))
 	default:
 		ch.warnOfOthers(ctx, list[0], shelves, warn)
 		return list[0].Manifest, p.failed(list[0].damage)
@@ -174,6 +178,9 @@ func (ch *choice) add(ctx context.Context, s *archive.Shelf, c candidate) error 
 	case err != nil:
 		return err
 	case s.Related && !slices.ContainsFunc(m.Disks, func(d archive.Disk) bool { return d.Name == ch.req.Name }):
+		if c.own && !c.tooNew && m.Disk(ch.living.volume) != nil {
+			ch.formerName = m.Name
+		}
 		return nil
 	default:
 		c.Manifest = m
@@ -242,7 +249,7 @@ func (ch *choice) warnOfOthers(ctx context.Context, chosen candidate, shelves []
 	if _, remark := withoutRelated(newer); remark != "" && ch.req.ID == "" {
 		warn("this may not be its last state: %s", remark)
 	}
-	if l := ch.living; l != nil && !l.volume.IsZero() && !chosen.own && !l.isIn(chosen) && !l.cameFrom(chosen) {
+	if l := ch.living; l != nil && l.isNamesake(chosen) {
 		warn("this is not a backup of what is called %s now, but of another %s that has had this name", ch.req.Name, chosen.Kind)
 	}
 	others := those(ch.all, func(c candidate) bool {

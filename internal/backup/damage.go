@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"scstore/internal/backup/archive"
@@ -54,4 +55,21 @@ func (st *state) recordDamagedBases(ctx context.Context, ids []string) error {
 		}
 		*known = (*known)[max(len(*known)-maxDamagedBases, 0):]
 	})
+}
+
+// noteRestoreDamage follows an error of a restore. If that is damage to a backup of this cluster, later backups may need the
+// same objects. further names those that the error does not.
+func (st *state) noteRestoreDamage(ctx context.Context, p *place, m *archive.Manifest, failure error, further ...string) {
+	first, isDamage := errors.AsType[*archive.DamageError](failure)
+	if !isDamage || m.Cluster != st.clusterID() || first.Object == m.Backup.Object() { // a manifest may just have expired
+		return
+	}
+	objects := append(further, first.Object)
+	err := errors.Join(st.recordDamagedBases(ctx, m.BasesWith(objects)), st.suspect(ctx, p, m, first.Object))
+	if err == nil && st.recordsAt(p)[m.Backup.Series] != nil {
+		err = st.recordDamage(ctx, m.Backup.Series, objects)
+	}
+	if err != nil {
+		st.Logger.Warn("the damage that a restore has met is not recorded, so verify the backups", "volume", m.Name, "target", p.Name, "err", err)
+	}
 }

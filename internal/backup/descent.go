@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -76,4 +77,19 @@ func (st *state) forgetDescents(ctx context.Context, most int) {
 			_ = putEntry[descent](ctx, st, e.Key, e.Version, nil) // otherwise the next restore does it
 		}
 	}
+}
+
+// restoredFromOthers returns the sorted names of the volumes that were restored from the backups of other clusters.
+func (st *state) restoredFromOthers() (names []string) {
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		for _, e := range s.Annex().Unordered(descentKey) {
+			var d descent
+			_ = json.Unmarshal([]byte(e.Value), &d) // then it names no volume
+			if path, _ := s.Path(d.ID); path != "" && d.Cluster != s.Cluster().ID.String() {
+				names = append(names, path)
+			}
+		}
+	})
+	slices.Sort(names)
+	return names
 }

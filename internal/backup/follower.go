@@ -112,7 +112,7 @@ func (st *state) problemsOf(s *subject, r *record) (list []api.Finding) {
 	damaged, _ := st.damageOf(r)
 	add(s.place == nil && s.policy.exists(), "add the target, or remove the policy with scstore backup unset", "there is no such target")
 	add(r.Late != "", "see scstore backup ls", r.Late)
-	add(len(damaged) > 0, "make a new backup with scstore backup now", "the newest backup is damaged")
+	add(len(damaged) > 0, "make a new backup with scstore backup now", "the newest backup is damaged, or builds on one that is")
 	add(r.Pruning.Problem != "", "see scstore backup ls NAME, and scstore backup verify", r.Pruning.Problem)
 	if drill := st.lastDrill(s); drill != nil {
 		add(!drill.Passed, "fix the cause, then run scstore vm drill VM --from TARGET again", "the last drill has failed: "+drill.Failure)

@@ -113,6 +113,11 @@ func (l *living) cameFrom(c candidate) bool {
 	return d.Cluster != "" && c.Cluster == d.Cluster && (l.volume.IsZero() || c.Backup.Series == d.Backup.Series || c.Disk(d.Disk) != nil)
 }
 
+// isNamesake reports whether a candidate has nothing but the name in common with the living.
+func (l *living) isNamesake(c candidate) bool {
+	return !l.volume.IsZero() && !c.own && !l.isIn(c) && !l.cameFrom(c)
+}
+
 // isRival reports whether a candidate may be meant although the living has backups of its own.
 func (l *living) isRival(c candidate) bool {
 	origin := l.descent.Backup

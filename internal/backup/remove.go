@@ -46,8 +46,10 @@ func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.Ba
 		if err := c.giveUpDraft(ctx, req, r); err != nil {
 			return err
 		}
+		// Among several that have had the name, one that lives on under another name is hardly meant. Its policy expires these.
+		bystander := len(chosen) > 1 && r.Name != req.Name
 		list := slices.DeleteFunc(slices.Clone(chosen[series]), func(b archive.Backup) bool {
-			return restoring[b] || r.policy.exists() && (r.anchors(b) || r.owns(b) && b.ClockMs > r.newest().Backup.ClockMs)
+			return restoring[b] || r.policy.exists() && (bystander || r.anchors(b) || r.owns(b) && b.ClockMs > r.newest().Backup.ClockMs)
 		})
 		out.InUse += len(chosen[series]) - len(list)
 		if err := c.removeFrom(ctx, p, series, r, list, out); err != nil {
@@ -93,6 +95,9 @@ func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBa
 	}
 	var ids []string
 	for _, s := range shelves {
+		if err := checkOlder(ctx, p, &s, beforeMs); err != nil {
+			return nil, err
+		}
 		for _, b := range s.Backups {
 			if b.AtMs < beforeMs && (req.ID == "" || b.HasID(req.ID)) {
 				chosen[b.Series] = append(chosen[b.Series], b)
@@ -106,6 +111,23 @@ func (c *Catalog) chooseToRemove(ctx context.Context, p *place, req api.RemoveBa
 		return nil, errNoBackup(p)
 	}
 	return chosen, nil
+}
+
+// checkOlder returns an error if a backup only seems to be from before a time, because its host's clock was behind.
+func checkOlder(ctx context.Context, p *place, s *archive.Shelf, beforeMs int64) error {
+	if beforeMs == anyTime {
+		return nil
+	}
+	lines, err := p.Timelines(ctx, s)
+	for _, line := range lines {
+		for i := 1; i < len(line); i++ {
+			if earlier, later := line[i-1], line[i]; earlier.AtMs >= beforeMs && later.AtMs < beforeMs {
+				err := fmt.Errorf("a host's clock has gone back: backup %s is dated before that time, but was made after %s, which is not: %w", later.ShortID(), earlier.ShortID(), scstore.ErrInvalid)
+				return scstore.Hint(err, "choose another time, or delete backups with --id")
+			}
+		}
+	}
+	return p.failed(err)
 }
 
 // shelvesToRemove returns the shelves that a request means. They are those of one cluster, or cleaning up after a rehearsal

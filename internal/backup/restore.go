@@ -203,6 +203,7 @@ func (r *restoration) createVolumes(ctx context.Context) (g meta.GroupID, named 
 		g, named, err = r.Disks.Create(ctx, list)
 	}
 	if err != nil {
+		r.noteRestoreDamage(ctx, r.place, r.manifest, err)
 		_ = r.place.Release(ctx, r.manifest.Backup, ids...) // otherwise it ends after archive.Grace
 	}
 	return g, named, err

@@ -129,10 +129,18 @@ func (m *model) mayExpire(c *simCluster, s *stored) bool {
 func (m *model) order(req api.RemoveBackups) {
 	before, _ := time.Parse(time.RFC3339, req.Before)
 	for _, s := range m.all {
-		if s.name == req.Name && !req.DryRun && s.isOf(req.Cluster) && (req.All || req.ID == s.ShortID() || req.Before != "" && s.AtMs < before.UnixMilli()) {
+		if s.name == req.Name && !req.DryRun && s.isOf(req.Cluster) && (req.All || req.ID == s.ShortID() || req.Before != "" && m.isOlder(s, before)) {
 			s.ordered = true
 		}
 	}
+}
+
+// isOlder reports whether a backup is dated before a time, like all earlier ones of its name that the target has.
+func (m *model) isOlder(s *stored, than time.Time) bool {
+	return s.AtMs < than.UnixMilli() && !slices.ContainsFunc(s.earlier, func(name string) bool {
+		earlier := m.byName[name]
+		return earlier.SharesShelf(s.Backup) && earlier.done && !earlier.ordered && earlier.AtMs >= than.UnixMilli()
+	})
 }
 
 func (m *model) withID(id string) *stored {

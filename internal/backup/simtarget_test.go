@@ -122,6 +122,9 @@ func (c *client) request(ctx context.Context, what string, effect func(objects, 
 	}
 	random := rand.New(rand.NewPCG(c.seed, 0))
 	if c.process != nil {
+		if !sleep(ctx, time.Nanosecond) { // a request that is cancelled in the instant in which it begins never counts
+			return context.Cause(ctx)
+		}
 		key := c.process.name + what
 		c.mu.Lock()
 		c.requests[key]++

@@ -281,7 +281,8 @@ func (s *simulation) putBack(c *simCluster) {
 	}
 	twin := pick(s, s.archives...).copyAs(fmt.Sprint("c", len(s.everyone)))
 	for _, d := range twin.disks {
-		if d.restoring != nil { // the original has ended its hold
+		if d.restoring != nil { // both have the same hold, which ends with the first of the two restores
+			d.restoring.unheld = true
 			d.restoring = &pendingRestore{d.restoring.memo, d.restoring.from, true}
 		}
 	}

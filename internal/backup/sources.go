@@ -182,7 +182,7 @@ type source struct {
 	gauge   gauge
 	failure atomic.Pointer[error] // of the last attempt to read all of it
 
-	manifest atomic.Pointer[archive.Manifest] // nil until it has been read, and after reportDamage
+	manifest atomic.Pointer[archive.Manifest] // nil until the disk is open, and after reportDamage
 
 	opening turn // guards the next two
 	place   *place
@@ -209,10 +209,10 @@ func (s *source) open(ctx context.Context) (*archive.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.manifest.Store(m)
 	reader, err := p.OpenDisk(ctx, m, m.Disk(s.Disk))
 	if err == nil {
 		s.place, s.reader = p, reader
+		s.manifest.Store(m)
 	}
 	return reader, err
 }
@@ -248,7 +248,7 @@ func (s *source) readAll(ctx context.Context, to restoring) error {
 		})
 	}
 	if err = s.explain(err); errors.Is(err, transfer.ErrDamagedBackup) {
-		s.reportDamage(ctx, err)
+		s.reportDamage(ctx, reader, err)
 		err = settleDamage(ctx, to, err)
 	}
 	if err != nil {
@@ -259,12 +259,10 @@ func (s *source) readAll(ctx context.Context, to restoring) error {
 	return err
 }
 
-// reportDamage tells the cluster, once, of damage to one of its own backups.
-func (s *source) reportDamage(ctx context.Context, err error) {
-	damage, _ := errors.AsType[*archive.DamageError](err)
-	p, m := s.targets.all()[s.Target], s.manifest.Swap(nil)
-	if p != nil && m != nil && m.Cluster == s.clusterID() {
-		s.suspect(ctx, p, m, damage.Object)
+// reportDamage tells the cluster, once, of the damage that a download has met.
+func (s *source) reportDamage(ctx context.Context, reader *archive.Reader, err error) {
+	if p, m := s.targets.all()[s.Target], s.manifest.Swap(nil); p != nil && m != nil && reader != nil {
+		s.noteRestoreDamage(ctx, p, m, err, reader.Damage()...)
 	}
 }
 

@@ -87,11 +87,12 @@ func (ts *Targets) checkLocation(t *targetRecord, all []targetRecord) error {
 // SetBackupTarget is that of api.Backups.
 func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.SetBackupTarget) (out api.BackupTarget, err error) {
 	defer aboutTarget(name, &err)
-	moved := false
+	moved, wasReadOnly := false, false
 	out, err = ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i < 0 {
 			return nil, errNoTarget
 		}
+		wasReadOnly = list[i].ReadOnly
 		if moved = list[i].relocate(req); moved {
 			if err := ts.checkLocation(&list[i], list); err != nil {
 				return nil, err
@@ -108,6 +109,11 @@ func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.Set
 	if p := ts.targets.all()[name]; err == nil && moved && p != nil {
 		ts.verifySoon(ctx, p)
 		out.Warnings = append(out.Warnings, "if the new location is a copy, run scstore backup verify before you delete the original")
+	}
+	if err == nil && wasReadOnly && !out.ReadOnly {
+		if names := ts.restoredFromOthers(); len(names) > 0 {
+			out.Warnings = append(out.Warnings, "policies can now back up what was restored from other clusters, so first remove any test copies among "+shell.Some(names))
+		}
 	}
 	return out, err
 }
@@ -160,8 +166,10 @@ func (ts *Targets) checkUnused(name string) error {
 		return err
 	}
 	for _, r := range ts.restores() {
-		if r.Target == name {
-			return scstore.Hint(fmt.Errorf("%s is still being restored from it: %w", cmp.Or(r.name, "a volume in the trash"), scstore.ErrBusy), "wait for the restore to finish (scstore backup ls), or purge the volume")
+		if r.Target == name && r.name == "" {
+			return scstore.Hint(fmt.Errorf("removed volume %s still needs it for its restore: %w", r.id, scstore.ErrBusy), "purge that volume from the trash, or undelete it and wait for the restore")
+		} else if r.Target == name {
+			return scstore.Hint(fmt.Errorf("%s is still being restored from it: %w", r.name, scstore.ErrBusy), "wait for the restore to finish (scstore backup ls), or purge the volume")
 		}
 	}
 	return nil

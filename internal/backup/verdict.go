@@ -83,9 +83,9 @@ func (st *state) recheckAfterDeletion(ctx context.Context, p *place, gone []arch
 	}
 }
 
-// suspect follows damage that a restore has met in a backup of this cluster, since later backups may need the same object.
-func (st *state) suspect(ctx context.Context, p *place, m *archive.Manifest, object string) {
-	_ = st.changeVerdict(ctx, p, func(v *verdict) { // the restore has an alert of its own
+// suspect enters one damaged backup, and asks for a verification that finds the others.
+func (st *state) suspect(ctx context.Context, p *place, m *archive.Manifest, object string) error {
+	return st.changeVerdict(ctx, p, func(v *verdict) {
 		if !v.doubts(m.Backup) && len(v.Damage) < maxDamagedShelves {
 			v.note(damagedShelf{Name: m.Name, Newest: m.Backup, Backups: 1, Suspects: []string{object}})
 			v.Asked++
@@ -105,7 +105,7 @@ func (st *state) findingsAt(p *place) (list []api.Finding) {
 	for _, d := range v.Damage {
 		list = append(list, api.Finding{
 			Severity: api.SeverityWarning, Subject: cmp.Or(d.Name, api.SettingsName), Message: d.sentence(p),
-			Hint: "put their objects back, or delete them with scstore backup rm, and then run scstore backup verify --sample 0%",
+			Hint: "find all damage with scstore backup verify NAME; then put the objects back and verify again, or delete those backups with scstore backup rm",
 		})
 	}
 	return list

@@ -83,7 +83,7 @@ func outcomeSoFar(out *api.BackupVerification) string {
 
 // run checks the backups of a name or a folder. Errors: those of the target.
 func (v *verification) run(ctx context.Context, name string) error {
-	begun := v.wallClock()
+	begun, checked := v.wallClock(), v.out.Backups
 	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
 	if err := v.place.Check(soon); err != nil {
@@ -104,7 +104,7 @@ func (v *verification) run(ctx context.Context, name string) error {
 			return v.place.failed(err)
 		}
 	}
-	if within("", name) && caller.RightsOf(ctx).SeesAll() {
+	if within("", name) && caller.RightsOf(ctx).SeesAll() && (v.scheduled || v.out.Backups > checked) {
 		v.recorded(v.changeVerdict(ctx, v.place, func(now *verdict) {
 			now.AtMs, now.Failure, now.Answered = begun.UnixMilli(), "", max(now.Answered, v.before.Asked)
 		}))
@@ -244,7 +244,7 @@ func (v *verification) orderReplacement(ctx context.Context, series archive.Seri
 	}
 	now := v.recordOf(&r.subject)
 	for b, list := range damage {
-		inherited := r.anchors(b) || now.owns(b) && b.ClockMs > r.newest().Backup.ClockMs // it may have been made meanwhile
+		inherited := r.anchors(b) || now.owns(b) && b.ClockMs >= r.newest().Backup.ClockMs // made meanwhile, or with the packs of a draft
 		for i := 0; inherited && i < len(list); i++ {
 			objects = append(objects, list[i].Object)
 		}

@@ -94,7 +94,9 @@ func TestBackups_AReadOnlyTargetIsNotChanged(t *testing.T) {
 		t.Errorf("the target was\n%s\nand is\n%s", before, after)
 	}
 
-	sure(h.SetBackupTarget(ctx, "nas", api.SetBackupTarget{ReadOnly: new(false)}))(t)
+	if out := sure(h.SetBackupTarget(ctx, "nas", api.SetBackupTarget{ReadOnly: new(false)}))(t); !strings.Contains(fmt.Sprint(out.Warnings), "test copies") {
+		t.Errorf("it does not tell of the restored volume: %v", out.Warnings)
+	}
 	sure(h.RestoreBackup(ctx, settings))(t)
 	sure(h.BackUp(ctx, api.BackUp{Settings: true}, nil))(t) // by the restored policy
 }
@@ -148,4 +150,28 @@ func TestBackups_AnAbandonedTimelineIsNotRestoredByName(t *testing.T) {
 	present := f.backUp("v")
 	f.wantMeant("", f.readAll("a1", "v"))
 	elsewhere.wantCandidates(present, abandoned)
+}
+
+func TestBackups_OfVolumesThatHaveSwappedNames(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1")
+	h := f.any()
+	f.addTarget(t.TempDir())
+	want := f.noisyVolume("v", 1<<20)
+	f.noisyVolume("w", 2<<20)
+	f.backupPolicy("v", time.Hour, time.Hour)
+	f.backUp("w")
+	before := f.backUp("v")
+	then := time.Now().Add(time.Millisecond)
+	for _, names := range [][2]string{{"v", "x"}, {"w", "v"}, {"x", "w"}} {
+		sure(h.Rename(ctx, api.KindVolume, names[0], names[1]))(t)
+	}
+	f.backUp("w")
+	f.backUp("v")
+	f.wantMeant("", f.readAll("a1", "v"))
+	if _, err := h.RestoreBackup(ctx, api.RestoreBackup{Name: "v", Target: "nas", As: "old", At: then.Format(time.RFC3339Nano)}); !strings.Contains(fmt.Sprint(err), "was called w then") {
+		t.Errorf("a restore from before the swap: %v", err)
+	}
+	sure(h.RemoveBackups(ctx, api.RemoveBackups{Name: "v", Target: "nas", All: true}))(t)
+	f.wantRestored(before.Backup, want)
 }

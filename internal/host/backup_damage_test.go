@@ -55,3 +55,30 @@ func TestBackups_DamageIsFoundAndReplacedWithoutAPerson(t *testing.T) {
 	sure(f.any().RemoveBackups(ctx, api.RemoveBackups{Name: "v", Target: "nas", ID: first.FullID}))(t)
 	f.awaitProblem("b1", "are damaged", false)
 }
+
+func TestBackups_AllDamageThatARestoreMeetsIsReplaced(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1")
+	folder, want := f.addTarget(t.TempDir()), f.largeVolume("v")
+	f.backUp("v")
+	for _, pack := range packsIn(t, folder)[:6] {
+		f.flipBit(pack, 100)
+	}
+	sure(f.any().RestoreBackup(t.Context(), api.RestoreBackup{Name: "v", Target: "nas", As: "hurt"}))(t)
+	testkit.Eventually(t, "the restore has met the damage", func() bool { return f.backupStatus().Restores[0].Damaged })
+	f.wantRestored(f.backUp("v").Backup, want)
+}
+
+func TestBackups_NoneBuildsOnAnIndexThatARestoreCouldNotRead(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1")
+	folder := f.addTarget(t.TempDir())
+	f.noisyVolume("v", 1<<20)
+	f.backUp("v")
+	f.try(os.Truncate(packsIn(t, folder)[0], 0))
+	if _, err := f.any().RestoreBackup(t.Context(), api.RestoreBackup{Name: "v", Target: "nas", As: "hurt"}); err == nil {
+		t.Fatal("it was restored without an index")
+	}
+	f.write("v", 1, 7)
+	f.wantRestored(f.backUp("v").Backup, f.readAll("a1", "v"))
+}

@@ -143,7 +143,6 @@ func TestBackups_ATargetMovesDuringARestore(t *testing.T) {
 	}
 }
 
-//test:slow
 func TestBackups_OfACloneAtTheEndOfALongChain(t *testing.T) {
 	t.Parallel()
 	ctx, f, name := t.Context(), newFleet(t, "a1"), "v0"
@@ -176,5 +175,18 @@ func TestBackups_ARenameSaysWhatItEnds(t *testing.T) {
 		if got := sure(f.any().Rename(t.Context(), api.KindVolume, step.from, step.to))(t).Warnings; !strings.Contains(fmt.Sprint(got), step.want) {
 			t.Errorf("from %s to %s: %v", step.from, step.to, got)
 		}
+	}
+}
+
+func TestBackups_ADraftThatLacksAPackMakesRoomForTheNextAttempt(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1")
+	folder, want := f.addTarget(t.TempDir()), f.largeVolume("v")
+	f.interruptBackup("v", folder)
+	drafted := packsIn(t, folder)
+	f.try(os.Remove(drafted[0]))
+	f.wantRestored(f.backUp("v").Backup, want)
+	if slices.Contains(packsIn(t, folder), drafted[1]) {
+		t.Error("the packs of the draft are left")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -58,6 +59,14 @@ func (r *Reader) ReadAll(ctx context.Context, to Destination, counted func(block
 	return d.damage.unless(work.Wait())
 }
 
+// note returns an error unless it is damage.
+func (d *download) note(err error) error {
+	if damage, is := errors.AsType[*DamageError](err); is {
+		d.damaged.add(damage.Object)
+	}
+	return d.damage.note(err)
+}
+
 // plan sends the requests for the blocks that the destination lacks.
 func (d *download) plan(ctx context.Context, batches chan<- [][]wantedFrame) error {
 	var pieces []piece
@@ -75,7 +84,7 @@ func (d *download) plan(ctx context.Context, batches chan<- [][]wantedFrame) err
 		if lacks, err := d.to.Lacks(p.Extent); lacks == 0 {
 			return err
 		} else if p.lost != nil {
-			return d.damage.note(p.lost)
+			return d.note(p.lost)
 		}
 		if pieces = append(pieces, p); len(pieces) == limit {
 			return send()
@@ -139,7 +148,7 @@ func (d *download) readRange(ctx context.Context, frames []wantedFrame) error {
 		if err == nil {
 			err = f.deliver(plain, d.to)
 		}
-		if err := d.damage.note(err); err != nil {
+		if err := d.note(err); err != nil {
 			return err
 		}
 	}
@@ -154,4 +163,24 @@ func (d *download) openOrFetch(ctx context.Context, f wantedFrame, content []byt
 		}
 	}
 	return d.archive.frame(ctx, f.series, f.Ref)
+}
+
+// damagedObjects has texts as for WriteOptions.Damaged. It is safe for concurrent use.
+type damagedObjects struct {
+	mu    sync.Mutex
+	names []string
+}
+
+func (d *damagedObjects) add(name string) {
+	const most = 256
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.names = Summarize(append(d.names, name), most)
+}
+
+// Damage returns all that ReadAll has found, for WriteOptions.Damaged.
+func (r *Reader) Damage() []string {
+	r.damaged.mu.Lock()
+	defer r.damaged.mu.Unlock()
+	return slices.Clone(r.damaged.names)
 }

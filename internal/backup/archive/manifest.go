@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"scstore"
 )
@@ -133,6 +134,18 @@ func (m *Manifest) BaseIDs() (ids []string) {
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
+}
+
+// BasesWith returns the short ids of the bases that have one of some packs.
+func (m *Manifest) BasesWith(objects []string) (ids []string) {
+	for _, d := range m.Disks {
+		for _, base := range d.Bases {
+			if slices.ContainsFunc(objects, func(name string) bool { return strings.HasPrefix(name, base.Backup.Series.in(packFolder)) }) {
+				ids = append(ids, base.Backup.ShortID())
+			}
+		}
+	}
+	return ids
 }
 
 func (d *Disk) valid() bool {

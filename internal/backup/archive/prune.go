@@ -23,6 +23,8 @@ type PruneOptions struct {
 	DryRun  bool
 	// RecordOnly makes it write the checkpoint, and delete nothing.
 	RecordOnly bool
+	// KeepBases spares the bases of attempts that are over, for the next one.
+	KeepBases bool
 
 	Expected []Backup // have been completed
 	Finished []ID     // have been completed, and so have the earlier ones of their sessions
@@ -292,6 +294,10 @@ func (p *pruner) sweep(ctx context.Context, second *plan, gone []Backup) error {
 		if err := p.archive.holdsOf(p.series).remove(ctx, second.staleHolds...); err != nil {
 			return err
 		}
+	}
+	if p.KeepBases {
+		second.busy = true
+		return nil
 	}
 	released, err := p.releaseBases(ctx, slices.DeleteFunc(second.unusedUses, func(use useMarker) bool { return unannounced[use.By.ID] }))
 	second.busy = second.busy || len(locked) > 0 || len(unannounced) > 0 || !released

@@ -23,6 +23,7 @@ type Reader struct {
 	series  SeriesID
 	disk    *Disk
 	runs    []openRun
+	damaged damagedObjects
 }
 
 // OpenDisk opens a disk of a manifest.
@@ -31,7 +32,7 @@ func (a *Archive) OpenDisk(ctx context.Context, m *Manifest, d *Disk) (*Reader, 
 	for i := range runs {
 		runs[i].tolerant = true
 	}
-	return &Reader{a, m.Backup.Series, d, runs}, err
+	return &Reader{archive: a, series: m.Backup.Series, disk: d, runs: runs}, err
 }
 
 func (r *Reader) blocks() scstore.Extent {
