@@ -246,3 +246,36 @@ func TestBackup_FilesThatWereJustWrittenThroughTheMount(t *testing.T) {
 		}
 	}
 }
+
+// The steps are those of docs/backup.md. The project has a quota, so each restore is first tried as a dry run.
+func TestBackup_AStandbyRehearsesAndTakesOver(t *testing.T) {
+	t.Parallel()
+	outside, data := t.TempDir(), random(mib, 1)
+	production, standby := serve(t, filepath.Join(t.TempDir(), "store")), serve(t, filepath.Join(t.TempDir(), "store"))
+	run(t, production, backupTarget(outside, "--verify-every", "0")...)
+	run(t, production, "project", "create", "prod", "--bytes", "1G")
+	run(t, production, "volume", "create", "prod/v", "--size", "1M")
+	writeAt(t, production, "prod/v", data, 0)
+	source := api.ShortClusterID(answerOf[api.BackupReport](t, production, "backup", "now", "--to", "nas").Backups[0].Cluster)
+	if listing := run(t, production, "backup", "ls"); !strings.Contains(listing, "never (no schedule)") {
+		t.Errorf("the verification is not shown as off:\n%s", listing)
+	}
+
+	restore := []string{"backup", "restore", "prod/v", "--from", "nas", "--wait"}
+	run(t, standby, backupTarget(outside, "--read-only")...)
+	run(t, standby, "backup", "restore", "--settings", "--from", "nas", "--cluster", source)
+	run(t, standby, append(restore, "--cluster", source)...)
+	writeAt(t, standby, "prod/v", []byte("rehearsal"), 0)
+	fails(t, standby, 6, []string{"--read-only=false"}, "backup", "now", "prod/v", "--to", "nas")
+
+	run(t, standby, "backup", "target", "set", "nas", "--read-only=false")
+	run(t, standby, "backup", "now", "prod/v", "--to", "nas") // somebody has forgotten the test copy
+	if out := answerOf[api.Restored](t, standby, append(restore, "--as", "prod/w")...); !strings.Contains(fmt.Sprint(out.Warnings), "cluster "+source) {
+		t.Errorf("it does not tell of production's backup: %v", out.Warnings)
+	}
+	run(t, standby, "volume", "rm", "prod/v")
+	fails(t, standby, 5, []string{"several clusters", "itself restored from cluster " + source}, restore...)
+	if run(t, standby, append(restore, "--cluster", source)...); !bytes.Equal(contentOf(t, standby, "prod/v"), data) {
+		t.Error("it has other bytes than production had")
+	}
+}

@@ -1,20 +1,20 @@
 // Package backup backs VMs, volumes and the cluster's settings up to targets, and restores them. Package archive has the
 // format, and package target the storage.
 //
-//	registry, targets    the targets in the log, and the API's calls about them
-//	policy, policies, rename   which policy holds for what, and what changes that
-//	subject, record      what is backed up to one target, and what the log keeps about that
-//	follower, job        at the owner: when a backup is due, and when it is late
-//	attempt, resume, retention   one backup, and the removal of old ones
-//	now, status          the API's calls that ask the owners
-//	catalog, verify, remove   the API's calls that ask the targets
-//	patrol, verdict, damage   scheduled verifications, and what the log keeps of any verification
-//	choose, meant, descent    which backup a name means
-//	restore, sources, unreadable   a live restore, and the blocks that it still needs
-//	settings             accounts, projects, networks and policies
-//	disks, exports       the volumes of this host
-//	claim                turns among the hosts of the cluster
-//	giveway              at a host that is short of space
+//	registry, targets             the targets in the log, and the API's calls about them
+//	policy, policies, rename      which policy holds for what, and what changes that
+//	subject, record               what is backed up to one target, and what the log keeps about that
+//	follower, job                 at the owner: when a backup is due, and when it is late
+//	attempt, resume, retention    one backup, and the removal of old ones
+//	now, status                   the API's calls that ask the owners
+//	catalog, verify, remove       the API's calls that ask the targets
+//	patrol, verdict, damage       scheduled verifications, and what the log keeps of any verification
+//	choose, meant, descent        which backup a name means
+//	restore, sources, unreadable  a live restore, and the blocks that it still needs
+//	settings                      accounts, projects, networks and policies
+//	disks, exports                the volumes of this host
+//	claim                         turns among the hosts of the cluster
+//	giveway                       at a host that is short of space
 //
 // Invariants:
 //

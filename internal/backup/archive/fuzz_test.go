@@ -123,3 +123,20 @@ func FuzzFrame(f *testing.F) {
 		}
 	})
 }
+
+func FuzzDraft(f *testing.F) {
+	disks := []Disk{{SizeBytes: 4096, Runs: []Run{{someRef, someRef, []Ref{someRef}, 3}}}}
+	f.Add(sure(json.Marshal(Draft{Manifest: Manifest{Disks: disks}, Written: disks}))(f))
+	f.Fuzz(func(t *testing.T, plain []byte) {
+		var d Draft
+		if json.Unmarshal(plain, &d) != nil || !d.valid(SeriesID{}) {
+			return
+		}
+		w := &Writer{o: WriteOptions{Draft: &d}}
+		for i := range d.Manifest.Disks {
+			if drafted, complete := w.drafted(i, &Disk{}); drafted != nil && !complete && len(drafted.Runs) != 1 {
+				t.Errorf("a disk without runs would continue from %d", len(drafted.Runs))
+			}
+		}
+	})
+}

@@ -183,39 +183,48 @@ func (a *Archive) page(ctx context.Context, series SeriesID, p pageRef) ([]entry
 // pagesAtOnce is how many pages of a run a scan reads together.
 const pagesAtOnce = 8
 
-// readAhead fills the cache with the first of some pages, unless it has the very first. It leaves damage to the reader of each page.
-func (a *Archive) readAhead(ctx context.Context, series SeriesID, pages []pageRef) error {
-	if len(pages) == 1 || a.pages.Contains(pages[0].Page) {
-		return nil
+// readPage is a page, or why it cannot be read.
+type readPage struct {
+	pageRef
+	entries []entry
+	damage  *DamageError
+}
+
+// readPages reads some pages of a run together. Damage is an error unless the run is tolerant.
+func (a *Archive) readPages(ctx context.Context, r openRun, refs []pageRef) (pages []*readPage, _ error) {
+	for _, ref := range refs {
+		pages = append(pages, &readPage{pageRef: ref})
 	}
-	return inParallel(ctx, pagesAtOnce, pages[:min(len(pages), pagesAtOnce)], func(ctx context.Context, p pageRef) error {
-		if _, err := a.page(ctx, series, p); !isDamage(err) {
-			return err
+	return pages, inParallel(ctx, len(pages), pages, func(ctx context.Context, p *readPage) (err error) {
+		p.entries, err = a.page(ctx, r.series, p.pageRef)
+		if p.damage, _ = errors.AsType[*DamageError](err); p.damage != nil && r.tolerant {
+			return nil
 		}
-		return nil
+		return err
 	})
 }
 
-// scan returns the entries of a run within a window.
+// scan returns the entries of a run within a window. It keeps the pages that it has read ahead, since other scans could
+// push them out of the cache.
 func (a *Archive) scan(ctx context.Context, r openRun, window scstore.Extent) cursor {
-	pages := overlapping(r.pages, window, func(p *pageRef) scstore.Extent { return p.Extent })
+	unread := overlapping(r.pages, window, func(p *pageRef) scstore.Extent { return p.Extent })
+	var ahead []*readPage
 	var entries []entry
 	return func() (piece, error) {
 		for len(entries) == 0 {
-			if len(pages) == 0 {
-				return piece{}, nil
-			} else if err := a.readAhead(ctx, r.series, pages); err != nil {
-				return piece{}, err
+			if n := min(len(unread), pagesAtOnce); len(ahead) == 0 {
+				pages, err := a.readPages(ctx, r, unread[:n])
+				if n == 0 || err != nil {
+					return piece{}, err
+				}
+				ahead, unread = pages, unread[n:]
 			}
-			p := pages[0]
-			pages = pages[1:]
-			page, err := a.page(ctx, r.series, p)
-			if damage, is := errors.AsType[*DamageError](err); is && r.tolerant {
-				return piece{entry: entry{Extent: p.Clamp(window)}, lost: damage}, nil
-			} else if err != nil {
-				return piece{}, err
+			p := ahead[0]
+			ahead = ahead[1:]
+			if p.damage != nil {
+				return piece{entry: entry{Extent: p.Clamp(window)}, lost: p.damage}, nil
 			}
-			entries = overlapping(page, window, func(e *entry) scstore.Extent { return e.Extent })
+			entries = overlapping(p.entries, window, func(e *entry) scstore.Extent { return e.Extent })
 		}
 		next := piece{entry: entries[0], series: r.series}
 		entries = entries[1:]
