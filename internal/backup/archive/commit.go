@@ -33,7 +33,9 @@ func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
 		return nil, fmt.Errorf("the description of the backup is beyond the limits of the format: %w", scstore.ErrInvalid)
 	}
 	ctx = target.Patient(ctx)
-	if err := w.makeFindable(ctx); err != nil {
+	if err := w.awaitPruner(ctx); err != nil {
+		return nil, err
+	} else if err := w.makeFindable(ctx); err != nil {
 		return nil, err
 	}
 	if !w.isSmallStep() {
@@ -59,6 +61,19 @@ func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
 	}
 	w.drafter.discard(ctx)
 	return m, nil
+}
+
+// awaitPruner lets a backup without a parent wait for a pruner of its cluster. That one may have deleted the last backup of
+// the series, and be about to delete its names and its ledger. A later one sees the packs of this attempt.
+func (w *Writer) awaitPruner(ctx context.Context) error {
+	if w.o.Parent != nil || w.o.Label.Kind == KindBase {
+		return nil
+	}
+	release, err := w.archive.claim(ctx, checkpointName(w.o.Series))
+	if err == nil {
+		release()
+	}
+	return err
 }
 
 // isSmallStep reports whether the backup adds only a few packs to its parent. Then confirm is left to recheck, which saves a
@@ -151,6 +166,10 @@ func (w *Writer) confirmAncestors(ctx context.Context) error {
 	} else if err := inParallel(ctx, requestsAtOnce, w.newBases, w.confirmManifest); err != nil {
 		return err
 	}
+	return w.confirmMarkers(ctx)
+}
+
+func (w *Writer) confirmMarkers(ctx context.Context) error {
 	return inParallel(ctx, requestsAtOnce, w.marked, func(ctx context.Context, m marked) error { return m.confirm(ctx, m.name) })
 }
 
@@ -189,6 +208,8 @@ func (w *Writer) recheck(ctx context.Context, page uint32) error {
 	})
 	if isDamage(overtaken) {
 		w.withdraw(ctx)
+	} else if overtaken == nil && w.o.Parent == nil { // a pruner may have taken the series for empty
+		return w.confirmMarkers(ctx)
 	}
 	return overtaken
 }

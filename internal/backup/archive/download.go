@@ -16,8 +16,8 @@ const (
 	// A download sorts so many pieces at a time by their packs, and reads up to rangeBytes in each of rangesAtOnce requests.
 	piecesAtOnce = 64 << 10
 	firstPieces  = 24 << 10 // fewer, because the link waits for them
-	rangeBytes   = 2 << 20
-	rangesAtOnce = 12
+	rangeBytes   = 1 << 20
+	rangesAtOnce = 10
 	// gapBytes is the most that a request reads in vain between two frames, to save another request.
 	gapBytes = 32 << 10
 )

@@ -3,6 +3,7 @@ package archive
 import (
 	"context"
 	"encoding/binary"
+	"sync"
 	"time"
 
 	"scstore"
@@ -26,10 +27,15 @@ func (a *Archive) Hold(ctx context.Context, b Backup, restored ...scstore.Volume
 	holds, names := a.holdsOf(b.Series), holdNames(b, restored)
 	if err := holds.add(ctx, time.Time{}, names...); err != nil {
 		return err
-	} else if _, err := a.Manifest(ctx, b); err != nil {
+	}
+	var unconfirmed error // it must not hide that the backup is gone
+	var confirming sync.WaitGroup
+	confirming.Go(func() { unconfirmed = holds.confirm(ctx, names...) })
+	_, err := a.Manifest(ctx, b)
+	if confirming.Wait(); err != nil {
 		return err
 	}
-	return holds.confirm(ctx, names...)
+	return unconfirmed
 }
 
 // Release ends a Hold.

@@ -119,6 +119,8 @@ func (p *pruner) run(ctx context.Context) error {
 	if empty { // nothing would lead to packs that no listing has shown
 		if err := p.archive.confirmGone(ctx, namesOf(slices.Concat(gone, p.ledger.journal), Backup.firstPack)); err != nil {
 			return err
+		} else if empty, err = p.removeNames(ctx); err != nil {
+			return err
 		}
 	}
 	return p.tidy(ctx, empty)
@@ -304,7 +306,7 @@ func (p *pruner) sweep(ctx context.Context, second *plan, gone []Backup) error {
 	return err
 }
 
-// tidy deletes the registers that are obsolete, and of a series that is empty all of them and its names.
+// tidy deletes the registers that are obsolete, and of a series that is empty all of them.
 func (p *pruner) tidy(ctx context.Context, empty bool) error {
 	registers, err := p.archive.store.List(ctx, p.series.in(ledgerFolder))
 	if err != nil {
@@ -328,14 +330,14 @@ func (p *pruner) tidy(ctx context.Context, empty bool) error {
 	// Without the checkpoint, a page would claim backups that were deleted.
 	if err := p.archive.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
 		return err
-	} else if err := p.archive.removeAll(ctx, p.series.in(ledgerFolder), checkpointName(p.series), abandonedName(p.series), draftName(p.series)); err != nil {
-		return err
 	}
-	return p.removeNames(ctx)
+	return p.archive.removeAll(ctx, p.series.in(ledgerFolder), checkpointName(p.series), abandonedName(p.series), draftName(p.series))
 }
 
 // removeNames removes the markers that lead to an empty series: the listed ones, and those of the backups that it has had.
-func (p *pruner) removeNames(ctx context.Context) error {
+// A writer of another cluster may have begun the series anew meanwhile. It confirms its markers after its entry in the journal,
+// so the journal is read after their removal, and they return if it has a backup (I4). A crash afterwards leaves a few registers.
+func (p *pruner) removeNames(ctx context.Context) (stillEmpty bool, _ error) {
 	objects, err := p.archive.store.List(ctx, nameFolder)
 	markers := map[string]nameMarker{}
 	for _, o := range objects {
@@ -347,10 +349,16 @@ func (p *pruner) removeNames(ctx context.Context) error {
 		m := nameMarker{b.Label.Name, p.series}
 		markers[nameFolder+encodeName(m)] = m
 	}
-	for _, name := range slices.Sorted(maps.Keys(markers)) {
-		if err == nil {
-			err = p.archive.namesOf(markers[name].Name).remove(ctx, name)
-		}
+	names := slices.Sorted(maps.Keys(markers))
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = p.archive.namesOf(markers[names[i]].Name).remove(ctx, names[i])
 	}
-	return err
+	l, unread := p.archive.readLedger(ctx, p.series)
+	if unread == nil && len(l.backups()) == 0 {
+		return true, err
+	}
+	for _, name := range names {
+		err = errors.Join(err, p.archive.namesOf(markers[name].Name).add(ctx, time.Time{}, name))
+	}
+	return false, errors.Join(unread, err)
 }

@@ -26,18 +26,19 @@ func newFolder(t *testing.T) target.Store {
 
 // suite is what must hold at every kind of target.
 var suite = map[string]func(*testing.T, newStore){
-	"a damaged page":              aDamagedPageCostsOnlyItsBlocks,
-	"interrupted again and again": interruptedAgainAndAgain,
-	"a long life":                 aLongLife,
-	"a large and scattered disk":  aLargeScatteredDisk,
-	"killed at every step":        killedAtEveryStep,
-	"a twin at every step":        aTwinAtEveryStep,
-	"a new clone at every step":   aNewCloneAtEveryStep,
-	"damage to every object":      damageToEveryObject,
-	"clones share, nothing shows": clonesShareAndNothingShows,
-	"another key":                 anotherKey,
-	"a restore holds its backup":  aRestoreHoldsItsBackup,
-	"many objects":                manyObjects,
+	"a damaged page":                aDamagedPageCostsOnlyItsBlocks,
+	"interrupted again and again":   interruptedAgainAndAgain,
+	"a new beginning at every step": aNewBeginningAtEveryStep,
+	"a long life":                   aLongLife,
+	"a large and scattered disk":    aLargeScatteredDisk,
+	"killed at every step":          killedAtEveryStep,
+	"a twin at every step":          aTwinAtEveryStep,
+	"a new clone at every step":     aNewCloneAtEveryStep,
+	"damage to every object":        damageToEveryObject,
+	"clones share, nothing shows":   clonesShareAndNothingShows,
+	"another key":                   anotherKey,
+	"a restore holds its backup":    aRestoreHoldsItsBackup,
+	"many objects":                  manyObjects,
 }
 
 func runSuite(t *testing.T, open newStore) {
@@ -169,6 +170,28 @@ func aTwinAtEveryStep(t *testing.T, open newStore) {
 			report(t, err)
 		}, func(s target.Store) { report(t, twin.successor(s).backUp(append(disk, 7))) }
 	})
+}
+
+// Another cluster deletes all backups of a series, and its owner makes a whole one meanwhile.
+func aNewBeginningAtEveryStep(t *testing.T, open newStore) {
+	every := stride(t, open, 1, 3)
+	for step, prunes := firstStep(t, every), true; prunes; step += every {
+		w := newWorld(t, open(t))
+		o, disk := w.owner("v"), make(content, 64).scribbled(w.random, 20, 20)
+		check(t, o.backUp(disk))
+		old := o.options.Parent.Backup
+		var finish func()
+		prunes, finish = w.runUntil(step, func(s target.Store) {
+			_, _ = o.successor(s).prune(func(b Backup) bool { return b == old }) // it may stop when it notices the writer
+		})
+		next := o.successor(w.store)
+		next.options.Parent = nil
+		report(t, next.backUp(disk))
+		finish()
+		if w.restoreAll(fmt.Sprint("step ", step)) == 0 || len(sure(w.open().Marked(t.Context(), "v"))(t)) != 1 {
+			t.Fatalf("after step %d the name does not lead to the new backup", step)
+		}
+	}
 }
 
 // The last clone of an image is deleted while a new one gets its first backup.
