@@ -220,14 +220,20 @@ func (p *pruner) dropBackups(ctx context.Context, backups []Backup) error {
 	return nil
 }
 
-// confirmGone returns an error if one of some objects exists. The check comes first, because a stand-in for the target
-// would have accepted their deletion, and would lack them too.
+// confirmGone returns an error if one of some objects exists. A stand-in for the target lacks them too, and may be there
+// just before or just after the check. So they are asked for on both sides of it.
 func (a *Archive) confirmGone(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
+	} else if err := a.checkAbsent(ctx, names); err != nil {
+		return err
 	} else if err := a.Check(ctx); err != nil {
 		return err
 	}
+	return a.checkAbsent(ctx, names)
+}
+
+func (a *Archive) checkAbsent(ctx context.Context, names []string) error {
 	return inParallel(ctx, requestsAtOnce, names, func(ctx context.Context, name string) error {
 		_, err := a.store.Get(ctx, target.Object{Name: name}, 0, 1)
 		if err == nil {

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"math/bits"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -353,4 +355,35 @@ func aDamagedPageCostsOnlyItsBlocks(t *testing.T, open newStore) {
 	if err := r.ReadAll(ctx, c, func(uint64, uint64) {}); !isDamage(err) || c.arrived.Load() != int64(len(disk))-int64(victim.Count) {
 		t.Errorf("%d of %d blocks have arrived, and the page spans %d: %v", c.arrived.Load(), len(disk), victim.Count, err)
 	}
+}
+
+// forgetful is a store that ignores the removal of manifests, and is away during the first request for one after that.
+type forgetful struct {
+	target.Store
+	away *atomic.Bool
+}
+
+func (f forgetful) Remove(ctx context.Context, objects []target.Object) ([]target.Object, error) {
+	if len(objects) > 0 && strings.HasPrefix(objects[0].Name, manifestFolder) {
+		f.away.Store(true)
+		return nil, nil
+	}
+	return f.Store.Remove(ctx, objects)
+}
+
+func (f forgetful) Get(ctx context.Context, o target.Object, offset, length int64) ([]byte, error) {
+	if strings.HasPrefix(o.Name, manifestFolder) && f.away.Swap(false) {
+		return nil, scstore.ErrNotFound
+	}
+	return f.Store.Get(ctx, o, offset, length)
+}
+
+func TestPrune_AManifestThatOnlySeemsGoneKeepsItsPacks(t *testing.T) {
+	w := newWorld(t, newFolder(t))
+	o := w.owner("v")
+	check(t, o.backUp(make(content, 64).scribbled(w.random, 9, 9)))
+	if _, err := o.successor(forgetful{w.store, new(atomic.Bool)}).prune(everything); err == nil {
+		t.Error("the deletion has succeeded")
+	}
+	check(t, w.restore(o.options.Parent.Backup))
 }
