@@ -144,8 +144,13 @@ func (c *Catalog) shelvesToRemove(shelves []archive.Shelf, req api.RemoveBackups
 
 // giveUpDraft lets the removal of all backups include an interrupted one that no policy will continue.
 func (c *Catalog) giveUpDraft(ctx context.Context, req api.RemoveBackups, r *recorded) error {
-	resting := r.Draft == draftInterrupted || r.Draft != noDraft && !r.InUse
-	if !req.All || !resting || r.policy.exists() || !c.namesCluster(req.Cluster, c.clusterID()) {
+	if !req.All || r.Draft == noDraft || r.policy.exists() || !c.namesCluster(req.Cluster, c.clusterID()) {
+		return nil
+	} else if err := c.Families.CatchUp(ctx); err != nil {
+		return err
+	}
+	// Its owner may have gone on while other series were pruned, and must not get an older record back.
+	if now := c.recordOf(&r.subject); encode(now) != encode(r.record) || r.Draft == draftRunning && r.InUse {
 		return nil
 	}
 	if r.endAttempt(false); req.DryRun {
