@@ -30,7 +30,7 @@ var layers = map[string][]string{
 	"fs/volume":                         {".", "internal/base/invariant"},
 	"fs/blockdev":                       {"."},
 	"fs/file":                           {".", "fs/blockdev"},
-	"fs/fusefs":                         {"."},
+	"fs/fusefs":                         {".", "fs/blockdev"},
 	"fs/fusefs/fusefstest":              {".", "fs/blockdev", "fs/file", "fs/fusefs"},
 	"consensus/meta":                    {".", "consensus/meta/accounts", "consensus/meta/annex", "consensus/meta/internal/subject", "consensus/meta/machines", "consensus/meta/members", "consensus/meta/names", "consensus/meta/networks", "consensus/meta/schedules", "consensus/meta/volumes", "internal/base/invariant", "consensus/meta/settings"},
 	"consensus/handoff":                 {"."},

@@ -87,6 +87,7 @@ type conn struct {
 	jobs     chan job        // to the workers
 	flushes  *flushes        // nil before the first
 	lockstep lockstep
+	presence *presence
 	workers  int
 	wg       sync.WaitGroup
 	held     atomic.Int64 // shared: payload bytes in use by workers
@@ -106,10 +107,13 @@ func newConn(s *Server, nc net.Conn, config *tls.Config, hard context.Context, l
 	if u, ok := nc.(*net.UnixConn); ok {
 		_ = u.SetWriteBuffer(socketBuffer) // best effort: a smaller buffer works too
 	}
+	if tcp, ok := nc.(*net.TCPConn); ok {
+		nc = &backlog{TCPConn: tcp, total: &s.backlogs}
+	}
 	until := time.Now().Add(s.o.HandshakeTimeout)
 	_ = nc.SetDeadline(until)
 	return &conn{
-		s: s, tls: config, ctx: hard, until: until, log: log,
+		s: s, tls: config, ctx: hard, until: until, log: log, presence: newPresence(nc),
 		sock: &socket{Conn: nc, sent: s.metrics.replyWrites, timeout: s.o.SendTimeout},
 		in:   make([]byte, readBufferBytes), ending: make(chan struct{}),
 	}
@@ -168,7 +172,7 @@ func (c *conn) need(n int) error {
 	copy(c.in[c.r:], rest)
 	c.lockstep.poll(c.sock)
 	for c.w-c.r < n {
-		k, err := c.sock.Read(c.in[c.w:])
+		k, err := c.presence.read(c.sock, c.in[c.w:], 1)
 		c.w += k
 		if err != nil && c.w-c.r < n {
 			if errors.Is(err, io.EOF) && c.w > c.r {
@@ -184,6 +188,11 @@ func (c *conn) need(n int) error {
 // is in progress, and the export is closed.
 func (c *conn) transmit() (err error) {
 	c.out = append(c.newOut(), c.out...)
+	c.presence.since, c.presence.waited = time.Since(epoch), false // opening the export has delayed no request
+	if b, ok := c.sock.Conn.(*backlog); ok && !c.readOnly {
+		b.start()
+		defer b.stop()
+	}
 	detach := func(bool, bool) {}
 	if c.export.Attach != nil {
 		detach = c.export.Attach()
@@ -303,6 +312,11 @@ func (c *conn) handle(req request) error {
 			return err
 		}
 	}
+	if req.changes() { // for a device that does not ask by itself
+		if err := c.presence.check(false); err != nil {
+			return err
+		}
+	}
 	switch req.cmd {
 	case CmdRead:
 		return c.read(req)
@@ -417,6 +431,9 @@ func (c *conn) fail(req request, e Errno, message string) error {
 
 // refused answers a request that the device did not execute, or ends the connection.
 func (c *conn) refused(req request, err error) error {
+	if c.presence.gone {
+		return errHungUp
+	}
 	if c.ends(err) {
 		return fmt.Errorf("%s: %w: %w", req.cmd, errEnding, err)
 	}

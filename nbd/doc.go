@@ -49,6 +49,9 @@
 //	   that were read are finished and answered. Those that fail stay unanswered, and the
 //	   client repeats them on its next connection.
 //	I9 Log lines that others can cause are limited in number, by throttle.
+//	I10 A change that has waited, or that another client has overtaken, is dropped if its client
+//	   has hung up. So are all requests behind it. Exports.Open gets a blockdev.Presence in its
+//	   context, with which a device extends this to its own waits.
 //
 // Lock order: socket.sendMu, then socket.mu, which is a leaf. Server.mu is never held while
 // using a device or waiting for a socket.

@@ -1,7 +1,5 @@
 package nbd
 
-import "io"
-
 // enterGate is called before the device is used. If it has to wait, it sends the pending
 // replies first. An error ends the connection.
 func (c *conn) enterGate() error {
@@ -17,10 +15,8 @@ func (c *conn) enterGate() error {
 		return errEnding
 	}
 	c.inside = true
-	// The kernel's client gives a slow connection up, and repeats its requests on another one. Executing them here too
-	// could overwrite later writes.
-	if waits && c.sock.hungUp() {
-		return io.EOF
+	if waits { // the content may have changed meanwhile, as in a rollback
+		return c.presence.check(true)
 	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"scstore/fs/blockdev"
+
 	"scstore"
 )
 
@@ -172,7 +174,8 @@ func (c *conn) refuse(option uint32, err error) error {
 // peek opens the export for an option other than GO. The caller releases it, so a query
 // does not keep the export in use.
 func (c *conn) peek(name string) (Export, error) {
-	e, err := c.s.o.Exports.Open(context.WithValue(c.ctx, clientKey{}, c.sock), name)
+	ctx := blockdev.WithPresence(c.ctx, c.presence.check)
+	e, err := c.s.o.Exports.Open(context.WithValue(ctx, clientKey{}, c.sock), name)
 	if err != nil {
 		return Export{}, fmt.Errorf("open export %q: %w", name, err)
 	}

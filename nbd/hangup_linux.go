@@ -1,23 +1,68 @@
 package nbd
 
 import (
+	"fmt"
+	"io"
+	"net"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// hungUp reports whether the client has shut the socket down in both directions, although requests may still be unread.
-func (s *socket) hungUp() (yes bool) {
-	conn, ok := s.Conn.(syscall.Conn)
-	if !ok {
-		return false
+// staleAfter is how long a request may have waited before the server checks that its client is still there. A request
+// that has not waited is executed in any case, because a client may disconnect without waiting for its replies.
+const staleAfter = 10 * time.Millisecond
+
+var errHungUp = fmt.Errorf("the client has hung up, so its remaining changes are dropped: %w", io.EOF)
+
+// presence knows whether a client still waits for its requests (invariant I10). Only the connection's loop uses it.
+type presence struct {
+	raw    syscall.RawConn // nil if the connection is no socket
+	events int16           // of poll(2), that mean a hang-up
+	since  time.Duration   // when the loop last received requests or looked at the socket, after epoch
+	waited bool            // a request has waited since the last look, and so have those behind it
+	gone   bool
+	poll   func(fd uintptr) // sets gone; it is made once, so that a look allocates nothing
+}
+
+func newPresence(nc net.Conn) *presence {
+	p := &presence{events: unix.POLLHUP | unix.POLLERR}
+	if _, local := nc.(*net.UnixConn); !local { // TCP does not show whether the client still reads
+		p.events |= unix.POLLRDHUP
 	}
-	if raw, err := conn.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // fails only if the connection is closed
-			fds := []unix.PollFd{{Fd: int32(fd)}}
-			_, err := unix.Poll(fds, 0)
-			yes = err == nil && fds[0].Revents&unix.POLLHUP != 0
-		})
+	if socket, ok := nc.(syscall.Conn); ok {
+		p.raw, _ = socket.SyscallConn() // it fails only for a socket that was never opened
 	}
-	return yes
+	p.poll = func(fd uintptr) {
+		fds := [1]unix.PollFd{{Fd: int32(fd), Events: p.events}}
+		_, err := unix.Poll(fds[:], 0)
+		for err == unix.EINTR { //nolint:errorlint // the system call returns it unwrapped
+			_, err = unix.Poll(fds[:], 0)
+		}
+		p.gone = fds[0].Revents&p.events != 0
+	}
+	return p
+}
+
+// read reads from the client. The time for which it waits for the client makes no request stale.
+func (p *presence) read(from io.Reader, b []byte, atLeast int) (int, error) {
+	p.waited = p.waited || time.Since(epoch)-p.since > staleAfter
+	n, err := io.ReadAtLeast(from, b, atLeast)
+	p.since = time.Since(epoch)
+	return n, err
+}
+
+// check is a blockdev.Presence. It makes no system call for the only writer of a device that keeps up with it.
+func (p *presence) check(overtaken bool) error {
+	if now := time.Since(epoch); !p.gone && p.raw != nil && (overtaken || p.waited || now-p.since > staleAfter) {
+		p.since, p.waited = now, false
+		if p.raw.Control(p.poll) != nil { // the server has closed the socket
+			p.gone = true
+		}
+	}
+	if p.gone {
+		return errHungUp
+	}
+	return nil
 }

@@ -2,7 +2,6 @@ package nbd
 
 import (
 	"fmt"
-	"io"
 
 	"scstore"
 )
@@ -198,7 +197,7 @@ func (c *conn) writeLarge(req request) error {
 		k := copy(chunk, c.in[c.r:c.w])
 		c.r += k
 		c.leaveGate()
-		if _, err := io.ReadFull(c.sock, chunk[k:]); err != nil {
+		if _, err := c.presence.read(c.sock, chunk[k:], n-k); err != nil {
 			return fmt.Errorf("read payload: %w", err)
 		}
 		if err := c.admit(0); err != nil {

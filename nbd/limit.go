@@ -15,5 +15,8 @@ func (c *conn) awaitLimit(req request) error {
 	default:
 		return nil
 	}
-	return c.export.Throttle.Wait(bytes, c.ending, c.flushOut)
+	return c.export.Throttle.Wait(bytes, c.ending, func() error {
+		c.presence.waited = true
+		return c.flushOut()
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -129,10 +130,11 @@ func (o Options) withDefaults() Options {
 
 // Server serves exports on any number of listeners.
 type Server struct {
-	o       Options
-	metrics *metrics
-	slots   chan struct{} // one token for each connection with an open export
-	memory  *memory
+	o        Options
+	metrics  *metrics
+	slots    chan struct{} // one token for each connection with an open export
+	memory   *memory
+	backlogs atomic.Int64 // bytes; see backlog
 
 	ctx    context.Context // ends when Close is called
 	cancel context.CancelCauseFunc

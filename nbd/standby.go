@@ -47,6 +47,9 @@ func (c *conn) leaveStandby() error {
 		if !c.wrote {
 			return nil
 		}
+		if err := c.presence.check(false); err != nil { // a write that was given up must not move the volume either
+			return err
+		}
 		s.Take()
 	}
 	err := c.flushOut()

@@ -280,18 +280,29 @@ func (s *Store) noteDead(at loc, count uint64) {
 // it is appended in pieces. At least reserve spare segments are left. The record gets the
 // table's current generation.
 func (s *Store) appendLog(t *Table, r record, data []byte, reserve int) error {
+	return s.appendIf(nil, t, r, data, reserve)
+}
+
+// appendIf is appendLog with the condition of Table.WriteBlocksIf.
+func (s *Store) appendIf(wanted func() error, t *Table, r record, data []byte, reserve int) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	begun := false
+	begun, withdrawn := false, false
 	err := s.appendLocked(r, data, reserve, func(rest *record) error {
 		begun = rest.count < r.count
 		if err := s.throttle(rest); err != nil {
 			return err
 		}
+		if wanted != nil {
+			if err := wanted(); err != nil {
+				withdrawn = true
+				return err
+			}
+		}
 		return t.admit(rest)
 	})
 	isWrite := r.kind == recordData || r.kind == recordZero || r.kind == recordDiscard
-	if isWrite && (begun || !errors.Is(err, scstore.ErrNoSpace)) {
+	if isWrite && (begun || !withdrawn && !errors.Is(err, scstore.ErrNoSpace)) {
 		t.writes.Add(1)
 	}
 	return err

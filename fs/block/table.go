@@ -159,6 +159,13 @@ func (t *Table) check(first scstore.BlockIndex, count uint64) error {
 // Errors: ErrNoSpace (a part may have been written; retry once there is space),
 // ErrReadOnly, ErrInvalid, ErrPoisoned, ErrCorrupt for a quarantined volume.
 func (t *Table) WriteBlocks(first scstore.BlockIndex, p []byte) error {
+	return t.WriteBlocksIf(nil, first, p)
+}
+
+// WriteBlocksIf is WriteBlocks for a write that its client may give up. It calls wanted, unless that is nil, after every
+// wait and just before each part of the write takes effect, and stops at its error. No other write can come between
+// that call and the part. wanted runs under the lock of the log, so it must neither block nor use the store.
+func (t *Table) WriteBlocksIf(wanted func() error, first scstore.BlockIndex, p []byte) error {
 	n := uint64(len(p)) / scstore.BlockSize
 	if len(p)%scstore.BlockSize != 0 {
 		return fmt.Errorf("volume %s: write of %d bytes: %w", t.id, len(p), scstore.ErrInvalid)
@@ -169,7 +176,7 @@ func (t *Table) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 	if t.unflushed.Add(int64(len(p))) > streamBytes {
 		t.store.turns.await()
 	}
-	return t.store.appendLog(t, record{kind: recordData, table: t.no, first: uint64(first), count: n}, p, reserveDiscards)
+	return t.store.appendIf(wanted, t, record{kind: recordData, table: t.no, first: uint64(first), count: n}, p, reserveDiscards)
 }
 
 // Writes counts the attempts to write, zero or discard blocks since the store was opened, except

@@ -9,8 +9,18 @@ import "scstore"
 // A concurrent write to the extent comes before or after, block by block. Durability and
 // errors are as for WriteBlocks.
 func (t *Table) ZeroBlocks(e scstore.Extent, discard bool) error {
+	return t.ZeroBlocksIf(nil, e, discard)
+}
+
+// ZeroBlocksIf is ZeroBlocks with the condition of WriteBlocksIf.
+func (t *Table) ZeroBlocksIf(wanted func() error, e scstore.Extent, discard bool) error {
 	if err := t.check(e.First, e.Count); err != nil {
 		return err
+	}
+	if wanted != nil { // also if there are only holes: a write that comes later must learn that it was overtaken
+		if err := wanted(); err != nil {
+			return err
+		}
 	}
 	if err := t.writable(); err != nil {
 		return err
@@ -25,7 +35,7 @@ func (t *Table) ZeroBlocks(e scstore.Extent, discard bool) error {
 			return nil
 		}
 		r := record{kind: kind, table: t.no, first: uint64(run.First), count: run.Count}
-		return t.store.appendLog(t, r, nil, reserveCleaner)
+		return t.store.appendIf(wanted, t, r, nil, reserveCleaner)
 	}
 	err := eachNonZero(t, t.Bases(t), e, func(x scstore.Extent) error {
 		if run.Count > 0 && run.End() == x.First {

@@ -102,6 +102,8 @@ func (m *mount) orLast(number uint64, c Change, out *fuse.AttrOut, status fuse.S
 
 // SetAttr implements chmod, chown, truncate and utimensat.
 func (m *mount) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+	m.presence.begin()
+	defer m.presence.end()
 	var c Change
 	if mode, ok := in.GetMode(); ok {
 		c.Mode = &mode

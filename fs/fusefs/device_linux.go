@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -25,23 +26,40 @@ const (
 	deadAfter = 5 * time.Second
 )
 
-// newServer mounts. If the library opens the device itself, it does so without O_CLOEXEC.
-func newServer(fs fuse.RawFileSystem, dir string, o *fuse.MountOptions) (*fuse.Server, error) {
-	if !o.DirectMountStrict {
-		return fuse.NewServer(fs, dir, o)
+// mounting is held while a mount begins, so that its descriptor is the only new one.
+var mounting sync.Mutex
+
+// newServer mounts, and returns the descriptor of the device, which the library keeps to itself; -1 if it is not found.
+// If the library opens the device, it does so without O_CLOEXEC.
+func newServer(fs fuse.RawFileSystem, dir string, o *fuse.MountOptions) (server *fuse.Server, fd int, err error) {
+	mounting.Lock()
+	defer mounting.Unlock()
+	if o.DirectMountStrict {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
 	}
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	defer func() {
-		open, _ := os.ReadDir("/proc/self/fd") // the mount works without it
-		for _, e := range open {
-			target, _ := os.Readlink("/proc/self/fd/" + e.Name())
-			if fd, err := strconv.Atoi(e.Name()); err == nil && target == device {
-				unix.CloseOnExec(fd)
-			}
+	before := openDevices()
+	server, err = fuse.NewServer(fs, dir, o)
+	fd = -1
+	for _, each := range openDevices() {
+		unix.CloseOnExec(each)
+		if !slices.Contains(before, each) {
+			fd = each
 		}
-	}()
-	return fuse.NewServer(fs, dir, o)
+	}
+	return server, fd, err
+}
+
+// openDevices returns the descriptors of the device in this process.
+func openDevices() (fds []int) {
+	open, _ := os.ReadDir("/proc/self/fd") // the mount works without it
+	for _, e := range open {
+		target, _ := os.Readlink("/proc/self/fd/" + e.Name())
+		if fd, err := strconv.Atoi(e.Name()); err == nil && target == device {
+			fds = append(fds, fd)
+		}
+	}
+	return fds
 }
 
 // removeDead removes the mount of a process that has ended, also one that a VM of an earlier release keeps open.

@@ -99,6 +99,8 @@ func (m *mount) Read(_ <-chan struct{}, in *fuse.ReadIn, p []byte) (fuse.ReadRes
 
 // Write writes all of p or fails.
 func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fuse.Status) {
+	m.presence.begin()
+	defer m.presence.end()
 	f := m.opened.get(in.Fh)
 	write := f.WriteAt
 	if shared, ok := f.File.(SharedFile); ok && in.WriteFlags&fuse.WRITE_CACHE != 0 {
@@ -125,6 +127,8 @@ func (m *mount) Fsync(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 // Fallocate creates holes and zeros, and extends files. It reserves no space, because the
 // log writes each block to a new place anyway, but refuses what does not fit now.
 func (m *mount) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
+	m.presence.begin()
+	defer m.presence.end()
 	f, off, n := m.opened.get(in.Fh), int64(in.Offset), int64(in.Length)
 	var err error
 	switch in.Mode &^ unix.FALLOC_FL_KEEP_SIZE {
@@ -198,6 +202,8 @@ const MaxCopyBytes = math.MaxUint32 &^ 4095
 
 // CopyFileRange copies within the mount. A signal ends it: it may wait for data from other hosts.
 func (m *mount) CopyFileRange(interrupted <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
+	m.presence.begin()
+	defer m.presence.end()
 	ctx, end := context.WithCancelCause(m.ctx)
 	var watch sync.WaitGroup
 	defer watch.Wait()

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"scstore/fs/blockdev"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
@@ -58,6 +60,7 @@ type mount struct {
 	files      Files
 	log        *slog.Logger
 	ctx        context.Context // done when the mount ends; interrupted requests continue
+	presence   presence
 	nodes      nodes
 	opened     handles[openFile]
 	folders    handles[*listing]
@@ -97,15 +100,16 @@ func openHere(o Options) (*Mount, error) {
 	}
 	ctx, stop := context.WithCancelCause(context.Background())
 	m := &mount{
-		RawFileSystem: fuse.NewDefaultRawFileSystem(), tree: o.Tree, files: o.Files, log: o.Log, ctx: ctx,
+		RawFileSystem: fuse.NewDefaultRawFileSystem(), tree: o.Tree, files: o.Files, log: o.Log,
 		nodes: nodes{root: o.Tree.Root(), byID: map[uint64]node{}},
 	}
+	m.ctx = blockdev.WithPresence(ctx, m.presence.check)
 	root := os.Geteuid() == 0 // other users need the program fusermount3, and only they can access the mount
 	options := []string{"default_permissions"}
 	if !root {
 		options = append(options, effective(flags)...)
 	}
-	server, err := newServer(m, o.Dir, &fuse.MountOptions{
+	server, fd, err := newServer(m, o.Dir, &fuse.MountOptions{
 		Name: "scstore", FsName: source, Options: options, DirectMountFlags: flags,
 		AllowOther: root, DirectMountStrict: root, DisableSplice: true, IgnoreSecurityLabels: true,
 		MaxWrite: maxTransfer, MaxBackground: maxBackground,
@@ -118,7 +122,11 @@ func openHere(o Options) (*Mount, error) {
 		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
 	}
 	mounted := &Mount{dir: o.Dir, namespace: o.Namespace, stop: stop, server: server, listed: listed(point)}
-	mounted.wg.Go(server.Serve)
+	m.presence.device = fd
+	mounted.wg.Go(func() {
+		server.Serve()
+		m.presence.closed.Store(true)
+	})
 	mounted.wg.Go(func() { m.follow(server) })
 	return mounted, nil
 }

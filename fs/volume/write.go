@@ -14,7 +14,10 @@ import (
 // Errors: ErrInvalid, ErrReadOnly, ErrFenced, ErrNoSpace (a part may have been written; the
 // same write may be retried), ErrPoisoned, ErrCorrupt; a *MissingError if p changes only a
 // part of a block that is at another host: fetch it and retry.
-func (v *Volume) WriteAt(p []byte, off int64) error {
+func (v *Volume) WriteAt(p []byte, off int64) error { return v.If(nil).WriteAt(p, off) }
+
+// WriteAt is Volume.WriteAt under the condition.
+func (v Conditional) WriteAt(p []byte, off int64) error {
 	if err := v.check(off, int64(len(p))); err != nil || len(p) == 0 {
 		return err
 	}
@@ -38,13 +41,13 @@ func (v *Volume) WriteAt(p []byte, off int64) error {
 const minHoleBlocks = 16
 
 // writeBlocks writes whole blocks. Zeros become holes.
-func (v *Volume) writeBlocks(first scstore.BlockIndex, p []byte) (err error) {
+func (v Conditional) writeBlocks(first scstore.BlockIndex, p []byte) (err error) {
 	for len(p) > 0 && err == nil {
 		n, hole := leadingHole(p)
 		if hole {
-			err = v.table.ZeroBlocks(scstore.Extent{First: first, Count: uint64(n)}, false)
+			err = v.storeZeros(scstore.Extent{First: first, Count: uint64(n)}, false)
 		} else {
-			err = v.table.WriteBlocks(first, p[:n*scstore.BlockSize])
+			err = v.storeBlocks(first, p[:n*scstore.BlockSize])
 		}
 		first, p = first+scstore.BlockIndex(n), p[n*scstore.BlockSize:]
 	}
@@ -76,7 +79,7 @@ var raggedBuffers = sync.Pool{New: func() any { return new(raggedBuffer) }}
 
 // writeRagged reads the partly changed blocks at the ends of [off, off+len(p)), and writes
 // all blocks that p touches. ragged is held exclusively.
-func (v *Volume) writeRagged(p []byte, off int64) error {
+func (v Conditional) writeRagged(p []byte, off int64) error {
 	e := cover(off, int64(len(p)))
 	small := raggedBuffers.Get().(*raggedBuffer)
 	defer raggedBuffers.Put(small)
@@ -105,14 +108,14 @@ func (v *Volume) writeRagged(p []byte, off int64) error {
 // range, so keep has no effect. Durability and errors are as for WriteAt.
 func (v *Volume) Zero(off, length int64, keep bool) error {
 	_ = keep
-	return v.zero(off, length, false)
+	return v.If(nil).zero(off, length, false)
 }
 
 // Discard frees the whole blocks within the bytes; they read as zeros. Durability and
 // errors are as for WriteAt.
-func (v *Volume) Discard(off, length int64) error { return v.zero(off, length, true) }
+func (v *Volume) Discard(off, length int64) error { return v.If(nil).zero(off, length, true) }
 
-func (v *Volume) zero(off, length int64, discard bool) error {
+func (v Conditional) zero(off, length int64, discard bool) error {
 	if err := v.check(off, length); err != nil || length == 0 {
 		return err
 	}
@@ -135,14 +138,14 @@ func (v *Volume) zero(off, length int64, discard bool) error {
 	if whole.Count == 0 {
 		return nil
 	}
-	if err := v.table.ZeroBlocks(whole, discard); err != nil {
+	if err := v.storeZeros(whole, discard); err != nil {
 		return fmt.Errorf("zero: %w", err)
 	}
 	return nil
 }
 
 // zeroEnds writes zeros to the parts of [off, off+length) outside of whole.
-func (v *Volume) zeroEnds(off, length int64, whole scstore.Extent) error {
+func (v Conditional) zeroEnds(off, length int64, whole scstore.Extent) error {
 	end := off + length
 	if whole.Count == 0 {
 		return v.writeRagged(make([]byte, length), off)

@@ -14,6 +14,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/fs/blockdev"
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
 	"scstore/internal/base/retry"
@@ -268,6 +269,9 @@ func (h *handle) change(ctx context.Context, what edit, request func(f *file.Fil
 			defer h.changing.RUnlock()
 			if f == nil || !h.marked.Load() || h.borrowed() {
 				return errNotReady
+			}
+			if err := blockdev.PresenceOf(ctx)(false); err != nil { // the first bytes of a new file go to no device that asks
+				return err
 			}
 			if err := h.note(what); err != nil {
 				return err

@@ -33,6 +33,8 @@ type Device interface {
 	// Freeze returns a read-only device with the present content of one that can be written. It waits like a
 	// guest's request, also for the map of a volume that has just become this host's. Errors: ErrAbsent, ErrBusy.
 	Freeze(ctx context.Context) (Device, error)
+	// For returns the device for one client, whose changes take effect only while it is present.
+	For(client blockdev.Presence) blockdev.Device
 	// Release ends the use. It is idempotent.
 	Release()
 }
@@ -61,6 +63,8 @@ type device struct {
 	// counted after it. first is when the first of them was counted, now().
 	written atomic.Int64
 	first   atomic.Int64
+
+	changes atomic.Uint64 // counts the steps of all clients' changes; see clientDevice
 }
 
 func (d *device) bind(v *volume.Volume) { d.v.Store(v) }
@@ -285,10 +289,12 @@ func (d *device) ReadNowAt(p []byte, off int64, holes []scstore.Range) ([]scstor
 }
 
 // WriteAt writes. A missing block that p covers only in part is fetched first.
-func (d *device) WriteAt(p []byte, off int64) error {
+func (d *device) WriteAt(p []byte, off int64) error { return d.writeIf(nil, p, off) }
+
+func (d *device) writeIf(wanted func() error, p []byte, off int64) error {
 	d.r.traffic.written.Add(int64(len(p)))
 	d.noteUse(off, int64(len(p)), false)
-	return d.counted(int64(len(p)), func(v *volume.Volume) error { return v.WriteAt(p, off) })
+	return d.counted(int64(len(p)), func(v *volume.Volume) error { return v.If(wanted).WriteAt(p, off) })
 }
 
 // Zero makes the bytes zeros.

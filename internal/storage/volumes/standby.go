@@ -102,7 +102,7 @@ func (e *Exports) openStandby(ctx context.Context, p place, sb *replica.Standby)
 	if err != nil {
 		return nil, nil, err
 	}
-	u.bind(p, sb.Device())
+	u.bind(ctx, p, sb.Device())
 	ctx, cancel := context.WithTimeout(ctx, currentTimeout)
 	defer cancel()
 	remote, err := fileSize(sb.Remote(ctx))

@@ -277,13 +277,13 @@ func (us *uses) open(ctx context.Context, p place, conn bool) (*use, error) {
 	if err != nil {
 		return nil, errors.Join(err, u.release())
 	}
-	u.bind(p, d)
+	u.bind(ctx, p, d)
 	return u, nil
 }
 
 // bind gives a use its device.
-func (u *use) bind(p place, d replica.Device) {
-	u.device, u.gate, u.freeze = d, d.Gate(), d.Freeze
+func (u *use) bind(ctx context.Context, p place, d replica.Device) {
+	u.device, u.gate, u.freeze = d.For(blockdev.PresenceOf(ctx)), d.Gate(), d.Freeze
 	if p.readOnly() {
 		u.device = sized{d, p.capacity()} // the volume may have grown since
 	}

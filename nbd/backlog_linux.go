@@ -1,0 +1,107 @@
+package nbd
+
+import (
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// MaxBacklogBytes limits the requests that are read ahead for one TCP connection, and MaxBacklogsBytes those of all.
+	MaxBacklogBytes  = 64 << 20
+	MaxBacklogsBytes = 256 << 20
+
+	// A connection is held up if it consumes less than heldUpBytes in backlogInterval.
+	backlogInterval = 100 * time.Millisecond
+	heldUpBytes     = 1 << 20
+	// While requests are arriving for such a connection, they are collected this often.
+	collectInterval = time.Millisecond
+)
+
+// backlog is a TCP connection that goes on receiving while its requests are held up. TCP delivers the end of a
+// connection only after all its data. So a full receive buffer would hide that the client has hung up.
+type backlog struct {
+	*net.TCPConn
+	total *atomic.Int64 // the bytes of all backlogs of the server
+	armed atomic.Bool   // timer will call collect
+
+	mu       sync.Mutex  // held while the socket is read
+	timer    *time.Timer // nil outside of the transmission phase
+	chunks   net.Buffers
+	bytes    int // in chunks
+	consumed int // since the last call of collect
+}
+
+// start begins to read ahead whenever that is necessary. The caller must call stop after its last Read.
+func (b *backlog) start() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.timer = time.AfterFunc(backlogInterval, b.collect)
+}
+
+func (b *backlog) stop() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.timer.Stop()
+	b.count(-b.bytes)
+	b.timer, b.chunks = nil, nil
+}
+
+func (b *backlog) count(n int) {
+	b.bytes += n
+	b.total.Add(int64(n))
+}
+
+// Read returns what was read ahead, and then reads the socket.
+func (b *backlog) Read(p []byte) (n int, err error) {
+	b.mu.Lock()
+	if b.bytes > 0 {
+		n, _ = b.chunks.Read(p) // its only error says that it is empty now
+		b.count(-n)
+	} else {
+		n, err = b.TCPConn.Read(p)
+	}
+	b.consumed += n
+	timer := b.timer
+	b.mu.Unlock()
+	if timer != nil && !b.armed.Swap(true) {
+		timer.Reset(backlogInterval)
+	}
+	return n, err
+}
+
+// collect moves what has arrived into memory, if the connection is held up. An idle connection needs no timer.
+func (b *backlog) collect() {
+	b.armed.Store(false)
+	if !b.mu.TryLock() { // Read arms the timer again when it returns
+		return
+	}
+	defer b.mu.Unlock()
+	if b.timer == nil {
+		return
+	}
+	next := backlogInterval
+	if n := min(b.unread(), MaxBacklogBytes-b.bytes, MaxBacklogsBytes-int(b.total.Load())); n > 0 && b.consumed < heldUpBytes {
+		chunk := make([]byte, n)
+		if n, _ = b.TCPConn.Read(chunk); n > 0 { // after an error, the next Read fails too
+			b.chunks = append(b.chunks, chunk[:n])
+			b.count(n)
+			next = collectInterval
+		}
+	} else {
+		b.consumed = 0
+	}
+	b.armed.Store(true)
+	b.timer.Reset(next)
+}
+
+// unread returns how many bytes can be read without waiting; none if the socket is closed.
+func (b *backlog) unread() (n int) {
+	if raw, err := b.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ) })
+	}
+	return n
+}
