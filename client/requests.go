@@ -57,6 +57,9 @@ type CreateVolume = api.CreateVolume
 // Demand is the traffic of a VM, both ways, with the clients at a site or with another VM.
 type Demand = api.Demand
 
+// Disconnect names what was removed.
+type Disconnect = api.Disconnect
+
 // DrainHost is a request that a host leaves, or stays after all.
 type DrainHost = api.DrainHost
 

@@ -414,6 +414,9 @@ type VolumeSpace = api.VolumeSpace
 // VolumeTraffic is the use of a volume at one host.
 type VolumeTraffic = api.VolumeTraffic
 
+// VolumeUser is one user of a volume, an image, a snapshot or a restore point.
+type VolumeUser = api.VolumeUser
+
 // Where lists the hosts that have a volume's data.
 type Where = api.Where
 

@@ -83,6 +83,7 @@ func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) e
 		if l.Migration != nil {
 			missing += l.Migration.MissingBytes
 			e.warnAffinity(l.Migration.Warnings)
+			e.warnInterrupted(l.Migration.Interrupted, l.Migration.DryRun)
 			if l.Migration.Unconfirmed {
 				e.warnUnconfirmed(l.Migration.From, l.Migration.To)
 			}

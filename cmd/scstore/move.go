@@ -2,15 +2,19 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
 
+	"scstore"
+
 	"github.com/spf13/cobra"
 
 	"scstore/internal/api"
+	"scstore/internal/storage/users"
 )
 
 func newMove(e *environ) *cobra.Command {
@@ -46,6 +50,8 @@ hosts then complete or cancel the move on their own; scstore volume info shows t
 					return e.cancelAnnouncements(cmd.Context(), c, args)
 				case o.onWrite:
 					return e.announce(cmd.Context(), c, api.Announce{Volumes: args, To: o.To, ExpiresMs: max(o.expires.Milliseconds(), 1), WaitComplete: o.WaitComplete})
+				case len(args) > 1:
+					return e.moveUnused(cmd.Context(), c, args, o.Move)
 				}
 				return e.move(cmd.Context(), c, args[0], o.Move)
 			})
@@ -53,7 +59,7 @@ hosts then complete or cancel the move on their own; scstore volume info shows t
 	}
 	cmd.Flags().StringVar(&o.To, "to", "", "the new owner's site, or a specific host as SITE/HOST")
 	cmd.Flags().BoolVar(&o.WaitComplete, "wait-complete", false, "copy all data before changing the owner")
-	cmd.Flags().BoolVar(&o.IfUnused, "if-unused", false, "refuse while a guest or a program can write the volume")
+	cmd.Flags().BoolVar(&o.IfUnused, "if-unused", false, "refuse while a guest or a program can write any of the volumes")
 	cmd.Flags().BoolVar(&o.onWrite, "on-write", false, "announce the move now, and complete it on the first write at the destination")
 	cmd.Flags().BoolVar(&o.cancel, "cancel", false, "cancel an announced move")
 	o.expires = api.DefaultExpiry
@@ -76,24 +82,68 @@ func (o moveFlags) check(cmd *cobra.Command, volumes []string) error {
 		return nil
 	case o.onWrite && o.IfUnused:
 		return usageError(cmd, "--on-write is for volumes that are in use, so it does not take --if-unused")
-	case !o.onWrite && (expires || len(volumes) > 1):
-		return usageError(cmd, "several volumes, and --expires, need --on-write")
+	case !o.onWrite && expires:
+		return usageError(cmd, "--expires needs --on-write")
+	case !o.onWrite && !o.IfUnused && len(volumes) > 1:
+		return usageError(cmd, "several volumes need --on-write or --if-unused")
 	}
 	return parseTo(cmd, o.To)
 }
 
 func (e *environ) move(ctx context.Context, c *api.Client, name string, req api.Move) error {
+	r, err := e.moveOne(ctx, c, name, req)
+	if err != nil {
+		return err
+	}
+	return e.print(r, func(w io.Writer) { printMove(w, r) })
+}
+
+func (e *environ) moveOne(ctx context.Context, c *api.Client, name string, req api.Move) (api.MoveReport, error) {
 	p := e.progress("move "+name, 0)
 	r, err := c.Move(ctx, name, req, p.set)
 	p.end()
 	if err != nil {
-		return err
+		return r, err
 	}
 	e.message("volume %q: %s is the owner now", r.Volume, r.To)
+	e.warnInterrupted(r.Interrupted, false)
 	if r.Unconfirmed {
 		e.warnUnconfirmed(r.From, r.To)
 	}
-	return e.print(r, func(w io.Writer) { printMove(w, r) })
+	return r, nil
+}
+
+// moveUnused moves several volumes to one host, after it has found none of them in use. It can be repeated.
+func (e *environ) moveUnused(ctx context.Context, c *api.Client, names []string, req api.Move) error {
+	site, _, _ := strings.Cut(req.To, "/")
+	for _, name := range names {
+		v, err := c.Get(ctx, api.KindVolume, name)
+		if err != nil {
+			return err
+		}
+		start := users.Request{Change: users.Start}
+		if writers, _ := start.Judge(v.Users); len(writers) > 0 {
+			return fmt.Errorf("move %q: %w", name, start.Refusal(writers))
+		}
+		if v.Where != nil && v.Where.Site == req.To { // the others join it
+			req.To = hostAt(site, v.Where.Owner)
+		}
+	}
+	var out struct {
+		Moves []api.MoveReport `json:"moves"`
+	}
+	out.Moves = []api.MoveReport{}
+	for _, name := range names {
+		switch r, err := e.moveOne(ctx, c, name, req); {
+		case errors.Is(err, scstore.ErrExists):
+			e.message("volume %q is at %s already", name, req.To)
+		case err != nil:
+			return err
+		default:
+			out.Moves, req.To = append(out.Moves, r), hostAt(site, r.To)
+		}
+	}
+	return e.print(out, nil)
 }
 
 // warnUnconfirmed reports a move that is decided, although its target has not answered since.

@@ -115,6 +115,9 @@ func printDrains(w io.Writer, list []api.Drain) {
 	for _, d := range list {
 		if len(d.Dependents) == 0 {
 			fmt.Fprintf(w, "drained\t%s can be switched off\n", d.Host)
+			if n := len(d.Weakened); n > 0 {
+				fmt.Fprintf(w, "while it is off\t%d placements do not hold; the first: %s\n", n, oneLine(d.Weakened[0].Text))
+			}
 		} else {
 			fmt.Fprintf(w, "draining\t%s still has %s\n", d.Host, oneLine(api.NameDependents(d.Dependents)))
 		}

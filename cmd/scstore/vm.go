@@ -236,10 +236,17 @@ VM.`,
 			if len(r.Kept) > 0 {
 				e.message("kept: %s", strings.Join(r.Kept, ", "))
 			}
+			if len(r.RemovedPorts) > 0 {
+				e.message("%s its ports: %s", verb, strings.Join(r.RemovedPorts, ", "))
+			}
+			if len(r.KeptPorts) > 0 {
+				e.message("ports that stay with these volumes: %s", strings.Join(r.KeptPorts, ", "))
+			}
+			e.warnInterrupted(r.Interrupted, r.DryRun)
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&o.Force, "force", false, "power the VM off if it is running")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "power the VM off if it is running, and disconnect other users of its disks")
 	cmd.Flags().BoolVar(&o.Purge, "purge", false, "delete permanently, bypassing the trash")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be removed and freed, and change nothing")
 	return cmd

@@ -111,6 +111,7 @@ func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req a
 		e.message("virtual machine %q had moved already, and is at %s now", name, r.To)
 		return e.print(r, nil)
 	}
+	e.warnInterrupted(r.Interrupted, r.DryRun)
 	if e.warnAffinity(r.Warnings); r.DryRun {
 		e.message("virtual machine %q: %s would run it; nothing was changed", r.VM, r.To)
 	} else {

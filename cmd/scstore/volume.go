@@ -219,20 +219,20 @@ func (e *environ) listTrash(ctx context.Context, c *api.Client) error {
 
 func printList(w io.Writer, kind api.Kind, list []api.Volume) {
 	if kind == api.KindImage {
-		fmt.Fprintln(w, "NAME\tSIZE\tDATA\tCLONES")
+		fmt.Fprintln(w, "NAME\tSIZE\tDATA\tCLONES\tUSED BY")
 		for _, v := range list {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), len(v.Clones))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), len(v.Clones), usedBy(v))
 		}
 		return
 	}
-	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tSTORED\tBASE\tCONNECTIONS\tOWNER")
+	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tSTORED\tBASE\tCONNECTIONS\tOWNER\tUSED BY")
 	for _, v := range list {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), dataSize(v.StoredBytes), orDash(v.Base), v.Connections, ownerOf(v))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), dataSize(v.StoredBytes), orDash(v.Base), v.Connections, ownerOf(v), usedBy(v))
 		if v.Where == nil {
 			continue
 		}
 		for _, branch := range v.Where.Branches {
-			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t0\t-\n", branch, humanSize(v.SizeBytes))
+			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t0\t-\t-\n", branch, humanSize(v.SizeBytes))
 		}
 	}
 }
@@ -300,6 +300,7 @@ func printInfo(w io.Writer, v api.Volume, here api.Space) {
 		printWhere(line, *v.Where)
 	}
 	line("connections", "%d", v.Connections)
+	printUsers(line, v)
 	if v.CreatedAt != nil {
 		line("created", "%s", v.CreatedAt.Local().Format(time.RFC3339))
 	}
@@ -312,8 +313,9 @@ func newRename(e *environ, kind api.Kind) *cobra.Command {
 	return &cobra.Command{
 		Use:   "mv NAME NEW",
 		Short: fmt.Sprintf("rename one %s, or a folder", kind),
-		Long: fmt.Sprintf(`Rename one %s, or a folder with all its contents. No data are copied, and running guests are
-not affected. Missing parent folders are created.`, kind),
+		Long: fmt.Sprintf(`Rename one %s, or a folder with all its contents. No data are copied, and scstore's own VMs are
+not affected. Missing parent folders are created. The command is refused while a libvirt
+domain uses the old name.`, kind),
 		Args: exactArgs("NAME", "NEW"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			v, err := c.Rename(cmd.Context(), kind, args[0], args[1])
@@ -335,8 +337,9 @@ func newRemove(e *environ, kind api.Kind) *cobra.Command {
 		Long: fmt.Sprintf(`Remove one %s and its data. You can also remove a snapshot, written as VOL@SNAP, or an empty
 folder.
 
-You cannot remove the base of a clone, or a volume that has snapshots. A disk with open NBD
-connections is removed only with --force, which closes them.`, kind),
+You cannot remove the base of a clone, or a volume that has snapshots. The command is refused
+while a guest or a program uses the disk on any host, and names them. --force closes their
+NBD connections.`, kind),
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.Remove(cmd.Context(), kind, args[0], o)
@@ -362,7 +365,11 @@ connections is removed only with --force, which closes them.`, kind),
 			for _, whole := range r.PartOf {
 				e.message("warning: the virtual machine's snapshot %q is incomplete without it; scstore vm rm %s removes all of its parts", whole, shell.Operand(whole))
 			}
-			if r.ClosedConns > 0 {
+			e.warnInterrupted(r.Interrupted, r.DryRun)
+			if hosts := r.Volume.UsersUnknownAt; len(hosts) > 0 {
+				e.message("warning: %s did not answer; a reader there keeps the data that its host has until it closes them", strings.Join(hosts, ", "))
+			}
+			if r.ClosedConns > 0 && !r.DryRun {
 				e.message("NBD connections closed: %d", r.ClosedConns)
 			}
 			return e.print(r, nil)
@@ -415,4 +422,5 @@ func (e *environ) rolledBack(r api.Rollback) {
 		verb = "would roll back to"
 	}
 	e.message("%s %q: %s were written since", verb, r.Snapshot, humanSize(r.LostBytes))
+	e.warnInterrupted(r.Interrupted, r.DryRun)
 }

@@ -11,6 +11,7 @@ import (
 type Dependent struct {
 	Kind DependentKind `json:"kind"`
 	Name string        `json:"name"`           // of the VM, volume, image, address or port; empty for a vote
+	User string        `json:"user,omitempty"` // of the kind client: who has it open
 	Why  string        `json:"why,omitempty"`  // a drain has not freed the host of it
 	Hint string        `json:"hint,omitempty"` // what a person can do
 }
@@ -43,7 +44,11 @@ func (d Dependent) String() string {
 	if text == "" { // of a later release
 		text = string(d.Kind) + " %s"
 	}
-	if text = strings.Replace(text, "%s", d.Name, 1); d.Why != "" {
+	text = strings.Replace(text, "%s", d.Name, 1)
+	if d.User != "" {
+		text = fmt.Sprintf("%s, which has %s open there", d.User, d.Name)
+	}
+	if d.Why != "" {
 		text += " (" + d.Why + ")"
 	}
 	return text
@@ -69,8 +74,9 @@ func NameDependents(list []Dependent) string {
 
 // Drain is a host that is being drained.
 type Drain struct {
-	Host       string      `json:"host"`       // SITE/HOST
-	Dependents []Dependent `json:"dependents"` // empty: it can be switched off
+	Host       string      `json:"host"`               // SITE/HOST
+	Dependents []Dependent `json:"dependents"`         // empty: it can be switched off
+	Weakened   []Shortfall `json:"weakened,omitempty"` // as in DrainReport
 }
 
 // Acquire asks a host for a complete copy of a volume, an image or a branch, with its snapshots and bases.

@@ -28,6 +28,7 @@ type memory struct {
 	api.Backups
 	api.Charting
 	api.Announcing
+	api.Using
 	api.LibvirtService
 	api.Outside  // as well
 	api.AuditLog // nil: those that need events have their own

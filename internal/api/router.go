@@ -34,8 +34,11 @@ func (m router) handle(e Endpoint, handler http.HandlerFunc) {
 		if r.Method == http.MethodGet {
 			ctx = retry.Look(ctx)
 		}
-		r = m.s.byName(r.WithContext(ctx))
 		_, host := caller.Host(ctx)
+		if !host && (e.ID == listVolumes.id || e.ID == getVolume.id) {
+			ctx = ShowUsers(ctx)
+		}
+		r = m.s.byName(r.WithContext(ctx))
 		if err = e.admit(ctx, r.PathValue("name")); host && !e.Rule.Hosts {
 			err = fmt.Errorf("%s %q is not for other hosts: %w", r.Method, r.URL.Path, scstore.ErrVersion)
 		}

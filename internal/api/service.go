@@ -18,6 +18,7 @@ type Service interface {
 	Charting
 	Sites
 	Announcing
+	Using
 	LibvirtService
 	Protecting
 	Limiting

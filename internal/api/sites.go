@@ -242,6 +242,7 @@ type MoveReport struct {
 	TotalMs      float64          `json:"total_ms"`
 	MissingBytes int64            `json:"missing_bytes"` // not yet at the new owner
 	OnlyAt       string           `json:"only_at,omitempty"`
+	Interrupted  string           `json:"interrupted,omitempty"` // names the users that lose their connections
 
 	// Unconfirmed says that the new owner has not reported in time that it serves the volume. It may lack more than
 	// MissingBytes.

@@ -62,7 +62,7 @@ type Volume struct {
 	Snapshots   []Snapshot       `json:"snapshots,omitempty"`    // of a volume, sorted by name
 	Position    scstore.Position `json:"position"`               // of the last sealed epoch
 	Digest      string           `json:"digest,omitempty"`       // of an image's content: root of its digest tree
-	Connections int              `json:"connections"`            // open NBD connections
+	Connections int              `json:"connections"`            // open NBD connections at the host that answers
 	DamagedAt   []int64          `json:"damaged_at,omitempty"`   // byte offsets of unreadable blocks; at most MaxDamageListed
 	CreatedAt   *time.Time       `json:"created_at,omitempty"`   // when the name was created, if known
 	PaddedBytes int64            `json:"padded_bytes,omitempty"` // zeros that the import appended
@@ -70,6 +70,11 @@ type Volume struct {
 	Hosts       []string         `json:"hosts,omitempty"`        // in the trash: hosts that have it
 	Where       *Where           `json:"where,omitempty"`        // the hosts that have its data
 	Warnings    []string         `json:"warnings,omitempty"`     // only in the answer to a rename
+
+	// Users are those at all hosts, also of its snapshots. Only the answers to List, Get and Remove have them.
+	Users []VolumeUser `json:"users,omitempty"`
+	// UsersUnknownAt names the hosts that did not answer, and may have further users.
+	UsersUnknownAt []string `json:"users_unknown_at,omitempty"`
 }
 
 // Snapshot is a named moment of a volume's content.
@@ -112,6 +117,7 @@ type Removal struct {
 	DryRun      bool   `json:"dry_run"`
 	ClosedConns int    `json:"closed_connections"`
 
+	Interrupted string `json:"interrupted,omitempty"` // names the users that lose it
 	// PartOf has the snapshots of VMs, as VM@SNAPSHOT, that lose a disk with this snapshot of a volume.
 	PartOf []string `json:"part_of,omitempty"`
 	Frees  *Freed   `json:"frees,omitempty"` // only in a dry run
@@ -124,7 +130,8 @@ type Rollback struct {
 	LostBytes   int64  `json:"lost_bytes"` // in blocks written since the snapshot
 	DryRun      bool   `json:"dry_run"`
 	ClosedConns int    `json:"closed_connections"`
-	Undo        string `json:"undo,omitempty"` // the name of the restore point with the content from before; empty: there is none
+	Interrupted string `json:"interrupted,omitempty"` // names the users that lose the volume
+	Undo        string `json:"undo,omitempty"`        // the name of the restore point with the content from before; empty: there is none
 }
 
 // FlattenOptions are the options of Flatten.

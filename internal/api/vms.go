@@ -195,10 +195,15 @@ type VMList struct {
 type VMRemoval struct {
 	VM      VM       `json:"vm"`
 	DryRun  bool     `json:"dry_run"`
-	Removed []string `json:"removed"`         // volumes
-	Kept    []string `json:"kept"`            // volumes that the VM used and did not create
-	Frees   *Freed   `json:"frees,omitempty"` // only in a dry run
-	Trash   *InTrash `json:"trash,omitempty"` // nil: it cannot be brought back
+	Removed []string `json:"removed"` // volumes
+	Kept    []string `json:"kept"`    // volumes that the VM used and did not create
+
+	RemovedPorts []string `json:"removed_ports,omitempty"` // as NETWORK/PORT
+	KeptPorts    []string `json:"kept_ports,omitempty"`    // they stay with the volumes that are kept
+	Interrupted  string   `json:"interrupted,omitempty"`   // names the users that lose its volumes
+
+	Frees *Freed   `json:"frees,omitempty"` // only in a dry run
+	Trash *InTrash `json:"trash,omitempty"` // nil: it cannot be brought back
 }
 
 // Migrate is a request to move a VM.
@@ -247,6 +252,8 @@ type Migration struct {
 	Error   string          `json:"error,omitempty"` // in a history: why it failed, in the last step
 
 	Warnings []string `json:"warnings,omitempty"` // affinity rules that do not hold at the new host
+
+	Interrupted string `json:"interrupted,omitempty"` // names the users that lose their connections to its disks
 }
 
 // MigrationStep is a part of a move.

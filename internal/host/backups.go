@@ -36,7 +36,7 @@ func (h *Host) serveBackups() {
 func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
 	v, err := h.Volumes.Rename(ctx, kind, name, to)
 	if err == nil {
-		v.Warnings = h.backups.RenameWarnings(name, to)
+		v.Warnings = append(v.Warnings, h.backups.RenameWarnings(name, to)...)
 	}
 	return v, err
 }

@@ -30,7 +30,7 @@ func (h *Host) openPlatforms() {
 		},
 	}
 	h.libvirt, h.LibvirtService = socket, libvirtCalls{socket, &libvirt.Hook{
-		Disks: volumes.Platform{Writers: h.Volumes.Writers, Commands: audit.Record(h, h.audit.Tell)},
+		Disks: volumes.Platform{Users: h.VolumeUsers, Commands: audit.Record(h, h.audit.Tell)},
 		Cards: network.GuestCards{Networks: h.networks},
 	}}
 	socket.Open()

@@ -70,3 +70,14 @@ func (h *Host) DrainHost(ctx context.Context, host string, req api.DrainHost) (a
 	}
 	return out, err
 }
+
+// drains returns the hosts that are being drained, with the placements that do not hold while they are off.
+func (h *Host) drains(ctx context.Context) []api.Drain {
+	list := h.finder.Drains(ctx)
+	for i, d := range list {
+		if len(d.Dependents) == 0 {
+			list[i].Weakened = h.Weakened(d.Host, false)
+		}
+	}
+	return list
+}

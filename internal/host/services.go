@@ -48,7 +48,7 @@ func (h *Host) openServices() {
 	h.Resolver.Volumes = h.Names
 	h.machines = h.openMachines()
 	h.Point = mount.New(mount.Options{
-		Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Here: h.disk(),
+		Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.machines, Users: h.FileUsers, Here: h.disk(),
 		Restrictions: compute.NewRestrictions(h.cluster), Logger: h.log,
 	})
 	h.jobList = job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log)
@@ -78,6 +78,9 @@ func (h *Host) AttachPort(ctx context.Context, name, port string, req api.Attach
 	if req.Disk != "" {
 		if err := h.KeepCardOrder(ctx, req.Disk, name); err != nil {
 			return api.Port{}, fmt.Errorf("attach port %q: keep the order of the VM's cards: %w", port, err)
+		}
+		if err := h.NoteForeignPort(ctx, req.Disk, name, port); err != nil {
+			return api.Port{}, fmt.Errorf("attach port %q: %w", port, err)
 		}
 	}
 	return h.networks.AttachPort(ctx, name, port, req)
@@ -142,7 +145,7 @@ func (h *Host) openHealth() *condition {
 		Shortfalls: func() []api.Finding {
 			return slices.Concat(h.Surveyor.Findings(), h.past.Steward.Findings(), h.backups.Findings())
 		},
-		Drains: h.finder.Drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
+		Drains: h.drains, Traffic: h.traffic, NameOf: func(id string) string { name, _ := h.Names.NameHere(id); return cmp.Or(name, id) },
 	})
 }
 

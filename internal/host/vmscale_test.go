@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
 )
 
@@ -55,9 +56,12 @@ func TestVMs_CostTheSameWithMoreVMs(t *testing.T) {
 		"create":   func() error { made++; return create(fmt.Sprint("new", made)) },
 		"info":     func() error { _, err := h.VM(ctx, "first"); return err },
 		"findings": func() error { h.Findings(ctx); return nil },
-		"CD":       func() error { return h.CheckNoCD(scstore.VolumeID{1}) },
-		"figures":  func() error { _, err := h.Measure(ctx, true); return err },
-		"traffic":  func() error { _, err := h.TakeTraffic(); return err },
+		"CD": func() error {
+			h.MachinesUsing(meta.Record{ID: scstore.VolumeID{1}, Kind: meta.KindImage}, 0)
+			return nil
+		},
+		"figures": func() error { _, err := h.Measure(ctx, true); return err },
+		"traffic": func() error { _, err := h.TakeTraffic(); return err },
 	}
 	few := map[string]uint64{}
 	for what, call := range calls {

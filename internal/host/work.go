@@ -20,8 +20,5 @@ func (h *Host) work() (list []api.Dependent) {
 			list = append(list, api.Dependent{Kind: api.DependsJob, Name: strings.TrimSpace(j.Kind + " " + j.About), Hint: wait})
 		}
 	}
-	for _, name := range slices.Concat(h.Exports.Connected(), h.OpenFiles()) {
-		list = append(list, api.Dependent{Kind: api.DependsClient, Name: name, Hint: "stop the program that has the volume open over NBD or through the mount, or let it use another host, as with virsh migrate"})
-	}
-	return list
+	return append(list, h.Clients()...)
 }

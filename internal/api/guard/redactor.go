@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"maps"
+	"path"
 	"reflect"
 	"regexp"
 	"slices"
@@ -99,6 +100,8 @@ func (s redactor) result(v any) (known bool) {
 		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
 	case *api.VMRemoval:
 		s.result(&v.VM)
+		keep(s, &v.RemovedPorts, s.seesPort)
+		keep(s, &v.KeptPorts, s.seesPort)
 		keep(s, &v.Kept, s.Sees)
 	case *api.VMHistory:
 		for i := range v.Migrations {
@@ -129,6 +132,9 @@ func (s redactor) outcome(r *api.Result) {
 	}
 }
 
+// seesPort reports whether the caller may see a port, written as NETWORK/PORT.
+func (s redactor) seesPort(port string) bool { return s.SeesNetwork(path.Dir(port)) }
+
 func (s redactor) vm(v *api.VM) {
 	if v.Detail = s.text(v.Detail); !s.Sees(v.CDROM) {
 		v.CDROM = ""
@@ -156,6 +162,12 @@ func (s redactor) volume(v *api.Volume) {
 		v.Base = ""
 	}
 	v.Warnings = s.texts(v.Warnings)
+	v.Users = slices.Clone(v.Users)
+	for i, u := range v.Users { // that it is in use is no secret, since a removal would tell
+		if (u.Kind == api.UserVM || u.Kind == api.UserCD) && !s.Sees(u.Guest) {
+			v.Users[i] = api.VolumeUser{Kind: u.Kind, Name: "a VM of another project", Volume: u.Volume, Writes: u.Writes}
+		}
+	}
 	keep(s, &v.Clones, s.Sees)
 	for i := range v.Snapshots {
 		keep(s, &v.Snapshots[i].Clones, s.Sees)

@@ -21,6 +21,7 @@ var withoutAction = map[string]string{
 	"POST /v1/demand":                     betweenHosts,
 	"POST /v1/files/{id}/claim":           betweenHosts,
 	"POST /v1/files/{id}/publish":         betweenHosts,
+	"POST /v1/uses/disconnect":            betweenHosts,
 	"POST /v1/fit":                        betweenHosts,
 	"POST /v1/backup/targets/{name}/test": betweenHosts,
 

@@ -129,9 +129,9 @@ func (f *Finder) with(ctx context.Context, host meta.HostID, work []api.Dependen
 		list = append(list, Dependent{Dependent: d})
 	}
 	slices.SortFunc(list, func(a, b Dependent) int {
-		return cmp.Or(cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind)), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind)), cmp.Compare(a.Name, b.Name), cmp.Compare(a.User, b.User))
 	})
-	return slices.CompactFunc(list, func(a, b Dependent) bool { return a.Kind == b.Kind && a.Name == b.Name })
+	return slices.CompactFunc(list, func(a, b Dependent) bool { return a.Kind == b.Kind && a.Name == b.Name && a.User == b.User })
 }
 
 func draining(h meta.Host) bool { return h.State == meta.HostActive && h.Mark.Kind == meta.MarkLeaving }

@@ -41,7 +41,7 @@ func (d Doctor) Findings(ctx context.Context) (list []api.Finding) {
 	case len(running) > 0:
 		list = append(list, finding(api.SeverityWarning, setupHint, "%s uses this host, and cannot migrate without scstore's hook", running[0]))
 	}
-	displaced := processes(d.Socket.Guests.Find(func(u guests.Use) bool { return u.Displaced }))
+	displaced := processes(d.Socket.Guests.Find(func(u guests.Use) bool { return u.Displaced && u.Writes() }))
 	for _, p := range running {
 		if slices.Contains(displaced, p) {
 			list = append(list, finding(api.SeverityError, "unless the domain is migrating, stop it on this host: virsh destroy "+shell.Operand(p.Domain),

@@ -29,10 +29,10 @@ const (
 
 // Disks brings volumes to this host. volumes.Platform says more.
 type Disks interface {
-	Start(ctx context.Context, names []string) error
+	Start(ctx context.Context, domain string, names []string) error
 	Restore(ctx context.Context, names []string) error
-	Receive(ctx context.Context, names []string) error
-	Release(ctx context.Context, names []string) error
+	Receive(ctx context.Context, domain string, names []string) error
+	Release(ctx context.Context, domain string, names []string) error
 }
 
 // Cards makes the network devices of guests. network.GuestCards says more.
@@ -63,7 +63,7 @@ func (h *Hook) LibvirtHook(ctx context.Context, e api.LibvirtEvent) error {
 	case OpPrepare:
 		return h.prepare(ctx, e)
 	case OpRelease:
-		err := h.Disks.Release(ctx, e.Volumes)
+		err := h.Disks.Release(ctx, e.Domain, e.Volumes)
 		for _, card := range e.Cards {
 			err = errors.Join(err, h.Cards.Remove(card))
 		}
@@ -108,5 +108,5 @@ func (h *Hook) prepare(ctx context.Context, e api.LibvirtEvent) error {
 	if len(e.Volumes) == 0 {
 		return nil
 	}
-	return bring(ctx, e.Volumes)
+	return bring(ctx, e.Domain, e.Volumes)
 }

@@ -62,9 +62,11 @@ func (r Resumer) Serve(ctx context.Context) {
 // round looks after the domains that lack a connection, or did so lately, and reports whether there are any. It leaves
 // alone a guest that has lost a disk to another host, because its memory no longer matches that disk.
 func (r Resumer) round(ctx context.Context) (busy bool) {
-	list := processes(r.Guests.Find(func(u guests.Use) bool { return u.Connections == 0 || time.Since(u.Reconnected) < afterReconnect }))
-	cutOff := processes(r.Guests.Find(func(u guests.Use) bool { return u.Connections == 0 }))
-	displaced := processes(r.Guests.Find(func(u guests.Use) bool { return u.Displaced }))
+	list := processes(r.Guests.Find(func(u guests.Use) bool {
+		return !u.Displaced && (u.Connections == 0 || time.Since(u.Reconnected) < afterReconnect)
+	}))
+	cutOff := processes(r.Guests.Find(func(u guests.Use) bool { return u.Connections == 0 && u.Writes() })) // QEMU flushes no other disk
+	displaced := processes(r.Guests.Find(func(u guests.Use) bool { return u.Displaced && u.Writes() }))
 	var all errgroup.Group
 	all.SetLimit(maxResumes)
 	for _, p := range list {

@@ -120,6 +120,7 @@ func (c *changing) planCards() error {
 	c.cards, c.leaving = nil, nil
 	for _, card := range all {
 		switch {
+		case c.leavesWithItsDisk(card) && !slices.Contains(c.req.RemoveNetworks, card.Network.Name):
 		case !slices.Contains(c.req.RemoveNetworks, card.Network.Name):
 			c.cards = append(c.cards, card)
 		case card.Exposed:
@@ -129,6 +130,13 @@ func (c *changing) planCards() error {
 		}
 	}
 	return err
+}
+
+// leavesWithItsDisk reports whether a port belongs to a disk that is detached. Those at the first disk are the VM's
+// connections, which stay when that disk is replaced.
+func (c *changing) leavesWithItsDisk(card network.Card) bool {
+	disk := card.Port.Volume
+	return !slices.Contains(c.vm.Volumes(), disk) && disk != c.was.Disks[0].Volume && !c.hasCreated(c.vm.Name, card)
 }
 
 // exposed returns the error for a card that cannot be removed.
@@ -238,8 +246,12 @@ func (c *changing) plug(ctx context.Context, p vmm.Process, now vmm.Spec) error 
 	return nil
 }
 
-// record puts the change into the log. The ports of disks that leave go to the first one before.
+// record puts the change into the log. The VM's ports at disks that leave go to the first one before.
 func (c *changing) record(ctx context.Context) error {
+	joined := slices.DeleteFunc(c.vm.Volumes(), func(id scstore.VolumeID) bool { return slices.Contains(c.was.Volumes(), id) })
+	if err := c.noteForeignPorts(ctx, joined); err != nil {
+		return err
+	}
 	for _, card := range slices.Concat(c.cards, c.leaving) {
 		if slices.Contains(c.vm.Volumes(), card.Port.Volume) {
 			continue

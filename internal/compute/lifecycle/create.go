@@ -71,6 +71,12 @@ func (m *making) create(ctx context.Context) error {
 		return err
 	}
 	defer end()
+	for _, name := range m.req.Volumes {
+		// An import checks its VM before it has created the volumes, so only those that exist count here.
+		if _, err := m.free(ctx, name); errors.Is(err, scstore.ErrBusy) {
+			return err
+		}
+	}
 	content, err := seed.New(m.req, m.vm.ID)
 	if err != nil || m.req.DryRun {
 		return err
@@ -122,6 +128,9 @@ func (m *making) build(ctx context.Context, source origin, content seed.Content)
 		return err
 	}
 	if err := m.name(ctx); err != nil {
+		return err
+	}
+	if err := m.noteForeignPorts(ctx, m.vm.Volumes()); err != nil {
 		return err
 	}
 	return m.inheritSites(ctx, source.policy)

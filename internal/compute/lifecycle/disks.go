@@ -7,8 +7,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/base/retry"
-	"scstore/internal/base/shell"
 	"scstore/vmm"
 )
 
@@ -26,45 +24,38 @@ func (p *processes) MachineOf(disk scstore.VolumeID, g meta.GroupID) (vm meta.Pl
 	return vm, ok
 }
 
-// CheckUnused returns an error while a virtual machine may use a volume. A process that is ending
-// gets a moment. Errors: ErrBusy.
-func (p *processes) CheckUnused(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) (err error) {
+// MachinesUsing returns the VM that has a volume as a disk, or those that have an image in their drives.
+func (p *processes) MachinesUsing(r meta.Record, g meta.GroupID) (list []api.VolumeUser) {
+	add := func(kind api.UserKind, vm *meta.PlacedVM) {
+		u := api.VolumeUser{
+			Kind: kind, Name: fmt.Sprintf("virtual machine %q", vm.Name), Guest: vm.Name, State: string(stateOf(vm)),
+			Volume: r.ID, Writes: kind == api.UserVM && vmm.UsesDisks(vm),
+		}
+		_ = p.Log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
+			host, _ := s.Host(vm.Host())
+			u.Host = host.Name
+		})
+		list = append(list, u)
+	}
+	if r.Kind == meta.KindImage {
+		all, _ := p.collect(func(s *meta.State) []meta.PlacedVM { return s.VMsWithCD(r.ID) }) // as above
+		for i := range all {
+			add(api.UserCD, &all[i].PlacedVM)
+		}
+	} else if vm, ok := p.MachineOf(r.ID, g); ok {
+		add(api.UserVM, &vm)
+	}
+	return list
+}
+
+// HasProcess reports whether the VM of a volume may have a process at this host. One that is stopped has it for a moment.
+func (p *processes) HasProcess(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) bool {
 	vm, ok := p.MachineOf(disk, g)
 	if !ok {
-		return nil
+		return false
 	}
-	ended := func() bool {
-		var process vmm.Process
-		process, err = p.Hypervisor.Process(ctx, vm.ID)
-		return err != nil || process.Phase == vmm.Absent
-	}
-	if vmm.UsesDisks(&vm) || !retry.Until(ctx, closePatience, ended) {
-		return UsedBy(&vm)
-	}
-	return err
-}
-
-// CheckNoCD returns an error if an image is in the drive of a VM. Errors: ErrBusy.
-func (p *processes) CheckNoCD(image scstore.VolumeID) error {
-	list, err := p.collect(func(s *meta.State) []meta.PlacedVM { return s.VMsWithCD(image) })
-	if len(list) > 0 {
-		name := list[0].Name
-		return scstore.Hint(fmt.Errorf("the image is in the CD drive of virtual machine %q: %w", name, scstore.ErrBusy), "eject the image first: scstore vm set %s --cdrom none", shell.Operand(name))
-	}
-	return err
-}
-
-// UsedBy returns the error for a disk of a VM that is not stopped.
-func UsedBy(vm *meta.PlacedVM) error {
-	state := stateOf(vm)
-	err := fmt.Errorf("it is a disk of virtual machine %q, which is %s: %w", vm.Name, state, scstore.ErrBusy)
-	switch {
-	case state == api.VMMoving:
-		return scstore.Hint(err, "wait until the VM has moved, then stop it: scstore vm stop %s", shell.Operand(vm.Name))
-	case !vmm.UsesDisks(vm):
-		return scstore.Hint(err, "the VM's process is still exiting: try again")
-	}
-	return scstore.Hint(err, "stop the VM first: scstore vm stop %s", shell.Operand(vm.Name))
+	process, err := p.Hypervisor.Process(ctx, vm.ID)
+	return err != nil || process.Phase != vmm.Absent
 }
 
 // DisksInUse returns the volumes that VMs use.

@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
+	"scstore/internal/storage/users"
 	"scstore/vmm"
 )
 
@@ -68,6 +69,9 @@ func (d *draft) free(ctx context.Context, name string) (scstore.VolumeID, error)
 		return v.ID, scstore.Hint(fmt.Errorf("volume %q is a disk of a virtual machine, %q: %w", name, vm.Name, scstore.ErrBusy), "list the VMs with scstore vm ls")
 	}
 	if err := d.checkSites(v.ID, g); err != nil && !slices.Contains(d.vm.Volumes(), v.ID) {
+		return v.ID, err
+	}
+	if _, err := d.Disks.CheckUsers(ctx, users.Attach, []scstore.VolumeID{v.ID}); err != nil {
 		return v.ID, err
 	}
 	if v.Holder != d.Self.Disk {

@@ -40,6 +40,7 @@ import (
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/users"
 	"scstore/nbd"
 	"scstore/propagate/quicnet"
 	"scstore/vmm"
@@ -60,7 +61,7 @@ type Volumes interface {
 	// Create creates a volume, in a certain group unless that is 0.
 	Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error)
 	// Remove removes one whose VM had a history policy, or none. A dry run only returns why that is impossible, apart from its VM.
-	Remove(ctx context.Context, name string, o api.RemoveOptions, former rules.Policy) error
+	Remove(ctx context.Context, name string, o api.RemoveOptions, former rules.Policy) (api.Removal, error)
 	// Discard removes a volume or a snapshot for good that a command has made before it failed.
 	Discard(ctx context.Context, name string) error
 	// Grow enlarges one of which no guest knows.
@@ -98,8 +99,9 @@ type Trash interface {
 type Disks interface {
 	// Open opens an export: a volume by name, or by ByID and its id.
 	Open(ctx context.Context, export string) (nbd.Export, error)
-	// Writers names those who can write a volume here, without its VM.
-	Writers(id scstore.VolumeID) []string
+	// CheckUsers returns those whom a change of some volumes would interrupt, apart from their VM. It asks their owner,
+	// and the other hosts that are named. Errors: ErrBusy if a user prevents the change.
+	CheckUsers(ctx context.Context, change users.Change, ids []scstore.VolumeID, also ...meta.HostID) ([]api.VolumeUser, error)
 	// DataBytes returns how much data a volume stores itself, if that is known soon.
 	DataBytes(id scstore.VolumeID) (bytes int64, known bool)
 	// Waited returns how long a volume's requests have waited for blocks of other hosts.

@@ -15,6 +15,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/compute/placement"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 	"scstore/vmm"
 	"scstore/vmm/schedule"
 )
@@ -116,7 +117,12 @@ func (m *migration) plan(ctx context.Context, way vmm.Way) error {
 	if err != nil {
 		return fmt.Errorf("to site or host %q: %w", m.req.To, err)
 	}
-	return m.firstFit(ctx, c, needs)
+	if err := m.firstFit(ctx, c, needs); err != nil {
+		return err
+	}
+	interrupted, err := m.Disks.CheckUsers(ctx, users.Move, writtenBy(&m.vm.VM), m.to)
+	m.report.Interrupted = api.NameUsers(interrupted)
+	return err
 }
 
 // maxTried limits the hosts that are asked whether they can run a VM.
@@ -252,7 +258,7 @@ func (m *migration) cold(ctx context.Context) (err error) {
 	var moved replica.MoveReport
 	if err = m.stopForMove(ctx); err == nil {
 		m.enter(ctx, "hand-off")
-		moved, err = m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{Ready: func(ctx context.Context) error { return m.Placer.Confirm(ctx, m.to) }}, m.progress)
+		moved, err = m.Replicas.MoveTogether(ctx, m.vm.Volumes(), m.to, replica.MoveOptions{Ready: m.confirmCold}, m.progress)
 	}
 	if err != nil {
 		return m.runHere(ctx, err)
@@ -267,6 +273,14 @@ func (m *migration) cold(ctx context.Context) (err error) {
 		return fmt.Errorf("it is at %s now, and does not run: %w", m.report.To, err)
 	}
 	return nil
+}
+
+// confirmCold is the last check before the hand-off. A libvirt domain can start on the disks of a VM that is stopped.
+func (m *migration) confirmCold(ctx context.Context) error {
+	if _, err := m.Disks.CheckUsers(ctx, users.Move, m.vm.Volumes()); err != nil {
+		return err
+	}
+	return m.Placer.Confirm(ctx, m.to)
 }
 
 // stopForMove shuts the guest down, with the record saying that it runs again after the move.

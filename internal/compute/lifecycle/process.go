@@ -3,9 +3,7 @@ package lifecycle
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/singleflight"
 
@@ -14,13 +12,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/compute/seed"
 	"scstore/internal/network"
-)
-
-const (
-	// closePatience is how long a VM or a command waits for the last user of a disk.
-	closePatience = time.Second
-	// maxWriters limits those who are named in an error.
-	maxWriters = 8
+	"scstore/internal/storage/users"
 )
 
 // turns lets one goroutine at a time act on a VM.
@@ -228,14 +220,8 @@ func (p *processes) fits(bytes int64, id meta.VMID) error {
 // Once a VM uses its disks, nobody else can open them for writing. Whoever did so before could still write
 // then, and destroy the guest's file systems. They are at the same host, because a volume is written at one host.
 func (p *processes) checkWriters(ctx context.Context, vm *record) error {
-	for _, d := range vm.Disks {
-		var writers []string
-		if !retry.Until(ctx, closePatience, func() bool { writers = p.Disks.Writers(d.Volume); return len(writers) == 0 }) {
-			return scstore.Hint(fmt.Errorf("its disk %q is open for writing by %s: %w", p.nameOf(d.Volume), strings.Join(writers[:min(len(writers), maxWriters)], ", "), scstore.ErrBusy),
-				"stop that program or let it close the disk, then repeat the command: two writers would destroy its file systems")
-		}
-	}
-	return nil
+	_, err := p.Disks.CheckUsers(ctx, users.Start, writtenBy(&vm.VM))
+	return err
 }
 
 // exportOf returns the name of the export by which VMs find a disk, whatever it is called.

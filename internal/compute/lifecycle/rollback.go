@@ -14,6 +14,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/storage/history"
+	"scstore/internal/storage/users"
 	"scstore/vmm"
 )
 
@@ -47,8 +48,9 @@ func (r *rollback) run(ctx context.Context) error {
 		return err
 	}
 	if r.out.Restarted = r.req.Restart && vmm.UsesDisks(&r.vm.PlacedVM); r.out.Restarted {
-		if r.req.DryRun { // the guest goes on writing, so there is nothing to count
-			return nil
+		// The guest is not stopped for a rollback that would be refused. It goes on writing, so a dry run counts nothing.
+		if _, err := r.Disks.CheckUsers(ctx, users.Rollback, r.disks); err != nil || r.req.DryRun {
+			return err
 		}
 		job.NoReturn(ctx)
 		if err := r.stop(ctx, r.vm, true); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,12 @@ const pastName = ".snapshots"
 
 // historyName is the same for restore points, of which a file may have hundreds.
 const historyName = ".history"
+
+// PastPaths returns the paths that a snapshot and a restore point of a file have in the mount.
+func PastPaths(file, snapshot string) []string {
+	folder, name := path.Split(file)
+	return []string{folder + pastName + "/" + name + "@" + snapshot, folder + historyName + "/" + name + "@" + snapshot}
+}
 
 const listedAtOnce = 1000 // entries
 

@@ -32,9 +32,19 @@ type Use struct {
 	Displaced   bool          // the volume has been at another host since, or was rolled back or removed
 	Managed     bool          // it came through the socket for libvirt
 	Migrated    bool          // an announced move has ended its connection; a restart forgets that
+	Fixed       Fixed         // zero unless the process reads an image, a snapshot or a restore point
 	Connections int
 	Reconnected time.Time // when it last connected after an interruption; zero if it never has
 }
+
+// Fixed identifies content that never changes. Its fields are ExportSums, which are short enough for a file's name.
+type Fixed struct {
+	Snapshot uint64 // of the snapshot's name, which is empty for an image
+	Position uint64 // a later snapshot may get the same name
+}
+
+// Writes reports whether the use is that of a writable volume.
+func (u Use) Writes() bool { return u.Fixed == Fixed{} }
 
 // ExportSum returns a checksum of an export's name, which may be too long for the name of a file.
 func ExportSum(name string) uint64 {
@@ -43,22 +53,44 @@ func ExportSum(name string) uint64 {
 }
 
 func (u Use) fileName() string {
-	return fmt.Sprintf("%s_%d_%s_%d_%d_%t_%t", u.Volume, u.PID, u.Birth, u.Export, u.Fence, u.Displaced, u.Managed)
+	name := fmt.Sprintf("%s_%d_%s_%d_%d_%t_%t", u.Volume, u.PID, u.Birth, u.Export, u.Fence, u.Displaced, u.Managed)
+	if u.Writes() {
+		return name
+	}
+	return fmt.Sprintf("%s%s_%d_%d", readerPrefix, name, u.Fixed.Snapshot, u.Fixed.Position)
+}
+
+// readerPrefix makes release 0.4 ignore the file of a use that it would take for a writer's.
+const readerPrefix = "reads_"
+
+func parseFileName(name string) (u Use, ok bool) {
+	var volume string
+	fields := []any{&volume, &u.PID, &u.Birth, &u.Export, &u.Fence, &u.Displaced, &u.Managed}
+	name, reads := strings.CutPrefix(name, readerPrefix)
+	if reads {
+		fields = append(fields, &u.Fixed.Snapshot, &u.Fixed.Position)
+	}
+	_, err := fmt.Sscan(strings.ReplaceAll(name, "_", " "), fields...)
+	ok = err == nil && u.Volume.UnmarshalText([]byte(volume)) == nil
+	return u, ok
 }
 
 type key struct {
 	volume scstore.VolumeID
 	pid    int
 	birth  string
+	fixed  Fixed
 }
 
-func (u Use) key() key { return key{u.Volume, u.PID, u.Birth} }
+func (u Use) key() key { return key{u.Volume, u.PID, u.Birth, u.Fixed} }
 
 // Registry has the uses of a host. It is safe for concurrent use.
 type Registry struct {
 	dir       string
 	displaced func(scstore.VolumeID, scstore.Fence) bool
 	log       *slog.Logger
+
+	arrived chan struct{}
 
 	mu   sync.Mutex
 	uses map[key]*Use
@@ -67,15 +99,14 @@ type Registry struct {
 // Open reads the uses from a folder, which is created with the first one. displaced reports whether another host may have
 // written a volume since a fence.
 func Open(dir string, displaced func(scstore.VolumeID, scstore.Fence) bool, log *slog.Logger) *Registry {
-	r := &Registry{dir: dir, displaced: displaced, log: log, uses: map[key]*Use{}}
+	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}}
 	files, err := os.ReadDir(dir)
 	if !os.IsNotExist(err) {
 		r.warn(err)
 	}
 	for _, file := range files {
-		var u Use
-		var volume string
-		if _, err := fmt.Sscan(strings.ReplaceAll(file.Name(), "_", " "), &volume, &u.PID, &u.Birth, &u.Export, &u.Fence, &u.Displaced, &u.Managed); err != nil || u.Volume.UnmarshalText([]byte(volume)) != nil {
+		u, ok := parseFileName(file.Name())
+		if !ok {
 			continue
 		}
 		if p, _ := Identify(u.PID); p.Birth == u.Birth {
@@ -94,6 +125,9 @@ func (r *Registry) warn(err error) {
 
 func (r *Registry) path(u *Use) string { return filepath.Join(r.dir, u.fileName()) }
 
+// Arrived returns a channel, for one receiver, that gets an element when there is a new use.
+func (r *Registry) Arrived() <-chan struct{} { return r.arrived }
+
 // Attach records a connection. The use outlasts it, unless detach is told that the process has closed it.
 func (r *Registry) Attach(use Use) (detach func(left, migrated bool)) {
 	r.mu.Lock()
@@ -106,6 +140,10 @@ func (r *Registry) Attach(use Use) (detach func(left, migrated bool)) {
 		r.uses[u.key()] = u
 		r.warn(os.MkdirAll(r.dir, 0o700))
 		r.warn(os.WriteFile(r.path(u), nil, 0o600))
+		select {
+		case r.arrived <- struct{}{}:
+		default:
+		}
 	}
 	u.Connections++
 	return func(left, migrated bool) {
@@ -142,12 +180,12 @@ func (r *Registry) Find(match func(Use) bool) (list []Use) {
 	return list
 }
 
-// Displace records that the content of a volume changes under the guests that use it.
-func (r *Registry) Displace(volume scstore.VolumeID) {
+// Displace records that the content of some uses changes or goes away under their guests.
+func (r *Registry) Displace(match func(Use) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, u := range r.uses {
-		if u.Volume == volume {
+		if match(*u) {
 			r.set(u, u.Fence, true)
 		}
 	}
@@ -171,10 +209,10 @@ func (r *Registry) check(u *Use) (alive bool) {
 	if u.Connections > 0 {
 		return true
 	}
-	if !u.Displaced && r.displaced(u.Volume, u.Fence) {
+	if !u.Displaced && u.Writes() && r.displaced(u.Volume, u.Fence) {
 		r.set(u, u.Fence, true)
 	}
-	return u.alive()
+	return u.Alive()
 }
 
 type managedKey struct{}

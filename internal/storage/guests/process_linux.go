@@ -65,7 +65,8 @@ func parseCommand(argv []string) (p Process, ok bool) {
 	return p, true
 }
 
-func (p Process) alive() bool { return birthOf(p.PID) == p.Birth }
+// Alive reports whether the process still runs.
+func (p Process) Alive() bool { return birthOf(p.PID) == p.Birth }
 
 var bootID = sync.OnceValue(func() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, the start time has to do

@@ -9,14 +9,12 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/fusefs"
-	"scstore/internal/base/shell"
-	"scstore/internal/compute/lifecycle"
 	"scstore/internal/storage/files"
-	"scstore/vmm"
+	"scstore/internal/storage/users"
 )
 
-// Files is what a mount shows, with the restrictions that hold in the API: no changes of disks that VMs use or whose VM
-// is locked, no removal of what VMs have or of a protected image, and no new content at a host that is drained.
+// Files is what a mount shows, with the restrictions that hold in the API: no changes of disks that guests use or whose VM
+// is locked, no removal of what is in use or of a protected image, and no new content at a host that is drained.
 type Files struct {
 	*files.WithPast
 	o *Options
@@ -32,12 +30,13 @@ func (m Files) machineOf(id fusefs.ID) (vm meta.PlacedVM, ok bool) {
 }
 
 // checkWritable returns why programs cannot change the content of a file.
-func (m Files) checkWritable(id fusefs.ID) error {
-	if inode, err := m.o.Tree.Inode(id); err == nil && inode.Group == 0 {
+func (m Files) checkWritable(ctx context.Context, id fusefs.ID) error {
+	inode, err := m.o.Tree.Inode(id)
+	if err == nil && inode.Group == 0 {
 		return m.checkStays()
 	}
-	if vm, ok := m.machineOf(id); ok && vmm.UsesDisks(&vm) {
-		return lifecycle.UsedBy(&vm)
+	if err := m.o.Users.Check(ctx, inode, users.Write); err != nil {
+		return err
 	}
 	return m.checkUnlocked(id)
 }
@@ -83,22 +82,27 @@ func (m Files) checkStays() error {
 	return nil
 }
 
-// checkName returns an error for the last name of a VM's disk or CD, or of a protected image.
-func (m Files) checkName(folder fusefs.ID, name string) error {
+// checkName returns an error if a name must not be removed: its file is in use, or is a protected image.
+func (m Files) checkName(ctx context.Context, folder fusefs.ID, name string) error {
 	inode, err := m.o.Tree.Lookup(folder, name)
 	if err != nil || inode.Group == 0 {
 		return nil //nolint:nilerr // the caller's next step returns it
 	}
 	if inode.Links > 1 {
-		return m.checkUnlocked(inode.ID)
-	}
-	if vm, ok := m.machineOf(inode.ID); ok {
-		return scstore.Hint(fmt.Errorf("%q is a disk of virtual machine %q: %w", name, vm.Name, scstore.ErrBusy), "remove the VM first: scstore vm rm %s", shell.Operand(vm.Name))
+		return m.checkRename(ctx, inode)
 	}
 	if err := m.o.Restrictions.CheckUnprotected(inode.ID, name); err != nil {
 		return err
 	}
-	return m.o.Machines.CheckNoCD(inode.ID)
+	return m.o.Users.Check(ctx, inode, users.Unlink)
+}
+
+// checkRename returns an error if a file or a folder has to keep its names.
+func (m Files) checkRename(ctx context.Context, inode scstore.Inode) error {
+	if err := m.checkMovable(inode); err != nil {
+		return err
+	}
+	return m.o.Users.Check(ctx, inode, users.Rename)
 }
 
 // Make creates an inode.
@@ -122,13 +126,13 @@ func (m Files) SetXattr(ctx context.Context, id fusefs.ID, name string, value []
 // Open opens a file.
 func (m Files) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, error) {
 	if write {
-		if err := m.checkWritable(id); err != nil {
+		if err := m.checkWritable(ctx, id); err != nil {
 			return nil, err
 		}
 	}
 	f, err := m.WithPast.Open(ctx, id, write)
 	if err == nil && write { // the VM or a drain may have started meanwhile, before it could see this writer
-		if err := m.checkWritable(id); err != nil {
+		if err := m.checkWritable(ctx, id); err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
 	}
@@ -138,7 +142,7 @@ func (m Files) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File,
 // Set changes attributes.
 func (m Files) Set(ctx context.Context, id fusefs.ID, c fusefs.Change) (fusefs.Attr, error) {
 	if c.Size != nil {
-		if err := m.checkWritable(id); err != nil {
+		if err := m.checkWritable(ctx, id); err != nil {
 			return fusefs.Attr{}, err
 		}
 	}
@@ -148,7 +152,7 @@ func (m Files) Set(ctx context.Context, id fusefs.ID, c fusefs.Change) (fusefs.A
 // Remove removes a name.
 func (m Files) Remove(ctx context.Context, folder fusefs.ID, name string, isFolder bool) error {
 	if !isFolder {
-		if err := m.checkName(folder, name); err != nil {
+		if err := m.checkName(ctx, folder, name); err != nil {
 			return err
 		}
 	}
@@ -158,13 +162,13 @@ func (m Files) Remove(ctx context.Context, folder fusefs.ID, name string, isFold
 // Rename moves a name.
 func (m Files) Rename(ctx context.Context, from fusefs.ID, name string, to fusefs.ID, newName string, how fusefs.RenameMode) error {
 	if how == fusefs.RenameReplace {
-		if err := m.checkName(to, newName); err != nil {
+		if err := m.checkName(ctx, to, newName); err != nil {
 			return err
 		}
 	}
 	moved, _ := m.o.Tree.Lookup(from, name) // the next step returns the error
 	other, _ := m.o.Tree.Lookup(to, newName)
-	if err := errors.Join(m.checkMovable(moved), m.checkMovable(other)); err != nil {
+	if err := errors.Join(m.checkRename(ctx, moved), m.checkRename(ctx, other)); err != nil {
 		return err
 	}
 	return m.WithPast.Rename(ctx, from, name, to, newName, how)

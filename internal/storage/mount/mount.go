@@ -3,7 +3,6 @@
 package mount
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +22,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/files"
+	"scstore/internal/storage/users"
 )
 
 const (
@@ -36,7 +36,12 @@ const (
 // Machines knows the disks of virtual machines.
 type Machines interface {
 	MachineOf(disk scstore.VolumeID, g meta.GroupID) (meta.PlacedVM, bool)
-	CheckNoCD(image scstore.VolumeID) error
+}
+
+// Users knows who uses volumes, at all hosts.
+type Users interface {
+	// Check returns an error if a user of a file, or of any below a folder, prevents a change. Errors: ErrBusy.
+	Check(ctx context.Context, inode scstore.Inode, change users.Change) error
 }
 
 // Restrictions knows the locks of VMs and the protection of images.
@@ -55,6 +60,7 @@ type Options struct {
 	Tree         *catalog.Catalog
 	Volumes      files.Volumes
 	Machines     Machines
+	Users        Users
 	Here         meta.HostID
 	Restrictions Restrictions
 	Logger       *slog.Logger
@@ -62,8 +68,9 @@ type Options struct {
 
 // Point is the mount of the tree, if there is one. Safe for concurrent use.
 type Point struct {
-	o      Options
-	cached atomic.Pointer[files.FS] // files, for writers that must not wait for mu
+	o         Options
+	cached    atomic.Pointer[files.FS] // files, for writers that must not wait for mu
+	cachedDir atomic.Pointer[string]   // their mount point; it is set before them
 
 	mu    sync.Mutex
 	at    api.Mount // where it was mounted last
@@ -120,6 +127,7 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
 	if err != nil {
 		return err
 	}
+	m.cachedDir.Store(&dir)
 	m.cached.Store(m.files)
 	shown := Files{files.NewWithPast(m.files), &m.o}
 	if m.fuse, err = fusefs.Open(fusefs.Options{Dir: dir, Flags: at.Options, Tree: shown, Files: shown, Namespace: m.o.Namespace, Log: m.o.Logger}); err != nil {
@@ -195,21 +203,22 @@ func (m *Point) Attach(fs *files.FS, dir string) Files {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.files, m.at.Dir = fs, dir
+	m.cachedDir.Store(&dir)
 	m.cached.Store(fs)
 	return Files{files.NewWithPast(fs), &m.o}
 }
 
-// mounted returns the files of the mount and its folder; nil without a mount.
-func (m *Point) mounted() (*files.FS, string) {
+// mounted returns the files of the mount; nil without a mount.
+func (m *Point) mounted() *files.FS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.files, m.at.Dir
+	return m.files
 }
 
 // Settle waits until the content of a file that was just written through the mount is in its
 // volume. Errors: ErrNoMajority.
 func (m *Point) Settle(ctx context.Context, id scstore.VolumeID) error {
-	if mounted, _ := m.mounted(); mounted != nil {
+	if mounted := m.mounted(); mounted != nil {
 		return mounted.Settle(ctx, id)
 	}
 	return nil
@@ -224,7 +233,7 @@ func (m *Point) Publish(ctx context.Context, id scstore.VolumeID) (api.Published
 
 // Length returns the length of a file as the mount shows it.
 func (m *Point) Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool) {
-	mounted, _ := m.mounted()
+	mounted := m.mounted()
 	if mounted == nil {
 		return 0, false
 	}
@@ -237,22 +246,6 @@ func (m *Point) Invalidate(id scstore.VolumeID) {
 	if mounted := m.cached.Load(); mounted != nil {
 		mounted.Invalidate(id)
 	}
-}
-
-// OpenFiles returns the names of the files that programs have open, or whose first bytes are only on this machine.
-func (m *Point) OpenFiles() (names []string) {
-	mounted := m.cached.Load()
-	if mounted == nil {
-		return nil
-	}
-	ids := mounted.Opened()
-	_ = m.o.Tree.View(func(s *meta.State) { // the log only fails when the host ends
-		for _, id := range ids {
-			name, _ := s.Path(id)
-			names = append(names, cmp.Or(name, id.String()))
-		}
-	})
-	return names
 }
 
 // Check verifies what programs had synced of new files when the last process of a store ended. Errors: ErrCorrupt,

@@ -273,8 +273,11 @@ func (v *Verdicts) WhatIf(ctx context.Context, name string) ([]api.Verdict, erro
 func (v *Verdicts) Weakened(name string, beforeDrain bool) (list []api.Shortfall) {
 	now, then := v.Outlook(), v.Outlook()
 	for d, h := range then.hosts {
-		h.Answers = h.Answers && h.Name != name && then.place(d) != name
-		then.hosts[d] = h
+		if h.Name == name || then.place(d) == name { // it may be off already
+			on, off := h, h
+			on.Answers, off.Answers = !h.Witness || h.Answers, false
+			now.hosts[d], then.hosts[d] = on, off
+		}
 	}
 	before := map[api.Shortfall]bool{}
 	for _, f := range now.shortfalls() {

@@ -53,6 +53,7 @@ type device struct {
 
 	begun   time.Duration     // when a view was opened; now()
 	unpin   func()            // of a view; else nil
+	fixed   bool              // a view of a snapshot or an image, which does not stand in for the present content; guarded by Replica.mu
 	mapped  bool              // blocks may be missing here
 	ahead   transfer.Sequence // predicts reads, if mapped
 	missed  atomic.Bool       // a request has found blocks missing
@@ -96,6 +97,9 @@ func (d *device) Release() {
 		if end := d.r.readers.open[d]; end != nil {
 			delete(d.r.readers.open, d)
 			end()
+		}
+		if d.r.readers.lingering {
+			defer d.r.scheduleReview()
 		}
 		d.r.mu.Unlock()
 		d.mu.Lock()

@@ -63,8 +63,24 @@ func OpenExport(s *Set, id scstore.VolumeID, at scstore.Position) (*Export, erro
 	if r.keepsBase() {
 		x.Base, x.BaseAt = r.facts.Base, r.facts.BasePosition
 	}
-	x.volume, x.release, err = r.table.Open(at)
-	return x, err
+	v, unpin, err := r.table.Open(at)
+	if err != nil {
+		return nil, err
+	}
+	s.exports.Store(x, nil)
+	x.volume, x.release = v, func() {
+		s.exports.Delete(x)
+		unpin()
+	}
+	return x, nil
+}
+
+// Exporting returns the volumes and images that backups have open.
+func Exporting(s *Set) (ids []scstore.VolumeID) {
+	for x := range s.exports.Range {
+		ids = append(ids, x.(*Export).ID)
+	}
+	return ids
 }
 
 // keepsBase reports whether the table has a base from which no flattening detaches it. mu is held.

@@ -122,5 +122,5 @@ func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Positi
 	if !r.table.Shows(at) {
 		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read the volume on a host that has it: see scstore volume info")
 	}
-	return r.readers.openAt(at)
+	return r.readers.openFixed(at)
 }

@@ -18,6 +18,8 @@ type readers struct {
 	r      *Replica
 	open   map[*device]func()                 // the function closes the device's front ends
 	pinned map[scstore.Position]time.Duration // when the pins were last proposed or renewed, by Set.now
+
+	lingering bool // the volume was removed, and its data stay for these readers
 }
 
 // positions returns the positions that are read.
@@ -59,6 +61,15 @@ func (rs *readers) openAt(at scstore.Position) (Device, error) {
 	d.bind(v)
 	rs.open[d] = end
 	return d, nil
+}
+
+// openFixed is openAt for a reader that has asked for this very position.
+func (rs *readers) openFixed(at scstore.Position) (Device, error) {
+	opened, err := rs.openAt(at)
+	if d, ok := opened.(*device); ok {
+		d.fixed = true
+	}
+	return opened, err
 }
 
 // openMarked opens a position if its data or its map are here, and else returns nil.
@@ -119,11 +130,33 @@ func (rs *readers) renewPins(v *core.View) {
 }
 
 // endAll closes the front ends that read a position. Replica.mu is held.
-func (rs *readers) endAll(cause error) {
+func (rs *readers) endAll(cause error) { rs.endUnless(cause, func(*device) bool { return false }) }
+
+// endUnless is endAll for the readers that do not stay, and reports whether any does.
+func (rs *readers) endUnless(cause error, stays func(*device) bool) (left bool) {
 	for d, end := range rs.open {
+		if d.ended.Load() == nil && stays(d) {
+			left = true
+			continue
+		}
 		end() // the front ends first, as in dropDevice
 		d.ended.Store(&cause)
 	}
+	return left
+}
+
+// endPresent closes the front ends that read the volume's present content, when this host begins to own it. The readers
+// of snapshots go on. Replica.mu is held.
+func (rs *readers) endPresent(cause error) {
+	rs.endUnless(cause, func(d *device) bool { return d.fixed && rs.r.table.Shows(d.at) })
+}
+
+// linger reports whether readers keep the data of a removed volume here. The command has not seen them, because this
+// host was cut off, or they have come a moment too late. One that lacks blocks ends, since the other hosts delete these.
+// Replica.mu is held.
+func (rs *readers) linger(cause error) bool {
+	rs.lingering = rs.endUnless(cause, func(d *device) bool { return rs.r.has(d.at) })
+	return rs.lingering
 }
 
 // endLeftOut closes the front ends that read positions which a promote left out of the history. Replica.mu is

@@ -19,7 +19,7 @@ func (r *Replica) bury(v *core.View) {
 		r.buried = gone && err == nil
 	}
 	if err != nil {
-		if !errors.Is(err, scstore.ErrBusy) { // a clone is here
+		if !errors.Is(err, scstore.ErrBusy) { // a clone or a reader is here
 			r.set.log.Warn("a removed volume is still here", "volume", r.id, "err", err)
 		}
 		return
@@ -133,7 +133,9 @@ func (r *Replica) forget() (bool, error) {
 		r.writer.endTenure(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
 	}
 	r.head.interrupt()
-	r.readers.endAll(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
+	if r.readers.linger(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound)) {
+		return false, fmt.Errorf("volume %s is still being read: %w", r.id, scstore.ErrBusy)
+	}
 	if len(r.facts.Left) > 0 {
 		return false, nil
 	}

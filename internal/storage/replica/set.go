@@ -62,6 +62,8 @@ var errClosing = fmt.Errorf("this host is closing: %w", scstore.ErrClosed)
 // The cost is a copy of the volume's record for each review, a few microseconds. A replica with
 // nothing to do or to wait for is idle: the timer reviews it rarely.
 type Set struct {
+	exports sync.Map // the open Exports, as keys
+
 	o       Options
 	log     *slog.Logger
 	facts   *facts.Keeper

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"fmt"
 	"slices"
 
 	"scstore"
@@ -19,9 +18,6 @@ func (r *Replica) upkeep(v *core.View) {
 	w.commitPending() // before the work on the disk: a flush may wait for it
 	inSync := w.mirrors.keepInSync(v)
 	r.readers.endLeftOut(v)
-	if v.Record.InTrash {
-		r.readers.endAll(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
-	}
 	if err := r.grow(v.Record.SizeBytes); err != nil {
 		r.set.log.Error("a volume does not grow", "volume", r.id, "err", err)
 	}

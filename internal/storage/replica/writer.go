@@ -143,7 +143,7 @@ func (w *writer) serve(v *volume.Volume, dirty bool) {
 	if old != nil {
 		_ = old.Close() // its writes are in the table already
 	}
-	r.readers.endAll(fmt.Errorf("volume %s is written here now: %w", r.id, scstore.ErrBusy))
+	r.readers.endPresent(fmt.Errorf("volume %s is written here now: %w", r.id, scstore.ErrBusy))
 	w.gate.Resume()
 	w.endStandby()
 }
@@ -170,7 +170,7 @@ func (w *writer) newDevice(size int64) (d *device, revoke context.CancelCauseFun
 func (w *writer) hold() {
 	if w.device == nil {
 		w.openDevice()
-		w.r.readers.endAll(fmt.Errorf("volume %s is being handed over to this host: %w", w.r.id, scstore.ErrBusy))
+		w.r.readers.endPresent(fmt.Errorf("volume %s is being handed over to this host: %w", w.r.id, scstore.ErrBusy))
 	}
 }
 

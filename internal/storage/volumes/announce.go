@@ -14,6 +14,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 )
 
 // Announcer has the commands for moves that wait for a write at their destination.
@@ -107,7 +108,10 @@ func (an *Announcer) CancelAnnouncement(ctx context.Context, name string) (api.A
 	if caller.Need(ctx, scstore.RoleOperator, out.Volumes...) != nil {
 		return api.Announcement{}, fmt.Errorf("%q moves together with volumes of another project: %w", name, scstore.ErrDenied)
 	}
-	if err = an.mover.writers.checkNoDomain(ctx, a.To, places[0], "cancel its migration instead: virsh domjobabort, at the source"); err == nil {
+	if !an.Hosts.Silent()[a.To] {
+		err = an.mover.users.refusal(ctx, at(a.To, places[0], users.Cancel))
+	}
+	if err == nil {
 		err = an.announcements().Cancel(ctx, a)
 	}
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/users"
 )
 
 // Catalog lists, describes, renames and resizes.
@@ -28,7 +29,7 @@ type Catalog struct {
 	sizes   *sizes
 	uses    *uses
 	counter *counter
-	writers *Writers
+	users   *Users
 }
 
 // describe returns the API's description of a place. all has its base and its clones.
@@ -88,6 +89,7 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 	if kind == api.KindTrash {
 		return c.listTrash()
 	}
+	addUsers := c.users.look(ctx, place{})
 	all, err := c.records.entries()
 	if err != nil {
 		return nil, fmt.Errorf("list: %w", err)
@@ -122,6 +124,9 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 		list = append(list, v)
 	}
 	c.counter.addStored(ctx, list)
+	for i := range list {
+		addUsers(&list[i], place{entry: byID[list[i].ID]})
+	}
 	slices.SortFunc(list, func(a, b api.Volume) int { return strings.Compare(a.Name, b.Name) })
 	return list, nil
 }
@@ -152,7 +157,10 @@ func (c *Catalog) Get(ctx context.Context, kind api.Kind, name string) (api.Volu
 	if err != nil {
 		return api.Volume{}, err
 	}
-	return c.info(ctx, p)
+	addUsers := c.users.look(ctx, p)
+	v, err := c.info(ctx, p)
+	addUsers(&v, p)
+	return v, err
 }
 
 // info describes a place.
@@ -173,32 +181,45 @@ func (c *Catalog) info(ctx context.Context, p place) (api.Volume, error) {
 }
 
 // Rename gives a volume, an image or a folder another name; the folders of that are made.
-func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
-	ctx, err := c.names.Ready(ctx, name)
+func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
+	var interrupted roster
+	if ctx, err = c.names.Ready(ctx, name); err == nil {
+		interrupted, err = c.checkRename(ctx, kind, name)
+	}
 	if err == nil {
-		err = c.rename(ctx, kind, name, to)
+		err = c.rename(ctx, name, to)
 	}
 	if err != nil {
-		return api.Volume{}, fmt.Errorf("rename %q: %w", name, err)
+		return v, fmt.Errorf("rename %q: %w", name, err)
 	}
 	c.Logger.Info("renamed", "from", name, "to", to)
-	if inode, err := c.Tree.Resolve(to); err == nil && inode.Type == scstore.FileFolder {
-		return api.Volume{Name: to, Kind: api.KindFolder, ID: inode.ID}, nil
+	if inode, missing := c.Tree.Resolve(to); missing == nil && inode.Type == scstore.FileFolder {
+		v = api.Volume{Name: to, Kind: api.KindFolder, ID: inode.ID}
+	} else {
+		v, err = c.Get(ctx, kind, to)
 	}
-	return c.Get(ctx, kind, to)
+	if len(interrupted.users) > 0 {
+		v.Warnings = []string{"the old name is in use by " + api.NameUsers(interrupted.users) + ", which cannot connect again after a restart of scstore"}
+	}
+	return v, err
 }
 
-func (c *Catalog) rename(ctx context.Context, kind api.Kind, name, to string) error {
+func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name string) (interrupted roster, err error) {
+	if inode, err := c.Tree.Resolve(name); err == nil && inode.Type == scstore.FileFolder && name != "" {
+		return c.users.checkBelow(ctx, c.records.nameOf(inode.ID))
+	}
+	e, err := c.names.lookup(kind, name)
+	if err != nil {
+		return interrupted, err
+	}
+	return c.users.check(ctx, intent{question: question{of: place{entry: e}, onlyNBD: true}, change: users.Rename})
+}
+
+func (c *Catalog) rename(ctx context.Context, name, to string) error {
 	names := c.Tree
 	inode, from, err := names.Place(name)
-	if err != nil || inode.Type != scstore.FileFolder || name == "" {
-		e, err := c.names.lookup(kind, name)
-		if err == nil {
-			err = c.writers.checkNoDomain(ctx, e.Holder, place{entry: e}, "shut that guest down first, and change the name in its definition too")
-		}
-		if err != nil {
-			return err
-		}
+	if err != nil {
+		return err
 	}
 	if err := meta.ValidateName(to); err != nil {
 		return scstore.Hint(err, "write a name like web1 or FOLDER/web1, without @")

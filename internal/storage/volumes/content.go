@@ -183,7 +183,7 @@ func (c *Content) OpenSource(ctx context.Context, kind api.Kind, name string) (a
 	if err != nil {
 		return nil, fmt.Errorf("export: %w", err)
 	}
-	u, err := c.uses.open(ctx, p, false) // keeps it from being removed
+	u, err := c.uses.open(ctx, p, api.VolumeUser{Kind: api.UserExport, Name: "a running export"}) // keeps it from being removed
 	if err != nil {
 		return nil, fmt.Errorf("export %q: %w", name, err)
 	}

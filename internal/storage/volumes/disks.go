@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/storage/history/rules"
+	"scstore/internal/storage/users"
 )
 
 // Disks is what virtual machines need of volumes.
@@ -46,17 +48,16 @@ func (d *Disks) Create(ctx context.Context, req api.CreateVolume, g meta.GroupID
 }
 
 // Remove is that of lifecycle.Volumes.
-func (d *Disks) Remove(ctx context.Context, name string, with api.RemoveOptions, former rules.Policy) error {
-	o := removing{RemoveOptions: with, former: former}
-	if o.Force = true; !o.DryRun {
-		_, err := d.remover.removeAtOwner(ctx, api.KindVolume, name, o)
-		return err
+func (d *Disks) Remove(ctx context.Context, name string, with api.RemoveOptions, former rules.Policy) (api.Removal, error) {
+	o := removing{RemoveOptions: with, former: former, withVM: true}
+	if !o.DryRun {
+		return d.remover.removeAtOwner(ctx, api.KindVolume, name, o)
 	}
 	p, err := d.names.find(ctx, api.KindVolume, name)
-	if err == nil {
-		_, err = d.remover.remove(ctx, p, o)
+	if err != nil {
+		return api.Removal{}, err
 	}
-	return err
+	return d.remover.remove(ctx, p, o)
 }
 
 // Discard is that of lifecycle.Volumes.
@@ -151,9 +152,23 @@ func (d *Disks) Waited(id scstore.VolumeID) time.Duration { return d.Replicas.Wa
 // Full is that of lifecycle.Disks.
 func (d *Disks) Full() bool { return d.Blocks.Stats().Full }
 
-// Writers is that of lifecycle.Disks.
-func (d *Disks) Writers(id scstore.VolumeID) []string {
-	return d.writers.here(id)
+// CheckUsers is that of lifecycle.Disks.
+func (d *Disks) CheckUsers(ctx context.Context, change users.Change, ids []scstore.VolumeID, also ...meta.HostID) (interrupted []api.VolumeUser, err error) {
+	for _, id := range ids {
+		p, err := d.records.byID(id)
+		if err != nil {
+			return nil, err
+		}
+		p.Name = d.records.nameOf(id)
+		in := at(cmp.Or(p.Holder, d.Here), p, change)
+		in.hosts, in.ignores = append(in.hosts, also...), isOwnVM
+		a, err := d.users.check(ctx, in)
+		if err != nil {
+			return nil, fmt.Errorf("its disk %q: %w", p.Name, err)
+		}
+		interrupted = append(interrupted, a.users...)
+	}
+	return interrupted, nil
 }
 
 // Takeover is that of lifecycle.Volumes.

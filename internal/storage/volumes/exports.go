@@ -4,20 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"scstore"
-	"scstore/consensus/meta"
 	"scstore/fs/blockdev"
 	"scstore/fs/file"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/base/shell"
-	"scstore/internal/cluster"
 	"scstore/internal/compute/lifecycle"
 	"scstore/internal/storage/guests"
+	"scstore/internal/storage/users"
 	"scstore/nbd"
 	"scstore/vmm"
 )
@@ -29,7 +26,7 @@ type Exports struct {
 	records *records
 	names   *Names
 	uses    *uses
-	writers *Writers
+	users   *Users
 	watcher *Watcher
 }
 
@@ -65,7 +62,8 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	} else if lost != nil {
 		return e.lostExport(p, *lost), nil
 	}
-	u, standby, err := e.open(ctx, p, name)
+	client := e.client(ctx, p, name)
+	u, standby, err := e.open(ctx, p, name, client)
 	if err != nil {
 		return nbd.Export{}, fmt.Errorf("open export %q: %w", name, err)
 	}
@@ -76,8 +74,10 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	var attach func() func(left, wrote bool)
 	if !device.ReadOnly() && !strings.HasPrefix(name, byID) { // the mount lets nobody write the disks of a VM
 		device, attach = besideMount{device, p.ID, e.Mount}, e.attach(ctx, p, name, u)
+	} else if p.readOnly() && users.IsGuest(client) {
+		attach = e.attachReader(ctx, p, name)
 	}
-	older := &comparison{all: e.uses, p: p}
+	older := &comparison{all: e.uses, p: p, client: client}
 	older.ended, older.end = context.WithCancel(u.revoked)
 	throttle, done := e.Throttles.Open(p.ID)
 	return nbd.Export{
@@ -98,11 +98,11 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 }
 
 // open begins the use of an export.
-func (e *Exports) open(ctx context.Context, p place, name string) (*use, *nbd.Standby, error) {
+func (e *Exports) open(ctx context.Context, p place, name string, client api.VolumeUser) (*use, *nbd.Standby, error) {
 	if sb := e.standby(ctx, p, name); sb != nil {
-		return e.openStandby(ctx, p, sb)
+		return e.openStandby(ctx, p, sb, client)
 	}
-	u, err := e.uses.open(ctx, p, true)
+	u, err := e.uses.open(ctx, p, client)
 	return u, nil, err
 }
 
@@ -110,9 +110,7 @@ func (e *Exports) open(ctx context.Context, p place, name string) (*use, *nbd.St
 func (e *Exports) deviceFor(ctx context.Context, p place, name string, u *use, announced bool) (blockdev.Device, error) {
 	if !strings.HasPrefix(name, byID) {
 		readOnly := e.shown(ctx, p, name, u.device).ReadOnly()
-		if u.connects(p.name()); !readOnly {
-			u.writes(nbdClient(ctx)) // then shown once more: either its VM sees this writer, or this writer sees the VM
-		}
+		u.writes(!readOnly) // then shown once more: either its VM sees this writer, or this writer sees the VM
 		if err := e.admitGuest(ctx, p, readOnly, announced); err != nil {
 			return nil, err
 		}
@@ -121,18 +119,6 @@ func (e *Exports) deviceFor(ctx context.Context, p place, name string, u *use, a
 		return u.device, nil
 	}
 	return fileSize(e.shown(ctx, p, name, u.device))
-}
-
-// Connected returns the exports that NBD clients have open, apart from the VMs of this host.
-func (e *Exports) Connected() (names []string) {
-	for _, u := range e.writers.guests.Find(func(u guests.Use) bool { return u.Connections == 0 }) {
-		if name, ok := e.names.NameHere(u.Volume.String()); ok && !u.Displaced { // it connects with its next request
-			names = append(names, name)
-		}
-	}
-	e.uses.mu.Lock()
-	defer e.uses.mu.Unlock()
-	return slices.AppendSeq(names, maps.Values(e.uses.connected))
 }
 
 // byID begins the export's name of a volume that is named by its id.
@@ -149,14 +135,7 @@ func (e *Exports) find(ctx context.Context, name string) (place, error) {
 	if err := id.UnmarshalText([]byte(text)); err != nil {
 		return place{}, err
 	}
-	for _, g := range cluster.VolumeGroupIDs() {
-		var p place
-		found := false
-		if err := e.Log.View(g, func(s *meta.State) { p.entry, found = entryOf(s, g, id, text) }); err != nil || found {
-			return p, err
-		}
-	}
-	return place{}, fmt.Errorf("volume %s: %w", text, scstore.ErrNotFound)
+	return e.records.byID(id)
 }
 
 // sized is a device of which only the beginning is shown.
@@ -178,8 +157,8 @@ func fileSize(d blockdev.Device) (blockdev.Device, error) {
 	return sized{d, wholeBlocks(t.Length)}, nil
 }
 
-// shown returns a volume as the clients of an export see it: while a VM uses it, only that VM
-// can write it. An account needs the role operator for that.
+// shown returns a volume as the clients of an export see it: while a VM or a libvirt domain uses it,
+// only that guest can write it. An account needs the role operator for that.
 func (e *Exports) shown(ctx context.Context, p place, export string, d blockdev.Device) blockdev.Device {
 	if strings.HasPrefix(export, byID) || e.mayWrite(ctx, p, export) {
 		return d
@@ -189,7 +168,7 @@ func (e *Exports) shown(ctx context.Context, p place, export string, d blockdev.
 
 func (e *Exports) mayWrite(ctx context.Context, p place, export string) bool {
 	vm, ok := e.Machines.MachineOf(p.ID, p.group)
-	return (!ok || !vmm.UsesDisks(&vm)) && caller.Need(ctx, scstore.RoleOperator, export) == nil
+	return (!ok || !vmm.UsesDisks(&vm)) && caller.Need(ctx, scstore.RoleOperator, export) == nil && !e.keptForDomain(ctx, p)
 }
 
 // readOnly is a device that can only be read.
@@ -223,25 +202,31 @@ func (e *Exports) NBD(context.Context) (api.NBD, error) {
 	return out, nil
 }
 
-// nbdClient names the client for which an export is opened.
-func nbdClient(ctx context.Context) string {
-	if guest, ok := guestOf(ctx); ok {
-		return guest.String()
-	}
+// client describes the client for which an export is opened.
+func (e *Exports) client(ctx context.Context, p place, export string) (u api.VolumeUser) {
 	address, pid := nbd.ClientOf(ctx)
-	if pid != 0 {
-		return shell.Process(pid)
+	switch guest, isGuest := guestOf(ctx); {
+	case strings.HasPrefix(export, byID) && (p.readOnly() || len(e.Machines.MachinesUsing(p.Record, p.group)) > 0):
+		u = api.VolumeUser{Kind: api.UserVM}
+	case isGuest:
+		u = guestUser(guest)
+	case pid != 0:
+		u = api.VolumeUser{Kind: api.UserNBD, Name: shell.Process(pid)}
+	default:
+		u = api.VolumeUser{Kind: api.UserNBD, Name: strings.TrimSpace("NBD client " + address)}
 	}
-	return "NBD client " + address
+	u.Connections = 1
+	return u
 }
 
 // comparison has the older snapshots with which a connection compares its own.
 type comparison struct {
-	all   *uses
-	p     place
-	ended context.Context // of the connection
-	end   context.CancelFunc
-	uses  []*use
+	all    *uses
+	p      place
+	client api.VolumeUser
+	ended  context.Context // of the connection
+	end    context.CancelFunc
+	uses   []*use
 }
 
 // hold makes the connection a user of an older snapshot, so that it is not removed meanwhile. A
@@ -251,7 +236,7 @@ func (c *comparison) hold(since string) error {
 	if older.snap == nil {
 		return fmt.Errorf("snapshot %q of %q: %w", since, c.p.Name, scstore.ErrNotFound)
 	}
-	u, err := c.all.join(older, true)
+	u, err := c.all.join(older, c.client)
 	if err != nil {
 		return err
 	}

@@ -231,7 +231,7 @@ func (v *FileVolumes) Open(ctx context.Context, inode scstore.Inode, write bool)
 	if write && v.Elsewhere(inode) {
 		return nil, elsewhere
 	}
-	u, err := v.uses.open(ctx, place{entry: e}, false)
+	u, err := v.uses.open(ctx, place{entry: e}, api.VolumeUser{Kind: api.UserMount})
 	if err != nil {
 		return nil, err
 	}
@@ -403,7 +403,7 @@ func (v *FileVolumes) OpenSnapshot(ctx context.Context, inode scstore.Inode, nam
 	if !ok {
 		return nil, fmt.Errorf("snapshot %q: %w", name, scstore.ErrNotFound)
 	}
-	u, err := v.uses.open(ctx, p, false)
+	u, err := v.uses.open(ctx, p, api.VolumeUser{Kind: api.UserMount})
 	if err != nil {
 		return nil, err
 	}

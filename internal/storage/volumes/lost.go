@@ -14,6 +14,8 @@ import (
 func (e *Exports) lostUse(ctx context.Context, p place, name string) (*guests.Use, error) {
 	u, known := e.useOf(ctx, p)
 	switch {
+	case known && !u.Writes(): // it is the same content, even if it was in the trash meanwhile
+		return nil, nil
 	case known && u.Displaced && (u.Managed || u.Migrated || u.Device != "" || e.expects(p)):
 		return &u, nil
 	case known && u.Displaced && e.announcements().Changed(p.ID, u.Fence): // any other QEMU may wait for its volume to return
@@ -21,13 +23,13 @@ func (e *Exports) lostUse(ctx context.Context, p place, name string) (*guests.Us
 	case known || u.PID == 0:
 		return nil, nil
 	}
-	former := e.writers.guests.Find(func(o guests.Use) bool {
+	former := e.uses.guests.Find(func(o guests.Use) bool {
 		return o.Process == u.Process && o.Export == guests.ExportSum(name) && (o.Connections == 0 || o.Displaced)
 	})
 	switch {
 	case len(former) == 0:
 		return nil, nil
-	case former[0].Displaced:
+	case former[0].Displaced || !former[0].Writes():
 		return &former[0], nil
 	}
 	return nil, fmt.Errorf("%s has had another volume under this name, and waits until volume %s has it again: %w", u.Process, former[0].Volume, scstore.ErrBusy)
@@ -40,7 +42,7 @@ func (e *Exports) lostExport(p place, u guests.Use) nbd.Export {
 	return nbd.Export{
 		Device: lostDisk{p.sizeBytes()}, Name: p.name(), Close: func() error { return nil },
 		Attach: func() func(left, wrote bool) {
-			detach := e.writers.guests.Attach(u)
+			detach := e.uses.guests.Attach(u)
 			return func(left, _ bool) { detach(left, false) }
 		},
 	}

@@ -16,6 +16,7 @@ import (
 	"scstore/internal/cluster/peers"
 	"scstore/internal/compute/placement"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 	"scstore/vmm/schedule"
 )
 
@@ -27,7 +28,7 @@ type Mover struct {
 	locator *locator
 	sizes   *sizes
 	uses    *uses
-	writers *Writers
+	users   *Users
 }
 
 // Move hands a volume over to another host.
@@ -74,7 +75,8 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		s.mu.Lock() // prevents new uses meanwhile
 		defer s.mu.Unlock()
 	}
-	if err := m.checkClients(ctx, p, req); err != nil {
+	interrupted, err := m.checkUsers(ctx, p, req, m.Here, to)
+	if err != nil {
 		return api.MoveReport{}, err
 	}
 	job.EnterPhase(ctx, "data")
@@ -82,11 +84,13 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 		if err := m.Placer.Confirm(handOff, to); err != nil {
 			return err
 		}
-		if err := m.checkClients(handOff, p, req); err != nil { // one may have come since the first check
-			return err
+		// A user may have come since the first check. From the intent on, no VM can start any more.
+		late, err := m.checkUsers(handOff, p, req, m.Here)
+		if err == nil {
+			interrupted = append(interrupted, late...)
+			job.EnterPhase(ctx, "hand-off")
 		}
-		job.EnterPhase(ctx, "hand-off")
-		return m.checkStopped(p) // from the intent on, it cannot start any more
+		return err
 	}}, orSilent(progress))
 	if err != nil {
 		return api.MoveReport{}, err
@@ -102,7 +106,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	out := api.MoveReport{
 		Volume: p.Name, From: hosts.Name(r.From), To: hosts.Name(r.To), Position: r.Position, Fence: r.Fence,
 		PauseMs: api.Milliseconds(r.Pause), RTTMs: api.Milliseconds(r.RTT), TotalMs: api.Milliseconds(r.Total), MissingBytes: r.MissingBytes,
-		Unconfirmed: !r.Confirmed,
+		Unconfirmed: !r.Confirmed, Interrupted: api.NameUsers(interrupted),
 	}
 	if (r.MissingBytes > 0 || !r.Confirmed) && m.onlyAt(p.entry, r) {
 		out.OnlyAt = out.From
@@ -110,12 +114,17 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	return out, nil
 }
 
-// checkClients refuses a move that would take a volume from a client that has to keep it. Errors: ErrBusy.
-func (m *Mover) checkClients(ctx context.Context, p place, req api.Move) error {
+// checkUsers returns the users at some hosts whose connections a move would end. Errors: ErrBusy.
+func (m *Mover) checkUsers(ctx context.Context, p place, req api.Move, hosts ...meta.HostID) ([]api.VolumeUser, error) {
 	if req.IfUnused {
-		return m.writers.checkNone(ctx, m.Here, p)
+		if err := m.users.refusal(ctx, at(m.Here, p, users.Start)); err != nil {
+			return nil, err
+		}
 	}
-	return m.writers.checkNoDomain(ctx, m.Here, p, "migrate that guest with virsh migrate --live, or shut it down")
+	here := m.hostName(m.Here)
+	awaitsIt := func(u api.VolumeUser) bool { return u.Host != here && u.State == users.Starting }
+	interrupted, err := m.users.check(ctx, intent{question: question{of: p, hosts: hosts, onlyNBD: true}, change: users.Move, ignores: awaitsIt})
+	return interrupted.users, err
 }
 
 // destination returns the host at a place that can take all of some volumes, which have one owner.
@@ -134,7 +143,7 @@ func (m *Mover) destination(ctx context.Context, volumes []place, to string) (me
 	q := placement.Query{Request: schedule.Request{Machine: first.Name, Purpose: schedule.Migrate, To: to}, Volume: first.ID, Group: first.group}
 	deadline := time.Now().Add(walkBudget)
 	for _, p := range volumes {
-		if err := m.checkStopped(p); err != nil {
+		if err := m.users.refusal(ctx, intent{question: question{of: p, hosts: []meta.HostID{}}, change: users.Move}); err != nil { // only its VM
 			return "", err
 		}
 		if bytes := m.sizes.dataBytes(p.ID, deadline); bytes != nil {
@@ -152,15 +161,6 @@ func (m *Mover) destination(ctx context.Context, volumes []place, to string) (me
 
 // isAt reports whether a host, written as SITE/HOST, is the one that a place names, or is at that site.
 func isAt(host, place string) bool { return host == place || strings.HasPrefix(host, place+"/") }
-
-// checkStopped returns an error if a VM should run on a volume. The log refuses that too, unless the VM
-// migrates: it cannot tell whose hand-off this is. Errors: ErrBusy.
-func (m *Mover) checkStopped(p place) error {
-	if vm, ok := m.Machines.MachineOf(p.ID, p.group); ok && vm.Wanted != meta.VMStopped {
-		return scstore.Hint(fmt.Errorf("virtual machine %q runs on it: %w", vm.Name, scstore.ErrBusy), "move the VM: scstore vm migrate %s --to SITE", shell.Operand(vm.Name))
-	}
-	return nil
-}
 
 // onlyAt reports whether only the old owner has all of a volume that was moved.
 func (m *Mover) onlyAt(e entry, r replica.MoveReport) (yes bool) {
@@ -194,10 +194,11 @@ func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
 	s := m.uses.slot(slotKey{id: id})
 	s.mu.Lock() // prevents new uses meanwhile
 	defer s.mu.Unlock()
-	if !m.uses.unused(ctx, s) {
-		return scstore.Hint(fmt.Errorf("the file is open on that host: %w", scstore.ErrBusy), "close the file on that host, or move the volume: scstore volume move --to SITE NAME")
+	p, err := m.names.records.byID(id)
+	if err != nil {
+		return err
 	}
-	if err := m.uses.checkNoIdleGuest(id); err != nil {
+	if err := m.users.refusal(ctx, at(m.Here, p, users.Claim)); err != nil {
 		return err
 	}
 	if _, err := m.Replicas.Move(ctx, id, to.Disk(), replica.MoveOptions{}, nil); err != nil {

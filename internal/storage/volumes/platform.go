@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -21,38 +22,51 @@ type Commands interface {
 
 // Platform brings the disks of a guest to this host, for a platform that reports when it starts, receives and ends one.
 type Platform struct {
-	*Writers
+	*Users
 	Commands Commands
 }
 
-// Start makes this host the owner of volumes that nobody writes. Errors: ErrBusy; those of Move.
-func (pl Platform) Start(ctx context.Context, names []string) error {
+// Start makes this host the owner of volumes that nobody writes, and keeps them for a domain. Errors: ErrBusy; those of Move.
+func (pl Platform) Start(ctx context.Context, domain string, names []string) error {
+	pl.local.starts.end(scstore.VolumeID{}, domain)
 	ctx, places, err := pl.settled(ctx, names)
 	if err != nil {
 		return err
 	}
 	for _, p := range places { // all of them first, so that a refusal moves nothing
-		if err := pl.Machines.CheckUnused(ctx, p.ID, p.group); err != nil {
-			return err
-		}
-		if err := pl.checkNone(ctx, p.Holder, p); errors.Is(err, scstore.ErrBusy) {
+		if err := pl.checkNoWriter(ctx, p.Holder, p, nil); errors.Is(err, scstore.ErrBusy) {
 			return err
 		} else if err != nil {
 			return ownerError(p.Name, pl.hostName(p.Holder), err)
 		}
 	}
+	// Two simultaneous starts meet at the same volume first, so that one of them gets all.
+	slices.SortFunc(places, func(a, b place) int { return bytes.Compare(a.ID[:], b.ID[:]) })
 	for _, p := range places {
-		if err := pl.withdraw(ctx, p); err != nil {
-			return err
-		}
-		if p.Holder == pl.Here {
-			continue
-		}
-		if _, err := pl.Commands.Move(ctx, p.Name, api.Move{To: pl.place(), IfUnused: true}, nil); err != nil {
+		if err := pl.take(ctx, domain, p); err != nil {
+			pl.local.starts.end(scstore.VolumeID{}, domain)
 			return err
 		}
 	}
 	return nil
+}
+
+// take reserves a volume for a domain, and brings it here.
+func (pl Platform) take(ctx context.Context, domain string, p place) error {
+	if err := pl.withdraw(ctx, p); err != nil {
+		return err
+	}
+	s := pl.local.uses.slot(p.key())
+	s.mu.Lock() // a move for another start either has ended, or will see this one
+	pl.local.starts.begin(p.ID, domain)
+	s.mu.Unlock()
+	now, err := pl.local.records.byID(p.ID)
+	if err != nil || now.Holder == pl.Here {
+		return err
+	}
+	_, err = pl.Commands.Move(ctx, p.Name, api.Move{To: pl.place(), IfUnused: true}, nil)
+	pl.local.starts.begin(p.ID, domain) // the move may have taken long
+	return err
 }
 
 // Restore refuses a guest with saved memory if its volumes have gone to another host since. Errors: ErrBusy.
@@ -67,13 +81,13 @@ func (pl Platform) Restore(ctx context.Context, names []string) error {
 
 // Receive announces a move to this host, for a guest that is about to migrate here. It replaces the announcement of an
 // earlier attempt. Errors: those of Announce.
-func (pl Platform) Receive(ctx context.Context, names []string) error {
+func (pl Platform) Receive(ctx context.Context, domain string, names []string) error {
 	ctx, places, err := pl.settled(ctx, names)
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(places, pl.ownedElsewhere) { // no guest can be writing them at another host
-		return pl.Start(ctx, names)
+		return pl.Start(ctx, domain, names)
 	}
 	for _, p := range places {
 		if err := pl.withdraw(ctx, p); err != nil {
@@ -85,9 +99,10 @@ func (pl Platform) Receive(ctx context.Context, names []string) error {
 }
 
 // Release cancels a move to this host whose guest has not arrived.
-func (pl Platform) Release(ctx context.Context, names []string) error {
+func (pl Platform) Release(ctx context.Context, domain string, names []string) error {
+	pl.local.starts.end(scstore.VolumeID{}, domain)
 	for _, name := range names {
-		e, known, _ := pl.records.resolve(name) // a name that is wrong has no announcement
+		e, known, _ := pl.local.records.resolve(name) // a name that is wrong has no announcement
 		if a, ok := pl.announcements().Of(e.ID); known && ok && a.To == pl.Here {
 			return pl.withdraw(ctx, place{entry: e})
 		}
@@ -102,7 +117,7 @@ func (pl Platform) settled(ctx context.Context, names []string) (_ context.Conte
 	}
 	ctx = retry.Ensure(ctx)
 	retry.Until(ctx, ownerPatience, func() bool {
-		_, places, err = pl.names.readyVolumes(ctx, names)
+		_, places, err = pl.local.names.readyVolumes(ctx, names)
 		return !slices.ContainsFunc(places, func(p place) bool { return p.Holder == "" || pl.checkNotAnnounced(p.entry) != nil })
 	})
 	for _, p := range places {
@@ -119,7 +134,7 @@ func (pl Platform) withdraw(ctx context.Context, p place) error {
 	if !ok {
 		return nil
 	}
-	if err := pl.checkNone(ctx, a.To, p); errors.Is(err, scstore.ErrBusy) {
+	if err := pl.checkNoWriter(ctx, a.To, p, nil); errors.Is(err, scstore.ErrBusy) {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%s, and %w", err.Error(), pl.errAnnounced(p.Name, a))

@@ -308,3 +308,15 @@ func (rs *records) findTrash(name string) (place, bool) {
 	}
 	return list[i], true
 }
+
+// byID returns the volume or image with an id, which stands for its name. Errors: ErrNotFound.
+func (rs *records) byID(id scstore.VolumeID) (place, error) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		var p place
+		found := false
+		if err := rs.Log.View(g, func(s *meta.State) { p.entry, found = entryOf(s, g, id, id.String()) }); err != nil || found {
+			return p, err
+		}
+	}
+	return place{}, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
+}

@@ -16,6 +16,7 @@ import (
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 )
 
 // Remover removes names, and then their records (I1).
@@ -25,6 +26,7 @@ type Remover struct {
 	names   *Names
 	owners  *Owners
 	uses    *uses
+	users   *Users
 	catalog *Catalog
 	trash   *Trash
 }
@@ -33,6 +35,7 @@ type Remover struct {
 type removing struct {
 	api.RemoveOptions
 	former rules.Policy // of the VM that had the volume until a moment ago
+	withVM bool         // its VM is about to be removed too
 	unused bool         // a command that has failed has made it, so no lock protects it
 }
 
@@ -68,13 +71,6 @@ func (rm *Remover) removeHere(ctx context.Context, kind api.Kind, name string, o
 	what := string(kind)
 	if p.kind() == api.KindSnapshot {
 		what = "snapshot"
-	} else if vm, ok := rm.Machines.MachineOf(p.ID, p.group); ok {
-		return api.Removal{}, scstore.Hint(fmt.Errorf("remove %s %q: it is a disk of virtual machine %q: %w", kind, name, vm.Name, scstore.ErrBusy),
-			"remove the VM first: scstore vm rm %s", shell.Operand(vm.Name))
-	} else if p.kind() == api.KindImage {
-		if err := rm.Machines.CheckNoCD(p.ID); err != nil {
-			return api.Removal{}, fmt.Errorf("remove image %q: %w", name, err)
-		}
 	}
 	var out api.Removal
 	if err = rm.owners.mustOwn(p); err == nil || errors.Is(err, scstore.ErrRemoved) { // nobody else can
@@ -110,6 +106,14 @@ func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal
 	if err := checkRemovable(p, policy); err != nil {
 		return api.Removal{}, err
 	}
+	in := intent{question: question{of: p}, change: users.Remove, force: o.Force}
+	if o.withVM {
+		in.ignores = isOwnVM
+	}
+	interrupted, err := rm.users.check(ctx, in)
+	if err != nil {
+		return api.Removal{}, err
+	}
 	v, err := rm.catalog.info(ctx, p)
 	clones := v.Clones
 	if err == nil && p.snap != nil {
@@ -124,10 +128,9 @@ func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal
 		return api.Removal{}, hasSnapshots(p.entry)
 	case p.branch == nil && p.snap == nil && len(p.branches) > 0:
 		return api.Removal{}, hasBranches(p.entry)
-	case v.Connections > 0 && !o.Force && !rm.uses.ends(ctx, p):
-		return api.Removal{}, rm.catalog.connected(ctx, p, v)
 	}
-	out := api.Removal{Volume: v, DryRun: o.DryRun, ClosedConns: v.Connections}
+	v.Users, v.UsersUnknownAt = interrupted.users, interrupted.unknownAt()
+	out := api.Removal{Volume: v, DryRun: o.DryRun, ClosedConns: users.Connections(v.Users), Interrupted: api.NameUsers(v.Users)}
 	if p.snap != nil {
 		out.PartOf = rm.Machines.SnapshotsWith(p.ID, p.group, *p.snap)
 	}
@@ -142,8 +145,11 @@ func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal
 	if o.DryRun {
 		return out, nil
 	}
-	if out.ClosedConns, err = rm.retire(ctx, p, o.Force, label); err != nil {
+	if err := rm.retire(ctx, in, label); err != nil {
 		return api.Removal{}, err
+	}
+	if o.Force {
+		rm.users.disconnect(ctx, p.key(), v.Users)
 	}
 	if p.snap != nil {
 		rm.advance(ctx, p.ID)
@@ -165,19 +171,19 @@ func checkRemovable(p place, policy rules.Policy) error {
 	return nil
 }
 
-// retire ends all uses of a place and removes its name. With a label its data go to the trash, and otherwise they are
-// deleted. It returns the number of closed connections.
-func (rm *Remover) retire(ctx context.Context, p place, force bool, label *history.Label) (closed int, err error) {
-	s := rm.uses.slot(p.key())
+// retire ends the uses of a place at this host, and removes its name. With a label its data go to the trash, and
+// otherwise they are deleted.
+func (rm *Remover) retire(ctx context.Context, in intent, label *history.Label) error {
+	s := rm.uses.slot(in.of.key())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.removed {
-		return 0, fmt.Errorf("%q: %w", p.name(), scstore.ErrNotFound)
+		return fmt.Errorf("%q: %w", in.of.name(), scstore.ErrNotFound)
 	}
-	if closed, err = rm.uses.drain(ctx, p, s, force); err != nil {
-		return 0, err
+	if err := rm.users.evict(ctx, in, s); err != nil {
+		return err
 	}
-	return closed, rm.erase(ctx, p, s, label)
+	return rm.erase(ctx, in.of, s, label)
 }
 
 // erase removes the name, then the record. Every host deletes its data once it has applied
@@ -346,13 +352,4 @@ func branchNames(e entry) (names []string) {
 		names = append(names, e.Name+meta.BranchSuffix(b.Fence))
 	}
 	return names
-}
-
-// connected returns an error for a volume in use.
-func (c *Catalog) connected(ctx context.Context, p place, v api.Volume) error {
-	if err := c.writers.checkNoDomain(ctx, c.Here, p, "shut that guest down first; if you run scstore volume rm (or rollback) with --force, the guest loses the disk until it is restarted"); err != nil {
-		return err
-	}
-	return scstore.Hint(fmt.Errorf("it has %d NBD connections: %w", v.Connections, scstore.ErrBusy),
-		"disconnect the clients, or close their connections by force, as in scstore volume rm NAME --force")
 }

@@ -15,6 +15,7 @@ import (
 	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 )
 
 // Snapshots creates and compares snapshots, and returns volumes to them.
@@ -25,6 +26,7 @@ type Snapshots struct {
 	locator *locator
 	sizes   *sizes
 	uses    *uses
+	users   *Users
 	catalog *Catalog
 }
 
@@ -156,14 +158,13 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 		return api.Rollback{}, err
 	}
 	whole := place{entry: p.entry}
-	if err := sn.Machines.CheckUnused(ctx, p.ID, p.group); err != nil {
+	in := at(sn.Here, whole, users.Rollback)
+	in.force = o.Force
+	interrupted, err := sn.users.check(ctx, in)
+	if err != nil {
 		return api.Rollback{}, err
 	}
-	v := sn.catalog.describe(whole, nil)
-	out := api.Rollback{Snapshot: p.name(), DryRun: o.DryRun, ClosedConns: v.Connections}
-	if v.Connections > 0 && !o.Force && !sn.uses.ends(ctx, whole) {
-		return out, sn.catalog.connected(ctx, whole, v)
-	}
+	out := api.Rollback{Snapshot: p.name(), DryRun: o.DryRun, ClosedConns: users.Connections(interrupted.users), Interrupted: api.NameUsers(interrupted.users)}
 	var pause *history.Pause
 	if alone && !o.DryRun {
 		if pause, err = sn.History.Recorder.Pause(ctx, p.ID, p.group, p.snap.Name); err != nil {
@@ -177,7 +178,7 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 	s := sn.uses.slot(whole.key())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if out.ClosedConns, err = sn.uses.drain(ctx, whole, s, o.Force); err != nil {
+	if err := sn.users.evict(ctx, in, s); err != nil {
 		return out, err
 	}
 	if alone {

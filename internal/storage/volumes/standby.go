@@ -8,9 +8,11 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/guests"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 	"scstore/nbd"
 )
 
@@ -51,22 +53,36 @@ func (e *Exports) admitGuest(ctx context.Context, p place, readOnly, announced b
 		return nil
 	case announced && !u.Incoming:
 		// The hook cannot tell a live migration from a start that follows virsh migrate --offline.
-		if err := e.writers.checkNone(ctx, p.Holder, p); err != nil {
+		if err := e.users.checkNoWriter(ctx, p.Holder, p, nil); err != nil {
 			return err
 		}
 	}
 	// The hook sees neither a disk that is added to a running domain, nor a start that has not opened its disks yet.
-	return e.writers.checkNone(ctx, e.Here, p, u.String())
+	return e.users.checkNoWriter(ctx, e.Here, p, func(other api.VolumeUser) bool {
+		return other.Name == u.String() || other.State == users.Starting && other.Guest == u.Domain
+	})
+}
+
+// keptForDomain reports whether a libvirt domain writes a volume, and the client of ctx is no domain. admitGuest refuses
+// a second domain.
+func (e *Exports) keptForDomain(ctx context.Context, p place) bool {
+	for _, u := range e.uses.guests.Find(func(u guests.Use) bool { return u.Volume == p.ID && u.Writes() && u.Domain != "" }) {
+		if !u.Displaced && u.Alive() {
+			client, _ := guestOf(ctx)
+			return client.Domain == ""
+		}
+	}
+	return false
 }
 
 // useOf returns the use of a volume by the client of ctx, if that is a QEMU that has had it open before. Otherwise only the
 // process is set, and only for a QEMU.
 func (e *Exports) useOf(ctx context.Context, p place) (u guests.Use, known bool) {
 	guest, ok := guestOf(ctx)
-	if !ok || p.readOnly() {
+	if !ok {
 		return u, false
 	}
-	if list := e.writers.guests.Find(func(u guests.Use) bool { return u.Volume == p.ID && u.Process == guest }); len(list) > 0 {
+	if list := e.uses.guests.Find(func(u guests.Use) bool { return u.Process == guest && u.Volume == p.key().id && u.Fixed == p.fixed() }); len(list) > 0 {
 		return list[0], true
 	}
 	return guests.Use{Process: guest}, false
@@ -83,7 +99,8 @@ func (e *Exports) attach(ctx context.Context, p place, name string, u *use) func
 		since, detach := time.Now(), func(bool, bool) {}
 		guest, isGuest := guestOf(ctx)
 		if isGuest {
-			detach = e.writers.guests.Attach(guests.Use{Process: guest, Volume: p.ID, Export: guests.ExportSum(name), Fence: p.Fence, Managed: guests.IsManaged(ctx)})
+			detach = e.uses.guests.Attach(guests.Use{Process: guest, Volume: p.ID, Export: guests.ExportSum(name), Fence: p.Fence, Managed: guests.IsManaged(ctx)})
+			e.users.local.starts.end(p.ID, guest.Domain)
 		}
 		if p.Phase == meta.PhaseMoving {
 			e.watcher.wakeUp()
@@ -96,9 +113,27 @@ func (e *Exports) attach(ctx context.Context, p place, name string, u *use) func
 	}
 }
 
+// attachReader returns nbd.Export.Attach for a guest that reads an image, a snapshot or a restore point.
+func (e *Exports) attachReader(ctx context.Context, p place, name string) func() func(left, wrote bool) {
+	return func() func(left, wrote bool) {
+		guest, _ := guestOf(ctx) // if it has ended meanwhile, so does its connection
+		detach := e.uses.guests.Attach(guests.Use{Process: guest, Volume: p.key().id, Fixed: p.fixed(), Export: guests.ExportSum(name), Managed: guests.IsManaged(ctx)})
+		return func(left, _ bool) { detach(left, false) }
+	}
+}
+
+// fixed identifies the content of a place that is read-only, and is zero for a volume.
+func (p place) fixed() guests.Fixed {
+	if !p.readOnly() {
+		return guests.Fixed{}
+	}
+	_, at := p.baseOf()
+	return guests.Fixed{Snapshot: guests.ExportSum(p.key().snap), Position: guests.ExportSum(at.String())}
+}
+
 // openStandby opens a volume at the destination of its announced move.
-func (e *Exports) openStandby(ctx context.Context, p place, sb *replica.Standby) (*use, *nbd.Standby, error) {
-	u, err := e.uses.join(p, true)
+func (e *Exports) openStandby(ctx context.Context, p place, sb *replica.Standby, client api.VolumeUser) (*use, *nbd.Standby, error) {
+	u, err := e.uses.join(p, client)
 	if err != nil {
 		return nil, nil, err
 	}

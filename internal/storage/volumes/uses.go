@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/blockdev"
+	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/storage/guests"
 	"scstore/internal/storage/replica"
@@ -22,10 +23,10 @@ type uses struct {
 	*state
 	guests *guests.Registry
 
-	mu        sync.Mutex
-	slots     map[slotKey]*slot
-	conns     int             // of all slots
-	connected map[*use]string // the exports of NBD clients; without the VMs of this host
+	mu       sync.Mutex
+	slots    map[slotKey]*slot
+	conns    int                                // of all slots
+	byVolume map[scstore.VolumeID]map[*use]bool // with those of its snapshots and restore points
 }
 
 // slot is the state of one volume in this process, open or not.
@@ -35,12 +36,9 @@ type slot struct {
 	removed bool
 
 	// Guarded by uses.mu.
-	users   int             // uses without a release
-	conns   int             // of these, NBD connections
-	revoked context.Context // ends the connections when it is done
-	revoke  context.CancelFunc
-	writers map[*use]string // who can write over NBD; without the volume's VM
-	idle    chan struct{}   // closed when users becomes 0; nil if no one waits
+	users int           // uses without a release
+	conns int           // of these, NBD connections
+	idle  chan struct{} // closed when users becomes 0; nil if no one waits
 }
 
 // use is one use of an open volume.
@@ -50,8 +48,9 @@ type use struct {
 	device  blockdev.Device
 	gate    *blockdev.Gate // nil: always open
 	freeze  func(context.Context) (replica.Device, error)
-	conn    bool
+	user    api.VolumeUser // guarded by uses.mu
 	revoked context.Context
+	revoke  context.CancelFunc
 	end     func() // of the device, or nil
 	once    sync.Once
 }
@@ -63,7 +62,6 @@ func (us *uses) slot(id slotKey) *slot {
 	s := us.slots[id]
 	if s == nil {
 		s = &slot{}
-		s.revoked, s.revoke = context.WithCancel(context.Background())
 		us.slots[id] = s
 	}
 	return s
@@ -75,12 +73,11 @@ func (us *uses) dropSlot(id slotKey, s *slot) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	delete(us.slots, id)
-	s.revoke()
 }
 
 // join counts a use, until its release. Errors: ErrNotFound.
-func (us *uses) join(p place, conn bool) (*use, error) {
-	s := &slot{revoked: context.Background()} // no command waits for the users of a restore point
+func (us *uses) join(p place, user api.VolumeUser) (*use, error) {
+	s := &slot{} // no command waits for the users of a restore point
 	if !p.point {
 		s = us.slot(p.key())
 	}
@@ -92,11 +89,16 @@ func (us *uses) join(p place, conn bool) (*use, error) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	s.users++
-	if conn {
-		s.conns++
-		us.conns++
+	s.conns += user.Connections
+	us.conns += user.Connections
+	user.Volume, user.Snapshot = p.key().id, p.key().snap
+	u := &use{all: us, s: s, user: user}
+	u.revoked, u.revoke = context.WithCancel(context.Background())
+	if us.byVolume[user.Volume] == nil {
+		us.byVolume[user.Volume] = map[*use]bool{}
 	}
-	return &use{all: us, s: s, conn: conn, revoked: s.revoked}, nil
+	us.byVolume[user.Volume][u] = true
+	return u, nil
 }
 
 // release ends the use. Idempotent.
@@ -108,11 +110,11 @@ func (u *use) release() error {
 		u.all.mu.Lock()
 		defer u.all.mu.Unlock()
 		u.s.users--
-		delete(u.s.writers, u)
-		delete(u.all.connected, u)
-		if u.conn {
-			u.s.conns--
-			u.all.conns--
+		u.s.conns -= u.user.Connections
+		u.all.conns -= u.user.Connections
+		delete(u.all.byVolume[u.user.Volume], u)
+		if len(u.all.byVolume[u.user.Volume]) == 0 {
+			delete(u.all.byVolume, u.user.Volume)
 		}
 		if u.s.users == 0 && u.s.idle != nil {
 			close(u.s.idle)
@@ -122,74 +124,36 @@ func (u *use) release() error {
 	return nil
 }
 
-// drain waits until a place is unused. With force it first closes the connections, and
-// returns their number. A virtual machine has to stop in any case. Precondition: s is the slot of
-// p, and s.mu is held, so no new use begins.
-func (us *uses) drain(ctx context.Context, p place, s *slot, force bool) (closed int, err error) {
-	if !p.readOnly() {
-		if err := us.Machines.CheckUnused(ctx, p.ID, p.group); err != nil {
-			return 0, err
-		}
-		if err := us.checkNotAnnounced(p.entry); err != nil {
-			return 0, err
-		}
-		if err := us.checkNoIdleGuest(p.ID); err != nil && !force {
-			return 0, scstore.Hint(err, "shut that guest down, or take the disk from it: run scstore volume rollback (or rm) with --force")
-		}
-		defer func() {
-			if err == nil {
-				us.guests.Displace(p.ID)
-			}
-		}()
-	}
-	us.mu.Lock()
-	closed = s.conns
-	if closed > 0 && !force {
-		us.mu.Unlock()
-		return 0, scstore.Hint(fmt.Errorf("%d NBD connections: %w", closed, scstore.ErrBusy), "disconnect the clients, or close their connections: run scstore volume rollback (or rm) with --force")
-	}
-	if s.users == 0 {
-		us.mu.Unlock()
-		return 0, nil
-	}
-	if s.users > s.conns {
-		us.mu.Unlock()
-		return 0, scstore.Hint(fmt.Errorf("it is being exported: %w", scstore.ErrBusy), "wait for the export to end")
-	}
-	s.revoke()
-	s.revoked, s.revoke = context.WithCancel(context.Background())
-	idle := make(chan struct{})
-	s.idle = idle
-	us.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-	defer cancel()
-	select {
-	case <-idle:
-		return closed, nil
-	case <-ctx.Done():
-		return 0, fmt.Errorf("connections did not end within %s: %w", drainTimeout, scstore.ErrBusy)
-	}
-}
-
-// checkNoIdleGuest returns an error if a guest has a volume as its disk, and has not connected since a restart of this
-// host. Errors: ErrBusy.
-func (us *uses) checkNoIdleGuest(id scstore.VolumeID) error {
-	for _, u := range us.guests.Find(func(u guests.Use) bool { return u.Volume == id && u.Connections == 0 }) {
-		if !u.Displaced {
-			return fmt.Errorf("it is a disk of %s: %w", u.Process, scstore.ErrBusy)
-		}
-	}
-	return nil
-}
-
-// clients names the NBD clients that can write a volume.
-func (us *uses) clients(id scstore.VolumeID) []string {
+// disconnect ends the NBD connections to a place, and marks its guests, so that they get errors from then on. With
+// parts it does so for the snapshots and restore points of a volume too. It does not wait.
+func (us *uses) disconnect(key slotKey, parts bool) {
+	all := parts && key.snap == ""
+	us.guests.Displace(func(u guests.Use) bool {
+		return u.Volume == key.id && (all || u.Writes() && key.snap == "" || u.Fixed.Snapshot == guests.ExportSum(key.snap))
+	})
 	us.mu.Lock()
 	defer us.mu.Unlock()
-	if s := us.slots[slotKey{id: id}]; s != nil {
-		return slices.Collect(maps.Values(s.writers))
+	for u := range us.byVolume[key.id] {
+		if u.user.Connections > 0 && (all || u.user.Snapshot == key.snap) {
+			u.revoke()
+		}
 	}
-	return nil
+}
+
+// users returns the user of each use of a volume, or of all volumes if id is zero.
+func (us *uses) users(id scstore.VolumeID) (list []api.VolumeUser) {
+	us.mu.Lock()
+	defer us.mu.Unlock()
+	sets := []map[*use]bool{us.byVolume[id]}
+	if id.IsZero() {
+		sets = slices.Collect(maps.Values(us.byVolume))
+	}
+	for _, set := range sets {
+		for u := range set {
+			list = append(list, u.user)
+		}
+	}
+	return list
 }
 
 // Conns returns the number of all NBD connections.
@@ -199,21 +163,11 @@ func (us *uses) Conns() int {
 	return us.conns
 }
 
-// writes records that a connection can write the volume, until the release.
-func (u *use) writes(client string) {
+// writes records whether a connection can write the volume.
+func (u *use) writes(can bool) {
 	u.all.mu.Lock()
 	defer u.all.mu.Unlock()
-	if u.s.writers == nil {
-		u.s.writers = map[*use]string{}
-	}
-	u.s.writers[u] = client
-}
-
-// connects records that an NBD client has an export open, until the release.
-func (u *use) connects(export string) {
-	u.all.mu.Lock()
-	defer u.all.mu.Unlock()
-	u.all.connected[u] = export
+	u.user.Writes = can
 }
 
 // connections returns the open NBD connections of a slot.
@@ -230,15 +184,7 @@ func (us *uses) connections(id slotKey) int {
 // host notices a little late that a program has closed a file or disconnected.
 const closePatience = time.Second
 
-// ends reports whether the last use of a place ends by itself within closePatience.
-func (us *uses) ends(ctx context.Context, p place) bool {
-	s := us.slot(p.key())
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return us.unused(ctx, s)
-}
-
-// unused waits closePatience until a slot is unused. Precondition: s.mu is held.
+// unused waits at most drainTimeout until a slot is unused. Precondition: s.mu is held.
 func (us *uses) unused(ctx context.Context, s *slot) bool {
 	us.mu.Lock()
 	if s.users == 0 {
@@ -248,7 +194,7 @@ func (us *uses) unused(ctx context.Context, s *slot) bool {
 	idle := make(chan struct{})
 	s.idle = idle
 	us.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, closePatience)
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	select {
 	case <-idle:
@@ -268,8 +214,8 @@ const (
 )
 
 // open opens a place for one use.
-func (us *uses) open(ctx context.Context, p place, conn bool) (*use, error) {
-	u, err := us.join(p, conn)
+func (us *uses) open(ctx context.Context, p place, user api.VolumeUser) (*use, error) {
+	u, err := us.join(p, user)
 	if err != nil {
 		return nil, err
 	}

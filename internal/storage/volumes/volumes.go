@@ -46,11 +46,11 @@ type Hosts interface {
 // Machines are asked before one of their disks is changed or taken. *lifecycle.Manager says more.
 type Machines interface {
 	MachineOf(disk scstore.VolumeID, g meta.GroupID) (meta.PlacedVM, bool)
-	CheckNoCD(image scstore.VolumeID) error
+	MachinesUsing(r meta.Record, g meta.GroupID) []api.VolumeUser
 	SnapshotsWith(disk scstore.VolumeID, g meta.GroupID, snap meta.Snap) []string
 	ForgetPart(ctx context.Context, disk meta.VMSnapshotDisk, name string) error
 	DisksInUse() (map[scstore.VolumeID]bool, error)
-	CheckUnused(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) error
+	HasProcess(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) bool
 	ResizeDisk(ctx context.Context, disk scstore.VolumeID, g meta.GroupID, sizeBytes int64, resize func() error) error
 	Arriving(disk meta.Record, g meta.GroupID) (nbd.Export, bool)
 }
@@ -60,7 +60,7 @@ type Mount interface {
 	Settle(ctx context.Context, id scstore.VolumeID) error
 	Invalidate(id scstore.VolumeID)
 	Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool)
-	Writers(id scstore.VolumeID, pathOf func(scstore.VolumeID) string) []string
+	Programs(id scstore.VolumeID, uses []api.VolumeUser) []api.VolumeUser
 }
 
 // Store is the local store. Its tables are only counted: content is read through Replicas. *block.Store says more.
@@ -114,7 +114,7 @@ type Calls struct {
 	*Mover
 	*Flattener
 	*Announcer
-	*Writers
+	*LocalUse
 }
 
 // Volumes has the parts of this package, connected.
@@ -134,6 +134,8 @@ type Volumes struct {
 	Restorer    Restorer
 	Watcher     *Watcher
 	Guests      *guests.Registry
+	VolumeUsers *Users
+	FileUsers   *FileUsers
 	*records
 	*uses
 }
@@ -148,21 +150,23 @@ func New(o Options) *Volumes {
 	locator := &locator{st, v.records}
 	sizes := &sizes{st}
 	v.Guests = guests.Open(filepath.Join(o.Dir, guestsName), st.announcements().Displaced, o.Logger)
-	v.uses = &uses{state: st, guests: v.Guests, slots: map[slotKey]*slot{}, connected: map[*use]string{}}
-	v.Writers = &Writers{st, v.records, v.Names, v.uses, v.Guests}
+	v.uses = &uses{state: st, guests: v.Guests, slots: map[slotKey]*slot{}, byVolume: map[scstore.VolumeID]map[*use]bool{}}
+	v.LocalUse = &LocalUse{state: st, records: v.records, names: v.Names, uses: v.uses, guests: v.Guests}
+	v.VolumeUsers = &Users{st, v.LocalUse}
+	v.FileUsers = &FileUsers{users: v.VolumeUsers}
 	counter := &counter{st, make(chan struct{}, maxCounts)}
 	v.Meter, v.Releaser = &Meter{st, v.records, v.Names, counter}, Releaser{st}
-	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.Writers}
+	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.VolumeUsers}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
 	v.Trash, v.Restorer = &Trash{st, v.Names}, Restorer{v.Creator}
-	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.Catalog, v.Trash}
+	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.VolumeUsers, v.Catalog, v.Trash}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}
-	v.Watcher = &Watcher{state: st, writers: v.Writers, wake: make(chan struct{}, 1), watched: map[handoff.Announcement]*watched{}}
-	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.Writers}
+	v.Watcher = &Watcher{state: st, local: v.LocalUse, wake: make(chan struct{}, 1), watched: map[handoff.Announcement]*watched{}}
+	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers}
 	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}
-	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.Writers, v.Watcher}
-	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.Catalog}
+	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.VolumeUsers, v.Watcher}
+	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.Catalog}
 	v.Flattener = &Flattener{st, v.Names, v.Owners}
 	v.Groups = &Groups{st}
 	v.Census = &Census{st, v.records, locator}

@@ -26,8 +26,8 @@ const (
 // an owner it starts the hand-off when the last writer has left, which moves a guest that only reads.
 type Watcher struct {
 	*state
-	writers *Writers
-	wake    chan struct{}
+	local *LocalUse
+	wake  chan struct{}
 
 	mu      sync.Mutex
 	watched map[handoff.Announcement]*watched
@@ -89,8 +89,8 @@ func (w *Watcher) Watch(ctx context.Context) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	for ctx.Err() == nil {
-		for _, u := range w.writers.guests.Sweep() {
-			w.leaves(departure{volume: u.Volume, since: time.Now(), writer: !u.Displaced})
+		for _, u := range w.local.guests.Sweep() {
+			w.leaves(departure{volume: u.Volume, since: time.Now(), writer: u.Writes() && !u.Displaced})
 		}
 		pause := idleWatchInterval
 		list, ended := w.refresh()
@@ -131,7 +131,7 @@ func (w *Watcher) due(a replica.Announcement) func(context.Context) {
 	if !a.Current {
 		return nil
 	}
-	used := slices.ContainsFunc(a.Volumes(), func(id scstore.VolumeID) bool { return len(w.writers.here(id)) > 0 })
+	used := slices.ContainsFunc(a.Volumes(), w.local.isWritten)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	known, request := w.watch(a), w.announcements().Take
@@ -168,7 +168,7 @@ func (w *Watcher) finish(ctx context.Context, a replica.Announcement) {
 		}
 		for _, id := range intent.Volumes {
 			w.Protection.Planner.KeepFormer(ctx, id, g, w.Here)
-			if name, ok := w.writers.names.NameHere(id.String()); ok {
+			if name, ok := w.local.names.NameHere(id.String()); ok {
 				w.Moved(ctx, name, w.hostName(a.From), w.hostName(a.To))
 			}
 		}

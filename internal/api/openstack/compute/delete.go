@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"time"
 
 	"scstore"
@@ -120,7 +121,12 @@ func takeApart(c *cloud.Call, s *instance) error {
 	if s.vm == nil {
 		return nil
 	}
-	_, err := c.Service.RemoveVM(c.Ctx, s.vm.Name, api.RemoveOptions{Force: true})
+	r, err := c.Service.RemoveVM(c.Ctx, s.vm.Name, api.RemoveOptions{Force: true})
+	for _, port := range r.KeptPorts { // in this API a port belongs to its server, and never to a volume
+		if err == nil {
+			err = cloud.Gone(c.Service.DetachPort(c.Elevated(scstore.RoleOperator), path.Dir(port), path.Base(port)))
+		}
+	}
 	return cloud.Gone(err)
 }
 

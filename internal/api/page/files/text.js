@@ -56,7 +56,7 @@ const dependentKinds = {
   vm: 'VM', arriving: 'the arrival of', creation: 'the creation of', copy: 'the only copy of', sync: 'the synchronous copy of', client: 'a client of',
   address: 'the public address', nat: 'NAT connections of', vote: 'its vote',
 };
-export const dependentText = ({ kind, name, why }) => [dependentKinds[kind] ?? kind, name, why && `(${why})`].filter(Boolean).join(' ');
+export const dependentText = ({ kind, name, user, why }) => [user ? `${user}, which uses` : dependentKinds[kind] ?? kind, name, why && `(${why})`].filter(Boolean).join(' ');
 
 // quote returns a word for a shell. Unseen characters need the quotes $'...', which bash and zsh have.
 export function quote(word) {
@@ -81,3 +81,9 @@ export function csv(rows) {
   const cell = (v) => (typeof v === 'number' ? v : `"${visible(v ?? '').replace(/^\s*[=+\-@]/, "'$&").replaceAll('"', '""')}"`);
   return '\ufeff' + rows.map((row) => row.map(cell).join(',') + '\r\n').join('');
 }
+
+// usersText returns a line for each user of a volume or an image, and one for the hosts that have not answered.
+export const usersText = ({ users = [], users_unknown_at: unknown }) => [
+  ...users.map((u) => [u.name, u.host && `at ${u.host}`, u.snapshot && `(reading @${u.snapshot})`].filter(Boolean).join(' ')),
+  ...(unknown ? [`not known at ${unknown.join(', ')}`] : []),
+];

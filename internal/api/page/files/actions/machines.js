@@ -85,6 +85,7 @@ export function removeMachines(vms) {
     command: ({ name }, v, dry) => command('vm rm', name, { ...v, 'dry-run': dry }),
     dryRun: (vm, v) => remove(vm, v, true).then((r) => [
       `VM ${vm.name} would be ${isOff(r.vm) ? '' : 'powered off and '}removed${r.removed.length ? `, with the volumes ${r.removed.join(', ')}` : ''}. ${removalText(r)}`,
+      r.interrupted && `This would interrupt ${r.interrupted}.`, r.kept_ports && `These ports would stay with their volumes: ${r.kept_ports.join(', ')}.`,
       r.kept.length && `These volumes were not created with it, and would stay: ${r.kept.join(', ')}.`,
     ]),
     async run(vm, v) {

@@ -53,7 +53,7 @@ export const renameVolume = ({ name }) => ask({
 
 export const moveVolume = (volume, cluster) => ask({
   title: `Move ${volume.name}`,
-  text: 'Open connections are closed, and clients have to connect to the new host. The data follow in the background.',
+  text: `Open connections are closed, and clients have to connect to the new host. The data follow in the background.${volume.users ? ` It is used by ${volume.users.map((u) => u.name).join(', ')}.` : ''}`,
   verb: 'Move',
   fields: [{ name: 'to', label: 'To', options: targets(cluster, ownerOf(volume)) }],
   command: ({ to }) => command('volume move', volume.name, { to }),
@@ -73,6 +73,7 @@ export function removeVolume(name) {
     fields: [closeField, kind === 'Volume' && purgeField],
     command: (v, dry) => command('volume rm', name, { ...v, 'dry-run': dry }),
     dryRun: (v) => remove(v, true).then((r) => preview(`${kind} ${name} would be removed. ${removalText(r)}`,
+      r.interrupted && `This would interrupt ${r.interrupted}.`,
       r.closed_connections && `${count(r.closed_connections, 'connection')} would be closed.`, r.part_of?.map((whole) => `The VM snapshot ${whole} would lose this disk, and could no longer be restored.`))),
     async run(v) {
       leavePage('volumes', name);

@@ -42,9 +42,15 @@ export function hosts(get, cluster) {
 }
 
 // drainState says whether a host that is being drained can be switched off. Only a fresh answer can say yes.
-function drainState(get, name) {
+function drainState(get, host) {
+  const { name } = host;
+  const drain = get('status')?.drains?.find((d) => d.host === placeOf(host));
   const [source, left] = [path`hosts/${name}/dependents`, get(path`hosts/${name}/dependents`)];
-  if (!left || failing(source)) return h('div.alert.warn', h('p', 'It is not known yet whether this host can be switched off.'));
+  if (!left || failing(source) || (!left.length && (!drain || failing('status')))) return h('div.alert.warn', h('p', 'It is not known yet whether this host can be switched off.'));
+  if (!left.length && drain.weakened) {
+    return h('div.alert.warn', h('p', 'This host holds copies that no other host takes over. While it is off:'), drain.weakened.slice(0, maxDependents).map((s) => h('p', s.text)),
+      drain.weakened.length > maxDependents && h('p', `and ${drain.weakened.length - maxDependents} more`));
+  }
   if (!left.length) return h('div.alert.good', h('p', 'Nothing depends on this host. It can be switched off.'));
   return h('div.alert.warn', h('p', 'Do not switch this host off yet. It still has:'),
     left.slice(0, maxDependents).map((d) => h('p', dependentText(d))), left.length > maxDependents && h('p', `and ${left.length - maxDependents} more`));
@@ -59,7 +65,7 @@ export function host(get, cluster, name) {
       button('Drain', () => drainHost(found)), found.leaving && button('End the drain', () => endDrain(found)),
       maintenance ? button('End the maintenance', () => endMaintenance(found)) : button('Maintenance', () => beginMaintenance(found)),
     ], hasRole('admin') && !found.here && button('Remove', () => removeHost(found))),
-    h('div', found.leaving && drainState(get, name)),
+    h('div', found.leaving && drainState(get, found)),
     jobCards(get(runningJobs)?.jobs.filter((job) => job.host === placeOf(found) || job.about === name)),
     card('Host', facts({
       State: [badge(hostState(found)), why(found), maintenance && h('div.why.warn', maintenanceText(maintenance))], Site: found.site, Addresses: found.addresses?.join(', '),

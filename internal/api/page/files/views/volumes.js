@@ -10,7 +10,7 @@ import { runningJobs } from '../live.js';
 import { badge, button, card, facts, heading, link, reasons } from '../parts.js';
 import { mayChange, mayCreate } from '../rights.js';
 import { compare, table } from '../table.js';
-import { bytes, duration, moment, placementText } from '../text.js';
+import { bytes, duration, moment, placementText, usersText } from '../text.js';
 import { branches } from './branches.js';
 import { jobCards } from './jobs.js';
 import { past } from './past.js';
@@ -41,6 +41,7 @@ export function volumes(get, cluster) {
       { title: 'Name', value: (v) => v.name, show: (v) => [link('volumes', v.name), v.where?.branches && h('p.why.warn', 'has a branch')] },
       size,
       { title: 'Owner', value: ownerOf, show: (v) => ownerCell(v, cluster) },
+      { title: 'Used by', wide: true, value: (v) => usersText(v).join(', ') },
       { title: 'Copies', wide: true, value: (v) => copies(v.where).map((c) => c.site).join(' '), show: (v) => copies(v.where).map((c) => {
         const { level, text } = copyState(v.where, c, cluster);
         return badge({ level, text: text === 'current' ? c.site : `${c.site}: ${text}` });
@@ -69,6 +70,7 @@ export function volume(get, cluster, name) {
     h('div.columns',
       card('Volume', facts({
         Size: bytes(v.size_bytes), 'Its own data': v.data_bytes != null && bytes(v.data_bytes), Base: v.base, Owner: ownerCell(v, cluster),
+        'Used by': usersText(v).join(', ') || 'nobody',
         'Still to fetch': w?.tether && `${bytes(w.tether.missing_bytes)} from ${w.tether.source}`,
         Snapshots: !alone && v.snapshots?.map((s) => s.name).join(', '), Created: v.created_at && moment(v.created_at),
       })),

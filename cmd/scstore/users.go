@@ -1,0 +1,48 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"scstore/internal/api"
+)
+
+// usedBy names the first user of a volume for a table. It does not say that there is none while a host is silent.
+func usedBy(v api.Volume) string {
+	switch n := len(v.Users); {
+	case n > 1:
+		return fmt.Sprintf("%s and %d more", v.Users[0], n-1)
+	case n == 1:
+		return v.Users[0].String()
+	case len(v.UsersUnknownAt) > 0:
+		return "?"
+	}
+	return "-"
+}
+
+func printUsers(line func(key, format string, args ...any), v api.Volume) {
+	for _, u := range v.Users {
+		switch {
+		case u.Kind == api.UserCD:
+			line("used by", "%s, as its CD", u)
+		case u.Kind == api.UserVM && u.State != "":
+			line("used by", "%s, %s", u, u.State)
+		case u.Writes:
+			line("used by", "%s, which can write it", u)
+		default:
+			line("used by", "%s", u)
+		}
+	}
+	if len(v.UsersUnknownAt) > 0 {
+		line("used by", "unknown at %s", strings.Join(v.UsersUnknownAt, ", "))
+	}
+}
+
+// warnInterrupted names the users from whom a command takes a disk.
+func (e *environ) warnInterrupted(users string, dryRun bool) {
+	if users != "" && dryRun {
+		e.message("warning: this would interrupt %s", users)
+	} else if users != "" {
+		e.message("warning: this has interrupted %s", users)
+	}
+}
