@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -120,7 +121,7 @@ func TestAnnounce_EndsWithoutAMove(t *testing.T) {
 	if c := dial(t, s.Host("b").URL("one")); !c.ReadOnly() {
 		t.Error("the export is still writable")
 	}
-	if _, err := s.Run(t.Context(), "b", "volume", "move", "one", "--to", "b", "--if-unused"); !strings.Contains(fmt.Sprint(err), "is in use at host a1") {
+	if _, err := s.Run(t.Context(), "b", "volume", "move", "one", "--to", "b", "--if-unused"); !strings.Contains(fmt.Sprint(err), fmt.Sprintf("(pid %d) at host a1", os.Getpid())) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 	check(t, owner.Close())

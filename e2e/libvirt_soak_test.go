@@ -227,7 +227,10 @@ func TestLibvirt_BlockCopyAndSnapshots(t *testing.T) {
 	if xml := l.must(l.virsh("a", "dumpxml", "--inactive", "web")); strings.Count(xml, "protocol='nbd'") != 2 {
 		t.Errorf("the next start would use the old files:\n%s", xml)
 	}
-	if said, _ := l.s.Run(t.Context(), "a", "doctor"); !strings.Contains(said, "error_policy") {
+	if strings.Contains(l.disk("vda", "vda"), "<reconnect") { // libvirt 9.2 and later
+		l.restart("a")
+		l.works("a")
+	} else if said := l.says("a", "doctor"); !strings.Contains(said, "error_policy") {
 		t.Errorf("doctor does not say that a restart would harm the guest: %s", said)
 	}
 	l.must(l.migrate("a", "--persistent"))

@@ -23,7 +23,8 @@ import (
 
 // machineScript gives a site the folders and the name of a machine of its own. $1 is the folder that has them.
 const machineScript = `set -e
-for folder in run etc/libvirt etc/apparmor.d/local var/lib/libvirt var/log/libvirt var/cache/libvirt; do
+mkdir -p "$1/etc" && cp -a /etc/apparmor.d "$1/etc"
+for folder in run etc/libvirt etc/apparmor.d var/lib/libvirt var/log/libvirt var/cache/libvirt; do
 	mkdir -p "$1/$folder" && mount --bind "$1/$folder" "/$folder"
 done
 # With a /dev/kvm that does not work, libvirt probes QEMU again for each command.

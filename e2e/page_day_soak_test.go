@@ -170,3 +170,18 @@ func goBackOnThePage(b *browser, name string) {
 	b.confirm("Start", "was started")
 	b.askKeeper("?", "a")
 }
+
+func TestPage_NamesUsersAndWhatADrainedHostStillHolds(t *testing.T) {
+	s := startEmptyPageSites(t)
+	at(t, s.Sites, "fra", "volume", "create", "db", "--size", "1M")
+	at(t, s.Sites, "fra", "placement", "set", "db", "--replicas", "fra,nyc")
+	check(t, dial(t, s.Host("fra").URL("db")).WriteAt(t.Context(), []byte("data"), 0, 0))
+	waitCurrent(t, s.Sites, "fra", "db", "nyc")
+	ann := s.browse("ann")
+	ann.press("Volumes")
+	ann.sees("main", fmt.Sprintf("(pid %d) at fra1", os.Getpid()))
+	at(t, s.Sites, "fra", "host", "drain", "nyc1")
+	ann.press("Hosts", "nyc1")
+	ann.sees("main", "This host holds copies that no other host takes over")
+	ann.lacks("main", "Nothing depends on this host")
+}

@@ -413,7 +413,7 @@ func (c *conn) check(req request) (e Errno, message string) {
 	case req.cmd == CmdBlockStatus && req.length == 0:
 		return EINVAL, "empty range"
 	}
-	return 0, ""
+	return c.checkStandby(req)
 }
 
 // failureBytes is the longest error reply.

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"scstore/fs/blockdev"
-
 	"scstore"
+	"scstore/fs/blockdev"
 )
 
 // handshake negotiates (fixed newstyle). If ok is true, c.export is open and the

@@ -2,6 +2,7 @@ package nbd
 
 import (
 	"context"
+	"log/slog"
 
 	"scstore/fs/blockdev"
 )
@@ -14,6 +15,8 @@ type Standby struct {
 	Open func(ctx context.Context) blockdev.Device
 	// Take asks for the export's gate to be opened. It does not wait.
 	Take func()
+	// Refusal, if not nil, is asked before Take. With an error the write fails instead, and the export stays where it is.
+	Refusal func() error
 	// Over ends when the export's own device serves requests.
 	Over context.Context
 }
@@ -38,6 +41,17 @@ func (c *conn) enterStandby() {
 	}()
 	c.standby = &standby{gate: c.export.Gate, stop: func() { cancel(); <-done }}
 	c.dev, c.export.Gate = c.export.Standby.Open(ctx), nil
+}
+
+// checkStandby returns why a request must not bring the export to this server.
+func (c *conn) checkStandby(req request) (e Errno, message string) {
+	if s := c.export.Standby; c.standby != nil && req.changes() && s.Refusal != nil {
+		if err := s.Refusal(); err != nil {
+			c.s.clients.log(c.log, slog.LevelWarn, "nbd write refused", err, "volume", c.export.Name)
+			return EPERM, err.Error()
+		}
+	}
+	return 0, ""
 }
 
 // leaveStandby changes to the export's own device if the connection writes, or the export is served here by now.

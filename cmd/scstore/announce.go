@@ -20,6 +20,9 @@ func (e *environ) announce(ctx context.Context, c *api.Client, req api.Announce)
 		return err
 	}
 	e.message("the exports at %s are writable now; %s stays the owner until the first write there", a.To, a.From)
+	if a.Interrupted != "" {
+		e.message("warning: that write will interrupt %s", a.Interrupted)
+	}
 	return e.print(a, func(w io.Writer) {
 		printAnnouncement(func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }, a)
 	})

@@ -109,6 +109,13 @@ func (e *environ) leave(ctx context.Context, c *api.Client, host string, req api
 	}
 	for _, vm := range d.VMs {
 		e.warnAffinity(vm.Warnings)
+		e.warnInterrupted(vm.Interrupted, d.DryRun)
+	}
+	for _, users := range d.Interrupted {
+		e.warnInterrupted(users, false)
+	}
+	for _, client := range d.Awaited {
+		e.message("warning: the drain would wait for %s; %s", client, client.Hint)
 	}
 	for _, s := range d.Weakened {
 		e.message("warning: while the host is off, %s", s.Text)

@@ -46,6 +46,8 @@ type libvirtReport struct {
 	Files    []string `json:"files"`    // that were written or removed
 	Reloaded bool     `json:"reloaded"` // a running daemon was told to look for hooks
 	DryRun   bool     `json:"dry_run"`
+
+	Problems []api.Finding `json:"problems,omitempty"` // what AppArmor would still deny
 }
 
 func newLibvirtSetup(e *environ) *cobra.Command {
@@ -56,7 +58,7 @@ func newLibvirtSetup(e *environ) *cobra.Command {
 		Long: `Connect libvirt to the scstore host on this machine. Run the command as root, once on each
 machine. It is safe to repeat, and does not disturb running guests.
 
-The command opens an NBD socket for QEMU's user, adds an AppArmor rule for the socket,
+The command opens an NBD socket for QEMU's user, adds and loads rules for AppArmor,
 installs the hook /etc/libvirt/hooks/qemu.d/scstore, and reloads libvirt. From then on,
 virsh start moves a domain's volumes to this host unless they have another writer, and virsh
 migrate --live moves them with the guest. Domains without scstore disks are not affected.
@@ -95,6 +97,10 @@ func (e *environ) explainLibvirt(r libvirtReport) {
 		e.message("nothing was changed")
 	case r.Socket == "":
 		e.message("libvirt is no longer connected with this host")
+	case len(r.Problems) > 0:
+		for _, p := range r.Problems {
+			e.message("warning: %s; %s", p.Message, p.Hint)
+		}
 	case folder != "":
 		e.message("QEMU's user may be unable to reach the socket; if so, run: chmod o+x %s", shell.Operand(folder))
 	case r.Reloaded:
@@ -135,7 +141,8 @@ func (e *environ) setUpLibvirt(ctx context.Context, c *api.Client, o libvirtSetu
 	if daemon := libvirt.Daemon(); daemon != nil {
 		r.Reloaded, err = true, daemon.Signal(syscall.SIGHUP)
 	}
-	return r, err
+	r.Problems = in.Findings()
+	return r, errors.Join(err, in.ReloadProfiles(ctx))
 }
 
 // libvirtInstallation finds out how the hook reaches the host.
@@ -174,10 +181,17 @@ func newLibvirtHook(e *environ) *cobra.Command {
 			if err != nil && slices.ContainsFunc(sockets, func(s string) bool { return bytes.Contains(text, []byte(s)) }) {
 				return err
 			}
-			if event, concerns := domain.Event(args[0], sockets); concerns {
-				return callHook(cmd.Context(), c, event)
+			event, concerns := domain.Event(args[0], sockets)
+			if !concerns {
+				return nil
 			}
-			return nil
+			if event.Operation == libvirt.OpRestore || event.Operation == libvirt.OpRelease {
+				event.ManagedSave, event.Unsaved = domain.ManagedSave(), libvirt.Unsaved(os.Getenv(libvirt.ReasonVariable))
+			}
+			if err = callHook(cmd.Context(), c, event); err == nil && event.Operation == libvirt.OpRestore {
+				_, err = e.stdout.Write(domain.Remarked(text))
+			}
+			return err
 		}),
 	}
 	cmd.Flags().StringArrayVar(&sockets, "socket", nil, "an NBD socket of the host")
@@ -201,7 +215,7 @@ func callHook(ctx context.Context, c *api.Client, event api.LibvirtEvent) error 
 }
 
 // printDiskXML is nbd url --libvirt. A volume is writable in it at any host, because the hook brings the volume there.
-func (e *environ) printDiskXML(n api.NBD, x api.NBDExport, target string) error {
+func (e *environ) printDiskXML(ctx context.Context, n api.NBD, x api.NBDExport, target string) error {
 	own, isUnix := strings.CutPrefix(n.Address, "unix:")
 	if n.Libvirt == "" && !isUnix {
 		return scstore.Hint(fmt.Errorf("the host has no socket for libvirt: %w", scstore.ErrNotFound), "run scstore libvirt setup first")
@@ -213,7 +227,7 @@ func (e *environ) printDiskXML(n api.NBD, x api.NBDExport, target string) error 
 	if n.Libvirt == "" {
 		e.message("QEMU's user may lack access to this socket, and the disk will not follow its guest: run scstore libvirt setup, and then this command again")
 	}
-	return e.printXML(text)
+	return e.printXML(libvirt.WithReconnect(ctx, text))
 }
 
 func (e *environ) printXML(text string) error {

@@ -9,10 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"scstore"
-
 	"github.com/spf13/cobra"
 
+	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/storage/users"
 )
@@ -83,7 +82,7 @@ func (o moveFlags) check(cmd *cobra.Command, volumes []string) error {
 	case o.onWrite && o.IfUnused:
 		return usageError(cmd, "--on-write is for volumes that are in use, so it does not take --if-unused")
 	case !o.onWrite && expires:
-		return usageError(cmd, "--expires needs --on-write")
+		return usageError(cmd, "you need --on-write for --expires")
 	case !o.onWrite && !o.IfUnused && len(volumes) > 1:
 		return usageError(cmd, "several volumes need --on-write or --if-unused")
 	}

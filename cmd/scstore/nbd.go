@@ -79,7 +79,7 @@ With --libvirt, print the <disk> element for a domain (see scstore libvirt setup
 			case err != nil:
 				return err
 			case xml:
-				return e.printDiskXML(n, x, target)
+				return e.printDiskXML(cmd.Context(), n, x, target)
 			}
 			return e.printURL(n, x, qemu, folder)
 		}),

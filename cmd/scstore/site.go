@@ -243,14 +243,14 @@ the host anyway, and loses those data and addresses.`,
 				e.message("it writes, or is the only host with the newest data of: %s", strings.Join(r.Only, ", "))
 			}
 			for _, d := range r.Dependents {
-				if d.Kind == api.DependsAddress || d.Kind == api.DependsNAT {
+				if d.Kind == api.DependsAddress || d.Kind == api.DependsNAT || d.Kind == api.DependsClient || d.Kind == api.DependsJob {
 					e.message("it has %v", d)
 				}
 			}
 			return e.print(r, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&o.Force, "force", false, "remove the host even if this loses data, or a public address that is in use")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "remove the host even if this loses data or a public address, or interrupts its clients")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be lost, and change nothing")
 	return cmd
 }

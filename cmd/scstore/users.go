@@ -2,10 +2,19 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"scstore/internal/api"
 )
+
+// usersColumn returns the last column of a table, with the tab before it. It is left out if nothing has a user.
+func usersColumn(list []api.Volume) (heading string, cell func(api.Volume) string) {
+	if !slices.ContainsFunc(list, func(v api.Volume) bool { return len(v.Users) > 0 }) {
+		return "", func(api.Volume) string { return "" }
+	}
+	return "\tUSED BY", func(v api.Volume) string { return "\t" + usedBy(v) }
+}
 
 // usedBy names the first user of a volume for a table. It does not say that there is none while a host is silent.
 func usedBy(v api.Volume) string {

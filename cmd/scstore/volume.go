@@ -218,21 +218,22 @@ func (e *environ) listTrash(ctx context.Context, c *api.Client) error {
 }
 
 func printList(w io.Writer, kind api.Kind, list []api.Volume) {
+	heading, cell := usersColumn(list)
 	if kind == api.KindImage {
-		fmt.Fprintln(w, "NAME\tSIZE\tDATA\tCLONES\tUSED BY")
+		fmt.Fprintln(w, "NAME\tSIZE\tDATA\tCLONES"+heading)
 		for _, v := range list {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), len(v.Clones), usedBy(v))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), len(v.Clones), cell(v))
 		}
 		return
 	}
-	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tSTORED\tBASE\tCONNECTIONS\tOWNER\tUSED BY")
+	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tSTORED\tBASE\tCONNECTIONS\tOWNER"+heading)
 	for _, v := range list {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), dataSize(v.StoredBytes), orDash(v.Base), v.Connections, ownerOf(v), usedBy(v))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s%s\n", v.Name, humanSize(v.SizeBytes), dataSize(v.DataBytes), dataSize(v.StoredBytes), orDash(v.Base), v.Connections, ownerOf(v), cell(v))
 		if v.Where == nil {
 			continue
 		}
 		for _, branch := range v.Where.Branches {
-			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t0\t-\t-\n", branch, humanSize(v.SizeBytes))
+			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t0\t-%s\n", branch, humanSize(v.SizeBytes), cell(api.Volume{}))
 		}
 	}
 }

@@ -200,6 +200,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 			c.Op = meta.ClaimFork{ID: volumeID(1), Fence: 1, Disk: diskA}
 		case seed%24 == 22 && random.IntN(3) == 0:
 			c.Op = other.past()
+		case seed%24 == 22 && n == 1:
+			c.Op = tie(other.disk(), 1)
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:
 			c.Op = other.op()
 		}

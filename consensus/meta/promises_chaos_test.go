@@ -158,12 +158,16 @@ func (p *pledges) follow(s *meta.State, op meta.Op, code meta.Code) error {
 
 // promisesHistory applies random commands at two hosts, one of which restarts from its snapshot now and then.
 func promisesHistory(t *testing.T, seed uint64, seen map[string]int) error {
-	c := &chaos{pick: rand.New(rand.NewPCG(seed, 14)).IntN, s: sealedVM(t), peer: meta.NewGroup(3), promises: true, n: 100}
+	return historyFrom(t, sealedVM(t), (*chaos).gentle, seed, seen)
+}
+
+func historyFrom(t *testing.T, s *meta.State, draw func(*chaos) meta.Op, seed uint64, seen map[string]int) error {
+	c := &chaos{pick: rand.New(rand.NewPCG(seed, 14)).IntN, s: s, peer: meta.NewGroup(3), promises: true, n: 100}
 	addVolume(t, c.s, 3)
 	made(t, c.s, meta.AdmitDisk{Disk: "disk-e", Site: siteB}, automatic(3, meta.ModeAsync+meta.Mode(seed%2), siteB))
 	twin, p := reopen(t, c.s), pledges{moments: map[string]bool{}, seen: seen}
 	for step := range 300 {
-		op := c.gentle()
+		op := draw(c)
 		r := c.s.Apply(meta.Command{Op: op})
 		if r.Code == meta.CodeOK {
 			seen[fmt.Sprintf("%T", op)]++

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"scstore"
 	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/annex"
 	"scstore/consensus/meta/internal/subject"
@@ -112,7 +113,13 @@ var subjects = []struct {
 	{ops: volumes.PastOps, scope: subject.ScopeVolumes, level: LevelHistory, init: func(s *State) subject.Part {
 		return volumes.Pasts{State: &s.volumeState}
 	}},
+	{ops: volumes.TieOps, scope: subject.ScopeVolumes, level: LevelTies, init: func(s *State) subject.Part {
+		return volumes.Ties{State: &s.volumeState}
+	}},
 }
+
+// Together returns the volumes that fail over with one, ascending: those of its VM or its tie, or else the volume alone.
+func (s *State) Together(id scstore.VolumeID) []scstore.VolumeID { return s.volumeState.Together(id) }
 
 // Accounts returns the queries about users and projects.
 func (s *State) Accounts() *accounts.State { return &s.accounts }

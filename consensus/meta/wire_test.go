@@ -110,6 +110,7 @@ func clusterCommands() map[string]meta.Command {
 	maps.Copy(list, routingOps)
 	maps.Copy(list, promiseOps)
 	maps.Copy(list, pastOps)
+	list["tie"] = tie(diskA, 1, 2)
 	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Lease: meta.Lease{Kind: meta.LeaseMaintenance, Renewal: 6}, LeftMs: 9}}}
 	list["set_identity"] = setIdentity
 	list["renew_replica"] = meta.RenewReplica{Group: 2, Disk: diskA, Old: 3}
@@ -326,7 +327,7 @@ func TestGolden_State(t *testing.T) {
 	for name, s := range map[string]*meta.State{
 		"names": namesState(t), "volumes": volumesState(t), "names_empty": meta.NewGroup(meta.GroupNamespace), "volumes_empty": meta.NewGroup(meta.FirstVolumes),
 		"annex": annexState(t), "taken_over": takenOver(t), "schedules": schedulesState(t), "transient": made(t, volumesState(t), meta.SetLevel{Level: meta.LevelSchedule}, scheduleOps["mark_disk"]),
-		"accounts": accountsState(t), "vms": vmState(t), "vm_names": vmNames(t), "promises": promisesState(t), "past": pastState(t), "settings": settingsState(t), "level": made(t, vmState(t), meta.SetLevel{Level: meta.LevelXattrs}),
+		"accounts": accountsState(t), "vms": vmState(t), "vm_names": vmNames(t), "promises": promisesState(t), "past": pastState(t), "ties": tiedState(t), "settings": settingsState(t), "level": made(t, vmState(t), meta.SetLevel{Level: meta.LevelXattrs}),
 	} {
 		golden(t, "v1/state_"+name, s.AppendTo(nil))
 		reopen(t, s)
@@ -388,7 +389,7 @@ func FuzzParseCommand(f *testing.F) {
 		based.Apply(meta.Command{Op: meta.CreateVolume{ID: volumeID(7), SizeBytes: scstore.BlockSize, Base: volumeID(1), BasePosition: pos(0, 1)}})
 		third := meta.NewGroup(3)
 		third.Apply(meta.Command{Op: meta.RemoveDisk{Disk: diskB}})
-		for _, s := range []*meta.State{third, based, namesState(t), volumesState(t), networksState(t), vmState(t), promisesState(t), settingsState(t), pastState(t)} {
+		for _, s := range []*meta.State{third, based, namesState(t), volumesState(t), networksState(t), vmState(t), promisesState(t), settingsState(t), pastState(t), tiedState(t)} {
 			s.Apply(c)
 			reopen(t, s)
 		}
@@ -407,6 +408,7 @@ func FuzzParseState(f *testing.F) {
 	f.Add(vmNames(f).AppendTo(nil))
 	f.Add(promisesState(f).AppendTo(nil))
 	f.Add(pastState(f).AppendTo(nil))
+	f.Add(tiedState(f).AppendTo(nil))
 	f.Add(settingsState(f).AppendTo(nil))
 	f.Add(gatewayState(f).AppendTo(nil))
 	f.Add(made(f, networksState(f), meta.SetLevel{Level: meta.MaxLevel}).AppendTo(nil))

@@ -11,12 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"scstore/fs/blockdev"
-
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"scstore"
+	"scstore/fs/blockdev"
 )
 
 const (

@@ -51,6 +51,8 @@ type Announcement struct {
 	From      string   `json:"from"`
 	To        string   `json:"to"`
 	ExpiresMs int64    `json:"expires_ms"` // it ends when no client was connected at the destination for so long
+
+	Interrupted string `json:"interrupted,omitempty"` // in the answer to Announce: the readers at the destination that the move will disconnect
 }
 
 // Writers lists the programs that can write a volume at one host.
@@ -76,6 +78,12 @@ type LibvirtEvent struct {
 	Domain    string   `json:"domain"`
 	Volumes   []string `json:"volumes,omitempty" names:"volume"` // that the domain writes
 	Cards     []string `json:"cards,omitempty"`                  // the network devices of its ports
+
+	// Only restore and release have these, which bind saved memory to the content of the disks.
+	Reads       []string `json:"reads,omitempty" names:"volume"` // its read-only disks, and those beneath overlays
+	Run         string   `json:"run,omitempty"`                  // the mark of one run of the domain, which libvirt saves with its memory
+	ManagedSave string   `json:"managed_save,omitempty"`         // identifies the file of virsh managedsave, if there is one
+	Unsaved     bool     `json:"unsaved,omitempty"`              // libvirt says that the domain has ended without saving its memory
 }
 
 var announceMove = declare(op[with[Announce], Announcement]{

@@ -176,7 +176,9 @@ type DrainReport struct {
 	Left           []string    `json:"left"`             // volumes and images that depend on the host
 	TotalMs        float64     `json:"total_ms"`
 
-	Dependents []Dependent `json:"dependents,omitempty"` // all that still depends on the host, or would
+	Dependents  []Dependent `json:"dependents,omitempty"`  // all that still depends on the host, or would
+	Awaited     []Dependent `json:"awaited,omitempty"`     // in a dry run: the guests and programs that it would wait for
+	Interrupted []string    `json:"interrupted,omitempty"` // for each volume that has moved under its users, their names
 	// Weakened has the placements of other hosts' volumes and VMs that do not hold while the host is off.
 	Weakened []Shortfall `json:"weakened,omitempty"`
 }
@@ -191,7 +193,8 @@ type DrainedVM struct {
 	PauseMs  float64 `json:"pause_ms,omitempty"`
 	DoneMs   float64 `json:"done_ms,omitempty"` // from the notice until it ran at its new host
 
-	Warnings []string `json:"warnings,omitempty"` // affinity rules that had to give way
+	Warnings    []string `json:"warnings,omitempty"`    // affinity rules that had to give way
+	Interrupted string   `json:"interrupted,omitempty"` // as in Migration
 }
 
 // The ways of a DrainedVM.

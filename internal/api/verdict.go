@@ -51,6 +51,9 @@ type Verdict struct {
 	Hindrance     string   `json:"hindrance,omitempty"`      // why the VM could not start there at all
 	LostSnapshots []string `json:"lost_snapshots,omitempty"` // VOLUME@SNAPSHOT; at most MaxVerdictSnapshots
 
+	// Bypass says that a libvirt domain writes to a file instead of the volume. That file is lost with its host.
+	Bypass string `json:"bypass,omitempty"`
+
 	Backup *LastBackup `json:"backup,omitempty"` // what is left if all copies are lost
 
 	Text string `json:"text"` // all of this in one sentence
@@ -79,6 +82,9 @@ func (v *Verdict) Describe() string {
 		parts = append(parts, "it boots there")
 	case v.VM && v.Outcome == OutcomeTakenOver:
 		parts = append(parts, "a person has to start it")
+	}
+	if v.Bypass != "" {
+		parts = append(parts, v.Bypass)
 	}
 	if v.Torn {
 		parts = append(parts, "its disks are from different moments")

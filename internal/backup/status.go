@@ -8,9 +8,11 @@ import (
 	"strings"
 	"sync"
 
+	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/guests"
 )
 
 // Reporter says how the backups stand, without asking a target.
@@ -86,6 +88,10 @@ func (rp *Reporter) describeSubject(s *subject, r *record) api.BackupSubject {
 	if problems := rp.problemsOf(s, r); len(problems) > 0 {
 		out.Problem = strings.TrimPrefix(problems[0].Message, s.sentence(""))
 	}
+	if bypass, has := rp.bypassOf(s); has {
+		out.State, out.Problem = api.BackupChanged, bypass.String()
+		return out
+	}
 	if s.Owner != rp.Here {
 		return out
 	}
@@ -104,6 +110,14 @@ func (rp *Reporter) describeSubject(s *subject, r *record) api.BackupSubject {
 		out.Problem = "the last attempt has failed: " + failure.Error()
 	}
 	return out
+}
+
+// bypassOf reports whether the guest of a subject writes to a file instead, so that an unchanged volume proves nothing.
+func (rp *Reporter) bypassOf(s *subject) (note guests.Bypass, has bool) {
+	rp.view(meta.GroupNamespace, func(state *meta.State) {
+		note, has = guests.ParseNote[guests.Bypass](state.Settings().Value(s.IDs[0], meta.TagBypass))
+	})
+	return note, has
 }
 
 // activity returns whether a backup runs, how far it is, and the error of the last one.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"scstore"
 	"scstore/fs/fusefs"
 	"scstore/internal/api"
+	"scstore/internal/base/shell"
 	"scstore/internal/storage/files"
 	"scstore/internal/storage/mount"
 	"scstore/internal/testkit"
@@ -49,7 +51,8 @@ func TestDrain_WaitsForWorkInFlight(t *testing.T) {
 	}()
 	want := []string{
 		"arriving, which it is importing or creating", "volume written", "its job export read",
-		"a program that has copied open there", "a program that has read open there", "a program that has written open there",
+		"a program that uses copied, which has copied open there",
+		shell.Process(os.Getpid()) + ", which has read open there", shell.Process(os.Getpid()) + ", which has written open there",
 	}
 	left := func() (list []string) {
 		for _, d := range sure(b1.Dependents(ctx, "a1"))(t) {

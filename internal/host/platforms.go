@@ -30,11 +30,13 @@ func (h *Host) openPlatforms() {
 		},
 	}
 	h.libvirt, h.LibvirtService = socket, libvirtCalls{socket, &libvirt.Hook{
-		Disks: volumes.Platform{Users: h.VolumeUsers, Commands: audit.Record(h, h.audit.Tell)},
-		Cards: network.GuestCards{Networks: h.networks},
+		Disks:  volumes.Platform{Users: h.VolumeUsers, Commands: audit.Record(h, h.audit.Tell)},
+		Memory: h.SavedMemory,
+		Cards:  network.GuestCards{Networks: h.networks},
 	}}
 	socket.Open()
-	for _, serve := range []func(context.Context){h.Watcher.Watch, libvirt.Resumer{Guests: h.Guests, Logger: h.log}.Serve} {
+	inspector := &libvirt.Inspector{Socket: socket, NBD: h.o.nbdAddr.Address, Bypasses: h.Bypasses, Logger: h.log}
+	for _, serve := range []func(context.Context){h.Watcher.Watch, h.Binder.Serve, inspector.Serve, libvirt.Resumer{Guests: h.Guests, Logger: h.log}.Serve} {
 		ctx, stop := context.WithCancel(h.life)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { serve(ctx); return nil }, close: func() error { stop(); return nil }})
 	}

@@ -158,10 +158,10 @@ var openedBefore = []struct {
 	name, words string
 	open        func(ctx context.Context, h running, m mount.Files) (io.Closer, error)
 }{
-	{"NBD connection", "disk\" is open for writing by host.test (pid ", func(ctx context.Context, h running, _ mount.Files) (io.Closer, error) {
+	{"NBD connection", "disk\": it is open for writing by host.test (pid ", func(ctx context.Context, h running, _ mount.Files) (io.Closer, error) {
 		return h.tryDial(ctx, "disk")
 	}},
-	{"file of the mount", "disk\" is open for writing by a program that uses /mnt/test/disk", func(ctx context.Context, h running, m mount.Files) (io.Closer, error) {
+	{"file of the mount", "disk\": it is open for writing by a program that uses /mnt/test/disk", func(ctx context.Context, h running, m mount.Files) (io.Closer, error) {
 		return m.Open(ctx, h.diskID(), true)
 	}},
 	{"file of the mount, for reading", "", func(ctx context.Context, h running, m mount.Files) (io.Closer, error) {
@@ -322,18 +322,14 @@ func TestDisks_OfMachinesAreLeftAloneWhileTheyAreUsed(t *testing.T) {
 	}
 }
 
-// overtaking has a VM on each volume. It is stopped at the first question, and migrates from then on.
+// overtaking has a VM on each volume. It is stopped at the two questions before the intent, and migrates from then on.
 type overtaking struct {
 	volumes.Machines
-	asked atomic.Bool
+	asked atomic.Int32
 }
 
-func (m *overtaking) MachineOf(scstore.VolumeID, meta.GroupID) (vm meta.PlacedVM, ok bool) {
-	vm.Name, vm.Wanted = "m1", meta.VMStopped
-	if m.asked.Swap(true) {
-		vm.Wanted = meta.VMMigrating
-	}
-	return vm, true
+func (m *overtaking) MachinesUsing(meta.Record, meta.GroupID) []api.VolumeUser {
+	return []api.VolumeUser{{Kind: api.UserVM, Name: `virtual machine "m1"`, Writes: m.asked.Add(1) > 2}}
 }
 
 // The log accepts the hand-off of a migrating VM's disk, whoever began it.

@@ -34,7 +34,7 @@ var (
 	// Two processors that run timers of one synctest bubble crash the race detector (golang/go#78156).
 	oneCPU = []string{"-cpu=1"}
 
-	forLibvirt = []string{"/etc/libvirt/qemu.conf", "virsh", "nbd-client"}
+	forLibvirt = []string{"/etc/libvirt/qemu.conf", "virsh", "virt-install", "nbd-client"}
 )
 
 // Sets of tests.
@@ -60,7 +60,7 @@ var (
 	pageJobs     = matching(`^e2e TestPage_(ADaysWork|Changes|Keeps|Manages|Rescues)`)
 	e2ePage      = matching(`^e2e Test(Page_|Watching_Promtool)`)
 	e2ePackage   = matching(`^e2e TestPackage_`)
-	e2eLibvirt   = matching(`^e2e Test(Libvirt|KernelNBD)_`)
+	e2eLibvirt   = matching(`^e2e Test(Libvirt_|KernelNBD_|Announce_SurvivesACrash)`)
 	libvirtKills = matching(`^e2e Test(Libvirt_Killed|KernelNBD_)`)
 	libvirtPeers = matching(`^e2e TestLibvirt_BesideItsPeers`) // a measurement
 	pageLoad     = matching(`^e2e TestPage_.*WithAThousand`)   // measurements of up to ten minutes

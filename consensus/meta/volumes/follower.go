@@ -172,7 +172,7 @@ func (o BoundLag) apply(s *State) subject.Result {
 // copy. All hosts of all releases have to compute the same value.
 func (s *State) DigestWords(id scstore.VolumeID) uint64 {
 	h := fnv.New64a()
-	for _, each := range s.machines.Together(id) {
+	for _, each := range s.Together(id) {
 		v := s.records[each]
 		if v == nil {
 			continue

@@ -85,7 +85,7 @@ func (s *State) SealedTogether(id scstore.VolumeID) []scstore.VolumeID {
 	if v := s.records[id]; v == nil || v.placement.Mode != ModeAsync || s.group.Level < subject.LevelPromises {
 		return nil
 	}
-	ids := s.machines.Together(id)
+	ids := s.Together(id)
 	if len(ids) < 2 || slices.ContainsFunc(ids, func(other scstore.VolumeID) bool { return s.records[other].placement.Mode != ModeAsync }) {
 		return nil
 	}

@@ -271,6 +271,7 @@ func (o HandOff) apply(s *State) subject.Result {
 		s.changeOwner(v, m.From)
 		s.syncFormer(v, m.From)
 	}
+	s.untieParted(m.Volumes)
 	for _, h := range o.Volumes {
 		s.followMoments(s.records[h.ID])
 	}

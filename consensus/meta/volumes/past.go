@@ -111,14 +111,19 @@ func (p *past) wire(c *subject.Codec) {
 	subject.List(c, &p.backups, MaxBackupMarks, wireBackupMark)
 }
 
-// exportLater returns what later levels add to a record that goes to another group: its terms, and then its past.
-func (v *volume) exportLater() string {
-	if v.past.empty() {
+// exportLater returns what later levels add to a record that goes to another group: its terms, its past, and the
+// timing of its automatic failover. The owner accepts the lease anew, because each group has its own sessions.
+func (v *volume) exportLater(level subject.Level) string {
+	timed := level >= subject.LevelTies && v.placement.Mode == ModeAsync && v.placement.Failover == FailoverAuto
+	if v.past.empty() && !timed {
 		return v.exportTerms()
 	}
 	c := subject.Codec{Mode: subject.Writing}
 	v.wireTerms(&c)
 	v.past.wire(&c)
+	if timed {
+		v.protection.wireTiming(&c)
+	}
 	return string(c.Bytes)
 }
 
@@ -128,14 +133,14 @@ func (s *State) fitToExport(v *volume) bool {
 	fits := func(v *volume) bool {
 		c := subject.Codec{Mode: subject.Counting}
 		v.wire(&c)
-		return c.Count+len(v.exportLater()) <= MaxImportBytes
+		return c.Count+len(v.exportLater(s.group.Level)) <= MaxImportBytes
 	}
 	if fits(v) {
 		return true
 	}
 	c := subject.Codec{Mode: subject.Writing}
 	v.wire(&c)
-	trial := &volume{promise: v.promise, past: v.past}
+	trial := &volume{promise: v.promise, past: v.past, protection: v.protection}
 	trial.wire(&subject.Codec{Mode: subject.Reading, Bytes: c.Bytes})
 	trial.past.points = slices.Clone(v.past.points)
 	for len(trial.past.points) > 1 {

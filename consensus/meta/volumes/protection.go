@@ -184,7 +184,7 @@ func (o DateInSync) apply(s *State) subject.Result {
 // takeOver revokes a volume, with the others of its VM.
 func (s *State) takeOver(v *volume) subject.Result {
 	var all []*volume
-	for _, id := range s.machines.Together(v.ID) {
+	for _, id := range s.Together(v.ID) {
 		other, refused := s.writable(id)
 		switch {
 		case other == nil:
@@ -251,8 +251,8 @@ func (s *State) ProtectionOf(id scstore.VolumeID) Protection {
 	return Protection{}
 }
 
-// Protections is the subject.Part of ProtectionOps. Its records are a field of the volumes. They do not go
-// along to another group.
+// Protections is the subject.Part of ProtectionOps. Its records are a field of the volumes. At most the timing
+// goes along to another group: see exportLater.
 type Protections struct{ *State }
 
 // protected is the record of a volume whose Protection is not zero.
@@ -311,10 +311,14 @@ func wireNumbers(c *subject.Codec, all ...*int64) {
 	}
 }
 
-func (p *Protection) wire(c *subject.Codec) {
-	t := &p.Last
+func (p *Protection) wireTiming(c *subject.Codec) {
 	p.Timing.wire(c)
 	subject.Number(c, &p.Revision)
+}
+
+func (p *Protection) wire(c *subject.Codec) {
+	t := &p.Last
+	p.wireTiming(c)
 	wireNumbers(c, &p.AcceptedMs, &p.InSyncSinceMs)
 	subject.Number(c, &t.Fence)
 	subject.WireDisk(c, &t.From)

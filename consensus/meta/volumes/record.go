@@ -230,6 +230,7 @@ func (s *State) bury(v *volume) subject.Result {
 	case s.machines.Uses(id):
 		return subject.Result{Code: subject.CodeVMDisk, ID: id}
 	}
+	s.untie(id)
 	v.Life, v.past = Tombstone, past{}
 	v.revoked = false // no host will be promoted: its end is final
 	v.snapshots, v.pins, v.tethers, v.inSync = nil, nil, nil, nil

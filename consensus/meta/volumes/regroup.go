@@ -180,6 +180,7 @@ func (o Freeze) apply(s *State) subject.Result {
 		return v.refuse(subject.CodeStale)
 	}
 	v.passage, v.lastPassage = want, o.N
+	s.untie(o.ID)
 	s.endMoments(v) // they do not go along
 	if !s.fitToExport(v) {
 		v.passage = passage{}
@@ -204,7 +205,7 @@ func (o Unfreeze) apply(s *State) subject.Result {
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
 }
 
-// Export returns a frozen record for Import. Its Terms and its past follow it, if it has any. A group below their levels
+// Export returns a frozen record for Import. Its Terms, its past and its Timing follow it, if it has any. A group below their levels
 // refuses such a record.
 func (s *State) Export(id scstore.VolumeID) (record string, ok bool) {
 	v := s.records[id]
@@ -213,7 +214,7 @@ func (s *State) Export(id scstore.VolumeID) (record string, ok bool) {
 	}
 	c := subject.Codec{Mode: subject.Writing}
 	v.wire(&c)
-	return string(c.Bytes) + v.exportLater(), true
+	return string(c.Bytes) + v.exportLater(s.group.Level), true
 }
 
 func (o Import) apply(s *State) subject.Result {
@@ -228,7 +229,10 @@ func (o Import) apply(s *State) subject.Result {
 	if len(c.Bytes) > 0 && s.group.Level >= subject.LevelHistory {
 		v.past.wire(&c)
 	}
-	if c.Failed || v.terms.validate(v.placement) != nil || len(c.Bytes) > 0 || v.Kind != KindVolume || v.Life != Live || v.revoked || !v.intent.IsZero() || v.waiting() ||
+	if len(c.Bytes) > 0 && s.group.Level >= subject.LevelTies {
+		v.protection.wireTiming(&c)
+	}
+	if c.Failed || v.protection.validate() != nil || v.terms.validate(v.placement) != nil || len(c.Bytes) > 0 || v.Kind != KindVolume || v.Life != Live || v.revoked || !v.intent.IsZero() || v.waiting() ||
 		v.passage != (passage{Peer: s.group.ID, N: o.N}) || v.lastPassage != o.N || o.From == s.group.ID {
 		return subject.Result{Code: subject.CodeInvalid}
 	}

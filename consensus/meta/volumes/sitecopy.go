@@ -90,7 +90,7 @@ type siteRank struct {
 }
 
 func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
-	together := s.machines.Together(v.ID)
+	together := s.Together(v.ID)
 	sum := sha256.Sum256(slices.Concat(together[0][:], []byte(d)))
 	rank := siteRank{disk: d, hash: binary.BigEndian.Uint64(sum[:])}
 	if s.unreliable(v, d) {

@@ -42,6 +42,7 @@ type State struct {
 	decided  map[scstore.HandOffID]*Decision
 	records  map[scstore.VolumeID]*volume
 	forwards map[scstore.VolumeID]*Forwarding
+	ties     map[scstore.VolumeID][]scstore.VolumeID // for each tied volume, all of its tie
 
 	// Derived.
 	bytes   int                      // encoded length of the records
@@ -78,6 +79,7 @@ func Init(s *State, group *subject.Group, machines Machines) Subject {
 		promised: map[scstore.VolumeID]int{},
 		withPast: map[scstore.VolumeID]int{},
 		forwards: map[scstore.VolumeID]*Forwarding{},
+		ties:     map[scstore.VolumeID][]scstore.VolumeID{},
 	}
 	return Subject{s}
 }

@@ -141,7 +141,7 @@ func checkRemoval(r api.HostRemoval) error {
 		return scstore.Hint(fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", r.Host, len(r.Only), scstore.ErrBusy),
 			"move or promote these volumes first (%s); scstore host remove HOST --force removes the host anyway, and loses the data that only it has", shell.Some(r.Only))
 	}
-	if i := slices.IndexFunc(r.Dependents, func(d api.Dependent) bool { return d.Kind == api.DependsAddress }); i >= 0 {
+	if i := slices.IndexFunc(r.Dependents, func(d api.Dependent) bool { return d.Kind == api.DependsAddress || d.Kind == api.DependsClient }); i >= 0 {
 		return scstore.Hint(fmt.Errorf("remove host %q: it has %v: %w", r.Host, r.Dependents[i], scstore.ErrBusy), "%s; or remove the host anyway with scstore host remove HOST --force", r.Dependents[i].Hint)
 	}
 	return nil

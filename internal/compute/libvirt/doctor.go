@@ -31,7 +31,7 @@ func (d Doctor) Findings(ctx context.Context) (list []api.Finding) {
 	settings, err := d.Socket.Settings()
 	running, root := domains(d.Socket.Guests), ""
 	if len(running) > 0 {
-		root = rootOf(running[0])
+		root = running[0].Root()
 	}
 	switch {
 	case err != nil:
@@ -47,7 +47,7 @@ func (d Doctor) Findings(ctx context.Context) (list []api.Finding) {
 			list = append(list, finding(api.SeverityError, "unless the domain is migrating, stop it on this host: virsh destroy "+shell.Operand(p.Domain),
 				"%s cannot continue, because one of its disks was taken over by another host, rolled back or removed", p))
 		} else {
-			list = append(list, checkDomain(ctx, p, []string{settings.Socket, d.NBD})...)
+			list = append(list, d.checkDomain(ctx, p, []string{settings.Socket, d.NBD})...)
 		}
 	}
 	return list
@@ -67,15 +67,7 @@ func checkSetup(root string, settings api.Libvirt) (list []api.Finding) {
 	if folder := ClosedFolder(settings); folder != "" {
 		list = append(list, finding(api.SeverityWarning, "chmod o+x "+shell.Operand(folder), "QEMU's user may lack the permission to traverse %s, which it needs to reach the socket", folder))
 	}
-	if profile, err := os.ReadFile(root + profilePath); err == nil {
-		rules, _ := os.ReadFile(root + rulesPath) // a missing file has no rule
-		if !strings.Contains(string(rules), settings.Socket) {
-			list = append(list, finding(api.SeverityWarning, setupHint, "%s has no rule for %s, so AppArmor denies guests access to it", rulesPath, settings.Socket))
-		} else if !strings.Contains(string(profile), "<local/abstractions/libvirt-qemu>") {
-			list = append(list, finding(api.SeverityWarning, "add this line to the file: include <local/abstractions/libvirt-qemu>", "%s does not include scstore's rule", profilePath))
-		}
-	}
-	return list
+	return append(list, checkAppArmor(root, settings.Socket)...)
 }
 
 // ClosedFolder returns a folder above the socket that its user can pass only by a group, or "".
@@ -89,15 +81,21 @@ func ClosedFolder(settings api.Libvirt) string {
 	return ""
 }
 
-// checkDomain reports whether a running domain would survive a restart of this host.
-func checkDomain(ctx context.Context, p guests.Process, sockets []string) (list []api.Finding) {
-	var domain Domain
-	text, err := virsh(ctx, p, "dumpxml", p.UUID)
-	if err == nil {
-		domain, err = ParseDomain([]byte(text))
-	}
+// checkDomain reports whether a running domain waits for a disk, writes past one, or would not survive a restart of
+// this host.
+func (d Doctor) checkDomain(ctx context.Context, p guests.Process, sockets []string) (list []api.Finding) {
+	domain, err := dumpXML(ctx, p)
 	if err != nil {
 		return []api.Finding{finding(api.SeverityWarning, "install libvirt-clients, and run the scstore host as root", "%s could not be resumed after a restart of scstore: %v", p, err)}
+	}
+	if failed, _ := virsh(ctx, p, "domblkerror", p.UUID); strings.Contains(failed, "no space") { // it is busy during a migration
+		list = append(list, finding(api.SeverityError, "free some space, then run virsh resume "+shell.Operand(p.Domain), "%s is paused, because there was no space for a write", p))
+	}
+	overlays := domain.overlays(sockets, p.UUID)
+	for _, u := range d.Socket.Guests.Find(func(u guests.Use) bool { return u.Process == p && u.Writes() }) {
+		if note := overlays[u.Export]; note != nil {
+			list = append(list, finding(api.SeverityWarning, note.Remedy(), "%s writes disk %s to %q, which scstore does not protect", p, note.Disk, note.Overlay))
+		}
 	}
 	for _, k := range domain.disksAt(sockets) {
 		if !k.waits() {

@@ -1,9 +1,12 @@
 package libvirt
 
 import (
+	"cmp"
+	"context"
 	"encoding/xml"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,9 +22,13 @@ const MaxDomainBytes = 4 << 20
 // Domain has the parts of a domain's XML that concern scstore.
 type Domain struct {
 	XMLName xml.Name `xml:"domain"`
+	ID      string   `xml:"id,attr"` // empty unless it runs
 	Name    string   `xml:"name"`
-	Disks   []drive  `xml:"devices>disk"`
-	Cards   []struct {
+	Run     struct {
+		ID string `xml:"id,attr"`
+	} `xml:"metadata>scstore-run"`
+	Disks []drive `xml:"devices>disk"`
+	Cards []struct {
 		Type   string `xml:"type,attr"`
 		Target target `xml:"target"`
 	} `xml:"devices>interface"`
@@ -36,16 +43,60 @@ type drive struct {
 		OnError     string `xml:"error_policy,attr"`
 		OnReadError string `xml:"rerror_policy,attr"`
 	} `xml:"driver"`
+	layer
+	Transient *struct{} `xml:"transient"`
+	Target    target    `xml:"target"`
+	ReadOnly  *struct{} `xml:"readonly"`
+}
+
+// layer is the image of a disk, or one of those beneath it.
+type layer struct {
 	Source struct {
 		Protocol string `xml:"protocol,attr"`
 		Export   string `xml:"name,attr"`
+		File     string `xml:"file,attr"`
+		Device   string `xml:"dev,attr"`
+		Volume   string `xml:"volume,attr"`
 		Host     struct {
 			Socket string `xml:"socket,attr"`
 		} `xml:"host"`
 		Reconnect *struct{} `xml:"reconnect"`
 	} `xml:"source"`
-	Target   target    `xml:"target"`
-	ReadOnly *struct{} `xml:"readonly"`
+	Backing *layer `xml:"backingStore"`
+}
+
+// isAt reports whether the layer is an export at one of a host's NBD sockets.
+func (l *layer) isAt(sockets []string) bool {
+	return l.Source.Protocol == "nbd" && slices.ContainsFunc(sockets, func(s string) bool { return samePath(s, l.Source.Host.Socket) })
+}
+
+// maxLayerName limits the name of a layer in a note, in characters.
+const maxLayerName = 256
+
+func (l *layer) name() string {
+	return fmt.Sprintf("%.*s", maxLayerName, cmp.Or(l.Source.File, l.Source.Device, l.Source.Volume, l.Source.Export))
+}
+
+// exportsBeneath returns the exports of a host that lie beneath a layer.
+func (l *layer) exportsBeneath(sockets []string) (exports []string) {
+	for below := l.Backing; below != nil; below = below.Backing {
+		if below.isAt(sockets) {
+			exports = append(exports, below.Source.Export)
+		}
+	}
+	return exports
+}
+
+// hasLayer reports whether a disk of the domain has a layer with a name.
+func (d Domain) hasLayer(name string) bool {
+	for _, k := range d.Disks {
+		for l := &k.layer; l != nil; l = l.Backing {
+			if l.name() == name {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // waits reports whether the guest is kept from the errors of a lost connection.
@@ -66,9 +117,7 @@ func ParseDomain(b []byte) (d Domain, err error) {
 
 // disksAt returns the disks that are exports at one of a host's NBD sockets.
 func (d Domain) disksAt(sockets []string) []drive {
-	return slices.DeleteFunc(slices.Clone(d.Disks), func(k drive) bool {
-		return k.Source.Protocol != "nbd" || !slices.ContainsFunc(sockets, func(s string) bool { return samePath(s, k.Source.Host.Socket) })
-	})
+	return slices.DeleteFunc(slices.Clone(d.Disks), func(k drive) bool { return !k.isAt(sockets) })
 }
 
 // samePath reports whether two paths lead to one socket, which does not exist while its host is stopped.
@@ -92,12 +141,26 @@ func (d Domain) Event(operation string, sockets []string) (e api.LibvirtEvent, c
 			e.Volumes = append(e.Volumes, k.Source.Export)
 		}
 	}
+	if operation == OpRestore || operation == OpRelease {
+		e.Run, e.Reads = d.Run.ID, d.reads(sockets)
+	}
 	for _, card := range d.Cards {
 		if card.Type == "ethernet" && cardName.MatchString(card.Target.Device) {
 			e.Cards = append(e.Cards, card.Target.Device)
 		}
 	}
-	return e, len(e.Volumes)+len(e.Cards) > 0
+	return e, len(e.Volumes)+len(e.Reads)+len(e.Cards) > 0
+}
+
+// reads returns the exports of a host that the domain only reads.
+func (d Domain) reads(sockets []string) (exports []string) {
+	for _, k := range d.Disks {
+		if k.ReadOnly != nil && k.isAt(sockets) {
+			exports = append(exports, k.Source.Export)
+		}
+		exports = append(exports, k.exportsBeneath(sockets)...)
+	}
+	return exports
 }
 
 var targetName = regexp.MustCompile(`^(vd|sd)[a-z]{1,3}$`)
@@ -121,6 +184,21 @@ func DiskXML(socket, export, dev string, readOnly bool) (string, error) {
   </source>
   <target dev='%s' bus='%s'/>
 %s</disk>`, escape(export), escape(socket), dev, bus, more), nil
+}
+
+// reconnectSeconds is how long the requests of a guest wait for a restart of scstore, before its error policy applies.
+const reconnectSeconds = 60
+
+// WithReconnect adds a reconnect delay to the result of DiskXML, if this machine has libvirt 9.2 or later. Unlike the
+// error policy, it also holds for a running guest whose disk virsh blockcopy has replaced.
+func WithReconnect(ctx context.Context, disk string) string {
+	var major, minor int
+	version, _ := exec.CommandContext(ctx, "virsh", "--version").Output() // without libvirt it stays 0.0
+	_, _ = fmt.Sscanf(string(version), "%d.%d", &major, &minor)
+	if major < 9 || major == 9 && minor < 2 {
+		return disk
+	}
+	return strings.Replace(disk, "  </source>", fmt.Sprintf("    <reconnect delay='%d'/>\n  </source>", reconnectSeconds), 1)
 }
 
 // CardXML returns the element that connects a domain with a port.

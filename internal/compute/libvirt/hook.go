@@ -30,9 +30,16 @@ const (
 // Disks brings volumes to this host. volumes.Platform says more.
 type Disks interface {
 	Start(ctx context.Context, domain string, names []string) error
-	Restore(ctx context.Context, names []string) error
 	Receive(ctx context.Context, domain string, names []string) error
 	Release(ctx context.Context, domain string, names []string) error
+}
+
+// Memory binds saved memory to the content of its disks. volumes.SavedMemory says more.
+type Memory interface {
+	// Stopped records the content on which a run of a domain has ended.
+	Stopped(ctx context.Context, e api.LibvirtEvent) error
+	// Restore returns an error unless the disks have the content on which the saved run has ended. Errors: ErrBusy.
+	Restore(ctx context.Context, e api.LibvirtEvent) error
 }
 
 // Cards makes the network devices of guests. network.GuestCards says more.
@@ -43,11 +50,13 @@ type Cards interface {
 
 // Hook is a host's side of libvirt's hook. It is safe for concurrent use.
 type Hook struct {
-	Disks Disks
-	Cards Cards
+	Disks  Disks
+	Cards  Cards
+	Memory Memory
 
 	mu       sync.Mutex
 	arrivals map[string]time.Time // by domain, the time of its OpMigrate
+	refused  sync.Map             // as keys, the domains whose OpPrepare has failed, until the OpRelease that follows
 }
 
 // LibvirtHook is that of api.LibvirtService.
@@ -56,16 +65,21 @@ func (h *Hook) LibvirtHook(ctx context.Context, e api.LibvirtEvent) error {
 	case OpMigrate:
 		return h.expect(e)
 	case OpRestore:
-		if len(e.Volumes) == 0 {
-			return nil
-		}
-		return h.Disks.Restore(ctx, e.Volumes)
+		return h.Memory.Restore(ctx, e)
 	case OpPrepare:
-		return h.prepare(ctx, e)
+		h.refused.Store(e.Domain, nil)
+		if err := h.prepare(ctx, e); err != nil {
+			return err
+		}
+		h.refused.Delete(e.Domain)
+		return nil
 	case OpRelease:
 		err := h.Disks.Release(ctx, e.Domain, e.Volumes)
 		for _, card := range e.Cards {
 			err = errors.Join(err, h.Cards.Remove(card))
+		}
+		if _, neverRan := h.refused.LoadAndDelete(e.Domain); !neverRan {
+			err = errors.Join(err, h.Memory.Stopped(ctx, e))
 		}
 		return err
 	}

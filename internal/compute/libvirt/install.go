@@ -2,6 +2,7 @@ package libvirt
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,22 +17,24 @@ import (
 	"scstore/internal/base/shell"
 )
 
-// The files of libvirt and AppArmor.
+// The files of libvirt.
 const (
 	configFolder = "/etc/libvirt"
 	hookPath     = configFolder + "/hooks/qemu.d/scstore"
-	profilePath  = "/etc/apparmor.d/abstractions/libvirt-qemu"
-	rulesPath    = "/etc/apparmor.d/local/abstractions/libvirt-qemu"
-
-	// ruleMark ends the lines that scstore adds to the rules. The package's postrm finds them by it.
-	ruleMark = " # scstore"
 )
 
 // script is the hook. libvirt kills a running guest if the operation reconnect fails, so the script decides by itself,
-// without the program, which operations may fail.
+// without the program, which operations may fail. It does not run the program for a domain that has neither an NBD disk
+// nor a card of scstore, so that these start even if AppArmor forbids the program.
 const script = `#!/bin/sh
 # Written by scstore libvirt setup. It brings a domain's disks to this host, and ignores other domains.
-hook() { [ ! -x %s ] || %s -- "$1"; }
+xml=$(cat)
+case $xml in
+*protocol=?nbd* | *dev=?scs*) ;;
+*"</domain>"*) exit 0 ;;
+esac
+export ` + ReasonVariable + `="$4"
+hook() { [ ! -x %s ] || printf '%%s\n' "$xml" | %s -- "$1"; }
 case $2 in
 migrate | restore | prepare) hook "$2" ;;
 release) hook "$2" || true ;;
@@ -56,19 +59,24 @@ type Change struct {
 // IsHook reports whether the file is the hook, which libvirt looks for only when it starts or reloads.
 func (c Change) IsHook() bool { return strings.HasSuffix(c.Path, hookPath) }
 
+// plannedFile is a file that an installation may change.
+type plannedFile struct {
+	path    string
+	mode    fs.FileMode
+	content func(old []byte) []byte
+}
+
 // Plan returns the files that have to change. Errors: ErrNotFound if libvirt is not installed; ErrInvalid.
 func (in Installation) Plan() (changes []Change, err error) {
 	if _, err := os.Stat(in.Root + configFolder); err != nil && len(in.Sockets) > 0 {
 		return nil, scstore.Hint(fmt.Errorf("libvirt's folder %s: %w", configFolder, scstore.ErrNotFound), "install libvirt first: apt install libvirt-daemon-system libvirt-clients")
 	}
-	if len(in.Sockets) > 0 && strings.ContainsAny(in.Sockets[0], "\"\\\n*?[]{}") {
-		return nil, fmt.Errorf("socket %q has a character that AppArmor would misread: %w", in.Sockets[0], scstore.ErrInvalid)
+	for _, path := range []string{cmp.Or(in.Sockets...), in.Program} {
+		if strings.ContainsAny(path, misread) {
+			return nil, fmt.Errorf("the path %q has a character that AppArmor would misread: %w", path, scstore.ErrInvalid)
+		}
 	}
-	for _, file := range []struct {
-		path    string
-		mode    fs.FileMode
-		content func(old []byte) []byte
-	}{{rulesPath, 0o644, in.rules}, {hookPath, 0o755, in.hook}} {
+	for _, file := range append(in.appArmorFiles(), plannedFile{hookPath, 0o755, in.hook}) {
 		path := in.Root + file.path
 		old, err := os.ReadFile(path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -98,23 +106,6 @@ func (in Installation) hook([]byte) []byte {
 	return fmt.Appendf(nil, script, argv[0], strings.Join(argv, " "))
 }
 
-// rules returns AppArmor's local rules for guests, with all lines that scstore has not written.
-func (in Installation) rules(old []byte) []byte {
-	if _, err := os.Stat(in.Root + profilePath); err != nil {
-		return old
-	}
-	rules := []byte{}
-	for line := range strings.Lines(string(old)) {
-		if line = strings.TrimSuffix(line, "\n"); !strings.HasSuffix(line, ruleMark) {
-			rules = fmt.Appendln(rules, line)
-		}
-	}
-	if len(in.Sockets) > 0 {
-		rules = fmt.Appendf(rules, "\"%s\" rw,%s\n", in.Sockets[0], ruleMark)
-	}
-	return rules
-}
-
 // Apply makes the change. The file is replaced in one step, from outside the folder of the hooks, because libvirt may
 // run anything in there at any time.
 func (c Change) Apply() error {
@@ -125,7 +116,10 @@ func (c Change) Apply() error {
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(folder), ".scstore-")
+	if c.IsHook() {
+		folder = filepath.Dir(folder)
+	}
+	f, err := os.CreateTemp(folder, ".scstore-")
 	if err != nil {
 		return err
 	}
@@ -164,7 +158,7 @@ func QEMUUser(root, name string) (uid int, err error) {
 
 // Daemon returns the process of the running libvirt daemon, or nil.
 func Daemon() *os.Process {
-	for _, name := range []string{"virtqemud", "libvirtd"} {
+	for _, name := range daemons {
 		text, _ := os.ReadFile("/run/" + name + ".pid") // without it there is no process 0 below
 		pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 		if comm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); strings.TrimSpace(string(comm)) == name {

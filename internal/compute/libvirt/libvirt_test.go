@@ -1,6 +1,7 @@
 package libvirt
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"os/exec"
@@ -107,5 +108,47 @@ func TestInstallation_KeepsOtherRulesAndSatisfiesTheDoctor(t *testing.T) {
 	install(t, Installation{Root: root})
 	if rules := must(os.ReadFile(root + rulesPath)); string(rules) != "/srv/** r,\n" || executable(root+hookPath) {
 		t.Errorf("the hook is left, or the rules are %q", rules)
+	}
+}
+
+func TestInstallation_FollowsTheProfilesOfNewerReleases(t *testing.T) {
+	root := t.TempDir()
+	put(t, root+configFolder+"/qemu.conf", "")
+	put(t, root+profilePath, "include if exists <abstractions/libvirt-qemu.d>\n")
+	put(t, root+rulesPath, `"/old.sock" rw,`+ruleMark+"\n")
+	put(t, root+daemonProfile("libvirtd"), "include if exists <local/usr.sbin.libvirtd>\n")
+	put(t, root+daemonProfile("virtqemud"), "")
+	in := Installation{Root: root, Program: "/opt/my programs/scstore", Sockets: []string{DefaultSocket}}
+	install(t, in)
+	for path, want := range map[string]string{
+		rulesPath: "", dropInPath: `"` + DefaultSocket + `" rw, # scstore`, daemonRules("libvirtd"): `"/opt/my programs/scstore" PUx, # scstore`,
+	} {
+		if got := strings.TrimSpace(string(must(os.ReadFile(root + path)))); got != want {
+			t.Errorf("%s has %q, want %q", path, got, want)
+		}
+	}
+	if found := in.Findings(); len(found) != 1 || !strings.Contains(found[0].Message, "virtqemud does not include") {
+		t.Errorf("got %+v, want the profile that ignores its local rules", found)
+	}
+	install(t, Installation{Root: root})
+	if _, err := os.Stat(root + dropInPath); err == nil || len(must(os.ReadFile(root+daemonRules("libvirtd")))) > 0 {
+		t.Error("rules are left")
+	}
+}
+
+func TestHook_NeedsTheProgramOnlyForDomainsWithItsDevices(t *testing.T) {
+	in := Installation{Root: t.TempDir(), Program: "/bin/false", Sockets: []string{DefaultSocket}}
+	put(t, in.Root+configFolder+"/qemu.conf", "")
+	install(t, in)
+	for device, needs := range map[string]bool{
+		`<disk type='file'><source file='/x'/></disk>`:                   false,
+		must(DiskXML(DefaultSocket, "web", "vda", false)):                true,
+		CardXML(api.Network{}, api.Port{Device: "/store/scs1fp14.sock"}): true,
+	} {
+		hook := exec.Command(in.Root+hookPath, "web", OpPrepare, "begin", "-")
+		hook.Stdin = bytes.NewReader(domainWith(device))
+		if err := hook.Run(); (err != nil) != needs {
+			t.Errorf("%s: got %v", device, err)
+		}
 	}
 }

@@ -113,14 +113,11 @@ func processes(uses []guests.Use) (list []guests.Process) {
 	return slices.Compact(list)
 }
 
-// rootOf returns the root folder as a process sees it. libvirt may run in another container than this host.
-func rootOf(p guests.Process) string { return fmt.Sprintf("/proc/%d/root", p.PID) }
-
 // virsh runs a command at the daemon of a domain, and returns its output.
 func virsh(ctx context.Context, p guests.Process, args ...string) (string, error) {
 	uri := "qemu:///system"
 	for _, name := range []string{"libvirt-sock", "virtqemud-sock"} {
-		path := rootOf(p) + "/run/libvirt/" + name
+		path := p.Root() + "/run/libvirt/" + name
 		if _, err := os.Stat(path); err == nil {
 			uri = "qemu+unix:///system?socket=" + path
 		}

@@ -1,9 +1,12 @@
 // Package libvirt lets the guests of a libvirt daemon use the disks and networks of the host on its machine.
 //
-//	install.go  what scstore libvirt setup writes: the hook's script and a rule for AppArmor
+//	install.go  what scstore libvirt setup writes: the hook's script
+//	apparmor.go its rules for AppArmor
 //	socket.go   an NBD socket that belongs to QEMU's user, and has the same path at every host
 //	domain.go   the XML of domains, disks and network cards
 //	hook.go     takes the disks for a start, and announces their move for a migration
+//	run.go      marks each run of a domain, so that saved memory can be told from other saved memory
+//	inspect.go  follows the XML of running domains
 //	resume.go   continues guests that a restart of scstore has paused
 //	doctor.go   finds what would keep these from working
 package libvirt

@@ -228,6 +228,7 @@ func (d *departure) move(ctx context.Context, i int, request func() api.Migrate)
 				continue
 			}
 			vm.Disk, row.PauseMs, row.Warnings = d.Disks[host.Host], m.PauseMs, m.Warnings
+			row.Interrupted = m.Interrupted
 		}
 		row.To, row.DoneMs = d.All.Place(vm.Host()), api.Milliseconds(time.Since(d.begun))
 		d.record(ctx, d.newDecision(ctx, schedules.ForLeaving, fmt.Sprintf("%s; %s: %s", d.mark.Why, row.Way, row.Reason)), row.VM, vm.Host(), nil)

@@ -78,6 +78,8 @@ func (d *drain) preview(ctx context.Context) (api.DrainReport, error) {
 			} else if x.Kind == api.DependsVolume {
 				d.report.Volumes++
 			}
+		case api.DependsClient:
+			d.report.Awaited = append(d.report.Awaited, x.Dependent)
 		default:
 		}
 	}
@@ -254,12 +256,23 @@ func (d *drain) moveData(ctx context.Context, x dependents.Dependent) bool {
 	case x.Name == x.Volume.String(): // it is being created, or is a remainder that the cleaner removes
 		return false
 	default:
-		_, err = d.Service.Move(ctx, x.Name, api.Move{To: d.hosts().Place(to)}, nil)
+		err = d.handOver(ctx, to, x)
 	}
 	if d.tried(keyOf(x), err); err != nil {
 		d.Logger.Warn("data stay at this host", "volume", x.Name, "err", err)
 	}
 	return err == nil
+}
+
+// handOver moves a volume, and reports whom that has interrupted.
+func (d *drain) handOver(ctx context.Context, to meta.HostID, x dependents.Dependent) error {
+	r, err := d.Service.Move(ctx, x.Name, api.Move{To: d.hosts().Place(to)}, nil)
+	if r.Interrupted != "" {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.report.Interrupted = append(d.report.Interrupted, fmt.Sprintf("%s, on volume %q", r.Interrupted, x.Name))
+	}
+	return err
 }
 
 // copyTo has a host fetch a volume. One of an earlier release only does that for a placement.

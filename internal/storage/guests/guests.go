@@ -32,7 +32,7 @@ type Use struct {
 	Displaced   bool          // the volume has been at another host since, or was rolled back or removed
 	Managed     bool          // it came through the socket for libvirt
 	Migrated    bool          // an announced move has ended its connection; a restart forgets that
-	Fixed       Fixed         // zero unless the process reads an image, a snapshot or a restore point
+	Fixed       Fixed         // zero unless the process can only read
 	Connections int
 	Reconnected time.Time // when it last connected after an interruption; zero if it never has
 }
@@ -45,6 +45,9 @@ type Fixed struct {
 
 // Writes reports whether the use is that of a writable volume.
 func (u Use) Writes() bool { return u.Fixed == Fixed{} }
+
+// Taken reports whether a command has taken the disk away, so that no fence describes what the guest knows of it.
+func (u Use) Taken() bool { return u.Displaced && u.Fence == 0 }
 
 // ExportSum returns a checksum of an export's name, which may be too long for the name of a file.
 func ExportSum(name string) uint64 {
@@ -94,12 +97,13 @@ type Registry struct {
 
 	mu   sync.Mutex
 	uses map[key]*Use
+	lost map[string]Process // by name, the domains whose latest process has lost a disk
 }
 
 // Open reads the uses from a folder, which is created with the first one. displaced reports whether another host may have
 // written a volume since a fence.
 func Open(dir string, displaced func(scstore.VolumeID, scstore.Fence) bool, log *slog.Logger) *Registry {
-	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}}
+	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}, lost: map[string]Process{}}
 	files, err := os.ReadDir(dir)
 	if !os.IsNotExist(err) {
 		r.warn(err)
@@ -113,6 +117,7 @@ func Open(dir string, displaced func(scstore.VolumeID, scstore.Fence) bool, log 
 			u.Process = p
 		}
 		r.uses[u.key()] = &u
+		r.noteLoss(&u)
 	}
 	return r
 }
@@ -138,6 +143,7 @@ func (r *Registry) Attach(use Use) (detach func(left, migrated bool)) {
 		r.set(u, max(u.Fence, use.Fence), use.Displaced) // the state may be an old one after a start
 	} else {
 		r.uses[u.key()] = u
+		r.noteLoss(u)
 		r.warn(os.MkdirAll(r.dir, 0o700))
 		r.warn(os.WriteFile(r.path(u), nil, 0o600))
 		select {
@@ -160,7 +166,27 @@ func (r *Registry) set(u *Use, fence scstore.Fence, displaced bool) {
 	if old := r.path(u); fence != u.Fence || displaced != u.Displaced {
 		u.Fence, u.Displaced = fence, displaced
 		r.warn(os.Rename(old, r.path(u)))
+		r.noteLoss(u)
 	}
+}
+
+func (r *Registry) noteLoss(u *Use) {
+	switch {
+	case u.Domain == "" || !u.Writes():
+	case u.Displaced && u.Alive():
+		r.lost[u.Domain] = u.Process
+	case !u.Displaced && r.lost[u.Domain] != u.Process:
+		delete(r.lost, u.Domain)
+	}
+}
+
+// TakeLoss reports whether a domain that has just ended had lost a disk before, and forgets that.
+func (r *Registry) TakeLoss(domain string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, had := r.lost[domain]
+	delete(r.lost, domain)
+	return had
 }
 
 func (r *Registry) forget(u *Use) {
@@ -186,7 +212,7 @@ func (r *Registry) Displace(match func(Use) bool) {
 	defer r.mu.Unlock()
 	for _, u := range r.uses {
 		if match(*u) {
-			r.set(u, u.Fence, true)
+			r.set(u, 0, true)
 		}
 	}
 }

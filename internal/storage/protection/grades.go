@@ -25,6 +25,8 @@ func (o *Outlook) ifLost(s *subject) *api.IfLost {
 	switch kept, differs := o.withoutLeftovers(*s); {
 	case !o.hosts[owner].Answers:
 		out.Grade = api.GradeDown
+	case s.foreign.bypass != nil:
+		out.Grade = api.GradeNone
 	case differs:
 		out.Grade = gradeOf(judge(&kept))
 	default:

@@ -38,7 +38,8 @@ type found struct {
 }
 
 // shortfalls returns all promises that are not kept, by name.
-func (o *Outlook) shortfalls() (list []found) {
+func (o *Outlook) shortfalls() []found {
+	list := o.foreignShortfalls()
 	for _, g := range cluster.VolumeGroupIDs() {
 		var ids []scstore.VolumeID
 		o.view(g, func(s *meta.State) { ids = s.Promised() })

@@ -56,13 +56,15 @@ func (o *Outlook) place(d meta.HostID) string {
 // subject is a verdict.Subject with its names.
 type subject struct {
 	verdict.Subject
-	group meta.GroupID
-	name  string // empty if it has none: it is being created or removed
+	foreign foreign
+	asked   scstore.VolumeID // the volume by which it was found
+	group   meta.GroupID
+	name    string // empty if it has none: it is being created or removed
 }
 
 // read returns the subject of a volume, without its successors.
 func (o *Outlook) read(id scstore.VolumeID, g meta.GroupID) (s subject, ok bool) {
-	s.group = g
+	s.asked, s.group, s.foreign = id, g, o.notesOf(id)
 	o.view(g, func(st *meta.State) {
 		if s.Subject, ok = verdict.Read(st, id); ok && s.Machine != nil {
 			vm, _ := st.VMOf(id)
@@ -129,6 +131,7 @@ func (o *Outlook) judge(s *subject, place string, lost []meta.HostID) api.Verdic
 		out.LostSnapshots = append(out.LostSnapshots, cmp.Or(o.pathOf(snap.Volume), snap.Volume.String())+"@"+snap.Name)
 	}
 	out.Backup = o.lastBackup(s)
+	s.foreign.correct(&out)
 	out.Text = out.Describe()
 	return out
 }
@@ -139,7 +142,7 @@ func (o *Outlook) lastBackup(s *subject) *api.LastBackup {
 	var marks []meta.BackupMark
 	var source *api.LastBackup
 	o.view(s.group, func(st *meta.State) {
-		first := s.Volumes[0].ID
+		first := s.asked
 		if vm, has := st.VMOf(first); has {
 			first = vm.Disks[0].Volume
 		}
@@ -193,12 +196,15 @@ func (o *Outlook) Of(ctx context.Context, id scstore.VolumeID, g meta.GroupID, a
 	if list := verdict.Shortfalls(&s.Subject, w); len(list) > 0 {
 		out.IfLost.Shortfall = list[0].Describe(w)
 	}
+	if problem, _ := s.foreign.problem(); problem != "" {
+		out.IfLost.Shortfall = problem
+	}
 	own := s.Volumes[slices.IndexFunc(s.Volumes, func(v verdict.Volume) bool { return v.ID == id })]
 	if out.Manual = out.IfLost.Host.Why; len(without(own.Placement.Sites, home)) > 0 {
 		out.Manual = out.IfLost.Site.Why
 	}
 	w.Voters = nil // they decide who may go on, and not which host has the data
-	out.Lossless = verdict.Judge(&verdict.Subject{Volumes: []verdict.Volume{own}}, w, w.At(home)).Loss <= verdict.Unflushed
+	out.Lossless = verdict.Judge(&verdict.Subject{Volumes: []verdict.Volume{own}}, w, w.At(home)).Loss <= verdict.Unflushed && s.foreign.bypass == nil
 	return out
 }
 
@@ -211,7 +217,7 @@ func (o *Outlook) each(g meta.GroupID, ids []scstore.VolumeID, f func(*subject))
 		}
 		if s, ok := o.read(id, g); ok && s.name != "" {
 			for _, v := range s.Volumes {
-				done[v.ID] = true
+				done[v.ID] = s.Machine != nil // tied volumes have no common name, so each is listed
 			}
 			o.rank(&s)
 			f(&s)

@@ -61,6 +61,22 @@ func (a Advancer) Commit(ctx context.Context, id scstore.VolumeID) error {
 	return r.writer.waitCommitted(ctx, head.Position)
 }
 
+// Present seals what was written to a volume of this host, and returns the position of its content. It needs no quorum.
+// Errors: ErrNotFound, ErrReadOnly.
+func (a Advancer) Present(ctx context.Context, id scstore.VolumeID) (scstore.Position, error) {
+	r, err := a.Set.known(id)
+	if err != nil {
+		return scstore.Position{}, err
+	}
+	if err := r.writer.sealing.lock(ctx); err != nil {
+		return scstore.Position{}, err
+	}
+	defer r.writer.sealing.unlock()
+	head, _, err := r.writer.sealLocked(ctx, sealOptions{always: r.writer.hasOpenEpoch()})
+	r.scheduleReview()
+	return head.Position, err
+}
+
 // Holding is a volume whose newest position keeps data that nobody needs.
 type Holding struct {
 	ID scstore.VolumeID

@@ -35,6 +35,8 @@ type Device interface {
 	Freeze(ctx context.Context) (Device, error)
 	// For returns the device for one client, whose changes take effect only while it is present.
 	For(client blockdev.Presence) blockdev.Device
+	// Position returns what a read-only device shows. It is zero for the device that the owner writes.
+	Position() scstore.Position
 	// Release ends the use. It is idempotent.
 	Release()
 }
@@ -67,6 +69,9 @@ type device struct {
 
 	changes atomic.Uint64 // counts the steps of all clients' changes; see clientDevice
 }
+
+// Position is that of Device.
+func (d *device) Position() scstore.Position { return d.at }
 
 func (d *device) bind(v *volume.Volume) { d.v.Store(v) }
 

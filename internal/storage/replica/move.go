@@ -83,18 +83,31 @@ func (s *Set) betweenHeads(id scstore.VolumeID, from, to scstore.Position) (time
 // read-only until the log has decided.
 func (s *Set) continueHandOffs() error {
 	found := map[meta.HandOffID][]move.Leaving{}
-	to := map[meta.HandOffID]meta.DiskID{}
+	marks := map[meta.HandOffID]*core.Draining{}
 	for _, r := range s.all() {
 		if d := r.facts.Draining; d != nil {
-			found[d.ID], to[d.ID] = append(found[d.ID], leaving{r}), d.To
+			found[d.ID], marks[d.ID] = append(found[d.ID], leaving{r}), d
 		}
 	}
 	for id, volumes := range found {
-		if err := s.mover.Continue(id, to[id], volumes); err != nil {
+		if handoff.IsAnnounced(id) && slices.ContainsFunc(marks[id].Volumes, s.writesUnmarked) {
+			s.mover.TakeBack(id, marks[id].To, volumes)
+		} else if err := s.mover.Continue(id, marks[id].To, volumes); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// writesUnmarked reports whether this host writes a volume, by facts that are reliable and have no draining mark.
+func (s *Set) writesUnmarked(id scstore.VolumeID) bool {
+	r, ok := s.lookup(id)
+	if !ok {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.role() == core.Owner
 }
 
 // keptByMoves returns the positions that PREPARE and READY named. Both hosts of a hand-off need

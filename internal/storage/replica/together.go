@@ -65,8 +65,9 @@ func sealTogether(ctx context.Context, s *Set, members []*Replica) error {
 			return err
 		}
 	}
-	for range maxMeetings {
-		m := &moment{set: s, members: members, always: true}
+	for attempt := range maxMeetings {
+		// Volumes that nobody writes keep their positions, by which saved memory knows that they have not changed.
+		m := &moment{set: s, members: members, always: attempt > 0}
 		if _, err := m.seal(ctx); !errors.Is(err, errNoMoment) {
 			return err
 		}

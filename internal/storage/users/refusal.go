@@ -23,7 +23,7 @@ func (r Request) Refusal(refusing []api.VolumeUser) error {
 		how = "open for writing"
 	}
 	if n := Connections(refusing); n > 0 && (r.Change == Remove || r.Change == Rollback) {
-		details = fmt.Sprintf(", with %d NBD connections", n)
+		details = fmt.Sprintf(", and it has %d NBD connections", n)
 	}
 	firmest := slices.MaxFunc(refusing, func(a, b api.VolumeUser) int { return cmp.Compare(r.EffectOn(a), r.EffectOn(b)) })
 	return &scstore.HintError{Err: fmt.Errorf("it is %s by %s%s: %w", how, api.NameUsers(refusing), details, scstore.ErrBusy), Hint: r.remedy(firmest)}
@@ -46,7 +46,7 @@ func (r Request) refusalByVM(u api.VolumeUser) error {
 	case r.Change == Remove, r.Change == Unlink:
 		return scstore.Hint(err, "remove the VM first: scstore vm rm %s", shell.Operand(u.Guest))
 	case r.Change == Move:
-		return scstore.Hint(err, "move the VM: scstore vm migrate %s --to SITE", shell.Operand(u.Guest))
+		return scstore.Hint(fmt.Errorf("%s runs on it: %w", u.Name, scstore.ErrBusy), "move the VM: scstore vm migrate %s --to SITE", shell.Operand(u.Guest))
 	case u.State == string(api.VMMoving):
 		return scstore.Hint(err, "wait until the VM has moved, then stop it: scstore vm stop %s", shell.Operand(u.Guest))
 	case u.State == Exiting:

@@ -17,7 +17,7 @@ const (
 	Attach                     // it becomes a disk of a VM, which need not run
 	Start                      // a guest begins to write it, or it moves for that purpose
 	Move                       // a command gives it to another host
-	Claim                      // a program at another host wants to write it in a mount
+	Claim                      // it moves because a program or a domain opens it, so nobody could be warned
 	Cancel                     // the announced move to the user's host is called off
 )
 
@@ -96,8 +96,8 @@ func (r Request) onPresentContent(u api.VolumeUser) Effect {
 		return when(u.Writes && IsGuest(u), Refuses)
 	case Start:
 		return when(u.Writes, Refuses)
-	case Move: // a mount opens the volume again, wherever it is
-		return max(when(u.Writes && u.Kind == api.UserDomain, Refuses), when(u.Kind != api.UserMount, Interrupted))
+	case Move:
+		return max(when(u.Writes && u.Kind == api.UserDomain, Refuses), Interrupted)
 	case Cancel:
 		return when(u.Writes && u.Kind == api.UserDomain, Refuses)
 	default:

@@ -44,8 +44,16 @@ func (an *Announcer) Announce(ctx context.Context, req api.Announce, progress fu
 		if err != nil {
 			return api.Announcement{}, fmt.Errorf("announce the move of %s: %w", shell.Some(req.Volumes), err)
 		}
-		return an.records.describeAnnouncement(a), nil
+		out := an.records.describeAnnouncement(a)
+		out.Interrupted = api.NameUsers(an.readersAtDestination(ctx, a))
+		return out, nil
 	})
+}
+
+func (an *Announcer) readersAtDestination(ctx context.Context, a replica.Announcement) []api.VolumeUser {
+	others := func(u api.VolumeUser) bool { return u.Writes || !slices.Contains(a.Volumes(), u.Volume) }
+	found, _ := an.mover.users.check(ctx, intent{question: question{hosts: []meta.HostID{a.To}}, change: users.Move, ignores: others}) // no reader refuses
+	return found.users
 }
 
 // announce announces a move of volumes that this host owns.

@@ -3,6 +3,7 @@ package volumes
 import (
 	"slices"
 
+	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
 )
@@ -33,8 +34,14 @@ func bondOf(s *meta.State, p place) *bond {
 		return &bond{"clones in the trash", "find the clones with scstore trash ls; then either undelete and flatten them, or delete them permanently with scstore trash rm"}
 	case s.Clones(p.ID) > 0:
 		return &bond{"removed clones whose data are not deleted yet", "start every host that has their data (scstore host ls), and try again"}
-	case placement.Protects() && !s.TermsOf(p.ID).Inherited:
+	case placement.Protects() && !s.TermsOf(p.ID).Inherited && !keepsTiming(s, p.ID):
 		return &bond{"sync mode or automatic failover", "switch " + name + " to async mode and manual failover for now, with scstore placement set"}
 	}
 	return nil
+}
+
+// keepsTiming reports whether a volume takes its automatic failover along to another group.
+func keepsTiming(s *meta.State, id scstore.VolumeID) bool {
+	placement, _ := s.PlacementOf(id)
+	return s.Level() >= meta.LevelTies && placement.Mode == meta.ModeAsync
 }

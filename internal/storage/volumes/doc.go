@@ -7,8 +7,10 @@
 //	records, Names                 what a name means: a place
 //	uses, sizes                    the volumes that are open here
 //	Owners, locator                other hosts: the owner of a volume, and its copies
+//	LocalUse, Users, FileUsers     who uses a volume: here, and at all hosts
 //	Catalog, Creator, Remover, Snapshots, Content, Placements, Mover   the API's calls
 //	Exports, FileVolumes, Disks    volumes for NBD, the mount and virtual machines
+//	Platform, Binder, SavedMemory  the disks of other platforms' guests
 //	Trash                          removed volumes that can be brought back
 //	Groups, Census, Cleaner        all volumes: their groups, problems and remainders
 //

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,11 +72,15 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 	if err != nil {
 		return nbd.Export{}, errors.Join(fmt.Errorf("open export %q: %w", name, err), u.release())
 	}
+	content := cmp.Or(p.fixed(), p.fixedAt(u.at))
+	if lost := e.outdatedReader(ctx, p, name, content); lost != nil {
+		return e.lostExport(p, *lost), u.release()
+	}
 	var attach func() func(left, wrote bool)
 	if !device.ReadOnly() && !strings.HasPrefix(name, byID) { // the mount lets nobody write the disks of a VM
 		device, attach = besideMount{device, p.ID, e.Mount}, e.attach(ctx, p, name, u)
-	} else if p.readOnly() && users.IsGuest(client) {
-		attach = e.attachReader(ctx, p, name)
+	} else if device.ReadOnly() && users.IsGuest(client) {
+		attach = e.attachReader(ctx, p, name, content)
 	}
 	older := &comparison{all: e.uses, p: p, client: client}
 	older.ended, older.end = context.WithCancel(u.revoked)

@@ -59,6 +59,9 @@ func (f *FileUsers) Check(ctx context.Context, inode scstore.Inode, change users
 	}
 	in := at(us.Here, p, change)
 	in.onlyNBD = true
+	if change == users.Write && p.Kind == meta.KindVolume && p.Holder != us.Here { // its arrival would end the connections here
+		in.change = users.Claim
+	}
 	if change != users.Write && (p.SizeBytes != file.Capacity || len(f.clients(ctx, inode.ID)) > 0) { // a writer claims the volume, which asks its owner
 		in.of.Name, in.hosts = us.local.records.nameOf(inode.ID), nil
 	}

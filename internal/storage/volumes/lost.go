@@ -16,7 +16,7 @@ func (e *Exports) lostUse(ctx context.Context, p place, name string) (*guests.Us
 	switch {
 	case known && !u.Writes(): // it is the same content, even if it was in the trash meanwhile
 		return nil, nil
-	case known && u.Displaced && (u.Managed || u.Migrated || u.Device != "" || e.expects(p)):
+	case known && u.Displaced && (u.Taken() || u.Managed || u.Migrated || u.Device != "" || e.expects(p)):
 		return &u, nil
 	case known && u.Displaced && e.announcements().Changed(p.ID, u.Fence): // any other QEMU may wait for its volume to return
 		return &u, nil
@@ -29,10 +29,30 @@ func (e *Exports) lostUse(ctx context.Context, p place, name string) (*guests.Us
 	switch {
 	case len(former) == 0:
 		return nil, nil
+	case !former[0].Writes() && !p.readOnly() && former[0].Volume == p.ID: // outdatedReader decides
+		return nil, nil
 	case former[0].Displaced || !former[0].Writes():
 		return &former[0], nil
 	}
 	return nil, fmt.Errorf("%s has had another volume under this name, and waits until volume %s has it again: %w", u.Process, former[0].Volume, scstore.ErrBusy)
+}
+
+// outdatedReader returns the use of a guest that has read other content of a volume than it would get now. A host that
+// is not the owner shows each new connection the newest position, which does not fit what the guest has in its caches.
+func (e *Exports) outdatedReader(ctx context.Context, p place, name string, content guests.Fixed) *guests.Use {
+	guest, ok := guestOf(ctx)
+	if !ok || p.readOnly() {
+		return nil
+	}
+	export := guests.ExportSum(name)
+	outdated := func(u guests.Use) bool {
+		return u.Process == guest && u.Export == export && !u.Writes() && (u.Displaced || u.Fixed != content)
+	}
+	e.uses.guests.Displace(outdated)
+	if list := e.uses.guests.Find(outdated); len(list) > 0 {
+		return &list[0]
+	}
+	return nil
 }
 
 // lostExport returns the export for such a client. Every request fails. A refused connection would not do: QEMU flushes

@@ -123,7 +123,7 @@ func (m *Mover) checkUsers(ctx context.Context, p place, req api.Move, hosts ...
 	}
 	here := m.hostName(m.Here)
 	awaitsIt := func(u api.VolumeUser) bool { return u.Host != here && u.State == users.Starting }
-	interrupted, err := m.users.check(ctx, intent{question: question{of: p, hosts: hosts, onlyNBD: true}, change: users.Move, ignores: awaitsIt})
+	interrupted, err := m.users.check(ctx, intent{question: question{of: p, hosts: hosts}, change: users.Move, ignores: awaitsIt})
 	return interrupted.users, err
 }
 

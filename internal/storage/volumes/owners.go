@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -18,6 +19,10 @@ type Owners struct {
 	*state
 	records *records
 	names   *Names
+
+	// commands is held shared by each command at the owner. A change of group in the background would make it fail, and
+	// so holds it alone. That never waits for it, so commands may nest.
+	commands sync.RWMutex
 }
 
 // atOwner is peers.AtOwner for a command for a volume. Only the owner waits for the latest decisions of the cluster,
@@ -44,7 +49,12 @@ func atOwner[T any](ctx context.Context, o *Owners, name string, there func(peer
 		return ask, nil
 	}
 	moves := scstore.Hint(fmt.Errorf("%q keeps changing its owner: %w", name, scstore.ErrBusy), "try again")
-	return peers.AtOwner(ctx, peers.Call[T]{Find: find, Here: here, GiveUp: moves})
+	undisturbed := func(ctx context.Context) (T, error) {
+		o.commands.RLock()
+		defer o.commands.RUnlock()
+		return here(ctx)
+	}
+	return peers.AtOwner(ctx, peers.Call[T]{Find: find, Here: undisturbed, GiveUp: moves})
 }
 
 // elsewhere returns the volume to which a name belongs, if another host owns it.

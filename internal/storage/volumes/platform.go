@@ -11,6 +11,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/storage/users"
 )
 
 // Commands are the calls by which Platform changes owners, so that the audit log has them.
@@ -39,6 +40,11 @@ func (pl Platform) Start(ctx context.Context, domain string, names []string) err
 		} else if err != nil {
 			return ownerError(p.Name, pl.hostName(p.Holder), err)
 		}
+		if pl.ownedElsewhere(p) { // its arrival would take their position from the readers here
+			if err := pl.refusal(ctx, at(pl.Here, p, users.Claim)); err != nil {
+				return fmt.Errorf("volume %q: %w", p.Name, err)
+			}
+		}
 	}
 	// Two simultaneous starts meet at the same volume first, so that one of them gets all.
 	slices.SortFunc(places, func(a, b place) int { return bytes.Compare(a.ID[:], b.ID[:]) })
@@ -66,16 +72,6 @@ func (pl Platform) take(ctx context.Context, domain string, p place) error {
 	}
 	_, err = pl.Commands.Move(ctx, p.Name, api.Move{To: pl.place(), IfUnused: true}, nil)
 	pl.local.starts.begin(p.ID, domain) // the move may have taken long
-	return err
-}
-
-// Restore refuses a guest with saved memory if its volumes have gone to another host since. Errors: ErrBusy.
-func (pl Platform) Restore(ctx context.Context, names []string) error {
-	_, places, err := pl.settled(ctx, names)
-	if i := slices.IndexFunc(places, pl.ownedElsewhere); i >= 0 {
-		return scstore.Hint(fmt.Errorf("volume %q is at host %s, and may have changed since this guest's memory was saved: %w", places[i].Name, pl.hostName(places[i].Holder), scstore.ErrBusy),
-			"boot the guest with virsh start --force-boot; if nothing has written its volumes since, move them here first")
-	}
 	return err
 }
 

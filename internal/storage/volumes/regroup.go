@@ -57,11 +57,13 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 	if err := gs.checkNoPort(id); err != nil {
 		return err
 	}
-	if err := gs.Protection.Planner.Loosen(ctx, id, from, to); err != nil {
-		return err
+	hasPast, timed := false, false
+	err := gs.Log.View(from, func(s *meta.State) { pass.N, hasPast, timed = s.NextPassage(id), s.Past().Has(id), keepsTiming(s, id) })
+	if err == nil && timed {
+		_, err = gs.Log.Raise(retry.Ensure(ctx), to, meta.LevelTies)
+	} else if err == nil {
+		err = gs.Protection.Planner.Loosen(ctx, id, from, to)
 	}
-	hasPast := false
-	err := gs.Log.View(from, func(s *meta.State) { pass.N, hasPast = s.NextPassage(id), s.Past().Has(id) })
 	if err == nil && hasPast {
 		_, err = gs.Log.Raise(retry.Ensure(ctx), to, meta.LevelHistory)
 	}

@@ -42,14 +42,15 @@ func (e *Exports) expects(p place) bool {
 // admitGuest refuses a QEMU that would damage a volume, or itself. It counts as a writer already, so that two
 // of them see each other. Errors: ErrBusy, ErrReadOnly.
 func (e *Exports) admitGuest(ctx context.Context, p place, readOnly, announced bool) error {
-	if p.readOnly() || !announced && !guests.IsManaged(ctx) {
+	if p.readOnly() {
 		return nil
 	}
+	strict := announced || guests.IsManaged(ctx)
 	u, known := e.useOf(ctx, p)
 	switch {
-	case known && (readOnly || u.Displaced): // libvirt lets QEMU accept a read-only export, and the disk would stay so
+	case known && (readOnly || strict && u.Displaced): // a read-only export would make its disk read-only for good, or make QEMU abort
 		return fmt.Errorf("the volume cannot be written here now: %w", scstore.ErrReadOnly)
-	case known || readOnly || u.Domain == "":
+	case !strict || known || readOnly || u.Domain == "":
 		return nil
 	case announced && !u.Incoming:
 		// The hook cannot tell a live migration from a start that follows virsh migrate --offline.
@@ -113,11 +114,11 @@ func (e *Exports) attach(ctx context.Context, p place, name string, u *use) func
 	}
 }
 
-// attachReader returns nbd.Export.Attach for a guest that reads an image, a snapshot or a restore point.
-func (e *Exports) attachReader(ctx context.Context, p place, name string) func() func(left, wrote bool) {
+// attachReader returns nbd.Export.Attach for a guest that reads an export and cannot write it.
+func (e *Exports) attachReader(ctx context.Context, p place, name string, content guests.Fixed) func() func(left, wrote bool) {
 	return func() func(left, wrote bool) {
 		guest, _ := guestOf(ctx) // if it has ended meanwhile, so does its connection
-		detach := e.uses.guests.Attach(guests.Use{Process: guest, Volume: p.key().id, Fixed: p.fixed(), Export: guests.ExportSum(name), Managed: guests.IsManaged(ctx)})
+		detach := e.uses.guests.Attach(guests.Use{Process: guest, Volume: p.key().id, Fixed: content, Export: guests.ExportSum(name), Managed: guests.IsManaged(ctx)})
 		return func(left, _ bool) { detach(left, false) }
 	}
 }
@@ -128,6 +129,11 @@ func (p place) fixed() guests.Fixed {
 		return guests.Fixed{}
 	}
 	_, at := p.baseOf()
+	return p.fixedAt(at)
+}
+
+// fixedAt identifies what a reader of a place sees. The zero position stands for a volume as its owner writes it.
+func (p place) fixedAt(at scstore.Position) guests.Fixed {
 	return guests.Fixed{Snapshot: guests.ExportSum(p.key().snap), Position: guests.ExportSum(at.String())}
 }
 
@@ -145,5 +151,12 @@ func (e *Exports) openStandby(ctx context.Context, p place, sb *replica.Standby,
 		return nil, nil, errors.Join(err, u.release())
 	}
 	u.device = sized{u.device, remote.Size()}
-	return u, &nbd.Standby{Open: sb.Remote, Take: sb.Take, Over: sb.Over()}, nil
+	guest, _ := guestOf(ctx)
+	refusal := func() error {
+		if guest.ReceivesDisks() { // the write would take the volume from the guest, which still runs at the source
+			return fmt.Errorf("virsh migrate --copy-storage-all would copy volume %q onto itself: leave that option out: %w", p.Name, scstore.ErrDenied)
+		}
+		return nil
+	}
+	return u, &nbd.Standby{Open: sb.Remote, Take: sb.Take, Refusal: refusal, Over: sb.Over()}, nil
 }

@@ -48,7 +48,8 @@ type use struct {
 	device  blockdev.Device
 	gate    *blockdev.Gate // nil: always open
 	freeze  func(context.Context) (replica.Device, error)
-	user    api.VolumeUser // guarded by uses.mu
+	at      scstore.Position // see replica.Device
+	user    api.VolumeUser   // guarded by uses.mu
 	revoked context.Context
 	revoke  context.CancelFunc
 	end     func() // of the device, or nil
@@ -230,6 +231,7 @@ func (us *uses) open(ctx context.Context, p place, user api.VolumeUser) (*use, e
 // bind gives a use its device.
 func (u *use) bind(ctx context.Context, p place, d replica.Device) {
 	u.device, u.gate, u.freeze = d.For(blockdev.PresenceOf(ctx)), d.Gate(), d.Freeze
+	u.at = d.Position()
 	if p.readOnly() {
 		u.device = sized{d, p.capacity()} // the volume may have grown since
 	}

@@ -135,6 +135,9 @@ type Volumes struct {
 	Watcher     *Watcher
 	Guests      *guests.Registry
 	VolumeUsers *Users
+	Binder      *Binder
+	Bypasses    Bypasses
+	SavedMemory *SavedMemory
 	FileUsers   *FileUsers
 	*records
 	*uses
@@ -145,7 +148,7 @@ func New(o Options) *Volumes {
 	st, v := &state{o}, &Volumes{}
 	v.records = &records{st}
 	v.Names = &Names{st, v.records}
-	v.Owners = &Owners{st, v.records, v.Names}
+	v.Owners = &Owners{state: st, records: v.records, names: v.Names}
 	making := &making{ids: map[scstore.VolumeID]bool{}}
 	locator := &locator{st, v.records}
 	sizes := &sizes{st}
@@ -169,6 +172,9 @@ func New(o Options) *Volumes {
 	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.Catalog}
 	v.Flattener = &Flattener{st, v.Names, v.Owners}
 	v.Groups = &Groups{st}
+	v.Binder = &Binder{state: st, records: v.records, owners: v.Owners, groups: v.Groups, guests: v.Guests}
+	v.Bypasses = Bypasses{st}
+	v.SavedMemory = &SavedMemory{state: st, names: v.Names, guests: v.Guests}
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}

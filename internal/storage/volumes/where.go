@@ -12,6 +12,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/cluster"
 	"scstore/internal/cluster/peers"
 	"scstore/internal/storage/protection"
 	"scstore/propagate"
@@ -83,6 +84,10 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		w.Phase = phaseInDoubt
 	}
 	f.markLeftovers(w, ask && err == nil && alone.bytes == 0)
+	bypassed := w.IfLost != nil && w.IfLost.Host.Bypass != ""
+	for i := range w.Copies {
+		w.Copies[i].Current = w.Copies[i].Current && !bypassed
+	}
 	if ask {
 		c.askMaps(ctx, e, f, w.Copies)
 		w.Kept = c.keptFor(e.ID)
@@ -95,9 +100,14 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
 		_ = c.Log.View(e.group, func(s *meta.State) { w.Tether.FromBackup = s.Past().Restoring(e.ID) }) // the log only fails when the host ends
 	}
+	return w, c.addDependencies(w, e, f, hosts, ownerSilent)
+}
+
+// addDependencies says which hosts need others for a volume, and which sites can be switched off.
+func (c *locator) addDependencies(w *api.Where, e entry, f facts, hosts cluster.Hosts, ownerSilent bool) error {
 	names, err := c.baseNames(f)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	names[e.ID] = e.Name
 	w.Depends = f.dependencies(hosts, names)
@@ -106,9 +116,12 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		if len(reasons) == 0 && ownerSilent {
 			reasons = []string{fmt.Sprintf("its owner, host %s, does not answer, so the copy there may be needed", w.Owner)}
 		}
+		if w.IfLost != nil && w.IfLost.Host.Bypass != "" && string(site) == w.Site {
+			reasons = append(reasons, w.IfLost.Host.Bypass)
+		}
 		w.CanSwitchOff = append(w.CanSwitchOff, api.SwitchOff{Site: string(site), OK: len(reasons) == 0, Reason: strings.Join(reasons, "; ")})
 	}
-	return w, nil
+	return nil
 }
 
 func addReceived(copies []api.CopyInfo, received map[meta.HostID]propagate.Savings, name func(meta.HostID) string) {

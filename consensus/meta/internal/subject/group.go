@@ -62,8 +62,9 @@ const (
 	LevelClones   Level = 13 // release 0.4: a clone keeps only the snapshot from which it was made
 	LevelPromises Level = 14 // the log knows what each copy lacks; former sites keep copies; folders have settings
 	LevelHistory  Level = 15 // volumes have restore points and go to a trash; drills copy networks
+	LevelTies     Level = 16 // release 0.5: volumes without a VM can be tied; a timing goes along to another group
 
-	MaxLevel = LevelHistory // what this release knows
+	MaxLevel = LevelTies // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

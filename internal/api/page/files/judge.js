@@ -55,6 +55,7 @@ export const behind = (where, copy) => written(where) && !copy.current && !copy.
 // copyState says how a copy stands against the volume.
 export function copyState(where, copy, cluster) {
   if (isSilent(cluster, copy.host)) return { level: 'bad', text: 'does not answer' };
+  if (where.if_lost?.host.bypass) return { level: 'bad', text: 'lacks what its guest writes' };
   if (behind(where, copy)) return { level: 'warn', text: copy.position.fence === where.head.fence ? `${count(where.head.epoch - copy.position.epoch, 'epoch')} behind` : 'behind' };
   if (!copy.lazy && where.only_for_ms > usualLag) return { level: 'warn', text: `${duration(where.only_for_ms)} behind` }; // the owner cannot commit its writes
   if (!copy.lazy && isSilent(cluster, where.owner)) return { level: 'idle', text: 'may be behind' };
@@ -75,7 +76,7 @@ export const gradeOf = (grade) => grades[grade] ?? grades.unknown;
 
 // lossLevel returns the colour of a verdict of the API. Values that this page does not know are not good.
 function lossLevel(v) {
-  if (v.hindrance || v.torn || v.lost_snapshots?.length) return 'warn';
+  if (v.bypass || v.hindrance || v.torn || v.lost_snapshots?.length) return 'warn';
   if (v.outcome === 'promote') return 'idle';
   return ['continues', 'taken_over'].includes(v.outcome) && ['nothing', 'unflushed', 'bounded'].includes(v.loss) ? 'good' : 'warn';
 }

@@ -2,6 +2,7 @@ package move
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/base/failpoint"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/message"
 	"scstore/propagate/quicnet"
 )
@@ -138,4 +140,34 @@ func (m *Mover) beginRequested(to meta.DiskID, q message.Prepare, ready message.
 	}
 	s.read() // the intent may have been dropped before there was a Source to review
 	return nil
+}
+
+// TakeBack is Continue for an announced hand-off of which a volume is still written here, and has no draining mark.
+// Cancel would take the volumes from the guest, which waits at the target. If the log has not decided, the crash came
+// between two marks, so nothing was sent: the marks are removed, and the next READY begins another attempt.
+func (m *Mover) TakeBack(id meta.HandOffID, to meta.DiskID, volumes []Leaving) {
+	m.start(func(ctx context.Context) {
+		g := volumes[0].Group()
+		current := func() (is bool) { // an older state may lack a decision on which this host has acted
+			_ = m.o.Log.View(g, func(st *meta.State) { is = m.o.Self.IsCurrent(st) }) // the log only fails when the host ends
+			return is
+		}
+		for !retry.Until(ctx, time.Minute, current) {
+			if ctx.Err() != nil {
+				return
+			}
+		}
+		var err error
+		if intent, _, undecided := m.announced(g, id); undecided {
+			for _, v := range volumes {
+				err = errors.Join(err, v.Resume())
+			}
+			m.o.Review(g, intent.Volumes)
+		} else {
+			err = m.Continue(id, to, volumes)
+		}
+		if err != nil {
+			m.o.Logger.Error("hand-off: the volumes stay as they are", "hand_off", id, "err", err)
+		}
+	})
 }

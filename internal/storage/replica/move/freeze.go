@@ -84,6 +84,9 @@ func (s *Source) sealFinal() []handoff.Action {
 		return s.failed(err)
 	}
 	if err := together(len(s.volumes), func(i int) error {
+		if i > 0 {
+			failpoint.Hit("source:marking") // only the first volume gets its mark
+		}
 		return s.volumes[i].Mark(core.Draining{ID: s.id, To: s.to, Volumes: s.ids(), Final: s.finals[i], Fence: s.fences[i]})
 	}); err != nil {
 		return s.failed(err)

@@ -41,7 +41,11 @@ const remaining = (r) => [
   ...r.vms.filter((vm) => vm.way === 'stays').map((vm) => `VM ${vm.vm} stays: ${vm.reason}.`),
   ...(r.dependents?.map(dependentText) ?? (r.dry_run ? [] : r.left)).map((text) => `Still on the host: ${text}.`),
 ];
-const drainWarnings = (r) => warnings([...r.vms.flatMap((vm) => vm.warnings ?? []), ...r.weakened?.map((s) => `while the host is off, ${s.text}`) ?? []]);
+const drainWarnings = (r) => warnings([
+  ...r.vms.flatMap((vm) => vm.warnings ?? []), ...r.weakened?.map((s) => `while the host is off, ${s.text}`) ?? [],
+  ...r.awaited?.map((d) => `the drain would wait for ${dependentText(d)}`) ?? [],
+  ...[...r.interrupted ?? [], ...r.vms.flatMap((vm) => vm.interrupted ?? [])].map((users) => `this has interrupted ${users}`),
+]);
 
 function drained(r) {
   if (remaining(r).length) return report('bad', `Do not switch off ${r.host} yet.`, remaining(r), drainWarnings(r));
