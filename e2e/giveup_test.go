@@ -197,7 +197,7 @@ func TestGiveUp_AtTheGateALimitOrWithoutAQuorum(t *testing.T) {
 	})
 
 	at(t, s, "b", "volume", "create", "quorum", "--size", "16M")
-	at(t, s, "b", "placement", "set", "quorum", "--replicas", "a,b", "--failover", "auto", "--lease", "8s")
+	at(t, s, "b", "placement", "set", "quorum", "--replicas", "a,b", "--failover", "auto", "--lease", "8s", "--max-loss", "30s")
 	waitTakeover(t, s, "a", "quorum")
 	giveUpDuring(t, s, "quorum", func() func() {
 		probe := dial(t, s.Host("b").URL("quorum"))

@@ -58,6 +58,14 @@ func TestLibvirt_SavedMemoryIsBoundToItsDisks(t *testing.T) {
 	l.works("b")
 
 	l.must(l.virsh("b", "managedsave", "web"))
+	swap := func() {
+		for _, names := range [][2]string{{"system", "other"}, {"data", "system"}, {"other", "data"}} {
+			at(t, l.s, "b", "volume", "mv", names[0], names[1])
+		}
+	}
+	swap()
+	refused("its disks have swapped their names", "b", "start", "web")
+	swap()
 	tool(t, "qemu-io", "-f", "raw", "-c", "write 63M 512", l.s.Host("b").URL("system"))
 	refused("a write by another program", "b", "start", "web")
 }
@@ -78,7 +86,7 @@ func TestLibvirt_GuestThatWritesPastItsVolumeIsNotSafe(t *testing.T) {
 	l.must(l.virsh("a", "snapshot-create-as", "web", "--disk-only", "--no-metadata", "--diskspec", "vda,file="+overlay, "--diskspec", "vdb,snapshot=no"))
 	warned := func() {
 		t.Helper()
-		for _, command := range []string{"status", "doctor", "backup status", "volume info system"} {
+		for _, command := range []string{"status", "doctor", "backup ls", "backup now system", "volume info system"} {
 			testkit.Eventually(t, command+" names the file", func() bool { return strings.Contains(l.says("c", strings.Fields(command)...), overlay) })
 		}
 		w := decoded[api.Volume](t, at(t, l.s, "c", "--json", "volume", "info", "system")).Where
@@ -91,6 +99,9 @@ func TestLibvirt_GuestThatWritesPastItsVolumeIsNotSafe(t *testing.T) {
 	l.must(l.virsh("a", "destroy", "web"))
 	l.restart("a")
 	warned()
+	if _, err := l.virsh("b", "start", "web"); !strings.Contains(fmt.Sprint(err), overlay) {
+		t.Fatalf("a start without the file: got %v, want a refusal", err)
+	}
 	l.start("a")
 	warned()
 	l.must(l.virsh("a", "blockcommit", "web", "vda", "--active", "--pivot"))
@@ -130,7 +141,7 @@ func TestLibvirt_AsynchronousCopiesAreFromOneMoment(t *testing.T) {
 	}
 }
 
-func TestLibvirt_OneOfTwoStartsWinsAndDisksAreNotCopied(t *testing.T) {
+func TestLibvirt_StartsOnceAndMigratesOnlyOntoItsOwnDisks(t *testing.T) {
 	l := startLibvirts(t, 10*time.Millisecond, 0, "")
 	l.define(l.create())
 	ended := make(chan error)
@@ -145,17 +156,60 @@ func TestLibvirt_OneOfTwoStartsWinsAndDisksAreNotCopied(t *testing.T) {
 		site = "b"
 	}
 	l.works(site, "system", "data")
-	for _, command := range []string{"volume ls", "volume info data", "vm create try --volume system", "host drain " + site + "1 --dry-run"} {
-		if said := l.says("c", strings.Fields(command)...); !strings.Contains(said, `libvirt domain "web"`) {
+	for _, command := range []string{"volume ls", "volume info data", "vm create try --volume system", "--json host drain " + site + "1 --dry-run"} {
+		if said := l.says("c", strings.Fields(command)...); !strings.Contains(strings.ReplaceAll(said, `\`, ""), `libvirt domain "web"`) {
 			t.Errorf("%s does not name the domain: %s", command, said)
+		}
+	}
+	for _, owner := range libvirtSites { // as in another cluster, the destination's names mean other volumes
+		xml := l.must(l.virsh(site, "dumpxml", "--migratable", "web"))
+		for _, name := range []string{"system", "data"} {
+			at(t, l.s, owner, "volume", "create", name+owner, "--size", "64M")
+			xml = strings.Replace(xml, "name='"+name, "name='"+name+owner, 1)
+		}
+		if _, err := l.migrate(site, "--xml", l.file("other.xml", xml)); !strings.Contains(fmt.Sprint(err), "not the disk of the migrating guest") {
+			t.Fatalf("a migration onto other volumes: got %v, want a refusal", err)
 		}
 	}
 	if _, err := l.migrate(site, "--copy-storage-all"); err == nil {
 		t.Fatal("the volumes were copied onto themselves")
 	}
 	l.works(site, "system", "data")
+
+	// A local file is copied, and a volume that the guest only reads stays where it is.
+	at(t, l.s, site, "volume", "create", "fixed", "--size", "1M")
+	l.fileDisks(mib, mib)
+	l.must(l.virsh(site, "attach-device", "web", l.file("disk.xml", strings.Replace(l.disk("fixed", "vdc"), "</disk>", "<readonly/></disk>", 1))))
 	l.must(l.migrate(site))
 	l.works(opposite(site), "system", "data")
+	l.must(l.migrate(opposite(site)))
+	l.works(site, "system", "data")
+	l.must(l.virsh(site, "attach-disk", "web", "/run/guest/vda", "vdd", "--cache", "none"))
+	l.must(l.migrate(site, "--copy-storage-all", "--migrate-disks", "vdd"))
+	l.works(opposite(site), "system", "data")
+	l.must(l.virsh(opposite(site), "detach-disk", "web", "vdd"))
+	tool(t, "qemu-io", "-f", "raw", "-c", "write 0 512", l.s.Host(site).URL("fixed"))
+	if _, err := l.migrate(opposite(site), "--unsafe"); !strings.Contains(fmt.Sprint(err), "not the disk of the migrating guest") {
+		t.Errorf("a migration onto a read-only disk that has changed: got %v, want a refusal", err)
+	}
+}
+
+func TestLibvirt_GuestNeverGetsAnImageThatHasReplacedItsOwn(t *testing.T) {
+	l := startLibvirts(t, 10*time.Millisecond, 0, "")
+	at(t, l.s, "a", "image", "import", l.file("cd.iso", strings.Repeat("x", mib)), "cd")
+	l.define(l.create() + l.disk("cd", "vdc"))
+	l.start("a")
+	l.must(l.migrate("a"))
+	l.works("b", "system", "data")
+	at(t, l.s, "a", "image", "rm", "cd", "--force")
+	at(t, l.s, "a", "image", "import", l.file("cd.iso", strings.Repeat("y", mib)), "cd")
+	if _, err := l.migrate("b"); !strings.Contains(fmt.Sprint(err), `"cd" was replaced`) {
+		t.Fatalf("a migration: got %v, want a refusal", err)
+	}
+	l.must(l.virsh("b", "managedsave", "web"))
+	if _, err := l.virsh("b", "start", "web"); !strings.Contains(fmt.Sprint(err), `"cd" has changed`) {
+		t.Errorf("a restore: got %v, want a refusal", err)
+	}
 }
 
 // These are the recipes of docs/libvirt.md.

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// MaxBacklogBytes limits the requests that are read ahead for one TCP connection, and MaxBacklogsBytes those of all.
-	MaxBacklogBytes  = 64 << 20
+	// MaxBacklogBytes limits the requests that are read ahead for one TCP connection.
+	MaxBacklogBytes = 64 << 20
+	// MaxBacklogsBytes limits those of all connections together.
 	MaxBacklogsBytes = 256 << 20
 
 	// A connection is held up if it consumes less than heldUpBytes in backlogInterval.

@@ -37,7 +37,7 @@ func newPresence(nc net.Conn) *presence {
 	p.poll = func(fd uintptr) {
 		fds := [1]unix.PollFd{{Fd: int32(fd), Events: p.events}}
 		_, err := unix.Poll(fds[:], 0)
-		for err == unix.EINTR { //nolint:errorlint // the system call returns it unwrapped
+		for err == unix.EINTR {
 			_, err = unix.Poll(fds[:], 0)
 		}
 		p.gone = fds[0].Revents&p.events != 0

@@ -3,11 +3,12 @@ package nbd_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"scstore/internal/testkit"
 	"scstore/nbd"
@@ -35,14 +36,13 @@ func TestHangUp_DropsTheWritesBehindOneThatWaitsOverTCP(t *testing.T) {
 			r.send(append(requestBytes(0, tWrite, handle, 0, 4096), make([]byte, 4096)...))
 		}
 		tcp := nc.(*net.TCPConn)
-		socket, err := tcp.SyscallConn()
-		if err := errors.Join(r.err, err, tcp.CloseWrite()); err != nil {
+		if err := errors.Join(r.err, tcp.CloseWrite()); err != nil {
 			t.Fatal(err)
 		}
 		testkit.Eventually(t, "the server's machine has received everything", func() bool {
-			unsent := -1
-			_ = socket.Control(func(fd uintptr) { unsent, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
-			return unsent == 0 && writes.Load() > 0
+			sockets, _ := os.ReadFile("/proc/net/tcp")
+			closeWait := fmt.Sprintf(":%04X 0100007F:%04X 08 ", l.Addr().(*net.TCPAddr).Port, tcp.LocalAddr().(*net.TCPAddr).Port)
+			return strings.Contains(string(sockets), closeWait) && writes.Load() > 0
 		})
 		release()
 		testkit.Eventually(t, "the connection has ended", func() bool { return e.exports.open.Load() == 0 })

@@ -202,10 +202,16 @@ func newLibvirtHook(e *environ) *cobra.Command {
 func callHook(ctx context.Context, c *api.Client, event api.LibvirtEvent) error {
 	switch event.Operation {
 	case libvirt.OpRestore, libvirt.OpPrepare:
-		retry.Until(ctx, hostPatience, func() bool {
-			_, err := c.Cluster(ctx)
+		var err error
+		answers := func() bool {
+			ctx, cancel := context.WithTimeout(ctx, hostPatience) // a frozen host accepts the connection
+			defer cancel()
+			_, err = c.Cluster(ctx)
 			return err == nil || api.Answered(err)
-		})
+		}
+		if !retry.Until(ctx, hostPatience, answers) {
+			return fmt.Errorf("the scstore host does not answer: %w", err)
+		}
 	case libvirt.OpRelease:
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, releasePatience)

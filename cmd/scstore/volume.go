@@ -175,6 +175,9 @@ func newList(e *environ, kind api.Kind) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(list) > 0 && len(list[0].UsersUnknownAt) > 0 {
+				e.message("the users at %s are not known", strings.Join(list[0].UsersUnknownAt, ", "))
+			}
 			return e.print(api.List{Volumes: list}, func(w io.Writer) { printList(w, kind, list) })
 		}),
 	}

@@ -111,7 +111,7 @@ func leaving(n byte) string {
 // op returns a random operation.
 func (f filler) op(batchable bool) meta.Op {
 	for {
-		zero := meta.NewOp(uint8(1 + f.pick(172)))
+		zero := meta.NewOp(uint8(1 + f.pick(173)))
 		_, batch := zero.(meta.Batch)
 		_, removes := zero.(meta.RemoveDisk)
 		if zero == nil || batch && batchable || removes && f.pick(20) > 0 {

@@ -99,7 +99,7 @@ func (t *Table) appendMarks(verb string, kind recordKind, tag scstore.Tag, m mar
 	if m.mark.tag.Kind == 0 && kind != recordRollback {
 		return fmt.Errorf("%s volume %s: no tag: %w", verb, t.id, scstore.ErrInvalid)
 	}
-	if err := t.store.appendLog(t, record{kind: kind, table: t.no, marks: &m}, nil, reserveCleaner); err != nil {
+	if err := t.store.appendLog(t, record{kind: kind, table: t.no, marks: &m}, reserveCleaner); err != nil {
 		return fmt.Errorf("%s volume %s, %s: %w", verb, t.id, tag, err)
 	}
 	return nil

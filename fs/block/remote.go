@@ -43,7 +43,7 @@ func (t *Table) MarkRemote(extents []scstore.Extent, tag scstore.Tag) error {
 	}
 	for _, e := range extents {
 		r := record{kind: recordRemote, table: t.no, first: uint64(e.First), count: e.Count}
-		if err := t.store.appendLog(t, r, nil, reserveCleaner); err != nil {
+		if err := t.store.appendLog(t, r, reserveCleaner); err != nil {
 			return fmt.Errorf("mark remote: %w", err)
 		}
 	}

@@ -275,15 +275,16 @@ func (s *Store) noteDead(at loc, count uint64) {
 	}
 }
 
-// appendLog appends one record of table t with its data and applies it to the map: steps W2
+// appendLog is appendIf for a record without data or a condition.
+func (s *Store) appendLog(t *Table, r record, reserve int) error {
+	return s.appendIf(nil, t, r, nil, reserve)
+}
+
+// appendIf appends one record of table t with its data and applies it to the map: steps W2
 // and W3. t is nil for a record that creates a table. If the record does not fit a segment,
 // it is appended in pieces. At least reserve spare segments are left. The record gets the
 // table's current generation.
-func (s *Store) appendLog(t *Table, r record, data []byte, reserve int) error {
-	return s.appendIf(nil, t, r, data, reserve)
-}
-
-// appendIf is appendLog with the condition of Table.WriteBlocksIf.
+// wanted is the condition of Table.WriteBlocksIf.
 func (s *Store) appendIf(wanted func() error, t *Table, r record, data []byte, reserve int) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()

@@ -187,7 +187,7 @@ func (t *Table) Writes() uint64 { return t.writes.Load() }
 // can be the base of others.
 func (t *Table) Freeze() error {
 	if !t.frozen.Load() {
-		if err := t.store.appendLog(t, record{kind: recordFreeze, table: t.no}, nil, reserveCleaner); err != nil {
+		if err := t.store.appendLog(t, record{kind: recordFreeze, table: t.no}, reserveCleaner); err != nil {
 			return err
 		}
 	}
@@ -200,7 +200,7 @@ func (t *Table) Resize(sizeBytes int64) error {
 	if sizeBytes < t.SizeBytes() || sizeBytes > scstore.MaxVolumeBytes || sizeBytes%scstore.BlockSize != 0 {
 		return fmt.Errorf("resize volume %s to %d bytes: %w", t.id, sizeBytes, scstore.ErrInvalid)
 	}
-	if err := t.store.appendLog(t, record{kind: recordResize, table: t.no, sizeBytes: sizeBytes}, nil, reserveCleaner); err != nil {
+	if err := t.store.appendLog(t, record{kind: recordResize, table: t.no, sizeBytes: sizeBytes}, reserveCleaner); err != nil {
 		return err
 	}
 	return t.store.Sync()
@@ -248,7 +248,7 @@ func (t *Table) Pin() (*Pin, error) {
 		return nil, err
 	}
 	p := &Pin{View: View{table: t, gen: gen}}
-	if err := t.store.appendLog(t, record{kind: recordSeal, table: t.no}, nil, reserveCleaner); err != nil {
+	if err := t.store.appendLog(t, record{kind: recordSeal, table: t.no}, reserveCleaner); err != nil {
 		p.Release()
 		return nil, err
 	}
@@ -420,7 +420,7 @@ func (s *Store) delete(id scstore.VolumeID) error {
 		return fmt.Errorf("delete volume %s: %d volumes are based on it: %w", id, based, scstore.ErrBusy)
 	}
 	stored := t.storedBytes(max(s.segmentBytes(), min(s.census.entries.Load()/minCensusCost, censusRemovalBlocks)*scstore.BlockSize))
-	if err := s.appendLog(t, record{kind: recordDelete, table: t.no}, nil, reserveCleaner); err != nil {
+	if err := s.appendLog(t, record{kind: recordDelete, table: t.no}, reserveCleaner); err != nil {
 		return err
 	}
 	s.census.note(uint64(stored / scstore.BlockSize))

@@ -92,7 +92,7 @@ type Written struct {
 func (t *Table) TakeWritten() (Written, error) {
 	// The generation ends first. Otherwise a write in between would list all of it a second time.
 	if !t.Frozen() {
-		if err := t.store.appendLog(t, record{kind: recordSeal, table: t.no}, nil, reserveDiscards); err != nil {
+		if err := t.store.appendLog(t, record{kind: recordSeal, table: t.no}, reserveDiscards); err != nil {
 			return Written{}, fmt.Errorf("take the writes of volume %s: %w", t.id, err)
 		}
 	}

@@ -183,7 +183,7 @@ type BackupOutcome struct {
 	Unchanged bool   `json:"unchanged,omitempty"` // the newest backup still shows it as it is
 	ReadBytes int64  `json:"read_bytes"`
 	SentBytes int64  `json:"sent_bytes"`
-	Failure   string `json:"failure,omitempty"` // then there is no new backup
+	Failure   string `json:"failure,omitempty"` // then there is no new backup, or it lacks what its guest has written
 }
 
 // Backup is one backup at a target.

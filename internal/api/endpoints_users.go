@@ -30,13 +30,15 @@ type VolumeUser struct {
 	Kind  UserKind `json:"kind"`
 	Name  string   `json:"name"`            // for people, as in: libvirt domain "web" (pid 812)
 	Guest string   `json:"guest,omitempty"` // the name of the VM or the domain
+	UUID  string   `json:"uuid,omitempty"`  // of a domain
 	State string   `json:"state,omitempty"` // of a VM; "starting" for a domain that has not opened its disks yet
 	Host  string   `json:"host,omitempty"`  // at which it is; empty for a VM without one
 
-	Volume      scstore.VolumeID `json:"volume_id"`
-	Snapshot    string           `json:"snapshot,omitempty"` // or restore point; empty: the present content
-	Writes      bool             `json:"writes"`             // it can write; NBD does not say whether a client means to
-	Connections int              `json:"connections"`        // over NBD; a guest that is idle may have none
+	Volume      scstore.VolumeID  `json:"volume_id"`
+	Snapshot    string            `json:"snapshot,omitempty"` // or restore point; empty: the present content
+	Writes      bool              `json:"writes"`             // it can write; NBD does not say whether a client means to
+	Connections int               `json:"connections"`        // over NBD; a guest that is idle may have none
+	Position    *scstore.Position `json:"position,omitempty"` // that it reads, if that is fixed
 }
 
 // String names the user and its host.
@@ -79,6 +81,7 @@ type Using interface {
 type UserQuery struct {
 	Volume string `query:"volume_id" doc:"only the users of the volume or image with this id, and of its snapshots"`
 	NBD    bool   `query:"nbd" doc:"leave out the programs that use a mount, which take longer to find"`
+	Export string `query:"export" doc:"instead, the guests that have opened an export under this name; the state lost marks those that have lost it"`
 }
 
 // Disconnect names what was removed.

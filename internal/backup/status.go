@@ -113,9 +113,9 @@ func (rp *Reporter) describeSubject(s *subject, r *record) api.BackupSubject {
 }
 
 // bypassOf reports whether the guest of a subject writes to a file instead, so that an unchanged volume proves nothing.
-func (rp *Reporter) bypassOf(s *subject) (note guests.Bypass, has bool) {
-	rp.view(meta.GroupNamespace, func(state *meta.State) {
-		note, has = guests.ParseNote[guests.Bypass](state.Settings().Value(s.IDs[0], meta.TagBypass))
+func (st *state) bypassOf(s *subject) (note guests.Bypass, has bool) {
+	st.view(meta.GroupNamespace, func(names *meta.State) {
+		note, has = guests.ParseNote[guests.Bypass](names.Settings().Value(s.IDs[0], meta.TagBypass))
 	})
 	return note, has
 }

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"path"
 	"strings"
@@ -43,11 +42,17 @@ var changingCommands = []changingCommand{
 	}},
 	{"Purge", hasForce, func(ctx context.Context, s *scene) (any, error) {
 		r, err := s.remove(ctx, s.disk, false)
-		return r, cmp.Or(err, errOf(s.Purge(ctx, api.FromTrash{Kind: "volume", Name: s.disk})))
+		if err == nil {
+			_, err = s.Purge(ctx, api.FromTrash{Kind: "volume", Name: s.disk})
+		}
+		return r, err
 	}},
 	{"Undelete", hasForce, func(ctx context.Context, s *scene) (any, error) {
 		r, err := s.remove(ctx, s.disk, false)
-		return r, cmp.Or(err, errOf(s.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: "volume", Name: s.disk}})))
+		if err == nil {
+			_, err = s.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: "volume", Name: s.disk}})
+		}
+		return r, err
 	}},
 	{"Rename volume", 0, func(ctx context.Context, s *scene) (any, error) {
 		return s.Rename(ctx, api.KindVolume, s.disk, s.disk+"2")
@@ -74,7 +79,10 @@ var changingCommands = []changingCommand{
 	}},
 	{"CancelAnnouncement", 0, func(ctx context.Context, s *scene) (any, error) {
 		a, err := s.announce(ctx)
-		return a, cmp.Or(err, errOf(s.CancelAnnouncement(ctx, s.disk)))
+		if err == nil {
+			_, err = s.CancelAnnouncement(ctx, s.disk)
+		}
+		return a, err
 	}},
 	{"Promote", hasForce | refusedAnyway, func(ctx context.Context, s *scene) (any, error) {
 		return s.Promote(ctx, s.disk, api.Promote{To: "b", LoseEverything: s.force})

@@ -43,7 +43,8 @@ var (
 	store    = matching(`^(fs|nbd)[/ ]`)
 	replicas = matching(`^internal/storage/replica[/ ]`)
 	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
-	// These take minutes with all their seeds.
+	// These take minutes with all their cases.
+	userTable   = matching(`^internal/host TestUsers_MeetEveryCommand`)
 	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
@@ -62,6 +63,7 @@ var (
 	e2ePackage   = matching(`^e2e TestPackage_`)
 	e2eLibvirt   = matching(`^e2e Test(Libvirt_|KernelNBD_|Announce_SurvivesACrash)`)
 	libvirtKills = matching(`^e2e Test(Libvirt_Killed|KernelNBD_)`)
+	libvirtUsers = matching(`^e2e TestLibvirt_(Saved|GuestThat|GuestNever|Asynchronous|StartsOnce|Install)`)
 	libvirtPeers = matching(`^e2e TestLibvirt_BesideItsPeers`) // a measurement
 	pageLoad     = matching(`^e2e TestPage_.*WithAThousand`)   // measurements of up to ten minutes
 )
@@ -74,7 +76,8 @@ var parts = []part{
 	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
 	{name: "store", targets: inAll, tags: plain, has: store},
-	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd, backupSeeds)},
+	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd, backupSeeds, userTable)},
+	{name: "users", targets: inAll, tags: plain, has: userTable},
 	{name: "backups", targets: inAll, tags: plain, has: backupSeeds},
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
@@ -83,7 +86,7 @@ var parts = []part{
 	{name: "e2e-losses", targets: inE2E, tags: plain, has: e2eLosses},
 	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eVMs, e2eWalks, e2eLosses), tools: []string{"ssh"}},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
-	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual)},
+	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
 	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
 	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas)},
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
@@ -91,7 +94,8 @@ var parts = []part{
 	{name: "fuzz", targets: inAll, tags: plain, fuzz: true, has: matching(` Fuzz`)},
 	{name: "page", targets: inAll, tags: "plants,soak", has: except(e2ePage, pageLoad, pageJobs), tools: []string{"chromium", "/usr/share/novnc", "promtool"}},
 	{name: "page-jobs", targets: inAll, tags: "plants,soak", has: pageJobs, tools: []string{"chromium", "xorriso"}},
-	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtPeers), tools: forLibvirt},
+	{name: "libvirt", targets: inAll, tags: "plants,soak", has: except(e2eLibvirt, libvirtKills, libvirtUsers, libvirtPeers), tools: forLibvirt},
+	{name: "libvirt-users", targets: inAll, tags: "plants,soak", has: libvirtUsers, tools: forLibvirt},
 	{name: "libvirt-kills", targets: inAll, tags: "plants,soak", has: libvirtKills, tools: forLibvirt},
 	{name: "postgres", targets: inAll, tags: "plants,soak", has: matching(`^e2e TestPostgres_`), tools: []string{"/usr/lib/postgresql"}},
 	{name: "s3", targets: inAll, tags: "plants,soak", flags: []string{"-p=1"}, has: matching(` TestS3_`), tools: []string{"weed"}},

@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -97,13 +98,13 @@ type Registry struct {
 
 	mu   sync.Mutex
 	uses map[key]*Use
-	lost map[string]Process // by name, the domains whose latest process has lost a disk
+	lost map[string]loss // by name, the domains whose latest process has lost a disk
 }
 
 // Open reads the uses from a folder, which is created with the first one. displaced reports whether another host may have
 // written a volume since a fence.
 func Open(dir string, displaced func(scstore.VolumeID, scstore.Fence) bool, log *slog.Logger) *Registry {
-	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}, lost: map[string]Process{}}
+	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}, lost: map[string]loss{}}
 	files, err := os.ReadDir(dir)
 	if !os.IsNotExist(err) {
 		r.warn(err)
@@ -170,23 +171,30 @@ func (r *Registry) set(u *Use, fence scstore.Fence, displaced bool) {
 	}
 }
 
+// loss has the exports that one process has lost, as ExportSums.
+type loss struct {
+	Process
+	exports []uint64
+}
+
 func (r *Registry) noteLoss(u *Use) {
-	switch {
-	case u.Domain == "" || !u.Writes():
-	case u.Displaced && u.Alive():
-		r.lost[u.Domain] = u.Process
-	case !u.Displaced && r.lost[u.Domain] != u.Process:
+	if u.Domain == "" || !u.Alive() {
+		return
+	}
+	if r.lost[u.Domain].Process != u.Process {
 		delete(r.lost, u.Domain)
+	}
+	if exports := r.lost[u.Domain].exports; u.Displaced && !slices.Contains(exports, u.Export) {
+		r.lost[u.Domain] = loss{u.Process, append(exports, u.Export)}
 	}
 }
 
-// TakeLoss reports whether a domain that has just ended had lost a disk before, and forgets that.
-func (r *Registry) TakeLoss(domain string) bool {
+// TakeLosses returns the ExportSums of the disks that a domain had lost before it ended, and forgets them.
+func (r *Registry) TakeLosses(domain string) []uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, had := r.lost[domain]
-	delete(r.lost, domain)
-	return had
+	defer delete(r.lost, domain)
+	return r.lost[domain].exports
 }
 
 func (r *Registry) forget(u *Use) {

@@ -21,16 +21,16 @@ func (p Process) StatusPath() string {
 // maxStatusBytes limits what is read of that file.
 const maxStatusBytes = 8 << 20
 
-// ReceivesDisks reports whether a domain is the destination of virsh migrate --copy-storage-all or --copy-storage-inc,
-// and its guest has not arrived yet. Neither the hook nor virsh tells that.
-func (p Process) ReceivesDisks() bool {
+// Arrival reports whether a domain is the destination of a migration whose guest has not arrived yet, and whether that
+// has --copy-storage-all or --copy-storage-inc. Neither the hook nor virsh tells that.
+func (p Process) Arrival() (awaited, withDisks bool) {
 	const copiesStorage = 0x40 | 0x80 // VIR_MIGRATE_NON_SHARED_DISK and VIR_MIGRATE_NON_SHARED_INC
 	if p.Domain == "" || !p.Incoming {
-		return false
+		return false, false
 	}
 	f, err := os.OpenFile(p.StatusPath(), os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return false
+		return false, false
 	}
 	defer f.Close()
 	var status struct {
@@ -42,5 +42,6 @@ func (p Process) ReceivesDisks() bool {
 	}
 	_ = xml.NewDecoder(io.LimitReader(f, maxStatusBytes)).Decode(&status) // a file in another form has no such job
 	flags, _ := strconv.ParseUint(status.Job.Flags, 0, 64)
-	return status.Job.Kind == "migration in" && status.Job.Phase == "prepare" && flags&copiesStorage != 0
+	awaited = status.Job.Kind == "migration in" && status.Job.Phase == "prepare"
+	return awaited, awaited && flags&copiesStorage != 0
 }

@@ -67,6 +67,8 @@ func (r Request) remedy(u api.VolumeUser) string {
 		return "close the file on that host, or move the volume: scstore volume move --to SITE NAME"
 	case r.Change == Start, r.Change == Attach, r.Change == Write:
 		return "shut that guest or program down first, or migrate the guest: two writers would destroy the disk's file systems"
+	case r.EffectOn(u) == NeedsForce && r.Change == Rollback:
+		return "shut that guest or program down first, or take the disk from it: scstore volume rollback VOL@SNAP --force"
 	case r.EffectOn(u) == NeedsForce:
 		return "shut that guest or program down first, or take the disk from it, as in scstore volume rm NAME --force"
 	case u.Kind == api.UserExport:

@@ -38,6 +38,9 @@ const (
 	Exiting  = "exiting"  // a VM that is stopped, and whose process is still there
 )
 
+// Lost is the state of a guest whose disk was taken away. It is listed only for api.UserQuery.Export.
+const Lost = "lost"
+
 // Request is a change of one volume, image or snapshot.
 type Request struct {
 	Change   Change

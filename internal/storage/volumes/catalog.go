@@ -201,6 +201,9 @@ func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v
 	if len(interrupted.users) > 0 {
 		v.Warnings = []string{"the old name is in use by " + api.NameUsers(interrupted.users) + ", which cannot connect again after a restart of scstore"}
 	}
+	if hosts := interrupted.unknownAt(); len(hosts) > 0 {
+		v.Warnings = append(v.Warnings, "it is not known whether a guest uses the old name at "+strings.Join(hosts, ", "))
+	}
 	return v, err
 }
 

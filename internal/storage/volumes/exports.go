@@ -119,6 +119,9 @@ func (e *Exports) deviceFor(ctx context.Context, p place, name string, u *use, a
 		if err := e.admitGuest(ctx, p, readOnly, announced); err != nil {
 			return nil, err
 		}
+		if err := e.checkArrival(ctx, p, name, u.at, announced); err != nil {
+			return nil, err
+		}
 	}
 	if announced {
 		return u.device, nil

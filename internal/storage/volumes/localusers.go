@@ -13,6 +13,7 @@ import (
 	"scstore/internal/storage/guests"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/users"
 )
 
 // guestsName is the folder of the guests.Registry, in the store's folder.
@@ -102,8 +103,23 @@ func (l *LocalUse) snapshotOf(g guests.Use) (name string, exists bool) {
 	return "", false
 }
 
+// guestsOf returns the guests that have opened an export, each with the volume that had this name then.
+func (l *LocalUse) guestsOf(export string) []api.VolumeUser {
+	var list []api.VolumeUser
+	sum := guests.ExportSum(export)
+	for _, g := range l.guests.Find(func(g guests.Use) bool { return g.Export == sum }) {
+		u := guestUser(g.Process)
+		u.Volume = g.Volume
+		if g.Displaced {
+			u.State = users.Lost
+		}
+		list = append(list, u)
+	}
+	return merged(list, l.hostName(l.Here))
+}
+
 func guestUser(p guests.Process) api.VolumeUser {
-	u := api.VolumeUser{Kind: api.UserQEMU, Name: p.String(), Guest: p.Domain}
+	u := api.VolumeUser{Kind: api.UserQEMU, Name: p.String(), Guest: p.Domain, UUID: p.UUID}
 	if p.Domain != "" {
 		u.Kind = api.UserDomain
 	} else if p.Device != "" {
@@ -119,6 +135,9 @@ func (l *LocalUse) isWritten(id scstore.VolumeID) bool {
 
 // LocalUsers is that of api.Using.
 func (l *LocalUse) LocalUsers(_ context.Context, q api.UserQuery) ([]api.VolumeUser, error) {
+	if q.Export != "" {
+		return l.guestsOf(q.Export), nil
+	}
 	var id scstore.VolumeID
 	if q.Volume != "" {
 		if err := id.UnmarshalText([]byte(q.Volume)); err != nil {

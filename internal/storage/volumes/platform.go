@@ -8,9 +8,11 @@ import (
 	"slices"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/storage/guests"
 	"scstore/internal/storage/users"
 )
 
@@ -40,10 +42,8 @@ func (pl Platform) Start(ctx context.Context, domain string, names []string) err
 		} else if err != nil {
 			return ownerError(p.Name, pl.hostName(p.Holder), err)
 		}
-		if pl.ownedElsewhere(p) { // its arrival would take their position from the readers here
-			if err := pl.refusal(ctx, at(pl.Here, p, users.Claim)); err != nil {
-				return fmt.Errorf("volume %q: %w", p.Name, err)
-			}
+		if err := pl.checkMayCome(ctx, p); err != nil {
+			return fmt.Errorf("volume %q: %w", p.Name, err)
 		}
 	}
 	// Two simultaneous starts meet at the same volume first, so that one of them gets all.
@@ -55,6 +55,18 @@ func (pl Platform) Start(ctx context.Context, domain string, names []string) err
 		}
 	}
 	return nil
+}
+
+// checkMayCome refuses the move of a volume that would leave its newest writes behind, or take their position from the
+// readers here. Errors: ErrBusy.
+func (pl Platform) checkMayCome(ctx context.Context, p place) error {
+	if !pl.ownedElsewhere(p) {
+		return nil
+	}
+	if note, has := guests.ParseNote[guests.Bypass](pl.note(p.ID, meta.TagBypass)); has && note.Host == pl.hostName(p.Holder) {
+		return scstore.Hint(fmt.Errorf("%s: %w", note, scstore.ErrBusy), "at that host, %s; to do without those writes, bring the volume here with scstore volume move", note.Remedy())
+	}
+	return pl.refusal(ctx, at(pl.Here, p, users.Claim))
 }
 
 // take reserves a volume for a domain, and brings it here.

@@ -39,17 +39,18 @@ func (m *SavedMemory) file(domain string) stopsFile {
 // Stopped is that of libvirt.Memory.
 func (m *SavedMemory) Stopped(ctx context.Context, e api.LibvirtEvent) error {
 	file, ended := m.file(e.Domain), stop{Run: runOf(e)}
-	earlier, lost := file.read(), m.guests.TakeLoss(e.Domain)
+	earlier, lost := file.read(), m.guests.TakeLosses(e.Domain)
 	if _, known := earlier.of(ended.Run); e.Unsaved || known && e.Run == "" && e.ManagedSave != "" { // an earlier run has saved that file
 		return nil
 	}
 	var volumes []stoppedDisk
-	for _, name := range slices.Concat(e.Volumes, e.Reads) {
+	for index, name := range slices.Concat(e.Volumes, e.Reads) {
 		p, err := m.names.findHere(ctx, "", name)
-		if err != nil || lost || !p.readOnly() && p.Phase == meta.PhaseMoving { // it migrates, or its memory fits no content
+		if err != nil || slices.Contains(lost, guests.ExportSum(name)) || !p.readOnly() && p.Phase == meta.PhaseMoving { // it migrates, or its memory fits no content
 			continue
 		}
 		if d, err := m.present(ctx, p); err == nil {
+			d.Index = index
 			ended.Disks = append(ended.Disks, d)
 			if !p.readOnly() && p.Holder == m.Here {
 				volumes = append(volumes, d)
@@ -82,7 +83,7 @@ func (m *SavedMemory) present(ctx context.Context, p place) (d stoppedDisk, err 
 func (m *SavedMemory) Restore(ctx context.Context, e api.LibvirtEvent) error {
 	file := m.file(e.Domain)
 	earlier := file.read()
-	for _, name := range slices.Concat(e.Volumes, e.Reads) {
+	for index, name := range slices.Concat(e.Volumes, e.Reads) {
 		ctx, err := m.names.Ready(ctx, name)
 		if err != nil {
 			return err
@@ -91,7 +92,7 @@ func (m *SavedMemory) Restore(ctx context.Context, e api.LibvirtEvent) error {
 		if err != nil {
 			return err
 		}
-		if err := m.check(ctx, e, p, earlier); err != nil {
+		if err := m.check(ctx, e, index, p, earlier); err != nil {
 			return scstore.Hint(fmt.Errorf("%s %q %w", p.kind(), name, err),
 				"the old memory would damage the disks: discard it, and boot the guest with virsh start %s --force-boot", shell.Operand(e.Domain))
 		}
@@ -104,7 +105,7 @@ func (m *SavedMemory) Restore(ctx context.Context, e api.LibvirtEvent) error {
 
 // check returns why the saved memory of a domain may not fit one of its disks, as the rest of a sentence. here has the
 // stops of the domain at this host.
-func (m *SavedMemory) check(ctx context.Context, e api.LibvirtEvent, p place, here stops) error {
+func (m *SavedMemory) check(ctx context.Context, e api.LibvirtEvent, index int, p place, here stops) error {
 	if !p.readOnly() && p.Holder != m.Here {
 		return fmt.Errorf("is at host %s, and may have changed since this guest's memory was saved (if not, move it here first): %w", m.hostName(p.Holder), scstore.ErrBusy)
 	}
@@ -126,7 +127,7 @@ func (m *SavedMemory) check(ctx context.Context, e api.LibvirtEvent, p place, he
 		return fmt.Errorf("cannot be compared with this guest's saved memory now: %w", err)
 	}
 	for _, then := range ended.Disks {
-		if then.ID != now.ID {
+		if then.ID != now.ID || then.Index != index {
 			continue
 		}
 		if same, _ := replica.SameContent(ctx, m.Replicas, now.ID, then.At, now.At); same { // a position that is gone has been overwritten

@@ -152,8 +152,12 @@ func (e *Exports) openStandby(ctx context.Context, p place, sb *replica.Standby,
 	}
 	u.device = sized{u.device, remote.Size()}
 	guest, _ := guestOf(ctx)
+	copies := false // it stays set, because QEMU writes the metadata of qcow2 when the migration has failed
 	refusal := func() error {
-		if guest.ReceivesDisks() { // the write would take the volume from the guest, which still runs at the source
+		if !copies {
+			_, copies = guest.Arrival()
+		}
+		if copies { // the write would take the volume from the guest, which still runs at the source
 			return fmt.Errorf("virsh migrate --copy-storage-all would copy volume %q onto itself: leave that option out: %w", p.Name, scstore.ErrDenied)
 		}
 		return nil

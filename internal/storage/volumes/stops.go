@@ -29,8 +29,9 @@ type stop struct {
 }
 
 type stoppedDisk struct {
-	ID scstore.VolumeID `json:"id"`
-	At scstore.Position `json:"at"`
+	ID    scstore.VolumeID `json:"id"`
+	Index int              `json:"index"` // among the domain's disks, whose names may have been swapped since
+	At    scstore.Position `json:"at"`
 }
 
 // stops has the newest one first.

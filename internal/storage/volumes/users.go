@@ -28,6 +28,7 @@ type question struct {
 	of      place         // its users, with those of the rest of its volume; zero: those of all volumes, without VMs
 	hosts   []meta.HostID // at which to look; nil: all
 	onlyNBD bool          // the programs that use mounts do not matter
+	export  string        // see api.UserQuery; only for other hosts
 }
 
 // roster lists users, and says where there may be more.
@@ -96,7 +97,7 @@ func (us *Users) ask(ctx context.Context, host meta.HostID, q question) ([]api.V
 	if err != nil {
 		return nil, err
 	}
-	query := api.UserQuery{NBD: q.onlyNBD}
+	query := api.UserQuery{NBD: q.onlyNBD, Export: q.export}
 	if id := q.of.key().id; !id.IsZero() {
 		query.Volume = id.String()
 	}

@@ -231,7 +231,11 @@ func (us *uses) open(ctx context.Context, p place, user api.VolumeUser) (*use, e
 // bind gives a use its device.
 func (u *use) bind(ctx context.Context, p place, d replica.Device) {
 	u.device, u.gate, u.freeze = d.For(blockdev.PresenceOf(ctx)), d.Gate(), d.Freeze
-	u.at = d.Position()
+	if u.at = d.Position(); u.at != (scstore.Position{}) {
+		u.all.mu.Lock()
+		u.user.Position = new(u.at)
+		u.all.mu.Unlock()
+	}
 	if p.readOnly() {
 		u.device = sized{d, p.capacity()} // the volume may have grown since
 	}
