@@ -57,16 +57,26 @@ func TestLibvirt_SavedMemoryIsBoundToItsDisks(t *testing.T) {
 	l.must(l.virsh("b", "restore", second))
 	l.works("b")
 
-	l.must(l.virsh("b", "managedsave", "web"))
 	swap := func() {
 		for _, names := range [][2]string{{"system", "other"}, {"data", "system"}, {"other", "data"}} {
-			at(t, l.s, "b", "volume", "mv", names[0], names[1])
+			at(t, l.s, "a", "volume", "mv", names[0], names[1])
 		}
 	}
+	check(t, l.s.Stop("b"))
+	at(t, l.s, "a", "volume", "mv", "system", "other")
+	check(t, l.s.Start(t.Context(), "b"))
+	at(t, l.s, "b", "volume", "mv", "other", "system")
+	l.works("b")
+
+	l.must(l.virsh("b", "managedsave", "web"))
 	swap()
 	refused("its disks have swapped their names", "b", "start", "web")
 	swap()
-	tool(t, "qemu-io", "-f", "raw", "-c", "write 63M 512", l.s.Host("b").URL("system"))
+	late := fmt.Sprintf("#!/bin/sh\n[ $2 != start ] || qemu-io -f raw -c 'write 63M 512' '%s' >&2\n", l.s.Host("b").URL("system"))
+	check(t, os.WriteFile(l.path("b", "etc/libvirt/hooks/qemu.d/writes"), []byte(late), 0o755))
+	if _, err := l.virsh("b", "start", "web"); !strings.Contains(fmt.Sprint(err), "has changed since") {
+		t.Fatalf("a write between the hook and QEMU: got %v, want a refusal", err)
+	}
 	refused("a write by another program", "b", "start", "web")
 }
 

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"scstore/internal/testkit"
 	"scstore/nbd"
@@ -44,4 +45,19 @@ func TestSites_AReaderThatWasCutOffKeepsWhatWasRemoved(t *testing.T) {
 	if check(t, cd.ReadAt(t.Context(), got, 0)); !bytes.Equal(got, content) {
 		t.Error("the image has other bytes")
 	}
+}
+
+//test:slow
+func TestMount_LeavesAFileSystemThatCoversIt(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, time.Millisecond, 0)
+	dir := mountAt(t, s, "a")
+	tool(t, "mount", "-t", "tmpfs", "other", dir)
+	check(t, os.WriteFile(filepath.Join(dir, "mine"), nil, 0o600))
+	if _, err := s.Run(t.Context(), "a", "umount", dir); err == nil {
+		t.Error("the command reports success")
+	}
+	check(t, os.Remove(filepath.Join(dir, "mine")))
+	tool(t, "umount", dir)
+	at(t, s, "a", "umount", dir)
 }

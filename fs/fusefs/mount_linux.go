@@ -194,12 +194,27 @@ func (m *mount) follow(s *fuse.Server) {
 
 // Ended reports whether the mount was ended from outside, for example by umount(8).
 func (m *Mount) Ended() bool {
+	ended, _ := m.look()
+	return ended
+}
+
+var errCovered = fmt.Errorf("another file system is mounted over it: %w", scstore.ErrBusy)
+
+// look reports whether the mount is gone, and whether somebody has mounted another file system over it.
+func (m *Mount) look() (ended, covered bool) {
 	var list []byte
 	err := within(m.namespace, func() (err error) {
 		list, err = os.ReadFile("/proc/thread-self/mountinfo")
 		return err
 	})
-	return err == nil && !strings.Contains(string(list), m.listed)
+	ended = err == nil
+	for line := range strings.Lines(string(list)) {
+		if strings.Contains(line, m.listed) && " "+strings.Fields(line)[4]+" " == m.listed {
+			covered = !strings.Contains(line, " - fuse.scstore ")
+			ended = ended && covered
+		}
+	}
+	return ended, covered && !ended
 }
 
 // listed returns how the kernel lists a mount point.
@@ -209,7 +224,9 @@ func listed(dir string) string {
 
 // Unmount ends the mount. Errors: ErrBusy if a program uses it; then the mount continues.
 func (m *Mount) Unmount() error {
-	if m.Ended() {
+	if ended, covered := m.look(); covered {
+		return fmt.Errorf("unmount %s: %w", m.dir, errCovered)
+	} else if ended {
 		m.stop(scstore.ErrClosed) // after umount -l, programs may keep the rest busy for ever
 		return nil
 	}
@@ -222,7 +239,8 @@ func (m *Mount) Unmount() error {
 
 // Close ends the mount even if programs use it. Their later requests fail.
 func (m *Mount) Close() error {
-	if err := m.Unmount(); err == nil {
+	if err := m.Unmount(); err == nil || errors.Is(err, errCovered) { // the end of the process then ends the mount
+		m.stop(scstore.ErrClosed)
 		return nil
 	}
 	if err := within(m.namespace, func() error { return unix.Unmount(m.dir, unix.MNT_FORCE|unix.MNT_DETACH) }); err != nil {

@@ -16,7 +16,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -98,13 +97,13 @@ type Registry struct {
 
 	mu   sync.Mutex
 	uses map[key]*Use
-	lost map[string]loss // by name, the domains whose latest process has lost a disk
+	runs map[string]run // by name, the latest of each domain
 }
 
 // Open reads the uses from a folder, which is created with the first one. displaced reports whether another host may have
 // written a volume since a fence.
 func Open(dir string, displaced func(scstore.VolumeID, scstore.Fence) bool, log *slog.Logger) *Registry {
-	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}, lost: map[string]loss{}}
+	r := &Registry{dir: dir, displaced: displaced, log: log, arrived: make(chan struct{}, 1), uses: map[key]*Use{}, runs: map[string]run{}}
 	files, err := os.ReadDir(dir)
 	if !os.IsNotExist(err) {
 		r.warn(err)
@@ -118,7 +117,7 @@ func Open(dir string, displaced func(scstore.VolumeID, scstore.Fence) bool, log 
 			u.Process = p
 		}
 		r.uses[u.key()] = &u
-		r.noteLoss(&u)
+		r.noteInRun(&u)
 	}
 	return r
 }
@@ -144,7 +143,7 @@ func (r *Registry) Attach(use Use) (detach func(left, migrated bool)) {
 		r.set(u, max(u.Fence, use.Fence), use.Displaced) // the state may be an old one after a start
 	} else {
 		r.uses[u.key()] = u
-		r.noteLoss(u)
+		r.noteInRun(u)
 		r.warn(os.MkdirAll(r.dir, 0o700))
 		r.warn(os.WriteFile(r.path(u), nil, 0o600))
 		select {
@@ -167,34 +166,8 @@ func (r *Registry) set(u *Use, fence scstore.Fence, displaced bool) {
 	if old := r.path(u); fence != u.Fence || displaced != u.Displaced {
 		u.Fence, u.Displaced = fence, displaced
 		r.warn(os.Rename(old, r.path(u)))
-		r.noteLoss(u)
+		r.noteInRun(u)
 	}
-}
-
-// loss has the exports that one process has lost, as ExportSums.
-type loss struct {
-	Process
-	exports []uint64
-}
-
-func (r *Registry) noteLoss(u *Use) {
-	if u.Domain == "" || !u.Alive() {
-		return
-	}
-	if r.lost[u.Domain].Process != u.Process {
-		delete(r.lost, u.Domain)
-	}
-	if exports := r.lost[u.Domain].exports; u.Displaced && !slices.Contains(exports, u.Export) {
-		r.lost[u.Domain] = loss{u.Process, append(exports, u.Export)}
-	}
-}
-
-// TakeLosses returns the ExportSums of the disks that a domain had lost before it ended, and forgets them.
-func (r *Registry) TakeLosses(domain string) []uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	defer delete(r.lost, domain)
-	return r.lost[domain].exports
 }
 
 func (r *Registry) forget(u *Use) {

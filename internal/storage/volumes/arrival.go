@@ -13,14 +13,17 @@ import (
 	"scstore/internal/storage/users"
 )
 
-// checkArrival refuses a migrating domain a volume with other content than it can have at its source. The name may be
+// checkArrival refuses a migrating or restored domain a volume with other content than it has left. The name may be
 // that of another cluster's volume, or the domain may have read a position that the owner has left behind. shown is the
 // position that the domain would get, and zero for the owner's present content. Errors: ErrDenied.
 func (e *Exports) checkArrival(ctx context.Context, p place, export string, shown scstore.Position, announced bool) error {
 	guest, known := e.useOf(ctx, p)
-	if awaited, withDisks := guest.Arrival(); known || !awaited || withDisks {
+	switch awaited, withDisks := guest.Arrival(); {
+	case known || withDisks:
 		return nil
-	} else if p.readOnly() {
+	case !awaited:
+		return e.memory.confirm(ctx, guest.Process, export, p)
+	case p.readOnly():
 		return e.checkNotReplaced(ctx, p, export, guest.UUID)
 	}
 	q := question{of: p, onlyNBD: true}
@@ -41,9 +44,8 @@ func (e *Exports) checkArrival(ctx context.Context, p place, export string, show
 // checkNotReplaced is checkArrival for an image or a snapshot. Its source need not know of the use, if that has begun
 // under release 0.4. Errors: ErrDenied.
 func (e *Exports) checkNotReplaced(ctx context.Context, p place, export, uuid string) error {
-	here := e.hostName(e.Here)
 	for _, u := range e.users.find(ctx, question{export: export, onlyNBD: true}).users {
-		if u.UUID == uuid && u.Host != here && (u.State == users.Lost || u.Volume != p.key().id) {
+		if u.UUID == uuid && (u.State == users.Lost || u.Volume != p.key().id) {
 			return fmt.Errorf("%q was replaced, so it is not the disk of the migrating guest: %w", export, scstore.ErrDenied)
 		}
 	}

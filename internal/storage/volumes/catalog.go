@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"scstore"
@@ -184,7 +185,7 @@ func (c *Catalog) info(ctx context.Context, p place) (api.Volume, error) {
 func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
 	var interrupted roster
 	if ctx, err = c.names.Ready(ctx, name); err == nil {
-		interrupted, err = c.checkRename(ctx, kind, name)
+		interrupted, err = c.checkRename(ctx, kind, name, to)
 	}
 	if err == nil {
 		err = c.rename(ctx, name, to)
@@ -207,7 +208,7 @@ func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v
 	return v, err
 }
 
-func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name string) (interrupted roster, err error) {
+func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name, to string) (interrupted roster, err error) {
 	if inode, err := c.Tree.Resolve(name); err == nil && inode.Type == scstore.FileFolder && name != "" {
 		return c.users.checkBelow(ctx, c.records.nameOf(inode.ID))
 	}
@@ -215,7 +216,12 @@ func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name string) (
 	if err != nil {
 		return interrupted, err
 	}
-	return c.users.check(ctx, intent{question: question{of: place{entry: e}, onlyNBD: true}, change: users.Rename})
+	// A guest may wait for the name that its disk had before a rename that its host has missed.
+	waiting := sync.OnceValue(func() roster { return c.users.find(ctx, question{export: to}) })
+	getsItBack := func(u api.VolumeUser) bool {
+		return users.IsGuest(u) && slices.ContainsFunc(waiting().users, func(w api.VolumeUser) bool { return w.Volume == u.Volume && w.Name == u.Name && w.Host == u.Host })
+	}
+	return c.users.check(ctx, intent{question: question{of: place{entry: e}, onlyNBD: true}, change: users.Rename, ignores: getsItBack})
 }
 
 func (c *Catalog) rename(ctx context.Context, name, to string) error {

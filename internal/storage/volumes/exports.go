@@ -29,6 +29,7 @@ type Exports struct {
 	uses    *uses
 	users   *Users
 	watcher *Watcher
+	memory  *SavedMemory
 }
 
 // List returns all names.

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"sync"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -25,7 +26,12 @@ type SavedMemory struct {
 	*state
 	names  *Names
 	guests *guests.Registry
+
+	restoring sync.Map // by restoredDisk: a func(context.Context, place) error that repeats its check
 }
+
+// restoredDisk is an export that the QEMU of a restored domain has yet to open.
+type restoredDisk struct{ domain, export string }
 
 // runOf returns what identifies the run of a domain, and the memory that was saved from it.
 func runOf(e api.LibvirtEvent) uint64 {
@@ -39,14 +45,17 @@ func (m *SavedMemory) file(domain string) stopsFile {
 // Stopped is that of libvirt.Memory.
 func (m *SavedMemory) Stopped(ctx context.Context, e api.LibvirtEvent) error {
 	file, ended := m.file(e.Domain), stop{Run: runOf(e)}
-	earlier, lost := file.read(), m.guests.TakeLosses(e.Domain)
+	earlier, had := file.read(), m.guests.EndRun(e.Domain)
 	if _, known := earlier.of(ended.Run); e.Unsaved || known && e.Run == "" && e.ManagedSave != "" { // an earlier run has saved that file
 		return nil
 	}
 	var volumes []stoppedDisk
 	for index, name := range slices.Concat(e.Volumes, e.Reads) {
 		p, err := m.names.findHere(ctx, "", name)
-		if err != nil || slices.Contains(lost, guests.ExportSum(name)) || !p.readOnly() && p.Phase == meta.PhaseMoving { // it migrates, or its memory fits no content
+		if id, known := had[guests.ExportSum(name)]; known && id != p.key().id { // it was renamed or taken away meanwhile
+			p, err = m.names.records.byID(id)
+		}
+		if err != nil || !p.readOnly() && p.Phase == meta.PhaseMoving { // it migrates, or its memory fits no content
 			continue
 		}
 		if d, err := m.present(ctx, p); err == nil {
@@ -92,15 +101,34 @@ func (m *SavedMemory) Restore(ctx context.Context, e api.LibvirtEvent) error {
 		if err != nil {
 			return err
 		}
-		if err := m.check(ctx, e, index, p, earlier); err != nil {
+		check := func(ctx context.Context, p place) error { return m.check(ctx, e, index, p, earlier) }
+		if err := check(ctx, p); err != nil {
 			return scstore.Hint(fmt.Errorf("%s %q %w", p.kind(), name, err),
 				"the old memory would damage the disks: discard it, and boot the guest with virsh start %s --force-boot", shell.Operand(e.Domain))
 		}
+		m.restoring.Store(restoredDisk{e.Domain, name}, check)
 	}
 	if ended, known := earlier.of(runOf(e)); known {
 		_ = file.write(earlier.with(ended)) // memory that is restored again and again stays among the newest
 	}
 	return nil
+}
+
+// confirm repeats the check of Restore when QEMU opens a disk, because others can change it until then.
+func (m *SavedMemory) confirm(ctx context.Context, guest guests.Process, export string, p place) error {
+	check, pending := m.restoring.Load(restoredDisk{guest.Domain, export})
+	if !pending || !guest.Incoming {
+		return nil
+	}
+	if err := check.(func(context.Context, place) error)(ctx, p); err != nil {
+		return fmt.Errorf("%s %q %w", p.kind(), export, err)
+	}
+	return nil
+}
+
+// opened records that a guest has a disk, and so needs no further confirmation.
+func (m *SavedMemory) opened(guest guests.Process, export string) {
+	m.restoring.Delete(restoredDisk{guest.Domain, export})
 }
 
 // check returns why the saved memory of a domain may not fit one of its disks, as the rest of a sentence. here has the

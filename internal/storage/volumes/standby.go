@@ -102,6 +102,7 @@ func (e *Exports) attach(ctx context.Context, p place, name string, u *use) func
 		if isGuest {
 			detach = e.uses.guests.Attach(guests.Use{Process: guest, Volume: p.ID, Export: guests.ExportSum(name), Fence: p.Fence, Managed: guests.IsManaged(ctx)})
 			e.users.local.starts.end(p.ID, guest.Domain)
+			e.memory.opened(guest, name)
 		}
 		if p.Phase == meta.PhaseMoving {
 			e.watcher.wakeUp()
@@ -118,6 +119,7 @@ func (e *Exports) attach(ctx context.Context, p place, name string, u *use) func
 func (e *Exports) attachReader(ctx context.Context, p place, name string, content guests.Fixed) func() func(left, wrote bool) {
 	return func() func(left, wrote bool) {
 		guest, _ := guestOf(ctx) // if it has ended meanwhile, so does its connection
+		e.memory.opened(guest, name)
 		detach := e.uses.guests.Attach(guests.Use{Process: guest, Volume: p.key().id, Fixed: content, Export: guests.ExportSum(name), Managed: guests.IsManaged(ctx)})
 		return func(left, _ bool) { detach(left, false) }
 	}

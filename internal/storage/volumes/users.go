@@ -28,7 +28,7 @@ type question struct {
 	of      place         // its users, with those of the rest of its volume; zero: those of all volumes, without VMs
 	hosts   []meta.HostID // at which to look; nil: all
 	onlyNBD bool          // the programs that use mounts do not matter
-	export  string        // see api.UserQuery; only for other hosts
+	export  string        // see api.UserQuery
 }
 
 // roster lists users, and says where there may be more.
@@ -56,7 +56,9 @@ func (us *Users) find(ctx context.Context, q question) roster {
 	if !q.of.ID.IsZero() && q.of.branch == nil {
 		a.users = us.Machines.MachinesUsing(q.of.Record, q.of.group)
 	}
-	if slices.Contains(hosts, us.Here) {
+	if q.export != "" {
+		a.users = us.local.guestsOf(q.export)
+	} else if slices.Contains(hosts, us.Here) {
 		a.users = append(a.users, us.local.list(q.of.key().id, !q.onlyNBD)...)
 	}
 	asking.Wait()

@@ -168,13 +168,13 @@ func New(o Options) *Volumes {
 	v.Watcher = &Watcher{state: st, local: v.LocalUse, wake: make(chan struct{}, 1), watched: map[handoff.Announcement]*watched{}}
 	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers}
 	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}
-	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.VolumeUsers, v.Watcher}
+	v.SavedMemory = &SavedMemory{state: st, names: v.Names, guests: v.Guests}
+	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.VolumeUsers, v.Watcher, v.SavedMemory}
 	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.Catalog}
 	v.Flattener = &Flattener{st, v.Names, v.Owners}
 	v.Groups = &Groups{st}
 	v.Binder = &Binder{state: st, records: v.records, owners: v.Owners, groups: v.Groups, guests: v.Guests}
 	v.Bypasses = Bypasses{st}
-	v.SavedMemory = &SavedMemory{state: st, names: v.Names, guests: v.Guests}
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
