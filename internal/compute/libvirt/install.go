@@ -26,6 +26,9 @@ const (
 // script is the hook. libvirt kills a running guest if the operation reconnect fails, so the script decides by itself,
 // without the program, which operations may fail. It does not run the program for a domain that has neither an NBD disk
 // nor a card of scstore, so that these start even if AppArmor forbids the program.
+//
+// If the operation restore fails for virsh start, libvirt 11.3 deletes the saved memory and reports success. So that
+// refusal waits in a file for the operation prepare, which follows. The release after that is not the end of a run.
 const script = `#!/bin/sh
 # Written by scstore libvirt setup. It brings a domain's disks to this host, and ignores other domains.
 xml=$(cat)
@@ -35,9 +38,22 @@ case $xml in
 esac
 export ` + ReasonVariable + `="$4"
 hook() { [ ! -x %s ] || printf '%%s\n' "$xml" | %s -- "$1"; }
+saved=` + managedSaves + `/$1.save refusal=/run/libvirt/scstore-$1
 case $2 in
-migrate | restore | prepare) hook "$2" ;;
-release) hook "$2" || true ;;
+migrate) rm -f "$refusal.due"; hook "$2" ;;
+restore)
+	[ -e "$saved" ] || { hook "$2"; exit; }
+	if hook "$2" 2>"$refusal.due"; then rm "$refusal.due"; else [ -e "$refusal.due" ]; fi
+	;;
+prepare)
+	if [ -e "$saved" ] && [ -e "$refusal.due" ]; then
+		mv "$refusal.due" "$refusal.told" && cat "$refusal.told" >&2
+		exit 1
+	fi
+	rm -f "$refusal.due" "$refusal.told"
+	hook "$2"
+	;;
+release) rm "$refusal.told" 2>/dev/null || hook "$2" || true ;;
 esac
 `
 

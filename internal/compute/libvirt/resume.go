@@ -84,7 +84,7 @@ func (r Resumer) round(ctx context.Context) (busy bool) {
 func (r Resumer) resume(ctx context.Context, p guests.Process, cutOff bool) error {
 	state, err := virsh(ctx, p, "domstate", "--reason", p.UUID)
 	switch {
-	case strings.HasPrefix(state, "paused (I/O error)"):
+	case strings.HasPrefix(state, "paused (I/O error)"), strings.HasPrefix(state, "paused (unknown)") && hasDiskError(ctx, p):
 		r.Logger.Info("resuming a guest of libvirt that has waited for its disks", "domain", p.Domain)
 		_, err = virsh(ctx, p, "resume", p.UUID)
 	case strings.HasPrefix(state, "running") && cutOff:
@@ -95,6 +95,13 @@ func (r Resumer) resume(ctx context.Context, p guests.Process, cutOff bool) erro
 		}
 	}
 	return err
+}
+
+// hasDiskError reports whether a disk has paused a domain. QEMU 10 delays the event for an error that closely follows
+// another, and libvirt then knows no reason for the pause.
+func hasDiskError(ctx context.Context, p guests.Process) bool {
+	said, err := virsh(ctx, p, "domblkerror", p.UUID)
+	return err == nil && strings.Contains(said, ": ")
 }
 
 // domains returns the domains that use disks of this host.

@@ -117,7 +117,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 // checkUsers returns the users at some hosts whose connections a move would end. Errors: ErrBusy.
 func (m *Mover) checkUsers(ctx context.Context, p place, req api.Move, hosts ...meta.HostID) ([]api.VolumeUser, error) {
 	if req.IfUnused {
-		if err := m.users.refusal(ctx, at(m.Here, p, users.Start)); err != nil {
+		if err := m.users.refusal(ctx, m.users.underSlot(p, users.Start)); err != nil {
 			return nil, err
 		}
 	}
@@ -198,7 +198,7 @@ func (m *Mover) Claim(ctx context.Context, id scstore.VolumeID) error {
 	if err != nil {
 		return err
 	}
-	if err := m.users.refusal(ctx, at(m.Here, p, users.Claim)); err != nil {
+	if err := m.users.refusal(ctx, m.users.underSlot(p, users.Claim)); err != nil {
 		return err
 	}
 	if _, err := m.Replicas.Move(ctx, id, to.Disk(), replica.MoveOptions{}, nil); err != nil {

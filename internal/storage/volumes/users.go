@@ -138,6 +138,8 @@ type intent struct {
 	question
 	change users.Change
 	force  bool
+	// holdsSlot says that no new use can begin meanwhile, so a domain that is starting would wait in vain.
+	holdsSlot bool
 	// ignores selects the users that the command acts for, or that it does not concern; it may be nil.
 	ignores func(api.VolumeUser) bool
 }
@@ -145,6 +147,13 @@ type intent struct {
 // at returns the intent for a change that concerns only the users at one host.
 func at(host meta.HostID, p place, change users.Change) intent {
 	return intent{question: question{of: p, hosts: []meta.HostID{host}}, change: change}
+}
+
+// underSlot returns the intent for a change at this host, whose caller has locked the slot of the place.
+func (us *Users) underSlot(p place, change users.Change) intent {
+	in := at(us.Here, p, change)
+	in.holdsSlot = true
+	return in
 }
 
 func isOwnVM(u api.VolumeUser) bool { return u.Kind == api.UserVM }
@@ -164,7 +173,7 @@ func (us *Users) check(ctx context.Context, in intent) (interrupted roster, err 
 			}
 		}
 		var refusing []api.VolumeUser
-		if refusing, a.users = request.Judge(a.users); time.Since(begun) >= patienceWith(refusing) {
+		if refusing, a.users = request.Judge(a.users); time.Since(begun) >= in.patienceWith(refusing) {
 			return a, request.Refusal(refusing)
 		}
 		select {
@@ -176,10 +185,10 @@ func (us *Users) check(ctx context.Context, in intent) (interrupted roster, err 
 }
 
 // patienceWith returns how long it is worth waiting until all of some users have gone by themselves.
-func patienceWith(list []api.VolumeUser) (patience time.Duration) {
+func (in intent) patienceWith(list []api.VolumeUser) (patience time.Duration) {
 	for i, u := range list {
 		each := closePatience
-		if u.Kind == api.UserDomain && u.State == users.Starting {
+		if u.Kind == api.UserDomain && u.State == users.Starting && !in.holdsSlot {
 			each += startPatience
 		} else if (u.Kind == api.UserVM || u.Kind == api.UserCD) && u.State != users.Exiting {
 			each = 0
@@ -224,7 +233,7 @@ func (us *Users) evict(ctx context.Context, in intent, s *slot) error {
 			return err
 		}
 	}
-	in.hosts = []meta.HostID{us.Here}
+	in.hosts, in.holdsSlot = []meta.HostID{us.Here}, true
 	if err := us.refusal(ctx, in); err != nil {
 		return err
 	}
