@@ -114,6 +114,9 @@ func (rp *Reporter) describeSubject(s *subject, r *record) api.BackupSubject {
 
 // bypassOf reports whether the guest of a subject writes to a file instead, so that an unchanged volume proves nothing.
 func (st *state) bypassOf(s *subject) (note guests.Bypass, has bool) {
+	if len(s.IDs) == 0 { // the cluster's settings
+		return note, false
+	}
 	st.view(meta.GroupNamespace, func(names *meta.State) {
 		note, has = guests.ParseNote[guests.Bypass](names.Settings().Value(s.IDs[0], meta.TagBypass))
 	})
