@@ -87,6 +87,7 @@ var parts = []part{
 	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eVMs, e2eWalks, e2eLosses), tools: []string{"ssh"}},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
+	{name: "race-users", targets: inRace, tags: checked, race: true, has: userTable},
 	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
 	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas)},
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
