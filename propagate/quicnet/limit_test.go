@@ -210,6 +210,52 @@ func TestSim_RequestUnderWayToAClosingConnectionIsSentAgain(t *testing.T) {
 	})
 }
 
+// A host closes one connection of the pool during a cut, so its peer learns of that by a stateless reset, suspects a
+// restart and dials all connections again. A request on another connection must neither fail nor be served twice.
+func TestSim_RequestSurvivesTheResetOfAnotherConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, wan := newWorld(t), newWAN(40*time.Millisecond, 0)
+		two := func(o *Options) { o.Bulk = 2 }
+		a, b := w.host(t, 1, wan.on(1, two)), w.open(t, 2, wan.on(2, two))
+		var served atomic.Int32
+		b.Answer(kindBlock, func(ctx context.Context, _ Peer, _ []byte) ([]byte, error) {
+			served.Add(1)
+			sleep(ctx, 30*time.Second)
+			return nil, nil
+		})
+		if err := b.Start(); err != nil {
+			t.Fatal(err)
+		}
+		answer := make(chan error, 1)
+		go func() {
+			_, err := a.Request(t.Context(), disk(2), ClassAsync, kindBlock, nil)
+			answer <- err
+		}()
+		time.Sleep(time.Second)
+		mustEcho(t, a, 2, ClassAsync) // dials the second connection
+		time.Sleep(time.Second)
+
+		p := b.all()[0]
+		p.mu.Lock()
+		second := p.slots[2]
+		p.mu.Unlock()
+		wan.setCut(true)
+		second.close(codeNone, "idle")
+		time.Sleep(3 * time.Second) // QUIC forgets the connection
+		wan.setCut(false)
+		_, _ = a.Request(t.Context(), disk(2), ClassAsync, kindEcho, make([]byte, 1000)) // it gets the reset
+		time.Sleep(time.Second)
+		mustEcho(t, a, 2, ClassAsync)
+
+		if err := <-answer; err != nil || served.Load() != 1 {
+			t.Errorf("the request was served %d times, and returned %v", served.Load(), err)
+		}
+		if time.Sleep(2 * BulkIdle); links(a) != 0 || links(b) != 0 {
+			t.Errorf("%d and %d connections stay", links(a), links(b))
+		}
+	})
+}
+
 func TestLink_ServesNothingOnceItIsClosing(t *testing.T) {
 	w := newWorld(t)
 	p := newPeer(w.host(t, 1, nil), disk(2))

@@ -76,6 +76,15 @@ func (l *link) close(c code, text string) {
 	_ = l.conn.CloseWithError(quic.ApplicationErrorCode(c), text) // no effect if it is closed already
 }
 
+func (l *link) inPool() bool { return l.slot > 0 && l.slot <= MaxBulk }
+
+// outlivesLocked reports whether the link has to stay open although the peer has dialed a successor. A peer that
+// distrusts its pool dials again and goes on with its streams. Closing the link would end them, and would tell the
+// peer to repeat requests that are being served.
+func (l *link) outlivesLocked(successor *link) bool {
+	return l.inPool() && l.active > 0 && l.who.Boot == successor.who.Boot
+}
+
 // idleLocked reports whether the link should be closed because it has no streams. The
 // dialing end decides; the other end only closes links that were retired long ago.
 func (l *link) idleLocked(now time.Time) bool {
@@ -86,7 +95,7 @@ func (l *link) idleLocked(now time.Time) bool {
 	switch {
 	case l.retired && l.dialed:
 		return idle >= sweepPeriod
-	case l.retired, l.slot > 0 && l.slot <= MaxBulk && l.dialed:
+	case l.retired, l.inPool() && l.dialed:
 		return idle >= BulkIdle
 	}
 	return false

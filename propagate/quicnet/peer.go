@@ -208,8 +208,8 @@ func (p *peer) failedLocked(err error) {
 // add puts a link into its slot and starts serving it. It returns false if the Net is
 // closed. If both ends dialed the slot at once, the link dialed by the lower disk id stays;
 // both ends see both links and decide the same way. If one end dialed twice, the newer link
-// stays, because that end has abandoned the older one. The other link is retired: its
-// streams continue, unless the peer has abandoned it or was restarted.
+// stays, because that end opens no more streams on the older one. The other link is retired: its
+// streams continue, unless the peer has certainly abandoned it or was restarted.
 func (p *peer) add(l *link) bool {
 	if l.slot == slotDatagrams {
 		l.startDatagrams()
@@ -230,7 +230,8 @@ func (p *peer) add(l *link) bool {
 		p.slots[l.slot] = l
 	case old.who.Boot != l.who.Boot, old.dialed == l.dialed:
 		old.retired = true
-		if !l.dialed {
+		if !l.dialed && !old.outlivesLocked(l) {
+			old.closing = true // the close promises that no further stream was served
 			dead = old
 		}
 		p.slots[l.slot] = l
