@@ -215,12 +215,7 @@ func TestGiveUp_AtTheGateALimitOrWithoutAQuorum(t *testing.T) {
 //test:slow
 func TestGiveUp_BehindTheCleanerOrWithoutSpace(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	small := filepath.Join(dir, "b")
-	check(t, os.Mkdir(small, 0o700))
-	tool(t, "mount", "-t", "tmpfs", "-o", "size=600M,mode=700", "small", small)
-	t.Cleanup(func() { check(t, syscall.Unmount(small, syscall.MNT_DETACH)) })
-	s := openSites(t, e2e.SitesOptions{Binary: program, Dir: dir, RTT: 4 * time.Millisecond})
+	s := sitesWithASmallDiskAtB(t, "600M")
 	for _, name := range []string{"ballast", "space", "cleaner"} {
 		at(t, s, "b", "volume", "create", name, "--size", "1G")
 	}

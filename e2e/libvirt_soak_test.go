@@ -155,12 +155,13 @@ func TestLibvirt_OneGuestThroughRestartsAndATakeover(t *testing.T) {
 	before := l.acknowledged()
 	move(t, l.s, "b", "system", "a")
 	move(t, l.s, "b", "data", "a")
-	paused := func() bool { return strings.HasPrefix(l.state("a"), "paused") }
+	paused := func() bool { // with QEMU 10, the state does not name the reason of a pause that closely follows another
+		return strings.HasPrefix(l.state("a"), "paused") && strings.Contains(l.must(l.virsh("a", "domblkerror", "web")), ": unspecified error")
+	}
 	testkit.Eventually(t, "the guest pauses", paused)
 	for range 3 {
 		l.must(l.virsh("a", "resume", "web"))
 		testkit.Eventually(t, "the guest pauses again", paused)
-		t.Log(l.state("a"), l.must(l.virsh("a", "domblkerror", "web")))
 	}
 	if _, err := l.s.Run(t.Context(), "a", "doctor"); l.acknowledged() != before || !strings.Contains(fmt.Sprint(err), "virsh destroy web") {
 		t.Errorf("%d records after %d; doctor says: %v", l.acknowledged(), before, err)

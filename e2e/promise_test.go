@@ -291,14 +291,9 @@ func TestPromise_ANewFileOfAMountHasTheDefaultOfItsFolderWhenItsFsyncReturns(t *
 //test:slow
 func TestPromise_AHostWithAFullDiskIsNoSuccessor(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	small := filepath.Join(dir, "b")
-	check(t, os.Mkdir(small, 0o700))
-	tool(t, "mount", "-t", "tmpfs", "-o", "size=400M,mode=700", "small", small)
-	t.Cleanup(func() { check(t, syscall.Unmount(small, syscall.MNT_DETACH)) })
-	s := openSites(t, e2e.SitesOptions{Binary: program, Dir: dir, RTT: 4 * time.Millisecond})
+	s := sitesWithASmallDiskAtB(t, "400M")
 	written := placed(t, s, "db", "--mode sync --lease 6s --degrade-after 1m")
-	tool(t, "sh", "-c", `! cat /dev/zero >"$0"/fill 2>/dev/null`, small)
+	tool(t, "sh", "-c", `! cat /dev/zero >"$0"/fill 2>/dev/null`, s.Folder("b"))
 	waitVolume(t, s, "c", "db", func(w api.Where) bool {
 		return w.IfLost.Site.Outcome == api.OutcomePromote && strings.Contains(w.IfLost.Shortfall, "host b1 is full")
 	})
@@ -313,7 +308,7 @@ func TestPromise_AHostWithAFullDiskIsNoSuccessor(t *testing.T) {
 			t.Errorf("the copy of %s is at %v", name, p.Sites)
 		}
 	}
-	check(t, os.Remove(filepath.Join(small, "fill")))
+	check(t, os.Remove(filepath.Join(s.Folder("b"), "fill")))
 	waitTakeover(t, s, "b", "db")
 	check(t, s.Kill("a"))
 	waitOwned(t, s, "b", "db")
@@ -337,4 +332,15 @@ func TestRestart_RemovedVolumesAreNoProblemAfterACrash(t *testing.T) {
 		at(t, s, "a", "status", "--wait")
 		testkit.Eventually(t, "status has no problem", func() bool { return !strings.Contains(at(t, s, "a", "status"), "problem") })
 	}
+}
+
+// sitesWithASmallDiskAtB starts three sites. The host of b has a file system of that size to itself.
+func sitesWithASmallDiskAtB(t *testing.T, size string) *e2e.Sites {
+	t.Helper()
+	dir := t.TempDir()
+	small := filepath.Join(dir, "b")
+	check(t, os.Mkdir(small, 0o700))
+	tool(t, "mount", "-t", "tmpfs", "-o", "mode=700,size="+size, "small", small)
+	t.Cleanup(func() { check(t, syscall.Unmount(small, syscall.MNT_DETACH)) })
+	return openSites(t, e2e.SitesOptions{Binary: program, Dir: dir, RTT: 4 * time.Millisecond})
 }

@@ -18,7 +18,7 @@ func (p Process) StatusPath() string {
 	return p.Root() + "/run/libvirt/qemu/" + filepath.Base(p.Domain) + ".xml"
 }
 
-// maxStatusBytes limits what is read of that file.
+// maxStatusBytes limits how much of the file at StatusPath is read.
 const maxStatusBytes = 8 << 20
 
 // Arrival reports whether a domain is the destination of a migration whose guest has not arrived yet, and whether that
