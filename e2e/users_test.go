@@ -2,11 +2,14 @@ package e2e_test
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"scstore/internal/api"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 )
@@ -60,4 +63,32 @@ func TestMount_LeavesAFileSystemThatCoversIt(t *testing.T) {
 	check(t, os.Remove(filepath.Join(dir, "mine")))
 	tool(t, "umount", dir)
 	at(t, s, "a", "umount", dir)
+}
+
+//test:slow
+func TestVM_IsNotStoppedForARollbackWhoseDataCannotArrive(t *testing.T) {
+	t.Parallel()
+	s, file := startSites(t, 4*time.Millisecond, 2_000_000), filepath.Join(t.TempDir(), "disk")
+	atB := func(args ...string) string { return at(t, s, "b", args...) }
+	check(t, os.WriteFile(file, append(make([]byte, mib), random(63*mib, 1)...), 0o600)) // the link needs minutes for it
+	volumeOf(t, s, file, "disk")
+	at(t, s, "a", "vm", "create", "web", "--volume", "disk", "--memory", "32M")
+	at(t, s, "a", "vm", "snapshot", "web@clean")
+	tool(t, "qemu-io", "-f", "raw", "-c", "write 8M 1M", s.Host("a").URL("disk"))
+	at(t, s, "a", "vm", "migrate", "web", "--to", "b")
+	atB("vm", "start", "web")
+
+	check(t, s.Cut("a"))
+	_, err := s.Run(t.Context(), "b", "vm", "rollback", "web@clean", "--restart")
+	if !strings.Contains(fmt.Sprint(err), "at another host only") {
+		t.Fatalf("a rollback without its data: %v", err)
+	}
+	if state := vmInfo(t, atB, "web").State; state != api.VMRunning {
+		t.Fatalf("the VM is %s after a refusal", state)
+	}
+	check(t, s.Heal("a"))
+	check(t, s.SetLink("a", "b", 4*time.Millisecond, 1e9))
+	atB("vm", "rollback", "web@clean", "--restart")
+	atB("vm", "stop", "web", "--force")
+	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", file, s.Host("b").URL("disk"))
 }

@@ -86,6 +86,8 @@ type Volumes interface {
 // Snapshots are those of the volumes that this host owns.
 type Snapshots interface {
 	Snapshot(ctx context.Context, volume, snapshot string) error
+	// PrepareRollback fetches the data that a rollback to VOLUME@SNAPSHOT needs. The volume may be in use.
+	PrepareRollback(ctx context.Context, name string) error
 	// Rollback returns a volume to VOLUME@SNAPSHOT.
 	Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error)
 }

@@ -48,8 +48,7 @@ func (r *rollback) run(ctx context.Context) error {
 		return err
 	}
 	if r.out.Restarted = r.req.Restart && vmm.UsesDisks(&r.vm.PlacedVM); r.out.Restarted {
-		// The guest is not stopped for a rollback that would be refused. It goes on writing, so a dry run counts nothing.
-		if _, err := r.Disks.CheckUsers(ctx, users.Rollback, r.disks); err != nil || r.req.DryRun {
+		if err := r.prepare(ctx); err != nil || r.req.DryRun { // the guest goes on writing, so a dry run counts nothing
 			return err
 		}
 		job.NoReturn(ctx)
@@ -69,6 +68,18 @@ func (r *rollback) run(ctx context.Context) error {
 		return fmt.Errorf("its disks have returned, and it is stopped: %s", err.Error()) // its code would say that nothing has changed
 	}
 	return nil
+}
+
+// prepare does what can be done while the guest runs, so that it is neither stopped for a rollback that would be
+// refused, nor down while data arrive from another host.
+func (r *rollback) prepare(ctx context.Context) error {
+	for _, id := range r.disks {
+		if err := r.Snapshots.PrepareRollback(ctx, r.nameOf(id)+"@"+r.req.Snapshot); err != nil {
+			return err
+		}
+	}
+	_, err := r.Disks.CheckUsers(ctx, users.Rollback, r.disks)
+	return err
 }
 
 // plan finds the disks and the hardware that return.

@@ -40,7 +40,7 @@ func PrepareExport(ctx context.Context, s *Set, id scstore.VolumeID, at scstore.
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.facts.Partial != (scstore.Position{}) || !r.baseComplete() {
+	if r.lacksBlocks() {
 		return errStillFetching
 	}
 	return nil

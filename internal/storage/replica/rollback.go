@@ -10,6 +10,33 @@ import (
 	"scstore/internal/storage/replica/core"
 )
 
+// PrepareRollback fetches what a rollback to a position needs, while the volume stays in use. After a move that
+// includes the rest of the volume itself. Call it before users are stopped. Errors: those of RollBack;
+// ErrUnreachable if the missing blocks do not arrive.
+func PrepareRollback(ctx context.Context, s *Set, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
+	r, err := s.known(id)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	arriving := r.lacksBlocks()
+	r.mu.Unlock()
+	if arriving && r.writes() {
+		if progress == nil {
+			progress = func(int64, int64) {}
+		}
+		if err := r.follower.waitComplete(ctx, progress); err != nil {
+			return fmt.Errorf("wait until all of it is here: %w", err)
+		}
+	}
+	if r, err = s.toRollBack(ctx, id, at); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.writer.mayGoBack(at)
+}
+
 // WrittenSince returns how many bytes were written to a volume since a position, and would be lost
 // by a rollback to it. Errors: those of RollBack, except for a move.
 func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.Position) (int64, error) {
@@ -97,7 +124,7 @@ func (w *writer) mayGoBack(at scstore.Position) error {
 		return r.notWritten()
 	case r.source != nil || r.head.holder != nil:
 		return scstore.Hint(fmt.Errorf("a move or another rollback is under way: %w", scstore.ErrBusy), "wait for that operation to finish, then try again")
-	case r.facts.Partial != (scstore.Position{}) || !r.baseComplete():
+	case r.lacksBlocks():
 		return scstore.Hint(fmt.Errorf("some of the data have not reached this host yet: %w", scstore.ErrBusy), "wait until scstore volume info shows no missing blocks")
 	case !r.has(at) || !r.table.Shows(at):
 		return scstore.Hint(fmt.Errorf("position %s is not here: %w", at, scstore.ErrAbsent), "no host is known to have these data: see scstore volume info")

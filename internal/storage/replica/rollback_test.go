@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"sync"
 	"testing"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
 
@@ -212,4 +214,28 @@ func TestRollBack_APromoteInTheMiddleKeepsWhatWasThereBefore(t *testing.T) {
 			return got == head && head.Fence == 2
 		})
 	})
+}
+
+func TestPrepareRollback_WaitsForTheRestOfAMovedVolume(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "A", "B")
+	a, b := w.hosts["A"], w.hosts["B"]
+	id, at, then, _ := changedSince(t, w, "A", "B")
+	w.eventually("B has the snapshot", func() bool { return b.claims(id, at) })
+	occupy(b.set, transfer.KindJump, MaxJumps)
+	resume := sync.OnceFunc(stopFill(b.set))
+	a.fill(id, 2)
+	if _, err := a.set.Move(t.Context(), id, b.disk, MoveOptions{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.set.RollBack(t.Context(), id, at, nil); !errors.Is(err, scstore.ErrBusy) {
+		t.Fatalf("a rollback while blocks are missing: %v", err)
+	}
+	if err := PrepareRollback(t.Context(), b.set, id, at, func(int64, int64) { resume() }); err != nil {
+		t.Fatal(err)
+	}
+	a.close()
+	if err := b.set.RollBack(t.Context(), id, at, nil); err != nil || !bytes.Equal(b.read(id), then) {
+		t.Errorf("the volume is not what the snapshot was: %v", err)
+	}
 }

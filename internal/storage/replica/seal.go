@@ -46,7 +46,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	r := w.r
 	r.mu.Lock()
 	v, d, head := w.volume, w.device, w.headPoint()
-	missing := r.facts.Partial != (scstore.Position{}) || !r.baseComplete()
+	missing := r.lacksBlocks()
 	unsaved, refused := r.unsaved, r.notWritten()
 	state, _ := r.view() // after an error nothing is hashed, which is always allowed
 	r.mu.Unlock()
@@ -78,7 +78,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	w.recorded.bytes += written
 	// From here on, blocks that a rollback has copied belong to the epoch.
 	r.facts.Head, r.facts.Jump = p.Position, nil
-	if missing && r.facts.Partial == (scstore.Position{}) && r.baseComplete() { // the missing blocks have arrived meanwhile, for this mark too
+	if missing && !r.lacksBlocks() { // the missing blocks have arrived meanwhile, for this mark too
 		p.Complete = true
 		r.facts.Pending[len(r.facts.Pending)-1].Complete = true
 	}

@@ -136,6 +136,11 @@ func (r *Replica) holdMarked(first scstore.Position) {
 	}
 }
 
+// lacksBlocks reports whether blocks of the volume or of its base have not arrived here. mu is held.
+func (r *Replica) lacksBlocks() bool {
+	return r.facts.Partial != (scstore.Position{}) || !r.baseComplete()
+}
+
 // baseComplete reports whether the base of the volume is complete here. mu is held.
 func (r *Replica) baseComplete() bool {
 	return !r.flattening.borrows && r.set.hasBase(r.facts.Base, r.facts.BasePosition)

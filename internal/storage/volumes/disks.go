@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/storage/history/rules"
+	"scstore/internal/storage/replica"
 	"scstore/internal/storage/users"
 )
 
@@ -124,12 +125,24 @@ func (d *Disks) IfLost(ctx context.Context, id scstore.VolumeID, g meta.GroupID)
 	return d.Protection.Verdicts.Outlook().Of(ctx, id, g, true).IfLost
 }
 
-// Snapshot is that of lifecycle.Volumes.
+// Snapshot is that of lifecycle.Snapshots.
 func (d *Disks) Snapshot(ctx context.Context, volume, snapshot string) error {
 	return d.snapshots.snapshot(ctx, volume+"@"+snapshot, volume, snapshot, nil)
 }
 
-// Rollback is that of lifecycle.Volumes.
+// PrepareRollback is that of lifecycle.Snapshots.
+func (d *Disks) PrepareRollback(ctx context.Context, name string) error {
+	p, err := d.snapshots.rollbackTarget(ctx, name)
+	if err == nil {
+		err = replica.PrepareRollback(ctx, d.snapshots.Replicas, p.ID, p.snap.Position, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("roll back to %q: %w", name, err)
+	}
+	return nil
+}
+
+// Rollback is that of lifecycle.Snapshots.
 func (d *Disks) Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error) {
 	out, err := d.snapshots.rollback(ctx, name, api.RemoveOptions{DryRun: dryRun}, false, nil)
 	if err != nil {

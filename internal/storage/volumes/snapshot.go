@@ -144,16 +144,22 @@ func (sn *Snapshots) Rollback(ctx context.Context, name string, o api.RemoveOpti
 	})
 }
 
+// rollbackTarget finds the snapshot to which a volume of this host is to return.
+func (sn *Snapshots) rollbackTarget(ctx context.Context, name string) (place, error) {
+	p, err := sn.names.find(ctx, api.KindVolume, name)
+	if err != nil {
+		return p, err
+	}
+	if p.snap == nil {
+		return p, scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list the snapshots with scstore volume info %s", shell.Operand(name))
+	}
+	return p, sn.owners.mustStay(p)
+}
+
 // rollback returns a volume that this host owns to a snapshot. Without alone, the caller has kept the present content
 // of its VM.
 func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOptions, alone bool, progress func(done, total int64)) (api.Rollback, error) {
-	p, err := sn.names.find(ctx, api.KindVolume, name)
-	if err == nil && p.snap == nil {
-		err = scstore.Hint(fmt.Errorf("it is not a snapshot: %w", scstore.ErrInvalid), "list the snapshots with scstore volume info %s", shell.Operand(name))
-	}
-	if err == nil {
-		err = sn.owners.mustStay(p)
-	}
+	p, err := sn.rollbackTarget(ctx, name)
 	if err != nil {
 		return api.Rollback{}, err
 	}
@@ -171,6 +177,9 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 			return out, err
 		}
 		defer pause.End()
+	}
+	if err := replica.PrepareRollback(ctx, sn.Replicas, p.ID, p.snap.Position, progress); err != nil {
+		return out, err
 	}
 	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil || o.DryRun {
 		return out, err
