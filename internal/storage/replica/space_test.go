@@ -20,8 +20,9 @@ type smallDisk struct {
 	foreign  uint64 // further bytes of the file system, which other programs have filled
 }
 
-// indexSpace is what a store wants free for its index when it opens.
-const indexSpace = block.OpenBytes
+// indexSpace stays free on a small disk. It is as large as on a real host, because a full store borrows from it for the
+// records that free space. With only block.OpenBytes it could not, and might stay full for ever.
+const indexSpace = block.MinReserveBytes
 
 func (d *smallDisk) Usage() (disk.Usage, error) {
 	entries, err := os.ReadDir(d.dir)
