@@ -123,7 +123,14 @@ func (r records) snapshots(vm *record) (list []meta.VMSnapshot) {
 		}
 		if !r.claimed(vm.Disks[0].Volume, first) {
 			list = append(list, r.unrecorded(vm, first))
+			continue
 		}
+		// The VM itself may have recorded the snapshot after the caller has read its record.
+		r.eachWith(meta.VMSnapshotDisk{Volume: vm.Disks[0].Volume, Position: first.Position}, first.Name, func(of *record, s meta.VMSnapshot) {
+			if of.ID == vm.ID {
+				list = append(list, s)
+			}
+		})
 	}
 	slices.SortFunc(list, func(a, b meta.VMSnapshot) int { return strings.Compare(a.Name, b.Name) })
 	return list
