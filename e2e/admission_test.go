@@ -503,6 +503,7 @@ func (d *admission) steady(t *testing.T, line string) func(*testing.T) {
 func (d *admission) removed(t *testing.T) {
 	check(t, d.s.Stop("c"))
 	at(t, d.s, "a", "host", "remove", e2e.HostName("c"))
+	testkit.Eventually(t, "only one of the two remaining sites votes", func() bool { return strings.Count(d.scene(t), `"voter"`) == 1 })
 	denied := func() float64 {
 		return d.count(t, "a", refusedMetric, "denied") + d.count(t, "b", refusedMetric, "denied")
 	}

@@ -267,8 +267,8 @@ func TestMount_AFileGoesToWhoWritesIt(t *testing.T) {
 		if _, err := open(other); !errors.Is(err, syscall.EBUSY) {
 			t.Errorf("open for writing at %s while it is open at %s: %v, want EBUSY", other, site, err)
 		}
-		testkit.Eventually(t, "host "+other+" says why it refused the file", func() bool {
-			return strings.Contains(s.Host(other).Said(), "the file is open on that host")
+		testkit.Eventually(t, "host "+other+" says who has the file open", func() bool {
+			return strings.Contains(s.Host(other).Said(), fmt.Sprintf("(pid %d) at host %s", os.Getpid(), e2e.HostName(site)))
 		})
 		got, err := os.ReadFile(f.Name())
 		check(t, errors.Join(err, f.Close()))

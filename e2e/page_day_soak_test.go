@@ -107,7 +107,7 @@ func TestPage_ADaysWork(t *testing.T) {
 	ann.press("Hosts", "nyc1", "Drain", "Dry run")
 	ann.sees("dialog", "2 VMs")
 	ann.confirm("Drain", "can be switched off")
-	ann.sees("main", "Nothing depends on this host")
+	ann.sees("main", "This host holds copies that no other host takes over")
 	ann.sees("time-chart", "Busy")
 	ann.look("drained")
 	check(t, s.Kill("nyc"))
@@ -184,4 +184,6 @@ func TestPage_NamesUsersAndWhatADrainedHostStillHolds(t *testing.T) {
 	ann.press("Hosts", "nyc1")
 	ann.sees("main", "This host holds copies that no other host takes over")
 	ann.lacks("main", "Nothing depends on this host")
+	at(t, s.Sites, "fra", "volume", "rm", "db", "--force", "--purge")
+	ann.sees("main", "Nothing depends on this host")
 }
