@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -91,4 +92,25 @@ func TestVM_IsNotStoppedForARollbackWhoseDataCannotArrive(t *testing.T) {
 	atB("vm", "rollback", "web@clean", "--restart")
 	atB("vm", "stop", "web", "--force")
 	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", file, s.Host("b").URL("disk"))
+}
+
+//test:slow
+func TestSites_AHostStopsWhileAReadWaitsForAnotherSite(t *testing.T) {
+	t.Parallel()
+	s := cloneOfAFarImage(t)
+	reader := dial(t, s.Host("b").URL("clone"))
+	heal := cutBetweenAAndB(t, s)
+	got := make([]byte, 8*mib)
+	impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if err := reader.ReadAt(impatient, got, 8*mib); err == nil {
+		t.Fatal("the read has not waited")
+	}
+	check(t, s.Stop("b"))
+	heal()
+	check(t, s.Start(t.Context(), "b"))
+	check(t, dial(t, s.Host("b").URL("clone")).ReadAt(t.Context(), got, 8*mib))
+	if !bytes.Equal(got, random(8*mib, 1)) {
+		t.Error("the clone has other bytes after the restart")
+	}
 }

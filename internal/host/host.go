@@ -191,7 +191,7 @@ func (h *Host) openServers(secure *tls.Config) {
 		part{serve: func(context.Context) error { return h.api.Serve(h.peers) }, close: h.peers.Close},
 		part{serve: func(context.Context) error { return h.api.Serve(h.apiListener) }, close: h.closeAPI},
 		// Connections of guests end before requests, because a removal may wait for them.
-		part{serve: func(ctx context.Context) error { return h.nbd.Serve(context.WithoutCancel(ctx), h.nbdListener) }, close: h.nbd.Close},
+		part{serve: func(ctx context.Context) error { return h.nbd.Serve(context.WithoutCancel(ctx), h.nbdListener) }, close: h.closeNBD},
 		part{close: h.Point.Close})
 	if h.apiTLS != nil {
 		l := tls.NewListener(limited{h.apiTLS, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
@@ -207,7 +207,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	}
 	if h.nbdTLS != nil {
 		h.parts = append(h.parts, part{
-			serve: func(ctx context.Context) error { return h.nbd.ServeTLS(context.WithoutCancel(ctx), h.nbdTLS, secure) }, close: h.nbd.Close,
+			serve: func(ctx context.Context) error { return h.nbd.ServeTLS(context.WithoutCancel(ctx), h.nbdTLS, secure) }, close: h.closeNBD,
 		})
 	}
 }
@@ -384,6 +384,17 @@ func (h *Host) closeAPI() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeGrace)
 	defer cancel()
 	return h.api.Close(ctx)
+}
+
+// fetchGrace is how long a host that stops lets requests wait for blocks of other hosts.
+const fetchGrace = 3 * time.Second
+
+// closeNBD ends the connections. A request whose blocks do not arrive stays unanswered, so that its client repeats it
+// after the restart.
+func (h *Host) closeNBD() error {
+	grace := time.AfterFunc(fetchGrace, h.replicas.EndFetchWaits)
+	defer grace.Stop()
+	return h.nbd.Close()
 }
 
 // closeParts closes parts, the last one first.

@@ -199,7 +199,7 @@ func (d *device) with(op func(v *volume.Volume) error, fetch fetchFunc) error {
 			}
 			pause(d.revoked, fetchPause)
 		}
-		if d.revoked.Err() != nil || d.r.set.ctx.Err() != nil {
+		if d.revoked.Err() != nil || d.r.set.fetchWaits.Err() != nil {
 			return fmt.Errorf("volume %s: %w", d.r.id, scstore.ErrClosed)
 		}
 	}
@@ -209,6 +209,7 @@ func (d *device) fetch(m *volume.MissingError, patience time.Duration, fetch fet
 	ctx, cancel := context.WithTimeout(d.revoked, patience)
 	defer cancel()
 	r := d.r
+	defer context.AfterFunc(r.set.fetchWaits, cancel)()
 	r.boots.waited.Add(1, r.set.now())
 	defer func() { r.boots.waited.Add(-1, r.set.now()) }()
 	if d.unpin == nil && d.Size() >= minTracedBytes && !d.missed.Swap(true) {

@@ -71,6 +71,9 @@ type Set struct {
 	begun   time.Time
 	written writtenVolumes
 
+	fetchWaits    context.Context // ends with EndFetchWaits or Close
+	endFetchWaits context.CancelFunc
+
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
@@ -119,6 +122,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		Cluster: stock.Applied{Disk: o.Disk, Site: o.Site, Groups: o.Groups, View: o.Log.View},
 	})
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	s.fetchWaits, s.endFetchWaits = context.WithCancel(s.ctx)
 	s.proposer = propose.New(propose.Options{Disk: o.Disk, Boot: o.Boot, Groups: o.Groups, Log: o.Log, Logger: o.Logger, Now: s.now, Spawn: s.spawn})
 	s.leases = lease.New(lease.Options{Disk: o.Disk, Log: o.Log, Now: o.LeaseClock, Renewed: s.scheduleReview, Lapsed: s.lapsed})
 	s.metrics = newMetrics(o.Registerer, s)
@@ -167,6 +171,10 @@ func (s *Set) Start() error {
 	s.spawn(s.leases.Serve)
 	return nil
 }
+
+// EndFetchWaits makes requests fail with ErrClosed instead of waiting for missing blocks, now and from now on.
+// It is for a host that stops.
+func (s *Set) EndFetchWaits() { s.endFetchWaits() }
 
 // Close makes this host's writes durable, ends all work, and waits for its end. It is
 // idempotent.
