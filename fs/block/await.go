@@ -1,6 +1,7 @@
 package block
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 
@@ -65,4 +66,19 @@ func (p *passes) note(change func()) {
 	defer p.mu.Unlock()
 	change()
 	p.cond.Broadcast()
+}
+
+// awaitSpare waits until an append that the pool has refused is worth another attempt. logMu is held, and is unlocked
+// meanwhile.
+func (s *Store) awaitSpare(refusal error, reserve int) error {
+	switch {
+	case errors.Is(refusal, errNeedSegment):
+		s.logMu.Unlock()
+		defer s.logMu.Lock()
+		s.pool.wait(reserve)
+		return nil
+	case errors.Is(refusal, scstore.ErrNoSpace):
+		return s.cleaner.awaitSpace(reserve)
+	}
+	return refusal
 }

@@ -198,37 +198,47 @@ func (p *pool) take(reserve int) (*segment, error) {
 	kind := reserve
 	reserve = p.level(kind)
 	p.hurry = p.hurry || len(p.spares) <= reserve+1 // this takes the last one
-	switch {
-	case p.closed:
-		return nil, fmt.Errorf("take segment: %w", scstore.ErrClosed)
-	case p.err != nil:
-		return nil, p.err
-	case len(p.spares) > reserve:
-		g := p.spares[0]
-		p.spares = slices.Delete(p.spares, 0, 1)
-		switch kind {
-		case reserveCheckpoint:
-			p.cleanerHasOne.Store(true)
-		case reserveCleaner, reserveDiscards:
-			p.often = p.syncs.Swap(0) >= oftenSyncs
-			p.logIsReserved = len(p.spares) < p.level(reserveDiscards)
-		}
-		return g, nil
-	case p.exhausted():
-		return nil, fmt.Errorf("take segment: %w", scstore.ErrNoSpace)
+	if p.closed || p.err != nil || len(p.spares) <= reserve {
+		return nil, p.whyNoSpare()
 	}
-	return nil, errNeedSegment
+	g := p.spares[0]
+	p.spares = slices.Delete(p.spares, 0, 1)
+	switch kind {
+	case reserveCheckpoint:
+		p.cleanerHasOne.Store(true)
+	case reserveCleaner, reserveDiscards:
+		p.often = p.syncs.Swap(0) >= oftenSyncs
+		p.logIsReserved = len(p.spares) < p.level(reserveDiscards)
+	}
+	return g, nil
 }
 
 // exhausted reports whether no more spares can be made until space is freed. p.mu is held.
 func (p *pool) exhausted() bool { return p.full && len(p.free) == 0 && !p.making }
 
-// starved reports whether a guest's append may not use the rest of the active segment, because it
-// was taken for records that free space, and no other can be made for them.
-func (p *pool) starved(reserve int) bool {
+// mayUseLog returns an error if a guest's append may not use the rest of the active segment, because it was taken for
+// records that free space, and no other is ready for them. The hope that one can be made is not enough: retry renews
+// it for every writer that was refused. Errors: those of take.
+func (p *pool) mayUseLog(reserve int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return reserve >= reserveDiscards && p.logIsReserved && len(p.spares) < p.level(reserve) && p.exhausted()
+	if reserve < reserveDiscards || !p.logIsReserved || len(p.spares) >= p.level(reserve) {
+		return nil
+	}
+	return p.whyNoSpare()
+}
+
+// whyNoSpare returns the error of take for a caller that gets no spare. p.mu is held.
+func (p *pool) whyNoSpare() error {
+	switch {
+	case p.closed:
+		return fmt.Errorf("take segment: %w", scstore.ErrClosed)
+	case p.err != nil:
+		return p.err
+	case p.exhausted():
+		return fmt.Errorf("take segment: %w", scstore.ErrNoSpace)
+	}
+	return errNeedSegment
 }
 
 // canTake reports whether take would return a segment now.

@@ -319,8 +319,8 @@ func (s *Store) appendLocked(r record, data []byte, reserve int, allow func(*rec
 		if err := allow(&r); err != nil {
 			return err
 		}
-		if s.pool.starved(reserve) {
-			if err := s.cleaner.awaitSpace(reserve); err != nil {
+		if refusal := s.pool.mayUseLog(reserve); refusal != nil {
+			if err := s.awaitSpare(refusal, reserve); err != nil {
 				return err
 			}
 			continue
@@ -399,16 +399,8 @@ func (s *Store) apply(r *record, at loc) {
 // releases logMu and waits.
 func (s *Store) newLogSegment(reserve int) error {
 	g, err := s.pool.take(reserve)
-	switch {
-	case errors.Is(err, errNeedSegment):
-		s.logMu.Unlock()
-		s.pool.wait(reserve)
-		s.logMu.Lock()
-		return nil
-	case errors.Is(err, scstore.ErrNoSpace):
-		return s.cleaner.awaitSpace(reserve)
-	case err != nil:
-		return err
+	if err != nil {
+		return s.awaitSpare(err, reserve)
 	}
 	if s.cleaner.spaceIsShort() {
 		s.requestSpace()

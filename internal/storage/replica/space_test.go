@@ -20,9 +20,8 @@ type smallDisk struct {
 	foreign  uint64 // further bytes of the file system, which other programs have filled
 }
 
-// indexSpace stays free on a small disk. It is as large as on a real host, because a full store borrows from it for the
-// records that free space. With only block.OpenBytes it could not, and might stay full for ever.
-const indexSpace = block.MinReserveBytes
+// indexSpace stays free on a small disk. Unlike a real host's reserve, it is too small for the store to borrow from.
+const indexSpace = block.OpenBytes
 
 func (d *smallDisk) Usage() (disk.Usage, error) {
 	entries, err := os.ReadDir(d.dir)
