@@ -121,16 +121,16 @@ func (r records) snapshots(vm *record) (list []meta.VMSnapshot) {
 		if slices.ContainsFunc(list, func(s meta.VMSnapshot) bool { return s.Name == first.Name }) {
 			continue
 		}
-		if !r.claimed(vm.Disks[0].Volume, first) {
-			list = append(list, r.unrecorded(vm, first))
-			continue
-		}
-		// The VM itself may have recorded the snapshot after the caller has read its record.
+		recorded := false
 		r.eachWith(meta.VMSnapshotDisk{Volume: vm.Disks[0].Volume, Position: first.Position}, first.Name, func(of *record, s meta.VMSnapshot) {
-			if of.ID == vm.ID {
+			recorded = true
+			if of.ID == vm.ID { // after the caller has read the VM's record
 				list = append(list, s)
 			}
 		})
+		if !recorded {
+			list = append(list, r.unrecorded(vm, first))
+		}
 	}
 	slices.SortFunc(list, func(a, b meta.VMSnapshot) int { return strings.Compare(a.Name, b.Name) })
 	return list
