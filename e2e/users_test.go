@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"scstore/internal/api"
+	"scstore/internal/api/job"
 	"scstore/internal/testkit"
 	"scstore/nbd"
 )
@@ -113,4 +115,37 @@ func TestSites_AHostStopsWhileAReadWaitsForAnotherSite(t *testing.T) {
 	if !bytes.Equal(got, random(8*mib, 1)) {
 		t.Error("the clone has other bytes after the restart")
 	}
+}
+
+//test:slow
+func TestSites_ARollbackNamesAUserThatCameWhileItsDataArrived(t *testing.T) {
+	t.Parallel()
+	s, file := startSites(t, 4*time.Millisecond, 2_000_000), filepath.Join(t.TempDir(), "disk")
+	check(t, os.WriteFile(file, random(64*mib, 1), 0o600)) // the link needs minutes for it
+	volumeOf(t, s, file, "disk")
+	at(t, s, "a", "volume", "snapshot", "disk@clean")
+	tool(t, "qemu-io", "-f", "raw", "-c", "write 8M 1M", s.Host("a").URL("disk"))
+	at(t, s, "a", "volume", "move", "disk", "--to", "b")
+
+	var answer string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		answer, err = s.Run(t.Context(), "b", "--json", "volume", "rollback", "disk@clean", "--force")
+		done <- err
+	}()
+	testkit.Eventually(t, "the rollback waits for its data", func() bool {
+		jobs := decoded[struct{ Jobs []job.Info }](t, at(t, s, "b", "--json", "job", "ls")).Jobs
+		return slices.ContainsFunc(jobs, func(j job.Info) bool { return j.Kind == "rollback" && j.TotalBytes > 0 })
+	})
+	latecomer := dial(t, s.Host("b").URL("disk"))
+	check(t, s.SetLink("a", "b", 4*time.Millisecond, 1e9))
+	check(t, <-done)
+	if named := decoded[api.Rollback](t, answer).Interrupted; !strings.Contains(named, fmt.Sprint("pid ", os.Getpid())) {
+		t.Errorf("the rollback names %q", named)
+	}
+	if err := latecomer.ReadAt(t.Context(), make([]byte, 4096), 8*mib); err == nil {
+		t.Error("the client still reads after the rollback")
+	}
+	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", file, s.Host("b").URL("disk"))
 }

@@ -49,7 +49,7 @@ func (st *stage) pointAt(ctx context.Context, sub *subject, at string) error {
 
 // pointOfOwner seals the disks of a VM of this host, whose newest writes are in no position yet.
 func (st *stage) pointOfOwner(ctx context.Context, sub *subject) error {
-	pause, err := st.Recorder.Pause(ctx, sub.Disks[0].Volume, sub.group, "")
+	pause, err := st.Recorder.Pause(ctx, sub.Disks[0].Volume, sub.group, "", nil)
 	if err != nil {
 		return err
 	}

@@ -38,17 +38,15 @@ type rollback struct {
 }
 
 func (r *rollback) run(ctx context.Context) error {
-	pause, err := r.History.Recorder.Pause(ctx, r.vm.Disks[0].Volume, r.vm.group, r.req.Snapshot)
+	pause, err := r.History.Recorder.Pause(ctx, r.vm.Disks[0].Volume, r.vm.group, r.req.Snapshot, r.prepare)
 	if err != nil {
 		return err
 	}
 	end := sync.OnceFunc(pause.End)
 	defer end()
-	if err := r.plan(); err != nil {
-		return err
-	}
-	if r.out.Restarted = r.req.Restart && vmm.UsesDisks(&r.vm.PlacedVM); r.out.Restarted {
-		if err := r.prepare(ctx); err != nil || r.req.DryRun { // the guest goes on writing, so a dry run counts nothing
+	if r.out.Restarted {
+		_, err := r.Disks.CheckUsers(ctx, users.Rollback, r.disks)
+		if err != nil || r.req.DryRun { // the guest goes on writing, so a dry run counts nothing
 			return err
 		}
 		job.NoReturn(ctx)
@@ -73,13 +71,19 @@ func (r *rollback) run(ctx context.Context) error {
 // prepare does what can be done while the guest runs, so that it is neither stopped for a rollback that would be
 // refused, nor down while data arrive from another host.
 func (r *rollback) prepare(ctx context.Context) error {
+	if err := r.plan(); err != nil {
+		return err
+	}
+	r.out.Restarted = r.req.Restart && vmm.UsesDisks(&r.vm.PlacedVM)
+	if !r.out.Restarted {
+		return nil
+	}
 	for _, id := range r.disks {
 		if err := r.Snapshots.PrepareRollback(ctx, r.nameOf(id)+"@"+r.req.Snapshot); err != nil {
 			return err
 		}
 	}
-	_, err := r.Disks.CheckUsers(ctx, users.Rollback, r.disks)
-	return err
+	return nil
 }
 
 // plan finds the disks and the hardware that return.

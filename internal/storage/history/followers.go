@@ -73,7 +73,7 @@ func (fs Families) Now() time.Time {
 // Seal seals the volumes of a family of this host at one moment, without pausing the guest and never within a rollback.
 // keep has to propose the commits of the moment, and to make its positions roots. Errors: ErrBusy; those of keep.
 func (fs Families) Seal(ctx context.Context, of Family, keep func(replica.Recording) error) error {
-	pause, err := fs.rec.Pause(ctx, of.IDs[0], of.Group, "")
+	pause, err := fs.rec.Pause(ctx, of.IDs[0], of.Group, "", nil)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -17,11 +18,13 @@ type Pause struct {
 	rec    *Recorder
 	family family
 	track  *track
+	spared []int64
 }
 
 // Pause begins one for the family of a volume of this host. If snapshot is the name of a restore point, this host does
-// not drop that point meanwhile. The caller must call End. Errors: ErrNotFound, ctx's.
-func (rec *Recorder) Pause(ctx context.Context, id scstore.VolumeID, g meta.GroupID, snapshot string) (*Pause, error) {
+// not drop that point meanwhile. prepare may be nil. It runs before the pause begins, and may take long: the point is
+// already safe then, and new ones are still made. The caller must call End. Errors: ErrNotFound, prepare's, ctx's.
+func (rec *Recorder) Pause(ctx context.Context, id scstore.VolumeID, g meta.GroupID, snapshot string, prepare func(context.Context) error) (*Pause, error) {
 	f, ok := rec.familyOf(id, g)
 	if !ok {
 		return nil, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
@@ -29,22 +32,41 @@ func (rec *Recorder) Pause(ctx context.Context, id scstore.VolumeID, g meta.Grou
 	if f.owner != rec.Here { // the disks of its VM have several owners
 		f.ids, f.machine = []scstore.VolumeID{id}, ""
 	}
-	p := &Pause{rec, f, rec.trackOf(&f)}
-	select {
-	case p.track.turn <- struct{}{}:
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
+	p := &Pause{rec: rec, family: f, track: rec.trackOf(&f)}
 	if atMs, isPoint := rules.ParsePointName(snapshot); isPoint {
 		p.spare(atMs)
 	}
-	return p, nil
+	if prepare != nil {
+		if err := prepare(ctx); err != nil {
+			p.releasePoints()
+			return nil, err
+		}
+	}
+	select {
+	case p.track.turn <- struct{}{}:
+		return p, nil
+	case <-ctx.Done():
+		p.releasePoints()
+		return nil, context.Cause(ctx)
+	}
 }
 
 func (p *Pause) spare(atMs int64) {
 	p.rec.mu.Lock()
 	defer p.rec.mu.Unlock()
 	p.track.spared = append(p.track.spared, atMs)
+	p.spared = append(p.spared, atMs)
+}
+
+// releasePoints undoes spare. Another rollback that is being prepared keeps its own entries.
+func (p *Pause) releasePoints() {
+	p.rec.mu.Lock()
+	defer p.rec.mu.Unlock()
+	for _, atMs := range p.spared {
+		i := slices.Index(p.track.spared, atMs)
+		p.track.spared = slices.Delete(p.track.spared, i, i+1)
+	}
+	p.spared = nil
 }
 
 // KeepPresent makes a restore point now, with or without a policy, and returns its name. The name is empty if the
@@ -72,9 +94,7 @@ func (p *Pause) KeepPresent(ctx context.Context, why meta.PointKind) (name strin
 
 // End ends the pause.
 func (p *Pause) End() {
-	p.rec.mu.Lock()
-	p.track.spared = nil
-	p.rec.mu.Unlock()
+	p.releasePoints()
 	<-p.track.turn
 	p.rec.want(&p.family)
 }

@@ -77,7 +77,7 @@ func (rec *Recorder) trackOf(f *family) *track {
 func (rec *Recorder) keepTracks(leads map[scstore.VolumeID]bool) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
-	maps.DeleteFunc(rec.tracks, func(id scstore.VolumeID, t *track) bool { return !leads[id] && len(t.turn) == 0 })
+	maps.DeleteFunc(rec.tracks, func(id scstore.VolumeID, t *track) bool { return !leads[id] && len(t.turn) == 0 && len(t.spared) == 0 })
 }
 
 // status returns the points of a family that must not give way, and why it gets no new ones.

@@ -8,46 +8,62 @@ import (
 	"scstore"
 	"scstore/consensus/handoff"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/table"
 )
 
 // PrepareRollback fetches what a rollback to a position needs, while the volume stays in use. After a move that
-// includes the rest of the volume itself. Call it before users are stopped. Errors: those of RollBack;
-// ErrUnreachable if the missing blocks do not arrive.
+// includes the rest of the volume itself. Call it before users are stopped. Errors: those of RollBack.
 func PrepareRollback(ctx context.Context, s *Set, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
 	r, err := s.known(id)
 	if err != nil {
 		return err
 	}
-	r.mu.Lock()
-	arriving := r.lacksBlocks()
-	r.mu.Unlock()
-	if arriving && r.writes() {
-		if progress == nil {
-			progress = func(int64, int64) {}
-		}
-		if err := r.follower.waitComplete(ctx, progress); err != nil {
-			return fmt.Errorf("wait until all of it is here: %w", err)
-		}
-	}
-	if r, err = s.toRollBack(ctx, id, at); err != nil {
+	if err := r.writer.awaitMissingBlocks(ctx, at, progress); err != nil {
 		return err
+	}
+	_, err = s.tableToRollBack(ctx, id, at)
+	return err
+}
+
+// awaitMissingBlocks waits until the owner has the whole volume. If the blocks do not come, it has the error code
+// with which RollBack refuses, because programs rely on that.
+func (w *writer) awaitMissingBlocks(ctx context.Context, at scstore.Position, progress func(done, total int64)) error {
+	r := w.r
+	r.mu.Lock()
+	arriving, hasPosition := r.lacksBlocks(), r.has(at)
+	r.mu.Unlock()
+	if !arriving || !r.writes() {
+		return nil
+	}
+	if progress == nil {
+		progress = func(int64, int64) {}
+	}
+	err := r.follower.waitComplete(ctx, progress)
+	if !errors.Is(err, scstore.ErrUnreachable) {
+		return err
+	}
+	code := scstore.ErrAbsent
+	if hasPosition {
+		code = scstore.ErrBusy
+	}
+	return scstore.Hint(fmt.Errorf("%s: %w", err.Error(), code), "start a host that has the data: see scstore volume info")
+}
+
+// tableToRollBack returns the table of a volume that could be rolled back to a position now.
+func (s *Set) tableToRollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position) (*table.Table, error) {
+	r, err := s.toRollBack(ctx, id, at)
+	if err != nil {
+		return nil, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.writer.mayGoBack(at)
+	return r.table, r.writer.mayGoBack(at)
 }
 
 // WrittenSince returns how many bytes were written to a volume since a position, and would be lost
 // by a rollback to it. Errors: those of RollBack, except for a move.
 func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.Position) (int64, error) {
-	r, err := s.toRollBack(ctx, id, at)
-	if err != nil {
-		return 0, err
-	}
-	r.mu.Lock()
-	err = r.writer.mayGoBack(at)
-	t := r.table
-	r.mu.Unlock()
+	t, err := s.tableToRollBack(ctx, id, at)
 	if err != nil {
 		return 0, err
 	}

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
@@ -230,6 +232,9 @@ func TestPrepareRollback_WaitsForTheRestOfAMovedVolume(t *testing.T) {
 	}
 	if err := b.set.RollBack(t.Context(), id, at, nil); !errors.Is(err, scstore.ErrBusy) {
 		t.Fatalf("a rollback while blocks are missing: %v", err)
+	}
+	if err := PrepareRollback(retry.Begin(t.Context(), time.Millisecond, nil), b.set, id, at, nil); !errors.Is(err, scstore.ErrBusy) || errors.Is(err, scstore.ErrUnreachable) {
+		t.Fatalf("a wait for blocks that do not come: %v", err)
 	}
 	if err := PrepareRollback(t.Context(), b.set, id, at, func(int64, int64) { resume() }); err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/api/job"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/users"
@@ -132,9 +133,13 @@ func (d *Disks) Snapshot(ctx context.Context, volume, snapshot string) error {
 
 // PrepareRollback is that of lifecycle.Snapshots.
 func (d *Disks) PrepareRollback(ctx context.Context, name string) error {
+	var progress func(done, total int64)
+	if j := job.Of(ctx); j != nil {
+		progress = j.Progress
+	}
 	p, err := d.snapshots.rollbackTarget(ctx, name)
 	if err == nil {
-		err = replica.PrepareRollback(ctx, d.snapshots.Replicas, p.ID, p.snap.Position, nil)
+		err = replica.PrepareRollback(ctx, d.snapshots.Replicas, p.ID, p.snap.Position, progress)
 	}
 	if err != nil {
 		return fmt.Errorf("roll back to %q: %w", name, err)

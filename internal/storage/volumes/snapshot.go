@@ -166,21 +166,26 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 	whole := place{entry: p.entry}
 	in := at(sn.Here, whole, users.Rollback)
 	in.force = o.Force
-	interrupted, err := sn.users.check(ctx, in)
+	prepare := func(ctx context.Context) error {
+		if _, err := sn.users.check(ctx, in); err != nil { // nobody should wait for a refusal
+			return err
+		}
+		return replica.PrepareRollback(ctx, sn.Replicas, p.ID, p.snap.Position, progress)
+	}
+	var pause *history.Pause
+	if alone && !o.DryRun {
+		if pause, err = sn.History.Recorder.Pause(ctx, p.ID, p.group, p.snap.Name, prepare); err != nil {
+			return api.Rollback{}, err
+		}
+		defer pause.End()
+	} else if err := prepare(ctx); err != nil {
+		return api.Rollback{}, err
+	}
+	interrupted, err := sn.users.check(ctx, in) // others may have come while the data arrived
 	if err != nil {
 		return api.Rollback{}, err
 	}
 	out := api.Rollback{Snapshot: p.name(), DryRun: o.DryRun, ClosedConns: users.Connections(interrupted.users), Interrupted: api.NameUsers(interrupted.users)}
-	var pause *history.Pause
-	if alone && !o.DryRun {
-		if pause, err = sn.History.Recorder.Pause(ctx, p.ID, p.group, p.snap.Name); err != nil {
-			return out, err
-		}
-		defer pause.End()
-	}
-	if err := replica.PrepareRollback(ctx, sn.Replicas, p.ID, p.snap.Position, progress); err != nil {
-		return out, err
-	}
 	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil || o.DryRun {
 		return out, err
 	}
