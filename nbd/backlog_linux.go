@@ -74,29 +74,39 @@ func (b *backlog) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// collect moves what has arrived into memory, if the connection is held up. An idle connection needs no timer.
+// collect is the timer's function. An idle connection needs no timer.
 func (b *backlog) collect() {
 	b.armed.Store(false)
-	if !b.mu.TryLock() { // Read arms the timer again when it returns
+	if !b.mu.TryLock() { // its holder arms the timer again
 		return
 	}
-	defer b.mu.Unlock()
-	if b.timer == nil {
+	timer := b.timer
+	if timer == nil {
+		b.mu.Unlock()
 		return
 	}
-	next := backlogInterval
-	if n := min(b.unread(), MaxBacklogBytes-b.bytes, MaxBacklogsBytes-int(b.total.Load())); n > 0 && b.consumed < heldUpBytes {
-		chunk := make([]byte, n)
-		if n, _ = b.TCPConn.Read(chunk); n > 0 { // after an error, the next Read fails too
-			b.chunks = append(b.chunks, chunk[:n])
-			b.count(n)
-			next = collectInterval
-		}
-	} else {
-		b.consumed = 0
-	}
+	next := b.readAhead()
+	b.mu.Unlock()
+	// The lock must be free by now. Otherwise the next call could find it held, and nobody would arm the timer again.
 	b.armed.Store(true)
-	b.timer.Reset(next)
+	timer.Reset(next)
+}
+
+// readAhead moves what has arrived into memory, if the connection is held up. It returns when to look again. b.mu is held.
+func (b *backlog) readAhead() time.Duration {
+	n := min(b.unread(), MaxBacklogBytes-b.bytes, MaxBacklogsBytes-int(b.total.Load()))
+	if n <= 0 || b.consumed >= heldUpBytes {
+		b.consumed = 0
+		return backlogInterval
+	}
+	chunk := make([]byte, n)
+	n, _ = b.TCPConn.Read(chunk) // after an error, the next Read fails too
+	if n == 0 {
+		return backlogInterval
+	}
+	b.chunks = append(b.chunks, chunk[:n])
+	b.count(n)
+	return collectInterval
 }
 
 // unread returns how many bytes can be read without waiting; none if the socket is closed.
