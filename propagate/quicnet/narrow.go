@@ -31,7 +31,7 @@ const (
 	// testPause is the shortest time between two tests of a peer's path. Connections that carry
 	// much lose long packets all the time.
 	testPause = 5 * time.Second
-	// slotTest is the slot of the connections that test a path. No stream is served on them.
+	// slotTest is the slot of the connections that test a path. No stream is opened on them.
 	slotTest = MaxBulk
 )
 

@@ -60,12 +60,17 @@ func searchingPair(t *testing.T, dialer byte) (a, b *Net, heard <-chan string, p
 	return a, b, words, path
 }
 
-// controlPacketBytes returns the length of packets on a host's connection for Raft, or 0.
-func controlPacketBytes(n *Net) int {
+// controlLink returns a host's connection for Raft, or nil.
+func controlLink(n *Net) *link {
 	p := n.all()[0]
 	p.mu.Lock()
-	l := p.slots[0]
-	p.mu.Unlock()
+	defer p.mu.Unlock()
+	return p.slots[0]
+}
+
+// controlPacketBytes returns the length of packets on a host's connection for Raft, or 0.
+func controlPacketBytes(n *Net) int {
+	l := controlLink(n)
 	if l == nil {
 		return 0
 	}
@@ -132,14 +137,20 @@ func TestSim_DatagramsLearnThatThePathCarriesLess(t *testing.T) {
 func TestSim_LossIsNoReasonToConnectAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _, path := searchingPair(t, 1)
+		atA, atB := controlLink(a), controlLink(b)
 		path.mu.Lock()
 		path.loss = 0.01
 		path.mu.Unlock()
 		if err := send(t.Context(), a, 2, ClassRaft, 64<<20); err != nil {
 			t.Error(err)
 		}
-		if a.all()[0].tested.IsZero() || links(a) != 1 || links(b) != 1 {
-			t.Errorf("tested at %v; %d and %d connections", a.all()[0].tested, links(a), links(b))
+		synctest.Wait()
+		if a.all()[0].tested.IsZero() {
+			t.Error("the path was not tested")
+		}
+		// The connections are not counted: that of a test stays open at b for a while if its close is lost.
+		if controlLink(a) != atA || controlLink(b) != atB {
+			t.Error("the connection was replaced")
 		}
 	})
 }
@@ -155,6 +166,21 @@ func TestSim_ACutThatEndsIsNoReasonToConnectAgain(t *testing.T) {
 				t.Fatalf("a stream across a cut of %v: %v", cut, err)
 			}
 			time.Sleep(time.Minute)
+		}
+	})
+}
+
+func TestSim_NoStreamBeginsOnAConnectionThatTestsThePath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _, _ := searchingPair(t, 1)
+		probe, err := b.dialAddress(b.all()[0], slotTest, controlLink(b).conn.RemoteAddr().String(), shortestPacketBytes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond) // until a has accepted it
+		time.AfterFunc(100*time.Millisecond, func() { probe.close(codeNone, "test of the path") })
+		if err := send(t.Context(), a, 2, ClassAsync, 8<<20); err != nil {
+			t.Error(err)
 		}
 	})
 }

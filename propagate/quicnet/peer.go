@@ -226,6 +226,8 @@ func (p *peer) add(l *link) bool {
 	var dead *link
 	ended := p.dropEarlierLocked(l.who.Boot)
 	switch old := p.slots[l.slot]; {
+	case l.slot == slotTest: // the peer closes it at once, which would end any stream that this host had opened on it
+		l.retired = true
 	case old == nil:
 		p.slots[l.slot] = l
 	case old.who.Boot != l.who.Boot, old.dialed == l.dialed:
