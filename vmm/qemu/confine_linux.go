@@ -71,6 +71,17 @@ func (c confinement) start(cmd *exec.Cmd, p confine.Policy) error {
 	return confine.Start(cmd, p)
 }
 
+// startProbe starts a QEMU that only answers a question. Unlike a guest, it ends with this process.
+func (c confinement) startProbe(cmd *exec.Cmd, p confine.Policy) error {
+	if !c.on {
+		return confine.StartHelper(cmd, nil)
+	}
+	if !c.users {
+		p.User = 0
+	}
+	return confine.StartHelper(cmd, &p)
+}
+
 // policy returns what a process of QEMU may use: its folder, and KVM.
 func (c confinement) policy(dir confine.Folder) confine.Policy {
 	p := confine.Policy{User: dir.User(), Sockets: string(dir), Write: []string{kvmDevice, faultsDevice}}

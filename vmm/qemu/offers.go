@@ -112,7 +112,7 @@ func (a *abilities) ask(ctx context.Context, f func(session) error) error {
 	cmd := exec.CommandContext(ctx, program, "-accel", a.Name, "-M", "none", "-nodefaults", "-no-user-config", "-display", "none",
 		"-chardev", "socket,id=monitor,fd=3", "-mon", "chardev=monitor,mode=control")
 	cmd.ExtraFiles, cmd.Stderr, cmd.WaitDelay = []*os.File{theirs}, &complaint, time.Second
-	if err := errors.Join(a.start(cmd, a.trial()), theirs.Close()); err != nil {
+	if err := errors.Join(a.startProbe(cmd, a.trial()), theirs.Close()); err != nil {
 		return fmt.Errorf("start %s: %w", program, err)
 	}
 	s := newSession(ours)
@@ -138,7 +138,7 @@ func (c confinement) trial() confine.Policy {
 func (c confinement) output(cmd *exec.Cmd, p confine.Policy) ([]byte, error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, time.Second
-	err := c.start(cmd, p)
+	err := c.startProbe(cmd, p)
 	if err == nil {
 		err = cmd.Wait()
 	}

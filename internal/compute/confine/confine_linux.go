@@ -73,6 +73,43 @@ func hasCapability(c uint) bool {
 
 // Start is cmd.Start within a policy. The program gets none of this process's environment but its search paths.
 func Start(cmd *exec.Cmd, p Policy) error {
+	return inOwnThread(func() error { return p.start(cmd) })
+}
+
+// StartHelper starts a program that is killed when this process ends, however it ends. A nil policy restricts nothing.
+func StartHelper(cmd *exec.Cmd, p *Policy) error {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	start := cmd.Start
+	if p != nil {
+		start = func() error { return p.start(cmd) }
+	}
+	started := make(chan error, 1)
+	go func() {
+		_ = inOwnThread(func() error { // the result is in started
+			if err := start(); err != nil {
+				started <- err
+				return nil
+			}
+			pid := cmd.Process.Pid
+			started <- nil
+			awaitExit(pid) // Linux sends the signal when the thread ends that has started the program
+			return nil
+		})
+	}()
+	return <-started
+}
+
+// awaitExit returns when a child has ended, and leaves its exit status to exec.Cmd.Wait.
+func awaitExit(pid int) {
+	for {
+		if err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil); !errors.Is(err, unix.EINTR) {
+			return
+		}
+	}
+}
+
+// start restricts the calling thread, and starts the program from it.
+func (p *Policy) start(cmd *exec.Cmd) error {
 	if cmd.Err != nil {
 		return cmd.Err
 	}
@@ -89,12 +126,10 @@ func Start(cmd *exec.Cmd, p Policy) error {
 		defer dir.Close()
 		cmd.Dir = pathOf(dir)
 	}
-	return inOwnThread(func() error {
-		if err := p.restrictThread(cmd.Path); err != nil {
-			return fmt.Errorf("confine it: %w", err)
-		}
-		return cmd.Start()
-	})
+	if err := p.restrictThread(cmd.Path); err != nil {
+		return fmt.Errorf("confine it: %w", err)
+	}
+	return cmd.Start()
 }
 
 func zone() string {

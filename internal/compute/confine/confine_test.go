@@ -3,6 +3,7 @@ package confine
 import (
 	"bytes"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 func must(t *testing.T, err error) {
@@ -102,5 +104,35 @@ func TestFolder_FollowsNoLink(t *testing.T) {
 	must(t, file.Close())
 	if kept, err := os.ReadFile(other.Path("key")); err != nil || string(kept) != "secret" {
 		t.Errorf("it has written through a link: %q, %v", kept, err)
+	}
+}
+
+// The test runs itself as the process that starts the helpers, and kills that. The helpers have its standard output, so
+// the pipe ends only when they do.
+func TestStartHelper_AProgramEndsWithItsParentAndNotBefore(t *testing.T) {
+	if os.Getenv("SCSTORE_TEST_PARENT") != "" {
+		for _, policy := range []*Policy{nil, {User: 1879048199}} {
+			helper := exec.CommandContext(t.Context(), "sh", "-c", "sleep 0.2; echo runs; exec sleep 120")
+			helper.Stdout = os.Stdout
+			must(t, StartHelper(helper, policy))
+		}
+		time.Sleep(2 * time.Minute)
+		return
+	}
+	output, input, err := os.Pipe()
+	must(t, err)
+	defer output.Close()
+	parent := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	parent.Env = append(os.Environ(), "SCSTORE_TEST_PARENT=1")
+	parent.Stdout = input
+	must(t, errors.Join(parent.Start(), input.Close(), output.SetDeadline(time.Now().Add(time.Minute))))
+	const want = "runs\nruns\n"
+	if said, err := io.ReadAll(io.LimitReader(output, int64(len(want)))); string(said) != want {
+		t.Fatalf("the helpers said %q: %v", said, err)
+	}
+	must(t, parent.Process.Kill())
+	_ = parent.Wait() // it was killed
+	if _, err := io.ReadAll(output); err != nil {
+		t.Errorf("a helper outlives its parent: %v", err)
 	}
 }

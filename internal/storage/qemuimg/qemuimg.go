@@ -53,11 +53,11 @@ func run(ctx context.Context, policy *confine.Policy, out io.Writer, extra []*os
 	cmd.ExtraFiles = extra
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.WaitDelay = stopDelay
-	start, limit := cmd.Start, func() error { return limitProcess(cmd.Process.Pid, memoryBytes) }
+	limit := func() error { return limitProcess(cmd.Process.Pid, memoryBytes) }
 	if unconfined := limit; policy != nil {
-		start, limit = func() error { return confine.Start(cmd, *policy) }, func() error { return policy.AsUser(unconfined) }
+		limit = func() error { return policy.AsUser(unconfined) }
 	}
-	err := start()
+	err := confine.StartHelper(cmd, policy)
 	if errors.Is(err, exec.ErrNotFound) {
 		return scstore.Hint(fmt.Errorf("qemu-img is not installed: %w", scstore.ErrNotFound),
 			"install qemu-img (Debian: apt install qemu-utils), or use scstore image import FILE NAME --format raw if the file is a plain disk")
