@@ -67,6 +67,11 @@ func (r *Replica) inDoubt(why error) {
 
 // contradicted returns an error if the applied state proves that the facts are too old. mu is held.
 func (r *Replica) contradicted(v *core.View) error {
+	if !v.Current() && r.table == nil && r.facts.ID != r.id {
+		// A start applies old entries again, and a later one may remove the volume. Until the state is current, core.Next
+		// begins nothing for a volume of which this host has nothing.
+		return nil
+	}
 	if why := core.Contradiction(v, &r.facts, r.table.Shows(v.Start)); why != "" {
 		return scstore.Hint(fmt.Errorf("volume %s: %s: %w", r.id, why, scstore.ErrCorrupt), facts.HintDoubt)
 	}

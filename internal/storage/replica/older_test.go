@@ -278,3 +278,23 @@ func TestSet_CopyGoesBackWithAHostThatNeverHadItsPosition(t *testing.T) {
 		t.Error("the snapshot differs")
 	}
 }
+
+// The entries that a start applies again say that this host has written a volume, of which it rightly has nothing.
+func TestSet_APurgedVolumeIsNotInDoubtWhileTheLogIsReadAgain(t *testing.T) {
+	inVirtualTime(t, 1, func(t *testing.T, w *world) {
+		a := w.hosts["A"]
+		a.createSmall(vol, a)
+		a.write(vol, map[uint64]uint64{0: 1})
+		head := a.seal(vol)
+		w.must(testGroup, meta.Remove{ID: vol})
+		w.eventually("the volume is forgotten", func() bool { _, known := a.set.lookup(vol); return !known })
+		a.restartAt(func(st *meta.State) bool { return leads(st, vol, a.disk, head) })
+		time.Sleep(time.Minute)
+		if doubts := a.set.Doubts(); len(doubts) > 0 {
+			t.Errorf("in doubt: %v", doubts)
+		}
+		if tables := a.blocks.Tables(); len(tables) > 0 {
+			t.Errorf("the store has %v again", tables)
+		}
+	})
+}

@@ -78,8 +78,8 @@ func (r *Replica) forgetGone() {
 // isRemnant reports whether this is the copy of a volume without a record. mu is held.
 func (r *Replica) isRemnant() bool {
 	v, err := r.view()
-	replayed := r.doubt != nil && r.table == nil // old entries of the log have said that this host owns it
-	return err == nil && !v.Known && v.Moved == 0 && v.Current() && (r.facts.ID == r.id || replayed) && !r.facts.Creating && !r.earlier && r.target == nil
+	lost := r.doubt != nil && r.table == nil // neither its facts nor its data are here
+	return err == nil && !v.Known && v.Moved == 0 && v.Current() && (r.facts.ID == r.id || lost) && !r.facts.Creating && !r.earlier && r.target == nil
 }
 
 // becomes reports whether this host is creating a branch with this id.
