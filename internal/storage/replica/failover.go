@@ -68,7 +68,7 @@ func (w *writer) keepSession(v *core.View) core.Renewal {
 		r.set.leases.Forget(r.id)
 		return core.Renewal{}
 	}
-	if renewal := r.set.leases.Keep(r.id, core.NeedOf(v)); renewal.N <= v.Session {
+	if renewal := r.set.leases.Keep(r.id, core.NeedOf(v), v.Replicas); renewal.N <= v.Session {
 		r.forks.heads.Current = renewal.At
 		return renewal
 	}
@@ -113,6 +113,7 @@ func (w *writer) keepBounds(v *core.View, until time.Duration) time.Duration {
 		return 0
 	})
 	for _, op := range changes {
+		r.set.log.Debug("a new bound on the lag of a copy is proposed; 0 withdraws it", "volume", r.id, "host", op.Disk, "within_ms", op.WithinMs)
 		r.set.proposer.ProposeNow(fmt.Sprint("bound", r.id, op.Disk, op.WithinMs, op.Renewal), v.Group, op)
 		r.markActive()
 	}
@@ -144,7 +145,7 @@ func (s *Set) lapsed(id scstore.VolumeID, l core.Lapse) {
 	if !s.take(s.slots.takeovers, func(ctx context.Context) {
 		err := s.mover.TakeOver(ctx, move.Succession{Group: r.groupID(), Lapsed: id, Volumes: ids, Fence: l.Fence, N: l.Last.N, Ago: s.o.LeaseClock() - l.Last.At, Waited: l.At - l.Last.At})
 		if told := first.forks.refusal.Swap(&err); err != nil && ctx.Err() == nil && (told == nil || *told == nil || (*told).Error() != err.Error()) {
-			s.log.Warn("the owner's lease is over, and the volume is not taken over", "volume", id, "err", err)
+			s.log.Warn("the owner's lease is over, and the volume is not taken over", "volume", id, "reason", err)
 		}
 		first.forks.takeoverAt.Store(int64(s.now() + takeoverPause))
 	}) {

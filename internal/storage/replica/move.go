@@ -63,7 +63,7 @@ func (s *Set) newMover() *move.Mover {
 			return nil
 		},
 		Alive: s.server.alive, Holds: s.server.holds, Between: s.betweenHeads, Lag: s.lagOf,
-		TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors,
+		TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors, RenewedWithin: s.leases.RenewedWithin,
 	})
 }
 

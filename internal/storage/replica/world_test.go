@@ -30,6 +30,7 @@ const testGroup meta.GroupID = 2
 // world is a few hosts in one process: each with a Set on a store of its own, all on one
 // log and one network in memory. It runs in real or in virtual time.
 type world struct {
+	begun    time.Time
 	projects testProjects
 	t        *testing.T
 	pace     pace
@@ -82,7 +83,7 @@ func inVirtualTime(t *testing.T, n int, test func(t *testing.T, w *world)) {
 func newWorldAt(t *testing.T, p pace, disks []meta.DiskID) *world {
 	t.Helper()
 	w := &world{
-		t: t, pace: p, hosts: map[meta.DiskID]*testHost{}, logs: map[meta.GroupID][]meta.Command{}, cuts: map[[2]meta.DiskID]bool{},
+		t: t, begun: time.Now(), pace: p, hosts: map[meta.DiskID]*testHost{}, logs: map[meta.GroupID][]meta.Command{}, cuts: map[[2]meta.DiskID]bool{},
 		streams: map[*testStream]bool{}, opened: map[[2]meta.DiskID]int{}, bytes: map[[2]meta.DiskID]int64{}, limits: map[[2]meta.DiskID]int64{},
 	}
 	w.pace.wait.Explain = w.dump
@@ -170,7 +171,8 @@ func (h *testHost) resume() {
 			_, err := h.log.Propose(ctx, g, meta.SetLevel{Level: l})
 			return err == nil, err
 		},
-		Hears: func(d meta.DiskID) bool { return !h.w.hosts[d].silent.Load() },
+		LeaseClock: func() time.Duration { return time.Since(h.w.begun) + time.Hour },
+		Hears:      func(d meta.DiskID) bool { return !h.w.hosts[d].silent.Load() },
 	})
 	if err != nil {
 		h.w.t.Fatal(errors.Join(err, h.blocks.Close()))

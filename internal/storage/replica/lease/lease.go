@@ -48,26 +48,36 @@ type Keeper struct {
 	mu       sync.Mutex
 	needs    map[scstore.VolumeID]needSince
 	sessions map[meta.GroupID]*core.Session
+	heard    map[holder]core.Renewal // At is 0 until the number has changed once
+}
+
+// holder is a host that has a copy of a volume in a group.
+type holder struct {
+	group meta.GroupID
+	disk  meta.DiskID
 }
 
 type needSince struct {
 	core.Need
-	since time.Duration
+	since  time.Duration
+	copies []meta.Replica
 }
 
 // New returns a Keeper without volumes.
 func New(o Options) *Keeper {
-	return &Keeper{o: o, needs: map[scstore.VolumeID]needSince{}, sessions: map[meta.GroupID]*core.Session{}}
+	return &Keeper{o: o, needs: map[scstore.VolumeID]needSince{}, sessions: map[meta.GroupID]*core.Session{}, heard: map[holder]core.Renewal{}}
 }
 
 // Keep sets what a volume needs, and returns the latest renewal in its group. If that differs from before, the
 // owner's time begins again.
-func (k *Keeper) Keep(id scstore.VolumeID, n core.Need) core.Renewal {
+func (k *Keeper) Keep(id scstore.VolumeID, n core.Need, copies []meta.Replica) core.Renewal {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	since := k.needs[id].since
 	if k.needs[id].Need != n {
-		k.needs[id] = needSince{n, k.o.Now()}
+		since = k.o.Now()
 	}
+	k.needs[id] = needSince{n, since, copies}
 	if k.sessions[n.Group] == nil {
 		k.sessions[n.Group] = &core.Session{}
 	}
@@ -121,12 +131,16 @@ func (k *Keeper) check(g meta.GroupID, needs map[scstore.VolumeID]needSince) (co
 		numbers[k.o.Disk] = st.Session(k.o.Disk)
 		for _, n := range needs {
 			numbers[n.Owner], every = st.Session(n.Owner), min(every, n.Every)
+			for _, c := range n.copies {
+				numbers[c.Disk] = st.Session(c.Disk)
+			}
 		}
 	}); err != nil {
 		return core.Renewal{}, false
 	}
 	now := k.o.Now() // after the view
 	k.mu.Lock()
+	k.hear(g, numbers, now)
 	s, lapses := k.sessions[g], map[scstore.VolumeID]core.Lapse{}
 	for id, n := range needs {
 		if l, over := s.Lapsed(n.Need, numbers[n.Owner], n.since, now); over {
@@ -139,6 +153,27 @@ func (k *Keeper) check(g meta.GroupID, needs map[scstore.VolumeID]needSince) (co
 		k.o.Lapsed(id, l)
 	}
 	return r, due
+}
+
+// hear records when the numbers of the sessions change. mu is held.
+func (k *Keeper) hear(g meta.GroupID, numbers map[meta.DiskID]uint64, now time.Duration) {
+	for disk, n := range numbers {
+		switch last, known := k.heard[holder{g, disk}]; {
+		case !known:
+			k.heard[holder{g, disk}] = core.Renewal{N: n}
+		case last.N != n:
+			k.heard[holder{g, disk}] = core.Renewal{N: n, At: now}
+		}
+	}
+}
+
+// RenewedWithin reports whether a host with a copy has renewed its session lately. That shows that it runs, even if
+// this host cannot reach it.
+func (k *Keeper) RenewedWithin(g meta.GroupID, disk meta.DiskID, d time.Duration) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	at := k.heard[holder{g, disk}].At
+	return at != 0 && k.o.Now()-at < d
 }
 
 // renew proposes a renewal. It counts only if this host has applied this very proposal.

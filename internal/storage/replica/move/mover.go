@@ -166,6 +166,8 @@ type Options struct {
 	// Lag returns how old the oldest write after a position was, a while ago, if this host knows.
 	Lag       func(id scstore.VolumeID, at scstore.Position, ago time.Duration) (time.Duration, bool)
 	TakenOver func(context.Context, scstore.VolumeID, meta.GroupID) // is told of a takeover by this host
+	// RenewedWithin reports whether a host with a copy has renewed its session lately.
+	RenewedWithin func(meta.GroupID, meta.DiskID, time.Duration) bool
 	// Successors ranks those of some hosts that may take a volume over: see verdict.Subject.
 	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -19,6 +20,9 @@ import (
 
 // takeoverPatience limits the wait for a leader in one attempt.
 const takeoverPatience = 10 * time.Second
+
+// precedence is for how long after the end of a lease a host leaves the takeover to a better successor that it cannot reach.
+const precedence = 10 * time.Second
 
 // Succession describes volumes whose owner has not renewed its session in time.
 type Succession struct {
@@ -70,7 +74,7 @@ func (m *Mover) TakeOver(ctx context.Context, s Succession) error {
 		if err := t.propose(ctx, op); err != nil {
 			return err
 		}
-		m.tell(ctx, s.Group, op)
+		t.tell(ctx, op)
 	}
 	return nil
 }
@@ -104,11 +108,36 @@ func (m *Mover) judge(ctx context.Context, s Succession, open []*takeover) (got 
 			subject.Volumes[i].EstimateMs = t.estimate(subject.Volumes[i].Protection).Milliseconds()
 		}
 	}
-	subject.Successors = m.o.Successors(ctx, s.Lapsed, s.Group, slices.DeleteFunc(subject.Holders(), func(d meta.DiskID) bool { return !world.Hosts[d].Answers }))
-	if got = verdict.Judge(&subject, world, []meta.DiskID{open[0].owner}); got.Outcome != verdict.TakenOver {
+	judgeIn := func(w verdict.World) verdict.Verdict {
+		answering := slices.DeleteFunc(subject.Holders(), func(d meta.DiskID) bool { return !w.Hosts[d].Answers })
+		subject.Successors = m.o.Successors(ctx, s.Lapsed, s.Group, answering)
+		return verdict.Judge(&subject, w, []meta.DiskID{open[0].owner})
+	}
+	if wider, differs := m.withRunningHosts(s, world); differs && time.Since(open[0].renewed) < s.Waited+precedence {
+		if promised := judgeIn(wider); promised.Outcome == verdict.TakenOver && !world.Hosts[promised.Successor].Answers {
+			return got, nil, fmt.Errorf("that is left to host %s, which is the better successor and runs, although this host cannot reach it: %w", m.o.HostName(promised.Successor), scstore.ErrBusy)
+		}
+	}
+	if got = judgeIn(world); got.Outcome != verdict.TakenOver {
 		return got, nil, scstore.Hint(fmt.Errorf("%s: %w", got.Why, scstore.ErrBusy), "start the volume's owner, or see what scstore volume promote --dry-run would lose")
 	}
 	return got, revoke, nil
+}
+
+// withRunningHosts returns the world as the rest of the cluster sees it: a holder that renews its session answers. The
+// verdicts that people have read were given in that world. Each holder attempts the takeover by itself, so one that only
+// this host cannot reach needs no help.
+func (m *Mover) withRunningHosts(s Succession, world verdict.World) (wider verdict.World, differs bool) {
+	wider.Hosts = maps.Clone(world.Hosts)
+	for disk, host := range world.Hosts {
+		// A host renews four times in a lease, and one that was lost together with the owner has stopped when that did.
+		if !host.Answers && m.o.RenewedWithin(s.Group, disk, s.Waited/2) {
+			host.Answers = true
+			wider.Hosts[disk] = host
+			differs = true
+		}
+	}
+	return wider, differs
 }
 
 // ask asks the hosts for their positions, and waits until the log has their reports. Errors: ErrBusy if it has not.
@@ -146,12 +175,20 @@ func (t *takeover) succeed(got verdict.Verdict, waited time.Duration) meta.Succe
 }
 
 // tell tells of a takeover, unless another host was first with the same entry.
-func (m *Mover) tell(ctx context.Context, g meta.GroupID, op meta.Succeed) {
+func (t *takeover) tell(ctx context.Context, op meta.Succeed) {
+	o := &t.m.o
 	var last meta.Takeover
-	if m.o.Log.View(g, func(st *meta.State) { last = st.ProtectionOf(op.ID).Last }) == nil && last.TakenAtMs == op.TakenAtMs {
-		m.o.Logger.Warn("volume taken over", "volume", op.ID, "to", op.Holder, "position", op.Position.String(), "lossless", op.Lossless, "lost_epochs", op.Loss.Epochs)
-		m.o.TakenOver(ctx, op.ID, g)
+	if o.Log.View(t.group, func(st *meta.State) { last = st.ProtectionOf(op.ID).Last }) != nil || last.TakenAtMs != op.TakenAtMs {
+		return
 	}
+	reason := fmt.Sprintf("the owner has not renewed its lease for %s", time.Since(t.renewed).Round(100*time.Millisecond))
+	loss := "no flushed write"
+	if !op.Lossless {
+		loss = fmt.Sprintf("the writes of at most %d s", op.Loss.Seconds)
+	}
+	o.Logger.Warn("volume taken over", "volume", op.ID, "from", t.owner, "to", op.Holder, "reason", reason, "position", op.Position.String(),
+		"lossless", op.Lossless, "lost_epochs", op.Loss.Epochs, "loses", loss, "silent_hosts", t.report.Silent)
+	o.TakenOver(ctx, op.ID, t.group)
 }
 
 // untaken returns the volumes that have no successor yet.
