@@ -71,8 +71,8 @@ func (m *mount) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if f.copied != nil {
 		f.copied()
 	}
-	if shared, ok := f.File.(SharedFile); ok {
-		return m.status("close", shared.Fenced())
+	if fenced, ok := f.File.(FencedFile); ok {
+		return m.status("close", fenced.Fenced())
 	}
 	return fuse.OK
 }
@@ -103,9 +103,11 @@ func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fu
 	defer m.presence.end()
 	f := m.opened.get(in.Fh)
 	write := f.WriteAt
-	if shared, ok := f.File.(SharedFile); ok && in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		write = shared.WriteBack
-	} else if ok && in.Flags&unix.O_APPEND != 0 {
+	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
+		if fenced, ok := f.File.(FencedFile); ok {
+			write = fenced.WriteBack
+		}
+	} else if shared, ok := f.File.(SharedFile); ok && in.Flags&unix.O_APPEND != 0 {
 		write = shared.Append
 	}
 	if err := write(m.ctx, p, int64(in.Offset)); err != nil {

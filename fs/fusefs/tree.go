@@ -171,6 +171,11 @@ type SharedFile interface {
 	Outdated() bool
 	// Append is WriteAt for O_APPEND. off is where the kernel takes the end to be.
 	Append(ctx context.Context, p []byte, off int64) error
+}
+
+// FencedFile is a SharedFile that can tell when another host has taken it.
+type FencedFile interface {
+	SharedFile
 	// WriteBack is WriteAt for pages that programs have changed through mappings, also those of other Files.
 	WriteBack(ctx context.Context, p []byte, off int64) error
 	// Fenced returns an error if the file is open for writing, and another host has taken it without all that was

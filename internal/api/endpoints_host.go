@@ -131,6 +131,18 @@ func (c Calls) GC(ctx context.Context, progress func(done, total int64)) (GC, er
 	return runGC.follow(ctx, c, none{}, progress)
 }
 
+// GC makes the host return unused space to the file system. Each function that is not nil is told of the progress. The
+// parameter is optional, because release 0.3 did not have it.
+func (c *Client) GC(ctx context.Context, progress ...func(done, total int64)) (GC, error) {
+	return c.Calls.GC(ctx, func(done, total int64) {
+		for _, tell := range progress {
+			if tell != nil {
+				tell(done, total)
+			}
+		}
+	})
+}
+
 var mountTree = declare(op[mounting, Mount]{
 	id: "Mount", route: "PUT /v1/mounts/{dir}", rule: need(admin, InCluster),
 	serve: func(ctx context.Context, s Service, in mounting) (Mount, error) {

@@ -39,20 +39,6 @@ type Host interface {
 	ReadBlock(at Place, p []byte) bool
 	// Prepare is that of propagate.Shortcut. It may add the host's volumes to the Index.
 	Prepare(ctx context.Context, blocks uint64)
-	// Awaited reports whether a guest may be waiting for the transfers of a volume.
-	Awaited(id scstore.VolumeID) bool
-	// Staging says that a Getter writes to a volume until end is called, and adds these blocks to the Index.
-	Staging(id scstore.VolumeID) (end func())
-	// Nearby asks the hosts that are nearer than the source for blocks. It returns the content of each, verified,
-	// or nil for it; the list is nil if none was found. sure is false if nobody has looked through all that it has.
-	Nearby(ctx context.Context, source propagate.Source, q Query) (blocks [][]byte, sure bool)
-}
-
-// Query names blocks by their content.
-type Query struct {
-	Volume scstore.VolumeID // that needs them; its project decides where they may come from
-	Salt   uint64
-	Sums   wire.Sums
 }
 
 // Getter gets blocks for one volume. Safe for concurrent use.

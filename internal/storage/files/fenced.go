@@ -51,7 +51,7 @@ func (c *content) setUse(use *Use, f *file.File) error {
 	return old.Release()
 }
 
-// Fenced is that of fusefs.SharedFile. A handle for reading goes on with the content of the new owner.
+// Fenced is that of fusefs.FencedFile. A handle for reading goes on with the content of the new owner.
 func (h *handle) Fenced() error {
 	if !h.write {
 		return nil
@@ -67,7 +67,7 @@ func (h *handle) lost() error {
 	return nil
 }
 
-// WriteBack is that of fusefs.SharedFile. All programs share the pages, and the kernel sends them through any handle
+// WriteBack is that of fusefs.FencedFile. All programs share the pages, and the kernel sends them through any handle
 // that has mapped the file. So none is accepted while a fenced writer may have changed it.
 func (h *handle) WriteBack(ctx context.Context, p []byte, off int64) (err error) {
 	h.writing.Range(func(other, _ any) bool {

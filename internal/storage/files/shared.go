@@ -18,7 +18,7 @@ import (
 // maxClaims is how often one call takes a volume over that other hosts keep taking back.
 const maxClaims = 8
 
-var _ fusefs.SharedFile = (*handle)(nil)
+var _ fusefs.FencedFile = (*handle)(nil)
 
 // open is prepare. For a writer it moves the volume to this host, and for a reader if only the owner can show it.
 func (c *content) open(ctx context.Context, write, anew bool) error {

@@ -36,7 +36,7 @@ type neighbour struct {
 	until  time.Time     // its end
 }
 
-// Nearby is that of reuse.Host. Neighbours that had blocks lately are asked first, one after the other, so that
+// Nearby is that of reuse.SiteHost. Neighbours that had blocks lately are asked first, one after the other, so that
 // no block comes twice. The others are asked together, so that those without any cost one round trip.
 func (k *Stock) Nearby(ctx context.Context, source propagate.Source, q reuse.Query) (blocks [][]byte, sure bool) {
 	asked, _ := source.(transfer.Classed)
@@ -155,7 +155,7 @@ func (s *search) ask(ctx context.Context, disk scstore.DiskID, numbers []int) {
 			return
 		}
 		if s.k.judge(disk, found, err); err != nil {
-			s.k.o.Logger.Debug("a host of this site is not asked for blocks for a while", "disk", disk, "err", err)
+			s.k.o.Logger.Debug("a host of this site is not asked for blocks for a while", "host", disk, "err", err)
 			return
 		}
 	}

@@ -77,7 +77,7 @@ type Stock struct {
 	turn       int // rotates the neighbours of a large site
 }
 
-var _ reuse.Host = (*Stock)(nil)
+var _ reuse.SiteHost = (*Stock)(nil)
 
 // New returns a Stock that knows no blocks yet.
 func New(o Options) *Stock {
@@ -120,10 +120,10 @@ func (k *Stock) ReadBlock(at reuse.Place, p []byte) bool {
 	return err == nil && len(gaps) == 0
 }
 
-// Awaited is that of reuse.Host.
+// Awaited is that of reuse.SiteHost.
 func (k *Stock) Awaited(id scstore.VolumeID) bool { return k.o.Cluster.Awaited(id) }
 
-// Staging is that of reuse.Host. It spares scans the blocks of jumps. An owner's fetched blocks are no writes
+// Staging is that of reuse.SiteHost. It spares scans the blocks of jumps. An owner's fetched blocks are no writes
 // to the store, and those of its guests must still count.
 func (k *Stock) Staging(id scstore.VolumeID) (end func()) {
 	t, err := k.o.Blocks.Table(id)
