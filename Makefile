@@ -48,6 +48,10 @@ lint: ## golangci-lint with vet, go fix -diff, go mod tidy -diff
 	$(GO) fix -diff $(PKGS)
 	$(GO) mod tidy -diff
 
+.PHONY: apicheck
+apicheck: ## compare the public Go packages with the recorded ones of each release
+	$(GO) run ./internal/apicheck
+
 .PHONY: tools
 tools: ## install the programs that the tests need
 	scripts/install-tools
@@ -98,8 +102,10 @@ golden: ## rewrite the golden files and show the differences
 	git diff --stat -- '*/testdata/golden/*' docs/roles.md internal/api/openapi.json client
 
 .PHONY: release-data
-release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields
+release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields, Go packages
 	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(Folders|Programs)OfLater' -release.commit=$(COMMIT)
+	source=$$(mktemp -d); trap 'rm -r "$$source"' EXIT; git archive $(COMMIT) | tar -x -C "$$source"; \
+		$(GO) run ./internal/apicheck -record "$$source" >e2e/testdata/release/$(COMMIT)/api.zip
 	git status --short e2e/testdata/release
 
 .PHONY: vuln
@@ -111,5 +117,5 @@ clean: ## remove build results
 	rm -rf bin build
 
 .PHONY: ci
-ci: tools lint build test ## run what must pass before a merge: lint, test, quick tests under the race detector
+ci: tools lint build apicheck test ## run what must pass before a merge: lint, apicheck, test, quick tests under the race detector
 	$(TESTRUN) quick-race
