@@ -258,6 +258,25 @@ func TestPackage_Upgrade(t *testing.T) {
 	m.do("scstore vm stop linux; scstore doctor")
 }
 
+// Both packages have the versions that their own make deb gives them. That of release 0.4 is a date.
+func TestPackage_AptCountsItAsNewerThanRelease04(t *testing.T) {
+	m := bootBare(t, "ams1")
+	const build = `git clone -q .. $0; git -C $0 checkout -q 8350834; make -C $0 deb ARCHS=amd64; mv $0/build/*.deb $1/old.deb
+make -C .. deb ARCHS=amd64; mv "$(ls -t ../build/scstore_[0-9]*.*_amd64.deb | head -n 1)" $1/new.deb`
+	tool(t, "sh", "-ec", build, t.TempDir(), filepath.Join(m.root, "root"))
+	m.do(`apt-get install -y ./old.deb; scstore setup --site ams </dev/null; scstore status --wait
+scstore volume create db --size 1M; qemu-io -f raw -c 'write -P 7 0 64k' "$(scstore nbd url db)"`)
+	said := m.do("apt-get install -y ./new.deb; scstore status --wait")
+	t.Log(said)
+	if !strings.Contains(said, "1 upgraded") {
+		t.Error("apt has not upgraded the package")
+	}
+	m.do(`qemu-io -f raw -c 'read -P 7 0 64k' "$(scstore nbd url db)"`)
+	if release, hosts := strings.TrimSpace(tool(t, "cat", "../cmd/scstore/VERSION")), m.do("scstore host ls"); !strings.Contains(hosts, release) {
+		t.Errorf("the host does not run release %s:\n%s", release, hosts)
+	}
+}
+
 func TestPackage_ForArm(t *testing.T) {
 	dir := t.TempDir()
 	tool(t, "dpkg-deb", "--extract", deb(t, "arm64"), dir)

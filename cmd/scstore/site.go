@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -69,7 +70,7 @@ func newHostList(e *environ) *cobra.Command {
 		Short: "list the hosts of the cluster",
 		Long: `List the hosts of the cluster, as seen by the host that receives the command. RTT, SENT and
 RECEIVED describe its connection to each other host. Connections use UDP unless REACHABLE
-shows yes/tcp. A second table shows the resources of the reachable hosts.`,
+shows yes/tcp. A second table shows the resources and the versions of the reachable hosts.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			hosts, err := c.HostList(cmd.Context())
@@ -92,7 +93,7 @@ shows yes/tcp. A second table shows the resources of the reachable hosts.`,
 }
 
 func printFigures(w io.Writer, hosts []api.Peer) {
-	header := "\nHOST\tCPUS\tLOAD\tMEMORY\tOF MACHINES\tFREE SPACE\tPRICE\tCAN BE TAKEN\n"
+	header := "\nHOST\tCPUS\tLOAD\tMEMORY\tOF MACHINES\tFREE SPACE\tPRICE\tCAN BE TAKEN\tVERSION\n"
 	for _, h := range hosts {
 		if h.Figures == nil {
 			continue
@@ -103,8 +104,8 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 		} else if h.AtRisk != nil {
 			taken = "soon: " + h.AtRisk.Why
 		}
-		fmt.Fprintf(w, "%s%s/%s\t%d\t%.2f\t%s\t%s\t%s\t%s\t%s\n", header, h.Site, h.Name, h.CPUs, h.Load,
-			humanSize(h.MemoryBytes), humanSize(h.VMMemoryBytes), humanSize(h.FreeBytes), priceText(h.PricePerHour), taken)
+		fmt.Fprintf(w, "%s%s/%s\t%d\t%.2f\t%s\t%s\t%s\t%s\t%s\t%s\n", header, h.Site, h.Name, h.CPUs, h.Load,
+			humanSize(h.MemoryBytes), humanSize(h.VMMemoryBytes), humanSize(h.FreeBytes), priceText(h.PricePerHour), taken, cmp.Or(h.Version, "0.4 or earlier"))
 		header = ""
 	}
 }

@@ -1,20 +1,27 @@
 package main
 
 import (
+	_ "embed"
 	"fmt"
 	"io"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 )
+
+// release is the number of the release. It ends in -dev between two releases. scripts/deb reads the same file.
+//
+//go:embed VERSION
+var release string
 
 // commit is the revision, set by the linker (Makefile).
 var commit string
 
 // buildInfo describes this binary.
 type buildInfo struct {
-	Version  string `json:"version"` // of the module, or (devel)
+	Version  string `json:"version"` // the number of the release
 	Revision string `json:"revision,omitempty"`
 	Modified bool   `json:"modified,omitempty"` // there were uncommitted changes
 	Go       string `json:"go"`
@@ -23,13 +30,10 @@ type buildInfo struct {
 
 // build returns the information that the linker has stored.
 func build() buildInfo {
-	b := buildInfo{Version: "(devel)", Revision: commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	b := buildInfo{Version: strings.TrimSpace(release), Revision: commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return b
-	}
-	if info.Main.Version != "" {
-		b.Version = info.Main.Version
 	}
 	for _, s := range info.Settings {
 		switch s.Key {
@@ -42,11 +46,10 @@ func build() buildInfo {
 	return b
 }
 
-// version returns the version for display and comparison: the module's, or else the
-// revision.
+// version returns the version for display and comparison. The revision tells apart the builds between two releases.
 func (b buildInfo) version() string {
-	if b.Version == "(devel)" && b.Revision != "" {
-		return b.Version + "-" + b.Revision[:min(len(b.Revision), 12)]
+	if strings.HasSuffix(b.Version, "-dev") && b.Revision != "" {
+		return fmt.Sprintf("%s+%.8s", b.Version, b.Revision)
 	}
 	return b.Version
 }

@@ -134,6 +134,8 @@ type Figures struct {
 	Full          bool    `json:"full,omitempty"`  // its disk takes no more writes
 
 	ReclaimableBytes int64 `json:"reclaimable_bytes,omitempty"` // guests can use them in addition to the free ones
+
+	Version string `json:"version,omitempty"` // of its program; releases up to 0.4 do not say it
 }
 
 // Measurements is what one host knows for the scheduler.

@@ -30,19 +30,21 @@ func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, e
 	return folder, err
 }
 
-// Measure returns what this host has measured, and whether its disk is full.
+// Measure returns what this host has measured, its version, and whether its disk is full.
 func (h *Host) Measure(ctx context.Context, brief bool) (api.Measurements, error) {
 	m, err := h.scheduling.Measure(ctx, brief)
 	m.Full = h.diskIsFull()
+	m.Version = h.o.Version
 	return m, err
 }
 
-// HostList adds whether the disk of this host is full. The other hosts say so in their measurements.
+// HostList adds the version of this host, and whether its disk is full. The other hosts say so in their measurements.
 func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
 	list, err := h.scheduling.HostList(ctx)
 	for _, host := range list {
 		if host.Here && host.Figures != nil {
 			host.Full = h.diskIsFull()
+			host.Version = h.o.Version
 		}
 	}
 	return list, err

@@ -1,6 +1,8 @@
 # The Debian package, for nfpm. scripts/deb fills build/package first.
 name: scstore
 arch: ${ARCH}
+# Packages up to release 0.4 have versions such as 0.20261231.134102. The epoch makes later ones count as newer.
+epoch: "1"
 version: ${VERSION}
 version_schema: none
 section: admin

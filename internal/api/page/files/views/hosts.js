@@ -12,6 +12,9 @@ import { bytes, count, dependentText, duration } from '../text.js';
 import { charts } from './charts.js';
 import { jobCards } from './jobs.js';
 
+// Only a host that answers has figures.
+const versionOf = (host) => (host.cpus ? host.version ?? '0.4 or earlier' : undefined);
+
 const maxDependents = 10;
 const why = (host) => (hostState(host).level === 'bad' ? host.last_error : (host.leaving ?? host.at_risk)?.why);
 
@@ -35,6 +38,7 @@ export function hosts(get, cluster) {
         show: (host) => !!host.memory_bytes && gauge('memory of VMs', memory(host), `${bytes(host.vm_memory_bytes)} of ${bytes(host.memory_bytes)}`) },
       { title: 'Free space', unit: 'bytes', value: (host) => host.free_bytes, show: (host) => !!host.cpus && bytes(host.free_bytes) },
       { title: 'Volumes', wide: true, unit: 'owned', value: (host) => host.volumes },
+      { title: 'Version', wide: true, value: versionOf },
     ].slice(0, hasRole('reader') ? undefined : 4))), // tenants get no figures of hosts
     tokens?.length > 0 && card('Unused join tokens', tokens.map((t) =>
       item(t.id, [h('code', t.id), ` for site ${t.site}, valid for another ${duration(t.left_ms)}`], rowButton('Revoke', t.id, () => revokeJoinToken(t))))),
@@ -69,6 +73,7 @@ export function host(get, cluster, name) {
     jobCards(get(runningJobs)?.jobs.filter((job) => job.host === placeOf(found) || job.about === name)),
     card('Host', facts({
       State: [badge(hostState(found)), why(found), maintenance && h('div.why.warn', maintenanceText(maintenance))], Site: found.site, Addresses: found.addresses?.join(', '),
+      Version: versionOf(found),
       Size: found.cpus && `${count(found.cpus, 'processor')}, ${bytes(found.memory_bytes)} of memory, of which running VMs have ${bytes(found.vm_memory_bytes)}`,
       Owns: count(found.volumes, 'volume'),
     })),
