@@ -370,6 +370,24 @@ func (c *Cluster) View(id scstore.GroupID, f func(*meta.State)) error {
 	return g.view(f)
 }
 
+// TryView is View for a caller that may hold any lock, such as a logger. It does not wait, and reports false if the state
+// is being changed or cannot be read.
+func (c *Cluster) TryView(id scstore.GroupID, f func(*meta.State)) bool {
+	if !c.mu.TryLock() {
+		return false
+	}
+	g := c.groups[id]
+	c.mu.Unlock()
+	if g == nil || !g.mu.TryRLock() {
+		return false
+	}
+	defer g.mu.RUnlock()
+	if g.halted == nil {
+		f(g.shown.state)
+	}
+	return g.halted == nil
+}
+
 func (g *group) view(f func(*meta.State)) error {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ import (
 )
 
 // reloadable are the keys that a running host can follow.
-var reloadable = []string{"quiet", "socket-mode", "socket-group", "scrub-every", "scrub-rate"}
+var reloadable = []string{"log-level", "quiet", "socket-mode", "socket-group", "scrub-every", "scrub-rate"}
 
 // verify finds the mistakes with which a start would fail.
 func (c *config) verify(o host.Options) error {
@@ -42,6 +43,7 @@ type runningConfig struct {
 type proposal struct {
 	values settings
 	flags  *pflag.FlagSet
+	level  slog.Level
 	o      host.Options // of the next start
 	soon   []string     // changed keys that a reload applies
 	later  []string     // changed keys that need a restart
@@ -66,6 +68,10 @@ func (r *runningConfig) propose() (p proposal, err error) {
 	})
 	if p.soon == nil && p.later == nil {
 		return p, nil
+	}
+	quiet := p.flags.Lookup("quiet").Value.String() == "true" || slices.Contains(r.fixed, "quiet") && r.e.quiet
+	if p.level, err = values.logLevel.level(quiet, r.e.getenv); err != nil {
+		return p, err
 	}
 	if slices.Contains(r.fixed, "join") { // its file is no setting, and may be gone
 		values.join = ""
@@ -117,7 +123,7 @@ func (r *runningConfig) follow(ctx context.Context, signals <-chan os.Signal, h 
 		} else if later != nil {
 			log.Warn("the configuration was read again, and some changes need a restart", "keys", strings.Join(later, ","))
 		} else {
-			log.Info("the configuration was read again")
+			log.Info("the configuration was read again", "log_level", r.e.level.Level())
 		}
 	}
 }
@@ -137,9 +143,7 @@ func (r *runningConfig) reload(h *host.Host) (later []string, err error) {
 		r.o.SocketMode, r.o.SocketGroup = p.o.SocketMode, p.o.SocketGroup
 	}
 	h.ScrubAt(p.o.ScrubEvery, p.o.ScrubBytesPerSecond)
-	if slices.Contains(p.soon, "quiet") {
-		r.e.level.Set(levelOf(p.flags.Lookup("quiet").Value.String() == "true"))
-	}
+	r.e.level.Set(p.level)
 	for _, key := range p.soon {
 		r.applied[key] = p.values[key]
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -59,10 +58,10 @@ settings file (--config).
 
 The settings file is YAML. Its keys are the flags below without their dashes, plus json and
 quiet. A repeatable flag takes a list. The command line overrides the file. SIGHUP reloads
-the file, and applies quiet, socket-mode, socket-group, scrub-every and scrub-rate. Other
-changes need a restart. The log, scstore status and scstore doctor report pending changes,
-and mistakes that would make the next start fail. --check validates the settings and exits;
-you can use it while the host is running.
+the file, and applies log-level, quiet, socket-mode, socket-group, scrub-every and
+scrub-rate. Other changes need a restart. The log, scstore status and scstore doctor report
+pending changes, and mistakes that would make the next start fail. --check validates the
+settings and exits; you can use it while the host is running.
 
 Once scstore setup has used a settings file, the host refuses to start with an empty folder,
 such as the mount point of a missing disk.`
@@ -71,6 +70,7 @@ such as the mount point of a missing disk.`
 type serveFlags struct {
 	o                          host.Options
 	mapMemory, scrubRate, join string
+	logLevel                   levelFlag
 }
 
 func newServe(e *environ) *cobra.Command {
@@ -124,6 +124,7 @@ func (s *serveFlags) define(f *pflag.FlagSet) {
 	f.BoolVar(&o.Witness, "witness", false, "make this host a witness, which counts towards the quorum but stores no volumes")
 	f.Var(orNever{&o.ScrubEvery}, "scrub-every", "interval between automatic scrubs, or never (default 30d)")
 	f.StringVar(&s.scrubRate, "scrub-rate", "", "read rate of automatic scrubs in bytes per second (default 50M)")
+	f.Var(&s.logLevel, "log-level", "debug, info, warn or error (default info, or warn with --quiet; env SCSTORE_LOG_LEVEL)")
 	eventFlags(f, o)
 	scheduleFlags(f, o)
 	f.StringVar(&s.mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
@@ -151,6 +152,11 @@ func (s *serveFlags) withToken(e *environ) (host.Options, error) {
 
 // options returns all options of a host.
 func (s *serveFlags) options(e *environ) (host.Options, error) {
+	level, err := s.logLevel.level(e.quiet, e.getenv)
+	if err != nil {
+		return host.Options{}, err
+	}
+	e.level.Set(level)
 	o, err := s.withToken(e)
 	o.Version, o.Logger = build().version(), e.logger()
 	o.Fatal = func(err error) {
@@ -229,23 +235,6 @@ func (e *environ) joinToken(flag string) (string, error) {
 		return "", scstore.Hint(fmt.Errorf("read the token: %w", err), "make a token on a host of the cluster: scstore host token > FILE")
 	}
 	return strings.TrimSpace(token), nil
-}
-
-// logger returns the log of a host, which writes lines to standard error.
-func (e *environ) logger() *slog.Logger {
-	e.level.Set(levelOf(e.quiet))
-	o := &slog.HandlerOptions{Level: &e.level}
-	if e.json {
-		return slog.New(slog.NewJSONHandler(e.stderr, o))
-	}
-	return slog.New(slog.NewTextHandler(e.stderr, o))
-}
-
-func levelOf(quiet bool) slog.Level {
-	if quiet {
-		return slog.LevelWarn
-	}
-	return slog.LevelInfo
 }
 
 // serveGCPercent makes a host collect garbage earlier than usual. Most of its heap are

@@ -105,7 +105,7 @@ func (s *Store) countLive(ctx context.Context) error {
 	s.mapMu.Unlock()
 	for from := (address{}); from != endAddress; {
 		var err error
-		if from, err = s.countFrom(ctx, from, live); err != nil && !errors.Is(err, errMoved) {
+		if from, err = s.countFrom(ctx, from, live); err != nil && (!errors.Is(err, errMoved) || ctx.Err() != nil) {
 			return err
 		}
 	}

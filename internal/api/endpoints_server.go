@@ -85,6 +85,7 @@ var (
 	getIndex   = document("Index", "/{$}", need(anyone, InPublic), "text/html", "Returns the web page.")
 	getPage    = document("Page", "/page/", need(anyone, InPublic), binaryContent, "Has the files of the web page below it.")
 
+	getRecentLog  = document("RecentLog", "/debug/log", need(admin, InCluster), textContent, "Returns the latest lines of the host's log, including debug lines.")
 	getProfiles   = document("Profiles", "/debug/pprof/", need(admin, InCluster), binaryContent, "Has the profiles of the process below it, for go tool pprof.")
 	getCPUProfile = document("CPUProfile", "/debug/pprof/profile", need(admin, InCluster), binaryContent, "Records a CPU profile.")
 	getTrace      = document("Trace", "/debug/pprof/trace", need(admin, InCluster), binaryContent, "Records a trace, for go tool trace.")
@@ -119,6 +120,12 @@ func (s *Server) routes(o Options) http.Handler {
 	})
 	getHealthz.raw(m, probe(nil))
 	getReadyz.raw(m, probe(o.Ready))
+	getRecentLog.raw(m, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		if o.RecentLog != nil {
+			_, _ = o.RecentLog.WriteTo(w) // the client may be gone
+		}
+	})
 	getProfiles.raw(m, pprof.Index)
 	getCPUProfile.raw(m, pprof.Profile)
 	getTrace.raw(m, pprof.Trace)

@@ -46,6 +46,8 @@ type Options struct {
 	Ready    func() bool         // served at /readyz; nil: always
 	Page     http.Handler        // the files of the web page, at / and below /page/; nil: there is none
 	Logger   *slog.Logger        // nil discards
+	// RecentLog writes the latest lines of the log for /debug/log; nil: there are none.
+	RecentLog io.WriterTo
 
 	Jobs   *job.Registry  // nil: they are kept in memory only
 	Host   string         // this host as SITE/HOST

@@ -88,6 +88,8 @@ func (y yielding) giveUp(ctx context.Context, s *subject) bool {
 		return false
 	}
 	if s.InUse {
+		y.Logger.Info("the position of the last backup was given up, so the next backup sends everything", "volume", s.Name, "volume_id", s.IDs[0],
+			"target", s.target, "reason", "this host needs the space")
 		y.Tell(ctx, api.Event{Kind: api.EventBackup, Subject: s.Name, Text: s.sentence("the next one sends everything, because host " + y.Log.HostName(y.Here) + " has needed space")})
 	}
 	// A running backup may be reading the newest position, which the log keeps anyway. The caller can seal the volume to

@@ -131,7 +131,7 @@ func (c *Cluster) RemoveHost(ctx context.Context, name string, dryRun bool) (Rem
 	if err := c.remove(ctx, r.Disk); err != nil {
 		return Removal{}, fmt.Errorf("remove host %q: %w", name, err)
 	}
-	c.log.Info("host removed", "host", name, "disk", string(r.Disk), "site", string(r.Site))
+	c.log.Info("host removed", "host", name, "host_id", string(r.Disk), "site", string(r.Site))
 	return r, nil
 }
 

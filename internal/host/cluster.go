@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"time"
 
@@ -38,6 +39,7 @@ func (h *Host) openLog(ctx context.Context) (*cluster.Cluster, error) {
 // openCluster opens this host's replicas and accepts other hosts' requests.
 func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error) {
 	h.cluster, h.names = log, catalog.New(log, h.log)
+	h.journal.NameWith(cluster.LogNames{Cluster: log}.Of)
 	h.networks = h.openNetworks()
 	h.Outside = network.NewOutside(h.networks)
 	h.parts = append(h.parts, part{close: log.Close}, part{close: h.networks.Close}, part{close: h.closeVolumes}) // volumes close first, because they still need the network
@@ -115,11 +117,9 @@ func (h *Host) catchUp(ctx context.Context) error {
 
 // closeVolumes flushes and closes the volumes of this host.
 func (h *Host) closeVolumes() error {
+	var early error
 	if h.life != nil {
-		h.mu.Lock()
-		h.stop()
-		h.mu.Unlock()
-		h.done.Wait()
+		early = h.endTasks()
 		if err := h.Hypervisor.Close(); err != nil {
 			h.log.Warn("cannot detach from the virtual machines", "err", err)
 		}
@@ -135,14 +135,5 @@ func (h *Host) closeVolumes() error {
 	if err := h.SaveNames(); err != nil {
 		h.log.Warn("cannot save the names", "err", err)
 	}
-	return h.replicas.Close()
-}
-
-// background runs f until the host closes.
-func (h *Host) background(f func(context.Context)) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.life != nil && h.life.Err() == nil {
-		h.done.Go(func() { f(h.life) })
-	}
+	return errors.Join(early, h.replicas.Close())
 }

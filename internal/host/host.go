@@ -29,6 +29,7 @@ import (
 	"scstore/internal/api/openstack/compute"
 	"scstore/internal/api/page"
 	"scstore/internal/backup"
+	"scstore/internal/base/logging"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/account"
 	"scstore/internal/cluster/health"
@@ -61,6 +62,7 @@ const jobsName = "jobs"
 type Host struct {
 	o        Options
 	log      *slog.Logger
+	journal  *logging.Journal
 	started  time.Time
 	registry *prometheus.Registry
 
@@ -182,7 +184,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	})
 	h.api = api.NewServer(api.Options{
 		Service: compute.Protect(service, h.cluster), Show: service.ShowJob, Tell: h.audit.Tell, Gatherer: h.registry, Ready: h.Ready, Page: page.New(h.cluster.Host(), page.NoVNC), Logger: h.log,
-		Jobs: h.jobList, Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
+		RecentLog: h.journal, Jobs: h.jobList, Host: string(h.cluster.Site()) + "/" + h.cluster.Host(), Others: h.Others,
 		Unpacker: upload.New(h.o.Dir, func() int64 { free, _ := h.freeBytes(); return min(free, max(h.blocks.Room(), 0)) }),
 	})
 	h.jobs.Store(h.api)
@@ -214,7 +216,9 @@ func (h *Host) openServers(secure *tls.Config) {
 
 // newHost returns a host with nothing open.
 func newHost(o Options) *Host {
-	h := &Host{o: o, log: o.Logger, started: time.Now(), registry: prometheus.NewRegistry(), peers: peers.Listen(), serving: make(chan struct{})}
+	journal := new(logging.Journal)
+	o.Logger = journal.Logger(o.Logger.Handler())
+	h := &Host{o: o, log: o.Logger, journal: journal, started: time.Now(), registry: prometheus.NewRegistry(), peers: peers.Listen(), serving: make(chan struct{})}
 	h.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return h
 }
@@ -419,8 +423,9 @@ func (h *Host) Close() error {
 	case err := <-done:
 		return err
 	case <-timeout.C:
-		err := fmt.Errorf("close %s: not done after %s: %w", h.o.Dir, closeTimeout, scstore.ErrPoisoned)
-		return scstore.Hint(err, "check the disk and the folder; flushed data are safe if these are")
+		h.logGoroutines("\tscstore/")
+		err := fmt.Errorf("close %s: not done after %s: %w", h.o.Dir, closeTimeout, scstore.ErrBusy)
+		return scstore.Hint(err, "the log shows what was still running; the next start recovers all flushed writes, as it does after a crash")
 	}
 }
 

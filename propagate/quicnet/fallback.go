@@ -142,7 +142,7 @@ func (n *Net) carry(t *tunnel, manage func()) {
 	wg.Wait()
 	ts.change(func() {
 		if ts.used[t] {
-			n.log.Info("packets for a host go by UDP again", "disk", t.disk.String(), "addr", t.addr.String(), "err", err)
+			n.log.Info("packets for a host go by UDP again", "peer", t.disk.String(), "addr", t.addr.String(), "err", err)
 		}
 		ts.open = slices.DeleteFunc(ts.open, func(o *tunnel) bool { return o == t })
 		delete(ts.used, t)
@@ -153,7 +153,7 @@ func (n *Net) use(t *tunnel) {
 	ts := &n.port.tunnels
 	ts.change(func() {
 		if !ts.used[t] {
-			n.log.Warn("UDP does not reach a host, so its packets go by TCP, which is slower", "disk", t.disk.String(), "addr", t.addr.String())
+			n.log.Warn("UDP does not reach a host, so its packets go by TCP, which is slower", "peer", t.disk.String(), "addr", t.addr.String())
 		}
 		ts.used[t] = true
 	})

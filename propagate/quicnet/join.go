@@ -133,7 +133,7 @@ func (n *Net) join(ctx context.Context, s io.Reader, addr net.Addr) ([]byte, err
 	if err != nil {
 		return nil, fmt.Errorf("admit %s: %w", r.host, err)
 	}
-	n.log.Info("host admitted", "peer", r.host, "disk", r.disk.String(), "addr", addr.String(), "token", fmt.Sprintf("%.8s", request.Token))
+	n.log.Info("host admitted", "peer", r.host, "peer_id", r.disk.String(), "addr", addr.String(), "token", fmt.Sprintf("%.8s", request.Token))
 	answer := joinAnswer{incarnation: n.o.Incarnation, certificate: der, authority: a.Certificate(), membership: reply.Membership}
 	return answer.encode(), nil
 }

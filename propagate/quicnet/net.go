@@ -382,6 +382,6 @@ func (n *Net) Disconnect(disk scstore.StoreID, reason error) {
 		return
 	}
 	if closed := p.disconnect(codeOf(reason), reasonText(reason)); closed > 0 {
-		n.log.Info("peer disconnected", "disk", disk.String(), "connections", closed, "err", reason)
+		n.log.Info("peer disconnected", "peer", disk.String(), "connections", closed, "err", reason)
 	}
 }

@@ -167,7 +167,7 @@ func (n *Net) answerAuthorityKey(_ context.Context, from Peer, _ []byte) ([]byte
 	}
 	key, err := n.o.Keys.Authority().Key()
 	if err == nil {
-		n.log.Info("authority's key handed out", "peer", from.Host, "disk", from.Disk.String())
+		n.log.Info("authority's key handed out", "peer", from.Host, "peer_id", from.Disk.String())
 	}
 	return key, err
 }

@@ -84,6 +84,7 @@ func (t *Store) Tell(ctx context.Context, e api.Event) {
 	if text, err := json.Marshal(e); err != nil || len(text) > api.MaxEventBytes { // it may have the output of another program
 		e.Subject, e.Text, e.Fields = shorten(e.Subject), shorten(e.Text), nil
 	}
+	t.o.Logger.Debug("event", "text", e.Text, "by", e.By)
 	if err := t.pending.add(e); err != nil {
 		t.o.Logger.Warn("an event would be lost if this process were killed now", "err", err)
 	}

@@ -67,7 +67,7 @@ func (rec *Recorder) enforceCap(ctx context.Context, f *family, u *usage, p rule
 			break
 		}
 	}
-	if err := rec.cut(ctx, f, times); err != nil {
+	if err := rec.cut(ctx, f, times, "the history is larger than its cap"); err != nil {
 		rec.Logger.Debug("a history is still larger than its cap", "volume", f.name, "err", err)
 	}
 	return len(times) == 0
@@ -97,12 +97,17 @@ func (rec *Recorder) costsOf(f *family, mayGo func(*meta.State, scstore.VolumeID
 }
 
 // cut drops points of a family for lack of space.
-func (st *state) cut(ctx context.Context, f *family, times []int64) error {
+func (st *state) cut(ctx context.Context, f *family, times []int64, reason string) error {
 	var ops []meta.Op
 	for some := range slices.Chunk(times, meta.MaxRestorePoints) {
 		for _, id := range f.ids {
 			ops = append(ops, meta.DropPoints{ID: id, AtMs: some, CutAtMs: wallclock.Now().UnixMilli()})
 		}
 	}
-	return st.drop(ctx, f.group, ops)
+	if err := st.drop(ctx, f.group, ops); err != nil || len(times) == 0 {
+		return err
+	}
+	st.Logger.Info("restore points were given up", "volume", f.name, "volume_id", f.lead(), "points", len(times),
+		"oldest", time.UnixMilli(slices.Min(times)), "newest", time.UnixMilli(slices.Max(times)), "reason", reason)
+	return nil
 }

@@ -57,7 +57,7 @@ func (sw *Sweeper) EmptyTrash(ctx context.Context, bytes int64) (freed bool) {
 			if stored, err := sw.Blocks.Table(t.id); err == nil {
 				holdings, _ = stored.Holdings(ctx) // without the count, the next volume goes too
 			}
-			if err := sw.purge(ctx, t); errors.Is(err, scstore.ErrBusy) {
+			if err := sw.purge(ctx, t, "this host needs the space, or a user has run scstore gc"); errors.Is(err, scstore.ErrBusy) {
 				continue
 			} else if err != nil {
 				sw.Logger.Warn("the trash cannot give way", "volume", t.id.String(), "err", err)
@@ -195,7 +195,7 @@ func (sw *Sweeper) sacrifice(ctx context.Context, list []victim) (dropped bool) 
 				before[id] = s.Past().Points(id)
 			}
 		})
-		if err := sw.cut(ctx, f, times); err != nil {
+		if err := sw.cut(ctx, f, times, "this host needs the space"); err != nil {
 			sw.Logger.Warn("a history cannot give way", "volume", f.name, "err", err)
 			break
 		}

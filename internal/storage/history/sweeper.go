@@ -65,10 +65,10 @@ func (sw *Sweeper) Purge(ctx context.Context, id scstore.VolumeID, g meta.GroupI
 		t.Removal, _ = s.Past().Removal(id)
 		t.hasClones = s.Past().HasClones(id)
 	})
-	return sw.purge(ctx, t)
+	return sw.purge(ctx, t, "a user has asked for it")
 }
 
-func (sw *Sweeper) purge(ctx context.Context, t trashed) error {
+func (sw *Sweeper) purge(ctx context.Context, t trashed, reason string) error {
 	if named, err := sw.named(ctx, t.id); err != nil {
 		return err
 	} else if named || t.AtMs == 0 {
@@ -78,10 +78,14 @@ func (sw *Sweeper) purge(ctx context.Context, t trashed) error {
 	if t.hasClones {
 		op = meta.PutInTrash{ID: t.id, Removal: meta.Removal{AtMs: t.AtMs}}
 	}
-	if err := sw.propose(ctx, t.group, op); !errors.Is(err, scstore.ErrNotFound) {
-		return err
+	err := sw.propose(ctx, t.group, op)
+	if errors.Is(err, scstore.ErrNotFound) {
+		return nil
 	}
-	return nil
+	if err == nil && t.UntilMs != 0 {
+		sw.Logger.Info("a removed volume was purged from the trash", "volume", DecodeLabel(t.Details).Name, "volume_id", t.id, "reason", reason)
+	}
+	return err
 }
 
 // named reports whether a volume has a name, after all decisions so far.
@@ -153,8 +157,10 @@ func (sw *Sweeper) sweepTrash(ctx context.Context, trash []trashed, seen *suspic
 				err = errors.Join(err, sw.propose(ctx, t.group, meta.TakeFromTrash{ID: t.id, AtMs: t.AtMs}))
 			}
 		case t.UntilMs == 0 && t.hasClones:
-		case now.UnixMilli() >= t.UntilMs, !t.Kept && newer[t.group] > MaxTrash:
-			err = errors.Join(err, sw.purge(ctx, t))
+		case now.UnixMilli() >= t.UntilMs:
+			err = errors.Join(err, sw.purge(ctx, t, "its time in the trash is over"))
+		case !t.Kept && newer[t.group] > MaxTrash:
+			err = errors.Join(err, sw.purge(ctx, t, "the trash has too many volumes"))
 		}
 	}
 	return err

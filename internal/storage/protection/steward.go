@@ -185,7 +185,7 @@ func (s *Steward) lead(ctx context.Context, g meta.GroupID, hosts []cluster.Host
 	}
 	for _, op := range marks {
 		if _, err := s.Log.Propose(ctx, g, op); err != nil {
-			s.Logger.Debug("the log does not know yet whether a host is away", "disk", op.Disk, "err", err) // the next round repeats it
+			s.Logger.Debug("the log does not know yet whether a host is away", "host", op.Disk, "err", err) // the next round repeats it
 		}
 	}
 }

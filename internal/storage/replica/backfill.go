@@ -244,7 +244,7 @@ func (f *olderFetch) end(err error) error {
 	}
 	if err == nil {
 		r.follower.countArrived(f.job.got().Blocks)
-		r.set.log.Info("a snapshot is complete here", "volume", r.id, "position", at.String())
+		r.set.log.Debug("a snapshot or restore point is complete here", "volume", r.id, "position", at.String())
 		r.notifyWaiters()
 	}
 	return err

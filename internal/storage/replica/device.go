@@ -363,8 +363,8 @@ func (d *device) Flush(ctx context.Context) error {
 	if err != nil || d.unpin != nil {
 		return err
 	}
-	if d.r.writer.waits.Load() && !failpoint.Planted("flush-waits-for-no-copy") {
-		err = d.r.writer.rounds.flush(ctx)
+	if d.r.writer.waits.Load() {
+		err = d.flushToCopies(ctx)
 	}
 	if err != nil || d.r.writer.leaseHolds() {
 		return err
@@ -394,4 +394,15 @@ func (d *device) Status(off, length int64, dst []scstore.Range) ([]scstore.Range
 	}
 	defer done()
 	return v.Status(off, length, dst)
+}
+
+// flushToCopies waits until the in-sync set has all earlier writes.
+func (d *device) flushToCopies(ctx context.Context) (err error) {
+	s := d.r.set
+	began := s.now()
+	if !failpoint.Planted("flush-waits-for-no-copy") {
+		err = d.r.writer.rounds.flush(ctx)
+	}
+	s.log.Debug("a flush has waited for the in-sync set", "volume", d.r.id, "waited", s.now()-began, "unsealed_bytes", d.written.Load(), "err", err)
+	return err
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -25,11 +26,12 @@ type mirrors struct {
 	r       *Replica
 	joining bool // seals wait for a site to join the in-sync set
 
-	fence scstore.Fence // under which it was learned
-	told  core.Confirmed
-	each  map[core.Mirror]*mirror
-	known []meta.SiteID // the sites of the in-sync set at the last review
-	out   []core.Mirror // those that had yet to join then
+	fence   scstore.Fence // under which it was learned
+	told    core.Confirmed
+	each    map[core.Mirror]*mirror
+	known   []meta.SiteID // the sites of the in-sync set at the last review
+	members []core.Mirror // of the set at the last review
+	out     []core.Mirror // those that had yet to join then
 
 	// Flushes that were answered before the owner began to wait are in no epoch, or in one that is not committed. No
 	// copy joins before the log has them.
@@ -46,6 +48,7 @@ type mirror struct {
 	keepsUp        bool             // it has taken the last push, and soon
 	lacks          scstore.Position // the oldest epoch that it was seen to lack; zero: none
 	since          time.Duration
+	whyLeaves      string        // set when this host proposes that
 	pushAt, joinAt time.Duration // not before
 }
 
@@ -95,9 +98,11 @@ func (m *mirrors) keepInSync(v *core.View) (settled bool) {
 	m.out = v.Joiners(m.told)
 	m.push(v)
 	m.tellInSync(v)
+	m.logMembers(v)
 	surplus := v.Surplus(m.told)
 	for _, in := range v.Mirrors() {
-		if m.overdue(v, in) || slices.Contains(surplus, in) {
+		if why := m.whyLeaves(v, in, surplus); why != "" {
+			m.of(in).whyLeaves = why
 			m.of(in).joinAt, m.of(in).keepsUp = r.set.now()+joinPause, false
 			r.set.proposer.ProposeNow(fmt.Sprint("leave", r.id, in), v.Group, in.Leave(r.id, m.fence))
 		}
@@ -132,6 +137,17 @@ func (m *mirrors) earlierCommitted(v *core.View) bool {
 		})
 	}
 	return e.sealed && v.Record.Head.Compare(e.in) >= 0
+}
+
+// whyLeaves returns why a mirror has to leave the in-sync set, or "". Replica.mu is held.
+func (m *mirrors) whyLeaves(v *core.View, in core.Mirror, surplus []core.Mirror) string {
+	switch {
+	case m.overdue(v, in):
+		return fmt.Sprintf("it has not confirmed position %s within %s", m.of(in).lacks, time.Duration(v.Protection.DegradeMs)*time.Millisecond)
+	case slices.Contains(surplus, in):
+		return "another host has taken its place, or the placement needs no copy there"
+	}
+	return ""
 }
 
 // overdue reports whether a mirror has lacked an epoch for longer than the timing allows. Replica.mu is held.
@@ -198,9 +214,26 @@ func (m *mirrors) tellInSync(v *core.View) {
 	r := m.r
 	for _, site := range v.Placement.Sites {
 		if is := slices.Contains(v.InSync, site); site != v.Site && is != slices.Contains(m.known, site) {
-			r.set.log.Info("the in-sync set has changed", "volume", r.id, "site", site, "in_sync", is)
 			r.set.spawn(func(ctx context.Context) { r.set.o.Audience.InSync(ctx, r.id, site, is) })
 		}
 	}
 	m.known = v.InSync
+}
+
+// logMembers logs the copies that have left or joined the set since the last review. Replica.mu is held.
+func (m *mirrors) logMembers(v *core.View) {
+	r, members := m.r, v.Mirrors()
+	for _, in := range members {
+		if !slices.Contains(m.members, in) {
+			m.of(in).whyLeaves = ""
+			r.set.log.Info("a copy is in the in-sync set, so flushes wait for it", "volume", r.id, "site", in.Site, "host", in.Disk)
+		}
+	}
+	for _, out := range m.members {
+		if !slices.Contains(members, out) {
+			why := cmp.Or(m.of(out).whyLeaves, "the placement has changed, or the host was removed or has given up its copy")
+			r.set.log.Warn("a copy has left the in-sync set, so flushes do not wait for it", "volume", r.id, "site", out.Site, "host", out.Disk, "reason", why)
+		}
+	}
+	m.members = members
 }

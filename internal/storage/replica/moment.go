@@ -126,6 +126,7 @@ func (m *moment) sealOne(ctx context.Context, r *Replica) error {
 		if m.arrived.Done(); !failpoint.Planted("disks-sealed-apart") {
 			m.arrived.Wait()
 		}
+		m.set.log.Debug("a disk is cut for the common moment of its guest", "volume", r.id)
 	}})
 	if !met {
 		m.arrived.Done()

@@ -98,7 +98,7 @@ func (m *mirrors) pushed(s *mirror, disk meta.DiskID, p message.Push, began time
 	}
 	s.pushAt, s.keepsUp = r.set.now()+pushPause, false
 	if !errors.Is(err, scstore.ErrAbsent) {
-		r.set.log.Debug("a push was not taken", "volume", r.id, "disk", disk, "has", has.String(), "err", err)
+		r.set.log.Debug("a push was not taken", "volume", r.id, "host", disk, "has", has.String(), "err", err)
 	}
 }
 

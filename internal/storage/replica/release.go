@@ -21,7 +21,7 @@ func (r *Replica) prune(v *core.View, h *core.Here) {
 		switch {
 		case !r.drop(at):
 		case at == r.follower.yields, slices.ContainsFunc(keep.GivenUp, func(k core.Keep) bool { return k.At == at }):
-			r.set.log.Info("an old position was given up", "volume", r.id, "position", at.String())
+			r.set.log.Info("an old position was given up", "volume", r.id, "position", at.String(), "reason", "this host needs the space")
 			r.set.space.freed()
 		case h.Fence != 0: // the blocks that guests have overwritten since are free now
 			r.set.space.gains.Add(1)
@@ -124,7 +124,7 @@ func (f *follower) removeCopy() error {
 	}
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	r.facts.Acquired, f.verified.spans = false, nil
-	r.set.log.Info("a copy that is not needed any more was removed", "volume", r.id)
+	r.set.log.Info("a copy that is not needed any more was removed", "volume", r.id, "reason", "no placement, reader or clone needs it here, and another host has its data")
 	r.set.space.freed()
 	r.notifyWaiters()
 	return r.save()

@@ -90,6 +90,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	w.ages.Sealed(p.Position)
 	w.mu.Unlock()
 	r.set.metrics.seals.Inc()
+	r.set.log.Debug("an epoch is sealed", "volume", r.id, "position", p.Position.String(), "bytes", written)
 	// commitPending proposes the epoch only after the facts are written.
 	return p, true, r.save()
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -68,7 +69,11 @@ func (w *writer) adopt(fence scstore.Fence, start scstore.Position) error {
 		r.reviewLater()
 		return err
 	}
-	r.set.log.Info("volume is written here", "volume", r.id, "fence", uint64(fence), "from", start.String(), "missing_blocks", r.table.RemoteBlocks())
+	level := slog.LevelInfo
+	if fence == 1 { // the creation of the volume has a line of its own
+		level = slog.LevelDebug
+	}
+	r.set.log.Log(r.set.ctx, level, "volume is written here", "volume", r.id, "fence", uint64(fence), "from", start.String(), "missing_blocks", r.table.RemoteBlocks())
 	r.notifyWaiters()
 	r.set.reviewer.wakeUp()
 	return nil

@@ -314,7 +314,7 @@ func (s *state) grow(ctx context.Context, p place, sizeBytes int64) error {
 	if _, err := s.Tree.SetAttr(ctx, meta.SetAttr{ID: p.ID, Set: meta.AttrSize, SizeBytes: sizeBytes}); err != nil {
 		return err
 	}
-	s.Logger.Info("volume resized", "volume", p.Name, "from", p.capacity(), "to", sizeBytes)
+	s.Logger.Info("volume resized", "volume", p.Name, "volume_id", p.ID, "from", p.capacity(), "to", sizeBytes)
 	return nil
 }
 

@@ -116,7 +116,8 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 	if err := c.create(ctx, req.Name, base, op); err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
-	c.Logger.Info("volume created", "volume", req.Name, "bytes", op.SizeBytes, "base", req.From)
+	created, _ := c.Tree.Resolve(req.Name) // create chooses the id; it is zero if the name is gone again
+	c.Logger.Info("volume created", "volume", req.Name, "volume_id", created.ID, "bytes", op.SizeBytes, "base", req.From)
 	return nil
 }
 

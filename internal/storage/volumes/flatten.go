@@ -68,7 +68,7 @@ func (fl *Flattener) flatten(ctx context.Context, name string, o api.FlattenOpti
 	if err := here.Run(ctx, progress); err != nil {
 		return out, err
 	}
-	fl.Logger.Info("volume flattened", "volume", p.Name, "bytes", out.CopiedBytes)
+	fl.Logger.Info("volume flattened", "volume", p.Name, "volume_id", p.ID, "bytes", out.CopiedBytes)
 	return out, nil
 }
 

@@ -95,7 +95,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	if err != nil {
 		return api.MoveReport{}, err
 	}
-	m.Logger.Info("volume moved", "volume", p.Name, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
+	m.Logger.Info("volume moved", "volume", p.Name, "volume_id", p.ID, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
 	m.Protection.Planner.KeepFormer(ctx, p.ID, p.group, m.Here)
 	if f.policy.Mode == meta.ModeSync {
 		if err := m.Replicas.AwaitArrival(ctx, p.ID); err != nil {

@@ -204,7 +204,7 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 		return out, err
 	}
 	sn.sizes.wentBack(ctx, p)
-	sn.Logger.Info("volume rolled back", "volume", p.Name, "snapshot", p.snap.Name, "bytes", out.LostBytes)
+	sn.Logger.Info("volume rolled back", "volume", p.Name, "volume_id", p.ID, "snapshot", p.snap.Name, "bytes", out.LostBytes)
 	return out, notSecured(sn.Protection.Securer.Secure(ctx, p.ID, p.group))
 }
 

@@ -132,7 +132,8 @@ func (p *promotion) run(ctx context.Context, to meta.DiskID) (PromoteReport, err
 	if err := p.propose(ctx, op); err != nil {
 		return report, scstore.Hint(fmt.Errorf("the old owner is fenced, but the volume has no new owner yet: %w", err), "run scstore volume promote again")
 	}
-	p.m.o.Logger.Warn("volume promoted", "volume", p.id, "to", report.To, "position", report.Position.String(), "lost_epochs", report.Epochs)
+	p.m.o.Logger.Warn("volume promoted", "volume", p.id, "to", report.To, "position", report.Position.String(), "lost_epochs", report.Epochs,
+		"from", p.owner, "silent_hosts", report.Silent, "reason", "a user has asked for it")
 	_, confirmed := p.m.awaitOwner(ctx, report.To, p.id, p.fence)
 	report.Unconfirmed = !confirmed
 	return report, nil
@@ -321,7 +322,7 @@ func (p *promotion) ask(ctx context.Context, revoked scstore.Fence) error {
 				m, err = message.ParseHolds(b)
 			}
 			if err != nil {
-				p.m.o.Logger.Info("promote: a host does not say what it holds", "volume", p.id, "disk", disk, "err", err)
+				p.m.o.Logger.Debug("promote: a host does not say what it holds", "volume", p.id, "host", disk, "err", err)
 				return
 			}
 			p.mu.Lock()
