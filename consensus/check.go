@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"time"
 
@@ -25,23 +26,7 @@ const checkTicks = 1 << 16
 // the last entry that this host knows to be decided. It sends and proposes nothing. Errors:
 // ErrInvalid, ErrCorrupt, ErrVersion; the system's; ctx's cause.
 func Check(ctx context.Context, dir string, cluster scstore.ClusterID, disk scstore.StoreID, groups []Group, read func(scstore.GroupID, *meta.State)) error {
-	entries, err := os.ReadDir(dir)
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		return lostLog(fmt.Errorf("the folder %q is missing: %w", dir, scstore.ErrCorrupt))
-	case err == nil && len(entries) == 0:
-		return lostLog(fmt.Errorf("the folder %q is empty: %w", dir, scstore.ErrCorrupt))
-	case err != nil:
-		return err
-	}
-	o := ClusterOptions{
-		Cluster: cluster, Disk: disk, Transport: deafFactory{}, ElectionTicks: checkTicks, PreferInterval: time.Hour,
-		FS: vfs.Default, // free space does not matter: nothing is written
-	}
-	for _, g := range groups {
-		o.Groups = append(o.Groups, Group{ID: g.ID, Replica: g.Replica, NonVoting: g.NonVoting})
-	}
-	c, err := OpenCluster(ctx, dir, o)
+	c, err := openStopped(ctx, dir, ClusterOptions{Cluster: cluster, Disk: disk}, groups)
 	if err != nil {
 		return err
 	}
@@ -54,6 +39,26 @@ func Check(ctx context.Context, dir string, cluster scstore.ClusterID, disk scst
 		}
 	}
 	return errors.Join(err, c.Close())
+}
+
+// openStopped opens the log of a stopped host without a network and without elections.
+func openStopped(ctx context.Context, dir string, o ClusterOptions, groups []Group) (*Cluster, error) {
+	entries, err := os.ReadDir(dir)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return nil, lostLog(fmt.Errorf("the folder %q is missing: %w", dir, scstore.ErrCorrupt))
+	case err == nil && len(entries) == 0:
+		return nil, lostLog(fmt.Errorf("the folder %q is empty: %w", dir, scstore.ErrCorrupt))
+	case err != nil:
+		return nil, err
+	}
+	o.Transport, o.ElectionTicks, o.PreferInterval = deafFactory{}, checkTicks, time.Hour
+	o.FS = vfs.Default                // free space does not matter: nothing is written
+	o.SnapshotEntries = math.MaxInt32 // a snapshot would remove the entries that somebody may want to read
+	for _, g := range groups {
+		o.Groups = append(o.Groups, Group{ID: g.ID, Replica: g.Replica, NonVoting: g.NonVoting})
+	}
+	return OpenCluster(ctx, dir, o)
 }
 
 // awaitDecided waits until this host has applied all entries that its log knows to be

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/fs/block/disk"
 )
 
@@ -98,6 +99,9 @@ type ClusterOptions struct {
 	// other goroutine may. It does not return. Nil: the goroutine panics. Errors:
 	// ErrCorrupt.
 	Fatal func(error)
+
+	// applied, if not nil, gets the results of each entry, with the group's lock held.
+	applied func(g scstore.GroupID, index uint64, results []meta.Result)
 
 	FS         vfs.FS                // nil: the real one
 	Logger     *slog.Logger          // nil discards

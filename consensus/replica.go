@@ -60,6 +60,9 @@ func (r *replica) apply(raw sm.Entry) {
 		r.announce(Event{Index: raw.Index, Applied: r.state.Applied(), Command: c, Result: results[i]})
 	}
 	r.past.add(raw.Index, raw.Cmd, results) // before g.mu is released, because it belongs to the state
+	if applied := r.g.c.options.applied; applied != nil {
+		applied(r.g.id, raw.Index, results)
+	}
 	if e.origin == r.g.c.origin {
 		r.g.queue.applied(e.sequence, results)
 	}

@@ -12,9 +12,10 @@ import (
 )
 
 func newDoctor(e *environ) *cobra.Command {
-	dir, rebuild := "", false
+	var dir, volume string
+	var rebuild, log bool
 	cmd := &cobra.Command{
-		Use:   "doctor [--dir DIR [--rebuild-index]]",
+		Use:   "doctor [--dir DIR [--rebuild-index | --cluster-log [--volume NAME]]]",
 		Short: "check a host and its data for problems",
 		Long: `Check a host's stored data, sockets, free space and versions. The host keeps serving during
 the check.
@@ -23,11 +24,25 @@ With --dir, check the folder of a stopped host, including every file and all sto
 Each damaged volume is listed with its name, its ID and its unreadable ranges.
 --rebuild-index first rebuilds a damaged or lost index from the log.
 
+--cluster-log checks nothing. It prints the latest decisions of the cluster as that folder
+has them: who wrote each volume, which host had which data, and what was refused. Passwords,
+keys and user data are hidden. --volume selects the entries about one volume, which may have
+been removed or renamed since.
+
 Exit code 20 means that the check found at least one error.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if rebuild && dir == "" {
+			switch {
+			case rebuild && dir == "":
 				return usageError(cmd, "--rebuild-index requires --dir: the host must not be running")
+			case log && dir == "":
+				return usageError(cmd, "--cluster-log requires --dir: the host must not be running")
+			case log && rebuild:
+				return usageError(cmd, "--cluster-log and --rebuild-index cannot be used together")
+			case cmd.Flags().Changed("volume") && (!log || volume == ""):
+				return usageError(cmd, "--volume requires --cluster-log, and the name or the id of a volume")
+			case log:
+				return printClusterLog(cmd.Context(), e, dir, volume)
 			}
 			report, err := e.examine(cmd.Context(), dir, rebuild)
 			if err != nil {
@@ -47,6 +62,8 @@ Exit code 20 means that the check found at least one error.`,
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "check this folder of a stopped host")
 	cmd.Flags().BoolVar(&rebuild, "rebuild-index", false, "rebuild the index from the log first")
+	cmd.Flags().BoolVar(&log, "cluster-log", false, "print the entries of the cluster log in the folder")
+	cmd.Flags().StringVar(&volume, "volume", "", "print only the entries about the volume with this name or id")
 	return cmd
 }
 

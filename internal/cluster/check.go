@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"path/filepath"
 
 	"scstore"
@@ -66,4 +67,14 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 		findings = append(findings, Finding{Path: raft, Err: err})
 	}
 	return findings
+}
+
+// ReadLog reads the entries of the log in a folder that the caller has locked. Errors: ErrCorrupt, ErrVersion.
+func ReadLog(ctx context.Context, dir string, store scstore.StoreID) ([]consensus.GroupLog, error) {
+	file, err := openPlace(dir, store, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
+	}
+	p := file.get()
+	return consensus.ReadLog(ctx, filepath.Join(dir, raftName), scstore.ClusterID(p.Cluster), store, p.replicas())
 }
