@@ -28,7 +28,7 @@ func TestKill_AClonesMakingThatWasCutOffLeavesNothing(t *testing.T) {
 	args := []string{"--site", "a", "--name", "a1", "--listen", ownAddress()}
 	start := func() *e2e.Server {
 		t.Helper()
-		s, err := e2e.Serve(t.Context(), program, dir, args...)
+		s, err := e2e.Serve(observed(t), program, dir, args...)
 		check(t, err)
 		run(t, s, "status", "--wait")
 		return s

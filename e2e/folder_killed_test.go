@@ -80,7 +80,7 @@ func TestFolder_AfterAKill(t *testing.T) {
 				f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0)
 				check(t, err)
 				check(t, errors.Join(harm(f, size), f.Close()))
-				s, err := e2e.Serve(t.Context(), program, dir, "--mount", at)
+				s, err := e2e.Serve(observed(t), program, dir, "--mount", at)
 				if err == nil {
 					defer func() { check(t, s.Kill()) }()
 					holds(t, s, "disk", disk)

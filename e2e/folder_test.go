@@ -116,7 +116,7 @@ func (v *victim) try(t *testing.T, kind string, r row, want string) {
 			f()
 		}
 	}
-	server, err := e2e.Serve(t.Context(), program, v.dir, v.args...)
+	server, err := e2e.Serve(observed(t), program, v.dir, v.args...)
 	got := outServes
 	if err != nil {
 		got = fmt.Sprint(exitCode(err), "; ", v.follow(t, err, paths[0], putBack))
@@ -132,7 +132,7 @@ func (v *victim) try(t *testing.T, kind string, r row, want string) {
 		return
 	}
 	if err != nil {
-		server, err = e2e.Serve(t.Context(), program, v.dir, v.args...)
+		server, err = e2e.Serve(observed(t), program, v.dir, v.args...)
 		if err != nil {
 			t.Fatalf("%s %s at %s: the hint was followed: %v", r.name(), kind, v.role, err)
 		}
@@ -170,7 +170,7 @@ func (v *victim) tryAll(t *testing.T, list []row) {
 		}
 	}
 	if v.unverified {
-		s, err := e2e.Serve(t.Context(), program, v.dir, v.args...)
+		s, err := e2e.Serve(observed(t), program, v.dir, v.args...)
 		check(t, err)
 		v.verifyAndStop(t, s)
 	}
@@ -331,7 +331,7 @@ func TestFolder_TooManyOpenFilesIsNoDamage(t *testing.T) {
 	for limit := 12; ; limit += limit / 8 { // with fewer the runtime ends
 		script := filepath.Join(t.TempDir(), "limited")
 		check(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nexec 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-\nulimit -n %d\nexec %s \"$@\"\n", limit, program), 0o700))
-		s, err := e2e.Serve(t.Context(), script, dir)
+		s, err := e2e.Serve(observed(t), script, dir)
 		if err == nil {
 			for range 2 * limit {
 				idle, err := net.Dial("unix", s.Socket())

@@ -35,7 +35,7 @@ func ownAddress() string {
 func (c *folderCluster) start(t testing.TB, site string, more ...string) *e2e.Server {
 	t.Helper()
 	v := c.hosts[site]
-	s, err := e2e.Serve(t.Context(), program, v.dir, append(slices.Clone(v.args), more...)...)
+	s, err := e2e.Serve(observed(t), program, v.dir, append(slices.Clone(v.args), more...)...)
 	check(t, err)
 	v.server = s
 	run(t, s, "status", "--wait")
@@ -158,7 +158,7 @@ func (c *folderCluster) loseFolder(t *testing.T) {
 	c.stop(t, "c")
 	v := c.hosts["c"]
 	check(t, os.Rename(v.dir, v.dir+".away"))
-	s, err := e2e.Serve(t.Context(), program, v.dir, append(slices.Clone(v.args), "--join", v.token)...)
+	s, err := e2e.Serve(observed(t), program, v.dir, append(slices.Clone(v.args), "--join", v.token)...)
 	if err == nil {
 		check(t, s.Kill())
 		t.Fatal("it was let in with a token that was used")

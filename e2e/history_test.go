@@ -15,6 +15,8 @@ import (
 )
 
 // A guest overwrites many times what the disk can hold. Another one, and then an import, need the space of the trash.
+//
+//test:slow
 func TestHistory_GivesWayBeforeAWriteFails(t *testing.T) {
 	t.Parallel()
 	const chunks = 100

@@ -114,7 +114,7 @@ func tryLibraryFile(t *testing.T, dir, command string, data []byte) string {
 		}
 		return "reported"
 	}
-	s, err := e2e.Serve(t.Context(), program, dir)
+	s, err := e2e.Serve(observed(t), program, dir)
 	if err != nil {
 		if exitCode(err) != 11 || !strings.Contains(err.Error(), "\nhint: ") || strings.Contains(err.Error(), "goroutine ") {
 			t.Errorf("serve: want exit code 11 and a hint: %v", err)

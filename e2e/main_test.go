@@ -25,8 +25,6 @@ import (
 const (
 	kib = 1 << 10
 	mib = 1 << 20
-	// maxLogged is how many lines of a host a failed test shows.
-	maxLogged = 30
 	// testsPerCore is how many tests run at the same time for each core. They mostly wait for other
 	// sites.
 	testsPerCore = 2
@@ -77,15 +75,10 @@ func check(t testing.TB, err error) {
 // serve starts a host in dir, and kills it at the end of the test if it still runs.
 func serve(t testing.TB, dir string, args ...string) *e2e.Server {
 	t.Helper()
-	s, err := e2e.Serve(t.Context(), program, dir, args...)
+	s, err := e2e.Serve(observed(t), program, dir, args...)
 	check(t, err)
-	t.Cleanup(func() {
-		check(t, s.Kill())
-		if t.Failed() {
-			lines := strings.Split(s.Said(), "\n")
-			t.Logf("pid %d said:\n%s", s.PID(), strings.Join(lines[max(0, len(lines)-maxLogged):], "\n"))
-		}
-	})
+	t.Cleanup(func() { check(t, s.Kill()) })
+	t.Cleanup(collectorOf(t).collect)
 	return s
 }
 
@@ -111,7 +104,7 @@ func toolError(t testing.TB, argv ...string) (string, error) {
 	if _, err := exec.LookPath(argv[0]); err != nil {
 		t.Fatalf("%s is needed by this test; scripts/install-tools installs it: %v", argv[0], err)
 	}
-	return e2e.Output(t.Context(), argv...)
+	return e2e.Output(observed(t), argv...)
 }
 
 // random returns n random bytes.

@@ -181,9 +181,10 @@ func serveProgramWithin(t *testing.T, program, ns, dir string, args ...string) *
 	t.Helper()
 	script := filepath.Join(t.TempDir(), "scstore")
 	check(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nfor a; do [ \"$a\" != serve ] || exec ip netns exec %s %s \"$@\"; done\nexec %s \"$@\"\n", ns, program, program), 0o700))
-	s, err := e2e.Serve(t.Context(), script, dir, args...)
+	s, err := e2e.Serve(observed(t), script, dir, args...)
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Kill()) })
+	t.Cleanup(collectorOf(t).collect)
 	return s
 }
 

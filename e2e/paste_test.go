@@ -78,7 +78,7 @@ func TestPaste_OddNamesInAFolderWithSpaces(t *testing.T) {
 // startAt is serve with more flags.
 func startAt(t testing.TB, dir string, flags ...string) *e2e.Server {
 	t.Helper()
-	s, err := e2e.Serve(t.Context(), program, dir, flags...)
+	s, err := e2e.Serve(observed(t), program, dir, flags...)
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Kill()) })
 	return s

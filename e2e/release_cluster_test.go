@@ -52,7 +52,7 @@ func found(t testing.TB, m *machine, program string, names ...string) *testClust
 
 // start starts a host.
 func (c *testCluster) start(t testing.TB, name string, args ...string) error {
-	s, err := e2e.Serve(t.Context(), c.program, c.folder(name), args...)
+	s, err := e2e.Serve(observed(t), c.program, c.folder(name), args...)
 	if err == nil {
 		c.hosts[name] = s
 	}
@@ -66,7 +66,7 @@ func (c *testCluster) startAll(t testing.TB) {
 	var all errgroup.Group
 	for i, name := range c.names {
 		all.Go(func() (err error) {
-			started[i], err = e2e.Serve(t.Context(), c.program, c.folder(name))
+			started[i], err = e2e.Serve(observed(t), c.program, c.folder(name))
 			return err
 		})
 	}
@@ -99,12 +99,8 @@ func (c *testCluster) folder(name string) string { return filepath.Join(c.m.dir,
 
 // end kills what still runs, virtual machines included: they outlive their hosts.
 func (c *testCluster) end(t testing.TB) {
-	for name, s := range c.hosts {
+	for _, s := range c.hosts {
 		check(t, s.Kill())
-		if t.Failed() {
-			lines := strings.Split(s.Said(), "\n")
-			t.Logf("%s said:\n%s", name, strings.Join(lines[max(0, len(lines)-maxLogged):], "\n"))
-		}
 	}
 	const guests = `for p in /proc/[0-9]*; do case $(readlink "$p/cwd") in "$1"/*) kill -9 "${p#/proc/}";; esac; done`
 	_, err := e2e.Output(context.Background(), append(c.m.enter, "sh", "-c", guests, "sh", c.m.dir)...) // the test's own context has ended

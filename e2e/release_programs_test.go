@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 // contractName is the file of a release with its contract.
@@ -25,7 +27,7 @@ const firstRelease = "1f40248"
 
 // TestRelease_ProgramsGoOnWorking calls every command: with this program, whose flags and fields
 // must be those of each release or more, and with the program of each release, whose requests this
-// one must answer as the release did.
+// one must answer as the release did. The quick tests leave the latter out, because it has to be built first.
 func TestRelease_ProgramsGoOnWorking(t *testing.T) {
 	t.Parallel()
 	checkContracts(t, func(commit string) bool { return commit == firstRelease })
@@ -67,7 +69,8 @@ func checkContracts(t *testing.T, wanted func(commit string) bool) {
 			}
 		}
 	})
-	for commit, facts := range released {
+	for _, commit := range slices.Sorted(maps.Keys(released))[:testkit.Cases(0, len(released))] {
+		facts := released[commit]
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			for _, fact := range callEverything(t, program, releasedProgram(t, commit)).lacks(facts) {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -46,13 +45,6 @@ func newCampus(t *testing.T, program string) *campus {
 		check(t, os.WriteFile(token, []byte(run(t, c.hosts["a"], "host", "token", "--site", site)), 0o600))
 		c.start(site, "--join", "@"+token)
 	}
-	t.Cleanup(func() {
-		for site, host := range c.hosts {
-			if lines := strings.Split(host.Said(), "\n"); t.Failed() {
-				t.Logf("%s said:\n%s", site, strings.Join(lines[max(0, len(lines)-maxLogged):], "\n"))
-			}
-		}
-	})
 	return c
 }
 

@@ -35,6 +35,7 @@ const (
 type Server struct {
 	binary, dir string
 	cmd         *exec.Cmd
+	observer    Observer
 	readyAfter  time.Duration
 	exited      chan struct{}
 
@@ -53,9 +54,13 @@ func Serve(ctx context.Context, binary, dir string, args ...string) (*Server, er
 
 // serve is Serve with another function to start the process.
 func serve(ctx context.Context, start func(*exec.Cmd) error, binary, dir string, args ...string) (*Server, error) {
-	s := &Server{binary: binary, dir: dir, exited: make(chan struct{})}
+	s := &Server{binary: binary, dir: dir, observer: observerOf(ctx), exited: make(chan struct{})}
 	s.cmd = exec.Command(binary, append([]string{"serve", "--dir", dir}, args...)...)
 	s.cmd.SysProcAttr = childAttributes()
+	if _, unobserved := s.observer.(nobody); !unobserved {
+		s.cmd.Env = append([]string{"SCSTORE_LOG_LEVEL=debug"}, os.Environ()...) // earlier releases would refuse the flag
+	}
+	s.observer.Step("start %s", strings.Join(s.cmd.Args, " "))
 	stderr, err := s.cmd.StderrPipe()
 	if err != nil {
 		return nil, fmt.Errorf("start a host in %s: %w", dir, err)
@@ -65,7 +70,7 @@ func serve(ctx context.Context, start func(*exec.Cmd) error, binary, dir string,
 		return nil, fmt.Errorf("start a host in %s: %w", dir, err)
 	}
 	ready := make(chan time.Duration, 1)
-	go s.listen(stderr, began, ready)
+	go s.listen(stderr, s.observer.Started(s, dir), began, ready)
 	timer := time.NewTimer(startTimeout)
 	defer timer.Stop()
 	select {
@@ -110,9 +115,14 @@ func StartChild(cmd *exec.Cmd) error {
 }
 
 // listen records the host's output until it ends.
-func (s *Server) listen(stderr io.Reader, began time.Time, ready chan<- time.Duration) {
+func (s *Server) listen(stderr io.Reader, log io.Writer, began time.Time, ready chan<- time.Duration) {
 	lines := bufio.NewScanner(stderr)
+	lines.Buffer(nil, maxSaidBytes)
 	for lines.Scan() {
+		fmt.Fprintln(log, lines.Text())
+		if isDebugLine(lines.Text()) {
+			continue
+		}
 		if lines.Text() == readyLine {
 			ready <- time.Since(began)
 		}
@@ -124,6 +134,7 @@ func (s *Server) listen(stderr io.Reader, began time.Time, ready chan<- time.Dur
 		s.mu.Unlock()
 	}
 	_ = s.cmd.Wait() // ProcessState has the result
+	fmt.Fprintln(log, "the process has ended:", s.cmd.ProcessState)
 	close(s.exited)
 }
 
@@ -141,7 +152,7 @@ func (s *Server) ReadyAfter() time.Duration { return s.readyAfter }
 // PID returns the process id.
 func (s *Server) PID() int { return s.cmd.Process.Pid }
 
-// Said returns the end of the host's standard error.
+// Said returns the end of the host's standard error, without debug lines.
 func (s *Server) Said() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,6 +178,7 @@ func (s *Server) Kill() error {
 // Stop ends the host with SIGTERM and waits. Errors: the host's output if it did not end
 // cleanly.
 func (s *Server) Stop() error {
+	s.observer.Step("send SIGTERM to the host in %s", s.dir)
 	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop the host in %s: %w", s.dir, err)
 	}
@@ -184,7 +196,7 @@ func (s *Server) Stop() error {
 // Run runs a client command on the host and returns its standard output. Errors:
 // *exec.ExitError, with the command's messages.
 func (s *Server) Run(ctx context.Context, args ...string) (string, error) {
-	return Output(ctx, append([]string{s.binary, "--host", "unix:" + filepath.Join(s.dir, "api.sock")}, args...)...)
+	return Output(WithObserver(ctx, s.observer), append([]string{s.binary, "--host", "unix:" + filepath.Join(s.dir, "api.sock")}, args...)...)
 }
 
 // URL returns the NBD URL of an export.
@@ -202,10 +214,13 @@ func Output(ctx context.Context, argv ...string) (string, error) {
 	cmd.WaitDelay = time.Second
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	observer := observerOf(ctx)
+	observer.Step("run %.*s", maxObservedBytes, strings.Join(argv, " "))
 	err := StartChild(cmd)
 	if err == nil {
 		err = cmd.Wait()
 	}
+	observer.Step("%s has ended with %v, output %.*q, messages %.*q", filepath.Base(argv[0]), cmd.ProcessState, maxObservedBytes, stdout.Bytes(), maxObservedBytes, stderr.Bytes())
 	if err != nil {
 		said := strings.TrimSpace(stderr.String() + "\n" + stdout.String())
 		return stdout.String(), fmt.Errorf("run %s: %w: %s", strings.Join(argv, " "), err, said[:min(len(said), maxSaidBytes)])

@@ -55,9 +55,10 @@ type SitesOptions struct {
 // Bytes, SentBytes, Run and the methods based on it, which are safe for concurrent use with each
 // other.
 type Sites struct {
-	o       SitesOptions
-	network *wan.Network
-	hosts   map[string]*Server // running ones
+	o        SitesOptions
+	network  *wan.Network
+	observer Observer
+	hosts    map[string]*Server // running ones
 }
 
 // OpenSites opens the network, starts a host at each site and joins them. It returns when
@@ -71,7 +72,7 @@ func OpenSites(ctx context.Context, o SitesOptions) (*Sites, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Sites{o: o, network: network, hosts: map[string]*Server{}}
+	s := &Sites{o: o, network: network, observer: observerOf(ctx), hosts: map[string]*Server{}}
 	for i, site := range o.Names {
 		if err := s.join(ctx, site, i == 0); err != nil {
 			return nil, errors.Join(err, s.Close())
@@ -138,11 +139,11 @@ func (s *Sites) Start(ctx context.Context, site string, more ...string) error {
 func (s *Sites) Serve(ctx context.Context, site, dir string, args ...string) (*Server, error) {
 	start := func(cmd *exec.Cmd) error {
 		if s.o.Env != nil {
-			cmd.Env = append(os.Environ(), s.o.Env(site)...)
+			cmd.Env = append(cmd.Environ(), s.o.Env(site)...)
 		}
 		return s.network.Start(site, cmd)
 	}
-	return serve(ctx, start, s.o.Binary, dir, args...)
+	return serve(WithObserver(ctx, s.observer), start, s.o.Binary, dir, args...)
 }
 
 // Command prepares a program that runs at a site.
@@ -202,16 +203,22 @@ func (s *Sites) end(site string, how func(*Server) error) error {
 }
 
 // Cut cuts a site off from all others. Packets in flight are lost, too.
-func (s *Sites) Cut(site string) error { return s.others(site, s.network.Partition) }
+func (s *Sites) Cut(site string) error { return s.others(site, s.CutLink) }
 
 // Heal ends a cut.
-func (s *Sites) Heal(site string) error { return s.others(site, s.network.Heal) }
+func (s *Sites) Heal(site string) error { return s.others(site, s.HealLink) }
 
 // CutLink cuts the link between two sites. Both still reach the others.
-func (s *Sites) CutLink(a, b string) error { return s.network.Partition(a, b) }
+func (s *Sites) CutLink(a, b string) error {
+	s.observer.Step("cut the link between %s and %s", a, b)
+	return s.network.Partition(a, b)
+}
 
 // HealLink restores the link between two sites.
-func (s *Sites) HealLink(a, b string) error { return s.network.Heal(a, b) }
+func (s *Sites) HealLink(a, b string) error {
+	s.observer.Step("heal the link between %s and %s", a, b)
+	return s.network.Heal(a, b)
+}
 
 func (s *Sites) others(site string, f func(a, b string) error) error {
 	var errs []error
@@ -286,7 +293,7 @@ func (s *Sites) Client(site string) *api.Client {
 // Run runs a client command against the host of a site and returns its standard
 // output. Errors: *exec.ExitError, with what the command said.
 func (s *Sites) Run(ctx context.Context, site string, args ...string) (string, error) {
-	return Output(ctx, append([]string{s.o.Binary, "--host", "unix:" + filepath.Join(s.Folder(site), apiSocket)}, args...)...)
+	return Output(WithObserver(ctx, s.observer), append([]string{s.o.Binary, "--host", "unix:" + filepath.Join(s.Folder(site), apiSocket)}, args...)...)
 }
 
 // decode is Run with --json.

@@ -31,24 +31,15 @@ func startSites(t testing.TB, rtt time.Duration, bitsPerSecond int64) *e2e.Sites
 // openSites is startSites with options.
 func openSites(t testing.TB, o e2e.SitesOptions) *e2e.Sites {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), sitesPatience)
+	ctx, cancel := context.WithTimeout(observed(t), sitesPatience)
 	defer cancel()
 	if o.Dir = cmp.Or(o.Dir, t.TempDir()); o.Names == nil {
 		o.Names = []string{"a", "b", "c"}
 	}
 	s, err := e2e.OpenSites(ctx, o)
 	check(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, site := range s.Names() {
-				if host := s.Host(site); host != nil {
-					lines := strings.Split(host.Said(), "\n")
-					t.Logf("the host of site %s said:\n%s", site, strings.Join(lines[max(0, len(lines)-maxLogged):], "\n"))
-				}
-			}
-		}
-		check(t, s.Close())
-	})
+	t.Cleanup(func() { check(t, s.Close()) })
+	t.Cleanup(collectorOf(t).collect)
 	return s
 }
 

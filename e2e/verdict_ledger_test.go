@@ -5,8 +5,10 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -54,23 +56,29 @@ type ledgerEntry struct {
 // ledger is a client's own record of all states that its disks have had, in their order. The client makes one change at
 // a time, so no other state has ever existed. Safe for concurrent use.
 type ledger struct {
+	log io.Writer // gets a line for each change and each flush
+
 	mu      sync.Mutex
 	entries []ledgerEntry
-	writes  uint64
+	writes  atomic.Uint64
 }
 
-func newLedger() *ledger { return &ledger{entries: []ledgerEntry{{acked: time.Now()}}} }
+func newLedger(log io.Writer) *ledger {
+	return &ledger{log: log, entries: []ledgerEntry{{acked: time.Now()}}}
+}
 
 // change records a change before it is sent, and its acknowledgement if do succeeds.
-func (l *ledger) change(edit func(*picture), do func() error) error {
+func (l *ledger) change(what string, edit func(*picture), do func() error) error {
 	l.mu.Lock()
 	e := ledgerEntry{after: l.entries[len(l.entries)-1].after, sent: time.Now()}
 	edit(&e.after)
 	l.entries = append(l.entries, e)
 	l.mu.Unlock()
 	if err := do(); err != nil {
+		fmt.Fprintf(l.log, "%s has failed after %v: %v\n", what, time.Since(e.sent), err)
 		return err
 	}
+	fmt.Fprintf(l.log, "%s is acknowledged after %v\n", what, time.Since(e.sent))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.entries[len(l.entries)-1].acked = time.Now()
@@ -79,14 +87,15 @@ func (l *ledger) change(edit func(*picture), do func() error) error {
 
 // write makes the next write to a disk.
 func (l *ledger) write(ctx context.Context, disk, block int, to *nbd.Client) error {
-	var n uint64
-	return l.change(func(p *picture) { l.writes++; n, p[disk][block] = l.writes, l.writes }, func() error {
+	n := l.writes.Add(1)
+	return l.change(fmt.Sprintf("write %d to block %d of disk %d", n, block, disk), func(p *picture) { p[disk][block] = n }, func() error {
 		return to.WriteAt(ctx, numbered(n), int64(block)*scstore.BlockSize, 0)
 	})
 }
 
 // flushed records that all changes of a disk so far are flushed.
 func (l *ledger) flushed(disk int) {
+	fmt.Fprintf(l.log, "disk %d is flushed\n", disk)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := len(l.entries) - 1; i >= 0 && l.entries[i].flushed[disk].IsZero(); i-- {
@@ -96,16 +105,17 @@ func (l *ledger) flushed(disk int) {
 
 // shortage is what a picture lacks of the changes in a ledger.
 type shortage struct {
-	unknown bool          // a disk has a content that it never had
-	torn    bool          // the disks never had these contents at the same time
-	acked   int           // changes that are lost, although they were acknowledged
-	flushed int           // those of them that were flushed too
-	span    time.Duration // the least time that can have passed from the first of them to the last
-	bytes   int64         // in the blocks of the first disk whose data are lost
+	newest  [ledgerDisks]uint64 // the latest write that each disk has
+	unknown bool                // a disk has a content that it never had
+	torn    bool                // the disks never had these contents at the same time
+	acked   int                 // changes that are lost, although they were acknowledged
+	flushed int                 // those of them that were flushed too
+	span    time.Duration       // the least time that can have passed from the first of them to the last
+	bytes   int64               // in the blocks of the first disk whose data are lost
 }
 
 func (s shortage) String() string {
-	return fmt.Sprintf("%d acknowledged changes over %v are lost, %d of them flushed", s.acked, s.span.Round(time.Millisecond), s.flushed)
+	return fmt.Sprintf("%d acknowledged changes over %v are lost, %d of them flushed; the latest writes on the disks are %v", s.acked, s.span.Round(time.Millisecond), s.flushed, s.newest)
 }
 
 // last returns the last entry for which something is true, or -1. mu is held.
@@ -128,6 +138,7 @@ func (l *ledger) lacks(got picture, by time.Time) (s shortage) {
 		if kept < 0 {
 			return shortage{unknown: true}
 		}
+		s.newest[d] = slices.Max(got[d][:])
 		var lost []ledgerEntry
 		for i := kept + 1; i < len(l.entries); i++ {
 			if e := l.entries[i]; e.after[d] != l.entries[i-1].after[d] && in(e.acked) {

@@ -32,14 +32,12 @@ type fate struct {
 	found  *sight      // at the successor, while the owner was lost; nil if there is none
 }
 
-// aim draws the loss of a host or of its site.
-func (w *trial) aim(victim string) *blow {
-	b := &blow{place: placeOf(victim), hosts: []string{victim}, how: oneOf(w, killed, cutOff, frozen), fates: map[*ward]*fate{}}
-	site := slices.DeleteFunc(w.up(), func(h string) bool { return siteOf(h) != siteOf(victim) })
-	if w.dice.IntN(2) == 0 && len(site) < len(w.up()) {
-		b.place, b.hosts = siteOf(victim), site
+// aim prepares the loss of a host or of its site.
+func (w *trial) aim(p roundPlan) *blow {
+	b := &blow{place: placeOf(p.Victim), hosts: w.lostWith(p), how: p.How, reader: p.Reader, fates: map[*ward]*fate{}}
+	if p.WholeSite {
+		b.place = siteOf(p.Victim)
 	}
-	b.reader = oneOf(w, w.besides(b.hosts)...)
 	c := w.awaitVoters(b.reader)
 	b.majority = !slices.ContainsFunc(c.Groups, func(g api.Group) bool {
 		return 2*len(slices.DeleteFunc(slices.Clone(g.Voters), func(h string) bool { return !slices.Contains(w.besides(b.hosts), h) })) <= len(g.Voters)
@@ -52,13 +50,7 @@ func (w *trial) aim(victim string) *blow {
 
 // starve cuts the links between the hosts of a blow and another one for some time, so that the copies there fall behind.
 // The hosts that will be left still reach each other.
-func (w *trial) starve(b *blow, d time.Duration) {
-	others := slices.DeleteFunc(w.besides(b.hosts), func(h string) bool { return h == w.witness })
-	other := oneOf(w, others...)
-	rest := slices.DeleteFunc(w.besides(b.hosts), func(h string) bool { return h == other })
-	if len(rest) == 0 {
-		return
-	}
+func (w *trial) starve(b *blow, other string, d time.Duration) {
 	w.work(0)
 	w.note("cut the links between %v and %s for %v", b.hosts, other, d)
 	w.tally.add("step: cut until the loss")
@@ -66,7 +58,6 @@ func (w *trial) starve(b *blow, d time.Duration) {
 	for _, host := range b.hosts {
 		check(w.t, w.sites.CutLink(host, other))
 	}
-	b.reader = oneOf(w, rest...)
 	time.Sleep(d)
 }
 

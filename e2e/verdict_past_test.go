@@ -19,9 +19,9 @@ func (w *trial) keepHistory(name string) {
 }
 
 // lookBack gives a ward a history under load, and reads it.
-func (w *trial) lookBack(v *ward) {
+func (w *trial) lookBack(v *ward, d time.Duration) {
 	w.keepHistory(v.name)
-	w.work(w.someTime(2 * time.Second))
+	w.work(d)
 	w.expectPoints(v, v.host)
 }
 
@@ -70,7 +70,7 @@ func (w *trial) undelete(v *ward) {
 }
 
 // drill boots a clone of the VM while its client writes. Its disks have no system, so no guest answers.
-func (w *trial) drill(*ward) {
+func (w *trial) drill() {
 	v := w.wards[0]
 	w.work(0)
 	w.command("drill", v.name, func(ctx context.Context, c *api.Client) error {

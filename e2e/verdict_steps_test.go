@@ -1,13 +1,13 @@
 package e2e_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"scstore/internal/api"
-	"scstore/internal/testkit"
 )
 
 const (
@@ -18,57 +18,21 @@ const (
 	inheriting = "prod/"
 )
 
-// oneOf draws an element.
-func oneOf[T any](w *trial, list ...T) T { return list[w.dice.IntN(len(list))] }
-
-// somePlacement draws a placement that the cluster can keep for a volume at some host; for a folder the host is empty.
-func (w *trial) somePlacement(host string) (p api.Placement) {
-	if w.focus.placement != nil {
-		return *w.focus.placement
-	}
-	sites := w.dataSites()
-	others := slices.DeleteFunc(slices.Clone(sites), func(site string) bool { return host != "" && site == siteOf(host) })
-	switch n := w.dice.IntN(10); {
-	case n == 0 && host != "":
-		return api.Placement{CopyCount: 1}
-	case n < 4:
-		p.CopyCount = oneOf(w, 2, max(2, len(sites)))
-	case n < 6 || host == "":
-		p.Sites = sites
-	case len(others) == 0 || n < 8 && siteOf(host) == "a": // site a has a second host
-		p.Sites = []string{siteOf(host)}
-	default:
-		p.Sites = []string{oneOf(w, others...)}
-	}
-	p.Mode, p.Failover = oneOf(w, "sync", "async"), oneOf(w, "auto", "auto", "auto", "manual")
-	if p.Mode == "sync" {
-		p.DegradeAfterMs = oneOf[int64](w, 1000, patientMs)
-	}
-	if p.Failover == "auto" {
-		if p.LeaseMs = oneOf[int64](w, 3000, 4000, 5000); p.Mode == "async" || w.dice.IntN(4) == 0 {
-			p.MaxLossMs = oneOf[int64](w, 4000, 4000, 6000)
-		}
-	}
-	return p
-}
-
 func placementText(p api.Placement) string {
 	return fmt.Sprintf("replicas %v copies %d %s %s degrade %d lease %d max-loss %d", p.Sites, p.CopyCount, p.Mode, p.Failover, p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs)
 }
 
-// draft draws a new ward at a host.
-func (w *trial) draft(host string, vm, inherits bool) *ward {
-	v := &ward{ledger: newLedger(), name: fmt.Sprint("v", len(w.wards)), host: host, inherits: inherits, placement: w.folder}
-	if v.mounted = !vm && w.dice.IntN(4) == 0; inherits {
-		v.name = inheriting + v.name
-	} else {
-		v.placement = w.somePlacement(host)
+// draft adds a ward, which does not exist in the cluster yet.
+func (w *trial) draft(p wardPlan) *ward {
+	v := &ward{
+		ledger: newLedger(w.record.Log("client-" + p.Name)), number: uint64(len(w.wards)), name: p.Name, disks: []string{p.Name},
+		host: p.Host, mounted: p.Mounted, inherits: p.Placement == nil, placement: *cmp.Or(p.Placement, &w.folder),
 	}
-	if v.disks = []string{v.name}; vm {
+	if p.VM {
 		v.disks = []string{v.name + "-0", v.name + "-1"}
 	}
 	w.wards = append(w.wards, v)
-	w.note("create %v at %s, mounted %v: %s", v.disks, host, v.mounted, placementText(v.placement))
+	w.note("create %v at %s, mounted %v: %s", v.disks, v.host, v.mounted, placementText(v.placement))
 	return v
 }
 
@@ -89,56 +53,60 @@ func (w *trial) create(v *ward) (err error) {
 	return err
 }
 
-// step does one random thing, mostly to a ward of the host that is about to be lost.
-func (w *trial) step(victim string) {
-	v := oneOf(w, w.wards...)
-	for range 2 {
-		if v.host != victim {
-			v = oneOf(w, w.wards...)
-		}
+// step carries out one step of the plan.
+func (w *trial) step(s stepPlan) {
+	w.note("step %d: %s %s %s", w.stage, s.Kind, s.Ward, s.Host)
+	w.askAt = s.AskAt
+	var v *ward
+	if i := slices.IndexFunc(w.wards, func(v *ward) bool { return v.name == s.Ward }); i >= 0 {
+		v = w.wards[i]
+	} else if s.Ward != "" {
+		w.t.Fatalf("the plan has not created %s", s.Ward)
 	}
-	if w.focus.bug == "" && w.dice.IntN(4) == 0 {
-		oneOf(w, w.lookBack, w.undelete, w.drill)(v)
-		return
-	}
-	switch n := w.dice.IntN(testkit.Cases(14, 20)); { // the steps from 14 on take seconds
-	case n < 4:
-		if v = oneOf(w, w.wards...); v.host != victim {
-			w.move(v, victim)
-		} else {
-			w.move(v, oneOf(w, w.besides([]string{victim, w.witness})...))
-		}
-	case n < 7:
+	switch s.Kind {
+	case "work":
+		w.work(s.Time)
+	case "look back":
+		w.lookBack(v, s.Time)
+	case "undelete":
+		w.undelete(v)
+	case "drill":
+		w.drill()
+	case "move":
+		w.move(v, s.Host)
+	case "snapshot":
 		w.snapshot(v)
-	case n < 10:
+	case "rollback":
 		w.rollback(v)
-	case n < 12:
-		v = w.draft(victim, false, true)
+	case "create":
+		v = w.draft(*s.New)
 		check(w.t, w.create(v))
 		v.steady = w.calm
-	case n < 14:
-		w.place(v)
-	case n < 15:
-		w.drain(oneOf(w, w.dataHosts()...), victim)
-	case n < 17:
-		w.restart(oneOf(w, w.up()...), oneOf(w, w.sites.Kill, w.shutDown))
-	case n < 18:
-		w.cut(oneOf(w, w.up()...), w.someTime(5*time.Second))
+	case "set default":
+		w.setDefault(*s.Placement)
+	case "place":
+		w.place(v, s.Host, *s.Placement)
+	case "drain":
+		w.drain(s.Host, false)
+	case "drain and switch off":
+		w.drain(s.Host, true)
+	case "kill and start":
+		w.restart(s.Host, w.sites.Kill)
+	case "stop and start":
+		w.restart(s.Host, w.shutDown)
+	case "cut":
+		w.cut(s.Host, s.Time)
 	default:
-		w.work(w.someTime(1500 * time.Millisecond))
+		w.t.Fatalf("there is no step %q", s.Kind)
 	}
 }
 
-func (w *trial) someTime(most time.Duration) time.Duration {
-	return time.Duration(w.dice.Int64N(most.Milliseconds())) * time.Millisecond
-}
-
-// command gives a command at any host. It may fail, for example because a takeover gets in its way. It then promises
+// command gives a command at the planned host. It may fail, for example because a takeover gets in its way. It then promises
 // nothing.
 func (w *trial) command(kind, about string, do func(context.Context, *api.Client) error) bool {
 	ctx, cancel := context.WithTimeout(w.ctx, sitesPatience)
 	defer cancel()
-	host := oneOf(w, w.dataHosts()...)
+	host := w.askAt
 	err := do(ctx, w.clients[host])
 	if w.note("%s %s, asked at %s: %v", kind, about, host, err); err != nil {
 		kind += ", failed"
@@ -159,6 +127,9 @@ func (w *trial) work(d time.Duration) {
 }
 
 func (w *trial) move(v *ward, to string) {
+	if v.host == to { // the cluster has chosen this host itself
+		return
+	}
 	if v.mounted || v.isVM() || !v.writing() { // the others are moved under their clients
 		check(w.t, w.inspect(v, false))
 	}
@@ -211,7 +182,7 @@ func (w *trial) rollback(v *ward) {
 		return
 	}
 	if !w.command("rollback", v.name+"@"+v.snapshot, func(ctx context.Context, c *api.Client) error {
-		return v.change(func(p *picture) { *p = v.shot }, func() (err error) {
+		return v.change("rollback to "+v.snapshot, func(p *picture) { *p = v.shot }, func() (err error) {
 			if v.isVM() {
 				_, err = c.RollbackVM(ctx, v.name, api.RollbackVM{Snapshot: v.snapshot})
 			} else {
@@ -228,25 +199,32 @@ func (w *trial) rollback(v *ward) {
 	}
 }
 
-// place gives a ward another placement, or the folder another default.
-func (w *trial) place(v *ward) {
-	if v.inherits && w.dice.IntN(2) == 0 {
-		w.folder = w.somePlacement("")
-		w.note("default of %s: %s", inheriting, placementText(w.folder))
-		_, err := w.clients[v.host].SetDefault(w.ctx, api.SetDefault{Folder: inheriting, Placement: &w.folder})
-		check(w.t, err)
-		for _, v := range w.wards {
-			if v.inherits {
-				v.placement, v.steady = w.folder, false
-			}
+// setDefault gives the folder another default.
+func (w *trial) setDefault(p api.Placement) {
+	w.folder = p
+	w.note("default of %s: %s", inheriting, placementText(p))
+	_, err := w.clients[w.askAt].SetDefault(w.ctx, api.SetDefault{Folder: inheriting, Placement: &p})
+	check(w.t, err)
+	for _, v := range w.wards {
+		if v.inherits {
+			v.placement, v.steady = p, false
 		}
-	} else {
-		check(w.t, w.inspect(v, true))
-		v.placement, v.inherits, v.steady = w.somePlacement(v.host), false, false
-		w.note("placement of %s: %s", v.name, placementText(v.placement))
-		_, err := w.clients[v.host].SetPlacement(w.ctx, v.disks[0], v.placement)
-		check(w.t, err)
 	}
+	w.tally.add("step: placement")
+}
+
+// place gives a ward a placement that was drawn for an owner, or for any owner if that is empty.
+func (w *trial) place(v *ward, owner string, p api.Placement) {
+	check(w.t, w.inspect(v, true))
+	if owner != "" && siteOf(v.host) != siteOf(owner) {
+		w.note("%s is at %s instead of %s, where the cluster may be unable to keep the planned placement", v.name, v.host, owner)
+		w.tally.add("step: placement, left out")
+		return
+	}
+	v.placement, v.inherits, v.steady = p, false, false
+	w.note("placement of %s: %s", v.name, placementText(p))
+	_, err := w.clients[v.host].SetPlacement(w.ctx, v.disks[0], p)
+	check(w.t, err)
 	w.tally.add("step: placement")
 }
 
@@ -258,11 +236,8 @@ func (w *trial) disturb() {
 	}
 }
 
-// drain empties a host. One whose neighbour can vote in its place stays switched off until the cluster is healed.
-func (w *trial) drain(host, victim string) {
-	if len(w.down) > 0 {
-		return
-	}
+// drain empties a host. With switchOff it then stays off until the cluster is healed.
+func (w *trial) drain(host string, switchOff bool) {
 	w.disturb()
 	w.all(func(v *ward) error { return w.inspect(v, false) }) // a drain waits for open volumes
 	drained := w.command("drain", host, func(ctx context.Context, c *api.Client) error {
@@ -276,7 +251,7 @@ func (w *trial) drain(host, victim string) {
 			return err
 		}))
 	}
-	if !drained || len(w.hosts) < 4 || siteOf(host) != "a" || host == victim {
+	if !drained || !switchOff {
 		cancel()
 		return
 	}

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,12 +22,13 @@ import (
 	"scstore/e2e"
 	"scstore/internal/api"
 	"scstore/internal/testkit"
+	"scstore/internal/testkit/evidence"
 )
 
 // Each seed makes a cluster of real hosts with volumes and a VM under random placements, and clients that keep a ledger
 // of their writes. After some random steps it reads the verdicts on the loss of a host or a site, inflicts that loss,
 // does what the verdicts ask of a person, and compares. Then it heals the cluster, waits until all promises hold again,
-// and goes on. SCSTORE_SEEDS is the number of seeds. A seed fixes what is drawn, but not the timing of the hosts.
+// and goes on. SCSTORE_SEEDS is the number of seeds. A seed fixes the plan, but not the timing of the hosts.
 //
 // A verdict may change between its reading and the loss, because the clients and the hosts go on. So it is read twice,
 // each time from a host that is left and has just caught up with the log, and each reading is held to what it can know:
@@ -46,10 +47,7 @@ func TestVerdict_IsWhatHappens(t *testing.T) {
 	for seed := testkit.Seed(t); seed < testkit.Seed(t)+count; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			w := newTrial(t, seed, focus{}, figures)
-			for range testkit.Cases(1, 2) {
-				w.round()
-			}
+			runTrial(t, seed, focus{}, testkit.Cases(1, 2), figures)
 		})
 	}
 }
@@ -76,11 +74,13 @@ func TestVerdict_CatchesPlantedBugs(t *testing.T) {
 				if seed == testkit.Seed(t)+maxSeeds {
 					t.Fatalf("none of %d seeds has seen that %s:\n%v", maxSeeds, kind, figures)
 				}
-				t.Run(fmt.Sprint(seed), func(t *testing.T) { newTrial(t, seed, f, figures).round() })
+				t.Run(fmt.Sprint(seed), func(t *testing.T) { runTrial(t, seed, f, 1, figures) })
 			}
 		})
 	}
 }
+
+var keepPlanted = flag.Bool("verdict.keep", false, "keep the evidence of the seeds that have caught a planted bug")
 
 // focus plants a bug, and narrows what a seed draws. The zero value does neither.
 type focus struct {
@@ -122,66 +122,58 @@ func (y *tally) String() string {
 
 // trial is the cluster of one seed. Only the test's goroutine changes it; others work on one ward each.
 type trial struct {
-	t     *testing.T
-	ctx   context.Context //nolint:containedctx // that of the test
-	seed  uint64
-	dice  *rand.Rand
-	focus focus
-	tally *tally
-	begun time.Time
+	roster
+	t      *testing.T
+	ctx    context.Context //nolint:containedctx // that of the test
+	plan   trialPlan
+	record *evidence.Record
+	focus  focus
+	tally  *tally
+	begun  time.Time
 
 	dir     string
 	sites   *e2e.Sites
-	hosts   []string // a host's name begins with that of its site
-	witness string
-	// lopsided says that the loss of site a leaves no majority. That is a shortfall which nothing ends.
-	lopsided bool
-	clients  map[string]*api.Client
-	mounts   map[string]string
-	relays   atomic.Int64
-	writers  sync.WaitGroup
+	clients map[string]*api.Client
+	mounts  map[string]string
+	relays  atomic.Int64
+	writers sync.WaitGroup
 
 	wards        []*ward
 	folder       api.Placement // the default
 	snapshots    int
-	calm         bool // all promises have held, and no host or link has failed since
-	down         []string
+	calm         bool   // all promises have held, and no host or link has failed since
+	askAt        string // the host that gets the commands of the present step
+	stage        uint64 // counts the steps and the losses
 	afterHealing func()
 }
 
 func siteOf(host string) string  { return host[:1] }
 func placeOf(host string) string { return siteOf(host) + "/" + host }
 
-func newTrial(t *testing.T, seed uint64, f focus, figures *tally) *trial {
+// runTrial carries out the plan of a seed, or a saved one.
+func runTrial(t *testing.T, seed uint64, f focus, rounds int, figures *tally) {
 	t.Helper()
+	p := evidence.Plan(t, func() trialPlan { return drawTrial(seed, f, rounds) })
 	w := &trial{
-		t: t, ctx: t.Context(), seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), focus: f, tally: figures, begun: time.Now(),
-		dir: t.TempDir(), hosts: []string{"a1", "b1", "c1", "a2"}, clients: map[string]*api.Client{}, mounts: map[string]string{},
+		t: t, ctx: t.Context(), plan: p, record: evidence.Of(t), focus: f, tally: figures, begun: time.Now(), folder: p.Default, askAt: "a1",
+		dir: t.TempDir(), roster: roster{hosts: p.Hosts, witness: p.Witness}, clients: map[string]*api.Client{}, mounts: map[string]string{},
 	}
-	switch n := w.dice.IntN(10); {
-	case n < 3 || f.bug != "":
-		w.witness = "c1"
-	case n == 3:
-		w.hosts = []string{"a1", "a2", "a3"}
-	case n == 4:
-		w.hosts, w.lopsided = []string{"a1", "b1", "a2"}, true
-	}
-	w.start(oneOf(w, 2*time.Millisecond, 10*time.Millisecond, 40*time.Millisecond))
-	w.folder = w.somePlacement("")
+	w.start(p.RTT)
 	check(t, w.until("the folder has a default", func(ctx context.Context) error {
 		_, err := w.clients["a1"].SetDefault(ctx, api.SetDefault{Folder: inheriting, Placement: &w.folder})
 		return err
 	}))
-	home := oneOf(w, w.dataHosts()...)
-	for i := range 5 {
-		w.draft(oneOf(w, home, home, oneOf(w, w.dataHosts()...)), i == 0, w.dice.IntN(4) == 0)
+	for _, v := range p.Wards {
+		w.draft(v)
 	}
 	w.all(w.create)
-	if f.bug == "" && seed%2 == 0 {
+	if p.History {
 		w.keepHistory("/")
 	}
 	w.awaitPromises()
-	return w
+	for _, round := range p.Rounds {
+		w.round(round)
+	}
 }
 
 // start starts the hosts and their mounts.
@@ -212,9 +204,9 @@ func (w *trial) start(rtt time.Duration) {
 	w.note("hosts %v, witness %q, round trip %v", w.hosts, w.witness, rtt)
 }
 
-// explain shows the wards of a test that has failed.
+// explain records the wards of a test that has failed.
 func (w *trial) explain() {
-	if !w.t.Failed() {
+	if !w.record.Wanted() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), sitesPatience)
@@ -222,28 +214,25 @@ func (w *trial) explain() {
 	for _, v := range w.wards {
 		for _, disk := range v.disks {
 			out, err := w.sites.Run(ctx, w.up()[0], "volume", "info", disk)
-			w.note("%s%v", out, err)
+			w.record.Step("%s%v", out, err)
 		}
 	}
 }
 
-// round is some random steps, one loss, and the healing.
-func (w *trial) round() {
-	victim := oneOf(w, w.wards...).host
-	w.work(w.someTime(1500 * time.Millisecond))
-	for range w.dice.IntN(testkit.Cases(4, 7)) {
-		w.step(victim)
+// round is some steps, one loss, and the healing.
+func (w *trial) round(p roundPlan) {
+	for _, s := range p.Steps {
+		w.stage++
+		w.step(s)
 	}
-	b := w.aim(victim)
-	switch n := w.dice.IntN(3); {
-	case w.focus.starve > 0:
-		w.starve(b, w.focus.starve)
-	case n == 0:
-		w.starve(b, w.someTime(testkit.Cases(2*time.Second, 8*time.Second)))
-	case n == 1: // else the loss follows the last step at once
-		w.work(w.someTime(2 * time.Second))
+	w.stage++
+	b := w.aim(p)
+	if p.Starved != "" {
+		w.starve(b, p.Starved, p.Before)
+	} else if p.Before > 0 {
+		w.work(p.Before)
 	}
-	w.ask(b, w.dice.IntN(3) == 0)
+	w.ask(b, p.OneByOne)
 	if w.strike(b); b.majority {
 		w.askAgain(b)
 	} else {
@@ -269,7 +258,7 @@ func (w *trial) awaitPromises() {
 	w.awaitVoters("a1")
 	check(w.t, w.until("the cluster has no shortfall", func(ctx context.Context) error {
 		s, err := w.clients["a1"].Safety(ctx)
-		if err != nil || s.DownCount > 0 || s.ShortfallCount > 0 && !w.lopsided {
+		if err != nil || s.DownCount > 0 || s.ShortfallCount > 0 && !w.plan.Lopsided {
 			return errors.Join(err, fmt.Errorf("%+v: %w", s, scstore.ErrBusy))
 		}
 		return nil
@@ -278,7 +267,7 @@ func (w *trial) awaitPromises() {
 		return w.until("the promise of "+v.name+" holds", func(ctx context.Context) error {
 			said, err := w.ifLost(ctx, v.host, v)
 			asPromised := said.Host.Outcome == api.OutcomeTakenOver && (v.placement.Mode != "sync" || said.Host.Loss == api.LossUnflushed) && len(said.Host.LostSnapshots) == 0
-			if v.steady = true; err == nil && said.Shortfall != "" && (said.Site.Outcome != api.OutcomeNoMajority || !w.lopsided || !asPromised) {
+			if v.steady = true; err == nil && said.Shortfall != "" && (said.Site.Outcome != api.OutcomeNoMajority || !w.plan.Lopsided || !asPromised) {
 				err = fmt.Errorf("%s: %w", said.Shortfall, scstore.ErrBusy)
 			}
 			return err
@@ -352,30 +341,15 @@ func (w *trial) all(do func(*ward) error) {
 		wg.Go(func() { errs[i] = do(v) })
 	}
 	wg.Wait()
-	check(w.t, errors.Join(errs...))
-}
-
-func (w *trial) isUp(host string) bool { return slices.Contains(w.up(), host) }
-func (w *trial) up() []string          { return w.besides(nil) }
-
-// besides returns the hosts that are up, without some.
-func (w *trial) besides(some []string) []string {
-	return slices.DeleteFunc(slices.Clone(w.hosts), func(h string) bool { return slices.Contains(w.down, h) || slices.Contains(some, h) })
-}
-
-func (w *trial) dataHosts() []string { return w.besides([]string{w.witness}) }
-
-func (w *trial) dataSites() (sites []string) {
-	for _, host := range w.hosts {
-		if host != w.witness && !slices.Contains(sites, siteOf(host)) {
-			sites = append(sites, siteOf(host))
-		}
+	if err := errors.Join(errs...); err != nil {
+		w.record.Step("the test fails: %v", err)
+		w.t.Fatal(err)
 	}
-	return sites
 }
 
 func (w *trial) note(format string, args ...any) {
 	w.t.Helper()
+	w.record.Step(format, args...)
 	w.t.Logf("%s %5.1fs %s", time.Now().Format("15:04:05.000"), time.Since(w.begun).Seconds(), fmt.Sprintf(format, args...))
 }
 
@@ -383,6 +357,9 @@ func (w *trial) note(format string, args ...any) {
 func (w *trial) broken(kind, format string, args ...any) {
 	w.t.Helper()
 	w.tally.add(kind)
+	if *keepPlanted {
+		w.record.Keep()
+	}
 	if w.note("%s: %s", kind, fmt.Sprintf(format, args...)); w.focus.bug == "" {
 		w.t.Errorf("%s: %s", kind, fmt.Sprintf(format, args...))
 	}

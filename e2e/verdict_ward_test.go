@@ -19,6 +19,7 @@ import (
 // ward is a volume, or a stopped VM with two disks, and the client that writes it.
 type ward struct {
 	*ledger
+	number    uint64
 	name      string
 	disks     []string
 	mounted   bool // the client writes it as a file of its owner's mount
@@ -210,7 +211,7 @@ func (w *trial) inspect(v *ward, write bool) error {
 		return nil
 	}
 	ctx, stop := context.WithCancel(w.ctx)
-	ended, dice := make(chan struct{}), rand.New(rand.NewPCG(w.seed, v.writes))
+	ended, dice := make(chan struct{}), rand.New(rand.NewPCG(w.plan.Seed, v.number<<32|w.stage))
 	v.stop, v.ended = stop, ended
 	w.writers.Go(func() {
 		defer close(ended)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"scstore/internal/testkit"
+	"scstore/internal/testkit/evidence"
 )
 
 // lastRelease is the commit from which a walk upgrades.
@@ -81,9 +82,15 @@ var walkSteps = []walkStep{
 }
 
 // take takes steps, and lets the guest check itself after the last one.
-func (w *walk) take(list ...walkStep) {
+func (w *walk) take(names ...string) {
 	w.t.Helper()
-	for _, s := range list {
+	for _, name := range names {
+		i := slices.IndexFunc(walkSteps, func(s walkStep) bool { return s.name == name })
+		if i < 0 {
+			w.t.Fatalf("there is no step %q", name)
+		}
+		s := walkSteps[i]
+		evidence.Of(w.t).Step("at site %s: %s", w.site, s.name)
 		w.t.Logf("at site %s: %s", w.site, s.name)
 		w.verbs = nil
 		s.take(w)
@@ -96,8 +103,11 @@ func (w *walk) take(list ...walkStep) {
 	w.check()
 }
 
-func shuffled(random *rand.Rand) []walkStep {
-	list := slices.Clone(walkSteps)
+// shuffled returns the names of all steps.
+func shuffled(random *rand.Rand) (list []string) {
+	for _, s := range walkSteps {
+		list = append(list, s.name)
+	}
 	random.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	return list
 }
@@ -136,9 +146,16 @@ func TestVM_AGuestChecksItselfOnAShortWalk(t *testing.T) {
 func TestWalk_PairsOfSteps(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 1))
-	w, second := newWalk(t, program, "wan", "wan", "lan"), shuffled(random)
-	for i, first := range shuffled(random) {
-		w.take(first, second[i])
+	pairs := evidence.Plan(t, func() (pairs [][]string) {
+		second := shuffled(random)
+		for i, first := range shuffled(random) {
+			pairs = append(pairs, []string{first, second[i]})
+		}
+		return pairs
+	})
+	w := newWalk(t, program, "wan", "wan", "lan")
+	for _, pair := range pairs {
+		w.take(pair...)
 	}
 }
 
@@ -147,6 +164,7 @@ func TestWalk_PairsOfSteps(t *testing.T) {
 //test:slow
 func TestWalk_EachStepAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
+	steps := evidence.Plan(t, func() []string { return shuffled(rand.New(rand.NewPCG(testkit.Seed(t), 2))) })
 	w := newWalk(t, releasedProgram(t, lastRelease), "edge", "lan", "edge")
 	w.program = program
 	for _, site := range []string{"a", "b", "c"} {
@@ -154,7 +172,7 @@ func TestWalk_EachStepAfterAnUpgrade(t *testing.T) {
 		w.start(site)
 		w.check()
 	}
-	for _, s := range shuffled(rand.New(rand.NewPCG(testkit.Seed(t), 2))) {
+	for _, s := range steps {
 		w.take(s)
 	}
 }

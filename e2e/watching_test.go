@@ -59,6 +59,9 @@ func wantBundleWithout(t *testing.T, s *e2e.Sites, secrets ...string) {
 			t.Errorf("the bundle has %q", secret)
 		}
 	}
+	if !strings.Contains(all.String(), "level=DEBUG") {
+		t.Error("the bundle lacks the log")
+	}
 	if !strings.Contains(all.String(), "machine web1 was") || !strings.Contains(all.String(), "goroutine profile") {
 		t.Error("the bundle lacks events or goroutines")
 	}

@@ -33,6 +33,7 @@ func (f *fleet) awaitUnreadable(want ...api.Range) {
 	})
 }
 
+//test:slow
 func TestBackups_ADamagedRestoreEndsWhenItsRangesAreOverwritten(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
@@ -143,6 +144,7 @@ func TestBackups_ATargetMovesDuringARestore(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestBackups_OfACloneAtTheEndOfALongChain(t *testing.T) {
 	t.Parallel()
 	ctx, f, name := t.Context(), newFleet(t, "a1"), "v0"

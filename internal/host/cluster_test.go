@@ -2,9 +2,11 @@ package host
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +21,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster/peers"
 	"scstore/internal/testkit"
+	"scstore/internal/testkit/evidence"
 	"scstore/nbd"
 	"scstore/propagate/quicnet"
 	"scstore/vmm"
@@ -51,6 +54,12 @@ func serveHost(t *testing.T, o Options) running {
 	if o.Listen == "" {
 		o.Listen = "127.0.0.1:0"
 	}
+	record, name := evidence.Of(t), cmp.Or(o.Name, "host")
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.NewTextHandler(record.Log(name), &slog.HandlerOptions{Level: slog.LevelDebug}))
+	}
+	record.Step("start host %s", name)
+	t.Cleanup(func() { record.KeepFolder(name, o.Dir) })
 	h, err := Open(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -62,6 +71,10 @@ func serveHost(t *testing.T, o Options) running {
 	r := running{Host: h, cause: new(error)}
 	r.stop = func() {
 		once.Do(func() {
+			if record.Wanted() {
+				keepBundle(record, name, h)
+			}
+			record.Step("stop host %s", name)
 			cancel()
 			if err := errors.Join(<-served, h.Close()); err != nil && (*r.cause == nil || !errors.Is(err, *r.cause)) {
 				t.Errorf("host %s: %v", o.Name, err)
@@ -70,6 +83,18 @@ func serveHost(t *testing.T, o Options) running {
 	}
 	t.Cleanup(r.stop)
 	return r
+}
+
+// keepBundle adds the support bundle of a host to the evidence of a test.
+func keepBundle(record *evidence.Record, name string, h *Host) {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	c := api.NewClient(h.o.apiAddr)
+	defer c.Close()
+	var bundle bytes.Buffer
+	missing, err := api.WriteBundle(ctx, c, &bundle)
+	record.Step("the support bundle of %s lacks %q: %v", name, missing, err)
+	record.Save(name+".zip", bundle.Bytes())
 }
 
 // stopFor stops the host, and waits until others have no connection with it. A request that they send

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -62,9 +61,6 @@ func (f *fleet) serve(o Options) {
 		examine, known := f.drilled.Load(name)
 		return known && examine.(func(string, vmm.Spec) bool)(o.Name, s)
 	}}
-	if os.Getenv("SCSTORE_TEST_LOG") != "" {
-		o.Logger = slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo})).With("at", o.Name)
-	}
 	f.tune(&o)
 	f.hosts[o.Name] = serveHost(f.t, o)
 }

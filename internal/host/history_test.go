@@ -75,6 +75,7 @@ func fromTrash(kind api.Subject, name string) api.Undelete {
 	return api.Undelete{FromTrash: api.FromTrash{Kind: kind, Name: name}}
 }
 
+//test:slow
 func TestHistory_SurvivesAnOutageOfTheCopyAMoveAndALostOwner(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
@@ -171,6 +172,7 @@ func TestHistory_AClonesHardwareIsThatOfItsMoment(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestTrash_PreventsNoRemovalAndOutlastsADrain(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
@@ -204,6 +206,7 @@ func TestTrash_PreventsNoRemovalAndOutlastsADrain(t *testing.T) {
 	testkit.Eventually(t, "its bases are gone too", func() bool { return len(f.hosts["a1"].blocks.Tables())+len(f.hosts["b1"].blocks.Tables()) == 0 })
 }
 
+//test:slow
 func TestTrash_TakesTheFirstRemovalWhileAHostIsDown(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
@@ -247,6 +250,7 @@ func TestTrash_ExpiresAndNeedsNoInode(t *testing.T) {
 	testkit.Eventually(t, "its data are deleted", func() bool { return len(h.blocks.Tables()) == 0 })
 }
 
+//test:slow
 func TestDrill_AFailureIsAProblemUntilOnePasses(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")

@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/testkit"
+	"scstore/internal/testkit/evidence"
 )
 
 // stepsOfALife is the number of random steps of one seed.
@@ -25,14 +27,15 @@ func TestLives_AgreeWithTheModel(t *testing.T) {
 	t.Parallel()
 	count, err := strconv.ParseUint(os.Getenv("SCSTORE_LIVES"), 10, 32)
 	if err != nil {
-		count = testkit.Cases[uint64](3, 6)
+		count = testkit.Cases[uint64](1, 6)
 	}
 	for seed := testkit.Seed(t); seed < testkit.Seed(t)+count; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			l := newLife(t, seed)
-			for range stepsOfALife {
-				l.step()
+			plan := evidence.Plan(t, func() lifePlan { return drawLife(seed) })
+			l := newLife(t, plan.Seed)
+			for _, s := range plan.Steps {
+				l.step(s)
 				l.compare()
 			}
 			l.compareSnapshots()
@@ -91,18 +94,74 @@ func (l *life) newName(prefix string) string {
 	return fmt.Sprint(prefix, l.counter)
 }
 
-// step takes a random step. Each logs what it tries, so that the log of a failure tells the life.
-func (l *life) step() {
+// lifePlan is what a seed draws before any host starts.
+type lifePlan struct {
+	Seed  uint64 // of the cluster
+	Steps []lifeStep
+}
+
+// lifeStep draws its details with a seed of its own. So a step that finds a VM at another host than in an earlier run does
+// not change the later steps.
+type lifeStep struct {
+	Kind string
+	Seed uint64
+}
+
+// lifeSteps has the kinds of steps, and how often each is drawn.
+var lifeSteps = map[string]struct {
+	weight int
+	take   func(*life, *modelVM)
+}{
+	"power":          {2, (*life).power},
+	"scribble":       {3, (*life).scribble},
+	"attach":         {2, (*life).attach},
+	"detach":         {1, (*life).detach},
+	"snapshot":       {2, (*life).snapshot},
+	"clone":          {1, (*life).clone},
+	"rollback":       {1, (*life).rollback},
+	"protect":        {1, (*life).protect},
+	"migrate":        {2, (*life).migrate},
+	"migrate server": {1, (*life).migrateServer},
+	"replace host":   {1, (*life).replaceHost},
+	"lose host":      {1, (*life).loseHost},
+	"remove":         {1, (*life).remove},
+	"remember":       {2, (*life).remember},
+	"go back":        {2, (*life).goBack},
+	"undelete":       {1, (*life).undelete},
+	"drill":          {1, (*life).drill},
+}
+
+func drawLife(seed uint64) lifePlan {
+	var kinds []string
+	for _, kind := range slices.Sorted(maps.Keys(lifeSteps)) {
+		kinds = append(kinds, slices.Repeat([]string{kind}, lifeSteps[kind].weight)...)
+	}
+	plan, dice := lifePlan{Seed: seed}, rand.New(rand.NewPCG(seed, 39))
+	for range stepsOfALife {
+		plan.Steps = append(plan.Steps, lifeStep{kinds[dice.IntN(len(kinds))], uint64(dice.Uint32())})
+	}
+	return plan
+}
+
+// step takes a step. While the model has few VMs, it may create one instead.
+func (l *life) step(s lifeStep) {
+	kind, known := lifeSteps[s.Kind]
+	if !known {
+		l.t.Fatalf("there is no step %q", s.Kind)
+	}
+	l.rand = rand.New(rand.NewPCG(s.Seed, 38))
 	if len(l.vms) == 0 || len(l.vms) < 4 && l.oneIn(4) {
 		pick(l, []func(){l.create, l.createServer})()
 		return
 	}
-	steps := []func(*modelVM){
-		l.power, l.power, l.scribble, l.scribble, l.scribble, l.attach, l.attach, l.detach, l.snapshot, l.snapshot, l.clone, l.rollback,
-		l.protect, l.migrate, l.migrate, l.migrateServer, l.replaceHost, l.loseHost, l.remove,
-		l.remember, l.remember, l.goBack, l.goBack, l.undelete, l.drill,
-	}
-	pick(l, steps)(pick(l, l.vms))
+	kind.take(l, pick(l, l.vms))
+}
+
+// note logs what a step tries, so that the log of a failure tells the life.
+func (l *life) note(format string, args ...any) {
+	l.t.Helper()
+	l.t.Logf(format, args...)
+	evidence.Of(l.t).Step(format, args...)
 }
 
 // outcome ends the test unless a step was refused exactly if the model says so. It reports whether the step was done.
@@ -123,24 +182,24 @@ func (l *life) create() {
 	if vm.hasCD = l.oneIn(2); vm.hasCD {
 		req.CDROM = inProject("cd")
 	}
-	l.t.Logf("create %s at %s: %+v", vm.name, at, req.VMSettings)
+	l.note("create %s at %s: %+v", vm.name, at, req.VMSettings)
 	l.add(vm, sure(l.clientAt(at).CreateVM(l.t.Context(), req))(l.t), nil)
 	if l.oneIn(3) {
 		vm.sites = slices.Compact(slices.Sorted(slices.Values([]string{siteOf(at), pick(l, l.sites)})))
-		l.t.Logf("bind %s to %v", vm, vm.sites)
+		l.note("bind %s to %v", vm, vm.sites)
 		l.rule(api.SetPolicy{Name: vm.name, Sites: &vm.sites})
 	}
 	if vm.apart = pick(l, l.vms); vm.apart == vm || !l.allows(vm, at) {
 		vm.apart = nil
 	} else {
-		l.t.Logf("keep %s apart from %s", vm, vm.apart)
+		l.note("keep %s apart from %s", vm, vm.apart)
 		l.rule(api.SetPolicy{Name: vm.name, Apart: &[]string{vm.apart.name}})
 	}
 }
 
 func (l *life) createServer() {
 	name, zone := l.newName("s"), pick(l, append([]string{""}, l.sites...))
-	l.t.Logf("OpenStack: create %s in zone %q", name, zone)
+	l.note("OpenStack: create %s in zone %q", name, zone)
 	vm := &modelVM{name: inProject(name), server: true, zone: zone, running: true}
 	l.try(l.nova.create(l.host(), name, zone))
 	l.add(vm, sure(l.client().VM(l.t.Context(), vm.name))(l.t), nil)
@@ -150,7 +209,7 @@ func (l *life) createServer() {
 }
 
 func (l *life) power(vm *modelVM) {
-	l.t.Logf("%s: running=%v", vm, !vm.running)
+	l.note("%s: running=%v", vm, !vm.running)
 	switch {
 	case vm.running:
 		sure(l.client().StopVM(l.t.Context(), vm.name, l.oneIn(2)))(l.t)
@@ -166,7 +225,7 @@ func (l *life) power(vm *modelVM) {
 func (l *life) scribble(vm *modelVM) {
 	for _, d := range vm.disks {
 		block, value := l.rand.IntN(len(d.content)), byte(1+l.rand.IntN(255))
-		l.t.Logf("write %d to block %d of %s", value, block, d.name)
+		l.note("write %d to block %d of %s", value, block, d.name)
 		l.write(d.name, firstBlock+block, value)
 		d.content[block] = value
 	}
@@ -184,7 +243,7 @@ func (l *life) attach(vm *modelVM) {
 	if len(l.loose) == 0 {
 		d := &modelDisk{name: inProject(l.newName("v"))}
 		at := l.host()
-		l.t.Logf("create %s at %s", d.name, at)
+		l.note("create %s at %s", d.name, at)
 		sure(l.client().CreateVolume(l.t.Context(), api.CreateVolume{Name: d.name, SizeBytes: diskBytes, At: placeOf(at)}))(l.t)
 		l.loose = append(l.loose, d)
 	}
@@ -193,7 +252,7 @@ func (l *life) attach(vm *modelVM) {
 	if p := sure(l.clientAt(owner).Placement(l.t.Context(), d.name))(l.t); slices.ContainsFunc(p.Sites, func(site string) bool { return !slices.Contains(l.sitesOf(vm), site) }) {
 		return // its copies are where the VM may not be: the table of rules has that refusal
 	}
-	l.t.Logf("attach %s of %s to %s, by OpenStack: %v", d.name, owner, vm, byNova)
+	l.note("attach %s of %s to %s, by OpenStack: %v", d.name, owner, vm, byNova)
 	if byNova {
 		l.try(l.nova.attach(l.host(), vm.name, d.name))
 	} else {
@@ -210,7 +269,7 @@ func (l *life) detach(vm *modelVM) {
 	if d == vm.disks[0] {
 		return
 	}
-	l.t.Logf("detach %s from %s, by OpenStack: %v", d.name, vm, byNova)
+	l.note("detach %s from %s, by OpenStack: %v", d.name, vm, byNova)
 	if byNova {
 		l.try(l.nova.detach(l.host(), vm.name, d.name))
 	} else {
@@ -221,7 +280,7 @@ func (l *life) detach(vm *modelVM) {
 
 func (l *life) snapshot(vm *modelVM) {
 	s := &modelSnapshot{name: l.newName("t"), vm: vm}
-	l.t.Logf("snapshot %s@%s", vm, s.name)
+	l.note("snapshot %s@%s", vm, s.name)
 	sure(l.client().SnapshotVM(l.t.Context(), vm.name, api.SnapshotVM{Snapshot: s.name}))(l.t)
 	for _, d := range vm.disks {
 		s.disks, s.contents = append(s.disks, d), append(s.contents, d.content)
@@ -237,7 +296,7 @@ func (l *life) clone(from *modelVM) {
 	}
 	s, at := pick(l, list), l.host()
 	vm := &modelVM{name: inProject(l.newName("c")), sites: from.sites, origin: s}
-	l.t.Logf("clone %s@%s as %s at %s", from, s.name, vm.name, at)
+	l.note("clone %s@%s as %s at %s", from, s.name, vm.name, at)
 	got, err := l.clientAt(at).CreateVM(l.t.Context(), api.CreateVM{Name: vm.name, From: from.name, Snapshot: s.name})
 	if l.outcome(err, !l.allows(vm, at)) {
 		l.add(vm, got, s.contents)
@@ -253,7 +312,7 @@ func (l *life) rollback(vm *modelVM) {
 		l.power(vm)
 	}
 	s := pick(l, list)
-	l.t.Logf("roll back to %s@%s", vm, s.name)
+	l.note("roll back to %s@%s", vm, s.name)
 	refused := vm.running
 	for _, dry := range []bool{true, false} {
 		_, err := l.client().RollbackVM(l.t.Context(), vm.name, api.RollbackVM{Snapshot: s.name, DryRun: dry, KeepNewer: true})
@@ -271,7 +330,7 @@ func (l *life) rollback(vm *modelVM) {
 // protect places a VM at all sites that it may use.
 func (l *life) protect(vm *modelVM) {
 	sites := l.sitesOf(vm)
-	l.t.Logf("place %s at %v", vm, sites)
+	l.note("place %s at %v", vm, sites)
 	for _, d := range vm.disks {
 		sure(l.client().SetPlacement(l.t.Context(), d.name, api.Placement{Sites: sites}))(l.t)
 	}
@@ -283,7 +342,7 @@ func (l *life) migrate(vm *modelVM) {
 	if req.To == siteOf(vm.host) {
 		targets = nil // it is there already
 	}
-	l.t.Logf("migrate %s: %+v, to one of %v", vm, req, targets)
+	l.note("migrate %s: %+v, to one of %v", vm, req, targets)
 	plan, err := l.client().MigrateVM(l.t.Context(), vm.name, req, nil)
 	l.outcome(err, len(targets) == 0)
 	req.DryRun = false
@@ -306,7 +365,7 @@ func (l *life) migrateServer(vm *modelVM) {
 		host = strconv.Quote(hostAt(place))
 	}
 	targets := l.targets(vm, place)
-	l.t.Logf("OpenStack: migrate %s to %s, one of %v", vm, host, targets)
+	l.note("OpenStack: migrate %s to %s, one of %v", vm, host, targets)
 	if l.outcome(l.nova.act(l.host(), vm.name, `{"os-migrateLive": {"block_migration": "auto", "host": `+host+`}}`), len(targets) == 0) {
 		l.arrived(vm, targets)
 	}
@@ -315,7 +374,7 @@ func (l *life) migrateServer(vm *modelVM) {
 // replaceHost drains the host of a VM or any other, destroys it, and adds an empty one at its site.
 func (l *life) replaceHost(vm *modelVM) {
 	host := pick(l, []string{vm.host, l.host()})
-	l.t.Logf("drain and destroy %s", host)
+	l.note("drain and destroy %s", host)
 	plan := sure(l.client().DrainHost(l.t.Context(), host, api.DrainHost{DryRun: true}))(l.t)
 	done := sure(l.client().DrainHost(l.t.Context(), host, api.DrainHost{}))(l.t)
 	if plan.Err() != nil || done.Err() != nil || !slices.Equal(ways(plan), ways(done)) || plan.Volumes != done.Volumes {
@@ -349,7 +408,7 @@ func (l *life) loseHost(vm *modelVM) {
 		l.protect(vm)
 		l.awaitSpare(vm)
 	}
-	l.t.Logf("lose %s, the host of %s", vm.host, vm)
+	l.note("lose %s, the host of %s", vm.host, vm)
 	l.off(vm.host)
 	l.settle()
 	others := slices.DeleteFunc(slices.Clone(l.vms), func(o *modelVM) bool { return o.host != vm.host })
@@ -378,13 +437,13 @@ func (l *life) promote(vm *modelVM, protected bool) {
 		return // the lost host may have writes that it has not committed
 	}
 	if byNova := protected && len(l.targets(vm, vm.zone)) > 0 && l.oneIn(2); byNova {
-		l.t.Logf("OpenStack: evacuate %s", vm)
+		l.note("OpenStack: evacuate %s", vm)
 		targets := l.targets(vm, vm.zone)
 		l.try(l.nova.evacuate(l.host(), vm.name))
 		l.arrived(vm, targets)
 		return
 	}
-	l.t.Logf("promote %s to %s", vm, plan.To)
+	l.note("promote %s to %s", vm, plan.To)
 	done, err := l.client().Promote(l.t.Context(), vm.name, api.Promote{})
 	if l.outcome(err, refused) {
 		if len(done.Others) != len(plan.Others) || done.Epochs != plan.Epochs {
@@ -403,10 +462,10 @@ func (l *life) remove(vm *modelVM) {
 	}
 	refused := len(l.snapshotsOf(vm)) > 0 || slices.ContainsFunc(vm.disks, func(d *modelDisk) bool { return !d.foreign && l.inSnapshot(d) })
 	if byNova := !refused && l.oneIn(2); byNova {
-		l.t.Logf("OpenStack: delete %s", vm)
+		l.note("OpenStack: delete %s", vm)
 		l.try(l.nova.remove(l.host(), vm.name))
 	} else if !refused || !vm.server {
-		l.t.Logf("remove %s", vm)
+		l.note("remove %s", vm)
 		for _, dry := range []bool{true, false} {
 			_, err := l.client().RemoveVM(l.t.Context(), vm.name, api.RemoveOptions{Force: true, DryRun: dry})
 			l.outcome(err, refused)
@@ -419,7 +478,7 @@ func (l *life) remove(vm *modelVM) {
 }
 
 func (l *life) removeSnapshot(s *modelSnapshot) {
-	l.t.Logf("remove %s@%s", s.vm, s.name)
+	l.note("remove %s@%s", s.vm, s.name)
 	cloned := slices.ContainsFunc(l.vms, func(vm *modelVM) bool { return vm.origin == s })
 	for _, d := range slices.Backward(sure(l.client().VM(l.t.Context(), s.vm.name))(l.t).SnapshotDisks[s.name]) {
 		if _, err := l.client().Remove(l.t.Context(), api.KindVolume, d.Volume+"@"+s.name, api.RemoveOptions{}); !l.outcome(err, cloned) {

@@ -178,7 +178,7 @@ func (vm *modelVM) volumes() []string {
 func (l *life) compare() {
 	l.t.Helper()
 	var want, got []string
-	testkit.Wait{Explain: func() { l.t.Logf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n")) }}.Until(l.t, "the cluster equals the model", func() bool {
+	testkit.Wait{Explain: func() { l.note("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n")) }}.Until(l.t, "the cluster equals the model", func() bool {
 		want, got = l.describeModel(), l.describeCluster()
 		return slices.Equal(got, want)
 	})

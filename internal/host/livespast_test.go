@@ -20,7 +20,7 @@ func present(vm *modelVM, name string) *modelSnapshot {
 
 // remember gives a VM a history, and notes the content of its first restore point.
 func (l *life) remember(vm *modelVM) {
-	l.t.Logf("keep the history of %s", vm)
+	l.note("keep the history of %s", vm)
 	first := len(l.history(vm.name).Points) == 0 // a later point may come a second after its writes
 	h := l.keepHistory(l.host(), vm.name, api.HistoryPolicy{KeepMs: time.Hour.Milliseconds()})
 	if first {
@@ -35,7 +35,7 @@ func (l *life) goBack(vm *modelVM) {
 		l.remember(vm)
 	}
 	for to, n := vm.moment, 1+l.rand.IntN(2); to != nil && n > 0; n-- {
-		l.t.Logf("roll %s back to %s", vm, to.name)
+		l.note("roll %s back to %s", vm, to.name)
 		done := sure(l.client().RollbackVM(l.t.Context(), vm.name, api.RollbackVM{Snapshot: to.name, Restart: true}))(l.t)
 		before := present(vm, done.Undo)
 		for i, d := range to.disks {
@@ -53,7 +53,7 @@ func (l *life) undelete(vm *modelVM) {
 	if slices.ContainsFunc(vm.disks, l.inSnapshot) || slices.ContainsFunc(l.vms, func(o *modelVM) bool { return o.apart == vm }) {
 		return
 	}
-	l.t.Logf("remove %s, and bring it back", vm)
+	l.note("remove %s, and bring it back", vm)
 	if vm.server {
 		l.try(l.nova.remove(l.host(), vm.name))
 		vm.server, vm.zone, vm.disks[0].foreign = false, "", true
@@ -68,7 +68,7 @@ func (l *life) undelete(vm *modelVM) {
 func (l *life) drill(vm *modelVM) {
 	l.protect(vm)
 	l.awaitSpare(vm)
-	l.t.Logf("drill %s", vm)
+	l.note("drill %s", vm)
 	l.drilled.Store(vm.name, func(host string, s vmm.Spec) bool {
 		for i, d := range vm.disks {
 			for block, value := range d.content {
@@ -80,7 +80,7 @@ func (l *life) drill(vm *modelVM) {
 		return host != vm.host
 	})
 	var report api.DrillReport
-	testkit.Wait{Explain: func() { l.t.Logf("%+v", report) }}.Until(l.t, "the successor's copy is current, and passes", func() bool {
+	testkit.Wait{Explain: func() { l.note("%+v", report) }}.Until(l.t, "the successor's copy is current, and passes", func() bool {
 		report = sure(l.client().Drill(l.t.Context(), vm.name, api.Drill{WithinMs: 1000}))(l.t)
 		return report.Passed
 	})

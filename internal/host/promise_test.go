@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/api/guard"
 	"scstore/internal/testkit"
+	"scstore/internal/testkit/evidence"
 	"scstore/vmm"
 )
 
@@ -37,6 +38,7 @@ func (f *fleet) flush(host, name string, block int, value byte) {
 	c := f.hosts[host].dial(f.t, name)
 	write(f.t, c, fill(value, scstore.BlockSize), int64(block)*scstore.BlockSize)
 	f.try(errors.Join(c.Flush(f.t.Context()), c.Close()))
+	evidence.Of(f.t).Step("%s has acknowledged and flushed the value %d in block %d of %s", host, value, block, name)
 }
 
 // awaitVerdict waits until every host gives a verdict on the loss of a volume's owner that is as wanted.
@@ -99,6 +101,7 @@ func TestPromise_TheSiteThatAVolumeLeavesKeepsItsCopy(t *testing.T) {
 		next := map[string]string{"a1": "b1", "b1": "a1"}[owner]
 		f.awaitSuccessor("db", next)
 		f.flush(owner, "db", 1, byte(2+i))
+		f.awaitSuccessor("db", next) // on a busy machine, the flush may have gone on without the copy
 		back := f.offAndBack(owner)
 		f.awaitOwner("db", next)
 		f.wantBlock(next, "db", 1, byte(2+i))

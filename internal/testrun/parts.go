@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -33,6 +34,8 @@ var (
 	inRace = []string{"test-all", "race"}
 	// Two processors that run timers of one synctest bubble crash the race detector (golang/go#78156).
 	oneCPU = []string{"-cpu=1"}
+	// Parallel tests mostly wait for timers and for other hosts, so one for each core would leave the cores idle.
+	mostlyWaiting = []string{fmt.Sprint("-parallel=", 2*runtime.GOMAXPROCS(0))}
 
 	forLibvirt = []string{"/etc/libvirt/qemu.conf", "virsh", "virt-install", "nbd-client"}
 )
@@ -71,7 +74,7 @@ var (
 // parts run one after the other, so that tests of whole hosts have the cores to themselves. Split a part of test-all
 // when it takes more than ten minutes on two cores.
 var parts = []part{
-	{name: "quick", targets: inTest, tags: plain, quick: true, has: except(every, slow, endToEnd)},
+	{name: "quick", targets: inTest, tags: plain, quick: true, flags: mostlyWaiting, has: except(every, slow, endToEnd)},
 	{name: "quick-e2e", targets: inTest, tags: plain, quick: true, flags: []string{"-p=1"}, has: except(endToEnd, slow)},
 	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
