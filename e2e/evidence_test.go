@@ -81,7 +81,7 @@ func (c *collector) collect() {
 	for _, s := range running {
 		_ = syscall.Kill(s.PID(), syscall.SIGCONT) // it may have ended meanwhile
 	}
-	clear(c.servers)
+	c.servers = map[string][]*e2e.Server{}
 }
 
 func (c *collector) ask(args ...string) {

@@ -144,7 +144,7 @@ func check() error {
 		}
 		for _, change := range changes {
 			if !slices.Contains(accepted, change) {
-				fmt.Printf("since %s: %s\n", filepath.Base(filepath.Dir(name)), change)
+				fmt.Fprintf(os.Stderr, "since %s: %s\n", filepath.Base(filepath.Dir(name)), change)
 				broken++
 			}
 		}
