@@ -277,11 +277,13 @@ func (s *Server) reply(w http.ResponseWriter, r *http.Request, status int, v any
 // fail writes an error.
 func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 	e, status := NewError(err)
-	level := slog.LevelDebug
+	// The path and the error repeat what the client has sent, which may be a secret in the wrong place. So only the error of
+	// a fault in this host is logged.
 	if e.Code == CodeInternal {
-		level = slog.LevelError
+		s.log.Error("request refused", "method", r.Method, "route", r.Pattern, "code", e.Code, "err", err)
+	} else {
+		s.log.Debug("request refused", "method", r.Method, "route", r.Pattern, "code", e.Code)
 	}
-	s.log.Log(r.Context(), level, "request refused", "method", r.Method, "path", r.URL.Path, "code", e.Code, "err", err)
 	writeJSON(w, status, e)
 }
 
