@@ -127,7 +127,7 @@ var layers = map[string][]string{
 	"e2e/demo":                          {"e2e", "internal/api"},
 	"e2e/loopback":                      {},
 	"sim/wan":                           {"."},
-	"cmd/scstore":                       {".", "internal/api", "internal/bench", "internal/storage/diskfile", "internal/host", "internal/storage/qemuimg", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/compute/vmfile", "internal/base/workdir", "internal/compute/libvirt", "nbd", "nbd/kernel", "sim/days", "vmm", "internal/base/wallclock", "internal/storage/users", "internal/cluster/logtext"},
+	"cmd/scstore":                       {".", "internal/api", "internal/bench", "internal/storage/diskfile", "internal/host", "internal/storage/qemuimg", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/compute/vmfile", "internal/base/workdir", "internal/compute/libvirt", "nbd", "nbd/kernel", "sim/days", "vmm", "internal/base/wallclock", "internal/storage/users", "internal/cluster/logtext", "internal/base/logging"},
 	"propagate/quicnet/authority":       {".", "fs/block/disk", "internal/base/shell"},
 	"propagate/quicnet":                 {".", "internal/base/invariant", "internal/base/wallclock", "propagate/quicnet/authority"},
 	"propagate/quicnet/raftnet":         {".", "propagate/quicnet", "propagate/quicnet/authority"},
@@ -202,7 +202,7 @@ var libraries = map[string][]string{
 	"golang.org/x/exp":                        {"internal/apicheck"},
 	"golang.org/x/tools":                      {"internal/apicheck"},
 	"golang.org/x/term":                       {"cmd/scstore"},
-	"golang.org/x/time":                       {"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/api/audit", "net/overlay", "internal/backup/target"},
+	"golang.org/x/time":                       {"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/api/audit", "net/overlay", "internal/backup/target", "internal/storage/replica"},
 }
 
 func TestLayers_ImportsPointInward(t *testing.T) {

@@ -4,7 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"os/signal"
 	"strings"
+	"syscall"
+
+	"scstore/internal/base/logging"
 
 	"scstore"
 )
@@ -56,4 +61,12 @@ func (e *environ) logger() *slog.Logger {
 		return slog.New(slog.NewJSONHandler(e.stderr, o))
 	}
 	return slog.New(slog.NewTextHandler(e.stderr, o))
+}
+
+// protectFromLogReader keeps a host running if the reader of its standard error stalls or ends.
+func protectFromLogReader(e *environ) {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // children would inherit an ignored signal
+	e.stderr = &logging.Output{To: e.stderr, Dropped: func(lines int) {
+		e.logger().Warn("lines are missing here, because the log was not being read; scstore support has the latest", "lines", lines)
+	}}
 }

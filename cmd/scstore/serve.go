@@ -85,6 +85,7 @@ func newServe(e *environ) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			protectFromLogReader(e)
 			o, err := flags.options(e)
 			if err != nil {
 				return err
