@@ -53,8 +53,8 @@ func openStopped(ctx context.Context, dir string, o ClusterOptions, groups []Gro
 		return nil, err
 	}
 	o.Transport, o.ElectionTicks, o.PreferInterval = deafFactory{}, checkTicks, time.Hour
-	o.FS = vfs.Default                // free space does not matter: nothing is written
-	o.SnapshotEntries = math.MaxInt32 // a snapshot would remove the entries that somebody may want to read
+	o.FS = orDefault[vfs.FS](o.FS, vfs.Default) // free space does not matter: nothing is written
+	o.SnapshotEntries = math.MaxInt32           // a snapshot would remove the entries that somebody may want to read
 	for _, g := range groups {
 		o.Groups = append(o.Groups, Group{ID: g.ID, Replica: g.Replica, NonVoting: g.NonVoting})
 	}

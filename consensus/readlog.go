@@ -4,10 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"sync"
 
 	"github.com/lni/dragonboat/v4"
 	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/lni/vfs"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -38,7 +43,7 @@ type LoggedMember struct {
 }
 
 // ReadLog reads the entries in the folder of a Cluster that no process has open. It applies them again to learn their
-// results. Errors: those of Check.
+// results. It changes nothing in the folder. Errors: those of Check.
 func ReadLog(ctx context.Context, dir string, cluster scstore.ClusterID, disk scstore.StoreID, groups []Group) (logs []GroupLog, err error) {
 	type place struct {
 		group scstore.GroupID
@@ -51,7 +56,14 @@ func ReadLog(ctx context.Context, dir string, cluster scstore.ClusterID, disk sc
 		defer mu.Unlock()
 		results[place{g, index}] = list
 	}
-	c, err := openStopped(ctx, dir, ClusterOptions{Cluster: cluster, Disk: disk, applied: applied}, groups)
+	if dir, err = filepath.Abs(dir); err != nil {
+		return nil, err
+	}
+	copied, err := copyToMemory(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // openStopped explains that
+		return nil, err
+	}
+	c, err := openStopped(ctx, dir, ClusterOptions{Cluster: cluster, Disk: disk, FS: copied, applied: applied}, groups)
 	if err != nil {
 		return nil, err
 	}
@@ -69,6 +81,36 @@ func ReadLog(ctx context.Context, dir string, cluster scstore.ClusterID, disk sc
 		logs = append(logs, log)
 	}
 	return logs, nil
+}
+
+// copyToMemory returns a copy of a folder under the same path. The library rewrites files when it opens them, and the
+// folder may be evidence, or on a disk that is full or read-only.
+func copyToMemory(dir string) (vfs.FS, error) {
+	memory := vfs.NewMem()
+	return vfs.Wrap(roomy{memory}, noErrors{}), fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		path := filepath.Join(dir, name)
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir():
+			return memory.MkdirAll(path, 0o700)
+		case name == ballastName:
+			return nil
+		}
+		content, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		return writeSmall(memory, path, content)
+	})
+}
+
+// roomy reports free space, without which the library prints errors.
+type roomy struct{ vfs.FS }
+
+func (roomy) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	const plenty = 1 << 40
+	return vfs.DiskUsage{AvailBytes: plenty, TotalBytes: plenty}, nil
 }
 
 func readGroup(ctx context.Context, c *Cluster, id scstore.GroupID) (GroupLog, error) {

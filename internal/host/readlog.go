@@ -2,12 +2,12 @@ package host
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"scstore/fs/block/disk"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/logtext"
+	"scstore/internal/storage/folder"
 	"scstore/internal/storage/volumes"
 )
 
@@ -17,14 +17,14 @@ func ReadLog(ctx context.Context, o Options, volume string) (groups []logtext.Gr
 	if o, err = o.withDefaults(); err != nil {
 		return nil, err
 	}
-	h := newHost(o)
-	defer func() { err = errors.Join(err, h.Close()) }()
-	if err := h.openFolder(false); err != nil {
-		return nil, disk.Explain(err)
+	store, lock, err := folder.LockForReading(o.Dir)
+	if err != nil {
+		return nil, err
 	}
-	logs, err := cluster.ReadLog(ctx, o.Dir, h.folder.ID)
+	defer lock.Close()
+	logs, err := cluster.ReadLog(ctx, o.Dir, store)
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster log: %w", disk.Explain(err))
 	}
-	return logtext.Describe(logs, volumes.SavedNames(o.Dir, h.log), volume)
+	return logtext.Describe(logs, volumes.SavedNames(o.Dir, o.Logger), volume)
 }

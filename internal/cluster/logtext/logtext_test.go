@@ -46,7 +46,7 @@ func TestDescribe_SelectsThePartsOfABatchThatConcernAVolume(t *testing.T) {
 		meta.SetPlacement{ID: db, Placement: meta.Placement{Sites: []meta.SiteID{"b"}, Mode: meta.ModeSync, MaxLagMs: 1500}},
 	}}, meta.Result{Code: meta.CodeOK, Each: []meta.Result{ok, {Code: meta.CodeFenced}, ok, ok}})
 	saved := map[scstore.VolumeID]string{db: "my\tdb"}
-	for _, volume := range []string{"my\tdb", db.String()} {
+	for _, volume := range []string{"my\tdb", db.String(), "01000000"} {
 		groups, err := Describe(logs, saved, volume)
 		if err != nil {
 			t.Fatal(err)

@@ -3,6 +3,7 @@ package logtext
 import (
 	"cmp"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -85,13 +86,19 @@ func (n *names) pathOf(folder scstore.VolumeID, name string) string {
 	return path.Join(cmp.Or(present, n.volumes[folder]), name)
 }
 
-// idsOf returns the volumes that a name or an id may stand for.
+// idsOf returns the volumes that a name, an id or its beginning may stand for.
 func (n *names) idsOf(text string) []scstore.VolumeID {
 	var id scstore.VolumeID
 	if id.UnmarshalText([]byte(text)) == nil {
 		return append([]scstore.VolumeID{id}, n.bearers[text]...)
 	}
-	return n.bearers[strings.TrimPrefix(text, "/")]
+	ids := slices.Clone(n.bearers[strings.TrimPrefix(text, "/")])
+	for id := range n.volumes {
+		if len(text) >= shortIDDigits && strings.HasPrefix(id.String(), text) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 func (n *names) host(d scstore.DiskID) string { return word(cmp.Or(n.hosts[d], string(d))) }

@@ -134,6 +134,12 @@ func (d *description) ofNames(op meta.Op) string {
 	case meta.Unlink:
 		d.mention(op.ID)
 		return fmt.Sprintf("remove the name %s at %s", word(d.pathOf(op.Folder, op.Name)), date(time.Unix(0, op.AtNs)))
+	case meta.Purge:
+		return fmt.Sprintf("purge %s, which has been in the trash since %s", d.volume(op.ID), date(time.UnixMilli(op.AtMs)))
+	case meta.TakeFromTrash:
+		return fmt.Sprintf("bring back %s, which has been in the trash since %s", d.volume(op.ID), date(time.UnixMilli(op.AtMs)))
+	case meta.DropPoints:
+		return fmt.Sprintf("drop the restore points of %s from %s", d.volume(op.ID), d.value("AtMs", reflect.ValueOf(op.AtMs)))
 	case meta.Rename:
 		to := d.pathOf(op.ToFolder, op.ToName)
 		d.mention(d.bearers[to]...)
