@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -79,6 +80,9 @@ var unreached = []string{
 	"snapshot chunk processing failed: %v",
 }
 
+// misleading lists messages of the library that are not true here: the transport has its own TLS, and logFS injects no errors.
+var misleading = []string{"mutual TLS disabled", "filesystem error injection mode"}
+
 // raftLogger passes the library's messages to slog. Its infos and warnings become debug
 // messages, because they describe its internals, such as an election at each start.
 type raftLogger struct{ part string }
@@ -88,6 +92,9 @@ func (raftLogger) SetLevel(logger.LogLevel) {}
 func (l raftLogger) log(level slog.Level, format string, args []any, more ...any) {
 	sink := raftLogSink.Load()
 	if sink == nil || !sink.log.Enabled(context.Background(), level) {
+		return
+	}
+	if slices.ContainsFunc(misleading, func(prefix string) bool { return strings.HasPrefix(format, prefix) }) {
 		return
 	}
 	sink.log.Log(context.Background(), level, "raft", append([]any{"part", l.part, "text", fmt.Sprintf(format, args...)}, more...)...)

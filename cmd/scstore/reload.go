@@ -123,7 +123,7 @@ func (r *runningConfig) follow(ctx context.Context, signals <-chan os.Signal, h 
 		} else if later != nil {
 			log.Warn("the configuration was read again, and some changes need a restart", "keys", strings.Join(later, ","))
 		} else {
-			log.Info("the configuration was read again", "log_level", r.e.level.Level())
+			log.Log(ctx, max(slog.LevelInfo, min(r.e.level.Level(), slog.LevelWarn)), "the configuration was read again", "log_level", r.e.level.Level())
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -105,9 +106,18 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 			taken = "soon: " + h.AtRisk.Why
 		}
 		fmt.Fprintf(w, "%s%s/%s\t%d\t%.2f\t%s\t%s\t%s\t%s\t%s\t%s\n", header, h.Site, h.Name, h.CPUs, h.Load,
-			humanSize(h.MemoryBytes), humanSize(h.VMMemoryBytes), humanSize(h.FreeBytes), priceText(h.PricePerHour), taken, cmp.Or(h.Version, "0.4 or earlier"))
+			humanSize(h.MemoryBytes), humanSize(h.VMMemoryBytes), humanSize(h.FreeBytes), priceText(h.PricePerHour), taken, versionOf(h, hosts))
 		header = ""
 	}
+}
+
+// versionOf returns the version of a host. Releases up to 0.4 neither say their own nor pass on those of others.
+func versionOf(h api.Peer, all []api.Peer) string {
+	passedOn := slices.ContainsFunc(all, func(p api.Peer) bool { return p.Here && p.Figures != nil && p.Version != "" })
+	if h.Here || passedOn {
+		return cmp.Or(h.Version, "0.4 or earlier")
+	}
+	return "unknown"
 }
 
 func printHosts(w io.Writer, hosts []api.Peer) {

@@ -36,7 +36,7 @@ func raise(ctx context.Context, c *Cluster, g meta.GroupID, level meta.Level, he
 	if _, err := c.Propose(ctx, g, meta.SetLevel{Level: level}); err != nil {
 		return false, err
 	}
-	c.log.Info("earlier releases cannot join this cluster any more", "group", uint64(g), "level", uint64(level))
+	c.log.Info("earlier releases cannot join this cluster any more", "group", uint64(g), "feature_level", uint64(level))
 	return true, nil
 }
 
@@ -59,7 +59,7 @@ func (c *Cluster) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level
 	}
 	if errors.Is(err, scstore.ErrBusy) {
 		c.unraised.Store(new(time.Now()))
-		c.log.Warn("the cluster keeps the rules of an earlier release", "level", uint64(level), "err", err)
+		c.log.Warn("the cluster keeps the rules of an earlier release", "feature_level", uint64(level), "err", err)
 	}
 	return err == nil
 }

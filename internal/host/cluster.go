@@ -40,6 +40,7 @@ func (h *Host) openLog(ctx context.Context) (*cluster.Cluster, error) {
 func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error) {
 	h.cluster, h.names = log, catalog.New(log, h.log)
 	h.journal.NameWith(cluster.LogNames{Cluster: log}.Of)
+	h.log.Info("the host starts", "host", log.Disk(), "version", h.o.Version, "after_unclean_stop", h.folder.Used() && !h.folder.ClosedWell(h.blocks))
 	h.networks = h.openNetworks()
 	h.Outside = network.NewOutside(h.networks)
 	h.parts = append(h.parts, part{close: log.Close}, part{close: h.networks.Close}, part{close: h.closeVolumes}) // volumes close first, because they still need the network
@@ -108,7 +109,7 @@ func (h *Host) catchUp(ctx context.Context) error {
 			return failure
 		}
 		if err != nil {
-			h.log.Warn("serving the state of the last stop", "group", uint64(g), "err", err)
+			h.log.Warn("no leader has answered yet, so this host begins with the state of its last stop", "group", uint64(g), "err", err)
 			break
 		}
 	}

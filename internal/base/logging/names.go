@@ -36,12 +36,13 @@ type sighting struct {
 // explain turns volume=ID into volume=NAME volume_id=ID. Within a longer text, an ID becomes NAME (ID).
 func (n *names) explain(attr slog.Attr, now time.Time, routine bool) []slog.Attr {
 	kind := attr.Value.Kind()
-	if kind != slog.KindString && kind != slog.KindAny || strings.HasSuffix(attr.Key, idSuffix) {
+	if kind != slog.KindString && kind != slog.KindAny {
 		return []slog.Attr{attr}
 	}
 	text := attr.Value.String()
 	if isID(text) {
-		if name := n.of(text, now, routine); name != "" {
+		name := n.of(text, now, routine) // also for a line that has the name already, so that it is remembered
+		if name != "" && !strings.HasSuffix(attr.Key, idSuffix) {
 			return []slog.Attr{slog.String(attr.Key, name), slog.String(attr.Key+idSuffix, text)}
 		}
 		return []slog.Attr{attr}

@@ -341,6 +341,7 @@ func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
 			return err
 		}
 		if refusedAt = cmp.Or(refusedAt, s.now()); !s.space.makeRoom(d.revoked, d.r, gains, refusedAt) {
+			s.space.refusals.Do(func() { s.log.Error("writes are refused", "volume", d.r.id, "reason", err) })
 			return err
 		}
 	}

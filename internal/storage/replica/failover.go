@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -130,9 +131,12 @@ func (s *Set) lapsed(id scstore.VolumeID, l core.Lapse) {
 		return
 	}
 	var ids []scstore.VolumeID
+	var owner meta.DiskID
 	longest := true
 	if err := s.o.Log.View(r.groupID(), func(st *meta.State) {
 		ids = st.Together(id)
+		tenure, _ := st.Holder(id)
+		owner = cmp.Or(tenure.Holder, st.ProtectionOf(id).Last.From)
 		longest = !slices.ContainsFunc(ids, func(o scstore.VolumeID) bool { return st.ProtectionOf(o).AcceptedMs > st.ProtectionOf(id).AcceptedMs })
 	}); err != nil || !longest {
 		return
@@ -145,7 +149,7 @@ func (s *Set) lapsed(id scstore.VolumeID, l core.Lapse) {
 	if !s.take(s.slots.takeovers, func(ctx context.Context) {
 		err := s.mover.TakeOver(ctx, move.Succession{Group: r.groupID(), Lapsed: id, Volumes: ids, Fence: l.Fence, N: l.Last.N, Ago: s.o.LeaseClock() - l.Last.At, Waited: l.At - l.Last.At})
 		if told := first.forks.refusal.Swap(&err); err != nil && ctx.Err() == nil && (told == nil || *told == nil || (*told).Error() != err.Error()) {
-			s.log.Warn("the owner's lease is over, and the volume is not taken over", "volume", id, "reason", err)
+			s.log.Warn("the owner's lease seems to be over, but the volume is not taken over", "volume", id, "owner", owner, "reason", err)
 		}
 		first.forks.takeoverAt.Store(int64(s.now() + takeoverPause))
 	}) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+	"golang.org/x/time/rate"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -49,6 +50,7 @@ type reclaimer struct {
 	drained, overdue atomic.Bool                 // see core.Space
 	gains            atomic.Uint64               // counts the times that data were let go
 
+	refusals rate.Sometimes // limits the log lines about refused writes
 	raising  retry.Backoff
 	counting singleflight.Group // lets the parallel writes of copies share one count
 

@@ -138,6 +138,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	s.facts = &facts.Keeper{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
+	s.space.refusals.Interval = time.Minute
 	s.mover = s.newMover()
 	if err := s.load(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())

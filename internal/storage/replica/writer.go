@@ -299,7 +299,7 @@ func (w *writer) surrender() error {
 		r.facts = old
 		return err
 	}
-	r.set.log.Warn("the right to write was lost to a promote: what was written here is kept", "volume", r.id, "fence", uint64(fence), "at", left.Head.String())
+	r.set.log.Warn("the right to write was lost; any writes that the new owner lacks become a branch, which scstore volume info lists", "volume", r.id, "fence", uint64(fence), "at", left.Head.String())
 	return nil
 }
 

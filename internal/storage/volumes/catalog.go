@@ -193,7 +193,8 @@ func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v
 	if err != nil {
 		return v, fmt.Errorf("rename %q: %w", name, err)
 	}
-	c.Logger.Info("renamed", "from", name, "to", to)
+	renamed, _ := c.Tree.Resolve(to) // the id is zero if the name is gone again
+	c.Logger.Info("renamed", "from", name, "to", to, "volume_id", renamed.ID)
 	if inode, missing := c.Tree.Resolve(to); missing == nil && inode.Type == scstore.FileFolder {
 		v = api.Volume{Name: to, Kind: api.KindFolder, ID: inode.ID}
 	} else {

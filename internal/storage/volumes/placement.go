@@ -33,7 +33,7 @@ func (pl *Placements) SetPlacement(ctx context.Context, name string, p api.Place
 		return api.Placement{}, fmt.Errorf("place %q: %w", name, err)
 	}
 	set, err := pl.placement(ctx, e)
-	pl.Logger.Info("placement set", "volume", name, "sites", strings.Join(set.Sites, ","), "mode", set.Mode)
+	pl.Logger.Info("placement set", "volume", name, "volume_id", e.ID, "sites", strings.Join(set.Sites, ","), "mode", set.Mode)
 	set.Warnings = warnings
 	return set, err
 }

@@ -154,7 +154,7 @@ func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal
 	if p.snap != nil {
 		rm.advance(ctx, p.ID)
 	}
-	rm.Logger.Info("removed", "kind", string(p.kind()), "volume", p.name(), "volume_id", p.ID, "connections", out.ClosedConns)
+	rm.Logger.Info("removed", "kind", string(p.kind()), "volume", p.name(), "volume_id", p.ID, "in_trash", label != nil, "connections", out.ClosedConns)
 	return out, nil
 }
 
