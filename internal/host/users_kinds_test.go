@@ -8,12 +8,12 @@ import (
 	"os/exec"
 	"path"
 	"strings"
-	"syscall"
 	"testing"
 
 	"scstore"
 	"scstore/fs/fusefs"
 	"scstore/internal/api"
+	"scstore/internal/compute/confine"
 	"scstore/internal/storage/files"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/replica"
@@ -59,8 +59,8 @@ func qemuUser(t *testing.T, h running, kind api.UserKind, export string, writes 
 	disk := fmt.Sprintf(`{"driver":"nbd","node-name":"disk","server":{"type":"unix","path":%q},"export":%q,"read-only":%t,"reconnect-delay":2}`, h.o.nbdAddr.Address, export, !writes)
 	cmd := exec.CommandContext(t.Context(), "qemu-system-x86_64", append(strings.Fields(guestOptions[kind]), "-M", "none", "-nodefaults", "-display", "none", "-monitor", "stdio", "-blockdev", disk)...)
 	in, out := sure(cmd.StdinPipe())(t), bufio.NewReader(sure(cmd.StdoutPipe())(t))
-	cmd.Stderr, cmd.SysProcAttr = t.Output(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	sure(0, cmd.Start())(t)
+	cmd.Stderr = t.Output()
+	sure(0, confine.StartHelper(cmd, nil))(t)
 	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test has killed it
 	answer := func() (said string) {
 		for !strings.HasSuffix(said, "(qemu)") {
