@@ -43,12 +43,19 @@ func buildAndRun(m *testing.M) int {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	program = filepath.Join(dir, "scstore")
-	if err := build(program); err != nil {
+	// A value on the command line overrides this one.
+	if err := flag.Set("test.parallel", strconv.Itoa(testsPerCore*runtime.GOMAXPROCS(0))); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	// A value on the command line overrides this one.
-	if err := flag.Set("test.parallel", strconv.Itoa(testsPerCore*runtime.GOMAXPROCS(0))); err != nil {
+	flag.Parse()
+	// The quick tests have compiled all packages with the tag plants already, and no bug is planted unless a test sets it.
+	// The other tests get the program as it is released.
+	var tags []string
+	if testing.Short() {
+		tags = []string{"-tags=plants"}
+	}
+	if err := build(program, tags...); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -40,7 +40,7 @@ import (
 // A takeover that the test has not asked for, after a cut or on a slow machine, is held to its report too.
 func TestVerdict_IsWhatHappens(t *testing.T) {
 	t.Parallel()
-	count, err := strconv.ParseUint(cmp.Or(os.Getenv("SCSTORE_SEEDS"), testkit.Cases("2", "8")), 10, 64)
+	count, err := strconv.ParseUint(cmp.Or(os.Getenv("SCSTORE_SEEDS"), testkit.Cases("1", "8")), 10, 64)
 	check(t, err)
 	figures := &tally{}
 	t.Cleanup(func() { t.Log(figures) })

@@ -34,8 +34,8 @@ var (
 	inRace = []string{"test-all", "race"}
 	// Two processors that run timers of one synctest bubble crash the race detector (golang/go#78156).
 	oneCPU = []string{"-cpu=1"}
-	// Parallel tests mostly wait for timers and for other hosts, so one for each core would leave the cores idle.
-	mostlyWaiting = []string{fmt.Sprint("-parallel=", 2*runtime.GOMAXPROCS(0))}
+	// Many tests mostly wait for timers and for other hosts. With one test or package for each core, the cores would idle.
+	mostlyWaiting = []string{fmt.Sprint("-parallel=", 2*runtime.GOMAXPROCS(0)), fmt.Sprint("-p=", runtime.GOMAXPROCS(0)+1)}
 
 	forLibvirt = []string{"/etc/libvirt/qemu.conf", "virsh", "virt-install", "nbd-client"}
 )

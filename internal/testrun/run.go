@@ -94,7 +94,8 @@ func (c call) goTest(wanted []id, args []string) (result, error) {
 	gotestsum := []string{
 		"go", "tool", "-modfile=internal/tools/go.mod", "gotestsum", "--format=pkgname", "--jsonfile=" + name, "--raw-command", "--", "env",
 	}
-	failed := execute(nil, slices.Concat(gotestsum, c.command(), []string{"-json"}, args)...)
+	// The compiler and the linker are faster if they collect garbage less often. The tests keep the usual pace.
+	failed := execute([]string{"GOGC=400"}, slices.Concat(gotestsum, c.command(), []string{"-json", "-exec=env -u GOGC"}, args)...)
 	log, err := os.Open(name)
 	if err != nil {
 		return result{}, cmp.Or(failed, err)
