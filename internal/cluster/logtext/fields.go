@@ -22,12 +22,12 @@ var harmless = []string{"Name", "Snapshot", "Target", "Project", "Network", "Net
 
 // choices names the values of enumerations that have no String method.
 var choices = map[reflect.Type][]string{
-	reflect.TypeOf(meta.ModeSync):     {meta.ModeLazy: "lazy", meta.ModeAsync: "async", meta.ModeSync: "sync"},
-	reflect.TypeOf(meta.FailoverAuto): {meta.FailoverManual: "manual", meta.FailoverAuto: "auto"},
-	reflect.TypeOf(meta.PinRead):      {meta.PinRead: "for a reader", meta.PinJump: "for a transfer"},
-	reflect.TypeOf(meta.PointUndo):    {meta.PointTimed: "policy", meta.PointUndo: "rollback", meta.PointDrill: "drill"},
-	reflect.TypeOf(meta.RestartNo):    {meta.RestartNo: "no", meta.RestartOnFailure: "on-failure", meta.RestartAnywhere: "anywhere"},
-	reflect.TypeOf(meta.VMRunning):    {meta.VMStopped: "stopped", meta.VMRunning: "running", meta.VMMoving: "moving", meta.VMFailed: "failed", meta.VMMigrating: "migrating"},
+	reflect.TypeFor[meta.Mode]():      {meta.ModeLazy: "lazy", meta.ModeAsync: "async", meta.ModeSync: "sync"},
+	reflect.TypeFor[meta.Failover]():  {meta.FailoverManual: "manual", meta.FailoverAuto: "auto"},
+	reflect.TypeFor[meta.PinKind]():   {meta.PinRead: "for a reader", meta.PinJump: "for a transfer"},
+	reflect.TypeFor[meta.PointKind](): {meta.PointTimed: "policy", meta.PointUndo: "rollback", meta.PointDrill: "drill"},
+	reflect.TypeFor[meta.VMRestart](): {meta.RestartNo: "no", meta.RestartOnFailure: "on-failure", meta.RestartAnywhere: "anywhere"},
+	reflect.TypeFor[meta.RunState]():  {meta.VMStopped: "stopped", meta.VMRunning: "running", meta.VMMoving: "moving", meta.VMFailed: "failed", meta.VMMigrating: "migrating"},
 }
 
 var (
