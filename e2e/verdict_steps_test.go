@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"scstore/internal/api"
@@ -262,10 +263,11 @@ func (w *trial) drain(host string, switchOff bool) {
 	w.meet()
 }
 
-// shutDown stops a host, which may have to cut off a flush that waits for a copy.
+// shutDown stops a host, which may have to cut off a flush that waits for a copy. A stop that times out has the same
+// exit code, and is a failure.
 func (w *trial) shutDown(host string) error {
 	const exitBusy = 8
-	if err := w.sites.Stop(host); exitCode(err) != exitBusy {
+	if err := w.sites.Stop(host); exitCode(err) != exitBusy || strings.Contains(err.Error(), "not done after") {
 		return err
 	}
 	return nil

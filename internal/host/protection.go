@@ -30,7 +30,7 @@ func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, e
 	return folder, err
 }
 
-// Measure returns what this host has measured, its version, and whether its disk is full.
+// Measure returns this host's measurements. It adds the program's version, and says whether the disk is full.
 func (h *Host) Measure(ctx context.Context, brief bool) (api.Measurements, error) {
 	m, err := h.scheduling.Measure(ctx, brief)
 	m.Full = h.diskIsFull()
