@@ -25,15 +25,10 @@ func runChecker(t *testing.T, commit string, archives ...string) {
 	}
 }
 
-func TestRelease_FolderOfFormat2(t *testing.T) {
-	t.Parallel()
-	runChecker(t, "ae9b4aa", "alone-killed")
-}
-
 //test:slow
-func TestRelease_OtherFoldersOfFormat2(t *testing.T) {
+func TestRelease_FoldersOfFormat2(t *testing.T) {
 	t.Parallel()
-	runChecker(t, "ae9b4aa", "alone-clean", "cluster-clean", "cluster-killed")
+	runChecker(t, "ae9b4aa", "alone-clean", "alone-killed", "cluster-clean", "cluster-killed")
 }
 
 // thirdRelease is the commit of release 0.3.

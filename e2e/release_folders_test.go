@@ -60,22 +60,26 @@ type archivedVolume struct {
 // newRelease is a commit that is recorded before the tests: make release-data.
 var newRelease = flag.String("release.commit", "", "record this commit in "+releaseData)
 
-// TestRelease_FoldersOpenWhole starts this program on the folders of the first release.
+// TestRelease_FoldersOpenWhole starts this program on the folders that the first release left when it was killed.
 func TestRelease_FoldersOpenWhole(t *testing.T) {
 	t.Parallel()
-	checkFolders(t, func(commit string) bool { return commit == firstRelease })
+	checkFolders(t, killedInFirstRelease)
+}
+
+func killedInFirstRelease(commit, name string) bool {
+	return commit == firstRelease && strings.HasSuffix(name, "-killed")
 }
 
 //test:slow
-func TestRelease_FoldersOfLaterReleasesOpenWhole(t *testing.T) {
+func TestRelease_OtherFoldersOpenWhole(t *testing.T) {
 	t.Parallel()
 	if *newRelease != "" {
 		makeRelease(t, *newRelease)
 	}
-	checkFolders(t, func(commit string) bool { return commit != firstRelease })
+	checkFolders(t, func(commit, name string) bool { return !killedInFirstRelease(commit, name) })
 }
 
-func checkFolders(t *testing.T, wanted func(commit string) bool) {
+func checkFolders(t *testing.T, wanted func(commit, name string) bool) {
 	manifests, err := filepath.Glob(filepath.Join(releaseData, "*", manifestName))
 	check(t, err)
 	if len(manifests) == 0 {
@@ -84,8 +88,6 @@ func checkFolders(t *testing.T, wanted func(commit string) bool) {
 	for _, manifest := range manifests {
 		if _, err := os.Stat(filepath.Join(filepath.Dir(manifest), checkerName)); err == nil {
 			continue // see runChecker
-		} else if !wanted(filepath.Base(filepath.Dir(manifest))) {
-			continue
 		}
 		text, err := os.ReadFile(manifest)
 		check(t, err)
@@ -93,6 +95,9 @@ func checkFolders(t *testing.T, wanted func(commit string) bool) {
 		check(t, json.Unmarshal(text, &all))
 		dir := filepath.Dir(manifest)
 		for name, want := range all {
+			if !wanted(filepath.Base(dir), name) {
+				continue
+			}
 			t.Run(filepath.Base(dir)+" "+name, func(t *testing.T) {
 				t.Parallel()
 				m := newMachine(t, "another")

@@ -316,13 +316,24 @@ func TestApply_WalksThroughNoMap(t *testing.T) {
 }
 
 func TestApply_IsTheSameEverywhere(t *testing.T) {
-	const histories, commands = 600, 250
+	compareHistories(t, 100)
+}
+
+// compareHistories applies random histories at two hosts, and counts how often each command was applied and refused.
+func compareHistories(t *testing.T, histories uint64) map[string]map[bool]int {
+	const commands = 250
 	answers := map[string]map[bool]int{}
-	for seed := range uint64(histories) {
+	for seed := range histories {
 		if err := twoHosts(t, seed, commands, meta.BugNone, answers); err != nil {
 			t.Fatal(err)
 		}
 	}
+	return answers
+}
+
+//test:slow
+func TestApply_IsTheSameForEveryCommandAndItsRefusal(t *testing.T) {
+	answers := compareHistories(t, 600)
 	for kind := range uint8(255) {
 		op := meta.NewOp(kind)
 		if _, opens := op.(meta.OpenSession); op != nil && !opens && (answers[fmt.Sprintf("%T", op)][true] == 0 || answers[fmt.Sprintf("%T", op)][false] == 0) {

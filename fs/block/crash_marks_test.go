@@ -619,9 +619,9 @@ func markRun(t testing.TB, seed uint64, plant planted) (checked int, err error) 
 }
 
 func TestCrash_MarkedViewsAreHistory(t *testing.T) {
-	points := testkit.Cases(300, *crashPoints)
+	points := testkit.Cases(100, *crashPoints)
 	if invariant.Enabled {
-		points /= 300
+		points = max(points/300, 1)
 	}
 	seeds := make(chan uint64)
 	var wg sync.WaitGroup

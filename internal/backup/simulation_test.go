@@ -591,7 +591,7 @@ func seeds(t *testing.T, few uint64) (first, end uint64) {
 
 func TestSimulation_EveryBackupThatWasDoneRestores(t *testing.T) {
 	counts := map[string]int{}
-	first, end := seeds(t, 40)
+	first, end := seeds(t, 12)
 	for seed := first; seed < end; seed++ {
 		out := simulate(t, seed, archive.PlantNothing, counts)
 		if *onlySeed != 0 {

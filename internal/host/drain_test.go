@@ -19,6 +19,8 @@ func kinds(list []api.Dependent) (out []api.DependentKind) {
 }
 
 // The first host of one site has the VM that people have after a week, and the only copy of other things.
+//
+//test:slow
 func TestDrain_TheHostCanBeSwitchedOff(t *testing.T) {
 	t.Parallel()
 	f, ctx := newFleet(t, "a1"), t.Context()
