@@ -101,7 +101,7 @@ func (s *Store) Stats() Stats {
 	st.SpareSegments, st.Full = len(s.pool.spares), len(s.pool.spares) <= s.pool.level(reserveDiscards) && s.pool.exhausted()
 	st.ReusableBytes = int64(len(s.pool.free)) * s.segmentBytes()
 	s.pool.mu.Unlock()
-	st.ReusableBytes += max(st.LogBytes-st.LiveBytes-st.LogBytes/headerShare, 0)
+	st.ReusableBytes += s.cleanableBytes()
 	return st
 }
 
@@ -118,6 +118,19 @@ func (s *Store) logSpace() (logBytes, liveBytes int64) {
 		}
 	}
 	return logBytes, liveBytes
+}
+
+// cleanableBytes returns what the cleaner can gain. It adds up segment by segment, so that the removal of a small
+// volume shows in a large store.
+func (s *Store) cleanableBytes() (sum int64) {
+	s.mapMu.RLock()
+	defer s.mapMu.RUnlock()
+	for _, g := range s.segments {
+		if live := max(g.live.Load(), 0); g.stream == streamLog {
+			sum += max(int64(g.used())-live-live/(headerShare-1), 0) * scstore.BlockSize
+		}
+	}
+	return sum
 }
 
 // headerShare is the part of the log that headers and nearly full segments may waste:
