@@ -67,6 +67,18 @@ func (m *model) view(tag scstore.Tag) moment {
 	return m.marks[tag]
 }
 
+// showsAlone reports whether a mark other than the newest is the only view with its version of a block.
+func (m *model) showsAlone(mark moment, b uint64) bool {
+	views, newest := 0, true
+	for _, other := range m.marks {
+		if other.content[b] == mark.content[b] {
+			views++
+		}
+		newest = newest && other.gen <= mark.gen
+	}
+	return views == 1 && !newest && m.head.content[b] != mark.content[b]
+}
+
 func (m *model) mark(tag scstore.Tag) {
 	m.marks[tag] = m.head
 	m.head.gen++
@@ -451,13 +463,14 @@ func (w *markWorld) fill(at scstore.Tag) error {
 func (w *markWorld) evict(at scstore.Tag) error {
 	first, n := w.blocks(12)
 	view, want, hidden := w.now.view(at), uint64(0), w.rng.IntN(4) > 0
+	exclusive := hidden && first%2 == 0
 	var events []event
 	for i := range n {
 		at := view.content[first+i]
 		if c := w.now.cells[at]; c.value == 0 {
 			n = i
 			break
-		} else if !c.remote && (hidden || w.now.head.content[first+i] == at) {
+		} else if !c.remote && (hidden || w.now.head.content[first+i] == at) && (!exclusive || w.now.showsAlone(view, first+i)) {
 			want++
 			events = append(events, func(m *model) { m.cells[at].remote = true })
 		}
@@ -466,7 +479,11 @@ func (w *markWorld) evict(at scstore.Tag) error {
 		return nil
 	}
 	w.note(events...)
-	evicted, err := w.table.Evict(at, scstore.Extent{First: scstore.BlockIndex(first), Count: n}, hidden)
+	evict := w.table.Evict
+	if exclusive {
+		evict = func(at scstore.Tag, e scstore.Extent, _ bool) (uint64, error) { return w.table.EvictExclusive(at, e) }
+	}
+	evicted, err := evict(at, scstore.Extent{First: scstore.BlockIndex(first), Count: n}, hidden)
 	if err == nil && evicted != want {
 		return fmt.Errorf("evict %s: %d blocks, want %d", at, evicted, want)
 	}

@@ -117,13 +117,21 @@ func (f *Flattening) each(ctx context.Context, fn func(from Reader, p scstore.Pi
 // Durability: as for WriteBlocks.
 // Errors: ErrBusy (call it again), ctx's, and those of ReadBlocks and WriteBlocks.
 func (f *Flattening) Copy(ctx context.Context, step func(bytes int64) error) error {
+	return f.transfer(ctx, true, step)
+}
+
+// CopyMap is Copy without the data: all that Left counts becomes remote blocks of the table, which takes no space.
+// The caller must know that another host has the content.
+func (f *Flattening) CopyMap(ctx context.Context) error { return f.transfer(ctx, false, nil) }
+
+func (f *Flattening) transfer(ctx context.Context, withData bool, step func(bytes int64) error) error {
 	l := newLookup(f.pin.table, f.pin.gen)
 	defer l.release()
 	buf := make([]byte, flattenBlocks*scstore.BlockSize)
 	err := f.each(ctx, func(from Reader, p scstore.Piece) error {
 		for e := p.Extent; e.Count > 0; {
 			n, data := min(e.Count, resolveBlocks), []byte(nil)
-			if p.State == scstore.PieceData {
+			if p.State == scstore.PieceData && withData {
 				n = min(n, flattenBlocks)
 				data = buf[:n*scstore.BlockSize]
 				if err := errors.Join(context.Cause(ctx), step(int64(len(data)))); err != nil {

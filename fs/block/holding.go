@@ -109,3 +109,20 @@ func (t *Table) moments() ([]uint32, []Moment) {
 	}
 	return gens, moments
 }
+
+// Clones returns the number of tables that are based on this one.
+func (t *Table) Clones() int {
+	t.store.mapMu.RLock()
+	defer t.store.mapMu.RUnlock()
+	return t.based
+}
+
+// ClonesAt returns the number of tables that are based on a mark.
+func (t *Table) ClonesAt(at scstore.Tag) int {
+	t.pinMu.Lock()
+	defer t.pinMu.Unlock()
+	if gen, marked := t.marks[at]; marked {
+		return t.clones[gen]
+	}
+	return 0
+}
