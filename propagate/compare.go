@@ -12,9 +12,9 @@ const (
 	compareEvery = 8
 )
 
-// unchanged returns the spans that the manifest lists as a whole, although digest finds their content here already.
+// Unchanged returns the spans that the manifest lists as a whole, although digest finds their content here already.
 // Precondition: as for Have.
-func (j *Jump) unchanged(digest func(number uint64, changed []scstore.Extent) (scstore.Digest, error)) (list []scstore.Extent, err error) {
+func (j *Jump) Unchanged(digest func(number uint64, changed []scstore.Extent) (scstore.Digest, error)) (list []scstore.Extent, err error) {
 	var whole []*span
 	for i := range j.spans {
 		if s := &j.spans[i]; s.changed.count() == SpanBlocks && s.missing.count() > 0 {
@@ -35,4 +35,16 @@ func (j *Jump) unchanged(digest func(number uint64, changed []scstore.Extent) (s
 		}
 	}
 	return list, nil
+}
+
+// WorthComparing reports whether the manifest lists so many whole spans that Unchanged would compare them.
+// Precondition: the manifest has ended.
+func (j *Jump) WorthComparing() bool {
+	whole := 0
+	for i := range j.spans {
+		if j.spans[i].changed.count() == SpanBlocks {
+			whole++
+		}
+	}
+	return whole >= compareFrom
 }

@@ -215,7 +215,7 @@ func (f *fetch) prepare(ctx context.Context, j *Jump) error {
 	if f.o.Base == nil {
 		return nil
 	}
-	same, err := j.unchanged(func(number uint64, changed []scstore.Extent) (scstore.Digest, error) {
+	same, err := j.Unchanged(func(number uint64, changed []scstore.Extent) (scstore.Digest, error) {
 		if err := context.Cause(ctx); err != nil {
 			return scstore.Digest{}, err
 		}
