@@ -19,9 +19,10 @@ const DefaultReserveBytes = 96 << 20
 
 const (
 	ballastName   = "ballast"
-	removeShare   = 2       // below reserve/removeShare nothing is proposed
-	criticalShare = 3       // below reserve/criticalShare the log gets the ballast's space
-	startSlack    = 8 << 20 // what a start writes before the log checks the free space
+	removeShare   = 2         // below reserve/removeShare proposals need the space of the ballast
+	criticalShare = 3         // below reserve/criticalShare the log gets the ballast's space
+	startSlack    = 8 << 20   // what a start writes before the log checks the free space
+	restingBytes  = 256 << 10 // the free space may shrink by so much in a spaceInterval, and still counts as constant
 	spaceInterval = time.Second
 )
 
@@ -30,10 +31,10 @@ const (
 //
 // The last bytes of a disk are released in stages. Guests' writes and copies stop first,
 // before ReserveBytes is reached. Below ReserveBytes this host proposes nothing that needs
-// space, so there is room left to remove things. Below half of it, it proposes nothing, and
-// only proposals of other hosts make its log grow. Below a third of it, other programs have
-// filled the disk. Then the ballast file is deleted, and only the log uses its space. If that
-// is used up too, writes of the log wait (logFS). Once there is enough space again, the
+// space, so there is room left to remove things. Below half of it, other programs have filled
+// the disk. Then the ballast file is deleted, so that this host can still remove things and
+// hand its volumes over. If they take that space too, it proposes nothing, and only proposals
+// of other hosts make its log grow. Without a free byte, writes of the log wait (logFS). Once there is enough space again, the
 // ballast is made anew, and everything continues.
 type space struct {
 	free    func() (int64, error) // nil: there is no limit
@@ -128,7 +129,30 @@ func (s *space) check(makes bool) error {
 	if free, err := s.measure(); err != nil || free >= want { // space may have been freed since
 		return err
 	}
+	if !makes && s.borrow(want) {
+		return nil
+	}
 	return s.full(want)
+}
+
+// borrow reports whether so many bytes are free together with those of the ballast. It deletes that only once the log
+// needs the space, because the program that fills the disk may still be writing.
+func (s *space) borrow(want int64) bool {
+	free, err := s.free()
+	if err == nil && free >= startSlack && s.hasBallast() {
+		return free+s.ballast >= want
+	}
+	s.lend()
+	free, err = s.free()
+	return err == nil && free >= want
+}
+
+func (s *space) hasBallast() bool {
+	if s.folder == nil {
+		return false
+	}
+	f, err := s.folder.Open(ballastName)
+	return err == nil && f.Close() == nil
 }
 
 func (s *space) full(want int64) error {
@@ -173,7 +197,7 @@ func (c *Cluster) watchSpace() {
 	}
 	ticker := time.NewTicker(spaceInterval)
 	defer ticker.Stop()
-	full := false
+	full, before := false, int64(0)
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -181,13 +205,15 @@ func (c *Cluster) watchSpace() {
 		case <-ticker.C:
 		}
 		free, err := c.space.measure()
+		shrinks := before-free > restingBytes // a runaway program would get the ballast's space too, instead of its error
+		before = free
 		switch {
 		case err != nil:
 			c.logger.Warn("cannot measure the free space", "err", err)
-		case free < c.space.critical() && !full:
+		case free < c.space.critical() && !full && !shrinks:
 			full = true
 			c.space.lend()
-			c.logger.Error("the disk is full: nothing can be changed until there is space", "err", c.space.full(c.space.critical()))
+			c.logger.Error("the disk is full: nothing can be created until there is space", "err", c.space.full(c.space.critical()))
 		case free >= c.space.reserve && (full || c.space.lent.Load()):
 			full = false
 			if err := c.space.restore(); err != nil {
@@ -208,3 +234,9 @@ func (s *space) restore() error {
 
 // CheckSpace returns an error if this host's disk is too full for decisions that need space. Errors: ErrNoSpace.
 func (c *Cluster) CheckSpace() error { return c.space.check(true) }
+
+// CheckSpaceToLeave returns an error if this host's disk is too full even for decisions that free space. Errors: ErrNoSpace.
+func (c *Cluster) CheckSpaceToLeave() error {
+	c.space.last.Store(0) // so that it measures
+	return c.space.check(false)
+}
