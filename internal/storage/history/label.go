@@ -60,10 +60,27 @@ func (sw *Sweeper) Visible(ctx context.Context, l Label) bool {
 	return rights.SeesAll() || rights.Sees(l.Name) && sw.SameProject(l)
 }
 
-// CheckUnlocked returns an error while a lock forbids the purge of something. Errors: ErrDenied.
+// CheckUnlocked returns an error while a lock forbids the purge of something. The lock has to be over by the clocks of
+// all hosts that answer. Errors: ErrDenied; ErrBusy while such a clock is not known.
 func (sw *Sweeper) CheckUnlocked(l Label) error {
-	if now, _ := sw.now(); now.UnixMilli() < l.LockedUntilMs {
+	if l.LockedUntilMs == 0 {
+		return nil
+	}
+	behind, unknown := time.Duration(0), ""
+	for _, h := range sw.Log.Status().Hosts {
+		switch {
+		case h.Disk == sw.Here || !h.Answers():
+		case h.Heard:
+			behind = min(behind, h.Skew)
+		default:
+			unknown = h.Name
+		}
+	}
+	if now, _ := sw.now(); now.Add(behind).UnixMilli() < l.LockedUntilMs {
 		return fmt.Errorf("a locked history policy keeps it in the trash until at least %s: %w", time.UnixMilli(l.LockedUntilMs).UTC().Format(time.RFC3339), scstore.ErrDenied)
+	}
+	if unknown != "" {
+		return scstore.Hint(fmt.Errorf("it was locked, and the clock of host %s is not known yet: %w", unknown, scstore.ErrBusy), "try again")
 	}
 	return nil
 }
