@@ -155,10 +155,11 @@ func (h *Health) problem(st cluster.Status) string {
 	for _, l := range h.o.Volumes.Lacking() {
 		list = append(list, fmt.Sprintf("there is no space for the copy of %s on this host: it needs %d MiB, and %d MiB are missing", l.Volume, l.NeedsBytes>>20, (l.LacksBytes+1<<20-1)>>20))
 	}
-	for _, f := range h.o.Store.checkSpace() {
-		list = append(list, f.Message)
+	worse, lesser := h.o.Shortfalls(), h.o.Store.checkSpace()
+	if h.o.Store.Blocks.Stats().Full { // until then, little space has broken no promise
+		worse, lesser = lesser, worse
 	}
-	for _, f := range slices.Concat(h.o.Shortfalls(), h.o.Alerts(), h.o.Prices()) {
+	for _, f := range slices.Concat(worse, lesser, h.o.Alerts(), h.o.Prices()) {
 		if f.Severity != api.SeverityInfo {
 			list = append(list, f.Message)
 		}

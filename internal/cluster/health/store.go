@@ -69,7 +69,7 @@ func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), pr
 		})
 	}
 	s.recount(ctx)
-	report.Findings = append(report.Findings, s.checkSpace()...)
+	report.Findings = slices.Concat(report.Findings, s.checkSpace(), CheckFileSystem(s.Dir))
 	if poisoned := s.Blocks.Stats().Poisoned; poisoned != nil {
 		report.Findings = append(report.Findings, api.Finding{
 			Severity: api.SeverityError, Subject: s.Segments, Message: "the disk failed, and all writes are refused: " + poisoned.Error(),

@@ -1,0 +1,29 @@
+package health
+
+import (
+	"golang.org/x/sys/unix"
+
+	"scstore/internal/api"
+)
+
+// copyOnWrite names the file systems that never overwrite in place, by their type in statfs(2). That of ZFS is
+// ZFS_SUPER_MAGIC of OpenZFS.
+var copyOnWrite = map[uint32]string{unix.BTRFS_SUPER_MAGIC: "btrfs", unix.BCACHEFS_SUPER_MAGIC: "bcachefs", 0x2fc12fc1: "ZFS"}
+
+// CheckFileSystem warns if writing to an allocated file of a folder can fail for lack of space. The store and the
+// cluster's log rely on such files to keep working on a full disk.
+func CheckFileSystem(dir string) []api.Finding {
+	var st unix.Statfs_t
+	if unix.Statfs(dir, &st) != nil { // other checks report a folder that cannot be read
+		return nil
+	}
+	name, found := copyOnWrite[uint32(st.Type)]
+	if !found {
+		return nil
+	}
+	return []api.Finding{{
+		Severity: api.SeverityWarning, Subject: dir,
+		Message: "the folder is on " + name + ", a copy-on-write file system on which scstore cannot reserve space: if it fills up, the host may refuse all writes until it is restarted",
+		Hint:    "put the folder on ext4 or XFS, or never let this file system fill up",
+	}}
+}
