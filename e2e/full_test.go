@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -345,11 +346,27 @@ func TestFull_ARemovedSnapshotLeavesRoomToOverwrite(t *testing.T) {
 	f.compare()
 }
 
+// serveWithoutReservedRollbacks starts a host whose rollbacks run out of space midway, as they do if a guest takes the
+// space that they have reserved.
+func serveWithoutReservedRollbacks(t *testing.T, dir string) (s *e2e.Server, reserveAgain func()) {
+	t.Helper()
+	points := t.TempDir()
+	binary, err := programWithFailpoints()
+	check(t, err)
+	wrapper, bug := filepath.Join(points, "wrapper"), filepath.Join(points, "rollback-reserves-nothing")
+	check(t, os.WriteFile(wrapper, fmt.Appendf(nil, "#!/bin/sh\nSCSTORE_FAILPOINTS=%q exec %q \"$@\"\n", points, binary), 0o700))
+	check(t, os.WriteFile(bug, []byte("plant"), 0o600))
+	s, err = e2e.Serve(observed(t), wrapper, dir)
+	check(t, err)
+	t.Cleanup(func() { check(t, s.Kill()) })
+	return s, func() { check(t, os.Remove(bug)) }
+}
+
 //test:slow
 func TestFull_AHalfDoneRollbackDoesNotSayThatNothingChanged(t *testing.T) {
 	t.Parallel()
 	const exitOther = 1
-	s := serve(t, filepath.Join(smallDisk(t, "640M"), "store"))
+	s, reserveAgain := serveWithoutReservedRollbacks(t, filepath.Join(smallDisk(t, "640M"), "store"))
 	open := func(name string, chunks int) *filled {
 		return &filled{t: t, c: dial(t, s.URL(name)), version: make([]uint64, chunks)}
 	}
@@ -376,6 +393,7 @@ func TestFull_AHalfDoneRollbackDoesNotSayThatNothingChanged(t *testing.T) {
 	if out, err := s.Run(t.Context(), "vm", "rollback", "m@before"); exitCode(err) != exitOther || !strings.Contains(err.Error(), "free space, and repeat") {
 		t.Fatalf("%s: %v, want exit code %d", out, err, exitOther)
 	}
+	reserveAgain()
 	run(t, s, "volume", "rm", "filler", "--force")
 	testkit.Eventually(t, "the rollback succeeds", func() bool {
 		_, err := s.Run(t.Context(), "vm", "rollback", "m@before")

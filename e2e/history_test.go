@@ -189,10 +189,13 @@ func TestHistory_UnderALockAFloodLeavesTheCleanPoints(t *testing.T) {
 }
 
 // The second disk does not fit twice, because a volume that is in use has the space. Once that is in the trash, it fits.
+//
+//test:slow
 func TestHistory_AVMDoesNotStartOnHalfARollback(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(smallDisk(t, "512M"), "store")
-	s, sizes := serve(t, dir), map[string]int{"small": 1, "large": 60, "other": 85}
+	s, _ := serveWithoutReservedRollbacks(t, dir)
+	sizes := map[string]int{"small": 1, "large": 60, "other": 85}
 	t.Cleanup(func() { check(t, e2e.KillMachines(dir)) })
 	fill := func(verb, name string, value int) {
 		tool(t, "qemu-io", "-f", "raw", "-c", fmt.Sprintf("%s -P %d 0 %dM", verb, value, sizes[name]), s.URL(name))

@@ -16,6 +16,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"scstore"
@@ -184,3 +185,9 @@ func oneLineAndHint(said, want string) bool {
 	last := lines[len(lines)-1]
 	return strings.HasPrefix(last, "scstore: ") && strings.Contains(last, want)
 }
+
+// programWithFailpoints builds the program in which tests can plant bugs.
+var programWithFailpoints = sync.OnceValues(func() (string, error) {
+	binary := program + "-with-failpoints"
+	return binary, build(binary, "-tags=failpoints")
+})

@@ -58,8 +58,8 @@ func TestVerdict_IsWhatHappens(t *testing.T) {
 func TestVerdict_CatchesPlantedBugs(t *testing.T) {
 	t.Parallel()
 	const maxSeeds = 20
-	binary := filepath.Join(t.TempDir(), "scstore")
-	check(t, build(binary, "-tags=failpoints"))
+	binary, err := programWithFailpoints()
+	check(t, err)
 	lagging := &api.Placement{CopyCount: 2, Mode: "async", Failover: "auto", LeaseMs: 5000, MaxLossMs: 4000}
 	for kind, f := range map[string]focus{
 		brokenFlush:  {bug: "flush-waits-for-no-copy", starve: time.Second, placement: &api.Placement{CopyCount: 2, Mode: "sync", Failover: "auto", LeaseMs: 5000, DegradeAfterMs: patientMs}},

@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/space/plan"
 	"scstore/propagate"
 	"scstore/propagate/wire"
 )
@@ -92,7 +93,28 @@ func (h *host) retain(c *replica, v *core.View) core.Retention {
 	}
 	// Here every host of a placed site keeps a copy, as after an upgrade. So sites have several to choose from.
 	here.Asked = v.Follows(h.site) && v.Placement.Mode != meta.ModeLazy && !core.PlacedWhole(v, &here)
-	return core.Retain(v, &here, core.Space{Starved: h.full, Drained: true})
+	return core.Retain(v, &here, h.pressure(v, &here))
+}
+
+// pressure asks the plan of real hosts what a full one gives up of a volume. Each position counts as one byte, and the
+// host needs all that it can get.
+func (h *host) pressure(v *core.View, here *core.Here) (p core.Pressure) {
+	if !h.full {
+		return p
+	}
+	holdings, keepers := core.Holdings(v, here, core.Prospects{Unused: true})
+	if len(holdings) == 0 {
+		return p
+	}
+	table := plan.Table{Volume: v.ID}
+	for i, at := range here.Marks {
+		table.Moments = append(table.Moments, plan.Moment{At: at, Keepers: keepers[at]})
+		table.Parts = append(table.Parts, plan.Part{From: i, To: i + 1, Bytes: 1})
+	}
+	need := plan.Need{Purpose: plan.ForScarcity, Bytes: int64(len(here.Marks)), LeastBytes: 1}
+	stored := plan.Inventory{Holdings: holdings, Tables: []plan.Table{table}}
+	p.Spare = slices.ContainsFunc(plan.Decide(need, stored).Steps, func(s plan.Step) bool { return s.Kind == plan.Spare })
+	return p
 }
 
 // report reports positions that this disk has and the log does not know.

@@ -45,6 +45,8 @@ func newDF(e *environ) *cobra.Command {
   HELD         older data that only copies or readers need, and data without a name
   RECLAIMABLE  removed and overwritten data that no volume needs any more
   AVAILABLE    space left for guests: reclaimable plus free space, minus a reserve
+  ROOM         the most data that a move or another command may bring, after accepted work
+               has got its space, and if caches, trash and spare copies are given up
   KEPT FOR     why a host stores a volume's data, and for which other host; run
                scstore volume info on the storing host for details
 
@@ -94,13 +96,16 @@ func largest(list []api.VolumeSpace, n int) []api.VolumeSpace {
 func printSpace(w io.Writer, s api.Space) {
 	columns := useColumnsOf(s)
 	if len(s.Hosts) > 0 {
-		fmt.Fprintln(w, "HOST\tDISK\t"+columns.heading()+"\tRECLAIMABLE\tAVAILABLE")
+		fmt.Fprintln(w, "HOST\tDISK\t"+columns.heading()+"\tRECLAIMABLE\tAVAILABLE\tROOM")
 		for _, h := range s.Hosts {
-			total, reclaimable, available := unknownSize, unknownSize, unknownSize
+			total, reclaimable, available, room := unknownSize, unknownSize, unknownSize, unknownSize
 			if d := h.Disk; d != nil {
 				total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.AvailableBytes)
+				if d.RoomBytes != nil {
+					room = humanSize(*d.RoomBytes)
+				}
 			}
-			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(columns.cells(h.Use, nil)[:len(columns)], "\t"), reclaimable, available)
+			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(columns.cells(h.Use, nil)[:len(columns)], "\t"), reclaimable, available, room)
 		}
 		fmt.Fprintln(w)
 	}
@@ -114,7 +119,9 @@ func printSpace(w io.Writer, s api.Space) {
 	fmt.Fprintln(w, "VOLUME\tHOST\t"+columns.heading()+"\tSTORED\tKEPT FOR")
 	for _, v := range s.Volumes {
 		kept := keptCell(v.Kept)
-		if v.InTrash {
+		if v.BaseOf != "" {
+			kept = "clone:" + v.BaseOf
+		} else if v.InTrash {
 			kept = "trash"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.Name, v.Host, strings.Join(columns.cells(v.Use, nil), "\t"), kept)

@@ -89,7 +89,7 @@ func (e *environ) importImage(ctx context.Context, file, name string, o importOp
 	}
 	err = e.withClient(func(c *api.Client) (err error) {
 		p := e.progress("import "+name, src.sizeBytes)
-		v, err = c.ImportBeside(ctx, name, o.beside, padded, func(ctx context.Context, out *api.StreamWriter) error {
+		v, err = c.ImportBeside(api.WithImportDataBytes(ctx, src.dataBytes), name, o.beside, padded, func(ctx context.Context, out *api.StreamWriter) error {
 			return src.fill(ctx, out, p.at)
 		})
 		p.end()

@@ -136,6 +136,8 @@ func (e *environ) moveUnused(ctx context.Context, c *api.Client, names []string,
 		switch r, err := e.moveOne(ctx, c, name, req); {
 		case errors.Is(err, scstore.ErrExists):
 			e.message("volume %q is at %s already", name, req.To)
+		case errors.Is(err, scstore.ErrNoSpace) && len(out.Moves) > 0: // its exit code would say that nothing has changed
+			return scstore.Hint(fmt.Errorf("only %d of %d volumes have moved: %s", len(out.Moves), len(names), err.Error()), "free space on the destination host, and repeat the command")
 		case err != nil:
 			return err
 		default:

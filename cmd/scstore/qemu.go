@@ -87,11 +87,23 @@ func openImage(ctx context.Context, in *input, head []byte, kind diskfile.Kind, 
 		return nil, err
 	}
 	return &source{
-		sizeBytes: d.VirtualSize, close: func() { _ = in.file.Close() }, // it was only read
+		sizeBytes: d.VirtualSize, dataBytes: d.dataBytes(ctx), close: func() { _ = in.file.Close() }, // it was only read
 		fill: func(ctx context.Context, out *api.StreamWriter, at func(int64)) error {
 			return d.convert(ctx, out, at)
 		},
 	}, nil
+}
+
+// dataBytes returns the size that the image would have as an uncompressed qcow2 file, or 0 after an error.
+func (d *diskImage) dataBytes(ctx context.Context) int64 {
+	var measured struct {
+		Required int64 `json:"required"`
+	}
+	text, err := d.qemuImg(ctx, "measure", "--output=json", "-O", "qcow2")
+	if err != nil || json.Unmarshal(text, &measured) != nil {
+		return 0
+	}
+	return measured.Required
 }
 
 // explain returns why qemu-img could not open the image: usually because it is truncated.

@@ -161,6 +161,9 @@ func (e *environ) setup(ctx context.Context, file string, a answers, start bool)
 		return err
 	}
 	e.claim(conf, o.Dir)
+	for _, f := range host.CopyOnWriteWarning(o.Dir) {
+		e.message("warning: %s; %s", f.Message, f.Hint)
+	}
 	if start {
 		err = startService(ctx)
 	}

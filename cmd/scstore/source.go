@@ -18,6 +18,7 @@ import (
 // source is a disk to import.
 type source struct {
 	sizeBytes int64 // of the disk in the file, a multiple of diskfile.SectorSize
+	dataBytes int64 // an upper bound of the part that is not zero; 0 if there is none but the size
 	// fill writes everything that is not zero, and reports its progress in bytes.
 	fill  func(ctx context.Context, out *api.StreamWriter, at func(int64)) error
 	close func()
@@ -208,11 +209,24 @@ func (in *input) rawSource(n int64) (*source, error) {
 		return nil, err
 	}
 	return &source{
-		sizeBytes: n, close: func() { _ = in.file.Close() }, // it was only read
+		sizeBytes: n, dataBytes: in.dataBytes(n), close: func() { _ = in.file.Close() }, // it was only read
 		fill: func(ctx context.Context, out *api.StreamWriter, at func(int64)) error {
 			return copyFile(ctx, in.file, in.offset, n, out, at)
 		},
 	}, nil
+}
+
+// dataBytes counts the first n bytes of the input without their holes. It returns 0 after an error.
+func (in *input) dataBytes(n int64) (sum int64) {
+	for off, end := in.offset, in.offset+n; off < end; {
+		data, hole, err := nextData(in.file, off, end)
+		if err != nil {
+			return 0
+		}
+		sum += hole - data
+		off = hole
+	}
+	return sum
 }
 
 // openStdin opens standard input: a redirected file, or a stream.

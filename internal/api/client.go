@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -357,6 +358,9 @@ func (c *Client) sendWith(ctx context.Context, life *life, method, path string, 
 	req.Header.Set(limitHeader, max(c.Limit, 0).String())
 	if id, begins := ctx.Value(jobKey{}).(string); begins {
 		req.Header.Set(jobHeader, id)
+	}
+	if bytes := ImportDataBytes(ctx); bytes > 0 {
+		req.Header.Set(dataHeader, strconv.FormatInt(bytes, 10))
 	}
 	if c.addr.Network == ofHost {
 		req.Header.Set(callerHeader, caller.Of(ctx))

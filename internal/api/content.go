@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -52,6 +53,13 @@ func (s *Server) importImage(w http.ResponseWriter, r *http.Request, req importi
 	parts := readAhead(in)
 	var v Volume
 	err = s.attached(r, importData.job, func(ctx context.Context, j *job.Job) (_ Result, err error) {
+		if text := r.Header.Get(dataHeader); text != "" {
+			bytes, err := strconv.ParseUint(text, 10, 63)
+			if err != nil {
+				return Result{}, fmt.Errorf("the header %s is not a number: %w", dataHeader, scstore.ErrInvalid)
+			}
+			ctx = WithImportDataBytes(ctx, int64(bytes))
+		}
 		v, err = s.receive(ctx, req.Name, req.Beside, in.Size(), parts, j.Progress)
 		return Result{Volume: &v}, err
 	})
@@ -217,4 +225,20 @@ func (s *sender) sendRange(ctx context.Context, rg scstore.Range) error {
 		s.progress(off, s.src.Size())
 	}
 	return nil
+}
+
+// dataHeader has an upper bound of the bytes of an import that are not zeros. Earlier releases ignore it.
+const dataHeader = "Scstore-Data-Bytes"
+
+type dataBytesKey struct{}
+
+// WithImportDataBytes announces that an import has at most so many bytes besides zeros. The host then reserves their space.
+func WithImportDataBytes(ctx context.Context, bytes int64) context.Context {
+	return context.WithValue(ctx, dataBytesKey{}, bytes)
+}
+
+// ImportDataBytes returns what WithImportDataBytes has announced, or 0.
+func ImportDataBytes(ctx context.Context) int64 {
+	bytes, _ := ctx.Value(dataBytesKey{}).(int64)
+	return bytes
 }

@@ -133,7 +133,8 @@ type Figures struct {
 	FreeBytes     int64   `json:"free_bytes"`      // on its disk
 	Full          bool    `json:"full,omitempty"`  // its disk takes no more writes
 
-	ReclaimableBytes int64 `json:"reclaimable_bytes,omitempty"` // guests can use them in addition to the free ones
+	ReclaimableBytes int64  `json:"reclaimable_bytes,omitempty"` // guests can use them in addition to the free ones
+	RoomBytes        *int64 `json:"room_bytes,omitempty"`        // as in DiskSpace
 
 	Version string `json:"version,omitempty"` // of its program; releases up to 0.4 do not say it
 }

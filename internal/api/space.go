@@ -62,6 +62,11 @@ type DiskSpace struct {
 	ReclaimableBytes int64 `json:"reclaimable_bytes"`
 	// AvailableBytes is about what guests can still write: both of these, without the host's reserve.
 	AvailableBytes int64 `json:"available_bytes"`
+	// ReservedBytes is the part of that which accepted moves, copies and other commands still need.
+	ReservedBytes int64 `json:"reserved_bytes,omitempty"`
+	// RoomBytes is the most data that a further command may bring, if the host gives up its caches, its trash and its
+	// spare copies. Releases up to 0.4 do not say it.
+	RoomBytes *int64 `json:"room_bytes,omitempty"`
 }
 
 // ProjectSpace is the space of a project at all hosts.
@@ -80,6 +85,7 @@ type VolumeSpace struct {
 	Unknown string           `json:"unknown,omitempty"`  // why use is missing
 	Kept    []KeptFor        `json:"kept,omitempty"`     // why the host has it, the highest priority first
 	InTrash bool             `json:"in_trash,omitempty"` // it was removed, and had this name
+	BaseOf  string           `json:"base_of,omitempty"`  // if it has no name: a clone at this host for which it stays
 }
 
 // SnapshotSpace says what the removal of one snapshot would free. Data that it shares with another one count for neither.

@@ -211,7 +211,7 @@ func (a *attempt) sealAndSend(ctx context.Context, newest *archive.Manifest) err
 	a.options = archive.WriteOptions{
 		Label: d.Label, Definition: json.RawMessage(encode(d.Definition)), AtMs: atMs, ClockMs: nextClock(a.record.newest().Backup, atMs, sealedAt.Sub(j.seenAt), s.policy),
 	}
-	disks := &exports{state: j.state, subject: s, inUse: &j.reading}
+	disks := &exports{state: j.state, subject: s}
 	defer disks.close()
 	if err := disks.open(d.Disks, *a.pending.Load()); err != nil {
 		return err

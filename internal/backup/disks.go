@@ -9,6 +9,8 @@ import (
 	"scstore/fs/file"
 	"scstore/internal/backup/archive"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/space/budget"
+	"scstore/internal/storage/space/plan"
 	"scstore/internal/storage/volumes"
 )
 
@@ -29,8 +31,8 @@ type Disks interface {
 	Discard(ctx context.Context, name string) error
 	// RemoteBlocks returns an upper bound on the blocks that a restored volume lacks.
 	RemoteBlocks(id scstore.VolumeID) int64
-	// Room returns the free bytes.
-	Room() int64
+	// Reserve reserves the space of a restore. Errors: a *budget.ShortError; ctx's cause.
+	Reserve(ctx context.Context, sizes budget.Sizes, dryRun bool) (*budget.Work, error)
 }
 
 // Export is one position of a volume. As a source it differs from its base.
@@ -106,5 +108,7 @@ func (d HostDisks) RemoteBlocks(id scstore.VolumeID) int64 {
 	return 0
 }
 
-// Room is that of Disks.
-func (d HostDisks) Room() int64 { return d.Blocks.Room() }
+// Reserve is that of Disks.
+func (d HostDisks) Reserve(ctx context.Context, sizes budget.Sizes, dryRun bool) (*budget.Work, error) {
+	return d.Replicas().Budget().Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "a restore", Sizes: sizes, DryRun: dryRun})
+}

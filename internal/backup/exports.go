@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -16,7 +15,6 @@ import (
 type exports struct {
 	*state
 	subject *subject
-	inUse   *atomic.Bool // is true from open until close
 	disks   []archive.Disk
 	opened  []*Export // one for each of disks, and then bases
 }
@@ -30,7 +28,6 @@ func (e *exports) export(id scstore.VolumeID, at scstore.Position) (*Export, err
 }
 
 func (e *exports) open(disks []archive.Disk, at positions) error {
-	e.inUse.Store(true)
 	for _, d := range disks {
 		x, err := e.export(d.ID, at[d.ID])
 		if err != nil {
@@ -57,7 +54,6 @@ func (e *exports) close() {
 		x.Close()
 	}
 	e.opened = nil
-	e.inUse.Store(false)
 }
 
 // since returns the disks with their changes since some positions. A disk without one comes whole, with its bases.

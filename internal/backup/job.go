@@ -35,11 +35,10 @@ const (
 // job is what the owner remembers about one subject.
 type job struct {
 	*state
-	key     jobKey
-	begun   time.Time
-	users   atomic.Int32
-	reading atomic.Bool // a backup has positions of the volumes open
-	turn    turn        // is held during a backup and during pruning
+	key   jobKey
+	begun time.Time
+	users atomic.Int32
+	turn  turn // is held during a backup and during pruning
 
 	// The holder of the turn uses these.
 	written    *archive.Manifest // by the last attempt, if that has succeeded

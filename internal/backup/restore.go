@@ -24,6 +24,7 @@ import (
 	"scstore/internal/cluster"
 	"scstore/internal/compute/blueprint"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/volumes"
 )
 
@@ -62,6 +63,8 @@ func (rs *Restorer) RestoreBackup(ctx context.Context, req api.RestoreBackup) (a
 	} else if err == nil {
 		if err = r.plan(req); err == nil && !req.DryRun {
 			err = r.create(ctx)
+		} else if err == nil {
+			r.checkSpace(ctx)
 		}
 	}
 	if errors.Is(err, scstore.ErrCorrupt) {
@@ -199,7 +202,8 @@ func (r *restoration) createVolumes(ctx context.Context) (g meta.GroupID, named 
 	}
 	disks.Go(func() error { return r.hold(reading, ids) })
 	if err = r.place.failed(disks.Wait()); err == nil {
-		r.warnOfSpace(list)
+		space := r.reserve(ctx, list)
+		defer space.End()
 		g, named, err = r.Disks.Create(ctx, list)
 	}
 	if err != nil {
@@ -230,14 +234,36 @@ func (r *restoration) outline(ctx context.Context, d *archive.Disk) (out replica
 	return out, err
 }
 
-func (r *restoration) warnOfSpace(list []volumes.Restored) {
-	needed := int64(0)
+// reserve reserves the space for all volumes. A restore that does not fit goes on with a warning, because its guest can
+// run from the target until there is space.
+func (r *restoration) reserve(ctx context.Context, list []volumes.Restored) *budget.Work {
+	sizes := budget.Sizes{}
 	for i, v := range list {
-		needed += int64(min(scstore.CountBlocks(v.Outline), r.manifest.Disks[i].StoredBlocks())) * scstore.BlockSize
+		sizes[v.ID] = int64(min(scstore.CountBlocks(v.Outline), r.manifest.Disks[i].StoredBlocks())) * scstore.BlockSize
 	}
-	if room := r.Disks.Room(); needed > room {
-		r.warn("it needs up to %d MiB, and this host has %d MiB free; until all of it fits, it depends on the target", needed>>20, max(room, 0)>>20)
+	space := r.askForSpace(ctx, sizes, false)
+	for i := range list {
+		list[i].Space, list[i].DataBytes = space, sizes[list[i].ID]
 	}
+	return space
+}
+
+// checkSpace is reserve for a dry run, which reads no outlines.
+func (r *restoration) checkSpace(ctx context.Context) {
+	sizes := budget.Sizes{}
+	for _, d := range r.manifest.Disks {
+		sizes[r.ids[d.ID]] = min(int64(d.StoredBlocks())*scstore.BlockSize, d.LengthBytes)
+	}
+	r.askForSpace(ctx, sizes, true)
+}
+
+func (r *restoration) askForSpace(ctx context.Context, sizes budget.Sizes, dryRun bool) *budget.Work {
+	space, err := r.Disks.Reserve(ctx, sizes, dryRun)
+	if short, ok := errors.AsType[*budget.ShortError](err); ok {
+		r.warn("it needs up to %d MiB, and this host has %d MiB free; until all of it fits, it depends on the target",
+			short.NeedsBytes>>20, max(short.NeedsBytes-short.MissingBytes, 0)>>20)
+	}
+	return space
 }
 
 // adaptVM gives the VM its new name and volumes. It keeps its UUID only if it is the same VM, and tells its guest that time has gone back.

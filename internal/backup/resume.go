@@ -98,7 +98,7 @@ func (a *attempt) complete(ctx context.Context, draft *archive.Draft) (err error
 			return err
 		}
 	}
-	disks := &exports{state: j.state, subject: s, inUse: &j.reading}
+	disks := &exports{state: j.state, subject: s}
 	defer disks.close()
 	if err := disks.open(draft.Manifest.Disks, a.record.Pending); err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 	"scstore/internal/cluster"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/replica"
+	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/volumes"
 )
 
@@ -409,4 +410,7 @@ func (s simDisks) Create(_ context.Context, list []volumes.Restored) (meta.Group
 
 func (simDisks) Discard(context.Context, string) error { return errors.ErrUnsupported }
 func (simDisks) RemoteBlocks(scstore.VolumeID) int64   { return 0 }
-func (simDisks) Room() int64                           { return 1 << 40 }
+
+func (simDisks) Reserve(context.Context, budget.Sizes, bool) (none *budget.Work, err error) {
+	return none, nil
+}

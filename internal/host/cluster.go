@@ -53,7 +53,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
 		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
-		Past: h.backups.Past(h.past.Sweeper), Backups: h.backups.Sources, Projects: &projects{view: log.View}, TraceDir: filepath.Join(h.o.Dir, folder.Traces),
+		Holders: append(h.past.Holders(), h.backups.Holder()), Backups: h.backups.Sources, Projects: &projects{view: log.View}, TraceDir: filepath.Join(h.o.Dir, folder.Traces),
 		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
 	})
@@ -86,7 +86,6 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	h.background(h.names.Serve)
 	h.background(h.enforcer.Serve)
 	h.background(h.Cleaner.DropContent)
-	h.background(h.Releaser.ReleaseWhenShort)
 	h.background(h.networks.Serve)
 	if !h.o.Setup {
 		h.background(h.machines.Serve)

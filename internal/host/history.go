@@ -15,7 +15,7 @@ import (
 // openHistory opens what keeps the past. The replicas need it, so it reaches them and the volumes through h.
 func (h *Host) openHistory() {
 	h.past = history.New(history.Options{
-		Here: h.disk(), Log: h.cluster, Blocks: h.blocks, MakeFolder: h.makeFolder, Tell: h.audit.Tell, Logger: h.log,
+		Here: h.disk(), Log: h.cluster, Watch: h.cluster.Watch, Blocks: h.blocks, MakeFolder: h.makeFolder, Tell: h.audit.Tell, Logger: h.log,
 		Replicas: func() replica.Recorder { return replica.Recorder{Set: h.replicas} },
 		StoredBytes: func(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (int64, error) {
 			return h.Meter.HistoryBytes(ctx, id, g)

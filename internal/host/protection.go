@@ -20,6 +20,7 @@ func (h *Host) openProtection() *protection.Parts {
 		PlaceCD: func(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
 			return h.Disks.PlaceCD(ctx, image, of)
 		},
+		DataBytes:  func(id scstore.VolumeID) (int64, bool) { return h.Disks.DataBytes(id) },
 		MakeFolder: h.makeFolder,
 	})
 }
@@ -33,7 +34,7 @@ func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, e
 // Measure returns this host's measurements. It adds the program's version, and says whether the disk is full.
 func (h *Host) Measure(ctx context.Context, brief bool) (api.Measurements, error) {
 	m, err := h.scheduling.Measure(ctx, brief)
-	m.Full = h.diskIsFull()
+	m.Full, m.RoomBytes = h.diskIsFull(), h.room(ctx)
 	m.Version = h.o.Version
 	return m, err
 }
@@ -43,7 +44,7 @@ func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
 	list, err := h.scheduling.HostList(ctx)
 	for _, host := range list {
 		if host.Here && host.Figures != nil {
-			host.Full = h.diskIsFull()
+			host.Full, host.RoomBytes = h.diskIsFull(), h.room(ctx)
 			host.Version = h.o.Version
 		}
 	}

@@ -27,6 +27,7 @@ import (
 	"scstore/internal/compute/undelete"
 	"scstore/internal/network"
 	"scstore/internal/storage/mount"
+	"scstore/internal/storage/replica"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/scrub"
 	"scstore/internal/storage/volumes"
@@ -126,7 +127,9 @@ type scheduling = scheduler.Scheduler
 func (h *Host) openScheduler(told scheduler.Prepared) *scheduling {
 	return scheduler.New(scheduler.Options{
 		Prepared: told, Placer: h.placer, Finder: h.finder, Fetch: h.replicas.Acquire, Here: h.disk(), Log: h.cluster, Hosts: h.Hosts, Service: audit.Record(h, h.audit.Tell), Machines: h.machines, Networks: h.networks,
-		Names: h.Census.NamesByID, DataBytes: h.Disks.DataBytes, FreeBytes: h.freeBytes, Tell: h.audit.Tell, Logger: h.log, Registerer: h.registry,
+		Names: h.Census.NamesByID, DataBytes: h.Disks.DataBytes, FreeBytes: h.freeBytes, CanDecide: func() bool { return cluster.HasSpaceToLeave(h.cluster) },
+		OlderBytes: h.Meter.OlderBytes, CheckLeaving: func(id scstore.VolumeID) error { return replica.CheckLeaving(h.replicas, id) },
+		Tell: h.audit.Tell, Logger: h.log, Registerer: h.registry,
 		RunJob: func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error {
 			return h.api.RunJob(ctx, kind, about, work)
 		},

@@ -2,9 +2,11 @@ package host
 
 import (
 	"context"
+	"time"
 
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/cluster/health"
 )
 
 // Space is that of api.Spacing.
@@ -33,8 +35,7 @@ func (h *Host) RemoveVM(ctx context.Context, name string, o api.RemoveOptions) (
 
 // GC is that of api.Health.
 func (h *Host) GC(ctx context.Context, progress func(done, total int64)) (api.GC, error) {
-	h.past.Sweeper.GiveUpUnpromised(ctx)
-	h.Releaser.ReleaseAll(ctx)
+	h.replicas.Budget().Collect(ctx)
 	return h.condition.GC(ctx, progress)
 }
 
@@ -43,3 +44,23 @@ func (h *Host) freeBytes() (free, reclaimable int64) {
 	st := h.blocks.Stats()
 	return int64(st.FreeBytes), st.ReusableBytes
 }
+
+const (
+	// roomPatience limits how long the figures of this host wait for a count of its space. A takeover waits for them.
+	roomPatience = 150 * time.Millisecond
+	// All that the host could give up is not worth counting if it stores less than this part of its free space.
+	negligibleShare = 10
+)
+
+// room estimates the most data that a move to this host may bring.
+func (h *Host) room(ctx context.Context) *int64 {
+	if free := h.replicas.Budget().Unreserved().ForWork(); h.blocks.Stats().LiveBytes < free/negligibleShare {
+		return &free
+	}
+	ctx, cancel := context.WithTimeout(ctx, roomPatience)
+	defer cancel()
+	return new(h.replicas.Budget().Room(ctx))
+}
+
+// CopyOnWriteWarning returns a warning if a folder is on a file system on which a host cannot reserve space.
+func CopyOnWriteWarning(dir string) []api.Finding { return health.CheckFileSystem(dir) }

@@ -1,11 +1,13 @@
 package host
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"scstore/internal/api"
 	"scstore/internal/api/job"
+	"scstore/internal/storage/replica"
 )
 
 // work returns what depends on this host and has no record in the log: what it creates, its jobs, and its clients.
@@ -19,6 +21,10 @@ func (h *Host) work() (list []api.Dependent) {
 		if j.State == job.Running && j.Kind != api.JobDrain && !slices.Contains(creating, j.About) {
 			list = append(list, api.Dependent{Kind: api.DependsJob, Name: strings.TrimSpace(j.Kind + " " + j.About), Hint: wait})
 		}
+	}
+	for _, id := range replica.Relayed(h.replicas) {
+		name, _ := h.Names.NameHere(id.String())
+		list = append(list, api.Dependent{Kind: api.DependsJob, Name: "move " + cmp.Or(name, id.String()), Hint: "wait until scstore volume info shows no missing blocks"})
 	}
 	return append(list, h.Clients()...)
 }

@@ -88,6 +88,8 @@ type Snapshots interface {
 	Snapshot(ctx context.Context, volume, snapshot string) error
 	// PrepareRollback fetches the data that a rollback to VOLUME@SNAPSHOT needs. The volume may be in use.
 	PrepareRollback(ctx context.Context, name string) error
+	// ReserveRollback reserves the space for the rollbacks to some VOLUME@SNAPSHOT. Errors: ErrNoSpace.
+	ReserveRollback(ctx context.Context, names []string, dryRun bool) (release func(), err error)
 	// Rollback returns a volume to VOLUME@SNAPSHOT.
 	Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error)
 }
@@ -115,7 +117,8 @@ type Disks interface {
 // Replicas hands volumes over to another host, all or none. *replica.Set does.
 type Replicas interface {
 	MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.HostID, o replica.MoveOptions, progress func(done, total int64)) (replica.MoveReport, error)
-	// AwaitArrival waits after a move until the new owner has all of those volumes that have mode sync.
+	// AwaitArrival waits after a move until the new owner has all of those volumes that have mode sync, or that
+	// this host relays.
 	AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error
 	// Acquire makes this host hold a complete copy.
 	Acquire(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error

@@ -46,15 +46,20 @@ func (r *rollback) run(ctx context.Context) error {
 	defer end()
 	if r.out.Restarted {
 		_, err := r.Disks.CheckUsers(ctx, users.Rollback, r.disks)
-		if err != nil || r.req.DryRun { // the guest goes on writing, so a dry run counts nothing
+		if err != nil {
 			return err
 		}
+		release, err := r.reserve(ctx)  // so that no guest is stopped for a rollback that does not fit
+		if err != nil || r.req.DryRun { // the guest goes on writing, so a dry run reports no sizes
+			return err
+		}
+		defer release()
 		job.NoReturn(ctx)
 		if err := r.stop(ctx, r.vm, true); err != nil {
 			return err
 		}
 	}
-	if err = r.each(ctx, true); err == nil && !r.req.DryRun {
+	if err = r.each(ctx, true); err == nil {
 		err = r.carryOut(ctx, pause)
 	}
 	if end(); !r.out.Restarted {
@@ -136,11 +141,25 @@ func (r *rollback) each(ctx context.Context, dryRun bool) error {
 	return nil
 }
 
-// carryOut keeps the present as a restore point, and then returns the disks one by one.
+// reserve reserves the space for all disks. A dry run only checks it.
+func (r *rollback) reserve(ctx context.Context) (release func(), err error) {
+	var names []string
+	for _, id := range r.disks {
+		names = append(names, r.nameOf(id)+"@"+r.req.Snapshot)
+	}
+	return r.Snapshots.ReserveRollback(ctx, names, r.req.DryRun)
+}
+
+// carryOut reserves the space, keeps the present as a restore point, and then returns the disks one by one.
 func (r *rollback) carryOut(ctx context.Context, pause *history.Pause) error {
+	release, err := r.reserve(ctx)
+	if err != nil || r.req.DryRun {
+		return err
+	}
+	defer release()
 	job.NoReturn(ctx)
 	r.out.Disks = nil
-	err := r.alone(ctx, r.vm.ID, func() (err error) { // so no process starts between two disks
+	err = r.alone(ctx, r.vm.ID, func() (err error) { // so no process starts between two disks
 		ctx := retry.Anew(ctx)
 		if r.out.Undo, err = pause.KeepPresent(ctx, meta.PointUndo); err != nil {
 			return err

@@ -48,11 +48,12 @@ type Placer struct {
 type Query struct {
 	schedule.Request // Machine is the name of the VM or the volume, whose rules hold
 
-	Volume    scstore.VolumeID  // unless zero, the query is about this volume, or about its VM if it has one
-	Group     meta.GroupID      // of the volume
-	New       *schedule.Machine // unless nil, it does not exist. Its rules are added to those of its name
-	DataBytes int64             // that a host without a copy needs
-	Copy      bool              // it asks for the host of a copy: only the sites hold, and the owner is a candidate
+	Volume    scstore.VolumeID      // unless zero, the query is about this volume, or about its VM if it has one
+	Group     meta.GroupID          // of the volume
+	New       *schedule.Machine     // unless nil, it does not exist. Its rules are added to those of its name
+	DataBytes int64                 // that a host without a copy needs
+	Copy      bool                  // it asks for the host of a copy: only the sites hold, and the owner is a candidate
+	Planned   map[meta.HostID]int64 // bytes that the caller is going to bring to hosts besides
 	Pending   []api.PendingVM
 	Near      []string // further rules
 	Apart     []string
@@ -74,6 +75,12 @@ type Choice struct {
 // Disk returns the host of a candidate.
 func (c Choice) Disk(i int) meta.HostID { return c.Disks[c.Hosts[i].Host] }
 
+// HasCopy reports whether a candidate has a complete copy, which may be behind.
+func (c Choice) HasCopy(i int) bool {
+	_, has := c.subject().Behind[c.Hosts[i].Host]
+	return has
+}
+
 // Place measures the hosts that the records allow, and ranks them. The choice may have no host: see Ranking.Err.
 // Errors: ErrNotFound if there is no such place.
 func (p *Placer) Place(ctx context.Context, q Query) (Choice, error) {
@@ -93,6 +100,12 @@ func (p *Placer) Place(ctx context.Context, q Query) (Choice, error) {
 		}
 	}
 	p.measure(ctx, v, candidates)
+	for i, h := range v.Hosts {
+		if _, hasOlder := v.subject().Behind[h.Name]; hasOlder { // only that host knows how little it lacks
+			h.FreeBytes += q.DataBytes
+		}
+		v.Hosts[i].FreeBytes = max(h.FreeBytes-q.Planned[v.Disks[h.Name]], 0)
+	}
 	patience := measureTimeout
 	if q.Purpose == schedule.Create {
 		patience = probePatience

@@ -2,10 +2,12 @@ package placement
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 )
 
 // roomAge is how long RefreshRoom believes that a disk is full or not, for every 32 hosts: each asks all others.
@@ -19,6 +21,7 @@ type rooms struct {
 
 type room struct {
 	full  bool
+	bytes *int64 // see api.Figures.RoomBytes
 	asked time.Time
 }
 
@@ -28,17 +31,25 @@ func (r *rooms) of(host meta.HostID) room {
 	return r.known[host]
 }
 
-func (r *rooms) note(host meta.HostID, full bool) {
+func (r *rooms) note(host meta.HostID, got api.Figures) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.known == nil {
 		r.known = map[meta.HostID]room{}
 	}
-	r.known[host] = room{full, time.Now()}
+	r.known[host] = room{got.Full, got.RoomBytes, time.Now()}
 }
 
 // IsFull reports whether the disk of a host was full when it last answered that question.
 func (p *Placer) IsFull(host meta.HostID) bool { return p.rooms.of(host).full }
+
+// Room returns how much data a host could take when it last answered that question; unlimited if it never has.
+func (p *Placer) Room(host meta.HostID) int64 {
+	if bytes := p.rooms.of(host).bytes; bytes != nil {
+		return *bytes
+	}
+	return math.MaxInt64
+}
 
 // RefreshRoom asks those of some hosts whether their disks are full that have not said it lately.
 func (p *Placer) RefreshRoom(ctx context.Context, hosts []meta.HostID) {
@@ -54,7 +65,7 @@ func (p *Placer) learnRoom(ctx context.Context, hosts []meta.HostID, age, patien
 		if time.Since(p.rooms.of(host).asked) >= age {
 			asking.Go(func() {
 				if got, err := p.Measure(ctx, host); err == nil {
-					p.rooms.note(host, got.Full)
+					p.rooms.note(host, got.Figures)
 				}
 			})
 		}

@@ -37,6 +37,9 @@ func (v *View) PlaceOf(host string) string {
 // Add adds the figures and round trips of a host.
 func (v *View) Add(h *schedule.Host, got api.Measurements) {
 	h.CPUs, h.Load, h.MemoryBytes, h.FreeBytes, h.Unmeasured = got.CPUs, got.Load, got.MemoryBytes, got.FreeBytes+got.ReclaimableBytes, false
+	if got.RoomBytes != nil {
+		h.FreeBytes = *got.RoomBytes
+	}
 	for site, ms := range got.RTTMs {
 		pair := [2]meta.SiteID{min(h.Site, meta.SiteID(site)), max(h.Site, meta.SiteID(site))}
 		if known := v.Trips[pair]; known == 0 || ms < known { // queues only make it longer

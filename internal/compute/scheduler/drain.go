@@ -14,7 +14,6 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/compute/dependents"
-	"scstore/internal/compute/placement"
 	"scstore/vmm/schedule"
 )
 
@@ -70,13 +69,18 @@ func (d *drain) preview(ctx context.Context) (api.DrainReport, error) {
 	}
 	plan := d.newDeparture(ctx, list)
 	d.merge(plan)
+	planned := map[meta.HostID]int64{}
 	for _, x := range list {
 		switch x.Kind {
 		case api.DependsVolume, api.DependsCopy:
-			if _, err := d.haven(ctx, x); err != nil {
+			if err := d.foresee(ctx, x, planned); err != nil {
 				d.attempts[keyOf(x)] = attempt{maxAttempts, err}
 			} else if x.Kind == api.DependsVolume {
 				d.report.Volumes++
+			}
+		case api.DependsVM:
+			if err := d.checkDisks(x.Name); err != nil {
+				d.attempts[keyOf(x)] = attempt{maxAttempts, err}
 			}
 		case api.DependsClient:
 			d.report.Awaited = append(d.report.Awaited, x.Dependent)
@@ -223,66 +227,4 @@ func (d *drain) conclude(left []dependents.Dependent) {
 		has[vm.Name] = vm.Host() == d.Here
 	}
 	d.report.VMs = slices.DeleteFunc(d.report.VMs, func(row api.DrainedVM) bool { return row.Way == api.WayStays && !has[row.VM] })
-}
-
-// haven returns the host that takes a volume of this host, or a copy that only this host has. For the latter that is
-// the owner if it stays: it needs the data anyway.
-func (d *drain) haven(ctx context.Context, x dependents.Dependent) (meta.HostID, error) {
-	q := placement.Query{Request: schedule.Request{Machine: x.Name, Purpose: schedule.Evacuate, From: d.report.Host}, Volume: x.Volume, Group: x.Group}
-	var record meta.Record
-	_ = d.Log.View(x.Group, func(s *meta.State) { record, _ = s.Get(x.Volume) }) // the log only fails when the host ends
-	if x.Kind == api.DependsCopy {
-		q.Copy, q.Prefer = true, d.hosts().Name(record.Holder)
-	}
-	q.DataBytes, _ = d.DataBytes(x.Volume)
-	c, err := d.Placer.Place(ctx, q)
-	if err == nil {
-		err = c.Err()
-	}
-	if err != nil {
-		return "", err
-	}
-	return c.Disk(0), nil
-}
-
-// moveData hands a volume over, or has another host fetch a copy. It reports whether that has worked.
-func (d *drain) moveData(ctx context.Context, x dependents.Dependent) bool {
-	ctx = retry.Begin(ctx, 0, nil)
-	to, err := d.haven(ctx, x)
-	switch {
-	case err != nil:
-	case x.Kind == api.DependsCopy:
-		err = d.copyTo(ctx, to, x)
-	case x.Name == x.Volume.String(): // it is being created, or is a remainder that the cleaner removes
-		return false
-	default:
-		err = d.handOver(ctx, to, x)
-	}
-	if d.tried(keyOf(x), err); err != nil {
-		d.Logger.Warn("data stay at this host", "volume", x.Name, "err", err)
-	}
-	return err == nil
-}
-
-// handOver moves a volume, and reports whom that has interrupted.
-func (d *drain) handOver(ctx context.Context, to meta.HostID, x dependents.Dependent) error {
-	r, err := d.Service.Move(ctx, x.Name, api.Move{To: d.hosts().Place(to)}, nil)
-	if r.Interrupted != "" {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.report.Interrupted = append(d.report.Interrupted, fmt.Sprintf("%s, on volume %q", r.Interrupted, x.Name))
-	}
-	return err
-}
-
-// copyTo has a host fetch a volume. One of an earlier release only does that for a placement.
-func (d *drain) copyTo(ctx context.Context, to meta.HostID, x dependents.Dependent) error {
-	there, err := d.Hosts.Client(ctx, to)
-	if err == nil {
-		err = there.Acquire(ctx, x.Volume, nil)
-	}
-	if errors.Is(err, scstore.ErrNotFound) && d.placeAlso(ctx, x.Name, d.hosts()[to].Site) == nil {
-		return nil
-	}
-	return err
 }

@@ -128,6 +128,9 @@ func (l *leaver) DrainHost(ctx context.Context, host string, req api.DrainHost) 
 		if !req.DryRun {
 			err = l.stay(ctx)
 		}
+	case !l.CanDecide():
+		err = scstore.Hint(fmt.Errorf("other programs have taken even the space that it kept to record moves: %w", scstore.ErrNoSpace),
+			"delete files until df shows 70 MiB available on its file system; otherwise stop it, and promote its volumes at hosts that have copies")
 	case req.DryRun:
 		out, err = l.newDrain(meta.Mark{Kind: meta.MarkLeaving, ByMs: wallclock.Now().Add(within).UnixMilli()}).preview(ctx)
 	default:

@@ -128,6 +128,12 @@ type Options struct {
 	// Fetch makes this host hold a complete copy. *replica.Set.Acquire says more.
 	Fetch     func(ctx context.Context, id scstore.VolumeID, progress func(done, total int64)) error
 	FreeBytes func() (free, reclaimable int64) // on this host's disk
+	// OlderBytes counts what the snapshots and restore points of a volume keep at this host.
+	OlderBytes func(context.Context, scstore.VolumeID, meta.GroupID) (int64, error)
+	// CheckLeaving returns why lack of space keeps a volume at this host.
+	CheckLeaving func(scstore.VolumeID) error
+	// CanDecide reports whether this host has the space to propose the moves of a drain.
+	CanDecide func() bool
 	// RunJob carries out work as a job of this host.
 	RunJob     func(ctx context.Context, kind, about string, work func(context.Context, func(done, total int64)) (api.Result, error)) error
 	Tell       func(context.Context, api.Event)

@@ -9,7 +9,8 @@
 //	steward     at each host: finds work that no write announces, and problems
 //	schedule    at the owner: scheduled snapshots and drills
 //	sweeper     at a group's leader: removes what has expired
-//	giveway     at a host that is short of space: empties the trash, and drops points
+//	holdings    at a host that is short of space: describes and drops points
+//	trashholder the same for the trash
 //	followers   families and moments for backups
 //	label       whose a removed thing is
 //
@@ -34,6 +35,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
+	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/api"
@@ -63,6 +65,7 @@ type Commands interface {
 type Options struct {
 	Here     meta.HostID
 	Log      Membership
+	Watch    func(meta.GroupID) (*consensus.Watcher, error) // is that of *cluster.Cluster
 	Blocks   *block.Store
 	Replicas func() replica.Recorder // the replicas are opened later, because they need the Sweeper
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.

@@ -35,9 +35,9 @@ type Sweeper struct {
 // trashed is a record in the trash.
 type trashed struct {
 	meta.Removal
-	id                                 scstore.VolumeID
-	group                              meta.GroupID
-	expendable, hasClones, baseInTrash bool
+	id                    scstore.VolumeID
+	group                 meta.GroupID
+	expendable, hasClones bool
 }
 
 // trash returns the content of the trash: first what cannot be brought back anyway, then in the order of the removals.
@@ -46,9 +46,7 @@ func (sw *Sweeper) trash() (list []trashed) {
 		sw.view(g, func(s *meta.State) {
 			for _, id := range withPast(s) {
 				if removal, is := s.Past().Removal(id); is {
-					r, _ := s.Get(id)
-					_, baseInTrash := s.Past().Removal(r.Base)
-					list = append(list, trashed{removal, id, g, s.Past().Expendable(id), s.Past().HasClones(id), baseInTrash})
+					list = append(list, trashed{removal, id, g, s.Past().Expendable(id), s.Past().HasClones(id)})
 				}
 			}
 		})

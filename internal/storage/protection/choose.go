@@ -20,6 +20,7 @@ type site struct {
 	answers bool          // a host does whose disk is not full
 	gone    bool          // all its hosts have been silent for long
 	stable  bool          // it has a host that is neither leaving nor a spot instance
+	room    int64         // the most data that one of its hosts can take
 	rtt     time.Duration // from the owner's site; 0 if that is not known
 }
 
@@ -28,6 +29,7 @@ type choice struct {
 	id    scstore.VolumeID // spreads the copies over equal sites
 	home  meta.SiteID      // of its owner
 	now   placed
+	bytes int64  // that a new copy takes; 0 if that is not known
 	sites []site // that its rules allow
 	// awaited says that a host of its stand-in's site has yet to join, as all must after a recovery.
 	awaited bool
@@ -57,7 +59,8 @@ func (c choice) others(n int) (names []meta.SiteID) {
 	list := slices.DeleteFunc(slices.Clone(c.sites), func(s site) bool { return s.name == c.home })
 	has := func(s site) bool { return c.now.Copies() && slices.Contains(c.now.Sites, s.name) }
 	slices.SortFunc(list, func(a, b site) int {
-		return cmp.Or(order.TrueFirst(has(a) && !a.gone, has(b) && !b.gone), order.TrueFirst(a.answers, b.answers), order.TrueFirst(has(a), has(b)), order.TrueFirst(a.stable, b.stable),
+		return cmp.Or(order.TrueFirst(has(a) && !a.gone, has(b) && !b.gone), order.TrueFirst(a.answers, b.answers), order.TrueFirst(has(a), has(b)),
+			order.TrueFirst(a.room >= c.bytes, b.room >= c.bytes), order.TrueFirst(a.stable, b.stable),
 			cmp.Compare(a.rtt/sameDistance, b.rtt/sameDistance), cmp.Compare(c.hash(a), c.hash(b)))
 	})
 	for _, s := range list[:min(n, len(list))] {

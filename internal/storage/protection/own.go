@@ -30,6 +30,9 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 			f.cd = vm.CD
 		}
 	})
+	if policy.Copies > 1 {
+		p.learnRoom(ctx)
+	}
 	pl := p.begin()
 	c := pl.choice(&f, name, true)
 	next := c.resolve(policy, false)

@@ -85,7 +85,21 @@ func (pl *planning) addHost(h cluster.HostStatus) {
 	}
 	s := &pl.sites[i]
 	s.answers, s.stable, s.rtt = s.answers || h.Answers() && !pl.Placer.IsFull(h.Disk), s.stable || !h.Transient(), max(s.rtt, h.RTT)
+	if h.Answers() {
+		s.room = max(s.room, pl.Placer.Room(h.Disk))
+	}
 	s.gone = s.gone && !h.Answers() && pl.silences.since(h.Disk) > siteGoneAfter*pl.AwayAfter
+}
+
+// learnRoom asks the hosts how much data they can take.
+func (p *Planner) learnRoom(ctx context.Context) {
+	var hosts []meta.HostID
+	for _, h := range p.Log.Status().Hosts {
+		if h.Answers() && placement.Usable(h.Host) {
+			hosts = append(hosts, h.Disk)
+		}
+	}
+	p.Placer.RefreshRoom(ctx, hosts)
 }
 
 // choice returns the choice of a placement for a volume. With rules, only the sites count that its rules allow.
@@ -95,6 +109,10 @@ func (pl *planning) choice(f *family, path string, rules bool) choice {
 	if rules {
 		allows := pl.Placer.AllowedSites(id, f.group, path)
 		c.sites = slices.DeleteFunc(c.sites, func(s site) bool { return !allows(s.name) })
+		for _, each := range f.ids {
+			bytes, _ := pl.DataBytes(each)
+			c.bytes += bytes
+		}
 	}
 	for i := range c.sites {
 		if c.home != pl.here {

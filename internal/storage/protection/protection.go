@@ -45,7 +45,9 @@ type Options struct {
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
 	// PlaceCD adds the sites of a VM's placement to that of the image in its drive.
 	PlaceCD func(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
-	Tell    func(context.Context, api.Event)
+	// DataBytes returns the data of a volume, if this host knows that soon.
+	DataBytes func(scstore.VolumeID) (int64, bool)
+	Tell      func(context.Context, api.Event)
 	// AwayAfter is how long a host may be silent before a neighbour takes over its copies; 0: half a minute.
 	AwayAfter time.Duration
 	Logger    *slog.Logger

@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/space/budget"
 )
 
 // acquirePatience is the least time for which Acquire waits without progress. It is longer than the
@@ -222,8 +223,8 @@ func (p *acquired) look(now *advance) error {
 	}
 	h := r.here()
 	missing := core.Unheld(&v, &h, p.at, p.whole)
-	if now.positions += missing; missing > 0 && (f.waitsForSpace() || !r.set.space.hasRoomForCopies()) {
-		return errGuestsNeedSpace
+	if now.positions += missing; missing > 0 && (f.waitsForSpace() || r.backfill.waitsForSpace()) {
+		return budget.ErrGuestsNeedSpace
 	}
 	return nil
 }

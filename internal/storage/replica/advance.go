@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/space/plan"
 )
 
 // Advancer moves the newest position of a volume without copies up to its present content.
@@ -77,65 +78,45 @@ func (a Advancer) Present(ctx context.Context, id scstore.VolumeID) (scstore.Pos
 	return head.Position, err
 }
 
-// Holding is a volume whose newest position keeps data that nobody needs.
-type Holding struct {
-	ID scstore.VolumeID
-	// Bytes were written or discarded since that position, which keeps no more than that. Those from before a restart
-	// count as one block.
-	Bytes int64
-}
-
-// Holdings lists the volumes for which Advance is worth calling.
-func (a Advancer) Holdings() (list []Holding) {
-	for _, r := range a.Set.all() {
-		h := Holding{ID: r.id}
-		r.mu.Lock()
-		if r.writer.device != nil && r.facts.Head != (scstore.Position{}) {
-			h.Bytes = r.writer.device.written.Load()
-		}
-		r.mu.Unlock()
-		if h.Bytes == 0 {
-			continue
-		}
-		if _, alone := a.newest(r); alone {
-			list = append(list, h)
-		}
-	}
-	return list
-}
-
 // newest returns the newest position, and whether it is kept only because it is the newest. mu is not held.
 func (Advancer) newest(r *Replica) (at scstore.Position, alone bool) {
-	return r.writer.newest(func(v *core.View, k core.Keep) bool {
-		return v.Followed() || k.Reason != core.ReasonOwner && k.Reason != core.ReasonReported
-	})
-}
-
-// newest returns the newest position, and whether a seal would let its mark go: no reason to keep it stays. Replica.mu
-// is not held.
-func (w *writer) newest(stays func(*core.View, core.Keep) bool) (at scstore.Position, goes bool) {
-	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
 	at = r.facts.Head
-	settled := r.role() == core.Owner && w.device != nil && r.facts.Jump == nil && r.facts.Partial == scstore.Position{}
-	if err != nil || !settled || at == (scstore.Position{}) || !v.Followed() && len(r.facts.Pending) > 0 {
+	if err != nil || v.Followed() || !r.writer.mayAdvance(&v) {
 		return at, false
 	}
 	_, now := r.retain(&v)
-	return at, !slices.ContainsFunc(now.Keeps, func(k core.Keep) bool { return k.At == at && stays(&v, k) })
+	return at, !slices.ContainsFunc(now.Keeps, func(k core.Keep) bool {
+		return k.At == at && k.Reason != core.ReasonOwner && k.Reason != core.ReasonReported && !k.Anchors
+	})
 }
 
-// advanceNow seals without waiting for the timer, if that frees the blocks that were overwritten since the last seal. It is
-// for a write that lacks space.
-func (w *writer) advanceNow(ctx context.Context) {
-	if _, goes := w.newest(func(_ *core.View, k core.Keep) bool {
-		return k.Priority >= core.PriorityPromised && k.Reason != core.ReasonOwner || k.Reason == core.ReasonReader && k.Disk == ""
-	}); goes {
-		_, _, _ = w.seal(ctx) // if it fails, the write is refused
-		w.r.scheduleReview()
+// mayAdvance reports whether a seal would leave the newest position behind. Replica.mu is held.
+func (w *writer) mayAdvance(v *core.View) bool {
+	r, none := w.r, scstore.Position{}
+	settled := r.role() == core.Owner && w.device != nil && r.facts.Jump == nil && r.facts.Partial == none
+	return settled && r.facts.Head != none && (w.device.written.Load() != 0 || w.midSeal.Load()) && (v.Followed() || len(r.facts.Pending) == 0)
+}
+
+// advancePast seals without waiting for the timer, if the newest position is among some that should go.
+func (w *writer) advancePast(ctx context.Context, positions []plan.Ref) error {
+	r := w.r
+	waiting, cancel := context.WithTimeout(ctx, stepPatience)
+	defer cancel()
+	if err := w.sealing.lock(waiting); err != nil {
+		return err
 	}
+	defer w.sealing.unlock()
+	r.mu.Lock()
+	due := r.role() == core.Owner && slices.Contains(positions, plan.Ref{Volume: r.id, At: r.facts.Head})
+	r.mu.Unlock()
+	if !due {
+		return nil
+	}
+	_, _, err := w.sealLocked(ctx, sealOptions{})
+	return err
 }
 
 // handingOver reports whether a hand-off from this host is running. mu is not held.

@@ -268,7 +268,7 @@ func (an Announcer) awaitIntent(ctx context.Context, m message.Notice) error {
 // is too late here: by then the guest has moved. Errors: ErrNoSpace.
 func (an Announcer) checkSpace(ctx context.Context, ids []scstore.VolumeID) error {
 	s := an.Set
-	var sizes, needs int64
+	var sizes int64
 	for _, id := range ids {
 		var g meta.GroupID
 		retry.Until(ctx, noticePatience, func() bool { g, _ = s.groupOf(id); return g != 0 }) // the volume may be new
@@ -278,9 +278,9 @@ func (an Announcer) checkSpace(ctx context.Context, ids []scstore.VolumeID) erro
 		}
 		sizes += v.Record.SizeBytes
 	}
-	if s.o.Blocks.Stats().Full {
+	if s.Full() {
 		return fmt.Errorf("its disk is full: %w", scstore.ErrNoSpace)
-	} else if 2*sizes <= s.space.forCopies() { // they fit with their bases, so no map is needed
+	} else if 2*sizes <= s.space.Unreserved().ForWork() { // they fit with their bases, and their copies reserve the space as they begin
 		return nil
 	}
 	for _, id := range ids {
@@ -288,11 +288,7 @@ func (an Announcer) checkSpace(ctx context.Context, ids []scstore.VolumeID) erro
 		if err != nil {
 			return err
 		}
-		needs += s.replica(id).missingBytes()
 		d.Release()
 	}
-	if lacks := s.space.lacks(ctx, needs); lacks > 0 {
-		return fmt.Errorf("it has to fetch %d MiB, and lacks %d MiB for them: %w", (needs-1)>>20+1, (lacks-1)>>20+1, scstore.ErrNoSpace)
-	}
-	return nil
+	return s.admitMove(ctx, ids, noticePatience)
 }

@@ -64,8 +64,6 @@ func (a arriving) FetchMap(ctx context.Context, at scstore.Position, from meta.D
 	return a.r.follower.fetchMap(ctx, at, from)
 }
 
-func (a arriving) MissingBytes() int64 { return a.r.missingBytes() }
-
 func (a arriving) Hold(sizeBytes int64, from meta.DiskID) error {
 	r := a.r
 	r.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -12,6 +13,8 @@ import (
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/transfer"
+	"scstore/internal/storage/space/budget"
+	"scstore/internal/storage/space/plan"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
@@ -25,7 +28,8 @@ type backfill struct {
 	r        *Replica
 	fetching token // is held while a position is fetched, and is taken before Replica.mu
 	retry    retry.Backoff
-	job      *jump // the running fetch, which does not change the table's head; guarded by Replica.mu
+	lack     atomic.Pointer[lack] // of the last fetch; nil if it did fit
+	job      *jump                // the running fetch, which does not change the table's head; guarded by Replica.mu
 }
 
 // due reports whether missing positions should be fetched now. The head comes first, and so
@@ -33,7 +37,7 @@ type backfill struct {
 func (b *backfill) due(v *core.View) bool {
 	r := b.r
 	busy := r.facts.Partial != (scstore.Position{}) || r.source != nil || r.target != nil
-	return len(r.retention.Backfill) > 0 && !busy && v.Current() && b.retry.Ready(r.set.now()) && r.set.space.hasRoomForCopies() && r.baseComplete()
+	return len(r.retention.Backfill) > 0 && !busy && v.Current() && b.retry.Ready(r.set.now()) && r.baseComplete()
 }
 
 // run is the job in the background.
@@ -126,6 +130,8 @@ func (b *backfill) fetch(ctx context.Context, at scstore.Position, class quicnet
 	if f == nil {
 		return err
 	}
+	f.room = b.r.newCopyRoom(f.request)
+	defer f.room.work.End()
 	if f.stage.Table == nil {
 		err = f.fillMap(ctx, class)
 	} else {
@@ -147,7 +153,37 @@ type olderFetch struct {
 	table   *table.Table
 	stage   table.Stage // zero if the table has a map of the position, which is filled where it is
 	sources []transfer.Source
+	room    *copyRoom
+	needs   int64 // the result of size, if that was called
 }
+
+// request asks for the space of the fetch. Another host has this position, so it costs no restore points here.
+func (f *olderFetch) request(ctx context.Context) (q budget.Request, err error) {
+	f.needs, err = f.size(ctx)
+	q = f.r.copyRequest(f.needs)
+	if q.Purpose == plan.ForCopy {
+		q.Purpose = plan.ForCommand
+	}
+	return q, err
+}
+
+// size returns how many bytes the fetch still has to store.
+func (f *olderFetch) size(ctx context.Context) (int64, error) {
+	if f.stage.Table == nil {
+		return f.table.LackedBytes(f.job.to)
+	}
+	total := int64(0)
+	changes := propagate.JumpOptions{Volume: f.r.id, From: f.stage.From, To: f.stage.To, Window: f.stage.Blocks()}
+	err := transfer.Manifests(ctx, f.sources[0], quicnet.ClassManifest, changes, func(delta *propagate.Jump) error {
+		staged, err := f.stage.Staged(ctx, f.stage.From, delta.Window())
+		total += bytesOf(propagate.Subtract(delta.Changed(), staged))
+		return err
+	})
+	return total, err
+}
+
+// waitsForSpace reports whether the last fetch did not fit, and the next attempt is not due yet.
+func (b *backfill) waitsForSpace() bool { return b.lack.Load() != nil && !b.retry.Ready(b.r.set.now()) }
 
 // begin prepares the fetch of a position. It returns nil if there is nothing to fetch.
 func (b *backfill) begin(at scstore.Position, cancel context.CancelCauseFunc) (*olderFetch, error) {
@@ -161,8 +197,6 @@ func (b *backfill) begin(at scstore.Position, cancel context.CancelCauseFunc) (*
 		return nil, err
 	case !r.baseComplete():
 		return nil, fmt.Errorf("the base of volume %s is not complete here: %w", r.id, scstore.ErrBusy)
-	case !r.set.space.hasRoomForCopies():
-		return nil, errGuestsNeedSpace
 	}
 	f := &olderFetch{r: r, job: &jump{from: at, to: at, cancel: cancel}, table: r.table}
 	if !r.table.Marked(at) {
@@ -186,14 +220,19 @@ func (b *backfill) begin(at scstore.Position, cancel context.CancelCauseFunc) (*
 
 // fetch stages the blocks in which the position differs from the backfill's head, and verifies them.
 func (f *olderFetch) fetch(ctx context.Context, class quicnet.Class) error {
-	s, stage := f.r.set, f.stage
+	stage := f.stage
+	if f.r.backfill.lack.Load() != nil {
+		if err := f.room.reserve(ctx); err != nil {
+			return err
+		}
+	}
 	head, err := stage.OpenHead()
 	if err != nil {
 		return err
 	}
 	o := propagate.FetchOptions{
 		Jump:  propagate.JumpOptions{Volume: f.r.id, From: stage.From, To: stage.To, Window: stage.Blocks()},
-		Stage: staging{s, f.job, stage.Table}, Tally: &f.r.traffic.tally,
+		Stage: staging{ctx, f.room, f.job, stage.Table}, Tally: &f.r.traffic.tally,
 		Digest:   func(number uint64, _ []scstore.Extent) (scstore.Digest, error) { return head.DigestSpan(number) },
 		Staged:   func(window scstore.Extent) ([]scstore.Extent, error) { return stage.Staged(ctx, stage.From, window) },
 		Progress: func(got propagate.Progress) { f.job.progress.Store(&got) },
@@ -212,10 +251,13 @@ func (f *olderFetch) fetch(ctx context.Context, class quicnet.Class) error {
 // fillMap fetches the missing blocks of a mark that a lazy copy has left. Clones here may be based on it.
 func (f *olderFetch) fillMap(ctx context.Context, class quicnet.Class) error {
 	t, err := f.r.missingAt(f.job.to)
+	if err == nil {
+		err = f.room.reserve(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	return f.r.set.fetcher.Fill(ctx, t, func(uint64) (quicnet.Class, error) { return class, nil }, f.r.set.space.checkRoom)
+	return f.r.set.fetcher.Fill(ctx, t, func(uint64) (quicnet.Class, error) { return class, nil }, func() error { return f.room.check(ctx) })
 }
 
 // end records the position as complete, if the fetch has succeeded. Staged blocks stay for the next
@@ -226,6 +268,10 @@ func (f *olderFetch) end(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.backfill.job = nil
+	r.backfill.lack.Store(nil)
+	if errors.Is(err, scstore.ErrNoSpace) {
+		r.backfill.lack.Store(&lack{at, max(f.needs, int64(f.job.got().Blocks)*scstore.BlockSize)})
+	}
 	delete(r.readers.pinned, f.job.from)
 	switch staged := f.stage.Table != nil; {
 	case r.table != f.table || r.doubt != nil:
@@ -243,6 +289,7 @@ func (f *olderFetch) end(err error) error {
 		err = r.backfill.holdFilled(at)
 	}
 	if err == nil {
+		f.room.work.DoneAsCommand()
 		r.follower.countArrived(f.job.got().Blocks)
 		r.set.log.Debug("a snapshot or restore point is complete here", "volume", r.id, "position", at.String())
 		r.notifyWaiters()
@@ -266,22 +313,67 @@ func (b *backfill) holdFilled(at scstore.Position) error {
 // prune removes the positions of the backfill that the retention does not keep. Replica.mu is held.
 func (b *backfill) prune(v *core.View) {
 	r := b.r
+	if len(r.retention.Backfill) == 0 {
+		b.lack.Store(nil)
+	}
 	if !r.table.HasBackfill() || b.job != nil || !v.Current() {
 		return
 	}
-	kept := r.retention.Kept()
+	kept, before := r.retention.Kept(), len(r.table.Backfilled())
 	if err := r.table.PruneBackfill(func(at scstore.Position) bool { return kept[at] }); err != nil {
 		r.set.log.Debug("older positions are kept", "volume", r.id, "err", err)
 	}
+	if len(r.table.Backfilled()) < before {
+		r.set.space.Freed()
+		r.scheduleReview() // the anchor may go now
+	}
 }
 
-// using returns the positions that the backfill is based on, or that are being fetched into it. Replica.mu is held.
+// using returns the positions of the running fetch. Replica.mu is held.
 func (b *backfill) using() (list []scstore.Position) {
-	if anchor, ok := b.r.table.Anchor(); ok {
-		list = append(list, anchor)
-	}
 	if j := b.job; j != nil {
 		list = append(list, j.from, j.to)
 	}
 	return list
+}
+
+// trimAnchor evicts the blocks of the anchor that nothing shows any more. It first ceases to count as complete, so a
+// crash leaves a map with more blocks than it needs. Errors: errStopped if something else needs the anchor.
+func (b *backfill) trimAnchor(ctx context.Context, anchor scstore.Position) error {
+	t, err := b.r.currentTable()
+	for start := scstore.BlockIndex(0); err == nil; {
+		var list []scstore.Extent
+		list, err = t.StoredWith(ctx, anchor, start, evictBlocks)
+		if err != nil || len(list) == 0 {
+			break
+		}
+		err = b.trimExtents(t, anchor, list)
+		start = list[len(list)-1].End()
+	}
+	return err
+}
+
+func (b *backfill) trimExtents(t *table.Table, anchor scstore.Position, list []scstore.Extent) error {
+	r := b.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil {
+		return err
+	}
+	_, now := r.retain(&v)
+	if r.table != t || r.doubt != nil || !v.Current() || !v.Promises || !now.OnlyAnchors(anchor) || t.ClonesAt(table.Tag(anchor)) > 1 || isExported(r.set, r.id, anchor) {
+		return errStopped
+	}
+	if r.facts.IsComplete(anchor) || r.unsaved {
+		r.facts.DropComplete(anchor)
+		if err := r.save(); err != nil {
+			return err
+		}
+	}
+	blocks, err := t.TrimAnchor(anchor, list)
+	if blocks > 0 {
+		r.set.space.Freed()
+	}
+	return err
 }

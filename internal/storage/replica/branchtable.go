@@ -3,10 +3,10 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"scstore"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/space/budget"
 )
 
 // copy creates the branch's table and its facts. After that the table never changes. Blocks that
@@ -31,9 +31,11 @@ func (l *leftover) copy(ctx context.Context, from scstore.Position, extents []sc
 			return err
 		}
 	}
-	if err := l.fits(extents); err != nil {
+	work, err := l.reserve(ctx, extents)
+	if err != nil {
 		return err
 	}
+	defer work.End()
 	branch, err := table.Create(r.set.o.Blocks, l.Branch, own.SizeBytes(), base, baseAt)
 	if err != nil {
 		return err
@@ -50,16 +52,17 @@ func (l *leftover) copy(ctx context.Context, from scstore.Position, extents []sc
 	return l.keep(branch, base, baseAt)
 }
 
-// fits returns ErrNoSpace if a copy of some blocks would take the space of guests. Then status shows what is missing.
-func (l *leftover) fits(extents []scstore.Extent) error {
-	needs, left := int64(scstore.CountBlocks(extents))*scstore.BlockSize, l.r.set.space.forCopies()
+// reserve reserves the space for a copy of some blocks. If they do not fit, status shows what is missing.
+func (l *leftover) reserve(ctx context.Context, extents []scstore.Extent) (*budget.Work, error) {
+	work, err := l.r.set.space.Reserve(ctx, l.r.copyRequest(bytesOf(extents)))
 	l.r.mu.Lock()
 	defer l.r.mu.Unlock()
-	if l.r.follower.setLack(nil); needs <= left {
-		return nil
+	if errors.Is(err, scstore.ErrNoSpace) {
+		l.r.follower.setLack(&lack{l.Head, bytesOf(extents)})
+	} else {
+		l.r.follower.setLack(nil)
 	}
-	l.r.follower.setLack(&lack{l.Head, needs})
-	return fmt.Errorf("it takes %d bytes, and %d are left for copies: %w", needs, max(left, 0), scstore.ErrNoSpace)
+	return work, err
 }
 
 // keep writes the facts of the branch.

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
@@ -78,7 +80,7 @@ func (c *cache) refresh(ctx context.Context) {
 		r.mu.Lock()
 		at, lazy := r.facts.Partial, r.retention.Lazy
 		r.mu.Unlock()
-		if !lazy || r.set.space.scarce() {
+		if !lazy || !r.set.space.MayCache() {
 			return
 		}
 		first := uint64(list[0].First) / transfer.SpanBlocks * transfer.SpanBlocks
@@ -93,6 +95,40 @@ func (c *cache) refresh(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// relied reports whether running work counts on the cached blocks. Replica.mu is held.
+func (c *cache) relied() bool {
+	r := c.r
+	return r.unsaved || r.follower.filling || r.backfill.job != nil || r.flattening.running
+}
+
+// shrink evicts so many bytes. If necessary, that includes the blocks which only older positions show.
+func (c *cache) shrink(ctx context.Context, bytes int64) error {
+	s := c.r.set
+	evicted, err := c.evict(ctx, bytes)
+	if err == nil && evicted < bytes && c.needsLevel.Swap(false) {
+		c.empty.Store(false)
+		if err = c.raiseLevel(ctx); err == nil {
+			var more int64
+			more, err = c.evict(ctx, bytes-evicted)
+			evicted += more
+		}
+	}
+	if evicted > 0 {
+		s.metrics.evicted.Add(float64(evicted))
+		s.space.Freed()
+	}
+	return err
+}
+
+func (c *cache) raiseLevel(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stepPatience)
+	defer cancel()
+	if _, err := c.r.set.o.Raise(ctx, c.r.groupID(), meta.LevelPromises); err != nil {
+		return fmt.Errorf("blocks that were read at an older position stay until their reader ends: %w", err)
+	}
+	return nil
 }
 
 // evict evicts at least so many bytes, if there are as many, and returns how many it has evicted. It goes through the
@@ -157,8 +193,7 @@ func (c *cache) evictExtents(t *table.Table, at scstore.Position, list []scstore
 	if err != nil {
 		return 0, err
 	}
-	busy := r.unsaved || r.follower.filling || r.backfill.job != nil || r.flattening.running
-	if _, now := r.retain(&v); busy || r.table != t || !slices.Contains(now.Evict, at) {
+	if _, now := r.retain(&v); c.relied() || r.table != t || !slices.Contains(now.Evict, at) {
 		c.empty.Store(false)
 		return 0, errStopped
 	}

@@ -27,7 +27,7 @@ type creator struct {
 // table, and the right to write. If a clone's base is not here, its map is fetched. Errors: those
 // of meta.CreateVolume and meta.OpenFence; ErrUnreachable if no host with the base replies.
 func (s *Set) Create(ctx context.Context, g meta.GroupID, op meta.CreateVolume) error {
-	s.space.emptyTrashIfScarce(ctx)
+	s.space.MakeRoomForRecords(ctx)
 	if err := s.creator.create(ctx, g, op, nil); err != nil {
 		return fmt.Errorf("create volume %s: %w", op.ID, err)
 	}
@@ -194,7 +194,7 @@ func (c *creator) undo(r *Replica, cause error) error {
 // Reserve records in the facts that this host is creating an image, in a table with the same id.
 // After a crash the next start removes it. The caller must call Adopt or Abandon.
 func (s *Set) Reserve(g meta.GroupID, id scstore.VolumeID, sizeBytes int64) error {
-	s.space.emptyTrashIfScarce(s.ctx)
+	s.space.MakeRoomForRecords(s.ctx)
 	if err := s.replica(id).begin(g, sizeBytes, scstore.VolumeID{}, scstore.Position{}); err != nil {
 		return fmt.Errorf("reserve image %s: %w", id, err)
 	}

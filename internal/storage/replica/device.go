@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/handoff"
 	"scstore/fs/blockdev"
 	"scstore/fs/volume"
 	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
+	"scstore/internal/storage/space/budget"
 	"scstore/propagate/quicnet"
 )
 
@@ -253,9 +255,8 @@ func (d *device) ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.R
 func (d *device) fetchToStore(ctx context.Context, t transfer.Target, missing []scstore.Extent) error {
 	s := d.r.set
 	switch {
-	case (d.mapped || t.Backup != nil) && s.space.scarce(), s.space.recent().FreeBytes <= 0:
-		s.space.wakeUp()
-		return errGuestsNeedSpace
+	case d.mapped && !s.space.MayCache(), t.Backup != nil && !s.space.Ample(t.Table.ID()), s.space.Full():
+		return budget.ErrGuestsNeedSpace
 	case d.mapped:
 		return s.fetcher.Exactly(ctx, t, missing, quicnet.ClassDemand)
 	case d.r.boots.prefetch.Await(ctx, missing[0].First):
@@ -272,7 +273,7 @@ func (d *device) noteRead(off, length int64) {
 	}
 	r.follower.cache.heat.Note(off, length)
 	r.follower.cache.readAt.Store(int64(r.set.now()))
-	if spans := d.ahead.After(off, length); len(spans) > 0 && !r.set.space.scarce() {
+	if spans := d.ahead.After(off, length); len(spans) > 0 && r.set.space.MayCache() {
 		for _, t := range r.incompleteChain(d.at) {
 			r.set.fetcher.Ahead(t, spans)
 		}
@@ -325,7 +326,7 @@ func (d *device) Discard(off, length int64) error {
 func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
 	s := d.r.set
 	for refusedAt := time.Duration(0); ; {
-		changed, gains := false, s.space.gains.Load()
+		changed, gains := false, s.space.Gains()
 		err := d.with(func(v *volume.Volume) error {
 			before := v.Writes()
 			err := op(v)
@@ -336,15 +337,28 @@ func (d *device) counted(n int64, op func(v *volume.Volume) error) error {
 		})
 		if n > 0 && changed && d.unpin == nil {
 			d.note(n)
+			s.space.Written(n)
 		}
 		if !errors.Is(err, scstore.ErrNoSpace) {
 			return err
 		}
-		if refusedAt = cmp.Or(refusedAt, s.now()); !s.space.makeRoom(d.revoked, d.r, gains, refusedAt) {
-			s.space.refusals.Do(func() { s.log.Error("writes are refused", "volume", d.r.id, "reason", err) })
+		refusedAt = cmp.Or(refusedAt, s.now())
+		if !d.awaitRoom(gains, refusedAt) {
+			s.refusals.Do(func() { s.log.Error("writes are refused", "volume", d.r.id, "reason", err) })
 			return err
 		}
 	}
+}
+
+// awaitRoom is budget.Budget.AwaitRoom for a write that the store has first refused at some time.
+func (d *device) awaitRoom(gains uint64, refusedAt time.Duration) bool {
+	s, patience := d.r.set, budget.WritePatience
+	if d.r.handingOver() { // the hand-off waits for this write
+		patience = handoff.FreezeTimeout / 5
+	}
+	ctx, cancel := context.WithTimeout(d.revoked, refusedAt+patience-s.now())
+	defer cancel()
+	return s.space.AwaitRoom(ctx, gains)
 }
 
 // Publish makes all writes survive a crash of this process.

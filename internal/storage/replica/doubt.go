@@ -151,7 +151,7 @@ func (r *Replica) proved(v *core.View) (holds []scstore.Position, newest *scstor
 		if at == (scstore.Position{}) || v.InHistory(at) {
 			newest = &at
 		}
-		if at != (scstore.Position{}) && r.table.RemoteBlocks() == 0 && (v.IsRoot(at) || v.InHistory(at)) {
+		if at != (scstore.Position{}) && (v.IsRoot(at) || v.InHistory(at)) && r.lacksNothing(at) {
 			holds = append(holds, at)
 		}
 	}

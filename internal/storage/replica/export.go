@@ -69,10 +69,24 @@ func OpenExport(s *Set, id scstore.VolumeID, at scstore.Position) (*Export, erro
 	}
 	s.exports.Store(x, nil)
 	x.volume, x.release = v, func() {
-		s.exports.Delete(x)
 		unpin()
+		s.exports.Delete(x)
+		if !x.table.Shows(at) { // it was given up, and only this export has kept its blocks
+			s.space.Freed()
+		}
+		r.scheduleReview() // which wakes inventory.AwaitRemoval
 	}
 	return x, nil
+}
+
+// isExported reports whether a backup has a position open.
+func isExported(s *Set, id scstore.VolumeID, at scstore.Position) bool {
+	for key := range s.exports.Range {
+		if x := key.(*Export); x.ID == id && x.At == at {
+			return true
+		}
+	}
+	return false
 }
 
 // Exporting returns the volumes and images that backups have open.

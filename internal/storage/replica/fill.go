@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/space/budget"
 	"scstore/propagate/quicnet"
 )
 
@@ -39,9 +40,18 @@ func (f *follower) fillAll(ctx context.Context) {
 		return
 	}
 	t, err := r.missingAt(at)
+	needs := int64(0)
+	room := r.newCopyRoom(func(context.Context) (_ budget.Request, err error) {
+		needs, err = t.Table.LackedBytes(at)
+		return r.copyRequest(needs), err
+	})
+	defer room.work.End()
+	if err == nil && t.Backup == nil && (!s.space.Admitted(r.id) || f.lacking() != nil) { // the map of a backup includes zeros
+		err = room.reserve(ctx)
+	}
 	longestPause := fillRetry
 	if err == nil && t.Backup != nil {
-		longestPause, err = restoreRetry, f.restoreAll(ctx, t)
+		longestPause, err = restoreRetry, f.restoreAll(ctx, t, room)
 	} else if err == nil {
 		progress := fillProgress{begun: s.now()}
 		s.stock.Prepare(ctx, t.Table.RemoteBlocks())
@@ -49,20 +59,21 @@ func (f *follower) fillAll(ctx context.Context) {
 			f.setFill(progress)
 			progress.blocks += blocks
 			return f.fillClass()
-		}, s.space.checkRoom)
+		}, func() error { return room.check(ctx) })
 	}
 	f.setFill(fillProgress{})
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if f.filling = false; err == nil {
+		room.work.DoneAsCommand()
 		err = f.filled(t.Table, at)
 	}
 	if errors.Is(err, errRestorePaused) {
 		f.retry.RetryAt(s.now() + fillRetry)
 	} else if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
 		if errors.Is(err, scstore.ErrNoSpace) && r.table == t.Table {
-			f.setLack(&lack{at, int64(t.Table.RemoteBlocks()) * scstore.BlockSize})
+			f.setLack(&lack{at, max(needs, scstore.BlockSize)})
 			s.o.Blocks.Reclaim()
 		}
 		f.retry.Fail(s.now(), fillRetry, longestPause)
@@ -135,6 +146,11 @@ func (f *follower) filled(t *table.Table, at scstore.Position) error {
 // waitComplete waits until no block is missing, and makes them arrive as fast as possible. It waits
 // as long as there is progress (retry.Follow).
 func (f *follower) waitComplete(ctx context.Context, progress func(done, total int64)) error {
+	return f.waitCompleteUnless(ctx, func() bool { return false }, progress)
+}
+
+// waitCompleteUnless is waitComplete, which also ends without an error once a condition holds.
+func (f *follower) waitCompleteUnless(ctx context.Context, enough func() bool, progress func(done, total int64)) error {
 	r, s := f.r, f.r.set
 	hurry := func(callers int) {
 		f.mu.Lock()
@@ -157,7 +173,7 @@ func (f *follower) waitComplete(ctx context.Context, progress func(done, total i
 		if s.ctx.Err() != nil {
 			return left, false, errClosing
 		}
-		return left, left == 0, nil
+		return left, left == 0 || enough(), nil
 	})
 	if l := f.lacking(); l != nil && errors.Is(err, scstore.ErrUnreachable) {
 		return scstore.Hint(fmt.Errorf("host %s cannot store the last %d bytes: %w", s.o.HostName(s.o.Disk), l.needs, scstore.ErrNoSpace), "free space on that host")

@@ -13,6 +13,8 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/space/budget"
+	"scstore/internal/storage/space/plan"
 	"scstore/propagate/quicnet"
 )
 
@@ -104,7 +106,7 @@ func (fl *flattening) review(v *core.View) {
 	}
 	fl.borrows = !r.baseComplete()
 	if fl.running = r.set.take(r.set.slots.flattenings, func(ctx context.Context) {
-		err := fl.copyBase(ctx, flat, func(int64) {})
+		err := fl.takeBase(ctx, flat)
 		if err == nil {
 			err = fl.detach(ctx, t, flat)
 		}
@@ -123,16 +125,57 @@ func (fl *flattening) review(v *core.View) {
 	}
 }
 
+// takeBase gives the table the blocks of its base. A lazy copy without room for them takes only their map. Any other copy
+// waits for space, and status shows that.
+func (fl *flattening) takeBase(ctx context.Context, flat *block.Flattening) error {
+	r := fl.r
+	bytes, _, err := flat.Left(ctx)
+	if err != nil {
+		return err
+	}
+	work, err := r.set.space.Reserve(ctx, r.copyRequest(bytes))
+	defer work.End()
+	switch {
+	case err == nil:
+		return fl.copyBase(ctx, flat, func(int64) {})
+	case errors.Is(err, scstore.ErrNoSpace) && fl.settlesForMap(bytes):
+		return flat.CopyMap(ctx)
+	}
+	return err
+}
+
+// settlesForMap reports whether the copy can do without some bytes of its base that do not fit.
+func (fl *flattening) settlesForMap(bytes int64) bool {
+	r := fl.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil || r.table == nil {
+		return false
+	}
+	_, now := r.retain(&v)
+	marks := slices.DeleteFunc(r.table.Marks(), func(at scstore.Position) bool { return at == scstore.Position{} })
+	if len(marks) > 0 && len(now.Evict) == len(marks) && !r.unsaved && !r.follower.filling && !r.table.HasClones() && !r.table.HasBackfill() {
+		fl.borrows = true
+		return true
+	}
+	if !now.Follows && len(v.Placement.Sites) > 0 {
+		r.follower.setLack(&lack{v.Record.Head, bytes})
+		return false
+	}
+	r.pressure.spare.Store(int64(r.set.now() + budget.WritePatience)) // no placement wants its complete positions
+	return false
+}
+
 // copyBase copies the blocks of the base, and repairs damaged ones on the way. It leaves the guests their space.
 func (fl *flattening) copyBase(ctx context.Context, flat *block.Flattening, copied func(bytes int64)) error {
 	r := fl.r
 	for {
 		err := flat.Copy(ctx, func(bytes int64) error {
-			if !r.set.space.hasRoomForCopies() {
-				r.set.o.Blocks.Reclaim()
-				return errGuestsNeedSpace
+			if err := r.set.space.CheckRoom(ctx, r.id); err != nil {
+				return err
 			}
-			r.set.space.spend(bytes)
+			r.set.space.Stored(r.id, bytes)
 			copied(bytes)
 			return nil
 		})
@@ -189,33 +232,28 @@ func (f Flattener) begin() (*table.Table, *block.Flattening, scstore.Fence, erro
 	return r.table, flat, r.facts.Fence, err
 }
 
-// Check returns how many bytes are still to be copied. Except in a dry run, it empties the trash as far as they need
-// that. Errors: ErrNoSpace if they do not fit on this host; ErrBusy during a move or a rollback.
-func (f Flattener) Check(ctx context.Context, dryRun bool) (bytes int64, err error) {
+// Reserve returns how many bytes are still to be copied, and reserves their space unless it is a dry run. The caller ends
+// the work. Errors: ErrNoSpace if they do not fit on this host; ErrBusy during a move or a rollback.
+func (f Flattener) Reserve(ctx context.Context, dryRun bool) (bytes int64, work *budget.Work, err error) {
+	r, s := f.r, f.r.set
 	_, flat, _, err := f.begin()
 	if err != nil {
-		return 0, err
+		return 0, nil, err
 	}
-	defer flat.Release()
 	stored, remote, err := flat.Left(ctx)
+	flat.Release()
 	if err != nil {
-		return 0, err
+		return 0, nil, err
 	}
-	needs := stored + 2*remote // missing blocks are fetched into the base first
-	left := f.r.set.space.forCopies()
-	if needs > max(left, 0) && !dryRun {
-		left = f.r.set.space.emptyTrashFor(ctx, needs).ForCopies()
-	}
-	if needs > max(left, 0) {
-		return stored + remote, scstore.Hint(fmt.Errorf("flattening needs %d MiB, but host %s has only %d MiB for copies: %w",
-			(needs+1<<20-1)>>20, f.r.set.o.HostName(f.r.set.o.Disk), max(left, 0)>>20, scstore.ErrNoSpace), "free space on that host, or move the volume to another one")
-	}
-	return stored + remote, nil
+	sizes := r.missingSizes() // missing blocks are fetched into the base first
+	sizes[r.id] += stored + remote
+	work, err = s.space.Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "flattening a clone", Sizes: sizes, DryRun: dryRun})
+	return stored + remote, work, s.explainShortage(err)
 }
 
 // Run frees the volume from its base, and returns when this host's copy is free. progress gets bytes. It can
 // be repeated after any error, and continues then. Precondition: the group has meta.LevelPromises. Errors:
-// those of Check and meta.Flatten; ErrUnreachable if missing blocks of the base do not come.
+// those of Reserve and meta.Flatten; ErrUnreachable if missing blocks of the base do not come.
 func (f Flattener) Run(ctx context.Context, progress func(done, total int64)) error {
 	r := f.r
 	v, err := r.view()

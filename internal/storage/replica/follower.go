@@ -33,7 +33,7 @@ type follower struct {
 	cache   cache
 
 	// These decide what happens to the table, and change together with it. So Replica.mu guards them.
-	next     plan             // for the job in the fetcher's queue; zero if no jump is due
+	next     jumpPlan         // for the job in the fetcher's queue; zero if no jump is due
 	filling  bool             // the missing blocks are being fetched, so none may be evicted
 	yields   scstore.Position // the old position that this copy drops to make room for the next, or zero
 	leaving  bool             // nothing needs the copy, so it is neither reported nor updated
@@ -63,15 +63,16 @@ type timedPosition struct {
 	since time.Duration
 }
 
-// plan describes the next jump.
-type plan struct {
+// jumpPlan describes the next jump.
+type jumpPlan struct {
 	from, to scstore.Position
 	size     int64 // of the volume, in bytes
 	base     scstore.VolumeID
 	baseAt   scstore.Position
-	holders  []meta.DiskID     // have to completely, the best first
-	sources  []transfer.Source // the same hosts
-	mapOnly  bool              // only the map of to is needed for now
+	holders  []meta.DiskID      // have to completely, the best first
+	sources  []transfer.Source  // the same hosts
+	later    []scstore.Position // see core.LaterStops
+	mapOnly  bool               // only the map of to is needed for now
 }
 
 // review carries out the follower's part of the replica's retention. Replica.mu is held.
@@ -82,7 +83,7 @@ func (f *follower) review(v *core.View, h *core.Here) {
 			r.set.proposer.Propose("unpin"+r.id.String(), v.Group, meta.DropPin{ID: r.id, Pin: pin})
 		}
 	}
-	if !r.retention.Grows(h) {
+	if !r.retention.Grows(h) && !r.flattening.due(v) {
 		f.setLack(nil)
 	}
 	f.noteAge(v, h)
@@ -105,12 +106,12 @@ func (f *follower) review(v *core.View, h *core.Here) {
 
 // plan returns the next jump of the copy, or zero if none can start now. The copy needs a lease on the target first.
 // Replica.mu is held.
-func (f *follower) plan(v *core.View, h *core.Here) plan {
+func (f *follower) plan(v *core.View, h *core.Here) jumpPlan {
 	r, rec := f.r, v.Record
-	p := plan{from: h.Newest(v), to: r.retention.Next, size: rec.SizeBytes, base: rec.Base, baseAt: rec.BasePosition, mapOnly: r.retention.Lazy}
+	p := jumpPlan{from: h.Newest(v), to: r.retention.Next, size: rec.SizeBytes, base: rec.Base, baseAt: rec.BasePosition, mapOnly: r.retention.Lazy}
 	if j := r.head.holder; j != nil {
 		f.renewLease(v, j.to)
-		return plan{}
+		return jumpPlan{}
 	}
 	if r.retention.Follows {
 		if j := r.facts.Jump; j != nil && !j.Map && j.To != (scstore.Position{}) && v.Current() && !v.HeldElsewhere(j.To) {
@@ -118,28 +119,28 @@ func (f *follower) plan(v *core.View, h *core.Here) plan {
 		}
 	}
 	if p.to == (scstore.Position{}) || f.leaving || !f.retry.Ready(r.set.now()) {
-		return plan{}
+		return jumpPlan{}
 	}
 	if at := h.Partial; !p.mapOnly {
 		switch shown := h.NewestMap(v); {
 		case at != scstore.Position{} && !core.PlacedLazily(v, h) && (at == p.to || v.HeldElsewhere(at) && f.retry.Failures() == 0):
-			return plan{} // the blocks that are missing here are fetched first
+			return jumpPlan{} // the blocks that are missing here are fetched first
 		case h.Marked(p.to):
 			r.facts.Partial = p.to // its missing blocks are fetched at this position: a branch may be based on it
 			_ = r.save()           // the next save repeats it
-			return plan{}
+			return jumpPlan{}
 		case shown.Compare(p.from) > 0 && p.to.Compare(shown) > 0:
 			p.mapOnly = true // missing blocks are fetched at the new position then, and present ones stay
 		}
 	}
 	p.holders = v.Sources(p.to, r.set.rtt)
 	if p.mapOnly && !r.readers.allPinned(v) || len(p.holders) == 0 || !f.leased(v, p.to) {
-		return plan{}
+		return jumpPlan{}
 	}
 	if !p.mapOnly && (!r.set.hasBase(rec.Base, rec.BasePosition) || f.awaitsNeighbour(v, p.to)) {
-		return plan{}
+		return jumpPlan{}
 	}
-	p.sources = r.set.sources(v, p.holders...)
+	p.sources, p.later = r.set.sources(v, p.holders...), core.LaterStops(v, h, p.to)
 	return p
 }
 
@@ -214,6 +215,19 @@ func (f *follower) keepForNow() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.keepUntil = f.r.set.now() + mapKeep
+}
+
+// keepNoLonger ends keepForNow, because the hand-off for which the copy was fetched is over.
+func (f *follower) keepNoLonger() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.keepUntil = 0
+}
+
+func (f *follower) keptForNow() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.r.set.now() < f.keepUntil
 }
 
 // noteAge records when this host heard of a position newer than the one that it shows. Replica.mu is held.

@@ -14,7 +14,6 @@ import (
 // Layout says what a table stores. It has no way to read blocks.
 type Layout interface {
 	SizeBytes() int64
-	RemoteBlocks() uint64
 	table.Map
 }
 

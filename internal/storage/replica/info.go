@@ -183,8 +183,11 @@ func (s *Set) Kept(id scstore.VolumeID) []core.Keep {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
-	if err != nil || !v.Live || r.doubt != nil || r.table == nil {
+	if err != nil || r.doubt != nil || r.table == nil {
 		return nil
+	}
+	if !v.Live {
+		return r.keptAfterRemoval()
 	}
 	_, now := r.retain(&v)
 	explained, seen := map[scstore.Position]bool{}, map[core.Keep]bool{}
@@ -194,4 +197,18 @@ func (s *Set) Kept(id scstore.VolumeID) []core.Keep {
 		explained[k.At], seen[reason] = true, true
 		return redundant || k.At != now.Next && !r.table.Shows(k.At)
 	})
+}
+
+// keptAfterRemoval says why the table of a removed volume is still here. mu is held.
+func (r *Replica) keptAfterRemoval() (list []core.Keep) {
+	marks := append([]scstore.Position{{}}, r.table.Marks()...)
+	add := func(applies bool, priority core.Priority, why core.Reason) {
+		if applies {
+			list = append(list, core.Keep{At: marks[len(marks)-1], Whole: r.facts.Partial == scstore.Position{}, Priority: priority, Reason: why})
+		}
+	}
+	add(len(r.facts.Left) > 0, core.PriorityGuest, core.ReasonBranch)
+	add(r.table.HasClones(), core.PriorityPromised, core.ReasonClone)
+	add(len(r.readers.open) > 0, core.PriorityInUse, core.ReasonReader)
+	return list
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -16,18 +17,19 @@ import (
 
 // staging writes the blocks of a jump to the table's head.
 type staging struct {
-	s *Set
-	j *jump
-	t *table.Table
+	ctx  context.Context // of the jump
+	room *copyRoom
+	j    *jump
+	t    *table.Table
 }
 
 // WriteBlocks stages blocks. If the disk is full the jump ends, because another source would not
 // help.
 func (g staging) WriteBlocks(first scstore.BlockIndex, p []byte) error {
-	err := g.s.space.checkRoom()
+	err := g.room.check(g.ctx)
 	if err == nil {
 		err = g.j.do(func() error { return g.t.WriteBlocks(first, p) })
-		g.s.space.spend(int64(len(p)))
+		g.room.stored(int64(len(p)))
 	}
 	if errors.Is(err, scstore.ErrNoSpace) {
 		g.j.cancel(err)
@@ -49,7 +51,7 @@ func (f *follower) jump(ctx context.Context) {
 	r, s := f.r, f.r.set
 	r.mu.Lock()
 	p := f.next
-	f.next = plan{}
+	f.next = jumpPlan{}
 	idle := p.to != scstore.Position{} && r.doubt == nil && r.head.holder == nil && r.facts.Fence == 0 && r.target == nil && r.writer.device == nil && len(r.facts.Left) == 0
 	if !idle || p.mapOnly {
 		if r.mu.Unlock(); idle {
@@ -62,9 +64,15 @@ func (f *follower) jump(ctx context.Context) {
 	defer f.cache.empty.Store(false) // the staged blocks become a cache if the copy becomes lazy
 	r.mu.Unlock()
 
-	err := f.weigh(jumping, p)
+	size := jumpSize{f: f, p: p}
+	room := r.newCopyRoom(size.request)
+	defer room.work.End()
+	var err error
+	if f.lacking() != nil {
+		err = room.reserve(jumping)
+	}
 	if err == nil {
-		err = f.runJump(jumping, j, p)
+		err = f.runJump(jumping, j, p, room)
 	}
 	if cause := context.Cause(jumping); errors.Is(cause, scstore.ErrNoSpace) {
 		err = cause
@@ -76,16 +84,23 @@ func (f *follower) jump(ctx context.Context) {
 	r.head.release(j)
 	switch {
 	case err == nil:
+		if len(p.later) > 0 || p.from == (scstore.Position{}) {
+			room.work.DoneAsCommand()
+		} else {
+			room.work.Done()
+		}
 		f.succeeded(j.got().Blocks)
 		s.metrics.jumps.Inc()
 		s.log.Debug("a copy is at the next position", "volume", r.id, "position", p.to.String())
 	case !stopped && ctx.Err() == nil:
-		f.jumpFailed(p, j.got(), err)
+		f.jumpFailed(p, j.got(), size, err)
 	}
 }
 
-// jumpFailed delays the next jump, and discards staged blocks that are of no use. Replica.mu is held.
-func (f *follower) jumpFailed(p plan, got propagate.Progress, err error) {
+// jumpFailed delays the next jump, and discards staged blocks that are of no use. If the copy fits only without its
+// present position, the next review gives that up. Then the map of the next position is fetched, blocks that have not
+// changed stay, and the others are fetched once the old ones are gone. Replica.mu is held.
+func (f *follower) jumpFailed(p jumpPlan, got propagate.Progress, size jumpSize, err error) {
 	r := f.r
 	if errors.Is(err, scstore.ErrCorrupt) && r.facts.Jump != nil {
 		r.facts.Jump.To = scstore.Position{} // the staged blocks may be wrong
@@ -93,8 +108,9 @@ func (f *follower) jumpFailed(p plan, got propagate.Progress, err error) {
 	}
 	f.retry.Fail(r.set.now(), firstRetry, maxRetry)
 	if errors.Is(err, scstore.ErrNoSpace) { // the copy waits until there is space, or until nothing needs it
-		if l := f.lacking(); l == nil || l.to != p.to {
-			f.setLack(&lack{p.to, int64(max(got.Blocks, 1)) * scstore.BlockSize})
+		f.setLack(&lack{p.to, cmp.Or(size.needs, int64(max(got.Blocks, 1))*scstore.BlockSize)})
+		if size.needs > 0 && r.set.space.Unreserved().FitsInPlace(size.needs-size.staged, size.frees) {
+			f.yields = p.from
 		}
 		r.head.discardStaged(p.from)
 	}
@@ -104,7 +120,7 @@ func (f *follower) jumpFailed(p plan, got propagate.Progress, err error) {
 
 // runJump fetches the difference between two positions, verifies it, and marks the later one: step
 // W8.
-func (f *follower) runJump(ctx context.Context, j *jump, p plan) error {
+func (f *follower) runJump(ctx context.Context, j *jump, p jumpPlan, room *copyRoom) error {
 	r := f.r
 	base, head, done, err := f.stage(j, p)
 	if err != nil {
@@ -114,9 +130,12 @@ func (f *follower) runJump(ctx context.Context, j *jump, p plan) error {
 	t := head.table
 	if err := transfer.Jump(ctx, propagate.FetchOptions{
 		Jump:  propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.from), To: p.to, Window: t.Blocks()},
-		Stage: staging{r.set, j, t}, Base: base, Digest: head.digest, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally,
-		Staged:   func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.from, window) },
-		Progress: func(got propagate.Progress) { j.progress.Store(&got) },
+		Stage: staging{ctx, room, j, t}, Base: base, Digest: head.digest, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally,
+		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.from, window) },
+		Progress: func(got propagate.Progress) {
+			j.progress.Store(&got)
+			room.expect(got)
+		},
 	}, p.sources, quicnet.ClassAsync); err != nil {
 		return err
 	}
@@ -145,7 +164,7 @@ func (s stagedTable) digest(number uint64, changed []scstore.Extent) (scstore.Di
 
 // stage prepares the table for a jump. It returns the volume at p.from as base, or nil if the jump
 // starts without a copy.
-func (f *follower) stage(j *jump, p plan) (base propagate.Reader, head stagedTable, done func(), err error) {
+func (f *follower) stage(j *jump, p jumpPlan) (base propagate.Reader, head stagedTable, done func(), err error) {
 	r := f.r
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -204,6 +204,7 @@ func (l leaving) GiveUp(fence scstore.Fence, to meta.DiskID) error {
 	return l.end(func(r *Replica, _ *core.View) error {
 		r.source = nil
 		if r.facts.Fence != 0 && r.facts.Fence <= fence {
+			r.follower.keepNoLonger()
 			cause := scstore.ErrFenced
 			if d := r.facts.Draining; d != nil && handoff.IsAnnounced(d.ID) {
 				cause = ErrFollowed
@@ -251,8 +252,11 @@ func (l leaving) awaitReady(ctx context.Context, to meta.DiskID, o MoveOptions, 
 	if _, err := s.mover.Alive(ctx, to, r.id); err != nil {
 		return fmt.Errorf("host %s: %w", s.o.HostName(to), err)
 	}
-	if err := r.follower.waitComplete(ctx, progress); err != nil {
+	if err := r.follower.waitCompleteUnless(ctx, l.leavesIncomplete, progress); err != nil {
 		return fmt.Errorf("wait until all of it is here: %w", err)
+	}
+	if r.missingBytes() > 0 { // no copy can follow it, so AwaitArrival waits afterwards instead
+		return nil
 	}
 	if v, _ := r.view(); o.WaitComplete || v.Placement.Mode == meta.ModeSync && l.placesAt(to) == nil { // else flushes would wait after the move
 		if err := l.waitThere(ctx, to); err != nil {

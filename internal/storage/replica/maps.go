@@ -40,7 +40,7 @@ func (f *follower) fetchMap(ctx context.Context, at scstore.Position, from meta.
 
 // advanceMap fetches the map of a copy's next position. That is a lazy copy, or one with missing blocks that no host
 // has any more at its present position.
-func (f *follower) advanceMap(ctx context.Context, p plan) {
+func (f *follower) advanceMap(ctx context.Context, p jumpPlan) {
 	r := f.r
 	var err error
 	for _, disk := range p.holders {
@@ -97,11 +97,19 @@ func (f *follower) makeMap(ctx context.Context, at scstore.Position, from meta.D
 		return scstore.Position{}, fmt.Errorf("more than %d bases: %w", maxChain, scstore.ErrInvalid)
 	}
 	if rec := v.Record; !rec.Base.IsZero() && !r.hasTable() {
+		if err := f.awaitMoveOfBase(ctx, &rec); err != nil {
+			return scstore.Position{}, err
+		}
 		if err := r.set.fetchBase(ctx, r.groupID(), rec.Base, rec.BasePosition, from, depth+1); err != nil {
 			return scstore.Position{}, err
 		}
 	}
 	j, ctx, way, err := f.beginMap(ctx, at, &v)
+	if lacksToReturn(err) && r.marked(at) {
+		if err = f.fetchToReturn(ctx, at); err == nil {
+			j, ctx, way, err = f.beginMap(ctx, at, &v)
+		}
+	}
 	if err != nil || j == nil {
 		return at, err
 	}
@@ -213,24 +221,26 @@ func (m mapping) advance(ctx context.Context, from, to scstore.Position) error {
 	if err != nil {
 		return err
 	}
+	same := r.sameBlocksAs(m.source, from)
 	changes := propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(from), To: to, Window: t.Blocks()}
 	if err := transfer.Manifests(ctx, m.source, quicnet.ClassManifest, changes, func(delta *propagate.Jump) error {
 		again, err := r.follower.cache.readBefore(t, from, delta.Changed())
 		if newer = append(newer, again...); err != nil {
 			return err
 		}
-		return m.window(ctx, t, from, delta, staged != nil)
+		return m.window(ctx, t, from, delta, same.in(ctx, delta), staged != nil)
 	}); err != nil {
 		return err
 	}
 	return m.arrive(to, newer)
 }
 
-// window enters the changes of one manifest, which covers a part of the volume, in the map.
-func (m mapping) window(ctx context.Context, t *table.Table, from scstore.Position, delta *propagate.Jump, staged bool) error {
+// window enters the changes of one manifest, which covers a part of the volume, in the map. same lists blocks
+// that have not changed after all.
+func (m mapping) window(ctx context.Context, t *table.Table, from scstore.Position, delta *propagate.Jump, same []scstore.Extent, staged bool) error {
 	zeros := delta.Zeros(volume.HoleSpanDigest())
 	m.r.traffic.tally.Add(propagate.Savings{Holes: scstore.CountBlocks(zeros) * scstore.BlockSize})
-	list := propagate.Subtract(delta.Changed(), zeros)
+	list := propagate.Subtract(propagate.Subtract(delta.Changed(), zeros), same)
 	if staged {
 		here, err := t.Staged(ctx, from, delta.Window())
 		if err != nil {

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"scstore"
@@ -10,6 +11,7 @@ import (
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/transfer"
+	"scstore/internal/storage/space/budget"
 )
 
 // errNoBase says that a volume of the base chain was flattened since the chain was read.
@@ -29,7 +31,7 @@ func (r *Replica) missingAt(at scstore.Position) (transfer.Target, error) {
 	t, err := r.currentTable()
 	stored := func(bytes int64) {
 		r.follower.cache.empty.Store(false)
-		r.set.space.spend(bytes)
+		r.set.space.Stored(r.id, bytes)
 	}
 	return transfer.Target{Table: t, At: at, Backup: r.backup(), Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
 		v, _ := r.view() // without it no host is asked
@@ -103,24 +105,34 @@ func (r *Replica) incompleteChain(shown scstore.Position) (list []transfer.Targe
 
 // missingBytes returns how many bytes of a volume and its bases are missing here. The result may be too
 // high for bases, but 0 is exact.
-func (r *Replica) missingBytes() (missingBytes int64) {
-	s := r.set
+func (r *Replica) missingBytes() int64 { return r.missingSizes().Bytes() }
+
+// missingSizes is missingBytes for each volume of the chain.
+func (r *Replica) missingSizes() budget.Sizes {
+	s, sizes := r.set, budget.Sizes{r.id: 0}
 	r.mu.Lock()
 	t, base := r.table, r.facts.Base
 	whole := r.facts.Partial == (scstore.Position{})
 	r.mu.Unlock()
 	if t == nil {
-		return 0
+		return sizes
 	}
 	if !whole {
-		missingBytes = int64(t.RemoteBlocks()) * scstore.BlockSize
-		list, err := t.RemoteIn(s.ctx, t.Blocks())
-		if err == nil {
-			missingBytes = max(int64(scstore.CountBlocks(list)), 1) * scstore.BlockSize // blocks that only older marks lack count as one
+		sizes[r.id] = int64(t.RemoteBlocks()) * scstore.BlockSize
+		if list, err := t.RemoteIn(s.ctx, t.Blocks()); err == nil {
+			sizes[r.id] = max(bytesOf(list), scstore.BlockSize) // blocks that only older marks lack count as one
 		}
 	}
 	if next, ok := s.lookup(base); ok && !base.IsZero() {
-		missingBytes += next.missingBytes()
+		maps.Copy(sizes, next.missingSizes())
 	}
-	return missingBytes
+	return sizes
+}
+
+// MissingBytes returns how many bytes of a volume's present content this host lacks, without those of its bases.
+func MissingBytes(s *Set, id scstore.VolumeID) int64 {
+	if r, ok := s.lookup(id); ok {
+		return r.missingSizes()[id]
+	}
+	return 0
 }

@@ -49,7 +49,7 @@ type MoveReport struct {
 func (s *Set) newMover() *move.Mover {
 	return move.New(move.Options{
 		Self: s.self(), Groups: s.o.Groups, Log: s.o.Log, Net: s.o.Net, Logger: s.log, HostName: s.o.HostName, RTT: s.rtt, Now: s.now,
-		Full: func() bool { return s.o.Blocks.Stats().Full }, Lacks: s.space.lacks,
+		Full: s.Full, Admit: func(ctx context.Context, ids []scstore.VolumeID) error { return s.admitMove(ctx, ids, 0) },
 		Drop: func(g meta.GroupID, id meta.HandOffID) {
 			s.proposer.Propose("drop"+id.String(), g, meta.DropIntent{ID: id})
 		},
@@ -160,7 +160,7 @@ func (s *Set) Move(ctx context.Context, id scstore.VolumeID, to meta.DiskID, o M
 // at the same time. Position and fence in the report are those of the volume with the lowest id.
 //
 // First it waits until this host has all blocks of the volumes, as long as blocks arrive
-// (retry.Follow). progress gets the bytes. Then the target has handoff.PrepareTimeout to get ready.
+// (retry.Follow), unless it has no space for them (relay.go). progress gets the bytes. Then the target has handoff.PrepareTimeout to get ready.
 // Once the hand-off is in doubt, only the log can end it, and there is no time limit.
 //
 // MoveTogether returns when this host has applied the deciding entry, and the new owner has
@@ -209,8 +209,8 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 	return report, nil
 }
 
-// AwaitArrival waits after a move until the new owner has fetched the rest of those volumes that have mode sync. Until
-// then the loss of this host would stop them. Errors: ErrUnreachable if no more data arrive.
+// AwaitArrival waits after a move until the new owner has fetched the rest of those volumes that have mode sync, or
+// that this host relays. Until then the loss of this host would stop them. Errors: ErrUnreachable if no more data arrive.
 func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 	what := retry.For{What: "its new owner to fetch the last writes", Err: scstore.ErrUnreachable}
 	for _, id := range ids {
@@ -220,7 +220,7 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 		}
 		if err := retry.Follow(ctx, what, core.PinLease, pollInterval, func() (missing int64, done bool, err error) {
 			v, err := r.view()
-			if err != nil || v.Placement.Mode != meta.ModeSync || len(v.Tethers) == 0 {
+			if err != nil || len(v.Tethers) == 0 || v.Placement.Mode != meta.ModeSync && !IsRelayed(s, id) {
 				return 0, true, err
 			}
 			there, _ := s.mover.Alive(ctx, v.Tenure.Holder, id) // silence is no progress

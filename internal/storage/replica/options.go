@@ -14,6 +14,7 @@ import (
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/lease"
 	"scstore/internal/storage/replica/stock"
+	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/verdict"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
@@ -75,12 +76,12 @@ type Options struct {
 	Hears func(meta.DiskID) bool
 	// Raise brings a group to a level, if all hosts know it. nil: no group is raised.
 	Raise      func(context.Context, meta.GroupID, meta.Level) (bool, error)
-	Past       Past         // nil: there is none
-	Backups    Backups      // nil: no volume is restored
-	Projects   Projects     // nil: all volumes are in one
-	TraceDir   string       // for the traces of boots; default: beside Dir
-	Audience   Audience     // nil: nobody is told
-	Logger     *slog.Logger // nil discards
+	Holders    []budget.Holder // have data that the host can give up for space, besides those of the replicas
+	Backups    Backups         // nil: no volume is restored
+	Projects   Projects        // nil: all volumes are in one
+	TraceDir   string          // for the traces of boots; default: beside Dir
+	Audience   Audience        // nil: nobody is told
+	Logger     *slog.Logger    // nil discards
 	Registerer prometheus.Registerer
 }
 
@@ -115,9 +116,6 @@ func (o *Options) setDefaults() {
 	}
 	if o.Raise == nil {
 		o.Raise = func(context.Context, meta.GroupID, meta.Level) (bool, error) { return false, scstore.ErrBusy }
-	}
-	if o.Past == nil {
-		o.Past = noPast{}
 	}
 	if o.Projects == nil {
 		o.Projects = oneProject{}

@@ -147,7 +147,7 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 		return has, fmt.Errorf("this host has no copy that follows: %w", scstore.ErrBusy)
 	case p.Fence <= r.facts.Floor:
 		return has, scstore.ErrFenced
-	case !r.set.space.hasRoomForCopies():
+	case !r.set.space.HasRoom(r.id):
 		return has, scstore.ErrNoSpace
 	}
 	if has = r.facts.Holds[len(r.facts.Holds)-1]; has != p.From || r.table.Marked(p.To) {
@@ -164,7 +164,7 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 	if err := r.save(); err != nil {
 		return has, err
 	}
-	if err := transfer.Unpack(r.table, p.Runs, r.set.space.spend); err != nil {
+	if err := transfer.Unpack(r.table, p.Runs, func(bytes int64) { r.set.space.Stored(r.id, bytes) }); err != nil {
 		return has, err
 	}
 	f.retry.RetryAt(r.set.now() + pushPause)

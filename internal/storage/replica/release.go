@@ -7,7 +7,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
-	"scstore/internal/storage/replica/table"
 )
 
 // A host gives up a position in two steps. First the log releases it, so that no other host relies on it. Only then
@@ -18,14 +17,14 @@ func (r *Replica) prune(v *core.View, h *core.Here) {
 	keep := &r.retention
 	r.backfill.prune(v)
 	for _, at := range keep.Unmark {
-		switch {
-		case !r.drop(at):
-		case at == r.follower.yields, slices.ContainsFunc(keep.GivenUp, func(k core.Keep) bool { return k.At == at }):
-			r.set.log.Info("an old position was given up", "volume", r.id, "position", at.String(), "reason", "this host needs the space")
-			r.set.space.freed()
-		case h.Fence != 0: // the blocks that guests have overwritten since are free now
-			r.set.space.gains.Add(1)
+		if !r.drop(at) {
+			continue
 		}
+		if at == r.follower.yields || slices.ContainsFunc(keep.GivenUp, func(k core.Keep) bool { return k.At == at }) {
+			r.set.log.Info("an old position was given up", "volume", r.id, "position", at.String(), "reason", "this host needs the space")
+			r.set.o.Blocks.Reclaim()
+		}
+		r.set.space.Freed()
 	}
 	mine, _ := v.Mine()
 	for _, at := range keep.Revoke {
@@ -65,14 +64,13 @@ func (f *follower) becomeMap(at scstore.Position, newest bool) {
 	_ = r.save() // the next save repeats it, and nothing is evicted until then
 	f.retry.RetryAt(0)
 	f.cache.empty.Store(false)
-	r.set.space.freed()
 	r.scheduleReview()
 	r.set.log.Info("a copy gives up a position, because this host needs the space", "volume", r.id, "position", at.String())
 }
 
 // leave gives up a copy that nothing needs. It stops the jump, asks the log to release this disk, and removes the copy
 // once the log has done that. Replica.mu is held.
-func (f *follower) leave(v *core.View) {
+func (f *follower) leave(v *core.View, h *core.Here) {
 	r := f.r
 	f.setLack(nil)
 	r.head.interrupt()
@@ -83,11 +81,8 @@ func (f *follower) leave(v *core.View) {
 		r.set.proposer.Propose("unpin"+r.id.String(), v.Group, meta.DropPin{ID: r.id, Pin: v.Pins[i].ID})
 		return
 	}
-	f.mu.Lock()
-	kept := r.set.now() < f.keepUntil
-	f.mu.Unlock()
-	fetched := slices.ContainsFunc(v.Tethers, r.facts.IsComplete) // by the new owner, and the other copies may be down
-	if kept || fetched || len(r.readers.open) > 0 || table.IsBase(r.set.o.Blocks, r.id) || !f.release(v) || f.filling {
+	fetched := slices.ContainsFunc(v.Tethers, r.facts.IsComplete) || core.Relays(v, h) // by the new owner, and the other copies may be down
+	if f.keptForNow() || fetched || len(r.readers.open) > 0 || r.table.HasClones() || !f.release(v) || f.filling {
 		return
 	}
 	if err := f.removeCopy(); err != nil && !errors.Is(err, scstore.ErrBusy) { // a clone is here
@@ -125,7 +120,7 @@ func (f *follower) removeCopy() error {
 	r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
 	r.facts.Acquired, f.verified.spans = false, nil
 	r.set.log.Info("a copy that is not needed any more was removed", "volume", r.id, "reason", "no placement, reader or clone needs it here, and another host has its data")
-	r.set.space.freed()
+	r.set.o.Blocks.Reclaim()
 	r.notifyWaiters()
 	return r.save()
 }

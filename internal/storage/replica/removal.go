@@ -48,7 +48,6 @@ func (r *Replica) unregister() {
 		delete(s.replicas, r.id)
 	}
 	delete(s.noted, r)
-	s.space.note(r, hold{})
 }
 
 // forgetGone removes the copy of a volume without a record. The log deletes a record only after
@@ -139,7 +138,9 @@ func (r *Replica) forget() (bool, error) {
 	if len(r.facts.Left) > 0 {
 		return false, nil
 	}
+	r.backfill.lack.Store(nil)
 	r.follower.setLack(nil)
+	r.arrival.end()
 	if err := r.deleteTable(); err != nil {
 		return false, err // ErrBusy: a clone is here
 	}

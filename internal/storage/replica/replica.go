@@ -47,6 +47,7 @@ type Replica struct {
 	reviews  schedule
 	baseNeed atomic.Uint32 // a core.BaseNeed, which the review of the base reads without mu
 	shown    atomic.Pointer[shown]
+	pressure pressure
 	traffic  traffic
 	boots    boots
 	writer   writer
@@ -68,6 +69,7 @@ type Replica struct {
 	readers    readers
 	forks      forks
 	flattening flattening
+	arrival    arrival
 	source     *move.Source // a running hand-off from this host
 	target     *move.Target // a running hand-off to this host
 

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/base/retry"
 )
 
 // These tests are about copies that do not fit. They must starve neither the guests of their host nor those of the owner.
@@ -91,7 +89,6 @@ func TestReserve_ACopyThatIsOnlyOverwrittenKeepsFollowing(t *testing.T) {
 	}
 }
 
-// While a copy waits for space, its host caches nothing.
 func TestReserve_ACopyStopsWaitingWhenItHasNothingLeftToFetch(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*world, scstore.VolumeID, scstore.Position){
@@ -111,7 +108,7 @@ func TestReserve_ACopyStopsWaitingWhenItHasNothingLeftToFetch(t *testing.T) {
 			a.fillInOneEpoch(id, 1)
 			w.eventually("the copy lacks space", func() bool { return b.lacks(id) > 0 })
 			end(w, id, at)
-			w.eventually("nothing waits for space", func() bool { return b.lacks(id) == 0 && !b.set.space.current().Starved })
+			w.eventually("nothing waits for space", func() bool { return b.lacks(id) == 0 && b.set.space.ReservedBytes() == 0 })
 		})
 	}
 }
@@ -241,7 +238,7 @@ func TestReserve_CachesMakeRoomForAMove(t *testing.T) {
 	reader := w.openLazy(cached, a.seal(cached))
 	readSeeded(t, reader)
 	data := a.fill(id, 1)
-	if left := b.set.space.forCopies(); left >= 56*mib {
+	if left := (inventory{holder{b.set}}).Measure().ForWork(); left >= 56*mib {
 		t.Fatalf("the volume fits beside the cache: %d bytes are left", left)
 	}
 	if _, err := a.set.Move(t.Context(), id, "B", MoveOptions{}, nil); err != nil {
@@ -253,19 +250,37 @@ func TestReserve_CachesMakeRoomForAMove(t *testing.T) {
 	}
 }
 
-// Guests can take the space between the hand-off and the arrival of the blocks.
-//
-//test:slow
-func TestReserve_AnOwnerWithoutRoomForItsBlocksSaysWhyItCannotHandOver(t *testing.T) {
+// Guests can take the space between the hand-off and the arrival of the blocks. Until the next owner has everything, the
+// writes of the full host exist only in its map, which must neither be evicted as a cache nor deleted as an unplaced copy.
+func TestReserve_AnOwnerWithoutRoomForItsBlocksHandsOver(t *testing.T) {
 	t.Parallel()
 	w := newWorldWithReserve(t)
 	a, b := w.hosts["A"], w.hosts["B"]
-	id := w.create("A", 48*mib)
-	a.fill(id, 1)
+	id := w.create("A", 48*mib, "A")
+	data := a.fill(id, 1)
 	a.seal(id)
 	w.handOver(id, "A", "B")
 	w.eventually("the owner lacks space", func() bool { return b.lacks(id) > 0 })
-	if _, err := b.set.Move(retry.Begin(t.Context(), time.Second, nil), id, "A", MoveOptions{}, nil); !errors.Is(err, scstore.ErrNoSpace) {
-		t.Errorf("move: got %v, want ErrNoSpace", err)
+	own := data[5*mib+testBlock : 9*mib]
+	copy(own, randomBytes(len(own), 2))
+	if err := b.device(id).WriteAt(own, 5*mib+testBlock); err != nil {
+		t.Fatal(err)
+	}
+	resume := stopFill(a.set)
+	if _, err := b.set.Move(t.Context(), id, "A", MoveOptions{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	b.restart()
+	guest := b.device(w.create("B", 64*mib))
+	for n := int64(0); guest.WriteAt(randomBytes(mib, 3), n*mib) == nil; {
+		n++
+	}
+	if !slices.Contains(Relayed(b.set), id) {
+		t.Error("the host does not say that the volume still depends on it")
+	}
+	resume()
+	w.eventually("the full host is free of the volume", func() bool { return b.gone(id) })
+	if !bytes.Equal(a.read(id), data) {
+		t.Error("the volume differs at its next owner")
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
+	"scstore/internal/storage/space/budget"
 )
 
 // restoreRetry is the longest pause after a backup could not be read. Each attempt costs requests that may be paid for.
@@ -29,17 +30,22 @@ type Restorer struct{ Set *Set }
 
 // Restoration is the content of a volume that is created from a backup.
 type Restoration struct {
-	Memo    string           // for Backups.Source
-	Outline []scstore.Extent // all other blocks are zeros
-	Boot    []byte           // from Export.Boot; may be empty
+	Memo      string           // for Backups.Source
+	Outline   []scstore.Extent // all other blocks are zeros
+	Boot      []byte           // from Export.Boot; may be empty
+	DataBytes int64            // of the outline that are not zeros, at most
+	Space     *budget.Work     // that was reserved for the restore; nil if it does not fit
 }
 
 // Create is Set.Create for a volume with the content of a backup. It fetches no block.
 func (rs Restorer) Create(ctx context.Context, g meta.GroupID, op meta.CreateVolume, from Restoration) error {
 	s := rs.Set
-	s.space.emptyTrashIfScarce(ctx)
+	s.space.MakeRoomForRecords(ctx)
 	if err := s.creator.create(ctx, g, op, &from); err != nil {
 		return fmt.Errorf("create volume %s: %w", op.ID, err)
+	}
+	if from.Space != nil {
+		s.replica(op.ID).expect(from.Space.Part(budget.Sizes{op.ID: from.DataBytes}), noticePatience)
 	}
 	if boot, err := trace.Parse(from.Boot); err == nil {
 		keepTrace(s, op.ID, boot)
@@ -70,7 +76,7 @@ func (r *Replica) backup() transfer.Backup {
 }
 
 // restoreAll fetches all missing blocks from a backup. It pauses while the volume is in the trash.
-func (f *follower) restoreAll(ctx context.Context, t transfer.Target) error {
+func (f *follower) restoreAll(ctx context.Context, t transfer.Target, room *copyRoom) error {
 	s := f.r.set
 	wanted := func() error {
 		if v, err := f.r.view(); err != nil || !v.Live || v.Record.InTrash {
@@ -86,7 +92,7 @@ func (f *follower) restoreAll(ctx context.Context, t transfer.Target) error {
 		tell(bytes)
 		f.setFill(fillProgress{begun, stored.Add(uint64(bytes) / scstore.BlockSize)})
 	}
-	return s.fetcher.Restore(ctx, t, func() error { return errors.Join(context.Cause(ctx), wanted(), s.space.checkRoom()) })
+	return s.fetcher.Restore(ctx, t, func() error { return errors.Join(context.Cause(ctx), wanted(), room.checkWhileAmple(ctx)) })
 }
 
 var (

@@ -38,7 +38,7 @@ func (r *Replica) view() (core.View, error) { return r.set.view(r.groupID(), r.i
 func (r *Replica) review() {
 	sealDue, gone := false, false
 	r.mu.Lock()
-	r.follower.next = plan{}
+	r.follower.next = jumpPlan{}
 	v, err := r.view()
 	if err == nil && v.Moved != 0 {
 		v, err = r.changeGroup(v)
@@ -64,7 +64,7 @@ func (r *Replica) review() {
 				sealDue = r.writer.sealDue(&v)
 			} else {
 				r.set.leases.Forget(r.id)
-				r.set.space.note(r, hold{})
+				r.arrival.end()
 			}
 		}
 	}

@@ -7,8 +7,11 @@ import (
 
 	"scstore"
 	"scstore/consensus/handoff"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/space/budget"
+	"scstore/internal/storage/space/plan"
 )
 
 // PrepareRollback fetches what a rollback to a position needs, while the volume stays in use. After a move that
@@ -23,6 +26,26 @@ func PrepareRollback(ctx context.Context, s *Set, id scstore.VolumeID, at scstor
 	}
 	_, err = s.tableToRollBack(ctx, id, at)
 	return err
+}
+
+// ReserveRollback reserves the space for the rollbacks of some volumes to their positions, unless it is a dry run. The
+// caller ends the work. Errors: ErrNoSpace; those of RollBack.
+func ReserveRollback(ctx context.Context, s *Set, to map[scstore.VolumeID]scstore.Position, dryRun bool) (*budget.Work, error) {
+	sizes := budget.Sizes{}
+	for id, at := range to {
+		t, err := s.tableToRollBack(ctx, id, at)
+		if err == nil {
+			sizes[id], err = t.RestoreBytes(ctx, at)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if failpoint.Planted("rollback-reserves-nothing") {
+		clear(sizes)
+	}
+	work, err := s.space.Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "a rollback", Sizes: sizes, DryRun: dryRun})
+	return work, s.explainShortage(err)
 }
 
 // awaitMissingBlocks waits until the owner has the whole volume. If the blocks do not come, it has the error code
@@ -79,23 +102,6 @@ func (s *Set) WrittenSince(ctx context.Context, id scstore.VolumeID, at scstore.
 // Errors: ErrNotFound; ErrReadOnly if this host is not the owner; ErrAbsent if blocks of the
 // position are missing here and no host gives them; ErrBusy if blocks of the volume are missing, or during a move; ErrFenced.
 func (s *Set) RollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
-	for attempt := 1; ; attempt++ {
-		gains := s.space.gains.Load()
-		err := s.rollBack(ctx, id, at, progress)
-		if !errors.Is(err, scstore.ErrNoSpace) || attempt == rollbackAttempts {
-			return err
-		}
-		needs, _ := s.WrittenSince(ctx, id, at) // after an error the trash stays
-		if s.space.emptyTrashAfterRefusal(ctx, needs); s.space.gains.Load() == gains {
-			return err
-		}
-	}
-}
-
-// rollbackAttempts limits how often a rollback is tried while the host keeps finding space for it.
-const rollbackAttempts = 3
-
-func (s *Set) rollBack(ctx context.Context, id scstore.VolumeID, at scstore.Position, progress func(done, total int64)) error {
 	r, err := s.toRollBack(ctx, id, at)
 	if err != nil {
 		return err
@@ -166,7 +172,14 @@ func (w *writer) goBack(ctx context.Context, at scstore.Position, progress func(
 		return scstore.Position{}, err
 	}
 	var sealed core.Point
-	err = w.r.table.Restore(ctx, at, j.do, progress)
+	var copied int64
+	err = w.r.table.Restore(ctx, at, j.do, func(done, total int64) {
+		w.r.set.space.Stored(w.r.id, done-copied)
+		copied = done
+		if progress != nil {
+			progress(done, total)
+		}
+	})
 	if err == nil {
 		sealed, _, err = w.sealLocked(ctx, sealOptions{always: true})
 	}

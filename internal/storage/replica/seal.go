@@ -164,7 +164,9 @@ func (w *writer) sealVolume(ctx context.Context, v *volume.Volume, o volume.Seal
 		}
 		if err := r.fetchMissing(missing, scstore.Position{}, func(t transfer.Target) error {
 			return r.set.fetcher.Spans(ctx, t, missing.Extents, quicnet.ClassHot)
-		}); err != nil {
+		}); errors.Is(err, scstore.ErrNoSpace) { // a full host has to seal before it can hand over
+			o.Unhashed = true
+		} else if err != nil {
 			return m, fmt.Errorf("seal volume %s: %w", r.id, err)
 		}
 	}
@@ -242,7 +244,7 @@ func (w *writer) commitPending() {
 // not the owner, ErrCorrupt if the volume is in doubt here; ErrExists; ErrBusy during a move;
 // ErrNoMajority.
 func (s *Set) Snapshot(ctx context.Context, id scstore.VolumeID, name string, progress func(done, total int64)) (scstore.Position, error) {
-	s.space.emptyTrashIfScarce(ctx)
+	s.space.MakeRoomForRecords(ctx)
 	at, err := s.snapshot(retry.Ensure(ctx), id, name, progress)
 	if err != nil {
 		return at, fmt.Errorf("snapshot %q of volume %s: %w", name, id, err)

@@ -84,7 +84,7 @@ func (l library) Offer(ctx context.Context, m wire.ManifestRequest) (propagate.O
 	if s.server.offers.lock(ctx) != nil {
 		return propagate.Offer{}, nil, fmt.Errorf("offer volume %s: %w", m.Volume, scstore.ErrBusy)
 	}
-	o, release, err := s.server.offer(ctx, m)
+	o, release, err := s.server.offer(ctx, m, l.maps)
 	if err != nil {
 		s.server.offers.unlock()
 		return o, nil, fmt.Errorf("offer volume %s at %s: %w", m.Volume, m.To, err)
@@ -98,7 +98,7 @@ func (l library) Offer(ctx context.Context, m wire.ManifestRequest) (propagate.O
 	}, nil
 }
 
-func (sv *server) offer(ctx context.Context, m wire.ManifestRequest) (propagate.Offer, func(), error) {
+func (sv *server) offer(ctx context.Context, m wire.ManifestRequest, mapOnly bool) (propagate.Offer, func(), error) {
 	r, ok := sv.s.lookup(m.Volume)
 	if !ok {
 		return propagate.Offer{}, nil, scstore.ErrNotFound
@@ -106,7 +106,7 @@ func (sv *server) offer(ctx context.Context, m wire.ManifestRequest) (propagate.
 	from, known := sv.between(r, m.From, m.To)
 	r.mu.Lock()
 	t, owner := r.table, r.writer.volume
-	whole := t != nil && r.has(m.To)
+	whole := t != nil && (r.has(m.To) || mapOnly && t.Marked(m.To) && r.relays())
 	if t.InBackfill(m.To) {
 		owner = nil // its seals have hashed other positions
 	}
@@ -190,7 +190,7 @@ func (r *Replica) rebased() bool {
 }
 
 // Open opens a volume at a position that this host has in whole or in part.
-func (l library) Open(_ context.Context, id scstore.VolumeID, at scstore.Position) (propagate.Reader, func(), error) {
+func (l library) Open(ctx context.Context, id scstore.VolumeID, at scstore.Position) (propagate.Reader, func(), error) {
 	r, ok := l.s.lookup(id)
 	if !ok {
 		return nil, nil, fmt.Errorf("volume %s: %w", id, scstore.ErrNotFound)
@@ -202,6 +202,11 @@ func (l library) Open(_ context.Context, id scstore.VolumeID, at scstore.Positio
 	v, release, err := t.Open(at)
 	if err != nil {
 		return nil, nil, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if at == r.facts.Head && r.relays() {
+		return relay{ctx, r, v, at}, release, nil
 	}
 	return v, release, nil
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/block/disk"
@@ -20,6 +22,7 @@ import (
 	"scstore/internal/storage/replica/stock"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
+	"scstore/internal/storage/space/budget"
 	"scstore/propagate"
 )
 
@@ -82,7 +85,8 @@ type Set struct {
 	reviewer reviewer
 	server   server
 	creator  creator
-	space    reclaimer
+	space    *budget.Budget
+	refusals rate.Sometimes // limits the log lines about refused writes
 	fetcher  *transfer.Fetcher
 	hosts    transfer.Hosts
 	mover    *move.Mover
@@ -115,7 +119,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.slots.takeovers, s.slots.flattenings, s.slots.branch = make(token, MaxTakeovers), make(token, MaxFlattenings), newToken()
 	s.reviewer = reviewer{s: s, wake: make(chan struct{}, 1), idleInterval: idleInterval, active: map[*Replica]bool{}}
 	s.server = server{s: s, served: make(token, MaxServed), offers: make(token, MaxOffers), links: map[meta.DiskID]*propagate.Link{}}
-	s.space = reclaimer{s: s, wake: make(chan struct{}, 1), turn: newToken(), holders: map[*Replica]hold{}}
+	s.space = budget.New(budget.Options{Store: inventory{holder{s}}, Holders: o.Holders, Spawn: s.spawn, Logger: o.Logger})
 	s.creator.s = s
 	s.stock = stock.New(stock.Options{
 		Blocks: o.Blocks, Net: o.Net, Projects: o.Projects, Spawn: s.spawn, Logger: o.Logger,
@@ -138,7 +142,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	s.facts = &facts.Keeper{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
-	s.space.refusals.Interval = time.Minute
+	s.refusals.Interval = time.Minute
 	s.mover = s.newMover()
 	if err := s.load(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())
@@ -167,7 +171,7 @@ func (s *Set) Start() error {
 	}
 	s.spawn(s.reviewer.run)
 	s.spawn(s.creator.sweep)
-	s.spawn(s.space.run)
+	s.spawn(s.space.Serve)
 	s.spawn(s.repairFound)
 	s.spawn(s.leases.Serve)
 	return nil

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -27,7 +28,7 @@ func (s *shown) plain() bool {
 
 // show updates the part for status and metrics. mu is held.
 func (r *Replica) show() {
-	now := shown{doubt: r.doubt, lacks: r.follower.lacking(), exposed: r.writer.exposed.since}
+	now := shown{doubt: r.doubt, lacks: cmp.Or(r.follower.lacking(), r.backfill.lack.Load()), exposed: r.writer.exposed.since}
 	if r.facts.Partial != (scstore.Position{}) {
 		now.partial = r.table
 	}

@@ -82,6 +82,7 @@ func (r *Replica) deleteTable() error {
 		j.cancel(errStopped)
 	}
 	r.table, r.flattening.borrows = nil, false
+	r.set.space.Freed()
 	r.set.stock.Remove(r.id)
 	r.boots.recent.Take()
 	if err := r.set.traces.Remove(r.id); err != nil {
@@ -211,7 +212,7 @@ func (s *Set) Resize(ctx context.Context, id scstore.VolumeID, sizeBytes int64) 
 	if err != nil {
 		return err
 	}
-	s.space.emptyTrashIfScarce(ctx)
+	s.space.MakeRoomForRecords(ctx)
 	if _, err := s.o.Log.Propose(ctx, r.groupID(), meta.Resize{ID: id, SizeBytes: sizeBytes}); err != nil {
 		return fmt.Errorf("resize volume %s: %w", id, err)
 	}

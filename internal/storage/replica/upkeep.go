@@ -23,6 +23,7 @@ func (r *Replica) upkeep(v *core.View) {
 	}
 	f.noteReplaced(v)
 	f.noteInvitation(v)
+	r.reviewArrival(v)
 	h := r.here()
 	for _, at := range core.Abandoned(v, &h) {
 		r.facts.DropComplete(at)
@@ -39,7 +40,7 @@ func (r *Replica) upkeep(v *core.View) {
 	r.readers.renewPins(v)
 	r.readers.pinLongReads(v, &h)
 	if f.leaving = false; !keep.Wanted && r.table != nil {
-		f.leave(v)
+		f.leave(v, &h)
 	}
 
 	uses := h.Uses
@@ -52,8 +53,8 @@ func (r *Replica) upkeep(v *core.View) {
 	w.exposed = w.exposure(v)
 	r.show()
 	going := len(keep.Release)+len(keep.Revoke) > 0 || f.leaving || len(keep.GivenUp) > 0 && len(keep.Unpin) > 0
-	r.set.space.note(r, hold{cache: h.Table && len(keep.Evict) > 0, spare: h.Table && keep.HasSpare(), going: h.Table && (going || keep.Passing(&h) || len(h.Pending) > 0)})
-	if !reported || !inSync || going || !r.settled(v, &h) {
+	pressed := r.pressure.at(r.set.now()) != core.Pressure{} // the log does not say when a host turns out to be absent
+	if !reported || !inSync || going || pressed || !r.settled(v, &h) {
 		r.markActive()
 	}
 }
@@ -70,6 +71,7 @@ func (r *Replica) retain(v *core.View) (core.Here, core.Retention) {
 	if j := r.head.holder; j != nil {
 		h.Using, h.Mapping = append(h.Using, j.from, j.to), !j.copies
 	}
+	h.Anchor, _ = r.table.Anchor()
 	_, h.Bases = f.demands()
 	for _, root := range v.Roots {
 		if root.Kind != meta.RootClone {
@@ -84,7 +86,7 @@ func (r *Replica) retain(v *core.View) (core.Here, core.Retention) {
 	}
 	slices.SortFunc(h.Bases, scstore.Position.Compare)
 	h.Bases = slices.Compact(h.Bases)
-	return h, core.Retain(v, &h, s.space.current())
+	return h, core.Retain(v, &h, r.pressure.at(s.now()))
 }
 
 // tellBase records how much of the base must be here. If that has changed, the base is reviewed. mu is held.

@@ -66,6 +66,9 @@ func (w *writer) acknowledges() bool {
 func (w *writer) adopt(fence scstore.Fence, start scstore.Position) error {
 	r := w.r
 	if err := w.adoptNow(fence, start); err != nil {
+		if lacksToReturn(err) {
+			w.learnMap(fence, start)
+		}
 		r.reviewLater()
 		return err
 	}

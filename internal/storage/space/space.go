@@ -20,6 +20,10 @@ type Keepers struct {
 	Needed    map[scstore.Position]bool     // copies or readers need them for now
 	// Yields is a position that is given up when a snapshot is removed: the newest one, at the volume's owner.
 	Yields scstore.Position
+	// Anchor is the position on which the backfill is based, and Anchored are the positions in that. What keeps these
+	// keeps the anchor too.
+	Anchor   scstore.Position
+	Anchored []scstore.Position
 }
 
 // Tally is the stored data of a volume at one host.
@@ -88,14 +92,16 @@ func (k Keepers) sum(moments []block.Moment) (names []string, sums []before) {
 				continue
 			}
 			at := tag.Position()
-			names = append(names, k.Snapshots[at]...)
-			if k.Bases[at] {
-				next.bases++
+			positions, named := []scstore.Position{at}, len(names)
+			if len(k.Anchored) > 0 && at == k.Anchor && m.Clones > 0 {
+				positions = append(positions, k.Anchored...)
+				next.bases-- // the backfill is no clone that stays
 			}
-			if k.Points[at] {
-				next.points++
+			for _, each := range positions {
+				names = append(names, k.Snapshots[each]...)
+				k.count(&next, each)
 			}
-			if k.Needed[at] || k.Points[at] || len(k.Snapshots[at]) == 0 && at != k.Yields {
+			if len(names) == named && at != k.Yields {
 				next.needs++
 			}
 		}
@@ -103,4 +109,17 @@ func (k Keepers) sum(moments []block.Moment) (names []string, sums []before) {
 		sums[i+1] = next
 	}
 	return names, sums
+}
+
+// count adds the keepers of a position other than its snapshots.
+func (k Keepers) count(sum *before, at scstore.Position) {
+	if k.Bases[at] {
+		sum.bases++
+	}
+	if k.Points[at] {
+		sum.points++
+	}
+	if k.Needed[at] || k.Points[at] {
+		sum.needs++
+	}
 }

@@ -15,7 +15,6 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
-	"scstore/internal/storage/replica"
 	"scstore/internal/storage/replica/table"
 )
 
@@ -23,8 +22,6 @@ const (
 	// publishBytes of an import are published together: enough for large writes, and few
 	// enough to keep the memory small.
 	publishBytes = 4 << 20
-	// maxRefusals limits how often a write of an import is repeated after the trash has given way.
-	maxRefusals = 8
 	// walkBudget limits the time for counting a volume's data in a description.
 	walkBudget = time.Second
 )
@@ -66,7 +63,11 @@ func (c *Content) BeginImport(ctx context.Context, name, beside string, sizeByte
 		end()
 		return nil, err
 	}
-	i.endCreation = end
+	i.space = c.newImportSpace(ctx, i.t.ID(), sizeBytes)
+	i.endCreation = func() {
+		i.space.work.End()
+		end()
+	}
 	return i, nil
 }
 
@@ -103,6 +104,7 @@ type importing struct {
 	group       meta.GroupID
 	t           *block.Table
 	v           *volume.Volume
+	space       *importSpace
 	unpublished int
 	ended       bool
 	endCreation func() // a drain of the host waits for it
@@ -110,11 +112,10 @@ type importing struct {
 
 // WriteAt writes data.
 func (i *importing) WriteAt(p []byte, off int64) error {
-	err := i.v.WriteAt(p, off)
-	for n := 0; n < maxRefusals && errors.Is(err, scstore.ErrNoSpace) && replica.EmptyTrash(i.c.Replicas); n++ {
-		err = i.v.WriteAt(p, off)
+	if err := i.space.take(off, int64(len(p))); err != nil {
+		return err
 	}
-	if err != nil {
+	if err := i.v.WriteAt(p, off); err != nil {
 		return err
 	}
 	return i.wrote(len(p))
@@ -156,6 +157,7 @@ func (i *importing) Commit(ctx context.Context) (api.Volume, error) {
 		return api.Volume{}, fmt.Errorf("import %q: %w", i.name, err)
 	}
 	i.ended = true
+	i.space.work.DoneAsCommand()
 	if err := i.t.Unmark(unfinished); err != nil {
 		i.c.Logger.Warn("the next start removes the mark of an import", "image", i.name, "err", err)
 	}

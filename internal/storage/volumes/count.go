@@ -1,9 +1,11 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -35,6 +37,11 @@ type counter struct {
 func (c *counter) keepers(p place) (k space.Keepers, err error) {
 	k = space.Keepers{Snapshots: map[scstore.Position][]string{}, Bases: map[scstore.Position]bool{}, Points: map[scstore.Position]bool{}, Needed: map[scstore.Position]bool{}}
 	id := p.key().id
+	for _, keep := range c.Replicas.Kept(id) { // the log does not know of short reads and running transfers
+		if slices.Contains([]core.Reason{core.ReasonReader, core.ReasonTransfer, core.ReasonAbsentHost}, keep.Reason) && !keep.Anchors {
+			k.Needed[keep.At] = true
+		}
+	}
 	err = c.Log.View(p.group, func(s *meta.State) {
 		for _, root := range s.Roots(id) {
 			switch clone, _ := s.Get(root.Clone); {
@@ -64,6 +71,9 @@ func (c *counter) keepers(p place) (k space.Keepers, err error) {
 
 // tally counts the table of a volume and its backfill. Errors: ErrNotFound if this host has no table; those of Holdings.
 func (c *counter) tally(ctx context.Context, id scstore.VolumeID, k space.Keepers, live bool) (sum space.Tally, err error) {
+	if backfill, err := c.Blocks.Table(table.BackfillID(id)); err == nil {
+		k.Anchor, k.Anchored = table.Anchoring(backfill)
+	}
 	for _, each := range []scstore.VolumeID{id, table.BackfillID(id)} {
 		t, err := c.Blocks.Table(each)
 		if err != nil && each != id {
@@ -124,9 +134,24 @@ func (c *counter) count(ctx context.Context, places []place, whole bool) (out ap
 				add(t.ID.String(), t.ID, space.Keepers{}, false, false)
 			}
 		}
+		c.nameBases(out.Volumes)
 		out.Hosts = []api.HostSpace{c.host(ctx, out.Volumes)}
 	}
 	return out, nil
+}
+
+// nameBases says of the volumes without a name for which clone they stay.
+func (c *counter) nameBases(rows []api.VolumeSpace) {
+	byID := map[scstore.VolumeID]*api.VolumeSpace{}
+	for i := range rows {
+		byID[rows[i].ID] = &rows[i]
+	}
+	for _, t := range c.Blocks.Tables() {
+		base, clone := cmp.Or(byID[t.Base], byID[table.BackfillID(t.Base)]), byID[t.ID]
+		if base != nil && clone != nil && base.Name == base.ID.String() {
+			base.BaseOf = clone.Name
+		}
+	}
 }
 
 func useOf(t space.Tally) api.SpaceUse {
@@ -143,6 +168,7 @@ func (c *counter) host(ctx context.Context, volumes []api.VolumeSpace) api.HostS
 		Host: c.hostName(c.Here), Site: string(c.Site), Use: &api.SpaceUse{},
 		Disk: &api.DiskSpace{
 			TotalBytes: int64(st.TotalBytes), FreeBytes: int64(st.FreeBytes), ReclaimableBytes: st.ReusableBytes, AvailableBytes: max(c.Blocks.Room(), 0),
+			ReservedBytes: c.Replicas.Budget().ReservedBytes(), RoomBytes: new(c.Replicas.Budget().Room(ctx)),
 		},
 	}
 	for _, v := range volumes {

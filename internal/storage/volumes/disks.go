@@ -147,6 +147,20 @@ func (d *Disks) PrepareRollback(ctx context.Context, name string) error {
 	return nil
 }
 
+// ReserveRollback is that of lifecycle.Snapshots.
+func (d *Disks) ReserveRollback(ctx context.Context, names []string, dryRun bool) (release func(), err error) {
+	to := map[scstore.VolumeID]scstore.Position{}
+	for _, name := range names {
+		p, err := d.snapshots.rollbackTarget(ctx, name)
+		if err != nil {
+			return nil, fmt.Errorf("roll back to %q: %w", name, err)
+		}
+		to[p.ID] = p.snap.Position
+	}
+	space, err := replica.ReserveRollback(ctx, d.Replicas, to, dryRun)
+	return space.End, err
+}
+
 // Rollback is that of lifecycle.Snapshots.
 func (d *Disks) Rollback(ctx context.Context, name string, dryRun bool) (api.Rollback, error) {
 	out, err := d.snapshots.rollback(ctx, name, api.RemoveOptions{DryRun: dryRun}, false, nil)
@@ -168,7 +182,7 @@ func (d *Disks) DataBytes(id scstore.VolumeID) (int64, bool) {
 func (d *Disks) Waited(id scstore.VolumeID) time.Duration { return d.Replicas.Waited(id) }
 
 // Full is that of lifecycle.Disks.
-func (d *Disks) Full() bool { return d.Blocks.Stats().Full }
+func (d *Disks) Full() bool { return d.Replicas.Full() }
 
 // CheckUsers is that of lifecycle.Disks.
 func (d *Disks) CheckUsers(ctx context.Context, change users.Change, ids []scstore.VolumeID, also ...meta.HostID) (interrupted []api.VolumeUser, err error) {

@@ -357,10 +357,7 @@ func (v *FileVolumes) Property(ctx context.Context, inode scstore.Inode, name st
 		p, err := v.placements.placement(ctx, e)
 		return strings.TrimSpace(strings.Join(p.Sites, ",") + " " + p.Mode), err
 	case "residency": // the role of this host, and how much is missing here
-		missing := int64(0)
-		if t, err := v.Replicas.Layout(e.ID); err == nil {
-			missing = int64(t.RemoteBlocks()) * scstore.BlockSize
-		}
+		missing := replica.MissingBytes(v.Replicas, e.ID)
 		return fmt.Sprintf("%s, %d bytes missing", f.here(v.Here), missing), nil
 	}
 	return "", syscall.ENODATA

@@ -57,7 +57,10 @@ func (fl *Flattener) flatten(ctx context.Context, name string, o api.FlattenOpti
 	if err != nil {
 		return out, err
 	}
-	if out.CopiedBytes, err = here.Check(ctx, o.DryRun); err != nil || o.DryRun {
+	bytes, space, err := here.Reserve(ctx, o.DryRun)
+	defer space.End()
+	out.CopiedBytes = bytes
+	if err != nil || o.DryRun {
 		return out, err
 	}
 	for _, g := range []meta.GroupID{meta.GroupNamespace, p.group} {

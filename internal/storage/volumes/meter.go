@@ -17,6 +17,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/space"
 )
 
 // answerTimeout limits the wait for the count of another host. That host ends its count before.
@@ -286,12 +287,22 @@ func (m *Meter) snapshots(places []place, rows []api.VolumeSpace, answers []answ
 
 // HistoryBytes counts the data of a volume at this host that only its restore points keep.
 func (m *Meter) HistoryBytes(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (int64, error) {
+	sum, err := m.tallyOf(ctx, id, g)
+	return sum.HistoryBytes, err
+}
+
+// OlderBytes counts those that its snapshots keep too.
+func (m *Meter) OlderBytes(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (int64, error) {
+	sum, err := m.tallyOf(ctx, id, g)
+	return sum.SnapshotBytes + sum.HistoryBytes, err
+}
+
+func (m *Meter) tallyOf(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (space.Tally, error) {
 	k, err := m.counter.keepers(place{entry: entry{Record: meta.Record{ID: id}, group: g}})
 	if err != nil {
-		return 0, err
+		return space.Tally{}, err
 	}
-	sum, err := m.counter.tally(ctx, id, k, true)
-	return sum.HistoryBytes, err
+	return m.counter.tally(ctx, id, k, true)
 }
 
 // Frees returns what the removal of volumes, images, branches or snapshots would free, each of another volume.

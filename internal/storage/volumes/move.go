@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -97,7 +98,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	}
 	m.Logger.Info("volume moved", "volume", p.Name, "volume_id", p.ID, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
 	m.Protection.Planner.KeepFormer(ctx, p.ID, p.group, m.Here)
-	if f.policy.Mode == meta.ModeSync {
+	if f.policy.Mode == meta.ModeSync || replica.IsRelayed(m.Replicas, p.ID) {
 		if err := m.Replicas.AwaitArrival(ctx, p.ID); err != nil {
 			return api.MoveReport{}, err
 		}
@@ -151,6 +152,10 @@ func (m *Mover) destination(ctx context.Context, volumes []place, to string) (me
 		}
 	}
 	host, err := m.target(ctx, q)
+	if errors.Is(err, scstore.ErrNoSpace) && q.DataBytes > 0 { // both figures are estimates, and the destination checks exactly
+		q.DataBytes = 0
+		host, err = m.target(ctx, q)
+	}
 	for _, p := range volumes[1:] {
 		if err == nil {
 			err = m.Placer.Allows(host, p.ID)

@@ -157,7 +157,7 @@ func (sn *Snapshots) rollbackTarget(ctx context.Context, name string) (place, er
 }
 
 // rollback returns a volume that this host owns to a snapshot. Without alone, the caller has kept the present content
-// of its VM.
+// of its VM, and has reserved the space.
 func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOptions, alone bool, progress func(done, total int64)) (api.Rollback, error) {
 	p, err := sn.rollbackTarget(ctx, name)
 	if err != nil {
@@ -186,8 +186,18 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 		return api.Rollback{}, err
 	}
 	out := api.Rollback{Snapshot: p.name(), DryRun: o.DryRun, ClosedConns: users.Connections(interrupted.users), Interrupted: api.NameUsers(interrupted.users)}
-	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil || o.DryRun {
+	if out.LostBytes, err = sn.Replicas.WrittenSince(ctx, p.ID, p.snap.Position); err != nil {
 		return out, err
+	}
+	if alone {
+		space, err := replica.ReserveRollback(ctx, sn.Replicas, map[scstore.VolumeID]scstore.Position{p.ID: p.snap.Position}, o.DryRun)
+		if err != nil {
+			return out, err
+		}
+		defer space.End()
+	}
+	if o.DryRun {
+		return out, nil
 	}
 	s := sn.uses.slot(whole.key())
 	s.mu.Lock()

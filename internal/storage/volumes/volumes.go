@@ -130,7 +130,6 @@ type Volumes struct {
 	Cleaner     *Cleaner
 	Meter       *Meter
 	Trash       *Trash
-	Releaser    Releaser
 	Restorer    Restorer
 	Watcher     *Watcher
 	Guests      *guests.Registry
@@ -158,7 +157,7 @@ func New(o Options) *Volumes {
 	v.VolumeUsers = &Users{st, v.LocalUse}
 	v.FileUsers = &FileUsers{users: v.VolumeUsers}
 	counter := &counter{st, make(chan struct{}, maxCounts)}
-	v.Meter, v.Releaser = &Meter{st, v.records, v.Names, counter}, Releaser{st}
+	v.Meter = &Meter{st, v.records, v.Names, counter}
 	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.VolumeUsers}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
 	v.Trash, v.Restorer = &Trash{st, v.Names}, Restorer{v.Creator}

@@ -240,3 +240,14 @@ func MapUnpins(v *View, h *Here, to scstore.Position) (unpin []meta.PinID) {
 	}
 	return unpin
 }
+
+// LaterStops returns the snapshots, the bases of clones and the head that a placed copy has to fetch after a position,
+// if it is new or that position is a snapshot. It returns none for a copy that just follows the writes of a guest.
+func LaterStops(v *View, h *Here, to scstore.Position) []scstore.Position {
+	stops := v.positions(keeps)
+	if !PlacedWhole(v, h) || len(h.Holds) > 0 && !slices.Contains(stops, to) {
+		return nil
+	}
+	passed := func(at scstore.Position) bool { return at.Compare(to) <= 0 || !v.InHistory(at) }
+	return slices.Compact(slices.DeleteFunc(append(stops, v.Record.Head), passed))
+}

@@ -29,6 +29,9 @@ func (r *Retention) reasons(v *View, h *Here) []Keep {
 	}
 	list.add(PriorityInUse, ReasonReader, "", h.Reading...)
 	list.add(PriorityInUse, ReasonTransfer, "", h.Using...)
+	if h.Anchor != (scstore.Position{}) {
+		list.keeps = append(list.keeps, Keep{At: h.Anchor, Whole: h.Has(h.Anchor), Priority: PriorityInUse, Reason: ReasonTransfer, Anchors: true})
+	}
 	for _, loan := range h.Lent {
 		if list.absent(v, loan.To) {
 			list.add(PrioritySpare, ReasonAbsentHost, loan.To, loan.At)

@@ -4,7 +4,7 @@ package core
 type Priority uint8
 
 // The priorities, in ascending order. The first two are given up for space. Of the others, only a position
-// from which another copy continues, or the moment that it lacks, may go for a write that has waited (Space.Overdue).
+// from which another copy continues, or the moment that it lacks, may go for a write that has waited (Pressure.Lagging).
 // The former also goes for this copy's next position.
 const (
 	PriorityCache    Priority = iota // blocks of a map, which a read can fetch again

@@ -14,6 +14,7 @@ type Keep struct {
 	Priority Priority
 	Reason   Reason
 	Disk     meta.DiskID // the other host for which it is kept, if there is one
+	Anchors  bool        // the reason is the backfill, which needs only some of its blocks
 }
 
 // BaseNeed says how much of a clone's base has to be on the clone's host.
@@ -51,19 +52,19 @@ type Retention struct {
 
 // Retain decides what a host keeps of a volume. It is the only place where that is decided: the review of a
 // replica carries the result out, the simulation runs it, and volume info and df show its reasons.
-func Retain(v *View, h *Here, space Space) Retention {
+func Retain(v *View, h *Here, pressure Pressure) Retention {
 	var r Retention
-	r.chooseForm(v, h, space)
+	r.chooseForm(v, h, pressure)
 	r.chooseNext(v, h)
 	for _, k := range r.reasons(v, h) {
-		if r.givesUp(v, h, k, space) {
+		if r.givesUp(v, h, k, pressure) {
 			r.GivenUp = append(r.GivenUp, k)
 		} else {
 			r.Keeps = append(r.Keeps, k)
 		}
 	}
 	if v.Current() { // an old state may lack a root that exists now
-		r.chooseRemovals(v, h, space)
+		r.chooseRemovals(v, h, pressure)
 	}
 	return r
 }
@@ -77,18 +78,15 @@ func (r *Retention) Kept() map[scstore.Position]bool {
 	return kept
 }
 
-// HasSpare reports whether the host would give something up if space became scarce, or is about to.
-func (r *Retention) HasSpare() bool {
-	return len(r.GivenUp) > 0 || slices.ContainsFunc(r.Keeps, func(k Keep) bool { return k.Priority == PrioritySpare })
-}
-
-// Passing reports whether the host has an old position that the copy of another host needs, and no snapshot or guest. It
-// goes when that copy has moved on, when its host has turned out to be absent, or with the next moment of a VM.
-func (r *Retention) Passing(h *Here) bool {
-	return slices.ContainsFunc(r.Keeps, func(k Keep) bool {
-		forCopy := (k.Disk != "" || k.Reason == ReasonMoment) && k.Priority == PriorityInUse && k.Reason != ReasonReader
-		return forCopy && h.Marked(k.At) && !slices.ContainsFunc(r.Keeps, func(o Keep) bool { return o.At == k.At && o.Priority > PriorityInUse })
-	})
+// OnlyAnchors reports whether a position is kept for nothing but the backfill that is based on it.
+func (r *Retention) OnlyAnchors(at scstore.Position) (yes bool) {
+	for _, k := range r.Keeps {
+		if k.At == at && !k.Anchors {
+			return false
+		}
+		yes = yes || k.At == at
+	}
+	return yes
 }
 
 // Grows reports whether the host still has to store blocks for a copy or a branch, and so can lack space for them.
@@ -100,7 +98,7 @@ func (r *Retention) Grows(h *Here) bool {
 func (h *Here) FollowsOnly() bool { return (h.Role == Copy || h.Role == Absent) && !h.Owes }
 
 // chooseForm decides whether the host has a complete copy, a map, or nothing.
-func (r *Retention) chooseForm(v *View, h *Here, space Space) {
+func (r *Retention) chooseForm(v *View, h *Here, pressure Pressure) {
 	whole, lazily := PlacedWhole(v, h), PlacedLazily(v, h)
 	free := h.FollowsOnly() && h.HasAll(h.Bases)
 	r.Lazy = free && (lazily || h.BaseOfMaps && !whole)
@@ -108,7 +106,7 @@ func (r *Retention) chooseForm(v *View, h *Here, space Space) {
 	r.OnDemand = r.Lazy || free && v.Record.Kind == meta.KindVolume && !whole
 
 	mayGo := h.Table && h.FollowsOnly() && v.Tenure.Holder != v.Disk && v.Current() && len(h.Bases) == 0 && !h.Mapping
-	spare := len(v.Placement.Sites) == 0 && !h.Acquired && !space.givesUpSpare()
+	spare := len(v.Placement.Sites) == 0 && !v.SingleCopy && !h.Acquired && !pressure.Spare
 	r.Wanted = !mayGo || whole || v.lazyHere() || requested(v, h) || spare
 
 	mapOnly := h.FollowsOnly() && lazily || r.OnDemand && h.Table && len(h.Holds) == 0
@@ -150,7 +148,7 @@ func (r *Retention) chooseNext(v *View, h *Here) {
 	follower := (h.Role == Absent || h.Role == Copy) && !v.Owns() && v.Record.Life == meta.Live && v.Record.Head != scstore.Position{}
 	pushed := slices.ContainsFunc(h.Holds, v.Ahead) && h.HasAll(h.Bases)
 	switch {
-	case !follower, pushed, !v.Current(): // an old state could send the copy back
+	case !follower, pushed, Relays(v, h), !v.Current(): // an old state could send the copy back
 	case r.Follows:
 		r.Next = NextMap(v, h)
 		r.Unpin = MapUnpins(v, h, r.Next)
@@ -161,18 +159,18 @@ func (r *Retention) chooseNext(v *View, h *Here) {
 }
 
 // givesUp reports whether a reason does not count now.
-func (r *Retention) givesUp(v *View, h *Here, k Keep, space Space) bool {
+func (r *Retention) givesUp(v *View, h *Here, k Keep, pressure Pressure) bool {
 	switch {
 	case !v.Current(), k.Disk == "":
 		return false
 	case k.Reason == ReasonFollower && h.Yields != scstore.Position{}:
 		return true // this copy's own progress needs the space
-	case (k.Reason == ReasonFollower || k.Reason == ReasonMoment) && space.Overdue && space.givesUpSpare():
+	case (k.Reason == ReasonFollower || k.Reason == ReasonMoment) && pressure.Lagging:
 		return !v.synced(k.Disk)
 	case k.Reason == ReasonAbsentHost && v.unplaced(k.Disk):
 		return true // that host deletes its copy when it returns
 	}
-	return k.Priority == PrioritySpare && space.givesUpSpare()
+	return k.Priority == PrioritySpare && pressure.Spare
 }
 
 // synced reports whether flushes wait for a disk.
@@ -182,13 +180,13 @@ func (v *View) synced(disk meta.DiskID) bool {
 
 // unplaced reports whether a disk has a copy at a site that the placement leaves out.
 func (v *View) unplaced(disk meta.DiskID) bool {
-	return len(v.Placement.Sites) > 0 && slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool {
+	return (len(v.Placement.Sites) > 0 || v.SingleCopy) && slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool {
 		return m.Disk == disk && !slices.Contains(v.Placement.Sites, m.Site)
 	})
 }
 
 // chooseRemovals decides what goes, from what is kept.
-func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
+func (r *Retention) chooseRemovals(v *View, h *Here, pressure Pressure) {
 	kept := r.Kept()
 	// The newest mark always stays, because it identifies the content of the table's head.
 	for _, at := range h.Marks[:max(len(h.Marks)-1, 0)] {
@@ -208,10 +206,10 @@ func (r *Retention) chooseRemovals(v *View, h *Here, space Space) {
 	if h.IsComplete(h.Yields) && MayYield(v, h) {
 		r.Release = append(r.Release, h.Yields)
 	}
-	if !h.FollowsOnly() || v.Tenure.Phase == meta.PhaseRevoked || v.Record.Kind == meta.KindBranch || r.Wanted && !r.OnDemand {
+	if !h.FollowsOnly() || Relays(v, h) || v.Tenure.Phase == meta.PhaseRevoked || v.Record.Kind == meta.KindBranch || r.Wanted && !r.OnDemand {
 		return
 	}
-	if r.Follows && space.givesUpSpare() && v.Dispensable(h.hears) {
+	if r.Follows && pressure.Spare && v.Dispensable(h.hears) {
 		r.Release = append(r.Release, slices.DeleteFunc(slices.Clone(h.Holds), func(at scstore.Position) bool { return h.relies(v, at) })...)
 	}
 	mine, _ := v.Mine()

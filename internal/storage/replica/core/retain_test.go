@@ -12,8 +12,8 @@ import (
 type positions = []scstore.Position
 
 var (
-	plenty = Space{FreeBytes: 50 << 30, TotalBytes: 100 << 30}
-	scarce = Space{FreeBytes: 100 << 20, TotalBytes: 100 << 30, Drained: true}
+	plenty = Pressure{}
+	scarce = Pressure{Spare: true}
 )
 
 // history returns a view of a volume with the positions 1.1 to 1.5, and a host that has marks of all of them.
@@ -62,12 +62,11 @@ func TestRetain_ThePositionOfAnotherCopyGoesOnlyIfThatDoesNotFollow(t *testing.T
 	for name, c := range map[string]struct {
 		sites          []meta.SiteID
 		silent, synced bool
-		space          Space
+		space          Pressure
 		goes           bool
 	}{
 		"it follows":                         {sites: there, space: scarce},
 		"it is off, and there is space":      {sites: there, silent: true, space: plenty},
-		"it is off, and caches are left":     {sites: there, silent: true, space: Space{TotalBytes: 1 << 30}},
 		"it is off":                          {sites: there, silent: true, space: scarce, goes: true},
 		"it is off, and flushes wait for it": {sites: there, silent: true, synced: true, space: scarce},
 		"it is off, and not placed any more": {sites: elsewhere, silent: true, space: plenty, goes: true},
@@ -141,9 +140,9 @@ func TestRetain_NoShortageTakesWhatGuestsUseOrPlacementsPromise(t *testing.T) {
 
 func TestRetain_AMomentThatAnotherCopyLacksGoesOnlyForAWriteThatHasWaited(t *testing.T) {
 	overdue := scarce
-	overdue.Overdue = true
+	overdue.Lagging = true
 	for name, c := range map[string]struct {
-		space Space
+		space Pressure
 		also  []meta.Root
 		goes  bool
 	}{
@@ -157,27 +156,6 @@ func TestRetain_AMomentThatAnotherCopyLacksGoesOnlyForAWriteThatHasWaited(t *tes
 		v.Roots = slices.Concat([]meta.Root{{Kind: meta.RootMoment, Position: at(1, 2), Disk: other}}, c.also, v.Roots)
 		if got := slices.Contains(Retain(&v, &h, c.space).Revoke, at(1, 2)); got != c.goes {
 			t.Errorf("%s: the moment goes: %v, want %v", name, got, c.goes)
-		}
-	}
-}
-
-func TestSpace_ACopyStaysCompleteRatherThanRaceGuestsForTheLastBytes(t *testing.T) {
-	s := Space{FreeBytes: maxCopyReserve + 1<<20, TotalBytes: 100 << 30}
-	if s.FitsInPlace(2<<20, 2<<20) {
-		t.Error("a copy gives up its position although only 1 MiB would be left")
-	}
-	if !s.FitsInPlace(2<<20, 1<<30) {
-		t.Error("a copy does not follow a discard of 1 GiB")
-	}
-}
-
-func TestSpace_TakesItsStepsInOrder(t *testing.T) {
-	for _, total := range []int64{64 << 20, 10 << 30, 100 << 40} {
-		for free := total; free > 0; free -= free/20 + 1 {
-			s := Space{FreeBytes: free, TotalBytes: total, Drained: true}
-			if s.ForCopies() <= 0 && !s.givesUpSpare() || s.givesUpSpare() && s.EvictBytes() == 0 {
-				t.Fatalf("%d of %d bytes are free, and a step is skipped", free, total)
-			}
 		}
 	}
 }

@@ -122,6 +122,7 @@ type Here struct {
 
 // Uses says what a host is doing with a volume's positions. Only Retain needs it.
 type Uses struct {
+	Anchor   scstore.Position   // on which the backfill is based, or zero
 	Reading  []scstore.Position // are open for reading here
 	Using    []scstore.Position // are being handed over, fetched or pushed, or such a transfer begins there
 	Lent     []Loan             // were named to readers at other hosts, which may not have pinned them yet

@@ -48,6 +48,7 @@ type View struct {
 
 	Placement  meta.Placement
 	Choices    []meta.DiskID // for the complete copy at this site, the chosen one first; none if it should have none
+	SingleCopy bool          // the placement asks for no copy besides that of the owner
 	InSync     []meta.SiteID
 	Protection meta.Protection
 	Promises   bool               // the group has meta.LevelPromises
@@ -75,6 +76,7 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.History, v.Roots, v.Replicas, v.Grants = st.History(id), st.Roots(id), st.Replicas(id), st.Grants(id)
 	v.Forks, v.Pins, v.Tethers, v.Clones = st.Forks(id), st.Pins(id), st.Tethers(id), st.Clones(id)
 	v.Placement, v.InSync = st.PlacementOf(id)
+	v.SingleCopy = v.Record.Kind == meta.KindVolume && st.TermsOf(id).Copies == 1
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Promises, v.Together = st.Level() >= meta.LevelPromises, st.SealedTogether(id)
 	v.AtMoment = len(v.Together) > 0 && st.AtMoment(id)

@@ -127,8 +127,6 @@ type Arriving interface {
 	// FetchMap fetches the map of a position. It returns the position that the volume shows
 	// afterwards, which is a later one if this host already had that.
 	FetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error)
-	// MissingBytes returns how much of the volume and of its bases this host would have to fetch.
-	MissingBytes() int64
 	// Hold opens the volume. Its requests wait until this host owns it.
 	Hold(sizeBytes int64, from meta.DiskID) error
 	// Land adds the last epoch, from RELEASE, to the map of a position.
@@ -147,13 +145,13 @@ type Options struct {
 	Log      Decider
 	Net      Net
 	Logger   *slog.Logger
-	HostName func(meta.DiskID) string               // for messages
-	RTT      func(meta.DiskID) time.Duration        // to a host, or a guess
-	Now      func() time.Duration                   // of a monotonic clock
-	Full     func() bool                            // reports whether the disk is too full for another volume
-	Lacks    func(context.Context, int64) int64     // returns how much space is missing to fetch so many bytes
-	Drop     func(meta.GroupID, meta.HandOffID)     // proposes to drop an intent, in the background
-	Review   func(meta.GroupID, []scstore.VolumeID) // makes volumes act on the applied state
+	HostName func(meta.DiskID) string                        // for messages
+	RTT      func(meta.DiskID) time.Duration                 // to a host, or a guess
+	Now      func() time.Duration                            // of a monotonic clock
+	Full     func() bool                                     // reports whether the disk is too full for another volume
+	Admit    func(context.Context, []scstore.VolumeID) error // reserves the space for volumes whose maps are here
+	Drop     func(meta.GroupID, meta.HandOffID)              // proposes to drop an intent, in the background
+	Review   func(meta.GroupID, []scstore.VolumeID)          // makes volumes act on the applied state
 
 	// This host's copy of a volume.
 	Leaving  func(scstore.VolumeID) Leaving

@@ -361,23 +361,21 @@ func (t *Target) prepare() error {
 	return nil
 }
 
-// checkSpace refuses volumes whose missing blocks do not fit. Their guests would find the disk full, and the volumes
-// could not move on, because only an owner with all blocks hands over. Errors: ErrNoSpace.
+// checkSpace reserves the space for the missing blocks. Without it, the guests would find the disk full. Errors: ErrNoSpace.
 func (t *Target) checkSpace(ctx context.Context) error {
-	if handoff.IsAnnounced(t.id) { // that was checked before the guest came here
+	if handoff.IsAnnounced(t.id) { // that was done before the guest came here
 		return nil
 	}
-	o, needs := &t.all.o, int64(0)
-	for _, v := range t.here {
-		needs += v.MissingBytes()
+	var ids []scstore.VolumeID
+	for _, v := range t.volumes {
+		ids = append(ids, v.ID)
 	}
-	lacks := o.Lacks(ctx, needs)
-	if lacks <= 0 {
-		return nil
+	o := &t.all.o
+	err := o.Admit(ctx, ids)
+	if errors.Is(err, scstore.ErrNoSpace) {
+		return scstore.Hint(fmt.Errorf("host %s: %w", o.HostName(o.Self.Disk), err), "free space on the destination host, or choose another host")
 	}
-	mib := func(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
-	return scstore.Hint(fmt.Errorf("host %s has to fetch %d MiB, and lacks %d MiB for them: %w", o.HostName(o.Self.Disk), mib(needs), mib(lacks), scstore.ErrNoSpace),
-		"free space on the destination host, or choose another host")
+	return err
 }
 
 // land adds the last epochs, from RELEASE, to the maps: it marks the changed blocks as remote. It

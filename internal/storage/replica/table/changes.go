@@ -255,6 +255,15 @@ func (t *Table) EachLack(at scstore.Position, f func(missing []scstore.Extent) e
 	return nil
 }
 
+// LackedBytes counts the remote blocks of a position.
+func (t *Table) LackedBytes(at scstore.Position) (bytes int64, err error) {
+	err = t.EachLack(at, func(missing []scstore.Extent) error {
+		bytes += int64(scstore.CountBlocks(missing)) * scstore.BlockSize
+		return nil
+	})
+	return bytes, err
+}
+
 // Map is a table or a view without its blocks.
 type Map interface {
 	Status(e scstore.Extent, dst []scstore.Piece) ([]scstore.Piece, error)

@@ -55,6 +55,30 @@ func (t *Table) Restore(ctx context.Context, at scstore.Position, do func(func()
 	return nil
 }
 
+// RestoreBytes returns how much Restore would store.
+func (t *Table) RestoreBytes(ctx context.Context, at scstore.Position) (int64, error) {
+	v, release, err := t.Open(at)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	list, err := t.Since(ctx, at)
+	bytes := int64(0)
+	var ranges []scstore.Range
+	for _, e := range list {
+		for off := e.First.Offset(); off < e.End().Offset() && err == nil; {
+			ranges, err = v.Status(off, e.End().Offset()-off, ranges[:0])
+			for _, r := range ranges {
+				if r.State == scstore.RangeData {
+					bytes += r.Length
+				}
+				off += r.Length
+			}
+		}
+	}
+	return bytes, err
+}
+
 // RestoreToStage is Restore, followed by a restored mark, above which blocks can be staged.
 func (t *Table) RestoreToStage(ctx context.Context, at scstore.Position, do func(func() error) error) error {
 	if err := t.Restore(ctx, at, do, nil); err != nil {

@@ -16,14 +16,16 @@ const bar = (use, whole) => stack(uses.map(([field, title]) => `${title}: ${byte
 
 // A row is {name, use, unknown_hosts}.
 const columns = [
-  { title: 'Name', value: (r) => r.name, show: (r) => [h('span.name', r.name), r.in_trash && h('span.muted', ' (removed)')] },
+  { title: 'Name', value: (r) => r.name, show: (r) => [h('span.name', r.name), (r.base_of || r.in_trash) && h('span.muted', r.base_of ? ` (removed base of ${r.base_of})` : ' (removed)')] },
   { title: 'Total', unit: 'bytes', value: (r) => total(r.use), show: (r) => (r.unknown_hosts?.length ? `at least ${bytes(total(r.use))}` : bytes(total(r.use))) },
   ...uses.map(([field, title]) => ({ title, wide: true, unit: 'bytes', value: (r) => r.use[field], show: (r) => (r.use[field] ? bytes(r.use[field]) : '') })),
 ];
 const largestFirst = (rows) => rows.toSorted((a, b) => total(b.use) - total(a.use));
 
+const room = (disk) => (disk.room_bytes === undefined ? '' : `, room for a move of ${bytes(disk.room_bytes)}`);
+
 const hostLine = ({ site, host, use, disk, unknown }) => item(host, [
-  h('div.legend', h('strong', `${site}/${host}`), use && disk && h('span.muted', `${bytes(total(use))} used, ${bytes(disk.available_bytes)} available`)),
+  h('div.legend', h('strong', `${site}/${host}`), use && disk && h('span.muted', `${bytes(total(use))} used, ${bytes(disk.available_bytes)} available${room(disk)}`)),
   use && disk ? bar(use, total(use) + disk.available_bytes) : h('div.why.warn', `Not known: ${unknown}`),
 ]);
 

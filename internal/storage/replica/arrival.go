@@ -1,0 +1,70 @@
+package replica
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"scstore"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/space/budget"
+	"scstore/internal/storage/space/plan"
+)
+
+// arrival has the space that is reserved for the missing blocks of a volume that is moved or restored to this host.
+// Replica.mu guards it.
+type arrival struct {
+	work  *budget.Work
+	until time.Duration // by Set.now; until then it stays although the log knows of no move yet
+}
+
+// admitMove reserves the space for volumes whose maps are here. Errors: those of budget.Work.Reserve.
+func (s *Set) admitMove(ctx context.Context, ids []scstore.VolumeID, grace time.Duration) error {
+	all, each := budget.Sizes{}, map[*Replica]budget.Sizes{}
+	for _, id := range ids {
+		r := s.replica(id)
+		each[r] = r.missingSizes()
+		maps.Copy(all, each[r])
+	}
+	work, err := s.space.Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "a move to it", Sizes: all})
+	if err != nil {
+		return err
+	}
+	defer work.End()
+	for r, sizes := range each {
+		r.expect(work.Part(sizes), grace)
+	}
+	return nil
+}
+
+// expect keeps a reservation until the volume has arrived, or is not coming. mu is not held.
+func (r *Replica) expect(work *budget.Work, grace time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.arrival.end()
+	r.arrival = arrival{work, r.set.now() + grace}
+	r.markActive()
+}
+
+// reviewArrival ends the reservation when it is not needed any more. mu is held.
+func (r *Replica) reviewArrival(v *core.View) {
+	switch {
+	case r.arrival.work == nil:
+	case r.facts.Fence != 0 && (!r.lacksBlocks() || v.Record.InTrash):
+		r.arrival.end()
+	case r.target != nil || v.Expected() || v.Owns() || r.set.now() < r.arrival.until:
+		r.markActive()
+	default:
+		r.arrival.end()
+	}
+}
+
+func (a *arrival) end() {
+	a.work.End()
+	*a = arrival{}
+}
+
+// Full reports whether the store takes no writes, even after it has given up what it can for them.
+func (s *Set) Full() bool {
+	return s.o.Blocks.Stats().Full && s.space.Room(s.ctx) == 0
+}
