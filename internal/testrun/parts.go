@@ -58,6 +58,7 @@ var (
 
 	commands     = matching(`^cmd/scstore `)
 	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|History|Kill|Mount|Tools)_`)
+	e2eSpace     = matching(`^e2e TestSpace_`)
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks     = matching(`^e2e TestWalk_`)
 	e2eLosses    = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
@@ -84,10 +85,11 @@ var parts = []part{
 	{name: "backups", targets: inAll, tags: plain, has: backupSeeds},
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
+	{name: "e2e-space", targets: inE2E, tags: plain, has: e2eSpace, tools: []string{"mkfs.btrfs"}},
 	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs, tools: []string{"iptables-legacy", "ufw"}},
 	{name: "e2e-walks", targets: inE2E, tags: plain, has: e2eWalks, tools: []string{"syslinux", "/usr/lib/syslinux/mbr"}},
 	{name: "e2e-losses", targets: inE2E, tags: plain, has: e2eLosses},
-	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eVMs, e2eWalks, e2eLosses), tools: []string{"ssh"}},
+	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eSpace, e2eVMs, e2eWalks, e2eLosses), tools: []string{"ssh"}},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
 	{name: "race-users", targets: inRace, tags: checked, race: true, has: userTable},
