@@ -46,7 +46,8 @@ func newDF(e *environ) *cobra.Command {
   RECLAIMABLE  removed and overwritten data that no volume needs any more
   AVAILABLE    space left for guests: reclaimable plus free space, minus a reserve
   ROOM         the most data that a move or another command may bring, after accepted work
-               has got its space, and if caches, trash and spare copies are given up
+               has got its space, and if caches, trash and spare copies are given up; shown
+               while space is reserved, or if it exceeds AVAILABLE
   KEPT FOR     why a host stores a volume's data, and for which other host; run
                scstore volume info on the storing host for details
 
@@ -96,17 +97,7 @@ func largest(list []api.VolumeSpace, n int) []api.VolumeSpace {
 func printSpace(w io.Writer, s api.Space) {
 	columns := useColumnsOf(s)
 	if len(s.Hosts) > 0 {
-		fmt.Fprintln(w, "HOST\tDISK\t"+columns.heading()+"\tRECLAIMABLE\tAVAILABLE\tROOM")
-		for _, h := range s.Hosts {
-			total, reclaimable, available, room := unknownSize, unknownSize, unknownSize, unknownSize
-			if d := h.Disk; d != nil {
-				total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.AvailableBytes)
-				if d.RoomBytes != nil {
-					room = humanSize(*d.RoomBytes)
-				}
-			}
-			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%s\t%s\n", h.Site, h.Host, total, strings.Join(columns.cells(h.Use, nil)[:len(columns)], "\t"), reclaimable, available, room)
-		}
+		printHostSpace(w, s.Hosts, columns)
 		fmt.Fprintln(w)
 	}
 	if len(s.Projects) > 0 {
@@ -125,6 +116,30 @@ func printSpace(w io.Writer, s api.Space) {
 			kept = "trash"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.Name, v.Host, strings.Join(columns.cells(v.Use, nil), "\t"), kept)
+	}
+}
+
+func printHostSpace(w io.Writer, hosts []api.HostSpace, columns useColumns) {
+	withRoom := slices.ContainsFunc(hosts, func(h api.HostSpace) bool {
+		d := h.Disk
+		return d != nil && d.RoomBytes != nil && (d.ReservedBytes > 0 || *d.RoomBytes > d.AvailableBytes)
+	})
+	line := func(cells ...string) {
+		if !withRoom {
+			cells = cells[:len(cells)-1]
+		}
+		fmt.Fprintln(w, strings.Join(cells, "\t"))
+	}
+	line("HOST", "DISK", columns.heading(), "RECLAIMABLE", "AVAILABLE", "ROOM")
+	for _, h := range hosts {
+		total, reclaimable, available, room := unknownSize, unknownSize, unknownSize, unknownSize
+		if d := h.Disk; d != nil {
+			total, reclaimable, available = humanSize(d.TotalBytes), humanSize(d.ReclaimableBytes), humanSize(d.AvailableBytes)
+			if d.RoomBytes != nil {
+				room = humanSize(*d.RoomBytes)
+			}
+		}
+		line(h.Site+"/"+h.Host, total, strings.Join(columns.cells(h.Use, nil)[:len(columns)], "\t"), reclaimable, available, room)
 	}
 }
 
