@@ -14,7 +14,7 @@
 //	settings                      accounts, projects, networks and policies
 //	disks, exports                the volumes of this host
 //	claim                         turns among the hosts of the cluster
-//	giveway                       at a host that is short of space
+//	holdings                      at a host that is short of space
 //
 // Invariants:
 //
