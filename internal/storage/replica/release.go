@@ -81,8 +81,7 @@ func (f *follower) leave(v *core.View, h *core.Here) {
 		r.set.proposer.Propose("unpin"+r.id.String(), v.Group, meta.DropPin{ID: r.id, Pin: v.Pins[i].ID})
 		return
 	}
-	fetched := slices.ContainsFunc(v.Tethers, r.facts.IsComplete) || core.Relays(v, h) // by the new owner, and the other copies may be down
-	if f.keptForNow() || fetched || len(r.readers.open) > 0 || r.table.HasClones() || !f.release(v) || f.filling {
+	if f.keptForNow() || core.FeedsOwner(v, h) || len(r.readers.open) > 0 || r.table.HasClones() || !f.release(v) || f.filling {
 		return
 	}
 	if err := f.removeCopy(); err != nil && !errors.Is(err, scstore.ErrBusy) { // a clone is here
@@ -95,8 +94,7 @@ func (f *follower) leave(v *core.View, h *core.Here) {
 func (f *follower) release(v *core.View) (released bool) {
 	r, s := f.r, f.r.set
 	_, held := v.Mine()
-	elsewhere := v.Record.Head == (scstore.Position{}) || v.HeldElsewhere(v.Record.Head)
-	f.leaving = elsewhere && (!held || v.Releasable)
+	f.leaving = v.Superseded()
 	if f.leaving && held && !v.Dispensable(s.o.Hears) {
 		f.leaving = false
 		r.reviewLater() // nothing in the log says when a host answers again

@@ -120,8 +120,19 @@ func (r *Retention) deletions(v *View, h *Here, p Prospects) map[plan.Kind]scsto
 // MayLeave reports whether the other hosts can do without this host's copy.
 func MayLeave(v *View, h *Here) bool {
 	_, held := v.Mine()
+	return v.Superseded() && !FeedsOwner(v, h) && (!held || v.Dispensable(h.hears))
+}
+
+// Superseded reports whether another host has the newest position, and the log would release this host's copy.
+func (v *View) Superseded() bool {
+	_, held := v.Mine()
 	elsewhere := v.Record.Head == scstore.Position{} || v.HeldElsewhere(v.Record.Head)
-	return elsewhere && !slices.ContainsFunc(v.Tethers, h.IsComplete) && !Relays(v, h) && (!held || v.Releasable && v.Dispensable(h.hears))
+	return elsewhere && (!held || v.Releasable)
+}
+
+// FeedsOwner reports whether the new owner still fetches blocks that this host has. The other copies may be down.
+func FeedsOwner(v *View, h *Here) bool {
+	return slices.ContainsFunc(v.Tethers, h.IsComplete) || Relays(v, h)
 }
 
 // MayRelay reports whether an owner that lacks blocks can hand over all the same. The next owner then asks it for all

@@ -38,17 +38,10 @@ func BackfillID(id scstore.VolumeID) scstore.VolumeID {
 // IsBackfill reports whether a table of the store is a backfill, and no volume of its own.
 func IsBackfill(t block.TableInfo) bool { return t.Base == BackfillID(t.ID) }
 
-// IsBase reports whether another volume in the store is based on a position of this one.
-func IsBase(store *block.Store, id scstore.VolumeID) bool {
-	return slices.ContainsFunc(store.Tables(), func(t block.TableInfo) bool {
-		return (t.Base == id || t.Base == BackfillID(id)) && !IsBackfill(t)
-	})
-}
-
 // Delete removes the table with its backfill. Errors: ErrNotFound; ErrBusy, and nothing is removed,
 // while another volume is based on it.
 func (t *Table) Delete() error {
-	if t.backfill.Load() != nil && IsBase(t.store, t.ID()) {
+	if t.backfill.Load() != nil && t.HasClones() {
 		return fmt.Errorf("delete volume %s: others are based on it: %w", t.ID(), scstore.ErrBusy)
 	}
 	if err := t.deleteBackfill(); err != nil {
