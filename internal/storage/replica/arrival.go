@@ -2,7 +2,9 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"scstore"
@@ -26,7 +28,12 @@ func (s *Set) admitMove(ctx context.Context, ids []scstore.VolumeID, grace time.
 		each[r] = r.missingSizes()
 		maps.Copy(all, each[r])
 	}
-	work, err := s.space.Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "a move to it", Sizes: all})
+	request := budget.Request{Purpose: plan.ForCommand, Cause: "a move to it", Sizes: all}
+	work, err := s.space.Reserve(ctx, request)
+	if short, ok := errors.AsType[*budget.ShortError](err); ok {
+		giveUpOutdated(ctx, slices.Collect(maps.Keys(each)), short.MissingBytes)
+		work, err = s.space.Reserve(ctx, request)
+	}
 	if err != nil {
 		return err
 	}

@@ -254,5 +254,17 @@ func (h *Here) relies(v *View, at scstore.Position) bool {
 
 // MayYield reports whether a copy may give up the position Here.Yields, to make room for its next one.
 func MayYield(v *View, h *Here) bool {
-	return h.FollowsOnly() && !v.IsRoot(h.Yields) && !h.uses(h.Yields) && len(h.Reading) == 0 && v.HeldElsewhere(v.Record.Head)
+	arrives := h.Role == Target && !h.Owes && h.Partial.Compare(h.Yields) > 0 && !PlacedWhole(v, h)
+	needed := v.IsRoot(h.Yields) || h.uses(h.Yields) || len(h.Reading) > 0
+	return (h.FollowsOnly() || arrives) && !needed && v.HeldElsewhere(v.Record.Head)
+}
+
+// Outdated returns the complete position that a copy may give up for the newer one whose map it has, or zero. A copy
+// that the placement asks for has none.
+func Outdated(v *View, h Here) scstore.Position {
+	h.Yields = h.Newest(v)
+	if h.Partial.Compare(h.Yields) <= 0 || PlacedWhole(v, &h) || !MayYield(v, &h) {
+		return scstore.Position{}
+	}
+	return h.Yields
 }
