@@ -260,6 +260,12 @@ func takeSpace(t testing.TB, file string, leave int) {
 // whatever becomes free later. The caller gives it back.
 func takeAllSpace(t *testing.T, dir, file string) (giveBack func()) {
 	t.Helper()
+	// A deleted file keeps its space while it is open, so the ballast's space is not even free for a moment.
+	ballast, err := os.Open(filepath.Join(dir, "raft", "ballast"))
+	if errors.Is(err, fs.ErrNotExist) {
+		ballast, err = os.Open(os.DevNull)
+	}
+	check(t, err)
 	greedy := exec.CommandContext(t.Context(), "sh", "-c", `while :; do cat /dev/zero >>"$0" 2>/dev/null; sleep 0.02; done`, file)
 	check(t, greedy.Start())
 	more, err := os.Create(file + ".more")
@@ -272,7 +278,7 @@ func takeAllSpace(t *testing.T, dir, file string) (giveBack func()) {
 	return func() {
 		check(t, greedy.Process.Kill())
 		_ = greedy.Wait() // it was killed
-		check(t, errors.Join(more.Close(), os.Remove(more.Name()), os.Remove(file)))
+		check(t, errors.Join(ballast.Close(), more.Close(), os.Remove(more.Name()), os.Remove(file)))
 	}
 }
 

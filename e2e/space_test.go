@@ -350,7 +350,7 @@ func TestSpace_ARollbackOfAVMFitsOrChangesNoDisk(t *testing.T) {
 }
 
 //test:slow
-func TestSpace_DoctorWarnsOfACopyOnWriteFileSystem(t *testing.T) {
+func TestSpace_SetupAndDoctorWarnOfACopyOnWriteFileSystem(t *testing.T) {
 	t.Parallel()
 	file, dir := filepath.Join(t.TempDir(), "fs"), t.TempDir()
 	tool(t, "truncate", "-s", "2G", file)
@@ -359,5 +359,11 @@ func TestSpace_DoctorWarnsOfACopyOnWriteFileSystem(t *testing.T) {
 	t.Cleanup(func() { check(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
 	if said := run(t, serve(t, filepath.Join(dir, "store")), "doctor"); !strings.Contains(said, "is on btrfs") {
 		t.Errorf("doctor says: %s", said)
+	}
+	config := filepath.Join(dir, "scstore.yaml")
+	check(t, os.WriteFile(config, []byte("dir: "+dir+"/other\nlisten: 127.0.0.1:0\n"), 0o600))
+	said := tool(t, "sh", "-c", `"$0" setup --config "$1" --no-start 2>&1`, program, config)
+	if !strings.Contains(said, "is on btrfs") {
+		t.Errorf("setup says: %s", said)
 	}
 }
