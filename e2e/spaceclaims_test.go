@@ -190,7 +190,9 @@ func (w *spaceWalk) place() {
 	name, site, mode := w.anyVolume(), oneOfThese(w.random, smallSites), oneOfThese(w.random, []string{"lazy", "async"})
 	if w.ownerOf(name) != site && w.try("c", "placement set %s --replicas %s --mode %s", name, site, mode) == 0 && mode == "lazy" {
 		w.settle()
-		w.do(site, "volume export %s -", name) // it fills the cache
+		if *w.space(site).Hosts[0].Disk.RoomBytes > 0 { // else not even its map fits
+			w.open(site, name, (*filled).compare) // it fills the cache
+		}
 	}
 }
 

@@ -123,3 +123,25 @@ func TestSpace_ARestoreThatDoesNotFitWarnsAndKeepsItsHost(t *testing.T) {
 	fails(t, s.Host("a"), 8, []string{"does not fit on this host"}, "host", "drain", "a1", "--dry-run")
 	s.open("a", "shop", (*filled).compare)
 }
+
+// No guest writes there any more, so nothing else makes the host give up the copy that stayed behind.
+//
+//test:slow
+func TestSpace_AFullHostThatWasEmptiedTakesOtherVolumes(t *testing.T) {
+	t.Parallel()
+	for _, use := range []string{"read", "move"} {
+		t.Run(use, func(t *testing.T) {
+			s := newTightSites(t)
+			s.create("c", "v", 20)
+			s.fillUp("a", "guest")
+			s.do("a", "volume move guest --to c")
+			s.awaitWhole("c", "guest")
+			check(t, errors.Join(s.Kill("a"), s.Start(observed(t), "a"), s.WaitReady(t.Context(), "a")))
+			if use == "move" {
+				s.do("c", "volume move v --to a")
+			}
+			s.open("a", "v", (*filled).compare)
+			s.open("c", "guest", (*filled).compare)
+		})
+	}
+}

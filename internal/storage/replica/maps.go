@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,6 +22,20 @@ import (
 // position of the newest mark: usually at, but the jump's target if the other host can't list the
 // changes between the two. Calls for one volume run one after the other. Replica.mu is not held.
 func (f *follower) fetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
+	got, err := f.tryMap(ctx, at, from)
+	if errors.Is(err, scstore.ErrNoSpace) {
+		f.r.set.space.MakeRoomForMap(ctx, f.r.id)
+		got, err = f.tryMap(ctx, at, from)
+	}
+	if errors.Is(err, scstore.ErrNoSpace) {
+		host := f.r.set.o.HostName(f.r.set.o.Disk)
+		err = scstore.Hint(err, "free space on host %s, for example with scstore trash rm, or use another host", host)
+	}
+	return got, err
+}
+
+// tryMap is fetchMap, but frees no space.
+func (f *follower) tryMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
 	if err := f.mapping.lock(ctx); err != nil {
 		return scstore.Position{}, err
 	}
@@ -44,10 +59,13 @@ func (f *follower) advanceMap(ctx context.Context, p jumpPlan) {
 	r := f.r
 	var err error
 	for _, disk := range p.holders {
-		if _, err = f.fetchMap(ctx, p.to, disk); err == nil || ctx.Err() != nil {
+		if _, err = f.tryMap(ctx, p.to, disk); err == nil || ctx.Err() != nil {
 			break
 		}
 		err = fmt.Errorf("host %s: %w", r.set.o.HostName(disk), err)
+	}
+	if errors.Is(err, scstore.ErrNoSpace) {
+		r.set.space.RestoreHeadroom()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -86,7 +104,7 @@ const mapKeep = 2 * time.Minute
 // maxChain limits the length of a chain of bases.
 const maxChain = 64
 
-// makeMap is fetchMap, without the token. Precondition: the caller has the token of mapping.
+// makeMap is tryMap, without the token. Precondition: the caller has the token of mapping.
 func (f *follower) makeMap(ctx context.Context, at scstore.Position, from meta.DiskID, depth int) (scstore.Position, error) {
 	r := f.r
 	v, err := r.record()

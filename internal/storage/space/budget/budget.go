@@ -120,6 +120,9 @@ func (b *Budget) MayCache() bool {
 	return !scarce
 }
 
+// RestoreHeadroom has the host look at its space soon, although no guest writes.
+func (b *Budget) RestoreHeadroom() { b.watch.wakeUp() }
+
 // HasRoom reports whether a copy or a command may store more blocks of a volume.
 func (b *Budget) HasRoom(id scstore.VolumeID) bool {
 	disk := b.gauge.recent()

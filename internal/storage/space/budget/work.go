@@ -160,6 +160,15 @@ func (b *Budget) MakeRoomForRecords(ctx context.Context) {
 	}).run(ctx)
 }
 
+// MakeRoomForMap frees space for the map of a volume, after the store has refused it.
+func (b *Budget) MakeRoomForMap(ctx context.Context, id scstore.VolumeID) {
+	b.newRelief("a volume of another host", func(disk plan.Disk) plan.Need {
+		need := disk.Scarcity()
+		need.Purpose, need.Uses = plan.ForMap, []scstore.VolumeID{id}
+		return need
+	}).run(ctx)
+}
+
 // Collect gives up all that scstore gc may.
 func (b *Budget) Collect(ctx context.Context) {
 	b.newRelief("scstore gc", everything(plan.ForCollection)).run(ctx)
