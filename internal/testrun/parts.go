@@ -47,6 +47,7 @@ var (
 	replicas = matching(`^internal/storage/replica[/ ]`)
 	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
 	// These take minutes with all their cases.
+	replication = matching(`^(internal/storage/replica|sim)[/ ]`)
 	userTable   = matching(`^internal/host TestUsers_MeetEveryCommand`)
 	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
@@ -80,7 +81,9 @@ var parts = []part{
 	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
 	{name: "store", targets: inAll, tags: plain, has: store},
-	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, endToEnd, backupSeeds, userTable)},
+	{name: "hosts", targets: inAll, tags: plain, has: except(hosts, userTable)},
+	{name: "replicas", targets: inAll, tags: plain, has: replication},
+	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, hosts, replication, endToEnd, backupSeeds)},
 	{name: "users", targets: inAll, tags: plain, has: userTable},
 	{name: "backups", targets: inAll, tags: plain, has: backupSeeds},
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
