@@ -120,7 +120,10 @@ func (c *cleaner) pass(ctx context.Context, z zeal, watch func(pressure)) error 
 			if counted || s.census.changed.Load() < int64(p.room*s.slots) {
 				return nil
 			}
-			s.census.wanted.Store(true)
+			// This also waits for a count that another caller has begun, during which none seems to be due.
+			if err := s.Recount(ctx); err != nil {
+				return err
+			}
 			counted = true
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -317,4 +318,39 @@ func TestSpace_WhatARollbackSetsFreeIsWrittenAnewByMany(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestSpace_AWriteWaitsForACountThatIsRunning(t *testing.T) {
+	const blocks = 3072 // 12 MiB on a disk of 24, which does not fit twice
+	s := openTest(t, crashdisk.New(crashdisk.Options{Seed: 1, CapacityBytes: 24 << 20}), &memoryIndex{})
+	defer s.Close()
+	tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: blocks * scstore.BlockSize})
+	p := make([]byte, scstore.BlockSize)
+	writeAll := func(version uint64) (err error) {
+		for b := uint64(0); b < blocks && err == nil; b++ {
+			fillBlock(p, b, version)
+			err = tab.WriteBlocks(scstore.BlockIndex(b), p)
+		}
+		return err
+	}
+	mark := scstore.PositionTag(scstore.TagSealed, scstore.Position{Fence: 1, Epoch: 1})
+	if err := errors.Join(writeAll(1), tab.Mark(mark)); err != nil {
+		t.Fatal(err)
+	}
+	if err := writeAll(2); !errors.Is(err, scstore.ErrNoSpace) {
+		t.Fatalf("overwriting a marked volume: got %v, want ErrNoSpace", err)
+	}
+
+	// This is the state of a Recount that has begun after the mark was removed. Its length does not matter.
+	s.censusMu.Lock()
+	err := tab.Unmark(mark)
+	s.census.stale.Store(false)
+	time.AfterFunc(200*time.Millisecond, func() {
+		s.census.stale.Store(true)
+		s.censusMu.Unlock()
+	})
+	if err := errors.Join(err, writeAll(3)); err != nil {
+		t.Fatalf("%v; %+v", err, s.Stats())
+	}
+	wantVersion(t, tab, blocks-1, 3)
 }
