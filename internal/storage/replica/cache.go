@@ -134,16 +134,17 @@ func (c *cache) raiseLevel(ctx context.Context) error {
 // evict evicts at least so many bytes, if there are as many, and returns how many it has evicted. It goes through the
 // volume like the hand of a clock, so a block stays until all others have had their turn.
 func (c *cache) evict(ctx context.Context, bytes int64) (evicted int64, err error) {
-	r := c.r
 	c.empty.Store(true) // first, so that a fetch from here on resets it
 	defer func() {
 		if evicted >= bytes {
 			c.empty.Store(false)
 		}
 	}()
-	r.mu.Lock()
-	t, positions := r.table, slices.Clone(r.retention.Evict)
-	r.mu.Unlock()
+	t, positions, err := c.evictable()
+	if err != nil {
+		c.empty.Store(false)
+		return 0, err
+	}
 	if t == nil || t.HasBranch() { // a branch claims the blocks of its base, which may exist nowhere else
 		return 0, nil
 	}
@@ -159,6 +160,19 @@ func (c *cache) evict(ctx context.Context, bytes int64) (evicted int64, err erro
 		}
 	}
 	return evicted, nil
+}
+
+// evictable returns the positions whose blocks are a cache now. The last review may not have seen one of them yet.
+func (c *cache) evictable() (*table.Table, []scstore.Position, error) {
+	r := c.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil || r.table == nil {
+		return nil, nil, err
+	}
+	_, now := r.retain(&v)
+	return r.table, now.Evict, nil
 }
 
 // evictFrom is evict for the blocks that came with one position, from start on.

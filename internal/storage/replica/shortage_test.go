@@ -235,6 +235,32 @@ func TestShortage_ALazyCopyGivesUpThePositionThatItOnceHadWhole(t *testing.T) {
 	readSeeded(t, w.openLazy(id, at))
 }
 
+// A position becomes a cache in one review, and the plan for space can evict it before the next one.
+func TestShortage_AnEvictionDoesNotDependOnTheLastReview(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "A", "B")
+	a, b := w.hosts["A"], w.hosts["B"]
+	id := w.create("A", 24*mib)
+	a.fillSeeded(id)
+	w.placeIn(meta.ModeLazy, id, "A", "B")
+	d := w.openLazy(id, a.seal(id))
+	readSeeded(t, d)
+
+	r := b.set.replica(id)
+	r.mu.Lock()
+	r.retention.Evict = nil
+	r.mu.Unlock()
+	evicted, err := r.follower.cache.evict(t.Context(), 8*mib)
+	if err != nil || evicted < 8*mib {
+		t.Fatalf("%d bytes were evicted, want 8 MiB: %v", evicted, err)
+	}
+	sent := w.sent("A", "B")
+	readSeeded(t, d)
+	if w.sent("A", "B") < sent+mib {
+		t.Error("the evicted blocks were not fetched again")
+	}
+}
+
 func TestShortage_APromisedCopyStaysAndTheWriteIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newSmallWorld(t, 48*mib)
