@@ -34,7 +34,7 @@ func TestSpace_ClaimsHold(t *testing.T) {
 	for seed := testkit.Seed(t); seed < testkit.Seed(t)+*spaceSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			w := &spaceWalk{tightSites: newTightSites(t), random: rand.New(rand.NewPCG(seed, 0)), checked: map[string]int{}}
+			w := &spaceWalk{tightSites: newTightSites(t), random: rand.New(rand.NewPCG(seed, 0)), checked: map[string]int{}, bases: map[string]string{}}
 			at(t, w.Sites, "c", backupTarget(t.TempDir())...)
 			room := w.availableMiB("a")
 			steps := []func(){
@@ -71,6 +71,7 @@ type spaceWalk struct {
 	images    []string
 	histories []string
 	checked   map[string]int
+	bases     map[string]string // the volume from whose snapshot each clone was made
 }
 
 func oneOfThese[T any](random *rand.Rand, list []T) (one T) {
@@ -170,6 +171,7 @@ func (w *spaceWalk) createClone() {
 	from, name := w.anySnapshot(), w.newName("clone")
 	if from != "" && w.try(w.ownerOf(volumeOfName(from)), "volume create %s --from %s", name, from) == 0 {
 		w.derive(name, from)
+		w.bases[name] = volumeOfName(from)
 	}
 }
 
@@ -190,10 +192,21 @@ func (w *spaceWalk) place() {
 	name, site, mode := w.anyVolume(), oneOfThese(w.random, smallSites), oneOfThese(w.random, []string{"lazy", "async"})
 	if w.ownerOf(name) != site && w.try("c", "placement set %s --replicas %s --mode %s", name, site, mode) == 0 && mode == "lazy" {
 		w.settle()
-		if *w.space(site).Hosts[0].Disk.RoomBytes > 0 { // else not even its map fits
+		if *w.space(site).Hosts[0].Disk.RoomBytes > 0 && !w.lacksBase(site, name) { // without room, not even its map fits
 			w.open(site, name, (*filled).compare) // it fills the cache
 		}
 	}
+}
+
+// lacksBase reports whether a host owns a base of a clone, and says that it has no space for that volume's snapshots.
+func (w *spaceWalk) lacksBase(site, clone string) bool {
+	lacking := decoded[api.Status](w.t, w.do(site, "status --json")).Lacking
+	for base := w.bases[clone]; base != ""; base = w.bases[base] {
+		if slices.ContainsFunc(lacking, func(l api.Lacking) bool { return l.Volume == base }) && w.ownerOf(base) == site {
+			return true
+		}
+	}
+	return false
 }
 
 func (w *spaceWalk) forget(name string) {
