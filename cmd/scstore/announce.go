@@ -12,8 +12,8 @@ import (
 )
 
 // announce is volume move --on-write.
-func (e *environ) announce(ctx context.Context, c *api.Client, req api.Announce) error {
-	p := e.progress("move "+req.Volumes[0], 0)
+func announce(ctx context.Context, e *environ, c *api.Client, req api.Announce) error {
+	p := newProgress(e, "move "+req.Volumes[0], 0)
 	a, err := c.Announce(ctx, req, p.set)
 	p.end()
 	if err != nil {
@@ -29,7 +29,7 @@ func (e *environ) announce(ctx context.Context, c *api.Client, req api.Announce)
 }
 
 // cancelAnnouncements is volume move --cancel.
-func (e *environ) cancelAnnouncements(ctx context.Context, c *api.Client, names []string) error {
+func cancelAnnouncements(ctx context.Context, e *environ, c *api.Client, names []string) error {
 	var ended []api.Announcement
 	for _, name := range names {
 		if slices.ContainsFunc(ended, func(a api.Announcement) bool { return slices.Contains(a.Volumes, name) }) {

@@ -126,7 +126,7 @@ backup rm, or set a policy.`,
 	of := subjectFlags(cmd)
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 		req.Name, req.Of = strings.Join(args, ""), of()
-		p := e.progress("back up "+cmp.Or(req.Name, "/"), 0)
+		p := newProgress(e, "back up "+cmp.Or(req.Name, "/"), 0)
 		out, err := c.BackUp(cmd.Context(), req, p.set)
 		if p.end(); err != nil {
 			return err

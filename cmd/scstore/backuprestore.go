@@ -121,7 +121,7 @@ func tellRestored(e *environ, out *api.Restored) {
 // awaitRestore returns when no volume of a restore needs its backup any more.
 func awaitRestore(ctx context.Context, e *environ, c *api.Client, of *api.Restored) error {
 	const poll = 250 * time.Millisecond
-	p, totals := e.progress("restore "+of.Name, 0), map[string]int64{}
+	p, totals := newProgress(e, "restore "+of.Name, 0), map[string]int64{}
 	defer p.end()
 	for wellAt := time.Now(); ; time.Sleep(poll) {
 		status, err := c.BackupStatus(ctx)

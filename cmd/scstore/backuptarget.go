@@ -61,7 +61,7 @@ func (t *targetFlags) read(e *environ, cmd *cobra.Command) (req api.SetBackupTar
 	}
 	if cmd.Flags().Changed("bandwidth") {
 		if req.BytesPerSecond = new(int64); t.bandwidth != "0" {
-			*req.BytesPerSecond, err = e.size("--bandwidth", strings.TrimSuffix(t.bandwidth, "/s"), 1)
+			*req.BytesPerSecond, err = sizeFlag(e, "--bandwidth", strings.TrimSuffix(t.bandwidth, "/s"), 1)
 		}
 	}
 	if err == nil && t.authority != "" {

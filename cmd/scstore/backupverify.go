@@ -36,7 +36,7 @@ a VM boots, use scstore vm drill --from TARGET.`,
 			return usageError(cmd, "--sample must be between 0% and 100%")
 		}
 		req.Name, req.SamplePercent = strings.Join(args, ""), &percent
-		p := e.progress("verify", 0)
+		p := newProgress(e, "verify", 0)
 		out, err := c.VerifyBackups(cmd.Context(), req, p.set)
 		if p.end(); err != nil {
 			return err

@@ -49,7 +49,7 @@ acknowledged write is lost.`,
 			}
 			o.Binary, o.BareCommand = self, []string{self, bareLoopName}
 			if workingSet != "" {
-				if o.WorkingSetBytes, err = e.size("--working-set", workingSet, scstore.BlockSize); err != nil {
+				if o.WorkingSetBytes, err = sizeFlag(e, "--working-set", workingSet, scstore.BlockSize); err != nil {
 					return err
 				}
 			}
@@ -60,12 +60,12 @@ acknowledged write is lost.`,
 				defer func() { _ = os.RemoveAll(o.Dir) }()
 			}
 			if kill {
-				return e.benchKill(cmd.Context(), o)
+				return benchKill(cmd.Context(), e, o)
 			}
 			if aged.on {
-				return e.benchAged(cmd.Context(), o, aged)
+				return benchAged(cmd.Context(), e, o, aged)
 			}
-			return e.bench(cmd.Context(), o)
+			return runBench(cmd.Context(), e, o)
 		},
 	}
 	f := cmd.Flags()
@@ -86,9 +86,9 @@ acknowledged write is lost.`,
 	return cmd
 }
 
-// bench runs the measurements.
-func (e *environ) bench(ctx context.Context, o bench.Options) error {
-	o.Progress = e.benchProgress
+// runBench runs the measurements.
+func runBench(ctx context.Context, e *environ, o bench.Options) error {
+	o.Progress = func(p bench.Progress) { benchProgress(e, p) }
 	report, err := bench.Run(ctx, o)
 	switch {
 	case len(report.Rows) == 0: // nothing was measured before it
@@ -100,7 +100,7 @@ func (e *environ) bench(ctx context.Context, o bench.Options) error {
 	return err
 }
 
-func (e *environ) benchProgress(p bench.Progress) {
+func benchProgress(e *environ, p bench.Progress) {
 	left := ""
 	if p.Remain > 0 {
 		left = fmt.Sprintf(", about %s left", p.Remain.Round(time.Second))
@@ -125,11 +125,11 @@ func (a agedFlags) check(kill bool) error {
 }
 
 // benchAged runs the measurements on an aged disk.
-func (e *environ) benchAged(ctx context.Context, common bench.Options, a agedFlags) (err error) {
+func benchAged(ctx context.Context, e *environ, common bench.Options, a agedFlags) (err error) {
 	o := bench.AgedOptions{Options: common}
-	o.Progress = e.benchProgress
+	o.Progress = func(p bench.Progress) { benchProgress(e, p) }
 	if a.diskSize != "" {
-		if o.DiskBytes, err = e.size("--disk-size", a.diskSize, 1<<20); err != nil {
+		if o.DiskBytes, err = sizeFlag(e, "--disk-size", a.diskSize, 1<<20); err != nil {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (e *environ) benchAged(ctx context.Context, common bench.Options, a agedFla
 }
 
 // benchKill runs the kills.
-func (e *environ) benchKill(ctx context.Context, o bench.Options) error {
+func benchKill(ctx context.Context, e *environ, o bench.Options) error {
 	report, err := bench.Kill(ctx, bench.KillOptions{
 		Dir: o.Dir, Binary: o.Binary, Rounds: o.Rounds, SetBytes: o.WorkingSetBytes, Seed: o.Seed,
 		Progress: func(r bench.KillRound) { e.message("bench: kill %d: back after %.2f s", r.Round, r.RestartSeconds) },

@@ -42,7 +42,7 @@ func joinsAnew(o host.Options, missing error) bool {
 }
 
 // openClaimed opens a host unless its store is missing. If it joins with a new store, that takes over the claim.
-func (e *environ) openClaimed(ctx context.Context, o host.Options, conf *config) (*host.Host, error) {
+func openClaimed(ctx context.Context, e *environ, o host.Options, conf *config) (*host.Host, error) {
 	missing := conf.checkClaim(o.Dir)
 	if missing != nil && !joinsAnew(o, missing) {
 		return nil, missing
@@ -53,14 +53,14 @@ func (e *environ) openClaimed(ctx context.Context, o host.Options, conf *config)
 	case err != nil:
 		err = fmt.Errorf("%s; and it cannot join as a new host: %w", missing.Error(), err)
 	default:
-		e.claim(conf, o.Dir)
+		claim(e, conf, o.Dir)
 	}
 	return h, err
 }
 
 // claim records the store of a host. Settings in a read-only folder are no reason to fail.
-func (e *environ) claim(conf *config, dir string) {
+func claim(e *environ, conf *config, dir string) {
 	if err := host.ClaimOf(conf.path).Make(dir); err != nil {
-		e.logger().Warn("this host cannot tell a missing disk from a new folder", "err", err)
+		newLogger(e).Warn("this host cannot tell a missing disk from a new folder", "err", err)
 	}
 }

@@ -24,12 +24,12 @@ func imported(ctx context.Context, stdin io.Reader, file string, o importOptions
 	if err := checkFormat(o.format); err != nil {
 		return nil, err
 	}
-	src, err := e.openSource(ctx, file, o)
+	src, err := openSource(ctx, e, file, o)
 	if err != nil {
 		return nil, err
 	}
 	defer src.close()
-	if err := e.checkSizeFlag(o.size, src.sizeBytes); err != nil {
+	if err := checkSizeFlag(e, o.size, src.sizeBytes); err != nil {
 		return nil, err
 	}
 	padded, err := checkSize(src.sizeBytes)

@@ -71,7 +71,7 @@ Each host scans its extent map, which can take several seconds on a large store.
 			if n := len(s.Volumes) - len(shown.Volumes); n > 0 && !e.json {
 				e.message("%d lines of smaller volumes are left out; --all shows them", n)
 			}
-			e.warnUnknown(s)
+			warnUnknown(e, s)
 			return err
 		}),
 	}
@@ -198,7 +198,7 @@ func partialSize(bytes int64, unknownHosts []string) string {
 }
 
 // warnUnknown gives each reason for an unknown figure once.
-func (e *environ) warnUnknown(s api.Space) {
+func warnUnknown(e *environ, s api.Space) {
 	var reasons []string
 	for _, h := range s.Hosts {
 		reasons = append(reasons, h.Unknown)
@@ -232,7 +232,7 @@ VOL@SNAP.`,
 			if err != nil {
 				return err
 			}
-			e.warnUnknown(s)
+			warnUnknown(e, s)
 			return e.print(s.Snapshots, func(w io.Writer) { printSnapshots(w, s.Snapshots) })
 		}),
 	})
@@ -264,8 +264,8 @@ func spaceHere(ctx context.Context, c *api.Client, v api.Volume) api.Space {
 	return s
 }
 
-// wouldFree says what the removal of a dry run would free, and when. Hosts of earlier releases do not report it.
-func (e *environ) wouldFree(f *api.Freed) {
+// tellWouldFree says what the removal of a dry run would free, and when. Hosts of earlier releases do not report it.
+func tellWouldFree(e *environ, f *api.Freed) {
 	if f == nil {
 		return
 	}

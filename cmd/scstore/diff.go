@@ -54,9 +54,9 @@ volume export --since writes only these ranges.`,
 	}
 }
 
-// update turns the export of an older snapshot into that of a newer one. A file that was updated in
+// updateExport turns the export of an older snapshot into that of a newer one. A file that was updated in
 // part becomes complete when the command is repeated, because it writes the same ranges again.
-func (e *environ) update(ctx context.Context, name, since, file string) error {
+func updateExport(ctx context.Context, e *environ, name, since, file string) error {
 	out := exported{Name: name, Since: since, Kind: api.KindVolume, File: file}
 	to, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {
@@ -67,7 +67,7 @@ func (e *environ) update(ctx context.Context, name, since, file string) error {
 		if err := checkExport(ctx, c, to, since, name); err != nil {
 			return err
 		}
-		return e.fetch(ctx, c, &out, to)
+		return fetchExport(ctx, e, c, &out, to)
 	})
 	if err != nil {
 		return fmt.Errorf("update %q: %w", file, err)

@@ -44,7 +44,7 @@ Exit code 20 means that the check found at least one error.`,
 			case log:
 				return printClusterLog(cmd.Context(), e, dir, volume)
 			}
-			report, err := e.examine(cmd.Context(), dir, rebuild)
+			report, err := examine(cmd.Context(), e, dir, rebuild)
 			if err != nil {
 				return err
 			}
@@ -68,11 +68,11 @@ Exit code 20 means that the check found at least one error.`,
 }
 
 // examine runs doctor on the host, or checks a folder directly.
-func (e *environ) examine(ctx context.Context, dir string, rebuild bool) (api.Report, error) {
+func examine(ctx context.Context, e *environ, dir string, rebuild bool) (api.Report, error) {
 	var p *progress
 	show := func(done, total int64) {
 		if p == nil {
-			p = e.progress("doctor", total)
+			p = newProgress(e, "doctor", total)
 		}
 		p.set(done, total)
 	}

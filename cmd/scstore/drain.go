@@ -65,7 +65,7 @@ drains itself when its cloud provider announces its termination.`,
 				}
 				args = []string{here.Host}
 			}
-			return e.leave(cmd.Context(), c, args[0], req)
+			return drainHost(cmd.Context(), e, c, args[0], req)
 		}),
 	}
 	f := cmd.Flags()
@@ -101,18 +101,18 @@ func timeLeft(text string, now time.Time) (time.Duration, error) {
 	return time.Duration(left), nil
 }
 
-// leave prints what became of a host's machines. Errors: what still depends on it.
-func (e *environ) leave(ctx context.Context, c *api.Client, host string, req api.DrainHost) error {
+// drainHost prints what became of a host's machines. Errors: what still depends on it.
+func drainHost(ctx context.Context, e *environ, c *api.Client, host string, req api.DrainHost) error {
 	d, err := c.DrainHost(ctx, host, req)
 	if err != nil {
 		return err
 	}
 	for _, vm := range d.VMs {
-		e.warnAffinity(vm.Warnings)
-		e.warnInterrupted(vm.Interrupted, d.DryRun)
+		warnAffinity(e, vm.Warnings)
+		warnInterrupted(e, vm.Interrupted, d.DryRun)
 	}
 	for _, users := range d.Interrupted {
-		e.warnInterrupted(users, false)
+		warnInterrupted(e, users, false)
 	}
 	for _, client := range d.Awaited {
 		e.message("warning: the drain would wait for %s; %s", client, client.Hint)
@@ -162,7 +162,7 @@ func printDependents(w io.Writer, list []api.Dependent) {
 }
 
 // warnAffinity reports the rules that had to give way for a move.
-func (e *environ) warnAffinity(list []string) {
+func warnAffinity(e *environ, list []string) {
 	for _, text := range list {
 		e.message("a rule does not hold at the new host: %s", text)
 	}

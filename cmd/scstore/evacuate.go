@@ -37,12 +37,12 @@ blocks.`,
 				err = usageError(cmd, fmt.Sprintf("--parallel %d: want at least 1", o.Parallel))
 			}
 			if err == nil {
-				o.BytesPerSecond, err = e.bandwidth(rate)
+				o.BytesPerSecond, err = bandwidthFlag(e, rate)
 			}
 			if err != nil {
 				return err
 			}
-			return e.withClient(func(c *api.Client) error { return e.evacuate(cmd.Context(), c, o) })
+			return e.withClient(func(c *api.Client) error { return evacuate(cmd.Context(), e, c, o) })
 		},
 	}
 	f := cmd.Flags()
@@ -54,12 +54,12 @@ blocks.`,
 	return cmd
 }
 
-// bandwidth parses a flag with bytes a second; 0 if it is empty.
-func (e *environ) bandwidth(text string) (int64, error) {
+// bandwidthFlag parses a flag with bytes a second; 0 if it is empty.
+func bandwidthFlag(e *environ, text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
-	n, err := e.size("--bandwidth", text, 1)
+	n, err := sizeFlag(e, "--bandwidth", text, 1)
 	if err == nil && n == 0 {
 		err = scstore.Hint(fmt.Errorf("--bandwidth %q: %w", text, scstore.ErrInvalid), "write a rate in bytes per second, such as 10M, or omit the flag for no limit")
 	}
@@ -68,8 +68,8 @@ func (e *environ) bandwidth(text string) (int64, error) {
 
 // evacuate moves the VMs and prints the result. Errors: the first VM's reason if one
 // stayed.
-func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) error {
-	p := e.progress("evacuate "+o.From, 0)
+func evacuate(ctx context.Context, e *environ, c *api.Client, o api.Evacuate) error {
+	p := newProgress(e, "evacuate "+o.From, 0)
 	all, err := c.Evacuate(ctx, o, p.set)
 	p.end()
 	if err == nil {
@@ -82,10 +82,10 @@ func (e *environ) evacuate(ctx context.Context, c *api.Client, o api.Evacuate) e
 	for _, l := range all.VMs {
 		if l.Migration != nil {
 			missing += l.Migration.MissingBytes
-			e.warnAffinity(l.Migration.Warnings)
-			e.warnInterrupted(l.Migration.Interrupted, l.Migration.DryRun)
+			warnAffinity(e, l.Migration.Warnings)
+			warnInterrupted(e, l.Migration.Interrupted, l.Migration.DryRun)
 			if l.Migration.Unconfirmed {
-				e.warnUnconfirmed(l.Migration.From, l.Migration.To)
+				warnUnconfirmed(e, l.Migration.From, l.Migration.To)
 			}
 		}
 	}

@@ -41,7 +41,7 @@ With --json, each event is one line, so the output can be kept as a record.`,
 			} else if which.Follow {
 				which.After = api.LatestEvent
 			}
-			return e.withClient(func(c *api.Client) error { return e.events(cmd.Context(), c, which) })
+			return e.withClient(func(c *api.Client) error { return printEvents(cmd.Context(), e, c, which) })
 		},
 	}
 	f := cmd.Flags()
@@ -74,8 +74,8 @@ func parseSince(text string, which *api.EventFilter) (err error) {
 	return nil
 }
 
-// events prints events. If it follows and loses the host, it continues when that is back.
-func (e *environ) events(ctx context.Context, c *api.Client, which api.EventFilter) error {
+// printEvents prints events. If it follows and loses the host, it continues when that is back.
+func printEvents(ctx context.Context, e *environ, c *api.Client, which api.EventFilter) error {
 	begun := time.Now()
 	if which.Follow { // a host that is not there now may have another address
 		if _, err := c.Cluster(ctx); err != nil {
@@ -85,7 +85,7 @@ func (e *environ) events(ctx context.Context, c *api.Client, which api.EventFilt
 	for lost := false; ; lost = true {
 		err := c.Events(ctx, which, func(v api.Event) error {
 			which.After, lost = v.Number, false
-			return e.printEvent(v)
+			return printEvent(e, v)
 		})
 		if !which.Follow || !errors.Is(err, scstore.ErrUnreachable) {
 			return err
@@ -104,7 +104,7 @@ func (e *environ) events(ctx context.Context, c *api.Client, which api.EventFilt
 	}
 }
 
-func (e *environ) printEvent(v api.Event) error {
+func printEvent(e *environ, v api.Event) error {
 	if e.json {
 		return json.NewEncoder(e.stdout).Encode(v)
 	}

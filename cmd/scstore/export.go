@@ -45,9 +45,9 @@ The file gets its final name only when it is complete and synced to disk.`, kind
 		Args: exactArgs("NAME", "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since != "" {
-				return e.update(cmd.Context(), args[0], since, args[1])
+				return updateExport(cmd.Context(), e, args[0], since, args[1])
 			}
-			return e.export(cmd.Context(), kind, args[0], args[1], force)
+			return export(cmd.Context(), e, kind, args[0], args[1], force)
 		},
 	}
 	if kind == api.KindVolume {
@@ -63,9 +63,9 @@ mix of both snapshots until the same command succeeds.`
 }
 
 // export writes one volume or image.
-func (e *environ) export(ctx context.Context, kind api.Kind, name, file string, force bool) error {
+func export(ctx context.Context, e *environ, kind api.Kind, name, file string, force bool) error {
 	if file == "-" {
-		return e.exportStdout(ctx, kind, name)
+		return exportStdout(ctx, e, kind, name)
 	}
 	if err := checkTarget(file, force); err != nil {
 		return fmt.Errorf("export to %q: %w", file, err)
@@ -84,7 +84,7 @@ func (e *environ) export(ctx context.Context, kind api.Kind, name, file string, 
 			_ = tmp.Close()           // Sync has returned any relevant error
 			_ = os.Remove(tmp.Name()) // renamed already, if all went well
 		}()
-		if err := e.fetch(ctx, c, &out, tmp); err != nil {
+		if err := fetchExport(ctx, e, c, &out, tmp); err != nil {
 			return err
 		}
 		return publishFile(tmp, file, force)
@@ -96,13 +96,13 @@ func (e *environ) export(ctx context.Context, kind api.Kind, name, file string, 
 	return e.print(out, nil)
 }
 
-// fetch writes the content to a new file, or the changes to an older one.
-func (e *environ) fetch(ctx context.Context, c *api.Client, out *exported, to *os.File) error {
+// fetchExport writes the content to a new file, or the changes to an older one.
+func fetchExport(ctx context.Context, e *environ, c *api.Client, out *exported, to *os.File) error {
 	var p *progress
 	err := c.Export(ctx, out.Kind, out.Name, out.Since,
 		func(size int64) error {
 			out.SizeBytes = size
-			p = e.progress("export "+out.Name, size)
+			p = newProgress(e, "export "+out.Name, size)
 			return fileError(to.Truncate(size))
 		},
 		func(f api.Frame) error {
@@ -185,7 +185,7 @@ func publishFile(tmp *os.File, file string, force bool) error {
 }
 
 // exportStdout writes raw bytes, including zeros.
-func (e *environ) exportStdout(ctx context.Context, kind api.Kind, name string) error {
+func exportStdout(ctx context.Context, e *environ, kind api.Kind, name string) error {
 	if e.stdout.isTerminal() {
 		return scstore.Hint(fmt.Errorf("export: standard output is a terminal: %w", scstore.ErrInvalid), "give a file name, or redirect the output")
 	}
@@ -197,7 +197,7 @@ func (e *environ) exportStdout(ctx context.Context, kind api.Kind, name string) 
 		var p *progress
 		at, size := int64(0), int64(0)
 		err := c.Export(ctx, kind, name, "",
-			func(n int64) error { size, p = n, e.progress("export "+name, n); return nil },
+			func(n int64) error { size, p = n, newProgress(e, "export "+name, n); return nil },
 			func(f api.Frame) error {
 				if f.Data == nil {
 					return nil

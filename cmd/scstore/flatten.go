@@ -21,7 +21,7 @@ background, and keep the base's data until then. If the command is interrupted, 
 to resume.`,
 		Args: exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			p := e.progress("flatten "+args[0], 0)
+			p := newProgress(e, "flatten "+args[0], 0)
 			r, err := c.Flatten(cmd.Context(), args[0], o, p.set)
 			p.end()
 			switch {

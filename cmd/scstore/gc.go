@@ -27,7 +27,7 @@ up to a third more space if available. The host keeps serving. To stop early, us
 job cancel; the work done so far is kept.`,
 		Args: noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			p := e.progress("gc", 0)
+			p := newProgress(e, "gc", 0)
 			freed, err := c.GC(cmd.Context(), p.set)
 			p.end()
 			if err != nil {

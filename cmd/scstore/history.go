@@ -62,7 +62,7 @@ locked one.`,
 	of := subjectFlags(cmd)
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 		if cmd.Flags().Changed("max-size") {
-			if p.MaxBytes, err = e.size("--max-size", size, 1); err != nil {
+			if p.MaxBytes, err = sizeFlag(e, "--max-size", size, 1); err != nil {
 				return err
 			}
 		}

@@ -52,7 +52,7 @@ A file that refers to other files (a backing file, a separate extent) is read on
 --allow-external, because an untrusted image could point at any file on this machine.`,
 		Args: exactArgs("FILE", "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := e.importImage(cmd.Context(), args[0], args[1], o)
+			v, err := importImage(cmd.Context(), e, args[0], args[1], o)
 			if err != nil {
 				return err
 			}
@@ -68,16 +68,16 @@ A file that refers to other files (a backing file, a separate extent) is read on
 }
 
 // importImage imports one file.
-func (e *environ) importImage(ctx context.Context, file, name string, o importOptions) (v api.Volume, err error) {
+func importImage(ctx context.Context, e *environ, file, name string, o importOptions) (v api.Volume, err error) {
 	if err := checkFormat(o.format); err != nil {
 		return v, fmt.Errorf("import %q: %w", file, err)
 	}
-	src, err := e.openSource(ctx, file, o)
+	src, err := openSource(ctx, e, file, o)
 	if err != nil {
 		return v, fmt.Errorf("import %q: %w", file, err)
 	}
 	defer src.close()
-	if err := e.checkSizeFlag(o.size, src.sizeBytes); err != nil {
+	if err := checkSizeFlag(e, o.size, src.sizeBytes); err != nil {
 		return v, fmt.Errorf("import %q: %w", file, err)
 	}
 	padded, err := checkSize(src.sizeBytes)
@@ -88,7 +88,7 @@ func (e *environ) importImage(ctx context.Context, file, name string, o importOp
 		e.message("import %q: %d bytes, padded by %d zeros to a multiple of %d", file, src.sizeBytes, n, scstore.BlockSize)
 	}
 	err = e.withClient(func(c *api.Client) (err error) {
-		p := e.progress("import "+name, src.sizeBytes)
+		p := newProgress(e, "import "+name, src.sizeBytes)
 		v, err = c.ImportBeside(api.WithImportDataBytes(ctx, src.dataBytes), name, o.beside, padded, func(ctx context.Context, out *api.StreamWriter) error {
 			return src.fill(ctx, out, p.at)
 		})
@@ -104,11 +104,11 @@ func (e *environ) importImage(ctx context.Context, file, name string, o importOp
 }
 
 // checkSizeFlag compares the --size flag with the size of the disk.
-func (e *environ) checkSizeFlag(text string, diskBytes int64) error {
+func checkSizeFlag(e *environ, text string, diskBytes int64) error {
 	if text == "" {
 		return nil
 	}
-	n, err := e.size("--size", text, diskfile.SectorSize)
+	n, err := sizeFlag(e, "--size", text, diskfile.SectorSize)
 	if err == nil && n != diskBytes {
 		err = scstore.Hint(fmt.Errorf("--size is %d bytes, the disk has %d: %w", n, diskBytes, scstore.ErrInvalid), "leave out --size: the size is detected from the file")
 	}

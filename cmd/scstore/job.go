@@ -53,7 +53,7 @@ func newJobInfo(e *environ) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return e.printJob(&j)
+			return printJob(e, &j)
 		}),
 	}
 }
@@ -66,14 +66,14 @@ func newJobWait(e *environ) *cobra.Command {
 same error. Ctrl-C stops waiting, but does not cancel the job.`,
 		Args: exactArgs("ID"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			j, err := e.await(cmd.Context(), c, args[0])
+			j, err := awaitJob(cmd.Context(), e, c, args[0])
 			if err == nil {
 				err = j.Err()
 			}
 			if err != nil {
 				return err
 			}
-			return e.printJob(&j)
+			return printJob(e, &j)
 		}),
 	}
 }
@@ -88,7 +88,7 @@ migration that has passed the point of no return can no longer be cancelled.`,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			j, err := c.CancelJob(cmd.Context(), args[0])
 			if err == nil {
-				j, err = e.await(cmd.Context(), c, args[0])
+				j, err = awaitJob(cmd.Context(), e, c, args[0])
 			}
 			if err != nil {
 				return err
@@ -99,13 +99,13 @@ migration that has passed the point of no return can no longer be cancelled.`,
 	}
 }
 
-// await shows the progress of a job until it has ended.
-func (e *environ) await(ctx context.Context, c *api.Client, id string) (api.Job, error) {
+// awaitJob shows the progress of a job until it has ended.
+func awaitJob(ctx context.Context, e *environ, c *api.Client, id string) (api.Job, error) {
 	var p *progress
 	for {
 		j, err := c.Job(ctx, id, time.Second)
 		if p == nil && err == nil {
-			p = e.progress(j.Kind+" "+j.About, j.TotalBytes)
+			p = newProgress(e, j.Kind+" "+j.About, j.TotalBytes)
 			defer p.end()
 		}
 		if err != nil || j.Ended() {
@@ -141,7 +141,7 @@ func jobState(j *api.Job) string {
 }
 
 // printJob prints a job with its phases and its result.
-func (e *environ) printJob(j *api.Job) error {
+func printJob(e *environ, j *api.Job) error {
 	result, err := json.Marshal(j.Result)
 	if err != nil {
 		return fmt.Errorf("print the result: %w", err)

@@ -69,11 +69,11 @@ scstore nbd url NAME --libvirt prints the XML of a disk.`,
 			if o.remove && (o.socket != "" || o.user != "") {
 				return usageError(cmd, "--remove takes neither --socket nor --user")
 			}
-			r, err := e.setUpLibvirt(cmd.Context(), c, o)
+			r, err := setUpLibvirt(cmd.Context(), e, c, o)
 			if err != nil {
 				return err
 			}
-			e.explainLibvirt(r)
+			explainLibvirt(e, r)
 			return e.print(r, func(w io.Writer) {
 				if r.Socket != "" {
 					fmt.Fprintf(w, "socket\t%s, for user %d\n", r.Socket, r.UID)
@@ -91,7 +91,7 @@ scstore nbd url NAME --libvirt prints the XML of a disk.`,
 	return cmd
 }
 
-func (e *environ) explainLibvirt(r libvirtReport) {
+func explainLibvirt(e *environ, r libvirtReport) {
 	switch folder := libvirt.ClosedFolder(r.Libvirt); {
 	case r.DryRun:
 		e.message("nothing was changed")
@@ -110,8 +110,8 @@ func (e *environ) explainLibvirt(r libvirtReport) {
 	}
 }
 
-func (e *environ) setUpLibvirt(ctx context.Context, c *api.Client, o libvirtSetup) (r libvirtReport, err error) {
-	in, err := e.libvirtInstallation(ctx, c, o)
+func setUpLibvirt(ctx context.Context, e *environ, c *api.Client, o libvirtSetup) (r libvirtReport, err error) {
+	in, err := libvirtInstallation(ctx, e, c, o)
 	if err != nil {
 		return r, err
 	}
@@ -146,7 +146,7 @@ func (e *environ) setUpLibvirt(ctx context.Context, c *api.Client, o libvirtSetu
 }
 
 // libvirtInstallation finds out how the hook reaches the host.
-func (e *environ) libvirtInstallation(ctx context.Context, c *api.Client, o libvirtSetup) (in libvirt.Installation, err error) {
+func libvirtInstallation(ctx context.Context, e *environ, c *api.Client, o libvirtSetup) (in libvirt.Installation, err error) {
 	addr, _, err := e.target()
 	if err != nil || addr.Network != "unix" {
 		return in, scstore.Hint(fmt.Errorf("the hook needs the unix socket of this machine's host, not %s: %w", addr, scstore.ErrInvalid), "add --host %s", shell.Quote("unix:"+filepath.Join(defaultDir, apiSocket)))
@@ -221,7 +221,7 @@ func callHook(ctx context.Context, c *api.Client, event api.LibvirtEvent) error 
 }
 
 // printDiskXML is nbd url --libvirt. A volume is writable in it at any host, because the hook brings the volume there.
-func (e *environ) printDiskXML(ctx context.Context, n api.NBD, x api.NBDExport, target string) error {
+func printDiskXML(ctx context.Context, e *environ, n api.NBD, x api.NBDExport, target string) error {
 	own, isUnix := strings.CutPrefix(n.Address, "unix:")
 	if n.Libvirt == "" && !isUnix {
 		return scstore.Hint(fmt.Errorf("the host has no socket for libvirt: %w", scstore.ErrNotFound), "run scstore libvirt setup first")
@@ -233,10 +233,10 @@ func (e *environ) printDiskXML(ctx context.Context, n api.NBD, x api.NBDExport, 
 	if n.Libvirt == "" {
 		e.message("QEMU's user may lack access to this socket, and the disk will not follow its guest: run scstore libvirt setup, and then this command again")
 	}
-	return e.printXML(libvirt.WithReconnect(ctx, text))
+	return printXML(e, libvirt.WithReconnect(ctx, text))
 }
 
-func (e *environ) printXML(text string) error {
+func printXML(e *environ, text string) error {
 	return e.print(struct {
 		XML string `json:"xml"`
 	}{text}, func(w io.Writer) { fmt.Fprintln(w, text) })

@@ -57,7 +57,7 @@ apply, all of them are enforced.`,
 	target := limitTarget(cmd)
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 		if cmd.Flags().Changed("bandwidth") {
-			if rates.BytesPerSecond, err = e.size("--bandwidth", strings.TrimSuffix(bandwidth, "/s"), 1); err != nil {
+			if rates.BytesPerSecond, err = sizeFlag(e, "--bandwidth", strings.TrimSuffix(bandwidth, "/s"), 1); err != nil {
 				return err
 			}
 		}
@@ -66,7 +66,7 @@ apply, all of them are enforced.`,
 		}
 		req := target(args[0])
 		req.Rates = &rates
-		return e.setLimit(cmd.Context(), c, req)
+		return setLimit(cmd.Context(), e, c, req)
 	})
 	f := cmd.Flags()
 	f.Int64Var(&rates.IOPS, "iops", 0, "maximum operations per second (default: unlimited)")
@@ -79,12 +79,12 @@ func newLimitRemove(e *environ) *cobra.Command {
 	cmd := &cobra.Command{Use: "rm " + limitOperand, Short: "remove the limit of a volume, a folder or a VM", Args: exactArgs("NAME")}
 	target := limitTarget(cmd)
 	cmd.RunE = e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-		return e.setLimit(cmd.Context(), c, target(args[0]))
+		return setLimit(cmd.Context(), e, c, target(args[0]))
 	})
 	return cmd
 }
 
-func (e *environ) setLimit(ctx context.Context, c *api.Client, req api.SetLimit) error {
+func setLimit(ctx context.Context, e *environ, c *api.Client, req api.SetLimit) error {
 	l, err := c.SetLimit(ctx, req)
 	if err != nil {
 		return err
@@ -114,7 +114,7 @@ func newLimitList(e *environ) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return e.printLimits(list)
+			return printLimits(e, list)
 		}),
 	}
 }
@@ -135,7 +135,7 @@ func newLimitGet(e *environ) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return e.printLimits(slices.DeleteFunc(list, func(l api.Limit) bool {
+		return printLimits(e, slices.DeleteFunc(list, func(l api.Limit) bool {
 			return (vm == "" || l.VM != vm) && !slices.ContainsFunc(names, func(name string) bool {
 				return l.Volume == name || l.Encloses(name) || slices.Contains(l.Disks, name)
 			})
@@ -171,7 +171,7 @@ func limitedNames(ctx context.Context, c *api.Client, req api.SetLimit) (vm stri
 	return "", []string{v.Name}, err
 }
 
-func (e *environ) printLimits(list []api.Limit) error {
+func printLimits(e *environ, list []api.Limit) error {
 	return e.print(list, func(w io.Writer) {
 		fmt.Fprintln(w, "NAME\tKIND\tIOPS\tBANDWIDTH\tBURST\tSET BY")
 		for _, l := range list {

@@ -103,7 +103,7 @@ host.`,
 			if user == "" {
 				return usageError(cmd, "--user is missing")
 			}
-			return e.login(cmd.Context(), addr, user)
+			return logIn(cmd.Context(), e, addr, user)
 		},
 	}
 	cmd.Flags().StringVarP(&user, "user", "u", "", "the name of the account")
@@ -111,7 +111,7 @@ host.`,
 }
 
 // pin returns an address with the authority to trust.
-func (e *environ) pin(ctx context.Context, addr api.Addr) (api.Addr, error) {
+func pin(ctx context.Context, e *environ, addr api.Addr) (api.Addr, error) {
 	_, earlier, err := e.readLogin()
 	if err != nil || earlier.Address == addr.Address && addr.Authority == "" {
 		return earlier, err
@@ -123,12 +123,12 @@ func (e *environ) pin(ctx context.Context, addr api.Addr) (api.Addr, error) {
 	return pinned, err
 }
 
-func (e *environ) login(ctx context.Context, addr api.Addr, user string) error {
+func logIn(ctx context.Context, e *environ, addr api.Addr, user string) error {
 	path := e.loginPath()
 	if path == "" {
 		return scstore.Hint(fmt.Errorf("there is no folder for the login: %w", scstore.ErrInvalid), "set HOME or XDG_CONFIG_HOME")
 	}
-	addr, err := e.pin(ctx, addr)
+	addr, err := pin(ctx, e, addr)
 	if err != nil {
 		return err
 	}

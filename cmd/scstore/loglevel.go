@@ -54,8 +54,8 @@ func (l levelFlag) level(quiet bool, getenv func(string) string) (slog.Level, er
 	return logLevels[string(l)], nil
 }
 
-// logger returns the log of a host, which writes lines to standard error.
-func (e *environ) logger() *slog.Logger {
+// newLogger returns the log of a host, which writes lines to standard error.
+func newLogger(e *environ) *slog.Logger {
 	o := &slog.HandlerOptions{Level: &e.level}
 	if e.json {
 		return slog.New(slog.NewJSONHandler(e.stderr, o))
@@ -67,6 +67,6 @@ func (e *environ) logger() *slog.Logger {
 func protectFromLogReader(e *environ) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // children would inherit an ignored signal
 	e.stderr = &logging.Output{To: e.stderr, Dropped: func(lines int) {
-		e.logger().Warn("lines are missing here, because the log was not being read; scstore support has the latest", "lines", lines)
+		newLogger(e).Warn("lines are missing here, because the log was not being read; scstore support has the latest", "lines", lines)
 	}}
 }

@@ -26,7 +26,7 @@ host sees all writes made before it opened the file.
 To mount for a single run of the host, use scstore serve --mount DIR.`,
 		Args: exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.mounting(args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Mount(cmd.Context(), dir, options) })
+			return withMountPoint(e, args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Mount(cmd.Context(), dir, options) })
 		},
 	}
 	cmd.Flags().StringVarP(&options, "options", "o", "", "options of mount(8), as in ro,noexec (default: nosuid,nodev)")
@@ -40,13 +40,13 @@ func newUmount(e *environ) *cobra.Command {
 		Short:   "end a mount",
 		Args:    exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.mounting(args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Unmount(cmd.Context(), dir) })
+			return withMountPoint(e, args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Unmount(cmd.Context(), dir) })
 		},
 	}
 }
 
-// mounting calls the host with a mount point, which must be an absolute path.
-func (e *environ) mounting(name string, do func(c *api.Client, dir string) (api.Mount, error)) error {
+// withMountPoint calls the host with a mount point, which must be an absolute path.
+func withMountPoint(e *environ, name string, do func(c *api.Client, dir string) (api.Mount, error)) error {
 	dir, err := filepath.Abs(name)
 	if err != nil {
 		return fmt.Errorf("find the folder %q: %w", name, err)

@@ -46,13 +46,13 @@ hosts then complete or cancel the move on their own; scstore volume info shows t
 			return e.withClient(func(c *api.Client) error {
 				switch {
 				case o.cancel:
-					return e.cancelAnnouncements(cmd.Context(), c, args)
+					return cancelAnnouncements(cmd.Context(), e, c, args)
 				case o.onWrite:
-					return e.announce(cmd.Context(), c, api.Announce{Volumes: args, To: o.To, ExpiresMs: max(o.expires.Milliseconds(), 1), WaitComplete: o.WaitComplete})
+					return announce(cmd.Context(), e, c, api.Announce{Volumes: args, To: o.To, ExpiresMs: max(o.expires.Milliseconds(), 1), WaitComplete: o.WaitComplete})
 				case len(args) > 1:
-					return e.moveUnused(cmd.Context(), c, args, o.Move)
+					return moveUnused(cmd.Context(), e, c, args, o.Move)
 				}
-				return e.move(cmd.Context(), c, args[0], o.Move)
+				return move(cmd.Context(), e, c, args[0], o.Move)
 			})
 		},
 	}
@@ -89,31 +89,31 @@ func (o moveFlags) check(cmd *cobra.Command, volumes []string) error {
 	return parseTo(cmd, o.To)
 }
 
-func (e *environ) move(ctx context.Context, c *api.Client, name string, req api.Move) error {
-	r, err := e.moveOne(ctx, c, name, req)
+func move(ctx context.Context, e *environ, c *api.Client, name string, req api.Move) error {
+	r, err := moveOne(ctx, e, c, name, req)
 	if err != nil {
 		return err
 	}
 	return e.print(r, func(w io.Writer) { printMove(w, r) })
 }
 
-func (e *environ) moveOne(ctx context.Context, c *api.Client, name string, req api.Move) (api.MoveReport, error) {
-	p := e.progress("move "+name, 0)
+func moveOne(ctx context.Context, e *environ, c *api.Client, name string, req api.Move) (api.MoveReport, error) {
+	p := newProgress(e, "move "+name, 0)
 	r, err := c.Move(ctx, name, req, p.set)
 	p.end()
 	if err != nil {
 		return r, err
 	}
 	e.message("volume %q: %s is the owner now", r.Volume, r.To)
-	e.warnInterrupted(r.Interrupted, false)
+	warnInterrupted(e, r.Interrupted, false)
 	if r.Unconfirmed {
-		e.warnUnconfirmed(r.From, r.To)
+		warnUnconfirmed(e, r.From, r.To)
 	}
 	return r, nil
 }
 
 // moveUnused moves several volumes to one host, after it has found none of them in use. It can be repeated.
-func (e *environ) moveUnused(ctx context.Context, c *api.Client, names []string, req api.Move) error {
+func moveUnused(ctx context.Context, e *environ, c *api.Client, names []string, req api.Move) error {
 	site, _, _ := strings.Cut(req.To, "/")
 	for _, name := range names {
 		v, err := c.Get(ctx, api.KindVolume, name)
@@ -133,7 +133,7 @@ func (e *environ) moveUnused(ctx context.Context, c *api.Client, names []string,
 	}
 	out.Moves = []api.MoveReport{}
 	for _, name := range names {
-		switch r, err := e.moveOne(ctx, c, name, req); {
+		switch r, err := moveOne(ctx, e, c, name, req); {
 		case errors.Is(err, scstore.ErrExists):
 			e.message("volume %q is at %s already", name, req.To)
 		case errors.Is(err, scstore.ErrNoSpace) && len(out.Moves) > 0: // its exit code would say that nothing has changed
@@ -148,7 +148,7 @@ func (e *environ) moveUnused(ctx context.Context, c *api.Client, names []string,
 }
 
 // warnUnconfirmed reports a move that is decided, although its target has not answered since.
-func (e *environ) warnUnconfirmed(from, to string) {
+func warnUnconfirmed(e *environ, from, to string) {
 	e.message("%s has not confirmed the move: leave %s running until scstore volume info says that it can be switched off", to, from)
 }
 
@@ -202,7 +202,7 @@ out are kept as the branch NAME@diverged-FENCE, which you can read, export and c
 				if err != nil {
 					return err
 				}
-				if e.warnAffinity(r.Warnings); r.DryRun {
+				if warnAffinity(e, r.Warnings); r.DryRun {
 					e.message("volume %q: %s would become the owner; nothing was changed", r.Volume, r.To)
 				} else {
 					e.message("volume %q: %s is the owner now", r.Volume, r.To)

@@ -79,9 +79,9 @@ With --libvirt, print the <disk> element for a domain (see scstore libvirt setup
 			case err != nil:
 				return err
 			case xml:
-				return e.printDiskXML(cmd.Context(), n, x, target)
+				return printDiskXML(cmd.Context(), e, n, x, target)
 			}
-			return e.printURL(n, x, qemu, folder)
+			return printURL(e, n, x, qemu, folder)
 		}),
 	}
 	cmd.Flags().BoolVar(&qemu, "qemu", false, "print the -blockdev and -device options of qemu instead")
@@ -107,7 +107,7 @@ func findExport(ctx context.Context, c *api.Client, name string) (api.NBD, api.N
 
 // printURL prints how to reach an export. folder has the certificate of a client with TLS; empty:
 // without.
-func (e *environ) printURL(n api.NBD, x api.NBDExport, qemu bool, folder string) error {
+func printURL(e *environ, n api.NBD, x api.NBDExport, qemu bool, folder string) error {
 	if folder != "" {
 		if n.AddressTLS == "" {
 			return scstore.Hint(fmt.Errorf("the host has no NBD address with TLS: %w", scstore.ErrNotFound), "%s", shell.Host().RestartWith("nbd", "nbds://HOST:PORT"))

@@ -55,7 +55,7 @@ reach UDP port 4789 on the hosts. Traffic between sites is always encrypted.`,
 					return err
 				}
 				e.message("network %q: %s, MTU %d", n.Name, n.Subnet, n.MTU)
-				e.tellExit(n)
+				tellExit(e, n)
 				return e.print(n, nil)
 			})
 		},
@@ -101,10 +101,10 @@ func newNetInfo(e *environ) *cobra.Command {
 				return err
 			}
 			e.message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d", n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
-			if e.tellExit(n); len(n.DNS) > 0 {
+			if tellExit(e, n); len(n.DNS) > 0 {
 				e.message("its guests ask the name servers %s", strings.Join(n.DNS, ", "))
 			}
-			e.tellRouting(n)
+			tellRouting(e, n)
 			for _, p := range n.Paths {
 				if p.MTU < n.MTU {
 					e.message("warning: the path to host %s carries packets of %d bytes at most", p.Host, p.MTU)
@@ -206,7 +206,7 @@ With --libvirt, print the <interface> element for a domain (see scstore libvirt 
 			for _, p := range n.Ports {
 				if p.Name == args[1] && p.Machine {
 					if xml {
-						return e.printXML(libvirt.CardXML(n, p))
+						return printXML(e, libvirt.CardXML(n, p))
 					}
 					options := qemuNetOptions(n, p)
 					return e.print(struct {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -41,7 +42,7 @@ the previous one, and "" clears it.`,
 			if err != nil {
 				return err
 			}
-			e.tellExit(n)
+			tellExit(e, n)
 			return e.print(n, nil)
 		}),
 	}
@@ -52,7 +53,7 @@ the previous one, and "" clears it.`,
 }
 
 // tellExit says how the host leads a network to the outside, if it does.
-func (e *environ) tellExit(n api.Network) {
+func tellExit(e *environ, n api.Network) {
 	if n.Exit != nil {
 		e.message("this host leads it to the outside by %s: %s", n.Exit.Kind, n.Exit.Why)
 	}
@@ -73,7 +74,7 @@ func newNetAddress(e *environ) *cobra.Command {
 		&cobra.Command{
 			Use: "detach ADDRESS", Short: "detach a public address from its port", Args: exactArgs("ADDRESS"),
 			RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-				return e.printAddress(c.AttachAddress(cmd.Context(), args[0], api.PortName{}))
+				return attachAddress(cmd.Context(), e, c, args[0], api.PortName{})
 			}),
 		},
 		&cobra.Command{
@@ -93,7 +94,13 @@ func newAddressAdd(e *environ) *cobra.Command {
 the address on one of the host's interfaces (ip address add), or have it routed to the host.`,
 		Args: exactArgs("ADDRESS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.withClient(func(c *api.Client) error { return e.printAddress(c.AddAddress(cmd.Context(), args[0], holder)) })
+			return e.withClient(func(c *api.Client) error {
+				a, err := c.AddAddress(cmd.Context(), args[0], holder)
+				if err != nil {
+					return err
+				}
+				return printAddress(e, a)
+			})
 		},
 	}
 	cmd.Flags().Var(hostFlag{&e.host, &holder}, "host", "name of the host that has the address (default: the host that receives the command); an API address works like the global --host")
@@ -127,7 +134,7 @@ scstore net rule add.`,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			p, err := findPort(cmd.Context(), c, args[1])
 			if err == nil {
-				err = e.printAddress(c.AttachAddress(cmd.Context(), args[0], p))
+				err = attachAddress(cmd.Context(), e, c, args[0], p)
 			}
 			if err == nil {
 				e.message("connections from outside need a rule, such as: scstore net rule add %s/%s --in tcp/22", p.Network, p.Port)
@@ -137,10 +144,16 @@ scstore net rule add.`,
 	}
 }
 
-func (e *environ) printAddress(a api.Address, err error) error {
+// attachAddress gives an address to a port, or to none if the port is empty, and prints the address.
+func attachAddress(ctx context.Context, e *environ, c *api.Client, address string, port api.PortName) error {
+	a, err := c.AttachAddress(ctx, address, port)
 	if err != nil {
 		return err
 	}
+	return printAddress(e, a)
+}
+
+func printAddress(e *environ, a api.Address) error {
 	return e.print(a, func(w io.Writer) { printAddresses(w, a) })
 }
 

@@ -58,7 +58,7 @@ func (o *routingFlags) set(cmd *cobra.Command, c *api.Client, network string) (a
 }
 
 // tellRouting says where a network's packets go, as far as that was changed.
-func (e *environ) tellRouting(n api.Network) {
+func tellRouting(e *environ, n api.Network) {
 	if n.Isolated {
 		e.message("it is isolated: other networks may have the same subnet")
 	}

@@ -42,7 +42,7 @@ func (c *contextReader) Read(p []byte) (int, error) {
 
 // openPacked opens the disk in a compressed file or an archive as a stream. If the size is
 // unknown before the end, it reads the stream twice.
-func (e *environ) openPacked(ctx context.Context, in *input, o importOptions) (src *source, err error) {
+func openPacked(ctx context.Context, e *environ, in *input, o importOptions) (src *source, err error) {
 	s, err := diskfile.Unpack(in.section(ctx), o.disk)
 	if err != nil {
 		return nil, contextError(ctx, err)
@@ -59,7 +59,7 @@ func (e *environ) openPacked(ctx context.Context, in *input, o importOptions) (s
 		}
 		s.SizeBytes = n
 	}
-	return e.openStream(ctx, s, o)
+	return openStream(ctx, e, s, o)
 }
 
 // contextError returns why ctx ended if it did, and err otherwise.
@@ -93,17 +93,17 @@ func measure(ctx context.Context, s *diskfile.Stream) (int64, error) {
 }
 
 // openStream opens a disk in a stream. Formats with tables need a file.
-func (e *environ) openStream(ctx context.Context, s *diskfile.Stream, o importOptions) (*source, error) {
+func openStream(ctx context.Context, e *environ, s *diskfile.Stream, o importOptions) (*source, error) {
 	if s.Name != "" {
 		e.message("import %s", s.Name)
 	}
 	if s.Kind.Class == diskfile.Format || o.format != "" && o.format != diskfile.FormatRaw {
-		in, err := e.spool(ctx, s)
+		in, err := spool(ctx, e, s)
 		s.Close()
 		if err != nil {
 			return nil, contextError(ctx, err)
 		}
-		src, err := e.openFile(ctx, in, importOptions{format: o.format, size: o.size})
+		src, err := openFile(ctx, e, in, importOptions{format: o.format, size: o.size})
 		closeOnError(in.file, &err)
 		return src, err
 	}
@@ -130,7 +130,7 @@ func (e *environ) openStream(ctx context.Context, s *diskfile.Stream, o importOp
 
 // spool writes a stream to an unnamed file in TMPDIR. The file disappears when it is
 // closed, however this process ends.
-func (e *environ) spool(ctx context.Context, s *diskfile.Stream) (in *input, err error) {
+func spool(ctx context.Context, e *environ, s *diskfile.Stream) (in *input, err error) {
 	f, err := os.CreateTemp("", "scstore-import-*")
 	if err != nil {
 		return nil, fmt.Errorf("make a temporary file: %w", err)

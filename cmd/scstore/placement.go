@@ -67,7 +67,7 @@ func newPlacementSet(e *environ) *cobra.Command {
 			p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs = degrade.Milliseconds(), lease.Milliseconds(), maxLoss.Milliseconds()
 			return e.withClient(func(c *api.Client) error {
 				if isFolder(args[0]) {
-					return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], Placement: &p, DryRun: dryRun})
+					return setDefault(cmd.Context(), e, c, api.SetDefault{Folder: args[0], Placement: &p, DryRun: dryRun})
 				}
 				set, err := c.SetPlacement(cmd.Context(), args[0], p)
 				if err != nil {
@@ -99,7 +99,7 @@ func newPlacementGet(e *environ) *cobra.Command {
 		Args:  exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if isFolder(args[0]) {
-				return e.showDefault(cmd.Context(), c, args[0])
+				return showDefault(cmd.Context(), e, c, args[0])
 			}
 			p, err := c.Placement(cmd.Context(), args[0])
 			if err != nil {

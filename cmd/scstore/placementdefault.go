@@ -14,7 +14,7 @@ import (
 func isFolder(name string) bool { return strings.HasSuffix(name, "/") }
 
 // setDefault sets or removes the default placement of a folder, and says what that has changed.
-func (e *environ) setDefault(ctx context.Context, c *api.Client, req api.SetDefault) error {
+func setDefault(ctx context.Context, e *environ, c *api.Client, req api.SetDefault) error {
 	d, err := c.SetDefault(ctx, req)
 	if err != nil {
 		return err
@@ -34,7 +34,7 @@ func (e *environ) setDefault(ctx context.Context, c *api.Client, req api.SetDefa
 }
 
 // showDefault prints the default that holds in a folder: its own, or that of the nearest folder above it.
-func (e *environ) showDefault(ctx context.Context, c *api.Client, folder string) error {
+func showDefault(ctx context.Context, e *environ, c *api.Client, folder string) error {
 	list, err := c.Defaults(ctx)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ and new volumes get none. To remove the copies, use scstore placement set NAME -
 		Args: exactArgs("VOL"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if isFolder(args[0]) {
-				return e.setDefault(cmd.Context(), c, api.SetDefault{Folder: args[0], DryRun: dryRun})
+				return setDefault(cmd.Context(), e, c, api.SetDefault{Folder: args[0], DryRun: dryRun})
 			} else if dryRun {
 				return usageError(cmd, "--dry-run works only with a folder")
 			}

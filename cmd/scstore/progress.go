@@ -28,8 +28,8 @@ type progress struct {
 	ended bool
 }
 
-// progress starts the display for a command that processes total bytes.
-func (e *environ) progress(label string, total int64) *progress {
+// newProgress starts the display for a command that processes total bytes.
+func newProgress(e *environ, label string, total int64) *progress {
 	now := time.Now()
 	p := &progress{label: label, total: total, start: now, last: now}
 	if e.quiet || e.json {

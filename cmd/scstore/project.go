@@ -34,7 +34,7 @@ func defineProjectFlags(f *pflag.FlagSet) {
 }
 
 // applyProjectFlags changes the settings whose flags were given.
-func (e *environ) applyProjectFlags(f *pflag.FlagSet, p *api.SetProject) (err error) {
+func applyProjectFlags(e *environ, f *pflag.FlagSet, p *api.SetProject) (err error) {
 	q := &p.Quota
 	limits := map[string]*int64{"volumes": &q.Volumes, "bytes": &q.Bytes, "machines": &q.Machines, "memory": &q.MemoryBytes, "cpus": &q.CPUs}
 	f.Visit(func(given *pflag.Flag) {
@@ -46,7 +46,7 @@ func (e *environ) applyProjectFlags(f *pflag.FlagSet, p *api.SetProject) (err er
 			p.CountSnapshots = new(given.Value.String() == "true")
 		case "bytes", "memory":
 			if *limits[given.Name] = 0; given.Value.String() != "0" {
-				*limits[given.Name], wrong = e.size("--"+given.Name, given.Value.String(), 1)
+				*limits[given.Name], wrong = sizeFlag(e, "--"+given.Name, given.Value.String(), 1)
 			}
 		case "volumes", "machines", "cpus":
 			*limits[given.Name], wrong = f.GetInt64(given.Name)
@@ -57,8 +57,8 @@ func (e *environ) applyProjectFlags(f *pflag.FlagSet, p *api.SetProject) (err er
 }
 
 // saveProject sends settings, changed by the flags, and prints the project.
-func (e *environ) saveProject(cmd *cobra.Command, req api.SetProject, send func(context.Context, api.SetProject) (api.Project, error)) error {
-	if err := e.applyProjectFlags(cmd.Flags(), &req); err != nil {
+func saveProject(e *environ, cmd *cobra.Command, req api.SetProject, send func(context.Context, api.SetProject) (api.Project, error)) error {
+	if err := applyProjectFlags(e, cmd.Flags(), &req); err != nil {
 		return err
 	}
 	p, err := send(cmd.Context(), req)
@@ -76,7 +76,7 @@ func newProjectCreate(e *environ) *cobra.Command {
 names begin with NAME/ belong to the project. Add members with scstore user role.`,
 		Args: exactArgs("NAME"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			return e.saveProject(cmd, api.SetProject{Name: projectName(args[0])}, c.CreateProject)
+			return saveProject(e, cmd, api.SetProject{Name: projectName(args[0])}, c.CreateProject)
 		}),
 	}
 	defineProjectFlags(cmd.Flags())
@@ -99,7 +99,7 @@ exceeds its quota keeps everything, but cannot grow.`,
 			if i := slices.IndexFunc(list, func(p api.Project) bool { return p.Name == req.Name || p.ID == req.Name }); i >= 0 {
 				req.Networks, req.Quota = list[i].Networks, list[i].Quota
 			}
-			return e.saveProject(cmd, req, c.SetProject)
+			return saveProject(e, cmd, req, c.SetProject)
 		}),
 	}
 	defineProjectFlags(cmd.Flags())

@@ -57,8 +57,8 @@ func counted(n int, one, many string) string {
 	return fmt.Sprint(n, " ", many)
 }
 
-// whatIf prints the verdicts on the loss of a site or a host.
-func (e *environ) whatIf(ctx context.Context, c *api.Client, place string) error {
+// printWhatIf prints the verdicts on the loss of a site or a host.
+func printWhatIf(ctx context.Context, e *environ, c *api.Client, place string) error {
 	list, err := c.WhatIf(ctx, place)
 	if err != nil {
 		return err

@@ -27,11 +27,11 @@ means that some damage could not be repaired.`,
 				req.Volume = args[0]
 			}
 			if rate != "" {
-				if req.BytesPerSecond, err = e.size("--rate", rate, 1); err != nil {
+				if req.BytesPerSecond, err = sizeFlag(e, "--rate", rate, 1); err != nil {
 					return err
 				}
 			}
-			p := e.progress("scrub", 0)
+			p := newProgress(e, "scrub", 0)
 			report, err := c.Scrub(cmd.Context(), req, p.set)
 			if p.end(); err != nil {
 				return err

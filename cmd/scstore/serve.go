@@ -91,9 +91,9 @@ func newServe(e *environ) *cobra.Command {
 				return err
 			}
 			if check {
-				return e.checkSettings(o, conf)
+				return checkSettings(e, o, conf)
 			}
-			return e.serve(cmd.Context(), o, conf)
+			return serve(cmd.Context(), e, o, conf)
 		},
 	}
 	flags.define(cmd.Flags())
@@ -103,7 +103,7 @@ func newServe(e *environ) *cobra.Command {
 }
 
 // checkSettings carries out serve --check.
-func (e *environ) checkSettings(o host.Options, conf *config) error {
+func checkSettings(e *environ, o host.Options, conf *config) error {
 	if err := conf.verify(o); err != nil {
 		return err
 	}
@@ -134,10 +134,10 @@ func (s *serveFlags) define(f *pflag.FlagSet) {
 // sized returns the options of a host with the sizes that the flags name.
 func (s *serveFlags) sized(e *environ) (o host.Options, err error) {
 	if o = s.o; s.mapMemory != "" {
-		o.MapMemoryBytes, err = e.size("--map-memory", s.mapMemory, scstore.BlockSize)
+		o.MapMemoryBytes, err = sizeFlag(e, "--map-memory", s.mapMemory, scstore.BlockSize)
 	}
 	if s.scrubRate != "" && err == nil {
-		o.ScrubBytesPerSecond, err = e.size("--scrub-rate", s.scrubRate, 1)
+		o.ScrubBytesPerSecond, err = sizeFlag(e, "--scrub-rate", s.scrubRate, 1)
 	}
 	return o, err
 }
@@ -146,7 +146,7 @@ func (s *serveFlags) sized(e *environ) (o host.Options, err error) {
 func (s *serveFlags) withToken(e *environ) (host.Options, error) {
 	o, err := s.sized(e)
 	if err == nil {
-		o.Join, err = e.joinToken(s.join)
+		o.Join, err = joinToken(e, s.join)
 	}
 	return o, err
 }
@@ -159,7 +159,7 @@ func (s *serveFlags) options(e *environ) (host.Options, error) {
 	}
 	e.level.Set(level)
 	o, err := s.withToken(e)
-	o.Version, o.Logger = build().version(), e.logger()
+	o.Version, o.Logger = build().version(), newLogger(e)
 	o.Fatal = func(err error) {
 		e.printError(err)
 		os.Exit(exitCode(err))
@@ -216,7 +216,7 @@ const maxTokenFileBytes = 64 << 10
 // joinToken returns the text of the token in --join, or else in the environment: the text
 // itself, or the content of @FILE, or of FILE if that exists. It returns "" if there is
 // neither. Errors: ErrNotFound, ErrInvalid; they do not contain the text.
-func (e *environ) joinToken(flag string) (string, error) {
+func joinToken(e *environ, flag string) (string, error) {
 	text := flag
 	if text == "" {
 		text = e.getenv("SCSTORE_JOIN_TOKEN")
@@ -243,7 +243,7 @@ func (e *environ) joinToken(flag string) (string, error) {
 const serveGCPercent = 40
 
 // serve runs a host until ctx ends. A signal is the normal end.
-func (e *environ) serve(ctx context.Context, o host.Options, conf *config) error {
+func serve(ctx context.Context, e *environ, o host.Options, conf *config) error {
 	hangups := make(chan os.Signal, 1)
 	if conf.path != "" {
 		signal.Notify(hangups, syscall.SIGHUP)
@@ -254,7 +254,7 @@ func (e *environ) serve(ctx context.Context, o host.Options, conf *config) error
 	}
 	running := &runningConfig{config: conf, e: e, o: o}
 	o.Settings = running.findings
-	h, err := e.openClaimed(ctx, o, conf)
+	h, err := openClaimed(ctx, e, o, conf)
 	if err != nil {
 		return err
 	}

@@ -84,7 +84,7 @@ func newSetup(e *environ) *cobra.Command {
 					return err
 				}
 			}
-			return e.setup(cmd.Context(), file, a, !noStart)
+			return setUp(cmd.Context(), e, file, a, !noStart)
 		},
 	}
 	f := cmd.Flags()
@@ -133,9 +133,9 @@ func (a answers) into(s *serveFlags, file string) error {
 	return nil
 }
 
-// setup opens the host once in this process, so that errors appear here and no file holds the token. The folder
+// setUp opens the host once in this process, so that errors appear here and no file holds the token. The folder
 // keeps the answers.
-func (e *environ) setup(ctx context.Context, file string, a answers, start bool) error {
+func setUp(ctx context.Context, e *environ, file string, a answers, start bool) error {
 	if err := writeIfMissing(file, firstConfig); err != nil {
 		return fmt.Errorf("write the configuration: %w", err)
 	}
@@ -155,12 +155,12 @@ func (e *environ) setup(ctx context.Context, file string, a answers, start bool)
 	result, running, err := runningHost(ctx, o, host.ClaimOf(file))
 	if !running {
 		e.message("preparing %s", o.Dir)
-		result, err = e.prepareHost(ctx, o, conf)
+		result, err = prepareHost(ctx, e, o, conf)
 	}
 	if err != nil {
 		return err
 	}
-	e.claim(conf, o.Dir)
+	claim(e, conf, o.Dir)
 	for _, f := range host.CopyOnWriteWarning(o.Dir) {
 		e.message("warning: %s; %s", f.Message, f.Hint)
 	}
@@ -168,7 +168,7 @@ func (e *environ) setup(ctx context.Context, file string, a answers, start bool)
 		err = startService(ctx)
 	}
 	result.Started = running || start && err == nil
-	return errors.Join(err, e.printSetup(result, file)) // the password exists, also if the start has failed
+	return errors.Join(err, printSetup(e, result, file)) // the password exists, also if the start has failed
 }
 
 func writeIfMissing(file, content string) error {
@@ -210,8 +210,8 @@ func resultOf(s api.Status) setupResult {
 }
 
 // prepareHost founds or joins a cluster. A single host without accounts gets the first one.
-func (e *environ) prepareHost(ctx context.Context, o host.Options, conf *config) (result setupResult, err error) {
-	h, err := e.openClaimed(ctx, o, conf)
+func prepareHost(ctx context.Context, e *environ, o host.Options, conf *config) (result setupResult, err error) {
+	h, err := openClaimed(ctx, e, o, conf)
 	if err != nil {
 		return result, err
 	}
@@ -237,7 +237,7 @@ func startService(ctx context.Context) error {
 	return nil
 }
 
-func (e *environ) printSetup(r setupResult, file string) error {
+func printSetup(e *environ, r setupResult, file string) error {
 	return e.print(r, func(w io.Writer) {
 		fmt.Fprintf(w, "host\t%s of site %s\n", r.Host, r.Site)
 		if r.Page != "" {

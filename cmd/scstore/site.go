@@ -31,7 +31,7 @@ func newSiteList(e *environ) *cobra.Command {
 number of volumes that the site's hosts own.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return e.withCluster(cmd.Context(), func(c api.Cluster) error {
+			return withCluster(cmd.Context(), e, func(c api.Cluster) error {
 				return e.print(struct {
 					Sites []api.Site `json:"sites"`
 				}{c.Sites}, func(w io.Writer) {
@@ -267,7 +267,7 @@ the host anyway, and loses those data and addresses.`,
 }
 
 // withCluster runs f with the cluster as known to the host.
-func (e *environ) withCluster(ctx context.Context, f func(c api.Cluster) error) error {
+func withCluster(ctx context.Context, e *environ, f func(c api.Cluster) error) error {
 	return e.withClient(func(client *api.Client) error {
 		c, err := client.Cluster(ctx)
 		if err != nil {

@@ -29,8 +29,8 @@ var sizePattern = regexp.MustCompile(fmt.Sprintf(
 // it, the comma might as well separate thousands.
 var decimalComma = regexp.MustCompile(`^[0-9]*,([0-9]{1,2}|[0-9]{4,})( ?[a-zA-Z]+)$`)
 
-// size parses the size in a flag, and prints a message if it rounds the size up.
-func (e *environ) size(flag, text string, unitBytes int64) (int64, error) {
+// sizeFlag parses the size in a flag, and prints a message if it rounds the size up.
+func sizeFlag(e *environ, flag, text string, unitBytes int64) (int64, error) {
 	n, rounded, err := parseSize(text, unitBytes)
 	if err != nil {
 		hint := "write a size like 512M, 20G or 1.5T"

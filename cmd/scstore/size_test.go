@@ -66,7 +66,7 @@ func TestSize_HintsHaveTheRightSpelling(t *testing.T) {
 	for text, want := range map[string]string{
 		"1,500G": "write 1500G without a comma, or a fraction with a point, such as 1.5T", "lots": "write a size like 512M, 20G or 1.5T",
 	} {
-		_, err := (&environ{}).size("--size", text, 1)
+		_, err := sizeFlag(&environ{}, "--size", text, 1)
 		if hint, ok := errors.AsType[*scstore.HintError](err); !ok || hint.Hint != want {
 			t.Errorf("--size %s: %v, want the hint %q", text, err, want)
 		}

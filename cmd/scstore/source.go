@@ -54,9 +54,9 @@ func (c *contextReaderAt) ReadAt(p []byte, off int64) (int, error) {
 }
 
 // openSource opens the disk to import.
-func (e *environ) openSource(ctx context.Context, file string, o importOptions) (src *source, err error) {
+func openSource(ctx context.Context, e *environ, file string, o importOptions) (src *source, err error) {
 	if file == "-" {
-		return e.openStdin(ctx, o)
+		return openStdin(ctx, e, o)
 	}
 	f, err := os.Open(file)
 	switch {
@@ -80,7 +80,7 @@ func (e *environ) openSource(ctx context.Context, file string, o importOptions) 
 	if in.sizeBytes, err = f.Seek(0, io.SeekEnd); err != nil {
 		return nil, fmt.Errorf("find the size: %w", err)
 	}
-	return e.openFile(ctx, in, o)
+	return openFile(ctx, e, in, o)
 }
 
 // closeOnError closes a file that was only read, if there was an error.
@@ -104,7 +104,7 @@ func fileKind(m os.FileMode) string {
 }
 
 // openFile chooses how to read a file, by its content.
-func (e *environ) openFile(ctx context.Context, in *input, o importOptions) (*source, error) {
+func openFile(ctx context.Context, e *environ, in *input, o importOptions) (*source, error) {
 	if in.sizeBytes == 0 {
 		_, err := checkSize(0)
 		return nil, err
@@ -119,9 +119,9 @@ func (e *environ) openFile(ctx context.Context, in *input, o importOptions) (*so
 	kind := diskfile.Detect(head)
 	switch kind.Class {
 	case diskfile.Packed:
-		return e.openPacked(ctx, in, o)
+		return openPacked(ctx, e, in, o)
 	case diskfile.Tar:
-		return e.openArchive(ctx, in, o)
+		return openArchive(ctx, e, in, o)
 	case diskfile.Foreign:
 		return nil, diskfile.Refuse(kind)
 	case diskfile.Raw, diskfile.Format:
@@ -182,7 +182,7 @@ func misnamed(name string, o importOptions) string {
 }
 
 // openArchive opens the disk in a tar archive in place.
-func (e *environ) openArchive(ctx context.Context, in *input, o importOptions) (*source, error) {
+func openArchive(ctx context.Context, e *environ, in *input, o importOptions) (*source, error) {
 	m, err := diskfile.FindMember(in.section(ctx), in.sizeBytes, o.disk)
 	switch {
 	case ctx.Err() != nil:
@@ -190,13 +190,13 @@ func (e *environ) openArchive(ctx context.Context, in *input, o importOptions) (
 	case err != nil:
 		return nil, err
 	case m.Offset < 0:
-		return e.openPacked(ctx, in, o)
+		return openPacked(ctx, e, in, o)
 	case in.depth == diskfile.MaxLayers:
 		return nil, fmt.Errorf("it has more than %d layers: %w", diskfile.MaxLayers, scstore.ErrInvalid)
 	}
 	e.message("import %q of a tar archive", m.Name)
 	o.disk = ""
-	src, err := e.openFile(ctx, &input{file: in.file, path: in.path, name: m.Name, offset: in.offset + m.Offset, sizeBytes: m.Size, depth: in.depth + 1}, o)
+	src, err := openFile(ctx, e, &input{file: in.file, path: in.path, name: m.Name, offset: in.offset + m.Offset, sizeBytes: m.Size, depth: in.depth + 1}, o)
 	if err != nil {
 		return nil, fmt.Errorf("%.100q in the archive: %w", m.Name, err)
 	}
@@ -230,21 +230,21 @@ func (in *input) dataBytes(n int64) (sum int64) {
 }
 
 // openStdin opens standard input: a redirected file, or a stream.
-func (e *environ) openStdin(ctx context.Context, o importOptions) (*source, error) {
+func openStdin(ctx context.Context, e *environ, o importOptions) (*source, error) {
 	if f, ok := e.stdin.(*os.File); ok && o.size == "" {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 			at, err := f.Seek(0, io.SeekCurrent)
 			if err != nil {
 				return nil, fmt.Errorf("find the size: %w", err)
 			}
-			return e.openFile(ctx, &input{file: f, offset: at, sizeBytes: max(0, info.Size()-at)}, o)
+			return openFile(ctx, e, &input{file: f, offset: at, sizeBytes: max(0, info.Size()-at)}, o)
 		}
 	}
-	return e.openPipe(ctx, o)
+	return openPipe(ctx, e, o)
 }
 
 // openPipe opens standard input as a stream.
-func (e *environ) openPipe(ctx context.Context, o importOptions) (*source, error) {
+func openPipe(ctx context.Context, e *environ, o importOptions) (*source, error) {
 	readCtx, cancel := context.WithCancelCause(ctx)
 	in := &contextReader{readCtx, e.stdin}
 	s := diskfile.Plain(in)
@@ -255,7 +255,7 @@ func (e *environ) openPipe(ctx context.Context, o importOptions) (*source, error
 			return nil, contextError(ctx, err)
 		}
 	}
-	src, err := e.openStream(ctx, s, o)
+	src, err := openStream(ctx, e, s, o)
 	if err != nil {
 		cancel(nil)
 		return nil, err

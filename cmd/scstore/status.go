@@ -53,17 +53,17 @@ there is no quorum, or 8 if the host is still joining.`,
 			return e.withClient(func(c *api.Client) error {
 				switch {
 				case ifLost != "":
-					return e.whatIf(cmd.Context(), c, ifLost)
+					return printWhatIf(cmd.Context(), e, c, ifLost)
 				case watch:
-					return e.watch(cmd.Context(), c)
+					return watchState(cmd.Context(), e, c)
 				case wait:
-					return e.waitReady(cmd.Context(), c, timeout)
+					return waitReady(cmd.Context(), e, c, timeout)
 				}
 				s, err := getState(cmd.Context(), c)
 				if err != nil {
 					return err
 				}
-				return e.printState(s)
+				return printState(e, s)
 			})
 		},
 	}
@@ -91,7 +91,7 @@ func getState(ctx context.Context, c *api.Client) (state, error) {
 }
 
 // printState prints the result of status.
-func (e *environ) printState(s state) error {
+func printState(e *environ, s state) error {
 	return e.print(s, func(w io.Writer) {
 		printProblem(w, s)
 		printStatus(w, s.Status)

@@ -70,7 +70,7 @@ placement.`,
 				return usageError(cmd, fmt.Sprintf("--sort %q: want one of %s", order, orders))
 			}
 			if fd, ok := e.terminal(); ok && e.stdout.isTerminal() && !once && !e.json {
-				return e.topScreen(cmd.Context(), c, fd, order)
+				return runTopScreen(cmd.Context(), e, c, fd, order)
 			}
 			for {
 				u, err := measureUse(cmd.Context(), c)

@@ -30,8 +30,8 @@ type picture struct {
 	err error
 }
 
-// topScreen shows top on a terminal, until a key or ctx ends it. It goes on while the host does not answer.
-func (e *environ) topScreen(ctx context.Context, c *api.Client, fd int, order string) (err error) {
+// runTopScreen shows top on a terminal, until a key or ctx ends it. It goes on while the host does not answer.
+func runTopScreen(ctx context.Context, e *environ, c *api.Client, fd int, order string) (err error) {
 	var shown picture
 	if shown.use, err = measureUse(ctx, c); err != nil {
 		return err

@@ -30,12 +30,12 @@ func TestJoinToken_IsReadAsItWasSaved(t *testing.T) {
 	}
 	file := writeFile(t, "fra.token", wide.String()) // PowerShell's >
 	for _, flag := range []string{"@" + file, file, token, " " + token + "\n"} {
-		if got, err := (&environ{}).joinToken(flag); err != nil || got != token {
+		if got, err := joinToken(&environ{}, flag); err != nil || got != token {
 			t.Errorf("--join %q: %q, %v; want %q", flag, got, err, token)
 		}
 	}
 	for flag, want := range map[string]error{"@" + file + "x": scstore.ErrNotFound, "@" + writeFile(t, "blank", " \r\n"): scstore.ErrInvalid} {
-		if got, err := (&environ{}).joinToken(flag); !errors.Is(err, want) {
+		if got, err := joinToken(&environ{}, flag); !errors.Is(err, want) {
 			t.Errorf("--join %q: %q, %v; want %v", flag, got, err, want)
 		}
 	}

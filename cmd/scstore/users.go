@@ -48,7 +48,7 @@ func printUsers(line func(key, format string, args ...any), v api.Volume) {
 }
 
 // warnInterrupted names the users from whom a command takes a disk.
-func (e *environ) warnInterrupted(users string, dryRun bool) {
+func warnInterrupted(e *environ, users string, dryRun bool) {
 	if users != "" && dryRun {
 		e.message("warning: this would interrupt %s", users)
 	} else if users != "" {

@@ -29,8 +29,8 @@ func diskNames(vm api.VM) (names []string) {
 	return names
 }
 
-// outline says what a VM consists of.
-func (e *environ) outline(vm api.VM) {
+// outlineVM says what a VM consists of.
+func outlineVM(e *environ, vm api.VM) {
 	e.message("virtual machine %q: %d CPUs, %s of memory, disks %s", vm.Name, vm.CPUs, humanSize(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
 }
 
@@ -45,7 +45,7 @@ only until it restarts.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if history {
-				return e.vmHistory(cmd.Context(), c, args[0])
+				return printVMHistory(cmd.Context(), e, c, args[0])
 			}
 			vm, err := c.VM(cmd.Context(), args[0])
 			if err != nil {
@@ -142,7 +142,7 @@ func newVMRestart(e *environ) *cobra.Command {
 guest, this applies pending configuration changes. A stopped VM is simply started.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.RestartVM(cmd.Context(), args[0], force) })
+			return changeVM(e, func(c *api.Client) (api.VM, error) { return c.RestartVM(cmd.Context(), args[0], force) })
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "power the VM off instead of shutting it down")
@@ -157,7 +157,7 @@ func newVMStart(e *environ) *cobra.Command {
 boots. A paused or sleeping guest is resumed. If the VM is already running, nothing changes.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StartVM(cmd.Context(), args[0]) })
+			return changeVM(e, func(c *api.Client) (api.VM, error) { return c.StartVM(cmd.Context(), args[0]) })
 		},
 	}
 }
@@ -170,7 +170,7 @@ func newVMPause(e *environ) *cobra.Command {
 memory, and stays paused during and after a live migration.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.PauseVM(cmd.Context(), args[0]) })
+			return changeVM(e, func(c *api.Client) (api.VM, error) { return c.PauseVM(cmd.Context(), args[0]) })
 		},
 	}
 }
@@ -185,7 +185,7 @@ ACPI power button, and waits up to a minute for the guest to power off. --force 
 VM off immediately, which loses any writes that the guest has not flushed.`,
 		Args: exactArgs("VM"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.changeVM(func(c *api.Client) (api.VM, error) { return c.StopVM(cmd.Context(), args[0], force) })
+			return changeVM(e, func(c *api.Client) (api.VM, error) { return c.StopVM(cmd.Context(), args[0], force) })
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "power the VM off instead of shutting it down")
@@ -193,7 +193,7 @@ VM off immediately, which loses any writes that the guest has not flushed.`,
 }
 
 // changeVM runs a command that changes a VM's state, and prints the VM.
-func (e *environ) changeVM(change func(c *api.Client) (api.VM, error)) error {
+func changeVM(e *environ, change func(c *api.Client) (api.VM, error)) error {
 	return e.withClient(func(c *api.Client) error {
 		vm, err := change(c)
 		if err != nil {
@@ -220,7 +220,7 @@ VM.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if name, snapshot, ok := strings.Cut(args[0], "@"); ok {
-				return e.removeVMSnapshot(cmd.Context(), c, name, snapshot, o)
+				return removeVMSnapshot(cmd.Context(), e, c, name, snapshot, o)
 			}
 			r, err := c.RemoveVM(cmd.Context(), args[0], o)
 			if err != nil {
@@ -231,7 +231,7 @@ VM.`,
 				verb = "would remove"
 			}
 			e.message("%s virtual machine %q, and the volumes: %s", verb, r.VM.Name, orDash(strings.Join(r.Removed, ", ")))
-			e.wouldFree(r.Frees)
+			tellWouldFree(e, r.Frees)
 			tellTrash(e, api.SubjectVM, r.VM.Name, r.Trash, o)
 			if len(r.Kept) > 0 {
 				e.message("kept: %s", strings.Join(r.Kept, ", "))
@@ -242,7 +242,7 @@ VM.`,
 			if len(r.KeptPorts) > 0 {
 				e.message("ports that stay with these volumes: %s", strings.Join(r.KeptPorts, ", "))
 			}
-			e.warnInterrupted(r.Interrupted, r.DryRun)
+			warnInterrupted(e, r.Interrupted, r.DryRun)
 			return e.print(r, nil)
 		}),
 	}

@@ -49,14 +49,14 @@ address can be used once, within a minute.`,
 		Args: exactArgs("VM"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if screen != (screenOptions{}) {
-				return e.showScreen(cmd, c, args[0], screen)
+				return showScreen(e, cmd, c, args[0], screen)
 			}
 			console, err := c.Console(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
 			e.message("console of %q; leave it with Ctrl+]", args[0])
-			return e.talk(cmd.Context(), c, args[0], console)
+			return attachConsole(cmd.Context(), e, c, args[0], console)
 		}),
 	}
 	cmd.Flags().BoolVar(&screen.graphical, "graphical", false, "serve the VM's screen over VNC")
@@ -65,9 +65,9 @@ address can be used once, within a minute.`,
 	return cmd
 }
 
-// talk connects standard input and output with a VM's console, until the user leaves it or the
+// attachConsole connects standard input and output with a VM's console, until the user leaves it or the
 // VM has stopped. If the VM moves or starts again, its new console follows.
-func (e *environ) talk(ctx context.Context, c *api.Client, name string, console io.ReadWriteCloser) error {
+func attachConsole(ctx context.Context, e *environ, c *api.Client, name string, console io.ReadWriteCloser) error {
 	if f, ok := e.stdin.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		before, err := term.MakeRaw(int(f.Fd()))
 		if err != nil {
@@ -98,7 +98,7 @@ func (e *environ) talk(ctx context.Context, c *api.Client, name string, console 
 			return errors.Join(context.Cause(ctx), console.Close())
 		case <-ended: // the VM's state says what follows
 		}
-		next, err := e.nextConsole(ctx, c, name)
+		next, err := nextConsole(ctx, e, c, name)
 		if err = errors.Join(err, console.Close()); err != nil || next == nil {
 			return err
 		}
@@ -109,7 +109,7 @@ func (e *environ) talk(ctx context.Context, c *api.Client, name string, console 
 
 // nextConsole attaches to the console of a VM again after it has ended. It returns nil if the
 // VM has stopped.
-func (e *environ) nextConsole(ctx context.Context, c *api.Client, name string) (io.ReadWriteCloser, error) {
+func nextConsole(ctx context.Context, e *environ, c *api.Client, name string) (io.ReadWriteCloser, error) {
 	again := time.NewTicker(consolePeriod)
 	defer again.Stop()
 	for tries := 0; ; {

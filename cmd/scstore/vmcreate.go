@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -56,7 +57,7 @@ support. --restart on-failure restarts a failed VM, with an increasing delay.`,
 			if err != nil {
 				return err
 			}
-			return e.withClient(func(c *api.Client) error { return e.created(c.CreateVM(cmd.Context(), o.req)) })
+			return e.withClient(func(c *api.Client) error { return createAndPrint(cmd.Context(), e, c, o.req) })
 		},
 	}
 	f := cmd.Flags()
@@ -79,12 +80,13 @@ support. --restart on-failure restarts a failed VM, with an increasing delay.`,
 	return cmd
 }
 
-// created prints a new VM.
-func (e *environ) created(vm api.VM, err error) error {
+// createAndPrint creates a VM and prints it.
+func createAndPrint(ctx context.Context, e *environ, c *api.Client, req api.CreateVM) error {
+	vm, err := c.CreateVM(ctx, req)
 	if err != nil {
 		return err
 	}
-	if e.outline(vm); vm.Restart == "anywhere" && (vm.IfLost == nil || vm.IfLost.Host.Outcome != api.OutcomeTakenOver) {
+	if outlineVM(e, vm); vm.Restart == "anywhere" && (vm.IfLost == nil || vm.IfLost.Host.Outcome != api.OutcomeTakenOver) {
 		e.message("another site can boot it once its disks have automatic failover: scstore placement set %s --replicas SITE,... --mode sync --failover auto", shell.Operand(vm.Disks[0].Volume))
 	}
 	return e.print(vm, nil)
@@ -92,11 +94,11 @@ func (e *environ) created(vm api.VM, err error) error {
 
 // complete fills in the request from the flags and the files that they name.
 func (o *createVM) complete(e *environ) (err error) {
-	if o.req.MemoryBytes, err = e.size("--memory", o.memory, 1<<20); err != nil {
+	if o.req.MemoryBytes, err = sizeFlag(e, "--memory", o.memory, 1<<20); err != nil {
 		return err
 	}
 	if o.size != "" {
-		if o.req.SizeBytes, err = e.size("--size", o.size, scstore.BlockSize); err != nil {
+		if o.req.SizeBytes, err = sizeFlag(e, "--size", o.size, scstore.BlockSize); err != nil {
 			return err
 		}
 	}

@@ -150,7 +150,7 @@ func (o *importVM) override(e *environ, cmd *cobra.Command, m *vmfile.Machine) e
 		m.Autostart = s.Autostart
 	}
 	if err == nil && given("memory") {
-		m.MemoryBytes, err = e.size("--memory", o.memory, 1<<20)
+		m.MemoryBytes, err = sizeFlag(e, "--memory", o.memory, 1<<20)
 	}
 	return err
 }
@@ -167,7 +167,7 @@ func (o *importVM) run(ctx context.Context, e *environ, c *api.Client, m vmfile.
 	if err != nil {
 		return err
 	}
-	e.outline(vm)
+	outlineVM(e, vm)
 	for _, what := range m.LeftOut {
 		e.message("left out: %s", what)
 	}
@@ -216,7 +216,7 @@ func (o *importVM) check(ctx context.Context, e *environ, c *api.Client, m *vmfi
 		return err
 	}
 	for i, d := range m.Disks {
-		if err := e.checkDisk(ctx, d, o.external, i == 0 && m.Firmware == "bios" && m.CDROM == ""); err != nil {
+		if err := checkDisk(ctx, e, d, o.external, i == 0 && m.Firmware == "bios" && m.CDROM == ""); err != nil {
 			return fmt.Errorf("its disk %s, %q: %w", d.Key, d.File, err)
 		}
 	}
@@ -236,11 +236,11 @@ func (o *importVM) checkDefinition(ctx context.Context, c *api.Client, m *vmfile
 }
 
 // checkDisk opens a disk as its import does. bios says that a BIOS has to boot it.
-func (e *environ) checkDisk(ctx context.Context, d vmfile.Disk, external, bios bool) error {
+func checkDisk(ctx context.Context, e *environ, d vmfile.Disk, external, bios bool) error {
 	if err := checkFormat(d.Format); err != nil {
 		return err
 	}
-	src, err := e.openSource(ctx, d.File, importOptions{format: d.Format, disk: d.Member, external: external})
+	src, err := openSource(ctx, e, d.File, importOptions{format: d.Format, disk: d.Member, external: external})
 	if err != nil {
 		return err
 	}
@@ -333,7 +333,7 @@ func (o *importVM) create(ctx context.Context, e *environ, c *api.Client, m vmfi
 	beside := ""
 	for i, name := range freeImageNames(ctx, e, c, &m) {
 		d := m.Disks[i]
-		if _, err := e.importImage(ctx, d.File, name, importOptions{format: d.Format, disk: d.Member, external: o.external, beside: beside}); err != nil {
+		if _, err := importImage(ctx, e, d.File, name, importOptions{format: d.Format, disk: d.Member, external: o.external, beside: beside}); err != nil {
 			return vm, err
 		}
 		images, beside = append(images, name), name

@@ -54,7 +54,7 @@ you must boot it with scstore vm start.`,
 				err = usageError(cmd, "use either --to or --back")
 			}
 			if err == nil {
-				req.BytesPerSecond, err = e.bandwidth(rate)
+				req.BytesPerSecond, err = bandwidthFlag(e, rate)
 			}
 			if err != nil {
 				return err
@@ -71,7 +71,7 @@ you must boot it with scstore vm start.`,
 						return err
 					}
 				}
-				return e.migrate(cmd.Context(), c, args[0], req)
+				return migrate(cmd.Context(), e, c, args[0], req)
 			})
 		},
 	}
@@ -100,8 +100,8 @@ func cameFrom(ctx context.Context, c *api.Client, name string) (string, error) {
 	return "", scstore.Hint(fmt.Errorf("virtual machine %q: no host remembers its last move: %w", name, scstore.ErrNotFound), "name the site with --to")
 }
 
-func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req api.Migrate) error {
-	p := e.progress("migrate "+name, 0)
+func migrate(ctx context.Context, e *environ, c *api.Client, name string, req api.Migrate) error {
+	p := newProgress(e, "migrate "+name, 0)
 	r, err := moveVM(ctx, c, name, req, p.set)
 	p.end()
 	if err != nil {
@@ -111,14 +111,14 @@ func (e *environ) migrate(ctx context.Context, c *api.Client, name string, req a
 		e.message("virtual machine %q had moved already, and is at %s now", name, r.To)
 		return e.print(r, nil)
 	}
-	e.warnInterrupted(r.Interrupted, r.DryRun)
-	if e.warnAffinity(r.Warnings); r.DryRun {
+	warnInterrupted(e, r.Interrupted, r.DryRun)
+	if warnAffinity(e, r.Warnings); r.DryRun {
 		e.message("virtual machine %q: %s would run it; nothing was changed", r.VM, r.To)
 	} else {
 		e.message("virtual machine %q is at %s now", r.VM, r.To)
 	}
 	if r.Unconfirmed {
-		e.warnUnconfirmed(r.From, r.To)
+		warnUnconfirmed(e, r.From, r.To)
 	}
 	return e.print(r, func(w io.Writer) {
 		line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
@@ -186,8 +186,8 @@ func stepText(step api.MigrationStep) string {
 	return fmt.Sprintf("%s, %s sent", pauseText(step.Ms), humanSize(step.Bytes))
 }
 
-// vmHistory prints the latest moves of a VM.
-func (e *environ) vmHistory(ctx context.Context, c *api.Client, name string) error {
+// printVMHistory prints the latest moves of a VM.
+func printVMHistory(ctx context.Context, e *environ, c *api.Client, name string) error {
 	h, err := c.VMHistory(ctx, name)
 	if err != nil {
 		return err

@@ -62,7 +62,7 @@ func (o *vmRules) request(cmd *cobra.Command, name string) *api.SetPolicy {
 }
 
 // setRules changes a policy. With alone it is the result of the command.
-func (e *environ) setRules(ctx context.Context, req api.SetPolicy, alone bool) error {
+func setRules(ctx context.Context, e *environ, req api.SetPolicy, alone bool) error {
 	return e.withClient(func(c *api.Client) error {
 		p, err := c.SetPolicy(ctx, req)
 		if err != nil {

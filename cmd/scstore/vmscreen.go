@@ -29,14 +29,14 @@ type screenOptions struct {
 }
 
 // showScreen offers a VM's screen until the command ends.
-func (e *environ) showScreen(cmd *cobra.Command, c *api.Client, name string, o screenOptions) error {
+func showScreen(e *environ, cmd *cobra.Command, c *api.Client, name string, o screenOptions) error {
 	ctx := cmd.Context()
 	port := strings.TrimPrefix(strings.TrimPrefix(o.listen, "127.0.0.1:"), "localhost:")
 	if _, err := strconv.ParseUint(port, 10, 16); o.listen != "" && (err != nil || o.ticket) {
 		return usageError(cmd, fmt.Sprintf("--listen %q: want a port such as 5900, and no --ticket", o.listen))
 	}
 	if o.ticket {
-		return e.printTicket(ctx, c, name)
+		return printTicket(ctx, e, c, name)
 	}
 	tried, err := c.Screen(ctx, name)
 	if err != nil {
@@ -57,14 +57,14 @@ func (e *environ) showScreen(cmd *cobra.Command, c *api.Client, name string, o s
 		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrBusy), "choose another port with --listen, or use --listen 0 for any free port")
 	}
 	defer l.Close()
-	if err := e.printScreen(name, l.Addr()); err != nil {
+	if err := printScreen(e, name, l.Addr()); err != nil {
 		return err
 	}
-	return e.serveViewers(ctx, l, func() (io.ReadWriteCloser, error) { return c.Screen(ctx, name) })
+	return serveViewers(ctx, e, l, func() (io.ReadWriteCloser, error) { return c.Screen(ctx, name) })
 }
 
 // printScreen says how to open a screen.
-func (e *environ) printScreen(name string, at net.Addr) error {
+func printScreen(e *environ, name string, at net.Addr) error {
 	url, viewer := "vnc://"+at.String(), strings.Replace(at.String(), ":", "::", 1)
 	if at.Network() == "unix" {
 		url, viewer = "vnc+unix://"+at.String(), at.String()
@@ -76,7 +76,7 @@ func (e *environ) printScreen(name string, at net.Addr) error {
 }
 
 // serveViewers connects each viewer with a screen, until ctx ends.
-func (e *environ) serveViewers(ctx context.Context, l net.Listener, open func() (io.ReadWriteCloser, error)) error {
+func serveViewers(ctx context.Context, e *environ, l net.Listener, open func() (io.ReadWriteCloser, error)) error {
 	var viewers sync.WaitGroup
 	defer viewers.Wait()
 	defer context.AfterFunc(ctx, func() { _ = l.Close() })() // it ends Accept
@@ -114,7 +114,7 @@ func ignoreClosed(err error) error {
 }
 
 // printTicket prints the address of a WebSocket with the screen.
-func (e *environ) printTicket(ctx context.Context, c *api.Client, name string) error {
+func printTicket(ctx context.Context, e *environ, c *api.Client, name string) error {
 	t, err := c.Ticket(ctx, name)
 	if err != nil {
 		return err

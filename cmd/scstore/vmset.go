@@ -103,12 +103,12 @@ folder by ending its name with a slash; / covers all VMs. Contradictory rules ar
 				err = usageError(cmd, "a folder only takes the flags for the scheduler")
 			}
 			if err == nil && rules != nil {
-				err = e.setRules(cmd.Context(), *rules, same)
+				err = setRules(cmd.Context(), e, *rules, same)
 			}
 			if err != nil || same {
 				return err
 			}
-			return e.change(cmd.Context(), args[0], req)
+			return applyVMChange(cmd.Context(), e, args[0], req)
 		},
 	}
 	f := cmd.Flags()
@@ -147,7 +147,7 @@ func (o *setVM) request(e *environ, cmd *cobra.Command) (api.ChangeVM, error) {
 		req.Autostart = &s.Autostart
 	}
 	if err == nil && given("memory") {
-		req.MemoryBytes, err = e.size("--memory", o.memory, 1<<20)
+		req.MemoryBytes, err = sizeFlag(e, "--memory", o.memory, 1<<20)
 	}
 	if err == nil && given("ssh-key") {
 		req.AddSSHKeys, err = keysIn(o.sshKey)
@@ -170,14 +170,14 @@ func keysIn(path string) (keys []string, err error) {
 	return keys, nil
 }
 
-// change changes a VM, and says what has to wait.
-func (e *environ) change(ctx context.Context, name string, req api.ChangeVM) error {
+// applyVMChange changes a VM, and says what has to wait.
+func applyVMChange(ctx context.Context, e *environ, name string, req api.ChangeVM) error {
 	return e.withClient(func(c *api.Client) error {
 		vm, err := c.ChangeVM(ctx, name, req)
 		if err != nil {
 			return err
 		}
-		e.outline(vm)
+		outlineVM(e, vm)
 		if len(vm.Pending) > 0 {
 			e.message("not before it is stopped and started: %s", strings.Join(vm.Pending, ", "))
 		}
@@ -195,7 +195,7 @@ identifies it in the guest's /dev/disk/by-id. The volume must be on the VM's hos
 with the VM from then on.`,
 		Args: exactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.change(cmd.Context(), args[0], api.ChangeVM{Attach: args[1:]})
+			return applyVMChange(cmd.Context(), e, args[0], api.ChangeVM{Attach: args[1:]})
 		},
 	}
 }
@@ -209,7 +209,7 @@ first, or unwritten data will be lost. The command waits up to 30 s for the gues
 the disk.`,
 		Args: exactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return e.change(cmd.Context(), args[0], api.ChangeVM{Detach: args[1:]})
+			return applyVMChange(cmd.Context(), e, args[0], api.ChangeVM{Detach: args[1:]})
 		},
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // onSnapshot returns the function of a command whose first argument is VM@SNAP.
-func (e *environ) onSnapshot(f func(cmd *cobra.Command, c *api.Client, name, snapshot string) error) func(*cobra.Command, []string) error {
+func onSnapshot(e *environ, f func(cmd *cobra.Command, c *api.Client, name, snapshot string) error) func(*cobra.Command, []string) error {
 	return e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 		name, snapshot, _ := strings.Cut(args[0], "@")
 		if name == "" || snapshot == "" {
@@ -37,7 +37,7 @@ about one round trip to the other sites. Its memory is not saved.
 The snapshot is crash-consistent. With --quiesce, qemu-guest-agent first flushes and freezes
 the guest's file systems, so that they need no recovery.`,
 		Args: exactArgs("VM@SNAP"),
-		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
+		RunE: onSnapshot(e, func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
 			s, err := c.SnapshotVM(cmd.Context(), name, api.SnapshotVM{Snapshot: snapshot, Quiesce: quiesce})
 			if err != nil {
 				return err
@@ -64,13 +64,13 @@ The firmware, disk bus and network card model are rolled back too. CPUs, memory,
 and disks that were attached or detached after the snapshot stay as they are. The rollback
 is refused if the snapshot was removed from a disk that is still attached.`,
 		Args: exactArgs("VM@SNAP"),
-		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
+		RunE: onSnapshot(e, func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
 			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart, KeepNewer: keepNewer})
 			if err != nil {
 				return err
 			}
 			for _, d := range r.Disks {
-				e.rolledBack(d)
+				tellRolledBack(e, d)
 			}
 			if len(r.Kept) > 0 {
 				e.message("without that snapshot, and unchanged: %s", strings.Join(r.Kept, ", "))
@@ -105,14 +105,14 @@ and other settings come from the source VM as it is now. The clone gets its own 
 guest with cloud-init takes the new name, and generates new SSH host keys. The command is
 refused if the snapshot was removed from one of the disks.`,
 		Args: exactArgs("VM@SNAP", "NEW"),
-		RunE: e.onSnapshot(func(cmd *cobra.Command, c *api.Client, name, snapshot string) (err error) {
+		RunE: onSnapshot(e, func(cmd *cobra.Command, c *api.Client, name, snapshot string) (err error) {
 			req.Name, req.From, req.Snapshot = cmd.Flags().Arg(1), name, snapshot
 			if memory != "" {
-				if req.MemoryBytes, err = e.size("--memory", memory, 1<<20); err != nil {
+				if req.MemoryBytes, err = sizeFlag(e, "--memory", memory, 1<<20); err != nil {
 					return err
 				}
 			}
-			return e.created(c.CreateVM(cmd.Context(), req))
+			return createAndPrint(cmd.Context(), e, c, req)
 		}),
 	}
 	cmd.Flags().IntVar(&req.CPUs, "cpus", 0, "number of processors (default: same as the source VM)")
@@ -133,7 +133,7 @@ func snapshotsOf(vm api.VM) (list []string) {
 }
 
 // removeVMSnapshot removes a snapshot from the disks of a VM, after each of them was checked.
-func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, snapshot string, o api.RemoveOptions) error {
+func removeVMSnapshot(ctx context.Context, e *environ, c *api.Client, name, snapshot string, o api.RemoveOptions) error {
 	vm, err := c.VM(ctx, name)
 	if err != nil {
 		return err
@@ -165,6 +165,6 @@ func (e *environ) removeVMSnapshot(ctx context.Context, c *api.Client, name, sna
 		}
 	}
 	e.message("%s %s", map[bool]string{false: "removed", true: "would remove"}[o.DryRun], strings.Join(out.Removed, ", "))
-	e.wouldFree(out.Frees)
+	tellWouldFree(e, out.Frees)
 	return e.print(out, nil)
 }

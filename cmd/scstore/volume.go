@@ -40,13 +40,13 @@ returns.`,
 				return usageError(cmd, "either --size or --from is needed")
 			}
 			if size != "" {
-				n, err := e.size("--size", size, scstore.BlockSize)
+				n, err := sizeFlag(e, "--size", size, scstore.BlockSize)
 				if err != nil {
 					return err
 				}
 				req.SizeBytes = n
 			}
-			return e.createVolume(cmd.Context(), req)
+			return createVolume(cmd.Context(), e, req)
 		},
 	}
 	cmd.Flags().StringVar(&size, "size", "", "size of the disk, such as 20G")
@@ -55,7 +55,7 @@ returns.`,
 }
 
 // createVolume creates a volume and prints it.
-func (e *environ) createVolume(ctx context.Context, req api.CreateVolume) error {
+func createVolume(ctx context.Context, e *environ, req api.CreateVolume) error {
 	return e.withClient(func(c *api.Client) error {
 		v, err := c.CreateVolume(ctx, req)
 		if err != nil {
@@ -82,7 +82,7 @@ example with growpart and resize2fs.`,
 			if size == "" {
 				return usageError(cmd, "--size is needed")
 			}
-			n, err := e.size("--size", size, scstore.BlockSize)
+			n, err := sizeFlag(e, "--size", size, scstore.BlockSize)
 			if err != nil {
 				return err
 			}
@@ -117,9 +117,9 @@ snapshot ls lists snapshots and their space. A volume can have up to 1024 snapsh
 		Args: someArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if len(args) > 1 {
-				return e.snapshotTogether(cmd.Context(), c, args)
+				return snapshotTogether(cmd.Context(), e, c, args)
 			}
-			p := e.progress("snapshot "+args[0], 0)
+			p := newProgress(e, "snapshot "+args[0], 0)
 			v, err := c.CreateSnapshot(cmd.Context(), args[0], p.set)
 			p.end()
 			if err != nil {
@@ -131,8 +131,8 @@ snapshot ls lists snapshots and their space. A volume can have up to 1024 snapsh
 	}
 }
 
-func (e *environ) snapshotTogether(ctx context.Context, c *api.Client, names []string) error {
-	p := e.progress("snapshots", 0)
+func snapshotTogether(ctx context.Context, e *environ, c *api.Client, names []string) error {
+	p := newProgress(e, "snapshots", 0)
 	list, err := c.CreateSnapshots(ctx, api.CreateSnapshots{Names: names}, p.set)
 	p.end()
 	if err != nil {
@@ -156,7 +156,7 @@ be removed while the clone exists. The same as volume create NEW --from.`,
 				return scstore.Hint(fmt.Errorf("clone %q without --at TIME: it is not a snapshot: %w", args[0], scstore.ErrInvalid),
 					"create a snapshot first: scstore volume snapshot %s", shell.Operand(args[0]+"@NAME"))
 			}
-			return e.createVolume(cmd.Context(), api.CreateVolume{Name: args[1], From: args[0]})
+			return createVolume(cmd.Context(), e, api.CreateVolume{Name: args[1], From: args[0]})
 		},
 	}
 }
@@ -169,7 +169,7 @@ func newList(e *environ, kind api.Kind) *cobra.Command {
 		Args:  noArgs,
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			if trash {
-				return e.listTrash(cmd.Context(), c)
+				return listTrash(cmd.Context(), e, c)
 			}
 			list, err := c.List(cmd.Context(), kind)
 			if err != nil {
@@ -200,7 +200,7 @@ NAME), or remove it (volume rm NAME). scstore trash ls lists the removed volumes
 }
 
 // listTrash lists the branches of removed volumes.
-func (e *environ) listTrash(ctx context.Context, c *api.Client) error {
+func listTrash(ctx context.Context, e *environ, c *api.Client) error {
 	list, err := c.List(ctx, api.KindTrash)
 	if err != nil {
 		return err
@@ -359,7 +359,7 @@ NBD connections.`, kind),
 			} else {
 				e.message("%s %s %q: %s of data", verb, kind, r.Volume.Name, dataSize(r.Volume.DataBytes))
 			}
-			e.wouldFree(r.Frees)
+			tellWouldFree(e, r.Frees)
 			if r.Volume.Kind == api.KindVolume {
 				tellTrash(e, api.SubjectVolume, r.Volume.Name, r.Trash, o)
 			}
@@ -369,7 +369,7 @@ NBD connections.`, kind),
 			for _, whole := range r.PartOf {
 				e.message("warning: the virtual machine's snapshot %q is incomplete without it; scstore vm rm %s removes all of its parts", whole, shell.Operand(whole))
 			}
-			e.warnInterrupted(r.Interrupted, r.DryRun)
+			warnInterrupted(e, r.Interrupted, r.DryRun)
 			if hosts := r.Volume.UsersUnknownAt; len(hosts) > 0 {
 				e.message("warning: %s did not answer; a reader there keeps the data that its host has until it closes them", strings.Join(hosts, ", "))
 			}
@@ -404,13 +404,13 @@ The rollback is refused while the volume has NBD connections, unless --force clo
 virtual machine that uses the volume must be stopped first, even with --force.`,
 		Args: exactArgs("VOL@SNAP"),
 		RunE: e.calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			p := e.progress("roll back to "+args[0], 0)
+			p := newProgress(e, "roll back to "+args[0], 0)
 			r, err := c.Rollback(cmd.Context(), args[0], o, p.set)
 			p.end()
 			if err != nil {
 				return err
 			}
-			e.rolledBack(r)
+			tellRolledBack(e, r)
 			tellUndo(e, api.SubjectVolume, r.Snapshot[:max(strings.LastIndex(r.Snapshot, "@"), 0)], r.Undo, r.DryRun, false)
 			return e.print(r, nil)
 		}),
@@ -420,11 +420,11 @@ virtual machine that uses the volume must be stopped first, even with --force.`,
 	return cmd
 }
 
-func (e *environ) rolledBack(r api.Rollback) {
+func tellRolledBack(e *environ, r api.Rollback) {
 	verb := "rolled back to"
 	if r.DryRun {
 		verb = "would roll back to"
 	}
 	e.message("%s %q: %s were written since", verb, r.Snapshot, humanSize(r.LostBytes))
-	e.warnInterrupted(r.Interrupted, r.DryRun)
+	warnInterrupted(e, r.Interrupted, r.DryRun)
 }

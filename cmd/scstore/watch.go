@@ -26,7 +26,7 @@ const (
 const activeState = "active"
 
 // waitReady waits until the host can be used, and prints its state.
-func (e *environ) waitReady(ctx context.Context, c *api.Client, timeout time.Duration) error {
+func waitReady(ctx context.Context, e *environ, c *api.Client, timeout time.Duration) error {
 	limit, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	last, said := fmt.Errorf("no answer: %w", scstore.ErrUnreachable), ""
@@ -37,7 +37,7 @@ func (e *environ) waitReady(ctx context.Context, c *api.Client, timeout time.Dur
 		}
 		switch {
 		case err == nil:
-			return e.printState(s)
+			return printState(e, s)
 		case errors.Is(err, context.DeadlineExceeded): // during a request
 		case !passes(err):
 			return err
@@ -99,9 +99,9 @@ func notReady(s state) error {
 	return nil
 }
 
-// watch prints the state every second until ctx ends. If the host does not answer, it
+// watchState prints the state every second until ctx ends. If the host does not answer, it
 // prints that.
-func (e *environ) watch(ctx context.Context, c *api.Client) error {
+func watchState(ctx context.Context, e *environ, c *api.Client) error {
 	picture := !e.json && e.stdout.isTerminal()
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
@@ -110,7 +110,7 @@ func (e *environ) watch(ctx context.Context, c *api.Client) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if err := e.show(s, err, picture); err != nil {
+		if err := showState(e, s, err, picture); err != nil {
 			return err
 		}
 		select {
@@ -121,8 +121,8 @@ func (e *environ) watch(ctx context.Context, c *api.Client) error {
 	}
 }
 
-// show prints a state once, or the error if there is none.
-func (e *environ) show(s state, problem error, picture bool) error {
+// showState prints a state once, or the error if there is none.
+func showState(e *environ, s state, problem error, picture bool) error {
 	now := time.Now()
 	var err error
 	switch {
@@ -135,7 +135,7 @@ func (e *environ) show(s state, problem error, picture bool) error {
 		err = json.NewEncoder(e.stdout).Encode(s)
 	case picture && problem == nil:
 		if _, err = fmt.Fprintf(e.stdout, "%s%s\n", clearScreen, now.Format(time.TimeOnly)); err == nil {
-			return e.printState(s)
+			return printState(e, s)
 		}
 	case picture:
 		_, err = fmt.Fprintf(e.stdout, "%s%s\n%s\n", clearScreen, now.Format(time.TimeOnly), oneLine(problem.Error()))
