@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"scstore/cmd/scstore/internal/cli"
 )
 
 var (
@@ -16,7 +18,7 @@ var (
 
 func TestDocs_CommandsAndFlagsExist(t *testing.T) {
 	paths, _ := filepath.Glob("../../docs/*.md")
-	root, checked := newRoot(&environ{}), 0
+	root, checked := newRoot(&cli.Env{}), 0
 	for _, path := range append(paths, "../../README.md", "../../CHANGELOG.md") {
 		text, err := os.ReadFile(path)
 		if err != nil {

@@ -5,20 +5,22 @@ import (
 	"fmt"
 	"os"
 
+	"scstore/cmd/scstore/internal/cli"
+	"scstore/cmd/scstore/internal/volumes"
 	_ "scstore/internal/base/workdir" // acts before the libraries are initialized
 )
 
 func main() {
-	if err := remount(os.Args); err != nil {
+	if err := volumes.Remount(os.Args); err != nil {
 		fmt.Fprintln(os.Stderr, "scstore:", err)
-		os.Exit(exitFailure)
+		os.Exit(cli.ExitFailure)
 	}
-	ctx, stop := interruptible(context.Background())
-	code := run(ctx, commandLine(os.Args), &environ{
-		stdin:  os.Stdin,
-		stdout: &output{w: os.Stdout},
-		stderr: os.Stderr,
-		getenv: os.Getenv,
+	ctx, stop := cli.Interruptible(context.Background())
+	code := run(ctx, volumes.CommandLine(os.Args), &cli.Env{
+		Stdin:  os.Stdin,
+		Stdout: cli.NewOutput(os.Stdout),
+		Stderr: os.Stderr,
+		Getenv: os.Getenv,
 	})
 	stop()
 	os.Exit(code)

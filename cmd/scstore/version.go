@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"scstore/cmd/scstore/internal/cli"
 )
 
 // release is the number of the release. It ends in -dev between two releases. scripts/deb reads the same file.
@@ -54,14 +56,14 @@ func (b buildInfo) version() string {
 	return b.Version
 }
 
-func newVersion(e *environ) *cobra.Command {
+func newVersion(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "print the version of this program",
-		Args:  noArgs,
+		Args:  cli.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			b := build()
-			return e.print(b, func(w io.Writer) {
+			return e.Print(b, func(w io.Writer) {
 				fmt.Fprintf(w, "scstore %s %s %s\n", b.version(), b.Go, b.Platform)
 			})
 		},

@@ -42,7 +42,7 @@ var (
 
 // Sets of tests.
 var (
-	endToEnd = matching(`^(e2e|cmd/scstore) `)
+	endToEnd = matching(`^(e2e|cmd/scstore\S*) `)
 	store    = matching(`^(fs|nbd)[/ ]`)
 	replicas = matching(`^internal/storage/replica[/ ]`)
 	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
@@ -57,7 +57,7 @@ var (
 		`^fs/block Test(Crash|Damage|Flatten|Full|GC|Note|Open|Space)_|^fs/block TestPool_WritesZeros|^vmm(/schedule)? |` +
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 
-	commands     = matching(`^cmd/scstore `)
+	commands     = matching(`^cmd/scstore[/ ]`)
 	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|History|Kill|Mount|Tools)_`)
 	e2eSpace     = matching(`^e2e TestSpace_`)
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)

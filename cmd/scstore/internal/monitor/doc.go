@@ -1,0 +1,3 @@
+// Package monitor has the commands that watch, check and measure hosts: status, top, events, job, doctor, scrub, support
+// and bench.
+package monitor

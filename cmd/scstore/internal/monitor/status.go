@@ -1,0 +1,205 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"scstore"
+	"scstore/cmd/scstore/internal/cli"
+	"scstore/cmd/scstore/internal/show"
+	"scstore/internal/api"
+)
+
+// state is the result of status: the host and its cluster.
+type state struct {
+	api.Status
+	Cluster api.Cluster `json:"cluster"`
+	Safety  *api.Safety `json:"safety,omitempty"` // nil from a host of an earlier release
+}
+
+// NewStatus returns the command "scstore status".
+func NewStatus(e *cli.Env) *cobra.Command {
+	wait, watch, ifLost := false, false, ""
+	cmd := &cobra.Command{
+		Use:   "status [--wait [--timeout 1m] | --watch | --if-lost SITE[/HOST]]",
+		Short: "show the state of the host and its cluster",
+		Long: `Show the state of the host, and of its cluster as the host sees it.
+
+--watch refreshes the status every second until you interrupt it. Without a terminal, it
+prints one line per second.
+
+--if-lost lists what would happen to each volume and VM if a site or a host were lost now.
+
+--wait first waits until the cluster is ready for commands: the host responds, has joined
+its cluster, and sees a leader and a quorum in every consensus group. Other problems, such
+as a host that is down or low disk space, are reported but not waited for. After a minute,
+or after --timeout, the command fails with exit code 10 if the host does not respond, 17 if
+there is no quorum, or 8 if the host is still joining.`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if wait && watch {
+				return cli.UsageError(cmd, "--wait and --watch exclude each other")
+			}
+			if cmd.Flags().Changed("if-lost") && (wait || watch || ifLost == "") {
+				return cli.UsageError(cmd, "--if-lost needs a site or a host, and excludes --wait and --watch")
+			}
+			timeout := defaultWait
+			if cmd.Flags().Changed("timeout") {
+				timeout = e.Timeout
+			}
+			return e.WithClient(func(c *api.Client) error {
+				switch {
+				case ifLost != "":
+					return printWhatIf(cmd.Context(), e, c, ifLost)
+				case watch:
+					return watchState(cmd.Context(), e, c)
+				case wait:
+					return waitReady(cmd.Context(), e, c, timeout)
+				}
+				s, err := getState(cmd.Context(), c)
+				if err != nil {
+					return err
+				}
+				return printState(e, s)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the host and its cluster can be used")
+	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the status every second")
+	cmd.Flags().StringVar(&ifLost, "if-lost", "", "show what the loss of this site or host would do")
+	return cmd
+}
+
+// getState fetches a host's state.
+func getState(ctx context.Context, c *api.Client) (state, error) {
+	s, err := c.Status(ctx)
+	if err != nil {
+		return state{}, err
+	}
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return state{}, err
+	}
+	safety, err := c.Safety(ctx)
+	if errors.Is(err, scstore.ErrNotFound) || errors.Is(err, scstore.ErrVersion) {
+		return state{Status: s, Cluster: cluster}, nil
+	}
+	return state{Status: s, Cluster: cluster, Safety: &safety}, err
+}
+
+// printState prints the result of status.
+func printState(e *cli.Env, s state) error {
+	return e.Print(s, func(w io.Writer) {
+		printProblem(w, s)
+		printStatus(w, s.Status)
+		printCluster(w, s.Cluster)
+		printSafety(w, s.Safety)
+		printDrains(w, s.Drains)
+	})
+}
+
+// printProblem prints what is wrong, and what to do.
+func printProblem(w io.Writer, s state) {
+	if s.Cluster.Problem != "" {
+		fmt.Fprintf(w, "problem\t%s\n", cli.OneLine(s.Cluster.Problem))
+	}
+	for _, hint := range s.Hints {
+		fmt.Fprintf(w, "what to do\t%s\n", cli.OneLine(hint))
+	}
+}
+
+func printDrains(w io.Writer, list []api.Drain) {
+	for _, d := range list {
+		if len(d.Dependents) == 0 {
+			fmt.Fprintf(w, "drained\t%s can be switched off\n", d.Host)
+			if n := len(d.Weakened); n > 0 {
+				fmt.Fprintf(w, "while it is off\t%d placements do not hold; the first: %s\n", n, cli.OneLine(d.Weakened[0].Text))
+			}
+		} else {
+			fmt.Fprintf(w, "draining\t%s still has %s\n", d.Host, cli.OneLine(api.NameDependents(d.Dependents)))
+		}
+	}
+}
+
+func printStatus(w io.Writer, s api.Status) {
+	line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
+	line("version", "%s", s.Version)
+	line("running", "pid %d for %s", s.PID, time.Since(s.StartedAt).Round(time.Second))
+	line("folder", "%s", s.Dir)
+	line("api", "%s", s.API)
+	line("nbd", "%s (%d connections)", s.NBD, s.Conns)
+	for _, a := range []string{s.APITLS, s.NBDTLS} {
+		if a != "" {
+			line("tls", "%s", a)
+		}
+	}
+	line("names", "%d volumes, %d images", s.Volumes, s.Images)
+	line("disk", "%s free of %s, including %s that are reclaimable", show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes), show.Size(s.Store.DiskTotalBytes), show.Size(s.Store.ReusableBytes))
+	line("log", "%s in %d segments, %s live, %s free for reuse", show.Size(s.Store.LogBytes), s.Store.Segments, show.Size(s.Store.LiveBytes), show.Size(s.Store.ReusableBytes))
+	for _, l := range s.Lacking {
+		line("no space", "the copy of %s takes %s: free %s for it", l.Volume, show.Size(l.NeedsBytes), show.Size(l.LacksBytes))
+	}
+	if s.Store.Recovery != "" {
+		line("last start", "%s", s.Store.Recovery)
+	}
+	if s.Store.DamagedBlocks > 0 {
+		line("damage", "%d blocks cannot be read: see scstore doctor", s.Store.DamagedBlocks)
+	}
+}
+
+func printCluster(w io.Writer, c api.Cluster) {
+	line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
+	line("cluster", "%s, %d sites, %d hosts", c.ID, len(c.Sites), len(c.Hosts))
+	line("site", "%s, as host %s", c.Site, c.Host)
+	if c.Listen != "" {
+		line("listen", "%s, UDP", c.Listen)
+	}
+	majority := "yes, in every group"
+	if !c.Majority {
+		majority = "no: volumes can be read and written where they are, unless they are sync or auto; nothing else can be changed"
+	}
+	line("majority", "%s", majority)
+	switch s := c.Survives; {
+	case len(s.Sites) > 0 && len(s.Not) == 0:
+		line("survives", "the loss of any one site, with a majority of the voters")
+	case len(s.Sites) > 0:
+		line("survives", "the loss of %s, not of %s; %s", strings.Join(s.Sites, " or "), strings.Join(s.Not, " or "), s.Advice)
+	case s.Advice != "":
+		line("survives", "the loss of no site; %s", s.Advice)
+	}
+	switch s := c.Survives; {
+	case len(s.Hosts) > 0 && len(s.NotHosts) == 0:
+		line("survives", "the loss of any one host, with a majority of the voters")
+	case len(s.Hosts) > 0:
+		line("survives", "the loss of any one host but %s; %s", strings.Join(s.NotHosts, " or "), s.HostAdvice)
+	case s.HostAdvice != "":
+		line("survives", "the loss of no host; %s", s.HostAdvice)
+	}
+	for _, g := range c.Groups {
+		line(fmt.Sprintf("group %d", g.Number), "led by %s, voters %s", show.OrDash(g.Leader), show.OrDash(strings.Join(g.Voters, ", ")))
+	}
+	for _, h := range c.Hosts {
+		if h.Here {
+			continue
+		}
+		how := "unreachable"
+		switch {
+		case h.Reachable && h.RTTMs > 0:
+			how = fmt.Sprintf("reachable, round trip %.1f ms", h.RTTMs)
+		case h.Reachable:
+			how = "reachable"
+		case h.LastError != "":
+			how += ": " + cli.OneLine(h.LastError)
+		}
+		if h.Witness {
+			h.State += " witness"
+		}
+		line("host "+h.Name, "site %s, %s, %s", h.Site, h.State, how)
+	}
+}

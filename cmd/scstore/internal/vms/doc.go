@@ -1,0 +1,2 @@
+// Package vms has the commands for virtual machines, for their scheduler and for its simulation.
+package vms

@@ -1,0 +1,20 @@
+package volumes
+
+import (
+	"strings"
+	"testing"
+
+	"scstore/internal/api"
+)
+
+func TestPrintMove_DoesNotTakeSilenceForACompleteCopy(t *testing.T) {
+	for want, r := range map[string]api.MoveReport{
+		"missing\tnothing\n": {},
+		"missing\tunknown\nonly at\ta1, until it is fetched\n": {Unconfirmed: true, OnlyAt: "a1"},
+	} {
+		var out strings.Builder
+		if printMove(&out, r); !strings.HasSuffix(out.String(), want) {
+			t.Errorf("%+v: got %q, want it to end with %q", r, out.String(), want)
+		}
+	}
+}
