@@ -86,10 +86,17 @@ The default is unix:` + filepath.Join(cli.DefaultDir, cli.APISocket) + `.
 	e.Timeout = retry.DefaultLimit
 	flags.DurationVar(f, &e.Timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
 	root.AddCommand(
-		serve.NewSetup(e), serve.NewServe(e), monitor.NewStatus(e), monitor.NewTop(e), monitor.NewDoctor(e), monitor.NewSupport(e), monitor.NewScrub(e), cluster.NewCluster(e), volumes.NewGC(e), volumes.NewDF(e),
-		volumes.NewImage(e), volumes.NewVolume(e), volumes.NewSnapshots(e), volumes.NewNBD(e), volumes.NewLibvirt(e), volumes.NewMount(e), volumes.NewUmount(e), cluster.NewSite(e), cluster.NewHost(e), policies.NewPlacement(e), policies.NewHistory(e), volumes.NewTrash(e), policies.NewBackup(e), policies.NewLimit(e), networks.NewNet(e), vms.NewVM(e), vms.NewSchedule(e), vms.NewSim(e),
-		monitor.NewJob(e), monitor.NewEvents(e), cluster.NewLogin(e), cluster.NewLogout(e), cluster.NewUser(e), cluster.NewUserToken(e), cluster.NewProject(e),
-		monitor.NewBench(e), monitor.NewBareLoop(), cli.NewManual(), serve.NewClaim(), newVersion(e),
+		serve.NewSetup(e), serve.NewServe(e), serve.NewClaim(),
+		monitor.NewStatus(e), monitor.NewTop(e), monitor.NewDoctor(e), monitor.NewSupport(e), monitor.NewScrub(e),
+		monitor.NewJob(e), monitor.NewEvents(e), monitor.NewBench(e), monitor.NewBareLoop(),
+		cluster.NewCluster(e), cluster.NewSite(e), cluster.NewHost(e), cluster.NewLogin(e), cluster.NewLogout(e),
+		cluster.NewUser(e), cluster.NewUserToken(e), cluster.NewProject(e),
+		volumes.NewGC(e), volumes.NewDF(e), volumes.NewImage(e), volumes.NewVolume(e), volumes.NewSnapshots(e),
+		volumes.NewNBD(e), volumes.NewLibvirt(e), volumes.NewMount(e), volumes.NewUmount(e), volumes.NewTrash(e),
+		policies.NewPlacement(e), policies.NewHistory(e), policies.NewBackup(e), policies.NewLimit(e),
+		networks.NewNet(e),
+		vms.NewVM(e), vms.NewSchedule(e), vms.NewSim(e),
+		cli.NewManual(), newVersion(e),
 	)
 	return root
 }

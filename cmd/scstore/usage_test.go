@@ -34,7 +34,8 @@ func TestUsage_NamesWhatWasMeant(t *testing.T) {
 		"volume ls everything":         "",
 	} {
 		var out, complaint bytes.Buffer
-		code := run(t.Context(), strings.Fields(line), &cli.Env{Stdout: cli.NewOutput(&out), Stderr: &complaint, Getenv: func(string) string { return nobody }})
+		code := run(t.Context(), strings.Fields(line),
+			&cli.Env{Stdout: cli.NewOutput(&out), Stderr: &complaint, Getenv: func(string) string { return nobody }})
 		_, hint, _ := strings.Cut(complaint.String(), "\nhint: ")
 		named := strings.HasPrefix(hint, "did you mean "+want+"? See scstore ") || want == "" && strings.HasPrefix(hint, "see scstore ")
 		if code != 2 || !named || out.Len() > 0 {

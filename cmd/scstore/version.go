@@ -32,7 +32,9 @@ type buildInfo struct {
 
 // build returns the information that the linker has stored.
 func build() buildInfo {
-	b := buildInfo{Version: strings.TrimSpace(release), Revision: commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	b := buildInfo{
+		Version: strings.TrimSpace(release), Revision: commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+	}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return b

@@ -27,7 +27,8 @@ func CheckTarget(file string, force bool) error {
 	case info.IsDir():
 		return scstore.Hint(fmt.Errorf("it is a directory: %w", scstore.ErrInvalid), "name the file to write")
 	case !info.Mode().IsRegular():
-		return scstore.Hint(fmt.Errorf("it is not a regular file: %w", scstore.ErrInvalid), "export to standard output, and use a pipe: scstore ... export NAME - | dd of=%s bs=1M", shell.Quote(file))
+		return scstore.Hint(fmt.Errorf("it is not a regular file: %w", scstore.ErrInvalid),
+			"export to standard output, and use a pipe: scstore ... export NAME - | dd of=%s bs=1M", shell.Quote(file))
 	case !force:
 		return scstore.Hint(fmt.Errorf("the file: %w", scstore.ErrExists), "choose another name, or replace it with --force")
 	}

@@ -35,7 +35,8 @@ func (e *Env) ReadLogin() (l Login, addr api.Addr, err error) {
 	if err != nil {
 		return l, addr, nil
 	}
-	if err = json.Unmarshal(text, &l); err == nil {
+	err = json.Unmarshal(text, &l)
+	if err == nil {
 		addr, err = api.ParseAddr(l.API)
 	}
 	if err != nil {
@@ -48,7 +49,8 @@ func (e *Env) ReadLogin() (l Login, addr api.Addr, err error) {
 // to its own host, or to one that is named with the same authority.
 func (e *Env) Target() (addr api.Addr, token string, err error) {
 	if text := cmp.Or(e.Host, e.Getenv("SCSTORE_API")); text != "" {
-		if addr, err = api.ParseAddr(text); err != nil || addr.Scheme == "" {
+		addr, err = api.ParseAddr(text)
+		if err != nil || addr.Scheme == "" {
 			return addr, "", err
 		}
 	}

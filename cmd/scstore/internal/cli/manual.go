@@ -25,11 +25,13 @@ func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.Command
 func writeManual(cmd *cobra.Command, dir string) error {
 	var page strings.Builder
 	section := func(title, text string) {
-		if text = strings.TrimRight(text, "\n"); text != "" {
+		text = strings.TrimRight(text, "\n")
+		if text != "" {
 			fmt.Fprintf(&page, ".SH %s\n.nf\n\\&%s\n.fi\n", title, roff.Replace(text))
 		}
 	}
-	fmt.Fprintf(&page, ".TH %s 1 \"\" scstore\n.SH NAME\n%s \\- %s\n", strings.ToUpper(pageName(cmd)), pageName(cmd), roff.Replace(cmd.Short))
+	fmt.Fprintf(&page, ".TH %s 1 \"\" scstore\n.SH NAME\n%s \\- %s\n",
+		strings.ToUpper(pageName(cmd)), pageName(cmd), roff.Replace(cmd.Short))
 	section("SYNOPSIS", cmd.UseLine())
 	section("DESCRIPTION", cmd.Long)
 	section("OPTIONS", cmd.NonInheritedFlags().FlagUsagesWrapped(92))

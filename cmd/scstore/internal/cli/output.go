@@ -33,7 +33,8 @@ func (o *Output) Write(p []byte) (int, error) {
 	switch {
 	case err == nil:
 	case IsNoSpace(err):
-		o.err = scstore.Hint(fmt.Errorf("write to standard output: %w", scstore.ErrNoSpace), "free space for the output; the command itself was carried out")
+		o.err = scstore.Hint(fmt.Errorf("write to standard output: %w", scstore.ErrNoSpace),
+			"free space for the output; the command itself was carried out")
 	default:
 		o.err = fmt.Errorf("write to standard output: %w", err)
 	}

@@ -86,14 +86,16 @@ func (e *Env) passwordLines(names []string) ([]string, error) {
 	}
 	lines := strings.FieldsFunc(text, isLineEnd)
 	if len(lines) != len(names) {
-		return nil, scstore.Hint(fmt.Errorf("standard input has %d lines: %w", len(lines), scstore.ErrInvalid), "use a terminal, or give one line each for: %s", strings.Join(names, ", "))
+		return nil, scstore.Hint(fmt.Errorf("standard input has %d lines: %w", len(lines), scstore.ErrInvalid),
+			"use a terminal, or give one line each for: %s", strings.Join(names, ", "))
 	}
 	return lines, nil
 }
 
 // WithPasswordFlag adds the flag that OwnPassword reads.
 func WithPasswordFlag(cmd *cobra.Command) *cobra.Command {
-	cmd.Flags().Bool("password", false, "confirm with your password, so that the new credential can outlive your login or token; admins do not need this")
+	cmd.Flags().Bool("password", false,
+		"confirm with your password, so that the new credential can outlive your login or token; admins do not need this")
 	return cmd
 }
 

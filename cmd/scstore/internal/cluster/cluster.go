@@ -53,7 +53,8 @@ accepted in the meantime are kept as branches of their volumes.`,
 			if dryRun {
 				e.Message("dry run: nothing was changed; to recover, repeat the command with --majority-is-lost instead")
 			} else {
-				e.Message("recovered; start this host (%s), create a token for each remaining host (scstore host token --site SITE), and join it with %s",
+				e.Message("recovered; start this host (%s), create a token for each remaining host (scstore host token --site SITE), "+
+					"and join it with %s",
 					shell.Host().Start(dir), shell.Host().Join())
 			}
 			return e.Print(r, func(w io.Writer) { printRecovery(w, r) })
@@ -78,6 +79,7 @@ func printRecovery(w io.Writer, r api.Recovery) {
 		if v.Owner == r.Host || v.Owner == "" {
 			fate = "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", cli.OneLine(v.Name), show.OrDash(v.Owner), v.Head, show.OrDash(strings.Join(copies, ", ")), fate)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", cli.OneLine(v.Name),
+			show.OrDash(v.Owner), v.Head, show.OrDash(strings.Join(copies, ", ")), fate)
 	}
 }

@@ -83,13 +83,16 @@ func timeLeft(text string, now time.Time) (time.Duration, error) {
 	text = strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(text), "in "), "+")
 	var left flags.Duration
 	known := left.Set(text) == nil
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04:05", "2006-01-02T15:04", time.RFC1123, time.TimeOnly, "15:04"} {
+	for _, layout := range []string{
+		time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04:05", "2006-01-02T15:04", time.RFC1123, time.TimeOnly, "15:04",
+	} {
 		at, err := time.ParseInLocation(layout, text, now.Location())
 		if err != nil {
 			continue
 		}
 		if at.Year() == 0 { // the next time that the clock shows this
-			if at = time.Date(now.Year(), now.Month(), now.Day(), at.Hour(), at.Minute(), at.Second(), 0, now.Location()); at.Before(now) {
+			at = time.Date(now.Year(), now.Month(), now.Day(), at.Hour(), at.Minute(), at.Second(), 0, now.Location())
+			if at.Before(now) {
 				at = at.AddDate(0, 0, 1)
 			}
 		}
@@ -134,7 +137,8 @@ func drainHost(ctx context.Context, e *cli.Env, c *api.Client, host string, req 
 	case req.DryRun:
 		e.Message("host %s would also hand over %d volumes; it can send %s a second", d.Host, d.Volumes, show.Size(d.BytesPerSecond))
 	default:
-		e.Message("host %s has handed over %d VMs and %d other volumes in %.1f s: nothing depends on it", d.Host, len(d.VMs), d.Volumes, d.TotalMs/1000)
+		e.Message("host %s has handed over %d VMs and %d other volumes in %.1f s: nothing depends on it",
+			d.Host, len(d.VMs), d.Volumes, d.TotalMs/1000)
 	}
 	return nil
 }

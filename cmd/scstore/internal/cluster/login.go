@@ -45,7 +45,8 @@ host.`,
 				return cli.UsageError(cmd, fmt.Sprintf("address %q, want https://HOST:PORT", args[0]))
 			}
 			if fd, ok := e.Terminal(); ok && user == "" {
-				if user, err = e.Ask(fd, "user: ", false); err != nil {
+				user, err = e.Ask(fd, "user: ", false)
+				if err != nil {
 					return err
 				}
 			}
@@ -105,7 +106,8 @@ func logIn(ctx context.Context, e *cli.Env, addr api.Addr, user string) error {
 	}
 	e.Message("logged in at %s as %s, until %s", addr.Place(), user, l.Token.ExpiresAt.Local().Format(time.DateTime))
 	if l.Token.ReadOnly {
-		e.Message("this host has no majority, so the login is read-only and works only on this host: log in again when the majority is back")
+		e.Message("this host has no majority, so the login is read-only and works only on this host: " +
+			"log in again when the majority is back")
 	}
 	if e.Getenv("SCSTORE_API") != "" {
 		e.Message("SCSTORE_API is set, and takes precedence over the login")
@@ -132,7 +134,8 @@ func NewLogout(e *cli.Env) *cobra.Command {
 			defer c.Close()
 			c.Token, c.Limit = l.Token.Text, e.Timeout
 			if _, err := c.RemoveUserToken(cmd.Context(), l.Token.ID); err != nil && !errors.Is(err, scstore.ErrDenied) {
-				return scstore.Hint(fmt.Errorf("the login is removed here, but its token is still valid: %w", err), "revoke it with scstore token rm %s", shell.Operand(l.Token.ID))
+				return scstore.Hint(fmt.Errorf("the login is removed here, but its token is still valid: %w", err),
+					"revoke it with scstore token rm %s", shell.Operand(l.Token.ID))
 			}
 			e.Message("logged out")
 			return nil

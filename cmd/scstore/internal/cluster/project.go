@@ -21,7 +21,8 @@ import (
 
 // NewProject returns the command "scstore project" with its subcommands.
 func NewProject(e *cli.Env) *cobra.Command {
-	return cli.Group("project", "manage projects: folders with members and a quota", newProjectCreate(e), newProjectSet(e), newProjectList(e), newProjectRemove(e))
+	return cli.Group("project", "manage projects: folders with members and a quota",
+		newProjectCreate(e), newProjectSet(e), newProjectList(e), newProjectRemove(e))
 }
 
 // projectName also takes a project as people write a folder: "prod/".
@@ -40,7 +41,9 @@ func defineProjectFlags(f *pflag.FlagSet) {
 // applyProjectFlags changes the settings whose flags were given.
 func applyProjectFlags(e *cli.Env, f *pflag.FlagSet, p *api.SetProject) (err error) {
 	q := &p.Quota
-	limits := map[string]*int64{"volumes": &q.Volumes, "bytes": &q.Bytes, "machines": &q.Machines, "memory": &q.MemoryBytes, "cpus": &q.CPUs}
+	limits := map[string]*int64{
+		"volumes": &q.Volumes, "bytes": &q.Bytes, "machines": &q.Machines, "memory": &q.MemoryBytes, "cpus": &q.CPUs,
+	}
 	f.Visit(func(given *pflag.Flag) {
 		var wrong error
 		switch given.Name {
@@ -49,7 +52,8 @@ func applyProjectFlags(e *cli.Env, f *pflag.FlagSet, p *api.SetProject) (err err
 		case "count-snapshots":
 			p.CountSnapshots = new(given.Value.String() == "true")
 		case "bytes", "memory":
-			if *limits[given.Name] = 0; given.Value.String() != "0" {
+			*limits[given.Name] = 0
+			if given.Value.String() != "0" {
 				*limits[given.Name], wrong = flags.Size(e, "--"+given.Name, given.Value.String(), 1)
 			}
 		case "volumes", "machines", "cpus":
@@ -61,7 +65,9 @@ func applyProjectFlags(e *cli.Env, f *pflag.FlagSet, p *api.SetProject) (err err
 }
 
 // saveProject sends settings, changed by the flags, and prints the project.
-func saveProject(e *cli.Env, cmd *cobra.Command, req api.SetProject, send func(context.Context, api.SetProject) (api.Project, error)) error {
+func saveProject(
+	e *cli.Env, cmd *cobra.Command, req api.SetProject, send func(context.Context, api.SetProject) (api.Project, error),
+) error {
 	if err := applyProjectFlags(e, cmd.Flags(), &req); err != nil {
 		return err
 	}
@@ -136,7 +142,8 @@ func newProjectRemove(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			e.Message("%s project %s and the roles of %d members; its %d volumes and %d VMs stay", removedText(dryRun), p.Name, len(p.Members), p.Used.Volumes, p.Used.Machines)
+			e.Message("%s project %s and the roles of %d members; its %d volumes and %d VMs stay",
+				removedText(dryRun), p.Name, len(p.Members), p.Used.Volumes, p.Used.Machines)
 			return e.Print(p, nil)
 		}),
 	}

@@ -40,7 +40,8 @@ number of volumes that the site's hosts own.`,
 				}{c.Sites}, func(w io.Writer) {
 					fmt.Fprintln(w, "NAME\tHOSTS\tVOTER\tVOLUMES")
 					for _, s := range c.Sites {
-						fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", s.Name, show.OrDash(strings.Join(s.Hosts, ", ")), show.OrDash(s.Voter), s.Volumes)
+						fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", s.Name,
+							show.OrDash(strings.Join(s.Hosts, ", ")), show.OrDash(s.Voter), s.Volumes)
 					}
 				})
 			})
@@ -66,7 +67,8 @@ func newSiteRemove(e *cli.Env) *cobra.Command {
 
 // NewHost returns the command "scstore host" with its subcommands.
 func NewHost(e *cli.Env) *cobra.Command {
-	return cli.Group("host", "manage the hosts of the cluster", newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostMaintain(e), newHostRemove(e))
+	return cli.Group("host", "manage the hosts of the cluster",
+		newHostList(e), newHostToken(e), newHostDrain(e), newHostLeaving(e), newHostMaintain(e), newHostRemove(e))
 }
 
 func newHostList(e *cli.Env) *cobra.Command {
@@ -110,7 +112,8 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 			taken = "soon: " + h.AtRisk.Why
 		}
 		fmt.Fprintf(w, "%s%s/%s\t%d\t%.2f\t%s\t%s\t%s\t%s\t%s\t%s\n", header, h.Site, h.Name, h.CPUs, h.Load,
-			show.Size(h.MemoryBytes), show.Size(h.VMMemoryBytes), show.Size(h.FreeBytes), show.Price(h.PricePerHour), taken, versionOf(h, hosts))
+			show.Size(h.MemoryBytes), show.Size(h.VMMemoryBytes), show.Size(h.FreeBytes),
+			show.Price(h.PricePerHour), taken, versionOf(h, hosts))
 		header = ""
 	}
 }

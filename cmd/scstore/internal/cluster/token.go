@@ -16,7 +16,8 @@ import (
 
 // NewUserToken returns the command "scstore token" with its subcommands.
 func NewUserToken(e *cli.Env) *cobra.Command {
-	return cli.Group("token", "manage API tokens (for join tokens, see scstore host token)", newUserTokenNew(e), newUserTokenList(e), newUserTokenRemove(e))
+	return cli.Group("token", "manage API tokens (for join tokens, see scstore host token)",
+		newUserTokenNew(e), newUserTokenList(e), newUserTokenRemove(e))
 }
 
 func newUserTokenNew(e *cli.Env) *cobra.Command {
@@ -61,7 +62,8 @@ func newUserTokenList(e *cli.Env) *cobra.Command {
 			return e.Print(list, func(w io.Writer) {
 				fmt.Fprintln(w, "ID\tUSER\tKIND\tEXPIRES\tNOTE")
 				for _, t := range list {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.ID, t.User, t.Kind, t.ExpiresAt.Local().Format(time.RFC3339), show.OrDash(t.Note))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.ID, t.User, t.Kind,
+						t.ExpiresAt.Local().Format(time.RFC3339), show.OrDash(t.Note))
 				}
 			})
 		}),

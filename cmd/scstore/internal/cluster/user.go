@@ -20,7 +20,8 @@ const rolesHelp = `A role applies to one project, or to the whole cluster:
 
 // NewUser returns the command "scstore user" with its subcommands.
 func NewUser(e *cli.Env) *cobra.Command {
-	return cli.Group("user", "manage user accounts for remote access", newUserAdd(e), newUserList(e), newUserRole(e), newUserPasswd(e), newUserRemove(e))
+	return cli.Group("user", "manage user accounts for remote access",
+		newUserAdd(e), newUserList(e), newUserRole(e), newUserPasswd(e), newUserRemove(e))
 }
 
 // roleFlags say where a role holds.

@@ -108,7 +108,8 @@ func Bandwidth(e *cli.Env, text string) (int64, error) {
 	}
 	n, err := Size(e, "--bandwidth", text, 1)
 	if err == nil && n == 0 {
-		err = scstore.Hint(fmt.Errorf("--bandwidth %q: %w", text, scstore.ErrInvalid), "write a rate in bytes per second, such as 10M, or omit the flag for no limit")
+		err = scstore.Hint(fmt.Errorf("--bandwidth %q: %w", text, scstore.ErrInvalid),
+			"write a rate in bytes per second, such as 10M, or omit the flag for no limit")
 	}
 	return n, err
 }

@@ -52,10 +52,12 @@ func TestParseSize(t *testing.T) {
 
 func TestParseSize_RefusesWhatIsNoSize(t *testing.T) {
 	for _, text := range []string{
-		"", " ", "0", "0G", "0.0G", "-1", "-5G", "+5G", "--5G", ".", "G", ".G", "1.", "1.G", "1.5", "1.5b", "1..5G", "1.5.5G", "1,500G", "1,024", "1,5", "1,5,5G", "1,000,000",
+		"", " ", "0", "0G", "0.0G", "-1", "-5G", "+5G", "--5G", ".", "G", ".G", "1.", "1.G",
+		"1.5", "1.5b", "1..5G", "1.5.5G", "1,500G", "1,024", "1,5", "1,5,5G", "1,000,000",
 		"1e9", "1e3G", "0x1000", "NaN", "nan", "Inf", "inf", "1/3G", "1_000", "lots", "20X", "20GG", "20Gib2", "20  G", "2\n0G", "٣G",
 		"8E", "16E", "9223372036854775808", "9999999999999999999E", "7.9999999999999999999E",
-		strings.Repeat("1", 20), strings.Repeat("0", 1<<20) + "1G", "1." + strings.Repeat("0", 19) + "G", "1." + strings.Repeat("0", 1<<20) + "G",
+		strings.Repeat("1", 20), strings.Repeat("0", 1<<20) + "1G",
+		"1." + strings.Repeat("0", 19) + "G", "1." + strings.Repeat("0", 1<<20) + "G",
 	} {
 		if n, _, err := ParseSize(text, scstore.BlockSize); !errors.Is(err, scstore.ErrInvalid) {
 			t.Errorf("parseSize(%.40q) = %d, %v; want ErrInvalid", text, n, err)

@@ -163,7 +163,8 @@ func overlay(t *testing.T, raw string) string {
 func writtenQcow2(t *testing.T, raw string) string {
 	file := filepath.Join(filepath.Dir(raw), "written.qcow2")
 	tool(t, "qemu-img", "create", "-q", "-f", "qcow2", "-o", "extended_l2=on,cluster_size=128k", file, fmt.Sprint(cutDiskBytes))
-	tool(t, "qemu-io", "-f", "qcow2", "-c", "write -P 1 2M 4k", "-c", "write -P 2 0 1M", "-c", "write -z 512k 64k", "-c", "discard 64k 128k", "-c", "write -P 3 3149824 4k", "-c", "write -P 4 1300k 12k", file)
+	tool(t, "qemu-io", "-f", "qcow2", "-c", "write -P 1 2M 4k", "-c", "write -P 2 0 1M", "-c", "write -z 512k 64k",
+		"-c", "discard 64k 128k", "-c", "write -P 3 3149824 4k", "-c", "write -P 4 1300k 12k", file)
 	tool(t, "qemu-img", "convert", "-f", "qcow2", "-O", "raw", file, raw)
 	return file
 }
@@ -206,7 +207,10 @@ var cuttables = []cuttable{
 	{"tar.gz with holes", packedBy(nil, ".tar.gz", "tar czSf $f.tar.gz $f")},
 	{"tar.zst of qcow2", packedBy(converted("qcow2", ""), ".tar.zst", "tar c $f | zstd -q > $f.tar.zst")},
 	{"OVA", packedBy(converted("vmdk", "subformat=streamOptimized"), ".ova", "echo x > a.ovf; tar cf $f.ova a.ovf $f; rm a.ovf")},
-	{"OVA with a compressed disk", packedBy(converted("vmdk", ""), ".ova", "echo x > a.ovf; gzip -k $f; tar cf $f.ova a.ovf $f.gz; rm a.ovf $f.gz")},
+	{
+		"OVA with a compressed disk",
+		packedBy(converted("vmdk", ""), ".ova", "echo x > a.ovf; gzip -k $f; tar cf $f.ova a.ovf $f.gz; rm a.ovf $f.gz"),
+	},
 }
 
 // fixedVHD makes a VHD of fixed size with the usual name.

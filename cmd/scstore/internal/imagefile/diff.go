@@ -98,14 +98,18 @@ func checkExport(ctx context.Context, c *api.Client, file *os.File, since, name 
 			return nil
 		}
 	}
-	return scstore.Hint(fmt.Errorf("the file has %d bytes, unlike %s: %w", info.Size(), since, scstore.ErrInvalid), "export the snapshot to a new file, without --since")
+	return scstore.Hint(fmt.Errorf("the file has %d bytes, unlike %s: %w", info.Size(), since, scstore.ErrInvalid),
+		"export the snapshot to a new file, without --since")
 }
 
 // exportSize returns the exact length of an export, which it begins and breaks off. In a listing, the
 // sizes of files are rounded to blocks.
 func exportSize(ctx context.Context, c *api.Client, name string) (size int64, err error) {
 	enough := errors.New("the size is known")
-	err = c.Export(ctx, api.KindVolume, name, "", func(n int64) error { size = n; return enough }, nil)
+	err = c.Export(ctx, api.KindVolume, name, "", func(n int64) error {
+		size = n
+		return enough
+	}, nil)
 	if errors.Is(err, enough) {
 		err = nil
 	}

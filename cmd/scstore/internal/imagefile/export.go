@@ -130,7 +130,8 @@ func fileError(err error) error {
 		return nil
 	}
 	if cli.IsNoSpace(err) {
-		return scstore.Hint(fmt.Errorf("write the file: %w", scstore.ErrNoSpace), "free space on the file system of the output file, or choose another path")
+		return scstore.Hint(fmt.Errorf("write the file: %w", scstore.ErrNoSpace),
+			"free space on the file system of the output file, or choose another path")
 	}
 	return fmt.Errorf("write the file: %w", err)
 }
@@ -168,7 +169,8 @@ func publishFile(tmp *os.File, file string, force bool) error {
 // exportStdout writes raw bytes, including zeros.
 func exportStdout(ctx context.Context, e *cli.Env, kind api.Kind, name string) error {
 	if e.Stdout.IsTerminal() {
-		return scstore.Hint(fmt.Errorf("export: standard output is a terminal: %w", scstore.ErrInvalid), "give a file name, or redirect the output")
+		return scstore.Hint(fmt.Errorf("export: standard output is a terminal: %w", scstore.ErrInvalid),
+			"give a file name, or redirect the output")
 	}
 	if e.JSON {
 		return scstore.Hint(fmt.Errorf("export to standard output with --json: %w", cli.ErrUsage), "export to a file, or leave out --json")

@@ -60,11 +60,13 @@ A file that refers to other files (a backing file, a separate extent) is read on
 			return e.Print(v, nil)
 		},
 	}
-	cmd.Flags().StringVar(&o.Format, "format", "", "format of the disk: "+strings.Join(qemuFormats, ", ")+" (default: detected from the content)")
+	cmd.Flags().StringVar(&o.Format, "format", "",
+		"format of the disk: "+strings.Join(qemuFormats, ", ")+" (default: detected from the content)")
 	cmd.Flags().StringVar(&o.size, "size", "", "exact size of the disk, for raw bytes from a pipe")
 	cmd.Flags().StringVar(&o.Disk, "disk", "", "the archive member to import, if the archive has several disks")
 	cmd.Flags().BoolVar(&o.External, "allow-external", false, "also read the other files that FILE refers to")
-	cmd.Flags().StringVar(&o.Beside, "beside", "", "store the image in the same consensus group as this image or volume, so that one VM can use clones of both")
+	cmd.Flags().StringVar(&o.Beside, "beside", "",
+		"store the image in the same consensus group as this image or volume, so that one VM can use clones of both")
 	return cmd
 }
 
@@ -90,9 +92,8 @@ func Import(ctx context.Context, e *cli.Env, file, name string, o Options) (v ap
 	}
 	err = e.WithClient(func(c *api.Client) (err error) {
 		p := show.NewProgress(e, "import "+name, src.sizeBytes)
-		v, err = c.ImportBeside(api.WithImportDataBytes(ctx, src.dataBytes), name, o.Beside, padded, func(ctx context.Context, out *api.StreamWriter) error {
-			return src.fill(ctx, out, p.At)
-		})
+		fill := func(ctx context.Context, out *api.StreamWriter) error { return src.fill(ctx, out, p.At) }
+		v, err = c.ImportBeside(api.WithImportDataBytes(ctx, src.dataBytes), name, o.Beside, padded, fill)
 		p.End()
 		if err != nil {
 			return err
@@ -111,7 +112,8 @@ func checkSizeFlag(e *cli.Env, text string, diskBytes int64) error {
 	}
 	n, err := flags.Size(e, "--size", text, diskfile.SectorSize)
 	if err == nil && n != diskBytes {
-		err = scstore.Hint(fmt.Errorf("--size is %d bytes, the disk has %d: %w", n, diskBytes, scstore.ErrInvalid), "leave out --size: the size is detected from the file")
+		err = scstore.Hint(fmt.Errorf("--size is %d bytes, the disk has %d: %w", n, diskBytes, scstore.ErrInvalid),
+			"leave out --size: the size is detected from the file")
 	}
 	return err
 }
@@ -125,8 +127,10 @@ func checkSize(n int64) (int64, error) {
 		return 0, scstore.Hint(fmt.Errorf("a disk of %d bytes: %w", n, scstore.ErrInvalid),
 			"the maximum disk size is %d bytes (%s)", int64(scstore.MaxVolumeBytes), show.Size(scstore.MaxVolumeBytes))
 	case n%diskfile.SectorSize != 0:
-		return 0, scstore.Hint(fmt.Errorf("%d bytes is not a multiple of %d, so the file is not a disk image: %w", n, diskfile.SectorSize, scstore.ErrInvalid),
-			"if the file is truncated, fetch it again; if only zeros are missing at its end, add them with truncate -s %%%d", diskfile.SectorSize)
+		return 0, scstore.Hint(fmt.Errorf("%d bytes is not a multiple of %d, so the file is not a disk image: %w",
+			n, diskfile.SectorSize, scstore.ErrInvalid),
+			"if the file is truncated, fetch it again; if only zeros are missing at its end, add them with truncate -s %%%d",
+			diskfile.SectorSize)
 	}
 	return (n + scstore.BlockSize - 1) / scstore.BlockSize * scstore.BlockSize, nil
 }

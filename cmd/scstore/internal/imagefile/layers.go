@@ -114,8 +114,11 @@ func (d *diskImage) check(ctx context.Context, l layer) (seen []fingerprint, err
 			return nil, fmt.Errorf("examine the file: %w", err)
 		}
 		seen = append(seen, fingerprint{"", info.Size(), info.ModTime()})
-	} else if image.File, err = add(l.path); err != nil {
-		return nil, err
+	} else {
+		image.File, err = add(l.path)
+		if err != nil {
+			return nil, err
+		}
 	}
 	if l.data != "" {
 		data, err := add(l.data)

@@ -43,5 +43,6 @@ func lockImage(f *os.File) error {
 
 // inUse is the error for an image to which a VM writes.
 func inUse() error {
-	return scstore.Hint(fmt.Errorf("another process is writing to the file: %w", scstore.ErrBusy), "stop the VM that uses the file, then import it again")
+	return scstore.Hint(fmt.Errorf("another process is writing to the file: %w", scstore.ErrBusy),
+		"stop the VM that uses the file, then import it again")
 }

@@ -56,7 +56,8 @@ func openPacked(ctx context.Context, e *cli.Env, in *input, o Options) (src *sou
 		if err != nil {
 			return nil, contextError(ctx, err)
 		}
-		if s, err = diskfile.Unpack(in.section(ctx), o.Disk); err != nil {
+		s, err = diskfile.Unpack(in.section(ctx), o.Disk)
+		if err != nil {
 			return nil, contextError(ctx, err)
 		}
 		s.SizeBytes = n
@@ -117,7 +118,8 @@ func openStream(ctx context.Context, e *cli.Env, s *diskfile.Stream, o Options) 
 				"give the exact size with --size, or write the data to a file first")
 		}
 		var err error
-		if size, _, err = flags.ParseSize(o.size, diskfile.SectorSize); err != nil {
+		size, _, err = flags.ParseSize(o.size, diskfile.SectorSize)
+		if err != nil {
 			s.Close()
 			return nil, err
 		}
@@ -180,7 +182,8 @@ func writeBlocks(w io.WriterAt, p []byte) error {
 // spoolError makes clear that the local disk caused the error.
 func spoolError(err error) error {
 	if err != nil && cli.IsNoSpace(err) {
-		return scstore.Hint(fmt.Errorf("write the temporary file: %w", scstore.ErrNoSpace), "set TMPDIR to a folder with more space, or unpack the file first")
+		return scstore.Hint(fmt.Errorf("write the temporary file: %w", scstore.ErrNoSpace),
+			"set TMPDIR to a folder with more space, or unpack the file first")
 	}
 	if err != nil {
 		return fmt.Errorf("write the temporary file: %w", err)
@@ -246,7 +249,8 @@ func checkEnd(ctx context.Context, in *diskfile.Stream, tail []byte, size int64)
 		}
 		disk, err := diskfile.Tail(tail, size)
 		if err == nil && disk != size {
-			err = scstore.Hint(fmt.Errorf("import: it is a VHD: its last %d bytes are not part of the disk: %w", diskfile.TailBytes, scstore.ErrInvalid),
+			err = scstore.Hint(fmt.Errorf("import: it is a VHD: its last %d bytes are not part of the disk: %w",
+				diskfile.TailBytes, scstore.ErrInvalid),
 				"give the size of the disk, --size %d; the bytes after it are then ignored", disk)
 		}
 		return err
@@ -255,5 +259,6 @@ func checkEnd(ctx context.Context, in *diskfile.Stream, tail []byte, size int64)
 			return nil
 		}
 	}
-	return scstore.Hint(fmt.Errorf("import: the input has more than %d bytes: %w", size, scstore.ErrInvalid), "set --size to the exact size of the disk")
+	return scstore.Hint(fmt.Errorf("import: the input has more than %d bytes: %w", size, scstore.ErrInvalid),
+		"set --size to the exact size of the disk")
 }

@@ -63,7 +63,8 @@ func openSource(ctx context.Context, e *cli.Env, file string, o Options) (src *s
 	f, err := os.Open(file)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return nil, scstore.Hint(fmt.Errorf("no such file: %w", scstore.ErrNotFound), "check the path; the file is read by this command, not by the host")
+		return nil, scstore.Hint(fmt.Errorf("no such file: %w", scstore.ErrNotFound),
+			"check the path; the file is read by this command, not by the host")
 	case err != nil:
 		return nil, fmt.Errorf("%v: %w", errors.Unwrap(err), scstore.ErrInvalid)
 	}
@@ -73,13 +74,16 @@ func openSource(ctx context.Context, e *cli.Env, file string, o Options) (src *s
 		return nil, fmt.Errorf("examine the file: %w", err)
 	}
 	if mode := info.Mode(); !mode.IsRegular() && mode&os.ModeDevice == 0 || mode&os.ModeCharDevice != 0 {
-		return nil, scstore.Hint(fmt.Errorf("it is a %s: %w", fileKind(mode), scstore.ErrInvalid), "name a disk image, a block device, or - for standard input")
+		return nil, scstore.Hint(fmt.Errorf("it is a %s: %w", fileKind(mode), scstore.ErrInvalid),
+			"name a disk image, a block device, or - for standard input")
 	}
 	in := &input{file: f, name: file}
-	if in.path, err = filepath.Abs(file); err != nil { // it begins with a slash, so it is never taken for a protocol or an option
+	in.path, err = filepath.Abs(file) // it begins with a slash, so it is never taken for a protocol or an option
+	if err != nil {
 		return nil, fmt.Errorf("find the file: %w", err)
 	}
-	if in.sizeBytes, err = f.Seek(0, io.SeekEnd); err != nil {
+	in.sizeBytes, err = f.Seek(0, io.SeekEnd)
+	if err != nil {
 		return nil, fmt.Errorf("find the size: %w", err)
 	}
 	return openFile(ctx, e, in, o)
@@ -88,7 +92,7 @@ func openSource(ctx context.Context, e *cli.Env, file string, o Options) (src *s
 // closeOnError closes a file that was only read, if there was an error.
 func closeOnError(f *os.File, err *error) {
 	if *err != nil {
-		_ = f.Close()
+		_ = f.Close() // the first error is the one to report
 	}
 }
 
@@ -198,7 +202,8 @@ func openArchive(ctx context.Context, e *cli.Env, in *input, o Options) (*source
 	}
 	e.Message("import %q of a tar archive", m.Name)
 	o.Disk = ""
-	src, err := openFile(ctx, e, &input{file: in.file, path: in.path, name: m.Name, offset: in.offset + m.Offset, sizeBytes: m.Size, depth: in.depth + 1}, o)
+	member := &input{file: in.file, path: in.path, name: m.Name, offset: in.offset + m.Offset, sizeBytes: m.Size, depth: in.depth + 1}
+	src, err := openFile(ctx, e, member, o)
 	if err != nil {
 		return nil, fmt.Errorf("%.100q in the archive: %w", m.Name, err)
 	}
@@ -252,7 +257,8 @@ func openPipe(ctx context.Context, e *cli.Env, o Options) (*source, error) {
 	s := diskfile.Plain(in)
 	if o.Format != diskfile.FormatRaw {
 		var err error
-		if s, err = diskfile.Unpack(in, o.Disk); err != nil {
+		s, err = diskfile.Unpack(in, o.Disk)
+		if err != nil {
 			cancel(nil)
 			return nil, contextError(ctx, err)
 		}
@@ -277,7 +283,11 @@ func (s *source) firstSector(ctx context.Context) (sector []byte, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	from, to := io.Pipe()
 	var filling sync.WaitGroup
-	defer func() { cancel(); _ = from.Close(); filling.Wait() }()
+	defer func() {
+		cancel()
+		_ = from.Close() // always nil
+		filling.Wait()
+	}()
 	filling.Go(func() {
 		out, err := api.NewStreamWriter(to, (s.sizeBytes+scstore.BlockSize-1)/scstore.BlockSize*scstore.BlockSize)
 		if err == nil {

@@ -115,7 +115,8 @@ func TestImport_PackedDisksComeOutWhole(t *testing.T) {
 		mkdir folder; cp disk.raw folder/root; tar czf folder.tar.gz folder; bzip2 -k disk.raw`)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	for name, o := range map[string]Options{
-		"one.ova": {}, "one.ova.xz": {}, "two.ova": {Disk: "disk-2.vmdk"}, "disk.qcow2.xz": {}, "disk.raw.bz2": {}, "disk.qcow2": {size: "2M"},
+		"one.ova": {}, "one.ova.xz": {}, "two.ova": {Disk: "disk-2.vmdk"},
+		"disk.qcow2.xz": {}, "disk.raw.bz2": {}, "disk.qcow2": {size: "2M"},
 		"folder.tar.gz": {Disk: "folder/root"},
 	} {
 		got, err := imported(t.Context(), nil, at(name), o)
@@ -126,7 +127,8 @@ func TestImport_PackedDisksComeOutWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o.size = ""; name == "disk.raw.bz2" {
+		o.size = ""
+		if name == "disk.raw.bz2" {
 			o.size = "2M"
 		}
 		got, err = imported(t.Context(), stream{bytes.NewReader(b)}, "-", o)
@@ -277,7 +279,8 @@ func TestImport_ACutDiskIsRefused(t *testing.T) {
 	}
 	cut := b[:1<<20]
 	for name, file := range map[string]string{
-		"a file": write(t, filepath.Join(dir, "cut.img"), cut), "in zstd": write(t, filepath.Join(dir, "cut.img.zst"), compressed(t, "zstd", cut)),
+		"a file":  write(t, filepath.Join(dir, "cut.img"), cut),
+		"in zstd": write(t, filepath.Join(dir, "cut.img.zst"), compressed(t, "zstd", cut)),
 	} {
 		_, err := imported(t.Context(), nil, file, Options{})
 		refused(t, name, err, scstore.ErrInvalid, "needs 2097152 bytes, but the file has only 1048576")
@@ -297,7 +300,8 @@ func TestImport_NamesOfBackingFiles(t *testing.T) {
 	over := filepath.Join(dir, "over.qcow2")
 	create := func(backing string) {
 		t.Helper()
-		if out, err := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", "-b", backing, "-F", "raw", over).CombinedOutput(); err != nil {
+		create := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", "-b", backing, "-F", "raw", over)
+		if out, err := create.CombinedOutput(); err != nil {
 			t.Fatalf("qemu-img: %v: %s", err, out)
 		}
 	}

@@ -52,15 +52,17 @@ acknowledged write is lost.`,
 			}
 			o.Binary, o.BareCommand = self, []string{self, bareLoopName}
 			if workingSet != "" {
-				if o.WorkingSetBytes, err = flags.Size(e, "--working-set", workingSet, scstore.BlockSize); err != nil {
+				o.WorkingSetBytes, err = flags.Size(e, "--working-set", workingSet, scstore.BlockSize)
+				if err != nil {
 					return err
 				}
 			}
 			if o.Dir == "" {
-				if o.Dir, err = os.MkdirTemp("", "scstore-bench-"); err != nil {
+				o.Dir, err = os.MkdirTemp("", "scstore-bench-")
+				if err != nil {
 					return fmt.Errorf("make a folder: %w", err)
 				}
-				defer func() { _ = os.RemoveAll(o.Dir) }()
+				defer func() { _ = os.RemoveAll(o.Dir) }() // the measurement is valid even if its folder stays
 			}
 			if kill {
 				return benchKill(cmd.Context(), e, o)
@@ -132,7 +134,8 @@ func benchAged(ctx context.Context, e *cli.Env, common bench.Options, a agedFlag
 	o := bench.AgedOptions{Options: common}
 	o.Progress = func(p bench.Progress) { benchProgress(e, p) }
 	if a.diskSize != "" {
-		if o.DiskBytes, err = flags.Size(e, "--disk-size", a.diskSize, 1<<20); err != nil {
+		o.DiskBytes, err = flags.Size(e, "--disk-size", a.diskSize, 1<<20)
+		if err != nil {
 			return err
 		}
 	}
@@ -141,7 +144,8 @@ func benchAged(ctx context.Context, e *cli.Env, common bench.Options, a agedFlag
 	}
 	var plot *os.File
 	if a.plot != "" { // before the run, so that a wrong path does not cost an hour
-		if plot, err = os.Create(a.plot); err != nil {
+		plot, err = os.Create(a.plot)
+		if err != nil {
 			return fmt.Errorf("--plot: %w", err)
 		}
 		defer func() { err = errors.Join(err, plot.Close()) }()

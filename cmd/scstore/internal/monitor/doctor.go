@@ -93,13 +93,14 @@ func examine(ctx context.Context, e *cli.Env, dir string, rebuild bool) (api.Rep
 		if err != nil {
 			return err
 		}
-		if report, err = c.Doctor(ctx, show); err != nil {
+		report, err = c.Doctor(ctx, show)
+		if err != nil {
 			return err
 		}
-		if mine := e.Version; status.Version != mine {
+		if status.Version != e.Version {
 			report.Findings = append(report.Findings, api.Finding{
 				Severity: api.SeverityWarning, Subject: c.Addr().String(),
-				Message: fmt.Sprintf("the host runs version %s, this program is %s", status.Version, mine),
+				Message: fmt.Sprintf("the host runs version %s, this program is %s", status.Version, e.Version),
 				Hint:    "use the same version, or restart the host",
 			})
 		}

@@ -55,15 +55,18 @@ With --json, each event is one line, so the output can be kept as a record.`,
 
 // parseSince reads the value of --since.
 func parseSince(text string, which *api.EventFilter) (err error) {
-	if which.After, err = strconv.ParseUint(text, 10, 64); err == nil {
+	which.After, err = strconv.ParseUint(text, 10, 64)
+	if err == nil {
 		return nil
 	}
-	if which.Since, err = time.Parse(time.RFC3339, text); err == nil {
+	which.Since, err = time.Parse(time.RFC3339, text)
+	if err == nil {
 		return nil
 	}
 	var ago flags.Duration
 	if ago.Set(text) != nil {
-		return scstore.Hint(fmt.Errorf("--since %q: %w", text, scstore.ErrInvalid), "write a time such as 2026-01-31T12:00:00Z, a duration such as 2h, or the number of an event")
+		return scstore.Hint(fmt.Errorf("--since %q: %w", text, scstore.ErrInvalid),
+			"write a time such as 2026-01-31T12:00:00Z, a duration such as 2h, or the number of an event")
 	}
 	which.Since = time.Now().Add(-time.Duration(ago))
 	return nil

@@ -17,7 +17,8 @@ import (
 
 // NewJob returns the command "scstore job" with its subcommands.
 func NewJob(e *cli.Env) *cobra.Command {
-	return cli.Group("job", "list, wait for and cancel long-running operations", newJobList(e), newJobInfo(e), newJobWait(e), newJobCancel(e))
+	return cli.Group("job", "list, wait for and cancel long-running operations",
+		newJobList(e), newJobInfo(e), newJobWait(e), newJobCancel(e))
 }
 
 func newJobList(e *cli.Env) *cobra.Command {
@@ -39,7 +40,8 @@ exits, except for imports and exports. Each host keeps up to 1000 finished jobs 
 			return e.Print(list, func(w io.Writer) {
 				fmt.Fprintln(w, "ID\tKIND\tABOUT\tHOST\tUSER\tBEGUN\tSTATE")
 				for _, j := range list.Jobs {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.ID, j.Kind, show.OrDash(j.About), j.Host, show.OrDash(j.Caller), j.BegunAt.Local().Format(time.RFC3339), jobState(&j))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.ID, j.Kind, show.OrDash(j.About),
+						j.Host, show.OrDash(j.Caller), j.BegunAt.Local().Format(time.RFC3339), jobState(&j))
 				}
 			})
 		}),

@@ -17,7 +17,8 @@ func printSafety(w io.Writer, s *api.Safety) {
 		return
 	}
 	if s.Undecided > 0 {
-		fmt.Fprintf(w, "no copy\t%s no second copy; to give them one: %s (--copies 1 accepts it)\n", show.Counted(s.Undecided, "volume has", "volumes have"), s.Advice)
+		fmt.Fprintf(w, "no copy\t%s no second copy; to give them one: %s (--copies 1 accepts it)\n",
+			show.Counted(s.Undecided, "volume has", "volumes have"), s.Advice)
 	}
 	for _, v := range s.Down[:min(len(s.Down), maxDownShown)] {
 		fmt.Fprintf(w, "down\t%s, because %s does not answer; if it stays so, %s\n", cli.OneLine(v.Name), v.Owner, cli.OneLine(v.Text))
@@ -45,7 +46,8 @@ func printWhatIf(ctx context.Context, e *cli.Env, c *api.Client, place string) e
 	return e.Print(list, func(w io.Writer) {
 		fmt.Fprintln(w, "NAME\tKIND\tOWNER\tIF LOST NOW")
 		for _, v := range list {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cli.OneLine(v.Name), map[bool]string{false: "volume", true: "vm"}[v.VM], v.Owner, cli.OneLine(v.Text))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cli.OneLine(v.Name),
+				map[bool]string{false: "volume", true: "vm"}[v.VM], v.Owner, cli.OneLine(v.Text))
 		}
 	})
 }

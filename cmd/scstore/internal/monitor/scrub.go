@@ -31,17 +31,20 @@ means that some damage could not be repaired.`,
 				req.Volume = args[0]
 			}
 			if rate != "" {
-				if req.BytesPerSecond, err = flags.Size(e, "--rate", rate, 1); err != nil {
+				req.BytesPerSecond, err = flags.Size(e, "--rate", rate, 1)
+				if err != nil {
 					return err
 				}
 			}
 			p := show.NewProgress(e, "scrub", 0)
 			report, err := c.Scrub(cmd.Context(), req, p.Set)
-			if p.End(); err != nil {
+			p.End()
+			if err != nil {
 				return err
 			}
 			err = e.Print(report, func(w io.Writer) {
-				fmt.Fprintf(w, "%s: repaired %d blocks, compared %s with other hosts\n", report.EndedAt.Local().Format(time.RFC3339), report.RepairedBlocks, show.Size(report.ComparedBytes))
+				fmt.Fprintf(w, "%s: repaired %d blocks, compared %s with other hosts\n",
+					report.EndedAt.Local().Format(time.RFC3339), report.RepairedBlocks, show.Size(report.ComparedBytes))
 				printReport(w, report)
 			})
 			if err == nil && report.Worst() == api.SeverityError {

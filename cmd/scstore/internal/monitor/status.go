@@ -140,8 +140,10 @@ func printStatus(w io.Writer, s api.Status) {
 		}
 	}
 	line("names", "%d volumes, %d images", s.Volumes, s.Images)
-	line("disk", "%s free of %s, including %s that are reclaimable", show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes), show.Size(s.Store.DiskTotalBytes), show.Size(s.Store.ReusableBytes))
-	line("log", "%s in %d segments, %s live, %s free for reuse", show.Size(s.Store.LogBytes), s.Store.Segments, show.Size(s.Store.LiveBytes), show.Size(s.Store.ReusableBytes))
+	line("disk", "%s free of %s, including %s that are reclaimable",
+		show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes), show.Size(s.Store.DiskTotalBytes), show.Size(s.Store.ReusableBytes))
+	line("log", "%s in %d segments, %s live, %s free for reuse",
+		show.Size(s.Store.LogBytes), s.Store.Segments, show.Size(s.Store.LiveBytes), show.Size(s.Store.ReusableBytes))
 	for _, l := range s.Lacking {
 		line("no space", "the copy of %s takes %s: free %s for it", l.Volume, show.Size(l.NeedsBytes), show.Size(l.LacksBytes))
 	}

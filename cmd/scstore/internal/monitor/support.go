@@ -61,7 +61,8 @@ func saveBundle(ctx context.Context, c *api.Client, file string) (missing []stri
 		return nil, err
 	}
 	missing, err = api.WriteBundle(ctx, c, f)
-	if err = errors.Join(err, f.Close(), context.Cause(ctx)); err != nil {
+	err = errors.Join(err, f.Close(), context.Cause(ctx))
+	if err != nil {
 		return nil, errors.Join(err, os.Remove(file))
 	}
 	return missing, nil

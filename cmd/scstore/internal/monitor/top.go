@@ -28,10 +28,13 @@ type topOrder struct {
 }
 
 var topOrders = map[string]topOrder{
-	"cpus":    {func(u api.VMUsage) float64 { return u.CPUs }, volumeUse.traffic},
-	"memory":  {func(u api.VMUsage) float64 { return float64(u.MemoryBytes) }, volumeUse.traffic},
-	"read":    {func(u api.VMUsage) float64 { return u.ReadBytesPerSecond }, func(v volumeUse) float64 { return v.ReadBytesPerSecond }},
-	"written": {func(u api.VMUsage) float64 { return u.WrittenBytesPerSecond }, func(v volumeUse) float64 { return v.WrittenBytesPerSecond }},
+	"cpus":   {func(u api.VMUsage) float64 { return u.CPUs }, volumeUse.traffic},
+	"memory": {func(u api.VMUsage) float64 { return float64(u.MemoryBytes) }, volumeUse.traffic},
+	"read":   {func(u api.VMUsage) float64 { return u.ReadBytesPerSecond }, func(v volumeUse) float64 { return v.ReadBytesPerSecond }},
+	"written": {
+		func(u api.VMUsage) float64 { return u.WrittenBytesPerSecond },
+		func(v volumeUse) float64 { return v.WrittenBytesPerSecond },
+	},
 	"latency": {func(u api.VMUsage) float64 { return u.LatencyMs }, func(v volumeUse) float64 { return v.LagSeconds }},
 	"network": {func(u api.VMUsage) float64 { return u.SentBytesPerSecond + u.ReceivedBytesPerSecond }, volumeUse.traffic},
 }
@@ -80,7 +83,8 @@ placement.`,
 				if err != nil {
 					return err
 				}
-				if u.sort(order); e.JSON {
+				u.sort(order)
+				if e.JSON {
 					err = json.NewEncoder(e.Stdout).Encode(u)
 				} else {
 					_, err = fmt.Fprintln(e.Stdout, strings.Join(u.lines(len(u.VMs)+len(u.Volumes)), "\n"))
@@ -148,7 +152,8 @@ func (u *use) sort(order string) {
 		return cmp.Or(is(a)-is(b), cmp.Compare(by.machine(b.Used()), by.machine(a.Used())), strings.Compare(a.Name, b.Name))
 	})
 	slices.SortFunc(u.Volumes, func(a, b volumeUse) int {
-		return cmp.Or(ill[a.Stalled || a.Degraded]-ill[b.Stalled || b.Degraded], cmp.Compare(by.volume(b), by.volume(a)), strings.Compare(a.Volume, b.Volume))
+		return cmp.Or(ill[a.Stalled || a.Degraded]-ill[b.Stalled || b.Degraded],
+			cmp.Compare(by.volume(b), by.volume(a)), strings.Compare(a.Volume, b.Volume))
 	})
 }
 
@@ -174,6 +179,7 @@ func printVolumeUses(w io.Writer, list []volumeUse) {
 		} else if v.Degraded {
 			problem = "a site is not in sync"
 		}
-		fmt.Fprintf(w, "%s\t%s/s\t%s/s\t%.1f s\t%s\n", v.Volume, show.Size(int64(v.ReadBytesPerSecond)), show.Size(int64(v.WrittenBytesPerSecond)), v.LagSeconds, problem)
+		fmt.Fprintf(w, "%s\t%s/s\t%s/s\t%.1f s\t%s\n",
+			v.Volume, show.Size(int64(v.ReadBytesPerSecond)), show.Size(int64(v.WrittenBytesPerSecond)), v.LagSeconds, problem)
 	}
 }

@@ -34,7 +34,8 @@ type picture struct {
 // runTopScreen shows top on a terminal, until a key or ctx ends it. It goes on while the host does not answer.
 func runTopScreen(ctx context.Context, e *cli.Env, c *api.Client, fd int, order string) (err error) {
 	var shown picture
-	if shown.use, err = measureUse(ctx, c); err != nil {
+	shown.use, err = measureUse(ctx, c)
+	if err != nil {
 		return err
 	}
 	before, err := term.MakeRaw(fd)
@@ -56,7 +57,8 @@ func runTopScreen(ctx context.Context, e *cli.Env, c *api.Client, fd int, order 
 		return key[0]
 	})
 	go feed(ctx, pictures, func() (p picture) {
-		if p.use, p.err = measureUse(ctx, c); p.err != nil {
+		p.use, p.err = measureUse(ctx, c)
+		if p.err != nil {
 			time.Sleep(watchInterval)
 		}
 		return p
@@ -105,7 +107,8 @@ func (p *picture) screen(order string, rows int) string {
 	if p.err != nil {
 		lines = []string{cli.OneLine(p.err.Error()), ""}
 	}
-	lines = append(lines, fmt.Sprintf("by %s; the first letter sorts: %s; q ends", order, strings.Join(slices.Sorted(maps.Keys(topOrders)), ", ")))
+	lines = append(lines, fmt.Sprintf("by %s; the first letter sorts: %s; q ends",
+		order, strings.Join(slices.Sorted(maps.Keys(topOrders)), ", ")))
 	for i := range lines {
 		lines[i] = strings.Map(func(r rune) rune {
 			if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) {

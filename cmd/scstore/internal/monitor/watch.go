@@ -136,7 +136,8 @@ func showState(e *cli.Env, s state, problem error, picture bool) error {
 	case e.JSON:
 		err = json.NewEncoder(e.Stdout).Encode(s)
 	case picture && problem == nil:
-		if _, err = fmt.Fprintf(e.Stdout, "%s%s\n", clearScreen, now.Format(time.TimeOnly)); err == nil {
+		_, err = fmt.Fprintf(e.Stdout, "%s%s\n", clearScreen, now.Format(time.TimeOnly))
+		if err == nil {
 			return printState(e, s)
 		}
 	case picture:
@@ -154,7 +155,8 @@ func showState(e *cli.Env, s state, problem error, picture bool) error {
 
 // stateLine describes a state in one line.
 func stateLine(s state) string {
-	text := fmt.Sprintf("%d volumes, %d images, %d connections, %s free", s.Volumes, s.Images, s.Conns, show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes))
+	text := fmt.Sprintf("%d volumes, %d images, %d connections, %s free",
+		s.Volumes, s.Images, s.Conns, show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes))
 	active, reachable := 0, 0
 	for _, h := range s.Cluster.Hosts {
 		if h.State == activeState {

@@ -67,7 +67,8 @@ reach UDP port 4789 on the hosts. Traffic between sites is always encrypted.`,
 	cmd.Flags().StringVar(&req.Subnet, "subnet", "", "IPv4 subnet of the ports, such as 10.20.0.0/24")
 	cmd.Flags().BoolVar(&req.Gateway, "gateway", false, "give the network internet access through NAT on each host")
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "allow the subnet to overlap with other networks and with the hosts' addresses")
-	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC, "transport within a site: quic (encrypted) or kernel (VXLAN, not encrypted)")
+	cmd.Flags().StringVar(&req.Overlay, "overlay", api.OverlayQUIC,
+		"transport within a site: quic (encrypted) or kernel (VXLAN, not encrypted)")
 	cmd.Flags().IntVar(&req.MTU, "mtu", 0, "MTU of the ports in bytes (default 1350, which needs a path MTU of 1460)")
 	return cmd
 }
@@ -104,8 +105,10 @@ func newNetInfo(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			e.Message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d", n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
-			if tellExit(e, n); len(n.DNS) > 0 {
+			e.Message("network %q: %s, MTU %d, service at %s, domain %s, VXLAN identifier %d",
+				n.Name, n.Subnet, n.MTU, n.Service, n.Domain, n.VNI)
+			tellExit(e, n)
+			if len(n.DNS) > 0 {
 				e.Message("its guests ask the name servers %s", strings.Join(n.DNS, ", "))
 			}
 			tellRouting(e, n)
@@ -268,7 +271,8 @@ at all other hosts if that site is down. This requires the zone's primary name s
 				return cli.UsageError(cmd, "--name, --dns-server and --dns-key must be used together")
 			}
 			if keyFile != "" {
-				if req.Key, err = userinput.TextFile(keyFile, flags.MaxKeysBytes); err != nil {
+				req.Key, err = userinput.TextFile(keyFile, flags.MaxKeysBytes)
+				if err != nil {
 					return fmt.Errorf("--dns-key: %w", err)
 				}
 			}

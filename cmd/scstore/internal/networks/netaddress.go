@@ -105,7 +105,8 @@ the address on one of the host's interfaces (ip address add), or have it routed 
 			})
 		},
 	}
-	cmd.Flags().Var(hostFlag{&e.Host, &holder}, "host", "name of the host that has the address (default: the host that receives the command); an API address works like the global --host")
+	cmd.Flags().Var(hostFlag{&e.Host, &holder}, "host",
+		"name of the host that has the address (default: the host that receives the command); an API address works like the global --host")
 	return cmd
 }
 
@@ -163,6 +164,7 @@ func printAddress(e *cli.Env, a api.Address) error {
 func printAddresses(w io.Writer, list ...api.Address) {
 	fmt.Fprintln(w, "ADDRESS\tHOST\tNETWORK\tPORT\tPROBLEM")
 	for _, a := range list {
-		fmt.Fprintf(w, "%s\t%s/%s\t%s\t%s\t%s\n", a.Address, a.Site, a.Host, show.OrDash(a.Network), show.OrDash(a.Port), show.OrDash(a.Problem))
+		fmt.Fprintf(w, "%s\t%s/%s\t%s\t%s\t%s\n",
+			a.Address, a.Site, a.Host, show.OrDash(a.Network), show.OrDash(a.Port), show.OrDash(a.Problem))
 	}
 }

@@ -37,7 +37,8 @@ counters move with it, and are reset when its host restarts.`,
 			}{list, demand}, func(w io.Writer) {
 				fmt.Fprintln(w, "NETWORK\tPORT\tSITE\tSENT\tRECEIVED")
 				for _, f := range list {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", f.Network, f.Port, show.OrDash(f.Site), show.Size(int64(f.SentBytes)), show.Size(int64(f.ReceivedBytes)))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", f.Network, f.Port, show.OrDash(f.Site),
+						show.Size(int64(f.SentBytes)), show.Size(int64(f.ReceivedBytes)))
 				}
 				printDemand(w, demand)
 			})
@@ -54,6 +55,7 @@ func printDemand(w io.Writer, list []api.Demand) {
 		if d.Peer != "" {
 			with = "machine " + d.Peer
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s/s\t%s\t%d\t%s\n", d.VM, with, show.Size(int64(d.BytesPerSecond)), show.Size(int64(d.Bytes)), d.Connections, show.Latency(d.RTTMs))
+		fmt.Fprintf(w, "%s\t%s\t%s/s\t%s\t%d\t%s\n",
+			d.VM, with, show.Size(int64(d.BytesPerSecond)), show.Size(int64(d.Bytes)), d.Connections, show.Latency(d.RTTMs))
 	}
 }

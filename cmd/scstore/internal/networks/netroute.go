@@ -50,7 +50,8 @@ func (o *routingFlags) set(cmd *cobra.Command, c *api.Client, network string) (a
 		}
 		for _, text := range list.texts {
 			to, via, both := strings.Cut(text, "=")
-			if *list.into = append(*list.into, api.Route{To: to, Via: via}); !both || to == "" {
+			*list.into = append(*list.into, api.Route{To: to, Via: via})
+			if !both || to == "" {
 				return n, cli.UsageError(cmd, "write a route as CIDR=ADDRESS, such as 10.9.0.0/16=10.20.0.5")
 			}
 		}

@@ -43,21 +43,25 @@ func findPort(ctx context.Context, c *api.Client, name string) (api.PortName, er
 	if len(found) == 0 {
 		found = cards
 	} else if err == nil && len(found) == 1 && !slices.Contains(cards, found[0]) {
-		return api.PortName{}, scstore.Hint(fmt.Errorf("%q is both a virtual machine and an unrelated port in network %q: %w", name, found[0].Network, scstore.ErrInvalid),
+		return api.PortName{}, scstore.Hint(fmt.Errorf("%q is both a virtual machine and an unrelated port in network %q: %w",
+			name, found[0].Network, scstore.ErrInvalid),
 			"write NETWORK/PORT as scstore vm info shows it, or with the id of the network")
 	}
 	switch len(found) {
 	case 0:
-		return api.PortName{}, scstore.Hint(fmt.Errorf("port %q: %w", name, scstore.ErrNotFound), "list the ports with scstore net info NETWORK")
+		return api.PortName{}, scstore.Hint(fmt.Errorf("port %q: %w", name, scstore.ErrNotFound),
+			"list the ports with scstore net info NETWORK")
 	case 1:
 		return found[0], nil
 	}
-	return api.PortName{}, scstore.Hint(fmt.Errorf("%q has ports in %d networks: %w", name, len(found), scstore.ErrInvalid), "write NETWORK/PORT, such as %s", shell.Quote(found[0].Network+"/"+found[0].Port))
+	return api.PortName{}, scstore.Hint(fmt.Errorf("%q has ports in %d networks: %w", name, len(found), scstore.ErrInvalid),
+		"write NETWORK/PORT, such as %s", shell.Quote(found[0].Network+"/"+found[0].Port))
 }
 
 func newNetRule(e *cli.Env) *cobra.Command {
 	add := newRuleChange(e, false)
-	add.Use, add.Short = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]", "add a firewall rule to a port or a group"
+	add.Use = "add PORT (--in TRAFFIC [--from CIDR] | --out TRAFFIC [--to CIDR]) [--deny]"
+	add.Short = "add a firewall rule to a port or a group"
 	add.Long = `Add a firewall rule. The firewall is stateful, so replies are always allowed. Rules move
 with their port. PORT is a port, NETWORK/PORT or a VM. TRAFFIC is tcp/443, udp/5000-5100,
 tcp, icmp, icmp/TYPE[/CODE], ip/NUMBER or all.
@@ -120,7 +124,8 @@ func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (netw
 	case len(args) == 0 && o.group == "":
 		return "", r, cli.UsageError(cmd, "name a port, or a --group")
 	case joins && r != api.NetRule{}:
-		return "", r, cli.UsageError(cmd, "a rule is for a port or for a group, not both; to add the port to the group, leave out the other flags")
+		return "", r, cli.UsageError(cmd,
+			"a rule is for a port or for a group, not both; to add the port to the group, leave out the other flags")
 	case joins:
 	case o.source != "" && r != api.NetRule{Peer: o.source}:
 		return "", r, cli.UsageError(cmd, "--source cannot be combined with flags that match connections")
@@ -140,15 +145,19 @@ func (o *ruleFlags) rule(cmd *cobra.Command, c *api.Client, args []string) (netw
 	}
 	if len(args) > 0 {
 		p, err := findPort(cmd.Context(), c, args[0])
-		if r.Port = p.Port; err == nil && cmp.Or(network, p.Network) != p.Network {
+		r.Port = p.Port
+		if err == nil && cmp.Or(network, p.Network) != p.Network {
 			err = cli.UsageError(cmd, "the group and the port are in different networks")
 		}
 		return p.Network, r, err
 	}
 	if network == "" {
 		all, err := c.Networks(cmd.Context())
-		if err != nil || len(all) != 1 {
-			return "", r, cmp.Or(err, cli.UsageError(cmd, "name the group with its network: --group NETWORK/GROUP"))
+		if err != nil {
+			return "", r, err
+		}
+		if len(all) != 1 {
+			return "", r, cli.UsageError(cmd, "name the group with its network: --group NETWORK/GROUP")
 		}
 		network = all[0].Name
 	}
@@ -211,7 +220,8 @@ func printRules(w io.Writer, networks []api.Network) {
 			case r.Opens:
 				effect = "allows, also hosts and private ranges"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, show.OrDash(r.Port), show.OrDash(r.Group), show.OrDash(r.Direction), show.OrDash(r.Traffic), show.OrDash(r.Peer), effect)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Name, show.OrDash(r.Port), show.OrDash(r.Group),
+				show.OrDash(r.Direction), show.OrDash(r.Traffic), show.OrDash(r.Peer), effect)
 		}
 	}
 }

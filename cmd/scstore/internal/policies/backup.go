@@ -20,7 +20,8 @@ import (
 // NewBackup returns the command "scstore backup" with its subcommands.
 func NewBackup(e *cli.Env) *cobra.Command {
 	return cli.Group("backup", "back up VMs and volumes to a folder or an S3 bucket, and restore them",
-		newBackupTarget(e), newBackupSet(e), newBackupUnset(e), newBackupNow(e), newBackupList(e), newBackupRestore(e), newBackupVerify(e), newBackupRemove(e))
+		newBackupTarget(e), newBackupSet(e), newBackupUnset(e), newBackupNow(e),
+		newBackupList(e), newBackupRestore(e), newBackupVerify(e), newBackupRemove(e))
 }
 
 func newBackupSet(e *cli.Env) *cobra.Command {
@@ -132,12 +133,14 @@ backup rm, or set a policy.`,
 		req.Name, req.Of = strings.Join(args, ""), of()
 		p := show.NewProgress(e, "back up "+cmp.Or(req.Name, "/"), 0)
 		out, err := c.BackUp(cmd.Context(), req, p.Set)
-		if p.End(); err != nil {
+		p.End()
+		if err != nil {
 			return err
 		} else if err := e.Print(out, func(w io.Writer) { printBackupReport(w, out) }); err != nil {
 			return err
 		}
-		if failed := slices.DeleteFunc(slices.Clone(out.Backups), func(b api.BackupOutcome) bool { return b.Failure == "" }); len(failed) > 0 {
+		failed := slices.DeleteFunc(slices.Clone(out.Backups), func(b api.BackupOutcome) bool { return b.Failure == "" })
+		if len(failed) > 0 {
 			return fmt.Errorf("%d of %d backups have failed", len(failed), len(out.Backups))
 		}
 		return nil
@@ -171,7 +174,8 @@ func backupName(name string) string {
 
 // settingsFlag declares --settings for a command that takes either it or a name, and returns a function that gives the name.
 func settingsFlag(cmd *cobra.Command) func(args []string) (string, error) {
-	settings := cmd.Flags().Bool("settings", false, "select the cluster's accounts, projects, networks and policies instead of a VM or volume")
+	settings := cmd.Flags().Bool("settings", false,
+		"select the cluster's accounts, projects, networks and policies instead of a VM or volume")
 	return func(args []string) (string, error) {
 		switch name := strings.Join(args, ""); {
 		case *settings == (name != ""):

@@ -31,7 +31,8 @@ the backups of the cluster's settings.`,
 		Args: cli.OptionalName,
 	}
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-		if q.Name = strings.Join(args, ""); q == (api.BackupQuery{}) {
+		q.Name = strings.Join(args, "")
+		if q == (api.BackupQuery{}) {
 			return showBackupStatus(cmd.Context(), e, c)
 		}
 		out, err := c.ListBackups(cmd.Context(), q)
@@ -50,10 +51,12 @@ func showBackupStatus(ctx context.Context, e *cli.Env, c *api.Client) error {
 	if err != nil {
 		return err
 	}
-	if show.Warnings(e, status.Warnings); len(status.Targets) == 0 {
+	show.Warnings(e, status.Warnings)
+	if len(status.Targets) == 0 {
 		e.Message("there is no backup target: an admin adds one with scstore backup target add")
 	} else if len(status.Subjects)+len(status.Restores) == 0 {
-		e.Message("no present VM or volume has a backup or a policy; scstore backup ls --from %s lists what that target has", status.Targets[0].Name)
+		e.Message("no present VM or volume has a backup or a policy; scstore backup ls --from %s lists what that target has",
+			status.Targets[0].Name)
 	}
 	return e.Print(status, func(w io.Writer) {
 		printBackupTargets(w, status.Targets)
@@ -82,7 +85,8 @@ func policyCells(p api.BackupPolicy) []string {
 
 func subjectCells(s api.BackupSubject) []string {
 	newest, state := "none", "waits for its first backup"
-	if s.Name = backupName(s.Name); s.NewestAt != nil {
+	s.Name = backupName(s.Name)
+	if s.NewestAt != nil {
 		newest, state = showMoment(*s.NewestAt), "has changed since"
 	}
 	switch s.State {
@@ -121,13 +125,15 @@ func printBackupSeries(w io.Writer, list []api.BackupSeries) {
 	fmt.Fprintln(w, "NAME\tKIND\tTARGET\tBACKUPS\tOLDEST\tNEWEST\tSIZE\tSTORED\tCLUSTER")
 	for _, s := range list {
 		cluster := "this"
-		if each = append(each, s.Backups...); s.OtherCluster {
+		each = append(each, s.Backups...)
+		if s.OtherCluster {
 			cluster = "other " + api.ShortClusterID(s.Cluster)
 		}
 		if s.RestoredFrom != "" && s.RestoredFrom != s.Cluster {
 			cluster += ", restored from " + api.ShortClusterID(s.RestoredFrom)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", backupName(s.Name), s.Kind, s.Target, s.Count, showMoment(s.OldestAt), showMoment(s.At), show.Size(s.SizeBytes), show.Size(s.StoredBytes), cluster)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\n", backupName(s.Name), s.Kind, s.Target, s.Count,
+			showMoment(s.OldestAt), showMoment(s.At), show.Size(s.SizeBytes), show.Size(s.StoredBytes), cluster)
 	}
 	printSection(w, "BACKUP OF\tID\tKIND\tTARGET\tCLUSTER", each, func(b api.Backup) []string {
 		return []string{showMoment(b.At), b.ID, string(b.Kind), b.Target, api.ShortClusterID(b.Cluster)}

@@ -33,9 +33,12 @@ have a policy under another name now.`,
 	}
 	name, before := settingsFlag(cmd), flags.Time(cmd, "before", "delete the backups that are older than this time")
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
-		if req.Name, err = name(args); err != nil {
+		req.Name, err = name(args)
+		if err != nil {
 			return err
-		} else if req.Before, err = before(); err != nil {
+		}
+		req.Before, err = before()
+		if err != nil {
 			return err
 		} else if req.Target == "" || !req.All && req.Before+req.ID == "" {
 			return cli.UsageError(cmd, "specify --from and one of --all, --before and --id; to remove a policy, use scstore backup unset")
@@ -69,7 +72,8 @@ func removeBackups(ctx context.Context, e *cli.Env, c *api.Client, req api.Remov
 	case out.Locked > 0:
 		return fmt.Errorf("the target's Object Lock still protects %s: %w", backups(out.Locked), scstore.ErrDenied)
 	case out.InUse > 0:
-		return scstore.Hint(fmt.Errorf("a policy or a restore still needs %s: %w", backups(out.InUse), scstore.ErrBusy), "see scstore backup ls; remove a policy with scstore backup unset")
+		return scstore.Hint(fmt.Errorf("a policy or a restore still needs %s: %w", backups(out.InUse), scstore.ErrBusy),
+			"see scstore backup ls; remove a policy with scstore backup unset")
 	}
 	return nil
 }

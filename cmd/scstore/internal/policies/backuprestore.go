@@ -49,16 +49,22 @@ lacks. On a new cluster, restore the settings first, so that tenants can find th
   scstore backup restore --settings --from nas`,
 		Args: cli.OptionalName,
 	}
-	name, of, at := settingsFlag(cmd), flags.Subject(cmd), flags.Time(cmd, "at", "use the newest backup made at or before this time, such as 09:15 or '2h ago'")
+	name := settingsFlag(cmd)
+	of := flags.Subject(cmd)
+	at := flags.Time(cmd, "at", "use the newest backup made at or before this time, such as 09:15 or '2h ago'")
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
-		if req.Name, err = name(args); err != nil {
+		req.Name, err = name(args)
+		if err != nil {
 			return err
-		} else if req.At, err = at(); err != nil {
+		}
+		req.At, err = at()
+		if err != nil {
 			return err
 		} else if req.Target == "" {
 			return cli.UsageError(cmd, "--from is missing")
 		}
-		if req.Of = of(); start {
+		req.Of = of()
+		if start {
 			req.Of = api.SubjectVM
 		}
 		return restoreBackup(cmd.Context(), e, c, req, start, wait)
@@ -81,7 +87,8 @@ func restoreBackup(ctx context.Context, e *cli.Env, c *api.Client, req api.Resto
 	if err != nil {
 		return err
 	}
-	if tellRestored(e, &out); out.DryRun || len(out.Volumes) == 0 {
+	tellRestored(e, &out)
+	if out.DryRun || len(out.Volumes) == 0 {
 		return e.Print(out, nil)
 	}
 	if start {

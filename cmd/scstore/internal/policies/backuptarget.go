@@ -32,7 +32,8 @@ const maxSecretFileBytes = 32 << 10
 var amazonRegional = regexp.MustCompile(`[.-][a-z]{2}(-[a-z]+)+-\d+\.(vpce\.)?amazonaws\.com(\.cn)?(:\d+)?/?$`)
 
 func newBackupTarget(e *cli.Env) *cobra.Command {
-	return cli.Group("target", "manage backup targets: the folders and S3 buckets that store backups", newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
+	return cli.Group("target", "manage backup targets: the folders and S3 buckets that store backups",
+		newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
 }
 
 // targetFlags are the settings of a target that can change.
@@ -47,9 +48,12 @@ func (t *targetFlags) declare(cmd *cobra.Command) {
 	f.StringVar(&t.credentials, "credentials-file", "", "file with the bucket's access keys, in the format of ~/.aws/credentials")
 	f.StringVar(&t.authority, "ca-file", "", "PEM file with the endpoint's certificate authority, if the hosts do not already trust it")
 	f.StringVar(&t.bandwidth, "bandwidth", "", "bandwidth limit of each host in bytes per second, such as 20M; 0 means no limit")
-	flags.DurationVar(f, &t.lock, "lock", "protect new backups from deletion for this long, such as 14d; requires a bucket with Object Lock")
-	flags.DurationVar(f, &t.verifyEvery, "verify-every", "time between automatic verifications of a sample; a new target has 1d, and 0 turns them off")
-	f.BoolVar(&t.readOnly, "read-only", false, "only restore from the target and never change it, as for a rehearsal; --read-only=false ends that")
+	flags.DurationVar(f, &t.lock, "lock",
+		"protect new backups from deletion for this long, such as 14d; requires a bucket with Object Lock")
+	flags.DurationVar(f, &t.verifyEvery, "verify-every",
+		"time between automatic verifications of a sample; a new target has 1d, and 0 turns them off")
+	f.BoolVar(&t.readOnly, "read-only", false,
+		"only restore from the target and never change it, as for a rehearsal; --read-only=false ends that")
 }
 
 func (t *targetFlags) read(e *cli.Env, cmd *cobra.Command) (req api.SetBackupTarget, err error) {
@@ -63,7 +67,8 @@ func (t *targetFlags) read(e *cli.Env, cmd *cobra.Command) (req api.SetBackupTar
 		req.ReadOnly = &t.readOnly
 	}
 	if cmd.Flags().Changed("bandwidth") {
-		if req.BytesPerSecond = new(int64); t.bandwidth != "0" {
+		req.BytesPerSecond = new(int64)
+		if t.bandwidth != "0" {
 			*req.BytesPerSecond, err = flags.Size(e, "--bandwidth", strings.TrimSuffix(t.bandwidth, "/s"), 1)
 		}
 	}
@@ -76,7 +81,9 @@ func (t *targetFlags) read(e *cli.Env, cmd *cobra.Command) (req api.SetBackupTar
 	text, err := userinput.TextFile(t.credentials, maxSecretFileBytes)
 	if err != nil {
 		return req, err
-	} else if req.AccessKey, req.SecretKey, err = userinput.S3Credentials(text); err != nil {
+	}
+	req.AccessKey, req.SecretKey, err = userinput.S3Credentials(text)
+	if err != nil {
 		return req, fmt.Errorf("file %q: %w", t.credentials, err)
 	}
 	return req, nil
@@ -105,9 +112,12 @@ one, s3.amazonaws.com, stands for the endpoint of the bucket's region.`,
 		Args: cli.ExactArgs("NAME", "LOCATION"),
 	}
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
-		if req.Name, req.URL = args[0], args[1]; keyFile == "" {
+		req.Name, req.URL = args[0], args[1]
+		if keyFile == "" {
 			return cli.UsageError(cmd, "--key-file is missing")
-		} else if req.SetBackupTarget, err = flags.read(e, cmd); err != nil {
+		}
+		req.SetBackupTarget, err = flags.read(e, cmd)
+		if err != nil {
 			return err
 		} else if err := completeLocation(e, &req); err != nil {
 			return err
@@ -147,7 +157,8 @@ func completeLocation(e *cli.Env, req *api.AddBackupTarget) (err error) {
 		req.Region = cmp.Or(req.Region, e.Getenv("AWS_REGION"), e.Getenv("AWS_DEFAULT_REGION"))
 	}
 	if req.AccessKey == "" {
-		if req.AccessKey, req.SecretKey = e.Getenv("AWS_ACCESS_KEY_ID"), e.Getenv("AWS_SECRET_ACCESS_KEY"); e.Getenv("AWS_SESSION_TOKEN") != "" {
+		req.AccessKey, req.SecretKey = e.Getenv("AWS_ACCESS_KEY_ID"), e.Getenv("AWS_SECRET_ACCESS_KEY")
+		if e.Getenv("AWS_SESSION_TOKEN") != "" {
 			return userinput.ErrTemporaryCredentials
 		}
 	}
@@ -162,7 +173,8 @@ func addBackupTarget(ctx context.Context, e *cli.Env, c *api.Client, req api.Add
 	req.Key = hex.EncodeToString(key)
 	t, err := c.AddBackupTarget(ctx, req)
 	// After any other error the target may know the key, so the file has to stay.
-	refused := errors.Is(err, scstore.ErrDenied) || errors.Is(err, scstore.ErrInvalid) || errors.Is(err, scstore.ErrExists) || errors.Is(err, scstore.ErrVersion)
+	refused := errors.Is(err, scstore.ErrDenied) || errors.Is(err, scstore.ErrInvalid) || errors.Is(err, scstore.ErrExists) ||
+		errors.Is(err, scstore.ErrVersion)
 	if created && refused {
 		e.Message("%s does not exist, so a new key was tried", keyFile)
 		return errors.Join(err, os.Remove(keyFile))
@@ -197,7 +209,8 @@ func readOrCreateKey(path string) (key []byte, created bool, err error) {
 		return nil, false, err
 	}
 	_, err = fmt.Fprintf(f, "# The key of scstore backups. Keep it secret, and keep a copy outside the cluster.\n%x\n", key)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err != nil {
 		return nil, false, errors.Join(err, os.Remove(path))
 	}
 	folder, err := os.Open(filepath.Dir(path))
@@ -228,7 +241,8 @@ objects. Running backups and restores continue there.`,
 			return err
 		}
 		req.Endpoint, req.Region = endpointURL(endpoint), region
-		if req.URL, err = absoluteLocation(location); err != nil {
+		req.URL, err = absoluteLocation(location)
+		if err != nil {
 			return err
 		}
 		t, err := c.SetBackupTarget(cmd.Context(), args[0], req)
@@ -274,7 +288,8 @@ func printBackupTargets(w io.Writer, list []api.BackupTarget) {
 			limit = show.Size(t.BytesPerSecond) + "/s"
 		}
 		if n := t.Traffic; n != nil {
-			if traffic = fmt.Sprintf("%s\t%s\t%d", show.Size(n.SentBytes), show.Size(n.ReceivedBytes), n.Requests()); n.Failures > 0 {
+			traffic = fmt.Sprintf("%s\t%s\t%d", show.Size(n.SentBytes), show.Size(n.ReceivedBytes), n.Requests())
+			if n.Failures > 0 {
 				traffic += fmt.Sprintf(" (%d failed)", n.Failures)
 			}
 		}

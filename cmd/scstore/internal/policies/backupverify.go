@@ -40,16 +40,19 @@ a VM boots, use scstore vm drill --from TARGET.`,
 		req.Name, req.SamplePercent = strings.Join(args, ""), &percent
 		p := show.NewProgress(e, "verify", 0)
 		out, err := c.VerifyBackups(cmd.Context(), req, p.Set)
-		if p.End(); err != nil {
+		p.End()
+		if err != nil {
 			return err
 		}
 		show.Warnings(e, out.Warnings)
 		if err := e.Print(out, func(w io.Writer) { printBackupDamage(w, out.Damage) }); err != nil {
 			return err
 		} else if out.DamagedBackups > 0 {
-			return fmt.Errorf("%d of %s may not restore completely: %w", out.DamagedBackups, show.Counted(out.Backups, "backup", "backups"), scstore.ErrCorrupt)
+			return fmt.Errorf("%d of %s may not restore completely: %w",
+				out.DamagedBackups, show.Counted(out.Backups, "backup", "backups"), scstore.ErrCorrupt)
 		}
-		e.Message("no damage in %s: their structure and %s of data were checked", show.Counted(out.Backups, "backup", "backups"), show.Size(out.ReadBytes))
+		e.Message("no damage in %s: their structure and %s of data were checked",
+			show.Counted(out.Backups, "backup", "backups"), show.Size(out.ReadBytes))
 		return nil
 	})
 	cmd.Flags().StringVar(&req.Target, "from", "", "check only this target (default: all targets)")
@@ -64,7 +67,8 @@ func printBackupDamage(w io.Writer, list []api.BackupDamage) {
 			fault = "missing"
 		}
 		fmt.Fprintf(w, "%s at target %s: object %s is %s\n", backupName(d.Name), d.Target, d.Object, fault)
-		fmt.Fprintf(w, "  it belongs to %s, from %s to %s\n", show.Counted(d.Backups, "backup", "backups"), showMoment(d.FirstAt), showMoment(d.LastAt))
+		fmt.Fprintf(w, "  it belongs to %s, from %s to %s\n",
+			show.Counted(d.Backups, "backup", "backups"), showMoment(d.FirstAt), showMoment(d.LastAt))
 		if d.Replaced {
 			fmt.Fprintln(w, "  the next backup will not need it")
 		}

@@ -17,7 +17,8 @@ import (
 
 // NewHistory returns the command "scstore history" with its subcommands.
 func NewHistory(e *cli.Env) *cobra.Command {
-	return cli.Group("history", "manage restore points and scheduled snapshots of volumes and VMs", newHistorySet(e), newHistoryList(e), newHistoryRemove(e))
+	return cli.Group("history", "manage restore points and scheduled snapshots of volumes and VMs",
+		newHistorySet(e), newHistoryList(e), newHistoryRemove(e))
 }
 
 func newHistorySet(e *cli.Env) *cobra.Command {
@@ -50,7 +51,8 @@ locked one.`,
 	of := flags.Subject(cmd)
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 		if cmd.Flags().Changed("max-size") {
-			if p.MaxBytes, err = flags.Size(e, "--max-size", size, 1); err != nil {
+			p.MaxBytes, err = flags.Size(e, "--max-size", size, 1)
+			if err != nil {
 				return err
 			}
 		}
@@ -59,7 +61,8 @@ locked one.`,
 	})
 	f := cmd.Flags()
 	flags.DurationVar(f, &keep, "keep", "how long to keep restore points, such as 12h or 7d")
-	f.StringVar(&size, "max-size", "", "space limit for the restore points of each volume or VM (default: three times its size, at least 8G)")
+	f.StringVar(&size, "max-size", "",
+		"space limit for the restore points of each volume or VM (default: three times its size, at least 8G)")
 	f.IntVar(&p.Hourly, "hourly", 0, "keep an hourly snapshot for this many hours")
 	f.IntVar(&p.Daily, "daily", 0, "keep a daily snapshot for this many days")
 	f.IntVar(&p.Weekly, "weekly", 0, "keep a weekly snapshot for this many weeks; weeks begin on Monday")
@@ -105,7 +108,8 @@ func setHistory(ctx context.Context, e *cli.Env, c *api.Client, req api.SetHisto
 		e.Message("before: %s", historyFlags(out.Previous))
 	}
 	if out.DryRun || out.ExpiringPoints+out.ExpiringSnapshots > 0 {
-		e.Message("%s and %s %s", show.Counted(out.ExpiringPoints, "restore point", "restore points"), show.Counted(out.ExpiringSnapshots, "scheduled snapshot", "scheduled snapshots"), expire)
+		e.Message("%s and %s %s", show.Counted(out.ExpiringPoints, "restore point", "restore points"),
+			show.Counted(out.ExpiringSnapshots, "scheduled snapshot", "scheduled snapshots"), expire)
 	}
 	show.Warnings(e, out.Warnings)
 	return e.Print(out, func(w io.Writer) {

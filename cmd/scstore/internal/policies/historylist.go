@@ -89,7 +89,8 @@ func printTimeline(w io.Writer, h api.History) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.At.Local().Format(show.MomentLayout), changed, strings.Join(p.Hosts, ","), bar)
 	}
-	if fmt.Fprintln(w); len(h.Snapshots) > 0 {
+	fmt.Fprintln(w)
+	if len(h.Snapshots) > 0 {
 		printScheduled(w, h.Snapshots)
 		fmt.Fprintln(w)
 	}

@@ -23,7 +23,8 @@ const limitOperand = "(VOL | FOLDER/ | --vm VM)"
 
 // NewLimit returns the command "scstore limit" with its subcommands.
 func NewLimit(e *cli.Env) *cobra.Command {
-	return cli.Group("limit", "limit the IOPS and bandwidth of volumes, VMs and folders", newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitRemove(e))
+	return cli.Group("limit", "limit the IOPS and bandwidth of volumes, VMs and folders",
+		newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitRemove(e))
 }
 
 // limitTarget declares --vm, and returns a function that makes a request of the command's operand.
@@ -61,11 +62,13 @@ apply, all of them are enforced.`,
 	target := limitTarget(cmd)
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
 		if cmd.Flags().Changed("bandwidth") {
-			if rates.BytesPerSecond, err = flags.Size(e, "--bandwidth", strings.TrimSuffix(bandwidth, "/s"), 1); err != nil {
+			rates.BytesPerSecond, err = flags.Size(e, "--bandwidth", strings.TrimSuffix(bandwidth, "/s"), 1)
+			if err != nil {
 				return err
 			}
 		}
-		if rates.BurstMs = burst.Milliseconds(); rates.BurstMs == 0 { // which the API takes for the default
+		rates.BurstMs = burst.Milliseconds()
+		if rates.BurstMs == 0 { // which the API takes for the default
 			return cli.UsageError(cmd, "--burst must be at least 100ms")
 		}
 		req := target(args[0])
@@ -186,7 +189,8 @@ func printLimits(e *cli.Env, list []api.Limit) error {
 			if l.Rates.BytesPerSecond > 0 {
 				bandwidth = show.Size(l.Rates.BytesPerSecond) + "/s"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%v\n", cli.OneLine(l.Name()), limitKind(l), iops, bandwidth, time.Duration(l.Rates.BurstMs)*time.Millisecond, l.SetBy)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%v\n",
+				cli.OneLine(l.Name()), limitKind(l), iops, bandwidth, time.Duration(l.Rates.BurstMs)*time.Millisecond, l.SetBy)
 		}
 	})
 }

@@ -16,7 +16,8 @@ import (
 
 // NewPlacement returns the command "scstore placement" with its subcommands.
 func NewPlacement(e *cli.Env) *cobra.Command {
-	return cli.Group("placement", "choose which sites keep copies of a volume", newPlacementSet(e), newPlacementGet(e), newPlacementList(e), newPlacementUnset(e))
+	return cli.Group("placement", "choose which sites keep copies of a volume",
+		newPlacementSet(e), newPlacementGet(e), newPlacementList(e), newPlacementUnset(e))
 }
 
 const placementSetHelp = `Choose the sites that keep copies of a volume. Either list the sites with --replicas, or
@@ -90,9 +91,12 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 	cmd.Flags().StringSliceVar(&p.Sites, "replicas", nil, "the sites that have copies, separated by commas")
 	cmd.Flags().StringVar(&p.Mode, "mode", "async", "replication mode: async, sync or lazy")
 	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "how a lost owner is replaced: manual or auto")
-	cmd.Flags().Var(flags.OrNever(&degrade), "degrade-after", "with --mode sync: how long a flush waits before it skips a slow site, or never (default 5s)")
-	flags.DurationVar(cmd.Flags(), &lease, "lease", "with --failover auto: how long an owner may be unreachable before it is replaced (default 20s)")
-	flags.DurationVar(cmd.Flags(), &maxLoss, "max-loss", "with --failover auto: how far behind a copy may be and still take over, at least 4s (default: no loss)")
+	cmd.Flags().Var(flags.OrNever(&degrade), "degrade-after",
+		"with --mode sync: how long a flush waits before it skips a slow site, or never (default 5s)")
+	flags.DurationVar(cmd.Flags(), &lease, "lease",
+		"with --failover auto: how long an owner may be unreachable before it is replaced (default 20s)")
+	flags.DurationVar(cmd.Flags(), &maxLoss, "max-loss",
+		"with --failover auto: how far behind a copy may be and still take over, at least 4s (default: no loss)")
 	return cmd
 }
 

@@ -60,7 +60,8 @@ func configFlags() (*pflag.FlagSet, *serveFlags) {
 func (c *config) read(flags *pflag.FlagSet) (settings, error) {
 	text, err := userinput.TextFile(c.path, maxConfigBytes)
 	if errors.Is(err, scstore.ErrNotFound) {
-		return nil, scstore.Hint(fmt.Errorf("the configuration %q: %w", c.path, scstore.ErrNotFound), "create the file with scstore setup --config %s", shell.Quote(c.path))
+		return nil, scstore.Hint(fmt.Errorf("the configuration %q: %w", c.path, scstore.ErrNotFound),
+			"create the file with scstore setup --config %s", shell.Quote(c.path))
 	} else if err != nil {
 		return nil, err
 	}
@@ -88,7 +89,8 @@ func parseConfig(text string) (settings, error) {
 	all := settings{}
 	switch {
 	case !errors.Is(err, io.EOF):
-		return nil, scstore.Hint(fmt.Errorf("%v: %w", errorOr(err, "there are several documents"), scstore.ErrInvalid), `write lines such as site: ams, and put quotes around a value such as "@FILE"`)
+		return nil, scstore.Hint(fmt.Errorf("%v: %w", errorOr(err, "there are several documents"), scstore.ErrInvalid),
+			`write lines such as site: ams, and put quotes around a value such as "@FILE"`)
 	case len(file.Content) == 0 || file.Content[0].Tag == "!!null":
 		return all, nil
 	case file.Content[0].Kind != yaml.MappingNode:
@@ -100,7 +102,8 @@ func parseConfig(text string) (settings, error) {
 		if _, twice := all[key]; twice {
 			return nil, fmt.Errorf("line %d: the key %s appears twice: %w", pair[0].Line, key, scstore.ErrInvalid)
 		}
-		if all[key], err = valuesOf(flags, key, pair[1]); err != nil {
+		all[key], err = valuesOf(flags, key, pair[1])
+		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", pair[0].Line, err)
 		}
 	}
@@ -133,7 +136,8 @@ func valuesOf(flags *pflag.FlagSet, key string, node *yaml.Node) (values []strin
 			value = plain
 		}
 		if n.Kind != yaml.ScalarNode {
-			return nil, scstore.Hint(fmt.Errorf("%s takes a plain value: %w", key, scstore.ErrInvalid), `put quotes around a value such as "[::]:7400"`)
+			return nil, scstore.Hint(fmt.Errorf("%s takes a plain value: %w", key, scstore.ErrInvalid),
+				`put quotes around a value such as "[::]:7400"`)
 		} else if n.Tag == "!!null" {
 			continue
 		}

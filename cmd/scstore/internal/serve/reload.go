@@ -55,7 +55,8 @@ func (r *runningConfig) propose() (p proposal, err error) {
 	var values *serveFlags
 	p.flags, values = configFlags()
 	*values = r.given
-	if p.values, err = r.read(p.flags); err != nil {
+	p.values, err = r.read(p.flags)
+	if err != nil {
 		return p, err
 	}
 	p.flags.VisitAll(func(f *pflag.Flag) {
@@ -71,13 +72,15 @@ func (r *runningConfig) propose() (p proposal, err error) {
 		return p, nil
 	}
 	quiet := p.flags.Lookup("quiet").Value.String() == "true" || slices.Contains(r.fixed, "quiet") && r.e.Quiet
-	if p.level, err = values.logLevel.level(quiet, r.e.Getenv); err != nil {
+	p.level, err = values.logLevel.level(quiet, r.e.Getenv)
+	if err != nil {
 		return p, err
 	}
 	if slices.Contains(r.fixed, "join") { // its file is no setting, and may be gone
 		values.join = ""
 	}
-	if p.o, err = values.withToken(&cli.Env{Getenv: r.e.Getenv, Quiet: true}); err != nil { // no messages at each status
+	p.o, err = values.withToken(&cli.Env{Getenv: r.e.Getenv, Quiet: true}) // no messages at each status
+	if err != nil {
 		return p, err
 	}
 	return p, r.verify(p.o)
@@ -124,7 +127,8 @@ func (r *runningConfig) follow(ctx context.Context, signals <-chan os.Signal, h 
 		} else if later != nil {
 			log.Warn("the configuration was read again, and some changes need a restart", "keys", strings.Join(later, ","))
 		} else {
-			log.Log(ctx, max(slog.LevelInfo, min(r.e.LogLevel.Level(), slog.LevelWarn)), "the configuration was read again", "log_level", r.e.LogLevel.Level())
+			log.Log(ctx, max(slog.LevelInfo, min(r.e.LogLevel.Level(), slog.LevelWarn)),
+				"the configuration was read again", "log_level", r.e.LogLevel.Level())
 		}
 	}
 }

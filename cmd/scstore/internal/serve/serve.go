@@ -123,7 +123,8 @@ func (s *serveFlags) define(f *pflag.FlagSet) {
 	f.StringVar(&o.Site, "site", "", `this host's site (default: the site of the join token, otherwise "default")`)
 	f.StringVar(&o.Name, "name", "", "this host's name in the cluster (default: the hostname, plus a number if the name is taken)")
 	f.StringVar(&o.Listen, "listen", "", "host:port on which to listen for other hosts (default: none; with --join :7400)")
-	f.StringArrayVar(&o.Advertise, "advertise", nil, "host:port at which other hosts reach this one; may be repeated; auto resets it to the machine's addresses")
+	f.StringArrayVar(&o.Advertise, "advertise", nil,
+		"host:port at which other hosts reach this one; may be repeated; auto resets it to the machine's addresses")
 	f.StringVar(&s.join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
 	f.BoolVar(&o.Witness, "witness", false, "make this host a witness, which counts towards the quorum but stores no volumes")
 	f.Var(flags.OrNever(&o.ScrubEvery), "scrub-every", "interval between automatic scrubs, or never (default 30d)")
@@ -136,7 +137,8 @@ func (s *serveFlags) define(f *pflag.FlagSet) {
 
 // sized returns the options of a host with the sizes that the flags name.
 func (s *serveFlags) sized(e *cli.Env) (o host.Options, err error) {
-	if o = s.o; s.mapMemory != "" {
+	o = s.o
+	if s.mapMemory != "" {
 		o.MapMemoryBytes, err = flags.Size(e, "--map-memory", s.mapMemory, scstore.BlockSize)
 	}
 	if s.scrubRate != "" && err == nil {
@@ -173,12 +175,15 @@ func (s *serveFlags) options(e *cli.Env) (host.Options, error) {
 // doorFlags adds the flags that say where clients find the host, and who may enter.
 func doorFlags(f *pflag.FlagSet, o *host.Options) {
 	f.Var(listenFlag{&o.API, &o.APITLS}, "api", "address of the API (default unix:DIR/api.sock); https://HOST:PORT adds a TLS listener")
-	f.Var(listenFlag{&o.NBD, &o.NBDTLS}, "nbd", "address of the NBD server (default unix:DIR/nbd.sock); nbds://HOST:PORT adds a TLS listener")
+	f.Var(listenFlag{&o.NBD, &o.NBDTLS}, "nbd",
+		"address of the NBD server (default unix:DIR/nbd.sock); nbds://HOST:PORT adds a TLS listener")
 	f.StringVar(&o.OpenStack, "openstack", "", "serve the OpenStack APIs on this HOST:PORT, with TLS and authentication")
-	f.StringVar(&o.TLSCert, "tls-cert", "", "PEM file with the certificate for https and nbds (default: issued by the cluster's certificate authority)")
+	f.StringVar(&o.TLSCert, "tls-cert", "",
+		"PEM file with the certificate for https and nbds (default: issued by the cluster's certificate authority)")
 	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with the private key for --tls-cert")
 	f.StringVar(&o.Mount, "mount", "", "mount all volumes and images on this folder (default: the folder set with scstore mount)")
-	f.StringVar(&o.MountNamespace, "mount-namespace", "", "mount namespace in which to mount, such as /proc/1/ns/mnt, if the host runs in a private one")
+	f.StringVar(&o.MountNamespace, "mount-namespace", "",
+		"mount namespace in which to mount, such as /proc/1/ns/mnt, if the host runs in a private one")
 	f.StringVar(&o.NBDDefault, "nbd-default", "", "export to serve to NBD clients that do not ask for one by name")
 	f.StringVar(&o.SocketMode, "socket-mode", "", "mode of the unix sockets, octal (default 0600)")
 	f.StringVar(&o.SocketGroup, "socket-group", "", "group of the unix sockets, by name or number")
@@ -191,7 +196,8 @@ func scheduleFlags(f *pflag.FlagSet, o *host.Options) {
 	f.StringVar(&o.Notices, "notices", "", "drain the host on a termination notice from aws, gcp, azure or a URL (default: off)")
 	flags.DurationVar(f, &o.NoticeTime, "notice-time", "time allowed for the drain if a termination notice has no deadline (default 30s)")
 	f.StringVar(&o.Prices, "prices", "", "file with the prices of the cluster's hosts and traffic; read again when it changes")
-	flags.DurationVar(f, &o.SchedulePeriod, "schedule-period", "time between the scheduler's checks; must be the same on all hosts (default 5m)")
+	flags.DurationVar(f, &o.SchedulePeriod, "schedule-period",
+		"time between the scheduler's checks; must be the same on all hosts (default 5m)")
 }
 
 // listenFlag is the flag for the addresses of a front end, which may have one without TLS and one with.

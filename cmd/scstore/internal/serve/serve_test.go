@@ -34,7 +34,9 @@ func TestJoinToken_IsReadAsItWasSaved(t *testing.T) {
 			t.Errorf("--join %q: %q, %v; want %q", flag, got, err, token)
 		}
 	}
-	for flag, want := range map[string]error{"@" + file + "x": scstore.ErrNotFound, "@" + writeFile(t, "blank", " \r\n"): scstore.ErrInvalid} {
+	for flag, want := range map[string]error{
+		"@" + file + "x": scstore.ErrNotFound, "@" + writeFile(t, "blank", " \r\n"): scstore.ErrInvalid,
+	} {
 		if got, err := joinToken(&cli.Env{}, flag); !errors.Is(err, want) {
 			t.Errorf("--join %q: %q, %v; want %v", flag, got, err, want)
 		}

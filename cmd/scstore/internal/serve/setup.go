@@ -76,7 +76,8 @@ func NewSetup(e *cli.Env) *cobra.Command {
 				return cli.UsageError(cmd, "the service reads "+defaultConfig+", so another --config needs --no-start")
 			}
 			if _, err := os.Stat("/run/systemd/system"); err != nil && !noStart {
-				return scstore.Hint(fmt.Errorf("systemd is not running on this machine: %w", scstore.ErrNotFound), "add --no-start, and start the host yourself")
+				return scstore.Hint(fmt.Errorf("systemd is not running on this machine: %w", scstore.ErrNotFound),
+					"add --no-start, and start the host yourself")
 			}
 			if os.Geteuid() != 0 && !noStart {
 				return scstore.Hint(fmt.Errorf("only root can start the service: %w", scstore.ErrDenied), "run the command with sudo")
@@ -107,7 +108,8 @@ func (a *answers) ask(e *cli.Env, fd int) (err error) {
 			*answer = strings.TrimSpace(*answer)
 		}
 	}
-	if one(&a.join, "To join a cluster, paste a token from scstore host token. To create a new cluster, press Enter: "); a.join == "" {
+	one(&a.join, "To join a cluster, paste a token from scstore host token. To create a new cluster, press Enter: ")
+	if a.join == "" {
 		one(&a.site, "The name of this site, such as ams or office: ")
 	}
 	one(&a.address, "The address at which other hosts reach this one. For the machine's own, press Enter: ")
@@ -125,10 +127,12 @@ func (a answers) into(s *serveFlags, file string) error {
 		o.Advertise = []string{net.JoinHostPort(strings.Trim(a.address, "[]"), cmp.Or(port, hostPort))}
 	}
 	for _, v := range []struct{ key, file, answer string }{
-		{"site", inFile.Site, o.Site}, {"name", inFile.Name, o.Name}, {"advertise", strings.Join(inFile.Advertise, ", "), strings.Join(o.Advertise, ", ")},
+		{"site", inFile.Site, o.Site}, {"name", inFile.Name, o.Name},
+		{"advertise", strings.Join(inFile.Advertise, ", "), strings.Join(o.Advertise, ", ")},
 	} {
 		if v.file != "" && v.file != v.answer {
-			return scstore.Hint(fmt.Errorf("you asked for %s, but %s sets %s: %s, which would override it at every start: %w", v.answer, file, v.key, v.file, scstore.ErrInvalid),
+			return scstore.Hint(fmt.Errorf("you asked for %s, but %s sets %s: %s, which would override it at every start: %w",
+				v.answer, file, v.key, v.file, scstore.ErrInvalid),
 				"change or remove that key, and repeat the command")
 		}
 	}
@@ -194,13 +198,17 @@ func runningHost(ctx context.Context, o host.Options, claim host.Claim) (result 
 		return result, false, nil
 	}
 	result = resultOf(s)
-	if o.Join != "" && s.Cluster.HostsKnown == 1 || cmp.Or(o.Site, result.Site) != result.Site || cmp.Or(o.Name, result.Host) != result.Host {
-		return result, true, scstore.Hint(fmt.Errorf("this machine is host %s of site %s already: %w", result.Host, result.Site, scstore.ErrExists),
-			"to start over without the existing data, stop the service, and move %s and %s away", shell.Quote(o.Dir), shell.Quote(string(claim)))
+	if o.Join != "" && s.Cluster.HostsKnown == 1 || cmp.Or(o.Site, result.Site) != result.Site ||
+		cmp.Or(o.Name, result.Host) != result.Host {
+		return result, true, scstore.Hint(fmt.Errorf("this machine is host %s of site %s already: %w",
+			result.Host, result.Site, scstore.ErrExists),
+			"to start over without the existing data, stop the service, and move %s and %s away",
+			shell.Quote(o.Dir), shell.Quote(string(claim)))
 	}
 	changes, err := host.Verify(o)
 	if err == nil && (changes.Addresses || changes.Rejoin) {
-		err = scstore.Hint(fmt.Errorf("host %s is running, and must be stopped to change its address or to join again: %w", result.Host, scstore.ErrBusy),
+		err = scstore.Hint(fmt.Errorf("host %s is running, and must be stopped to change its address or to join again: %w",
+			result.Host, scstore.ErrBusy),
 			"stop the host (systemctl stop scstore), and repeat the command; its VMs wait for their disks meanwhile")
 	}
 	return result, true, err
@@ -219,7 +227,8 @@ func prepareHost(ctx context.Context, e *cli.Env, o host.Options, conf *config) 
 	}
 	defer func() { err = errors.Join(err, h.Close()) }()
 	s, err := h.Status(ctx)
-	if result = resultOf(s); err != nil || o.Join != "" || s.Cluster.HostsKnown > 1 || result.Page == "" {
+	result = resultOf(s)
+	if err != nil || o.Join != "" || s.Cluster.HostsKnown > 1 || result.Page == "" {
 		return result, err
 	}
 	if users, err := h.Users(ctx); err != nil || len(users) > 0 {
@@ -234,7 +243,8 @@ func prepareHost(ctx context.Context, e *cli.Env, o host.Options, conf *config) 
 func startService(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--now", "scstore.service").CombinedOutput()
 	if err != nil {
-		return scstore.Hint(fmt.Errorf("start the service: %s: %w", cli.OneLine(string(out)), err), "see journalctl -u scstore; if the unit is missing, install the package or run make install")
+		return scstore.Hint(fmt.Errorf("start the service: %s: %w", cli.OneLine(string(out)), err),
+			"see journalctl -u scstore; if the unit is missing, install the package or run make install")
 	}
 	return nil
 }

@@ -34,7 +34,8 @@ func WouldFree(e *cli.Env, f *api.Freed) {
 		e.Message("it is unknown how much host %s would free: it does not answer, or runs an earlier release", host)
 	}
 	for _, host := range f.TrashHosts {
-		e.Message("host %s was the owner, and may have writes that no other host has: they would go to the trash, and keep the data there until they are removed (scstore volume ls --trash)", host)
+		e.Message("host %s was the owner, and may have writes that no other host has: they would go to the trash, "+
+			"and keep the data there until they are removed (scstore volume ls --trash)", host)
 	}
 }
 

@@ -41,7 +41,9 @@ func VMUsage(w io.Writer, list []ListedVM) {
 			fmt.Fprintf(w, "%s\t%s%s\n", vm.Name, vm.State, strings.Repeat("\t-", 7))
 			continue
 		}
-		fmt.Fprintf(w, "%s\t%s\t%.2f of %d\t%s of %s\t%s\t%s\t%.1f ms\t%s\t%s\n", vm.Name, vm.State, u.CPUs, vm.CPUs, Size(u.MemoryBytes), Size(vm.MemoryBytes),
-			rate(u.ReadBytesPerSecond), rate(u.WrittenBytesPerSecond), u.LatencyMs, rate(u.SentBytesPerSecond), rate(u.ReceivedBytesPerSecond))
+		fmt.Fprintf(w, "%s\t%s\t%.2f of %d\t%s of %s\t%s\t%s\t%.1f ms\t%s\t%s\n",
+			vm.Name, vm.State, u.CPUs, vm.CPUs, Size(u.MemoryBytes), Size(vm.MemoryBytes),
+			rate(u.ReadBytesPerSecond), rate(u.WrittenBytesPerSecond), u.LatencyMs,
+			rate(u.SentBytesPerSecond), rate(u.ReceivedBytesPerSecond))
 	}
 }

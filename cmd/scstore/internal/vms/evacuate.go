@@ -32,7 +32,8 @@ the old site running until they have finished. scstore host drain also waits for
 blocks.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if err = flags.CheckPlace(cmd, "--site", o.From); err == nil && o.To != "" {
+			err = flags.CheckPlace(cmd, "--site", o.From)
+			if err == nil && o.To != "" {
 				err = flags.CheckPlace(cmd, "--to", o.To)
 			}
 			if err == nil && o.Parallel < 1 {
@@ -80,7 +81,8 @@ func evacuate(ctx context.Context, e *cli.Env, c *api.Client, o api.Evacuate) er
 		}
 	}
 	if missing > 0 {
-		e.Message("the new hosts still fetch %s: leave %s running until scstore volume info says that it can be switched off", show.Size(missing), o.From)
+		e.Message("the new hosts still fetch %s: leave %s running until scstore volume info says that it can be switched off",
+			show.Size(missing), o.From)
 	}
 	return all.Err()
 }

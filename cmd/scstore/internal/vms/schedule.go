@@ -82,8 +82,10 @@ func printPlan(w io.Writer, list []api.Planned) {
 		if p.Wait != "" && p.Rules.Mode == "auto" {
 			reason += "; not yet: " + p.Wait
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", p.VM, p.Rules.Mode, show.OrDash(p.From), show.OrDash(p.To), show.Latency(p.NowMs), show.Latency(p.ExpectedMs), moveCost(p), reason)
-		if commands = append(commands, p.Commands...); p.Advice != "" {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", p.VM, p.Rules.Mode, show.OrDash(p.From),
+			show.OrDash(p.To), show.Latency(p.NowMs), show.Latency(p.ExpectedMs), moveCost(p), reason)
+		commands = append(commands, p.Commands...)
+		if p.Advice != "" {
 			notes = append(notes, p.VM+": "+p.Advice)
 		}
 	}
@@ -184,7 +186,8 @@ func printDecisions(w io.Writer, list []api.Decision) {
 			d.Reason += "; " + cli.OneLine(d.Error)
 		}
 		for _, m := range d.Moves {
-			fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Number, d.At.Local().Format(time.DateTime), m.VM, m.From, m.To, d.Cause, show.OrDash(d.By), d.State, cli.OneLine(d.Reason))
+			fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", d.Number, d.At.Local().Format(time.DateTime),
+				m.VM, m.From, m.To, d.Cause, show.OrDash(d.By), d.State, cli.OneLine(d.Reason))
 		}
 	}
 }

@@ -61,7 +61,8 @@ live move, a minute per restart, and any time without a host.`,
 			}{results}, func(w io.Writer) {
 				fmt.Fprintln(w, "POLICY\tROUND TRIP\tMOVES A DAY\tPRICE A DAY\tRESTARTS\tDOWN")
 				for _, r := range results {
-					fmt.Fprintf(w, "%s\t%.1f ms\t%.1f\t%.2f\t%.3g\t%.1f min\n", r.Policy, r.MeanMs, r.MovesPerDay, r.PricePerDay, r.Restarts, r.DownMinutes)
+					fmt.Fprintf(w, "%s\t%.1f ms\t%.1f\t%.2f\t%.3g\t%.1f min\n",
+						r.Policy, r.MeanMs, r.MovesPerDay, r.PricePerDay, r.Restarts, r.DownMinutes)
 				}
 			})
 		},

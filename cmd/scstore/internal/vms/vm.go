@@ -19,8 +19,10 @@ import (
 // NewVM returns the command "scstore vm" with its subcommands.
 func NewVM(e *cli.Env) *cobra.Command {
 	return cli.Group("vm", "manage virtual machines",
-		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMPause(e), newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
-		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e), flags.AtMoment(e, api.SubjectVM, newVMRollback(e)), flags.AtMoment(e, api.SubjectVM, newVMClone(e)),
+		newVMCreate(e), newVMList(e), newVMInfo(e), newVMStart(e), newVMStop(e), newVMPause(e),
+		newVMRestart(e), newVMConsole(e), newVMMigrate(e), newVMEvacuate(e), newVMRemove(e),
+		newVMSet(e), newVMAttach(e), newVMDetach(e), newVMSnapshot(e),
+		flags.AtMoment(e, api.SubjectVM, newVMRollback(e)), flags.AtMoment(e, api.SubjectVM, newVMClone(e)),
 		volumes.NewUndelete(e, api.SubjectVM), newVMDrill(e), newVMImport(e))
 }
 
@@ -36,7 +38,8 @@ func diskNames(vm api.VM) (names []string) {
 
 // outlineVM says what a VM consists of.
 func outlineVM(e *cli.Env, vm api.VM) {
-	e.Message("virtual machine %q: %d CPUs, %s of memory, disks %s", vm.Name, vm.CPUs, show.Size(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
+	e.Message("virtual machine %q: %d CPUs, %s of memory, disks %s",
+		vm.Name, vm.CPUs, show.Size(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
 }
 
 func newVMInfo(e *cli.Env) *cobra.Command {
@@ -229,7 +232,8 @@ VM.`,
 			}
 			r, err := c.RemoveVM(cmd.Context(), args[0], o)
 			if err != nil {
-				return volumes.PurgeInstead(cmd.Context(), e, c, api.FromTrash{Kind: api.SubjectVM, Name: args[0], DryRun: o.DryRun}, o.Purge, err)
+				return volumes.PurgeInstead(cmd.Context(), e, c,
+					api.FromTrash{Kind: api.SubjectVM, Name: args[0], DryRun: o.DryRun}, o.Purge, err)
 			}
 			verb := "removed"
 			if r.DryRun {

@@ -100,7 +100,8 @@ func attachConsole(ctx context.Context, e *cli.Env, c *api.Client, name string, 
 		case <-ended: // the VM's state says what follows
 		}
 		next, err := nextConsole(ctx, e, c, name)
-		if err = errors.Join(err, console.Close()); err != nil || next == nil {
+		err = errors.Join(err, console.Close())
+		if err != nil || next == nil {
 			return err
 		}
 		console = next
@@ -129,7 +130,8 @@ func nextConsole(ctx context.Context, e *cli.Env, c *api.Client, name string) (i
 				e.Message("virtual machine %q is at %s", name, vm.Host)
 				return next, nil
 			}
-			if tries++; tries == maxConsoleTries {
+			tries++
+			if tries == maxConsoleTries {
 				return nil, err
 			}
 		}

@@ -73,7 +73,8 @@ support. --restart on-failure restarts a failed VM, with an increasing delay.`,
 	f.StringVar(&o.req.UUID, "uuid", "", "the VM's UUID, which the guest sees in SMBIOS (default: random)")
 	f.IntVar(&o.req.CPUs, "cpus", 1, "number of processors")
 	f.StringVar(&o.memory, "memory", "1G", "amount of memory, such as 2G")
-	f.StringVar(&o.req.Restart, "restart", "no", "restart policy: no, on-failure, or anywhere (also restart on another host after a failover)")
+	f.StringVar(&o.req.Restart, "restart", "no",
+		"restart policy: no, on-failure, or anywhere (also restart on another host after a failover)")
 	f.StringVar(&o.kernel, "kernel", "", "file with a Linux kernel to boot")
 	f.StringVar(&o.initrd, "initrd", "", "initial RAM disk for --kernel")
 	f.StringVar(&o.req.Arguments, "append", "", "the kernel's command line")
@@ -89,19 +90,23 @@ func createAndPrint(ctx context.Context, e *cli.Env, c *api.Client, req api.Crea
 	if err != nil {
 		return err
 	}
-	if outlineVM(e, vm); vm.Restart == "anywhere" && (vm.IfLost == nil || vm.IfLost.Host.Outcome != api.OutcomeTakenOver) {
-		e.Message("another site can boot it once its disks have automatic failover: scstore placement set %s --replicas SITE,... --mode sync --failover auto", shell.Operand(vm.Disks[0].Volume))
+	outlineVM(e, vm)
+	if vm.Restart == "anywhere" && (vm.IfLost == nil || vm.IfLost.Host.Outcome != api.OutcomeTakenOver) {
+		e.Message("another site can boot it once its disks have automatic failover: "+
+			"scstore placement set %s --replicas SITE,... --mode sync --failover auto", shell.Operand(vm.Disks[0].Volume))
 	}
 	return e.Print(vm, nil)
 }
 
 // complete fills in the request from the flags and the files that they name.
 func (o *createVM) complete(e *cli.Env) (err error) {
-	if o.req.MemoryBytes, err = flags.Size(e, "--memory", o.memory, 1<<20); err != nil {
+	o.req.MemoryBytes, err = flags.Size(e, "--memory", o.memory, 1<<20)
+	if err != nil {
 		return err
 	}
 	if o.size != "" {
-		if o.req.SizeBytes, err = flags.Size(e, "--size", o.size, scstore.BlockSize); err != nil {
+		o.req.SizeBytes, err = flags.Size(e, "--size", o.size, scstore.BlockSize)
+		if err != nil {
 			return err
 		}
 	}
@@ -110,10 +115,22 @@ func (o *createVM) complete(e *cli.Env) (err error) {
 		flag, path string
 		use        func(content []byte) error
 	}{
-		{"--kernel", o.kernel, func(b []byte) error { o.req.Kernel = b; return nil }},
-		{"--initrd", o.initrd, func(b []byte) error { o.req.Initrd = b; return nil }},
-		{"--user-data", o.userData, func(b []byte) (err error) { o.req.UserData, err = userinput.UserData(b); return err }},
-		{"--ssh-key", o.sshKey, func(b []byte) (err error) { o.req.SSHKeys, err = publicKeys(o.sshKey, b); return err }},
+		{"--kernel", o.kernel, func(b []byte) error {
+			o.req.Kernel = b
+			return nil
+		}},
+		{"--initrd", o.initrd, func(b []byte) error {
+			o.req.Initrd = b
+			return nil
+		}},
+		{"--user-data", o.userData, func(b []byte) (err error) {
+			o.req.UserData, err = userinput.UserData(b)
+			return err
+		}},
+		{"--ssh-key", o.sshKey, func(b []byte) (err error) {
+			o.req.SSHKeys, err = publicKeys(o.sshKey, b)
+			return err
+		}},
 	} {
 		if file.path == "" {
 			continue
@@ -125,8 +142,10 @@ func (o *createVM) complete(e *cli.Env) (err error) {
 		if err := file.use(content); err != nil {
 			return fmt.Errorf("%s: file %q: %w", file.flag, file.path, err)
 		}
-		if total += len(content); total > api.MaxBootBytes {
-			return fmt.Errorf("kernel, initrd and configuration must not exceed %s in total: %w", show.Size(api.MaxBootBytes), scstore.ErrInvalid)
+		total += len(content)
+		if total > api.MaxBootBytes {
+			return fmt.Errorf("kernel, initrd and configuration must not exceed %s in total: %w",
+				show.Size(api.MaxBootBytes), scstore.ErrInvalid)
 		}
 	}
 	return nil

@@ -19,7 +19,8 @@ func TestVMCreate_NamesThePublicKeyBesideAPrivateOne(t *testing.T) {
 	for _, want := range []string{"ssh-keygen -y", "--ssh-key '" + key + ".pub'"} {
 		o := createVM{memory: "1G", sshKey: key}
 		err := o.complete(&cli.Env{})
-		if hint, ok := errors.AsType[*scstore.HintError](err); !ok || !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(hint.Hint, want) {
+		if hint, ok := errors.AsType[*scstore.HintError](err); !ok || !errors.Is(err, scstore.ErrInvalid) ||
+			!strings.Contains(hint.Hint, want) {
 			t.Errorf("%v, want the hint %q", err, want)
 		}
 		if o.req.SSHKeys != nil {

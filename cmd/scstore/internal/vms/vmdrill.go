@@ -42,7 +42,8 @@ drill until a later one passes. To run drills on a schedule, use scstore history
 	}
 	at := flags.At(cmd)
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) (err error) {
-		if req.At, err = at(); err != nil {
+		req.At, err = at()
+		if err != nil {
 			return err
 		} else if within < time.Second {
 			return cli.UsageError(cmd, "--within must be at least 1s")

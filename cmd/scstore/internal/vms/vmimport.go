@@ -96,12 +96,14 @@ file.`,
 func (o *importVM) read(ctx context.Context, path string) (m vmfile.Machine, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return m, scstore.Hint(fmt.Errorf("no such file: %w", scstore.ErrNotFound), "check the path; the file is read by this command, not by the host")
+		return m, scstore.Hint(fmt.Errorf("no such file: %w", scstore.ErrNotFound),
+			"check the path; the file is read by this command, not by the host")
 	} else if err != nil {
 		return m, fmt.Errorf("%v: %w", errors.Unwrap(err), scstore.ErrInvalid)
 	}
 	defer f.Close()
-	if m, err = vmfile.Read(f, o.configuration); err != nil {
+	m, err = vmfile.Read(f, o.configuration)
+	if err != nil {
 		return m, err
 	}
 	for i := range m.Disks {
@@ -137,7 +139,8 @@ func (o *importVM) override(e *cli.Env, cmd *cobra.Command, m *vmfile.Machine) e
 	m.Firmware, m.DiskBus, m.NIC = cmp.Or(s.Firmware, m.Firmware), cmp.Or(s.DiskBus, m.DiskBus), cmp.Or(s.NIC, m.NIC)
 	m.CPU, m.Machine, m.OS, m.Description = s.CPU, cmp.Or(s.Machine, m.Machine), cmp.Or(s.OS, m.OS), cmp.Or(s.Description, m.Description)
 	if given("secure-boot") {
-		if m.SecureBoot = s.SecureBoot; s.SecureBoot {
+		m.SecureBoot = s.SecureBoot
+		if s.SecureBoot {
 			m.Machine = s.Machine
 		}
 	}
@@ -196,7 +199,8 @@ func (o *importVM) check(ctx context.Context, e *cli.Env, c *api.Client, m *vmfi
 	for _, d := range m.Disks {
 		where := "give the path of the disk: --disk " + shell.Quote(d.Key+"=FILE")
 		if d.Elsewhere != "" {
-			return scstore.Hint(fmt.Errorf("its disk %s is at %q, not beside the description: %w", d.Key, d.Elsewhere, scstore.ErrInvalid), "%s", where)
+			return scstore.Hint(fmt.Errorf("its disk %s is at %q, not beside the description: %w", d.Key, d.Elsewhere, scstore.ErrInvalid),
+				"%s", where)
 		}
 		if _, err := os.Stat(d.File); err != nil {
 			return scstore.Hint(fmt.Errorf("its disk %s is not at %q: %w", d.Key, d.File, scstore.ErrNotFound), "%s", where)
@@ -211,7 +215,8 @@ func (o *importVM) check(ctx context.Context, e *cli.Env, c *api.Client, m *vmfi
 		return scstore.Hint(scstore.ErrExists, "add a different VM name after the file argument")
 	}
 	if _, err := c.Get(ctx, api.KindVolume, m.Name); err == nil {
-		return scstore.Hint(fmt.Errorf("a volume has the same name: %w", scstore.ErrExists), "add a different VM name after the file argument")
+		return scstore.Hint(fmt.Errorf("a volume has the same name: %w", scstore.ErrExists),
+			"add a different VM name after the file argument")
 	}
 	if err := o.checkDefinition(ctx, c, m); err != nil {
 		return err
@@ -265,7 +270,8 @@ func freeImageNames(ctx context.Context, e *cli.Env, c *api.Client, m *vmfile.Ma
 
 func (o *importVM) request(m *vmfile.Machine, images []string) api.CreateVM {
 	return api.CreateVM{
-		Name: m.Name, UUID: m.UUID, CPUs: m.CPUs, MemoryBytes: m.MemoryBytes, Image: images[0], MoreImages: images[1:], Networks: o.networks, VMSettings: m.VMSettings,
+		Name: m.Name, UUID: m.UUID, CPUs: m.CPUs, MemoryBytes: m.MemoryBytes, Image: images[0],
+		MoreImages: images[1:], Networks: o.networks, VMSettings: m.VMSettings,
 	}
 }
 
@@ -285,7 +291,8 @@ func (o *importVM) create(ctx context.Context, e *cli.Env, c *api.Client, m vmfi
 	beside := ""
 	for i, name := range freeImageNames(ctx, e, c, &m) {
 		d := m.Disks[i]
-		if _, err := imagefile.Import(ctx, e, d.File, name, imagefile.Options{Format: d.Format, Disk: d.Member, External: o.external, Beside: beside}); err != nil {
+		options := imagefile.Options{Format: d.Format, Disk: d.Member, External: o.external, Beside: beside}
+		if _, err := imagefile.Import(ctx, e, d.File, name, options); err != nil {
 			return vm, err
 		}
 		images, beside = append(images, name), name

@@ -28,7 +28,9 @@ var vmOrders = map[string]func(a, b show.ListedVM) int{
 	},
 }
 
-var vmStates = []api.VMState{api.VMStopped, api.VMStarting, api.VMRunning, api.VMPaused, api.VMAsleep, api.VMStopping, api.VMMoving, api.VMFailed}
+var vmStates = []api.VMState{
+	api.VMStopped, api.VMStarting, api.VMRunning, api.VMPaused, api.VMAsleep, api.VMStopping, api.VMMoving, api.VMFailed,
+}
 
 // listVMs has the flags of "vm ls".
 type listVMs struct {

@@ -70,7 +70,8 @@ you must boot it with scstore vm start.`,
 			}
 			return e.WithClient(func(c *api.Client) error {
 				if back {
-					if req.To, err = cameFrom(cmd.Context(), c, args[0]); err != nil {
+					req.To, err = cameFrom(cmd.Context(), c, args[0])
+					if err != nil {
 						return err
 					}
 				}
@@ -82,9 +83,11 @@ you must boot it with scstore vm start.`,
 	cmd.Flags().BoolVar(&back, "back", false, "move the VM back to its previous host")
 	cmd.Flags().BoolVar(&req.Cold, "cold", false, "shut the guest down, and boot it at the other host")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "with --cold: power the guest off instead of shutting it down")
-	cmd.Flags().BoolVar(&req.PostCopy, "post-copy", false, "resume the guest before all its memory has arrived; a network failure in that time crashes the guest")
+	cmd.Flags().BoolVar(&req.PostCopy, "post-copy", false,
+		"resume the guest before all its memory has arrived; a network failure in that time crashes the guest")
 	cmd.Flags().StringVar(&rate, "bandwidth", "", "bandwidth limit for the VM's memory in bytes per second, such as 10M")
-	cmd.Flags().BoolVar(&req.IgnoreAffinity, "ignore-affinity", false, "allow a destination that breaks an anti-affinity rule (vm set --apart)")
+	cmd.Flags().BoolVar(&req.IgnoreAffinity, "ignore-affinity", false,
+		"allow a destination that breaks an anti-affinity rule (vm set --apart)")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "check the destination and estimate the duration, but move nothing")
 	return cmd
 }
@@ -100,7 +103,8 @@ func cameFrom(ctx context.Context, c *api.Client, name string) (string, error) {
 			return m.From, nil
 		}
 	}
-	return "", scstore.Hint(fmt.Errorf("virtual machine %q: no host remembers its last move: %w", name, scstore.ErrNotFound), "name the site with --to")
+	return "", scstore.Hint(fmt.Errorf("virtual machine %q: no host remembers its last move: %w", name, scstore.ErrNotFound),
+		"name the site with --to")
 }
 
 func migrate(ctx context.Context, e *cli.Env, c *api.Client, name string, req api.Migrate) error {
@@ -115,7 +119,8 @@ func migrate(ctx context.Context, e *cli.Env, c *api.Client, name string, req ap
 		return e.Print(r, nil)
 	}
 	show.WarnInterrupted(e, r.Interrupted, r.DryRun)
-	if show.WarnAffinity(e, r.Warnings); r.DryRun {
+	show.WarnAffinity(e, r.Warnings)
+	if r.DryRun {
 		e.Message("virtual machine %q: %s would run it; nothing was changed", r.VM, r.To)
 	} else {
 		e.Message("virtual machine %q is at %s now", r.VM, r.To)
@@ -223,9 +228,13 @@ func printTakeover(w io.Writer, t *api.Takeover) {
 	for _, step := range []struct {
 		name string
 		at   *time.Time
-	}{{"last answer", &t.LastAnswerAt}, {"lease over", &t.LeaseOverAt}, {"disks taken", &t.TakenAt}, {"booted", t.BootedAt}, {"answers again", t.AnswersAt}} {
+	}{
+		{"last answer", &t.LastAnswerAt}, {"lease over", &t.LeaseOverAt},
+		{"disks taken", &t.TakenAt}, {"booted", t.BootedAt}, {"answers again", t.AnswersAt},
+	} {
 		if step.at != nil {
-			fmt.Fprintf(w, "  %s\t%s, after %s\n", step.name, step.at.Local().Format(time.TimeOnly), show.Milliseconds(step.at.Sub(t.LastAnswerAt).Milliseconds()))
+			fmt.Fprintf(w, "  %s\t%s, after %s\n", step.name, step.at.Local().Format(time.TimeOnly),
+				show.Milliseconds(step.at.Sub(t.LastAnswerAt).Milliseconds()))
 		}
 	}
 }

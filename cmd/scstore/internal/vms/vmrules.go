@@ -26,7 +26,8 @@ type vmRules struct {
 func (o *vmRules) declare(f *pflag.FlagSet) {
 	f.StringVar(&o.mode, "schedule", "", "scheduler mode: off, advise or auto (default advise); none inherits the folder's mode")
 	f.StringVar(&o.hours, "hours", "", "hours in which the scheduler may move the VM, in UTC, such as 22:00-06:00, or none")
-	f.IntVar(&o.priority, "priority", 0, "priority from 1 to 100 (default 50); higher priorities leave a draining host first; 0 inherits the folder's")
+	f.IntVar(&o.priority, "priority", 0,
+		"priority from 1 to 100 (default 50); higher priorities leave a draining host first; 0 inherits the folder's")
 	f.StringSliceVar(&o.near, "near", nil, "affinity: VMs that must run at the same site as this one, or none")
 	f.StringSliceVar(&o.apart, "apart", nil, "anti-affinity: VMs that must not run at the same site as this one, or none")
 	f.StringSliceVar(&o.sites, "sites", nil, "sites at which the VM may run; none removes the restriction")
@@ -51,7 +52,10 @@ func (o *vmRules) request(cmd *cobra.Command, name string) *api.SetPolicy {
 		}
 		return &names
 	}
-	req := api.SetPolicy{Mode: word("schedule", o.mode), Hours: word("hours", o.hours), Near: list("near", o.near), Apart: list("apart", o.apart), Sites: list("sites", o.sites)}
+	req := api.SetPolicy{
+		Mode: word("schedule", o.mode), Hours: word("hours", o.hours),
+		Near: list("near", o.near), Apart: list("apart", o.apart), Sites: list("sites", o.sites),
+	}
 	if given("priority") {
 		req.Priority = &o.priority
 	}
@@ -70,9 +74,11 @@ func setRules(ctx context.Context, e *cli.Env, req api.SetPolicy, alone bool) er
 			return err
 		}
 		if len(p.CopiesOutside) > 0 {
-			e.Message("the placements of %s still keep copies at other sites: change them with scstore placement set", shell.Some(p.CopiesOutside))
+			e.Message("the placements of %s still keep copies at other sites: change them with scstore placement set",
+				shell.Some(p.CopiesOutside))
 		}
-		if e.Message("rules of %s: %s", p.Name, policyText(p)); !alone {
+		e.Message("rules of %s: %s", p.Name, policyText(p))
+		if !alone {
 			return nil
 		}
 		return e.Print(p, nil)

@@ -48,14 +48,15 @@ func showScreen(e *cli.Env, cmd *cobra.Command, c *api.Client, name string, o sc
 	if err != nil {
 		return fmt.Errorf("make a folder for the socket: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer func() { _ = os.RemoveAll(dir) }() // a temporary folder that stays does no harm
 	network, address := "unix", filepath.Join(dir, "vnc.sock")
 	if o.listen != "" {
 		network, address = "tcp", "127.0.0.1:"+port
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, network, address)
 	if err != nil {
-		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrBusy), "choose another port with --listen, or use --listen 0 for any free port")
+		return scstore.Hint(fmt.Errorf("%v: %w", err, scstore.ErrBusy),
+			"choose another port with --listen, or use --listen 0 for any free port")
 	}
 	defer l.Close()
 	if err := printScreen(e, name, l.Addr()); err != nil {

@@ -34,7 +34,8 @@ func (o *vmSettings) declare(f *pflag.FlagSet) {
 	f.StringVar(&o.Firmware, "firmware", "", "bios (default) or uefi")
 	f.StringVar(&o.DiskBus, "disk-bus", "", "disk bus: virtio (default), scsi or sata")
 	f.StringVar(&o.NIC, "nic", "", "network card model: virtio (default) or e1000e")
-	f.StringVar(&o.CPU, "cpu", "", "CPU model: auto (default: the best level that all the VM's hosts support), a level such as x86-64-v3, a QEMU model, or host")
+	f.StringVar(&o.CPU, "cpu", "",
+		"CPU model: auto (default: the best level that all the VM's hosts support), a level such as x86-64-v3, a QEMU model, or host")
 	f.StringVar(&o.Machine, "machine", "", "chipset: pc (default) or q35")
 	f.StringVar(&o.OS, "os", "", "guest system: linux (default), or windows, which enables Hyper-V features and a local-time clock")
 	f.BoolVar(&o.SecureBoot, "secure-boot", false, "enable Secure Boot; implies UEFI and q35")
@@ -54,7 +55,8 @@ func (o *vmSettings) read(cmd *cobra.Command) (api.VMSettings, error) {
 	if !ordered && !o.autostart {
 		s.Autostart = 0
 	}
-	if s.Tags = trimmed(s.Tags); s.CDROM == noCD {
+	s.Tags = trimmed(s.Tags)
+	if s.CDROM == noCD {
 		s.CDROM = ""
 	}
 	return s, nil
@@ -114,12 +116,14 @@ folder by ending its name with a slash; / covers all VMs. Contradictory rules ar
 	f := cmd.Flags()
 	f.IntVar(&o.rest.CPUs, "cpus", 0, "number of processors")
 	f.StringVar(&o.memory, "memory", "", "amount of memory, such as 2G")
-	f.StringVar(&o.rest.Restart, "restart", "", "restart policy: no, on-failure, or anywhere (also restart on another host after a failover)")
+	f.StringVar(&o.rest.Restart, "restart", "",
+		"restart policy: no, on-failure, or anywhere (also restart on another host after a failover)")
 	f.StringArrayVar(&o.rest.AddNetworks, "net", nil, "connect the VM to a network; may be repeated")
 	f.StringArrayVar(&o.rest.RemoveNetworks, "rm-net", nil, "disconnect the VM from a network, and release its address")
 	f.StringSliceVar(&o.rest.RemoveTags, "rm-tag", nil, "remove a tag")
 	f.StringVar(&o.sshKey, "ssh-key", "", "file with further public keys for the guest's default user")
-	f.BoolVar(&o.rest.NewHardware, "new-hardware", false, "upgrade to the newest virtual hardware, and the best CPU model that all the VM's hosts support")
+	f.BoolVar(&o.rest.NewHardware, "new-hardware", false,
+		"upgrade to the newest virtual hardware, and the best CPU model that all the VM's hosts support")
 	o.settings.declare(f)
 	o.rules.declare(f)
 	return cmd
@@ -164,7 +168,8 @@ func keysIn(path string) (keys []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("--ssh-key: %w", err)
 	}
-	if keys, err = publicKeys(path, content); err != nil {
+	keys, err = publicKeys(path, content)
+	if err != nil {
 		return nil, fmt.Errorf("--ssh-key: file %q: %w", path, err)
 	}
 	return keys, nil

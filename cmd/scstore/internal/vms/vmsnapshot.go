@@ -68,7 +68,8 @@ and disks that were attached or detached after the snapshot stay as they are. Th
 is refused if the snapshot was removed from a disk that is still attached.`,
 		Args: cli.ExactArgs("VM@SNAP"),
 		RunE: onSnapshot(e, func(cmd *cobra.Command, c *api.Client, name, snapshot string) error {
-			r, err := c.RollbackVM(cmd.Context(), name, api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart, KeepNewer: keepNewer})
+			r, err := c.RollbackVM(cmd.Context(), name,
+				api.RollbackVM{Snapshot: snapshot, DryRun: dryRun, Restart: restart, KeepNewer: keepNewer})
 			if err != nil {
 				return err
 			}
@@ -91,7 +92,8 @@ is refused if the snapshot was removed from a disk that is still attached.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "report what would be replaced, and change nothing")
-	cmd.Flags().BoolVar(&keepNewer, "keep-newer", false, "allow a VM without a history policy to roll back past newer snapshots, which are kept")
+	cmd.Flags().BoolVar(&keepNewer, "keep-newer", false,
+		"allow a VM without a history policy to roll back past newer snapshots, which are kept")
 	cmd.Flags().BoolVar(&restart, "restart", false, "power off a running VM, and start it again after the rollback")
 	return cmd
 }
@@ -111,7 +113,8 @@ refused if the snapshot was removed from one of the disks.`,
 		RunE: onSnapshot(e, func(cmd *cobra.Command, c *api.Client, name, snapshot string) (err error) {
 			req.Name, req.From, req.Snapshot = cmd.Flags().Arg(1), name, snapshot
 			if memory != "" {
-				if req.MemoryBytes, err = flags.Size(e, "--memory", memory, 1<<20); err != nil {
+				req.MemoryBytes, err = flags.Size(e, "--memory", memory, 1<<20)
+				if err != nil {
 					return err
 				}
 			}
@@ -155,7 +158,8 @@ func removeVMSnapshot(ctx context.Context, e *cli.Env, c *api.Client, name, snap
 		}
 	}
 	if len(out.Removed) == 0 {
-		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound), "list the VM's snapshots with scstore vm info %s", shell.Operand(name))
+		return scstore.Hint(fmt.Errorf("snapshot %q: %w", name+"@"+snapshot, scstore.ErrNotFound),
+			"list the VM's snapshots with scstore vm info %s", shell.Operand(name))
 	}
 	for _, each := range slices.Backward(out.Removed) { // a snapshot without a record is listed until its first disk has lost it
 		r, err := c.Remove(ctx, api.KindVolume, each, o)

@@ -81,7 +81,9 @@ func largest(list []api.VolumeSpace, n int) []api.VolumeSpace {
 	for _, v := range list {
 		size[v.Name] = max(size[v.Name], cmp.Or(v.Use, &api.SpaceUse{}).Bytes())
 	}
-	sorted := slices.SortedStableFunc(slices.Values(list), func(a, b api.VolumeSpace) int { return cmp.Compare(size[b.Name], size[a.Name]) })
+	sorted := slices.SortedStableFunc(slices.Values(list), func(a, b api.VolumeSpace) int {
+		return cmp.Compare(size[b.Name], size[a.Name])
+	})
 	kept := map[string]bool{}
 	for _, v := range sorted[:min(n, len(sorted))] {
 		kept[v.Name] = true
@@ -245,7 +247,8 @@ func printSnapshots(w io.Writer, list []api.SnapshotSpace) {
 			clones = "yes"
 		}
 		f := s.Frees
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.Name, created, partialSize(f.Bytes, f.UnknownHosts), partialSize(f.LaterBytes, f.UnknownHosts), clones)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.Name, created,
+			partialSize(f.Bytes, f.UnknownHosts), partialSize(f.LaterBytes, f.UnknownHosts), clones)
 	}
 }
 

@@ -34,7 +34,8 @@ const (
 
 // NewLibvirt returns the command "scstore libvirt" with its subcommands.
 func NewLibvirt(e *cli.Env) *cobra.Command {
-	return cli.Group("libvirt", "use scstore volumes as disks of libvirt guests, with live migration", newLibvirtSetup(e), newLibvirtHook(e))
+	return cli.Group("libvirt", "use scstore volumes as disks of libvirt guests, with live migration",
+		newLibvirtSetup(e), newLibvirtHook(e))
 }
 
 // libvirtSetup has the flags of libvirt setup.
@@ -87,7 +88,8 @@ scstore nbd url NAME --libvirt prints the XML of a disk.`,
 			})
 		}),
 	}
-	cmd.Flags().StringVar(&o.socket, "socket", "", "path of the guests' NBD socket; must be the same on all hosts (default: the current path, or "+libvirt.DefaultSocket+")")
+	cmd.Flags().StringVar(&o.socket, "socket", "",
+		"path of the guests' NBD socket; must be the same on all hosts (default: the current path, or "+libvirt.DefaultSocket+")")
 	cmd.Flags().StringVar(&o.user, "user", "", "the user that QEMU runs as (default: from /etc/libvirt/qemu.conf)")
 	cmd.Flags().BoolVar(&o.remove, "remove", false, "remove the socket, the rule and the hook")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list what would change, and change nothing")
@@ -152,7 +154,8 @@ func setUpLibvirt(ctx context.Context, e *cli.Env, c *api.Client, o libvirtSetup
 func libvirtInstallation(ctx context.Context, e *cli.Env, c *api.Client, o libvirtSetup) (in libvirt.Installation, err error) {
 	addr, _, err := e.Target()
 	if err != nil || addr.Network != "unix" {
-		return in, scstore.Hint(fmt.Errorf("the hook needs the unix socket of this machine's host, not %s: %w", addr, scstore.ErrInvalid), "add --host %s", shell.Quote("unix:"+filepath.Join(cli.DefaultDir, cli.APISocket)))
+		return in, scstore.Hint(fmt.Errorf("the hook needs the unix socket of this machine's host, not %s: %w", addr, scstore.ErrInvalid),
+			"add --host %s", shell.Quote("unix:"+filepath.Join(cli.DefaultDir, cli.APISocket)))
 	}
 	n, err := c.NBD(ctx)
 	if err != nil || o.remove {
@@ -191,7 +194,8 @@ func newLibvirtHook(e *cli.Env) *cobra.Command {
 			if event.Operation == libvirt.OpRestore || event.Operation == libvirt.OpRelease {
 				event.ManagedSave, event.Unsaved = domain.ManagedSave(), libvirt.Unsaved(os.Getenv(libvirt.ReasonVariable))
 			}
-			if err = callHook(cmd.Context(), c, event); err == nil && event.Operation == libvirt.OpRestore {
+			err = callHook(cmd.Context(), c, event)
+			if err == nil && event.Operation == libvirt.OpRestore {
 				_, err = e.Stdout.Write(domain.Remarked(text))
 			}
 			return err
@@ -234,7 +238,8 @@ func printDiskXML(ctx context.Context, e *cli.Env, n api.NBD, x api.NBDExport, t
 		return err
 	}
 	if n.Libvirt == "" {
-		e.Message("QEMU's user may lack access to this socket, and the disk will not follow its guest: run scstore libvirt setup, and then this command again")
+		e.Message("QEMU's user may lack access to this socket, and the disk will not follow its guest: run scstore libvirt setup, " +
+			"and then this command again")
 	}
 	return show.XML(e, libvirt.WithReconnect(ctx, text))
 }

@@ -28,7 +28,9 @@ host sees all writes made before it opened the file.
 To mount for a single run of the host, use scstore serve --mount DIR.`,
 		Args: cli.ExactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withMountPoint(e, args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Mount(cmd.Context(), dir, options) })
+			return withMountPoint(e, args[0], func(c *api.Client, dir string) (api.Mount, error) {
+				return c.Mount(cmd.Context(), dir, options)
+			})
 		},
 	}
 	cmd.Flags().StringVarP(&options, "options", "o", "", "options of mount(8), as in ro,noexec (default: nosuid,nodev)")

@@ -14,7 +14,7 @@ import (
 //	mount.fuse.scstore SPEC DIR [-sfnv] [-o OPTIONS] [-t TYPE]
 const helperName = "mount."
 
-// CommandLine returns the arguments for run. A mount helper becomes scstore mount; SPEC is the
+// CommandLine returns the arguments for the root command. A mount helper becomes scstore mount; SPEC is the
 // folder of the host.
 func CommandLine(argv []string) []string {
 	if !strings.HasPrefix(filepath.Base(argv[0]), helperName) || len(argv) < 3 {

@@ -51,7 +51,9 @@ hosts then complete or cancel the move on their own; scstore volume info shows t
 				case o.cancel:
 					return cancelAnnouncements(cmd.Context(), e, c, args)
 				case o.onWrite:
-					return announce(cmd.Context(), e, c, api.Announce{Volumes: args, To: o.To, ExpiresMs: max(o.expires.Milliseconds(), 1), WaitComplete: o.WaitComplete})
+					return announce(cmd.Context(), e, c, api.Announce{
+						Volumes: args, To: o.To, ExpiresMs: max(o.expires.Milliseconds(), 1), WaitComplete: o.WaitComplete,
+					})
 				case len(args) > 1:
 					return moveUnused(cmd.Context(), e, c, args, o.Move)
 				}
@@ -65,7 +67,8 @@ hosts then complete or cancel the move on their own; scstore volume info shows t
 	cmd.Flags().BoolVar(&o.onWrite, "on-write", false, "announce the move now, and complete it on the first write at the destination")
 	cmd.Flags().BoolVar(&o.cancel, "cancel", false, "cancel an announced move")
 	o.expires = api.DefaultExpiry
-	flags.DurationVar(cmd.Flags(), &o.expires, "expires", "with --on-write, how long the announcement lasts without a client at the destination")
+	flags.DurationVar(cmd.Flags(), &o.expires, "expires",
+		"with --on-write, how long the announcement lasts without a client at the destination")
 	return cmd
 }
 
@@ -140,7 +143,8 @@ func moveUnused(ctx context.Context, e *cli.Env, c *api.Client, names []string, 
 		case errors.Is(err, scstore.ErrExists):
 			e.Message("volume %q is at %s already", name, req.To)
 		case errors.Is(err, scstore.ErrNoSpace) && len(out.Moves) > 0: // its exit code would say that nothing has changed
-			return scstore.Hint(fmt.Errorf("only %d of %d volumes have moved: %s", len(out.Moves), len(names), err.Error()), "free space on the destination host, and repeat the command")
+			return scstore.Hint(fmt.Errorf("only %d of %d volumes have moved: %s", len(out.Moves), len(names), err.Error()),
+				"free space on the destination host, and repeat the command")
 		case err != nil:
 			return err
 		default:
@@ -200,7 +204,8 @@ out are kept as the branch NAME@diverged-FENCE, which you can read, export and c
 				if err != nil {
 					return err
 				}
-				if show.WarnAffinity(e, r.Warnings); r.DryRun {
+				show.WarnAffinity(e, r.Warnings)
+				if r.DryRun {
 					e.Message("volume %q: %s would become the owner; nothing was changed", r.Volume, r.To)
 				} else {
 					e.Message("volume %q: %s is the owner now", r.Volume, r.To)
@@ -220,7 +225,8 @@ out are kept as the branch NAME@diverged-FENCE, which you can read, export and c
 	}
 	cmd.Flags().StringVar(&req.To, "to", "", "the new owner's site, or a specific host as SITE/HOST")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "report what would be lost, and change nothing")
-	cmd.Flags().BoolVar(&req.LoseEverything, "lose-everything", false, "start with an empty disk, or with the base, if no reachable host has a complete copy")
+	cmd.Flags().BoolVar(&req.LoseEverything, "lose-everything", false,
+		"start with an empty disk, or with the base, if no reachable host has a complete copy")
 	return cmd
 }
 

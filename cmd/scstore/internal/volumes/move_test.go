@@ -13,7 +13,8 @@ func TestPrintMove_DoesNotTakeSilenceForACompleteCopy(t *testing.T) {
 		"missing\tunknown\nonly at\ta1, until it is fetched\n": {Unconfirmed: true, OnlyAt: "a1"},
 	} {
 		var out strings.Builder
-		if printMove(&out, r); !strings.HasSuffix(out.String(), want) {
+		printMove(&out, r)
+		if !strings.HasSuffix(out.String(), want) {
 			t.Errorf("%+v: got %q, want it to end with %q", r, out.String(), want)
 		}
 	}

@@ -24,7 +24,8 @@ const reconnectDelay = 300
 
 // NewNBD returns the command "scstore nbd" with its subcommands.
 func NewNBD(e *cli.Env) *cobra.Command {
-	return cli.Group("nbd", "list NBD exports, print their URLs, attach them, issue client certificates", newNBDList(e), newNBDURL(e), newNBDAttach(e), newNBDCertificate(e))
+	return cli.Group("nbd", "list NBD exports, print their URLs, attach them, issue client certificates",
+		newNBDList(e), newNBDURL(e), newNBDAttach(e), newNBDCertificate(e))
 }
 
 func newNBDList(e *cli.Env) *cobra.Command {
@@ -113,10 +114,12 @@ func findExport(ctx context.Context, c *api.Client, name string) (api.NBD, api.N
 func printURL(e *cli.Env, n api.NBD, x api.NBDExport, qemu bool, folder string) error {
 	if folder != "" {
 		if n.AddressTLS == "" {
-			return scstore.Hint(fmt.Errorf("the host has no NBD address with TLS: %w", scstore.ErrNotFound), "%s", shell.Host().RestartWith("nbd", "nbds://HOST:PORT"))
+			return scstore.Hint(fmt.Errorf("the host has no NBD address with TLS: %w", scstore.ErrNotFound),
+				"%s", shell.Host().RestartWith("nbd", "nbds://HOST:PORT"))
 		}
 		var err error
-		if folder, err = filepath.Abs(folder); err != nil {
+		folder, err = filepath.Abs(folder)
+		if err != nil {
 			return fmt.Errorf("--tls %q: %w", folder, err)
 		}
 		escaped := strings.ReplaceAll(url.QueryEscape(folder), "+", "%20") // a plus sign stands for itself there

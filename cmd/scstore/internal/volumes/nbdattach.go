@@ -35,7 +35,8 @@ If the volume moves to another host, all requests to the device fail from then o
 			}
 			// The host has to see this process, to keep it from a volume that has changed without it.
 			if addr, _, _ := e.Target(); addr.Network != "unix" || !strings.HasPrefix(n.Address, "unix:") {
-				return scstore.Hint(fmt.Errorf("attach %q: this needs the host's unix sockets: %w", x.Name, scstore.ErrInvalid), "run the command on the host's machine, or use nbd-client")
+				return scstore.Hint(fmt.Errorf("attach %q: this needs the host's unix sockets: %w", x.Name, scstore.ErrInvalid),
+					"run the command on the host's machine, or use nbd-client")
 			}
 			d, err := kernel.Attach(cmd.Context(), x.URL, args[1], connections)
 			if err != nil {

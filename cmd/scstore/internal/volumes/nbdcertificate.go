@@ -55,7 +55,8 @@ func writeCertificate(dir string, cert api.Certificate, key []byte) error {
 		err = readErr
 	}
 	if err == nil && readErr == nil && !bytes.Equal(old, []byte(cert.Authority)) {
-		return scstore.Hint(fmt.Errorf("folder %q has a certificate from another certificate authority: %w", dir, scstore.ErrExists), "choose another folder")
+		return scstore.Hint(fmt.Errorf("folder %q has a certificate from another certificate authority: %w", dir, scstore.ErrExists),
+			"choose another folder")
 	}
 	for _, file := range []struct {
 		name    string

@@ -49,7 +49,8 @@ func printRemoved(w io.Writer, list []api.Removed) {
 		if r.Promised {
 			promised = "yes"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%.*s\t%s\t%s\t%s\t%s\n", r.Name, r.Kind, shortID, r.ID, show.Size(r.SizeBytes), show.Time(r.RemovedAt), show.Time(r.Until), promised)
+		fmt.Fprintf(w, "%s\t%s\t%.*s\t%s\t%s\t%s\t%s\n",
+			r.Name, r.Kind, shortID, r.ID, show.Size(r.SizeBytes), show.Time(r.RemovedAt), show.Time(r.Until), promised)
 	}
 }
 
@@ -73,7 +74,8 @@ volume or VM of the same name outside the trash is not affected.`,
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 		req.Name, req.Kind = args[0], cmp.Or(of(), api.SubjectVM)
 		err := purgeRemoved(cmd.Context(), e, c, req)
-		if req.Kind = api.SubjectVolume; of() == "" && errors.Is(err, scstore.ErrNotFound) {
+		req.Kind = api.SubjectVolume
+		if of() == "" && errors.Is(err, scstore.ErrNotFound) {
 			return purgeRemoved(cmd.Context(), e, c, req)
 		}
 		return err
@@ -126,8 +128,10 @@ lists the removed volumes.`,
 			if out.DryRun {
 				verb = "would bring back"
 			}
-			if e.Message("%s %s %q, which was removed at %s", verb, kind, out.Name, show.Time(out.Removed.RemovedAt)); kind == api.SubjectVM {
-				e.Message("with the volumes: %s; start it with scstore vm start %s", show.OrDash(strings.Join(out.Volumes, ", ")), shell.Operand(out.Name))
+			e.Message("%s %s %q, which was removed at %s", verb, kind, out.Name, show.Time(out.Removed.RemovedAt))
+			if kind == api.SubjectVM {
+				e.Message("with the volumes: %s; start it with scstore vm start %s",
+					show.OrDash(strings.Join(out.Volumes, ", ")), shell.Operand(out.Name))
 			}
 			show.Warnings(e, out.Warnings)
 			return e.Print(out, nil)

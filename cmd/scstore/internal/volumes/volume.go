@@ -22,9 +22,11 @@ import (
 // NewVolume returns the command "scstore volume" with its subcommands.
 func NewVolume(e *cli.Env) *cobra.Command {
 	return cli.Group("volume", "manage volumes: writable disks",
-		newVolumeCreate(e), newList(e, api.KindVolume), newInfo(e, api.KindVolume), newRename(e, api.KindVolume), newResize(e), newRemove(e, api.KindVolume), NewUndelete(e, api.SubjectVolume),
+		newVolumeCreate(e), newList(e, api.KindVolume), newInfo(e, api.KindVolume), newRename(e, api.KindVolume),
+		newResize(e), newRemove(e, api.KindVolume), NewUndelete(e, api.SubjectVolume),
 		flags.AtMoment(e, api.SubjectVolume, imagefile.NewExport(e, api.KindVolume)),
-		newSnapshot(e), flags.AtMoment(e, api.SubjectVolume, newClone(e)), flags.AtMoment(e, api.SubjectVolume, newRollback(e)), newFlatten(e), imagefile.NewDiff(e), newMove(e), newPromote(e))
+		newSnapshot(e), flags.AtMoment(e, api.SubjectVolume, newClone(e)),
+		flags.AtMoment(e, api.SubjectVolume, newRollback(e)), newFlatten(e), imagefile.NewDiff(e), newMove(e), newPromote(e))
 }
 
 func newVolumeCreate(e *cli.Env) *cobra.Command {
@@ -220,7 +222,8 @@ func listTrash(ctx context.Context, e *cli.Env, c *api.Client) error {
 			if v.CreatedAt != nil {
 				kept = v.CreatedAt.Local().Format(time.RFC3339)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", v.Name, show.OrDash(v.Former), show.Size(v.SizeBytes), show.DataSize(v.DataBytes), kept, strings.Join(v.Hosts, ", "))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
+				v.Name, show.OrDash(v.Former), show.Size(v.SizeBytes), show.DataSize(v.DataBytes), kept, strings.Join(v.Hosts, ", "))
 		}
 	})
 }
@@ -236,7 +239,8 @@ func printList(w io.Writer, kind api.Kind, list []api.Volume) {
 	}
 	fmt.Fprintln(w, "NAME\tSIZE\tDATA\tSTORED\tBASE\tCONNECTIONS\tOWNER"+heading)
 	for _, v := range list {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s%s\n", v.Name, show.Size(v.SizeBytes), show.DataSize(v.DataBytes), show.DataSize(v.StoredBytes), show.OrDash(v.Base), v.Connections, ownerOf(v), cell(v))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s%s\n", v.Name, show.Size(v.SizeBytes), show.DataSize(v.DataBytes),
+			show.DataSize(v.StoredBytes), show.OrDash(v.Base), v.Connections, ownerOf(v), cell(v))
 		if v.Where == nil {
 			continue
 		}
@@ -273,7 +277,8 @@ func printInfo(w io.Writer, v api.Volume, here api.Space) {
 	counted := len(here.Volumes) > 0 && here.Volumes[0].ID == v.ID && here.Volumes[0].Use != nil
 	if counted {
 		u := here.Volumes[0].Use
-		line("stored", "%s at this host: %s live, %s for snapshots, %s for copies and readers", show.Size(u.Bytes()), show.Size(u.LiveBytes), show.Size(u.SnapshotBytes), show.Size(u.HeldBytes))
+		line("stored", "%s at this host: %s live, %s for snapshots, %s for copies and readers",
+			show.Size(u.Bytes()), show.Size(u.LiveBytes), show.Size(u.SnapshotBytes), show.Size(u.HeldBytes))
 		if u.HistoryBytes > 0 {
 			line("history", "restore points keep the other %s", show.Size(u.HistoryBytes))
 		}
@@ -286,7 +291,8 @@ func printInfo(w io.Writer, v api.Volume, here api.Space) {
 	}
 	for _, snap := range v.Snapshots {
 		more := ""
-		if i := slices.IndexFunc(here.Snapshots, func(s api.SnapshotSpace) bool { return s.Name == v.Name+"@"+snap.Name }); len(snap.Clones) > 0 {
+		i := slices.IndexFunc(here.Snapshots, func(s api.SnapshotSpace) bool { return s.Name == v.Name+"@"+snap.Name })
+		if len(snap.Clones) > 0 {
 			more = ", cloned as " + strings.Join(snap.Clones, ", ")
 		} else if counted && i >= 0 {
 			more = ", its removal frees " + show.Size(here.Snapshots[i].Frees.Bytes+here.Snapshots[i].Frees.LaterBytes) + " here"
@@ -345,7 +351,8 @@ NBD connections.`, kind),
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.Remove(cmd.Context(), kind, args[0], o)
 			if err != nil {
-				return PurgeInstead(cmd.Context(), e, c, api.FromTrash{Kind: api.SubjectVolume, Name: args[0], DryRun: o.DryRun}, o.Purge, err)
+				return PurgeInstead(cmd.Context(), e, c,
+					api.FromTrash{Kind: api.SubjectVolume, Name: args[0], DryRun: o.DryRun}, o.Purge, err)
 			}
 			verb := "removed"
 			if r.DryRun {
@@ -364,11 +371,13 @@ NBD connections.`, kind),
 				e.Message("the data of its base %q stay", r.Volume.Base)
 			}
 			for _, whole := range r.PartOf {
-				e.Message("warning: the virtual machine's snapshot %q is incomplete without it; scstore vm rm %s removes all of its parts", whole, shell.Operand(whole))
+				e.Message("warning: the virtual machine's snapshot %q is incomplete without it; scstore vm rm %s removes all of its parts",
+					whole, shell.Operand(whole))
 			}
 			show.WarnInterrupted(e, r.Interrupted, r.DryRun)
 			if hosts := r.Volume.UsersUnknownAt; len(hosts) > 0 {
-				e.Message("warning: %s did not answer; a reader there keeps the data that its host has until it closes them", strings.Join(hosts, ", "))
+				e.Message("warning: %s did not answer; a reader there keeps the data that its host has until it closes them",
+					strings.Join(hosts, ", "))
 			}
 			if r.ClosedConns > 0 && !r.DryRun {
 				e.Message("NBD connections closed: %d", r.ClosedConns)
@@ -420,5 +429,6 @@ virtual machine that uses the volume must be stopped first, even with --force.`,
 // NewImage returns the command "scstore image" with its subcommands.
 func NewImage(e *cli.Env) *cobra.Command {
 	return cli.Group("image", "manage images: read-only disks that volumes are cloned from",
-		imagefile.NewImport(e), imagefile.NewExport(e, api.KindImage), newList(e, api.KindImage), newInfo(e, api.KindImage), newRename(e, api.KindImage), newRemove(e, api.KindImage))
+		imagefile.NewImport(e), imagefile.NewExport(e, api.KindImage), newList(e, api.KindImage),
+		newInfo(e, api.KindImage), newRename(e, api.KindImage), newRemove(e, api.KindImage))
 }

@@ -32,7 +32,8 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 	}
 	for _, c := range w.Copies {
 		if r := c.Received; r != nil {
-			line("received", "%s at %s; saved %s by holes, %s by lineage, %s by digest, %s by compression", show.Size(r.Bytes), hostAt(c.Site, c.Host),
+			line("received", "%s at %s; saved %s by holes, %s by lineage, %s by digest, %s by compression",
+				show.Size(r.Bytes), hostAt(c.Site, c.Host),
 				show.Size(r.SavedByHoles), show.Size(r.SavedByLineage), show.Size(r.SavedByDigest), show.Size(r.SavedByCompression))
 		}
 	}
