@@ -13,6 +13,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster/clusterfile"
 )
 
 const (
@@ -29,7 +30,7 @@ const (
 // empty for a host without a port: none was requested, and it joins no cluster. Errors:
 // those of ExplainListen; ErrInvalid for --advertise without a port.
 func (c *Cluster) socket(ctx context.Context) (net.PacketConn, string, error) {
-	listen := cmp.Or(c.o.Listen, c.file.get().Listen)
+	listen := cmp.Or(c.o.Listen, c.file.Get().Listen)
 	if listen == "" && (c.o.Join != "" || c.o.OpenPort) {
 		listen = DefaultListen
 	}
@@ -63,7 +64,7 @@ func anyHost(listen string) bool {
 // findable returns the addresses at which others find this host: those in the options, else
 // those from earlier options, else those that addresses finds. fixed reports that a user
 // chose them. to has addresses of other hosts, in addition to those in p.
-func (c *Cluster) findable(listen string, local net.Addr, p *place, to []string) (list []string, fixed bool) {
+func (c *Cluster) findable(listen string, local net.Addr, p *clusterfile.Content, to []string) (list []string, fixed bool) {
 	auto := slices.Equal(c.o.Advertise, []string{AdvertiseAuto})
 	switch {
 	case len(c.o.Advertise) > 0 && !auto:

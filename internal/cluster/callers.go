@@ -20,7 +20,7 @@ type half = [8]byte
 func halfOf(id [16]byte) half { return half(id[8:]) }
 
 // newClient returns the id of a new session of a host.
-func newClient(disk meta.DiskID) (client meta.ClientID) {
+func newClient(disk meta.HostID) (client meta.ClientID) {
 	rand.Read(client[:8])
 	if d, err := disk.Store(); err == nil {
 		copy(client[8:], d[8:])

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster/clusterfile"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -26,10 +28,10 @@ type Finding struct {
 // copy, the keys, the log. store is the id of the folder's store. read is called with the
 // state of each group, as far as the log is readable.
 func Check(ctx context.Context, dir string, store scstore.StoreID, read func(meta.GroupID, *meta.State)) (findings []Finding) {
-	var now place
+	var now clusterfile.Content
 	var lost []Finding
-	for _, name := range placeNames {
-		p, err := readPlace(dir, name, store)
+	for _, name := range clusterfile.Names() {
+		p, err := clusterfile.Read(dir, name, store)
 		switch {
 		case err == nil && p.Number > now.Number:
 			now = p
@@ -47,7 +49,7 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 		}
 		findings = append(findings, f)
 	}
-	if now.Format == 0 || now.Stage != stageMember {
+	if now.Format == 0 || now.Stage != clusterfile.StageMember {
 		return findings
 	}
 	keys := filepath.Join(dir, keysName)
@@ -62,7 +64,7 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 		findings = append(findings, Finding{Path: keys, Err: err})
 	}
 	raft := filepath.Join(dir, raftName)
-	err = consensus.Check(ctx, raft, scstore.ClusterID(now.Cluster), store, now.replicas(), read)
+	err = consensus.Check(ctx, raft, scstore.ClusterID(now.Cluster), store, now.Replicas(), read)
 	if err != nil {
 		findings = append(findings, Finding{Path: raft, Err: err})
 	}
@@ -71,10 +73,25 @@ func Check(ctx context.Context, dir string, store scstore.StoreID, read func(met
 
 // ReadLog reads the entries of the log in a folder that the caller has locked. Errors: ErrCorrupt, ErrVersion.
 func ReadLog(ctx context.Context, dir string, store scstore.StoreID) ([]consensus.GroupLog, error) {
-	file, err := openPlace(dir, store, slog.New(slog.DiscardHandler))
+	file, err := clusterfile.Open(dir, store, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err
 	}
-	p := file.get()
-	return consensus.ReadLog(ctx, filepath.Join(dir, raftName), scstore.ClusterID(p.Cluster), store, p.replicas())
+	p := file.Get()
+	return consensus.ReadLog(ctx, filepath.Join(dir, raftName), scstore.ClusterID(p.Cluster), store, p.Replicas())
+}
+
+// Exists reports whether the folder has any of the files of a cluster's member, even if it
+// did not finish joining.
+func Exists(dir string) (bool, error) {
+	for _, name := range []string{clusterfile.Name, clusterfile.CopyName, filepath.Join(keysName, authority.HostFile), raftName} {
+		_, err := os.Stat(filepath.Join(dir, name))
+		switch {
+		case err == nil:
+			return true, nil
+		case !errors.Is(err, fs.ErrNotExist):
+			return false, fmt.Errorf("look for %s: %w", name, err)
+		}
+	}
+	return false, nil
 }

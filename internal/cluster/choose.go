@@ -26,7 +26,7 @@ func (h candidate) mayVote() bool {
 
 // chooseVoters returns the hosts that should vote, in ascending order; none if no host may. hosts are in the order of
 // seniority, and first is the cluster's first site. docs/decisions/057-voters-by-site-then-host.md has the rule.
-func chooseVoters(hosts []candidate, first meta.SiteID) []meta.DiskID {
+func chooseVoters(hosts []candidate, first meta.SiteID) []meta.HostID {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h candidate) bool { return !h.mayVote() })
 	slices.SortStableFunc(hosts, func(a, b candidate) int {
 		return cmp.Or(order.TrueFirst(a.votes, b.votes), order.TrueFirst(!a.silent, !b.silent))
@@ -35,7 +35,7 @@ func chooseVoters(hosts []candidate, first meta.SiteID) []meta.DiskID {
 		return nil
 	}
 	if len(hosts) < minVoters { // two voters would stop at the loss of either
-		return []meta.DiskID{slices.MinFunc(hosts, func(a, b candidate) int {
+		return []meta.HostID{slices.MinFunc(hosts, func(a, b candidate) int {
 			return cmp.Or(order.TrueFirst(!a.silent, !b.silent), order.TrueFirst(!a.Witness, !b.Witness), order.TrueFirst(a.Site == first, b.Site == first))
 		}).Disk}
 	}
@@ -47,7 +47,7 @@ func chooseVoters(hosts []candidate, first meta.SiteID) []meta.DiskID {
 	}
 	want := max(minVoters, min(len(sites), MaxVoters))
 	want -= 1 - want%2
-	var voters []meta.DiskID
+	var voters []meta.HostID
 	for round := 0; len(voters) < want; round++ {
 		for _, site := range sites {
 			if round < len(site) && len(voters) < want {

@@ -17,6 +17,8 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 	"scstore/propagate/quicnet/raftnet"
@@ -28,8 +30,8 @@ import (
 type Cluster struct {
 	o     Options
 	log   *slog.Logger
-	file  *placeFile
-	disk  meta.DiskID
+	file  *clusterfile.File
+	disk  meta.HostID
 	begun time.Time // reference point for durations, on the monotonic clock
 
 	keys        *authority.Keys
@@ -54,7 +56,7 @@ type Cluster struct {
 	mu      sync.Mutex                   // guards everything below
 	changed chan struct{}                // closed and replaced when there is a new view
 	notice  string                       // another cluster looks for one of its hosts here
-	strayed map[meta.DiskID]meta.GroupID // hosts with a different history than this one, and a group in which it differs
+	strayed map[meta.HostID]meta.GroupID // hosts with a different history than this one, and a group in which it differs
 	failure error
 	failed  chan struct{}
 
@@ -63,7 +65,7 @@ type Cluster struct {
 
 	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
 	levels   heardLevels
-	told     sync.Map // whereabouts by meta.DiskID, as other hosts have told them
+	told     sync.Map // whereabouts by meta.HostID, as other hosts have told them
 
 	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
 	arrivals   sync.Map // the lastPacket of each host, by disk
@@ -87,9 +89,9 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), sessions: map[meta.GroupID]*sessions{}, callers: callers{recent: map[half]int{}},
-		notes: consensus.NewWatcher(isNote), changed: make(chan struct{}), strayed: map[meta.DiskID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
+		notes: consensus.NewWatcher(isNote), changed: make(chan struct{}), strayed: map[meta.HostID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
 	}
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		c.sessions[g] = newSessions(c.disk)
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
@@ -103,7 +105,7 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 }
 
 func (c *Cluster) openAll(ctx context.Context) (err error) {
-	if c.file, err = openPlace(c.o.Dir, c.o.Disk, c.log); err != nil {
+	if c.file, err = clusterfile.Open(c.o.Dir, c.o.Disk, c.log); err != nil {
 		return err
 	}
 	token, err := c.checkOptions()
@@ -118,7 +120,7 @@ func (c *Cluster) openAll(ctx context.Context) (err error) {
 		err = c.begins(conn, listen)
 	}
 	if err == nil {
-		c.view.Store(newView(c.file.get().Known))
+		c.view.Store(newView(c.file.Get().Known))
 		err = c.openNet(ctx, conn)
 	}
 	if err != nil {
@@ -133,7 +135,7 @@ func (c *Cluster) openAll(ctx context.Context) (err error) {
 
 // checkOptions compares the options with cluster.json.
 func (c *Cluster) checkOptions() (*authority.Token, error) {
-	p := c.file.get()
+	p := c.file.Get()
 	var token *authority.Token
 	if c.o.Join != "" {
 		t, err := authority.ParseToken(c.o.Join)
@@ -144,7 +146,7 @@ func (c *Cluster) checkOptions() (*authority.Token, error) {
 	}
 	switch {
 	case p.Format == 0 && c.hasRemains():
-		return nil, scstore.Hint(fmt.Errorf("%s and its copy are gone, but this host was in a cluster: %w", placeName, scstore.ErrCorrupt),
+		return nil, scstore.Hint(fmt.Errorf("%s and its copy are gone, but this host was in a cluster: %w", clusterfile.Name, scstore.ErrCorrupt),
 			"restore the file to its state when this host last stopped; nothing was changed")
 	case p.Format == 0:
 		return token, nil
@@ -171,9 +173,9 @@ func (c *Cluster) hasRemains() bool {
 
 // begins records that this host starts once more, before other hosts can notice (I1).
 func (c *Cluster) begins(conn net.PacketConn, listen string) error {
-	var nonce id
+	var nonce clusterfile.ID
 	rand.Read(nonce[:])
-	return c.file.change(func(p *place) {
+	return c.file.Change(func(p *clusterfile.Content) {
 		p.Boot.N++
 		p.Boot.Nonce = nonce
 		p.Listen = listen
@@ -184,7 +186,7 @@ func (c *Cluster) begins(conn net.PacketConn, listen string) error {
 
 // openNet opens the network, which then owns conn.
 func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) {
-	p := c.file.get()
+	p := c.file.Get()
 	c.net, err = quicnet.Open(ctx, quicnet.Options{
 		Keys: c.keys, Conn: conn, Incarnation: p.Incarnation, Boot: p.Boot.N,
 		Resolve: c.resolve, Allowed: c.allowed, Expected: c.expected, Noticed: c.noticed, Joiner: joiner{c}, MayHoldKey: c.mayHoldKey, KeyHolders: c.keyHolders,
@@ -207,7 +209,7 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := c.file.get()
+	p := c.file.Get()
 	disk := c.o.Disk
 	o := consensus.ClusterOptions{
 		Cluster: scstore.ClusterID(p.Cluster), Disk: disk, Transport: factory, StartBytes: c.o.StartBytes, Rejoins: true,
@@ -217,11 +219,11 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	for _, f := range p.Groups {
 		g := consensus.Group{ID: f.Group, Replica: consensus.ReplicaID(f.Replica), NonVoting: f.NonVoting, Alone: f.Alone, End: f.End}
 		switch p.Stage {
-		case stageNew:
+		case clusterfile.StageNew:
 			g.Members = map[consensus.ReplicaID]scstore.StoreID{g.Replica: disk}
-		case stageJoining:
+		case clusterfile.StageJoining:
 			g.Join = true
-		case stageMember:
+		case clusterfile.StageMember:
 			g.Join = f.Rejoins
 		}
 		o.Groups = append(o.Groups, g)
@@ -236,19 +238,19 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 
 // settleIn makes a host with a log a member.
 func (c *Cluster) settleIn(ctx context.Context) error {
-	switch c.file.get().Stage {
-	case stageMember:
-		if !slices.ContainsFunc(c.file.get().Groups, func(f groupFacts) bool { return f.Rejoins }) {
+	switch c.file.Get().Stage {
+	case clusterfile.StageMember:
+		if !slices.ContainsFunc(c.file.Get().Groups, func(f clusterfile.Group) bool { return f.Rejoins }) {
 			return nil
 		}
-	case stageNew:
+	case clusterfile.StageNew:
 		if err := c.establish(ctx); err != nil {
 			return fmt.Errorf("begin a cluster: %w", err)
 		}
-	case stageJoining:
+	case clusterfile.StageJoining:
 	}
-	return c.file.change(func(p *place) {
-		p.Stage, p.Groups = stageMember, slices.Clone(p.Groups)
+	return c.file.Change(func(p *clusterfile.Content) {
+		p.Stage, p.Groups = clusterfile.StageMember, slices.Clone(p.Groups)
 		for i := range p.Groups {
 			p.Groups[i].Rejoins = false
 		}
@@ -277,7 +279,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(func() { c.every(func() { c.levels.refresh(c) }) })
 	c.wg.Go(c.mindPast)
 	c.wg.Go(func() { c.every(c.greet) })
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		c.wg.Go(func() { c.mindMembers(g) })
 	}
 	return nil
@@ -315,39 +317,39 @@ func (c *Cluster) Close() error {
 
 // noteLogEnds records how far this host's logs reach. A start with shorter logs is refused.
 func (c *Cluster) noteLogEnds() error {
-	p := c.file.get()
-	if p.Stage != stageMember {
+	p := c.file.Get()
+	if p.Stage != clusterfile.StageMember {
 		return nil
 	}
-	groups := slices.Clone(p.Groups)
-	for i := range groups {
-		if groups[i].Rejoins { // the log that runs may be that of the earlier replica
+	facts := slices.Clone(p.Groups)
+	for i := range facts {
+		if facts[i].Rejoins { // the log that runs may be that of the earlier replica
 			continue
 		}
-		end, err := c.raft.LogEnd(groups[i].Group)
+		end, err := c.raft.LogEnd(facts[i].Group)
 		if err != nil {
 			return err
 		}
-		groups[i].End = max(groups[i].End, end)
+		facts[i].End = max(facts[i].End, end)
 	}
-	return c.file.change(func(p *place) { p.Groups = groups })
+	return c.file.Change(func(p *clusterfile.Content) { p.Groups = facts })
 }
 
 // Disk returns this host's disk.
-func (c *Cluster) Disk() meta.DiskID { return c.disk }
+func (c *Cluster) Disk() meta.HostID { return c.disk }
 
 // Site returns this host's site.
-func (c *Cluster) Site() meta.SiteID { return c.file.get().Site }
+func (c *Cluster) Site() meta.SiteID { return c.file.Get().Site }
 
 // Host returns this host's name.
-func (c *Cluster) Host() string { return c.file.get().Host }
+func (c *Cluster) Host() string { return c.file.Get().Host }
 
 // Boot returns the number of this start.
-func (c *Cluster) Boot() uint64 { return c.file.get().Boot.N }
+func (c *Cluster) Boot() uint64 { return c.file.Get().Boot.N }
 
 // Addr returns the address on which this host listens, or "" if it has no port.
 func (c *Cluster) Addr() string {
-	if c.file.get().Listen == "" {
+	if c.file.Get().Listen == "" {
 		return ""
 	}
 	return c.net.Addr().String()

@@ -15,6 +15,8 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 )
 
 func TestCluster_OneHostBeginsAndRestarts(t *testing.T) {
@@ -43,7 +45,7 @@ func TestCluster_OneHostBeginsAndRestarts(t *testing.T) {
 				return len(s.Hosts) == 1 && s.Hosts[0].Boots == h.c.Boot() && s.Hosts[0].State == meta.HostActive && s.Hosts[0].Here
 			})
 			s := h.c.Status()
-			if len(s.Sites) != 1 || !slices.Equal(s.Sites[0].Voters, []meta.DiskID{h.id()}) || len(s.Groups) != 1+VolumeGroups {
+			if len(s.Sites) != 1 || !slices.Equal(s.Sites[0].Voters, []meta.HostID{h.id()}) || len(s.Groups) != 1+VolumeGroups {
 				t.Errorf("start %d: status %+v", n, s)
 			}
 			if h.c.Failure() != nil {
@@ -66,7 +68,7 @@ func TestCluster_ThreeSitesJoinAndVote(t *testing.T) {
 		w.decided(a, 2, createVolume(1))
 		b := w.join(a, "b")
 		w.active(b)
-		if got := a.c.voters(2); !slices.Equal(got, []meta.DiskID{a.id()}) {
+		if got := a.c.voters(2); !slices.Equal(got, []meta.HostID{a.id()}) {
 			t.Errorf("with two sites %v vote", got)
 		}
 		if !w.has(b, 2, 1) {
@@ -206,7 +208,7 @@ func TestCluster_HostFindsALeaderThatHasMovedToo(t *testing.T) {
 		w.open(c, nil)
 		w.decided(c, 2, createVolume(1))
 		w.eventually("it leads, and its address is recorded", func() bool {
-			leads := !slices.ContainsFunc(groupIDs(), func(g meta.GroupID) bool { return b.c.Lead(t.Context(), g, c.id()) != nil })
+			leads := !slices.ContainsFunc(groups.All(), func(g meta.GroupID) bool { return b.c.Lead(t.Context(), g, c.id()) != nil })
 			return leads && slices.Equal(b.c.view.Load().hosts[c.id()].Addresses, []string{"10.0.0.3:7500"})
 		})
 		a.port = 7600
@@ -220,7 +222,7 @@ func TestCluster_DiskThatWasSetBackIsFenced(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		a, b, c := w.three()
 		w.stop(c)
-		old, err := os.ReadFile(c.placeFile())
+		old, err := os.ReadFile(c.clusterFile())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -230,14 +232,14 @@ func TestCluster_DiskThatWasSetBackIsFenced(t *testing.T) {
 			return slices.ContainsFunc(a.c.Status().Hosts, func(h HostStatus) bool { return h.Disk == c.id() && h.Boots == 2 })
 		})
 		w.stop(c)
-		c.setPlace(t, old)
+		c.setClusterFile(t, old)
 		w.open(c, nil)
 		wantErr(t, "the same start twice", w.failed(c), scstore.ErrFenced)
 		w.stop(c)
 		w.open(c, nil) // its next start is a new one, and no host can detect it
 		w.voters(a, b, c)
 		w.stop(c)
-		c.setPlace(t, old)
+		c.setClusterFile(t, old)
 		w.open(c, nil)
 		wantErr(t, "an earlier start", w.failed(c), scstore.ErrFenced)
 	})
@@ -248,7 +250,7 @@ func TestCluster_DiskThatWasSetBackIsFenced(t *testing.T) {
 func TestCluster_FirstStartThatWasCutOffGoesOn(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		h := w.add()
-		obstacle := h.placeFile() + ".new"
+		obstacle := h.clusterFile() + ".new"
 		site := func(o *Options) { o.Site = "a" }
 		// Before anything is written.
 		if err := os.Mkdir(obstacle, 0o700); err != nil {
@@ -285,7 +287,7 @@ func TestCluster_FirstStartThatWasCutOffGoesOn(t *testing.T) {
 		}
 		w.open(h, nil)
 		w.voters(h)
-		if got := h.c.file.get(); got.Stage != stageMember || got.Boot.N != 3 {
+		if got := h.c.file.Get(); got.Stage != clusterfile.StageMember || got.Boot.N != 3 {
 			t.Errorf("stage %q after %d starts", got.Stage, got.Boot.N)
 		}
 	})
@@ -295,15 +297,15 @@ func TestCluster_LostFilesAreNamed(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		h := w.begin()
 		w.stop(h)
-		text, err := os.ReadFile(h.placeFile())
+		text, err := os.ReadFile(h.clusterFile())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(os.Remove(h.placeFile()), os.Remove(filepath.Join(h.dir, placeCopyName))); err != nil {
+		if err := errors.Join(os.Remove(h.clusterFile()), os.Remove(filepath.Join(h.dir, clusterfile.CopyName))); err != nil {
 			t.Fatal(err)
 		}
 		wantErr(t, "keys without the file", w.try(h, func(o *Options) { o.Site = "a" }), scstore.ErrCorrupt)
-		h.setPlace(t, text)
+		h.setClusterFile(t, text)
 		if err := os.Rename(h.dir+"/"+keysName, h.dir+"/elsewhere"); err != nil {
 			t.Fatal(err)
 		}
@@ -357,7 +359,7 @@ func TestCluster_Lead(t *testing.T) {
 			t.Fatal(err)
 		}
 		leads(d, 2, b)
-		wantErr(t, "a stranger", a.c.Lead(within(t, time.Minute), 2, meta.DiskID("00000000000000000000000000000001")), scstore.ErrNotFound)
+		wantErr(t, "a stranger", a.c.Lead(within(t, time.Minute), 2, meta.HostID("00000000000000000000000000000001")), scstore.ErrNotFound)
 	})
 }
 

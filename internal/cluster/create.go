@@ -14,6 +14,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -25,10 +27,10 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 	if err != nil && !errors.Is(err, scstore.ErrNotFound) {
 		return nil, err
 	}
-	if !c.file.exists() {
+	if !c.file.Exists() {
 		switch {
 		case err == nil:
-			return nil, scstore.Hint(fmt.Errorf("this host's keys are here, but %s and its copy are not: %w", placeName, scstore.ErrCorrupt),
+			return nil, scstore.Hint(fmt.Errorf("this host's keys are here, but %s and its copy are not: %w", clusterfile.Name, scstore.ErrCorrupt),
 				"restore the file to its state when this host last stopped; nothing was changed")
 		case token == nil:
 			if err := c.found(listen); err != nil {
@@ -36,18 +38,18 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 			}
 		}
 	}
-	p := c.file.get()
+	p := c.file.Get()
 	switch {
 	case token != nil && p.Format > 0 && token.Incarnation > p.Incarnation:
 		return c.join(ctx, *token, conn, listen)
-	case err == nil && (p.Stage != stageMember || token == nil || wallclock.Now().Before(keys.Certificate().Leaf.NotAfter)):
+	case err == nil && (p.Stage != clusterfile.StageMember || token == nil || wallclock.Now().Before(keys.Certificate().Leaf.NotAfter)):
 		return keys, c.checkKeys(keys)
-	case p.Stage == stageNew:
+	case p.Stage == clusterfile.StageNew:
 		return c.makeKeys()
 	case token != nil:
 		return c.join(ctx, *token, conn, listen)
 	}
-	if p.Stage == stageMember {
+	if p.Stage == clusterfile.StageMember {
 		return nil, scstore.Hint(fmt.Errorf("this host's keys are gone: %w", scstore.ErrCorrupt),
 			"restore %s from a backup, or create a token on another host (scstore host token --site %s) and run %s on this one",
 			c.keysDir(), shell.Quote(string(p.Site)), shell.Host().Join())
@@ -60,7 +62,7 @@ func (c *Cluster) keysDir() string { return filepath.Join(c.o.Dir, keysName) }
 
 // identity returns this host's identity in cluster.json.
 func (c *Cluster) identity() authority.Identity {
-	p := c.file.get()
+	p := c.file.Get()
 	return authority.Identity{Cluster: scstore.ClusterID(p.Cluster), Disk: c.o.Disk, Host: p.Host}
 }
 
@@ -75,12 +77,12 @@ func (c *Cluster) checkKeys(keys *authority.Keys) error {
 
 // found creates a new cluster with this host as its only member.
 func (c *Cluster) found(listen string) error {
-	var cluster id
+	var cluster clusterfile.ID
 	rand.Read(cluster[:])
 	host, site := cmp.Or(c.o.Host, machineName()), cmp.Or(c.o.Site, DefaultSite)
-	var groups []groupFacts
-	for _, g := range groupIDs() {
-		groups = append(groups, groupFacts{Group: g, Replica: 1, Alone: true})
+	var replicas []clusterfile.Group
+	for _, g := range groups.All() {
+		replicas = append(replicas, clusterfile.Group{Group: g, Replica: 1, Alone: true})
 	}
 	log := c.log.With("cluster", meta.ClusterID(cluster).String(), "site", string(site), "host", host)
 	if listen == "" {
@@ -88,9 +90,9 @@ func (c *Cluster) found(listen string) error {
 	} else {
 		log.Warn("founding a new cluster; if this host was in one before, stop it and join that one with --join TOKEN")
 	}
-	return c.file.change(func(p *place) {
-		*p = place{
-			Stage: stageNew, Cluster: cluster, Incarnation: 1, Disk: id(c.o.Disk), Site: site, Host: host, Listen: listen, Groups: groups, Witness: c.o.Witness,
+	return c.file.Change(func(p *clusterfile.Content) {
+		*p = clusterfile.Content{
+			Stage: clusterfile.StageNew, Cluster: cluster, Incarnation: 1, Disk: clusterfile.ID(c.o.Disk), Site: site, Host: host, Listen: listen, Groups: replicas, Witness: c.o.Witness,
 		}
 	})
 }
@@ -113,7 +115,7 @@ func (c *Cluster) fingerprint() meta.Fingerprint {
 // establish adds a new cluster to the replicated state: its id, its first site and host,
 // and their place in the groups. Every step may be repeated.
 func (c *Cluster) establish(ctx context.Context) error {
-	p := c.file.get()
+	p := c.file.Get()
 	ops := []meta.Op{
 		meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation}},
 		meta.SetSite{Site: meta.Site{Name: p.Site}},
@@ -149,8 +151,8 @@ func (c *Cluster) activate(ctx context.Context) error {
 	if err := c.updateHost(ctx, true); err != nil {
 		return err
 	}
-	if c.file.get().Stage == stageNew {
-		_, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site, Voters: []meta.DiskID{c.disk}}})
+	if c.file.Get().Stage == clusterfile.StageNew {
+		_, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site, Voters: []meta.HostID{c.disk}}})
 		return err
 	}
 	return nil

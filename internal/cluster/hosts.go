@@ -15,6 +15,8 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -30,7 +32,7 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 	if ttl < time.Second || ttl > MaxTokenTime {
 		return authority.Token{}, fmt.Errorf("a token for %v, want 1s to %v: %w", ttl, MaxTokenTime, scstore.ErrInvalid)
 	}
-	if err := checkSite(site); err != nil {
+	if err := clusterfile.CheckSite(site); err != nil {
 		return authority.Token{}, err
 	}
 	if c.Addr() == "" {
@@ -105,7 +107,7 @@ func (c *Cluster) joinAddresses(v *view) []string {
 // Removal is the result of RemoveHost, or a preview.
 type Removal struct {
 	Host    string
-	Disk    meta.DiskID
+	Disk    meta.HostID
 	Site    meta.SiteID
 	DryRun  bool
 	Records int // volumes and images of which it had data
@@ -168,8 +170,8 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 // remove removes a disk from everything. The groups come first, because their next
 // decisions must not depend on it. The namespace is last, so that a repeated call still
 // finds an interrupted removal by name.
-func (c *Cluster) remove(ctx context.Context, d meta.DiskID) error {
-	for _, g := range groupIDs() {
+func (c *Cluster) remove(ctx context.Context, d meta.HostID) error {
+	for _, g := range groups.All() {
 		if err := c.replaceVoter(ctx, g, d); err != nil {
 			return err
 		}
@@ -186,7 +188,7 @@ func (c *Cluster) remove(ctx context.Context, d meta.DiskID) error {
 }
 
 // replaceVoter ensures that a group has a voter, and a leader, other than the disk.
-func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.DiskID) error {
+func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.HostID) error {
 	var m consensus.Members
 	if err := c.waitFor(ctx, g, func(ctx context.Context) (err error) {
 		m, err = c.raft.Members(ctx, g)
@@ -194,20 +196,20 @@ func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.DiskI
 	}); err != nil {
 		return err
 	}
-	voters := disksOf(m.Voters)
+	voters := groups.Hosts(m.Voters)
 	if !slices.Contains(voters, d) {
 		return nil
 	}
-	others := slices.DeleteFunc(voters, func(o meta.DiskID) bool { return o == d })
+	others := slices.DeleteFunc(voters, func(o meta.HostID) bool { return o == d })
 	if len(others) == 0 {
-		heir, err := c.heir(g, d, disksOf(m.NonVoting))
+		heir, err := c.heir(g, d, groups.Hosts(m.NonVoting))
 		if err != nil {
 			return err
 		}
 		if err := c.waitFor(ctx, g, func(ctx context.Context) error { return c.letVote(ctx, g, heir) }); err != nil {
 			return err
 		}
-		others = []meta.DiskID{heir}
+		others = []meta.HostID{heir}
 	}
 	if leader, ok := c.Leader(g); ok && leader == d {
 		if err := c.Lead(ctx, g, others...); err != nil {
@@ -218,9 +220,9 @@ func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.DiskI
 }
 
 // letVote promotes a member, unless it has a vote already.
-func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.DiskID) error {
+func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.HostID) error {
 	m, err := c.raft.Members(ctx, g)
-	if err != nil || slices.Contains(disksOf(m.Voters), d) {
+	if err != nil || slices.Contains(groups.Hosts(m.Voters), d) {
 		return err
 	}
 	disk, err := d.Store()
@@ -235,7 +237,7 @@ func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.DiskID) er
 }
 
 // heir returns the replacement for a group's last voter.
-func (c *Cluster) heir(g meta.GroupID, last meta.DiskID, members []meta.DiskID) (meta.DiskID, error) {
+func (c *Cluster) heir(g meta.GroupID, last meta.HostID, members []meta.HostID) (meta.HostID, error) {
 	v := c.view.Load()
 	rest := slices.DeleteFunc(c.candidates(v), func(h candidate) bool { return h.Disk == last || !slices.Contains(members, h.Disk) })
 	if chosen := chooseVoters(rest, v.first); len(chosen) > 0 {
@@ -249,7 +251,7 @@ func (c *Cluster) heir(g meta.GroupID, last meta.DiskID, members []meta.DiskID) 
 type Status struct {
 	Cluster     meta.ClusterID
 	Incarnation uint64
-	Disk        meta.DiskID
+	Disk        meta.HostID
 	Host        string
 	Site        meta.SiteID
 	Boot        uint64
@@ -279,9 +281,9 @@ type HostStatus struct {
 // GroupStatus describes a group as known to this host.
 type GroupStatus struct {
 	Group     meta.GroupID
-	Leader    meta.DiskID // empty if none is known
-	Preferred meta.DiskID
-	Voters    []meta.DiskID
+	Leader    meta.HostID // empty if none is known
+	Preferred meta.HostID
+	Voters    []meta.HostID
 	Majority  bool // this host knows a leader
 	Applied   uint64
 	Err       error // why this host does not follow the group
@@ -289,7 +291,7 @@ type GroupStatus struct {
 
 // Status describes the cluster. It sends no requests and works without a majority.
 func (c *Cluster) Status() Status {
-	p, v := c.file.get(), c.view.Load()
+	p, v := c.file.Get(), c.view.Load()
 	s := Status{
 		Cluster: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation, Disk: c.disk, Host: p.Host, Site: p.Site, Boot: p.Boot.N,
 		Listen: c.Addr(), Sites: v.sites,
@@ -297,7 +299,7 @@ func (c *Cluster) Status() Status {
 	c.mu.Lock()
 	s.Notice = c.notice
 	c.mu.Unlock()
-	links := map[meta.DiskID]HostStatus{}
+	links := map[meta.HostID]HostStatus{}
 	for _, peer := range c.net.Status() {
 		d := peer.Disk.Disk()
 		links[d] = HostStatus{
@@ -311,7 +313,7 @@ func (c *Cluster) Status() Status {
 		s.Hosts = append(s.Hosts, h)
 	}
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Disk, b.Disk)) })
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		s.Groups = append(s.Groups, c.groupStatus(g))
 	}
 	return s

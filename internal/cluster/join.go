@@ -14,6 +14,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )
@@ -38,11 +40,11 @@ type ask struct {
 
 // membership is the reply, in JSON.
 type membership struct {
-	Format int          `json:"format"`
-	Site   meta.SiteID  `json:"site"`
-	Seen   string       `json:"seen,omitempty"` // the IP address of the request
-	Known  known        `json:"known"`
-	Groups []groupFacts `json:"groups"` // with its replica ids
+	Format int                 `json:"format"`
+	Site   meta.SiteID         `json:"site"`
+	Seen   string              `json:"seen,omitempty"` // the IP address of the request
+	Known  clusterfile.Known   `json:"known"`
+	Groups []clusterfile.Group `json:"groups"` // with its replica ids
 }
 
 // parseAsk parses a join request's payload. Errors: ErrInvalid, ErrVersion.
@@ -52,7 +54,7 @@ func parseAsk(b []byte) (ask, error) {
 		return ask{}, err
 	}
 	if a.Site != "" {
-		if err := checkSite(a.Site); err != nil {
+		if err := clusterfile.CheckSite(a.Site); err != nil {
 			return ask{}, err
 		}
 	}
@@ -76,10 +78,10 @@ func parseMembership(b []byte) (membership, error) {
 	if err := parseJoin(b, &m, func() int { return m.Format }); err != nil {
 		return membership{}, err
 	}
-	if err := checkSite(m.Site); err != nil {
+	if err := clusterfile.CheckSite(m.Site); err != nil {
 		return membership{}, err
 	}
-	if !slices.EqualFunc(m.Groups, groupIDs(), func(f groupFacts, g meta.GroupID) bool { return f.Group == g && f.Replica > 0 }) || len(m.Known.Hosts) == 0 {
+	if !clusterfile.Complete(m.Groups) || len(m.Known.Hosts) == 0 {
 		return membership{}, fmt.Errorf("not the hosts and groups of a cluster: %w", scstore.ErrInvalid)
 	}
 	return m, nil
@@ -99,7 +101,7 @@ func parseJoin(b []byte, into any, format func() int) error {
 
 // join asks the hosts in the token to admit this one, and stores their reply.
 func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.PacketConn, listen string) (*authority.Keys, error) {
-	old := c.file.get()
+	old := c.file.Get()
 	host := cmp.Or(c.o.Host, old.Host, machineName())
 	a := ask{Format: joinFormat, Site: cmp.Or(c.o.Site, old.Site), Witness: c.o.Witness || old.Witness}
 	var fixed bool
@@ -158,28 +160,28 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 	if err != nil {
 		return err
 	}
-	old := c.file.get()
+	old := c.file.Get()
 	recovered := old.Format > 0 && incarnation > old.Incarnation
 	if recovered {
 		if err := setLogAside(c.o.Dir, old.Incarnation); err != nil {
 			return err
 		}
-	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b groupFacts) bool {
-		return a.Replica == b.Replica || old.Stage == stageMember && a.Replica < b.Replica // it has lost its vote meanwhile
+	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b clusterfile.Group) bool {
+		return a.Replica == b.Replica || old.Stage == clusterfile.StageMember && a.Replica < b.Replica // it has lost its vote meanwhile
 	}) {
 		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced), "join again with an empty folder")
 	}
 	for i := range m.Groups {
 		m.Groups[i].NonVoting, m.Groups[i].Alone = true, false
 	}
-	return c.file.change(func(p *place) {
-		next := place{
-			Stage: stageJoining, Cluster: id(token.Cluster), Incarnation: incarnation, Disk: id(c.o.Disk), Site: m.Site, Host: host,
+	return c.file.Change(func(p *clusterfile.Content) {
+		next := clusterfile.Content{
+			Stage: clusterfile.StageJoining, Cluster: clusterfile.ID(token.Cluster), Incarnation: incarnation, Disk: clusterfile.ID(c.o.Disk), Site: m.Site, Host: host,
 			Listen: listen, Seen: m.Seen, Boot: p.Boot, Groups: m.Groups, Known: m.Known, Witness: c.o.Witness || p.Witness,
 		}
 		if recovered {
 			next.Advertise, next.Advertised = p.Advertise, p.Advertised
-		} else if p.Stage == stageMember { // its certificate had expired
+		} else if p.Stage == clusterfile.StageMember { // its certificate had expired
 			next.Stage, next.Groups, next.Known = p.Stage, p.Groups, p.Known
 		}
 		*p = next
@@ -226,7 +228,7 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 		}
 	}
 	m := membership{Format: joinFormat, Site: site, Seen: seen}
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		result, err := c.firmly(ctx, meta.GroupNamespace, meta.AllocReplica{Group: g, Disk: disk})
 		if result.Code == meta.CodeLimit { // another host took the last place meanwhile
 			return nil, fmt.Errorf("another host has joined meanwhile: %w", scstore.ErrBusy)
@@ -234,7 +236,7 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 		if err != nil {
 			return nil, err
 		}
-		m.Groups = append(m.Groups, groupFacts{Group: g, Replica: result.Number})
+		m.Groups = append(m.Groups, clusterfile.Group{Group: g, Replica: result.Number})
 	}
 	if err := c.refresh(); err != nil {
 		return nil, err
@@ -296,8 +298,8 @@ func (c *Cluster) permitMember(ctx context.Context, hosts int) error {
 }
 
 // told returns the hosts to tell a joining one: the voters first, without removed ones.
-func (v *view) told() known {
-	k := known{Applied: v.applied}
+func (v *view) told() clusterfile.Known {
+	k := clusterfile.Known{Applied: v.applied}
 	hosts := v.bySeniority()
 	slices.SortStableFunc(hosts, func(a, b meta.Host) int { return cmp.Compare(rank(v, a), rank(v, b)) })
 	for _, h := range hosts[:min(len(hosts), maxToldHosts)] {

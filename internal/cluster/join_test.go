@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,6 +15,8 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )
@@ -95,9 +98,9 @@ func TestJoin_HostOfAnotherClusterIsRefused(t *testing.T) {
 		b := w.add()
 		w.open(b, joining(own))
 		w.active(b)
-		if err := other.c.file.change(func(p *place) {
+		if err := other.c.file.Change(func(p *clusterfile.Content) {
 			p.Known.Applied = 1 << 40
-			p.Known.Hosts = append(slices.Clone(p.Known.Hosts), knownHost{Disk: a.id(), Name: "host-1", Site: "x", Addresses: []string{a.addr().String()}})
+			p.Known.Hosts = append(slices.Clone(p.Known.Hosts), clusterfile.KnownHost{Disk: a.id(), Name: "host-1", Site: "x", Addresses: []string{a.addr().String()}})
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +119,7 @@ func TestJoin_ThatWasCutOffGoesOn(t *testing.T) {
 		a := w.begin()
 		token := w.token(a, "b", 0)
 		b := w.add()
-		obstacle := b.placeFile() + ".new"
+		obstacle := b.clusterFile() + ".new"
 		// The answer is lost: the token is used, and nothing is here.
 		if err := os.Mkdir(obstacle, 0o700); err != nil {
 			t.Fatal(err)
@@ -320,4 +323,63 @@ func TestCommands_WhileTheLeaderChanges(t *testing.T) {
 			t.Errorf("only %d tokens", made)
 		}
 	})
+}
+
+func FuzzParseAsk(f *testing.F) {
+	f.Add([]byte(`{"format":1,"site":"a","addresses":["10.0.0.1:7400"],"port":"7400"}`))
+	f.Add([]byte(`{"format":1}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		a, err := parseAsk(b)
+		if err != nil {
+			if !errors.Is(err, scstore.ErrInvalid) && !errors.Is(err, scstore.ErrVersion) {
+				t.Errorf("got %v", err)
+			}
+			return
+		}
+		if len(a.Addresses) == 0 || len(a.Addresses) >= meta.MaxAddresses {
+			t.Errorf("%d addresses", len(a.Addresses))
+		}
+	})
+}
+
+func FuzzParseMembership(f *testing.F) {
+	p := testContent()
+	m := membership{Format: joinFormat, Site: "a", Seen: "192.0.2.1", Known: p.Known, Groups: p.Groups}
+	text, err := json.Marshal(m)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(text)
+	f.Add([]byte(`{"format":1,"site":"a"}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		m, err := parseMembership(b)
+		if err != nil {
+			if !errors.Is(err, scstore.ErrInvalid) && !errors.Is(err, scstore.ErrVersion) {
+				t.Errorf("got %v", err)
+			}
+			return
+		}
+		p := testContent()
+		p.Site, p.Groups, p.Known = m.Site, m.Groups, m.Known
+		text, err := p.Encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := clusterfile.Parse(text); err != nil {
+			t.Errorf("what was taken in could not be kept: %v", err)
+		}
+	})
+}
+
+// testContent returns a valid content of cluster.json.
+func testContent() clusterfile.Content {
+	other := clusterfile.KnownHost{Disk: "x", Name: "host-2", Site: "b", Removed: true, Boots: 3, Addresses: []string{"10.0.0.2:7400"}}
+	p := clusterfile.Content{
+		Format: clusterfile.Format, Stage: clusterfile.StageMember, Cluster: clusterfile.ID{1}, Incarnation: 1, Disk: clusterfile.ID{2},
+		Site: "a", Host: "host-1", Known: clusterfile.Known{Applied: 9, Hosts: []clusterfile.KnownHost{other}},
+	}
+	for _, g := range groups.All() {
+		p.Groups = append(p.Groups, clusterfile.Group{Group: g, Replica: 4, NonVoting: true, Alone: true})
+	}
+	return p
 }

@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 )
 
@@ -18,7 +19,7 @@ import (
 const leadBytes = 24
 
 // Leader returns the disk that leads a group, as far as this host knows.
-func (c *Cluster) Leader(g meta.GroupID) (meta.DiskID, bool) {
+func (c *Cluster) Leader(g meta.GroupID) (meta.HostID, bool) {
 	l, err := c.raft.Leader(g)
 	if err != nil || !l.Known() || l.Disk == (scstore.StoreID{}) {
 		return "", false
@@ -28,18 +29,18 @@ func (c *Cluster) Leader(g meta.GroupID) (meta.DiskID, bool) {
 
 // voters returns the disks with a vote in a group, as this host has applied them, in
 // ascending order.
-func (c *Cluster) voters(g meta.GroupID) []meta.DiskID {
+func (c *Cluster) voters(g meta.GroupID) []meta.HostID {
 	voters, err := c.raft.Voters(g)
 	if err != nil {
 		return nil
 	}
-	return disksOf(voters)
+	return groups.Hosts(voters)
 }
 
 // tend sets the preferred leaders and ends expired leases, until Close.
 func (c *Cluster) tend() {
 	timers := map[meta.GroupID]*meta.LeaseTimer{}
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		timers[g] = &meta.LeaseTimer{}
 	}
 	ticker := time.NewTicker(tendPeriod)
@@ -47,7 +48,7 @@ func (c *Cluster) tend() {
 	for {
 		v := c.view.Load()
 		c.callers.age()
-		for _, g := range groupIDs() {
+		for _, g := range groups.All() {
 			c.prefer(g, v)
 			if l, err := c.raft.Leader(g); err == nil && l.Known() && l.Here {
 				c.expire(g, timers[g], l.Term)
@@ -73,12 +74,12 @@ func (c *Cluster) prefer(g meta.GroupID, v *view) {
 }
 
 // preferred returns the voter that should lead a group, or "".
-func (c *Cluster) preferred(g meta.GroupID, v *view) meta.DiskID {
+func (c *Cluster) preferred(g meta.GroupID, v *view) meta.HostID {
 	voters := c.voters(g)
 	if len(voters) == 0 {
 		return ""
 	}
-	if staying := slices.DeleteFunc(slices.Clone(voters), func(d meta.DiskID) bool { return !v.votes(d) }); len(staying) > 0 {
+	if staying := slices.DeleteFunc(slices.Clone(voters), func(d meta.HostID) bool { return !v.votes(d) }); len(staying) > 0 {
 		voters = staying
 	}
 	if g == meta.GroupNamespace {
@@ -94,13 +95,13 @@ func (c *Cluster) preferred(g meta.GroupID, v *view) meta.DiskID {
 }
 
 // writers counts the volumes of a group by owner.
-func (c *Cluster) writers(g meta.GroupID) map[meta.DiskID]int {
-	var count map[meta.DiskID]int
+func (c *Cluster) writers(g meta.GroupID) map[meta.HostID]int {
+	var count map[meta.HostID]int
 	_ = c.View(g, func(s *meta.State) { count = s.Writers() }) // there are none if the group is not here
 	return count
 }
 
-func (v *view) writersBySite(writers map[meta.DiskID]int) map[meta.SiteID]int {
+func (v *view) writersBySite(writers map[meta.HostID]int) map[meta.SiteID]int {
 	count := map[meta.SiteID]int{}
 	for d, n := range writers {
 		count[v.hosts[d].Site] += n
@@ -110,8 +111,8 @@ func (v *view) writersBySite(writers map[meta.DiskID]int) map[meta.SiteID]int {
 
 // siteThatWrites returns the voter whose site owns most volumes. Of equal ones it returns
 // the site with the lowest name, and there the oldest host.
-func (v *view) siteThatWrites(voters []meta.DiskID, writers map[meta.SiteID]int) meta.DiskID {
-	return slices.MinFunc(voters, func(a, b meta.DiskID) int {
+func (v *view) siteThatWrites(voters []meta.HostID, writers map[meta.SiteID]int) meta.HostID {
+	return slices.MinFunc(voters, func(a, b meta.HostID) int {
 		x, y := v.hosts[a].Site, v.hosts[b].Site
 		return cmp.Or(cmp.Compare(writers[y], writers[x]), cmp.Compare(x, y),
 			cmp.Compare(v.replica(meta.GroupNamespace, a), v.replica(meta.GroupNamespace, b)), cmp.Compare(a, b))
@@ -186,9 +187,9 @@ func (c *Cluster) PickGroup() meta.GroupID {
 //
 // Errors: ErrNotFound if none of their sites has a vote; ErrNoMajority, ErrUnreachable,
 // ErrIndeterminate: the leader may have changed or not; ctx's cause.
-func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, disks ...meta.DiskID) error {
+func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, disks ...meta.HostID) error {
 	voters, v := c.voters(g), c.view.Load()
-	var fit []meta.DiskID
+	var fit []meta.HostID
 	for _, d := range disks {
 		for _, voter := range voters {
 			if voter == d || !slices.Contains(voters, d) && v.hosts[d].Site != "" && v.hosts[d].Site == v.hosts[voter].Site {
@@ -215,7 +216,7 @@ func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, disks ...meta.DiskID
 }
 
 // askToLead asks the leader to transfer the lead to another disk. Only voters can do that.
-func (c *Cluster) askToLead(ctx context.Context, g meta.GroupID, leader, disk meta.DiskID) error {
+func (c *Cluster) askToLead(ctx context.Context, g meta.GroupID, leader, disk meta.HostID) error {
 	at, err := leader.Store()
 	if err != nil {
 		return err

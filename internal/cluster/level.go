@@ -70,7 +70,7 @@ func (c *Cluster) CanRaise(ctx context.Context, level meta.Level) bool {
 }
 
 // Answers reports whether a host answers now. Status only knows when it was last heard.
-func (c *Cluster) Answers(ctx context.Context, d meta.DiskID) bool {
+func (c *Cluster) Answers(ctx context.Context, d meta.HostID) bool {
 	if d == c.disk {
 		return true
 	}
@@ -79,7 +79,7 @@ func (c *Cluster) Answers(ctx context.Context, d meta.DiskID) bool {
 }
 
 // askLevel returns the highest level that another host knows.
-func (c *Cluster) askLevel(ctx context.Context, d meta.DiskID) (meta.Level, error) {
+func (c *Cluster) askLevel(ctx context.Context, d meta.HostID) (meta.Level, error) {
 	disk, err := d.Store()
 	if err != nil {
 		return 0, err

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/groups"
 )
 
 // lostAfter is how long a group has no leader before that is taken for more than an election, which takes 2 to 4 s.
@@ -11,7 +12,7 @@ const lostAfter = 5 * time.Second
 
 // noteLeaders records since when the groups have had no leader.
 func (c *Cluster) noteLeaders() {
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		if c.HasMajority(g) {
 			c.leaderless.Delete(g)
 		} else {

@@ -11,6 +11,8 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 )
 
@@ -103,22 +105,17 @@ func (c *Cluster) setSpot(ctx context.Context) error {
 
 // saveKnown saves the addresses of the other hosts, for a restart without a majority.
 func (c *Cluster) saveKnown() error {
-	was, now := c.file.get().Known, c.view.Load().known()
-	if now.Applied <= was.Applied || slices.EqualFunc(was.Hosts, now.Hosts, knownHost.equal) {
+	was, now := c.file.Get().Known, c.view.Load().known()
+	if now.Applied <= was.Applied || slices.EqualFunc(was.Hosts, now.Hosts, clusterfile.KnownHost.Equal) {
 		return nil
 	}
-	return c.file.change(func(p *place) { p.Known = now })
-}
-
-func (h knownHost) equal(o knownHost) bool {
-	return h.Disk == o.Disk && h.Name == o.Name && h.Site == o.Site && h.Joining == o.Joining && h.Removed == o.Removed && h.Voter == o.Voter &&
-		h.Boots == o.Boots && slices.Equal(h.Addresses, o.Addresses)
+	return c.file.Change(func(p *clusterfile.Content) { p.Known = now })
 }
 
 // register registers this start. If it is refused, this host ends: another one runs with
 // its disk, or it was removed.
 func (c *Cluster) register(ctx context.Context) error {
-	p := c.file.get()
+	p := c.file.Get()
 	_, err := c.firmly(ctx, meta.GroupNamespace, meta.Boot{Disk: c.disk, N: p.Boot.N, Nonce: p.Boot.Nonce})
 	if errors.Is(err, scstore.ErrFenced) {
 		c.fail(fmt.Errorf("start %d of %s: %w", p.Boot.N, p.Host, err))
@@ -159,7 +156,7 @@ func (c *Cluster) checkFenced(ctx context.Context) {
 
 // HostName returns the name and the site of a disk's host for messages, or the disk's id if
 // this host does not know it. It sends no requests.
-func (c *Cluster) HostName(disk meta.DiskID) string {
+func (c *Cluster) HostName(disk meta.HostID) string {
 	if h, ok := c.view.Load().hosts[disk]; ok {
 		return fmt.Sprintf("%s of site %s", h.Name, h.Site)
 	}
@@ -168,7 +165,7 @@ func (c *Cluster) HostName(disk meta.DiskID) string {
 
 // catchUp makes this host active once it has the states of all groups.
 func (c *Cluster) catchUp(ctx context.Context) error {
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		if err := c.Read(ctx, g, func(*meta.State) {}); err != nil {
 			return err
 		}
@@ -241,7 +238,7 @@ func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view) er
 			return err
 		}
 	}
-	for _, d := range disksOf(m.Voters, m.NonVoting) {
+	for _, d := range groups.Hosts(m.Voters, m.NonVoting) {
 		if v.hosts[d].State != meta.HostRemoved {
 			continue
 		}
@@ -256,9 +253,9 @@ func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view) er
 }
 
 // promote gives members of a group a vote.
-func (c *Cluster) promote(ctx context.Context, g meta.GroupID, m consensus.Members, disks []meta.DiskID) error {
-	voters := disksOf(m.Voters)
-	if err := c.file.setAlone(g, len(disks) == 0 && len(voters) == 1 && voters[0] == c.disk); err != nil { // before another host can vote (I1)
+func (c *Cluster) promote(ctx context.Context, g meta.GroupID, m consensus.Members, disks []meta.HostID) error {
+	voters := groups.Hosts(m.Voters)
+	if err := c.file.SetAlone(g, len(disks) == 0 && len(voters) == 1 && voters[0] == c.disk); err != nil { // before another host can vote (I1)
 		return err
 	}
 	for _, d := range disks {
@@ -275,7 +272,7 @@ func (c *Cluster) promote(ctx context.Context, g meta.GroupID, m consensus.Membe
 }
 
 // removeMember removes a disk from a group's members. It succeeds if the disk is no member.
-func (c *Cluster) removeMember(ctx context.Context, g meta.GroupID, d meta.DiskID) error {
+func (c *Cluster) removeMember(ctx context.Context, g meta.GroupID, d meta.HostID) error {
 	disk, err := d.Store()
 	if err != nil {
 		return err
@@ -293,16 +290,4 @@ func (c *Cluster) removeMember(ctx context.Context, g meta.GroupID, d meta.DiskI
 		return nil
 	}
 	return err
-}
-
-// disksOf returns the disks of members, in ascending order.
-func disksOf(members ...map[consensus.ReplicaID]scstore.StoreID) []meta.DiskID {
-	var list []meta.DiskID
-	for _, of := range members {
-		for _, d := range of {
-			list = append(list, d.Disk())
-		}
-	}
-	slices.Sort(list)
-	return list
 }

@@ -17,13 +17,15 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet/authority"
 )
 
 // Limits and times.
 const (
-	VolumeGroups     = 4 // of a cluster, numbered from meta.FirstVolumes
-	MaxVoters        = 7 // of a group
+	VolumeGroups     = groups.VolumeCount // of a cluster, numbered from meta.FirstVolumes
+	MaxVoters        = 7                  // of a group
 	DefaultSite      = meta.SiteID("default")
 	DefaultListen    = ":7400" // UDP, between hosts, of a host that joins
 	DefaultTokenTime = time.Hour
@@ -40,12 +42,10 @@ const (
 	joinPatience = 5 * time.Second        // for a leader, before a joining host is sent to another address
 )
 
-// The names in a store's folder.
+// The names in a store's folder, beside those of package clusterfile.
 const (
-	placeName     = "cluster.json"
-	placeCopyName = "cluster.copy.json"
-	keysName      = "keys"
-	raftName      = "raft"
+	keysName = "keys"
+	raftName = "raft"
 )
 
 // Options are the options of Open.
@@ -108,7 +108,7 @@ func (o Options) validate() error {
 		return scstore.Hint(fmt.Errorf("a witness must vote, so it cannot be a spot host: %w", scstore.ErrInvalid), "leave out --spot or --witness")
 	}
 	if o.Site != "" {
-		if err := checkSite(o.Site); err != nil {
+		if err := clusterfile.CheckSite(o.Site); err != nil {
 			return err
 		}
 	}
@@ -147,14 +147,6 @@ func (o Options) validateAdvertise() error {
 // notInHost reports whether a character is invalid in names and addresses of hosts.
 func notInHost(r rune) bool { return r <= ' ' || r >= 0x7f }
 
-// checkSite checks a site's name. Errors: ErrInvalid.
-func checkSite(site meta.SiteID) error {
-	if err := (meta.Command{Op: meta.RemoveSite{Name: site}}).Validate(); err != nil {
-		return scstore.Hint(err, "use a single word as the site name, such as fra1")
-	}
-	return nil
-}
-
 // machineName returns the machine's name, reduced to characters that are valid for a host.
 func machineName() string {
 	name, err := os.Hostname()
@@ -175,16 +167,5 @@ func machineName() string {
 	return name[:min(len(name), authority.MaxHostBytes)]
 }
 
-// groupIDs returns all groups, in ascending order.
-func groupIDs() []meta.GroupID {
-	return append([]meta.GroupID{meta.GroupNamespace}, VolumeGroupIDs()...)
-}
-
 // VolumeGroupIDs returns the volume groups, in ascending order.
-func VolumeGroupIDs() []meta.GroupID {
-	var list []meta.GroupID
-	for n := range meta.GroupID(VolumeGroups) {
-		list = append(list, meta.FirstVolumes+n)
-	}
-	return list
-}
+func VolumeGroupIDs() []meta.GroupID { return groups.Volumes() }

@@ -14,6 +14,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 )
 
@@ -55,17 +56,17 @@ func (p *compared) due(m consensus.Moment, term uint64, fresh bool, now time.Tim
 // election, and before it serves anything.
 func (c *Cluster) mindPast() {
 	started, known := time.Now(), map[meta.GroupID]*compared{}
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		known[g] = &compared{}
 	}
 	ticker := time.NewTicker(pastPeriod)
 	defer ticker.Stop()
 	for {
-		var groups sync.WaitGroup
+		var asking sync.WaitGroup
 		for g, p := range known {
-			groups.Go(func() { c.askPast(g, p, time.Since(started) < pastFresh) })
+			asking.Go(func() { c.askPast(g, p, time.Since(started) < pastFresh) })
 		}
-		groups.Wait()
+		asking.Wait()
 		select {
 		case <-ticker.C:
 		case <-c.doubted:
@@ -240,7 +241,7 @@ func (c *Cluster) askedPast(from quicnet.Peer, request []byte) (meta.GroupID, []
 
 // notePast records hosts whose history differs from this host's: for Status, and because
 // this host may be the wrong one.
-func (c *Cluster) notePast(d meta.DiskID, g meta.GroupID, m consensus.Moment, verdict consensus.Verdict) {
+func (c *Cluster) notePast(d meta.HostID, g meta.GroupID, m consensus.Moment, verdict consensus.Verdict) {
 	c.mu.Lock()
 	group, known := c.strayed[d]
 	switch {
@@ -268,7 +269,7 @@ func (c *Cluster) contradicted(g meta.GroupID) bool {
 }
 
 // hasStrayed reports whether a disk's history is known to differ from this host's.
-func (c *Cluster) hasStrayed(d meta.DiskID) bool {
+func (c *Cluster) hasStrayed(d meta.HostID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, ok := c.strayed[d]
@@ -276,7 +277,7 @@ func (c *Cluster) hasStrayed(d meta.DiskID) bool {
 }
 
 // forgetPast forgets the history of a host that was removed.
-func (c *Cluster) forgetPast(d meta.DiskID) {
+func (c *Cluster) forgetPast(d meta.HostID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.strayed, d)

@@ -27,13 +27,13 @@ func (c *Cluster) noteArrivals() {
 }
 
 // quiet reports whether a host, from which so many bytes have come, has sent none for a while.
-func (c *Cluster) quiet(d meta.DiskID, bytes uint64) bool {
+func (c *Cluster) quiet(d meta.HostID, bytes uint64) bool {
 	last, ok := c.arrivals.Load(d)
 	return ok && last.(lastPacket).bytes == bytes && time.Since(last.(lastPacket).at) > quietAfter
 }
 
 // Hears is HostStatus.Answers for one other host. It takes no lock of the log.
-func (c *Cluster) Hears(d meta.DiskID) bool {
+func (c *Cluster) Hears(d meta.HostID) bool {
 	return slices.ContainsFunc(c.net.Status(), func(p quicnet.PeerStatus) bool {
 		return p.Disk.Disk() == d && p.Links > 0 && !c.quiet(d, p.ReceivedBytes)
 	})

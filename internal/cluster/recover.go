@@ -13,6 +13,8 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block/disk"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -23,13 +25,13 @@ type Remains struct {
 	Admits      bool                         // it has the authority's key, so others can join through it
 
 	dir  string
-	file *placeFile
+	file *clusterfile.File
 }
 
 // ReadRemains reads the log in a folder that the caller has locked. Errors: ErrInvalid for a host that has not
 // finished joining; ErrCorrupt, ErrVersion.
 func ReadRemains(ctx context.Context, dir string, store scstore.StoreID) (*Remains, error) {
-	file, err := openPlace(dir, store, slog.New(slog.DiscardHandler))
+	file, err := clusterfile.Open(dir, store, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err
 	}
@@ -37,14 +39,14 @@ func ReadRemains(ctx context.Context, dir string, store scstore.StoreID) (*Remai
 	if err != nil {
 		return nil, err
 	}
-	p := file.get()
+	p := file.Get()
 	r := &Remains{Incarnation: p.Incarnation, States: map[meta.GroupID]*meta.State{}, Admits: keys.Authority().HoldsKey(), dir: dir, file: file}
 	log := oldLog(dir, p.Incarnation) // after an interrupted recovery
 	if _, err := os.Stat(log); errors.Is(err, fs.ErrNotExist) {
 		log = filepath.Join(dir, raftName)
 	}
 	var unread error
-	if err := consensus.Check(ctx, log, scstore.ClusterID(p.Cluster), store, p.replicas(), func(g scstore.GroupID, s *meta.State) {
+	if err := consensus.Check(ctx, log, scstore.ClusterID(p.Cluster), store, p.Replicas(), func(g scstore.GroupID, s *meta.State) {
 		copied, err := meta.ParseState(s.AppendTo(nil))
 		r.States[g], unread = copied, errors.Join(unread, err)
 	}); err != nil || unread != nil {
@@ -62,19 +64,20 @@ func ReadRemains(ctx context.Context, dir string, store scstore.StoreID) (*Remai
 // Durability: the host belongs to the new incarnation once cluster.json says so, which is written last. Until then it
 // does not start, and Recover can be repeated.
 func (r *Remains) Recover(ctx context.Context) error {
-	p := r.file.get()
+	p := r.file.Get()
 	store, names := scstore.StoreID(p.Disk), r.States[meta.GroupNamespace]
 	for _, s := range r.States {
 		meta.Reincarnate(s, store.Disk())
 	}
 	replicas := map[meta.GroupID]consensus.ReplicaID{}
-	var groups []groupFacts
-	for _, g := range groupIDs() {
+	var facts []clusterfile.Group
+	for _, g := range groups.All() {
 		result := names.Apply(meta.Command{Op: meta.AllocReplica{Group: g, Disk: store.Disk()}})
 		if err := result.Err(); err != nil {
 			return err
 		}
-		replicas[g], groups = consensus.ReplicaID(result.Number), append(groups, groupFacts{Group: g, Replica: result.Number, Alone: true})
+		replicas[g] = consensus.ReplicaID(result.Number)
+		facts = append(facts, clusterfile.Group{Group: g, Replica: result.Number, Alone: true})
 	}
 	v := &view{}
 	v.read(names)
@@ -84,7 +87,9 @@ func (r *Remains) Recover(ctx context.Context) error {
 	if err := consensus.Found(ctx, filepath.Join(r.dir, raftName), scstore.ClusterID(p.Cluster), store, replicas, r.States); err != nil {
 		return err
 	}
-	return r.file.change(func(p *place) { p.Incarnation, p.Groups, p.Known = names.Cluster().Incarnation, groups, v.known() })
+	return r.file.Change(func(p *clusterfile.Content) {
+		p.Incarnation, p.Groups, p.Known = names.Cluster().Incarnation, facts, v.known()
+	})
 }
 
 // oldLog returns where the log of an incarnation is kept once the host has left that.
@@ -112,16 +117,8 @@ func setLogAside(dir string, incarnation uint64) error {
 	return folder.SyncDir()
 }
 
-// replicas returns this host's replicas, for consensus.Check.
-func (p *place) replicas() (groups []consensus.Group) {
-	for _, f := range p.Groups {
-		groups = append(groups, consensus.Group{ID: f.Group, Replica: consensus.ReplicaID(f.Replica), NonVoting: f.NonVoting})
-	}
-	return groups
-}
-
 // Incarnation returns the number of the cluster's incarnation, from 1.
-func (c *Cluster) Incarnation() uint64 { return c.file.get().Incarnation }
+func (c *Cluster) Incarnation() uint64 { return c.file.Get().Incarnation }
 
 // Witness reports whether this host only votes, and has no volumes.
-func (c *Cluster) Witness() bool { return c.file.get().Witness }
+func (c *Cluster) Witness() bool { return c.file.Get().Witness }

@@ -20,7 +20,7 @@ import (
 // joined in this order. A host whose name ends with
 // '?' is joining, with '!' removed.
 func testView(names ...string) *view {
-	v := &view{hosts: map[meta.DiskID]meta.Host{}, members: map[meta.GroupID][]meta.Member{}}
+	v := &view{hosts: map[meta.HostID]meta.Host{}, members: map[meta.GroupID][]meta.Member{}}
 	for i, name := range names {
 		state := meta.HostActive
 		switch name[len(name)-1] {
@@ -29,7 +29,7 @@ func testView(names ...string) *view {
 		case '!':
 			state = meta.HostRemoved
 		}
-		d, site := meta.DiskID(name), meta.SiteID(name[:1])
+		d, site := meta.HostID(name), meta.SiteID(name[:1])
 		v.hosts[d] = meta.Host{Disk: d, Name: name, Site: site, State: state}
 		v.members[meta.GroupNamespace] = append(v.members[meta.GroupNamespace], meta.Member{Disk: d, Replica: uint64(i + 1)})
 		if !slices.ContainsFunc(v.sites, func(s meta.Site) bool { return s.Name == site }) {
@@ -41,16 +41,16 @@ func testView(names ...string) *view {
 
 func TestView_WhoLeadsVolumes(t *testing.T) {
 	v := testView("a1", "b1", "c1", "c2")
-	voters := []meta.DiskID{"a1", "b1", "c1"}
+	voters := []meta.HostID{"a1", "b1", "c1"}
 	for _, c := range []struct {
-		writers map[meta.DiskID]int
-		want    meta.DiskID
+		writers map[meta.HostID]int
+		want    meta.HostID
 	}{
 		{nil, "a1"},
-		{map[meta.DiskID]int{"b1": 1}, "b1"},
-		{map[meta.DiskID]int{"b1": 1, "c2": 2}, "c1"},
-		{map[meta.DiskID]int{"b1": 2, "c1": 1, "c2": 1}, "b1"},
-		{map[meta.DiskID]int{"stranger": 9}, "a1"},
+		{map[meta.HostID]int{"b1": 1}, "b1"},
+		{map[meta.HostID]int{"b1": 1, "c2": 2}, "c1"},
+		{map[meta.HostID]int{"b1": 2, "c1": 1, "c2": 1}, "b1"},
+		{map[meta.HostID]int{"stranger": 9}, "a1"},
 	} {
 		if got := v.siteThatWrites(voters, v.writersBySite(c.writers)); got != c.want {
 			t.Errorf("%v: got %s, want %s", c.writers, got, c.want)
@@ -250,4 +250,18 @@ func TestSession_KeepsNoMoreInFlightThanIsRemembered(t *testing.T) {
 	if _, wait, ok := s.take(); ok || wait != nil {
 		t.Error("an id of a session that expired")
 	}
+}
+
+func FuzzParseLead(f *testing.F) {
+	f.Add(make([]byte, leadBytes))
+	f.Add([]byte(strings.Repeat("x", leadBytes)))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		g, _, err := parseLead(b)
+		if err != nil && !errors.Is(err, scstore.ErrInvalid) {
+			t.Errorf("got %v", err)
+		}
+		if err == nil && g == 0 {
+			t.Error("group 0")
+		}
+	})
 }

@@ -19,7 +19,7 @@ type sessions struct {
 	users  map[*session]int
 }
 
-func newSessions(disk meta.DiskID) *sessions {
+func newSessions(disk meta.HostID) *sessions {
 	all := &sessions{main: newSession(disk), users: map[*session]int{}}
 	for i := range all.shared {
 		all.shared[i] = newSession("") // steps in the background do not attract the leader
@@ -49,7 +49,7 @@ func (all *sessions) leave(s *session) {
 
 // session is for commands that must not be applied twice. The first such command opens it.
 type session struct {
-	caller meta.DiskID   // for whom its commands count (callers)
+	caller meta.HostID   // for whom its commands count (callers)
 	turn   chan struct{} // capacity 1: held while opening a session
 
 	mu     sync.Mutex
@@ -59,7 +59,7 @@ type session struct {
 	freed  chan struct{} // closed and replaced when a command ends
 }
 
-func newSession(caller meta.DiskID) *session {
+func newSession(caller meta.HostID) *session {
 	return &session{caller: caller, turn: make(chan struct{}, 1), flying: map[uint64]struct{}{}, freed: make(chan struct{})}
 }
 

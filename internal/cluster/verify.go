@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/clusterfile"
 )
 
 // Changes are the parts of a host's membership that a start with some options would change.
@@ -24,15 +25,15 @@ func Verify(o Options) (Changes, error) {
 		return Changes{}, err
 	}
 	c := &Cluster{o: o}
-	if c.file, err = openPlace(o.Dir, o.Disk, o.Logger); err != nil {
+	if c.file, err = clusterfile.Open(o.Dir, o.Disk, o.Logger); err != nil {
 		return Changes{}, err
 	}
 	token, err := c.checkOptions()
-	if err != nil || !c.file.exists() {
+	if err != nil || !c.file.Exists() {
 		return Changes{}, err
 	}
-	p := c.file.get()
-	if o.Spot && slices.ContainsFunc(p.Known.Hosts, func(h knownHost) bool { return h.Disk == o.Disk.Disk() && h.Voter }) {
+	p := c.file.Get()
+	if o.Spot && slices.ContainsFunc(p.Known.Hosts, func(h clusterfile.KnownHost) bool { return h.Disk == o.Disk.Disk() && h.Voter }) {
 		return Changes{}, fmt.Errorf("--spot: %w", meta.Result{Code: meta.CodeVoter}.Err())
 	}
 	changes := Changes{Rejoin: token != nil && token.Incarnation > p.Incarnation}

@@ -10,6 +10,8 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 	"scstore/propagate/quicnet"
 )
 
@@ -18,15 +20,15 @@ import (
 // older than cluster.json.
 type view struct {
 	applied uint64 // of the state from which the hosts were copied
-	hosts   map[meta.DiskID]meta.Host
+	hosts   map[meta.HostID]meta.Host
 	sites   []meta.Site
 	first   meta.SiteID // see meta.State.FirstSite
 	members map[meta.GroupID][]meta.Member
 }
 
 // newView returns the view saved in cluster.json.
-func newView(k known) *view {
-	v := &view{applied: k.Applied, hosts: map[meta.DiskID]meta.Host{}}
+func newView(k clusterfile.Known) *view {
+	v := &view{applied: k.Applied, hosts: map[meta.HostID]meta.Host{}}
 	for _, h := range k.Hosts {
 		state := meta.HostActive
 		switch {
@@ -43,37 +45,37 @@ func newView(k known) *view {
 // read copies the members from a state.
 func (v *view) read(s *meta.State) {
 	v.applied, v.sites, v.first = s.Applied(), s.Sites(), s.FirstSite()
-	v.hosts, v.members = map[meta.DiskID]meta.Host{}, map[meta.GroupID][]meta.Member{}
+	v.hosts, v.members = map[meta.HostID]meta.Host{}, map[meta.GroupID][]meta.Member{}
 	for _, h := range s.Hosts() {
 		v.hosts[h.Disk] = h
 	}
-	for _, g := range groupIDs() {
+	for _, g := range groups.All() {
 		v.members[g] = s.Members(g)
 	}
 }
 
 // known returns the part of the view to save in cluster.json.
-func (v *view) known() known {
-	k := known{Applied: v.applied}
+func (v *view) known() clusterfile.Known {
+	k := clusterfile.Known{Applied: v.applied}
 	for _, h := range v.hosts {
 		host := knownOf(h)
 		host.Voter = v.votes(h.Disk)
 		k.Hosts = append(k.Hosts, host)
 	}
-	slices.SortFunc(k.Hosts, func(a, b knownHost) int { return cmp.Compare(a.Disk, b.Disk) })
+	slices.SortFunc(k.Hosts, func(a, b clusterfile.KnownHost) int { return cmp.Compare(a.Disk, b.Disk) })
 	return k
 }
 
 // knownOf returns the part of a host to save in cluster.json.
-func knownOf(h meta.Host) knownHost {
-	return knownHost{
+func knownOf(h meta.Host) clusterfile.KnownHost {
+	return clusterfile.KnownHost{
 		Disk: h.Disk, Name: h.Name, Site: h.Site, Joining: h.State == meta.HostJoining, Removed: h.State == meta.HostRemoved,
 		Boots: h.Boots, Addresses: h.Addresses,
 	}
 }
 
 // replica returns a disk's replica id in a group, or 0.
-func (v *view) replica(g meta.GroupID, d meta.DiskID) uint64 {
+func (v *view) replica(g meta.GroupID, d meta.HostID) uint64 {
 	for _, m := range v.members[g] {
 		if m.Disk == d {
 			return m.Replica
@@ -94,13 +96,13 @@ func (v *view) bySeniority() []meta.Host {
 }
 
 // votes reports whether a disk is recorded as a voter.
-func (v *view) votes(d meta.DiskID) bool {
+func (v *view) votes(d meta.HostID) bool {
 	return slices.ContainsFunc(v.sites, func(s meta.Site) bool { return slices.Contains(s.Voters, d) })
 }
 
 // keepsKey reports whether a host should have the authority's key: each voter, and the oldest host without Spot at a
 // site that has none. So every site can admit hosts, and recover the cluster.
-func (v *view) keepsKey(d meta.DiskID) bool {
+func (v *view) keepsKey(d meta.HostID) bool {
 	site := v.hosts[d].Site
 	if slices.ContainsFunc(v.sites, func(s meta.Site) bool { return s.Name == site && len(s.Voters) > 0 }) {
 		return v.votes(d)

@@ -13,6 +13,8 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/order"
+	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/groups"
 )
 
 // errUnsettled says that a group does not have the recorded voters yet.
@@ -21,9 +23,9 @@ var errUnsettled = fmt.Errorf("the voters are changing: %w", scstore.ErrBusy)
 // Votes returns the groups in which a host votes, as far as this host knows, or is recorded to get a vote. The host
 // can be switched off without changing any majority once there are none. A group whose voters this host does not know
 // at the moment counts too. Votes sends no requests.
-func (c *Cluster) Votes(disk meta.DiskID) []meta.GroupID {
+func (c *Cluster) Votes(disk meta.HostID) []meta.GroupID {
 	recorded := c.view.Load().votes(disk)
-	return slices.DeleteFunc(groupIDs(), func(g meta.GroupID) bool {
+	return slices.DeleteFunc(groups.All(), func(g meta.GroupID) bool {
 		voters := c.voters(g)
 		return !recorded && len(voters) > 0 && !slices.Contains(voters, disk)
 	})
@@ -31,7 +33,7 @@ func (c *Cluster) Votes(disk meta.DiskID) []meta.GroupID {
 
 // candidates returns the hosts of a view for chooseVoters.
 func (c *Cluster) candidates(v *view) []candidate {
-	voters, linked := c.voters(meta.GroupNamespace), map[meta.DiskID]bool{c.disk: true}
+	voters, linked := c.voters(meta.GroupNamespace), map[meta.HostID]bool{c.disk: true}
 	for _, p := range c.net.Status() {
 		linked[p.Disk.Disk()] = p.Links > 0 || p.Disk.Disk() == c.disk
 	}
@@ -66,7 +68,7 @@ func (c *Cluster) recordVoters(ctx context.Context, v *view) error {
 func (c *Cluster) voterChanges(v *view) (ops []meta.Op) {
 	chosen := chooseVoters(c.candidates(v), v.first)
 	for _, site := range v.sites {
-		here := slices.DeleteFunc(slices.Clone(chosen), func(d meta.DiskID) bool { return v.hosts[d].Site != site.Name })
+		here := slices.DeleteFunc(slices.Clone(chosen), func(d meta.HostID) bool { return v.hosts[d].Site != site.Name })
 		if len(chosen) > 0 && !slices.Equal(here, site.Voters) {
 			ops = append(ops, meta.SetSite{Site: meta.Site{Name: site.Name, Voters: here}})
 		}
@@ -76,7 +78,7 @@ func (c *Cluster) voterChanges(v *view) (ops []meta.Op) {
 
 // wanted returns the recorded voters. exact is false if the record breaks the rule: it is out of date, or an earlier
 // release has written it. Then the result is the best part of it, and no host may lose its vote.
-func (v *view) wanted(voters []meta.DiskID) (want []meta.DiskID, exact bool) {
+func (v *view) wanted(voters []meta.HostID) (want []meta.HostID, exact bool) {
 	var recorded []candidate
 	for _, h := range v.bySeniority() {
 		if v.votes(h.Disk) {
@@ -88,8 +90,8 @@ func (v *view) wanted(voters []meta.DiskID) (want []meta.DiskID, exact bool) {
 }
 
 // without returns the disks that are not among others.
-func without(disks []meta.DiskID, others ...meta.DiskID) []meta.DiskID {
-	return slices.DeleteFunc(slices.Clone(disks), func(d meta.DiskID) bool { return slices.Contains(others, d) })
+func without(disks []meta.HostID, others ...meta.HostID) []meta.HostID {
+	return slices.DeleteFunc(slices.Clone(disks), func(d meta.HostID) bool { return slices.Contains(others, d) })
 }
 
 // steward moves the votes of one group while this host leads it.
@@ -103,7 +105,7 @@ type steward struct {
 // settle takes the next step towards the recorded voters: hosts get their votes before others lose theirs. It returns
 // nil only if nothing is left to do.
 func (s *steward) settle(ctx context.Context, v *view, m consensus.Members) error {
-	c, voters := s.c, disksOf(m.Voters)
+	c, voters := s.c, groups.Hosts(m.Voters)
 	shrunk := s.shared && len(voters) == 1
 	if s.shared = len(voters) > 1; shrunk {
 		if err := c.raft.Reelect(ctx, s.g); err != nil {
@@ -135,9 +137,9 @@ func (s *steward) settle(ctx context.Context, v *view, m consensus.Members) erro
 }
 
 // add gives hosts a vote, if all of them answer: a voter that is down could cost the group its majority.
-func (s *steward) add(ctx context.Context, m consensus.Members, missing []meta.DiskID, replaces, exact bool) error {
+func (s *steward) add(ctx context.Context, m consensus.Members, missing []meta.HostID, replaces, exact bool) error {
 	c := s.c
-	if len(without(missing, disksOf(m.NonVoting)...)) > 0 || len(c.answering(ctx, missing)) < len(missing) {
+	if len(without(missing, groups.Hosts(m.NonVoting)...)) > 0 || len(c.answering(ctx, missing)) < len(missing) {
 		return errUnsettled
 	}
 	even := (len(m.Voters)+len(missing))%2 == 0 // worse than before, unless a vote can go afterwards
@@ -149,7 +151,7 @@ func (s *steward) add(ctx context.Context, m consensus.Members, missing []meta.D
 
 // mayBeRemoval reports whether RemoveHost may be passing on the only vote. It promotes an heir before the record
 // changes, and the heir must keep that vote.
-func (s *steward) mayBeRemoval(v *view, voters []meta.DiskID) bool {
+func (s *steward) mayBeRemoval(v *view, voters []meta.HostID) bool {
 	if len(voters) != 2 || slices.ContainsFunc(v.bySeniority(), func(h meta.Host) bool { return h.Mark.Kind == meta.MarkLeaving }) {
 		return false
 	}
@@ -161,13 +163,13 @@ func (s *steward) mayBeRemoval(v *view, voters []meta.DiskID) bool {
 
 // drop takes the vote of one host, unless the rest would have no majority that answers. Hosts that are down go first,
 // then those that leave. The leader passes the lead on before it loses its own vote.
-func (s *steward) drop(ctx context.Context, v *view, m consensus.Members, surplus []meta.DiskID) error {
-	c, voters := s.c, disksOf(m.Voters)
+func (s *steward) drop(ctx context.Context, v *view, m consensus.Members, surplus []meta.HostID) error {
+	c, voters := s.c, groups.Hosts(m.Voters)
 	up := c.answering(ctx, voters)
 	if heirs := without(up, surplus...); slices.Contains(surplus, c.disk) && len(heirs) > 0 {
 		return c.Lead(ctx, s.g, v.siteThatWrites(heirs, v.writersBySite(c.writers(s.g))))
 	}
-	d := slices.MinFunc(surplus, func(a, b meta.DiskID) int {
+	d := slices.MinFunc(surplus, func(a, b meta.HostID) int {
 		return cmp.Or(order.TrueFirst(!slices.Contains(up, a), !slices.Contains(up, b)), order.TrueFirst(v.hosts[a].Mark.Kind == meta.MarkLeaving, v.hosts[b].Mark.Kind == meta.MarkLeaving))
 	})
 	if d == c.disk || 2*len(without(up, d)) <= len(voters)-1 || !c.TryRaise(ctx, meta.GroupNamespace, meta.LevelVoters) {
@@ -178,7 +180,7 @@ func (s *steward) drop(ctx context.Context, v *view, m consensus.Members, surplu
 
 // demote replaces a voter with a member without a vote on the same disk. The new replica id is recorded first, so that
 // the next leader adds it if this one stops halfway.
-func (c *Cluster) demote(ctx context.Context, g meta.GroupID, m consensus.Members, d meta.DiskID) error {
+func (c *Cluster) demote(ctx context.Context, g meta.GroupID, m consensus.Members, d meta.HostID) error {
 	disk, err := d.Store()
 	if err != nil {
 		return err
@@ -195,8 +197,8 @@ func (c *Cluster) demote(ctx context.Context, g meta.GroupID, m consensus.Member
 }
 
 // answering returns the disks whose hosts answer now.
-func (c *Cluster) answering(ctx context.Context, disks []meta.DiskID) []meta.DiskID {
-	up := make([]meta.DiskID, len(disks))
+func (c *Cluster) answering(ctx context.Context, disks []meta.HostID) []meta.HostID {
+	up := make([]meta.HostID, len(disks))
 	var asked sync.WaitGroup
 	for i, d := range disks {
 		asked.Go(func() {
@@ -217,7 +219,7 @@ func (c *Cluster) mindReplicas() {
 		case <-c.ctx.Done():
 			return
 		}
-		for _, g := range groupIDs() {
+		for _, g := range groups.All() {
 			next, ok := c.raft.Successor(g)
 			if !ok {
 				continue
@@ -232,8 +234,8 @@ func (c *Cluster) mindReplicas() {
 // rejoin starts this host's next replica of a group. cluster.json has its id first (I1), and permits a new log only
 // until there is one (I2).
 func (c *Cluster) rejoin(g meta.GroupID, next consensus.ReplicaID) error {
-	facts := groupFacts{Group: g, Replica: uint64(next), NonVoting: true, Rejoins: true}
-	if err := c.file.setGroup(facts); err != nil {
+	facts := clusterfile.Group{Group: g, Replica: uint64(next), NonVoting: true, Rejoins: true}
+	if err := c.file.SetGroup(facts); err != nil {
 		return err
 	}
 	if err := c.raft.Rejoin(c.ctx, g, next); err != nil {
@@ -241,5 +243,5 @@ func (c *Cluster) rejoin(g meta.GroupID, next consensus.ReplicaID) error {
 	}
 	c.log.Info("this host has given up its vote", "group", uint64(g))
 	facts.Rejoins = false
-	return c.file.setGroup(facts)
+	return c.file.SetGroup(facts)
 }

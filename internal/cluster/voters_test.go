@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/groups"
 )
 
 // A host is named for its site. Its marks: * votes, - silent, > leaving, ? joining, $ spot, w witness.
@@ -47,7 +48,7 @@ func TestChooseVoters(t *testing.T) {
 		var list []candidate
 		for name := range strings.FieldsSeq(hosts) {
 			has := func(mark string) bool { return strings.Contains(name[2:], mark) }
-			h := meta.Host{Disk: meta.DiskID(name[:2]), Site: meta.SiteID(name[:1]), State: meta.HostActive, Spot: has("$"), Witness: has("w")}
+			h := meta.Host{Disk: meta.HostID(name[:2]), Site: meta.SiteID(name[:1]), State: meta.HostActive, Spot: has("$"), Witness: has("w")}
 			if has("?") {
 				h.State = meta.HostJoining
 			}
@@ -109,7 +110,7 @@ func TestVotes_LeaveADrainingHost(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		h := w.layout("aaa")
 		w.voters(h...)
-		if got := h[1].c.Votes(h[0].id()); !slices.Equal(got, groupIDs()) {
+		if got := h[1].c.Votes(h[0].id()); !slices.Equal(got, groups.All()) {
 			t.Errorf("it votes in %v", got)
 		}
 		w.drain(h[0])
@@ -131,8 +132,8 @@ func TestVotes_TheOnlyOneMovesAndReturns(t *testing.T) {
 		if !w.has(h[0], 2, 1) {
 			t.Error("the host has forgotten a volume with its vote")
 		}
-		w.works(h[0], 2)                                                           // it still has to move its machines
-		if n := strings.Count(h[0].fs.String(), "DELETED"); n != len(groupIDs()) { // the library's mark
+		w.works(h[0], 2)                                                             // it still has to move its machines
+		if n := strings.Count(h[0].fs.String(), "DELETED"); n != len(groups.All()) { // the library's mark
 			t.Errorf("the logs of %d earlier replicas were deleted", n)
 		}
 		w.stop(h[0])

@@ -23,6 +23,7 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/testkit"
 )
 
@@ -107,7 +108,7 @@ type host struct {
 
 func (h *host) disk() scstore.StoreID { return scstore.StoreID{0: 0xd1, 15: h.n} }
 
-func (h *host) id() meta.DiskID { return meta.DiskID(h.disk().String()) }
+func (h *host) id() meta.HostID { return meta.HostID(h.disk().String()) }
 
 func (h *host) name() string { return fmt.Sprintf("host-%d", h.n) }
 
@@ -245,7 +246,7 @@ func (w *world) dump() {
 // in their eyes.
 func (w *world) voters(hosts ...*host) {
 	w.t.Helper()
-	var want []meta.DiskID
+	var want []meta.HostID
 	for _, h := range hosts {
 		want = append(want, h.id())
 	}
@@ -325,12 +326,12 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-func (h *host) placeFile() string { return filepath.Join(h.dir, placeName) }
+func (h *host) clusterFile() string { return filepath.Join(h.dir, clusterfile.Name) }
 
-// setPlace writes both files of a host that does not run.
-func (h *host) setPlace(t testing.TB, text []byte) {
+// setClusterFile writes both files of a host that does not run.
+func (h *host) setClusterFile(t testing.TB, text []byte) {
 	t.Helper()
-	for _, name := range placeNames {
+	for _, name := range clusterfile.Names() {
 		if err := os.WriteFile(filepath.Join(h.dir, name), text, 0o600); err != nil {
 			t.Fatal(err)
 		}
