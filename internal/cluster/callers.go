@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/view"
 )
 
 // The leader of the namespace follows the site that changes names: a command from there takes one
@@ -55,11 +56,11 @@ func (c *callers) age() {
 }
 
 // bySite returns the counts of the sites.
-func (c *callers) bySite(v *view) map[meta.SiteID]int {
+func (c *callers) bySite(v *view.View) map[meta.SiteID]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	count := map[meta.SiteID]int{}
-	for d, h := range v.hosts {
+	for d, h := range v.Hosts {
 		if disk, err := d.Store(); err == nil {
 			count[h.Site] += c.recent[halfOf(disk)]
 		}

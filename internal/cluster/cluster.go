@@ -19,6 +19,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 	"scstore/propagate/quicnet/raftnet"
@@ -46,15 +47,13 @@ type Cluster struct {
 	advertise   []string      // addresses at which others find this host
 	doubted     chan struct{} // has a token when another host contradicts this host's history
 
-	view       atomic.Pointer[view]
-	refreshing sync.Mutex
+	view *view.Tracker
 
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex                   // guards everything below
-	changed chan struct{}                // closed and replaced when there is a new view
 	notice  string                       // another cluster looks for one of its hosts here
 	strayed map[meta.HostID]meta.GroupID // hosts with a different history than this one, and a group in which it differs
 	failure error
@@ -89,7 +88,7 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), sessions: map[meta.GroupID]*sessions{}, callers: callers{recent: map[half]int{}},
-		notes: consensus.NewWatcher(isNote), changed: make(chan struct{}), strayed: map[meta.HostID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
+		notes: consensus.NewWatcher(isNote), strayed: map[meta.HostID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
 	}
 	for _, g := range groups.All() {
 		c.sessions[g] = newSessions(c.disk)
@@ -120,7 +119,7 @@ func (c *Cluster) openAll(ctx context.Context) (err error) {
 		err = c.begins(conn, listen)
 	}
 	if err == nil {
-		c.view.Store(newView(c.file.Get().Known))
+		c.view = view.NewTracker(c.file.Get().Known, c.disconnect)
 		err = c.openNet(ctx, conn)
 	}
 	if err != nil {
@@ -189,7 +188,8 @@ func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) 
 	p := c.file.Get()
 	c.net, err = quicnet.Open(ctx, quicnet.Options{
 		Keys: c.keys, Conn: conn, Incarnation: p.Incarnation, Boot: p.Boot.N,
-		Resolve: c.resolve, Allowed: c.allowed, Expected: c.expected, Noticed: c.noticed, Joiner: joiner{c}, MayHoldKey: c.mayHoldKey, KeyHolders: c.keyHolders,
+		Resolve: c.resolve, Allowed: c.view.Allowed, Expected: c.view.Expected, Noticed: c.noticed, Joiner: joiner{c},
+		MayHoldKey: c.view.MayHoldKey, KeyHolders: func() []scstore.StoreID { return c.view.Load().KeyHolders(c.disk) },
 		Logger: c.log, Registerer: c.o.Registerer,
 	})
 	if err == nil {
@@ -205,7 +205,7 @@ func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) 
 // openRaft opens the log. It creates or joins one only if this host is not yet a member
 // (I2).
 func (c *Cluster) openRaft(ctx context.Context) error {
-	factory, err := raftnet.New(raftnet.Options{Net: c.net, Owner: c.owner, Logger: c.log, Registerer: c.o.Registerer})
+	factory, err := raftnet.New(raftnet.Options{Net: c.net, Owner: c.view.CheckOwner, Logger: c.log, Registerer: c.o.Registerer})
 	if err != nil {
 		return err
 	}

@@ -209,7 +209,7 @@ func TestCluster_HostFindsALeaderThatHasMovedToo(t *testing.T) {
 		w.decided(c, 2, createVolume(1))
 		w.eventually("it leads, and its address is recorded", func() bool {
 			leads := !slices.ContainsFunc(groups.All(), func(g meta.GroupID) bool { return b.c.Lead(t.Context(), g, c.id()) != nil })
-			return leads && slices.Equal(b.c.view.Load().hosts[c.id()].Addresses, []string{"10.0.0.3:7500"})
+			return leads && slices.Equal(b.c.view.Load().Hosts[c.id()].Addresses, []string{"10.0.0.3:7500"})
 		})
 		a.port = 7600
 		w.open(a, nil)

@@ -17,6 +17,7 @@ import (
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -40,12 +41,12 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 			"%s", shell.Host().RestartWith("listen", DefaultListen))
 	}
 	known := false
-	v := &view{}
+	v := &view.View{}
 	ctx = retry.Ensure(ctx)
-	if err := c.Read(ctx, meta.GroupNamespace, v.read); err != nil {
+	if err := c.Read(ctx, meta.GroupNamespace, v.Read); err != nil {
 		return authority.Token{}, fmt.Errorf("make a token: %w", err)
 	}
-	for _, s := range v.sites {
+	for _, s := range v.Sites {
 		known = known || s.Name == site
 	}
 	token, err := authority.NewToken(c.keys.Authority(), wallclock.Now().Add(ttl), c.joinAddresses(v))
@@ -90,13 +91,13 @@ func (c *Cluster) RemoveSite(ctx context.Context, name meta.SiteID) error {
 
 // joinAddresses returns the addresses through which a host can join: this host first, if it
 // can admit others, then the others that can.
-func (c *Cluster) joinAddresses(v *view) []string {
+func (c *Cluster) joinAddresses(v *view.View) []string {
 	var list []string
 	if c.keys.Authority().HoldsKey() {
 		list = append(list, c.advertise...)
 	}
-	for _, h := range v.bySeniority() {
-		if v.keepsKey(h.Disk) {
+	for _, h := range v.BySeniority() {
+		if v.KeepsKey(h.Disk) {
 			list = append(list, h.Addresses...)
 		}
 	}
@@ -139,11 +140,11 @@ func (c *Cluster) RemoveHost(ctx context.Context, name string, dryRun bool) (Rem
 
 // examine describes the removal of a host.
 func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
-	v := &view{}
-	if err := c.Read(ctx, meta.GroupNamespace, v.read); err != nil {
+	v := &view.View{}
+	if err := c.Read(ctx, meta.GroupNamespace, v.Read); err != nil {
 		return Removal{}, err
 	}
-	h, ok := v.byName(name)
+	h, ok := v.ByName(name)
 	switch {
 	case !ok:
 		return Removal{}, scstore.Hint(fmt.Errorf("no such host: %w", scstore.ErrNotFound), "see scstore host ls")
@@ -163,7 +164,7 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 		}
 	}
 	rest := slices.DeleteFunc(c.candidates(v), func(o candidate) bool { return o.Disk == h.Disk })
-	r.Voters = max(len(chooseVoters(rest, v.first)), 1)
+	r.Voters = max(len(chooseVoters(rest, v.First)), 1)
 	return r, nil
 }
 
@@ -240,7 +241,7 @@ func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.HostID) er
 func (c *Cluster) heir(g meta.GroupID, last meta.HostID, members []meta.HostID) (meta.HostID, error) {
 	v := c.view.Load()
 	rest := slices.DeleteFunc(c.candidates(v), func(h candidate) bool { return h.Disk == last || !slices.Contains(members, h.Disk) })
-	if chosen := chooseVoters(rest, v.first); len(chosen) > 0 {
+	if chosen := chooseVoters(rest, v.First); len(chosen) > 0 {
 		return chosen[0], nil
 	}
 	return "", scstore.Hint(fmt.Errorf("it is the only voter of group %d, and no other host is ready: %w", g, scstore.ErrBusy),
@@ -294,7 +295,7 @@ func (c *Cluster) Status() Status {
 	p, v := c.file.Get(), c.view.Load()
 	s := Status{
 		Cluster: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation, Disk: c.disk, Host: p.Host, Site: p.Site, Boot: p.Boot.N,
-		Listen: c.Addr(), Sites: v.sites,
+		Listen: c.Addr(), Sites: v.Sites,
 	}
 	c.mu.Lock()
 	s.Notice = c.notice
@@ -306,7 +307,7 @@ func (c *Cluster) Status() Status {
 			Reachable: peer.Links > 0, Quiet: c.quiet(d, peer.ReceivedBytes), TCP: peer.TCP, RTT: peer.RTT, Sent: peer.SentBytes, Received: peer.ReceivedBytes, LastErr: peer.LastErr, Skew: peer.Skew, Heard: peer.Heard,
 		}
 	}
-	for d, host := range v.hosts {
+	for d, host := range v.Hosts {
 		h := links[d]
 		h.Host, h.Here = host, d == c.disk
 		h.Reachable, h.Strayed = h.Reachable || h.Here, c.hasStrayed(d)

@@ -16,16 +16,13 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )
 
 // joinFormat is the version of the messages between a joining host and the cluster.
 const joinFormat = 1
-
-// maxToldHosts bounds the hosts in the reply to a joining one. They are enough to find the
-// cluster; its replicated state has the rest.
-const maxToldHosts = 512
 
 // ask is the payload of a join request, in JSON.
 type ask struct {
@@ -241,7 +238,7 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
-	m.Known = c.view.Load().told()
+	m.Known = c.view.Load().ForJoiner()
 	return json.Marshal(m)
 }
 
@@ -250,10 +247,10 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 func (c *Cluster) checkJoin(ctx context.Context, r quicnet.JoinRequest, a ask) (site meta.SiteID, renewed bool, err error) {
 	disk := r.Disk.Disk()
 	var tokens []meta.Token
-	v := &view{}
+	v := &view.View{}
 	if err := c.Read(retry.Begin(ctx, joinPatience, nil), meta.GroupNamespace, func(s *meta.State) {
 		tokens = s.Tokens()
-		v.read(s)
+		v.Read(s)
 	}); err != nil {
 		return "", false, err
 	}
@@ -262,8 +259,8 @@ func (c *Cluster) checkJoin(ctx context.Context, r quicnet.JoinRequest, a ask) (
 		return "", false, meta.Result{Code: meta.CodeNoToken}.Err()
 	}
 	token := tokens[i]
-	known, isKnown := v.hosts[disk]
-	same, nameTaken := v.byName(r.Host)
+	known, isKnown := v.Hosts[disk]
+	same, nameTaken := v.ByName(r.Host)
 	switch {
 	case token.UsedBy != "" && token.UsedBy != disk:
 		return "", false, meta.Result{Code: meta.CodeTokenUsed}.Err()
@@ -278,8 +275,8 @@ func (c *Cluster) checkJoin(ctx context.Context, r quicnet.JoinRequest, a ask) (
 	case isKnown && token.UsedBy == disk && known.Fingerprint != r.Key:
 		return "", false, fmt.Errorf("the token was used by this disk with another key: %w", scstore.ErrInvalid)
 	}
-	if v.replica(meta.GroupNamespace, disk) == 0 {
-		err = c.permitMember(ctx, len(v.members[meta.GroupNamespace]))
+	if v.Replica(meta.GroupNamespace, disk) == 0 {
+		err = c.permitMember(ctx, len(v.Members[meta.GroupNamespace]))
 	}
 	return token.Site, isKnown && token.UsedBy == "", err
 }
@@ -295,22 +292,4 @@ func (c *Cluster) permitMember(ctx context.Context, hosts int) error {
 		}
 	}
 	return nil
-}
-
-// told returns the hosts to tell a joining one: the voters first, without removed ones.
-func (v *view) told() clusterfile.Known {
-	k := clusterfile.Known{Applied: v.applied}
-	hosts := v.bySeniority()
-	slices.SortStableFunc(hosts, func(a, b meta.Host) int { return cmp.Compare(rank(v, a), rank(v, b)) })
-	for _, h := range hosts[:min(len(hosts), maxToldHosts)] {
-		k.Hosts = append(k.Hosts, knownOf(h))
-	}
-	return k
-}
-
-func rank(v *view, h meta.Host) int {
-	if v.votes(h.Disk) {
-		return 0
-	}
-	return 1
 }

@@ -226,13 +226,13 @@ func TestRemoveHost(t *testing.T) {
 		wantErr(t, "itself", second(a.c.RemoveHost(t.Context(), a.name(), false)), scstore.ErrInvalid)
 
 		time.Sleep(time.Minute) // until all hosts have reported
-		before := a.c.view.Load().applied
+		before := a.c.view.Load().Applied
 		r, err := a.c.RemoveHost(t.Context(), c.name(), true)
 		if err != nil || !r.DryRun || r.Disk != c.id() || r.Site != "c" || r.Records != 1 || r.Voters != 3 {
 			t.Errorf("dry run: %+v, %v", r, err)
 		}
 		time.Sleep(10 * time.Second)
-		if a.c.view.Load().applied != before {
+		if a.c.view.Load().Applied != before {
 			t.Error("a dry run changed something")
 		}
 		w.voters(a, b, c)

@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 )
 
@@ -63,7 +64,7 @@ func (c *Cluster) tend() {
 }
 
 // prefer sets the preferred leader of a group.
-func (c *Cluster) prefer(g meta.GroupID, v *view) {
+func (c *Cluster) prefer(g meta.GroupID, v *view.View) {
 	disk, err := c.preferred(g, v).Store()
 	if err != nil {
 		return
@@ -74,24 +75,24 @@ func (c *Cluster) prefer(g meta.GroupID, v *view) {
 }
 
 // preferred returns the voter that should lead a group, or "".
-func (c *Cluster) preferred(g meta.GroupID, v *view) meta.HostID {
+func (c *Cluster) preferred(g meta.GroupID, v *view.View) meta.HostID {
 	voters := c.voters(g)
 	if len(voters) == 0 {
 		return ""
 	}
-	if staying := slices.DeleteFunc(slices.Clone(voters), func(d meta.HostID) bool { return !v.votes(d) }); len(staying) > 0 {
+	if staying := slices.DeleteFunc(slices.Clone(voters), func(d meta.HostID) bool { return !v.Votes(d) }); len(staying) > 0 {
 		voters = staying
 	}
 	if g == meta.GroupNamespace {
 		now, _ := c.Leader(g)
 		calls := c.callers.bySite(v)
-		best := v.siteThatWrites(voters, calls)
-		if (now == "" || slices.Contains(voters, now)) && calls[v.hosts[best].Site] < 2*calls[v.hosts[now].Site]+minCalls {
+		best := siteThatWrites(v, voters, calls)
+		if (now == "" || slices.Contains(voters, now)) && calls[v.Hosts[best].Site] < 2*calls[v.Hosts[now].Site]+minCalls {
 			return now
 		}
 		return best
 	}
-	return v.siteThatWrites(voters, v.writersBySite(c.writers(g)))
+	return siteThatWrites(v, voters, writersBySite(v, c.writers(g)))
 }
 
 // writers counts the volumes of a group by owner.
@@ -101,21 +102,21 @@ func (c *Cluster) writers(g meta.GroupID) map[meta.HostID]int {
 	return count
 }
 
-func (v *view) writersBySite(writers map[meta.HostID]int) map[meta.SiteID]int {
+func writersBySite(v *view.View, writers map[meta.HostID]int) map[meta.SiteID]int {
 	count := map[meta.SiteID]int{}
 	for d, n := range writers {
-		count[v.hosts[d].Site] += n
+		count[v.Hosts[d].Site] += n
 	}
 	return count
 }
 
 // siteThatWrites returns the voter whose site owns most volumes. Of equal ones it returns
 // the site with the lowest name, and there the oldest host.
-func (v *view) siteThatWrites(voters []meta.HostID, writers map[meta.SiteID]int) meta.HostID {
+func siteThatWrites(v *view.View, voters []meta.HostID, writers map[meta.SiteID]int) meta.HostID {
 	return slices.MinFunc(voters, func(a, b meta.HostID) int {
-		x, y := v.hosts[a].Site, v.hosts[b].Site
+		x, y := v.Hosts[a].Site, v.Hosts[b].Site
 		return cmp.Or(cmp.Compare(writers[y], writers[x]), cmp.Compare(x, y),
-			cmp.Compare(v.replica(meta.GroupNamespace, a), v.replica(meta.GroupNamespace, b)), cmp.Compare(a, b))
+			cmp.Compare(v.Replica(meta.GroupNamespace, a), v.Replica(meta.GroupNamespace, b)), cmp.Compare(a, b))
 	})
 }
 
@@ -152,14 +153,14 @@ func (c *Cluster) PickGroup() meta.GroupID {
 	var options []option
 	for _, g := range VolumeGroupIDs() {
 		o := option{group: g}
-		for s, n := range v.writersBySite(c.writers(g)) {
+		for s, n := range writersBySite(v, c.writers(g)) {
 			if s == site {
 				o.here += n
 			} else {
 				o.there += n
 			}
 		}
-		o.led = v.hosts[c.preferred(g, v)].Site == site
+		o.led = v.Hosts[c.preferred(g, v)].Site == site
 		_ = c.View(g, func(s *meta.State) { o.full = s.CountVMs() >= meta.MaxVMs }) // a group that is not here has room
 		options = append(options, o)
 	}
@@ -192,7 +193,7 @@ func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, disks ...meta.HostID
 	var fit []meta.HostID
 	for _, d := range disks {
 		for _, voter := range voters {
-			if voter == d || !slices.Contains(voters, d) && v.hosts[d].Site != "" && v.hosts[d].Site == v.hosts[voter].Site {
+			if voter == d || !slices.Contains(voters, d) && v.Hosts[d].Site != "" && v.Hosts[d].Site == v.Hosts[voter].Site {
 				fit = append(fit, voter)
 			}
 		}

@@ -18,7 +18,7 @@ type LogNames struct{ Cluster *Cluster }
 
 // Of returns the name of the host, the volume or the VM with an id, or "".
 func (n LogNames) Of(text string) (name string) {
-	if h, known := n.Cluster.view.Load().hosts[meta.HostID(text)]; known {
+	if h, known := n.Cluster.view.Load().Hosts[meta.HostID(text)]; known {
 		return h.Name
 	}
 	var id scstore.VolumeID // the id of a VM has the same form

@@ -15,7 +15,7 @@ import (
 func (w *world) enlist(at *host, members int) {
 	w.t.Helper()
 	var ops []meta.Op
-	for n := len(at.c.view.Load().members[meta.GroupNamespace]); n < members; n++ {
+	for n := len(at.c.view.Load().Members[meta.GroupNamespace]); n < members; n++ {
 		d := scstore.StoreID{0: 0xe1, 15: byte(n)}.Disk()
 		ops = append(ops, meta.AddHost{Disk: d, Name: fmt.Sprint("absent-", n), Site: "a"}, meta.AllocReplica{Group: meta.GroupNamespace, Disk: d})
 	}

@@ -13,6 +13,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 )
 
@@ -33,7 +34,7 @@ func (c *Cluster) every(act func()) {
 	ticker := time.NewTicker(managePeriod)
 	defer ticker.Stop()
 	for {
-		changed := c.change()
+		changed := c.view.Changed()
 		act()
 		select {
 		case <-changed:
@@ -61,8 +62,8 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 		*registered = true
 	}
 	v := c.view.Load()
-	self, ok := v.hosts[c.disk]
-	if !ok || v.replica(meta.GroupNamespace, c.disk) == 0 { // this host has not yet applied its own joining
+	self, ok := v.Hosts[c.disk]
+	if !ok || v.Replica(meta.GroupNamespace, c.disk) == 0 { // this host has not yet applied its own joining
 		return nil
 	}
 	if c.o.Spot && !self.Spot { // before it is active, and could be chosen to vote
@@ -84,7 +85,7 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 	if leader == c.disk {
 		err = c.recordVoters(ctx, v)
 	}
-	if !c.keys.Authority().HoldsKey() && v.keepsKey(c.disk) {
+	if !c.keys.Authority().HoldsKey() && v.KeepsKey(c.disk) {
 		err = errors.Join(err, c.fetchKey(ctx))
 	}
 	return err
@@ -105,7 +106,7 @@ func (c *Cluster) setSpot(ctx context.Context) error {
 
 // saveKnown saves the addresses of the other hosts, for a restart without a majority.
 func (c *Cluster) saveKnown() error {
-	was, now := c.file.Get().Known, c.view.Load().known()
+	was, now := c.file.Get().Known, c.view.Load().Known()
 	if now.Applied <= was.Applied || slices.EqualFunc(was.Hosts, now.Hosts, clusterfile.KnownHost.Equal) {
 		return nil
 	}
@@ -128,7 +129,7 @@ func (c *Cluster) register(ctx context.Context) error {
 // contacts its peers, which refuse it if that is the case, and ends.
 func (c *Cluster) checkFenced(ctx context.Context) {
 	var others []meta.Host
-	for _, h := range c.view.Load().bySeniority() {
+	for _, h := range c.view.Load().BySeniority() {
 		if h.Disk != c.disk {
 			others = append(others, h)
 		}
@@ -144,7 +145,7 @@ func (c *Cluster) checkFenced(ctx context.Context) {
 		}
 	}
 	for _, p := range c.net.Status() {
-		left := c.Incarnation() > 1 && c.view.Load().replica(meta.GroupNamespace, p.Disk.Disk()) == 0 // it is in an earlier incarnation
+		left := c.Incarnation() > 1 && c.view.Load().Replica(meta.GroupNamespace, p.Disk.Disk()) == 0 // it is in an earlier incarnation
 		if p.Links == 0 && errors.Is(p.LastErr, scstore.ErrFenced) && !left {
 			err := fmt.Errorf("%s refuses this host: %w", c.HostName(p.Disk.Disk()), p.LastErr)
 			c.fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty folder; "+
@@ -152,15 +153,6 @@ func (c *Cluster) checkFenced(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// HostName returns the name and the site of a disk's host for messages, or the disk's id if
-// this host does not know it. It sends no requests.
-func (c *Cluster) HostName(disk meta.HostID) string {
-	if h, ok := c.view.Load().hosts[disk]; ok {
-		return fmt.Sprintf("%s of site %s", h.Name, h.Site)
-	}
-	return string(disk)
 }
 
 // catchUp makes this host active once it has the states of all groups.
@@ -180,7 +172,7 @@ func (c *Cluster) catchUp(ctx context.Context) error {
 // fetchKey fetches the authority's key, so that hosts can join through this one.
 func (c *Cluster) fetchKey(ctx context.Context) error {
 	var errs []error
-	for _, disk := range c.keyHolders() {
+	for _, disk := range c.view.Load().KeyHolders(c.disk) {
 		err := c.net.FetchAuthority(ctx, disk)
 		if err == nil {
 			return nil
@@ -192,7 +184,7 @@ func (c *Cluster) fetchKey(ctx context.Context) error {
 
 // mindMembers manages a group's members while this host leads it, until Close.
 func (c *Cluster) mindMembers(g meta.GroupID) {
-	var seen *view
+	var seen *view.View
 	var last time.Time
 	votes := &steward{c: c, g: g}
 	c.every(func() {
@@ -218,14 +210,14 @@ func (c *Cluster) mindMembers(g meta.GroupID) {
 }
 
 // settleMembers adds hosts that joined, removes those that were removed, and moves the votes.
-func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view) error {
+func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view.View) error {
 	g := votes.g
 	m, err := c.raft.Members(ctx, g)
 	if err != nil {
 		return err
 	}
-	for _, h := range v.bySeniority() {
-		replica := consensus.ReplicaID(v.replica(g, h.Disk))
+	for _, h := range v.BySeniority() {
+		replica := consensus.ReplicaID(v.Replica(g, h.Disk))
 		disk, err := h.Disk.Store()
 		if err != nil || replica == 0 {
 			continue
@@ -239,7 +231,7 @@ func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view) er
 		}
 	}
 	for _, d := range groups.Hosts(m.Voters, m.NonVoting) {
-		if v.hosts[d].State != meta.HostRemoved {
+		if v.Hosts[d].State != meta.HostRemoved {
 			continue
 		}
 		if err := c.removeMember(ctx, g, d); err != nil {

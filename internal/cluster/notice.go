@@ -9,13 +9,6 @@ import (
 	"scstore/propagate/quicnet"
 )
 
-// expected returns the name and site of a member, for a notice to a host of another cluster
-// that answers in its place.
-func (c *Cluster) expected(disk scstore.StoreID) (host, site string, ok bool) {
-	h, ok := c.view.Load().hosts[disk.Disk()]
-	return h.Name, string(h.Site), ok && h.State != meta.HostRemoved
-}
-
 // noticed handles a notice: another cluster searches for one of its hosts at this host's
 // address.
 //
@@ -40,7 +33,7 @@ func (c *Cluster) noticed(n quicnet.Notice) {
 // untouched reports whether this host is alone in its cluster, and nothing was created in
 // it.
 func (c *Cluster) untouched() bool {
-	if len(c.view.Load().hosts) > 1 {
+	if len(c.view.Load().Hosts) > 1 {
 		return false
 	}
 	for _, g := range VolumeGroupIDs() {

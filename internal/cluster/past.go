@@ -109,7 +109,7 @@ func (c *Cluster) askPast(g meta.GroupID, p *compared, fresh bool) {
 // judges returns the hosts to ask about a group, its leader first.
 func (c *Cluster) judges(l consensus.Leader) (list []meta.Host) {
 	leader := l.Disk.Disk()
-	for _, h := range c.view.Load().bySeniority() {
+	for _, h := range c.view.Load().BySeniority() {
 		switch h.Disk {
 		case c.disk:
 		case leader:

@@ -15,6 +15,7 @@ import (
 	"scstore/fs/block/disk"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -79,8 +80,8 @@ func (r *Remains) Recover(ctx context.Context) error {
 		replicas[g] = consensus.ReplicaID(result.Number)
 		facts = append(facts, clusterfile.Group{Group: g, Replica: result.Number, Alone: true})
 	}
-	v := &view{}
-	v.read(names)
+	v := &view.View{}
+	v.Read(names)
 	if err := setLogAside(r.dir, p.Incarnation); err != nil {
 		return err
 	}
@@ -88,7 +89,7 @@ func (r *Remains) Recover(ctx context.Context) error {
 		return err
 	}
 	return r.file.Change(func(p *clusterfile.Content) {
-		p.Incarnation, p.Groups, p.Known = names.Cluster().Incarnation, facts, v.known()
+		p.Incarnation, p.Groups, p.Known = names.Cluster().Incarnation, facts, v.Known()
 	})
 }
 

@@ -14,13 +14,14 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/view"
 )
 
 // testView is a view of hosts "a1", "a2", "b1" and so on, named for their sites, which
 // joined in this order. A host whose name ends with
 // '?' is joining, with '!' removed.
-func testView(names ...string) *view {
-	v := &view{hosts: map[meta.HostID]meta.Host{}, members: map[meta.GroupID][]meta.Member{}}
+func testView(names ...string) *view.View {
+	v := &view.View{Hosts: map[meta.HostID]meta.Host{}, Members: map[meta.GroupID][]meta.Member{}}
 	for i, name := range names {
 		state := meta.HostActive
 		switch name[len(name)-1] {
@@ -30,10 +31,10 @@ func testView(names ...string) *view {
 			state = meta.HostRemoved
 		}
 		d, site := meta.HostID(name), meta.SiteID(name[:1])
-		v.hosts[d] = meta.Host{Disk: d, Name: name, Site: site, State: state}
-		v.members[meta.GroupNamespace] = append(v.members[meta.GroupNamespace], meta.Member{Disk: d, Replica: uint64(i + 1)})
-		if !slices.ContainsFunc(v.sites, func(s meta.Site) bool { return s.Name == site }) {
-			v.sites = append(v.sites, meta.Site{Name: site})
+		v.Hosts[d] = meta.Host{Disk: d, Name: name, Site: site, State: state}
+		v.Members[meta.GroupNamespace] = append(v.Members[meta.GroupNamespace], meta.Member{Disk: d, Replica: uint64(i + 1)})
+		if !slices.ContainsFunc(v.Sites, func(s meta.Site) bool { return s.Name == site }) {
+			v.Sites = append(v.Sites, meta.Site{Name: site})
 		}
 	}
 	return v
@@ -52,7 +53,7 @@ func TestView_WhoLeadsVolumes(t *testing.T) {
 		{map[meta.HostID]int{"b1": 2, "c1": 1, "c2": 1}, "b1"},
 		{map[meta.HostID]int{"stranger": 9}, "a1"},
 	} {
-		if got := v.siteThatWrites(voters, v.writersBySite(c.writers)); got != c.want {
+		if got := siteThatWrites(v, voters, writersBySite(v, c.writers)); got != c.want {
 			t.Errorf("%v: got %s, want %s", c.writers, got, c.want)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"scstore/internal/base/order"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/view"
 )
 
 // errUnsettled says that a group does not have the recorded voters yet.
@@ -24,7 +25,7 @@ var errUnsettled = fmt.Errorf("the voters are changing: %w", scstore.ErrBusy)
 // can be switched off without changing any majority once there are none. A group whose voters this host does not know
 // at the moment counts too. Votes sends no requests.
 func (c *Cluster) Votes(disk meta.HostID) []meta.GroupID {
-	recorded := c.view.Load().votes(disk)
+	recorded := c.view.Load().Votes(disk)
 	return slices.DeleteFunc(groups.All(), func(g meta.GroupID) bool {
 		voters := c.voters(g)
 		return !recorded && len(voters) > 0 && !slices.Contains(voters, disk)
@@ -32,26 +33,26 @@ func (c *Cluster) Votes(disk meta.HostID) []meta.GroupID {
 }
 
 // candidates returns the hosts of a view for chooseVoters.
-func (c *Cluster) candidates(v *view) []candidate {
+func (c *Cluster) candidates(v *view.View) []candidate {
 	voters, linked := c.voters(meta.GroupNamespace), map[meta.HostID]bool{c.disk: true}
 	for _, p := range c.net.Status() {
 		linked[p.Disk.Disk()] = p.Links > 0 || p.Disk.Disk() == c.disk
 	}
 	var list []candidate
-	for _, h := range v.bySeniority() {
-		list = append(list, candidate{Host: h, votes: v.votes(h.Disk) && slices.Contains(voters, h.Disk), silent: !linked[h.Disk]})
+	for _, h := range v.BySeniority() {
+		list = append(list, candidate{Host: h, votes: v.Votes(h.Disk) && slices.Contains(voters, h.Disk), silent: !linked[h.Disk]})
 	}
 	return list
 }
 
 // recordVoters records in the namespace which hosts should vote. The leaders of all groups follow that record. The
 // sites change in one entry, so that no leader acts on half of a change.
-func (c *Cluster) recordVoters(ctx context.Context, v *view) error {
+func (c *Cluster) recordVoters(ctx context.Context, v *view.View) error {
 	if len(c.voterChanges(v)) == 0 {
 		return nil
 	}
-	v = &view{} // a stale view would bring back a site that was removed
-	if err := c.raft.Read(ctx, meta.GroupNamespace, v.read); err != nil {
+	v = &view.View{} // a stale view would bring back a site that was removed
+	if err := c.raft.Read(ctx, meta.GroupNamespace, v.Read); err != nil {
 		return err
 	}
 	ops := c.voterChanges(v)
@@ -65,10 +66,10 @@ func (c *Cluster) recordVoters(ctx context.Context, v *view) error {
 }
 
 // voterChanges returns the commands that record the chosen voters. The record stays if no host may vote.
-func (c *Cluster) voterChanges(v *view) (ops []meta.Op) {
-	chosen := chooseVoters(c.candidates(v), v.first)
-	for _, site := range v.sites {
-		here := slices.DeleteFunc(slices.Clone(chosen), func(d meta.HostID) bool { return v.hosts[d].Site != site.Name })
+func (c *Cluster) voterChanges(v *view.View) (ops []meta.Op) {
+	chosen := chooseVoters(c.candidates(v), v.First)
+	for _, site := range v.Sites {
+		here := slices.DeleteFunc(slices.Clone(chosen), func(d meta.HostID) bool { return v.Hosts[d].Site != site.Name })
 		if len(chosen) > 0 && !slices.Equal(here, site.Voters) {
 			ops = append(ops, meta.SetSite{Site: meta.Site{Name: site.Name, Voters: here}})
 		}
@@ -78,14 +79,14 @@ func (c *Cluster) voterChanges(v *view) (ops []meta.Op) {
 
 // wanted returns the recorded voters. exact is false if the record breaks the rule: it is out of date, or an earlier
 // release has written it. Then the result is the best part of it, and no host may lose its vote.
-func (v *view) wanted(voters []meta.HostID) (want []meta.HostID, exact bool) {
+func wanted(v *view.View, voters []meta.HostID) (want []meta.HostID, exact bool) {
 	var recorded []candidate
-	for _, h := range v.bySeniority() {
-		if v.votes(h.Disk) {
+	for _, h := range v.BySeniority() {
+		if v.Votes(h.Disk) {
 			recorded = append(recorded, candidate{Host: h, votes: slices.Contains(voters, h.Disk)})
 		}
 	}
-	want = chooseVoters(recorded, v.first)
+	want = chooseVoters(recorded, v.First)
 	return want, len(want) > 0 && len(want) == len(recorded)
 }
 
@@ -104,7 +105,7 @@ type steward struct {
 
 // settle takes the next step towards the recorded voters: hosts get their votes before others lose theirs. It returns
 // nil only if nothing is left to do.
-func (s *steward) settle(ctx context.Context, v *view, m consensus.Members) error {
+func (s *steward) settle(ctx context.Context, v *view.View, m consensus.Members) error {
 	c, voters := s.c, groups.Hosts(m.Voters)
 	shrunk := s.shared && len(voters) == 1
 	if s.shared = len(voters) > 1; shrunk {
@@ -112,15 +113,15 @@ func (s *steward) settle(ctx context.Context, v *view, m consensus.Members) erro
 			return err
 		}
 	}
-	if want, exact := v.wanted(voters); len(without(want, voters...)) == 0 && (!exact || len(want) == len(voters)) {
+	if want, exact := wanted(v, voters); len(without(want, voters...)) == 0 && (!exact || len(want) == len(voters)) {
 		s.paired = time.Time{}
 		return c.promote(ctx, s.g, m, nil)
 	}
-	v = &view{} // this host may lag in the namespace
-	if err := c.raft.Read(ctx, meta.GroupNamespace, v.read); err != nil {
+	v = &view.View{} // this host may lag in the namespace
+	if err := c.raft.Read(ctx, meta.GroupNamespace, v.Read); err != nil {
 		return err
 	}
-	want, exact := v.wanted(voters)
+	want, exact := wanted(v, voters)
 	missing, surplus := without(want, voters...), without(voters, want...)
 	var err error
 	switch {
@@ -151,8 +152,8 @@ func (s *steward) add(ctx context.Context, m consensus.Members, missing []meta.H
 
 // mayBeRemoval reports whether RemoveHost may be passing on the only vote. It promotes an heir before the record
 // changes, and the heir must keep that vote.
-func (s *steward) mayBeRemoval(v *view, voters []meta.HostID) bool {
-	if len(voters) != 2 || slices.ContainsFunc(v.bySeniority(), func(h meta.Host) bool { return h.Mark.Kind == meta.MarkLeaving }) {
+func (s *steward) mayBeRemoval(v *view.View, voters []meta.HostID) bool {
+	if len(voters) != 2 || slices.ContainsFunc(v.BySeniority(), func(h meta.Host) bool { return h.Mark.Kind == meta.MarkLeaving }) {
 		return false
 	}
 	if s.paired.IsZero() {
@@ -163,14 +164,14 @@ func (s *steward) mayBeRemoval(v *view, voters []meta.HostID) bool {
 
 // drop takes the vote of one host, unless the rest would have no majority that answers. Hosts that are down go first,
 // then those that leave. The leader passes the lead on before it loses its own vote.
-func (s *steward) drop(ctx context.Context, v *view, m consensus.Members, surplus []meta.HostID) error {
+func (s *steward) drop(ctx context.Context, v *view.View, m consensus.Members, surplus []meta.HostID) error {
 	c, voters := s.c, groups.Hosts(m.Voters)
 	up := c.answering(ctx, voters)
 	if heirs := without(up, surplus...); slices.Contains(surplus, c.disk) && len(heirs) > 0 {
-		return c.Lead(ctx, s.g, v.siteThatWrites(heirs, v.writersBySite(c.writers(s.g))))
+		return c.Lead(ctx, s.g, siteThatWrites(v, heirs, writersBySite(v, c.writers(s.g))))
 	}
 	d := slices.MinFunc(surplus, func(a, b meta.HostID) int {
-		return cmp.Or(order.TrueFirst(!slices.Contains(up, a), !slices.Contains(up, b)), order.TrueFirst(v.hosts[a].Mark.Kind == meta.MarkLeaving, v.hosts[b].Mark.Kind == meta.MarkLeaving))
+		return cmp.Or(order.TrueFirst(!slices.Contains(up, a), !slices.Contains(up, b)), order.TrueFirst(v.Hosts[a].Mark.Kind == meta.MarkLeaving, v.Hosts[b].Mark.Kind == meta.MarkLeaving))
 	})
 	if d == c.disk || 2*len(without(up, d)) <= len(voters)-1 || !c.TryRaise(ctx, meta.GroupNamespace, meta.LevelVoters) {
 		return errUnsettled

@@ -24,7 +24,7 @@ type whereabouts struct {
 }
 
 func (c *Cluster) answerWhere(_ context.Context, _ quicnet.Peer, request []byte) ([]byte, error) {
-	h, known := c.view.Load().hosts[meta.HostID(request)]
+	h, known := c.view.Load().Hosts[meta.HostID(request)]
 	if !known {
 		return nil, fmt.Errorf("no such host: %w", scstore.ErrNotFound)
 	}
