@@ -19,6 +19,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
@@ -47,7 +48,8 @@ type Cluster struct {
 	advertise   []string      // addresses at which others find this host
 	doubted     chan struct{} // has a token when another host contradicts this host's history
 
-	view *view.Tracker
+	view  *view.Tracker
+	reach *reach.Monitor
 
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelCauseFunc
@@ -64,10 +66,8 @@ type Cluster struct {
 
 	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
 	levels   heardLevels
-	told     sync.Map // whereabouts by meta.HostID, as other hosts have told them
 
 	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
-	arrivals   sync.Map // the lastPacket of each host, by disk
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster
@@ -186,18 +186,20 @@ func (c *Cluster) begins(conn net.PacketConn, listen string) error {
 // openNet opens the network, which then owns conn.
 func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) {
 	p := c.file.Get()
+	directory := reach.NewDirectory(c.view.Load)
 	c.net, err = quicnet.Open(ctx, quicnet.Options{
 		Keys: c.keys, Conn: conn, Incarnation: p.Incarnation, Boot: p.Boot.N,
-		Resolve: c.resolve, Allowed: c.view.Allowed, Expected: c.view.Expected, Noticed: c.noticed, Joiner: joiner{c},
+		Resolve: directory.Resolve, Allowed: c.view.Allowed, Expected: c.view.Expected, Noticed: c.noticed, Joiner: joiner{c},
 		MayHoldKey: c.view.MayHoldKey, KeyHolders: func() []scstore.StoreID { return c.view.Load().KeyHolders(c.disk) },
 		Logger: c.log, Registerer: c.o.Registerer,
 	})
 	if err == nil {
+		c.reach = reach.NewMonitor(c.disk, c.net, directory)
 		c.net.Answer(quicnet.KindLead, c.answerLead)
 		c.net.Answer(quicnet.KindPast, c.answerPast)
 		c.net.Answer(quicnet.KindEntries, c.answerEntries)
-		c.net.Answer(quicnet.KindHello, answerHello)
-		c.net.Answer(quicnet.KindWhere, c.answerWhere)
+		c.net.Answer(quicnet.KindHello, reach.AnswerHello)
+		c.net.Answer(quicnet.KindWhere, directory.AnswerWhere)
 	}
 	return err
 }
@@ -275,14 +277,20 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.mindReplicas)
 	c.wg.Go(c.tend)
 	c.wg.Go(func() { c.every(c.noteLeaders) })
-	c.wg.Go(func() { c.every(c.noteArrivals) })
+	c.wg.Go(func() { c.every(c.reach.Observe) })
 	c.wg.Go(func() { c.every(func() { c.levels.refresh(c) }) })
 	c.wg.Go(c.mindPast)
-	c.wg.Go(func() { c.every(c.greet) })
+	c.wg.Go(func() { c.every(c.connect) })
 	for _, g := range groups.All() {
 		c.wg.Go(func() { c.mindMembers(g) })
 	}
 	return nil
+}
+
+// connect opens the missing connections with other hosts.
+func (c *Cluster) connect() {
+	_, hasLeader := c.Leader(meta.GroupNamespace)
+	c.reach.Connect(c.ctx, hasLeader)
 }
 
 // watchRaft fails when the log does.

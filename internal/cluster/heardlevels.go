@@ -43,7 +43,7 @@ func (l *heardLevels) refresh(c *Cluster) {
 		if _, known := l.of(h); known || !slices.ContainsFunc(c.Status().Hosts, func(s HostStatus) bool { return s.Disk == h.Disk && s.Answers() }) {
 			continue
 		}
-		if level, err := c.askLevel(c.ctx, h.Disk); err == nil {
+		if level, err := c.reach.Hello(c.ctx, h.Disk); err == nil {
 			l.byDisk.Store(h.Disk, heardLevel{h.Boots, level})
 		}
 	}
@@ -52,7 +52,7 @@ func (l *heardLevels) refresh(c *Cluster) {
 // checkAll returns an error unless all hosts know a level. Errors: ErrBusy.
 func (l *heardLevels) checkAll(ctx context.Context, c *Cluster, level meta.Level) error {
 	for _, h := range hostsBelow(c, level) {
-		knows, err := c.askLevel(ctx, h.Disk)
+		knows, err := c.reach.Hello(ctx, h.Disk)
 		if last, known := l.of(h); err != nil && known && level == meta.LevelHistory {
 			knows, err = last, nil
 		}

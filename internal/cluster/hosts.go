@@ -1,12 +1,9 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"scstore"
@@ -246,106 +243,4 @@ func (c *Cluster) heir(g meta.GroupID, last meta.HostID, members []meta.HostID) 
 	}
 	return "", scstore.Hint(fmt.Errorf("it is the only voter of group %d, and no other host is ready: %w", g, scstore.ErrBusy),
 		"let another host join, or wait until one is active")
-}
-
-// Status describes the cluster as known to this host.
-type Status struct {
-	Cluster     meta.ClusterID
-	Incarnation uint64
-	Disk        meta.HostID
-	Host        string
-	Site        meta.SiteID
-	Boot        uint64
-	Listen      string // UDP, between hosts; empty without a port
-	Sites       []meta.Site
-	Hosts       []HostStatus  // by name
-	Groups      []GroupStatus // by number
-	Notice      string        // another cluster searches for one of its hosts here
-}
-
-// HostStatus describes a host as known to this one.
-type HostStatus struct {
-	meta.Host
-	Here      bool // it is this one
-	Reachable bool // a connection is open
-	Quiet     bool // it is open, and even the packets that keep it alive have stopped
-	TCP       bool // UDP does not reach it
-	RTT       time.Duration
-	Heard     bool          // there is a recent reading of its clock
-	Skew      time.Duration // how far its clock is ahead of this one
-	Strayed   bool          // its history differs from this host's: see consensus.Moment
-	Sent      uint64        // bytes sent to it, in packets with their overhead
-	Received  uint64
-	LastErr   error // of the last attempt to connect
-}
-
-// GroupStatus describes a group as known to this host.
-type GroupStatus struct {
-	Group     meta.GroupID
-	Leader    meta.HostID // empty if none is known
-	Preferred meta.HostID
-	Voters    []meta.HostID
-	Majority  bool // this host knows a leader
-	Applied   uint64
-	Err       error // why this host does not follow the group
-}
-
-// Status describes the cluster. It sends no requests and works without a majority.
-func (c *Cluster) Status() Status {
-	p, v := c.file.Get(), c.view.Load()
-	s := Status{
-		Cluster: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation, Disk: c.disk, Host: p.Host, Site: p.Site, Boot: p.Boot.N,
-		Listen: c.Addr(), Sites: v.Sites,
-	}
-	c.mu.Lock()
-	s.Notice = c.notice
-	c.mu.Unlock()
-	links := map[meta.HostID]HostStatus{}
-	for _, peer := range c.net.Status() {
-		d := peer.Disk.Disk()
-		links[d] = HostStatus{
-			Reachable: peer.Links > 0, Quiet: c.quiet(d, peer.ReceivedBytes), TCP: peer.TCP, RTT: peer.RTT, Sent: peer.SentBytes, Received: peer.ReceivedBytes, LastErr: peer.LastErr, Skew: peer.Skew, Heard: peer.Heard,
-		}
-	}
-	for d, host := range v.Hosts {
-		h := links[d]
-		h.Host, h.Here = host, d == c.disk
-		h.Reachable, h.Strayed = h.Reachable || h.Here, c.hasStrayed(d)
-		s.Hosts = append(s.Hosts, h)
-	}
-	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Disk, b.Disk)) })
-	for _, g := range groups.All() {
-		s.Groups = append(s.Groups, c.groupStatus(g))
-	}
-	return s
-}
-
-// greet connects to the active hosts to which there is no connection. Hosts that lead no group have nothing to say to
-// each other, and without this they would take each other for lost.
-func (c *Cluster) greet() {
-	var greeting sync.WaitGroup
-	defer greeting.Wait()
-	st := c.Status()
-	_, led := c.Leader(meta.GroupNamespace) // then the log brings new addresses
-	for _, h := range st.Hosts {
-		if h.Reachable || h.State != meta.HostActive {
-			continue
-		}
-		greeting.Go(func() {
-			if !led {
-				c.askWhere(h.Host, st.Hosts)
-			}
-			_, _ = c.askLevel(c.ctx, h.Disk) // a failure shows as its LastErr
-		})
-	}
-}
-
-func (c *Cluster) groupStatus(g meta.GroupID) GroupStatus {
-	st, err := c.raft.Status(g)
-	s := GroupStatus{Group: g, Voters: c.voters(g), Majority: st.HasMajority(), Applied: st.Applied, Err: errors.Join(err, st.Halted)}
-	if st.Preferred != (scstore.StoreID{}) {
-		s.Preferred = st.Preferred.Disk()
-	}
-	s.Leader, _ = c.Leader(g)
-	return s
 }

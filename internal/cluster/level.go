@@ -2,15 +2,12 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
-	"scstore/propagate/quicnet"
 )
 
 // Raise lets a group follow the rules of a later level, if every host of the cluster knows them.
@@ -67,36 +64,4 @@ func (c *Cluster) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level
 // CanRaise reports whether TryRaise would succeed now. It changes nothing.
 func (c *Cluster) CanRaise(ctx context.Context, level meta.Level) bool {
 	return c.levels.checkAll(ctx, c, level) == nil
-}
-
-// Answers reports whether a host answers now. Status only knows when it was last heard.
-func (c *Cluster) Answers(ctx context.Context, d meta.HostID) bool {
-	if d == c.disk {
-		return true
-	}
-	_, err := c.askLevel(ctx, d)
-	return err == nil
-}
-
-// askLevel returns the highest level that another host knows.
-func (c *Cluster) askLevel(ctx context.Context, d meta.HostID) (meta.Level, error) {
-	disk, err := d.Store()
-	if err != nil {
-		return 0, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
-	defer cancel()
-	answer, err := c.net.Request(ctx, disk, quicnet.ClassRaft, quicnet.KindHello, nil)
-	if err != nil || len(answer) == 0 { // release 0.1 has no answer
-		return meta.LevelFirst, err
-	}
-	if len(answer) != 8 {
-		return 0, fmt.Errorf("an answer of %d bytes: %w", len(answer), scstore.ErrInvalid)
-	}
-	return meta.Level(binary.BigEndian.Uint64(answer)), nil
-}
-
-// answerHello says which level this host knows.
-func answerHello(context.Context, quicnet.Peer, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, uint64(meta.MaxLevel)), nil
 }

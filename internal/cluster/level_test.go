@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/reach"
 	"scstore/propagate/quicnet"
 )
 
@@ -14,7 +15,7 @@ import (
 func TestRaise_WaitsForTheLastHost(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		a, b, c := w.three()
-		w.eventually("the hosts know each other's addresses", func() bool { _, err := a.c.askLevel(t.Context(), c.id()); return err == nil })
+		w.eventually("the hosts know each other's addresses", func() bool { return a.c.Answers(t.Context(), c.id()) })
 		raise := func(h *host) (bool, error) {
 			return h.c.Raise(within(t, time.Minute), meta.GroupNamespace, meta.MaxLevel)
 		}
@@ -26,7 +27,7 @@ func TestRaise_WaitsForTheLastHost(t *testing.T) {
 		_, err = raise(b)
 		wantErr(t, "with a host that does not answer", err, scstore.ErrBusy)
 		w.wan.setCut(false, c)
-		c.c.net.Answer(quicnet.KindHello, answerHello)
+		c.c.net.Answer(quicnet.KindHello, reach.AnswerHello)
 
 		for i, want := range []bool{true, false} {
 			w.eventually("all hosts answer", func() bool {

@@ -13,6 +13,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 )
@@ -136,7 +137,7 @@ func (c *Cluster) checkFenced(ctx context.Context) {
 	}
 	if len(others) > 0 {
 		h := others[int(c.asked.Add(1))%len(others)]
-		ctx, cancel := context.WithTimeout(ctx, helloTimeout)
+		ctx, cancel := context.WithTimeout(ctx, reach.Timeout)
 		defer cancel()
 		if disk, err := h.Disk.Store(); err == nil {
 			if _, err := c.net.Request(ctx, disk, quicnet.ClassRaft, quicnet.KindHello, nil); err != nil {

@@ -38,7 +38,6 @@ const (
 	retryPause   = 100 * time.Millisecond // before a command is proposed again
 	proposeTry   = 3 * time.Second        // for an answer, before a retry
 	actTimeout   = 10 * time.Second       // for one step of a manager
-	helloTimeout = 3 * time.Second        // for a request that only checks that a host answers
 	joinPatience = 5 * time.Second        // for a leader, before a joining host is sent to another address
 )
 

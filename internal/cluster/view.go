@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 
 	"scstore"
 	"scstore/consensus"
@@ -26,18 +25,6 @@ func (c *Cluster) follow(ctx context.Context, w *consensus.Watcher) {
 			c.log.Debug("members not read", "err", err)
 		}
 	}
-}
-
-// resolve returns the addresses of a host.
-func (c *Cluster) resolve(_ context.Context, disk scstore.StoreID) ([]string, error) {
-	h, ok := c.view.Load().Hosts[disk.Disk()]
-	if !ok {
-		return nil, fmt.Errorf("disk %s is not a host of the cluster: %w", disk, scstore.ErrNotFound)
-	}
-	if h.State == meta.HostRemoved {
-		return nil, fmt.Errorf("host %s: %w", h.Name, scstore.ErrRemoved)
-	}
-	return c.addressesOf(h), nil
 }
 
 // refresh updates the view from the namespace's state that this host has applied.

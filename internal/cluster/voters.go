@@ -34,10 +34,7 @@ func (c *Cluster) Votes(disk meta.HostID) []meta.GroupID {
 
 // candidates returns the hosts of a view for chooseVoters.
 func (c *Cluster) candidates(v *view.View) []candidate {
-	voters, linked := c.voters(meta.GroupNamespace), map[meta.HostID]bool{c.disk: true}
-	for _, p := range c.net.Status() {
-		linked[p.Disk.Disk()] = p.Links > 0 || p.Disk.Disk() == c.disk
-	}
+	voters, linked := c.voters(meta.GroupNamespace), c.reach.Connected()
 	var list []candidate
 	for _, h := range v.BySeniority() {
 		list = append(list, candidate{Host: h, votes: v.Votes(h.Disk) && slices.Contains(voters, h.Disk), silent: !linked[h.Disk]})
