@@ -17,8 +17,10 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/callers"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/logclient"
 	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
@@ -41,8 +43,8 @@ type Cluster struct {
 	raft        *consensus.Cluster
 	open        atomic.Bool // raft may be used by the network's handlers
 	notes       *consensus.Watcher
-	sessions    map[meta.GroupID]*sessions
-	callers     callers
+	client      *logclient.Client
+	callers     *callers.Counter
 	spotRefused sync.Once     // the log says so once
 	asked       atomic.Int64  // requests of quicnet.KindHello sent
 	advertise   []string      // addresses at which others find this host
@@ -87,11 +89,8 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, fmt.Errorf("open cluster: %w", err)
 	}
 	c := &Cluster{
-		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), sessions: map[meta.GroupID]*sessions{}, callers: callers{recent: map[half]int{}},
+		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), callers: callers.NewCounter(),
 		notes: consensus.NewWatcher(isNote), strayed: map[meta.HostID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
-	}
-	for _, g := range groups.All() {
-		c.sessions[g] = newSessions(c.disk)
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	if err := c.openAll(ctx); err != nil {
@@ -234,6 +233,7 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	if c.raft, err = consensus.OpenCluster(ctx, filepath.Join(c.o.Dir, raftName), o); err != nil {
 		return err
 	}
+	c.client = logclient.New(c.ctx, c.disk, c.raft, c.Lost)
 	c.open.Store(true)
 	return c.refresh()
 }

@@ -123,12 +123,12 @@ func (c *Cluster) establish(ctx context.Context) error {
 		meta.Boot{Disk: c.disk, N: p.Boot.N, Nonce: p.Boot.Nonce},
 	}
 	for _, op := range ops {
-		if _, err := c.firmly(ctx, meta.GroupNamespace, op); err != nil {
+		if _, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, op); err != nil {
 			return err
 		}
 	}
 	for _, f := range p.Groups {
-		r, err := c.firmly(ctx, meta.GroupNamespace, meta.AllocReplica{Group: f.Group, Disk: c.disk})
+		r, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.AllocReplica{Group: f.Group, Disk: c.disk})
 		if err != nil {
 			return err
 		}
@@ -144,7 +144,7 @@ func (c *Cluster) establish(ctx context.Context) error {
 func (c *Cluster) activate(ctx context.Context) error {
 	site := c.Site()
 	for _, g := range VolumeGroupIDs() {
-		if _, err := c.firmly(ctx, g, meta.AdmitDisk{Disk: c.disk, Site: site}); err != nil {
+		if _, err := c.client.ProposeRetrying(ctx, g, meta.AdmitDisk{Disk: c.disk, Site: site}); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (c *Cluster) activate(ctx context.Context) error {
 		return err
 	}
 	if c.file.Get().Stage == clusterfile.StageNew {
-		_, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site, Voters: []meta.HostID{c.disk}}})
+		_, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site, Voters: []meta.HostID{c.disk}}})
 		return err
 	}
 	return nil
@@ -160,6 +160,6 @@ func (c *Cluster) activate(ctx context.Context) error {
 
 // updateHost updates this host's addresses and certificate in the replicated state.
 func (c *Cluster) updateHost(ctx context.Context, active bool) error {
-	_, err := c.firmly(ctx, meta.GroupNamespace, meta.UpdateHost{Disk: c.disk, Active: active, Fingerprint: c.fingerprint(), Addresses: c.advertise})
+	_, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.UpdateHost{Disk: c.disk, Active: active, Fingerprint: c.fingerprint(), Addresses: c.advertise})
 	return err
 }

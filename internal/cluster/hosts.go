@@ -54,11 +54,11 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 		token.Incarnation = n
 	}
 	if !known {
-		if _, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site}}); err != nil {
+		if _, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site}}); err != nil {
 			return authority.Token{}, fmt.Errorf("make site %q: %w", site, err)
 		}
 	}
-	_, err = c.firmly(ctx, meta.GroupNamespace, meta.AddToken{
+	_, err = c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.AddToken{
 		Hash: meta.TokenHash(token.ID()), Site: site, LeaseMs: ttl.Milliseconds(),
 	})
 	if err != nil {
@@ -76,13 +76,13 @@ func (c *Cluster) Tokens(ctx context.Context) (list []meta.Token, err error) {
 // RemoveToken ends the lease of a join token.
 func (c *Cluster) RemoveToken(ctx context.Context, t meta.Token) error {
 	lease := meta.Lease{Kind: meta.LeaseToken, Token: t.Hash, Renewal: t.Renewal}
-	_, err := c.firmly(retry.Ensure(ctx), meta.GroupNamespace, meta.Expire{Lapses: []meta.Lapse{{Lease: lease}}})
+	_, err := c.client.ProposeRetrying(retry.Ensure(ctx), meta.GroupNamespace, meta.Expire{Lapses: []meta.Lapse{{Lease: lease}}})
 	return err
 }
 
 // RemoveSite removes a site without hosts. Errors: ErrBusy.
 func (c *Cluster) RemoveSite(ctx context.Context, name meta.SiteID) error {
-	_, err := c.firmly(retry.Ensure(ctx), meta.GroupNamespace, meta.RemoveSite{Name: name})
+	_, err := c.client.ProposeRetrying(retry.Ensure(ctx), meta.GroupNamespace, meta.RemoveSite{Name: name})
 	return err
 }
 
@@ -173,12 +173,12 @@ func (c *Cluster) remove(ctx context.Context, d meta.HostID) error {
 		if err := c.replaceVoter(ctx, g, d); err != nil {
 			return err
 		}
-		if err := c.waitFor(ctx, g, func(ctx context.Context) error { return c.removeMember(ctx, g, d) }); err != nil {
+		if err := waitFor(ctx, g, func(ctx context.Context) error { return c.removeMember(ctx, g, d) }); err != nil {
 			return err
 		}
 	}
 	for _, g := range append(VolumeGroupIDs(), meta.GroupNamespace) {
-		if _, err := c.firmly(ctx, g, meta.RemoveDisk{Disk: d}); err != nil {
+		if _, err := c.client.ProposeRetrying(ctx, g, meta.RemoveDisk{Disk: d}); err != nil {
 			return err
 		}
 	}
@@ -188,7 +188,7 @@ func (c *Cluster) remove(ctx context.Context, d meta.HostID) error {
 // replaceVoter ensures that a group has a voter, and a leader, other than the disk.
 func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.HostID) error {
 	var m consensus.Members
-	if err := c.waitFor(ctx, g, func(ctx context.Context) (err error) {
+	if err := waitFor(ctx, g, func(ctx context.Context) (err error) {
 		m, err = c.raft.Members(ctx, g)
 		return err
 	}); err != nil {
@@ -204,7 +204,7 @@ func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.HostI
 		if err != nil {
 			return err
 		}
-		if err := c.waitFor(ctx, g, func(ctx context.Context) error { return c.letVote(ctx, g, heir) }); err != nil {
+		if err := waitFor(ctx, g, func(ctx context.Context) error { return c.letVote(ctx, g, heir) }); err != nil {
 			return err
 		}
 		others = []meta.HostID{heir}
@@ -243,4 +243,9 @@ func (c *Cluster) heir(g meta.GroupID, last meta.HostID, members []meta.HostID) 
 	}
 	return "", scstore.Hint(fmt.Errorf("it is the only voter of group %d, and no other host is ready: %w", g, scstore.ErrBusy),
 		"let another host join, or wait until one is active")
+}
+
+// waitFor calls f, repeatedly if necessary, until the group has a leader for it.
+func waitFor(ctx context.Context, g meta.GroupID, f func(context.Context) error) error {
+	return retry.Do(ctx, retry.Leader(uint64(g)), retry.Repeatable, f)
 }

@@ -220,13 +220,13 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 		ops = append(ops, meta.UpdateHost{Disk: disk, Fingerprint: r.Key, Addresses: a.Addresses})
 	}
 	for _, op := range ops {
-		if _, err := c.firmly(ctx, meta.GroupNamespace, op); err != nil {
+		if _, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, op); err != nil {
 			return nil, err
 		}
 	}
 	m := membership{Format: joinFormat, Site: site, Seen: seen}
 	for _, g := range groups.All() {
-		result, err := c.firmly(ctx, meta.GroupNamespace, meta.AllocReplica{Group: g, Disk: disk})
+		result, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.AllocReplica{Group: g, Disk: disk})
 		if result.Code == meta.CodeLimit { // another host took the last place meanwhile
 			return nil, fmt.Errorf("another host has joined meanwhile: %w", scstore.ErrBusy)
 		}

@@ -16,6 +16,9 @@ import (
 	"scstore/propagate/quicnet"
 )
 
+// minCalls is how many more recent commands another site needs to get the leader.
+const minCalls = 16
+
 // leadBytes is the length of a request of quicnet.KindLead: 8 bytes of group and 16 of disk.
 const leadBytes = 24
 
@@ -48,7 +51,7 @@ func (c *Cluster) tend() {
 	defer ticker.Stop()
 	for {
 		v := c.view.Load()
-		c.callers.age()
+		c.callers.Decay()
 		for _, g := range groups.All() {
 			c.prefer(g, v)
 			if l, err := c.raft.Leader(g); err == nil && l.Known() && l.Here {
@@ -85,7 +88,7 @@ func (c *Cluster) preferred(g meta.GroupID, v *view.View) meta.HostID {
 	}
 	if g == meta.GroupNamespace {
 		now, _ := c.Leader(g)
-		calls := c.callers.bySite(v)
+		calls := c.callers.BySite(v.Hosts)
 		best := siteThatWrites(v, voters, calls)
 		if (now == "" || slices.Contains(voters, now)) && calls[v.Hosts[best].Site] < 2*calls[v.Hosts[now].Site]+minCalls {
 			return now

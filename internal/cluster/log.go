@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 
+	"scstore/consensus"
 	"scstore/consensus/meta"
 )
 
@@ -20,3 +21,80 @@ type Log interface {
 	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 	CanRaise(ctx context.Context, level meta.Level) bool
 }
+
+// Propose proposes a command to a group and returns its result once this host has applied
+// it. A command that must not be applied twice is repeated under the same id until its
+// outcome is known or ctx ends; others are sent once. Within a user's command (package
+// retry), anything that was not applied is proposed again, up to that command's limit.
+//
+// Errors: those of meta.Result; ErrInvalid, ErrNotFound, ErrBusy, ErrNoMajority,
+// ErrNoSpace, ctx's cause: the command was not and will not be applied; ErrIndeterminate:
+// it may be applied, now or later; ErrVersion, ErrCorrupt, ErrClosed.
+func (c *Cluster) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+	return c.client.Propose(ctx, g, op)
+}
+
+// ProposeSoon is Propose for callers that can wait: the command waits briefly for others to share an entry.
+func (c *Cluster) ProposeSoon(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+	return c.client.ProposeSoon(ctx, g, op)
+}
+
+// ProposeAll proposes operations once, which share entries and are applied in their order. The results include
+// refusals. Errors: those of Propose; then some operations may be applied, now or later.
+func (c *Cluster) ProposeAll(ctx context.Context, g meta.GroupID, ops []meta.Op) ([]meta.Result, error) {
+	return c.client.ProposeAll(ctx, g, ops)
+}
+
+// View calls f with the state of a group that this host has applied. It may lag behind the
+// group; after a restart it may lack everything since the newest snapshot. f must neither
+// change nor keep the state. Errors: ErrNotFound, ErrVersion, ErrCorrupt, ErrClosed.
+func (c *Cluster) View(g meta.GroupID, f func(*meta.State)) error {
+	return c.raft.View(g, f)
+}
+
+// Read is a linearizable View: the state includes everything that was answered before the
+// call, anywhere in the cluster. Within a user's command (package retry) it waits for a
+// leader, up to that command's limit. A look (retry.Look) waits for an election, but not for a
+// majority that is lost. Errors: those of View; ErrNoMajority; ctx's cause.
+func (c *Cluster) Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error {
+	return c.client.Read(ctx, g, f)
+}
+
+// CatchUp waits until this host has applied the first commands of a group, as another host has. It
+// asks nobody. Errors: ErrNotFound, ErrClosed; ctx's cause.
+func (c *Cluster) CatchUp(ctx context.Context, g meta.GroupID, commands uint64) error {
+	w, err := c.Watch(g)
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	for applied := uint64(0); ; {
+		err := c.View(g, func(s *meta.State) { applied = s.Applied() })
+		if err != nil || applied >= commands {
+			return err
+		}
+		if _, err := w.Next(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// Watch delivers a group's events from now on. Errors: ErrNotFound, ErrClosed.
+func (c *Cluster) Watch(g meta.GroupID) (*consensus.Watcher, error) {
+	return c.raft.Watch(g)
+}
+
+// Notes delivers the notes of the namespace (meta.Note): those that this start applies again, and all later
+// ones.
+func (c *Cluster) Notes() *consensus.Watcher { return c.notes }
+
+func isNote(op meta.Op) bool {
+	_, ok := meta.NoteOf(op)
+	return ok
+}
+
+// Full reports whether this host's disk is so full that it proposes nothing that needs space.
+func (c *Cluster) Full() bool { return c.raft.CheckSpace() != nil }
+
+// HasSpaceToLeave reports whether a host can still propose removals and moves.
+func HasSpaceToLeave(c *Cluster) bool { return c.raft.CheckSpaceToLeave() == nil }

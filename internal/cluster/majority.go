@@ -27,12 +27,6 @@ func (c *Cluster) HasMajority(g meta.GroupID) bool {
 	return err == nil && l.Known()
 }
 
-// Full reports whether this host's disk is so full that it proposes nothing that needs space.
-func (c *Cluster) Full() bool { return c.raft.CheckSpace() != nil }
-
-// HasSpaceToLeave reports whether a host can still propose removals and moves.
-func HasSpaceToLeave(c *Cluster) bool { return c.raft.CheckSpaceToLeave() == nil }
-
 // Lost reports whether a group has had no leader for longer than an election takes.
 func (c *Cluster) Lost(g meta.GroupID) bool {
 	since, none := c.leaderless.Load(g)

@@ -98,7 +98,7 @@ func (c *Cluster) setSpot(ctx context.Context) error {
 		c.spotRefused.Do(func() { c.log.Warn("a host with --spot waits until all hosts know of such hosts", "err", err) })
 		return err
 	}
-	r, err := c.firmly(ctx, meta.GroupNamespace, meta.SetSpot{Disk: c.disk})
+	r, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.SetSpot{Disk: c.disk})
 	if r.Code == meta.CodeVoter {
 		c.fail(fmt.Errorf("--spot: %w", err))
 	}
@@ -118,7 +118,7 @@ func (c *Cluster) saveKnown() error {
 // its disk, or it was removed.
 func (c *Cluster) register(ctx context.Context) error {
 	p := c.file.Get()
-	_, err := c.firmly(ctx, meta.GroupNamespace, meta.Boot{Disk: c.disk, N: p.Boot.N, Nonce: p.Boot.Nonce})
+	_, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.Boot{Disk: c.disk, N: p.Boot.N, Nonce: p.Boot.Nonce})
 	if errors.Is(err, scstore.ErrFenced) {
 		c.fail(fmt.Errorf("start %d of %s: %w", p.Boot.N, p.Host, err))
 	}

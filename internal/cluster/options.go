@@ -32,13 +32,11 @@ const (
 	AdvertiseAuto    = "auto"
 	MaxTokenTime     = 30 * 24 * time.Hour
 
-	managePeriod = time.Second            // between checks for necessary steps
-	settlePeriod = 10 * time.Second       // between checks of a group's members if nothing changed
-	tendPeriod   = 5 * time.Second        // between checks of leaders and leases
-	retryPause   = 100 * time.Millisecond // before a command is proposed again
-	proposeTry   = 3 * time.Second        // for an answer, before a retry
-	actTimeout   = 10 * time.Second       // for one step of a manager
-	joinPatience = 5 * time.Second        // for a leader, before a joining host is sent to another address
+	managePeriod = time.Second      // between checks for necessary steps
+	settlePeriod = 10 * time.Second // between checks of a group's members if nothing changed
+	tendPeriod   = 5 * time.Second  // between checks of leaders and leases
+	actTimeout   = 10 * time.Second // for one step of a manager
+	joinPatience = 5 * time.Second  // for a leader, before a joining host is sent to another address
 )
 
 // The names in a store's folder, beside those of package clusterfile.

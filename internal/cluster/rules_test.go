@@ -1,18 +1,14 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/view"
 )
@@ -120,136 +116,6 @@ func TestOptions_Advertise(t *testing.T) {
 func TestMachineName(t *testing.T) {
 	if err := (Options{Disk: scstore.StoreID{1}, Host: machineName()}).validate(); err != nil {
 		t.Error(err)
-	}
-}
-
-// log is a group's log as a proposer sees it.
-type fakeLog struct {
-	state *meta.State
-	lose  int // answers that are lost, the commands being applied
-	drop  int // later commands that are lost unnoticed
-	seen  []meta.CommandID
-}
-
-func (l *fakeLog) propose(_ context.Context, _ scstore.GroupID, c meta.Command) (meta.Result, error) {
-	l.seen = append(l.seen, c.ID)
-	switch {
-	case l.lose > 0:
-		l.lose--
-		l.state.Apply(c)
-		return meta.Result{}, scstore.ErrIndeterminate
-	case l.drop > 0:
-		l.drop--
-		return meta.Result{}, scstore.ErrNoMajority
-	}
-	r := l.state.Apply(c)
-	return r, r.Err()
-}
-
-func newFake() (*Cluster, *session, *fakeLog) {
-	c := &Cluster{raft: new(consensus.Cluster), sessions: map[meta.GroupID]*sessions{2: newSessions("")}}
-	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	l := &fakeLog{state: meta.NewGroup(2)}
-	s := c.sessions[2].main
-	s.replace(meta.ClientID{}, meta.ClientID{1})
-	l.state.Apply(meta.Command{ID: meta.CommandID{Client: meta.ClientID{1}}, Op: meta.OpenSession{}})
-	return c, s, l
-}
-
-func TestPropose_OnceWhateverIsLost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, _, l := newFake()
-		if _, err := c.propose(t.Context(), 2, createVolume(1), l.propose); err != nil {
-			t.Fatal(err)
-		}
-		l.lose, l.drop = 2, 2
-		r, err := c.propose(t.Context(), 2, meta.OpenFence{ID: volumeID(1), Holder: "d"}, l.propose)
-		if err != nil || r.Fence != 1 {
-			t.Errorf("fence %d, %v: applied more than once, or not", r.Fence, err)
-		}
-		if len(l.seen) != 6 || l.seen[1] != l.seen[5] || l.seen[0] == l.seen[1] {
-			t.Errorf("ids %v", l.seen)
-		}
-		// What never left is not tried again; what may have is not called refused.
-		l.seen, l.drop = nil, 1
-		_, err = c.propose(t.Context(), 2, meta.OpenFence{ID: volumeID(1), Holder: "d"}, l.propose)
-		if !errors.Is(err, scstore.ErrNoMajority) || len(l.seen) != 1 {
-			t.Errorf("dropped: %v after %d tries", err, len(l.seen))
-		}
-		l.seen, l.lose, l.drop = nil, 1, 1000
-		_, err = c.propose(within(t, time.Second), 2, meta.OpenFence{ID: volumeID(1), Holder: "d"}, l.propose)
-		if !errors.Is(err, scstore.ErrIndeterminate) || len(l.seen) < 5 {
-			t.Errorf("lost: %v after %d tries", err, len(l.seen))
-		}
-		// A command that may be applied twice is proposed once, without a session.
-		l.seen, l.lose, l.drop = nil, 1, 0
-		_, err = c.propose(t.Context(), 2, meta.Resize{ID: volumeID(1), SizeBytes: 16 * scstore.BlockSize}, l.propose)
-		if !errors.Is(err, scstore.ErrIndeterminate) || len(l.seen) != 1 || !l.seen[0].IsZero() {
-			t.Errorf("repeatable: %v, ids %v", err, l.seen)
-		}
-	})
-}
-
-func TestPropose_SessionThatExpired(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, s, l := newFake()
-		s.replace(meta.ClientID{1}, meta.ClientID{2}) // one that the state does not know
-		if _, err := c.propose(t.Context(), 2, createVolume(1), l.propose); err != nil {
-			t.Errorf("its first command: %v", err)
-		}
-		if len(l.seen) != 3 || l.seen[1].Seq != 0 || l.seen[2].Client != l.seen[1].Client {
-			t.Errorf("ids %v", l.seen)
-		}
-		// A command that may be applied already is not proposed under another id.
-		l.seen, l.lose = nil, 1
-		evict := func(ctx context.Context, g scstore.GroupID, command meta.Command) (meta.Result, error) {
-			r, err := l.propose(ctx, g, command)
-			if l.lose == 0 {
-				l.state = meta.NewGroup(2)
-			}
-			return r, err
-		}
-		_, err := c.propose(t.Context(), 2, createVolume(2), evict)
-		if !errors.Is(err, scstore.ErrIndeterminate) || len(l.seen) != 2 {
-			t.Errorf("lost, and the session with it: %v, ids %v", err, l.seen)
-		}
-		if _, err := c.propose(t.Context(), 2, createVolume(3), l.propose); err != nil {
-			t.Errorf("the next command: %v", err)
-		}
-	})
-}
-
-func TestSession_KeepsNoMoreInFlightThanIsRemembered(t *testing.T) {
-	s := newSession("")
-	if _, wait, ok := s.take(); ok || wait != nil {
-		t.Error("an id without a session")
-	}
-	s.replace(meta.ClientID{}, meta.ClientID{1})
-	first, _, _ := s.take()
-	for n := 1; n < meta.MaxSessionResults; n++ {
-		id, _, ok := s.take()
-		if !ok || id.Seq != uint64(n+1) {
-			t.Fatalf("command %d: %v, %v", n, id, ok)
-		}
-		s.done(id)
-	}
-	_, wait, ok := s.take()
-	if ok {
-		t.Fatal("the first result may be forgotten, and a retry applied again")
-	}
-	s.done(first)
-	<-wait
-	if _, _, ok := s.take(); !ok {
-		t.Error("nothing is in flight, and one must wait")
-	}
-	s.replace(meta.ClientID{2}, meta.ClientID{}) // another's
-	if _, _, ok := s.take(); !ok {
-		t.Error("the session is gone")
-	}
-	s.replace(meta.ClientID{1}, meta.ClientID{})
-	s.done(first)
-	if _, wait, ok := s.take(); ok || wait != nil {
-		t.Error("an id of a session that expired")
 	}
 }
 

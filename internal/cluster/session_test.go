@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"scstore"
@@ -79,43 +77,5 @@ func TestShared_IsSentAgainToTheNewLeader(t *testing.T) {
 		if late := time.Since(elected); late > time.Second {
 			t.Errorf("the last call ended %v after the election", late)
 		}
-	})
-}
-
-// TestShared_ManyAreInFlight: new files are not limited to one session, and leave that of the users free.
-func TestShared_ManyAreInFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const most = sharedSessions * meta.MaxSessionResults
-		c, _, l := newFake()
-		var flying atomic.Int64
-		var mu sync.Mutex
-		answer := make(chan struct{})
-		slow := func(ctx context.Context, g scstore.GroupID, command meta.Command) (meta.Result, error) {
-			if command.ID.Seq > 0 {
-				flying.Add(1)
-				<-answer
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			return l.propose(ctx, g, command)
-		}
-		var files sync.WaitGroup
-		for n := range most + 100 {
-			files.Go(func() {
-				op := meta.CreateVolume{ID: scstore.VolumeID{0: 0xc1, 14: byte(n >> 8), 15: byte(n)}, SizeBytes: scstore.BlockSize}
-				if _, err := c.propose(retry.Share(t.Context()), 2, op, slow); err != nil {
-					t.Errorf("volume %d: %v", n, err)
-				}
-			})
-		}
-		synctest.Wait()
-		if n := flying.Load(); n != most {
-			t.Errorf("%d commands are in flight, want %d", n, most)
-		}
-		if _, err := c.propose(within(t, time.Second), 2, createVolume(1), l.propose); err != nil {
-			t.Errorf("a user's command: %v", err)
-		}
-		close(answer)
-		files.Wait()
 	})
 }

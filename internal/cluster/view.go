@@ -17,7 +17,7 @@ func (c *Cluster) follow(ctx context.Context, w *consensus.Watcher) {
 		if err != nil {
 			return
 		}
-		c.callers.note(e.Command.ID.Client)
+		c.callers.Add(e.Command.ID.Client)
 		if !e.Changes(meta.ChangesMembers) {
 			continue
 		}

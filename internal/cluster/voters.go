@@ -56,7 +56,7 @@ func (c *Cluster) recordVoters(ctx context.Context, v *view.View) error {
 	if len(ops) == 0 {
 		return nil
 	}
-	try, cancel := c.oneTry(ctx, meta.GroupNamespace)
+	try, cancel := c.client.LimitTry(ctx, meta.GroupNamespace)
 	defer cancel()
 	_, err := c.ProposeAll(try, meta.GroupNamespace, ops)
 	return err
@@ -184,7 +184,7 @@ func (c *Cluster) demote(ctx context.Context, g meta.GroupID, m consensus.Member
 		return err
 	}
 	old, _ := m.Has(disk)
-	r, err := c.firmly(ctx, meta.GroupNamespace, meta.RenewReplica{Group: g, Disk: d, Old: uint64(old)})
+	r, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.RenewReplica{Group: g, Disk: d, Old: uint64(old)})
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package cluster
+package logclient
 
 import (
 	"sync"
@@ -19,10 +19,10 @@ type sessions struct {
 	users  map[*session]int
 }
 
-func newSessions(disk meta.HostID) *sessions {
-	all := &sessions{main: newSession(disk), users: map[*session]int{}}
+func newSessions(host meta.HostID) *sessions {
+	all := &sessions{main: newSession(host), users: map[*session]int{}}
 	for i := range all.shared {
-		all.shared[i] = newSession("") // steps in the background do not attract the leader
+		all.shared[i] = newSession("") // Steps in the background must not attract the leader.
 	}
 	return all
 }
@@ -49,18 +49,18 @@ func (all *sessions) leave(s *session) {
 
 // session is for commands that must not be applied twice. The first such command opens it.
 type session struct {
-	caller meta.HostID   // for whom its commands count (callers)
+	caller meta.HostID   // for whom its commands count (package callers)
 	turn   chan struct{} // capacity 1: held while opening a session
 
-	mu     sync.Mutex
-	client meta.ClientID // zero: no open session
-	last   uint64        // number of the latest command
-	flying map[uint64]struct{}
-	freed  chan struct{} // closed and replaced when a command ends
+	mu       sync.Mutex
+	client   meta.ClientID // zero: no open session
+	last     uint64        // number of the latest command
+	inFlight map[uint64]struct{}
+	freed    chan struct{} // closed and replaced when a command ends
 }
 
 func newSession(caller meta.HostID) *session {
-	return &session{caller: caller, turn: make(chan struct{}, 1), flying: map[uint64]struct{}{}, freed: make(chan struct{})}
+	return &session{caller: caller, turn: make(chan struct{}, 1), inFlight: map[uint64]struct{}{}, freed: make(chan struct{})}
 }
 
 // take returns the next command's id. ok is false if no session is open, or if the caller
@@ -72,14 +72,14 @@ func (s *session) take() (id meta.CommandID, wait <-chan struct{}, ok bool) {
 		return meta.CommandID{}, nil, false
 	}
 	oldest := s.last + 1
-	for seq := range s.flying {
+	for seq := range s.inFlight {
 		oldest = min(oldest, seq)
 	}
 	if s.last+1-oldest >= meta.MaxSessionResults {
 		return meta.CommandID{}, s.freed, false
 	}
 	s.last++
-	s.flying[s.last] = struct{}{}
+	s.inFlight[s.last] = struct{}{}
 	return meta.CommandID{Client: s.client, Seq: s.last}, nil, true
 }
 
@@ -88,7 +88,7 @@ func (s *session) done(id meta.CommandID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if id.Client == s.client {
-		delete(s.flying, id.Seq)
+		delete(s.inFlight, id.Seq)
 	}
 	close(s.freed)
 	s.freed = make(chan struct{})
@@ -99,6 +99,12 @@ func (s *session) replace(old, fresh meta.ClientID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.client == old {
-		s.client, s.last, s.flying = fresh, 0, map[uint64]struct{}{}
+		s.client, s.last, s.inFlight = fresh, 0, map[uint64]struct{}{}
 	}
+}
+
+func (s *session) isOpen() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.client != meta.ClientID{}
 }
