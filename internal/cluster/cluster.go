@@ -20,6 +20,7 @@ import (
 	"scstore/internal/cluster/callers"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/leaders"
 	"scstore/internal/cluster/logclient"
 	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/view"
@@ -32,11 +33,10 @@ import (
 //
 // Concurrency: all methods are safe for concurrent use.
 type Cluster struct {
-	o     Options
-	log   *slog.Logger
-	file  *clusterfile.File
-	disk  meta.HostID
-	begun time.Time // reference point for durations, on the monotonic clock
+	o    Options
+	log  *slog.Logger
+	file *clusterfile.File
+	disk meta.HostID
 
 	keys        *authority.Keys
 	net         *quicnet.Net
@@ -44,6 +44,7 @@ type Cluster struct {
 	open        atomic.Bool // raft may be used by the network's handlers
 	notes       *consensus.Watcher
 	client      *logclient.Client
+	leaders     *leaders.Manager
 	callers     *callers.Counter
 	spotRefused sync.Once     // the log says so once
 	asked       atomic.Int64  // requests of quicnet.KindHello sent
@@ -68,8 +69,6 @@ type Cluster struct {
 
 	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
 	levels   heardLevels
-
-	leaderless sync.Map // by meta.GroupID: the time.Time since which this host has known no leader
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster
@@ -89,7 +88,7 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, fmt.Errorf("open cluster: %w", err)
 	}
 	c := &Cluster{
-		o: o, log: o.Logger, disk: o.Disk.Disk(), begun: time.Now(), callers: callers.NewCounter(),
+		o: o, log: o.Logger, disk: o.Disk.Disk(), callers: callers.NewCounter(),
 		notes: consensus.NewWatcher(isNote), strayed: map[meta.HostID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
@@ -233,7 +232,8 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	if c.raft, err = consensus.OpenCluster(ctx, filepath.Join(c.o.Dir, raftName), o); err != nil {
 		return err
 	}
-	c.client = logclient.New(c.ctx, c.disk, c.raft, c.Lost)
+	c.leaders = leaders.New(leaders.Options{Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Calls: c.callers.BySite, Logger: c.log})
+	c.client = logclient.New(c.ctx, c.disk, c.raft, c.leaders.Lost)
 	c.open.Store(true)
 	return c.refresh()
 }
@@ -275,8 +275,8 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(func() { c.follow(c.ctx, watcher) })
 	c.wg.Go(c.mindSelf)
 	c.wg.Go(c.mindReplicas)
-	c.wg.Go(c.tend)
-	c.wg.Go(func() { c.every(c.noteLeaders) })
+	c.wg.Go(c.runLeaderTasks)
+	c.wg.Go(func() { c.every(c.leaders.Observe) })
 	c.wg.Go(func() { c.every(c.reach.Observe) })
 	c.wg.Go(func() { c.every(func() { c.levels.refresh(c) }) })
 	c.wg.Go(c.mindPast)

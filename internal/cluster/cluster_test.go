@@ -17,6 +17,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/leaders"
 )
 
 func TestCluster_OneHostBeginsAndRestarts(t *testing.T) {
@@ -68,7 +69,7 @@ func TestCluster_ThreeSitesJoinAndVote(t *testing.T) {
 		w.decided(a, 2, createVolume(1))
 		b := w.join(a, "b")
 		w.active(b)
-		if got := a.c.voters(2); !slices.Equal(got, []meta.HostID{a.id()}) {
+		if got := a.c.leaders.Voters(2); !slices.Equal(got, []meta.HostID{a.id()}) {
 			t.Errorf("with two sites %v vote", got)
 		}
 		if !w.has(b, 2, 1) {
@@ -385,7 +386,7 @@ func TestCluster_LeaderFollowsTheWriters(t *testing.T) {
 		if g := b.c.PickGroup(); g == 3 {
 			t.Error("another one picks it too")
 		}
-		for n := range 3 * minCalls {
+		for n := range 3 * leaders.MinCalls {
 			w.decided(b, meta.GroupNamespace, meta.Make{
 				Folder: scstore.RootFolder, Name: fmt.Sprint(n),
 				Inode: scstore.Inode{ID: volumeID(n), Type: scstore.FileFolder, Mode: 0o755},

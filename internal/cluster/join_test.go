@@ -17,6 +17,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/leaders"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )
@@ -62,7 +63,7 @@ func TestJoin_TokensAreRefusedWithAReason(t *testing.T) {
 		token.Secret[5]++
 		refused("made up", token.Encode(), "not one of this cluster", scstore.ErrInvalid, nil)
 		late := w.token(a, "b", time.Minute)
-		time.Sleep(time.Minute + 2*tendPeriod + time.Second) // the interval at which the leader checks
+		time.Sleep(time.Minute + 2*leaderPeriod + time.Second) // the interval at which the leader checks
 		refused("expired", late, "expired", scstore.ErrInvalid, nil)
 
 		// Refusals for other reasons have not used up the token.
@@ -106,7 +107,7 @@ func TestJoin_HostOfAnotherClusterIsRefused(t *testing.T) {
 		}
 		w.stop(other)
 		w.open(other, nil)
-		if _, err := other.c.Net().Request(t.Context(), a.disk(), 0, quicnet.KindLead, make([]byte, leadBytes)); err == nil {
+		if _, err := other.c.Net().Request(t.Context(), a.disk(), 0, quicnet.KindLead, make([]byte, leaders.RequestBytes)); err == nil {
 			t.Error("a request of another cluster's host was answered")
 		}
 	})
@@ -249,7 +250,8 @@ func TestRemoveHost(t *testing.T) {
 		w.stop(c)
 		w.open(c, nil)
 		wantErr(t, "the removed host, started again", w.failed(c), scstore.ErrFenced)
-		if _, err := c.c.Net().Request(t.Context(), a.disk(), 0, quicnet.KindLead, make([]byte, leadBytes)); !errors.Is(err, scstore.ErrFenced) {
+		_, err = c.c.Net().Request(t.Context(), a.disk(), 0, quicnet.KindLead, make([]byte, leaders.RequestBytes))
+		if !errors.Is(err, scstore.ErrFenced) {
 			t.Errorf("a request of the removed host: %v", err)
 		}
 		w.stop(c)

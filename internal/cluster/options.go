@@ -34,7 +34,7 @@ const (
 
 	managePeriod = time.Second      // between checks for necessary steps
 	settlePeriod = 10 * time.Second // between checks of a group's members if nothing changed
-	tendPeriod   = 5 * time.Second  // between checks of leaders and leases
+	leaderPeriod = 5 * time.Second  // between checks of leaders and leases
 	actTimeout   = 10 * time.Second // for one step of a manager
 	joinPatience = 5 * time.Second  // for a leader, before a joining host is sent to another address
 )

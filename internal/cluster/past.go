@@ -136,7 +136,7 @@ func (c *Cluster) pollPast(g meta.GroupID, judges []meta.Host, moments []consens
 		})
 	}
 	asked.Wait()
-	voters := c.voters(g)
+	voters := c.leaders.Voters(g)
 	var against []string
 	for i, h := range judges {
 		if verdicts[i] == consensus.VerdictOther && slices.Contains(voters, h.Disk) {

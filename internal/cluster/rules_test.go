@@ -9,51 +9,7 @@ import (
 	"testing"
 
 	"scstore"
-	"scstore/consensus/meta"
-	"scstore/internal/cluster/view"
 )
-
-// testView is a view of hosts "a1", "a2", "b1" and so on, named for their sites, which
-// joined in this order. A host whose name ends with
-// '?' is joining, with '!' removed.
-func testView(names ...string) *view.View {
-	v := &view.View{Hosts: map[meta.HostID]meta.Host{}, Members: map[meta.GroupID][]meta.Member{}}
-	for i, name := range names {
-		state := meta.HostActive
-		switch name[len(name)-1] {
-		case '?':
-			state = meta.HostJoining
-		case '!':
-			state = meta.HostRemoved
-		}
-		d, site := meta.HostID(name), meta.SiteID(name[:1])
-		v.Hosts[d] = meta.Host{Disk: d, Name: name, Site: site, State: state}
-		v.Members[meta.GroupNamespace] = append(v.Members[meta.GroupNamespace], meta.Member{Disk: d, Replica: uint64(i + 1)})
-		if !slices.ContainsFunc(v.Sites, func(s meta.Site) bool { return s.Name == site }) {
-			v.Sites = append(v.Sites, meta.Site{Name: site})
-		}
-	}
-	return v
-}
-
-func TestView_WhoLeadsVolumes(t *testing.T) {
-	v := testView("a1", "b1", "c1", "c2")
-	voters := []meta.HostID{"a1", "b1", "c1"}
-	for _, c := range []struct {
-		writers map[meta.HostID]int
-		want    meta.HostID
-	}{
-		{nil, "a1"},
-		{map[meta.HostID]int{"b1": 1}, "b1"},
-		{map[meta.HostID]int{"b1": 1, "c2": 2}, "c1"},
-		{map[meta.HostID]int{"b1": 2, "c1": 1, "c2": 1}, "b1"},
-		{map[meta.HostID]int{"stranger": 9}, "a1"},
-	} {
-		if got := siteThatWrites(v, voters, writersBySite(v, c.writers)); got != c.want {
-			t.Errorf("%v: got %s, want %s", c.writers, got, c.want)
-		}
-	}
-}
 
 func TestAddresses(t *testing.T) {
 	local := &net.UDPAddr{IP: net.IPv6zero, Port: 7401}
@@ -117,18 +73,4 @@ func TestMachineName(t *testing.T) {
 	if err := (Options{Disk: scstore.StoreID{1}, Host: machineName()}).validate(); err != nil {
 		t.Error(err)
 	}
-}
-
-func FuzzParseLead(f *testing.F) {
-	f.Add(make([]byte, leadBytes))
-	f.Add([]byte(strings.Repeat("x", leadBytes)))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		g, _, err := parseLead(b)
-		if err != nil && !errors.Is(err, scstore.ErrInvalid) {
-			t.Errorf("got %v", err)
-		}
-		if err == nil && g == 0 {
-			t.Error("group 0")
-		}
-	})
 }

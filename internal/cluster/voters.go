@@ -27,14 +27,14 @@ var errUnsettled = fmt.Errorf("the voters are changing: %w", scstore.ErrBusy)
 func (c *Cluster) Votes(disk meta.HostID) []meta.GroupID {
 	recorded := c.view.Load().Votes(disk)
 	return slices.DeleteFunc(groups.All(), func(g meta.GroupID) bool {
-		voters := c.voters(g)
+		voters := c.leaders.Voters(g)
 		return !recorded && len(voters) > 0 && !slices.Contains(voters, disk)
 	})
 }
 
 // candidates returns the hosts of a view for chooseVoters.
 func (c *Cluster) candidates(v *view.View) []candidate {
-	voters, linked := c.voters(meta.GroupNamespace), c.reach.Connected()
+	voters, linked := c.leaders.Voters(meta.GroupNamespace), c.reach.Connected()
 	var list []candidate
 	for _, h := range v.BySeniority() {
 		list = append(list, candidate{Host: h, votes: v.Votes(h.Disk) && slices.Contains(voters, h.Disk), silent: !linked[h.Disk]})
@@ -165,7 +165,7 @@ func (s *steward) drop(ctx context.Context, v *view.View, m consensus.Members, s
 	c, voters := s.c, groups.Hosts(m.Voters)
 	up := c.answering(ctx, voters)
 	if heirs := without(up, surplus...); slices.Contains(surplus, c.disk) && len(heirs) > 0 {
-		return c.Lead(ctx, s.g, siteThatWrites(v, heirs, writersBySite(v, c.writers(s.g))))
+		return c.Lead(ctx, s.g, c.leaders.NearWriters(s.g, v, heirs))
 	}
 	d := slices.MinFunc(surplus, func(a, b meta.HostID) int {
 		return cmp.Or(order.TrueFirst(!slices.Contains(up, a), !slices.Contains(up, b)), order.TrueFirst(v.Hosts[a].Mark.Kind == meta.MarkLeaving, v.Hosts[b].Mark.Kind == meta.MarkLeaving))
