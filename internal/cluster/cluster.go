@@ -12,7 +12,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"scstore"
 	"scstore/consensus"
@@ -21,6 +20,7 @@ import (
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
 	"scstore/internal/cluster/leaders"
+	"scstore/internal/cluster/levels"
 	"scstore/internal/cluster/logclient"
 	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/view"
@@ -44,6 +44,7 @@ type Cluster struct {
 	open        atomic.Bool // raft may be used by the network's handlers
 	notes       *consensus.Watcher
 	client      *logclient.Client
+	levels      *levels.Raiser
 	leaders     *leaders.Manager
 	callers     *callers.Counter
 	spotRefused sync.Once     // the log says so once
@@ -66,9 +67,6 @@ type Cluster struct {
 
 	closeOnce sync.Once
 	closeErr  error
-
-	unraised atomic.Pointer[time.Time] // when TryRaise last failed because of another host
-	levels   heardLevels
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster
@@ -234,6 +232,7 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	}
 	c.leaders = leaders.New(leaders.Options{Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Calls: c.callers.BySite, Logger: c.log})
 	c.client = logclient.New(c.ctx, c.disk, c.raft, c.leaders.Lost)
+	c.levels = levels.New(c.disk, c.client, c.reach, c.log)
 	c.open.Store(true)
 	return c.refresh()
 }
@@ -278,7 +277,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(c.runLeaderTasks)
 	c.wg.Go(func() { c.every(c.leaders.Observe) })
 	c.wg.Go(func() { c.every(c.reach.Observe) })
-	c.wg.Go(func() { c.every(func() { c.levels.refresh(c) }) })
+	c.wg.Go(func() { c.every(func() { c.levels.Poll(c.ctx) }) })
 	c.wg.Go(c.mindPast)
 	c.wg.Go(func() { c.every(c.connect) })
 	for _, g := range groups.All() {

@@ -98,3 +98,22 @@ func (c *Cluster) Full() bool { return c.raft.CheckSpace() != nil }
 
 // HasSpaceToLeave reports whether a host can still propose removals and moves.
 func HasSpaceToLeave(c *Cluster) bool { return c.raft.CheckSpaceToLeave() == nil }
+
+// Raise lets a group follow the rules of a later level, if every host of the cluster knows them.
+// Earlier releases cannot join or continue in the cluster from then on. It returns false if the
+// group had that level already. Errors: ErrBusy if a host runs an earlier release or does not
+// answer, with a hint; those of Propose. It can be repeated.
+func (c *Cluster) Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error) {
+	return c.levels.Raise(ctx, g, level)
+}
+
+// TryRaise is Raise for a caller that can do without the level, and reports whether the group has it. It raises the
+// namespace too, so that no host has to be asked for other groups.
+func (c *Cluster) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool {
+	return c.levels.TryRaise(ctx, g, level)
+}
+
+// CanRaise reports whether TryRaise would succeed now. It changes nothing.
+func (c *Cluster) CanRaise(ctx context.Context, level meta.Level) bool {
+	return c.levels.CanRaise(ctx, level)
+}
