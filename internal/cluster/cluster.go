@@ -18,6 +18,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/callers"
 	"scstore/internal/cluster/clusterfile"
+	"scstore/internal/cluster/divergence"
 	"scstore/internal/cluster/groups"
 	"scstore/internal/cluster/leaders"
 	"scstore/internal/cluster/levels"
@@ -44,13 +45,13 @@ type Cluster struct {
 	open        atomic.Bool // raft may be used by the network's handlers
 	notes       *consensus.Watcher
 	client      *logclient.Client
+	divergence  *divergence.Detector
 	levels      *levels.Raiser
 	leaders     *leaders.Manager
 	callers     *callers.Counter
-	spotRefused sync.Once     // the log says so once
-	asked       atomic.Int64  // requests of quicnet.KindHello sent
-	advertise   []string      // addresses at which others find this host
-	doubted     chan struct{} // has a token when another host contradicts this host's history
+	spotRefused sync.Once    // the log says so once
+	asked       atomic.Int64 // requests of quicnet.KindHello sent
+	advertise   []string     // addresses at which others find this host
 
 	view  *view.Tracker
 	reach *reach.Monitor
@@ -59,9 +60,8 @@ type Cluster struct {
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
-	mu      sync.Mutex                   // guards everything below
-	notice  string                       // another cluster looks for one of its hosts here
-	strayed map[meta.HostID]meta.GroupID // hosts with a different history than this one, and a group in which it differs
+	mu      sync.Mutex // guards everything below
+	notice  string     // another cluster looks for one of its hosts here
 	failure error
 	failed  chan struct{}
 
@@ -87,7 +87,7 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	}
 	c := &Cluster{
 		o: o, log: o.Logger, disk: o.Disk.Disk(), callers: callers.NewCounter(),
-		notes: consensus.NewWatcher(isNote), strayed: map[meta.HostID]meta.GroupID{}, doubted: make(chan struct{}, 1), failed: make(chan struct{}),
+		notes: consensus.NewWatcher(isNote), failed: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	if err := c.openAll(ctx); err != nil {
@@ -192,7 +192,7 @@ func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) 
 	if err == nil {
 		c.reach = reach.NewMonitor(c.disk, c.net, directory)
 		c.net.Answer(quicnet.KindLead, c.answerLead)
-		c.net.Answer(quicnet.KindPast, c.answerPast)
+		c.net.Answer(quicnet.KindPast, c.answerDigests)
 		c.net.Answer(quicnet.KindEntries, c.answerEntries)
 		c.net.Answer(quicnet.KindHello, reach.AnswerHello)
 		c.net.Answer(quicnet.KindWhere, directory.AnswerWhere)
@@ -233,6 +233,9 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	c.leaders = leaders.New(leaders.Options{Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Calls: c.callers.BySite, Logger: c.log})
 	c.client = logclient.New(c.ctx, c.disk, c.raft, c.leaders.Lost)
 	c.levels = levels.New(c.disk, c.client, c.reach, c.log)
+	c.divergence = divergence.New(divergence.Options{
+		Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Voters: c.leaders.Voters, Fail: c.fail, Failure: c.Failure, Logger: c.log,
+	})
 	c.open.Store(true)
 	return c.refresh()
 }
@@ -278,7 +281,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(func() { c.every(c.leaders.Observe) })
 	c.wg.Go(func() { c.every(c.reach.Observe) })
 	c.wg.Go(func() { c.every(func() { c.levels.Poll(c.ctx) }) })
-	c.wg.Go(c.mindPast)
+	c.wg.Go(func() { c.divergence.Run(c.ctx) })
 	c.wg.Go(func() { c.every(c.connect) })
 	for _, g := range groups.All() {
 		c.wg.Go(func() { c.mindMembers(g) })

@@ -2,15 +2,11 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/groups"
-	"scstore/internal/cluster/leaders"
 	"scstore/internal/cluster/leases"
-	"scstore/propagate/quicnet"
 )
 
 // Leader returns the host that leads a group, as far as this host knows.
@@ -28,18 +24,6 @@ func (c *Cluster) PickGroup() meta.GroupID { return c.leaders.PickGroup(c.Site()
 // Lead makes one of the hosts lead a group, unless one of them does already; see leaders.Manager.Lead.
 func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, hosts ...meta.HostID) error {
 	return c.leaders.Lead(ctx, g, hosts...)
-}
-
-// answerLead transfers the lead for a host that has no vote, and so cannot do that itself.
-func (c *Cluster) answerLead(ctx context.Context, from quicnet.Peer, request []byte) ([]byte, error) {
-	g, to, err := leaders.ParseRequest(request)
-	if err != nil {
-		return nil, err
-	}
-	if !c.open.Load() {
-		return nil, fmt.Errorf("%s asks while this host starts: %w", from.Host, scstore.ErrBusy)
-	}
-	return nil, c.raft.TransferLeader(ctx, g, to)
 }
 
 // runLeaderTasks sets the preferred leaders and ends expired leases, until Close.

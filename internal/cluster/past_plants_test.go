@@ -10,6 +10,7 @@ import (
 
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/divergence"
 )
 
 // TestCluster_HostsWithOtherRefusalsGoOn: in release 0.1, each host named another port when
@@ -44,7 +45,7 @@ func TestCluster_HostsWithOtherRefusalsGoOn(t *testing.T) {
 			}
 			return newest[0] == newest[1] && newest[1] == newest[2]
 		})
-		time.Sleep(2 * pastIdle)
+		time.Sleep(2 * divergence.IdlePeriod)
 		for _, h := range hosts {
 			if err := h.c.Failure(); err != nil || slices.ContainsFunc(h.c.Status().Hosts, func(s HostStatus) bool { return s.Strayed }) {
 				t.Errorf("%s: %v, %+v", h.name(), err, h.c.Status().Hosts)

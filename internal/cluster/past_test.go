@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -11,7 +10,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/consensus"
+	"scstore/internal/cluster/divergence"
 )
 
 // copyFolder copies the folder of a stopped host. Its log is elsewhere.
@@ -88,7 +87,7 @@ func TestCluster_AHostWithAnotherPastEnds(t *testing.T) {
 					return
 				}
 				w.decided(c, 3, createVolume(200))
-				time.Sleep(2 * pastIdle)
+				time.Sleep(2 * divergence.IdlePeriod)
 				// If a led before it ended, its entries may have followed those of b and c, at both.
 				came := w.has(b, 3, 0)
 				for _, h := range []*host{b, c} {
@@ -118,40 +117,12 @@ func TestCluster_AHostThatWasAwayGoesOn(t *testing.T) {
 			}
 			w.wan.setCut(false, away)
 			w.eventually("it has caught up", func() bool { return w.has(away, 3, 10*round+7) })
-			time.Sleep(2 * pastIdle)
+			time.Sleep(2 * divergence.IdlePeriod)
 		}
 		for _, h := range []*host{a, b, c} {
 			if err := h.c.Failure(); err != nil || slices.ContainsFunc(h.c.Status().Hosts, func(s HostStatus) bool { return s.Strayed }) {
 				t.Errorf("%s: %v, %+v", h.name(), err, h.c.Status().Hosts)
 			}
-		}
-	})
-}
-
-func TestParsePast_RefusesWhatIsNoRequest(t *testing.T) {
-	moments := []consensus.Moment{{Index: 9, Digest: 1}, {Index: 4, Digest: 2}}
-	good := encodePast(3, moments)
-	if g, got, err := parsePast(good); err != nil || g != 3 || !slices.Equal(got, moments) {
-		t.Errorf("got %d, %v, %v", g, got, err)
-	}
-	for what, b := range map[string][]byte{
-		"empty": nil, "no moment": good[:8], "cut": good[:len(good)-1],
-		"rising":    encodePast(3, []consensus.Moment{{Index: 4}, {Index: 9}}),
-		"index 0":   encodePast(3, []consensus.Moment{{}}),
-		"too many":  encodePast(3, make([]consensus.Moment, consensus.MaxAsked+1)),
-		"one twice": encodePast(3, []consensus.Moment{{Index: 4}, {Index: 4}}),
-	} {
-		_, _, err := parsePast(b)
-		wantErr(t, what, err, scstore.ErrInvalid)
-	}
-}
-
-func FuzzParsePast(f *testing.F) {
-	f.Add(encodePast(3, []consensus.Moment{{Index: 9, Digest: 1}, {Index: 4, Digest: 2}}))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		g, moments, err := parsePast(b)
-		if err == nil && !bytes.Equal(encodePast(g, moments), b) {
-			t.Fatal("another encoding")
 		}
 	})
 }

@@ -78,7 +78,7 @@ func (c *Cluster) Status() Status {
 	for d, host := range v.Hosts {
 		h := links[d]
 		h.Host, h.Here = host, d == c.disk
-		h.Reachable, h.Strayed = h.Reachable || h.Here, c.hasStrayed(d)
+		h.Reachable, h.Strayed = h.Reachable || h.Here, c.divergence.Diverged(d)
 		s.Hosts = append(s.Hosts, h)
 	}
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Disk, b.Disk)) })

@@ -36,7 +36,7 @@ func (c *Cluster) disconnect(h meta.Host) {
 		c.fail(scstore.Hint(view.RemovedError(h), "join again with an empty folder"))
 		return
 	}
-	c.forgetPast(h.Disk)
+	c.divergence.Forget(h.Disk)
 	if store, err := h.Disk.Store(); err == nil {
 		c.net.Disconnect(store, view.RemovedError(h))
 	}
