@@ -25,6 +25,7 @@ import (
 	"scstore/internal/cluster/logclient"
 	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/view"
+	"scstore/internal/cluster/voters"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 	"scstore/propagate/quicnet/raftnet"
@@ -45,6 +46,7 @@ type Cluster struct {
 	open        atomic.Bool // raft may be used by the network's handlers
 	notes       *consensus.Watcher
 	client      *logclient.Client
+	voters      *voters.Manager
 	divergence  *divergence.Detector
 	levels      *levels.Raiser
 	leaders     *leaders.Manager
@@ -233,6 +235,10 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	c.leaders = leaders.New(leaders.Options{Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Calls: c.callers.BySite, Logger: c.log})
 	c.client = logclient.New(c.ctx, c.disk, c.raft, c.leaders.Lost)
 	c.levels = levels.New(c.disk, c.client, c.reach, c.log)
+	c.voters = voters.New(voters.Options{
+		Self: c.disk, Raft: c.raft, Log: c.client, Leaders: c.leaders, Peers: c.reach, View: c.view.Load,
+		TryRaise: c.levels.TryRaise, SetAlone: c.file.SetAlone, Logger: c.log,
+	})
 	c.divergence = divergence.New(divergence.Options{
 		Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Voters: c.leaders.Voters, Fail: c.fail, Failure: c.Failure, Logger: c.log,
 	})
@@ -276,7 +282,8 @@ func (c *Cluster) Start(_ context.Context) error {
 	}
 	c.wg.Go(func() { c.follow(c.ctx, watcher) })
 	c.wg.Go(c.mindSelf)
-	c.wg.Go(c.mindReplicas)
+	rejoiner := voters.Rejoiner{Replicas: c.raft, SetGroup: c.file.SetGroup, Fail: c.fail, Logger: c.log}
+	c.wg.Go(func() { rejoiner.Run(c.ctx) })
 	c.wg.Go(c.runLeaderTasks)
 	c.wg.Go(func() { c.every(c.leaders.Observe) })
 	c.wg.Go(func() { c.every(c.reach.Observe) })
@@ -284,7 +291,8 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(func() { c.divergence.Run(c.ctx) })
 	c.wg.Go(func() { c.every(c.connect) })
 	for _, g := range groups.All() {
-		c.wg.Go(func() { c.mindMembers(g) })
+		reconciler := c.voters.Reconciler(g)
+		c.wg.Go(func() { c.every(func() { reconciler.Step(c.ctx) }) })
 	}
 	return nil
 }

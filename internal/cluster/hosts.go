@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
@@ -160,8 +159,7 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 			return Removal{}, err
 		}
 	}
-	rest := slices.DeleteFunc(c.candidates(v), func(o candidate) bool { return o.Disk == h.Disk })
-	r.Voters = max(len(chooseVoters(rest, v.First)), 1)
+	r.Voters = c.voters.CountWithout(v, h.Disk)
 	return r, nil
 }
 
@@ -170,10 +168,7 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 // finds an interrupted removal by name.
 func (c *Cluster) remove(ctx context.Context, d meta.HostID) error {
 	for _, g := range groups.All() {
-		if err := c.replaceVoter(ctx, g, d); err != nil {
-			return err
-		}
-		if err := waitFor(ctx, g, func(ctx context.Context) error { return c.removeMember(ctx, g, d) }); err != nil {
+		if err := c.voters.Remove(ctx, g, d); err != nil {
 			return err
 		}
 	}
@@ -183,69 +178,4 @@ func (c *Cluster) remove(ctx context.Context, d meta.HostID) error {
 		}
 	}
 	return c.refresh()
-}
-
-// replaceVoter ensures that a group has a voter, and a leader, other than the disk.
-func (c *Cluster) replaceVoter(ctx context.Context, g meta.GroupID, d meta.HostID) error {
-	var m consensus.Members
-	if err := waitFor(ctx, g, func(ctx context.Context) (err error) {
-		m, err = c.raft.Members(ctx, g)
-		return err
-	}); err != nil {
-		return err
-	}
-	voters := groups.Hosts(m.Voters)
-	if !slices.Contains(voters, d) {
-		return nil
-	}
-	others := slices.DeleteFunc(voters, func(o meta.HostID) bool { return o == d })
-	if len(others) == 0 {
-		heir, err := c.heir(g, d, groups.Hosts(m.NonVoting))
-		if err != nil {
-			return err
-		}
-		if err := waitFor(ctx, g, func(ctx context.Context) error { return c.letVote(ctx, g, heir) }); err != nil {
-			return err
-		}
-		others = []meta.HostID{heir}
-	}
-	if leader, ok := c.Leader(g); ok && leader == d {
-		if err := c.Lead(ctx, g, others...); err != nil {
-			c.log.Info("the leader is removed without a transfer", "group", uint64(g), "err", err)
-		}
-	}
-	return nil
-}
-
-// letVote promotes a member, unless it has a vote already.
-func (c *Cluster) letVote(ctx context.Context, g meta.GroupID, d meta.HostID) error {
-	m, err := c.raft.Members(ctx, g)
-	if err != nil || slices.Contains(groups.Hosts(m.Voters), d) {
-		return err
-	}
-	disk, err := d.Store()
-	if err != nil {
-		return err
-	}
-	replica, ok := m.Has(disk)
-	if !ok {
-		return fmt.Errorf("host %s is not a member of group %d: %w", c.HostName(d), g, scstore.ErrNotFound)
-	}
-	return c.raft.Promote(ctx, g, replica)
-}
-
-// heir returns the replacement for a group's last voter.
-func (c *Cluster) heir(g meta.GroupID, last meta.HostID, members []meta.HostID) (meta.HostID, error) {
-	v := c.view.Load()
-	rest := slices.DeleteFunc(c.candidates(v), func(h candidate) bool { return h.Disk == last || !slices.Contains(members, h.Disk) })
-	if chosen := chooseVoters(rest, v.First); len(chosen) > 0 {
-		return chosen[0], nil
-	}
-	return "", scstore.Hint(fmt.Errorf("it is the only voter of group %d, and no other host is ready: %w", g, scstore.ErrBusy),
-		"let another host join, or wait until one is active")
-}
-
-// waitFor calls f, repeatedly if necessary, until the group has a leader for it.
-func waitFor(ctx context.Context, g meta.GroupID, f func(context.Context) error) error {
-	return retry.Do(ctx, retry.Leader(uint64(g)), retry.Repeatable, f)
 }

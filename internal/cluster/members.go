@@ -8,13 +8,11 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
 	"scstore/internal/cluster/reach"
-	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 )
 
@@ -84,7 +82,7 @@ func (c *Cluster) tendSelf(ctx context.Context, registered *bool) error {
 	}
 	var err error
 	if leader == c.disk {
-		err = c.recordVoters(ctx, v)
+		err = c.voters.Record(ctx, v)
 	}
 	if !c.keys.Authority().HoldsKey() && v.KeepsKey(c.disk) {
 		err = errors.Join(err, c.fetchKey(ctx))
@@ -181,106 +179,4 @@ func (c *Cluster) fetchKey(ctx context.Context) error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
-}
-
-// mindMembers manages a group's members while this host leads it, until Close.
-func (c *Cluster) mindMembers(g meta.GroupID) {
-	var seen *view.View
-	var last time.Time
-	votes := &steward{c: c, g: g}
-	c.every(func() {
-		leader, ok := c.Leader(g)
-		v := c.view.Load()
-		if !ok || leader != c.disk {
-			seen, votes.paired = nil, time.Time{}
-			return
-		}
-		if v == seen && time.Since(last) < settlePeriod {
-			return
-		}
-		ctx, cancel := context.WithTimeout(c.ctx, actTimeout)
-		defer cancel()
-		if err := c.settleMembers(ctx, votes, v); err != nil {
-			if ctx.Err() == nil {
-				c.log.Debug("members not changed", "group", uint64(g), "err", err)
-			}
-			return
-		}
-		seen, last = v, time.Now()
-	})
-}
-
-// settleMembers adds hosts that joined, removes those that were removed, and moves the votes.
-func (c *Cluster) settleMembers(ctx context.Context, votes *steward, v *view.View) error {
-	g := votes.g
-	m, err := c.raft.Members(ctx, g)
-	if err != nil {
-		return err
-	}
-	for _, h := range v.BySeniority() {
-		replica := consensus.ReplicaID(v.Replica(g, h.Disk))
-		disk, err := h.Disk.Store()
-		if err != nil || replica == 0 {
-			continue
-		}
-		_, gone := m.Removed[replica]
-		if _, is := m.Has(disk); is || gone {
-			continue
-		}
-		if err := c.raft.AddNonVoting(ctx, g, replica, disk); err != nil {
-			return err
-		}
-	}
-	for _, d := range groups.Hosts(m.Voters, m.NonVoting) {
-		if v.Hosts[d].State != meta.HostRemoved {
-			continue
-		}
-		if err := c.removeMember(ctx, g, d); err != nil {
-			return err
-		}
-	}
-	if m, err = c.raft.Members(ctx, g); err != nil {
-		return err
-	}
-	return votes.settle(ctx, v, m)
-}
-
-// promote gives members of a group a vote.
-func (c *Cluster) promote(ctx context.Context, g meta.GroupID, m consensus.Members, disks []meta.HostID) error {
-	voters := groups.Hosts(m.Voters)
-	if err := c.file.SetAlone(g, len(disks) == 0 && len(voters) == 1 && voters[0] == c.disk); err != nil { // before another host can vote (I1)
-		return err
-	}
-	for _, d := range disks {
-		disk, err := d.Store()
-		if err != nil {
-			return err
-		}
-		replica, _ := m.Has(disk)
-		if err := c.raft.Promote(ctx, g, replica); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// removeMember removes a disk from a group's members. It succeeds if the disk is no member.
-func (c *Cluster) removeMember(ctx context.Context, g meta.GroupID, d meta.HostID) error {
-	disk, err := d.Store()
-	if err != nil {
-		return err
-	}
-	m, err := c.raft.Members(ctx, g)
-	if err != nil {
-		return err
-	}
-	replica, is := m.Has(disk)
-	if !is {
-		return nil
-	}
-	err = c.raft.RemoveMember(ctx, g, replica)
-	if errors.Is(err, scstore.ErrNotFound) { // another host was faster
-		return nil
-	}
-	return err
 }

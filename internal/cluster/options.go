@@ -19,13 +19,14 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/voters"
 	"scstore/propagate/quicnet/authority"
 )
 
 // Limits and times.
 const (
 	VolumeGroups     = groups.VolumeCount // of a cluster, numbered from meta.FirstVolumes
-	MaxVoters        = 7                  // of a group
+	MaxVoters        = voters.Max         // of a group
 	DefaultSite      = meta.SiteID("default")
 	DefaultListen    = ":7400" // UDP, between hosts, of a host that joins
 	DefaultTokenTime = time.Hour
@@ -33,7 +34,6 @@ const (
 	MaxTokenTime     = 30 * 24 * time.Hour
 
 	managePeriod = time.Second      // between checks for necessary steps
-	settlePeriod = 10 * time.Second // between checks of a group's members if nothing changed
 	leaderPeriod = 5 * time.Second  // between checks of leaders and leases
 	actTimeout   = 10 * time.Second // for one step of a manager
 	joinPatience = 5 * time.Second  // for a leader, before a joining host is sent to another address

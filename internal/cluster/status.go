@@ -105,3 +105,10 @@ func (c *Cluster) Hears(host meta.HostID) bool { return c.reach.Hears(host) }
 func (c *Cluster) Answers(ctx context.Context, host meta.HostID) bool {
 	return c.reach.Answers(ctx, host)
 }
+
+// Votes returns the groups in which a host votes, as far as this host knows, or is recorded to get a vote. The host
+// can be switched off without changing any majority once there are none. A group whose voters this host does not know
+// at the moment counts too. Votes sends no requests.
+func (c *Cluster) Votes(host meta.HostID) []meta.GroupID {
+	return c.voters.Votes(host)
+}

@@ -1,4 +1,4 @@
-package cluster
+package voters
 
 import (
 	"cmp"
@@ -8,10 +8,13 @@ import (
 	"scstore/internal/base/order"
 )
 
+// Max is the most voters of a group.
+const Max = 7
+
 // minVoters is the smallest number of voters that survives the loss of one.
 const minVoters = 3
 
-// candidate is a host as chooseVoters sees it.
+// candidate is a host as choose sees it.
 type candidate struct {
 	meta.Host
 	votes  bool // it has a vote now
@@ -24,9 +27,9 @@ func (h candidate) mayVote() bool {
 	return h.State == meta.HostActive && !h.Spot && h.Mark.Kind != meta.MarkLeaving && (h.votes || !h.silent)
 }
 
-// chooseVoters returns the hosts that should vote, in ascending order; none if no host may. hosts are in the order of
+// choose returns the hosts that should vote, in ascending order; none if no host may. hosts are in the order of
 // seniority, and first is the cluster's first site. docs/decisions/057-voters-by-site-then-host.md has the rule.
-func chooseVoters(hosts []candidate, first meta.SiteID) []meta.HostID {
+func choose(hosts []candidate, first meta.SiteID) []meta.HostID {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h candidate) bool { return !h.mayVote() })
 	slices.SortStableFunc(hosts, func(a, b candidate) int {
 		return cmp.Or(order.TrueFirst(a.votes, b.votes), order.TrueFirst(!a.silent, !b.silent))
@@ -36,16 +39,18 @@ func chooseVoters(hosts []candidate, first meta.SiteID) []meta.HostID {
 	}
 	if len(hosts) < minVoters { // two voters would stop at the loss of either
 		return []meta.HostID{slices.MinFunc(hosts, func(a, b candidate) int {
-			return cmp.Or(order.TrueFirst(!a.silent, !b.silent), order.TrueFirst(!a.Witness, !b.Witness), order.TrueFirst(a.Site == first, b.Site == first))
+			return cmp.Or(order.TrueFirst(!a.silent, !b.silent), order.TrueFirst(!a.Witness, !b.Witness),
+				order.TrueFirst(a.Site == first, b.Site == first))
 		}).Disk}
 	}
 	sites := bySite(hosts)
 	if len(sites) == 2 {
 		slices.SortStableFunc(sites, func(a, b []candidate) int {
-			return cmp.Or(order.TrueFirst(a[0].Site == first, b[0].Site == first), order.TrueFirst(len(a) > 1 && a[1].votes, len(b) > 1 && b[1].votes))
+			return cmp.Or(order.TrueFirst(a[0].Site == first, b[0].Site == first),
+				order.TrueFirst(len(a) > 1 && a[1].votes, len(b) > 1 && b[1].votes))
 		})
 	}
-	want := max(minVoters, min(len(sites), MaxVoters))
+	want := max(minVoters, min(len(sites), Max))
 	want -= 1 - want%2
 	var voters []meta.HostID
 	for round := 0; len(voters) < want; round++ {
