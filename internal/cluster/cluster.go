@@ -19,11 +19,11 @@ import (
 	"scstore/internal/cluster/callers"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/divergence"
-	"scstore/internal/cluster/groups"
 	"scstore/internal/cluster/leaders"
 	"scstore/internal/cluster/levels"
 	"scstore/internal/cluster/logclient"
 	"scstore/internal/cluster/reach"
+	"scstore/internal/cluster/registration"
 	"scstore/internal/cluster/view"
 	"scstore/internal/cluster/voters"
 	"scstore/propagate/quicnet"
@@ -35,40 +35,38 @@ import (
 //
 // Concurrency: all methods are safe for concurrent use.
 type Cluster struct {
-	o    Options
-	log  *slog.Logger
-	file *clusterfile.File
-	disk meta.HostID
+	o         Options
+	log       *slog.Logger
+	disk      meta.HostID
+	advertise []string // addresses at which others find this host
 
-	keys        *authority.Keys
-	net         *quicnet.Net
-	raft        *consensus.Cluster
-	open        atomic.Bool // raft may be used by the network's handlers
-	notes       *consensus.Watcher
-	client      *logclient.Client
-	voters      *voters.Manager
-	divergence  *divergence.Detector
-	levels      *levels.Raiser
-	leaders     *leaders.Manager
-	callers     *callers.Counter
-	spotRefused sync.Once    // the log says so once
-	asked       atomic.Int64 // requests of quicnet.KindHello sent
-	advertise   []string     // addresses at which others find this host
+	keys  *authority.Keys
+	net   *quicnet.Net
+	raft  *consensus.Cluster
+	notes *consensus.Watcher
+	open  atomic.Bool // raft and all parts may be used by the network's handlers
 
-	view  *view.Tracker
-	reach *reach.Monitor
+	file       *clusterfile.File
+	view       *view.Tracker
+	reach      *reach.Monitor
+	callers    *callers.Counter
+	leaders    *leaders.Manager
+	client     *logclient.Client
+	levels     *levels.Raiser
+	voters     *voters.Manager
+	divergence *divergence.Detector
+	registrar  *registration.Registrar
 
-	ctx    context.Context // ends when Close begins
-	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup
+	ctx       context.Context // ends when Close begins
+	cancel    context.CancelCauseFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 
 	mu      sync.Mutex // guards everything below
 	notice  string     // another cluster looks for one of its hosts here
 	failure error
 	failed  chan struct{}
-
-	closeOnce sync.Once
-	closeErr  error
 }
 
 // Open opens this host's keys, network and log. If necessary, it first founds a new cluster
@@ -232,7 +230,16 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 	if c.raft, err = consensus.OpenCluster(ctx, filepath.Join(c.o.Dir, raftName), o); err != nil {
 		return err
 	}
-	c.leaders = leaders.New(leaders.Options{Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Calls: c.callers.BySite, Logger: c.log})
+	c.makeParts()
+	c.open.Store(true)
+	return c.refresh()
+}
+
+// makeParts creates the parts that need the log. Each one uses only those before it.
+func (c *Cluster) makeParts() {
+	c.leaders = leaders.New(leaders.Options{
+		Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Calls: c.callers.BySite, Logger: c.log,
+	})
 	c.client = logclient.New(c.ctx, c.disk, c.raft, c.leaders.Lost)
 	c.levels = levels.New(c.disk, c.client, c.reach, c.log)
 	c.voters = voters.New(voters.Options{
@@ -240,10 +247,13 @@ func (c *Cluster) openRaft(ctx context.Context) error {
 		TryRaise: c.levels.TryRaise, SetAlone: c.file.SetAlone, Logger: c.log,
 	})
 	c.divergence = divergence.New(divergence.Options{
-		Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Voters: c.leaders.Voters, Fail: c.fail, Failure: c.Failure, Logger: c.log,
+		Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Voters: c.leaders.Voters,
+		Fail: c.fail, Failure: c.Failure, Logger: c.log,
 	})
-	c.open.Store(true)
-	return c.refresh()
+	c.registrar = registration.New(registration.Options{
+		Self: c.disk, Spot: c.o.Spot, Addresses: c.advertise, Fingerprint: c.fingerprint, Log: c.client, File: c.file, View: c.view.Load,
+		Leader: c.leaders.Leader, Raise: c.levels.Raise, Hello: c.reach.Hello, Peers: c.net.Status, Fail: c.fail, Logger: c.log,
+	})
 }
 
 // settleIn makes a host with a log a member.
@@ -254,7 +264,7 @@ func (c *Cluster) settleIn(ctx context.Context) error {
 			return nil
 		}
 	case clusterfile.StageNew:
-		if err := c.establish(ctx); err != nil {
+		if err := c.registrar.Establish(ctx); err != nil {
 			return fmt.Errorf("begin a cluster: %w", err)
 		}
 	case clusterfile.StageJoining:
@@ -265,42 +275,6 @@ func (c *Cluster) settleIn(ctx context.Context) error {
 			p.Groups[i].Rejoins = false
 		}
 	})
-}
-
-// Start accepts peers and then manages the members of the groups. It registers this start
-// in the background as soon as a majority answers. Call it once.
-func (c *Cluster) Start(_ context.Context) error {
-	watcher, err := c.Watch(meta.GroupNamespace)
-	if err == nil {
-		err = c.refresh()
-	}
-	if err == nil {
-		err = c.net.Start()
-	}
-	if err != nil {
-		return fmt.Errorf("start cluster: %w", err)
-	}
-	c.wg.Go(func() { c.follow(c.ctx, watcher) })
-	c.wg.Go(c.mindSelf)
-	rejoiner := voters.Rejoiner{Replicas: c.raft, SetGroup: c.file.SetGroup, Fail: c.fail, Logger: c.log}
-	c.wg.Go(func() { rejoiner.Run(c.ctx) })
-	c.wg.Go(c.runLeaderTasks)
-	c.wg.Go(func() { c.every(c.leaders.Observe) })
-	c.wg.Go(func() { c.every(c.reach.Observe) })
-	c.wg.Go(func() { c.every(func() { c.levels.Poll(c.ctx) }) })
-	c.wg.Go(func() { c.divergence.Run(c.ctx) })
-	c.wg.Go(func() { c.every(c.connect) })
-	for _, g := range groups.All() {
-		reconciler := c.voters.Reconciler(g)
-		c.wg.Go(func() { c.every(func() { reconciler.Step(c.ctx) }) })
-	}
-	return nil
-}
-
-// connect opens the missing connections with other hosts.
-func (c *Cluster) connect() {
-	_, hasLeader := c.Leader(meta.GroupNamespace)
-	c.reach.Connect(c.ctx, hasLeader)
 }
 
 // watchRaft fails when the log does.

@@ -2,11 +2,8 @@ package cluster
 
 import (
 	"context"
-	"time"
 
 	"scstore/consensus/meta"
-	"scstore/internal/cluster/groups"
-	"scstore/internal/cluster/leases"
 )
 
 // Leader returns the host that leads a group, as far as this host knows.
@@ -24,24 +21,4 @@ func (c *Cluster) PickGroup() meta.GroupID { return c.leaders.PickGroup(c.Site()
 // Lead makes one of the hosts lead a group, unless one of them does already; see leaders.Manager.Lead.
 func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, hosts ...meta.HostID) error {
 	return c.leaders.Lead(ctx, g, hosts...)
-}
-
-// runLeaderTasks sets the preferred leaders and ends expired leases, until Close.
-func (c *Cluster) runLeaderTasks() {
-	expirer := leases.New(c.client, c.raft.Leader, c.log)
-	ticker := time.NewTicker(leaderPeriod)
-	defer ticker.Stop()
-	for {
-		v := c.view.Load()
-		c.callers.Decay()
-		for _, g := range groups.All() {
-			c.leaders.Prefer(g, v)
-			expirer.Expire(c.ctx, g)
-		}
-		select {
-		case <-ticker.C:
-		case <-c.ctx.Done():
-			return
-		}
-	}
 }

@@ -1,31 +1,10 @@
 package cluster
 
 import (
-	"context"
-
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/view"
 )
-
-// follow keeps the view up to date until ctx ends.
-func (c *Cluster) follow(ctx context.Context, w *consensus.Watcher) {
-	defer w.Close()
-	for {
-		e, err := w.Next(ctx)
-		if err != nil {
-			return
-		}
-		c.callers.Add(e.Command.ID.Client)
-		if !e.Changes(meta.ChangesMembers) {
-			continue
-		}
-		if err := c.refresh(); err != nil {
-			c.log.Debug("members not read", "err", err)
-		}
-	}
-}
 
 // refresh updates the view from the namespace's state that this host has applied.
 func (c *Cluster) refresh() error { return c.view.Refresh(c.raft) }
