@@ -100,7 +100,8 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 }
 
 func (c *Cluster) openAll(ctx context.Context) (err error) {
-	if c.file, err = clusterfile.Open(c.o.Dir, c.o.Disk, c.log); err != nil {
+	c.file, err = clusterfile.Open(c.o.Dir, c.o.Disk, c.log)
+	if err != nil {
 		return err
 	}
 	token, err := c.checkOptions()
@@ -141,8 +142,8 @@ func (c *Cluster) checkOptions() (*authority.Token, error) {
 	}
 	switch {
 	case p.Format == 0 && c.hasRemains():
-		return nil, scstore.Hint(fmt.Errorf("%s and its copy are gone, but this host was in a cluster: %w", clusterfile.Name, scstore.ErrCorrupt),
-			"restore the file to its state when this host last stopped; nothing was changed")
+		err := fmt.Errorf("%s and its copy are gone, but this host was in a cluster: %w", clusterfile.Name, scstore.ErrCorrupt)
+		return nil, scstore.Hint(err, "restore the file to its state when this host last stopped; nothing was changed")
 	case p.Format == 0:
 		return token, nil
 	case c.o.Site != "" && c.o.Site != p.Site:

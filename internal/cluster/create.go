@@ -30,8 +30,8 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 	if !c.file.Exists() {
 		switch {
 		case err == nil:
-			return nil, scstore.Hint(fmt.Errorf("this host's keys are here, but %s and its copy are not: %w", clusterfile.Name, scstore.ErrCorrupt),
-				"restore the file to its state when this host last stopped; nothing was changed")
+			err := fmt.Errorf("this host's keys are here, but %s and its copy are not: %w", clusterfile.Name, scstore.ErrCorrupt)
+			return nil, scstore.Hint(err, "restore the file to its state when this host last stopped; nothing was changed")
 		case token == nil:
 			if err := c.found(listen); err != nil {
 				return nil, err
@@ -92,7 +92,8 @@ func (c *Cluster) found(listen string) error {
 	}
 	return c.file.Change(func(p *clusterfile.Content) {
 		*p = clusterfile.Content{
-			Stage: clusterfile.StageNew, Cluster: cluster, Incarnation: 1, Disk: clusterfile.ID(c.o.Disk), Site: site, Host: host, Listen: listen, Groups: replicas, Witness: c.o.Witness,
+			Stage: clusterfile.StageNew, Cluster: cluster, Incarnation: 1, Disk: clusterfile.ID(c.o.Disk), Site: site, Host: host,
+			Listen: listen, Groups: replicas, Witness: c.o.Witness,
 		}
 	})
 }

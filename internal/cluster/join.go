@@ -173,8 +173,9 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 	}
 	return c.file.Change(func(p *clusterfile.Content) {
 		next := clusterfile.Content{
-			Stage: clusterfile.StageJoining, Cluster: clusterfile.ID(token.Cluster), Incarnation: incarnation, Disk: clusterfile.ID(c.o.Disk), Site: m.Site, Host: host,
-			Listen: listen, Seen: m.Seen, Boot: p.Boot, Groups: m.Groups, Known: m.Known, Witness: c.o.Witness || p.Witness,
+			Stage: clusterfile.StageJoining, Cluster: clusterfile.ID(token.Cluster), Incarnation: incarnation,
+			Disk: clusterfile.ID(c.o.Disk), Site: m.Site, Host: host, Listen: listen, Seen: m.Seen,
+			Boot: p.Boot, Groups: m.Groups, Known: m.Known, Witness: c.o.Witness || p.Witness,
 		}
 		if recovered {
 			next.Advertise, next.Advertised = p.Advertise, p.Advertised

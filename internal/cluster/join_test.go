@@ -101,7 +101,9 @@ func TestJoin_HostOfAnotherClusterIsRefused(t *testing.T) {
 		w.active(b)
 		if err := other.c.file.Change(func(p *clusterfile.Content) {
 			p.Known.Applied = 1 << 40
-			p.Known.Hosts = append(slices.Clone(p.Known.Hosts), clusterfile.KnownHost{Disk: a.id(), Name: "host-1", Site: "x", Addresses: []string{a.addr().String()}})
+			p.Known.Hosts = append(slices.Clone(p.Known.Hosts), clusterfile.KnownHost{
+				Disk: a.id(), Name: "host-1", Site: "x", Addresses: []string{a.addr().String()},
+			})
 		}); err != nil {
 			t.Fatal(err)
 		}

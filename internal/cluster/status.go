@@ -90,7 +90,9 @@ func (c *Cluster) Status() Status {
 
 func (c *Cluster) groupStatus(g meta.GroupID) GroupStatus {
 	st, err := c.raft.Status(g)
-	s := GroupStatus{Group: g, Voters: c.leaders.Voters(g), Majority: st.HasMajority(), Applied: st.Applied, Err: errors.Join(err, st.Halted)}
+	s := GroupStatus{
+		Group: g, Voters: c.leaders.Voters(g), Majority: st.HasMajority(), Applied: st.Applied, Err: errors.Join(err, st.Halted),
+	}
 	if st.Preferred != (scstore.StoreID{}) {
 		s.Preferred = st.Preferred.Disk()
 	}

@@ -25,7 +25,8 @@ func Verify(o Options) (Changes, error) {
 		return Changes{}, err
 	}
 	c := &Cluster{o: o}
-	if c.file, err = clusterfile.Open(o.Dir, o.Disk, o.Logger); err != nil {
+	c.file, err = clusterfile.Open(o.Dir, o.Disk, o.Logger)
+	if err != nil {
 		return Changes{}, err
 	}
 	token, err := c.checkOptions()

@@ -3,7 +3,7 @@
 //
 // Invariants:
 //
-//   - File.Get returns only what both files have held on stable storage, or what Open has read. A change that fails is not visible.
+//   - File.Get returns only what Open has read, or what both files have held on stable storage.
 //   - Each write has a higher number than the one before, and Open takes the intact file with the higher number. So the loss of one
 //     file never sets the content back.
 //   - A file of another disk or of a later format is refused, and is not overwritten.

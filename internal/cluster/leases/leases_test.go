@@ -27,7 +27,8 @@ func (l fakeLog) Propose(_ context.Context, _ meta.GroupID, op meta.Op) (meta.Re
 func TestExpire_CountsOnlyTheTimeOfThisLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := fakeLog{meta.NewGroup(meta.GroupNamespace)}
-		for _, op := range []meta.Op{meta.SetSite{Site: meta.Site{Name: "a"}}, meta.AddToken{Hash: meta.TokenHash{1}, Site: "a", LeaseMs: 3000}} {
+		token := meta.AddToken{Hash: meta.TokenHash{1}, Site: "a", LeaseMs: 3000}
+		for _, op := range []meta.Op{meta.SetSite{Site: meta.Site{Name: "a"}}, token} {
 			if _, err := log.Propose(t.Context(), meta.GroupNamespace, op); err != nil {
 				t.Fatal(err)
 			}

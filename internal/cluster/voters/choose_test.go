@@ -46,7 +46,8 @@ func TestChooseVoters(t *testing.T) {
 		var list []candidate
 		for name := range strings.FieldsSeq(hosts) {
 			has := func(mark string) bool { return strings.Contains(name[2:], mark) }
-			h := meta.Host{Disk: meta.HostID(name[:2]), Site: meta.SiteID(name[:1]), State: meta.HostActive, Spot: has("$"), Witness: has("w")}
+			h := meta.Host{Disk: meta.HostID(name[:2]), Site: meta.SiteID(name[:1]), State: meta.HostActive}
+			h.Spot, h.Witness = has("$"), has("w")
 			if has("?") {
 				h.State = meta.HostJoining
 			}

@@ -6,7 +6,8 @@
 // Invariants of a Reconciler:
 //
 //   - Hosts get their votes before others lose theirs, and only if all of them answer.
-//   - A vote is taken only if the remaining voters have a majority that answers, and only after a linearizable read of the record.
+//   - A host that was not removed loses its vote only after a linearizable read of the record, and only if the remaining voters have a
+//     majority that answers.
 //   - The end of this host's time as a group's only voter is durable before it lets another host vote.
 //   - A new replica id is in the namespace before the old replica is removed. A Rejoiner makes it durable before that replica starts.
 //
