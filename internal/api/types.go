@@ -248,6 +248,10 @@ type Finding struct {
 	Ranges   []Range  `json:"ranges,omitempty"`    // in that volume, ascending; at most MaxDamageListed
 	Message  string   `json:"message"`
 	Hint     string   `json:"hint,omitempty"` // what the user can do
+	// Code names the kind of a lasting problem, as the troubleshooting guide lists it. The results of an examination have none.
+	Code string `json:"code,omitempty"`
+	// PossibleCause is the code of another present problem that can cause this one.
+	PossibleCause string `json:"possible_cause,omitempty"`
 }
 
 // Range is a run of bytes of a volume.
@@ -326,3 +330,6 @@ type Result struct {
 
 // Milliseconds converts a duration for fields whose names end with Ms.
 func Milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// ExportByID begins the name of an export that names a volume by its id. Names of volumes never begin so.
+const ExportByID = "/"
