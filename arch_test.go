@@ -52,33 +52,33 @@ var layers = map[string][]string{
 	"net/uplink":                        {".", "internal/base/share", "net/overlay", "net/relay", "net/vswitch"},
 	"net/vswitch":                       {".", "internal/base/invariant", "net/filter"},
 	"net/offload":                       {},
-	"net/overlay":                       {".", "internal/compute/confine", "net/filter", "net/offload", "net/vswitch", "net/vxlan", "propagate/quicnet"},
+	"net/overlay":                       {".", "internal/base/confine", "net/filter", "net/offload", "net/vswitch", "net/vxlan", "propagate/quicnet"},
 	"net/relay":                         {"."},
 	"internal/api":                      {".", "internal/base/share", "internal/api/caller", "internal/base/invariant", "internal/api/job", "internal/base/retry", "internal/base/shell"},
 	"internal/api/apitest":              {".", "internal/api"},
 	"internal/api/job":                  {".", "fs/block/disk", "internal/api/caller", "internal/base/wallclock"},
 	"internal/storage/diskfile":         {"."},
-	"internal/storage/qemuimg":          {".", "internal/compute/confine"},
+	"internal/storage/qemuimg":          {".", "internal/base/confine"},
 	"internal/storage/upload":           {".", "fs/block/disk", "internal/api", "internal/base/share", "internal/storage/diskfile", "internal/storage/qemuimg"},
 	"internal/cluster/charts":           {".", "fs/block/disk", "internal/api", "internal/api/caller", "internal/base/wallclock"},
 	"fs/door":                           {"fs/blockdev"},
 	"client":                            {"internal/api"},
 	"internal/base/share":               {},
-	"internal/compute/confine":          {},
+	"internal/base/confine":             {},
 	"internal/bench":                    {".", "nbd"},
 	"internal/base/retry":               {"."},
-	"internal/cluster":                  {".", "consensus", "consensus/meta", "fs/block/disk", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "propagate/quicnet", "propagate/quicnet/authority", "propagate/quicnet/raftnet", "internal/base/order"},
+	"internal/cluster":                  {".", "consensus", "consensus/meta", "fs/block/disk", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "internal/cluster/callers", "internal/cluster/clusterfile", "internal/cluster/divergence", "internal/cluster/groups", "internal/cluster/leaders", "internal/cluster/leases", "internal/cluster/levels", "internal/cluster/logclient", "internal/cluster/reach", "internal/cluster/registration", "internal/cluster/view", "internal/cluster/voters", "propagate/quicnet", "propagate/quicnet/authority", "propagate/quicnet/raftnet"},
 	"internal/cluster/peers":            {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/cluster", "internal/base/retry", "propagate/quicnet"},
 	"internal/storage/catalog":          {".", "consensus", "consensus/meta", "internal/base/retry", "internal/base/wallclock", "internal/storage/sums"},
 	"internal/api/audit":                {".", "consensus", "consensus/meta", "internal/api", "internal/api/caller", "internal/base/wallclock"},
 	"internal/storage/files":            {".", "consensus/meta", "fs/blockdev", "fs/file", "fs/fusefs", "internal/storage/catalog", "internal/base/retry", "internal/base/wallclock", "internal/storage/sums"},
-	"internal/cluster/health":           {".", "consensus/meta", "fs/block", "internal/api", "internal/cluster", "internal/base/retry", "internal/base/shell", "propagate/quicnet"},
+	"internal/cluster/health":           {".", "consensus/meta", "fs/block", "internal/api", "internal/base/retry", "internal/base/shell", "internal/cluster", "internal/control", "internal/control/problem", "propagate/quicnet"},
 	"internal/compute/vmfile":           {".", "internal/api", "internal/base/userinput"},
 	"vmm/screen":                        {"."},
 	"internal/compute/seed":             {".", "consensus/meta", "internal/api", "internal/base/userinput", "vmm"},
 	"internal/network":                  {".", "consensus", "consensus/meta", "internal/api", "internal/api/caller", "internal/cluster", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "net/ddns", "net/filter", "net/overlay", "net/relay", "net/uplink", "net/vswitch", "propagate/quicnet", "net/probe"},
-	"internal/compute/lifecycle":        {".", "consensus", "consensus/meta", "consensus/meta/schedules", "fs/blockdev", "internal/api", "internal/api/caller", "internal/cluster", "internal/cluster/peers", "internal/base/failpoint", "internal/api/job", "internal/network", "internal/storage/replica", "internal/storage/replica/core", "internal/base/retry", "internal/compute/seed", "internal/base/shell", "internal/base/wallclock", "nbd", "propagate/quicnet", "propagate/stripe", "vmm", "vmm/screen", "internal/compute/placement", "vmm/schedule", "internal/storage/history", "internal/storage/history/rules", "internal/storage/users"},
-	"internal/storage/volumes":          {".", "propagate", "consensus/handoff", "internal/storage/guests", "consensus/meta", "fs/block", "fs/block/disk", "fs/blockdev", "fs/file", "fs/fusefs", "fs/volume", "internal/api", "internal/api/caller", "internal/storage/catalog", "internal/cluster", "internal/storage/files", "internal/cluster/health", "internal/api/job", "internal/compute/lifecycle", "internal/cluster/peers", "internal/storage/replica", "internal/storage/replica/table", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "nbd", "propagate/quicnet", "vmm", "internal/compute/placement", "vmm/schedule", "internal/storage/protection", "internal/storage/replica/core", "internal/storage/space", "internal/storage/history", "internal/storage/history/rules", "internal/storage/users", "internal/storage/space/plan", "internal/storage/space/budget"},
+	"internal/compute/lifecycle":        {".", "consensus", "consensus/meta", "consensus/meta/schedules", "fs/blockdev", "internal/api", "internal/api/caller", "internal/cluster", "internal/cluster/peers", "internal/base/failpoint", "internal/api/job", "internal/network", "internal/storage/replica", "internal/storage/replica/core", "internal/base/retry", "internal/compute/seed", "internal/base/shell", "internal/base/wallclock", "nbd", "propagate/quicnet", "propagate/stripe", "vmm", "vmm/screen", "internal/cluster/placement", "vmm/schedule", "internal/storage/history", "internal/storage/history/rules", "internal/storage/users"},
+	"internal/storage/volumes":          {".", "consensus/handoff", "consensus/meta", "fs/block", "fs/block/disk", "fs/blockdev", "fs/file", "fs/fusefs", "fs/volume", "internal/api", "internal/api/caller", "internal/api/job", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "internal/cluster", "internal/cluster/health", "internal/cluster/peers", "internal/control", "internal/control/problem", "internal/storage/catalog", "internal/storage/files", "internal/storage/guests", "internal/storage/history", "internal/storage/history/rules", "internal/storage/protection", "internal/storage/replica", "internal/storage/replica/core", "internal/storage/replica/table", "internal/storage/space", "internal/storage/space/budget", "internal/storage/space/plan", "internal/storage/users", "nbd", "propagate", "propagate/quicnet"},
 	"internal/storage/mount":            {".", "consensus/meta", "fs/block/disk", "fs/fusefs", "internal/api", "internal/storage/catalog", "internal/storage/files", "internal/base/shell", "internal/storage/guests", "internal/storage/users"},
 	"internal/cluster/members":          {".", "consensus/meta", "internal/api", "internal/cluster", "internal/base/shell", "propagate/quicnet/authority", "internal/compute/dependents", "internal/base/retry"},
 	"internal/cluster/account":          {".", "consensus/meta", "consensus/meta/accounts", "internal/api", "internal/api/caller", "internal/cluster", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "propagate/quicnet/authority"},
@@ -87,14 +87,14 @@ var layers = map[string][]string{
 	"internal/storage/space/budget":     {".", "internal/storage/space/plan"},
 	"internal/storage/space":            {".", "fs/block"},
 	"internal/storage/verdict":          {".", "consensus/meta"},
-	"internal/storage/protection":       {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "internal/cluster", "internal/compute/placement", "internal/storage/verdict", "internal/base/order", "internal/storage/guests"},
-	"internal/storage/limits":           {".", "consensus", "consensus/meta", "fs/blockdev", "internal/api", "internal/api/caller", "internal/base/shell", "internal/cluster"},
-	"internal/compute/drill":            {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/api/caller", "internal/backup", "internal/base/retry", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/cluster/peers", "internal/compute/blueprint", "internal/network", "internal/storage/history", "internal/storage/history/rules"},
-	"internal/compute/undelete":         {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/base/retry", "internal/cluster", "internal/compute/blueprint", "internal/network", "internal/storage/history", "internal/storage/history/rules"},
-	"internal/storage/history":          {".", "consensus/meta", "fs/block", "internal/api", "internal/api/caller", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/storage/history/rules", "internal/storage/replica", "internal/storage/replica/table", "internal/storage/space/plan", "internal/storage/space/budget", "consensus"},
+	"internal/storage/protection":       {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/base/order", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "internal/cluster", "internal/control", "internal/control/family", "internal/control/policy", "internal/control/problem", "internal/storage/guests", "internal/storage/verdict"},
+	"internal/storage/limits":           {".", "consensus/meta", "fs/blockdev", "internal/api", "internal/api/caller", "internal/base/shell", "internal/cluster", "internal/control", "internal/control/family", "internal/control/policy"},
+	"internal/compute/drill":            {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/api/caller", "internal/backup", "internal/backup/blueprint", "internal/base/retry", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/cluster/peers", "internal/control", "internal/network", "internal/storage/history", "internal/storage/history/rules"},
+	"internal/compute/undelete":         {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/backup/blueprint", "internal/base/retry", "internal/cluster", "internal/control", "internal/network", "internal/storage/history", "internal/storage/history/rules"},
+	"internal/storage/history":          {".", "consensus/meta", "fs/block", "internal/api", "internal/api/caller", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/control", "internal/control/family", "internal/control/policy", "internal/control/problem", "internal/storage/history/rules", "internal/storage/replica", "internal/storage/space/budget", "internal/storage/space/plan"},
 	"internal/storage/history/rules":    {".", "consensus/meta", "internal/base/shell"},
-	"internal/compute/blueprint":        {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/api/caller", "internal/base/retry", "internal/cluster", "internal/network"},
-	"internal/backup":                   {".", "consensus/meta", "consensus/meta/accounts", "consensus/meta/annex", "consensus/meta/schedules", "fs/block", "fs/file", "internal/api", "internal/api/caller", "internal/api/job", "internal/backup/archive", "internal/backup/target", "internal/base/failpoint", "internal/base/order", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/compute/blueprint", "internal/network", "internal/storage/history", "internal/storage/history/rules", "internal/storage/replica", "internal/storage/replica/table", "internal/storage/replica/transfer", "internal/storage/space", "internal/storage/volumes", "propagate", "internal/storage/guests", "internal/storage/space/plan", "internal/storage/space/budget"},
+	"internal/backup/blueprint":         {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/api/caller", "internal/base/retry", "internal/cluster", "internal/network"},
+	"internal/backup":                   {".", "consensus/meta", "consensus/meta/accounts", "consensus/meta/annex", "consensus/meta/schedules", "fs/block", "fs/file", "internal/api", "internal/api/caller", "internal/api/job", "internal/backup/archive", "internal/backup/blueprint", "internal/backup/target", "internal/base/failpoint", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/control", "internal/control/family", "internal/control/policy", "internal/control/problem", "internal/network", "internal/storage/guests", "internal/storage/history/rules", "internal/storage/replica", "internal/storage/replica/transfer", "internal/storage/space/budget", "internal/storage/space/plan", "internal/storage/volumes", "propagate"},
 	"internal/backup/archive":           {".", "internal/backup/target", "internal/base/invariant"},
 	"internal/backup/target":            {".", "internal/base/retry"},
 	"internal/backup/target/targettest": {"internal/testkit"},
@@ -105,10 +105,10 @@ var layers = map[string][]string{
 	"internal/apicheck":                 {},
 	"internal/testkit/evidence":         {"internal/base/shell"},
 	"internal/cluster/ids":              {".", "consensus/meta", "internal/api", "internal/cluster"},
-	"internal/storage/folder":           {".", "fs/block", "fs/block/disk", "internal/api", "internal/cluster", "internal/cluster/health", "internal/storage/replica/facts", "internal/base/shell", "internal/storage/volumes", "internal/storage/mount"},
+	"internal/storage/folder":           {".", "fs/block", "fs/block/disk", "internal/api", "internal/base/shell", "internal/cluster", "internal/cluster/health", "internal/control/problem", "internal/storage/mount", "internal/storage/replica/facts", "internal/storage/volumes"},
 	"vmm":                               {".", "consensus/meta", "consensus/meta/schedules", "vmm/schedule"},
 	"internal/compute/dependents":       {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/cluster", "internal/base/shell"},
-	"internal/compute/placement":        {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/cluster", "internal/base/shell", "vmm", "vmm/schedule", "internal/storage/verdict"},
+	"internal/cluster/placement":        {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/cluster", "internal/base/shell", "vmm", "vmm/schedule", "internal/storage/verdict"},
 	"vmm/schedule":                      {".", "consensus/meta", "consensus/meta/schedules", "internal/base/order"},
 	"sim/days":                          {".", "consensus/meta", "consensus/meta/schedules", "vmm/schedule"},
 	"internal/api/openstack":            {"internal/cluster", "internal/api/openstack/cloud", "internal/api/openstack/compute", "internal/api/openstack/identity", "internal/api/openstack/image", "internal/api/openstack/network", "internal/api/openstack/volume"},
@@ -122,14 +122,14 @@ var layers = map[string][]string{
 	"internal/base/workdir":             {},
 	"internal/api/page":                 {},
 	"internal/compute/notice":           {"."},
-	"internal/compute/scheduler":        {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/api/caller", "internal/cluster", "internal/network", "internal/compute/notice", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "vmm", "vmm/schedule", "internal/compute/placement", "internal/compute/dependents"},
-	"vmm/qemu":                          {".", "consensus/meta", "internal/base/shell", "internal/compute/confine", "vmm"},
+	"internal/compute/scheduler":        {".", "consensus/meta", "consensus/meta/schedules", "internal/api", "internal/api/caller", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/base/wallclock", "internal/cluster", "internal/cluster/placement", "internal/compute/dependents", "internal/compute/notice", "internal/control/problem", "internal/network", "vmm", "vmm/schedule"},
+	"vmm/qemu":                          {".", "consensus/meta", "internal/base/shell", "internal/base/confine", "vmm"},
 	"internal/host":                     {"*", "internal/base/logging", "internal/cluster/logtext"},
 	"e2e":                               {"*"},
 	"e2e/demo":                          {"e2e", "internal/api"},
 	"e2e/loopback":                      {},
 	"sim/wan":                           {"."},
-	"cmd/scstore":                       {".", "internal/api", "internal/bench", "internal/storage/diskfile", "internal/host", "internal/storage/qemuimg", "internal/base/retry", "internal/base/shell", "internal/base/userinput", "internal/compute/vmfile", "internal/base/workdir", "internal/compute/libvirt", "nbd", "nbd/kernel", "sim/days", "vmm", "internal/base/wallclock", "internal/storage/users", "internal/cluster/logtext", "internal/base/logging"},
+	"cmd/scstore":                       {"cmd/scstore/internal/cli", "cmd/scstore/internal/cluster", "cmd/scstore/internal/flags", "cmd/scstore/internal/monitor", "cmd/scstore/internal/networks", "cmd/scstore/internal/policies", "cmd/scstore/internal/serve", "cmd/scstore/internal/vms", "cmd/scstore/internal/volumes", "internal/base/retry", "internal/base/workdir"},
 	"propagate/quicnet/authority":       {".", "fs/block/disk", "internal/base/shell"},
 	"propagate/quicnet":                 {".", "internal/base/invariant", "internal/base/wallclock", "propagate/quicnet/authority"},
 	"propagate/quicnet/raftnet":         {".", "propagate/quicnet", "propagate/quicnet/authority"},
@@ -146,6 +146,40 @@ var layers = map[string][]string{
 	"internal/storage/replica/propose":  {".", "consensus/meta", "internal/base/retry"},
 	"internal/storage/replica/transfer": {".", "fs/block", "fs/volume", "internal/storage/replica/message", "internal/storage/replica/table", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire", "internal/base/order", "internal/storage/replica/trace"},
 	"sim":                               {".", "consensus/handoff", "consensus/meta", "fs/volume", "internal/storage/replica/core", "propagate", "propagate/codec", "propagate/wire", "consensus/meta/schedules", "vmm", "vmm/schedule", "internal/storage/verdict", "internal/storage/space/plan"},
+
+	// The control loop, and what its tasks share.
+	"internal/control":             {".", "consensus", "consensus/meta", "internal/base/retry", "internal/cluster", "internal/control/problem"},
+	"internal/control/controltest": {".", "consensus", "consensus/meta", "internal/api", "internal/cluster", "internal/control", "internal/control/family", "internal/control/policy", "internal/control/problem"},
+	"internal/control/family":      {".", "consensus/meta", "internal/api", "internal/api/caller", "internal/cluster", "internal/control"},
+	"internal/control/policy":      {".", "consensus/meta", "internal/base/shell", "internal/cluster", "internal/control", "internal/control/family"},
+	"internal/control/problem":     {"internal/api"},
+
+	// The parts of this host's membership.
+	"internal/cluster/callers":      {"consensus/meta"},
+	"internal/cluster/clusterfile":  {".", "consensus", "consensus/meta", "fs/block/disk", "internal/cluster/groups"},
+	"internal/cluster/divergence":   {".", "consensus", "consensus/meta", "internal/cluster/groups", "internal/cluster/view", "propagate/quicnet"},
+	"internal/cluster/groups":       {".", "consensus", "consensus/meta"},
+	"internal/cluster/leaders":      {".", "consensus", "consensus/meta", "internal/base/order", "internal/cluster/groups", "internal/cluster/view", "propagate/quicnet"},
+	"internal/cluster/leases":       {"consensus", "consensus/meta", "internal/cluster/groups"},
+	"internal/cluster/levels":       {".", "consensus/meta", "internal/base/retry"},
+	"internal/cluster/logclient":    {".", "consensus", "consensus/meta", "internal/base/retry", "internal/cluster/callers", "internal/cluster/groups"},
+	"internal/cluster/reach":        {".", "consensus/meta", "internal/cluster/view", "propagate/quicnet"},
+	"internal/cluster/registration": {".", "consensus/meta", "internal/base/shell", "internal/cluster/clusterfile", "internal/cluster/groups", "internal/cluster/view", "propagate/quicnet"},
+	"internal/cluster/view":         {".", "consensus/meta", "internal/base/order", "internal/cluster/clusterfile", "internal/cluster/groups", "propagate/quicnet"},
+	"internal/cluster/voters":       {".", "consensus", "consensus/meta", "internal/base/order", "internal/base/retry", "internal/cluster/clusterfile", "internal/cluster/groups", "internal/cluster/view"},
+
+	// The command line, by subject.
+	"cmd/scstore/internal/cli":       {".", "internal/api", "internal/base/retry", "internal/base/shell", "internal/base/userinput"},
+	"cmd/scstore/internal/cluster":   {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/show", "internal/api", "internal/base/shell", "internal/host"},
+	"cmd/scstore/internal/flags":     {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/show", "internal/api", "internal/base/userinput", "internal/base/wallclock"},
+	"cmd/scstore/internal/imagefile": {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/show", "internal/api", "internal/base/shell", "internal/compute/vmfile", "internal/storage/diskfile", "internal/storage/qemuimg", "nbd", "vmm"},
+	"cmd/scstore/internal/monitor":   {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/show", "internal/api", "internal/bench", "internal/cluster/logtext", "internal/host"},
+	"cmd/scstore/internal/networks":  {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/show", "internal/api", "internal/base/shell", "internal/base/userinput", "internal/compute/libvirt"},
+	"cmd/scstore/internal/policies":  {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/show", "internal/api", "internal/base/shell", "internal/base/userinput"},
+	"cmd/scstore/internal/serve":     {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "internal/api", "internal/base/logging", "internal/base/shell", "internal/base/userinput", "internal/host"},
+	"cmd/scstore/internal/show":      {".", "cmd/scstore/internal/cli", "internal/api", "internal/base/shell", "internal/base/userinput"},
+	"cmd/scstore/internal/vms":       {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/imagefile", "cmd/scstore/internal/show", "cmd/scstore/internal/volumes", "internal/api", "internal/base/shell", "internal/base/userinput", "internal/compute/vmfile", "sim/days"},
+	"cmd/scstore/internal/volumes":   {".", "cmd/scstore/internal/cli", "cmd/scstore/internal/flags", "cmd/scstore/internal/imagefile", "cmd/scstore/internal/show", "internal/api", "internal/base/retry", "internal/base/shell", "internal/compute/libvirt", "internal/storage/users", "nbd/kernel"},
 
 	// The subjects of the replicated state. None imports another.
 	"consensus/meta/internal/subject": {".", "internal/base/invariant"},
@@ -170,7 +204,7 @@ var libraries = map[string][]string{
 	"github.com/dgraph-io/badger":             {"fs/block"},
 	"github.com/coder/websocket":              {"internal/api", "internal/api/openstack/compute"},
 	"github.com/prometheus/procfs":            {"internal/cluster/charts", "vmm/qemu"},
-	"github.com/docker/go-units":              {"cmd/scstore", "sim/days"},
+	"github.com/docker/go-units":              {"sim/days", "cmd/scstore/internal/show"},
 	"github.com/gofrs/flock":                  {"internal/storage/folder"},
 	"github.com/google/gopacket":              {"net/probe", "net/vswitch", "net/vxlan"},
 	"github.com/insomniacslk/dhcp":            {"net/vswitch"},
@@ -185,17 +219,17 @@ var libraries = map[string][]string{
 	"github.com/klauspost/compress":           {"internal/storage/diskfile", "propagate/codec", "internal/backup/archive"},
 	"github.com/mikelolasagasti/xz":           {"internal/storage/diskfile"},
 	"github.com/lni/dragonboat":               {"consensus", "consensus/consensustest", "propagate/quicnet/raftnet"},
-	"github.com/prometheus/client_golang":     {"consensus", "fs/block", "fs/volume", "internal/api", "internal/cluster", "internal/cluster/health", "internal/host", "internal/storage/history", "internal/storage/limits", "internal/storage/protection", "internal/compute/lifecycle", "internal/network", "internal/storage/replica", "internal/compute/scheduler", "nbd", "net/overlay", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/backup"},
+	"github.com/prometheus/client_golang":     {"consensus", "fs/block", "fs/volume", "internal/api", "internal/cluster", "internal/cluster/health", "internal/host", "internal/storage/history", "internal/storage/limits", "internal/storage/protection", "internal/compute/lifecycle", "internal/network", "internal/storage/replica", "internal/compute/scheduler", "nbd", "net/overlay", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/backup", "internal/control/problem"},
 	"github.com/quic-go/quic-go":              {"propagate/quicnet"},
 	"google.golang.org/protobuf":              {"propagate/quicnet/raftnet"},
 	"github.com/lni/vfs":                      {"consensus"},
 	"github.com/santhosh-tekuri/jsonschema":   {"internal/api/apitest"},
-	"github.com/schollz/progressbar":          {"cmd/scstore"},
-	"github.com/spf13/cobra":                  {"cmd/scstore"},
-	"github.com/spf13/pflag":                  {"cmd/scstore"},
+	"github.com/schollz/progressbar":          {"cmd/scstore/internal/show"},
+	"github.com/spf13/cobra":                  {"cmd/scstore", "cmd/scstore/internal/cli", "cmd/scstore/internal/cluster", "cmd/scstore/internal/flags", "cmd/scstore/internal/imagefile", "cmd/scstore/internal/monitor", "cmd/scstore/internal/networks", "cmd/scstore/internal/policies", "cmd/scstore/internal/serve", "cmd/scstore/internal/vms", "cmd/scstore/internal/volumes"},
+	"github.com/spf13/pflag":                  {"cmd/scstore/internal/cli", "cmd/scstore/internal/cluster", "cmd/scstore/internal/flags", "cmd/scstore/internal/serve", "cmd/scstore/internal/vms"},
 	"github.com/tidwall/btree":                {"consensus/meta/names", "fs/block", "fs/volume"},
 	"github.com/vishvananda/netlink":          {"nbd/kernel", "net/overlay", "sim/wan", "net/uplink"},
-	"go.yaml.in/yaml":                         {"cmd/scstore"},
+	"go.yaml.in/yaml":                         {"cmd/scstore/internal/serve"},
 	"golang.org/x/crypto":                     {"internal/cluster/account", "internal/api/openstack/compute", "internal/base/userinput", "propagate/quicnet", "internal/backup/archive"},
 	"github.com/minio/minio-go":               {"internal/backup/target", "internal/backup/target/targettest"},
 	"golang.org/x/net":                        {"propagate/quicnet"},
@@ -203,7 +237,7 @@ var libraries = map[string][]string{
 	"golang.org/x/sys":                        {"*"}, // files named *_linux.go only
 	"golang.org/x/exp":                        {"internal/apicheck"},
 	"golang.org/x/tools":                      {"internal/apicheck"},
-	"golang.org/x/term":                       {"cmd/scstore"},
+	"golang.org/x/term":                       {"cmd/scstore/internal/cli", "cmd/scstore/internal/monitor", "cmd/scstore/internal/show", "cmd/scstore/internal/vms"},
 	"golang.org/x/time":                       {"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/api/audit", "net/overlay", "internal/backup/target", "internal/storage/replica"},
 }
 
@@ -211,7 +245,7 @@ func TestLayers_ImportsPointInward(t *testing.T) {
 	for _, f := range goFiles(t) {
 		allowed, placed := layers[f.pkg]
 		if !placed {
-			t.Errorf("%s: package %s is not in the layer table; place it there and in the code map of ARCHITECTURE.md", f.path, f.pkg)
+			t.Errorf("%s: package %s is not in the layer table; place it there", f.path, f.pkg)
 			continue
 		}
 		if f.test {
@@ -230,6 +264,45 @@ func TestLayers_ImportsPointInward(t *testing.T) {
 		}
 	}
 }
+
+// TestLayers_StorageDoesNotKnowCompute follows imports through other packages too. What storage and backups need from a
+// VM comes through interfaces that they define.
+func TestLayers_StorageDoesNotKnowCompute(t *testing.T) {
+	imports := map[string][]string{}
+	for _, f := range goFiles(t) {
+		for _, imported := range f.imports {
+			if pkg, inside := ours(imported); inside && !f.test {
+				imports[f.pkg] = append(imports[f.pkg], pkg)
+			}
+		}
+	}
+	seen := map[string]bool{}
+	var follow func(path []string)
+	follow = func(path []string) {
+		pkg := path[len(path)-1]
+		if seen[pkg] {
+			return
+		}
+		seen[pkg] = true
+		if within(pkg, "internal/compute") || within(pkg, "vmm") {
+			t.Errorf("storage reaches compute: %s", strings.Join(path, " imports "))
+		}
+		for _, next := range imports[pkg] {
+			follow(append(slices.Clone(path), next))
+		}
+	}
+	for pkg := range imports {
+		if within(pkg, "internal/storage") || within(pkg, "internal/backup") {
+			follow([]string{pkg})
+		}
+	}
+	if !seen["fs/block"] {
+		t.Error("the test has not followed the imports of storage")
+	}
+}
+
+// within reports whether a package is in a folder or below it.
+func within(pkg, folder string) bool { return pkg == folder || strings.HasPrefix(pkg, folder+"/") }
 
 func TestLayers_EveryPackageOfTheTableExists(t *testing.T) {
 	found := map[string]bool{}

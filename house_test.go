@@ -174,24 +174,17 @@ func TestHouse_NoTestIsSkipped(t *testing.T) {
 
 var folderCell = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
 
-func TestHouse_CodeMapNamesEveryPackageAndExistingFoldersOnly(t *testing.T) {
-	named := map[string]bool{}
+func TestHouse_CodeMapHasASubjectForEveryPackageAndExistingFoldersOnly(t *testing.T) {
+	var subjects []string
 	for _, m := range folderCell.FindAllStringSubmatch(section(t, "ARCHITECTURE.md", "Code map"), -1) {
-		folder := strings.TrimSuffix(m[1], "/")
-		named[folder] = true
-		if _, err := os.Stat(folder); err != nil {
-			t.Errorf("the code map names %s: %v", folder, err)
+		subjects = append(subjects, m[1])
+		if _, err := os.Stat(m[1]); err != nil {
+			t.Errorf("the code map names %s: %v", m[1], err)
 		}
 	}
-	for _, f := range goFiles(t) {
-		if !named[f.pkg] {
-			t.Errorf("the code map does not name %s", f.pkg)
-			named[f.pkg] = true
-		}
-	}
-	for pkg := range layers {
-		if !named[pkg] {
-			t.Errorf("the code map does not name %s", pkg)
+	for pkg := range layers { // which has every package
+		if !slices.ContainsFunc(subjects, func(folder string) bool { return within(pkg, folder) }) {
+			t.Errorf("the code map has no subject for %s", pkg)
 		}
 	}
 }

@@ -127,6 +127,9 @@ type Placement = api.Placement
 // PortName names a port.
 type PortName = api.PortName
 
+// PreviewPlacement asks which placement a volume would get.
+type PreviewPlacement = api.PreviewPlacement
+
 // Promote is a request for a forced promotion.
 type Promote = api.Promote
 

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -42,7 +43,7 @@ type usage struct {
 }
 
 // TestSites_IdleWithAThousandVolumes prints the resources that three idle hosts use:
-// without volumes, then with 1,000 of them, each at two sites, and then with a history policy for all.
+// without volumes, then with 1,000 of them, each at two sites, and then with all four kinds of policies.
 func TestSites_IdleWithAThousandVolumes(t *testing.T) {
 	s := startSites(t, soakRTT, soakRate)
 	idle(t, s, "no volumes")
@@ -53,7 +54,25 @@ func TestSites_IdleWithAThousandVolumes(t *testing.T) {
 	t.Logf("all of them at two sites after %s", time.Since(began).Round(time.Second))
 	idle(t, s, fmt.Sprint(idleVolumes, " volumes"))
 	at(t, s, "a", "history", "set", "/", "--keep", "7d")
-	idle(t, s, fmt.Sprint(idleVolumes, " volumes with a history"))
+	at(t, s, "a", "placement", "set", "/", "--copies", "2")
+	at(t, s, "a", "limit", "set", "/", "--iops", "100000")
+	at(t, s, "a", backupTarget(t.TempDir())...)
+	at(t, s, "a", "backup", "set", "/", "--to", "nas", "--keep", "7d")
+	waitBackedUp(t, s)
+	idle(t, s, fmt.Sprint(idleVolumes, " volumes with all four policies"))
+}
+
+// waitBackedUp waits until every volume has a current backup.
+func waitBackedUp(t *testing.T, s *e2e.Sites) {
+	t.Helper()
+	client := s.Client("a")
+	defer client.Close()
+	testkit.Wait{Every: 5 * time.Second, Limit: placedTime}.Until(t, "all volumes are backed up", func() bool {
+		status, err := client.BackupStatus(t.Context())
+		check(t, err)
+		pending := func(b api.BackupSubject) bool { return b.State != api.BackupCurrent }
+		return len(status.Subjects) > idleVolumes && !slices.ContainsFunc(status.Subjects, pending)
+	})
 }
 
 // TestAlone_Idle prints the resources that an idle host without others uses.

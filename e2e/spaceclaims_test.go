@@ -34,7 +34,8 @@ func TestSpace_ClaimsHold(t *testing.T) {
 	for seed := testkit.Seed(t); seed < testkit.Seed(t)+*spaceSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			w := &spaceWalk{tightSites: newTightSites(t), random: rand.New(rand.NewPCG(seed, 0)), checked: map[string]int{}, bases: map[string]string{}}
+			w := &spaceWalk{tightSites: newTightSites(t), random: rand.New(rand.NewPCG(seed, 0))}
+			w.checked, w.bases = map[string]int{}, map[string]string{}
 			at(t, w.Sites, "c", backupTarget(t.TempDir())...)
 			room := w.availableMiB("a")
 			steps := []func(){

@@ -130,6 +130,8 @@ type BackupSubject struct {
 	Progress     *Transfer     `json:"progress,omitempty"`
 	Problem      string        `json:"problem,omitempty"`
 	LastDrill    *DrillVerdict `json:"last_drill,omitempty"`
+	// From names the volumes and folders on which the policy is set, joined by " and ".
+	From string `json:"from,omitempty"`
 }
 
 // Transfer is the progress of a backup or a restore, in bytes of the volumes.

@@ -104,6 +104,8 @@ type History struct {
 	Snapshots []ScheduledSnapshot `json:"snapshots,omitempty"`
 	LastDrill *DrillVerdict       `json:"last_drill,omitempty"`
 	Warnings  []string            `json:"warnings,omitempty"`
+	// From names the volumes and folders on which the policy is set, joined by " and ".
+	From string `json:"from,omitempty"`
 }
 
 // RestorePoint is a past state of a volume, or of all disks of a VM.

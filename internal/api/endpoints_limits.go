@@ -31,6 +31,7 @@ type SetLimit struct {
 	VM     string `json:"vm,omitempty" names:"vm"`
 	Folder string `json:"folder,omitempty"` // it ends with a slash; a slash alone is the whole cluster
 	Rates  *Rates `json:"rates,omitempty"`  // nil removes the limit
+	DryRun bool   `json:"dry_run,omitempty"`
 }
 
 // Limit is the limit of one volume, VM or folder. The disks of a VM share its limit, and so do the volumes below a
@@ -39,9 +40,10 @@ type Limit struct {
 	Volume string       `json:"volume,omitempty"`
 	VM     string       `json:"vm,omitempty"`
 	Folder string       `json:"folder,omitempty"`
-	Rates  *Rates       `json:"rates,omitempty"`  // nil: it was removed
-	SetBy  scstore.Rank `json:"set_by,omitempty"` // no lower role changes it
-	Disks  []string     `json:"disks,omitempty"`  // of the VM; only in a list
+	Rates  *Rates       `json:"rates,omitempty"`   // nil: it was removed
+	SetBy  scstore.Rank `json:"set_by,omitempty"`  // no lower role changes it
+	Disks  []string     `json:"disks,omitempty"`   // of the VM; only in a list
+	DryRun bool         `json:"dry_run,omitempty"` // only in the answer to a SetLimit
 }
 
 // Name returns the name of the volume, the VM or the folder.
@@ -84,9 +86,10 @@ var setLimit = declare(op[with[SetLimit], Limit]{
 			kind = string(KindFolder)
 		}
 		if r := v.Rates; r != nil {
-			return changed(kind, name, "has another limit", "iops", number(r.IOPS), "bytes_per_second", number(r.BytesPerSecond), "burst_ms", number(r.BurstMs))
+			return changed(kind, name, "has another limit",
+				"iops", number(r.IOPS), "bytes_per_second", number(r.BytesPerSecond), "burst_ms", number(r.BurstMs)).unless(v.DryRun)
 		}
-		return changed(kind, name, "has no limit any more")
+		return changed(kind, name, "has no limit any more").unless(v.DryRun)
 	},
 })
 

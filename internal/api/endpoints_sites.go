@@ -26,6 +26,9 @@ type Sites interface {
 	// UnsetPlacement makes a volume inherit the default of its folder again. Without a default it keeps its copies.
 	// Errors: ErrNotFound; ErrInvalid for an image.
 	UnsetPlacement(ctx context.Context, name string) (Placement, error)
+	// PreviewPlacement returns the placement that SetPlacement or UnsetPlacement would give a volume, and changes nothing.
+	// Errors: theirs.
+	PreviewPlacement(ctx context.Context, name string, req PreviewPlacement) (Placement, error)
 	// Placement returns the policy and the state of each copy.
 	Placement(ctx context.Context, name string) (Placement, error)
 	// Move hands a volume over to another host, exactly: the new owner sees the last
@@ -144,6 +147,19 @@ var unsetPlacement = declare(op[named, Placement]{
 // UnsetPlacement makes a volume inherit the default placement of its folder.
 func (c Calls) UnsetPlacement(ctx context.Context, name string) (Placement, error) {
 	return unsetPlacement.call(ctx, c, named{name})
+}
+
+var previewPlacement = declare(op[namedWith[PreviewPlacement], Placement]{
+	id: "PreviewPlacement", route: "POST /v1/volumes/{name}/placement/preview", rule: need(operator, InName),
+	serve: func(ctx context.Context, s Service, in namedWith[PreviewPlacement]) (Placement, error) {
+		return s.PreviewPlacement(ctx, in.Name, in.Body)
+	},
+	unaudited: "it changes nothing",
+})
+
+// PreviewPlacement returns the placement that SetPlacement or UnsetPlacement would give a volume, and changes nothing.
+func (c Calls) PreviewPlacement(ctx context.Context, name string, req PreviewPlacement) (Placement, error) {
+	return previewPlacement.call(ctx, c, namedWith[PreviewPlacement]{name, req})
 }
 
 var getPlacement = declare(op[named, Placement]{

@@ -137,6 +137,8 @@ type Placement struct {
 	Copies     []CopyInfo  `json:"copies,omitempty"`
 	// Warnings list the parts of the policy that have no effect yet.
 	Warnings []string `json:"warnings,omitempty"`
+	// From names the volume or the folder on which the placement is set. Requests do not set it.
+	From string `json:"from,omitempty"`
 }
 
 // CopyInfo is one host's copy of a volume.
@@ -285,4 +287,9 @@ type PromoteReport struct {
 	// Others has the reports of the other volumes of its VM, which are promoted with it.
 	Others   []PromoteReport `json:"others,omitempty"`
 	Warnings []string        `json:"warnings,omitempty"` // affinity rules that do not hold at the new host
+}
+
+// PreviewPlacement asks which placement a volume would get.
+type PreviewPlacement struct {
+	Placement *Placement `json:"placement,omitempty"` // nil: if it inherited its placement again
 }

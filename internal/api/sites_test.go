@@ -54,6 +54,10 @@ func (m *memory) UnsetPlacement(ctx context.Context, name string) (api.Placement
 	return m.SetPlacement(ctx, name, api.Placement{Inherited: true})
 }
 
+func (m *memory) PreviewPlacement(ctx context.Context, name string, _ api.PreviewPlacement) (api.Placement, error) {
+	return m.Placement(ctx, name)
+}
+
 func (m *memory) Placement(_ context.Context, name string) (api.Placement, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -60,7 +60,7 @@ func (a *attempt) watch(ctx context.Context) error {
 	for sleep(ctx, watchInterval) {
 		s, ok := j.subjectAt(j.key)
 		switch pending := a.pending.Load(); {
-		case !ok || !s.InUse || s.Owner != j.Here:
+		case !ok || !s.InUse() || s.Owner != j.Here:
 			return fmt.Errorf("it was moved or removed meanwhile: %w", scstore.ErrBusy)
 		case s.place == nil || s.place.ID != was.place.ID || was.policy.exists() && !s.policy.exists():
 			return fmt.Errorf("its policy or its target was removed meanwhile: %w", scstore.ErrNotFound)
@@ -164,7 +164,7 @@ func (j *job) hasWritten(b archive.Backup) bool { return j.written != nil && j.w
 
 // lockedUntil returns the end of the Object Lock for what is stored now; zero without a lock.
 func (j *job) lockedUntil(s *subject) time.Time {
-	return archive.LockedUntil(j.Families.Now(), milliseconds(s.place.LockMs))
+	return archive.LockedUntil(j.History.Now(), milliseconds(s.place.LockMs))
 }
 
 func (j *job) lockDue(s *subject, newest anchor) bool {
@@ -188,7 +188,7 @@ func (a *attempt) seal(ctx context.Context) (at time.Time, err error) {
 	}
 	if len(s.IDs) == 0 {
 		err = keep(replica.Recording{At: j.wallClock()})
-	} else if err = j.Families.Seal(ctx, s.Family, keep); err == nil && !j.keeps(s, pending) {
+	} else if err = j.History.Seal(ctx, &s.Family, keep); err == nil && !j.keeps(s, pending) {
 		err = fmt.Errorf("its last writes are not committed yet: %w", scstore.ErrBusy)
 	}
 	if err == nil {

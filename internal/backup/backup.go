@@ -2,7 +2,7 @@
 // format, and package target the storage.
 //
 //	registry, targets             the targets in the log, and the API's calls about them
-//	policy, policies, rename      which policy holds for what, and what changes that
+//	policy, policies, compare     which policy holds for what, and what changes that
 //	subject, record               what is backed up to one target, and what the log keeps about that
 //	follower, job                 at the owner: when a backup is due, and when it is late
 //	attempt, resume, retention    one backup, and the removal of old ones
@@ -31,9 +31,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -42,24 +42,27 @@ import (
 	"scstore/fs/block"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
+	"scstore/internal/backup/blueprint"
 	"scstore/internal/backup/target"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
+	"scstore/internal/control/problem"
 	"scstore/internal/network"
-	"scstore/internal/storage/history"
 	"scstore/internal/storage/replica"
 )
 
 // Options are the options of New, which calls none of them.
 type Options struct {
 	Here     meta.HostID
-	Log      history.Membership
-	Families Families
+	Log      control.Membership
+	History  History
 	Disks    Disks
 	Blocks   *block.Store
-	Networks *network.Networks
-	// Hosts is opened later, because the replicas need Sources.
-	Hosts func() Hosts
+	Networks Networks
+	Hosts    Hosts
 	// Creating returns the names of the VMs and volumes that this host is creating.
 	Creating func() []string
 	// Settle returns when what the mount has written to a file is in its volume.
@@ -68,6 +71,7 @@ type Options struct {
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
 	Dir        string // of this host's store
 	Tell       func(context.Context, api.Event)
+	Problems   *problem.Board
 	Logger     *slog.Logger
 
 	// The simulation of this package replaces these.
@@ -77,18 +81,16 @@ type Options struct {
 	eagerDrafts bool
 }
 
-// Families finds VMs and volumes, and seals them. history.Families is one, and says more about the methods.
-type Families interface {
-	Of(id scstore.VolumeID, g meta.GroupID) (history.Family, bool)
-	Named(name string, of api.Subject) (history.Family, error)
-	With(of func(*meta.State) []scstore.VolumeID) []history.Family
-	CheckFolder(name string) error
-	ProjectID(name string) string
-	CatchUp(ctx context.Context) error
-	AwaitCurrent(ctx context.Context) bool
-	Version() uint64
+// History seals VMs and volumes. history.Sealer is one, and says more about the methods.
+type History interface {
 	Now() time.Time
-	Seal(ctx context.Context, of history.Family, keep func(replica.Recording) error) error
+	Seal(ctx context.Context, f *family.Family, keep func(replica.Recording) error) error
+}
+
+// Networks has the ports of VMs. *network.Networks is one, and says more about the methods.
+type Networks interface {
+	blueprint.Networks
+	Cards(volumes ...scstore.VolumeID) ([]network.Card, error)
 }
 
 // Hosts reaches the other hosts. *peers.Hosts is one, and says more about the methods.
@@ -121,18 +123,23 @@ func New(o Options) *Parts {
 	if o.wallClock == nil {
 		o.wallClock, o.openStore = wallclock.Now, target.Open
 	}
-	st := &state{Options: o}
+	st := &state{Options: o, families: family.Finder{Log: o.Log}}
+	st.policies = policy.NewStore(policy.Log{Log: o.Log, MakeFolder: o.MakeFolder}, meta.TagBackup, decodePolicies)
 	st.claims = &claims{state: st, held: map[string]bool{}}
 	st.targets = &registry{state: st, open: map[string]*place{}}
 	catalog := &Catalog{st, make(chan struct{}, MaxSearches)}
-	follower := &Follower{state: st, patrol: patrol{catalog: catalog}, jobs: map[jobKey]*job{}}
-	sources := &Sources{state: st, open: map[scstore.VolumeID]*source{}}
-	return &Parts{Calls{&Targets{st}, &Policies{st}, &Trigger{st, follower}, &Reporter{st, follower, sources}, catalog, &Restorer{st, catalog}}, follower, sources}
+	follower, sources := newFollower(st, catalog), newSources(st)
+	calls := Calls{&Targets{st}, &Policies{st}, &Trigger{st, follower}, &Reporter{st, follower, sources}, catalog, &Restorer{st, catalog}}
+	return &Parts{calls, follower, sources}
 }
 
+// Tasks returns the work in the background. It is called once.
+func (p *Parts) Tasks() []control.Runnable { return append(p.Follower.tasks(), p.Sources.task()) }
+
+// Close closes the connections to the targets, after the tasks have ended.
+func (p *Parts) Close() { p.Follower.targets.close() }
+
 const (
-	// proposeTimeout limits a proposal in the background. A later round repeats it.
-	proposeTimeout = 10 * time.Second
 	// currentTimeout is how long a listing waits for the latest decisions, and for another host.
 	currentTimeout = 3 * time.Second
 )
@@ -142,21 +149,22 @@ type state struct {
 	Options
 	targets  *registry
 	claims   *claims
-	policies atomic.Pointer[policyTable]
+	families family.Finder
+	policies *policy.Store[byTarget]
 }
 
-// view reads a group as this host has applied it. That only fails when the host ends.
-func (st *state) view(g meta.GroupID, f func(*meta.State)) { _ = st.Log.View(g, f) }
+// view reads a group as this host has applied it.
+func (st *state) view(g meta.GroupID, f func(*meta.State)) { control.View(st.Log, g, f) }
 
 // look tries to learn the latest decisions, and reports whether it has.
 func (st *state) look(ctx context.Context) bool {
 	soon, cancel := context.WithTimeout(retry.Look(ctx), currentTimeout)
 	defer cancel()
-	return st.Families.CatchUp(soon) == nil
+	return control.CatchUp(soon, st.Log) == nil
 }
 
 func (st *state) propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
-	return st.Log.Propose(retry.Begin(ctx, proposeTimeout, nil), g, op)
+	return st.Log.Propose(retry.Begin(ctx, control.ProposeTimeout, nil), g, op)
 }
 
 func (st *state) clusterID() (id string) {
@@ -164,12 +172,39 @@ func (st *state) clusterID() (id string) {
 	return id
 }
 
-// entry reads an entry of the annex, which is JSON. It returns the zero value if there is none.
-func entry[T any](st *state, key string) (value T, version uint64) {
+// entryVersion returns the version of an entry of the annex; 0 if there is none.
+func (st *state) entryVersion(key string) (version uint64) {
+	st.view(meta.GroupNamespace, func(s *meta.State) { version = s.Annex().Entry(key).Version })
+	return version
+}
+
+// decode reads stored JSON. The empty text is the zero value. Errors: ErrVersion, since the log keeps its bytes intact.
+func decode[T any](text string) (value T, err error) {
+	if text == "" {
+		return value, nil
+	}
+	if err := json.Unmarshal([]byte(text), &value); err != nil {
+		var none T
+		return none, fmt.Errorf("this release cannot read a record of the backups: %v: %w", err, scstore.ErrVersion)
+	}
+	return value, nil
+}
+
+// readEntry reads an entry of the annex. It returns the zero value if there is none. Errors: those of decode.
+func readEntry[T any](st *state, key string) (value T, version uint64, err error) {
 	var e annex.Entry
 	st.view(meta.GroupNamespace, func(s *meta.State) { e = s.Annex().Entry(key) })
-	_ = json.Unmarshal([]byte(e.Value), &value) // as above
-	return value, e.Version
+	value, err = decode[T](e.Value)
+	return value, e.Version, err
+}
+
+// entry is readEntry for callers that only show an entry, or do less without it. Those who replace one use readEntry.
+func entry[T any](st *state, key string) (value T, version uint64) {
+	value, version, err := readEntry[T](st, key)
+	if err != nil {
+		st.Logger.Debug("an entry of the backups is passed over", "key", key, "err", err)
+	}
+	return value, version
 }
 
 // putEntry replaces an entry of the annex, or removes it if the value is nil. Errors: ErrBusy if it has another version.
@@ -185,23 +220,27 @@ func putEntry[T any](ctx context.Context, st *state, key string, version uint64,
 }
 
 // changeEntry edits an entry of the annex, and again if another host has changed it meanwhile.
-func changeEntry[T any](ctx context.Context, st *state, key string, edit func(*T)) (err error) {
+func changeEntry[T any](ctx context.Context, st *state, key string, edit func(*T)) error {
 	const mostTries = 5
-	for range mostTries {
-		value, version := entry[T](st, key)
+	for try := 1; ; try++ {
+		value, version, err := readEntry[T](st, key)
+		if err != nil {
+			return err
+		}
 		before := encode(value)
-		if edit(&value); encode(value) == before {
+		edit(&value)
+		if encode(value) == before {
 			return nil
-		} else if err = putEntry(ctx, st, key, version, &value); !errors.Is(err, scstore.ErrBusy) {
-			break
+		}
+		if err := putEntry(ctx, st, key, version, &value); !errors.Is(err, scstore.ErrBusy) || try == mostTries {
+			return err
 		}
 	}
-	return err
 }
 
 // encode returns the JSON of a value that has only numbers, texts and lists.
 func encode[T any](value T) string {
-	text, _ := json.Marshal(value) // as above
+	text, _ := json.Marshal(value) // these types have no value that JSON cannot express
 	return string(text)
 }
 

@@ -55,7 +55,7 @@ func labelOf(s *archive.Shelf) archive.Label { return cmp.Or(s.Sample, &archive.
 // of the same name.
 func (c *Catalog) maySee(ctx context.Context, l archive.Label) bool {
 	rights := caller.RightsOf(ctx)
-	return rights.SeesAll() || l.Project != "" && rights.Sees(l.Name) && c.Families.ProjectID(l.Name) == l.Project
+	return rights.SeesAll() || l.Project != "" && rights.Sees(l.Name) && c.families.ProjectID(l.Name) == l.Project
 }
 
 // shelves returns the backups of a name or a folder and the related ones, as far as the caller may see them.

@@ -108,8 +108,8 @@ func (st *state) livingOf(req api.RestoreBackup) *living {
 	l := &living{cluster: st.clusterID()}
 	if req.Name == api.SettingsName {
 		l.subject = st.subjectOf(st.settingsFamily(), req.Target)
-	} else if f, err := st.Families.Named(req.Name, req.Of); err == nil {
-		l.subject, l.volume = st.subjectOf(f, req.Target), f.IDs[max(slices.Index(f.Paths, req.Name), 0)]
+	} else if f, err := st.families.Named(req.Name, req.Of); err == nil {
+		l.subject, l.volume = st.subjectOf(f.Family, req.Target), f.IDs[max(slices.Index(f.Paths, req.Name), 0)]
 	} else {
 		return nil
 	}

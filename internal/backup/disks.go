@@ -54,26 +54,26 @@ type Export struct {
 	Close func()
 }
 
-// HostDisks is the Disks of a host. Its replicas and volumes are opened later, because they need Sources.
+// HostDisks is the Disks of a host.
 type HostDisks struct {
 	Blocks   *block.Store
-	Replicas func() *replica.Set
-	Volumes  func() *volumes.Volumes
+	Replicas *replica.Set
+	Volumes  *volumes.Volumes
 }
 
 // Unsealed is that of Disks.
 func (d HostDisks) Unsealed(id scstore.VolumeID, at scstore.Position) bool {
-	return replica.Recorder{Set: d.Replicas()}.Unsealed(id, at)
+	return replica.Recorder{Set: d.Replicas}.Unsealed(id, at)
 }
 
 // Obtain is that of Disks.
 func (d HostDisks) Obtain(ctx context.Context, id scstore.VolumeID, at scstore.Position) error {
-	return replica.PrepareExport(ctx, d.Replicas(), id, at)
+	return replica.PrepareExport(ctx, d.Replicas, id, at)
 }
 
 // Export is that of Disks.
 func (d HostDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, error) {
-	x, err := replica.OpenExport(d.Replicas(), id, at)
+	x, err := replica.OpenExport(d.Replicas, id, at)
 	if err != nil {
 		return nil, err
 	}
@@ -88,16 +88,16 @@ func (d HostDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, er
 }
 
 // CheckName is that of Disks.
-func (d HostDisks) CheckName(name string) error { return d.Volumes().Restorer.CheckName(name) }
+func (d HostDisks) CheckName(name string) error { return d.Volumes.Restorer.CheckName(name) }
 
 // Create is that of Disks.
 func (d HostDisks) Create(ctx context.Context, list []volumes.Restored) (meta.GroupID, []string, error) {
-	return d.Volumes().Restorer.Create(ctx, list)
+	return d.Volumes.Restorer.Create(ctx, list)
 }
 
 // Discard is that of Disks.
 func (d HostDisks) Discard(ctx context.Context, name string) error {
-	return d.Volumes().Disks.Discard(ctx, name)
+	return d.Volumes.Disks.Discard(ctx, name)
 }
 
 // RemoteBlocks is that of Disks.
@@ -110,5 +110,5 @@ func (d HostDisks) RemoteBlocks(id scstore.VolumeID) int64 {
 
 // Reserve is that of Disks.
 func (d HostDisks) Reserve(ctx context.Context, sizes budget.Sizes, dryRun bool) (*budget.Work, error) {
-	return d.Replicas().Budget().Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "a restore", Sizes: sizes, DryRun: dryRun})
+	return d.Replicas.Budget().Reserve(ctx, budget.Request{Purpose: plan.ForCommand, Cause: "a restore", Sizes: sizes, DryRun: dryRun})
 }

@@ -80,7 +80,7 @@ func (e *exports) since(ctx context.Context, from positions) (list []archive.Inp
 
 // mayArrive reports whether hosts that answer have all of some positions.
 func (e *exports) mayArrive(at positions) (yes bool) {
-	silent := e.Hosts().Silent()
+	silent := e.Hosts.Silent()
 	e.view(e.subject.Group, func(s *meta.State) {
 		yes = !slices.ContainsFunc(e.subject.IDs, func(id scstore.VolumeID) bool {
 			position, has := at[id]

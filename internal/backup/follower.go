@@ -4,118 +4,177 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
+	"slices"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/annex"
 	"scstore/internal/api"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/problem"
 )
 
-const (
-	tickInterval = 500 * time.Millisecond
-	// The pause after a survey grows with the VMs and volumes that it has looked at, up to longestRest.
-	restForEach = 5 * time.Millisecond
-	longestRest = 30 * time.Second
-)
+// MaxFollowing limits the subjects that a host works on at the same time. Most of them only wait for their turn at a target,
+// so the limit is high enough that a slow target does not keep the backups to other targets waiting.
+const MaxFollowing = 1 << 14
 
-// Follower makes the backups of everything that this host owns, when they are due.
+// targetsInterval is the time between two looks at the targets and the settings, whose owner changes with the leader.
+const targetsInterval = time.Second
+
+// Follower makes the backups of everything that this host owns, when they are due, and finds the problems of all backups.
 type Follower struct {
 	*state
-	patrol   patrol
-	findings atomic.Pointer[[]api.Finding]
+	patrol *patrol
+	due    *control.Queue[jobKey]
 
 	mu   sync.Mutex // is a leaf
 	jobs map[jobKey]*job
+}
+
+func newFollower(st *state, catalog *Catalog) *Follower {
+	f := &Follower{state: st, patrol: newPatrol(catalog), jobs: map[jobKey]*job{}}
+	f.due = control.NewQueue(control.Task[jobKey]{
+		Name: "backups", Reconcile: f.reconcileJob, Workers: MaxFollowing, NeedsCurrentState: true,
+	})
+	return f
+}
+
+func (f *Follower) tasks() []control.Runnable {
+	families := f.families.NewQueue(family.Task{
+		Name:        "backup policies",
+		Tag:         meta.TagBackup,
+		ConcernsAll: changesCircumstances,
+		Candidates:  func() family.Selector { return f.policies.Tree().Candidates(withMarks) },
+		Reconcile: func(_ context.Context, of *family.Family) (control.Result, error) {
+			return control.Result{Problems: f.examine(*of)}, nil
+		},
+	})
+	targets := control.NewQueue(control.Task[control.Single]{
+		Name: "backup targets", Keys: control.SingleKey, NeedsCurrentState: true,
+		Concerns: func(_ meta.GroupID, op meta.Op) control.Concern[control.Single] {
+			_, isPut := op.(annex.Put)
+			return control.Concern[control.Single]{All: isPut}
+		},
+		Reconcile: func(context.Context, control.Single) (control.Result, error) {
+			return control.Result{Problems: f.examineTargets(), Again: targetsInterval}, nil
+		},
+	})
+	return []control.Runnable{families, targets, f.due, f.patrol.queue}
+}
+
+// changesCircumstances reports whether an operation changes a target, or the damage that later backups have to replace.
+func changesCircumstances(op meta.Op) bool {
+	put, isPut := op.(annex.Put)
+	return isPut && (put.Key == targetsKey || put.Key == damagedBasesKey || strings.HasPrefix(put.Key, damageKey))
 }
 
 // jobOf returns the job of a subject, which is not forgotten before the caller has called release.
 func (f *Follower) jobOf(key jobKey) (j *job, release func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if j = f.jobs[key]; j == nil {
+	j = f.jobs[key]
+	if j == nil {
 		j = &job{state: f.state, key: key, turn: make(turn, 1), begun: time.Now(), seenAt: time.Now()}
 		f.jobs[key] = j
+		f.due.Ensure(key) // which also forgets the job when it is no longer needed
 	}
 	j.users.Add(1)
 	return j, func() { j.users.Add(-1) }
 }
 
-// Serve works until ctx ends. In a cluster that has never had a target, it only looks whether there is one.
-func (f *Follower) Serve(ctx context.Context) {
-	for version := uint64(0); version == 0; _, version = entry[[]targetRecord](f.state, targetsKey) {
-		if !sleep(ctx, tickInterval) {
-			return
-		}
-	}
-	var running sync.WaitGroup
-	defer func() {
-		running.Wait()
-		for _, p := range f.targets.all() {
-			p.store.Close()
-		}
-	}()
-	if !f.Families.AwaitCurrent(ctx) {
-		return
-	}
-	running.Go(func() { f.patrol.serve(ctx) })
-	var owned []*job
-	var surveyed time.Time
-	for version, rest := uint64(0), time.Duration(0); ctx.Err() == nil; sleep(ctx, tickInterval) {
-		if now := f.Families.Version(); now != version && time.Since(surveyed) >= rest || time.Since(surveyed) >= longestRest {
-			version, surveyed = now, time.Now()
-			families := f.concernedFamilies()
-			owned, rest = f.survey(f.subjectsOf(families...)), time.Duration(len(families))*restForEach
-		}
-		for _, j := range owned {
-			if j.takeIfDue() {
-				running.Go(func() { j.follow(ctx) })
-			}
-		}
-	}
-}
-
-// survey finds the problems of the whole cluster, and returns the jobs of this host.
-func (f *Follower) survey(subjects []subject) (owned []*job) {
-	var findings []api.Finding
-	wanted := map[jobKey]bool{}
-	for _, s := range subjects {
-		if !s.InUse {
-			continue
-		}
-		r := f.recordOf(&s)
-		if findings = append(findings, f.problemsOf(&s, &r)...); s.Owner == f.Here {
-			j, release := f.jobOf(s.key())
-			release()
-			j.notice(&s, &r)
-			owned, wanted[j.key] = append(owned, j), true
-		}
-	}
-	for _, p := range f.targets.sorted() {
-		findings = append(findings, f.findingsAt(p)...)
-	}
-	f.findings.Store(&findings)
+// forget forgets the job of a subject, and reports whether it has. It cannot while a command uses the job.
+func (f *Follower) forget(key jobKey) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	maps.DeleteFunc(f.jobs, func(key jobKey, j *job) bool { return !wanted[key] && j.users.Load() == 0 && len(j.turn) == 0 })
-	return owned
+	if j := f.jobs[key]; j != nil && j.users.Load() > 0 {
+		return false
+	}
+	delete(f.jobs, key)
+	return true
+}
+
+// reconcileJob does what is due for one subject.
+func (f *Follower) reconcileJob(ctx context.Context, key jobKey) (result control.Result, err error) {
+	s, ok := f.subjectAt(key)
+	if !ok || !s.InUse() || s.Owner != f.Here || !s.policy.exists() && !f.hasRecord(&s) {
+		if !f.forget(key) {
+			result.Again = idlePoll
+		}
+		return result, nil
+	}
+	j, release := f.jobOf(key)
+	defer release()
+	result.Again, err = j.follow(ctx, &s)
+	return result, err
+}
+
+// hasRecord reports whether the log keeps anything for a subject.
+func (st *state) hasRecord(s *subject) bool {
+	if len(s.IDs) == 0 {
+		return st.entryVersion(settingsKey+s.target) != 0
+	}
+	return slices.ContainsFunc(s.IDs, func(id scstore.VolumeID) bool { return st.markOf(s, id).Target != "" })
+}
+
+// examine returns the problems of a family's backups. At the owner, it makes sure that each subject has its job.
+func (f *Follower) examine(of family.Family) (problems []problem.Problem) {
+	if !of.InUse() {
+		return nil
+	}
+	for _, s := range f.subjectsOf(of) {
+		r := f.recordOf(&s)
+		problems = append(problems, f.problemsOf(&s, &r)...)
+		if s.Owner != f.Here {
+			continue
+		}
+		j, release := f.jobOf(s.key())
+		if j.notice(&s, &r) {
+			f.due.Wake(j.key)
+		} else {
+			f.due.Ensure(j.key)
+		}
+		release()
+	}
+	return problem.AnnouncedIf(of.Owner == f.Here, problems...)
+}
+
+// examineTargets is examine for the settings and for the targets themselves.
+func (f *Follower) examineTargets() []problem.Problem {
+	f.patrol.startDue()
+	if f.entryVersion(targetsKey) == 0 { // the cluster has never had a target
+		return nil
+	}
+	settings := f.settingsFamily()
+	problems := f.examine(settings)
+	for _, p := range f.targets.sorted() {
+		problems = append(problems, f.problemsAt(p)...)
+	}
+	return problem.AnnouncedIf(settings.Owner == f.Here, problems...)
 }
 
 // problemsOf returns what the log knows to be wrong with the backups of a subject.
-func (st *state) problemsOf(s *subject, r *record) (list []api.Finding) {
-	add := func(holds bool, hint, text string) {
+func (st *state) problemsOf(s *subject, r *record) (list []problem.Problem) {
+	add := func(holds bool, kind *problem.Kind, detail string) {
 		if holds {
-			list = append(list, api.Finding{Severity: api.SeverityWarning, Subject: s.Name, Message: s.sentence(text), Hint: hint})
+			p := kind.Of(s.Name, problem.Values{"backup": s.sentence(""), "reason": detail, "error": detail})
+			p.Key = s.target
+			list = append(list, p)
 		}
 	}
 	damaged, _ := st.damageOf(r)
-	add(s.place == nil && s.policy.exists(), "add the target, or remove the policy with scstore backup unset", "there is no such target")
-	add(r.Late != "", "see scstore backup ls", r.Late)
-	add(len(damaged) > 0, "make a new backup with scstore backup now", "the newest backup is damaged, or builds on one that is")
-	add(r.Pruning.Problem != "", "see scstore backup ls NAME, and scstore backup verify", r.Pruning.Problem)
+	add(s.place == nil && s.policy.exists(), problem.TargetMissing, "")
+	if r.unreadable != nil {
+		add(true, problem.BackupLate, r.unreadable.Error())
+	}
+	add(r.Late != "", problem.BackupLate, r.Late)
+	add(len(damaged) > 0, problem.NewestBackupDamaged, "")
+	add(r.Pruning.Problem != "", problem.PruningFailed, r.Pruning.Problem)
 	if drill := st.lastDrill(s); drill != nil {
-		add(!drill.Passed, "fix the cause, then run scstore vm drill VM --from TARGET again", "the last drill has failed: "+drill.Failure)
+		add(!drill.Passed, problem.BackupDrillFailed, drill.Failure)
 	}
 	return list
 }
@@ -124,16 +183,21 @@ func (s *subject) sentence(problem string) string {
 	return fmt.Sprintf("backup of %s at target %s: %s", s.title(), s.target, problem)
 }
 
-// lastDrill returns the verdict of the last drill from the target of a subject, or nil.
+// lastDrill returns the verdict of the last drill from the target of a subject, or nil. One that cannot be read counts as failed.
 func (st *state) lastDrill(s *subject) *api.DrillVerdict {
-	var v api.DrillVerdict
-	if s.IsVM {
-		st.view(s.Group, func(state *meta.State) {
-			_ = json.Unmarshal([]byte(state.Past().Memo(s.IDs[0], meta.MemoBackupDrill)), &v) // most VMs have none
-		})
+	memo := ""
+	if s.IsVM() {
+		st.view(s.Group, func(state *meta.State) { memo = state.Past().Memo(s.Lead(), meta.MemoBackupDrill) })
 	}
-	if v.From != s.target {
+	if memo == "" {
 		return nil
 	}
-	return &v
+	var last api.DrillVerdict
+	if err := json.Unmarshal([]byte(memo), &last); err != nil {
+		return &api.DrillVerdict{VM: s.Name, Failure: "its result cannot be read: " + err.Error()}
+	}
+	if last.From != s.target {
+		return nil
+	}
+	return &last
 }

@@ -24,7 +24,7 @@ func (hd positionHolder) Holdings(purpose plan.Purpose) (list []plan.Holding) {
 	if !purpose.MayTake(plan.BackupBase) {
 		return nil
 	}
-	for _, s := range hd.subjectsOf(hd.Families.With(withMarks)...) {
+	for _, s := range hd.subjectsOf(hd.families.With(withMarks)...) {
 		var kept []plan.Ref
 		for _, id := range s.IDs {
 			for _, at := range hd.markOf(&s, id).Positions {
@@ -44,14 +44,14 @@ func (hd positionHolder) GiveUp(ctx context.Context, steps []plan.Step, cause st
 	for _, step := range steps {
 		planned[step.Key] = true
 	}
-	for _, s := range hd.subjectsOf(hd.Families.With(withMarks)...) {
+	for _, s := range hd.subjectsOf(hd.families.With(withMarks)...) {
 		if !planned[holdingKey(&s)] {
 			continue
 		}
 		if err := hd.dropRecord(ctx, &s, true); err != nil {
 			return err
 		}
-		if s.InUse {
+		if s.InUse() {
 			hd.Logger.Info("the position of the last backup was given up, so the next backup sends everything", "volume", s.Name, "volume_id", s.IDs[0],
 				"target", s.target, "reason", "this host needs the space for "+cause)
 			hd.Tell(ctx, api.Event{

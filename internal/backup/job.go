@@ -19,6 +19,8 @@ import (
 )
 
 const (
+	// tickInterval is the shortest time between two looks at a subject.
+	tickInterval = 500 * time.Millisecond
 	// idlePoll is the longest time until a change is noticed whose backup is due. It costs no request.
 	idlePoll = 10 * time.Second
 	// A failed backup is repeated after a pause that grows between these two.
@@ -51,7 +53,6 @@ type job struct {
 
 	mu       sync.Mutex // is a leaf
 	noticed  circumstances
-	nextAt   time.Time
 	dueSince time.Time // zero unless a backup is due
 	failures int
 	failure  error
@@ -60,60 +61,48 @@ type job struct {
 
 // circumstances are what makes a job look at its subject again at once when it changes.
 type circumstances struct {
-	policy policy
+	policy targetPolicy
 	place  *place
 	damage uint64
 }
 
-func (j *job) notice(s *subject, r *record) {
+// notice reports whether the circumstances have changed since the last call.
+func (j *job) notice(s *subject, r *record) (changed bool) {
 	_, damage := j.damageOf(r)
+	now := circumstances{s.policy, s.place, damage}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if now := (circumstances{s.policy, s.place, damage}); now != j.noticed {
-		j.noticed, j.nextAt = now, time.Time{}
-	}
+	changed, j.noticed = now != j.noticed, now
+	return changed
 }
 
-// takeIfDue takes the turn if it is time to look at the subject.
-func (j *job) takeIfDue() bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if time.Now().Before(j.nextAt) {
-		return false
-	}
+// follow does what is due for a subject of this host, and returns when it has to be looked at again.
+func (j *job) follow(ctx context.Context, s *subject) (pause time.Duration, err error) {
 	select {
 	case j.turn <- struct{}{}:
-		j.nextAt = time.Now().Add(lastRetry)
-		return true
-	default:
-		return false
+		defer j.turn.end()
+	default: // somebody has asked for a backup
+		return tickInterval, nil
 	}
-}
-
-// follow does what is due, and ends the turn.
-func (j *job) follow(ctx context.Context) {
-	defer j.turn.end()
-	pause, err := firstRetry, error(nil)
-	if s, ok := j.subjectAt(j.key); ok && s.InUse && s.Owner == j.Here {
-		pause, err = j.step(ctx, &s)
+	pause, err = j.step(ctx, s)
+	if err == nil || ctx.Err() != nil {
+		return max(pause, tickInterval), err
+	}
+	j.Logger.Warn("a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
+	if j.wasteful > 0 {
+		return retry.Delay(lastRetry, lastLockedRetry, j.wasteful), err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if err != nil && ctx.Err() == nil {
-		pause = retry.Delay(firstRetry, lastRetry, max(j.failures, 1))
-		if j.wasteful > 0 {
-			pause = retry.Delay(lastRetry, lastLockedRetry, j.wasteful)
-		}
-		j.Logger.Warn("a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
-	}
-	if !j.nextAt.IsZero() {
-		j.nextAt = time.Now().Add(pause)
-	}
+	return retry.Delay(firstRetry, lastRetry, max(j.failures, 1)), err
 }
 
 // step returns when the subject has to be looked at again.
 func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err error) {
 	r := j.recordOf(s)
+	if r.unreadable != nil {
+		return idlePoll, nil // it is reported as a problem
+	}
 	if !s.policy.exists() || s.place == nil {
 		j.note(nil)
 		return idlePoll, j.tidy(ctx, s, &r)
@@ -172,12 +161,15 @@ func (j *job) tidy(ctx context.Context, s *subject, r *record) error {
 	})
 }
 
-// update changes the record, and tells when a backup has become late or is not late any more.
+// update changes the record.
 func (j *job) update(ctx context.Context, s *subject, sealed *replica.Recording, change func(*record)) error {
 	j.recording.Lock()
 	defer j.recording.Unlock()
 	r := j.recordOf(s)
-	was, stored := r.Late, encode(r)
+	if r.unreadable != nil {
+		return r.unreadable
+	}
+	stored := encode(r)
 	if r.TargetID == "" {
 		r.TargetID, r.Series = s.place.ID, archive.NewSeries()
 	} else if !r.Ledgered {
@@ -186,21 +178,11 @@ func (j *job) update(ctx context.Context, s *subject, sealed *replica.Recording,
 	r.Ledgered = true
 	r.Scheduled = s.policy.exists()
 	r.Pruning.KeepMs = max(r.Pruning.KeepMs, s.policy.KeepMs) // so that a shorter one is noticed
-	if change(&r); sealed == nil && encode(r) == stored {
+	change(&r)
+	if sealed == nil && encode(r) == stored {
 		return nil
-	} else if err := j.storeRecord(ctx, s, &r, sealed); err != nil {
-		return err
 	}
-	if was == "" && r.Late != "" {
-		j.alert(ctx, s.Name, s.sentence(r.Late), "begun")
-	} else if was != "" && r.Late == "" {
-		j.alert(ctx, s.Name, "no longer: "+s.sentence(was), "ended")
-	}
-	return nil
-}
-
-func (st *state) alert(ctx context.Context, name, text, state string) {
-	st.Tell(ctx, api.Event{Kind: api.EventAlert, Subject: name, Text: text, Fields: map[string]string{"state": state}})
+	return j.storeRecord(ctx, s, &r, sealed)
 }
 
 // note records the outcome of an attempt.
@@ -213,7 +195,7 @@ func (j *job) note(err error) {
 }
 
 // lateness says why the backup is late; empty if it is not.
-func (j *job) lateness(p policy) string {
+func (j *job) lateness(p targetPolicy) string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	overdue, slow := time.Since(j.dueSince), max(milliseconds(p.EveryMs), slowFor)

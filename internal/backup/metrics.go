@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"scstore/internal/control/problem"
 )
 
 var (
@@ -29,8 +31,11 @@ func (collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect is that of prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	faults, _ := c.reporter.findings()
-	to <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(len(faults)))
+	faults := c.reporter.Problems.Count(
+		problem.TargetMissing, problem.BackupLate, problem.NewestBackupDamaged, problem.PruningFailed, problem.BackupDrillFailed,
+		problem.VerificationFailed, problem.BackupsDamaged, problem.RestoreStalled, problem.RestoreDamaged,
+	)
+	to <- prometheus.MustNewConstMetric(problemsMetric, prometheus.GaugeValue, float64(faults))
 	for name, p := range c.reporter.targets.all() {
 		count := func(d *prometheus.Desc, n *atomic.Int64, label ...string) {
 			to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n.Load()), append([]string{name}, label...)...)

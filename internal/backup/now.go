@@ -17,7 +17,8 @@ import (
 	"scstore/internal/api/caller"
 	jobs "scstore/internal/api/job"
 	"scstore/internal/base/retry"
-	"scstore/internal/storage/history"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
 )
 
 // requestedAtOnce limits the backups of one request that run or wait at their hosts.
@@ -62,18 +63,18 @@ func (t *Trigger) BackUp(ctx context.Context, req api.BackUp, progress func(done
 
 // requested returns the subjects of a request, by name. Errors: ErrNotFound, also if there are none; ErrInvalid, ErrDenied.
 func (t *Trigger) requested(ctx context.Context, req api.BackUp) (list []subject, err error) {
-	if err := t.Families.CatchUp(ctx); err != nil {
+	if err := control.CatchUp(ctx, t.Log); err != nil {
 		return nil, err
 	} else if _, err := t.targets.chosen(req.Target); err != nil {
 		return nil, err
 	}
-	families, err := t.families(ctx, req)
+	families, err := t.chosenFamilies(ctx, req)
 	if err != nil {
 		return nil, err
 	} else if len(families) == 0 {
 		return nil, fmt.Errorf("the folder has no volume and no VM: %w", scstore.ErrNotFound)
 	}
-	slices.SortFunc(families, func(a, b history.Family) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(families, func(a, b family.Family) int { return strings.Compare(a.Name, b.Name) })
 	for _, f := range families {
 		if req.Target != "" {
 			list = append(list, t.subjectOf(f, req.Target))
@@ -87,7 +88,7 @@ func (t *Trigger) requested(ctx context.Context, req api.BackUp) (list []subject
 	return list, nil
 }
 
-func (t *Trigger) families(ctx context.Context, req api.BackUp) (list []history.Family, err error) {
+func (t *Trigger) chosenFamilies(ctx context.Context, req api.BackUp) (list []family.Family, err error) {
 	name := cmp.Or(req.Name, "/")
 	if name == "/" {
 		list = append(list, t.settingsFamily())
@@ -97,12 +98,12 @@ func (t *Trigger) families(ctx context.Context, req api.BackUp) (list []history.
 	h, err := t.holderOf(ctx, name, req.Of)
 	if err != nil || req.Settings {
 		return list, err
-	} else if !h.volume.IsZero() {
-		f, err := t.Families.Named(name, req.Of)
-		return []history.Family{f}, err
+	} else if !h.IsFolder() {
+		f, err := t.families.Named(name, req.Of)
+		return []family.Family{f.Family}, err
 	}
-	for _, f := range t.Families.With(everyVolume) {
-		if h.covers(&f) {
+	for _, f := range t.families.With(family.Every) {
+		if h.Covers(&f) {
 			if list, err = append(list, f), needFamily(ctx, &f); err != nil {
 				return nil, err
 			}
@@ -130,7 +131,7 @@ func (t *Trigger) atOwner(ctx context.Context, of *subject, progress func(done, 
 
 func (t *Trigger) current(key jobKey) (subject, error) {
 	s, ok := t.subjectAt(key)
-	if !ok || !s.InUse || s.place == nil {
+	if !ok || !s.InUse() || s.place == nil {
 		return s, fmt.Errorf("it or its target was removed: %w", scstore.ErrNotFound)
 	}
 	_, err := t.targets.writable(s.target)

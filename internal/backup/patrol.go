@@ -10,6 +10,7 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
+	"scstore/internal/control"
 )
 
 // DefaultVerifyEvery is the time between two scheduled verifications of a target, unless it has another.
@@ -21,7 +22,6 @@ const (
 	patrolBackups = 8
 	patrolShare   = 0.001
 
-	patrolPoll = time.Second
 	// patrolTimeout ends a verification whose mount hangs.
 	patrolTimeout = 12 * time.Hour
 	// patrolGrace is how long a host that has started leaves a target alone that release 0.4 has added.
@@ -33,35 +33,45 @@ const (
 type patrol struct {
 	catalog *Catalog
 	begun   time.Time
-	rounds  map[*place]*round
+	queue   *control.Queue[*place] // a target that was changed is another key
+
+	mu     sync.Mutex // is a leaf
+	rounds map[*place]*round
 }
 
 // round is what the patrol remembers about one target.
 type round struct {
-	running turn
-	stop    context.CancelFunc
-	retry   retry.Backoff // is used by the holder of the turn
+	stop     context.CancelFunc // ends the last verification
+	failures int                // only the run for the target uses it
 }
 
-// serve works until ctx ends.
-func (pt *patrol) serve(ctx context.Context) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	pt.begun, pt.rounds = time.Now(), map[*place]*round{}
-	for sleep(ctx, patrolPoll) {
-		places := pt.catalog.targets.all()
-		for p, r := range pt.rounds {
-			if places[p.Name] != p { // it was changed or removed
-				r.stop()
-				delete(pt.rounds, p)
-			}
-		}
-		for _, p := range places {
-			if pt.isDue(p) && pt.catalog.settingsFamily().Owner == pt.catalog.Here {
-				pt.start(ctx, p, &running)
-			}
+func newPatrol(catalog *Catalog) *patrol {
+	pt := &patrol{catalog: catalog, begun: time.Now(), rounds: map[*place]*round{}}
+	task := control.Task[*place]{Name: "verifications", Reconcile: pt.reconcile, Workers: MaxTargets, NeedsCurrentState: true}
+	pt.queue = control.NewQueue(task)
+	return pt
+}
+
+// startDue begins the verifications that are due, and ends those of targets that were changed or removed.
+func (pt *patrol) startDue() {
+	places := pt.catalog.targets.all()
+	pt.mu.Lock()
+	for p, r := range pt.rounds {
+		if places[p.Name] != p {
+			r.stop()
+			delete(pt.rounds, p)
 		}
 	}
+	pt.mu.Unlock()
+	for _, p := range places {
+		if pt.isDueHere(p) {
+			pt.queue.Ensure(p)
+		}
+	}
+}
+
+func (pt *patrol) isDueHere(p *place) bool {
+	return pt.catalog.targets.all()[p.Name] == p && pt.isDue(p) && pt.catalog.settingsFamily().Owner == pt.catalog.Here
 }
 
 func (pt *patrol) isDue(p *place) bool {
@@ -78,29 +88,25 @@ func (pt *patrol) isDue(p *place) bool {
 	return pt.catalog.wallClock().Sub(timeOf(lastMs)).Abs() >= every // a clock that was ahead must not suspend the schedule
 }
 
-// start verifies a target in the background, unless that is under way or has just failed.
-func (pt *patrol) start(ctx context.Context, p *place, running *sync.WaitGroup) {
-	r := cmp.Or(pt.rounds[p], &round{running: make(turn, 1)})
-	select {
-	case r.running <- struct{}{}:
-	default:
-		return
-	}
-	if !r.retry.Ready(time.Since(pt.begun)) {
-		r.running.end()
-		return
+// reconcile verifies a target if that is due. The pause after a failure grows up to an hour, because each attempt costs requests.
+func (pt *patrol) reconcile(ctx context.Context, p *place) (control.Result, error) {
+	if !pt.isDueHere(p) {
+		return control.Result{}, nil
 	}
 	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	pt.mu.Lock()
+	r := cmp.Or(pt.rounds[p], &round{})
 	pt.rounds[p], r.stop = r, stop
-	running.Go(func() {
-		defer r.running.end()
-		defer stop()
-		if every := milliseconds(p.verifyEveryMs()); pt.verify(ctx, p) != nil {
-			r.retry.Fail(time.Since(pt.begun), min(every, time.Minute), min(every, time.Hour))
-		} else {
-			r.retry.Succeed()
-		}
-	})
+	pt.mu.Unlock()
+
+	if err := pt.verify(ctx, p); err != nil {
+		r.failures++
+		every := milliseconds(p.verifyEveryMs())
+		return control.Result{Again: retry.Delay(min(every, time.Minute), min(every, time.Hour), r.failures)}, err
+	}
+	r.failures = 0
+	return control.Result{}, nil
 }
 
 // verify runs one scheduled verification, and records its outcome.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -15,36 +14,14 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/userinput"
-	"scstore/internal/storage/history"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
 	"scstore/internal/storage/history/rules"
 )
 
 // Policies changes policies.
 type Policies struct{ *state }
-
-// holder is the folder or the volume that has a policy. The policy of a VM is that of its first disk.
-type holder struct {
-	volume scstore.VolumeID // zero for a folder
-	folder string           // as in policyTable
-}
-
-func (h holder) covers(f *history.Family) bool {
-	below := func(path string) bool { return strings.HasPrefix(path, h.folder) }
-	return f.InUse && (slices.Contains(f.IDs, h.volume) || h.volume.IsZero() && (below(f.Name) || slices.ContainsFunc(f.Paths, below)))
-}
-
-// edit returns a copy of the table, and in it the policies of a holder, which the caller may change.
-func (t *policyTable) edit(h holder) (*policyTable, byTarget) {
-	next, own := &policyTable{folders: maps.Clone(t.folders), volumes: maps.Clone(t.volumes)}, byTarget{}
-	if h.volume.IsZero() {
-		maps.Copy(own, t.folders[h.folder])
-		next.folders[h.folder] = own
-	} else {
-		maps.Copy(own, t.volumes[h.volume])
-		next.volumes[h.volume] = own
-	}
-	return next, own
-}
 
 // SetBackupPolicy is that of api.Backups.
 func (ps *Policies) SetBackupPolicy(ctx context.Context, req api.SetBackupPolicy) (api.BackupPolicyChange, error) {
@@ -56,41 +33,49 @@ func (ps *Policies) SetBackupPolicy(ctx context.Context, req api.SetBackupPolicy
 }
 
 func (ps *Policies) set(ctx context.Context, req api.SetBackupPolicy) (out api.BackupPolicyChange, err error) {
-	if err := ps.Families.CatchUp(ctx); err != nil {
+	if err := control.CatchUp(ctx, ps.Log); err != nil {
 		return out, err
 	}
-	h, err := ps.holderOf(ctx, req.Name, req.Of)
+	holder, err := ps.holderOf(ctx, req.Name, req.Of)
 	if err != nil {
 		return out, err
 	}
-	next, own := ps.policyTable().edit(h)
-	byTenant, ofCluster := caller.NeedCluster(ctx, scstore.RoleOperator) != nil, own.ofCluster()
-	if out.Previous = own.describe(req.Name); !req.Remove {
-		own[req.Target], err = ps.check(req.BackupPolicy, byTenant)
-	} else if maps.DeleteFunc(own, func(target string, _ policy) bool { return cmp.Or(req.Target, target) == target }); len(own) == len(out.Previous) {
-		err = scstore.Hint(fmt.Errorf("it has no policy of its own: %w", scstore.ErrNotFound), "list the policies with scstore backup ls")
-	}
-	if byTenant && !maps.Equal(own.ofCluster(), ofCluster) {
-		err = fmt.Errorf("the policy was set by an operator of the cluster: %w", scstore.ErrDenied)
-	}
-	if out.Policies, out.DryRun = own.describe(req.Name), req.DryRun; err == nil {
-		err = ps.forecast(next, h, own, &out)
-	}
-	if err != nil || req.DryRun {
+	t := ps.policies.Tree()
+	was, _ := t.Get(holder)
+	own, err := ps.edit(ctx, was, req)
+	if err != nil {
 		return out, err
 	}
-	if h.volume.IsZero() {
-		if h.volume, err = ps.MakeFolder(ctx, h.folder); err != nil {
-			return out, err
-		}
+	out = api.BackupPolicyChange{Previous: was.describe(req.Name), Policies: own.describe(req.Name), DryRun: req.DryRun}
+	if err := ps.forecast(t.With(holder, own), holder, own, &out); err != nil || req.DryRun {
+		return out, err
 	}
-	_, err = ps.Log.Propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: h.volume, Field: meta.Setting{Tag: meta.TagBackup, Value: own.encode()}})
-	return out, err
+	return out, ps.policies.Set(ctx, holder, own.encode())
+}
+
+// edit returns the policies of a holder as a request changes them. Errors: ErrInvalid, ErrNotFound, ErrDenied.
+func (ps *Policies) edit(ctx context.Context, was byTarget, req api.SetBackupPolicy) (own byTarget, err error) {
+	own = byTarget{}
+	maps.Copy(own, was)
+	byTenant := caller.NeedCluster(ctx, scstore.RoleOperator) != nil
+	if req.Remove {
+		maps.DeleteFunc(own, func(target string, _ targetPolicy) bool { return req.Target == "" || req.Target == target })
+		if len(own) == len(was) {
+			err = policy.NotSet("backup")
+		}
+	} else {
+		own[req.Target], err = ps.check(req.BackupPolicy, byTenant)
+	}
+	if byTenant && !maps.Equal(own.ofCluster(), was.ofCluster()) {
+		err = fmt.Errorf("the policy was set by an operator of the cluster: %w", scstore.ErrDenied)
+	}
+	return own, err
 }
 
 // check converts the policy of a request. Errors: ErrInvalid, ErrNotFound, ErrDenied.
-func (ps *Policies) check(req api.BackupPolicy, byTenant bool) (policy, error) {
-	p, least := policy{req.KeepMs, cmp.Or(req.EveryMs, DefaultEvery.Milliseconds()), byTenant}, ps.policyTable().above(req.Name, byTarget.ofCluster)[req.Target]
+func (ps *Policies) check(req api.BackupPolicy, byTenant bool) (targetPolicy, error) {
+	p := targetPolicy{req.KeepMs, cmp.Or(req.EveryMs, DefaultEvery.Milliseconds()), byTenant}
+	least := above(ps.policies.Tree(), req.Name, byTarget.ofCluster)[req.Target]
 	if !validPeriod(p.KeepMs) || !validPeriod(p.EveryMs) {
 		return p, fmt.Errorf("its retention and its interval must be between a second and %s: %w", userinput.ShowDuration(rules.MaxKeep), scstore.ErrInvalid)
 	}
@@ -102,20 +87,20 @@ func (ps *Policies) check(req api.BackupPolicy, byTenant bool) (policy, error) {
 }
 
 // holderOf finds what a name stands for. A folder need not exist. Errors: ErrNotFound, ErrInvalid, ErrDenied.
-func (st *state) holderOf(ctx context.Context, name string, of api.Subject) (h holder, err error) {
+func (st *state) holderOf(ctx context.Context, name string, of api.Subject) (h policy.Holder, err error) {
 	if err := st.settleFiles(ctx, name); err != nil {
 		return h, err
 	}
 	if isFolder(name) && of == "" {
-		return holder{folder: strings.TrimPrefix(name, "/")}, st.Families.CheckFolder(name)
+		return policy.FindFolder(st.Log, name)
 	}
-	f, err := st.Families.Named(name, of)
+	f, err := st.families.Named(name, of)
 	if err != nil {
 		return h, err
-	} else if !f.InUse {
+	} else if !f.InUse() {
 		return h, fmt.Errorf("it belongs to a drill: %w", scstore.ErrInvalid)
 	}
-	return holder{volume: f.IDs[max(slices.Index(f.Paths, name), 0)]}, needFamily(ctx, &f)
+	return policy.Holder{Volume: f.IDs[max(slices.Index(f.Paths, name), 0)]}, needFamily(ctx, &f.Family)
 }
 
 // settleFiles waits until the files that were just written through this host's mount have their volumes.
@@ -138,19 +123,19 @@ func (st *state) settleFiles(ctx context.Context, name string) (err error) {
 	return err
 }
 
-func needFamily(ctx context.Context, f *history.Family) error {
-	return caller.Need(ctx, scstore.RoleOperator, append([]string{f.Name}, f.Paths...)...)
+func needFamily(ctx context.Context, f *family.Family) error {
+	return caller.Need(ctx, scstore.RoleOperator, f.Names()...)
 }
 
 // forecast adds to a report what a table would change. Errors: ErrNoSpace.
-func (ps *Policies) forecast(next *policyTable, h holder, own byTarget, out *api.BackupPolicyChange) error {
+func (ps *Policies) forecast(next tree, h policy.Holder, own byTarget, out *api.BackupPolicyChange) error {
 	var others, shortened []string
 	targets := len(own)
-	for _, f := range ps.Families.With(next.concerned) {
-		if !h.covers(&f) {
+	for _, f := range ps.families.With(next.Candidates(withMarks)) {
+		if !h.Covers(&f) {
 			continue
 		}
-		before, after := ps.policyTable().resolve(&f), next.resolve(&f)
+		before, after := resolve(ps.policies.Tree(), &f), resolve(next, &f)
 		if out.Covers, targets = out.Covers+1, max(targets, len(after)); !slices.Equal(after.describe(""), own.describe("")) {
 			others = append(others, f.Name)
 		}

@@ -11,15 +11,16 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/storage/history"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
 	"scstore/internal/storage/history/rules"
 )
 
 // DefaultEvery is the time between two backups of something that changes, unless its policy says otherwise.
 const DefaultEvery = 10 * time.Second
 
-// policy is what holds for one target. It is stored as JSON, so the names of its fields there must not change.
-type policy struct {
+// targetPolicy is what holds for one target. It is stored as JSON, so the names of its fields there must not change.
+type targetPolicy struct {
 	KeepMs  int64 `json:"keep_ms"`
 	EveryMs int64 `json:"every_ms"`
 	// ByTenant says that an account without a role in the cluster has set it. Such a policy only adds to the others, or a
@@ -27,9 +28,9 @@ type policy struct {
 	ByTenant bool `json:"by_tenant,omitempty"`
 }
 
-func (p policy) exists() bool { return p.KeepMs > 0 }
+func (p targetPolicy) exists() bool { return p.KeepMs > 0 }
 
-func (p policy) describe(name, target string) api.BackupPolicy {
+func (p targetPolicy) describe(name, target string) api.BackupPolicy {
 	return api.BackupPolicy{Name: name, Target: target, KeepMs: p.KeepMs, EveryMs: p.EveryMs}
 }
 
@@ -38,11 +39,14 @@ func validPeriod(ms int64) bool {
 }
 
 // byTarget is the setting meta.TagBackup.
-type byTarget map[string]policy
+type byTarget map[string]targetPolicy
 
-func decodePolicies(text string) (ps byTarget) {
-	_ = json.Unmarshal([]byte(text), &ps) // the empty text has none
-	return ps
+// decodePolicies returns false for a setting that cannot be read. No backup is pruned without a policy.
+func decodePolicies(text string) (ps byTarget, ok bool) {
+	if json.Unmarshal([]byte(text), &ps) != nil {
+		return nil, false
+	}
+	return ps, true
 }
 
 func (ps byTarget) encode() string {
@@ -60,80 +64,56 @@ func (ps byTarget) describe(name string) []api.BackupPolicy {
 	return list
 }
 
-// policyTable has the policies of the namespace. It never changes.
-type policyTable struct {
-	applied uint64
-	folders map[string]byTarget // by their paths, which end with a slash; that of the root is empty
-	volumes map[scstore.VolumeID]byTarget
-}
+// tree has the backup policies of the namespace.
+type tree = policy.Tree[byTarget]
 
-// policyTable returns the policies as this host has applied them.
-func (st *state) policyTable() *policyTable {
-	t := cmp.Or(st.policies.Load(), &policyTable{})
-	st.view(meta.GroupNamespace, func(s *meta.State) {
-		if t.applied == s.Applied() {
-			return
-		}
-		t = &policyTable{s.Applied(), map[string]byTarget{}, map[scstore.VolumeID]byTarget{}}
-		for _, id := range s.Settings().Having(meta.TagBackup) {
-			ps := decodePolicies(s.Settings().Value(id, meta.TagBackup))
-			if path, is := folderPath(s, id); is {
-				t.folders[path] = ps
-			} else {
-				t.volumes[id] = ps
-			}
-		}
-		st.policies.Store(t)
-	})
-	return t
-}
-
-// folderPath returns the path of a folder as in policyTable, and false for anything else.
+// folderPath returns the path of a folder as in policy.Holder, and false for anything else.
 func folderPath(s *meta.State, id scstore.VolumeID) (string, bool) {
 	_, is := s.Parent(id)
 	path, named := s.Path(id)
-	return strings.TrimPrefix(path+"/", "/"), is && named
+	return policy.Folder(path).Folder, is && named
 }
 
 // resolve returns the policies of a family. For each target, that of its first volume holds, or else that of the nearest
 // folder. Those of its other volumes hold in addition, since attaching a disk must not shorten a retention.
-func (t *policyTable) resolve(f *history.Family) byTarget {
-	if !f.InUse {
+func resolve(t tree, f *family.Family) byTarget {
+	if !f.InUse() {
 		return nil
-	} else if len(f.IDs) == 0 {
-		return t.folders[""]
 	}
-	all := t.among(f, func(ps byTarget) byTarget { return ps })
-	all.join(t.among(f, byTarget.ofCluster))
+	if len(f.IDs) == 0 {
+		ofRoot, _ := t.Get(policy.Holder{})
+		return ofRoot
+	}
+	all := among(t, f, func(ps byTarget) byTarget { return ps })
+	all.join(among(t, f, byTarget.ofCluster))
 	return all
 }
 
 // ofCluster returns the policies that no tenant has set.
 func (ps byTarget) ofCluster() byTarget {
 	ps = maps.Clone(ps)
-	maps.DeleteFunc(ps, func(_ string, p policy) bool { return p.ByTenant })
+	maps.DeleteFunc(ps, func(_ string, p targetPolicy) bool { return p.ByTenant })
 	return ps
 }
 
 // among is resolve for some of the policies.
-func (t *policyTable) among(f *history.Family, some func(byTarget) byTarget) byTarget {
+func among(t tree, f *family.Family, some func(byTarget) byTarget) byTarget {
 	all := byTarget{}
-	for _, path := range append([]string{f.Name}, f.Paths...) {
-		all.join(t.above(path, some))
+	for _, name := range f.Names() {
+		all.join(above(t, name, some))
 	}
-	maps.Copy(all, some(t.volumes[f.IDs[0]]))
+	maps.Copy(all, some(t.Own(f.Lead())))
 	for _, id := range f.IDs[1:] {
-		all.join(some(t.volumes[id]))
+		all.join(some(t.Own(id)))
 	}
 	return all
 }
 
 // above returns, for each target, the policy of the nearest folder above a name.
-func (t *policyTable) above(path string, some func(byTarget) byTarget) byTarget {
+func above(t tree, name string, some func(byTarget) byTarget) byTarget {
 	nearest := byTarget{}
-	for path != "" {
-		path = path[:strings.LastIndex(strings.TrimSuffix(path, "/"), "/")+1]
-		for target, p := range some(t.folders[path]) {
+	for _, policies := range t.Above(name) {
+		for target, p := range some(policies) {
 			nearest[target] = cmp.Or(nearest[target], p)
 		}
 	}
@@ -144,43 +124,32 @@ func (t *policyTable) above(path string, some func(byTarget) byTarget) byTarget 
 func (ps byTarget) join(others byTarget) {
 	for target, other := range others {
 		p := cmp.Or(ps[target], other)
-		ps[target] = policy{KeepMs: max(p.KeepMs, other.KeepMs), EveryMs: min(p.EveryMs, other.EveryMs)}
+		ps[target] = targetPolicy{KeepMs: max(p.KeepMs, other.KeepMs), EveryMs: min(p.EveryMs, other.EveryMs)}
 	}
-}
-
-// concerned selects the volumes that may have a policy of the table, or backups.
-func (t *policyTable) concerned(s *meta.State) []scstore.VolumeID {
-	if len(t.folders) > 0 {
-		return everyVolume(s)
-	}
-	return slices.AppendSeq(withMarks(s), maps.Keys(t.volumes))
 }
 
 func withMarks(s *meta.State) []scstore.VolumeID {
 	return slices.DeleteFunc(s.Past().Volumes(), func(id scstore.VolumeID) bool { return len(s.Past().Backups(id)) == 0 })
 }
 
-func everyVolume(s *meta.State) (ids []scstore.VolumeID) {
-	for _, r := range s.Records() {
-		ids = append(ids, r.ID)
+// originOf names the volumes and folders from which a subject has its policy.
+func (st *state) originOf(s *subject) string {
+	switch {
+	case !s.policy.exists():
+		return ""
+	case len(s.IDs) == 0:
+		return policy.Holder{}.FolderName()
 	}
-	return ids
+	forTarget := func(t tree) targetPolicy { return resolve(t, &s.Family)[s.target] }
+	return strings.Join(policy.Origins(st.policies.Tree(), &s.Family, forTarget), policy.OriginSeparator)
 }
 
 // listPolicies returns all policies, by name and target.
 func (st *state) listPolicies() []api.BackupPolicy {
-	t, list := st.policyTable(), []api.BackupPolicy{}
-	for path, ps := range t.folders {
-		list = append(list, ps.describe(cmp.Or(path, "/"))...)
+	list := []api.BackupPolicy{}
+	for _, entry := range st.policies.List() {
+		list = append(list, entry.Policy.describe(entry.Name)...)
 	}
-	st.view(meta.GroupNamespace, func(s *meta.State) {
-		for id, ps := range t.volumes {
-			if path, named := s.Path(id); named {
-				list = append(list, ps.describe(path)...)
-			}
-		}
-	})
-	slices.SortFunc(list, comparePolicies)
 	return list
 }
 

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 
 	"scstore"
@@ -46,6 +45,9 @@ type record struct {
 	Pruning   pruning   `json:"pruning,omitzero"`
 	// Ledgered is missing if a host of release 0.4 has written the record last. Such a host keeps no ledger at the target.
 	Ledgered bool `json:"ledgered,omitempty"`
+
+	// unreadable is why the stored record cannot be read. Nothing may replace or drop it then.
+	unreadable error
 }
 
 // session is the last complete backup of a session.
@@ -131,13 +133,14 @@ func (r *record) anchors(b archive.Backup) bool {
 
 // recordOf returns the record of a subject; zero if it has none for the present target of that name.
 func (st *state) recordOf(s *subject) (r record) {
+	var err error
 	if len(s.IDs) == 0 {
-		r, _ = entry[record](st, settingsKey+s.target)
+		r, _, err = readEntry[record](st, settingsKey+s.target)
 	} else {
-		_ = json.Unmarshal([]byte(st.markOf(s, s.IDs[0]).Note), &r) // as above
+		r, err = decode[record](st.markOf(s, s.IDs[0]).Note)
 	}
 	if s.place == nil || r.TargetID != s.place.ID {
-		return record{}
+		return record{unreadable: err}
 	}
 	return r
 }
@@ -159,7 +162,7 @@ func (st *state) keeps(s *subject, at positions) bool {
 // that was just sealed adds one. Errors: ErrBusy if the subject has got another owner.
 func (st *state) storeRecord(ctx context.Context, s *subject, r *record, sealed *replica.Recording) error {
 	if len(s.IDs) == 0 {
-		_, version := entry[record](st, settingsKey+s.target)
+		version := st.entryVersion(settingsKey + s.target)
 		return putEntry(ctx, st, settingsKey+s.target, version, r)
 	}
 	var ops []meta.Op
@@ -197,7 +200,7 @@ func (st *state) dropRecord(ctx context.Context, s *subject, onlyPositions bool)
 	} else if onlyPositions {
 		return nil
 	}
-	_, version := entry[record](st, settingsKey+s.target)
+	version := st.entryVersion(settingsKey + s.target)
 	return putEntry[record](ctx, st, settingsKey+s.target, version, nil)
 }
 

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"scstore"
-	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
@@ -125,8 +124,7 @@ type registry struct {
 
 // all returns the targets by name.
 func (r *registry) all() map[string]*place {
-	var version uint64
-	r.state.view(meta.GroupNamespace, func(s *meta.State) { version = s.Annex().Entry(targetsKey).Version })
+	version := r.state.entryVersion(targetsKey)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if version == r.version {
@@ -178,4 +176,12 @@ func (r *registry) chosen(name string) ([]*place, error) {
 		return list, nil
 	}
 	return nil, scstore.Hint(fmt.Errorf("the cluster has no backup target: %w", scstore.ErrNotFound), "ask an admin to add a target with scstore backup target add")
+}
+
+func (r *registry) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.open {
+		p.store.Close()
+	}
 }

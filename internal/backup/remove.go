@@ -15,6 +15,7 @@ import (
 	"scstore/internal/backup/archive"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/control"
 )
 
 // RemoveBackups is that of api.Backups.
@@ -29,7 +30,7 @@ func (c *Catalog) RemoveBackups(ctx context.Context, req api.RemoveBackups) (api
 func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.BackupRemoval) error {
 	if given := slices.DeleteFunc([]bool{req.All, req.Before != "", req.ID != ""}, func(is bool) bool { return !is }); len(given) != 1 || req.Name == "" {
 		return fmt.Errorf("want a name, and either all, a time or an id: %w", scstore.ErrInvalid)
-	} else if err := c.Families.CatchUp(ctx); err != nil {
+	} else if err := control.CatchUp(ctx, c.Log); err != nil {
 		return err
 	}
 	p, err := c.targets.writable(req.Target)
@@ -146,11 +147,11 @@ func (c *Catalog) shelvesToRemove(shelves []archive.Shelf, req api.RemoveBackups
 func (c *Catalog) giveUpDraft(ctx context.Context, req api.RemoveBackups, r *recorded) error {
 	if !req.All || r.Draft == noDraft || r.policy.exists() || !c.namesCluster(req.Cluster, c.clusterID()) {
 		return nil
-	} else if err := c.Families.CatchUp(ctx); err != nil {
+	} else if err := control.CatchUp(ctx, c.Log); err != nil {
 		return err
 	}
 	// Its owner may have gone on while other series were pruned, and must not get an older record back.
-	if now := c.recordOf(&r.subject); encode(now) != encode(r.record) || r.Draft == draftRunning && r.InUse {
+	if now := c.recordOf(&r.subject); encode(now) != encode(r.record) || r.Draft == draftRunning && r.InUse() {
 		return nil
 	}
 	if r.endAttempt(false); req.DryRun {

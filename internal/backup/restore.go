@@ -19,10 +19,12 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/backup/archive"
+	"scstore/internal/backup/blueprint"
 	"scstore/internal/backup/target"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/blueprint"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/volumes"
@@ -79,7 +81,7 @@ func (rs *Restorer) RestoreBackup(ctx context.Context, req api.RestoreBackup) (a
 // begin finds and reads the backup of a request, if the caller may have all its disks.
 func (rs *Restorer) begin(ctx context.Context, req api.RestoreBackup) (r *restoration, err error) {
 	r = &restoration{state: rs.state, ids: map[scstore.VolumeID]scstore.VolumeID{}, out: api.Restored{Name: cmp.Or(req.As, req.Name), Volumes: []string{}, DryRun: req.DryRun}}
-	if err := rs.Families.CatchUp(ctx); err != nil {
+	if err := control.CatchUp(ctx, rs.Log); err != nil {
 		return nil, err
 	} else if r.place, err = rs.targets.named(req.Target); err != nil {
 		return nil, err
@@ -119,7 +121,7 @@ func (r *restoration) readDefinition(withVM bool) error {
 
 // plan chooses the names, and checks that they are free. Errors: ErrExists, ErrInvalid, ErrDenied.
 func (r *restoration) plan(req api.RestoreBackup) error {
-	if now := r.Families.ProjectID(req.Name); req.As == "" && now != "" && now != r.manifest.Project {
+	if now := r.families.ProjectID(req.Name); req.As == "" && now != "" && now != r.manifest.Project {
 		return scstore.Hint(fmt.Errorf("the folder now belongs to a different project than when the backup was made: %w", scstore.ErrDenied), "to restore into the current project anyway, repeat the name: scstore backup restore NAME --as NAME")
 	}
 	taken, err := false, meta.ValidateName(r.out.Name)
@@ -340,7 +342,8 @@ func (r *restoration) restorePolicies(ctx context.Context, g meta.GroupID) {
 	if len(r.definition.Sites) > 0 {
 		r.warn("it had a placement of its own, for the sites %v: set one again with scstore placement set", r.definition.Sites)
 	}
-	if f, ok := r.Families.Of(r.ids[r.manifest.Disks[0].ID], g); ok && len(r.policyTable().resolve(&f)) == 0 {
+	f, ok := r.families.Of(family.Key{ID: r.ids[r.manifest.Disks[0].ID], Group: g})
+	if ok && len(resolve(r.policies.Tree(), &f)) == 0 {
 		r.warn("no backup policy applies to it yet: set one with scstore backup set")
 	}
 }

@@ -33,7 +33,7 @@ type pruning struct {
 
 // nextClock returns the clock of a new backup. It advances by the time that this host has seen pass, or by the wall clock
 // for up to two intervals. So neither an outage nor a clock that jumps ahead makes all earlier backups expire.
-func nextClock(last archive.Backup, atMs int64, seen time.Duration, p policy) int64 {
+func nextClock(last archive.Backup, atMs int64, seen time.Duration, p targetPolicy) int64 {
 	if last.AtMs == 0 {
 		return 0
 	}
@@ -81,7 +81,7 @@ func (j *job) prune(ctx context.Context, was *subject) {
 	}
 	restoring, o := j.restoringFrom(), r.knowledge()
 	if s.place.LockMs > 0 {
-		o.LockedSince = j.Families.Now().Add(-milliseconds(s.place.LockMs))
+		o.LockedSince = j.History.Now().Add(-milliseconds(s.place.LockMs))
 	}
 	o.Drop = func(all []archive.Backup) []archive.Backup {
 		own := slices.DeleteFunc(all, func(b archive.Backup) bool { return !r.owns(b) })

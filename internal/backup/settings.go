@@ -13,15 +13,15 @@ import (
 	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
+	"scstore/internal/backup/blueprint"
 	"scstore/internal/base/retry"
-	"scstore/internal/compute/blueprint"
 )
 
 // settings is the part of a definition with what belongs to no single VM or volume. Tokens are left out, since one that
 // was revoked after the backup must not return.
 type settings struct {
 	Commands []byte            `json:"commands"` // projects, users, and the scheduler's policies of folders
-	Folders  map[string][]byte `json:"folders"`  // the operations that set their policies, by their paths as in policyTable
+	Folders  map[string][]byte `json:"folders"`  // the operations that set their policies, by their paths as in policy.Holder
 }
 
 // fieldNames has the settings of folders.
@@ -158,7 +158,8 @@ func (r *restoration) addField(ctx context.Context, path string, op meta.SetSett
 			}
 		}
 	})
-	for _, p := range decodePolicies(op.Value).describe(path) {
+	policies, _ := decodePolicies(op.Value) // another kind of setting needs no target
+	for _, p := range policies.describe(path) {
 		switch to := r.targets.all()[p.Target]; {
 		case op.Tag != meta.TagBackup:
 		case to == nil:

@@ -6,19 +6,21 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"scstore"
+	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
 	"scstore/internal/cluster"
-	"scstore/internal/storage/history"
+	"scstore/internal/control"
+	"scstore/internal/control/controltest"
+	"scstore/internal/control/family"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/volumes"
@@ -124,6 +126,7 @@ type simCluster struct {
 	name       string
 	clockAhead time.Duration
 	process    *process
+	entries    controltest.Entries
 
 	mu      sync.Mutex
 	groups  map[meta.GroupID]*meta.State
@@ -185,6 +188,7 @@ func (c *simCluster) apply(g meta.GroupID, op meta.Op) (meta.Result, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	result := c.groups[g].Apply(command)
+	c.entries.Publish(g, consensus.Event{Command: command, Result: result})
 	return result, result.Err()
 }
 
@@ -258,10 +262,10 @@ func (c *simCluster) ids() []scstore.VolumeID {
 
 var errKilled = errors.New("the process was killed")
 
-// process is one run of a cluster's host. It is the log, the families, the disks and the other hosts of its Parts.
+// process is one run of a cluster's host. It is the log, the history, the disks and the other hosts of its Parts.
 type process struct {
-	history.Families
 	*Parts
+	host     *controltest.Host
 	cluster  *simCluster
 	name     string
 	killedAt time.Time // zero: never
@@ -272,15 +276,14 @@ func (p *process) dead() bool { return !p.killedAt.IsZero() && time.Now().After(
 
 // start begins a new process of the host.
 func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, exported func(*disk)) {
-	p := &process{cluster: c, name: name, exported: exported}
-	log, logger := simLog{p}, slog.New(slog.DiscardHandler)
-	p.Families = history.New(history.Options{Here: simHost, Log: log, Logger: logger}).Families
+	p := &process{cluster: c, name: name, exported: exported, host: controltest.NewHost()}
 	p.Parts = New(Options{
-		Here: simHost, Log: log, Families: simFamilies{p.Families, p}, Disks: simDisks{p}, Hosts: func() Hosts { return noOtherHosts{} }, Logger: logger,
+		Here: simHost, Log: simLog{p}, History: simHistory{p}, Disks: simDisks{p}, Hosts: noOtherHosts{},
+		Problems: p.host.Board, Logger: p.host.Logger,
 		Creating:   func() []string { return nil },
 		Settle:     func(context.Context, scstore.VolumeID) error { return nil },
 		MakeFolder: func(context.Context, string) (scstore.VolumeID, error) { return scstore.RootFolder, nil },
-		Tell:       func(context.Context, api.Event) {},
+		Tell:       p.host.Tell,
 		wallClock:  c.now, plant: plant, eagerDrafts: h.seed%2 == 0,
 		openStore: func(target.Config, *target.Meter) (target.Store, error) { return &client{h, p}, nil },
 	})
@@ -303,6 +306,8 @@ func (l simLog) View(g meta.GroupID, f func(*meta.State)) error {
 	f(l.cluster.groups[g])
 	return nil
 }
+
+func (l simLog) Watch(g meta.GroupID) (control.Watcher, error) { return l.cluster.entries.Watch(g) }
 
 func (l simLog) Read(_ context.Context, g meta.GroupID, f func(*meta.State)) error {
 	return l.View(g, f)
@@ -327,14 +332,11 @@ func (simLog) Status() cluster.Status {
 	return cluster.Status{Hosts: []cluster.HostStatus{{Host: meta.Host{Disk: simHost, Name: "a1"}, Here: true, Reachable: true}}}
 }
 
-type simFamilies struct {
-	history.Families
-	process *process
-}
+type simHistory struct{ process *process }
 
-func (f simFamilies) Now() time.Time { return f.process.cluster.now() }
+func (f simHistory) Now() time.Time { return f.process.cluster.now() }
 
-func (f simFamilies) Seal(_ context.Context, of history.Family, keep func(replica.Recording) error) error {
+func (f simHistory) Seal(_ context.Context, of *family.Family, keep func(replica.Recording) error) error {
 	c, id := f.process.cluster, of.IDs[0]
 	d := c.disks[id]
 	if f.process.dead() {

@@ -403,15 +403,17 @@ func (s *simulation) backUp(c *simCluster, name string) {
 	s.reported(out.Backups[0].ID, &flushed)
 }
 
-// follow does for each subject of a cluster what is due, as Follower.Serve would at the same time.
+// follow does for each subject of a cluster what is due, as the follower's task would at the same time.
 func (s *simulation) follow(c *simCluster) {
 	f := c.process.Follower
 	subjects := f.subjects()
 	slices.SortFunc(subjects, func(a, b subject) int { return strings.Compare(a.Name, b.Name) })
-	for _, j := range f.survey(subjects) {
-		j.aloneSince, j.nextAt = time.Now().Add(-settleTime), time.Time{}
-		if j.takeIfDue() {
-			j.follow(s.t.Context())
+	for _, each := range those(subjects, func(s subject) bool { return s.InUse() }) {
+		j, release := f.jobOf(each.key())
+		j.aloneSince = time.Now().Add(-settleTime)
+		release()
+		if _, err := f.reconcileJob(s.t.Context(), j.key); err != nil {
+			s.say("%s fails to follow %s: %v", c.name, each.Name, err)
 		}
 		delete(s.sealing, c.process)
 		sub, _ := f.subjectAt(j.key)

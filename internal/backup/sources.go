@@ -16,6 +16,8 @@ import (
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
+	"scstore/internal/control/problem"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
@@ -75,9 +77,16 @@ func (st *state) restoringFrom() map[archive.Backup]bool {
 // Sources supplies the missing blocks of the volumes that this host is restoring.
 type Sources struct {
 	*state
+	probe *problem.Probe
 
 	mu   sync.Mutex // is a leaf
 	open map[scstore.VolumeID]*source
+}
+
+func newSources(st *state) *Sources {
+	ss := &Sources{state: st, open: map[scstore.VolumeID]*source{}}
+	ss.probe = st.Problems.AddProbe(ss.problems)
+	return ss
 }
 
 var _ replica.Backups = (*Sources)(nil)
@@ -98,31 +107,33 @@ func (ss *Sources) all() map[scstore.VolumeID]*source {
 	return maps.Clone(ss.open)
 }
 
-// Serve renews the holds of running restores, and ends those of finished ones, until ctx ends.
-func (ss *Sources) Serve(ctx context.Context) {
-	for sleep(ctx, time.Second) {
-		open := ss.all()
-		if len(open) == 0 {
-			continue
-		}
-		for _, r := range ss.restores() {
-			if s := open[r.id]; s != nil {
-				delete(open, r.id)
-				s.tend(ctx, r.name)
-			} else if r.owner == ss.Here { // it waits for other volumes
-				ss.Source(r.id, encode(r.origin))
-			}
-		}
-		for id, s := range open {
-			s.end(ctx)
-			if s.alerted != "" {
-				s.alert(ctx, s.alerted, fmt.Sprintf("the restore of %s has ended", s.alerted), "ended")
-			}
-			ss.mu.Lock()
-			delete(ss.open, id)
-			ss.mu.Unlock()
+func (ss *Sources) task() control.Runnable {
+	return control.NewQueue(control.Every("restores", time.Second, ss.renewHolds))
+}
+
+// renewHolds renews the holds of running restores, and ends those of finished ones.
+func (ss *Sources) renewHolds(ctx context.Context) (err error) {
+	open := ss.all()
+	if len(open) == 0 {
+		return nil
+	}
+	ss.probe.Refresh()
+	for _, r := range ss.restores() {
+		if s := open[r.id]; s != nil {
+			delete(open, r.id)
+			err = errors.Join(err, s.renewHold(ctx))
+		} else if r.owner == ss.Here { // it waits for other volumes
+			ss.Source(r.id, encode(r.origin))
 		}
 	}
+	for id, s := range open {
+		s.end(ctx)
+		ss.mu.Lock()
+		delete(ss.open, id)
+		ss.mu.Unlock()
+		ss.probe.Refresh()
+	}
+	return err
 }
 
 func (ss *Sources) describe(r liveRestore) api.LiveRestore {
@@ -139,38 +150,32 @@ func (ss *Sources) describe(r liveRestore) api.LiveRestore {
 				out.Unreadable = &left.Unreadable
 			}
 		}
-	} else if r.owner != ss.Here && ss.Hosts().Silent()[r.owner] {
+	} else if r.owner != ss.Here && ss.Hosts.Silent()[r.owner] {
 		out.Problem = "its host does not answer"
 	}
 	return out
 }
 
-// findings returns the restores that do not go on, and the others.
-func (ss *Sources) findings() (stuck, running []api.Finding) {
+// problems returns the restores that do not go on. Their owners announce them.
+func (ss *Sources) problems() (list []problem.Problem) {
 	if len(ss.targets.all()) == 0 {
-		return nil, nil
+		return nil
 	}
 	for _, r := range ss.restores() {
-		f := api.Finding{Severity: api.SeverityWarning, Subject: r.name, Hint: "see scstore backup ls; the restore resumes automatically"}
-		switch now := ss.describe(r); {
-		case r.name == "" || api.InDrill(r.name):
-		case now.Problem != "":
-			f.Message = stalled(r.name, now.Problem)
-			if now.Damaged {
-				f.Hint = api.DamagedRestoreHint
-			}
-			stuck = append(stuck, f)
-		default:
-			f.Message = fmt.Sprintf("volume %s depends on target %s until its restore is complete", r.name, r.Target)
-			running = append(running, f)
+		now, kind := ss.describe(r), problem.RestoreStalled
+		if now.Damaged {
+			kind = problem.RestoreDamaged
+		}
+		if r.isShown() && now.Problem != "" {
+			list = append(list, problem.AnnouncedIf(r.owner == ss.Here, kind.Of(r.name, problem.Values{"error": now.Problem}))...)
+		} else if r.isShown() {
+			list = append(list, problem.AnnouncedIf(false, problem.RestoreRunning.Of(r.name, problem.Values{"target": r.Target}))...)
 		}
 	}
-	return stuck, running
+	return list
 }
 
-func stalled(name, problem string) string {
-	return fmt.Sprintf("the restore of %s does not go on: %s", name, problem)
-}
+func (r liveRestore) isShown() bool { return r.name != "" && !api.InDrill(r.name) }
 
 // source is one disk of a backup, from which a volume is being restored.
 type source struct {
@@ -188,9 +193,7 @@ type source struct {
 	place   *place
 	reader  *archive.Reader
 
-	// Only Sources.Serve uses these.
-	heldAt  time.Time
-	alerted string // the name of the volume while there is an alert about it
+	heldAt time.Time // only Sources.renewHolds uses it
 }
 
 // open returns the reader, anew after a change of the target's credentials or location.
@@ -288,22 +291,18 @@ func (s *source) measure() {
 	}
 }
 
-// tend renews the hold, and tells when the restore stalls or goes on again.
-func (s *source) tend(ctx context.Context, name string) {
+// renewHold tells pruners that the restore still needs its backup, if that is due. After a failure there are three more
+// attempts before the last hold ends.
+func (s *source) renewHold(ctx context.Context) error {
 	s.measure()
-	if err := s.failure.Load(); err != nil && s.alerted == "" && name != "" {
-		s.alert(ctx, name, stalled(name, (*err).Error()), "begun")
-		s.alerted = name
-	} else if err == nil && s.alerted != "" {
-		s.alert(ctx, s.alerted, fmt.Sprintf("the restore of %s goes on", s.alerted), "ended")
-		s.alerted = ""
+	p := s.targets.all()[s.Target]
+	if p == nil || s.ended.Load() || time.Since(s.heldAt) <= holdEvery {
+		return nil
 	}
-	if p := s.targets.all()[s.Target]; p != nil && !s.ended.Load() && time.Since(s.heldAt) > holdEvery {
-		soon, cancel := context.WithTimeout(ctx, archive.ReachTimeout)
-		defer cancel()
-		s.heldAt = time.Now()
-		_ = p.Hold(soon, s.Backup, s.id) // there are three more attempts before the last hold ends
-	}
+	ctx, cancel := context.WithTimeout(ctx, archive.ReachTimeout)
+	defer cancel()
+	s.heldAt = time.Now()
+	return p.failed(p.Hold(ctx, s.Backup, s.id))
 }
 
 // end follows the end of the restore, or the purge of its volume.

@@ -22,14 +22,6 @@ type Reporter struct {
 	sources  *Sources
 }
 
-// Findings returns the problems of all backups as of the last survey, and the restores that are not complete.
-func (rp *Reporter) Findings() []api.Finding { return slices.Concat(rp.findings()) }
-
-func (rp *Reporter) findings() (faults, running []api.Finding) {
-	stuck, running := rp.sources.findings()
-	return append(stuck, *cmp.Or(rp.follower.findings.Load(), new([]api.Finding))...), running
-}
-
 // BackupStatus is that of api.Backups. Another host gets only what this one owns.
 func (rp *Reporter) BackupStatus(ctx context.Context) (api.BackupStatus, error) {
 	if _, passedOn := caller.Host(ctx); passedOn {
@@ -51,7 +43,7 @@ func (rp *Reporter) known(onlyOwned bool) api.BackupStatus {
 	out := api.BackupStatus{Targets: []api.BackupTarget{}, Policies: rp.listPolicies(), Subjects: []api.BackupSubject{}, Restores: []api.LiveRestore{}}
 	for _, p := range rp.targets.sorted() {
 		t, m := rp.describeTarget(&p.targetRecord), p.meter
-		for _, f := range rp.findingsAt(p) {
+		for _, f := range rp.problemsAt(p) {
 			t.Warnings = append(t.Warnings, f.Message)
 		}
 		t.Traffic = &api.BackupTraffic{
@@ -60,7 +52,7 @@ func (rp *Reporter) known(onlyOwned bool) api.BackupStatus {
 		out.Targets = append(out.Targets, t)
 	}
 	for _, s := range rp.subjects() {
-		if r := rp.recordOf(&s); s.InUse && (s.Owner == rp.Here || !onlyOwned) && (s.policy.exists() || r.TargetID != "") {
+		if r := rp.recordOf(&s); s.InUse() && (s.Owner == rp.Here || !onlyOwned) && (s.policy.exists() || r.TargetID != "") {
 			out.Subjects = append(out.Subjects, rp.describeSubject(&s, &r))
 		}
 	}
@@ -82,6 +74,7 @@ func compareRestores(a, b api.LiveRestore) int { return strings.Compare(a.Volume
 
 func (rp *Reporter) describeSubject(s *subject, r *record) api.BackupSubject {
 	out := api.BackupSubject{BackupPolicy: s.policy.describe(s.Name, s.target), Kind: api.BackupKind(s.kind()), State: api.BackupUnknown, LastDrill: rp.lastDrill(s)}
+	out.From = rp.originOf(s)
 	if len(r.Anchors) > 0 {
 		out.NewestAt = new(timeOf(r.newest().Backup.AtMs))
 	}

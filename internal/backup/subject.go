@@ -11,17 +11,16 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
-	"scstore/internal/compute/blueprint"
-	"scstore/internal/storage/history"
-	"scstore/internal/storage/history/rules"
+	"scstore/internal/backup/blueprint"
+	"scstore/internal/control/family"
 )
 
 // subject is a VM, a volume or the settings, together with one target. The settings are a family without volumes.
 type subject struct {
-	history.Family
+	family.Family
 	target string
-	place  *place // nil if the target is gone
-	policy policy // zero: it has backups only on request
+	place  *place       // nil if the target is gone
+	policy targetPolicy // zero: it has backups only on request
 }
 
 // jobKey identifies a subject.
@@ -42,7 +41,7 @@ func (s *subject) kind() archive.Kind {
 	switch {
 	case len(s.IDs) == 0:
 		return archive.KindSettings
-	case s.IsVM:
+	case s.IsVM():
 		return archive.KindVM
 	}
 	return archive.KindVolume
@@ -58,8 +57,8 @@ func (s *subject) title() string {
 
 // settingsFamily returns the family that stands for the settings. A witness may have no way to a target, so if one leads,
 // the first other host that answers takes its part.
-func (st *state) settingsFamily() history.Family {
-	f := history.Family{Group: meta.GroupNamespace, Name: api.SettingsName, InUse: true}
+func (st *state) settingsFamily() family.Family {
+	f := family.Family{Group: meta.GroupNamespace, Name: api.SettingsName}
 	leader, ok := st.Log.Leader(meta.GroupNamespace)
 	for _, h := range st.storingHosts() {
 		if ok && (h.Disk == leader || f.Owner == "" && h.Answers()) {
@@ -69,8 +68,8 @@ func (st *state) settingsFamily() history.Family {
 	return f
 }
 
-func (st *state) subjectOf(f history.Family, target string) subject {
-	return subject{f, target, st.targets.all()[target], st.policyTable().resolve(&f)[target]}
+func (st *state) subjectOf(f family.Family, target string) subject {
+	return subject{f, target, st.targets.all()[target], resolve(st.policies.Tree(), &f)[target]}
 }
 
 // subjectAt returns a subject as it is now. It returns false if its volume is gone, or has become a further disk of a VM.
@@ -78,7 +77,7 @@ func (st *state) subjectAt(key jobKey) (subject, bool) {
 	if key.first.IsZero() {
 		return st.subjectOf(st.settingsFamily(), key.target), true
 	}
-	f, ok := st.Families.Of(key.first, key.group)
+	f, ok := st.families.Of(family.Key{ID: key.first, Group: key.group})
 	if !ok || f.IDs[0] != key.first {
 		return subject{}, false
 	}
@@ -86,23 +85,23 @@ func (st *state) subjectAt(key jobKey) (subject, bool) {
 }
 
 // concernedFamilies returns those that may have a policy or a record.
-func (st *state) concernedFamilies() []history.Family {
-	return append(st.Families.With(st.policyTable().concerned), st.settingsFamily())
+func (st *state) concernedFamilies() []family.Family {
+	return append(st.families.With(st.policies.Tree().Candidates(withMarks)), st.settingsFamily())
 }
 
 // subjects returns everything that has a policy or a record.
 func (st *state) subjects() []subject { return st.subjectsOf(st.concernedFamilies()...) }
 
 // subjectsOf returns those of some families.
-func (st *state) subjectsOf(families ...history.Family) (list []subject) {
+func (st *state) subjectsOf(families ...family.Family) (list []subject) {
 	for _, f := range families {
 		list = st.appendSubjects(list, f)
 	}
 	return list
 }
 
-func (st *state) appendSubjects(list []subject, f history.Family) []subject {
-	places, policies := st.targets.all(), st.policyTable().resolve(&f)
+func (st *state) appendSubjects(list []subject, f family.Family) []subject {
+	places, policies := st.targets.all(), resolve(st.policies.Tree(), &f)
 	targets := slices.Collect(maps.Keys(policies))
 	st.view(f.Group, func(s *meta.State) {
 		for _, id := range f.IDs {
@@ -149,7 +148,7 @@ func (d *description) fingerprint() string {
 
 // describe reads the description of a subject. Errors: ErrBusy if its disks are no longer those of s.
 func (st *state) describe(s *subject) (d description, err error) {
-	d.Label = archive.Label{Kind: s.kind(), Name: s.Name, Project: st.Families.ProjectID(s.Name), Cluster: st.clusterID()}
+	d.Label = archive.Label{Kind: s.kind(), Name: s.Name, Project: st.families.ProjectID(s.Name), Cluster: st.clusterID()}
 	if len(s.IDs) == 0 {
 		st.view(meta.GroupNamespace, func(names *meta.State) { d.Definition = definitionOfSettings(names) })
 		return d, nil
@@ -170,9 +169,9 @@ func (st *state) describe(s *subject) (d description, err error) {
 			d.Definition.Policies = append(d.Definition.Policies, encodeFields(names, id, meta.TagBackup)...)
 		}
 	})
-	if !s.IsVM {
+	if !s.IsVM() {
 		return d, nil
-	} else if !slices.Equal(rules.MachineOf(&vm.VM).Volumes(), s.IDs) {
+	} else if !slices.Equal(family.VolumesOf(&vm.VM), s.IDs) {
 		return d, fmt.Errorf("its disks are being changed: %w", scstore.ErrBusy)
 	}
 	err = st.describeVM(&vm.VM, &d.Definition)

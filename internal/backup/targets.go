@@ -22,6 +22,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/base/userinput"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -178,17 +179,18 @@ func (ts *Targets) checkUnused(name string) error {
 // change replaces the list of targets, and tests the named one at all hosts. edit gets its index, or -1.
 func (ts *Targets) change(ctx context.Context, name string, edit func([]targetRecord, int) ([]targetRecord, error)) (out api.BackupTarget, err error) {
 	ctx = retry.Ensure(ctx)
-	if err := ts.Families.CatchUp(ctx); err != nil {
+	if err := control.CatchUp(ctx, ts.Log); err != nil {
 		return out, err
 	}
-	list, version := entry[[]targetRecord](ts.state, targetsKey)
+	list, version, err := readEntry[[]targetRecord](ts.state, targetsKey)
+	if err != nil {
+		return out, err
+	}
 	if list, err = edit(list, slices.IndexFunc(list, func(t targetRecord) bool { return t.Name == name })); err != nil {
 		return out, err
 	}
-	for _, g := range append(cluster.VolumeGroupIDs(), meta.GroupNamespace) {
-		if _, err := ts.Log.Raise(ctx, g, meta.LevelHistory); err != nil {
-			return out, err
-		}
+	if err := control.RaiseAll(ctx, ts.Log, meta.LevelHistory); err != nil {
+		return out, err
 	}
 	if err := putEntry(ctx, ts.state, targetsKey, version, &list); err != nil {
 		return out, err
@@ -231,8 +233,8 @@ func (st *state) storingHosts() []cluster.HostStatus {
 func (st *state) client(ctx context.Context, host meta.HostID) (*api.Client, error) {
 	if host == "" {
 		return nil, fmt.Errorf("it has no owner now: %w", scstore.ErrBusy)
-	} else if st.Hosts().Silent()[host] {
+	} else if st.Hosts.Silent()[host] {
 		return nil, fmt.Errorf("host %s does not answer: %w", st.Log.HostName(host), scstore.ErrUnreachable)
 	}
-	return st.Hosts().Client(ctx, host)
+	return st.Hosts.Client(ctx, host)
 }

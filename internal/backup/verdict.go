@@ -5,10 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
+	"scstore/internal/control/problem"
 )
 
 // verdictKey, with the id of a target, is the entry of the annex that has its verdict.
@@ -93,25 +95,21 @@ func (st *state) suspect(ctx context.Context, p *place, m *archive.Manifest, obj
 	})
 }
 
-// findingsAt returns the problems that verifications have found at a target.
-func (st *state) findingsAt(p *place) (list []api.Finding) {
+// problemsAt returns the problems that verifications have found at a target.
+func (st *state) problemsAt(p *place) (list []problem.Problem) {
 	v := st.verdictOn(&p.targetRecord)
 	if v.Failure != "" && p.verifyEveryMs() > 0 {
-		list = append(list, api.Finding{
-			Severity: api.SeverityWarning, Subject: api.SettingsName, Message: fmt.Sprintf("the scheduled verification of target %s has failed %s", p.Name, v.Failure),
-			Hint: "test the target with scstore backup target set NAME; the verification is repeated automatically",
-		})
+		failed := problem.VerificationFailed.Of(api.SettingsName, problem.Values{"target": p.Name, "reason": v.Failure})
+		failed.Key = p.Name
+		list = append(list, failed)
 	}
 	for _, d := range v.Damage {
-		list = append(list, api.Finding{
-			Severity: api.SeverityWarning, Subject: cmp.Or(d.Name, api.SettingsName), Message: d.sentence(p),
-			Hint: "find all damage with scstore backup verify NAME; then put the objects back and verify again, or delete those backups with scstore backup rm",
+		damaged := problem.BackupsDamaged.Of(cmp.Or(d.Name, api.SettingsName), problem.Values{
+			"count": strconv.Itoa(d.Backups), "volume": cmp.Or(d.Name, "an unknown volume"), "target": p.Name,
+			"id": d.Newest.ShortID(), "time": timeOf(d.Newest.AtMs).Format(time.RFC3339),
 		})
+		damaged.Key = fmt.Sprint(p.Name, "/", d.Newest.Series)
+		list = append(list, damaged)
 	}
 	return list
-}
-
-func (d damagedShelf) sentence(p *place) string {
-	return fmt.Sprintf("%d of the backups of %s at target %s are damaged; the last of them is %s of %s",
-		d.Backups, cmp.Or(d.Name, "an unknown volume"), p.Name, d.Newest.ShortID(), timeOf(d.Newest.AtMs).Format(time.RFC3339))
 }

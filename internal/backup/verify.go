@@ -125,7 +125,7 @@ func (v *verification) recorded(err error) bool {
 func (v *verification) withUnlisted(ctx context.Context, shelves []archive.Shelf, inScope func(name string) bool) ([]archive.Shelf, error) {
 	var known []archive.Backup
 	for _, r := range slices.SortedFunc(maps.Values(v.records), func(a, b *recorded) int { return cmp.Compare(a.Name, b.Name) }) {
-		if !r.InUse || len(r.Anchors) == 0 || !inScope(r.Name) {
+		if !r.InUse() || len(r.Anchors) == 0 || !inScope(r.Name) {
 			continue
 		}
 		if lost, err := v.lostNewest(ctx, r, shelves); err != nil {
@@ -182,15 +182,13 @@ func (v *verification) checkShelf(ctx context.Context, s *archive.Shelf) error {
 	return err
 }
 
-// note enters the result for a shelf in the verdict, and ends its alert if it is sound again.
+// note enters the result for a shelf in the verdict, where all hosts see it as a problem.
 func (v *verification) note(ctx context.Context, found damagedShelf) {
 	i := slices.IndexFunc(v.before.Damage, func(d damagedShelf) bool { return d.has(found.Newest) })
 	if i < 0 && found.Backups == 0 {
 		return
 	}
-	if v.recorded(v.changeVerdict(ctx, v.place, func(now *verdict) { now.note(found) })) && found.Backups == 0 {
-		v.alert(ctx, v.before.Damage[i].Name, "no longer: "+v.before.Damage[i].sentence(v.place), "ended")
-	}
+	v.recorded(v.changeVerdict(ctx, v.place, func(now *verdict) { now.note(found) }))
 }
 
 // rebuildLedger makes a new ledger from what the target lists and the key opens.
@@ -228,9 +226,6 @@ func (v *verification) report(ctx context.Context, name string, backups []archiv
 				v.out.Damage[i].LastAt = timeOf(b.AtMs)
 			}
 		}
-	}
-	if !v.scheduled || !v.before.doubts(found.Newest) {
-		v.alert(ctx, name, found.sentence(v.place), "begun")
 	}
 	return found
 }

@@ -35,6 +35,9 @@ func (h *Host) readLoad(ctx context.Context) map[charts.ID]charts.Reading {
 	}
 	own.UsedBytes, own.AvailableBytes, own.Lag = new(h.blocks.Stats().LiveBytes), new(max(h.blocks.Room(), 0)), h.replicas.Lag(inUse)
 	all := map[charts.ID]charts.Reading{{}: own}
+	if h.machines == nil {
+		return all
+	}
 	for _, vm := range h.Samples(ctx) {
 		all[vm.ID] = charts.Reading{
 			CPU: vm.CPU, MemoryBytes: &vm.MemoryBytes, ReadBytes: vm.ReadBytes, WrittenBytes: vm.WrittenBytes, Requests: vm.Requests, Waited: vm.Waited,

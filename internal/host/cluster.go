@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"time"
 
 	"scstore/consensus"
@@ -12,12 +11,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/peers"
-	"scstore/internal/compute/lifecycle"
-	"scstore/internal/compute/placement"
-	"scstore/internal/network"
 	"scstore/internal/storage/catalog"
-	"scstore/internal/storage/folder"
-	"scstore/internal/storage/replica"
 	"scstore/propagate/quicnet"
 )
 
@@ -41,34 +35,24 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 	h.cluster, h.names = log, catalog.New(log, h.log)
 	h.journal.NameWith(cluster.LogNames{Cluster: log}.Of)
 	h.log.Info("the host starts", "host", log.Disk(), "version", h.o.Version, "after_unclean_stop", h.folder.Used() && !h.folder.ClosedWell(h.blocks))
-	h.networks = h.openNetworks()
-	h.Outside = network.NewOutside(h.networks)
-	h.parts = append(h.parts, part{close: log.Close}, part{close: h.networks.Close}, part{close: h.closeVolumes}) // volumes close first, because they still need the network
+	// The volumes close first, because they still need the network.
+	h.parts = append(h.parts, part{close: log.Close}, part{close: h.closeNetworks}, part{close: h.closeVolumes})
 	if err := h.openEvents(); err != nil {
 		return err
 	}
-	h.openHistory()
-	h.placer = &placement.Placer{Log: log, Measure: h.measure, Offers: h.offers}
-	h.openBackups()
-	h.replicas, err = replica.Open(ctx, replica.Options{
-		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Dir: filepath.Join(h.o.Dir, folder.Replicas), FilesEqual: h.folder.ClosedWell(h.blocks), Groups: cluster.VolumeGroupIDs(),
-		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Audience: audience{h},
-		Holders: append(h.past.Holders(), h.backups.Holder()), Backups: h.backups.Sources, Projects: &projects{view: log.View}, TraceDir: filepath.Join(h.o.Dir, folder.Traces),
-		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
-		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
-	})
-	if err != nil {
+	if err := h.openServices(ctx); err != nil {
 		return err
 	}
-	h.openServices()
 	if h.folder.Used() { // before anybody writes what an older copy of the segments lacks
 		if err := h.folder.Opened(h.blocks.Stats().Incarnation); err != nil {
 			return err
 		}
 	}
 	log.Net().Handle(quicnet.KindAPI, h.peers.Handle)
-	peers.AnswerOlder(log.Net(), h, h.Hypervisor.Console, h.log)
-	log.Net().Handle(quicnet.KindMemory, h.Receive)
+	if h.machines != nil {
+		peers.AnswerOlder(log.Net(), h, h.Hypervisor.Console, h.log)
+		log.Net().Handle(quicnet.KindMemory, h.Receive)
+	}
 	if err := log.Start(ctx); err != nil {
 		return err
 	}
@@ -84,15 +68,13 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 		h.Cleaner.Serve(ctx, func() { h.lost.See(log.Status().Groups, time.Now()) })
 	})
 	h.background(h.names.Serve)
-	h.background(h.enforcer.Serve)
+	h.loop.Add(h.enforcer.Task())
+	h.background(h.loop.Run)
 	h.background(h.Cleaner.DropContent)
 	h.background(h.networks.Serve)
+	h.serveCompute()
 	if !h.o.Setup {
-		h.background(h.machines.Serve)
-		h.background(h.Autostart)
-		h.background(h.CompletePlacements)
 		h.background(h.rescue)
-		h.background(h.steward.Serve)
 	}
 	return nil
 }
@@ -120,6 +102,9 @@ func (h *Host) closeVolumes() error {
 	var early error
 	if h.life != nil {
 		early = h.endTasks()
+		h.backups.Close()
+	}
+	if h.life != nil && h.machines != nil {
 		if err := h.Hypervisor.Close(); err != nil {
 			h.log.Warn("cannot detach from the virtual machines", "err", err)
 		}

@@ -5,7 +5,7 @@
 // Start with Open in host.go. The files:
 //
 //	host, options, cluster, events     the order of the start and of the stop
-//	services, adapt                    the connections between the services
+//	services, storage, compute, adapt  the services in their order, and the connections between them
 //	listen, secure, owncert, exports   the sockets, and who is admitted there
 //
 // Every host belongs to a cluster. A single host is the only voter of each group and opens
@@ -19,4 +19,6 @@
 //	   network, then closes the stores. Nothing is used after it is closed.
 //	I3 On a nearly full disk, uses that need space stop before those that free it: first guests'
 //	   writes and copies, then commands that create, then commands that remove, last the log.
+//	I4 A service is opened after those that it calls. The exceptions are attached by name before anything runs, or make the
+//	   API's calls as a client would: the placer, the scheduler, drills and scheduled snapshots.
 package host

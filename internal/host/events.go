@@ -10,6 +10,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/audit"
+	"scstore/internal/cluster/ids"
+	"scstore/internal/storage/volumes"
 )
 
 // eventsName is the folder with the events of the cluster.
@@ -29,13 +31,12 @@ func (h *Host) Events(ctx context.Context, which api.EventFilter, f func(api.Eve
 	return h.audit.Events(ctx, which, f)
 }
 
-// tellOfHost tells that this host has started, and then of its problems, until ctx ends.
+// tellOfHost tells that this host has started.
 func (h *Host) tellOfHost(ctx context.Context) {
 	name, site := h.cluster.Host(), string(h.cluster.Site())
 	h.audit.Tell(ctx, api.Event{
 		Kind: api.EventHost, Subject: name, Text: fmt.Sprintf("host %s of site %s has started", name, site), Fields: map[string]string{"site": site, "version": h.o.Version},
 	})
-	h.Alert(ctx, h.audit.Tell)
 }
 
 // tellOfRun tells of a VM that has ended although it should run.
@@ -51,7 +52,11 @@ func (h *Host) tellOfRun(ctx context.Context, vm meta.VM, r meta.VMReport) {
 }
 
 // audience tells what package replica decides by itself.
-type audience struct{ h *Host }
+type audience struct {
+	disks  *volumes.Disks
+	names  *ids.Resolver
+	events *audit.Store
+}
 
 // InSync is that of replica.Audience.
 func (a audience) InSync(ctx context.Context, id scstore.VolumeID, site meta.SiteID, is bool) {
@@ -64,7 +69,7 @@ func (a audience) InSync(ctx context.Context, id scstore.VolumeID, site meta.Sit
 
 // TakenOver is that of replica.Audience.
 func (a audience) TakenOver(ctx context.Context, id scstore.VolumeID, g meta.GroupID) {
-	if t := a.h.Disks.Takeover(id, g); t != nil {
+	if t := a.disks.Takeover(id, g); t != nil {
 		a.tell(ctx, id, fmt.Sprintf("was taken over by %s, because the lease of %s was over; %s", t.To, t.From, t.Loss()), map[string]string{
 			"from": t.From, "to": t.To, "lossless": strconv.FormatBool(t.Lossless), "lost_epochs": fmt.Sprint(t.LostEpochs), "lost_seconds": fmt.Sprint(t.LostSeconds),
 		})
@@ -72,6 +77,7 @@ func (a audience) TakenOver(ctx context.Context, id scstore.VolumeID, g meta.Gro
 }
 
 func (a audience) tell(ctx context.Context, id scstore.VolumeID, what string, fields map[string]string) {
-	name := a.h.NameOf(ctx, api.RecordVolume, id.String())
-	a.h.audit.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: fmt.Sprintf("volume %s %s", name, what), Fields: fields})
+	name := a.names.NameOf(ctx, api.RecordVolume, id.String())
+	text := fmt.Sprintf("volume %s %s", name, what)
+	a.events.Tell(ctx, api.Event{Kind: string(api.KindVolume), Subject: name, Text: text, Fields: fields})
 }

@@ -87,7 +87,10 @@ func (h *Host) openGuestDisk(ctx context.Context, export string) (qemu.Disk, err
 
 // offers is that of placement.Placer.
 func (h *Host) offers(ctx context.Context, host meta.HostID) (api.Offers, error) {
-	if host == h.disk() {
+	switch {
+	case host == h.disk() && h.machines == nil:
+		return api.Offers{}, nil
+	case host == h.disk():
 		return h.Offers(ctx)
 	}
 	there, err := h.Client(ctx, host)
@@ -99,7 +102,11 @@ func (h *Host) offers(ctx context.Context, host meta.HostID) (api.Offers, error)
 
 // guestFindings reports what keeps guests from running, or from their networks.
 func (h *Host) guestFindings(ctx context.Context) []api.Finding {
-	return slices.Concat(h.Findings(ctx), h.FirewallFindings(), libvirt.Doctor{Socket: h.libvirt, NBD: h.o.nbdAddr.Address}.Findings(ctx))
+	if h.machines == nil {
+		return h.FirewallFindings()
+	}
+	ofLibvirt := libvirt.Doctor{Socket: h.libvirt, NBD: h.o.nbdAddr.Address}.Findings(ctx)
+	return slices.Concat(h.Findings(ctx), h.FirewallFindings(), ofLibvirt, h.PriceFindings())
 }
 
 // shutDownGuests shuts the guests down if the machine is shutting down. When only scstore stops, they run on.

@@ -36,9 +36,13 @@ import (
 	"scstore/internal/cluster/ids"
 	"scstore/internal/cluster/members"
 	"scstore/internal/cluster/peers"
+	"scstore/internal/cluster/placement"
 	"scstore/internal/compute/dependents"
+	"scstore/internal/compute/drill"
 	"scstore/internal/compute/libvirt"
-	"scstore/internal/compute/placement"
+	"scstore/internal/compute/scheduler"
+	"scstore/internal/control"
+	"scstore/internal/control/problem"
 	"scstore/internal/network"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/folder"
@@ -66,21 +70,26 @@ type Host struct {
 	started  time.Time
 	registry *prometheus.Registry
 
-	folder   *folder.Folder
-	blocks   *block.Store
-	cluster  *cluster.Cluster // nil if the store is only checked
-	names    *catalog.Catalog
-	audit    *audit.Store // nil until it is open
-	replicas *replica.Set // nil until it is open
-	placer   *placement.Placer
-	finder   *dependents.Finder
-	steward  *protection.Steward
-	past     *history.Parts
-	backups  *backup.Parts
-	enforcer *limits.Enforcer
-	libvirt  *libvirt.Socket
-	jobList  *job.Registry
-	lost     health.Losses
+	folder    *folder.Folder
+	blocks    *block.Store
+	cluster   *cluster.Cluster // nil if the store is only checked
+	names     *catalog.Catalog
+	audit     *audit.Store // nil until it is open
+	replicas  *replica.Set // nil until it is open
+	placer    *placement.Placer
+	finder    *dependents.Finder
+	protector *protection.Parts
+	past      *history.Parts
+	backups   *backup.Parts
+	enforcer  *limits.Enforcer
+	limiter   *limits.Service
+	drills    *drill.Service // nil without compute, like machines and scheduling
+	problems  *problem.Board
+	loop      *control.Loop
+	prepared  scheduler.Prepared
+	libvirt   *libvirt.Socket
+	jobList   *job.Registry
+	lost      health.Losses
 
 	parts                    []part            // the open parts, in the order in which they were opened
 	entrances                []health.Entrance // both of them
@@ -140,6 +149,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, err
 	}
 	h := newHost(o)
+	h.prepared = told
 	if err := h.openFolder(true); err != nil {
 		return nil, disk.Explain(err)
 	}
@@ -158,13 +168,12 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	if err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
-	h.scheduling, h.condition = h.openScheduler(told), h.openHealth()
-	h.registry.MustRegister(append(h.Metrics(), h.Collector())...)
+	h.condition = h.openHealth()
+	h.registry.MustRegister(append(h.Metrics(), h.Collector(), h.problems)...)
 	h.background(h.tellOfHost)
 	h.ScrubAt(o.ScrubEvery, o.ScrubBytesPerSecond)
 	h.background(func(ctx context.Context) { h.Scrubber.Serve(ctx, h.folder.CreatedAt()) })
-	h.serveHistory()
-	h.serveBackups()
+	h.serveTasks()
 	h.serveCharts()
 	h.openServers(secure)
 	h.openPlatforms()
@@ -188,7 +197,9 @@ func (h *Host) openServers(secure *tls.Config) {
 		Unpacker: upload.New(h.o.Dir, func() int64 { free, _ := h.freeBytes(); return min(free, max(h.blocks.Room(), 0)) }),
 	})
 	h.jobs.Store(h.api)
-	h.background(h.scheduling.Serve)
+	if h.scheduling != nil {
+		h.background(h.scheduling.Serve)
+	}
 	h.parts = append(h.parts,
 		part{serve: func(context.Context) error { return h.api.Serve(h.peers) }, close: h.peers.Close},
 		part{serve: func(context.Context) error { return h.api.Serve(h.apiListener) }, close: h.closeAPI},
@@ -356,8 +367,7 @@ func (h *Host) Serve(ctx context.Context) error {
 	g.Go(func() error {
 		select {
 		case <-ctx.Done():
-			h.AwaitDeparture()
-			h.shutDownGuests()
+			h.stopCompute()
 		case <-h.cluster.Failed():
 		}
 		h.notify(daemon.SdNotifyStopping)

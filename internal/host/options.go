@@ -94,6 +94,7 @@ type Options struct {
 	openStack        api.Addr
 	access           socketAccess
 	awayAfter        time.Duration  // see protection.Options
+	withoutCompute   bool           // the host has no VMs, scheduler, drills or libvirt, and none of their calls may be made
 	hypervisor       vmm.Hypervisor // runs the virtual machines; nil: QEMU
 }
 

@@ -23,6 +23,21 @@ type libvirtCalls struct {
 // openPlatforms opens what serves the guests of other platforms. Precondition: the NBD server is among the parts, so
 // that these stop before it.
 func (h *Host) openPlatforms() {
+	tasks := []func(context.Context){h.Watcher.Watch, h.Binder.Serve}
+	if !h.o.withoutCompute {
+		tasks = append(tasks, h.openLibvirt()...)
+	}
+	for _, serve := range tasks {
+		ctx, stop := context.WithCancel(h.life)
+		h.parts = append(h.parts, part{
+			serve: func(context.Context) error { serve(ctx); return nil },
+			close: func() error { stop(); return nil },
+		})
+	}
+}
+
+// openLibvirt opens libvirt's socket and hook, and returns their work in the background.
+func (h *Host) openLibvirt() []func(context.Context) {
 	socket := &libvirt.Socket{
 		Dir: h.o.Dir, Guests: h.Guests, Logger: h.log, Serve: h.serveLibvirt,
 		Listen: func(path string) (net.Listener, error) {
@@ -36,10 +51,7 @@ func (h *Host) openPlatforms() {
 	}}
 	socket.Open()
 	inspector := &libvirt.Inspector{Socket: socket, NBD: h.o.nbdAddr.Address, Bypasses: h.Bypasses, Logger: h.log}
-	for _, serve := range []func(context.Context){h.Watcher.Watch, h.Binder.Serve, inspector.Serve, libvirt.Resumer{Guests: h.Guests, Logger: h.log}.Serve} {
-		ctx, stop := context.WithCancel(h.life)
-		h.parts = append(h.parts, part{serve: func(context.Context) error { serve(ctx); return nil }, close: func() error { stop(); return nil }})
-	}
+	return []func(context.Context){inspector.Serve, libvirt.Resumer{Guests: h.Guests, Logger: h.log}.Serve}
 }
 
 // serveLibvirt is libvirt.Socket.Serve. The NBD server ends it when the host closes.
@@ -54,8 +66,10 @@ func (h *Host) serveLibvirt(ctx context.Context, l net.Listener) {
 // NBD lists the exports with their URLs.
 func (h *Host) NBD(ctx context.Context) (api.NBD, error) {
 	n, err := h.Exports.NBD(ctx)
-	settings, _ := h.libvirt.Settings() // doctor reports a socket that is not open
-	n.Libvirt = settings.Socket
+	if h.libvirt != nil {
+		settings, _ := h.libvirt.Settings() // doctor reports a socket that is not open
+		n.Libvirt = settings.Socket
+	}
 	return n, err
 }
 

@@ -5,25 +5,12 @@ import (
 	"os"
 
 	"scstore"
-	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/storage/protection"
 )
 
 // protecting gives the embedded field of Host a name of its own.
 type protecting = protection.Calls
-
-// openProtection returns what keeps the promises of placements.
-func (h *Host) openProtection() *protection.Parts {
-	return protection.New(protection.Options{
-		Here: h.disk(), Log: h.cluster, Placer: h.placer, Flush: h.replicas.FlushToSites, Tell: h.audit.Tell, AwayAfter: h.o.awayAfter, Logger: h.log,
-		PlaceCD: func(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
-			return h.Disks.PlaceCD(ctx, image, of)
-		},
-		DataBytes:  func(id scstore.VolumeID) (int64, bool) { return h.Disks.DataBytes(id) },
-		MakeFolder: h.makeFolder,
-	})
-}
 
 // makeFolder creates the missing folders of a path that ends with a slash, and returns the last one.
 func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, error) {
@@ -32,8 +19,10 @@ func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, e
 }
 
 // Measure returns this host's measurements. It adds the program's version, and says whether the disk is full.
-func (h *Host) Measure(ctx context.Context, brief bool) (api.Measurements, error) {
-	m, err := h.scheduling.Measure(ctx, brief)
+func (h *Host) Measure(ctx context.Context, brief bool) (m api.Measurements, err error) {
+	if h.scheduling != nil {
+		m, err = h.scheduling.Measure(ctx, brief)
+	}
 	m.Full, m.RoomBytes = h.diskIsFull(), h.room(ctx)
 	m.Version = h.o.Version
 	return m, err
@@ -52,18 +41,6 @@ func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
 }
 
 func (h *Host) diskIsFull() bool { return h.cluster.Full() || h.blocks.Stats().Full }
-
-// fullFindings reports a disk that is full for the log. The free space does not show that, because the log has given
-// up its reserve by then.
-func (h *Host) fullFindings() []api.Finding {
-	if !h.cluster.Full() {
-		return nil
-	}
-	return []api.Finding{{
-		Severity: api.SeverityWarning, Subject: h.o.Dir, Message: "the disk of host " + h.cluster.Host() + " is full: the host cannot create volumes or take over from other hosts",
-		Hint: "free space on this file system, or remove volumes",
-	}}
-}
 
 // DrainHost drains a host, and adds the placements that do not hold while it is off.
 func (h *Host) DrainHost(ctx context.Context, host string, req api.DrainHost) (api.DrainReport, error) {

@@ -19,6 +19,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/control"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -59,7 +60,10 @@ func (h *Host) serverTLS(ctx context.Context) (config *tls.Config, err error) {
 	ctx, cancel := context.WithTimeout(ctx, firstCertificate)
 	defer cancel()
 	issued.keep(ctx)
-	h.background(issued.serve)
+	h.loop.Add(control.NewQueue(control.Every("certificate", renewPeriod, func(ctx context.Context) error {
+		issued.keep(ctx)
+		return nil
+	})))
 	return config, nil
 }
 
@@ -75,20 +79,6 @@ func (c *issuedCertificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) 
 		return cert, nil
 	}
 	return nil, fmt.Errorf("this host has no certificate for clients yet: %w", scstore.ErrUnreachable)
-}
-
-// serve keeps the certificate until ctx ends.
-func (c *issuedCertificate) serve(ctx context.Context) {
-	again := time.NewTicker(renewPeriod)
-	defer again.Stop()
-	for {
-		select {
-		case <-again.C:
-			c.keep(ctx)
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // keep renews the certificate at half of its life, and when the host gets other addresses. If

@@ -158,7 +158,7 @@ var harmlessCommands = map[string]string{
 	"it is a step of a command of the table":  "Disconnect Publish Acquire FitVM",
 	"it runs commands of the table":           "ApplySchedule SetPolicy SetDefault CreateSnapshots SnapshotVM",
 	"it makes something under a free name":    "CreateVolume ImportImage UploadImage Drill",
-	"it only reads, repairs or delays":        "BackUp VerifyBackups Scrub SetLimit Maintain",
+	"it only reads, repairs or delays":        "BackUp VerifyBackups Scrub SetLimit Maintain PreviewPlacement",
 	"its purpose is to end the user":          "StopVM PauseVM CancelJob RemoveUser RemoveUserToken SetRole",
 	"it is refused until nothing is left":     "Unmount SetLibvirt RemoveSite RemoveProject",
 	"it changes only backups":                 "SetBackupPolicy RemoveBackups AddBackupTarget RemoveBackupTarget SetBackupTarget TestBackupTarget",

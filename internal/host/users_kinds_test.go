@@ -13,7 +13,7 @@ import (
 	"scstore"
 	"scstore/fs/fusefs"
 	"scstore/internal/api"
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/internal/storage/files"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/replica"

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 )
 
 // datagrams is the connection with a VM that sends each frame as a datagram: QEMU with -netdev dgram.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/vmm"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 )
 
 const (

@@ -19,7 +19,7 @@
 // which is free again only when the process has ended. So a new scstore always knows whether a
 // VM still has a process, and never starts a second one.
 //
-// A guest that takes over its QEMU gets no further than this folder (package internal/compute/confine). So all that QEMU uses is
+// A guest that takes over its QEMU gets no further than this folder (package internal/base/confine). So all that QEMU uses is
 // in it: its own NBD socket, which has only its disks, and the sockets of its network cards. QEMU can add files there,
 // so this package follows no link in it.
 //

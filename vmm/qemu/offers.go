@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/vmm"
 )
 

@@ -22,7 +22,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/vmm"
 )
 

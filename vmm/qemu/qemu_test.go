@@ -15,7 +15,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/vmm"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/vmm"
 )
 

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/compute/confine"
+	"scstore/internal/base/confine"
 	"scstore/vmm"
 )
 

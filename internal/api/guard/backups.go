@@ -41,6 +41,7 @@ func (s redactor) backups(v any) (known bool) {
 	case *api.BackupTarget:
 		*v = api.BackupTarget{Name: v.Name, LockMs: v.LockMs, ReadOnly: v.ReadOnly, VerifyEveryMs: v.VerifyEveryMs, VerifiedAt: v.VerifiedAt}
 	case *api.BackupSubject:
+		v.From = s.text(v.From)
 		if v.Problem = s.text(v.Problem); v.LastDrill != nil && s.Sees(v.LastDrill.VM) {
 			s.result(v.LastDrill)
 		} else {

@@ -60,6 +60,7 @@ func (s redactor) history(v any) (known bool) {
 		keep(s, &v.Snapshots, seen)
 		v.Warnings = s.texts(v.Warnings)
 	case *api.History:
+		v.From = s.text(v.From)
 		keep(s, &v.Snapshots, seen)
 		for i := range v.Points {
 			keep(s, &v.Points[i].Disks, func(d api.VMDisk) bool { return s.Sees(d.Volume) })

@@ -57,11 +57,13 @@ func keep[T any](s redactor, list *[]T, seen func(T) bool) {
 // result removes the hidden parts of a value, and reports false if it does not know its type.
 func (s redactor) result(v any) (known bool) {
 	switch v := v.(type) {
-	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Placement, *api.Rollback,
+	case *api.Network, *api.Port, *api.NetRule, *api.UserToken, *api.Certificate, *api.Diff, *api.Rollback,
 		*api.Flatten, *api.Chart, *api.MoveReport, *api.Places, *api.Source, *api.Import, *io.ReadWriteCloser, *nbd.Export:
 		// These are only about what the caller has named.
 	case *struct{}, *api.Membership, *[]api.Project, *[]api.UserToken:
 		// The service answers with the caller's own records.
+	case *api.Placement:
+		v.From = s.text(v.From)
 	case *api.Migration:
 		v.Warnings = s.texts(v.Warnings)
 	case *api.PromoteReport:
@@ -96,6 +98,7 @@ func (s redactor) result(v any) (known bool) {
 		keep(s, &v.PartOf, s.Sees)
 	case *api.VM:
 		s.vm(v)
+		v.Warnings = s.texts(v.Warnings)
 	case *[]api.VMUsage:
 		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
 	case *api.VMRemoval:

@@ -71,10 +71,14 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 
 // leastRoles has the calls of the service by the least role that passes the guard, for the name prod/x.
 var leastRoles = map[string]string{
-	"none":             "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
-	"any reader":       "BackupStatus HistoryPolicies ListRemoved Limits Defaults Grades Safety WhatIf Decisions Policies Demand HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
-	"reader":           "ListBackups History Space Schedule Diff Get Network OpenSource Placement VM VMChart VMHistory",
-	"operator":         "SetBackupPolicy BackUp RestoreBackup VerifyBackups SetHistory Undelete Purge Drill Announce CancelAnnouncement CreateSnapshots Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM",
+	"none": "Known LogEnds Login NameOf Projects RemoveUserToken UserTokens Users",
+	"any reader": "BackupStatus HistoryPolicies ListRemoved Limits Defaults Grades Safety WhatIf Decisions Policies Demand " +
+		"HostList Addresses Cluster Events Flows List NBD Networks VMs VMUsage",
+	"reader": "ListBackups History Space Schedule Diff Get Network OpenSource Placement VM VMChart VMHistory",
+	"operator": "SetBackupPolicy BackUp RestoreBackup VerifyBackups SetHistory Undelete Purge Drill Announce CancelAnnouncement " +
+		"CreateSnapshots Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM " +
+		"RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove " +
+		"RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM PreviewPlacement",
 	"cluster reader":   "HostChart LocalUsers VolumeWriters Dependents Measure FitVM Offers Status Traffic",
 	"cluster operator": "Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
 	"cluster admin": "LibvirtHook SetLibvirt Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim Disconnect CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +

@@ -25,6 +25,8 @@ var withoutAction = map[string]string{
 	"POST /v1/fit":                        betweenHosts,
 	"POST /v1/backup/targets/{name}/test": betweenHosts,
 
+	"POST /v1/volumes/{name}/placement/preview": "it changes nothing, and the dialog of a placement shows the present one",
+
 	"PUT /v1/libvirt":                         onTheHost,
 	"POST /v1/libvirt/hook":                   onTheHost,
 	"PUT /v1/mounts/{dir}":                    onTheHost,

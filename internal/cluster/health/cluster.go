@@ -12,6 +12,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/control/problem"
 )
 
 // Losses records since when this host has seen groups without a majority. The zero value is ready.
@@ -113,7 +114,8 @@ func (h *Health) describe(written map[meta.DiskID]int) api.Cluster {
 	}
 	out := api.Cluster{
 		ID: st.Cluster.String(), Site: string(st.Site), Host: st.Host, Disk: string(st.Disk), Listen: st.Listen,
-		Problem: h.problem(st), Unusable: strings.Join(h.groupProblems(st), "; "), Sites: []api.Site{}, Hosts: []api.Peer{}, Groups: []api.Group{}, Majority: true,
+		Problem: worst(h.o.Problems.Current()), Unusable: strings.Join(messages(h.groupProblems(st)), "; "),
+		Sites: []api.Site{}, Hosts: []api.Peer{}, Groups: []api.Group{}, Majority: true,
 		Incarnation: st.Incarnation, Survives: survival(st),
 	}
 	for _, p := range st.Hosts {
@@ -135,9 +137,9 @@ func (h *Health) describe(written map[meta.DiskID]int) api.Cluster {
 }
 
 // summary describes the cluster in one line.
-func (h *Health) summary() api.ClusterSummary {
+func (h *Health) summary(problems []problem.Problem) api.ClusterSummary {
 	st := h.o.Cluster.Status()
-	out := api.ClusterSummary{Site: string(st.Site), Host: st.Host, Problem: h.problem(st)}
+	out := api.ClusterSummary{Site: string(st.Site), Host: st.Host, Problem: worst(problems)}
 	for _, p := range st.Hosts {
 		if p.State != meta.HostRemoved {
 			out.HostsKnown++
@@ -147,64 +149,6 @@ func (h *Health) summary() api.ClusterSummary {
 		}
 	}
 	return out
-}
-
-// problem describes the worst problem in one sentence; empty if there is none.
-func (h *Health) problem(st cluster.Status) string {
-	list := slices.Concat(strayedProblems(st), h.groupProblems(st), h.doubtProblems(), hostProblems(st), clockProblems(st), h.o.Volumes.Problems())
-	for _, l := range h.o.Volumes.Lacking() {
-		list = append(list, fmt.Sprintf("there is no space for the copy of %s on this host: it needs %d MiB, and %d MiB are missing", l.Volume, l.NeedsBytes>>20, (l.LacksBytes+1<<20-1)>>20))
-	}
-	worse, lesser := h.o.Shortfalls(), h.o.Store.checkSpace()
-	if h.o.Store.Blocks.Stats().Full { // until then, little space has broken no promise
-		worse, lesser = lesser, worse
-	}
-	for _, f := range slices.Concat(worse, lesser, h.o.Alerts(), h.o.Prices()) {
-		if f.Severity != api.SeverityInfo {
-			list = append(list, f.Message)
-		}
-	}
-	switch len(list) {
-	case 0:
-		return ""
-	case 1:
-		return list[0]
-	}
-	return fmt.Sprintf("%s; and %d more", list[0], len(list)-1)
-}
-
-// groupProblems lists what keeps this host from deciding. Groups lose their majorities together, so that is one problem.
-func (h *Health) groupProblems(st cluster.Status) (list []string) {
-	if err := h.o.Cluster.Failure(); err != nil {
-		list = append(list, fmt.Sprintf("this host must leave the cluster: %v", err))
-	}
-	lost := h.o.Losses.See(st.Groups, time.Now())
-	var without []time.Time
-	for _, g := range st.Groups {
-		since, none := lost[g.Group]
-		switch {
-		case g.Err != nil:
-			list = append(list, fmt.Sprintf("group %d is halted on this host: %v", g.Group, g.Err))
-		case none:
-			without = append(without, since)
-		}
-	}
-	if len(without) == 0 {
-		return list
-	}
-	text := "no majority since " + slices.MinFunc(without, time.Time.Compare).UTC().Format(time.RFC3339)
-	if len(without) < len(st.Groups) {
-		text += fmt.Sprintf(", in %d of %d groups", len(without), len(st.Groups))
-	}
-	return append(list, text)
-}
-
-// doubtProblems lists the volumes that this host does not serve.
-func (h *Health) doubtProblems() (list []string) {
-	for _, d := range h.o.Volumes.Doubts() {
-		list = append(list, fmt.Sprintf("volume %s is not served by this host: %v", d.Name, d.Err))
-	}
-	return list
 }
 
 // electionLimit is how long doctor waits for a group without a leader. An election takes 2 to 4 s.

@@ -54,7 +54,7 @@ func TestClockProblems_NameTheHostThatIsOff(t *testing.T) {
 		{[]time.Duration{time.Hour}, "the clock of host b is 1h0m0s ahead of this host's"}, // of two nobody knows which
 		{[]time.Duration{time.Hour, 2 * time.Hour}, "the clock of host b is 1h0m0s ahead of this host's; the clock of host c is 2h0m0s ahead of this host's"},
 	} {
-		if got := strings.Join(clockProblems(status(c.skews...)), "; "); got != c.want {
+		if got := strings.Join(messages(clockProblems(status(c.skews...))), "; "); got != c.want {
 			t.Errorf("%v: got %q, want %q", c.skews, got, c.want)
 		}
 	}
@@ -69,7 +69,7 @@ func TestHostProblems_NameHostsThatDoNotAnswer(t *testing.T) {
 		{Host: meta.Host{Name: "e", State: meta.HostActive}}, // nobody needed a connection
 		{Host: meta.Host{Name: "f", State: meta.HostJoining}, Reachable: true},
 	}}
-	got := strings.Join(hostProblems(st), "; ")
+	got := strings.Join(messages(hostProblems(st)), "; ")
 	want := "host b of site fra is not reachable: unreachable; host f of site  is still joining"
 	if got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -84,7 +84,7 @@ func TestSpace_WarnsByWhatTheDiskIs(t *testing.T) {
 		{1007 << 20, 1341 << 20, false}, {200 << 20, 1341 << 20, true}, {1 << 30, 1 << 40, true}, {100 << 30, 1 << 40, false},
 		{115 << 20, 560 << 20, true}, // only the reserve is left
 	} {
-		if got := lowSpace("d", c.free, 0, c.total); len(got) > 0 != c.warns {
+		if got := lowSpace("h", "d", c.free, 0, c.total); len(got) > 0 != c.warns {
 			t.Errorf("%d of %d: %v", c.free, c.total, got)
 		}
 	}
@@ -97,7 +97,7 @@ func TestLowSpace_CountsReclaimableSpaceAsFree(t *testing.T) {
 	}{
 		{120 << 20, 2000 << 20, ""}, {120 << 20, 100 << 20, "220 MiB of 4096 MiB"}, {50 << 20, 2000 << 20, "scstore gc"},
 	} {
-		got := lowSpace("d", c.free, c.reclaimable, 4<<30)
+		got := lowSpace("h", "d", c.free, c.reclaimable, 4<<30)
 		if len(got) > 0 != (c.want != "") || len(got) > 0 && !strings.Contains(got[0].Message+got[0].Hint, c.want) {
 			t.Errorf("%d free and %d reclaimable: got %v, want %q", c.free, c.reclaimable, got, c.want)
 		}
@@ -117,7 +117,7 @@ func (e electing) Status() cluster.Status {
 func TestDoctor_AnElectionIsNoLostMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for lasts, want := range map[time.Duration]bool{4 * time.Second: true, time.Minute: false} {
-			h := New(Options{Cluster: electing{until: time.Now().Add(lasts)}})
+			h := &Health{o: Options{Cluster: electing{until: time.Now().Add(lasts)}}}
 			if got := h.afterElections(t.Context()).Groups[0].Majority; got != want {
 				t.Errorf("no leader for %s: majority %v", lasts, got)
 			}

@@ -1,118 +1,191 @@
 package health
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
+	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
+	"scstore/internal/control/problem"
 	"scstore/propagate/quicnet"
 )
 
-// skewLimit is the difference between hosts' clocks beyond which it is a problem.
-const skewLimit = 2 * time.Second
+const (
+	// checkInterval is how often a host checks itself while nobody asks.
+	checkInterval = 5 * time.Second
+	// skewLimit is the difference between hosts' clocks beyond which it is a problem.
+	skewLimit = 2 * time.Second
 
-func hostProblems(st cluster.Status) (list []string) {
-	if st.Notice != "" {
-		list = append(list, st.Notice+": either one of the two hosts listens on the wrong address, or this host was a member of that cluster and has to join again")
+	// The pause between two recounts of a disk that looks full. A recount reads the whole map, so a long one is followed
+	// by a longer pause.
+	recountPause  = 30 * time.Second
+	recountFactor = 50
+)
+
+// HealthTask returns the background work that notices problems while nobody asks, so that they become events.
+func (h *Health) HealthTask() control.Runnable {
+	recountAt := time.Now().Add(checkInterval)
+	return control.NewQueue(control.Every("health", checkInterval, func(ctx context.Context) error {
+		if begun := time.Now(); begun.After(recountAt) && h.o.Store.recount(ctx) {
+			recountAt = time.Now().Add(max(recountPause, recountFactor*time.Since(begun)))
+		}
+		h.probe.Refresh()
+		return nil
+	}))
+}
+
+// check returns the problems that this package knows how to find.
+func (h *Health) check() []problem.Problem {
+	st := h.o.Cluster.Status()
+	return slices.Concat(
+		h.groupProblems(st), hostProblems(st), clockProblems(st), h.o.Store.Problems(st.Host),
+		h.copyProblems(st.Host), h.o.Volumes.Problems(), h.o.HostProblems(),
+	)
+}
+
+// groupProblems lists what keeps this host from deciding. Groups lose their majorities together, so that is one problem.
+func (h *Health) groupProblems(st cluster.Status) (list []problem.Problem) {
+	if err := h.o.Cluster.Failure(); err != nil {
+		list = append(list, problem.MustLeave.OfHost(st.Host, "cluster", problem.Values{"error": err.Error()}))
 	}
-	for _, h := range st.Hosts {
+	lost := h.o.Losses.See(st.Groups, time.Now())
+	var without []time.Time
+	for _, g := range st.Groups {
+		since, none := lost[g.Group]
 		switch {
-		case h.Here || h.Strayed || h.State == meta.HostRemoved:
+		case g.Err != nil:
+			group := fmt.Sprint(g.Group)
+			halted := problem.GroupHalted.OfHost(st.Host, "cluster", problem.Values{"group": group, "error": g.Err.Error()})
+			halted.Key = group
+			list = append(list, halted)
+		case none:
+			without = append(without, since)
+		}
+	}
+	if len(without) == 0 {
+		return list
+	}
+	values := problem.Values{"since": slices.MinFunc(without, time.Time.Compare).UTC().Format(time.RFC3339), "groups": ""}
+	if len(without) < len(st.Groups) {
+		values["groups"] = fmt.Sprintf(", in %d of %d groups", len(without), len(st.Groups))
+	}
+	return append(list, problem.NoMajority.OfHost(st.Host, "cluster", values))
+}
+
+// hostProblems lists the other hosts that are not working members, and another cluster that expects one of its members at
+// this host's address.
+func hostProblems(st cluster.Status) (list []problem.Problem) {
+	if st.Notice != "" {
+		values := problem.Values{"notice": st.Notice, "join": shell.Host().Join()}
+		list = append(list, problem.ForeignCluster.OfHost(st.Host, "cluster", values))
+	}
+	for _, h := range st.Hosts {
+		values := problem.Values{"here": st.Host, "site": string(h.Site)}
+		switch {
+		case h.Here || h.State == meta.HostRemoved:
+		case h.Strayed:
+			list = append(list, problem.HistoryDiverged.OfHost(h.Name, "host "+h.Name, values))
 		case !h.Reachable && h.LastErr != nil:
-			list = append(list, fmt.Sprintf("host %s of site %s is not reachable: %v", h.Name, h.Site, h.LastErr))
+			kind := problem.HostUnreachable
+			if quicnet.IsForeign(h.LastErr) {
+				kind = problem.HostReplaced
+			}
+			values["error"], values["join"] = h.LastErr.Error(), shell.Host().Join()
+			list = append(list, problem.AnnouncedIf(h.State == meta.HostActive, kind.OfHost(h.Name, "cluster", values))...)
 		case h.State == meta.HostJoining:
-			list = append(list, fmt.Sprintf("host %s of site %s is still joining", h.Name, h.Site))
+			list = append(list, problem.HostJoining.OfHost(h.Name, "cluster", values))
 		}
 	}
 	return list
 }
 
-// strayedProblems lists the hosts with another history, which lead to most other problems.
-func strayedProblems(st cluster.Status) (list []string) {
-	for _, h := range st.Hosts {
-		if !h.Here && h.Strayed && h.State != meta.HostRemoved {
-			list = append(list, strayed(h))
-		}
+// clockProblems lists the hosts with wrong wall clocks. If this host's clock differs from those of most others, this host's
+// is the wrong one. A wrong clock delays nothing, but certificates fail if it is far off.
+func clockProblems(st cluster.Status) (list []problem.Problem) {
+	add := func(host, whose string, ahead time.Duration, others string) {
+		values := problem.Values{"here": st.Host, "whose": whose, "difference": quicnet.Apart(ahead), "others": others}
+		list = append(list, problem.ClockWrong.OfHost(host, "clock", values))
 	}
-	return list
-}
-
-// strayed describes a host whose history differs from this host's.
-func strayed(h cluster.HostStatus) string {
-	return fmt.Sprintf("host %s of site %s has a different history than this host: a host was restored from an older copy of its folder", h.Name, h.Site)
-}
-
-// clockProblems lists the hosts with wrong wall clocks. If this host's clock differs from
-// those of most others, this host's is the wrong one.
-func clockProblems(st cluster.Status) (list []string) {
+	heard := slices.DeleteFunc(slices.Clone(st.Hosts), func(h cluster.HostStatus) bool {
+		return h.Here || h.State == meta.HostRemoved || !h.Heard
+	})
 	var skews []time.Duration
-	for _, h := range st.Hosts {
-		if !h.Here && h.State != meta.HostRemoved && h.Heard {
-			skews = append(skews, h.Skew)
-		}
+	for _, h := range heard {
+		skews = append(skews, h.Skew)
 	}
 	slices.Sort(skews)
 	own := time.Duration(0) // by how much this host's clock is ahead
 	if n := len(skews); n >= 2 && skews[n-1]-skews[0] <= skewLimit && (skews[0] > skewLimit || skews[n-1] < -skewLimit) {
 		own = -skews[n/2]
-		list = append(list, fmt.Sprintf("the clock of this host is %s those of the other hosts", quicnet.Apart(own)))
+		add(st.Host, "this host", own, "those of the other hosts")
 	}
-	for _, h := range st.Hosts {
-		if !h.Here && h.State != meta.HostRemoved && h.Heard && (h.Skew+own).Abs() > skewLimit {
-			list = append(list, fmt.Sprintf("the clock of host %s is %s this host's", h.Name, quicnet.Apart(h.Skew)))
+	for _, h := range heard {
+		if (h.Skew + own).Abs() > skewLimit {
+			add(h.Name, "host "+h.Name, h.Skew, "this host's")
 		}
 	}
 	return list
 }
 
-// checkPasts lists the hosts whose history differs from this host's.
-func checkPasts(st cluster.Status) (findings []api.Finding) {
-	for _, h := range st.Hosts {
-		if h.Strayed && !h.Here && h.State != meta.HostRemoved {
-			findings = append(findings, api.Finding{
-				Severity: api.SeverityError, Subject: "host " + h.Name, Message: strayed(h),
-				Hint: "the host that disagrees with the majority stops with exit code 11; follow the instructions in its log",
-			})
+// copyProblems lists the volumes that this host does not serve, and the copies for which it has no space.
+func (h *Health) copyProblems(here string) (list []problem.Problem) {
+	for _, d := range h.o.Volumes.Doubts() {
+		values := problem.Values{"here": here, "error": d.Err.Error(), "remedy": ""}
+		if hint, ok := errors.AsType[*scstore.HintError](d.Err); ok {
+			values["remedy"] = hint.Hint
 		}
+		p := problem.VolumeInDoubt.Of(d.Name, values)
+		p.VolumeID = d.ID.String()
+		if d.Name != p.VolumeID {
+			p.Volume = d.Name
+		}
+		list = append(list, p)
 	}
-	return findings
+	for _, l := range h.o.Volumes.Lacking() {
+		values := problem.Values{"here": here, "needed": wholeMiB(l.NeedsBytes), "missing": wholeMiB(l.LacksBytes + 1<<20 - 1)}
+		list = append(list, problem.CopyLacksSpace.Of(l.Volume, values))
+	}
+	return list
 }
 
-// checkClocks warns of wrong wall clocks. They delay nothing, but certificates fail if a
-// clock is far off.
-func checkClocks(st cluster.Status) (findings []api.Finding) {
-	for _, problem := range clockProblems(st) {
-		findings = append(findings, api.Finding{
-			Severity: api.SeverityWarning, Subject: "clock", Message: problem,
-			Hint: "synchronize the clocks of all hosts with NTP; hosts whose clocks are far apart refuse each other's certificates",
-		})
+func wholeMiB(bytes int64) string { return strconv.FormatInt(bytes>>20, 10) }
+
+// messages returns the text of each problem.
+func messages(problems []problem.Problem) (list []string) {
+	for _, p := range problems {
+		list = append(list, p.Message)
 	}
-	return findings
+	return list
 }
 
-// checkHosts warns of hosts that do not respond, of hosts of another cluster that answer at a
-// member's address, and of another cluster that expects one of its members at this host's
-// address.
-func checkHosts(st cluster.Status) (findings []api.Finding) {
-	add := func(message, hint string) {
-		findings = append(findings, api.Finding{Severity: api.SeverityWarning, Subject: "cluster", Message: message, Hint: hint})
+// worst describes the first problem in one sentence; empty if there is none.
+func worst(problems []problem.Problem) string {
+	switch len(problems) {
+	case 0:
+		return ""
+	case 1:
+		return problems[0].Message
 	}
-	if st.Notice != "" {
-		add(st.Notice, "if this host was a member of that cluster, stop it, empty its folder and join again with "+shell.Host().Join()+"; otherwise listen on another port")
-	}
-	for _, h := range st.Hosts {
-		if h.Here || h.State == meta.HostRemoved || h.Reachable || h.LastErr == nil {
-			continue
+	return fmt.Sprintf("%s; and %d more", problems[0].Message, len(problems)-1)
+}
+
+// maxHints keeps a status on one screen.
+const maxHints = 3
+
+// firstHints returns the remedies of the first problems, each one once.
+func firstHints(findings []api.Finding) (hints []string) {
+	for _, f := range findings {
+		if f.Hint != "" && len(hints) < maxHints && !slices.Contains(hints, f.Hint) {
+			hints = append(hints, f.Hint)
 		}
-		hint := "start it; if the host is permanently lost, remove it: scstore host remove " + h.Name
-		if quicnet.IsForeign(h.LastErr) {
-			hint = fmt.Sprintf("if its folder was lost, remove the host (scstore host remove %s), empty its new folder and join again with %s", h.Name, shell.Host().Join())
-		}
-		add(fmt.Sprintf("host %s of site %s is not reachable: %v", h.Name, h.Site, h.LastErr), hint)
 	}
-	return findings
+	return hints
 }

@@ -14,6 +14,7 @@ import (
 	"scstore/fs/block"
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
+	"scstore/internal/control/problem"
 )
 
 // Limits for warnings of little space.
@@ -50,7 +51,7 @@ func (s Store) Names(all []Volume) map[scstore.VolumeID]string {
 	return names
 }
 
-// Examine verifies all stored blocks and checks names and space. It asks for the volumes when it has read
+// Examine verifies all stored blocks and checks the names. It asks for the volumes when it has read
 // the blocks. progress is in bytes.
 func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), progress func(done, total int64)) (api.Report, error) {
 	verified, err := s.Blocks.Verify(ctx, progress)
@@ -69,20 +70,21 @@ func (s Store) Examine(ctx context.Context, volumes func() ([]Volume, error), pr
 		})
 	}
 	s.recount(ctx)
-	report.Findings = slices.Concat(report.Findings, s.checkSpace(), CheckFileSystem(s.Dir))
-	if poisoned := s.Blocks.Stats().Poisoned; poisoned != nil {
-		report.Findings = append(report.Findings, api.Finding{
-			Severity: api.SeverityError, Subject: s.Segments, Message: "the disk failed, and all writes are refused: " + poisoned.Error(),
-			Hint: "check the disk and restart scstore, which replays all data on the disk",
-		})
-	}
+	report.Findings = append(report.Findings, CheckFileSystem(s.Dir)...)
 	return report, nil
 }
 
-// checkSpace warns before the disk is full. Reclaimable space counts as free, because guests get it.
-func (s Store) checkSpace() []api.Finding {
+// Problems returns those of the disk of a host.
+func (s Store) Problems(host string) []problem.Problem {
 	st := s.Blocks.Stats()
-	return lowSpace(s.Dir, int64(st.FreeBytes), st.ReusableBytes, int64(st.TotalBytes))
+	list := lowSpace(host, s.Dir, int64(st.FreeBytes), st.ReusableBytes, int64(st.TotalBytes))
+	for i := range list {
+		list[i].Mild = !st.Full // until then, little space has broken no promise
+	}
+	if st.Poisoned != nil {
+		list = append(list, problem.DiskFailed.OfHost(host, s.Segments, problem.Values{"error": st.Poisoned.Error()}))
+	}
+	return list
 }
 
 // recount makes the store's figure of reclaimable space exact if the disk looks fuller than any warning or alert
@@ -96,7 +98,8 @@ func (s Store) recount(ctx context.Context) bool {
 	return true
 }
 
-func lowSpace(dir string, free, reclaimable, total int64) []api.Finding {
+// lowSpace warns before the disk is full. Reclaimable space counts as free, because guests get it.
+func lowSpace(host, dir string, free, reclaimable, total int64) []problem.Problem {
 	hint := "guest writes fail when the disk is full: check the usage with scstore df, then remove volumes or snapshots, or enlarge the file system"
 	switch enough := max(min(lowSpaceBytes, total/100*lowSpaceShare), total/100*lowSpacePercent); {
 	case free+reclaimable < max(enough, leastBytes):
@@ -106,10 +109,8 @@ func lowSpace(dir string, free, reclaimable, total int64) []api.Finding {
 	default:
 		return nil
 	}
-	return []api.Finding{{
-		Severity: api.SeverityWarning, Subject: dir, Message: fmt.Sprintf("little space: %d MiB of %d MiB are free", free>>20, total>>20),
-		Hint: hint,
-	}}
+	values := problem.Values{"free": wholeMiB(free), "total": wholeMiB(total), "remedy": hint}
+	return []problem.Problem{problem.LittleSpace.OfHost(host, dir, values)}
 }
 
 // checkNames finds records without data, and the reverse.

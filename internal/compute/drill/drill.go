@@ -37,6 +37,7 @@ import (
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/peers"
+	"scstore/internal/control"
 	"scstore/internal/network"
 	"scstore/internal/storage/history"
 )
@@ -62,7 +63,7 @@ type Host interface {
 // Options are the options of New.
 type Options struct {
 	Here     meta.HostID
-	Log      history.Membership
+	Log      control.Membership
 	Host     Host
 	Hosts    *peers.Hosts
 	Networks *network.Networks
@@ -322,21 +323,17 @@ func (s *Service) record(ctx context.Context, sub *subject) error {
 // tidyInterval is how often a host looks for the remains of a drill.
 const tidyInterval = 5 * time.Second
 
-// Serve removes what interrupted drills have left, until ctx ends.
-func (s *Service) Serve(ctx context.Context) {
-	for {
-		select {
-		case <-time.After(tidyInterval):
-		case <-ctx.Done():
-			return
-		}
+// Task returns the background work that removes what an interrupted drill has left.
+func (s *Service) Task() control.Runnable {
+	task := control.Every("remains of drills", tidyInterval, func(ctx context.Context) error {
 		select {
 		case s.turn <- struct{}{}:
-			if err := newStage(s.o).clear(retry.Ensure(ctx)); err != nil && ctx.Err() == nil {
-				s.o.Logger.Debug("the remains of a drill are not removed yet", "err", err)
-			}
-			<-s.turn
+			defer func() { <-s.turn }()
+			return newStage(s.o).clear(retry.Ensure(ctx))
 		default:
+			return nil
 		}
-	}
+	})
+	task.NeedsCurrentState = true
+	return control.NewQueue(task)
 }

@@ -12,10 +12,10 @@ import (
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
+	"scstore/internal/backup/blueprint"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/blueprint"
 	"scstore/internal/storage/history/rules"
 )
 

@@ -7,7 +7,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/compute/placement"
+	"scstore/internal/cluster/placement"
 	"scstore/vmm/schedule"
 )
 

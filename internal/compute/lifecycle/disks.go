@@ -13,8 +13,11 @@ import (
 // A guest trusts that nobody else changes its disks. So whatever changes or takes one asks the
 // VM first. Connections do not say enough: a guest whose disk is idle may have none.
 
-// ByID begins the name of an export that names a volume by its id. Names of volumes never begin so.
-const ByID = "/"
+// ByID begins the name of an export that names a volume by its id.
+const ByID = api.ExportByID
+
+// UsesDisks is vmm.UsesDisks, for the volumes.
+func (*processes) UsesDisks(vm *meta.PlacedVM) bool { return vmm.UsesDisks(vm) }
 
 // MachineOf returns the VM that has a volume.
 func (p *processes) MachineOf(disk scstore.VolumeID, g meta.GroupID) (vm meta.PlacedVM, ok bool) {

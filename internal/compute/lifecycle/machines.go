@@ -34,7 +34,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/placement"
+	"scstore/internal/cluster/placement"
 	"scstore/internal/network"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
@@ -156,21 +156,20 @@ type Networks interface {
 
 // Options are the options of New.
 type Options struct {
-	Self        core.Self // this host
-	Log         WatchedLog
-	Volumes     Volumes
-	Snapshots   Snapshots
-	History     *history.Parts
-	Trash       Trash
-	Disks       Disks
-	Replicas    Replicas
-	Placer      *placement.Placer
-	Hosts       Hosts
-	Net         Net
-	Networks    Networks
-	Hypervisor  vmm.Hypervisor
-	Reported    func(context.Context, meta.VM, meta.VMReport)          // is told what the log knows of a run now
-	MovedByHand func(ctx context.Context, name string, to meta.HostID) // is told of a move from here that the scheduler has not asked for
+	Self       core.Self // this host
+	Log        WatchedLog
+	Volumes    Volumes
+	Snapshots  Snapshots
+	History    *history.Parts
+	Trash      Trash
+	Disks      Disks
+	Replicas   Replicas
+	Placer     *placement.Placer
+	Hosts      Hosts
+	Net        Net
+	Networks   Networks
+	Hypervisor vmm.Hypervisor
+	Reported   func(context.Context, meta.VM, meta.VMReport) // is told what the log knows of a run now
 	// WaiveLimits lets the requests of a guest pass their limits until end is called. It surrounds whatever waits until
 	// the hypervisor or the guest has completed them.
 	WaiveLimits func(*meta.VM) (end func())
@@ -182,8 +181,9 @@ type Options struct {
 type Manager struct {
 	*processes
 	runner
-	history migrations
-	counts  counts
+	history     migrations
+	movedByHand func(ctx context.Context, name string, to meta.HostID)
+	counts      counts
 }
 
 // New returns the VMs of a host, whose processes stay as they are until Serve.
@@ -232,4 +232,10 @@ func (m *Manager) Findings(ctx context.Context) (list []api.Finding) {
 		})
 	}
 	return list
+}
+
+// AttachScheduler connects the scheduler, which is built on the VMs. It is told of each move from here that it has not asked
+// for. This has to be called before the Manager is used.
+func (m *Manager) AttachScheduler(movedByHand func(ctx context.Context, name string, to meta.HostID)) {
+	m.movedByHand = movedByHand
 }

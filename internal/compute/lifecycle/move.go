@@ -13,7 +13,7 @@ import (
 	"scstore/internal/api/job"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
-	"scstore/internal/compute/placement"
+	"scstore/internal/cluster/placement"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/users"
 	"scstore/vmm"
@@ -86,7 +86,7 @@ func (m *migration) run(ctx context.Context) error {
 	m.report.BegunAt, m.report.TotalMs, m.report.Steps = new(begun.UTC()), api.Milliseconds(time.Since(begun)), m.steps.end(time.Now())
 	m.history.remember(m.vm.ID, m.report, err)
 	if err == nil && !m.req.Scheduled {
-		m.MovedByHand(ctx, m.vm.Name, m.to)
+		m.movedByHand(ctx, m.vm.Name, m.to)
 	}
 	return err
 }

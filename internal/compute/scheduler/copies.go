@@ -8,8 +8,8 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/cluster/placement"
 	"scstore/internal/compute/dependents"
-	"scstore/internal/compute/placement"
 	"scstore/vmm/schedule"
 )
 

@@ -11,8 +11,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
+	"scstore/internal/cluster/placement"
 	"scstore/internal/compute/dependents"
-	"scstore/internal/compute/placement"
 	"scstore/vmm/schedule"
 )
 

@@ -11,7 +11,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/placement"
+	"scstore/internal/cluster/placement"
 	"scstore/vmm/schedule"
 )
 

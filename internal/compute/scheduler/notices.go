@@ -2,15 +2,14 @@ package scheduler
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
 
 	"scstore/consensus/meta"
-	"scstore/internal/api"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/compute/notice"
+	"scstore/internal/control/problem"
 )
 
 const (
@@ -41,26 +40,23 @@ func (s *noticeState) record(err error, now time.Time) (first bool) {
 	return first
 }
 
-// findings reports a failure that has lasted. The message stays the same, so that it is one alert.
-func (s *noticeState) findings(host string, now time.Time) []api.Finding {
+// problems reports a failure that has lasted.
+func (s *noticeState) problems(host string, now time.Time) []problem.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil || now.Sub(s.since) < noticePatience {
 		return nil
 	}
-	return []api.Finding{{
-		Severity: api.SeverityWarning, Subject: "notices",
-		Message: fmt.Sprintf("host %s cannot read its provider's termination notices, and may be shut down without warning", host),
-		Hint:    "check the host's notices setting and the metadata service: " + strings.ReplaceAll(s.err.Error(), "\n", "; "),
-	}}
+	values := problem.Values{"error": strings.ReplaceAll(s.err.Error(), "\n", "; ")}
+	return []problem.Problem{problem.NoticesUnreadable.OfHost(host, "notices", values)}
 }
 
-// NoticeFindings reports a source of notices that keeps failing.
-func (l *leaver) NoticeFindings() []api.Finding {
+// NoticeProblems reports a source of notices that keeps failing.
+func (l *leaver) NoticeProblems() []problem.Problem {
 	if l.source == nil {
 		return nil
 	}
-	return l.notices.findings(l.self().Name, time.Now())
+	return l.notices.problems(l.self().Name, time.Now())
 }
 
 // followNotices acts on each change of the provider's notice. While the provider fails, nothing changes.

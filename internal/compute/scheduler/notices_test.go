@@ -24,7 +24,7 @@ func TestNotices_AFailureThatLastsIsAFindingUntilItEnds(t *testing.T) {
 	}{{0, down, 0}, {29, down, 0}, {30, down, 1}, {31, nil, 0}, {32, down, 0}, {62, down, 1}} {
 		now := noticeTestTime.Add(c.second * time.Second)
 		s.record(c.err, now)
-		if got := s.findings("a1", now); len(got) != c.want || c.want > 0 && !strings.Contains(got[0].Hint, "503") {
+		if got := s.problems("a1", now); len(got) != c.want || c.want > 0 && !strings.Contains(got[0].Hint, "503") {
 			t.Errorf("in second %d: %+v", c.second, got)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/base/userinput"
 	"scstore/internal/cluster"
+	"scstore/internal/control/problem"
 	"scstore/vmm/schedule"
 )
 
@@ -219,22 +220,32 @@ func (p *policies) setPrices(ctx context.Context, text string) error {
 	return err
 }
 
-// PriceFindings reports a price file that is not in force, and lines about hosts and sites that do not exist.
-// Those are no error: the host may be about to join.
-func (p *policies) PriceFindings() (list []api.Finding) {
-	if p.settings.Prices == "" {
-		return nil
-	}
+// PriceProblems reports a price file that is not in force.
+func (p *policies) PriceProblems(host string) []problem.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.problem != nil {
-		e, _ := api.NewError(p.problem)
-		return []api.Finding{{Severity: api.SeverityWarning, Subject: "prices", Message: fmt.Sprintf("%s was not applied: %s", p.settings.Prices, e.Message), Hint: e.Hint}}
+	if p.settings.Prices == "" || p.problem == nil {
+		return nil
 	}
-	if unknown := p.prices().Unknown(p.recorded().Hosts); len(unknown) > 0 {
-		list = append(list, api.Finding{
-			Severity: api.SeverityInfo, Subject: "prices", Message: "the cluster has no " + strings.Join(unknown, ", no "), Hint: "compare " + p.settings.Prices + " with scstore host ls",
-		})
+	e, _ := api.NewError(p.problem)
+	values := problem.Values{"file": p.settings.Prices, "error": e.Message, "remedy": e.Hint}
+	return []problem.Problem{problem.PricesInvalid.OfHost(host, "prices", values)}
+}
+
+// PriceFindings reports the lines of the price file about hosts and sites that do not exist. Those are no error: the host
+// may be about to join.
+func (p *policies) PriceFindings() []api.Finding {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.settings.Prices == "" || p.problem != nil {
+		return nil
 	}
-	return list
+	unknown := p.prices().Unknown(p.recorded().Hosts)
+	if len(unknown) == 0 {
+		return nil
+	}
+	return []api.Finding{{
+		Severity: api.SeverityInfo, Subject: "prices", Message: "the cluster has no " + strings.Join(unknown, ", no "),
+		Hint: "compare " + p.settings.Prices + " with scstore host ls",
+	}}
 }

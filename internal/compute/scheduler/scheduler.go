@@ -35,9 +35,9 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/cluster/placement"
 	"scstore/internal/compute/dependents"
 	"scstore/internal/compute/notice"
-	"scstore/internal/compute/placement"
 	"scstore/internal/network"
 	"scstore/vmm/schedule"
 )

@@ -10,7 +10,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/placement"
+	"scstore/internal/cluster/placement"
 	"scstore/vmm/schedule"
 )
 

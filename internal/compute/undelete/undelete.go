@@ -21,9 +21,10 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/backup/blueprint"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/blueprint"
+	"scstore/internal/control"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
 )
@@ -41,7 +42,7 @@ type Volumes interface {
 
 // Service has the API's calls.
 type Service struct {
-	Log      history.Membership
+	Log      control.Membership
 	Sweeper  *history.Sweeper
 	Volumes  Volumes
 	Networks blueprint.Networks

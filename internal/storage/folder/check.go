@@ -17,6 +17,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/health"
+	"scstore/internal/control/problem"
 	"scstore/internal/storage/mount"
 	kept "scstore/internal/storage/replica/facts"
 	"scstore/internal/storage/volumes"
@@ -40,7 +41,7 @@ func (c *Check) Examine(ctx context.Context, f *Folder, blocks *block.Store, reb
 	if err != nil {
 		return api.Report{}, disk.Explain(err)
 	}
-	report.Findings = slices.Concat(c.findings, replicas, report.Findings)
+	report.Findings = slices.Concat(c.findings, replicas, report.Findings, problem.Findings(store.Problems("")))
 	if rebuilt {
 		report.Findings = append(report.Findings, api.Finding{
 			Severity: api.SeverityInfo, Subject: indexName, Message: "the index was rebuilt from the segments",

@@ -11,6 +11,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/control/family"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -28,22 +29,22 @@ type usage struct {
 }
 
 // enforceCap drops points of a family whose history exceeds its cap. It returns false if another look is needed.
-func (rec *Recorder) enforceCap(ctx context.Context, f *family, u *usage, p rules.Policy) (within bool) {
+func (rec *Recorder) enforceCap(ctx context.Context, f *family.Family, u *usage, p rules.Policy) (within bool) {
 	if !u.mu.TryLock() {
 		return false
 	}
 	defer u.mu.Unlock()
-	limit, begun := p.Cap(f.sizeBytes), time.Now()
+	limit, begun := p.Cap(f.SizeBytes), time.Now()
 	if !u.nextCount.IsZero() && u.counted+u.written.Load() <= limit {
 		return true
 	} else if begun.Before(u.nextCount) {
 		return false
 	}
 	written, counted := u.written.Load(), int64(0)
-	for _, id := range f.ids {
-		bytes, err := rec.StoredBytes(ctx, id, f.group)
+	for _, id := range f.IDs {
+		bytes, err := rec.meter.HistoryBytes(ctx, id, f.Group)
 		if err != nil {
-			rec.Logger.Debug("the history of a volume is not counted yet", "volume", f.name, "err", err)
+			rec.Logger.Debug("the history of a volume is not counted yet", "volume", f.Name, "err", err)
 			return false
 		}
 		counted += bytes
@@ -68,17 +69,17 @@ func (rec *Recorder) enforceCap(ctx context.Context, f *family, u *usage, p rule
 		}
 	}
 	if err := rec.cut(ctx, f, times, "the history is larger than its cap"); err != nil {
-		rec.Logger.Debug("a history is still larger than its cap", "volume", f.name, "err", err)
+		rec.Logger.Debug("a history is still larger than its cap", "volume", f.Name, "err", err)
 	}
 	return len(times) == 0
 }
 
 // costsOf returns the points of a family that may give way, oldest first. The newest one is not among them.
-func (rec *Recorder) costsOf(f *family, mayGo func(*meta.State, scstore.VolumeID, meta.RestorePoint) bool) (costs []rules.Cost) {
-	spared, _ := rec.status(f)
+func (rec *Recorder) costsOf(f *family.Family, mayGo func(*meta.State, scstore.VolumeID, meta.RestorePoint) bool) (costs []rules.Cost) {
+	spared := rec.spared(f)
 	index, ageMs := map[int64]int{}, map[int64]int64{}
-	rec.view(f.group, func(s *meta.State) {
-		for _, id := range f.ids {
+	rec.view(f.Group, func(s *meta.State) {
+		for _, id := range f.IDs {
 			points := s.Past().Points(id)
 			for i, p := range points[:max(len(points)-1, 0)] {
 				if slices.Contains(spared, p.AtMs) || !mayGo(s, id, p) {
@@ -97,17 +98,17 @@ func (rec *Recorder) costsOf(f *family, mayGo func(*meta.State, scstore.VolumeID
 }
 
 // cut drops points of a family for lack of space.
-func (st *state) cut(ctx context.Context, f *family, times []int64, reason string) error {
+func (st *state) cut(ctx context.Context, f *family.Family, times []int64, reason string) error {
 	var ops []meta.Op
 	for some := range slices.Chunk(times, meta.MaxRestorePoints) {
-		for _, id := range f.ids {
+		for _, id := range f.IDs {
 			ops = append(ops, meta.DropPoints{ID: id, AtMs: some, CutAtMs: wallclock.Now().UnixMilli()})
 		}
 	}
-	if err := st.drop(ctx, f.group, ops); err != nil || len(times) == 0 {
+	if err := st.drop(ctx, f.Group, ops); err != nil || len(times) == 0 {
 		return err
 	}
-	st.Logger.Info("restore points were given up", "volume", f.name, "volume_id", f.lead(), "points", len(times),
+	st.Logger.Info("restore points were given up", "volume", f.Name, "volume_id", f.Lead(), "points", len(times),
 		"oldest", time.UnixMilli(slices.Min(times)), "newest", time.UnixMilli(slices.Max(times)), "reason", reason)
 	return nil
 }

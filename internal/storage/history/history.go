@@ -1,17 +1,18 @@
 // Package history keeps the past of volumes and VMs: restore points, scheduled snapshots and the trash. Package rules
 // decides what stays, the log has the records, and package replica has the data.
 //
-//	family      the volumes that share their points, and the policy that holds for them
+//	resolve     the policy that holds for a family
 //	policies    the API's calls about policies
 //	timeline    the API's list of points, and the choice of one by its time
 //	recorder    at the owner: makes and thins the points of what was written
 //	cap         at the owner: keeps a history within its cap
-//	steward     at each host: finds work that no write announces, and problems
+//	reconcile   at each host: finds work that no write announces, and problems
+//	locks       at the owner: copies locked policies into the volumes
 //	schedule    at the owner: scheduled snapshots and drills
 //	sweeper     at a group's leader: removes what has expired
 //	holdings    at a host that is short of space: describes and drops points
 //	trashholder the same for the trash
-//	followers   families and moments for backups
+//	sealer      moments for backups
 //	label       whose a removed thing is
 //
 // Invariants:
@@ -29,29 +30,31 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/api"
-	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
-	"scstore/internal/cluster"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 )
 
-// Membership is this host's part in the cluster. *cluster.Cluster is one, and says more about the methods.
-type Membership interface {
-	cluster.Log
-	Status() cluster.Status
-	Leader(g meta.GroupID) (meta.HostID, bool)
-	HostName(meta.HostID) string
+// Replicas seals the volumes of this host. replica.Recorder is one, and says more about the methods.
+type Replicas interface {
+	Record(ctx context.Context, previous map[scstore.VolumeID]scstore.Position) (replica.Recording, error)
+	TakeWritten() map[scstore.VolumeID]meta.GroupID
+	Unsealed(id scstore.VolumeID, at scstore.Position) bool
+}
+
+// Meter counts stored data. *volumes.Meter is one.
+type Meter interface {
+	// HistoryBytes counts the data of a volume at this host that only its restore points keep.
+	HistoryBytes(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (int64, error)
 }
 
 // Commands are the calls that a schedule makes, as a user would.
@@ -64,16 +67,14 @@ type Commands interface {
 // Options are the options of New, which calls none of them.
 type Options struct {
 	Here     meta.HostID
-	Log      Membership
-	Watch    func(meta.GroupID) (*consensus.Watcher, error) // is that of *cluster.Cluster
+	Log      control.Membership
+	Watch    func(meta.GroupID) (control.Watcher, error)
 	Blocks   *block.Store
-	Replicas func() replica.Recorder // the replicas are opened later, because they need the Sweeper
+	Replicas Replicas
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
-	// StoredBytes counts the data of a volume at this host that only its restore points keep.
-	StoredBytes func(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (int64, error)
-	Tell        func(context.Context, api.Event)
-	Logger      *slog.Logger
+	Tell       func(context.Context, api.Event)
+	Logger     *slog.Logger
 }
 
 // Calls has the API's calls.
@@ -88,30 +89,28 @@ var _ api.Histories = Calls{}
 type Parts struct {
 	Calls
 	Recorder *Recorder
-	Steward  *Steward
 	Sweeper  *Sweeper
-	Families Families
+	Sealer   Sealer
 }
 
-// New returns the parts of a host.
+// New returns the parts of a host. Attach has to follow.
 func New(o Options) *Parts {
-	st, p := &state{Options: o, started: time.Now()}, &Parts{}
-	p.Recorder = &Recorder{state: st, tracks: map[scstore.VolumeID]*track{}, wanted: map[scstore.VolumeID]meta.GroupID{}, wake: make(chan struct{}, 1)}
-	p.Steward = &Steward{state: st, recorder: p.Recorder, wake: make(chan struct{}, 1)}
-	p.Sweeper = &Sweeper{state: st, recorder: p.Recorder}
-	p.Families = Families{p.Recorder}
-	p.Calls = Calls{&Policies{st, p.Steward}, &Timelines{st}}
-	return p
+	st := &state{Options: o, started: time.Now(), families: family.Finder{Log: o.Log}}
+	st.policies = policy.NewStore(policy.Log{Log: o.Log, MakeFolder: o.MakeFolder}, meta.TagHistory, decodeSetting)
+	recorder := newRecorder(st)
+	return &Parts{Calls{&Policies{st}, &Timelines{st}}, recorder, &Sweeper{state: st, recorder: recorder}, Sealer{recorder}}
 }
 
-// proposeTimeout limits a proposal in the background. The next round repeats it.
-const proposeTimeout = 10 * time.Second
+// Attach connects the meter of the volumes, which are built on these parts. It is called once, before the tasks run.
+func (p *Parts) Attach(meter Meter) { p.Recorder.meter = meter }
 
 // state is what all parts share.
 type state struct {
 	Options
-	started time.Time
-	table   atomic.Pointer[table]
+	started  time.Time
+	families family.Finder
+	policies *policy.Store[rules.Setting]
+	meter    Meter
 
 	mu    sync.Mutex // is a leaf
 	clock rules.Clock
@@ -124,48 +123,17 @@ func (st *state) now() (earlier, later time.Time) {
 	return st.clock.Read(wallclock.Now(), time.Since(st.started))
 }
 
-// view reads a group as this host has applied it. That only fails when the host ends.
-func (st *state) view(g meta.GroupID, f func(*meta.State)) { _ = st.Log.View(g, f) }
+// view reads a group as this host has applied it.
+func (st *state) view(g meta.GroupID, f func(*meta.State)) { control.View(st.Log, g, f) }
 
-func allGroups() []meta.GroupID {
-	return append([]meta.GroupID{meta.GroupNamespace}, cluster.VolumeGroupIDs()...)
-}
-
-// catchUp returns when this host has applied all decisions so far. Errors: ErrNoMajority.
-func (st *state) catchUp(ctx context.Context) error {
-	var all errgroup.Group
-	for _, g := range allGroups() {
-		all.Go(func() error { return st.Log.Read(ctx, g, func(*meta.State) {}) })
-	}
-	return all.Wait()
-}
-
-// awaitCurrent returns true once this host has caught up after its start. Until then it may see an earlier, shorter policy.
-func (st *state) awaitCurrent(ctx context.Context) bool {
-	for st.catchUp(retry.Begin(ctx, proposeTimeout, nil)) != nil {
-		if !sleep(ctx, time.Second, nil) {
-			return false
-		}
-	}
-	return true
-}
-
-// version returns a number that grows with every change of the state.
-func (st *state) version() (n uint64) {
-	for _, g := range allGroups() {
-		st.view(g, func(s *meta.State) { n += s.Applied() })
-	}
-	return n
+// ownedFamily returns the family with a key, if policies apply to it and this host owns it.
+func (st *state) ownedFamily(key family.Key) (family.Family, bool) {
+	f, ok := st.families.Of(key)
+	return f, ok && f.Key() == key && f.InUse() && f.Owner == st.Here
 }
 
 func (st *state) propose(ctx context.Context, g meta.GroupID, op meta.Op) error {
-	ctx, cancel := context.WithTimeout(retry.Ensure(ctx), proposeTimeout)
-	defer cancel()
-	result, err := st.Log.Propose(ctx, g, op)
-	if err == nil {
-		err = meta.Refusal(op, result)
-	}
-	return err
+	return control.Propose(ctx, st.Log, g, op)
 }
 
 // dropsAtOnce is how many meta.DropPoints of any length fit into one entry of the log.
@@ -179,23 +147,6 @@ func (st *state) drop(ctx context.Context, g meta.GroupID, ops []meta.Op) error 
 		}
 	}
 	return nil
-}
-
-// sleep waits for some time or for a signal, and returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-time.After(d):
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-func signal(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
 }
 
 func milliseconds(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }

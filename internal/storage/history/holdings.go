@@ -12,6 +12,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/space/plan"
@@ -37,7 +39,7 @@ type pointHolder struct{ *Sweeper }
 // heldPoint is a restore point that may be given up.
 type heldPoint struct {
 	plan.Holding
-	family *family
+	family *family.Family
 	order  int64 // within its kind
 }
 
@@ -53,8 +55,8 @@ func (ph pointHolder) Holdings(purpose plan.Purpose) (list []plan.Holding) {
 }
 
 func (ph pointHolder) points() (list []heldPoint) {
-	for _, f := range ph.families(withPast) {
-		if slices.ContainsFunc(f.ids, ph.stores) {
+	for _, f := range ph.families.With(withPast) {
+		if slices.ContainsFunc(f.IDs, ph.stores) {
 			list = append(list, ph.withPositions(&f, ph.pointsOf(&f))...)
 		}
 	}
@@ -63,13 +65,13 @@ func (ph pointHolder) points() (list []heldPoint) {
 }
 
 // pointsOf returns the points of a family that may go. Without a lock, a history only gets shorter, and has no gaps.
-func (ph pointHolder) pointsOf(f *family) (list []heldPoint) {
+func (ph pointHolder) pointsOf(f *family.Family) (list []heldPoint) {
 	here := func(s *meta.State, id scstore.VolumeID, p meta.RestorePoint) bool {
 		return slices.Contains(s.CompleteHolders(id, p.Position), ph.Here)
 	}
 	usual := ph.kindOf(f)
 	add := func(kind plan.Kind, atMs, order int64) {
-		p := heldPoint{plan.Holding{Key: plan.Key{Kind: kind, Volume: f.lead(), AtMs: atMs}}, f, order}
+		p := heldPoint{plan.Holding{Key: plan.Key{Kind: kind, Volume: f.Lead(), AtMs: atMs}}, f, order}
 		if n := len(list); n > 0 && usual != plan.LockedPoint {
 			p.After = []plan.Key{list[n-1].Key}
 			p.order = max(order, list[n-1].order) // the clock may have gone back
@@ -88,11 +90,11 @@ func (ph pointHolder) pointsOf(f *family) (list []heldPoint) {
 	}
 	var newest meta.RestorePoint
 	stored := false
-	ph.view(f.group, func(s *meta.State) {
-		newest = s.Past().Newest(f.lead())
-		stored = here(s, f.lead(), newest)
+	ph.view(f.Group, func(s *meta.State) {
+		newest = s.Past().Newest(f.Lead())
+		stored = here(s, f.Lead(), newest)
 	})
-	switch spared, _ := ph.recorder.status(f); {
+	switch spared := ph.recorder.spared(f); {
 	case !stored || slices.Contains(spared, newest.AtMs) || ph.upToDate(f):
 	case usual == plan.UndoPoint:
 		add(usual, newest.AtMs, newest.AtMs)
@@ -102,10 +104,10 @@ func (ph pointHolder) pointsOf(f *family) (list []heldPoint) {
 	return list
 }
 
-func (ph pointHolder) kindOf(f *family) plan.Kind {
+func (ph pointHolder) kindOf(f *family.Family) plan.Kind {
 	var removal meta.Removal
-	ph.view(f.group, func(s *meta.State) { removal, _ = s.Past().Removal(f.lead()) })
-	switch p := ph.policyOf(ph.policies(), f); {
+	ph.view(f.Group, func(s *meta.State) { removal, _ = s.Past().Removal(f.Lead()) })
+	switch p := ph.policyOf(ph.policies.Tree(), f); {
 	case p.LockMs > 0, DecodeLabel(removal.Details).LockedUntilMs > 0:
 		return plan.LockedPoint
 	case p.KeepMs > 0, removal.Kept:
@@ -116,13 +118,13 @@ func (ph pointHolder) kindOf(f *family) plan.Kind {
 
 // withPositions adds to some points of a family the positions that they keep. It leaves out a position that another
 // point has too, as a disk does that was not written in between.
-func (ph pointHolder) withPositions(f *family, list []heldPoint) []heldPoint {
+func (ph pointHolder) withPositions(f *family.Family, list []heldPoint) []heldPoint {
 	byTime := map[int64]*heldPoint{}
 	for i := range list {
 		byTime[list[i].AtMs] = &list[i]
 	}
-	ph.view(f.group, func(s *meta.State) {
-		for _, id := range f.ids {
+	ph.view(f.Group, func(s *meta.State) {
+		for _, id := range f.IDs {
 			points, stays := s.Past().Points(id), map[scstore.Position]bool{}
 			if drill, has := s.Past().DrillPoint(id); has {
 				stays[drill.Position] = true
@@ -142,14 +144,14 @@ func (ph pointHolder) withPositions(f *family, list []heldPoint) []heldPoint {
 
 // GiveUp is that of budget.Holder. It first catches up with the log, and spares a point that has got a policy or a lock.
 func (ph pointHolder) GiveUp(ctx context.Context, steps []plan.Step, cause string) error {
-	if err := ph.catchUp(retry.Begin(ctx, spaceTimeout, nil)); err != nil {
+	if err := control.CatchUp(retry.Begin(ctx, spaceTimeout, nil), ph.Log); err != nil {
 		return err
 	}
 	planned := map[plan.Key]plan.Kind{}
 	for _, step := range steps {
 		planned[plan.Key{Volume: step.Volume, AtMs: step.AtMs}] = step.Kind
 	}
-	times := map[*family][]int64{}
+	times := map[*family.Family][]int64{}
 	for _, p := range ph.points() {
 		if p.Kind <= planned[plan.Key{Volume: p.Volume, AtMs: p.AtMs}] {
 			times[p.family] = append(times[p.family], p.AtMs)
@@ -157,22 +159,22 @@ func (ph pointHolder) GiveUp(ctx context.Context, steps []plan.Step, cause strin
 	}
 	for f, list := range times {
 		if err := ph.cut(ctx, f, list, "this host needs the space for "+cause); err != nil {
-			return fmt.Errorf("drop restore points of %q: %w", f.name, err)
+			return fmt.Errorf("drop restore points of %q: %w", f.Name, err)
 		}
 		ph.Tell(ctx, ph.lossEvent(f, list, cause))
 	}
 	return nil
 }
 
-func (ph pointHolder) lossEvent(f *family, times []int64, cause string) api.Event {
+func (ph pointHolder) lossEvent(f *family.Family, times []int64, cause string) api.Event {
 	show := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 	oldest, newest := show(slices.Min(times)), show(slices.Max(times))
 	lost := "its restore point of " + oldest
 	if len(times) > 1 {
 		lost = fmt.Sprintf("%d restore points from %s to %s", len(times), oldest, newest)
 	}
-	e := api.Event{Kind: string(api.KindVolume), Subject: cmp.Or(f.name, f.lead().String())}
-	if f.machine != "" {
+	e := api.Event{Kind: string(api.KindVolume), Subject: cmp.Or(f.Name, f.Lead().String())}
+	if f.IsVM() {
 		e.Kind = api.EventVM
 	}
 	e.Text = fmt.Sprintf("%s %s has lost %s, to free space at host %s for %s", e.Kind, e.Subject, lost, ph.Log.HostName(ph.Here), cause)

@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -26,25 +25,19 @@ type Label struct {
 	LockedUntilMs int64  `json:"locked_until_ms,omitempty"` // nobody purges it before
 }
 
-// DecodeLabel reads the label in a JSON object, which may have other fields too. It returns zero for an empty text.
+// DecodeLabel reads the label in a JSON object, which may have other fields too. It returns zero for an empty text, which
+// is the label of a volume that was purged and stays only for its clones.
 func DecodeLabel(text string) (l Label) {
-	_ = json.Unmarshal([]byte(text), &l) // as above
+	if json.Unmarshal([]byte(text), &l) != nil {
+		return Label{}
+	}
 	return l
-}
-
-func (st *state) projectID(name string) (id string) {
-	st.view(meta.GroupNamespace, func(s *meta.State) {
-		if p, exists := s.Accounts().Project(caller.ProjectOf(name)); exists {
-			id = hex.EncodeToString(p.ID[:])
-		}
-	})
-	return id
 }
 
 // LabelFor returns the label for something that is removed now, under a policy or none.
 func (sw *Sweeper) LabelFor(name string, p rules.Policy) Label {
 	_, now := sw.now()
-	l := Label{Name: name, Project: sw.projectID(name), AtMs: now.UnixMilli(), Kept: p.KeepMs > 0 || p.Schedules()}
+	l := Label{Name: name, Project: sw.families.ProjectID(name), AtMs: now.UnixMilli(), Kept: p.KeepMs > 0 || p.Schedules()}
 	if l.UntilMs = l.AtMs + max(cmp.Or(p.KeepMs, rules.Grace.Milliseconds()), p.LockMs); p.LockMs > 0 {
 		l.Kept, l.LockedUntilMs = true, l.AtMs+p.LockMs
 	}
@@ -52,7 +45,7 @@ func (sw *Sweeper) LabelFor(name string, p rules.Policy) Label {
 }
 
 // SameProject reports whether the name in a label still belongs to the project that has removed it.
-func (sw *Sweeper) SameProject(l Label) bool { return sw.projectID(l.Name) == l.Project }
+func (sw *Sweeper) SameProject(l Label) bool { return sw.families.ProjectID(l.Name) == l.Project }
 
 // Visible reports whether the caller may know of a removed thing.
 func (sw *Sweeper) Visible(ctx context.Context, l Label) bool {

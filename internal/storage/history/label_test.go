@@ -9,11 +9,12 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
 )
 
 // otherHost is a cluster of which only the status of one other host is known.
 type otherHost struct {
-	Membership
+	control.Membership
 	status cluster.HostStatus
 }
 

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -18,6 +17,9 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/base/userinput"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/problem"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -52,96 +54,76 @@ func zoneOf(p rules.Policy) (*time.Location, error) {
 type scheduler struct {
 	*state
 	commands          Commands
-	snapshots, drills chan struct{} // have an element for each that runs
-	running           sync.WaitGroup
+	snapshots, drills *control.Queue[family.Key]
 
-	mu     sync.Mutex // is a leaf
-	chores map[choreKey]*chore
-}
-
-type choreKey struct {
-	lead  scstore.VolumeID
-	drill bool
-}
-
-// chore is the state of the snapshots of one family, or of its drills.
-type chore struct {
-	known, ended time.Time
-	runs         bool
-	failure      failure
+	mu        sync.Mutex               // is a leaf
+	firstSeen map[family.Key]time.Time // of the VMs whose policy asks for drills, and that have had none
 }
 
 func newScheduler(st *state, commands Commands) *scheduler {
-	return &scheduler{state: st, commands: commands, snapshots: make(chan struct{}, MaxSnapshotting), drills: make(chan struct{}, 1), chores: map[choreKey]*chore{}}
+	sc := &scheduler{state: st, commands: commands, firstSeen: map[family.Key]time.Time{}}
+	task := control.Task[family.Key]{FirstRetry: retryAfter, LastRetry: retryAfter, NeedsCurrentState: true}
+	task.Name, task.Reconcile, task.Workers = "scheduled snapshots", sc.reconcileSnapshots, MaxSnapshotting
+	sc.snapshots = control.NewQueue(task)
+	task.Name, task.Reconcile, task.Workers = "scheduled drills", sc.reconcileDrill, 1
+	sc.drills = control.NewQueue(task)
+	return sc
 }
 
-// with calls f with a chore, and returns its state afterwards.
-func (sc *scheduler) with(key choreKey, f func(*chore)) chore {
+func (sc *scheduler) forget(key family.Key) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	if sc.chores[key] == nil {
-		sc.chores[key] = &chore{known: time.Now()}
+	delete(sc.firstSeen, key)
+}
+
+// seenFor returns the time since the first call for a family.
+func (sc *scheduler) seenFor(key family.Key) time.Duration {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if _, seen := sc.firstSeen[key]; !seen {
+		sc.firstSeen[key] = time.Now()
 	}
-	f(sc.chores[key])
-	return *sc.chores[key]
+	return time.Since(sc.firstSeen[key])
 }
 
-func (sc *scheduler) chore(key choreKey) chore { return sc.with(key, func(*chore) {}) }
-
-// keep forgets the chores of all but some families.
-func (sc *scheduler) keep(leads map[scstore.VolumeID]bool) {
-	sc.mu.Lock()
-	defer sc.mu.Unlock()
-	maps.DeleteFunc(sc.chores, func(key choreKey, c *chore) bool { return !leads[key.lead] && !c.runs })
-}
-
-// start begins what is due for a family.
-func (sc *scheduler) start(ctx context.Context, f *family, p rules.Policy) {
-	if key := (choreKey{lead: f.lead()}); p.Schedules() && (sc.snapshotDue(f, p) || len(sc.expired(f, p)) > 0) {
-		sc.run(ctx, key, sc.snapshots, func() error { return sc.snapshot(ctx, f.lead(), f.group) })
-	} else if p.Schedules() {
-		sc.with(key, func(c *chore) { c.failure.note(nil) })
+// start begins what is due for a family, unless that is running or has just failed.
+func (sc *scheduler) start(f *family.Family, p rules.Policy) {
+	if p.Schedules() && (sc.snapshotDue(f, p) || len(sc.expired(f, p)) > 0) {
+		sc.snapshots.Ensure(f.Key())
 	}
 	if late, _ := sc.drillLateBy(f, p); late > 0 {
-		sc.run(ctx, choreKey{f.lead(), true}, sc.drills, func() error {
-			_, err := sc.commands.Drill(ctx, f.name, api.Drill{Port: p.DrillPort})
-			return err
-		})
+		sc.drills.Ensure(f.Key())
 	}
 }
 
-// run does a chore in the background as soon as there is a slot, unless it runs already or has just failed.
-func (sc *scheduler) run(ctx context.Context, key choreKey, slots chan struct{}, work func() error) {
-	sc.with(key, func(c *chore) {
-		if c.runs || c.failure.err != nil && time.Since(c.ended) < retryAfter {
-			return
-		}
-		c.runs = true
-		sc.running.Go(func() {
-			select {
-			case slots <- struct{}{}:
-			case <-ctx.Done():
-				return
-			}
-			err := work()
-			<-slots
-			sc.with(key, func(c *chore) {
-				c.runs, c.ended = false, time.Now()
-				c.failure.note(err)
-			})
-		})
-	})
+func (sc *scheduler) reconcileSnapshots(ctx context.Context, key family.Key) (result control.Result, err error) {
+	err = sc.snapshot(ctx, key)
+	if f, ok := sc.ownedFamily(key); ok && err != nil {
+		result.Problems = append(result.Problems, problem.SnapshotsFail.Of(f.Name, problem.Values{"error": err.Error()}))
+	}
+	return result, err
+}
+
+func (sc *scheduler) reconcileDrill(ctx context.Context, key family.Key) (result control.Result, err error) {
+	f, ok := sc.ownedFamily(key)
+	if !ok {
+		return result, nil
+	}
+	p := sc.policyOf(sc.policies.Tree(), &f)
+	if late, _ := sc.drillLateBy(&f, p); late > 0 {
+		_, err = sc.commands.Drill(ctx, f.Name, api.Drill{Port: p.DrillPort})
+	}
+	return result, err
 }
 
 // snapshotDue reports whether a period lacks its snapshot, and the family has changed since its last scheduled one.
-func (st *state) snapshotDue(f *family, p rules.Policy) (due bool) {
+func (st *state) snapshotDue(f *family.Family, p rules.Policy) (due bool) {
 	zone, _ := zoneOf(p) // it was checked when the policy was set
-	machine, _ := rules.DecodeMachine(f.machine)
 	heads, changed := map[scstore.VolumeID]scstore.Position{}, false
-	st.view(f.group, func(s *meta.State) {
-		due = rules.Due(s.Snapshots(f.lead()), p, wallclock.Now().In(zone))
-		for _, id := range f.ids {
-			if r, _ := s.Get(id); due && id != machine.Seed {
+	st.view(f.Group, func(s *meta.State) {
+		due = rules.Due(s.Snapshots(f.Lead()), p, wallclock.Now().In(zone))
+		for _, id := range f.IDs {
+			if r, _ := s.Get(id); due && (!f.IsVM() || id != f.VM.Seed) {
 				heads[id] = r.Head
 				changed = changed || !slices.ContainsFunc(s.Snapshots(id), func(snap meta.Snap) bool {
 					_, scheduled := rules.Scheduled(snap)
@@ -151,19 +133,19 @@ func (st *state) snapshotDue(f *family, p rules.Policy) (due bool) {
 		}
 	})
 	for id, head := range heads {
-		changed = changed || st.Replicas().Unsealed(id, head)
+		changed = changed || st.Replicas.Unsealed(id, head)
 	}
 	return due && changed
 }
 
 // decisions says which scheduled snapshots of a family stay. One on which a clone is based stays at all disks.
-func (st *state) decisions(f *family, p rules.Policy) (list []rules.Decision) {
+func (st *state) decisions(f *family.Family, p rules.Policy) (list []rules.Decision) {
 	zone, _ := zoneOf(p) // it was checked when the policy was set
 	now, _ := st.now()
-	st.view(f.group, func(s *meta.State) {
-		list = rules.Retain(s.Snapshots(f.lead()), p, now.In(zone))
+	st.view(f.Group, func(s *meta.State) {
+		list = rules.Retain(s.Snapshots(f.Lead()), p, now.In(zone))
 		for i, d := range list {
-			if !d.Stays && slices.ContainsFunc(f.ids, func(id scstore.VolumeID) bool { return len(s.Keepers(id, d.Name, s.Level())) > 0 }) {
+			if !d.Stays && slices.ContainsFunc(f.IDs, func(id scstore.VolumeID) bool { return len(s.Keepers(id, d.Name, s.Level())) > 0 }) {
 				list[i].Stays, list[i].Reasons = true, []string{"a clone is based on it"}
 			}
 		}
@@ -171,30 +153,31 @@ func (st *state) decisions(f *family, p rules.Policy) (list []rules.Decision) {
 	return list
 }
 
-func (st *state) expired(f *family, p rules.Policy) []rules.Decision {
+func (st *state) expired(f *family.Family, p rules.Policy) []rules.Decision {
 	return slices.DeleteFunc(st.decisions(f, p), func(d rules.Decision) bool { return d.Stays })
 }
 
 // snapshot takes the snapshot that is due, and removes those that have expired. The first disk loses its part last, so
 // that a later round completes an interrupted removal.
-func (sc *scheduler) snapshot(ctx context.Context, lead scstore.VolumeID, g meta.GroupID) (err error) {
+func (sc *scheduler) snapshot(ctx context.Context, key family.Key) (err error) {
 	ctx, cancel := context.WithTimeout(retry.Ensure(ctx), snapshotTimeout)
 	defer cancel()
-	if err := sc.catchUp(ctx); err != nil {
+	if err := control.CatchUp(ctx, sc.Log); err != nil {
 		return err
 	}
-	f, ok := sc.familyOf(lead, g)
-	if !ok || f.owner != sc.Here {
+	f, ok := sc.ownedFamily(key)
+	if !ok {
 		return nil
 	}
-	p := sc.policyOf(sc.policies(), &f)
+	p := sc.policyOf(sc.policies.Tree(), &f)
 	if sc.snapshotDue(&f, p) {
 		zone, _ := zoneOf(p) // it was checked when the policy was set
 		err = sc.take(ctx, &f, rules.SnapshotName(wallclock.Now().In(zone)))
 	}
 	for _, d := range sc.expired(&f, p) {
-		for _, id := range slices.Backward(f.ids) {
-			if failed := sc.propose(ctx, g, meta.DeleteSnapshot{ID: id, Name: d.Name}); failed != nil && !errors.Is(failed, scstore.ErrNotFound) {
+		for _, id := range slices.Backward(f.IDs) {
+			failed := sc.propose(ctx, f.Group, meta.DeleteSnapshot{ID: id, Name: d.Name})
+			if failed != nil && !errors.Is(failed, scstore.ErrNotFound) {
 				return errors.Join(err, fmt.Errorf("remove snapshot %s: %w", d.Name, failed))
 			}
 		}
@@ -203,60 +186,79 @@ func (sc *scheduler) snapshot(ctx context.Context, lead scstore.VolumeID, g meta
 }
 
 // take takes one snapshot. A guest whose agent does not freeze it still gets one, as after a loss of power.
-func (sc *scheduler) take(ctx context.Context, f *family, name string) error {
-	if f.machine == "" {
-		_, err := sc.commands.CreateSnapshot(ctx, f.name+"@"+name, nil)
+func (sc *scheduler) take(ctx context.Context, f *family.Family, name string) error {
+	if !f.IsVM() {
+		_, err := sc.commands.CreateSnapshot(ctx, f.Name+"@"+name, nil)
 		return err
 	}
-	_, frozen := sc.commands.SnapshotVM(ctx, f.name, api.SnapshotVM{Snapshot: name, Quiesce: true})
+	_, frozen := sc.commands.SnapshotVM(ctx, f.Name, api.SnapshotVM{Snapshot: name, Quiesce: true})
 	if frozen == nil || errors.Is(frozen, scstore.ErrBusy) {
 		return frozen
 	}
-	_, err := sc.commands.SnapshotVM(ctx, f.name, api.SnapshotVM{Snapshot: name})
+	_, err := sc.commands.SnapshotVM(ctx, f.Name, api.SnapshotVM{Snapshot: name})
 	if err == nil && !errors.Is(frozen, scstore.ErrUnreachable) { // which says that the guest has no agent
-		sc.Tell(ctx, api.Event{Kind: api.EventVM, Subject: f.name, Text: fmt.Sprintf("machine %s was not frozen for snapshot %s: %v", f.name, name, frozen)})
+		text := fmt.Sprintf("machine %s was not frozen for snapshot %s: %v", f.Name, name, frozen)
+		sc.Tell(ctx, api.Event{Kind: api.EventVM, Subject: f.Name, Text: text})
 	}
 	return err
 }
 
-// lastDrill returns the verdict of the last drill of a family's VM, or nil.
-func (st *state) lastDrill(f *family) (last *api.DrillVerdict) {
-	if f.machine != "" {
-		st.view(f.group, func(s *meta.State) { _ = json.Unmarshal([]byte(s.Past().Memo(f.lead(), meta.MemoDrill)), &last) }) // without a memo it stays nil
+// lastDrill returns the verdict of the last drill of a family's VM, or nil. One that cannot be read counts as failed.
+func (st *state) lastDrill(f *family.Family) *api.DrillVerdict {
+	memo := ""
+	st.view(f.Group, func(s *meta.State) { memo = s.Past().Memo(f.Lead(), meta.MemoDrill) })
+	if memo == "" || !f.IsVM() {
+		return nil
 	}
-	return last
+	var last api.DrillVerdict
+	if err := json.Unmarshal([]byte(memo), &last); err != nil {
+		return &api.DrillVerdict{VM: f.Name, Failure: "its result cannot be read: " + err.Error()}
+	}
+	return &last
 }
 
 // drillLateBy returns for how long a drill has been due, and after how long it is overdue.
-func (sc *scheduler) drillLateBy(f *family, p rules.Policy) (late, grace time.Duration) {
-	if p.DrillEveryMs == 0 || f.machine == "" {
+func (sc *scheduler) drillLateBy(f *family.Family, p rules.Policy) (late, grace time.Duration) {
+	if p.DrillEveryMs == 0 || !f.IsVM() {
+		sc.forget(f.Key())
 		return 0, 0
 	}
 	every, last := milliseconds(p.DrillEveryMs), sc.lastDrill(f)
-	switch grace = min(every, drillGrace); {
+	grace = min(every, drillGrace)
+	switch {
 	case last == nil, last.At.Sub(wallclock.Now()) > maxSkew:
-		return time.Since(sc.chore(choreKey{f.lead(), true}).known) - retryAfter, grace
+		return sc.seenFor(f.Key()) - retryAfter, grace
 	case !last.Passed:
 		every = grace
 	}
 	return wallclock.Now().Sub(last.At) - every, grace
 }
 
-// problems reports scheduled snapshots that fail, and drills that have failed or are overdue.
-func (sc *scheduler) problems(f *family, p rules.Policy) (list []problem) {
-	if p.Schedules() && f.owner == sc.Here {
-		if failed := sc.chore(choreKey{lead: f.lead()}).failure; failed.err != nil && time.Since(failed.since) > failingAfter {
-			list = append(list, f.problem("snapshots", "", "the scheduled snapshots of %s fail: %v", f.name, failed.err))
-		}
+// untilDrillChanges returns the time until the drill of a family becomes due or overdue; 0 if neither lies ahead.
+func (sc *scheduler) untilDrillChanges(f *family.Family, p rules.Policy) time.Duration {
+	late, grace := sc.drillLateBy(f, p)
+	switch {
+	case grace == 0 || late > grace:
+		return 0
+	case late > 0:
+		return grace - late + time.Millisecond
 	}
-	if f.machine == "" {
-		return list
+	return time.Millisecond - late
+}
+
+// drillProblems reports a drill that has failed or is overdue.
+func (sc *scheduler) drillProblems(f *family.Family, p rules.Policy) []problem.Problem {
+	if !f.IsVM() {
+		return nil
 	}
-	hint := "fix the cause, then repeat the drill: scstore vm drill " + shell.Operand(f.name)
+	values := problem.Values{"operand": shell.Operand(f.Name)}
 	if last := sc.lastDrill(f); last != nil && !last.Passed {
-		list = append(list, f.problem("drill", hint, "the last drill of %s has failed: %s", f.name, last.Failure))
-	} else if late, grace := sc.drillLateBy(f, p); late > grace {
-		list = append(list, f.problem("overdue", "see why with scstore vm drill "+shell.Operand(f.name), "the drill of %s is overdue by %s", f.name, userinput.ShowDuration(late)))
+		values["error"] = last.Failure
+		return []problem.Problem{problem.DrillFailed.Of(f.Name, values)}
 	}
-	return list
+	if late, grace := sc.drillLateBy(f, p); late > grace {
+		values["time"] = userinput.ShowDuration(late)
+		return []problem.Problem{problem.DrillOverdue.Of(f.Name, values)}
+	}
+	return nil
 }

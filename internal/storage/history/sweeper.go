@@ -12,6 +12,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -88,7 +89,7 @@ func (sw *Sweeper) purge(ctx context.Context, t trashed, reason string) error {
 
 // named reports whether a volume has a name, after all decisions so far.
 func (sw *Sweeper) named(ctx context.Context, id scstore.VolumeID) (yes bool, err error) {
-	ctx, cancel := context.WithTimeout(retry.Ensure(ctx), proposeTimeout)
+	ctx, cancel := context.WithTimeout(retry.Ensure(ctx), control.ProposeTimeout)
 	defer cancel()
 	err = sw.Log.Read(ctx, meta.GroupNamespace, func(s *meta.State) { _, yes = s.Path(id) })
 	return yes, err
@@ -109,28 +110,27 @@ func (s *suspicions) settled(id scstore.VolumeID, atMs int64) bool {
 	return time.Since(s.now[key]) >= settleTime
 }
 
-// Serve sweeps the groups that this host leads, until ctx ends. The rounds take a fixed share of one processor.
-func (sw *Sweeper) Serve(ctx context.Context) {
-	if !sw.awaitCurrent(ctx) {
-		return
+// tasks returns the sweeps of the groups that this host leads. They poll, because things expire by the wall clock, which
+// may jump, and only while the other hosts' clocks agree.
+func (sw *Sweeper) tasks() []control.Runnable {
+	sweep := func(name string, interval time.Duration, run func(context.Context, *suspicions) error) control.Runnable {
+		var seen suspicions
+		task := control.Every(name, interval, func(ctx context.Context) error {
+			if sw.clockIsAhead() {
+				return nil
+			}
+			seen = suspicions{seen.now, map[suspect]time.Time{}}
+			return run(ctx, &seen)
+		})
+		task.NeedsCurrentState = true
+		return control.NewQueue(task)
 	}
-	var inTrash, inUse suspicions
-	for pause, pointsAt := sweepInterval, time.Now(); sleep(ctx, pause, nil); {
-		begun, trash := time.Now(), sw.trash()
-		pause = min(max(sweepInterval, restFactor*time.Since(begun)), time.Minute)
-		if slices.ContainsFunc(sw.Log.Status().Hosts, func(h cluster.HostStatus) bool { return h.Heard && h.Answers() && h.Skew < -maxSkew }) {
-			continue
-		}
-		inTrash = suspicions{inTrash.now, map[suspect]time.Time{}}
-		err := sw.sweepTrash(ctx, trash, &inTrash)
-		if time.Since(pointsAt) >= settleTime {
-			inUse, pointsAt = suspicions{inUse.now, map[suspect]time.Time{}}, time.Now()
-			err = errors.Join(err, sw.sweepPoints(ctx, &inUse))
-		}
-		if err != nil && ctx.Err() == nil {
-			sw.Logger.Debug("what has expired stays until the next round", "err", err)
-		}
-	}
+	return []control.Runnable{sweep("trash", sweepInterval, sw.sweepTrash), sweep("old restore points", settleTime, sw.sweepPoints)}
+}
+
+func (sw *Sweeper) clockIsAhead() bool {
+	behind := func(h cluster.HostStatus) bool { return h.Heard && h.Answers() && h.Skew < -maxSkew }
+	return slices.ContainsFunc(sw.Log.Status().Hosts, behind)
 }
 
 func (st *state) leads(g meta.GroupID) bool {
@@ -139,10 +139,10 @@ func (st *state) leads(g meta.GroupID) bool {
 }
 
 // sweepTrash purges what has expired. It takes the mark from a volume that an interrupted command has left with a name.
-func (sw *Sweeper) sweepTrash(ctx context.Context, trash []trashed, seen *suspicions) (err error) {
+func (sw *Sweeper) sweepTrash(ctx context.Context, seen *suspicions) (err error) {
 	now, _ := sw.now()
 	newer := map[meta.GroupID]int{}
-	for _, t := range slices.Backward(trash) {
+	for _, t := range slices.Backward(sw.trash()) {
 		if !t.Kept {
 			newer[t.group]++
 		}
@@ -167,14 +167,14 @@ func (sw *Sweeper) sweepTrash(ctx context.Context, trash []trashed, seen *suspic
 // sweepPoints drops old restore points without a policy, those that an interrupted drill has left, and expired VMs.
 func (sw *Sweeper) sweepPoints(ctx context.Context, seen *suspicions) (err error) {
 	now, _ := sw.now()
-	for _, f := range sw.families(withPast) {
-		if !sw.leads(f.group) {
+	for _, f := range sw.families.With(withPast) {
+		if !sw.leads(f.Group) {
 			continue
 		}
-		unpromised := !f.inTrash && sw.policyOf(sw.policies(), &f).KeepMs == 0 && seen.settled(f.lead(), 0)
+		unpromised := !f.InTrash && sw.policyOf(sw.policies.Tree(), &f).KeepMs == 0 && seen.settled(f.Lead(), 0)
 		var ops []meta.Op
-		sw.view(f.group, func(s *meta.State) {
-			for _, id := range f.ids {
+		sw.view(f.Group, func(s *meta.State) {
+			for _, id := range f.IDs {
 				op := meta.DropPoints{ID: id}
 				for _, p := range s.Past().Points(id) {
 					if unpromised && now.Sub(time.UnixMilli(p.AtMs)) > rules.Grace {
@@ -193,10 +193,13 @@ func (sw *Sweeper) sweepPoints(ctx context.Context, seen *suspicions) (err error
 			}
 		})
 		for _, op := range ops {
-			if err = sw.catchUp(retry.Ensure(ctx)); err != nil || unpromised && sw.policyOf(sw.policies(), &f).KeepMs > 0 {
+			if err := control.CatchUp(retry.Ensure(ctx), sw.Log); err != nil {
 				return err
 			}
-			if err = sw.propose(ctx, f.group, op); err != nil {
+			if unpromised && sw.policyOf(sw.policies.Tree(), &f).KeepMs > 0 {
+				return nil
+			}
+			if err = sw.propose(ctx, f.Group, op); err != nil {
 				return err
 			}
 		}

@@ -13,6 +13,8 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -21,50 +23,6 @@ const currentTimeout = 3 * time.Second
 
 // Timelines lists restore points.
 type Timelines struct{ *state }
-
-// subject is what a name stands for: a volume, or a VM by its first disk.
-type subject struct {
-	family
-	volume scstore.VolumeID
-	isVM   bool
-}
-
-// find returns the subject with a name. of is as in api.HistoryQuery. Errors: ErrNotFound, ErrInvalid.
-func (st *state) find(name string, of api.Subject) (sub subject, err error) {
-	if of != "" && of != api.SubjectVM && of != api.SubjectVolume {
-		return sub, fmt.Errorf("kind %.40q, want volume or vm: %w", of, scstore.ErrInvalid)
-	}
-	var inode scstore.Inode
-	var named meta.VMName
-	st.view(meta.GroupNamespace, func(s *meta.State) {
-		if of != api.SubjectVM && name != "" {
-			inode, _, _ = s.Resolve(name) // it stays zero
-		}
-		if of != api.SubjectVolume {
-			named, _ = s.VMName(name)
-		}
-	})
-	g, ok := inode.Group, false
-	if sub.volume = inode.ID; named.Group != 0 {
-		st.view(named.Group, func(s *meta.State) {
-			if vm, known := s.VM(named.ID); known && (inode.Group == 0 || slices.Contains(vm.Volumes(), inode.ID)) {
-				sub.volume, sub.isVM, g = vm.Disks[0].Volume, true, named.Group
-			}
-		})
-	}
-	if g != 0 {
-		sub.family, ok = st.familyOf(sub.volume, g)
-	}
-	switch {
-	case ok:
-		return sub, nil
-	case inode.Type == scstore.FileFolder:
-		return sub, scstore.Hint(fmt.Errorf("it is a folder: %w", scstore.ErrInvalid), "name a volume or a VM; to set the policy of the folder, end its name with a slash")
-	case inode.Type == scstore.FileRegular:
-		return sub, fmt.Errorf("it is an image or an empty file, and has no history or backups of its own: %w", scstore.ErrInvalid)
-	}
-	return sub, scstore.Hint(scstore.ErrNotFound, "list the names with scstore volume ls and scstore vm ls, and removed ones with scstore trash ls")
-}
 
 // History is that of api.Histories.
 func (tl *Timelines) History(ctx context.Context, q api.HistoryQuery) (api.History, error) {
@@ -78,30 +36,32 @@ func (tl *Timelines) History(ctx context.Context, q api.HistoryQuery) (api.Histo
 func (tl *Timelines) history(ctx context.Context, q api.HistoryQuery) (out api.History, err error) {
 	soon, cancel := context.WithTimeout(retry.Look(ctx), currentTimeout)
 	defer cancel()
-	if err := tl.catchUp(soon); err != nil {
+	if err := control.CatchUp(soon, tl.Log); err != nil {
 		out.Warnings = append(out.Warnings, "this host has no majority, and may not know the newest restore points")
 	}
-	sub, err := tl.find(q.Name, q.Of)
+	sub, err := tl.families.Named(q.Name, q.Of)
 	if err != nil {
 		return out, err
 	}
-	p := tl.policyOf(tl.policies(), &sub.family)
-	out.Name, out.VM, out.Policy, out.LastDrill = q.Name, sub.isVM, describePolicy(p), tl.lastDrill(&sub.family)
+	policies := tl.policies.Tree()
+	p := tl.policyOf(policies, &sub.Family)
+	out.From = tl.originOf(policies, &sub.Family)
+	out.Name, out.VM, out.Policy, out.LastDrill = q.Name, sub.NamesAVM, describePolicy(p), tl.lastDrill(&sub.Family)
 	if p.KeepMs > 0 {
-		out.CapBytes = p.Cap(sub.sizeBytes)
+		out.CapBytes = p.Cap(sub.SizeBytes)
 	}
-	if text := tl.shortfall(&sub.family, p); text != "" {
+	if text := tl.shortfall(&sub.Family, p); text != "" {
 		out.Warnings = append(out.Warnings, "its history "+text)
 	}
 	points := tl.points(&sub)
 	if q.At == "" {
-		out.Snapshots = describeDecisions(sub.name, tl.decisions(&sub.family, p))
+		out.Snapshots = describeDecisions(sub.Name, tl.decisions(&sub.Family, p))
 	} else if points, err = tl.choose(points, q, &out); err != nil {
 		return out, err
 	}
 	out.Points = []api.RestorePoint{}
 	for _, p := range points {
-		out.Points = append(out.Points, tl.describe(p, sub.isVM && q.At != ""))
+		out.Points = append(out.Points, tl.describe(p, sub.NamesAVM && q.At != ""))
 	}
 	return out, nil
 }
@@ -115,20 +75,20 @@ type point struct {
 }
 
 // points returns the restore points of a subject that some host has. Those of a VM leave out the disks that it has lost since.
-func (tl *Timelines) points(sub *subject) (list []point) {
-	tl.view(sub.group, func(s *meta.State) {
-		all := s.Past().Points(sub.volume)
+func (tl *Timelines) points(sub *family.Match) (list []point) {
+	tl.view(sub.Group, func(s *meta.State) {
+		all := s.Past().Points(sub.Volume)
 		for i, first := range all {
-			p, ids := point{RestorePoint: first, holders: s.CompleteHolders(sub.volume, first.Position)}, []scstore.VolumeID{sub.volume}
+			p, ids := point{RestorePoint: first, holders: s.CompleteHolders(sub.Volume, first.Position)}, []scstore.VolumeID{sub.Volume}
 			var m rules.Machine
-			if sub.isVM {
+			if sub.NamesAVM {
 				m, _ = rules.DecodeMachine(first.Machine)
 				ids = m.Volumes()
 			}
 			p.ChangedBytes, p.withinMs = 0, rules.WrittenWithinMs(all, i)
 			for _, id := range ids {
 				part, has := s.Past().Point(id, first.AtMs)
-				if holders := s.CompleteHolders(id, part.Position); slices.Contains(sub.ids, id) {
+				if holders := s.CompleteHolders(id, part.Position); slices.Contains(sub.IDs, id) {
 					p.holders = slices.DeleteFunc(p.holders, func(d meta.HostID) bool { return !has || !slices.Contains(holders, d) })
 				}
 				p.ChangedBytes += part.ChangedBytes

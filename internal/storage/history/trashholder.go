@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
+	"scstore/internal/control"
 	"scstore/internal/storage/space/plan"
 )
 
@@ -80,7 +81,7 @@ func (th trashHolder) clonesOf(t trashed) (ids []scstore.VolumeID) {
 
 // GiveUp is that of budget.Holder. It first catches up with the log, and stops at a volume that was brought back.
 func (th trashHolder) GiveUp(ctx context.Context, steps []plan.Step, cause string) error {
-	if err := th.catchUp(retry.Begin(ctx, spaceTimeout, nil)); err != nil {
+	if err := control.CatchUp(retry.Begin(ctx, spaceTimeout, nil), th.Log); err != nil {
 		return err
 	}
 	byID, _ := th.expendable()

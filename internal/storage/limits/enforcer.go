@@ -8,28 +8,25 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/blockdev"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
+	"scstore/internal/control/policy"
 )
-
-// WatchedState is the replicated state with its changes. *cluster.Cluster is one, and says more about the methods.
-type WatchedState interface {
-	cluster.State
-	Watch(g meta.GroupID) (*consensus.Watcher, error)
-}
 
 // Enforcer has the buckets and the throttles of a host.
 //
 // Concurrency: safe for concurrent use. No request takes mu, which comes before the locks of the catalogue and the log.
 type Enforcer struct {
-	log           WatchedState
-	folderOfDraft func(scstore.VolumeID) (scstore.VolumeID, bool)
+	log           cluster.State
+	limits        *policy.Store[limit]
+	folderOfDraft FolderOfDraft
 	waited        prometheus.Counter
 	delayed       prometheus.Counter
 
 	mu      sync.Mutex
+	tree    policy.Tree[limit]                    // as of the last load
 	buckets map[scstore.VolumeID]bucket           // by the record of settings (I2); nil before the first load
 	ofVM    map[scstore.VolumeID]*blockdev.Bucket // those of VMs, by their volumes
 	open    map[scstore.VolumeID]*volume
@@ -50,10 +47,14 @@ type volume struct {
 	folder   scstore.VolumeID // in which it was seen last; a file that is removed while it is open stays there
 }
 
-// NewEnforcer returns the Enforcer of a host. folderOfDraft returns the folder of a new file that is not in the log yet.
-func NewEnforcer(log WatchedState, folderOfDraft func(scstore.VolumeID) (scstore.VolumeID, bool), metrics prometheus.Registerer) *Enforcer {
+// FolderOfDraft returns the folder of a new file that is not in the log yet.
+type FolderOfDraft func(file scstore.VolumeID) (scstore.VolumeID, bool)
+
+// NewEnforcer returns the Enforcer of a host.
+func NewEnforcer(log policy.Log, folderOfDraft FolderOfDraft, metrics prometheus.Registerer) *Enforcer {
 	e := &Enforcer{
-		log: log, folderOfDraft: folderOfDraft, open: map[scstore.VolumeID]*volume{}, waived: map[scstore.VolumeID]int{}, credits: map[meta.VMID]*credit{},
+		log: log, limits: newStore(log), folderOfDraft: folderOfDraft,
+		open: map[scstore.VolumeID]*volume{}, waived: map[scstore.VolumeID]int{}, credits: map[meta.VMID]*credit{},
 		waited:  prometheus.NewCounter(prometheus.CounterOpts{Name: "scstore_limit_wait_seconds_total", Help: "Time that requests of guests have waited for the limit of a volume, a VM or a folder."}),
 		delayed: prometheus.NewCounter(prometheus.CounterOpts{Name: "scstore_limit_delayed_requests_total", Help: "Requests of guests that have waited for a limit."}),
 	}
@@ -65,7 +66,7 @@ func NewEnforcer(log WatchedState, folderOfDraft func(scstore.VolumeID) (scstore
 func (e *Enforcer) Open(id scstore.VolumeID) (t *blockdev.Throttle, done func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.buckets == nil { // a guest may be faster than Serve
+	if e.buckets == nil { // a guest may be faster than the task
 		e.load()
 	}
 	v := e.open[id]
@@ -89,67 +90,39 @@ func (e *Enforcer) count(waited time.Duration) {
 	e.delayed.Inc()
 }
 
-// Serve follows the log until ctx ends.
-func (e *Enforcer) Serve(ctx context.Context) {
-	var followers sync.WaitGroup
-	defer followers.Wait()
-	// Each holds one token, so many events in a row cost one pass.
-	limits, names := make(chan struct{}, 1), make(chan struct{}, 1)
-	for _, g := range append(cluster.VolumeGroupIDs(), meta.GroupNamespace) {
-		followers.Go(func() { e.follow(ctx, g, limits, names) })
-	}
-	for {
-		select {
-		case <-limits:
-			e.reload()
-		case <-names:
-			e.mu.Lock()
-			if len(e.buckets) > 0 {
-				e.updateAll()
-			}
-			e.mu.Unlock()
-		case <-ctx.Done():
-			return
-		}
-	}
+// change is the key of the Enforcer's task: what the log may have changed.
+type change int
+
+const (
+	limitsChanged  change = iota // or the disks of a VM
+	foldersChanged               // in which files are
+)
+
+// Task returns the background work that follows the log. A guest is limited at once, so every change is urgent.
+func (e *Enforcer) Task() control.Runnable {
+	return control.NewQueue(control.Task[change]{
+		Name: "limits", Keys: func() []change { return []change{limitsChanged} }, Concerns: concerns, Reconcile: e.reconcile,
+	})
 }
 
-// follow reports when a group may have changed the limits or the disks of a VM, and when the folder of a file.
-func (e *Enforcer) follow(ctx context.Context, g meta.GroupID, limits, names chan<- struct{}) {
-	w, err := e.log.Watch(g)
-	if err != nil {
-		return // the host ends
-	}
-	defer w.Close()
-	for event := (consensus.Event{Gap: true}); err == nil; event, err = w.Next(ctx) {
-		var tell chan<- struct{}
-		switch {
-		case event.Changes(changesLimits):
-			tell = limits
-		case event.Changes(changesFolders):
-			tell = names
-		}
-		select {
-		case tell <- struct{}{}:
-		default:
-		}
-	}
-}
-
-func changesLimits(op meta.Op) bool {
+func concerns(_ meta.GroupID, op meta.Op) control.Concern[change] {
 	switch op.(type) {
 	case meta.SetSetting, meta.UnnameVM, meta.CreateVM, meta.ChangeVM, meta.RemoveVM:
-		return true
+		return control.Concern[change]{Keys: []change{limitsChanged}, Urgent: true}
+	case meta.Rename, meta.Link, meta.Unlink:
+		return control.Concern[change]{Keys: []change{foldersChanged}, Urgent: true}
 	}
-	return false
+	return control.Concern[change]{}
 }
 
-func changesFolders(op meta.Op) bool {
-	switch op.(type) {
-	case meta.Rename, meta.Link, meta.Unlink:
-		return true
+func (e *Enforcer) reconcile(_ context.Context, what change) (control.Result, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if what == limitsChanged || len(e.buckets) > 0 {
+		e.load()
+		e.updateAll()
 	}
-	return false
+	return control.Result{}, nil
 }
 
 // reload makes the buckets and the throttles match the state that this host has applied.
@@ -162,21 +135,17 @@ func (e *Enforcer) reload() {
 
 // load reads the limits. One that has not changed keeps its bucket. Precondition: mu is held.
 func (e *Enforcer) load() {
-	var all map[scstore.VolumeID]limit
-	var machines map[scstore.VolumeID]meta.VMName
-	if err := e.log.View(meta.GroupNamespace, func(s *meta.State) { all = limitsIn(s); machines = machinesIn(s, all) }); err != nil {
-		return // the host ends
-	}
 	old := e.buckets
-	e.buckets, e.ofVM = make(map[scstore.VolumeID]bucket, len(all)), map[scstore.VolumeID]*blockdev.Bucket{}
-	for id, l := range all {
-		b := old[id]
+	e.tree = e.limits.Tree()
+	e.buckets, e.ofVM = map[scstore.VolumeID]bucket{}, map[scstore.VolumeID]*blockdev.Bucket{}
+	for _, l := range e.tree.All() {
+		b := old[l.record]
 		if b.rates != l.stored {
 			b = bucket{blockdev.NewBucket(l.IOPS, l.BytesPerSecond, time.Duration(l.BurstMs)*time.Millisecond), l.stored}
 		}
-		e.buckets[id] = b
+		e.buckets[l.record] = b
 	}
-	for id, name := range machines {
+	for id, name := range limitedMachines(e.log, e.tree) {
 		for _, disk := range machine(e.log, name).Volumes() {
 			e.ofVM[disk] = e.buckets[id].Bucket
 		}
@@ -208,15 +177,16 @@ func (e *Enforcer) update(id scstore.VolumeID) {
 		if folder, ok := e.folderOfDraft(id); ok { // first, because a draft ends after the log has the file
 			v.folder = folder
 		}
-		_ = e.log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
+		path := "" // a folder that is gone leaves the limit of the root
+		control.View(e.log, meta.GroupNamespace, func(s *meta.State) {
 			if folder, ok := s.FolderOf(id); ok {
 				v.folder = folder
 			}
-			for folder, ok := v.folder, true; ok && folder != scstore.RootFolder; folder, ok = s.Parent(folder) {
-				add(e.buckets[folder].Bucket)
-			}
+			path, _ = s.Path(v.folder)
 		})
-		add(e.buckets[scstore.RootFolder].Bucket)
+		for _, l := range e.tree.In(policy.Folder(path)) {
+			add(e.buckets[l.record].Bucket)
+		}
 	}
 	v.throttle.Set(chain)
 }

@@ -1,7 +1,6 @@
 package limits_test
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,39 +8,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"scstore"
-	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/control/controltest"
 	"scstore/internal/storage/limits"
 )
-
-// namespace is a state that never changes. The tests of package host have a real one.
-type namespace struct{ s *meta.State }
-
-func (n namespace) View(_ meta.GroupID, f func(*meta.State)) error {
-	f(n.s)
-	return nil
-}
-
-func (n namespace) Read(_ context.Context, g meta.GroupID, f func(*meta.State)) error {
-	return n.View(g, f)
-}
-
-func (namespace) Watch(meta.GroupID) (*consensus.Watcher, error) { return nil, scstore.ErrClosed }
 
 // enforcerWith returns an Enforcer for a root folder with these fields, from the lowest rank on.
 func enforcerWith(t *testing.T, values ...string) *limits.Enforcer {
 	t.Helper()
-	s, ops := meta.NewGroup(meta.GroupNamespace), []meta.Op{meta.SetLevel{Level: meta.LevelPromises}}
+	c := controltest.NewCluster(t, "a1")
 	for i, value := range values {
-		ops = append(ops, meta.SetSetting{Of: scstore.RootFolder, Field: meta.Setting{Tag: meta.TagLimit + meta.SettingTag(i), Value: value}})
+		field := meta.Setting{Tag: meta.TagLimit + meta.SettingTag(i), Value: value}
+		c.Apply(meta.GroupNamespace, meta.SetSetting{Of: scstore.RootFolder, Field: field})
 	}
-	for _, op := range ops {
-		if err := s.Apply(meta.Command{Op: op}).Err(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	noDraft := func(scstore.VolumeID) (none scstore.VolumeID, ok bool) { return none, false }
-	return limits.NewEnforcer(namespace{s}, noDraft, prometheus.NewRegistry())
+	return limits.NewEnforcer(c.PolicyLog(), noDraft, prometheus.NewRegistry())
 }
 
 const tenASecond = `{"iops":10,"burst_ms":1000}`

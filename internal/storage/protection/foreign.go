@@ -6,6 +6,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/control/problem"
 	"scstore/internal/storage/guests"
 )
 
@@ -67,8 +68,7 @@ func (o *Outlook) foreignShortfalls() (list []found) {
 	for id, g := range noted {
 		s, ok := o.read(id, g)
 		if text, hint := s.foreign.problem(); ok && text != "" && s.name != "" {
-			name := o.pathOf(id)
-			list = append(list, found{Shortfall: api.Shortfall{Name: name, Text: fmt.Sprintf("volume %s is not safe: %s", name, text), Hint: hint}, owner: s.Owner()})
+			list = append(list, o.foundAt(&s, problem.GuestUnprotected.Of(o.pathOf(id), problem.Values{"reason": text, "remedy": hint})))
 		}
 	}
 	return list

@@ -80,7 +80,7 @@ func (gr *Grader) Grades(context.Context) ([]api.GradedVM, error) {
 	if begun := time.Now(); !begun.Before(gr.until) {
 		gr.last = gr.Outlook().grades()
 		if took := time.Since(begun); took > quickSurvey {
-			gr.until = begun.Add(restFactor * took)
+			gr.until = begun.Add(reuseFactor * took)
 		}
 	}
 	return slices.Clone(gr.last), nil

@@ -7,27 +7,43 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/control/family"
 )
 
-// Place gives a volume or an image a placement of its own, and so the volumes that follow it (meta.State.PlacedWith).
-// The named one is the last, so that a repeated command still finds the others. It returns warnings.
-// Errors: ErrInvalid, ErrNoMajority; ErrBusy if a host runs a release that lacks what the policy needs.
-func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (warnings []string, err error) {
-	ctx = retry.Ensure(ctx)
+// decision is the placement that a policy gives a volume.
+type decision struct {
+	next     placed
+	ids      []scstore.VolumeID // that get it. The named one is the last, so that a repeated command still finds the others
+	cd       scstore.VolumeID
+	warnings []string
+}
+
+// checkPlace returns why a volume or an image cannot have a policy. Errors: ErrInvalid.
+func (p *Planner) checkPlace(r meta.Record, g meta.GroupID, name string, policy Policy) error {
 	if err := p.Placer.CheckSites(r.ID, g, name, policy.Sites); err != nil {
-		return nil, err
+		return err
 	}
-	withTerms, err := p.prepare(ctx, r, g, policy)
-	if err != nil {
-		return nil, err
+	switch {
+	case r.Kind != meta.KindVolume && policy.Protects():
+		err := fmt.Errorf("it is read-only, so sync mode and automatic failover do not apply: %w", scstore.ErrInvalid)
+		return scstore.Hint(err, "use scstore placement set NAME --replicas SITE,... --mode async --failover manual")
+	case r.Kind != meta.KindVolume && policy.Copies > 0:
+		err := fmt.Errorf("an image has no owner from which to count copies: %w", scstore.ErrInvalid)
+		return scstore.Hint(err, "list the sites instead: scstore placement set IMAGE --replicas SITE,...")
 	}
-	f := family{group: g, ids: []scstore.VolumeID{r.ID}, owner: r.Holder}
+	return nil
+}
+
+// decide chooses the sites for a policy of a volume's own. It changes nothing.
+func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (d decision) {
+	f := placedFamily{Family: family.Family{Group: g, IDs: []scstore.VolumeID{r.ID}, Owner: r.Holder}, now: []placed{{}}}
 	p.view(g, func(s *meta.State) {
-		f.now = []placed{placedIn(s, r.ID)}
-		if vm, isVM := s.VMOf(r.ID); isVM && vm.Disks[0].Volume == r.ID {
-			f.cd = vm.CD
+		f.now[0] = placedIn(s, r.ID)
+		if vm, isVM := s.VMOf(r.ID); isVM {
+			f.VM = &vm.VM
 		}
 	})
 	if policy.Copies > 1 {
@@ -35,36 +51,81 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 	}
 	pl := p.begin()
 	c := pl.choice(&f, name, true)
-	next := c.resolve(policy, false)
-	var ids []scstore.VolumeID
-	p.view(g, func(s *meta.State) { ids = s.PlacedWith(r.ID, next.Placement) })
-	for _, id := range ids {
-		if _, err := p.Log.Propose(ctx, g, next.opAt(id, withTerms)); err != nil {
+	d = decision{next: c.resolve(policy, false), cd: f.cd(), warnings: pl.warnings(policy, c.sites)}
+	p.view(g, func(s *meta.State) { d.ids = s.PlacedWith(r.ID, d.next.Placement) })
+	if len(d.ids) > 1 {
+		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(d.ids)))
+	}
+	if former := f.now[0].terms.StandIn; former != "" && policy.Copies == 0 && !slices.Contains(d.next.Sites, former) {
+		d.warnings = append(d.warnings, fmt.Sprintf("site %s has kept a copy since the volume left it, and does not any more", former))
+	}
+	return d
+}
+
+// Place gives a volume or an image a placement of its own, and so the volumes that follow it (meta.State.PlacedWith).
+// It returns warnings. Errors: ErrInvalid, ErrNoMajority; ErrBusy if a host runs a release that lacks what the policy needs.
+func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (warnings []string, err error) {
+	ctx = retry.Ensure(ctx)
+	if err := p.checkPlace(r, g, name, policy); err != nil {
+		return nil, err
+	}
+	withTerms, err := p.prepare(ctx, r, g, policy)
+	if err != nil {
+		return nil, err
+	}
+	d := p.decide(ctx, r, g, name, policy)
+	for _, id := range d.ids {
+		if _, err := p.Log.Propose(ctx, g, d.next.opAt(id, withTerms)); err != nil {
 			return nil, err
 		}
 	}
-	warnings = pl.warnings(policy, c.sites)
-	if len(ids) > 1 {
-		warnings = append(warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(ids)))
+	return d.warnings, p.volumes.PlaceCD(ctx, d.cd, d.next.Placement)
+}
+
+// PreviewPlace returns the placement that Place would give a volume. Errors: ErrInvalid.
+func (p *Planner) PreviewPlace(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (api.Placement, error) {
+	if err := p.checkPlace(r, g, name, policy); err != nil {
+		return api.Placement{}, err
 	}
-	if former := f.now[0].terms.StandIn; former != "" && policy.Copies == 0 && !slices.Contains(next.Sites, former) {
-		warnings = append(warnings, fmt.Sprintf("site %s has kept a copy since the volume left it, and does not any more", former))
+	d := p.decide(ctx, r, g, name, policy)
+	out := d.next.describe()
+	out.Warnings = d.warnings
+	return out, nil
+}
+
+// errNoOwner is the error for a volume whose placement cannot be decided, because that depends on the owner's site.
+var errNoOwner = fmt.Errorf("it has no owner: %w", scstore.ErrBusy)
+
+// PreviewYield returns the placement that Yield would give a volume. Errors: ErrBusy.
+func (p *Planner) PreviewYield(id scstore.VolumeID, g meta.GroupID) (api.Placement, error) {
+	f, ok := p.placedFamilyOf(id, g)
+	if !ok {
+		return api.Placement{}, errNoOwner
 	}
-	return warnings, p.PlaceCD(ctx, f.cd, next.Placement)
+	f.inherits = true
+	for i, now := range f.now {
+		f.now[i].terms.Inherited = now.terms.Inherited || now.isOwn()
+	}
+	next := f.now[slices.Index(f.IDs, id)]
+	if ops, err := p.begin().plan(&f, p.pathOf(f.Lead())); err == nil && len(ops) > 0 { // a forbidden default changes nothing
+		next = placed{ops[0].Placement, ops[0].Timing, ops[0].Terms}
+	}
+	out := next.describe()
+	out.From = p.originOf(&f)
+	return out, nil
 }
 
 // Yield ends the own placement of a volume, and of those that have it in common with that one. They get the default of
 // their folder. If there is none, they keep their copies until there is. Errors: those of Place.
 func (p *Planner) Yield(ctx context.Context, id scstore.VolumeID, g meta.GroupID) error {
-	var f family
-	ok := false
-	if p.view(g, func(s *meta.State) { f, ok = familyOf(s, id) }); !ok {
-		return fmt.Errorf("it has no owner: %w", scstore.ErrBusy)
+	f, ok := p.placedFamilyOf(id, g)
+	if !ok {
+		return errNoOwner
 	}
 	var ops []meta.PlaceVolume
-	for i, now := range f.now {
-		if !now.terms.Inherited && (now.Mode != 0 || now.terms.Copies != 0) {
-			op := now.op(f.ids[i])
+	for i, now := range slices.Backward(f.now) { // as in placedFamily.lacks
+		if now.isOwn() {
+			op := now.op(f.IDs[i])
 			op.Terms.Inherited, op.Yields = true, true
 			ops = append(ops, op)
 		}
@@ -84,10 +145,6 @@ func (p *Planner) Yield(ctx context.Context, id scstore.VolumeID, g meta.GroupID
 // prepare raises a group to the level that a policy needs, and reports whether it knows terms.
 func (p *Planner) prepare(ctx context.Context, r meta.Record, g meta.GroupID, policy Policy) (withTerms bool, err error) {
 	switch {
-	case r.Kind != meta.KindVolume && policy.Protects():
-		return false, scstore.Hint(fmt.Errorf("it is read-only, so sync mode and automatic failover do not apply: %w", scstore.ErrInvalid), "use scstore placement set NAME --replicas SITE,... --mode async --failover manual")
-	case r.Kind != meta.KindVolume && policy.Copies > 0:
-		return false, scstore.Hint(fmt.Errorf("an image has no owner from which to count copies: %w", scstore.ErrInvalid), "list the sites instead: scstore placement set IMAGE --replicas SITE,...")
 	case r.Kind != meta.KindVolume || policy.Mode == meta.ModeLazy:
 		return false, nil
 	case policy.Copies > 0:

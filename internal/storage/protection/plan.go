@@ -9,7 +9,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/placement"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
 )
 
 // Planner gives volumes the placements that their policies ask for.
@@ -18,37 +19,45 @@ type Planner struct {
 	silences *silences
 }
 
-// family is some volumes that have one placement in common: those of a VM that follow its first disk, or one alone.
-type family struct {
-	group    meta.GroupID
-	ids      []scstore.VolumeID // the one whose policy counts is the last, so that a repetition still finds the others
-	now      []placed           // one for each
-	inherits bool               // that one has no placement of its own
-	owner    meta.HostID
-	cd       scstore.VolumeID // the image in the drive of its VM
+// placedFamily is the part of a family that has one placement in common: the volumes of a VM that follow its first disk,
+// or one volume alone. The policy of the first one counts.
+type placedFamily struct {
+	family.Family
+	now      []placed // one for each of IDs
+	inherits bool     // the first volume has no placement of its own
 }
 
-func (f *family) lead() (scstore.VolumeID, placed) { return f.ids[len(f.ids)-1], f.now[len(f.now)-1] }
+// cd returns the image that has to be wherever these volumes are, or zero.
+func (f *placedFamily) cd() (none scstore.VolumeID) {
+	if f.IsVM() && f.VM.Disks[0].Volume == f.Lead() {
+		return f.VM.CD
+	}
+	return none
+}
 
-// familyOf returns the family of a volume. ok is false unless it is a live volume with an owner.
-func familyOf(s *meta.State, id scstore.VolumeID) (f family, ok bool) {
-	r, known := s.Get(id)
-	if !known || r.Life != meta.Live || r.InTrash || r.Kind != meta.KindVolume || r.Holder == "" {
-		return f, false
+// placedFamilyIn returns the volumes that share their placement with one. It returns false unless that is a live volume
+// with an owner.
+func placedFamilyIn(s *meta.State, id scstore.VolumeID) (placedFamily, bool) {
+	whole, ok := family.In(s, id)
+	r, _ := s.Get(id)
+	if !ok || r.InTrash || r.Holder == "" {
+		return placedFamily{}, false
 	}
-	f = family{group: s.Group(), ids: []scstore.VolumeID{id}, owner: r.Holder}
-	if vm, isVM := s.VMOf(id); isVM {
-		lead := vm.Disks[0].Volume
-		follows := func(other scstore.VolumeID) bool {
-			return s.Inherits(other) && (s.Inherits(lead) || s.TermsOf(other).Inherited) || placedIn(s, other).equal(placedIn(s, lead))
-		}
-		if follows(id) {
-			f.ids = append(slices.DeleteFunc(vm.Volumes(), func(other scstore.VolumeID) bool { return other == lead || !follows(other) }), lead)
-			f.cd = vm.CD
-		}
+	lead := whole.Lead()
+	apart := func(other scstore.VolumeID) bool {
+		inherits := s.Inherits(other) && (s.Inherits(lead) || s.TermsOf(other).Inherited)
+		return !inherits && !placedIn(s, other).equal(placedIn(s, lead))
 	}
-	for _, each := range f.ids {
-		f.now, f.inherits = append(f.now, placedIn(s, each)), s.Inherits(each)
+	f := placedFamily{Family: whole}
+	f.Owner = r.Holder
+	if apart(id) {
+		f.IDs = []scstore.VolumeID{id}
+	} else {
+		f.IDs = slices.DeleteFunc(f.IDs, apart)
+	}
+	f.inherits = s.Inherits(f.Lead())
+	for _, each := range f.IDs {
+		f.now = append(f.now, placedIn(s, each))
 	}
 	return f, true
 }
@@ -56,20 +65,23 @@ func familyOf(s *meta.State, id scstore.VolumeID) (f family, ok bool) {
 // planning has what the plans for many families share.
 type planning struct {
 	*Planner
-	defaults defaults
-	homes    map[meta.HostID]meta.SiteID
-	answers  map[meta.HostID]bool
-	here     meta.SiteID
-	sites    []site
-	joining  []meta.SiteID // those with a host for copies that is not active yet
+	defaults    policy.Tree[Policy]
+	hasMajority bool // in all groups
+	homes       map[meta.HostID]meta.SiteID
+	answers     map[meta.HostID]bool
+	here        meta.SiteID
+	sites       []site
+	joining     []meta.SiteID // those with a host for copies that is not active yet
 }
 
 func (p *Planner) begin() *planning {
 	status := p.Log.Status()
 	pl := &planning{Planner: p, here: status.Site, homes: map[meta.HostID]meta.SiteID{}, answers: map[meta.HostID]bool{}}
-	p.view(meta.GroupNamespace, func(s *meta.State) { pl.defaults = defaultsIn(s) })
+	pl.defaults = p.defaults.Tree()
+	pl.hasMajority = !slices.ContainsFunc(status.Groups, func(g cluster.GroupStatus) bool { return !g.Majority })
 	for _, h := range status.Hosts {
-		if pl.homes[h.Disk], pl.answers[h.Disk] = h.Site, h.Answers(); placement.Usable(h.Host) {
+		pl.homes[h.Disk], pl.answers[h.Disk] = h.Site, h.Answers()
+		if storesCopies(h) {
 			pl.addHost(h)
 		} else if h.State == meta.HostJoining && !h.Witness {
 			pl.joining = append(pl.joining, h.Site)
@@ -77,6 +89,8 @@ func (p *Planner) begin() *planning {
 	}
 	return pl
 }
+
+func storesCopies(h cluster.HostStatus) bool { return h.State == meta.HostActive && !h.Witness }
 
 func (pl *planning) addHost(h cluster.HostStatus) {
 	i := slices.IndexFunc(pl.sites, func(s site) bool { return s.name == h.Site })
@@ -95,7 +109,7 @@ func (pl *planning) addHost(h cluster.HostStatus) {
 func (p *Planner) learnRoom(ctx context.Context) {
 	var hosts []meta.HostID
 	for _, h := range p.Log.Status().Hosts {
-		if h.Answers() && placement.Usable(h.Host) {
+		if h.Answers() && storesCopies(h) {
 			hosts = append(hosts, h.Disk)
 		}
 	}
@@ -103,14 +117,15 @@ func (p *Planner) learnRoom(ctx context.Context) {
 }
 
 // choice returns the choice of a placement for a volume. With rules, only the sites count that its rules allow.
-func (pl *planning) choice(f *family, path string, rules bool) choice {
-	id, now := f.lead()
-	c := choice{id: id, home: pl.homes[f.owner], now: now, sites: slices.Clone(pl.sites), awaited: slices.Contains(pl.joining, now.terms.StandIn)}
+func (pl *planning) choice(f *placedFamily, path string, rules bool) choice {
+	id, now := f.Lead(), f.now[0]
+	c := choice{id: id, home: pl.homes[f.Owner], now: now, sites: slices.Clone(pl.sites)}
+	c.awaited = slices.Contains(pl.joining, now.terms.StandIn)
 	if rules {
-		allows := pl.Placer.AllowedSites(id, f.group, path)
+		allows := pl.Placer.AllowedSites(id, f.Group, path)
 		c.sites = slices.DeleteFunc(c.sites, func(s site) bool { return !allows(s.name) })
-		for _, each := range f.ids {
-			bytes, _ := pl.DataBytes(each)
+		for _, each := range f.IDs {
+			bytes, _ := pl.volumes.DataBytes(each)
 			c.bytes += bytes
 		}
 	}
@@ -126,10 +141,11 @@ func (pl *planning) choice(f *family, path string, rules bool) choice {
 var errForbidden = errors.New("its rules allow none of the sites")
 
 // plan returns the operations that a family with some name lacks.
-func (pl *planning) plan(f *family, path string) ([]meta.PlaceVolume, error) {
-	id, now := f.lead()
-	policy, fromFolder := pl.defaults.of(path)
-	switch fromFolder = fromFolder && f.inherits && path != ""; {
+func (pl *planning) plan(f *placedFamily, path string) ([]meta.PlaceVolume, error) {
+	id, now := f.Lead(), f.now[0]
+	_, policy, fromFolder := defaultFor(pl.defaults, path)
+	fromFolder = fromFolder && f.inherits
+	switch {
 	case fromFolder:
 	case now.Mode == 0 && now.terms.Copies == 0:
 		return nil, nil
@@ -140,17 +156,19 @@ func (pl *planning) plan(f *family, path string) ([]meta.PlaceVolume, error) {
 		return nil, nil
 	}
 	if fromFolder && len(policy.Sites) > 0 {
-		allows := pl.Placer.AllowedSites(id, f.group, path)
-		if policy.Sites = slices.DeleteFunc(slices.Clone(policy.Sites), func(s meta.SiteID) bool { return !allows(s) }); len(policy.Sites) == 0 {
+		allows := pl.Placer.AllowedSites(id, f.Group, path)
+		policy.Sites = slices.DeleteFunc(slices.Clone(policy.Sites), func(s meta.SiteID) bool { return !allows(s) })
+		if len(policy.Sites) == 0 {
 			return nil, errForbidden
 		}
 	}
 	return f.lacks(pl.choice(f, path, true).resolve(policy, f.inherits)), nil
 }
 
-// lacks returns an operation for each volume that has another placement.
-func (f *family) lacks(next placed) (ops []meta.PlaceVolume) {
-	for i, id := range f.ids {
+// lacks returns an operation for each volume that has another placement. The first volume comes last, so that a
+// repetition still finds the others.
+func (f *placedFamily) lacks(next placed) (ops []meta.PlaceVolume) {
+	for i, id := range slices.Backward(f.IDs) {
 		if !f.now[i].equal(next) {
 			ops = append(ops, next.op(id))
 		}
@@ -159,61 +177,49 @@ func (f *family) lacks(next placed) (ops []meta.PlaceVolume) {
 }
 
 // carryOut proposes the operations of a family. Each may wait as long as a command.
-func (pl *planning) carryOut(ctx context.Context, f *family, ops []meta.PlaceVolume) error {
+func (pl *planning) carryOut(ctx context.Context, f *placedFamily, ops []meta.PlaceVolume) error {
 	if len(ops) == 0 {
 		return nil
 	}
 	ctx = retry.Begin(ctx, 0, nil)
-	if _, err := pl.Log.Raise(ctx, f.group, meta.LevelPromises); err != nil {
+	if _, err := pl.Log.Raise(ctx, f.Group, meta.LevelPromises); err != nil {
 		return err
 	}
 	for _, op := range ops {
-		if _, err := pl.Log.Propose(ctx, f.group, op); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+		if _, err := pl.Log.Propose(ctx, f.Group, op); err != nil && !errors.Is(err, scstore.ErrNotFound) {
 			return err
 		}
 	}
-	return pl.PlaceCD(ctx, f.cd, ops[0].Placement)
+	return pl.volumes.PlaceCD(ctx, f.cd(), ops[0].Placement)
 }
 
-// families returns those families of a group that may lack something, if their owners are as wanted.
-func (pl *planning) families(g meta.GroupID, wanted func(owner meta.HostID) bool) (list []family) {
-	pl.view(g, func(s *meta.State) {
-		ids := s.Promised()
-		if len(pl.defaults) > 0 {
-			ids = nil
-			for _, r := range s.Records() {
-				ids = append(ids, r.ID)
-			}
+// placedFamilies returns the parts of families that begin with one of some volumes, if their owners are as wanted.
+func (pl *planning) placedFamilies(s *meta.State, ids []scstore.VolumeID, wanted func(owner meta.HostID) bool) (list []placedFamily) {
+	if s.Level() < meta.LevelPromises && !pl.defaults.HasFolders() {
+		return nil
+	}
+	for _, id := range ids {
+		if tenure, _ := s.Holder(id); !wanted(tenure.Holder) || tenure.Phase == meta.PhaseRevoked {
+			continue
 		}
-		for _, id := range ids {
-			if tenure, _ := s.Holder(id); !wanted(tenure.Holder) || tenure.Phase == meta.PhaseRevoked {
-				continue
-			}
-			if f, ok := familyOf(s, id); ok && f.ids[len(f.ids)-1] == id && (s.Level() >= meta.LevelPromises || len(pl.defaults) > 0) {
-				list = append(list, f)
-			}
+		if f, ok := placedFamilyIn(s, id); ok && f.Lead() == id {
+			list = append(list, f)
 		}
-	})
+	}
 	return list
 }
 
 // Inherit gives a new volume the default of its folder, or the new volumes of a VM the placement of that VM. It
 // returns the volumes that have got a placement.
 func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (ids []scstore.VolumeID, err error) {
-	var f family
-	ok, hasLevel, hasDefaults := false, false, false
-	p.view(meta.GroupNamespace, func(s *meta.State) {
-		hasLevel, hasDefaults = s.Level() >= meta.LevelPromises, len(s.Settings().Having(meta.TagPlacement)) > 0
-	})
-	if p.view(g, func(s *meta.State) { f, ok = familyOf(s, id) }); !ok || !hasLevel {
-		return nil, nil
-	}
-	lead, now := f.lead()
-	if !hasDefaults && now.IsZero() {
+	hasLevel := false
+	p.view(meta.GroupNamespace, func(s *meta.State) { hasLevel = s.Level() >= meta.LevelPromises })
+	f, ok := p.placedFamilyOf(id, g)
+	if !ok || !hasLevel || !p.defaults.Tree().HasFolders() && f.now[0].IsZero() {
 		return nil, nil
 	}
 	pl := p.begin()
-	ops, err := pl.plan(&f, p.pathOf(lead))
+	ops, err := pl.plan(&f, p.pathOf(f.Lead()))
 	if errors.Is(err, errForbidden) { // it stays without a copy, and status says so
 		return nil, nil
 	}
@@ -224,11 +230,12 @@ func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.Group
 }
 
 // Loosen prepares a volume for its way from group g to another one. An inherited placement loses its timing, which
-// cannot go along. The next Inherit, or the steward, gives that back.
+// cannot go along. The next Inherit, or the task in the background, gives that back.
 func (p *Planner) Loosen(ctx context.Context, id scstore.VolumeID, g, to meta.GroupID) error {
 	var now placed
 	earlier := false
-	if p.view(g, func(s *meta.State) { now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises }); earlier {
+	p.view(g, func(s *meta.State) { now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises })
+	if earlier {
 		return nil
 	}
 	ctx = retry.Ensure(ctx)

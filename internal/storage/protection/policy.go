@@ -179,10 +179,14 @@ func without(sites []meta.SiteID, site meta.SiteID) []meta.SiteID {
 	return slices.DeleteFunc(slices.Clone(sites), func(other meta.SiteID) bool { return other == site })
 }
 
-// Describe returns the placement of a volume or an image as the API has it.
-func Describe(s *meta.State, id scstore.VolumeID) api.Placement {
-	p := placedIn(s, id)
+// isOwn reports whether the placement was set on the volume itself.
+func (p placed) isOwn() bool { return !p.terms.Inherited && (p.Mode != 0 || p.terms.Copies != 0) }
+
+func (p placed) describe() api.Placement {
 	out := p.policy().Describe()
 	out.FormerSite, out.Inherited = string(p.terms.StandIn), p.terms.Inherited
 	return out
 }
+
+// Describe returns the placement of a volume or an image as the API has it.
+func Describe(s *meta.State, id scstore.VolumeID) api.Placement { return placedIn(s, id).describe() }

@@ -12,17 +12,18 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/control/policy"
 )
 
 func TestDefaults_TheNearestFolderCounts(t *testing.T) {
-	all := defaults{"prod/": {Copies: 2}, "prod/db/": {Copies: 3}}
+	all := policy.Tree[Policy]{}.With(policy.Folder("prod/"), Policy{Copies: 2}).With(policy.Folder("prod/db/"), Policy{Copies: 3})
 	for path, want := range map[string]uint8{"web": 0, "prod": 0, "production/web": 0, "prod/web": 2, "prod/db": 2, "prod/db/main": 3, "prod/db/a/b/c": 3, "prod/dbs/x": 2} {
-		if p, ok := all.of(path); p.Copies != want || ok != (want > 0) {
+		if _, p, ok := defaultFor(all, path); p.Copies != want || ok != (want > 0) {
 			t.Errorf("%s has %+v, %v; want %d copies", path, p, ok, want)
 		}
 	}
-	all[""] = Policy{Copies: 1}
-	if p, _ := all.of("production/web"); p.Copies != 1 {
+	all = all.With(policy.Folder("/"), Policy{Copies: 1})
+	if _, p, _ := defaultFor(all, "production/web"); p.Copies != 1 {
 		t.Errorf("with a default for the cluster: %+v", p)
 	}
 }

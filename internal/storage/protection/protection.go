@@ -10,7 +10,9 @@
 //	survey        all promises that are not kept, and their metrics
 //	secure        makes a command wait for the copies of a sync placement
 //	maintenance   suspends takeovers from a host
-//	steward       the work in the background
+//	compare       where a placement comes from, and whether it has become weaker
+//	hosts         in the background: follows which hosts answer
+//	reconcile     in the background: gives volumes the placements that they lack
 //
 // Concurrency: all exported methods are safe for concurrent use.
 package protection
@@ -23,31 +25,43 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/cluster"
-	"scstore/internal/compute/placement"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
+	"scstore/internal/control/problem"
+	"scstore/internal/storage/verdict"
 )
 
-// Membership is this host's part in the cluster. *cluster.Cluster is one, and says more about the methods.
-type Membership interface {
-	cluster.Log
-	Status() cluster.Status
-	Leader(g meta.GroupID) (meta.HostID, bool)
+// Placer knows the rules of volumes and VMs, and what the hosts can take. *placement.Placer is one, and says more.
+type Placer interface {
+	CheckSites(id scstore.VolumeID, g meta.GroupID, name string, sites []meta.SiteID) error
+	AllowedSites(id scstore.VolumeID, g meta.GroupID, name string) func(meta.SiteID) bool
+	IsFull(meta.HostID) bool
+	Room(meta.HostID) int64
+	RefreshRoom(ctx context.Context, hosts []meta.HostID)
+	RefreshOffers(ctx context.Context, answers func(meta.HostID) bool)
+	Successors(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) []verdict.Successor
+	KnownSuccessors(id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) []verdict.Successor
+}
+
+// Volumes are the volumes and images of the cluster. *volumes.Disks is one.
+type Volumes interface {
+	// PlaceCD adds the sites of a VM's placement to that of the image in its drive.
+	PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
+	// DataBytes returns the data of a volume, if this host knows that soon.
+	DataBytes(scstore.VolumeID) (int64, bool)
 }
 
 // Options are the options of New, which calls none of them.
 type Options struct {
 	Here   meta.HostID
-	Log    Membership
-	Placer *placement.Placer
+	Log    control.Membership
+	Placer Placer
 	// Flush returns when the in-sync set of a volume has all that this host has written.
 	Flush func(context.Context, scstore.VolumeID) error
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
-	// PlaceCD adds the sites of a VM's placement to that of the image in its drive.
-	PlaceCD func(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
-	// DataBytes returns the data of a volume, if this host knows that soon.
-	DataBytes func(scstore.VolumeID) (int64, bool)
-	Tell      func(context.Context, api.Event)
+	Problems   *problem.Board
 	// AwayAfter is how long a host may be silent before a neighbour takes over its copies; 0: half a minute.
 	AwayAfter time.Duration
 	Logger    *slog.Logger
@@ -69,29 +83,44 @@ type Parts struct {
 	Calls
 	Planner *Planner
 	Securer *Securer
-	Steward *Steward
+	// Tasks are the work in the background, for a control.Loop.
+	Tasks []control.Runnable
 }
 
-// New returns the parts of a host.
+// New returns the parts of a host. Attach has to follow.
 func New(o Options) *Parts {
 	if o.AwayAfter == 0 {
 		o.AwayAfter = defaultAwayAfter
 	}
-	st, p := &state{o}, &Parts{}
-	silences := &silences{}
-	p.Verdicts, p.Maintainer, p.Securer = &Verdicts{st}, &Maintainer{st}, &Securer{st}
-	p.Planner = &Planner{st, silences}
-	p.Folders = &Folders{st, p.Planner}
-	p.Surveyor, p.Grader = &Surveyor{state: st}, &Grader{state: st}
-	p.Steward = &Steward{state: st, planner: p.Planner, surveyor: p.Surveyor, silences: silences}
+	log := policy.Log{Log: o.Log, MakeFolder: o.MakeFolder}
+	st := &state{Options: o, defaults: policy.NewStore(log, meta.TagPlacement, decodePolicy)}
+	p := &Parts{Planner: &Planner{st, &silences{}}, Securer: &Securer{st}}
+	p.Calls = Calls{&Verdicts{st}, newSurveyor(st), &Grader{state: st}, &Folders{st, p.Planner}, &Maintainer{st}}
+
+	reconciler := &reconciler{state: st, planner: p.Planner, lackingSince: map[family.Key]time.Time{}}
+	placements := family.Finder{Log: o.Log}.NewQueue(reconciler.task())
+	surveys := control.NewQueue(p.surveyTask())
+	hosts := &hostWatcher{state: st, planner: p.Planner, changed: func(pl *planning) {
+		reconciler.hosts.Store(pl)
+		placements.WakeAll()
+		surveys.WakeAll()
+	}}
+	p.Tasks = []control.Runnable{placements, surveys, control.NewQueue(control.Every("hosts", hostsInterval, hosts.check))}
 	return p
 }
 
-// state is what all parts share.
-type state struct{ Options }
+// Attach connects the volumes, which are built on these parts. It is called once, before the parts are used.
+func (p *Parts) Attach(volumes Volumes) { p.Planner.volumes = volumes }
 
-// view reads a group as this host has applied it. That only fails when the host ends.
-func (st *state) view(g meta.GroupID, f func(*meta.State)) { _ = st.Log.View(g, f) }
+// state is what all parts share.
+type state struct {
+	Options
+	defaults *policy.Store[Policy]
+	volumes  Volumes
+}
+
+// view reads a group as this host has applied it.
+func (st *state) view(g meta.GroupID, f func(*meta.State)) { control.View(st.Log, g, f) }
 
 // pathOf returns the name of a volume; empty if it has none.
 func (st *state) pathOf(id scstore.VolumeID) (path string) {
@@ -101,10 +130,5 @@ func (st *state) pathOf(id scstore.VolumeID) (path string) {
 
 // raise lets all groups follow meta.LevelPromises. Errors: those of Raise.
 func (st *state) raise(ctx context.Context) error {
-	for _, g := range append([]meta.GroupID{meta.GroupNamespace}, cluster.VolumeGroupIDs()...) {
-		if _, err := st.Log.Raise(ctx, g, meta.LevelPromises); err != nil {
-			return err
-		}
-	}
-	return nil
+	return control.RaiseAll(ctx, st.Log, meta.LevelPromises)
 }

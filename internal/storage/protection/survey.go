@@ -3,7 +3,6 @@ package protection
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -18,21 +17,24 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/problem"
 	"scstore/internal/storage/verdict"
 )
 
 const (
 	// arrivalGrace is how long copies may be on their way before that is a problem.
 	arrivalGrace = time.Minute
-	// restFactor is how many times longer than a survey took its result is used again. So the surveys of a large cluster
-	// take a fixed share of one processor, and the answer in a small one is always new.
-	restFactor = 20
+	// reuseFactor is how many times longer than a survey took its result is used again. So users' questions take a fixed
+	// share of one processor in a large cluster, and the answer in a small one is always new.
+	reuseFactor = 20
 )
 
 // found is a shortfall with what only this package needs.
 type found struct {
 	api.Shortfall
-	owner   meta.HostID
+	problem problem.Problem
 	passing bool
 	mends   bool
 }
@@ -46,7 +48,7 @@ func (o *Outlook) shortfalls() []found {
 		w := o.world(g)
 		o.each(g, ids, func(s *subject) {
 			for _, short := range verdict.Shortfalls(&s.Subject, w) {
-				list = append(list, found{o.describe(s, short, w), s.Owner(), short.Passing, short.Mends})
+				list = append(list, o.describe(s, short, w))
 			}
 		})
 	}
@@ -54,18 +56,24 @@ func (o *Outlook) shortfalls() []found {
 	return list
 }
 
-func (o *Outlook) describe(s *subject, short verdict.Shortfall, w verdict.World) api.Shortfall {
-	out := api.Shortfall{Name: s.name, VM: s.Machine != nil}
+func (o *Outlook) describe(s *subject, short verdict.Shortfall, w verdict.World) found {
+	name, isVM := s.name, s.Machine != nil
 	if !short.Volume.IsZero() {
-		out = api.Shortfall{Name: cmp.Or(o.pathOf(short.Volume), s.name)}
+		name, isVM = cmp.Or(o.pathOf(short.Volume), s.name), false
 	}
-	kind, command := "volume", "volume"
-	if out.VM {
-		kind, command = "VM", "vm"
+	values := problem.Values{"kind": "volume", "command": "volume", "reason": short.Describe(w), "operand": shell.Operand(name)}
+	if isVM {
+		values["kind"], values["command"] = "VM", "vm"
 	}
-	out.Text = fmt.Sprintf("%s %s is not as safe as its placement says: %s", kind, out.Name, short.Describe(w))
-	out.Hint = fmt.Sprintf("see scstore %s info %s", command, shell.Operand(out.Name))
-	return out
+	f := o.foundAt(s, problem.PlacementUnmet.Of(name, values))
+	f.VM, f.passing, f.mends = isVM, short.Passing, short.Mends
+	return f
+}
+
+// foundAt returns a problem of a subject as a shortfall. The subject's owner announces it.
+func (o *Outlook) foundAt(s *subject, p problem.Problem) found {
+	p.Quiet = s.Owner() != o.Here
+	return found{Shortfall: api.Shortfall{Name: p.Subject, Text: p.Message, Hint: p.Hint}, problem: p}
 }
 
 // down returns the verdicts on all whose owner does not answer, by name.
@@ -89,11 +97,13 @@ func (o *Outlook) down() (list []api.Verdict) {
 type survey struct {
 	shortfalls []found // without those that are still within their grace
 	down       []api.Verdict
+	graceEnds  time.Time // the first of those; zero if there is none
 }
 
 // Surveyor compares all verdicts with the placements.
 type Surveyor struct {
 	*state
+	probe *problem.Probe
 
 	mu      sync.Mutex // held during a survey, so that callers share one
 	last    survey
@@ -109,13 +119,19 @@ func (s *Surveyor) survey() survey {
 		return s.last
 	}
 	o, passing := s.Outlook(), map[string]time.Time{}
-	s.last = survey{down: o.down(), shortfalls: slices.DeleteFunc(o.shortfalls(), func(f found) bool {
+	s.last = survey{down: o.down()}
+	for _, f := range o.shortfalls() {
 		passing[f.Name] = cmp.Or(s.passing[f.Name], begun)
-		return f.passing && begun.Sub(passing[f.Name]) < arrivalGrace
-	})}
+		switch ends := passing[f.Name].Add(arrivalGrace); {
+		case !f.passing || !ends.After(begun):
+			s.last.shortfalls = append(s.last.shortfalls, f)
+		case s.last.graceEnds.IsZero() || ends.Before(s.last.graceEnds):
+			s.last.graceEnds = ends
+		}
+	}
 	s.passing, s.until = passing, begun
 	if took := time.Since(begun); took > quickSurvey {
-		s.until = begun.Add(restFactor * took)
+		s.until = begun.Add(reuseFactor * took)
 	}
 	return s.last
 }
@@ -123,12 +139,43 @@ func (s *Surveyor) survey() survey {
 // quickSurvey is the time below which a survey is simply repeated for each caller.
 const quickSurvey = 20 * time.Millisecond
 
-// Findings returns a warning for each promise that is not kept.
-func (s *Surveyor) Findings() (list []api.Finding) {
+func newSurveyor(st *state) *Surveyor {
+	s := &Surveyor{state: st}
+	s.probe = st.Problems.AddProbe(s.problems)
+	return s
+}
+
+func (s *Surveyor) problems() (list []problem.Problem) {
 	for _, f := range s.survey().shortfalls {
-		list = append(list, api.Finding{Severity: api.SeverityWarning, Subject: f.Name, Message: f.Text, Hint: f.Hint})
+		list = append(list, f.problem)
 	}
 	return list
+}
+
+// surveyTask repeats the survey when the log may have changed its result, so that shortfalls become events while nobody asks.
+func (s *Surveyor) surveyTask() control.Task[control.Single] {
+	concerns := func(g meta.GroupID, op meta.Op) control.Concern[control.Single] {
+		_, isSetting := op.(meta.SetSetting)
+		c := family.Concerns(meta.TagPlacement, g, op)
+		return control.Concern[control.Single]{All: isSetting || c.All || len(c.Keys) > 0}
+	}
+	return control.Task[control.Single]{
+		Name: "shortfalls", Keys: control.SingleKey, Concerns: concerns, Reconcile: s.reconcile, Resync: family.Resync,
+	}
+}
+
+func (s *Surveyor) reconcile(context.Context, control.Single) (result control.Result, _ error) {
+	s.mu.Lock()
+	s.until = time.Time{}
+	s.mu.Unlock()
+	s.probe.Refresh()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.last.graceEnds.IsZero() {
+		result.Again = max(time.Until(s.last.graceEnds), hostsInterval)
+	}
+	return result, nil
 }
 
 // Safety is that of api.Protecting.

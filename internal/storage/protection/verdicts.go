@@ -102,8 +102,7 @@ func (o *Outlook) rank(s *subject) {
 
 // refresh asks the hosts whether their disks are full, and for their hardware, as far as that is due and matters.
 func (o *Outlook) refresh(ctx context.Context) {
-	copies, machines := false, false
-	o.view(meta.GroupNamespace, func(st *meta.State) { copies = len(st.Settings().Having(meta.TagPlacement)) > 0 })
+	copies, machines := o.defaults.Tree().HasFolders(), false
 	for _, g := range cluster.VolumeGroupIDs() {
 		o.view(g, func(st *meta.State) {
 			for _, id := range st.Promised() {

@@ -63,7 +63,8 @@ func (s *Set) newMover() *move.Mover {
 			return nil
 		},
 		Alive: s.server.alive, Holds: s.server.holds, Between: s.betweenHeads, Lag: s.lagOf,
-		TakenOver: s.o.Audience.TakenOver, Successors: s.o.Successors, RenewedWithin: s.leases.RenewedWithin,
+		TakenOver:  func(ctx context.Context, id scstore.VolumeID, g meta.GroupID) { s.o.Audience.TakenOver(ctx, id, g) },
+		Successors: s.o.Successors, RenewedWithin: s.leases.RenewedWithin,
 	})
 }
 

@@ -76,13 +76,18 @@ type Options struct {
 	Hears func(meta.DiskID) bool
 	// Raise brings a group to a level, if all hosts know it. nil: no group is raised.
 	Raise      func(context.Context, meta.GroupID, meta.Level) (bool, error)
-	Holders    []budget.Holder // have data that the host can give up for space, besides those of the replicas
-	Backups    Backups         // nil: no volume is restored
-	Projects   Projects        // nil: all volumes are in one
-	TraceDir   string          // for the traces of boots; default: beside Dir
-	Audience   Audience        // nil: nobody is told
-	Logger     *slog.Logger    // nil discards
+	Projects   Projects     // nil: all volumes are in one
+	TraceDir   string       // for the traces of boots; default: beside Dir
+	Logger     *slog.Logger // nil discards
 	Registerer prometheus.Registerer
+	Services
+}
+
+// Services are built on the replicas, and are called by them. Those that need the Set come through Set.Attach.
+type Services struct {
+	Holders  []budget.Holder // have data that the host can give up for space, besides those of the replicas
+	Backups  Backups         // nil: no volume is restored
+	Audience Audience        // nil: nobody is told
 }
 
 // DefaultSealInterval is how long an epoch stays open if other sites have copies.

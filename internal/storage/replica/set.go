@@ -154,6 +154,13 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	return s, nil
 }
 
+// Attach replaces the services of the options, and needs all of them. It is called before Start, and before the network
+// accepts other hosts.
+func (s *Set) Attach(services Services) {
+	s.o.Services = services
+	s.space.SetHolders(services.Holders)
+}
+
 // Start follows the log and begins to act on it. Errors: those of the log.
 func (s *Set) Start() error {
 	for _, g := range s.o.Groups {

@@ -12,6 +12,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster/health"
+	"scstore/internal/control"
+	"scstore/internal/control/problem"
 )
 
 // What status tells of all volumes is counted as they change (meta.State.Count). So its cost depends
@@ -99,31 +101,30 @@ func (c *Census) Doubts() (list []health.Doubt) {
 	return list
 }
 
-// Problems is that of health.Volumes.
-func (c *Census) Problems() (list []string) {
-	budget := time.Now().Add(lookBudget)
+// Problems is that of health.Volumes. All hosts see most of them, so only the owner announces them.
+func (c *Census) Problems() (list []problem.Problem) {
+	deadline := time.Now().Add(lookBudget)
 	all, err := c.records.named(c.notable())
 	if err != nil {
 		c.Logger.Debug("not all volumes can be described", "err", err) // an unreadable group is reported separately
 	}
 	for _, e := range all {
+		var found []problem.Problem
 		restoring := false
-		_ = c.Log.View(e.group, func(s *meta.State) { // as above
-			restoring = s.Past().Restoring(e.ID)
-			if problem := degraded(s, e); problem != "" {
-				list = append(list, problem)
-			}
-		})
+		control.View(c.Log, e.group, func(s *meta.State) { restoring, found = s.Past().Restoring(e.ID), degraded(s, e) })
+		announced := e.Holder == c.Here
 		switch {
 		case e.Phase == meta.PhaseRevoked:
-			list = append(list, fmt.Sprintf("volume %s has no owner: a promote was started and did not end", e.Name))
+			found, announced = append(found, problem.NoOwner.Of(e.Name, nil)), true
 		case restoring: // package backup reports it
 		case e.Phase == meta.PhaseTethered && e.Holder != c.Here:
-			list = append(list, fmt.Sprintf("volume %s depends on another host: host %s does not have all of it yet", e.Name, c.Log.HostName(e.Holder)))
-		case e.Kind != meta.KindVolume || e.Holder != c.Here || time.Now().After(budget):
+			missing := "host " + c.Log.HostName(e.Holder) + " does not have all of it yet"
+			found = append(found, problem.MoveIncomplete.Of(e.Name, problem.Values{"source": "another host", "missing": missing}))
+		case e.Kind != meta.KindVolume || e.Holder != c.Here || time.Now().After(deadline):
 		case e.Phase == meta.PhaseTethered || c.placedElsewhere(e):
-			list = append(list, c.ownProblems(e)...)
+			found = append(found, c.ownProblems(e)...)
 		}
+		list = append(list, problem.AnnouncedIf(announced, found...)...)
 	}
 	return list
 }
@@ -138,15 +139,16 @@ func (c *Census) Lacking() (list []api.Lacking) {
 }
 
 // ownProblems lists the problems of a volume that this host owns.
-func (c *Census) ownProblems(e entry) []string {
+func (c *Census) ownProblems(e entry) []problem.Problem {
 	own, err := c.locator.own(e)
 	switch {
 	case err != nil:
-		return []string{fmt.Sprintf("volume %s: %v", e.Name, err)}
+		return []problem.Problem{problem.VolumeUnreadable.Of(e.Name, problem.Values{"error": err.Error()})}
 	case own.missing > 0:
-		return []string{fmt.Sprintf("volume %s depends on host %s: %d bytes are not fetched yet", e.Name, own.source, own.missing)}
+		values := problem.Values{"source": "host " + own.source, "missing": fmt.Sprintf("%d bytes are not fetched yet", own.missing)}
+		return []problem.Problem{problem.MoveIncomplete.Of(e.Name, values)}
 	case own.age > lagLimit:
-		return []string{fmt.Sprintf("volume %s: only this host has the writes of the last %s", e.Name, own.age.Round(time.Second))}
+		return []problem.Problem{problem.CopyLags.Of(e.Name, problem.Values{"lag": own.age.Round(time.Second).String()})}
 	}
 	return nil
 }

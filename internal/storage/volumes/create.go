@@ -14,8 +14,6 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster/peers"
-	"scstore/internal/compute/placement"
-	"scstore/vmm/schedule"
 )
 
 // The file modes of volumes and images in a mount.
@@ -41,7 +39,7 @@ func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api
 	hosts, err := c.hostsByDisk()
 	var at meta.HostID
 	if err == nil {
-		at, err = c.target(ctx, placement.Query{Request: schedule.Request{Machine: req.Name, Purpose: schedule.Migrate, To: req.At, IgnoreAffinity: true}, New: &schedule.Machine{}})
+		at, err = c.target(ctx, HostQuery{Name: req.Name, To: req.At})
 	}
 	if req.At = ""; err != nil {
 		return v, fmt.Errorf("create volume %q: %w", req.Name, err)

@@ -13,11 +13,9 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/base/shell"
-	"scstore/internal/compute/lifecycle"
 	"scstore/internal/storage/guests"
 	"scstore/internal/storage/users"
 	"scstore/nbd"
-	"scstore/vmm"
 )
 
 // Exports are the exports of the NBD server: volumes for writing, images and snapshots for
@@ -131,7 +129,7 @@ func (e *Exports) deviceFor(ctx context.Context, p place, name string, u *use, a
 }
 
 // byID begins the export's name of a volume that is named by its id.
-const byID = lifecycle.ByID
+const byID = api.ExportByID
 
 // find returns the place of an export. The disks of a virtual machine are exported by id, so
 // that it finds them again whatever they are called then.
@@ -177,7 +175,7 @@ func (e *Exports) shown(ctx context.Context, p place, export string, d blockdev.
 
 func (e *Exports) mayWrite(ctx context.Context, p place, export string) bool {
 	vm, ok := e.Machines.MachineOf(p.ID, p.group)
-	return (!ok || !vmm.UsesDisks(&vm)) && caller.Need(ctx, scstore.RoleOperator, export) == nil && !e.keptForDomain(ctx, p)
+	return (!ok || !e.Machines.UsesDisks(&vm)) && caller.Need(ctx, scstore.RoleOperator, export) == nil && !e.keptForDomain(ctx, p)
 }
 
 // readOnly is a device that can only be read.

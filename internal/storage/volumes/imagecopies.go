@@ -8,8 +8,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
-	"scstore/internal/compute/placement"
-	"scstore/vmm/schedule"
 )
 
 // reportLimit is how long an import waits for this host's report.
@@ -27,14 +25,13 @@ func (st *state) awaitCopy(ctx context.Context, id scstore.VolumeID, g meta.Grou
 // placeImage gives a new image a second copy if the cluster has another host for it: at another site if it can. VMs
 // that are based on an image need it wherever they run. The copy is made in the background.
 func (st *state) placeImage(ctx context.Context, id scstore.VolumeID, g meta.GroupID, name string) error {
-	for _, from := range []string{string(st.Site), ""} {
-		request := schedule.Request{Machine: name, Purpose: schedule.Migrate, From: from}
-		c, err := st.Placer.Place(ctx, placement.Query{Request: request, Volume: id, Group: g})
+	for _, except := range []meta.SiteID{st.Site, ""} {
+		hosts, err := st.Placer.HostsForCopy(ctx, HostQuery{Name: name, Volume: id, Group: g}, except)
 		if err != nil {
 			return err
 		}
-		for i := range c.Hosts {
-			if h := c.All[c.Disk(i)]; h.Disk != st.Here && !h.Transient() {
+		for _, h := range hosts {
+			if h.Disk != st.Here && !h.Transient() {
 				return st.placeAsync(ctx, id, g, []meta.SiteID{st.Site, h.Site})
 			}
 		}

@@ -15,10 +15,8 @@ import (
 	"scstore/internal/api/job"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/peers"
-	"scstore/internal/compute/placement"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/users"
-	"scstore/vmm/schedule"
 )
 
 // Mover gives volumes to other hosts, with their owners or without them.
@@ -141,7 +139,7 @@ func (m *Mover) destination(ctx context.Context, volumes []place, to string) (me
 	if isAt(hosts.Place(first.Holder), to) {
 		return "", scstore.Hint(fmt.Errorf("host %s owns it already: %w", hosts.Name(first.Holder), scstore.ErrExists), "choose another site or host")
 	}
-	q := placement.Query{Request: schedule.Request{Machine: first.Name, Purpose: schedule.Migrate, To: to}, Volume: first.ID, Group: first.group}
+	q := HostQuery{Name: first.Name, Volume: first.ID, Group: first.group, To: to}
 	deadline := time.Now().Add(walkBudget)
 	for _, p := range volumes {
 		if err := m.users.refusal(ctx, intent{question: question{of: p, hosts: []meta.HostID{}}, change: users.Move}); err != nil { // only its VM
@@ -175,19 +173,12 @@ func (m *Mover) onlyAt(e entry, r replica.MoveReport) (yes bool) {
 	return yes
 }
 
-// target returns the best host at the place that a query names. Errors: those of Ranking.Err.
-func (st *state) target(ctx context.Context, q placement.Query) (meta.HostID, error) {
+// target returns the best host at the place that a query names. Errors: those of Placer.Destination.
+func (st *state) target(ctx context.Context, q HostQuery) (meta.HostID, error) {
 	if q.To == "" {
 		return "", scstore.Hint(fmt.Errorf("no site or host: %w", scstore.ErrNotFound), "list the hosts with scstore host ls")
 	}
-	c, err := st.Placer.Place(ctx, q)
-	if err == nil {
-		err = c.Err()
-	}
-	if err != nil {
-		return "", err
-	}
-	return c.Disk(0), nil
+	return st.Placer.Destination(ctx, q)
 }
 
 // Claim hands a file over to the host that asks, unless a program uses it here.

@@ -39,15 +39,52 @@ func (pl *Placements) SetPlacement(ctx context.Context, name string, p api.Place
 }
 
 func (pl *Placements) place(ctx context.Context, e entry, p api.Placement) (warnings []string, err error) {
-	var sites []meta.Site
-	if err := pl.Log.View(meta.GroupNamespace, func(s *meta.State) { sites = s.Sites() }); err != nil {
-		return nil, err
-	}
-	policy, err := protection.ParsePolicy(p, sites)
+	policy, err := pl.parse(p)
 	if err != nil {
 		return nil, err
 	}
 	return pl.Protection.Planner.Place(ctx, e.Record, e.group, e.Name, policy)
+}
+
+func (pl *Placements) parse(p api.Placement) (protection.Policy, error) {
+	var sites []meta.Site
+	if err := pl.Log.View(meta.GroupNamespace, func(s *meta.State) { sites = s.Sites() }); err != nil {
+		return protection.Policy{}, err
+	}
+	return protection.ParsePolicy(p, sites)
+}
+
+// PreviewPlacement is the dry run of SetPlacement and of UnsetPlacement.
+func (pl *Placements) PreviewPlacement(ctx context.Context, name string, req api.PreviewPlacement) (api.Placement, error) {
+	out, err := pl.preview(ctx, name, req.Placement)
+	if err != nil {
+		return api.Placement{}, fmt.Errorf("place %q: %w", name, err)
+	}
+	out.Volume = name
+	return out, nil
+}
+
+func (pl *Placements) preview(ctx context.Context, name string, wanted *api.Placement) (none api.Placement, err error) {
+	ctx, err = pl.names.Ready(ctx, name)
+	if err != nil {
+		return none, err
+	}
+	if wanted == nil {
+		p, err := pl.names.findVolume(ctx, name)
+		if err != nil {
+			return none, err
+		}
+		return pl.Protection.Planner.PreviewYield(p.ID, p.group)
+	}
+	e, err := pl.names.findPlaced(ctx, name)
+	if err != nil {
+		return none, err
+	}
+	policy, err := pl.parse(*wanted)
+	if err != nil {
+		return none, err
+	}
+	return pl.Protection.Planner.PreviewPlace(ctx, e.Record, e.group, e.Name, policy)
 }
 
 // UnsetPlacement makes a volume inherit the default of its folder.
@@ -88,6 +125,7 @@ func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement
 	}); err != nil {
 		return api.Placement{}, err
 	}
+	out.From = pl.Protection.Planner.Origin(e.ID, e.group)
 	f, err := pl.locator.facts(e, false)
 	w := api.Where{Copies: f.copies(hosts)}
 	f.markLeftovers(&w, false)

@@ -18,10 +18,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
-	"scstore/internal/compute/placement"
 	"scstore/internal/storage/replica"
-	"scstore/vmm"
-	"scstore/vmm/schedule"
 )
 
 // Promote makes another host the owner of a volume without the old owner. The volumes of a VM are promoted together.
@@ -151,19 +148,14 @@ func (p *promotion) target(ctx context.Context) (to meta.HostID, warnings []stri
 		return p.parts[i].report.Owner, nil, p.checkJoin(p.parts[i])
 	}
 	first := p.parts[0].report
-	q := placement.Query{Request: schedule.Request{Machine: p.named.Name, Purpose: schedule.Recover, To: p.req.To}, Volume: p.named.ID, Group: p.named.group}
-	q.Prefer, q.Lost = p.hosts.Name(first.To), first.Silent // it has the newest copy
-	q.OwnerAnswers = slices.Contains(first.Reachable, first.Owner)
-	c, err := p.Placer.Place(ctx, q)
-	switch {
-	case err != nil:
-		return "", nil, err
-	case len(c.Hosts) == 0 && c.Rule() == 0 && p.req.To != "":
-		return "", nil, scstore.Hint(fmt.Errorf("host %s is the current owner: %w", p.hosts.Name(first.Owner), scstore.ErrInvalid), "choose another host, or leave the choice to scstore")
-	case len(c.Hosts) == 0:
-		return "", nil, c.Err()
+	q := HostQuery{Name: p.named.Name, Volume: p.named.ID, Group: p.named.group, To: p.req.To}
+	loss := Loss{NewestAt: p.hosts.Name(first.To), Silent: first.Silent, OwnerAnswers: slices.Contains(first.Reachable, first.Owner)}
+	to, warnings, err = p.Placer.NewOwner(ctx, q, loss)
+	if err == nil && to == "" {
+		err = fmt.Errorf("host %s is the current owner: %w", p.hosts.Name(first.Owner), scstore.ErrInvalid)
+		return "", nil, scstore.Hint(err, "choose another host, or leave the choice to scstore")
 	}
-	return c.Disk(0), c.Hosts[0].Warnings(), nil
+	return to, warnings, err
 }
 
 // checkJoin returns an error unless the request completes or repeats a promote that has given a volume of the VM to
@@ -179,7 +171,7 @@ func (p *promotion) checkJoin(done *promoted) error {
 	} else if named := p.parts[0]; named.alive == nil || len(p.parts) > 1 && p.wasPromoted(named) || split {
 		return nil
 	}
-	if isVM && vmm.UsesDisks(&vm) {
+	if isVM && p.Machines.UsesDisks(&vm) {
 		return scstore.Hint(fmt.Errorf("%w; virtual machine %q uses it", done.alive, vm.Name), "move the VM, which loses nothing: scstore vm migrate %s --to SITE", shell.Operand(vm.Name))
 	}
 	return done.alive

@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/control/problem"
 	"scstore/internal/storage/protection"
 )
 
@@ -49,11 +49,12 @@ func takeoverOf(s *meta.State, id scstore.VolumeID, hosts cluster.Hosts) *api.Ta
 	return out
 }
 
-// degraded describes the sites of a sync placement that are not in sync.
-func degraded(s *meta.State, e entry) string {
+// degraded reports a site of a sync placement for which flushes do not wait.
+func degraded(s *meta.State, e entry) []problem.Problem {
 	p, inSync := s.PlacementOf(e.ID)
-	if out := slices.DeleteFunc(p.Sites, func(site meta.SiteID) bool { return slices.Contains(inSync, site) }); p.Mode == meta.ModeSync && len(out) > 0 {
-		return fmt.Sprintf("volume %s is not in sync at site %s: flushes do not wait for it", e.Name, out[0])
+	out := slices.DeleteFunc(p.Sites, func(site meta.SiteID) bool { return slices.Contains(inSync, site) })
+	if p.Mode != meta.ModeSync || len(out) == 0 {
+		return nil
 	}
-	return ""
+	return []problem.Problem{problem.OutOfSync.Of(e.Name, problem.Values{"site": string(out[0])})}
 }

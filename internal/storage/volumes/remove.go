@@ -90,7 +90,8 @@ func (rm *Remover) removeFolder(ctx context.Context, name string, inode scstore.
 	case err == nil && len(list) > 0:
 		err = meta.Result{Code: meta.CodeNotEmpty}.Err()
 	case rm.History.LocksFolder(name):
-		err = scstore.Hint(fmt.Errorf("it has a locked history policy: %w", scstore.ErrDenied), "remove the policy first: scstore history rm %s", shell.Operand(name+"/"))
+		err = scstore.Hint(fmt.Errorf("it has a locked history policy: %w", scstore.ErrDenied),
+			"remove the policy first: scstore history unset %s", shell.Operand(name+"/"))
 	case err == nil && !dryRun:
 		err = rm.Tree.Unlink(ctx, folder, path.Base(name), true)
 	}

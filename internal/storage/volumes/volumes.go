@@ -17,13 +17,11 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/peers"
-	"scstore/internal/compute/placement"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/guests"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
-	"scstore/nbd"
 )
 
 // VolumeLog has the replicated state. *cluster.Cluster is one, and says more about the methods.
@@ -41,26 +39,6 @@ type Hosts interface {
 	Ask(ctx context.Context, disk meta.HostID, g meta.GroupID, f func(peers.Host) error) error
 	Client(ctx context.Context, disk meta.HostID) (*api.Client, error)
 	Silent() map[meta.HostID]bool
-}
-
-// Machines are asked before one of their disks is changed or taken. *lifecycle.Manager says more.
-type Machines interface {
-	MachineOf(disk scstore.VolumeID, g meta.GroupID) (meta.PlacedVM, bool)
-	MachinesUsing(r meta.Record, g meta.GroupID) []api.VolumeUser
-	SnapshotsWith(disk scstore.VolumeID, g meta.GroupID, snap meta.Snap) []string
-	ForgetPart(ctx context.Context, disk meta.VMSnapshotDisk, name string) error
-	DisksInUse() (map[scstore.VolumeID]bool, error)
-	HasProcess(ctx context.Context, disk scstore.VolumeID, g meta.GroupID) bool
-	ResizeDisk(ctx context.Context, disk scstore.VolumeID, g meta.GroupID, sizeBytes int64, resize func() error) error
-	Arriving(disk meta.Record, g meta.GroupID) (nbd.Export, bool)
-}
-
-// Mount knows of writes that are not in a volume yet. *mount.Point says more.
-type Mount interface {
-	Settle(ctx context.Context, id scstore.VolumeID) error
-	Invalidate(id scstore.VolumeID)
-	Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool)
-	Programs(id scstore.VolumeID, uses []api.VolumeUser) []api.VolumeUser
 }
 
 // Store is the local store. Its tables are only counted: content is read through Replicas. *block.Store says more.
@@ -92,11 +70,11 @@ type Options struct {
 	Replicas   *replica.Set
 	Blocks     Store
 	Hosts      Hosts
-	Placer     *placement.Placer
+	Placer     Placer
 	Protection *protection.Parts
 	History    *history.Parts
-	Machines   Machines
-	Mount      Mount
+	Machines   Machines // nil: none, until AttachMachines
+	Mount      Mount    // a host gives it with AttachMount
 	Throttles  Throttles
 	NameOf     func(ctx context.Context, kind api.Record, id string) string // as in api.Names
 	Moved      func(ctx context.Context, name, from, to string)             // is told when an announced move has happened
@@ -144,6 +122,9 @@ type Volumes struct {
 
 // New returns the volumes of a host. Each part knows only parts that are made before it.
 func New(o Options) *Volumes {
+	if o.Machines == nil {
+		o.Machines = noMachines{}
+	}
 	st, v := &state{o}, &Volumes{}
 	v.records = &records{st}
 	v.Names = &Names{st, v.records}

@@ -85,6 +85,7 @@ func policyCells(p api.BackupPolicy) []string {
 
 func subjectCells(s api.BackupSubject) []string {
 	newest, state := "none", "waits for its first backup"
+	origin := inheritedFrom(s.Name, s.From)
 	s.Name = backupName(s.Name)
 	if s.NewestAt != nil {
 		newest, state = showMoment(*s.NewestAt), "has changed since"
@@ -104,7 +105,7 @@ func subjectCells(s api.BackupSubject) []string {
 	if d := s.LastDrill; d != nil && d.Passed {
 		state += "; drill passed " + show.Time(d.At)
 	}
-	return append(policyCells(s.BackupPolicy), newest, withProblem(state, s.Problem))
+	return append(policyCells(s.BackupPolicy), newest, withProblem(state, s.Problem)+origin)
 }
 
 func withProblem(text, problem string) string { return strings.TrimSuffix(text+"; "+problem, "; ") }

@@ -18,7 +18,7 @@ import (
 // NewHistory returns the command "scstore history" with its subcommands.
 func NewHistory(e *cli.Env) *cobra.Command {
 	return cli.Group("history", "manage restore points and scheduled snapshots of volumes and VMs",
-		newHistorySet(e), newHistoryList(e), newHistoryRemove(e))
+		newHistorySet(e), newHistoryList(e), newHistoryUnset(e))
 }
 
 func newHistorySet(e *cli.Env) *cobra.Command {
@@ -75,10 +75,11 @@ locked one.`,
 	return cmd
 }
 
-func newHistoryRemove(e *cli.Env) *cobra.Command {
+func newHistoryUnset(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "rm (NAME | FOLDER/)",
-		Short: "remove a history policy",
+		Use:     "unset (NAME | FOLDER/)",
+		Aliases: []string{"rm"},
+		Short:   "remove a history policy",
 		Long: `Remove the history policy of a volume, a virtual machine or a folder. The policy of the
 parent folder then applies. If there is none, restore points are deleted after a day or by
 scstore gc, and scheduled snapshots are kept until you remove them. A locked policy stays in

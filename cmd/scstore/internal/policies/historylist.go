@@ -94,7 +94,7 @@ func printTimeline(w io.Writer, h api.History) {
 		printScheduled(w, h.Snapshots)
 		fmt.Fprintln(w)
 	}
-	fmt.Fprintf(w, "policy\t%s\n", historyFlags(h.Policy))
+	fmt.Fprintf(w, "policy\t%s%s\n", historyFlags(h.Policy), inheritedFrom(h.Name, h.From))
 	if h.CapBytes > 0 {
 		fmt.Fprintf(w, "cap\t%s\n", show.Size(h.CapBytes))
 	}

@@ -24,7 +24,7 @@ const limitOperand = "(VOL | FOLDER/ | --vm VM)"
 // NewLimit returns the command "scstore limit" with its subcommands.
 func NewLimit(e *cli.Env) *cobra.Command {
 	return cli.Group("limit", "limit the IOPS and bandwidth of volumes, VMs and folders",
-		newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitRemove(e))
+		newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitUnset(e))
 }
 
 // limitTarget declares --vm, and returns a function that makes a request of the command's operand.
@@ -43,7 +43,7 @@ func limitTarget(cmd *cobra.Command) func(name string) api.SetLimit {
 
 func newLimitSet(e *cli.Env) *cobra.Command {
 	var rates api.Rates
-	bandwidth, burst := "", time.Second
+	bandwidth, burst, dryRun := "", time.Second, false
 	cmd := &cobra.Command{
 		Use:   "set " + limitOperand,
 		Short: "set the limit of a volume, a folder or a VM",
@@ -72,21 +72,30 @@ apply, all of them are enforced.`,
 			return cli.UsageError(cmd, "--burst must be at least 100ms")
 		}
 		req := target(args[0])
-		req.Rates = &rates
+		req.Rates, req.DryRun = &rates, dryRun
 		return setLimit(cmd.Context(), e, c, req)
 	})
 	f := cmd.Flags()
+	f.BoolVar(&dryRun, "dry-run", false, "check the limit, and change nothing")
 	f.Int64Var(&rates.IOPS, "iops", 0, "maximum operations per second (default: unlimited)")
 	f.StringVar(&bandwidth, "bandwidth", "", "maximum bytes per second, such as 100M (default: unlimited)")
 	flags.DurationVar(f, &burst, "burst", "allow bursts at full speed by saving up unused allowance for up to this long")
 	return cmd
 }
 
-func newLimitRemove(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{Use: "rm " + limitOperand, Short: "remove the limit of a volume, a folder or a VM", Args: cli.ExactArgs("NAME")}
+func newLimitUnset(e *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "unset " + limitOperand,
+		Aliases: []string{"rm"},
+		Short:   "remove the limit of a volume, a folder or a VM",
+		Args:    cli.ExactArgs("NAME"),
+	}
 	target := limitTarget(cmd)
+	dryRun := cmd.Flags().Bool("dry-run", false, "check that the limit can be removed, and change nothing")
 	cmd.RunE = e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-		return setLimit(cmd.Context(), e, c, target(args[0]))
+		req := target(args[0])
+		req.DryRun = *dryRun
+		return setLimit(cmd.Context(), e, c, req)
 	})
 	return cmd
 }
@@ -106,6 +115,9 @@ func setLimit(ctx context.Context, e *cli.Env, c *api.Client, req api.SetLimit) 
 			parts = append(parts, show.Size(r.BytesPerSecond))
 		}
 		text = fmt.Sprintf("%s a second, saved up for %v", strings.Join(parts, " and "), time.Duration(r.BurstMs)*time.Millisecond)
+	}
+	if l.DryRun {
+		text = "would be: " + text
 	}
 	e.Message("limit of %s %q: %s", limitKind(l), l.Name(), text)
 	return e.Print(l, nil)

@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -63,8 +64,6 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 				return cli.UsageError(cmd, "--replicas and --copies exclude each other")
 			case byNumber && p.CopyCount < 1:
 				return cli.UsageError(cmd, "--copies counts the owner's copy too, so it is at least 1")
-			case dryRun && !isFolder(args[0]):
-				return cli.UsageError(cmd, "--dry-run works only with a folder")
 			}
 			for i, site := range p.Sites {
 				p.Sites[i] = strings.TrimSpace(site)
@@ -73,6 +72,9 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 			return e.WithClient(func(c *api.Client) error {
 				if isFolder(args[0]) {
 					return setDefault(cmd.Context(), e, c, api.SetDefault{Folder: args[0], Placement: &p, DryRun: dryRun})
+				}
+				if dryRun {
+					return previewPlacement(cmd.Context(), e, c, args[0], &p)
 				}
 				set, err := c.SetPlacement(cmd.Context(), args[0], p)
 				if err != nil {
@@ -87,7 +89,7 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVar(&p.CopyCount, "copies", 0, "number of sites with a copy, including the owner's; scstore chooses the sites")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: report how many volumes would change, and change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, dryRunHelp)
 	cmd.Flags().StringSliceVar(&p.Sites, "replicas", nil, "the sites that have copies, separated by commas")
 	cmd.Flags().StringVar(&p.Mode, "mode", "async", "replication mode: async, sync or lazy")
 	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "how a lost owner is replaced: manual or auto")
@@ -130,7 +132,10 @@ func newPlacementGet(e *cli.Env) *cobra.Command {
 
 // placementText describes a policy in one line.
 func placementText(p api.Placement) string {
-	from := map[bool]string{true: "; inherited"}[p.Inherited]
+	from := inheritedFrom(p.Volume, p.From)
+	if from == "" && p.Inherited { // from a default that was removed
+		from = "; inherited"
+	}
 	where := "copies at " + strings.Join(p.Sites, ", ")
 	switch {
 	case len(p.Sites) == 0 && p.CopyCount < 2:
@@ -156,4 +161,17 @@ func placementText(p api.Placement) string {
 		}
 	}
 	return strings.Join(parts, ", ") + from
+}
+
+const dryRunHelp = "show the resulting placement, or for a folder how many volumes would change, and change nothing"
+
+// previewPlacement prints the placement that a volume would get. wanted is nil if the volume would inherit it.
+func previewPlacement(ctx context.Context, e *cli.Env, c *api.Client, name string, wanted *api.Placement) error {
+	p, err := c.PreviewPlacement(ctx, name, api.PreviewPlacement{Placement: wanted})
+	if err != nil {
+		return err
+	}
+	e.Message("placement of %q: would be: %s", name, placementText(p))
+	show.Warnings(e, p.Warnings)
+	return e.Print(p, nil)
 }

@@ -47,9 +47,7 @@ func showDefault(ctx context.Context, e *cli.Env, c *api.Client, folder string) 
 			nearest, text = d, placementText(*d.Placement)
 		}
 	}
-	if nearest.Folder != folder {
-		text += fmt.Sprintf("; inherited from %q", nearest.Folder)
-	}
+	text += inheritedFrom(folder, nearest.Folder)
 	return e.Print(nearest, func(w io.Writer) { fmt.Fprintf(w, "default placement of %q: %s\n", folder, text) })
 }
 
@@ -85,8 +83,9 @@ and new volumes get none. To remove the copies, use scstore placement set NAME -
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if isFolder(args[0]) {
 				return setDefault(cmd.Context(), e, c, api.SetDefault{Folder: args[0], DryRun: dryRun})
-			} else if dryRun {
-				return cli.UsageError(cmd, "--dry-run works only with a folder")
+			}
+			if dryRun {
+				return previewPlacement(cmd.Context(), e, c, args[0], nil)
 			}
 			p, err := c.UnsetPlacement(cmd.Context(), args[0])
 			if err != nil {
@@ -96,6 +95,6 @@ and new volumes get none. To remove the copies, use scstore placement set NAME -
 			return e.Print(p, nil)
 		}),
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "for a folder: report how many volumes would change, and change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, dryRunHelp)
 	return cmd
 }

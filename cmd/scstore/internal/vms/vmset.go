@@ -11,6 +11,7 @@ import (
 
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/flags"
+	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
 	"scstore/internal/base/userinput"
 )
@@ -183,6 +184,7 @@ func applyVMChange(ctx context.Context, e *cli.Env, name string, req api.ChangeV
 			return err
 		}
 		outlineVM(e, vm)
+		show.Warnings(e, vm.Warnings)
 		if len(vm.Pending) > 0 {
 			e.Message("not before it is stopped and started: %s", strings.Join(vm.Pending, ", "))
 		}

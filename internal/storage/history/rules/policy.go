@@ -81,7 +81,9 @@ func (p Policy) Check() error {
 	case min(p.Hourly, p.Daily, p.Weekly, p.Monthly) < 0, max(p.Hourly, p.Daily, p.Weekly, p.Monthly, p.Hourly+p.Daily+p.Weekly+p.Monthly) > MaxScheduled:
 		return invalid("a schedule keeps between 0 and %d snapshots in all", MaxScheduled)
 	case p.KeepMs == 0 && !p.Schedules() && p.DrillEveryMs == 0:
-		return scstore.Hint(invalid("it keeps nothing"), "set a retention time or a schedule, as in scstore history set NAME --keep 7d --daily 7, or remove the policy with scstore history rm")
+		const hint = "set a retention time or a schedule, as in scstore history set NAME --keep 7d --daily 7, " +
+			"or remove the policy with scstore history unset"
+		return scstore.Hint(invalid("it keeps nothing"), hint)
 	case p.MaxBytes != 0 && p.MaxBytes < MinBytes:
 		return scstore.Hint(invalid("a cap of %d bytes is less than 1 MiB", p.MaxBytes), "write the size with a unit, such as 50G")
 	case p.MaxBytes != 0 && p.KeepMs == 0:

@@ -94,6 +94,9 @@ func New(o Options) *Budget {
 	return b
 }
 
+// SetHolders replaces Options.Holders. It is called before Serve, and before anything asks for space.
+func (b *Budget) SetHolders(holders []Holder) { b.o.Holders = holders }
+
 // Unreserved returns the disk as it will be once all accepted work is done, by a recent measurement.
 func (b *Budget) Unreserved() plan.Disk { return b.gauge.recent().Without(b.ReservedBytes()) }
 

@@ -24,8 +24,7 @@ function silentHosts(vms, cluster, safety) {
 // kinds returns for each kind of trouble its list, a function that shows an item, and the total if the list is cut short.
 function kinds(vms, { alerts = [], cluster: summary }, cluster, safety) {
   const reported = alerts.length || !summary?.problem ? alerts : [{ severity: 'warning', message: summary.problem }];
-  const aboutHost = (a) => a.message.startsWith('host ');
-  const others = reported.filter((a) => !safety.shortfalls.some((s) => s.text === a.message)).sort((a, b) => aboutHost(b) - aboutHost(a)); // the status has the shortfalls too
+  const others = reported.filter((a) => !safety.shortfalls.some((s) => s.text === a.message)); // the status has the shortfalls too, and its causes come first
   return [
     [cluster.hosts.filter((host) => host.full), (host) => alert('bad', ['The disk of host ', link('hosts', host.name), ' is full.'], h('a', { href: '#/space' }, 'see what would free space'))],
     [others.filter((a) => a.severity === 'error'), (a) => alert('bad', a.message, a.hint)],

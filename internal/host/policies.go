@@ -1,0 +1,65 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"scstore/internal/api"
+	"scstore/internal/api/caller"
+	"scstore/internal/base/retry"
+	"scstore/internal/control"
+	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
+)
+
+// comparison compares all four kinds of policies.
+func (h *Host) comparison() policy.Comparison {
+	comparers := []policy.Comparer{h.protector.Planner, h.limiter, h.past.Policies, h.backups.Policies}
+	return policy.Comparison{Families: family.Finder{Log: h.cluster}, Comparers: comparers}
+}
+
+// warnOfWeakening runs a command that may take the volumes at some names away from their policies, and returns warnings
+// about those that it has. The host that was asked first does that, so the owner may run an earlier release.
+func (h *Host) warnOfWeakening(ctx context.Context, names []string, command func(context.Context) error) ([]string, error) {
+	c := h.comparison()
+	if _, passedOn := caller.Host(ctx); passedOn || len(names) == 0 || !c.Needed() {
+		return nil, command(ctx)
+	}
+	ctx = retry.Ensure(ctx)
+	if err := control.CatchUp(ctx, h.cluster); err != nil {
+		return nil, fmt.Errorf("read the policies of %q: %w", names[0], err)
+	}
+	var volumes []family.Key
+	for _, name := range names {
+		volumes = append(volumes, c.Families.At(strings.Trim(name, "/"))...)
+	}
+	warnings := c.Begin(volumes)
+	if err := command(ctx); err != nil {
+		return nil, err
+	}
+	if err := control.CatchUp(ctx, h.cluster); err != nil {
+		return []string{"it is not known whether this has weakened a policy: " + err.Error()}, nil
+	}
+	return warnings(), nil
+}
+
+// Rename renames a volume, an image or a folder, and says if that weakens a policy.
+func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
+	warnings, err := h.warnOfWeakening(ctx, []string{name}, func(ctx context.Context) (err error) {
+		v, err = h.Volumes.Rename(ctx, kind, name, to)
+		return err
+	})
+	v.Warnings = append(v.Warnings, warnings...)
+	return v, err
+}
+
+// ChangeVM changes a VM, and says if detaching a disk weakens a policy of that disk or of the VM.
+func (h *Host) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (vm api.VM, err error) {
+	warnings, err := h.warnOfWeakening(ctx, req.Detach, func(ctx context.Context) (err error) {
+		vm, err = h.machines.ChangeVM(ctx, name, req)
+		return err
+	})
+	vm.Warnings = warnings
+	return vm, err
+}

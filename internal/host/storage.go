@@ -1,0 +1,131 @@
+package host
+
+import (
+	"context"
+	"path/filepath"
+
+	"scstore/consensus/meta"
+	"scstore/internal/api/openstack/compute"
+	"scstore/internal/cluster"
+	"scstore/internal/cluster/placement"
+	"scstore/internal/compute/lifecycle"
+	"scstore/internal/control/policy"
+	"scstore/internal/storage/folder"
+	"scstore/internal/storage/history"
+	"scstore/internal/storage/limits"
+	"scstore/internal/storage/mount"
+	"scstore/internal/storage/protection"
+	"scstore/internal/storage/replica"
+	"scstore/internal/storage/scrub"
+	"scstore/internal/storage/volumes"
+	"scstore/vmm/schedule"
+)
+
+// openStorage opens the replicas, the policies and the volumes. None of them needs a VM.
+func (h *Host) openStorage(ctx context.Context) (err error) {
+	log := h.cluster
+	h.replicas, err = replica.Open(ctx, replica.Options{
+		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Groups: cluster.VolumeGroupIDs(),
+		Dir: filepath.Join(h.o.Dir, folder.Replicas), TraceDir: filepath.Join(h.o.Dir, folder.Traces),
+		FilesEqual: h.folder.ClosedWell(h.blocks),
+		Blocks:     h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Projects: &projects{view: log.View},
+		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
+		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
+	})
+	if err != nil {
+		return err
+	}
+	h.past = history.New(history.Options{
+		Here: h.disk(), Log: log, Watch: h.watch, Blocks: h.blocks, Replicas: replica.Recorder{Set: h.replicas},
+		MakeFolder: h.makeFolder, Tell: h.audit.Tell, Logger: h.log,
+	})
+	h.protector = protection.New(protection.Options{
+		Here: h.disk(), Log: log, Placer: h.placer, Flush: h.replicas.FlushToSites, AwayAfter: h.o.awayAfter,
+		MakeFolder: h.makeFolder, Problems: h.problems, Logger: h.log,
+	})
+	h.enforcer = limits.NewEnforcer(policy.Log{Log: log, MakeFolder: h.makeFolder}, h.names.FolderOfDraft, h.registry)
+	h.Volumes = volumes.New(volumes.Options{
+		Here: h.disk(), Site: log.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
+		Log: log, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: volumePlacer{h.placer},
+		Protection: h.protector, History: h.past, Throttles: h.enforcer, NameOf: h.NameOf, Moved: h.tellOfMove, Logger: h.log,
+	})
+	h.Resolver.Volumes = h.Names
+	h.past.Attach(h.Meter)
+	h.protector.Attach(h.Disks)
+
+	h.limiter = &limits.Service{Log: log, Enforcer: h.enforcer, Ready: h.Names.Ready}
+	h.Histories, h.protecting, h.Limiting = h.past.Calls, h.protector.Calls, h.limiter
+	h.Scrubber = scrub.New(scrub.Options{
+		Dir: h.o.Dir, Blocks: h.blocks, Replicas: h.replicas, Names: h.Census.NamesByID, HostName: log.HostName,
+		Tell: h.audit.Tell, Logger: h.log,
+	})
+	return nil
+}
+
+// attachReplicas gives the replicas the services that are built on them.
+func (h *Host) attachReplicas() {
+	h.replicas.Attach(replica.Services{
+		Holders: append(h.past.Holders(), h.backups.Holder()), Backups: h.backups.Sources,
+		Audience: audience{disks: h.Disks, names: h.Resolver, events: h.audit},
+	})
+}
+
+// openMount opens the mount point. It comes last, because it asks the VMs before it lets a program change one of their disks.
+func (h *Host) openMount() {
+	h.Point = mount.New(mount.Options{
+		Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.Names.Machines, Users: h.FileUsers,
+		Here: h.disk(), Restrictions: compute.NewRestrictions(h.cluster), Logger: h.log,
+	})
+	h.AttachMount(h.Point)
+}
+
+// volumePlacer puts the questions of volumes to the placer, for which a volume is a stopped VM.
+type volumePlacer struct{ *placement.Placer }
+
+var _ volumes.Placer = volumePlacer{}
+
+// Destination is that of volumes.Placer.
+func (p volumePlacer) Destination(ctx context.Context, q volumes.HostQuery) (meta.HostID, error) {
+	request := schedule.Request{Machine: q.Name, Purpose: schedule.Migrate, To: q.To}
+	query := placement.Query{Request: request, Volume: q.Volume, Group: q.Group, DataBytes: q.DataBytes}
+	if q.Volume.IsZero() {
+		query.IgnoreAffinity, query.New = true, &schedule.Machine{}
+	}
+	c, err := p.Place(ctx, query)
+	if err != nil {
+		return "", err
+	}
+	if err := c.Err(); err != nil {
+		return "", err
+	}
+	return c.Disk(0), nil
+}
+
+// HostsForCopy is that of volumes.Placer.
+func (p volumePlacer) HostsForCopy(ctx context.Context, q volumes.HostQuery, except meta.SiteID) (hosts []meta.Host, err error) {
+	request := schedule.Request{Machine: q.Name, Purpose: schedule.Migrate, From: string(except)}
+	c, err := p.Place(ctx, placement.Query{Request: request, Volume: q.Volume, Group: q.Group})
+	if err != nil {
+		return nil, err
+	}
+	for i := range c.Hosts {
+		hosts = append(hosts, c.All[c.Disk(i)])
+	}
+	return hosts, nil
+}
+
+// NewOwner is that of volumes.Placer.
+func (p volumePlacer) NewOwner(ctx context.Context, q volumes.HostQuery, loss volumes.Loss) (meta.HostID, []string, error) {
+	request := schedule.Request{Machine: q.Name, Purpose: schedule.Recover, To: q.To, Prefer: loss.NewestAt}
+	query := placement.Query{Request: request, Volume: q.Volume, Group: q.Group, Lost: loss.Silent, OwnerAnswers: loss.OwnerAnswers}
+	c, err := p.Place(ctx, query)
+	switch {
+	case err != nil:
+		return "", nil, err
+	case len(c.Hosts) == 0 && c.Rule() == 0 && q.To != "":
+		return "", nil, nil
+	case len(c.Hosts) == 0:
+		return "", nil, c.Err()
+	}
+	return c.Disk(0), c.Hosts[0].Warnings(), nil
+}
