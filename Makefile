@@ -12,6 +12,8 @@ PREFIX      ?= /usr/local
 ARCHS       ?= amd64 arm64
 COMMIT      ?= $(shell git rev-parse --short HEAD 2>/dev/null)
 LDFLAGS     := -s -w -X main.commit=$(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
+# Only lines that have changed since this commit have to fit a screen. A shallow clone checks its uncommitted ones.
+WIDTH_SINCE ?= $(shell git rev-parse -q --verify 'a6489157^{commit}' || echo HEAD)
 TESTRUN     := $(GO) run ./internal/testrun -seed=$(SEED) -packages='$(PKGS)'
 
 # Program, tests and linters are built alike, so that the dependencies are compiled once.
@@ -43,8 +45,9 @@ fmt: ## format the code and use current idioms
 	$(GO) fix $(PKGS)
 
 .PHONY: lint
-lint: ## golangci-lint with vet, go fix -diff, go mod tidy -diff
+lint: ## golangci-lint with vet and the width of changed lines, go fix -diff, go mod tidy -diff
 	$(TOOL) golangci-lint run $(PKGS)
+	$(TOOL) golangci-lint run --enable-only lll --new-from-rev $(WIDTH_SINCE) $(PKGS)
 	$(GO) fix -diff $(PKGS)
 	$(GO) mod tidy -diff
 
