@@ -84,7 +84,7 @@ func (r *reconciler) reconcile(_ context.Context, f *family.Family) (result cont
 	p, owned := r.policyOf(t, f), f.Owner == r.Here
 	result.Problems = problem.AnnouncedIf(owned, slices.Concat(r.pointProblems(f, p), r.scheduler.drillProblems(f, p))...)
 	result.Again = r.scheduler.untilDrillChanges(f, p)
-	if len(result.Problems) > 0 {
+	if len(result.Problems) > 0 || owned && r.inRollback(f) { // a rollback that fails leaves no entry in the log
 		result.Again = problemInterval
 	}
 	if owned && p.KeepMs > 0 {
