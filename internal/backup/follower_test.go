@@ -57,6 +57,28 @@ func TestResolve_InheritsByTheseRules(t *testing.T) {
 	}
 }
 
+func TestPolicies_ARenameSaysWhatItEnds(t *testing.T) {
+	c := controltest.NewCluster(t, "a1")
+	c.CreateVolume("prod/db/v", "a1")
+	parts := New(Options{Log: c, MakeFolder: c.MakeFolder, Problems: controltest.NewHost().Board})
+	for folder, hours := range map[string]int64{"prod/": 2, "brief/": 1} {
+		value := byTarget{"nas": {KeepMs: hours * hourMs, EveryMs: hourMs}}.encode()
+		if err := parts.Follower.policies.Set(t.Context(), policy.Folder(folder), value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, step := range []struct{ from, to, want string }{
+		{"prod/db/v", "prod/db/w", "[]"},
+		{"prod", "live", "[]"},
+		{"live/db", "brief/db", "shortens the retention of brief/db/w at target nas"},
+		{"brief/db/w", "w", "ends the backups of w at target nas"},
+	} {
+		if got := c.Rename(step.from, step.to, parts.Policies); !strings.Contains(fmt.Sprint(got), step.want) {
+			t.Errorf("from %s to %s: %v", step.from, step.to, got)
+		}
+	}
+}
+
 // following is a cluster of one host whose tasks run, with the volume v, a target, and a policy for everything.
 type following struct {
 	*simCluster

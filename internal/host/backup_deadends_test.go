@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -157,25 +156,6 @@ func TestBackups_OfACloneAtTheEndOfALongChain(t *testing.T) {
 			if f.write(name, 2*depth+i, 7); depth >= 64 {
 				f.wantRestored(f.backUp(name).Backup, f.readAll("a1", name))
 			}
-		}
-	}
-}
-
-func TestBackups_ARenameSaysWhatItEnds(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t, "a1")
-	f.addTarget(t.TempDir())
-	f.noisyVolume("prod/db/v", 1<<20)
-	f.backupPolicy("prod/", 2*time.Hour, time.Hour)
-	f.backupPolicy("brief/", time.Hour, time.Hour)
-	for _, step := range []struct{ from, to, want string }{
-		{"prod/db/v", "prod/db/w", "[]"},
-		{"prod", "live", "[]"},
-		{"live/db", "brief/db", "shortens the retention of brief/db/w at target nas"},
-		{"brief/db/w", "w", "ends the backups of w at target nas"},
-	} {
-		if got := sure(f.any().Rename(t.Context(), api.KindVolume, step.from, step.to))(t).Warnings; !strings.Contains(fmt.Sprint(got), step.want) {
-			t.Errorf("from %s to %s: %v", step.from, step.to, got)
 		}
 	}
 }

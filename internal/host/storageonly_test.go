@@ -28,7 +28,7 @@ func TestStorage_ReplicatesMovesBacksUpAndRestoresWithoutCompute(t *testing.T) {
 	f.wantRestored(f.backUp("v").Backup, want)
 }
 
-func TestPolicies_DetachingADiskWarnsOfEachPolicyThatItLoses(t *testing.T) {
+func TestPolicies_ADetachOrARenameWarnsOfEachPolicyThatIsLost(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1")
 	f.addTarget(t.TempDir())
@@ -50,5 +50,9 @@ func TestPolicies_DetachingADiskWarnsOfEachPolicyThatItLoses(t *testing.T) {
 		if len(warnings) != len(wanted) || !strings.Contains(fmt.Sprint(warnings), want) {
 			t.Errorf("got the warnings %q, want one with %q", warnings, want)
 		}
+	}
+	sure(f.any().CreateVolume(ctx, api.CreateVolume{Name: "prod/deep/v", SizeBytes: diskBytes}))(t)
+	if got := sure(f.any().Rename(ctx, api.KindVolume, "prod/deep", "deep"))(t).Warnings; len(got) != 3 {
+		t.Errorf("a rename of a folder: got the warnings %q, want those of the backups, the history and the placement", got)
 	}
 }
