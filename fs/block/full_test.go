@@ -332,7 +332,11 @@ func addBallast(t testing.TB, s *Store, extents int) {
 // again after a removal.
 func TestFull_OpensAndIsFreedAfterEveryPowerLoss(t *testing.T) {
 	first := testkit.Seed(t)
-	for seed := first; seed < first+uint64(testkit.Cases(1, 12)); seed++ {
+	seeds := testkit.Cases(1, uint64(12))
+	if testkit.Race {
+		seeds = min(seeds, 3) // One seed takes a minute there. Three reach each length of a run.
+	}
+	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := &fullWorld{
 				t: t, rng: rand.New(rand.NewPCG(seed, 1)), crashes: rand.New(rand.NewPCG(seed, 2)), runEntries: []uint64{0, 2000, 500}[seed%3],

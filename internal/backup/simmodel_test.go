@@ -36,6 +36,7 @@ type pendingRestore struct {
 }
 
 // model says which backups must exist, and what they must contain. It watches the target, and never reads a ledger.
+// The target calls it with its lock held, so steps that run beside each other take that lock as well.
 type model struct {
 	target   *hostileTarget
 	fail     func(format string, args ...any)
@@ -125,6 +126,23 @@ func (m *model) mayExpire(c *simCluster, s *stored) bool {
 	return false
 }
 
+// setSealing notes the volume of which a process makes a backup from now on, or that there is none.
+func (m *model) setSealing(p *process, d *disk) {
+	m.target.mu.Lock()
+	defer m.target.mu.Unlock()
+	m.sealing[p] = d
+}
+
+// setOrdering notes the removal that runs from now on, or that there is none.
+func (m *model) setOrdering(req *api.RemoveBackups) {
+	m.target.mu.Lock()
+	defer m.target.mu.Unlock()
+	m.ordering = req
+	if req != nil {
+		m.order(*req)
+	}
+}
+
 // order notes that a request asks to delete backups.
 func (m *model) order(req api.RemoveBackups) {
 	before, _ := time.Parse(time.RFC3339, req.Before)
@@ -154,6 +172,15 @@ func (m *model) withID(id string) *stored {
 
 // reported notes that a backup was called done, and checks that the target has it.
 func (m *model) reported(id string, want *content) {
+	if s := m.markDone(id, want); s != nil {
+		m.check(m.direct(), s)
+	}
+}
+
+// markDone returns the backup if it is rightly called done, and was not called so before.
+func (m *model) markDone(id string, want *content) *stored {
+	m.target.mu.Lock()
+	defer m.target.mu.Unlock()
 	s := m.withID(id)
 	switch {
 	case s == nil:
@@ -164,13 +191,21 @@ func (m *model) reported(id string, want *content) {
 		m.fail("backup %s is reported as done, and is known to be damaged", id)
 	case !s.done:
 		s.done = true
-		m.check(m.direct(), s)
+		return s
 	}
+	return nil
+}
+
+// isExcused reports whether a backup need not restore: the simulation has damaged it, or it was rightly deleted.
+func (m *model) isExcused(s *stored) bool {
+	m.target.mu.Lock()
+	defer m.target.mu.Unlock()
+	return s.spoiled || s.ordered && !m.exists(s)
 }
 
 // check restores a backup, unless it was rightly deleted.
 func (m *model) check(a *archive.Archive, s *stored) {
-	if s.spoiled || s.ordered && !m.exists(s) {
+	if m.isExcused(s) {
 		return
 	}
 	got, err := readWhole(a, s.Backup)

@@ -127,7 +127,7 @@ func (s *simulation) chance(p float64) bool { return s.random.Float64() < p }
 
 func (s *simulation) start(c *simCluster) {
 	var p *process
-	c.start(s.target, fmt.Sprint(c.name, "/", len(s.steps)), s.plant, func(d *disk) { s.sealing[p] = d })
+	c.start(s.target, fmt.Sprint(c.name, "/", len(s.steps)), s.plant, func(d *disk) { s.setSealing(p, d) })
 	p = c.process
 }
 
@@ -389,7 +389,7 @@ func (s *simulation) backUp(c *simCluster, name string) {
 	}
 	flushed := d.head
 	out, err := c.process.BackUp(s.t.Context(), api.BackUp{Name: name, Target: simTarget}, nil)
-	delete(s.sealing, c.process)
+	s.setSealing(c.process, nil)
 	if err != nil {
 		s.say("%s backs %s up: %v", c.name, name, err)
 		s.count("failed backups", 1)
@@ -415,7 +415,7 @@ func (s *simulation) follow(c *simCluster) {
 		if _, err := f.reconcileJob(s.t.Context(), j.key); err != nil {
 			s.say("%s fails to follow %s: %v", c.name, each.Name, err)
 		}
-		delete(s.sealing, c.process)
+		s.setSealing(c.process, nil)
 		sub, _ := f.subjectAt(j.key)
 		r := f.recordOf(&sub)
 		s.say("%s follows %s: newest %s; %v; %s", c.name, sub.Name, r.newest().Backup.ShortID(), j.failure, r.Pruning.Problem)
@@ -443,10 +443,9 @@ func (s *simulation) drawRemoval(c *simCluster, name string) api.RemoveBackups {
 }
 
 func (s *simulation) removeBackups(c *simCluster, req api.RemoveBackups) {
-	s.order(req)
-	s.ordering = &req
+	s.setOrdering(&req)
 	out, err := c.process.RemoveBackups(s.t.Context(), req)
-	s.ordering = nil
+	s.setOrdering(nil)
 	s.say("%s deletes %+v: %+v, %v", c.name, req, out, err)
 	s.count("deleted backups", out.Removed)
 }
