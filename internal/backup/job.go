@@ -101,11 +101,11 @@ func (j *job) follow(ctx context.Context, s *subject) (pause time.Duration, err 
 func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err error) {
 	r := j.recordOf(s)
 	if r.unreadable != nil {
-		return idlePoll, nil // it is reported as a problem
+		return untilNextPoll(), nil // it is reported as a problem
 	}
 	if !s.policy.exists() || s.place == nil {
 		j.note(nil)
-		return idlePoll, j.tidy(ctx, s, &r)
+		return untilNextPoll(), j.tidy(ctx, s, &r)
 	}
 	damaged, _ := j.damageOf(&r)
 	every := milliseconds(s.policy.EveryMs)
@@ -125,7 +125,14 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 	if wait <= 0 {
 		wait = every
 	}
-	return min(wait, idlePoll), nil
+	return min(wait, untilNextPoll()), nil
+}
+
+// untilNextPoll returns the time until the next multiple of idlePoll. All idle jobs thus wake together, which costs far less
+// than waking the process for each of them.
+func untilNextPoll() time.Duration {
+	now := time.Now()
+	return now.Truncate(idlePoll).Add(idlePoll).Sub(now)
 }
 
 // settled reports whether a subject is what it will stay.
