@@ -312,6 +312,8 @@ func (a *attempt) finish(ctx context.Context, m *archive.Manifest, fingerprint s
 		}
 		r.Series, r.Anchors = m.Backup.Series, j.usefulAnchors(s, slices.Insert(r.Anchors, 0, made))
 		r.Kind, r.Fingerprint, r.Bases = m.Kind, fingerprint, bases[:min(len(bases), archive.MaxBases)]
+		r.VM = s.vmID()
+		r.SparedBeforeMs = min(r.SparedBeforeMs, m.Backup.ClockMs) // the clock goes back when the newest backups are deleted
 		r.noteSession(session{m.Backup.ID, true})
 		r.endAttempt(false)
 	}); err != nil {

@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"slices"
+
 	"scstore"
 	"scstore/internal/control/family"
 	"scstore/internal/control/policy"
@@ -18,11 +20,19 @@ func (ps *Policies) Remember(f *family.Family, _ scstore.VolumeID) func(*family.
 		after := resolve(ps.policies.Tree(), later)
 		for target, was := range before {
 			where := " at target " + target
-			if !after[target].exists() {
+			now := after[target]
+			if !now.exists() {
 				list = append(list, policy.Ended("backups", where, "backup"))
-			} else if after[target].KeepMs < was.KeepMs {
-				consequence := where + ", whose older backups are then deleted for good"
-				list = append(list, policy.Weakening{Before: "this shortens the retention of ", After: consequence})
+				continue
+			}
+			if now.EveryMs > was.EveryMs {
+				list = append(list, policy.Weakening{Before: "this lengthens the interval between the backups of ", After: where})
+			}
+			if now.KeepMs < was.KeepMs {
+				if slices.Equal(f.IDs, later.IDs) { // otherwise they are spared
+					where += ", whose older backups are then deleted for good"
+				}
+				list = append(list, policy.Weakening{Before: "this shortens the retention of ", After: where})
 			}
 		}
 		return list

@@ -61,8 +61,8 @@ func TestPolicies_ARenameSaysWhatItEnds(t *testing.T) {
 	c := controltest.NewCluster(t, "a1")
 	c.CreateVolume("prod/db/v", "a1")
 	parts := New(Options{Log: c, MakeFolder: c.MakeFolder, Problems: controltest.NewHost().Board})
-	for folder, hours := range map[string]int64{"prod/": 2, "brief/": 1} {
-		value := byTarget{"nas": {KeepMs: hours * hourMs, EveryMs: hourMs}}.encode()
+	for folder, hours := range map[string]int64{"prod/": 2, "brief/": 1, "rare/": 3} {
+		value := byTarget{"nas": {KeepMs: hours * hourMs, EveryMs: max(hours-1, 1) * hourMs}}.encode()
 		if err := parts.Follower.policies.Set(t.Context(), policy.Folder(folder), value); err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +71,8 @@ func TestPolicies_ARenameSaysWhatItEnds(t *testing.T) {
 		{"prod/db/v", "prod/db/w", "[]"},
 		{"prod", "live", "[]"},
 		{"live/db", "brief/db", "shortens the retention of brief/db/w at target nas"},
-		{"brief/db/w", "w", "ends the backups of w at target nas"},
+		{"brief/db/w", "rare/w", "lengthens the interval between the backups of rare/w at target nas"},
+		{"rare/w", "w", "ends the backups of w at target nas"},
 	} {
 		if got := c.Rename(step.from, step.to, parts.Policies); !strings.Contains(fmt.Sprint(got), step.want) {
 			t.Errorf("from %s to %s: %v", step.from, step.to, got)
@@ -118,10 +119,12 @@ func (f *following) setPolicy(req api.SetBackupPolicy) {
 }
 
 // write changes the volume. The tasks read it at their next view of the log, whose lock orders the two.
-func (f *following) write(value uint64) {
+func (f *following) write(value uint64) { f.writeTo("v", value) }
+
+func (f *following) writeTo(name string, value uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, d := f.named("v")
+	_, d := f.named(name)
 	d.head[0], d.unsealed = value, true
 }
 

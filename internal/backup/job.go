@@ -177,6 +177,7 @@ func (j *job) update(ctx context.Context, s *subject, sealed *replica.Recording,
 		return r.unreadable
 	}
 	stored := encode(r)
+	spared := r.spareFormer(s)
 	if r.TargetID == "" {
 		r.TargetID, r.Series = s.place.ID, archive.NewSeries()
 	} else if !r.Ledgered {
@@ -189,7 +190,12 @@ func (j *job) update(ctx context.Context, s *subject, sealed *replica.Recording,
 	if sealed == nil && encode(r) == stored {
 		return nil
 	}
-	return j.storeRecord(ctx, s, &r, sealed)
+	err := j.storeRecord(ctx, s, &r, sealed)
+	if err == nil && spared {
+		const text = "the earlier ones are of a VM or a disk that it has parted from, so they stay until scstore backup rm deletes them"
+		j.Tell(ctx, api.Event{Kind: api.EventBackup, Subject: s.Name, Text: s.sentence(text)})
+	}
+	return err
 }
 
 // note records the outcome of an attempt.

@@ -37,7 +37,10 @@ type record struct {
 	Draft       draftState   `json:"draft,omitempty"`       // of that backup
 	Bases       []string     `json:"bases,omitempty"`       // the short ids of those of the newest backup
 	Kind        archive.Kind `json:"kind,omitempty"`        // of the newest backup
+	VM          string       `json:"vm,omitempty"`          // the id of its VM; release 0.4 leaves it out
 	Fingerprint string       `json:"fingerprint,omitempty"` // of its description
+	// SparedBeforeMs is the clock of the oldest backup that the policy may expire. See spareFormer.
+	SparedBeforeMs int64 `json:"spared_before_ms,omitempty"`
 	// Sessions has the sessions of this cluster (I3), the latest last.
 	Sessions  []session `json:"sessions,omitempty"`
 	Scheduled bool      `json:"scheduled,omitempty"` // it has a policy

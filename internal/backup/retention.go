@@ -46,6 +46,24 @@ func (r *record) pruningDue(s *subject) bool {
 	return s.policy.exists() && r.newest().Backup.ClockMs-r.Pruning.ClockMs >= interval
 }
 
+// spareFormer keeps a policy from expiring the backups of what it has never applied to, and reports whether that is new.
+// A series stays with its first disk when that leaves its VM, and so do the backups of the VM and its other disks. Likewise
+// a further disk may take a longer retention away with it. Those backups stay until an admin deletes them.
+func (r *record) spareFormer(s *subject) bool {
+	newest := r.newest()
+	leftVM := r.Kind == archive.KindVM && (!s.IsVM() || r.VM != "" && r.VM != s.vmID())
+	lostDisk := false
+	for id := range newest.Positions {
+		lostDisk = lostDisk || !slices.Contains(s.IDs, id)
+	}
+	parted := leftVM || lostDisk && s.policy.KeepMs < r.Pruning.KeepMs
+	if !parted || len(r.Anchors) == 0 || r.SparedBeforeMs > newest.Backup.ClockMs {
+		return false
+	}
+	r.SparedBeforeMs = newest.Backup.ClockMs + 1
+	return true
+}
+
 // mayPruneAgain reports whether it is time to repeat a pruning that has failed. The caller has the turn.
 func (j *job) mayPruneAgain(r *record) bool {
 	return r.Pruning.Failed && j.reprune.Ready(time.Since(j.begun))
@@ -79,12 +97,13 @@ func (j *job) prune(ctx context.Context, was *subject) {
 	if !current || !ok || s.Owner != j.Here || !s.policy.exists() || len(r.Anchors) == 0 {
 		return
 	}
+	r.spareFormer(&s) // the update below records that
 	restoring, o := j.restoringFrom(), r.knowledge()
 	if s.place.LockMs > 0 {
 		o.LockedSince = j.History.Now().Add(-milliseconds(s.place.LockMs))
 	}
 	o.Drop = func(all []archive.Backup) []archive.Backup {
-		own := slices.DeleteFunc(all, func(b archive.Backup) bool { return !r.owns(b) })
+		own := slices.DeleteFunc(all, func(b archive.Backup) bool { return !r.owns(b) || b.ClockMs < r.SparedBeforeMs })
 		return slices.DeleteFunc(expired(own, s.policy.KeepMs), func(b archive.Backup) bool { return r.anchors(b) || restoring[b] })
 	}
 	result, err := s.place.Prune(limited, r.Series, o)

@@ -21,6 +21,7 @@ import (
 	"scstore/internal/control"
 	"scstore/internal/control/controltest"
 	"scstore/internal/control/family"
+	"scstore/internal/network"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/volumes"
@@ -278,7 +279,7 @@ func (p *process) dead() bool { return !p.killedAt.IsZero() && time.Now().After(
 func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, exported func(*disk)) {
 	p := &process{cluster: c, name: name, exported: exported, host: controltest.NewHost()}
 	p.Parts = New(Options{
-		Here: simHost, Log: simLog{p}, History: simHistory{p}, Disks: simDisks{p}, Hosts: noOtherHosts{},
+		Here: simHost, Log: simLog{p}, History: simHistory{p}, Disks: simDisks{p}, Hosts: noOtherHosts{}, Networks: noCards{},
 		Problems: p.host.Board, Logger: p.host.Logger,
 		Creating:   func() []string { return nil },
 		Settle:     func(context.Context, scstore.VolumeID) error { return nil },
@@ -289,6 +290,11 @@ func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, e
 	})
 	c.process = p
 }
+
+// noCards serves the backups of VMs without networks. It cannot restore one.
+type noCards struct{ Networks }
+
+func (noCards) Cards(...scstore.VolumeID) ([]network.Card, error) { return nil, nil }
 
 type noOtherHosts struct{}
 
@@ -337,13 +343,21 @@ type simHistory struct{ process *process }
 func (f simHistory) Now() time.Time { return f.process.cluster.now() }
 
 func (f simHistory) Seal(_ context.Context, of *family.Family, keep func(replica.Recording) error) error {
-	c, id := f.process.cluster, of.IDs[0]
-	d := c.disks[id]
-	if f.process.dead() {
-		return errKilled
-	} else if d.restoring != nil {
-		return errStillRestoring
+	var parts []meta.PointPart
+	for _, id := range of.IDs {
+		if f.process.dead() {
+			return errKilled
+		} else if f.process.cluster.disks[id].restoring != nil {
+			return errStillRestoring
+		}
+		parts = append(parts, meta.PointPart{Sealed: f.seal(id)})
 	}
+	return keep(replica.Recording{At: f.Now(), Volumes: parts})
+}
+
+func (f simHistory) seal(id scstore.VolumeID) meta.Sealed {
+	c := f.process.cluster
+	d := c.disks[id]
 	var record meta.Record
 	_ = simLog{f.process}.View(simGroup, func(s *meta.State) { record, _ = s.Get(id) })
 	at := record.Head
@@ -359,7 +373,7 @@ func (f simHistory) Seal(_ context.Context, of *family.Family, keep func(replica
 		d.moments = map[int64]moment{}
 	}
 	d.moments[c.now().UnixMilli()+1] = moment{d.name, d.head}
-	return keep(replica.Recording{At: c.now(), Volumes: []meta.PointPart{{Sealed: meta.Sealed{ID: id, Fence: record.Fence, Position: at}}}})
+	return meta.Sealed{ID: id, Fence: record.Fence, Position: at}
 }
 
 var errStillRestoring = fmt.Errorf("it is still being restored: %w", scstore.ErrBusy)

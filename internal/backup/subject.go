@@ -47,6 +47,14 @@ func (s *subject) kind() archive.Kind {
 	return archive.KindVolume
 }
 
+// vmID returns the id of a subject's VM; empty without one.
+func (s *subject) vmID() string {
+	if !s.IsVM() {
+		return ""
+	}
+	return s.VM.ID.String()
+}
+
 // title is the name of a subject within a sentence.
 func (s *subject) title() string {
 	if len(s.IDs) == 0 {
