@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"scstore/internal/api"
@@ -54,9 +55,9 @@ func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (v ap
 	return v, err
 }
 
-// ChangeVM changes a VM, and says if detaching a disk weakens a policy of that disk or of the VM.
+// ChangeVM changes a VM, and says if attaching or detaching a disk weakens a policy of that disk or of the VM.
 func (h *Host) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (vm api.VM, err error) {
-	warnings, err := h.warnOfWeakening(ctx, req.Detach, func(ctx context.Context) (err error) {
+	warnings, err := h.warnOfWeakening(ctx, slices.Concat(req.Attach, req.Detach), func(ctx context.Context) (err error) {
 		vm, err = h.machines.ChangeVM(ctx, name, req)
 		return err
 	})

@@ -83,15 +83,32 @@ func (c *Cluster) CreateVolume(name, owner string) scstore.VolumeID {
 // CreateVM creates a stopped VM of some volumes.
 func (c *Cluster) CreateVM(name string, disks ...string) {
 	c.t.Helper()
+	vm := c.define(meta.VMID(c.newID()), name, disks)
+	c.Apply(Group, meta.CreateVM{VM: vm})
+	c.Apply(meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: name, ID: vm.ID, Group: Group}})
+}
+
+func (c *Cluster) define(id meta.VMID, name string, disks []string) meta.VM {
 	vm := meta.VM{
-		ID: meta.VMID(c.newID()), Name: name, CPUs: 1, CPUModel: "qemu64", MemoryBytes: 1 << 30,
+		ID: id, Name: name, CPUs: 1, CPUModel: "qemu64", MemoryBytes: 1 << 30,
 		Restart: meta.RestartNo, Wanted: meta.VMStopped, CreatedAtMs: 1,
 	}
 	for _, disk := range disks {
 		vm.Disks = append(vm.Disks, meta.VMDisk{Volume: c.ID(disk)})
 	}
-	c.Apply(Group, meta.CreateVM{VM: vm})
-	c.Apply(meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: name, ID: vm.ID, Group: Group}})
+	return vm
+}
+
+// SetDisks gives the VM that has one disk a new list of disks, and returns the warnings of a feature about that.
+func (c *Cluster) SetDisks(ofVM string, disks []string, comparer policy.Comparer) []string {
+	c.t.Helper()
+	comparison := policy.Comparison{Families: family.Finder{Log: c}, Comparers: []policy.Comparer{comparer}}
+	warnings := comparison.Begin(comparison.Families.Keys(family.Every))
+	f, _ := comparison.Families.Of(c.Key(ofVM))
+	changed := c.define(f.VM.ID, f.Name, disks)
+	changed.Revision = f.VM.Revision
+	c.Apply(Group, meta.ChangeVM{VM: changed})
+	return warnings()
 }
 
 // Rename renames a volume or a folder, and returns the warnings of some features about that.

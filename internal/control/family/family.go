@@ -102,6 +102,16 @@ func (fd Finder) Of(key Key) (f Family, ok bool) {
 	return f, true
 }
 
+// InAnyGroup is Of for a volume that may have changed its group, as one does that is attached to a VM.
+func (fd Finder) InAnyGroup(id scstore.VolumeID) (Family, bool) {
+	for _, g := range cluster.VolumeGroupIDs() {
+		if f, ok := fd.Of(Key{id, g}); ok && f.InUse() {
+			return f, true
+		}
+	}
+	return Family{}, false
+}
+
 // Selector selects some volumes of a group.
 type Selector func(*meta.State) []scstore.VolumeID
 

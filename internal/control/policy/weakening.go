@@ -11,7 +11,11 @@ import (
 )
 
 // Weakening is a warning about something that a volume has lost. The names of the volumes go between its two parts.
-type Weakening struct{ Before, After string }
+type Weakening struct {
+	Before, After string
+	// Volume is the name of the volume if the loss is only its own. Otherwise the warning names its family.
+	Volume string
+}
 
 // Ended returns the warning that no policy of a kind applies any more. what is a noun such as "backups", where continues
 // the name or is empty, and command is the CLI's word for the policy.
@@ -54,13 +58,15 @@ func (c Comparison) Begin(volumes []family.Key) (warnings func() []string) {
 	return func() []string {
 		weakened := map[Weakening][]string{}
 		for key, list := range comparisons {
-			later, ok := c.Families.Of(key)
-			if !ok || !later.InUse() {
+			later, ok := c.Families.InAnyGroup(key.ID)
+			if !ok {
 				continue
 			}
 			for _, compare := range list {
 				for _, w := range compare(&later) {
-					weakened[w] = append(weakened[w], later.Name)
+					name := cmp.Or(w.Volume, later.Name)
+					w.Volume = "" // so that several volumes share one sentence
+					weakened[w] = append(weakened[w], name)
 				}
 			}
 		}

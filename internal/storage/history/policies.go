@@ -80,10 +80,15 @@ func (ps *Policies) HasPolicies() bool { return !ps.policies.Tree().IsEmpty() }
 func (ps *Policies) Remember(f *family.Family, _ scstore.VolumeID) func(*family.Family) []policy.Weakening {
 	before := resolve(ps.policies.Tree(), f, ps.present())
 	return func(later *family.Family) []policy.Weakening {
-		switch after := resolve(ps.policies.Tree(), later, ps.present()); {
+		after := resolve(ps.policies.Tree(), later, ps.present())
+		smallerCap := before.KeepMs > 0 && after.Cap(later.SizeBytes) < before.Cap(later.SizeBytes)
+		switch {
 		case after.IsZero() && !before.IsZero():
 			return []policy.Weakening{policy.Ended("history", "", "history")}
-		case !before.IsZero() && after.With(before) != after:
+		case before.KeepMs > 0 && f.IsVM() && later.IsVM() && f.VM.ID == later.VM.ID && f.Lead() != later.Lead():
+			const remedy = " as a whole, because it has another first disk: scstore volume clone DISK NEW --at TIME still reaches each disk's"
+			return []policy.Weakening{{Before: "this ends the earlier restore points of ", After: remedy}}
+		case !before.IsZero() && after.With(before) != after, smallerCap:
 			const consequence = ", whose older restore points or snapshots may then expire"
 			return []policy.Weakening{{Before: "this weakens the history policy of ", After: consequence}}
 		}

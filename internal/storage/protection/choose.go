@@ -17,6 +17,7 @@ const sameDistance = 10 * time.Millisecond
 // site is a site that has a host for copies.
 type site struct {
 	name    meta.SiteID
+	hosts   int           // that can hold copies
 	answers bool          // a host does whose disk is not full
 	gone    bool          // all its hosts have been silent for long
 	stable  bool          // it has a host that is neither leaving nor a spot instance

@@ -1,7 +1,7 @@
 package protection
 
 import (
-	"cmp"
+	"slices"
 	"strings"
 
 	"scstore"
@@ -47,37 +47,68 @@ func (p *Planner) Remember(f *family.Family, volume scstore.VolumeID) func(*fami
 	p.view(f.Group, func(s *meta.State) { before = placedIn(s, volume).policy() })
 	return func(later *family.Family) []policy.Weakening {
 		now, ok := p.placedFamilyOf(volume, later.Group)
-		if !ok || !now.inherits {
+		if !ok {
 			return nil
 		}
-		folder, after, has := defaultFor(p.defaults.Tree(), p.pathOf(now.Lead()))
-		lost := before.lostIn(after)
-		if !has || len(lost) == 0 {
+		after, source := p.policyOf(&now)
+		lost := before.lostIn(after, p.siteOf(now.Owner))
+		if source == "" || len(lost) == 0 {
 			return nil
 		}
-		reason := ", because the default of " + folder.FolderName() + " has " + strings.Join(lost, " and ")
-		return []policy.Weakening{{Before: "this weakens the placement of ", After: reason + ": set one with scstore placement set"}}
+		reason := ", because " + source + " has " + strings.Join(lost, " and ") + ": set one with scstore placement set"
+		name := later.Paths[slices.Index(later.IDs, volume)]
+		return []policy.Weakening{{Before: "this weakens the placement of ", After: reason, Volume: name}}
 	}
 }
 
-// lostIn names the protections of a policy that another one lacks.
-func (p Policy) lostIn(other Policy) (lost []string) {
-	if other.wholeCopies() < p.wholeCopies() {
-		lost = append(lost, "fewer copies")
+// policyOf returns the policy that a family is given, as in planning.plan, and describes its source. That is empty if
+// its volumes keep what they have.
+func (p *Planner) policyOf(f *placedFamily) (_ Policy, source string) {
+	path := p.pathOf(f.Lead())
+	if folder, policy, has := defaultFor(p.defaults.Tree(), path); has && f.inherits {
+		return policy, "the default of " + folder.FolderName()
 	}
-	if p.Mode == meta.ModeSync && other.Mode != meta.ModeSync {
-		lost = append(lost, "no sync mode")
+	if lead := f.now[0]; lead.Mode != 0 || lead.terms.Copies != 0 {
+		return lead.policy(), "that of " + path
 	}
-	if p.Failover == meta.FailoverAuto && other.Failover != meta.FailoverAuto {
-		lost = append(lost, "no automatic failover")
+	return Policy{}, ""
+}
+
+func (p *Planner) siteOf(host meta.HostID) meta.SiteID {
+	for _, h := range p.Log.Status().Hosts {
+		if h.Disk == host {
+			return h.Site
+		}
 	}
+	return ""
+}
+
+// lostIn names the protections of a policy that another one lacks, for a volume whose owner is at some site.
+func (p Policy) lostIn(other Policy, home meta.SiteID) (lost []string) {
+	note := func(holds bool, what string) {
+		if holds {
+			lost = append(lost, what)
+		}
+	}
+	sync, auto := p.Mode == meta.ModeSync, p.Failover == meta.FailoverAuto
+	note(other.distantCopies(home) < p.distantCopies(home) || p.replicates() && !other.replicates(), "fewer copies")
+	note(sync && other.Mode != meta.ModeSync, "no sync mode")
+	note(sync && p.DegradeMs == 0 && other.DegradeMs != 0, "a degrade timeout")
+	note(auto && other.Failover != meta.FailoverAuto, "no automatic failover")
+	note(auto && p.MaxLossMs != 0 && other.MaxLossMs > p.MaxLossMs, "a larger maximum loss")
 	return lost
 }
 
-// wholeCopies returns the number of copies with all data, including the owner's.
-func (p Policy) wholeCopies() int {
-	if p.Mode == meta.ModeLazy {
-		return 1
+// replicates reports whether a host besides the owner gets all data.
+func (p Policy) replicates() bool { return p.Mode == meta.ModeAsync || p.Mode == meta.ModeSync }
+
+// distantCopies returns the number of copies with all data that are not at the owner's site.
+func (p Policy) distantCopies(home meta.SiteID) int {
+	switch {
+	case !p.replicates():
+		return 0
+	case p.Copies > 0:
+		return int(p.Copies) - 1
 	}
-	return cmp.Or(int(p.Copies), len(p.Sites)+1)
+	return len(without(p.Sites, home))
 }

@@ -56,6 +56,10 @@ func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, nam
 	if len(d.ids) > 1 {
 		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(d.ids)))
 	}
+	onlyOwner := func(s site) bool { return s.name == c.home && s.hosts == 1 }
+	if policy.replicates() && slices.Equal(policy.Sites, []meta.SiteID{c.home}) && slices.ContainsFunc(c.sites, onlyOwner) {
+		d.warnings = append(d.warnings, fmt.Sprintf("it gets no copy now, because its owner is the only host of site %s", c.home))
+	}
 	if former := f.now[0].terms.StandIn; former != "" && policy.Copies == 0 && !slices.Contains(d.next.Sites, former) {
 		d.warnings = append(d.warnings, fmt.Sprintf("site %s has kept a copy since the volume left it, and does not any more", former))
 	}

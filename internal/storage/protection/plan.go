@@ -98,6 +98,7 @@ func (pl *planning) addHost(h cluster.HostStatus) {
 		i, pl.sites = len(pl.sites), append(pl.sites, site{name: h.Site, gone: true})
 	}
 	s := &pl.sites[i]
+	s.hosts++
 	s.answers, s.stable, s.rtt = s.answers || h.Answers() && !pl.Placer.IsFull(h.Disk), s.stable || !h.Transient(), max(s.rtt, h.RTT)
 	if h.Answers() {
 		s.room = max(s.room, pl.Placer.Room(h.Disk))

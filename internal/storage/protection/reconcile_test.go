@@ -121,16 +121,53 @@ func TestPlacements_TheOwnOneHoldsOrElseThatOfTheNearestFolderOfTheFirstDisk(t *
 	})
 }
 
+func TestPlacements_AttachingADiskWarnsIfTheVMIsLessProtected(t *testing.T) {
+	for holder, source := range map[string]string{"cheap/": "the default of cheap/", "cheap/os": "that of cheap/os"} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHost(t, "a1", "b1", "c1")
+			h.cluster.CreateVolume("safe/db", "a1")
+			h.cluster.CreateVolume("cheap/os", "a1")
+			h.cluster.CreateVM("m", "cheap/os")
+			h.set("safe/", at("b", "c"))
+			h.set(holder, at("b"))
+			warnings := h.cluster.SetDisks("cheap/os", []string{"cheap/os", "safe/db"}, h.Planner)
+			if len(warnings) != 1 || !strings.Contains(warnings[0], "of safe/db, because "+source+" has fewer copies") {
+				t.Errorf("got the warnings %q", warnings)
+			}
+			controltest.Pass(5 * time.Second)
+			h.want("safe/db", "[b] from "+holder)
+		})
+	}
+}
+
+func TestPlacements_OneThatMakesNoCopySaysSo(t *testing.T) {
+	for neighbour, warns := range map[string]bool{"a2": false, "b1": true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHost(t, "a1", neighbour)
+			r := meta.Record{ID: h.cluster.CreateVolume("v", "a1"), Kind: meta.KindVolume, Holder: controltest.HostID("a1")}
+			policy := protection.Policy{Sites: []meta.SiteID{"a"}, Mode: meta.ModeAsync, Failover: meta.FailoverManual}
+			warnings, err := h.Planner.Place(t.Context(), r, controltest.Group, "v", policy)
+			if err != nil || strings.Contains(fmt.Sprint(warnings), "it gets no copy") != warns {
+				t.Errorf("beside host %s: got %q, %v", neighbour, warnings, err)
+			}
+		})
+	}
+}
+
 func TestPlacements_ARenameChangesThePlacementAndWarnsIfItIsWeaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t, "a1", "b1", "c1")
 		h.cluster.CreateVolume("safe/v", "a1")
 		h.set("safe/", api.Placement{Sites: []string{"b", "c"}, Mode: "sync"})
+		h.set("strict/", api.Placement{Sites: []string{"b", "c"}, Mode: "sync", DegradeAfterMs: api.Never})
 		h.set("cheap/", at("b"))
+		h.set("near/", at("a"))
 		for _, step := range []struct{ from, to, warning, want string }{
 			{"safe/v", "v", "[]", "[b c] from "}, // no copy is given up unasked
 			{"v", "cheap/v", "of cheap/v, because the default of cheap/ has fewer copies and no sync mode", "[b] from cheap/"},
-			{"cheap/v", "safe/v", "[]", "[b c] from safe/"},
+			{"cheap/v", "near/v", "because the default of near/ has fewer copies", "[a] from near/"},
+			{"near/v", "strict/v", "[]", "[b c] from strict/"},
+			{"strict/v", "safe/v", "because the default of safe/ has a degrade timeout", "[b c] from safe/"},
 		} {
 			if got := fmt.Sprint(h.cluster.Rename(step.from, step.to, h.Planner)); !strings.Contains(got, step.warning) {
 				t.Errorf("from %s to %s: got the warnings %s", step.from, step.to, got)
