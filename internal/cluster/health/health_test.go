@@ -68,9 +68,11 @@ func TestHostProblems_NameHostsThatDoNotAnswer(t *testing.T) {
 		{Host: meta.Host{Name: "d", State: meta.HostRemoved}, LastErr: scstore.ErrUnreachable},
 		{Host: meta.Host{Name: "e", State: meta.HostActive}}, // nobody needed a connection
 		{Host: meta.Host{Name: "f", State: meta.HostJoining}, Reachable: true},
+		{Host: meta.Host{Name: "g", Site: "waw", State: meta.HostActive}, Reachable: true, Quiet: true},
 	}}
 	got := strings.Join(messages(hostProblems(st)), "; ")
-	want := "host b of site fra is not reachable: unreachable; host f of site  is still joining"
+	want := "host b of site fra is not reachable: unreachable; host f of site  is still joining; " +
+		"host g of site waw is not reachable: it has stopped answering"
 	if got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -100,6 +100,9 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 			}
 			values["error"], values["join"] = h.LastErr.Error(), shell.Host().Join()
 			list = append(list, problem.AnnouncedIf(h.State == meta.HostActive, kind.OfHost(h.Name, "cluster", values))...)
+		case h.Quiet && h.State == meta.HostActive: // its volumes count as unprotected long before its connection ends
+			values["error"] = "it has stopped answering"
+			list = append(list, problem.HostUnreachable.OfHost(h.Name, "cluster", values))
 		case h.State == meta.HostJoining:
 			list = append(list, problem.HostJoining.OfHost(h.Name, "cluster", values))
 		}
@@ -108,7 +111,7 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 }
 
 // clockProblems lists the hosts with wrong wall clocks. If this host's clock differs from those of most others, this host's
-// is the wrong one. A wrong clock delays nothing, but certificates fail if it is far off.
+// is the wrong one.
 func clockProblems(st cluster.Status) (list []problem.Problem) {
 	add := func(host, whose string, ahead time.Duration, others string) {
 		values := problem.Values{"here": st.Host, "whose": whose, "difference": quicnet.Apart(ahead), "others": others}

@@ -75,7 +75,7 @@ func (b *Board) Report(source any, problems []Problem) {
 	}
 	for _, e := range before {
 		if !seen[e.identity()] && e.announced != "" {
-			b.queue(e, "ended", "no longer: "+e.announced)
+			b.queue(e, "ended", endPrefix+e.announced)
 		}
 	}
 	b.announceDue(after, now)

@@ -1,6 +1,7 @@
 package problem_test
 
 import (
+	"context"
 	"os"
 	"regexp"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"scstore/internal/api"
+	"scstore/internal/control"
 	"scstore/internal/control/controltest"
 	"scstore/internal/control/problem"
 )
@@ -45,6 +48,34 @@ func TestBoard_AProblemIsShownAtOnceAndBecomesOneEventIfItLasts(t *testing.T) {
 		if got := h.Events()[1].Text; got != "no longer: host a1 cannot reach host b1 of site b" {
 			t.Errorf("the last event is %q", got)
 		}
+	})
+}
+
+func TestBoard_AProblemThatHasEndedDuringARestartGetsItsLastEvent(t *testing.T) {
+	alert := func(host, state, subject, text string) api.Event {
+		fields := map[string]string{"state": state, "code": problem.BackupLate.Code}
+		return api.Event{Kind: api.EventAlert, Host: host, Subject: subject, Text: text, Fields: fields}
+	}
+	recorded := func(_ context.Context, _ api.EventFilter, each func(api.Event) error) error {
+		for _, e := range []api.Event{
+			alert("a1", "begun", "mended", "late"), alert("a1", "begun", "lasting", "late"), alert("b1", "begun", "foreign", "late"),
+			alert("a1", "begun", "ended", "late"), alert("a1", "ended", "ended", "no longer: late"),
+			alert("a1", "begun", "moved", "late"), alert("b1", "ended", "moved", "no longer: late"),
+		} {
+			if err := each(e); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	synctest.Test(t, func(t *testing.T) {
+		h := controltest.NewHost()
+		task := control.EndFormerAlerts(h.Board, "a1", recorded)
+		h.Run(t, controltest.NewCluster(t, "a1"), control.NewQueue(task))
+		controltest.Pass(time.Minute)
+		h.Board.Report("backups", problem.AnnouncedIf(false, problem.BackupLate.Of("lasting", nil)))
+		controltest.Pass(time.Hour)
+		want(t, "the alerts", h.Alerts(), "ended backup-late mended")
 	})
 }
 

@@ -94,7 +94,7 @@ var (
 		Code: "clock-wrong", Severity: api.SeverityWarning, Delay: confirmed,
 		Text:   "the clock of {whose} is {difference} {others}",
 		Event:  "host {here} finds that the clock of host {host} is wrong",
-		Remedy: "synchronize the clocks of all hosts with NTP; hosts whose clocks are far apart refuse each other's certificates",
+		Remedy: "synchronize the clocks of all hosts with NTP",
 	})
 )
 
@@ -108,10 +108,17 @@ var (
 		Text:   "volume {name} has no owner: a promote was started and did not end",
 		Remedy: "repeat scstore volume promote",
 	})
+	CopyLacksSpace = declare(Kind{
+		Code: "copy-lacks-space", Severity: api.SeverityWarning, Delay: lasting,
+		Text:   "there is no space for the copy of {name} on this host: it needs {needed} MiB, and {missing} MiB are missing",
+		Event:  "there is no space for the copy of {name} on host {here}",
+		Remedy: "check the usage with scstore df, and free space; the copy then continues",
+	})
 	OutOfSync = declare(Kind{
-		Code: "out-of-sync", Severity: api.SeverityWarning, Delay: lasting, ExplainedBy: unreachable,
-		Text:   "volume {name} is not in sync at site {site}: flushes do not wait for it",
-		Remedy: "see scstore volume info",
+		Code: "out-of-sync", Severity: api.SeverityWarning, Delay: lasting,
+		ExplainedBy: []*Kind{NoMajority, HostUnreachable, HostReplaced, CopyLacksSpace},
+		Text:        "volume {name} is not in sync at site {site}: flushes do not wait for it",
+		Remedy:      "see scstore volume info, and scstore status at a host of site {site}, which may lack space",
 	})
 	MoveIncomplete = declare(Kind{
 		Code: "move-incomplete", Severity: api.SeverityWarning, Delay: lasting, ExplainedBy: unreachable,
@@ -129,12 +136,6 @@ var (
 		Text:   "volume {name}: {error}",
 		Remedy: "see scstore volume info",
 	})
-	CopyLacksSpace = declare(Kind{
-		Code: "copy-lacks-space", Severity: api.SeverityWarning, Delay: lasting,
-		Text:   "there is no space for the copy of {name} on this host: it needs {needed} MiB, and {missing} MiB are missing",
-		Event:  "there is no space for the copy of {name} on host {here}",
-		Remedy: "check the usage with scstore df, and free space; the copy then continues",
-	})
 )
 
 // LittleSpace says that the disk of this host is nearly full. Until guests' writes are refused, it is Mild.
@@ -146,7 +147,7 @@ var LittleSpace = declare(Kind{
 })
 
 // hindrances are the kinds that keep policies from being carried out.
-var hindrances = append([]*Kind{DiskFailed, LittleSpace}, unreachable...)
+var hindrances = append([]*Kind{DiskFailed, LittleSpace, CopyLacksSpace}, unreachable...)
 
 // The policies that are not kept.
 var (

@@ -104,10 +104,26 @@ func printState(e *cli.Env, s state) error {
 	})
 }
 
-// printProblem prints what is wrong, and what to do.
+// maxKindsShown keeps a status on one screen.
+const maxKindsShown = 5
+
+// printProblem prints the first problem of each kind, and what to do.
 func printProblem(w io.Writer, s state) {
 	if s.Cluster.Problem != "" {
 		fmt.Fprintf(w, "problem\t%s\n", cli.OneLine(s.Cluster.Problem))
+	}
+	shown := map[string]bool{}
+	for i, alert := range s.Alerts {
+		if shown[alert.Code] || len(shown) == maxKindsShown {
+			continue
+		}
+		shown[alert.Code] = true
+		if i > 0 {
+			fmt.Fprintf(w, "also\t%s\n", cli.OneLine(alert.Message))
+		}
+	}
+	if len(s.Alerts) > len(shown) {
+		fmt.Fprintln(w, "also\tmore problems, which scstore doctor lists")
 	}
 	for _, hint := range s.Hints {
 		fmt.Fprintf(w, "what to do\t%s\n", cli.OneLine(hint))
