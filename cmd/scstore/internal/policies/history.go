@@ -18,7 +18,7 @@ import (
 // NewHistory returns the command "scstore history" with its subcommands.
 func NewHistory(e *cli.Env) *cobra.Command {
 	return cli.Group("history", "manage restore points and scheduled snapshots of volumes and VMs",
-		newHistorySet(e), newHistoryList(e), newHistoryUnset(e))
+		newHistorySet(e), newHistoryList(e), newHistoryUnset(e), asRemove(newHistoryUnset(e)))
 }
 
 func newHistorySet(e *cli.Env) *cobra.Command {
@@ -77,9 +77,8 @@ locked one.`,
 
 func newHistoryUnset(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "unset (NAME | FOLDER/)",
-		Aliases: []string{"rm"},
-		Short:   "remove a history policy",
+		Use:   "unset (NAME | FOLDER/)",
+		Short: "remove a history policy",
 		Long: `Remove the history policy of a volume, a virtual machine or a folder. The policy of the
 parent folder then applies. If there is none, restore points are deleted after a day or by
 scstore gc, and scheduled snapshots are kept until you remove them. A locked policy stays in
@@ -91,6 +90,14 @@ effect until its delay has passed.`,
 		return setHistory(cmd.Context(), e, c, api.SetHistory{Name: args[0], Of: of(), DryRun: *dryRun})
 	})
 	return cmd
+}
+
+// asRemove gives an unset command the name that it has had in release 0.4. An alias would not do, because the help and
+// the shell's completion leave aliases out.
+func asRemove(unset *cobra.Command) *cobra.Command {
+	unset.Use = "rm" + strings.TrimPrefix(unset.Use, unset.Name())
+	unset.Short = "the same as unset"
+	return unset
 }
 
 func setHistory(ctx context.Context, e *cli.Env, c *api.Client, req api.SetHistory) error {

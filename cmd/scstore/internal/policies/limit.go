@@ -24,7 +24,7 @@ const limitOperand = "(VOL | FOLDER/ | --vm VM)"
 // NewLimit returns the command "scstore limit" with its subcommands.
 func NewLimit(e *cli.Env) *cobra.Command {
 	return cli.Group("limit", "limit the IOPS and bandwidth of volumes, VMs and folders",
-		newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitUnset(e))
+		newLimitSet(e), newLimitGet(e), newLimitList(e), newLimitUnset(e), asRemove(newLimitUnset(e)))
 }
 
 // limitTarget declares --vm, and returns a function that makes a request of the command's operand.
@@ -85,10 +85,9 @@ apply, all of them are enforced.`,
 
 func newLimitUnset(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "unset " + limitOperand,
-		Aliases: []string{"rm"},
-		Short:   "remove the limit of a volume, a folder or a VM",
-		Args:    cli.ExactArgs("NAME"),
+		Use:   "unset " + limitOperand,
+		Short: "remove the limit of a volume, a folder or a VM",
+		Args:  cli.ExactArgs("NAME"),
 	}
 	target := limitTarget(cmd)
 	dryRun := cmd.Flags().Bool("dry-run", false, "check that the limit can be removed, and change nothing")
