@@ -63,6 +63,7 @@ var (
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks     = matching(`^e2e TestWalk_`)
 	e2eLosses    = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
+	e2eReleases  = matching(`^e2e TestRelease_`)
 	pageJobs     = matching(`^e2e TestPage_(ADaysWork|Changes|Keeps|Manages|Rescues)`)
 	e2ePage      = matching(`^e2e Test(Page_|Watching_Promtool)`)
 	e2ePackage   = matching(`^e2e TestPackage_`)
@@ -92,7 +93,11 @@ var parts = []part{
 	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs, tools: []string{"iptables-legacy", "ufw"}},
 	{name: "e2e-walks", targets: inE2E, tags: plain, has: e2eWalks, tools: []string{"syslinux", "/usr/lib/syslinux/mbr"}},
 	{name: "e2e-losses", targets: inE2E, tags: plain, has: e2eLosses},
-	{name: "e2e-sites", targets: inE2E, tags: plain, has: except(endToEnd, commands, e2eDisks, e2eSpace, e2eVMs, e2eWalks, e2eLosses), tools: []string{"ssh"}},
+	{name: "e2e-releases", targets: inE2E, tags: plain, has: e2eReleases},
+	{
+		name: "e2e-sites", targets: inE2E, tags: plain, tools: []string{"ssh"},
+		has: except(endToEnd, commands, e2eDisks, e2eSpace, e2eVMs, e2eWalks, e2eLosses, e2eReleases),
+	},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
 	{name: "race-users", targets: inRace, tags: checked, race: true, has: userTable},
