@@ -86,7 +86,8 @@ func (ps *Policies) Remember(f *family.Family, _ scstore.VolumeID) func(*family.
 		case after.IsZero() && !before.IsZero():
 			return []policy.Weakening{policy.Ended("history", "", "history")}
 		case before.KeepMs > 0 && f.IsVM() && later.IsVM() && f.VM.ID == later.VM.ID && f.Lead() != later.Lead():
-			const remedy = " as a whole, because it has another first disk: scstore volume clone DISK NEW --at TIME still reaches each disk's"
+			const remedy = " as a whole, because it has another first disk: " +
+				"scstore volume clone --at still reaches those of each disk"
 			return []policy.Weakening{{Before: "this ends the earlier restore points of ", After: remedy}}
 		case !before.IsZero() && after.With(before) != after, smallerCap:
 			const consequence = ", whose older restore points or snapshots may then expire"
