@@ -69,6 +69,10 @@ func (m *model) checkRefusal(req api.RestoreBackup, live *disk, err error) {
 		return
 	}
 	last := list[len(list)-1]
+	renamed := func(s *stored) bool { return s.volume == live.id && s.name != req.Name }
+	if live != nil && live.id != last.volume && slices.ContainsFunc(m.all, renamed) {
+		return // the name may mean the volume that has it now, whose backups have its former name
+	}
 	putBack := live != nil && live.id == last.volume && !slices.Contains(live.line, last.Object())
 	if !putBack && m.exists(last) && !slices.ContainsFunc(list, func(s *stored) bool { return s.Series != last.Series || !last.succeeds(s) }) {
 		m.fail("the backups of %s have one timeline, and are called ambiguous: %v", req.Name, err)
