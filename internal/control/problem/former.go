@@ -3,6 +3,7 @@ package problem
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -19,31 +20,33 @@ const endPrefix = "no longer: "
 // alertKey identifies a problem in the events, which do not have its Key.
 type alertKey struct{ code, about string }
 
-// Unended collects the alerts that one host has begun and nobody has ended. A board lives in memory, so only the events
-// know what an earlier process has announced.
-type Unended struct {
-	host  string
-	begun map[alertKey]api.Event
+// EventReader reads the recorded events in their order.
+type EventReader func(ctx context.Context, which api.EventFilter, each func(api.Event) error) error
+
+// unended returns the alerts that a host has begun and nobody has ended.
+func unended(ctx context.Context, host string, events EventReader) (map[alertKey]api.Event, error) {
+	begun := map[alertKey]api.Event{}
+	err := events(ctx, api.EventFilter{Kind: api.EventAlert}, func(e api.Event) error {
+		key := alertKey{e.Fields["code"], e.Subject}
+		switch state := e.Fields["state"]; {
+		case key.code == "":
+		case state == "begun" && e.Host == host:
+			begun[key] = e
+		case state == "ended" && (e.Host == host || strings.TrimPrefix(e.Text, endPrefix) == begun[key].Text):
+			delete(begun, key) // a new owner announces the end of a volume's problem
+		}
+		return nil
+	})
+	return begun, err
 }
 
-// NewUnended returns an empty collection for the host with a name.
-func NewUnended(host string) *Unended { return &Unended{host, map[alertKey]api.Event{}} }
-
-// Add takes the next event.
-func (u *Unended) Add(e api.Event) {
-	key := alertKey{e.Fields["code"], e.Subject}
-	switch state := e.Fields["state"]; {
-	case e.Kind != api.EventAlert || key.code == "":
-	case state == "begun" && e.Host == u.host:
-		u.begun[key] = e
-	case state == "ended" && (e.Host == u.host || strings.TrimPrefix(e.Text, endPrefix) == u.begun[key].Text):
-		delete(u.begun, key) // a new owner announces the end of a volume's problem
+// EndFormer announces the end of the alerts that an earlier process of a host has begun, and whose problems this one does
+// not have. A board lives in memory, so only the events know what that process has announced.
+func (b *Board) EndFormer(ctx context.Context, host string, events EventReader) error {
+	over, err := unended(ctx, host, events)
+	if err != nil {
+		return fmt.Errorf("read the earlier alerts: %w", err)
 	}
-}
-
-// EndFormer announces the end of the alerts that an earlier process has begun, and whose problems this one does not have.
-func (b *Board) EndFormer(ctx context.Context, u *Unended) {
-	over := maps.Clone(u.begun)
 	b.mu.Lock()
 	for _, entries := range b.sources {
 		for _, e := range entries {
@@ -56,4 +59,5 @@ func (b *Board) EndFormer(ctx context.Context, u *Unended) {
 		fields := map[string]string{"state": "ended", "code": e.Fields["code"]}
 		b.tell(ctx, api.Event{Kind: api.EventAlert, Subject: e.Subject, Text: endPrefix + e.Text, Fields: fields})
 	}
+	return nil
 }
