@@ -205,7 +205,7 @@ func TestShortage_GuestsGetTheSpaceOfCaches(t *testing.T) {
 	w.eventually("the map has moved on", func() bool { return b.set.replica(id).marked(next) })
 
 	local := w.create("B", 39*mib) // a rest of the cache stays if it is too small to make room for a write
-	data := b.fill(local, 1) // fails if a write is refused
+	data := b.fill(local, 1)       // fails if a write is refused
 	if readSeeded(t, d); !bytes.Equal(b.read(local), data) {
 		t.Error("the guest's volume differs")
 	}
