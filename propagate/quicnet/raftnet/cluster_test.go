@@ -43,7 +43,7 @@ func (b *bits) RecoverFromSnapshot(r io.Reader, _ []statemachine.SnapshotFile, _
 func (b *bits) Close() error { return nil }
 
 // raftHost starts the Raft library on host n.
-func raftHost(t *testing.T, f *Factory, n byte) *dragonboat.NodeHost {
+func raftHost(t *testing.T, f config.TransportFactory, n byte) *dragonboat.NodeHost {
 	t.Helper()
 	host, err := dragonboat.NewNodeHost(config.NodeHostConfig{
 		NodeHostDir: t.TempDir(), RTTMillisecond: 10, RaftAddress: Target(disk(n)),

@@ -14,6 +14,9 @@
 //	   are combined and have a stream of their own.
 //	I4 A snapshot's stream is closed only when the receiver has all of it, or has refused it.
 //
+// Messages arrive as they were sent, but for the hint of a follower whose log conflicts with
+// the leader's: see conflicts.
+//
 // Messages go in class raft, on the control connection; snapshots in class repair, on
 // the pool, paced.
 //

@@ -36,6 +36,7 @@ func (f *Factory) serveMessages(_ context.Context, from quicnet.Peer, s *quicnet
 		return err
 	}
 	defer end()
+	searches := conflicts{}
 	for {
 		b, err := quicnet.ReadFrame(s, MaxBatchBytes)
 		if errors.Is(err, io.EOF) {
@@ -53,6 +54,9 @@ func (f *Factory) serveMessages(_ context.Context, from quicnet.Peer, s *quicnet
 		}
 		if t.ctx.Err() != nil {
 			return errStopped()
+		}
+		for i := range batch.Requests {
+			searches.hasten(&batch.Requests[i])
 		}
 		if len(batch.Requests) > 0 {
 			t.messages(batch)
