@@ -204,6 +204,8 @@ func (c *simCluster) now() time.Time { return time.Now().Add(c.clockAhead) }
 func (c *simCluster) link(id scstore.VolumeID, name string) {
 	inode := scstore.Inode{ID: id, Type: scstore.FileRegular, Mode: 0o600, SizeBytes: simBlocks * scstore.BlockSize, Group: simGroup}
 	c.must(meta.GroupNamespace, meta.Make{Folder: scstore.RootFolder, Name: name, Inode: inode})
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.disks[id].name, c.disks[id].id = name, id
 }
 
@@ -225,7 +227,9 @@ func (c *simCluster) create(name string, clone bool) {
 	}
 	c.must(simGroup, op)
 	c.must(simGroup, meta.OpenFence{ID: op.ID, Holder: simHost})
+	c.mu.Lock()
 	c.disks[op.ID] = d
+	c.mu.Unlock()
 	c.link(op.ID, name)
 }
 
