@@ -153,3 +153,23 @@ func TestSync_ThePrice(t *testing.T) {
 		})
 	}
 }
+
+// TestSync_AroundAHundredMoves measures the slowest requests of a client that commits, during a move and the two seconds
+// after it. The goal for a flush is three round trips and 50 ms.
+func TestSync_AroundAHundredMoves(t *testing.T) {
+	const roundTrip = 80 * time.Millisecond
+	moves := syncMoves{clients: 1, size: scstore.BlockSize, moves: 100, rest: 2 * time.Second}
+	var writes, flushes, pauses []time.Duration
+	missed := 0
+	for _, f := range moves.run(t, startSites(t, roundTrip, 0)) {
+		writes, flushes, pauses = append(writes, f.write), append(flushes, f.flush), append(pauses, f.reported)
+		if f.flush > 3*roundTrip+50*time.Millisecond {
+			missed++
+		}
+	}
+	for what, list := range map[string][]time.Duration{"slowest write": writes, "slowest flush": flushes, "reported pause": pauses} {
+		slices.Sort(list)
+		t.Logf("%s: least %v, median %v, worst %v", what, list[0], list[len(list)/2], list[len(list)-1])
+	}
+	t.Logf("%d of %d moves have missed the goal", missed, moves.moves)
+}

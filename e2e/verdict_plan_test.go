@@ -115,6 +115,12 @@ func drawTrial(seed uint64, f focus, rounds int) trialPlan {
 	for range rounds {
 		p.Rounds = append(p.Rounds, d.round())
 	}
+	if f.bug == "" && slices.Contains(p.Hosts, "b1") { // first, while nothing has disturbed the cluster
+		synced := &api.Placement{Sites: []string{"a", "b"}, Mode: "sync", Failover: "manual", DegradeAfterMs: patientMs}
+		ward := &wardPlan{Name: "synced", Host: "a1", Placement: synced}
+		step := stepPlan{Kind: "move under sync flushes", AskAt: "a1", Host: "b1", New: ward}
+		p.Rounds[0].Steps = slices.Insert(p.Rounds[0].Steps, 0, step)
+	}
 	return p
 }
 

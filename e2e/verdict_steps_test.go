@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 const (
@@ -75,6 +76,8 @@ func (w *trial) step(s stepPlan) {
 		w.drill()
 	case "move":
 		w.move(v, s.Host)
+	case "move under sync flushes":
+		w.moveSynced(w.draft(*s.New), s.Host)
 	case "snapshot":
 		w.snapshot(v)
 	case "rollback":
@@ -149,6 +152,26 @@ func (w *trial) move(v *ward, to string) {
 	}
 	v.host, v.steady = from, false
 	check(w.t, w.inspect(v, false))
+}
+
+// moveSynced creates a ward of mode sync, and moves it to its copy while its client flushes. No copy may leave the in-sync set.
+func (w *trial) moveSynced(v *ward, to string) {
+	check(w.t, w.create(v))
+	var before api.Where
+	testkit.Eventually(w.t, v.name+" is in sync", func() bool {
+		var err error
+		before, err = w.where(w.ctx, v.host, v)
+		return err == nil && inSyncAtTwoSites(before)
+	})
+	check(w.t, w.inspect(v, true))
+	w.move(v, to)
+	if v.host != to {
+		w.t.Fatalf("%s has not moved to %s", v.name, to)
+	}
+	after, err := w.where(w.ctx, to, v)
+	check(w.t, err)
+	stayedInSync(w.t, before, after)
+	v.steady = w.calm
 }
 
 func (w *trial) snapshot(v *ward) {

@@ -22,3 +22,8 @@ func (c *Cluster) PickGroup() meta.GroupID { return c.leaders.PickGroup(c.Site()
 func (c *Cluster) Lead(ctx context.Context, g meta.GroupID, hosts ...meta.HostID) error {
 	return c.leaders.Lead(ctx, g, hosts...)
 }
+
+// PassLead gives a host the lead of a group, if this one has it and the group prefers that one now.
+func (c *Cluster) PassLead(ctx context.Context, g meta.GroupID, to meta.HostID) error {
+	return c.leaders.PassLead(ctx, g, to)
+}

@@ -41,12 +41,15 @@ import (
 // message for the user, in UTF-8.
 const (
 	WireMin = 1 // lowest supported wire version
-	WireMax = 5 // highest supported one
+	WireMax = 6 // highest supported one
 	WireAPI = 3 // lowest one whose hosts serve KindAPI
 	// WireSums is the lowest one whose hosts send the digests of single blocks, and serve KindTrace and KindReceived.
 	WireSums = 4
 	// WireContent is the lowest one whose hosts serve KindContent.
 	WireContent = 5
+	// WireMoves is the lowest one whose hosts say since when they serve a volume, and take a RELEASE that continues a
+	// later position than READY has named.
+	WireMoves = 6
 
 	// MaxFrameBytes bounds every frame: a request, a reply, a membership.
 	MaxFrameBytes = 4 << 20

@@ -49,6 +49,15 @@ func (m *Manager) Lead(ctx context.Context, g meta.GroupID, hosts ...meta.HostID
 	return m.askToLead(ctx, g, leader, fit[0])
 }
 
+// PassLead gives a host the lead of a group, if this one has it and the group prefers that one now. The caller knows
+// that the host is fit. Errors: those of Lead.
+func (m *Manager) PassLead(ctx context.Context, g meta.GroupID, to meta.HostID) error {
+	if leader, _ := m.Leader(g); leader != m.o.Self || m.preferred(g, m.o.View()) != to {
+		return nil
+	}
+	return m.Lead(ctx, g, to)
+}
+
 // askToLead asks the leader to transfer the lead to another host. Only voters can do that.
 func (m *Manager) askToLead(ctx context.Context, g meta.GroupID, leader, next meta.HostID) error {
 	at, err := leader.Store()

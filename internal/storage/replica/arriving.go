@@ -54,14 +54,41 @@ func (a arriving) Join(t *move.Target, g meta.GroupID, v message.PreparedVolume)
 	case v.Fence < r.facts.Floor:
 		return fmt.Errorf("volume %s: fence %d: %w", r.id, v.Fence, scstore.ErrFenced)
 	}
-	r.target = t
+	r.target, r.landed = t, false
 	r.setGroup(g)
 	r.facts.SizeBytes = max(r.facts.SizeBytes, v.SizeBytes)
 	return nil
 }
 
+// FetchMap fetches nothing for a copy of mode sync that has passed the position. RELEASE continues its newest one.
 func (a arriving) FetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
+	if a.mirrorsFrom(at) {
+		return at, nil
+	}
+	defer a.r.scheduleReview()
 	return a.r.follower.fetchMap(ctx, at, from)
+}
+
+// mirrorsFrom reports whether this host follows the source during the hand-off, and has a position or a later one.
+func (a arriving) mirrorsFrom(at scstore.Position) bool {
+	r := a.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil {
+		return false
+	}
+	h := r.here()
+	newest := h.Newest(&v)
+	return core.MirrorsSource(&v, &h) && newest != scstore.Position{} && newest.Compare(at) >= 0
+}
+
+func (a arriving) Synchronous() bool { return a.r.synchronous() }
+
+// synchronous reports whether the volume has mode sync.
+func (r *Replica) synchronous() bool {
+	v, err := r.view()
+	return err == nil && v.Placement.Mode == meta.ModeSync
 }
 
 func (a arriving) Hold(sizeBytes int64, from meta.DiskID) error {
@@ -84,19 +111,20 @@ func (a arriving) Land(v message.ReleaseVolume, at scstore.Position) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	final := v.Final.Position
+	if r.landed = true; r.head.holder != nil && r.head.holder.copies {
+		r.head.interrupt()
+	}
 	switch {
-	case v.From != at:
+	case v.From.Compare(at) < 0:
 		return fmt.Errorf("it follows %s, and %s is here: %w", v.From, at, scstore.ErrInvalid)
 	case r.table == nil || r.facts.Fence != 0 || r.head.holder != nil:
 		return fmt.Errorf("the table changed meanwhile: %w", scstore.ErrBusy)
-	case final == at || r.table.Marked(final):
+	case r.table.Marked(final), final == scstore.Position{}:
 		return nil
 	}
-	if n := len(r.facts.Holds); n > 0 && r.facts.Holds[n-1].Compare(at) > 0 && r.facts.Holds[n-1].Compare(final) < 0 && r.head.shows(r.facts.Holds[n-1]) {
-		at = r.facts.Holds[n-1] // it was pushed since: RELEASE lists more changes than are missing
-	}
-	if !r.head.shows(at) {
-		return fmt.Errorf("the map of %s is not at the head any more: %w", at, scstore.ErrNotFound)
+	at, err := a.landingPlace(v.From, final)
+	if err != nil {
+		return err
 	}
 	r.facts.Jump = &core.JumpFacts{From: at, To: final, Map: true} // after a crash, the next start discards incomplete changes
 	if err := r.save(); err != nil {
@@ -110,6 +138,31 @@ func (a arriving) Land(v message.ReleaseVolume, at scstore.Position) error {
 	}
 	r.facts.Jump, r.facts.Partial = nil, final
 	return r.save()
+}
+
+// landingPlace returns the position that the table's head shows, and to which the changes between two positions are added.
+// A copy of mode sync may have passed the first one. Then RELEASE lists more changes than are missing. Replica.mu is held.
+func (a arriving) landingPlace(from, final scstore.Position) (scstore.Position, error) {
+	r := a.r
+	newest := r.newestHeld()
+	between := newest != scstore.Position{} && newest.Compare(from) >= 0 && newest.Compare(final) < 0
+	switch {
+	case between && r.head.shows(newest):
+		return newest, nil
+	case r.head.shows(from):
+		return from, nil
+	case between: // a jump was under way
+		return newest, r.head.rollBack(newest)
+	}
+	return from, fmt.Errorf("the map of %s is not at the head any more: %w", from, scstore.ErrNotFound)
+}
+
+// newestHeld returns the newest complete position, or zero. It may not be in the history yet. mu is held.
+func (r *Replica) newestHeld() scstore.Position {
+	if n := len(r.facts.Holds); n > 0 {
+		return r.facts.Holds[n-1]
+	}
+	return scstore.Position{}
 }
 
 // Own begins to serve the volume. If its map is not here, it is fetched first.

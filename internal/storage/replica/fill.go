@@ -22,11 +22,17 @@ type fillProgress struct {
 	blocks uint64        // that have arrived
 }
 
-// fillDue reports whether missing blocks should be fetched now. During a hand-off to this host they
-// are not, because its messages would wait behind them. Replica.mu is held.
+// handOffComesFirst reports whether a hand-off to this host stops jumps and fills, behind which its messages would wait.
+// Replica.mu is held.
+func (f *follower) handOffComesFirst() bool {
+	r := f.r
+	return r.target != nil && (r.landed || !r.retention.Mirrors)
+}
+
+// fillDue reports whether missing blocks should be fetched now. Replica.mu is held.
 func (f *follower) fillDue() bool {
 	r := f.r
-	busy := r.target != nil || f.filling || r.flattening.running || r.head.holder != nil
+	busy := f.handOffComesFirst() || f.filling || r.flattening.running || r.head.holder != nil
 	return r.retention.Wanted && !r.retention.OnDemand && r.facts.Partial != (scstore.Position{}) && r.table != nil && !busy && f.retry.Ready(r.set.now())
 }
 

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -37,6 +38,7 @@ type follower struct {
 	filling  bool             // the missing blocks are being fetched, so none may be evicted
 	yields   scstore.Position // the old position that this copy drops to make room for the next, or zero
 	leaving  bool             // nothing needs the copy, so it is neither reported nor updated
+	jumped   bool             // it has fetched a position, and has not reported it yet
 	verified struct {         // the digests of the spans of the last position that a jump reached
 		at    scstore.Position
 		spans *volume.Verified // nil for none
@@ -164,11 +166,18 @@ func (f *follower) leased(v *core.View, to scstore.Position) bool {
 	switch {
 	case stays:
 	case v.Placement.Mode == meta.ModeSync && to == v.Record.Head:
-		f.r.set.proposer.Propose("pin"+v.ID.String(), v.Group, meta.PinHead{PutPin: core.NewPin(v.Disk, v.ID, to, meta.PinJump)})
+		f.leaseHead(v)
 	default:
 		f.proposeLease(v, to)
 	}
 	return stays
+}
+
+// leaseHead proposes a lease on whichever position is the head when the log applies it. Flushes may wait for the jump,
+// so only an earlier lease for the same start holds it back. Replica.mu is held.
+func (f *follower) leaseHead(v *core.View) {
+	key := fmt.Sprint("pin", v.ID, f.r.newestHeld())
+	f.r.set.proposer.ProposeNow(key, v.Group, meta.PinHead{PutPin: core.NewPin(v.Disk, v.ID, v.Record.Head, meta.PinJump)})
 }
 
 func (f *follower) proposeLease(v *core.View, at scstore.Position) {
@@ -190,6 +199,8 @@ func (f *follower) renewLease(v *core.View, to scstore.Position) {
 
 // succeeded records that the copy has reached a position, for which it has fetched some blocks. Replica.mu is held.
 func (f *follower) succeeded(blocks uint64) {
+	f.jumped = true
+	f.r.scheduleReview()
 	f.retry.Succeed()
 	f.setLack(nil)
 	f.countArrived(blocks)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -47,6 +48,7 @@ type mirror struct {
 	pushing        []span           // in flight, oldest first
 	keepsUp        bool             // it has taken the last push, and soon
 	lacks          scstore.Position // the oldest epoch that it was seen to lack; zero: none
+	tooLargeFrom   scstore.Position // of the last push, if that has failed because of its size
 	since          time.Duration
 	whyLeaves      string        // set when this host proposes that
 	pushAt, joinAt time.Duration // not before
@@ -67,6 +69,16 @@ func (m *mirrors) begin(fence scstore.Fence, inSync []meta.SiteID) {
 	if m.fence != fence {
 		*m = mirrors{r: m.r, joining: m.joining, fence: fence, told: core.Confirmed{}, each: map[core.Mirror]*mirror{}, known: inSync}
 	}
+}
+
+// withOwn returns the confirmed positions, and after a move also the newest complete one of this host. Replica.mu is held.
+func (m *mirrors) withOwn(v *core.View) core.Confirmed {
+	if len(v.Tethers) == 0 || m.r.unsaved {
+		return m.told
+	}
+	all := core.Confirmed{v.Disk: m.r.newestHeld()}
+	maps.Copy(all, m.told)
+	return all
 }
 
 // using returns the positions from or to which the owner is pushing. A push to a host that does not answer only waits

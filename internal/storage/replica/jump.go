@@ -52,7 +52,9 @@ func (f *follower) jump(ctx context.Context) {
 	r.mu.Lock()
 	p := f.next
 	f.next = jumpPlan{}
-	idle := p.to != scstore.Position{} && r.doubt == nil && r.head.holder == nil && r.facts.Fence == 0 && r.target == nil && r.writer.device == nil && len(r.facts.Left) == 0
+	free := r.doubt == nil && r.head.holder == nil && r.facts.Fence == 0 && len(r.facts.Left) == 0
+	reserved := f.handOffComesFirst() || r.target == nil && r.writer.device != nil
+	idle := p.to != scstore.Position{} && free && !reserved
 	if !idle || p.mapOnly {
 		if r.mu.Unlock(); idle {
 			f.advanceMap(ctx, p)

@@ -12,6 +12,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/move"
+	"scstore/propagate/quicnet"
 )
 
 // leaving implements move.Leaving: this host hands the volume over to another one.
@@ -36,7 +37,7 @@ func (l leaving) Join(s *move.Source) (scstore.Fence, error) {
 	if err := r.writer.mayLeave(); err != nil {
 		return 0, err
 	}
-	r.source = s
+	r.source, r.writer.releasedFrom = s, scstore.Position{}
 	r.notifyWaiters()
 	return r.facts.Fence, nil
 }
@@ -106,6 +107,23 @@ func (l leaving) Freeze(ctx context.Context) error {
 	return nil
 }
 
+func (l leaving) Synchronous() bool { return l.r.synchronous() }
+
+func (l leaving) Confirmed(to meta.DiskID) (at scstore.Position) {
+	r := l.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil || v.Placement.Mode != meta.ModeSync || r.set.o.Net.Version(to) < quicnet.WireMoves {
+		return at
+	}
+	if at = v.Confirmed(to, r.writer.mirrors.told); !r.table.Marked(at) {
+		return scstore.Position{}
+	}
+	r.writer.releasedFrom = at
+	return at
+}
+
 func (l leaving) Final(ctx context.Context, since scstore.Position) (core.Point, []scstore.Extent, error) {
 	final, err := l.r.writer.last(ctx)
 	if err != nil || final.Position == since {
@@ -121,24 +139,41 @@ func (l leaving) Final(ctx context.Context, since scstore.Position) (core.Point,
 // last seals the last writes, and returns the last epoch under this host.
 func (w *writer) last(ctx context.Context) (core.Point, error) {
 	r := w.r
-	if _, _, err := w.seal(ctx); err != nil {
+	if err := w.sealing.lock(ctx); err != nil {
+		return core.Point{}, err
+	}
+	defer w.sealing.unlock()
+	if _, _, err := w.sealLocked(ctx, sealOptions{unhashed: w.waits.Load()}); err != nil {
 		return core.Point{}, err
 	}
 	r.mu.Lock()
-	head, pending := r.facts.Head, slices.Clone(r.facts.Pending)
-	r.mu.Unlock()
-	if n := len(pending); n > 0 {
-		return pending[n-1], nil
-	}
+	defer r.mu.Unlock()
 	v, err := r.view()
 	if err != nil {
 		return core.Point{}, err
 	}
-	rec := v.Record
+	w.mirrors.keepInSync(&v) // pushes the epoch, which the draining mark would prevent
+	if n := len(r.facts.Pending); n > 0 {
+		return r.facts.Pending[n-1], nil
+	}
+	head, rec := r.facts.Head, v.Record
 	if rec.Head != head {
 		return core.Point{}, fmt.Errorf("volume %s ends at %s here and at %s in the log: %w", r.id, head, rec.Head, scstore.ErrFenced)
 	}
 	return core.Point{Position: head, Parent: rec.Parent, Digest: rec.Digest}, nil
+}
+
+// Farewell returns, for mode sync, the commits of the last epochs and the report that this host has them. The log keeps a
+// former owner in the in-sync set only if it has that report when it applies the hand-off.
+func (l leaving) Farewell() (commits []meta.Op, report []meta.AckItem) {
+	r := l.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.facts.Waits || r.unsaved || !r.facts.IsComplete(r.facts.Head) {
+		return nil, nil
+	}
+	all := core.Facts{Pending: r.facts.Pending}
+	return all.Commits(r.id), []meta.AckItem{{ID: r.id, Position: r.facts.Head, Complete: true}}
 }
 
 func (l leaving) Mark(d core.Draining) error {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
 	"scstore/internal/storage/replica/move"
+	"scstore/propagate/quicnet"
 )
 
 const (
@@ -38,7 +40,7 @@ type MoveReport struct {
 	From, To     meta.DiskID
 	Position     scstore.Position // the last one under the old fence
 	Fence        scstore.Fence    // the new one
-	Pause        time.Duration    // from the last acknowledgement here until this host applied the entry
+	Pause        time.Duration    // from when requests began to wait here until the new owner served them
 	RTT          time.Duration    // between the two hosts
 	Total        time.Duration    // since Move was called
 	Confirmed    bool             // the new owner has confirmed that it serves the volume
@@ -53,6 +55,7 @@ func (s *Set) newMover() *move.Mover {
 		Drop: func(g meta.GroupID, id meta.HandOffID) {
 			s.proposer.Propose("drop"+id.String(), g, meta.DropIntent{ID: id})
 		},
+		Report:   s.proposer.ReportOf,
 		Review:   s.reviewer.review,
 		Leaving:  func(id scstore.VolumeID) move.Leaving { return leaving{s.replica(id)} },
 		Arriving: func(id scstore.VolumeID) move.Arriving { return arriving{s.replica(id)} },
@@ -116,6 +119,7 @@ func (s *Set) writesUnmarked(id scstore.VolumeID) bool {
 func (r *Replica) keptByMoves() (list []scstore.Position) {
 	if r.source != nil {
 		list = append(list, r.source.Named(r.id)...)
+		list = append(list, r.writer.releasedFrom)
 	}
 	if r.target != nil {
 		list = append(list, r.target.Named(r.id)...)
@@ -204,8 +208,9 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 	if err != nil {
 		return report, fmt.Errorf("move %s to %s: %w", ids[0], s.o.HostName(to), err)
 	}
-	report.Position, report.Fence, report.Pause = result.Position, result.Fence, result.Pause
-	report.MissingBytes, report.Confirmed = handOff.Confirm(ctx)
+	confirmation := handOff.Confirm(ctx)
+	report.Position, report.Fence, report.Pause = result.Position, result.Fence, cmp.Or(confirmation.Pause, result.Pause)
+	report.MissingBytes, report.Confirmed = confirmation.MissingBytes, confirmation.Serves
 	report.Total = s.now() - begun
 	return report, nil
 }
@@ -234,7 +239,7 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 }
 
 // answerAlive handles the request ALIVE? of another host.
-func (sv *server) answerAlive(ctx context.Context, _ meta.DiskID, request []byte) ([]byte, error) {
+func (sv *server) answerAlive(ctx context.Context, from meta.DiskID, request []byte) ([]byte, error) {
 	q, err := message.ParseAliveAsk(request)
 	if err != nil {
 		return nil, err
@@ -242,6 +247,9 @@ func (sv *server) answerAlive(ctx context.Context, _ meta.DiskID, request []byte
 	a, err := sv.alive(ctx, q.Volume)
 	if err != nil {
 		return nil, err
+	}
+	if sv.s.o.Net.Version(from) < quicnet.WireMoves {
+		a.ServedFor = 0
 	}
 	return a.AppendTo(nil), nil
 }
@@ -255,10 +263,12 @@ func (sv *server) alive(ctx context.Context, id scstore.VolumeID) (a message.Ali
 	r.mu.Lock()
 	a.Fence, a.Head, err = r.facts.Fence, r.facts.Head, r.doubt
 	a.Owns = a.Fence != 0 && a.Fence > r.facts.Floor && r.writer.volume != nil
+	servedAt := r.writer.servedAt
 	r.mu.Unlock()
 	if err == nil && a.Owns {
 		a.MissingBytes = r.missingBytes()
 		a.OpenBytes, err = r.writer.openBytes(ctx, handoff.FreezeBytes)
+		a.ServedFor = max(sv.s.now()-servedAt, 1)
 	}
 	return a, err
 }

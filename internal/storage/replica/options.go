@@ -24,11 +24,14 @@ import (
 type Consensus interface {
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
 	ProposeSoon(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
+	ProposeAll(ctx context.Context, g meta.GroupID, ops []meta.Op) ([]meta.Result, error)
 	View(g meta.GroupID, f func(*meta.State)) error
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Watch(g meta.GroupID) (Watcher, error)
 	// Lead makes one of the disks lead the group, if none of them does.
 	Lead(ctx context.Context, g meta.GroupID, disks ...meta.DiskID) error
+	// PassLead gives a disk the lead of a group, if this host has it and the group prefers that disk.
+	PassLead(ctx context.Context, g meta.GroupID, to meta.DiskID) error
 }
 
 // Watcher delivers the entries that this host applied.

@@ -51,7 +51,8 @@ func (m *mirrors) push(v *core.View) {
 		} else if n > 0 && s.pushing[n-1].to.Compare(from) > 0 {
 			from = s.pushing[n-1].to
 		}
-		if from.Compare(head) >= 0 || r.set.now() < s.pushAt {
+		jumped := s.tooLargeFrom != scstore.Position{} && from.Compare(s.tooLargeFrom) > 0
+		if from.Compare(head) >= 0 || r.set.now() < s.pushAt && !jumped {
 			continue
 		}
 		p := message.Push{Volume: r.id, Fence: r.facts.Fence, SizeBytes: r.size(), From: from, To: v.NextPush(from, head)}
@@ -97,9 +98,12 @@ func (m *mirrors) pushed(s *mirror, disk meta.DiskID, p message.Push, began time
 		return
 	}
 	s.pushAt, s.keepsUp = r.set.now()+pushPause, false
-	if !errors.Is(err, scstore.ErrAbsent) {
-		r.set.log.Debug("a push was not taken", "volume", r.id, "host", disk, "has", has.String(), "err", err)
+	if errors.Is(err, scstore.ErrAbsent) {
+		s.tooLargeFrom = p.From
+		return
 	}
+	s.tooLargeFrom = scstore.Position{}
+	r.set.log.Debug("a push was not taken", "volume", r.id, "host", disk, "has", has.String(), "err", err)
 }
 
 // answerPush handles PUSH.
@@ -127,12 +131,13 @@ func (sv *server) answerPush(ctx context.Context, _ meta.DiskID, request []byte)
 	return message.Pushed{Has: has}.AppendTo(nil), nil
 }
 
-// awaitPush waits a moment for a push that a later one has overtaken. Replica.mu is not held.
+// awaitPush waits a moment for a push that a later one has overtaken, and for the end of a hand-off from this host, which
+// the new owner may have applied first. Replica.mu is not held.
 func (f *follower) awaitPush(ctx context.Context, to scstore.Position) {
 	ctx, cancel := context.WithTimeout(ctx, pushPause)
 	defer cancel()
 	_ = f.r.wait(ctx, func() (bool, error) { // after a timeout, the reply names this copy's position
-		return slices.ContainsFunc(f.r.facts.Holds, func(at scstore.Position) bool { return at.Compare(to) >= 0 }), nil
+		return f.r.newestHeld().Compare(to) >= 0 && f.r.facts.Draining == nil, nil
 	})
 }
 
@@ -150,7 +155,8 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 	case !r.set.space.HasRoom(r.id):
 		return has, scstore.ErrNoSpace
 	}
-	if has = r.facts.Holds[len(r.facts.Holds)-1]; has != p.From || r.table.Marked(p.To) {
+	onlyLanded := r.target != nil && r.landed && r.facts.Partial == p.To // RELEASE has overtaken the push of the last epoch
+	if has = r.newestHeld(); has != p.From || r.table.Marked(p.To) && !onlyLanded {
 		if r.unsaved {
 			err = r.save()
 		}

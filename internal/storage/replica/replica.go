@@ -72,6 +72,7 @@ type Replica struct {
 	arrival    arrival
 	source     *move.Source // a running hand-off from this host
 	target     *move.Target // a running hand-off to this host
+	landed     bool         // that hand-off has got RELEASE
 
 	earlier bool          // its facts are from before a recovery, and the state is not known to have the volume
 	buried  bool          // the volume was removed, and so was this copy

@@ -91,7 +91,10 @@ func (r *Replica) changeGroup(old core.View) (core.View, error) {
 
 // doing describes this host's running work on the volume. mu is held.
 func (r *Replica) doing() core.Doing {
-	return core.Doing{Table: r.table != nil, Doubtful: r.doubt != nil, Source: r.source != nil, Target: r.target != nil, Learning: r.writer.awaitedFence}
+	return core.Doing{
+		Table: r.table != nil, Doubtful: r.doubt != nil, Learning: r.writer.awaitedFence,
+		Source: r.source != nil, Target: r.target != nil, Landed: r.target != nil && r.landed,
+	}
 }
 
 // role returns this host's role for the volume. mu is held.

@@ -114,6 +114,12 @@ func (r *Replica) report(v *core.View, h *core.Here) (reported bool) {
 	if !r.unsaved && r.set.proposer.Hold(v.Group, r.id, items) {
 		r.set.reviewer.wakeUp()
 	}
+	if r.follower.jumped && !r.unsaved {
+		r.follower.jumped = false
+		if v.Placement.Mode == meta.ModeSync && len(items) > 0 { // the owner learns of a push from its answer
+			r.set.proposer.ReportNow(v.Group, v.Reported)
+		}
+	}
 	return len(items) == 0
 }
 

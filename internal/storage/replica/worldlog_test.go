@@ -210,6 +210,10 @@ func (l *testLog) await(ctx context.Context, g meta.GroupID, n int) (r meta.Resu
 
 // Propose appends an operation and waits until it is applied here.
 func (l *testLog) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+	return l.proposeAfter(ctx, g, nil, op)
+}
+
+func (l *testLog) proposeAfter(ctx context.Context, g meta.GroupID, before []meta.Op, op meta.Op) (meta.Result, error) {
 	if err := errors.Join(context.Cause(ctx), meta.Command{Op: op}.Validate()); err != nil {
 		return meta.Result{}, err
 	}
@@ -225,7 +229,7 @@ func (l *testLog) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta
 		return meta.Result{}, scstore.ErrNoMajority
 	}
 	time.Sleep(2 * w.pace.delay) // to a majority
-	r, applied := l.await(ctx, g, w.append(g, op))
+	r, applied := l.await(ctx, g, w.append(g, append(slices.Clone(before), op)...))
 	if failed != nil || !applied {
 		return meta.Result{}, scstore.ErrIndeterminate
 	}
@@ -236,6 +240,18 @@ func (l *testLog) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta
 func (l *testLog) ProposeSoon(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
 	return l.Propose(ctx, g, op)
 }
+
+// ProposeAll appends operations with nothing between them. The last one decides whether they are lost.
+func (l *testLog) ProposeAll(ctx context.Context, g meta.GroupID, ops []meta.Op) ([]meta.Result, error) {
+	last, err := l.proposeAfter(ctx, g, ops[:len(ops)-1], ops[len(ops)-1])
+	if last.Code == 0 {
+		return nil, err
+	}
+	return append(make([]meta.Result, len(ops)-1), last), nil
+}
+
+// PassLead has nothing to do, like Lead.
+func (l *testLog) PassLead(context.Context, meta.GroupID, meta.DiskID) error { return nil }
 
 // View looks at the state.
 func (l *testLog) View(g meta.GroupID, f func(*meta.State)) error {

@@ -32,6 +32,8 @@ type writer struct {
 	revoke       context.CancelCauseFunc // closes the device's front ends
 	standby      *Standby                // has the next device while a move to this host is announced; else nil
 	awaitedFence scstore.Fence           // under which this host will serve once it has the map; 0 if none is being fetched
+	servedAt     time.Duration           // when the tenure began, by Set.now
+	releasedFrom scstore.Position        // which RELEASE continues, if that is later than READY's; a hand-off keeps it
 	exposed      exposure                // as of the last review
 	mirrors      mirrors
 	recorded     recorded
@@ -133,7 +135,7 @@ func (w *writer) openVolume() (v *volume.Volume, dirty bool, err error) {
 func (w *writer) serve(v *volume.Volume, dirty bool) {
 	r := w.r
 	old := w.volume
-	w.volume = v
+	w.volume, w.servedAt = v, r.set.now()
 	if w.obey(); w.device == nil {
 		w.openDevice()
 	}

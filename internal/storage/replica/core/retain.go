@@ -35,6 +35,7 @@ type Retention struct {
 	Wanted   bool // something needs the copy; otherwise it goes as soon as the log allows
 	Lazy     bool // only maps are needed, for a lazy placement or for the base of a lazy clone
 	Follows  bool // the lazy copy's map follows the head
+	Mirrors  bool // see MirrorsSource
 	OnDemand bool // missing blocks are fetched only for reads
 	Base     BaseNeed
 
@@ -145,7 +146,9 @@ func requested(v *View, h *Here) bool {
 // chooseNext decides which positions the host fetches.
 func (r *Retention) chooseNext(v *View, h *Here) {
 	r.Backfill = Backfills(v, h)
-	follower := (h.Role == Absent || h.Role == Copy) && !v.Owns() && v.Record.Life == meta.Live && v.Record.Head != scstore.Position{}
+	r.Mirrors = MirrorsSource(v, h)
+	copies := h.Role == Absent || h.Role == Copy || r.Mirrors
+	follower := copies && !v.Owns() && v.Record.Life == meta.Live && v.Record.Head != scstore.Position{}
 	pushed := slices.ContainsFunc(h.Holds, v.Ahead) && h.HasAll(h.Bases)
 	switch {
 	case !follower, pushed, Relays(v, h), !v.Current(): // an old state could send the copy back

@@ -62,6 +62,7 @@ type Doing struct {
 	Doubtful bool          // its facts are not reliable
 	Source   bool          // a hand-off from this host is running
 	Target   bool          // a hand-off to this host is running
+	Landed   bool          // that hand-off has entered its last epoch in the map
 	Learning scstore.Fence // under which this host will serve once it has the map; 0: no map is being fetched
 }
 

@@ -20,6 +20,16 @@ func (told Confirmed) has(r meta.Replica) scstore.Position {
 	return r.Complete
 }
 
+// Confirmed returns the newest complete position of a disk, by the log or by its own word; zero if it has none.
+func (v *View) Confirmed(disk meta.DiskID, told Confirmed) scstore.Position {
+	for _, r := range v.Replicas {
+		if r.Disk == disk {
+			return told.has(r)
+		}
+	}
+	return scstore.Position{}
+}
+
 // Mirror is a member of the in-sync set: one disk. Without a disk it is a site as a whole, of which any disk may
 // confirm a flush. That is the owner's own site, and any other one that has joined below meta.LevelPromises.
 type Mirror struct {
@@ -127,24 +137,34 @@ func (v *View) Lacking(at scstore.Position, told Confirmed) []Mirror {
 // Flushed reports whether the owner may answer a flush whose writes are in the epoch at. The epoch must be
 // committed: then no disk can join the set without it.
 func (v *View) Flushed(at scstore.Position, told Confirmed) bool {
-	return v.Current() && v.Owns() && (v.Placement.Mode != meta.ModeSync || v.Record.Head.Compare(at) >= 0 && len(v.Lacking(at, told)) == 0 && !v.Borrows())
+	if !v.Current() || !v.Owns() {
+		return false
+	}
+	return v.Placement.Mode != meta.ModeSync || v.Record.Head.Compare(at) >= 0 && len(v.Lacking(at, told)) == 0 && !v.Borrows(told)
 }
 
 // Borrows reports whether the owner lacks data of a hand-off that only one site has. A flush covers these too, and the
-// owner could not go on without that site. After a promote there is no second site to wait for.
-func (v *View) Borrows() bool {
+// owner could not go on without that site. After a promote there is no second site to wait for. The owner's own word
+// counts, so that the first flush after a move does not wait for its report.
+func (v *View) Borrows(told Confirmed) bool {
 	if v.Restoring || slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Fence == v.Tenure.Fence-1 }) {
 		return false
 	}
 	return slices.ContainsFunc(v.Tethers, func(at scstore.Position) bool {
 		sites := map[meta.SiteID]bool{}
 		for _, r := range v.Replicas {
-			if slices.Contains(r.Holds, at) {
+			if slices.Contains(r.Holds, at) || r.Disk == v.Disk && told[r.Disk].Compare(at) >= 0 {
 				sites[r.Site] = true
 			}
 		}
 		return len(sites) < 2
 	})
+}
+
+// MirrorsSource reports whether the target of a hand-off still follows the source like any other copy. In mode sync it
+// must, until RELEASE has come: the source waits for its last flushes before it sends that, and these wait for the target.
+func MirrorsSource(v *View, h *Here) bool {
+	return h.Role == Target && !h.Landed && v.Placement.Mode == meta.ModeSync && !v.Owns() && PlacedWhole(v, h)
 }
 
 // Outruns reports whether one more epoch after at could make the log forget a position that a member of the

@@ -35,6 +35,8 @@
 package message
 
 import (
+	"time"
+
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
@@ -138,6 +140,8 @@ type Alive struct {
 	Head         scstore.Position // the last one sealed there
 	MissingBytes int64            // that it has yet to fetch
 	OpenBytes    int64            // written after Head
+	// ServedFor is the time since it began to serve under this fence. 0 is left out, for hosts below quicnet.WireMoves.
+	ServedFor time.Duration
 }
 
 // NewestAsk asks a volume's owner for a committed position with all writes that it has acknowledged.
@@ -209,6 +213,10 @@ func (m *Alive) wire(c *codec) {
 	c.position(&m.Head)
 	c.bytes(&m.MissingBytes)
 	c.bytes(&m.OpenBytes)
+	if m.ServedFor > 0 || c.reading && len(c.b) > 0 {
+		number(c, &m.ServedFor)
+		c.require(m.ServedFor > 0)
+	}
 }
 
 func (m *NewestAsk) wire(c *codec) { c.volume(&m.Volume) }

@@ -2,6 +2,7 @@ package move
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"scstore"
@@ -46,13 +47,11 @@ func (s *Source) round() []handoff.Action {
 func (s *Source) drain() []handoff.Action {
 	ctx, cancel := context.WithTimeout(s.early, handoff.FreezeTimeout)
 	defer cancel()
-	for _, v := range s.volumes {
-		if err := v.Freeze(ctx); err != nil {
-			return s.failed(err)
-		}
-	}
 	s.frozen = s.all.o.Now()
-	return s.steps.Drained(s.frozen)
+	if err := together(len(s.volumes), func(i int) error { return s.volumes[i].Freeze(ctx) }); err != nil {
+		return s.failed(err)
+	}
+	return s.steps.Drained(s.all.o.Now())
 }
 
 // sealFinal makes the last epochs durable, then the draining marks. Only after that may RELEASE and
@@ -67,12 +66,16 @@ func (s *Source) sealFinal() []handoff.Action {
 	s.mu.Unlock()
 	if err := together(len(s.volumes), func(i int) error {
 		v := s.volumes[i]
-		final, changed, err := v.Final(ctx, ready[i])
+		from := ready[i]
+		if has := v.Confirmed(s.to); has.Compare(from) > 0 {
+			from = has
+		}
+		final, changed, err := v.Final(ctx, from)
 		finals[i] = final
 		final.Complete = false
 		size := v.SizeBytes()
 		m.Volumes[i] = message.ReleaseVolume{
-			ID: v.ID(), SizeBytes: size, Fence: s.fences[i], Final: final, From: ready[i],
+			ID: v.ID(), SizeBytes: size, Fence: s.fences[i], Final: final, From: from,
 			Changed: message.Coarsen(changed, uint64(size)/scstore.BlockSize, message.MaxReleaseExtents/len(s.volumes)),
 		}
 		return err
@@ -83,6 +86,7 @@ func (s *Source) sealFinal() []handoff.Action {
 	if err := handoff.CheckFinals(s.ids(), s.coreFinals()); err != nil {
 		return s.failed(err)
 	}
+	s.farewell = s.farewellOps()
 	if err := together(len(s.volumes), func(i int) error {
 		if i > 0 {
 			failpoint.Hit("source:marking") // only the first volume gets its mark
@@ -95,6 +99,35 @@ func (s *Source) sealFinal() []handoff.Action {
 	todo := s.steps.Sealed(s.coreFinals(), s.all.o.Now())
 	close(s.doubt)
 	return todo
+}
+
+// farewellOps returns the operations that precede the deciding entry: see Leaving.Farewell.
+func (s *Source) farewellOps() (ops []meta.Op) {
+	var items []meta.AckItem
+	for _, v := range s.volumes {
+		commits, report := v.Farewell()
+		ops = append(ops, commits...)
+		items = append(items, report...)
+	}
+	if len(items) == 0 {
+		return nil
+	}
+	return append(ops, s.all.o.Report(s.group, items))
+}
+
+// passLead gives the new owner of a volume of mode sync the lead of the group. An election delays flushes, and now it
+// overlaps with the pause. Otherwise the new owner would take the lead a second later, and its guest would wait again.
+func (s *Source) passLead() {
+	if !slices.ContainsFunc(s.volumes, Leaving.Synchronous) {
+		return
+	}
+	s.all.start(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, leadPatience)
+		defer cancel()
+		if err := s.all.o.Log.PassLead(ctx, s.group, s.to); err != nil {
+			s.all.o.Logger.Debug("hand-off: the new owner has not taken the lead", "group", uint64(s.group), "err", err)
+		}
+	})
 }
 
 // entry returns the deciding entry, which is the same in each proposal.

@@ -69,10 +69,13 @@ const (
 // Decider is the cluster's log, by groups. Package consensus documents the errors.
 type Decider interface {
 	Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error)
+	ProposeAll(ctx context.Context, g meta.GroupID, ops []meta.Op) ([]meta.Result, error)
 	View(g meta.GroupID, f func(*meta.State)) error
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	// Lead makes one of the disks lead the group, if none of them does.
 	Lead(ctx context.Context, g meta.GroupID, disks ...meta.DiskID) error
+	// PassLead gives a disk the lead of a group, if this host has it and the group prefers that disk.
+	PassLead(ctx context.Context, g meta.GroupID, to meta.DiskID) error
 }
 
 // Net is the network between hosts. Package quicnet documents the errors.
@@ -88,6 +91,7 @@ type Leaving interface {
 	ID() scstore.VolumeID
 	Group() meta.GroupID
 	SizeBytes() int64
+	Synchronous() bool // flushes wait for the log and for copies
 	// Join makes the volume part of a hand-off, and returns the fence under which it is written.
 	// Errors: ErrBusy.
 	Join(s *Source) (scstore.Fence, error)
@@ -102,9 +106,13 @@ type Leaving interface {
 	OpenBytes(ctx context.Context, limit int64) (int64, error)
 	// Freeze makes new requests wait, and returns when all others are answered.
 	Freeze(ctx context.Context) error
+	// Confirmed returns the newest position that a copy of mode sync is known to have, or zero.
+	Confirmed(disk meta.DiskID) scstore.Position
 	// Final seals the last writes. It returns the last epoch under this host, and the extents that
 	// changed since a position.
 	Final(ctx context.Context, since scstore.Position) (core.Point, []scstore.Extent, error)
+	// Farewell returns what the log should apply right before the hand-off.
+	Farewell() (commits []meta.Op, report []meta.AckItem)
 	// Mark writes the draining mark to stable storage: from then on the hand-off is in doubt until
 	// the log decides it, also after a restart. Errors: ErrFenced.
 	Mark(d core.Draining) error
@@ -121,6 +129,7 @@ type Leaving interface {
 type Arriving interface {
 	// Nearest returns the position from which an announced hand-off continues best.
 	Nearest(g meta.GroupID) scstore.Position
+	Synchronous() bool // flushes wait for the log and for copies
 	// Join makes the volume part of a hand-off. Errors: ErrBusy, ErrFenced.
 	Join(t *Target, g meta.GroupID, v message.PreparedVolume) error
 
@@ -151,6 +160,7 @@ type Options struct {
 	Full     func() bool                                     // reports whether the disk is too full for another volume
 	Admit    func(context.Context, []scstore.VolumeID) error // reserves the space for volumes whose maps are here
 	Drop     func(meta.GroupID, meta.HandOffID)              // proposes to drop an intent, in the background
+	Report   func(meta.GroupID, []meta.AckItem) meta.Ack     // numbers a report of this host
 	Review   func(meta.GroupID, []scstore.VolumeID)          // makes volumes act on the applied state
 
 	// This host's copy of a volume.
@@ -249,18 +259,18 @@ func (m *Mover) Alive(ctx context.Context, disk meta.DiskID, id scstore.VolumeID
 
 // awaitOwner polls a host until it serves a volume under a fence above the old one, for at most confirmPatience. The
 // log makes a host the owner before that host has applied the entry. Until then its clients would get a read-only copy.
-func (m *Mover) awaitOwner(ctx context.Context, disk meta.DiskID, id scstore.VolumeID, old scstore.Fence) (missingBytes int64, confirmed bool) {
+func (m *Mover) awaitOwner(ctx context.Context, disk meta.DiskID, id scstore.VolumeID, old scstore.Fence) (owner message.Alive, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, confirmPatience)
 	defer cancel()
-	confirmed = retry.Until(ctx, confirmPatience, func() bool {
+	ok = retry.Until(ctx, confirmPatience, func() bool {
 		answer, err := m.Alive(ctx, disk, id)
 		if err != nil || !answer.Owns || answer.Fence <= old {
 			return false
 		}
-		missingBytes = answer.MissingBytes
+		owner = answer
 		return true
 	})
-	return missingBytes, confirmed
+	return owner, ok
 }
 
 // Review makes the hand-offs of a group read the applied state. It also drops intents of this host

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,7 +42,9 @@ type Source struct {
 	finals  []core.Point                // the last epochs
 	release []byte                      // the encoded RELEASE
 	led     chan struct{}               // closed when one of the two hosts leads the group, or leadPatience is over
-	frozen  time.Duration               // when no request was running any more
+	frozen  time.Duration               // when new requests began to wait
+
+	farewell []meta.Op // is proposed with each HandOff, before it
 
 	early context.Context // ends when the hand-off has to be taken back; without effect in doubt
 	stop  context.CancelCauseFunc
@@ -269,7 +272,7 @@ func (s *Source) do(a handoff.Action) []handoff.Action {
 	case handoff.SendRelease:
 		s.sendRelease()
 	case handoff.ProposeHandOff:
-		s.propose(&s.proposing, s.entry())
+		s.propose(&s.proposing, append(slices.Clone(s.farewell), s.entry())...)
 	case handoff.ProposeCancel:
 		s.propose(&s.cancelling, meta.Cancel{ID: s.id})
 	case handoff.ProposeDrop:
@@ -279,6 +282,7 @@ func (s *Source) do(a handoff.Action) []handoff.Action {
 	case handoff.ServeNext:
 		s.each(func(_ int, v Leaving) error { return v.ServeNext() })
 	case handoff.GiveUp:
+		s.passLead()
 		s.each(func(i int, v Leaving) error { return v.GiveUp(s.fences[i], s.to) })
 	case handoff.Prepare, handoff.SendReady, handoff.Own, handoff.OwnBlind, handoff.LetGo: // the target's
 	}
@@ -397,14 +401,14 @@ func (s *Source) takeReady(m message.Ready) bool {
 
 // propose proposes a deciding entry, HandOff or Cancel. Only the applied state says whether it
 // decided: the reply does not.
-func (s *Source) propose(busy *atomic.Int32, op meta.Op) {
+func (s *Source) propose(busy *atomic.Int32, ops ...meta.Op) {
 	s.all.some(busy, maxProposals, func(ctx context.Context) {
 		if busy == &s.proposing {
 			failpoint.Hit("source:propose") // RELEASE may have been sent; this point does not hold Cancel
 		}
 		ctx, cancel := context.WithTimeout(ctx, entryPatience(s.rtt))
 		defer cancel()
-		result, err := s.all.o.Log.Propose(ctx, s.group, op)
+		result, err := s.proposeInOrder(ctx, ops)
 		switch {
 		case result.Code == meta.CodeNoIntent:
 			s.mu.Lock()
@@ -415,6 +419,19 @@ func (s *Source) propose(busy *atomic.Int32, op meta.Op) {
 		}
 		s.read()
 	})
+}
+
+// proposeInOrder proposes operations, and returns the result of the last one.
+func (s *Source) proposeInOrder(ctx context.Context, ops []meta.Op) (meta.Result, error) {
+	if len(ops) == 1 {
+		return s.all.o.Log.Propose(ctx, s.group, ops[0])
+	}
+	results, err := s.all.o.Log.ProposeAll(ctx, s.group, ops)
+	if err != nil {
+		return meta.Result{}, err
+	}
+	last := results[len(results)-1]
+	return last, last.Err()
 }
 
 // sendRelease sends RELEASE. The reply only confirms its arrival.
@@ -487,7 +504,7 @@ func (s *Source) words(ctx context.Context) (end func()) {
 type Result struct {
 	Position scstore.Position // the last one under the old fence, of the volume with the lowest id
 	Fence    scstore.Fence    // the new one of that volume
-	Pause    time.Duration    // from the last acknowledgement here until this host applied the entry
+	Pause    time.Duration    // from when requests began to wait until this host applied the entry
 }
 
 // Result waits for the end of the hand-off. If ctx ends first, it takes the hand-off back, unless
@@ -520,19 +537,33 @@ func (s *Source) Result(ctx context.Context) (Result, error) {
 	return Result{}, fmt.Errorf("this host is closing: %w", scstore.ErrClosed)
 }
 
-// Confirm polls the new owner until it serves the volumes, for at most confirmPatience. It returns
-// how many bytes the new owner still lacks. Without a confirmation the hand-off is valid, too.
-func (s *Source) Confirm(ctx context.Context) (missingBytes int64, confirmed bool) {
+// Confirmation is what the new owner says about the volumes of a hand-off.
+type Confirmation struct {
+	Serves       bool  // all of them
+	MissingBytes int64 // that it still lacks
+	// Pause lasts from when requests began to wait here until the new owner served the last volume. It is 0 if that
+	// host does not say when that was.
+	Pause time.Duration
+}
+
+// Confirm polls the new owner until it serves the volumes, for at most confirmPatience. Without a confirmation the
+// hand-off is valid, too.
+func (s *Source) Confirm(ctx context.Context) (c Confirmation) {
 	ctx, cancel := context.WithTimeout(ctx, confirmPatience)
 	defer cancel()
 	for i, v := range s.volumes {
-		missing, serves := s.all.awaitOwner(ctx, s.to, v.ID(), s.fences[i])
+		owner, serves := s.all.awaitOwner(ctx, s.to, v.ID(), s.fences[i])
 		if !serves {
-			return missingBytes, false
+			return Confirmation{MissingBytes: c.MissingBytes}
 		}
-		missingBytes += missing
+		c.MissingBytes += owner.MissingBytes
+		if owner.ServedFor > 0 {
+			answered := s.all.o.Now() - s.all.o.RTT(s.to)/2
+			c.Pause = max(c.Pause, answered-owner.ServedFor-s.frozen)
+		}
 	}
-	return missingBytes, true
+	c.Serves = true
+	return c
 }
 
 // retryable reports whether a request or proposal may succeed if it is repeated.

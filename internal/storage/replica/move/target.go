@@ -37,6 +37,7 @@ type Target struct {
 	done     chan struct{} // closed when the hand-off has ended here
 
 	proposing atomic.Int32
+	deferred  bool // only the loop uses it: the first proposal was left to the source
 
 	mu      sync.Mutex // a leaf
 	news    targetNews
@@ -419,7 +420,13 @@ func (t *Target) awaitRelease(ctx context.Context) {
 }
 
 // propose proposes the deciding entry: the same one as the source.
+//
+// For mode sync it leaves the first attempt to the source, whose entry also keeps that host in the in-sync set.
 func (t *Target) propose() {
+	if !t.deferred && slices.ContainsFunc(t.here, Arriving.Synchronous) {
+		t.deferred = true
+		return
+	}
 	t.mu.Lock()
 	m := *t.news.release
 	t.mu.Unlock()

@@ -24,6 +24,8 @@ const (
 	MaxInterval = 5 * time.Second
 	// Timeout is the time limit of one proposal.
 	Timeout = 10 * time.Second
+	// insistence is how long ProposeNow repeats a proposal by itself.
+	insistence = 2 * time.Second
 	// maxKeys is the number of keys above which old ones are removed.
 	maxKeys = 1024
 )
@@ -83,9 +85,12 @@ func (p *Proposer) Propose(key string, g meta.GroupID, op meta.Op) bool {
 	return p.send(key, g, op, p.o.Log.ProposeSoon)
 }
 
-// ProposeNow is Propose for an entry for which a guest waits. It does not wait for others to share an entry.
+// ProposeNow is Propose for an entry for which a guest waits. It does not wait for others to share an entry. If an
+// election loses the entry, it is repeated as soon as there is a leader, and not only with a later review.
 func (p *Proposer) ProposeNow(key string, g meta.GroupID, op meta.Op) bool {
-	return p.send(key, g, op, p.o.Log.Propose)
+	return p.send(key, g, op, func(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
+		return p.o.Log.Propose(retry.Begin(ctx, insistence, nil), g, op)
+	})
 }
 
 func (p *Proposer) send(key string, g meta.GroupID, op meta.Op, propose func(context.Context, meta.GroupID, meta.Op) (meta.Result, error)) bool {

@@ -83,7 +83,16 @@ func (p *Proposer) Report() {
 	}
 }
 
-// report returns the next report to a group, and false if none is due.
+// ReportNow sends the report to a group at once, because a flush waits for it. latest is the number of the latest
+// applied report.
+func (p *Proposer) ReportNow(g meta.GroupID, latest uint64) {
+	if op, ok := p.report(g, "", latest); ok {
+		p.ProposeNow(fmt.Sprint("report now", op.Seq), g, op)
+	}
+}
+
+// report returns the next report to a group, and false if none is due. key names the proposals that it must not follow
+// too soon.
 func (p *Proposer) report(g meta.GroupID, key string, latest uint64) (meta.Ack, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,10 +110,24 @@ func (p *Proposer) report(g meta.GroupID, key string, latest uint64) (meta.Ack, 
 		}
 		delete(known.next, id)
 	}
-	for _, item := range op.Items {
-		known.sent = append(known.sent, reported{op.Seq, item.ID, item.Position})
-	}
+	known.record(op)
 	return op, true
+}
+
+// ReportOf returns a report that the caller proposes itself, because it must precede another operation.
+func (p *Proposer) ReportOf(g meta.GroupID, items []meta.AckItem) meta.Ack {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	op := meta.Ack{Disk: p.o.Disk, Seq: p.next(), Items: items}
+	p.reports[g].record(op)
+	return op
+}
+
+// record remembers the items of a report that may be applied from now on.
+func (k *reports) record(op meta.Ack) {
+	for _, item := range op.Items {
+		k.sent = append(k.sent, reported{op.Seq, item.ID, item.Position})
+	}
 }
 
 func compareIDs(a, b scstore.VolumeID) int { return slices.Compare(a[:], b[:]) }
