@@ -50,8 +50,8 @@ type chores struct {
 // Errors: ErrNoSpace (retried later), ErrPoisoned.
 func (s *Store) Checkpoint() error { return s.checkpointWith(chores{}) }
 
-// checkpointWith is Checkpoint with chores. If these fail for lack of space or for damage, it
-// puts a checkpoint without them in force, and returns their error.
+// checkpointWith is Checkpoint with chores. If these fail for lack of space or for damage, or
+// yield, it puts a checkpoint without them in force, and returns their error.
 func (s *Store) checkpointWith(todo chores) error {
 	s.ckptMu.Lock()
 	defer s.ckptMu.Unlock()
@@ -66,7 +66,7 @@ func (s *Store) checkpointWith(todo chores) error {
 	}
 	d, failed := s.draftWith(todo) // step K3
 	if failed != nil {
-		if !errors.Is(failed, scstore.ErrNoSpace) && !errors.Is(failed, scstore.ErrCorrupt) {
+		if !errors.Is(failed, scstore.ErrNoSpace) && !errors.Is(failed, scstore.ErrCorrupt) && !errors.Is(failed, errYield) {
 			return fmt.Errorf("checkpoint: write map: %w", failed)
 		}
 		var err error

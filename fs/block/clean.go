@@ -140,7 +140,7 @@ func (c *cleaner) pass(ctx context.Context, z zeal, watch func(pressure)) error 
 }
 
 // round empties the first of the victims: half of the headroom, if their live blocks have
-// room. Errors: errNoVictim, those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
+// room. It returns nil if it has not begun to copy. Errors: errNoVictim, those of Checkpoint, ErrCorrupt if the map is unreadable, ctx's.
 func (c *cleaner) round(ctx context.Context, victims []*segment, p pressure) (*relocation, error) {
 	s := c.store
 	if len(victims) == 0 {
@@ -161,7 +161,7 @@ func (c *cleaner) round(ctx context.Context, victims []*segment, p pressure) (*r
 	r := emptying(ctx, batch)
 	if err := s.checkpointWith(chores{move: r}); err != nil {
 		s.census.note(0) // some of its copies may be left, and are dead
-		return nil, err
+		return r, err
 	}
 	s.pool.settle(reserveDiscards)
 	gained := max(before-s.segmentCount(), 0)

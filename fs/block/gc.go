@@ -8,14 +8,8 @@ import (
 	"scstore"
 )
 
-const (
-	// A window of a volume is put in order if more than maxJumps of its neighbouring blocks are
-	// stored apart: if a sequential read needs a request for each 128 KiB or less.
-	orderWindowBlocks = 256
-	maxJumps          = 8
-	// orderRoundBytes are put in order with one checkpoint.
-	orderRoundBytes = 256 << 20
-)
+// orderRoundBytes are put in order with one checkpoint.
+const orderRoundBytes = 256 << 20
 
 // GC returns unused space to the file system, and makes sequential reads fast again. It rewrites
 // the scattered parts of volumes in order, empties every segment with more than a little
@@ -99,12 +93,8 @@ func (c *collection) putInOrder(ctx context.Context) error {
 		if blocks <= 0 {
 			return scstore.ErrNoSpace
 		}
-		var o ordering
-		choose := func(d *draft) (survivors, error) {
-			o = ordering{from: from, blocks: uint64(blocks)}
-			return o.choose(d)
-		}
-		if err := s.checkpointWith(chores{move: &relocation{ctx: ctx, choose: choose}}); err != nil {
+		o := ordering{from: from, blocks: uint64(blocks), maxJumps: gcJumps}
+		if _, err := s.order(ctx, &o); err != nil {
 			return err
 		}
 		from, c.done = o.from, c.done+o.seen
@@ -119,56 +109,4 @@ func (c *collection) cleanFully(ctx context.Context) error {
 		c.done, dead = c.done+max(dead-p.deadSlots, 0), p.deadSlots
 		c.report(dead)
 	})
-}
-
-// ordering finds the blocks for one round of putInOrder.
-type ordering struct {
-	from   address // where it begins; afterwards, where the next round does
-	blocks uint64  // that it may still choose
-	seen   int64   // stored blocks that it has passed, chosen or not
-
-	window []entry // what the head has stored in the current window
-	chosen survivors
-}
-
-func (o *ordering) choose(d *draft) (survivors, error) {
-	keep := &retention{table: d.store.retained()}
-	from, budget := o.from, 16*d.store.planner.runEntries // of intervals, for a round that finds nothing
-	o.from = endAddress
-	err := d.store.newMapWalker(d.layout).visit(addressRange{from, endAddress}, func(versions []entry) bool {
-		e := versions[0]
-		if len(o.window) == 0 || e.table != o.window[0].table || e.first/orderWindowBlocks != o.window[0].first/orderWindowBlocks {
-			if o.endWindow(); o.blocks == 0 || budget == 0 {
-				o.from = e.addresses().from
-				return false
-			}
-		}
-		budget = max(budget, 1) - 1
-		if versions = keep.keep(versions); len(versions) > 0 && versions[0].loc.stored() {
-			o.window = append(o.window, versions[0])
-		}
-		return true
-	})
-	o.endWindow()
-	return o.chosen, err
-}
-
-// endWindow chooses the blocks of the current window, if they are scattered.
-func (o *ordering) endWindow() {
-	jumps := 0
-	for i := 1; i < len(o.window); i++ {
-		a, b := o.window[i-1], o.window[i]
-		gap := b.loc.slot() - a.loc.slot() - int(a.count) // a group's header may be between them
-		if a.end() == b.first && (a.loc.segment() != b.loc.segment() || gap < 0 || gap > 1) {
-			jumps++
-		}
-	}
-	for _, e := range o.window {
-		o.seen += int64(e.count)
-		if jumps > maxJumps && e.count < orderWindowBlocks {
-			o.chosen.add(0, e)
-			o.blocks -= min(e.count, o.blocks)
-		}
-	}
-	o.window = o.window[:0]
 }

@@ -29,7 +29,7 @@ type relocation struct {
 	// victims are the segments that have nothing live besides these blocks.
 	victims []*segment
 
-	copied int // blocks
+	copied int // blocks, also those of an attempt that has failed
 	freed  int // victims
 }
 
@@ -65,6 +65,7 @@ func (r *relocation) run(d *draft) error {
 		return err
 	}
 	c := copier{store: s, vacated: map[uint64]uint64{}, buf: make([]byte, moveBlocks*scstore.BlockSize)}
+	defer func() { r.copied += c.copied }()
 	var cursors []cursor
 	for _, list := range lists {
 		copies, err := c.copyAll(r.ctx, list)
@@ -83,7 +84,7 @@ func (r *relocation) run(d *draft) error {
 	}
 	d.layout, d.vacated = d.layout.withWide(0, made), c.vacated
 	d.emptied = slices.DeleteFunc(slices.Clone(r.victims), func(g *segment) bool { return g.damaged.Load() })
-	r.copied, r.freed = c.copied, len(d.emptied)
+	r.freed = len(d.emptied)
 	return nil
 }
 
@@ -194,8 +195,8 @@ type copier struct {
 func (c *copier) copyAll(ctx context.Context, list []entry) (copies []entry, err error) {
 	copies = make([]entry, 0, len(list))
 	for len(list) > 0 {
-		if err := ctx.Err(); err != nil {
-			return nil, err
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
 		}
 		c.batch = c.batch[:0]
 		for room := uint64(moveBlocks); room > 0 && len(list) > 0; {

@@ -76,6 +76,8 @@ func newStore(o Options, super superblock) *Store {
 	s.census.stale.Store(true) // the root's counts are estimates
 	s.syncCond.L = &s.syncMu
 	s.cleaner.store = s
+	s.idle.store, s.idle.wake = s, make(chan struct{}, 1)
+	s.ahead = make(chan aheadJob, maxAheadJobs)
 	s.cleaner.passes.cond.L = &s.cleaner.passes.mu
 	for i := range s.requests {
 		s.requests[i] = make(chan struct{}, 1)
@@ -95,6 +97,12 @@ func (s *Store) start() {
 	s.cancel = cancel
 	s.group, ctx = errgroup.WithContext(ctx)
 	s.group.Go(func() error { return s.pool.fill(ctx) })
+	if s.opts.UseIdleTime {
+		s.idle.start(ctx)
+	}
+	for range aheadWorkers {
+		s.group.Go(func() error { return s.readAheadFor(ctx) })
+	}
 	for kind, work := range map[task]func(context.Context){
 		taskWriteBack:  func(context.Context) { s.writeBack() },
 		taskSync:       func(context.Context) { _ = s.Sync() },
@@ -156,6 +164,7 @@ func (s *Store) tryCheckpoint() {
 // restart replays the log.
 func (s *Store) Close() error {
 	s.closeOnce.Do(func() {
+		s.idle.stop()
 		err := s.checkpointWith(chores{quick: true, last: true})
 		s.closeErr = errors.Join(err, s.stop(), s.closeFiles())
 	})
@@ -173,6 +182,7 @@ func (s *Store) stop() error {
 	s.pool.closed = true
 	s.pool.cond.Broadcast()
 	s.pool.mu.Unlock()
+	s.idle.stop()
 	return s.group.Wait()
 }
 

@@ -24,8 +24,10 @@ func (s *Store) prefetch(at loc, count int) {
 		return
 	}
 	prefetch(g, at.slot(), count)
-	if page := at.slot() / sumsPerPage; g.sums[page].Load() == nil {
-		prefetch(g, g.tableSlot+page, 1)
+	for page := at.slot() / sumsPerPage; page <= (at.slot()+count-1)/sumsPerPage; page++ {
+		if g.sums[page].Load() == nil {
+			prefetch(g, g.tableSlot+page, 1)
+		}
 	}
 }
 
@@ -33,11 +35,24 @@ func (s *Store) prefetch(at loc, count int) {
 func (s *Store) prefetchAll(locs []loc) {
 	for len(locs) > 0 {
 		n := sameRun(locs)
-		if locs[0].stored() {
-			s.prefetch(locs[0], n)
+		if !locs[0].stored() {
+			locs = locs[n:]
+			continue
 		}
+		slots := n
+		for n < len(locs) && followsHeader(locs[0], slots, locs[n]) {
+			more := sameRun(locs[n:])
+			n += more
+			slots += 1 + more
+		}
+		s.prefetch(locs[0], slots)
 		locs = locs[n:]
 	}
+}
+
+// followsHeader reports whether only one slot, usually a group's header, is between some slots and the next block.
+func followsHeader(first loc, slots int, next loc) bool {
+	return next.stored() && next.segment() == first.segment() && next.slot() == first.slot()+slots+1
 }
 
 // prefetchVictims prefetches whole segments, unless so little of one is live that single reads cost less.

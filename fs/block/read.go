@@ -44,6 +44,8 @@ func (t *Table) read(view uint32, first scstore.BlockIndex, p []byte, gaps []scs
 	if t.quarantined.Load() {
 		return gaps, false, t.quarantineError()
 	}
+	t.store.idle.noteRequest(count)
+	t.readAhead(view, uint64(first), count)
 	if count == 1 {
 		var locs [1]loc
 		var gens [1]uint32
@@ -83,8 +85,12 @@ func (t *Table) readRun(view uint32, first uint64, p []byte, gaps []scstore.Piec
 			case locs[i].isRemote():
 				gaps = append(gaps, scstore.Piece{Extent: extent, State: scstore.PieceRemote})
 			default:
-				try := now || !waiting && i+n < len(locs)
-				if ok, err = t.store.readData(t.ID, uint64(extent.First), locs[i], part, try); err == nil && !ok && !now {
+				try := now || !waiting && (i+n < len(locs) || t.streams.suspected.Load())
+				ok, err = t.store.readData(t.ID, uint64(extent.First), locs[i], part, try)
+				if err == nil && !ok {
+					t.streams.missed(first)
+				}
+				if err == nil && !ok && !now {
 					t.store.prefetchAll(locs[i:])
 					ok, waiting = true, true
 					continue

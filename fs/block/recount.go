@@ -119,20 +119,23 @@ func (s *Store) countLive(ctx context.Context) error {
 	return nil
 }
 
+// keepsNow returns what a table needs at this moment. That is enough to count or to choose, but not to drop anything.
+func (s *Store) keepsNow(no uint32) tableKeep {
+	s.mapMu.RLock()
+	defer s.mapMu.RUnlock()
+	if t := s.tables[no]; t != nil {
+		return t.keeps()
+	}
+	return tableKeep{}
+}
+
 // countFrom counts with the current layout, from an address on, and returns how far it came. It
 // also marks the partitions whose merge would drop most of their entries.
 func (s *Store) countFrom(ctx context.Context, from address, live map[uint64]*tally) (address, error) {
 	s.mapMu.RLock()
 	l := s.layout
 	s.mapMu.RUnlock()
-	keep := &retention{table: func(no uint32) tableKeep {
-		s.mapMu.RLock()
-		defer s.mapMu.RUnlock()
-		if t := s.tables[no]; t != nil {
-			return t.keeps()
-		}
-		return tableKeep{}
-	}}
+	keep := &retention{table: s.keepsNow}
 	w := s.newMapWalker(l)
 	for i := l.find(from); i < len(l.parts); i++ {
 		whole, needed := l.addresses(i, i+1), uint64(0)

@@ -69,6 +69,8 @@ type Options struct {
 	ReserveBytes uint64
 	// Rebuild rebuilds the index from the segments.
 	Rebuild bool
+	// UseIdleTime lets the store clean, and put scattered volumes in order, while it has few requests.
+	UseIdleTime bool
 
 	// For tests: index replaces badger in the crash model, plant adds a deliberate bug,
 	// pick chooses how many of the runs a checkpoint merges with its changes, and
@@ -238,7 +240,8 @@ type Store struct {
 	paceAt time.Time // when the pace allows the next write
 
 	requests [taskCount]chan struct{}
-	toldFull bool // tryCheckpoint has reported that the disk is full
+	ahead    chan aheadJob // for the goroutines that read ahead
+	toldFull bool          // tryCheckpoint has reported that the disk is full
 
 	damageMu sync.Mutex
 	damage   []Damage
@@ -246,6 +249,7 @@ type Store struct {
 
 	gcMu     sync.Mutex // held for a whole GC
 	cleaner  cleaner
+	idle     idler
 	censusMu sync.Mutex // held for a whole census
 	census   census
 

@@ -32,6 +32,7 @@ type Table struct {
 	unflushed   atomic.Int64 // bytes written since its last Sync
 	noted       atomic.Bool  // it is in Store.written
 	unnoted     atomic.Int32 // callers of Unnoted that have not ended
+	streams     streams
 
 	// dead has the generations that rollbacks dropped and that may still be in the map.
 	// Guarded by Store.mapMu; changed under logMu too.
@@ -173,6 +174,8 @@ func (t *Table) WriteBlocksIf(wanted func() error, first scstore.BlockIndex, p [
 	if err := t.check(first, n); err != nil {
 		return err
 	}
+	t.store.idle.noteRequest(n)
+	t.store.idle.noteWrite(n)
 	if t.unflushed.Add(int64(len(p))) > streamBytes {
 		t.store.turns.await()
 	}

@@ -328,7 +328,9 @@ func (h *Host) openFolder(create bool) (err error) {
 
 // openBlocks opens the log of the volumes. With rebuild, its index is rebuilt.
 func (h *Host) openBlocks(ctx context.Context, rebuild bool) (err error) {
-	h.blocks, err = h.folder.OpenBlocks(ctx, block.Options{Registerer: h.registry, MapMemoryBytes: h.o.MapMemoryBytes, Rebuild: rebuild})
+	h.blocks, err = h.folder.OpenBlocks(ctx, block.Options{
+		Registerer: h.registry, MapMemoryBytes: h.o.MapMemoryBytes, Rebuild: rebuild, UseIdleTime: true,
+	})
 	if err == nil {
 		h.parts = append(h.parts, part{close: h.blocks.Close})
 	}
