@@ -29,6 +29,8 @@ const (
 	metricSkewed    = "overwrite-75-skewed"
 	metricAged50    = "overwrite-50"
 	metricColdRead  = "cold-read"
+	metricIdleRead  = "idle-read"
+	metricBursts    = "bursts"
 	metricFlush4k   = "flush-4k"
 	metricFlush8k   = "flush-8k"
 	metricSmall     = "small-writes"
@@ -73,6 +75,7 @@ func (o AgedOptions) withDefaults() AgedOptions {
 		o.Metrics = AgedMetricNames()
 	}
 	o.NoBare, o.NoFio = true, true
+	o.QEMU = o.QEMU && installed("qemu-img")
 	o.Options = o.Options.withDefaults()
 	return o
 }
@@ -116,8 +119,12 @@ func (o AgedOptions) trials() []plan {
 	all := []plan{
 		{[]string{metricFull}, (*trial).fullDisk},
 		{[]string{metricRestart}, (*trial).restart},
-		{[]string{metricAged75, metricColdRead}, overwrite(ageing{metric: metricAged75, livePercent: 75, read: o.wants(metricColdRead)})},
-		{[]string{metricSkewed}, overwrite(ageing{metric: metricSkewed, livePercent: 75, pick: skewed})},
+		{[]string{metricAged75, metricColdRead, metricIdleRead}, overwrite(ageing{
+			metric: metricAged75, livePercent: 75, read: o.wants(metricColdRead), idleRead: o.QEMU && o.wants(metricIdleRead),
+		})},
+		{[]string{metricSkewed, metricBursts}, overwrite(ageing{
+			metric: metricSkewed, livePercent: 75, pick: skewed, bursts: o.wants(metricBursts),
+		})},
 		{[]string{metricAged50}, overwrite(ageing{metric: metricAged50, livePercent: 50})},
 	}
 	return slices.DeleteFunc(all, func(p plan) bool { return !slices.ContainsFunc(p.metrics, o.wants) })
@@ -172,6 +179,7 @@ func Aged(ctx context.Context, o AgedOptions) (AgedReport, error) {
 // measureInTurns measures the metrics that need no disk of their own.
 func (r *AgedReport) measureInTurns(ctx context.Context, o AgedOptions) error {
 	rounds := &run{o: o.Options, start: time.Now(), report: newReport(o.Options, r.Machine)}
+	rounds.o.QEMU = false // Run has these rows
 	names := map[string]string{}
 	for _, m := range append(metrics(), neighbourMetric()) {
 		for name, inRound := range inTurns() {

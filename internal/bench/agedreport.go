@@ -135,6 +135,19 @@ func situations() []situation {
 			{"after_gc", "after gc", "MiB/s", nil},
 			{"after_gc_of_fresh", "as a share of the fresh rate", "", atLeast(0.5)},
 		}},
+		{metricIdleRead, "the same through QEMU's client, without gc", []measure{
+			{"at_once", "after 2.5 overwrites", "MiB/s", nil},
+			{"rest_time", "idle time until the store has nothing left to do", "s", nil},
+			{"rest_bytes", "device bytes in that time, for each live byte", "", nil},
+			{"after_rest", "after that time", "MiB/s", nil},
+			{"of_nbdkit", "as a share of nbdkit's", "", atLeast(1)},
+		}},
+		{metricBursts, "bursts of skewed writes with idle time between them, 75 % of the disk live", []measure{
+			{"rate", "rate", "ops/s", nil},
+			{"qemu_rate", "rate through QEMU's client", "ops/s", nil},
+			{"of_nbdkit", "as a share of nbdkit's", "", atLeast(1)},
+			{"worst_wait", "worst wait", "ms", atMost(250)},
+		}},
 		{metricFlush4k, "4k write and flush, one at a time", besidePeers("ops/s")},
 		{metricFlush8k, "8k write and flush, one at a time", besidePeers("ops/s")},
 		{metricSmall, "random 512-byte writes", besidePeers("ops/s")},
@@ -177,12 +190,17 @@ func (r *AgedReport) finish(metrics []string) {
 	if aged := r.values[[2]string{metricColdRead, "aged"}]; aged[StoreName] > 0 && aged[OtherName] > 0 {
 		r.set(metricColdRead, "aged_of_other", StoreName, aged[StoreName]/aged[OtherName])
 	}
+	for metric, measure := range map[string]string{metricIdleRead: "after_rest", metricBursts: "qemu_rate"} {
+		if rates := r.values[[2]string{metric, measure}]; rates[StoreName] > 0 && rates["nbdkit"] > 0 {
+			r.set(metric, "of_nbdkit", StoreName, rates[StoreName]/rates["nbdkit"])
+		}
+	}
 	for _, s := range situations() {
 		failed := slices.ContainsFunc(r.Failures, func(f Failure) bool { return f.Target == StoreName && slices.Contains(f.Metrics, s.metric) })
 		for _, m := range s.measures {
 			row := AgedRow{Metric: s.metric, Situation: s.words, Measure: m.name, Words: m.words, Unit: m.unit, Values: r.values[[2]string{s.metric, m.name}]}
 			value, measured := row.Values[StoreName]
-			missed := failed && m.name != "aged_of_other" // there may be no other build
+			missed := failed && m.name != "aged_of_other" && m.name != "of_nbdkit" // these may take no part
 			if g := m.goal; g != nil && (measured || missed) {
 				row.Goal = g
 				g.OK = measured && (g.AtMost && value <= g.Limit || !g.AtMost && value >= g.Limit)

@@ -22,6 +22,8 @@ type ageing struct {
 	livePercent int64                         // the volume's share of the disk
 	pick        func(*rand.Rand, int64) int64 // nil: uniformly
 	read        bool                          // also measure cold reads
+	idleRead    bool                          // also after idle time
+	bursts      bool                          // also measure bursts afterwards
 }
 
 // skewed sends nine of ten writes to the first tenth of the blocks.
@@ -81,10 +83,24 @@ func (t *trial) age(ctx context.Context, a ageing) error {
 	if t.as.isBuild() {
 		set("map_share", 100*ratio(last.mapBytes, last.deviceBytes))
 	}
-	if !a.read {
-		return nil
+	return t.afterAgeing(ctx, a, size, freshRead)
+}
+
+// afterAgeing measures what else is wanted of the overwritten volume. gc comes last, because it undoes the ageing.
+func (t *trial) afterAgeing(ctx context.Context, a ageing, size int64, freshRead float64) (err error) {
+	if a.bursts {
+		return t.bursts(ctx, size)
 	}
-	return t.readAged(ctx, size, freshRead)
+	if a.read {
+		_, err = t.coldRead(ctx, "aged", size)
+	}
+	if err == nil && a.idleRead {
+		err = t.readAfterRest(ctx, size)
+	}
+	if err == nil && a.read && t.as.isBuild() {
+		err = t.readAfterGC(ctx, size, freshRead)
+	}
+	return err
 }
 
 // fillFresh starts the server, fills its export in order, and measures it while fresh. A store is
@@ -142,11 +158,8 @@ func (t *trial) counters(ctx context.Context) (cost, error) {
 	return cost{cpuSeconds: t.server.usage().cpuSeconds, deviceBytes: float64(device), mapBytes: mapBytes}, errors.Join(deviceErr, err)
 }
 
-// readAged measures cold reads of the overwritten volume, for a build also after gc.
-func (t *trial) readAged(ctx context.Context, size int64, fresh float64) error {
-	if _, err := t.coldRead(ctx, "aged", size); err != nil || !t.as.isBuild() {
-		return err
-	}
+// readAfterGC measures a build's gc, and a cold read after it.
+func (t *trial) readAfterGC(ctx context.Context, size int64, fresh float64) error {
 	t.say("gc")
 	began := time.Now()
 	if _, err := t.server.client(ctx, "gc"); err != nil {

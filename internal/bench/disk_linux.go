@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -151,16 +150,5 @@ func (d *disk) dropCache() error {
 	if err := d.sync(); err != nil {
 		return err
 	}
-	return filepath.WalkDir(d.dir, func(path string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			var f *os.File
-			if f, err = os.Open(path); err == nil {
-				err = errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
-			}
-		}
-		if errors.Is(err, fs.ErrNotExist) { // the server has removed it meanwhile
-			return nil
-		}
-		return err
-	})
+	return dropCache(d.dir)
 }

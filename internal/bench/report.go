@@ -11,8 +11,9 @@ import (
 
 // The tools that produce rows.
 const (
-	ToolLoad = "load" // Load, of this package
-	ToolFio  = "fio"  // fio with its nbd engine; its time does not include the final flush
+	ToolLoad = "load"     // Load, of this package
+	ToolFio  = "fio"      // fio with its nbd engine; its time does not include the final flush
+	ToolQEMU = "qemu-img" // qemu-img bench, which has QEMU's client; it reports no latencies
 )
 
 // Report is the result of a run.
@@ -74,10 +75,10 @@ type Sample struct {
 }
 
 // Figure is one performance goal: the ratio of scstore's median to another target's,
-// measured with one tool. Goals apply to our load. Ratios with fio are only for comparison,
+// measured with one tool. Goals apply to our load and to QEMU's client. Ratios with fio are only for comparison,
 // because fio needs more CPU time itself, which moves them towards 1.
 type Figure struct {
-	ID      string  `json:"id"`   // P1 to P4, "flush", "small", or "kept" beside another build
+	ID      string  `json:"id"`   // P1 to P4, "flush", "small", "qemu", or "kept" beside another build
 	Goal    string  `json:"goal"` // in words
 	Metric  string  `json:"metric"`
 	Tool    string  `json:"tool"`
@@ -98,7 +99,7 @@ func newReport(o Options, m Machine) *Report {
 		},
 		Notes: []string{
 			"The time of each write test includes a final flush. The peers write back through the page cache, as the store does.",
-			"Medians are over all rounds; the targets took turns within each. Reads are warm: each read set was read once before.",
+			"Medians are over all rounds; the targets took turns within each. Reads are warm, unless their metric says cold.",
 			"fio's time does not include the final flush, and fio needs more CPU time than our load, so its rows are only for comparison.",
 		},
 	}
@@ -141,8 +142,33 @@ func median(values []float64) float64 {
 	return (sorted[n/2-1] + sorted[n/2]) / 2
 }
 
+// qemuGoals returns the goals for what a guest gets. A cold read has met its goal for qcow2 and the null server if it has
+// met it for the slower one.
+func qemuGoals() []Figure {
+	var cold []Figure
+	for _, read := range [][2]string{{"128 KiB", "seqread-128k-qd1-cold"}, {"1 MiB", "seqread-1m-qd1-cold"}} {
+		goal := "cold sequential reads of " + read[0]
+		cold = append(cold, Figure{Goal: goal, Metric: read[1], Against: "nbdkit", Must: 1.2})
+		cold = append(cold, Figure{Goal: goal, Metric: read[1], Against: slowerLimit, Must: 0.8})
+	}
+	return append(cold,
+		Figure{Goal: "warm 4k reads, one at a time", Metric: "randread-4k-qd1", Against: NullName, Must: 0.95},
+		Figure{Goal: "warm 4k reads, depth 32", Metric: "randread-4k-qd32", Against: NullName, Must: 0.95},
+		Figure{Goal: "4k writes, depth 32", Metric: "randwrite-4k-qd32", Against: "nbdkit", Must: 1.3},
+		Figure{Goal: "4k write and flush, one at a time", Metric: "randwrite-4k-qd1-flush1", Against: "nbdkit", Must: 1},
+		Figure{Goal: "first sequential fill", Metric: "seqwrite-1m-qd8-first", Against: "nbdkit", Must: 1},
+	)
+}
+
+// slowerLimit stands for the slower one of the qcow2 file and the null server.
+const slowerLimit = Qcow2Name + " or " + NullName
+
 // figures compares scstore with the best peer, reads also with the bare loop, and all with another build.
 func (r *Report) figures() {
+	for _, f := range qemuGoals() {
+		f.ID, f.Tool = "qemu", ToolQEMU
+		r.figure(f)
+	}
 	for _, f := range []Figure{
 		{ID: "P1", Goal: "random writes", Metric: "randwrite-4k-qd32", Must: 1.5},
 		{ID: "P2", Goal: "random writes with flushes", Metric: "randwrite-4k-qd32-flush32", Must: 2},
@@ -166,8 +192,14 @@ func (r *Report) figures() {
 
 func (r *Report) figure(f Figure) {
 	store, other := r.row(f.Metric, StoreName, f.Tool), r.row(f.Metric, f.Against, f.Tool)
-	if f.Against == "" {
+	switch f.Against {
+	case "":
 		other = r.best(f.Metric, f.Tool)
+	case slowerLimit:
+		other = r.row(f.Metric, Qcow2Name, f.Tool)
+		if null := r.row(f.Metric, NullName, f.Tool); other != nil && null != nil && null.Median < other.Median {
+			other = null
+		}
 	}
 	if store == nil || other == nil || other.Median == 0 {
 		return
@@ -238,7 +270,12 @@ func (r Report) WriteText(w io.Writer) error {
 			name = ""
 		}
 		last = row.Metric
-		line("%s\t%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t%.0f\t%s", name, row.Target, row.Tool, row.Median, row.Min, row.Max, row.Unit, row.P99, row.costs())
+		p99 := fmt.Sprintf("%.0f", row.P99)
+		if row.Tool == ToolQEMU {
+			p99 = "-"
+		}
+		line("%s\t%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t%s\t%s",
+			name, row.Target, row.Tool, row.Median, row.Min, row.Max, row.Unit, p99, row.costs())
 	}
 	if len(r.Figures) > 0 {
 		line("")
@@ -277,17 +314,23 @@ func (r Report) sorted() []Row {
 
 // costs returns the medians of a row's resource usage as cells.
 func (r Row) costs() string {
-	if r.Tool != ToolLoad {
+	if r.Tool == ToolFio {
 		return "\t\t\t"
 	}
 	var flushes, device, cpu, rss []float64
 	for _, s := range r.Samples {
-		flushes = append(flushes, float64(s.Load.Flushes))
+		if s.Load != nil {
+			flushes = append(flushes, float64(s.Load.Flushes))
+		}
 		device = append(device, float64(s.DeviceFlushes))
 		cpu = append(cpu, s.ServerCPUSeconds)
 		rss = append(rss, float64(s.ServerRSSBytes)/(1<<20))
 	}
-	return fmt.Sprintf("%.0f\t%.0f\t%.1f\t%.0f", median(flushes), median(device), median(cpu), median(rss))
+	counted := "-"
+	if flushes != nil {
+		counted = fmt.Sprintf("%.0f", median(flushes))
+	}
+	return fmt.Sprintf("%s\t%.0f\t%.1f\t%.0f", counted, median(device), median(cpu), median(rss))
 }
 
 func verdict(ok bool) string {

@@ -51,6 +51,7 @@ type Options struct {
 	BareCommand []string
 	NoBare      bool // leave the bare loop out
 	NoFio       bool // leave fio's own figures out
+	QEMU        bool // also measure through QEMU's client, and with it local files and the null server
 
 	Rounds          int
 	WriteTime       time.Duration // of random writes; of other writes setTime at most
@@ -128,14 +129,17 @@ func (o Options) Validate() error {
 
 // metric is one load that is applied to all targets.
 type metric struct {
-	name  string
-	unit  string // "ops/s" or "MB/s"
-	load  LoadOptions
-	once  bool // ends early once the working set was written completely
-	aged  bool // reads the data of the write tests instead of the read set
-	short bool // cachedTime long
-	long  bool // WriteTime long, not setTime
-	noFio bool
+	name   string
+	unit   string // "ops/s" or "MB/s"
+	load   LoadOptions
+	once   bool // ends early once the working set was written completely
+	aged   bool // reads the data of the write tests instead of the read set
+	short  bool // cachedTime long
+	long   bool // WriteTime long, not setTime
+	cold   bool // reads the read set once, from the device
+	empty  bool // writes an export of the size of the read set for the first time
+	noFio  bool
+	noQEMU bool
 	// beside measures the load alone and beside a stream of writes to another export.
 	beside bool
 }
@@ -144,12 +148,20 @@ type metric struct {
 // overwritten, then writes, then reads of their data.
 func metrics() []metric {
 	const mib = 1 << 20
+	coldRead := func(name string, bytes int) metric {
+		load := LoadOptions{ReadPercent: 100, QueueDepth: 1, BlockBytes: bytes, Sequential: true}
+		return metric{name: name, unit: "MB/s", load: load, cold: true, short: true, noFio: true}
+	}
+	firstFill := LoadOptions{QueueDepth: 8, BlockBytes: mib, Sequential: true}
 	return []metric{
 		{name: "randread-4k-qd32", unit: "ops/s", load: LoadOptions{ReadPercent: 100, QueueDepth: 32}},
 		{name: "randread-4k-qd1", unit: "ops/s", load: LoadOptions{ReadPercent: 100, QueueDepth: 1}},
 		{name: "seqread-1m-qd8", unit: "MB/s", load: LoadOptions{ReadPercent: 100, QueueDepth: 8, BlockBytes: mib, Sequential: true}},
+		coldRead("seqread-128k-qd1-cold", 128<<10),
+		coldRead("seqread-1m-qd1-cold", mib),
+		{name: "seqwrite-1m-qd8-first", unit: "MB/s", load: firstFill, empty: true, short: true, noFio: true},
 		{name: "randwrite-4k-qd32", unit: "ops/s", load: LoadOptions{QueueDepth: 32}, long: true},
-		{name: "randwrite-4k-qd32-3s", unit: "ops/s", load: LoadOptions{QueueDepth: 32}, short: true, noFio: true},
+		{name: "randwrite-4k-qd32-3s", unit: "ops/s", load: LoadOptions{QueueDepth: 32}, short: true, noFio: true, noQEMU: true},
 		{name: "randwrite-4k-qd32-flush32", unit: "ops/s", load: LoadOptions{QueueDepth: 32, FlushEvery: 32}, noFio: true},
 		{name: "randwrite-4k-qd1-flush1", unit: "ops/s", load: LoadOptions{QueueDepth: 1, FlushEvery: 1, FlushBarrier: true}, short: true, noFio: true},
 		{name: "randwrite-8k-qd1-flush1", unit: "ops/s", load: LoadOptions{QueueDepth: 1, BlockBytes: 8192, FlushEvery: 1, FlushBarrier: true}, short: true, noFio: true},
@@ -187,31 +199,27 @@ func (m metric) options(o Options, t *target, round int) LoadOptions {
 	if t.Kind == KindLimit { // memory needs no warm-up
 		l.Duration = min(l.Duration, o.ReadTime)
 	}
-	if l.ReadPercent == 100 && !m.aged || t.Kind == KindLimit {
+	if l.ReadPercent == 100 && !m.aged || m.empty || t.Kind == KindLimit {
 		l.OffsetBytes, l.WorkingSetBytes = 0, o.ReadSetBytes
 	}
-	if m.once && t.Kind != KindLimit {
+	if m.once && t.Kind != KindLimit || m.cold || m.empty {
 		l.Ops = l.WorkingSetBytes / int64(l.BlockBytes)
 	}
 	return l.withDefaults()
 }
 
-// applies reports whether the metric is measured for a target. Flushes and aging are
-// irrelevant for memory.
-func (m metric) applies(t *target) bool {
-	return t.Kind != KindLimit || m.load.FlushEvery == 0 && !m.aged && !m.short
-}
-
 // run is one run of Run.
 type run struct {
-	o       Options
-	metrics []metric
-	targets []*target
-	streams map[*target]string // the URL of each target's second export, if a metric needs one
-	report  *Report
-	start   time.Time
-	done    int
-	total   int
+	o           Options
+	metrics     []metric
+	targets     []*target
+	streams     map[*target]string // the URL of each target's second export, if a metric needs one
+	dir, runDir string             // for the files, and for the sockets
+	empties     int                // exports that emptyExport has made
+	report      *Report
+	start       time.Time
+	done        int
+	total       int
 }
 
 // Run starts the targets, fills them and measures. Each round measures every metric for all
@@ -252,7 +260,10 @@ func Run(ctx context.Context, o Options) (Report, error) {
 // checkSpace returns an error if the run would fill the file system.
 func checkSpace(o Options, m Machine) error {
 	volume := o.ReadSetBytes + o.WorkingSetBytes
-	need := volume * int64(len(o.Peers))
+	need := volume*int64(len(o.Peers)) + o.ReadSetBytes
+	if o.QEMU {
+		need += 2 * volume // the local files
+	}
 	for _, binary := range []string{o.Binary, o.Other} {
 		if binary != "" {
 			need += volume * spaceFactor
@@ -284,12 +295,13 @@ func (r *run) measure(ctx context.Context) (err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
+	r.dir, r.runDir = dir, runDir
 	if err := r.startAll(ctx, dir, runDir); err != nil {
 		return err
 	}
 	for _, m := range r.metrics {
 		for _, t := range r.targets {
-			if m.applies(t) {
+			if len(r.tools(m, t)) > 0 {
 				r.total += r.o.Rounds
 			}
 		}
@@ -336,6 +348,11 @@ func (r *run) startAll(ctx context.Context, dir, runDir string) error {
 			return err
 		}
 	}
+	if r.o.QEMU {
+		if err := r.startForQEMU(ctx, add); err != nil {
+			return err
+		}
+	}
 	if r.o.NoBare {
 		return nil
 	}
@@ -359,7 +376,7 @@ func (r *run) round(ctx context.Context, round int) error {
 	for _, m := range r.metrics {
 		for i := range r.targets {
 			t := r.targets[(i+round)%len(r.targets)]
-			if !m.applies(t) {
+			if len(r.tools(m, t)) == 0 {
 				continue
 			}
 			r.say(fmt.Sprintf("round %d of %d: %s: %s", round+1, r.o.Rounds, m.name, t.Name))
@@ -372,57 +389,65 @@ func (r *run) round(ctx context.Context, round int) error {
 	return nil
 }
 
-// one measures one metric of one target, with our load and with fio.
+// one measures one metric of one target, with each tool.
 func (r *run) one(ctx context.Context, m metric, t *target, round int) error {
-	o := m.options(r.o, t, round)
 	if m.beside {
-		return r.besideStream(ctx, m, t, o, round)
+		return r.besideStream(ctx, m, t, m.options(r.o, t, round), round)
 	}
-	if o.ReadPercent == 100 {
-		if err := warm(ctx, o); err != nil {
+	for _, tool := range r.tools(m, t) {
+		measured, done, err := r.prepare(ctx, m, t, m.options(r.o, t, round))
+		if err != nil {
 			return err
 		}
+		s, err := r.sample(ctx, tool, measured, m.options(r.o, measured, round))
+		if err := errors.Join(err, done()); err != nil {
+			return err
+		}
+		if s.Round = round + 1; m.unit == "MB/s" {
+			s.Value *= float64(m.load.BlockBytes) / 1e6
+		}
+		r.report.add(m, t, tool, s)
 	}
-	before, flushes := t.usage(), deviceFlushes(r.o.Dir)
-	result, err := Load(ctx, o)
-	if err != nil {
-		return err
-	}
-	after := t.usage()
-	s := Sample{
-		Round: round + 1, Value: result.OpsPerSecond, Load: &result,
-		ServerCPUSeconds: after.cpuSeconds - before.cpuSeconds, ServerRSSBytes: after.rssBytes,
-		DeviceFlushes: deviceFlushes(r.o.Dir) - flushes,
-	}
-	s.P99 = max(result.Read.P99, result.Write.P99)
-	if m.unit == "MB/s" {
-		s.Value = result.BytesPerSecond / 1e6
-	}
-	r.report.add(m, t, ToolLoad, s)
-	if r.o.NoFio || m.noFio {
-		return nil
-	}
-	o.Duration = min(o.Duration, fioTime)
-	f, err := runFio(ctx, o)
-	if err != nil {
-		return err
-	}
-	s = Sample{Round: round + 1, Value: f.opsPerSecond, P99: f.p99}
-	if m.unit == "MB/s" {
-		s.Value = f.bytesPerSecond / 1e6
-	}
-	r.report.add(m, t, ToolFio, s)
 	return nil
 }
 
-// warm reads the working set once, so that reads are served from memory for every target.
-func warm(ctx context.Context, o LoadOptions) error {
-	const step = 1 << 20
-	_, err := Load(ctx, LoadOptions{
-		URL: o.URL, ReadPercent: 100, BlockBytes: step, Sequential: true, QueueDepth: 4,
-		OffsetBytes: o.OffsetBytes, WorkingSetBytes: o.WorkingSetBytes, Ops: o.WorkingSetBytes / step,
-	})
-	return err
+// tools returns those that measure a metric of a target. Flushes and aging are irrelevant for memory.
+func (r *run) tools(m metric, t *target) (list []string) {
+	inMemory := t.Kind == KindLimit
+	if inMemory && (m.load.FlushEvery > 0 || m.aged || m.short && !m.cold) {
+		return nil
+	}
+	if t.Kind != KindLocal && t.Name != NullName && (!inMemory || !m.cold) {
+		list = append(list, ToolLoad)
+		if !r.o.NoFio && !m.noFio {
+			list = append(list, ToolFio)
+		}
+	}
+	if r.o.QEMU && t.Name != BareName && !m.noQEMU {
+		list = append(list, ToolQEMU)
+	}
+	return list
+}
+
+// sample applies a load with a tool. The value is in requests a second.
+func (r *run) sample(ctx context.Context, tool string, t *target, o LoadOptions) (s Sample, err error) {
+	before, flushes := t.usage(), deviceFlushes(r.o.Dir)
+	switch tool {
+	case ToolFio:
+		o.Duration = min(o.Duration, fioTime)
+		f, err := runFio(ctx, o)
+		return Sample{Value: f.opsPerSecond, P99: f.p99}, err
+	case ToolQEMU:
+		s.Value, err = qemuJobFor(t, o).rate(ctx)
+	default:
+		s.Load = new(LoadResult)
+		*s.Load, err = Load(ctx, o)
+		s.Value, s.P99 = s.Load.OpsPerSecond, max(s.Load.Read.P99, s.Load.Write.P99)
+	}
+	after := t.usage()
+	s.ServerCPUSeconds, s.ServerRSSBytes = after.cpuSeconds-before.cpuSeconds, after.rssBytes
+	s.DeviceFlushes = deviceFlushes(r.o.Dir) - flushes
+	return s, err
 }
 
 func (r *run) say(step string) {

@@ -22,7 +22,8 @@ type Kind string
 const (
 	KindStore Kind = "store" // scstore itself
 	KindPeer  Kind = "peer"  // compared with scstore
-	KindLimit Kind = "limit" // a bare loop over memory
+	KindLimit Kind = "limit" // a server that uses no disk
+	KindLocal Kind = "local" // a file that QEMU opens without a server
 	KindOther Kind = "other" // another build of scstore
 )
 
@@ -103,6 +104,10 @@ type target struct {
 	socket string   // of a peer's export, or of a store's API
 	proc   *process // nil for a bare loop in this process
 	stop   func() error
+	files  string // the file or the folder with its data
+
+	image      *blockdev // of a local file, which has no url
+	imageFlags []string  // for qemu-img
 }
 
 // isBuild reports whether the target is a build of scstore.
@@ -167,6 +172,7 @@ func startPeer(ctx context.Context, name, dir, runDir string, sizeBytes int64) (
 			return nil, fmt.Errorf("remove an old socket: %w", err)
 		}
 		t := &target{Target: Target{Name: name, Kind: KindPeer, Command: p.argv(file, socket)}, url: unixURL(socket), socket: socket}
+		t.files = file
 		if t.Version, err = firstLine(ctx, p.program, "--version"); err != nil {
 			return nil, scstore.Hint(err, "install %s, or select other servers with scstore bench --peer NAME", p.program)
 		}
@@ -192,7 +198,7 @@ func startStore(ctx context.Context, binary, dir, runDir string, sizeBytes int64
 
 // startBuild is startStore for any build of scstore. The target's name is that of its folder.
 func startBuild(ctx context.Context, as Target, binary, dir, runDir string, sizeBytes int64) (*target, error) {
-	t := &target{Target: as, socket: filepath.Join(runDir, as.Name+"-api.sock")}
+	t := &target{Target: as, socket: filepath.Join(runDir, as.Name+"-api.sock"), files: filepath.Join(dir, as.Name)}
 	t.Command = []string{
 		binary, "serve", "--dir", filepath.Join(dir, as.Name),
 		"--api", "unix:" + t.socket, "--nbd", "unix:" + filepath.Join(runDir, as.Name+".sock"),
@@ -251,9 +257,14 @@ func startBare(ctx context.Context, command []string, runDir string, sizeBytes i
 func fill(ctx context.Context, t *target, sizeBytes int64, seed uint64) (time.Duration, error) {
 	const step = 1 << 20
 	start := time.Now()
-	_, err := Load(ctx, LoadOptions{
-		URL: t.url, BlockBytes: step, Sequential: true, QueueDepth: 8, Ops: sizeBytes / step, Seed: seed,
-	})
+	o := LoadOptions{URL: t.url, BlockBytes: step, Sequential: true, QueueDepth: 8, Ops: sizeBytes / step, Seed: seed}
+	var err error
+	if t.image != nil {
+		o.WorkingSetBytes = sizeBytes
+		_, err = qemuJobFor(t, o).run(ctx)
+	} else {
+		_, err = Load(ctx, o)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("fill %s: %w", t.Name, err)
 	}

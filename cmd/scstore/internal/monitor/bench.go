@@ -25,13 +25,15 @@ const bareLoopName = "bench-bare-loop"
 
 // NewBench returns the command "scstore bench".
 func NewBench(e *cli.Env) *cobra.Command {
-	o, aged := bench.Options{}, agedFlags{}
+	o, aged := bench.Options{QEMU: true}, agedFlags{}
 	kill, workingSet := false, ""
 	cmd := &cobra.Command{
 		Use:   "bench [--dir DIR] [--quick] [--aged]",
 		Short: "benchmark scstore against other NBD servers on this machine",
 		Long: `Compare scstore with qemu-nbd, nbdkit and qemu-storage-daemon. Each server runs the same
-workloads on the same file system, one at a time. Everything written to DIR is removed at
+workloads on the same file system, one at a time. If qemu-img is installed, the workloads
+also run through QEMU's own client, which is what a guest gets, and on a local qcow2 file,
+a local raw file and a server that stores nothing. Everything written to DIR is removed at
 the end.
 
 With --aged, measure them on a disk that is full, overwritten and shared, and compare
@@ -70,7 +72,7 @@ acknowledged write is lost.`,
 			if aged.on {
 				return benchAged(cmd.Context(), e, o, aged)
 			}
-			return runBench(cmd.Context(), e, o)
+			return runBench(cmd.Context(), e, o, aged.plot)
 		},
 	}
 	f := cmd.Flags()
@@ -79,7 +81,8 @@ acknowledged write is lost.`,
 	f.BoolVar(&kill, "kill", false, "kill a host under load and check for lost writes")
 	f.BoolVar(&aged.on, "aged", false, "measure on a full, overwritten and shared disk")
 	f.StringVar(&aged.diskSize, "disk-size", "", "with --aged: size of the disk (default 16G, with --quick 2G)")
-	f.StringVar(&aged.plot, "plot", "", "with --aged: draw rate and latency over time into this SVG file")
+	f.StringVar(&aged.plot, "plot", "",
+		"draw the rates through QEMU's client into this SVG file; with --aged, rate and latency over time")
 	f.IntVar(&o.Rounds, "rounds", 0, "number of runs of each workload (default 5), or of kills with --kill (default 10)")
 	f.StringSliceVar(&o.Peers, "peer", nil, "compare only with these servers: "+strings.Join(bench.KnownPeers(), ", "))
 	f.StringVar(&o.Other, "other", "", "also compare with this scstore binary, such as an earlier release")
@@ -92,9 +95,17 @@ acknowledged write is lost.`,
 }
 
 // runBench runs the measurements.
-func runBench(ctx context.Context, e *cli.Env, o bench.Options) error {
+func runBench(ctx context.Context, e *cli.Env, o bench.Options, plotPath string) error {
 	o.Progress = func(p bench.Progress) { benchProgress(e, p) }
+	if err := o.Validate(); err != nil {
+		return err
+	}
+	plot, err := createPlot(plotPath)
+	if err != nil {
+		return err
+	}
 	report, err := bench.Run(ctx, o)
+	err = errors.Join(err, plot(report.WritePlot))
 	switch {
 	case len(report.Rows) == 0: // nothing was measured before it
 	case e.JSON:
@@ -103,6 +114,19 @@ func runBench(ctx context.Context, e *cli.Env, o bench.Options) error {
 		err = errors.Join(err, report.WriteText(e.Stdout))
 	}
 	return err
+}
+
+// createPlot creates the file of --plot before the run, so that a wrong path does not cost an hour. The returned function
+// draws into it and closes it. Without a path it does nothing.
+func createPlot(path string) (func(draw func(io.Writer) error) error, error) {
+	if path == "" {
+		return func(func(io.Writer) error) error { return nil }, nil
+	}
+	f, err := os.Create(path)
+	if err != nil {
+		return nil, fmt.Errorf("--plot: %w", err)
+	}
+	return func(draw func(io.Writer) error) error { return errors.Join(draw(f), f.Close()) }, nil
 }
 
 func benchProgress(e *cli.Env, p bench.Progress) {
@@ -123,8 +147,10 @@ func (a agedFlags) check(kill bool) error {
 	switch {
 	case a.on && kill:
 		return scstore.Hint(fmt.Errorf("--aged and --kill exclude each other: %w", cli.ErrUsage), "run one after the other")
-	case !a.on && (a.diskSize != "" || a.plot != ""):
-		return scstore.Hint(fmt.Errorf("--disk-size and --plot require --aged: %w", cli.ErrUsage), "add --aged")
+	case kill && a.plot != "":
+		return scstore.Hint(fmt.Errorf("--kill draws no plot: %w", cli.ErrUsage), "leave --plot out")
+	case !a.on && a.diskSize != "":
+		return scstore.Hint(fmt.Errorf("--disk-size requires --aged: %w", cli.ErrUsage), "add --aged")
 	}
 	return nil
 }
@@ -142,18 +168,12 @@ func benchAged(ctx context.Context, e *cli.Env, common bench.Options, a agedFlag
 	if err := o.Validate(); err != nil {
 		return err
 	}
-	var plot *os.File
-	if a.plot != "" { // before the run, so that a wrong path does not cost an hour
-		plot, err = os.Create(a.plot)
-		if err != nil {
-			return fmt.Errorf("--plot: %w", err)
-		}
-		defer func() { err = errors.Join(err, plot.Close()) }()
+	plot, err := createPlot(a.plot)
+	if err != nil {
+		return err
 	}
 	report, err := bench.Aged(ctx, o)
-	if plot != nil {
-		err = errors.Join(err, report.WritePlot(plot))
-	}
+	err = errors.Join(err, plot(report.WritePlot))
 	switch {
 	case len(report.Rows) == 0: // nothing was measured before it
 		return err
