@@ -5,7 +5,7 @@
 // mix and flushes, and measures latencies. Run starts scstore and its peers on the same
 // file system, applies the same loads to all in turns, and returns medians, ratios and a
 // table of the performance goals. Verify compares an export with the Journal of an earlier
-// Load. Run also applies the loads through QEMU's client (qemu.go), and with it to local
+// Load. Run also applies the loads through QEMU's client (qemu_linux.go), and with it to local
 // files. Aged measures the same servers on a disk that is full, overwritten and shared.
 //
 // On a small machine the load must need less CPU time than the server that it measures. A
