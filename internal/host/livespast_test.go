@@ -1,9 +1,11 @@
 package host
 
 import (
+	"errors"
 	"slices"
 	"time"
 
+	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/testkit"
 	"scstore/vmm"
@@ -81,7 +83,12 @@ func (l *life) drill(vm *modelVM) {
 	})
 	var report api.DrillReport
 	testkit.Wait{Explain: func() { l.note("%+v", report) }}.Until(l.t, "the successor's copy is current, and passes", func() bool {
-		report = sure(l.client().Drill(l.t.Context(), vm.name, api.Drill{WithinMs: 1000}))(l.t)
+		got, err := l.client().Drill(l.t.Context(), vm.name, api.Drill{WithinMs: 1000})
+		if errors.Is(err, scstore.ErrBusy) { // the new placement has just made the chosen host give up its copy
+			l.note("%v", err)
+			return false
+		}
+		report = sure(got, err)(l.t)
 		return report.Passed
 	})
 }
