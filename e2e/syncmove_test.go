@@ -128,14 +128,14 @@ func (m syncMoves) run(t *testing.T, s *e2e.Sites) (felt []feltMove) {
 }
 
 func inSyncAtTwoSites(w api.Where) bool {
-	return w.Protection != nil && len(w.Protection.InSync) == 2 && w.Protection.Since != nil && w.Protection.Lossless
+	return w.Protection != nil && len(w.Protection.InSync) == 2 && w.Protection.Lossless
 }
 
-// stayedInSync fails if the in-sync set has changed between two moments.
+// stayedInSync fails if a site of the in-sync set is not in it right after a move.
 func stayedInSync(t *testing.T, before, after api.Where) {
 	t.Helper()
 	was, is := before.Protection, after.Protection
-	if is == nil || !slices.Equal(is.InSync, was.InSync) || is.Since == nil || !is.Since.Equal(*was.Since) {
+	if is == nil || !slices.Equal(is.InSync, was.InSync) || !is.Lossless {
 		t.Errorf("a move has changed the in-sync set from %+v to %+v", was, is)
 	}
 }

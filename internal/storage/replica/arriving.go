@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -60,27 +61,37 @@ func (a arriving) Join(t *move.Target, g meta.GroupID, v message.PreparedVolume)
 	return nil
 }
 
-// FetchMap fetches nothing for a copy of mode sync that has passed the position. RELEASE continues its newest one.
+// mirrorPatience is how long the target of a hand-off waits for its copy of mode sync, before it fetches a map instead.
+const mirrorPatience = 5 * time.Second
+
+// FetchMap fetches nothing for a copy of mode sync that reaches the position by itself. A map would only interrupt the
+// jump for which the source's flushes wait. RELEASE continues the newest position that the copy has by then.
 func (a arriving) FetchMap(ctx context.Context, at scstore.Position, from meta.DiskID) (scstore.Position, error) {
-	if a.mirrorsFrom(at) {
+	if a.mirrorsUpTo(ctx, at) {
 		return at, nil
 	}
 	defer a.r.scheduleReview()
 	return a.r.follower.fetchMap(ctx, at, from)
 }
 
-// mirrorsFrom reports whether this host follows the source during the hand-off, and has a position or a later one.
-func (a arriving) mirrorsFrom(at scstore.Position) bool {
+// mirrorsUpTo reports whether this host follows the source during the hand-off, and has a position or a later one. It
+// waits for that, unless the guest of an announced hand-off is waiting itself.
+func (a arriving) mirrorsUpTo(ctx context.Context, at scstore.Position) (reached bool) {
 	r := a.r
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	v, err := r.view()
-	if err != nil {
-		return false
-	}
-	h := r.here()
-	newest := h.Newest(&v)
-	return core.MirrorsSource(&v, &h) && newest != scstore.Position{} && newest.Compare(at) >= 0
+	ctx, cancel := context.WithTimeout(ctx, mirrorPatience)
+	defer cancel()
+	r.scheduleReview()
+	err := r.wait(ctx, func() (bool, error) {
+		v, err := r.view()
+		h := r.here()
+		if err != nil || !core.MirrorsSource(&v, &h) || len(h.Holds) == 0 {
+			return true, err
+		}
+		newest := h.Newest(&v)
+		reached = newest != scstore.Position{} && newest.Compare(at) >= 0
+		return reached || r.target.Announced(), nil
+	})
+	return reached && err == nil
 }
 
 func (a arriving) Synchronous() bool { return a.r.synchronous() }

@@ -75,6 +75,9 @@ func (f *follower) fillAll(ctx context.Context) {
 		room.work.DoneAsCommand()
 		err = f.filled(t.Table, at)
 	}
+	if r.facts.Partial != at { // a push has replaced the map, so its failure says nothing about the next fetch
+		return
+	}
 	if errors.Is(err, errRestorePaused) {
 		f.retry.RetryAt(s.now() + fillRetry)
 	} else if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {

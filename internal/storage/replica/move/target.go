@@ -172,6 +172,9 @@ func (t *Target) join() error {
 	return nil
 }
 
+// Announced reports whether the hand-off is one that follows its writer.
+func (t *Target) Announced() bool { return handoff.IsAnnounced(t.id) }
+
 // Named returns the positions of a volume that PREPARE and READY named. Both hosts must keep them
 // until the hand-off has ended.
 func (t *Target) Named(id scstore.VolumeID) (list []scstore.Position) {
