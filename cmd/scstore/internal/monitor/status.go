@@ -107,10 +107,13 @@ func printState(e *cli.Env, s state) error {
 // maxKindsShown keeps a status on one screen.
 const maxKindsShown = 5
 
-// printProblem prints the first problem of each kind, and what to do.
+// printProblem prints the first problem and what to do, and then the first one of each other kind.
 func printProblem(w io.Writer, s state) {
 	if s.Cluster.Problem != "" {
 		fmt.Fprintf(w, "problem\t%s\n", cli.OneLine(s.Cluster.Problem))
+	}
+	for _, hint := range s.Hints {
+		fmt.Fprintf(w, "what to do\t%s\n", cli.OneLine(hint))
 	}
 	shown := map[string]bool{}
 	for i, alert := range s.Alerts {
@@ -124,9 +127,6 @@ func printProblem(w io.Writer, s state) {
 	}
 	if len(s.Alerts) > len(shown) {
 		fmt.Fprintln(w, "also\tmore problems, which scstore doctor lists")
-	}
-	for _, hint := range s.Hints {
-		fmt.Fprintf(w, "what to do\t%s\n", cli.OneLine(hint))
 	}
 }
 
