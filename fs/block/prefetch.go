@@ -1,6 +1,8 @@
 package block
 
 import (
+	"math"
+
 	"scstore"
 	"scstore/fs/block/disk"
 )
@@ -32,7 +34,10 @@ func (s *Store) prefetch(at loc, count int) {
 }
 
 // prefetchAll prefetches the stored blocks among locs.
-func (s *Store) prefetchAll(locs []loc) {
+func (s *Store) prefetchAll(locs []loc) { s.prefetchShorter(locs, math.MaxInt) }
+
+// prefetchShorter prefetches the stored blocks among locs that are in pieces of fewer than limit slots.
+func (s *Store) prefetchShorter(locs []loc, limit int) {
 	for len(locs) > 0 {
 		n := sameRun(locs)
 		if !locs[0].stored() {
@@ -45,7 +50,9 @@ func (s *Store) prefetchAll(locs []loc) {
 			n += more
 			slots += 1 + more
 		}
-		s.prefetch(locs[0], slots)
+		if slots < limit {
+			s.prefetch(locs[0], slots)
+		}
 		locs = locs[n:]
 	}
 }

@@ -25,6 +25,8 @@ const (
 	maxAheadBlocks = 16 << 20 / scstore.BlockSize
 	// aheadStep is the most that one job asks for.
 	aheadStep = 2 << 20 / scstore.BlockSize
+	// A piece of kernelRunSlots is left to the kernel's own readahead, which needs less CPU time than hints do.
+	kernelRunSlots = 512 << 10 / scstore.BlockSize
 
 	// Hints beyond maxAheadJobs are dropped. A hint can wait for the device, so there is more than one worker.
 	maxAheadJobs = 64
@@ -154,7 +156,7 @@ func (s *Store) readAheadFor(ctx context.Context) error {
 		case j := <-s.ahead:
 			// After an error, the read itself will report it.
 			if ok, err := s.resolve(j.table, j.view, j.first, locs[:j.count], gens[:j.count], false); ok && err == nil {
-				s.prefetchAll(locs[:j.count])
+				s.prefetchShorter(locs[:j.count], kernelRunSlots)
 			}
 		}
 	}
