@@ -41,7 +41,7 @@ var (
 func isDisconnect(err error) bool {
 	return errors.Is(err, errDisconnect) || errors.Is(err, errEnding) || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.ErrClosedPipe) ||
-		errors.Is(err, os.ErrDeadlineExceeded)
+		errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, os.ErrClosed)
 }
 
 // hasLeft reports whether the error that ends a connection means that the client has closed it.
@@ -104,19 +104,26 @@ type ack struct {
 
 // newConn prepares a connection; it allocates nothing but memory.
 func newConn(s *Server, nc net.Conn, config *tls.Config, hard context.Context, log *slog.Logger) *conn { //nolint:revive // hard is not the call's context but the one that ends the connection
-	if u, ok := nc.(*net.UnixConn); ok {
-		_ = u.SetWriteBuffer(socketBuffer) // best effort: a smaller buffer works too
+	c := &conn{
+		s: s, tls: config, ctx: hard, until: time.Now().Add(s.o.HandshakeTimeout), log: log,
+		in: make([]byte, readBufferBytes), ending: make(chan struct{}),
 	}
-	if tcp, ok := nc.(*net.TCPConn); ok {
-		nc = &backlog{TCPConn: tcp, total: &s.backlogs}
+	switch socket := nc.(type) {
+	case *net.UnixConn:
+		_ = socket.SetWriteBuffer(socketBuffer) // best effort: a smaller buffer works too
+		nc = newLocalConn(socket, c.answered)
+	case *net.TCPConn:
+		nc = &backlog{TCPConn: socket, total: &s.backlogs}
 	}
-	until := time.Now().Add(s.o.HandshakeTimeout)
-	_ = nc.SetDeadline(until)
-	return &conn{
-		s: s, tls: config, ctx: hard, until: until, log: log, presence: newPresence(nc),
-		sock: &socket{Conn: nc, sent: s.metrics.replyWrites, timeout: s.o.SendTimeout},
-		in:   make([]byte, readBufferBytes), ending: make(chan struct{}),
-	}
+	_ = nc.SetDeadline(c.until)
+	c.presence = newPresence(nc)
+	c.sock = &socket{Conn: nc, sent: s.metrics.replyWrites, timeout: s.o.SendTimeout}
+	return c
+}
+
+// answered reports whether the workers and the flusher have answered all of their requests.
+func (c *conn) answered() bool {
+	return c.held.Load() == 0 && (c.flushes == nil || len(c.flushes.slots) == 0)
 }
 
 // newOut returns an empty output buffer. The data of its first READ reply are aligned: for others
@@ -170,7 +177,6 @@ func (c *conn) need(n int) error {
 	c.w = (len(rest) + alignment - 1) &^ (alignment - 1)
 	c.r = c.w - len(rest)
 	copy(c.in[c.r:], rest)
-	c.lockstep.poll(c.sock)
 	for c.w-c.r < n {
 		k, err := c.presence.read(c.sock, c.in[c.w:], 1)
 		c.w += k

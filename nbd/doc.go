@@ -12,7 +12,8 @@
 // or the output buffer is full, it publishes the writes (one Device.Publish for the whole
 // batch) and sends the buffer with one system call. So all requests that the client keeps
 // in flight share the cost of a system call and a publish, and at queue depth 1 nothing is
-// added.
+// added. While a local client sends one request right after the other, the loop polls for the
+// next one instead of sleeping: see localConn.
 //
 // Everything that may wait for a device leaves that goroutine. Reads that ReadNowAt
 // declines, BLOCK_STATUS and CACHE go to at most MaxWorkers workers. FLUSH and FUA go to

@@ -16,22 +16,28 @@ const staleAfter = 10 * time.Millisecond
 
 var errHungUp = fmt.Errorf("the client has hung up, so its remaining changes are dropped: %w", io.EOF)
 
+// descriptor lends the descriptor of a socket to a function, unless the socket is closed.
+type descriptor interface {
+	Control(func(fd uintptr)) error
+}
+
 // presence knows whether a client still waits for its requests (invariant I10). Only the connection's loop uses it.
 type presence struct {
-	raw    syscall.RawConn // nil if the connection is no socket
-	events int16           // of poll(2), that mean a hang-up
-	since  time.Duration   // when the loop last received requests or looked at the socket, after epoch
-	waited bool            // a request has waited since the last look, and so have those behind it
+	raw    descriptor    // nil if the connection is no socket
+	events int16         // of poll(2), that mean a hang-up
+	since  time.Duration // when the loop last received requests or looked at the socket, after epoch
+	waited bool          // a request has waited since the last look, and so have those behind it
 	gone   bool
 	poll   func(fd uintptr) // sets gone; it is made once, so that a look allocates nothing
 }
 
 func newPresence(nc net.Conn) *presence {
 	p := &presence{events: unix.POLLHUP | unix.POLLERR}
-	if _, local := nc.(*net.UnixConn); !local { // TCP does not show whether the client still reads
-		p.events |= unix.POLLRDHUP
-	}
-	if socket, ok := nc.(syscall.Conn); ok {
+	switch socket := nc.(type) {
+	case *localConn:
+		p.raw = socket
+	case syscall.Conn:
+		p.events |= unix.POLLRDHUP      // TCP does not show whether the client still reads
 		p.raw, _ = socket.SyscallConn() // it fails only for a socket that was never opened
 	}
 	p.poll = func(fd uintptr) {

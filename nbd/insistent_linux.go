@@ -49,15 +49,11 @@ func clientOf(conn net.Conn) string {
 
 // processOf returns the id of the process at the other end of a unix socket, else 0.
 func processOf(conn net.Conn) (pid int) {
-	u, ok := conn.(*net.UnixConn)
+	local, ok := conn.(*localConn)
 	if !ok {
 		return 0
 	}
-	raw, err := u.SyscallConn()
-	if err != nil {
-		return 0
-	}
-	_ = raw.Control(func(fd uintptr) { // fails only if the connection is closed
+	_ = local.Control(func(fd uintptr) { // fails only if the connection is closed
 		if other, err := syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED); err == nil {
 			pid = int(other.Pid)
 		}
