@@ -191,8 +191,8 @@ func (a *appender) zeroAhead() error {
 		return nil
 	}
 	from := max(g.allocated, g.next)
-	g.allocated = min(from+len(zeros)/scstore.BlockSize, g.tableSlot)
-	if _, err := g.file.WriteAt(zeros[:(g.allocated-from)*scstore.BlockSize], int64(from)*scstore.BlockSize); err != nil {
+	g.allocated = min(from+minSlots, g.tableSlot)
+	if err := zeroSlots(g.file, from, g.allocated); err != nil {
 		return fmt.Errorf("append to segment %x: %w", g.id, err)
 	}
 	return nil

@@ -41,11 +41,10 @@ func (p *pool) fillOne() bool {
 	}
 	haveFree := len(p.free)
 	want := len(p.spares) < p.level(spareTarget) || haveFree > 0 && len(p.spares) < p.level(spareTarget+recycledSpares) && p.creatable == 0 && !p.crowded && !p.trims
-	var file disk.File
-	var name string
+	var free freeFile
 	if haveFree > 0 && (want || haveFree > p.freeMax || p.crowded || p.trims) {
-		file, name = p.free[haveFree-1], p.names[haveFree-1]
-		p.free, p.names = p.free[:haveFree-1], p.names[:haveFree-1]
+		free = p.free[haveFree-1]
+		p.free = p.free[:haveFree-1]
 		p.making = true
 	}
 	id, borrows, leave := p.nextID, p.borrowing, p.reserveBytes
@@ -57,12 +56,12 @@ func (p *pool) fillOne() bool {
 	p.mu.Unlock()
 
 	switch {
-	case want && file != nil:
-		return p.done(p.recycle(file, name, id))
+	case want && free.File != nil:
+		return p.done(p.recycle(free, id))
 	case want:
 		return p.done(p.create(id, leave))
-	case file != nil:
-		return p.done(nil, p.unlink(file, name))
+	case free.File != nil:
+		return p.done(nil, p.unlink(free.File, free.name))
 	}
 	return false
 }
@@ -115,7 +114,7 @@ func (p *pool) create(id, leaveBytes uint64) (*segment, error) {
 	}
 	g := newSegment(p.store, id, p.slots, f)
 	if err = f.Allocate(size); err == nil {
-		g.allocated, err = p.writeZeros(f, size)
+		g.allocated, err = p.writeZeros(f)
 	}
 	if err == nil {
 		err = p.finish(g)
@@ -134,19 +133,34 @@ func (p *pool) create(id, leaveBytes uint64) (*segment, error) {
 
 // writeZeros fills the file, for those who flush often. For others everything would be written
 // twice. It returns how many slots it has filled.
-func (p *pool) writeZeros(f disk.File, size int64) (slots int, err error) {
-	for off := int64(0); off < size && p.wantsZeros(); off += int64(len(zeros)) {
-		n, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off)
-		if err != nil {
+func (p *pool) writeZeros(f disk.File) (slots int, err error) {
+	for slots < p.slots && p.wantsZeros() {
+		end := min(slots+minSlots, p.slots)
+		if err := zeroSlots(f, slots, end); err != nil {
 			return 0, err
 		}
-		slots += n / scstore.BlockSize
+		slots = end
 	}
 	return slots, nil
 }
 
-// zeros is as large as the smallest segment, and is never changed.
-var zeros [minSlots * scstore.BlockSize]byte
+// zeroPieceSlots are filled with one write. Linux caches a larger write in a larger folio, and each small write or
+// sync of a part of that folio then takes longer.
+const zeroPieceSlots = 32
+
+// zeros is never changed.
+var zeros [zeroPieceSlots * scstore.BlockSize]byte
+
+// zeroSlots fills the slots [from, to) of a file with zeros.
+func zeroSlots(f disk.File, from, to int) error {
+	for ; from < to; from += zeroPieceSlots {
+		piece := zeros[:min(to-from, zeroPieceSlots)*scstore.BlockSize]
+		if _, err := f.WriteAt(piece, int64(from)*scstore.BlockSize); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // wantsZeros reports whether zeros in the next spare will save time.
 func (p *pool) wantsZeros() bool {
@@ -157,8 +171,9 @@ func (p *pool) wantsZeros() bool {
 
 // recycle gives a dead segment's file a new id. The old content stays, but no old header
 // verifies under the new id.
-func (p *pool) recycle(f disk.File, name string, id uint64) (*segment, error) {
-	g := newSegment(p.store, id, p.slots, f)
+func (p *pool) recycle(f freeFile, id uint64) (*segment, error) {
+	g, name := newSegment(p.store, id, p.slots, f.File), f.name
+	g.allocated = f.allocated
 	if err := p.fs.Rename(name, g.name); err != nil {
 		return nil, fmt.Errorf("recycle segment %s: %w", name, err)
 	}

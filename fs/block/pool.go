@@ -58,8 +58,7 @@ type pool struct {
 	mu     sync.Mutex
 	cond   sync.Cond
 	spares []*segment
-	free   []disk.File // recyclable: no durable checkpoint refers to them
-	names  []string    // of free
+	free   []freeFile
 	nextID uint64
 	full   bool  // the file system has no room for another segment
 	making bool  // the filler is turning a free file into a spare
@@ -80,6 +79,13 @@ type pool struct {
 	extra atomic.Int64 // spares that the map claims beyond reserveCheckpoint
 	// cleanerHasOne: the current round has taken a spare, so others need not leave one for it.
 	cleanerHasOne atomic.Bool
+}
+
+// freeFile is the file of a dead segment. No durable checkpoint refers to it, so it can be recycled.
+type freeFile struct {
+	disk.File
+	name      string
+	allocated int // see segment
 }
 
 // level returns how many spares a kind of append must leave.
@@ -320,8 +326,7 @@ func (p *pool) give(dead []*segment) {
 	p.cleanerHasOne.Store(false)
 	for _, g := range dead {
 		g.gone.Store(true)
-		p.free = append(p.free, g.file)
-		p.names = append(p.names, g.name)
+		p.free = append(p.free, freeFile{g.file, g.name, max(g.allocated, g.next)})
 	}
 	p.kick()
 	p.cond.Broadcast()
@@ -338,6 +343,6 @@ func (p *pool) close() error {
 	for _, f := range p.free {
 		errs = append(errs, f.Close())
 	}
-	p.spares, p.free, p.names = nil, nil, nil
+	p.spares, p.free = nil, nil
 	return errors.Join(errs...)
 }

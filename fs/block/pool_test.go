@@ -2,6 +2,7 @@ package block
 
 import (
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"scstore"
@@ -25,7 +26,7 @@ func TestPool_WritesZerosForThoseWhoFlush(t *testing.T) {
 				defer mu.Unlock()
 				switch {
 				case o.Kind != crashdisk.Write:
-				case o.Len > 64*scstore.BlockSize: // no group is as long
+				case o.Len == int64(len(zeros)): // hardly any group has this length
 					zeroedTo[o.Name] = o.Off + o.Len
 				case o.Off < zeroedTo[o.Name]:
 					prepared++
@@ -54,5 +55,39 @@ func TestPool_WritesZerosForThoseWhoFlush(t *testing.T) {
 				t.Errorf("%d %% of the writes found zeros, want %d to %d", got, c.least, c.most)
 			}
 		})
+	}
+}
+
+// The spares of an earlier run are recycled, although nothing was ever written to most of them.
+func TestPool_RecyclesAFileWithoutAssumingItsZeros(t *testing.T) {
+	d := crashdisk.New(crashdisk.Options{Seed: 1, CapacityBytes: 256 << 20})
+	o := Options{FS: d, SegmentSlots: 1024, ReserveBytes: 1 << 20, index: &memoryIndex{}}
+	s, err := Open(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.pool.has(spareTarget)
+	s.abandon()
+	if s, err = Open(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	defer s.abandon()
+	tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: 1 << 20})
+	s.pool.has(spareTarget)
+	var zeroed atomic.Bool
+	d.Fail(func(o crashdisk.Op) error {
+		if o.Kind == crashdisk.Write && o.Len == int64(len(zeros)) {
+			zeroed.Store(true)
+		}
+		return nil
+	})
+	for n := range uint64(2 * smallSyncs) {
+		writeVersion(t, tab, n, 1)
+		if err := s.Sync(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !zeroed.Load() {
+		t.Error("after a restart, the log writes no zeros ahead of small flushes")
 	}
 }

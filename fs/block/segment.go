@@ -77,7 +77,7 @@ func tableSlots(slots int) int { return (slots*4 + scstore.BlockSize - 1) / scst
 func newSegment(store scstore.StoreID, id uint64, slots int, file disk.File) *segment {
 	return &segment{
 		id: id, file: file, name: segmentName(id), seed: newSlotSeed(store, id),
-		slots: slots, tableSlot: slots - tableSlots(slots), next: 1, allocated: slots,
+		slots: slots, tableSlot: slots - tableSlots(slots), next: 1,
 		sums: make([]pageRef, tableSlots(slots)),
 	}
 }
