@@ -77,6 +77,7 @@ type group struct {
 	leaderSince atomic.Int64 // nanoseconds since Cluster.begun
 	begun       atomic.Bool  // the state is restored from this host's newest snapshot
 	restarting  atomic.Bool  // stopped briefly by restart
+	succeeding  atomic.Bool  // campaign.go
 	placed      atomic.Bool  // place.go
 	nextRefresh time.Time    // only for Cluster.prefer's goroutine
 	lead        lead         // the same

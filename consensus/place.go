@@ -125,6 +125,7 @@ func (t gate) Create(o config.NodeHostConfig, messages raftio.MessageHandler, ch
 	noted := func(batch pb.MessageBatch) {
 		if c := t.open.Load(); c != nil {
 			c.noteSuccessors(batch)
+			c.noteTransfers(batch)
 		}
 		messages(batch)
 	}
