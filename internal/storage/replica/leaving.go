@@ -74,13 +74,15 @@ func (w *writer) mayLeave() error {
 
 func (l leaving) Commit(ctx context.Context) error {
 	r := l.r
-	if _, _, err := r.writer.seal(ctx); err != nil {
+	sealed, _, err := r.writer.seal(ctx)
+	if err != nil {
 		return err
 	}
+	// Later epochs do not count: under overlapping flushes in mode sync, one of them is always pending.
 	committed := func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return len(r.facts.Pending) == 0
+		return len(r.facts.Pending) == 0 || r.facts.Pending[0].Position.Compare(sealed.Position) > 0
 	}
 	if !retry.Until(ctx, commitPatience, committed) {
 		return fmt.Errorf("volume %s: its epochs are not committed: %w", r.id, scstore.ErrNoMajority)

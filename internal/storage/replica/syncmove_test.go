@@ -96,10 +96,7 @@ func TestMove_UnderSyncFlushesIsOnlyAShortPause(t *testing.T) {
 		t.Run(fmt.Sprint(c.size), func(t *testing.T) {
 			inVirtualTime(t, 2, func(t *testing.T, w *world) {
 				from, to := w.hosts["A"], w.hosts["B"]
-				w.must(testGroup, meta.SetLevel{Level: meta.LevelPromises})
-				w.createOn("A", meta.CreateVolume{ID: vol, SizeBytes: 8 << 20, CreatedAtMs: 1})
-				w.placeIn(meta.ModeSync, vol, "A", "B") // without a time after which a copy leaves the set
-				time.Sleep(10 * time.Second)
+				w.createInSync()
 				inSync := len(w.entries(testGroup))
 
 				ctx, stop := context.WithCancel(t.Context())
@@ -136,4 +133,31 @@ func TestMove_UnderSyncFlushesIsOnlyAShortPause(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The rounds of these flushes overlap, so there is no moment at which all epochs are committed.
+func TestMove_DoesNotWaitForAGapBetweenSyncFlushes(t *testing.T) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		w.createInSync()
+		ctx, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		for n := range int64(8) {
+			f := &flusher{w: w, offset: n * scstore.BlockSize}
+			running.Go(func() { f.run(ctx, scstore.BlockSize) })
+			time.Sleep(1300 * time.Microsecond)
+		}
+		if report := w.moveTo(w.hosts["A"], w.hosts["B"]); report.Total > 500*time.Millisecond {
+			t.Errorf("the move took %v", report.Total)
+		}
+	})
+}
+
+// createInSync creates the volume at A, and waits until its flushes wait for B.
+func (w *world) createInSync() {
+	w.must(testGroup, meta.SetLevel{Level: meta.LevelPromises})
+	w.createOn("A", meta.CreateVolume{ID: vol, SizeBytes: 8 << 20, CreatedAtMs: 1})
+	w.placeIn(meta.ModeSync, vol, "A", "B") // without a time after which a copy leaves the set
+	time.Sleep(10 * time.Second)
 }
