@@ -111,12 +111,40 @@ func flushers(t *testing.T, url string, clients int, meanwhile func()) (took []t
 func flushRow(t *testing.T, what string, took []time.Duration, perSecond float64) {
 	t.Helper()
 	ms := func(share float64) float64 { return api.Milliseconds(took[int(share*float64(len(took)-1))]) }
-	t.Logf("| %s | %.0f | %.0f | %.0f | %.0f |", what, perSecond, ms(0.5), ms(0.99), ms(1))
+	t.Logf("| %s | %.0f | %.1f | %.0f | %.0f |", what, perSecond, ms(0.5), ms(0.99), ms(1))
 }
 
 func inSync(t *testing.T, s *e2e.Sites, sites string) {
 	t.Helper()
 	waitVolume(t, s, "a", "disk", func(w api.Where) bool { return strings.Join(w.Protection.InSync, ",") == sites })
+}
+
+// echoTime returns the median time that a datagram takes from site a to b and back. The timers of a simulated link add
+// to its nominal delay.
+func echoTime(t *testing.T, s *e2e.Sites) time.Duration {
+	t.Helper()
+	const port = 7777
+	far, err := s.ListenPacket(t.Context(), "b", port)
+	check(t, err)
+	defer far.Close()
+	near, err := s.Dial(t.Context(), "a", "udp", s.Addr("b", port))
+	check(t, err)
+	defer near.Close()
+	packet, took := make([]byte, 1000), make([]time.Duration, 51)
+	for i := range took {
+		began := time.Now()
+		_, err := near.Write(packet)
+		check(t, err)
+		_, from, err := far.ReadFrom(packet)
+		check(t, err)
+		_, err = far.WriteTo(packet, from)
+		check(t, err)
+		_, err = near.Read(packet)
+		check(t, err)
+		took[i] = time.Since(began)
+	}
+	slices.Sort(took)
+	return took[len(took)/2]
 }
 
 // TestSync_ThePrice writes a table of docs/benchmarks.md: flushes a second, then median, p99 and longest in ms.
@@ -127,6 +155,7 @@ func TestSync_ThePrice(t *testing.T) {
 			at(t, s, "a", "volume", "create", "disk", "--size", "16M")
 			at(t, s, "a", "placement", "set", "disk", "--replicas", "b", "--mode", "sync")
 			inSync(t, s, "b")
+			t.Logf("the link's own round trip: %v", echoTime(t, s))
 			row := func(what string, clients int, meanwhile func()) {
 				took, perSecond := flushers(t, s.Host("a").URL("disk"), clients, meanwhile)
 				flushRow(t, fmt.Sprintf("%v | %d%s", rtt, clients, what), took, perSecond)

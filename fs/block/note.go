@@ -113,13 +113,22 @@ func parseNote(b []byte) (id scstore.VolumeID, number uint64, text []byte, err e
 // Durability: durable when it returns, with everything written before. Errors: ErrInvalid
 // for a text longer than MaxNoteBytes, ErrNoSpace, ErrPoisoned.
 func (s *Store) PutNote(id scstore.VolumeID, text []byte) error {
+	if err := s.AppendNote(id, text); err != nil {
+		return err
+	}
+	return s.Sync()
+}
+
+// AppendNote is PutNote without the sync. A crash leaves a prefix of the log: if anything that is written later
+// survives, so does the note, and if the note survives, so does everything before it.
+func (s *Store) AppendNote(id scstore.VolumeID, text []byte) error {
 	if len(text) > MaxNoteBytes || id.IsZero() {
 		return fmt.Errorf("note of volume %s: %d bytes, at most %d: %w", id, len(text), MaxNoteBytes, scstore.ErrInvalid)
 	}
 	if err := s.writeNote(id, text); err != nil {
 		return fmt.Errorf("note of volume %s: %w", id, err)
 	}
-	return s.Sync()
+	return nil
 }
 
 // writeNote overwrites the half that does not have the latest text.

@@ -51,6 +51,8 @@ func (v *Volume) Seal(ctx context.Context, progress func(done, total int64)) (Ma
 // SealOptions says how to seal.
 type SealOptions struct {
 	Unhashed bool // as in SealUnhashed
+	// Unsynced leaves the sync to the caller, who must not tell anybody of the epoch before it.
+	Unsynced bool
 	Progress func(done, total int64)
 	// Meet, if not nil, is called at the point in write order at which the epoch ends. No write begins or ends until
 	// it returns. If the seals of several volumes wait for each other there, their epochs end at one moment.
@@ -62,7 +64,7 @@ func (v *Volume) SealWith(ctx context.Context, o SealOptions) (Manifest, error) 
 	if o.Progress == nil {
 		o.Progress = func(int64, int64) {}
 	}
-	return v.sealBy(ctx, o.Meet, func(m *Manifest) error {
+	return v.sealBy(ctx, o, func(m *Manifest) error {
 		if o.Unhashed {
 			v.leaves.forget() // the trees lack the changes of this epoch
 			return nil
@@ -78,7 +80,7 @@ func (v *Volume) SealUnhashed(ctx context.Context) (Manifest, error) {
 }
 
 // sealBy ends the open epoch, and calls describe while the disk syncs.
-func (v *Volume) sealBy(ctx context.Context, meet func(), describe func(*Manifest) error) (Manifest, error) {
+func (v *Volume) sealBy(ctx context.Context, o SealOptions, describe func(*Manifest) error) (Manifest, error) {
 	select {
 	case <-v.sealing:
 	case <-ctx.Done():
@@ -90,14 +92,19 @@ func (v *Volume) sealBy(ctx context.Context, meet func(), describe func(*Manifes
 			v.forgetLeaves()
 		}
 	}()
-	m, err := v.endEpoch(meet)
+	m, err := v.endEpoch(o.Meet)
 	if err != nil {
 		return Manifest{}, fmt.Errorf("seal %s: %w", v.id, err)
 	}
-	var both errgroup.Group
-	both.Go(func() error { return v.Flush(ctx) })
-	both.Go(func() error { return describe(&m) })
-	if err = both.Wait(); err == nil {
+	var syncing errgroup.Group
+	if !o.Unsynced {
+		syncing.Go(func() error { return v.Flush(ctx) })
+	}
+	err = describe(&m)
+	if syncErr := syncing.Wait(); syncErr != nil {
+		err = syncErr
+	}
+	if err == nil {
 		err = v.writable()
 	}
 	if err != nil {

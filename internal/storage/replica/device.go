@@ -14,6 +14,7 @@ import (
 	"scstore/fs/blockdev"
 	"scstore/fs/volume"
 	"scstore/internal/base/failpoint"
+	"scstore/internal/storage/replica/message"
 	"scstore/internal/storage/replica/trace"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/internal/storage/space/budget"
@@ -374,11 +375,14 @@ func (d *device) Publish() error {
 // Flush makes all writes durable: here, or in mode sync at the sites of the in-sync set. It is answered only
 // while the lease holds.
 func (d *device) Flush(ctx context.Context) error {
-	err := d.flushHere(ctx)
+	// The seal of a small epoch syncs it. A large one is synced here, where no lock is held meanwhile.
+	written := d.written.Load()
+	sealSyncs := d.r.writer.waits.Load() && written > 0 && written <= message.MaxPushBytes
+	err := d.flushHere(ctx, sealSyncs)
 	if err != nil || d.unpin != nil {
 		return err
 	}
-	if d.r.writer.waits.Load() {
+	if sealSyncs || d.r.writer.waits.Load() {
 		err = d.flushToCopies(ctx)
 	}
 	if err != nil || d.r.writer.leaseHolds() {
@@ -392,12 +396,16 @@ func (d *device) Flush(ctx context.Context) error {
 	})
 }
 
-func (d *device) flushHere(ctx context.Context) error {
+// flushHere checks that the device is still served, and syncs its writes unless a seal will.
+func (d *device) flushHere(ctx context.Context, sealSyncs bool) error {
 	v, done, err := d.use()
 	if err != nil {
 		return err
 	}
 	defer done()
+	if sealSyncs {
+		return nil
+	}
 	return v.Flush(ctx)
 }
 

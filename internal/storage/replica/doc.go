@@ -51,8 +51,8 @@
 //	   be an old one. Until then this host removes no position, no copy jumps, and no promote is told
 //	   that this host has no writes for it.
 //	I7 The head of a table shows its newest mark, unless Facts.Jump describes blocks above the mark.
-//	   Facts.Jump is on disk before the first of these blocks is written, and is removed only after
-//	   they are durable. So the newest mark stays even if no one needs its position.
+//	   Facts.Jump is in the store's log before the first of these blocks, and its removal comes after
+//	   the last one. So the newest mark stays even if no one needs its position.
 //
 // Lock order: Replica.mu, a clone's before its base's; those of the writer, the follower, the fetcher or
 // package move; Set.mu or that of package propose; the log's own lock. Only Replica.mu may be held while the local disk works.

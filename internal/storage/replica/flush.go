@@ -113,7 +113,7 @@ func (rs *rounds) run(ctx context.Context) error {
 	r.mu.Lock()
 	fence := r.facts.Fence
 	r.mu.Unlock()
-	p, _, err := r.writer.sealLocked(ctx, sealOptions{unhashed: true})
+	p, _, err := r.writer.sealLocked(ctx, sealOptions{unhashed: true, forFlush: true})
 	if r.writer.sealing.unlock(); err != nil {
 		return err
 	}

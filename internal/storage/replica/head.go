@@ -175,16 +175,38 @@ func (hd *head) markComplete(to scstore.Position) error {
 	if err := hd.markStaged(to); err != nil {
 		return err
 	}
-	r.facts.AddComplete(to)
-	r.facts.Jump = nil
-	if r.facts.Partial == to {
-		r.facts.Partial = scstore.Position{}
-	}
+	hd.noteComplete(to)
 	if err := r.save(); err != nil {
 		return err
 	}
 	r.notifyWaiters()
 	return nil
+}
+
+// markPushed is markComplete with a single sync. Replica.mu is held.
+func (hd *head) markPushed(to scstore.Position) error {
+	r := hd.r
+	if err := hd.mark(to); err != nil {
+		return errors.Join(err, r.save())
+	}
+	staged := r.facts.Jump
+	hd.noteComplete(to)
+	err := r.saveForFlush()
+	if errors.Is(err, scstore.ErrPoisoned) { // the blocks may be on no disk
+		r.facts.DropComplete(to)
+		r.facts.Jump = staged
+	}
+	return err
+}
+
+// noteComplete records in the facts that the staged blocks are a complete position. Replica.mu is held.
+func (hd *head) noteComplete(to scstore.Position) {
+	f := &hd.r.facts
+	f.AddComplete(to)
+	f.Jump = nil
+	if f.Partial == to {
+		f.Partial = scstore.Position{}
+	}
 }
 
 // written reports whether the table's head has blocks above the mark of a position. Replica.mu is held.
@@ -197,14 +219,18 @@ func (hd *head) written(at scstore.Position) (bool, error) {
 
 // markStaged makes the staged blocks a position, durably. Replica.mu is held.
 func (hd *head) markStaged(to scstore.Position) error {
-	t := hd.r.table
-	if err := t.Mark(to); err != nil {
+	if err := hd.mark(to); err != nil {
 		return err
 	}
-	if err := t.DropRestored(); err != nil {
+	return hd.r.table.Sync(context.Background())
+}
+
+// mark is markStaged without the sync.
+func (hd *head) mark(to scstore.Position) error {
+	if err := hd.r.table.Mark(to); err != nil {
 		return err
 	}
-	return t.Sync(context.Background())
+	return hd.r.table.DropRestored()
 }
 
 // discardStaged discards what is above the mark of a position: staged blocks, and positions that were given up.

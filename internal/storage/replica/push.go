@@ -167,13 +167,13 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 		return has, err
 	}
 	r.facts.Jump = &core.JumpFacts{From: p.From, To: p.To} // I7
-	if err := r.save(); err != nil {
+	if err := r.saveAhead(); err != nil {
 		return has, err
 	}
 	if err := transfer.Unpack(r.table, p.Runs, func(bytes int64) { r.set.space.Stored(r.id, bytes) }); err != nil {
-		return has, err
+		return has, errors.Join(err, r.save()) // so that the file of the facts knows of the staged blocks too
 	}
 	f.retry.RetryAt(r.set.now() + pushPause)
 	defer r.notifyWaiters()
-	return p.To, r.head.markComplete(p.To)
+	return p.To, r.head.markPushed(p.To)
 }

@@ -28,7 +28,7 @@ import (
 // after a crash at any point:
 //
 //	to stage a jump            facts (Jump), blocks above the mark
-//	to arrive at a position    mark, sync of the table, facts (Holds)
+//	to arrive at a position    blocks, mark, facts (Holds)
 //	to write under a fence     facts (Fence, Head), then requests are served
 //	to seal an epoch           data, mark, facts (Pending), then it is proposed
 //	to lose a fence            requests fail, the table keeps a mark, facts (Left, Floor)
@@ -58,6 +58,7 @@ type Replica struct {
 	mu      sync.Mutex
 	facts   core.Facts    // the same as on disk, unless unsaved
 	unsaved bool          // the last attempt to write the facts failed
+	unfiled []byte        // the facts in the log, if their file is older; see saveForFlush
 	doubt   error         // says why the facts can't be relied on (doubt.go); nil if they can
 	refused scstore.Fence // the Floor of the facts on disk
 	table   *table.Table  // nil if this host has no data of the volume
@@ -99,34 +100,6 @@ func newReplica(s *Set, id scstore.VolumeID) *Replica {
 func (r *Replica) groupID() meta.GroupID { return meta.GroupID(r.group.Load()) }
 
 func (r *Replica) setGroup(g meta.GroupID) { r.group.Store(uint64(g)) }
-
-// save writes the facts to stable storage. mu is held.
-func (r *Replica) save() error {
-	r.markActive()
-	if r.doubt != nil {
-		return r.doubt
-	}
-	r.facts.ID, r.facts.Disk, r.facts.Group = r.id, r.set.o.Disk, r.groupID()
-	if !r.earlier {
-		r.facts.Recoveries = r.set.o.Recoveries
-	}
-	if err := r.set.facts.Save(&r.facts); err != nil {
-		r.unsaved = true
-		r.set.log.Error("the facts of a volume can't be written", "volume", r.id, "err", err)
-		return err
-	}
-	r.unsaved, r.refused = false, r.facts.Floor
-	return nil
-}
-
-// forgetFacts removes both copies of the facts. mu is held.
-func (r *Replica) forgetFacts() error {
-	if err := r.set.facts.Forget(r.id); err != nil {
-		return err
-	}
-	r.doubt, r.facts = nil, core.Facts{Floor: r.facts.Floor}
-	return nil
-}
 
 // notifyWaiters wakes the callers of wait. mu is held.
 func (r *Replica) notifyWaiters() {

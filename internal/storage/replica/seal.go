@@ -35,6 +35,7 @@ func (w *writer) seal(ctx context.Context) (core.Point, bool, error) {
 type sealOptions struct {
 	always   bool // also without writes
 	unhashed bool // a flush waits, and the epoch is pushed
+	forFlush bool // one sync covers the data, the mark and the facts: see saveForFlush
 	progress func(done, total int64)
 	meet     func() // see volume.SealOptions
 }
@@ -62,7 +63,9 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 		return head, false, nil
 	}
 	written, undo := w.beginSeal(d)
-	m, err := w.sealVolume(ctx, v, volume.SealOptions{Unhashed: !state.Followed() || how.unhashed, Progress: how.progress, Meet: how.meet})
+	m, err := w.sealVolume(ctx, v, volume.SealOptions{
+		Unhashed: !state.Followed() || how.unhashed, Unsynced: how.forFlush, Progress: how.progress, Meet: how.meet,
+	})
 	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,6 +95,9 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	r.set.metrics.seals.Inc()
 	r.set.log.Debug("an epoch is sealed", "volume", r.id, "position", p.Position.String(), "bytes", written)
 	// commitPending proposes the epoch only after the facts are written.
+	if how.forFlush {
+		return p, true, r.saveForFlush()
+	}
 	return p, true, r.save()
 }
 

@@ -87,6 +87,7 @@ type Set struct {
 	creator  creator
 	space    *budget.Budget
 	refusals rate.Sometimes // limits the log lines about refused writes
+	unfiled  rate.Sometimes // and those about files of facts
 	fetcher  *transfer.Fetcher
 	hosts    transfer.Hosts
 	mover    *move.Mover
@@ -143,6 +144,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	}
 	s.facts = &facts.Keeper{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
 	s.refusals.Interval = time.Minute
+	s.unfiled.Interval = time.Minute
 	s.mover = s.newMover()
 	if err := s.load(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())
@@ -218,6 +220,7 @@ func (s *Set) Close() error {
 		}
 		r.writer.dropDevice(errClosing)
 		r.readers.endAll(errClosing)
+		r.saveFile()
 		r.mu.Unlock()
 	}
 	return errors.Join(errs...)

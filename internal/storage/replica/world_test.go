@@ -129,6 +129,7 @@ type testHost struct {
 
 	capacity uint64    // of its disk in bytes; 0: that of the real one
 	foreign  uint64    // see smallDisk
+	memory   disk.FS   // takes the place of its data folder, if not nil
 	gate     *syncGate // of its disk, if not nil
 
 	mu     sync.Mutex
@@ -202,6 +203,9 @@ func (h *testHost) openStore() {
 	o := block.Options{FS: data, IndexDir: filepath.Join(h.dir, "index"), SegmentSlots: 1024, ReserveBytes: 1 << 20, MapMemoryBytes: h.w.pace.mapBytes}
 	if h.capacity > 0 {
 		o.FS, o.SegmentSlots, o.ReserveBytes = &smallDisk{FS: data, dir: filepath.Join(h.dir, "data"), capacity: h.capacity, foreign: h.foreign}, 256, indexSpace+1<<20
+	}
+	if h.memory != nil {
+		o.FS, o.IndexDir, o.SegmentSlots = h.memory, h.w.t.TempDir(), 256
 	}
 	if h.gate != nil {
 		h.gate.FS, o.FS = o.FS, h.gate

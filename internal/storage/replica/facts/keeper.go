@@ -38,17 +38,30 @@ type Keeper struct {
 // Durability: they are on stable storage when it returns. Errors: those of the disk. After an error
 // the next start finds either the old facts or the new ones.
 func (k *Keeper) Save(f *core.Facts) error {
-	f.Generation++
-	b, err := Encode(f)
-	if err == nil {
-		err = k.Notes.PutNote(f.ID, b)
-	}
+	text, err := SaveNote(f, k.Notes.PutNote)
 	empty := f.Creating && f.Fence == 0 && len(f.Holds) == 0 // a new volume has nothing to lose yet
-	if err == nil && !empty {                                // second: the file is never newer
-		err = writeFile(k.Files, f.ID, b)
+	if err != nil || empty {
+		return err
+	}
+	return k.SaveFile(f.ID, text)
+}
+
+// SaveNote is the first half of Save. It hands the next generation of the facts to put, and returns their text.
+func SaveNote(f *core.Facts, put func(scstore.VolumeID, []byte) error) (text []byte, err error) {
+	f.Generation++
+	if text, err = Encode(f); err == nil {
+		err = put(f.ID, text)
 	}
 	if err != nil {
-		return fmt.Errorf("write the facts of volume %s: %w", f.ID, err)
+		return nil, fmt.Errorf("write the facts of volume %s: %w", f.ID, err)
+	}
+	return text, nil
+}
+
+// SaveFile is the second half of Save. The note with this text must be durable, so that the file is never newer.
+func (k *Keeper) SaveFile(id scstore.VolumeID, text []byte) error {
+	if err := writeFile(k.Files, id, text); err != nil {
+		return fmt.Errorf("write the facts of volume %s: %w", id, err)
 	}
 	return nil
 }

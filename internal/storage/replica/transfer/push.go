@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"scstore"
 	"scstore/fs/block"
@@ -14,6 +15,14 @@ import (
 
 // errNoPush says that a copy has to fetch the changes itself.
 var errNoPush = fmt.Errorf("the changes are too many for a push, or not here: %w", scstore.ErrAbsent)
+
+// pushScratch is the memory for coding one push. It is a hundred times the size of a small one, so it is reused.
+type pushScratch struct {
+	run     [codec.MaxRunBytes]byte
+	encoder codec.Encoder
+}
+
+var pushScratches = sync.Pool{New: func() any { return new(pushScratch) }}
 
 // Pack returns the changes between two marks as the runs of a push. Errors: ErrAbsent if they are beyond its
 // limits, or at another host; those of the table.
@@ -54,7 +63,9 @@ func Pack(ctx context.Context, t *table.Table, from, to scstore.Position) ([]mes
 
 // encode reads and compresses the runs that have no codec yet.
 func encode(from *block.Pin, runs []message.Run) error {
-	encoder, buf := new(codec.Encoder), make([]byte, codec.MaxRunBytes)
+	scratch := pushScratches.Get().(*pushScratch)
+	defer pushScratches.Put(scratch)
+	encoder, buf := &scratch.encoder, &scratch.run
 	for i := range runs {
 		if r := &runs[i]; r.Codec == 0 {
 			p := buf[:r.Count*scstore.BlockSize]
@@ -71,7 +82,9 @@ func encode(from *block.Pin, runs []message.Run) error {
 // Unpack writes the runs of a push to a table's head, and tells stored the bytes that each one takes. Errors: ErrCorrupt;
 // those of the table.
 func Unpack(t *table.Table, runs []message.Run, stored func(bytes int64)) (err error) {
-	buf := make([]byte, codec.MaxRunBytes)
+	scratch := pushScratches.Get().(*pushScratch)
+	defer pushScratches.Put(scratch)
+	buf := &scratch.run
 	for _, r := range runs {
 		if r.Codec == codec.Hole {
 			err = t.ZeroBlocks(r.Extent, false)
