@@ -85,6 +85,11 @@ func (o AgedOptions) Validate() error {
 	if o.DiskBytes != 0 && o.DiskBytes < leastDiskBytes {
 		return fmt.Errorf("check the benchmark's options: a disk of %d bytes, want at least %s: %w", o.DiskBytes, gib(leastDiskBytes), scstore.ErrInvalid)
 	}
+	if o.QEMU && o.wants(metricIdleRead) {
+		if err := needQEMU("measure " + metricIdleRead); err != nil {
+			return err
+		}
+	}
 	o = o.withDefaults()
 	for _, name := range o.Metrics {
 		if !slices.Contains(AgedMetricNames(), name) {
@@ -217,14 +222,18 @@ func (r *AgedReport) addRounds(metric string, row Row, best *Row) {
 		}
 		return
 	}
-	var alone, beside, stream []float64
+	var alone, beside, stream, device []float64
 	for _, s := range row.Samples {
 		alone, beside, stream = append(alone, s.neighbour.alone), append(beside, s.neighbour.beside), append(stream, s.neighbour.streamRate)
+		device = append(device, s.neighbour.deviceRate)
 	}
 	set("alone", median(alone))
 	set("beside", median(beside))
 	set("slowdown", row.Median)
 	set("stream_rate", median(stream))
+	if rate := median(device); rate > 0 { // not every file system has a device with statistics
+		set("device_rate", rate)
+	}
 }
 
 // measureOnDisk makes the disk and runs each plan for each target on it.

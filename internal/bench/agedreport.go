@@ -157,6 +157,7 @@ func situations() []situation {
 			{"beside", "beside the stream", "µs", nil},
 			{"slowdown", "as a multiple", "", atMost(2)},
 			{"stream_rate", "rate of the stream", "MB/s", nil},
+			{"device_rate", "rate at which the device has written", "MB/s", nil},
 		}},
 	}
 }

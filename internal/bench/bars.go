@@ -6,6 +6,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"scstore"
 )
 
 // The layout of the bars, in pixels. Each metric has a title, and a bar for each target.
@@ -13,6 +15,19 @@ const (
 	barLeft, barWidth, barHeight = 130, 420, 15
 	barTitleHeight               = 28
 )
+
+// CheckPlot returns an error if a run would leave WritePlot nothing to draw. Errors: ErrInvalid, ErrNotFound.
+func (o Options) CheckPlot() error {
+	var drawn []string
+	for _, goal := range qemuGoals() {
+		if slices.Contains(o.withDefaults().Metrics, goal.Metric) {
+			return needQEMU("draw the rates through QEMU's client")
+		}
+		drawn = append(drawn, goal.Metric)
+	}
+	return scstore.Hint(fmt.Errorf("the plot shows none of the chosen metrics: %w", scstore.ErrInvalid),
+		"choose one of %s", strings.Join(slices.Compact(drawn), ", "))
+}
 
 // WritePlot draws the rates through QEMU's client for the metrics that have a goal there, as SVG.
 func (r Report) WritePlot(w io.Writer) error {

@@ -136,12 +136,11 @@ func (d *disk) writtenBytes() (int64, error) {
 	if err := d.sync(); err != nil {
 		return 0, err
 	}
-	const writtenSectors = 6 // the field's index
 	fields := strings.Fields(text(d.sys("stat")))
-	if len(fields) <= writtenSectors {
+	if len(fields) <= statWrittenSectors {
 		return 0, fmt.Errorf("read %s: %w", d.sys("stat"), scstore.ErrNotFound)
 	}
-	n, err := strconv.ParseInt(fields[writtenSectors], 10, 64)
+	n, err := strconv.ParseInt(fields[statWrittenSectors], 10, 64)
 	return n * sectorBytes, err
 }
 

@@ -118,16 +118,25 @@ func sysBlock(dir string) (string, error) {
 
 // deviceFlushes returns how many flushes dir's block device has completed since it was
 // attached, or -1. It counts those of all programs.
-func deviceFlushes(dir string) int64 {
+func deviceFlushes(dir string) int64 { return deviceCount(dir, statFlushes) }
+
+// Indexes of the fields in the statistics of a block device.
+const (
+	statWrittenSectors = 6
+	statFlushes        = 15
+)
+
+// deviceCount returns a field of the statistics of a folder's device, or -1 if it is unknown.
+func deviceCount(dir string, field int) int64 {
 	sys, err := sysBlock(dir)
 	if err != nil {
 		return -1
 	}
 	fields := strings.Fields(text(filepath.Join(sys, "stat")))
-	if len(fields) < 17 {
+	if len(fields) <= field {
 		return -1
 	}
-	n, err := strconv.ParseInt(fields[15], 10, 64)
+	n, err := strconv.ParseInt(fields[field], 10, 64)
 	if err != nil {
 		return -1
 	}

@@ -17,6 +17,8 @@ import (
 type neighbour struct {
 	alone, beside float64 // median time of a write and its flush, in µs
 	streamRate    float64 // in MB/s
+	// deviceRate is that of the device meanwhile. It is lower if the stream overwrites its own data in the page cache.
+	deviceRate float64
 }
 
 // neighbourMetric is the load whose latency is measured alone and beside a stream.
@@ -71,6 +73,7 @@ func (r *run) besideStream(ctx context.Context, m metric, t *target, o LoadOptio
 	var stream LoadResult
 	var streamErr error
 	lead := o.Duration / 4 // the stream begins earlier and ends later, so that the load is never alone
+	sectors := deviceCount(r.o.Dir, statWrittenSectors)
 	wg.Go(func() {
 		stream, streamErr = Load(ctx, LoadOptions{
 			URL: r.streams[t], BlockBytes: fillUnit, QueueDepth: 8, Sequential: true, Duration: o.Duration + 2*lead, Seed: o.Seed,
@@ -84,6 +87,8 @@ func (r *run) besideStream(ctx context.Context, m metric, t *target, o LoadOptio
 		return err
 	}
 	n.streamRate = stream.BytesPerSecond / 1e6
+	sectors = deviceCount(r.o.Dir, statWrittenSectors) - sectors
+	n.deviceRate = ratio(float64(sectors*sectorBytes)/1e6, stream.Seconds)
 	r.report.add(m, t, ToolLoad, Sample{Round: round + 1, Value: ratio(n.beside, n.alone), neighbour: n})
 	return nil
 }

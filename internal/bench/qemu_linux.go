@@ -154,6 +154,14 @@ func installed(program string) bool {
 	return err == nil
 }
 
+// needQEMU returns an error for some work if QEMU's client is not installed. Errors: ErrNotFound.
+func needQEMU(work string) error {
+	if installed("qemu-img") {
+		return nil
+	}
+	return scstore.Hint(fmt.Errorf("%s: qemu-img: %w", work, scstore.ErrNotFound), "install it; Debian has it in the package qemu-utils")
+}
+
 // startLocal creates an image in dir, which QEMU opens without a server.
 func startLocal(ctx context.Context, name, dir string, sizeBytes int64) (*target, error) {
 	path, format := filepath.Join(dir, name), "raw"

@@ -100,6 +100,11 @@ func runBench(ctx context.Context, e *cli.Env, o bench.Options, plotPath string)
 	if err := o.Validate(); err != nil {
 		return err
 	}
+	if plotPath != "" {
+		if err := o.CheckPlot(); err != nil {
+			return err
+		}
+	}
 	plot, err := createPlot(plotPath)
 	if err != nil {
 		return err
