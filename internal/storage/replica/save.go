@@ -17,13 +17,8 @@ const fileDelay = 3 * time.Millisecond
 
 // save writes the facts to stable storage. mu is held.
 func (r *Replica) save() error {
-	return r.saveBy(func() error {
-		if err := r.set.facts.Save(&r.facts); err != nil {
-			return err
-		}
-		r.unfiled = nil
-		return nil
-	})
+	r.saveFile() // if this save fails half way, the delayed file must not follow a newer note
+	return r.saveBy(func() error { return r.set.facts.Save(&r.facts) })
 }
 
 // saveForFlush makes the facts durable together with everything that was written to the table. A guest waits, so it

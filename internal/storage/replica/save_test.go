@@ -2,7 +2,10 @@ package replica
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 
@@ -112,6 +115,29 @@ func TestSyncFlush_TakesOneSyncAtEachHostAndSurvivesPowerLoss(t *testing.T) {
 					t.Errorf("%s claims a position with neither the old content nor the new", h.disk)
 				}
 			}
+		}
+	})
+}
+
+// A start that finds the note damaged trusts the file. So the file must be missing rather than old.
+func TestSyncFlush_DelayedFileNeverFollowsNewerFacts(t *testing.T) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		w.createInSync()
+		h := w.hosts["A"]
+		r := h.set.replica(vol)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if err := r.saveForFlush(); err != nil {
+			t.Fatal(err)
+		}
+		mend := h.failFacts(vol)
+		if r.save() == nil {
+			t.Fatal("the file was written in spite of the fault")
+		}
+		mend()
+		r.saveFile()
+		if _, err := os.Stat(filepath.Join(h.factsDir(), facts.FileName(vol))); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("there is a file with older facts than those in the log: %v", err)
 		}
 	})
 }
