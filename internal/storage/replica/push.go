@@ -46,6 +46,9 @@ func (m *mirrors) push(v *core.View) {
 		served = append(served, disk)
 		s := m.of(to)
 		s.disk = disk
+		if from.Fence < m.fence && !r.table.Marked(from) && !slices.Contains(m.out, to) {
+			from = m.likelyAfterMove()
+		}
 		if n := len(s.pushing); n > 0 && (!s.keepsUp || n >= maxRounds) {
 			continue
 		} else if n > 0 && s.pushing[n-1].to.Compare(from) > 0 {
@@ -64,6 +67,18 @@ func (m *mirrors) push(v *core.View) {
 			s.pushing = append(s.pushing, span{p.From, p.To})
 		}
 	}
+}
+
+// likelyAfterMove returns where to begin the first push to a member of the in-sync set, or the head if there is no such
+// position. The member has confirmed its last positions only to the former owner, and the one in the log is gone here.
+// A wrong guess does no harm: a copy takes only a push that begins at its position, and always answers with that.
+func (m *mirrors) likelyAfterMove() scstore.Position {
+	for _, at := range slices.Backward(m.r.facts.Holds) {
+		if at.Fence < m.fence && at != m.r.facts.Head {
+			return at
+		}
+	}
+	return m.r.facts.Head
 }
 
 // send pushes, and returns the position that the other host has afterwards.

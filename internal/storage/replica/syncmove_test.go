@@ -154,6 +154,36 @@ func TestMove_DoesNotWaitForAGapBetweenSyncFlushes(t *testing.T) {
 	})
 }
 
+// The log lags behind a third copy, which has confirmed its last positions only to the old owner.
+func TestMove_DoesNotWaitForTheReportOfAThirdCopy(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		w.createInSync()
+		w.placeIn(meta.ModeSync, vol, "A", "B", "C")
+		time.Sleep(10 * time.Second)
+		ctx, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		f := &flusher{w: w}
+		running.Go(func() { f.run(ctx, scstore.BlockSize) })
+		for i := range 9 {
+			time.Sleep(time.Duration(300+7*i) * time.Millisecond)
+			w.moveTo(w.all[i%3], w.all[(i+1)%3])
+		}
+		time.Sleep(time.Second)
+		stop()
+		running.Wait()
+		if f.slowest > 50*time.Millisecond {
+			t.Errorf("a request took %v, want at most five round trips", f.slowest)
+		}
+		for _, h := range w.all {
+			if !bytes.HasPrefix(h.read(vol), f.last) {
+				t.Errorf("%s lacks the last write", h.disk)
+			}
+		}
+	})
+}
+
 // createInSync creates the volume at A, and waits until its flushes wait for B.
 func (w *world) createInSync() {
 	w.must(testGroup, meta.SetLevel{Level: meta.LevelPromises})
