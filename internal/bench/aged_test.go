@@ -38,6 +38,9 @@ func TestAgedReport_JudgesGoals(t *testing.T) {
 	r.set(metricAged75, "rate", StoreName, 1) // measured on the way to the cold read, but not chosen
 	r.Failures = []Failure{{Metrics: []string{metricAged50}, Target: StoreName, Error: "no space left"}}
 	r.finish([]string{metricRestart, metricColdRead, metricAged50})
+	if r.StoreFailure() == nil {
+		t.Error("a failure of scstore counts as a success")
+	}
 	var got []string
 	for _, row := range r.Rows {
 		if row.Goal != nil {
@@ -107,6 +110,7 @@ func TestAged_MeasuresAPeerAndLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	report, err := Aged(t.Context(), AgedOptions{DiskBytes: leastDiskBytes, Options: Options{
 		Dir: dir, Peers: []string{"nbdkit"}, Quick: true, Rounds: 1, WriteTime: 300 * time.Millisecond, ReadTime: 100 * time.Millisecond,
+		QEMU: true,
 	}})
 	if os.Geteuid() != 0 {
 		if !errors.Is(err, scstore.ErrDenied) {

@@ -170,6 +170,16 @@ func newAgedReport(o AgedOptions, m Machine) *AgedReport {
 	}
 }
 
+// StoreFailure returns an error if scstore itself has failed in a measurement. The failure of a peer is only a result.
+func (r *AgedReport) StoreFailure() error {
+	for _, f := range r.Failures {
+		if f.Target == StoreName {
+			return fmt.Errorf("%s could not be measured, perhaps because --disk-size is too small: %s", strings.Join(f.Metrics, " or "), f.Error)
+		}
+	}
+	return nil
+}
+
 // met records the version and the command of a target that was started.
 func (r *AgedReport) met(t Target) {
 	if i := slices.IndexFunc(r.Targets, func(other Target) bool { return other.Name == t.Name }); i >= 0 {

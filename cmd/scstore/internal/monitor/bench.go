@@ -105,12 +105,13 @@ func runBench(ctx context.Context, e *cli.Env, o bench.Options, plotPath string)
 			return err
 		}
 	}
-	plot, err := createPlot(plotPath)
-	if err != nil {
+	if err := checkPlot(plotPath); err != nil {
 		return err
 	}
 	report, err := bench.Run(ctx, o)
-	err = errors.Join(err, plot(report.WritePlot))
+	if err == nil {
+		err = writePlot(plotPath, report.WritePlot)
+	}
 	switch {
 	case len(report.Rows) == 0: // nothing was measured before it
 	case e.JSON:
@@ -121,17 +122,32 @@ func runBench(ctx context.Context, e *cli.Env, o bench.Options, plotPath string)
 	return err
 }
 
-// createPlot creates the file of --plot before the run, so that a wrong path does not cost an hour. The returned function
-// draws into it and closes it. Without a path it does nothing.
-func createPlot(path string) (func(draw func(io.Writer) error) error, error) {
+// checkPlot tries the path of --plot before the run, so that a wrong one does not cost an hour. It leaves no trace.
+func checkPlot(path string) error {
 	if path == "" {
-		return func(func(io.Writer) error) error { return nil }, nil
+		return nil
+	}
+	_, absent := os.Lstat(path)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o666)
+	if err != nil {
+		return fmt.Errorf("--plot: %w", err)
+	}
+	if errors.Is(absent, os.ErrNotExist) {
+		err = os.Remove(path)
+	}
+	return errors.Join(err, f.Close())
+}
+
+// writePlot draws into the file of --plot, if there is one.
+func writePlot(path string, draw func(io.Writer) error) error {
+	if path == "" {
+		return nil
 	}
 	f, err := os.Create(path)
 	if err != nil {
-		return nil, fmt.Errorf("--plot: %w", err)
+		return fmt.Errorf("--plot: %w", err)
 	}
-	return func(draw func(io.Writer) error) error { return errors.Join(draw(f), f.Close()) }, nil
+	return errors.Join(draw(f), f.Close())
 }
 
 func benchProgress(e *cli.Env, p bench.Progress) {
@@ -173,12 +189,13 @@ func benchAged(ctx context.Context, e *cli.Env, common bench.Options, a agedFlag
 	if err := o.Validate(); err != nil {
 		return err
 	}
-	plot, err := createPlot(a.plot)
-	if err != nil {
+	if err := checkPlot(a.plot); err != nil {
 		return err
 	}
 	report, err := bench.Aged(ctx, o)
-	err = errors.Join(err, plot(report.WritePlot))
+	if err == nil {
+		err = errors.Join(writePlot(a.plot, report.WritePlot), report.StoreFailure())
+	}
 	switch {
 	case len(report.Rows) == 0: // nothing was measured before it
 		return err
