@@ -239,7 +239,7 @@ type MoveReport struct {
 	To           string           `json:"to"`
 	Position     scstore.Position `json:"position"` // last position of the old owner
 	Fence        scstore.Fence    `json:"fence"`    // the new owner's
-	PauseMs      float64          `json:"pause_ms"` // from the last acknowledgement until the source applied the hand-off
+	PauseMs      float64          `json:"pause_ms"` // from when requests began to wait until the new owner could serve them
 	RTTMs        float64          `json:"rtt_ms"`
 	TotalMs      float64          `json:"total_ms"`
 	MissingBytes int64            `json:"missing_bytes"` // not yet at the new owner
@@ -247,7 +247,7 @@ type MoveReport struct {
 	Interrupted  string           `json:"interrupted,omitempty"` // names the users that lose their connections
 
 	// Unconfirmed says that the new owner has not reported in time that it serves the volume. It may lack more than
-	// MissingBytes.
+	// MissingBytes, and PauseMs is only a lower bound.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
@@ -280,6 +280,10 @@ type PromoteReport struct {
 
 	// Unconfirmed says that the new owner has not reported in time that it serves the volume.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
+
+	// Degraded says that flushes now succeed without a site of the placement, although that never lets a copy leave the
+	// in-sync set. A dry run does not set it.
+	Degraded bool `json:"degraded,omitempty"`
 
 	// Snapshots has the names of the volume's snapshots that lie in the lost epochs.
 	Snapshots []string `json:"lost_snapshots,omitempty"`

@@ -411,3 +411,20 @@ func TestPromise_APlainPlacementIsKeptWithoutClosingTheWayBack(t *testing.T) {
 		}
 	}))
 }
+
+//test:slow
+func TestPromote_SaysThatFlushesNoLongerWaitForTheLostSite(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1", "b1", "c1")
+	f.volume("a1", "db", api.Placement{Sites: []string{"b"}, Mode: "sync", DegradeAfterMs: api.Never})
+	testkit.Eventually(t, "b is in sync", func() bool {
+		p := f.hosts["a1"].mustGet(t, "db").Where.Protection
+		return p != nil && slices.Contains(p.InSync, "b")
+	})
+	f.off("a1")
+	f.settle()
+	if report := sure(f.hosts["b1"].Promote(t.Context(), "db", api.Promote{To: "b"}))(t); !report.Degraded {
+		t.Fatalf("the report has no warning: %+v", report)
+	}
+	f.flush("b1", "db", 1, 2)
+}

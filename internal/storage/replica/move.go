@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -209,7 +208,8 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 		return report, fmt.Errorf("move %s to %s: %w", ids[0], s.o.HostName(to), err)
 	}
 	confirmation := handOff.Confirm(ctx)
-	report.Position, report.Fence, report.Pause = result.Position, result.Fence, cmp.Or(confirmation.Pause, result.Pause)
+	report.Position, report.Fence = result.Position, result.Fence
+	report.Pause = max(confirmation.Pause, result.Pause) // clients wait here until this host has applied the entry, too
 	report.MissingBytes, report.Confirmed = confirmation.MissingBytes, confirmation.Serves
 	report.Total = s.now() - begun
 	return report, nil

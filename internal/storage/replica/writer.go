@@ -78,7 +78,8 @@ func (w *writer) adopt(fence scstore.Fence, start scstore.Position) error {
 	if fence == 1 { // the creation of the volume has a line of its own
 		level = slog.LevelDebug
 	}
-	r.set.log.Log(r.set.ctx, level, "volume is written here", "volume", r.id, "fence", uint64(fence), "from", start.String(), "missing_blocks", r.table.RemoteBlocks())
+	r.set.log.Log(r.set.ctx, level, "volume is written here", "volume", r.id, "fence", uint64(fence), "from", start.String(),
+		"missing_blocks_at_most", r.table.RemoteBlocks())
 	r.notifyWaiters()
 	r.set.reviewer.wakeUp()
 	return nil

@@ -58,6 +58,8 @@ type promoted struct {
 	report replica.PromoteReport
 	snaps  []meta.Snap // those that were in the history before
 	alive  error       // its owner answers, so it stays where it is
+
+	degraded bool // see api.PromoteReport
 }
 
 func (p *promotion) run(ctx context.Context) (out api.PromoteReport, err error) {
@@ -229,7 +231,17 @@ func (p *promotion) promote(ctx context.Context, part *promoted, to meta.HostID)
 	if at, err := p.names.findVolume(soon, part.name); err == nil { // without a name it is no file
 		p.sizes.wentBack(soon, at)
 	}
+	_ = p.Log.View(p.named.group, func(s *meta.State) { // a group that stands still ends the host
+		part.degraded = degradedDespiteNever(s, part.id, p.hosts[to].Site)
+	})
 	return nil
+}
+
+// degradedDespiteNever reports whether a site other than the owner's is out of an in-sync set that none should leave.
+func degradedDespiteNever(s *meta.State, id scstore.VolumeID, owner meta.SiteID) bool {
+	placement, inSync := s.PlacementOf(id)
+	outside := func(site meta.SiteID) bool { return site != owner && !slices.Contains(inSync, site) }
+	return placement.Mode == meta.ModeSync && s.ProtectionOf(id).DegradeMs == 0 && slices.ContainsFunc(placement.Sites, outside)
 }
 
 // promoteReport converts a report.
@@ -245,6 +257,6 @@ func promoteReport(part *promoted, hosts cluster.Hosts) api.PromoteReport {
 		Snapshots: lost, Volume: part.name, DryRun: r.DryRun, Owner: hosts.Name(r.Owner), To: hosts.Name(r.To),
 		Position: r.Position, Head: r.Head, Fence: r.Fence,
 		Epochs: r.Epochs, Bytes: r.Bytes, Extents: r.Extents, Seconds: r.Seconds, Unknown: r.Unknown, Anew: r.Anew, SizeBytes: r.SizeBytes,
-		Reachable: hosts.Names(r.Reachable), Silent: hosts.Names(r.Silent), Unconfirmed: r.Unconfirmed,
+		Reachable: hosts.Names(r.Reachable), Silent: hosts.Names(r.Silent), Unconfirmed: r.Unconfirmed, Degraded: part.degraded,
 	}
 }

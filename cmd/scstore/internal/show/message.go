@@ -68,7 +68,8 @@ func Undo(e *cli.Env, of api.Subject, name, point string, dryRun, restarted bool
 
 // WarnUnconfirmed reports a move that is decided, although its target has not answered since.
 func WarnUnconfirmed(e *cli.Env, from, to string) {
-	e.Message("%s has not confirmed the move: leave %s running until scstore volume info says that it can be switched off", to, from)
+	e.Message("%s has not confirmed the move, and nobody can write while it is down: "+
+		"leave %s running until scstore volume info says that it can be switched off", to, from)
 }
 
 // WarnInterrupted names the users from whom a command takes a disk.

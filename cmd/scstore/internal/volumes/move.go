@@ -159,7 +159,11 @@ func printMove(w io.Writer, r api.MoveReport) {
 	line("from", "%s", r.From)
 	line("to", "%s, fence %d", r.To, r.Fence)
 	line("position", "%s", r.Position)
-	line("pause", "%s", show.Pause(r.PauseMs))
+	if r.Unconfirmed {
+		line("pause", "unknown, and may not have ended")
+	} else {
+		line("pause", "%s", show.Pause(r.PauseMs))
+	}
 	line("round trip", "%s", show.Pause(r.RTTMs))
 	line("total", "%s", show.Pause(r.TotalMs))
 	switch {
@@ -211,6 +215,10 @@ out are kept as the branch NAME@diverged-FENCE, which you can read, export and c
 					e.Message("volume %q: %s is the owner now", r.Volume, r.To)
 				}
 				for _, each := range append([]api.PromoteReport{r}, r.Others...) {
+					if each.Degraded {
+						e.Message("warning: a copy of volume %q is out of sync, and flushes succeed without it until it catches up, "+
+							"even with --degrade-after never", each.Volume)
+					}
 					if each.Unconfirmed {
 						e.Message("%s has not confirmed that it serves volume %q: see scstore status at that host", each.To, each.Volume)
 					}

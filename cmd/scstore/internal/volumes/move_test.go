@@ -19,3 +19,11 @@ func TestPrintMove_DoesNotTakeSilenceForACompleteCopy(t *testing.T) {
 		}
 	}
 }
+
+func TestPrintMove_DoesNotTakeSilenceForTheEndOfThePause(t *testing.T) {
+	var out strings.Builder
+	printMove(&out, api.MoveReport{Unconfirmed: true, PauseMs: 81})
+	if !strings.Contains(out.String(), "pause\tunknown") {
+		t.Errorf("got %q, want an unknown pause", out.String())
+	}
+}
