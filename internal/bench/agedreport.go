@@ -174,7 +174,8 @@ func newAgedReport(o AgedOptions, m Machine) *AgedReport {
 func (r *AgedReport) StoreFailure() error {
 	for _, f := range r.Failures {
 		if f.Target == StoreName {
-			return fmt.Errorf("%s could not be measured, perhaps because --disk-size is too small: %s", strings.Join(f.Metrics, " or "), f.Error)
+			return fmt.Errorf("%s could not be measured, perhaps because --disk-size is too small: %s",
+				strings.Join(f.Metrics, " or "), f.Error)
 		}
 	}
 	return nil
