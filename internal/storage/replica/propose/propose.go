@@ -5,6 +5,7 @@ package propose
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -145,7 +146,8 @@ func (p *Proposer) due(key string) bool {
 	return true
 }
 
-// ended records the outcome of a proposal.
+// ended records the outcome of a proposal. One that found no leader has cost the log nothing, and is needed as soon as
+// there is one, so it does not lengthen the pause.
 func (p *Proposer) ended(key string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,7 +155,7 @@ func (p *Proposer) ended(key string, err error) {
 	if !ok {
 		return
 	}
-	if last.failures++; err == nil {
+	if last.failures++; err == nil || errors.Is(err, scstore.ErrNoMajority) {
 		last.failures = 0
 	}
 	p.made[key] = last

@@ -20,12 +20,13 @@ type host struct {
 	taken []meta.Op
 	busy  bool // proposals do not end
 	says  meta.Code
+	fails error
 	later []func(context.Context)
 }
 
 func (h *host) ProposeSoon(_ context.Context, _ meta.GroupID, op meta.Op) (meta.Result, error) {
 	h.taken = append(h.taken, op)
-	return meta.Result{Code: h.says}, nil
+	return meta.Result{Code: h.says}, h.fails
 }
 
 func (h *host) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.Result, error) {
@@ -142,5 +143,38 @@ func TestReport_NamesWhatIsHeld(t *testing.T) {
 		if got := p.Reported(group, id, step.latest); len(got) != step.want {
 			t.Errorf("after report %#x: %d positions may still be applied, want %d", step.latest, len(got), step.want)
 		}
+	}
+}
+
+func TestReport_IsSentSoonAfterALongTimeWithoutALeader(t *testing.T) {
+	h, p := newProposer()
+	id := scstore.VolumeID{1}
+	items := make([]meta.AckItem, 100)
+	for i := range items {
+		items[i] = meta.AckItem{ID: id, Position: scstore.Position{Fence: 1, Epoch: scstore.Epoch(i + 1)}}
+	}
+	review := func() []meta.Op {
+		h.now += Interval
+		h.taken = nil
+		p.Hold(group, id, items)
+		p.Report()
+		return h.taken
+	}
+	h.fails = scstore.ErrNoMajority
+	for h.now < time.Hour {
+		review()
+	}
+	if kept := len(p.Reported(group, id, 0)); kept > maxReported {
+		t.Errorf("%d positions are remembered, want at most %d", kept, maxReported)
+	}
+
+	h.fails = nil
+	first := review()
+	if len(first) != 1 {
+		t.Fatalf("the new leader gets %d reports in the first interval, want 1", len(first))
+	}
+	p.Reported(group, id, first[0].(meta.Ack).Seq) // as a review does once the report is applied
+	if second := review(); len(second) != 1 || len(second[0].(meta.Ack).Items) != len(items) {
+		t.Errorf("the next report does not have the positions: %v", second)
 	}
 }

@@ -22,8 +22,8 @@ type reported struct {
 	at  scstore.Position
 }
 
-// maxReported limits the items of reports that may still be applied. At the limit no report is
-// sent.
+// maxReported limits the items of reports that may still be applied. At the limit reports are empty. Once the log
+// has applied one of those, no earlier one can be applied any more.
 const maxReported = 16 * meta.MaxAcks
 
 // forget removes the items of all reports up to the latest applied one.
@@ -98,10 +98,13 @@ func (p *Proposer) report(g meta.GroupID, key string, latest uint64) (meta.Ack, 
 	defer p.mu.Unlock()
 	known := p.reports[g]
 	known.forget(latest)
-	if len(known.next) == 0 && latest>>32 == p.o.Boot || p.recent(key, p.o.Now()) || len(known.sent) > maxReported-meta.MaxAcks {
+	if len(known.next) == 0 && latest>>32 == p.o.Boot || p.recent(key, p.o.Now()) {
 		return meta.Ack{}, false
 	}
 	op := meta.Ack{Disk: p.o.Disk, Seq: p.next()}
+	if len(known.sent) > maxReported-meta.MaxAcks {
+		return op, true
+	}
 	for _, id := range slices.SortedFunc(maps.Keys(known.next), compareIDs) {
 		n := min(len(known.next[id]), meta.MaxAcks-len(op.Items))
 		op.Items = append(op.Items, known.next[id][:n]...)
