@@ -136,6 +136,10 @@ func TestSpace_AFullHostThatWasEmptiedTakesOtherVolumes(t *testing.T) {
 			s.fillUp("a", "guest")
 			s.do("a", "volume move guest --to c")
 			s.awaitWhole("c", "guest")
+			// A host keeps its copy until the log proves that there is another, and the kill could lose that report.
+			waitVolume(t, s.Sites, "a", "guest", func(w api.Where) bool {
+				return slices.ContainsFunc(w.Copies, func(c api.CopyInfo) bool { return c.Site == "c" && c.Current })
+			})
 			check(t, errors.Join(s.Kill("a"), s.Start(observed(t), "a"), s.WaitReady(t.Context(), "a")))
 			if use == "move" {
 				s.do("c", "volume move v --to a")

@@ -73,5 +73,9 @@ func (a *arrival) end() {
 
 // Full reports whether the store takes no writes, even after it has given up what it can for them.
 func (s *Set) Full() bool {
-	return s.o.Blocks.Stats().Full && s.space.Room(s.ctx) == 0
+	if !s.o.Blocks.Stats().Full {
+		return false
+	}
+	inventory{holder{s}}.AwaitHoldings(s.ctx)
+	return s.space.Room(s.ctx) == 0
 }

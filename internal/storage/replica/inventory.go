@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/space/budget"
@@ -78,6 +80,16 @@ func tableOf(id scstore.VolumeID, counted block.Holdings, keepers core.Keepers, 
 		t.Parts = append(t.Parts, plan.Part{From: starts[p.From], To: starts[p.To], Live: p.Head && live, Bytes: p.Bytes})
 	}
 	return t
+}
+
+// AwaitHoldings is that of budget.Store. A host gives nothing up before the log has its first report (I6).
+func (in inventory) AwaitHoldings(ctx context.Context) {
+	behind := func(g meta.GroupID) bool {
+		current := false
+		err := in.s.o.Log.View(g, func(st *meta.State) { current = in.s.self().IsCurrent(st) })
+		return err == nil && !current
+	}
+	retry.Until(ctx, stepPatience, func() bool { return !slices.ContainsFunc(in.s.o.Groups, behind) })
 }
 
 // AwaitRemoval is that of budget.Store.

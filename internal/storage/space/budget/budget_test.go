@@ -25,6 +25,7 @@ type disk struct {
 	held     map[plan.Kind]int64
 	stuck    plan.Kind // does not go
 	measured int
+	starting bool // it knows no holdings until somebody waits for them
 }
 
 func onDisk(t *testing.T, free int64, held map[plan.Kind]int64, test func(*testing.T, *disk)) {
@@ -47,6 +48,12 @@ func (d *disk) Measure() plan.Disk {
 func (*disk) Recount(context.Context) error                { return nil }
 func (*disk) AwaitRemoval(context.Context, plan.Ref) error { return nil }
 
+func (d *disk) AwaitHoldings(context.Context) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.starting = false
+}
+
 func holdingOf(kind plan.Kind) plan.Holding {
 	return plan.Holding{Key: plan.Key{Kind: kind}, Deletes: []plan.Ref{{Volume: scstore.VolumeID{1: byte(kind)}}}}
 }
@@ -65,6 +72,9 @@ func (d *disk) has(kind plan.Kind) int64 {
 func (d *disk) Holdings(plan.Purpose) (list []plan.Holding) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.starting {
+		return nil
+	}
 	for kind := range d.held {
 		list = append(list, holdingOf(kind))
 	}
@@ -205,4 +215,22 @@ func TestServe_ACommandThatFitsCostsNoRestorePoints(t *testing.T) {
 			t.Error("the point stays although little is left")
 		}
 	})
+}
+
+func TestBudget_CommandsWaitUntilAHostThatHasJustStartedKnowsItsHoldings(t *testing.T) {
+	for name, ask := range map[string]func(*testing.T, *disk){
+		"a move":       func(t *testing.T, d *disk) { d.admits(t, command(1, 100*mib), true) },
+		"a map":        func(t *testing.T, d *disk) { d.MakeRoomForMap(t.Context(), scstore.VolumeID{1}) },
+		"a new volume": func(t *testing.T, d *disk) { d.MakeRoomForRecords(t.Context()) },
+		"gc":           func(t *testing.T, d *disk) { d.Collect(t.Context()) },
+	} {
+		onDisk(t, 0, map[plan.Kind]int64{plan.Unneeded: 500 * mib}, func(t *testing.T, d *disk) {
+			synctest.Wait()
+			d.starting = true
+			ask(t, d)
+			if d.has(plan.Unneeded) != 0 {
+				t.Errorf("no space was freed for %s", name)
+			}
+		})
+	}
 }

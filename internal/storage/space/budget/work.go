@@ -113,7 +113,10 @@ func (w *Work) reserve(ctx context.Context, q Request) error {
 		return nil
 	case q.Unattended && !b.refusals.allows():
 		return &ShortError{q.Sizes.Bytes(), max(shortage.LeastBytes, 1)}
-	case b.turn.Acquire(ctx, 1) != nil:
+	case !q.Unattended: // nobody repeats it after a refusal
+		b.o.Store.AwaitHoldings(ctx)
+	}
+	if b.turn.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
 	defer b.turn.Release(1)
@@ -151,6 +154,7 @@ func (b *Budget) MakeRoomForRecords(ctx context.Context) {
 	if b.gauge.measure().ForWork() > 0 {
 		return
 	}
+	b.o.Store.AwaitHoldings(ctx)
 	b.leftByWork.Store(0)
 	scarcity := b.scarcity()
 	b.newRelief("a new volume or snapshot", func(disk plan.Disk) plan.Need {
@@ -162,6 +166,7 @@ func (b *Budget) MakeRoomForRecords(ctx context.Context) {
 
 // MakeRoomForMap frees space for the map of a volume, after the store has refused it.
 func (b *Budget) MakeRoomForMap(ctx context.Context, id scstore.VolumeID) {
+	b.o.Store.AwaitHoldings(ctx)
 	b.newRelief("a volume of another host", func(disk plan.Disk) plan.Need {
 		need := disk.Scarcity()
 		need.Purpose, need.Uses = plan.ForMap, []scstore.VolumeID{id}
@@ -171,6 +176,7 @@ func (b *Budget) MakeRoomForMap(ctx context.Context, id scstore.VolumeID) {
 
 // Collect gives up all that scstore gc may.
 func (b *Budget) Collect(ctx context.Context) {
+	b.o.Store.AwaitHoldings(ctx)
 	b.newRelief("scstore gc", everything(plan.ForCollection)).run(ctx)
 }
 
