@@ -24,9 +24,13 @@ const (
 
 // mirrors is what an owner knows of the copies of a sync placement. Guarded by Replica.mu.
 type mirrors struct {
-	r       *Replica
-	joining bool // seals wait for a site to join the in-sync set
+	r       *Replica // never changes, and pushes read it without the lock
+	joining bool     // seals wait for a site to join the in-sync set
+	learned
+}
 
+// learned is the part of mirrors that is forgotten when the fence or the mode changes.
+type learned struct {
 	fence   scstore.Fence // under which it was learned
 	told    core.Confirmed
 	each    map[core.Mirror]*mirror
@@ -67,7 +71,7 @@ func (m *mirrors) of(which core.Mirror) *mirror {
 // begin forgets what was learned under another fence.
 func (m *mirrors) begin(fence scstore.Fence, inSync []meta.SiteID) {
 	if m.fence != fence {
-		*m = mirrors{r: m.r, joining: m.joining, fence: fence, told: core.Confirmed{}, each: map[core.Mirror]*mirror{}, known: inSync}
+		m.learned = learned{fence: fence, told: core.Confirmed{}, each: map[core.Mirror]*mirror{}, known: inSync}
 	}
 }
 
@@ -100,7 +104,7 @@ func (m *mirrors) keepInSync(v *core.View) (settled bool) {
 	r := m.r
 	r.traffic.degraded.Store(r.facts.Fence != 0 && len(v.Outside()) > 0)
 	if v.Placement.Mode != meta.ModeSync || r.facts.Fence == 0 {
-		*m = mirrors{r: r, joining: m.joining}
+		m.learned = learned{}
 		return true
 	}
 	if m.begin(r.facts.Fence, v.InSync); !v.Current() || !v.Owns() {
