@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"scstore/internal/testkit"
 )
 
 // debian runs the scripts of the package with the real deb-systemd-invoke, in mounts of their own. The programs that
@@ -38,7 +40,7 @@ esac`)
 func (d debian) write(name, content string) {
 	d.t.Helper()
 	path := filepath.Join(d.dir, name)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o755)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), testkit.WriteProgram(path, []byte(content))); err != nil {
 		d.t.Fatal(err)
 	}
 }

@@ -330,7 +330,8 @@ func TestFolder_TooManyOpenFilesIsNoDamage(t *testing.T) {
 	refused := 0
 	for limit := 12; ; limit += limit / 8 { // with fewer the runtime ends
 		script := filepath.Join(t.TempDir(), "limited")
-		check(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nexec 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-\nulimit -n %d\nexec %s \"$@\"\n", limit, program), 0o700))
+		const wrapping = "#!/bin/sh\nexec 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-\nulimit -n %d\nexec %s \"$@\"\n"
+		check(t, testkit.WriteProgram(script, fmt.Appendf(nil, wrapping, limit, program)))
 		s, err := e2e.Serve(observed(t), script, dir)
 		if err == nil {
 			for range 2 * limit {

@@ -360,7 +360,7 @@ func serveWithoutReservedRollbacks(t *testing.T, dir string) (s *e2e.Server, res
 	binary, err := programWithFailpoints()
 	check(t, err)
 	wrapper, bug := filepath.Join(points, "wrapper"), filepath.Join(points, "rollback-reserves-nothing")
-	check(t, os.WriteFile(wrapper, fmt.Appendf(nil, "#!/bin/sh\nSCSTORE_FAILPOINTS=%q exec %q \"$@\"\n", points, binary), 0o700))
+	check(t, testkit.WriteProgram(wrapper, fmt.Appendf(nil, "#!/bin/sh\nSCSTORE_FAILPOINTS=%q exec %q \"$@\"\n", points, binary)))
 	check(t, os.WriteFile(bug, []byte("plant"), 0o600))
 	s, err = e2e.Serve(observed(t), wrapper, dir)
 	check(t, err)

@@ -73,7 +73,7 @@ func TestLibvirt_SavedMemoryIsBoundToItsDisks(t *testing.T) {
 	refused("its disks have swapped their names", "b", "start", "web")
 	swap()
 	late := fmt.Sprintf("#!/bin/sh\n[ $2 != start ] || qemu-io -f raw -c 'write 63M 512' '%s' >&2\n", l.s.Host("b").URL("system"))
-	check(t, os.WriteFile(l.path("b", "etc/libvirt/hooks/qemu.d/writes"), []byte(late), 0o755))
+	check(t, testkit.WriteProgram(l.path("b", "etc/libvirt/hooks/qemu.d/writes"), []byte(late)))
 	if _, err := l.virsh("b", "start", "web"); !strings.Contains(fmt.Sprint(err), "has changed since") {
 		t.Fatalf("a write between the hook and QEMU: got %v, want a refusal", err)
 	}

@@ -101,7 +101,7 @@ func startLibvirts(t *testing.T, rtt time.Duration, bitsPerSecond int64, user st
 		l.holders[site] = strconv.Itoa(holder.Process.Pid)
 	}
 	wrapper := filepath.Join(dir, "scstore")
-	check(t, os.WriteFile(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec ${MACHINE:+nsenter -m -u -t $MACHINE} %s \"$@\"\n", binary), 0o755))
+	check(t, testkit.WriteProgram(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec ${MACHINE:+nsenter -m -u -t $MACHINE} %s \"$@\"\n", binary)))
 	l.s = openSites(t, e2e.SitesOptions{Binary: wrapper, Dir: dir, RTT: rtt, BitsPerSecond: bitsPerSecond, Env: func(site string) []string {
 		return []string{"MACHINE=" + l.holders[site], "SCSTORE_FAILPOINTS=" + l.path(site, "")}
 	}})

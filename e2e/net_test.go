@@ -180,7 +180,8 @@ func serveWithin(t *testing.T, ns, dir string, args ...string) *e2e.Server {
 func serveProgramWithin(t *testing.T, program, ns, dir string, args ...string) *e2e.Server {
 	t.Helper()
 	script := filepath.Join(t.TempDir(), "scstore")
-	check(t, os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nfor a; do [ \"$a\" != serve ] || exec ip netns exec %s %s \"$@\"; done\nexec %s \"$@\"\n", ns, program, program), 0o700))
+	const wrapping = "#!/bin/sh\nfor a; do [ \"$a\" != serve ] || exec ip netns exec %s %s \"$@\"; done\nexec %s \"$@\"\n"
+	check(t, testkit.WriteProgram(script, fmt.Appendf(nil, wrapping, ns, program, program)))
 	s, err := e2e.Serve(observed(t), script, dir, args...)
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Kill()) })

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"scstore/internal/testkit"
 )
 
 func TestAdmit_SaysWhyIptablesLegacyCannotBeRead(t *testing.T) {
@@ -24,7 +26,7 @@ func TestAdmit_SaysWhyIptablesLegacyCannotBeRead(t *testing.T) {
 		t.Setenv("PATH", dir)
 		err := os.WriteFile(filepath.Join(dir, "tables"), []byte(c.tables), 0o600)
 		if c.program != "" {
-			err = errors.Join(err, os.WriteFile(filepath.Join(dir, "iptables-legacy"), []byte("#!/bin/sh\n"+c.program), 0o700))
+			err = errors.Join(err, testkit.WriteProgram(filepath.Join(dir, "iptables-legacy"), []byte("#!/bin/sh\n"+c.program)))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 func must[T any](v T, err error) T {
@@ -22,7 +23,7 @@ func must[T any](v T, err error) T {
 
 func put(t *testing.T, path, content string) {
 	t.Helper()
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o755)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), testkit.WriteProgram(path, []byte(content))); err != nil {
 		t.Fatal(err)
 	}
 }
