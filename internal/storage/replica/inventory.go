@@ -82,7 +82,7 @@ func tableOf(id scstore.VolumeID, counted block.Holdings, keepers core.Keepers, 
 	return t
 }
 
-// AwaitHoldings is that of budget.Store. A host gives nothing up before the log has its first report (I6).
+// AwaitHoldings implements budget.Store. A host deletes no data until the log has applied its first report (I6).
 func (in inventory) AwaitHoldings(ctx context.Context) {
 	behind := func(g meta.GroupID) bool {
 		current := false

@@ -50,7 +50,7 @@ type Store interface {
 	// Count returns the tables of a volume, without what it cannot count. It also returns its own holdings in that volume
 	// anew: their kinds change with every epoch, and have to match the keepers in the tables.
 	Count(ctx context.Context, id scstore.VolumeID, purpose plan.Purpose) plan.Inventory
-	// AwaitHoldings waits, for a few seconds at most, until the host knows what it can give up. After a start it does not.
+	// AwaitHoldings waits a few seconds at most until a host that has just started knows which data it may delete.
 	AwaitHoldings(ctx context.Context)
 	// AwaitRemoval returns when the host has deleted a position that nothing keeps, or with the zero position a volume.
 	AwaitRemoval(ctx context.Context, ref plan.Ref) error
