@@ -241,7 +241,7 @@ func (h *host) push(c *replica) {
 	v, fence := *sealed, c.Fence
 	p, _ := h.state.PlacementOf(c.id)
 	for _, to := range h.w.data() {
-		if to == h || h.standby.told[to.disk] == v.at || h.w.promises() && !slices.Contains(p.Sites, to.site) {
+		if to == h || h.standby.told.Newest(to.disk) == v.at || h.w.promises() && !slices.Contains(p.Sites, to.site) {
 			continue
 		}
 		h.w.send(h, to, func() {
@@ -251,8 +251,9 @@ func (h *host) push(c *replica) {
 			}
 			there.keep(v)
 			h.w.send(to, h, func() {
-				if h.standby.fence == fence && v.at.Compare(h.standby.told[to.disk]) > 0 {
-					h.standby.told[to.disk] = v.at
+				if h.standby.fence == fence {
+					record, _ := h.state.Get(c.id)
+					h.standby.told.Add(to.disk, v.at, record.Head)
 				}
 			})
 		})

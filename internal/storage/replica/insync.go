@@ -38,6 +38,8 @@ type learned struct {
 	members []core.Mirror // of the set at the last review
 	out     []core.Mirror // those that had yet to join then
 
+	committed scstore.Position // the head in the log at the last review
+
 	// Flushes that were answered before the owner began to wait are in no epoch, or in one that is not committed. No
 	// copy joins before the log has them.
 	earlier struct {
@@ -80,7 +82,7 @@ func (m *mirrors) withOwn(v *core.View) core.Confirmed {
 	if len(v.Tethers) == 0 || m.r.unsaved {
 		return m.told
 	}
-	all := core.Confirmed{v.Disk: m.r.newestHeld()}
+	all := core.Confirmed{v.Disk: {m.r.newestHeld()}}
 	maps.Copy(all, m.told)
 	return all
 }
@@ -111,6 +113,7 @@ func (m *mirrors) keepInSync(v *core.View) (settled bool) {
 		m.known = v.InSync
 		return false
 	}
+	m.committed = v.Record.Head
 	m.out = v.Joiners(m.told)
 	m.push(v)
 	m.tellInSync(v)
@@ -189,13 +192,13 @@ func (m *mirrors) invite(v *core.View, out core.Mirror) {
 	disk, reported := v.Reached(out, nil)
 	switch {
 	case reported != head || !m.joining && r.set.now() < s.joinAt:
-	case out == core.Mirror{Site: v.Site} || m.told[disk].Compare(head) >= 0:
+	case out == core.Mirror{Site: v.Site} || m.told.Newest(disk).Compare(head) >= 0:
 		r.set.proposer.ProposeNow(fmt.Sprint("join", r.id, out, head), v.Group, out.Join(r.id, r.facts.Fence))
 	default:
 		m.probe(s, disk, head)
 	}
 	disk, _ = v.Reached(out, m.told)
-	if m.told[disk] != r.facts.Head && !s.keepsUp || m.joining || r.source != nil || r.set.now() < s.joinAt {
+	if m.told.Newest(disk) != r.facts.Head && !s.keepsUp || m.joining || r.source != nil || r.set.now() < s.joinAt {
 		return
 	}
 	s.joinAt, s.keepsUp = r.set.now()+joinPause+joinPatience, false

@@ -106,9 +106,8 @@ func (m *mirrors) pushed(s *mirror, disk meta.DiskID, p message.Push, began time
 	defer r.mu.Unlock()
 	s.pushing = slices.DeleteFunc(s.pushing, func(o span) bool { return o == span{p.From, p.To} })
 	if err == nil && r.facts.Fence == p.Fence && m.fence == p.Fence && has.Compare(p.From) > 0 && has.Compare(r.facts.Head) <= 0 && r.table.Marked(has) {
-		if s.keepsUp = r.set.now()-began < joinPatience/2+r.set.rtt(disk); has.Compare(m.told[disk]) > 0 {
-			m.told[disk] = has
-		}
+		s.keepsUp = r.set.now()-began < joinPatience/2+r.set.rtt(disk)
+		m.told.Add(disk, has, m.committed)
 		r.notifyWaiters()
 		return
 	}

@@ -157,7 +157,7 @@ func (l *keepList) addFollower(v *View, other meta.Replica) {
 	case other.Synced, fetching, other.Disk == v.Destination, v.Follows(other.Site) && at.Epoch+staleEpochs > v.Record.Head.Epoch:
 		priority = PriorityInUse
 	}
-	l.add(priority, why, other.Disk, at, l.here.Confirmed[other.Disk])
+	l.add(priority, why, other.Disk, at, l.here.Confirmed.Newest(other.Disk))
 }
 
 // absent reports whether another host does not answer, and neither writes the volume nor is waited for by its flushes.

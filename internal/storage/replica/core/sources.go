@@ -109,7 +109,8 @@ type RepairSource struct {
 func RepairSources(v *View, read scstore.Position, told Confirmed, rtt func(meta.DiskID) time.Duration) (list []RepairSource) {
 	mine, _ := v.Mine()
 	for _, m := range v.Replicas {
-		all := append([]scstore.Position{read, told[m.Disk], m.Complete, mine.Complete}, m.Holds...) // an owner keeps what its copies show
+		// An owner keeps what its copies show.
+		all := append([]scstore.Position{read, told.Newest(m.Disk), m.Complete, mine.Complete}, m.Holds...)
 		slices.Reverse(all[4:])
 		s := RepairSource{Disk: m.Disk}
 		for _, at := range all {

@@ -9,27 +9,6 @@ import (
 	"scstore/internal/base/order"
 )
 
-// Confirmed has the newest position that each disk has told the owner it has on stable storage.
-type Confirmed map[meta.DiskID]scstore.Position
-
-// has returns the newest complete position of a disk, by the log or by its own word.
-func (told Confirmed) has(r meta.Replica) scstore.Position {
-	if told[r.Disk].Compare(r.Complete) > 0 {
-		return told[r.Disk]
-	}
-	return r.Complete
-}
-
-// Confirmed returns the newest complete position of a disk, by the log or by its own word; zero if it has none.
-func (v *View) Confirmed(disk meta.DiskID, told Confirmed) scstore.Position {
-	for _, r := range v.Replicas {
-		if r.Disk == disk {
-			return told.has(r)
-		}
-	}
-	return scstore.Position{}
-}
-
 // Mirror is a member of the in-sync set: one disk. Without a disk it is a site as a whole, of which any disk may
 // confirm a flush. That is the owner's own site, and any other one that has joined below meta.LevelPromises.
 type Mirror struct {
@@ -135,12 +114,16 @@ func (v *View) Lacking(at scstore.Position, told Confirmed) []Mirror {
 }
 
 // Flushed reports whether the owner may answer a flush whose writes are in the epoch at. The epoch must be
-// committed: then no disk can join the set without it.
+// committed: then no disk can join the set without it. The position that a member has confirmed must be committed
+// too. A push may have skipped at, and a successor discards what the log does not know.
 func (v *View) Flushed(at scstore.Position, told Confirmed) bool {
 	if !v.Current() || !v.Owns() {
 		return false
 	}
-	return v.Placement.Mode != meta.ModeSync || v.Record.Head.Compare(at) >= 0 && len(v.Lacking(at, told)) == 0 && !v.Borrows(told)
+	if v.Placement.Mode != meta.ModeSync {
+		return true
+	}
+	return v.Record.Head.Compare(at) >= 0 && len(v.Lacking(at, told.committed(v))) == 0 && !v.Borrows(told)
 }
 
 // Borrows reports whether the owner lacks data of a hand-off that only one site has. A flush covers these too, and the
@@ -153,7 +136,7 @@ func (v *View) Borrows(told Confirmed) bool {
 	return slices.ContainsFunc(v.Tethers, func(at scstore.Position) bool {
 		sites := map[meta.SiteID]bool{}
 		for _, r := range v.Replicas {
-			if slices.Contains(r.Holds, at) || r.Disk == v.Disk && told[r.Disk].Compare(at) >= 0 {
+			if slices.Contains(r.Holds, at) || r.Disk == v.Disk && told.Newest(r.Disk).Compare(at) >= 0 {
 				sites[r.Site] = true
 			}
 		}

@@ -71,7 +71,9 @@ func TestFlushed_WaitsForEachMember(t *testing.T) {
 		want bool
 	}{
 		"by the log":                    {mirrored("b", "b", "b1:5s"), nil, true},
-		"by its own word":               {mirrored("b", "b", "b1:4s"), Confirmed{"b1": at(1, 5)}, true},
+		"by its own word":               {mirrored("b", "b", "b1:4s"), Confirmed{"b1": {at(1, 5)}}, true},
+		"its word is not committed":     {mirrored("b", "b", "b1:4s"), Confirmed{"b1": {at(1, 4), at(2, 6)}}, false},
+		"an earlier word is committed":  {mirrored("b", "b", "b1:4s"), Confirmed{"b1": {at(1, 5), at(2, 6)}}, true},
 		"a neighbour does not count":    {mirrored("b", "b", "b1:4s b2:5"), nil, false},
 		"it does in a whole site":       {mirrored("b", "b", "b1:4 b2:5"), nil, true},
 		"one of two sites":              {mirrored("b c", "b c", "b1:5s c1:4s"), nil, false},
@@ -80,9 +82,19 @@ func TestFlushed_WaitsForEachMember(t *testing.T) {
 		"one site has a part of it":     {borrows, nil, false},
 		"there is no other site either": {promoted, nil, true},
 	} {
-		if got := c.view.Flushed(at(1, 5), c.told); got != c.want || c.view.Flushed(at(2, 6), Confirmed{"b1": at(2, 6)}) {
+		if got := c.view.Flushed(at(1, 5), c.told); got != c.want || c.view.Flushed(at(2, 6), Confirmed{"b1": {at(2, 6)}}) {
 			t.Errorf("%s: got %v; or a flush is answered before its commit", name, got)
 		}
+	}
+}
+
+func TestConfirmed_KeepsTheNewestCommittedAnswerAndLaterOnes(t *testing.T) {
+	told := Confirmed{}
+	for _, epoch := range []scstore.Epoch{2, 8, 4, 6, 3, 8} {
+		told.Add("b1", at(1, epoch), at(1, 5))
+	}
+	if want := []scstore.Position{at(1, 4), at(1, 6), at(1, 8)}; !slices.Equal(told["b1"], want) {
+		t.Errorf("got %v, want %v", told["b1"], want)
 	}
 }
 
@@ -97,7 +109,7 @@ func TestSurplus_LeavesEachOtherSiteAMember(t *testing.T) {
 		v := mirrored("b", "b", copies)
 		left := v.Mirrors()
 		for _, d := range disks {
-			told := Confirmed{d: at(2, 6)}
+			told := Confirmed{d: {at(2, 6)}}
 			left = slices.DeleteFunc(left, func(m Mirror) bool { return slices.Contains(v.Surplus(told), m) })
 			if joiners := v.Joiners(told); len(left) == 0 || len(joiners) > 1 || len(joiners) == 1 && slices.Contains(v.Mirrors(), joiners[0]) {
 				t.Fatalf("of %s, %v stay and %v join", copies, left, joiners)

@@ -1,0 +1,56 @@
+package replica
+
+import (
+	"bytes"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+)
+
+// One push can carry several epochs, and the copy marks only the last one. While that one is not committed, a successor
+// cannot continue from it, so it is no proof for the flush of an earlier epoch.
+func TestFlush_SurvivesAPushThatEndsAtAnUncommittedEpoch(t *testing.T) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		owner, successor := w.hosts["A"], w.hosts["B"]
+		w.createInSync()
+		var commitsFail atomic.Bool
+		w.refusing(func(from meta.DiskID, op meta.Op) error {
+			if _, jumps := op.(meta.PutPin); jumps || from == owner.disk && commitsFail.Load() {
+				return scstore.ErrNoMajority
+			}
+			return nil
+		})
+
+		w.cut("A", "B")
+		owner.put(vol, 1, 0)
+		flushed := owner.read(vol)[:scstore.BlockSize]
+		answers := make(chan error, 2)
+		device := owner.device(vol)
+		go func() { answers <- device.Flush(t.Context()) }()
+		time.Sleep(time.Second)
+
+		commitsFail.Store(true)
+		owner.put(vol, 2, 4<<20)
+		go func() { answers <- device.Flush(t.Context()) }()
+		time.Sleep(time.Second)
+		w.heal("A", "B")
+		time.Sleep(3 * time.Second)
+
+		if len(answers) == 0 { // the owner is lost only after it has answered a flush
+			commitsFail.Store(false)
+		}
+		if err := <-answers; err != nil {
+			t.Fatal(err)
+		}
+		owner.close()
+		if _, err := successor.set.Promote(t.Context(), vol, successor.disk, PromoteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.HasPrefix(successor.read(vol), flushed) {
+			t.Error("a flushed write is lost")
+		}
+	})
+}
