@@ -338,7 +338,9 @@ func (l leaving) waitThere(ctx context.Context, to meta.DiskID) error {
 	err := retry.Follow(ctx, what, core.PinLease, pollInterval, func() (now core.CopyProgress, done bool, err error) {
 		v, err := s.view(g, r.id)
 		now = v.ProgressOf(to)
-		done = now.Complete.Compare(want) >= 0
+		r.mu.Lock()
+		done = v.Confirmed(to, r.writer.mirrors.told).Compare(want) >= 0 // a sync copy answers long before it reports to the log
+		r.mu.Unlock()
 		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
 			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == core.Invitation(r.id, p.Position, to).ID })
 			if !invited {

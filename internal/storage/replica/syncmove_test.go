@@ -135,7 +135,8 @@ func TestMove_UnderSyncFlushesIsOnlyAShortPause(t *testing.T) {
 	}
 }
 
-// The rounds of these flushes overlap, so there is no moment at which all epochs are committed.
+// The rounds of these flushes overlap, so there is no moment at which all epochs are committed. The move takes about ten
+// round trips, and fifty if it waits until the target has reported to the log.
 func TestMove_DoesNotWaitForAGapBetweenSyncFlushes(t *testing.T) {
 	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		w.createInSync()
@@ -148,7 +149,7 @@ func TestMove_DoesNotWaitForAGapBetweenSyncFlushes(t *testing.T) {
 			running.Go(func() { f.run(ctx, scstore.BlockSize) })
 			time.Sleep(1300 * time.Microsecond)
 		}
-		if report := w.moveTo(w.hosts["A"], w.hosts["B"]); report.Total > 500*time.Millisecond {
+		if report := w.moveTo(w.hosts["A"], w.hosts["B"]); report.Total > 250*time.Millisecond {
 			t.Errorf("the move took %v", report.Total)
 		}
 	})
@@ -176,6 +177,7 @@ func TestMove_DoesNotWaitForTheReportOfAThirdCopy(t *testing.T) {
 		if f.slowest > 50*time.Millisecond {
 			t.Errorf("a request took %v, want at most five round trips", f.slowest)
 		}
+		f.request(t.Context(), func(d Device) error { return d.Flush(t.Context()) }) // it may have stopped after a write
 		for _, h := range w.all {
 			if !bytes.HasPrefix(h.read(vol), f.last) {
 				t.Errorf("%s lacks the last write", h.disk)
