@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -51,6 +52,26 @@ func TestFlush_SurvivesAPushThatEndsAtAnUncommittedEpoch(t *testing.T) {
 		}
 		if !bytes.HasPrefix(successor.read(vol), flushed) {
 			t.Error("a flushed write is lost")
+		}
+	})
+}
+
+// A copy that has just taken a push expects the next one, and does not fetch. So it must be told that none will come.
+func TestFlush_TooLargeForAPushIsFetchedAtOnce(t *testing.T) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		w.createInSync()
+		device := w.hosts["A"].device(vol)
+		for n, size := range []int{scstore.BlockSize, 4 << 20, scstore.BlockSize, 4 << 20} {
+			data, began := randomBytes(size, uint64(n)), time.Now()
+			if err := errors.Join(device.WriteAt(data, 0), device.Flush(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			if took := time.Since(began); took > pushPause/2 {
+				t.Errorf("the flush of %d bytes took %v, want about five round trips", size, took)
+			}
+			if !bytes.HasPrefix(w.hosts["B"].read(vol), data) {
+				t.Fatalf("the copy lacks write %d", n)
+			}
 		}
 	})
 }

@@ -63,6 +63,9 @@ func (m *mirrors) push(v *core.View) {
 		if r.set.take(r.set.slots.pushes, func(ctx context.Context) {
 			has, err := m.send(ctx, disk, t, p)
 			m.pushed(s, disk, p, began, has, err)
+			if errors.Is(err, scstore.ErrAbsent) {
+				m.sendEnd(ctx, disk, p)
+			}
 		}) {
 			s.pushing = append(s.pushing, span{p.From, p.To})
 		}
@@ -96,6 +99,19 @@ func (m *mirrors) send(ctx context.Context, to meta.DiskID, t *table.Table, p me
 	}
 	answer, err := message.ParsePushed(b)
 	return answer.Has, err
+}
+
+// sendEnd tells a copy that it has to fetch what a push could not carry. If the message is lost, the copy begins
+// after pushPause.
+func (m *mirrors) sendEnd(ctx context.Context, to meta.DiskID, p message.Push) {
+	s := m.r.set
+	if s.o.Net.Version(to) < quicnet.WireMoves {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pushPause)
+	defer cancel()
+	p.To = p.From
+	_, _ = s.o.Net.Request(ctx, to, quicnet.ClassSync, quicnet.KindPush, p.AppendTo(nil))
 }
 
 // pushed records the end of a push. Replica.mu is not held.
@@ -169,8 +185,12 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 	case !r.set.space.HasRoom(r.id):
 		return has, scstore.ErrNoSpace
 	}
+	has = r.newestHeld()
+	if p.Ends() && has == p.From && f.retry.Failures() == 0 {
+		f.retry.RetryAt(r.set.now())
+	}
 	onlyLanded := r.target != nil && r.landed && r.facts.Partial == p.To // RELEASE has overtaken the push of the last epoch
-	if has = r.newestHeld(); has != p.From || r.table.Marked(p.To) && !onlyLanded {
+	if has != p.From || p.Ends() || r.table.Marked(p.To) && !onlyLanded {
 		if r.unsaved {
 			err = r.save()
 		}

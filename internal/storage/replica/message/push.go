@@ -16,7 +16,8 @@ const (
 	MaxPushRuns  = 4096
 )
 
-// Push has the changes between two positions of a volume, for a copy that shows the first one.
+// Push has the changes between two positions of a volume, for a copy that shows the first one. Since wire version 6
+// the two may be equal: see Ends.
 type Push struct {
 	Volume    scstore.VolumeID
 	Fence     scstore.Fence // of the sender
@@ -24,6 +25,9 @@ type Push struct {
 	From, To  scstore.Position
 	Runs      []Run // ascending
 }
+
+// Ends reports whether the message only says that the changes after From will not be pushed, and have to be fetched.
+func (m *Push) Ends() bool { return m.From == m.To }
 
 // Run is a part of a Push. One of zeros may be of any length, others have at most codec.MaxRunBlocks.
 type Run struct {
@@ -43,10 +47,11 @@ func (m *Push) wire(c *codec) {
 	c.size(&m.SizeBytes)
 	c.position(&m.From)
 	c.position(&m.To)
-	c.require(m.From.Epoch > 0 && m.To.Compare(m.From) > 0 && m.To.Fence <= m.Fence)
+	c.require(m.From.Epoch > 0 && m.To.Compare(m.From) >= 0 && m.To.Fence <= m.Fence)
 	if n := c.count(len(m.Runs), 0, MaxPushRuns); c.reading && n > 0 {
 		m.Runs = make([]Run, n)
 	}
+	c.require(!m.Ends() || len(m.Runs) == 0)
 	end, blocks, data := uint64(0), uint64(m.SizeBytes)/scstore.BlockSize, uint64(0)
 	for i := range m.Runs {
 		r := &m.Runs[i]
