@@ -459,7 +459,13 @@ func (k *checker) branched(at tenure, l *line) {
 	if l.owner != nil && l.owner.lost || l.owner == nil && k.w.lostHost != nil {
 		return
 	}
+	now, _ := k.ref.Holder(at.id)
+	kept := func(left leftover) bool { return k.whole(at.id, left.image) == l.acked }
 	for _, h := range k.w.data() {
+		// A later promote has found no copy to continue from. The writes become a branch only when it ends.
+		if now.Phase == meta.PhaseRevoked && !h.lost && slices.ContainsFunc(h.copyOf(at.id).left, kept) {
+			return
+		}
 		for _, b := range h.copyOf(at.id).branches {
 			if r, ok := k.ref.Get(b.id); ok && r.Kind == meta.KindBranch && k.whole(at.id, b.image) == l.acked {
 				k.w.count.Branches++

@@ -65,11 +65,14 @@ func replay(t *testing.T, seed uint64) {
 	}
 }
 
-// In the first of these worlds a plain move of a disk meets a migration of its VM. In the second a host that is
-// to be emptied has an earlier notice. In the third a volume moves nine times before its data follow. In the
-// fourth the owner is lost while its copies have a flushed write only in an epoch that is not committed.
 func TestWorld_RareSeeds(t *testing.T) {
-	for _, seed := range []uint64{3714, 15649, 619512423, 750544426} {
+	for _, seed := range []uint64{
+		3714,      // A plain move of a disk meets a migration of its VM.
+		15649,     // A host that is to be emptied has an earlier notice.
+		619512423, // A volume moves nine times before its data follow.
+		750544426, // The owner is lost while its copies have a flushed write only in an epoch that is not committed.
+		800002265, // A former owner returns with its writes during a promote that finds no copy.
+	} {
 		if _, err := sim.Run(sim.Options{Seed: seed}); err != nil {
 			t.Errorf("%v; again with -sim.seed=%d", err, seed)
 		}
