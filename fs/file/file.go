@@ -116,7 +116,7 @@ func (f *File) save() error {
 	f.times.Lock()
 	defer f.times.Unlock()
 	if f.trailer != f.saved && !f.fixed {
-		if err := f.dev.WriteAt(f.trailer.AppendTo(nil), trailerOffset); err != nil {
+		if err := f.trailer.write(f.dev); err != nil {
 			return fmt.Errorf("write a file's length: %w", err)
 		}
 		f.saved = f.trailer
@@ -156,9 +156,17 @@ func (f *File) WriteAt(p []byte, off, nowNs int64) error {
 
 // Append is WriteAt at the end of the file, and returns where that was.
 func (f *File) Append(p []byte, nowNs int64) (off int64, err error) {
+	return f.AppendNoted(p, nowNs, func(int64) error { return nil })
+}
+
+// AppendNoted is Append, which first passes the offset to note, and fails if that fails.
+func (f *File) AppendNoted(p []byte, nowNs int64, note func(off int64) error) (off int64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	off = f.length()
+	if err := note(off); err != nil {
+		return off, err
+	}
 	return off, f.extend(p, off, nowNs)
 }
 

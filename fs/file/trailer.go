@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"sync"
 
 	"scstore"
+	"scstore/fs/blockdev"
 )
 
 const (
@@ -44,6 +46,17 @@ func (t Trailer) AppendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(t.Length))
 	b = binary.BigEndian.AppendUint64(b, uint64(t.MtimeNs))
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b[start:], castagnoli))
+}
+
+// trailerBlocks has blocks that are zeros after their trailer.
+var trailerBlocks = sync.Pool{New: func() any { return new([scstore.BlockSize]byte) }}
+
+// write writes the whole last block. For a part of it, each append would have the device read the rest.
+func (t Trailer) write(dev blockdev.Device) error {
+	block := trailerBlocks.Get().(*[scstore.BlockSize]byte)
+	defer trailerBlocks.Put(block)
+	t.AppendTo(block[:0])
+	return dev.WriteAt(block[:], trailerOffset)
 }
 
 // Reader is a volume that can be read: a blockdev.Device, or a view of one.

@@ -73,6 +73,9 @@ func (s stage) ReadNowAt(_ []byte, _ int64, holes []scstore.Range) ([]scstore.Ra
 
 // WriteAt writes p.
 func (s stage) WriteAt(p []byte, off int64) error {
+	if off == file.MaxBytes { // the edits take the place of the zeros after the trailer
+		p = p[:min(len(p), editsOffset)]
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.sums.Change(s.f.Name(), place(off), int64(len(p))); err != nil {
