@@ -71,6 +71,8 @@ type Options struct {
 	Rebuild bool
 	// UseIdleTime lets the store clean, and put scattered volumes in order, while it has few requests.
 	UseIdleTime bool
+	// Failed, if not nil, is called once when an error of the disk poisons the store. It must neither block nor use the store.
+	Failed func()
 
 	// For tests: index replaces badger in the crash model, plant adds a deliberate bug,
 	// pick chooses how many of the runs a checkpoint merges with its changes, and
@@ -449,6 +451,9 @@ func (s *Store) poisonLocked(err error) error {
 	if s.poison == nil {
 		s.poison = scstore.Hint(fmt.Errorf("%w: %w", scstore.ErrPoisoned, err),
 			"check the disk, then restart scstore to recover the data on it")
+		if s.opts.Failed != nil {
+			s.opts.Failed()
+		}
 		s.logger.Error("store is poisoned: writes are refused until a restart", "err", err)
 	}
 	return s.poison
