@@ -86,7 +86,7 @@ The default is unix:` + filepath.Join(cli.DefaultDir, cli.APISocket) + `.
 	e.Timeout = retry.DefaultLimit
 	flags.DurationVar(f, &e.Timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
 	root.AddCommand(
-		serve.NewSetup(e), serve.NewServe(e), serve.NewClaim(),
+		serve.NewSetup(e), serve.NewServe(e), serve.NewClaim(), serve.NewKeepMount(),
 		monitor.NewStatus(e), monitor.NewTop(e), monitor.NewDoctor(e), monitor.NewSupport(e), monitor.NewScrub(e),
 		monitor.NewJob(e), monitor.NewEvents(e), monitor.NewBench(e), monitor.NewBareLoop(),
 		cluster.NewCluster(e), cluster.NewSite(e), cluster.NewHost(e), cluster.NewLogin(e), cluster.NewLogout(e),

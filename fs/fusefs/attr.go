@@ -3,6 +3,7 @@ package fusefs
 import (
 	"cmp"
 	"math"
+	"os"
 	"syscall"
 	"time"
 
@@ -41,9 +42,12 @@ func (a *Attr) cacheTime() time.Duration {
 
 // entry replies to a request that looked up or created an inode.
 func (m *mount) entry(op string, out *fuse.EntryOut, a Attr, err error) fuse.Status {
+	if err == nil && m.awaitReopened(m.nodes.number(a.ID)) {
+		a, err = m.tree.Get(m.ctx, a.ID)
+	}
 	if err == nil {
 		m.fill(&out.Attr, a)
-		out.NodeId, err = m.nodes.add(a.ID, out.Attr)
+		out.NodeId, err = m.nodes.add(a.ID, a.Origin, out.Attr)
 	}
 	if err != nil {
 		return m.status(op, err)
@@ -65,6 +69,9 @@ func (m *mount) attr(op string, out *fuse.AttrOut, a Attr, err error) fuse.Statu
 func (m *mount) fill(out *fuse.Attr, a Attr) {
 	if a.sparse() && m.nodes.copied(m.nodes.number(a.ID)) {
 		a.Used = a.Size
+	}
+	if a.ID == m.nodes.root && a.UID == 0 { // root cannot access the mount of another user, so nobody could create a file
+		a.UID = uint32(os.Geteuid())
 	}
 	*out = fuse.Attr{
 		Ino: m.nodes.number(a.ID), Mode: a.Mode, Nlink: a.Links, Owner: fuse.Owner{Uid: a.UID, Gid: a.GID}, Rdev: a.Rdev,
@@ -133,7 +140,7 @@ func (m *mount) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut
 	if now := uint32(fuse.FATTR_ATIME_NOW | fuse.FATTR_MTIME_NOW); in.Valid&now == now {
 		c.Mtime = c.Atime // one moment, not two
 	}
-	a, err := m.set(m.nodes.id(in.NodeId), c, &in.Caller)
+	a, err := m.set(m.nodes.id(in.NodeId), c, in)
 	status := m.orLast(in.NodeId, c, out, m.attr("setattr", out, a, err))
 	if status.Ok() {
 		m.nodes.update(in.NodeId, out.Attr)
@@ -141,14 +148,12 @@ func (m *mount) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut
 	return status
 }
 
-func (m *mount) set(id ID, c Change, by *fuse.Caller) (Attr, error) {
-	if c.Size != nil || c.UID != nil || c.GID != nil {
-		mode, err := m.withoutSetID(id, by)
-		if err != nil {
-			return Attr{}, err
-		}
-		c.Mode = cmp.Or(mode, c.Mode)
+func (m *mount) set(id ID, c Change, in *fuse.SetAttrIn) (Attr, error) {
+	mode, err := m.modeAfter(id, c, in)
+	if err != nil {
+		return Attr{}, err
 	}
+	c.Mode = cmp.Or(mode, c.Mode)
 	return m.tree.Set(m.ctx, id, c)
 }
 

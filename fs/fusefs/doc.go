@@ -13,6 +13,9 @@
 //     makes changes of other hosts visible earlier, never later.
 //   - I3 Request handlers neither send notifications nor wait for them, because the kernel
 //     holds locks that both need. Only a notification about attributes needs none.
+//   - I4 The ledger has each inode, open file and listed entry before the kernel learns of it. So a
+//     mount with a Keeper can go on in another process, whenever this one ends.
+//   - I5 A request that is handled again after that takes effect once.
 //
 // A process must not use a mount that it serves itself: it can deadlock.
 //

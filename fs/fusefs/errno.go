@@ -56,7 +56,7 @@ func errnoOf(err error) syscall.Errno {
 // because the caller gets no details.
 func (m *mount) status(op string, err error) fuse.Status {
 	errno := errnoOf(err)
-	if errno == syscall.EIO || errno == syscall.EBUSY {
+	if (errno == syscall.EIO || errno == syscall.EBUSY) && !m.presence.ended.Load() {
 		m.log.Warn("request refused", "op", op, "err", err)
 	}
 	return fuse.Status(errno)

@@ -2,44 +2,70 @@ package fusefs
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math"
+	"runtime/debug"
 	"sync"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
-)
 
-// openFile is an open file.
-type openFile struct {
-	File
-	id     ID
-	copied func() // ends the count of a program that may be cp, once; nil for others
-}
+	"scstore/fs/fusefs/internal/connection"
+)
 
 // Open opens a file. The kernel sends a separate request to truncate it.
 func (m *mount) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	return m.open(m.nodes.id(in.NodeId), in.Flags, out)
+	return m.open(&in.InHeader, m.nodes.id(in.NodeId), in.Flags, out)
 }
 
-func (m *mount) open(id ID, flags uint32, out *fuse.OpenOut) fuse.Status {
-	f, err := m.files.Open(m.ctx, id, flags&unix.O_ACCMODE != unix.O_RDONLY)
-	if err != nil {
-		return m.status("open", err)
+func (m *mount) open(in *fuse.InHeader, id ID, flags uint32, out *fuse.OpenOut) fuse.Status {
+	out.Fh = connection.RequestID(in.Unique)
+	if m.opened.get(out.Fh).File == nil { // else an earlier process has opened it for this request
+		if err := m.openAnew(out.Fh, id, flags); err != nil {
+			return m.status("open", err)
+		}
 	}
-	file := openFile{File: f, id: id}
-	if shared, ok := f.(SharedFile); ok && shared.Outdated() {
-		m.server.InodeNotify(m.nodes.number(id), -1, 0) // only the attributes (I3); a new inode is unknown
+	f := m.opened.get(out.Fh)
+	if shared, ok := f.File.(SharedFile); ok && shared.Outdated() {
+		m.invalidateAttributes(id)
 	}
-	out.OpenFlags = m.openFlags(flags)
+	out.OpenFlags = m.openFlags(f, flags)
+	return fuse.OK
+}
+
+func (m *mount) openAnew(handle uint64, id ID, flags uint32) (err error) {
+	f := openFile{id: id, write: flags&unix.O_ACCMODE != unix.O_RDONLY}
+	if f.File, err = m.files.Open(m.ctx, id, f.write); err != nil {
+		return err
+	}
 	if readsLikeCp(flags) && m.sparse(id) {
 		number := m.nodes.number(id)
 		m.nodes.copy(number, 1)
-		file.copied = sync.OnceFunc(func() { m.nodes.copy(number, -1) })
-		out.OpenFlags &^= fuse.FOPEN_NOFLUSH
+		f.copied = sync.OnceFunc(func() { m.nodes.copy(number, -1) })
 	}
-	out.Fh = m.opened.add(file)
-	return fuse.OK
+	if err := m.opened.add(handle, f); err != nil {
+		return errors.Join(err, f.release())
+	}
+	return nil
+}
+
+// openFlags decides how a file is opened. With direct I/O the kernel forwards reads and writes unchanged and
+// concurrently. But such a write passes a page that another program has mapped, whose writeback then undoes it, and
+// the kernel does not tell who maps a file. So writers write through the page cache, unless they ask for O_DIRECT.
+// Only for them can close(2) fail, so readers save its request.
+func (m *mount) openFlags(f openFile, flags uint32) (how uint32) {
+	if !f.write && f.copied == nil {
+		how = fuse.FOPEN_NOFLUSH
+	}
+	if m.mapsDirect && (!f.write || flags&unix.O_DIRECT != 0) {
+		how |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+	}
+	if resumable, ok := f.File.(ResumableFile); ok && resumable.HasStaleUser() {
+		how |= fuse.FOPEN_DIRECT_IO
+	}
+	return how
 }
 
 // Create creates and opens a file. The kernel sends it only if it knows no file with this
@@ -53,7 +79,7 @@ func (m *mount) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *f
 	if !status.Ok() {
 		return status
 	}
-	if status = m.open(m.nodes.id(out.NodeId), in.Flags, &out.OpenOut); !status.Ok() {
+	if status = m.open(&in.InHeader, m.nodes.id(out.NodeId), in.Flags, &out.OpenOut); !status.Ok() {
 		m.nodes.forget(out.NodeId, 1) // the kernel never gets this reply
 	}
 	return status
@@ -79,22 +105,31 @@ func (m *mount) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 
 // Release closes a file.
 func (m *mount) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
-	f := m.opened.remove(in.Fh)
-	if f.copied != nil { // the kernel's own users, such as its NFS server, do not flush
-		f.copied()
-	}
-	if err := f.Close(); err != nil {
+	if err := m.opened.remove(in.Fh).release(); err != nil && !m.presence.ended.Load() {
 		m.log.Warn("file closed with an error", "err", err)
 	}
 }
 
-// Read reads verified bytes directly into the reply's buffer.
-func (m *mount) Read(_ <-chan struct{}, in *fuse.ReadIn, p []byte) (fuse.ReadResult, fuse.Status) {
-	n, err := m.opened.get(in.Fh).ReadAt(m.ctx, p, int64(in.Offset))
-	if err != nil {
-		return nil, m.status("read", err)
+func (f openFile) release() error {
+	if f.File == nil { // an earlier process has released it
+		return nil
 	}
-	return fuse.ReadResultData(p[:n]), fuse.OK
+	if f.copied != nil { // the kernel's own users, such as its NFS server, do not flush
+		f.copied()
+	}
+	return f.Close()
+}
+
+// read reads verified bytes directly into the reply's buffer. Like the library, it turns a panic into an error, because the
+// kernel would send the same request to each next process.
+func (m *mount) read(handle uint64, offset int64, p []byte) (n int, status fuse.Status) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			status = m.status("read", fmt.Errorf("panic: %v\n%s", cause, debug.Stack()))
+		}
+	}()
+	n, err := m.opened.get(handle).ReadAt(m.ctx, p, offset)
+	return n, m.status("read", err)
 }
 
 // Write writes all of p or fails.
@@ -102,23 +137,35 @@ func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fu
 	m.presence.begin()
 	defer m.presence.end()
 	f := m.opened.get(in.Fh)
-	write := f.WriteAt
-	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		if fenced, ok := f.File.(FencedFile); ok {
-			write = fenced.WriteBack
-		}
-	} else if shared, ok := f.File.(SharedFile); ok && in.Flags&unix.O_APPEND != 0 {
-		write = shared.Append
-	}
-	if err := write(m.ctx, p, int64(in.Offset)); err != nil {
-		return 0, m.status("write", err)
-	}
 	if m.clearsSetID(in) {
 		if err := m.clearSetID(f.id, &in.Caller); err != nil {
 			return 0, m.status("write", err)
 		}
 	}
+	if err := m.write(in, f.File, p); err != nil {
+		select {
+		case m.refused <- connection.InvalidateRange(in.NodeId, int64(in.Offset), int64(len(p))):
+		default:
+		}
+		return 0, m.status("write", err)
+	}
 	return uint32(len(p)), fuse.OK
+}
+
+func (m *mount) write(in *fuse.WriteIn, f File, p []byte) error {
+	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
+		if fenced, ok := f.(FencedFile); ok {
+			return fenced.WriteBack(m.ctx, p, int64(in.Offset))
+		}
+	} else if in.Flags&unix.O_APPEND != 0 {
+		switch f := f.(type) {
+		case ResumableFile:
+			return m.appendOnce(in, f, p)
+		case SharedFile:
+			return f.Append(m.ctx, p, int64(in.Offset))
+		}
+	}
+	return f.WriteAt(m.ctx, p, int64(in.Offset))
 }
 
 // Fsync makes content, attributes and name durable.
@@ -217,6 +264,7 @@ func (m *mount) CopyFileRange(interrupted <-chan struct{}, in *fuse.CopyFileRang
 		case <-ctx.Done():
 		}
 	})
+	m.awaitReopened(in.NodeIdOut)
 	to := m.opened.get(in.FhOut)
 	n, err := m.files.Copy(ctx, m.opened.get(in.FhIn).File, int64(in.OffIn), to.File, int64(in.OffOut), int64(min(in.Len, MaxCopyBytes)))
 	if err == nil {

@@ -1,35 +1,24 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
+	"net"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
-
 	"scstore"
-	"scstore/fs/blockdev"
+	"scstore/fs/fusefs/internal/connection"
+	"scstore/fs/fusefs/internal/keeper"
+	"scstore/fs/fusefs/internal/ledger"
 )
 
-const (
-	// cacheTime is how long the kernel may use cached names and attributes (I2).
-	cacheTime = time.Second
-	// maxTransfer is the largest read or write request, in bytes.
-	maxTransfer = 1 << 20
-	// maxBackground limits the kernel's asynchronous reads and writes in flight.
-	maxBackground = 128
-)
-
-// source is what findmnt(8), df(1) and /proc/mounts show as mounted, and umount(8) takes. The folder
-// of the host would say more, but umount takes every folder for a mount point.
-const source = "scstore"
+// handOverPatience is how long HandOver waits for the requests in progress. The next process repeats the others.
+const handOverPatience = 200 * time.Millisecond
 
 // Options configures Open. Dir, Tree and Files are required.
 type Options struct {
@@ -40,217 +29,208 @@ type Options struct {
 	Log   *slog.Logger // nil: no logs
 	// Namespace is the file of the mount namespace in which Dir is mounted; empty: that of the process.
 	Namespace string
+	// Keeper makes the mount outlive this process, and may be nil. With it, Tree must be a ResumableTree.
+	Keeper *Keeper
 }
 
 // Mount is a mounted tree.
 type Mount struct {
-	dir       string
-	namespace string
-	stop      context.CancelCauseFunc
-	server    *fuse.Server
-	wg        sync.WaitGroup
-	listed    string // the mount point in the kernel's list of mounts
+	conn       *connection.Connection
+	handler    *mount
+	server     *connection.Server
+	keeper     *Keeper            // may be nil
+	supervisor *keeper.Supervisor // nil without a keeper
+	stop       context.CancelCauseFunc
+	leave      sync.Once // ends the connection, or hands it over
 }
-
-// mount handles the kernel's requests. Unimplemented ones return ENOSYS.
-type mount struct {
-	fuse.RawFileSystem
-	tree       Tree
-	files      Files
-	log        *slog.Logger
-	ctx        context.Context // done when the mount ends; interrupted requests continue
-	presence   presence
-	nodes      nodes
-	opened     handles[openFile]
-	folders    handles[*listing]
-	unknown    index
-	server     *fuse.Server
-	mapsDirect bool // the kernel can map files that are open with direct I/O
-}
-
-// String returns the filesystem's name for the library's messages.
-func (m *mount) String() string { return "scstore" }
 
 // Open mounts the tree. Errors: ErrInvalid if Dir is not a folder or an option does not exist, ErrBusy if something
 // else is mounted there, and those of the kernel.
-func Open(o Options) (m *Mount, err error) {
-	err = within(o.Namespace, func() (err error) {
-		m, err = openHere(o)
-		return err
-	})
-	return m, err
-}
-
-// openHere is Open in the mount namespace of the calling thread.
-func openHere(o Options) (*Mount, error) {
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
+func Open(o Options) (*Mount, error) {
 	flags, err := parseFlags(o.Flags)
-	if err == nil {
-		err = prepare(o.Namespace, o.Dir)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
 	}
-	point, err := filepath.EvalSymlinks(o.Dir) // now, because the process must not use its own mount
-	if err != nil {
-		return nil, fmt.Errorf("mount: %w", err)
+	setup := connection.Setup{Point: connection.Point{Namespace: o.Namespace, Dir: o.Dir}, Flags: flags}
+	setup.Options = strings.Join(effective(flags), ",")
+	if o.Keeper != nil {
+		setup.Owner = o.Keeper.Name
 	}
+	conn, err := connection.Mount(setup)
+	if err != nil {
+		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
+	}
+	return serve(o, conn, nil, func(handler *mount) ([]connection.Request, error) {
+		return nil, conn.Device.Write(handler.negotiate(conn.Init))
+	})
+}
+
+// serve serves a connection, or ends it after an error. link leads to its keeper, if it has one already. prepare returns
+// the requests that come before those of the device.
+func serve(o Options, conn *connection.Connection, link *net.UnixConn, prepare func(*mount) ([]connection.Request, error)) (*Mount, error) {
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancelCause(context.Background())
-	m := &mount{
-		RawFileSystem: fuse.NewDefaultRawFileSystem(), tree: o.Tree, files: o.Files, log: o.Log,
-		nodes: nodes{root: o.Tree.Root(), byID: map[uint64]node{}},
+	m := &Mount{conn: conn, handler: newHandler(ctx, o, conn), keeper: o.Keeper, stop: stop}
+	var first []connection.Request
+	err := m.keep(link)
+	if err == nil {
+		first, err = prepare(m.handler)
 	}
-	m.ctx = blockdev.WithPresence(ctx, m.presence.check)
-	root := os.Geteuid() == 0 // other users need the program fusermount3, and only they can access the mount
-	options := []string{"default_permissions"}
-	if !root {
-		options = append(options, effective(flags)...)
+	if err == nil {
+		m.server, err = connection.Serve(conn.Device, m.handler, first, o.Log)
 	}
-	server, fd, err := newServer(m, o.Dir, &fuse.MountOptions{
-		Name: "scstore", FsName: source, Options: options, DirectMountFlags: flags,
-		AllowOther: root, DirectMountStrict: root, DisableSplice: true, IgnoreSecurityLabels: true,
-		MaxWrite: maxTransfer, MaxBackground: maxBackground,
-		ExplicitDataCacheControl: true, // else each write would empty the cache of its file
-		ExtraCapabilities:        fuse.CAP_ASYNC_DIO | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_EXPORT_SUPPORT,
-		Logger:                   slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn),
-	})
 	if err != nil {
-		stop(err)
-		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
+		m.release()
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", conn.Dir, err), conn.Detach())
 	}
-	mounted := &Mount{dir: o.Dir, namespace: o.Namespace, stop: stop, server: server, listed: listed(point)}
-	m.presence.device = fd
-	mounted.wg.Go(func() {
-		server.Serve()
-		m.presence.closed.Store(true)
-	})
-	mounted.wg.Go(func() { m.follow(server) })
-	return mounted, nil
+	go m.handler.follow(m.notify)
+	go m.handler.dropRefused(m.notify)
+	go func() {
+		<-m.server.Stopped() // for example by umount(8)
+		m.end()
+	}()
+	return m, nil
 }
 
-// Init learns what the kernel can do.
-func (m *mount) Init(s *fuse.Server) {
-	m.server, m.mapsDirect = s, s.KernelSettings().Flags64()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
+// keep gives the mount its keeper, if it is to have one.
+func (m *Mount) keep(link *net.UnixConn) error {
+	if m.keeper == nil {
+		return nil
+	}
+	m.supervisor = m.keeper.supervise(m.conn, link, m.handler.log)
+	if m.handler.resumable == nil {
+		return fmt.Errorf("a keeper needs a tree that can be resumed: %w", scstore.ErrInvalid)
+	}
+	return m.conn.Ledger.PutStruct(ledger.Key{Kind: ledger.Generation}, m.keeper.Generation)
 }
 
-// openFlags decides how a file is opened. With direct I/O the kernel forwards reads and writes unchanged and
-// concurrently. But such a write passes a page that another program has mapped, whose writeback then undoes it, and
-// the kernel does not tell who maps a file. So writers write through the page cache, unless they ask for O_DIRECT.
-// Only for them can close(2) fail, so readers save its request.
-func (m *mount) openFlags(flags uint32) (how uint32) {
-	reads := flags&unix.O_ACCMODE == unix.O_RDONLY
-	if reads {
-		how = fuse.FOPEN_NOFLUSH
-	}
-	if m.mapsDirect && (reads || flags&unix.O_DIRECT != 0) {
-		how |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-	}
-	return how
-}
-
-// prepare checks the mount point and removes a mount that a killed process left there.
-func prepare(namespace, dir string) error {
-	if _, err := os.Stat(device); err != nil {
-		return scstore.Hint(fmt.Errorf("FUSE is not available on this machine: %w", err), "load the kernel module fuse; a container needs the device /dev/fuse")
-	}
-	if err := removeDead(namespace, dir); err != nil {
-		return err
-	}
-	var here, above unix.Stat_t
-	err := unix.Stat(dir, &here)
-	switch {
-	case errors.Is(err, unix.ENOENT):
-		return scstore.Hint(fmt.Errorf("no such folder: %w", scstore.ErrNotFound), "create the folder first")
-	case err != nil:
-		return err
-	case here.Mode&unix.S_IFMT != unix.S_IFDIR:
-		return fmt.Errorf("not a folder: %w", scstore.ErrInvalid)
-	}
-	if err := unix.Stat(filepath.Join(dir, ".."), &above); err == nil && above.Dev != here.Dev {
-		return fmt.Errorf("something is mounted there: %w", scstore.ErrBusy)
-	}
-	return nil
-}
-
-// follow notifies the kernel of changes by others (I2, I3). It ignores errors: the kernel
-// does not know the inode, or the mount is gone.
-func (m *mount) follow(s *fuse.Server) {
-	for {
-		changes, err := m.tree.Changes(m.ctx)
-		if err != nil {
-			return
-		}
-		for _, c := range changes {
-			if c.Name != "" {
-				s.EntryNotify(m.nodes.number(c.ID), c.Name)
-			} else {
-				s.InodeNotify(m.nodes.number(c.ID), 0, 0)
-			}
-		}
+// notify sends a notification that may wait (I3).
+func (m *Mount) notify(message []byte) {
+	if (m.supervisor == nil || m.supervisor.Notify(message) != nil) && !m.handler.presence.ended.Load() {
+		m.conn.Device.Notify(message)
 	}
 }
 
 // Ended reports whether the mount was ended from outside, for example by umount(8).
-func (m *Mount) Ended() bool {
-	ended, _ := m.look()
-	return ended
-}
+func (m *Mount) Ended() bool { return !m.conn.Device.Alive() || !m.conn.Look().Mounted }
 
-var errCovered = fmt.Errorf("another file system is mounted over it: %w", scstore.ErrBusy)
+// Aborted reports whether the mount has Ended, but still occupies its folder.
+func (m *Mount) Aborted() bool { return !m.conn.Device.Alive() && m.conn.Look().Mounted }
 
-// look reports whether the mount is gone, and whether somebody has mounted another file system over it.
-func (m *Mount) look() (ended, covered bool) {
-	var list []byte
-	err := within(m.namespace, func() (err error) {
-		list, err = os.ReadFile("/proc/thread-self/mountinfo")
-		return err
-	})
-	ended = err == nil
-	for line := range strings.Lines(string(list)) {
-		if strings.Contains(line, m.listed) && " "+strings.Fields(line)[4]+" " == m.listed {
-			covered = !strings.Contains(line, " - fuse.scstore ")
-			ended = ended && covered
-		}
+// Reattach mounts the same file system again after Ended. That is possible as long as a bind mount, a container or an open
+// file holds it, and they all go on.
+func (m *Mount) Reattach() error {
+	if !m.conn.Device.Alive() {
+		return fmt.Errorf("the mount at %s has ended: %w", m.conn.Dir, scstore.ErrClosed)
 	}
-	return ended, covered && !ended
-}
-
-// listed returns how the kernel lists a mount point.
-func listed(dir string) string {
-	return " " + strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(dir) + " "
+	return m.conn.Attach()
 }
 
 // Unmount ends the mount. Errors: ErrBusy if a program uses it; then the mount continues.
 func (m *Mount) Unmount() error {
-	if ended, covered := m.look(); covered {
-		return fmt.Errorf("unmount %s: %w", m.dir, errCovered)
-	} else if ended {
-		m.stop(scstore.ErrClosed) // after umount -l, programs may keep the rest busy for ever
-		return nil
+	ended := m.Ended() // after umount -l, programs may keep the rest busy for ever
+	if err := m.conn.Unmount(); err != nil {
+		return fmt.Errorf("unmount %s: %w", m.conn.Dir, err)
 	}
-	if err := within(m.namespace, m.server.Unmount); err != nil {
-		return fmt.Errorf("unmount %s: %v: %w", m.dir, err, scstore.ErrBusy)
+	// Only now do the copies that went with the mount differ from those that stay.
+	if err := m.usedElsewhere(); err != nil && !ended && m.Reattach() == nil {
+		return fmt.Errorf("unmount %s: %w", m.conn.Dir, err)
 	}
-	m.end()
+	return m.Close()
+}
+
+// usedElsewhere returns ErrBusy if there is a bind mount, or if a program has a file open through another namespace.
+func (m *Mount) usedElsewhere() error {
+	if others := m.conn.Look().Others; len(others) > 0 {
+		return fmt.Errorf("it is also mounted at %s: %w", strings.Join(others, ", "), scstore.ErrBusy)
+	}
+	for began := time.Now(); m.conn.Device.Alive() && m.handler.opened.count() > 0; time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > time.Second { // the kernel releases a file some time after it was closed
+			return fmt.Errorf("a program in a container or another mount namespace has a file open: %w", scstore.ErrBusy)
+		}
+	}
 	return nil
 }
 
 // Close ends the mount even if programs use it. Their later requests fail.
 func (m *Mount) Close() error {
-	if err := m.Unmount(); err == nil || errors.Is(err, errCovered) { // the end of the process then ends the mount
-		m.stop(scstore.ErrClosed)
+	_ = m.conn.Unmount() // if it succeeds, the kernel first writes what it has cached
+	detach := m.conn.Look().Mounted
+	m.end()
+	m.server.Wait()
+	m.handler.reopening.Wait()
+	if !detach {
 		return nil
 	}
-	if err := within(m.namespace, func() error { return unix.Unmount(m.dir, unix.MNT_FORCE|unix.MNT_DETACH) }); err != nil {
-		return fmt.Errorf("unmount %s: %w", m.dir, err)
+	if err := m.conn.Detach(); err != nil {
+		return fmt.Errorf("unmount %s: %w", m.conn.Dir, err)
 	}
-	m.end()
 	return nil
 }
 
 func (m *Mount) end() {
+	m.leave.Do(func() {
+		m.server.Stop(0)
+		m.release()
+	})
+}
+
+// release ends the connection, and everything that keeps it.
+func (m *Mount) release() {
+	m.handler.presence.ended.Store(true)
+	m.conn.Abort()
+	m.conn.Close()
 	m.stop(scstore.ErrClosed)
-	m.wg.Wait()
+	if m.keeper != nil {
+		m.keeper.withdraw()
+		m.supervisor.Dismiss()
+	}
+}
+
+// HandOver leaves the mount to its keeper, for the next process. Calls of Tree and Files may still be in progress
+// afterwards, and no open file must be closed. After an error the caller has to call Close.
+func (m *Mount) HandOver() error {
+	if err := m.Kept(); err != nil {
+		return err
+	}
+	err := scstore.ErrClosed
+	m.leave.Do(func() {
+		unanswered := m.server.Stop(handOverPatience)
+		if err = m.conn.Suspend(unanswered); err != nil {
+			m.release()
+			return
+		}
+		m.handler.presence.ended.Store(true)
+		m.stop(scstore.ErrClosed)
+		m.supervisor.Leave()
+		m.conn.Device.Close() // the ledger's file stays open for WritesLost
+	})
+	return err
+}
+
+// Kept returns why the mount would end with this process, or nil if it has a keeper.
+func (m *Mount) Kept() error {
+	if m.supervisor == nil {
+		return errors.New("it was mounted without a keeper")
+	}
+	return m.supervisor.Err()
+}
+
+// SurvivesCrash reports whether the kernel lets a keeper bridge a crash too, and not only HandOver.
+func (m *Mount) SurvivesCrash() bool { return m.conn.CanResend() }
+
+// WritesLost records that completed writes may be gone, for example after an error of the disk. In the next process all
+// open files fail, so that no fsync confirms those writes. It does not block, and may be called after HandOver.
+func (m *Mount) WritesLost() { _ = ledger.SetTainted(m.conn.LedgerFile, true) } // it fails once the mount has ended
+
+// UnmountUnserved unmounts a mount whose process has ended. Its keeper ends with it. Errors: ErrNotFound, ErrBusy.
+func UnmountUnserved(dir string) error {
+	point, err := connection.Find("", dir)
+	if err == nil {
+		err = point.Unmount()
+	}
+	if err != nil {
+		return fmt.Errorf("unmount %s: %w", dir, err)
+	}
+	return nil
 }

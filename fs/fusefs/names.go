@@ -1,9 +1,12 @@
 package fusefs
 
 import (
+	"fmt"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"scstore"
 )
 
 // Lookup also replies for names that do not exist, so that the kernel caches this.
@@ -42,24 +45,64 @@ func (m *mount) Symlink(_ <-chan struct{}, in *fuse.InHeader, target, name strin
 
 func (m *mount) make(op string, in *fuse.InHeader, name string, n New, out *fuse.EntryOut) fuse.Status {
 	n.UID, n.GID = in.Uid, in.Gid
-	a, err := m.tree.Make(m.ctx, m.nodes.id(in.NodeId), name, n)
+	var a Attr
+	err := m.once(in, treeChange{
+		plan: func() intent { return intent{Inode: m.resumable.NewID()} },
+		apply: func(planned intent) (err error) {
+			n.ID = planned.Inode
+			a, err = m.tree.Make(m.ctx, m.nodes.id(in.NodeId), name, n)
+			return err
+		},
+		applied: func(earlier intent) (_ bool, err error) { // the name would prove nothing: another host may have made it
+			if a, err = m.tree.Get(m.ctx, earlier.Inode); isGone(err) {
+				return false, nil
+			}
+			return true, err
+		},
+	})
 	return m.entry(op, out, a, err)
 }
 
 // Link adds a name to an inode.
 func (m *mount) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	a, err := m.tree.Link(m.ctx, m.nodes.id(in.Oldnodeid), m.nodes.id(in.NodeId), name)
+	id, folder := m.nodes.id(in.Oldnodeid), m.nodes.id(in.NodeId)
+	var a Attr
+	err := m.once(&in.InHeader, treeChange{
+		plan: m.planName(folder, name),
+		apply: func(intent) (err error) {
+			a, err = m.tree.Link(m.ctx, id, folder, name)
+			return err
+		},
+		applied: func(earlier intent) (_ bool, err error) {
+			if a, err = m.tree.Lookup(m.ctx, folder, name); isGone(err) {
+				return false, nil
+			}
+			return earlier.Inode != id && a.ID == id, err
+		},
+	})
 	return m.entry("link", out, a, err)
 }
 
 // Unlink removes a name, but not of a folder.
 func (m *mount) Unlink(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	return m.status("unlink", m.tree.Remove(m.ctx, m.nodes.id(in.NodeId), name, false))
+	return m.status("unlink", m.remove(in, name, false))
 }
 
 // Rmdir removes an empty folder.
 func (m *mount) Rmdir(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	return m.status("rmdir", m.tree.Remove(m.ctx, m.nodes.id(in.NodeId), name, true))
+	return m.status("rmdir", m.remove(in, name, true))
+}
+
+func (m *mount) remove(in *fuse.InHeader, name string, isFolder bool) error {
+	folder := m.nodes.id(in.NodeId)
+	return m.once(in, treeChange{
+		plan:  m.planName(folder, name),
+		apply: func(intent) error { return m.tree.Remove(m.ctx, folder, name, isFolder) },
+		applied: func(earlier intent) (bool, error) {
+			now, err := m.named(folder, name)
+			return !earlier.Inode.IsZero() && now != earlier.Inode, err
+		},
+	})
 }
 
 // The flags of renameat2(2).
@@ -80,7 +123,20 @@ func (m *mount) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, newName strin
 	default:
 		return fuse.EINVAL
 	}
-	return m.status("rename", m.tree.Rename(m.ctx, m.nodes.id(in.NodeId), name, m.nodes.id(in.Newdir), newName, how))
+	from, to := m.nodes.id(in.NodeId), m.nodes.id(in.Newdir)
+	return m.status("rename", m.once(&in.InHeader, treeChange{
+		plan:  m.planName(from, name),
+		apply: func(intent) error { return m.tree.Rename(m.ctx, from, name, to, newName, how) },
+		applied: func(earlier intent) (bool, error) {
+			if now, err := m.named(from, name); err != nil || earlier.Inode.IsZero() || now == earlier.Inode {
+				return false, err
+			}
+			if now, err := m.named(to, newName); err != nil || now == earlier.Inode {
+				return true, err
+			}
+			return false, fmt.Errorf("another host has moved or removed %q while this one was down: %w", name, scstore.ErrIndeterminate)
+		},
+	}))
 }
 
 // Readlink returns a symbolic link's target.

@@ -11,32 +11,58 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A file loses its set-user-ID bit when a user other than root changes its content or its
-// owner, and the set-group-ID bit if the group may execute the file or the user is not in the
-// group. The kernel does this for chown and truncate, but never for a group that may not
-// execute the file.
+// A file loses its set-user-ID bit when a user other than root changes its content, and when anybody changes its owner. It
+// then loses the set-group-ID bit too, if the group may execute the file or the user is neither root nor in the group.
 
-// clearSetID clears the bits after a change of the content.
+// clearSetID clears the bits for a change of the content.
 func (m *mount) clearSetID(id ID, by *fuse.Caller) error {
+	if by.Uid == 0 {
+		return nil
+	}
 	mode, err := m.withoutSetID(id, by)
 	if mode == nil {
 		return err
 	}
+	defer m.invalidateAttributes(id)
 	_, err = m.tree.Set(m.ctx, id, Change{Mode: mode})
 	return err
 }
 
-// withoutSetID returns the permissions after a change by a user, or nil if they stay.
-func (m *mount) withoutSetID(id ID, by *fuse.Caller) (*uint32, error) {
-	if by.Uid == 0 {
+// modeAfter returns the permissions after a change of attributes, or nil if it clears no bit.
+func (m *mount) modeAfter(id ID, c Change, in *fuse.SetAttrIn) (*uint32, error) {
+	if in.Valid&fuse.FATTR_KILL_SUIDGID != 0 || in.Caller.Uid != 0 && (c.Size != nil || c.UID != nil || c.GID != nil) {
+		return m.withoutSetID(id, &in.Caller)
+	}
+	if !m.ownsSetID || c != (Change{}) {
 		return nil, nil
+	}
+	// The kernel sends an empty change before a write, and for chown(-1, -1), with which only the owner may clear the bits.
+	mode, err := m.withoutSetID(id, &in.Caller)
+	if mode == nil || in.Caller.Uid == 0 {
+		return mode, err
+	}
+	switch a, err := m.tree.Get(m.ctx, id); {
+	case err != nil || a.UID == in.Caller.Uid:
+		return mode, err
+	case m.opened.hasWriter(id):
+		return nil, nil // if a write follows, it clears them
+	}
+	return nil, unix.EPERM
+}
+
+// withoutSetID returns the permissions without the bits that a user's change clears, or nil if they stay.
+func (m *mount) withoutSetID(id ID, by *fuse.Caller) (*uint32, error) {
+	if quick, ok := m.tree.(ModeTree); ok {
+		if mode, err := quick.Mode(m.ctx, id); err == nil && mode&(unix.S_ISUID|unix.S_ISGID) == 0 {
+			return nil, nil
+		}
 	}
 	a, err := m.tree.Get(m.ctx, id)
 	if err != nil || a.Mode&unix.S_IFMT == unix.S_IFDIR {
 		return nil, err
 	}
 	drop := a.Mode & unix.S_ISUID
-	if a.Mode&unix.S_ISGID != 0 && (a.Mode&unix.S_IXGRP != 0 || !isMember(by, a.GID)) {
+	if a.Mode&unix.S_ISGID != 0 && (a.Mode&unix.S_IXGRP != 0 || by.Uid != 0 && !isMember(by, a.GID)) {
 		drop |= unix.S_ISGID
 	}
 	if drop == 0 {
@@ -61,8 +87,8 @@ func isMember(by *fuse.Caller, gid uint32) bool {
 	return slices.Contains(strings.Fields(groups), strconv.FormatUint(uint64(gid), 10))
 }
 
-// clearsSetID reports whether a write may have to clear the bits. Before one through the page cache, the kernel has
-// cleared those that it knows of, with a request whose reply has the others.
+// clearsSetID reports whether a write may have to clear the bits. A kernel before Linux 5.11 does not say so for one through
+// the page cache. It has cleared those that it knows of, with a request whose reply has the others.
 func (m *mount) clearsSetID(in *fuse.WriteIn) bool {
 	known, _ := m.nodes.last(in.NodeId)
 	return in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0 || in.WriteFlags&fuse.WRITE_CACHE == 0 && known.Mode&unix.S_ISGID != 0

@@ -58,6 +58,12 @@ type Tree interface {
 	Changes(ctx context.Context) ([]Changed, error)
 }
 
+// ModeTree is a Tree that finds an inode's mode faster than all its attributes. Each write of a user other than root needs it.
+type ModeTree interface {
+	Tree
+	Mode(ctx context.Context, id ID) (uint32, error)
+}
+
 // Attr has the attributes for stat(2). Size, Used and the times of a file are those of its
 // content on this host.
 type Attr struct {
@@ -71,6 +77,7 @@ type Attr struct {
 	Volatile            bool   // the attributes can change without a request for it: they are not cached
 	Target              string // of a symbolic link
 	Atime, Mtime, Ctime time.Time
+	Origin              ID // the inode from which the tree derives this one, as for a snapshot; else zero
 }
 
 // Change has the new values for Set; nil means unchanged. Size also sets mtime.
@@ -88,6 +95,7 @@ type New struct {
 	UID, GID uint32
 	Rdev     uint32
 	Target   string // of a symbolic link
+	ID       ID     // from ResumableTree.NewID; if it is zero, the tree chooses one
 }
 
 // Entry is a name in a folder.

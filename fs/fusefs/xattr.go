@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"bytes"
 	"strings"
 	"syscall"
 
@@ -60,7 +61,13 @@ func (m *mount) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, va
 	default:
 		return fuse.EINVAL
 	}
-	return m.status("setxattr", m.tree.SetXattr(m.ctx, m.nodes.id(in.NodeId), name, value, how))
+	set := func(intent) error { return m.tree.SetXattr(m.ctx, m.nodes.id(in.NodeId), name, value, how) }
+	if how != XattrCreate {
+		return m.status("setxattr", set(intent{}))
+	}
+	return m.status("setxattr", m.xattrOnce(&in.InHeader, name, set, func(existed, exists bool, now []byte) bool {
+		return !existed && exists && bytes.Equal(now, value)
+	}))
 }
 
 // RemoveXAttr removes an attribute.
@@ -68,5 +75,25 @@ func (m *mount) RemoveXAttr(_ <-chan struct{}, in *fuse.InHeader, name string) f
 	if !strings.HasPrefix(name, userXattrs) {
 		return fuse.ENOTSUP
 	}
-	return m.status("removexattr", m.tree.RemoveXattr(m.ctx, m.nodes.id(in.NodeId), name))
+	remove := func(intent) error { return m.tree.RemoveXattr(m.ctx, m.nodes.id(in.NodeId), name) }
+	return m.status("removexattr", m.xattrOnce(in, name, remove, func(existed, exists bool, _ []byte) bool { return existed && !exists }))
+}
+
+// xattrOnce is once for a change that creates or removes an attribute.
+func (m *mount) xattrOnce(in *fuse.InHeader, name string, apply func(intent) error, applied func(was, is bool, now []byte) bool) error {
+	id := m.nodes.id(in.NodeId)
+	return m.once(in, treeChange{
+		plan: func() intent {
+			_, err := m.tree.Xattr(m.ctx, id, name)
+			return intent{Existed: err == nil}
+		},
+		apply: apply,
+		applied: func(earlier intent) (bool, error) {
+			now, err := m.tree.Xattr(m.ctx, id, name)
+			if err != nil && errnoOf(err) != syscall.ENODATA {
+				return false, err
+			}
+			return applied(earlier.Existed, err == nil, now), nil
+		},
+	})
 }

@@ -27,6 +27,12 @@ const _ = uint(block.MinReserveBytes - consensus.DefaultReserveBytes - 1)
 func (h *Host) openLog(ctx context.Context) (*cluster.Cluster, error) {
 	o := h.o.membership(h.folder.ID)
 	o.Member, o.StartBytes, o.Registerer = h.folder.Used(), block.OpenBytes, h.registry
+	if h.o.Fatal != nil {
+		o.Fatal = func(err error) {
+			h.logFailed(err)
+			h.o.Fatal(err)
+		}
+	}
 	return cluster.Open(ctx, o)
 }
 

@@ -100,13 +100,13 @@ func (h *Host) offers(ctx context.Context, host meta.HostID) (api.Offers, error)
 	return there.Offers(ctx)
 }
 
-// guestFindings reports what keeps guests from running, or from their networks.
+// guestFindings reports what keeps guests from running, or from their networks and files.
 func (h *Host) guestFindings(ctx context.Context) []api.Finding {
 	if h.machines == nil {
-		return h.FirewallFindings()
+		return slices.Concat(h.FirewallFindings(), h.MountFindings())
 	}
 	ofLibvirt := libvirt.Doctor{Socket: h.libvirt, NBD: h.o.nbdAddr.Address}.Findings(ctx)
-	return slices.Concat(h.Findings(ctx), h.FirewallFindings(), ofLibvirt, h.PriceFindings())
+	return slices.Concat(h.Findings(ctx), h.FirewallFindings(), ofLibvirt, h.PriceFindings(), h.MountFindings())
 }
 
 // shutDownGuests shuts the guests down if the machine is shutting down. When only scstore stops, they run on.

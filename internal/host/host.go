@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/activation"
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -129,6 +130,9 @@ type Host struct {
 	stop context.CancelFunc
 	done sync.WaitGroup // Add only while mu is held and life is not over
 
+	mountKeeper mount.Keeper
+	mountPoint  atomic.Pointer[mount.Point] // Point, for the goroutines that start before it
+
 	closeOnce sync.Once
 	closeErr  error
 }
@@ -160,6 +164,9 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	err = h.openStores(ctx)
 	if err == nil {
 		err = h.folder.Opened(h.blocks.Stats().Incarnation)
+	}
+	if errors.Is(disk.Explain(err), scstore.ErrPoisoned) { // the next start may lack writes that programs have completed
+		err = errors.Join(err, h.mountKeeper.Discard())
 	}
 	if err != nil {
 		return nil, errors.Join(disk.Explain(err), h.Close())
@@ -236,7 +243,12 @@ func newHost(o Options) *Host {
 
 // openListeners opens the listeners, or uses those that systemd has opened.
 func (h *Host) openListeners() error {
-	given, err := inherited()
+	h.mountKeeper = mount.NewKeeper(h.o.Dir, h.disk(), h.o.MountKeeper)
+	passed, err := h.mountKeeper.TakeStored(activation.Files(true))
+	if err != nil {
+		h.log.Warn("the mount that systemd has kept cannot go on", "err", err)
+	}
+	given, err := inherited(passed)
 	if err != nil {
 		return err
 	}
@@ -329,7 +341,7 @@ func (h *Host) openFolder(create bool) (err error) {
 // openBlocks opens the log of the volumes. With rebuild, its index is rebuilt.
 func (h *Host) openBlocks(ctx context.Context, rebuild bool) (err error) {
 	h.blocks, err = h.folder.OpenBlocks(ctx, block.Options{
-		Registerer: h.registry, MapMemoryBytes: h.o.MapMemoryBytes, Rebuild: rebuild, UseIdleTime: true,
+		Registerer: h.registry, MapMemoryBytes: h.o.MapMemoryBytes, Rebuild: rebuild, UseIdleTime: true, Failed: h.diskFailed,
 	})
 	if err == nil {
 		h.parts = append(h.parts, part{close: h.blocks.Close})
@@ -371,11 +383,13 @@ func (h *Host) Serve(ctx context.Context) error {
 		case <-ctx.Done():
 			h.stopCompute()
 		case <-h.cluster.Failed():
+			h.logFailed(h.cluster.Failure())
 		}
 		h.notify(daemon.SdNotifyStopping)
 		return h.closeParts(func(p part) bool { return p.serve != nil })
 	})
 	err := g.Wait()
+	h.HandOverMount(func() bool { return h.restarts(asked) })
 	if errors.Is(err, scstore.ErrClosed) {
 		err = nil
 	}

@@ -12,8 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/activation"
-
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
@@ -97,10 +95,13 @@ func (h *Host) AdmitToSockets(mode, group string) error {
 
 // inherited returns the sockets that systemd has opened for this process, by the names in
 // their socket units (FileDescriptorName=). Errors: ErrInvalid.
-func inherited() (map[string]net.Listener, error) {
-	given, err := activation.ListenersWithNames()
-	if err != nil {
-		return nil, fmt.Errorf("take the sockets of systemd: %w", err)
+func inherited(passed []*os.File) (map[string]net.Listener, error) {
+	given := map[string][]net.Listener{}
+	for _, f := range passed {
+		if l, err := net.FileListener(f); err == nil {
+			given[f.Name()] = append(given[f.Name()], l)
+		}
+		_ = f.Close() // a listener has a duplicate
 	}
 	sockets := map[string]net.Listener{}
 	for name, list := range given {

@@ -47,6 +47,7 @@ type Options struct {
 	Insecure       bool          // allow addresses without access control
 	SocketMode     string        // of the unix sockets, octal; default 0600
 	SocketGroup    string        // of the unix sockets, name or number; default the process's
+	MountKeeper    []string      // arguments with which this program calls KeepMount; none: a mount ends with the process
 	Mount          string        // folder to mount the tree of names at; default where it was mounted before
 	MountNamespace string        // file of the mount namespace for that; default the process's
 	NBDDefault     string        // export for NBD clients that name none; empty: none

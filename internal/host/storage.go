@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 
 	"scstore/consensus/meta"
-	"scstore/internal/api/openstack/compute"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/placement"
 	"scstore/internal/compute/lifecycle"
@@ -13,7 +12,6 @@ import (
 	"scstore/internal/storage/folder"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/limits"
-	"scstore/internal/storage/mount"
 	"scstore/internal/storage/protection"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/scrub"
@@ -68,15 +66,6 @@ func (h *Host) attachReplicas() {
 		Holders: append(h.past.Holders(), h.backups.Holder()), Backups: h.backups.Sources,
 		Audience: audience{disks: h.Disks, names: h.Resolver, events: h.audit},
 	})
-}
-
-// openMount opens the mount point. It comes last, because it asks the VMs before it lets a program change one of their disks.
-func (h *Host) openMount() {
-	h.Point = mount.New(mount.Options{
-		Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.Names.Machines, Users: h.FileUsers,
-		Here: h.disk(), Restrictions: compute.NewRestrictions(h.cluster), Logger: h.log,
-	})
-	h.AttachMount(h.Point)
 }
 
 // volumePlacer puts the questions of volumes to the placer, for which a volume is a stopped VM.

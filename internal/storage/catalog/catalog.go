@@ -54,13 +54,16 @@ type Catalog struct {
 	opens  map[scstore.VolumeID]int
 	closed []scstore.VolumeID // files without a name that Serve has to report
 	wake   chan struct{}      // has one token while closed is not empty
+	renew  chan struct{}      // has one token if the leases are due before their time
 
 	drafts drafts
 }
 
 // New returns the tree of a log.
 func New(log NameGroup, logger *slog.Logger) *Catalog {
-	return &Catalog{log: log, logger: logger, opens: map[scstore.VolumeID]int{}, wake: make(chan struct{}, 1)}
+	return &Catalog{
+		log: log, logger: logger, opens: map[scstore.VolumeID]int{}, wake: make(chan struct{}, 1), renew: make(chan struct{}, 1),
+	}
 }
 
 // View calls f with the state of the namespace, which has all names that this host has shown. f must neither
@@ -83,6 +86,15 @@ func (c *Catalog) view(f func(*meta.State)) error { return c.log.View(meta.Group
 // host. Errors: ErrNoMajority.
 func (c *Catalog) CatchUp(ctx context.Context) error {
 	return c.log.Read(ctx, meta.GroupNamespace, func(*meta.State) {})
+}
+
+// Barrier is CatchUp for the changes that the leader has got and not committed yet, too. A read would not wait for them, so
+// it adds an entry without any effect after them.
+func (c *Catalog) Barrier(ctx context.Context) error {
+	var nobody scstore.VolumeID
+	rand.Read(nobody[:])
+	_, err := c.propose(ctx, meta.KeepOpen{IDs: []scstore.VolumeID{nobody}})
+	return err
 }
 
 // Inode returns an inode. Errors: ErrNotFound.

@@ -109,7 +109,9 @@ func (c *Catalog) openDrafts(ctx context.Context, dir string) error {
 					n.change(op)
 				}
 			case meta.Unlink:
-				d.forget(d.byID[op.ID])
+				if n := d.byID[op.ID]; n != nil {
+					c.unname(n, op.AtNs)
+				}
 			}
 		}
 		c.send(g)
@@ -295,11 +297,16 @@ func (c *Catalog) Discard(folder scstore.VolumeID, name string) bool {
 		c.send(n.group)
 		return false
 	}
-	delete(d.byName, n.entryName)
-	n.inode.Links, n.inode.CtimeNs = 0, at
 	d.touch(folder, at)
-	c.dropClosed(n)
+	c.unname(n, at)
 	return true
+}
+
+// unname takes the name of a draft, which stays while it is open. Precondition: drafts.mu is held.
+func (c *Catalog) unname(n *draft, atNs int64) {
+	delete(c.drafts.byName, n.entryName)
+	n.inode.Links, n.inode.CtimeNs = 0, atNs
+	c.dropClosed(n)
 }
 
 // dropClosed forgets a draft without a name that is not open. Precondition: drafts.mu is held.

@@ -23,15 +23,30 @@ const (
 // nothing.
 // Errors: ErrNotFound.
 func (c *Catalog) Open(id scstore.VolumeID) (closed func(), err error) {
-	c.mu.Lock()
-	c.opens[id]++
-	c.mu.Unlock()
-	closed = sync.OnceFunc(func() { c.close(id) })
+	closed = c.count(id)
 	if _, err := c.Inode(id); err != nil {
 		closed()
 		return nil, err
 	}
 	return closed, nil
+}
+
+// Hold is Open for a file that a program has opened through an earlier process. This host need not know the file yet. If it
+// has no name, its lease has not been renewed since that process ended, so Serve does so at once.
+func (c *Catalog) Hold(id scstore.VolumeID) (closed func()) {
+	closed = c.count(id)
+	select {
+	case c.renew <- struct{}{}:
+	default:
+	}
+	return closed
+}
+
+func (c *Catalog) count(id scstore.VolumeID) (closed func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.opens[id]++
+	return sync.OnceFunc(func() { c.close(id) })
 }
 
 // close ends one use of a file. The last use of a file without a name deletes the file if
@@ -93,6 +108,7 @@ func (c *Catalog) Serve(ctx context.Context) {
 			}
 			continue
 		case <-again.C:
+		case <-c.renew:
 		case <-ctx.Done():
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -32,6 +33,12 @@ type content struct {
 
 	tenure  atomic.Pointer[tenure] // of use; changed while turn and mu are held
 	writing sync.Map               // the handles for writing, as keys
+
+	reopenBy   time.Time    // how long inherited uses wait for the volume
+	expected   atomic.Int32 // inherited uses for writing that have no handle yet
+	staleUsers atomic.Int32 // handles that are stale
+	reporting  sync.Mutex   // guards watchers, and keeps their reports in order
+	watchers   map[*handle]func(fusefs.FileState)
 
 	// turn is held while the volume is being opened, created or closed, which may wait for
 	// other hosts.
@@ -80,6 +87,7 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 type handle struct {
 	*content
 	write  bool
+	stale  bool // it is from an earlier process, and its content is gone (I5)
 	under  *tenure
 	limits limits
 }
@@ -94,12 +102,17 @@ func (fs *FS) join(id fusefs.ID) (*content, error) {
 		if err != nil {
 			return nil, err
 		}
-		c = &content{fs: fs, id: id, closed: closed}
-		c.tenure.Store(&tenure{})
+		c = fs.newContent(id, closed)
 		fs.open[id] = c
 	}
 	c.opens++
 	return c, nil
+}
+
+func (fs *FS) newContent(id fusefs.ID, closed func()) *content {
+	c := &content{fs: fs, id: id, closed: closed, watchers: map[*handle]func(fusefs.FileState){}}
+	c.tenure.Store(&tenure{})
+	return c
 }
 
 func (fs *FS) uses(c *content) int {
@@ -168,7 +181,9 @@ func (c *content) find(ctx context.Context, write, written bool) error {
 
 // sawChange takes the time of a change by the last process, unless it is in the future.
 func (c *content) sawChange(mtimeNs int64) {
-	c.ctimeNs.Store(max(c.ctimeNs.Load(), min(mtimeNs, nowNs())))
+	if mtimeNs <= nowNs() {
+		c.ctimeNs.Store(max(c.ctimeNs.Load(), mtimeNs))
+	}
 }
 
 // replace replaces the current use of the volume by another one, once no request needs it
@@ -401,6 +416,10 @@ func (h *handle) Sync(ctx context.Context) error {
 
 // Close ends the use. After writing, the inode gets the length and the time.
 func (h *handle) Close() error {
+	h.unwatch()
+	if h.stale {
+		h.staleUsers.Add(-1)
+	}
 	h.limits.close()
 	err := h.leave(h.write)
 	if h.write {
@@ -420,7 +439,7 @@ func (fs *FS) Opened() []fusefs.ID {
 // Writes reports whether a program has a file open for writing.
 func (fs *FS) Writes(id fusefs.ID) bool {
 	c := fs.opened(id)
-	return c != nil && c.writers.Load() > 0
+	return c != nil && (c.expected.Load() > 0 || c.writers.Load() > 0)
 }
 
 func (c *content) leave(write bool) (err error) {

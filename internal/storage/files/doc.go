@@ -25,6 +25,7 @@
 //	I3 The kernel is notified of the changes by others, and not of those by this mount.
 //	I4 A handle that was open for writing when this host lost the file's fence fails from then on, and
 //	   never claims the volume. A hand-off is no such loss.
+//	I5 A handle from an earlier process shows the content that it showed then, or fails.
 //
 // Lock order: FS.mu last; content.turn, content.mu, content.changing, then that of the catalogue's log.
 package files

@@ -8,6 +8,7 @@ import (
 
 	"scstore"
 	"scstore/fs/file"
+	"scstore/fs/fusefs"
 )
 
 // After a takeover or a promote, the volume of a file goes on without the latest writes of this host. A program that
@@ -27,6 +28,15 @@ func (t *tenure) lost() error {
 	return nil
 }
 
+// state returns what the handles of the tenure show.
+func (t *tenure) state() fusefs.FileState {
+	use := t.use.Load()
+	if use == nil {
+		return fusefs.FileState{}
+	}
+	return fusefs.FileState{Fence: use.Fence, Position: use.Position, Lost: t.lost() != nil}
+}
+
 // setUse continues with another use of the volume, or with none, and ends the previous one. Precondition: c.turn and
 // c.mu are held.
 func (c *content) setUse(use *Use, f *file.File) error {
@@ -38,9 +48,11 @@ func (c *content) setUse(use *Use, f *file.File) error {
 	old := c.use
 	c.use = use
 	c.file.Store(f)
+	c.report()
 	if use != nil && use.Lost != nil {
 		context.AfterFunc(use.Revoked, func() {
 			if use.Lost() != nil { // the kernel has pages with writes that are gone
+				c.report()
 				c.fs.Invalidate(c.id)
 			}
 		})
@@ -51,9 +63,9 @@ func (c *content) setUse(use *Use, f *file.File) error {
 	return old.Release()
 }
 
-// Fenced is that of fusefs.FencedFile. A handle for reading goes on with the content of the new owner.
+// Fenced is that of fusefs.FencedFile. Unless it is stale, a handle for reading goes on with the content of the new owner.
 func (h *handle) Fenced() error {
-	if !h.write {
+	if !h.write && !h.stale {
 		return nil
 	}
 	return h.lost()

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -45,6 +46,8 @@ type Volumes interface {
 	Stored(id scstore.VolumeID, n int64) int64
 	// Elsewhere reports whether another host owns a file's volume.
 	Elsewhere(inode scstore.Inode) bool
+	// Displaced reports whether it is known that a file's volume has left this host since a fence, even if it has come back.
+	Displaced(inode scstore.Inode, since scstore.Fence) bool
 	// Claim makes this host the owner of a file's volume, and reports false if no other host
 	// owns it. Errors: ErrBusy if it is in use at its owner.
 	Claim(ctx context.Context, inode scstore.Inode) (bool, error)
@@ -78,7 +81,9 @@ type Use struct {
 	Release func() error
 	// Lost returns why this host has lost the right to write other than by a hand-off, from the moment at which Revoked
 	// is done; else nil. It is nil itself for a use that has no such right.
-	Lost func() error
+	Lost     func() error
+	Fence    scstore.Fence    // under which Device is written; 0 if it is read-only
+	Position scstore.Position // that a read-only Device shows
 }
 
 // Options configures New.
@@ -87,6 +92,8 @@ type Options struct {
 	Volumes Volumes
 	Dir     string // for the marks; created if it does not exist
 	Logger  *slog.Logger
+	// Inherited are the files that programs still have open. They count as open, and each needs one call of Reopen.
+	Inherited []fusefs.InheritedFile
 }
 
 // FS is the filesystem. Safe for concurrent use.
@@ -104,10 +111,11 @@ type FS struct {
 	spares spares
 	sums   *sums.Folder // of stages and journals
 
-	staged   chan struct{}   // one token for each new file without a volume
-	life     context.Context // of the goroutines that create volumes
-	end      context.CancelFunc
-	settling sync.WaitGroup
+	staged    chan struct{}   // one token for each new file without a volume
+	life      context.Context // of the goroutines that create volumes
+	end       context.CancelFunc
+	settling  sync.WaitGroup
+	abandoned atomic.Bool // the next process is about to finish their work
 }
 
 var (
@@ -133,6 +141,7 @@ func New(ctx context.Context, o Options) (*FS, error) {
 func newFS(o Options) *FS {
 	fs := &FS{o: o, open: map[fusefs.ID]*content{}, mine: map[fusefs.Changed]int{}, invalid: map[fusefs.Changed]bool{}, staged: make(chan struct{}, MaxStaged), spares: spares{dir: o.Dir}}
 	fs.life, fs.end = context.WithCancel(context.Background())
+	fs.hold(o.Inherited)
 	return fs
 }
 

@@ -84,6 +84,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
+func (w *world) Displaced(inode scstore.Inode, _ scstore.Fence) bool { return w.Elsewhere(inode) }
+
 func (w *world) View(_ scstore.GroupID, f func(*meta.State)) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -203,6 +203,9 @@ func (c *content) resume() (written bool, err error) {
 	c.durable.Store(true) // the last process may have synced it
 	c.attributes.Store(set)
 	c.sawChange(t.MtimeNs)
+	if set != nil {
+		c.sawChange(set.AtNs)
+	}
 	state := newStaging()
 	state.resumed = true
 	if err := state.edits.load(s, t.Length); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -37,8 +38,9 @@ const listedAtOnce = 1000 // entries
 type WithPast struct {
 	*FS
 
-	mu    sync.Mutex
-	nodes map[fusefs.ID]past // all that the kernel knows, because it may use them again
+	mu      sync.Mutex
+	nodes   map[fusefs.ID]past      // all that the kernel knows, because it may use them again
+	origins map[fusefs.ID]fusefs.ID // of those that it knows from an earlier process
 }
 
 // past is a folder of snapshots, or a snapshot. It never changes.
@@ -56,19 +58,22 @@ var (
 )
 
 // NewWithPast adds the snapshots to a filesystem.
-func NewWithPast(fs *FS) *WithPast { return &WithPast{FS: fs, nodes: map[fusefs.ID]past{}} }
-
-func (w *WithPast) past(id fusefs.ID) (past, bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	p, ok := w.nodes[id]
-	return p, ok
+func NewWithPast(fs *FS) *WithPast {
+	return &WithPast{FS: fs, nodes: map[fusefs.ID]past{}, origins: map[fusefs.ID]fusefs.ID{}}
 }
 
-// keep adds a node. Its id is a digest of its fields.
-func (w *WithPast) keep(p past, of fusefs.ID, name string) fusefs.Attr {
+// pastID returns the id of a node that belongs to a folder or a file.
+func pastID(of fusefs.ID, name string) fusefs.ID {
 	digest := sha256.Sum256(append(of[:], name...))
-	copy(p.attr.ID[:], digest[:])
+	return fusefs.ID(digest[:])
+}
+
+// identity tells a snapshot from a later one with the same name.
+func (s Snapshot) identity() string { return fmt.Sprintf("@%s@%d", s.Name, s.At.UnixMilli()) }
+
+// keep adds a node.
+func (w *WithPast) keep(p past, of fusefs.ID, name string) fusefs.Attr {
+	p.attr.ID, p.attr.Origin = pastID(of, name), of
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.nodes[p.attr.ID] = p
@@ -92,7 +97,13 @@ func (w *WithPast) Lookup(ctx context.Context, folder fusefs.ID, name string) (f
 	if name != pastName && name != historyName || !errors.Is(err, scstore.ErrNotFound) {
 		return a, err
 	}
-	if a, err = w.FS.Get(ctx, folder); err != nil {
+	return w.pastFolder(ctx, folder, name)
+}
+
+// pastFolder returns the inode of pastName or historyName in a folder.
+func (w *WithPast) pastFolder(ctx context.Context, folder fusefs.ID, name string) (fusefs.Attr, error) {
+	a, err := w.FS.Get(ctx, folder)
+	if err != nil {
 		return a, err
 	}
 	a.Mode, a.Links = syscall.S_IFDIR|0o555, 2
@@ -140,7 +151,7 @@ func (w *WithPast) snapshotOf(ctx context.Context, inode scstore.Inode, s Snapsh
 	if t.MtimeNs != 0 {
 		a.Mtime = time.Unix(0, t.MtimeNs)
 	}
-	return w.keep(past{attr: a, file: inode, at: s}, inode.ID, "@"+s.Name), f.Close()
+	return w.keep(past{attr: a, file: inode, at: s}, inode.ID, s.identity()), f.Close()
 }
 
 // List lists a folder.

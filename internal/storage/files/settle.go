@@ -149,7 +149,8 @@ func (c *content) settle(ctx context.Context) {
 	select {
 	case <-s.hurry:
 	case <-time.After(settleAfter):
-	case <-ctx.Done():
+	case <-ctx.Done(): // the mount was handed over, and the next process goes on
+		return
 	}
 	again := func(err error) bool {
 		c.fs.o.Logger.Debug("a new file has no volume yet", "file", c.id.String(), "err", err)
@@ -161,7 +162,9 @@ func (c *content) settle(ctx context.Context) {
 		err = persist(ctx, again, c.publish)
 	}
 	if err != nil { // its bytes stay on the stage
-		c.fs.o.Logger.Warn("a new file gets its volume at the next mount", "file", c.id.String(), "err", err)
+		if !c.fs.abandoned.Load() {
+			c.fs.o.Logger.Warn("a new file gets its volume at the next mount", "file", c.id.String(), "err", err)
+		}
 		return
 	}
 	close(s.done)

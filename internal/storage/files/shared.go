@@ -31,10 +31,10 @@ func (c *content) open(ctx context.Context, write, anew bool) error {
 		err = c.claiming(ctx, prepare)
 	}
 	if f := c.file.Load(); f != nil && (before.Group == 0 && !c.fs.o.Volumes.MadeHere(c.id) || before.Group != 0 && c.fs.o.Volumes.Elsewhere(before)) {
-		c.outdated.Store(true)
+		c.setOutdated()
 	}
 	if f := c.file.Load(); err == nil && f != nil && before.Group != 0 && !c.marked.Load() && f.Trailer().Length != before.SizeBytes {
-		c.outdated.Store(true)
+		c.setOutdated()
 		c.correctLength(ctx)
 	}
 	return err
@@ -94,7 +94,7 @@ func (c *content) claiming(ctx context.Context, try func() error) error {
 		if claimed, err := c.fs.o.Volumes.Claim(ctx, inode); err != nil || !claimed {
 			return cmp.Or(err, why)
 		}
-		c.outdated.Store(true)
+		c.setOutdated()
 	}
 }
 
@@ -104,8 +104,14 @@ func (c *content) borrowed() bool { return c.use.Device.ReadOnly() }
 
 // arrived notes that the content of an open file came from another host.
 func (c *content) arrived() {
-	c.outdated.Store(true)
+	c.setOutdated()
 	c.fs.Invalidate(c.id)
+}
+
+func (c *content) setOutdated() {
+	if !c.outdated.Swap(true) {
+		c.report()
+	}
 }
 
 // Outdated is that of fusefs.SharedFile.
@@ -114,15 +120,23 @@ func (c *content) Outdated() bool { return c.outdated.Load() }
 // Append writes at the end. Unless the file is outdated the kernel's offset counts: a program may have chosen it with
 // RWF_NOAPPEND, which the request does not show.
 func (h *handle) Append(ctx context.Context, p []byte, off int64) error {
+	return h.AppendNoted(ctx, p, off, func(int64) error { return nil })
+}
+
+// AppendNoted is that of fusefs.ResumableFile.
+func (h *handle) AppendNoted(ctx context.Context, p []byte, off int64, note func(at int64) error) error {
 	if err := h.limits.await(ctx, int64(len(p))); err != nil {
 		return err
 	}
 	what := edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true, appends: true}
 	return h.change(ctx, what, func(f *file.File, nowNs int64) error {
 		if !h.outdated.Load() {
+			if err := note(off); err != nil {
+				return err
+			}
 			return f.WriteAt(p, off, nowNs)
 		}
-		end, err := f.Append(p, nowNs)
+		end, err := f.AppendNoted(p, nowNs, note)
 		if end != off {
 			h.fs.Invalidate(h.id)
 		}

@@ -87,6 +87,12 @@ func (fs *FS) Get(_ context.Context, id fusefs.ID) (fusefs.Attr, error) {
 	return a, nil
 }
 
+// Mode is that of fusefs.ModeTree.
+func (fs *FS) Mode(_ context.Context, id fusefs.ID) (uint32, error) {
+	n, _, err := fs.inode(id)
+	return types[n.Type] | uint32(n.Mode), err
+}
+
 // stored returns how many bytes a file's content takes. c is nil if the file is not open.
 func (fs *FS) stored(n scstore.Inode, c *content) int64 {
 	if c != nil && c.staging.Load() != nil {
@@ -189,6 +195,9 @@ func take[T any](op *meta.SetAttr, which meta.Attrs, field, value *T) {
 
 // Make creates an inode.
 func (fs *FS) Make(ctx context.Context, folder fusefs.ID, name string, n fusefs.New) (fusefs.Attr, error) {
+	if n.ID.IsZero() {
+		n.ID = fs.NewID()
+	}
 	var made scstore.Inode
 	var names []fusefs.Changed
 	if name != "" {
@@ -196,7 +205,8 @@ func (fs *FS) Make(ctx context.Context, folder fusefs.ID, name string, n fusefs.
 	}
 	err := fs.changing(func() (err error) {
 		inode := scstore.Inode{
-			ID: fs.o.Volumes.NewID(), Type: typeOf(n.Mode), Mode: uint16(n.Mode & scstore.ModeMask), UID: n.UID, GID: n.GID, Device: n.Rdev, Target: n.Target,
+			ID: n.ID, Type: typeOf(n.Mode), Mode: uint16(n.Mode & scstore.ModeMask),
+			UID: n.UID, GID: n.GID, Device: n.Rdev, Target: n.Target,
 		}
 		soon := false
 		if inode.Type == scstore.FileRegular && name != "" {

@@ -39,6 +39,7 @@ import (
 	"scstore/fs/block/disk"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/health"
+	"scstore/internal/storage/mount"
 	"scstore/internal/storage/volumes"
 )
 
@@ -385,4 +386,14 @@ func Identify(path string) (id scstore.StoreID, err error) {
 	}
 	_, err = hex.Decode(id[:], []byte(m.ID))
 	return id, err
+}
+
+// UnmountOffline is mount.UnmountOffline, during which no host can start. Errors: ErrNotFound also if a host runs.
+func UnmountOffline(store, dir string) error {
+	lock := flock.New(filepath.Join(store, lockName), flock.SetFlag(os.O_RDONLY))
+	if free, err := lock.TryLock(); err != nil || !free {
+		return fmt.Errorf("a stopped host in %s: %w", store, scstore.ErrNotFound)
+	}
+	defer lock.Close()
+	return mount.UnmountOffline(store, dir)
 }

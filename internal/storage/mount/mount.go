@@ -63,14 +63,18 @@ type Options struct {
 	Users        Users
 	Here         meta.HostID
 	Restrictions Restrictions
+	Keeper       Keeper
 	Logger       *slog.Logger
 }
 
 // Point is the mount of the tree, if there is one. Safe for concurrent use.
 type Point struct {
-	o         Options
-	cached    atomic.Pointer[files.FS] // files, for writers that must not wait for mu
-	cachedDir atomic.Pointer[string]   // their mount point; it is set before them
+	o          Options
+	cached     atomic.Pointer[files.FS]     // files, for writers that must not wait for mu
+	cachedDir  atomic.Pointer[string]       // their mount point; it is set before them
+	latest     atomic.Pointer[fusefs.Mount] // fuse, which it stays after HandOver
+	missing    atomic.Pointer[api.Finding]  // why the start has not restored the mount; nil if it has
+	writesLost atomic.Bool
 
 	mu    sync.Mutex
 	at    api.Mount // where it was mounted last
@@ -102,14 +106,14 @@ func (m *Point) Mount(ctx context.Context, dir, options string) (api.Mount, erro
 	return at, nil
 }
 
-func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
+func (m *Point) mountAt(ctx context.Context, at api.Mount) error {
 	dir := at.Dir
 	if !filepath.IsAbs(dir) {
 		return fmt.Errorf("mount at %q: the path must begin with /: %w", dir, scstore.ErrInvalid)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.fuse != nil && m.fuse.Ended() { // by umount(8)
+	if m.fuse != nil && m.fuse.Ended() && (m.at != at || m.fuse.Reattach() != nil) { // by umount(8)
 		ended := errors.Join(m.fuse.Close(), m.files.Close())
 		if m.fuse = nil; ended != nil {
 			return ended
@@ -123,19 +127,42 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) (err error) {
 	case m.fuse != nil:
 		return scstore.Hint(fmt.Errorf("the store is already mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another folder too: mount --bind %s DIR", shell.Quote(m.at.Dir))
 	}
-	m.files, err = files.New(ctx, files.Options{Catalog: m.o.Tree, Volumes: m.o.Volumes, Dir: filepath.Join(m.o.Dir, openName), Logger: m.o.Logger})
-	if err != nil {
+	if err := m.openFiles(ctx, dir, nil); err != nil {
 		return err
 	}
-	m.cachedDir.Store(&dir)
-	m.cached.Store(m.files)
+	if err := m.serve(at, fusefs.Open); err != nil {
+		return err
+	}
+	m.o.Logger.Info("mounted", "dir", dir)
+	return nil
+}
+
+// openFiles opens what a mount at dir shows. Precondition: m.mu is held.
+func (m *Point) openFiles(ctx context.Context, dir string, inherited []fusefs.InheritedFile) (err error) {
+	m.files, err = files.New(ctx, files.Options{
+		Catalog: m.o.Tree, Volumes: m.o.Volumes, Dir: filepath.Join(m.o.Dir, openName), Inherited: inherited, Logger: m.o.Logger,
+	})
+	if err == nil {
+		m.cachedDir.Store(&dir)
+		m.cached.Store(m.files)
+	}
+	return err
+}
+
+// serve shows the files in the mount that open returns, or closes them. Precondition: m.mu is held.
+func (m *Point) serve(at api.Mount, open func(fusefs.Options) (*fusefs.Mount, error)) (err error) {
 	shown := Files{files.NewWithPast(m.files), &m.o}
-	if m.fuse, err = fusefs.Open(fusefs.Options{Dir: dir, Flags: at.Options, Tree: shown, Files: shown, Namespace: m.o.Namespace, Log: m.o.Logger}); err != nil {
-		m.fuse = nil
+	m.fuse, err = open(fusefs.Options{
+		Dir: at.Dir, Flags: at.Options, Tree: shown, Files: shown, Namespace: m.o.Namespace, Keeper: m.o.Keeper.Keeper, Log: m.o.Logger,
+	})
+	if err != nil {
 		return errors.Join(err, m.files.Close())
 	}
 	m.at = at
-	m.o.Logger.Info("mounted", "dir", dir)
+	m.latest.Store(m.fuse)
+	if m.writesLost.Load() {
+		m.fuse.WritesLost()
+	}
 	return nil
 }
 
@@ -148,39 +175,61 @@ func (m *Point) Unmount(_ context.Context, dir string) error {
 		return fmt.Errorf("unmount %s: nothing of this host is mounted there: %w", dir, scstore.ErrNotFound)
 	}
 	if err := m.fuse.Unmount(); err != nil {
-		if users := mountUsers(dir); len(users) > 0 {
-			err = fmt.Errorf("%w: used by %s", err, strings.Join(users, ", "))
-		}
-		return scstore.Hint(err, "stop these programs; to list every process that uses the mount, run fuser -vm %s", shell.Quote(dir))
+		return explainBusy(err, dir)
 	}
 	m.fuse = nil
-	err := m.files.Close()
-	if gone := os.Remove(filepath.Join(m.o.Dir, mountName)); !errors.Is(gone, fs.ErrNotExist) {
-		err = errors.Join(err, gone)
+	return errors.Join(m.files.Close(), forgetPlace(m.o.Dir))
+}
+
+// explainBusy adds to the error of an unmount who prevents it.
+func explainBusy(err error, dir string) error {
+	if users := mountUsers(dir); len(users) > 0 {
+		err = fmt.Errorf("%w: used by %s", err, strings.Join(users, ", "))
+	}
+	return scstore.Hint(err, "end these uses; to list every process that uses the mount, run fuser -vm %s", shell.Quote(dir))
+}
+
+// MountAgain mounts the tree at the folder that was asked for, or else at the saved mount point. If the
+// latter fails, the host serves without a mount. A mount that the last process has left there goes on.
+func (m *Point) MountAgain(ctx context.Context, asked string) (err error) {
+	if err := Check(m.o.Dir); err != nil {
+		return err
+	}
+	at := api.Mount{Dir: asked}
+	if asked == "" {
+		at, err = loadPlace(m.o.Dir)
+	}
+	if err := m.resume(ctx, at); err != nil {
+		m.o.Logger.Warn("the mount of the last process has ended, so programs must open their files again", "err", err)
+	}
+	if err == nil && at.Dir != "" {
+		err = m.mountAt(ctx, at)
+	}
+	if err != nil && asked == "" {
+		m.o.Logger.Warn("cannot mount the tree again", "dir", at.Dir, "err", err)
+		m.missing.Store(&api.Finding{
+			Severity: api.SeverityWarning, Subject: at.Dir, Message: fmt.Sprintf("the start has not restored the mount: %v", err),
+			Hint: "remove the cause, and run scstore mount again",
+		})
+		return nil
 	}
 	return err
 }
 
-// MountAgain mounts the tree at the folder that was asked for, or else at the saved mount point. If the
-// latter fails, the host serves without a mount.
-func (m *Point) MountAgain(ctx context.Context, asked string) error {
-	if err := Check(m.o.Dir); err != nil {
-		return err
-	}
-	if asked != "" {
-		return m.mountAt(ctx, api.Mount{Dir: asked})
-	}
-	sealed, err := disk.ReadPath(filepath.Join(m.o.Dir, mountName), maxMountBytes)
+// loadPlace returns the saved mount point of a store, which is empty if there is none.
+func loadPlace(store string) (api.Mount, error) {
+	sealed, err := disk.ReadPath(filepath.Join(store, mountName), maxMountBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return api.Mount{}, nil
 	}
 	saved, unsealed := disk.Unseal(sealed)
 	dir, options, _ := strings.Cut(string(saved), optionsMark)
-	if err = errors.Join(err, unsealed); err == nil {
-		err = m.mountAt(ctx, api.Mount{Dir: dir, Options: options})
-	}
-	if err != nil {
-		m.o.Logger.Warn("cannot mount the tree again", "dir", dir, "err", err)
+	return api.Mount{Dir: dir, Options: options}, errors.Join(err, unsealed)
+}
+
+func forgetPlace(store string) error {
+	if err := os.Remove(filepath.Join(store, mountName)); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	return nil
 }

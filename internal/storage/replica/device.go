@@ -40,6 +40,8 @@ type Device interface {
 	For(client blockdev.Presence) blockdev.Device
 	// Position returns what a read-only device shows. It is zero for the device that the owner writes.
 	Position() scstore.Position
+	// Fence returns the fence under which the owner writes. It is 0 for a read-only device, and while the volume moves.
+	Fence() scstore.Fence
 	// Release ends the use. It is idempotent.
 	Release()
 }
@@ -75,6 +77,14 @@ type device struct {
 
 // Position is that of Device.
 func (d *device) Position() scstore.Position { return d.at }
+
+// Fence is that of Device.
+func (d *device) Fence() scstore.Fence {
+	if v := d.v.Load(); v != nil && !d.ReadOnly() {
+		return v.Fence()
+	}
+	return 0
+}
 
 func (d *device) bind(v *volume.Volume) { d.v.Store(v) }
 

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -238,9 +239,9 @@ func (v *FileVolumes) Open(ctx context.Context, inode scstore.Inode, write bool)
 	if write && u.device.ReadOnly() {
 		return nil, errors.Join(elsewhere, u.release())
 	}
-	use := &files.Use{Device: u.device, Gate: u.gate, Revoked: u.revoked, Release: u.release}
+	use := &files.Use{Device: u.device, Gate: u.gate, Revoked: u.revoked, Release: u.release, Position: u.at}
 	if !u.device.ReadOnly() {
-		use.Lost = u.lost
+		use.Lost, use.Fence = u.lost, cmp.Or(u.fence, e.Fence)
 	}
 	return use, nil
 }
@@ -275,6 +276,11 @@ func (v *FileVolumes) Elsewhere(inode scstore.Inode) (yes bool) {
 		yes = known && t.Holder != "" && t.Holder != v.Here
 	})
 	return yes
+}
+
+// Displaced is that of files.Volumes.
+func (v *FileVolumes) Displaced(inode scstore.Inode, since scstore.Fence) bool {
+	return v.announcements().Displaced(inode.ID, since)
 }
 
 // Claim makes this host the owner of a file's volume.

@@ -49,6 +49,7 @@ type use struct {
 	gate    *blockdev.Gate // nil: always open
 	freeze  func(context.Context) (replica.Device, error)
 	at      scstore.Position // see replica.Device
+	fence   scstore.Fence    // see replica.Device
 	user    api.VolumeUser   // guarded by uses.mu
 	revoked context.Context
 	revoke  context.CancelFunc
@@ -231,6 +232,7 @@ func (us *uses) open(ctx context.Context, p place, user api.VolumeUser) (*use, e
 // bind gives a use its device.
 func (u *use) bind(ctx context.Context, p place, d replica.Device) {
 	u.device, u.gate, u.freeze = d.For(blockdev.PresenceOf(ctx)), d.Gate(), d.Freeze
+	u.fence = d.Fence()
 	if u.at = d.Position(); u.at != (scstore.Position{}) {
 		u.all.mu.Lock()
 		u.user.Position = new(u.at)

@@ -27,7 +27,8 @@ const serveHelp = `Run a host in the foreground. To run it as a systemd service 
 The host keeps its data in the folder --dir, which is created if necessary. No configuration
 is required. Once the host is serving, it prints "ready" on standard error and notifies
 systemd. SIGTERM or SIGINT stops it cleanly. A second signal stops it immediately, still
-without losing flushed writes.
+without losing flushed writes. SIGUSR2 stops it for a restart: programs that use its mount
+wait up to 60 s for the next start, and keep their open files.
 
 Local clients connect through unix sockets with mode 0600. Anyone who can open the sockets
 has full access to the store. --socket-mode and --socket-group admit other users, who also
@@ -262,8 +263,11 @@ func serve(ctx context.Context, e *cli.Env, o host.Options, conf *config) error 
 		debug.SetGCPercent(serveGCPercent)
 	}
 	running := &runningConfig{config: conf, e: e, o: o}
-	o.Settings = running.findings
-	h, err := openClaimed(ctx, e, o, conf)
+	o.Settings, o.MountKeeper = running.findings, []string{os.Args[0], keepMount}
+	starting := ctx
+	ctx, release := untilRestart(ctx)
+	defer release()
+	h, err := openClaimed(starting, e, o, conf)
 	if err != nil {
 		return err
 	}
@@ -279,7 +283,7 @@ func serve(ctx context.Context, e *cli.Env, o host.Options, conf *config) error 
 	if a := h.OpenStackAddr(); a.Address != "" {
 		e.Message("openstack https://%s/v3", a.Address)
 	}
-	c, err := h.Cluster(ctx)
+	c, err := h.Cluster(starting)
 	if err != nil {
 		return errors.Join(err, h.Close())
 	}

@@ -1,14 +1,17 @@
 package volumes
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"scstore"
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/internal/api"
+	"scstore/internal/storage/folder"
 )
 
 // NewMount returns the command "scstore mount".
@@ -43,11 +46,32 @@ func NewUmount(e *cli.Env) *cobra.Command {
 		Use:     "umount DIR",
 		Aliases: []string{"unmount"},
 		Short:   "end a mount",
-		Args:    cli.ExactArgs("DIR"),
+		Long: `End the mount, now and for later starts. The command fails while a program or a bind mount
+uses it. It also works while the host is down, for the user who runs the host.`,
+		Args: cli.ExactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withMountPoint(e, args[0], func(c *api.Client, dir string) (api.Mount, error) { return c.Unmount(cmd.Context(), dir) })
+			return withMountPoint(e, args[0], func(c *api.Client, dir string) (api.Mount, error) {
+				m, err := c.Unmount(cmd.Context(), dir)
+				if errors.Is(err, scstore.ErrUnreachable) {
+					return api.Mount{Dir: dir}, unmountOffline(e, dir, err)
+				}
+				return m, err
+			})
 		},
 	}
+}
+
+// unmountOffline ends the mount of a host on this machine that does not run. For any other host it returns unreachable.
+func unmountOffline(e *cli.Env, dir string, unreachable error) error {
+	addr, _, err := e.Target()
+	if err != nil || addr.Network != "unix" {
+		return unreachable
+	}
+	err = folder.UnmountOffline(filepath.Dir(addr.Address), dir)
+	if errors.Is(err, scstore.ErrNotFound) {
+		return unreachable
+	}
+	return err
 }
 
 // withMountPoint calls the host with a mount point, which must be an absolute path.

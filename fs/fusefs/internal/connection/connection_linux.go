@@ -1,0 +1,180 @@
+// Package connection is the kernel's side of a FUSE mount: the mount point, the device, and the loop that reads requests
+// and writes replies. go-fuse has such a loop too, but that can neither stop without unmounting nor begin in the middle.
+//
+// A connection is two descriptors, the device and a ledger. One process at a time reads requests, between Resume and
+// Suspend. Whichever way it ends, the next one gets the requests that it has not answered, or learns that they are lost.
+package connection
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"scstore"
+	"scstore/fs/fusefs/internal/ledger"
+	"scstore/internal/base/failpoint"
+)
+
+// Setup is how a connection was made. The ledger has it as JSON.
+type Setup struct {
+	Point
+	Options string  // of mount(8)
+	Flags   uintptr // the same for mount(2)
+	Owner   string  // identifies the tree that is mounted
+	Init    Request // the kernel sends it only once
+}
+
+// Connection is this process's share in a connection.
+type Connection struct {
+	Setup
+	Device     *Device
+	LedgerFile *os.File
+	Ledger     *ledger.Ledger
+}
+
+// Mount makes a connection. The caller has to answer its Init. Errors: ErrNotFound, ErrInvalid and ErrBusy for the folder.
+func Mount(s Setup) (*Connection, error) {
+	file, err := ledger.NewFile()
+	if err != nil {
+		return nil, err
+	}
+	c := &Connection{Setup: s, LedgerFile: file}
+	err = within(s.Namespace, func() (err error) {
+		if err = s.prepare(); err == nil {
+			c.Device, err = s.mount()
+		}
+		return err
+	})
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	if err := c.begin(); err != nil {
+		c.Close()
+		return nil, errors.Join(err, within(s.Namespace, func() error { return unmount(s.Dir, true) }))
+	}
+	return c, nil
+}
+
+// begin completes the setup of a new connection, and records it.
+func (c *Connection) begin() (err error) {
+	if c.Point, err = Find(c.Namespace, c.Dir); err != nil {
+		return err
+	}
+	for buffer := make([]byte, MaxRequestBytes); c.Init == nil; {
+		c.Device.Await(-1, time.Second)
+		first, err := c.Device.Read(buffer)
+		if err != nil {
+			return fmt.Errorf("read the kernel's first request: %w", err)
+		}
+		c.Init = bytes.Clone(first)
+	}
+	if c.Ledger, _, err = ledger.Open(c.LedgerFile); err != nil {
+		return err
+	}
+	setup, err := json.Marshal(c.Setup)
+	if err != nil {
+		return err
+	}
+	return c.Ledger.Put(ledger.Key{Kind: ledger.Setup}, setup)
+}
+
+// Load returns a connection that no other process uses now, and the content of its ledger. Errors: ErrClosed if it has
+// ended; those of ledger.Open.
+func Load(device *Device, file *os.File) (c *Connection, records ledger.Records, err error) {
+	c = &Connection{Device: device, LedgerFile: file}
+	if c.Ledger, records, err = ledger.Open(file); err != nil {
+		return nil, nil, err
+	}
+	setup, valid := records[ledger.Key{Kind: ledger.Setup}]
+	if !valid || !device.Alive() {
+		return nil, nil, fmt.Errorf("the mount has ended: %w", scstore.ErrClosed)
+	}
+	return c, records, json.Unmarshal(setup, &c.Setup)
+}
+
+// CanResend reports whether the kernel can send the requests again that a dead process had read. Linux 6.9 and later can.
+func (s Setup) CanResend() bool {
+	return s.Init.Offers(fuse.CAP_HAS_RESEND) && !failpoint.Planted("kernel-cannot-resend")
+}
+
+// ErrRequestsLost means that programs may wait for replies that nobody can give. Only Abort frees them.
+var ErrRequestsLost = errors.New("the host has crashed, and a kernel before Linux 6.9 cannot repeat the requests that it had read")
+
+// Resume makes this process the reader. It returns the unanswered requests that it will not get from the kernel after
+// Resend. Errors: ErrRequestsLost.
+func (c *Connection) Resume(records ledger.Records) (unanswered []Request, err error) {
+	suspended := ledger.Key{Kind: ledger.Suspended}
+	if records[suspended] == nil && !c.CanResend() {
+		return nil, ErrRequestsLost
+	}
+	if err := c.Ledger.Put(suspended, nil); err != nil {
+		return nil, err
+	}
+	for key, request := range records {
+		if key.Kind != ledger.Request || len(request) < inHeaderBytes {
+			continue
+		}
+		if err := c.Ledger.Put(key, nil); err != nil {
+			return nil, err
+		}
+		unanswered = append(unanswered, bytes.Clone(request))
+	}
+	return unanswered, nil
+}
+
+// Resend has the kernel send all unanswered requests again, if it can.
+func (c *Connection) Resend() error {
+	if !c.CanResend() {
+		return nil
+	}
+	if err := c.Device.Write(message(0, -fuse.NOTIFY_RESEND, nil)); err != nil {
+		return fmt.Errorf("ask the kernel for the unanswered requests: %w", err)
+	}
+	return nil
+}
+
+// Suspend leaves requests that this process has read to the next one, and closes the ledger. An error is like a crash.
+func (c *Connection) Suspend(unanswered []Request) error {
+	defer c.Ledger.Close()
+	for _, request := range unanswered {
+		if request.IsInterrupt() || c.CanResend() && !request.IsForget() {
+			continue
+		}
+		if err := c.Ledger.Put(ledger.Key{Kind: ledger.Request, Number: request.ID()}, request); err != nil {
+			return err
+		}
+	}
+	return c.Ledger.Put(ledger.Key{Kind: ledger.Suspended}, []byte{1})
+}
+
+// Attach mounts the connection on its folder again if it was unmounted there, and lives on in a bind mount or a container.
+func (c *Connection) Attach() error {
+	if found := c.Look(); found.Mounted {
+		return nil
+	} else if found.Covered {
+		return fmt.Errorf("something is mounted there: %w", scstore.ErrBusy)
+	}
+	return within(c.Namespace, func() error { return c.Device.Lend(c.attach) })
+}
+
+// Abort ends the connection for all processes, so that all its requests fail. The mount stays until Detach.
+func (c *Connection) Abort() {
+	c.Ledger.Delete(ledger.Key{Kind: ledger.Setup})
+	if c.Device.Alive() {
+		c.abort()
+	}
+}
+
+// Close closes the descriptors of this process.
+func (c *Connection) Close() {
+	if c.Ledger != nil {
+		c.Ledger.Close()
+	}
+	c.Device.Close()
+	_ = c.LedgerFile.Close() // it is in memory
+}
