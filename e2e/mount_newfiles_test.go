@@ -152,7 +152,7 @@ func newFiles(t *testing.T, count, kills int) {
 		testkit.Wait{Limit: 10 * time.Minute}.Until(t, "files are made", func() bool { return done.Load() >= (kill+1)*int64(count)/int64(kills+1) })
 		down.Lock()
 		killed.Add(1)
-		check(t, s.Kill())
+		killWithKeeper(t, s, at) // else the next start, as a child of this process, would wait for its mapped pages
 		s = serve(t, dir)
 		down.Unlock()
 	}

@@ -58,7 +58,7 @@ func TestMount_RandomCallsAtTwoSites(t *testing.T) {
 	randomCalls(t, dirs, mountCallsThere)
 }
 
-// TestMount_KilledUnderLoad kills the host again and again while records are appended to files. What
+// TestMount_KilledUnderLoad kills the host and its keeper again and again while records are appended to files. What
 // was synced is there after the restart.
 func TestMount_KilledUnderLoad(t *testing.T) {
 	const writers, record = 4, 1000
@@ -86,7 +86,7 @@ func TestMount_KilledUnderLoad(t *testing.T) {
 			}()
 		}
 		time.Sleep(time.Duration(100+37*round) * time.Millisecond)
-		check(t, s.Kill())
+		killWithKeeper(t, s, at)
 		for range writers {
 			check(t, <-ended)
 		}
@@ -106,6 +106,9 @@ func TestMount_KilledUnderLoad(t *testing.T) {
 				}
 			}
 		}
+	}
+	if slices.Min(written) == 0 {
+		t.Error("a writer has never synced a record")
 	}
 	t.Logf("after %d kills the files have %v records", mountKills, written)
 }
@@ -171,6 +174,59 @@ func fioRate(t *testing.T, file string, job []string) float64 {
 	return result.Jobs[0].Read.Rate + result.Jobs[0].Write.Rate
 }
 
+// mountPeer starts another FUSE server, which ends with the test.
+func mountPeer(t *testing.T, cmd *exec.Cmd, mountpoint string) {
+	_, err := cmd.StdinPipe()
+	check(t, err)
+	check(t, e2e.StartChild(cmd))
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // killed
+		_ = syscall.Unmount(mountpoint, syscall.MNT_DETACH)
+	})
+	testkit.Eventually(t, mountpoint+" is mounted", func() bool {
+		mounts, err := os.ReadFile("/proc/self/mounts")
+		return err == nil && strings.Contains(string(mounts), " "+mountpoint+" ")
+	})
+}
+
+func mountLoopback(t *testing.T, origin, mountpoint string) {
+	peer := filepath.Join(t.TempDir(), "peer")
+	tool(t, "go", "build", "-o", peer, "scstore/e2e/loopback")
+	mountPeer(t, exec.Command(peer, origin, mountpoint), mountpoint)
+}
+
+// TestMount_BufferedWritesBesideOthers times dd, which writes 256 MiB of random bytes and syncs them at the end.
+func TestMount_BufferedWritesBesideOthers(t *testing.T) {
+	const size, rounds = 256 * mib, 5
+	_, _, at := mounted(t)
+	loopback, source := t.TempDir(), filepath.Join(fusefstest.Folder(t, "/dev/shm"), "source")
+	mountLoopback(t, t.TempDir(), loopback)
+	check(t, os.WriteFile(source, random(size, 1), 0o600))
+	dirs := []string{at, t.TempDir(), loopback}
+	t.Log("| MB/s | scstore | the file system below | go-fuse's loopback | ratios |")
+	for _, piece := range []string{"4k", "128k"} {
+		var rates [2][3][]float64 // by pass and folder
+		for range rounds {
+			for i, dir := range dirs {
+				file := filepath.Join(dir, "f")
+				for pass := range rates {
+					began := time.Now()
+					tool(t, "dd", "if="+source, "of="+file, "bs="+piece, "conv=notrunc,fsync")
+					rates[pass][i] = append(rates[pass][i], size/1e6/time.Since(began).Seconds())
+				}
+				tool(t, "cmp", source, file)
+				check(t, os.Remove(file))
+			}
+		}
+		for pass, what := range []string{"a new file", "overwriting"} {
+			median := func(i int) float64 { return slices.Sorted(slices.Values(rates[pass][i]))[rounds/2] }
+			ours, below, loop := median(0), median(1), median(2)
+			t.Logf("| %s, %s | %.0f | %.0f | %.0f | %.2f, %.2f |", piece, what, ours, below, loop, ours/below, ours/loop)
+		}
+	}
+}
+
 // TestMount_SpeedBesideOthers compares the mount with two others on the same disk.
 func TestMount_SpeedBesideOthers(t *testing.T) {
 	_, _, at := mounted(t)
@@ -183,24 +239,10 @@ func TestMount_SpeedBesideOthers(t *testing.T) {
 	for _, name := range []string{exported, filepath.Join(root, "image"), filepath.Join(root, "origin", "f"), files["scstore"]} {
 		check(t, os.WriteFile(name, content, 0o600))
 	}
-	tool(t, "go", "build", "-o", filepath.Join(root, "peer"), "scstore/e2e/loopback")
-	peer := exec.Command(filepath.Join(root, "peer"), filepath.Join(root, "origin"), folder)
+	mountLoopback(t, filepath.Join(root, "origin"), folder)
 	daemon := exec.Command("qemu-storage-daemon", "--blockdev", "file,node-name=f,cache.direct=on,aio=io_uring,filename="+filepath.Join(root, "image"),
 		"--export", "fuse,id=e,node-name=f,writable=on,mountpoint="+exported)
-	for cmd, mountpoint := range map[*exec.Cmd]string{peer: folder, daemon: exported} {
-		_, err := cmd.StdinPipe()
-		check(t, err)
-		check(t, e2e.StartChild(cmd))
-		t.Cleanup(func() {
-			_ = cmd.Process.Kill()
-			_ = cmd.Wait() // killed
-			_ = syscall.Unmount(mountpoint, syscall.MNT_DETACH)
-		})
-		testkit.Eventually(t, mountpoint+" is mounted", func() bool {
-			mounts, err := os.ReadFile("/proc/self/mounts")
-			return err == nil && strings.Contains(string(mounts), " "+mountpoint+" ")
-		})
-	}
+	mountPeer(t, daemon, exported)
 	rates := map[string][]float64{}
 	for range mountRounds {
 		for job, args := range fioJobs {

@@ -102,7 +102,7 @@ func TestMount_FilesAreVolumes(t *testing.T) {
 	tool(t, "e2fsck", "-fn", disk)
 }
 
-// TestMount_ComesBackWithTheHost: kill -9 with a file open loses nothing that was written.
+// TestMount_ComesBackWithTheHost: kill -9 of the host and the keeper, with a file open, loses nothing that was written.
 func TestMount_ComesBackWithTheHost(t *testing.T) {
 	s, dir, at := mounted(t)
 	f, err := os.Create(filepath.Join(at, "f"))
@@ -115,7 +115,7 @@ func TestMount_ComesBackWithTheHost(t *testing.T) {
 			check(t, err)
 			want += n
 		}
-		check(t, s.Kill())
+		killWithKeeper(t, s, at)
 		if _, err := f.Write([]byte("late")); err == nil {
 			t.Fatal("a write succeeded without the host")
 		}

@@ -58,7 +58,8 @@ var (
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 
 	commands     = matching(`^cmd/scstore[/ ]`)
-	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|History|Kill|Mount|Tools)_`)
+	e2eDisks     = matching(`^e2e Test(Folder|Full|Facts|History|Kill|Tools)_`)
+	e2eMounts    = matching(`^e2e TestMount_`)
 	e2eSpace     = matching(`^e2e TestSpace_`)
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks     = matching(`^e2e TestWalk_`)
@@ -89,6 +90,7 @@ var parts = []part{
 	{name: "backups", targets: inAll, tags: plain, has: backupSeeds},
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
+	{name: "e2e-mounts", targets: inE2E, tags: plain, has: e2eMounts},
 	{name: "e2e-space", targets: inE2E, tags: plain, has: e2eSpace, tools: []string{"mkfs.btrfs"}},
 	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs, tools: []string{"iptables-legacy", "ufw"}},
 	{name: "e2e-walks", targets: inE2E, tags: plain, has: e2eWalks, tools: []string{"syslinux", "/usr/lib/syslinux/mbr"}},
@@ -96,7 +98,7 @@ var parts = []part{
 	{name: "e2e-releases", targets: inE2E, tags: plain, has: e2eReleases},
 	{
 		name: "e2e-sites", targets: inE2E, tags: plain, tools: []string{"ssh"},
-		has: except(endToEnd, commands, e2eDisks, e2eSpace, e2eVMs, e2eWalks, e2eLosses, e2eReleases),
+		has: except(endToEnd, commands, e2eDisks, e2eMounts, e2eSpace, e2eVMs, e2eWalks, e2eLosses, e2eReleases),
 	},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
@@ -114,6 +116,10 @@ var parts = []part{
 	{name: "postgres", targets: inAll, tags: "plants,soak", has: matching(`^e2e TestPostgres_`), tools: []string{"/usr/lib/postgresql"}},
 	{name: "s3", targets: inAll, tags: "plants,soak", flags: []string{"-p=1"}, has: matching(` TestS3_`), tools: []string{"weed"}},
 	{name: "package", targets: inAll, tags: "plants,soak", has: e2ePackage, tools: []string{"chromium", "mmdebstrap", "systemd-nspawn"}},
+	{
+		name: "mount-guests", targets: inAll, tags: "plants,soak", tools: []string{"mmdebstrap", "systemd-nspawn"},
+		has: matching(`^e2e Test(ServiceMount|KernelMount)_`),
+	},
 
 	{name: "soak", tags: soak, has: every, flags: []string{"-timeout=12h"}, tools: []string{"all"}},
 }
