@@ -99,15 +99,17 @@ func TestMount_ARestartIsOnlyAPause(t *testing.T) {
 		`os.mkdir("gone"); gone = os.open("gone", os.O_RDONLY); os.rmdir("gone")`,
 		`os.mkdir("d"); names = ["%0100d" % i for i in range(300)]; [open("d/" + n, "w").close() for n in names]`,
 		`listing = os.scandir("d"); seen = [next(listing).name for _ in range(5)]; [os.unlink("d/" + n) for n in seen]`)
+	u.do("ok", `dated = os.open("dated", os.O_RDWR|os.O_CREAT); os.pwrite(dated, b"this needs a volume", 5 << 20)`)
 	for _, signal := range restartSignals(t) {
 		u.do("ok", `page[0:1] = b"F"`, `g = os.open("g", os.O_RDWR|os.O_CREAT); os.write(g, b"kept"); os.unlink("g"); unlinked.append(g)`)
+		u.do("ok", `os.write(dated, b"more"); os.utime(dated, (7, 7))`)
 		endHost(t, s, signal)
 		u.do("ok", `os.close(os.dup(g))`)
 		u.begin(`os.write(f, b" more"); os.fsync(f); want += b" more"`)
 		s = serve(t, dir)
 		u.ends("the write that has waited", "ok")
 		u.do("ok", `assert open("f", "rb").read() == want`, `assert all(os.pread(g, 9, 0) == b"kept" for g in unlinked)`,
-			`assert os.pread(past, 9, 0) == b"first"`, `assert os.fstat(gone).st_nlink == 0`)
+			`assert os.pread(past, 9, 0) == b"first"`, `assert os.fstat(gone).st_nlink == 0`, `assert os.fstat(dated).st_mtime == 7`)
 		other.do("EAGAIN", `import fcntl; fcntl.flock(open("work/f"), fcntl.LOCK_EX|fcntl.LOCK_NB)`)
 	}
 	u.do("ok", `assert seen + [e.name for e in listing] == names`)

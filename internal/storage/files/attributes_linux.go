@@ -42,10 +42,21 @@ func (fs *FS) setAttr(ctx context.Context, op meta.SetAttr) error {
 // timesOfContent are the attributes that set the time of modification, which the content has too.
 const timesOfContent = meta.AttrMtime | meta.AttrSize
 
-// changed updates an open file after its attributes were set.
+// changed updates an open file after its attributes were set. While the file has a mark, the next process would take the time
+// from the content, so it is saved there too. If that fails, the inode has it all the same.
 func (c *content) changed(n scstore.Inode, which meta.Attrs) {
-	if f := c.file.Load(); f != nil && which&timesOfContent != 0 {
-		f.SetMtime(n.MtimeNs)
+	f := c.file.Load()
+	if f == nil || which&timesOfContent == 0 {
+		return
+	}
+	f.SetMtime(n.MtimeNs)
+	if c.marked.Load() {
+		_, _ = c.try(func(current *file.File) error {
+			if current != f {
+				return nil
+			}
+			return f.Save()
+		})
 	}
 }
 

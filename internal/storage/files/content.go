@@ -537,6 +537,7 @@ func (h *handle) resize(ctx context.Context, op meta.SetAttr) error {
 		err := f.Resize(op.SizeBytes, nowNs)
 		if err == nil && op.Set&meta.AttrMtime != 0 {
 			f.SetMtime(op.MtimeNs)
+			err = f.Save()
 		}
 		return err
 	})

@@ -286,6 +286,9 @@ func (c *content) moveTo(ctx context.Context, use *Use, to *file.File, seen uint
 		err = c.copyTo(to)
 	}
 	to.SetMtime(c.file.Load().Trailer().MtimeNs) // which is no change
+	if err == nil {
+		err = to.Save()
+	}
 	if err == nil && c.durable.Load() {
 		err = to.Sync(ctx)
 	}
