@@ -50,6 +50,7 @@ type content struct {
 	durable atomic.Bool             // some of the first bytes were made durable where they are
 	marks   atomic.Uint64           // how often the mark was made or removed
 	synced  atomic.Uint64           // marks of which this is durable
+	dated   atomic.Uint64           // marks at the last saveTime
 
 	attributes atomic.Pointer[meta.SetAttr] // of a new file, not published; changed while turn is held
 
@@ -296,6 +297,7 @@ func (h *handle) change(ctx context.Context, what edit, request func(f *file.Fil
 			err := request(f, now)
 			if err == nil {
 				h.ctimeNs.Store(now)
+				h.saveTime(f)
 			}
 			return err
 		})

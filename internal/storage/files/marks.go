@@ -44,6 +44,15 @@ func (c *content) mark() error {
 	return f.Close()
 }
 
+// saveTime saves the time of the first change under a mark, and of each one on the stage. A write within the length does not do
+// that by itself, so after a crash the file would look unchanged. If it fails, the next Sync or Close tries again.
+func (c *content) saveTime(f *file.File) {
+	marks := c.marks.Load()
+	if first := c.dated.Swap(marks) != marks; first || c.staging.Load() != nil {
+		_ = f.Save()
+	}
+}
+
 func (fs *FS) unmark(id fusefs.ID) error {
 	if err := fs.sums.Forget(fs.markPath(id)); err != nil {
 		return err
