@@ -48,7 +48,7 @@ const (
 	// WireContent is the lowest one whose hosts serve KindContent.
 	WireContent = 5
 	// WireMoves is the lowest one whose hosts say since when they serve a volume, take a RELEASE that continues a
-	// later position than READY has named, and take a PUSH that tells them to fetch.
+	// later position than READY has named, take a PUSH that tells them to fetch, and serve KindKeep.
 	WireMoves = 6
 
 	// MaxFrameBytes bounds every frame: a request, a reply, a membership.

@@ -23,14 +23,14 @@ var _ move.Arriving = arriving{}
 // keptJumpBlocks is how much a running jump must have fetched to be worth the round trips for the map of its target.
 const keptJumpBlocks = 64 << 20 / scstore.BlockSize
 
-// Nearest prefers the newest position that is here, because a guest waits, and preparing from there needs no other host.
+// Nearest prefers the position that has arrived here last, because a guest waits, and preparing from there needs no other host.
 func (a arriving) Nearest(g meta.GroupID) scstore.Position {
 	r := a.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, _ := r.set.view(g, r.id) // the log only fails when the host ends
 	h := r.here()
-	shown := h.NewestMap(&v)
+	shown := h.LastMap(&v)
 	if j := r.head.holder; j != nil && v.InHistory(j.to) && (shown == scstore.Position{} || j.got().Blocks > keptJumpBlocks) {
 		return j.to
 	}
@@ -208,7 +208,7 @@ func (a arriving) LetGo(t *move.Target, from meta.DiskID) error {
 	return r.follower.takeBack()
 }
 
-// takeBack makes the table's head show the newest complete position, or for a lazy copy the newest
+// takeBack makes the table's head show the newest complete position, or for a lazy copy the last
 // map. Precondition: Replica.mu is held.
 func (f *follower) takeBack() error {
 	r := f.r
@@ -217,7 +217,7 @@ func (f *follower) takeBack() error {
 	}
 	at, h := scstore.Position{}, r.here()
 	if v, err := r.view(); err == nil && core.PlacedLazily(&v, &h) { // without a view, the map is dropped and fetched again
-		at = h.NewestMap(&v)
+		at = h.LastMap(&v)
 	}
 	if at != (scstore.Position{}) {
 		err := r.head.settle(at)

@@ -194,7 +194,7 @@ func (f *follower) beginMap(ctx context.Context, at scstore.Position, v *core.Vi
 		return nil, ctx, nil, nil
 	}
 	h := r.here()
-	way := []scstore.Position{h.NewestMap(v)}
+	way := []scstore.Position{h.LastMap(v)}
 	if staged := r.facts.Jump; staged != nil && staged.To != (scstore.Position{}) && !staged.Map && v.InHistory(staged.To) {
 		way = []scstore.Position{staged.From}
 		if staged.To != at {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -53,14 +54,27 @@ func (r *Replica) fetchMissing(m *volume.MissingError, shown scstore.Position, f
 	if err != nil {
 		return err
 	}
+	if m.Level == 0 && shown != (scstore.Position{}) && !sameIn(r.set.ctx, t, shown, m.Extents) {
+		if t, err = r.missingAt(shown); err != nil {
+			return err
+		}
+	}
 	return fetch(t)
+}
+
+// sameIn reports whether some blocks are known to have the same content in a target and at another position of its table.
+func sameIn(ctx context.Context, t transfer.Target, other scstore.Position, extents []scstore.Extent) bool {
+	return t.At == other || !slices.ContainsFunc(extents, func(e scstore.Extent) bool {
+		changed, err := t.Table.Between(ctx, t.At, other, e)
+		return err != nil || len(changed) > 0
+	})
 }
 
 // level returns the replica at level n of the volume's base chain, and the position at which its
 // missing blocks are fetched. Level 0 is the volume itself. shown is the position that the caller
 // reads, zero for the head. An epoch that was sealed here after a hand-off is not known to other
 // hosts yet. It lacks the same blocks as the position of the hand-off, so they are fetched at that
-// one.
+// one. A map that was here before an older one arrived lacks other blocks.
 func (r *Replica) level(n int, shown scstore.Position) (*Replica, scstore.Position, error) {
 	at := shown
 	for range n {
@@ -78,7 +92,7 @@ func (r *Replica) level(n int, shown scstore.Position) (*Replica, scstore.Positi
 	}
 	if n == 0 {
 		r.mu.Lock()
-		if p := r.facts.Partial; p != (scstore.Position{}) && (at == (scstore.Position{}) || p.Compare(at) < 0) {
+		if p := r.facts.Partial; p != (scstore.Position{}) && (at == (scstore.Position{}) || p.Compare(at) < 0 && !r.table.MarkedBefore(at, p)) {
 			at = p
 		}
 		r.mu.Unlock()

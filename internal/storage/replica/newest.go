@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"scstore"
@@ -21,14 +19,14 @@ import (
 // the position. The reader's host fetches the map of that position, and then only the blocks that
 // are read. The volume stays where it is, and so does the right to write it.
 //
-// The owner keeps the position in memory at first, so that most reads need no entry of the log.
-// The host of a longer read pins the position (readers.pinLongReads).
+// The owner lends the position (loans.go), so that most reads need no entry of the log. The host
+// of a longer read also pins it, if the log still keeps it (readers.pinLongReads).
 
 const (
 	// newestPatience, with a few round trips, is how long an open waits for the owner if the copy
 	// here can be read without it.
 	newestPatience = 2 * time.Second
-	// lendTime is how long an owner keeps a position for a reader that has no pin yet.
+	// lendTime is how long an owner keeps a position for a reader that does not renew the loan.
 	lendTime = time.Minute
 	// longRead is the age from which on a read has a pin.
 	longRead = 2 * time.Second
@@ -127,18 +125,24 @@ func (rs *readers) openFrom(ctx context.Context, at scstore.Position, from meta.
 		_ = r.wait(arrives, func() (bool, error) { return r.facts.IsComplete(at), nil }) // else only its map is fetched now
 		cancel()
 	}
+	return rs.openMapped(ctx, at, from, rs.openBorrowed(from))
+}
+
+// openMapped calls open with Replica.mu held, once a position is here. If necessary, it fetches the map from another host.
+func (rs *readers) openMapped(ctx context.Context, at scstore.Position, from meta.DiskID, open opener) (Device, error) {
+	r := rs.r
 	for range 2 { // the first map may be that of a running jump's target
-		if d, err := rs.openMarked(at); d != nil || err != nil {
+		if d, err := rs.openMarked(at, open); d != nil || err != nil {
 			return d, err
 		}
 		if _, err := r.follower.fetchMap(ctx, at, from); err != nil {
 			return nil, fmt.Errorf("open: %w", err)
 		}
 	}
-	if d, err := rs.openMarked(at); d != nil || err != nil {
+	if d, err := rs.openMarked(at, open); d != nil || err != nil {
 		return d, err
 	}
-	return nil, late
+	return nil, fmt.Errorf("position %s of volume %s is not known here yet: %w", at, r.id, scstore.ErrBusy)
 }
 
 // answerNewest handles NEWEST?, from a host that reads the volume.
@@ -174,9 +178,7 @@ func (w *writer) lend(ctx context.Context, to meta.DiskID) (scstore.Position, er
 		p, _, err = w.sealLocked(ctx, sealOptions{always: first})
 	}
 	if err == nil {
-		w.mu.Lock()
-		w.lent[core.Loan{At: p.Position, To: to}] = r.set.now() + lendTime
-		w.mu.Unlock()
+		w.keepFor(to, p.Position)
 	}
 	w.sealing.unlock()
 	if err == nil {
@@ -187,12 +189,4 @@ func (w *writer) lend(ctx context.Context, to meta.DiskID) (scstore.Position, er
 		err = fmt.Errorf("%v: %w", err, scstore.ErrBusy)
 	}
 	return p.Position, err
-}
-
-// lentNow returns the positions that readers at other hosts may not have pinned yet.
-func (w *writer) lentNow() []core.Loan {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	maps.DeleteFunc(w.lent, func(_ core.Loan, until time.Duration) bool { return w.r.set.now() > until })
-	return slices.Collect(maps.Keys(w.lent))
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"testing"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -91,4 +92,28 @@ func TestOpenNewest_ShowsWhatWasAcknowledgedAndTakesNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The reader's position is never the head when the log hears of it.
+func TestOpenNewest_ALongReadOutlastsTheOwnersWrites(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b := w.hosts["A"], w.hosts["B"]
+		a.createSmall(vol, a, w.hosts["C"])
+		then := map[uint64]uint64{1: 1, 700: 2}
+		a.write(vol, then)
+		d, err := b.set.OpenNewest(t.Context(), vol)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for n := range uint64(10) {
+			a.write(vol, map[uint64]uint64{1: 10 + n, 700: 20 + n})
+			a.seal(vol)
+			time.Sleep(lendTime / 2)
+		}
+		b.same(d, then)
+		d.Release()
+		time.Sleep(2 * lendTime)
+		a.write(vol, map[uint64]uint64{1: 30})
+		w.eventually("the owner has dropped the position", func() bool { return !a.set.replica(vol).marked(d.Position()) })
+	})
 }

@@ -103,10 +103,20 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 		"use the volume on a host that has it (see scstore volume info), or place it at this site")
 }
 
-// OpenAt opens one position of a volume for reading: a snapshot or an image. Errors: ErrAbsent if
-// this host has neither its data nor its map. The owner and a placed copy fetch a snapshot that they lack,
-// and any host fetches an image.
+// OpenAt opens one position of a volume for reading: a snapshot, a restore point or an image. The owner and a placed
+// copy fetch the position if they lack it. Other hosts fetch its map, and then the blocks that are read. Errors: ErrAbsent
+// if no host supplies it; ErrNoSpace.
 func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
+	if g, err := s.groupOf(id); err == nil && !s.o.Witness {
+		if d, err := s.join(id, g).readers.openPast(ctx, at); d != nil || err != nil {
+			return d, err
+		}
+	}
+	return s.openCopyAt(ctx, id, at)
+}
+
+// openCopyAt is OpenAt for an image, or a position that this host keeps anyway. Errors: ErrAbsent, ErrNotFound.
+func (s *Set) openCopyAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
 	if err := s.fetchImage(ctx, id, at); err != nil {
 		return nil, fmt.Errorf("open image %s: %w", id, err)
 	}

@@ -19,6 +19,8 @@ type readers struct {
 	open   map[*device]func()                 // the function closes the device's front ends
 	pinned map[scstore.Position]time.Duration // when the pins were last proposed or renewed, by Set.now
 
+	borrowed map[scstore.Position]borrowing
+
 	lingering bool // the volume was removed, and its data stay for these readers
 }
 
@@ -72,8 +74,11 @@ func (rs *readers) openFixed(at scstore.Position) (Device, error) {
 	return opened, err
 }
 
+// opener opens a view of a mark. Replica.mu is held.
+type opener func(at scstore.Position) (Device, error)
+
 // openMarked opens a position if its data or its map are here, and else returns nil.
-func (rs *readers) openMarked(at scstore.Position) (Device, error) {
+func (rs *readers) openMarked(at scstore.Position, open opener) (Device, error) {
 	r := rs.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +87,7 @@ func (rs *readers) openMarked(at scstore.Position) (Device, error) {
 	}
 	r.follower.keepForNow()
 	r.markActive()
-	return rs.openAt(at)
+	return open(at)
 }
 
 // pinLongReads pins the positions that have been read here for a while and have missing blocks. The
@@ -96,11 +101,14 @@ func (rs *readers) pinLongReads(v *core.View, h *core.Here) {
 	}
 }
 
-// allPinned reports whether the log keeps every position that is read here and has missing
-// blocks. It proposes pins for the others. Replica.mu is held.
+// allPinned reports whether the log goes on keeping every position that is read here and has missing blocks. It proposes
+// pins for the others. A position that the log has dropped already cannot get one, and does not count. Replica.mu is held.
 func (rs *readers) allPinned(v *core.View) bool {
 	kept := true
 	for _, at := range rs.incomplete() {
+		if !v.IsRoot(at) {
+			continue
+		}
 		kept = kept && slices.ContainsFunc(v.Roots, func(o meta.Root) bool {
 			return o.Position == at && (o.Kind == meta.RootRead && o.Disk == v.Disk || o.Kind == meta.RootSnapshot || o.Kind == meta.RootClone)
 		})

@@ -39,7 +39,7 @@ func (r *Replica) prune(v *core.View, h *core.Here) {
 		}
 		r.set.proposer.Hold(v.Group, r.id, nil) // first, so that no report is sent after the check
 		if !slices.Contains(r.set.proposer.Reported(v.Group, r.id, v.Reported), at) {
-			r.follower.becomeMap(at, at == h.NewestMap(v))
+			r.follower.becomeMap(at, at == h.LastMap(v))
 		}
 	}
 }

@@ -92,7 +92,9 @@ func newReplica(s *Set, id scstore.VolumeID) *Replica {
 	}
 	r.follower = follower{r: r, mapping: newToken(), cache: cache{r: r}}
 	r.backfill = backfill{r: r, fetching: newToken()}
-	r.readers = readers{r: r, open: map[*device]func(){}, pinned: map[scstore.Position]time.Duration{}}
+	r.readers = readers{
+		r: r, open: map[*device]func(){}, pinned: map[scstore.Position]time.Duration{}, borrowed: map[scstore.Position]borrowing{},
+	}
 	r.head.r, r.boots.r, r.forks.r, r.flattening.r = r, r, r, r
 	return r
 }

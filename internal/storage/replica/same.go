@@ -19,7 +19,7 @@ func SameContent(ctx context.Context, s *Set, id scstore.VolumeID, from, to scst
 	}
 	var views [2]Device
 	for i, at := range []scstore.Position{from, to} {
-		view, err := s.OpenAt(ctx, id, at)
+		view, err := s.openCopyAt(ctx, id, at)
 		if err != nil {
 			return false, err
 		}

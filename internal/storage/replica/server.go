@@ -31,6 +31,7 @@ func (sv *server) register(net Net) {
 	net.Answer(quicnet.KindHolds, sv.answerHolds)
 	net.Answer(quicnet.KindAlive, sv.answerAlive)
 	net.Answer(quicnet.KindNewest, sv.answerNewest)
+	net.Answer(quicnet.KindKeep, sv.answerKeep)
 	net.Answer(quicnet.KindPush, sv.answerPush)
 	net.Answer(quicnet.KindDigest, sv.answerDigest)
 	net.Answer(quicnet.KindTrace, sv.answerTrace)

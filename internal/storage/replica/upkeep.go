@@ -38,6 +38,7 @@ func (r *Replica) upkeep(v *core.View) {
 	r.flattening.review(v)
 	r.tellBase(v, keep.Base)
 	r.readers.renewPins(v)
+	r.readers.renewLoans()
 	r.readers.pinLongReads(v, &h)
 	if f.leaving = false; !keep.Wanted && r.table != nil {
 		f.leave(v, &h)
@@ -130,7 +131,7 @@ func (r *Replica) settled(v *core.View, h *core.Here) bool {
 	working := r.unsaved || r.head.holder != nil || f.filling || f.lacking() != nil || r.forks.reports || r.flattening.due(v)
 	missing := h.Partial != none && !keep.OnDemand || !h.HasAll(h.Bases) || len(keep.Backfill) > 0
 	leasing := !keep.Follows && len(r.readers.incomplete()) > 0 || slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.Disk == v.Disk })
-	if working || missing || leasing || len(h.Pending) > 0 || h.Jump != nil {
+	if working || missing || leasing || len(r.readers.borrowed) > 0 || len(h.Pending) > 0 || h.Jump != nil {
 		return false
 	}
 	head := v.Record.Head

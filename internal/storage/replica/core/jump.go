@@ -80,7 +80,18 @@ func (v *View) Follows(site meta.SiteID) bool {
 
 // NewestMap returns the newest position of the history whose map is here, zero for none: all
 // marks of a host that does not write the volume are complete maps.
-func (h *Here) NewestMap(v *View) scstore.Position {
+func (h *Here) NewestMap(v *View) (newest scstore.Position) {
+	for _, at := range slices.Backward(h.Marks) {
+		if at.Compare(newest) > 0 && v.InHistory(at) {
+			newest = at
+		}
+	}
+	return newest
+}
+
+// LastMap returns the position of the history whose map has arrived last, zero for none. The next map is built on it. It
+// is older than NewestMap after a reader or a clone has asked for a snapshot.
+func (h *Here) LastMap(v *View) scstore.Position {
 	for _, at := range slices.Backward(h.Marks) {
 		if v.InHistory(at) {
 			return at

@@ -21,6 +21,7 @@
 //	                bytes
 //	NEWEST? "SCMN"  16 volume
 //	NEWEST  "SCMO"  position
+//	KEEP    "SCMK"  16 volume, position
 //	PUSH    "SCMS"  16 volume, 8 fence of the sender, 8 size, position from which, position to which,
 //	                2 runs, each: uvarint blocks since the end of the one before, uvarint blocks,
 //	                uvarint codec, uvarint length, the encoded run
@@ -53,6 +54,7 @@ const (
 	magicAliveAsk = "SCMA"
 	magicAlive    = "SCMB"
 
+	magicKeep      = "SCMK"
 	magicNewestAsk = "SCMN"
 	magicNewest    = "SCMO"
 )
@@ -150,6 +152,12 @@ type NewestAsk struct{ Volume scstore.VolumeID }
 // Newest is the answer.
 type Newest struct{ At scstore.Position }
 
+// Keep asks a host to keep a position for a while longer, because the sender still reads it. The answer is empty.
+type Keep struct {
+	Volume scstore.VolumeID
+	At     scstore.Position
+}
+
 // wire walks the message's fields.
 func (m *Prepare) wire(c *codec) {
 	c.handOff(&m.ID)
@@ -223,6 +231,11 @@ func (m *NewestAsk) wire(c *codec) { c.volume(&m.Volume) }
 
 func (m *Newest) wire(c *codec) { c.position(&m.At) }
 
+func (m *Keep) wire(c *codec) {
+	c.volume(&m.Volume)
+	c.position(&m.At)
+}
+
 // AppendTo appends the message.
 func (m Prepare) AppendTo(b []byte) []byte { return appendMessage(b, magicPrepare, m.wire) }
 
@@ -246,6 +259,9 @@ func (m Alive) AppendTo(b []byte) []byte { return appendMessage(b, magicAlive, m
 
 // AppendTo appends the message.
 func (m NewestAsk) AppendTo(b []byte) []byte { return appendMessage(b, magicNewestAsk, m.wire) }
+
+// AppendTo appends the message.
+func (m Keep) AppendTo(b []byte) []byte { return appendMessage(b, magicKeep, m.wire) }
 
 // AppendTo appends the message.
 func (m Newest) AppendTo(b []byte) []byte { return appendMessage(b, magicNewest, m.wire) }
@@ -289,6 +305,12 @@ func ParseAliveAsk(b []byte) (m AliveAsk, err error) {
 // ParseAlive reads an ALIVE. Errors: ErrVersion, ErrCorrupt.
 func ParseAlive(b []byte) (m Alive, err error) {
 	err = parseMessage(magicAlive, b, m.wire)
+	return m, err
+}
+
+// ParseKeep reads a KEEP. Errors: ErrVersion, ErrCorrupt.
+func ParseKeep(b []byte) (m Keep, err error) {
+	err = parseMessage(magicKeep, b, m.wire)
 	return m, err
 }
 

@@ -47,7 +47,7 @@ func moveMessages() map[string]moveMessage {
 	h := Holds{Complete: []scstore.Position{at(1, 2), at(3, 3)}, Mapped: at(3, 9), Blocks: 12, Extents: 3}
 	aq := AliveAsk{one}
 	a := Alive{Owns: true, Fence: 6, Head: at(5, 79), MissingBytes: 1 << 20, OpenBytes: 8192}
-	nq, n := NewestAsk{one}, Newest{at(5, 79)}
+	nq, n, keep := NewestAsk{one}, Newest{at(5, 79)}, Keep{one, at(5, 79)}
 	push := Push{Volume: one, Fence: 6, SizeBytes: 1 << 30, From: at(5, 79), To: at(6, 80), Runs: []Run{
 		{scstore.Extent{First: 3, Count: 70_000}, runs.Hole, nil}, {scstore.Extent{First: 70_003, Count: 2}, runs.LZ4, []byte("packed")},
 	}}
@@ -74,6 +74,7 @@ func moveMessages() map[string]moveMessage {
 
 		"newest_ask": {nq, nq.AppendTo(nil), parsed(ParseNewestAsk)},
 		"newest":     {n, n.AppendTo(nil), parsed(ParseNewest)},
+		"keep":       {keep, keep.AppendTo(nil), parsed(ParseKeep)},
 	}
 }
 
@@ -207,5 +208,7 @@ func FuzzMessages(f *testing.F) {
 		check("newest?", nq, err)
 		n, err := ParseNewest(b)
 		check("newest", n, err)
+		keep, err := ParseKeep(b)
+		check("keep", keep, err)
 	})
 }

@@ -16,6 +16,7 @@ package table
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 
 	"scstore"
@@ -98,6 +99,13 @@ func (t *Table) Marks() (list []scstore.Position) {
 
 // Marked reports whether the mark of a position is here.
 func (t *Table) Marked(at scstore.Position) bool { return t.Table.Marked(Tag(at)) }
+
+// MarkedBefore reports whether two positions have marks, and that of the first is the older one. t may be nil.
+func (t *Table) MarkedBefore(first, second scstore.Position) bool {
+	marks := t.Marks()
+	i := slices.Index(marks, first)
+	return i >= 0 && i < slices.Index(marks, second)
+}
 
 // Mark marks the present content of the head as that of a position.
 func (t *Table) Mark(at scstore.Position) error { return t.Table.Mark(Tag(at)) }
