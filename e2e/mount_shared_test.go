@@ -178,3 +178,23 @@ func TestMount_ReplacesOneThatAVMKeepsOpen(t *testing.T) {
 	serve(t, t.TempDir(), "--mount", at)
 	check(t, os.WriteFile(at+"/f", nil, 0o600))
 }
+
+// Site b has no copy. It reads the snapshots in the wrong order, beside a program that has the file itself open.
+func TestMount_ReadsSnapshotsAtAnyHost(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, 4*time.Millisecond, 0)
+	writer, reader := useFiles(t, mountAt(t, s, "a")), useFiles(t, mountAt(t, s, "b"))
+	const versions = `version = lambda n: bytes([n]) * (n * 1_500_000)`
+	writer.do("ok", versions, `f = os.open("f", os.O_RDWR|os.O_CREAT)`)
+	for _, n := range []string{"1", "2"} {
+		writer.do("ok", "os.pwrite(f, version("+n+"), 0); os.fsync(f)")
+		at(t, s, "a", "volume", "snapshot", "f@"+n)
+	}
+	writer.do("ok", `os.pwrite(f, version(3), 0); os.fsync(f)`)
+	at(t, s, "b", "volume", "info", "f@2") // b knows of it when this returns
+	reader.do("ok", versions, `live = open("f", "rb", 0); second = open(".snapshots/f@2", "rb", 0); changed = os.fstat(live.fileno()).st_ctime_ns`,
+		`assert open(".snapshots/f@1", "rb").read() == version(1)`, `assert live.read() == version(3)`)
+	writer.do("ok", `os.pwrite(f, version(4), 0)`)
+	reader.do("ok", `assert open("f", "rb").read() == version(4)`, `assert os.fstat(live.fileno()).st_ctime_ns > changed`,
+		`assert second.read() == version(2)`)
+}

@@ -177,6 +177,9 @@ func (c *content) find(ctx context.Context, write, written bool) error {
 	} else {
 		f.SetMtime(inode.MtimeNs)
 	}
+	if c.advancesTo(use) { // the inode does not change until the writer at the other host closes the file
+		c.sawChange(nowNs())
+	}
 	return c.replace(use, f)
 }
 

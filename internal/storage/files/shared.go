@@ -102,6 +102,12 @@ func (c *content) claiming(ctx context.Context, try func() error) error {
 // Precondition: c.turn or c.mu is held, and there is a volume.
 func (c *content) borrowed() bool { return c.use.Device.ReadOnly() }
 
+// advancesTo reports whether the programs that read the volume of another host see other content with a new use. They cannot
+// keep the old one, because the kernel has one length and one cache for a file. Precondition: c.turn is held.
+func (c *content) advancesTo(next *Use) bool {
+	return c.use != nil && c.borrowed() && next.Device.ReadOnly() && next.Position != c.use.Position
+}
+
 // arrived notes that the content of an open file came from another host.
 func (c *content) arrived() {
 	c.setOutdated()
