@@ -344,21 +344,25 @@ func TestMount_AFileThatChangedMeanwhileGivesErrors(t *testing.T) {
 	}
 }
 
-// The throttled file has more requests queued than it could finish within the test's patience.
-//
 //test:slow
 func TestMount_AThrottledFileDelaysNoOther(t *testing.T) {
+	t.Run("many requests", func(t *testing.T) { besideThrottled(t, "--rw=randrw --io_size=4m", 900) })
+	t.Run("many bytes", func(t *testing.T) { besideThrottled(t, "--rw=write --bs=1m --io_size=700m", 600) })
+}
+
+// besideThrottled uses a file while another one has more requests queued than it could finish within the test's patience.
+func besideThrottled(t *testing.T, load string, queued float64) {
 	s, _, at := mounted(t)
-	run(t, s, "volume", "create", "slow", "--size", "64M")
+	run(t, s, "volume", "create", "slow", "--size", "1G")
 	run(t, s, "volume", "create", "fast", "--size", "64M")
 	run(t, s, "limit", "set", "slow", "--iops", "1")
-	const job = `subprocess.%s("fio --name=j --filename=%s --ioengine=libaio --direct=1 --rw=randrw ` +
-		`--iodepth=1024 --io_size=4m --output=log".split())`
+	const job = `subprocess.%s("fio --name=j --filename=%s --ioengine=libaio --direct=1 --iodepth=1024 --output=log %s".split())`
 	u := useFiles(t, at)
-	u.do("ok", "import subprocess", "slow = "+fmt.Sprintf(job, "Popen", "slow"))
 	store := filepath.Dir(s.Socket())
-	testkit.Eventually(t, "the requests wait", func() bool { return metric(t, store, "go_goroutines") > 1000 })
-	u.do("ok", fmt.Sprintf(job, "check_call", "fast"), "assert slow.poll() is None")
+	idle := metric(t, store, "go_goroutines")
+	u.do("ok", "import subprocess", "slow = "+fmt.Sprintf(job, "Popen", "slow", load))
+	testkit.Eventually(t, "the requests wait", func() bool { return metric(t, store, "go_goroutines") > idle+queued })
+	u.do("ok", fmt.Sprintf(job, "check_call", "fast", "--rw=randrw --io_size=4m"), "assert slow.poll() is None")
 	endHost(t, s, syscall.SIGUSR2)
 	run(t, serve(t, store), "limit", "set", "slow", "--iops", "100000")
 	u.do("ok", "assert slow.wait() == 0")

@@ -174,3 +174,20 @@ func TestServiceMount_UpgradeFromRelease04(t *testing.T) {
 	m.do(`exec 3>>/mnt/scs/f; systemctl restart scstore; echo more >&3; [ "$(xargs </mnt/scs/f)" = "kept more" ]`)
 	m.do(`mkdir /bound; mount --bind /mnt/scs /bound; exec 3>>/bound/f; systemctl restart scstore; echo bound >&3; grep bound /mnt/scs/f`)
 }
+
+// The unit is that of another program, such as a script or a terminal multiplexer, which has started a host by hand.
+func TestServiceMount_AStopInsideAnotherUnitEndsTheMount(t *testing.T) {
+	m := bootBare(t, "ams1")
+	thisPackage(m)
+	m.do(`dpkg --install scstore.deb; systemctl stop scstore; mkdir /mnt/scs
+cat >script <<'END'
+set -e
+PATH=$1 /usr/bin/scstore serve --dir /root/store --mount /mnt/scs &
+until grep -q fuse.scstore /proc/mounts; do kill -0 $!; sleep 0.1; done
+echo kept >/mnt/scs/f; kill $!; wait $!
+! grep fuse.scstore /proc/mounts
+END`)
+	for _, path := range []string{"/usr/bin", "/without/systemctl"} {
+		m.do("systemd-run --wait --pipe sh /root/script " + path + "; " + leftNothing)
+	}
+}
