@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -218,4 +219,31 @@ func TestHistory_AVMDoesNotStartOnHalfARollback(t *testing.T) {
 	fill("read", "large", 1)
 	run(t, s, "vm", "start", "m")
 	run(t, s, "vm", "stop", "--force", "m")
+}
+
+// The volume of a new file exists for a moment before it has the file's length and first bytes.
+func TestHistory_ANewFileHasOnlyPointsThatItHasBeen(t *testing.T) {
+	t.Parallel()
+	s, _, at := mounted(t)
+	run(t, s, "history", "set", filepath.Base(sub(t, at, "d"))+"/", "--keep", "1h")
+	want := random(2*mib, 1)
+	names := testkit.Cases(12, 40)
+	for n := range names {
+		check(t, os.WriteFile(fmt.Sprint(at, "/d/", n), want, 0o600))
+	}
+	for n := range names {
+		var points []string
+		testkit.Eventually(t, "the file has a point", func() bool {
+			points, _ = filepath.Glob(fmt.Sprint(at, "/d/.history/", n, "@*")) // the pattern is valid
+			return len(points) > 0
+		})
+		info, err := os.Stat(points[0])
+		check(t, err)
+		if info.Size() > int64(len(want)) {
+			t.Fatalf("%s has %d bytes", points[0], info.Size())
+		}
+		if got, err := os.ReadFile(points[0]); err != nil || !bytes.HasPrefix(want, got) {
+			t.Errorf("%s has other bytes than the file ever had: %v", points[0], err)
+		}
+	}
 }

@@ -34,6 +34,9 @@ type Family struct {
 	Owner     meta.HostID
 	InTrash   bool
 	SizeBytes int64 // of all volumes
+	// Unfilled is set for the volume of a new file until the mount has copied the first bytes into it. Before that it
+	// has a content that the file never had.
+	Unfilled bool
 }
 
 // Lead returns the first volume. The policies of a VM are stored with it.
@@ -45,8 +48,11 @@ func (f *Family) Key() Key { return Key{f.Lead(), f.Group} }
 // IsVM reports whether the volumes are those of a VM.
 func (f *Family) IsVM() bool { return f.VM != nil }
 
-// InUse reports whether policies apply to the family: it has a name, and is neither in the trash nor the clone of a drill.
-func (f *Family) InUse() bool { return !f.InTrash && f.Name != "" && !api.InDrill(f.Name) }
+// InUse reports whether policies apply to the family: it has a name and its content, and is neither in the trash nor the
+// clone of a drill.
+func (f *Family) InUse() bool {
+	return !f.InTrash && !f.Unfilled && f.Name != "" && !api.InDrill(f.Name)
+}
 
 // Names returns the name of the family and those of its volumes. The folders of all of them count.
 func (f *Family) Names() []string { return append([]string{f.Name}, f.Paths...) }
@@ -90,7 +96,8 @@ func (fd Finder) Of(key Key) (f Family, ok bool) {
 	control.View(fd.Log, meta.GroupNamespace, func(s *meta.State) {
 		lengths := int64(0) // the volume of a mount's file has the largest size, whatever the file's length is
 		for i, id := range f.IDs {
-			inode, _ := s.Inode(id)
+			inode, named := s.Inode(id)
+			f.Unfilled = f.Unfilled || named && inode.Group == 0
 			f.Paths[i], _ = s.Path(id)
 			lengths += inode.SizeBytes
 		}
