@@ -391,3 +391,17 @@ func TestMount_CountsWhatIsUsed(t *testing.T) {
 		t.Errorf("%d bytes are used, %d in the file system below", here, below)
 	}
 }
+
+// Reading the holes would take longer than any test may run.
+func TestMount_CpSkipsTheHolesOfASnapshot(t *testing.T) {
+	t.Parallel()
+	s, _, at := mounted(t)
+	const script = `cd "$0"; truncate -s 8T f; printf data | dd of=f bs=1M seek=9000 conv=notrunc,fsync status=none`
+	tool(t, "sh", "-ec", script, at)
+	run(t, s, "volume", "snapshot", "f@s")
+	copied := filepath.Join(fusefstest.Folder(t, "/dev/shm"), "f")
+	tool(t, "timeout", "120", "cp", "--sparse=always", filepath.Join(at, ".snapshots/f@s"), copied)
+	if got := tool(t, "dd", "if="+copied, "iflag=skip_bytes", "skip=9000M", "bs=4", "count=1", "status=none"); got != "data" {
+		t.Errorf("the copy has %q", got)
+	}
+}

@@ -26,10 +26,11 @@ func readsLikeCp(flags uint32) bool {
 // sparse reports whether a file has holes.
 func (a *Attr) sparse() bool { return a.Mode&syscall.S_IFMT == syscall.S_IFREG && a.Used < a.Size }
 
-// sparse reports whether a file is known to have holes.
-func (m *mount) sparse(id ID) bool {
+// hidesHoles reports whether a file is known to have holes, and can be cloned. A snapshot cannot, so cp would only read its
+// holes.
+func (m *mount) hidesHoles(id ID) bool {
 	a, err := m.tree.Get(m.ctx, id)
-	return err == nil && a.sparse()
+	return err == nil && a.sparse() && a.Origin.IsZero()
 }
 
 // cacheTime is how long the kernel may use the attributes.

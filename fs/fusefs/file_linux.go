@@ -40,7 +40,7 @@ func (m *mount) openAnew(handle uint64, id ID, flags uint32) (err error) {
 	if f.File, err = m.files.Open(m.ctx, id, f.write); err != nil {
 		return err
 	}
-	if readsLikeCp(flags) && m.sparse(id) {
+	if readsLikeCp(flags) && m.hidesHoles(id) {
 		number := m.nodes.number(id)
 		m.nodes.copy(number, 1)
 		f.copied = sync.OnceFunc(func() { m.nodes.copy(number, -1) })
