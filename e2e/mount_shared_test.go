@@ -192,7 +192,8 @@ func TestMount_ReadsSnapshotsAtAnyHost(t *testing.T) {
 	}
 	writer.do("ok", `os.pwrite(f, version(3), 0); os.fsync(f)`)
 	at(t, s, "b", "volume", "info", "f@2") // b knows of it when this returns
-	reader.do("ok", versions, `live = open("f", "rb", 0); second = open(".snapshots/f@2", "rb", 0); changed = os.fstat(live.fileno()).st_ctime_ns`,
+	reader.do("ok", versions, `live = open("f", "rb", 0); second = open(".snapshots/f@2", "rb", 0)`,
+		`changed = os.fstat(live.fileno()).st_ctime_ns`,
 		`assert open(".snapshots/f@1", "rb").read() == version(1)`, `assert live.read() == version(3)`)
 	writer.do("ok", `os.pwrite(f, version(4), 0)`)
 	reader.do("ok", `assert open("f", "rb").read() == version(4)`, `assert os.fstat(live.fileno()).st_ctime_ns > changed`,

@@ -92,7 +92,8 @@ func (r *Replica) level(n int, shown scstore.Position) (*Replica, scstore.Positi
 	}
 	if n == 0 {
 		r.mu.Lock()
-		if p := r.facts.Partial; p != (scstore.Position{}) && (at == (scstore.Position{}) || p.Compare(at) < 0 && !r.table.MarkedBefore(at, p)) {
+		p, none := r.facts.Partial, scstore.Position{}
+		if p != none && (at == none || p.Compare(at) < 0 && !r.table.MarkedBefore(at, p)) {
 			at = p
 		}
 		r.mu.Unlock()

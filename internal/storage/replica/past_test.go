@@ -74,7 +74,8 @@ func (v *visit) openClone() {
 	base := v.anySnapshot()
 	v.writes++
 	id := scstore.VolumeID{8, byte(v.writes)}
-	v.w.createOn("A", meta.CreateVolume{ID: id, SizeBytes: smallBlocks * scstore.BlockSize, Base: vol, BasePosition: base.at, CreatedAtMs: 1})
+	op := meta.CreateVolume{ID: id, SizeBytes: smallBlocks * scstore.BlockSize, Base: vol, BasePosition: base.at, CreatedAtMs: 1}
+	v.w.createOn("A", op)
 	d, err := v.b.set.OpenNewest(v.w.t.Context(), id)
 	v.keep(d, err, base.blocks)
 }
