@@ -4,8 +4,6 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -34,34 +32,3 @@ func BackupKey(file []byte) ([]byte, error) {
 	}
 	return nil, scstore.Hint(fmt.Errorf("it is not a valid key of 64 hexadecimal digits: %w", scstore.ErrInvalid), "to generate a key for a new target, give the path of a file that does not exist yet")
 }
-
-// S3Credentials reads the keys of a bucket from a file like ~/.aws/credentials, or from one that sets environment variables.
-// Of several profiles it takes the one named default. Its errors never quote the file. Errors: ErrInvalid.
-func S3Credentials(text string) (accessKey, secretKey string, err error) {
-	profiles, profile := map[string]map[string]string{}, "default"
-	for line := range strings.Lines(text) {
-		line = strings.TrimPrefix(strings.TrimSpace(line), "export ")
-		if strings.HasPrefix(line, "[") {
-			profile = strings.Trim(line, "[] ")
-		} else if name, value, found := strings.Cut(line, "="); found && line[0] != '#' && line[0] != ';' {
-			if profiles[profile] == nil {
-				profiles[profile] = map[string]string{}
-			}
-			profiles[profile][strings.TrimPrefix(strings.ToLower(strings.TrimSpace(name)), "aws_")] = strings.Trim(strings.TrimSpace(value), `"'`)
-		}
-	}
-	values := profiles["default"]
-	if len(profiles) == 1 {
-		values = slices.Collect(maps.Values(profiles))[0]
-	}
-	switch accessKey, secretKey = values["access_key_id"], values["secret_access_key"]; {
-	case accessKey == "" || secretKey == "":
-		return "", "", fmt.Errorf("want the lines aws_access_key_id = ... and aws_secret_access_key = ..., in its only profile or in [default]: %w", scstore.ErrInvalid)
-	case values["session_token"] != "":
-		return "", "", ErrTemporaryCredentials
-	}
-	return accessKey, secretKey, nil
-}
-
-// ErrTemporaryCredentials refuses credentials with a session token.
-var ErrTemporaryCredentials = fmt.Errorf("the credentials have a session token, so they would expire and the backups would stop: %w", scstore.ErrInvalid)

@@ -38,6 +38,34 @@ var credentialFiles = map[string]bool{
 	"[one]\naws_access_key_id=A\n[two]\naws_secret_access_key=s/=":                                                             false,
 }
 
+func TestS3Credentials_AsProvidersGiveThem(t *testing.T) {
+	for _, file := range []string{
+		"\ufeffAccess key ID,Secret access key\r\nA,s/=\r\n",
+		"User name,Password,Access key ID,Secret access key,Console login link\nbackup,,A,s/=,https://example.com/console\n",
+		"\"Access key ID\";\"Secret access key\"\n\"A\";\"s/=\"\n\n",
+		"AWSAccessKeyId=A\r\nAWSSecretKey=s/=",
+		`{"AccessKey": {"UserName": "backup", "AccessKeyId": "A", "SecretAccessKey": "s/="}}`,
+		`{"url": "https://example.com", "accessKey": "A", "secretKey": "s/=", "api": "s3v4"}`,
+		"[default] # ours\naws_access_key_id = A  # since May\naws_secret_access_key = 's/=' ; rotate it\n[other]\nregion = x",
+	} {
+		text, _ := userinput.Text([]byte(file))
+		if access, secret, err := userinput.S3Credentials(text); access+" "+secret != "A s/=" {
+			t.Errorf("%q: %q, %q, %v", file, access, secret, err)
+		}
+	}
+	if _, secret, _ := userinput.S3Credentials("access_key = A\nsecret_key = s#1;2"); secret != "s#1;2" {
+		t.Errorf("a key with the signs of comments is read as %q", secret)
+	}
+	for _, file := range []string{
+		"Access key ID,Secret access key\nA,s\nB,t\n",
+		`{"Credentials": {"AccessKeyId": "A", "SecretAccessKey": "s", "SessionToken": "t"}}`,
+	} {
+		if _, _, err := userinput.S3Credentials(file); !errors.Is(err, scstore.ErrInvalid) {
+			t.Errorf("%q: %v", file, err)
+		}
+	}
+}
+
 func TestS3Credentials_AsToolsWriteThem(t *testing.T) {
 	for file, valid := range credentialFiles {
 		if access, secret, err := userinput.S3Credentials(file); valid && access+" "+secret != "A s/=" || !valid && !errors.Is(err, scstore.ErrInvalid) {

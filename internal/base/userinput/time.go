@@ -58,11 +58,22 @@ func ShowDuration(d time.Duration) (text string) {
 	return cmp.Or(text, "0s")
 }
 
-// timePattern has the groups date, time of day and zone.
-var timePattern = regexp.MustCompile(`^(?:(\d{4}-\d\d-\d\d|(?i:today|yesterday))[Tt ])?(\d\d?:\d\d(?::\d\d(?:[.,]\d{1,9})?)?) ?(\S*)$`)
+const datePattern = `\d{4}-\d\d-\d\d|\d{4}/\d\d?/\d\d?|\d\d?\.\d\d?\.\d{4}|(?i:today|yesterday)`
 
-// Time reads a moment as people write it: 09:15, "yesterday 09:15", "2026-12-29 09:15", RFC 3339, "10m ago" or now. A
-// zone may follow the time of day. Without one it is that of now, and without a date it is today. Errors: ErrInvalid.
+var (
+	// timePattern has the groups date, time of day and zone.
+	timePattern = regexp.MustCompile(`^(?:(` + datePattern + `)(?:[Tt]|,? ))?` +
+		`(\d\d?(?::\d\d){0,2} ?(?i:[ap]m\b|[ap]\.m\.)|\d\d?:\d\d(?::\d\d(?:[.,]\d{1,9})?)?) ?(\S*)$`)
+	dateAlone = regexp.MustCompile(`^(?:` + datePattern + `)$`)
+	// slashedDate is a date of which Americans read the first number as the month, and most others as the day.
+	slashedDate = regexp.MustCompile(`^\d\d?/\d\d?/\d{2,4}\b`)
+	// unixTime has the groups seconds and fraction, as date(1) writes them.
+	unixTime = regexp.MustCompile(`^@(\d{1,11})(?:\.(\d{1,9}))?$`)
+)
+
+// Time reads a moment as people write it: 09:15, 4pm, "yesterday 09:15", "2026-12-29 09:15", "29.12.2026 09:15", RFC 3339,
+// @1798732800, "10m ago" or now. A zone may follow the time of day. Without one it is that of now, and without a date it is
+// today. Errors: ErrInvalid.
 func Time(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	invalid := func(why, hint string) (time.Time, error) {
@@ -73,21 +84,29 @@ func Time(text string, now time.Time) (time.Time, error) {
 	} else if d, ok := Duration(length); ok && relative {
 		return now.Add(-d), nil
 	}
+	if unix := unixTime.FindStringSubmatch(text); unix != nil {
+		seconds, _ := strconv.ParseInt(unix[1], 10, 64) // the pattern allows only numbers
+		nanoseconds, _ := strconv.ParseInt((unix[2] + "000000000")[:9], 10, 64)
+		return time.Unix(seconds, nanoseconds).In(now.Location()), nil
+	}
 	parts := timePattern.FindStringSubmatch(text)
-	if _, err := time.Parse(time.DateOnly, text); err == nil || strings.EqualFold(text, "yesterday") {
+	switch {
+	case dateAlone.MatchString(text):
 		return invalid("is ambiguous without a time of day", fmt.Sprintf("write it like '%s 09:15'", text))
-	} else if parts == nil || len(text) > maxTimeBytes {
+	case slashedDate.MatchString(text):
+		return invalid("is ambiguous, because the day or the month may come first", "write it like '2026-12-29 09:15' or '29.12.2026 09:15'")
+	case parts == nil || len(text) > maxTimeBytes:
 		return invalid("is in no known form", "write it like 09:15, '2026-12-29 09:15', 2026-12-29T09:15:00Z or '10m ago'")
 	}
 	zone, abbreviation := zoneNamed(parts[3], now.Location())
 	reading, err := clockReading(parts[1], parts[2], now.In(zone))
 	if err != nil {
-		return invalid("is not in the calendar", "write the date as YEAR-MONTH-DAY, and the time of day with 24 hours")
+		return invalid("is not in the calendar", "write the date as YEAR-MONTH-DAY or DAY.MONTH.YEAR, and the time of day like 16:00 or 4pm")
 	}
 	const exact = "2006-01-02 15:04:05.999 -07:00"
 	switch found := occurrences(reading, zone, abbreviation); {
 	case len(found) == 0 && abbreviation != "":
-		return invalid("names a zone that is not yours at that date", "write the time of day with 24 hours, and the zone like +02:00, UTC or Europe/Berlin")
+		return invalid("names a zone that is not yours at that date", "write the zone like +02:00, UTC or Europe/Berlin")
 	case len(found) == 0:
 		return invalid("does not exist, because summer time has skipped that hour", "name a time before or after it")
 	case len(found) > 1:
@@ -127,10 +146,17 @@ func clockReading(date, clock string, now time.Time) (time.Time, error) {
 	case "yesterday":
 		date = time.Date(year, month, today-1, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
 	}
-	if strings.Count(clock, ":") == 1 {
-		clock += ":00"
+	dateLayout := time.DateOnly
+	if strings.Contains(date, ".") {
+		dateLayout = "2.1.2006"
+	} else if strings.Contains(date, "/") {
+		dateLayout = "2006/1/2"
 	}
-	return time.Parse(time.DateTime, date+" "+clock)
+	clockLayout := []string{"15", "15:04", "15:04:05"}[strings.Count(clock, ":")]
+	if clock = strings.ToLower(clock); strings.Contains(clock, "m") {
+		clock, clockLayout = strings.NewReplacer(" ", "", ".", "").Replace(clock), "3"+clockLayout[2:]+"pm"
+	}
+	return time.Parse(dateLayout+" "+clockLayout, date+" "+clock)
 }
 
 // occurrences returns the moments at which the clocks of a zone have shown a reading, the earlier one first.

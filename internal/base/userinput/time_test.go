@@ -29,9 +29,16 @@ var times = map[string]string{
 	"09:15 UTC": "2026-12-30T09:15:00Z", "09:15 Asia/Tokyo": "2026-12-30T00:15:00Z", "2026-10-25 02:30 CEST": "2026-10-25T00:30:00Z", "2026-10-25 02:30 CET": "2026-10-25T01:30:00Z",
 	"10m ago": "2026-12-30T10:50:00Z", "1 day, 2 hours ago": "2026-12-29T09:00:00Z", "1.5h ago": "2026-12-30T09:30:00Z",
 
+	"29.12.2026 16:00": "2026-12-29T15:00:00Z", "1.7.2026, 9:15": "2026-07-01T07:15:00Z", "2026/12/29 16:00": "2026-12-29T15:00:00Z",
+	"yesterday 4pm": "2026-12-29T15:00:00Z", "9:15 AM": "2026-12-30T08:15:00Z", "12am": "2026-12-29T23:00:00Z",
+	"9 a.m. UTC": "2026-12-30T09:00:00Z", "09:15 America/Sao_Paulo": "in the future", "2026-12-29 09:15 America/Lima": "2026-12-29T14:15:00Z",
+	"@1798732800": "2026-12-31T16:00:00Z", "@1798732800.25": "2026-12-31T16:00:00.25Z",
+	"4pm": "in the future", "13pm": "not in the calendar", "12.31.2026 16:00": "not in the calendar", "29.12.2026": "without a time of day",
+	"01/02/2026 09:15": "the day or the month", "@1798732800000": "no known form", "1798732800": "no known form",
+
 	"2026-10-25 02:30": "has repeated that hour", "2026-03-29 02:30": "has skipped that hour", "2026-12-29": "without a time of day", "13:00": "in the future",
-	"2026-02-30 09:15": "not in the calendar", "25:00": "not in the calendar", "09:15 CST": "names a zone", "9:15 pm": "names a zone",
-	"": "no known form", "10m": "no known form", "1M ago": "no known form", "01/02/2026 09:15": "no known form", "99999999999d ago": "no known form",
+	"2026-02-30 09:15": "not in the calendar", "25:00": "not in the calendar", "09:15 CST": "names a zone",
+	"": "no known form", "10m": "no known form", "1M ago": "no known form", "99999999999d ago": "no known form",
 }
 
 func TestTime_ReadsWhatPeopleType(t *testing.T) {

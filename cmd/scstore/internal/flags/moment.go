@@ -19,8 +19,9 @@ import (
 const timeHelp = `
 
 With --at, the command uses the newest restore point at or before the given time, such as
-09:15, 'yesterday 09:15', '2026-12-29 09:15', 2026-12-29T09:15:00Z or '10m ago'. The default
-time zone is this machine's. scstore history ls NAME lists the restore points.`
+09:15, 'yesterday 4pm', '2026-12-29 09:15', '29.12.2026 09:15', 2026-12-29T09:15:00Z,
+@1798732800 or '10m ago'. The default time zone is this machine's. scstore history ls NAME
+lists the restore points.`
 
 // At declares --at, and returns a function that gives its value as the API takes it. It is empty without the flag.
 func At(cmd *cobra.Command) func() (string, error) {

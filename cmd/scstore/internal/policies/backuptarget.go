@@ -45,7 +45,8 @@ type targetFlags struct {
 
 func (t *targetFlags) declare(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.credentials, "credentials-file", "", "file with the bucket's access keys, in the format of ~/.aws/credentials")
+	f.StringVar(&t.credentials, "credentials-file", "",
+		"file with the bucket's access keys: like ~/.aws/credentials, or the provider's CSV or JSON file")
 	f.StringVar(&t.authority, "ca-file", "", "PEM file with the endpoint's certificate authority, if the hosts do not already trust it")
 	f.StringVar(&t.bandwidth, "bandwidth", "", "bandwidth limit of each host in bytes per second, such as 20M; 0 means no limit")
 	flags.DurationVar(f, &t.lock, "lock",
