@@ -19,8 +19,6 @@ type walk struct {
 	*checkedVM
 	detached []checkedDisk
 	saved    map[string]string // the text of each disk in the snapshot; nil without one
-	trashed  []string          // the clones in the trash
-	restored bool              // from a backup
 	made     int               // volumes and other VMs
 }
 
@@ -199,7 +197,7 @@ func TestWalk_ADiskThatIsGivenUpTooLateComesBack(t *testing.T) {
 	w.check()
 }
 
-// The clone in the trash keeps the former disk in its group, and the restored VM usually gets another one.
+// The restored VM usually gets another group of the log than the former disk, which has a clone in the trash.
 //
 //test:slow
 func TestWalk_ARestoredVMGetsAFormerDiskBack(t *testing.T) {

@@ -103,35 +103,9 @@ func (w *walk) attach() {
 	if w.volume(disk.volume).Where.Owner != e2e.HostName(w.site) {
 		w.do("volume", "move", disk.volume, "--to", w.site)
 	}
-	// A VM that was restored from a backup can be in another group than its former disk.
-	if err := w.tryAttach(disk.volume); exitCode(err) == exitInvalid && w.restored && strings.Contains(err.Error(), "clones in the trash") {
-		w.purgeClonesAndAttach(disk.volume)
-	} else {
-		check(w.t, err)
-	}
+	w.do("vm", "attach", w.name, disk.volume)
 	w.describe([]string{disk.volume}, nil)
 	w.disks[len(w.disks)-1].text = disk.text
-}
-
-func (w *walk) tryAttach(volume string) error {
-	w.verbs = append(w.verbs, "attach")
-	_, err := w.hosts["c"].Run(w.t.Context(), "vm", "attach", w.name, volume)
-	return err
-}
-
-// purgeClonesAndAttach follows the hint of a refused attach.
-func (w *walk) purgeClonesAndAttach(volume string) {
-	w.t.Logf("purging %q to attach %s", w.trashed, volume)
-	for _, name := range w.trashed {
-		w.do("trash", "rm", name)
-	}
-	w.trashed = nil
-	var err error
-	testkit.Eventually(w.t, "the data of the clones are deleted", func() bool {
-		err = w.tryAttach(volume)
-		return err == nil || !strings.Contains(err.Error(), "not deleted yet")
-	})
-	check(w.t, err)
 }
 
 func (w *walk) volume(name string) (v api.Volume) {
@@ -239,7 +213,6 @@ func (w *walk) clone() {
 	w.do("vm", "snapshot", w.name+"@"+name)
 	w.doAt(w.site, "vm", "clone", w.name+"@"+name, name)
 	w.visit(name, w.disks)
-	w.trashed = append(w.trashed, name)
 	w.do("vm", "rm", w.name+"@"+name)
 }
 
@@ -345,7 +318,7 @@ func (w *walk) restore() {
 	for _, volume := range removal.Kept {
 		w.do("volume", "rm", "--force", "--purge", volume)
 	}
-	w.site, w.restored = w.other(), true
+	w.site = w.other()
 	w.doAt(w.site, "backup", "restore", w.name, "--from", "nas")
 	w.expose(w.exposed)
 	w.boot("vm", "start", w.name)

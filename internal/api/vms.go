@@ -142,7 +142,8 @@ type VM struct {
 
 	// IncompleteSnapshots has the volumes whose part of a snapshot was removed, or left out by a promote.
 	IncompleteSnapshots map[string][]string `json:"incomplete_snapshots,omitempty"`
-	// Warnings say which policies a change has weakened. Only the answer to a ChangeVM has them.
+	// Warnings say which policies a change has weakened, and which volumes it has flattened. Only the answers to CreateVM
+	// and ChangeVM have them.
 	Warnings []string `json:"warnings,omitempty"`
 }
 

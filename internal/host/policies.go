@@ -61,6 +61,6 @@ func (h *Host) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (vm 
 		vm, err = h.machines.ChangeVM(ctx, name, req)
 		return err
 	})
-	vm.Warnings = warnings
+	vm.Warnings = append(vm.Warnings, warnings...)
 	return vm, err
 }

@@ -3,14 +3,20 @@ package host
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"golang.org/x/sync/errgroup"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/volumes"
 	"scstore/internal/testkit"
 )
 
@@ -105,87 +111,129 @@ func begin(t *testing.T, h running, p meta.Passage, steps int) {
 	}
 }
 
-// Volumes join the one that has to stay in its group, and two of those can't be together.
-func TestRegroup_ClonesStayWithTheirBase(t *testing.T) {
-	a := serveHost(t, Options{Site: "ams", Name: "a"})
-	ctx := t.Context()
-	find := func(name string) (scstore.VolumeID, meta.GroupID) {
-		t.Helper()
-		p, group, err := a.Disks.Find(ctx, name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return p.ID, group
-	}
-	for i, name := range []string{"free", "base1", "base2"} {
-		if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 1 << 20}); err != nil {
-			t.Fatal(err)
-		}
-		to := cluster.VolumeGroupIDs()[i]
-		if id, group := find(name); group != to {
-			if err := a.Groups.Regroup(ctx, id, group, to); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if i == 0 {
-			continue
-		}
-		if _, err := a.CreateSnapshot(ctx, name+"@s", nil); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: name + "clone", From: name + "@s"}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if _, err := a.Disks.Gather(ctx, []string{"free", "base1clone", "base2"}); !errors.Is(err, scstore.ErrInvalid) {
-		t.Errorf("clones and bases of different groups: %v, want ErrInvalid", err)
-	}
-	g, err := a.Disks.Gather(ctx, []string{"free", "base1clone", "base1"})
-	_, free := find("free")
-	if _, want := find("base1"); err != nil || g != want || free != want {
-		t.Errorf("gathered in %d, %v, with the free one in %d, want %d", g, err, free, want)
+// groupOf returns the group of a volume.
+func (f *fleet) groupOf(name string) meta.GroupID {
+	f.t.Helper()
+	sure(f.any().Names.Ready(f.t.Context(), name))(f.t)
+	_, group, err := f.any().Disks.Find(f.t.Context(), name)
+	f.try(err)
+	return group
+}
+
+// vmApartFrom creates a VM at a1 whose disk is in another group than a volume.
+func (f *fleet) vmApartFrom(vm, volume string) {
+	f.t.Helper()
+	groups, a1 := cluster.VolumeGroupIDs(), f.hosts["a1"]
+	other := groups[(int(f.groupOf(volume)-groups[0])+1)%len(groups)]
+	sure(a1.Disks.Create(f.t.Context(), api.CreateVolume{Name: vm, SizeBytes: diskBytes}, other))(f.t)
+	f.vm("a1", api.CreateVM{Name: vm, Volumes: []string{vm}})
+}
+
+func TestCombine_TheVolumeWithTheMostRelativesStays(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), newClones(t, "a1")
+	a := c.hosts["a1"]
+	c.clone("a1", "parent", "old")
+	c.snapshot("parent", "s")
+	c.clone("a1", "child", "parent@s")
+	c.vmApartFrom("free", "parent")
+	sure(a.Disks.Create(ctx, api.CreateVolume{Name: "data", SizeBytes: diskBytes}, c.groupOf("free")))(t)
+	want := c.groupOf("parent")
+	vm := sure(a.CreateVM(ctx, api.CreateVM{Name: "vm", CPUs: 1, MemoryBytes: 1 << 20, Volumes: []string{"data", "parent"}}))(t)
+	if got := c.groupOf("data"); got != want || len(vm.Warnings) > 0 || a.mustGet(t, "child").Base == "" {
+		t.Errorf("the volumes are in group %d with the warnings %q, want %d and nothing flattened", got, vm.Warnings, want)
 	}
 }
 
-func TestRegroup_TheRemedyOfEachRefusalWorks(t *testing.T) {
+func TestCombine_AVolumeWithABaseAndClonesIsAttachedToAnyVM(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), newClones(t, "a1", "b1")
 	a := c.hosts["a1"]
 	c.clone("a1", "v", "old")
 	c.put("v", 1, 1)
 	c.snapshot("v", "s")
-	c.clone("a1", "live", "v@s")
-	c.clone("a1", "trashed", "v@s")
-	sure(a.Remove(ctx, api.KindVolume, "trashed", api.RemoveOptions{}))(t)
 	c.place("v", api.Placement{Sites: []string{"b"}, Mode: "sync"})
-	_, from, err := a.Disks.Find(ctx, "v")
-	c.try(err)
-	groups := cluster.VolumeGroupIDs()
-	to := groups[(int(from-groups[0])+1)%len(groups)]
-	for _, step := range []struct {
-		cause  string
-		remedy func()
-	}{
-		{"its base", func() { c.flatten("a1", "v") }},
-		{"its clones", func() { c.flatten("a1", "live") }},
-		{"clones in the trash", func() { sure(a.Purge(ctx, api.FromTrash{Kind: "volume", Name: "trashed"}))(t) }},
-		{"sync mode", func() { c.place("v", api.Placement{Sites: []string{"b"}}) }},
-	} {
-		testkit.Eventually(t, "the data of purged clones are deleted", func() bool {
-			err = a.Disks.Join(ctx, "v", to)
-			return err == nil || !strings.Contains(err.Error(), "not deleted yet")
-		})
-		if !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(err.Error(), step.cause) {
-			t.Fatalf("got %v, want a refusal because of %s", err, step.cause)
-		}
-		step.remedy()
+	for name, host := range map[string]string{"live": "b1", "trashed": "a1", "trashed-far": "b1", "purged": "a1"} {
+		c.clone(host, name, "v@s")
+		c.put(name, 3, name[0])
 	}
-	c.try(a.Disks.Join(ctx, "v", to))
-	if _, got, err := a.Disks.Find(ctx, "v"); err != nil || got != to {
-		t.Errorf("the volume is in group %d (%v), want %d", got, err, to)
+	for name, purge := range map[string]bool{"trashed": false, "trashed-far": false, "purged": true} {
+		sure(a.Remove(ctx, api.KindVolume, name, api.RemoveOptions{Purge: purge}))(t)
 	}
+	c.vmApartFrom("vm", "v")
+
+	vm := sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{"v"}}))(t)
+	if len(vm.Disks) != 2 || !strings.Contains(strings.Join(vm.Warnings, "\n"), `flattened volume "v" and 3 clones of "v"`) {
+		t.Errorf("got the disks %+v and the warnings %q", vm.Disks, vm.Warnings)
+	}
+	c.wantPlacement("v", "sync", 1, false)
 	c.put("v", 2, 2)
 	c.awaitCopies(2, "v")
-	c.verify("a1", "v", "v@s", "live")
-	c.verify("b1", "v", "v@s")
+	c.remove(api.KindImage, "old")()
+	for _, name := range []string{"trashed", "trashed-far"} {
+		sure(a.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: "volume", Name: name}}))(t)
+	}
+	for _, host := range c.names {
+		c.verify(host, "v", "v@s", "live", "trashed", "trashed-far")
+	}
+}
+
+func TestCombine_TooManyClonesAreNotFlattenedButACloneIsAttached(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), newClones(t, "a1")
+	a := c.hosts["a1"]
+	c.clone("a1", "v", "old")
+	c.snapshot("v", "s")
+	for n := range volumes.MaxFlattenedClones + 1 {
+		c.clone("a1", fmt.Sprint("clone", n), "v@s")
+	}
+	c.vmApartFrom("vm", "v")
+	if _, err := a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{"v"}}); !errors.Is(err, scstore.ErrInvalid) {
+		t.Errorf("got %v, want a refusal", err)
+	}
+	if a.mustGet(t, "v").Base == "" || a.mustGet(t, "clone0").Base == "" {
+		t.Error("the refused command has flattened a volume")
+	}
+	c.clone("a1", "new", "v@s")
+	sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{"new"}}))(t)
+	c.verify("a1", "new")
+}
+
+// The owner stops right after the last change of group, so its copy must have every write whose flush has returned.
+//
+//test:slow
+func TestCombine_FlushesStaySynchronousWhileTheGroupChanges(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
+	placement := guardedAt("b")
+	placement.DegradeAfterMs = api.Never
+	f.volume("a1", "v", placement)
+	f.awaitSuccessor("v", "b1")
+	a, b, groups := f.hosts["a1"], f.hosts["b1"], cluster.VolumeGroupIDs()
+	for _, g := range groups {
+		sure(a.cluster.Raise(retry.Ensure(ctx), g, meta.LevelTies))(t)
+	}
+	client, last, stop := a.dial(t, "v"), byte(0), atomic.Bool{}
+	var writer errgroup.Group
+	writer.Go(func() error {
+		for !stop.Load() {
+			last++
+			if err := errors.Join(client.WriteAt(ctx, fill(last, scstore.BlockSize), 0, 0), client.Flush(ctx)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	for n := range 2 * len(groups) {
+		sure(a.Disks.Join(ctx, []string{"v"}, groups[n%len(groups)]))(t)
+		if p := sure(b.Placement(ctx, "v"))(t); p.Mode != "sync" || p.DegradeAfterMs != api.Never || !slices.Contains(p.Protection.InSync, "b") {
+			t.Errorf("after change %d the placement is %+v, with %+v", n, p, p.Protection)
+		}
+	}
+	stop.Store(true)
+	f.try(writer.Wait())
+	f.awaitSuccessor("v", "b1")
+	f.off("a1")
+	f.awaitOwner("v", "b1")
+	f.wantBlock("b1", "v", 0, last)
 }

@@ -112,9 +112,10 @@ func (p *past) wire(c *subject.Codec) {
 }
 
 // exportLater returns what later levels add to a record that goes to another group: its terms, its past, and the
-// timing of its automatic failover. The owner accepts the lease anew, because each group has its own sessions.
+// timing of its placement. The owner accepts the lease anew, because each group has its own sessions. Until it has named
+// the disks of the in-sync set again, flushes wait for any disk of each of its sites.
 func (v *volume) exportLater(level subject.Level) string {
-	timed := level >= subject.LevelTies && v.placement.Mode == ModeAsync && v.placement.Failover == FailoverAuto
+	timed := level >= subject.LevelTies && v.placement.Protects()
 	if v.past.empty() && !timed {
 		return v.exportTerms()
 	}

@@ -27,7 +27,7 @@ func (m *Manager) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (
 		if err := c.protect(ctx); err != nil {
 			return api.VM{}, err
 		}
-		return m.VM(ctx, name)
+		return c.report(ctx, name)
 	}, func(there api.VMHost) (api.VM, error) { return there.ChangeVM(ctx, name, req) })
 }
 
@@ -57,6 +57,9 @@ func (c *changing) run(ctx context.Context) error {
 	if _, err := c.Log.Raise(ctx, c.group, c.level()); err != nil {
 		return err
 	}
+	if err := c.join(ctx, c.joining...); err != nil { // this may copy whole disks, so the VM is not held up meanwhile
+		return err
+	}
 	err = c.alone(ctx, c.vm.ID, func() error { return c.carryOut(ctx) })
 	if err != nil && !c.recorded {
 		err = errors.Join(err, c.discard(retry.Anew(ctx)))
@@ -75,6 +78,11 @@ func (c *changing) plan(ctx context.Context) error {
 	}
 	if err == nil && c.vm.MemoryBytes > c.was.MemoryBytes {
 		err = c.fits(c.vm.MemoryBytes, c.vm.ID)
+	}
+	for _, name := range c.req.RemoveNetworks { // a name that is mistyped must not pass for one that is done
+		if err == nil {
+			_, _, err = c.Networks.Port(ctx, name, "")
+		}
 	}
 	if err != nil {
 		return err
@@ -152,16 +160,6 @@ func (c *changing) newNetworks() []string {
 
 // prepare creates the new parts, which nothing uses yet.
 func (c *changing) prepare(ctx context.Context) error {
-	for _, name := range c.req.RemoveNetworks { // a name that is mistyped must not pass for one that is done
-		if _, _, err := c.Networks.Port(ctx, name, ""); err != nil {
-			return err
-		}
-	}
-	for _, name := range c.joining {
-		if err := c.Volumes.Join(ctx, name, c.group); err != nil {
-			return err
-		}
-	}
 	_, c.vm.Cards = vmm.NumberCards(c.vm.Cards, networksOf(slices.SortedStableFunc(slices.Values(slices.Concat(c.cards, c.leaving)), byNetwork))) // as so far
 	for _, name := range c.newNetworks() {
 		if err := c.addCard(ctx, name, ""); err != nil {

@@ -52,7 +52,7 @@ func (m *Manager) CreateVM(ctx context.Context, req api.CreateVM) (out api.VM, e
 	if err := vm.protect(retry.Ensure(ctx)); err != nil {
 		return api.VM{}, fmt.Errorf("create virtual machine %q: %w", req.Name, err)
 	}
-	return m.VM(ctx, req.Name)
+	return vm.report(ctx, req.Name)
 }
 
 func (m *making) create(ctx context.Context) error {
@@ -283,7 +283,7 @@ func (m *making) useVolumes(ctx context.Context) (err error) {
 		}
 		disks = append(disks, meta.VMDisk{Volume: id})
 	}
-	if m.group, err = m.Volumes.Gather(ctx, m.req.Volumes); err == nil {
+	if m.group, m.notes, err = m.Volumes.Gather(ctx, m.req.Volumes); err == nil {
 		m.vm.Disks = disks
 	}
 	return err

@@ -28,6 +28,7 @@ type draft struct {
 	made     []string           // volumes
 	attached []string           // networks with a new port for it
 	unplaced []scstore.VolumeID // those of its volumes that had no sync placement before this command
+	notes    []string           // for the user, about steps that the command has taken by itself
 }
 
 // make creates a volume for the VM.
@@ -37,10 +38,24 @@ func (d *draft) make(ctx context.Context, req api.CreateVolume) (scstore.VolumeI
 		return v.ID, err
 	}
 	if d.made = append(d.made, v.Name); d.group != 0 {
-		return v.ID, d.Volumes.Join(ctx, v.Name, d.group) // a clone is in the group of its base
+		return v.ID, d.join(ctx, v.Name) // a clone is in the group of its base
 	}
 	_, d.group, err = d.Volumes.Find(ctx, v.Name)
 	return v.ID, err
+}
+
+// join brings volumes into the group of the VM.
+func (d *draft) join(ctx context.Context, names ...string) error {
+	notes, err := d.Volumes.Join(ctx, names, d.group)
+	d.notes = append(d.notes, notes...)
+	return err
+}
+
+// report describes the VM at the end of the command.
+func (d *draft) report(ctx context.Context, name string) (api.VM, error) {
+	vm, err := d.VM(ctx, name)
+	vm.Warnings = d.notes
+	return vm, err
 }
 
 // fill creates a volume with content, which is durable then.

@@ -66,10 +66,11 @@ type Volumes interface {
 	Discard(ctx context.Context, name string) error
 	// Grow enlarges one of which no guest knows.
 	Grow(ctx context.Context, name string, sizeBytes int64) error
-	// Gather moves the records of volumes into one group. Errors: ErrInvalid.
-	Gather(ctx context.Context, names []string) (meta.GroupID, error)
-	// Join moves the record of one into a certain group. Errors: ErrInvalid.
-	Join(ctx context.Context, name string, g meta.GroupID) error
+	// Gather moves the records of volumes into one group, and flattens clones if that needs it. The notes tell the user so.
+	// Errors: ErrInvalid, ErrNoSpace, ErrBusy.
+	Gather(ctx context.Context, names []string) (g meta.GroupID, notes []string, err error)
+	// Join is Gather for a certain group.
+	Join(ctx context.Context, names []string, g meta.GroupID) (notes []string, err error)
 	// PlaceCD adds the sites of a VM's placement to that of the image in its drive, unless that is zero.
 	PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
 	// Protect gives the VM of a volume the default placement of its folder, if it has no other. With mode sync it then

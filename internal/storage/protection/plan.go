@@ -230,8 +230,8 @@ func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.Group
 	return ids, pl.carryOut(ctx, &f, ops)
 }
 
-// Loosen prepares a volume for its way from group g to another one. An inherited placement loses its timing, which
-// cannot go along. The next Inherit, or the task in the background, gives that back.
+// Loosen prepares a volume for its way from group g to another one. Below meta.LevelTies the timing cannot go along, so an
+// inherited placement loses it. The next Inherit, or the task in the background, gives that back.
 func (p *Planner) Loosen(ctx context.Context, id scstore.VolumeID, g, to meta.GroupID) error {
 	var now placed
 	earlier := false

@@ -197,11 +197,7 @@ func (b *Binder) tie(ctx context.Context, disks []copiedDisk) error {
 		if !b.Log.TryRaise(ctx, d.group, meta.LevelTies) {
 			return scstore.Hint(fmt.Errorf("a host is down, or runs a release before 0.5: %w", scstore.ErrBusy), "start and upgrade all hosts")
 		}
-		if b.groups.checkNoPort(d.ID) != nil { // it has to stay, and the others join the first one
-			places = slices.Insert(places, 0, d.place)
-		} else {
-			places = append(places, d.place)
-		}
+		places = append(places, d.place)
 	}
 	if slices.ContainsFunc(places, func(p place) bool { return p.group != places[0].group }) {
 		if !b.owners.commands.TryLock() {

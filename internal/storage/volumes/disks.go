@@ -25,7 +25,7 @@ type Disks struct {
 	creator *Creator
 	remover *Remover
 	*Exports
-	groups    *Groups
+	combiner  *combiner
 	snapshots *Snapshots
 }
 
@@ -78,30 +78,32 @@ func (d *Disks) Grow(ctx context.Context, name string, sizeBytes int64) error {
 }
 
 // Gather is that of lifecycle.Volumes.
-func (d *Disks) Gather(ctx context.Context, names []string) (meta.GroupID, error) {
-	var volumes []place
-	for _, name := range names {
-		p, err := d.names.findVolume(ctx, name)
-		if err != nil {
-			return 0, err
-		}
-		volumes = append(volumes, p)
+func (d *Disks) Gather(ctx context.Context, names []string) (g meta.GroupID, notes []string, err error) {
+	volumes, err := d.findAll(ctx, names)
+	if err != nil {
+		return 0, nil, err
 	}
-	return d.groups.gather(ctx, volumes)
+	return d.combiner.gather(ctx, volumes)
 }
 
 // Join is that of lifecycle.Volumes.
-func (d *Disks) Join(ctx context.Context, name string, g meta.GroupID) error {
-	p, err := d.names.findVolume(ctx, name)
-	if err != nil || p.group == g {
-		return err
+func (d *Disks) Join(ctx context.Context, names []string, g meta.GroupID) (notes []string, err error) {
+	volumes, err := d.findAll(ctx, names)
+	if err != nil {
+		return nil, err
 	}
-	if bound, err := d.groups.findBond(p); err != nil {
-		return err
-	} else if bound != nil {
-		return scstore.Hint(fmt.Errorf("volume %q cannot join the VM's consensus group because of %s: %w", name, bound.cause, scstore.ErrInvalid), "%s", bound.remedy)
+	return d.combiner.bring(ctx, volumes, g)
+}
+
+func (d *Disks) findAll(ctx context.Context, names []string) (volumes []place, err error) {
+	for _, name := range names {
+		p, err := d.names.findVolume(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		volumes = append(volumes, p)
 	}
-	return d.groups.Regroup(ctx, p.ID, p.group, g)
+	return volumes, nil
 }
 
 // PlaceCD is that of lifecycle.Volumes.

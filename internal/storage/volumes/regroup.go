@@ -18,35 +18,53 @@ type Groups struct {
 	*state
 }
 
-// gather returns the group in which all of these volumes can be, and moves the records of the
-// others there. Clones stay with their base: their hosts copy both by the same group. Errors:
-// ErrInvalid for two volumes that have to stay in different groups; those of Regroup.
+// gather moves the records of volumes into one group, if that takes no other step. Errors: ErrInvalid, ErrBusy; those of Regroup.
 func (gs *Groups) gather(ctx context.Context, volumes []place) (meta.GroupID, error) {
-	g, fixed := volumes[0].group, ""
+	g, err := gs.meetingPoint(volumes)
 	for _, p := range volumes {
-		switch bound, err := gs.findBond(p); {
-		case err != nil:
-			return 0, err
-		case bound != nil && fixed != "" && p.group != g:
-			return 0, scstore.Hint(fmt.Errorf("volume %q cannot join the consensus group of %q because of %s: %w", p.Name, fixed, bound.cause, scstore.ErrInvalid), "%s", bound.remedy)
-		case bound != nil && fixed == "":
-			g, fixed = p.group, p.Name
+		if err == nil && p.group != g {
+			err = gs.moveIfFree(ctx, p, g)
 		}
 	}
-	for _, p := range volumes {
-		if p.group != g {
-			if err := gs.Regroup(ctx, p.ID, p.group, g); err != nil {
-				return 0, fmt.Errorf("volume %q joins the group of the others: %w", p.Name, err)
-			}
-		}
-	}
-	return g, nil
+	return g, err
 }
 
-// findBond returns what keeps a volume in its group, or nil.
-func (gs *Groups) findBond(p place) (bound *bond, err error) {
-	err = gs.Log.View(p.group, func(s *meta.State) { bound = bondOf(s, p) })
-	return bound, err
+// meetingPoint returns the group whose volumes, of some, would be the hardest to free from it.
+func (gs *Groups) meetingPoint(volumes []place) (meta.GroupID, error) {
+	best, weights := volumes[0].group, map[meta.GroupID]int{}
+	for _, p := range volumes {
+		b, err := gs.findBond(p)
+		if err != nil {
+			return 0, err
+		}
+		weights[p.group] += b.weight()
+		if weights[p.group] > weights[best] {
+			best = p.group
+		}
+	}
+	return best, nil
+}
+
+// findBond returns what keeps a volume in its group.
+func (gs *Groups) findBond(p place) (b bond, err error) {
+	err = gs.Log.View(p.group, func(s *meta.State) { b = bondOf(s, p) })
+	b.port = gs.checkNoPort(p.ID)
+	return b, err
+}
+
+// moveIfFree moves the record of a volume that nothing keeps in its group.
+func (gs *Groups) moveIfFree(ctx context.Context, p place, to meta.GroupID) error {
+	b, err := gs.findBond(p)
+	if err != nil {
+		return err
+	}
+	if err := b.refusal(gs.hostName); err != nil {
+		return err
+	}
+	if err := gs.Regroup(ctx, p.ID, p.group, to); err != nil {
+		return fmt.Errorf("combine volume %q with the other disks: %w", p.Name, err)
+	}
+	return nil
 }
 
 // Regroup moves a volume's record to another group. Guests write on meanwhile. Whatever ends this
@@ -58,7 +76,10 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 		return err
 	}
 	hasPast, timed := false, false
-	err := gs.Log.View(from, func(s *meta.State) { pass.N, hasPast, timed = s.NextPassage(id), s.Past().Has(id), keepsTiming(s, id) })
+	err := gs.Log.View(from, func(s *meta.State) {
+		pass.N, hasPast = s.NextPassage(id), s.Past().Has(id)
+		timed = s.Level() >= meta.LevelTies // the times of its placement go along
+	})
 	if err == nil && timed {
 		_, err = gs.Log.Raise(retry.Ensure(ctx), to, meta.LevelTies)
 	} else if err == nil {

@@ -151,14 +151,14 @@ func New(o Options) *Volumes {
 	v.SavedMemory = &SavedMemory{state: st, names: v.Names, guests: v.Guests}
 	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.VolumeUsers, v.Watcher, v.SavedMemory}
 	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.Catalog}
-	v.Flattener = &Flattener{st, v.Names, v.Owners}
+	v.Flattener = &Flattener{st, v.records, v.Names, v.Owners}
 	v.Groups = &Groups{st}
 	v.Binder = &Binder{state: st, records: v.records, owners: v.Owners, groups: v.Groups, guests: v.Guests}
 	v.Bypasses = Bypasses{st}
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
-	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, v.Groups, v.Snapshots}
+	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, &combiner{st, v.Groups, v.Flattener}, v.Snapshots}
 	return v
 }
 

@@ -66,7 +66,7 @@ A file that refers to other files (a backing file, a separate extent) is read on
 	cmd.Flags().StringVar(&o.Disk, "disk", "", "the archive member to import, if the archive has several disks")
 	cmd.Flags().BoolVar(&o.External, "allow-external", false, "also read the other files that FILE refers to")
 	cmd.Flags().StringVar(&o.Beside, "beside", "",
-		"store the image in the same consensus group as this image or volume, so that one VM can use clones of both")
+		"an image or a volume that one VM will use together with this image; the VM then needs no full copy of either")
 	return cmd
 }
 

@@ -91,6 +91,7 @@ func createAndPrint(ctx context.Context, e *cli.Env, c *api.Client, req api.Crea
 		return err
 	}
 	outlineVM(e, vm)
+	show.Warnings(e, vm.Warnings)
 	if vm.Restart == "anywhere" && (vm.IfLost == nil || vm.IfLost.Host.Outcome != api.OutcomeTakenOver) {
 		e.Message("another site can boot it once its disks have automatic failover: "+
 			"scstore placement set %s --replicas SITE,... --mode sync --failover auto", shell.Operand(vm.Disks[0].Volume))
