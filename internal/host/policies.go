@@ -45,10 +45,16 @@ func (h *Host) warnOfWeakening(ctx context.Context, names []string, command func
 	return warnings(), nil
 }
 
-// Rename renames a volume, an image or a folder, and says if that weakens a policy.
+// Rename renames a volume, an image or a folder. It waits until the placement of the new folder holds, and says if the
+// rename weakens a policy.
 func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
 	warnings, err := h.warnOfWeakening(ctx, []string{name}, func(ctx context.Context) (err error) {
-		v, err = h.Volumes.Rename(ctx, kind, name, to)
+		adopt := h.protector.Securer.BeforeRename(strings.Trim(name, "/"))
+		if v, err = h.Volumes.Rename(ctx, kind, name, to); err != nil {
+			return err
+		}
+		unprotected, err := adopt(ctx)
+		v.Warnings = append(v.Warnings, unprotected...)
 		return err
 	})
 	v.Warnings = append(v.Warnings, warnings...)

@@ -9,6 +9,7 @@
 //	verdicts      the answers of package verdict, for the API
 //	survey        all promises that are not kept, and their metrics
 //	secure        makes a command wait for the copies of a sync placement
+//	renamed       gives renamed volumes the defaults of their new folders
 //	maintenance   suspends takeovers from a host
 //	compare       where a placement comes from, and whether it has become weaker
 //	hosts         in the background: follows which hosts answer
@@ -94,7 +95,8 @@ func New(o Options) *Parts {
 	}
 	log := policy.Log{Log: o.Log, MakeFolder: o.MakeFolder}
 	st := &state{Options: o, defaults: policy.NewStore(log, meta.TagPlacement, decodePolicy)}
-	p := &Parts{Planner: &Planner{st, &silences{}}, Securer: &Securer{st}}
+	p := &Parts{Planner: &Planner{st, &silences{}}}
+	p.Securer = &Securer{st, p.Planner}
 	p.Calls = Calls{&Verdicts{st}, newSurveyor(st), &Grader{state: st}, &Folders{st, p.Planner}, &Maintainer{st}}
 
 	reconciler := &reconciler{state: st, planner: p.Planner, lackingSince: map[family.Key]time.Time{}}

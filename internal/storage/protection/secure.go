@@ -19,17 +19,17 @@ const (
 )
 
 // Securer makes commands wait as flushes do.
-type Securer struct{ *state }
+type Securer struct {
+	*state
+	planner *Planner
+}
 
 // Secure waits until the in-sync set has all writes and snapshots of a volume of this host, and of the other volumes
 // of its VM. Without mode sync it returns at once. The volumes in fresh have just got their placement, so Secure also
 // waits for their first copy, if a host for it answers.
 // Errors: ErrUnreachable; those of a flush.
 func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupID, fresh ...scstore.VolumeID) error {
-	var ids []scstore.VolumeID
-	s.view(g, func(st *meta.State) {
-		ids = slices.DeleteFunc(st.Together(id), func(each scstore.VolumeID) bool { return placedIn(st, each).Mode != meta.ModeSync })
-	})
+	ids := s.synchronous(id, g)
 	if len(ids) == 0 {
 		return nil
 	}
@@ -39,6 +39,19 @@ func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupI
 			return err
 		}
 	}
+	return s.await(ctx, id, g, ids, fresh)
+}
+
+// synchronous returns those of the volumes of a VM, or the volume alone, that have mode sync.
+func (s *Securer) synchronous(id scstore.VolumeID, g meta.GroupID) (ids []scstore.VolumeID) {
+	s.view(g, func(st *meta.State) {
+		ids = slices.DeleteFunc(st.Together(id), func(each scstore.VolumeID) bool { return placedIn(st, each).Mode != meta.ModeSync })
+	})
+	return ids
+}
+
+// await is the part of Secure that only follows the log, and so works at any host.
+func (s *Securer) await(ctx context.Context, id scstore.VolumeID, g meta.GroupID, ids, fresh []scstore.VolumeID) error {
 	what := retry.For{What: "the copy of its sync placement", Err: scstore.ErrUnreachable}
 	return retry.Follow(ctx, what, copyPatience, secureInterval, func() (progress uint64, done bool, _ error) {
 		var subject verdict.Subject

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -321,19 +322,32 @@ func newRename(e *cli.Env, kind api.Kind) *cobra.Command {
 		Use:   "mv NAME NEW",
 		Short: fmt.Sprintf("rename one %s, or a folder", kind),
 		Long: fmt.Sprintf(`Rename one %s, or a folder with all its contents. No data are copied, and scstore's own VMs are
-not affected. Missing parent folders are created. The command is refused while a libvirt
-domain uses the old name.`, kind),
+not affected. If NEW ends with a slash, the %[1]s keeps its name and goes into that folder.
+Missing folders are created. If the new folder has a sync placement, the command waits for the
+copy. It is refused while a libvirt domain uses the old name.`, kind),
 		Args: cli.ExactArgs("NAME", "NEW"),
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			v, err := c.Rename(cmd.Context(), kind, args[0], args[1])
+			name, to := renaming(args[0], args[1])
+			v, err := c.Rename(cmd.Context(), kind, name, to)
 			if err != nil {
 				return err
 			}
-			e.Message("%s %q is %q now", v.Kind, args[0], v.Name)
+			e.Message("%s %q is %q now", v.Kind, name, v.Name)
 			show.Warnings(e, v.Warnings)
 			return e.Print(v, nil)
 		}),
 	}
+}
+
+// renaming reads the slashes at the ends of two names. Policies write a folder as prod/, so "prod/ new/" renames that folder.
+func renaming(name, to string) (oldName, newName string) {
+	if folder, isFolder := strings.CutSuffix(name, "/"); isFolder {
+		return folder, strings.TrimSuffix(to, "/")
+	}
+	if strings.HasSuffix(to, "/") {
+		return name, strings.TrimPrefix(to, "/") + path.Base(name)
+	}
+	return name, to
 }
 
 func newRemove(e *cli.Env, kind api.Kind) *cobra.Command {
