@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -373,6 +374,9 @@ func TestDefaults_FollowNamesNewSitesAndVMs(t *testing.T) {
 	guarded.CopyCount = 2
 	f.setDefault("prod/", &guarded)
 	sure(a1.Rename(ctx, api.KindVolume, "early", "prod/early"))(t)
+	if v := a1.mustGet(t, "prod/early").Where.IfLost.Site; v.Outcome != api.OutcomeTakenOver || v.Loss != api.LossUnflushed {
+		t.Errorf("when it is renamed: %+v", v)
+	}
 	f.wantPlacement("prod/early", "sync", 2, true)
 	names := []string{"prod/one", "prod/two", "prod/three", "prod/four"} // they are in several groups of the log
 	for _, name := range names {
@@ -427,4 +431,45 @@ func TestPromote_SaysThatFlushesNoLongerWaitForTheLostSite(t *testing.T) {
 		t.Fatalf("the report has no warning: %+v", report)
 	}
 	f.flush("b1", "db", 1, 2)
+}
+
+//test:slow
+func TestDefaults_ARenameReturnsWhenTheCopyExists(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
+	f.setDefault("prod/", &api.Placement{Sites: []string{"b"}, Mode: "sync", DegradeAfterMs: api.Never})
+	f.volume("a1", "staging/v", api.Placement{})
+	f.flush("a1", "staging/v", 1, 2)
+	f.volume("c1", "late", api.Placement{})
+	if v := sure(f.hosts["c1"].Rename(ctx, api.KindVolume, "staging", "prod/app"))(t); len(v.Warnings) > 0 {
+		t.Errorf("got the warnings %q", v.Warnings)
+	}
+	if got := f.holders("prod/app/v"); !slices.Contains(got, "b1") {
+		t.Errorf("after the rename the volume is at %v", got)
+	}
+	back := f.offAndBack("a1")
+	sure(f.hosts["b1"].Promote(ctx, "prod/app/v", api.Promote{To: "b"}))(t)
+	f.wantBlock("b1", "prod/app/v", 1, 2)
+
+	back()
+	f.off("b1")
+	if v := sure(f.hosts["c1"].Rename(ctx, api.KindVolume, "late", "prod/late"))(t); !strings.Contains(fmt.Sprint(v.Warnings), "do not wait") {
+		t.Errorf("without the site of the copy: got the warnings %q", v.Warnings)
+	}
+}
+
+//test:slow
+func TestPromise_ACopyThatGoesWithItsFormerSiteIsMissed(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
+	b := f.hosts["b1"]
+	f.setDefault("other/", &api.Placement{CopyCount: 1}) // from here on the log knows former sites
+	f.volume("a1", "v", api.Placement{Sites: []string{"b"}})
+	sure(b.Move(ctx, "v", api.Move{To: "b"}, nil))(t)
+	f.awaitCopies(2, "v")
+	f.off("a1")
+	sure(b.RemoveHost(ctx, "a1", api.RemoveOptions{Force: true}))(t)
+	testkit.Eventually(t, "status says that the volume has no copy", func() bool { return sure(b.Safety(ctx))(t).ShortfallCount == 1 })
+	sure(b.SetPlacement(ctx, "v", api.Placement{Sites: []string{"c"}}))(t)
+	f.awaitCopies(2, "v")
 }

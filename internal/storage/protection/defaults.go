@@ -102,7 +102,7 @@ func (f *Folders) setDefault(ctx context.Context, req api.SetDefault) (out api.D
 func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) error {
 	placing, ctx := errgroup.WithContext(ctx)
 	placing.SetLimit(maxPlacing)
-	var later, forbidden []string
+	var later, forbidden, stripped []string
 	for _, g := range cluster.VolumeGroupIDs() {
 		var families []placedFamily
 		pl.view(g, func(s *meta.State) {
@@ -122,6 +122,9 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 				later = append(later, path)
 			default:
 				out.Changed += len(ops)
+				if ops[0].Terms.Copies == 1 && f.now[0].Copies() {
+					stripped = append(stripped, path)
+				}
 				if !out.DryRun {
 					placing.Go(func() error { return pl.carryOut(ctx, &f, ops) })
 				}
@@ -131,6 +134,10 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 	slices.Sort(forbidden)
 	if len(forbidden) > 0 {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the rules of %s allow none of these sites, so the default does not apply there", shell.Some(forbidden)))
+	}
+	slices.Sort(stripped)
+	if len(stripped) > 0 {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("with this default, the copies of %s at other hosts are deleted", shell.Some(stripped)))
 	}
 	slices.Sort(later)
 	if len(later) > 0 {

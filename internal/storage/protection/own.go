@@ -56,6 +56,9 @@ func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, nam
 	if len(d.ids) > 1 {
 		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(d.ids)))
 	}
+	if policy.Copies == 1 && f.now[0].Copies() {
+		d.warnings = append(d.warnings, "with this placement, its copies at other hosts are deleted")
+	}
 	onlyOwner := func(s site) bool { return s.name == c.home && s.hosts == 1 }
 	if policy.replicates() && slices.Equal(policy.Sites, []meta.SiteID{c.home}) && slices.ContainsFunc(c.sites, onlyOwner) {
 		d.warnings = append(d.warnings, fmt.Sprintf("it gets no copy now, because its owner is the only host of site %s", c.home))

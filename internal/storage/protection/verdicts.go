@@ -33,7 +33,11 @@ func (st *state) Outlook() *Outlook {
 	status := st.Log.Status()
 	o := &Outlook{state: st, hosts: map[meta.HostID]verdict.Host{}, voters: map[meta.GroupID][]meta.HostID{}}
 	for _, h := range status.Hosts {
-		o.hosts[h.Disk] = verdict.Host{Name: h.Name, Site: h.Site, Answers: h.Answers() && h.State != meta.HostRemoved, Witness: h.Witness || h.State == meta.HostRemoved, Full: st.Placer.IsFull(h.Disk)}
+		removed := h.State == meta.HostRemoved
+		o.hosts[h.Disk] = verdict.Host{
+			Name: h.Name, Site: h.Site, Answers: h.Answers() && !removed, Witness: h.Witness || removed, Removed: removed,
+			Full: st.Placer.IsFull(h.Disk),
+		}
 	}
 	for _, g := range status.Groups {
 		o.voters[g.Group] = g.Voters

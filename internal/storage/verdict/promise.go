@@ -48,7 +48,9 @@ func shortfall(s *Subject, w World) []Shortfall {
 	home := w.Hosts[owner].Site
 	wide := slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool { return site != home })
 	neighbours := slices.ContainsFunc(w.At(home), func(d meta.DiskID) bool { return d != owner && !w.Hosts[d].Witness })
-	if !v.Placement.Copies() || !w.Hosts[owner].Answers || !wide && !neighbours && !v.Placement.Protects() && v.Terms.Copies < 2 {
+	// A placement that names only the site of a lone owner asks for no copy, unless the volume has come from a site that kept one.
+	wantsCopy := wide || neighbours || v.Placement.Protects() || v.Terms.Copies > 1 || w.Hosts[v.Former].Removed
+	if !v.Placement.Copies() || !w.Hosts[owner].Answers || !wantsCopy {
 		return nil // nothing is promised, or the loss has happened
 	}
 	if v.Placement.Failover != meta.FailoverAuto {

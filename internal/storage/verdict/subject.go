@@ -29,6 +29,7 @@ type Volume struct {
 	ID         scstore.VolumeID
 	Owner      meta.DiskID // the former one, if Revoked
 	Revoked    bool        // a takeover or a promote has begun
+	Former     meta.DiskID // the last other owner; empty if none is known
 	Written    bool        // a guest writes it: it is not the seed of a VM
 	Guest      bool        // it is a disk of a guest: neither a seed nor the state of firmware
 	Placement  meta.Placement
@@ -90,8 +91,14 @@ func readVolume(st *meta.State, id scstore.VolumeID) Volume {
 	rec, _ := st.Get(id)
 	v := Volume{ID: id, Owner: rec.Holder, Revoked: rec.Phase == meta.PhaseRevoked, Terms: st.TermsOf(id), Protection: st.ProtectionOf(id), Replicas: st.Replicas(id)}
 	v.Placement, v.InSync = st.PlacementOf(id)
-	if grants := st.Grants(id); v.Revoked && len(grants) > 1 {
+	grants := st.Grants(id)
+	if v.Revoked && len(grants) > 1 {
 		v.Owner = grants[len(grants)-2].Holder
+	}
+	for _, g := range grants {
+		if g.Holder != "" && g.Holder != v.Owner {
+			v.Former = g.Holder
+		}
 	}
 	for _, at := range st.Tethers(id) {
 		if !st.Past().Restoring(id) { // no host lends those blocks
@@ -154,6 +161,7 @@ type Host struct {
 	Site    meta.SiteID
 	Answers bool
 	Witness bool // it holds no copies
+	Removed bool // from the cluster; it counts as a witness that does not answer
 	Full    bool // its disk has no space for one
 }
 
