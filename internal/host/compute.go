@@ -106,6 +106,9 @@ type hostsOfMachines struct {
 
 // At is that of lifecycle.Hosts.
 func (o hostsOfMachines) At(ctx context.Context, host meta.HostID) (api.VMHost, error) {
+	if err := o.Hosts.Greet(ctx, host); err != nil {
+		return nil, err
+	}
 	return o.Hosts.At(ctx, host)
 }
 

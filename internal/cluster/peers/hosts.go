@@ -105,9 +105,49 @@ func (hs *Hosts) Client(ctx context.Context, disk meta.DiskID) (*api.Client, err
 	return client, err
 }
 
-// Ask calls f with a host. Afterwards this host has applied what the other one has changed of the names
-// and in group g. Errors: those of At and of f.
+const (
+	// greetPatience is how long a command waits for a sign of life from a host. It outlasts a restart of the service.
+	greetPatience = 5 * time.Second
+	// maxGreetings limits the connections that a greeting tries.
+	maxGreetings = 4
+)
+
+// Greet returns once a host has shown that it runs. A connection outlives a killed host for a while, and a command that is sent
+// into it has an unknown outcome after a long wait. So a command that changes something greets its host first.
+// Errors: ErrUnreachable, ErrRemoved: nothing was done.
+func (hs *Hosts) Greet(ctx context.Context, disk meta.DiskID) error {
+	id, err := disk.Store()
+	if err != nil || retry.Looks(ctx) {
+		return err
+	}
+	name, before := hs.log.HostName(disk), hs.Heard(disk)
+	silent := fmt.Errorf("host %s has not answered for %v: %w", name, greetPatience, scstore.ErrUnreachable)
+	ctx, greeted := retry.Wait(ctx, retry.Host(name))
+	defer greeted()
+	ctx, cancel := context.WithTimeoutCause(ctx, greetPatience, silent)
+	defer cancel()
+	for range maxGreetings {
+		_, err = hs.log.Net().Request(ctx, id, quicnet.ClassRaft, quicnet.KindHello, nil)
+		switch outcome := quicnet.OutcomeOf(err); {
+		case err != nil && ctx.Err() != nil && hs.Heard(disk) > before: // it runs, but is slow
+			return nil
+		case err != nil && ctx.Err() != nil:
+			return context.Cause(ctx)
+		case outcome == quicnet.OutcomeGone, outcome == quicnet.OutcomeRemoved:
+			return err
+		case outcome != quicnet.OutcomeUndecided: // that would be a connection with an earlier start of the host
+			return nil
+		}
+	}
+	return fmt.Errorf("the connections with host %s do not last: %w", name, scstore.ErrUnreachable)
+}
+
+// Ask calls f with a host that runs. Afterwards this host has applied what the other one has changed of the names
+// and in group g. Errors: those of Greet, At and f.
 func (hs *Hosts) Ask(ctx context.Context, disk meta.DiskID, g meta.GroupID, f func(Host) error) error {
+	if err := hs.Greet(ctx, disk); err != nil {
+		return err
+	}
 	host, err := hs.At(ctx, disk)
 	if err != nil {
 		return err

@@ -64,7 +64,12 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	}
 	follows := (core.PlacedWhole(&v, &h) || core.PlacedLazily(&v, &h)) && h.NewestMap(&v) != scstore.Position{}
 	limit := newestPatience + 4*s.rtt(owner)
-	at, err := s.askNewest(ctx, owner, id, follows, limit)
+	at, err := scstore.Position{}, error(nil)
+	if _, other := v.NewestFollower(); !follows && other != "" && owner != "" && !s.answers(ctx, owner) {
+		err = scstore.ErrUnreachable
+	} else {
+		at, err = s.askNewest(ctx, owner, id, follows, limit)
+	}
 	switch outcome := quicnet.OutcomeOf(err); {
 	case err == nil:
 		return r.readers.openFrom(ctx, at, owner)
@@ -83,6 +88,17 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	}
 	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, its owner, does not answer, and no other host has an up-to-date copy: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
 		"start that host, or give the volume to another one with scstore volume promote")
+}
+
+// answers reports whether a host replies to a request that costs it nothing. A connection outlives a killed host for much
+// longer than a reader should wait if another host has the data too.
+func (s *Set) answers(ctx context.Context, host meta.DiskID) bool {
+	ctx, cancel := context.WithTimeout(ctx, newestPatience+4*s.rtt(host))
+	defer cancel()
+	_, err := s.o.Net.Request(ctx, host, quicnet.ClassRaft, quicnet.KindHello, nil)
+	outcome := quicnet.OutcomeOf(err)
+	restarted := outcome == quicnet.OutcomeUndecided && ctx.Err() == nil
+	return outcome == quicnet.OutcomeAnswered || outcome == quicnet.OutcomeRefused || outcome == quicnet.OutcomeBusy || restarted
 }
 
 // askNewest asks a volume's owner for its newest position. With brief, it waits no longer than

@@ -20,18 +20,24 @@ type pastAccess struct {
 	arrives bool          // its copy is on the way to the position
 }
 
-// openPast opens a snapshot or a restore point at a host without a complete copy, and otherwise returns nil. A copy that
-// is behind gets a moment to reach the position. Errors: ErrAbsent, ErrNoSpace; ctx's.
+// openPast opens a snapshot or a restore point at a host without a complete copy of it, and otherwise returns nil. A copy that
+// is behind first gets a moment to reach the position by itself. Errors: ErrAbsent, ErrNoSpace; ctx's.
 func (rs *readers) openPast(ctx context.Context, at scstore.Position) (Device, error) {
 	r := rs.r
 	access := rs.accessTo(at)
 	if access.arrives {
 		soon, cancel := context.WithTimeout(ctx, newestPatience)
 		defer cancel()
-		_ = r.wait(soon, func() (bool, error) { return r.newestHeld().Compare(at) >= 0, nil }) // the caller says what is missing
+		if r.wait(soon, func() (bool, error) { return r.newestHeld().Compare(at) >= 0, nil }) == nil {
+			return nil, nil
+		}
 	}
 	var failures []error
-	for _, from := range access.sources {
+	for i, from := range access.sources {
+		if i < len(access.sources)-1 && !r.set.answers(ctx, from) {
+			failures = append(failures, fmt.Errorf("host %s: %w", r.set.o.HostName(from), scstore.ErrUnreachable))
+			continue
+		}
 		d, err := rs.openMapped(ctx, at, from, rs.openFixed)
 		if err == nil || ctx.Err() != nil || errors.Is(err, scstore.ErrNoSpace) {
 			return d, err
@@ -53,12 +59,13 @@ func (rs *readers) accessTo(at scstore.Position) pastAccess {
 		return pastAccess{}
 	}
 	h, keep := r.retain(&v)
-	if !keep.OnDemand {
-		return pastAccess{arrives: h.FollowsOnly() && core.PlacedWhole(&v, &h)}
+	arrives := !keep.OnDemand && h.FollowsOnly() && core.PlacedWhole(&v, &h)
+	if !keep.OnDemand && !arrives {
+		return pastAccess{}
 	}
 	sources := v.Sources(at, r.set.rtt)
 	if owner := v.Tenure.Holder; len(sources) == 0 && owner != "" && owner != v.Disk { // its report may not have arrived yet
 		sources = append(sources, owner)
 	}
-	return pastAccess{sources: sources}
+	return pastAccess{sources: sources, arrives: arrives}
 }
