@@ -21,7 +21,8 @@ const (
 	// DefaultStreams is how many requests one source answers at a time: one on each
 	// connection of a lossy path.
 	DefaultStreams = 32
-	// MaxFailures is how many requests in a row may fail before a source is dropped.
+	// MaxFailures is how many requests in a row may fail before a source is dropped. Those that were under way together count
+	// once, because one broken connection ends them all.
 	MaxFailures = 5
 	// DefaultFirstSpans is how many digests the first manifest has: those of 256 MiB. Each
 	// further one has manifestGrowth times as many, up to wire.MaxManifestSpans. Ranges
@@ -349,6 +350,7 @@ func (f *fetch) stream(ctx context.Context, source int, s Source) error {
 		for ; !ok && !f.over(ctx) && !f.health[source].gone; j, id, m, ok = f.next(source) {
 			f.cond.Wait()
 		}
+		failuresBefore := f.health[source].failures
 		f.mu.Unlock()
 		if !ok {
 			return nil
@@ -362,7 +364,7 @@ func (f *fetch) stream(ctx context.Context, source int, s Source) error {
 		if errors.As(err, &broken) {
 			return err
 		}
-		if wait := f.judge(source, err); wait > 0 {
+		if wait := f.judge(source, failuresBefore, err); wait > 0 {
 			select {
 			case <-time.After(wait):
 			case <-ctx.Done():
@@ -371,8 +373,9 @@ func (f *fetch) stream(ctx context.Context, source int, s Source) error {
 	}
 }
 
-// judge records the outcome of a request and returns how long to pause before the next one.
-func (f *fetch) judge(source int, err error) time.Duration {
+// judge records the outcome of a request and returns how long to pause before the next one. failuresBefore is the source's
+// count when the request began.
+func (f *fetch) judge(source, failuresBefore int, err error) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer f.cond.Broadcast()
@@ -387,7 +390,10 @@ func (f *fetch) judge(source int, err error) time.Duration {
 		h.failures = 0
 		return 0
 	}
-	if h.failures++; h.failures == MaxFailures {
+	if h.failures <= failuresBefore {
+		h.failures++
+	}
+	if h.failures == MaxFailures {
 		h.gone = true
 		for _, j := range f.jumps {
 			j.Drop(source)

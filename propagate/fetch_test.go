@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -283,28 +284,41 @@ type opener func(context.Context) (propagate.Stream, error)
 
 func (f opener) Open(ctx context.Context) (propagate.Stream, error) { return f(ctx) }
 
-// The streams of a connection break together, and one on the next connection gets its answer after that.
-func TestFetch_ALateAnswerDoesNotHideWhyASourceWasDropped(t *testing.T) {
-	w, dropped, answers := newFetchWorld(t, 1, 1), make(chan struct{}), 0
-	w.o.Progress = func(propagate.Progress) {
-		if answers++; answers == propagate.MaxFailures {
-			close(dropped)
+func TestFetch_OneBrokenConnectionIsOneFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, requests := newFetchWorld(t, 1, 1), atomic.Int64{}
+		breaks := time.Now().Add(time.Second)
+		w.o.Sources[0] = opener(func(ctx context.Context) (propagate.Stream, error) {
+			if requests.Add(1) > 1 && time.Now().Before(breaks) { // the first one is for the manifest
+				time.Sleep(time.Until(breaks))
+				return nil, syscall.ECONNRESET
+			}
+			return w.sources[0].Open(ctx)
+		})
+		if _, err := propagate.Fetch(t.Context(), w.o); err != nil || requests.Load() <= 2*propagate.MaxFailures {
+			t.Errorf("got %v after %d requests", err, requests.Load())
 		}
-	}
-	var requests atomic.Int64
-	w.o.Sources[0] = opener(func(ctx context.Context) (propagate.Stream, error) {
-		switch requests.Add(1) {
-		case 1: // the manifest
-		case 2:
-			<-dropped
-		default:
-			return nil, syscall.ECONNRESET
-		}
-		return w.sources[0].Open(ctx)
 	})
-	if _, err := propagate.Fetch(t.Context(), w.o); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("got %v", err)
-	}
+}
+
+// One request gets its answer only after the source was dropped for the failures of the others.
+func TestFetch_ALateAnswerDoesNotHideWhyASourceWasDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, requests := newFetchWorld(t, 1, 1), atomic.Int64{}
+		w.o.Sources[0] = opener(func(ctx context.Context) (propagate.Stream, error) {
+			switch requests.Add(1) {
+			case 1: // the manifest
+			case 2:
+				time.Sleep(time.Minute)
+			default:
+				return nil, syscall.ECONNRESET
+			}
+			return w.sources[0].Open(ctx)
+		})
+		if _, err := propagate.Fetch(t.Context(), w.o); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 func TestFetch_SaysWhyItDoesNotEnd(t *testing.T) {
