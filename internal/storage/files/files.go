@@ -82,6 +82,7 @@ type Use struct {
 	// Lost returns why this host has lost the right to write other than by a hand-off, from the moment at which Revoked
 	// is done; else nil. It is nil itself for a use that has no such right.
 	Lost     func() error
+	Removed  func() bool      // reports whether a snapshot was removed by force; may be nil
 	Fence    scstore.Fence    // under which Device is written; 0 if it is read-only
 	Position scstore.Position // that a read-only Device shows
 }

@@ -272,6 +272,9 @@ func (p *pastFile) ReadAt(ctx context.Context, b []byte, off int64) (int, error)
 	if err := p.limits.awaitRead(ctx, p.file, len(b), off); err != nil {
 		return 0, err
 	}
+	if p.use.Removed != nil && p.use.Removed() {
+		return 0, syscall.EIO
+	}
 	return p.file.ReadAt(b, off)
 }
 

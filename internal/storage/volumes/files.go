@@ -410,5 +410,5 @@ func (v *FileVolumes) OpenSnapshot(ctx context.Context, inode scstore.Inode, nam
 	if err != nil {
 		return nil, err
 	}
-	return &files.Use{Device: u.device, Gate: u.gate, Revoked: u.revoked, Release: u.release}, nil
+	return &files.Use{Device: u.device, Gate: u.gate, Revoked: u.revoked, Release: u.release, Removed: u.taken.Load}, nil
 }

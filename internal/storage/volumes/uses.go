@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"scstore"
@@ -53,7 +54,8 @@ type use struct {
 	user    api.VolumeUser   // guarded by uses.mu
 	revoked context.Context
 	revoke  context.CancelFunc
-	end     func() // of the device, or nil
+	taken   atomic.Bool // a forced removal has ended it
+	end     func()      // of the device, or nil
 	once    sync.Once
 }
 
@@ -127,7 +129,8 @@ func (u *use) release() error {
 }
 
 // disconnect ends the NBD connections to a place, and marks its guests, so that they get errors from then on. With
-// parts it does so for the snapshots and restore points of a volume too. It does not wait.
+// parts, which a removal sets, it does so for the snapshots and restore points of a volume too, and for their readers in
+// a mount. It does not wait.
 func (us *uses) disconnect(key slotKey, parts bool) {
 	all := parts && key.snap == ""
 	us.guests.Displace(func(u guests.Use) bool {
@@ -136,7 +139,13 @@ func (us *uses) disconnect(key slotKey, parts bool) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	for u := range us.byVolume[key.id] {
-		if u.user.Connections > 0 && (all || u.user.Snapshot == key.snap) {
+		if !all && u.user.Snapshot != key.snap {
+			continue
+		}
+		if parts {
+			u.taken.Store(true)
+		}
+		if u.user.Connections > 0 {
 			u.revoke()
 		}
 	}
