@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -107,14 +106,14 @@ func (h *Health) Cluster(context.Context) (api.Cluster, error) {
 
 // describe describes the cluster. written has the number of volumes that each disk owns.
 func (h *Health) describe(written map[meta.DiskID]int) api.Cluster {
-	st := h.o.Cluster.Status()
+	st, problems := h.o.Cluster.Status(), h.o.Problems.Current()
 	names := map[meta.DiskID]string{}
 	for _, p := range st.Hosts {
 		names[p.Disk] = p.Name
 	}
 	out := api.Cluster{
 		ID: st.Cluster.String(), Site: string(st.Site), Host: st.Host, Disk: string(st.Disk), Listen: st.Listen,
-		Problem: worst(h.o.Problems.Current()), Unusable: strings.Join(messages(h.groupProblems(st)), "; "),
+		Problem: worst(problems), Unusable: unusable(problems),
 		Sites: []api.Site{}, Hosts: []api.Peer{}, Groups: []api.Group{}, Majority: true,
 		Incarnation: st.Incarnation, Survives: survival(st),
 	}

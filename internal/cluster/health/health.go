@@ -69,8 +69,9 @@ type Options struct {
 //
 // Concurrency: all methods are safe for concurrent use.
 type Health struct {
-	o     Options
-	probe *problem.Probe
+	o      Options
+	probe  *problem.Probe
+	damage damageWatch
 }
 
 // New returns the health of a host.
@@ -116,6 +117,7 @@ func (h *Health) Doctor(ctx context.Context, progress func(done, total int64)) (
 		report.Findings = append(report.Findings, d.check()...)
 	}
 	h.afterElections(ctx)
-	report.Findings = slices.Concat(problem.Findings(h.o.Problems.Current()), report.Findings, h.o.Examine(ctx))
+	examined := func(p problem.Problem) bool { return p.Kind == problem.BlocksDamaged } // the examination says more about these
+	report.Findings = slices.Concat(problem.Findings(slices.DeleteFunc(h.o.Problems.Current(), examined)), report.Findings, h.o.Examine(ctx))
 	return report, nil
 }

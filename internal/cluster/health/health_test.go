@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/cluster"
+	"scstore/internal/control/problem"
 )
 
 func TestLosses_RememberWhenAMajorityWasLost(t *testing.T) {
@@ -125,4 +126,12 @@ func TestDoctor_AnElectionIsNoLostMajority(t *testing.T) {
 			}
 		}
 	})
+}
+
+// messages returns the text of each problem.
+func messages(problems []problem.Problem) (list []string) {
+	for _, p := range problems {
+		list = append(list, p.Message)
+	}
+	return list
 }

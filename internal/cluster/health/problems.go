@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"scstore"
@@ -37,6 +38,7 @@ func (h *Health) HealthTask() control.Runnable {
 		if begun := time.Now(); begun.After(recountAt) && h.o.Store.recount(ctx) {
 			recountAt = time.Now().Add(max(recountPause, recountFactor*time.Since(begun)))
 		}
+		h.damage.refresh(h.o.Store.Blocks, h.o.Cluster.Status().Host, h.o.NameOf)
 		h.probe.Refresh()
 		return nil
 	}))
@@ -46,7 +48,7 @@ func (h *Health) HealthTask() control.Runnable {
 func (h *Health) check() []problem.Problem {
 	st := h.o.Cluster.Status()
 	return slices.Concat(
-		h.groupProblems(st), hostProblems(st), clockProblems(st), h.o.Store.Problems(st.Host),
+		h.groupProblems(st), hostProblems(st), clockProblems(st), h.o.Store.Problems(st.Host), h.damage.problems(),
 		h.copyProblems(st.Host), h.o.Volumes.Problems(), h.o.HostProblems(),
 	)
 }
@@ -103,6 +105,8 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 		case h.Quiet && h.State == meta.HostActive: // its volumes count as unprotected long before its connection ends
 			values["error"] = "it has stopped answering"
 			list = append(list, problem.HostUnreachable.OfHost(h.Name, "cluster", values))
+		case h.State == meta.HostJoining && !h.Reachable && st.Incarnation > 1:
+			list = append(list, problem.HostNotRejoined.OfHost(h.Name, "cluster", values))
 		case h.State == meta.HostJoining:
 			list = append(list, problem.HostJoining.OfHost(h.Name, "cluster", values))
 		}
@@ -161,12 +165,15 @@ func (h *Health) copyProblems(here string) (list []problem.Problem) {
 
 func wholeMiB(bytes int64) string { return strconv.FormatInt(bytes>>20, 10) }
 
-// messages returns the text of each problem.
-func messages(problems []problem.Problem) (list []string) {
+// unusable describes those of some problems that keep this host from deciding.
+func unusable(problems []problem.Problem) string {
+	var list []string
 	for _, p := range problems {
-		list = append(list, p.Message)
+		if p.Kind == problem.MustLeave || p.Kind == problem.GroupHalted || p.Kind == problem.NoMajority {
+			list = append(list, p.Message)
+		}
 	}
-	return list
+	return strings.Join(list, "; ")
 }
 
 // worst describes the first problem in one sentence; empty if there is none.

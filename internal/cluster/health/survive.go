@@ -17,13 +17,13 @@ func survival(st cluster.Status) api.Survival {
 	out := api.Survival{Sites: []string{}, Not: []string{}, Hosts: []string{}, NotHosts: []string{}}
 	hosts := map[meta.DiskID]cluster.HostStatus{}
 	var sites []meta.SiteID
-	var silent []string
+	var silent, drained []string
 	for _, h := range st.Hosts {
 		hosts[h.Disk] = h
 	}
 	survives := func(lost func(cluster.HostStatus) bool) bool {
 		return !slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool {
-			left := slices.DeleteFunc(slices.Clone(g.Voters), func(d meta.DiskID) bool { return !hosts[d].Reachable || lost(hosts[d]) })
+			left := slices.DeleteFunc(slices.Clone(g.Voters), func(d meta.DiskID) bool { return !hosts[d].Answers() || lost(hosts[d]) })
 			return 2*len(left) <= len(g.Voters)
 		})
 	}
@@ -32,7 +32,10 @@ func survival(st cluster.Status) api.Survival {
 			continue
 		}
 		sites = append(sites, h.Site)
-		if !h.Reachable && slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool { return slices.Contains(g.Voters, h.Disk) }) {
+		if h.Mark.Kind == meta.MarkLeaving {
+			drained = append(drained, h.Name)
+		}
+		if !h.Answers() && slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool { return slices.Contains(g.Voters, h.Disk) }) {
 			silent = append(silent, h.Name)
 		}
 		if survives(func(o cluster.HostStatus) bool { return o.Disk == h.Disk }) {
@@ -50,7 +53,7 @@ func survival(st cluster.Status) api.Survival {
 			out.Not = append(out.Not, string(site))
 		}
 	}
-	forSites, forHosts := survivalAdvice(len(sites), silent)
+	forSites, forHosts := survivalAdvice(len(sites), silent, drained)
 	if len(out.Not) > 0 {
 		out.Advice = forSites
 	}
@@ -61,8 +64,12 @@ func survival(st cluster.Status) api.Survival {
 }
 
 // survivalAdvice says how to survive the loss of any site, and of any host. silent are the voters that do not answer.
-func survivalAdvice(sites int, silent []string) (forSites, forHosts string) {
+func survivalAdvice(sites int, silent, drained []string) (forSites, forHosts string) {
 	forHosts = "you need three active hosts that are neither spot hosts nor being drained"
+	if len(drained) > 0 {
+		forHosts = fmt.Sprintf("host %s does not vote while it is drained: add another host, or end the drain with scstore host drain %s --cancel",
+			strings.Join(drained, " and "), shell.Operand(drained[0]))
+	}
 	witness := shell.Host().Command("--witness --join TOKEN")
 	switch {
 	case len(silent) > 0:
@@ -72,6 +79,8 @@ func survivalAdvice(sites int, silent []string) (forSites, forHosts string) {
 		return "add a second site, and a witness at a third: " + witness, forHosts
 	case sites == 2:
 		return "add a third site; a witness will do: " + witness, forHosts
+	case len(drained) > 0:
+		return forHosts, forHosts
 	}
 	return "three sites each need an active host that is not a spot host; a new site takes a moment to get its vote", forHosts
 }

@@ -53,3 +53,15 @@ func TestSurvival_NamesHostsAndSites(t *testing.T) {
 		}
 	}
 }
+
+func TestSurvival_NamesADrain(t *testing.T) {
+	st := cluster.Status{Groups: []cluster.GroupStatus{{Voters: []meta.DiskID{"a"}}}}
+	for _, name := range []string{"a", "b", "c"} {
+		h := meta.Host{Disk: meta.DiskID(name), Name: name, Site: meta.SiteID(name), State: meta.HostActive}
+		st.Hosts = append(st.Hosts, cluster.HostStatus{Host: h, Reachable: true})
+	}
+	st.Hosts[2].Mark.Kind = meta.MarkLeaving
+	if got := survival(st); !strings.Contains(got.Advice, "host c does not vote while it is drained") || got.HostAdvice != got.Advice {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -90,6 +90,11 @@ var (
 		Text:   "host {host} of site {site} is still joining",
 		Remedy: "wait until it has caught up; if it stays like this, read its log",
 	})
+	HostNotRejoined = declare(Kind{
+		Code: "host-not-rejoined", Severity: api.SeverityWarning, Delay: lasting,
+		Text:   "host {host} of site {site} has not joined since the cluster was recovered",
+		Remedy: "join it again with a new token; if the host is permanently lost, remove it: scstore host remove {host}",
+	})
 	ClockWrong = declare(Kind{
 		Code: "clock-wrong", Severity: api.SeverityWarning, Delay: confirmed,
 		Text:   "the clock of {whose} is {difference} {others}",
@@ -107,6 +112,12 @@ var (
 		Code: "no-owner", Severity: api.SeverityWarning, Delay: lasting,
 		Text:   "volume {name} has no owner: a promote was started and did not end",
 		Remedy: "repeat scstore volume promote",
+	})
+	BlocksDamaged = declare(Kind{
+		Code: "blocks-damaged", Severity: api.SeverityWarning, Delay: confirmed,
+		Text:   "volume {name} has damaged blocks on this host",
+		Event:  "volume {name} has damaged blocks on host {here}",
+		Remedy: "repair them from other copies with scstore scrub, which also lists those that have none",
 	})
 	CopyLacksSpace = declare(Kind{
 		Code: "copy-lacks-space", Severity: api.SeverityWarning, Delay: lasting,

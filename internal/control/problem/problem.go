@@ -2,7 +2,7 @@
 //
 // A problem is a condition that lasts until somebody or something mends it. Each Kind is declared once, in the catalogue.
 // Features report problems to the Board, and status, doctor, the events, the metrics and the web page all read them there.
-// What only an examination finds, such as a damaged block or a mistake in libvirt's set-up, is a finding of doctor or scrub.
+// What only an examination finds, such as a mistake in libvirt's set-up, is a finding of doctor or scrub.
 //
 // Concurrency: the methods of Board and Probe are safe for concurrent use.
 package problem

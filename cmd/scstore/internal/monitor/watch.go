@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -79,6 +80,9 @@ func tooLate(err error, timeout time.Duration) error {
 	return scstore.Hint(err, "see scstore status and the host's log")
 }
 
+// noMajorityCode is the code of the problem that a group has no leader.
+const noMajorityCode = "no-majority"
+
 // notReady returns why a host cannot be used yet. Errors: ErrNoMajority, ErrBusy.
 func notReady(s state) error {
 	c := s.Cluster
@@ -94,6 +98,9 @@ func notReady(s state) error {
 		if h.Here && h.State != activeState {
 			return fmt.Errorf("host %q is %s: %w", h.Name, h.State, scstore.ErrBusy)
 		}
+	}
+	if slices.ContainsFunc(s.Alerts, func(a api.Finding) bool { return a.Code == noMajorityCode }) { // it was asked first
+		return fmt.Errorf("an election has just ended: %w", scstore.ErrNoMajority)
 	}
 	if c.Unusable != "" {
 		return fmt.Errorf("%s: %w", c.Unusable, scstore.ErrBusy)
