@@ -31,6 +31,9 @@ func TestVM_WaitsForSpace(t *testing.T) {
 	if vm := vmInfo(t, do, "web1"); vm.State != api.VMRunning || vm.Detail != "" || vm.Restarts != 0 {
 		t.Errorf("after there was space again: %+v", vm)
 	}
+	if events := do("events", "--subject", "web1"); strings.Count(events, "has space for its writes") != 1 {
+		t.Errorf("want one event about the pause:\n%s", events)
+	}
 	do("vm", "rm", "--force", "web1")
 	check(t, s.Stop())
 }

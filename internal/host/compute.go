@@ -93,7 +93,8 @@ func (h *Host) openMachines() *machines {
 		History: h.past, Trash: trash,
 		Self: core.Self{Disk: h.disk(), Boot: h.cluster.Boot()}, Log: h.cluster, Volumes: h.Disks, Snapshots: h.Disks, Disks: h.Disks,
 		Placer: h.placer, Replicas: h.replicas, Hosts: hostsOfMachines{h.Hosts, h.Owners}, Net: h.cluster.Net(),
-		Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun, Logger: h.log,
+		Networks: h.networks, Hypervisor: hypervisor, Reported: h.tellOfRun,
+		PausedForSpace: h.tellOfPause, Logger: h.log,
 		WaiveLimits: h.enforcer.Waive, Registerer: h.registry,
 	})
 }

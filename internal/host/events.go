@@ -51,6 +51,12 @@ func (h *Host) tellOfRun(ctx context.Context, vm meta.VM, r meta.VMReport) {
 	h.audit.Tell(ctx, api.Event{Kind: api.EventVM, Subject: vm.Name, Text: fmt.Sprintf("machine %s %s", vm.Name, what)})
 }
 
+// tellOfPause tells of a VM that this host has paused for lack of space.
+func (h *Host) tellOfPause(ctx context.Context, vm meta.VM) {
+	text := fmt.Sprintf("machine %s is paused until host %s has space for its writes", vm.Name, h.cluster.Host())
+	h.audit.Tell(ctx, api.Event{Kind: api.EventVM, Subject: vm.Name, Text: text})
+}
+
 // audience tells what package replica decides by itself.
 type audience struct {
 	disks  *volumes.Disks

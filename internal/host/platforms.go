@@ -51,7 +51,7 @@ func (h *Host) openLibvirt() []func(context.Context) {
 	}}
 	socket.Open()
 	inspector := &libvirt.Inspector{Socket: socket, NBD: h.o.nbdAddr.Address, Bypasses: h.Bypasses, Logger: h.log}
-	return []func(context.Context){inspector.Serve, libvirt.Resumer{Guests: h.Guests, Logger: h.log}.Serve}
+	return []func(context.Context){inspector.Serve, libvirt.Resumer{Guests: h.Guests, Full: h.replicas.Full, Logger: h.log}.Serve}
 }
 
 // serveLibvirt is libvirt.Socket.Serve. The NBD server ends it when the host closes.

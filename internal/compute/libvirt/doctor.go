@@ -89,7 +89,8 @@ func (d Doctor) checkDomain(ctx context.Context, p guests.Process, sockets []str
 		return []api.Finding{finding(api.SeverityWarning, "install libvirt-clients, and run the scstore host as root", "%s could not be resumed after a restart of scstore: %v", p, err)}
 	}
 	if failed, _ := virsh(ctx, p, "domblkerror", p.UUID); strings.Contains(failed, "no space") { // it is busy during a migration
-		list = append(list, finding(api.SeverityError, "free some space, then run virsh resume "+shell.Operand(p.Domain), "%s is paused, because there was no space for a write", p))
+		remedy := "free some space; if the guest does not continue by itself then, run virsh resume " + shell.Operand(p.Domain)
+		list = append(list, finding(api.SeverityError, remedy, "%s is paused, because there was no space for a write", p))
 	}
 	overlays := domain.overlays(sockets, p.UUID)
 	for _, u := range d.Socket.Guests.Find(func(u guests.Use) bool { return u.Process == p && u.Writes() }) {

@@ -24,13 +24,15 @@ const (
 	resumePause = 100 * time.Millisecond
 	// afterReconnect is how long a guest is still watched when it has its connections back.
 	afterReconnect = 30 * time.Second
+	// afterFull is how long all guests are watched after the disk was full. One that is resumed too early waits and pauses again.
+	afterFull = time.Minute
 	// maxResumes limits the domains that are handled at the same time.
 	maxResumes = 8
 	// virshTimeout limits one command. libvirt makes a resume wait for a running migration.
 	virshTimeout = 10 * time.Second
 )
 
-// Resumer continues the guests that were paused because they had lost their connections to this host.
+// Resumer continues the guests that were paused because they had lost their connections to this host, or had found no space.
 //
 // libvirt before 9.2 cannot give QEMU a reconnect delay, so a request fails at once while scstore restarts. With
 // error_policy='stop' QEMU keeps that request and pauses the guest. Each resume repeats it, and the first one only makes
@@ -40,14 +42,19 @@ const (
 // flushes when it pauses, so such a guest is paused and resumed until it has connected.
 type Resumer struct {
 	Guests *guests.Registry
+	Full   func() bool // reports whether guests' writes wait for space
 	Logger *slog.Logger
 }
 
 // Serve runs until ctx ends.
 func (r Resumer) Serve(ctx context.Context) {
+	var wasFull time.Time
 	for rounds := 0; ctx.Err() == nil; {
+		if r.Full() {
+			wasFull = time.Now()
+		}
 		pause := idleInterval
-		if rounds++; r.round(ctx) {
+		if rounds++; r.round(ctx, time.Since(wasFull) < afterFull) {
 			pause = min(time.Duration(rounds)*resumePause, idleInterval)
 		} else {
 			rounds = 0
@@ -59,11 +66,11 @@ func (r Resumer) Serve(ctx context.Context) {
 	}
 }
 
-// round looks after the domains that lack a connection, or did so lately, and reports whether there are any. It leaves
+// round looks after the domains that lack a connection or space, or did so lately, and reports whether there are any. It leaves
 // alone a guest that has lost a disk to another host, because its memory no longer matches that disk.
-func (r Resumer) round(ctx context.Context) (busy bool) {
+func (r Resumer) round(ctx context.Context, lackedSpace bool) (busy bool) {
 	list := processes(r.Guests.Find(func(u guests.Use) bool {
-		return !u.Displaced && (u.Connections == 0 || time.Since(u.Reconnected) < afterReconnect)
+		return !u.Displaced && (u.Connections == 0 || time.Since(u.Reconnected) < afterReconnect || lackedSpace && u.Writes())
 	}))
 	cutOff := processes(r.Guests.Find(func(u guests.Use) bool { return u.Connections == 0 && u.Writes() })) // QEMU flushes no other disk
 	displaced := processes(r.Guests.Find(func(u guests.Use) bool { return u.Displaced && u.Writes() }))

@@ -171,6 +171,8 @@ type Options struct {
 	Networks   Networks
 	Hypervisor vmm.Hypervisor
 	Reported   func(context.Context, meta.VM, meta.VMReport) // is told what the log knows of a run now
+	// PausedForSpace is told of a guest that waits for space, at most once in pauseReportInterval. It may be nil.
+	PausedForSpace func(context.Context, meta.VM)
 	// WaiveLimits lets the requests of a guest pass their limits until end is called. It surrounds whatever waits until
 	// the hypervisor or the guest has completed them.
 	WaiveLimits func(*meta.VM) (end func())
@@ -191,7 +193,9 @@ type Manager struct {
 func New(o Options) *Manager {
 	p := &processes{records: records{o}, turns: newTurns(), arrivals: arrivals{list: map[string]*arrival{}}}
 	o.Registerer.MustRegister(collector{p})
-	return &Manager{processes: p, runner: runner{processes: p, rests: map[meta.VMID]rest{}, revivals: revivals{times: map[meta.VMID]revival{}}}}
+	return &Manager{processes: p, runner: runner{
+		processes: p, rests: map[meta.VMID]rest{}, pauses: map[meta.VMID]time.Time{}, revivals: revivals{times: map[meta.VMID]revival{}},
+	}}
 }
 
 // Findings reports whether virtual machines can run here. If this host has none, a missing QEMU is

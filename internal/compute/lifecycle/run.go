@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -31,8 +32,9 @@ type runner struct {
 	revivals revivals
 	suspects suspects
 
-	mu    sync.Mutex
-	rests map[meta.VMID]rest
+	mu     sync.Mutex
+	rests  map[meta.VMID]rest
+	pauses map[meta.VMID]time.Time // when one for lack of space was last reported
 }
 
 // rest is a pause before a run.
@@ -186,10 +188,28 @@ func (r *runner) settle(ctx context.Context, id meta.VMID) error {
 			return fmt.Errorf("%v: %w", step, err)
 		}
 		if step == vmm.Continue && p.Phase == vmm.Waiting { // again in checkInterval, if there is still no space
+			r.tellOfPause(ctx, vm.VM)
 			return nil
 		}
 	}
 	return nil
+}
+
+// pauseReportInterval keeps a guest that is paused again and again from flooding the events.
+const pauseReportInterval = 10 * time.Minute
+
+// tellOfPause reports that a guest has had to wait for space.
+func (r *runner) tellOfPause(ctx context.Context, vm meta.VM) {
+	r.mu.Lock()
+	maps.DeleteFunc(r.pauses, func(_ meta.VMID, at time.Time) bool { return time.Since(at) > pauseReportInterval })
+	_, told := r.pauses[vm.ID]
+	if !told {
+		r.pauses[vm.ID] = time.Now()
+	}
+	r.mu.Unlock()
+	if !told && r.PausedForSpace != nil {
+		r.PausedForSpace(ctx, vm)
+	}
 }
 
 // next returns the next step for a VM; vm is zero without a record.
