@@ -1,11 +1,9 @@
 package host
 
 import (
-	"errors"
 	"slices"
 	"time"
 
-	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/testkit"
 	"scstore/vmm"
@@ -83,12 +81,7 @@ func (l *life) drill(vm *modelVM) {
 	})
 	var report api.DrillReport
 	testkit.Wait{Explain: func() { l.note("%+v", report) }}.Until(l.t, "the successor's copy is current, and passes", func() bool {
-		got, err := l.client().Drill(l.t.Context(), vm.name, api.Drill{WithinMs: 1000})
-		if errors.Is(err, scstore.ErrBusy) { // the new placement has just made the chosen host give up its copy
-			l.note("%v", err)
-			return false
-		}
-		report = sure(got, err)(l.t)
+		report = sure(l.client().Drill(l.t.Context(), vm.name, api.Drill{WithinMs: 1000}))(l.t)
 		return report.Passed
 	})
 }

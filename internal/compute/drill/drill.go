@@ -51,6 +51,8 @@ const (
 	// turnPatience is how long a drill waits for another one at its host.
 	turnPatience = 10 * time.Minute
 	pollPeriod   = 200 * time.Millisecond
+	// maxChoices limits the hosts that one drill tries.
+	maxChoices = 3
 )
 
 // Host has the calls of this host that a drill makes, as an admin would.
@@ -113,20 +115,45 @@ func (s *Service) drill(ctx context.Context, name string, req api.Drill) (out ap
 	if err != nil {
 		return out, err
 	}
-	host := s.o.Here
-	if _, passedOn := caller.Host(ctx); !passedOn && req.From == "" {
-		host, err = s.chooseHost(ctx, subjects, req.To)
+	if _, passedOn := caller.Host(ctx); passedOn || req.From != "" {
+		return s.drillAt(ctx, s.o.Here, subjects, name, req)
 	}
-	if err == nil && host != s.o.Here {
-		var there *api.Client
-		if there, err = s.o.Hosts.Client(ctx, host); err == nil {
-			return there.Drill(ctx, name, req)
+	for try := 1; ; try++ {
+		host, err := s.chooseHost(ctx, subjects, req.To)
+		if err != nil {
+			return s.conclude(ctx, subjects, nil, err)
 		}
-		err = failure{err}
+		out, err = s.drillAt(ctx, host, subjects, name, req)
+		if !errors.Is(err, scstore.ErrBusy) || try == maxChoices || !s.hasGivenUpACopy(ctx, subjects, host) {
+			return out, err
+		}
 	}
-	if err == nil {
-		out.Warnings, err = s.runHere(ctx, subjects, req)
+}
+
+// hasGivenUpACopy reports whether a host that was chosen lacks a copy by now, as it may after a change of placement.
+func (s *Service) hasGivenUpACopy(ctx context.Context, subjects []*subject, host meta.HostID) bool {
+	if control.CatchUp(ctx, s.o.Log) != nil {
+		return false
 	}
+	return slices.ContainsFunc(subjects, func(sub *subject) bool { return !s.hasCopy(sub, host) })
+}
+
+// drillAt carries a drill out at a host.
+func (s *Service) drillAt(ctx context.Context, host meta.HostID, subjects []*subject, name string, req api.Drill) (api.DrillReport, error) {
+	if host != s.o.Here {
+		there, err := s.o.Hosts.Client(ctx, host)
+		if err != nil {
+			return s.conclude(ctx, subjects, nil, failure{err})
+		}
+		return there.Drill(ctx, name, req)
+	}
+	warnings, err := s.runHere(ctx, subjects, req)
+	return s.conclude(ctx, subjects, warnings, err)
+}
+
+// conclude records the verdicts of a drill that has ended with err, unless that is an error of the command.
+func (s *Service) conclude(ctx context.Context, subjects []*subject, warnings []string, err error) (api.DrillReport, error) {
+	out := api.DrillReport{Warnings: warnings}
 	if _, isVerdict := errors.AsType[failure](err); ctx.Err() != nil || err != nil && !isVerdict {
 		return out, cmp.Or(context.Cause(ctx), err)
 	}
