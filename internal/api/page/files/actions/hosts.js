@@ -52,7 +52,7 @@ function drained(r) {
   return report(drainWarnings(r).length ? 'warn' : 'good', `Host ${r.host} is drained, and can be switched off.`, drainWarnings(r));
 }
 
-export const drainHost = ({ name, full }) => ask({
+export const drainHost = ({ name }) => ask({
   title: `Drain ${name}`,
   text: 'Its VMs and volumes move to other hosts, and it takes no new ones until you end the drain.',
   verb: 'Drain',
@@ -62,7 +62,6 @@ export const drainHost = ({ name, full }) => ask({
   dryRun: ({ by }) => call('POST', path`hosts/${name}/leaving`, { within_ms: parseDuration(by), dry_run: true }).then((r) => {
     const moving = r.vms.filter((vm) => vm.way !== 'stays');
     return preview(`${count(moving.length, 'VM')} and ${count(r.volumes, 'other volume')} would move.`,
-      full && h('strong', 'The disk of this host is full. If other programs have used up its reserve, the drain fails until you free some space.'),
       remaining(r), drainWarnings(r), moving.map((vm) => `${vm.vm} → ${vm.to}: ${ways[vm.way] ?? vm.way}`));
   }),
   run: ({ by }) => job(path`hosts/${name}/leaving`, { within_ms: parseDuration(by) }, (r) => drained(r.departure)),

@@ -4,15 +4,16 @@ import { call, path } from '../api.js';
 import { ask } from '../dialog.js';
 import { h } from '../dom.js';
 import { facts } from '../parts.js';
-import { bytes, command, count, duration } from '../text.js';
+import { bytes, command, duration } from '../text.js';
 import { targets } from './common.js';
 
 // promoteLoss says what the report of a promote says about one volume.
 function promoteLoss(r) {
   const lost = r.dry_run ? 'would be lost' : 'is lost';
   if (r.begins_anew) return [h('strong', `Of ${r.volume}, everything ${lost}`), ': no host that answers has a complete copy. It begins anew, empty or as its base.'];
-  const epochs = r.lost_epochs && `what was committed in ${count(r.lost_epochs, 'epoch')} (${r.lost_bytes == null ? 'of unknown size' : bytes(r.lost_bytes)}${r.lost_seconds ? `, over ${duration(1000 * r.lost_seconds)}` : ''})`;
-  const parts = [epochs, r.unknown].filter(Boolean);
+  const amount = r.lost_bytes == null ? 'writes of unknown size' : `${bytes(r.lost_bytes)} of writes`;
+  const recorded = r.lost_epochs && `${amount} that no copy has received${r.lost_seconds ? `, from ${duration(1000 * r.lost_seconds)}` : ''}`;
+  const parts = [recorded, r.unknown].filter(Boolean);
   if (!parts.length) return `Of ${r.volume}, all that was committed is kept.`;
   return `Of ${r.volume}, this ${lost}: ${parts.join(', and ')}.${r.unknown ? ' The amount of uncommitted writes is not known.' : ''}`;
 }

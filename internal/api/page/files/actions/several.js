@@ -22,6 +22,15 @@ async function each(vms, f, progress, signal) {
   return outcomes;
 }
 
+// inRounds is each for VMs that may depend on each other, as a clone and its source do. It repeats those that were in use,
+// as long as others succeed.
+async function inRounds(vms, f, progress, signal) {
+  const outcomes = await each(vms, f, progress, signal);
+  const busy = outcomes.filter((o) => o.error?.code === 'busy');
+  if (!busy.length || outcomes.every((o) => o.error) || signal.aborted) return outcomes;
+  return [...outcomes.filter((o) => !busy.includes(o)), ...await inRounds(busy.map((o) => o.vm), f, progress, signal)];
+}
+
 function summary(title, outcomes) {
   const failed = outcomes.filter((o) => o.error);
   const remarks = outcomes.map((o) => o.result).filter((result) => result instanceof Node);
@@ -50,6 +59,6 @@ export function forAll(vms, { title, text, command, dryRun, run, ...rest }) {
     text: [names(vms).slice(0, maxNamed).join(', '), vms.length > maxNamed && ` and ${vms.length - maxNamed} more`, '. ', text],
     command: lines,
     dryRun: dryRun && ((v) => each(vms, (vm) => dryRun(vm, v)).then(previewAll)),
-    run: (v) => withProgress(heading, async (progress, signal) => summary(heading, await each(vms, (vm) => run(vm, v), progress, signal))),
+    run: (v) => withProgress(heading, async (progress, signal) => summary(heading, await inRounds(vms, (vm) => run(vm, v), progress, signal))),
   };
 }

@@ -6,6 +6,7 @@ import { h } from '../dom.js';
 import { downText, grades, maintenanceText, members, placeOf, silent } from '../judge.js';
 import { failing, redraw } from '../live.js';
 import { button, link, panel } from '../parts.js';
+import { remedy } from '../remedy.js';
 import { mayChange } from '../rights.js';
 import { count } from '../text.js';
 
@@ -13,7 +14,7 @@ const [few, many] = [2, 100]; // of each kind
 const unknownSafety = { shortfalls: [], shortfall_count: 0, down: [], down_count: 0, undecided: 0, maintenance: [] };
 let expanded = false;
 
-const alert = (level, text, hint) => h(`div.alert.${level}`, h('p', text), hint && h('p.muted', 'What to do: ', hint));
+const alert = (level, text, hint) => h(`div.alert.${level}`, h('p', text), hint && h('p.muted', 'What to do: ', typeof hint === 'string' ? remedy(hint) : hint));
 
 function silentHosts(vms, cluster, safety) {
   const places = new Set([...members(cluster).filter(silent).map(placeOf), ...safety.down.map((v) => v.owner)]);
@@ -44,17 +45,18 @@ export function attention(vms, status, cluster, safety = unknownSafety) {
     failing('safety') && alert('warn', 'It is not known how safe the volumes and VMs are now.'),
   ].flat(Infinity).filter(Boolean);
   const unprotected = vms.filter((vm) => vm.grade === grades.none).length;
-  if (!items.length) return alert('good', unprotected ? `All is well, but ${count(unprotected, 'VM')} would not survive the loss of a host.` : 'All is well.');
+  if (!items.length && unprotected) return alert('warn', `Nothing has failed, but ${count(unprotected, 'VM')} would not survive the loss of a host.`);
+  if (!items.length) return alert('good', 'All is well.');
   const toggle = button(expanded ? 'Show fewer' : 'Show more', () => { expanded = !expanded; redraw(); });
   return panel('Needs attention', [hidden > 0 && h('span.muted', count(hidden, 'more problem')), (hidden > 0 || expanded) && toggle], items);
 }
 
-// undecided shows the server's advice. The button appears only for a command that the page can do in the same way.
+// undecided has a button if the server's advice is a command that the page can do in the same way.
 function undecided({ undecided: n, advice }, cluster) {
   const [, folder, copies] = /^scstore placement set ([\w./-]+) --copies (\d+)$/.exec(advice) ?? [];
   const decide = folder && mayChange(folder) && button('Decide', () => setDefault(folder, { copy_count: copies }, cluster));
   return h('div.alert.warn', { 'data-key': 'undecided' },
     h('p', `${count(n, 'volume')} ${n === 1 ? 'has' : 'have'} no second copy.`),
-    h('p.muted', 'What to do: ', h('code', advice), ' makes one; ', h('code', '--copies 1'), ' accepts that there is none.'),
+    h('p.muted', 'What to do: choose the number of copies under ', h('a', { href: '#/policies' }, 'Policies'), '. One copy accepts that there is no second.'),
     decide && h('div.buttons', decide));
 }

@@ -4,6 +4,7 @@ import { h } from '../dom.js';
 import { grades, members, silent } from '../judge.js';
 import { failing, recent, runningJobs } from '../live.js';
 import { badge, card, heading, stack } from '../parts.js';
+import { remedy } from '../remedy.js';
 import { hasRole, mayCreate } from '../rights.js';
 import { presetFilter } from '../table.js';
 import { bytes, count, moment } from '../text.js';
@@ -56,5 +57,5 @@ function protection(vms) {
 function survival({ sites, not, advice }) {
   const text = !sites?.length ? 'The loss of any one site leaves no majority of the voters.'
     : `A majority of the voters is left after the loss of ${not?.length ? `${sites.join(' or ')}, but not of ${not.join(' or ')}` : 'any one site'}.`;
-  return h('p.muted', text, ' That says nothing about the data: see ', h('a', { href: '#/volumes' }, 'what each volume would lose'), '.', advice && ` What to do: ${advice}`);
+  return h('p.muted', text, ' That says nothing about the data: see ', h('a', { href: '#/volumes' }, 'what each volume would lose'), '.', advice && [' What to do: ', remedy(advice)]);
 }
