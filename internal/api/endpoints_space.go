@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"strings"
 
 	"scstore/internal/api/caller"
 )
@@ -16,6 +17,9 @@ var getSpace = declare(op[SpaceQuery, Space]{
 	id: "Space", route: "GET /v1/space", rule: need(reader, InAny).orHost(),
 	also: func(ctx context.Context, in SpaceQuery) error {
 		if in.Name == "/" { // all that the caller sees
+			return nil
+		}
+		if !strings.Contains(in.Name, "/") && caller.Need(ctx, reader, in.Name+"/") == nil { // the folder of a project
 			return nil
 		}
 		return caller.Need(ctx, reader, in.Name)

@@ -230,14 +230,17 @@ func (s redactor) event(e *api.Event) (seen bool) {
 	if s.foreign(e.Text) {
 		e.Text = e.Kind + " " + e.Subject + " was changed"
 	}
-	e.Fields = maps.Clone(e.Fields)
-	maps.DeleteFunc(e.Fields, func(_, value string) bool { return s.foreign(value) })
+	e.Text, e.Fields = withoutLocations(e.Text), maps.Clone(e.Fields)
+	maps.DeleteFunc(e.Fields, func(_, value string) bool { return s.foreign(value) || withoutLocations(value) != value })
 	return true
 }
 
 func (s redactor) failure(e api.Error) api.Error {
 	if s.foreign(e.Message) || s.foreign(e.Hint) {
 		e.Message, e.Hint = e.Code+": "+concealed, "ask an admin of the cluster"
+	}
+	if message := withoutLocations(e.Message); message != e.Message {
+		e.Message, e.Hint = message, "ask an admin of the cluster"
 	}
 	return e
 }
@@ -246,7 +249,19 @@ func (s redactor) text(text string) string {
 	if s.foreign(text) {
 		return concealed
 	}
-	return text
+	return withoutLocations(text)
+}
+
+// locations finds the paths of a host's files, and URLs. No name in a cluster begins with a slash.
+var locations = regexp.MustCompile(`(^|[\s"'(=])(?:/|[a-z0-9]+://)[^\s"',;)]*[^\s"',;):]`)
+
+// withoutLocations hides where a backup target is, which only those may know who see the whole cluster.
+func withoutLocations(text string) string {
+	before, reason, found := strings.Cut(text, "target ")
+	if !found {
+		return text
+	}
+	return before + "target " + locations.ReplaceAllString(reason, "${1}...")
 }
 
 // words finds the words of a text. A quoted name is one word.
