@@ -49,7 +49,7 @@ func (t *Takeover) Loss() string {
 	case t.LostBytes != nil && *t.LostBytes == 0:
 		return "nothing was lost"
 	case t.LostBytes != nil:
-		return fmt.Sprintf("lost: %d bytes, the writes of at most %d s, in %d committed epochs and after them", *t.LostBytes, t.LostSeconds, t.LostEpochs)
+		return fmt.Sprintf("lost: %d bytes, the writes of at most %d s", *t.LostBytes, t.LostSeconds)
 	}
-	return fmt.Sprintf("lost: the writes of at most %d s, in %d committed epochs and after them", t.LostSeconds, t.LostEpochs)
+	return fmt.Sprintf("lost: the writes of at most %d s", t.LostSeconds)
 }

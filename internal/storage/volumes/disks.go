@@ -205,6 +205,12 @@ func (d *Disks) CheckUsers(ctx context.Context, change users.Change, ids []scsto
 	return interrupted, nil
 }
 
+// DegradedDespiteNever reports whether flushes skip a site after a takeover by this host, although the placement says never.
+func (d *Disks) DegradedDespiteNever(id scstore.VolumeID, g meta.GroupID) (yes bool) {
+	_ = d.Log.View(g, func(s *meta.State) { yes = degradedDespiteNever(s, id, d.Site) }) // the log only fails when the host ends
+	return yes
+}
+
 // Takeover is that of lifecycle.Volumes.
 func (d *Disks) Takeover(id scstore.VolumeID, g meta.GroupID) (t *api.Takeover) {
 	hosts, _ := d.hostsByDisk() // the log only fails when the host ends

@@ -265,28 +265,26 @@ func lossText(r api.PromoteReport) string {
 	case r.Anew && r.Epochs == 0:
 		return fmt.Sprintf("all writes: nothing of its %s was ever committed", show.Size(r.SizeBytes))
 	case r.Anew:
-		return "all writes: " + epochsText(r)
+		return "all writes: " + amountText(r)
 	case r.Epochs == 0 && r.Bytes == nil:
-		return "no committed epoch that the cluster still knows of"
+		return "no write that the cluster still knows of"
 	case r.Epochs == 0:
-		return "no committed epoch"
+		return "no write that the owner has reported"
 	}
-	return epochsText(r)
+	return amountText(r)
 }
 
-// epochsText counts the committed epochs that a promote leaves out.
-func epochsText(r api.PromoteReport) string {
-	text := fmt.Sprintf("%d committed epochs", r.Epochs)
+// amountText describes the reported writes that a promote leaves out.
+func amountText(r api.PromoteReport) string {
+	text := "writes of unknown size"
 	if r.Bytes != nil {
-		text += ", " + show.Size(*r.Bytes)
-	} else {
-		text += ", of unknown size"
+		text = show.Size(*r.Bytes) + " of writes"
 	}
 	if r.Extents != nil {
-		text += fmt.Sprintf(" in %d extents", *r.Extents)
+		text += " in " + show.Counted(int(*r.Extents), "place", "places")
 	}
 	if r.Seconds != nil {
-		text += fmt.Sprintf(", %.1f s", *r.Seconds)
+		text += fmt.Sprintf(", from %.1f s", *r.Seconds)
 	}
 	return text
 }
