@@ -429,6 +429,13 @@ func (d *device) Status(off, length int64, dst []scstore.Range) ([]scstore.Range
 	return v.Status(off, length, dst)
 }
 
+// The lines about ordinary flushes are limited, or they would push all others out of the log that a host keeps in memory.
+const (
+	flushLinesPerSecond = 5
+	flushLinesBurst     = 2000
+	slowFlush           = time.Second // always gets a line
+)
+
 // flushToCopies waits until the in-sync set has all earlier writes.
 func (d *device) flushToCopies(ctx context.Context) (err error) {
 	s := d.r.set
@@ -436,6 +443,8 @@ func (d *device) flushToCopies(ctx context.Context) (err error) {
 	if !failpoint.Planted("flush-waits-for-no-copy") {
 		err = d.r.writer.rounds.flush(ctx)
 	}
-	s.log.Debug("a flush has waited for the in-sync set", "volume", d.r.id, "waited", s.now()-began, "unsealed_bytes", d.written.Load(), "err", err)
+	if waited := s.now() - began; err != nil || waited > slowFlush || s.flushLines.Allow() {
+		s.log.Debug("a flush has waited for the in-sync set", "volume", d.r.id, "waited", waited, "unsealed_bytes", d.written.Load(), "err", err)
+	}
 	return err
 }

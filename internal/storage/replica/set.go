@@ -88,14 +88,16 @@ type Set struct {
 	space    *budget.Budget
 	refusals rate.Sometimes // limits the log lines about refused writes
 	unfiled  rate.Sometimes // and those about files of facts
-	fetcher  *transfer.Fetcher
-	hosts    transfer.Hosts
-	mover    *move.Mover
-	proposer *propose.Proposer
-	leases   *lease.Keeper
-	stock    *stock.Stock
-	traces   trace.Folder
-	tally    propagate.Tally // of all volumes
+
+	flushLines *rate.Limiter
+	fetcher    *transfer.Fetcher
+	hosts      transfer.Hosts
+	mover      *move.Mover
+	proposer   *propose.Proposer
+	leases     *lease.Keeper
+	stock      *stock.Stock
+	traces     trace.Folder
+	tally      propagate.Tally // of all volumes
 
 	mu       sync.Mutex
 	replicas map[scstore.VolumeID]*Replica
@@ -131,6 +133,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.proposer = propose.New(propose.Options{Disk: o.Disk, Boot: o.Boot, Groups: o.Groups, Log: o.Log, Logger: o.Logger, Now: s.now, Spawn: s.spawn})
 	s.leases = lease.New(lease.Options{Disk: o.Disk, Log: o.Log, Now: o.LeaseClock, Renewed: s.scheduleReview, Lapsed: s.lapsed})
 	s.metrics = newMetrics(o.Registerer, s)
+	s.flushLines = rate.NewLimiter(flushLinesPerSecond, flushLinesBurst)
 	s.hosts = transfer.Hosts{Net: o.Net, Name: o.HostName, RTT: s.rtt, Hears: o.Hears, Received: s.metrics.received}
 	s.fetcher = transfer.NewFetcher(transfer.Options{
 		Spawn: s.spawn, Now: s.now, Ended: s.reviewer.wakeUp, Took: func(d time.Duration) { s.metrics.fetch.Observe(d.Seconds()) },
