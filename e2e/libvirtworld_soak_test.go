@@ -29,7 +29,7 @@ for folder in run etc/libvirt etc/apparmor.d var/lib/libvirt var/log/libvirt var
 done
 # With a /dev/kvm that does not work, libvirt probes QEMU again for each command.
 mkdir "$1/dev" && mount -t tmpfs -o mode=755 dev "$1/dev"
-cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/net "$1/dev" && mount --bind "$1/dev" /dev
+cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fuse /dev/net "$1/dev" && mount --bind "$1/dev" /dev
 hostname "$2"
 printf '%s\n' 'listen_tls=0' 'listen_tcp=1' 'auth_tcp="none"' 'auth_unix_rw="none"' "host_uuid=\"$(cat /proc/sys/kernel/random/uuid)\"" >/etc/libvirt/libvirtd.conf
 printf '%s\n' 'stdio_handler="file"' 'cgroup_controllers=[]' 'security_driver="none"' 'remember_owner=0' 'dynamic_ownership=0' 'namespaces=[]' >/etc/libvirt/qemu.conf
@@ -74,25 +74,47 @@ type libvirts struct {
 	s       *e2e.Sites
 	dir     string
 	binary  string
+	sites   []string          // the two with a machine
 	holders map[string]string // by site, the process that has the machine's namespaces
 }
 
 var libvirtSites = []string{"a", "b"}
 
-func opposite(site string) string { return map[string]string{"a": "b", "b": "a"}[site] }
+// opposite returns the other site with a machine, or its host.
+func opposite(site string) string { return map[byte]string{'a': "b", 'b': "a"}[site[0]] + site[1:] }
 
 // startLibvirts starts the machines. QEMU runs as user, or as libvirt's own if that is empty.
 func startLibvirts(t *testing.T, rtt time.Duration, bitsPerSecond int64, user string) *libvirts {
 	t.Helper()
-	tool(t, "libvirtd", "--version")
 	binary, err := forced()
 	check(t, err)
-	dir, err := os.MkdirTemp("", "scstore-libvirt-") //nolint:usetesting // QEMU's user has to pass it, and sockets need short paths
+	l := newMachines(t, openFolder(t), libvirtSites, user)
+	l.binary = binary
+	wrapper := filepath.Join(l.dir, "scstore")
+	check(t, testkit.WriteProgram(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec ${MACHINE:+nsenter -m -u -t $MACHINE} %s \"$@\"\n", binary)))
+	l.s = openSites(t, e2e.SitesOptions{Binary: wrapper, Dir: l.dir, RTT: rtt, BitsPerSecond: bitsPerSecond, Env: func(site string) []string {
+		return []string{"MACHINE=" + l.holders[site], "SCSTORE_FAILPOINTS=" + l.path(site, "")}
+	}})
+	l.setUp(func(string) string { return binary })
+	return l
+}
+
+// openFolder returns a temporary folder that QEMU's user can pass, and whose path is short enough for sockets.
+func openFolder(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "scstore-libvirt-") //nolint:usetesting // see above
 	check(t, err)
 	t.Cleanup(func() { check(t, os.RemoveAll(dir)) })
 	check(t, os.Chmod(dir, 0o755))
-	l := &libvirts{t: t, dir: dir, binary: binary, holders: map[string]string{}}
-	for _, site := range libvirtSites {
+	return dir
+}
+
+// newMachines makes the namespaces of the machines. They see the file systems that are mounted now.
+func newMachines(t *testing.T, dir string, sites []string, user string) *libvirts {
+	t.Helper()
+	tool(t, "libvirtd", "--version")
+	l := &libvirts{t: t, dir: dir, sites: sites, holders: map[string]string{}}
+	for _, site := range sites {
 		holder := exec.Command("unshare", "--mount", "--uts", "sh", "-c", machineScript, "sh", l.path(site, ""), site, user)
 		holder.Stderr = os.Stderr
 		check(t, e2e.StartChild(holder))
@@ -100,18 +122,17 @@ func startLibvirts(t *testing.T, rtt time.Duration, bitsPerSecond int64, user st
 		testkit.Eventually(t, "the machine has its folders", func() bool { return isThere(l.path(site, "run/guest")) })
 		l.holders[site] = strconv.Itoa(holder.Process.Pid)
 	}
-	wrapper := filepath.Join(dir, "scstore")
-	check(t, testkit.WriteProgram(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec ${MACHINE:+nsenter -m -u -t $MACHINE} %s \"$@\"\n", binary)))
-	l.s = openSites(t, e2e.SitesOptions{Binary: wrapper, Dir: dir, RTT: rtt, BitsPerSecond: bitsPerSecond, Env: func(site string) []string {
-		return []string{"MACHINE=" + l.holders[site], "SCSTORE_FAILPOINTS=" + l.path(site, "")}
-	}})
-	l.makeGuest()
-	for _, site := range libvirtSites {
-		l.startDaemon(site)
-		t.Cleanup(func() { l.killQEMU(site) })
-		l.must(l.in(site, binary, "--host", "unix:"+l.s.Folder(site)+"/api.sock", "libvirt", "setup"))
-	}
 	return l
+}
+
+// setUp starts libvirt on each machine, and connects it with the host that runs there.
+func (l *libvirts) setUp(binaryAt func(site string) string) {
+	l.makeGuest()
+	for _, site := range l.sites {
+		l.startDaemon(site)
+		l.t.Cleanup(func() { l.killQEMU(site) })
+		l.must(l.in(site, binaryAt(site), "--host", "unix:"+l.s.Folder(site)+"/api.sock", "libvirt", "setup"))
+	}
 }
 
 func isThere(path string) bool {
@@ -179,9 +200,9 @@ func (l *libvirts) file(name, content string) string {
 // create creates the volumes "system" and "data" at site a, and returns the XML of these disks. The second has qcow2.
 func (l *libvirts) create() string {
 	for _, name := range []string{"system", "data"} {
-		at(l.t, l.s, "a", "volume", "create", name, "--size", "64M")
+		at(l.t, l.s, l.sites[0], "volume", "create", name, "--size", "64M")
 	}
-	tool(l.t, "qemu-img", "create", "-f", "qcow2", l.s.Host("a").URL("data"), "32M")
+	tool(l.t, "qemu-img", "create", "-f", "qcow2", l.s.Host(l.sites[0]).URL("data"), "32M")
 	return l.disks("system", "data")
 }
 
@@ -190,12 +211,12 @@ func (l *libvirts) disks(raw, qcow2 string) string {
 }
 
 func (l *libvirts) disk(volume, target string) string {
-	return at(l.t, l.s, "a", "nbd", "url", volume, "--libvirt", "--target", target)
+	return at(l.t, l.s, l.sites[0], "nbd", "url", volume, "--libvirt", "--target", target)
 }
 
 // define defines the domain at both sites.
 func (l *libvirts) define(devices string) {
-	for _, site := range libvirtSites {
+	for _, site := range l.sites {
 		l.must(l.virsh(site, "define", "--validate", l.file("web.xml", fmt.Sprintf(scribeDomain, l.dir, devices))))
 	}
 }
@@ -243,7 +264,7 @@ func (l *libvirts) works(site string, volumes ...string) {
 // acknowledged returns the last record that was acknowledged. Two writers would both acknowledge the same one.
 func (l *libvirts) acknowledged() int {
 	l.t.Helper()
-	all := slices.Sorted(slices.Values(slices.Concat([]int{0}, l.said("a", "ack"), l.said("b", "ack"))))
+	all := slices.Sorted(slices.Values(slices.Concat([]int{0}, l.said(l.sites[0], "ack"), l.said(l.sites[1], "ack"))))
 	if n := len(all); len(slices.Compact(slices.Clone(all))) != n {
 		l.t.Fatal("a record was acknowledged twice")
 	}
@@ -252,7 +273,7 @@ func (l *libvirts) acknowledged() int {
 
 // forget empties the logs, for a guest with other disks.
 func (l *libvirts) forget() {
-	for _, site := range libvirtSites {
+	for _, site := range l.sites {
 		check(l.t, os.RemoveAll(l.path(site, "run/guest/log")))
 	}
 }
