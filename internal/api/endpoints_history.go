@@ -72,7 +72,8 @@ type HistoryChange struct {
 	HistorySetting
 	Previous          *HistoryPolicy      `json:"previous,omitempty"`
 	DryRun            bool                `json:"dry_run"`
-	Covers            int                 `json:"covers"` // VMs, and volumes without one
+	NewFolder         bool                `json:"new_folder,omitempty"` // the folder did not exist before
+	Covers            int                 `json:"covers"`               // VMs, and volumes without one
 	ExpiringPoints    int                 `json:"expiring_points"`
 	ExpiringSnapshots int                 `json:"expiring_snapshots"`
 	Snapshots         []ScheduledSnapshot `json:"snapshots,omitempty"` // at most MaxScheduledListed

@@ -37,13 +37,14 @@ type SetLimit struct {
 // Limit is the limit of one volume, VM or folder. The disks of a VM share its limit, and so do the volumes below a
 // folder that one host serves.
 type Limit struct {
-	Volume string       `json:"volume,omitempty"`
-	VM     string       `json:"vm,omitempty"`
-	Folder string       `json:"folder,omitempty"`
-	Rates  *Rates       `json:"rates,omitempty"`   // nil: it was removed
-	SetBy  scstore.Rank `json:"set_by,omitempty"`  // no lower role changes it
-	Disks  []string     `json:"disks,omitempty"`   // of the VM; only in a list
-	DryRun bool         `json:"dry_run,omitempty"` // only in the answer to a SetLimit
+	Volume    string       `json:"volume,omitempty"`
+	VM        string       `json:"vm,omitempty"`
+	Folder    string       `json:"folder,omitempty"`
+	Rates     *Rates       `json:"rates,omitempty"`      // nil: it was removed
+	SetBy     scstore.Rank `json:"set_by,omitempty"`     // no lower role changes it
+	Disks     []string     `json:"disks,omitempty"`      // of the VM; only in a list
+	DryRun    bool         `json:"dry_run,omitempty"`    // only in the answer to a SetLimit
+	NewFolder bool         `json:"new_folder,omitempty"` // likewise: the folder did not exist before
 }
 
 // Name returns the name of the volume, the VM or the folder.

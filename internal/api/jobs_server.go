@@ -81,6 +81,9 @@ func (s *Server) complete(ctx context.Context, j *job.Job, kind, about string, w
 		j.Elsewhere(true) // that host finds the owner
 	}
 	state, kept := outcomeOf(result, err)
+	if errors.Is(err, errUploadEnded) && ctx.Err() != nil && s.life.Err() == nil { // its client has hung up
+		state = job.Cancelled
+	}
 	if j.End(state, kept) {
 		e := Event{
 			Kind: EventJob, Subject: about, Text: fmt.Sprintf("job %s (%s) has ended: %s", j.ID(), strings.TrimSpace(kind+" "+about), state),

@@ -74,7 +74,7 @@ func TestClient_HearsWhatACommandWaitsFor(t *testing.T) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if len(words) == 0 || words[len(words)-1] != "a leader of group 3" {
+			if len(words) == 0 || words[len(words)-1] != "a leader of group 3 to answer" {
 				t.Errorf("heard %q", words)
 			}
 		})

@@ -77,6 +77,8 @@ func discardRest(control *http.ResponseController, r *http.Request) {
 	}
 }
 
+var errUploadEnded = errors.New("the connection ended")
+
 // uploadBody reads a request's body and reports the progress. It fails if the client is silent or the job is cancelled.
 type uploadBody struct {
 	ctx       context.Context
@@ -101,7 +103,7 @@ func (b *uploadBody) Read(p []byte) (int, error) {
 	b.doneBytes += int64(n)
 	b.progress(b.doneBytes, max(b.request.ContentLength, 0))
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = fmt.Errorf("the connection ended after %d bytes: %v: %w", b.doneBytes, err, scstore.ErrUnreachable)
+		err = fmt.Errorf("%w after %d bytes: %v: %w", errUploadEnded, b.doneBytes, err, scstore.ErrUnreachable)
 	}
 	return n, err
 }

@@ -34,13 +34,13 @@ const (
 
 // For describes what a command waits for.
 type For struct {
-	What string // "a leader of group 3"
+	What string // "host fra1"
 	Err  error  // the sentinel if the wait reaches the limit
 }
 
-// Leader describes a wait for a group's leader.
+// Leader describes a wait for a group's leader, which may not be elected yet, or be slow.
 func Leader(group uint64) For {
-	return For{What: fmt.Sprintf("a leader of group %d", group), Err: scstore.ErrNoMajority}
+	return For{What: fmt.Sprintf("a leader of group %d to answer", group), Err: scstore.ErrNoMajority}
 }
 
 // Host describes a wait for a host, by its name for people.

@@ -49,7 +49,7 @@ func TestDo_EndsAtTheLimitAndSaysWhatItWaitedFor(t *testing.T) {
 			if took := time.Since(begun); took != 7*time.Second {
 				t.Errorf("it took %v", took)
 			}
-			if said.all() != "a leader of group 3" {
+			if said.all() != "a leader of group 3 to answer" {
 				t.Errorf("said %q", said.all())
 			}
 		})

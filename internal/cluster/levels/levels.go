@@ -96,6 +96,9 @@ func (r *Raiser) TryRaise(ctx context.Context, g meta.GroupID, level meta.Level)
 
 // CanRaise reports whether TryRaise would succeed now. It changes nothing.
 func (r *Raiser) CanRaise(ctx context.Context, level meta.Level) bool {
+	if _, err := r.has(meta.GroupNamespace, level); err != nil { // Without the state, no host is known.
+		return false
+	}
 	return r.checkAll(ctx, level, r.askOrRecall) == nil
 }
 

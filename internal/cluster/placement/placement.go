@@ -177,11 +177,16 @@ func (v *View) CheckPlace(place string) error {
 		return nil
 	}
 	site, name, byHost := strings.Cut(place, "/")
-	known := false
+	known, meant := false, ""
 	for _, h := range v.All {
 		known = known || string(h.Site) == site && h.State != meta.HostRemoved
+		if h.Name == place && h.State != meta.HostRemoved {
+			meant = string(h.Site) + "/" + h.Name
+		}
 	}
 	switch {
+	case !known && meant != "":
+		return scstore.Hint(fmt.Errorf("site %q: %w", site, scstore.ErrNotFound), "name that host together with its site: %s", shell.Quote(meant))
 	case !known:
 		return scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with a token from scstore host token --site %s", shell.Quote(site))
 	case byHost:

@@ -101,6 +101,15 @@ func (st *Store[T]) List() (list []Entry[T]) {
 	return list
 }
 
+// WouldCreate reports whether a holder is a folder that does not exist yet, and so may be mistyped.
+func (st *Store[T]) WouldCreate(h Holder) (yes bool) {
+	control.View(st.log, meta.GroupNamespace, func(s *meta.State) {
+		_, _, missing := s.Resolve(strings.TrimSuffix(h.Folder, "/"))
+		yes = h.IsFolder() && missing != nil
+	})
+	return yes
+}
+
 // Set stores the encoded policy of a holder. The empty value removes it.
 func (st *Store[T]) Set(ctx context.Context, h Holder, value string) error {
 	return st.SetFields(ctx, h, meta.Setting{Tag: st.tags[0], Value: value})

@@ -15,6 +15,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
 	"scstore/internal/control"
 	"scstore/internal/control/family"
 	"scstore/internal/control/policy"
@@ -83,6 +84,9 @@ func (ps *Policies) Remember(f *family.Family, _ scstore.VolumeID) func(*family.
 		after := resolve(ps.policies.Tree(), later, ps.present())
 		smallerCap := before.KeepMs > 0 && after.Cap(later.SizeBytes) < before.Cap(later.SizeBytes)
 		switch {
+		case after.IsZero() && before.LockMs > 0:
+			delay := userinput.ShowDuration(time.Duration(before.LockMs) * time.Millisecond)
+			return []policy.Weakening{policy.Ended("history", " in "+delay+", when its lock is over", "history")}
 		case after.IsZero() && !before.IsZero():
 			return []policy.Weakening{policy.Ended("history", "", "history")}
 		case before.KeepMs > 0 && f.IsVM() && later.IsVM() && f.VM.ID == later.VM.ID && f.Lead() != later.Lead():
@@ -131,6 +135,7 @@ func (ps *Policies) set(ctx context.Context, req api.SetHistory) (out api.Histor
 		return out, fmt.Errorf("lock a policy, or change a locked one: %w", err)
 	}
 	out = api.HistoryChange{HistorySetting: describeSetting(req.Name, next), DryRun: req.DryRun, Previous: describePolicy(was.Policy)}
+	out.NewFolder = ps.policies.WouldCreate(holder)
 	covered := slices.DeleteFunc(ps.families.With(t.Candidates(withPast)), func(f family.Family) bool { return !holder.Covers(&f) })
 	ps.forecast(t, covered, next.Policy, &out)
 	if req.DryRun {

@@ -105,6 +105,7 @@ func (sv *Service) set(ctx context.Context, out *api.Limit, rates *api.Rates) er
 	if err != nil {
 		return err
 	}
+	out.NewFolder = sv.Enforcer.limits.WouldCreate(holder)
 	switch ranks := sv.ranksAt(holder); {
 	case len(ranks) == 0 && rates == nil:
 		return policy.NotSet("limit")

@@ -157,7 +157,7 @@ func printBackupReport(w io.Writer, report api.BackupReport) {
 		if b.Failure != "" {
 			at, result = "-", "failed: "+cli.OneLine(b.Failure)
 		} else if b.Unchanged {
-			result = "unchanged since"
+			result = "unchanged since this backup"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", backupName(b.Name), b.Target, at, result)
 	}

@@ -72,8 +72,11 @@ func removeBackups(ctx context.Context, e *cli.Env, c *api.Client, req api.Remov
 	case out.Locked > 0:
 		return fmt.Errorf("the target's Object Lock still protects %s: %w", backups(out.Locked), scstore.ErrDenied)
 	case out.InUse > 0:
-		return scstore.Hint(fmt.Errorf("a policy or a restore still needs %s: %w", backups(out.InUse), scstore.ErrBusy),
-			"see scstore backup ls; remove a policy with scstore backup unset")
+		err := fmt.Errorf("a policy or a restore still needs %s", backups(out.InUse))
+		if out.Removed == 0 || out.DryRun { // the exit code for "in use" promises that nothing was changed
+			err = fmt.Errorf("%w: %w", err, scstore.ErrBusy)
+		}
+		return scstore.Hint(err, "see scstore backup ls; remove a policy with scstore backup unset")
 	}
 	return nil
 }

@@ -102,7 +102,11 @@ func restoreBackup(ctx context.Context, e *cli.Env, c *api.Client, req api.Resto
 	if !wait {
 		e.Message("until all its blocks have arrived, it needs the target and has no copies: scstore backup ls shows the progress")
 	} else if err := awaitRestore(ctx, e, c, &out); err != nil {
-		return fmt.Errorf("the restore of %q is not complete: %w", out.Name, err)
+		err = fmt.Errorf("the restore of %q is not complete: %w", out.Name, err)
+		if ctx.Err() != nil {
+			return scstore.Hint(err, "the restore goes on, and scstore backup ls shows its progress; to give it up, remove what it has created")
+		}
+		return err
 	}
 	return e.Print(out, nil)
 }

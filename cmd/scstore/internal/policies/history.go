@@ -110,6 +110,7 @@ func setHistory(ctx context.Context, e *cli.Env, c *api.Client, req api.SetHisto
 		is, expire = "would be", "would expire"
 	}
 	e.Message("the history policy of %q %s: %s", out.Name, is, historyFlags(out.Policy))
+	noteNewFolder(e, out.Name, out.NewFolder)
 	if out.NextAt != nil {
 		e.Message("it is locked, so the change waits until %s; from then on: %s", show.Time(*out.NextAt), historyFlags(out.Next))
 	} else if out.Previous != nil && historyFlags(out.Previous) != historyFlags(out.Policy) {

@@ -104,6 +104,7 @@ func setLimit(ctx context.Context, e *cli.Env, c *api.Client, req api.SetLimit) 
 	if err != nil {
 		return err
 	}
+	noteNewFolder(e, l.Folder, l.NewFolder)
 	text := "none"
 	if r := l.Rates; r != nil {
 		var parts []string

@@ -15,6 +15,13 @@ import (
 
 func isFolder(name string) bool { return strings.HasSuffix(name, "/") }
 
+// noteNewFolder says that a policy covers nothing yet, because the name of its folder may be mistyped.
+func noteNewFolder(e *cli.Env, folder string, isNew bool) {
+	if isNew {
+		e.Message("folder %q is new, so no volume is in it yet", folder)
+	}
+}
+
 // setDefault sets or removes the default placement of a folder, and says what that has changed.
 func setDefault(ctx context.Context, e *cli.Env, c *api.Client, req api.SetDefault) error {
 	d, err := c.SetDefault(ctx, req)
