@@ -178,3 +178,27 @@ func TestReport_IsSentSoonAfterALongTimeWithoutALeader(t *testing.T) {
 		t.Errorf("the next report does not have the positions: %v", second)
 	}
 }
+
+// Volumes are reviewed side by side, each with its own view of the group.
+func TestReported_HasWhatAnOlderViewLacks(t *testing.T) {
+	h, p := newProposer()
+	id, at := scstore.VolumeID{1}, scstore.Position{Fence: 1, Epoch: 1}
+	apply := func(op meta.Op) {
+		t.Helper()
+		if result := h.state.Apply(meta.Command{Op: op}); result.Code != meta.CodeOK {
+			t.Fatalf("%+v: %v", op, result.Err())
+		}
+	}
+	apply(meta.AdmitDisk{Disk: "d1", Site: "a"})
+	apply(meta.AdmitDisk{Disk: "d2", Site: "b"})
+	apply(meta.CreateVolume{ID: id, SizeBytes: scstore.BlockSize})
+	apply(meta.OpenFence{ID: id, Holder: "d2"})
+	apply(meta.CommitEpoch{ID: id, Fence: at.Fence, Epoch: at.Epoch})
+	older := h.state.Reported("d1")
+	apply(p.ReportOf(group, []meta.AckItem{{ID: id, Position: at, Complete: true}}))
+
+	p.Reported(group, scstore.VolumeID{2}, h.state.Reported("d1"))
+	if got := p.Reported(group, id, older); len(got) != 1 || got[0] != at {
+		t.Errorf("got %v, so this host would delete position %v, on which the log relies", got, at)
+	}
+}

@@ -13,6 +13,8 @@ import (
 type reports struct {
 	next map[scstore.VolumeID][]meta.AckItem // items of the next report
 	sent []reported                          // items of reports that may still be applied
+
+	forgotten uint64 // the latest report whose items were removed from sent
 }
 
 // reported is one item of a report.
@@ -28,6 +30,7 @@ const maxReported = 16 * meta.MaxAcks
 
 // forget removes the items of all reports up to the latest applied one.
 func (k *reports) forget(latest uint64) {
+	k.forgotten = max(k.forgotten, latest)
 	k.sent = slices.DeleteFunc(k.sent, func(o reported) bool { return o.seq <= latest })
 }
 
@@ -45,15 +48,32 @@ func (p *Proposer) Hold(g meta.GroupID, id scstore.VolumeID, items []meta.AckIte
 	return more
 }
 
-// Reported returns the positions of a volume in reports that may still be applied. They must not be
-// removed, because the group may soon rely on them. latest is the number of the latest applied
-// report.
-func (p *Proposer) Reported(g meta.GroupID, id scstore.VolumeID, latest uint64) (list []scstore.Position) {
+// Reported returns the positions of a volume on which the group may rely, although the caller's view of it does not show
+// that. They must not be removed. latest is the number of the latest report in that view.
+func (p *Proposer) Reported(g meta.GroupID, id scstore.VolumeID, latest uint64) []scstore.Position {
+	list, outdated := p.inReports(g, id, latest)
+	if !outdated {
+		return list
+	}
+	// A caller with a newer view has had reports forgotten that this one does not show yet. The state has their positions.
+	_ = p.o.Log.View(g, func(st *meta.State) { // the log only fails when the host ends
+		for _, r := range st.Replicas(id) {
+			if r.Disk == p.o.Disk {
+				list = append(append(list, r.Holds...), r.Partial)
+			}
+		}
+	})
+	return slices.DeleteFunc(list, func(at scstore.Position) bool { return at == scstore.Position{} })
+}
+
+// inReports returns the positions of a volume in reports that may still be applied, and whether later reports than latest are
+// known to be applied.
+func (p *Proposer) inReports(g meta.GroupID, id scstore.VolumeID, latest uint64) (list []scstore.Position, outdated bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.reports[g]
 	if known == nil {
-		return nil
+		return nil, false
 	}
 	known.forget(latest)
 	for _, item := range known.next[id] {
@@ -64,7 +84,7 @@ func (p *Proposer) Reported(g meta.GroupID, id scstore.VolumeID, latest uint64) 
 			list = append(list, o.at)
 		}
 	}
-	return list
+	return list, latest < known.forgotten
 }
 
 // Report sends a report to each group for which there is news: steps W8 and W9. After a start it
