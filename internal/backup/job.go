@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -88,7 +89,11 @@ func (j *job) follow(ctx context.Context, s *subject) (pause time.Duration, err 
 	if err == nil || ctx.Err() != nil {
 		return max(pause, tickInterval), err
 	}
-	j.Logger.Warn("a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
+	level := slog.LevelWarn
+	if errors.Is(err, scstore.ErrBusy) { // a move, a removal or another command has got in its way, and status says if that lasts
+		level = slog.LevelDebug
+	}
+	j.Logger.Log(ctx, level, "a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
 	if j.wasteful > 0 {
 		return retry.Delay(lastRetry, lastLockedRetry, j.wasteful), err
 	}

@@ -116,6 +116,10 @@ func (f *follower) jumpFailed(p jumpPlan, got propagate.Progress, size jumpSize,
 		}
 		r.head.discardStaged(p.from)
 	}
+	if errors.Is(err, errStopped) { // a push has brought the position, or other work needs the table
+		r.set.log.Debug("a copy has given way to other work", "volume", r.id, "from", p.from.String(), "to", p.to.String())
+		return
+	}
 	r.set.metrics.failed.Inc()
 	r.set.log.Warn("a copy did not get to the next position", "volume", r.id, "from", p.from.String(), "to", p.to.String(), "err", err)
 }
