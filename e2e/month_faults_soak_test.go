@@ -152,10 +152,18 @@ func (j *hostJournal) review() {
 func (j *hostJournal) judge(host string, at time.Time, level, message, line string) {
 	i := slices.IndexFunc(j.faults, func(f faultTime) bool { return !at.Before(f.from) && (f.to.IsZero() || at.Before(f.to)) })
 	if i >= 0 {
-		j.tally.add(fmt.Sprintf("log after a fault: %s %s (%s)", level, message, j.faults[i].what))
+		kind := fmt.Sprintf("log after a fault: %s %s (%s)", level, message, j.faults[i].what)
+		if level == "ERROR" && j.tally.count(kind) == 0 {
+			j.note("host %s has logged: %s", host, line)
+		}
+		j.tally.add(kind)
 		return
 	}
-	j.tally.add(fmt.Sprintf("log without a fault: %s %s", level, message))
+	kind := fmt.Sprintf("log without a fault: %s %s", level, message)
+	if j.tally.count(kind) == 0 { // the debug lines are gone by the end of the test
+		_, _ = j.sites.Run(j.ctx, host, "support", j.record.Path(fmt.Sprintf("%s.%s.zip", host, at.Format("150405.000"))))
+	}
+	j.tally.add(kind)
 	if level == "ERROR" || j.strict {
 		j.t.Errorf("host %s has logged, without a fault: %s", host, line)
 	} else {

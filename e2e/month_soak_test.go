@@ -46,16 +46,13 @@ const (
 func TestMonth_InTheLife(t *testing.T) {
 	m := startMonth(t)
 	m.upgrade()
-	m.doEachChore()
-	for end := time.Now().Add(*monthFor); time.Now().Before(end) && !t.Failed(); {
+	for end := time.Now().Add(*monthFor); time.Now().Before(end); {
 		m.stage++
 		m.takeStep()
 		m.settle()
 		m.gauges.sample()
 	}
-	if t.Failed() {
-		return
-	}
+	m.doEachChore()
 	m.gauges.expectFlat()
 	m.purge()
 	m.idle()
@@ -314,7 +311,7 @@ func (m *month) purge() {
 	m.do(elder, "history unset /")
 	m.removeAll("")
 	for _, host := range m.hosts {
-		m.do(host, "umount")
+		m.do(host, "umount %s", filepath.Join(m.dir, host+"-mount"))
 	}
 	m.mounts = nil
 }
