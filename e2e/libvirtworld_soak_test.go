@@ -92,9 +92,10 @@ func startLibvirts(t *testing.T, rtt time.Duration, bitsPerSecond int64, user st
 	l.binary = binary
 	wrapper := filepath.Join(l.dir, "scstore")
 	check(t, testkit.WriteProgram(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec ${MACHINE:+nsenter -m -u -t $MACHINE} %s \"$@\"\n", binary)))
-	l.s = openSites(t, e2e.SitesOptions{Binary: wrapper, Dir: l.dir, RTT: rtt, BitsPerSecond: bitsPerSecond, Env: func(site string) []string {
+	env := func(site string) []string {
 		return []string{"MACHINE=" + l.holders[site], "SCSTORE_FAILPOINTS=" + l.path(site, "")}
-	}})
+	}
+	l.s = openSites(t, e2e.SitesOptions{Binary: wrapper, Dir: l.dir, RTT: rtt, BitsPerSecond: bitsPerSecond, Env: env})
 	l.setUp(func(string) string { return binary })
 	return l
 }

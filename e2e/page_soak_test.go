@@ -303,15 +303,16 @@ func TestPage_SaysThatAMachineHasNoCopy(t *testing.T) {
 
 func TestPage_RemediesLeadToViews(t *testing.T) {
 	b := openBrowser(t, startPageSites(t).address)
-	const show = `import('/page/remedy.js').then((m) => m.remedy(%q).map((part) => part.hash ? '[' + part.hash + ']' : part.textContent ?? part).join(''))`
+	const show = `import('/page/remedy.js').then((m) => m.remedy(%q)
+		.map((part) => part.hash ? '[' + part.hash + ']' : part.textContent ?? part).join(''))`
 	for hint, want := range map[string]string{
-		"see scstore volume info 'a b/c'":                                    "see [#/volumes/a%20b%2Fc]",
-		"start it; if it is lost, remove it: scstore host remove fra1":       "start it; if it is lost, remove it from [#/hosts/fra1]",
-		"check the usage with scstore df, and free space":                    "check the usage from [#/space], and free space",
-		"fix the cause, then run scstore vm drill VM --from TARGET again":    "fix the cause, then run it from [#/machines] again",
-		"start the hosts that scstore host ls shows as not reachable":        "start the hosts that [#/hosts] shows as not reachable",
-		"end the drain with scstore host drain c --cancel":                   "end the drain from [#/hosts/c]",
-		"run scstore gc, which returns reclaimable space to the file system": "run scstore gc, which returns reclaimable space to the file system",
+		"see scstore volume info 'a b/c'":                                 "see [#/volumes/a%20b%2Fc]",
+		"start it; if it is lost, remove it: scstore host remove fra1":    "start it; if it is lost, remove it from [#/hosts/fra1]",
+		"check the usage with scstore df, and free space":                 "check the usage from [#/space], and free space",
+		"fix the cause, then run scstore vm drill VM --from TARGET again": "fix the cause, then run it from [#/machines] again",
+		"start the hosts that scstore host ls shows as not reachable":     "start the hosts that [#/hosts] shows as not reachable",
+		"end the drain with scstore host drain c --cancel":                "end the drain from [#/hosts/c]",
+		"run scstore gc, which returns space":                             "run scstore gc, which returns space",
 	} {
 		if got := evaluate[string](b, fmt.Sprintf(show, hint)); got != want {
 			t.Errorf("%q is shown as %q, want %q", hint, got, want)
@@ -328,7 +329,8 @@ func TestPage_NotesHideNoButton(t *testing.T) {
 	b.sees("main .alert.warn", "Nothing has failed, but 1 VM would not survive")
 	b.press("VMs", "web1")
 	b.sees("main", "If lost now")
-	evaluate[bool](b, `scrollTo(0, 1e6), import('/page/notes.js').then((m) => [1, 2, 3].forEach(() => m.note(new Error('it has failed')))).then(() => true)`)
+	evaluate[bool](b, `scrollTo(0, 1e6), import('/page/notes.js')
+		.then((m) => [1, 2, 3].forEach(() => m.note(new Error('it has failed')))).then(() => true)`)
 	b.until(`document.querySelector('main').getBoundingClientRect().bottom <= document.querySelector('.note').getBoundingClientRect().top`)
 	b.look("notes")
 }

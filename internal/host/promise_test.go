@@ -453,7 +453,8 @@ func TestDefaults_ARenameReturnsWhenTheCopyExists(t *testing.T) {
 
 	back()
 	f.off("b1")
-	if v := sure(f.hosts["c1"].Rename(ctx, api.KindVolume, "late", "prod/late"))(t); !strings.Contains(fmt.Sprint(v.Warnings), "do not wait") {
+	v := sure(f.hosts["c1"].Rename(ctx, api.KindVolume, "late", "prod/late"))(t)
+	if !strings.Contains(fmt.Sprint(v.Warnings), "do not wait") {
 		t.Errorf("without the site of the copy: got the warnings %q", v.Warnings)
 	}
 }

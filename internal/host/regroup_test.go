@@ -226,7 +226,8 @@ func TestCombine_FlushesStaySynchronousWhileTheGroupChanges(t *testing.T) {
 	})
 	for n := range 2 * len(groups) {
 		sure(a.Disks.Join(ctx, []string{"v"}, groups[n%len(groups)]))(t)
-		if p := sure(b.Placement(ctx, "v"))(t); p.Mode != "sync" || p.DegradeAfterMs != api.Never || !slices.Contains(p.Protection.InSync, "b") {
+		p := sure(b.Placement(ctx, "v"))(t)
+		if p.Mode != "sync" || p.DegradeAfterMs != api.Never || !slices.Contains(p.Protection.InSync, "b") {
 			t.Errorf("after change %d the placement is %+v, with %+v", n, p, p.Protection)
 		}
 	}

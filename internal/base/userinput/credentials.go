@@ -44,8 +44,8 @@ func S3Credentials(text string) (accessKey, secretKey string, err error) {
 			return accessKey, secretKey, nil
 		}
 	}
-	return "", "", fmt.Errorf("want the lines aws_access_key_id = ... and aws_secret_access_key = ..., in its only profile or in [default], "+
-		"or a provider's CSV or JSON file with one key: %w", scstore.ErrInvalid)
+	return "", "", fmt.Errorf("want the lines aws_access_key_id = ... and aws_secret_access_key = ..., "+
+		"in its only profile or in [default], or a provider's CSV or JSON file with one key: %w", scstore.ErrInvalid)
 }
 
 // fromJSON reads an object with the keys, or with one object that has them, as aws iam create-access-key prints it.

@@ -67,8 +67,8 @@ func survival(st cluster.Status) api.Survival {
 func survivalAdvice(sites int, silent, drained []string) (forSites, forHosts string) {
 	forHosts = "you need three active hosts that are neither spot hosts nor being drained"
 	if len(drained) > 0 {
-		forHosts = fmt.Sprintf("host %s does not vote while it is drained: add another host, or end the drain with scstore host drain %s --cancel",
-			strings.Join(drained, " and "), shell.Operand(drained[0]))
+		forHosts = fmt.Sprintf("host %s does not vote while it is drained: add another host, "+
+			"or end the drain with scstore host drain %s --cancel", strings.Join(drained, " and "), shell.Operand(drained[0]))
 	}
 	witness := shell.Host().Command("--witness --join TOKEN")
 	switch {

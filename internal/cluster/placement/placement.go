@@ -186,7 +186,8 @@ func (v *View) CheckPlace(place string) error {
 	}
 	switch {
 	case !known && meant != "":
-		return scstore.Hint(fmt.Errorf("site %q: %w", site, scstore.ErrNotFound), "name that host together with its site: %s", shell.Quote(meant))
+		err := fmt.Errorf("site %q: %w", site, scstore.ErrNotFound)
+		return scstore.Hint(err, "name that host together with its site: %s", shell.Quote(meant))
 	case !known:
 		return scstore.Hint(fmt.Errorf("site %q has no host: %w", site, scstore.ErrNotFound), "list the hosts with scstore host ls, or add one with a token from scstore host token --site %s", shell.Quote(site))
 	case byHost:

@@ -137,7 +137,7 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 	}
 	slices.Sort(stripped)
 	if len(stripped) > 0 {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("with this default, the copies of %s at other hosts are deleted", shell.Some(stripped)))
+		out.Warnings = append(out.Warnings, "with this default, the copies of "+shell.Some(stripped)+" at other hosts are deleted")
 	}
 	slices.Sort(later)
 	if len(later) > 0 {

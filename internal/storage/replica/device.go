@@ -444,7 +444,8 @@ func (d *device) flushToCopies(ctx context.Context) (err error) {
 		err = d.r.writer.rounds.flush(ctx)
 	}
 	if waited := s.now() - began; err != nil || waited > slowFlush || s.flushLines.Allow() {
-		s.log.Debug("a flush has waited for the in-sync set", "volume", d.r.id, "waited", waited, "unsealed_bytes", d.written.Load(), "err", err)
+		s.log.Debug("a flush has waited for the in-sync set",
+			"volume", d.r.id, "waited", waited, "unsealed_bytes", d.written.Load(), "err", err)
 	}
 	return err
 }

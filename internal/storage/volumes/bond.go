@@ -70,8 +70,8 @@ func (b bond) weight() int {
 func (b bond) refusal(hostName func(meta.HostID) string) error {
 	name := shell.Operand(b.Name)
 	refuse := func(cause, remedy string, args ...any) error {
-		return scstore.Hint(fmt.Errorf("volume %q cannot be combined with the other disks, because %s: %w", b.Name, cause, scstore.ErrInvalid),
-			remedy, args...)
+		err := fmt.Errorf("volume %q cannot be combined with the other disks, because %s: %w", b.Name, cause, scstore.ErrInvalid)
+		return scstore.Hint(err, remedy, args...)
 	}
 	switch {
 	case b.port != nil:

@@ -158,7 +158,8 @@ func New(o Options) *Volumes {
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
-	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, &combiner{st, v.Groups, v.Flattener}, v.Snapshots}
+	combiner := &combiner{st, v.Groups, v.Flattener}
+	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, combiner, v.Snapshots}
 	return v
 }
 

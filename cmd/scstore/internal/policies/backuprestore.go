@@ -104,7 +104,7 @@ func restoreBackup(ctx context.Context, e *cli.Env, c *api.Client, req api.Resto
 	} else if err := awaitRestore(ctx, e, c, &out); err != nil {
 		err = fmt.Errorf("the restore of %q is not complete: %w", out.Name, err)
 		if ctx.Err() != nil {
-			return scstore.Hint(err, "the restore goes on, and scstore backup ls shows its progress; to give it up, remove what it has created")
+			return scstore.Hint(err, "the restore goes on: see scstore backup ls; to give it up, remove what it has created")
 		}
 		return err
 	}
