@@ -47,6 +47,14 @@ func clientOf(conn net.Conn) string {
 	return host
 }
 
+// peerOf names the other end of a connection in the log. A client of a unix socket has no address.
+func peerOf(conn net.Conn) string {
+	if pid := processOf(conn); pid != 0 {
+		return fmt.Sprintf("pid:%d", pid)
+	}
+	return conn.RemoteAddr().String()
+}
+
 // processOf returns the id of the process at the other end of a unix socket, else 0.
 func processOf(conn net.Conn) (pid int) {
 	local, ok := conn.(*localConn)

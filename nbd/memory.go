@@ -87,7 +87,8 @@ func (m *memory) give(n int64, s *socket) {
 // cutDeaf disconnects a client that keeps memory.
 func (s *Server) cutDeaf(deaf *socket) {
 	s.metrics.deaf.Inc()
-	s.strangers.log(s.o.Logger, slog.LevelWarn, "nbd client disconnected: it does not read its replies, and others need the memory", nil, "peer", deaf.RemoteAddr().String())
+	s.strangers.log(s.o.Logger, slog.LevelWarn, "nbd client disconnected: it does not read its replies, and others need the memory", nil,
+		"peer", peerOf(deaf.Conn))
 	_ = deaf.Close() // its sends fail and return the memory
 }
 

@@ -36,6 +36,9 @@ const (
 	acceptRetryMax = time.Second
 )
 
+// ErrCutOff says that a server has ended with requests unanswered, which their clients have to repeat. It wraps ErrBusy.
+var ErrCutOff = fmt.Errorf("connections were cut off: %w", scstore.ErrBusy)
+
 // ExportInfo describes one export.
 type ExportInfo struct {
 	Name        string
@@ -169,7 +172,7 @@ func NewServer(o Options) *Server {
 // then finishes the requests that were read, answers no more errors, and closes the
 // connections. It returns nil if all of that ended within Options.CloseTimeout. Errors:
 // ErrClosed after Close; those of the listener; ErrBusy if connections outlived the timeout
-// (their sockets are closed).
+// (their sockets are closed), as ErrCutOff if their devices have then returned.
 //
 // Concurrency: one call per listener, any number of listeners.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error { return s.ServeTLS(ctx, l, nil) }
@@ -227,7 +230,7 @@ func (s *Server) accept(soft, hard context.Context, l net.Listener, config *tls.
 			continue
 		}
 		retry = acceptRetryMin
-		c := newConn(s, nc, config, hard, s.o.Logger.With("peer", nc.RemoteAddr().String()))
+		c := newConn(s, nc, config, hard, s.o.Logger.With("peer", peerOf(nc)))
 		negotiated := s.negotiating(c) // called here, so that the order of connections is kept
 		conns.Go(func() {
 			s.metrics.connections.Inc()
@@ -298,7 +301,7 @@ func (s *Server) join(conns *sync.WaitGroup, cancelHard context.CancelCauseFunc)
 	timer.Reset(s.o.CloseTimeout)
 	select {
 	case <-done:
-		return fmt.Errorf("close nbd: connections were cut off after %s: %w", s.o.CloseTimeout, scstore.ErrBusy)
+		return fmt.Errorf("close nbd after %s: %w", s.o.CloseTimeout, ErrCutOff)
 	case <-timer.C:
 		return fmt.Errorf("close nbd: devices still busy after %s: %w", 2*s.o.CloseTimeout, scstore.ErrBusy)
 	}
@@ -330,7 +333,7 @@ func (s *Server) serveConn(soft context.Context, c *conn, negotiated func()) {
 	}
 	s.clients.log(log, slog.LevelInfo, "nbd export opened", nil, "volume", c.export.Name, "bytes", c.size, "read_only", c.readOnly)
 	err = c.transmit()
-	s.logEnd(log, "nbd connection ended", err)
+	s.logEnd(log.With("volume", c.export.Name), "nbd connection ended", err)
 }
 
 // logEnd logs why a connection ended; a normal disconnect is logged at debug level.

@@ -371,6 +371,7 @@ func TestServer_CloseIsBoundedByItsTimeout(t *testing.T) {
 	<-gate
 	err := <-e.served
 	wantIs(t, err, scstore.ErrBusy)
+	wantIs(t, err, nbd.ErrCutOff)
 	e.served <- nil
 }
 

@@ -211,7 +211,7 @@ func (h *Host) openServers(secure *tls.Config) {
 		part{serve: func(context.Context) error { return h.api.Serve(h.peers) }, close: h.peers.Close},
 		part{serve: func(context.Context) error { return h.api.Serve(h.apiListener) }, close: h.closeAPI},
 		// Connections of guests end before requests, because a removal may wait for them.
-		part{serve: func(ctx context.Context) error { return h.nbd.Serve(context.WithoutCancel(ctx), h.nbdListener) }, close: h.closeNBD},
+		part{serve: func(ctx context.Context) error { return h.serveNBD(ctx, h.nbdListener, nil) }, close: h.closeNBD},
 		part{close: h.Point.Close})
 	if h.apiTLS != nil {
 		l := tls.NewListener(limited{h.apiTLS, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
@@ -227,7 +227,7 @@ func (h *Host) openServers(secure *tls.Config) {
 	}
 	if h.nbdTLS != nil {
 		h.parts = append(h.parts, part{
-			serve: func(ctx context.Context) error { return h.nbd.ServeTLS(context.WithoutCancel(ctx), h.nbdTLS, secure) }, close: h.closeNBD,
+			serve: func(ctx context.Context) error { return h.serveNBD(ctx, h.nbdTLS, secure) }, close: h.closeNBD,
 		})
 	}
 }
@@ -425,6 +425,17 @@ func (h *Host) closeNBD() error {
 	grace := time.AfterFunc(fetchGrace, h.replicas.EndFetchWaits)
 	defer grace.Stop()
 	return h.nbd.Close()
+}
+
+// serveNBD serves clients until closeNBD. A request that still waits then, as for a quorum, was not acknowledged, and its
+// client repeats it after the restart. So the stop has not failed.
+func (h *Host) serveNBD(ctx context.Context, l net.Listener, config *tls.Config) error {
+	err := h.nbd.ServeTLS(context.WithoutCancel(ctx), l, config)
+	if errors.Is(err, nbd.ErrCutOff) && ctx.Err() != nil {
+		h.log.Warn("the host stops without answering some NBD requests; their clients have to repeat them", "err", err)
+		return nil
+	}
+	return err
 }
 
 // closeParts closes parts, the last one first.
