@@ -81,7 +81,7 @@ func (m *moment) run(ctx context.Context) {
 	m.set.reviewer.wakeUp()
 }
 
-// seal seals the volumes that were written, and returns the operations that commit them and record the moment.
+// seal seals the volumes that were written, and returns the operations that commit them. The last one records the moment.
 func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 	var written []*Replica
 	for _, r := range m.members {
@@ -146,6 +146,14 @@ func (m *moment) operations() (ops []meta.Op, err error) {
 		r.mu.Unlock()
 	}
 	return append(ops, record), err
+}
+
+// hasMoments reports whether the log records the moments that the volume has in common with the other disks of its VM.
+func (r *Replica) hasMoments() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.view()
+	return err == nil && len(v.Together) > 0
 }
 
 // hasOpenEpoch reports whether the owner's head lacks a write, or the volume needs its first position.

@@ -70,6 +70,9 @@ func (rec Recorder) seal(ctx context.Context, members []*Replica, previous map[s
 	} else if err != nil {
 		return out, err
 	}
+	if !members[0].hasMoments() { // the log would refuse the record of the moment
+		out.Commits = out.Commits[:len(out.Commits)-1]
+	}
 	for _, r := range members {
 		out.Volumes = append(out.Volumes, r.writer.record(previous[r.id]))
 	}
