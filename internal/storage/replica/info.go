@@ -190,6 +190,9 @@ func (s *Set) Kept(id scstore.VolumeID) []core.Keep {
 		return r.keptAfterRemoval()
 	}
 	_, now := r.retain(&v)
+	if r.facts.Fence != 0 && r.facts.Head == (scstore.Position{}) { // a volume that was never sealed has data, but no position
+		return []core.Keep{{Whole: true, Priority: core.PriorityGuest, Reason: core.ReasonOwner}}
+	}
 	explained, seen := map[scstore.Position]bool{}, map[core.Keep]bool{}
 	return slices.DeleteFunc(now.Keeps, func(k core.Keep) bool { // reports come last
 		reason := core.Keep{At: k.At, Reason: k.Reason, Disk: k.Disk}

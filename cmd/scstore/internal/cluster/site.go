@@ -112,7 +112,7 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 			taken = "soon: " + h.AtRisk.Why
 		}
 		fmt.Fprintf(w, "%s%s/%s\t%d\t%.2f\t%s\t%s\t%s\t%s\t%s\t%s\n", header, h.Site, h.Name, h.CPUs, h.Load,
-			show.Size(h.MemoryBytes), show.Size(h.VMMemoryBytes), show.Size(h.FreeBytes),
+			show.Size(h.MemoryBytes), show.Size(h.VMMemoryBytes), show.Size(h.FreeBytes+h.ReclaimableBytes),
 			show.Price(h.PricePerHour), taken, versionOf(h, hosts))
 		header = ""
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"scstore"
 	"scstore/internal/api"
 )
 
@@ -33,6 +34,9 @@ var keptBecause = map[string]string{
 // describeKept says which positions a host keeps for one reason, and whether they stay when space is short.
 func describeKept(k api.KeptFor) string {
 	what := k.Newest.String()
+	if k.Newest == (scstore.Position{}) {
+		what = "its data"
+	}
 	if k.Positions > 1 {
 		what += fmt.Sprintf(" and %d older", k.Positions-1)
 	}

@@ -8,6 +8,8 @@ export const rank = { bad: 0, warn: 1, good: 2, idle: 3 };
 const usualLag = 5000; // ms
 const verdict = (level, text) => ({ level, text });
 
+// freeBytes includes the space that a host reuses before it takes more of its disk.
+export const freeBytes = (host) => (host.free_bytes ?? 0) + (host.reclaimable_bytes ?? 0);
 export const hostOf = (place) => place?.split('/').at(-1);
 export const siteOf = (place) => place?.split('/')[0];
 export const placeOf = (host) => `${host.site}/${host.name}`;

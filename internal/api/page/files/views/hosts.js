@@ -3,7 +3,7 @@
 import { addHost, beginMaintenance, drainHost, endDrain, endMaintenance, removeHost, revokeJoinToken } from '../actions/hosts.js';
 import { path } from '../api.js';
 import { h } from '../dom.js';
-import { hostState, maintenanceText, members, placeOf } from '../judge.js';
+import { freeBytes, hostState, maintenanceText, members, placeOf } from '../judge.js';
 import { failing, runningJobs } from '../live.js';
 import { badge, button, card, facts, gauge, heading, item, link, problem, rowButton } from '../parts.js';
 import { hasRole } from '../rights.js';
@@ -36,7 +36,7 @@ export function hosts(get, cluster) {
       { title: 'Load', wide: true, unit: 'part', value: load, show: (host) => !!host.cpus && gauge('load', Math.min(1, load(host)), `${host.load.toFixed(1)} of ${host.cpus}`) },
       { title: 'Memory of VMs', wide: true, unit: 'part', value: memory,
         show: (host) => !!host.memory_bytes && gauge('memory of VMs', memory(host), `${bytes(host.vm_memory_bytes)} of ${bytes(host.memory_bytes)}`) },
-      { title: 'Free space', unit: 'bytes', value: (host) => host.free_bytes, show: (host) => !!host.cpus && bytes(host.free_bytes) },
+      { title: 'Free space', unit: 'bytes', value: freeBytes, show: (host) => !!host.cpus && bytes(freeBytes(host)) },
       { title: 'Volumes', wide: true, unit: 'owned', value: (host) => host.volumes },
       { title: 'Version', wide: true, value: versionOf },
     ].slice(0, hasRole('reader') ? undefined : 4))), // tenants get no figures of hosts

@@ -1,7 +1,7 @@
 // The first view: what is wrong, what is going on, and where things are.
 
 import { h } from '../dom.js';
-import { grades, members, silent } from '../judge.js';
+import { freeBytes, grades, members, silent } from '../judge.js';
 import { failing, recent, runningJobs } from '../live.js';
 import { badge, card, heading, stack } from '../parts.js';
 import { remedy } from '../remedy.js';
@@ -29,7 +29,7 @@ export function overview(get, cluster) {
       tile('machines', 'VMs', `${running} of ${vms.length}`, 'running'),
       tile('hosts', 'Hosts', `${answering.length} of ${members(cluster).length}`, `answer, at ${count(cluster.sites.length, 'site')}`),
       all && tile('volumes', 'Volumes', status.volumes.toLocaleString('en'), `and ${count(status.images, 'image')}`),
-      all && tile('space', 'Free space', bytes(hosts.reduce((sum, host) => sum + (host.witness ? 0 : host.free_bytes ?? 0), 0)), 'at all hosts')),
+      all && tile('space', 'Free space', bytes(hosts.reduce((sum, host) => sum + (host.witness ? 0 : freeBytes(host)), 0)), 'at all hosts')),
     attention(vms, status, { ...cluster, hosts }, safety),
     jobCards(get(runningJobs)?.jobs),
     vms.length ? protection(vms) : mayCreate() && firstSteps(),

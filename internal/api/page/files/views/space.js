@@ -29,15 +29,17 @@ const hostLine = ({ site, host, use, disk, unknown }) => item(host, [
   use && disk ? bar(use, total(use) + disk.available_bytes) : h('div.why.warn', `Not known: ${unknown}`),
 ]);
 
-function advice(all, snapshots) {
+function advice(all, { snapshots, volumes: parts }) {
   const freed = (s) => s.frees.bytes + s.frees.later_bytes;
   const line = (amount, text, action) => amount > 0 && item(text, [h('strong', bytes(amount)), ` ${text}`], action);
+  const leftOver = parts.filter((part) => part.use && part.kept?.[0]?.reason === 'unplaced-copy');
   const lines = [
     line(all.trash_bytes, 'belong to removed VMs and volumes.', h('a', { href: '#/trash' }, 'Open the trash')),
     line(all.history_bytes, 'are restore points. A shorter retention frees the older ones.', h('a', { href: '#/policies' }, 'Open the policies')),
     ...snapshots.toSorted((a, b) => freed(b) - freed(a)).slice(0, maxSnapshots).map((s) =>
       line(freed(s), `would be freed without the snapshot ${s.name}${s.created_at ? ` of ${moment(s.created_at)}` : ''}.`,
         mayChange(s.name) && !s.has_clones && rowButton('Remove', s.name, () => removeVolume(s.name)))),
+    line(total(sumOf(leftOver)), 'are in copies that no placement asks for. They make a move back quick, and are given up when space is short.'),
     line(all.held_bytes, 'are freed automatically once copies and readers no longer need them.'),
   ];
   return card('What would free space', lines,
@@ -56,7 +58,7 @@ export function space(get) {
     h('div', missing.length > 0 && h('div.alert.warn', h('p', `Data at ${missing.join(', ')} could not be counted, so the sums are too low.`))),
     card(`${bytes(total(all))} stored, including all copies`, bar(all),
       h('div.legend', uses.map(([field, title], i) => h('span', h(`span.swatch.series${i}`), `${title} `, h('strong', bytes(all[field])))))),
-    h('div.columns', answer.hosts.length > 0 && card('By host', answer.hosts.map(hostLine)), advice(all, answer.snapshots)),
+    h('div.columns', answer.hosts.length > 0 && card('By host', answer.hosts.map(hostLine)), advice(all, answer)),
     answer.projects.length > 0 && card('By project', table('project', largestFirst(answer.projects), columns, { key: 'space of projects' })),
     card('By volume and image', table('volume', largestFirst(volumes), columns, { key: 'space of volumes', empty: 'Nothing is stored yet.' })),
   ];
