@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 
 	"scstore"
 )
@@ -60,7 +61,7 @@ var codes = []struct {
 // NewError returns err in its JSON form, and its HTTP status. The code is that of the
 // table's first sentinel that err wraps.
 func NewError(err error) (Error, int) {
-	e := Error{Code: CodeInternal, Message: err.Error()}
+	e := Error{Code: CodeInternal, Message: withoutEcho(err.Error())}
 	status := http.StatusInternalServerError
 	if hint, ok := errors.AsType[*scstore.HintError](err); ok {
 		e.Hint = hint.Hint
@@ -78,6 +79,16 @@ func NewError(err error) (Error, int) {
 		}
 	}
 	return e, status
+}
+
+// withoutEcho removes the repetitions of a message's first clause. Each host that forwards a command names it in its error.
+func withoutEcho(message string) string {
+	command, rest, found := strings.Cut(message, `": `)
+	if !found {
+		return message
+	}
+	command += `": `
+	return command + strings.TrimPrefix(strings.ReplaceAll(rest, ": "+command, ": "), command)
 }
 
 // Err converts e back to an error: its text is the message, it wraps the code's sentinel,

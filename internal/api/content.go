@@ -52,7 +52,7 @@ func (s *Server) importImage(w http.ResponseWriter, r *http.Request, req importi
 	}
 	parts := readAhead(in)
 	var v Volume
-	err = s.attached(r, importData.job, func(ctx context.Context, j *job.Job) (_ Result, err error) {
+	err = s.attached(r, importData.job, errClientGone, func(ctx context.Context, j *job.Job) (_ Result, err error) {
 		if text := r.Header.Get(dataHeader); text != "" {
 			bytes, err := strconv.ParseUint(text, 10, 63)
 			if err != nil {
@@ -128,7 +128,7 @@ func (s *Server) export(w http.ResponseWriter, r *http.Request, req exporting) {
 	if err != nil {
 		return // the client has closed the connection
 	}
-	err = s.attached(r, exportData.job, func(ctx context.Context, j *job.Job) (Result, error) {
+	err = s.attached(r, exportData.job, errClientGone, func(ctx context.Context, j *job.Job) (Result, error) {
 		part := sender{out: out, src: src, buf: make([]byte, MaxFrameData), progress: j.Progress}
 		if req.Since != "" {
 			err = s.sendSince(ctx, &part, name, req.Since)

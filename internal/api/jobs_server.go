@@ -81,9 +81,6 @@ func (s *Server) complete(ctx context.Context, j *job.Job, kind, about string, w
 		j.Elsewhere(true) // that host finds the owner
 	}
 	state, kept := outcomeOf(result, err)
-	if errors.Is(err, errUploadEnded) && ctx.Err() != nil && s.life.Err() == nil { // its client has hung up
-		state = job.Cancelled
-	}
 	if j.End(state, kept) {
 		e := Event{
 			Kind: EventJob, Subject: about, Text: fmt.Sprintf("job %s (%s) has ended: %s", j.ID(), strings.TrimSpace(kind+" "+about), state),
@@ -126,14 +123,18 @@ func outcomeOf(result Result, err error) (job.State, json.RawMessage) {
 	return state, text
 }
 
-// attached carries out a job whose work are the client's own bytes: it ends with the request.
-func (s *Server) attached(r *http.Request, kind string, work func(context.Context, *job.Job) (Result, error)) error {
+// errClientGone ends an attached job whose client has hung up.
+var errClientGone = fmt.Errorf("the client went away before the end: %w", scstore.ErrUnreachable)
+
+// attached carries out a job whose work are the client's own bytes: it ends with the request. gone is its error if
+// the client hangs up.
+func (s *Server) attached(r *http.Request, kind string, gone error, work func(context.Context, *job.Job) (Result, error)) error {
 	return s.carryOut(r.Context(), r, kind, func(ctx context.Context, j *job.Job) (Result, error) {
 		result, err := work(ctx, j)
 		switch why := context.Cause(ctx); {
 		case err == nil || why == nil:
 		case why == context.Canceled: //nolint:errorlint // the cause of a request that has ended, and no other
-			err = fmt.Errorf("%s %q: the client went away before the end: %w", kind, r.PathValue("name"), scstore.ErrUnreachable)
+			err = fmt.Errorf("%s %q: %w", kind, r.PathValue("name"), gone)
 		default:
 			err = fmt.Errorf("%s %q: %w", kind, r.PathValue("name"), why)
 		}

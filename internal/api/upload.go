@@ -37,6 +37,9 @@ var uploadFile = declare(op[importing, Volume]{
 	summary:   "Creates an image from the request's body: an ISO or a disk in the format raw, qcow2, VMDK, VDI, VHD or VHDX, which may be compressed or in a tar archive.",
 })
 
+// errUploadCancelled ends an upload whose client has hung up, because that is how a browser cancels one.
+var errUploadCancelled = fmt.Errorf("the client has ended the upload: %w", context.Canceled)
+
 func (s *Server) uploadImage(w http.ResponseWriter, r *http.Request, req importing) {
 	w.Header().Set("Connection", "close")
 	control := http.NewResponseController(w)
@@ -49,7 +52,7 @@ func (s *Server) uploadImage(w http.ResponseWriter, r *http.Request, req importi
 	}
 	defer release()
 	var v Volume
-	err = s.attached(r, uploadFile.job, func(ctx context.Context, j *job.Job) (_ Result, err error) {
+	err = s.attached(r, uploadFile.job, errUploadCancelled, func(ctx context.Context, j *job.Job) (_ Result, err error) {
 		if s.unpacker == nil {
 			return Result{}, fmt.Errorf("this server accepts no uploads: %w", scstore.ErrNotFound)
 		}
@@ -77,8 +80,6 @@ func discardRest(control *http.ResponseController, r *http.Request) {
 	}
 }
 
-var errUploadEnded = errors.New("the connection ended")
-
 // uploadBody reads a request's body and reports the progress. It fails if the client is silent or the job is cancelled.
 type uploadBody struct {
 	ctx       context.Context
@@ -103,7 +104,7 @@ func (b *uploadBody) Read(p []byte) (int, error) {
 	b.doneBytes += int64(n)
 	b.progress(b.doneBytes, max(b.request.ContentLength, 0))
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = fmt.Errorf("%w after %d bytes: %v: %w", errUploadEnded, b.doneBytes, err, scstore.ErrUnreachable)
+		err = fmt.Errorf("the connection ended after %d bytes: %v: %w", b.doneBytes, err, scstore.ErrUnreachable)
 	}
 	return n, err
 }

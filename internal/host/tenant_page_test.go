@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"testing"
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/testkit"
 )
 
 func TestTenant_UploadsAndChoosesASiteWithinItsProject(t *testing.T) {
@@ -51,5 +54,30 @@ func TestTenant_UploadsAndChoosesASiteWithinItsProject(t *testing.T) {
 	}
 	if _, err := bob.VMChart(ctx, "shop/web", "year"); !errors.Is(err, scstore.ErrInvalid) {
 		t.Errorf("an unknown span: %v", err)
+	}
+}
+
+func TestUpload_WhoseClientHangsUpIsCancelled(t *testing.T) {
+	t.Parallel()
+	f := (&fleet{t: t, tune: func(o *Options) { o.APITLS = "https://127.0.0.1:0" }}).open([]string{"a1"})
+	ctx, a := t.Context(), f.hosts["a1"]
+	sure(a.AddUser(ctx, api.AddUser{Name: "ann", Role: scstore.RoleAdmin}))(t)
+	token := sure(a.NewUserToken(ctx, api.NewUserToken{User: "ann"}))(t).Text
+	ann := a.withToken(t, token)
+	jobIs := func(state string) func() bool {
+		return func() bool {
+			jobs := sure(ann.Jobs(ctx))(t).Jobs
+			return len(jobs) == 1 && string(jobs[0].State) == state
+		}
+	}
+	address := strings.TrimPrefix(a.SecureAddrs()[0].Place(), "https://")
+	conn := sure(tls.Dial("tcp", address, &tls.Config{InsecureSkipVerify: true}))(t)
+	const request = "PUT /v1/images/cd/file HTTP/1.1\r\nHost: a1\r\nAuthorization: Bearer %s\r\nContent-Length: 1048576\r\n\r\nthe beginning"
+	sure(fmt.Fprintf(conn, request, token))(t)
+	testkit.Eventually(t, "the upload runs", jobIs("running"))
+	f.try(conn.Close())
+	testkit.Eventually(t, "the upload counts as cancelled", jobIs("cancelled"))
+	if _, err := a.Get(ctx, api.KindImage, "cd"); !errors.Is(err, scstore.ErrNotFound) {
+		t.Errorf("the image of a cancelled upload: %v", err)
 	}
 }
