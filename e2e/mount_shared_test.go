@@ -199,3 +199,16 @@ func TestMount_ReadsSnapshotsAtAnyHost(t *testing.T) {
 	reader.do("ok", `assert open("f", "rb").read() == version(4)`, `assert os.fstat(live.fileno()).st_ctime_ns > changed`,
 		`assert second.read() == version(2)`)
 }
+
+//test:slow
+func TestMount_AForcedRemovalEndsTheReadersOfASnapshot(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, 2*time.Millisecond, 0)
+	writer, reader := useFiles(t, mountAt(t, s, "a")), useFiles(t, mountAt(t, s, "b"))
+	writer.do("ok", `f = os.open("f", os.O_RDWR|os.O_CREAT)`, `os.pwrite(f, b"x" * 8_000_000, 0); os.fsync(f)`)
+	at(t, s, "a", "volume", "snapshot", "f@1")
+	at(t, s, "b", "volume", "info", "f@1") // b knows of it when this returns
+	reader.do("ok", `old = os.open(".snapshots/f@1", os.O_RDONLY)`, `assert os.pread(old, 1, 0) == b"x"`)
+	at(t, s, "a", "volume", "rm", "f@1", "--force")
+	reader.do("EIO", `os.pread(old, 1, 7_000_000)`) // far behind what the kernel has read ahead
+}

@@ -434,6 +434,56 @@ func TestPromote_SaysThatFlushesNoLongerWaitForTheLostSite(t *testing.T) {
 }
 
 //test:slow
+func TestTakeover_TellsThatFlushesNoLongerWaitForTheLostSite(t *testing.T) {
+	t.Parallel()
+	f, placement := newFleet(t, "a1", "b1", "c1"), guardedAt("b")
+	placement.DegradeAfterMs = api.Never
+	f.volume("a1", "db", placement)
+	f.awaitSuccessor("db", "b1")
+	f.off("a1")
+	f.awaitOwner("db", "b1")
+	testkit.Eventually(t, "an event tells of it", func() (told bool) {
+		f.try(f.hosts["b1"].Events(t.Context(), api.EventFilter{}, func(e api.Event) error {
+			told = told || e.Fields["in_sync"] == "false" && strings.Contains(e.Text, "never degrades")
+			return nil
+		}))
+		return told
+	})
+	f.flush("b1", "db", 1, 2)
+}
+
+//test:slow
+func TestStop_SucceedsWhileAFlushWaitsForItsCopy(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1", "b1", "c1")
+	f.volume("a1", "db", api.Placement{Sites: []string{"b"}, Mode: "sync", DegradeAfterMs: api.Never})
+	f.off("b1")
+	f.off("c1")
+	c, flushed := f.hosts["a1"].dial(t, "db"), make(chan error, 1)
+	f.try(c.WriteAt(t.Context(), fill(2, scstore.BlockSize), 0, 0))
+	go func() { flushed <- c.Flush(t.Context()) }()
+	f.awaitProblem("a1", "majority", true)
+	f.off("a1") // ends the test if the host stops with an error
+	if err := <-flushed; err == nil {
+		t.Error("the flush was acknowledged without its copy")
+	}
+}
+
+//test:slow
+func TestSnapshot_IsReadAtACopyThatHasNotReachedIt(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1", "b1")
+	f.volume("a1", "db", api.Placement{Sites: []string{"b"}})
+	f.awaitCopies(2, "db")
+	for value := range byte(10) {
+		name := fmt.Sprint("db@s", value)
+		f.write("db", 1, value)
+		sure(f.hosts["b1"].CreateSnapshot(t.Context(), name, nil))(t)
+		f.wantBlock("b1", name, 1, value)
+	}
+}
+
+//test:slow
 func TestDefaults_ARenameReturnsWhenTheCopyExists(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")

@@ -135,3 +135,13 @@ func messages(problems []problem.Problem) (list []string) {
 	}
 	return list
 }
+
+func TestHostProblems_TellALostHostFromOneThatJoins(t *testing.T) {
+	st := cluster.Status{Hosts: []cluster.HostStatus{{Host: meta.Host{Name: "b1", Site: "b", State: meta.HostJoining}}}}
+	if st.Incarnation = 1; hostProblems(st)[0].Kind != problem.HostJoining {
+		t.Errorf("before a recovery: %q", messages(hostProblems(st)))
+	}
+	if st.Incarnation = 2; hostProblems(st)[0].Kind != problem.HostNotRejoined {
+		t.Errorf("after a recovery: %q", messages(hostProblems(st)))
+	}
+}

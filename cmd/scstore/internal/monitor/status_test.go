@@ -27,3 +27,16 @@ func TestStatus_ShowsOneProblemOfEachKind(t *testing.T) {
 		}
 	}
 }
+
+// The problems are asked for before the cluster, so an election may end between the two answers.
+func TestStatus_WaitsUntilNoProblemSpeaksOfAnElection(t *testing.T) {
+	var s state
+	s.Cluster.Majority = true
+	if err := notReady(s); err != nil {
+		t.Fatal(err)
+	}
+	s.Alerts = []api.Finding{{Code: noMajorityCode}}
+	if notReady(s) == nil {
+		t.Error("the host counts as ready, although status would print that it has no majority")
+	}
+}
