@@ -275,7 +275,7 @@ func (m *month) awaitHealth(except ...string) {
 	healthy := testkit.Wait{Limit: healPatience, Every: time.Second}.Holds(func() bool {
 		err = nil
 		for _, host := range m.hosts {
-			err = cmp.Or(err, m.problemAt(host, except))
+			err = errors.Join(err, m.problemAt(host, except))
 		}
 		return err == nil
 	})

@@ -107,7 +107,7 @@ type hostsOfMachines struct {
 
 // At is that of lifecycle.Hosts.
 func (o hostsOfMachines) At(ctx context.Context, host meta.HostID) (api.VMHost, error) {
-	if err := o.Hosts.Greet(ctx, host); err != nil {
+	if err := o.Greet(ctx, host); err != nil {
 		return nil, err
 	}
 	return o.Hosts.At(ctx, host)
