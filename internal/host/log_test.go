@@ -19,6 +19,20 @@ func (r running) logged(pattern string) []string {
 }
 
 //test:slow
+func TestLog_DoesNotWarnOfAChangeThatAUserHasAskedFor(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1", "b1", "c1")
+	a := f.hosts["a1"]
+	f.volume("a1", "db", api.Placement{Sites: []string{"b"}, Mode: "sync", DegradeAfterMs: api.Never})
+	testkit.Eventually(t, "b is in sync", func() bool { return len(a.logged(`a copy is in the in-sync set`)) > 0 })
+	sure(a.SetPlacement(t.Context(), "db", api.Placement{Sites: []string{"c"}, Mode: "sync"}))(t)
+	testkit.Eventually(t, "b has left the set", func() bool { return len(a.logged(`a copy has left the in-sync set`)) > 0 })
+	if lines := a.logged(`WARN msg="a copy has left.*`); len(lines) > 0 {
+		t.Errorf("got the warnings %q", lines)
+	}
+}
+
+//test:slow
 func TestLog_HasOneLineWithTheReasonForEachDecision(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "a1", "b1", "c1")

@@ -249,9 +249,14 @@ func (m *mirrors) logMembers(v *core.View) {
 		}
 	}
 	for _, out := range m.members {
-		if !slices.Contains(members, out) {
-			why := cmp.Or(m.of(out).whyLeaves, "the placement has changed, or the host was removed or has given up its copy")
-			r.set.log.Warn("a copy has left the in-sync set, so flushes do not wait for it", "volume", r.id, "site", out.Site, "host", out.Disk, "reason", why)
+		switch {
+		case slices.Contains(members, out):
+		case v.Placement.Mode != meta.ModeSync || !slices.Contains(v.Placement.Sites, out.Site):
+			r.set.log.Info("a copy has left the in-sync set, so flushes do not wait for it", "volume", r.id, "site", out.Site,
+				"host", out.Disk, "reason", "the placement has changed")
+		default:
+			r.set.log.Warn("a copy has left the in-sync set, so flushes do not wait for it", "volume", r.id, "site", out.Site,
+				"host", out.Disk, "reason", cmp.Or(m.of(out).whyLeaves, "the host was removed or has given up its copy"))
 		}
 	}
 	m.members = members
