@@ -34,10 +34,10 @@ type moment struct {
 	metAt     time.Time // by the wall clock
 }
 
-// sealMoment seals some volumes together in the background, unless one of them is busy. It returns false if this host
-// does not write all of them.
-func (s *Set) sealMoment(ids []scstore.VolumeID) bool {
-	m := &moment{set: s}
+// sealMoment seals some volumes together in the background, unless one of them is busy. With always, it makes a new
+// moment even if none was written. It returns false if this host does not write all of them.
+func (s *Set) sealMoment(ids []scstore.VolumeID, always bool) bool {
+	m := &moment{set: s, always: always}
 	var all []*Replica
 	for _, id := range ids {
 		r, ok := s.lookup(id)

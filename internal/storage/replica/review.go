@@ -73,7 +73,7 @@ func (r *Replica) review() {
 		r.forgetGone()
 	}
 	if sealDue {
-		r.writer.sealByTime(v.Together)
+		r.writer.sealByTime(v.Together, v.Uncredited)
 	}
 }
 

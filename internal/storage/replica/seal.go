@@ -201,10 +201,11 @@ func (w *writer) headMarkMissing() bool {
 	return r.facts.Head != scstore.Position{} && meta.Reincarnated(r.facts.Head.Fence, r.facts.Fence) && !r.table.Marked(r.facts.Head)
 }
 
-// sealByTime seals an epoch in the background, together with the volumes of its VM if there are such.
-func (w *writer) sealByTime(together []scstore.VolumeID) {
+// sealByTime seals an epoch in the background, together with the volumes of its VM if there are such. For uncredited,
+// see core.View.
+func (w *writer) sealByTime(together []scstore.VolumeID, uncredited bool) {
 	r := w.r
-	if len(together) > 0 && r.set.sealMoment(together) || !w.sealing.tryLock() {
+	if len(together) > 0 && r.set.sealMoment(together, uncredited) || !w.sealing.tryLock() {
 		return
 	}
 	if !r.set.take(r.set.slots.seals, func(ctx context.Context) {

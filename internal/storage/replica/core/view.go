@@ -54,6 +54,7 @@ type View struct {
 	Promises   bool               // the group has meta.LevelPromises
 	Together   []scstore.VolumeID // the volumes of its VM, if they are sealed at common moments
 	AtMoment   bool               // their heads are such a moment
+	Uncredited bool               // a copy has that moment, and the log does not count it
 	Session    uint64             // number of this disk's latest renewal
 	BaseHere   bool               // the record of the volume's base is in the same group
 	Clones     int
@@ -80,6 +81,7 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Promises, v.Together = st.Level() >= meta.LevelPromises, st.SealedTogether(id)
 	v.AtMoment = len(v.Together) > 0 && st.AtMoment(id)
+	v.Uncredited = v.AtMoment && slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool { return uncredited(st, v.Together, r) })
 	v.Start, v.Expendable, v.Restoring = v.StartOf(v.Tenure.Fence), st.Past().Expendable(id), st.Past().Restoring(id)
 	_, v.BaseHere = st.Get(v.Record.Base)
 	placed := slices.Contains(v.Placement.Sites, self.Site)
@@ -120,9 +122,22 @@ func (v *View) PromotedSince(since scstore.Fence) bool {
 	return slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Fence >= since })
 }
 
+// uncredited reports whether a copy follows all volumes of a VM and has their heads, but no moment. The log works out the
+// moments of copies only when a volume changes, so that is how it leaves them if the one disk that they lacked is detached.
+func uncredited(st *meta.State, together []scstore.VolumeID, at meta.Replica) bool {
+	return at.Kept == scstore.Position{} && !slices.ContainsFunc(together, func(id scstore.VolumeID) bool {
+		record, _ := st.Get(id)
+		placement, _ := st.PlacementOf(id)
+		hasHead := func(r meta.Replica) bool { return r.Disk == at.Disk && r.Complete == record.Head }
+		return at.Disk == record.Holder || !slices.Contains(placement.Sites, at.Site) || !slices.ContainsFunc(st.Replicas(id), hasHead)
+	})
+}
+
 // MomentDue reports whether the owner has to record a moment even if nothing is written: a volume of the VM was sealed
 // alone, or the VM has got another volume or placement.
-func (v *View) MomentDue() bool { return len(v.Together) > 0 && !v.AtMoment && v.Owns() }
+func (v *View) MomentDue() bool {
+	return len(v.Together) > 0 && (!v.AtMoment || v.Uncredited) && v.Owns()
+}
 
 // StartOf returns the position at which a fence begins, zero for a volume of which nothing was
 // committed.
