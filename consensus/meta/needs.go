@@ -34,12 +34,13 @@ func (s *State) PlacedWith(id scstore.VolumeID, next Placement) []scstore.Volume
 	return append(others, id)
 }
 
-// Inherited returns the operations that give the volumes of a VM the placement that they lack: that of a volume with
-// automatic failover, or else that of the first disk.
+// Inherited returns the operations that give the volumes of a VM the placement that they lack, which is that of the first
+// disk. The placement of a volume with automatic failover is that of all, unless the first disk would lose by it.
 func (s *State) Inherited(vm *VM) (ops []Op) {
-	from := vm.Disks[0].Volume
+	first := vm.Disks[0].Volume
+	from := first
 	for _, id := range vm.Volumes() {
-		if s.ProtectionOf(id).LeaseMs > 0 {
+		if s.ProtectionOf(from).LeaseMs == 0 && s.ProtectionOf(id).LeaseMs > 0 && covers(s, id, first) {
 			from = id
 		}
 	}
@@ -47,8 +48,9 @@ func (s *State) Inherited(vm *VM) (ops []Op) {
 	timing := s.ProtectionOf(from).Timing
 	for _, id := range vm.Volumes() {
 		set := SetPlacement{ID: id, Placement: p}
-		switch own, _ := s.PlacementOf(id); {
-		case p.Mode == 0, s.ProtectionOf(id).LeaseMs > 0, own.Mode != 0 && timing.LeaseMs == 0:
+		own, _ := s.PlacementOf(id)
+		switch auto := s.ProtectionOf(id).LeaseMs > 0; {
+		case p.Mode == 0, own.Mode != 0 && auto == (timing.LeaseMs > 0):
 		case s.Level() >= LevelPromises:
 			terms := s.TermsOf(from)
 			terms.Inherited = terms.Inherited && s.Inherits(id)
@@ -60,6 +62,19 @@ func (s *State) Inherited(vm *VM) (ops []Op) {
 		}
 	}
 	return ops
+}
+
+// covers reports whether the placement of a volume gives at least the copies that the placement of another one gives.
+func covers(s *State, id, other scstore.VolumeID) bool {
+	has, _ := s.PlacementOf(id)
+	wants, _ := s.PlacementOf(other)
+	if wants.Mode == ModeSync && (has.Mode != ModeSync || s.ProtectionOf(other).DegradeMs == 0 && s.ProtectionOf(id).DegradeMs != 0) {
+		return false
+	}
+	if s.TermsOf(other).Copies > 0 { // any sites will do
+		return len(has.Sites) >= len(wants.Sites)
+	}
+	return !slices.ContainsFunc(wants.Sites, func(site SiteID) bool { return !slices.Contains(has.Sites, site) })
 }
 
 // Definition returns the operations that create a stopped VM with the definition of a record, without its snapshots.

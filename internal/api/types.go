@@ -69,7 +69,7 @@ type Volume struct {
 	Former      string           `json:"former,omitempty"`       // in the trash: the volume's former name, if this host knows it
 	Hosts       []string         `json:"hosts,omitempty"`        // in the trash: hosts that have it
 	Where       *Where           `json:"where,omitempty"`        // the hosts that have its data
-	Warnings    []string         `json:"warnings,omitempty"`     // only in the answer to a rename
+	Warnings    []string         `json:"warnings,omitempty"`     // only in the answer to a creation or a rename
 
 	// Users are those at all hosts, also of its snapshots. Only the answers to List, Get and Remove have them.
 	Users []VolumeUser `json:"users,omitempty"`

@@ -22,9 +22,10 @@ func (h *Host) comparison() policy.Comparison {
 
 // warnOfWeakening runs a command that may take the volumes at some names away from their policies, and returns warnings
 // about those that it has. The host that was asked first does that, so the owner may run an earlier release.
-func (h *Host) warnOfWeakening(ctx context.Context, names []string, command func(context.Context) error) ([]string, error) {
+// vm, unless it is empty, names a VM whose disks are compared too.
+func (h *Host) warnOfWeakening(ctx context.Context, vm string, names []string, command func(context.Context) error) ([]string, error) {
 	c := h.comparison()
-	if _, passedOn := caller.Host(ctx); passedOn || len(names) == 0 || !c.Needed() {
+	if _, passedOn := caller.Host(ctx); passedOn || len(names) == 0 || vm == "" && !c.Needed() {
 		return nil, command(ctx)
 	}
 	ctx = retry.Ensure(ctx)
@@ -35,6 +36,9 @@ func (h *Host) warnOfWeakening(ctx context.Context, names []string, command func
 	for _, name := range names {
 		volumes = append(volumes, c.Families.At(strings.Trim(name, "/"))...)
 	}
+	if m, err := c.Families.Named(vm, api.SubjectVM); err == nil {
+		volumes = append(volumes, m.Key())
+	}
 	warnings := c.Begin(volumes)
 	if err := command(ctx); err != nil {
 		return nil, err
@@ -42,13 +46,16 @@ func (h *Host) warnOfWeakening(ctx context.Context, names []string, command func
 	if err := control.CatchUp(ctx, h.cluster); err != nil {
 		return []string{"it is not known whether this has weakened a policy: " + err.Error()}, nil
 	}
+	if m, err := c.Families.Named(vm, api.SubjectVM); err == nil {
+		return append(warnings(), h.protector.Planner.WarnOfScattering(m.Volume, m.Group)...), nil
+	}
 	return warnings(), nil
 }
 
 // Rename renames a volume, an image or a folder. It waits until the placement of the new folder holds, and says if the
 // rename weakens a policy.
 func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
-	warnings, err := h.warnOfWeakening(ctx, []string{name}, func(ctx context.Context) (err error) {
+	warnings, err := h.warnOfWeakening(ctx, "", []string{name}, func(ctx context.Context) (err error) {
 		adopt := h.protector.Securer.BeforeRename(strings.Trim(name, "/"))
 		if v, err = h.Volumes.Rename(ctx, kind, name, to); err != nil {
 			return err
@@ -61,9 +68,22 @@ func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (v ap
 	return v, err
 }
 
+// CreateVM creates a VM, and says if that weakens a policy of an existing volume that becomes its disk.
+func (h *Host) CreateVM(ctx context.Context, req api.CreateVM) (vm api.VM, err error) {
+	if req.DryRun {
+		return h.machines.CreateVM(ctx, req)
+	}
+	warnings, err := h.warnOfWeakening(ctx, req.Name, req.Volumes, func(ctx context.Context) (err error) {
+		vm, err = h.machines.CreateVM(ctx, req)
+		return err
+	})
+	vm.Warnings = append(vm.Warnings, warnings...)
+	return vm, err
+}
+
 // ChangeVM changes a VM, and says if attaching or detaching a disk weakens a policy of that disk or of the VM.
 func (h *Host) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (vm api.VM, err error) {
-	warnings, err := h.warnOfWeakening(ctx, slices.Concat(req.Attach, req.Detach), func(ctx context.Context) (err error) {
+	warnings, err := h.warnOfWeakening(ctx, name, slices.Concat(req.Attach, req.Detach), func(ctx context.Context) (err error) {
 		vm, err = h.machines.ChangeVM(ctx, name, req)
 		return err
 	})

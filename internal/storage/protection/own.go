@@ -56,6 +56,7 @@ func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, nam
 	if len(d.ids) > 1 {
 		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(d.ids)))
 	}
+	d.warnings = append(d.warnings, p.warnOfFirstDisk(r.ID, g, d.ids, policy)...)
 	if policy.Copies == 1 && f.now[0].Copies() {
 		d.warnings = append(d.warnings, "with this placement, its copies at other hosts are deleted")
 	}
@@ -86,7 +87,7 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 			return nil, err
 		}
 	}
-	return d.warnings, p.volumes.PlaceCD(ctx, d.cd, d.next.Placement)
+	return append(d.warnings, p.WarnOfScattering(r.ID, g)...), p.volumes.PlaceCD(ctx, d.cd, d.next.Placement)
 }
 
 // PreviewPlace returns the placement that Place would give a volume. Errors: ErrInvalid.
@@ -118,7 +119,7 @@ func (p *Planner) PreviewYield(id scstore.VolumeID, g meta.GroupID) (api.Placeme
 		next = placed{ops[0].Placement, ops[0].Timing, ops[0].Terms}
 	}
 	out := next.describe()
-	out.From = p.originOf(&f)
+	out.From, out.Warnings = p.originOf(&f), p.WarnOfYield(id, g)
 	return out, nil
 }
 

@@ -70,7 +70,9 @@ func (c *Creator) createAlone(ctx context.Context, req api.CreateVolume) (api.Vo
 	if err != nil {
 		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
-	return c.catalog.Get(ctx, api.KindVolume, req.Name)
+	v, err := c.catalog.Get(ctx, api.KindVolume, req.Name)
+	v.Warnings = append(v.Warnings, c.Protection.Securer.WarnOfMissingCopy(e.ID, e.group, req.Name)...)
+	return v, err
 }
 
 // createVolume creates a volume whose record is in the group of its base, or in g unless that is 0.

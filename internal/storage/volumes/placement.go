@@ -94,13 +94,17 @@ func (pl *Placements) UnsetPlacement(ctx context.Context, name string) (api.Plac
 	if err == nil {
 		p, err = pl.names.findVolume(ctx, name)
 	}
+	var warnings []string
 	if err == nil {
+		warnings = pl.Protection.Planner.WarnOfYield(p.ID, p.group)
 		err = pl.Protection.Planner.Yield(ctx, p.ID, p.group)
 	}
 	if err != nil {
 		return api.Placement{}, fmt.Errorf("unset the placement of %q: %w", name, err)
 	}
-	return pl.placement(ctx, p.entry)
+	out, err := pl.placement(ctx, p.entry)
+	out.Warnings = warnings
+	return out, err
 }
 
 // Placement returns the policy and the state of each site's copy.

@@ -70,6 +70,7 @@ func createVolume(ctx context.Context, e *cli.Env, req api.CreateVolume) error {
 			return err
 		}
 		e.Message("volume %q: %s", v.Name, show.Size(v.SizeBytes))
+		show.Warnings(e, v.Warnings)
 		return e.Print(v, nil)
 	})
 }
