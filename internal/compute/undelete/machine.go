@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -49,7 +50,8 @@ func (s *Service) setMemo(ctx context.Context, vm *meta.VM, g meta.GroupID, text
 	return err
 }
 
-// machines returns the removed VMs of which each volume is among those in the trash, or is there and has no other VM.
+// machines returns the removed VMs of which each volume is among those in the trash, or is there and has no other VM. A
+// further disk that the removal has kept, and that has since been used elsewhere or destroyed, is left out.
 func (s *Service) machines(inTrash map[scstore.VolumeID]history.RemovedVolume) (list []item) {
 	for _, g := range cluster.VolumeGroupIDs() {
 		_ = s.Log.View(g, func(st *meta.State) { // the log only fails when the host ends
@@ -60,22 +62,37 @@ func (s *Service) machines(inTrash map[scstore.VolumeID]history.RemovedVolume) (
 				if vm == nil {
 					continue
 				}
-				it, whole := item{Label: m.Label, group: g, vm: vm}, true
-				for _, id := range rules.MachineOf(&vm.Record).Volumes() {
-					r, _ := st.Get(id)
-					_, used := st.VMOf(id)
-					v, removed := inTrash[id]
-					if it.owner, whole = r.Holder, whole && r.Life == meta.Live && !used && r.InTrash == removed; removed {
-						it.volumes = append(it.volumes, v)
-					}
-				}
-				if whole {
+				if it, whole := machineItem(st, vm, inTrash); whole {
+					it.Label, it.group = m.Label, g
 					list = append(list, it)
 				}
 			}
 		})
 	}
 	return list
+}
+
+func machineItem(st *meta.State, vm *blueprint.Machine, inTrash map[scstore.VolumeID]history.RemovedVolume) (it item, whole bool) {
+	first, _ := st.Get(vm.Record.Disks[0].Volume)
+	it = item{vm: vm, owner: first.Holder}
+	for _, id := range rules.MachineOf(&vm.Record).Volumes() {
+		r, _ := st.Get(id)
+		_, used := st.VMOf(id)
+		v, removed := inTrash[id]
+		free := r.Life == meta.Live && !used && r.InTrash == removed
+		disk := slices.Index(vm.Record.Disks, meta.VMDisk{Volume: id})
+		switch {
+		case disk > 0 && (!free || r.Holder != first.Holder):
+			vm.Record.Disks = slices.Delete(vm.Record.Disks, disk, disk+1)
+			vm.Cards = slices.DeleteFunc(vm.Cards, func(c blueprint.Card) bool { return c.Volume == id })
+			it.missingDisks++
+		case !free:
+			return item{}, false
+		case removed:
+			it.volumes = append(it.volumes, v)
+		}
+	}
+	return it, true
 }
 
 // checkVM returns why a VM cannot come back under a name. Errors: ErrInvalid, ErrExists, ErrDenied.

@@ -58,6 +58,8 @@ type item struct {
 	volumes []history.RemovedVolume // those of a VM that are in the trash too
 	vm      *blueprint.Machine      // nil for a volume
 	partOf  string                  // as in api.Removed
+
+	missingDisks int // that the VM had, and comes back without
 }
 
 func (it *item) describe() api.Removed {
@@ -154,6 +156,10 @@ func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undel
 	if it.vm != nil {
 		if err := s.checkVM(ctx, &it, out.Name); err != nil {
 			return out, err
+		}
+		if it.missingDisks > 0 {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("it lacks %d of the disks that its removal had kept: another VM or host "+
+				"has them now, or they were purged; give it one back with scstore vm attach", it.missingDisks))
 		}
 		out.Amount = api.Amount{Machines: 1, CPUs: int64(it.vm.Record.CPUs), MemoryBytes: it.vm.Record.MemoryBytes}
 	}
