@@ -28,10 +28,10 @@ type resource struct {
 }
 
 var resources = []resource{
-	{"disk MiB", 128, (*gauges).diskMiB},
+	{"stored MiB", 128, (*gauges).storedMiB},
 	{"heap MiB", 16, (*gauges).heapMiB},
 	{"goroutines", 40, func(g *gauges, host string) float64 { return metric(g.t, g.sites.Folder(host), "go_goroutines") }},
-	{"open files", 16, func(g *gauges, host string) float64 { return metric(g.t, g.sites.Folder(host), "process_open_fds") }},
+	{"open files", 16, (*gauges).openFiles},
 	{"child processes", 0, (*gauges).children},
 }
 
@@ -61,6 +61,22 @@ func (g *gauges) diskMiB(host string) float64 {
 	var fs syscall.Statfs_t
 	check(g.t, syscall.Statfs(g.sites.Folder(host), &fs))
 	return float64(fs.Blocks-fs.Bfree) * float64(fs.Bsize) / mib
+}
+
+// storedMiB leaves out overwritten data, which a host reclaims only when it needs the space.
+func (g *gauges) storedMiB(host string) float64 {
+	return g.diskMiB(host) - metric(g.t, g.sites.Folder(host), "scstore_host_reclaimable_bytes")/mib
+}
+
+// openFiles leaves out the store's data files, whose number follows the used space. One that was deleted counts.
+func (g *gauges) openFiles(host string) (count float64) {
+	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", g.sites.Host(host).PID())) // the pattern is valid
+	for _, link := range links {
+		if target, err := os.Readlink(link); err == nil && filepath.Ext(target) != ".seg" {
+			count++
+		}
+	}
+	return count
 }
 
 // profile returns a profile of a host. Two collections come first, because pools keep their buffers through one.
@@ -136,12 +152,16 @@ func (g *gauges) expectAsAfterARestart() {
 		if host == elder {
 			g.samples = append(g.samples, old)
 		}
+		usedMiB := g.diskMiB(host)
+		g.note("the disk of %s has %.0f MiB in use, and began with %.0f", host, usedMiB, g.emptyMiB[host])
+		if usedMiB > g.emptyMiB[host]+resources[0].slack {
+			g.t.Errorf("host %s has not given its space back", host)
+		}
 		g.keep(host+".heap.pprof", g.profile(host, "heap"))
 		g.keep(host+".goroutines.txt", g.profile(host, "goroutine?debug=1"))
 		g.restartHost(host, g.sites.Stop, 0)
 		g.awaitHealth()
 		fresh := g.read(host)
-		fresh.values[0] = g.emptyMiB[host]
 		for i, each := range resources {
 			if old.values[i] > fresh.values[i]+each.slack {
 				g.t.Errorf("host %s has kept %.0f %s, and begins with %.0f", host, old.values[i], each.name, fresh.values[i])
