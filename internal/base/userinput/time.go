@@ -89,6 +89,7 @@ func Time(text string, now time.Time) (time.Time, error) {
 		nanoseconds, _ := strconv.ParseInt((unix[2] + "000000000")[:9], 10, 64)
 		return time.Unix(seconds, nanoseconds).In(now.Location()), nil
 	}
+	text = fromDateCommand(text)
 	parts := timePattern.FindStringSubmatch(text)
 	switch {
 	case dateAlone.MatchString(text):
@@ -116,6 +117,22 @@ func Time(text string, now time.Time) (time.Time, error) {
 	default:
 		return found[0], nil
 	}
+}
+
+// dateCommandForms match what date(1) prints without options, and with -R. In the latter, clock includes the zone.
+var dateCommandForms = []*regexp.Regexp{
+	regexp.MustCompile(`^[A-Za-z]{3} (?P<month>[A-Za-z]{3}) (?P<day>\d\d?) (?P<clock>[\d:]+(?: [AP]M)?) (?P<zone>\S+) (?P<year>\d{4})$`),
+	regexp.MustCompile(`^(?:[A-Za-z]{3},? )?(?P<day>\d\d?) (?P<month>[A-Za-z]{3}) (?P<year>\d{4}) (?P<clock>\d.*)$`),
+}
+
+// fromDateCommand rewrites a time with the English name of its month to one with a number. It returns any other text as it is.
+func fromDateCommand(text string) string {
+	for _, form := range dateCommandForms {
+		if date, err := time.Parse("2 Jan 2006", form.ReplaceAllString(text, "$day $month $year")); err == nil && form.MatchString(text) {
+			return strings.TrimSpace(date.Format(time.DateOnly) + form.ReplaceAllString(text, " $clock $zone"))
+		}
+	}
+	return text
 }
 
 // zoneNamed returns the zone with a name or an offset. Anything else is taken for an abbreviation of the usual zone,

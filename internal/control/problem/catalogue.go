@@ -176,7 +176,7 @@ var (
 		Code: "history-short", Severity: api.SeverityWarning, ExplainedBy: []*Kind{LittleSpace},
 		Text: "the history of {name} {shortfall}",
 		Remedy: "check the usage with scstore df; then free space, or change the policy: " +
-			"scstore history set NAME --keep TIME --max-size SIZE",
+			"scstore history set NAME --keep TIME --max-size SIZE; this warning ends when the history has its full length again",
 	})
 	RollbackIncomplete = declare(Kind{
 		Code: "rollback-incomplete", Severity: api.SeverityWarning,
