@@ -55,7 +55,8 @@ func TestSiblings_CommandsSayWhatOneDiskDoesToAnother(t *testing.T) {
 	wantWarning(t, sure(a.SetPlacement(ctx, "data", api.Placement{Sites: []string{"c"}}))(t).Warnings, "copies at different sites")
 
 	f.setDefault("near/", &api.Placement{Sites: []string{"a"}, Mode: "sync"})
-	wantWarning(t, sure(a.CreateVolume(ctx, api.CreateVolume{Name: "near/v", SizeBytes: diskBytes}))(t).Warnings, "no other host has a copy")
+	near := sure(a.CreateVolume(ctx, api.CreateVolume{Name: "near/v", SizeBytes: diskBytes}))(t)
+	wantWarning(t, near.Warnings, "no other host has a copy")
 	f.setDefault("far/", &api.Placement{Sites: []string{"b"}, Mode: "sync"})
 	if v := sure(a.CreateVolume(ctx, api.CreateVolume{Name: "far/v", SizeBytes: diskBytes}))(t); len(v.Warnings) > 0 {
 		t.Errorf("a volume that has its copy got the warnings %q", v.Warnings)

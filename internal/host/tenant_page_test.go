@@ -72,7 +72,7 @@ func TestUpload_WhoseClientHangsUpIsCancelled(t *testing.T) {
 	}
 	address := strings.TrimPrefix(a.SecureAddrs()[0].Place(), "https://")
 	conn := sure(tls.Dial("tcp", address, &tls.Config{InsecureSkipVerify: true}))(t)
-	const request = "PUT /v1/images/cd/file HTTP/1.1\r\nHost: a1\r\nAuthorization: Bearer %s\r\nContent-Length: 1048576\r\n\r\nthe beginning"
+	const request = "PUT /v1/images/cd/file HTTP/1.1\r\nHost: a1\r\nAuthorization: Bearer %s\r\nContent-Length: 1048576\r\n\r\na beginning"
 	sure(fmt.Fprintf(conn, request, token))(t)
 	testkit.Eventually(t, "the upload runs", jobIs("running"))
 	f.try(conn.Close())

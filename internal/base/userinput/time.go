@@ -95,14 +95,16 @@ func Time(text string, now time.Time) (time.Time, error) {
 	case dateAlone.MatchString(text):
 		return invalid("is ambiguous without a time of day", fmt.Sprintf("write it like '%s 09:15'", text))
 	case slashedDate.MatchString(text):
-		return invalid("is ambiguous, because the day or the month may come first", "write it like '2026-12-29 09:15' or '29.12.2026 09:15'")
+		return invalid("is ambiguous, because the day or the month may come first",
+			"write it like '2026-12-29 09:15' or '29.12.2026 09:15'")
 	case parts == nil || len(text) > maxTimeBytes:
 		return invalid("is in no known form", "write it like 09:15, '2026-12-29 09:15', 2026-12-29T09:15:00Z or '10m ago'")
 	}
 	zone, abbreviation := zoneNamed(parts[3], now.Location())
 	reading, err := clockReading(parts[1], parts[2], now.In(zone))
 	if err != nil {
-		return invalid("is not in the calendar", "write the date as YEAR-MONTH-DAY or DAY.MONTH.YEAR, and the time of day like 16:00 or 4pm")
+		return invalid("is not in the calendar",
+			"write the date as YEAR-MONTH-DAY or DAY.MONTH.YEAR, and the time of day like 16:00 or 4pm")
 	}
 	const exact = "2006-01-02 15:04:05.999 -07:00"
 	switch found := occurrences(reading, zone, abbreviation); {

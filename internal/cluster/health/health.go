@@ -118,6 +118,7 @@ func (h *Health) Doctor(ctx context.Context, progress func(done, total int64)) (
 	}
 	h.afterElections(ctx)
 	examined := func(p problem.Problem) bool { return p.Kind == problem.BlocksDamaged } // the examination says more about these
-	report.Findings = slices.Concat(problem.Findings(slices.DeleteFunc(h.o.Problems.Current(), examined)), report.Findings, h.o.Examine(ctx))
+	problems := slices.DeleteFunc(h.o.Problems.Current(), examined)
+	report.Findings = slices.Concat(problem.Findings(problems), report.Findings, h.o.Examine(ctx))
 	return report, nil
 }
