@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"scstore"
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/cluster"
 	"scstore/cmd/scstore/internal/flags"
@@ -35,10 +34,7 @@ func run(ctx context.Context, args []string, e *cli.Env) int {
 	}
 	if err != nil {
 		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-			hint, hinted := errors.AsType[*scstore.HintError](err)
-			if err = context.Cause(ctx); hinted { // it says what goes on
-				err = scstore.Hint(err, "%s", hint.Hint)
-			}
+			err = cli.Interrupted(ctx, err)
 		}
 		if errors.Is(err, cli.ErrUsage) {
 			e.JSON = e.JSON || slices.Contains(args, "--json") // a wrong flag before it ends the parsing

@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"scstore"
 )
 
 // These errors are the causes of a context that a signal has ended.
@@ -43,4 +45,12 @@ func Interruptible(parent context.Context) (context.Context, func()) {
 		close(done)
 		cancel(nil)
 	}
+}
+
+// Interrupted returns the signal that has ended ctx as the error of a command. It keeps the hint of err, which says what goes on.
+func Interrupted(ctx context.Context, err error) error {
+	if hinted, ok := errors.AsType[*scstore.HintError](err); ok {
+		return scstore.Hint(context.Cause(ctx), "%s", hinted.Hint)
+	}
+	return context.Cause(ctx)
 }
