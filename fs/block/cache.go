@@ -1,6 +1,7 @@
 package block
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -14,6 +15,7 @@ type cachedPage struct {
 	data *[scstore.BlockSize]byte
 	used atomic.Bool // since the clock hand last passed
 	home *pageRef
+	slot int // in the ring of the cache; guarded by its lock
 }
 
 func newCachedPage() *cachedPage { return &cachedPage{data: new([scstore.BlockSize]byte)} }
@@ -59,6 +61,7 @@ func (c *pageCache) add(ref *pageRef, p *cachedPage) *cachedPage {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.ring) < c.limit {
+		p.slot = len(c.ring)
 		c.ring = append(c.ring, p)
 		return p
 	}
@@ -67,9 +70,34 @@ func (c *pageCache) add(ref *pageRef, p *cachedPage) *cachedPage {
 	}
 	old := c.ring[c.hand]
 	old.home.CompareAndSwap(old, nil)
+	p.slot = c.hand
 	c.ring[c.hand] = p
 	c.hand = (c.hand + 1) % len(c.ring)
 	return p
+}
+
+// drop evicts the pages of a run or a segment that the store no longer has. Otherwise they would fill the cache in the
+// course of time, however little is stored.
+func (c *pageCache) drop(refs []pageRef) {
+	for i := range refs {
+		if p := refs[i].Load(); p != nil {
+			c.evict(p)
+		}
+	}
+}
+
+// evict removes a page, if the cache has it.
+func (c *pageCache) evict(p *cachedPage) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	last := len(c.ring) - 1
+	if p.slot > last || c.ring[p.slot] != p {
+		return
+	}
+	p.home.CompareAndSwap(p, nil)
+	c.ring[last].slot = p.slot
+	c.ring[p.slot] = c.ring[last]
+	c.ring = slices.Delete(c.ring, last, last+1)
 }
 
 // pages returns how many pages are in memory.

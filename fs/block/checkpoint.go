@@ -251,6 +251,12 @@ func (s *Store) install(d *draft, doomed map[uint64]bool) {
 	s.census.entries.Store(int64(entriesOf(d.layout.runs())))
 	s.pool.reserveForMap(s.mapClaim(d.layout) - len(s.mapPages(d.layout)))
 	s.pool.give(given)
+	for _, r := range d.inputs {
+		s.cache.drop(r.pages)
+	}
+	for _, g := range given {
+		s.cache.drop(g.sums)
+	}
 	s.metrics.checkpoints.Inc()
 	s.metrics.cleaned.Add(float64(len(d.emptied)))
 }

@@ -19,6 +19,7 @@ type draft struct {
 	layout *layout
 	fresh  uint64 // entries that the checkpoint adds
 	merged uint64 // entries that its merges have read
+	inputs []*run // of its merges, including runs that it has made itself
 
 	sweep   sweep
 	swept   map[uint32]genRanges // by table: dead generations of which no trace is left
@@ -116,6 +117,7 @@ func (d *draft) saveChanges(merging bool) error {
 	if !whole {
 		n = min(n, len(d.layout.wide))
 	}
+	d.inputs = append(d.inputs, runs[:n]...)
 	cursors := s.frozen.sources()
 	m := newMerger(append(cursors, s.runCursors(runs[:n])...))
 	keep := &retention{table: s.retained(), bottom: whole, dropHoles: whole}
@@ -167,6 +169,7 @@ func (d *draft) merge(step mergeStep) error {
 	s, l := d.store, d.layout
 	entries := entriesOf(step.inputs)
 	d.merged += entries + 1
+	d.inputs = append(d.inputs, step.inputs...)
 	m, keep := newMerger(s.runCursors(step.inputs)), &retention{table: s.retained()}
 	switch step.kind {
 	case mergeWide:
