@@ -87,14 +87,33 @@ func (x *Index) number(v volume) uint16 {
 	return n
 }
 
-// Remove says that a volume is gone, so that its entries are the first to be replaced.
+// Remove says that a volume is gone, so that its entries are the first to be replaced. The last one takes all entries along.
 func (x *Index) Remove(id scstore.VolumeID) {
+	if !x.releaseNumber(id) {
+		return
+	}
+	for i := range x.shards { // a volume that arrives meanwhile loses a few entries, which are only hints
+		s := &x.shards[i]
+		s.mu.Lock()
+		s.buckets = nil
+		s.mu.Unlock()
+	}
+}
+
+// releaseNumber frees the number of a volume, and reports whether it was the last one in use.
+func (x *Index) releaseNumber(id scstore.VolumeID) (last bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if n, ok := x.numbers[id]; ok {
-		delete(x.numbers, id)
-		x.volumes[n-1].id, x.free, x.twins.stale = scstore.VolumeID{}, append(x.free, n), true
+	n, ok := x.numbers[id]
+	if !ok {
+		return false
 	}
+	delete(x.numbers, id)
+	x.volumes[n-1].id, x.free, x.twins.stale = scstore.VolumeID{}, append(x.free, n), true
+	if last = len(x.numbers) == 0; last {
+		x.twins = twins{}
+	}
+	return last
 }
 
 func (x *Index) project(e entry) string {
@@ -166,9 +185,10 @@ func (x *Index) Adder(id scstore.VolumeID, project string) func(key uint64, bloc
 		}
 		e := entry{key: part, block: uint32(block), volume: number, high: uint16(block >> 32)}
 		for !s.put(e) {
-			if 2*len(s.buckets)*ways*shards > limit {
+			victim, useless := x.victim(s.bucket(part), s.evicted+1)
+			if useless || 2*len(s.buckets)*ways*shards > limit {
 				s.evicted++
-				*x.victim(s.bucket(part), s.evicted) = e
+				*victim = e
 				return
 			}
 			s.grow()
@@ -176,17 +196,17 @@ func (x *Index) Adder(id scstore.VolumeID, project string) func(key uint64, bloc
 	}
 }
 
-// victim returns the entry of a full bucket that is worth least: one that leads nowhere, or else one of the
+// victim returns the entry of a full bucket that is worth least: a useless one, which leads nowhere, or else one of the
 // volume that has most. So a guest that keeps writing replaces its own entries, and not those of an image.
 // turn decides between equals.
-func (x *Index) victim(b *bucket, turn uint32) (worst *entry) {
+func (x *Index) victim(b *bucket, turn uint32) (worst *entry, useless bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	most := 0
 	for i := range uint32(ways) {
 		e, n := &b[(turn+i)%ways], 0
 		if x.gone(e.volume) && !x.twins.near(e.spot()) {
-			return e
+			return e, true
 		}
 		for _, other := range b {
 			if other.volume == e.volume {
@@ -197,7 +217,7 @@ func (x *Index) victim(b *bucket, turn uint32) (worst *entry) {
 			worst, most = e, n
 		}
 	}
-	return worst
+	return worst, false
 }
 
 // lead is an entry and its twins, without the places in removed volumes.

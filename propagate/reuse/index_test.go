@@ -1,6 +1,7 @@
 package reuse
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -47,6 +48,28 @@ func TestIndex_AVolumeOutlivesAnyNumberOfRemovedOnes(t *testing.T) {
 	}
 	if got := x.places(7); !slices.Equal(got, []Place{stays}) {
 		t.Errorf("found %v", got)
+	}
+}
+
+func TestIndex_GrowsWithTheVolumesThatExist(t *testing.T) {
+	var x Index
+	keys, stays := rand.New(rand.NewPCG(1, 1)), scstore.VolumeID{0, 1}
+	x.Adder(stays, "")(7, 0)
+	first := 0
+	for n := range byte(40) {
+		id := scstore.VolumeID{n + 1}
+		add := x.Adder(id, "")
+		for block := range scstore.BlockIndex(10_000) {
+			add(keys.Uint64(), block)
+		}
+		x.Remove(id)
+		first = cmp.Or(first, x.Bytes())
+	}
+	if x.Bytes() > 4*first {
+		t.Errorf("the index has %d bytes after one volume that came and went, and %d after forty", first, x.Bytes())
+	}
+	if x.Remove(stays); x.Bytes() != 0 {
+		t.Errorf("the index has %d bytes without any volume", x.Bytes())
 	}
 }
 
