@@ -278,6 +278,10 @@ func (c *Cluster) openHost() (*dragonboat.NodeHost, error) {
 	return host, err
 }
 
+// logBufferBytes is the size of a memory table of the Raft log's database, which holds thousands of entries. Each shard keeps
+// two of them for good, and at most four.
+const logBufferBytes = 1 << 20
+
 // newHost starts the library. To stop the process the library panics, also for damaged
 // files while it opens them. newHost returns that as an error.
 func newHost(o ClusterOptions, under vfs.FS, dir string, listener raftio.IRaftEventListener) (host *dragonboat.NodeHost, err error) {
@@ -287,7 +291,7 @@ func newHost(o ClusterOptions, under vfs.FS, dir string, listener raftio.IRaftEv
 		}
 	}()
 	log := config.GetTinyMemLogDBConfig()
-	log.Shards = logDBShards
+	log.Shards, log.KVWriteBufferSize = logDBShards, logBufferBytes
 	host, err = dragonboat.NewNodeHost(config.NodeHostConfig{
 		DeploymentID:        deployment(o.Cluster),
 		NodeHostDir:         dir,
