@@ -1,9 +1,11 @@
 package api
 
 import (
+	"fmt"
 	"time"
 
 	"scstore"
+	"scstore/internal/base/shell"
 )
 
 // Cluster describes the cluster as known to one host.
@@ -113,6 +115,23 @@ type HostRemoval struct {
 	Records int      `json:"volumes"`    // volumes of which it had a copy
 
 	Dependents []Dependent `json:"dependents,omitempty"` // all that depends on it
+}
+
+// Refusal returns why the host is not removed without force, or nil. The removal itself takes care of votes, sync copies
+// and moves, and NAT connections are not worth a refusal.
+func (r HostRemoval) Refusal() error {
+	if len(r.Only) > 0 {
+		err := fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", r.Host, len(r.Only), scstore.ErrBusy)
+		return scstore.Hint(err, "move or promote these volumes first (%s); scstore host remove HOST --force removes the host anyway, "+
+			"and loses the data that only it has", shell.Some(r.Only))
+	}
+	for _, d := range r.Dependents {
+		if d.Kind == DependsAddress || d.Kind == DependsClient {
+			err := fmt.Errorf("remove host %q: it has %v: %w", r.Host, d, scstore.ErrBusy)
+			return scstore.Hint(err, "%s; or remove the host anyway with scstore host remove HOST --force", d.Hint)
+		}
+	}
+	return nil
 }
 
 // Placement is a volume's policy.

@@ -15,7 +15,6 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
-	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/internal/compute/dependents"
 	"scstore/propagate/quicnet/authority"
@@ -125,24 +124,11 @@ func (m *Members) RemoveHost(ctx context.Context, name string, o api.RemoveOptio
 	if o.DryRun {
 		return out, nil
 	}
-	if err := checkRemoval(out); err != nil && !o.Force {
+	if err := out.Refusal(); err != nil && !o.Force {
 		return api.HostRemoval{}, err
 	}
 	if _, err := m.Log.RemoveHost(ctx, name, false); err != nil {
 		return api.HostRemoval{}, err
 	}
 	return out, nil
-}
-
-// checkRemoval returns why a host is not removed without force. The removal itself takes care of votes, sync copies
-// and moves, and NAT connections are not worth a refusal.
-func checkRemoval(r api.HostRemoval) error {
-	if len(r.Only) > 0 {
-		return scstore.Hint(fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", r.Host, len(r.Only), scstore.ErrBusy),
-			"move or promote these volumes first (%s); scstore host remove HOST --force removes the host anyway, and loses the data that only it has", shell.Some(r.Only))
-	}
-	if i := slices.IndexFunc(r.Dependents, func(d api.Dependent) bool { return d.Kind == api.DependsAddress || d.Kind == api.DependsClient }); i >= 0 {
-		return scstore.Hint(fmt.Errorf("remove host %q: it has %v: %w", r.Host, r.Dependents[i], scstore.ErrBusy), "%s; or remove the host anyway with scstore host remove HOST --force", r.Dependents[i].Hint)
-	}
-	return nil
 }

@@ -265,8 +265,7 @@ the host anyway, and loses those data and addresses.`,
 					e.Message("it has %v", d)
 				}
 			}
-			refuses := func(d api.Dependent) bool { return d.Kind == api.DependsAddress || d.Kind == api.DependsClient }
-			if r.DryRun && !o.Force && (len(r.Only) > 0 || slices.ContainsFunc(r.Dependents, refuses)) {
+			if r.DryRun && !o.Force && r.Refusal() != nil {
 				show.Warnings(e, []string{"because of that, the removal would be refused without --force"})
 			}
 			return e.Print(r, nil)
