@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +20,9 @@ import (
 
 // scratch is the folder in which users do their chores.
 const scratch = "scratch/"
+
+// choreID finds the $ID of a chore in the first column of a listing.
+var choreID = regexp.MustCompile(`(?m)^n\d+\b`)
 
 var errWrongBytes = errors.New("the bytes are wrong")
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -89,9 +90,17 @@ func (g *gauges) profile(host, name string) string {
 	return get(name)
 }
 
+var heapAlloc = regexp.MustCompile(`(?m)^# HeapAlloc = (\d+)$`)
+
+// heapMiB takes its figure from the profile, because a later one would include the garbage of making that profile.
 func (g *gauges) heapMiB(host string) float64 {
-	g.profile(host, "heap")
-	return metric(g.t, g.sites.Folder(host), "go_memstats_heap_alloc_bytes") / mib
+	found := heapAlloc.FindStringSubmatch(g.profile(host, "heap?gc=1&debug=1"))
+	if found == nil {
+		g.t.Fatalf("the heap profile of %s has no total", host)
+	}
+	bytes, err := strconv.ParseFloat(found[1], 64)
+	check(g.t, err)
+	return bytes / mib
 }
 
 // children counts the processes that a host has started: its own children, and the QEMUs that have left it.

@@ -190,6 +190,9 @@ func (m *month) upgrade() {
 		})
 	}
 	m.do(elder, "backup target set nas")
+	for host := range m.libvirt.holders { // as the upgrade notes say
+		m.libvirt.must(m.libvirt.in(host, m.programOf(host), "--host", "unix:"+m.sites.Folder(host)+"/api.sock", "libvirt", "setup"))
+	}
 	for _, host := range m.hosts {
 		dir := sub(m.t, m.dir, host+"-mount")
 		m.do(host, "mount %s", dir)
@@ -310,10 +313,20 @@ func (m *month) purge() {
 	m.do(elder, "backup unset /")
 	m.do(elder, "history unset /")
 	m.removeAll("")
+	m.removeLeftovers()
 	for _, host := range m.hosts {
 		m.do(host, "umount %s", filepath.Join(m.dir, host+"-mount"))
 	}
 	m.mounts = nil
+}
+
+// removeLeftovers removes the networks and accounts of chores that a fault has ended.
+func (m *month) removeLeftovers() {
+	for _, kind := range []string{"net", "user", "project"} {
+		for _, name := range choreID.FindAllString(m.do(elder, "%s ls", kind), -1) {
+			m.do(elder, "%s rm %s", kind, name)
+		}
+	}
 }
 
 // removeAll removes the VMs, volumes and images below a folder for good, also from the trash. Clones go before their bases.
