@@ -20,6 +20,7 @@ import (
 
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/api/job"
 	"scstore/internal/testkit"
 )
 
@@ -435,6 +436,11 @@ func TestVM_MovesToAnotherSite(t *testing.T) {
 	attachConsole(t, s.Folder("c"), "web1").expect("@start 3")
 	fails(t, s.Host("c"), 4, []string{"already"}, "vm", "migrate", "web1", "--to", "a")
 
+	for _, after := range []time.Duration{0, 100, 500, 1000} { // any moment is right
+		cancelMove(t, s, after*time.Millisecond)
+		awaitVM(t, do, "web1", api.VMRunning)
+	}
+
 	// The guest shuts itself down while its memory is sent.
 	result := make(chan error, 1)
 	go func() {
@@ -455,6 +461,35 @@ func TestVM_MovesToAnotherSite(t *testing.T) {
 	}
 	attachConsole(t, s.Folder("a"), "web1").expect("@start 4")
 	do("vm", "rm", "--force", "web1")
+}
+
+// cancelMove begins a slow move of web1 from a to b, and cancels it. That breaks its streams, which is no failure.
+func cancelMove(t *testing.T, s *e2e.Sites, after time.Duration) {
+	t.Helper()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_, _ = s.Run(t.Context(), "a", "vm", "migrate", "web1", "--to", "b", "--bandwidth", "1M") // its job tells the result
+	}()
+	client := s.Client("a")
+	defer client.Close()
+	var move api.Job
+	testkit.Eventually(t, "the move has begun", func() bool {
+		list, err := client.Jobs(t.Context())
+		check(t, err)
+		i := slices.IndexFunc(list.Jobs, func(j api.Job) bool { return j.State == job.Running && j.About == "web1" })
+		if i >= 0 {
+			move = list.Jobs[i]
+		}
+		return i >= 0
+	})
+	time.Sleep(after)
+	_, err := client.CancelJob(t.Context(), move.ID)
+	check(t, err)
+	<-ended
+	if move, err = client.Job(t.Context(), move.ID, api.MaxJobWait); err != nil || move.State != job.Cancelled {
+		t.Errorf("a move that was cancelled after %v has the state %q and the error %+v: %v", after, move.State, move.Failure, err)
+	}
 }
 
 // heartbeat records the first and the last beat that a guest printed.

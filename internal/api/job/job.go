@@ -13,6 +13,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -161,6 +162,22 @@ func EnterPhase(ctx context.Context, name string) {
 			i.Phases = append(i.Phases, Phase{Name: name, BegunAt: wallclock.Now().UTC()})
 		}
 	})
+}
+
+// OrCancellation returns the error of a job's work, or the cancellation if that came before the point of no return. It is for
+// work that leaves nothing undecided until that point, and whose connections a cancellation breaks with errors of their own.
+func OrCancellation(ctx context.Context, err error) error {
+	j := Of(ctx)
+	why, isCancelled := errors.AsType[*cancelled](context.Cause(ctx))
+	if err == nil || j == nil || !isCancelled {
+		return err
+	}
+	j.all.mu.Lock()
+	defer j.all.mu.Unlock()
+	if j.info.NoReturn {
+		return err
+	}
+	return why
 }
 
 // NoReturn reports that the work has passed the point of no return: Cancel refuses from now on.

@@ -73,11 +73,12 @@ func (m *migration) run(ctx context.Context) error {
 	defer m.ring() // the VM is at rest again, or moves on by itself
 	defer ended()
 	if err := m.plan(ctx, way); err != nil {
-		return err
+		return job.OrCancellation(ctx, err)
 	}
 	begun := time.Now()
 	switch err = m.sendCD(ctx); {
 	case err != nil:
+		err = job.OrCancellation(ctx, err)
 	case way == vmm.Live:
 		err = m.live(ctx)
 	default:
@@ -313,6 +314,7 @@ func (m *migration) runHere(ctx context.Context, why error) error {
 	}
 	if _, err := m.want(retry.Anew(ctx), m.vm, meta.VMRunning); err != nil {
 		m.Logger.Warn("a virtual machine that was to move continues once the log decides", "vm", m.vm.Name, "err", err)
+		return why
 	}
-	return why
+	return job.OrCancellation(ctx, why)
 }
