@@ -67,6 +67,10 @@ var (
 	dateAlone = regexp.MustCompile(`^(?:` + datePattern + `)$`)
 	// slashedDate is a date of which Americans read the first number as the month, and most others as the day.
 	slashedDate = regexp.MustCompile(`^\d\d?/\d\d?/\d{2,4}\b`)
+	// leadingArticle is the beginning of "an hour ago".
+	leadingArticle = regexp.MustCompile(`^(?i:an?) `)
+	// noon is a time of day. Midnight is none, because people disagree about the day to which it belongs.
+	noon = regexp.MustCompile(`(^| )(?i:noon)\b`)
 	// unixTime has the groups seconds and fraction, as date(1) writes them.
 	unixTime = regexp.MustCompile(`^@(\d{1,11})(?:\.(\d{1,9}))?$`)
 )
@@ -81,7 +85,7 @@ func Time(text string, now time.Time) (time.Time, error) {
 	}
 	if length, relative := strings.CutSuffix(text, " ago"); strings.EqualFold(text, "now") {
 		return now, nil
-	} else if d, ok := Duration(length); ok && relative {
+	} else if d, ok := Duration(leadingArticle.ReplaceAllString(length, "1 ")); ok && relative {
 		return now.Add(-d), nil
 	}
 	if unix := unixTime.FindStringSubmatch(text); unix != nil {
@@ -89,7 +93,7 @@ func Time(text string, now time.Time) (time.Time, error) {
 		nanoseconds, _ := strconv.ParseInt((unix[2] + "000000000")[:9], 10, 64)
 		return time.Unix(seconds, nanoseconds).In(now.Location()), nil
 	}
-	text = fromDateCommand(text)
+	text = fromDateCommand(noon.ReplaceAllString(text, "${1}12:00"))
 	parts := timePattern.FindStringSubmatch(text)
 	switch {
 	case dateAlone.MatchString(text):
