@@ -157,6 +157,13 @@ type placed struct {
 func placedIn(s *meta.State, id scstore.VolumeID) (p placed) {
 	p.Placement, _ = s.PlacementOf(id)
 	p.timing, p.terms = s.ProtectionOf(id).Timing, s.TermsOf(id)
+	// The log keeps the times of a former placement. They have no effect, and must not make equal placements differ.
+	if p.timing.LeaseMs == 0 {
+		p.timing.MaxLossMs = 0
+	}
+	if p.Mode != meta.ModeSync {
+		p.timing.DegradeMs = 0
+	}
 	return p
 }
 
