@@ -61,6 +61,9 @@ func TestSiblings_CommandsSayWhatOneDiskDoesToAnother(t *testing.T) {
 	if v := sure(a.CreateVolume(ctx, api.CreateVolume{Name: "far/v", SizeBytes: diskBytes}))(t); len(v.Warnings) > 0 {
 		t.Errorf("a volume that has its copy got the warnings %q", v.Warnings)
 	}
+	sure(a.CreateVolume(ctx, api.CreateVolume{Name: "log", SizeBytes: diskBytes}))(t)
+	sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{"log"}}))(t)
+	wantWarning(t, sure(a.Rename(ctx, api.KindVolume, "log", "far/log"))(t).Warnings, "does not apply to far/log, which has no sync mode")
 }
 
 //test:slow

@@ -37,11 +37,18 @@ func (s *Securer) adoptAll(ctx context.Context, keys []family.Key, wasSync map[s
 		defer mu.Unlock()
 		*list = append(*list, s.pathOf(id))
 	}
+	isRenamed := func(id scstore.VolumeID) bool {
+		_, listed := wasSync[id]
+		return listed
+	}
 	pl := s.planner.begin()
 	placing, ctx := errgroup.WithContext(ctx)
 	placing.SetLimit(maxPlacing)
 	for _, key := range keys {
 		f, ok := s.planner.placedFamilyOf(key.ID, key.Group)
+		if ok && !isRenamed(f.Lead()) {
+			warnings = append(warnings, s.planner.warnOfIgnoredDefault(&f, key.ID)...)
+		}
 		if !ok || f.Lead() != key.ID || !f.inherits {
 			continue
 		}

@@ -31,6 +31,20 @@ func (p *Planner) warnOfFirstDisk(named scstore.VolumeID, g meta.GroupID, ids []
 		" has " + strings.Join(lost, " and ")}
 }
 
+// warnOfIgnoredDefault says so if a further disk of a VM lacks a protection that the default of its folder would give it.
+func (p *Planner) warnOfIgnoredDefault(f *placedFamily, disk scstore.VolumeID) []string {
+	path := p.pathOf(disk)
+	folder, offered, has := defaultFor(p.defaults.Tree(), path)
+	var actual Policy
+	p.view(f.Group, func(s *meta.State) { actual = placedIn(s, disk).policy() })
+	lost := offered.lostIn(actual, p.siteOf(f.Owner))
+	if !has || len(lost) == 0 {
+		return nil
+	}
+	return []string{"the default of " + folder.FolderName() + " does not apply to " + path + ", which has " + strings.Join(lost, " and ") +
+		": a VM gets the default of its first disk, " + p.pathOf(f.Lead())}
+}
+
 // WarnOfYield returns the warnings for a Yield that has yet to happen.
 func (p *Planner) WarnOfYield(id scstore.VolumeID, g meta.GroupID) []string {
 	f, ok := p.placedFamilyOf(id, g)
