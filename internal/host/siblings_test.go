@@ -1,9 +1,11 @@
 package host
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"scstore/internal/api"
 )
@@ -71,21 +73,22 @@ func TestSiblings_FailoverReturnsWhenADiskWithoutACopyIsDetached(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
 	a := f.hosts["a1"]
-	for _, name := range []string{"boot", "data", "visitor"} {
-		f.volume("a1", name, api.Placement{})
-	}
+	f.volume("a1", "boot", api.Placement{})
+	f.volume("a1", "data", api.Placement{})
 	f.vm("a1", api.CreateVM{Name: "vm", Volumes: []string{"boot", "data"}})
-	sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{"visitor"}}))(t) // so that the next attachment is quick
-	sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Detach: []string{"visitor"}}))(t)
 	sure(a.SetPlacement(ctx, "boot", asyncWithFailover("b")))(t)
 	takenOver := func(v *api.IfLost) bool { return v.Host.Outcome == api.OutcomeTakenOver }
 	f.awaitVerdict("boot", "b would take over", takenOver)
 
-	back := f.offAndBack("b1")
-	sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{"visitor"}}))(t)
-	sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Detach: []string{"visitor"}}))(t)
-	back()
-	f.awaitVerdict("boot", "b would take over again", takenOver)
+	// Any stay is right. The telling one ends when b has the small disks of the new moment, and not yet the large one.
+	for _, stay := range []time.Duration{0, 50, 150, 400} {
+		visitor := fmt.Sprint("visitor", int(stay))
+		f.largeVolume(visitor)
+		sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Attach: []string{visitor}}))(t)
+		time.Sleep(stay * time.Millisecond)
+		sure(a.ChangeVM(ctx, "vm", api.ChangeVM{Detach: []string{visitor}}))(t)
+		f.awaitVerdict("boot", "b would take over again", takenOver)
+	}
 	f.off("a1")
 	f.awaitOwner("data", "b1")
 	f.wantBlock("b1", "data", 0, 1)
