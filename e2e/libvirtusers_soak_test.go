@@ -148,6 +148,7 @@ func TestLibvirt_AsynchronousCopiesAreFromOneMoment(t *testing.T) {
 			t.Errorf("the copies have %d records, want at least %d", got, before)
 		}
 		check(t, l.s.Start(t.Context(), site))
+		at(t, l.s, opposite(site), "history", "set", "/", "--keep", "1h") // in the second round, restore points seal the disks
 	}
 }
 

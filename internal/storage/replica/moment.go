@@ -148,12 +148,15 @@ func (m *moment) operations() (ops []meta.Op, err error) {
 	return append(ops, record), err
 }
 
-// hasMoments reports whether the log records the moments that the volume has in common with the other disks of its VM.
-func (r *Replica) hasMoments() bool {
+// sealedTogether returns the volumes with which the log records common moments, this one included; none if it records none.
+func (r *Replica) sealedTogether() []scstore.VolumeID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
-	return err == nil && len(v.Together) > 0
+	if err != nil {
+		return nil
+	}
+	return v.Together
 }
 
 // hasOpenEpoch reports whether the owner's head lacks a write, or the volume needs its first position.

@@ -50,19 +50,25 @@ func (rec Recorder) Record(ctx context.Context, previous map[scstore.VolumeID]sc
 }
 
 func (rec Recorder) seal(ctx context.Context, members []*Replica, previous map[scstore.VolumeID]scstore.Position) (out Recording, err error) {
-	for _, r := range members {
+	sealed, common := rec.withCommonMoments(members)
+	for _, r := range sealed {
 		if err := r.writer.sealing.lock(ctx); err != nil {
 			return out, err
 		}
 		defer r.writer.sealing.unlock()
+	}
+	for _, r := range members {
 		if err := r.writer.mayRecord(); err != nil {
 			return out, err
 		}
 	}
+	if slices.ContainsFunc(sealed, func(r *Replica) bool { return !r.writer.mayJoinMoment() }) {
+		sealed, common = members, false
+	}
 	defer rec.Set.reviewer.wakeUp()
-	m := &moment{set: rec.Set, members: members}
+	m := &moment{set: rec.Set, members: sealed}
 	if out.Commits, err = m.seal(ctx); errors.Is(err, errNoMoment) { // a volume that was idle has got a write
-		m = &moment{set: rec.Set, members: members, always: true}
+		m = &moment{set: rec.Set, members: sealed, always: true}
 		out.Commits, err = m.seal(ctx)
 	}
 	if errors.Is(err, errNoMoment) {
@@ -70,7 +76,7 @@ func (rec Recorder) seal(ctx context.Context, members []*Replica, previous map[s
 	} else if err != nil {
 		return out, err
 	}
-	if !members[0].hasMoments() { // the log would refuse the record of the moment
+	if !common { // the log would refuse the record of the moment
 		out.Commits = out.Commits[:len(out.Commits)-1]
 	}
 	for _, r := range members {
@@ -84,6 +90,23 @@ func (rec Recorder) seal(ctx context.Context, members []*Replica, previous map[s
 		}
 	}
 	return out, nil
+}
+
+// withCommonMoments adds the volumes that have their moments in common with some, and reports whether a seal of the
+// result is such a moment. Tied disks have restore points of their own. If each were sealed alone for them, no time
+// would be left for the common moments, which are all that their copies fetch.
+func (rec Recorder) withCommonMoments(members []*Replica) (all []*Replica, common bool) {
+	for _, id := range members[0].sealedTogether() {
+		r, ok := rec.Set.lookup(id)
+		if !ok {
+			return members, false
+		}
+		all = append(all, r)
+	}
+	if slices.ContainsFunc(members, func(r *Replica) bool { return !slices.Contains(all, r) }) {
+		return members, false
+	}
+	return all, true
 }
 
 // recorded is what an owner remembers of its last Recording. Replica.mu guards it.
