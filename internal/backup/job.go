@@ -90,7 +90,7 @@ func (j *job) follow(ctx context.Context, s *subject) (pause time.Duration, err 
 		return max(pause, tickInterval), err
 	}
 	level := slog.LevelWarn
-	if errors.Is(err, scstore.ErrBusy) { // a move, a removal or another command has got in its way, and status says if that lasts
+	if errors.Is(err, scstore.ErrBusy) || j.hasLeft() { // a command has got in its way, and status says if that lasts
 		level = slog.LevelDebug
 	}
 	j.Logger.Log(ctx, level, "a backup has failed, and is repeated", "volume", j.key.first.String(), "target", j.key.target, "err", err)
@@ -100,6 +100,12 @@ func (j *job) follow(ctx context.Context, s *subject) (pause time.Duration, err 
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return retry.Delay(firstRetry, lastRetry, max(j.failures, 1)), err
+}
+
+// hasLeft reports whether the subject has been removed, or has got another owner.
+func (j *job) hasLeft() bool {
+	s, ok := j.subjectAt(j.key)
+	return !ok || !s.InUse() || s.Owner != j.Here
 }
 
 // step returns when the subject has to be looked at again.
