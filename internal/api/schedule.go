@@ -180,7 +180,7 @@ type DrainReport struct {
 	TotalMs        float64     `json:"total_ms"`
 
 	Dependents  []Dependent `json:"dependents,omitempty"`  // all that still depends on the host, or would
-	Awaited     []Dependent `json:"awaited,omitempty"`     // in a dry run: the guests and programs that it would wait for
+	Awaited     []Dependent `json:"awaited,omitempty"`     // in a dry run: the guests, programs and jobs that it would wait for
 	Interrupted []string    `json:"interrupted,omitempty"` // for each volume that has moved under its users, their names
 	// Weakened has the placements of other hosts' volumes and VMs that do not hold while the host is off.
 	Weakened []Shortfall `json:"weakened,omitempty"`

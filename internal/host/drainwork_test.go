@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -60,6 +62,10 @@ func TestDrain_WaitsForWorkInFlight(t *testing.T) {
 		}
 		return list
 	}
+	testkit.Eventually(t, "a dry run names the import and the job", func() bool {
+		awaited := fmt.Sprint(sure(a1.DrainHost(ctx, "a1", api.DrainHost{WithinMs: 600_000, DryRun: true}))(t).Awaited)
+		return strings.Contains(awaited, want[0]) && strings.Contains(awaited, want[2])
+	})
 	drained := make(chan error, 1)
 	go func() {
 		d, err := a1.DrainHost(ctx, "a1", api.DrainHost{WithinMs: 600_000})

@@ -82,7 +82,7 @@ func (d *drain) preview(ctx context.Context) (api.DrainReport, error) {
 			if err := d.checkDisks(x.Name); err != nil {
 				d.attempts[keyOf(x)] = attempt{maxAttempts, err}
 			}
-		case api.DependsClient:
+		case api.DependsClient, api.DependsCreation, api.DependsJob:
 			d.report.Awaited = append(d.report.Awaited, x.Dependent)
 		default:
 		}

@@ -120,8 +120,8 @@ func drainHost(ctx context.Context, e *cli.Env, c *api.Client, host string, req 
 	for _, users := range d.Interrupted {
 		show.WarnInterrupted(e, users, false)
 	}
-	for _, client := range d.Awaited {
-		e.Message("warning: the drain would wait for %s; %s", client, client.Hint)
+	for _, awaited := range d.Awaited {
+		e.Message("warning: the drain would wait for %s; %s", awaited, awaited.Hint)
 	}
 	for _, s := range d.Weakened {
 		e.Message("warning: while the host is off, %s", s.Text)
