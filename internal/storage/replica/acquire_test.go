@@ -15,7 +15,17 @@ var imageAt = scstore.Position{Fence: 1, Epoch: 1}
 
 // image makes an image at a host, and returns it with its content.
 func (h *testHost) image() (scstore.VolumeID, []byte) {
-	t, id, data := h.w.t, newID(), randomBytes(testSize, 5)
+	id, data := newID(), randomBytes(testSize, 5)
+	h.w.t.Helper()
+	if err := h.importImage(id, data); err != nil {
+		h.w.t.Fatal(err)
+	}
+	h.w.eventually("the log has the image", func() bool { return h.claims(id, imageAt) })
+	return id, data
+}
+
+func (h *testHost) importImage(id scstore.VolumeID, data []byte) error {
+	t := h.w.t
 	t.Helper()
 	if err := h.set.Reserve(testGroup, id, testSize); err != nil {
 		t.Fatal(err)
@@ -25,11 +35,25 @@ func (h *testHost) image() (scstore.VolumeID, []byte) {
 		t.Fatal(err)
 	}
 	op := meta.CreateImage{ID: id, SizeBytes: testSize, Position: imageAt, Digest: scstore.Digest{1}, CreatedAtMs: 1}
-	if err := errors.Join(made.WriteBlocks(0, data), made.Mark(imageAt), made.Freeze(), h.set.Adopt(t.Context(), op, testGroup)); err != nil {
-		t.Fatal(err)
+	return errors.Join(made.WriteBlocks(0, data), made.Mark(imageAt), made.Freeze(), h.set.Adopt(t.Context(), op, testGroup))
+}
+
+func TestAdopt_ThatFailsAfterTheRecordLeavesNoData(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "A")
+	a, id := w.hosts["A"], newID()
+	mend := func() {}
+	w.refusing(func(_ meta.DiskID, op meta.Op) error {
+		if _, is := op.(meta.CreateImage); is { // the disk fills up at this moment
+			mend = a.failFacts(id)
+		}
+		return nil
+	})
+	if err := a.importImage(id, randomBytes(testSize, 5)); err == nil {
+		t.Fatal("the import has succeeded without its facts")
 	}
-	h.w.eventually("the log has the image", func() bool { return h.claims(id, imageAt) })
-	return id, data
+	mend()
+	w.eventually("the image is gone", func() bool { return !a.hasTable(id) })
 }
 
 func (h *testHost) acquire(id scstore.VolumeID) {

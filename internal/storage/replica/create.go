@@ -245,6 +245,9 @@ func (s *Set) Adopt(ctx context.Context, op meta.CreateImage, g meta.GroupID) er
 	r.facts.Creating = false
 	err = r.save()
 	r.mu.Unlock()
+	if err != nil { // the image gets no name, and on a full disk its space is needed at once
+		s.creator.unmake(r, g)
+	}
 	s.reviewer.wakeUp()
 	return err
 }
