@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,17 +24,22 @@ const sampleInterval = 30 * time.Second
 // resource is something that a host must not leak.
 type resource struct {
 	name string
-	// slack is how much more a host that has run for hours may use: buffers and caches with a limit have filled by then.
+	// slack is how much more a host that has run for hours may use: caches with a limit have filled by then.
 	slack float64
-	read  func(g *gauges, host string) float64
+	// buffers is what a new process does not have yet, and keeps from its first use on.
+	buffers float64
+	read    func(g *gauges, host string) float64
 }
 
+// heapBuffersMiB adds up the debug lines, and the compressors of backups, of which there are at most four.
+var heapBuffersMiB = float64(5 + 5*min(runtime.GOMAXPROCS(0), 4))
+
 var resources = []resource{
-	{"stored MiB", 128, (*gauges).storedMiB},
-	{"heap MiB", 16, (*gauges).heapMiB},
-	{"goroutines", 40, func(g *gauges, host string) float64 { return metric(g.t, g.sites.Folder(host), "go_goroutines") }},
-	{"open files", 16, (*gauges).openFiles},
-	{"child processes", 0, (*gauges).children},
+	{"stored MiB", 128, 0, (*gauges).storedMiB},
+	{"heap MiB", 16, heapBuffersMiB, (*gauges).heapMiB}, // most of the slack is for the memory tables of the Raft log
+	{"goroutines", 40, 0, func(g *gauges, host string) float64 { return metric(g.t, g.sites.Folder(host), "go_goroutines") }},
+	{"open files", 16, 0, (*gauges).openFiles},
+	{"child processes", 0, 0, (*gauges).children},
 }
 
 // gauges measures the resources of the hosts.
@@ -172,7 +178,7 @@ func (g *gauges) expectAsAfterARestart() {
 		g.awaitHealth()
 		fresh := g.read(host)
 		for i, each := range resources {
-			if old.values[i] > fresh.values[i]+each.slack {
+			if old.values[i] > fresh.values[i]+each.slack+each.buffers {
 				g.t.Errorf("host %s has kept %.0f %s, and begins with %.0f", host, old.values[i], each.name, fresh.values[i])
 			}
 		}
