@@ -134,6 +134,14 @@ func (s *Stream) prioritize() { s.s.SetPriority(classes[s.class].urgency, true) 
 // Peer returns the host at the other end, as proved by its certificate.
 func (s *Stream) Peer() Peer { return s.link.who }
 
+// PeerRestarted reports whether a later start of the peer has connected since the stream was opened.
+func (s *Stream) PeerRestarted() bool {
+	p := s.link.peer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.who.Boot > s.link.who.Boot
+}
+
 // Class returns the stream's class.
 func (s *Stream) Class() Class { return s.class }
 

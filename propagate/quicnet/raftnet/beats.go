@@ -64,7 +64,7 @@ func (t *transport) useBeats(target string, opened *beats) *beats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	b := t.beats[target]
-	if b == nil || b.failed() != nil {
+	if b == nil || b.failed() != nil || b.s.PeerRestarted() {
 		if b = opened; b == nil {
 			return nil
 		}

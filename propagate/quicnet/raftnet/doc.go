@@ -9,7 +9,9 @@
 //	   So no host can impersonate another one's replicas.
 //	I2 After Close of a transport, none of the library's handlers is running or is called
 //	   again.
-//	I3 Messages of one connection arrive in the order sent, or the connection fails.
+//	I3 Messages of one connection arrive in the order sent, or the connection fails. If the
+//	   receiver has restarted, the connection goes on with its new start, and what was in
+//	   flight is lost. Raft repeats that.
 //	   Heartbeats that no read waits for are excepted: those of all groups for one host
 //	   are combined and have a stream of their own.
 //	I4 A snapshot's stream is closed only when the receiver has all of it, or has refused it.

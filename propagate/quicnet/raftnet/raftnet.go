@@ -161,6 +161,14 @@ func (t *transport) enter() bool {
 // GetConnection opens a stream for messages to a host, and one for heartbeats if there is
 // none yet. Errors: as quicnet.Net.OpenStream.
 func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
+	c, err := t.connect(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (t *transport) connect(ctx context.Context, target string) (*messageConn, error) {
 	b, err := t.beatsTo(ctx, target)
 	if err != nil {
 		return nil, err

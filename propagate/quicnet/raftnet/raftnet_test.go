@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"scstore"
+	"scstore/internal/testkit"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
 )
@@ -86,7 +87,14 @@ func owner(_, replica uint64, d scstore.StoreID) error {
 // host starts host n and returns its factory.
 func (w *world) host(t *testing.T, n byte) *Factory {
 	t.Helper()
-	net, err := quicnet.Open(t.Context(), quicnet.Options{Keys: w.keys(t, n), Listen: "127.0.0.1:0", Incarnation: 1, Boot: 1, Resolve: w.resolve})
+	return w.boot(t, n, 1)
+}
+
+// boot is host, for the start with a given number.
+func (w *world) boot(t *testing.T, n byte, boot uint64) *Factory {
+	t.Helper()
+	o := quicnet.Options{Keys: w.keys(t, n), Listen: "127.0.0.1:0", Incarnation: 1, Boot: boot, Resolve: w.resolve}
+	net, err := quicnet.Open(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -499,5 +507,41 @@ func TestTransport_LostHeartBeatsEndTheConnection(t *testing.T) {
 	a.beats[Target(disk(2))].flush()
 	if b := <-got; len(b.Requests) != 1 {
 		t.Errorf("got %+v", b)
+	}
+}
+
+func TestTransport_ConnectionsGoOnWithTheNextStartOfAHost(t *testing.T) {
+	w := newWorld(t)
+	from, first := started(t, w.host(t, 1), silent, unwanted), w.host(t, 2)
+	started(t, first, silent, unwanted)
+	var conns []raftio.IConnection
+	for range 3 {
+		conn, err := from.GetConnection(t.Context(), Target(disk(2)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conns = append(conns, conn)
+	}
+	if err := first.o.Net.Close(); err != nil {
+		t.Fatal(err)
+	}
+	got := make(chan raftpb.Message, 2)
+	second := w.boot(t, 2, 2)
+	started(t, second, func(b raftpb.MessageBatch) { got <- b.Requests[0] }, unwanted)
+	if _, err := second.o.Net.Meet(t.Context(), disk(1)); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, "the first host knows of the restart", conns[0].(*messageConn).s.PeerRestarted)
+
+	for i, conn := range conns {
+		heartbeat := raftpb.Message{Type: raftpb.Heartbeat, ShardID: 3, From: 1, To: 2}
+		if err := conn.SendMessageBatch(batch(1, heartbeat, message(1, "entry"))); err != nil {
+			t.Fatalf("connection %d: %v", i, err)
+		}
+		types := []raftpb.MessageType{(<-got).Type, (<-got).Type}
+		if !slices.Contains(types, raftpb.Heartbeat) || !slices.Contains(types, raftpb.Replicate) {
+			t.Errorf("connection %d has delivered %v", i, types)
+		}
 	}
 }

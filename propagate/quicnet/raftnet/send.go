@@ -60,6 +60,11 @@ func (c *messageConn) Close() {
 // ErrUnreachable; ErrBusy if Raft is not running on the peer. The library then opens
 // another connection.
 func (c *messageConn) SendMessageBatch(batch raftpb.MessageBatch) error {
+	if c.s.PeerRestarted() {
+		if err := c.reopen(); err != nil {
+			return err
+		}
+	}
 	if slices.ContainsFunc(batch.Requests, beat) {
 		if err := c.beats.add(batch); err != nil {
 			return err
@@ -70,6 +75,18 @@ func (c *messageConn) SendMessageBatch(batch raftpb.MessageBatch) error {
 		}
 	}
 	return c.send(batch)
+}
+
+// reopen replaces streams that lead to an earlier start of the host. Letting them fail would be slow: the library has
+// several connections to a host, notices their failures one by one, and sends that host nothing for a second after each.
+func (c *messageConn) reopen() error {
+	next, err := c.t.connect(c.t.ctx, c.beats.target)
+	if err != nil {
+		return err
+	}
+	c.Close()
+	*c = *next
+	return nil
 }
 
 func (s *sender) send(batch raftpb.MessageBatch) error {
