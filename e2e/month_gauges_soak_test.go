@@ -60,6 +60,9 @@ func newGauges(m *month) *gauges {
 	for _, host := range m.hosts {
 		g.emptyMiB[host] = g.diskMiB(host)
 	}
+	if *monthOut != "" {
+		check(m.t, os.MkdirAll(*monthOut, 0o755))
+	}
 	m.t.Cleanup(g.save)
 	return g
 }
