@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -234,6 +235,52 @@ func TestMount_ShowsWhatIsStored(t *testing.T) {
 	if list := run(t, s, "volume", "ls"); !strings.Contains(list, "empty") {
 		t.Errorf("volume ls leaves out the empty file:\n%s", list)
 	}
+}
+
+// TestMount_AnEmptyFileIsAVolumeForCommands: what volume ls lists can be described, renamed and removed without a mount, unless a
+// host may have data for it.
+//
+//test:slow
+func TestMount_AnEmptyFileIsAVolumeForCommands(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, 20*time.Millisecond, 0)
+	dir := mountAt(t, s, "b")
+	expectFiles := func(want ...string) {
+		t.Helper()
+		testkit.Eventually(t, fmt.Sprint("the folder has just ", want), func() bool {
+			entries, err := os.ReadDir(filepath.Join(dir, "d"))
+			check(t, err)
+			return slices.EqualFunc(entries, want, func(e os.DirEntry, name string) bool { return e.Name() == name })
+		})
+	}
+	expectRefusal := func(reason string, args ...string) {
+		t.Helper()
+		if _, err := s.Run(t.Context(), "a", args...); err == nil || !strings.Contains(err.Error(), reason) {
+			t.Fatalf("%q: %v; want a refusal with %q", args, err, reason)
+		}
+	}
+	sub(t, dir, "d")
+	for _, name := range []string{"d/1", "d/2"} {
+		check(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+	}
+	at(t, s, "a", "volume", "info", "d/1")
+	expectRefusal("first written", "volume", "snapshot", "d/1@s")
+	at(t, s, "a", "volume", "mv", "d/1", "d/3")
+	at(t, s, "a", "volume", "rm", "d/3", "--dry-run")
+	expectFiles("2", "3")
+
+	open, err := os.OpenFile(filepath.Join(dir, "d/3"), os.O_WRONLY, 0)
+	check(t, err)
+	expectRefusal("in use", "volume", "rm", "d/3", "--purge", "--force")
+	check(t, open.Close())
+	at(t, s, "a", "volume", "rm", "d/3")
+	expectFiles("2")
+
+	threeVote(t, s)
+	check(t, s.Kill("c"))
+	expectRefusal("c1 did not answer", "volume", "rm", "d/2")
+	at(t, s, "a", "volume", "rm", "d/2", "--purge")
+	expectFiles()
 }
 
 // TestMount_AFileGoesToWhoWritesIt: a host that opens a file for writing gets it, unless it is

@@ -122,6 +122,8 @@ type Removal struct {
 	PartOf []string `json:"part_of,omitempty"`
 	Frees  *Freed   `json:"frees,omitempty"` // only in a dry run
 	Trash  *InTrash `json:"trash,omitempty"` // nil: it cannot be brought back
+	// EmptyFile says that it is a file of a mount that was never written, so there is nothing to free or to keep in the trash.
+	EmptyFile bool `json:"empty_file,omitempty"`
 }
 
 // Rollback is the result of a rollback, or a preview.

@@ -18,7 +18,7 @@ func (h *Host) Space(ctx context.Context, q api.SpaceQuery) (api.Space, error) {
 // run an earlier release.
 func (h *Host) Remove(ctx context.Context, kind api.Kind, name string, o api.RemoveOptions) (api.Removal, error) {
 	out, err := h.Remover.Remove(ctx, kind, name, o)
-	if _, passedOn := caller.Host(ctx); err == nil && o.DryRun && !passedOn && out.Volume.Kind != api.KindFolder {
+	if _, passedOn := caller.Host(ctx); err == nil && o.DryRun && !passedOn && out.Volume.Kind != api.KindFolder && !out.EmptyFile {
 		out.Frees, err = h.Meter.Frees(ctx, out.Volume.Name)
 	}
 	return out, err

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -104,7 +105,7 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 	}
 	var list []api.Volume
 	if kind == api.KindVolume {
-		if list, err = c.emptyFiles(ctx); err != nil {
+		if list, err = c.listEmptyFiles(ctx); err != nil {
 			return nil, fmt.Errorf("list: %w", err)
 		}
 	}
@@ -132,30 +133,12 @@ func (c *Catalog) List(ctx context.Context, kind api.Kind) ([]api.Volume, error)
 	return list, nil
 }
 
-// emptyFiles lists the files of the mount that have no volume yet. A file with several names is
-// listed with the first one, like others.
-func (c *Catalog) emptyFiles(ctx context.Context) (list []api.Volume, err error) {
-	seen := map[scstore.VolumeID]bool{}
-	err = c.Tree.View(func(s *meta.State) {
-		s.Files(func(path string, inode scstore.Inode) {
-			if inode.Group == 0 && !seen[inode.ID] {
-				seen[inode.ID] = true
-				list = append(list, api.Volume{Name: path, Kind: api.KindVolume, ID: inode.ID, SizeBytes: inode.SizeBytes, DataBytes: new(int64)})
-			}
-		})
-	})
-	for i := range list { // the length may be known only here
-		if bytes, known := c.Mount.Length(ctx, list[i].ID); known {
-			list[i].SizeBytes = bytes
-		}
-	}
-	return list, err
-}
-
 // Get describes a volume, image or snapshot.
 func (c *Catalog) Get(ctx context.Context, kind api.Kind, name string) (api.Volume, error) {
 	p, err := c.names.find(ctx, kind, name)
-	if err != nil {
+	if inode, ok := c.names.emptyFile(kind, name); ok && errors.Is(err, scstore.ErrNotFound) {
+		return describeEmptyFile(name, inode), nil
+	} else if err != nil {
 		return api.Volume{}, err
 	}
 	addUsers := c.users.look(ctx, p)
@@ -212,6 +195,9 @@ func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v
 func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name, to string) (interrupted roster, err error) {
 	if inode, err := c.Tree.Resolve(name); err == nil && inode.Type == scstore.FileFolder && name != "" {
 		return c.users.checkBelow(ctx, c.records.nameOf(inode.ID))
+	}
+	if _, ok := c.names.emptyFile(kind, name); ok { // no guest can have opened it
+		return interrupted, nil
 	}
 	e, err := c.names.lookup(kind, name)
 	if err != nil {

@@ -73,7 +73,9 @@ func (n *Names) lookup(kind api.Kind, name string) (entry, error) {
 		return e, fmt.Errorf("%s %q: %w", what, name, err)
 	case !ok:
 		err := fmt.Errorf("%s %q: %w", what, name, scstore.ErrNotFound)
-		if inode, other := n.Tree.Resolve(name); other == nil && name != "" {
+		if inode, other := n.Tree.Resolve(name); other == nil && isEmptyFile(inode) {
+			return e, scstore.Hint(err, "%q is a file that gets its volume when it is first written or truncated", name)
+		} else if other == nil && name != "" {
 			return e, scstore.Hint(err, "%q is a %v", name, inode.Type)
 		}
 		return e, scstore.Hint(err, "list the names with scstore volume ls and scstore image ls")

@@ -64,6 +64,13 @@ func (rm *Remover) removeHere(ctx context.Context, kind api.Kind, name string, o
 		}
 		return out, err
 	}
+	if inode, ok := rm.names.emptyFile(kind, name); ok {
+		out, err := rm.removeEmptyFile(ctx, name, inode, o.RemoveOptions)
+		if err != nil {
+			err = fmt.Errorf("remove %s %q: %w", kind, name, err)
+		}
+		return out, err
+	}
 	p, err := rm.names.find(ctx, kind, name)
 	if err != nil {
 		return api.Removal{}, err

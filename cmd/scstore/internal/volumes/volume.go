@@ -373,6 +373,10 @@ NBD connections.`, kind),
 			if r.DryRun {
 				verb = "would remove"
 			}
+			if r.EmptyFile {
+				e.Message("%s the file %q, which has no data for the trash", verb, r.Volume.Name)
+				return e.Print(r, nil)
+			}
 			if r.Volume.Kind == api.KindSnapshot || r.Volume.Kind == api.KindFolder {
 				e.Message("%s %s %q", verb, r.Volume.Kind, r.Volume.Name)
 			} else {
