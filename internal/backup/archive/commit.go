@@ -60,7 +60,9 @@ func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 	w.drafter.discard(ctx)
-	return m, nil
+	// The caller keeps the manifest as the next backup's parent. A pointer into the writer would keep that alive, and
+	// through its parent all earlier writers of the series.
+	return new(w.manifest), nil
 }
 
 // awaitPruner lets a backup without a parent wait for a pruner of its cluster. That one may have deleted the last backup of
