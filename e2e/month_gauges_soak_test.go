@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,8 +30,8 @@ type resource struct {
 	read    func(g *gauges, host string) float64
 }
 
-// heapBuffersMiB adds up the debug lines, and the compressors of backups, of which there are at most four.
-var heapBuffersMiB = float64(5 + 5*min(runtime.GOMAXPROCS(0), 4))
+// heapBuffersMiB adds up the debug lines, the write buffers of the Raft log, and the send buffers of the transport.
+const heapBuffersMiB = 5 + 6 + 4
 
 var resources = []resource{
 	{"stored MiB", 128, 0, (*gauges).storedMiB},

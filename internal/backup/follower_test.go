@@ -89,7 +89,7 @@ type following struct {
 
 func follow(t *testing.T, every time.Duration, test func(*following)) {
 	t.Helper()
-	if err := startCodecs(); err != nil {
+	if _, err := startCodecs(); err != nil {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {

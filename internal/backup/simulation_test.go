@@ -62,22 +62,22 @@ type outcome struct {
 }
 
 // startCodecs makes one backup outside of virtual time. The process-wide codecs make channels when they are first used, and
-// those of one simulation could not be used by the next.
-var startCodecs = sync.OnceValue(func() error {
+// those of one simulation could not be used by the next. The writer stays referenced, because the encoder ends with the last one.
+var startCodecs = sync.OnceValues(func() (*archive.Writer, error) {
 	ctx, h := context.Background(), newHostileTarget(0, false)
 	h.stored = func(*client, string) {}
 	a := (&model{target: h}).direct()
 	w := a.NewWriter(archive.WriteOptions{Label: archive.Label{Kind: archive.KindSettings}})
 	if err := errors.Join(a.Create(ctx), w.Write(ctx, nil)); err != nil {
-		return err
+		return nil, err
 	}
 	_, err := w.Commit(ctx)
-	return err
+	return w, err
 })
 
 // simulate runs one seed. It adds to counts how often each thing has happened.
 func simulate(t *testing.T, seed uint64, plant archive.Plant, counts map[string]int) (out outcome) {
-	if err := startCodecs(); err != nil {
+	if _, err := startCodecs(); err != nil {
 		t.Fatal(err)
 	}
 	cryptotest.SetGlobalRandom(t, seed)

@@ -7,11 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
-	"runtime"
 	"strings"
-	"sync"
-
-	"scstore"
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/crypto/chacha20poly1305"
@@ -49,31 +45,14 @@ func (k keys) hide(texts ...string) []byte {
 
 func (k keys) id() string { return hex.EncodeToString(k.hide("key")[:8]) }
 
-// codecsAtOnce limits the processors that all backups of a host take from its guests.
-const codecsAtOnce = 4
-
-// The options of all three are valid.
-var (
-	encoder = sync.OnceValue(func() *zstd.Encoder {
-		e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), codecsAtOnce)), zstd.WithWindowSize(frameBlocks*scstore.BlockSize), zstd.WithEncoderCRC(false))
-		return e
-	})
-	decoder         = sync.OnceValue(func() *zstd.Decoder { return newDecoder(codecsAtOnce, MaxFrameBytes) })
-	registerDecoder = sync.OnceValue(func() *zstd.Decoder { return newDecoder(1, maxRegisterBytes) })
-)
-
-func newDecoder(atOnce int, limit uint64) *zstd.Decoder {
-	d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(atOnce), zstd.WithDecoderMaxMemory(limit))
-	return d
-}
-
 // seal compresses and encrypts a frame, and binds it to a text. The nonce is random, because a host that is restored from
 // a snapshot would repeat any counter.
 func (k keys) seal(plain []byte, boundTo string) []byte {
 	n := k.content.NonceSize()
-	frame := make([]byte, n, n+encoder().MaxEncodedSize(len(plain))+k.content.Overhead())
+	e := encoder()
+	frame := make([]byte, n, n+e.MaxEncodedSize(len(plain))+k.content.Overhead())
 	rand.Read(frame)
-	frame = encoder().EncodeAll(plain, frame)
+	frame = e.EncodeAll(plain, frame)
 	return k.content.Seal(frame[:n], frame[:n], frame[n:], []byte(boundTo))
 }
 

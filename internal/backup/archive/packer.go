@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
@@ -26,6 +27,7 @@ type packer struct {
 	archive     *Archive
 	series      SeriesID
 	lockedUntil func() time.Time
+	encoder     *zstd.Encoder // keeps the shared encoder alive from one frame to the next
 
 	open    PackID
 	content []byte

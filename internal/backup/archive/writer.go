@@ -108,7 +108,10 @@ func (a *Archive) NewWriter(o WriteOptions) *Writer {
 	}
 	w := &Writer{archive: a, o: o, progress: &progress{tell: o.Progress}}
 	w.manifest = Manifest{Label: o.Label, Lineage: o.Lineage, Definition: o.Definition, Backup: Backup{o.Series, Stamp{Attempt: attempt, AtMs: o.AtMs, ClockMs: o.ClockMs, Label: a.keys.hashLabel(o.Label)}}}
-	w.packer = &packer{archive: a, series: o.Series, lockedUntil: w.o.lockedUntil, open: PackID{Attempt: attempt}, convoy: &convoy{}}
+	w.packer = &packer{
+		archive: a, series: o.Series, lockedUntil: w.o.lockedUntil, encoder: encoder(),
+		open: PackID{Attempt: attempt}, convoy: &convoy{},
+	}
 	w.drafter.writer = w
 	w.packer.uploads.SetLimit(uploadsAtOnce)
 	return w
