@@ -106,7 +106,7 @@ func (l *leaver) AwaitDeparture() {
 	}
 }
 
-// Leave carries out a request at the host that it names.
+// DrainHost carries out a request at the host that it names.
 func (l *leaver) DrainHost(ctx context.Context, host string, req api.DrainHost) (out api.DrainReport, err error) {
 	within := cmp.Or(time.Duration(min(req.WithinMs, MaxNotice.Milliseconds()+1))*time.Millisecond, usualNotice)
 	disk := l.diskOf(host)
@@ -144,7 +144,7 @@ func (l *leaver) DrainHost(ctx context.Context, host string, req api.DrainHost) 
 		out, err = l.leave(own, m)
 	}
 	if err != nil {
-		err = fmt.Errorf("host %q leaving: %w", host, err)
+		err = fmt.Errorf("drain host %q: %w", host, err)
 	}
 	return out, err
 }
