@@ -222,6 +222,9 @@ additional space that is freed once no copy, reader or restore point needs it. D
 by two snapshots count for neither, so removing a snapshot can raise the figures of its
 neighbours. scstore df shows the total for all snapshots of a volume.
 
+CLONES says whether a clone is based on the snapshot's content. Snapshots without a write
+between them have the same content, but only the one that was cloned has to stay.
+
 Create a snapshot with scstore volume snapshot, and remove one with scstore volume rm
 VOL@SNAP.`,
 		Args: cli.OptionalName,
