@@ -22,7 +22,7 @@ const maxProbedPacks = 8
 //	mark      stores the markers of its names                            markers that lead to nothing
 //	confirm   reads that the packs, the parent and the bases are there   packs, which a pruner deletes
 //	store     stores the manifest                                        a sound backup that only listings show
-//	enter     appends it to the journal                                  a sound backup
+//	enter     reads it back, and appends it to the journal               a sound backup
 //	recheck   reads all that back, and that no pruner has come between (I4)
 //
 // After an error the backup may exist all the same. Errors: a *DamageError if something that it needs is gone.
@@ -47,10 +47,11 @@ func (w *Writer) Commit(ctx context.Context) (*Manifest, error) {
 	m.Backup.Sum = sumOf(sealed)
 	w.progress.sent += int64(len(sealed))
 	w.committing = true
+	if err := w.storeManifest(ctx, sealed); err != nil {
+		return nil, err
+	}
 	var end journalEnd
-	if err := together(ctx, func(ctx context.Context) error {
-		return a.store.Put(ctx, m.Backup.Object(), sealed, w.o.lockedUntil())
-	}, func(ctx context.Context) (err error) {
+	if err := together(ctx, w.confirmStored, func(ctx context.Context) (err error) {
 		end, err = a.findJournalEnd(ctx, w.o.Series)
 		return err
 	}); err != nil {
@@ -92,8 +93,7 @@ func (w *Writer) enter(ctx context.Context, end journalEnd) error {
 	const mostTries = 3
 	a := w.archive
 	for try := 1; ; try++ {
-		// If the manifest has gone to a stand-in for the target, then either this check or the reading back fails.
-		err := together(ctx, a.Check, func(ctx context.Context) error { return a.appendToJournal(ctx, end, w.manifest.Backup, w.o.Parent) })
+		err := a.appendToJournal(ctx, end, w.manifest.Backup, w.o.Parent)
 		if err == nil {
 			err = w.recheck(ctx, end.number)
 		}
@@ -103,6 +103,27 @@ func (w *Writer) enter(ctx context.Context, end journalEnd) error {
 			return err
 		}
 	}
+}
+
+// storeManifest returns when the target is there after the manifest was stored. That may have gone to a stand-in, such as
+// an empty mount point, which would also answer confirmStored.
+func (w *Writer) storeManifest(ctx context.Context, sealed []byte) error {
+	if err := w.archive.store.Put(ctx, w.manifest.Backup.Object(), sealed, w.o.lockedUntil()); err != nil {
+		return err
+	}
+	return w.archive.Check(ctx)
+}
+
+// confirmStored reads the manifest back. An entry in the journal without it would count as a lost backup, and stop the pruning.
+func (w *Writer) confirmStored(ctx context.Context) error {
+	if w.archive.planted(PlantNoConfirmation) {
+		return nil
+	}
+	err := w.confirmManifest(ctx, w.manifest.Backup)
+	if isDamage(err) {
+		w.withdraw(ctx)
+	}
+	return err
 }
 
 // makeFindable stores the markers that lead a new cluster to the backup, as far as the parent has not.

@@ -1,9 +1,16 @@
 package archive
 
 import (
+	"context"
+	"fmt"
 	"runtime"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 	"weak"
+
+	"scstore/internal/backup/target"
 )
 
 func TestCommit_ItsManifestKeepsNoEarlierOneAlive(t *testing.T) {
@@ -22,4 +29,56 @@ func TestCommit_ItsManifestKeepsNoEarlierOneAlive(t *testing.T) {
 		}
 	}
 	runtime.KeepAlive(o)
+}
+
+// unmounted is the store of a process whose mount goes away just as it stores a manifest, and returns some requests later.
+// The process is killed as soon as it has changed a ledger, so it cannot correct that.
+type unmounted struct {
+	target.Store
+	mountPoint target.Store
+	requests   int
+
+	mu           sync.Mutex
+	away, killed bool
+}
+
+// reached returns where a request goes. written is the name that it stores, if any.
+func (u *unmounted) reached(written string) target.Store {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.killed {
+		return stepped{u.Store, func() error { return errKilled }}
+	}
+	u.away = u.away || strings.HasPrefix(written, manifestFolder)
+	if u.away && u.requests > 0 {
+		u.requests--
+		return u.mountPoint
+	}
+	u.killed = u.away && strings.HasPrefix(written, ledgerFolder)
+	return u.Store
+}
+
+func (u *unmounted) Put(ctx context.Context, name string, content []byte, until time.Time) error {
+	return u.reached(name).Put(context.WithoutCancel(ctx), name, content, until)
+}
+
+func (u *unmounted) Get(ctx context.Context, o target.Object, offset, length int64) ([]byte, error) {
+	return u.reached("").Get(ctx, o, offset, length)
+}
+
+func (u *unmounted) List(ctx context.Context, prefix string) ([]target.Object, error) {
+	return u.reached("").List(ctx, prefix)
+}
+
+func TestCommit_TheLedgerNeverHasABackupWhoseManifestMissedTheTarget(t *testing.T) {
+	for requests := 1; requests <= 8; requests++ {
+		w := newWorld(t, newFolder(t))
+		o, disk := w.owner("v"), make(content, 600).scribbled(w.random, 20, 30)
+		check(t, o.backUp(disk))
+		o = o.successor(&unmounted{Store: w.store, mountPoint: newFolder(t), requests: requests})
+		_ = o.backUp(disk.scribbled(w.random, 20, 30)) // what counts is what the target has afterwards
+		if n := w.restoreAll(fmt.Sprint(requests, " requests to an empty mount point")); n != 1 {
+			t.Errorf("after %d requests to an empty mount point, the target has %d backups, want 1", requests, n)
+		}
+	}
 }
