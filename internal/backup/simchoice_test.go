@@ -68,6 +68,9 @@ func (m *model) checkRefusal(req api.RestoreBackup, live *disk, err error) {
 	if len(list) == 0 || req.At != "" || !errors.Is(err, scstore.ErrInvalid) {
 		return
 	}
+	if slices.ContainsFunc(m.all, func(s *stored) bool { return s.halfRemoved && strings.Contains(err.Error(), s.ShortID()) }) {
+		return // it counts as damaged, and without its manifest nobody can tell whether it had a disk of this name
+	}
 	last := list[len(list)-1]
 	renamed := func(s *stored) bool { return s.volume == live.id && s.name != req.Name }
 	if live != nil && live.id != last.volume && slices.ContainsFunc(m.all, renamed) {

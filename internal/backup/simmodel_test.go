@@ -26,6 +26,8 @@ type stored struct {
 	spoiled bool // the simulation has damaged it
 	done    bool // a command or the status has reported it
 	ordered bool // somebody has asked to delete it
+	// halfRemoved says that a removal has deleted its manifest and then failed, so the ledger may still have it.
+	halfRemoved bool
 }
 
 // pendingRestore is a volume that is being restored.
@@ -140,6 +142,22 @@ func (m *model) setOrdering(req *api.RemoveBackups) {
 	m.ordering = req
 	if req != nil {
 		m.order(*req)
+	}
+}
+
+// existing returns the backups whose manifests the target has.
+func (m *model) existing() []*stored {
+	m.target.mu.Lock()
+	defer m.target.mu.Unlock()
+	return those(m.all, m.exists)
+}
+
+// noteFailedRemoval is given the backups that existed before it.
+func (m *model) noteFailedRemoval(before []*stored) {
+	m.target.mu.Lock()
+	defer m.target.mu.Unlock()
+	for _, s := range before {
+		s.halfRemoved = s.ordered && !m.exists(s)
 	}
 }
 

@@ -443,8 +443,12 @@ func (s *simulation) drawRemoval(c *simCluster, name string) api.RemoveBackups {
 }
 
 func (s *simulation) removeBackups(c *simCluster, req api.RemoveBackups) {
+	before := s.existing()
 	s.setOrdering(&req)
 	out, err := c.process.RemoveBackups(s.t.Context(), req)
+	if err != nil {
+		s.noteFailedRemoval(before)
+	}
 	s.setOrdering(nil)
 	s.say("%s deletes %+v: %+v, %v", c.name, req, out, err)
 	s.count("deleted backups", out.Removed)
