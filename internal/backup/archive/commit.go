@@ -215,6 +215,9 @@ func (w *Writer) recheck(ctx context.Context, page uint32) error {
 		return nil
 	}
 	a, made := w.archive, w.manifest.Backup
+	if err := a.Check(ctx); err != nil { // a stand-in that has got the entry must not be the one to confirm it
+		return err
+	}
 	overtaken := together(ctx, w.checkNotAbandoned, w.checkDraftNotDeleted, w.confirmParent, func(ctx context.Context) error {
 		if w.isSmallStep() {
 			return a.probePacks(ctx, made.Series, w.packer.stored)

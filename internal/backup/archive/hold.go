@@ -27,6 +27,8 @@ func (a *Archive) Hold(ctx context.Context, b Backup, restored ...scstore.Volume
 	holds, names := a.holdsOf(b.Series), holdNames(b, restored)
 	if err := holds.add(ctx, time.Time{}, names...); err != nil {
 		return err
+	} else if err := a.Check(ctx); err != nil {
+		return err
 	}
 	var unconfirmed error // it must not hide that the backup is gone
 	var confirming sync.WaitGroup

@@ -87,7 +87,8 @@ func (m markers) add(ctx context.Context, lockedUntil time.Time, names ...string
 	})
 }
 
-// confirm reads that the index has some markers, which may have gone to a stand-in for the target.
+// confirm reads that the index has some markers, which may have gone to a stand-in for the target. That would have
+// the index too, so the caller has read something else since, which only the target has.
 func (m markers) confirm(ctx context.Context, names ...string) error {
 	index, err := m.indexed(ctx)
 	if err == nil && slices.ContainsFunc(names, func(name string) bool { return index[name] == "" }) {
