@@ -66,11 +66,16 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// Bucket creates a bucket, with or without Object Lock, and returns its name.
+// Bucket creates an empty bucket, with or without Object Lock, and returns its name.
 func (s *Server) Bucket(t testing.TB, locking bool) string {
 	t.Helper()
 	name := fmt.Sprint("bucket-", s.buckets.Add(1))
 	check(t, s.Client.MakeBucket(t.Context(), name, minio.MakeBucketOptions{ObjectLocking: locking}))
+	// SeaweedFS allocates a bucket's volumes at the first write, which can take 15 s on a server that has just started.
+	// A test would take that for a stalled server.
+	first, err := s.Client.PutObject(t.Context(), name, "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+	check(t, err)
+	check(t, s.Client.RemoveObject(t.Context(), name, first.Key, minio.RemoveObjectOptions{VersionID: first.VersionID}))
 	return name
 }
 
