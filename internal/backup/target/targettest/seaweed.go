@@ -71,10 +71,14 @@ func (s *Server) Bucket(t testing.TB, locking bool) string {
 	t.Helper()
 	name := fmt.Sprint("bucket-", s.buckets.Add(1))
 	check(t, s.Client.MakeBucket(t.Context(), name, minio.MakeBucketOptions{ObjectLocking: locking}))
-	// SeaweedFS allocates a bucket's volumes at the first write, which can take 15 s on a server that has just started.
-	// A test would take that for a stalled server.
-	first, err := s.Client.PutObject(t.Context(), name, "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
-	check(t, err)
+	// SeaweedFS allocates a bucket's volumes at the first write. On a server that has just started, that can take 15 s
+	// or fail, which a test would take for a fault of the target.
+	var first minio.UploadInfo
+	testkit.Eventually(t, "the new bucket stores an object", func() bool {
+		var err error
+		first, err = s.Client.PutObject(t.Context(), name, "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
+		return err == nil
+	})
 	check(t, s.Client.RemoveObject(t.Context(), name, first.Key, minio.RemoveObjectOptions{VersionID: first.VersionID}))
 	return name
 }
