@@ -16,6 +16,9 @@ func (c *simCluster) id() string { return c.process.Follower.clusterID() }
 // isOf reports whether a request for a cluster includes a backup. The empty id includes all.
 func (s *stored) isOf(cluster string) bool { return strings.HasPrefix(s.cluster.id(), cluster) }
 
+// isDue reports whether a restore has to find a backup: it was called done, and its deletion has not begun.
+func (s *stored) isDue() bool { return s.done && !s.ordered && !s.expiring }
+
 // succeeds reports whether a backup is another one, a later one of its timeline, or one of a volume that the same cluster has
 // restored from such a backup.
 func (s *stored) succeeds(other *stored) bool {
@@ -36,7 +39,7 @@ func (m *model) checkChoice(req api.RestoreBackup, live *disk, chosen *stored) {
 	if req.ID != "" {
 		return
 	}
-	others := those(m.named(req), func(s *stored) bool { return s.done && !s.ordered })
+	others := those(m.named(req), (*stored).isDue)
 	if at, err := time.Parse(time.RFC3339, req.At); err == nil {
 		later := func(s *stored) bool { return s.AtMs > at.UnixMilli() }
 		if later(chosen) || slices.ContainsFunc(others, func(s *stored) bool { return later(s) && s.Series == chosen.Series && chosen.succeeds(s) }) {
@@ -61,7 +64,7 @@ func (m *model) checkChoice(req api.RestoreBackup, live *disk, chosen *stored) {
 
 // checkRefusal fails if a target that works has given no reason to refuse a restore.
 func (m *model) checkRefusal(req api.RestoreBackup, live *disk, err error) {
-	if wanted := m.withID(req.ID); req.ID != "" && wanted.done && !wanted.ordered && !wanted.spoiled {
+	if wanted := m.withID(req.ID); req.ID != "" && wanted.isDue() && !wanted.spoiled {
 		m.fail("backup %v cannot be restored although nothing is wrong: %v", wanted, err)
 	}
 	list := those(m.all, func(s *stored) bool { return s.name == req.Name })

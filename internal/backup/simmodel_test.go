@@ -28,6 +28,9 @@ type stored struct {
 	ordered bool // somebody has asked to delete it
 	// halfRemoved says that a removal has deleted its manifest and then failed, so the ledger may still have it.
 	halfRemoved bool
+	// expiring says that a pruner has written the checkpoint while a policy no longer needed the backup. The ledger may
+	// then lack it although the target has not deleted its manifest.
+	expiring bool
 }
 
 // pendingRestore is a volume that is being restored.
@@ -65,6 +68,7 @@ func (m *model) direct() *archive.Archive {
 
 // noteStored is hostileTarget.stored. It leaves out the manifests of images and settings.
 func (m *model) noteStored(by *client, name string) {
+	m.noteCheckpoint(by, name)
 	b, isManifest := parseManifestName(name)
 	d := m.sealing[by.process]
 	if !isManifest || d == nil || m.byName[name] != nil || m.isImage(b.Series) {
@@ -77,6 +81,18 @@ func (m *model) noteStored(by *client, name string) {
 	m.all, m.byName[name], d.line = append(m.all, s), s, append(d.line, name)
 	if m.ordering != nil {
 		m.order(*m.ordering)
+	}
+}
+
+// noteCheckpoint marks the backups that a pruner may have announced for deletion, if the object is a checkpoint.
+func (m *model) noteCheckpoint(by *client, name string) {
+	if by.process == nil || !strings.HasSuffix(name, "/checkpoint") {
+		return
+	}
+	for _, s := range m.all {
+		if strings.Contains(name, s.Series.String()) && m.mayExpire(by.process.cluster, s) {
+			s.expiring = true
+		}
 	}
 }
 
@@ -98,8 +114,11 @@ func (m *model) exists(s *stored) bool { return m.target.has(s.Object()) }
 func (m *model) checkDeletion(by *client, names []string) {
 	m.dirty = m.dirty || len(names) > 0
 	for _, name := range names {
-		if s := m.byName[name]; s != nil && s.done && !s.ordered && !slices.ContainsFunc(m.everyone, func(c *simCluster) bool { return m.mayExpire(c, s) }) {
-			m.fail("%s deletes backup %s of %s, which is within its retention", by.process.name, s.ShortID(), s.name)
+		if s := m.byName[name]; s != nil && s.done && !s.ordered {
+			s.ordered = slices.ContainsFunc(m.everyone, func(c *simCluster) bool { return m.mayExpire(c, s) })
+			if !s.ordered {
+				m.fail("%s deletes backup %s of %s, which is within its retention", by.process.name, s.ShortID(), s.name)
+			}
 		} else if _, looksReal := parseManifestName(name); slices.Contains(m.junk, name) && (!looksReal || m.ordering == nil) {
 			m.fail("%s deletes %s, which it has not written", by.process.name, name)
 		}
@@ -120,7 +139,6 @@ func (m *model) mayExpire(c *simCluster, s *stored) bool {
 		for _, name := range d.line {
 			later := m.byName[name]
 			if later != s && later.ClockMs >= s.ClockMs && (now-later.ClockMs >= c.leastKeep.Milliseconds() || later.ClockMs-s.ClockMs <= (now-s.ClockMs)/4) {
-				s.ordered = true
 				return true
 			}
 		}
