@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
 
@@ -532,4 +533,41 @@ func TestMove_AReaderAtTheTargetLeavesThePreparedMapInPlace(t *testing.T) {
 		w.losing(nil)
 		b.shows(vol, map[uint64]uint64{0: 1, 1: 2, 2: 3, 3: 4})
 	})
+}
+
+func TestSnapshot_AfterAMoveWaitsForTheReportOfTheNewOwner(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "A", "B")
+	a, b := w.hosts["A"], w.hosts["B"]
+	id := w.create("A", testSize, "A", "B")
+	occupy(b.set, transfer.KindJump, MaxJumps) // so that the blocks arrive after the hand-off
+	resume := stopFill(b.set)
+	a.fill(id, 1)
+	if _, err := a.set.Move(t.Context(), id, b.disk, MoveOptions{}, nil); err != nil {
+		t.Fatal(err)
+	}
+	attempts := 0
+	w.refusing(func(from meta.DiskID, op meta.Op) error {
+		switch op := op.(type) {
+		case meta.Batch:
+			if _, names := op.Ops[len(op.Ops)-1].(meta.Snapshot); names {
+				attempts++
+			}
+		case meta.Ack:
+			if from == b.disk && attempts < 2 {
+				return scstore.ErrNoMajority
+			}
+		}
+		return nil
+	})
+	resume()
+	_, handed := b.copyAt(id, b.disk)
+	w.eventually("B has all blocks", func() bool { return b.holds(id, handed) })
+	want := b.fill(id, 2)
+	at, err := b.set.Snapshot(t.Context(), id, "moved", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.fill(id, 3)
+	b.showsAt(id, at, want)
 }

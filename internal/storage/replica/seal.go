@@ -304,11 +304,19 @@ func (s *Set) snapshot(ctx context.Context, id scstore.VolumeID, name string, pr
 }
 
 // commitNamed commits the sealed epochs and the name of the last one in a single entry, so that a
-// snapshot waits for one round trip. The entry may be applied twice. Replica.mu is not held.
+// snapshot waits for one round trip. The entry may be applied twice. After a move it is repeated until the log has the
+// report that all blocks have arrived here. Replica.mu is not held.
 func (w *writer) commitNamed(ctx context.Context, g meta.GroupID, name meta.Snapshot) error {
 	r := w.r
 	var result meta.Result
-	again := func(err error) bool { return len(result.Each) == 0 && retry.Repeatable(err) }
+	again := func(err error) bool {
+		if n := len(result.Each); n > 0 {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return result.Each[n-1].Code == meta.CodeIncomplete && !r.lacksBlocks() && errors.Is(err, scstore.ErrBusy)
+		}
+		return retry.Repeatable(err)
+	}
 	return retry.Do(ctx, retry.Leader(uint64(g)), again, func(ctx context.Context) (err error) {
 		r.mu.Lock()
 		ops, fence := r.facts.Commits(r.id), r.facts.Fence
