@@ -179,7 +179,7 @@ func (m *month) somePlacement() api.Placement {
 // upgrade upgrades the hosts in a random order, with steps in between. Then it mounts them, because release 0.4 ends its mount.
 func (m *month) upgrade() {
 	for _, i := range m.dice.Perm(len(m.hosts)) {
-		for _, kind := range []string{"move", "snapshot"} {
+		for _, kind := range []string{"snapshot", "move"} { // release 0.4 may refuse a snapshot right after a move
 			m.stage++
 			m.wardStep(kind)
 		}
