@@ -134,6 +134,7 @@ func callEverything(t *testing.T, server, client string, tooNew ...string) *user
 	c.user = u
 	c.fill(t)
 	c.place(t)
+	c.useImages(t, server == program)
 	c.askEverything(t)
 	c.useMachines(t)
 	c.fail(t)
@@ -155,13 +156,34 @@ func (u *user) uncalled() (list []string) {
 	return list
 }
 
+// useImages imports, renames and removes an image. Some fields of the answers exist only once another host has a copy, so
+// it waits for those unless the hosts run an earlier release, which may lack them.
+func (c *testCluster) useImages(t testing.TB, awaitCopy bool) {
+	t.Helper()
+	out := filepath.Join(t.TempDir(), "out")
+	c.run(t, "a1", "image", "ls")
+	c.run(t, "a1", "image", "info", "images/base")
+	c.run(t, "a1", "image", "export", "images/base", out)
+	c.run(t, "a1", "image", "import", out, "second")
+	if awaitCopy {
+		testkit.Eventually(t, "a1 knows of another host's copy of the image", func() bool {
+			where := ask[api.Volume](t, c.hosts["a1"], "image", "info", "second").Where
+			return where != nil &&
+				slices.ContainsFunc(where.Copies, func(each api.CopyInfo) bool { return each.Received != nil }) &&
+				slices.ContainsFunc(where.Kept, func(each api.KeptFor) bool { return each.Host != "" })
+		})
+	}
+	c.run(t, "a1", "image", "mv", "second", "third")
+	c.run(t, "a1", "image", "rm", "third", "--dry-run")
+	c.run(t, "a1", "image", "rm", "third")
+}
+
 // askEverything calls the commands that only ask, or change little.
 func (c *testCluster) askEverything(t testing.TB) {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")
 	for _, line := range []string{
 		"version", "status", "status|--wait", "doctor", "gc", "site|ls", "host|ls", "host|token|ls",
-		"image|ls", "image|info|images/base", "image|export|images/base|" + out, "image|import|" + out + "|second", "image|mv|second|third", "image|rm|third|--dry-run", "image|rm|third",
 		"volume|ls", "volume|info|prod/db", "volume|info|prod/web", "volume|diff|prod/db@monday|prod/db@tuesday",
 		"volume|export|prod/db@monday|" + out + "1", "volume|export|prod/db@tuesday|" + out + "1|--since|prod/db@monday",
 		"volume|rollback|prod/db@tuesday|--dry-run", "volume|rm|new/name|--dry-run", "volume|move|prod/db|--to|b|--wait-complete", "volume|move|prod/db|--to|a/a1",
