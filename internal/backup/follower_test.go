@@ -182,6 +182,27 @@ func TestFollower_AnOutageOfTheTargetIsOneAlertAndIsMadeUpFor(t *testing.T) {
 	})
 }
 
+func TestFollower_WarnsOfAFailedBackupOnlyIfItsVolumeIsStillThere(t *testing.T) {
+	for _, removed := range []bool{false, true} {
+		follow(t, time.Minute, func(f *following) {
+			f.target.set(faults{full: true})
+			attempted := false
+			f.process.exported = func(*disk) {
+				if removed && !attempted {
+					f.remove("v")
+				}
+				attempted = true
+			}
+			f.write(2)
+			controltest.Pass(2 * time.Minute)
+			logged := f.process.warnings.String()
+			if warned := strings.Contains(logged, "a backup has failed"); !attempted || warned == removed {
+				f.t.Errorf("removed during its backup: %v; attempted: %v; the log has %q", removed, attempted, logged)
+			}
+		})
+	}
+}
+
 func TestFollower_ANewPolicyTakesEffectAtOnceAndARemovedOneEndsTheBackups(t *testing.T) {
 	follow(t, time.Hour, func(f *following) {
 		f.write(2)

@@ -6,8 +6,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -275,6 +277,7 @@ type process struct {
 	name     string
 	killedAt time.Time // zero: never
 	exported func(d *disk)
+	warnings strings.Builder // what it has logged as a warning or an error
 }
 
 func (p *process) dead() bool { return !p.killedAt.IsZero() && time.Now().After(p.killedAt) }
@@ -284,7 +287,7 @@ func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, e
 	p := &process{cluster: c, name: name, exported: exported, host: controltest.NewHost()}
 	p.Parts = New(Options{
 		Here: simHost, Log: simLog{p}, History: simHistory{p}, Disks: simDisks{p}, Hosts: noOtherHosts{}, Networks: noCards{},
-		Problems: p.host.Board, Logger: p.host.Logger,
+		Problems: p.host.Board, Logger: slog.New(slog.NewTextHandler(&p.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Creating:   func() []string { return nil },
 		Settle:     func(context.Context, scstore.VolumeID) error { return nil },
 		MakeFolder: func(context.Context, string) (scstore.VolumeID, error) { return scstore.RootFolder, nil },
