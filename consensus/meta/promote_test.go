@@ -229,6 +229,19 @@ func TestBranch_IsKeptWithItsFork(t *testing.T) {
 	reopen(t, s)
 }
 
+func TestBranch_CannotTakeTheIDOfACloneInAnotherGroup(t *testing.T) {
+	s := promoted(t)
+	apply(t, s, commit(1, 2, pos(1, 2), 5), meta.CodeOK)
+	apply(t, s, meta.Snapshot{ID: volumeID(1), Name: "base", Position: pos(2, 5)}, meta.CodeOK)
+	apply(t, s, meta.AddRef{Base: volumeID(1), Ref: meta.Ref{Clone: volumeID(8), Position: pos(2, 5), Group: 3}}, meta.CodeOK)
+
+	apply(t, s, branch(8, pos(1, 2), pos(1, 6)), meta.CodeIDTaken)
+	apply(t, s, branch(9, pos(1, 2), pos(1, 6)), meta.CodeOK)
+	if got := reopen(t, s).Branches(volumeID(1)); len(got) != 1 || got[0].ID != volumeID(9) {
+		t.Errorf("branches: %+v", got)
+	}
+}
+
 func TestBranch_OfARemovedVolumeIsInTheTrash(t *testing.T) {
 	s := promoted(t)
 	apply(t, s, meta.Remove{ID: volumeID(1)}, meta.CodeOK)

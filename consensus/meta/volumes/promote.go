@@ -277,7 +277,7 @@ func (o RegisterBranch) apply(s *State) subject.Result {
 		return v.refuse(subject.CodeNoFork) // there is no fork, or Promote has not set it yet
 	case fork.Position != o.Fork:
 		return v.refuse(subject.CodeNoFork)
-	case s.knows(o.Branch): // a forwarded record has the id
+	case s.knows(o.Branch), v.ref(o.Branch) != nil: // a forwarded record has the id, or a clone in another group
 		return subject.Result{Code: subject.CodeIDTaken}
 	case len(s.records) >= MaxRecords || len(v.refs) >= MaxRefs || s.full() || s.branches(v) >= MaxBranches:
 		return v.refuse(subject.CodeLimit)
