@@ -77,6 +77,7 @@ type group struct {
 	leaderSince atomic.Int64 // nanoseconds since Cluster.begun
 	begun       atomic.Bool  // the state is restored from this host's newest snapshot
 	restarting  atomic.Bool  // stopped briefly by restart
+	joining     atomic.Bool  // the replica is new, and its log has not yet named the leader as a member
 	succeeding  atomic.Bool  // campaign.go
 	placed      atomic.Bool  // place.go
 	nextRefresh time.Time    // only for Cluster.prefer's goroutine
@@ -176,6 +177,7 @@ func (g *group) start() (err error) {
 		placed = true
 	}
 	g.placed.Store(placed)
+	g.joining.Store(join)
 	create := func(uint64, uint64) sm.IConcurrentStateMachine { return g.newReplica() }
 	if err := translate(host.StartConcurrentReplica(members, join, create, g.config())); err != nil {
 		return err
@@ -453,7 +455,28 @@ func (c *Cluster) ask(bounded context.Context, id scstore.GroupID, read func() e
 	}
 }
 
+// checkJoined refuses a read of a new replica until its log has named the leader as a member. The library drops the
+// answers of other senders, so the read would be repeated only after an election timeout. Errors: ErrNoMajority; those
+// of leader.
+func (g *group) checkJoined() error {
+	if !g.joining.Load() {
+		return nil
+	}
+	l, err := g.leader()
+	if err != nil {
+		return err
+	}
+	if l.Disk == (scstore.StoreID{}) {
+		return fmt.Errorf("this host has not received the log yet: %w", scstore.ErrNoMajority)
+	}
+	g.joining.Store(false)
+	return nil
+}
+
 func (g *group) tryBarrier(ctx, bounded context.Context) error {
+	if err := g.checkJoined(); err != nil {
+		return err
+	}
 	try, cancel := g.c.UntilNewLeader(bounded, g.id)
 	defer cancel()
 	var request *dragonboat.RequestState

@@ -49,6 +49,9 @@ func (c *Cluster) members(ctx context.Context, id scstore.GroupID) (Members, err
 	defer cancel()
 	var got *dragonboat.Membership
 	err = c.ask(bounded, id, func() error {
+		if err := g.checkJoined(); err != nil {
+			return err
+		}
 		attempt, cancel := context.WithTimeout(bounded, c.attempt(bounded))
 		defer cancel()
 		return c.call(func(host *dragonboat.NodeHost) (err error) {

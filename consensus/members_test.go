@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/testkit"
 )
 
 func TestCluster_LeaderMovesWhereItIsWanted(t *testing.T) {
@@ -110,6 +111,32 @@ func TestCluster_FourthMemberCatchesUpFromASnapshot(t *testing.T) {
 			t.Errorf("lead as the fourth: %v", err)
 		}
 	})
+}
+
+// A new member hears from the leader one round trip before it gets the log, which says who the members are. A read from that
+// time must not be lost, because it would be repeated only after an election timeout. The time here is virtual.
+func TestCluster_NewMemberReadsAsSoonAsItHasTheLog(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		inWorld(t, members, func(t *testing.T, w *world) {
+			w.begin()
+			leader := w.leader()
+			w.propose(leader, createVolume(1))
+			added := w.add()
+			if err := leader.c.AddNonVoting(t.Context(), theGroup, added.replica, added.disk); err != nil {
+				t.Fatal(err)
+			}
+			w.open(added, consensus.Group{Join: true, NonVoting: true})
+			testkit.Wait{Limit: time.Minute, Every: time.Millisecond}.Until(t, "the new member hears from the leader", func() bool {
+				l, err := added.c.Leader(theGroup)
+				return err == nil && l.Known()
+			})
+			found := false
+			err := added.c.Read(within(t, time.Second), theGroup, func(s *meta.State) { _, found = s.Get(volumeID(1)) })
+			if err != nil || !found {
+				t.Errorf("with %d voters: found=%v: %v", members, found, err)
+			}
+		})
+	}
 }
 
 func TestCluster_MovedFolderAndRenamedHostServeSnapshots(t *testing.T) {
