@@ -36,6 +36,13 @@ func newFleet(t *testing.T, names ...string) *fleet {
 func (f *fleet) open(names []string) *fleet {
 	f.t.Helper()
 	f.real, f.hosts = qemu.New(qemu.Options{Dir: f.t.TempDir(), Logger: slog.New(slog.DiscardHandler)}), map[string]running{}
+	return f.grow(names...)
+}
+
+// grow adds new hosts, and waits until the cluster has settled. Free votes go to those of them that are active first, so
+// a test that depends on the voters adds those before the others.
+func (f *fleet) grow(names ...string) *fleet {
+	f.t.Helper()
 	for _, name := range names {
 		f.join(name)
 	}
