@@ -271,7 +271,10 @@ func (l *life) detach(vm *modelVM) {
 	}
 	l.note("detach %s from %s, by OpenStack: %v", d.name, vm, byNova)
 	if byNova {
-		l.try(l.nova.detach(l.host(), vm.name, d.name))
+		// For OpenStack, a disk that was created with its VM is a part of the server and no attached volume.
+		if !l.outcome(l.nova.detach(l.host(), vm.name, d.name), !d.foreign) {
+			return
+		}
 	} else {
 		sure(l.client().ChangeVM(l.t.Context(), vm.name, api.ChangeVM{Detach: []string{d.name}}))(l.t)
 	}
