@@ -106,7 +106,7 @@ golden: ## rewrite the golden files and show the differences
 
 .PHONY: release-data
 release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields, Go packages
-	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(Folders|Programs)OfLater' -release.commit=$(COMMIT)
+	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(OtherFoldersOpenWhole|ProgramsOfLater)' -release.commit=$(COMMIT)
 	source=$$(mktemp -d); trap 'rm -r "$$source"' EXIT; git archive $(COMMIT) | tar -x -C "$$source"; \
 		$(GO) run ./internal/apicheck -record "$$source" >e2e/testdata/release/$(COMMIT)/api.zip
 	git status --short e2e/testdata/release

@@ -65,6 +65,25 @@ func TestRelease_FoldersBackupsAndInterfaceOfTheFourth(t *testing.T) {
 	runChecker(t, filepath.Join(fourthRelease, checkerFolder), "interface", "backups", "cleaned-killed", "policies-clean", "policies-killed", "trash-clean", "trash-killed")
 }
 
+// fifthRelease is the commit of release 0.5.
+const fifthRelease = "46449f0"
+
+//test:slow
+func TestRelease_FoldersBackupsAndInterfaceOfTheFifth(t *testing.T) {
+	t.Parallel()
+	runChecker(t, filepath.Join(fifthRelease, checkerFolder),
+		"interface", "backups", "guests-clean", "guests-killed", "drafts-clean", "drafts-killed", "ordered-clean", "ordered-killed")
+}
+
+// TestRelease_MountOfTheFifthGoesOn replaces a host of release 0.5 while a program has a file of its mount open.
+//
+//test:slow
+func TestRelease_MountOfTheFifthGoesOn(t *testing.T) {
+	t.Parallel()
+	checker := filepath.Join(releaseData, fifthRelease, checkerFolder, checkerName)
+	tool(t, "env", "CHECK_RELEASE="+releasedProgram(t, fifthRelease), "python3", checker, program, "handover")
+}
+
 // TestRelease_FoldersOpenYearsLater starts hosts whose certificates have long expired.
 //
 //test:slow
