@@ -45,27 +45,37 @@ func (m *mount) openAnew(handle uint64, id ID, flags uint32) (err error) {
 		m.nodes.copy(number, 1)
 		f.copied = sync.OnceFunc(func() { m.nodes.copy(number, -1) })
 	}
+	if f.write {
+		f.syncing = syncing{Synchronous: flags&unix.O_DSYNC != 0, Buffered: !m.bypassesCache(f, flags)}
+	}
 	if err := m.opened.add(handle, f); err != nil {
 		return errors.Join(err, f.release())
 	}
 	return nil
 }
 
-// openFlags decides how a file is opened. With direct I/O the kernel forwards reads and writes unchanged and
-// concurrently. But such a write passes a page that another program has mapped, whose writeback then undoes it, and
+// bypassesCache decides whether a file is opened with direct I/O, with which the kernel forwards reads and writes unchanged
+// and concurrently. But such a write passes a page that another program has mapped, whose writeback then undoes it, and
 // the kernel does not tell who maps a file. So writers write through the page cache, unless they ask for O_DIRECT.
-// Only for them can close(2) fail, so readers save its request.
+func (m *mount) bypassesCache(f openFile, flags uint32) bool {
+	if resumable, ok := f.File.(ResumableFile); ok && resumable.HasStaleUser() {
+		return true
+	}
+	return m.mapsDirect && (!f.write || flags&unix.O_DIRECT != 0)
+}
+
+// openFlags tells the kernel how a file is opened. Only for writers can close(2) fail, so readers save its request.
 func (m *mount) openFlags(f openFile, flags uint32) (how uint32) {
 	if !f.write && f.copied == nil {
 		how = fuse.FOPEN_NOFLUSH
 	}
+	if f.Buffered || !m.bypassesCache(f, flags) {
+		return how
+	}
 	if m.mapsDirect && (!f.write || flags&unix.O_DIRECT != 0) {
-		how |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+		how |= fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	}
-	if resumable, ok := f.File.(ResumableFile); ok && resumable.HasStaleUser() {
-		how |= fuse.FOPEN_DIRECT_IO
-	}
-	return how
+	return how | fuse.FOPEN_DIRECT_IO
 }
 
 // Create creates and opens a file. The kernel sends it only if it knows no file with this
@@ -132,7 +142,7 @@ func (m *mount) read(handle uint64, offset int64, p []byte) (n int, status fuse.
 	return n, m.status("read", err)
 }
 
-// Write writes all of p or fails.
+// Write writes all of p or fails. A synchronous write that fails may have changed the file, as on other file systems.
 func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fuse.Status) {
 	m.presence.begin()
 	defer m.presence.end()
@@ -148,6 +158,11 @@ func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fu
 		default:
 		}
 		return 0, m.status("write", err)
+	}
+	if f.mustSyncWrite(in) {
+		if err := f.Sync(m.ctx); err != nil {
+			return 0, m.status("write", err)
+		}
 	}
 	return uint32(len(p)), fuse.OK
 }
@@ -200,9 +215,17 @@ func (m *mount) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 		err = f.Grow(m.ctx, length)
 	}
 	if err == nil {
-		err = m.clearSetID(f.id, &in.Caller)
+		err = m.finishChange(f, &in.Caller)
 	}
 	return m.status("fallocate", err)
+}
+
+// finishChange follows a change of the content by another request than a write.
+func (m *mount) finishChange(f openFile, by *fuse.Caller) error {
+	if err := m.clearSetID(f.id, by); err != nil || !f.Synchronous {
+		return err
+	}
+	return f.Sync(m.ctx)
 }
 
 // fits returns ENOSPC if n bytes of a file need more than the free space.
@@ -268,7 +291,7 @@ func (m *mount) CopyFileRange(interrupted <-chan struct{}, in *fuse.CopyFileRang
 	to := m.opened.get(in.FhOut)
 	n, err := m.files.Copy(ctx, m.opened.get(in.FhIn).File, int64(in.OffIn), to.File, int64(in.OffOut), int64(min(in.Len, MaxCopyBytes)))
 	if err == nil {
-		err = m.clearSetID(to.id, &in.Caller)
+		err = m.finishChange(to, &in.Caller)
 	}
 	return uint32(n), m.status("copy_file_range", err)
 }

@@ -11,6 +11,7 @@ type openFile struct {
 	File
 	id     ID
 	write  bool
+	syncing
 	copied func() // ends the count of a program that may be cp, once; nil for others
 }
 
@@ -27,8 +28,15 @@ func fileKey(handle uint64) ledger.Key { return ledger.Key{Kind: ledger.File, Nu
 
 func fencedKey(handle uint64) ledger.Key { return ledger.Key{Kind: ledger.Fenced, Number: handle} }
 
-// add adds a new file (I4).
+func syncingKey(handle uint64) ledger.Key { return ledger.Key{Kind: ledger.Syncing, Number: handle} }
+
+// add adds a new file (I4). A crash between its two records leaves one that the repeated request replaces.
 func (t *openFiles) add(handle uint64, f openFile) error {
+	if f.syncing != (syncing{}) {
+		if err := t.ledger.PutStruct(syncingKey(handle), &f.syncing); err != nil {
+			return err
+		}
+	}
 	if err := t.ledger.PutStruct(fileKey(handle), &InheritedFile{ID: f.id, Write: f.write}); err != nil {
 		return err
 	}
@@ -73,6 +81,9 @@ func (t *openFiles) remove(handle uint64) openFile {
 	delete(t.open, handle)
 	t.ledger.Delete(fileKey(handle))
 	t.ledger.Delete(fencedKey(handle))
+	if f.syncing != (syncing{}) {
+		t.ledger.Delete(syncingKey(handle))
+	}
 	return f
 }
 

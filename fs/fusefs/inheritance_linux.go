@@ -18,6 +18,7 @@ type Inheritance struct {
 	link    *net.UnixConn
 	records ledger.Records
 	files   map[uint64]InheritedFile // by their handles
+	syncing map[uint64]syncing       // likewise
 }
 
 // checkTree returns an error unless this process has the tree that the last one has served.
@@ -32,6 +33,9 @@ func (in *Inheritance) checkTree() error {
 // readFiles reads the open files. After Mount.WritesLost it marks each as lost, and a crash leaves that to the next process.
 func (in *Inheritance) readFiles() (err error) {
 	if in.files, err = ledger.Structs[InheritedFile](in.records, ledger.File); err != nil {
+		return err
+	}
+	if in.syncing, err = ledger.Structs[syncing](in.records, ledger.Syncing); err != nil {
 		return err
 	}
 	if tainted, err := ledger.Tainted(in.conn.LedgerFile); err != nil || !tainted {
@@ -71,7 +75,7 @@ func (in *Inheritance) Resume(o Options) (*Mount, error) {
 		if err != nil {
 			return nil, err
 		}
-		m.reopen(in.files)
+		m.reopen(in.files, in.syncing)
 		return unanswered, in.conn.Resend()
 	})
 }
@@ -86,7 +90,7 @@ func (in *Inheritance) Discard() error {
 }
 
 // reopen opens inherited files in the background, so that one whose owner is away delays no other.
-func (m *mount) reopen(files map[uint64]InheritedFile) {
+func (m *mount) reopen(files map[uint64]InheritedFile, syncs map[uint64]syncing) {
 	handles := map[uint64][]uint64{}
 	for handle, f := range files {
 		number := m.nodes.number(f.ID)
@@ -100,7 +104,7 @@ func (m *mount) reopen(files map[uint64]InheritedFile) {
 			defer close(done)
 			for _, handle := range ofFile {
 				was := files[handle]
-				m.opened.adopt(handle, openFile{File: m.resumable.Reopen(m.ctx, was), id: was.ID, write: was.Write})
+				m.opened.adopt(handle, openFile{File: m.resumable.Reopen(m.ctx, was), id: was.ID, write: was.Write, syncing: syncs[handle]})
 			}
 		})
 	}

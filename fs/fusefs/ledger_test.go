@@ -8,7 +8,7 @@ import (
 
 // The next release reads these records during an upgrade, and one of them has a type of go-fuse.
 func TestLedger_RecordsKeepTheirSizes(t *testing.T) {
-	for record, want := range map[any]int{savedNode{}: 128, InheritedFile{}: 43, intent{}: 25} {
+	for record, want := range map[any]int{savedNode{}: 128, InheritedFile{}: 43, intent{}: 25, syncing{}: 2} {
 		if got := binary.Size(record); got != want {
 			t.Errorf("%T has %d bytes instead of %d, which needs another version of the ledger", record, got, want)
 		}

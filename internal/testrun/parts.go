@@ -118,7 +118,7 @@ var parts = []part{
 	{name: "package", targets: inAll, tags: "plants,soak", has: e2ePackage, tools: []string{"chromium", "mmdebstrap", "systemd-nspawn"}},
 	{
 		name: "mount-guests", targets: inAll, tags: "plants,soak", tools: []string{"mmdebstrap", "systemd-nspawn"},
-		has: matching(`^e2e Test(ServiceMount|KernelMount)_`),
+		has: matching(`^e2e Test(ServiceMount|KernelMount|GuestMount)_`),
 	},
 
 	{name: "soak", tags: soak, has: every, flags: []string{"-timeout=12h"}, tools: []string{"all"}},

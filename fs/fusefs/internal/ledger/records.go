@@ -21,6 +21,7 @@ const (
 	Intent                     // the id of a request that must not take effect twice
 	Fenced                     // the handle of an open file whose close(2) has to fail
 	Generation                 // 0; the number of the start that has last served the mount
+	Syncing                    // the handle of a file that is open for writing; who syncs its changes
 )
 
 // Key identifies a record.
