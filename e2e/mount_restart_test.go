@@ -276,14 +276,9 @@ func TestMount_ARepeatedRequestTakesEffectOnce(t *testing.T) {
 	}
 }
 
-// TestKernelMount_Debian12 has a real kernel of this kind, in which no request can be held at a chosen point.
-//
-//test:slow
-func TestMount_WithAKernelThatCannotResend(t *testing.T) {
-	at, start, arm := mountedWithFailpoints(t)
-	arm("kernel-cannot-resend", "plant")
-	s := start()
-	u := useFiles(t, at)
+// holdAndRestart restarts the host in the middle of each unrepeatable call, which the ledger then has.
+func holdAndRestart(t *testing.T, u fileUser, s *e2e.Server, start func() *e2e.Server, arm func(point, what string) string) *e2e.Server {
+	t.Helper()
 	u.do("ok", "import ctypes")
 	for _, call := range unrepeatable {
 		hit := arm("mount:changed", "hold")
@@ -295,6 +290,25 @@ func TestMount_WithAKernelThatCannotResend(t *testing.T) {
 		u.ends(call[0], "ok")
 		u.do("ok", "assert "+call[1])
 	}
+	return s
+}
+
+//test:slow
+func TestMount_ARequestThatIsHandedOverTakesEffectOnce(t *testing.T) {
+	at, start, arm := mountedWithFailpoints(t)
+	s := start()
+	holdAndRestart(t, useFiles(t, at), s, start, arm)
+}
+
+// TestKernelMount_Debian12 has a real kernel of this kind, in which no request can be held at a chosen point.
+//
+//test:slow
+func TestMount_WithAKernelThatCannotResend(t *testing.T) {
+	at, start, arm := mountedWithFailpoints(t)
+	arm("kernel-cannot-resend", "plant")
+	s := start()
+	u := useFiles(t, at)
+	s = holdAndRestart(t, u, s, start, arm)
 	arm("mount:intended", "kill")
 	u.do("ECONNABORTED", `os.write(f, b" lost")`)
 	<-s.Exited()

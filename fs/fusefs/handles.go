@@ -9,8 +9,8 @@ import (
 // openFile is an open file.
 type openFile struct {
 	File
-	id     ID
-	write  bool
+	id    ID
+	write bool
 	syncing
 	copied func() // ends the count of a program that may be cp, once; nil for others
 }

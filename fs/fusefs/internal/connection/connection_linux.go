@@ -13,11 +13,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
-
 	"scstore"
 	"scstore/fs/fusefs/internal/ledger"
-	"scstore/internal/base/failpoint"
 )
 
 // Setup is how a connection was made. The ledger has it as JSON.
@@ -35,6 +32,8 @@ type Connection struct {
 	Device     *Device
 	LedgerFile *os.File
 	Ledger     *ledger.Ledger
+
+	incomplete bool // the kernel waits for replies to requests that neither this process nor the ledger has
 }
 
 // Mount makes a connection. The caller has to answer its Init. Errors: ErrNotFound, ErrInvalid and ErrBusy for the folder.
@@ -95,61 +94,6 @@ func Load(device *Device, file *os.File) (c *Connection, records ledger.Records,
 		return nil, nil, fmt.Errorf("the mount has ended: %w", scstore.ErrClosed)
 	}
 	return c, records, json.Unmarshal(setup, &c.Setup)
-}
-
-// CanResend reports whether the kernel can send the requests again that a dead process had read. Linux 6.9 and later can.
-func (s Setup) CanResend() bool {
-	return s.Init.Offers(fuse.CAP_HAS_RESEND) && !failpoint.Planted("kernel-cannot-resend")
-}
-
-// ErrRequestsLost means that programs may wait for replies that nobody can give. Only Abort frees them.
-var ErrRequestsLost = errors.New("the host has crashed, and a kernel before Linux 6.9 cannot repeat the requests that it had read")
-
-// Resume makes this process the reader. It returns the unanswered requests that it will not get from the kernel after
-// Resend. Errors: ErrRequestsLost.
-func (c *Connection) Resume(records ledger.Records) (unanswered []Request, err error) {
-	suspended := ledger.Key{Kind: ledger.Suspended}
-	if records[suspended] == nil && !c.CanResend() {
-		return nil, ErrRequestsLost
-	}
-	if err := c.Ledger.Put(suspended, nil); err != nil {
-		return nil, err
-	}
-	for key, request := range records {
-		if key.Kind != ledger.Request || len(request) < inHeaderBytes {
-			continue
-		}
-		if err := c.Ledger.Put(key, nil); err != nil {
-			return nil, err
-		}
-		unanswered = append(unanswered, bytes.Clone(request))
-	}
-	return unanswered, nil
-}
-
-// Resend has the kernel send all unanswered requests again, if it can.
-func (c *Connection) Resend() error {
-	if !c.CanResend() {
-		return nil
-	}
-	if err := c.Device.Write(message(0, -fuse.NOTIFY_RESEND, nil)); err != nil {
-		return fmt.Errorf("ask the kernel for the unanswered requests: %w", err)
-	}
-	return nil
-}
-
-// Suspend leaves requests that this process has read to the next one, and closes the ledger. An error is like a crash.
-func (c *Connection) Suspend(unanswered []Request) error {
-	defer c.Ledger.Close()
-	for _, request := range unanswered {
-		if request.IsInterrupt() || c.CanResend() && !request.IsForget() {
-			continue
-		}
-		if err := c.Ledger.Put(ledger.Key{Kind: ledger.Request, Number: request.ID()}, request); err != nil {
-			return err
-		}
-	}
-	return c.Ledger.Put(ledger.Key{Kind: ledger.Suspended}, []byte{1})
 }
 
 // Attach mounts the connection on its folder again if it was unmounted there, and lives on in a bind mount or a container.

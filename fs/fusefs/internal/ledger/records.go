@@ -13,7 +13,7 @@ type Kind uint8
 // The kinds, with what their Key.Number is.
 const (
 	Setup      Kind = iota + 1 // 0; how the mount was made
-	Suspended                  // 0; it exists while every request that was read is answered or has a record
+	Suspended                  // 0; it exists while no process reads requests, unless the last one has crashed
 	Request                    // the id of a request that was read and not answered
 	Node                       // the number of an inode that the kernel knows
 	File                       // the handle of an open file
@@ -22,6 +22,7 @@ const (
 	Fenced                     // the handle of an open file whose close(2) has to fail
 	Generation                 // 0; the number of the start that has last served the mount
 	Syncing                    // the handle of a file that is open for writing; who syncs its changes
+	Resendable                 // like Request, if the kernel could send it again; release 0.5 has the kernel do that
 )
 
 // Key identifies a record.
