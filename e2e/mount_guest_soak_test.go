@@ -42,9 +42,9 @@ func TestGuestMount_DirectsyncLosesNoWriteWithItsSite(t *testing.T) {
 			s := startMirrored(t)
 			disk, socket := filepath.Join(mountAt(t, s, "a"), "disk"), filepath.Join(t.TempDir(), "console")
 			tool(t, "sh", "-ec", `truncate -s 64M "$0"; sync "$0"`, disk)
-			qemu := exec.Command(qemu10, "qemu-system-x86_64", "-accel", "tcg", "-m", "256", "-nodefaults", "-display", "none", "-no-reboot",
-				"-kernel", kernel.Path, "-initrd", initrd, "-append", "console=ttyS0 quiet panic=-1", "-serial", "unix:"+socket+",server",
-				"-drive", "if=virtio,format=raw,cache=directsync,aio="+aio+",file="+disk)
+			qemu := exec.Command(qemu10, "qemu-system-x86_64", "-accel", "tcg", "-m", "256", "-nodefaults", "-display", "none",
+				"-no-reboot", "-kernel", kernel.Path, "-initrd", initrd, "-append", "console=ttyS0 quiet panic=-1",
+				"-serial", "unix:"+socket+",server", "-drive", "if=virtio,format=raw,cache=directsync,aio="+aio+",file="+disk)
 			qemu.Stderr = t.Output()
 			check(t, e2e.StartChild(qemu))
 			var conn net.Conn
