@@ -202,6 +202,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 			c.Op = other.past()
 		case seed%24 == 22 && n == 1:
 			c.Op = tie(other.disk(), 1)
+		case seed%24 == 22 && (n == 2 || n == 4):
+			c.Op = firstBytes(byte(n*n/4), 40)
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:
 			c.Op = other.op()
 		}

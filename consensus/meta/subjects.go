@@ -116,6 +116,9 @@ var subjects = []struct {
 	{ops: volumes.TieOps, scope: subject.ScopeVolumes, level: LevelTies, init: func(s *State) subject.Part {
 		return volumes.Ties{State: &s.volumeState}
 	}},
+	{ops: volumes.FirstBytesOps, scope: subject.ScopeVolumes, level: LevelFirstBytes, init: func(s *State) subject.Part {
+		return volumes.FirstBytes{State: &s.volumeState}
+	}},
 }
 
 // Together returns the volumes that fail over with one, ascending: those of its VM or its tie, or else the volume alone.

@@ -110,6 +110,7 @@ func clusterCommands() map[string]meta.Command {
 	maps.Copy(list, routingOps)
 	maps.Copy(list, promiseOps)
 	maps.Copy(list, pastOps)
+	list["keep_first_bytes"] = firstBytes(1, 40)
 	list["tie"] = tie(diskA, 1, 2)
 	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Lease: meta.Lease{Kind: meta.LeaseMaintenance, Renewal: 6}, LeftMs: 9}}}
 	list["set_identity"] = setIdentity

@@ -277,13 +277,24 @@ func (o RegisterBranch) apply(s *State) subject.Result {
 		return v.refuse(subject.CodeNoFork) // there is no fork, or Promote has not set it yet
 	case fork.Position != o.Fork:
 		return v.refuse(subject.CodeNoFork)
-	case s.knows(o.Branch), v.ref(o.Branch) != nil: // a forwarded record has the id, or a clone in another group
+	}
+	result := s.addBranch(v, o)
+	if result.Code == subject.CodeOK {
+		fork.Waiting = false
+		v.protection.reported(o.Fence, o.Bytes)
+		s.changed(v)
+	}
+	return result
+}
+
+// addBranch creates the record of a branch.
+func (s *State) addBranch(v *volume, o RegisterBranch) subject.Result {
+	switch {
+	case s.baseElsewhere(o.Branch), s.knows(o.Branch), v.ref(o.Branch) != nil: // a forwarded record has the id, or a clone in another group
 		return subject.Result{Code: subject.CodeIDTaken}
 	case len(s.records) >= MaxRecords || len(v.refs) >= MaxRefs || s.full() || s.branches(v) >= MaxBranches:
 		return v.refuse(subject.CodeLimit)
 	}
-	fork.Waiting = false
-	v.protection.reported(o.Fence, o.Bytes)
 	life := Live
 	if v.Life == Tombstone || v.inTrash() {
 		life = Trash
@@ -297,7 +308,6 @@ func (o RegisterBranch) apply(s *State) subject.Result {
 		replicas: []replica{{Disk: o.Disk, AckedAt: o.Head, Holds: []scstore.Position{o.Head}}},
 	})
 	v.addRef(Ref{Clone: o.Branch, Position: o.Fork, Group: s.group.ID, AddedAtMs: o.CreatedAtMs})
-	s.changed(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.Branch, Position: o.Head}
 }
 

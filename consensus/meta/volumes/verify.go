@@ -56,7 +56,7 @@ func (s *State) checkRecord(v *volume) error {
 		return subject.Corruptf("%v with life %d", v.Kind, v.Life)
 	case validateSize(v.SizeBytes) != nil || v.CreatedAtMs < 0 || v.DeltaBytes < 0:
 		return subject.Corruptf("size or time out of range")
-	case v.Fence >= subject.MaxCounter || v.Head.Epoch > subject.MaxCounter || v.Head.Fence > v.Fence:
+	case v.Fence >= subject.MaxCounter || v.Head.Epoch > subject.MaxCounter || v.Head.Fence > v.Fence && !v.hasFirstBytes():
 		return subject.Corruptf("fence %d, head %v", v.Fence, v.Head)
 	case v.Head == scstore.Position{} && v.Parent != v.Head, v.Head != scstore.Position{} && v.Parent.Compare(v.Head) >= 0:
 		return subject.Corruptf("head %v with parent %v", v.Head, v.Parent)

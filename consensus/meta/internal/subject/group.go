@@ -64,7 +64,9 @@ const (
 	LevelHistory  Level = 15 // volumes have restore points and go to a trash; drills copy networks
 	LevelTies     Level = 16 // release 0.5: volumes without a VM can be tied; a timing goes along to another group
 
-	MaxLevel = LevelTies // what this release knows
+	LevelFirstBytes Level = 17 // the first bytes of a file can become a branch
+
+	MaxLevel = LevelFirstBytes // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.
