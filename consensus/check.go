@@ -31,7 +31,7 @@ func Check(ctx context.Context, dir string, cluster scstore.ClusterID, disk scst
 		return err
 	}
 	for _, g := range groups {
-		if err = c.awaitDecided(ctx, g.ID); err == nil {
+		if err = c.AwaitDecided(ctx, g.ID); err == nil {
 			err = c.View(g.ID, func(s *meta.State) { read(g.ID, s) })
 		}
 		if err != nil {
@@ -61,9 +61,9 @@ func openStopped(ctx context.Context, dir string, o ClusterOptions, groups []Gro
 	return OpenCluster(ctx, dir, o)
 }
 
-// awaitDecided waits until this host has applied all entries that its log knows to be
-// decided. Errors: the group's if it is halted; ctx's cause.
-func (c *Cluster) awaitDecided(ctx context.Context, id scstore.GroupID) error {
+// AwaitDecided waits until this host has applied all entries that its log knew to be decided at the start. It
+// needs no other host. Errors: the group's if it is halted; ctx's cause.
+func (c *Cluster) AwaitDecided(ctx context.Context, id scstore.GroupID) error {
 	g, err := c.group(id)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (c *Cluster) awaitDecided(ctx context.Context, id scstore.GroupID) error {
 		if halted != nil || applied >= last {
 			return halted
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
+		if err := sleep(ctx, time.Millisecond); err != nil { // programs wait for this at a restart
 			return err
 		}
 	}

@@ -115,7 +115,7 @@ func (roomy) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 func readGroup(ctx context.Context, c *Cluster, id scstore.GroupID) (GroupLog, error) {
 	out := GroupLog{Group: id}
-	if err := c.awaitDecided(ctx, id); err != nil {
+	if err := c.AwaitDecided(ctx, id); err != nil {
 		return out, err
 	}
 	if err := c.View(id, func(s *meta.State) { out.State = s }); err != nil { // without a leader, nothing changes it any more

@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"cmp"
+	"context"
 	"math"
 	"os"
 	"syscall"
@@ -155,7 +156,22 @@ func (m *mount) set(id ID, c Change, in *fuse.SetAttrIn) (Attr, error) {
 		return Attr{}, err
 	}
 	c.Mode = cmp.Or(mode, c.Mode)
-	return m.tree.Set(m.ctx, id, c)
+	if c.Size != nil { // the content has the length, and no other host can write that meanwhile
+		return m.tree.Set(m.ctx, id, c)
+	}
+	var a Attr
+	earlier, err := m.once(&in.InHeader, treeChange{
+		plan: func() intent { return intent{} },
+		apply: func(ctx context.Context, _ intent) (err error) {
+			a, err = m.tree.Set(ctx, id, c)
+			return err
+		},
+		shows: func(intent) (bool, error) { return false, nil }, // a repetition can only undo what another host has set
+	})
+	if earlier != nil && err == nil {
+		return m.tree.Get(m.ctx, id)
+	}
+	return a, err
 }
 
 // maxNameBytes is the maximum length of names in statfs(2).

@@ -11,6 +11,7 @@ import (
 
 	"scstore/fs/blockdev"
 	"scstore/fs/fusefs/internal/connection"
+	"scstore/internal/base/receipt"
 )
 
 const (
@@ -57,7 +58,7 @@ func newHandler(ctx context.Context, o Options, conn *connection.Connection) *mo
 		nodes:    nodes{root: o.Tree.Root(), ledger: conn.Ledger, byID: map[uint64]node{}},
 		opened:   openFiles{ledger: conn.Ledger, open: map[uint64]openFile{}},
 		folders:  listings{ledger: conn.Ledger, open: map[uint64]*listing{}},
-		intents:  intents{ledger: conn.Ledger, open: map[uint64]intent{}},
+		intents:  intents{ledger: conn.Ledger, open: map[uint64]intent{}, receipts: map[uint64]receipt.Receipt{}},
 	}
 	if o.Keeper != nil {
 		m.resumable, _ = o.Tree.(ResumableTree)

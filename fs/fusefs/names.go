@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"context"
 	"fmt"
 	"syscall"
 
@@ -46,40 +47,59 @@ func (m *mount) Symlink(_ <-chan struct{}, in *fuse.InHeader, target, name strin
 func (m *mount) make(op string, in *fuse.InHeader, name string, n New, out *fuse.EntryOut) fuse.Status {
 	n.UID, n.GID = in.Uid, in.Gid
 	var a Attr
-	err := m.once(in, treeChange{
+	earlier, err := m.once(in, treeChange{
 		plan: func() intent { return intent{Inode: m.resumable.NewID()} },
-		apply: func(planned intent) (err error) {
+		apply: func(ctx context.Context, planned intent) (err error) {
 			n.ID = planned.Inode
-			a, err = m.tree.Make(m.ctx, m.nodes.id(in.NodeId), name, n)
+			a, err = m.tree.Make(ctx, m.nodes.id(in.NodeId), name, n)
 			return err
 		},
-		applied: func(earlier intent) (_ bool, err error) { // the name would prove nothing: another host may have made it
-			if a, err = m.tree.Get(m.ctx, earlier.Inode); isGone(err) {
+		shows: func(earlier intent) (bool, error) {
+			_, err := m.tree.Get(m.ctx, earlier.Inode)
+			if isGone(err) {
 				return false, nil
 			}
 			return true, err
 		},
 	})
+	if earlier != nil && err == nil {
+		return m.lateEntry(op, out, Attr{ID: earlier.Inode, Mode: n.Mode, UID: n.UID, GID: n.GID, Rdev: n.Rdev})
+	}
 	return m.entry(op, out, a, err)
+}
+
+// lateEntry replies to a request that has made a name before this process began. Another host may have changed that name since, so the
+// kernel must not keep it. If even the inode is gone, the reply describes it as removed.
+func (m *mount) lateEntry(op string, out *fuse.EntryOut, removed Attr) fuse.Status {
+	a, err := m.tree.Get(m.ctx, removed.ID)
+	if isGone(err) {
+		a, err = removed, nil
+	}
+	status := m.entry(op, out, a, err)
+	out.SetEntryTimeout(0)
+	out.SetAttrTimeout(0)
+	return status
 }
 
 // Link adds a name to an inode.
 func (m *mount) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	id, folder := m.nodes.id(in.Oldnodeid), m.nodes.id(in.NodeId)
 	var a Attr
-	err := m.once(&in.InHeader, treeChange{
+	earlier, err := m.once(&in.InHeader, treeChange{
 		plan: m.planName(folder, name),
-		apply: func(intent) (err error) {
-			a, err = m.tree.Link(m.ctx, id, folder, name)
+		apply: func(ctx context.Context, _ intent) (err error) {
+			a, err = m.tree.Link(ctx, id, folder, name)
 			return err
 		},
-		applied: func(earlier intent) (_ bool, err error) {
-			if a, err = m.tree.Lookup(m.ctx, folder, name); isGone(err) {
-				return false, nil
-			}
-			return earlier.Inode != id && a.ID == id, err
+		shows: func(earlier intent) (bool, error) {
+			now, err := m.named(folder, name)
+			return earlier.Inode != id && now == id, err
 		},
 	})
+	if earlier != nil && err == nil {
+		last, _ := m.nodes.last(in.Oldnodeid) // the kernel holds the inode during its request
+		return m.lateEntry("link", out, Attr{ID: id, Mode: last.Mode, UID: last.Uid, GID: last.Gid, Rdev: last.Rdev})
+	}
 	return m.entry("link", out, a, err)
 }
 
@@ -95,14 +115,15 @@ func (m *mount) Rmdir(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.St
 
 func (m *mount) remove(in *fuse.InHeader, name string, isFolder bool) error {
 	folder := m.nodes.id(in.NodeId)
-	return m.once(in, treeChange{
+	_, err := m.once(in, treeChange{
 		plan:  m.planName(folder, name),
-		apply: func(intent) error { return m.tree.Remove(m.ctx, folder, name, isFolder) },
-		applied: func(earlier intent) (bool, error) {
+		apply: func(ctx context.Context, _ intent) error { return m.tree.Remove(ctx, folder, name, isFolder) },
+		shows: func(earlier intent) (bool, error) {
 			now, err := m.named(folder, name)
 			return !earlier.Inode.IsZero() && now != earlier.Inode, err
 		},
 	})
+	return err
 }
 
 // The flags of renameat2(2).
@@ -124,10 +145,10 @@ func (m *mount) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, newName strin
 		return fuse.EINVAL
 	}
 	from, to := m.nodes.id(in.NodeId), m.nodes.id(in.Newdir)
-	return m.status("rename", m.once(&in.InHeader, treeChange{
+	_, err := m.once(&in.InHeader, treeChange{
 		plan:  m.planName(from, name),
-		apply: func(intent) error { return m.tree.Rename(m.ctx, from, name, to, newName, how) },
-		applied: func(earlier intent) (bool, error) {
+		apply: func(ctx context.Context, _ intent) error { return m.tree.Rename(ctx, from, name, to, newName, how) },
+		shows: func(earlier intent) (bool, error) {
 			if now, err := m.named(from, name); err != nil || earlier.Inode.IsZero() || now == earlier.Inode {
 				return false, err
 			}
@@ -136,7 +157,8 @@ func (m *mount) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, newName strin
 			}
 			return false, fmt.Errorf("another host has moved or removed %q while this one was down: %w", name, scstore.ErrIndeterminate)
 		},
-	}))
+	})
+	return m.status("rename", err)
 }
 
 // Readlink returns a symbolic link's target.

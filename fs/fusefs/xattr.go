@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"bytes"
+	"context"
 	"strings"
 	"syscall"
 
@@ -61,12 +62,9 @@ func (m *mount) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, va
 	default:
 		return fuse.EINVAL
 	}
-	set := func(intent) error { return m.tree.SetXattr(m.ctx, m.nodes.id(in.NodeId), name, value, how) }
-	if how != XattrCreate {
-		return m.status("setxattr", set(intent{}))
-	}
+	set := func(ctx context.Context) error { return m.tree.SetXattr(ctx, m.nodes.id(in.NodeId), name, value, how) }
 	return m.status("setxattr", m.xattrOnce(&in.InHeader, name, set, func(existed, exists bool, now []byte) bool {
-		return !existed && exists && bytes.Equal(now, value)
+		return how == XattrCreate && !existed && exists && bytes.Equal(now, value)
 	}))
 }
 
@@ -75,25 +73,28 @@ func (m *mount) RemoveXAttr(_ <-chan struct{}, in *fuse.InHeader, name string) f
 	if !strings.HasPrefix(name, userXattrs) {
 		return fuse.ENOTSUP
 	}
-	remove := func(intent) error { return m.tree.RemoveXattr(m.ctx, m.nodes.id(in.NodeId), name) }
+	remove := func(ctx context.Context) error { return m.tree.RemoveXattr(ctx, m.nodes.id(in.NodeId), name) }
 	return m.status("removexattr", m.xattrOnce(in, name, remove, func(existed, exists bool, _ []byte) bool { return existed && !exists }))
 }
 
-// xattrOnce is once for a change that creates or removes an attribute.
-func (m *mount) xattrOnce(in *fuse.InHeader, name string, apply func(intent) error, applied func(was, is bool, now []byte) bool) error {
+// xattrOnce is once for a change of an attribute.
+func (m *mount) xattrOnce(
+	in *fuse.InHeader, name string, apply func(context.Context) error, shows func(was, is bool, now []byte) bool,
+) error {
 	id := m.nodes.id(in.NodeId)
-	return m.once(in, treeChange{
+	_, err := m.once(in, treeChange{
 		plan: func() intent {
 			_, err := m.tree.Xattr(m.ctx, id, name)
 			return intent{Existed: err == nil}
 		},
-		apply: apply,
-		applied: func(earlier intent) (bool, error) {
+		apply: func(ctx context.Context, _ intent) error { return apply(ctx) },
+		shows: func(earlier intent) (bool, error) {
 			now, err := m.tree.Xattr(m.ctx, id, name)
 			if err != nil && errnoOf(err) != syscall.ENODATA {
 				return false, err
 			}
-			return applied(earlier.Existed, err == nil, now), nil
+			return shows(earlier.Existed, err == nil, now), nil
 		},
 	})
+	return err
 }

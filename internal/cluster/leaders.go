@@ -12,6 +12,9 @@ func (c *Cluster) Leader(g meta.GroupID) (meta.HostID, bool) { return c.leaders.
 // HasMajority reports whether this host knows a leader of a group. It does not during an election.
 func (c *Cluster) HasMajority(g meta.GroupID) bool { return c.leaders.HasMajority(g) }
 
+// Voters returns the hosts that vote in a group, as far as this host knows.
+func (c *Cluster) Voters(g meta.GroupID) []meta.HostID { return c.leaders.Voters(g) }
+
 // Lost reports whether a group has had no leader for longer than an election takes.
 func (c *Cluster) Lost(g meta.GroupID) bool { return c.leaders.Lost(g) }
 

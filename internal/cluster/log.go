@@ -5,6 +5,8 @@ import (
 
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/receipt"
+	"scstore/internal/cluster/groups"
 )
 
 // State reads the replicated state. *Cluster is one, and says more about the methods.
@@ -45,6 +47,12 @@ func (c *Cluster) ProposeAll(ctx context.Context, g meta.GroupID, ops []meta.Op)
 	return c.client.ProposeAll(ctx, g, ops)
 }
 
+// Redeem returns what has become of a change of the tree of names that an earlier process has proposed.
+// Errors: ErrIndeterminate, ErrNoMajority.
+func (c *Cluster) Redeem(ctx context.Context, r receipt.Receipt) (receipt.Outcome, error) {
+	return c.client.Redeem(ctx, r)
+}
+
 // View calls f with the state of a group that this host has applied. It may lag behind the
 // group; after a restart it may lack everything since the newest snapshot. f must neither
 // change nor keep the state. Errors: ErrNotFound, ErrVersion, ErrCorrupt, ErrClosed.
@@ -77,6 +85,16 @@ func (c *Cluster) CatchUp(ctx context.Context, g meta.GroupID, commands uint64) 
 			return err
 		}
 	}
+}
+
+// AwaitReplay waits until this host has applied again what it knew before its start. It asks nobody.
+func (c *Cluster) AwaitReplay(ctx context.Context) error {
+	for _, g := range groups.All() {
+		if err := c.raft.AwaitDecided(ctx, g); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Watch delivers a group's events from now on. Errors: ErrNotFound, ErrClosed.

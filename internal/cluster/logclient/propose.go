@@ -69,7 +69,12 @@ func (c *Client) propose(ctx context.Context, g meta.GroupID, op meta.Op, send s
 		if err != nil {
 			return meta.Result{}, err
 		}
-		result, tries, err := c.sendUntilKnown(ctx, g, meta.Command{ID: id, Op: op}, send)
+		command := meta.Command{ID: id, Op: op}
+		if err := giveReceipt(ctx, command); err != nil {
+			s.done(id)
+			return meta.Result{}, err
+		}
+		result, tries, err := c.sendUntilKnown(ctx, g, command, send)
 		s.done(id)
 		if result.Code != meta.CodeSessionExpired {
 			return result, err

@@ -23,6 +23,7 @@ const (
 	Generation                 // 0; the number of the start that has last served the mount
 	Syncing                    // the handle of a file that is open for writing; who syncs its changes
 	Resendable                 // like Request, if the kernel could send it again; release 0.5 has the kernel do that
+	Receipt                    // like Intent; the id of its command in the log, which release 0.5 has not kept
 )
 
 // Key identifies a record.
