@@ -39,6 +39,12 @@ func killWithKeeper(t *testing.T, s *e2e.Server, at string) {
 	t.Helper()
 	keeper := keeperOf(t, s)
 	check(t, s.Kill())
+	killKeeper(t, keeper, at)
+}
+
+// killKeeper ends the connection of a mount whose host was killed.
+func killKeeper(t *testing.T, keeper int, at string) {
+	t.Helper()
 	_ = syscall.Kill(keeper, syscall.SIGKILL) // on an older kernel it has ended by itself
 	// A notification that waits would keep the keeper from dying. The mount is aborted, and stays because it is busy.
 	const onlyPath = 0x200000 // O_PATH
@@ -212,21 +218,6 @@ func serveProgram(t *testing.T, binary, dir string, args ...string) *e2e.Server 
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Kill()) })
 	return s
-}
-
-//test:slow
-func TestMount_EndsIfItsHostStaysAway(t *testing.T) {
-	t.Parallel()
-	s, _, at := mounted(t)
-	keeper := keeperOf(t, s)
-	endHost(t, s, syscall.SIGUSR2)
-	if said, err := toolError(t, "touch", filepath.Join(at, "f")); err == nil {
-		t.Errorf("a file was made without a host: %s", said)
-	}
-	awaitExit(t, keeper)
-	if isMountPoint(t, at) {
-		t.Error("the mount is still there")
-	}
 }
 
 // mountedWithFailpoints returns a function that starts a host with a mount, and one that arms a fail point of it.

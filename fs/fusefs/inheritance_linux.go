@@ -11,7 +11,7 @@ import (
 	"scstore/fs/fusefs/internal/ledger"
 )
 
-// Inheritance is the mount of an earlier process. Programs wait until Resume or Discard is called.
+// Inheritance is the mount of an earlier process. Programs wait until Resume, Discard or Abort is called.
 type Inheritance struct {
 	keeper  *Keeper
 	conn    *connection.Connection
@@ -62,7 +62,7 @@ func (in *Inheritance) Files() (list []InheritedFile) {
 	return list
 }
 
-// Resume serves the mount with o.Tree and o.Files, at its old Place. After an error the mount has ended.
+// Resume serves the mount with o.Tree and o.Files, at its old Place. An error is like Abort.
 func (in *Inheritance) Resume(o Options) (*Mount, error) {
 	o.Keeper = in.keeper
 	return serve(o, in.conn, in.link, func(m *mount) ([]connection.Request, error) {
@@ -82,11 +82,28 @@ func (in *Inheritance) Resume(o Options) (*Mount, error) {
 
 // Discard ends the mount. The programs that use it get errors.
 func (in *Inheritance) Discard() error {
+	in.Abort()
+	return in.conn.Detach()
+}
+
+// Abort is Discard, but the mount stays on its folder, where all calls fail, until Open replaces it or it is unmounted.
+func (in *Inheritance) Abort() {
 	in.conn.Abort()
 	in.conn.Close()
 	in.keeper.withdraw()
 	keeper.Dismiss(in.link)
-	return in.conn.Detach()
+}
+
+// Decline gives the mount back to its keeper. Programs go on waiting for another process.
+func (in *Inheritance) Decline() error {
+	in.conn.Close()
+	return in.link.Close()
+}
+
+// IsAt reports whether a folder is that of the mount, under whichever path.
+func (in *Inheritance) IsAt(dir string) bool {
+	found, err := connection.Find(in.conn.Namespace, dir)
+	return dir == in.conn.Dir || err == nil && found.Listed == in.conn.Listed
 }
 
 // reopen opens inherited files in the background, so that one whose owner is away delays no other.

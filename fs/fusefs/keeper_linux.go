@@ -40,7 +40,8 @@ const (
 )
 
 // Keep is the keeper's process, and returns when the mount has ended. While no process serves the mount, Keep ends it once
-// its patience is over, ctx has ended, or forsaken reports that none will come. It then returns the reason.
+// its patience is over, ctx has ended, or forsaken reports that none will come. It then returns the reason, and
+// leaves the mount on its folder, where all calls fail.
 func Keep(ctx context.Context, patience time.Duration, forsaken func() bool) error {
 	return keeper.Run(ctx, keeper.Options{Patience: patience, Forsaken: forsaken})
 }
@@ -75,7 +76,8 @@ func (k *Keeper) Inherit() (*Inheritance, error) {
 	}
 	in := &Inheritance{keeper: k, conn: conn, link: link, records: records}
 	if err := errors.Join(in.checkTree(), in.readFiles()); err != nil {
-		return nil, errors.Join(err, in.Discard())
+		in.Abort()
+		return nil, err
 	}
 	return in, nil
 }

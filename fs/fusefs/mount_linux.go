@@ -60,9 +60,13 @@ func Open(o Options) (*Mount, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
 	}
-	return serve(o, conn, nil, func(handler *mount) ([]connection.Request, error) {
+	m, err := serve(o, conn, nil, func(handler *mount) ([]connection.Request, error) {
 		return nil, conn.Device.Write(handler.negotiate(conn.Init))
 	})
+	if err != nil {
+		return nil, errors.Join(err, conn.Detach())
+	}
+	return m, nil
 }
 
 // serve serves a connection, or ends it after an error. link leads to its keeper, if it has one already. prepare returns
@@ -81,7 +85,7 @@ func serve(o Options, conn *connection.Connection, link *net.UnixConn, prepare f
 	}
 	if err != nil {
 		m.release()
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", conn.Dir, err), conn.Detach())
+		return nil, fmt.Errorf("mount %s: %w", conn.Dir, err)
 	}
 	go m.handler.follow(m.notify)
 	go m.handler.dropRefused(m.notify)
@@ -156,9 +160,7 @@ func (m *Mount) usedElsewhere() error {
 func (m *Mount) Close() error {
 	_ = m.conn.Unmount() // if it succeeds, the kernel first writes what it has cached
 	detach := m.conn.Look().Mounted
-	m.end()
-	m.server.Wait()
-	m.handler.reopening.Wait()
+	m.Abort()
 	if !detach {
 		return nil
 	}
@@ -166,6 +168,33 @@ func (m *Mount) Close() error {
 		return fmt.Errorf("unmount %s: %w", m.conn.Dir, err)
 	}
 	return nil
+}
+
+// Abort is Close, but the mount stays on its folder, where all calls fail, until Open replaces it or it is unmounted.
+func (m *Mount) Abort() {
+	m.end()
+	m.server.Wait()
+	m.handler.reopening.Wait()
+}
+
+// Folders returns the folders that show the mount, bind mounts included, without symbolic links.
+func (m *Mount) Folders() []string {
+	if !m.conn.Device.Alive() { // another file system may have its number by now
+		return nil
+	}
+	return m.conn.Folders()
+}
+
+// Hidden returns some of the names that the mount hides in its folder.
+func (m *Mount) Hidden() []string { return m.conn.Hidden() }
+
+// FoldersOf is Mount.Folders for the mount of any process on a folder, and asks nothing of it. It returns nil if there is none.
+func FoldersOf(dir string) []string {
+	point, err := connection.Find("", dir)
+	if err != nil {
+		return nil
+	}
+	return point.Folders()
 }
 
 func (m *Mount) end() {

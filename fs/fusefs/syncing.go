@@ -4,6 +4,8 @@ import (
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"scstore/internal/base/failpoint"
 )
 
 // A program can ask for durable writes with O_SYNC or O_DSYNC when it opens a file, and with RWF_SYNC or RWF_DSYNC for a single
@@ -24,7 +26,7 @@ type syncing struct {
 // mustSyncWrite reports whether a write has to be durable before its reply. The kernel may split a buffered write into several
 // requests, and a sync for each would cost as many round trips to the copies.
 func (s syncing) mustSyncWrite(in *fuse.WriteIn) bool {
-	if in.Flags&syscall.O_DSYNC == 0 || in.WriteFlags&fuse.WRITE_CACHE != 0 {
+	if in.Flags&syscall.O_DSYNC == 0 || in.WriteFlags&fuse.WRITE_CACHE != 0 || failpoint.Planted("direct-writes-ignore-dsync") {
 		return false
 	}
 	return !s.Buffered || in.Flags&syscall.O_DIRECT != 0

@@ -144,6 +144,10 @@ func (m *modelled) mapped(use func(p []byte) error) error {
 	if len(m.want) == 0 {
 		return nil
 	}
+	var st unix.Stat_t // as programs do before they map a file; a page fault would not ask for the length that another host has set
+	if err := unix.Fstat(m.fd, &st); err != nil || st.Size != int64(len(m.want)) {
+		return errors.Join(fmt.Errorf("it has %d bytes, want %d", st.Size, len(m.want)), err)
+	}
 	p, err := unix.Mmap(m.fd, 0, len(m.want), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return fmt.Errorf("mmap: %w", err)

@@ -13,6 +13,8 @@ import (
 	"os"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"scstore"
 	"scstore/fs/fusefs/internal/ledger"
 )
@@ -24,6 +26,8 @@ type Setup struct {
 	Flags   uintptr // the same for mount(2)
 	Owner   string  // identifies the tree that is mounted
 	Init    Request // the kernel sends it only once
+
+	Covers []string `json:",omitempty"` // some names that the folder had before the mount
 }
 
 // Connection is this process's share in a connection.
@@ -43,12 +47,7 @@ func Mount(s Setup) (*Connection, error) {
 		return nil, err
 	}
 	c := &Connection{Setup: s, LedgerFile: file}
-	err = within(s.Namespace, func() (err error) {
-		if err = s.prepare(); err == nil {
-			c.Device, err = s.mount()
-		}
-		return err
-	})
+	err = within(s.Namespace, c.occupy)
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
@@ -57,6 +56,25 @@ func Mount(s Setup) (*Connection, error) {
 		return nil, errors.Join(err, within(s.Namespace, func() error { return unmount(s.Dir, true) }))
 	}
 	return c, nil
+}
+
+// occupy mounts a new device on the folder, in place of a dead mount if there is one.
+func (c *Connection) occupy() error {
+	dead, err := c.findDead()
+	if dead {
+		if c.Device = c.replaceDead(); c.Device != nil {
+			return nil
+		}
+		err = c.removeDead()
+	}
+	if err == nil {
+		err = c.checkFolder()
+	}
+	if err == nil {
+		c.Covers, _ = someNames(unix.AT_FDCWD, c.Dir) // a folder need not be readable to be mounted on
+		c.Device, err = c.mount()
+	}
+	return err
 }
 
 // begin completes the setup of a new connection, and records it.

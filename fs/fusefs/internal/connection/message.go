@@ -25,6 +25,7 @@ const (
 )
 
 const (
+	opLookup      = 1
 	opForget      = 2
 	opRead        = 15
 	opWrite       = 16
@@ -103,6 +104,15 @@ func (r Request) MayFail() bool {
 		return false
 	}
 	return !r.isWriteBack()
+}
+
+// HarmlessError returns an error for a request that MayFail. Linux takes most errors of a lookup to mean that the name is gone, and up to
+// 6.12 at least it then detaches all mounts below that name. All versions keep the name after ENOMEM.
+func (r Request) HarmlessError() syscall.Errno {
+	if r.opcode() == opLookup {
+		return syscall.ENOMEM
+	}
+	return syscall.ENOTCONN
 }
 
 func (r Request) transfers() bool { return r.opcode() == opRead || r.opcode() == opWrite }

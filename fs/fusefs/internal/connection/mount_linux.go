@@ -31,15 +31,8 @@ const (
 // access their mount.
 func privileged() bool { return os.Geteuid() == 0 }
 
-// prepare checks the mount point and removes a mount that a killed process left there.
-func (p Point) prepare() error {
-	if _, err := os.Stat(devicePath); err != nil {
-		return scstore.Hint(fmt.Errorf("FUSE is not available on this machine: %w", err),
-			"load the kernel module fuse; a container needs the device /dev/fuse")
-	}
-	if err := p.removeDead(); err != nil {
-		return err
-	}
+// checkFolder checks that the folder can be a mount point.
+func (p Point) checkFolder() error {
 	var here, above unix.Stat_t
 	err := unix.Stat(p.Dir, &here)
 	switch {
@@ -56,10 +49,14 @@ func (p Point) prepare() error {
 	return nil
 }
 
-// removeDead removes the mount of a process that has ended, also one whose descriptor another process keeps open.
-func (p Point) removeDead() error {
+// findDead reports whether the folder has the mount of a process that has ended, also one whose descriptor another process keeps open.
+func (p Point) findDead() (bool, error) {
+	if _, err := os.Stat(devicePath); err != nil {
+		return false, scstore.Hint(fmt.Errorf("FUSE is not available on this machine: %w", err),
+			"load the kernel module fuse; a container needs the device /dev/fuse")
+	}
 	if found, err := Find(p.Namespace, p.Dir); err == nil && found.reserved() {
-		return scstore.Hint(fmt.Errorf("the mount there waits for another host, which restarts: %w", scstore.ErrBusy),
+		return false, scstore.Hint(fmt.Errorf("the mount there waits for another host, which restarts: %w", scstore.ErrBusy),
 			"choose another folder, or end that mount with umount")
 	}
 	answer := make(chan error, 1)
@@ -68,15 +65,17 @@ func (p Point) removeDead() error {
 	}()
 	select {
 	case err := <-answer:
-		if !errors.Is(err, unix.ENOTCONN) && !errors.Is(err, unix.ECONNABORTED) {
-			return nil
-		}
+		return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED), nil
 	case <-time.After(deadAfter):
 		if _, err := Find(p.Namespace, p.Dir); err != nil {
-			return fmt.Errorf("the file system there does not answer: %w", scstore.ErrBusy)
+			return false, fmt.Errorf("the file system there does not answer: %w", scstore.ErrBusy)
 		}
+		return true, nil
 	}
-	if err := unmount(p.Dir, true); err != nil && !errors.Is(err, unix.EINVAL) { // its keeper may have been faster
+}
+
+func (p Point) removeDead() error {
+	if err := unmount(p.Dir, true); err != nil && !errors.Is(err, unix.EINVAL) { // a person may have been faster
 		return fmt.Errorf("remove the mount of a process that has ended: %w", err)
 	}
 	return nil

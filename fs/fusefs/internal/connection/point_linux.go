@@ -90,6 +90,15 @@ func (p Point) Look() Listing {
 	return found
 }
 
+// Folders returns all folders that show the file system.
+func (p Point) Folders() []string {
+	found := p.Look()
+	if found.Mounted {
+		return append(found.Others, p.Listed)
+	}
+	return found.Others
+}
+
 func (p Point) onTop() bool {
 	found := p.Look()
 	return found.Mounted && !found.Covered

@@ -68,8 +68,7 @@ func Run(ctx context.Context, o Options) error {
 		}
 		unanswered, err := c.Resume(records)
 		if err != nil {
-			c.Abort() // the next host replaces the mount, and until then no program writes to the folder beneath
-			return fmt.Errorf("the mount at %s has failed: %w", c.Dir, err)
+			return end(c, err)
 		}
 		if err := handOver(ctx, o, c, records, unanswered); err != nil {
 			return end(c, err)
@@ -203,12 +202,13 @@ func closeOnExec(closes bool) {
 	}
 }
 
-// end ends a mount for a reason, unless somebody else has done so.
+// end ends a mount for a reason, unless somebody else has done so. The mount stays on its folder until the next host replaces it or a
+// person unmounts it. Programs would otherwise write to the disk beneath it, and take that for the store.
 func end(c *connection.Connection, why error) error {
 	if !c.Device.Alive() {
 		return nil
 	}
 	c.Abort()
 	c.Device.Close()
-	return errors.Join(fmt.Errorf("the mount at %s has ended, because %w", c.Dir, why), c.Detach())
+	return fmt.Errorf("the mount at %s has failed, because %w", c.Dir, why)
 }

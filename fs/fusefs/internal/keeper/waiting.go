@@ -55,7 +55,7 @@ func (w *waitingRoom) attend() {
 
 // answer answers a request if its caller must not wait, and reports whether it has.
 func (w *waitingRoom) answer(request connection.Request) bool {
-	status := syscall.ENOTCONN
+	status := request.HarmlessError()
 	switch handle, closes := request.Closes(); {
 	case closes && w.records[ledger.Key{Kind: ledger.Fenced, Number: handle}] != nil:
 		status = syscall.EIO
