@@ -224,32 +224,45 @@ func (s *Set) Adopt(ctx context.Context, op meta.CreateImage, g meta.GroupID) er
 	if err == nil && !t.Marked(op.Position) {
 		err = fmt.Errorf("no mark of %s: %w", op.Position, scstore.ErrNotFound)
 	}
+	if err == nil {
+		err = s.adopt(ctx, g, t, op.Position, op)
+	}
 	if err != nil {
 		return fmt.Errorf("image %s: %w", op.ID, err)
 	}
-	r := s.replica(op.ID)
+	return nil
+}
+
+// adopt proposes the record of a table that has one position, and never changes.
+func (s *Set) adopt(ctx context.Context, g meta.GroupID, t *table.Table, at scstore.Position, op meta.Op) error {
+	r := s.replica(t.ID())
 	r.mu.Lock()
 	r.setGroup(g)
 	r.table = t
 	r.facts.SizeBytes, r.facts.Creating = t.SizeBytes(), true
-	r.facts.AddComplete(op.Position)
-	err = r.save()
+	r.facts.AddComplete(at)
+	err := r.save()
 	r.mu.Unlock()
 	if err == nil {
 		_, err = s.o.Log.Propose(ctx, g, op)
 	}
 	if err != nil {
-		return fmt.Errorf("image %s: %w", op.ID, s.creator.undo(r, err))
+		return s.creator.undo(r, err)
 	}
 	r.mu.Lock()
 	r.facts.Creating = false
 	err = r.save()
 	r.mu.Unlock()
-	if err != nil { // the image gets no name, and on a full disk its space is needed at once
+	if err != nil && isImage(op) { // it gets no name, and on a full disk its space is needed at once
 		s.creator.unmake(r, g)
 	}
 	s.reviewer.wakeUp()
 	return err
+}
+
+func isImage(op meta.Op) bool {
+	_, is := op.(meta.CreateImage)
+	return is
 }
 
 // sweep removes the remains of volumes that this host was creating when it crashed. It first reads
@@ -291,7 +304,7 @@ func (c *creator) sweepGroup(g meta.GroupID, list []*Replica, records map[scstor
 		case !ok:
 			s.log.Info("what a crash left of a volume is removed", "volume", r.id)
 			_, err = r.forget()
-		case rec.Kind == meta.KindImage || rec.Fence != 0:
+		case rec.Kind != meta.KindVolume || rec.Fence != 0:
 			r.facts.Creating = false
 			err = r.save()
 		case rec.Life == meta.Live:

@@ -126,6 +126,6 @@ func (rs *rounds) run(ctx context.Context) error {
 			return false, errNewFence
 		}
 		v, err := r.view()
-		return v.Tenure.Fence == fence && v.Flushed(p.Position, r.writer.mirrors.withOwn(&v)), err
+		return v.Tenure.Fence == fence && len(r.facts.Awaited) == 0 && v.Flushed(p.Position, r.writer.mirrors.withOwn(&v)), err
 	})
 }

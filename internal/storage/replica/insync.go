@@ -27,6 +27,8 @@ type mirrors struct {
 	r       *Replica // never changes, and pushes read it without the lock
 	joining bool     // seals wait for a site to join the in-sync set
 	learned
+
+	awaitedSince time.Duration // for core.Facts.Awaited; the start of this process if they are older
 }
 
 // learned is the part of mirrors that is forgotten when the fence or the mode changes.
@@ -104,6 +106,7 @@ func (m *mirrors) using() (list []scstore.Position) {
 // to wait for. Replica.mu is held.
 func (m *mirrors) keepInSync(v *core.View) (settled bool) {
 	r := m.r
+	m.followAwaited(v)
 	r.traffic.degraded.Store(r.facts.Fence != 0 && len(v.Outside()) > 0)
 	if v.Placement.Mode != meta.ModeSync || r.facts.Fence == 0 {
 		m.learned = learned{}
@@ -134,7 +137,8 @@ func (m *mirrors) keepInSync(v *core.View) (settled bool) {
 	if v.Protection.InSyncSinceMs == 0 {
 		r.set.proposer.Propose("date"+r.id.String(), v.Group, meta.DateInSync{ID: r.id, AtMs: wallclock.Now().UnixMilli()})
 	}
-	return len(v.Outside())+len(m.out)+len(surplus)+len(v.Lacking(r.facts.Head, m.told)) == 0 && v.Protection.InSyncSinceMs != 0
+	open := len(v.Outside()) + len(m.out) + len(surplus) + len(v.Lacking(r.facts.Head, m.told)) + len(r.facts.Awaited)
+	return open == 0 && v.Protection.InSyncSinceMs != 0
 }
 
 // earlierCommitted reports whether the log has all writes from before this owner began to wait for copies. It starts

@@ -183,6 +183,9 @@ func (s *Set) MoveTogether(ctx context.Context, ids []scstore.VolumeID, to meta.
 		if !ok {
 			return MoveReport{}, fmt.Errorf("move %s: %w", id, scstore.ErrNotFound)
 		}
+		if err := r.awaitFirstCopies(ctx); err != nil {
+			return MoveReport{}, fmt.Errorf("move %s: %w", id, err)
+		}
 		if err := (leaving{r}).awaitReady(ctx, to, o, progress); err != nil {
 			return MoveReport{}, fmt.Errorf("move %s: %w", id, err)
 		}

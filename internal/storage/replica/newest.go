@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -36,18 +37,43 @@ const (
 // call, at any host. If the owner does not answer, it shows the newest position of a copy that a
 // placement keeps up to date. Errors: those of Open; ErrUnreachable if there is no such copy;
 // ErrAbsent if the owner runs an older release that can't be asked.
-func (s *Set) OpenNewest(ctx context.Context, id scstore.VolumeID) (d Device, err error) {
+func (s *Set) OpenNewest(ctx context.Context, id scstore.VolumeID) (Device, error) {
+	return s.openRepeating(ctx, id, true)
+}
+
+// OpenCurrent is OpenNewest without the copy: if the owner does not answer, nobody knows what it has acknowledged.
+// Errors: those of OpenNewest.
+func (s *Set) OpenCurrent(ctx context.Context, id scstore.VolumeID) (Device, error) {
+	return s.openRepeating(ctx, id, false)
+}
+
+func (s *Set) openRepeating(ctx context.Context, id scstore.VolumeID, orCopy bool) (d Device, err error) {
 	begun := s.now()
 	moving := retry.For{What: "the host that writes the volume", Err: scstore.ErrBusy}
 	busy := func(err error) bool { return errors.Is(err, scstore.ErrBusy) }
 	err = retry.Work(retry.Ensure(ctx), moving, busy, func(ctx context.Context) (err error) {
-		d, err = s.openNewest(ctx, id, begun)
+		d, err = s.openNewest(ctx, id, begun, orCopy)
 		return err
 	})
 	return d, err
 }
 
-func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Duration) (Device, error) {
+// AwaitFenced returns once this host does not serve a volume that another one owns by the log. The end of a fence follows its
+// entry a moment later.
+func (s *Set) AwaitFenced(ctx context.Context, id scstore.VolumeID) error {
+	r, ok := s.lookup(id)
+	if !ok {
+		return nil
+	}
+	ctx, end := retry.Wait(ctx, retry.For{What: "the end of a fence", Err: scstore.ErrBusy})
+	defer end()
+	return r.wait(ctx, func() (bool, error) {
+		v, err := r.view()
+		return r.facts.Fence == 0 || r.facts.Fence >= v.Tenure.Fence, err
+	})
+}
+
+func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Duration, orCopy bool) (Device, error) {
 	g, err := s.groupOf(id)
 	if err != nil {
 		return nil, fmt.Errorf("open: %w", err)
@@ -57,15 +83,22 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	v, err := r.view()
 	h := r.here()
 	served := r.writer.device != nil || h.Role >= core.Owner
+	leftBehind := r.writer.device == nil && slices.Contains([]core.Role{core.InDoubt, core.Fenced, core.Keeper}, h.Role)
 	r.mu.Unlock()
 	owner := v.Tenure.Holder
+	if !orCopy && leftBehind {
+		return nil, fmt.Errorf("open volume %s: this host has been its owner, and does not follow the new one yet: %w", id, scstore.ErrBusy)
+	}
+	if !orCopy && h.Role == core.Doubtful && owner != s.o.Disk {
+		served = false
+	}
 	if err != nil || served || !v.Live || v.Record.Kind != meta.KindVolume || owner == s.o.Disk || owner == "" && v.Tenure.Phase != meta.PhaseRevoked {
 		return s.Open(ctx, id)
 	}
-	follows := (core.PlacedWhole(&v, &h) || core.PlacedLazily(&v, &h)) && h.NewestMap(&v) != scstore.Position{}
+	follows := orCopy && (core.PlacedWhole(&v, &h) || core.PlacedLazily(&v, &h)) && h.NewestMap(&v) != scstore.Position{}
 	limit := newestPatience + 4*s.rtt(owner)
 	at, err := scstore.Position{}, error(nil)
-	if _, other := v.NewestFollower(); !follows && other != "" && owner != "" && !s.answers(ctx, owner) {
+	if _, other := v.NewestFollower(); !follows && (other != "" || !orCopy) && owner != "" && !s.answers(ctx, owner) {
 		err = scstore.ErrUnreachable
 	} else {
 		at, err = s.askNewest(ctx, owner, id, follows, limit)
@@ -83,8 +116,12 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 		return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, which writes it, runs an older release: %w", id, s.o.HostName(owner), scstore.ErrAbsent),
 			"update that host, or use the volume there")
 	}
-	if at, from := v.NewestFollower(); from != "" {
+	if at, from := v.NewestFollower(); from != "" && orCopy {
 		return r.readers.openFrom(ctx, at, from)
+	} else if from != "" {
+		err = fmt.Errorf("open volume %s: host %s, its owner, does not answer, and a copy may lack its last writes: %w",
+			id, s.o.HostName(owner), scstore.ErrUnreachable)
+		return nil, scstore.Hint(err, "start that host, or use the copy with scstore volume export or scstore volume promote")
 	}
 	return nil, scstore.Hint(fmt.Errorf("open volume %s: host %s, its owner, does not answer, and no other host has an up-to-date copy: %v: %w", id, s.o.HostName(owner), err, scstore.ErrUnreachable),
 		"start that host, or give the volume to another one with scstore volume promote")
@@ -176,6 +213,20 @@ func (sv *server) answerNewest(ctx context.Context, from meta.DiskID, request []
 		return nil, err
 	}
 	return message.Newest{At: at}.AppendTo(nil), nil
+}
+
+// Commit returns when the log has all that this host has written to a volume. Errors: ErrNotFound; those of a seal.
+func (s *Set) Commit(ctx context.Context, id scstore.VolumeID) error {
+	r, err := s.known(id)
+	if err != nil {
+		return err
+	}
+	p, _, err := r.writer.seal(ctx)
+	if err != nil {
+		return err
+	}
+	r.scheduleReview()
+	return r.writer.waitCommitted(ctx, p.Position)
 }
 
 // lend commits all writes so far, and keeps their position for a reader. Errors: ErrBusy if the

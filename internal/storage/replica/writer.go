@@ -220,7 +220,7 @@ func (w *writer) endTenure(cause error) {
 	// After a restart, an old state may still say that this host has the fence.
 	r.facts.Floor = max(r.facts.Floor, r.facts.Fence)
 	r.facts.Fence, r.facts.Pending, r.facts.Draining = 0, nil, nil
-	r.facts.Waits, r.facts.Leased = false, false
+	r.facts.Waits, r.facts.Leased, r.facts.Awaited = false, false, nil
 	if err := r.save(); err != nil {
 		// The floor of the facts keeps a restart from writing under that fence.
 		r.set.log.Warn("the end of a tenure is not on disk", "volume", r.id, "err", err)

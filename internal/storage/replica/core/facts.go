@@ -33,6 +33,8 @@ type Facts struct {
 	// As the owner, by the placement.
 	Waits  bool `json:"waits,omitempty"`  // its flushes wait for the in-sync set
 	Leased bool `json:"leased,omitempty"` // it answers only while it has a lease
+	// Awaited are sites for which flushes wait although they are not in the in-sync set yet, because the volume is new.
+	Awaited []meta.SiteID `json:"awaited,omitempty"`
 
 	Pending []Point            `json:"pending,omitempty"` // sealed epochs that may not be in the history yet
 	Holds   []scstore.Position `json:"holds,omitempty"`   // complete here, rising

@@ -59,6 +59,18 @@ func (v *View) Mirrors() (list []Mirror) {
 	return list
 }
 
+// Unjoined returns those of some sites that a sync placement names, and that have no member of the in-sync set.
+func (v *View) Unjoined(sites []meta.SiteID) (list []meta.SiteID) {
+	members := v.Mirrors()
+	for _, site := range sites {
+		named := v.Placement.Mode == meta.ModeSync && slices.Contains(v.Placement.Sites, site)
+		if named && !slices.ContainsFunc(members, func(m Mirror) bool { return m.Site == site }) {
+			list = append(list, site)
+		}
+	}
+	return list
+}
+
 // wanted returns the mirror that a site of a sync placement should have; ok is false if it has no other copy than the
 // owner's. The owner's site needs one only if the placement names no other site.
 func (v *View) wanted(site meta.SiteID, told Confirmed) (m Mirror, ok bool) {

@@ -32,7 +32,10 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // formatOf returns the oldest version that has all fields of some facts. So an earlier release reads them if it
 // can, and otherwise says that they are newer, not that they are damaged.
 func formatOf(f *core.Facts) int {
-	if f.Acquired || f.OnePerSite {
+	switch {
+	case len(f.Awaited) > 0:
+		return format + 2
+	case f.Acquired || f.OnePerSite:
 		return format + 1
 	}
 	return format
