@@ -71,6 +71,15 @@ func Open(dev blockdev.Device) (*File, error) {
 	return &File{dev: dev, fixed: !isFile, trailer: t, saved: t}, err
 }
 
+// OpenOrEmpty is Open, but a volume of a file's size that has no length in it is an empty file, and not a disk.
+func OpenOrEmpty(dev blockdev.Device) (*File, error) {
+	f, err := Open(dev)
+	if err == nil && f.fixed && dev.Size() == Capacity {
+		return &File{dev: dev}, nil
+	}
+	return f, err
+}
+
 // most returns the maximum length.
 func (f *File) most() int64 {
 	if f.fixed {

@@ -69,7 +69,8 @@ type Options struct {
 	Settle func(ctx context.Context, file scstore.VolumeID) error
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
-	Dir        string // of this host's store
+	Dir        string       // of this host's store
+	Guard      target.Guard // may be nil
 	Tell       func(context.Context, api.Event)
 	Problems   *problem.Board
 	Logger     *slog.Logger

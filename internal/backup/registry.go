@@ -93,7 +93,7 @@ func (st *state) openAt(record targetRecord, landmark string, u *usage) (*place,
 	}
 	u.meter.Cap(record.BytesPerSecond)
 	config := record.Config
-	config.Landmark = landmark
+	config.Landmark, config.Guard = landmark, st.Guard
 	store, err := st.openStore(config, u.meter)
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/files"
+	"scstore/internal/testkit"
 )
 
 // A first is what a program does first with a new file. The model of a call is a list of steps; others may come
@@ -322,7 +323,7 @@ func (v heldVolumes) Create(ctx context.Context, id scstore.VolumeID) (scstore.G
 }
 
 // TestOpen_WaitsForAHostThatIsSlowToPublish: a new file does not seem to be empty while its host runs, however long
-// its volume takes. A file of a host that is gone can still be opened.
+// its volume takes. An empty file of a host that is gone can still be opened.
 //
 //test:slow
 func TestOpen_WaitsForAHostThatIsSlowToPublish(t *testing.T) {
@@ -337,8 +338,8 @@ func TestOpen_WaitsForAHostThatIsSlowToPublish(t *testing.T) {
 	if err := errors.Join(f.WriteAt(t.Context(), []byte("text"), 0), f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if has, err := p[1].FileVolumes.Publish(retry.Begin(t.Context(), 5*time.Second, nil), id); !errors.Is(err, scstore.ErrNoMajority) {
-		t.Errorf("while the volume is held back: content %v, %v; want ErrNoMajority", has, err)
+	if err := p[1].FileVolumes.Publish(retry.Begin(t.Context(), 5*time.Second, nil), id); !errors.Is(err, scstore.ErrNoMajority) {
+		t.Errorf("while the volume is held back: %v; want ErrNoMajority", err)
 	}
 	close(free)
 	if got, err := readFile(t, p[1].fs, id); err != nil || string(got) != "text" {
@@ -347,6 +348,7 @@ func TestOpen_WaitsForAHostThatIsSlowToPublish(t *testing.T) {
 	if err := p[0].fs.Settle(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
+	testkit.Eventually(t, "the empty file is declared so", func() bool { return p[1].names.IsPublished(empty) })
 	p[0].stopFor(t, p[1].running)
 	if got, err := readFile(t, p[1].fs, empty); err != nil || len(got) != 0 {
 		t.Errorf("without the host that made it: read %q, %v", got, err)

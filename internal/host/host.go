@@ -152,6 +152,9 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := mount.CheckStart(o.Dir, o.Mount, o.needs()); err != nil {
+		return nil, err
+	}
 	h := newHost(o)
 	h.prepared = told
 	if err := h.openFolder(true); err != nil {
@@ -166,7 +169,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		err = h.folder.Opened(h.blocks.Stats().Incarnation)
 	}
 	if errors.Is(disk.Explain(err), scstore.ErrPoisoned) { // the next start may lack writes that programs have completed
-		err = errors.Join(err, h.mountKeeper.Discard())
+		h.mountKeeper.Abort()
 	}
 	if err != nil {
 		return nil, errors.Join(disk.Explain(err), h.Close())
@@ -184,7 +187,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	h.serveCharts()
 	h.openServers(secure)
 	h.openPlatforms()
-	if err := h.MountAgain(ctx, o.Mount); err != nil {
+	if err := h.MountAgain(ctx); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	return h, nil

@@ -97,7 +97,7 @@ func (h *Host) openBackups() {
 	h.backups = backup.New(backup.Options{
 		Here: h.disk(), Log: h.cluster, History: h.past.Sealer, Blocks: h.blocks, Networks: h.networks, Hosts: h.Hosts,
 		Disks:    backup.HostDisks{Blocks: h.blocks, Replicas: h.replicas, Volumes: h.Volumes},
-		Creating: h.placer.Creating, Settle: h.SettleFile, MakeFolder: h.makeFolder, Dir: h.o.Dir,
+		Creating: h.placer.Creating, Settle: h.SettleFile, MakeFolder: h.makeFolder, Dir: h.o.Dir, Guard: outsideMount{h},
 		Tell: h.audit.Tell, Problems: h.problems, Logger: h.log,
 	})
 	h.Backups = h.backups.Calls
@@ -137,6 +137,7 @@ func (h *Host) hostProblems() (list []problem.Problem) {
 		p.Key = f.Message
 		list = append(list, p)
 	}
+	list = append(list, h.mountProblems()...)
 	if h.scheduling != nil {
 		list = slices.Concat(list, h.NoticeProblems(), h.PriceProblems(name))
 	}

@@ -38,14 +38,16 @@ func (h *Host) openStorage(ctx context.Context) (err error) {
 		MakeFolder: h.makeFolder, Tell: h.audit.Tell, Logger: h.log,
 	})
 	h.protector = protection.New(protection.Options{
-		Here: h.disk(), Log: log, Placer: h.placer, Flush: h.replicas.FlushToSites, AwayAfter: h.o.awayAfter,
+		Here: h.disk(), Log: log, Placer: h.placer, AwayAfter: h.o.awayAfter,
+		Flush: h.replicas.FlushToSites, AwaitFirstCopies: h.replicas.AwaitFirstCopies,
 		MakeFolder: h.makeFolder, Problems: h.problems, Logger: h.log,
 	})
 	h.enforcer = limits.NewEnforcer(policy.Log{Log: log, MakeFolder: h.makeFolder}, h.names.FolderOfDraft, h.registry)
 	h.Volumes = volumes.New(volumes.Options{
 		Here: h.disk(), Site: log.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
 		Log: log, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: volumePlacer{h.placer},
-		Protection: h.protector, History: h.past, Throttles: h.enforcer, NameOf: h.NameOf, Moved: h.tellOfMove, Logger: h.log,
+		Protection: h.protector, History: h.past, Throttles: h.enforcer, NameOf: h.NameOf, Logger: h.log,
+		Moved: h.tellOfMove, Diverged: h.tellOfFirstBytes,
 	})
 	h.Resolver.Volumes = h.Names
 	h.past.Attach(h.Meter)

@@ -40,17 +40,30 @@ var errFolderLock = fmt.Errorf("a folder has no Object Lock: %w", scstore.ErrInv
 type folder struct {
 	root     string
 	landmark string
+	guard    Guard
 	meter    *Meter
 	calls    chan struct{}
 }
 
 // MakeFolder creates the root of a target unless it exists.
-func MakeFolder(ctx context.Context, root string) error {
-	_, err := abandonable(ctx, func() (struct{}, error) { return struct{}{}, os.Mkdir(root, 0o777) })
+func MakeFolder(ctx context.Context, root string, guard Guard) error {
+	_, err := abandonable(ctx, func() (none struct{}, _ error) {
+		if err := askGuard(guard, root); err != nil {
+			return none, err
+		}
+		return none, os.Mkdir(root, 0o777)
+	})
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}
 	return err
+}
+
+func askGuard(guard Guard, root string) error {
+	if guard == nil {
+		return nil
+	}
+	return guard.Check(root)
 }
 
 // abandonable runs a call. Nothing can interrupt a system call on a hard NFS mount, so the call is left behind when ctx ends.
@@ -97,6 +110,9 @@ func inFolder[T any](ctx context.Context, f *folder, count *atomic.Int64, call f
 // inRoot opens the root once, and uses that descriptor both to find the landmark and for the call. So the call reaches
 // the folder that has the landmark, even if the path leads somewhere else a moment later (I4).
 func inRoot[T any](f *folder, call func(*os.Root) (T, error)) (none T, _ error) {
+	if err := askGuard(f.guard, f.root); err != nil {
+		return none, err
+	}
 	root, err := os.OpenRoot(f.root)
 	if err != nil {
 		return none, explainRootError(err)

@@ -27,7 +27,7 @@ func open(t testing.TB, c Config) Store {
 
 func TestFolder_NoCallReachesTheBareMountPoint(t *testing.T) {
 	ctx, root := t.Context(), filepath.Join(t.TempDir(), "mount")
-	check(t, MakeFolder(ctx, root))
+	check(t, MakeFolder(ctx, root, nil))
 	check(t, open(t, Config{URL: root}).Put(ctx, "format/mark", nil, time.Time{}))
 	store := open(t, Config{URL: root, Landmark: "format/mark"})
 	check(t, store.Put(ctx, "packs/a", []byte("a"), time.Time{}))

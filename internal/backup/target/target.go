@@ -89,6 +89,13 @@ type Config struct {
 	Landmark string `json:"-"`
 
 	Stall time.Duration `json:"-"` // after which a connection without progress is given up; 0: defaultStall
+	Guard Guard         `json:"-"` // may be nil
+}
+
+// Guard knows the folders that a host must not use. It is asked before each call, because mounts and links can change.
+type Guard interface {
+	// Check returns why a folder must not be used. Errors: ErrInvalid.
+	Check(folder string) error
 }
 
 // IsFolder reports whether the target is a folder.
@@ -101,8 +108,9 @@ func Open(c Config, m *Meter) (Store, error) {
 		return openBucket(c, m)
 	case !c.IsFolder():
 		return nil, scstore.Hint(fmt.Errorf("its location is neither a bucket nor a folder: %w", scstore.ErrInvalid), "write a location such as s3://BUCKET/PREFIX or /mnt/backup")
-	case c != Config{URL: c.URL, Landmark: c.Landmark}:
+	case c != Config{URL: c.URL, Landmark: c.Landmark, Guard: c.Guard}:
 		return nil, fmt.Errorf("a folder has no endpoint, region, credentials or certificate: %w", scstore.ErrInvalid)
 	}
-	return &folder{root: filepath.Clean(c.URL), landmark: c.Landmark, meter: m, calls: make(chan struct{}, MaxFolderCalls)}, nil
+	calls := make(chan struct{}, MaxFolderCalls)
+	return &folder{root: filepath.Clean(c.URL), landmark: c.Landmark, guard: c.Guard, meter: m, calls: calls}, nil
 }

@@ -101,6 +101,12 @@ var (
 		Event:  "host {here} finds that the clock of host {host} is wrong",
 		Remedy: "synchronize the clocks of all hosts with NTP",
 	})
+	MountHidesFiles = declare(Kind{
+		Code: "mount-hides-files", Severity: api.SeverityWarning, Delay: confirmed,
+		Text:   "the mount at {dir} hides files that are not in the store, such as {name}",
+		Event:  "the mount at {dir} of host {host} hides files that are not in the store",
+		Remedy: "run scstore umount {operand}, move the files away, and mount again",
+	})
 )
 
 // unreachable are the kinds that keep hosts from working together.
@@ -128,7 +134,7 @@ var (
 	OutOfSync = declare(Kind{
 		Code: "out-of-sync", Severity: api.SeverityWarning, Delay: lasting,
 		ExplainedBy: []*Kind{NoMajority, HostUnreachable, HostReplaced, CopyLacksSpace},
-		Text:        "volume {name} is not in sync at site {site}: flushes do not wait for it",
+		Text:        "volume {name} is not in sync at site {site}: that site may lack flushed writes",
 		Remedy:      "see scstore volume info, and scstore status at a host of site {site}, which may lack space",
 	})
 	MoveIncomplete = declare(Kind{

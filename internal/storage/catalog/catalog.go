@@ -20,6 +20,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +28,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/receipt"
 	"scstore/internal/base/wallclock"
 )
 
@@ -41,6 +43,7 @@ type NameGroup interface {
 	ProposeSoon(context.Context, scstore.GroupID, meta.Op) (meta.Result, error)
 	// ProposeAll proposes operations once, in shared entries. Refusals are results.
 	ProposeAll(context.Context, scstore.GroupID, []meta.Op) ([]meta.Result, error)
+	Redeem(context.Context, receipt.Receipt) (receipt.Outcome, error)
 	Watch(scstore.GroupID) (*consensus.Watcher, error)
 	Raise(context.Context, scstore.GroupID, meta.Level) (bool, error)
 }
@@ -95,6 +98,18 @@ func (c *Catalog) Barrier(ctx context.Context) error {
 	rand.Read(nobody[:])
 	_, err := c.propose(ctx, meta.KeepOpen{IDs: []scstore.VolumeID{nobody}})
 	return err
+}
+
+// Redeem returns what has become of a change that an earlier process has begun. Without a receipt it has not reached the log, which
+// only a host without others can do without. Errors: ErrIndeterminate, ErrNoMajority.
+func (c *Catalog) Redeem(ctx context.Context, r receipt.Receipt) (receipt.Outcome, error) {
+	if r != (receipt.Receipt{}) {
+		return c.log.Redeem(ctx, r)
+	}
+	if err := c.CatchUp(ctx); err != nil || c.Alone() {
+		return receipt.Unknown, err
+	}
+	return receipt.Void, nil
 }
 
 // Inode returns an inode. Errors: ErrNotFound.
@@ -198,7 +213,7 @@ func (c *Catalog) Xattr(id scstore.VolumeID, name string) (value string, err err
 // Xattrs returns the names of an inode's extended attributes.
 func (c *Catalog) Xattrs(id scstore.VolumeID) (names []string, err error) {
 	err = c.view(func(s *meta.State) { names = s.Xattrs(id) })
-	return names, err
+	return slices.DeleteFunc(names, func(name string) bool { return name == declaredEmpty }), err
 }
 
 // propose decides an operation.

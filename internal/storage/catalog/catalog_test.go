@@ -14,6 +14,7 @@ import (
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
+	"scstore/internal/base/receipt"
 	"scstore/internal/storage/catalog"
 )
 
@@ -44,6 +45,10 @@ func (l *oneHost) Propose(_ context.Context, _ scstore.GroupID, op meta.Op) (met
 
 func (l *oneHost) ProposeSoon(ctx context.Context, g scstore.GroupID, op meta.Op) (meta.Result, error) {
 	return l.Propose(ctx, g, op)
+}
+
+func (l *oneHost) Redeem(context.Context, receipt.Receipt) (receipt.Outcome, error) {
+	return receipt.Unknown, scstore.ErrIndeterminate // it has no sessions
 }
 
 func (l *oneHost) Raise(ctx context.Context, g scstore.GroupID, level meta.Level) (bool, error) {

@@ -74,7 +74,11 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 	if write {
 		c.writers.Add(1)
 	}
-	if err := c.open(command(ctx), write, true); err != nil {
+	ctx = command(ctx)
+	if err = c.confirm(ctx); err == nil {
+		err = c.open(ctx, write, true)
+	}
+	if err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	h.limits = fs.limitsOf(id)
@@ -155,10 +159,12 @@ func (c *content) prepare(ctx context.Context, write, anew bool) error {
 // Precondition: c.turn is held.
 func (c *content) find(ctx context.Context, write, written bool) error {
 	inode, err := c.fs.o.Catalog.Inode(c.id)
-	if err == nil && inode.Group == 0 {
-		var has bool
-		if has, err = c.fs.o.Volumes.Publish(ctx, c.id); has && err == nil {
+	if err == nil && inode.Group == 0 && !c.fs.fresh.has(c.id) && !c.fs.o.Catalog.Alone() {
+		if err = c.fs.o.Volumes.Publish(ctx, c.id); err == nil {
 			inode, err = c.fs.o.Catalog.Inode(c.id)
+		}
+		if err == nil { // this host may know as little of the volume as it has known of the inode
+			err = c.fs.o.Volumes.Confirm(ctx, inode)
 		}
 	}
 	if err != nil || inode.Group == 0 {
@@ -168,7 +174,7 @@ func (c *content) find(ctx context.Context, write, written bool) error {
 	if err != nil {
 		return err
 	}
-	f, err := file.Open(use.Device)
+	f, err := openContent(use.Device, inode)
 	if err != nil {
 		return errors.Join(err, use.Release())
 	}
@@ -181,6 +187,15 @@ func (c *content) find(ctx context.Context, write, written bool) error {
 		c.sawChange(nowNs())
 	}
 	return c.replace(use, f)
+}
+
+// openContent opens the volume of an inode. That of a file has no length in it if it was promoted without a copy, or if a power loss
+// came before its first sync. Then the file is empty, and not a disk of the largest size.
+func openContent(volume blockdev.Device, inode scstore.Inode) (*file.File, error) {
+	if inode.SizeBytes == file.Capacity {
+		return file.Open(volume)
+	}
+	return file.OpenOrEmpty(volume)
 }
 
 // sawChange takes the time of a change by the last process, unless it is in the future.
@@ -275,9 +290,9 @@ func (h *handle) ReadAt(ctx context.Context, p []byte, off int64) (n int, err er
 
 var errNotReady = errors.New("no content or no mark")
 
-// change changes the content.
-func (h *handle) change(ctx context.Context, what edit, request func(f *file.File, nowNs int64) error) error {
-	for wait := what.stored && what.length > maxStagedBytes; ; {
+// change changes the content. storedTo is where the bytes end that it stores, or 0.
+func (h *handle) change(ctx context.Context, storedTo int64, request func(f *file.File, nowNs int64) error) error {
+	for wait := storedTo > maxStagedBytes; ; {
 		if wait {
 			if err := h.wait(command(ctx)); err != nil {
 				return err
@@ -292,8 +307,8 @@ func (h *handle) change(ctx context.Context, what edit, request func(f *file.Fil
 			if err := blockdev.PresenceOf(ctx)(false); err != nil { // the first bytes of a new file go to no device that asks
 				return err
 			}
-			if err := h.note(what); err != nil {
-				return err
+			if h.isPaused() {
+				return errWait
 			}
 			now := nowNs()
 			h.changes.Add(1)
@@ -310,7 +325,7 @@ func (h *handle) change(ctx context.Context, what edit, request func(f *file.Fil
 		if !errors.Is(err, errNotReady) {
 			return err
 		}
-		if err := h.readyForAll(command(ctx)); err != nil {
+		if err := h.ready(command(ctx)); err != nil {
 			return err
 		}
 	}
@@ -337,15 +352,6 @@ func (h *handle) ready(ctx context.Context) error {
 	return h.stage(ctx)
 }
 
-// readyForAll is ready. What was written to a file that another host made is not on the stage when the call returns:
-// only the host that made it is asked for that.
-func (h *handle) readyForAll(ctx context.Context) error {
-	if err := h.ready(ctx); err != nil || h.fs.o.Volumes.MadeHere(h.id) {
-		return err
-	}
-	return h.wait(ctx)
-}
-
 // unchanging returns the number of changes so far, at a moment when there is none in progress.
 func (c *content) unchanging() uint64 {
 	c.changing.Lock()
@@ -358,7 +364,7 @@ func (h *handle) WriteAt(ctx context.Context, p []byte, off int64) error {
 	if err := h.limits.await(ctx, int64(len(p))); err != nil {
 		return err
 	}
-	return h.change(ctx, edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true}, func(f *file.File, nowNs int64) error { return f.WriteAt(p, off, nowNs) })
+	return h.change(ctx, off+int64(len(p)), func(f *file.File, nowNs int64) error { return f.WriteAt(p, off, nowNs) })
 }
 
 // Zero makes a hole.
@@ -366,12 +372,12 @@ func (h *handle) Zero(ctx context.Context, off, n int64) error {
 	if err := h.limits.await(ctx, 0); err != nil {
 		return err
 	}
-	return h.change(ctx, edit{off: off, n: n}, func(f *file.File, nowNs int64) error { return f.Zero(off, n, nowNs) })
+	return h.change(ctx, 0, func(f *file.File, nowNs int64) error { return f.Zero(off, n, nowNs) })
 }
 
 // Grow extends the file.
 func (h *handle) Grow(ctx context.Context, length int64) error {
-	return h.change(ctx, edit{length: length}, func(f *file.File, nowNs int64) error { return f.Grow(length, nowNs) })
+	return h.change(ctx, 0, func(f *file.File, nowNs int64) error { return f.Grow(length, nowNs) })
 }
 
 // Data finds stored bytes.
@@ -392,10 +398,8 @@ func (h *handle) Sync(ctx context.Context) error {
 	if err := h.lost(); err != nil {
 		return err
 	}
-	if s := h.staging.Load(); s != nil && !h.fs.o.Catalog.Alone() {
-		if err := h.wait(command(ctx)); err != nil {
-			return err
-		}
+	if err := h.share(command(ctx)); err != nil {
+		return err
 	}
 	var all errgroup.Group // three files, whose syncs take hardly longer than one
 	all.Go(func() error { return h.fs.Sync(ctx) })
@@ -417,6 +421,17 @@ func (h *handle) Sync(ctx context.Context) error {
 		err = lost
 	}
 	return errors.Join(err, all.Wait())
+}
+
+// share returns when other hosts, if there are any, can open a new file without this one.
+func (c *content) share(ctx context.Context) error {
+	if c.file.Load() != nil && c.staging.Load() == nil || c.fs.o.Catalog.Alone() {
+		return nil
+	}
+	if err := c.fs.declareEmpty(ctx, c.id); err != nil {
+		return err
+	}
+	return c.wait(ctx)
 }
 
 // Close ends the use. After writing, the inode gets the length and the time.
@@ -531,14 +546,17 @@ func (fs *FS) resize(ctx context.Context, op meta.SetAttr) error {
 	if err != nil {
 		return err
 	}
-	if err = c.open(ctx, true, false); err == nil {
+	if err = c.confirm(ctx); err == nil {
+		err = c.open(ctx, true, false)
+	}
+	if err == nil {
 		err = (&handle{content: c, write: true, under: c.tenure.Load()}).resize(ctx, op)
 	}
 	return errors.Join(err, c.leave(true))
 }
 
 func (h *handle) resize(ctx context.Context, op meta.SetAttr) error {
-	err := h.change(ctx, edit{length: op.SizeBytes, cut: true}, func(f *file.File, nowNs int64) error {
+	err := h.change(ctx, 0, func(f *file.File, nowNs int64) error {
 		err := f.Resize(op.SizeBytes, nowNs)
 		if err == nil && op.Set&meta.AttrMtime != 0 {
 			f.SetMtime(op.MtimeNs)

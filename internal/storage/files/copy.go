@@ -95,7 +95,7 @@ func (c *content) cloneAll(ctx context.Context, from *content, n int64) (int64, 
 	}
 	f, err := file.Clone(use.Device, from.file.Load().Trailer().Length, n, now)
 	if err == nil {
-		err = c.fs.o.Catalog.SetContent(ctx, c.id, inode.Group)
+		err = c.announce(ctx, inode)
 	}
 	if err == nil {
 		err = c.replace(use, f)

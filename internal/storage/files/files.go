@@ -3,6 +3,7 @@ package files
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"maps"
 	"slices"
@@ -28,18 +29,29 @@ type Volumes interface {
 	// NewID returns an id for a new file, from which all hosts know that this one made the file.
 	NewID() scstore.VolumeID
 	MadeHere(id scstore.VolumeID) bool
-	// Publish asks the host that made a file to publish what was written there up to now, and reports whether
-	// the file has content then. It takes no time if this host made the file. Errors: ErrNoMajority.
-	Publish(ctx context.Context, id scstore.VolumeID) (bool, error)
+	// Publish returns when this host knows the volume of a file that has any content. It asks the host that made the file, if that
+	// may have its first bytes. Errors: ErrNoMajority; ErrUnreachable if that host does not answer.
+	Publish(ctx context.Context, id scstore.VolumeID) error
+	// Confirm returns when this host knows who owns a file now. Errors: ErrNoMajority.
+	Confirm(ctx context.Context, inode scstore.Inode) error
 	// Create creates a file's volume, which this host owns, and returns its group.
 	Create(ctx context.Context, id scstore.VolumeID) (scstore.GroupID, error)
+	// Protect gives the new volume of a file the default placement of its folder. With mode sync, its flushes wait for the copies
+	// from then on. It can be repeated.
+	Protect(ctx context.Context, inode scstore.Inode) error
+	// Name calls give once a file is as protected as its new name asks. Errors: ErrUnreachable if it cannot be; those of give.
+	Name(ctx context.Context, n Naming, give func() error) error
+	// IsOriginal reports whether this host has created a file's volume, and has owned it ever since. Errors: ErrNoMajority.
+	IsOriginal(ctx context.Context, inode scstore.Inode) (bool, error)
+	// KeepFirstBytes gives a file's volume a branch with the blocks that fill writes, and tells of it. It can be repeated.
+	KeepFirstBytes(ctx context.Context, inode scstore.Inode, fill func(io.WriterAt) error) error
 	// Clone creates a file's volume with the current content of another file, without
 	// copying it, and returns its group. Errors: ErrReadOnly if another host owns the
 	// other file.
 	Clone(ctx context.Context, id scstore.VolumeID, from scstore.Inode) (scstore.GroupID, error)
 	// Open opens a file's volume for one use. If another host owns it, the use shows what was
 	// written there up to now. Errors: with write ErrReadOnly for an image, ErrBusy if another
-	// host owns it; ErrAbsent if only the owner can show it.
+	// host owns it; ErrAbsent if only the owner can show it; ErrUnreachable if the owner does not answer.
 	Open(ctx context.Context, inode scstore.Inode, write bool) (*Use, error)
 	// Stored returns how many of a volume's first n bytes take space, without those of its
 	// base. If they are in thousands of pieces, the result is an estimate.
@@ -64,6 +76,21 @@ type Volumes interface {
 	Space() fusefs.Space
 	// Throttle returns the throttle of a file, which need not have a volume yet. It is valid until done is called.
 	Throttle(id scstore.VolumeID) (t *blockdev.Throttle, done func())
+}
+
+// Entry is a place in a folder.
+type Entry struct {
+	Folder fusefs.ID
+	Name   string
+}
+
+// Naming is a name that a file or a folder is about to get.
+type Naming struct {
+	Inode    scstore.Inode
+	From, To Entry         // From is zero for a file without a name
+	Replaced scstore.Inode // zero if To is free
+	// Settled returns Inode once its content, if it has any, is in its volume.
+	Settled func(context.Context) (scstore.Inode, error)
 }
 
 // Snapshot is a snapshot of a file's volume.
@@ -109,6 +136,7 @@ type FS struct {
 
 	feed *catalog.Feed // of Changes alone
 
+	fresh  freshFiles
 	spares spares
 	sums   *sums.Folder // of stages and journals
 
@@ -116,7 +144,8 @@ type FS struct {
 	life      context.Context // of the goroutines that create volumes
 	end       context.CancelFunc
 	settling  sync.WaitGroup
-	abandoned atomic.Bool // the next process is about to finish their work
+	lasting   sync.WaitGroup // the goroutines for which Close does not wait before it ends life
+	abandoned atomic.Bool    // the next process is about to finish their work
 }
 
 var (
@@ -136,11 +165,13 @@ func New(ctx context.Context, o Options) (*FS, error) {
 	if err := fs.recover(ctx); err != nil {
 		return nil, errors.Join(err, fs.Close())
 	}
+	fs.lasting.Go(func() { fs.expireFresh(fs.life) })
 	return fs, nil
 }
 
 func newFS(o Options) *FS {
 	fs := &FS{o: o, open: map[fusefs.ID]*content{}, mine: map[fusefs.Changed]int{}, invalid: map[fusefs.Changed]bool{}, staged: make(chan struct{}, MaxStaged), spares: spares{dir: o.Dir}}
+	fs.fresh.mayStage = map[fusefs.ID]bool{}
 	fs.life, fs.end = context.WithCancel(context.Background())
 	fs.hold(o.Inherited)
 	return fs
@@ -164,6 +195,7 @@ func (fs *FS) Close() (err error) {
 	fs.settling.Wait()
 	timer.Stop()
 	fs.end()
+	fs.lasting.Wait()
 	fs.mu.Lock()
 	open = slices.Collect(maps.Values(fs.open))
 	fs.mu.Unlock()

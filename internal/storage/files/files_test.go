@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -21,6 +22,7 @@ import (
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
 	"scstore/fs/fusefs/fusefstest"
+	"scstore/internal/base/receipt"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/catalog"
 )
@@ -46,11 +48,15 @@ type world struct {
 	dead    bool     // all steps fail until the next start
 	behind  bool     // this host knows no names, and there is no majority
 	theirs  bool     // another host owns all volumes
-	inUse   bool     // and has them open
+
+	branches map[fusefs.ID]*fusefstest.Device
 }
 
 func newWorld(t *testing.T) *world {
-	return &world{dir: t.TempDir(), state: meta.NewGroup(meta.GroupNamespace), volumes: map[fusefs.ID]volume{}}
+	return &world{
+		dir: t.TempDir(), state: meta.NewGroup(meta.GroupNamespace),
+		volumes: map[fusefs.ID]volume{}, branches: map[fusefs.ID]*fusefstest.Device{},
+	}
 }
 
 // start returns the filesystem of a new process.
@@ -66,6 +72,7 @@ func (w *world) start(t *testing.T) *FS {
 func kill(fs *FS) {
 	fs.end()
 	fs.settling.Wait()
+	fs.lasting.Wait()
 	synctest.Wait() // for the catalogue's
 }
 
@@ -167,6 +174,10 @@ func (w *world) ProposeAll(ctx context.Context, g scstore.GroupID, ops []meta.Op
 	return results, nil
 }
 
+func (w *world) Redeem(context.Context, receipt.Receipt) (receipt.Outcome, error) {
+	return receipt.Unknown, errUnused
+}
+
 func (w *world) Watch(scstore.GroupID) (*consensus.Watcher, error) { return nil, scstore.ErrClosed }
 
 // expectMark records an event if the file has no mark.
@@ -229,12 +240,15 @@ func (w *world) Clone(_ context.Context, id scstore.VolumeID, from scstore.Inode
 	return volumeGroup, nil
 }
 
-func (w *world) Open(_ context.Context, inode scstore.Inode, _ bool) (*Use, error) {
+func (w *world) Open(_ context.Context, inode scstore.Inode, write bool) (*Use, error) {
 	if err := w.step(); err != nil {
 		return nil, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if write && w.theirs {
+		return nil, scstore.ErrBusy
+	}
 	if w.absent > 0 {
 		w.absent--
 		return nil, scstore.ErrNotFound
@@ -257,7 +271,29 @@ func (w *world) NewID() (id scstore.VolumeID) {
 func (w *world) MadeHere(scstore.VolumeID) bool                       { return true }
 func (w *world) AwaitArrival(context.Context, scstore.VolumeID) error { return nil }
 
-func (w *world) Publish(context.Context, scstore.VolumeID) (bool, error) { return false, nil }
+func (w *world) Publish(context.Context, scstore.VolumeID) error           { return nil }
+func (w *world) Confirm(context.Context, scstore.Inode) error              { return nil }
+func (w *world) Protect(context.Context, scstore.Inode) error              { return w.step() }
+func (w *world) Name(_ context.Context, _ Naming, give func() error) error { return give() }
+
+func (w *world) IsOriginal(_ context.Context, inode scstore.Inode) (bool, error) {
+	return !w.Elsewhere(inode), w.step()
+}
+
+func (w *world) KeepFirstBytes(_ context.Context, inode scstore.Inode, fill func(io.WriterAt) error) error {
+	branch := fusefstest.NewDevice(file.Capacity)
+	if err := errors.Join(w.step(), fill(deviceWriter{branch})); err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.branches[inode.ID] = branch
+	return nil
+}
+
+type deviceWriter struct{ to *fusefstest.Device }
+
+func (d deviceWriter) WriteAt(p []byte, off int64) (int, error) { return len(p), d.to.WriteAt(p, off) }
 
 func (w *world) Elsewhere(scstore.Inode) bool {
 	w.mu.Lock()
@@ -277,10 +313,7 @@ func (w *world) Claim(context.Context, scstore.Inode) (bool, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.theirs = w.inUse
-	if w.inUse {
-		return false, scstore.ErrBusy
-	}
+	w.theirs = false
 	return true, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"scstore"
@@ -23,7 +24,9 @@ const startPatience = time.Second
 // written on this host, so its inode may have an old length (I2). The mark is empty, or has
 // the first bytes of a new file (stage).
 
-func (fs *FS) markPath(id fusefs.ID) string { return filepath.Join(fs.o.Dir, id.String()) }
+func markPath(dir string, id fusefs.ID) string { return filepath.Join(dir, id.String()) }
+
+func (fs *FS) markPath(id fusefs.ID) string { return markPath(fs.o.Dir, id) }
 
 // mark makes the mark of a file, unless it has one. Precondition: c.turn is held.
 func (c *content) mark() error {
@@ -71,8 +74,8 @@ func Check(dir string) error {
 		if new(fusefs.ID).UnmarshalText([]byte(filepath.Base(f.Name()))) != nil {
 			return true // a journal
 		}
-		t, staged, _ := file.ReadTrailer(stage{f: f}) // the first block changes with each write, and has no sum
-		return staged && new(edits).load(stage{f: f}, t.Length) == nil
+		_, staged, _ := file.ReadTrailer(stage{f: f}) // the first block changes with each write, and has no sum
+		return staged
 	})
 }
 
@@ -86,20 +89,21 @@ func (c *content) syncMark() error {
 		paths = []string{c.fs.markPath(c.id), c.fs.o.Dir}
 	}
 	for _, path := range paths {
-		f, err := os.Open(path)
-		if errors.Is(err, os.ErrNotExist) {
-			continue // it was removed, which the folder knows
-		}
-		if err == nil {
-			err = errors.Join(f.Sync(), f.Close())
-		}
-		if err != nil {
+		if err := syncPath(path); err != nil && !errors.Is(err, os.ErrNotExist) { // the folder knows of a removal
 			return fmt.Errorf("sync the mark of a file: %w", err)
 		}
 	}
 	c.emptied.Store(false)
 	c.synced.Store(marks)
 	return nil
+}
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
 }
 
 // wrote writes the length and the time of a file's content to its inode, if that still exists.
@@ -138,7 +142,11 @@ func (fs *FS) recover(ctx context.Context) error {
 	var marked []fusefs.ID
 	for _, mark := range list {
 		var id fusefs.ID
-		if id.UnmarshalText([]byte(mark.Name())) == nil {
+		switch name, diverged := strings.CutSuffix(mark.Name(), divergedSuffix); {
+		case id.UnmarshalText([]byte(name)) != nil:
+		case diverged:
+			fs.lasting.Go(func() { fs.keepDiverged(fs.life, id) })
+		default:
 			marked = append(marked, id)
 		}
 	}
@@ -215,10 +223,7 @@ func (c *content) resume() (written bool, err error) {
 	if set != nil {
 		c.sawChange(set.AtNs)
 	}
-	state := newStaging()
+	state := newStaging(c.fs.o.Catalog.Alone())
 	state.resumed = true
-	if err := state.edits.load(s, t.Length); err != nil {
-		return true, errors.Join(err, s.f.Close())
-	}
 	return true, c.begin(s, f, state, func() {})
 }

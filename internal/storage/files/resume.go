@@ -10,6 +10,7 @@ import (
 
 	"scstore"
 	"scstore/fs/fusefs"
+	"scstore/internal/base/receipt"
 	"scstore/internal/base/retry"
 )
 
@@ -52,6 +53,11 @@ func (fs *FS) NewID() fusefs.ID { return fs.o.Volumes.NewID() }
 
 // Barrier is that of fusefs.ResumableTree.
 func (fs *FS) Barrier(ctx context.Context) error { return fs.o.Catalog.Barrier(command(ctx)) }
+
+// Redeem tells package fusefs whether a change of an earlier process has taken effect.
+func (fs *FS) Redeem(ctx context.Context, r receipt.Receipt) (receipt.Outcome, error) {
+	return fs.o.Catalog.Redeem(command(ctx), r)
+}
 
 // Reopen is that of fusefs.ResumableTree, for one of Options.Inherited.
 func (fs *FS) Reopen(ctx context.Context, f fusefs.InheritedFile) fusefs.File {

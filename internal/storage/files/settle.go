@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/fs/blockdev"
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/base/retry"
 )
 
@@ -18,6 +20,8 @@ import (
 // So unpacking an archive does not wait for the log, whose leader may be far away. The volume is
 // created after a while, or when the file becomes large; if there are other hosts, also when it is
 // closed or synced. A file that is removed before that never gets a volume.
+//
+// Changes pause from the copy into the volume until the log names that volume. So the stage never has more than what other hosts see.
 
 const (
 	settleAfter    = time.Second
@@ -27,17 +31,45 @@ const (
 	closePatience = 10 * time.Second
 )
 
+// errWait means that a change waits until the file has its volume.
+var errWait = errors.New("the stage takes no more changes")
+
 // staging is a file whose volume does not exist yet.
 type staging struct {
 	once  sync.Once
 	hurry chan struct{}         // closed once a caller waits
 	done  chan struct{}         // closed when the content is in its volume, or is abandoned
 	last  atomic.Pointer[error] // why the latest attempt to create the volume failed
-	merging
+
+	begun         time.Time
+	resumed       bool        // an earlier process has begun it
+	changesBefore uint64      // content.changes when it began
+	paused        atomic.Bool // changes wait for the volume; set while content.changing is held
+	overtaken     atomic.Bool // its bytes are lost to another host's volume
 }
 
-func newStaging() *staging {
-	return &staging{hurry: make(chan struct{}), done: make(chan struct{}), merging: merging{edits: edits{Cut: noCut}}}
+func newStaging(takesChanges bool) *staging {
+	s := &staging{hurry: make(chan struct{}), done: make(chan struct{}), begun: time.Now()}
+	s.paused.Store(!takesChanges)
+	return s
+}
+
+// lost is Use.Lost for the stage.
+func (s *staging) lost() error {
+	if s.overtaken.Load() {
+		return errOvertaken
+	}
+	return nil
+}
+
+// mayBeOvertaken reports whether there was time for a promote, of which this host may know nothing.
+func (s *staging) mayBeOvertaken() bool { return s.resumed || time.Since(s.begun) > 2*settleAfter }
+
+// isPaused reports whether a change has to wait for the volume. Precondition: this is a request of c.try.
+func (c *content) isPaused() bool {
+	s := c.staging.Load()
+	_, staged := c.use.Device.(stage)
+	return staged && s != nil && s.paused.Load()
 }
 
 // hasten is called when a program has closed or synced a new file. If only this host can see the file, its volume has
@@ -68,9 +100,6 @@ func (c *content) wait(ctx context.Context) error {
 		return nil
 	}
 	s.now()
-	if why := s.refused.Load(); why != nil {
-		return *why
-	}
 	waiting, end := retry.Wait(ctx, retry.For{What: "the volume of a new file", Err: scstore.ErrNoMajority})
 	defer end()
 	select {
@@ -116,7 +145,7 @@ func (c *content) stage(ctx context.Context) error {
 	}
 	f, err := file.Create(s, file.Trailer{Length: inode.SizeBytes, MtimeNs: inode.MtimeNs})
 	if err == nil {
-		err = c.begin(s, f, newStaging(), free)
+		err = c.begin(s, f, newStaging(c.fs.fresh.take(c.id) || c.fs.o.Catalog.Alone()), free)
 	}
 	if err != nil {
 		free()
@@ -128,8 +157,9 @@ func (c *content) stage(ctx context.Context) error {
 // begin starts the creation of the volume from staged content, and then calls free.
 // Precondition: c.turn is held.
 func (c *content) begin(s stage, f *file.File, state *staging, free func()) error {
+	state.changesBefore = c.changes.Load()
 	c.staging.Store(state) // first, so that it has all changes
-	if err := c.replace(&Use{Device: s, Revoked: context.Background(), Release: s.f.Close}, f); err != nil {
+	if err := c.replace(&Use{Device: s, Revoked: context.Background(), Release: s.f.Close, Lost: state.lost}, f); err != nil {
 		c.staging.Store(nil)
 		return err
 	}
@@ -152,6 +182,7 @@ func (c *content) settle(ctx context.Context) {
 	case <-ctx.Done(): // the mount was handed over, and the next process goes on
 		return
 	}
+	failpoint.Hit("files:settling")
 	again := func(err error) bool {
 		c.fs.o.Logger.Debug("a new file has no volume yet", "file", c.id.String(), "err", err)
 		s.last.Store(&err)
@@ -189,65 +220,106 @@ func (c *content) removed() bool {
 // makeVolume creates the volume, and moves the content there once other hosts can find it.
 // Errors: ErrNotFound if the file was removed.
 func (c *content) makeVolume(ctx context.Context) error {
+	s := c.staging.Load()
 	closed := c.fs.uses(c) == 1 // first: a file without a name can get one only while it is open
+	if s.resumed {
+		if err := c.fs.o.Catalog.CatchUp(ctx); err != nil {
+			return err
+		}
+	}
 	inode, err := c.fs.o.Catalog.Inode(c.id)
 	if err != nil || inode.Links == 0 && closed {
 		return err
 	}
-	if err := c.fs.o.Catalog.Await(ctx, c.id, c.staging.Load().hurried()); err != nil {
+	if err := c.fs.o.Catalog.Await(ctx, c.id, s.hurried()); err != nil {
 		return err
 	}
 	if inode, err = c.fs.o.Catalog.Inode(c.id); err != nil {
 		return err
 	}
-	group := inode.Group
-	if group == 0 {
-		inode.Group, err = c.fs.o.Volumes.Create(ctx, c.id)
-	} else {
-		err = c.takeOver(ctx, inode)
+	if inode.Group == 0 {
+		if inode.Group, err = c.fs.o.Volumes.Create(ctx, c.id); err != nil {
+			return err
+		}
+		return c.moveTo(ctx, inode, true)
 	}
-	if err != nil {
+	switch original, err := c.isOriginal(ctx, inode); {
+	case err != nil:
 		return err
+	case original: // an earlier attempt has ended here
+		return c.moveTo(ctx, inode, false)
 	}
+	return c.yield(s)
+}
+
+// isOriginal reports whether the volume of a file is the one that this host has made for the stage.
+func (c *content) isOriginal(ctx context.Context, inode scstore.Inode) (bool, error) {
+	if failpoint.Planted("first-bytes-have-no-fence") {
+		_, err := c.fs.o.Volumes.Claim(ctx, inode)
+		return true, err
+	}
+	return c.fs.o.Volumes.IsOriginal(ctx, inode)
+}
+
+// moveTo copies the stage to a volume, and continues with that. With announce, the volume becomes the file's content.
+func (c *content) moveTo(ctx context.Context, inode scstore.Inode, announce bool) error {
 	use, err := c.fs.o.Volumes.Open(ctx, inode, true)
 	if err != nil {
 		return err
 	}
-	var to *file.File
-	if group == 0 {
-		to, err = file.Create(use.Device, c.file.Load().Trailer())
-	} else { // the last process ended here, or another host was faster
-		to, err = file.Open(use.Device)
+	s := c.staging.Load()
+	c.changing.Lock()
+	wasPaused := s.paused.Swap(true)
+	c.changing.Unlock()
+	to, err := c.copyTo(ctx, use.Device, announce)
+	if err != nil { // the store may be full for long
+		s.paused.Store(wasPaused)
+	} else if announce {
+		err = c.announce(ctx, inode)
 	}
-	seen := c.unchanging()
 	if err == nil {
-		err = c.copyTo(to)
-	}
-	if err == nil && group == 0 {
-		err = c.fs.o.Catalog.SetContent(ctx, c.id, inode.Group)
+		err = c.leaveStage(ctx, use, to)
 	}
 	if err != nil {
 		return errors.Join(err, use.Release())
 	}
-	return c.moveTo(ctx, use, to, seen)
+	return nil
 }
 
-// copyTo makes a file equal to the staged content, or repeats the changes on the stage. The file may have an
-// earlier version of that, which others may already read, so it never becomes shorter on the way.
-func (c *content) copyTo(to *file.File) error {
-	if s := c.staging.Load(); s.edits.Merges {
-		return c.merge(s, to)
-	}
-	from := c.file.Load()
-	t := from.Trailer()
-	if err := copyRange(from, to, 0, t.Length, true); err != nil {
+// announce makes a new volume the content of its file. The placement comes first, so that no flush is answered without it.
+func (c *content) announce(ctx context.Context, inode scstore.Inode) error {
+	if err := c.fs.o.Volumes.Protect(ctx, inode); err != nil {
 		return err
 	}
-	return to.Resize(t.Length, t.MtimeNs)
+	return c.fs.o.Catalog.SetContent(ctx, c.id, inode.Group)
 }
 
-// copyRange copies the bytes from off to end, and the holes between them if punch is set.
-func copyRange(from, to *file.File, off, end int64, punch bool) error {
+// copyTo makes a volume equal to the stage, and as durable. Unless it is new, others may already read an earlier copy, so it never
+// becomes shorter on the way.
+func (c *content) copyTo(ctx context.Context, volume blockdev.Device, isNew bool) (to *file.File, err error) {
+	from := c.file.Load()
+	t := from.Trailer()
+	if isNew {
+		to, err = file.Create(volume, t)
+	} else {
+		to, err = file.OpenOrEmpty(volume)
+	}
+	if err == nil {
+		err = copyRange(from, to, 0, t.Length)
+	}
+	if err == nil {
+		err = to.Resize(t.Length, t.MtimeNs)
+	}
+	if err == nil && c.durable.Swap(false) {
+		if err = to.Sync(ctx); err != nil {
+			c.durable.Store(true)
+		}
+	}
+	return to, err
+}
+
+// copyRange copies the bytes from off to end, and the holes between them.
+func copyRange(from, to *file.File, off, end int64) error {
 	mtimeNs := from.Trailer().MtimeNs
 	p := make([]byte, max(0, min(end-off, 1<<20)))
 	for off < end {
@@ -258,7 +330,7 @@ func copyRange(from, to *file.File, off, end int64, punch bool) error {
 		if run.Length == 0 || run.Offset > end {
 			run = scstore.Range{Offset: end}
 		}
-		if run.Offset > off && punch { // there may have been data
+		if run.Offset > off { // there may have been data
 			if err := to.Zero(off, run.Offset-off, mtimeNs); err != nil {
 				return err
 			}
@@ -275,31 +347,24 @@ func copyRange(from, to *file.File, off, end int64, punch bool) error {
 	return nil
 }
 
-// moveTo copies the content again, while writes wait, if it has changed since there were seen changes,
-// and continues with the volume. From then on the stage is only a mark.
-func (c *content) moveTo(ctx context.Context, use *Use, to *file.File, seen uint64) (err error) {
+// leaveStage continues with a volume that has the content. From then on the stage is only a mark.
+func (c *content) leaveStage(ctx context.Context, use *Use, to *file.File) error {
 	c.turn.Lock()
 	defer c.turn.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.changes.Load() != seen {
-		err = c.copyTo(to)
-	}
 	to.SetMtime(c.file.Load().Trailer().MtimeNs) // which is no change
-	if err == nil {
-		err = to.Save()
-	}
-	if err == nil && c.durable.Load() {
+	err := to.Save()
+	if err == nil && c.durable.Load() { // a host without others has synced the stage since the copy
 		err = to.Sync(ctx)
 	}
-	staged, ok := c.use.Device.(stage)
-	if err == nil && ok {
+	if staged, ok := c.use.Device.(stage); err == nil && ok {
 		c.emptied.Store(true)
 		c.marks.Add(1)
 		err = staged.empty()
 	}
 	if err != nil {
-		return errors.Join(err, use.Release())
+		return err
 	}
 	return c.setUse(use, to)
 }

@@ -20,6 +20,23 @@ const maxClaims = 8
 
 var _ fusefs.FencedFile = (*handle)(nil)
 
+// confirm returns when it is sure that what this host has of a file has not been left behind by a promote.
+func (c *content) confirm(ctx context.Context) error {
+	if c.fs.o.Catalog.Alone() {
+		return nil
+	}
+	if s := c.staging.Load(); s != nil && s.mayBeOvertaken() {
+		if err := c.wait(ctx); err != nil {
+			return err
+		}
+	}
+	inode, err := c.fs.o.Catalog.Inode(c.id)
+	if err != nil {
+		return err
+	}
+	return c.fs.o.Volumes.Confirm(ctx, inode)
+}
+
 // open is prepare. For a writer it moves the volume to this host, and for a reader if only the owner can show it.
 func (c *content) open(ctx context.Context, write, anew bool) error {
 	before, err := c.fs.o.Catalog.Inode(c.id)
@@ -134,8 +151,7 @@ func (h *handle) AppendNoted(ctx context.Context, p []byte, off int64, note func
 	if err := h.limits.await(ctx, int64(len(p))); err != nil {
 		return err
 	}
-	what := edit{off: off, n: int64(len(p)), length: off + int64(len(p)), stored: true, appends: true}
-	return h.change(ctx, what, func(f *file.File, nowNs int64) error {
+	return h.change(ctx, off+int64(len(p)), func(f *file.File, nowNs int64) error {
 		if !h.outdated.Load() {
 			if err := note(off); err != nil {
 				return err

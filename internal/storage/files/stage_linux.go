@@ -25,6 +25,9 @@ type stage struct {
 	mu   *sync.Mutex // orders changes and flushes
 }
 
+// trailerBytes is the part of the first block that has the trailer. Releases up to 0.5 have kept a list of changes in the rest.
+const trailerBytes = 512
+
 var _ blockdev.Device = stage{}
 
 func openStage(path string, flags int) (stage, error) {
@@ -73,9 +76,6 @@ func (s stage) ReadNowAt(_ []byte, _ int64, holes []scstore.Range) ([]scstore.Ra
 
 // WriteAt writes p.
 func (s stage) WriteAt(p []byte, off int64) error {
-	if off == file.MaxBytes { // the edits take the place of the zeros after the trailer
-		p = p[:min(len(p), editsOffset)]
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.sums.Change(s.f.Name(), place(off), int64(len(p))); err != nil {

@@ -63,12 +63,13 @@ func TestSettle_NobodySeesLess(t *testing.T) {
 	f := open(t, fs, id, true)
 	want := bytes.Repeat([]byte{1}, 10*block)
 	check(t, f.WriteAt(t.Context(), want, 0))
+	late := make(chan error, 1)
 	w.settles = func() {
-		if err := errors.Join(f.Zero(t.Context(), 2*block, block), f.WriteAt(t.Context(), []byte("late"), 12*block)); err != nil {
-			t.Error(err)
-		}
+		go func() {
+			late <- errors.Join(f.Zero(t.Context(), 2*block, block), f.WriteAt(t.Context(), []byte("late"), 12*block))
+		}()
 	}
-	check(t, fs.Settle(t.Context(), id))
+	check(t, errors.Join(fs.Settle(t.Context(), id), <-late))
 	clear(want[2*block : 3*block])
 	want = append(append(want, make([]byte, 2*block)...), "late"...)
 	settled, err := file.Open(w.volumes[id])

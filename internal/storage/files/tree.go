@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/file"
 	"scstore/fs/fusefs"
+	"scstore/internal/base/receipt"
 )
 
 // types are the type bits of st_mode.
@@ -198,6 +200,9 @@ func (fs *FS) Make(ctx context.Context, folder fusefs.ID, name string, n fusefs.
 	if n.ID.IsZero() {
 		n.ID = fs.NewID()
 	}
+	if typeOf(n.Mode) == scstore.FileRegular && !fs.o.Catalog.Alone() {
+		defer fs.fresh.grant(n.ID)()
+	}
 	var made scstore.Inode
 	var names []fusefs.Changed
 	if name != "" {
@@ -225,7 +230,16 @@ func (fs *FS) Make(ctx context.Context, folder fusefs.ID, name string, n fusefs.
 
 // Link adds a name.
 func (fs *FS) Link(ctx context.Context, id, folder fusefs.ID, name string) (fusefs.Attr, error) {
-	err := fs.changing(func() error { return fs.o.Catalog.Link(command(ctx), id, folder, name) }, fusefs.Changed{ID: folder, Name: name})
+	link := func() error {
+		changed := fusefs.Changed{ID: folder, Name: name}
+		return fs.changing(func() error { return fs.o.Catalog.Link(command(ctx), id, folder, name) }, changed)
+	}
+	var err error
+	if inode, missing := fs.o.Catalog.Inode(id); missing == nil && inode.Links == 0 {
+		err = fs.name(ctx, Naming{Inode: inode, To: Entry{folder, name}}, link)
+	} else {
+		err = link()
+	}
 	if err != nil {
 		return fusefs.Attr{}, err
 	}
@@ -262,8 +276,36 @@ func (fs *FS) Sync(context.Context) error { return fs.o.Catalog.SyncDrafts() }
 // Rename moves a name.
 func (fs *FS) Rename(ctx context.Context, from fusefs.ID, name string, to fusefs.ID, newName string, how fusefs.RenameMode) error {
 	flags := map[fusefs.RenameMode]meta.RenameFlags{fusefs.RenameNew: meta.RenameNoReplace, fusefs.RenameExchange: meta.RenameExchange}[how]
-	return fs.changing(func() error { return fs.o.Catalog.Rename(command(ctx), from, name, to, newName, flags) },
-		fusefs.Changed{ID: from, Name: name}, fusefs.Changed{ID: to, Name: newName})
+	rename := func() error {
+		return fs.changing(func() error { return fs.o.Catalog.Rename(command(ctx), from, name, to, newName, flags) },
+			fusefs.Changed{ID: from, Name: name}, fusefs.Changed{ID: to, Name: newName})
+	}
+	n := Naming{From: Entry{from, name}, To: Entry{to, newName}}
+	n.Inode, _ = fs.o.Catalog.Lookup(from, name) // rename returns the error
+	n.Replaced, _ = fs.o.Catalog.Lookup(to, newName)
+	if how == fusefs.RenameNew && !n.Replaced.ID.IsZero() {
+		return rename() // which fails
+	}
+	return fs.name(ctx, n, rename)
+}
+
+// name calls give once a file or a folder is as protected as its new name asks.
+func (fs *FS) name(ctx context.Context, n Naming, give func() error) error {
+	if fs.o.Catalog.Alone() {
+		return give()
+	}
+	n.Settled = func(ctx context.Context) (scstore.Inode, error) {
+		err := fs.declareEmpty(ctx, n.Inode.ID)
+		if err == nil {
+			err = fs.Settle(ctx, n.Inode.ID)
+		}
+		if err == nil && !fs.o.Catalog.IsPublished(n.Inode.ID) {
+			err = fs.o.Volumes.Publish(ctx, n.Inode.ID)
+		}
+		inode, missing := fs.o.Catalog.Inode(n.Inode.ID)
+		return inode, cmp.Or(err, missing)
+	}
+	return fs.o.Volumes.Name(receipt.Without(command(ctx)), n, give)
 }
 
 // The volume's properties are extended attributes with this prefix. They are not listed,

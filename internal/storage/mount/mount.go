@@ -57,6 +57,8 @@ type Restrictions interface {
 type Options struct {
 	Namespace    string // see fusefs.Options
 	Dir          string // the store's folder
+	Asked        string // the folder for MountAgain; empty: the saved one
+	Needs        []Need // must not lie in the mount
 	Tree         *catalog.Catalog
 	Volumes      files.Volumes
 	Machines     Machines
@@ -64,7 +66,9 @@ type Options struct {
 	Here         meta.HostID
 	Restrictions Restrictions
 	Keeper       Keeper
-	Logger       *slog.Logger
+	// AwaitReplay waits until the host knows all that it knew before its start.
+	AwaitReplay func(context.Context) error
+	Logger      *slog.Logger
 }
 
 // Point is the mount of the tree, if there is one. Safe for concurrent use.
@@ -75,6 +79,7 @@ type Point struct {
 	latest     atomic.Pointer[fusefs.Mount] // fuse, which it stays after HandOver
 	missing    atomic.Pointer[api.Finding]  // why the start has not restored the mount; nil if it has
 	writesLost atomic.Bool
+	hides      atomic.Bool // the folder beneath the mount may have files
 
 	mu    sync.Mutex
 	at    api.Mount // where it was mounted last
@@ -113,10 +118,12 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	defer m.hides.Store(true)                                                        // the folder may have been bare
 	if m.fuse != nil && m.fuse.Ended() && (m.at != at || m.fuse.Reattach() != nil) { // by umount(8)
-		ended := errors.Join(m.fuse.Close(), m.files.Close())
-		if m.fuse = nil; ended != nil {
-			return ended
+		m.fuse.Abort() // if it is still on its folder, it stays there until the new one replaces it
+		m.fuse = nil
+		if err := m.files.Close(); err != nil {
+			return err
 		}
 	}
 	switch {
@@ -126,6 +133,9 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) error {
 		return scstore.Hint(fmt.Errorf("the store is already mounted on this folder with the options %q: %w", m.at.Options, scstore.ErrBusy), "to change the options, run scstore umount %s, then mount again", shell.Quote(dir))
 	case m.fuse != nil:
 		return scstore.Hint(fmt.Errorf("the store is already mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another folder too: mount --bind %s DIR", shell.Quote(m.at.Dir))
+	}
+	if err := checkNeeds(dir, m.o.Needs); err != nil {
+		return err
 	}
 	if err := m.openFiles(ctx, dir, nil); err != nil {
 		return err
@@ -160,6 +170,7 @@ func (m *Point) serve(at api.Mount, open func(fusefs.Options) (*fusefs.Mount, er
 	}
 	m.at = at
 	m.latest.Store(m.fuse)
+	m.hides.Store(true)
 	if m.writesLost.Load() {
 		m.fuse.WritesLost()
 	}
@@ -189,9 +200,10 @@ func explainBusy(err error, dir string) error {
 	return scstore.Hint(err, "end these uses; to list every process that uses the mount, run fuser -vm %s", shell.Quote(dir))
 }
 
-// MountAgain mounts the tree at the folder that was asked for, or else at the saved mount point. If the
+// MountAgain mounts the tree at Options.Asked, or else at the saved mount point. If the
 // latter fails, the host serves without a mount. A mount that the last process has left there goes on.
-func (m *Point) MountAgain(ctx context.Context, asked string) (err error) {
+func (m *Point) MountAgain(ctx context.Context) (err error) {
+	asked := m.o.Asked
 	if err := Check(m.o.Dir); err != nil {
 		return err
 	}
@@ -199,8 +211,16 @@ func (m *Point) MountAgain(ctx context.Context, asked string) (err error) {
 	if asked == "" {
 		at, err = loadPlace(m.o.Dir)
 	}
-	if err := m.resume(ctx, at); err != nil {
-		m.o.Logger.Warn("the mount of the last process has ended, so programs must open their files again", "err", err)
+	if at.Dir != "" { // else programs would miss names, and a host of a cluster would take itself for the only one
+		if err := m.o.AwaitReplay(ctx); err != nil {
+			m.o.Logger.Warn("the mount may lack names until this host has caught up", "err", err)
+		}
+	}
+	at, ended := m.resume(ctx, at, asked != "")
+	if errors.Is(ended, errOtherFolder) {
+		return ended
+	} else if ended != nil {
+		m.o.Logger.Warn("the mount of the last process has ended, so programs must open their files again", "err", ended)
 	}
 	if err == nil && at.Dir != "" {
 		err = m.mountAt(ctx, at)
@@ -275,8 +295,20 @@ func (m *Point) Settle(ctx context.Context, id scstore.VolumeID) error {
 
 // Publish publishes the first bytes of a file that this host made, and reports whether it has content.
 func (m *Point) Publish(ctx context.Context, id scstore.VolumeID) (api.Published, error) {
-	err := m.Settle(ctx, id)
+	var err error
+	if mounted := m.mounted(); mounted != nil {
+		err = mounted.Publish(ctx, id)
+	} else if files.HasFirstBytes(filepath.Join(m.o.Dir, openName), id) {
+		err = fmt.Errorf("the first bytes of the file wait until their host mounts the store again: %w", scstore.ErrClosed)
+	}
 	inode, missing := m.o.Tree.Inode(id)
+	if missing == nil && inode.Group != 0 {
+		return api.Published{Content: true}, nil
+	}
+	if err == nil { // after a start, this host may not know yet that it has given the file a volume
+		err = m.o.Tree.CatchUp(ctx)
+		inode, missing = m.o.Tree.Inode(id)
+	}
 	return api.Published{Content: missing == nil && inode.Group != 0}, err
 }
 

@@ -15,7 +15,7 @@ import (
 	"scstore/internal/base/systemd"
 )
 
-// MaxAbsence is how long programs wait for a host that restarts or has crashed. Then the mount ends.
+// MaxAbsence is how long programs wait for a host that restarts or has crashed. Then the mount fails.
 const MaxAbsence = 60 * time.Second
 
 // Keep is the process that keeps a mount for the next host. See fusefs.Keep.
@@ -68,39 +68,57 @@ func (k Keeper) inherit() (*fusefs.Inheritance, error) {
 	return k.Inherit()
 }
 
-// Discard ends the mount of the last process, if there is one.
-func (k Keeper) Discard() error {
-	inherited, err := k.inherit()
-	if err != nil {
-		return nil //nolint:nilerr // there is none, or inherit has ended it
+// Abort makes the mount of the last process fail, if there is one.
+func (k Keeper) Abort() {
+	if inherited, err := k.inherit(); err == nil { // else there is none, or inherit has ended it
+		inherited.Abort()
 	}
-	return inherited.Discard()
 }
 
-// resume goes on with the mount of the last process if that is the wanted one, and else ends it.
-func (m *Point) resume(ctx context.Context, wanted api.Mount) error {
+// errOtherFolder ends a start that is asked for another folder than that of the mount which waits for it.
+var errOtherFolder = fmt.Errorf("a mount waits for this host on another folder: %w", scstore.ErrBusy)
+
+// resume goes on with the mount of the last process if that is the wanted one, and returns the place at which the tree is to be mounted.
+// A mount that the start is neither asked for nor has saved is ended. Errors: errOtherFolder, and then the mount goes on waiting.
+func (m *Point) resume(ctx context.Context, wanted api.Mount, asked bool) (api.Mount, error) {
 	inherited, err := m.o.Keeper.inherit()
 	if errors.Is(err, scstore.ErrNotFound) {
-		return nil
+		return wanted, nil
 	} else if err != nil {
-		return err
+		return wanted, err
 	}
-	if dir, options := inherited.Place(); dir != wanted.Dir || options != wanted.Options {
-		return errors.Join(fmt.Errorf("this start does not mount %s with the same options", dir), inherited.Discard())
+	var was api.Mount
+	was.Dir, was.Options = inherited.Place()
+	switch same := inherited.IsAt(wanted.Dir); {
+	case same && asked:
+		wanted = was
+	case asked: // it may be mistyped, and the programs that wait would pay for that
+		err := scstore.Hint(fmt.Errorf("--mount %s: %w", wanted.Dir, errOtherFolder),
+			"start with --mount %s; to move the mount, run umount %[1]s first", shell.Quote(was.Dir))
+		return wanted, errors.Join(err, inherited.Decline())
+	case wanted != was:
+		return wanted, errors.Join(fmt.Errorf("this start does not mount %s with the same options", was.Dir), inherited.Discard())
 	}
+	return wanted, m.takeOver(ctx, inherited, wanted)
+}
+
+// takeOver serves the mount of the last process. After an error that mount has failed, and the next one replaces it.
+func (m *Point) takeOver(ctx context.Context, inherited *fusefs.Inheritance, at api.Mount) error {
 	if m.writesLost.Load() {
-		return errors.Join(scstore.ErrPoisoned, inherited.Discard())
+		inherited.Abort()
+		return scstore.ErrPoisoned
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	open := inherited.Files()
-	if err := m.openFiles(ctx, wanted.Dir, open); err != nil {
-		return errors.Join(err, inherited.Discard())
-	}
-	if err := m.serve(wanted, inherited.Resume); err != nil {
+	if err := m.openFiles(ctx, at.Dir, open); err != nil {
+		inherited.Abort()
 		return err
 	}
-	m.o.Logger.Info("the mount goes on", "dir", wanted.Dir, "open_files", len(open))
+	if err := m.serve(at, inherited.Resume); err != nil {
+		return err
+	}
+	m.o.Logger.Info("the mount goes on", "dir", at.Dir, "open_files", len(open))
 	return nil
 }
 
@@ -111,8 +129,11 @@ func (m *Point) HandOverMount(restarts func() bool) {
 	if m.fuse == nil || m.o.Keeper.Keeper == nil || !restarts() {
 		return
 	}
+	ended := m.fuse.Ended()
 	if err := m.fuse.HandOver(); err != nil {
-		if !m.fuse.Ended() {
+		m.fuse.Abort() // the folder takes no writes until the next start
+		m.fuse = nil
+		if err = errors.Join(err, m.files.Close()); !ended {
 			m.o.Logger.Warn("the mount ends with this process", "dir", m.at.Dir, "err", err)
 		}
 		return
@@ -157,6 +178,17 @@ func (m *Point) MountFindings() []api.Finding {
 		found.Hint = "to survive a crash too, use Linux 6.9 or later, which can resend FUSE requests"
 	}
 	return []api.Finding{found}
+}
+
+// HiddenFiles returns the mount point and some of the names that the mount hides there. It looks again only while there are any.
+func (m *Point) HiddenFiles() (dir string, names []string) {
+	latest := m.latest.Load()
+	if latest == nil || !m.hides.Load() || latest.Ended() {
+		return "", nil
+	}
+	names = latest.Hidden()
+	m.hides.Store(len(names) > 0)
+	return *m.cachedDir.Load(), names
 }
 
 // UnmountOffline is Point.Unmount for a store whose host does not run. Errors: ErrNotFound unless dir is its saved mount

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -17,6 +18,7 @@ import (
 type Planner struct {
 	*state
 	silences *silences
+	naming   sync.Map // the ids of files that have the placement of a name which they are about to get
 }
 
 // placedFamily is the part of a family that has one placement in common: the volumes of a VM that follow its first disk,
@@ -212,7 +214,12 @@ func (pl *planning) placedFamilies(s *meta.State, ids []scstore.VolumeID, wanted
 
 // Inherit gives a new volume the default of its folder, or the new volumes of a VM the placement of that VM. It
 // returns the volumes that have got a placement.
-func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (ids []scstore.VolumeID, err error) {
+func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.GroupID) ([]scstore.VolumeID, error) {
+	return p.inheritAt(ctx, id, g, "")
+}
+
+// inheritAt is Inherit for a volume that is about to get a path, unless that is empty.
+func (p *Planner) inheritAt(ctx context.Context, id scstore.VolumeID, g meta.GroupID, path string) (ids []scstore.VolumeID, err error) {
 	hasLevel := false
 	p.view(meta.GroupNamespace, func(s *meta.State) { hasLevel = s.Level() >= meta.LevelPromises })
 	f, ok := p.placedFamilyOf(id, g)
@@ -220,7 +227,10 @@ func (p *Planner) Inherit(ctx context.Context, id scstore.VolumeID, g meta.Group
 		return nil, nil
 	}
 	pl := p.begin()
-	ops, err := pl.plan(&f, p.pathOf(f.Lead()))
+	if path == "" {
+		path = p.pathOf(f.Lead())
+	}
+	ops, err := pl.plan(&f, path)
 	if errors.Is(err, errForbidden) { // it stays without a copy, and status says so
 		return nil, nil
 	}

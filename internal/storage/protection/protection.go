@@ -9,6 +9,8 @@
 //	verdicts      the answers of package verdict, for the API
 //	survey        all promises that are not kept, and their metrics
 //	secure        makes a command wait for the copies of a sync placement
+//	firstcopy     makes the flushes of a new volume wait for its first copies
+//	replace       protects a file before it replaces another one in a mount
 //	renamed       gives renamed volumes the defaults of their new folders
 //	maintenance   suspends takeovers from a host
 //	compare       where a placement comes from, and whether it has become weaker
@@ -60,6 +62,8 @@ type Options struct {
 	Placer Placer
 	// Flush returns when the in-sync set of a volume has all that this host has written.
 	Flush func(context.Context, scstore.VolumeID) error
+	// AwaitFirstCopies makes the flushes of a volume of this host wait for some sites, until each is in its in-sync set.
+	AwaitFirstCopies func(scstore.VolumeID, []meta.SiteID) error
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
 	Problems   *problem.Board
@@ -95,7 +99,7 @@ func New(o Options) *Parts {
 	}
 	log := policy.Log{Log: o.Log, MakeFolder: o.MakeFolder}
 	st := &state{Options: o, defaults: policy.NewStore(log, meta.TagPlacement, decodePolicy)}
-	p := &Parts{Planner: &Planner{st, &silences{}}}
+	p := &Parts{Planner: &Planner{state: st, silences: &silences{}}}
 	p.Securer = &Securer{st, p.Planner}
 	p.Calls = Calls{&Verdicts{st}, newSurveyor(st), &Grader{state: st}, &Folders{st, p.Planner}, &Maintainer{st}}
 

@@ -72,6 +72,9 @@ func (r *reconciler) lacking(pl *planning, f *family.Family) (ids []scstore.Volu
 		parts = pl.placedFamilies(s, f.IDs, func(owner meta.HostID) bool { return owner == r.Here })
 	})
 	for _, part := range parts {
+		if _, naming := r.planner.naming.Load(part.Lead()); naming {
+			continue
+		}
 		if ops, err := pl.plan(&part, r.pathOf(part.Lead())); err == nil && len(ops) > 0 { // a forbidden default changes nothing
 			ids = append(ids, part.Lead())
 		}

@@ -88,19 +88,6 @@ func (s *Securer) awaitFirstCopy(ctx context.Context, key family.Key) (copied bo
 		return true, nil
 	}
 	err = s.await(ctx, key.ID, key.Group, ids, ids)
-	s.view(key.Group, func(st *meta.State) {
-		copied = slices.ContainsFunc(st.Replicas(key.ID), func(r meta.Replica) bool { return r.Synced })
-	})
+	s.view(key.Group, func(st *meta.State) { copied = hasSyncedCopy(st, key.ID) })
 	return copied, err
-}
-
-// WarnOfMissingCopy says so if a new volume has mode sync, and no host could take its copy.
-func (s *Securer) WarnOfMissingCopy(id scstore.VolumeID, g meta.GroupID, name string) (warnings []string) {
-	s.view(g, func(st *meta.State) {
-		p, _ := st.PlacementOf(id)
-		if p.Mode == meta.ModeSync && !slices.ContainsFunc(st.Replicas(id), func(r meta.Replica) bool { return r.Synced }) {
-			warnings = []string{"no other host has a copy of " + name + " now, so flushes do not wait for one yet"}
-		}
-	})
-	return warnings
 }

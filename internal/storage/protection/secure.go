@@ -25,8 +25,8 @@ type Securer struct {
 }
 
 // Secure waits until the in-sync set has all writes and snapshots of a volume of this host, and of the other volumes
-// of its VM. Without mode sync it returns at once. The volumes in fresh have just got their placement, so Secure also
-// waits for their first copy, if a host for it answers.
+// of its VM. Without mode sync it returns at once. The volumes in fresh have just got their placement, so their flushes wait
+// for their first copy from now on. Secure waits for it only if a host for it answers.
 // Errors: ErrUnreachable; those of a flush.
 func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupID, fresh ...scstore.VolumeID) error {
 	ids := s.synchronous(id, g)
@@ -35,7 +35,11 @@ func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupI
 	}
 	ctx = retry.Ensure(ctx)
 	for _, each := range ids {
-		if err := s.Flush(ctx, each); err != nil {
+		secure := func() error { return s.Flush(ctx, each) }
+		if slices.Contains(fresh, each) { // no copy joins without its earlier writes
+			secure = func() error { return s.awaitInFlushes(each, g) }
+		}
+		if err := secure(); err != nil {
 			return err
 		}
 	}

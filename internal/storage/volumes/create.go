@@ -60,12 +60,12 @@ func (c *Creator) CreateVolume(ctx context.Context, req api.CreateVolume) (v api
 // createAlone creates a volume that is no part of a new VM, with the default placement of its folder.
 func (c *Creator) createAlone(ctx context.Context, req api.CreateVolume) (api.Volume, error) {
 	ctx = retry.Ensure(ctx)
-	if err := c.createVolume(ctx, req, 0); err != nil {
+	if err := c.createVolume(ctx, req, 0, true); err != nil {
 		return api.Volume{}, err
 	}
 	e, err := c.names.lookup(api.KindVolume, req.Name)
 	if err == nil {
-		err = notSecured(c.inherit(ctx, e.ID, e.group))
+		err = notSecured(c.Protection.Securer.Secure(ctx, e.ID, e.group, e.ID))
 	}
 	if err != nil {
 		return api.Volume{}, fmt.Errorf("create volume %q: %w", req.Name, err)
@@ -75,8 +75,9 @@ func (c *Creator) createAlone(ctx context.Context, req api.CreateVolume) (api.Vo
 	return v, err
 }
 
-// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0.
-func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID) error {
+// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0. With placed, it has
+// the default of its folder before it has its name, and so before any client can flush it.
+func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID, placed bool) error {
 	ctx, err := c.names.Ready(ctx, req.From)
 	if err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
@@ -113,7 +114,7 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 	if err := checkVolumeSize(op.SizeBytes); err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
-	if err := c.create(ctx, req.Name, base, op); err != nil {
+	if err := c.create(ctx, req.Name, base, op, placed); err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
 	created, _ := c.Tree.Resolve(req.Name) // create chooses the id; it is zero if the name is gone again
@@ -143,7 +144,7 @@ func newID() (id scstore.VolumeID) {
 
 // create creates a volume that this host owns, and then its name. If the host crashes in
 // between, the record without a name is removed later.
-func (c *Creator) create(ctx context.Context, name string, base place, op meta.CreateVolume) error {
+func (c *Creator) create(ctx context.Context, name string, base place, op meta.CreateVolume, placed bool) error {
 	g := base.group // records that refer to each other must be in one group
 	if g == 0 {
 		g = c.Log.PickGroup()
@@ -171,6 +172,9 @@ func (c *Creator) create(ctx context.Context, name string, base place, op meta.C
 		}
 	}
 	length, err := c.sizes.lengthOf(ctx, op)
+	if err == nil && placed {
+		err = c.Protection.Securer.PlaceNew(ctx, op.ID, g, name)
+	}
 	if err != nil {
 		return err
 	}

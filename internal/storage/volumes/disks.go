@@ -43,7 +43,7 @@ func (d *Disks) Image(ctx context.Context, name string) (scstore.VolumeID, error
 
 // Create is that of lifecycle.Volumes.
 func (d *Disks) Create(ctx context.Context, req api.CreateVolume, g meta.GroupID) (api.Volume, error) {
-	if err := d.creator.createVolume(ctx, req, g); err != nil {
+	if err := d.creator.createVolume(ctx, req, g, false); err != nil {
 		return api.Volume{}, err
 	}
 	return d.creator.catalog.Get(ctx, api.KindVolume, req.Name)

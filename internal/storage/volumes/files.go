@@ -37,6 +37,8 @@ type FileVolumes struct {
 	uses       *uses
 	placements *Placements
 
+	confirmations confirmations
+
 	failed sync.Map // ids of files whose volumes could not be completed
 	silent sync.Map // the last silence of each host, by disk
 }
@@ -58,26 +60,14 @@ func (v *FileVolumes) make(ctx context.Context, g meta.GroupID, op meta.CreateVo
 	return err
 }
 
-// Create creates a file's volume, with the default placement of its folder.
-func (v *FileVolumes) Create(ctx context.Context, id scstore.VolumeID) (meta.GroupID, error) {
-	g, err := v.create(ctx, id)
-	if err == nil {
-		v.inheritOrWarn(ctx, id, g)
-	}
-	return g, err
+// Protect is that of files.Volumes.
+func (v *FileVolumes) Protect(ctx context.Context, inode scstore.Inode) error {
+	return v.Protection.Securer.PlaceNew(ctx, inode.ID, inode.Group, "")
 }
 
-// inheritOrWarn gives a new file the default of its folder before its first fsync returns. If that fails, the file goes
-// on without a copy, as a flush does when its copy is lost. Status says so, and the default follows in the background.
-func (v *FileVolumes) inheritOrWarn(ctx context.Context, id scstore.VolumeID, g meta.GroupID) {
-	if err := v.inherit(ctx, id, g); err != nil {
-		v.Logger.Warn("a new file has no copy yet", "file", v.records.nameOf(id), "err", err)
-	}
-}
-
-// create creates a file's volume, or returns the one that the last process completed. If another host has made
+// Create creates a file's volume, or returns the one that the last process completed. If another host has made
 // one in the same group, this one is in the next group: which of them the file has is decided later.
-func (v *FileVolumes) create(ctx context.Context, id scstore.VolumeID) (g meta.GroupID, err error) {
+func (v *FileVolumes) Create(ctx context.Context, id scstore.VolumeID) (g meta.GroupID, err error) {
 	for _, g = range append([]meta.GroupID{v.Log.PickGroup()}, cluster.VolumeGroupIDs()...) {
 		err = v.make(ctx, g, meta.CreateVolume{ID: id, SizeBytes: file.Capacity, CreatedAtMs: wallclock.Now().UnixMilli()})
 		if !errors.Is(err, scstore.ErrExists) {
@@ -87,8 +77,8 @@ func (v *FileVolumes) create(ctx context.Context, id scstore.VolumeID) (g meta.G
 		for _, each := range cluster.VolumeGroupIDs() {
 			if err := v.Log.View(each, func(s *meta.State) {
 				switch r, ok := s.Get(id); {
-				case !ok || r.Life != meta.Live || r.Fence == 0: // without a fence it is incomplete, and removed after the start
-				case r.Holder == v.Here:
+				case !ok || r.Life != meta.Live:
+				case r.Holder == v.Here: // without an owner it is incomplete, and its host removes it after the next start
 					made = each
 				case each == g:
 					theirs = true
@@ -170,7 +160,7 @@ func (v *FileVolumes) Clone(ctx context.Context, id scstore.VolumeID, from scsto
 	if err := v.make(ctx, base.group, op); err != nil {
 		return base.group, err
 	}
-	if v.inheritOrWarn(ctx, id, base.group); !v.needsOrigin(ctx, base.group, op.Base, op.BasePosition) {
+	if !v.needsOrigin(ctx, base.group, op.Base, op.BasePosition) {
 		return base.group, nil
 	}
 	if _, err := v.propose(ctx, base.group, meta.SetOrigin{ID: id, Snapshot: replica.CopyPrefix + op.BasePosition.String()}); err != nil {

@@ -28,6 +28,7 @@ type Mover struct {
 	sizes   *sizes
 	uses    *uses
 	users   *Users
+	files   *FileVolumes
 }
 
 // Move hands a volume over to another host.

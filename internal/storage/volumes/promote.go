@@ -27,6 +27,11 @@ func (m *Mover) Promote(ctx context.Context, name string, req api.Promote) (api.
 	if err != nil {
 		return api.PromoteReport{}, fmt.Errorf("promote %q: %w", name, err)
 	}
+	if out, done, err := m.promoteUnpublished(ctx, name, req); err != nil {
+		return out, fmt.Errorf("promote %q: %w", name, err)
+	} else if done {
+		return out, nil
+	}
 	p, err := m.names.findVolume(ctx, name)
 	if err != nil {
 		return api.PromoteReport{}, err

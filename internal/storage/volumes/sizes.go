@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/fs/blockdev"
 	"scstore/fs/file"
 	"scstore/internal/storage/replica/table"
 )
@@ -21,18 +22,18 @@ func (sz *sizes) lengthOf(ctx context.Context, op meta.CreateVolume) (int64, err
 	if op.SizeBytes != file.Capacity {
 		return op.SizeBytes, nil
 	}
-	t, err := sz.trailer(ctx, op.ID)
+	t, err := sz.trailer(ctx, op.ID, file.Open)
 	return t.Length, err
 }
 
 // trailer returns the length and the time of a file's content.
-func (sz *sizes) trailer(ctx context.Context, id scstore.VolumeID) (file.Trailer, error) {
+func (sz *sizes) trailer(ctx context.Context, id scstore.VolumeID, open func(blockdev.Device) (*file.File, error)) (file.Trailer, error) {
 	d, err := sz.Replicas.OpenNewest(ctx, id)
 	if err != nil {
 		return file.Trailer{}, err
 	}
 	defer d.Release()
-	f, err := file.Open(d)
+	f, err := open(d)
 	if err != nil {
 		return file.Trailer{}, err
 	}
@@ -45,7 +46,11 @@ func (sz *sizes) wentBack(ctx context.Context, p place) {
 	if p.SizeBytes != file.Capacity {
 		return
 	}
-	t, err := sz.trailer(ctx, p.ID)
+	open := file.OpenOrEmpty // it may have gone back to before its first length
+	if inode, err := sz.Tree.Inode(p.ID); err != nil || inode.SizeBytes == file.Capacity {
+		open = file.Open
+	}
+	t, err := sz.trailer(ctx, p.ID, open)
 	if err == nil {
 		err = sz.Tree.Wrote(ctx, meta.Written{ID: p.ID, SizeBytes: t.Length, MtimeNs: t.MtimeNs})
 	}

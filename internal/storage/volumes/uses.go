@@ -230,7 +230,7 @@ func (us *uses) open(ctx context.Context, p place, user api.VolumeUser) (*use, e
 	if err != nil {
 		return nil, err
 	}
-	d, err := us.device(ctx, p)
+	d, err := us.device(ctx, p, user)
 	if err != nil {
 		return nil, errors.Join(err, u.release())
 	}
@@ -263,9 +263,12 @@ func (u *use) bind(ctx context.Context, p place, d replica.Device) {
 }
 
 // device opens a place: a volume in its current state, everything else at its position.
-func (us *uses) device(ctx context.Context, p place) (replica.Device, error) {
+func (us *uses) device(ctx context.Context, p place, user api.VolumeUser) (replica.Device, error) {
 	if p.branch == nil && p.snap == nil && p.Kind == meta.KindVolume {
-		return us.live(ctx, p)
+		if user.Kind == api.UserMount { // a program cannot be told that it reads an older state
+			return us.live(ctx, p, us.Replicas.OpenCurrent)
+		}
+		return us.live(ctx, p, us.Replicas.OpenNewest)
 	}
 	id, at := p.baseOf()
 	d, err := us.Replicas.OpenAt(ctx, id, at)
@@ -281,14 +284,17 @@ func (us *uses) device(ctx context.Context, p place) (replica.Device, error) {
 	return d, err
 }
 
+// opener opens a volume wherever it is written.
+type opener func(context.Context, scstore.VolumeID) (replica.Device, error)
+
 // live opens a volume in its current state, wherever it is written. If this host has just become its owner, it
 // waits briefly until the volume is open for writing; otherwise that would soon end the
 // connection.
-func (us *uses) live(ctx context.Context, p place) (replica.Device, error) {
+func (us *uses) live(ctx context.Context, p place, open opener) (replica.Device, error) {
 	again := time.NewTicker(ownerPeriod)
 	defer again.Stop()
 	for until := time.Now().Add(ownerPatience); ; {
-		d, err := us.Replicas.OpenNewest(ctx, p.ID)
+		d, err := open(ctx, p.ID)
 		if err != nil || !d.ReadOnly() || time.Now().After(until) {
 			return d, err
 		}

@@ -29,6 +29,7 @@ type VolumeLog interface {
 	cluster.Log
 	PickGroup() meta.GroupID
 	Leader(g meta.GroupID) (meta.HostID, bool)
+	Voters(g meta.GroupID) []meta.HostID
 	HostName(meta.HostID) string
 }
 
@@ -78,6 +79,7 @@ type Options struct {
 	Throttles  Throttles
 	NameOf     func(ctx context.Context, kind api.Record, id string) string // as in api.Names
 	Moved      func(ctx context.Context, name, from, to string)             // is told when an announced move has happened
+	Diverged   func(ctx context.Context, file, branch string)               // is told when the first bytes of a file have become a branch
 	Logger     *slog.Logger
 }
 
@@ -146,8 +148,6 @@ func New(o Options) *Volumes {
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}
 	v.Watcher = &Watcher{state: st, local: v.LocalUse, wake: make(chan struct{}, 1), watched: map[handoff.Announcement]*watched{}}
-	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers}
-	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}
 	v.SavedMemory = &SavedMemory{state: st, names: v.Names, guests: v.Guests}
 	v.Exports = &Exports{st, v.records, v.Names, v.uses, v.VolumeUsers, v.Watcher, v.SavedMemory}
 	v.Snapshots = &Snapshots{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.Catalog}
@@ -158,6 +158,9 @@ func New(o Options) *Volumes {
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
+	v.FileVolumes.confirmations.log = o.Log
+	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.FileVolumes}
+	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}
 	combiner := &combiner{st, v.Groups, v.Flattener}
 	v.Disks = &Disks{st, v.records, v.Names, sizes, v.uses, v.Creator, v.Remover, v.Exports, combiner, v.Snapshots}
 	return v

@@ -1,0 +1,154 @@
+package protection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
+	"scstore/internal/control/family"
+)
+
+// Programs save a file by writing a new one and renaming it. The file that it replaces is deleted with its copies, so the new one has to
+// be protected before that: afterwards the loss of its owner would leave the name without any version.
+
+// Naming is a new name that a program in a mount is about to give to a file or a folder.
+type Naming struct {
+	From, To string     // the paths; From is empty for a file without a name
+	Replaced family.Key // the volume that loses the name; zero if there is none
+}
+
+// Concerns reports whether a naming replaces a volume that has copies, or leads into another folder with a sync default.
+func (s *Securer) Concerns(n Naming) bool {
+	if s.placedAt(n.Replaced).Copies() {
+		return true
+	}
+	defaults := s.defaults.Tree()
+	to, policy, _ := defaultFor(defaults, n.To)
+	from, _, has := defaultFor(defaults, n.From)
+	return policy.Mode == meta.ModeSync && (n.From == "" || !has || from != to)
+}
+
+func (s *Securer) placedAt(key family.Key) (p placed) {
+	if key.Group != 0 {
+		s.view(key.Group, func(st *meta.State) { p = placedIn(st, key.ID) })
+	}
+	return p
+}
+
+// BeforeNaming gives a file the placement that it is to have under a new name, and waits until a copy has its content. commit has to
+// bring all writes so far into the log. The caller calls end when the file has its name, or has not got it.
+//
+// Errors: ErrUnreachable if the placement never degrades and there is no copy in time. Other placements go on without one.
+func (s *Securer) BeforeNaming(ctx context.Context, file family.Key, n Naming, commit func(context.Context) error) (end func(), err error) {
+	s.planner.naming.Store(file.ID, nil)
+	end = func() { s.planner.naming.Delete(file.ID) }
+	if err := s.placeFor(ctx, file, n); err != nil {
+		return end, err
+	}
+	strict := s.placedAt(file).neverDegrades()
+	switch err := s.awaitContent(ctx, file, commit); {
+	case err == nil:
+	case strict || !errors.Is(err, scstore.ErrUnreachable):
+		return end, fmt.Errorf("%q stays as it is, because the file for that name has no copy yet: %w", n.To, err)
+	default:
+		s.Logger.Warn("a file gets its name before it has a copy", "file", n.To, "err", err)
+	}
+	return end, nil
+}
+
+// placeFor gives a file without a placement of its own that of the file which it replaces, or else the default for its new name.
+func (s *Securer) placeFor(ctx context.Context, file family.Key, n Naming) error {
+	f, ok := s.planner.placedFamilyOf(file.ID, file.Group)
+	if !ok || f.Lead() != file.ID || !f.inherits {
+		return nil
+	}
+	pl := s.planner.begin()
+	ops, _ := pl.plan(&f, n.To) // status reports a default that the volume's rules forbid
+	if old, has := s.successorOf(pl, &f, n); has {
+		ops = f.lacks(old)
+	}
+	if len(ops) == 0 {
+		return nil
+	}
+	if !pl.answers[f.Owner] { // a successor relies on what that owner has promised under the old placement
+		return fmt.Errorf("the file for %q needs another placement, and its owner does not answer: %w", n.To, scstore.ErrUnreachable)
+	}
+	if err := s.raise(ctx); err != nil {
+		return err
+	}
+	if err := pl.carryOut(ctx, &f, ops); err != nil {
+		return err
+	}
+	return s.awaitInFlushes(file.ID, file.Group)
+}
+
+// successorOf returns the placement that the replaced file would have after a move to the owner of the new one.
+func (s *Securer) successorOf(pl *planning, f *placedFamily, n Naming) (next placed, has bool) {
+	old := s.placedAt(n.Replaced)
+	if !old.Copies() {
+		return next, false
+	}
+	var tenure meta.Tenure
+	s.view(n.Replaced.Group, func(st *meta.State) { tenure, _ = st.Holder(n.Replaced.ID) })
+	policy := old.policy()
+	next = pl.choice(f, n.To, true).resolve(policy, old.terms.Inherited)
+	former := old.terms.StandIn
+	if former == "" {
+		former = pl.homes[tenure.Holder]
+	}
+	if slices.Contains(policy.Sites, pl.homes[f.Owner]) && former != "" && !slices.Contains(policy.Sites, former) {
+		next.Sites, next.terms.StandIn = slices.Sorted(slices.Values(append(policy.Sites, former))), former
+	}
+	return next, true
+}
+
+// awaitContent returns when another host has all that was written to a file, or when none is due to. Errors: ErrUnreachable.
+func (s *Securer) awaitContent(ctx context.Context, file family.Key, commit func(context.Context) error) error {
+	if len(s.dueSites(file.ID, file.Group)) == 0 {
+		return nil
+	}
+	var tenure meta.Tenure
+	var wanted meta.Record
+	synced := false
+	if err := s.Flush(ctx, file.ID); err != nil {
+		return err
+	}
+	s.view(file.Group, func(st *meta.State) {
+		tenure, _ = st.Holder(file.ID)
+		synced = hasSyncedCopy(st, file.ID)
+	})
+	if synced && tenure.Holder == s.Here {
+		return nil
+	}
+	if err := commit(ctx); err != nil {
+		return err
+	}
+	s.view(file.Group, func(st *meta.State) { wanted, _ = st.Get(file.ID) })
+	waiting, end := retry.Wait(ctx, retry.For{What: "the first copy of a file", Err: scstore.ErrUnreachable})
+	defer end()
+	for !s.isCopied(file, wanted) && len(s.dueSites(file.ID, file.Group)) > 0 {
+		select {
+		case <-waiting.Done():
+			return context.Cause(waiting)
+		case <-time.After(secureInterval):
+		}
+	}
+	return nil
+}
+
+// isCopied reports whether another host than the owner has the head of a record, and is in sync if the placement asks for that.
+func (s *Securer) isCopied(file family.Key, wanted meta.Record) (yes bool) {
+	s.view(file.Group, func(st *meta.State) {
+		mode := placedIn(st, file.ID).Mode
+		yes = slices.ContainsFunc(st.Replicas(file.ID), func(r meta.Replica) bool {
+			has := slices.ContainsFunc(r.Holds, func(at scstore.Position) bool { return at.Compare(wanted.Head) >= 0 })
+			return r.Disk != wanted.Holder && has && (r.Synced || mode != meta.ModeSync)
+		})
+	})
+	return yes
+}
