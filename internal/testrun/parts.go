@@ -63,6 +63,7 @@ var (
 	e2eSpace     = matching(`^e2e TestSpace_`)
 	e2eVMs       = matching(`^e2e Test(VM|Net|Gateway|Schedule|Leaving)_`)
 	e2eWalks     = matching(`^e2e TestWalk_`)
+	mountLosses  = matching(`^e2e TestPrograms_`)
 	e2eLosses    = matching(`^e2e Test(Verdict|Promise|Failover|Sync|Promote|Recover|Witness|Backup)_`)
 	e2eReleases  = matching(`^e2e TestRelease_`)
 	pageJobs     = matching(`^e2e TestPage_(ADaysWork|Changes|Keeps|Manages|Rescues)`)
@@ -91,6 +92,7 @@ var parts = []part{
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
 	{name: "e2e-mounts", targets: inE2E, tags: plain, has: e2eMounts},
+	{name: "mount-losses", targets: inE2E, tags: plain, flags: []string{"-parallel=6"}, has: mountLosses},
 	{name: "e2e-space", targets: inE2E, tags: plain, has: e2eSpace, tools: []string{"mkfs.btrfs"}},
 	{name: "e2e-vms", targets: inE2E, tags: plain, has: e2eVMs, tools: []string{"iptables-legacy", "ufw"}},
 	{name: "e2e-walks", targets: inE2E, tags: plain, has: e2eWalks, tools: []string{"syslinux", "/usr/lib/syslinux/mbr"}},
@@ -98,7 +100,7 @@ var parts = []part{
 	{name: "e2e-releases", targets: inE2E, tags: plain, has: e2eReleases},
 	{
 		name: "e2e-sites", targets: inE2E, tags: plain, tools: []string{"ssh"},
-		has: except(endToEnd, commands, e2eDisks, e2eMounts, e2eSpace, e2eVMs, e2eWalks, e2eLosses, e2eReleases),
+		has: except(endToEnd, commands, e2eDisks, e2eMounts, mountLosses, e2eSpace, e2eVMs, e2eWalks, e2eLosses, e2eReleases),
 	},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
