@@ -87,7 +87,7 @@ func TestMount_NewFilesDuringAnElection(t *testing.T) {
 	wantNames(t, dirs[alive[1]], files[alive[0]])
 }
 
-// The majority is lost for longer than a sync waits. When it is back, the next sync succeeds.
+// The majority is lost for longer than the first write of a file waits for its volume. When it is back, the next one succeeds.
 //
 //test:slow
 func TestMount_NewFilesAfterALostMajority(t *testing.T) {
@@ -100,10 +100,10 @@ func TestMount_NewFilesAfterALostMajority(t *testing.T) {
 	}
 	check(t, errors.Join(s.Kill("a"), s.Kill("b")))
 	if err := syncName(files[0]); !errors.Is(err, syscall.EIO) {
-		t.Errorf("sync without a majority: %v, want EIO", err)
+		t.Errorf("a first write without a majority: %v, want EIO", err)
 	}
 	check(t, errors.Join(s.Start(t.Context(), "a"), s.Start(t.Context(), "b")))
 	at(t, s, "c", "status", "--wait")
-	check(t, files[0].Sync())
+	check(t, syncName(files[0]))
 	wantNames(t, dir, files)
 }
