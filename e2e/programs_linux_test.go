@@ -311,7 +311,7 @@ func (w *programsTrial) round(r programsRound) {
 	w.phase(r.Last, patience/5, "")
 	w.record.Step("site %s is %s", r.Victim, r.How)
 	w.tally.add("loss: " + r.How)
-	back := w.lose(r.Victim, r.How)
+	lost, back := w.now(), w.lose(r.Victim, r.How)
 	w.phase(r.During, patience, r.Victim)
 	if r.PromoteTo != "" {
 		w.eachFolder(func(folder int) { w.promote(folder, r.Victim, r.PromoteTo) })
@@ -324,6 +324,11 @@ func (w *programsTrial) round(r programsRound) {
 	testkit.Wait{Limit: sitesPatience, Explain: func() { w.t.Log(w.unanswered()) }}.Until(w.t, "all calls have their answers", func() bool {
 		return len(w.unanswered()) == 0
 	})
+	for folder, h := range w.folders { // the owner of a file without copies asks no quorum, so it notices a promote late
+		if r.PromoteTo != "" && w.plan.Folders[folder].CopyCount == 1 {
+			h.promotes = append(h.promotes, period{lost, w.now()})
+		}
+	}
 }
 
 func (w *programsTrial) unanswered() (calls []string) {

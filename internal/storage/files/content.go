@@ -28,6 +28,7 @@ type content struct {
 	opens  int    // guarded by fs.mu
 	closed func() // reports the end of the last use to the catalogue
 
+	handles  atomic.Int32 // of opens, those that a program has, or is about to get
 	writers  atomic.Int32 // of opens, those for writing
 	outdated atomic.Bool  // see fusefs.SharedFile
 
@@ -71,6 +72,7 @@ func (fs *FS) Open(ctx context.Context, id fusefs.ID, write bool) (fusefs.File, 
 		return nil, err
 	}
 	h := &handle{content: c, write: write}
+	c.handles.Add(1)
 	if write {
 		c.writers.Add(1)
 	}
@@ -436,6 +438,7 @@ func (c *content) share(ctx context.Context) error {
 
 // Close ends the use. After writing, the inode gets the length and the time.
 func (h *handle) Close() error {
+	h.handles.Add(-1)
 	h.unwatch()
 	if h.stale {
 		h.staleUsers.Add(-1)
@@ -454,6 +457,12 @@ func (fs *FS) Opened() []fusefs.ID {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	return slices.Collect(maps.Keys(fs.open))
+}
+
+// IsClosing reports whether no program has a file open any more, and this host only has to finish what they have written.
+func (fs *FS) IsClosing(id fusefs.ID) bool {
+	c := fs.opened(id)
+	return c != nil && c.handles.Load() == 0
 }
 
 // Writes reports whether a program has a file open for writing.

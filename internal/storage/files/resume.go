@@ -41,6 +41,7 @@ func (fs *FS) hold(inherited []fusefs.InheritedFile) {
 		}
 		c := fs.open[f.ID]
 		c.opens++
+		c.handles.Add(1)
 		c.reopenBy = time.Now().Add(reopenPatience)
 		if f.Write {
 			c.expected.Add(1)

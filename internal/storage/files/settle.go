@@ -261,8 +261,8 @@ func (c *content) isOriginal(ctx context.Context, inode scstore.Inode) (bool, er
 	return c.fs.o.Volumes.IsOriginal(ctx, inode)
 }
 
-// moveTo copies the stage to a volume, and continues with that. With announce, the volume becomes the file's content.
-func (c *content) moveTo(ctx context.Context, inode scstore.Inode, announce bool) error {
+// moveTo copies the stage to a volume, and continues with that. isNew says that it is not the file's content yet.
+func (c *content) moveTo(ctx context.Context, inode scstore.Inode, isNew bool) error {
 	use, err := c.fs.o.Volumes.Open(ctx, inode, true)
 	if err != nil {
 		return err
@@ -271,10 +271,10 @@ func (c *content) moveTo(ctx context.Context, inode scstore.Inode, announce bool
 	c.changing.Lock()
 	wasPaused := s.paused.Swap(true)
 	c.changing.Unlock()
-	to, err := c.copyTo(ctx, use.Device, announce)
+	to, err := c.copyTo(ctx, use.Device, isNew)
 	if err != nil { // the store may be full for long
 		s.paused.Store(wasPaused)
-	} else if announce {
+	} else {
 		err = c.announce(ctx, inode)
 	}
 	if err == nil {
@@ -286,12 +286,13 @@ func (c *content) moveTo(ctx context.Context, inode scstore.Inode, announce bool
 	return nil
 }
 
-// announce makes a new volume the content of its file. The placement comes first, so that no flush is answered without it.
+// announce makes a volume the content of its file, and gives it its placement before any flush. It can be repeated. The placement comes
+// second, because a host with a copy of a volume that never becomes the content could not give the file another one.
 func (c *content) announce(ctx context.Context, inode scstore.Inode) error {
-	if err := c.fs.o.Volumes.Protect(ctx, inode); err != nil {
+	if err := c.fs.o.Catalog.SetContent(ctx, c.id, inode.Group); err != nil {
 		return err
 	}
-	return c.fs.o.Catalog.SetContent(ctx, c.id, inode.Group)
+	return c.fs.o.Volumes.Protect(ctx, inode)
 }
 
 // copyTo makes a volume equal to the stage, and as durable. Unless it is new, others may already read an earlier copy, so it never

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/storage/files"
 	"scstore/internal/storage/guests"
+	"scstore/internal/storage/users"
 )
 
 // maxUsers limits the processes that are named for a mount or for one file.
@@ -80,6 +81,9 @@ func (m *Point) Programs(id scstore.VolumeID, uses []api.VolumeUser) (list []api
 		open = openBelow(dir)
 	}
 	for _, u := range uses {
+		if mounted != nil && u.Snapshot == "" && mounted.IsClosing(u.Volume) {
+			u.State = users.Exiting
+		}
 		paths := m.pathsOf(u)
 		var names []string
 		for _, path := range paths {

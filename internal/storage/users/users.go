@@ -35,7 +35,7 @@ const (
 // States of users that end by themselves.
 const (
 	Starting = "starting" // a domain that libvirt has prepared, and whose QEMU has not opened the disk yet
-	Exiting  = "exiting"  // a VM that is stopped, and whose process is still there
+	Exiting  = "exiting"  // a VM that is stopped, and whose process is still there; a file that was closed a moment ago
 )
 
 // Lost is the state of a guest whose disk was taken away. It is listed only for api.UserQuery.Export.

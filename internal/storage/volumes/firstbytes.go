@@ -63,10 +63,10 @@ func (v *FileVolumes) createEmpty(ctx context.Context, inode scstore.Inode) (err
 	}
 	_, err = file.Create(use.Device, file.Trailer{MtimeNs: inode.MtimeNs})
 	if err == nil {
-		err = v.Protect(ctx, inode)
+		err = v.Tree.SetContent(ctx, inode.ID, inode.Group)
 	}
 	if err == nil {
-		err = v.Tree.SetContent(ctx, inode.ID, inode.Group)
+		err = v.Protect(ctx, inode)
 	}
 	return errors.Join(err, use.Release())
 }

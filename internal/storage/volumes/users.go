@@ -190,6 +190,8 @@ func (in intent) patienceWith(list []api.VolumeUser) (patience time.Duration) {
 		each := closePatience
 		if u.Kind == api.UserDomain && u.State == users.Starting && !in.holdsSlot {
 			each += startPatience
+		} else if u.Kind == api.UserMount && u.State == users.Exiting {
+			each = finishPatience
 		} else if (u.Kind == api.UserVM || u.Kind == api.UserCD) && u.State != users.Exiting {
 			each = 0
 		}

@@ -195,6 +195,9 @@ func (us *uses) connections(id slotKey) int {
 // host notices a little late that a program has closed a file or disconnected.
 const closePatience = time.Second
 
+// finishPatience takes its place for a file that is known to be closed. Its length still needs an entry of the log.
+const finishPatience = 5 * time.Second
+
 // unused waits at most drainTimeout until a slot is unused. Precondition: s.mu is held.
 func (us *uses) unused(ctx context.Context, s *slot) bool {
 	us.mu.Lock()
