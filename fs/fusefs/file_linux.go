@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"scstore/fs/fusefs/internal/connection"
+	"scstore/fs/fusefs/internal/keeper"
 )
 
 // Open opens a file. The kernel sends a separate request to truncate it.
@@ -160,7 +161,7 @@ func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fu
 		return 0, m.status("write", err)
 	}
 	if f.mustSyncWrite(in) {
-		if err := f.Sync(m.ctx); err != nil {
+		if err := m.sync(f, in.Pid); err != nil {
 			return 0, m.status("write", err)
 		}
 	}
@@ -185,7 +186,15 @@ func (m *mount) write(in *fuse.WriteIn, f File, p []byte) error {
 
 // Fsync makes content, attributes and name durable.
 func (m *mount) Fsync(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	return m.status("fsync", m.opened.get(in.Fh).Sync(m.ctx))
+	return m.status("fsync", m.sync(m.opened.get(in.Fh), in.Pid))
+}
+
+// sync syncs a file for a thread. That may wait for a copy without any limit, and the kernel lets no program end before it has the
+// reply. So the wait ends if the thread is killed. Other signals do not interrupt it, as on a local file system.
+func (m *mount) sync(f File, thread uint32) error {
+	ctx, done := keeper.UntilKilled(m.ctx, thread)
+	defer done()
+	return f.Sync(ctx)
 }
 
 // Fallocate creates holes and zeros, and extends files. It reserves no space, because the
@@ -225,7 +234,7 @@ func (m *mount) finishChange(f openFile, by *fuse.Caller) error {
 	if err := m.clearSetID(f.id, by); err != nil || !f.Synchronous {
 		return err
 	}
-	return f.Sync(m.ctx)
+	return m.sync(f, by.Pid)
 }
 
 // fits returns ENOSPC if n bytes of a file need more than the free space.

@@ -77,6 +77,17 @@ var mountManagers = []string{"umount", "fusermount", "fusermount3", "systemd", "
 
 // mustNotWait reports whether a thread manages mounts or is ending. stat is described in proc_pid_stat(5).
 func mustNotWait(stat string) bool {
+	t := parseThread(stat)
+	return slices.Contains(mountManagers, t.name) || t.exiting || t.killed
+}
+
+// thread is the state of a caller.
+type thread struct {
+	name            string
+	exiting, killed bool
+}
+
+func parseThread(stat string) thread {
 	const (
 		flagsField, signalsField = 9 - 3, 31 - 3 // counted from the field after the name
 		exiting                  = 0x4           // PF_EXITING
@@ -85,9 +96,9 @@ func mustNotWait(stat string) bool {
 	from, to := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
 	fields := strings.Fields(stat[to+1:])
 	if from < 0 || to < from || len(fields) <= signalsField {
-		return false
+		return thread{}
 	}
 	flags, _ := strconv.ParseUint(fields[flagsField], 10, 64)     // 0 if it is no number
 	signals, _ := strconv.ParseUint(fields[signalsField], 10, 64) // the kernel turns every fatal signal into SIGKILL
-	return slices.Contains(mountManagers, stat[from+1:to]) || flags&exiting != 0 || signals&killed != 0
+	return thread{name: stat[from+1 : to], exiting: flags&exiting != 0, killed: signals&killed != 0}
 }
