@@ -238,3 +238,40 @@ func TestMount_ACallTakesEffectOnceBesideAnotherHost(t *testing.T) {
 		b.do("ok", "assert "+c.after)
 	}
 }
+
+//test:slow
+func TestMount_NoOtherWayToANameWeakensAFile(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, 4*time.Millisecond, 0)
+	never := []string{"--replicas", "b", "--mode", "sync", "--degrade-after", "never"}
+	at(t, s, "a", append([]string{"placement", "set", "never/"}, never...)...)
+	at(t, s, "a", "placement", "set", "backup/", "--copies", "1")
+	u := useDurably(t, mountAt(t, s, "a"))
+	u.do("ok", saveByRename, `os.mkdir("folder")`,
+		`[save("t", name, b"first", True) for name in ("never/f", "never/killed", "own", "refused", "folder/f", "linked")]`)
+	at(t, s, "a", append([]string{"placement", "set", "own"}, never...)...)
+	u.do("ok", `os.link("never/f", "backup/f"); os.link("linked", "never/linked")`, `save("t", "own", b"", False)`)
+	u.do("ok", `import time; time.sleep(3)`) // the background task would have weakened them by now
+
+	back := lose(t, s, "b", killed)
+	u.do("EIO", `os.rename("refused", "own")`)
+	u.writeDurably("buffered_fsync", "refused", 1, 'n')
+	names := []string{"never/f", "own", "never/folder/f", "linked"}
+	u.do("ok", `os.rename("folder", "never/folder"); children = []`)
+	for _, name := range names {
+		u.do("ok", fmt.Sprintf(`children.append(durable.in_child("buffered_fsync", %q, 0, b"n" * 4096))`, name))
+	}
+	for _, way := range []string{"direct_O_DSYNC", "buffered_fsync"} { // a program that waits can be killed
+		u.do("ok", fmt.Sprintf(`child = durable.in_child(%q, "never/killed", 0, b"n" * 4096)`, way),
+			`time.sleep(1); os.kill(child, 9); os.waitpid(child, 0)`)
+	}
+	u.do("ok", `assert all(os.waitpid(child, os.WNOHANG)[0] == 0 for child in children)`)
+	back()
+	u.do("ok", `assert all(os.waitpid(child, 0)[1] == 0 for child in children)`)
+	check(t, s.Cut("a"))
+	b := mountAt(t, s, "b")
+	for _, name := range names {
+		promote(t, s, name, "b")
+		wantFilled(t, filepath.Join(b, name), 1, 'n')
+	}
+}

@@ -43,15 +43,16 @@ type content struct {
 
 	// turn is held while the volume is being opened, created or closed, which may wait for
 	// other hosts.
-	turn    sync.Mutex
-	marked  atomic.Bool             // the file has a mark (I2); changed while turn is held, and set to false while changing is held too
-	cloned  cloned                  // guarded by turn
-	staging atomic.Pointer[staging] // nil once there is a volume
-	emptied atomic.Bool             // the mark had the first bytes, which a power loss may bring back
-	durable atomic.Bool             // some of the first bytes were made durable where they are
-	marks   atomic.Uint64           // how often the mark was made or removed
-	synced  atomic.Uint64           // marks of which this is durable
-	dated   atomic.Uint64           // marks at the last saveTime
+	turn     sync.Mutex
+	marked   atomic.Bool             // the file has a mark (I2); changed while turn is held, and set to false while changing is held too
+	cloned   cloned                  // guarded by turn
+	staging  atomic.Pointer[staging] // nil once there is a volume
+	unplaced atomic.Bool             // it is a clone whose volume has yet to get its placement
+	emptied  atomic.Bool             // the mark had the first bytes, which a power loss may bring back
+	durable  atomic.Bool             // some of the first bytes were made durable where they are
+	marks    atomic.Uint64           // how often the mark was made or removed
+	synced   atomic.Uint64           // marks of which this is durable
+	dated    atomic.Uint64           // marks at the last saveTime
 
 	attributes atomic.Pointer[meta.SetAttr] // of a new file, not published; changed while turn is held
 
@@ -425,8 +426,11 @@ func (h *handle) Sync(ctx context.Context) error {
 	return errors.Join(err, all.Wait())
 }
 
-// share returns when other hosts, if there are any, can open a new file without this one.
+// share returns when a new file has its placement, and other hosts, if there are any, can open it without this one.
 func (c *content) share(ctx context.Context) error {
+	if err := c.place(ctx); err != nil {
+		return err
+	}
 	if c.file.Load() != nil && c.staging.Load() == nil || c.fs.o.Catalog.Alone() {
 		return nil
 	}

@@ -95,7 +95,8 @@ func (c *content) cloneAll(ctx context.Context, from *content, n int64) (int64, 
 	}
 	f, err := file.Clone(use.Device, from.file.Load().Trailer().Length, n, now)
 	if err == nil {
-		err = c.announce(ctx, inode)
+		c.unplaced.Store(true)
+		err = c.fs.o.Catalog.SetContent(ctx, c.id, inode.Group)
 	}
 	if err == nil {
 		err = c.replace(use, f)
@@ -105,7 +106,21 @@ func (c *content) cloneAll(ctx context.Context, from *content, n int64) (int64, 
 	}
 	c.cloned = cloned{from, changes}
 	c.ctimeNs.Store(now)
+	_ = c.place(ctx) // else the first sync tries again
 	return f.Trailer().Length, nil
+}
+
+// place gives a clone its placement, unless it has it.
+func (c *content) place(ctx context.Context) error {
+	if !c.unplaced.Load() {
+		return nil
+	}
+	inode, err := c.fs.o.Catalog.Inode(c.id)
+	if err == nil && inode.Group != 0 {
+		err = c.fs.o.Volumes.Protect(ctx, inode)
+	}
+	c.unplaced.Store(err != nil)
+	return err
 }
 
 // copyBytes copies up to maxCopyParts bytes. Holes are free.

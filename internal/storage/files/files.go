@@ -87,7 +87,7 @@ type Entry struct {
 // Naming is a name that a file or a folder is about to get.
 type Naming struct {
 	Inode    scstore.Inode
-	From, To Entry         // From is zero for a file without a name
+	From, To Entry         // From is zero for a link
 	Replaced scstore.Inode // zero if To is free
 	// Settled returns Inode once its content, if it has any, is in its volume.
 	Settled func(context.Context) (scstore.Inode, error)

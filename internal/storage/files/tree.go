@@ -3,6 +3,7 @@ package files
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"strings"
 	"syscall"
@@ -234,12 +235,8 @@ func (fs *FS) Link(ctx context.Context, id, folder fusefs.ID, name string) (fuse
 		changed := fusefs.Changed{ID: folder, Name: name}
 		return fs.changing(func() error { return fs.o.Catalog.Link(command(ctx), id, folder, name) }, changed)
 	}
-	var err error
-	if inode, missing := fs.o.Catalog.Inode(id); missing == nil && inode.Links == 0 {
-		err = fs.name(ctx, Naming{Inode: inode, To: Entry{folder, name}}, link)
-	} else {
-		err = link()
-	}
+	inode, _ := fs.o.Catalog.Inode(id) // link returns the error
+	err := fs.name(ctx, Naming{Inode: inode, To: Entry{folder, name}}, link)
 	if err != nil {
 		return fusefs.Attr{}, err
 	}
@@ -294,18 +291,40 @@ func (fs *FS) name(ctx context.Context, n Naming, give func() error) error {
 	if fs.o.Catalog.Alone() {
 		return give()
 	}
-	n.Settled = func(ctx context.Context) (scstore.Inode, error) {
-		err := fs.declareEmpty(ctx, n.Inode.ID)
-		if err == nil {
-			err = fs.Settle(ctx, n.Inode.ID)
-		}
-		if err == nil && !fs.o.Catalog.IsPublished(n.Inode.ID) {
-			err = fs.o.Volumes.Publish(ctx, n.Inode.ID)
-		}
-		inode, missing := fs.o.Catalog.Inode(n.Inode.ID)
-		return inode, cmp.Or(err, missing)
-	}
+	n.Settled = func(ctx context.Context) (scstore.Inode, error) { return fs.settleFor(ctx, n) }
 	return fs.o.Volumes.Name(receipt.Without(command(ctx)), n, give)
+}
+
+// settleFor is Naming.Settled. An empty file that replaces one with a volume gets a volume too, which can take over the placement.
+func (fs *FS) settleFor(ctx context.Context, n Naming) (scstore.Inode, error) {
+	id := n.Inode.ID
+	err := fs.declareEmpty(ctx, id)
+	if err == nil && !fs.o.Catalog.IsPublished(id) {
+		err = fs.o.Volumes.Publish(ctx, id)
+	}
+	if err == nil {
+		err = fs.Settle(ctx, id)
+	}
+	inode, missing := fs.o.Catalog.Inode(id)
+	if err = cmp.Or(err, missing); err != nil || inode.Group != 0 || n.Replaced.Group == 0 {
+		return inode, err
+	}
+	if err := fs.giveVolume(ctx, id); err != nil {
+		return inode, err
+	}
+	return fs.o.Catalog.Inode(id)
+}
+
+// giveVolume makes the volume of a file without changing the file.
+func (fs *FS) giveVolume(ctx context.Context, id fusefs.ID) error {
+	c, err := fs.join(id)
+	if err != nil {
+		return err
+	}
+	if err = (&handle{content: c, write: true, under: c.tenure.Load()}).ready(ctx); err == nil {
+		err = c.wait(ctx)
+	}
+	return errors.Join(err, c.leave(true))
 }
 
 // The volume's properties are extended attributes with this prefix. They are not listed,

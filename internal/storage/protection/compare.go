@@ -99,6 +99,17 @@ func (p Policy) lostIn(other Policy, home meta.SiteID) (lost []string) {
 	return lost
 }
 
+// strength orders policies by how little the loss of the owner costs: by what a flush waits for, and then by the number of copies.
+func (p Policy) strength() int {
+	rank := 0
+	for _, holds := range []bool{p.replicates(), p.Mode == meta.ModeSync, p.Mode == meta.ModeSync && p.DegradeMs == 0} {
+		if holds {
+			rank++
+		}
+	}
+	return rank*(meta.MaxCopies+1) + p.distantCopies("")
+}
+
 // replicates reports whether a host besides the owner gets all data.
 func (p Policy) replicates() bool { return p.Mode == meta.ModeAsync || p.Mode == meta.ModeSync }
 

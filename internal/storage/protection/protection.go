@@ -21,8 +21,10 @@
 package protection
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"scstore"
@@ -128,10 +130,30 @@ type state struct {
 // view reads a group as this host has applied it.
 func (st *state) view(g meta.GroupID, f func(*meta.State)) { control.View(st.Log, g, f) }
 
-// pathOf returns the name of a volume; empty if it has none.
+// pathOf returns the name of a volume; empty if it has none. Of several names it is the one whose folder has the strongest default,
+// so that a link never weakens a file.
 func (st *state) pathOf(id scstore.VolumeID) (path string) {
-	st.view(meta.GroupNamespace, func(s *meta.State) { path, _ = s.Path(id) })
-	return path
+	var paths []string
+	st.view(meta.GroupNamespace, func(s *meta.State) {
+		if inode, _ := s.Inode(id); inode.Type != scstore.FileRegular || inode.Links < 2 {
+			path, _ = s.Path(id)
+			return
+		}
+		s.Files(func(each string, inode scstore.Inode) {
+			if inode.ID == id {
+				paths = append(paths, each)
+			}
+		})
+	})
+	if len(paths) == 0 {
+		return path
+	}
+	defaults := st.defaults.Tree()
+	strength := func(path string) int {
+		_, policy, _ := defaultFor(defaults, path)
+		return policy.strength()
+	}
+	return slices.MaxFunc(paths, func(a, b string) int { return cmp.Compare(strength(a), strength(b)) })
 }
 
 // raise lets all groups follow meta.LevelPromises. Errors: those of Raise.

@@ -19,6 +19,15 @@ import (
 // gives them the default of their new folder, and waits for the first copy of those that get mode sync. If it does not get
 // that far, the owners apply the default in the background. Its warnings name the volumes that have no such copy.
 func (s *Securer) BeforeRename(name string) (after func(context.Context) (warnings []string, err error)) {
+	return s.beforeRename(name, false)
+}
+
+// BeforeFolderMove is BeforeRename for a program in a mount, which gets no warning. So the flushes at this host wait for the first copies.
+func (s *Securer) BeforeFolderMove(name string) (after func(context.Context) (warnings []string, err error)) {
+	return s.beforeRename(name, true)
+}
+
+func (s *Securer) beforeRename(name string, flushesWait bool) (after func(context.Context) (warnings []string, err error)) {
 	if !s.defaults.Tree().HasFolders() {
 		return func(context.Context) ([]string, error) { return nil, nil }
 	}
@@ -26,10 +35,14 @@ func (s *Securer) BeforeRename(name string) (after func(context.Context) (warnin
 	for _, key := range keys {
 		s.view(key.Group, func(st *meta.State) { wasSync[key.ID] = placedIn(st, key.ID).Mode == meta.ModeSync })
 	}
-	return func(ctx context.Context) ([]string, error) { return s.adoptAll(retry.Ensure(ctx), keys, wasSync) }
+	return func(ctx context.Context) ([]string, error) {
+		return s.adoptAll(retry.Ensure(ctx), keys, wasSync, flushesWait)
+	}
 }
 
-func (s *Securer) adoptAll(ctx context.Context, keys []family.Key, wasSync map[scstore.VolumeID]bool) (warnings []string, err error) {
+func (s *Securer) adoptAll(
+	ctx context.Context, keys []family.Key, wasSync map[scstore.VolumeID]bool, flushesWait bool,
+) (warnings []string, err error) {
 	var mu sync.Mutex
 	var later, uncopied []string
 	note := func(list *[]string, id scstore.VolumeID) {
@@ -60,6 +73,11 @@ func (s *Securer) adoptAll(ctx context.Context, keys []family.Key, wasSync map[s
 		placing.Go(func() error {
 			if err := pl.carryOut(ctx, &f, ops); err != nil || wasSync[key.ID] {
 				return err
+			}
+			if flushesWait {
+				if err := s.awaitInFlushes(key.ID, key.Group); err != nil {
+					return err
+				}
 			}
 			copied, err := s.awaitFirstCopy(ctx, key)
 			if !copied {

@@ -18,7 +18,7 @@ import (
 
 // Naming is a new name that a program in a mount is about to give to a file or a folder.
 type Naming struct {
-	From, To string     // the paths; From is empty for a file without a name
+	From, To string     // the paths; From is empty for a link
 	Replaced family.Key // the volume that loses the name; zero if there is none
 }
 
@@ -40,51 +40,76 @@ func (s *Securer) placedAt(key family.Key) (p placed) {
 	return p
 }
 
-// BeforeNaming gives a file the placement that it is to have under a new name, and waits until a copy has its content. commit has to
-// bring all writes so far into the log. The caller calls end when the file has its name, or has not got it.
+// Name gives a file the placement that it is to have under a new name, waits until a copy has its content, and calls give. commit has to
+// bring all writes so far into the log. If the file does not get the name, it gets its former placement back.
 //
-// Errors: ErrUnreachable if the placement never degrades and there is no copy in time. Other placements go on without one.
-func (s *Securer) BeforeNaming(ctx context.Context, file family.Key, n Naming, commit func(context.Context) error) (end func(), err error) {
+// Errors: ErrUnreachable if the placement never degrades and there is no copy in time; other placements go on without one. Those of give.
+func (s *Securer) Name(ctx context.Context, file family.Key, n Naming, commit func(context.Context) error, give func() error) error {
 	s.planner.naming.Store(file.ID, nil)
-	end = func() { s.planner.naming.Delete(file.ID) }
-	if err := s.placeFor(ctx, file, n); err != nil {
-		return end, err
+	defer s.planner.naming.Delete(file.ID)
+	undo, err := s.placeFor(ctx, file, n)
+	if err == nil && (len(undo) > 0 || n.Replaced.Group != 0) {
+		err = s.awaitAsPlaced(ctx, file, n, commit)
 	}
+	if err == nil {
+		err = give()
+	}
+	if err == nil || errors.Is(err, scstore.ErrIndeterminate) {
+		return err
+	}
+	for _, op := range undo {
+		if _, failed := s.Log.Propose(retry.Anew(ctx), file.Group, op); failed != nil {
+			s.Logger.Warn("a file keeps the placement of a name that it has not got", "volume", op.ID, "name", n.To, "err", failed)
+		}
+	}
+	return err
+}
+
+// awaitAsPlaced is awaitContent, but only a placement that never degrades insists on the copy.
+func (s *Securer) awaitAsPlaced(ctx context.Context, file family.Key, n Naming, commit func(context.Context) error) error {
 	strict := s.placedAt(file).neverDegrades()
 	switch err := s.awaitContent(ctx, file, commit); {
 	case err == nil:
 	case strict || !errors.Is(err, scstore.ErrUnreachable):
-		return end, fmt.Errorf("%q stays as it is, because the file for that name has no copy yet: %w", n.To, err)
+		return fmt.Errorf("%q stays as it is, because the file for that name has no copy yet: %w", n.To, err)
 	default:
 		s.Logger.Warn("a file gets its name before it has a copy", "file", n.To, "err", err)
 	}
-	return end, nil
+	return nil
 }
 
-// placeFor gives a file without a placement of its own that of the file which it replaces, or else the default for its new name.
-func (s *Securer) placeFor(ctx context.Context, file family.Key, n Naming) error {
+// placeFor gives a file without a placement of its own that of the file which it replaces, or else the default for its new name if
+// that is no weaker. It returns the operations that undo this.
+func (s *Securer) placeFor(ctx context.Context, file family.Key, n Naming) (undo []meta.PlaceVolume, err error) {
 	f, ok := s.planner.placedFamilyOf(file.ID, file.Group)
 	if !ok || f.Lead() != file.ID || !f.inherits {
-		return nil
+		return nil, nil
 	}
 	pl := s.planner.begin()
 	ops, _ := pl.plan(&f, n.To) // status reports a default that the volume's rules forbid
 	if old, has := s.successorOf(pl, &f, n); has {
 		ops = f.lacks(old)
+	} else if _, policy, _ := defaultFor(pl.defaults, n.To); policy.strength() <= f.now[0].policy().strength() {
+		ops = nil
 	}
 	if len(ops) == 0 {
-		return nil
+		return nil, nil
 	}
 	if !pl.answers[f.Owner] { // a successor relies on what that owner has promised under the old placement
-		return fmt.Errorf("the file for %q needs another placement, and its owner does not answer: %w", n.To, scstore.ErrUnreachable)
+		return nil, fmt.Errorf("the file for %q needs another placement, and its owner does not answer: %w", n.To, scstore.ErrUnreachable)
 	}
 	if err := s.raise(ctx); err != nil {
-		return err
+		return nil, err
+	}
+	for i, id := range f.IDs {
+		op := f.now[i].op(id)
+		op.Yields = op.Terms.Inherited
+		undo = append(undo, op)
 	}
 	if err := pl.carryOut(ctx, &f, ops); err != nil {
-		return err
+		return undo, err
 	}
-	return s.awaitInFlushes(file.ID, file.Group)
+	return undo, s.awaitInFlushes(file.ID, file.Group)
 }
 
 // successorOf returns the placement that the replaced file would have after a move to the owner of the new one.

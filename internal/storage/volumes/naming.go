@@ -28,12 +28,7 @@ func (v *FileVolumes) Name(ctx context.Context, n files.Naming, give func() erro
 		return give()
 	}
 	commit := func(ctx context.Context) error { return v.commit(ctx, inode) }
-	end, err := v.Protection.Securer.BeforeNaming(ctx, family.Key{ID: inode.ID, Group: inode.Group}, naming, commit)
-	defer end()
-	if err != nil {
-		return err
-	}
-	return give()
+	return v.Protection.Securer.Name(ctx, family.Key{ID: inode.ID, Group: inode.Group}, naming, commit, give)
 }
 
 // describeNaming returns the paths of a naming, and whether a placement depends on it.
@@ -48,6 +43,9 @@ func (v *FileVolumes) describeNaming(n files.Naming) (naming protection.Naming, 
 		}
 		naming.From, naming.To = pathOf(n.From), pathOf(n.To)
 	})
+	if n.From == (files.Entry{}) && n.Inode.Type == scstore.FileFolder { // the tree refuses that link
+		return naming, false
+	}
 	if n.Replaced.Group != 0 {
 		naming.Replaced = family.Key{ID: n.Replaced.ID, Group: n.Replaced.Group}
 	}
@@ -57,7 +55,7 @@ func (v *FileVolumes) describeNaming(n files.Naming) (naming protection.Naming, 
 // nameFolder moves a folder, whose files then get the default of their new place as after scstore volume mv. Nothing is replaced, and the
 // program cannot be told that only half has succeeded, so a missing copy is a warning.
 func (v *FileVolumes) nameFolder(ctx context.Context, n protection.Naming, give func() error) error {
-	after := v.Protection.Securer.BeforeRename(n.From)
+	after := v.Protection.Securer.BeforeFolderMove(n.From)
 	if err := give(); err != nil {
 		return err
 	}
