@@ -78,8 +78,11 @@ func TestMount_OutlastsAMistypedStart(t *testing.T) {
 	}
 	link := filepath.Join(t.TempDir(), "link")
 	check(t, os.Symlink(at, link))
-	serve(t, dir, "--mount", link)
+	s = serve(t, dir, "--mount", link)
 	u.ends("the write that has waited", "ok")
+	endHost(t, s, syscall.SIGUSR2)
+	check(t, os.Remove(filepath.Join(dir, "mount"))) // as if the folder had come from a flag that is forgotten now
+	serve(t, dir)
 	u.do("ok", `assert open("f").read() == "first more"`)
 }
 
@@ -111,6 +114,7 @@ func TestMount_IsNothingThatItsHostDependsOn(t *testing.T) {
 
 	endHost(t, s, syscall.SIGUSR2)
 	wantRefusal(toolError(t, "env", "TMPDIR="+links+"/link", program, "serve", "--dir", dir))
+	wantRefusal(toolError(t, "env", "TMPDIR="+inside, program, "serve", "--dir", dir, "--check"))
 	wantRefusal(toolError(t, program, "serve", "--dir", at+"/store", "--mount", at))
 	serve(t, dir)
 
@@ -118,6 +122,9 @@ func TestMount_IsNothingThatItsHostDependsOn(t *testing.T) {
 	other := serve(t, filepath.Join(empty, "store"))
 	wantRefusal(other.Run(t.Context(), "mount", empty))
 	wantRefusal(other.Run(t.Context(), "mount", bindMount(t, empty)+"/store/segments"))
+	target := fusefstest.Folder(t, "")
+	run(t, other, "backup", "target", "add", "t", target, "--key-file", key)
+	wantRefusal(other.Run(t.Context(), "mount", target))
 	logs := fusefstest.Folder(t, "")
 	_, err := toolError(t, "sh", "-c", `"$0" serve --dir "$1" --mount "$2" 2>"$2/log"`, program, t.TempDir(), logs)
 	wantRefusal(tool(t, "cat", logs+"/log"), err)

@@ -137,6 +137,16 @@ func New(o Options) *Parts {
 // Tasks returns the work in the background. It is called once.
 func (p *Parts) Tasks() []control.Runnable { return append(p.Follower.tasks(), p.Sources.task()) }
 
+// Folders returns the locations of the targets that are folders. It contacts none.
+func (p *Parts) Folders() (paths []string) {
+	for _, target := range p.Follower.targets.sorted() {
+		if target.IsFolder() {
+			paths = append(paths, target.URL)
+		}
+	}
+	return paths
+}
+
 // Close closes the connections to the targets, after the tasks have ended.
 func (p *Parts) Close() { p.Follower.targets.close() }
 

@@ -31,6 +31,7 @@ func (h *Host) openMount() {
 		Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.Names.Machines, Users: h.FileUsers,
 		Here: h.disk(), Restrictions: compute.NewRestrictions(h.cluster), Keeper: h.mountKeeper, Logger: h.log,
 		Asked: h.o.Mount, Needs: h.o.needs(), AwaitReplay: h.cluster.AwaitReplay,
+		Targets: func() []string { return h.backups.Folders() },
 	})
 	h.AttachMount(h.Point)
 	h.mountPoint.Store(h.Point)

@@ -17,6 +17,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/internal/storage/folder"
+	"scstore/internal/storage/mount"
 )
 
 // Changes are the parts of a host's membership that only a start can change.
@@ -28,6 +29,9 @@ func Verify(o Options) (Changes, error) {
 	o.Logger = slog.New(slog.DiscardHandler)
 	o, _, err := o.prepare()
 	if err != nil {
+		return Changes{}, err
+	}
+	if err := mount.CheckStart(o.Dir, o.Mount, o.needs()); err != nil {
 		return Changes{}, err
 	}
 	store, err := folder.Identify(o.Dir)

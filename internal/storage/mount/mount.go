@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -66,6 +67,8 @@ type Options struct {
 	Here         meta.HostID
 	Restrictions Restrictions
 	Keeper       Keeper
+	// Targets returns the folders that are backup targets.
+	Targets func() []string
 	// AwaitReplay waits until the host knows all that it knew before its start.
 	AwaitReplay func(context.Context) error
 	Logger      *slog.Logger
@@ -98,7 +101,11 @@ func (m *Point) Mount(ctx context.Context, dir, options string) (api.Mount, erro
 		return api.Mount{}, fmt.Errorf("mount %s: %w", dir, err)
 	}
 	at := api.Mount{Dir: dir, Options: options}
-	if err := m.mountAt(ctx, at); err != nil {
+	needs := slices.Clone(m.o.Needs)
+	for _, folder := range m.o.Targets() { // a start mounts over them, because its programs need the mount more; their backups fail
+		needs = append(needs, Need{"the backup target", folder})
+	}
+	if err := m.mountAt(ctx, at, needs); err != nil {
 		return api.Mount{}, err
 	}
 	saved := dir
@@ -111,7 +118,8 @@ func (m *Point) Mount(ctx context.Context, dir, options string) (api.Mount, erro
 	return at, nil
 }
 
-func (m *Point) mountAt(ctx context.Context, at api.Mount) error {
+// mountAt mounts the tree, unless one of needs would lie in it.
+func (m *Point) mountAt(ctx context.Context, at api.Mount, needs []Need) error {
 	dir := at.Dir
 	if !filepath.IsAbs(dir) {
 		return fmt.Errorf("mount at %q: the path must begin with /: %w", dir, scstore.ErrInvalid)
@@ -134,7 +142,7 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) error {
 	case m.fuse != nil:
 		return scstore.Hint(fmt.Errorf("the store is already mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another folder too: mount --bind %s DIR", shell.Quote(m.at.Dir))
 	}
-	if err := checkNeeds(dir, m.o.Needs); err != nil {
+	if err := checkNeeds(dir, needs); err != nil {
 		return err
 	}
 	if err := m.openFiles(ctx, dir, nil); err != nil {
@@ -149,6 +157,9 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount) error {
 
 // openFiles opens what a mount at dir shows. Precondition: m.mu is held.
 func (m *Point) openFiles(ctx context.Context, dir string, inherited []fusefs.InheritedFile) (err error) {
+	if err := m.o.AwaitReplay(ctx); err != nil { // else programs would miss names, and the host would take itself for the only one
+		m.o.Logger.Warn("the mount may lack names until this host has caught up", "err", err)
+	}
 	m.files, err = files.New(ctx, files.Options{
 		Catalog: m.o.Tree, Volumes: m.o.Volumes, Dir: filepath.Join(m.o.Dir, openName), Inherited: inherited, Logger: m.o.Logger,
 	})
@@ -211,11 +222,6 @@ func (m *Point) MountAgain(ctx context.Context) (err error) {
 	if asked == "" {
 		at, err = loadPlace(m.o.Dir)
 	}
-	if at.Dir != "" { // else programs would miss names, and a host of a cluster would take itself for the only one
-		if err := m.o.AwaitReplay(ctx); err != nil {
-			m.o.Logger.Warn("the mount may lack names until this host has caught up", "err", err)
-		}
-	}
 	at, ended := m.resume(ctx, at, asked != "")
 	if errors.Is(ended, errOtherFolder) {
 		return ended
@@ -223,7 +229,7 @@ func (m *Point) MountAgain(ctx context.Context) (err error) {
 		m.o.Logger.Warn("the mount of the last process has ended, so programs must open their files again", "err", ended)
 	}
 	if err == nil && at.Dir != "" {
-		err = m.mountAt(ctx, at)
+		err = m.mountAt(ctx, at, m.o.Needs)
 	}
 	if err != nil && asked == "" {
 		m.o.Logger.Warn("cannot mount the tree again", "dir", at.Dir, "err", err)

@@ -78,8 +78,8 @@ func (k Keeper) Abort() {
 // errOtherFolder ends a start that is asked for another folder than that of the mount which waits for it.
 var errOtherFolder = fmt.Errorf("a mount waits for this host on another folder: %w", scstore.ErrBusy)
 
-// resume goes on with the mount of the last process if that is the wanted one, and returns the place at which the tree is to be mounted.
-// A mount that the start is neither asked for nor has saved is ended. Errors: errOtherFolder, and then the mount goes on waiting.
+// resume goes on with the mount of the last process, if there is one, and returns the place at which the tree is to be mounted.
+// Errors: errOtherFolder, and then the mount goes on waiting.
 func (m *Point) resume(ctx context.Context, wanted api.Mount, asked bool) (api.Mount, error) {
 	inherited, err := m.o.Keeper.inherit()
 	if errors.Is(err, scstore.ErrNotFound) {
@@ -89,17 +89,12 @@ func (m *Point) resume(ctx context.Context, wanted api.Mount, asked bool) (api.M
 	}
 	var was api.Mount
 	was.Dir, was.Options = inherited.Place()
-	switch same := inherited.IsAt(wanted.Dir); {
-	case same && asked:
-		wanted = was
-	case asked: // it may be mistyped, and the programs that wait would pay for that
+	if asked && !inherited.IsAt(wanted.Dir) { // it may be mistyped, and the programs that wait would pay for that
 		err := scstore.Hint(fmt.Errorf("--mount %s: %w", wanted.Dir, errOtherFolder),
 			"start with --mount %s; to move the mount, run umount %[1]s first", shell.Quote(was.Dir))
 		return wanted, errors.Join(err, inherited.Decline())
-	case wanted != was:
-		return wanted, errors.Join(fmt.Errorf("this start does not mount %s with the same options", was.Dir), inherited.Discard())
 	}
-	return wanted, m.takeOver(ctx, inherited, wanted)
+	return was, m.takeOver(ctx, inherited, was)
 }
 
 // takeOver serves the mount of the last process. After an error that mount has failed, and the next one replaces it.
