@@ -49,9 +49,9 @@ func CheckStart(store, asked string, needs []Need) error {
 }
 
 func checkNeeds(dir string, needs []Need) error {
-	inside := doorsOf(dir)
+	points := mountPointsOf(dir)
 	for _, need := range needs {
-		if inside.admit(need.Path) {
+		if points.contain(need.Path) {
 			err := fmt.Errorf("a host cannot depend on its own mount, and %s %s lies in %s: %w",
 				need.What, need.Path, dir, scstore.ErrInvalid)
 			return scstore.Hint(err, "keep that on another file system, or mount the store on another folder")
@@ -66,30 +66,30 @@ func (m *Point) CheckOutside(path string) error {
 	if latest == nil { // a mount may be waiting for this host
 		return CheckStart(m.o.Dir, m.o.Asked, []Need{{"the folder", path}})
 	}
-	if !(doors{paths: latest.Folders()}).admit(path) {
+	if !(mountPoints{paths: latest.Folders()}).contain(path) {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("%s lies in the mount of this host, on which the host cannot depend: %w", path, scstore.ErrInvalid),
 		"choose a folder on another file system")
 }
 
-// doors are the folders through which a path enters a mount.
-type doors struct {
+// mountPoints are the folders through which a path enters a mount.
+type mountPoints struct {
 	paths []string    // without symbolic links
 	bare  fs.FileInfo // the folder on which nothing is mounted yet, which bind mounts may show under other paths too; may be nil
 }
 
-// doorsOf returns the doors of a mount that is on a folder, or is going to be.
-func doorsOf(dir string) doors {
+// mountPointsOf returns those of a mount that is on a folder, or is going to be.
+func mountPointsOf(dir string) mountPoints {
 	if mounted := fusefs.FoldersOf(dir); len(mounted) > 0 {
-		return doors{paths: mounted}
+		return mountPoints{paths: mounted}
 	}
 	bare, _ := os.Stat(dir) // the mount reports the error
-	return doors{paths: []string{filepath.Clean(dir)}, bare: bare}
+	return mountPoints{paths: []string{filepath.Clean(dir)}, bare: bare}
 }
 
-// admit reports whether a path passes one of the doors. It follows the path one name at a time, and stops before the mount is asked.
-func (d doors) admit(path string) bool {
+// contain reports whether a path leads through one of them. It follows the path one name at a time, and stops before the mount is asked.
+func (m mountPoints) contain(path string) bool {
 	if !filepath.IsAbs(path) {
 		start, _ := os.Readlink("/proc/self/cwd") // os.Getwd would ask the file system
 		path = start + "/" + path
@@ -97,11 +97,11 @@ func (d doors) admit(path string) bool {
 	at, rest := "/", strings.Split(path, "/")
 	for links := 0; len(rest) > 0 && links <= maxLinks; {
 		next := filepath.Join(at, rest[0])
-		if rest = rest[1:]; slices.Contains(d.paths, next) {
+		if rest = rest[1:]; slices.Contains(m.paths, next) {
 			return true
 		}
 		info, err := os.Lstat(next)
-		if err == nil && d.bare != nil && os.SameFile(info, d.bare) {
+		if err == nil && m.bare != nil && os.SameFile(info, m.bare) {
 			return true
 		}
 		if err != nil || info.Mode()&fs.ModeSymlink == 0 {

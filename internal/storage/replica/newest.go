@@ -33,6 +33,9 @@ const (
 	longRead = 2 * time.Second
 )
 
+// errSilent is why an owner is not asked at all.
+var errSilent = errors.New("no packet has come from it")
+
 // OpenNewest is Open, but the device shows at least everything that was acknowledged before the
 // call, at any host. If the owner does not answer, it shows the newest position of a copy that a
 // placement keeps up to date. Errors: those of Open; ErrUnreachable if there is no such copy;
@@ -99,7 +102,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	limit := newestPatience + 4*s.rtt(owner)
 	at, err := scstore.Position{}, error(nil)
 	if _, other := v.NewestFollower(); !follows && (other != "" || !orCopy) && owner != "" && !s.answers(ctx, owner) {
-		err = scstore.ErrUnreachable
+		err = errSilent
 	} else {
 		at, err = s.askNewest(ctx, owner, id, follows, limit)
 	}
