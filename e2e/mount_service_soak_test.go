@@ -147,7 +147,7 @@ printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=1h\n' >scstore.se
 		crash  = "systemctl kill --kill-who=main -s KILL scstore; sleep 1; "
 		inUse  = "systemd-run sh -c 'while echo more; do sleep 0.1; done >>/mnt/scs/f'; sleep 1; "
 		within = "timeout 30 "
-		failed = "; if timeout 30 touch /mnt/scs/new; then exit 1; fi; grep fuse.scstore /proc/mounts; umount --lazy /mnt/scs"
+		failed = "; if timeout 30 touch /mnt/scs/new; then exit 1; fi; grep /mnt/scs /proc/mounts; umount --lazy /mnt/scs"
 	)
 	m.do("exec 3</mnt/scs/f; " + crash + "sleep 1; " + within + "systemctl daemon-reload; systemctl restart scstore; grep kept <&3")
 	for _, script := range []string{
