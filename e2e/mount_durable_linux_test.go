@@ -57,7 +57,8 @@ func startMirrored(t *testing.T) *e2e.Sites {
 }
 
 // Each way has a file of its own, so that none profits from the flushes of another. The copy would get the first writes in the
-// background anyway, so a second one follows when it can't get any: that one must not succeed.
+// background anyway, so a second one follows when it can't get any: that one must not succeed. It uses the descriptors
+// of the first, because a new open may wait until the host is back, and then the write would rightly succeed.
 func TestMount_DurableWritesSurviveTheLossOfTheirSite(t *testing.T) {
 	t.Parallel()
 	const blocks = 2
@@ -71,7 +72,7 @@ func TestMount_DurableWritesSurviveTheLossOfTheirSite(t *testing.T) {
 		u.writeDurably(way, way, blocks, 'a')
 	}
 	back := lose(t, s, "a", cutOff)
-	u.do("ok", "children = {}")
+	u.do("ok", "children = {}; durable.reuses_descriptors = True")
 	for _, way := range ways {
 		u.do("ok", fmt.Sprintf(`children[%q] = durable.in_child(%[1]q, %[1]q, 0, b"b" * 4096)`, way))
 	}

@@ -6,8 +6,14 @@ bytes are durable, and leaves the file open, so that nothing but the request its
 import ctypes, fcntl, mmap, os, platform, struct
 
 
+descriptors = {}  # the latest one for each path and flags
+reuses_descriptors = False  # if a test sets this, the ways open nothing, and can only repeat earlier writes
+
+
 def opened(path, flags):
-    return os.open(path, flags, 0o644)
+    if not reuses_descriptors:
+        descriptors[path, flags] = os.open(path, flags, 0o644)
+    return descriptors[path, flags]
 
 
 def aligned(data):

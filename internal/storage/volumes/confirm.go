@@ -25,7 +25,7 @@ type confirmations struct {
 	asked sync.Map // time.Time by meta.GroupID
 }
 
-// confirm catches up with a group, unless this host has just done so. It waits for an election, but not for a quorum that is lost.
+// confirm catches up with a group, unless this host has just done so. It fails at once if the quorum is known to be lost.
 func (c *confirmations) confirm(ctx context.Context, g meta.GroupID) error {
 	now := time.Now()
 	if last, ok := c.asked.Load(g); ok && now.Sub(last.(time.Time)) < confirmedFor { //nolint:forcetypeassert // it has nothing else
