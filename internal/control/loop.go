@@ -29,6 +29,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"scstore"
 	"scstore/consensus"
 	"scstore/consensus/meta"
@@ -45,6 +47,7 @@ type Watcher interface {
 
 // Options are the options of NewLoop.
 type Options struct {
+	Host     string // its name
 	Log      cluster.State
 	Watch    func(meta.GroupID) (Watcher, error)
 	Problems *problem.Board
@@ -54,14 +57,23 @@ type Options struct {
 // Runnable is a Queue with keys of any type.
 type Runnable interface {
 	needsCurrentState() bool
-	start(ctx context.Context, problems *problem.Board, logger *slog.Logger)
+	start(ctx context.Context, r reports)
 	observe(g meta.GroupID, op meta.Op)
 	stop()
 }
 
+// reports is where the queues say how their tasks fare.
+type reports struct {
+	host     string
+	problems *problem.Board
+	failures *prometheus.CounterVec
+	logger   *slog.Logger
+}
+
 // Loop drives the queues of one host.
 type Loop struct {
-	o Options
+	o       Options
+	reports reports
 
 	mu      sync.Mutex
 	ctx     context.Context // of Run; nil before and after it
@@ -71,7 +83,13 @@ type Loop struct {
 }
 
 // NewLoop returns a loop without queues.
-func NewLoop(o Options) *Loop { return &Loop{o: o} }
+func NewLoop(o Options) *Loop {
+	opts := prometheus.CounterOpts{Name: "scstore_task_failures_total", Help: "Failed runs of background tasks."}
+	return &Loop{o: o, reports: reports{o.Host, o.Problems, prometheus.NewCounterVec(opts, []string{"task"}), o.Logger}}
+}
+
+// Collector returns the metric that counts the failures of the tasks.
+func (l *Loop) Collector() prometheus.Collector { return l.reports.failures }
 
 // Add adds queues, before or during Run.
 func (l *Loop) Add(queues ...Runnable) {
@@ -87,7 +105,7 @@ func (l *Loop) update(change func()) {
 		if l.ctx == nil || q.needsCurrentState() && !l.current {
 			return false
 		}
-		q.start(l.ctx, l.o.Problems, l.o.Logger)
+		q.start(l.ctx, l.reports)
 		l.started = append(l.started, q)
 		return true
 	})

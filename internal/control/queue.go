@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"runtime/pprof"
 	"sync"
 	"time"
@@ -20,6 +19,9 @@ const (
 	minRest = 20 * time.Millisecond
 	// MaxRest limits the rest after work that has mostly waited for other hosts.
 	MaxRest = 30 * time.Second
+	// A key that has failed lastingFailures times in a row, for at least lastingFor, is a problem. An election or a move is shorter.
+	lastingFailures = 3
+	lastingFor      = 20 * time.Second
 )
 
 // Queue holds the keys of one task that are due, and runs them. It does nothing until a Loop has started it.
@@ -27,15 +29,15 @@ type Queue[K comparable] struct {
 	task    Task[K]
 	workers sync.WaitGroup
 
-	mu       sync.Mutex
-	ctx      context.Context // nil unless the queue is running
-	problems *problem.Board
-	logger   *slog.Logger
-	items    map[K]*item
-	due      []K
-	pass     *request // for a pass over all keys that has not begun
-	busy     int      // the number of workers
-	resync   *time.Timer
+	mu  sync.Mutex
+	ctx context.Context // nil unless the queue is running
+	reports
+	items   map[K]*item
+	failing map[K]error // the keys whose failures last
+	due     []K
+	pass    *request // for a pass over all keys that has not begun
+	busy    int      // the number of workers
+	resync  *time.Timer
 
 	// The log has concerned these keys while the queue was resting.
 	batch     map[K]bool
@@ -51,10 +53,11 @@ type request struct {
 
 // item is what a queue knows about a key.
 type item struct {
-	due      *request // nil unless it needs a run that has not begun
-	running  bool
-	timer    *time.Timer
-	failures int
+	due          *request // nil unless it needs a run that has not begun
+	running      bool
+	timer        *time.Timer
+	failures     int
+	failingSince time.Time // zero without failures
 }
 
 // NewQueue returns the queue of a task.
@@ -62,7 +65,7 @@ func NewQueue[K comparable](task Task[K]) *Queue[K] {
 	task.Workers = max(task.Workers, 1)
 	task.FirstRetry = cmp.Or(task.FirstRetry, time.Second)
 	task.LastRetry = cmp.Or(task.LastRetry, time.Minute)
-	return &Queue[K]{task: task, items: map[K]*item{}, batch: map[K]bool{}}
+	return &Queue[K]{task: task, items: map[K]*item{}, failing: map[K]error{}, batch: map[K]bool{}}
 }
 
 // Wake makes a key due now, even if it is waiting after an error.
@@ -90,10 +93,11 @@ func (q *Queue[K]) WakeAll() {
 
 func (q *Queue[K]) needsCurrentState() bool { return q.task.NeedsCurrentState }
 
-func (q *Queue[K]) start(ctx context.Context, problems *problem.Board, logger *slog.Logger) {
+func (q *Queue[K]) start(ctx context.Context, r reports) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.ctx, q.problems, q.logger = ctx, problems, logger
+	q.ctx, q.reports = ctx, r
+	r.failures.WithLabelValues(q.task.Name)
 	q.wakeAll(request{})
 	if q.task.Resync > 0 {
 		q.resync = time.AfterFunc(q.task.Resync, q.resyncAll)
@@ -285,10 +289,7 @@ func (q *Queue[K]) runNext(ctx context.Context) {
 
 	it.running = false
 	q.rest(r, begun)
-	if err == nil {
-		it.failures = 0
-	} else {
-		it.failures++
+	if q.noteOutcome(key, it, err, len(result.Problems) > 0); err != nil {
 		result.Again = cmp.Or(result.Again, retry.Delay(q.task.FirstRetry, q.task.LastRetry, it.failures))
 	}
 	switch {
@@ -307,15 +308,40 @@ type source[K comparable] struct {
 	key   K
 }
 
+// noteOutcome counts the failures of a key. Those that last are one problem of the task, unless the feature has explained them.
+// Precondition: mu is held.
+func (q *Queue[K]) noteOutcome(key K, it *item, err error, explained bool) {
+	if err == nil {
+		it.failures, it.failingSince = 0, time.Time{}
+	} else {
+		it.failures, it.failingSince = it.failures+1, cmp.Or(it.failingSince, time.Now())
+		q.failures.WithLabelValues(q.task.Name).Inc()
+		q.logger.Debug("a background task has failed, and is repeated", "task", q.task.Name, "err", err)
+	}
+	lasts := it.failures >= lastingFailures && time.Since(it.failingSince) >= lastingFor && !explained && !q.task.ReportsFailures
+	if lasts {
+		q.failing[key] = err
+	} else if q.failing[key] == nil {
+		return
+	} else {
+		delete(q.failing, key)
+	}
+	var problems []problem.Problem
+	for _, err := range q.failing { // any of them will do as the example
+		p := problem.TaskFailing.OfHost(q.host, q.task.Name, problem.Values{"error": err.Error()})
+		p.Key = q.task.Name
+		problems = append(problems, p)
+		break
+	}
+	q.problems.Report(q, problems)
+}
+
 func (q *Queue[K]) reconcile(ctx context.Context, key K) (Result, error) {
 	result, err := q.task.Reconcile(ctx, key)
 	if ctx.Err() != nil { // the result of an interrupted run says nothing about problems
 		return Result{}, nil
 	}
 	q.problems.Report(source[K]{q, key}, result.Problems)
-	if err != nil {
-		q.logger.Debug("a background task has failed, and is repeated", "task", q.task.Name, "err", err)
-	}
 	return result, err
 }
 

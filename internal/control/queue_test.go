@@ -221,3 +221,29 @@ func TestEvery_KeepsItsIntervalWhateverTheCheckTakes(t *testing.T) {
 		r.want(t, "check", 0, 10, 20, 40)
 	})
 }
+
+func TestQueue_KeysThatKeepFailingAreOneProblemUntilTheLastSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begun, mendedAfter := time.Now(), map[string]time.Duration{"briefly": 5 * time.Second, "long": time.Minute, "longer": time.Hour}
+		_, _, h := start(t, control.Task[string]{
+			Name: "chores", Keys: keys("briefly", "long", "longer"),
+			Reconcile: func(_ context.Context, key string) (control.Result, error) {
+				if time.Since(begun) < mendedAfter[key] {
+					return control.Result{}, scstore.ErrBusy
+				}
+				return control.Result{}, nil
+			},
+		})
+		for _, step := range []struct {
+			later time.Duration
+			want  int
+		}{{16 * time.Second, 0}, {20 * time.Second, 1}, {10 * time.Minute, 1}, {time.Hour, 0}} {
+			if controltest.Pass(step.later); len(h.Problems()) != step.want {
+				t.Errorf("after %v: got the problems %q", time.Since(begun), h.Problems())
+			}
+		}
+		if got := h.Alerts(); len(got) != 2 {
+			t.Errorf("got the alerts %q", got)
+		}
+	})
+}

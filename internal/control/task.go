@@ -24,6 +24,9 @@ type Task[K comparable] struct {
 	Workers int
 	// The pause after an error doubles from FirstRetry up to LastRetry. The defaults are a second and a minute.
 	FirstRetry, LastRetry time.Duration
+	// ReportsFailures says that the feature has a problem of its own for errors that last. Otherwise they become problem.TaskFailing,
+	// unless their result has problems.
+	ReportsFailures bool
 	// NeedsCurrentState delays the task until the host has caught up with the log. After a start, a host may see an earlier
 	// policy that keeps less, so every task that deletes something needs this.
 	NeedsCurrentState bool

@@ -173,6 +173,11 @@ var (
 		Text:   "{kind} {name} is not as safe as its placement says: {reason}",
 		Remedy: "see scstore {command} info {operand}",
 	})
+	CopyNotReplaced = declare(Kind{
+		Code: "copy-not-replaced", Severity: api.SeverityWarning, Delay: confirmed, ExplainedBy: hindrances,
+		Text:   "volume {name} keeps its copy at {leaving}, because no host at {awaited} can take the new one",
+		Remedy: "start a host there or free its space, or choose other sites with scstore placement set",
+	})
 	GuestUnprotected = declare(Kind{
 		Code: "guest-unprotected", Severity: api.SeverityWarning, Delay: 5 * time.Second,
 		Text:   "volume {name} is not safe: {reason}",
@@ -254,6 +259,12 @@ var (
 		Text: "{count} of the backups of {volume} at target {target} are damaged; the last of them is {id} of {time}",
 		Remedy: "find all damage with scstore backup verify NAME; " +
 			"then put the objects back and verify again, or delete those backups with scstore backup rm",
+	})
+	TaskFailing = declare(Kind{
+		Code: "task-failing", Severity: api.SeverityWarning, Delay: confirmed, ExplainedBy: hindrances,
+		Text:   "the background task for {name} keeps failing on this host, so a policy may not be in force: {error}",
+		Event:  "the background task for {name} keeps failing on host {host}",
+		Remedy: "mend the cause that the message names; the task is repeated until it succeeds",
 	})
 	RestoreRunning = declare(Kind{
 		Code: "restore-running", Severity: api.SeverityWarning,
