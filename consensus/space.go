@@ -157,7 +157,8 @@ func (s *space) hasBallast() bool {
 
 func (s *space) full(want int64) error {
 	err := fmt.Errorf("%d bytes free, want %d: %w", s.last.Load(), want, scstore.ErrNoSpace)
-	return scstore.Hint(err, "free space on the disk: remove volumes, images or snapshots, or trim in the guests")
+	return scstore.Hint(err,
+		"free space on the disk: remove volumes, images or snapshots, trim in the guests, or purge the trash")
 }
 
 func (s *space) makeBallast() error {
@@ -234,6 +235,16 @@ func (s *space) restore() error {
 
 // CheckSpace returns an error if this host's disk is too full for decisions that need space. Errors: ErrNoSpace.
 func (c *Cluster) CheckSpace() error { return c.space.check(true) }
+
+// CheckSpaceNow is CheckSpace with a new measurement.
+func (c *Cluster) CheckSpaceNow() error {
+	if c.space.free != nil {
+		if _, err := c.space.measure(); err != nil {
+			return err
+		}
+	}
+	return c.CheckSpace()
+}
 
 // CheckSpaceToLeave returns an error if this host's disk is too full even for decisions that free space. Errors: ErrNoSpace.
 func (c *Cluster) CheckSpaceToLeave() error {

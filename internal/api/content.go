@@ -232,7 +232,8 @@ const dataHeader = "Scstore-Data-Bytes"
 
 type dataBytesKey struct{}
 
-// WithImportDataBytes announces that an import has at most so many bytes besides zeros. The host then reserves their space.
+// WithImportDataBytes announces that an import has at most so many bytes besides zeros, and that its source is complete. The
+// host then reserves their space, and purges its trash for them if necessary.
 func WithImportDataBytes(ctx context.Context, bytes int64) context.Context {
 	return context.WithValue(ctx, dataBytesKey{}, bytes)
 }

@@ -337,6 +337,7 @@ func (l simLog) Propose(ctx context.Context, g meta.GroupID, op meta.Op) (meta.R
 
 func (simLog) Raise(context.Context, meta.GroupID, meta.Level) (bool, error) { return true, nil }
 func (simLog) TryRaise(context.Context, meta.GroupID, meta.Level) bool       { return true }
+func (simLog) CheckSpace() error                                             { return nil }
 func (simLog) CanRaise(context.Context, meta.Level) bool                     { return true }
 func (simLog) Leader(meta.GroupID) (meta.HostID, bool)                       { return simHost, true }
 func (simLog) HostName(meta.HostID) string                                   { return "a1" }

@@ -22,6 +22,7 @@ type Log interface {
 	Raise(ctx context.Context, g meta.GroupID, level meta.Level) (bool, error)
 	TryRaise(ctx context.Context, g meta.GroupID, level meta.Level) bool
 	CanRaise(ctx context.Context, level meta.Level) bool
+	CheckSpace() error
 }
 
 // Propose proposes a command to a group and returns its result once this host has applied
@@ -113,6 +114,10 @@ func isNote(op meta.Op) bool {
 
 // Full reports whether this host's disk is so full that it proposes nothing that needs space.
 func (c *Cluster) Full() bool { return c.raft.CheckSpace() != nil }
+
+// CheckSpace returns the error that such a proposal would get. It is for dry runs, and for commands that take other steps first.
+// Errors: ErrNoSpace.
+func (c *Cluster) CheckSpace() error { return c.raft.CheckSpaceNow() }
 
 // HasSpaceToLeave reports whether a host can still propose removals and moves.
 func HasSpaceToLeave(c *Cluster) bool { return c.raft.CheckSpaceToLeave() == nil }

@@ -28,7 +28,7 @@ func (h *Host) openStorage(ctx context.Context) (err error) {
 		FilesEqual: h.folder.ClosedWell(h.blocks),
 		Blocks:     h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Projects: &projects{view: log.View},
 		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
-		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), Logger: h.log, Registerer: h.registry,
+		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), CheckLogSpace: log.CheckSpace, Logger: h.log, Registerer: h.registry,
 	})
 	if err != nil {
 		return err

@@ -142,6 +142,9 @@ func (*Cluster) TryRaise(context.Context, meta.GroupID, meta.Level) bool { retur
 // CanRaise is that of cluster.Log.
 func (*Cluster) CanRaise(context.Context, meta.Level) bool { return true }
 
+// CheckSpace is that of cluster.Log.
+func (*Cluster) CheckSpace() error { return nil }
+
 // Leader is that of control.Membership.
 func (c *Cluster) Leader(meta.GroupID) (meta.HostID, bool) {
 	c.mu.Lock()

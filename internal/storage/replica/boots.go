@@ -145,7 +145,10 @@ func (b *boots) startPrefetch(revoked context.Context, find func(context.Context
 		defer cancel()
 		defer context.AfterFunc(revoked, cancel)()
 		t := find(ctx)
-		if err := r.set.fetcher.Prefetch(ctx, &b.prefetch, r.incompleteChain(scstore.Position{}), t, func() bool { return r.set.space.HasRoom(r.id) }); err != nil && ctx.Err() == nil {
+		// It only saves time, so it must not make space scarce: that would cost the trash and restore points.
+		hasRoom := func() bool { return r.set.space.Ample(r.id) && r.set.space.HasRoom(r.id) }
+		err := r.set.fetcher.Prefetch(ctx, &b.prefetch, r.incompleteChain(scstore.Position{}), t, hasRoom)
+		if err != nil && ctx.Err() == nil {
 			r.set.log.Debug("not all was fetched ahead of the guest", "volume", r.id, "err", err)
 		}
 	}})

@@ -32,7 +32,7 @@ func (r *Replica) missingAt(at scstore.Position) (transfer.Target, error) {
 	t, err := r.currentTable()
 	stored := func(bytes int64) {
 		r.follower.cache.empty.Store(false)
-		r.set.space.Stored(r.id, bytes)
+		r.set.space.Fetched(r.id, bytes)
 	}
 	return transfer.Target{Table: t, At: at, Backup: r.backup(), Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
 		v, _ := r.view() // without it no host is asked

@@ -77,6 +77,8 @@ type Options struct {
 	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
 	// Hears reports whether packets of a host arrive. It must not wait. nil: those of all hosts do.
 	Hears func(meta.DiskID) bool
+	// CheckLogSpace is budget.Options.CheckLog.
+	CheckLogSpace func() error
 	// Raise brings a group to a level, if all hosts know it. nil: no group is raised.
 	Raise      func(context.Context, meta.GroupID, meta.Level) (bool, error)
 	Projects   Projects     // nil: all volumes are in one

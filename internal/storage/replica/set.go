@@ -122,7 +122,9 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.slots.takeovers, s.slots.flattenings, s.slots.branch = make(token, MaxTakeovers), make(token, MaxFlattenings), newToken()
 	s.reviewer = reviewer{s: s, wake: make(chan struct{}, 1), idleInterval: idleInterval, active: map[*Replica]bool{}}
 	s.server = server{s: s, served: make(token, MaxServed), offers: make(token, MaxOffers), links: map[meta.DiskID]*propagate.Link{}}
-	s.space = budget.New(budget.Options{Store: inventory{holder{s}}, Holders: o.Holders, Spawn: s.spawn, Logger: o.Logger})
+	s.space = budget.New(budget.Options{
+		Store: inventory{holder{s}}, Holders: o.Holders, CheckLog: o.CheckLogSpace, Spawn: s.spawn, Logger: o.Logger,
+	})
 	s.creator.s = s
 	s.stock = stock.New(stock.Options{
 		Blocks: o.Blocks, Net: o.Net, Projects: o.Projects, Spawn: s.spawn, Logger: o.Logger,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"scstore"
@@ -51,7 +52,7 @@ func openPacked(ctx context.Context, e *cli.Env, in *input, o Options) (src *sou
 	}
 	if o.Format == "" && s.Kind.Class == diskfile.Raw && o.size == "" && (s.SizeBytes < 0 || strings.Contains(s.Name, ".vhd")) {
 		e.Message("import: it is %s; reading it twice, first to find the size of the disk", s.Name)
-		n, err := measure(ctx, s)
+		n, dataBytes, err := measure(ctx, s)
 		s.Close()
 		if err != nil {
 			return nil, contextError(ctx, err)
@@ -61,6 +62,10 @@ func openPacked(ctx context.Context, e *cli.Env, in *input, o Options) (src *sou
 			return nil, contextError(ctx, err)
 		}
 		s.SizeBytes = n
+		if src, err = openStream(ctx, e, s, o); err == nil {
+			src.dataBytes = dataBytes
+		}
+		return src, err
 	}
 	return openStream(ctx, e, s, o)
 }
@@ -73,24 +78,29 @@ func contextError(ctx context.Context, err error) error {
 	return err
 }
 
-// measure reads a stream and returns the size of the disk in it.
-func measure(ctx context.Context, s *diskfile.Stream) (int64, error) {
+// measure reads a stream, and returns the size of the disk in it and an upper bound of its part that is not zero.
+func measure(ctx context.Context, s *diskfile.Stream) (size, dataBytes int64, _ error) {
 	var tail []byte
-	size := int64(0)
 	buf := make([]byte, copyBytes)
 	for {
 		n, err := readFull(ctx, s, buf)
 		size += int64(n)
+		for block := range slices.Chunk(buf[:n], scstore.BlockSize) {
+			if !bytes.Equal(block, zeroBlock[:len(block)]) {
+				dataBytes += scstore.BlockSize
+			}
+		}
 		tail = append(tail, buf[max(0, n-diskfile.TailBytes):n]...)
 		tail = tail[max(0, len(tail)-diskfile.TailBytes):]
 		switch {
 		case errors.Is(err, io.EOF):
-			return diskfile.Tail(tail, size)
+			size, err = diskfile.Tail(tail, size)
+			return size, dataBytes, err
 		case err != nil:
-			return 0, err
+			return 0, 0, err
 		case size > scstore.MaxVolumeBytes:
 			_, err := checkSize(size)
-			return 0, err
+			return 0, 0, err
 		}
 	}
 }

@@ -18,6 +18,7 @@
 //	I3 Reservations hold against copies, caches and other commands. Guests may use any free byte.
 //	I4 A command that fits costs no restore points afterwards. If it leaves space scarce, that counts only once guests or
 //	   copies have used half of the rest.
+//	I5 Reads, and commands that may still be refused, cost nothing irreplaceable.
 //
 // Reservations are in memory. Work that goes on after a restart reserves again.
 //
@@ -69,6 +70,8 @@ type Holder interface {
 type Options struct {
 	Store   Store
 	Holders []Holder // besides the store
+	// CheckLog returns an error if the cluster's log lacks space for new things. It may be nil.
+	CheckLog func() error
 	// Spawn runs f in the background. It returns false if the host is closing.
 	Spawn  func(f func(ctx context.Context)) bool
 	Logger *slog.Logger
@@ -120,13 +123,13 @@ func (b *Budget) Full() bool { return b.gauge.recent().FreeBytes <= 0 }
 func (b *Budget) MayCache() bool {
 	scarce := b.Unreserved().Scarce()
 	if scarce {
-		b.watch.wakeUp()
+		b.watch.wakeForCaches()
 	}
 	return !scarce
 }
 
-// RestoreHeadroom has the host look at its space soon, although no guest writes.
-func (b *Budget) RestoreHeadroom() { b.watch.wakeUp() }
+// RestoreHeadroom has the host evict caches soon, although no guest writes.
+func (b *Budget) RestoreHeadroom() { b.watch.wakeForCaches() }
 
 // HasRoom reports whether a copy or a command may store more blocks of a volume.
 func (b *Budget) HasRoom(id scstore.VolumeID) bool {
@@ -150,13 +153,25 @@ func (b *Budget) CheckRoom(ctx context.Context, id scstore.VolumeID) error {
 	return nil
 }
 
-// Stored records bytes that a copy, a cache or a command has stored in a volume.
+// Stored records bytes that a copy or a command has stored in a volume.
 func (b *Budget) Stored(id scstore.VolumeID, bytes int64) {
-	due := b.gauge.add(bytes) // first, so that the bytes never count as free
-	tentative := b.ledger.spend(id, bytes)
-	if due && b.gauge.measure().Headroom().Bytes > 0 && !tentative {
+	if b.count(id, bytes) {
 		b.watch.wakeUp()
 	}
+}
+
+// Fetched is Stored for missing blocks, which reads may have fetched. A copy that is completed this way ends with Work.Done.
+func (b *Budget) Fetched(id scstore.VolumeID, bytes int64) {
+	if b.count(id, bytes) {
+		b.watch.wakeForCaches()
+	}
+}
+
+// count records stored bytes, and reports whether the host has to restore its headroom.
+func (b *Budget) count(id scstore.VolumeID, bytes int64) bool {
+	due := b.gauge.add(bytes) // first, so that the bytes never count as free
+	tentative := b.ledger.spend(id, bytes)
+	return due && b.gauge.measure().Headroom().Bytes > 0 && !tentative
 }
 
 // Freed records that the host has deleted data. Refused writes are then tried again.

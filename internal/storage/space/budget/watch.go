@@ -31,6 +31,7 @@ const (
 // watch connects the writes of guests with the goroutine of Serve.
 type watch struct {
 	wake    chan struct{}
+	needed  atomic.Bool   // a guest, a copy or a command has taken space since the last round, and not only a cache
 	written atomic.Int64  // by guests, since the start
 	lookAt  atomic.Int64  // the value of written at which the next round is due
 	gains   atomic.Uint64 // counts the times that data were deleted
@@ -43,6 +44,12 @@ type watch struct {
 }
 
 func (w *watch) wakeUp() {
+	w.needed.Store(true)
+	w.wakeForCaches()
+}
+
+// wakeForCaches asks for a round that gives up nothing irreplaceable (I5).
+func (w *watch) wakeForCaches() {
 	select {
 	case w.wake <- struct{}{}:
 	default:
@@ -184,5 +191,8 @@ func (r *rounds) keepHeadroom(ctx context.Context) (counting time.Duration) {
 		counting += r.relieve(ctx, cause, everything(plan.ForTidiness)).counting
 	}
 	counting += r.relieve(ctx, cause, func(disk plan.Disk) plan.Need { return disk.Without(r.ReservedBytes()).Headroom() }).counting
-	return counting + r.relieve(ctx, cause, r.scarcity()).counting
+	if r.watch.needed.Swap(false) {
+		counting += r.relieve(ctx, cause, r.scarcity()).counting
+	}
+	return counting
 }

@@ -99,7 +99,7 @@ func (w *Work) Expect(sizes Sizes) {
 // that. Errors: a *ShortError; ctx's cause.
 func (w *Work) Reserve(ctx context.Context, q Request) error {
 	err := w.reserve(ctx, q)
-	if err == nil && q.Purpose == plan.ForCommand && !q.DryRun {
+	if err == nil && (q.Purpose == plan.ForCommand || q.Purpose == plan.ForAttempt) && !q.DryRun {
 		w.b.tolerateScarcity()
 	}
 	return err
@@ -148,28 +148,29 @@ func (b *Budget) needOf(q Request, disk plan.Disk) plan.Need {
 	return plan.Need{Purpose: q.Purpose, Bytes: lacks, LeastBytes: lacks + withOverhead(q.MoreBytes), Uses: slices.Collect(maps.Keys(q.Sizes))}
 }
 
-// MakeRoomForRecords comes before a command that stores only a few records. On a full disk it may follow a removal that
-// was meant to make room for it.
+// MakeRoomForRecords comes before a command that stores only a few records. What the store gives up may stay in its files, so the
+// log cannot count on it. If the log lacks space, the command therefore gets only what can be fetched again (I5).
 func (b *Budget) MakeRoomForRecords(ctx context.Context) {
 	if b.gauge.measure().ForWork() > 0 {
 		return
 	}
-	b.o.Store.AwaitHoldings(ctx)
-	b.leftByWork.Store(0)
-	scarcity := b.scarcity()
-	b.newRelief("a new volume or snapshot", func(disk plan.Disk) plan.Need {
-		need := scarcity(disk)
-		need.Purpose = plan.ForCommand
-		return need
-	}).run(ctx)
+	purpose := plan.ForCommand
+	if b.o.CheckLog != nil && b.o.CheckLog() != nil {
+		purpose = plan.ForAttempt
+	}
+	b.makeRoomFor(ctx, purpose, "a new volume or snapshot")
 }
 
 // MakeRoomForMap frees space for the map of a volume, after the store has refused it.
 func (b *Budget) MakeRoomForMap(ctx context.Context, id scstore.VolumeID) {
+	b.makeRoomFor(ctx, plan.ForAttempt, "a volume of another host", id)
+}
+
+func (b *Budget) makeRoomFor(ctx context.Context, purpose plan.Purpose, cause string, uses ...scstore.VolumeID) {
 	b.o.Store.AwaitHoldings(ctx)
-	b.newRelief("a volume of another host", func(disk plan.Disk) plan.Need {
+	b.newRelief(cause, func(disk plan.Disk) plan.Need {
 		need := disk.Scarcity()
-		need.Purpose, need.Uses = plan.ForMap, []scstore.VolumeID{id}
+		need.Purpose, need.Uses = purpose, uses
 		return need
 	}).run(ctx)
 }

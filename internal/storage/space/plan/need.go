@@ -18,7 +18,7 @@ const (
 	ForCopy                      // a copy that a placement promises
 	ForWrite                     // a write of a guest that the store has refused
 	ForCollection                // scstore gc, which gives up all that it may, however little that frees
-	ForMap                       // the map of another host's volume, without which it is unknown whether the work will fit
+	ForAttempt                   // work that may still fail: the map of another host's volume, or an import from a stream
 )
 
 // MayTake reports whether holdings of a kind may be given up for the purpose.
@@ -28,7 +28,7 @@ func (p Purpose) MayTake(k Kind) bool {
 		return false
 	case p == ForCollection:
 		return k == Unneeded || k == Trash || k == UndoPoint
-	case p == ForMap:
+	case p == ForAttempt:
 		return k <= Spare && !k.Irreplaceable()
 	case k == Lagging:
 		return p == ForWrite

@@ -77,7 +77,7 @@ func TestDecide_FollowsTheDocumentedOrder(t *testing.T) {
 		{"half of the headroom is used", plan.Need{Purpose: plan.ForScarcity, Bytes: all}, "overwritten cache trash spare backup undo history flood"},
 		{"a placed copy needs space", exactly(plan.ForCopy, 10*each), "overwritten cache trash spare backup undo history flood locked newest"},
 		{"a write is refused", exactly(plan.ForWrite, 11*each), "overwritten cache trash spare lagging backup undo history flood locked newest"},
-		{"a map does not fit", plan.Need{Purpose: plan.ForMap, Bytes: all}, "overwritten cache spare"},
+		{"a map does not fit", plan.Need{Purpose: plan.ForAttempt, Bytes: all}, "overwritten cache spare"},
 		{"scstore gc runs", plan.Need{Purpose: plan.ForCollection, Bytes: all}, "overwritten trash undo"},
 
 		{"the caches are enough", exactly(plan.ForWrite, 2*each), "overwritten cache"},
