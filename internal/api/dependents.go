@@ -29,6 +29,7 @@ const (
 	DependsSync     DependentKind = "sync"     // its flushes wait for the host
 	DependsJob      DependentKind = "job"      // the host carries it out; the name is its kind and its subject
 	DependsClient   DependentKind = "client"   // a program has it open at the host, over NBD or through the mount
+	DependsReader   DependentKind = "reader"   // a program at another host reads a version of it that only the host has
 	DependsAddress  DependentKind = "address"  // a public address of the host, which a port uses
 	DependsNAT      DependentKind = "nat"      // a port of another host has TCP connections through the host
 	DependsVote     DependentKind = "vote"
@@ -40,6 +41,7 @@ func (d Dependent) String() string {
 		DependsVM: "VM %s", DependsArriving: "%s, which is moving to it", DependsVolume: "volume %s", DependsCopy: "the only copy of %s",
 		DependsSync: "the sync copy of %s", DependsAddress: "public address %s", DependsNAT: "NAT connections of port %s", DependsVote: "its vote%s",
 		DependsCreation: "%s, which it is importing or creating", DependsJob: "its job %s", DependsClient: "a program that has %s open there",
+		DependsReader: "a program that reads a version of %s which no other host has",
 	}[d.Kind]
 	if text == "" { // of a later release
 		text = string(d.Kind) + " %s"

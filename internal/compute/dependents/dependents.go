@@ -1,7 +1,7 @@
 // Package dependents answers "what depends on this host?", for a drain, for the removal of a host and for status.
 //
-// The replicated state knows all of it but the NAT connections, which only the host of each port knows, and the work in
-// flight, which only the host itself knows.
+// The replicated state knows all of it but the NAT connections and the readers, which only their own hosts know, and the work
+// in flight, which only the host itself knows.
 //
 // Concurrency: all methods of Finder are safe for concurrent use.
 package dependents
@@ -20,6 +20,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/replica"
 )
 
 // askTimeout limits the wait for the connections of other hosts. One that does not answer has lost them anyway.
@@ -33,13 +34,14 @@ type Voters interface {
 
 // Finder finds dependents.
 type Finder struct {
-	Here   meta.HostID
-	Log    Voters
-	Client func(context.Context, meta.HostID) (*api.Client, error)
-	Names  func() (map[scstore.VolumeID]string, error) // of all volumes, images and branches
-	NATVia func(meta.HostID) []string                  // the ports of this host with TCP connections through a host
-	Work   func() []api.Dependent                      // of this host: what it creates, its jobs and its clients
-	Silent func() map[meta.HostID]bool                 // the hosts that do not answer
+	Here     meta.HostID
+	Log      Voters
+	Client   func(context.Context, meta.HostID) (*api.Client, error)
+	Names    func() (map[scstore.VolumeID]string, error) // of all volumes, images and branches
+	NATVia   func(meta.HostID) []string                  // the ports of this host with TCP connections through a host
+	Work     func() []api.Dependent                      // of this host: what it creates, its jobs and its clients
+	Readings func() []replica.Reading                    // of this host
+	Silent   func() map[meta.HostID]bool                 // the hosts that do not answer
 }
 
 // Dependent is an api.Dependent with what a drain needs to act on it.
@@ -96,7 +98,7 @@ func (f *Finder) ask(ctx context.Context, other meta.HostID, about string) (list
 // order is the order of the kinds in a list.
 var order = []api.DependentKind{
 	api.DependsVM, api.DependsArriving, api.DependsCreation, api.DependsVolume, api.DependsCopy, api.DependsSync, api.DependsJob, api.DependsClient,
-	api.DependsAddress, api.DependsNAT, api.DependsVote,
+	api.DependsReader, api.DependsAddress, api.DependsNAT, api.DependsVote,
 }
 
 // Of returns what depends on a host, by kind and name, as far as this host knows. For a host that is being drained,
@@ -107,11 +109,10 @@ func (f *Finder) Of(ctx context.Context, host meta.HostID) []Dependent {
 
 // with adds what the records and the other hosts know to the work of a host.
 func (f *Finder) with(ctx context.Context, host meta.HostID, work []api.Dependent) []Dependent {
-	q := query{host: host, gone: []meta.HostID{host}, runners: map[meta.HostID]bool{}}
+	q := query{host: host, gone: []meta.HostID{host}}
 	_ = f.Log.View(meta.GroupNamespace, func(s *meta.State) { // the log only fails when the host ends
 		q.hosts = cluster.HostsOf(s)
 		q.addAddresses(s.PublicAddresses())
-		q.addDevices(s.Networks())
 	})
 	for disk, h := range q.hosts {
 		if draining(q.hosts[host]) && draining(h) && disk != host {
@@ -168,17 +169,21 @@ func (f *Finder) Data(list []Dependent) (names []string) {
 	return slices.Compact(names)
 }
 
-// connections asks the hosts with active ports for NAT connections through the host.
+// connections asks the other hosts for their NAT connections through the host, and for their readers of its data.
 func (f *Finder) connections(ctx context.Context, q *query) (list []Dependent) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var asking sync.WaitGroup
-	for disk := range q.runners {
+	silent := f.Silent()
+	for disk, h := range q.hosts {
+		if disk == q.host || h.State != meta.HostActive || h.Witness || silent[disk] {
+			continue
+		}
 		asking.Go(func() {
 			var theirs []api.Dependent
 			if disk == f.Here {
-				theirs = f.nat(q.host)
+				theirs = f.reliance(q.host)
 			} else {
 				theirs = f.ask(ctx, disk, q.hosts.Name(q.host))
 			}
@@ -193,13 +198,28 @@ func (f *Finder) connections(ctx context.Context, q *query) (list []Dependent) {
 	return list
 }
 
-// nat returns the ports of this host that depend on another one.
-func (f *Finder) nat(via meta.HostID) []api.Dependent {
-	list := []api.Dependent{}
+// reliance returns the ports and the readers of this host that depend on another one.
+func (f *Finder) reliance(via meta.HostID) []api.Dependent {
+	list := f.readers(via)
 	for _, port := range f.NATVia(via) {
 		list = append(list, api.Dependent{Kind: api.DependsNAT, Name: port, Hint: "close these connections in the guest; new connections use the NAT of its current host"})
 	}
 	return list
+}
+
+// readers returns the volumes of which a program at this host reads a version that is gone without another host.
+func (f *Finder) readers(of meta.HostID) []api.Dependent {
+	hosts := f.hosts()
+	stays := func(d meta.HostID) bool { return d != of && (!draining(hosts[of]) || !draining(hosts[d])) }
+	var list []Dependent
+	for _, r := range f.Readings() {
+		if slices.Contains(r.Sources, of) && !slices.ContainsFunc(r.Holders, stays) {
+			d := api.Dependent{Kind: api.DependsReader, Why: "at host " + hosts.Name(f.Here)}
+			d.Hint = "stop that program, or let it open the volume again, so that it reads the newest version"
+			list = append(list, Dependent{Dependent: d, Volume: r.ID})
+		}
+	}
+	return Plain(f.named(list))
 }
 
 // Dependents is that of api.Scheduling.
@@ -212,7 +232,7 @@ func (f *Finder) Dependents(ctx context.Context, name string) ([]api.Dependent, 
 		if _, passedOn := caller.Host(ctx); passedOn && disk == f.Here {
 			return append([]api.Dependent{}, f.Work()...), nil
 		} else if passedOn {
-			return f.nat(disk), nil
+			return f.reliance(disk), nil
 		}
 		list, err := f.Current(ctx, disk)
 		return Plain(list), err
@@ -239,22 +259,10 @@ func (f *Finder) hosts() (hosts cluster.Hosts) {
 
 // query collects the dependents of one host from the records.
 type query struct {
-	host    meta.HostID
-	gone    []meta.HostID // it, and others that will be switched off
-	hosts   cluster.Hosts
-	runners map[meta.HostID]bool // other hosts with VMs that run, or with other ports
-	list    []Dependent
-}
-
-// addDevices adds the hosts whose ports without a VM may have NAT connections.
-func (q *query) addDevices(networks []meta.Network) {
-	for _, n := range networks {
-		for _, p := range n.Ports {
-			if n.Gateway && p.Kind == meta.PortDevice && p.Host != q.host {
-				q.runners[p.Host] = true
-			}
-		}
-	}
+	host  meta.HostID
+	gone  []meta.HostID // it, and others that will be switched off
+	hosts cluster.Hosts
+	list  []Dependent
 }
 
 func (q *query) add(kind api.DependentKind, name string, id scstore.VolumeID, g meta.GroupID) *Dependent {
@@ -313,11 +321,6 @@ func (q *query) addGroup(s *meta.State) {
 	for _, m := range s.Moves() {
 		if m.To == q.host {
 			q.add(api.DependsArriving, vmOf(m.Volumes[0]), m.Volumes[0], s.Group())
-		}
-	}
-	for _, vm := range s.ActiveVMs() {
-		if vm.Host() != q.host && vm.Host() != "" {
-			q.runners[vm.Host()] = true
 		}
 	}
 	for _, r := range s.Records() {

@@ -82,7 +82,7 @@ func (d *drain) preview(ctx context.Context) (api.DrainReport, error) {
 			if err := d.checkDisks(x.Name); err != nil {
 				d.attempts[keyOf(x)] = attempt{maxAttempts, err}
 			}
-		case api.DependsClient, api.DependsCreation, api.DependsJob:
+		case api.DependsClient, api.DependsReader, api.DependsCreation, api.DependsJob:
 			d.report.Awaited = append(d.report.Awaited, x.Dependent)
 		default:
 		}
@@ -124,7 +124,9 @@ func (d *drain) run(ctx context.Context) error {
 // deadline, unless the provider takes the host anyway, or the drain fails without them too.
 func (d *drain) awaited(list []dependents.Dependent) []dependents.Dependent {
 	patient := !d.mark.Noticed && wallclock.Now().Before(d.by) && !slices.ContainsFunc(list, func(x dependents.Dependent) bool { return x.Stuck })
-	return slices.DeleteFunc(slices.Clone(list), func(x dependents.Dependent) bool { return x.Stuck || x.Kind == api.DependsNAT && !patient })
+	return slices.DeleteFunc(slices.Clone(list), func(x dependents.Dependent) bool {
+		return x.Stuck || (x.Kind == api.DependsNAT || x.Kind == api.DependsReader) && !patient
+	})
 }
 
 func keyOf(x dependents.Dependent) api.Dependent { return api.Dependent{Kind: x.Kind, Name: x.Name} }

@@ -39,6 +39,27 @@ func (rs *readers) incomplete() []scstore.Position {
 	return slices.DeleteFunc(rs.positions(), rs.r.has)
 }
 
+// Reading is a position that a program at this host reads, and of which other hosts have to supply blocks.
+type Reading struct {
+	ID      scstore.VolumeID
+	Holders []meta.DiskID // that have all of it, by the log
+	Sources []meta.DiskID // that a read would ask
+}
+
+// Readings returns those of a host.
+func Readings(s *Set) (list []Reading) {
+	for _, r := range s.all() {
+		r.mu.Lock()
+		for _, at := range r.readers.incomplete() {
+			if v, err := r.view(); err == nil {
+				list = append(list, Reading{r.id, v.CompleteHolders(at), v.AnySources(at, s.rtt)})
+			}
+		}
+		r.mu.Unlock()
+	}
+	return list
+}
+
 // pin pins a position that is read here, or renews the pin after a third of its lease.
 func (rs *readers) pin(at scstore.Position) {
 	r, s := rs.r, rs.r.set

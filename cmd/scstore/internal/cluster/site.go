@@ -261,7 +261,8 @@ the host anyway, and loses those data and addresses.`,
 				e.Message("it writes, or is the only host with the newest data of: %s", strings.Join(r.Only, ", "))
 			}
 			for _, d := range r.Dependents {
-				if d.Kind == api.DependsAddress || d.Kind == api.DependsNAT || d.Kind == api.DependsClient || d.Kind == api.DependsJob {
+				named := []api.DependentKind{api.DependsAddress, api.DependsNAT, api.DependsClient, api.DependsReader, api.DependsJob}
+				if slices.Contains(named, d.Kind) {
 					e.Message("it has %v", d)
 				}
 			}
