@@ -22,3 +22,10 @@ type Tie = volumes.Tie
 
 // MaxSettingBytes is the size of the longest value of a setting.
 const MaxSettingBytes = settings.MaxValueBytes
+
+// The settings that keep a protection through a change; see package settings.
+const (
+	TagReplacement   = settings.TagReplacement
+	TagFormerHistory = settings.TagFormerHistory
+	TagFormerBackups = settings.TagFormerBackups
+)

@@ -34,47 +34,97 @@ func (s *State) PlacedWith(id scstore.VolumeID, next Placement) []scstore.Volume
 	return append(others, id)
 }
 
-// Inherited returns the operations that give the volumes of a VM the placement that they lack, which is that of the first
-// disk. The placement of a volume with automatic failover is that of all, unless the first disk would lose by it.
+// Inherited returns the operations that give the volumes of a VM the placements that Share chooses.
 func (s *State) Inherited(vm *VM) (ops []Op) {
-	first := vm.Disks[0].Volume
-	from := first
-	for _, id := range vm.Volumes() {
-		if s.ProtectionOf(from).LeaseMs == 0 && s.ProtectionOf(id).LeaseMs > 0 && covers(s, id, first) {
-			from = id
+	var now []PlaceVolume
+	for _, id := range append([]scstore.VolumeID{vm.Disks[0].Volume}, vm.Volumes()...) {
+		if len(now) == 0 || id != now[0].ID {
+			p, _ := s.PlacementOf(id)
+			protect := Protect{SetPlacement: SetPlacement{ID: id, Placement: p}, Timing: s.ProtectionOf(id).Timing}
+			now = append(now, PlaceVolume{Protect: protect, Terms: s.TermsOf(id)})
 		}
 	}
-	p, _ := s.PlacementOf(from)
-	timing := s.ProtectionOf(from).Timing
-	for _, id := range vm.Volumes() {
-		set := SetPlacement{ID: id, Placement: p}
-		own, _ := s.PlacementOf(id)
-		switch auto := s.ProtectionOf(id).LeaseMs > 0; {
-		case p.Mode == 0, own.Mode != 0 && auto == (timing.LeaseMs > 0):
+	for _, op := range Share(now) {
+		switch {
 		case s.Level() >= LevelPromises:
-			terms := s.TermsOf(from)
-			terms.Inherited = terms.Inherited && s.Inherits(id)
-			ops = append(ops, PlaceVolume{Protect: Protect{SetPlacement: set, Timing: timing}, Terms: terms})
-		case p.Mode == ModeSync || timing.LeaseMs > 0:
-			ops = append(ops, Protect{SetPlacement: set, Timing: timing})
+			ops = append(ops, op)
+		case op.Placement.Protects():
+			ops = append(ops, op.Protect)
 		default:
-			ops = append(ops, set)
+			ops = append(ops, op.SetPlacement)
 		}
 	}
 	return ops
 }
 
-// covers reports whether the placement of a volume gives at least the copies that the placement of another one gives.
-func covers(s *State, id, other scstore.VolumeID) bool {
-	has, _ := s.PlacementOf(id)
-	wants, _ := s.PlacementOf(other)
-	if wants.Mode == ModeSync && (has.Mode != ModeSync || s.ProtectionOf(other).DegradeMs == 0 && s.ProtectionOf(id).DegradeMs != 0) {
+// Share takes the placements of a VM's volumes, that of the first disk first, and returns those that have to change. A volume
+// without a placement gets that of the first disk.
+//
+// Automatic failover takes all volumes or none, and needs them in one mode at one host. So if the first disk has it, or another
+// one whose placement is no weaker, all get a placement that gives each what it had. Otherwise the other disks lose automatic
+// failover, but nothing else.
+func Share(volumes []PlaceVolume) (changed []PlaceVolume) {
+	isAuto := func(v PlaceVolume) bool { return v.Placement.Failover == FailoverAuto }
+	shared := volumes[0]
+	if i := slices.IndexFunc(volumes, func(v PlaceVolume) bool { return isAuto(v) && covers(v, volumes[0]) }); i >= 0 {
+		shared = volumes[i]
+		for _, v := range volumes {
+			shared = widen(shared, v)
+			shared.Timing = stricter(shared.Timing, v)
+		}
+	}
+	for _, v := range volumes {
+		next := widen(shared, v)
+		sameTakeover := v.Timing.LeaseMs == next.Timing.LeaseMs && v.Timing.MaxLossMs == next.Timing.MaxLossMs
+		same := isAuto(v) && covers(v, next) && v.Placement.Mode == next.Placement.Mode && sameTakeover
+		if shared.Placement.Mode == 0 || v.Placement.Mode != 0 && (same || !isAuto(v) && !isAuto(shared)) {
+			continue
+		}
+		isOwn := !v.Terms.Inherited && (v.Placement.Mode != 0 || v.Terms.Copies != 0)
+		next.ID, next.Terms.Inherited = v.ID, next.Terms.Inherited && !isOwn
+		changed = append(changed, next)
+	}
+	return changed
+}
+
+// stricter returns a timing with automatic failover that also keeps the times which a volume has.
+func stricter(t Timing, v PlaceVolume) Timing {
+	if v.Placement.Failover == FailoverAuto {
+		t.LeaseMs, t.MaxLossMs = min(t.LeaseMs, v.Timing.LeaseMs), min(t.MaxLossMs, v.Timing.MaxLossMs)
+	}
+	if v.Placement.Mode == ModeSync && t.DegradeMs != 0 {
+		t.DegradeMs = max(t.DegradeMs, v.Timing.DegradeMs)
+	}
+	return t
+}
+
+// covers reports whether a placement gives at least the copies that another one gives.
+func covers(has, wants PlaceVolume) bool {
+	switch mode := wants.Placement.Mode; {
+	case wants.Placement.Copies() && has.Placement.Mode < mode:
 		return false
+	case mode == ModeSync && wants.Timing.DegradeMs == 0 && has.Timing.DegradeMs != 0:
+		return false
+	case wants.Terms.Copies > 0: // any sites will do
+		return len(has.Placement.Sites) >= len(wants.Placement.Sites)
 	}
-	if s.TermsOf(other).Copies > 0 { // any sites will do
-		return len(has.Sites) >= len(wants.Sites)
+	return !slices.ContainsFunc(wants.Placement.Sites, func(site SiteID) bool { return !slices.Contains(has.Placement.Sites, site) })
+}
+
+// widen returns a placement with the failover of one, and the copies of both.
+func widen(p, other PlaceVolume) PlaceVolume {
+	if !other.Placement.Copies() || covers(p, other) {
+		return p
 	}
-	return !slices.ContainsFunc(wants.Sites, func(site SiteID) bool { return !slices.Contains(has.Sites, site) })
+	sites := slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.Placement.Sites, other.Placement.Sites))))
+	if len(sites) <= MaxPlacementSites {
+		p.Placement.Sites = sites
+	}
+	if other.Placement.Mode == ModeSync && (p.Placement.Mode != ModeSync || other.Timing.DegradeMs == 0) {
+		p.Timing.DegradeMs = other.Timing.DegradeMs
+	}
+	p.Placement.Mode, p.Terms = max(p.Placement.Mode, other.Placement.Mode), PlacementTerms{}
+	return p
 }
 
 // Definition returns the operations that create a stopped VM with the definition of a record, without its snapshots.

@@ -27,6 +27,10 @@ type Call interface {
 	Authorize(ctx context.Context) error
 	// Lockable returns the VM or the volume that the call changes, so that a lock refuses it; empty: no lock does.
 	Lockable() (kind Record, name string)
+	// Rearrangement says which volumes the call gives other names or another VM.
+	Rearrangement() Rearrangement
+	// Warn adds to the result of a call that has a rearrangement.
+	Warn(warnings []string)
 	// Do makes the call.
 	Do(ctx context.Context) error
 	// Result points to the result, which the interceptor may change after Do.

@@ -26,6 +26,9 @@ type op[In, Out any] struct {
 	despiteLock bool
 	changesVM   func(In) string // the VM that the body names, if its lock refuses the request
 
+	// rearranges is for a call after which existing volumes may inherit other policies.
+	rearranges func(In) Rearrangement
+
 	// One of these calls the service; work also reports progress. With neither, Server.routes names a handler.
 	serve func(ctx context.Context, s Service, in In) (Out, error)
 	work  func(ctx context.Context, s Service, in In, progress progress) (Out, error)
@@ -86,6 +89,7 @@ var declarations []declaration
 func declare[In, Out any](o op[In, Out]) *op[In, Out] {
 	invariant.Check(o.rule.In != 0, "%s has no rule", o.route)
 	invariant.Check(strings.HasPrefix(o.route, http.MethodGet) || (o.audit == nil) != (o.unaudited == ""), "%s must be audited, or say why it is not", o.route)
+	invariant.Check(o.rearranges == nil || hasWarnings[Out](), "%s cannot warn", o.route)
 	o.params = paramsOf(reflect.TypeFor[In]())
 	declarations = append(declarations, &o)
 	return &o

@@ -159,6 +159,7 @@ var restoreBackup = declare(op[with[RestoreBackup], Restored]{
 	serve: func(ctx context.Context, s Service, in with[RestoreBackup]) (Restored, error) {
 		return s.RestoreBackup(ctx, in.Body)
 	},
+	rearranges: rearrangedByRestore,
 	also: func(ctx context.Context, in with[RestoreBackup]) error {
 		if in.Body.Name == SettingsName {
 			return caller.NeedCluster(ctx, admin)

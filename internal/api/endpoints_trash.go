@@ -84,6 +84,7 @@ var undelete = declare(op[with[Undelete], Undeleted]{
 	serve: func(ctx context.Context, s Service, in with[Undelete]) (Undeleted, error) {
 		return s.Undelete(ctx, in.Body)
 	},
+	rearranges: rearrangedByUndelete,
 	audit: func(in with[Undelete], v Undeleted) Change {
 		return changed(in.Body.Kind.eventKind(), v.Name, "was brought back from the trash", "removed_as", in.Body.Name).unless(v.DryRun)
 	},

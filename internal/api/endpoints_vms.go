@@ -77,7 +77,8 @@ type stopping struct {
 
 var createVM = declare(op[with[CreateVM], VM]{
 	id: "CreateVM", route: "POST /v1/vms", rule: need(operator, InAny).orHost(), created: true, maxBody: maxBootBody,
-	serve: func(ctx context.Context, s Service, in with[CreateVM]) (VM, error) { return s.CreateVM(ctx, in.Body) },
+	serve:      func(ctx context.Context, s Service, in with[CreateVM]) (VM, error) { return s.CreateVM(ctx, in.Body) },
+	rearranges: func(in with[CreateVM]) Rearrangement { return rearrangedByDisks(in.Body.Name, in.Body.Volumes, nil) },
 	audit: func(in with[CreateVM], _ VM) Change {
 		req := in.Body
 		return changed(EventVM, req.Name, "was created", "image", req.Image, "volumes", commas(req.Volumes), "from", req.From, "snapshot", req.Snapshot).unless(req.DryRun)
@@ -185,6 +186,7 @@ var removeVM = declare(op[removal, VMRemoval]{
 	serve: func(ctx context.Context, s Service, in removal) (VMRemoval, error) {
 		return s.RemoveVM(ctx, in.Name, in.RemoveOptions)
 	},
+	rearranges: func(in removal) Rearrangement { return Rearrangement{Subject: in.Name, VM: in.Name, RemovesVM: true} },
 	audit: func(in removal, v VMRemoval) Change {
 		return changed(EventVM, in.Name, "was removed", "volumes", commas(v.Removed)).unless(in.DryRun)
 	},
@@ -215,9 +217,12 @@ var changeVM = declare(op[namedWith[ChangeVM], VM]{
 	serve: func(ctx context.Context, s Service, in namedWith[ChangeVM]) (VM, error) {
 		return s.ChangeVM(ctx, in.Name, in.Body)
 	},
+	rearranges: func(in namedWith[ChangeVM]) Rearrangement {
+		return rearrangedByDisks(in.Name, in.Body.Attach, in.Body.Detach)
+	},
 	audit: func(in namedWith[ChangeVM], v VM) Change {
 		return changed(EventVM, in.Name, "was changed", "cpus", number(v.CPUs), "memory_bytes", number(v.MemoryBytes),
-			"attached", commas(in.Body.Attach), "detached", commas(in.Body.Detach), "pending", commas(v.Pending))
+			"attached", commas(in.Body.Attach), "detached", commas(in.Body.Detach), "pending", commas(v.Pending)).unless(in.Body.DryRun)
 	},
 })
 

@@ -37,6 +37,8 @@ type Catalog interface {
 	// Rename gives a volume, an image, or a folder with all its contents another name,
 	// durably. Its users notice nothing. Errors: ErrNotFound, ErrExists, ErrInvalid.
 	Rename(ctx context.Context, kind Kind, name, to string) (Volume, error)
+	// PreviewRename is the dry run of Rename.
+	PreviewRename(ctx context.Context, kind Kind, name, to string) (Volume, error)
 	// Remove removes a volume, an image, a snapshot or an empty folder, durably. Errors:
 	// ErrNotFound, ErrBusy (clones, snapshots, connections, names in the folder).
 	Remove(ctx context.Context, kind Kind, name string, o RemoveOptions) (Removal, error)
@@ -128,6 +130,7 @@ var renameVolume = declare(op[renaming, Volume]{
 	serve: func(ctx context.Context, s Service, in renaming) (Volume, error) {
 		return s.Rename(ctx, in.Kind, in.Name, in.Body.To)
 	},
+	rearranges: rearrangedByRename,
 	audit: func(in renaming, v Volume) Change {
 		return changed(v.Kind, in.Name, "was renamed to "+in.Body.To, "to", in.Body.To)
 	},
@@ -136,6 +139,24 @@ var renameVolume = declare(op[renaming, Volume]{
 // Rename gives a volume, an image or a folder another name, durably.
 func (c Calls) Rename(ctx context.Context, kind Kind, name, to string) (Volume, error) {
 	return renameVolume.call(ctx, c, renaming{kind, name, Rename{To: to}})
+}
+
+var previewRename = declare(op[renaming, Volume]{
+	id: "PreviewRename", route: "POST /v1/{kind}/{name}/rename/preview", rule: need(operator, InName), kinds: volumesAndImages,
+	serve: func(ctx context.Context, s Service, in renaming) (Volume, error) {
+		return s.PreviewRename(ctx, in.Kind, in.Name, in.Body.To)
+	},
+	rearranges: func(in renaming) Rearrangement {
+		r := rearrangedByRename(in)
+		r.DryRun = true
+		return r
+	},
+	unaudited: "it changes nothing",
+})
+
+// PreviewRename answers as Rename would, and changes nothing.
+func (c Calls) PreviewRename(ctx context.Context, kind Kind, name, to string) (Volume, error) {
+	return previewRename.call(ctx, c, renaming{kind, name, Rename{To: to}})
 }
 
 var resizeVolume = declare(op[namedWith[Resize], Volume]{

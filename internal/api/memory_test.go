@@ -126,6 +126,10 @@ func (m *memory) Rename(ctx context.Context, kind api.Kind, name, to string) (ap
 	return v, nil
 }
 
+func (m *memory) PreviewRename(ctx context.Context, kind api.Kind, name, _ string) (api.Volume, error) {
+	return m.Get(ctx, kind, name)
+}
+
 func (m *memory) Diff(ctx context.Context, name, _ string, _ int64) (api.Diff, error) {
 	_, err := m.Get(ctx, api.KindVolume, name)
 	return api.Diff{Ranges: m.changed}, err

@@ -126,7 +126,7 @@ func (r HostRemoval) Refusal() error {
 			"and loses the data that only it has", shell.Some(r.Only))
 	}
 	for _, d := range r.Dependents {
-		if d.Kind == DependsAddress || d.Kind == DependsClient {
+		if d.Kind == DependsAddress || d.Kind == DependsClient || d.Kind == DependsReader {
 			err := fmt.Errorf("remove host %q: it has %v: %w", r.Host, d, scstore.ErrBusy)
 			return scstore.Hint(err, "%s; or remove the host anyway with scstore host remove HOST --force", d.Hint)
 		}
@@ -145,7 +145,9 @@ type Placement struct {
 	CopyCount int `json:"copy_count,omitempty"`
 	// FormerSite keeps a copy too, because the volume has left it for one of Sites. Requests do not set it.
 	FormerSite string `json:"former_site,omitempty"`
-	Inherited  bool   `json:"inherited,omitempty"` // from a folder; requests do not set it
+	// LeavingSites keep their copies until the sites that replace them have theirs. Requests do not set it.
+	LeavingSites []string `json:"leaving_sites,omitempty"`
+	Inherited    bool     `json:"inherited,omitempty"` // from a folder; requests do not set it
 	// With mode sync: after how long a site that lacks an epoch leaves the in-sync set. 0: 5 s; or Never.
 	DegradeAfterMs int64 `json:"degrade_after_ms,omitempty"`
 	// With failover auto: the owner's lease, 0 for 20 s; and the span of flushed writes that a takeover may lose.

@@ -207,6 +207,8 @@ type VMRemoval struct {
 
 	Frees *Freed   `json:"frees,omitempty"` // only in a dry run
 	Trash *InTrash `json:"trash,omitempty"` // nil: it cannot be brought back
+
+	Warnings []string `json:"warnings,omitempty"` // about the policies that the kept volumes lose
 }
 
 // Migrate is a request to move a VM.

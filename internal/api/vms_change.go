@@ -33,6 +33,9 @@ type ChangeVM struct {
 
 	// NewHardware gives it the newest hardware that its hosts share.
 	NewHardware bool `json:"new_hardware,omitempty"`
+
+	// DryRun checks the change and gives its warnings. The answer describes the VM as it still is.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // Change returns the request that gives a VM these settings.

@@ -38,7 +38,7 @@ type Follower struct {
 func newFollower(st *state, catalog *Catalog) *Follower {
 	f := &Follower{state: st, patrol: newPatrol(catalog), jobs: map[jobKey]*job{}}
 	f.due = control.NewQueue(control.Task[jobKey]{
-		Name: "backups", Reconcile: f.reconcileJob, Workers: MaxFollowing, NeedsCurrentState: true,
+		Name: "backups", Reconcile: f.reconcileJob, Workers: MaxFollowing, NeedsCurrentState: true, ReportsFailures: true,
 	})
 	return f
 }

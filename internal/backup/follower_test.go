@@ -43,7 +43,7 @@ func TestResolve_InheritsByTheseRules(t *testing.T) {
 		"a tenant can extend it":                           {policies{root: keep(2), prod: byTenant(9)}, "nas 9"},
 		"a tenant can shorten a tenant's policy":           {policies{prod: byTenant(9), first: byTenant(2)}, "nas 2"},
 	} {
-		var all tree
+		var all Tree
 		for holder, p := range row.set {
 			all = all.With(holder, p)
 		}
@@ -53,29 +53,6 @@ func TestResolve_InheritsByTheseRules(t *testing.T) {
 		}
 		if strings.Join(got, ", ") != row.want {
 			t.Errorf("%s: got %q, want %q", name, got, row.want)
-		}
-	}
-}
-
-func TestPolicies_ARenameSaysWhatItEnds(t *testing.T) {
-	c := controltest.NewCluster(t, "a1")
-	c.CreateVolume("prod/db/v", "a1")
-	parts := New(Options{Log: c, MakeFolder: c.MakeFolder, Problems: controltest.NewHost().Board})
-	for folder, hours := range map[string]int64{"prod/": 2, "brief/": 1, "rare/": 3} {
-		value := byTarget{"nas": {KeepMs: hours * hourMs, EveryMs: max(hours-1, 1) * hourMs}}.encode()
-		if err := parts.Follower.policies.Set(t.Context(), policy.Folder(folder), value); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, step := range []struct{ from, to, want string }{
-		{"prod/db/v", "prod/db/w", "[]"},
-		{"prod", "live", "[]"},
-		{"live/db", "brief/db", "shortens the retention of brief/db/w at target nas"},
-		{"brief/db/w", "rare/w", "lengthens the interval between the backups of rare/w at target nas"},
-		{"rare/w", "w", "ends the backups of w at target nas"},
-	} {
-		if got := c.Rename(step.from, step.to, parts.Policies); !strings.Contains(fmt.Sprint(got), step.want) {
-			t.Errorf("from %s to %s: %v", step.from, step.to, got)
 		}
 	}
 }

@@ -122,6 +122,7 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 	every := milliseconds(s.policy.EveryMs)
 	// The wall clock counts the time before this host has become the owner, and the other one goes on if that is set back.
 	wait := every - max(j.wallClock().Sub(timeOf(r.newest().Backup.AtMs)), time.Since(j.seenAt))
+	_, hasFormer := j.formerRetentionOf(s)
 	switch {
 	case !j.settled(s, &r):
 		return tickInterval, nil
@@ -130,7 +131,7 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 		return 0, err
 	case !r.Scheduled:
 		return 0, j.update(ctx, s, nil, func(*record) {})
-	case r.Pruning.KeepMs > s.policy.KeepMs, j.mayPruneAgain(&r):
+	case r.Pruning.KeepMs > s.policy.KeepMs, r.Pruning.Former && !hasFormer, j.mayPruneAgain(&r):
 		j.prune(ctx, s)
 	}
 	if wait <= 0 {

@@ -48,6 +48,7 @@ type round struct {
 func newPatrol(catalog *Catalog) *patrol {
 	pt := &patrol{catalog: catalog, begun: time.Now(), rounds: map[*place]*round{}}
 	task := control.Task[*place]{Name: "verifications", Reconcile: pt.reconcile, Workers: MaxTargets, NeedsCurrentState: true}
+	task.ReportsFailures = true
 	pt.queue = control.NewQueue(task)
 	return pt
 }

@@ -47,10 +47,31 @@ func (ps *Policies) set(ctx context.Context, req api.SetBackupPolicy) (out api.B
 		return out, err
 	}
 	out = api.BackupPolicyChange{Previous: was.describe(req.Name), Policies: own.describe(req.Name), DryRun: req.DryRun}
-	if err := ps.forecast(t.With(holder, own), holder, own, &out); err != nil || req.DryRun {
+	next := t.With(holder, own)
+	covered := slices.DeleteFunc(ps.families.With(next.Candidates(withMarks)), func(f family.Family) bool { return !holder.Covers(&f) })
+	// A user who sets a retention that is no longer than before means all backups, also those that a former one has kept.
+	overrules := func(f *family.Family, target string) bool {
+		was, is := resolve(t, f)[target], resolve(next, f)[target]
+		isAsked := !req.Remove && target == req.Target && is.KeepMs == req.KeepMs && !own[target].ByTenant
+		shortens := is.KeepMs < was.KeepMs && caller.NeedCluster(ctx, scstore.RoleOperator) == nil
+		return is.exists() && (shortens || isAsked && is.KeepMs == was.KeepMs)
+	}
+	if err := ps.forecast(next, covered, own, overrules, &out); err != nil || req.DryRun {
 		return out, err
 	}
-	return out, ps.policies.Set(ctx, holder, own.encode())
+	if err := ps.policies.Set(ctx, holder, own.encode()); err != nil {
+		return out, err
+	}
+	for _, f := range covered {
+		for target := range resolve(next, &f) {
+			if !overrules(&f, target) {
+				continue
+			} else if err := ps.endFormer(ctx, &f, target); err != nil {
+				return out, fmt.Errorf("it is set, but the former retention of %s still holds: %w", f.Name, err)
+			}
+		}
+	}
+	return out, nil
 }
 
 // edit returns the policies of a holder as a request changes them. Errors: ErrInvalid, ErrNotFound, ErrDenied.
@@ -127,19 +148,22 @@ func needFamily(ctx context.Context, f *family.Family) error {
 	return caller.Need(ctx, scstore.RoleOperator, f.Names()...)
 }
 
-// forecast adds to a report what a table would change. Errors: ErrNoSpace.
-func (ps *Policies) forecast(next tree, h policy.Holder, own byTarget, out *api.BackupPolicyChange) error {
+// forecast adds to a report what a table would change. overrules says whose former retentions end. Errors: ErrNoSpace.
+func (ps *Policies) forecast(
+	next Tree, covered []family.Family, own byTarget, overrules func(*family.Family, string) bool, out *api.BackupPolicyChange,
+) error {
 	var others, shortened []string
 	targets := len(own)
-	for _, f := range ps.families.With(next.Candidates(withMarks)) {
-		if !h.Covers(&f) {
-			continue
-		}
+	for _, f := range covered {
+		formers, _ := ps.formerRetentionsOf(f.Lead())
 		before, after := resolve(ps.policies.Tree(), &f), resolve(next, &f)
 		if out.Covers, targets = out.Covers+1, max(targets, len(after)); !slices.Equal(after.describe(""), own.describe("")) {
 			others = append(others, f.Name)
 		}
-		if slices.ContainsFunc(after.describe(""), func(p api.BackupPolicy) bool { return p.KeepMs < before[p.Target].KeepMs }) {
+		if slices.ContainsFunc(after.describe(""), func(p api.BackupPolicy) bool {
+			_, hasFormer := formers[p.Target]
+			return p.KeepMs < before[p.Target].KeepMs || hasFormer && overrules(&f, p.Target)
+		}) {
 			shortened = append(shortened, f.Name)
 		}
 	}

@@ -64,8 +64,8 @@ func (ps byTarget) describe(name string) []api.BackupPolicy {
 	return list
 }
 
-// tree has the backup policies of the namespace.
-type tree = policy.Tree[byTarget]
+// Tree has the backup policies of the namespace.
+type Tree = policy.Tree[byTarget]
 
 // folderPath returns the path of a folder as in policy.Holder, and false for anything else.
 func folderPath(s *meta.State, id scstore.VolumeID) (string, bool) {
@@ -76,7 +76,7 @@ func folderPath(s *meta.State, id scstore.VolumeID) (string, bool) {
 
 // resolve returns the policies of a family. For each target, that of its first volume holds, or else that of the nearest
 // folder. Those of its other volumes hold in addition, since attaching a disk must not shorten a retention.
-func resolve(t tree, f *family.Family) byTarget {
+func resolve(t Tree, f *family.Family) byTarget {
 	if !f.InUse() {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (ps byTarget) ofCluster() byTarget {
 }
 
 // among is resolve for some of the policies.
-func among(t tree, f *family.Family, some func(byTarget) byTarget) byTarget {
+func among(t Tree, f *family.Family, some func(byTarget) byTarget) byTarget {
 	all := byTarget{}
 	for _, name := range f.Names() {
 		all.join(above(t, name, some))
@@ -110,7 +110,7 @@ func among(t tree, f *family.Family, some func(byTarget) byTarget) byTarget {
 }
 
 // above returns, for each target, the policy of the nearest folder above a name.
-func above(t tree, name string, some func(byTarget) byTarget) byTarget {
+func above(t Tree, name string, some func(byTarget) byTarget) byTarget {
 	nearest := byTarget{}
 	for _, policies := range t.Above(name) {
 		for target, p := range some(policies) {
@@ -140,7 +140,7 @@ func (st *state) originOf(s *subject) string {
 	case len(s.IDs) == 0:
 		return policy.Holder{}.FolderName()
 	}
-	forTarget := func(t tree) targetPolicy { return resolve(t, &s.Family)[s.target] }
+	forTarget := func(t Tree) targetPolicy { return resolve(t, &s.Family)[s.target] }
 	return strings.Join(policy.Origins(st.policies.Tree(), &s.Family, forTarget), policy.OriginSeparator)
 }
 

@@ -67,6 +67,7 @@ func (rs *Restorer) RestoreBackup(ctx context.Context, req api.RestoreBackup) (a
 			err = r.create(ctx)
 		} else if err == nil {
 			r.checkSpace(ctx)
+			err = r.Log.CheckSpace()
 		}
 	}
 	if errors.Is(err, scstore.ErrCorrupt) {
@@ -331,10 +332,18 @@ func (r *restoration) add(what string, create func() error) {
 // back a backup policy, or a test of a restore in another cluster would begin to write to the target.
 func (r *restoration) restorePolicies(ctx context.Context, g meta.GroupID) {
 	ops, err := decodeOps[meta.SetSetting](r.definition.Policies)
+	lacksHistory := false
 	for _, op := range ops {
-		if op.Of = r.ids[op.Of]; err == nil && !op.Of.IsZero() && (op.Tag != meta.TagHistory || r.out.Name == r.manifest.Name) {
+		switch op.Of = r.ids[op.Of]; {
+		case err != nil || op.Of.IsZero():
+		case op.Tag == meta.TagHistory && r.out.Name != r.manifest.Name:
+			lacksHistory = true
+		default:
 			_, err = r.propose(ctx, meta.GroupNamespace, op)
 		}
+	}
+	if lacksHistory {
+		r.warn("it had a history policy of its own, which it does not get under another name: set one with scstore history set")
 	}
 	if err != nil {
 		r.warn("it lacks its history policy or its limits: %v", err)

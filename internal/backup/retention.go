@@ -26,6 +26,7 @@ const pruneTimeout = 15 * time.Minute
 type pruning struct {
 	ClockMs int64  `json:"clock_ms"`
 	KeepMs  int64  `json:"keep_ms"`
+	Former  bool   `json:"former,omitempty"` // a former retention has held
 	Problem string `json:"problem,omitempty"`
 	Failed  bool   `json:"failed,omitempty"`  // so it is repeated, even if nothing changes
 	Rebuild bool   `json:"rebuild,omitempty"` // as in archive.PruneOptions
@@ -73,9 +74,9 @@ func (j *job) mayPruneAgain(r *record) bool {
 func expired(backups []archive.Backup, keepMs int64) (list []archive.Backup) {
 	points := make([]meta.RestorePoint, len(backups))
 	for i, b := range backups {
-		points[i] = meta.RestorePoint{AtMs: int64(i), ClockMs: b.ClockMs} // two backups may have the same time
+		points[i] = meta.RestorePoint{AtMs: b.AtMs, ClockMs: b.ClockMs}
 	}
-	for _, i := range rules.Thin(points, keepMs) {
+	for _, i := range rules.Superfluous(points, keepMs) {
 		list = append(list, backups[i])
 	}
 	return list
@@ -99,12 +100,13 @@ func (j *job) prune(ctx context.Context, was *subject) {
 	}
 	r.spareFormer(&s) // the update below records that
 	restoring, o := j.restoringFrom(), r.knowledge()
+	_, hadFormer := j.formerRetentionOf(&s)
 	if s.place.LockMs > 0 {
 		o.LockedSince = j.History.Now().Add(-milliseconds(s.place.LockMs))
 	}
 	o.Drop = func(all []archive.Backup) []archive.Backup {
 		own := slices.DeleteFunc(all, func(b archive.Backup) bool { return !r.owns(b) || b.ClockMs < r.SparedBeforeMs })
-		return slices.DeleteFunc(expired(own, s.policy.KeepMs), func(b archive.Backup) bool { return r.anchors(b) || restoring[b] })
+		return slices.DeleteFunc(j.expiredOf(&s, own), func(b archive.Backup) bool { return r.anchors(b) || restoring[b] })
 	}
 	result, err := s.place.Prune(limited, r.Series, o)
 	failpoint.Hit("backup:pruned")
@@ -117,6 +119,7 @@ func (j *job) prune(ctx context.Context, was *subject) {
 	_ = j.update(ctx, &s, nil, func(r *record) { // otherwise it is pruned again
 		problem := pruningProblem(&s, r, &result, err)
 		r.Pruning = pruning{ClockMs: r.newest().Backup.ClockMs, KeepMs: s.policy.KeepMs, Problem: clip(problem), Failed: err != nil, Rebuild: o.Rebuild && err != nil}
+		r.Pruning.Former = hadFormer
 		r.Sessions = slices.DeleteFunc(r.Sessions, func(each session) bool { return err == nil && !result.Sessions[each.Session] })
 	})
 }

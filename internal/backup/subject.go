@@ -174,7 +174,7 @@ func (st *state) describe(s *subject) (d description, err error) {
 	})
 	st.view(meta.GroupNamespace, func(names *meta.State) {
 		for _, id := range s.IDs {
-			d.Definition.Policies = append(d.Definition.Policies, encodeFields(names, id, meta.TagBackup)...)
+			d.Definition.Policies = append(d.Definition.Policies, encodeFields(names, id, notRestored...)...)
 		}
 	})
 	if !s.IsVM() {
@@ -199,6 +199,9 @@ func (st *state) describeVM(vm *meta.VM, d *definition) error {
 	}
 	return err
 }
+
+// notRestored has the settings that a restored volume does not get. The last three are about data that it does not have.
+var notRestored = []meta.SettingTag{meta.TagBackup, meta.TagReplacement, meta.TagFormerHistory, meta.TagFormerBackups}
 
 // encodeFields returns the operations that give a folder or a volume its settings, but for some.
 func encodeFields(names *meta.State, id scstore.VolumeID, except ...meta.SettingTag) (ops []byte) {

@@ -87,7 +87,9 @@ func (h *Host) openMachines() *machines {
 			ServeDisks: h.serveGuest, OpenDisk: h.openGuestDisk, Logger: h.log,
 		})
 	}
-	trash := &undelete.Service{Log: h.cluster, Sweeper: h.past.Sweeper, Volumes: h.Trash, Networks: h.networks}
+	trash := &undelete.Service{
+		Log: h.cluster, Sweeper: h.past.Sweeper, Volumes: h.Trash, Networks: h.networks, KeepPlacements: h.Disks.KeepPlacements,
+	}
 	h.Undeleting = trash
 	return lifecycle.New(lifecycle.Options{
 		History: h.past, Trash: trash,

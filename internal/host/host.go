@@ -45,6 +45,7 @@ import (
 	"scstore/internal/control"
 	"scstore/internal/control/problem"
 	"scstore/internal/network"
+	"scstore/internal/safeguard"
 	"scstore/internal/storage/catalog"
 	"scstore/internal/storage/folder"
 	"scstore/internal/storage/history"
@@ -84,6 +85,7 @@ type Host struct {
 	backups   *backup.Parts
 	enforcer  *limits.Enforcer
 	limiter   *limits.Service
+	safeguard *safeguard.Guard
 	drills    *drill.Service // nil without compute, like machines and scheduling
 	problems  *problem.Board
 	loop      *control.Loop
@@ -196,7 +198,7 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 // openServers opens the servers of the front ends. secure is for those with TLS.
 func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
-	service := guard.New(audit.Record(h, h.audit.Tell), h.Accounts, locks{compute.NewRestrictions(h.cluster), h})
+	service := guard.New(audit.Record(h.safeguard.Wrap(h), h.audit.Tell), h.Accounts, locks{compute.NewRestrictions(h.cluster), h})
 	h.nbd = nbd.NewServer(nbd.Options{
 		Exports: guestExports{service.Exports(h.Exports, h.o.NBDDefault)}, Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),

@@ -30,7 +30,7 @@ func (h *Host) openMount() {
 	h.Point = mount.New(mount.Options{
 		Dir: h.o.Dir, Namespace: h.o.MountNamespace, Tree: h.names, Volumes: h.FileVolumes, Machines: h.Names.Machines, Users: h.FileUsers,
 		Here: h.disk(), Restrictions: compute.NewRestrictions(h.cluster), Keeper: h.mountKeeper, Logger: h.log,
-		Asked: h.o.Mount, Needs: h.o.needs(), AwaitReplay: h.cluster.AwaitReplay,
+		Asked: h.o.Mount, Needs: h.o.needs(), AwaitReplay: h.cluster.AwaitReplay, Safeguard: h.safeguard,
 		Targets: func() []string { return h.backups.Folders() },
 	})
 	h.AttachMount(h.Point)

@@ -2,91 +2,40 @@ package host
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"strings"
 
 	"scstore/internal/api"
-	"scstore/internal/api/caller"
-	"scstore/internal/base/retry"
-	"scstore/internal/control"
-	"scstore/internal/control/family"
-	"scstore/internal/control/policy"
+	"scstore/internal/safeguard"
 )
 
-// comparison compares all four kinds of policies.
-func (h *Host) comparison() policy.Comparison {
-	comparers := []policy.Comparer{h.protector.Planner, h.limiter, h.past.Policies, h.backups.Policies}
-	return policy.Comparison{Families: family.Finder{Log: h.cluster}, Comparers: comparers}
+// openSafeguard opens what compares the protection of volumes around every change. It comes after the features that have policies.
+func (h *Host) openSafeguard() {
+	h.safeguard = &safeguard.Guard{
+		Log: h.cluster, Placements: h.protector.Planner, Histories: h.past.Policies, Backups: h.backups.Policies, Limits: h.limiter,
+		Tell: h.audit.Tell, Logger: h.log,
+	}
+	h.safeguard.Trash, _ = h.Undeleting.(safeguard.Trash) // a host without compute has none
 }
 
-// warnOfWeakening runs a command that may take the volumes at some names away from their policies, and returns warnings
-// about those that it has. The host that was asked first does that, so the owner may run an earlier release.
-// vm, unless it is empty, names a VM whose disks are compared too.
-func (h *Host) warnOfWeakening(ctx context.Context, vm string, names []string, command func(context.Context) error) ([]string, error) {
-	c := h.comparison()
-	if _, passedOn := caller.Host(ctx); passedOn || len(names) == 0 || vm == "" && !c.Needed() {
-		return nil, command(ctx)
+// Rename renames a volume, an image or a folder, and waits until the placement of the new folder holds.
+func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
+	adopt := h.protector.Securer.BeforeRename(strings.Trim(name, "/"))
+	v, err := h.Volumes.Rename(ctx, kind, name, to)
+	if err != nil {
+		return v, err
 	}
-	ctx = retry.Ensure(ctx)
-	if err := control.CatchUp(ctx, h.cluster); err != nil {
-		return nil, fmt.Errorf("read the policies of %q: %w", names[0], err)
-	}
-	var volumes []family.Key
-	for _, name := range names {
-		volumes = append(volumes, c.Families.At(strings.Trim(name, "/"))...)
-	}
-	if m, err := c.Families.Named(vm, api.SubjectVM); err == nil {
-		volumes = append(volumes, m.Key())
-	}
-	warnings := c.Begin(volumes)
-	if err := command(ctx); err != nil {
-		return nil, err
-	}
-	if err := control.CatchUp(ctx, h.cluster); err != nil {
-		return []string{"it is not known whether this has weakened a policy: " + err.Error()}, nil
-	}
-	if m, err := c.Families.Named(vm, api.SubjectVM); err == nil {
-		return append(warnings(), h.protector.Planner.WarnOfScattering(m.Volume, m.Group)...), nil
-	}
-	return warnings(), nil
-}
-
-// Rename renames a volume, an image or a folder. It waits until the placement of the new folder holds, and says if the
-// rename weakens a policy.
-func (h *Host) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
-	warnings, err := h.warnOfWeakening(ctx, "", []string{name}, func(ctx context.Context) (err error) {
-		adopt := h.protector.Securer.BeforeRename(strings.Trim(name, "/"))
-		if v, err = h.Volumes.Rename(ctx, kind, name, to); err != nil {
-			return err
-		}
-		unprotected, err := adopt(ctx)
-		v.Warnings = append(v.Warnings, unprotected...)
-		return err
-	})
-	v.Warnings = append(v.Warnings, warnings...)
+	unprotected, err := adopt(ctx)
+	v.Warnings = append(v.Warnings, unprotected...)
 	return v, err
 }
 
-// CreateVM creates a VM, and says if that weakens a policy of an existing volume that becomes its disk.
-func (h *Host) CreateVM(ctx context.Context, req api.CreateVM) (vm api.VM, err error) {
-	if req.DryRun {
-		return h.machines.CreateVM(ctx, req)
+// Undelete brings back a volume or a VM, and waits as Rename does.
+func (h *Host) Undelete(ctx context.Context, req api.Undelete) (api.Undeleted, error) {
+	out, err := h.Undeleting.Undelete(ctx, req)
+	for i := 0; i < len(out.Volumes) && err == nil && !req.DryRun; i++ {
+		var unprotected []string
+		unprotected, err = h.protector.Securer.AfterUndelete(ctx, out.Volumes[i])
+		out.Warnings = append(out.Warnings, unprotected...)
 	}
-	warnings, err := h.warnOfWeakening(ctx, req.Name, req.Volumes, func(ctx context.Context) (err error) {
-		vm, err = h.machines.CreateVM(ctx, req)
-		return err
-	})
-	vm.Warnings = append(vm.Warnings, warnings...)
-	return vm, err
-}
-
-// ChangeVM changes a VM, and says if attaching or detaching a disk weakens a policy of that disk or of the VM.
-func (h *Host) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (vm api.VM, err error) {
-	warnings, err := h.warnOfWeakening(ctx, name, slices.Concat(req.Attach, req.Detach), func(ctx context.Context) (err error) {
-		vm, err = h.machines.ChangeVM(ctx, name, req)
-		return err
-	})
-	vm.Warnings = append(vm.Warnings, warnings...)
-	return vm, err
+	return out, err
 }

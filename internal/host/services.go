@@ -23,6 +23,7 @@ import (
 	"scstore/internal/control"
 	"scstore/internal/control/problem"
 	"scstore/internal/storage/history"
+	"scstore/internal/storage/replica"
 )
 
 // openServices opens the services, each one after those that it needs. Where a lower one has to call a higher one, it
@@ -37,11 +38,13 @@ func (h *Host) openServices(ctx context.Context) error {
 	h.attachReplicas()
 	h.finder = &dependents.Finder{
 		Here: h.disk(), Log: h.cluster, Client: h.Client, Names: h.Census.NamesByID, NATVia: h.NATVia, Work: h.work, Silent: h.Silent,
+		Readings: func() []replica.Reading { return replica.Readings(h.replicas) },
 	}
 	h.Members = &members.Members{Log: h.cluster, Finder: h.finder, Logger: h.log}
 	if !h.o.withoutCompute {
 		h.openCompute(networkCluster)
 	}
+	h.openSafeguard()
 	h.openMount()
 	return nil
 }
@@ -49,7 +52,7 @@ func (h *Host) openServices(ctx context.Context) error {
 // openBase opens what all services use.
 func (h *Host) openBase() {
 	h.problems = problem.NewBoard(h.audit.Tell)
-	h.loop = control.NewLoop(control.Options{Log: h.cluster, Watch: h.watch, Problems: h.problems, Logger: h.log})
+	h.loop = control.NewLoop(control.Options{Host: h.cluster.Host(), Log: h.cluster, Watch: h.watch, Problems: h.problems, Logger: h.log})
 	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
 	h.placer = &placement.Placer{Log: h.cluster, Measure: h.measure, Offers: h.offers}
 	h.jobList = job.NewRegistry(filepath.Join(h.o.Dir, jobsName), h.log)
@@ -74,7 +77,7 @@ func (h *Host) serveTasks() {
 	commands := guard.New(h, h.Accounts, locks{compute.NewRestrictions(h.cluster), h})
 	h.loop.Add(slices.Concat(h.protector.Tasks, h.past.Tasks(commands), h.backups.Tasks())...)
 	h.loop.Add(control.NewQueue(control.EndFormerAlerts(h.problems, h.cluster.Host(), h.audit.Events)))
-	h.registry.MustRegister(history.Collector(h.problems), h.backups.Collector())
+	h.registry.MustRegister(history.Collector(h.problems), h.backups.Collector(), h.loop.Collector())
 	if h.drills != nil {
 		h.loop.Add(h.drills.Task())
 	}

@@ -25,12 +25,12 @@ func asyncWithFailover(site string) api.Placement {
 func TestSiblings_AnAttachedDiskDoesNotWeakenItsVM(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
-	a := f.hosts["a1"]
+	a := f.client("a1")
 	f.vm("a1", api.CreateVM{Name: "db"})
 	sure(a.SetPlacement(ctx, "db", api.Placement{Sites: []string{"c"}, Mode: "sync", DegradeAfterMs: api.Never}))(t)
 	f.volume("a1", "data", asyncWithFailover("b"))
 	vm := sure(a.ChangeVM(ctx, "db", api.ChangeVM{Attach: []string{"data"}}))(t)
-	wantWarning(t, vm.Warnings, "weakens the placement of data, because that of db has no automatic failover")
+	wantWarning(t, vm.Warnings, "weakens the placement of data, because beside the other disks of its VM it has no automatic failover")
 
 	f.flush("a1", "db", 1, 2)
 	f.flush("a1", "data", 1, 3)
@@ -44,14 +44,14 @@ func TestSiblings_AnAttachedDiskDoesNotWeakenItsVM(t *testing.T) {
 func TestSiblings_CommandsSayWhatOneDiskDoesToAnother(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
-	a := f.hosts["a1"]
+	a := f.client("a1")
 	f.volume("a1", "boot", asyncWithFailover("b"))
 	f.volume("a1", "data", api.Placement{Sites: []string{"b"}, Mode: "sync"})
 	vm := sure(a.CreateVM(ctx, api.CreateVM{Name: "vm", CPUs: 1, MemoryBytes: 1 << 20, Volumes: []string{"boot", "data"}}))(t)
-	wantWarning(t, vm.Warnings, "weakens the placement of data, because that of boot has no sync mode")
+	wantWarning(t, vm.Warnings, "flushes of boot wait for the copies from now on")
 
 	f.setDefault("/", &api.Placement{Sites: []string{"b"}})
-	wantWarning(t, sure(a.UnsetPlacement(ctx, "data"))(t).Warnings, "boot has no automatic failover")
+	wantWarning(t, sure(a.UnsetPlacement(ctx, "data"))(t).Warnings, "boot has no sync mode and no automatic failover")
 	sure(a.SetPlacement(ctx, "boot", asyncWithFailover("b")))(t)
 	wantWarning(t, sure(a.SetPlacement(ctx, "data", api.Placement{Sites: []string{"b"}}))(t).Warnings, "boot has no automatic failover")
 	wantWarning(t, sure(a.SetPlacement(ctx, "data", api.Placement{Sites: []string{"c"}}))(t).Warnings, "copies at different sites")

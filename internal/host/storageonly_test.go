@@ -41,7 +41,7 @@ func TestPolicies_ADetachOrARenameWarnsOfEachPolicyThatIsLost(t *testing.T) {
 	sure(f.any().SetHistory(ctx, api.SetHistory{Name: "prod/", Policy: &anHour}))(t)
 	sure(f.any().SetLimit(ctx, api.SetLimit{VM: "prod/m", Rates: &api.Rates{IOPS: 100}}))(t)
 
-	warnings := sure(f.any().ChangeVM(ctx, "prod/m", api.ChangeVM{Detach: []string{"data"}}))(t).Warnings
+	warnings := sure(f.client("a1").ChangeVM(ctx, "prod/m", api.ChangeVM{Detach: []string{"data"}}))(t).Warnings
 	wanted := []string{
 		"ends the backups of data at target nas", "ends the history of data",
 		"ends the limit of VM prod/m for data", "weakens the placement of data",
@@ -52,7 +52,7 @@ func TestPolicies_ADetachOrARenameWarnsOfEachPolicyThatIsLost(t *testing.T) {
 		}
 	}
 	sure(f.any().CreateVolume(ctx, api.CreateVolume{Name: "prod/deep/v", SizeBytes: diskBytes}))(t)
-	if got := sure(f.any().Rename(ctx, api.KindVolume, "prod/deep", "deep"))(t).Warnings; len(got) != 3 {
+	if got := sure(f.client("a1").Rename(ctx, api.KindVolume, "prod/deep", "deep"))(t).Warnings; len(got) != 3 {
 		t.Errorf("a rename of a folder: got the warnings %q, want those of the backups, the history and the placement", got)
 	}
 }

@@ -34,14 +34,17 @@ type Tag uint16
 
 // The tags; stored, never renumber.
 const (
-	TagPlacement    Tag = 1  // the default placement
-	TagHistory      Tag = 2  // the history policy
-	TagBackup       Tag = 3  // the backup policies
-	TagForeignPorts Tag = 4  // of a VM: the networks in which it has not created the port with its name
-	TagBypass       Tag = 5  // of a volume: the libvirt domain that writes past it
-	TagApart        Tag = 6  // of a volume: why it is not copied together with the other disks of its guest
-	TagSavedMemory  Tag = 7  // of a volume: its positions at which libvirt has stopped a guest
-	TagLimit        Tag = 16 // to 19: the limit for guests' requests, one for each scstore.Rank from RankOperator on
+	TagPlacement     Tag = 1  // the default placement
+	TagHistory       Tag = 2  // the history policy
+	TagBackup        Tag = 3  // the backup policies
+	TagForeignPorts  Tag = 4  // of a VM: the networks in which it has not created the port with its name
+	TagBypass        Tag = 5  // of a volume: the libvirt domain that writes past it
+	TagApart         Tag = 6  // of a volume: why it is not copied together with the other disks of its guest
+	TagSavedMemory   Tag = 7  // of a volume: its positions at which libvirt has stopped a guest
+	TagReplacement   Tag = 8  // of a volume: the sites that keep their copies until others have theirs
+	TagFormerHistory Tag = 9  // of a volume: the history policy under which its older restore points stay
+	TagFormerBackups Tag = 10 // of a volume: the retentions under which its older backups stay
+	TagLimit         Tag = 16 // to 19: the limit for guests' requests, one for each scstore.Rank from RankOperator on
 )
 
 // Field is one setting.

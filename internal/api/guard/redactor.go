@@ -102,10 +102,7 @@ func (s redactor) result(v any) (known bool) {
 	case *[]api.VMUsage:
 		keep(s, v, func(u api.VMUsage) bool { return s.Sees(u.VM) })
 	case *api.VMRemoval:
-		s.result(&v.VM)
-		keep(s, &v.RemovedPorts, s.seesPort)
-		keep(s, &v.KeptPorts, s.seesPort)
-		keep(s, &v.Kept, s.Sees)
+		s.vmRemoval(v)
 	case *api.VMHistory:
 		for i := range v.Migrations {
 			s.result(&v.Migrations[i])
@@ -282,4 +279,12 @@ func (s redactor) texts(list []string) (shown []string) {
 		shown = append(shown, s.text(text))
 	}
 	return shown
+}
+
+func (s redactor) vmRemoval(v *api.VMRemoval) {
+	v.Warnings = s.texts(v.Warnings)
+	s.result(&v.VM)
+	keep(s, &v.RemovedPorts, s.seesPort)
+	keep(s, &v.KeptPorts, s.seesPort)
+	keep(s, &v.Kept, s.Sees)
 }

@@ -78,7 +78,7 @@ var leastRoles = map[string]string{
 	"operator": "SetBackupPolicy BackUp RestoreBackup VerifyBackups SetHistory Undelete Purge Drill Announce CancelAnnouncement " +
 		"CreateSnapshots Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM " +
 		"RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove " +
-		"RemoveVM Rename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM PreviewPlacement",
+		"RemoveVM Rename PreviewRename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM PreviewPlacement",
 	"cluster reader":   "HostChart LocalUsers VolumeWriters Dependents Measure FitVM Offers Status Traffic",
 	"cluster operator": "Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
 	"cluster admin": "LibvirtHook SetLibvirt Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim Disconnect CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +

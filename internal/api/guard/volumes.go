@@ -50,7 +50,16 @@ func (g Guard) Resize(ctx context.Context, name string, sizeBytes int64) (api.Vo
 
 // Rename needs the role for both names, leaves no limit of a higher role, and counts against the quota of a new project.
 func (g Guard) Rename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
-	refusal, call := caller.Need(ctx, operator, name, to), func() (api.Volume, error) { return g.s.Rename(ctx, kind, name, to) }
+	return g.rename(ctx, name, to, func() (api.Volume, error) { return g.s.Rename(ctx, kind, name, to) })
+}
+
+// PreviewRename has the checks of Rename.
+func (g Guard) PreviewRename(ctx context.Context, kind api.Kind, name, to string) (api.Volume, error) {
+	return g.rename(ctx, name, to, func() (api.Volume, error) { return g.s.PreviewRename(ctx, kind, name, to) })
+}
+
+func (g Guard) rename(ctx context.Context, name, to string, call func() (api.Volume, error)) (api.Volume, error) {
+	refusal := caller.Need(ctx, operator, name, to)
 	if refusal == nil {
 		refusal = g.needVolume(ctx, name)
 	}

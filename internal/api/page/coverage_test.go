@@ -26,6 +26,8 @@ var withoutAction = map[string]string{
 	"POST /v1/backup/targets/{name}/test": betweenHosts,
 
 	"POST /v1/volumes/{name}/placement/preview": "it changes nothing, and the dialog of a placement shows the present one",
+	"POST /v1/volumes/{name}/rename/preview":    "it changes nothing, and the page shows the warnings of the rename",
+	"POST /v1/images/{name}/rename/preview":     "it changes nothing, and the page shows the warnings of the rename",
 
 	"PUT /v1/libvirt":                         onTheHost,
 	"POST /v1/libvirt/hook":                   onTheHost,

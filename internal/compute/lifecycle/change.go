@@ -22,6 +22,8 @@ func (m *Manager) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (
 		c := &changing{draft: draft{Manager: m, vm: vm.Clone(), group: vm.group}, was: vm, req: &req}
 		if err := c.run(ctx); err != nil {
 			return api.VM{}, err
+		} else if req.DryRun {
+			return c.report(ctx, name)
 		}
 		m.Logger.Info("virtual machine changed", "vm", name)
 		if err := c.protect(ctx); err != nil {
@@ -54,6 +56,13 @@ func (c *changing) run(ctx context.Context) error {
 	if err := c.plan(ctx); err != nil {
 		return err
 	}
+	if err := c.checkGuest(ctx); err != nil {
+		return err
+	}
+	if c.req.DryRun {
+		c.notes, err = c.Volumes.PlanJoin(ctx, c.joining, c.group)
+		return err
+	}
 	if _, err := c.Log.Raise(ctx, c.group, c.level()); err != nil {
 		return err
 	}
@@ -76,6 +85,9 @@ func (c *changing) plan(ctx context.Context) error {
 	if err == nil {
 		err = c.planCards()
 	}
+	if err == nil {
+		err = c.checkCards(ctx, c.newNetworks()...)
+	}
 	if err == nil && c.vm.MemoryBytes > c.was.MemoryBytes {
 		err = c.fits(c.vm.MemoryBytes, c.vm.ID)
 	}
@@ -93,6 +105,32 @@ func (c *changing) plan(ctx context.Context) error {
 		others++ // a seed
 	}
 	return c.check(len(c.vm.Disks), others)
+}
+
+// checkGuest returns why a running guest cannot give up the disks that leave. It comes before anything is flattened for others.
+func (c *changing) checkGuest(ctx context.Context) error {
+	leaves := func(d meta.VMDisk) bool { return !slices.Contains(c.vm.Volumes(), d.Volume) }
+	if c.was.Bus != meta.VMSATA || c.vm.Bus != meta.VMSATA || !slices.ContainsFunc(c.was.Disks, leaves) {
+		return nil
+	}
+	p, err := c.Hypervisor.Process(ctx, c.vm.ID)
+	if err != nil || p.Phase == vmm.Absent {
+		return err
+	}
+	now, err := c.running(ctx, c.was)
+	if err != nil {
+		return err
+	}
+	want, err := c.specWith(&record{PlacedVM: meta.PlacedVM{VM: c.vm}, group: c.group}, c.cards)
+	if _, ok := now.Without(want); err == nil && !ok {
+		return c.errSATA()
+	}
+	return nil
+}
+
+func (c *changing) errSATA() error {
+	err := fmt.Errorf("a SATA disk cannot be detached while the VM is running: %w", scstore.ErrBusy)
+	return scstore.Hint(err, "stop the VM first: scstore vm stop %s", shell.Operand(c.vm.Name))
 }
 
 // planDisks removes and adds disks. Those that are as wanted already are no error, so that a request can be repeated.
@@ -220,7 +258,7 @@ func (c *changing) plug(ctx context.Context, p vmm.Process, now vmm.Spec) error 
 	}
 	rest, ok := now.Without(want)
 	if !ok {
-		return scstore.Hint(fmt.Errorf("a SATA disk cannot be detached while the VM is running: %w", scstore.ErrBusy), "stop the VM first: scstore vm stop %s", shell.Operand(c.vm.Name))
+		return c.errSATA()
 	}
 	if err := checkAnswers(c.was, p); err != nil && losesDevices(&now, &rest) {
 		return err
@@ -255,6 +293,11 @@ func (c *changing) record(ctx context.Context) error {
 			continue
 		}
 		if _, err := c.Networks.AttachPort(ctx, card.Network.Name, card.Port.Name, api.AttachPort{Disk: c.nameOf(c.vm.Disks[0].Volume), Move: true}); err != nil {
+			return err
+		}
+	}
+	if len(c.joining) > 0 || c.vm.Disks[0] != c.was.Disks[0] {
+		if err := c.keepPlacements(ctx); err != nil {
 			return err
 		}
 	}

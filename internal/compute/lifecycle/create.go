@@ -63,6 +63,9 @@ func (m *making) create(ctx context.Context) error {
 	if err == nil {
 		err = m.checkName(ctx)
 	}
+	if err == nil {
+		err = m.checkCards(ctx, m.req.Networks...)
+	}
 	if err != nil {
 		return err
 	}
@@ -74,6 +77,11 @@ func (m *making) create(ctx context.Context) error {
 	for _, name := range m.req.Volumes {
 		// An import checks its VM before it has created the volumes, so only those that exist count here.
 		if _, err := m.free(ctx, name); errors.Is(err, scstore.ErrBusy) {
+			return err
+		}
+	}
+	if m.req.DryRun || len(m.req.Volumes) > 0 { // otherwise its new disks may first make room
+		if err := m.Log.CheckSpace(); err != nil {
 			return err
 		}
 	}
@@ -181,6 +189,9 @@ func (m *making) record(ctx context.Context, source origin) error {
 		if _, err := m.Log.Raise(ctx, m.group, m.level()); err != nil {
 			return err
 		}
+	}
+	if err := m.keepPlacements(ctx); err != nil {
+		return err
 	}
 	err := m.propose(ctx, m.group, meta.CreateVM{VM: plain})
 	if err == nil && !m.vm.Default() {

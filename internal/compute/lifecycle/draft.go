@@ -97,22 +97,35 @@ func (d *draft) free(ctx context.Context, name string) (scstore.VolumeID, error)
 	return v.ID, err
 }
 
-// addCard gives the VM a port at its first disk, with any address if that is empty. Errors: as AttachPort; ErrExists for a port of another
-// VM.
+// checkCards returns why the VM cannot get ports in some networks. It comes before anything is flattened for the VM.
+// Errors: ErrNotFound; ErrExists for a port of another VM.
+func (d *draft) checkCards(ctx context.Context, networks ...string) error {
+	for _, network := range networks {
+		name := portName(d.vm.Name)
+		switch _, taken, err := d.Networks.Port(ctx, network, name); {
+		case errors.Is(err, scstore.ErrNotFound) && network == api.DefaultNetwork: // its first port creates it
+		case err != nil:
+			return err
+		case taken:
+			const hint = "leave out this network, and attach a port with another name: scstore net attach %s PORT --disk VOLUME"
+			err = fmt.Errorf("network %q already has a port %q: %w", network, name, scstore.ErrExists)
+			return scstore.Hint(err, hint, shell.Operand(network))
+		}
+	}
+	return nil
+}
+
+// addCard gives the VM a port at its first disk, with any address if that is empty. Errors: those of checkCards and AttachPort.
 func (d *draft) addCard(ctx context.Context, network, address string) error {
-	name, disk := portName(d.vm.Name), d.nameOf(d.vm.Disks[0].Volume)
-	_, taken, err := d.Networks.Port(ctx, network, name)
-	if err == nil && taken {
-		err = scstore.Hint(fmt.Errorf("network %q already has a port %q: %w", network, name, scstore.ErrExists),
-			"leave out this network, and attach a port with another name: scstore net attach %s PORT --disk %s", shell.Operand(network), shell.Quote(disk))
+	if err := d.checkCards(ctx, network); err != nil {
+		return err
 	}
-	if err == nil || errors.Is(err, scstore.ErrNotFound) { // that creates the default network, or refuses
-		_, err = d.Networks.AttachPort(ctx, network, name, api.AttachPort{Disk: disk, Address: address})
+	req := api.AttachPort{Disk: d.nameOf(d.vm.Disks[0].Volume), Address: address}
+	if _, err := d.Networks.AttachPort(ctx, network, portName(d.vm.Name), req); err != nil {
+		return err
 	}
-	if err == nil {
-		d.attached = append(d.attached, network)
-	}
-	return err
+	d.attached = append(d.attached, network)
+	return nil
 }
 
 // portName returns the name for a port of a VM: the last part of its name, as a label in

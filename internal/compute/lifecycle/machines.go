@@ -71,8 +71,13 @@ type Volumes interface {
 	Gather(ctx context.Context, names []string) (g meta.GroupID, notes []string, err error)
 	// Join is Gather for a certain group.
 	Join(ctx context.Context, names []string, g meta.GroupID) (notes []string, err error)
+	// PlanJoin is the dry run of Join.
+	PlanJoin(ctx context.Context, names []string, g meta.GroupID) (notes []string, err error)
 	// PlaceCD adds the sites of a VM's placement to that of the image in its drive, unless that is zero.
 	PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
+	// KeepPlacements comes before a VM gets some volumes, the first disk first. Those that would inherit a weaker placement from it
+	// get the one that they have as their own.
+	KeepPlacements(ctx context.Context, ids []scstore.VolumeID, g meta.GroupID) error
 	// Protect gives the VM of a volume the default placement of its folder, if it has no other. With mode sync it then
 	// waits until the copy has what was done to the VM. placed are volumes that have just got a placement.
 	Protect(ctx context.Context, id scstore.VolumeID, g meta.GroupID, placed ...scstore.VolumeID) error

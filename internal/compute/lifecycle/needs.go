@@ -11,9 +11,15 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/control/family"
 )
 
 // consensus/meta/needs.go says what a VM needs. This file keeps those parts together that no log entry does.
+
+// keepPlacements comes before the log gets a new list of the VM's disks, so that no crash leaves one of them with a weaker placement.
+func (d *draft) keepPlacements(ctx context.Context) error {
+	return d.Volumes.KeepPlacements(ctx, family.VolumesOf(&d.vm), d.group)
+}
 
 // inheritPlacement gives the parts of a VM that have no placement that of the VM.
 func (d *draft) inheritPlacement(ctx context.Context) error {

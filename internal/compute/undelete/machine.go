@@ -14,6 +14,7 @@ import (
 	"scstore/internal/backup/blueprint"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/control/family"
 	"scstore/internal/network"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
@@ -122,8 +123,24 @@ func (s *Service) checkVM(ctx context.Context, it *item, name string) error {
 func (s *Service) restoreVM(ctx context.Context, it *item, out *api.Undeleted) error {
 	warn := func(format string, args ...any) { out.Warnings = append(out.Warnings, fmt.Sprintf(format, args...)) }
 	it.vm.Record.Name = out.Name
+	if err := s.KeepPlacements(ctx, family.VolumesOf(&it.vm.Record), it.group); err != nil {
+		return err
+	}
 	if err := (blueprint.Builder{Log: s.Log, Networks: s.Networks, Warn: warn}).CreateVM(ctx, it.vm, it.group); err != nil {
 		return err
 	}
+	if err := s.sharePlacement(ctx, &it.vm.Record, it.group); err != nil {
+		return err
+	}
 	return s.setMemo(ctx, &it.vm.Record, it.group, "")
+}
+
+// sharePlacement does for the disks of a VM what attaching them would, because those that were kept may have other placements by now.
+func (s *Service) sharePlacement(ctx context.Context, vm *meta.VM, g meta.GroupID) error {
+	var ops []meta.Op
+	err := s.Log.View(g, func(st *meta.State) { ops = st.Inherited(vm) })
+	for i := 0; i < len(ops) && err == nil; i++ {
+		_, err = s.Log.Propose(retry.Ensure(ctx), g, ops[i])
+	}
+	return err
 }

@@ -46,6 +46,8 @@ type Service struct {
 	Sweeper  *history.Sweeper
 	Volumes  Volumes
 	Networks blueprint.Networks
+	// KeepPlacements is that of lifecycle.Volumes.
+	KeepPlacements func(ctx context.Context, ids []scstore.VolumeID, g meta.GroupID) error
 }
 
 var _ api.Undeleting = (*Service)(nil)
@@ -170,6 +172,9 @@ func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undel
 		}
 		out.Volumes, out.Amount.Volumes, out.Amount.Bytes = append(out.Volumes, name), out.Amount.Volumes+1, out.Amount.Bytes+v.SizeBytes
 	}
+	if err := s.Log.CheckSpace(); err != nil {
+		return out, err
+	}
 	if !slices.ContainsFunc(s.Log.Status().Hosts, func(h cluster.HostStatus) bool {
 		return h.Disk == it.owner && h.State != meta.HostRemoved && h.Answers()
 	}) {
@@ -182,6 +187,19 @@ func (s *Service) undelete(ctx context.Context, req api.Undelete) (out api.Undel
 		err = s.restoreVM(retry.Anew(ctx), &it, &out)
 	}
 	return out, err
+}
+
+// Foresee returns what Undelete would bring back. Errors: ErrNotFound, ErrDenied.
+func (s *Service) Foresee(ctx context.Context, req api.Undelete) (history.Return, error) {
+	it, err := s.find(ctx, req.FromTrash)
+	back := history.Return{Group: it.group, Volumes: map[scstore.VolumeID]history.Returning{}, NewName: cmp.Or(req.As, it.Name)}
+	for _, v := range it.volumes {
+		back.Volumes[v.ID] = history.Returning{RemovedVolume: v, NewName: blueprint.Renamed(v.Name, it.Name, back.NewName)}
+	}
+	if it.vm != nil {
+		back.VM = &it.vm.Record
+	}
+	return back, err
 }
 
 // Purge is that of api.Undeleting.

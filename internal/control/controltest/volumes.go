@@ -99,28 +99,22 @@ func (c *Cluster) define(id meta.VMID, name string, disks []string) meta.VM {
 	return vm
 }
 
-// SetDisks gives the VM that has one disk a new list of disks, and returns the warnings of a feature about that.
-func (c *Cluster) SetDisks(ofVM string, disks []string, comparer policy.Comparer) []string {
+// SetDisks gives the VM that has one disk a new list of disks.
+func (c *Cluster) SetDisks(ofVM string, disks ...string) {
 	c.t.Helper()
-	comparison := policy.Comparison{Families: family.Finder{Log: c}, Comparers: []policy.Comparer{comparer}}
-	warnings := comparison.Begin(comparison.Families.Keys(family.Every))
-	f, _ := comparison.Families.Of(c.Key(ofVM))
+	f, _ := family.Finder{Log: c}.Of(c.Key(ofVM))
 	changed := c.define(f.VM.ID, f.Name, disks)
 	changed.Revision = f.VM.Revision
 	c.Apply(Group, meta.ChangeVM{VM: changed})
-	return warnings()
 }
 
-// Rename renames a volume or a folder, and returns the warnings of some features about that.
-func (c *Cluster) Rename(from, to string, comparers ...policy.Comparer) []string {
+// Rename renames a volume or a folder.
+func (c *Cluster) Rename(from, to string) {
 	c.t.Helper()
-	comparison := policy.Comparison{Families: family.Finder{Log: c}, Comparers: comparers}
-	warnings := comparison.Begin(comparison.Families.At(from))
 	var op meta.Rename
 	op.Folder, op.Name = c.split(from)
 	op.ToFolder, op.ToName = c.split(to)
 	c.Apply(meta.GroupNamespace, op)
-	return warnings()
 }
 
 // Remove puts a volume in the trash.
@@ -130,4 +124,16 @@ func (c *Cluster) Remove(name string, removal meta.Removal) {
 	folder, base := c.split(name)
 	c.Apply(Group, meta.PutInTrash{ID: id, Removal: removal})
 	c.Apply(meta.GroupNamespace, meta.Unlink{Folder: folder, Name: base})
+}
+
+// AddPoint gives a volume that has not been written a first version, and a restore point of that.
+func (c *Cluster) AddPoint(name string) {
+	c.t.Helper()
+	id := c.ID(name)
+	var tenure meta.Tenure
+	control.View(c, Group, func(s *meta.State) { tenure, _ = s.Holder(id) })
+	at := scstore.Position{Fence: tenure.Fence, Epoch: 1}
+	c.Apply(Group, meta.CommitEpoch{ID: id, Fence: at.Fence, Epoch: at.Epoch})
+	sealed := meta.Sealed{ID: id, Fence: tenure.Fence, Position: at}
+	c.Apply(Group, meta.AddPoint{Volumes: []meta.PointPart{{Sealed: sealed}}, AtMs: 1, Why: meta.PointTimed})
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -171,6 +172,21 @@ func (fd Finder) At(path string) (keys []Key) {
 			keys = appendKeys(keys, s, inode)
 		}
 	})
+	return keys
+}
+
+// VMsIn returns the first disks of the VMs whose names are in a folder. Their disks may be anywhere.
+func (fd Finder) VMsIn(folder string) (keys []Key) {
+	var names []string
+	control.View(fd.Log, meta.GroupNamespace, func(s *meta.State) { names = s.VMNames() })
+	for _, name := range names {
+		if !strings.HasPrefix(name, folder+"/") {
+			continue
+		}
+		if vm, err := fd.Named(name, api.SubjectVM); err == nil {
+			keys = append(keys, vm.Key())
+		}
+	}
 	return keys
 }
 

@@ -26,6 +26,7 @@ type Store[T any] struct {
 	log    Log
 	tags   []meta.SettingTag
 	read   func(s *meta.State, record scstore.VolumeID) (T, bool)
+	decode func(string) (T, bool) // nil if the policy has several fields
 	cached atomic.Pointer[cachedTree[T]]
 }
 
@@ -38,7 +39,7 @@ type cachedTree[T any] struct {
 // carry out, which then counts as none.
 func NewStore[T any](log Log, tag meta.SettingTag, decode func(string) (T, bool)) *Store[T] {
 	read := func(s *meta.State, record scstore.VolumeID) (T, bool) { return decode(s.Settings().Value(record, tag)) }
-	return NewStoreOfFields(log, []meta.SettingTag{tag}, read)
+	return &Store[T]{log: log, tags: []meta.SettingTag{tag}, read: read, decode: decode}
 }
 
 // NewStoreOfFields returns the store of a policy that has several fields. read is called for each record that has any.
@@ -59,6 +60,17 @@ func (st *Store[T]) Tree() Tree[T] {
 		return Tree[T]{}
 	}
 	return cached.Tree
+}
+
+// TreeWith is Tree with the policies of further volumes. Precondition: the policy has one field.
+func (st *Store[T]) TreeWith(more Records) Tree[T] {
+	t := st.Tree()
+	for id, fields := range more {
+		if p, ok := st.decode(fields[st.tags[0]]); ok && fields[st.tags[0]] != "" {
+			t = t.With(Holder{Volume: id}, p)
+		}
+	}
+	return t
 }
 
 func (st *Store[T]) treeIn(s *meta.State) (t Tree[T]) {

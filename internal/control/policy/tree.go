@@ -1,8 +1,8 @@
 // Package policy has what the policies of folders and volumes have in common: placements, limits, histories and backups.
 //
 // A policy is a field in the settings of an inode (package settings). This package reads those fields into a Tree, finds
-// the ones above a name, changes them, says where a value comes from, and warns when a command takes a volume away from a
-// policy. A feature adds the type of its policy, and its rule for combining several. These rules differ on purpose:
+// the ones above a name, changes them, and says where a value comes from. A feature
+// adds the type of its policy, and its rule for combining several. These rules differ on purpose:
 //
 //	placement  the volume's own one holds, or else that of the nearest folder
 //	limit      all hold at once
@@ -114,6 +114,17 @@ func (t Tree[T]) Without(h Holder) (next Tree[T]) {
 		if other != h {
 			next.put(other, p)
 		}
+	}
+	return next
+}
+
+// Renamed returns a copy of the tree in which folders have other paths. These have no slash at their ends.
+func (t Tree[T]) Renamed(rename func(path string) string) (next Tree[T]) {
+	for h, p := range t.policies {
+		if h.IsFolder() {
+			h = Folder(rename(strings.TrimSuffix(h.Folder, "/")))
+		}
+		next.put(h, p)
 	}
 	return next
 }

@@ -34,7 +34,7 @@ func (rec *Recorder) enforceCap(ctx context.Context, f *family.Family, u *usage,
 		return false
 	}
 	defer u.mu.Unlock()
-	limit, begun := p.Cap(f.SizeBytes), time.Now()
+	limit, begun := max(p.Cap(f.SizeBytes), rec.formerOf(f).Policy.MaxBytes), time.Now()
 	if !u.nextCount.IsZero() && u.counted+u.written.Load() <= limit {
 		return true
 	} else if begun.Before(u.nextCount) {

@@ -3,6 +3,7 @@
 //
 //	resolve     the policy that holds for a family
 //	policies    the API's calls about policies
+//	former      keeps what exists under a policy that a volume has lost in passing
 //	timeline    the API's list of points, and the choice of one by its time
 //	recorder    at the owner: makes and thins the points of what was written
 //	cap         at the owner: keeps a history within its cap

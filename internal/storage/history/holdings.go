@@ -110,7 +110,7 @@ func (ph pointHolder) kindOf(f *family.Family) plan.Kind {
 	switch p := ph.policyOf(ph.policies.Tree(), f); {
 	case p.LockMs > 0, DecodeLabel(removal.Details).LockedUntilMs > 0:
 		return plan.LockedPoint
-	case p.KeepMs > 0, removal.Kept:
+	case p.KeepMs > 0, removal.Kept, ph.formerOf(f).Policy.KeepMs > 0:
 		return plan.RestorePoint
 	}
 	return plan.UndoPoint

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,6 +21,7 @@ type Label struct {
 	AtMs          int64  `json:"at_ms"`
 	UntilMs       int64  `json:"until_ms"`
 	Kept          bool   `json:"kept,omitempty"`            // a policy promises it until then
+	KeepMs        int64  `json:"keep_ms,omitempty"`         // of its restore points; release 0.5 leaves it out
 	LockedUntilMs int64  `json:"locked_until_ms,omitempty"` // nobody purges it before
 }
 
@@ -38,7 +38,8 @@ func DecodeLabel(text string) (l Label) {
 func (sw *Sweeper) LabelFor(name string, p rules.Policy) Label {
 	_, now := sw.now()
 	l := Label{Name: name, Project: sw.families.ProjectID(name), AtMs: now.UnixMilli(), Kept: p.KeepMs > 0 || p.Schedules()}
-	if l.UntilMs = l.AtMs + max(cmp.Or(p.KeepMs, rules.Grace.Milliseconds()), p.LockMs); p.LockMs > 0 {
+	l.KeepMs = p.KeepMs
+	if l.UntilMs = l.AtMs + p.TrashMs(); p.LockMs > 0 {
 		l.Kept, l.LockedUntilMs = true, l.AtMs+p.LockMs
 	}
 	return l
@@ -90,4 +91,5 @@ type RemovedVolume struct {
 	Group     meta.GroupID
 	SizeBytes int64
 	Owner     meta.HostID
+	Settings  map[meta.SettingTag]string
 }

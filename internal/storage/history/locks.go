@@ -45,7 +45,7 @@ func (l locker) reconcile(ctx context.Context, key family.Key) (control.Result, 
 }
 
 // changes returns those that the volumes of a family need.
-func (l locker) changes(t tree, f *family.Family) (list []lockChange) {
+func (l locker) changes(t Tree, f *family.Family) (list []lockChange) {
 	earlier, later := l.now()
 	final, present := resolve(t, f, rules.Setting.Final), resolve(t, f, func(s rules.Setting) rules.Policy { return s.Policy })
 	for i, was := range l.locksOf(f) {

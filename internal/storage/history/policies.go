@@ -15,7 +15,6 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
-	"scstore/internal/base/userinput"
 	"scstore/internal/control"
 	"scstore/internal/control/family"
 	"scstore/internal/control/policy"
@@ -31,12 +30,12 @@ const (
 // Policies lists and changes the policies.
 type Policies struct{ *state }
 
-var _ policy.Comparer = (*Policies)(nil)
-
-// PolicyOf returns the policy that holds for a volume, and for its VM.
+// PolicyOf returns the policy that holds for a volume, and for its VM. Its retention is at least a former one that still holds.
 func (ps *Policies) PolicyOf(id scstore.VolumeID, g meta.GroupID) rules.Policy {
 	if f, ok := ps.families.Of(family.Key{ID: id, Group: g}); ok {
-		return ps.policyOf(ps.policies.Tree(), &f)
+		p := ps.policyOf(ps.policies.Tree(), &f)
+		p.KeepMs = max(p.KeepMs, ps.formerOf(&f).Policy.KeepMs)
+		return p
 	}
 	return rules.Policy{}
 }
@@ -74,33 +73,6 @@ func (ps *Policies) HistoryPolicies(context.Context) ([]api.HistorySetting, erro
 	return list, nil
 }
 
-// HasPolicies is that of policy.Comparer.
-func (ps *Policies) HasPolicies() bool { return !ps.policies.Tree().IsEmpty() }
-
-// Remember is that of policy.Comparer. A lock only delays the loss, so it does not prevent the warning.
-func (ps *Policies) Remember(f *family.Family, _ scstore.VolumeID) func(*family.Family) []policy.Weakening {
-	before := resolve(ps.policies.Tree(), f, ps.present())
-	return func(later *family.Family) []policy.Weakening {
-		after := resolve(ps.policies.Tree(), later, ps.present())
-		smallerCap := before.KeepMs > 0 && after.Cap(later.SizeBytes) < before.Cap(later.SizeBytes)
-		switch {
-		case after.IsZero() && before.LockMs > 0:
-			delay := userinput.ShowDuration(time.Duration(before.LockMs) * time.Millisecond)
-			return []policy.Weakening{policy.Ended("history", " in "+delay+", when its lock is over", "history")}
-		case after.IsZero() && !before.IsZero():
-			return []policy.Weakening{policy.Ended("history", "", "history")}
-		case before.KeepMs > 0 && f.IsVM() && later.IsVM() && f.VM.ID == later.VM.ID && f.Lead() != later.Lead():
-			const remedy = " as a whole, because it has another first disk: " +
-				"scstore volume clone --at still reaches those of each disk"
-			return []policy.Weakening{{Before: "this ends the earlier restore points of ", After: remedy}}
-		case !before.IsZero() && after.With(before) != after, smallerCap:
-			const consequence = ", whose older restore points or snapshots may then expire"
-			return []policy.Weakening{{Before: "this weakens the history policy of ", After: consequence}}
-		}
-		return nil
-	}
-}
-
 // SetHistory is that of api.Histories.
 func (ps *Policies) SetHistory(ctx context.Context, req api.SetHistory) (api.HistoryChange, error) {
 	out, err := ps.set(retry.Ensure(ctx), req)
@@ -127,7 +99,7 @@ func (ps *Policies) set(ctx context.Context, req api.SetHistory) (out api.Histor
 	stored, _ := t.Get(holder)
 	was := stored.At(earlier.UnixMilli())
 	next := was.Change(wanted, later.UnixMilli())
-	t = t.With(holder, next)
+	before, t := t, t.With(holder, next)
 	if wanted.IsZero() && was.Policy.IsZero() {
 		return out, policy.NotSet("history")
 	}
@@ -137,7 +109,12 @@ func (ps *Policies) set(ctx context.Context, req api.SetHistory) (out api.Histor
 	out = api.HistoryChange{HistorySetting: describeSetting(req.Name, next), DryRun: req.DryRun, Previous: describePolicy(was.Policy)}
 	out.NewFolder = ps.policies.WouldCreate(holder)
 	covered := slices.DeleteFunc(ps.families.With(t.Candidates(withPast)), func(f family.Family) bool { return !holder.Covers(&f) })
-	ps.forecast(t, covered, next.Policy, &out)
+	// A user who sets a policy that keeps no more than before means all of the past, also what a former policy has kept.
+	overrules := func(f *family.Family) bool {
+		was, is := resolve(before, f, rules.Setting.Final), resolve(t, f, rules.Setting.Final)
+		return was.KeepMs > 0 && was.With(is) == was && (is == wanted || is != was)
+	}
+	ps.forecast(t, covered, next.Policy, overrules, &out)
 	if req.DryRun {
 		return out, nil
 	}
@@ -146,6 +123,13 @@ func (ps *Policies) set(ctx context.Context, req api.SetHistory) (out api.Histor
 	}
 	if err := ps.policies.Set(ctx, holder, next.Encode()); err != nil {
 		return out, err
+	}
+	for _, f := range covered {
+		if !overrules(&f) {
+			continue
+		} else if err := ps.endFormer(ctx, &f); err != nil {
+			return out, fmt.Errorf("it is set, but the former retention of %s still holds: %w", f.Name, err)
+		}
 	}
 	if late := ps.awaitFirstPoints(ctx, t, covered); len(late) > 0 {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the history of %s has not begun yet: its host is down, or is moving it", shell.Some(late)))
@@ -181,24 +165,29 @@ func (ps *Policies) holderOf(ctx context.Context, req api.SetHistory, wanted rul
 	return policy.Holder{Volume: match.Volume}, caller.Need(ctx, scstore.RoleOperator, match.Paths...)
 }
 
-// forecast adds to a report what a table means for some families.
-func (ps *Policies) forecast(t tree, covered []family.Family, asked rules.Policy, out *api.HistoryChange) {
+// forecast adds to a report what a table means for some families. overrules says whose former policies end.
+func (ps *Policies) forecast(
+	t Tree, covered []family.Family, asked rules.Policy, overrules func(*family.Family) bool, out *api.HistoryChange,
+) {
 	var others []string
 	now, _ := ps.now()
 	for _, f := range covered {
-		p := ps.policyOf(t, &f)
+		p, former := ps.policyOf(t, &f), rules.Former{}
 		if out.Covers++; p != asked {
 			others = append(others, f.Name)
+		}
+		if !overrules(&f) {
+			former = ps.formersOf(&f)[0]
 		}
 		ps.view(f.Group, func(s *meta.State) {
 			points := s.Past().Points(f.Lead())
 			if p.KeepMs > 0 {
-				out.ExpiringPoints += len(rules.Thin(points, p.KeepMs)) - len(rules.Thin(points, math.MaxInt64))
+				out.ExpiringPoints += len(former.Thin(points, p.KeepMs)) - len(rules.Thin(points, math.MaxInt64))
 			} else {
-				out.ExpiringPoints += len(slices.DeleteFunc(points, func(p meta.RestorePoint) bool { return now.Sub(time.UnixMilli(p.AtMs)) <= rules.Grace }))
+				out.ExpiringPoints += len(unpromisedPoints(points, former, now))
 			}
 		})
-		for _, s := range describeDecisions(f.Name, ps.decisions(&f, p)) {
+		for _, s := range describeDecisions(f.Name, ps.decisionsUnder(&f, p, former)) {
 			if !s.Stays {
 				out.ExpiringSnapshots++
 			}
@@ -214,7 +203,7 @@ func (ps *Policies) forecast(t tree, covered []family.Family, asked rules.Policy
 
 // awaitFirstPoints waits until the owners follow a new policy, so that the next write can be undone. It returns the
 // names of the families for which they do not.
-func (ps *Policies) awaitFirstPoints(ctx context.Context, t tree, covered []family.Family) (late []string) {
+func (ps *Policies) awaitFirstPoints(ctx context.Context, t Tree, covered []family.Family) (late []string) {
 	before := map[scstore.VolumeID]int64{}
 	for _, f := range covered {
 		ps.view(f.Group, func(s *meta.State) { before[f.Lead()] = s.Past().Newest(f.Lead()).AtMs })

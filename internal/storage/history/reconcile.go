@@ -13,6 +13,7 @@ import (
 	"scstore/internal/base/wallclock"
 	"scstore/internal/control"
 	"scstore/internal/control/family"
+	"scstore/internal/control/policy"
 	"scstore/internal/control/problem"
 	"scstore/internal/storage/history/rules"
 )
@@ -36,11 +37,12 @@ func (p *Parts) Tasks(commands Commands) []control.Runnable {
 	r := &reconciler{state: st, recorder: p.Recorder, scheduler: newScheduler(st, commands), locker: locker{st}}
 	r.locks = control.NewQueue(r.locker.task())
 	histories := st.families.NewQueue(family.Task{
-		Name:       "histories",
-		Tag:        meta.TagHistory,
-		Candidates: func() family.Selector { return st.policies.Tree().Candidates(withPast) },
-		Reconcile:  r.reconcile,
-		Gone:       r.forget,
+		Name:        "histories",
+		Tag:         meta.TagHistory,
+		ConcernsAll: func(op meta.Op) bool { return policy.Removes(op, meta.TagFormerHistory) },
+		Candidates:  func() family.Selector { return st.policies.Tree().Candidates(withPast) },
+		Reconcile:   r.reconcile,
+		Gone:        r.forget,
 	})
 	var minute time.Time
 	tick := control.Every("history clock", rules.Interval, func(context.Context) error {

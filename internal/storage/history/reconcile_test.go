@@ -3,7 +3,6 @@ package history_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -52,43 +51,6 @@ func TestPolicies_AreInheritedByTheseRules(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestPolicies_ARenameWarnsIfTheHistoryEndsOrShrinks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := newHost(t)
-		h.create("long/v")
-		h.set("long/", keep(9))
-		h.set("long/short/", keep(2))
-		h.set("small/", api.HistoryPolicy{KeepMs: 9 * hourMs, MaxBytes: 1 << 20})
-		for _, step := range []struct{ from, to, want string }{
-			{"long", "kept", "[]"},
-			{"kept/v", "kept/short/v", "this weakens the history policy of kept/short/v"},
-			{"kept/short/v", "kept/v", "[]"},
-			{"kept/v", "small/v", "this weakens the history policy of small/v"},
-			{"small/v", "v", "this ends the history of v"},
-		} {
-			if got := fmt.Sprint(h.cluster.Rename(step.from, step.to, h.Policies)); !strings.Contains(got, step.want) {
-				t.Errorf("from %s to %s: got %s", step.from, step.to, got)
-			}
-		}
-	})
-}
-
-func TestPolicies_DetachingTheFirstDiskWarnsOfTheRestorePointsOfTheVM(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := newHost(t)
-		h.create("prod/os", "prod/data", "prod/logs")
-		h.cluster.CreateVM("prod/m", "prod/os", "prod/data", "prod/logs")
-		h.set("prod/", keep(9))
-		if got := h.cluster.SetDisks("prod/os", []string{"prod/os", "prod/data"}, h.Policies); len(got) > 0 {
-			t.Errorf("without the last disk: got %q", got)
-		}
-		got := h.cluster.SetDisks("prod/os", []string{"prod/data"}, h.Policies)
-		if len(got) != 1 || !strings.Contains(got[0], "this ends the earlier restore points of prod/m") {
-			t.Errorf("without the first disk: got %q", got)
-		}
-	})
 }
 
 func TestRecorder_MakesAPointInEachSecondWithAWriteAndNoneOtherwise(t *testing.T) {

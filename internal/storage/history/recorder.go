@@ -57,6 +57,7 @@ type track struct {
 	// Recorder.mu guards these. A track without users and without a policy is forgotten.
 	users  int
 	policy rules.Policy
+	former rules.Former
 	spared []int64 // the points that a rollback needs
 }
 
@@ -98,8 +99,8 @@ func (rec *Recorder) changeTrack(lead scstore.VolumeID, change func(*track)) {
 func (rec *Recorder) follow(f *family.Family, p rules.Policy) {
 	rec.useTrack(f)
 	defer rec.releaseTrack(f.Lead())
-	changed := false
-	rec.changeTrack(f.Lead(), func(t *track) { changed, t.policy = t.policy != p, p })
+	changed, former := false, rec.formerOf(f)
+	rec.changeTrack(f.Lead(), func(t *track) { changed, t.policy, t.former = t.policy != p || t.former != former, p, former })
 	if changed {
 		rec.points.Wake(f.Key())
 	} else if !rec.upToDate(f) {
@@ -222,12 +223,13 @@ func (rec *Recorder) point(ctx context.Context, f *family.Family, t *track, why 
 // thinning returns the operations that drop what a family does not need any more. The first disk decides about the
 // points that it shares with the others. These may have further points from before they joined the VM.
 func (rec *Recorder) thinning(f *family.Family, keepMs int64, limit int) (ops []meta.Op) {
-	spared := rec.spared(f)
+	spared, formers := rec.spared(f), rec.formersOf(f)
 	goes := map[int64]bool{}
 	rec.view(f.Group, func(s *meta.State) {
-		for _, id := range f.IDs {
+		for n, id := range f.IDs {
 			points, op := s.Past().Points(id), meta.DropPoints{ID: id}
-			thinned := rules.Thin(points, keepMs)
+			thinned := formers[n].Thin(points, keepMs)
+			thinned = append(thinned, rules.Crowded(points, thinned, max(keepMs, formers[n].Policy.KeepMs))...)
 			for i, p := range points {
 				if _, decided := goes[p.AtMs]; !decided {
 					// The owner may not have reported the newest points yet.

@@ -11,15 +11,15 @@ import (
 	"scstore/internal/storage/history/rules"
 )
 
-// tree has the history policies of the namespace.
-type tree = policy.Tree[rules.Setting]
+// Tree has the history policies of the namespace.
+type Tree = policy.Tree[rules.Setting]
 
 func decodeSetting(text string) (rules.Setting, bool) { return rules.Decode(text), true }
 
 // resolve returns the policy of a family: that of its first volume, or else that of the nearest folders. The locked
 // policies of all folders above it hold in addition. So do those of its other volumes, since attaching a disk must not
 // shorten a history. of selects the policy of a setting.
-func resolve(t tree, f *family.Family, of func(rules.Setting) rules.Policy) rules.Policy {
+func resolve(t Tree, f *family.Family, of func(rules.Setting) rules.Policy) rules.Policy {
 	var others, inherited, locked rules.Policy
 	for _, id := range f.IDs[1:] {
 		others = rules.Join(others, of(t.Own(id)))
@@ -54,7 +54,7 @@ func (st *state) locksOf(f *family.Family) (locks []rules.Setting) {
 }
 
 // policyOf returns the policy that holds for a family now.
-func (st *state) policyOf(t tree, f *family.Family) (p rules.Policy) {
+func (st *state) policyOf(t Tree, f *family.Family) (p rules.Policy) {
 	if !f.InUse() {
 		return p
 	}
@@ -66,12 +66,12 @@ func (st *state) policyOf(t tree, f *family.Family) (p rules.Policy) {
 }
 
 // originOf names the volumes and folders from which a family has its policy.
-func (st *state) originOf(t tree, f *family.Family) string {
+func (st *state) originOf(t Tree, f *family.Family) string {
 	if !f.InUse() {
 		return ""
 	}
 	present := st.present()
-	return strings.Join(policy.Origins(t, f, func(t tree) rules.Policy { return resolve(t, f, present) }), policy.OriginSeparator)
+	return strings.Join(policy.Origins(t, f, func(t Tree) rules.Policy { return resolve(t, f, present) }), policy.OriginSeparator)
 }
 
 func withPast(s *meta.State) []scstore.VolumeID { return s.Past().Volumes() }

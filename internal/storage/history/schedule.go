@@ -65,6 +65,7 @@ func newScheduler(st *state, commands Commands) *scheduler {
 	task := control.Task[family.Key]{FirstRetry: retryAfter, LastRetry: retryAfter, NeedsCurrentState: true}
 	task.Name, task.Reconcile, task.Workers = "scheduled snapshots", sc.reconcileSnapshots, MaxSnapshotting
 	sc.snapshots = control.NewQueue(task)
+	task.ReportsFailures = true
 	task.Name, task.Reconcile, task.Workers = "scheduled drills", sc.reconcileDrill, 1
 	sc.drills = control.NewQueue(task)
 	return sc
@@ -139,11 +140,16 @@ func (st *state) snapshotDue(f *family.Family, p rules.Policy) (due bool) {
 }
 
 // decisions says which scheduled snapshots of a family stay. One on which a clone is based stays at all disks.
-func (st *state) decisions(f *family.Family, p rules.Policy) (list []rules.Decision) {
+func (st *state) decisions(f *family.Family, p rules.Policy) []rules.Decision {
+	return st.decisionsUnder(f, p, st.formerOf(f))
+}
+
+func (st *state) decisionsUnder(f *family.Family, p rules.Policy, former rules.Former) (list []rules.Decision) {
 	zone, _ := zoneOf(p) // it was checked when the policy was set
+	formerZone, _ := zoneOf(former.Policy)
 	now, _ := st.now()
 	st.view(f.Group, func(s *meta.State) {
-		list = rules.Retain(s.Snapshots(f.Lead()), p, now.In(zone))
+		list = former.Retain(s.Snapshots(f.Lead()), p, now.In(zone), formerZone)
 		for i, d := range list {
 			if !d.Stays && slices.ContainsFunc(f.IDs, func(id scstore.VolumeID) bool { return len(s.Keepers(id, d.Name, s.Level())) > 0 }) {
 				list[i].Stays, list[i].Reasons = true, []string{"a clone is based on it"}

@@ -13,6 +13,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
 	"scstore/internal/control"
+	"scstore/internal/control/family"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -164,45 +165,68 @@ func (sw *Sweeper) sweepTrash(ctx context.Context, seen *suspicions) (err error)
 	return err
 }
 
-// sweepPoints drops old restore points without a policy, those that an interrupted drill has left, and expired VMs.
-func (sw *Sweeper) sweepPoints(ctx context.Context, seen *suspicions) (err error) {
+// unpromisedPoints returns the times of the points that have expired at a volume without a policy.
+func unpromisedPoints(points []meta.RestorePoint, former rules.Former, now time.Time) (times []int64) {
+	for _, p := range points {
+		if kept := former.Policy.KeepMs > 0 && p.ClockMs <= former.ClockMs; !kept && now.Sub(time.UnixMilli(p.AtMs)) > rules.Grace {
+			times = append(times, p.AtMs)
+		}
+	}
+	return times
+}
+
+// sweepPoints drops old restore points without a policy, those that an interrupted drill has left, expired VMs, and former policies
+// whose time is over.
+func (sw *Sweeper) sweepPoints(ctx context.Context, seen *suspicions) error {
 	now, _ := sw.now()
 	for _, f := range sw.families.With(withPast) {
 		if !sw.leads(f.Group) {
 			continue
 		}
-		unpromised := !f.InTrash && sw.policyOf(sw.policies.Tree(), &f).KeepMs == 0 && seen.settled(f.Lead(), 0)
-		var ops []meta.Op
-		sw.view(f.Group, func(s *meta.State) {
-			for _, id := range f.IDs {
-				op := meta.DropPoints{ID: id}
-				for _, p := range s.Past().Points(id) {
-					if unpromised && now.Sub(time.UnixMilli(p.AtMs)) > rules.Grace {
-						op.AtMs = append(op.AtMs, p.AtMs)
-					}
-				}
-				if p, has := s.Past().DrillPoint(id); has && seen.settled(id, p.AtMs) {
-					op.AtMs = append(op.AtMs, p.AtMs)
-				}
-				if len(op.AtMs) > 0 {
-					ops = append(ops, op)
-				}
-				if vm := s.Past().Memo(id, meta.MemoRemovedVM); vm != "" && now.UnixMilli() >= DecodeLabel(vm).UntilMs {
-					ops = append(ops, meta.SetMemo{ID: id, Memo: meta.MemoRemovedVM})
-				}
-			}
-		})
-		for _, op := range ops {
-			if err := control.CatchUp(retry.Ensure(ctx), sw.Log); err != nil {
+		if former := sw.formerOf(&f); !former.IsZero() && now.UnixMilli() >= former.UntilMs {
+			if err := sw.endFormer(ctx, &f); err != nil {
 				return err
 			}
-			if unpromised && sw.policyOf(sw.policies.Tree(), &f).KeepMs > 0 {
-				return nil
-			}
-			if err = sw.propose(ctx, f.Group, op); err != nil {
+		}
+		if len(sw.expiredIn(&f, seen, now)) == 0 {
+			continue
+		}
+		if err := control.CatchUp(retry.Ensure(ctx), sw.Log); err != nil {
+			return err
+		}
+		for _, op := range sw.expiredIn(&f, seen, now) {
+			if err := sw.propose(ctx, f.Group, op); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// expiredIn returns the operations that remove what has expired in a family.
+func (sw *Sweeper) expiredIn(was *family.Family, seen *suspicions, now time.Time) (ops []meta.Op) {
+	f, ok := sw.families.Of(was.Key())
+	if !ok || f.Key() != was.Key() {
+		return nil
+	}
+	unpromised := !f.InTrash && sw.policyOf(sw.policies.Tree(), &f).KeepMs == 0 && seen.settled(f.Lead(), 0)
+	formers := sw.formersOf(&f)
+	sw.view(f.Group, func(s *meta.State) {
+		for i, id := range f.IDs {
+			op := meta.DropPoints{ID: id}
+			if unpromised {
+				op.AtMs = unpromisedPoints(s.Past().Points(id), formers[i], now)
+			}
+			if p, has := s.Past().DrillPoint(id); has && seen.settled(id, p.AtMs) {
+				op.AtMs = append(op.AtMs, p.AtMs)
+			}
+			if len(op.AtMs) > 0 {
+				ops = append(ops, op)
+			}
+			if vm := s.Past().Memo(id, meta.MemoRemovedVM); vm != "" && now.UnixMilli() >= DecodeLabel(vm).UntilMs {
+				ops = append(ops, meta.SetMemo{ID: id, Memo: meta.MemoRemovedVM})
+			}
+		}
+	})
+	return ops
 }

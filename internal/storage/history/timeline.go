@@ -53,6 +53,11 @@ func (tl *Timelines) history(ctx context.Context, q api.HistoryQuery) (out api.H
 	if text := tl.shortfall(&sub.Family, p); text != "" {
 		out.Warnings = append(out.Warnings, "its history "+text)
 	}
+	if former := tl.formerOf(&sub.Family); !former.IsZero() {
+		show := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
+		note := "what it had before " + show(former.SinceMs) + " stays under its former policy until " + show(former.UntilMs)
+		out.Warnings = append(out.Warnings, note)
+	}
 	points := tl.points(&sub)
 	if q.At == "" {
 		out.Snapshots = describeDecisions(sub.Name, tl.decisions(&sub.Family, p))

@@ -27,10 +27,7 @@ type Service struct {
 	Ready func(ctx context.Context, name string) (context.Context, error)
 }
 
-var (
-	_ api.Limiting    = (*Service)(nil)
-	_ policy.Comparer = (*Service)(nil)
-)
+var _ api.Limiting = (*Service)(nil)
 
 func (l limit) describe() api.Limit { return api.Limit{Rates: new(api.Rates(l.stored)), SetBy: l.by} }
 
@@ -191,31 +188,19 @@ func recordOf(s *meta.State, l api.Limit) (none scstore.VolumeID, err error) {
 	return inode.ID, nil
 }
 
-// HasPolicies is that of policy.Comparer.
-func (sv *Service) HasPolicies() bool { return !sv.Enforcer.limits.Tree().IsEmpty() }
+// Tree has all limits.
+type Tree = policy.Tree[limit]
 
-// Remember is that of policy.Comparer. A limit protects the other volumes of a host, so leaving one is worth a warning.
-func (sv *Service) Remember(f *family.Family, volume scstore.VolumeID) func(*family.Family) []policy.Weakening {
-	before := sv.sharedLimits(f, volume)
-	return func(later *family.Family) (list []policy.Weakening) {
-		after := sv.sharedLimits(later, volume)
-		for record, name := range before {
-			if _, stays := after[record]; !stays {
-				hint := ", because it no longer applies: set one with scstore limit set"
-				list = append(list, policy.Weakening{Before: "this ends the limit of " + name + " for ", After: hint})
-			}
-		}
-		return list
-	}
-}
+// Tree returns them as this host has applied them.
+func (sv *Service) Tree() Tree { return sv.Enforcer.limits.Tree() }
 
-// sharedLimits returns the names of the VM and the folders whose limits apply to a volume of a family, by their records.
-func (sv *Service) sharedLimits(f *family.Family, volume scstore.VolumeID) map[scstore.VolumeID]string {
-	tree, names := sv.Enforcer.limits.Tree(), map[scstore.VolumeID]string{}
-	for folder, l := range tree.Above(f.Paths[slices.Index(f.IDs, volume)]) {
+// Shared returns the names of the VM and the folders whose limits apply to one of the volumes of a family, by their records.
+func Shared(t Tree, f *family.Family, i int) map[scstore.VolumeID]string {
+	names := map[scstore.VolumeID]string{}
+	for folder, l := range t.Above(f.Paths[i]) {
 		names[l.record] = folder.FolderName()
 	}
-	if l, limited := tree.Get(policy.Holder{Volume: meta.SettingsOfVM(f.Name)}); limited && f.IsVM() {
+	if l, limited := t.Get(policy.Holder{Volume: meta.SettingsOfVM(f.Name)}); limited && f.IsVM() {
 		names[l.record] = "VM " + f.Name
 	}
 	return names

@@ -2,8 +2,6 @@ package limits_test
 
 import (
 	"context"
-	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,23 +84,19 @@ func TestLimits_TheLowestOfAllThatApplyHolds(t *testing.T) {
 	}
 }
 
-func TestLimits_AnOpenVolumeFollowsItsNameAndWarnsWhenItLeavesALimit(t *testing.T) {
+func TestLimits_AnOpenVolumeFollowsItsName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := controltest.NewCluster(t, "a1")
 		sv := serviceOf(t, c)
 		rate := measure(t, sv, c.CreateVolume("v", "a1"))
 		set(t, sv, api.SetLimit{Folder: "slow/"}, 20)
 		for _, step := range []struct {
-			from, to, warning string
-			want              int64
-		}{
-			{"v", "slow/v", "[]", 20},
-			{"slow", "slower", "[]", 20},
-			{"slower/v", "v", "this ends the limit of slower/ for v", 0},
-		} {
-			warnings := fmt.Sprint(c.Rename(step.from, step.to, sv))
-			if got := rate(); got != step.want || !strings.Contains(warnings, step.warning) {
-				t.Errorf("%+v: got %d requests a second, and the warnings %s", step, got, warnings)
+			from, to string
+			want     int64
+		}{{"v", "slow/v", 20}, {"slow", "slower", 20}, {"slower/v", "v", 0}} {
+			c.Rename(step.from, step.to)
+			if got := rate(); got != step.want {
+				t.Errorf("%+v: got %d requests a second", step, got)
 			}
 		}
 	})

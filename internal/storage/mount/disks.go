@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"syscall"
 
 	"scstore"
@@ -12,6 +13,14 @@ import (
 	"scstore/internal/storage/files"
 	"scstore/internal/storage/users"
 )
+
+// Safeguard keeps the changes of names from weakening a protection unnoticed. *safeguard.Guard is one, and says more.
+type Safeguard interface {
+	Rename(ctx context.Context, from, to string, exchange bool, run func() error) error
+	Relink(ctx context.Context, name string, run func() error) error
+	RemoveFolder(ctx context.Context, name string, run func() error) error
+	Replace(ctx context.Context, old, next scstore.VolumeID, publish, run func() error) error
+}
 
 // Files is what a mount shows, with the restrictions that hold in the API: no changes of disks that guests use or whose VM
 // is locked, no removal of what is in use or of a protected image, and no new content at a host that is drained.
@@ -156,7 +165,41 @@ func (m Files) Remove(ctx context.Context, folder fusefs.ID, name string, isFold
 			return err
 		}
 	}
-	return m.WithPast.Remove(ctx, folder, name, isFolder)
+	remove := func() error { return m.WithPast.Remove(ctx, folder, name, isFolder) }
+	switch inode, _ := m.o.Tree.Lookup(folder, name); {
+	case inode.Type == scstore.FileRegular && inode.Links > 1:
+		return m.o.Safeguard.Relink(ctx, m.pathOf(folder, name), remove)
+	case isFolder && m.isEmptyFolder(inode):
+		return m.o.Safeguard.RemoveFolder(ctx, m.pathOf(folder, name), remove)
+	}
+	return remove()
+}
+
+func (m Files) isEmptyFolder(inode scstore.Inode) bool {
+	if inode.Type != scstore.FileFolder {
+		return false
+	}
+	list, err := m.o.Tree.List(inode.ID, "", 1)
+	return err == nil && len(list) == 0
+}
+
+// Link gives a file another name.
+func (m Files) Link(ctx context.Context, id, folder fusefs.ID, name string) (attr fusefs.Attr, err error) {
+	link := func() (err error) {
+		attr, err = m.WithPast.Link(ctx, id, folder, name)
+		return err
+	}
+	if inode, _ := m.o.Tree.Inode(id); inode.Group == 0 { // without a volume it has nothing to lose
+		return m.WithPast.Link(ctx, id, folder, name)
+	}
+	err = m.o.Safeguard.Relink(ctx, m.pathOf(id, ""), link)
+	return attr, err
+}
+
+// pathOf returns the path of a name in a folder, or without a name that of the inode itself.
+func (m Files) pathOf(id fusefs.ID, name string) (whole string) {
+	_ = m.o.Tree.View(func(s *meta.State) { whole, _ = s.Path(id) }) // the log only fails when the host ends
+	return path.Join(whole, name)
 }
 
 // Rename moves a name.
@@ -171,5 +214,20 @@ func (m Files) Rename(ctx context.Context, from fusefs.ID, name string, to fusef
 	if err := errors.Join(m.checkRename(ctx, moved), m.checkRename(ctx, other)); err != nil {
 		return err
 	}
-	return m.WithPast.Rename(ctx, from, name, to, newName, how)
+	rename := func() error { return m.WithPast.Rename(ctx, from, name, to, newName, how) }
+	compared := rename
+	if from != to || moved.Type == scstore.FileFolder { // VMs do not follow their folder
+		compared = func() error {
+			return m.o.Safeguard.Rename(ctx, m.pathOf(from, name), m.pathOf(to, newName), how == fusefs.RenameExchange, rename)
+		}
+	}
+	switch {
+	case how != fusefs.RenameReplace || moved.ID == other.ID:
+		return compared()
+	case m.isEmptyFolder(other):
+		return m.o.Safeguard.RemoveFolder(ctx, m.pathOf(to, newName), compared)
+	case other.Type != scstore.FileRegular || moved.Type != scstore.FileRegular:
+		return compared()
+	}
+	return m.o.Safeguard.Replace(ctx, other.ID, moved.ID, func() error { return m.o.Tree.Await(ctx, moved.ID, true) }, compared)
 }

@@ -66,6 +66,7 @@ type Options struct {
 	Users        Users
 	Here         meta.HostID
 	Restrictions Restrictions
+	Safeguard    Safeguard
 	Keeper       Keeper
 	// Targets returns the folders that are backup targets.
 	Targets func() []string

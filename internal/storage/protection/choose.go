@@ -39,17 +39,17 @@ type choice struct {
 // resolve returns the placement for a policy. Where the present one fulfils the policy, it stays as it is.
 func (c choice) resolve(p Policy, inherited bool) placed {
 	next := placed{Placement: p.placement(p.Sites), timing: p.timing(), terms: meta.PlacementTerms{Inherited: inherited, Copies: p.Copies}}
-	standIn := c.now.terms.StandIn
+	standIn, staying := c.now.terms.StandIn, c.now.staying()
 	switch {
 	case p.Copies == 1:
 	case p.Copies > 1:
-		if next.Sites = c.others(int(p.Copies) - 1); len(c.now.Sites) > 0 && slices.Equal(next.Sites, without(c.now.Sites, c.home)) {
-			next.Sites, next.terms.StandIn = c.now.Sites, standIn
+		if next.Sites = c.others(int(p.Copies) - 1); len(staying) > 0 && slices.Equal(next.Sites, without(staying, c.home)) {
+			next.Sites, next.terms.StandIn = staying, standIn
 		} else if len(next.Sites) == 0 { // a second host of its own site keeps the copy
 			next.Sites = []meta.SiteID{c.home}
 		}
 	case slices.Equal(p.Sites, c.now.named()) && next.Copies() && (c.awaited || slices.ContainsFunc(c.sites, func(s site) bool { return s.name == standIn })):
-		next.Sites, next.terms.StandIn = c.now.Sites, standIn
+		next.Sites, next.terms.StandIn = staying, standIn
 	}
 	return next
 }
@@ -58,7 +58,7 @@ func (c choice) resolve(p Policy, inherited bool) placed {
 // gone and another site answers.
 func (c choice) others(n int) (names []meta.SiteID) {
 	list := slices.DeleteFunc(slices.Clone(c.sites), func(s site) bool { return s.name == c.home })
-	has := func(s site) bool { return c.now.Copies() && slices.Contains(c.now.Sites, s.name) }
+	has := func(s site) bool { return c.now.Copies() && slices.Contains(c.now.staying(), s.name) }
 	slices.SortFunc(list, func(a, b site) int {
 		return cmp.Or(order.TrueFirst(has(a) && !a.gone, has(b) && !b.gone), order.TrueFirst(a.answers, b.answers), order.TrueFirst(has(a), has(b)),
 			order.TrueFirst(a.room >= c.bytes, b.room >= c.bytes), order.TrueFirst(a.stable, b.stable),

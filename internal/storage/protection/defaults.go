@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -92,6 +93,8 @@ func (f *Folders) setDefault(ctx context.Context, req api.SetDefault) (out api.D
 		if err := f.defaults.Set(ctx, folder, value); err != nil {
 			return out, err
 		}
+		wanted, _ := pl.defaults.Get(folder)
+		f.prepareRegrouping(ctx, wanted)
 	}
 	err = pl.apply(ctx, folder.Folder, &out)
 	return out, err
@@ -103,13 +106,9 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 	placing, ctx := errgroup.WithContext(ctx)
 	placing.SetLimit(maxPlacing)
 	var later, forbidden, stripped []string
+	notes := map[string][]string{}
 	for _, g := range cluster.VolumeGroupIDs() {
-		var families []placedFamily
-		pl.view(g, func(s *meta.State) {
-			ids := pl.defaults.Candidates((*meta.State).Promised)(s)
-			families = pl.placedFamilies(s, ids, func(meta.HostID) bool { return true })
-		})
-		for _, f := range families {
+		for _, f := range pl.placedFamilies(g, pl.defaults.Candidates((*meta.State).Promised)) {
 			path := pl.pathOf(f.Lead())
 			if !f.inherits || !strings.HasPrefix(path, folder) {
 				continue
@@ -125,6 +124,9 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 				if ops[0].Terms.Copies == 1 && f.now[0].Copies() {
 					stripped = append(stripped, path)
 				}
+				if note := describeReplacement(f.now[0], ops[0].placed(), pl.homes[f.Owner]); note != "" {
+					notes[note] = append(notes[note], path)
+				}
 				if !out.DryRun {
 					placing.Go(func() error { return pl.carryOut(ctx, &f, ops) })
 				}
@@ -138,6 +140,9 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 	slices.Sort(stripped)
 	if len(stripped) > 0 {
 		out.Warnings = append(out.Warnings, "with this default, the copies of "+shell.Some(stripped)+" at other hosts are deleted")
+	}
+	for _, note := range slices.Sorted(maps.Keys(notes)) {
+		out.Warnings = append(out.Warnings, "for "+shell.Some(slices.Sorted(slices.Values(notes[note])))+", "+note)
 	}
 	slices.Sort(later)
 	if len(later) > 0 {

@@ -10,13 +10,14 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
+	"scstore/internal/cluster"
 	"scstore/internal/control/family"
 )
 
 // decision is the placement that a policy gives a volume.
 type decision struct {
 	next     placed
-	ids      []scstore.VolumeID // that get it. The named one is the last, so that a repeated command still finds the others
+	steps    []step // that of the named volume is the last, so that a repeated command still finds the others
 	cd       scstore.VolumeID
 	warnings []string
 }
@@ -39,24 +40,39 @@ func (p *Planner) checkPlace(r meta.Record, g meta.GroupID, name string, policy 
 
 // decide chooses the sites for a policy of a volume's own. It changes nothing.
 func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (d decision) {
-	f := placedFamily{Family: family.Family{Group: g, IDs: []scstore.VolumeID{r.ID}, Owner: r.Holder}, now: []placed{{}}}
+	f := placedFamily{Family: family.Family{Group: g, Owner: r.Holder}}
 	p.view(g, func(s *meta.State) {
-		f.now[0] = placedIn(s, r.ID)
+		f.IDs = s.PlacedWith(r.ID, policy.placement(nil))
+		slices.Reverse(f.IDs)
+		f.read(s)
 		if vm, isVM := s.VMOf(r.ID); isVM {
 			f.VM = &vm.VM
 		}
 	})
+	p.addReplacements(&f)
 	if policy.Copies > 1 {
 		p.learnRoom(ctx)
 	}
 	pl := p.begin()
 	c := pl.choice(&f, name, true)
 	d = decision{next: c.resolve(policy, false), cd: f.cd(), warnings: pl.warnings(policy, c.sites)}
-	p.view(g, func(s *meta.State) { d.ids = s.PlacedWith(r.ID, d.next.Placement) })
-	if len(d.ids) > 1 {
-		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(d.ids)))
+	for i := range slices.Backward(f.IDs) {
+		own := d.next
+		if r.Kind == meta.KindVolume { // the log itself keeps the copies of an image until all its sites have one
+			own = f.keepUntilReplaced(own, c.home, i)
+		}
+		d.steps = append(d.steps, f.stepTo(own, i))
 	}
-	d.warnings = append(d.warnings, p.warnOfFirstDisk(r.ID, g, d.ids, policy)...)
+	if r.Kind == meta.KindVolume {
+		d.next = f.keepUntilReplaced(d.next, c.home, 0)
+		if note := describeReplacement(f.now[0], d.next, c.home); note != "" {
+			d.warnings = append(d.warnings, note)
+		}
+	}
+	if len(f.IDs) > 1 {
+		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(f.IDs)))
+	}
+	d.warnings = append(d.warnings, p.warnOfFirstDisk(r.ID, g, f.IDs, policy)...)
 	if policy.Copies == 1 && f.now[0].Copies() {
 		d.warnings = append(d.warnings, "with this placement, its copies at other hosts are deleted")
 	}
@@ -82,12 +98,39 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 		return nil, err
 	}
 	d := p.decide(ctx, r, g, name, policy)
-	for _, id := range d.ids {
-		if _, err := p.Log.Propose(ctx, g, d.next.opAt(id, withTerms)); err != nil {
+	canReplace := !slices.ContainsFunc(d.steps, func(s step) bool { return !s.replacement.isZero() }) || p.prepareReplacement(ctx, g)
+	if !canReplace {
+		d.warnings = append(d.warnings, "repeat the command then, because a host runs a release before 0.4 and cannot release that copy")
+	}
+	for _, s := range d.steps {
+		if !canReplace {
+			s.replacement = replacement{}
+		}
+		if err := p.take(ctx, g, s, s.placed().opAt(s.ID, withTerms || !s.replacement.isZero())); err != nil {
 			return nil, err
 		}
 	}
-	return append(d.warnings, p.WarnOfScattering(r.ID, g)...), p.volumes.PlaceCD(ctx, d.cd, d.next.Placement)
+	p.prepareRegrouping(ctx, policy)
+	return append(d.warnings, p.warnOfScattering(r.ID, g)...), p.volumes.PlaceCD(ctx, d.cd, d.next.Placement)
+}
+
+// prepareReplacement reports whether the log can record a replacement in a group. It asks for a higher level than that needs,
+// because only that one can be reached while the host for the new copy is down.
+func (p *Planner) prepareReplacement(ctx context.Context, g meta.GroupID) bool {
+	has := func(g meta.GroupID) (yes bool) {
+		p.view(g, func(s *meta.State) { yes = s.Level() >= meta.LevelPromises })
+		return yes || p.Log.TryRaise(ctx, g, meta.LevelHistory)
+	}
+	return has(meta.GroupNamespace) && has(g)
+}
+
+// prepareRegrouping records, while all hosts answer, that they can pass the timing of a policy on to another group. Otherwise
+// a volume with that policy could not be attached to a VM while a host is down.
+func (st *state) prepareRegrouping(ctx context.Context, policy Policy) {
+	allAnswer := !slices.ContainsFunc(st.Log.Status().Hosts, func(h cluster.HostStatus) bool { return storesCopies(h) && !h.Answers() })
+	if policy.Protects() && allAnswer && st.Log.CanRaise(ctx, meta.LevelTies) {
+		st.Log.TryRaise(ctx, meta.GroupNamespace, meta.LevelTies)
+	}
 }
 
 // PreviewPlace returns the placement that Place would give a volume. Errors: ErrInvalid.
@@ -116,7 +159,7 @@ func (p *Planner) PreviewYield(id scstore.VolumeID, g meta.GroupID) (api.Placeme
 	}
 	next := f.now[slices.Index(f.IDs, id)]
 	if ops, err := p.begin().plan(&f, p.pathOf(f.Lead())); err == nil && len(ops) > 0 { // a forbidden default changes nothing
-		next = placed{ops[0].Placement, ops[0].Timing, ops[0].Terms}
+		next = ops[0].placed()
 	}
 	out := next.describe()
 	out.From, out.Warnings = p.originOf(&f), p.WarnOfYield(id, g)
@@ -130,10 +173,10 @@ func (p *Planner) Yield(ctx context.Context, id scstore.VolumeID, g meta.GroupID
 	if !ok {
 		return errNoOwner
 	}
-	var ops []meta.PlaceVolume
+	var ops []step
 	for i, now := range slices.Backward(f.now) { // as in placedFamily.lacks
 		if now.isOwn() {
-			op := now.op(f.IDs[i])
+			op := f.stepTo(now, i)
 			op.Terms.Inherited, op.Yields = true, true
 			ops = append(ops, op)
 		}

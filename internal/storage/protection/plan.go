@@ -25,8 +25,9 @@ type Planner struct {
 // or one volume alone. The policy of the first one counts.
 type placedFamily struct {
 	family.Family
-	now      []placed // one for each of IDs
-	inherits bool     // the first volume has no placement of its own
+	now      []placed   // one for each of IDs
+	copies   []copiesOf // likewise
+	inherits bool       // the first volume has no placement of its own
 }
 
 // cd returns the image that has to be wherever these volumes are, or zero.
@@ -45,11 +46,8 @@ func placedFamilyIn(s *meta.State, id scstore.VolumeID) (placedFamily, bool) {
 	if !ok || r.InTrash || r.Holder == "" {
 		return placedFamily{}, false
 	}
-	lead := whole.Lead()
-	apart := func(other scstore.VolumeID) bool {
-		inherits := s.Inherits(other) && (s.Inherits(lead) || s.TermsOf(other).Inherited)
-		return !inherits && !placedIn(s, other).equal(placedIn(s, lead))
-	}
+	lead := placedIn(s, whole.Lead())
+	apart := func(other scstore.VolumeID) bool { return !follows(lead, placedIn(s, other)) }
 	f := placedFamily{Family: whole}
 	f.Owner = r.Holder
 	if apart(id) {
@@ -58,10 +56,15 @@ func placedFamilyIn(s *meta.State, id scstore.VolumeID) (placedFamily, bool) {
 		f.IDs = slices.DeleteFunc(f.IDs, apart)
 	}
 	f.inherits = s.Inherits(f.Lead())
-	for _, each := range f.IDs {
-		f.now = append(f.now, placedIn(s, each))
-	}
+	f.read(s)
 	return f, true
+}
+
+// read reads the placements and the copies of the volumes.
+func (f *placedFamily) read(s *meta.State) {
+	for _, id := range f.IDs {
+		f.now, f.copies = append(f.now, placedIn(s, id)), append(f.copies, copiesIn(s, id))
+	}
 }
 
 // planning has what the plans for many families share.
@@ -140,22 +143,36 @@ func (pl *planning) choice(f *placedFamily, path string, rules bool) choice {
 	return c
 }
 
+// stepsFor returns the steps that a family lacks for a policy. rules is as for choice.
+func (pl *planning) stepsFor(f *placedFamily, path string, policy Policy, rules bool) []step {
+	c := pl.choice(f, path, rules)
+	next := c.resolve(policy, f.inherits)
+	return f.lacks(func(i int) placed {
+		own := next
+		if policy.Copies == 0 && next.terms.StandIn == "" { // a disk may have come from a site at which its VM has never been
+			c.now = f.now[i]
+			own = c.resolve(policy, f.inherits)
+		}
+		return f.keepUntilReplaced(own, c.home, i)
+	})
+}
+
 // errForbidden says that a default names only sites that the rules of a volume do not allow.
 var errForbidden = errors.New("its rules allow none of the sites")
 
-// plan returns the operations that a family with some name lacks.
-func (pl *planning) plan(f *placedFamily, path string) ([]meta.PlaceVolume, error) {
+// plan returns the steps that a family with some name lacks.
+func (pl *planning) plan(f *placedFamily, path string) ([]step, error) {
 	id, now := f.Lead(), f.now[0]
 	_, policy, fromFolder := defaultFor(pl.defaults, path)
 	fromFolder = fromFolder && f.inherits
 	switch {
 	case fromFolder:
-	case now.Mode == 0 && now.terms.Copies == 0:
+	case !now.isDecided():
 		return nil, nil
 	default: // also for a volume whose default is gone: no copy is given up unasked
 		policy = now.policy()
 	}
-	if len(f.lacks(pl.choice(f, path, false).resolve(policy, f.inherits))) == 0 { // the rules cost more, and seldom matter
+	if len(pl.stepsFor(f, path, policy, false)) == 0 { // the rules cost more, and seldom matter
 		return nil, nil
 	}
 	if fromFolder && len(policy.Sites) > 0 {
@@ -165,22 +182,22 @@ func (pl *planning) plan(f *placedFamily, path string) ([]meta.PlaceVolume, erro
 			return nil, errForbidden
 		}
 	}
-	return f.lacks(pl.choice(f, path, true).resolve(policy, f.inherits)), nil
+	return pl.stepsFor(f, path, policy, true), nil
 }
 
-// lacks returns an operation for each volume that has another placement. The first volume comes last, so that a
+// lacks returns a step for each volume that has another placement than it should. The first volume comes last, so that a
 // repetition still finds the others.
-func (f *placedFamily) lacks(next placed) (ops []meta.PlaceVolume) {
-	for i, id := range slices.Backward(f.IDs) {
-		if !f.now[i].equal(next) {
-			ops = append(ops, next.op(id))
+func (f *placedFamily) lacks(nextOf func(i int) placed) (ops []step) {
+	for i, now := range slices.Backward(f.now) {
+		if next := nextOf(i); !now.equal(next) {
+			ops = append(ops, f.stepTo(next, i))
 		}
 	}
 	return ops
 }
 
-// carryOut proposes the operations of a family. Each may wait as long as a command.
-func (pl *planning) carryOut(ctx context.Context, f *placedFamily, ops []meta.PlaceVolume) error {
+// carryOut takes the steps of a family. Each may wait as long as a command.
+func (pl *planning) carryOut(ctx context.Context, f *placedFamily, ops []step) error {
 	if len(ops) == 0 {
 		return nil
 	}
@@ -189,25 +206,28 @@ func (pl *planning) carryOut(ctx context.Context, f *placedFamily, ops []meta.Pl
 		return err
 	}
 	for _, op := range ops {
-		if _, err := pl.Log.Propose(ctx, f.Group, op); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+		if err := pl.take(ctx, f.Group, op, op.PlaceVolume); err != nil && !errors.Is(err, scstore.ErrNotFound) {
 			return err
 		}
 	}
 	return pl.volumes.PlaceCD(ctx, f.cd(), ops[0].Placement)
 }
 
-// placedFamilies returns the parts of families that begin with one of some volumes, if their owners are as wanted.
-func (pl *planning) placedFamilies(s *meta.State, ids []scstore.VolumeID, wanted func(owner meta.HostID) bool) (list []placedFamily) {
-	if s.Level() < meta.LevelPromises && !pl.defaults.HasFolders() {
-		return nil
-	}
-	for _, id := range ids {
-		if tenure, _ := s.Holder(id); !wanted(tenure.Holder) || tenure.Phase == meta.PhaseRevoked {
-			continue
+// placedFamilies returns the parts of families that begin with one of some volumes of a group.
+func (pl *planning) placedFamilies(g meta.GroupID, selected family.Selector) (list []placedFamily) {
+	pl.view(g, func(s *meta.State) {
+		if s.Level() < meta.LevelPromises && !pl.defaults.HasFolders() {
+			return
 		}
-		if f, ok := placedFamilyIn(s, id); ok && f.Lead() == id {
-			list = append(list, f)
+		for _, id := range selected(s) {
+			tenure, _ := s.Holder(id)
+			if f, ok := placedFamilyIn(s, id); ok && f.Lead() == id && tenure.Phase != meta.PhaseRevoked {
+				list = append(list, f)
+			}
 		}
+	})
+	for i := range list {
+		pl.addReplacements(&list[i])
 	}
 	return list
 }
@@ -238,22 +258,4 @@ func (p *Planner) inheritAt(ctx context.Context, id scstore.VolumeID, g meta.Gro
 		ids = append(ids, op.ID)
 	}
 	return ids, pl.carryOut(ctx, &f, ops)
-}
-
-// Loosen prepares a volume for its way from group g to another one. Below meta.LevelTies the timing cannot go along, so an
-// inherited placement loses it. The next Inherit, or the task in the background, gives that back.
-func (p *Planner) Loosen(ctx context.Context, id scstore.VolumeID, g, to meta.GroupID) error {
-	var now placed
-	earlier := false
-	p.view(g, func(s *meta.State) { now, earlier = placedIn(s, id), s.Level() < meta.LevelPromises })
-	if earlier {
-		return nil
-	}
-	ctx = retry.Ensure(ctx)
-	if _, err := p.Log.Raise(ctx, to, meta.LevelPromises); err != nil || !now.terms.Inherited || !now.Protects() { // else it would refuse the terms
-		return err
-	}
-	now.Mode, now.Failover, now.timing = meta.ModeAsync, meta.FailoverManual, meta.Timing{}
-	_, err := p.Log.Propose(ctx, g, now.op(id))
-	return err
 }

@@ -150,8 +150,13 @@ func decodePolicy(text string) (p Policy, ok bool) {
 // placed is the placement that a volume has.
 type placed struct {
 	meta.Placement
-	timing meta.Timing
-	terms  meta.PlacementTerms
+	timing      meta.Timing
+	terms       meta.PlacementTerms
+	replacement replacement // only state.withReplacement reads it from the log
+}
+
+func placedBy(op meta.PlaceVolume) placed {
+	return placed{Placement: op.Placement, timing: op.Timing, terms: op.Terms}
 }
 
 func placedIn(s *meta.State, id scstore.VolumeID) (p placed) {
@@ -167,14 +172,21 @@ func placedIn(s *meta.State, id scstore.VolumeID) (p placed) {
 	return p
 }
 
-// named returns the sites without the stand-in.
-func (p placed) named() []meta.SiteID { return without(p.Sites, p.terms.StandIn) }
+// staying returns the sites without those that are being replaced.
+func (p placed) staying() []meta.SiteID {
+	return slices.DeleteFunc(slices.Clone(p.Sites), func(site meta.SiteID) bool { return slices.Contains(p.replacement.Leaving, site) })
+}
+
+// named returns the staying sites without the stand-in.
+func (p placed) named() []meta.SiteID { return without(p.staying(), p.terms.StandIn) }
 
 func (p placed) policy() Policy {
 	return Policy{Sites: p.named(), Copies: p.terms.Copies, Mode: p.Mode, Failover: p.Failover, DegradeMs: p.timing.DegradeMs, LeaseMs: p.timing.LeaseMs, MaxLossMs: p.timing.MaxLossMs}
 }
 
-func (p placed) equal(o placed) bool {
+func (p placed) equal(o placed) bool { return p.equalInLog(o) && p.replacement.equal(o.replacement) }
+
+func (p placed) equalInLog(o placed) bool {
 	return slices.Equal(p.Sites, o.Sites) && p.Mode == o.Mode && p.Failover == o.Failover && p.timing == o.timing && p.terms == o.terms
 }
 
@@ -186,14 +198,15 @@ func without(sites []meta.SiteID, site meta.SiteID) []meta.SiteID {
 	return slices.DeleteFunc(slices.Clone(sites), func(other meta.SiteID) bool { return other == site })
 }
 
+// isDecided reports whether anybody has said how many copies there should be.
+func (p placed) isDecided() bool { return p.Mode != 0 || p.terms.Copies != 0 }
+
 // isOwn reports whether the placement was set on the volume itself.
-func (p placed) isOwn() bool { return !p.terms.Inherited && (p.Mode != 0 || p.terms.Copies != 0) }
+func (p placed) isOwn() bool { return !p.terms.Inherited && p.isDecided() }
 
 func (p placed) describe() api.Placement {
 	out := p.policy().Describe()
 	out.FormerSite, out.Inherited = string(p.terms.StandIn), p.terms.Inherited
+	out.LeavingSites = siteNames(p.replacement.Leaving)
 	return out
 }
-
-// Describe returns the placement of a volume or an image as the API has it.
-func Describe(s *meta.State, id scstore.VolumeID) api.Placement { return placedIn(s, id).describe() }

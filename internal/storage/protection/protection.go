@@ -10,10 +10,11 @@
 //	survey        all promises that are not kept, and their metrics
 //	secure        makes a command wait for the copies of a sync placement
 //	firstcopy     makes the flushes of a new volume wait for its first copies
-//	replace       protects a file before it replaces another one in a mount
+//	replacement   keeps the copies of former sites until those of new sites are complete
+//	naming        protects a file before it replaces another one in a mount
 //	renamed       gives renamed volumes the defaults of their new folders
 //	maintenance   suspends takeovers from a host
-//	compare       where a placement comes from, and whether it has become weaker
+//	expect        the policy that a volume has or is about to get, and where it comes from
 //	hosts         in the background: follows which hosts answer
 //	reconcile     in the background: gives volumes the placements that they lack
 //

@@ -3,13 +3,16 @@ package protection
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 	"scstore/internal/control"
 	"scstore/internal/control/family"
+	"scstore/internal/control/problem"
 )
 
 // commandHeadStart is how long a volume has to lack its placement before its owner acts, because a command may be about
@@ -42,37 +45,52 @@ func (r *reconciler) reconcile(ctx context.Context, f *family.Family) (control.R
 	}
 	pl := *hosts
 	pl.defaults = r.defaults.Tree()
-	lacking := r.lacking(&pl, f)
+	parts := pl.placedFamilies(f.Group, func(*meta.State) []scstore.VolumeID { return f.IDs })
+	result := control.Result{Problems: r.unreplaced(&pl, parts)}
+	lacking := r.lacking(&pl, parts)
 	if len(lacking) == 0 {
 		delete(r.lackingSince, f.Key())
-		return control.Result{}, nil
+		return result, nil
 	}
 	if _, known := r.lackingSince[f.Key()]; !known {
 		r.lackingSince[f.Key()] = time.Now()
 	}
-	if wait := commandHeadStart - time.Since(r.lackingSince[f.Key()]); wait > 0 {
-		return control.Result{Again: wait}, nil
+	if result.Again = commandHeadStart - time.Since(r.lackingSince[f.Key()]); result.Again > 0 {
+		return result, nil
+	}
+	result.Again = 0
+	// Without the setting of a replacement, its leaving sites would look like ones that nobody wants.
+	if err := r.Log.Read(retry.Begin(ctx, control.ProposeTimeout, nil), meta.GroupNamespace, func(*meta.State) {}); err != nil {
+		return result, fmt.Errorf("place %s: %w", f.Name, err)
 	}
 	for _, id := range lacking {
 		if _, err := r.planner.Inherit(ctx, id, f.Group); err != nil {
-			if ctx.Err() == nil {
-				r.Logger.Warn("a volume has not got the placement of its folder yet", "volume", id, "err", err)
-			}
-			return control.Result{}, fmt.Errorf("place %s: %w", f.Name, err)
+			return result, fmt.Errorf("place %s: %w", f.Name, err)
 		}
 	}
 	delete(r.lackingSince, f.Key())
-	return control.Result{}, nil
+	return result, nil
+}
+
+// unreplaced reports the replacements that wait for a site which cannot take its copy.
+func (r *reconciler) unreplaced(pl *planning, parts []placedFamily) (list []problem.Problem) {
+	for _, part := range parts {
+		waiting := part.now[0].replacement
+		stuck := slices.DeleteFunc(slices.Clone(waiting.Awaited), func(name meta.SiteID) bool {
+			return slices.ContainsFunc(pl.sites, func(s site) bool { return s.name == name && s.answers })
+		})
+		if len(stuck) > 0 {
+			values := problem.Values{"awaited": listSites(stuck), "leaving": listSites(waiting.Leaving)}
+			list = append(list, problem.AnnouncedIf(part.Owner == r.Here, problem.CopyNotReplaced.Of(r.pathOf(part.Lead()), values))...)
+		}
+	}
+	return list
 }
 
 // lacking returns the first volume of each part of a family that this host owns, and that needs another placement.
-func (r *reconciler) lacking(pl *planning, f *family.Family) (ids []scstore.VolumeID) {
-	var parts []placedFamily
-	r.view(f.Group, func(s *meta.State) {
-		parts = pl.placedFamilies(s, f.IDs, func(owner meta.HostID) bool { return owner == r.Here })
-	})
+func (r *reconciler) lacking(pl *planning, parts []placedFamily) (ids []scstore.VolumeID) {
 	for _, part := range parts {
-		if _, naming := r.planner.naming.Load(part.Lead()); naming {
+		if _, naming := r.planner.naming.Load(part.Lead()); naming || part.Owner != r.Here {
 			continue
 		}
 		if ops, err := pl.plan(&part, r.pathOf(part.Lead())); err == nil && len(ops) > 0 { // a forbidden default changes nothing

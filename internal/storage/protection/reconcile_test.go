@@ -85,10 +85,8 @@ func (h *host) set(name string, p api.Placement) {
 // want checks the sites of a volume in the log, and where they come from.
 func (h *host) want(name, want string) {
 	h.t.Helper()
-	var p api.Placement
-	id := h.cluster.ID(name)
-	control.View(h.cluster, controltest.Group, func(s *meta.State) { p = protection.Describe(s, id) })
-	if got := fmt.Sprint(p.Sites, " from ", h.Planner.Origin(id, controltest.Group)); got != want {
+	p := h.Planner.Describe(h.cluster.ID(name), controltest.Group)
+	if got := fmt.Sprint(p.Sites, " from ", p.From); got != want {
 		h.t.Errorf("%s: got %q, want %q", name, got, want)
 	}
 }
@@ -121,21 +119,23 @@ func TestPlacements_TheOwnOneHoldsOrElseThatOfTheNearestFolderOfTheFirstDisk(t *
 	})
 }
 
-func TestPlacements_AttachingADiskWarnsIfTheVMIsLessProtected(t *testing.T) {
-	for holder, source := range map[string]string{"cheap/": "the default of cheap/", "cheap/os": "that of cheap/os"} {
+func TestPlacements_ADiskKeepsItsPlacementIfThatOfItsVMIsWeaker(t *testing.T) {
+	for _, holder := range []string{"cheap/", "cheap/os"} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHost(t, "a1", "b1", "c1")
-			h.cluster.CreateVolume("safe/db", "a1")
-			h.cluster.CreateVolume("cheap/os", "a1")
+			ids := []scstore.VolumeID{h.cluster.CreateVolume("cheap/os", "a1")}
+			ids = append(ids, h.cluster.CreateVolume("safe/db", "a1"), h.cluster.CreateVolume("equal/db", "a1"))
 			h.cluster.CreateVM("m", "cheap/os")
 			h.set("safe/", at("b", "c"))
+			h.set("equal/", at("b"))
 			h.set(holder, at("b"))
-			warnings := h.cluster.SetDisks("cheap/os", []string{"cheap/os", "safe/db"}, h.Planner)
-			if len(warnings) != 1 || !strings.Contains(warnings[0], "of safe/db, because "+source+" has fewer copies") {
-				t.Errorf("got the warnings %q", warnings)
+			if err := h.Planner.Pin(t.Context(), ids, controltest.Group); err != nil {
+				t.Fatal(err)
 			}
+			h.cluster.SetDisks("cheap/os", "cheap/os", "safe/db", "equal/db")
 			controltest.Pass(5 * time.Second)
-			h.want("safe/db", "[b] from "+holder)
+			h.want("safe/db", "[b c] from safe/db")
+			h.want("equal/db", "[b] from "+holder)
 		})
 	}
 }
@@ -154,7 +154,7 @@ func TestPlacements_OneThatMakesNoCopySaysSo(t *testing.T) {
 	}
 }
 
-func TestPlacements_ARenameChangesThePlacementAndWarnsIfItIsWeaker(t *testing.T) {
+func TestPlacements_ARenameChangesThePlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t, "a1", "b1", "c1")
 		h.cluster.CreateVolume("safe/v", "a1")
@@ -162,16 +162,14 @@ func TestPlacements_ARenameChangesThePlacementAndWarnsIfItIsWeaker(t *testing.T)
 		h.set("strict/", api.Placement{Sites: []string{"b", "c"}, Mode: "sync", DegradeAfterMs: api.Never})
 		h.set("cheap/", at("b"))
 		h.set("near/", at("a"))
-		for _, step := range []struct{ from, to, warning, want string }{
-			{"safe/v", "v", "[]", "[b c] from "}, // no copy is given up unasked
-			{"v", "cheap/v", "of cheap/v, because the default of cheap/ has fewer copies and no sync mode", "[b] from cheap/"},
-			{"cheap/v", "near/v", "because the default of near/ has fewer copies", "[a] from near/"},
-			{"near/v", "strict/v", "[]", "[b c] from strict/"},
-			{"strict/v", "safe/v", "because the default of safe/ has a degrade timeout", "[b c] from safe/"},
+		for _, step := range []struct{ from, to, want string }{
+			{"safe/v", "v", "[b c] from "}, // no copy is given up unasked
+			{"v", "cheap/v", "[b] from cheap/"},
+			{"cheap/v", "near/v", "[a] from near/"},
+			{"near/v", "strict/v", "[b c] from strict/"},
+			{"strict/v", "safe/v", "[b c] from safe/"},
 		} {
-			if got := fmt.Sprint(h.cluster.Rename(step.from, step.to, h.Planner)); !strings.Contains(got, step.warning) {
-				t.Errorf("from %s to %s: got the warnings %s", step.from, step.to, got)
-			}
+			h.cluster.Rename(step.from, step.to)
 			controltest.Pass(5 * time.Second)
 			h.want(step.to, step.want)
 		}

@@ -27,6 +27,11 @@ func (s *Securer) BeforeFolderMove(name string) (after func(context.Context) (wa
 	return s.beforeRename(name, true)
 }
 
+// AfterUndelete does for a volume that has come back under a name what follows a rename.
+func (s *Securer) AfterUndelete(ctx context.Context, name string) (warnings []string, err error) {
+	return s.beforeRename(name, false)(ctx)
+}
+
 func (s *Securer) beforeRename(name string, flushesWait bool) (after func(context.Context) (warnings []string, err error)) {
 	if !s.defaults.Tree().HasFolders() {
 		return func(context.Context) ([]string, error) { return nil, nil }
@@ -87,7 +92,7 @@ func (s *Securer) adoptAll(
 		})
 	}
 	if err := placing.Wait(); err != nil {
-		return nil, scstore.Hint(fmt.Errorf("it is renamed, but not yet protected as its new folder asks: %w", err),
+		return nil, scstore.Hint(fmt.Errorf("it has its new name, but is not yet protected as its folder asks: %w", err),
 			"the owner goes on in the background; follow it with scstore placement get")
 	}
 	if slices.Sort(later); len(later) > 0 {

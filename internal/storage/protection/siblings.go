@@ -14,16 +14,12 @@ import (
 // warnOfFirstDisk says so if a policy that was asked for another disk of a VM weakens its first one. ids get that policy.
 func (p *Planner) warnOfFirstDisk(named scstore.VolumeID, g meta.GroupID, ids []scstore.VolumeID, next Policy) []string {
 	var whole family.Family
-	var before Policy
-	p.view(g, func(s *meta.State) {
-		if f, ok := family.In(s, named); ok {
-			whole, before = f, placedIn(s, f.Lead()).policy()
-		}
-	})
+	p.view(g, func(s *meta.State) { whole, _ = family.In(s, named) })
 	if len(whole.IDs) == 0 || whole.Lead() == named || !slices.Contains(ids, whole.Lead()) {
 		return nil
 	}
-	lost := before.lostIn(next, p.siteOf(whole.Owner))
+	lead := p.MemberOf(whole.Key())
+	lost := lead.placed.policy().LostIn(next, lead.Home)
 	if len(lost) == 0 {
 		return nil
 	}
@@ -37,7 +33,7 @@ func (p *Planner) warnOfIgnoredDefault(f *placedFamily, disk scstore.VolumeID) [
 	folder, offered, has := defaultFor(p.defaults.Tree(), path)
 	var actual Policy
 	p.view(f.Group, func(s *meta.State) { actual = placedIn(s, disk).policy() })
-	lost := offered.lostIn(actual, p.siteOf(f.Owner))
+	lost := offered.LostIn(actual, p.siteOf(f.Owner))
 	if !has || len(lost) == 0 {
 		return nil
 	}
@@ -51,32 +47,42 @@ func (p *Planner) WarnOfYield(id scstore.VolumeID, g meta.GroupID) []string {
 	if !ok {
 		return nil
 	}
-	f.inherits = true
-	next, _ := p.policyOf(&f)
+	lead := p.MemberOf(f.Key())
+	lead.placed.terms.Inherited = true
+	next, _ := Expect(p.Defaults(), []Member{lead}, 0)
 	return p.warnOfFirstDisk(id, g, f.IDs, next)
 }
 
-// WarnOfScattering says so if the disks of a volume's VM are replicated, but to no site that they all have in common.
-func (p *Planner) WarnOfScattering(id scstore.VolumeID, g meta.GroupID) []string {
-	var placements []meta.Placement
-	var owner meta.HostID
-	p.view(g, func(s *meta.State) {
-		whole, _ := family.In(s, id)
-		owner = whole.Owner
-		for _, each := range whole.IDs {
-			if now := placedIn(s, each); now.policy().replicates() {
-				placements = append(placements, now.Placement)
-			}
+// ScatteredConsequence continues a sentence about the disks of a VM that are Scattered.
+const ScatteredConsequence = " have their copies at different sites, so without its host they may be from different moments, " +
+	"and its restore points cannot be used: give them one placement"
+
+// Scattered reports whether the members of a family are replicated, but to no site that they all have in common.
+func Scattered(defaults Defaults, members []Member) bool {
+	var common []meta.SiteID
+	replicated := false
+	for i, m := range members {
+		p, _ := Expect(defaults, members, i)
+		if p.Copies > 0 { // scstore chooses the sites, once for all that follow the first disk
+			p.Sites = members[leaderOf(members, i)].placed.named()
 		}
-	})
-	home := p.siteOf(owner)
-	placements = slices.DeleteFunc(placements, func(each meta.Placement) bool { return len(without(each.Sites, home)) == 0 })
-	common := func(site meta.SiteID) bool {
-		return !slices.ContainsFunc(placements, func(each meta.Placement) bool { return !slices.Contains(each.Sites, site) })
+		switch sites := without(p.Sites, m.Home); {
+		case !p.replicates() || len(sites) == 0:
+		case replicated:
+			common = slices.DeleteFunc(common, func(site meta.SiteID) bool { return !slices.Contains(sites, site) })
+		default:
+			common, replicated = sites, true
+		}
 	}
-	if len(placements) == 0 || slices.ContainsFunc(without(placements[0].Sites, home), common) {
+	return replicated && len(common) == 0
+}
+
+// warnOfScattering says so if the disks of a volume's VM are Scattered.
+func (p *Planner) warnOfScattering(id scstore.VolumeID, g meta.GroupID) []string {
+	var whole family.Family
+	p.view(g, func(s *meta.State) { whole, _ = family.In(s, id) })
+	if !Scattered(p.Defaults(), p.membersOf(whole.IDs, g)) {
 		return nil
 	}
-	return []string{"the disks of this VM have their copies at different sites, so without its host they may be from different moments, " +
-		"and its restore points cannot be used: give them one placement"}
+	return []string{"the disks of this VM" + ScatteredConsequence}
 }

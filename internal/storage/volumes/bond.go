@@ -17,7 +17,7 @@ type bond struct {
 	removedClones int           // whose data some host has not deleted yet
 	hasBranches   bool
 	formerOwner   meta.HostID // which has not reported since a promote, and may bring a branch
-	timed         bool        // its own placement has times, which the group cannot pass on below meta.LevelTies
+	timed         bool        // its placement has times, which the group cannot pass on below meta.LevelTies
 	port          error       // the refusal for a port of a network, which names the group
 }
 
@@ -41,7 +41,7 @@ func bondOf(s *meta.State, p place) bond {
 		}
 	}
 	placement, _ := s.PlacementOf(p.ID)
-	b.timed = placement.Protects() && !s.TermsOf(p.ID).Inherited && s.Level() < meta.LevelTies
+	b.timed = placement.Protects() && s.Level() < meta.LevelTies
 	return b
 }
 

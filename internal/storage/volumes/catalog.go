@@ -166,30 +166,84 @@ func (c *Catalog) info(ctx context.Context, p place) (api.Volume, error) {
 
 // Rename gives a volume, an image or a folder another name; the folders of that are made.
 func (c *Catalog) Rename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
-	var interrupted roster
-	if ctx, err = c.names.Ready(ctx, name); err == nil {
-		interrupted, err = c.checkRename(ctx, kind, name, to)
-	}
+	ctx, warnings, err := c.planRename(ctx, kind, name, to)
 	if err == nil {
 		err = c.rename(ctx, name, to)
 	}
 	if err != nil {
 		return v, fmt.Errorf("rename %q: %w", name, err)
 	}
-	renamed, _ := c.Tree.Resolve(to) // the id is zero if the name is gone again
-	c.Logger.Info("renamed", "from", name, "to", to, "volume_id", renamed.ID)
-	if inode, missing := c.Tree.Resolve(to); missing == nil && inode.Type == scstore.FileFolder {
-		v = api.Volume{Name: to, Kind: api.KindFolder, ID: inode.ID}
-	} else {
-		v, err = c.Get(ctx, kind, to)
+	v, err = c.describeRenamed(ctx, kind, to)
+	c.Logger.Info("renamed", "from", name, "to", to, "volume_id", v.ID)
+	v.Warnings = warnings
+	return v, err
+}
+
+// PreviewRename is the dry run of Rename.
+func (c *Catalog) PreviewRename(ctx context.Context, kind api.Kind, name, to string) (v api.Volume, err error) {
+	ctx, warnings, err := c.planRename(ctx, kind, name, to)
+	if err != nil {
+		return v, fmt.Errorf("rename %q: %w", name, err)
+	}
+	v, err = c.describeRenamed(ctx, kind, name)
+	v.Name, v.Warnings = to, warnings
+	return v, err
+}
+
+// planRename checks all of a rename, so that a refusal leaves none of the folders of the new name.
+func (c *Catalog) planRename(ctx context.Context, kind api.Kind, name, to string) (_ context.Context, warnings []string, err error) {
+	if ctx, err = c.names.Ready(ctx, name); err != nil {
+		return ctx, nil, err
+	}
+	interrupted, err := c.checkRename(ctx, kind, name, to)
+	if err != nil {
+		return ctx, nil, err
+	}
+	if err := c.checkNewPlace(name, to); err != nil {
+		return ctx, nil, err
 	}
 	if len(interrupted.users) > 0 {
-		v.Warnings = []string{"the old name is in use by " + api.NameUsers(interrupted.users) + ", which cannot connect again after a restart of scstore"}
+		const consequence = ", which cannot connect again after a restart of scstore"
+		warnings = []string{"the old name is in use by " + api.NameUsers(interrupted.users) + consequence}
 	}
 	if hosts := interrupted.unknownAt(); len(hosts) > 0 {
-		v.Warnings = append(v.Warnings, "it is not known whether a guest uses the old name at "+strings.Join(hosts, ", "))
+		warnings = append(warnings, "it is not known whether a guest uses the old name at "+strings.Join(hosts, ", "))
 	}
-	return v, err
+	return ctx, warnings, nil
+}
+
+// checkNewPlace returns why a file or a folder cannot get a name. Errors: ErrInvalid, ErrExists, ErrNotFound, ErrNoSpace.
+func (c *Catalog) checkNewPlace(name, to string) error {
+	inode, _, err := c.Tree.Place(name)
+	if err != nil {
+		return err
+	}
+	if err := meta.ValidateName(to); err != nil {
+		return scstore.Hint(err, "write a name like web1 or FOLDER/web1, without @")
+	}
+	if _, err := c.Tree.Resolve(to); err == nil {
+		return fmt.Errorf("to %q: %w", to, scstore.ErrExists)
+	}
+	for above := path.Dir(to); above != "."; above = path.Dir(above) {
+		switch folder, err := c.Tree.Resolve(above); {
+		case err != nil:
+		case folder.Type != scstore.FileFolder:
+			return fmt.Errorf("to %q: %q is not a folder: %w", to, above, scstore.ErrInvalid)
+		case folder.ID == inode.ID:
+			return fmt.Errorf("to %q: a folder cannot go into itself: %w", to, scstore.ErrInvalid)
+		}
+	}
+	if _, missing := c.Tree.Resolve(path.Dir(to)); missing != nil && strings.Contains(to, "/") {
+		return c.Log.CheckSpace() // for the new folder
+	}
+	return nil
+}
+
+func (c *Catalog) describeRenamed(ctx context.Context, kind api.Kind, name string) (api.Volume, error) {
+	if inode, missing := c.Tree.Resolve(name); missing == nil && inode.Type == scstore.FileFolder {
+		return api.Volume{Name: name, Kind: api.KindFolder, ID: inode.ID}, nil
+	}
+	return c.Get(ctx, kind, name)
 }
 
 func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name, to string) (interrupted roster, err error) {
@@ -216,9 +270,6 @@ func (c *Catalog) rename(ctx context.Context, name, to string) error {
 	inode, from, err := names.Place(name)
 	if err != nil {
 		return err
-	}
-	if err := meta.ValidateName(to); err != nil {
-		return scstore.Hint(err, "write a name like web1 or FOLDER/web1, without @")
 	}
 	folder, last, err := names.MakeFolders(ctx, to, inode)
 	if err != nil {

@@ -3,6 +3,7 @@ package volumes
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"scstore"
@@ -36,15 +37,14 @@ func (c *combiner) gather(ctx context.Context, volumes []place) (g meta.GroupID,
 // bring moves volumes into a group. It checks all of them before it changes one. Errors: ErrInvalid, ErrBusy; those of
 // Flatten and Regroup.
 func (c *combiner) bring(ctx context.Context, volumes []place, g meta.GroupID) (notes []string, err error) {
-	var others []place
-	for _, p := range volumes {
-		if p.group == g {
-			continue
+	if _, err := c.plan(ctx, volumes, g); err != nil {
+		return nil, err
+	}
+	others := slices.DeleteFunc(slices.Clone(volumes), func(p place) bool { return p.group == g })
+	for _, p := range others {
+		if b, _ := c.groups.findBond(p); b.timed {
+			c.Log.TryRaise(ctx, p.group, meta.LevelTies) // otherwise moveIfFree refuses it
 		}
-		if err := c.check(ctx, p); err != nil {
-			return nil, err
-		}
-		others = append(others, p)
 	}
 	for _, p := range others {
 		note, err := c.flattenFor(ctx, p, api.FlattenOptions{})
@@ -66,6 +66,28 @@ func (c *combiner) bring(ctx context.Context, volumes []place, g meta.GroupID) (
 	return notes, nil
 }
 
+// plan returns why bring would refuse some volumes, or else what it would flatten.
+func (c *combiner) plan(ctx context.Context, volumes []place, g meta.GroupID) (notes []string, err error) {
+	for _, p := range volumes {
+		if p.group == g {
+			continue
+		}
+		if err := c.check(ctx, p); err != nil {
+			return nil, err
+		}
+		if err := c.Log.CheckSpace(); err != nil {
+			return nil, err
+		}
+		note, err := c.flattenFor(ctx, p, api.FlattenOptions{DryRun: true})
+		if err != nil {
+			return nil, err
+		} else if note != "" {
+			notes = append(notes, note)
+		}
+	}
+	return notes, nil
+}
+
 // check returns why a volume cannot be freed from its group.
 func (c *combiner) check(ctx context.Context, p place) error {
 	b, err := c.groups.findBond(p)
@@ -78,12 +100,8 @@ func (c *combiner) check(ctx context.Context, p place) error {
 		return scstore.Hint(err, "%s", useAClone(p.Name))
 	}
 	b.Base, b.clones, b.removedClones = scstore.VolumeID{}, nil, 0 // bring takes care of these
-	b.timed = b.timed && !c.Log.TryRaise(ctx, p.group, meta.LevelTies)
-	if err := b.refusal(c.hostName); err != nil {
-		return err
-	}
-	_, err = c.flattenFor(ctx, p, api.FlattenOptions{DryRun: true})
-	return err
+	b.timed = b.timed && !c.Log.CanRaise(ctx, meta.LevelTies)
+	return b.refusal(c.hostName)
 }
 
 // flattenFor flattens a volume and its clones, as far as they have bases, and returns a sentence about that.
@@ -115,7 +133,11 @@ func (c *combiner) flattenFor(ctx context.Context, p place, o api.FlattenOptions
 		}
 		copied += out.CopiedBytes
 	}
-	return fmt.Sprintf("to combine the disks, scstore has flattened %s, which takes %d MiB more", what, (copied+1<<20-1)>>20), nil
+	verb := "has flattened"
+	if o.DryRun {
+		verb = "would flatten"
+	}
+	return fmt.Sprintf("to combine the disks, scstore %s %s, which takes %d MiB more", verb, what, (copied+1<<20-1)>>20), nil
 }
 
 // awaitRemovedClones waits until all hosts have deleted the data of a volume's removed clones.

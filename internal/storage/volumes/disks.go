@@ -95,6 +95,15 @@ func (d *Disks) Join(ctx context.Context, names []string, g meta.GroupID) (notes
 	return d.combiner.bring(ctx, volumes, g)
 }
 
+// PlanJoin is that of lifecycle.Volumes.
+func (d *Disks) PlanJoin(ctx context.Context, names []string, g meta.GroupID) (notes []string, err error) {
+	volumes, err := d.findAll(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	return d.combiner.plan(ctx, volumes, g)
+}
+
 func (d *Disks) findAll(ctx context.Context, names []string) (volumes []place, err error) {
 	for _, name := range names {
 		p, err := d.names.findVolume(ctx, name)
@@ -109,6 +118,11 @@ func (d *Disks) findAll(ctx context.Context, names []string) (volumes []place, e
 // PlaceCD is that of lifecycle.Volumes.
 func (d *Disks) PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
 	return d.placeCD(ctx, image, of)
+}
+
+// KeepPlacements is that of lifecycle.Volumes.
+func (d *Disks) KeepPlacements(ctx context.Context, ids []scstore.VolumeID, g meta.GroupID) error {
+	return d.Protection.Planner.Pin(ctx, ids, g)
 }
 
 // Protect is that of lifecycle.Volumes.

@@ -359,10 +359,20 @@ func (v *FileVolumes) Property(ctx context.Context, inode scstore.Inode, name st
 	return "", syscall.ENODATA
 }
 
-// Place sets the placement of a file's volume.
+// Place sets the sites of a file's placement, and perhaps its mode. What the attribute does not name stays as far as it can.
 func (v *FileVolumes) Place(ctx context.Context, inode scstore.Inode, sites string) error {
 	list, mode, _ := strings.Cut(strings.TrimSpace(sites), " ")
-	_, err := v.placements.SetPlacement(ctx, v.records.pathOf(inode.ID), api.Placement{Sites: strings.Split(list, ","), Mode: mode})
+	was, p := v.Protection.Planner.Describe(inode.ID, inode.Group), api.Placement{Sites: strings.Split(list, ","), Mode: mode}
+	if mode == "" && was.Mode == "sync" {
+		p.Mode = was.Mode
+	}
+	if p.Mode == "sync" {
+		p.DegradeAfterMs = was.DegradeAfterMs
+	}
+	if p.Mode == "sync" || mode != "lazy" && was.MaxLossMs > 0 {
+		p.Failover, p.LeaseMs, p.MaxLossMs = was.Failover, was.LeaseMs, was.MaxLossMs
+	}
+	_, err := v.placements.SetPlacement(ctx, v.records.pathOf(inode.ID), p)
 	return err
 }
 

@@ -123,13 +123,12 @@ func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement
 		return api.Placement{}, err
 	}
 	standing := pl.Protection.Verdicts.Outlook().Of(ctx, e.ID, e.group, false)
+	out = pl.Protection.Planner.Describe(e.ID, e.group)
 	if err := pl.Log.View(e.group, func(s *meta.State) {
-		out = protection.Describe(s, e.ID)
 		out.Volume, out.Protection = e.Name, protectionOf(s, e.ID, hosts, standing)
 	}); err != nil {
 		return api.Placement{}, err
 	}
-	out.From = pl.Protection.Planner.Origin(e.ID, e.group)
 	f, err := pl.locator.facts(e, false)
 	w := api.Where{Copies: f.copies(hosts)}
 	f.markLeftovers(&w, false)

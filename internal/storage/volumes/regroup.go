@@ -75,26 +75,30 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 	if err := gs.checkNoPort(id); err != nil {
 		return err
 	}
-	hasPast, timed := false, false
-	err := gs.Log.View(from, func(s *meta.State) {
-		pass.N, hasPast = s.NextPassage(id), s.Past().Has(id)
-		timed = s.Level() >= meta.LevelTies // the times of its placement go along
-	})
-	if err == nil && timed {
-		_, err = gs.Log.Raise(retry.Ensure(ctx), to, meta.LevelTies)
-	} else if err == nil {
-		err = gs.Protection.Planner.Loosen(ctx, id, from, to)
+	var needed meta.Level
+	if err := gs.Log.View(from, func(s *meta.State) { pass.N, needed = s.NextPassage(id), levelToImport(s, id) }); err != nil {
+		return err
 	}
-	if err == nil && hasPast {
-		_, err = gs.Log.Raise(retry.Ensure(ctx), to, meta.LevelHistory)
-	}
-	if err != nil {
+	if _, err := gs.Log.Raise(retry.Ensure(ctx), to, needed); err != nil {
 		return err
 	}
 	if _, err := gs.propose(ctx, pass.From, meta.Freeze{ID: pass.ID, To: to, N: pass.N}); err != nil {
 		return err
 	}
 	return gs.finishPassage(retry.Anew(ctx), pass)
+}
+
+// levelToImport returns the level that another group needs to take the record of a volume.
+func levelToImport(s *meta.State, id scstore.VolumeID) meta.Level {
+	switch {
+	case s.Level() >= meta.LevelTies: // the times of its placement go along
+		return meta.LevelTies
+	case s.Past().Has(id):
+		return meta.LevelHistory
+	case s.Level() >= meta.LevelPromises:
+		return meta.LevelPromises
+	}
+	return meta.LevelFirst
 }
 
 // checkNoPort returns an error if a port of a network is at the volume: it names the group.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"scstore"
@@ -13,6 +14,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
+	"scstore/internal/control/policy"
 	"scstore/internal/storage/history"
 	"scstore/internal/storage/history/rules"
 )
@@ -103,7 +105,9 @@ func (st *state) eachInTrash(f func(r meta.Record, g meta.GroupID, file removedF
 func (t *Trash) Volumes() (list []history.RemovedVolume) {
 	t.eachInTrash(func(r meta.Record, g meta.GroupID, file removedFile) {
 		if file.UntilMs != 0 {
-			list = append(list, history.RemovedVolume{Label: file.Label, ID: r.ID, Group: g, SizeBytes: file.SizeBytes, Owner: r.Holder})
+			list = append(list, history.RemovedVolume{
+				Label: file.Label, ID: r.ID, Group: g, SizeBytes: file.SizeBytes, Owner: r.Holder, Settings: file.Settings,
+			})
 		}
 	})
 	return list
@@ -141,7 +145,10 @@ func (t *Trash) Restore(ctx context.Context, v history.RemovedVolume, name strin
 			_, err = t.Tree.Make(ctx, folder, last, inode)
 		}
 	}
-	for tag, value := range file.Settings {
+	settings := map[meta.SettingTag]string{}
+	maps.Copy(settings, file.Settings)
+	maps.Copy(settings, policy.RecordsOf(ctx)[v.ID])
+	for tag, value := range settings {
 		if err == nil {
 			_, err = t.propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: v.ID, Field: meta.Setting{Tag: tag, Value: value}})
 		}

@@ -148,6 +148,9 @@ func placementText(p api.Placement) string {
 	if len(p.Sites) > 0 && p.CopyCount > 0 {
 		where = fmt.Sprintf("%d copies including the owner's, placed %s", p.CopyCount, strings.TrimPrefix(where, "copies "))
 	}
+	if len(p.LeavingSites) > 0 {
+		where += " (and at " + strings.Join(p.LeavingSites, ", ") + " until those are complete)"
+	}
 	parts := []string{where, p.Mode, "failover " + p.Failover}
 	if p.DegradeAfterMs == api.Never {
 		parts = append(parts, "never degrades")

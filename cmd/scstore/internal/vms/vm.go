@@ -252,6 +252,7 @@ VM.`,
 				e.Message("ports that stay with these volumes: %s", strings.Join(r.KeptPorts, ", "))
 			}
 			show.WarnInterrupted(e, r.Interrupted, r.DryRun)
+			show.Warnings(e, r.Warnings)
 			return e.Print(r, nil)
 		}),
 	}

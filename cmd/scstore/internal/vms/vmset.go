@@ -183,9 +183,13 @@ func applyVMChange(ctx context.Context, e *cli.Env, name string, req api.ChangeV
 		if err != nil {
 			return err
 		}
-		outlineVM(e, vm)
+		if req.DryRun {
+			e.Message("would change the disks of virtual machine %q", vm.Name)
+		} else {
+			outlineVM(e, vm)
+		}
 		show.Warnings(e, vm.Warnings)
-		if len(vm.Pending) > 0 {
+		if len(vm.Pending) > 0 && !req.DryRun {
 			e.Message("not before it is stopped and started: %s", strings.Join(vm.Pending, ", "))
 		}
 		return e.Print(vm, nil)
@@ -193,7 +197,8 @@ func applyVMChange(ctx context.Context, e *cli.Env, name string, req api.ChangeV
 }
 
 func newVMAttach(e *cli.Env) *cobra.Command {
-	return &cobra.Command{
+	dryRun := false
+	cmd := &cobra.Command{
 		Use:   "attach VM VOL",
 		Short: "attach a volume to a virtual machine",
 		Long: `Attach a volume to a virtual machine as an additional disk. A running guest sees the disk
@@ -202,13 +207,16 @@ identifies it in the guest's /dev/disk/by-id. The volume must be on the VM's hos
 with the VM from then on.`,
 		Args: cli.ExactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return applyVMChange(cmd.Context(), e, args[0], api.ChangeVM{Attach: args[1:]})
+			return applyVMChange(cmd.Context(), e, args[0], api.ChangeVM{Attach: args[1:], DryRun: dryRun})
 		},
 	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the change and show its warnings, and change nothing")
+	return cmd
 }
 
 func newVMDetach(e *cli.Env) *cobra.Command {
-	return &cobra.Command{
+	dryRun := false
+	cmd := &cobra.Command{
 		Use:   "detach VM VOL",
 		Short: "detach a disk from a virtual machine",
 		Long: `Detach a disk from a virtual machine. The volume is kept. Unmount the disk in the guest
@@ -216,7 +224,9 @@ first, or unwritten data will be lost. The command waits up to 30 s for the gues
 the disk.`,
 		Args: cli.ExactArgs("VM", "VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return applyVMChange(cmd.Context(), e, args[0], api.ChangeVM{Detach: args[1:]})
+			return applyVMChange(cmd.Context(), e, args[0], api.ChangeVM{Detach: args[1:], DryRun: dryRun})
 		},
 	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the change and show its warnings, and change nothing")
+	return cmd
 }

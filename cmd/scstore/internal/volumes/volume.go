@@ -319,25 +319,33 @@ func printInfo(w io.Writer, v api.Volume, here api.Space) {
 }
 
 func newRename(e *cli.Env, kind api.Kind) *cobra.Command {
-	return &cobra.Command{
+	dryRun := false
+	cmd := &cobra.Command{
 		Use:   "mv NAME NEW",
 		Short: fmt.Sprintf("rename one %s, or a folder", kind),
 		Long: fmt.Sprintf(`Rename one %s, or a folder with all its contents. No data are copied, and scstore's own VMs are
 not affected. If NEW ends with a slash, the %[1]s keeps its name and goes into that folder.
 Missing folders are created. If the new folder has a sync placement, the command waits for the
-copy. It is refused while a libvirt domain uses the old name.`, kind),
+copy. It warns if the new folder protects less, and is refused while a libvirt domain uses the
+old name.`, kind),
 		Args: cli.ExactArgs("NAME", "NEW"),
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			name, to := renaming(args[0], args[1])
-			v, err := c.Rename(cmd.Context(), kind, name, to)
+			rename, outcome := c.Rename, "%s %q is %q now"
+			if dryRun {
+				rename, outcome = c.PreviewRename, "would rename %s %q to %q"
+			}
+			v, err := rename(cmd.Context(), kind, name, to)
 			if err != nil {
 				return err
 			}
-			e.Message("%s %q is %q now", v.Kind, name, v.Name)
+			e.Message(outcome, v.Kind, name, v.Name)
 			show.Warnings(e, v.Warnings)
 			return e.Print(v, nil)
 		}),
 	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the rename and show its warnings, and change nothing")
+	return cmd
 }
 
 // renaming reads the slashes at the ends of two names. Policies write a folder as prod/, so "prod/ new/" renames that folder.

@@ -108,11 +108,24 @@ func (m *month) modelSnapshots() (names []string) {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// compare ends the test unless the host has what the models have. Only a wrong clock may make it keep more snapshots.
+// compare ends the test unless the host has what the models have. Only a wrong clock may make it keep more snapshots, and only
+// the last point before an outage or a jump of the clock stays in addition.
 func (m *month) compare(t *testing.T, exactly bool) {
 	t.Helper()
-	if want := m.modelPoints(); !slices.Equal(m.points, want) {
-		t.Fatalf("at %v there are %d points from %+v on, want %d from %+v on", m.now, len(m.points), m.points[0], len(want), want[0])
+	wanted := m.modelPoints()
+	ordinary := slices.DeleteFunc(slices.Clone(m.points), func(p meta.RestorePoint) bool {
+		i := slices.Index(m.allPoints, p)
+		if i == len(m.allPoints)-1 || slices.Contains(wanted, p) {
+			return false
+		}
+		next := m.allPoints[i+1]
+		return next.AtMs-p.AtMs > next.ClockMs-p.ClockMs+time.Hour.Milliseconds()
+	})
+	if ordinary[0] != m.points[0] { // such a point shows the beginning of the history
+		wanted = wanted[1:]
+	}
+	if !slices.Equal(ordinary, wanted) {
+		t.Fatalf("at %v there are %d points from %+v on, want %d from %+v on", m.now, len(m.points), m.points[0], len(wanted), wanted[0])
 	}
 	var got []string
 	for _, s := range m.snaps {

@@ -60,6 +60,9 @@ func (p Policy) IsZero() bool { return p == Policy{} }
 // Schedules reports whether the policy asks for named snapshots.
 func (p Policy) Schedules() bool { return p.Hourly+p.Daily+p.Weekly+p.Monthly > 0 }
 
+// TrashMs returns how long something stays in the trash that is removed under the policy.
+func (p Policy) TrashMs() int64 { return max(cmp.Or(p.KeepMs, Grace.Milliseconds()), p.LockMs) }
+
 // Cap returns how many bytes the restore points of volumes of some size may take.
 func (p Policy) Cap(sizeBytes int64) int64 {
 	return cmp.Or(p.MaxBytes, max(defaultCapFactor*sizeBytes, defaultCapBytes))

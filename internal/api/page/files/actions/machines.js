@@ -5,7 +5,7 @@ import { ask } from '../dialog.js';
 import { isOff } from '../judge.js';
 import { leavePage } from '../parts.js';
 import { command, duration } from '../text.js';
-import { job, purgeField, removalText, snapshotField, stillNeeded, targets, warned } from './common.js';
+import { job, purgeField, removalText, snapshotField, stillNeeded, targets, warned, warnings } from './common.js';
 import { forAll } from './several.js';
 
 const forceField = { name: 'force', label: 'Cut the power instead', help: 'Data that the guest has not written to disk are lost.', type: 'checkbox' };
@@ -86,11 +86,12 @@ export function removeMachines(vms) {
     dryRun: (vm, v) => remove(vm, v, true).then((r) => [
       `VM ${vm.name} would be ${isOff(r.vm) ? '' : 'powered off and '}removed${r.removed.length ? `, with the volumes ${r.removed.join(', ')}` : ''}. ${removalText(r)}`,
       r.interrupted && `This would interrupt ${r.interrupted}.`, r.kept_ports && `These ports would stay with their volumes: ${r.kept_ports.join(', ')}.`,
-      r.kept.length && `These volumes were not created with it, and would stay: ${r.kept.join(', ')}.`,
+      r.kept.length && `These volumes were not created with it, and would stay: ${r.kept.join(', ')}.`, ...warnings(r.warnings) ?? [],
     ]),
     async run(vm, v) {
       leavePage('machines', vm.name);
-      return `VM ${vm.name} was removed. ${removalText(await remove(vm, v, false))}`;
+      const r = await remove(vm, v, false);
+      return warned(`VM ${vm.name} was removed. ${removalText(r)}`, r.warnings);
     },
   }));
 }

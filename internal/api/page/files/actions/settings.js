@@ -4,7 +4,7 @@ import { call, path } from '../api.js';
 import { askAfter } from '../dialog.js';
 import { mebibyte, parseCount, parseList, parseSize, refuse, sizeText } from '../parse.js';
 import { command } from '../text.js';
-import { names, report } from './common.js';
+import { names, report, warned, warnings } from './common.js';
 
 const usualStartOrder = 100; // as with --autostart
 
@@ -48,8 +48,10 @@ export function publicKeys(text) {
 
 // change changes a VM, and returns a note that says what has to wait.
 export async function change(name, request, text) {
-  const { pending } = await call('POST', path`vms/${name}/change`, request);
-  return pending?.length ? report('warn', text, `These changes take effect when you restart the VM here: ${pending.join(', ')}. A reboot inside the guest is not enough.`) : text;
+  const { pending, warnings: list } = await call('POST', path`vms/${name}/change`, request);
+  if (!pending?.length) return warned(text, list);
+  const later = `These changes take effect when you restart the VM here: ${pending.join(', ')}. A reboot inside the guest is not enough.`;
+  return report('warn', text, later, warnings(list));
 }
 
 export const restartChoices = [['no', 'Leave it stopped'], ['on-failure', 'Restart it'], ['anywhere', 'Restart it, also after a failover']];

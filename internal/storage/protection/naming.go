@@ -33,9 +33,9 @@ func (s *Securer) Concerns(n Naming) bool {
 	return policy.Mode == meta.ModeSync && (n.From == "" || !has || from != to)
 }
 
-func (s *Securer) placedAt(key family.Key) (p placed) {
+func (st *state) placedAt(key family.Key) (p placed) {
 	if key.Group != 0 {
-		s.view(key.Group, func(st *meta.State) { p = placedIn(st, key.ID) })
+		st.view(key.Group, func(s *meta.State) { p = placedIn(s, key.ID) })
 	}
 	return p
 }
@@ -88,7 +88,7 @@ func (s *Securer) placeFor(ctx context.Context, file family.Key, n Naming) (undo
 	pl := s.planner.begin()
 	ops, _ := pl.plan(&f, n.To) // status reports a default that the volume's rules forbid
 	if old, has := s.successorOf(pl, &f, n); has {
-		ops = f.lacks(old)
+		ops = f.lacks(func(int) placed { return old })
 	} else if _, policy, _ := defaultFor(pl.defaults, n.To); policy.strength() <= f.now[0].policy().strength() {
 		ops = nil
 	}
@@ -120,7 +120,7 @@ func (s *Securer) successorOf(pl *planning, f *placedFamily, n Naming) (next pla
 	}
 	var tenure meta.Tenure
 	s.view(n.Replaced.Group, func(st *meta.State) { tenure, _ = st.Holder(n.Replaced.ID) })
-	policy := old.policy()
+	policy := old.policy() // with the sites that are leaving, because the new file has no other copies yet
 	next = pl.choice(f, n.To, true).resolve(policy, old.terms.Inherited)
 	former := old.terms.StandIn
 	if former == "" {
