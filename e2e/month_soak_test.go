@@ -19,6 +19,7 @@ import (
 	"scstore"
 	"scstore/e2e"
 	"scstore/internal/api"
+	"scstore/internal/safeguard/safeguardtest"
 	"scstore/internal/testkit"
 	"scstore/internal/testkit/evidence"
 )
@@ -48,8 +49,9 @@ func TestMonth_InTheLife(t *testing.T) {
 	m.upgrade()
 	for end := time.Now().Add(*monthFor); time.Now().Before(end); {
 		m.stage++
-		m.takeStep()
+		kind := m.takeStep()
 		m.settle()
+		m.compareProtections(kind)
 		m.gauges.sample()
 	}
 	m.doEachChore()
@@ -67,6 +69,8 @@ type month struct {
 	guests  *scribes
 	journal *hostJournal
 	gauges  *gauges
+	// surveys has the protections in each folder of wards after the previous step.
+	surveys map[string]safeguardtest.Survey
 }
 
 func startMonth(t *testing.T) *month {
@@ -77,6 +81,7 @@ func startMonth(t *testing.T) *month {
 		dir: dir, roster: roster{hosts: []string{"a1", "b1", "c1"}}, clients: map[string]*api.Client{}, mounts: map[string]string{},
 	}
 	m := &month{trial: w, dice: rand.New(rand.NewPCG(seed, 1)), journal: &hostJournal{trial: w}}
+	m.surveys = map[string]safeguardtest.Survey{}
 	t.Cleanup(func() { t.Log(w.tally) })
 	for _, host := range w.hosts {
 		disk := sub(t, dir, "disk-"+host)
@@ -207,18 +212,54 @@ func (m *month) upgrade() {
 
 func (m *month) someHost() string { return m.hosts[m.dice.IntN(len(m.hosts))] }
 
-// takeStep takes one random step.
-func (m *month) takeStep() {
+// takeStep takes one random step, and returns its kind.
+func (m *month) takeStep() (kind string) {
 	switch n := m.dice.IntN(10); {
 	case n < 3:
 		kinds := []string{"move", "move", "snapshot", "rollback", "look back", "undelete", "set default", "place"}
-		m.wardStep(kinds[m.dice.IntN(len(kinds))])
+		kind = kinds[m.dice.IntN(len(kinds))]
+		m.wardStep(kind)
 	case n < 6:
 		check(m.t, m.startChore(m.someChore())())
 	case n < 7:
 		m.guests.step()
 	default:
+		kind = "fault"
 		m.inflict()
+	}
+	return kind
+}
+
+// compareProtections checks that a step has cost the wards no protection, and then that refusals change nothing. Only a fault may
+// cost restore points, because it may fill a disk or lose an owner's last writes.
+func (m *month) compareProtections(kind string) {
+	for _, folder := range []string{inheriting, "own/"} {
+		before, now := m.surveys[folder], safeguardtest.AwaitForce(m.t, m.clients[elder], folder)
+		for _, weakened := range before.UntoldIn(now) {
+			if weakened.Aspect != safeguardtest.Placement || kind != "place" && kind != "set default" {
+				m.t.Errorf("no event tells of %s", weakened)
+			}
+		}
+		if lost := before.LostIn(now); len(lost) > 0 && kind != "fault" {
+			m.t.Errorf("the step has cost %q", lost)
+		}
+		m.refuseAll(now)
+		m.surveys[folder] = safeguardtest.Await(m.t, m.clients[elder], folder)
+		if changes := now.ChangedIn(m.surveys[folder]); len(changes) > 0 {
+			m.t.Errorf("refusals have changed something: %q", changes)
+		}
+	}
+}
+
+// refuseAll gives each volume of a survey commands that cannot succeed.
+func (m *month) refuseAll(s safeguardtest.Survey) {
+	for _, v := range s.Volumes {
+		for _, format := range []string{"volume mv %[1]s %[1]s/inside", "volume rollback %s@missing", "vm attach missing %s"} {
+			command := fmt.Sprintf(format, v.Name)
+			if _, err := m.sites.Run(m.ctx, m.hosts[m.stage%uint64(len(m.hosts))], strings.Fields(command)...); err == nil {
+				m.t.Errorf("%s has succeeded", command)
+			}
+		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/safeguard/safeguardtest"
 	"scstore/internal/testkit"
 )
 
@@ -36,6 +37,8 @@ func TestSpace_ClaimsHold(t *testing.T) {
 			t.Parallel()
 			w := &spaceWalk{tightSites: newTightSites(t), random: rand.New(rand.NewPCG(seed, 0))}
 			w.checked, w.bases = map[string]int{}, map[string]string{}
+			w.client = w.Client("c")
+			defer w.client.Close()
 			at(t, w.Sites, "c", backupTarget(t.TempDir())...)
 			room := w.availableMiB("a")
 			steps := []func(){
@@ -56,6 +59,7 @@ func TestSpace_ClaimsHold(t *testing.T) {
 				default:
 					oneOfThese(w.random, steps)()
 				}
+				w.compareProtections()
 			}
 			w.compareAll()
 			w.purgeAll(room)
@@ -67,12 +71,14 @@ func TestSpace_ClaimsHold(t *testing.T) {
 // spaceWalk is one seed. Its volumes include snapshots.
 type spaceWalk struct {
 	*tightSites
-	random    *rand.Rand
-	names     int
-	images    []string
-	histories []string
-	checked   map[string]int
-	bases     map[string]string // the volume from whose snapshot each clone was made
+	random  *rand.Rand
+	names   int
+	images  []string
+	client  *api.Client
+	last    safeguardtest.Survey // after the previous step
+	placed  string               // the volume whose placement the present step has set
+	checked map[string]int
+	bases   map[string]string // the volume from whose snapshot each clone was made
 }
 
 func oneOfThese[T any](random *rand.Rand, list []T) (one T) {
@@ -129,7 +135,7 @@ func (w *spaceWalk) settle() {
 
 func (w *spaceWalk) createVolume() {
 	name, site, chunks := w.newName("v"), oneOfThese(w.random, []string{"a", "a", "b", "b", "c"}), 20+w.random.IntN(50)
-	if w.try(site, "volume create %s --size %dM", name, chunks) == 0 {
+	if w.attempt(site, fmt.Sprintf("volume create %s --size %dM", name, chunks), false) {
 		w.volumes[name] = &filled{t: w.t, version: make([]uint64, chunks)}
 		w.write(name, 0, chunks)
 	}
@@ -162,7 +168,7 @@ func (w *spaceWalk) derive(name, from string) {
 
 func (w *spaceWalk) snapshot() {
 	volume := w.anyVolume()
-	if name := w.newName(volume + "@s"); w.try("c", "volume snapshot %s --timeout 3s", name) == 0 {
+	if name := w.newName(volume + "@s"); w.attempt("c", "volume snapshot "+name+" --timeout 3s", false) {
 		w.derive(name, volume)
 		w.overwritePartOf(volume)
 	}
@@ -170,7 +176,7 @@ func (w *spaceWalk) snapshot() {
 
 func (w *spaceWalk) createClone() {
 	from, name := w.anySnapshot(), w.newName("clone")
-	if from != "" && w.try(w.ownerOf(volumeOfName(from)), "volume create %s --from %s", name, from) == 0 {
+	if from != "" && w.attempt(w.ownerOf(volumeOfName(from)), "volume create "+name+" --from "+from, false) {
 		w.derive(name, from)
 		w.bases[name] = volumeOfName(from)
 	}
@@ -178,7 +184,6 @@ func (w *spaceWalk) createClone() {
 
 func (w *spaceWalk) keepHistory() {
 	if name := w.anyVolume(); w.try("c", "history set %s --keep 1h", name) == 0 {
-		w.histories = append(w.histories, name)
 		w.overwritePartOf(name)
 	}
 }
@@ -191,6 +196,7 @@ func (w *spaceWalk) backUp() {
 
 func (w *spaceWalk) place() {
 	name, site, mode := w.anyVolume(), oneOfThese(w.random, smallSites), oneOfThese(w.random, []string{"lazy", "async"})
+	w.placed = name
 	if w.ownerOf(name) != site && w.try("c", "placement set %s --replicas %s --mode %s", name, site, mode) == 0 && mode == "lazy" {
 		w.settle()
 		if *w.space(site).Hosts[0].Disk.RoomBytes > 0 && !w.lacksBase(site, name) { // without room, not even its map fits
@@ -226,24 +232,27 @@ func (w *spaceWalk) restart() {
 	w.settle()
 }
 
-// irreplaceable lists the trash, and the oldest restore point of each history. Later ones are thinned out in time.
-func (w *spaceWalk) irreplaceable() (list []string) {
-	for _, removed := range decoded[[]api.Removed](w.t, w.do("c", "trash ls --json")) {
-		list = append(list, removed.Name)
-	}
-	for _, name := range w.namesWhere(func(name string) bool { return slices.Contains(w.histories, name) }) {
-		if points := decoded[api.History](w.t, w.do("c", "history ls --json %s", name)).Points; len(points) > 0 {
-			list = append(list, name+"@"+points[0].Name)
-		}
-	}
-	return list
+func (w *spaceWalk) survey() safeguardtest.Survey {
+	w.t.Helper()
+	return safeguardtest.Await(w.t, w.client, "")
 }
 
-// attempt runs a command that needs space, and reports whether it has succeeded. A refusal must destroy nothing, and
+// compareProtections checks that the last step has weakened no protection without an event. A step that writes may cost restore points.
+func (w *spaceWalk) compareProtections() {
+	now := safeguardtest.AwaitForce(w.t, w.client, "")
+	for _, weakened := range w.last.UntoldIn(now) {
+		if weakened.Aspect != safeguardtest.Placement || weakened.Volume.Name != w.placed {
+			w.t.Errorf("no event tells of %s", weakened)
+		}
+	}
+	w.last, w.placed = now, ""
+}
+
+// attempt runs a command that needs space, and reports whether it has succeeded. A refusal must change nothing, and
 // the dry run, if there is one, must have foreseen it.
 func (w *spaceWalk) attempt(site, command string, hasDryRun bool) bool {
 	w.settle()
-	before, foreseen := w.irreplaceable(), 0
+	before, foreseen := w.survey(), 0
 	if hasDryRun {
 		foreseen = w.try(site, "%s --dry-run", command)
 		w.checked["dry-run"]++
@@ -254,9 +263,8 @@ func (w *spaceWalk) attempt(site, command string, hasDryRun bool) bool {
 	}
 	if code == exitNoSpace {
 		w.settle()
-		after := w.irreplaceable()
-		if lost := slices.DeleteFunc(before, func(name string) bool { return slices.Contains(after, name) }); len(lost) > 0 {
-			w.t.Errorf("%s was refused, and has cost %v", command, lost)
+		if changes := before.ChangedIn(w.survey()); len(changes) > 0 {
+			w.t.Errorf("%s was refused, and has changed something: %q", command, changes)
 		}
 		w.checked["refusal"]++
 	}

@@ -2,9 +2,13 @@ package e2e_test
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"scstore/internal/api"
 	"scstore/internal/testkit"
@@ -148,4 +152,93 @@ func TestSpace_AFullHostThatWasEmptiedTakesOtherVolumes(t *testing.T) {
 			s.open("c", "guest", (*filled).compare)
 		})
 	}
+}
+
+// keepPast gives a site a volume in the trash and one with a restore point, and returns a function that reads both.
+func (s *tightSites) keepPast(site string) (compare func()) {
+	s.t.Helper()
+	s.create(site, "removed", 80)
+	s.do(site, "volume rm removed")
+	s.create(site, "old", 10)
+	s.do(site, "history set old --keep 1h")
+	var points []api.RestorePoint
+	testkit.Eventually(s.t, "there is a restore point", func() bool {
+		points = decoded[api.History](s.t, s.do(site, "history ls --json old")).Points
+		return len(points) > 0
+	})
+	point := "old@" + points[0].Name
+	s.volumes[point] = &filled{t: s.t, version: slices.Clone(s.volumes["old"].version)}
+	s.open(site, "old", (*filled).writeAll)
+	return func() {
+		s.t.Helper()
+		s.open(site, point, (*filled).compare)
+		s.do(site, "volume undelete removed")
+		s.open(site, "removed", (*filled).compare)
+	}
+}
+
+//test:slow
+func TestSpace_ARefusalLeavesTheTrash(t *testing.T) {
+	t.Parallel()
+	s := newTightSites(t)
+	comparePast := s.keepPast("a")
+	other := filepath.Join(s.Folder("a"), "other")
+	takeSpace(t, other, 70*mib)
+	s.refuses("a", "volume undelete removed --dry-run") // the log has measured the disk by then
+	s.refuses("a", "volume create new --size 1M")
+	s.refuses("a", "volume snapshot old@s")
+	check(t, os.Remove(other))
+	comparePast()
+}
+
+//test:slow
+func TestSpace_ATruncatedImportLeavesTheTrash(t *testing.T) {
+	t.Parallel()
+	s := newTightSites(t)
+	comparePast := s.keepPast("a")
+	sizeMiB := s.availableMiB("a") + 30 // it would fit without the trash
+	file := s.imageFile(sizeMiB)
+	tool(t, "gzip", "-1", file)
+	tool(t, "truncate", "--size=-1M", file+".gz")
+	for _, size := range []string{"", fmt.Sprintf("--size=%dM", sizeMiB)} {
+		if _, err := s.Run(t.Context(), "a", strings.Fields("image import "+file+".gz image "+size)...); err == nil {
+			t.Errorf("the import %s has succeeded", size)
+		}
+	}
+	comparePast()
+}
+
+//test:slow
+func TestSpace_ReadsOfARestoredVolumeThatDoesNotFitCostNothing(t *testing.T) {
+	t.Parallel()
+	s := newTightSites(t)
+	at(t, s.Sites, "c", backupTarget(t.TempDir())...)
+	s.create("c", "v", 200)
+	s.do("c", "backup set v --to nas --keep 1d --every 1h")
+	s.do("c", "backup now v")
+	comparePast := s.keepPast("a")
+	s.do("a", "backup restore v --from nas --as shop")
+	s.volumes["shop"] = s.volumes["v"]
+	s.awaitLack("a", "shop")
+	s.open("a", "shop", func(f *filled) {
+		for off := int64(0); off < 200*mib; off += 256 * kib { // they are scattered, and so count as a boot
+			check(t, f.c.ReadAt(t.Context(), make([]byte, 128*kib), off))
+		}
+		time.Sleep(5 * time.Second) // the host has saved their order by then, and prefetches them for the next guest
+	})
+	s.open("a", "shop", func(f *filled) {
+		time.Sleep(5 * time.Second) // a slow machine can only hide a fault
+		f.compare()
+	})
+	comparePast()
+}
+
+//test:slow
+func TestSpace_AHostThatAGuestHasFilledCreatesVolumesAfterARemoval(t *testing.T) {
+	t.Parallel()
+	s := newTightSites(t)
+	s.fillUp("a", "guest")
+	s.do("a", "volume rm guest")
+	s.create("a", "next", 50)
+	s.open("a", "next", (*filled).compare)
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"scstore/internal/api"
+	"scstore/internal/safeguard/safeguardtest"
 	"scstore/internal/testkit"
 	"scstore/internal/testkit/evidence"
 )
@@ -37,6 +38,7 @@ func TestLives_AgreeWithTheModel(t *testing.T) {
 			for _, s := range plan.Steps {
 				l.step(s)
 				l.compare()
+				l.compareProtections()
 			}
 			l.compareSnapshots()
 			l.removeAll()
@@ -53,6 +55,7 @@ type life struct {
 	cd      []byte
 	nova    *nova
 	counter int
+	last    safeguardtest.Survey // after the previous step
 }
 
 func newLife(t *testing.T, seed uint64) *life {
@@ -164,13 +167,38 @@ func (l *life) note(format string, args ...any) {
 	evidence.Of(l.t).Step(format, args...)
 }
 
-// outcome ends the test unless a step was refused exactly if the model says so. It reports whether the step was done.
-func (l *life) outcome(err error, refused bool) bool {
+// attempt runs a command, and ends the test unless that is refused exactly if the model says so, and then changes nothing. It reports
+// whether the command was done.
+func (l *life) attempt(refused bool, command func() error) bool {
 	l.t.Helper()
-	if (err != nil) != refused {
+	var before safeguardtest.Survey
+	if refused {
+		before = l.survey()
+	}
+	if err := command(); (err != nil) != refused {
 		l.t.Fatalf("got %v, and the model says refused=%v", err, refused)
 	}
-	return err == nil
+	if refused {
+		if changes := before.ChangedIn(l.survey()); len(changes) > 0 {
+			l.t.Fatalf("the refusal has changed something: %q", changes)
+		}
+	}
+	return !refused
+}
+
+func (l *life) survey() safeguardtest.Survey {
+	l.t.Helper()
+	return safeguardtest.Await(l.t, l.clientAt(l.on()[0]), inProject(""))
+}
+
+// compareProtections ends the test if the last step has weakened a protection without an event, or has cost restore points.
+func (l *life) compareProtections() {
+	l.t.Helper()
+	now := safeguardtest.AwaitForce(l.t, l.clientAt(l.on()[0]), inProject(""))
+	if untold, lost := l.last.UntoldIn(now), l.last.LostIn(now); len(untold)+len(lost) > 0 {
+		l.t.Fatalf("without an event, it has weakened %q and lost %q", untold, lost)
+	}
+	l.last = now
 }
 
 func (l *life) create() {
@@ -272,7 +300,7 @@ func (l *life) detach(vm *modelVM) {
 	l.note("detach %s from %s, by OpenStack: %v", d.name, vm, byNova)
 	if byNova {
 		// For OpenStack, a disk that was created with its VM is a part of the server and no attached volume.
-		if !l.outcome(l.nova.detach(l.host(), vm.name, d.name), !d.foreign) {
+		if !l.attempt(!d.foreign, func() error { return l.nova.detach(l.host(), vm.name, d.name) }) {
 			return
 		}
 	} else {
@@ -300,8 +328,11 @@ func (l *life) clone(from *modelVM) {
 	s, at := pick(l, list), l.host()
 	vm := &modelVM{name: inProject(l.newName("c")), sites: from.sites, origin: s}
 	l.note("clone %s@%s as %s at %s", from, s.name, vm.name, at)
-	got, err := l.clientAt(at).CreateVM(l.t.Context(), api.CreateVM{Name: vm.name, From: from.name, Snapshot: s.name})
-	if l.outcome(err, !l.allows(vm, at)) {
+	var got api.VM
+	if l.attempt(!l.allows(vm, at), func() (err error) {
+		got, err = l.clientAt(at).CreateVM(l.t.Context(), api.CreateVM{Name: vm.name, From: from.name, Snapshot: s.name})
+		return err
+	}) {
 		l.add(vm, got, s.contents)
 	}
 }
@@ -318,8 +349,8 @@ func (l *life) rollback(vm *modelVM) {
 	l.note("roll back to %s@%s", vm, s.name)
 	refused := vm.running
 	for _, dry := range []bool{true, false} {
-		_, err := l.client().RollbackVM(l.t.Context(), vm.name, api.RollbackVM{Snapshot: s.name, DryRun: dry, KeepNewer: true})
-		if l.outcome(err, refused) && dry {
+		req := api.RollbackVM{Snapshot: s.name, DryRun: dry, KeepNewer: true}
+		if l.attempt(refused, func() error { return errOf(l.client().RollbackVM(l.t.Context(), vm.name, req)) }) && dry {
 			l.compare()
 		}
 	}
@@ -346,11 +377,16 @@ func (l *life) migrate(vm *modelVM) {
 		targets = nil // it is there already
 	}
 	l.note("migrate %s: %+v, to one of %v", vm, req, targets)
-	plan, err := l.client().MigrateVM(l.t.Context(), vm.name, req, nil)
-	l.outcome(err, len(targets) == 0)
+	var plan, done api.Migration
+	migrateInto := func(answer *api.Migration) bool {
+		return l.attempt(len(targets) == 0, func() (err error) {
+			*answer, err = l.client().MigrateVM(l.t.Context(), vm.name, req, nil)
+			return err
+		})
+	}
+	migrateInto(&plan)
 	req.DryRun = false
-	done, err := l.client().MigrateVM(l.t.Context(), vm.name, req, nil)
-	if l.outcome(err, len(targets) == 0) {
+	if migrateInto(&done) {
 		l.arrived(vm, targets)
 		if done.To != placeOf(vm.host) || plan.Disks != done.Disks || !slices.Contains(targets, hostAt(plan.To)) {
 			l.t.Fatalf("planned %+v, done %+v", plan, done)
@@ -369,7 +405,8 @@ func (l *life) migrateServer(vm *modelVM) {
 	}
 	targets := l.targets(vm, place)
 	l.note("OpenStack: migrate %s to %s, one of %v", vm, host, targets)
-	if l.outcome(l.nova.act(l.host(), vm.name, `{"os-migrateLive": {"block_migration": "auto", "host": `+host+`}}`), len(targets) == 0) {
+	action := `{"os-migrateLive": {"block_migration": "auto", "host": ` + host + `}}`
+	if l.attempt(len(targets) == 0, func() error { return l.nova.act(l.host(), vm.name, action) }) {
 		l.arrived(vm, targets)
 	}
 }
@@ -447,8 +484,11 @@ func (l *life) promote(vm *modelVM, protected bool) {
 		return
 	}
 	l.note("promote %s to %s", vm, plan.To)
-	done, err := l.client().Promote(l.t.Context(), vm.name, api.Promote{})
-	if l.outcome(err, refused) {
+	var done api.PromoteReport
+	if l.attempt(refused, func() (err error) {
+		done, err = l.client().Promote(l.t.Context(), vm.name, api.Promote{})
+		return err
+	}) {
 		if len(done.Others) != len(plan.Others) || done.Epochs != plan.Epochs {
 			l.t.Fatalf("planned %+v, done %+v", plan, done)
 		}
@@ -470,8 +510,8 @@ func (l *life) remove(vm *modelVM) {
 	} else if !refused || !vm.server {
 		l.note("remove %s", vm)
 		for _, dry := range []bool{true, false} {
-			_, err := l.client().RemoveVM(l.t.Context(), vm.name, api.RemoveOptions{Force: true, DryRun: dry})
-			l.outcome(err, refused)
+			options := api.RemoveOptions{Force: true, DryRun: dry}
+			l.attempt(refused, func() error { return errOf(l.client().RemoveVM(l.t.Context(), vm.name, options)) })
 		}
 		vm.disks[0].foreign = vm.disks[0].foreign || vm.server // it was made as a volume, which only OpenStack removes with the server
 	}
@@ -484,7 +524,10 @@ func (l *life) removeSnapshot(s *modelSnapshot) {
 	l.note("remove %s@%s", s.vm, s.name)
 	cloned := slices.ContainsFunc(l.vms, func(vm *modelVM) bool { return vm.origin == s })
 	for _, d := range slices.Backward(sure(l.client().VM(l.t.Context(), s.vm.name))(l.t).SnapshotDisks[s.name]) {
-		if _, err := l.client().Remove(l.t.Context(), api.KindVolume, d.Volume+"@"+s.name, api.RemoveOptions{}); !l.outcome(err, cloned) {
+		name := d.Volume + "@" + s.name
+		if !l.attempt(cloned, func() error {
+			return errOf(l.client().Remove(l.t.Context(), api.KindVolume, name, api.RemoveOptions{}))
+		}) {
 			return
 		}
 	}

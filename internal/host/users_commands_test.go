@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -158,7 +159,7 @@ var harmlessCommands = map[string]string{
 	"it is a step of a command of the table":  "Disconnect Publish Acquire FitVM",
 	"it runs commands of the table":           "ApplySchedule SetPolicy SetDefault CreateSnapshots SnapshotVM",
 	"it makes something under a free name":    "CreateVolume ImportImage UploadImage Drill",
-	"it only reads, repairs or delays":        "BackUp VerifyBackups Scrub SetLimit Maintain PreviewPlacement",
+	"it only reads, repairs or delays":        "BackUp VerifyBackups Scrub SetLimit Maintain PreviewPlacement PreviewRename",
 	"its purpose is to end the user":          "StopVM PauseVM CancelJob RemoveUser RemoveUserToken SetRole",
 	"it is refused until nothing is left":     "Unmount SetLibvirt RemoveSite RemoveProject",
 	"it changes only backups":                 "SetBackupPolicy RemoveBackups AddBackupTarget RemoveBackupTarget SetBackupTarget TestBackupTarget",
@@ -167,20 +168,27 @@ var harmlessCommands = map[string]string{
 	"it changes only accounts": "Login CreateProject SetProject NewToken RemoveToken NewUserToken AddUser Certify SetPassword Ticket",
 }
 
-func TestUsers_EveryChangingEndpointIsClassified(t *testing.T) {
+// unclassified returns the endpoints that change something, and are neither the first word of a name nor in a list of reasons.
+func unclassified(names []string, reasons map[string]string) []api.Endpoint {
 	classified := map[string]bool{}
-	for _, c := range changingCommands {
-		classified[strings.Fields(c.name)[0]] = true
+	for _, name := range names {
+		classified[strings.Fields(name)[0]] = true
 	}
-	for _, ids := range harmlessCommands {
+	for _, ids := range reasons {
 		for id := range strings.FieldsSeq(ids) {
 			classified[id] = true
 		}
 	}
-	for _, e := range api.Endpoints() {
-		if !strings.HasPrefix(e.Route, "GET ") && !classified[e.ID] {
-			t.Errorf("add %s (%s) to changingCommands, or with a reason to harmlessCommands", e.ID, e.Route)
-		}
+	return slices.DeleteFunc(api.Endpoints(), func(e api.Endpoint) bool { return strings.HasPrefix(e.Route, "GET ") || classified[e.ID] })
+}
+
+func TestUsers_EveryChangingEndpointIsClassified(t *testing.T) {
+	var names []string
+	for _, c := range changingCommands {
+		names = append(names, c.name)
+	}
+	for _, e := range unclassified(names, harmlessCommands) {
+		t.Errorf("add %s (%s) to changingCommands, or with a reason to harmlessCommands", e.ID, e.Route)
 	}
 }
 

@@ -49,6 +49,8 @@ var (
 	// These take minutes with all their cases.
 	replication = matching(`^(internal/storage/replica|sim)[/ ]`)
 	userTable   = matching(`^internal/host TestUsers_MeetEveryCommand`)
+	protections = matching(`^internal/host TestProtections_MeetEveryCommand`)
+	refusals    = matching(`^internal/host TestProtections_MeetEveryRefusal`)
 	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
@@ -84,10 +86,12 @@ var parts = []part{
 	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
 	{name: "store", targets: inAll, tags: plain, has: store},
-	{name: "hosts", targets: inAll, tags: plain, has: except(hosts, userTable)},
+	{name: "hosts", targets: inAll, tags: plain, has: except(hosts, userTable, protections, refusals)},
 	{name: "replicas", targets: inAll, tags: plain, has: replication},
 	{name: "cluster", targets: inAll, tags: plain, has: except(every, store, hosts, replication, endToEnd, backupSeeds)},
 	{name: "users", targets: inAll, tags: plain, has: userTable},
+	{name: "protections", targets: inAll, tags: plain, flags: []string{"-parallel=4"}, has: protections},
+	{name: "refusals", targets: inAll, tags: plain, flags: []string{"-parallel=4"}, has: refusals},
 	{name: "backups", targets: inAll, tags: plain, has: backupSeeds},
 	{name: "commands", targets: inE2E, tags: plain, has: commands},
 	{name: "e2e-disks", targets: inE2E, tags: plain, has: e2eDisks},
@@ -103,8 +107,15 @@ var parts = []part{
 		has: except(endToEnd, commands, e2eDisks, e2eMounts, mountLosses, e2eSpace, e2eVMs, e2eWalks, e2eLosses, e2eReleases),
 	},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
-	{name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(hosts, virtual, userTable)},
+	{
+		name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"},
+		has: except(hosts, virtual, userTable, protections, refusals),
+	},
 	{name: "race-users", targets: inRace, tags: checked, race: true, has: userTable},
+	{
+		name: "race-protections", targets: inRace, tags: checked, race: true, has: matching(`^internal/host TestProtections_MeetEvery`),
+		quick: true,
+	},
 	{name: "race-replicas", targets: inRace, tags: checked, race: true, flags: oneCPU, has: replicas},
 	{name: "race-virtual", targets: inRace, tags: checked, race: true, flags: oneCPU, has: except(virtual, endToEnd, serial, replicas)},
 	{name: "race-rest", targets: inRace, tags: checked, race: true, has: except(every, endToEnd, serial, store, hosts, replicas, virtual)},
