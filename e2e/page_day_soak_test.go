@@ -65,6 +65,8 @@ func (b *browser) askKeeper(key, letter string) {
 	})
 	b.do(chromedp.KeyEvent(kb.Tab, chromedp.KeyModifiers(chromedp.ModifierShift)), chromedp.KeyEvent(kb.Tab, chromedp.KeyModifiers(chromedp.ModifierShift)))
 	b.press("Back to the VM")
+	// As long as the console is shown, a Tab that looks for the next control can reach the guest, which stores it as its letter.
+	b.until("!document.querySelector('.terminal')")
 }
 
 // behindProxy returns the address at which a reverse proxy serves a page below a path, and nothing outside of it.
