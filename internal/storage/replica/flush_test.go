@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"scstore"
@@ -69,6 +70,9 @@ func TestFlush_TooLargeForAPushIsFetchedAtOnce(t *testing.T) {
 			if took := time.Since(began); took > pushPause/2 {
 				t.Errorf("the flush of %d bytes took %v, want about five round trips", size, took)
 			}
+			// A copy shows only what its own log has committed, and both hosts apply an entry at the same instant, in any
+			// order. No time passes here, so no data can arrive after the flush.
+			synctest.Wait()
 			if !bytes.HasPrefix(w.hosts["B"].read(vol), data) {
 				t.Fatalf("the copy lacks write %d", n)
 			}

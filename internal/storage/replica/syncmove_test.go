@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"scstore"
@@ -178,6 +179,8 @@ func TestMove_DoesNotWaitForTheReportOfAThirdCopy(t *testing.T) {
 			t.Errorf("a request took %v, want at most five round trips", f.slowest)
 		}
 		f.request(t.Context(), func(d Device) error { return d.Flush(t.Context()) }) // it may have stopped after a write
+
+		synctest.Wait() // so that each copy's log has applied the commit; no time passes
 		for _, h := range w.all {
 			if !bytes.HasPrefix(h.read(vol), f.last) {
 				t.Errorf("%s lacks the last write", h.disk)
