@@ -22,8 +22,6 @@ func checkAnswer(req *http.Request, resp *http.Response) (err error) {
 	}
 	contentType, wantedRange := resp.Header.Get("Content-Type"), req.Header.Get("Range")
 	switch query := req.URL.Query(); {
-	case query.Has("versions"):
-		err = checkRootElement(resp, "ListVersionsResult")
 	case query.Has("list-type"):
 		err = checkRootElement(resp, "ListBucketResult")
 	case wantedRange == "" || resp.ContentLength == 0:

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"scstore"
 
@@ -38,7 +39,15 @@ type bucket struct {
 	transport    transport
 	name, prefix string
 	versioning   versioning
+
+	accessKey, secretKey string
 }
+
+var errInvisibleCharacter = scstore.Hint(
+	fmt.Errorf("its access key, secret key or region has a control character or another invisible one: %w", scstore.ErrInvalid),
+	"copy the keys from the provider again")
+
+func isInvisible(r rune) bool { return !unicode.IsPrint(r) }
 
 func openBucket(c Config, m *Meter) (*bucket, error) {
 	name, prefix, _ := strings.Cut(strings.TrimPrefix(c.URL, s3Scheme), "/")
@@ -50,8 +59,10 @@ func openBucket(c Config, m *Meter) (*bucket, error) {
 		return nil, scstore.Hint(fmt.Errorf("a bucket needs the address of its server, without a path: %w", scstore.ErrInvalid), "give the server's URL: scstore backup target add NAME s3://BUCKET --endpoint https://s3.example.com")
 	} else if c.AccessKey == "" || c.SecretKey == "" {
 		return nil, scstore.Hint(fmt.Errorf("a bucket needs an access key and a secret key: %w", scstore.ErrInvalid), "run scstore backup target add with --credentials-file FILE, or with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY set")
+	} else if strings.ContainsFunc(c.AccessKey+c.SecretKey+c.Region, isInvisible) {
+		return nil, errInvisibleCharacter
 	}
-	b := &bucket{name: name, prefix: strings.TrimLeft(path.Clean("/"+prefix)+"/", "/")}
+	b := &bucket{name: name, prefix: strings.TrimLeft(path.Clean("/"+prefix)+"/", "/"), accessKey: c.AccessKey, secretKey: c.SecretKey}
 	b.versioning.known = c.Versions
 	if b.transport, err = newTransport(c, m); err != nil {
 		return nil, err
@@ -79,7 +90,7 @@ func explainAnswer(err error) error {
 	}
 	sentinel := scstore.ErrInvalid
 	switch {
-	case err == nil, errors.Is(err, errManyObjects):
+	case err == nil, errors.Is(err, errManyObjects), errors.Is(err, errNoVersionListing):
 		return err
 	case untrusted:
 		return scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrDenied), "give the server's certificate authority: run scstore backup target add (or set) with --ca-file FILE")
@@ -146,39 +157,67 @@ func (b *bucket) Folders(ctx context.Context, folder string) (names []string, er
 	return names, err
 }
 
-func (b *bucket) list(ctx context.Context, prefix string, folders bool) ([]Object, error) {
+// list falls back to the current objects if the versions cannot be listed, because a restore needs no more. A server that has
+// not answered for as long as the caller waits gets only one more request.
+func (b *bucket) list(ctx context.Context, prefix string, folders bool) (list []Object, err error) {
+	collect := func(each func(context.Context, string, func(Object) error) error) error {
+		list = nil
+		return explainAnswer(each(ctx, b.prefix+prefix, func(o Object) error {
+			if len(list) == MaxListed {
+				return errManyObjects
+			} else if strings.HasSuffix(o.Name, "/") == folders {
+				o.Name = strings.TrimPrefix(o.Name, b.prefix)
+				list = append(list, o)
+			}
+			return nil
+		}))
+	}
+	var failure error
 	if b.versioning.worthListing() {
-		list, err := b.listPages(ctx, prefix, folders, true)
-		if !b.versioning.learn(err) {
-			return list, err
+		failure = repeat(ctx, func() error { return collect(b.eachVersion) })
+		if failure == nil || ctx.Err() != nil || errors.Is(failure, errManyObjects) {
+			b.versioning.learn(nil)
+			return list, failure
 		}
 	}
-	return b.listPages(ctx, prefix, folders, false)
+	if errors.Is(failure, scstore.ErrUnreachable) {
+		err = cmp.Or(collect(b.eachCurrent), context.Cause(ctx))
+	} else {
+		err = repeat(ctx, func() error { return collect(b.eachCurrent) })
+	}
+	if err != nil {
+		return nil, err
+	} else if failure != nil {
+		why := b.versioning.learn(failure)
+		for i := range list {
+			list[i].withoutVersions = why
+		}
+	}
+	return list, nil
 }
 
-func (b *bucket) listPages(ctx context.Context, prefix string, folders, versions bool) (list []Object, err error) {
-	err = request(ctx, func() error {
-		list = nil
-		for info := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix, WithVersions: versions, FetchOwner: new(false)}) {
-			switch {
-			case info.Err != nil:
-				return info.Err
-			case len(list) == MaxListed:
-				return errManyObjects
-			case !info.IsDeleteMarker && strings.HasSuffix(info.Key, "/") == folders:
-				list = append(list, Object{strings.TrimPrefix(info.Key, b.prefix), info.VersionID, info.Size, info.LastModified, versions && !info.IsLatest})
-			}
+// eachCurrent is eachVersion for the current objects.
+func (b *bucket) eachCurrent(ctx context.Context, prefix string, found func(Object) error) error {
+	for info := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, FetchOwner: new(false)}) {
+		if info.Err != nil {
+			return info.Err
+		} else if err := found(Object{Name: info.Key, Bytes: info.Size, Modified: info.LastModified}); err != nil {
+			return err
 		}
-		return nil
-	})
-	return list, err
+	}
+	return nil
 }
+
+// Shortfall is that of Store.
+func (b *bucket) Shortfall() error { return b.versioning.shortfall() }
 
 // Remove is that of Store.
 func (b *bucket) Remove(ctx context.Context, objects []Object) (locked []Object, err error) {
 	const mostInOneRequest = 1000
-	if b.versioning.unlistable() {
-		return nil, errVersionsUnlistable
+	for _, o := range objects {
+		if o.withoutVersions != nil {
+			return nil, fmt.Errorf("nothing would be freed: %w", o.withoutVersions)
+		}
 	}
 	for some := range slices.Chunk(objects, mostInOneRequest) {
 		var refused []Object

@@ -320,3 +320,6 @@ func DeviceOf(info fs.FileInfo) uint64 {
 
 // Close is that of Store.
 func (*folder) Close() {}
+
+// Shortfall is that of Store. A folder keeps no versions.
+func (*folder) Shortfall() error { return nil }

@@ -15,6 +15,7 @@ package target
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"time"
@@ -41,6 +42,10 @@ type Object struct {
 	Bytes    int64
 	Modified time.Time // by the clock of the target, which may be wrong
 	Replaced bool      // it is a version that a later one hides
+
+	// withoutVersions says why its listing has shown only the current objects of a bucket that keeps versions. Such an object
+	// can be read, but deleting it would only hide it.
+	withoutVersions error
 }
 
 // Traits say what kind of place a target is.
@@ -61,6 +66,8 @@ type Store interface {
 	// List returns the objects of one folder whose names have a prefix. If the target keeps versions it returns each of
 	// them, also those that an overwrite or a delete marker hides.
 	List(ctx context.Context, prefix string) ([]Object, error)
+	// Shortfall says why the last listing has had to leave out those hidden versions; nil if it has not.
+	Shortfall() error
 	// Folders returns the names of the folders directly below one, whose name ends with a slash.
 	Folders(ctx context.Context, folder string) ([]string, error)
 	// Remove deletes listed objects for good, and returns those that a lock protects. A missing object is no error.
@@ -90,6 +97,8 @@ type Config struct {
 
 	Stall time.Duration `json:"-"` // after which a connection without progress is given up; 0: defaultStall
 	Guard Guard         `json:"-"` // may be nil
+	// Network replaces the connections to the endpoint in simulations.
+	Network http.RoundTripper `json:"-"`
 }
 
 // Guard knows the folders that a host must not use. It is asked before each call, because mounts and links can change.

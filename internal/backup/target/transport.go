@@ -26,6 +26,7 @@ type transport struct {
 	// requests, a pack takes twice as long.
 	small, large *http.Transport
 	meter        *Meter
+	simulated    http.RoundTripper // as in Config.Network
 }
 
 func newTransport(c Config, m *Meter) (transport, error) {
@@ -45,7 +46,7 @@ func newTransport(c Config, m *Meter) (transport, error) {
 			return impatientConn{conn, stall}, nil
 		},
 	}
-	return transport{small, small.Clone(), m}, nil
+	return transport{small, small.Clone(), m, c.Network}, nil
 }
 
 func (t transport) closeIdleConnections() {
@@ -70,8 +71,10 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		req = req.Clone(ctx)
 		req.Body = t.meter.pace(ctx, req.Body, &t.meter.SentBytes)
 	}
-	connections := t.small
-	if req.ContentLength >= largeUpload {
+	var connections http.RoundTripper = t.small
+	if t.simulated != nil {
+		connections = t.simulated
+	} else if req.ContentLength >= largeUpload {
 		connections = t.large
 	}
 	resp, err := connections.RoundTrip(req)

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -8,16 +9,13 @@ import (
 	"scstore"
 )
 
-var errVersionsUnlistable = scstore.Hint(fmt.Errorf("the bucket keeps versions of deleted objects, and these credentials may not list them, so nothing would be freed: %w", scstore.ErrDenied),
-	"allow the credentials s3:ListBucketVersions and s3:DeleteObjectVersion")
-
 // versioning is what a bucket has shown of its versions. Versioning can be switched on at any time, and credentials need
 // not have the right to ask for it. So a version id in any answer is a reason to list versions. Some servers send such ids
 // without keeping versions, and refuse that listing as not implemented. It is safe for concurrent use.
 type versioning struct {
-	known           bool // by the configuration
-	seen            atomic.Bool
-	missing, denied atomic.Bool // the outcome of the last listing of versions
+	known         bool // by the configuration
+	seen, missing atomic.Bool
+	failure       atomic.Pointer[error] // of the last listing of versions
 }
 
 func (v *versioning) notice(id string) {
@@ -28,15 +26,20 @@ func (v *versioning) notice(id string) {
 
 func (v *versioning) worthListing() bool { return v.known || v.seen.Load() && !v.missing.Load() }
 
-// learn takes the outcome of a listing of versions, and reports whether a plain listing should replace it.
-func (v *versioning) learn(err error) bool {
-	if v.known {
-		return false
-	}
-	missing, denied := errors.Is(err, scstore.ErrInvalid), errors.Is(err, scstore.ErrDenied)
+// learn takes the outcome of a listing of versions. It returns why a plain listing may lack some; nil if the server has none.
+func (v *versioning) learn(err error) error {
+	missing := !v.known && errors.Is(err, scstore.ErrInvalid)
 	v.missing.Store(missing)
-	v.denied.Store(denied)
-	return missing || denied
+	if err == nil || missing {
+		v.failure.Store(nil)
+		return nil
+	}
+	err = fmt.Errorf("the bucket keeps versions of its objects, and they cannot be listed: %w", err)
+	if errors.Is(err, scstore.ErrDenied) {
+		err = scstore.Hint(err, "allow the credentials s3:ListBucketVersions, s3:GetObjectVersion and s3:DeleteObjectVersion")
+	}
+	v.failure.Store(&err)
+	return err
 }
 
-func (v *versioning) unlistable() bool { return v.denied.Load() }
+func (v *versioning) shortfall() error { return *cmp.Or(v.failure.Load(), new(error)) }

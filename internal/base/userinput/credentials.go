@@ -67,17 +67,22 @@ func fromJSON(text string) credentials {
 	return values
 }
 
-// fromCSV reads a line of names and one line of values. A spreadsheet may have saved it with other separators.
+// fromCSV reads a line of names and one line of values. A spreadsheet may have saved it with other separators, and with
+// empty rows and columns.
 func fromCSV(text string) credentials {
 	for _, separator := range ",;\t" {
-		r := csv.NewReader(strings.NewReader(strings.TrimSpace(text)))
-		r.Comma = separator
+		r := csv.NewReader(strings.NewReader(text))
+		r.Comma, r.FieldsPerRecord = separator, -1
 		rows, err := r.ReadAll()
+		rows = slices.DeleteFunc(rows, func(row []string) bool {
+			line := strings.TrimSpace(strings.Join(row, ""))
+			return line == "" || strings.HasPrefix(line, "sep=") // the second tells Excel the separator
+		})
 		if err != nil || len(rows) != 2 || len(rows[0]) < 2 {
 			continue
 		}
 		values := credentials{}
-		for i, name := range rows[0] {
+		for i, name := range rows[0][:min(len(rows[0]), len(rows[1]))] {
 			values.set(name, strings.TrimSpace(rows[1][i]))
 		}
 		return values
