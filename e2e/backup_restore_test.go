@@ -247,8 +247,8 @@ func TestBackup_FilesThatWereJustWrittenThroughTheMount(t *testing.T) {
 	}
 }
 
-// The steps are those of docs/backup.md. The project has a quota, so each restore is first tried as a dry run.
-func TestBackup_AStandbyRehearsesAndTakesOver(t *testing.T) {
+// The project has a quota, so each restore is first tried as a dry run.
+func TestBackup_AForgottenTestCopyIsNotTakenForProduction(t *testing.T) {
 	t.Parallel()
 	outside, data := t.TempDir(), random(mib, 1)
 	production, standby := serve(t, filepath.Join(t.TempDir(), "store")), serve(t, filepath.Join(t.TempDir(), "store"))

@@ -43,7 +43,11 @@ func TestBackup_AWholeClusterComesBack(t *testing.T) {
 	saved := names()
 
 	everywhere(func(site string) { check(t, s.Stop(site)) })
-	everywhere(func(site string) { tool(t, "tar", "-C", s.Folder(site), "-Scf", filepath.Join(archives, site), ".") })
+	archive := newProcedure(t, archives).quoted("Archive whole hosts", "tar ")
+	everywhere(func(site string) {
+		places := strings.NewReplacer("/var/lib/scstore", s.Folder(site), "/backup/HOST.tar", filepath.Join(archives, site))
+		tool(t, strings.Fields(places.Replace(archive))...)
+	})
 	start()
 	disk("a", "one", "write -P 3 0 8M")
 	move(t, s, "a", "one", "c")

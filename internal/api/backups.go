@@ -254,6 +254,10 @@ type Restored struct {
 	DryRun       bool     `json:"dry_run"`
 	Warnings     []string `json:"warnings,omitempty"`
 	OtherCluster bool     `json:"other_cluster,omitempty"` // has made the backup
+
+	// ChangedSettings and RemovedSettings had come from an older backup of the same cluster.
+	ChangedSettings []string `json:"changed_settings,omitempty"`
+	RemovedSettings []string `json:"removed_settings,omitempty"`
 }
 
 // VerifyBackups is a request to check backups.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
@@ -135,11 +136,11 @@ func (a *attempt) load(ctx context.Context, from anchor) (*archive.Manifest, err
 	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
 	m, err := s.place.Manifest(soon, from.Backup)
-	if err == nil && a.until.UnixMilli() > from.LockedUntilMs {
+	if err == nil && a.until.UnixMilli() > from.lockEndMs(s.place) {
 		if err = s.place.Lock(ctx, m, a.until); err == nil {
 			err = a.job.update(ctx, s, nil, func(r *record) {
 				if r.newest().Backup == from.Backup {
-					r.Anchors[0].LockedUntilMs = a.until.UnixMilli()
+					r.Anchors[0].LockedUntilMs, r.Anchors[0].Moves = a.until.UnixMilli(), s.place.Moves
 				}
 			})
 		}
@@ -168,7 +169,7 @@ func (j *job) lockedUntil(s *subject) time.Time {
 }
 
 func (j *job) lockDue(s *subject, newest anchor) bool {
-	return j.lockedUntil(s).UnixMilli() > newest.LockedUntilMs
+	return j.lockedUntil(s).UnixMilli() > newest.lockEndMs(s.place)
 }
 
 // seal makes the log keep the present moment of the subject, and returns its time.
@@ -263,6 +264,7 @@ func (a *attempt) writeOptions(parent *archive.Manifest) archive.WriteOptions {
 	o.Series, o.Parent, o.Progress = a.record.Series, parent, a.gauge.set
 	o.SameSession = parent != nil && o.Draft == nil && j.hasWritten(parent.Backup)
 	o.Lineage = &archive.Lineage{Follows: now.follows(), Host: j.Log.HostName(j.Here), Origin: j.descentOf(s.key().first).Origin}
+	j.view(meta.GroupNamespace, func(names *meta.State) { o.Lineage.LogIndex = names.Applied() })
 	o.Damaged, o.DamagedBases = a.damaged, j.damagedBases()
 	o.LockedUntil = func() time.Time { return j.lockedUntil(s) }
 	o.Drafting = func(ctx context.Context) error {
@@ -304,7 +306,7 @@ func (a *attempt) finish(ctx context.Context, m *archive.Manifest, fingerprint s
 	if now := j.targets.all()[s.target]; now != nil && !now.sameLocation(s.place.targetRecord) {
 		return errRelocated
 	}
-	made := anchor{m.Backup, *a.pending.Load(), max(a.until.UnixMilli(), 0)}
+	made := anchor{m.Backup, *a.pending.Load(), max(a.until.UnixMilli(), 0), s.place.Moves}
 	a.outcome.Backup = describeBackup(s.target, m.Label, m.Backup)
 	if err := j.update(ctx, s, nil, func(r *record) {
 		if len(a.damaged) > 0 {

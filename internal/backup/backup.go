@@ -2,6 +2,7 @@
 // format, and package target the storage.
 //
 //	registry, targets             the targets in the log, and the API's calls about them
+//	relocation, removed           a target that has moved, and one that is added again
 //	policy, policies, compare     which policy holds for what, and what changes that
 //	subject, record               what is backed up to one target, and what the log keeps about that
 //	follower, job                 at the owner: when a backup is due, and when it is late
@@ -9,9 +10,11 @@
 //	now, status                   the API's calls that ask the owners
 //	catalog, verify, remove       the API's calls that ask the targets
 //	patrol, verdict, damage       scheduled verifications, and what the log keeps of any verification
+//	bookmark, strikes             how far a verification has come, and what a full target could not record
 //	choose, meant, descent        which backup a name means
 //	restore, sources, unreadable  a live restore, and the blocks that it still needs
-//	settings                      accounts, projects, networks and policies
+//	unfinished                    a restore that a crash has interrupted
+//	settings, setting, takeover   accounts, projects, networks and policies
 //	disks, exports                the volumes of this host
 //	claim                         turns among the hosts of the cluster
 //	holdings                      at a host that is short of space
@@ -130,12 +133,15 @@ func New(o Options) *Parts {
 	st.targets = &registry{state: st, open: map[string]*place{}}
 	catalog := &Catalog{st, make(chan struct{}, MaxSearches)}
 	follower, sources := newFollower(st, catalog), newSources(st)
-	calls := Calls{&Targets{st}, &Policies{st}, &Trigger{st, follower}, &Reporter{st, follower, sources}, catalog, &Restorer{st, catalog}}
+	restorer := &Restorer{st, catalog, &orders{state: st}}
+	calls := Calls{&Targets{st}, &Policies{st}, &Trigger{st, follower}, &Reporter{st, follower, sources}, catalog, restorer}
 	return &Parts{calls, follower, sources}
 }
 
 // Tasks returns the work in the background. It is called once.
-func (p *Parts) Tasks() []control.Runnable { return append(p.Follower.tasks(), p.Sources.task()) }
+func (p *Parts) Tasks() []control.Runnable {
+	return append(p.Follower.tasks(), p.Sources.task(), p.orders.task())
+}
 
 // Folders returns the locations of the targets that are folders. It contacts none.
 func (p *Parts) Folders() (paths []string) {

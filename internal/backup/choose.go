@@ -253,7 +253,8 @@ func (ch *choice) warnOfOthers(ctx context.Context, chosen candidate, shelves []
 		warn("this is not a backup of what is called %s now, but of another %s that has had this name", ch.req.Name, chosen.Kind)
 	}
 	others := those(ch.all, func(c candidate) bool {
-		return !c.tooNew && (c.Backup.AtMs > chosen.Backup.AtMs || c.Cluster != chosen.Cluster)
+		formerHolder := !chosen.own && c.Label == chosen.Label && c.Backup.Series != chosen.Backup.Series
+		return !c.tooNew && (c.Backup.AtMs > chosen.Backup.AtMs || c.Cluster != chosen.Cluster || formerHolder)
 	})
 	for _, other := range others[:min(len(others), maxNamedCandidates)] {
 		warn("another backup has this name too: %s", ch.describeCandidate(ctx, other))

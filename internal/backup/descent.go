@@ -24,6 +24,8 @@ type descent struct {
 	Disk scstore.VolumeID `json:"disk,omitzero"` // its id in the backup
 	// Postponed has some of the policies of folders that were left for a repetition, because a site or a target was missing.
 	Postponed []folderField `json:"postponed,omitempty"`
+	// Noted says that the log has an entry for each setting that was restored. Release 0.5 has made none.
+	Noted bool `json:"noted,omitempty"`
 }
 
 const maxPostponed = 16

@@ -55,6 +55,9 @@ func (ts *Targets) prepare(ctx context.Context, t *targetRecord, req api.SetBack
 	if err == nil && empty {
 		err = p.Create(ctx)
 	}
+	if err == nil && isNew && !empty {
+		err = ts.recognize(ctx, t)
+	}
 	if err == nil && t.Identity == "" && p.Identify(ctx, t.ID) == nil { // the test at each host tells why it cannot be written
 		t.Identity = t.ID
 	}

@@ -100,6 +100,11 @@ func (f *Follower) forget(key jobKey) bool {
 // reconcileJob does what is due for one subject.
 func (f *Follower) reconcileJob(ctx context.Context, key jobKey) (result control.Result, err error) {
 	s, ok := f.subjectAt(key)
+	if ok && s.InTrash && s.Owner == f.Here {
+		if err := f.outdateRecord(ctx, &s); err != nil {
+			return result, err
+		}
+	}
 	if !ok || !s.InUse() || s.Owner != f.Here || !s.policy.exists() && !f.hasRecord(&s) {
 		if !f.forget(key) {
 			result.Again = idlePoll
@@ -112,6 +117,17 @@ func (f *Follower) reconcileJob(ctx context.Context, key jobKey) (result control
 	return result, err
 }
 
+// outdateRecord makes sure that a subject in the trash gets another backup if it is undeleted. Something else may have its name
+// meanwhile, and after the loss of the cluster the name means whatever was backed up under it last.
+func (st *state) outdateRecord(ctx context.Context, s *subject) error {
+	r := st.recordOf(s)
+	if r.Fingerprint == "" {
+		return nil
+	}
+	r.Fingerprint = ""
+	return st.storeRecord(ctx, s, &r, nil)
+}
+
 // hasRecord reports whether the log keeps anything for a subject.
 func (st *state) hasRecord(s *subject) bool {
 	if len(s.IDs) == 0 {
@@ -122,6 +138,11 @@ func (st *state) hasRecord(s *subject) bool {
 
 // examine returns the problems of a family's backups. At the owner, it makes sure that each subject has its job.
 func (f *Follower) examine(of family.Family) (problems []problem.Problem) {
+	if of.InTrash && of.Owner == f.Here {
+		for _, s := range f.subjectsOf(of) {
+			f.due.Wake(s.key())
+		}
+	}
 	if !of.InUse() {
 		return nil
 	}

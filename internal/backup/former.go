@@ -50,6 +50,11 @@ func (st *state) seriesOf(key family.Key) map[string]record {
 			records[mark.Target] = r
 		}
 	}
+	for name, p := range st.targets.all() {
+		if parked := st.parkedRecord(p, key.ID); len(parked.Anchors) > 0 {
+			records[name] = parked
+		}
+	}
 	return records
 }
 

@@ -122,7 +122,6 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 	every := milliseconds(s.policy.EveryMs)
 	// The wall clock counts the time before this host has become the owner, and the other one goes on if that is set back.
 	wait := every - max(j.wallClock().Sub(timeOf(r.newest().Backup.AtMs)), time.Since(j.seenAt))
-	_, hasFormer := j.formerRetentionOf(s)
 	switch {
 	case !j.settled(s, &r):
 		return tickInterval, nil
@@ -131,7 +130,7 @@ func (j *job) step(ctx context.Context, s *subject) (pause time.Duration, err er
 		return 0, err
 	case !r.Scheduled:
 		return 0, j.update(ctx, s, nil, func(*record) {})
-	case r.Pruning.KeepMs > s.policy.KeepMs, r.Pruning.Former && !hasFormer, j.mayPruneAgain(&r):
+	case j.keepsLess(s, &r), j.mayPruneAgain(&r):
 		j.prune(ctx, s)
 	}
 	if wait <= 0 {
@@ -275,7 +274,9 @@ func (j *job) backUp(ctx context.Context, s *subject, tell func(done, total int6
 			}
 		})
 	}
-	if r := j.recordOf(s); err == nil && (r.pruningDue(s) || j.mayPruneAgain(&r) || tell != nil && r.Pruning.Problem != "") {
+	r := j.recordOf(s)
+	due := r.pruningDue(s) || j.keepsLess(s, &r) || j.mayPruneAgain(&r) || tell != nil && r.Pruning.Problem != ""
+	if due && (err == nil || errors.Is(err, scstore.ErrNoSpace)) { // a target that is full has to be pruned all the more
 		j.prune(ctx, s)
 	}
 	return a.outcome, err

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 //
 //  1. If something in this cluster has the name now, its own backups are meant, or else those that it was restored from.
 //     That does not hold if the line from which it has parted has gone on, since either could be the real one.
-//  2. Within one cluster, a candidate gives way to its successor.
+//  2. Within one cluster, a candidate gives way to its successor, and to what has had the name after it.
 //  3. If several remain, the request is refused, and the user chooses.
 //
 // This file is pure.
@@ -141,7 +142,7 @@ func (c candidate) displaces(other candidate, of api.Subject) bool {
 	case c.Lineage != nil && c.Lineage.Origin.Backup == other.Backup:
 		return true
 	case c.Label == other.Label:
-		return false
+		return c.Backup.Series != other.Backup.Series && c.hasHadNameAfter(other)
 	}
 	i := slices.IndexFunc(c.Disks, func(d archive.Disk) bool { return other.Disk(d.ID) != nil })
 	sameSeries := c.Backup.Series == other.Backup.Series
@@ -154,4 +155,12 @@ func (c candidate) displaces(other candidate, of api.Subject) bool {
 		return c.Follows(other.Backup)
 	}
 	return c.Backup.AtMs > other.Backup.AtMs && c.Disks[i].Position.Compare(other.Disk(c.Disks[i].ID).Position) >= 0
+}
+
+// hasHadNameAfter reports whether a candidate was made after another with the same label, and so stands for the later holder
+// of the name. The clocks and the log have to agree on that. Releases before 0.6 have recorded only the time.
+func (c candidate) hasHadNameAfter(other candidate) bool {
+	index := func(of candidate) uint64 { return cmp.Or(of.Lineage, &archive.Lineage{}).LogIndex }
+	logAgrees := index(c) > index(other) || index(c) == 0 && index(other) == 0
+	return logAgrees && c.Backup.AtMs > other.Backup.AtMs && !c.misdated && !other.misdated
 }

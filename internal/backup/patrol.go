@@ -29,7 +29,7 @@ const (
 )
 
 // patrol verifies this cluster's backups on a schedule, also those of removed VMs. The host that backs the settings up does
-// that for all hosts, so a shared image is checked once. An interrupted verification begins again.
+// that for all hosts, so a shared image is checked once.
 type patrol struct {
 	catalog *Catalog
 	begun   time.Time
@@ -79,6 +79,8 @@ func (pt *patrol) isDue(p *place) bool {
 	v, every := pt.catalog.verdictOn(&p.targetRecord), milliseconds(p.verifyEveryMs())
 	lastMs := cmp.Or(v.AtMs, p.AddedAtMs)
 	switch {
+	case pt.catalog.awaitsLocks(&p.targetRecord):
+		return true
 	case every == 0:
 		return false
 	case v.Asked > v.Answered, v.Failure != "":
@@ -103,7 +105,7 @@ func (pt *patrol) reconcile(ctx context.Context, p *place) (control.Result, erro
 
 	if err := pt.verify(ctx, p); err != nil {
 		r.failures++
-		every := milliseconds(p.verifyEveryMs())
+		every := cmp.Or(milliseconds(p.verifyEveryMs()), DefaultVerifyEvery)
 		return control.Result{Again: retry.Delay(min(every, time.Minute), min(every, time.Hour), r.failures)}, err
 	}
 	r.failures = 0

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"scstore"
@@ -24,6 +25,15 @@ type anchor struct {
 	Backup        archive.Backup `json:"backup"`
 	Positions     positions      `json:"positions,omitempty"`
 	LockedUntilMs int64          `json:"locked_until_ms,omitempty"` // of all that it needs
+	Moves         int            `json:"moves,omitempty"`           // of its target when it was locked
+}
+
+// lockEndMs returns until when all that a backup needs is locked at a target.
+func (a anchor) lockEndMs(p *place) int64 {
+	if a.Moves != p.Moves {
+		return 0
+	}
+	return a.LockedUntilMs
 }
 
 // record is what the log keeps about a subject: meta.BackupMark.Note. It is stored as JSON, so the names of its fields
@@ -135,16 +145,23 @@ func (r *record) anchors(b archive.Backup) bool {
 }
 
 // recordOf returns the record of a subject; zero if it has none for the present target of that name.
-func (st *state) recordOf(s *subject) (r record) {
+func (st *state) recordOf(s *subject) record {
+	r := st.storedRecord(s)
+	if r.unreadable != nil || s.place != nil && r.TargetID == s.place.ID {
+		return r
+	}
+	return st.parkedRecord(s.place, s.key().first)
+}
+
+// storedRecord returns the record under the name of a subject's target, which may be that of an earlier target.
+func (st *state) storedRecord(s *subject) (r record) {
 	var err error
 	if len(s.IDs) == 0 {
 		r, _, err = readEntry[record](st, settingsKey+s.target)
 	} else {
 		r, err = decode[record](st.markOf(s, s.IDs[0]).Note)
 	}
-	if s.place == nil || r.TargetID != s.place.ID {
-		return record{unreadable: err}
-	}
+	r.unreadable = err
 	return r
 }
 
@@ -164,6 +181,15 @@ func (st *state) keeps(s *subject, at positions) bool {
 // storeRecord replaces the record of a subject. A position that has given way stays dropped; only a moment
 // that was just sealed adds one. Errors: ErrBusy if the subject has got another owner.
 func (st *state) storeRecord(ctx context.Context, s *subject, r *record, sealed *replica.Recording) error {
+	if err := st.park(ctx, s); err != nil {
+		return err
+	} else if err := st.writeRecord(ctx, s, r, sealed); err != nil {
+		return err
+	}
+	return st.unpark(ctx, s)
+}
+
+func (st *state) writeRecord(ctx context.Context, s *subject, r *record, sealed *replica.Recording) error {
 	if len(s.IDs) == 0 {
 		version := st.entryVersion(settingsKey + s.target)
 		return putEntry(ctx, st, settingsKey+s.target, version, r)
@@ -193,6 +219,11 @@ func (st *state) storeRecord(ctx context.Context, s *subject, r *record, sealed 
 
 // dropRecord removes the record of a subject, or only the positions that it keeps. Any host may do that.
 func (st *state) dropRecord(ctx context.Context, s *subject, onlyPositions bool) error {
+	if !onlyPositions {
+		if err := errors.Join(st.park(ctx, s), st.unpark(ctx, s)); err != nil {
+			return err
+		}
+	}
 	var ops []meta.Op
 	for _, id := range s.IDs {
 		ops = append(ops, meta.DropBackupMark{ID: id, Target: s.target, OnlyPositions: onlyPositions})

@@ -44,6 +44,7 @@ type targetRecord struct {
 	// VerifyEveryMs is the time between scheduled verifications. 0 is DefaultVerifyEvery, and a negative one is never.
 	VerifyEveryMs int64 `json:"verify_every_ms,omitempty"`
 	AddedAtMs     int64 `json:"added_at_ms,omitempty"` // 0 if release 0.4 has added it
+	Moves         int   `json:"moves,omitempty"`       // counts its changes of location, each of which ends all locks
 }
 
 // verifyEveryMs returns 0 if the target is not verified on a schedule.
@@ -102,7 +103,8 @@ func (st *state) openAt(record targetRecord, landmark string, u *usage) (*place,
 		store = target.ReadOnly(store)
 	}
 	claim := func(ctx context.Context, name string) (func(), error) { return st.claims.claim(ctx, record.ID, name) }
-	return &place{record, archive.Open(store, record.Key, archive.Options{Identity: record.Identity, Claim: claim, Plant: st.plant, EagerDrafts: st.eagerDrafts}), u, store}, nil
+	o := archive.Options{Identity: record.Identity, Claim: claim, Strikes: strikes{st, record.ID}, Plant: st.plant, EagerDrafts: st.eagerDrafts}
+	return &place{record, archive.Open(store, record.Key, o), u, store}, nil
 }
 
 // failed names the target in an error, unless that is nil.

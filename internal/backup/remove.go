@@ -42,7 +42,7 @@ func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.Ba
 		return err
 	}
 	records, restoring := c.recordsAt(p), c.restoringFrom()
-	for _, series := range slices.SortedFunc(maps.Keys(chosen), func(a, b archive.SeriesID) int { return bytes.Compare(a[:], b[:]) }) {
+	for _, series := range slices.SortedFunc(maps.Keys(chosen), compareSeries) {
 		r := cmp.Or(records[series], &recorded{})
 		if err := c.giveUpDraft(ctx, req, r); err != nil {
 			return err
@@ -53,12 +53,18 @@ func (c *Catalog) remove(ctx context.Context, req api.RemoveBackups, out *api.Ba
 			return restoring[b] || r.policy.exists() && (bystander || r.anchors(b) || r.owns(b) && b.ClockMs > r.newest().Backup.ClockMs)
 		})
 		out.InUse += len(chosen[series]) - len(list)
-		if err := c.removeFrom(ctx, p, series, r, list, out); err != nil {
+		o := r.knowledge()
+		o.Drop = func([]archive.Backup) []archive.Backup { return list }
+		if o.Orphaned, err = c.hasOrphanedDraft(ctx, p, series, req); err != nil {
+			return p.failed(err)
+		} else if err := c.removeFrom(ctx, p, series, r, o, out); err != nil {
 			return p.failed(afterRemovals(err, req, out.Removed))
 		}
 	}
 	return nil
 }
+
+func compareSeries(a, b archive.SeriesID) int { return bytes.Compare(a[:], b[:]) }
 
 // afterRemovals adds to the error of a removal what has been deleted all the same, and how to go on.
 func afterRemovals(err error, req api.RemoveBackups, removed int) error {
@@ -162,11 +168,27 @@ func (c *Catalog) giveUpDraft(ctx context.Context, req api.RemoveBackups, r *rec
 	return c.storeRecord(ctx, &r.subject, &r.record, nil)
 }
 
-// removeFrom deletes backups of one series.
-func (c *Catalog) removeFrom(ctx context.Context, p *place, series archive.SeriesID, r *recorded, list []archive.Backup, out *api.BackupRemoval) error {
-	o := r.knowledge()
+// hasOrphanedDraft reports whether the removal of all backups includes an interrupted one of a volume that this cluster has
+// purged. Its record has gone with it.
+func (c *Catalog) hasOrphanedDraft(ctx context.Context, p *place, series archive.SeriesID, req api.RemoveBackups) (bool, error) {
+	if !req.All || !c.namesCluster(req.Cluster, c.clusterID()) {
+		return false, nil
+	}
+	m, err := p.Drafted(ctx, series)
+	if err != nil || m == nil || m.Cluster != c.clusterID() || m.Name != req.Name {
+		return false, err
+	} else if err := control.CatchUp(ctx, c.Log); err != nil {
+		return false, err
+	}
+	r := c.recordsAt(p)[series]
+	return r == nil || r.Draft == noDraft && len(r.Pending) == 0, nil
+}
+
+// removeFrom deletes the backups of one series that the options choose.
+func (c *Catalog) removeFrom(ctx context.Context, p *place, series archive.SeriesID, r *recorded, o archive.PruneOptions,
+	out *api.BackupRemoval,
+) error {
 	o.Ordered, o.DryRun = true, out.DryRun
-	o.Drop = func([]archive.Backup) []archive.Backup { return list }
 	result, err := p.Prune(ctx, series, o)
 	if !out.DryRun {
 		c.recheckAfterDeletion(ctx, p, result.Gone)

@@ -21,6 +21,7 @@ import (
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/blueprint"
 	"scstore/internal/backup/target"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
 	"scstore/internal/control"
@@ -34,6 +35,7 @@ import (
 type Restorer struct {
 	*state
 	catalog *Catalog
+	orders  *orders
 }
 
 // restoration is one restore, until its volumes exist. After that the replicas go on by themselves.
@@ -64,7 +66,7 @@ func (rs *Restorer) RestoreBackup(ctx context.Context, req api.RestoreBackup) (a
 		err = r.restoreSettings(ctx, req)
 	} else if err == nil {
 		if err = r.plan(req); err == nil && !req.DryRun {
-			err = r.create(ctx)
+			err = r.create(ctx, rs.orders)
 		} else if err == nil {
 			r.checkSpace(ctx)
 			err = r.Log.CheckSpace()
@@ -89,6 +91,9 @@ func (rs *Restorer) begin(ctx context.Context, req api.RestoreBackup) (r *restor
 	}
 	if r.manifest, err = rs.catalog.choose(ctx, r.place, req, r.warn); err != nil {
 		return nil, err
+	}
+	if err := r.place.store.Shortfall(); err != nil {
+		r.warn("newer backups that somebody has hidden would not have been seen: %v", err)
 	}
 	r.out.Backup = describeBackup(req.Target, r.manifest.Label, r.manifest.Backup)
 	r.out.OtherCluster = r.manifest.Cluster != rs.clusterID()
@@ -148,23 +153,33 @@ func (r *restoration) plan(req api.RestoreBackup) error {
 	return err
 }
 
-// create creates the volumes, and then the VM. After an error it removes them again. A crash between the two leaves sound
-// volumes without a VM.
-func (r *restoration) create(ctx context.Context) error {
+// create creates the volumes, and then the VM. After an error it removes them again. After a crash, its order is completed.
+func (r *restoration) create(ctx context.Context, orders *orders) error {
+	done, err := orders.place(ctx, r)
+	if err != nil {
+		return err
+	}
 	g, named, err := r.createVolumes(ctx)
-	if ctx = retry.Anew(ctx); err == nil && r.machine != nil {
+	ctx = retry.Anew(ctx)
+	defer done(ctx)
+	if err == nil && r.machine != nil {
+		failpoint.Hit("restore:volumes")
 		err = r.createVM(ctx, g)
 	}
 	if err != nil {
 		r.undo(ctx, named)
 		return err
 	}
+	r.completeVolumes(ctx, g)
+	return nil
+}
+
+func (r *restoration) completeVolumes(ctx context.Context, g meta.GroupID) {
 	for _, d := range r.manifest.Disks {
 		r.recordDescent(ctx, descent{ID: r.ids[d.ID], Disk: d.ID})
 	}
 	r.forgetDescents(ctx, 2*len(r.ids))
 	r.restorePolicies(ctx, g)
-	return nil
 }
 
 func (r *restoration) undo(ctx context.Context, named []string) {
@@ -290,7 +305,11 @@ func (r *restoration) adaptVM(name string) {
 func (r *restoration) createVM(ctx context.Context, g meta.GroupID) error {
 	r.adaptVM(r.out.Name)
 	if caller.NeedCluster(ctx, scstore.RoleOperator) == nil {
-		r.addNetworks(ctx)
+		networks, err := r.newImport()
+		if err != nil {
+			return err
+		}
+		networks.putAll(ctx)
 	}
 	vm := &r.machine.Record
 	r.view(meta.GroupNamespace, func(s *meta.State) {
@@ -304,28 +323,6 @@ func (r *restoration) createVM(ctx context.Context, g meta.GroupID) error {
 		}
 	})
 	return r.builder().CreateVM(ctx, r.machine, g)
-}
-
-// addNetworks creates those networks of the definition that the cluster lacks.
-func (r *restoration) addNetworks(ctx context.Context) {
-	for _, n := range r.definition.Networks {
-		exists := false
-		r.view(meta.GroupNamespace, func(s *meta.State) { _, exists = s.Network(n.Name) })
-		if !exists {
-			r.add("network "+n.Name, func() error { return r.builder().CreateNetwork(ctx, n) })
-		}
-	}
-}
-
-// add creates a part of the settings, unless this is a dry run, and reports it.
-func (r *restoration) add(what string, create func() error) {
-	if !r.out.DryRun {
-		if err := create(); err != nil {
-			r.warn("%s is not restored, or not all of it: %v", what, err)
-			return
-		}
-	}
-	r.out.Settings = append(r.out.Settings, what)
 }
 
 // restorePolicies gives the volumes their limits, and under their own names their history policies too. It does not bring

@@ -65,6 +65,12 @@ func (r *record) spareFormer(s *subject) bool {
 	return true
 }
 
+// keepsLess reports whether the retention of a subject has become shorter since its last pruning.
+func (st *state) keepsLess(s *subject, r *record) bool {
+	_, hasFormer := st.formerRetentionOf(s)
+	return s.policy.exists() && (r.Pruning.KeepMs > s.policy.KeepMs || r.Pruning.Former && !hasFormer)
+}
+
 // mayPruneAgain reports whether it is time to repeat a pruning that has failed. The caller has the turn.
 func (j *job) mayPruneAgain(r *record) bool {
 	return r.Pruning.Failed && j.reprune.Ready(time.Since(j.begun))

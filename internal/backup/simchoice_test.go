@@ -57,13 +57,26 @@ func (m *model) checkChoice(req api.RestoreBackup, live *disk, chosen *stored) {
 			break
 		}
 	}
+	others = slices.DeleteFunc(others, func(s *stored) bool { return m.hadNameBefore(s, chosen) })
 	if passed := slices.DeleteFunc(others, chosen.succeeds); len(passed) > 0 {
 		m.fail("a restore of %s gives backup %v, although it could mean %v", req.Name, chosen, passed)
 	}
 }
 
+// hadNameBefore reports whether a backup is of an earlier holder of another one's name. Within one run of a cluster that is the true
+// order, whatever its clock says. Between a cluster and its copy there are only the dates.
+func (m *model) hadNameBefore(s, other *stored) bool {
+	switch {
+	case s.Series == other.Series || !s.isOf(other.cluster.id()):
+		return false
+	case s.cluster == other.cluster:
+		return slices.Index(m.all, s) < slices.Index(m.all, other)
+	}
+	return s.AtMs < other.AtMs
+}
+
 // checkRefusal fails if a target that works has given no reason to refuse a restore.
-func (m *model) checkRefusal(req api.RestoreBackup, live *disk, err error) {
+func (m *model) checkRefusal(c *simCluster, req api.RestoreBackup, live *disk, err error) {
 	if wanted := m.withID(req.ID); req.ID != "" && wanted.isDue() && !wanted.spoiled {
 		m.fail("backup %v cannot be restored although nothing is wrong: %v", wanted, err)
 	}
@@ -71,7 +84,8 @@ func (m *model) checkRefusal(req api.RestoreBackup, live *disk, err error) {
 	if len(list) == 0 || req.At != "" || !errors.Is(err, scstore.ErrInvalid) {
 		return
 	}
-	if slices.ContainsFunc(m.all, func(s *stored) bool { return s.halfRemoved && strings.Contains(err.Error(), s.ShortID()) }) {
+	seemsLost := func(s *stored) bool { return s.halfRemoved || s.struckBy != nil && s.struckBy != c }
+	if slices.ContainsFunc(m.all, func(s *stored) bool { return seemsLost(s) && strings.Contains(err.Error(), s.ShortID()) }) {
 		return // it counts as damaged, and without its manifest nobody can tell whether it had a disk of this name
 	}
 	last := list[len(list)-1]
@@ -114,7 +128,7 @@ func (s *simulation) restore(c *simCluster, name string) {
 			s.count("ambiguous restores", 1)
 		}
 		if s.calm {
-			s.checkRefusal(req, live, err)
+			s.checkRefusal(c, req, live, err)
 		}
 		return
 	}

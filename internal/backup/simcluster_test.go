@@ -293,7 +293,9 @@ func (c *simCluster) start(h *hostileTarget, name string, plant archive.Plant, e
 		MakeFolder: func(context.Context, string) (scstore.VolumeID, error) { return scstore.RootFolder, nil },
 		Tell:       p.host.Tell,
 		wallClock:  c.now, plant: plant, eagerDrafts: h.seed%2 == 0,
-		openStore: func(target.Config, *target.Meter) (target.Store, error) { return &client{h, p}, nil },
+		openStore: func(config target.Config, _ *target.Meter) (target.Store, error) {
+			return &client{hostileTarget: h, process: p, location: config.URL}, nil
+		},
 	})
 	c.process = p
 }

@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"time"
+
 	"scstore/internal/api"
 	"scstore/internal/backup/target"
 )
@@ -25,6 +27,7 @@ func (s *simulation) spoil() {
 	for _, b := range hurt {
 		b.spoiled = true
 	}
+	s.settledAt = time.Now()
 	s.archives = nil // their logs would not know of the verification
 	for _, c := range s.clusters {
 		if out, err := c.process.VerifyBackups(s.t.Context(), api.VerifyBackups{}, nil); err != nil || out.DamagedBackups < len(hurt) {

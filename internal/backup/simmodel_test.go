@@ -28,6 +28,8 @@ type stored struct {
 	ordered bool // somebody has asked to delete it
 	// halfRemoved says that a removal has deleted its manifest and then failed, so the ledger may still have it.
 	halfRemoved bool
+	// struckBy is the cluster that has deleted it while the target was full. For the others, the ledger may still have it.
+	struckBy *simCluster
 	// expiring says that a pruner has written the checkpoint while a policy no longer needed the backup. The ledger may
 	// then lack it although the target has not deleted its manifest.
 	expiring bool
@@ -114,6 +116,9 @@ func (m *model) exists(s *stored) bool { return m.target.has(s.Object()) }
 func (m *model) checkDeletion(by *client, names []string) {
 	m.dirty = m.dirty || len(names) > 0
 	for _, name := range names {
+		if s := m.byName[name]; s != nil && m.target.faults.full {
+			s.struckBy = by.process.cluster
+		}
 		if s := m.byName[name]; s != nil && s.done && !s.ordered {
 			s.ordered = slices.ContainsFunc(m.everyone, func(c *simCluster) bool { return m.mayExpire(c, s) })
 			if !s.ordered {
@@ -175,7 +180,7 @@ func (m *model) noteFailedRemoval(before []*stored) {
 	m.target.mu.Lock()
 	defer m.target.mu.Unlock()
 	for _, s := range before {
-		s.halfRemoved = s.ordered && !m.exists(s)
+		s.halfRemoved = s.ordered && !m.exists(s) && !m.target.faults.full
 	}
 }
 

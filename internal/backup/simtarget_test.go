@@ -15,6 +15,7 @@ import (
 
 	"scstore"
 	"scstore/internal/backup/target"
+	"scstore/internal/backup/target/targettest"
 )
 
 // faults say how a hostile target misbehaves during one step. The zero value is a target that works.
@@ -27,11 +28,13 @@ type faults struct {
 	full                         bool
 	deletesDenied                bool
 	deletesIgnored               bool
+	versionsUnlisted             bool // it lists only the current objects
 }
 
 func (f faults) String() string {
 	return fmt.Sprintf("listings of %q short %v, empty %v, stale for %v; failures %v; away from %s for %v; full %v; deletes denied %v, ignored %v", f.lyingAbout,
-		f.shortListings, f.emptyListings, f.staleFor, f.failures, f.awayFrom.Format("05.000"), f.awayUntil.Sub(f.awayFrom), f.full, f.deletesDenied, f.deletesIgnored)
+		f.shortListings, f.emptyListings, f.staleFor, f.failures, f.awayFrom.Format("05.000"), f.awayUntil.Sub(f.awayFrom), f.full, f.deletesDenied, f.deletesIgnored) +
+		fmt.Sprint("; versions unlisted ", f.versionsUnlisted)
 }
 
 // version is what one Put has stored.
@@ -68,6 +71,8 @@ func (os objects) find(o target.Object) *version {
 type hostileTarget struct {
 	seed     uint64
 	versions bool
+	dialect  targettest.Dialect // in which it lists versions
+	fail     func(format string, args ...any)
 	// deleting is called before objects of the target are deleted, and stored after one has been stored there.
 	deleting func(by *client, names []string)
 	stored   func(by *client, name string)
@@ -75,7 +80,9 @@ type hostileTarget struct {
 	mu         sync.Mutex
 	faults     faults
 	clockAhead time.Duration
+	url        string
 	objects    objects
+	former     objects // at any other URL
 	standIn    objects
 	requests   map[string]uint64
 	changes    uint64 // a hash of all changes and their times
@@ -83,7 +90,7 @@ type hostileTarget struct {
 }
 
 func newHostileTarget(seed uint64, versions bool) *hostileTarget {
-	return &hostileTarget{seed: seed, versions: versions, objects: objects{}, standIn: objects{}, requests: map[string]uint64{}}
+	return &hostileTarget{seed: seed, versions: versions, url: "s3://bucket", objects: objects{}, standIn: objects{}, requests: map[string]uint64{}}
 }
 
 func (h *hostileTarget) set(f faults) {
@@ -110,7 +117,9 @@ func hashOf(parts ...any) uint64 {
 // client is the target.Store of one process. That of the model has no process, takes no time, and meets no fault.
 type client struct {
 	*hostileTarget
-	process *process
+	process   *process
+	location  string // the URL that its process has given
+	shortfall error
 }
 
 var errInjected = fmt.Errorf("an injected failure: %w", scstore.ErrUnreachable)
@@ -141,6 +150,8 @@ func (c *client) request(ctx context.Context, what string, effect func(objects, 
 	f, in := c.faults, c.objects
 	if c.process == nil {
 		f = faults{}
+	} else if c.location != c.url {
+		in = c.former
 	} else if now := time.Now(); now.After(f.awayFrom) && now.Before(f.awayUntil) {
 		in = c.standIn
 	}
@@ -226,6 +237,9 @@ func (c *client) listAll(ctx context.Context, prefix string) (list []target.Obje
 
 func (c *client) List(ctx context.Context, prefix string) ([]target.Object, error) {
 	list, err := c.listAll(ctx, prefix)
+	if err == nil && c.versions && c.process != nil {
+		return c.listInDialect(ctx, prefix, list)
+	}
 	return slices.DeleteFunc(list, func(o target.Object) bool { return strings.Contains(o.Name[len(prefix):], "/") }), err
 }
 
@@ -242,6 +256,8 @@ func (c *client) Folders(ctx context.Context, folder string) (names []string, _ 
 func (c *client) Remove(ctx context.Context, list []target.Object) (locked []target.Object, err error) {
 	if len(list) == 0 {
 		return nil, nil
+	} else if c.versions && slices.ContainsFunc(list, func(o target.Object) bool { return o.Version == "" }) {
+		return c.bucketWith(nil).Remove(ctx, list)
 	}
 	err = c.request(ctx, "remove "+list[0].Name, func(in objects, f faults, random *rand.Rand) error {
 		if f.deletesDenied {

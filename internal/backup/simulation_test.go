@@ -19,6 +19,7 @@ import (
 	"scstore"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
+	"scstore/internal/backup/target/targettest"
 	"scstore/internal/base/invariant"
 	"scstore/internal/testkit"
 )
@@ -48,6 +49,12 @@ type simulation struct {
 	// calm says that nothing stands in the way of the present step, so its commands have to succeed.
 	calm   bool
 	writes uint64
+	// fullFor counts the commands for which the target stays full, and onlyFull says that the present one meets nothing else.
+	fullFor  int
+	onlyFull bool
+	// stepTimes has the times between the steps. No copy of the target is older than settledAt.
+	stepTimes []time.Time
+	settledAt time.Time
 
 	mu       sync.Mutex
 	steps    []string
@@ -85,7 +92,8 @@ func simulate(t *testing.T, seed uint64, plant archive.Plant, counts map[string]
 		s := &simulation{t: t, random: rand.New(rand.NewPCG(seed, 1)), plant: plant, counts: counts}
 		h := newHostileTarget(seed, s.random.IntN(3) == 0)
 		s.model = &model{target: h, fail: s.fail, byName: map[string]*stored{}, sealing: map[*process]*disk{}}
-		h.stored, h.deleting = s.noteStored, s.checkDeletion
+		h.stored, h.deleting, h.fail = s.noteStored, s.checkDeletion, s.fail
+		h.dialect = pick(s, targettest.Amazon, targettest.Ceph, targettest.Google)
 		if h.versions && s.random.IntN(3) == 0 {
 			s.lock = time.Hour
 		}
@@ -140,10 +148,11 @@ func (s *simulation) foundCluster() {
 	c := newSimCluster(fmt.Sprint("c", len(s.everyone)), content{1 << 40, 2 << 40, 3 << 40, 4 << 40})
 	s.join(c)
 	s.say("%s is founded", c.name)
-	req := api.AddBackupTarget{Name: simTarget, URL: "s3://bucket", Key: hex.EncodeToString(simKey[:]), SetBackupTarget: api.SetBackupTarget{LockMs: new(s.lock.Milliseconds())}}
+	req := api.AddBackupTarget{Name: simTarget, URL: s.target.url, Key: hex.EncodeToString(simKey[:]), SetBackupTarget: api.SetBackupTarget{LockMs: new(s.lock.Milliseconds())}}
 	if _, err := c.process.AddBackupTarget(s.t.Context(), req); err != nil {
 		s.fail("add the target: %v", err)
 	}
+	s.settledAt = time.Now()
 	if s.chance(0.7) {
 		s.setPolicy(c, "/")
 	}
@@ -152,6 +161,8 @@ func (s *simulation) foundCluster() {
 // step changes the surroundings, or gives a command while the target misbehaves.
 func (s *simulation) step() {
 	c, name := pick(s, s.clusters...), pick(s, simNames...)
+	time.Sleep(time.Millisecond)
+	s.stepTimes = append(s.stepTimes, time.Now())
 	if s.chance(0.3) {
 		s.calm = true
 		s.changeSurroundings(c, name)
@@ -165,13 +176,17 @@ func (s *simulation) step() {
 		s.write(c, name)
 	}
 	f := s.drawFaults()
+	if s.fullFor > 0 {
+		f.full, s.fullFor = true, s.fullFor-1
+	}
 	s.target.set(f)
-	s.calm = f == faults{}
+	s.calm, s.onlyFull = f == faults{}, f == faults{full: true}
 	if s.chance(0.1) {
-		c.process.killedAt, s.calm = time.Now().Add(s.moment()), false
+		c.process.killedAt, s.calm, s.onlyFull = time.Now().Add(s.moment()), false, false
 	}
 	s.command(c, name)
 	s.target.set(faults{})
+	s.onlyFull = false
 	if !c.process.killedAt.IsZero() {
 		s.say("%s was killed, and starts", c.name)
 		s.start(c)
@@ -188,7 +203,7 @@ func (s *simulation) drawFaults() (f faults) {
 		return f
 	}
 	for range 1 + s.random.IntN(2) {
-		switch s.random.IntN(9) {
+		switch s.random.IntN(10) {
 		case 0, 1:
 			f.shortListings, f.lyingAbout = pick(s, 0.3, 1), pick(s, "", "backups/", "backups/", "packs/", "uses/", "names/")
 		case 2:
@@ -205,6 +220,8 @@ func (s *simulation) drawFaults() (f faults) {
 		case 8:
 			f.deletesDenied = s.chance(0.5)
 			f.deletesIgnored = !f.deletesDenied
+		case 9:
+			f.versionsUnlisted = true
 		}
 	}
 	s.say("faults: %v", f)
@@ -212,7 +229,7 @@ func (s *simulation) drawFaults() (f faults) {
 }
 
 func (s *simulation) changeSurroundings(c *simCluster, name string) {
-	switch s.random.IntN(17) {
+	switch s.random.IntN(19) {
 	case 0, 1, 2, 3:
 		s.wait(pick(s, 15*time.Second, 5*time.Minute, 2*time.Hour, 26*time.Hour))
 	case 4, 5, 6:
@@ -241,6 +258,11 @@ func (s *simulation) changeSurroundings(c *simCluster, name string) {
 		s.start(c)
 	case 16:
 		s.spoil()
+	case 17:
+		s.move()
+	case 18:
+		s.fullFor = 12
+		s.say("the target stays full")
 	}
 }
 
@@ -449,6 +471,11 @@ func (s *simulation) removeBackups(c *simCluster, req api.RemoveBackups) {
 	if err != nil {
 		s.noteFailedRemoval(before)
 	}
+	if s.onlyFull && errors.Is(err, scstore.ErrNoSpace) && !strings.Contains(err.Error(), "unfinished backup") {
+		s.fail("a full target keeps backups from being deleted: %v", err)
+	} else if s.onlyFull && !req.DryRun {
+		s.count("backups deleted at a full target", out.Removed)
+	}
 	s.setOrdering(nil)
 	s.say("%s deletes %+v: %+v, %v", c.name, req, out, err)
 	s.count("deleted backups", out.Removed)
@@ -607,7 +634,8 @@ func TestSimulation_EveryBackupThatWasDoneRestores(t *testing.T) {
 		}
 	}
 	t.Log(counts)
-	for _, what := range []string{"backups", "failed backups", "deleted backups", "restores", "old archives", "ambiguous restores", "damaged packs", "continued backups"} {
+	for _, what := range []string{"backups", "failed backups", "deleted backups", "restores", "old archives", "ambiguous restores", "damaged packs", "continued backups",
+		"backups that a copy lacks", "backups deleted at a full target"} {
 		if counts[what] == 0 && end-first >= 40 {
 			t.Errorf("the seeds have had no %s", what)
 		}

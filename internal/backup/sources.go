@@ -144,9 +144,9 @@ func (ss *Sources) describe(r liveRestore) api.LiveRestore {
 	if s != nil {
 		s.measure()
 		out.Progress = s.gauge.read()
-		if err := s.failure.Load(); err != nil {
-			out.Problem, out.Damaged = (*err).Error(), errors.Is(*err, transfer.ErrDamagedBackup)
-			if left, is := errors.AsType[*unreadableError](*err); is {
+		if err := s.presentFailure(); err != nil {
+			out.Problem, out.Damaged = err.Error(), errors.Is(err, transfer.ErrDamagedBackup)
+			if left, is := errors.AsType[*unreadableError](err); is {
 				out.Unreadable = &left.Unreadable
 			}
 		}
@@ -185,7 +185,7 @@ type source struct {
 	count   atomic.Pointer[count]
 	ended   atomic.Bool
 	gauge   gauge
-	failure atomic.Pointer[error] // of the last attempt to read all of it
+	failure atomic.Pointer[failedRead] // of the last attempt to read all of it
 
 	manifest atomic.Pointer[archive.Manifest] // nil until the disk is open, and after reportDamage
 
@@ -194,6 +194,20 @@ type source struct {
 	reader  *archive.Reader
 
 	heldAt time.Time // only Sources.renewHolds uses it
+}
+
+// failedRead is an error of a target as it was configured then.
+type failedRead struct {
+	err   error
+	place *place
+}
+
+// presentFailure returns why the restore does not go on. An error from before a correction of the target says nothing about that.
+func (s *source) presentFailure() error {
+	if f := s.failure.Load(); f != nil && f.place == s.targets.all()[s.Target] {
+		return f.err
+	}
+	return nil
 }
 
 // open returns the reader, anew after a change of the target's credentials or location.
@@ -243,6 +257,7 @@ func (s *source) Read(ctx context.Context, extents []scstore.Extent, to propagat
 func (s *source) ReadAll(ctx context.Context, to transfer.Restoring) error { return s.readAll(ctx, to) }
 
 func (s *source) readAll(ctx context.Context, to restoring) error {
+	tried := s.targets.all()[s.Target]
 	reader, err := s.open(ctx)
 	if err == nil {
 		err = reader.ReadAll(ctx, arriving{to, s}, func(blocks, needed uint64) {
@@ -255,7 +270,7 @@ func (s *source) readAll(ctx context.Context, to restoring) error {
 		err = settleDamage(ctx, to, err)
 	}
 	if err != nil {
-		s.failure.Store(&err)
+		s.failure.Store(&failedRead{err, tried})
 	} else {
 		s.end(ctx) // before anybody learns that the restore is complete
 	}

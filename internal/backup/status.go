@@ -46,6 +46,9 @@ func (rp *Reporter) known(onlyOwned bool) api.BackupStatus {
 		for _, f := range rp.problemsAt(p) {
 			t.Warnings = append(t.Warnings, f.Message)
 		}
+		if rp.awaitsLocks(&p.targetRecord) {
+			t.Warnings = append(t.Warnings, fmt.Sprintf("target %s has moved, and not all its backups are locked again yet", p.Name))
+		}
 		t.Traffic = &api.BackupTraffic{
 			SentBytes: m.SentBytes.Load(), ReceivedBytes: m.ReceivedBytes.Load(), Reads: m.Reads.Load(), Writes: m.Writes.Load(), Lists: m.Lists.Load(), Deletes: m.Deletes.Load(), Failures: m.Failures.Load(),
 		}

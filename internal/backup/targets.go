@@ -88,28 +88,30 @@ func (ts *Targets) checkLocation(t *targetRecord, all []targetRecord) error {
 // SetBackupTarget is that of api.Backups.
 func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.SetBackupTarget) (out api.BackupTarget, err error) {
 	defer aboutTarget(name, &err)
-	moved, wasReadOnly := false, false
+	var move *relocation
+	wasReadOnly := false
 	out, err = ts.change(ctx, name, func(list []targetRecord, i int) ([]targetRecord, error) {
 		if i < 0 {
 			return nil, errNoTarget
 		}
-		wasReadOnly = list[i].ReadOnly
-		if moved = list[i].relocate(req); moved {
-			if err := ts.checkLocation(&list[i], list); err != nil {
-				return nil, err
-			}
+		t := &list[i]
+		former := *t
+		wasReadOnly = t.ReadOnly
+		if !t.relocate(req) {
+			return list, ts.adjust(ctx, t, req)
 		}
-		_, err := ts.prepare(ctx, &list[i], req, false)
-		if moved && errors.Is(err, target.ErrAway) {
-			err = scstore.Hint(fmt.Errorf("the new location does not have this target: %w", scstore.ErrInvalid), "mount it there, or copy all its objects there first; add any other location as a new target")
-		} else if err == nil && list[i].ReadOnly {
-			err = ts.checkNoPolicy(name)
+		from, err := ts.openPlace(former, nil)
+		if err != nil {
+			return nil, err
 		}
-		return list, err
+		move = &relocation{state: ts.state, from: from, names: map[archive.Backup]string{}}
+		return list, ts.move(ctx, t, list, req, move)
 	})
-	if p := ts.targets.all()[name]; err == nil && moved && p != nil {
-		ts.verifySoon(ctx, p)
-		out.Warnings = append(out.Warnings, "if the new location is a copy, run scstore backup verify before you delete the original")
+	if move != nil {
+		defer move.from.store.Close()
+	}
+	if p := ts.targets.all()[name]; err == nil && move != nil && p != nil {
+		out.Warnings = append(out.Warnings, move.conclude(retry.Anew(ctx), p)...)
 	}
 	if err == nil && wasReadOnly && !out.ReadOnly {
 		if names := ts.restoredFromOthers(); len(names) > 0 {
@@ -117,6 +119,37 @@ func (ts *Targets) SetBackupTarget(ctx context.Context, name string, req api.Set
 		}
 	}
 	return out, err
+}
+
+// adjust changes the settings of a record, and checks them against its target.
+func (ts *Targets) adjust(ctx context.Context, t *targetRecord, req api.SetBackupTarget) error {
+	if _, err := ts.prepare(ctx, t, req, false); err != nil || !t.ReadOnly {
+		return err
+	}
+	return ts.checkNoPolicy(t.Name)
+}
+
+// move is adjust for a record that has got another location.
+func (ts *Targets) move(ctx context.Context, t *targetRecord, all []targetRecord, req api.SetBackupTarget, move *relocation) error {
+	if err := ts.checkLocation(t, all); err != nil {
+		return err
+	}
+	if !*cmp.Or(req.ReadOnly, &t.ReadOnly) { // so that the lock is tried there
+		req.LockMs = cmp.Or(req.LockMs, new(t.LockMs))
+	}
+	err := ts.adjust(ctx, t, req)
+	if errors.Is(err, target.ErrAway) {
+		return scstore.Hint(fmt.Errorf("the new location does not have this target: %w", scstore.ErrInvalid),
+			"mount it there, or copy all its objects there first; add any other location as a new target")
+	} else if err != nil || t.ReadOnly {
+		return err
+	}
+	to, err := ts.openPlace(*t, nil)
+	if err != nil {
+		return err
+	}
+	defer to.store.Close()
+	return move.compare(ctx, to)
 }
 
 // relocate gives a record the location of a request, and reports whether that is another one.
@@ -130,6 +163,7 @@ func (t *targetRecord) relocate(req api.SetBackupTarget) (moved bool) {
 		return false
 	}
 	t.Versions = false // the new server is asked
+	t.Moves++
 	return true
 }
 
@@ -145,7 +179,12 @@ func (ts *Targets) RemoveBackupTarget(ctx context.Context, name string) (out api
 		}
 		out = ts.describeTarget(&list[i])
 		key = verdictKey + list[i].ID
-		return slices.Delete(list, i, i+1), ts.checkUnused(name)
+		if err := ts.checkUnused(name); err != nil {
+			return nil, err
+		} else if err := ts.rememberRemoved(retry.Ensure(ctx), &list[i]); err != nil {
+			return nil, err
+		}
+		return slices.Delete(list, i, i+1), nil
 	})
 	if _, version := entry[verdict](ts.state, key); err == nil {
 		_ = putEntry[verdict](ctx, ts.state, key, version, nil) // nothing reads one that stays
@@ -189,6 +228,7 @@ func (ts *Targets) change(ctx context.Context, name string, edit func([]targetRe
 	if list, err = edit(list, slices.IndexFunc(list, func(t targetRecord) bool { return t.Name == name })); err != nil {
 		return out, err
 	}
+	ctx = retry.Anew(ctx) // the edit may have taken long
 	if err := control.RaiseAll(ctx, ts.Log, meta.LevelHistory); err != nil {
 		return out, err
 	}

@@ -28,6 +28,10 @@ type verdict struct {
 	// The schedule does not wait while Asked is greater than Answered.
 	Asked    int `json:"asked,omitempty"`
 	Answered int `json:"answered,omitempty"`
+	// LockedMoves is targetRecord.Moves when all backups were last locked.
+	LockedMoves int      `json:"locked_moves,omitempty"`
+	Scheduled   bookmark `json:"scheduled,omitzero"`
+	Requested   bookmark `json:"requested,omitzero"`
 }
 
 // damagedShelf is the damaged backups of one name.
@@ -54,6 +58,14 @@ func (v *verdict) suspects(object string) bool {
 
 func (v *verdict) doubts(b archive.Backup) bool {
 	return slices.ContainsFunc(v.Damage, func(d damagedShelf) bool { return d.has(b) })
+}
+
+// nameOf returns the name of a damaged shelf, of which no manifest may be left.
+func (v *verdict) nameOf(b archive.Backup) string {
+	if i := slices.IndexFunc(v.Damage, func(d damagedShelf) bool { return d.has(b) }); i >= 0 {
+		return v.Damage[i].Name
+	}
+	return ""
 }
 
 // note replaces what the verdict says about a shelf. One without backups is sound.
@@ -98,7 +110,7 @@ func (st *state) suspect(ctx context.Context, p *place, m *archive.Manifest, obj
 // problemsAt returns the problems that verifications have found at a target.
 func (st *state) problemsAt(p *place) (list []problem.Problem) {
 	v := st.verdictOn(&p.targetRecord)
-	if v.Failure != "" && p.verifyEveryMs() > 0 {
+	if v.Failure != "" && (p.verifyEveryMs() > 0 || st.awaitsLocks(&p.targetRecord)) {
 		failed := problem.VerificationFailed.Of(api.SettingsName, problem.Values{"target": p.Name, "reason": v.Failure})
 		failed.Key = p.Name
 		list = append(list, failed)

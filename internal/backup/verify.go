@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"scstore"
@@ -25,7 +26,10 @@ type verification struct {
 	random    *rand.Rand
 	records   map[archive.SeriesID]*recorded
 	before    verdict
-	scheduled bool // it checks only some backups, and only those of this cluster
+	scheduled bool    // it checks only some backups, and only those of this cluster
+	percent   float64 // of a request
+
+	hasRead func(object string) bool // before an interruption, of the shelf that is being checked
 
 	out        *api.BackupVerification
 	unrecorded error // why the log lacks some of its results
@@ -36,7 +40,7 @@ func (c *Catalog) newVerification(p *place, out *api.BackupVerification, chance 
 	v := &verification{Catalog: c, place: p, records: c.recordsAt(p), before: c.verdictOn(&p.targetRecord), out: out}
 	v.random = rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0))
 	v.verifier = p.NewVerifier(func(object string, packs int) bool {
-		return v.before.suspects(object) || v.random.Float64() < chance(packs)
+		return v.before.suspects(object) || v.random.Float64() < chance(packs) && !v.hasRead(object)
 	}, progress)
 	return v
 }
@@ -56,6 +60,7 @@ func (c *Catalog) VerifyBackups(ctx context.Context, req api.VerifyBackups, prog
 	var failures []error
 	for _, p := range places {
 		v := c.newVerification(p, &out, func(int) float64 { return percent / 100 }, sum.part())
+		v.percent = percent
 		if err := v.run(ctx, req.Name); err != nil {
 			failures = append(failures, err)
 		}
@@ -83,7 +88,7 @@ func outcomeSoFar(out *api.BackupVerification) string {
 
 // run checks the backups of a name or a folder. Errors: those of the target.
 func (v *verification) run(ctx context.Context, name string) error {
-	begun, checked := v.wallClock(), v.out.Backups
+	marks, checked, awaitedLocks := v.newBookmarker(ctx, name), v.out.Backups, v.awaitsLocks(&v.place.targetRecord)
 	soon, cancel := context.WithTimeoutCause(target.Urgent(ctx), archive.ReachTimeout, archive.ErrNoAnswer)
 	defer cancel()
 	if err := v.place.Check(soon); err != nil {
@@ -97,18 +102,49 @@ func (v *verification) run(ctx context.Context, name string) error {
 	if shelves, err = v.withUnlisted(ctx, shelves, inScope); err != nil {
 		return v.place.failed(err)
 	}
-	for _, s := range shelves {
-		if v.scheduled && s.Sample != nil && s.Sample.Cluster != v.clusterID() && !v.before.doubts(s.Newest()) {
-			continue
-		} else if err := v.checkShelf(ctx, &s); err != nil {
-			return v.place.failed(err)
-		}
+	if err := v.checkShelves(ctx, shelves, marks); err != nil {
+		return v.place.failed(err)
 	}
 	if within("", name) && caller.RightsOf(ctx).SeesAll() && (v.scheduled || v.out.Backups > checked) {
 		v.recorded(v.changeVerdict(ctx, v.place, func(now *verdict) {
-			now.AtMs, now.Failure, now.Answered = begun.UnixMilli(), "", max(now.Answered, v.before.Asked)
+			now.AtMs, now.Failure, now.Answered = marks.now.BegunMs, "", max(now.Answered, v.before.Asked)
+			if awaitedLocks {
+				now.LockedMoves = v.place.Moves
+			}
 		}))
 	}
+	return nil
+}
+
+// checkShelves continues after the packs that an interrupted run has found sound. A requested one still checks the structure of
+// all backups, which costs little beside their data.
+func (v *verification) checkShelves(ctx context.Context, shelves []archive.Shelf, marks *bookmarker) error {
+	if from := marks.earlier; from.Shelf != "" {
+		const text = "this continues the verification of target %s that began at %s, and does not read again what that has found sound"
+		v.out.Warnings = append(v.out.Warnings, fmt.Sprintf(text, v.place.Name, timeOf(from.BegunMs).Format(time.RFC3339)))
+	}
+	slices.SortFunc(shelves, func(a, b archive.Shelf) int { return strings.Compare(shelfKey(&a), shelfKey(&b)) })
+	for _, s := range shelves {
+		key, doubted := shelfKey(&s), v.before.doubts(s.Newest())
+		isForeign := s.Sample != nil && s.Sample.Cluster != v.clusterID()
+		if v.scheduled && !doubted && (isForeign || key < marks.earlier.Shelf) {
+			continue
+		}
+		marks.reach(ctx, key, "")
+		// Objects that were missing may have been copied here since, without their locks.
+		if doubted || v.awaitsLocks(&v.place.targetRecord) {
+			if err := v.lockAgain(ctx, v.place, &s); err != nil {
+				return fmt.Errorf("lock the backups of %s again: %w", labelOf(&s).Name, err)
+			}
+		}
+		v.hasRead = func(object string) bool { return !doubted && marks.earlier.hasRead(key, object) }
+		v.verifier.Reached = func(object string) { marks.reach(ctx, key, object) }
+		if err := v.checkShelf(ctx, &s); err != nil {
+			return err
+		}
+	}
+	v.recorded(marks.end(ctx))
+	slices.SortStableFunc(v.out.Damage, func(a, b api.BackupDamage) int { return strings.Compare(a.Name, b.Name) })
 	return nil
 }
 
@@ -172,8 +208,9 @@ func (v *verification) checkShelf(ctx context.Context, s *archive.Shelf) error {
 	if err != nil {
 		return err
 	}
-	v.note(ctx, v.report(ctx, labelOf(s).Name, backups, damage))
-	if v.scheduled { // a new ledger has to believe listings, so a person decides on that
+	v.note(ctx, v.report(ctx, cmp.Or(labelOf(s).Name, v.before.nameOf(s.Newest())), backups, damage))
+	_ = v.place.SettleStrikes(ctx, s.Newest().Series) // the target may still be full, and the next verification tries again
+	if v.scheduled {                                  // a new ledger has to believe listings, so a person decides on that
 		return nil
 	} else if err = v.place.CheckLedger(ctx, s.Newest().Series); errors.Is(err, archive.ErrLedgerLost) {
 		v.rebuildLedger(ctx, s, err)

@@ -11,7 +11,8 @@
 //	draft, resume                        one that is interrupted
 //	reader, download, catalog, lineage   what is there
 //	survey, plan, prune, prunebase       deleting
-//	verify, lock, probe                  maintenance
+//	strikes                              deleting at a target that is full
+//	verify, expect, lock, probe          maintenance
 //
 // Invariants:
 //
@@ -60,7 +61,9 @@ type Options struct {
 	Identity string
 	// Claim waits until no other caller in the cluster has claimed a name, and claims it.
 	Claim func(ctx context.Context, name string) (release func(), err error)
-	Plant Plant
+	// Strikes lets pruners delete at a target that is full.
+	Strikes Strikes
+	Plant   Plant
 	// EagerDrafts makes writers store a draft after each frame, so that tests need no large disks.
 	EagerDrafts bool
 }
@@ -84,6 +87,9 @@ type Archive struct {
 
 // Open returns an archive without contacting its target.
 func Open(store target.Store, key Key, o Options) *Archive {
+	if o.Strikes == nil {
+		o.Strikes = noStrikes{}
+	}
 	a := &Archive{store: store, keys: key.derive(), o: o, uploads: make(chan struct{}, MaxUploads)}
 	a.pages, _ = lru.New[Ref, []entry](MaxCachedPages) // the sizes are positive
 	a.frames, _ = lru.New[Ref, []byte](MaxCachedFrames)

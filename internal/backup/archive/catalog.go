@@ -12,10 +12,16 @@ import (
 	"scstore/internal/backup/target"
 )
 
-// AllSeries lists the series that have manifests, those of bases too.
+// AllSeries lists the series that have manifests or a ledger, those of bases too.
 func (a *Archive) AllSeries(ctx context.Context) (list []SeriesID, err error) {
 	folders, err := a.store.Folders(ctx, manifestFolder)
-	for _, name := range folders {
+	if err != nil {
+		return nil, err
+	}
+	ledgers, err := a.store.Folders(ctx, ledgerFolder)
+	folders = append(folders, ledgers...)
+	slices.Sort(folders)
+	for _, name := range slices.Compact(folders) {
 		if id, ok := parseName[SeriesID](name); ok {
 			list = append(list, id)
 		}

@@ -59,6 +59,17 @@ func (a *Archive) Draft(ctx context.Context, series SeriesID, damaged []string) 
 	return nil, err
 }
 
+// Drafted says of what the last draft of a series is; nil if there is none. Errors: those of the store and of Check.
+func (a *Archive) Drafted(ctx context.Context, series SeriesID) (*Label, error) {
+	d, found, err := readRegister[Draft](ctx, a, draftName(series))
+	if found {
+		return &d.Manifest.Label, nil
+	} else if isDamage(err) {
+		err = nil
+	}
+	return nil, err
+}
+
 // drafter stores the drafts of one writer.
 type drafter struct {
 	writer    *Writer

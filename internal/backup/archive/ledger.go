@@ -107,13 +107,18 @@ type ledger struct {
 	journal      []Backup
 	endPage      uint32 // follows the last page that exists
 	lastPage     journalPage
-	damage       error // if a register is lost, the ledger may lack backups
+	struck       map[string]bool // as in Strikes
+	damage       error           // if a register is lost, the ledger may lack backups
 }
 
 // backups returns the backups that must exist.
 func (l *ledger) backups() []Backup {
 	unsettled := slices.DeleteFunc(slices.Clone(l.journal), func(b Backup) bool { return l.Settled.covers(b.ID) })
-	return sortedBackups(slices.Concat(l.Kept, unsettled))
+	return sortedBackups(slices.DeleteFunc(slices.Concat(l.Kept, unsettled), l.isStruck))
+}
+
+func (l *ledger) isStruck(b Backup) bool {
+	return len(l.struck) > 0 && l.struck[b.strikeName()]
 }
 
 // complete reports whether the ledger reaches back to the beginning of its series.
@@ -122,7 +127,13 @@ func (l *ledger) complete() bool {
 }
 
 // readLedger reads the ledger of a series. Errors: those of the store and of Check.
-func (a *Archive) readLedger(ctx context.Context, series SeriesID) (l ledger, err error) {
+func (a *Archive) readLedger(ctx context.Context, series SeriesID) (ledger, error) {
+	struck := a.o.Strikes.Of(checkpointName(series)) // they end only after a checkpoint has replaced them
+	l, err := a.readStoredLedger(ctx, series)
+	return l.withStrikes(struck), err
+}
+
+func (a *Archive) readStoredLedger(ctx context.Context, series SeriesID) (l ledger, err error) {
 	l.checkpoint, l.checkpointed, err = readRegister[checkpoint](ctx, a, checkpointName(series))
 	if isDamage(err) {
 		l.damage = err

@@ -16,6 +16,8 @@ type Lineage struct {
 	Follows []ID   `json:"follows,omitempty"`
 	Host    string `json:"host,omitempty"` // by which people can recognize the cluster
 	Origin  Origin `json:"origin,omitzero"`
+	// LogIndex is how far the log of its cluster's names had come. It orders the VMs that have had one name without a clock.
+	LogIndex uint64 `json:"log_index,omitempty"`
 }
 
 // Origin is the backup from which a VM, a volume or the settings were restored. The zero value is none.

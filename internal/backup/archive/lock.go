@@ -29,35 +29,89 @@ func (a *Archive) Lock(ctx context.Context, m *Manifest, until time.Time) error 
 	if until.IsZero() {
 		return nil
 	}
-	needed := map[string]bool{m.Backup.Object(): true}
-	var bases []Ref
+	needs := newLockNeeds()
+	if err := needs.add(ctx, a, m, until); err != nil {
+		return err
+	} else if err := a.lockObjects(ctx, slices.Sorted(maps.Keys(needs.objects)), until, false); err != nil {
+		return err
+	} else if err := a.lockMarkers(ctx, slices.Sorted(maps.Keys(needs.markers)), until); err != nil {
+		return err
+	}
+	for _, run := range needs.bases {
+		a.lockedBases.Add(run, until)
+	}
+	return nil
+}
+
+// LockAll locks what some backups need, as after their objects were copied. It passes over what is missing or damaged, and
+// over the backups for which until returns the zero time.
+func (a *Archive) LockAll(ctx context.Context, backups []Backup, until func(Backup) time.Time) error {
+	byEnd := map[int64][]Backup{}
+	for _, b := range backups {
+		if end := until(b); !end.IsZero() {
+			byEnd[end.UnixMilli()] = append(byEnd[end.UnixMilli()], b)
+		}
+	}
+	done := newLockNeeds()
+	for _, endMs := range slices.Backward(slices.Sorted(maps.Keys(byEnd))) { // what is locked for longer needs no second request
+		end, needs := time.UnixMilli(endMs), newLockNeeds()
+		needs.runs = done.runs
+		for _, b := range byEnd[endMs] {
+			m, err := a.Manifest(ctx, b)
+			if err == nil {
+				err = needs.add(ctx, a, m, end)
+			}
+			if err != nil && !isDamage(err) {
+				return err
+			}
+		}
+		maps.DeleteFunc(needs.objects, func(name string, _ bool) bool { return done.objects[name] })
+		if err := a.lockObjects(ctx, slices.Sorted(maps.Keys(needs.objects)), end, true); err != nil {
+			return err
+		} else if err := a.lockMarkers(ctx, slices.Sorted(maps.Keys(needs.markers)), end); err != nil {
+			return err
+		}
+		maps.Copy(done.objects, needs.objects)
+	}
+	return nil
+}
+
+// lockNeeds is what has to be locked for some backups.
+type lockNeeds struct {
+	objects, markers map[string]bool
+	runs             map[Ref]bool // that were added
+	bases            []Ref        // those of the runs that belong to bases
+}
+
+func newLockNeeds() *lockNeeds {
+	return &lockNeeds{objects: map[string]bool{}, markers: map[string]bool{}, runs: map[Ref]bool{}}
+}
+
+func (n *lockNeeds) add(ctx context.Context, a *Archive, m *Manifest, until time.Time) error {
+	n.objects[m.Backup.Object()] = true
+	for name := range a.nameMarkers(m) {
+		n.markers[name] = true
+	}
 	for _, d := range m.Disks {
 		if d.Boot != (Ref{}) {
-			needed[d.Boot.Pack.name(m.Backup.Series)] = true
+			n.objects[d.Boot.Pack.name(m.Backup.Series)] = true
 		}
 		for _, r := range d.allRuns(m.Backup.Series) {
-			if r.series != m.Backup.Series || m.Kind == KindBase {
-				if done, _ := a.lockedBases.Get(r.Directory); !done.Before(until) {
-					continue
-				}
-				bases = append(bases, r.Directory)
+			isBase := r.series != m.Backup.Series || m.Kind == KindBase
+			if locked, _ := a.lockedBases.Get(r.Directory); n.runs[r.Directory] || isBase && !locked.Before(until) {
+				continue
 			}
 			packs, err := a.packsOf(ctx, r)
 			if err != nil {
 				return err
 			}
 			for _, p := range packs {
-				needed[p.Content.Pack.name(r.series)] = true
+				n.objects[p.Content.Pack.name(r.series)] = true
+			}
+			if n.runs[r.Directory] = true; isBase {
+				n.bases = append(n.bases, r.Directory)
 			}
 		}
-	}
-	if err := a.lockObjects(ctx, slices.Sorted(maps.Keys(needed)), until); err != nil {
-		return err
-	} else if err := a.lockMarkers(ctx, slices.Sorted(maps.Keys(a.nameMarkers(m))), until); err != nil {
-		return err
-	}
-	for _, run := range bases {
-		a.lockedBases.Add(run, until)
 	}
 	return nil
 }
@@ -70,7 +124,7 @@ func (a *Archive) lockMarkers(ctx context.Context, names []string, until time.Ti
 		return err
 	}
 	for _, name := range slices.Compact(append(names, a.keys.formatName(), a.keys.landmark(a.o.Identity))) {
-		err := a.lockObjects(ctx, []string{name}, until)
+		err := a.lockObjects(ctx, []string{name}, until, false)
 		if isDamage(err) {
 			err = a.store.Put(ctx, name, nil, until)
 		}
@@ -82,7 +136,7 @@ func (a *Archive) lockMarkers(ctx context.Context, names []string, until time.Ti
 }
 
 // lockObjects locks all versions of some objects. Errors: a *DamageError; those of the store.
-func (a *Archive) lockObjects(ctx context.Context, names []string, until time.Time) error {
+func (a *Archive) lockObjects(ctx context.Context, names []string, until time.Time, skipMissing bool) error {
 	versions, listed := map[string][]target.Object{}, map[string]bool{}
 	for _, name := range names {
 		prefix := name
@@ -96,11 +150,14 @@ func (a *Archive) lockObjects(ctx context.Context, names []string, until time.Ti
 		if err != nil {
 			return err
 		}
+		if err := a.store.Shortfall(); err != nil { // the version that a backup needs may be a hidden one
+			return err
+		}
 		listed[prefix] = true
 		maps.Copy(versions, byName(objects))
 	}
 	return inParallel(target.Patient(ctx), requestsAtOnce, names, func(ctx context.Context, name string) error {
-		if err := a.lockObject(ctx, name, versions[name], until); err != nil {
+		if err := a.lockObject(ctx, name, versions[name], until); err != nil && !(skipMissing && isDamage(err)) {
 			return fmt.Errorf("renew the lock of object %s: %w", name, err)
 		}
 		return nil

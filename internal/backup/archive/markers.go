@@ -43,7 +43,9 @@ func (a *Archive) holdsOf(series SeriesID) markers {
 
 // indexed returns the index. A damaged one counts as empty, since the objects themselves remain.
 func (m markers) indexed(ctx context.Context) (markerIndex, error) {
+	struck := setOf(m.archive.o.Strikes.Of(m.index))
 	index, _, err := readRegister[markerIndex](ctx, m.archive, m.index)
+	maps.DeleteFunc(index, func(_, text string) bool { return struck[text] })
 	if isDamage(err) {
 		err = nil
 	}
@@ -124,11 +126,26 @@ func (m markers) change(ctx context.Context, edit func(markerIndex)) error {
 	}
 	after := maps.Clone(before)
 	edit(after)
-	if !maps.Equal(before, after) {
-		err = writeRegister(ctx, m.archive, m.index, after)
+	var removed []string
+	for name, text := range before {
+		if after[name] == "" {
+			removed = append(removed, text)
+		}
 	}
-	if err == nil && len(after) == 0 {
-		err = m.archive.removeAll(ctx, m.index, m.index)
+	switch {
+	case len(removed) > 0:
+		err = writeOrStrike(ctx, m.archive, m.index, after, removed)
+	case !maps.Equal(before, after):
+		if err = writeRegister(ctx, m.archive, m.index, after); err == nil {
+			err = m.archive.o.Strikes.Set(ctx, m.index, nil)
+		}
 	}
-	return err
+	if err != nil || len(after) > 0 {
+		return err
+	} else if err := m.archive.removeAll(ctx, m.index, m.index); err != nil || len(m.archive.o.Strikes.Of(m.index)) == 0 {
+		return err
+	} else if err := m.archive.confirmGone(ctx, []string{m.index}); err != nil {
+		return err
+	}
+	return m.archive.o.Strikes.Set(ctx, m.index, nil)
 }

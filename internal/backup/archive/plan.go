@@ -32,6 +32,7 @@ type evidence struct {
 	finished watermarks
 	ended    map[ID]bool
 	running  map[ID]bool
+	orphaned bool
 
 	manifests map[string][]target.Object // the versions that any listing has shown, by name
 	packs     map[string][]target.Object
@@ -81,7 +82,7 @@ type plan struct {
 func (e *evidence) backups() []Backup {
 	list := e.ledger.backups()
 	for _, b := range e.expected {
-		if !e.ledger.Settled.covers(b.ID) {
+		if !e.ledger.Settled.covers(b.ID) && !e.ledger.isStruck(b) {
 			list = append(list, b)
 		}
 	}
@@ -166,7 +167,7 @@ func (e *evidence) liveAttempts() (live map[Attempt]bool, over []ID) {
 	ancestors := e.ancestors(attempts)
 	continued := map[ID]bool{} // an interrupted attempt is silent while its child runs
 	for _, at := range youngestFirst(attempts) {
-		ended := e.abandoned.covers(at.ID) || e.finished.covers(at.ID) || e.ended[at.ID] || ancestors.covers(at.ID)
+		ended := e.orphaned || e.abandoned.covers(at.ID) || e.finished.covers(at.ID) || e.ended[at.ID] || ancestors.covers(at.ID)
 		if ended || e.silent[attempts[at]] && !continued[at.ID] {
 			over = append(over, at.ID)
 		} else {

@@ -30,6 +30,7 @@ type PruneOptions struct {
 	Finished []ID     // have been completed, and so have the earlier ones of their sessions
 	Ended    []ID     // attempts that have failed
 	Running  []ID     // attempts that were running when the log last heard of them
+	Orphaned bool     // the volume is gone, so all attempts have ended
 
 	// LockedSince is the time from which objects are still locked; zero if none are. No deletion of those is attempted.
 	LockedSince time.Time
@@ -51,6 +52,8 @@ type pruner struct {
 	*surveyor
 	PruneOptions
 	result Pruned
+	// unannounced says that the target was too full to record attempts as abandoned.
+	unannounced bool
 }
 
 // Prune deletes backups of a series, and then all that the others do not need. It may be interrupted anywhere, and may run
@@ -70,8 +73,31 @@ func (a *Archive) Prune(ctx context.Context, series SeriesID, o PruneOptions) (P
 	}
 	defer release()
 	p := &pruner{surveyor: a.newSurveyor(series, &o), PruneOptions: o}
-	err = p.run(ctx)
+	if err = p.run(ctx); err == nil && p.unannounced {
+		err = p.retryAbandoning(ctx)
+	}
 	return p.result, err
+}
+
+// retryAbandoning follows a run that could not record the attempts that are over, and has therefore spared their packs. Its
+// deletions may have made room for that record. So may the draft, which is of no use once its attempt is over.
+func (p *pruner) retryAbandoning(ctx context.Context) error {
+	a, name := p.archive, draftName(p.series)
+	draft, found, err := peekRegister[Draft](ctx, a, name)
+	if live, _ := p.liveAttempts(); found && !live[draft.Backup.Attempt] {
+		err = a.removeAll(ctx, name, name)
+	}
+	if err != nil && !isDamage(err) {
+		return err
+	}
+	again := &pruner{surveyor: a.newSurveyor(p.series, &p.PruneOptions), PruneOptions: p.PruneOptions}
+	again.Drop = dropNothing
+	err = again.run(ctx)
+	p.result.FreedBytes += again.result.FreedBytes
+	if err == nil && again.unannounced && p.Ordered {
+		return fmt.Errorf("the parts of an unfinished backup stay: %w", errCannotRecord)
+	}
+	return err
 }
 
 func (p *pruner) run(ctx context.Context) error {
@@ -88,8 +114,7 @@ func (p *pruner) run(ctx context.Context) error {
 		p.result.Gone = first.drop
 		return nil
 	}
-	announced, err := p.announce(ctx, &first)
-	if err != nil {
+	if err := p.announce(ctx, &first); err != nil {
 		return err
 	} else if err := p.dropBackups(ctx, first.drop); err != nil {
 		return err
@@ -105,7 +130,7 @@ func (p *pruner) run(ctx context.Context) error {
 	if second.obstacle == nil && first.obstacle == nil {
 		err = p.sweep(ctx, &second, gone)
 	}
-	if err == nil && (!announced || len(p.ledger.Deleting) > 0) {
+	if err == nil && len(p.ledger.Deleting) > 0 {
 		err = p.writeCheckpoint(ctx, second.keep, nil)
 	}
 	if err != nil {
@@ -131,7 +156,12 @@ func (p *pruner) record(ctx context.Context) error {
 	if err := p.survey(ctx); err != nil {
 		return err
 	}
-	return p.writeCheckpoint(ctx, p.backups(), nil)
+	p.result.Backups = p.backups()
+	name := checkpointName(p.series)
+	if err := writeRegister(ctx, p.archive, name, p.nextCheckpoint(p.backups(), nil)); err != nil {
+		return err
+	}
+	return p.archive.o.Strikes.Set(ctx, name, nil)
 }
 
 // planDeletions makes the first plan. It also finishes the deletions that an earlier pruner has begun.
@@ -154,21 +184,26 @@ func (p *pruner) stillLocked(o target.Object) bool {
 	return !p.LockedSince.IsZero() && o.Modified.After(p.LockedSince)
 }
 
-// announce records a plan at the target, and reports whether it could. A target that is full takes no record, and has to
-// be pruned all the more. That is safe, because the next plan then finds that no attempt has been abandoned.
-func (p *pruner) announce(ctx context.Context, first *plan) (bool, error) {
-	err := p.writeCheckpoint(ctx, first.keep, first.drop)
-	if err == nil && len(first.abandon) > 0 {
-		err = writeRegister(ctx, p.archive, abandonedName(p.series), p.abandoned.with(first.abandon...).trimmed(p.sessions(nil)))
+// announce records a plan. If the target is too full for the abandoned attempts, the next plan finds that none is abandoned,
+// and spares their packs.
+func (p *pruner) announce(ctx context.Context, first *plan) error {
+	if err := p.writeCheckpoint(ctx, first.keep, first.drop); err != nil || len(first.abandon) == 0 {
+		return err
 	}
-	if errors.Is(err, scstore.ErrNoSpace) {
-		return false, nil
+	err := writeRegister(ctx, p.archive, abandonedName(p.series), p.abandoned.with(first.abandon...).trimmed(p.sessions(nil)))
+	if p.unannounced = errors.Is(err, scstore.ErrNoSpace); p.unannounced {
+		return nil
 	}
-	return err == nil, err
+	return err
 }
 
-// writeCheckpoint replaces all pages of the journal but the last.
+// writeCheckpoint records which backups stay, and which are about to be deleted.
 func (p *pruner) writeCheckpoint(ctx context.Context, kept, deleting []Backup) error {
+	return writeOrStrike(ctx, p.archive, checkpointName(p.series), p.nextCheckpoint(kept, deleting), namesOf(deleting, Backup.strikeName))
+}
+
+// nextCheckpoint returns one that replaces all pages of the journal but the last.
+func (p *pruner) nextCheckpoint(kept, deleting []Backup) checkpoint {
 	l := &p.ledger
 	next := checkpoint{Kept: kept, Deleting: deleting, FirstPage: l.endPage, EndPage: l.endPage}
 	if len(l.lastPage.Backups) > 0 {
@@ -178,7 +213,7 @@ func (p *pruner) writeCheckpoint(ctx context.Context, kept, deleting []Backup) e
 		next.EndPage = next.FirstPage
 	}
 	next.Settled = p.settled().trimmed(p.sessions(slices.Concat(kept, deleting, l.journal)))
-	return writeRegister(ctx, p.archive, checkpointName(p.series), next)
+	return next
 }
 
 // sessions returns the sessions of some backups, and of all packs.
@@ -337,7 +372,13 @@ func (p *pruner) tidy(ctx context.Context, empty bool) error {
 	if err := p.archive.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
 		return err
 	}
-	return p.archive.removeAll(ctx, p.series.in(ledgerFolder), checkpointName(p.series), abandonedName(p.series), draftName(p.series))
+	last := []string{checkpointName(p.series), abandonedName(p.series), draftName(p.series)}
+	if err := p.archive.removeAll(ctx, p.series.in(ledgerFolder), last...); err != nil || len(p.ledger.struck) == 0 {
+		return err
+	} else if err := p.archive.confirmGone(ctx, last[:1]); err != nil {
+		return err
+	}
+	return p.archive.o.Strikes.Set(ctx, last[0], nil)
 }
 
 // removeNames removes the markers that lead to an empty series: the listed ones, and those of the backups that it has had.

@@ -20,12 +20,17 @@ type Verifier struct {
 	sample   Sample
 	progress func(done, total int64)
 
+	// Reached is told the name up to which Series has read the packs of its sample, and found them sound. It may be nil.
+	Reached func(object string)
+
 	stored       map[SeriesID]map[string]int64 // the lengths of the packs
-	runs         map[Ref][]DamageError
+	runs         map[Ref]checkedRun
+	toRead       []chosenPack
 	damagedBases []string
 
 	mu          sync.Mutex
 	packs       map[Ref]*DamageError
+	anyDamage   bool // among the packs
 	done, total int64
 }
 
@@ -34,7 +39,10 @@ type Sample func(object string, packs int) bool
 
 // NewVerifier returns a Verifier, which is not safe for concurrent use. It reads all indexes, whatever the sample says.
 func (a *Archive) NewVerifier(sample Sample, progress func(done, total int64)) *Verifier {
-	return &Verifier{archive: a, sample: sample, progress: progress, stored: map[SeriesID]map[string]int64{}, runs: map[Ref][]DamageError{}, packs: map[Ref]*DamageError{}}
+	return &Verifier{
+		archive: a, sample: sample, progress: progress,
+		stored: map[SeriesID]map[string]int64{}, runs: map[Ref]checkedRun{}, packs: map[Ref]*DamageError{},
+	}
 }
 
 // ReadBytes returns the length of the packs that were read completely.
@@ -43,15 +51,30 @@ func (v *Verifier) ReadBytes() int64 { return v.done }
 // Series checks some backups of one series, and returns the damaged objects that each of them needs. A backup that was
 // pruned meanwhile is not damaged. Errors: those of the store.
 func (v *Verifier) Series(ctx context.Context, backups []Backup) (map[Backup][]DamageError, error) {
-	found := map[Backup][]DamageError{}
+	found, runs := map[Backup][]DamageError{}, map[Backup][]Ref{}
+	var bases []Base
+	v.toRead = nil
 	for _, b := range backups {
-		list, err := v.backup(ctx, b)
-		if err != nil {
+		m, err := v.archive.Manifest(ctx, b)
+		if damage, is := errors.AsType[*DamageError](err); is {
+			found[b] = []DamageError{*damage}
+			continue
+		} else if err != nil {
 			return nil, err
-		} else if len(list) > 0 {
-			found[b] = list
+		} else if runs[b], err = v.checkRuns(ctx, m); err != nil {
+			return nil, err
+		}
+		bases = withBasesOf(m, bases)
+	}
+	if err := v.readPacks(ctx); err != nil {
+		return nil, err
+	}
+	for b, list := range runs {
+		if damage := v.damageOf(list...); len(damage) > 0 {
+			found[b] = damage
 		}
 	}
+	v.noteDamagedBases(bases)
 	if clear(v.stored); len(found) == 0 {
 		return found, nil
 	}
@@ -69,30 +92,51 @@ func collect(list *[]DamageError, err error) error {
 	return err
 }
 
-func (v *Verifier) backup(ctx context.Context, b Backup) (list []DamageError, err error) {
-	m, err := v.archive.Manifest(ctx, b)
-	if err != nil {
-		err = collect(&list, err)
-		return list, err
-	}
+// checkRuns checks the indexes of a backup, and returns the directories of its runs.
+func (v *Verifier) checkRuns(ctx context.Context, m *Manifest) (runs []Ref, err error) {
 	for _, d := range m.Disks {
-		for _, r := range d.allRuns(b.Series) {
+		for _, r := range d.allRuns(m.Backup.Series) {
 			if _, known := v.runs[r.Directory]; !known {
 				if v.runs[r.Directory], err = v.run(ctx, r); err != nil {
 					return nil, err
 				}
 			}
-			list = append(list, v.runs[r.Directory]...)
+			runs = append(runs, r.Directory)
 		}
-		v.noteDamagedBases(d.Bases)
+	}
+	return runs, nil
+}
+
+// withBasesOf adds the bases of a backup to a list that lacks them.
+func withBasesOf(m *Manifest, list []Base) []Base {
+	for _, d := range m.Disks {
+		for _, base := range d.Bases {
+			if !slices.ContainsFunc(list, func(known Base) bool { return known.Backup == base.Backup }) {
+				list = append(list, base)
+			}
+		}
+	}
+	return list
+}
+
+// damageOf returns the damaged objects of some runs whose packs have been read.
+func (v *Verifier) damageOf(runs ...Ref) (list []DamageError) {
+	for _, directory := range runs {
+		r := v.runs[directory]
+		list = append(list, r.damage...)
+		for i := 0; i < len(r.packs) && v.anyDamage; i++ {
+			if damage := v.packs[r.packs[i].Content]; damage != nil {
+				list = append(list, *damage)
+			}
+		}
 	}
 	slices.SortFunc(list, func(a, b DamageError) int { return strings.Compare(a.Object, b.Object) })
-	return slices.Compact(list), nil
+	return slices.Compact(list)
 }
 
 func (v *Verifier) noteDamagedBases(checked []Base) {
 	for _, base := range checked {
-		damaged := slices.ContainsFunc(base.Runs, func(r Run) bool { return len(v.runs[r.Directory]) > 0 })
+		damaged := slices.ContainsFunc(base.Runs, func(r Run) bool { return len(v.damageOf(r.Directory)) > 0 })
 		if id := base.Backup.ShortID(); damaged && !slices.Contains(v.damagedBases, id) {
 			v.damagedBases = append(v.damagedBases, id)
 		}
@@ -102,21 +146,22 @@ func (v *Verifier) noteDamagedBases(checked []Base) {
 // DamagedBases returns what it has found so far for WriteOptions.DamagedBases.
 func (v *Verifier) DamagedBases() []string { return v.damagedBases }
 
-func (v *Verifier) run(ctx context.Context, r placedRun) (list []DamageError, err error) {
-	packs, err := v.archive.packsOf(ctx, r)
+// checkedRun is a run whose index has been read.
+type checkedRun struct {
+	packs  []packInfo
+	damage []DamageError // of the index
+}
+
+func (v *Verifier) run(ctx context.Context, r placedRun) (checked checkedRun, err error) {
+	checked.packs, err = v.archive.packsOf(ctx, r)
 	if err == nil {
-		err = v.checkPacks(ctx, r.series, packs)
+		err = v.choosePacks(ctx, r.series, checked.packs)
 	}
 	if err == nil {
-		err = v.checkIndex(ctx, r, packs)
+		err = v.checkIndex(ctx, r, checked.packs)
 	}
-	for _, p := range packs {
-		if damage := v.packs[p.Content]; damage != nil {
-			list = append(list, *damage)
-		}
-	}
-	err = collect(&list, err)
-	return list, err
+	err = collect(&checked.damage, err)
+	return checked, err
 }
 
 // checkIndex reads the pages of a run. Each frame has to be in one of the run's packs, or the pruner would delete it.
@@ -141,8 +186,8 @@ func (v *Verifier) checkIndex(ctx context.Context, r placedRun, packs []packInfo
 	})
 }
 
-// checkPacks compares packs with a listing, and reads those of the sample.
-func (v *Verifier) checkPacks(ctx context.Context, series SeriesID, packs []packInfo) error {
+// choosePacks compares packs with a listing, and notes which of them have to be read.
+func (v *Verifier) choosePacks(ctx context.Context, series SeriesID, packs []packInfo) error {
 	if v.stored[series] == nil {
 		objects, err := v.archive.store.List(ctx, series.in(packFolder))
 		if err != nil {
@@ -159,24 +204,41 @@ func (v *Verifier) checkPacks(ctx context.Context, series SeriesID, packs []pack
 			count++
 		}
 	}
-	var toRead []Ref
 	for _, p := range packs {
 		ref := p.Content
 		if _, known := v.packs[ref]; known || ref.Offset > 0 {
 			continue
 		}
 		if v.packs[ref] = nil; v.stored[series][ref.Pack.name(series)] < ref.end() || v.sample(ref.Pack.name(series), count) {
-			toRead, v.total = append(toRead, ref), v.total+ref.end()
+			v.toRead, v.total = append(v.toRead, chosenPack{ref.Pack.name(series), ref}), v.total+ref.end()
 		}
 	}
-	return inParallel(target.Patient(ctx), packsAtOnce, toRead, func(ctx context.Context, ref Ref) error {
-		_, err := v.archive.fetch(ctx, ref.Pack.name(series), 0, ref.end(), ref.Sum)
+	return nil
+}
+
+type chosenPack struct {
+	name string
+	Ref
+}
+
+// readPacks reads the chosen packs in the order of their names, so that one name says how far it has come.
+func (v *Verifier) readPacks(ctx context.Context) error {
+	slices.SortFunc(v.toRead, func(a, b chosenPack) int { return strings.Compare(a.name, b.name) })
+	sound, reached := map[chosenPack]bool{}, 0
+	return inParallel(target.Patient(ctx), packsAtOnce, v.toRead, func(ctx context.Context, p chosenPack) error {
+		_, err := v.archive.fetch(ctx, p.name, 0, p.end(), p.Sum)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		if v.packs[ref], _ = errors.AsType[*DamageError](err); v.packs[ref] != nil {
-			err = nil
+		sound[p] = err == nil
+		if v.packs[p.Ref], _ = errors.AsType[*DamageError](err); v.packs[p.Ref] != nil {
+			v.anyDamage, err = true, nil
 		}
-		v.done += ref.end()
+		for ; reached < len(v.toRead) && sound[v.toRead[reached]]; reached++ {
+			if delete(sound, v.toRead[reached]); v.Reached != nil {
+				v.Reached(v.toRead[reached].name)
+			}
+		}
+		v.done += p.end()
 		v.progress(v.done, v.total)
 		return err
 	})

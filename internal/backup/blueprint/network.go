@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"scstore"
@@ -30,25 +31,32 @@ func NetworkOf(n *meta.Network) Network {
 	if !n.Kernel {
 		ops = append(ops, meta.SetRouting{Network: n.Name, Routing: n.Routing})
 	}
-	groups := encodeRules(n, func(r meta.Rule) bool { return r.Port == "" && !strings.HasPrefix(r.Group, api.ManagedGroups) })
+	groups := encodeRules(n, isOfGroup)
 	return Network{n.Name, n.Subnet, n.MTU, n.Kernel, n.Gateway, n.Isolated(), cmp.Or(n.CopyOf.VNI, n.VNI), append(EncodeOps(ops...), groups...)}
 }
 
-// CreateNetwork creates a network whose ports get the Ethernet addresses that they had, since many guests find their
-// cards by these. Precondition: the namespace has meta.LevelHistory.
-func (b Builder) CreateNetwork(ctx context.Context, n Network) error {
+// PutNetwork creates a network whose ports get the Ethernet addresses that they had, since many guests find their cards by
+// these. One that exists gets the gateway, the name servers, the routes and the groups of n, and keeps its ports.
+// Precondition: the namespace has meta.LevelHistory.
+func (b Builder) PutNetwork(ctx context.Context, n Network) error {
 	stored, err := DecodeOps(n.Commands)
 	if err != nil {
 		return err
 	}
-	req := api.CreateNetwork{Name: n.Name, Subnet: n.Subnet.String(), MTU: int(n.MTU), Gateway: n.Gateway, Isolated: n.Isolated}
-	if n.Kernel {
-		req.Overlay = api.OverlayKernel
-	}
-	if _, err := b.Networks.CreateNetwork(ctx, req); err != nil {
+	var now meta.Network
+	if err := b.Log.View(meta.GroupNamespace, func(s *meta.State) { now, _ = s.Network(n.Name) }); err != nil {
 		return err
 	}
-	ops := []meta.Op{meta.SetOriginal{Network: n.Name, Original: meta.Original{VNI: n.VNI}}}
+	var ops []meta.Op
+	if now.Name == "" {
+		ops, err = append(ops, meta.SetOriginal{Network: n.Name, Original: meta.Original{VNI: n.VNI}}), b.createNetwork(ctx, n)
+	} else if now.Gateway != n.Gateway {
+		ops = append(ops, meta.SetGateway{Network: n.Name, On: n.Gateway})
+	}
+	if err != nil {
+		return err
+	}
+	obsolete := slices.DeleteFunc(slices.Clone(now.Rules), func(r meta.Rule) bool { return !isOfGroup(r) })
 	for _, op := range stored { // whatever the stored commands say, they change only this network
 		switch op := op.(type) {
 		case meta.SetNameservers:
@@ -57,9 +65,30 @@ func (b Builder) CreateNetwork(ctx context.Context, n Network) error {
 			ops = append(ops, meta.SetRouting{Network: n.Name, Routing: op.Routing})
 		case meta.SetRuleWide:
 			ops = append(ops, addRule(ctx, n.Name, op.Rule))
+			obsolete = slices.DeleteFunc(obsolete, func(r meta.Rule) bool {
+				r.Opens, r.By = op.Rule.Opens, op.Rule.By
+				return r == op.Rule
+			})
 		}
 	}
+	for _, r := range obsolete {
+		ops = append(ops, meta.SetRuleWide{SetRule: meta.SetRule{Network: n.Name, Rule: r, Remove: true}})
+	}
 	return b.propose(ctx, meta.GroupNamespace, ops...)
+}
+
+func (b Builder) createNetwork(ctx context.Context, n Network) error {
+	req := api.CreateNetwork{Name: n.Name, Subnet: n.Subnet.String(), MTU: int(n.MTU), Gateway: n.Gateway, Isolated: n.Isolated}
+	if n.Kernel {
+		req.Overlay = api.OverlayKernel
+	}
+	_, err := b.Networks.CreateNetwork(ctx, req)
+	return err
+}
+
+// isOfGroup reports whether a rule belongs to the network rather than to a port or to OpenStack.
+func isOfGroup(r meta.Rule) bool {
+	return r.Port == "" && !strings.HasPrefix(r.Group, api.ManagedGroups)
 }
 
 // addRule returns the operation that adds a rule. Only an admin of the cluster can let guests reach hosts.

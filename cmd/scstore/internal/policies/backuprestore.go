@@ -112,9 +112,10 @@ func restoreBackup(ctx context.Context, e *cli.Env, c *api.Client, req api.Resto
 }
 
 func tellRestored(e *cli.Env, out *api.Restored) {
-	restored, added, what := "restored", "added", "volume "+strings.Join(out.Volumes, ", ")
+	restored, what := "restored", "volume "+strings.Join(out.Volumes, ", ")
+	verbs := []string{"removed", "added", "changed"}
 	if out.DryRun {
-		restored, added = "would restore", "would add"
+		restored, verbs = "would restore", []string{"would remove", "would add", "would change"}
 	}
 	if out.VM {
 		what = fmt.Sprintf("VM %q with %s", out.Name, what)
@@ -126,8 +127,10 @@ func tellRestored(e *cli.Env, out *api.Restored) {
 		source += ", made by cluster " + api.ShortClusterID(out.Backup.Cluster)
 	}
 	e.Message("%s %s from the backup of %s", restored, what, source)
-	for _, setting := range out.Settings {
-		e.Message("%s %s", added, setting)
+	for i, settings := range [][]string{out.RemovedSettings, out.Settings, out.ChangedSettings} {
+		for _, setting := range settings {
+			e.Message("%s %s", verbs[i], setting)
+		}
 	}
 	show.Warnings(e, out.Warnings)
 }
