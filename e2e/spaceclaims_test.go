@@ -36,7 +36,7 @@ func TestSpace_ClaimsHold(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := &spaceWalk{tightSites: newTightSites(t), random: rand.New(rand.NewPCG(seed, 0))}
-			w.checked, w.bases = map[string]int{}, map[string]string{}
+			w.checked = map[string]int{}
 			w.client = w.Client("c")
 			defer w.client.Close()
 			at(t, w.Sites, "c", backupTarget(t.TempDir())...)
@@ -78,7 +78,6 @@ type spaceWalk struct {
 	last    safeguardtest.Survey // after the previous step
 	placed  string               // the volume whose placement the present step has set
 	checked map[string]int
-	bases   map[string]string // the volume from whose snapshot each clone was made
 }
 
 func oneOfThese[T any](random *rand.Rand, list []T) (one T) {
@@ -178,7 +177,6 @@ func (w *spaceWalk) createClone() {
 	from, name := w.anySnapshot(), w.newName("clone")
 	if from != "" && w.attempt(w.ownerOf(volumeOfName(from)), "volume create "+name+" --from "+from, false) {
 		w.derive(name, from)
-		w.bases[name] = volumeOfName(from)
 	}
 }
 
@@ -199,21 +197,8 @@ func (w *spaceWalk) place() {
 	w.placed = name
 	if w.ownerOf(name) != site && w.try("c", "placement set %s --replicas %s --mode %s", name, site, mode) == 0 && mode == "lazy" {
 		w.settle()
-		if *w.space(site).Hosts[0].Disk.RoomBytes > 0 && !w.lacksBase(site, name) { // without room, not even its map fits
-			w.open(site, name, (*filled).compare) // it fills the cache
-		}
+		w.open(site, name, (*filled).compare) // it fills the cache, or reads through
 	}
-}
-
-// lacksBase reports whether a host owns a base of a clone, and says that it has no space for that volume's snapshots.
-func (w *spaceWalk) lacksBase(site, clone string) bool {
-	lacking := decoded[api.Status](w.t, w.do(site, "status --json")).Lacking
-	for base := w.bases[clone]; base != ""; base = w.bases[base] {
-		if slices.ContainsFunc(lacking, func(l api.Lacking) bool { return l.Volume == base }) && w.ownerOf(base) == site {
-			return true
-		}
-	}
-	return false
 }
 
 func (w *spaceWalk) forget(name string) {

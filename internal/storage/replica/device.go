@@ -62,6 +62,7 @@ type device struct {
 	unpin   func()            // of a view; else nil
 	fixed   bool              // a view of a snapshot or an image, which does not stand in for the present content; guarded by Replica.mu
 	mapped  bool              // blocks may be missing here
+	through bool              // no block is here; see through.go
 	ahead   transfer.Sequence // predicts reads, if mapped
 	missed  atomic.Bool       // a request has found blocks missing
 	release sync.Once
@@ -228,6 +229,9 @@ func (d *device) fetch(m *volume.MissingError, patience time.Duration, fetch fet
 	if d.unpin == nil && d.Size() >= minTracedBytes && !d.missed.Swap(true) {
 		r.boots.startPrefetch(d.revoked, func(ctx context.Context) trace.Trace { return r.boots.askTrace(ctx, getRecent) })
 	}
+	if d.through {
+		return fetch(ctx, transfer.Target{Volume: r.id, At: d.at, Tally: &r.traffic.tally, Sources: r.sourcesOf(d.at)}, m.Extents)
+	}
 	return r.fetchMissing(m, d.at, func(t transfer.Target) error { return fetch(ctx, t, m.Extents) })
 }
 
@@ -266,7 +270,7 @@ func (d *device) ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.R
 func (d *device) fetchToStore(ctx context.Context, t transfer.Target, missing []scstore.Extent) error {
 	s := d.r.set
 	switch {
-	case d.mapped && !s.space.MayCache(), t.Backup != nil && !s.space.Ample(t.Table.ID()), s.space.Full():
+	case d.through, d.mapped && !s.space.MayCache(), t.Backup != nil && !s.space.Ample(t.Table.ID()), s.space.Full():
 		return budget.ErrGuestsNeedSpace
 	case d.mapped:
 		return s.fetcher.Exactly(ctx, t, missing, quicnet.ClassDemand)

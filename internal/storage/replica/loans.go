@@ -30,11 +30,11 @@ type borrowing struct {
 
 // openBorrowed returns an opener for a position that another host has lent.
 func (rs *readers) openBorrowed(lender meta.DiskID) opener {
-	return func(at scstore.Position) (Device, error) {
+	return func(at scstore.Position, through bool) (Device, error) {
 		if _, known := rs.borrowed[at]; !known && !rs.r.has(at) {
 			rs.borrowed[at] = borrowing{lender, rs.r.set.now()}
 		}
-		return rs.openAt(at)
+		return rs.openView(at, through)
 	}
 }
 

@@ -344,7 +344,7 @@ func (s *Set) fetchImage(ctx context.Context, id scstore.VolumeID, at scstore.Po
 		return nil //nolint:nilerr // the caller says what is missing
 	}
 	err := s.fetchBase(ctx, g, id, at, "", 0)
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, scstore.ErrNoSpace) {
 		err = fmt.Errorf("no host could supply the image: %v: %w", err, scstore.ErrAbsent)
 	}
 	return err

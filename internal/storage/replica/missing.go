@@ -34,11 +34,19 @@ func (r *Replica) missingAt(at scstore.Position) (transfer.Target, error) {
 		r.follower.cache.empty.Store(false)
 		r.set.space.Fetched(r.id, bytes)
 	}
-	return transfer.Target{Table: t, At: at, Backup: r.backup(), Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally, Sources: func() (complete, partial []transfer.Source) {
+	return transfer.Target{
+		Volume: r.id, Table: t, At: at, Backup: r.backup(), Stored: stored, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally,
+		Sources: r.sourcesOf(at),
+	}, err
+}
+
+// sourcesOf returns transfer.Target.Sources for a position.
+func (r *Replica) sourcesOf(at scstore.Position) func() (complete, partial []transfer.Source) {
+	return func() (complete, partial []transfer.Source) {
 		v, _ := r.view() // without it no host is asked
 		all, n := r.set.sources(&v, v.AnySources(at, r.set.rtt)...), len(v.Sources(at, r.set.rtt))
 		return all[:n:n], all[n:]
-	}}, err
+	}
 }
 
 // fetchMissing calls fetch for the missing blocks of an operation on the volume: step R5. m names these blocks, and the
@@ -122,11 +130,12 @@ func (r *Replica) incompleteChain(shown scstore.Position) (list []transfer.Targe
 // high for bases, but 0 is exact.
 func (r *Replica) missingBytes() int64 { return r.missingSizes().Bytes() }
 
-// missingSizes is missingBytes for each volume of the chain.
+// missingSizes is missingBytes for each volume of the chain. A base that has its position lacks nothing, whatever else of that
+// volume is read here.
 func (r *Replica) missingSizes() budget.Sizes {
 	s, sizes := r.set, budget.Sizes{r.id: 0}
 	r.mu.Lock()
-	t, base := r.table, r.facts.Base
+	t, base, baseAt := r.table, r.facts.Base, r.facts.BasePosition
 	whole := r.facts.Partial == (scstore.Position{})
 	r.mu.Unlock()
 	if t == nil {
@@ -138,7 +147,7 @@ func (r *Replica) missingSizes() budget.Sizes {
 			sizes[r.id] = max(bytesOf(list), scstore.BlockSize) // blocks that only older marks lack count as one
 		}
 	}
-	if next, ok := s.lookup(base); ok && !base.IsZero() {
+	if next, ok := s.lookup(base); ok && !s.hasBase(base, baseAt) {
 		maps.Copy(sizes, next.missingSizes())
 	}
 	return sizes

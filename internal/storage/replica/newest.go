@@ -192,7 +192,7 @@ func (rs *readers) openMapped(ctx context.Context, at scstore.Position, from met
 			return d, err
 		}
 		if _, err := r.follower.fetchMap(ctx, at, from); err != nil {
-			return nil, fmt.Errorf("open: %w", err)
+			return rs.orThrough(at, open, fmt.Errorf("open: %w", err))
 		}
 	}
 	if d, err := rs.openMarked(at, open); d != nil || err != nil {

@@ -104,8 +104,8 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 }
 
 // OpenAt opens one position of a volume for reading: a snapshot, a restore point or an image. The owner and a placed
-// copy fetch the position if they lack it. Other hosts fetch its map, and then the blocks that are read. Errors: ErrAbsent
-// if no host supplies it; ErrNoSpace.
+// copy fetch the position if they lack it. Other hosts fetch its map, and then the blocks that are read. Without room for
+// that, it is read through. Errors: ErrAbsent if no host supplies it.
 func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
 	if g, err := s.groupOf(id); err == nil && !s.o.Witness {
 		if d, err := s.join(id, g).readers.openPast(ctx, at); d != nil || err != nil {
@@ -117,20 +117,20 @@ func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Positi
 
 // openCopyAt is OpenAt for an image, or a position that this host keeps anyway. Errors: ErrAbsent, ErrNotFound.
 func (s *Set) openCopyAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
-	if err := s.fetchImage(ctx, id, at); err != nil {
-		return nil, fmt.Errorf("open image %s: %w", id, err)
-	}
+	err := s.fetchImage(ctx, id, at)
 	r, ok := s.lookup(id)
-	if !ok {
+	if err != nil && ok {
+		return r.readers.orThrough(at, r.readers.openFixed, fmt.Errorf("open image %s: %w", id, err))
+	} else if !ok {
 		return nil, fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrNotFound)
 	}
 	if err := r.backfill.obtainMap(ctx, at); err != nil {
-		return nil, fmt.Errorf("open volume %s: %w", id, err)
+		return r.readers.orThrough(at, r.readers.openFixed, fmt.Errorf("open volume %s: %w", id, err))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.table.Shows(at) {
 		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read the volume on a host that has it: see scstore volume info")
 	}
-	return r.readers.openFixed(at)
+	return r.readers.openFixed(at, false)
 }

@@ -72,13 +72,17 @@ func (rs *readers) pin(at scstore.Position) {
 }
 
 // openAt opens a view of a mark. Replica.mu is held.
-func (rs *readers) openAt(at scstore.Position) (Device, error) {
+func (rs *readers) openAt(at scstore.Position) (Device, error) { return rs.openView(at, false) }
+
+// openView is an opener.
+func (rs *readers) openView(at scstore.Position, through bool) (Device, error) {
 	r := rs.r
-	v, release, err := r.table.Open(at)
+	v, release, err := rs.viewOf(at, through)
 	if err != nil {
 		return nil, err
 	}
-	d := &device{r: r, size: r.table.SizeBytes(), at: at, begun: r.set.now(), unpin: release, mapped: !r.has(at) || !r.baseComplete()}
+	d := &device{r: r, size: v.Size(), at: at, begun: r.set.now(), unpin: release, through: through}
+	d.mapped = !through && (!r.has(at) || !r.baseComplete())
 	var end context.CancelFunc
 	d.revoked, end = context.WithCancel(context.Background())
 	d.bind(v)
@@ -86,17 +90,17 @@ func (rs *readers) openAt(at scstore.Position) (Device, error) {
 	return d, nil
 }
 
-// openFixed is openAt for a reader that has asked for this very position.
-func (rs *readers) openFixed(at scstore.Position) (Device, error) {
-	opened, err := rs.openAt(at)
+// openFixed is the opener for a reader that has asked for this very position.
+func (rs *readers) openFixed(at scstore.Position, through bool) (Device, error) {
+	opened, err := rs.openView(at, through)
 	if d, ok := opened.(*device); ok {
 		d.fixed = true
 	}
 	return opened, err
 }
 
-// opener opens a view of a mark. Replica.mu is held.
-type opener func(at scstore.Position) (Device, error)
+// opener opens a view of a mark, or of a position that is read through. Replica.mu is held.
+type opener func(at scstore.Position, through bool) (Device, error)
 
 // openMarked opens a position if its data or its map are here, and else returns nil.
 func (rs *readers) openMarked(at scstore.Position, open opener) (Device, error) {
@@ -108,7 +112,7 @@ func (rs *readers) openMarked(at scstore.Position, open opener) (Device, error) 
 	}
 	r.follower.keepForNow()
 	r.markActive()
-	return open(at)
+	return open(at, false)
 }
 
 // pinLongReads pins the positions that have been read here for a while and have missing blocks. The
@@ -177,14 +181,14 @@ func (rs *readers) endUnless(cause error, stays func(*device) bool) (left bool) 
 // endPresent closes the front ends that read the volume's present content, when this host begins to own it. The readers
 // of snapshots go on. Replica.mu is held.
 func (rs *readers) endPresent(cause error) {
-	rs.endUnless(cause, func(d *device) bool { return d.fixed && rs.r.table.Shows(d.at) })
+	rs.endUnless(cause, func(d *device) bool { return d.fixed && (d.through || rs.r.table.Shows(d.at)) })
 }
 
 // linger reports whether readers keep the data of a removed volume here. The command has not seen them, because this
 // host was cut off, or they have come a moment too late. One that lacks blocks ends, since the other hosts delete these.
 // Replica.mu is held.
 func (rs *readers) linger(cause error) bool {
-	rs.lingering = rs.endUnless(cause, func(d *device) bool { return rs.r.has(d.at) })
+	rs.lingering = rs.endUnless(cause, func(d *device) bool { return rs.r.has(d.at) && !d.through })
 	return rs.lingering
 }
 

@@ -41,8 +41,8 @@ func CheckLeaving(s *Set, id scstore.VolumeID) error {
 // chainLacksSpace reports whether the volume or one of its bases waits for space. mu is not held.
 func (r *Replica) chainLacksSpace() bool {
 	for n := range maxChain {
-		next, _, err := r.level(n, scstore.Position{})
-		if err != nil {
+		next, at, err := r.level(n, scstore.Position{})
+		if err != nil || n > 0 && r.set.hasBase(next.id, at) {
 			break
 		} else if next.follower.lacking() != nil {
 			return true

@@ -52,8 +52,9 @@ func NewFetcher(o Options) *Fetcher {
 
 // Target is a position of a table at which blocks are missing.
 type Target struct {
-	Table *table.Table
-	At    scstore.Position
+	Volume scstore.VolumeID
+	Table  *table.Table // may be nil for Read
+	At     scstore.Position
 	// Sources returns those that have the position completely, and those that may have parts of it. It is called
 	// for each request, because they change while a fill runs.
 	Sources  func() (complete, partial []Source)
@@ -71,7 +72,7 @@ func (f *Fetcher) Spans(ctx context.Context, t Target, extents []scstore.Extent,
 // Exactly fetches only some blocks. If their whole MiB is being fetched already, it waits for that instead.
 func (f *Fetcher) Exactly(ctx context.Context, t Target, extents []scstore.Extent, class quicnet.Class) error {
 	return awaitSpans(ctx, extents, func(span uint64) *Flight {
-		if running := f.Flights.Find(Key{Volume: t.Table.ID(), At: t.At, MiB: span}); running != nil {
+		if running := f.Flights.Find(Key{Volume: t.Volume, At: t.At, MiB: span}); running != nil {
 			return running
 		}
 		return f.start(t, span, within(extents, span), class)
@@ -162,7 +163,7 @@ func (f *Fetcher) Blocks(ctx context.Context, t Target, wanted []scstore.Extent,
 
 // start fetches a MiB, or only some of its blocks, in the background. If the same fetch is running, it returns that.
 func (f *Fetcher) start(t Target, span uint64, some []scstore.Extent, class quicnet.Class) *Flight {
-	key, wanted := Key{Volume: t.Table.ID(), At: t.At, MiB: span}, []scstore.Extent{SpanExtent(span)}
+	key, wanted := Key{Volume: t.Volume, At: t.At, MiB: span}, []scstore.Extent{SpanExtent(span)}
 	if len(some) > 0 {
 		key.First, wanted = some[0], some
 	}
@@ -219,7 +220,7 @@ func (t Target) fetch(ctx context.Context, class quicnet.Class, into propagate.S
 		}
 	}
 	err = fmt.Errorf("fetch blocks %d+%d of volume %s at %s: none of %d holders has them: %w",
-		missing[0].First, missing[0].Count, t.Table.ID(), t.At, len(complete)+len(partial), scstore.ErrUnreachable)
+		missing[0].First, missing[0].Count, t.Volume, t.At, len(complete)+len(partial), scstore.ErrUnreachable)
 	if len(errs) > 0 {
 		err = fmt.Errorf("%w: %w", err, errors.Join(errs...))
 	}
@@ -234,7 +235,7 @@ func (t Target) request(ctx context.Context, from Classed, into propagate.Stage,
 	if from.Class != quicnet.ClassDemand { // a guest does not wait for a further round trip
 		v.Shortcut = t.Shortcut
 	}
-	err := v.Get(ctx, from, 0, wire.BlocksRequest{Volume: t.Table.ID(), Position: t.At, Extents: missing})
+	err := v.Get(ctx, from, 0, wire.BlocksRequest{Volume: t.Volume, Position: t.At, Extents: missing})
 	if err != nil && ctx.Err() != nil { // this side ended the stream, whose error is only "closed"
 		return fmt.Errorf("no answer: %w: %w", context.Cause(ctx), scstore.ErrUnreachable)
 	}
