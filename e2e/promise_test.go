@@ -16,7 +16,6 @@ import (
 	"scstore/e2e"
 	"scstore/internal/api"
 	"scstore/internal/testkit"
-	"scstore/vmm"
 )
 
 // witnessed starts sites a and b, and a witness at site c.
@@ -232,12 +231,8 @@ func TestPromise_AGuestWithTwoDisksAndATPMSurvivesTwoLosses(t *testing.T) {
 	for _, loss := range [][2]string{{"a", "b"}, {"b", "a"}} {
 		waitTakeover(t, s, loss[1], "web")
 		word = "at " + loss[0]
-		guest.do(`%s && for disk in $first $second; do echo %s | dd of=$disk conv=fsync,sync 2>/dev/null || break; done`, find, word)
 		guest.tpm(fmt.Sprintf(tpmWrite, word), "")
-		testkit.Eventually(t, "the state of the TPM is in its volume", func() bool { // the guest does not wait for that
-			variables := at(t, s, loss[1], "volume", "export", "web.uefi", "-")
-			return strings.Contains(variables[len(variables)-vmm.TPMBytes:], word)
-		})
+		guest.do(`%s && for disk in $first $second; do echo %s | dd of=$disk conv=fsync,sync 2>/dev/null || break; done`, find, word)
 		guest = loseGuest(t, s, loss[0], loss[1])
 		guest.do(`%s && [ "$(head -c 4 $first), $(head -c 4 $second)" = "%[2]s, %[2]s" ]`, find, word)
 		guest.tpm(tpmRead, word)

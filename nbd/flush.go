@@ -86,7 +86,13 @@ func (c *conn) flusher() {
 // any.
 func (c *conn) flushFor(waiting []request, queuedAt uint64) (b []byte) {
 	start := time.Now()
-	err := c.dev.Flush(c.ctx)
+	var err error
+	if c.export.BeforeFlush != nil {
+		err = c.export.BeforeFlush(c.ctx)
+	}
+	if err == nil {
+		err = c.dev.Flush(c.ctx)
+	}
 	took := time.Since(start)
 	c.s.metrics.flushed(took)
 	c.lockstep.flushed(queuedAt, took)

@@ -66,6 +66,9 @@ type Export struct {
 	Gate  *blockdev.Gate // shared by the connections of a volume; nil: always open
 	Close func() error
 
+	// BeforeFlush, if not nil, makes durable what a flush of this connection has to cover besides the device.
+	BeforeFlush func(ctx context.Context) error
+
 	Throttle *blockdev.Throttle // delays the requests of connections, but not the calls of a File; nil: never
 
 	Standby *Standby // nil: Device is used from the start

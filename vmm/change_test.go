@@ -45,6 +45,18 @@ func TestSpec_SlotsOfOlderHardwareStay(t *testing.T) {
 	}
 }
 
+// Guests name a card after its slot.
+func TestSpec_ManyDisksMoveNoCard(t *testing.T) {
+	cards := func(s vmm.Spec) []int { return slots(s)[len(s.Disks):] }
+	want := cards(process(equipped, "AB"))
+	for _, devices := range []string{"abcdefghijklmnopqrAB", "AabcdefghijklmnopqrB", "ABabcdefghijklmnopqr"} {
+		s := process(equipped, devices).InOrder()
+		if got := cards(s); !slices.Equal(got, want) || len(s.Disks) != 18 || !slices.IsSorted(slots(s)[:18]) {
+			t.Errorf("%s has the slots %v, want its disks in order and its cards at %v", devices, slots(s), want)
+		}
+	}
+}
+
 func TestSpec_DevicesKeepTheirPlaces(t *testing.T) {
 	now, want := process(equipped, "abcsAB"), process(equipped, "acdBC")
 	rest, ok := now.Without(want)

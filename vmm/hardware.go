@@ -15,7 +15,7 @@ import (
 type Hardware struct {
 	Revision int
 	CPU      string   // one of Levels, HostCPU, or a model of QEMU
-	Machine  string   // PC or Q35
+	Machine  string   // one of Machines
 	Options  []string // ascending: those below, and of CPUOptions
 	name     string   // before Modular
 }
@@ -27,6 +27,8 @@ const Modular = 3
 const (
 	PC      = "pc7.2"
 	Q35     = "q35-7.2"
+	PC10    = "pc10.0"
+	Q35v10  = "q35-10.0"
 	HostCPU = "host"
 
 	SecureBoot = "secure-boot"
@@ -41,6 +43,36 @@ const (
 	// EquippedModel is the last fixed name.
 	EquippedModel = "x86-64-v2-pc7.2-r2"
 )
+
+// Machines are the machine types, the oldest first. QEMU deprecates each after three years, and removes it after six.
+var Machines = []string{PC, Q35, PC10, Q35v10}
+
+// IsQ35 reports whether it has that chipset rather than the i440FX.
+func (h Hardware) IsQ35() bool { return strings.HasPrefix(h.Machine, "q35") }
+
+// WithChipset returns it with the Q35 or the i440FX, in the same version of QEMU's.
+func (h Hardware) WithChipset(q35 bool) Hardware {
+	first := slices.Index(Machines, h.Machine) &^ 1 // they come in pairs
+	if h.Machine = Machines[max(first, 0)]; q35 {
+		h.Machine = Machines[max(first, 0)+1]
+	}
+	return h
+}
+
+// WithNewestMachine returns it with the newest version of its chipset among some offers, unless its own is newer.
+func (h Hardware) WithNewestMachine(offers []string) Hardware {
+	for _, machine := range Machines[max(slices.Index(Machines, h.Machine), 0):] {
+		if slices.Contains(offers, machine) && (Hardware{Machine: machine}).IsQ35() == h.IsQ35() {
+			h.Machine = machine
+		}
+	}
+	return h
+}
+
+// HasMachine reports whether a host offers any of Machines. Releases before Modular do not.
+func HasMachine(offers []string) bool {
+	return slices.ContainsFunc(Machines, func(machine string) bool { return slices.Contains(offers, machine) })
+}
 
 // Level is a set of processor features, in QEMU's names. Each includes those before.
 type Level struct {
@@ -70,10 +102,10 @@ func LevelOf(cpu string) int {
 
 // IsCPU reports whether one of a host's parts is a processor.
 func IsCPU(part string) bool {
-	return !slices.Contains(CPUOptions, part) && !slices.Contains([]string{PC, Q35, SecureBoot, TPM, Windows, Family25}, part)
+	return !slices.Contains(slices.Concat(CPUOptions, Machines, []string{SecureBoot, TPM, Windows, Family25}), part)
 }
 
-var modularName = regexp.MustCompile(`^([\w.-]+)-(pc7\.2|q35-7\.2)-r3((?:\+[a-z0-9-]+)*)$`)
+var modularName = regexp.MustCompile(`^([\w.-]+)-(pc7\.2|q35-7\.2|pc10\.0|q35-10\.0)-r3((?:\+[a-z0-9-]+)*)$`)
 
 // HardwareOf returns the parts of a name. For one of a later release, they need that name.
 func HardwareOf(name string) Hardware {
@@ -169,6 +201,8 @@ func Remedy(part string) string {
 		return "install swtpm there"
 	case SecureBoot:
 		return "install OVMF with the keys for Secure Boot there; Debian's package is ovmf"
+	case PC10, Q35v10:
+		return "install QEMU 10.0 or later there, and the same release of scstore"
 	case PC, Q35, Windows, Family25:
 		return "install the same releases of scstore and QEMU on all hosts"
 	}

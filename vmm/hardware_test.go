@@ -41,7 +41,7 @@ func TestGuest_FitsOnlyAHostWithAllParts(t *testing.T) {
 }
 
 func FuzzHardwareOf(f *testing.F) {
-	for _, name := range []string{CPUModel, PlainModel, EquippedModel, "x86-64-v3-q35-7.2-r3+pcid+tpm", "EPYC-v2-pc7.2-r3"} {
+	for _, name := range []string{CPUModel, PlainModel, EquippedModel, "x86-64-v3-q35-7.2-r3+pcid+tpm", "EPYC-v2-pc10.0-r3"} {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {

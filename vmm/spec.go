@@ -128,8 +128,30 @@ func (s Spec) WithDisk(d Disk) Spec {
 		d.Number++
 	}
 	d.CD, d.Shift = d.ReadOnly && s.SeedCD, s.freeName()-d.Number
-	if d.Slot = s.freeSlot(firstSlot); d.Slot != 0 {
+	d.Slot = s.freeSlot(firstSlot)
+	if d.Slot >= firstCardSlot && Equipped(s.CPUModel) { // further disks begin at the far end, and leave the cards their places
+		for slot := firstCardSlot; slot < firstSlot+MaxCards; slot++ {
+			if s.freeSlot(slot) == slot {
+				d.Slot = slot
+			}
+		}
+	}
+	if d.Slot != 0 {
 		s.Disks = append(slices.Clip(s.Disks), d)
+	}
+	return s
+}
+
+// InOrder returns a process that has not started with its disks on the bus in the order in which they were added.
+func (s Spec) InOrder() Spec {
+	slots := make([]int, len(s.Disks))
+	for i, d := range s.Disks {
+		slots[i] = d.Slot
+	}
+	slices.Sort(slots)
+	s.Disks = slices.Clone(s.Disks)
+	for i := range s.Disks {
+		s.Disks[i].Slot = slots[i]
 	}
 	return s
 }

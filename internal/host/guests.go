@@ -63,6 +63,7 @@ func (e guestExports) Open(ctx context.Context, name string) (nbd.Export, error)
 	// Revoked must end before the device fails, so it stays a child of the volume's own.
 	revoked, revoke := context.WithCancel(cmp.Or(x.Revoked, context.Background()))
 	stop, closeExport := context.AfterFunc(ended, revoke), x.Close
+	x.BeforeFlush = qemu.BeforeFlush(ctx)
 	x.Revoked, x.Since, x.Close = revoked, nil, func() error {
 		stop()
 		revoke()

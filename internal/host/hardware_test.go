@@ -147,3 +147,41 @@ func TestHardware_AVMLeavesFamily15OnlyOnRequest(t *testing.T) {
 		t.Errorf("its new hardware is %s", h)
 	}
 }
+
+// withQEMU10 is a hypervisor that has the machine types of QEMU 10.0 once it has been installed.
+type withQEMU10 struct {
+	vmm.Hypervisor
+	installed *atomic.Bool
+}
+
+func (o withQEMU10) Check(ctx context.Context) (vmm.Accel, error) {
+	a, err := o.Hypervisor.Check(ctx)
+	a.Parts = slices.DeleteFunc(slices.Clone(a.Parts), func(part string) bool { return part == vmm.PC10 || part == vmm.Q35v10 })
+	if o.installed.Load() {
+		a.Parts = append(a.Parts, vmm.PC10, vmm.Q35v10)
+	}
+	return a, err
+}
+
+func TestHardware_TheNewestMachineTypeOfAllHostsIsForNewVMsAndOnRequest(t *testing.T) {
+	t.Parallel()
+	installed := map[string]*atomic.Bool{"a1": {}, "b1": {}}
+	installed["a1"].Store(true)
+	f := (&fleet{t: t, tune: func(o *Options) { o.hypervisor = withQEMU10{o.hypervisor, installed[o.Name]} }}).open([]string{"a1", "b1"})
+	ctx, a1 := t.Context(), f.hosts["a1"]
+	want := func(name string, change api.ChangeVM, machine string) {
+		t.Helper()
+		if h := vmm.HardwareOf(sure(a1.ChangeVM(ctx, name, change))(t).CPUModel); h.Machine != machine {
+			t.Errorf("after %+v, %s has %s, want the machine type %s", change, name, h, machine)
+		}
+	}
+	f.vm("a1", api.CreateVM{Name: "old"})
+	want("old", api.ChangeVM{NewHardware: true}, vmm.PC)
+	installed["b1"].Store(true)
+	want("old", api.ChangeVM{CPUs: 2}, vmm.PC)
+	want("old", api.ChangeVM{CPU: "auto"}, vmm.PC)
+	want("old", api.ChangeVM{NewHardware: true}, vmm.PC10)
+	f.vm("a1", api.CreateVM{Name: "new", VMSettings: api.VMSettings{Machine: "q35"}})
+	want("new", api.ChangeVM{CPUs: 2}, vmm.Q35v10)
+	want("new", api.ChangeVM{Machine: "pc"}, vmm.PC10)
+}

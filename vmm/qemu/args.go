@@ -96,7 +96,7 @@ func (h *Hypervisor) builtIn(s *vmm.Spec) []string {
 		"-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0",
 		"-device", "virtio-balloon-pci,id=balloon,addr=2.3,guest-stats-polling-interval=5",
 	}
-	if model.Machine == vmm.Q35 {
+	if model.IsQ35() {
 		args = append(args, "-device", "pcie-pci-bridge,addr=3,id="+bridge)
 	}
 	if model.Revision >= vmm.Modular {

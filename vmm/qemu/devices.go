@@ -59,7 +59,7 @@ func (h *Hypervisor) devices(s *vmm.Spec, accel string) (list []device) {
 		list = append(list, h.card(s, n))
 	}
 	for _, d := range list {
-		if d.options["id"] = deviceID(d.name); d.options["addr"] != nil && s.Hardware().Machine == vmm.Q35 {
+		if d.options["id"] = deviceID(d.name); d.options["addr"] != nil && s.Hardware().IsQ35() {
 			d.options["bus"] = bridge
 		}
 	}

@@ -97,7 +97,7 @@ func (h *Hypervisor) serveDisks(m *machine, found bool) error {
 	if err != nil {
 		return fmt.Errorf("serve the disks of a VM: %w", err)
 	}
-	ctx, stop := context.WithCancel(h.life)
+	ctx, stop := context.WithCancel(context.WithValue(h.life, flushKey{}, h.flushTPM(m)))
 	e.stop = stop
 	context.AfterFunc(ctx, func() { _ = l.Close() }) // also if the server never begins
 	h.background(func(context.Context) { h.o.ServeDisks(ctx, l, e.grant) })

@@ -28,10 +28,10 @@ func machineOf(h vmm.Hardware) string {
 	switch {
 	case h.Revision == 0:
 		return "pc-i440fx-6.2"
-	case h.Machine == vmm.Q35:
-		return "pc-q35-7.2"
+	case h.IsQ35():
+		return "pc-" + h.Machine
 	}
-	return "pc-i440fx-7.2"
+	return "pc-i440fx-" + strings.TrimPrefix(h.Machine, "pc")
 }
 
 // oddBytes is added to the memory. It makes QEMU before 9.0 look for changed pages one by one, which is right when it

@@ -77,7 +77,7 @@ func (a *abilities) describe(ctx context.Context) error {
 	has := func(h vmm.Hardware) bool { return slices.Contains(machines, struct{ Name string }{machineOf(h)}) }
 	a.Models = slices.DeleteFunc(slices.Clone(fixedModels), func(name string) bool { return !has(vmm.HardwareOf(name)) })
 	a.Parts, a.Processor = append(cpu.parts(), vmm.Windows, vmm.Family25), cpu.digest()
-	for _, machine := range []string{vmm.PC, vmm.Q35} {
+	for _, machine := range vmm.Machines {
 		if has(vmm.Hardware{Revision: vmm.Modular, Machine: machine}) {
 			a.Parts = append(a.Parts, machine)
 		}

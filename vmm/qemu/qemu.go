@@ -20,6 +20,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/confine"
@@ -108,6 +110,7 @@ func (h *Hypervisor) machine(id meta.VMID) *machine {
 	m := h.machines[id]
 	if m == nil {
 		m = &machine{dir: confine.Folder(filepath.Join(h.o.Dir, id.String())), turn: make(chan struct{}, 1), agentTurn: make(chan struct{}, 1)}
+		m.tpm.turn = semaphore.NewWeighted(1)
 		h.machines[id] = m
 	}
 	return m

@@ -11,9 +11,10 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"scstore"
 	"scstore/internal/base/confine"
@@ -21,8 +22,10 @@ import (
 )
 
 // A TPM is a process of swtpm, which ends with its QEMU. It keeps its state in a file, so that it works while scstore
-// restarts. scstore copies that file into the volume of the UEFI variables, which moves with the VM: soon after each
-// change, before a snapshot, and at the end. A live migration carries the state with the memory.
+// restarts. scstore copies that file into the volume of the UEFI variables, which moves with the VM: before any flush
+// of the guest returns, soon after each change, before a snapshot, and at the end. So what a guest has flushed, such as a disk's
+// key that it has sealed, is never newer than its TPM.
+// A live migration carries the state with the memory.
 //
 // The volume has two slots, which are written in turn, so a torn write leaves the state before. A slot is:
 //
@@ -49,9 +52,11 @@ type Disk interface {
 
 // tpmState is what this process knows of a VM's TPM.
 type tpmState struct {
-	watched atomic.Bool // the VM has run here, so its state belongs into its volume
-	mu      sync.Mutex  // held while it is copied
-	saved   fs.FileInfo // of the file that the volume has; nil: unknown
+	watched atomic.Bool         // the VM has run here, so its state belongs into its volume
+	turn    *semaphore.Weighted // of one; is held while it is copied
+	saved   fs.FileInfo         // of the file that the volume has; nil: unknown
+	content []byte              // of that file
+	settled bool                // the file was so old when it was read that a later one cannot have the same time
 }
 
 func (m *machine) tpmDir() confine.Folder { return confine.Folder(m.dir.Path(tpmFolder)) }
@@ -83,8 +88,10 @@ func loadState(d io.ReaderAt, at int64) (state []byte, number uint64, err error)
 // storeState makes a state the newest one, durably.
 func storeState(d Disk, at int64, state []byte) error {
 	old, number, err := loadState(d, at)
-	if err != nil || bytes.Equal(old, state) {
+	if err != nil {
 		return err
+	} else if bytes.Equal(old, state) { // an earlier attempt may have ended before its flush
+		return d.Sync()
 	}
 	b := append(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(make([]byte, 4), number+1), uint32(len(state))), state...)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[4:]))
@@ -135,6 +142,25 @@ func (h *Hypervisor) restoreTPM(ctx context.Context, dir confine.Folder, s *vmm.
 	return (&machine{dir: dir}).write(tpmFile, bytes.NewReader(state))
 }
 
+// flushKey has the function of BeforeFlush in the context of Options.ServeDisks.
+type flushKey struct{}
+
+// BeforeFlush returns what has to succeed before a flush of a guest is answered. ctx is that of Options.ServeDisks, or a child of it.
+func BeforeFlush(ctx context.Context) func(context.Context) error {
+	f, _ := ctx.Value(flushKey{}).(func(context.Context) error)
+	return f
+}
+
+// flushTPM waits for as long as a flush of a disk would, such as for a sync copy.
+func (h *Hypervisor) flushTPM(m *machine) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if !m.tpm.watched.Load() {
+			return nil
+		}
+		return h.copyTPM(ctx, m)
+	}
+}
+
 // watchTPM copies the state of a VM's TPM from now on, until its process ends.
 func (h *Hypervisor) watchTPM(m *machine) {
 	if _, err := os.Stat(string(m.tpmDir())); err != nil || m.tpm.watched.Swap(true) {
@@ -153,14 +179,24 @@ func (h *Hypervisor) watchTPM(m *machine) {
 	})
 }
 
-// saveTPM copies the state into the volume if it has changed. swtpm replaces its file at once.
+// saveTPM is copyTPM with a time limit.
 func (h *Hypervisor) saveTPM(ctx context.Context, m *machine) error {
-	m.tpm.mu.Lock()
-	defer m.tpm.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, tpmTimeout)
+	defer cancel()
+	return h.copyTPM(ctx, m)
+}
+
+// copyTPM copies the state into the volume if it has changed. swtpm replaces its file at once.
+func (h *Hypervisor) copyTPM(ctx context.Context, m *machine) error {
+	if err := m.tpm.turn.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer m.tpm.turn.Release(1)
 	now, err := os.Lstat(m.tpmDir().Path(tpmFile))
-	if was := m.tpm.saved; err != nil || was != nil && os.SameFile(was, now) && was.ModTime().Equal(now.ModTime()) && time.Since(now.ModTime()) > time.Second {
+	if was := m.tpm.saved; err != nil || was != nil && m.tpm.settled && os.SameFile(was, now) && was.ModTime().Equal(now.ModTime()) {
 		return nil //nolint:nilerr // it has no TPM, or that has no state yet
 	}
+	settled := time.Since(now.ModTime()) > time.Second
 	s, err := m.readSpec()
 	if err != nil || !s.Hardware().Has(vmm.TPM) {
 		return err
@@ -169,16 +205,17 @@ func (h *Hypervisor) saveTPM(ctx context.Context, m *machine) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, tpmTimeout)
-	defer cancel()
-	d, err := h.o.OpenDisk(ctx, s.Variables)
-	if err != nil {
-		return err
+	if m.tpm.saved == nil || !bytes.Equal(state, m.tpm.content) {
+		m.tpm.saved = nil
+		d, err := h.o.OpenDisk(ctx, s.Variables)
+		if err != nil {
+			return err
+		} else if err := errors.Join(storeState(d, s.VariablesBytes, state), d.Close()); err != nil {
+			return err
+		}
 	}
-	if err = errors.Join(storeState(d, s.VariablesBytes, state), d.Close()); err == nil {
-		m.tpm.saved = now
-	}
-	return err
+	m.tpm.saved, m.tpm.content, m.tpm.settled = now, state, settled
+	return nil
 }
 
 // endTPM copies the last state of a process that has ended. A host that has lost the volume cannot write it.
@@ -188,7 +225,7 @@ func (h *Hypervisor) endTPM(ctx context.Context, m *machine) {
 			h.o.Logger.Warn("the last changes of a TPM are not in its volume", "folder", m.dir, "err", err)
 		}
 	}
-	m.tpm.mu.Lock()
-	defer m.tpm.mu.Unlock()
+	_ = m.tpm.turn.Acquire(context.WithoutCancel(ctx), 1) // the flushes of a process end with it
+	defer m.tpm.turn.Release(1)
 	m.tpm.saved = nil
 }

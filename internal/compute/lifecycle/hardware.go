@@ -31,7 +31,7 @@ func (m *Manager) Offers(ctx context.Context) (api.Offers, error) {
 // describeHardware adds the parts of a VM's hardware to its settings.
 func describeHardware(s *api.VMSettings, h vmm.Hardware) {
 	s.CPU, s.Machine, s.OS, s.SecureBoot, s.TPM = h.CPU, pc, linux, h.Has(vmm.SecureBoot), h.Has(vmm.TPM)
-	if h.Machine == vmm.Q35 {
+	if h.IsQ35() {
 		s.Machine = q35
 	}
 	if h.Has(vmm.Windows) {
@@ -55,11 +55,11 @@ func askedHardware(h vmm.Hardware, req *api.ChangeVM) (vmm.Hardware, error) {
 	}
 	switch machine := word(req.Machine); {
 	case machine == q35, machine == "" && h.Has(vmm.SecureBoot):
-		h.Machine = vmm.Q35
+		h = h.WithChipset(true)
 	case machine == pc && h.Has(vmm.SecureBoot):
 		return h, scstore.Hint(fmt.Errorf("the machine type must be q35 for Secure Boot: %w", scstore.ErrInvalid), "run scstore vm create (or set) with --machine q35, or with --secure-boot=false")
 	case machine == pc:
-		h.Machine = vmm.PC
+		h = h.WithChipset(false)
 	case machine != "":
 		return h, fmt.Errorf("machine type %q, want pc or q35: %w", req.Machine, scstore.ErrInvalid)
 	}
@@ -81,6 +81,8 @@ func (d *draft) chooseHardware(ctx context.Context, req *api.ChangeVM) error {
 	if req.NewHardware && cpu == "" && !newest && vmm.LevelOf(was.CPU) >= 0 && !was.Has(vmm.Family25) {
 		cpu, special = was.CPU, true // it keeps its level, and gets the options anew
 	}
+	renews := req.NewHardware || d.vm.CPUModel == "" // a guest may have to be activated again on another machine type
+	special = special || req.NewHardware && was.Revision >= vmm.Modular
 	equipped := d.vm.Firmware+d.vm.Bus+d.vm.NIC+d.vm.Boot != "" || !d.vm.CD.IsZero()
 	if err != nil || !special && !newest && (!equipped || vmm.Equipped(d.vm.CPUModel)) {
 		return err
@@ -94,13 +96,18 @@ func (d *draft) chooseHardware(ctx context.Context, req *api.ChangeVM) error {
 	}
 	var wanted []string
 	if d.vm.CPUModel != "" { // this change may follow an upgrade at once
-		wanted = []string{vmm.Family25}
+		wanted = []string{vmm.Family25, h.WithNewestMachine(here.Parts).Machine}
 	}
 	others := d.Placer.OffersFor(ctx, d.vm.Name, here.Name, wanted)
-	if all := vmm.Shared(here.Offers(), others...); !special && was.Revision < vmm.Modular && !slices.Contains(all, vmm.PC) {
+	if all := vmm.Shared(here.Offers(), others...); !special && was.Revision < vmm.Modular && !vmm.HasMachine(all) {
 		return d.chooseFixed(slices.Concat(vmm.Shared(here.Models, others...), here.Models), equipped) // some hosts have an earlier release
 	}
-	others = slices.DeleteFunc(others, func(offers []string) bool { return !slices.Contains(offers, vmm.PC) })
+	others = slices.DeleteFunc(others, func(offers []string) bool { return !vmm.HasMachine(offers) })
+	if renews && slices.Contains(here.Parts, h.Machine) {
+		h = h.WithNewestMachine(vmm.Shared(here.Offers(), others...))
+	} else if renews { // this host's QEMU has dropped it
+		h = h.WithNewestMachine(here.Parts)
+	}
 	switch h.Revision = vmm.Modular; {
 	case cpu == autoCPU, cpu == "" && newest:
 		h = h.WithCPU("", vmm.Shared(here.Offers(), others...))

@@ -24,17 +24,10 @@ func (p *processes) spec(vm *record) (vmm.Spec, error) {
 // specWith is spec with certain cards.
 func (p *processes) specWith(vm *record, cards []network.Card) (spec vmm.Spec, err error) {
 	spec = vmm.Spec{ID: vm.ID, Name: vm.Name, Run: vm.Run, CPUs: vm.CPUs, CPUModel: vm.CPUModel, MemoryBytes: vm.MemoryBytes, Bus: vm.Bus, NIC: vm.NIC, Boot: vm.Boot, SeedCD: vm.Layout.SeedCD, Generation: vm.Identity.Generation}
-	for _, d := range vm.Disks {
-		spec = spec.WithDisk(vmm.Disk{Export: exportOf(d.Volume), Serial: serialOf(&vm.VM, d.Volume)})
-	}
-	if !vm.Seed.IsZero() {
-		spec = spec.WithDisk(vmm.Disk{Export: exportOf(vm.Seed), ReadOnly: true})
-	} else if vm.Disks[0].Made {
-		spec.HostName = portName(vm.Name)
-	}
-	numbers, _ := vmm.NumberCards(vm.Cards, networksOf(cards))
-	for i, c := range cards {
-		spec = spec.WithNet(vmm.Net{Socket: c.Socket, Host: c.Host, MAC: c.MAC(), MTU: int(c.Network.MTU), Number: numbers[i]})
+	if vmm.Equipped(vm.CPUModel) { // guests name a card after its slot, so no disk may take that
+		spec = withDisks(withCards(spec, vm, cards), vm).InOrder()
+	} else {
+		spec = withCards(withDisks(spec, vm), vm, cards)
 	}
 	if vm.Keys != "" {
 		spec.Keys = fmt.Sprintf("%x", sha256.Sum256([]byte(vm.Keys)))
@@ -59,4 +52,24 @@ func (p *processes) running(ctx context.Context, vm *record) (vmm.Spec, error) {
 		return p.spec(vm)
 	}
 	return spec, err
+}
+
+func withDisks(spec vmm.Spec, vm *record) vmm.Spec {
+	for _, d := range vm.Disks {
+		spec = spec.WithDisk(vmm.Disk{Export: exportOf(d.Volume), Serial: serialOf(&vm.VM, d.Volume)})
+	}
+	if !vm.Seed.IsZero() {
+		spec = spec.WithDisk(vmm.Disk{Export: exportOf(vm.Seed), ReadOnly: true})
+	} else if vm.Disks[0].Made {
+		spec.HostName = portName(vm.Name)
+	}
+	return spec
+}
+
+func withCards(spec vmm.Spec, vm *record, cards []network.Card) vmm.Spec {
+	numbers, _ := vmm.NumberCards(vm.Cards, networksOf(cards))
+	for i, c := range cards {
+		spec = spec.WithNet(vmm.Net{Socket: c.Socket, Host: c.Host, MAC: c.MAC(), MTU: int(c.Network.MTU), Number: numbers[i]})
+	}
+	return spec
 }
