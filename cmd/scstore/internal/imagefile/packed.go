@@ -142,10 +142,10 @@ func openStream(ctx context.Context, e *cli.Env, s *diskfile.Stream, o Options) 
 	}, nil
 }
 
-// spool writes a stream to an unnamed file in TMPDIR. The file disappears when it is
+// spool writes a stream to an unnamed file in cli.ScratchFolder. The file disappears when it is
 // closed, however this process ends.
 func spool(ctx context.Context, e *cli.Env, s *diskfile.Stream) (in *input, err error) {
-	f, err := os.CreateTemp("", "scstore-import-*")
+	f, err := os.CreateTemp(cli.ScratchFolder(), "scstore-import-*")
 	if err != nil {
 		return nil, fmt.Errorf("make a temporary file: %w", err)
 	}
@@ -153,7 +153,7 @@ func spool(ctx context.Context, e *cli.Env, s *diskfile.Stream) (in *input, err 
 	if err := os.Remove(f.Name()); err != nil {
 		return nil, fmt.Errorf("make a temporary file: %w", err)
 	}
-	e.Message("import: it is %s, which needs random access: writing it to %s first", s.Kind.Name, os.TempDir())
+	e.Message("import: it is %s, which needs random access: writing it to %s first", s.Kind.Name, cli.ScratchFolder())
 	buf := make([]byte, copyBytes)
 	in = &input{file: f}
 	for {

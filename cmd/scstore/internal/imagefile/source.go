@@ -81,6 +81,8 @@ func openSource(ctx context.Context, e *cli.Env, file string, o Options) (src *s
 	in.path, err = filepath.Abs(file) // it begins with a slash, so it is never taken for a protocol or an option
 	if err != nil {
 		return nil, fmt.Errorf("find the file: %w", err)
+	} else if err := checkProxmoxDisk(ctx, in.path); err != nil {
+		return nil, err
 	}
 	in.sizeBytes, err = f.Seek(0, io.SeekEnd)
 	if err != nil {

@@ -60,7 +60,7 @@ acknowledged write is lost.`,
 				}
 			}
 			if o.Dir == "" {
-				o.Dir, err = os.MkdirTemp("", "scstore-bench-")
+				o.Dir, err = os.MkdirTemp(cli.ScratchFolder(), "scstore-bench-")
 				if err != nil {
 					return fmt.Errorf("make a folder: %w", err)
 				}
@@ -76,7 +76,7 @@ acknowledged write is lost.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Dir, "dir", "", "an existing folder on the file system to measure (default: a temporary one)")
+	f.StringVar(&o.Dir, "dir", "", "an existing folder on the file system to measure (default: a new one in TMPDIR or /var/tmp)")
 	f.BoolVar(&o.Quick, "quick", false, "take only a few minutes; do not publish these figures")
 	f.BoolVar(&kill, "kill", false, "kill a host under load and check for lost writes")
 	f.BoolVar(&aged.on, "aged", false, "measure on a full, overwritten and shared disk")

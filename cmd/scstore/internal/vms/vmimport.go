@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -125,10 +126,32 @@ func (o *importVM) read(ctx context.Context, path string) (m vmfile.Machine, err
 		}
 		m.Disks[i] = vmfile.Disk{Key: key, File: file}
 	}
+	if !o.dryRun && slices.ContainsFunc(m.Disks, func(d vmfile.Disk) bool { return d.Storage != "" }) {
+		if err := imagefile.CheckProxmoxVM(ctx, proxmoxID(path, m.Disks)); err != nil {
+			return m, err
+		}
+	}
 	if m.Cards > len(o.networks) {
 		m.LeftOut = append(m.LeftOut, fmt.Sprintf("%d network cards: name their networks with --net", m.Cards-len(o.networks)))
 	}
 	return m, nil
+}
+
+// proxmoxNumber finds the number of a VM in the name of its configuration, or in that of one of its volumes.
+var proxmoxNumber = regexp.MustCompile(`^(\d+)\.conf$|\bvm-(\d+)-`)
+
+// proxmoxID returns the number of a VM of Proxmox; empty if nothing shows it.
+func proxmoxID(path string, disks []vmfile.Disk) string {
+	names := []string{filepath.Base(path)}
+	for _, d := range disks {
+		names = append(names, d.Storage)
+	}
+	for _, name := range names {
+		if m := proxmoxNumber.FindStringSubmatch(name); m != nil {
+			return m[1] + m[2]
+		}
+	}
+	return ""
 }
 
 // override replaces the parts of a VM that flags name.
