@@ -29,31 +29,39 @@ const (
 //
 // If the operation restore fails for virsh start, libvirt 11.3 deletes the saved memory and reports success. So that
 // refusal waits in a file for the operation prepare, which follows. The release after that is not the end of a run.
+//
+// The script runs no program but scstore, because AppArmor may forbid even cat, which some distributions link to a folder that
+// libvirt's profile does not know. So it empties its files instead of removing them.
 const script = `#!/bin/sh
 # Written by scstore libvirt setup. It brings a domain's disks to this host, and ignores other domains.
-xml=$(cat)
+show() { while IFS= read -r line || [ -n "$line" ]; do printf '%%s\n' "$line"; done; }
+empty() { [ ! -s "$1" ] || : >"$1"; }
+xml=$(show)
 case $xml in
 *protocol=?nbd* | *dev=?scs*) ;;
 *"</domain>"*) exit 0 ;;
 esac
 export ` + ReasonVariable + `="$4"
 hook() { [ ! -x %s ] || printf '%%s\n' "$xml" | %s -- "$1"; }
-saved=` + managedSaves + `/$1.save refusal=/run/libvirt/scstore-$1
+saved=` + managedSaves + `/$1.save due=/run/libvirt/scstore-$1.due told=/run/libvirt/scstore-$1.told
 case $2 in
-migrate) rm -f "$refusal.due"; hook "$2" ;;
+migrate) empty "$due"; hook "$2" ;;
 restore)
 	[ -e "$saved" ] || { hook "$2"; exit; }
-	if hook "$2" 2>"$refusal.due"; then rm "$refusal.due"; else [ -e "$refusal.due" ]; fi
+	if hook "$2" 2>"$due"; then empty "$due"; else [ -s "$due" ] || echo "scstore has refused" >"$due"; fi
 	;;
 prepare)
-	if [ -e "$saved" ] && [ -e "$refusal.due" ]; then
-		mv "$refusal.due" "$refusal.told" && cat "$refusal.told" >&2
+	if [ -e "$saved" ] && [ -s "$due" ]; then
+		show <"$due" >&2
+		echo >"$told"
+		empty "$due"
 		exit 1
 	fi
-	rm -f "$refusal.due" "$refusal.told"
+	empty "$due"
+	empty "$told"
 	hook "$2"
 	;;
-release) rm "$refusal.told" 2>/dev/null || hook "$2" || true ;;
+release) if [ -s "$told" ]; then empty "$told"; else hook "$2" || true; fi ;;
 esac
 `
 

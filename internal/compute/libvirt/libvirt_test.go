@@ -147,7 +147,7 @@ func TestHook_NeedsTheProgramOnlyForDomainsWithItsDevices(t *testing.T) {
 		CardXML(api.Network{}, api.Port{Device: "/store/scs1fp14.sock"}): true,
 	} {
 		hook := exec.Command(in.Root+hookPath, "web", OpPrepare, "begin", "-")
-		hook.Stdin = bytes.NewReader(domainWith(device))
+		hook.Stdin, hook.Env = bytes.NewReader(domainWith(device)), []string{"PATH=/nothing/may/be/run"}
 		if err := hook.Run(); (err != nil) != needs {
 			t.Errorf("%s: got %v", device, err)
 		}
