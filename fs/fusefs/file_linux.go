@@ -108,7 +108,7 @@ func (m *mount) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	if f.copied != nil {
 		f.copied()
 	}
-	if fenced, ok := f.File.(FencedFile); ok {
+	if fenced, ok := methodOf[fenceTeller](f.File); ok {
 		return m.status("close", fenced.Fenced())
 	}
 	return fuse.OK
@@ -170,7 +170,7 @@ func (m *mount) Write(_ <-chan struct{}, in *fuse.WriteIn, p []byte) (uint32, fu
 
 func (m *mount) write(in *fuse.WriteIn, f File, p []byte) error {
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		if fenced, ok := f.(FencedFile); ok {
+		if fenced, ok := methodOf[pageWriter](f); ok {
 			return fenced.WriteBack(m.ctx, p, int64(in.Offset))
 		}
 	} else if in.Flags&unix.O_APPEND != 0 {

@@ -181,7 +181,8 @@ type SharedFile interface {
 	Append(ctx context.Context, p []byte, off int64) error
 }
 
-// FencedFile is a SharedFile that can tell when another host has taken it.
+// FencedFile is a SharedFile that can tell when another host has taken it. A wrapper that embeds SharedFile keeps the
+// methods of the FencedFile inside.
 type FencedFile interface {
 	SharedFile
 	// WriteBack is WriteAt for pages that programs have changed through mappings, also those of other Files.
