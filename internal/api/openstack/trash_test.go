@@ -28,7 +28,9 @@ func TestServer_IsDeletedDespiteAScheduleAndComesBack(t *testing.T) {
 	}
 	u.await(volume, "volume.status", "available")
 	id := u.get(servers).at("servers.0.id")
-	server = servers + "/" + id
+	if servers+"/"+id != server {
+		t.Errorf("%s has come back as %s", server, id)
+	}
 	u.act(id, `{"os-start": null}`)
 	u.await(server, "server.status", "ACTIVE")
 	u.await(server, "server.addresses.blue.0.addr", address)

@@ -85,7 +85,8 @@ type Record interface{ Header() Head }
 
 // Table has the records of one kind. Those that it returns are shared, and must not be changed.
 type Table[T Record] struct {
-	Kind string // for people, and in the key
+	Kind  string // for people, and in the key
+	Quiet bool   // its changes are no events
 
 	cache Local[decodedTable[T]]
 }
@@ -317,7 +318,7 @@ func (t *Table[T]) Remove(c *Call, id string) error {
 
 // tell reports a change by a request as an event. Jobs report their own.
 func (t *Table[T]) tell(c *Call, h Head, what string, err error) {
-	if c.Writer == nil || c.Tell == nil || err != nil {
+	if c.Writer == nil || c.Tell == nil || err != nil || t.Quiet {
 		return
 	}
 	kind, subject := strings.ToLower(t.Kind), strings.TrimPrefix(h.Project+"/"+Slug(h.Name, h.ID), "/")

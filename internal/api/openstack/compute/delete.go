@@ -144,6 +144,9 @@ func forgetServer(c *cloud.Call, s *instance) (err error) {
 	if err == nil {
 		err = userDataTable.Remove(c, s.ID)
 	}
+	if err == nil {
+		err = rememberDeleted(c, &s.server)
+	}
 	if err != nil {
 		return err
 	}

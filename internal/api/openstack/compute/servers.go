@@ -97,6 +97,10 @@ func serversByMachine(c *cloud.Call) func(*api.VM) server {
 	for i := range records {
 		at[cmp.Or(records[i].VM, records[i].Boot)] = i
 	}
+	deleted := map[string]server{}
+	for _, s := range deletedTable.All(c) {
+		deleted[s.VM] = s
+	}
 	return func(vm *api.VM) server {
 		for _, key := range []string{vm.ID, cloud.IDOf(vm.Disks[0].ID)} {
 			if i, found := at[key]; found {
@@ -105,6 +109,9 @@ func serversByMachine(c *cloud.Call) func(*api.VM) server {
 		}
 		s := server{Head: c.HeadOf(cloud.DerivedID("server", vm.ID), vm.Name, vm.CreatedAt), Machine: vm.Name, VM: vm.ID, Boot: cloud.IDOf(vm.Disks[0].ID)}
 		s.Description, s.Tags = vm.Description, vm.Tags
+		if before, was := deleted[vm.ID]; was {
+			return asBefore(s, before)
+		}
 		return s
 	}
 }

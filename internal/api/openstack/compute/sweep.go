@@ -38,5 +38,5 @@ func Tidy(c *cloud.Call) (err error) {
 			err = errors.Join(err, keypairTable.Remove(c, k.ID))
 		}
 	}
-	return errors.Join(err, serverTable.DropOrphans(c), userDataTable.DropOrphans(c), serverGroupTable.DropOrphans(c))
+	return errors.Join(err, forgetDeleted(c), serverTable.DropOrphans(c), userDataTable.DropOrphans(c), serverGroupTable.DropOrphans(c))
 }
