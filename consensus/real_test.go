@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/consensustest"
 	"scstore/consensus/meta"
+	"scstore/internal/testkit"
 )
 
 // openReal opens a cluster of one on a real disk, in real time.
@@ -105,6 +107,32 @@ func TestCluster_RealDiskIsReopenedAndMoved(t *testing.T) {
 	}
 	_, err = openReal(t, dir, nil)
 	wantErr(t, "a log without its member files", err, scstore.ErrCorrupt)
+}
+
+// The library refuses proposals while its database says that it is busy, and learns of the end only from a further event
+// of that database. A lone leader that takes no proposals causes none, so the last word of a burst has to be "not busy".
+//
+//test:slow
+func TestCluster_GoesOnAfterBurstsThatFillTheBuffersOfTheLog(t *testing.T) {
+	c, err := openReal(t, t.TempDir(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	propose := func(n int) bool {
+		_, err := c.Propose(t.Context(), theGroup, createVolume(n))
+		return err == nil || errors.Is(err, scstore.ErrExists)
+	}
+	large := consensus.LargeEntry(theCluster, theGroup, createVolume(0))
+	for round := range 40 {
+		testkit.Eventually(t, "the log takes a command", func() bool { return propose(round) })
+		var burst sync.WaitGroup
+		for range 16 << 20 / len(large) {
+			burst.Go(func() { _ = c.ProposeBytes(t.Context(), theGroup, large) }) // some may be refused
+		}
+		burst.Wait()
+	}
+	testkit.Eventually(t, "the log takes a command after the last burst", func() bool { return propose(40) })
 }
 
 func TestOpenCluster_RefusesSettingsOfTheLibraryInTheCurrentFolder(t *testing.T) {
