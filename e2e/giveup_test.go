@@ -260,9 +260,17 @@ func TestGiveUp_InAMountThatIsAborted(t *testing.T) {
 	heal, dd := cutBetweenAAndB(t, s), exec.Command("dd", "if=/dev/urandom", "count=1", "conv=notrunc", fmt.Sprint("seek=", (offset-4*kib)/512))
 	dd.Stdout = f
 	check(t, e2e.StartChild(dd))
-	time.Sleep(time.Second)
+	testkit.Eventually(t, "dd waits in its write", func() bool {
+		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", dd.Process.Pid))
+		check(t, err)
+		return bytes.HasPrefix(call, fmt.Append(nil, syscall.SYS_WRITE, " 0x1 "))
+	})
+	check(t, syscall.Statfs(dir, new(syscall.Statfs_t))) // the host takes the requests in order, so it has that write now
 	check(t, syscall.Unmount(dir, syscall.MNT_FORCE|syscall.MNT_DETACH))
-	t.Log("the write in the mount:", dd.Wait(), f.Close())
+	if dd.Wait() == nil {
+		t.Fatal("the write in the mount has succeeded, so it was not given up")
+	}
+	_ = f.Close() // its mount is gone
 	want, got := random(4*kib, 2), make([]byte, 8*kib)
 	check(t, c.WriteAt(t.Context(), want, offset, 0))
 	heal()

@@ -191,7 +191,7 @@ func (m *month) upgrade() {
 		host := m.hosts[i]
 		m.disturbed("upgrade "+host, func() {
 			m.install(host, program)
-			m.restartHost(host, m.shutDown, 0)
+			m.restartHost(host, m.sites.Stop, 0)
 		})
 	}
 	m.do(elder, "backup target set nas")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"scstore/internal/api"
@@ -97,7 +96,7 @@ func (w *trial) step(s stepPlan) {
 	case "kill and start":
 		w.restart(s.Host, w.sites.Kill)
 	case "stop and start":
-		w.restart(s.Host, w.shutDown)
+		w.restart(s.Host, w.sites.Stop)
 	case "cut":
 		w.cut(s.Host, s.Time)
 	default:
@@ -281,19 +280,9 @@ func (w *trial) drain(host string, switchOff bool) {
 	}
 	w.note("switch off %s", host)
 	w.tally.add("step: switch off")
-	check(w.t, w.shutDown(host))
+	check(w.t, w.sites.Stop(host))
 	w.down, w.afterHealing = append(w.down, host), cancel
 	w.meet()
-}
-
-// shutDown stops a host, which may have to cut off a flush that waits for a copy. A stop that times out has the same
-// exit code, and is a failure.
-func (w *trial) shutDown(host string) error {
-	const exitBusy = 8
-	if err := w.sites.Stop(host); exitCode(err) != exitBusy || strings.Contains(err.Error(), "not done after") {
-		return err
-	}
-	return nil
 }
 
 func (w *trial) restart(host string, end func(string) error) {

@@ -318,12 +318,12 @@ func (m *peerMove) quit() { m.from.command("quit", nil, nil) }
 // moveShared moves a guest whose disk both sites share, as a file.
 func moveShared(t *testing.T, disk string) journey {
 	t.Helper()
-	clear(t, disk)
+	resetStarts(t, disk)
 	return startPeerMove(t, disk, disk).memory(func() {})
 }
 
-// clear resets the guest's count of its starts.
-func clear(t *testing.T, disk string) {
+// resetStarts resets the guest's count of its starts.
+func resetStarts(t *testing.T, disk string) {
 	t.Helper()
 	f, err := os.OpenFile(disk, os.O_WRONLY, 0)
 	check(t, err)
@@ -335,7 +335,7 @@ func clear(t *testing.T, disk string) {
 // moveMirrored copies a guest's disk while it runs, and then moves the guest.
 func moveMirrored(t *testing.T, disk, mode string) (j journey) {
 	t.Helper()
-	clear(t, disk)
+	resetStarts(t, disk)
 	there := filepath.Join(t.TempDir(), "there.raw")
 	check(t, os.WriteFile(there, nil, 0o600))
 	size, err := os.Stat(disk)

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/api/guard"
+	"scstore/internal/storage/replica/core"
 	"scstore/internal/testkit"
 	"scstore/internal/testkit/evidence"
 	"scstore/vmm"
@@ -177,7 +178,13 @@ func TestPromise_AHostThatReturnsKeepsItsCopyWhileTheNewerOnesAreDown(t *testing
 	f.off("a1")
 	f.off(neighbour)
 	back()
-	time.Sleep(6 * time.Second) // an unneeded copy goes within one; a slow machine only makes this test weaker
+	id, group := f.hosts[keeper].mustGet(t, "db").ID, f.groupOf("db")
+	f.try(f.hosts[keeper].cluster.Read(t.Context(), group, func(*meta.State) {}))
+	if kept := f.hosts[keeper].replicas.Kept(id); len(kept) != 1 || kept[0].Reason != core.ReasonUnplacedCopy {
+		t.Fatalf("the host keeps %+v, want a copy that no placement asks for", kept)
+	}
+	f.volume(keeper, "unneeded", api.Placement{Sites: []string{"d"}})
+	(&clones{fleet: f}).remove(api.KindVolume, "unneeded")() // the host has now deleted what it found unneeded since it knows that
 	sure(f.hosts[keeper].Promote(t.Context(), "db", api.Promote{To: "d"}))(t)
 	f.awaitOwner("db", keeper)
 	f.wantBlock(keeper, "db", 0, 1)
