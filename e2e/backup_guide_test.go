@@ -115,7 +115,8 @@ func (p *procedure) change(s *e2e.Server, seed uint64) []byte {
 func (p *procedure) wantRestorable(s *e2e.Server, target, name string, want []byte) {
 	p.t.Helper()
 	as := fmt.Sprint("restored-", len(run(p.t, s, "volume", "ls")))
-	if run(p.t, s, "backup", "restore", name, "--from", target, "--volume", "--as", as, "--wait"); !bytes.Equal(contentOf(p.t, s, as), want) {
+	run(p.t, s, "backup", "restore", name, "--from", target, "--volume", "--as", as, "--wait")
+	if !bytes.Equal(contentOf(p.t, s, as), want) {
 		p.t.Errorf("%s is restored with other bytes", name)
 	}
 }
@@ -148,20 +149,25 @@ func TestBackupGuide_AStandbyTakesOverAfterProductionHasChanged(t *testing.T) {
 	p := newProcedure(t, t.TempDir())
 	production, standby := p.production(), p.host()
 	p.do(production, "scstore user add eve --role admin --cluster --no-password", "scstore project create prod --bytes 1G",
-		"scstore user add ann --role admin --project prod --no-password", "scstore project create old", "scstore user add bob --no-password",
-		"scstore net create blue --subnet 10.9.0.0/24", "scstore net rule add --group blue/web --in tcp/22", "scstore net create red --subnet 10.8.0.0/24",
-		"scstore history set prod/ --keep 1d", "scstore history set old/ --keep 1d", "scstore history set ours/ --keep 1d", "scstore backup now")
+		"scstore user add ann --role admin --project prod --no-password", "scstore project create old",
+		"scstore user add bob --no-password",
+		"scstore net create blue --subnet 10.9.0.0/24", "scstore net rule add --group blue/web --in tcp/22",
+		"scstore net create red --subnet 10.8.0.0/24",
+		"scstore history set prod/ --keep 1d", "scstore history set old/ --keep 1d", "scstore history set ours/ --keep 1d",
+		"scstore backup now")
 	steps := p.commands("Rehearse on a standby cluster")
 	p.do(standby, steps[0])
 	p.do(standby, p.commands("Restore after losing the cluster")[2:]...)
 	p.do(standby, "scstore user add local --no-password", "scstore history set ours/ --keep 9d")
 
 	p.do(production, "scstore user rm eve", "scstore user role ann reader --project prod", "scstore project set prod --bytes 2G",
-		"scstore project rm old", "scstore user rm bob", "scstore user add bob --role operator --project prod --no-password", "scstore net rm red",
+		"scstore project rm old", "scstore user rm bob", "scstore user add bob --role operator --project prod --no-password",
+		"scstore net rm red",
 		"scstore net rule add --group blue/web --in tcp/443", "scstore net rule rm --group blue/web --in tcp/22",
 		"scstore history set prod/ --keep 7d", "scstore history unset old/", "scstore history set ours/ --keep 2d")
 	want := p.change(production, 2)
-	const settings = "scstore user ls | grep -v local; scstore project ls --json | grep -A1 quota; scstore net rule ls; scstore net ls | cut -d' ' -f1;" +
+	const settings = "scstore user ls | grep -v local; scstore project ls --json | grep -A1 quota;" +
+		"scstore net rule ls; scstore net ls | cut -d' ' -f1;" +
 		"scstore history ls | grep -E '^(prod|old)/ '"
 	saved := strings.Fields(p.do(production, settings))
 	check(t, production.Kill())
@@ -191,7 +197,8 @@ func TestBackupGuide_ALostClusterHadReplacedItsVM(t *testing.T) {
 	p.do(lost, "scstore vm rm prod/web1 --force", "scstore vm create prod/web1 --image base --memory 64M")
 	want := p.change(lost, 2)
 	check(t, lost.Kill())
-	if said := p.do(fresh, p.commands("Restore after losing the cluster")[1:]...); !strings.Contains(said, "another backup has this name too") {
+	said := p.do(fresh, p.commands("Restore after losing the cluster")[1:]...)
+	if !strings.Contains(said, "another backup has this name too") {
 		t.Errorf("it does not tell of the first VM: %s", said)
 	}
 	if p.do(fresh, "scstore vm stop --force prod/web1"); !bytes.Equal(contentOf(t, fresh, "prod/web1"), want) {
@@ -272,7 +279,8 @@ func TestBackupGuide_ABucketBecomesFullAndStaysSo(t *testing.T) {
 	p, provider := newProcedure(t, t.TempDir()), targettest.NewMock(t, targettest.Ceph)
 	s := p.production()
 	p.fill("https://s3.example.com", provider.Endpoint)
-	p.do(s, `printf 'Access key ID,Secret access key\r\nA,s\r\n,\r\n' > s3.txt`, p.commands("Targets")[0], "scstore backup unset / --to nas")
+	p.do(s, `printf 'Access key ID,Secret access key\r\nA,s\r\n,\r\n' > s3.txt`,
+		p.commands("Targets")[0], "scstore backup unset / --to nas")
 	p.fill(" nas", " cloud")
 	p.do(s, p.commands("Backup and restore")[1])
 	var last []byte

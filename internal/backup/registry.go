@@ -103,7 +103,9 @@ func (st *state) openAt(record targetRecord, landmark string, u *usage) (*place,
 		store = target.ReadOnly(store)
 	}
 	claim := func(ctx context.Context, name string) (func(), error) { return st.claims.claim(ctx, record.ID, name) }
-	o := archive.Options{Identity: record.Identity, Claim: claim, Strikes: strikes{st, record.ID}, Plant: st.plant, EagerDrafts: st.eagerDrafts}
+	o := archive.Options{
+		Identity: record.Identity, Claim: claim, Strikes: strikes{st, record.ID}, Plant: st.plant, EagerDrafts: st.eagerDrafts,
+	}
 	return &place{record, archive.Open(store, record.Key, o), u, store}, nil
 }
 

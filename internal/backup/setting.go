@@ -51,6 +51,7 @@ func (k settingKey) String() string {
 		return "the scheduler's policy of " + k.Name
 	case kindNetwork:
 		return "network " + k.Name
+	case kindField:
 	}
 	return fmt.Sprintf("the %s of %s", cmp.Or(fieldNames[k.Tag], "limit"), cmp.Or(k.Name, "/"))
 }

@@ -37,10 +37,14 @@ func (c *client) bucketWith(list []target.Object) target.Store {
 	}
 	c.mu.Unlock()
 	for _, o := range slices.Backward(list) {
-		s.listed = append(s.listed, targettest.Version{Key: o.Name, ID: o.Version, Bytes: o.Bytes, Modified: o.Modified, Replaced: o.Replaced})
+		s.listed = append(s.listed, targettest.Version{
+			Key: o.Name, ID: o.Version, Bytes: o.Bytes, Modified: o.Modified, Replaced: o.Replaced,
+		})
 	}
 	slices.SortStableFunc(s.listed, func(a, b targettest.Version) int { return strings.Compare(a.Key, b.Key) })
-	config := target.Config{URL: "s3://bucket", Endpoint: "http://provider", Region: "here", AccessKey: "a", SecretKey: "s", Versions: true, Network: s}
+	config := target.Config{
+		URL: "s3://bucket", Endpoint: "http://provider", Region: "here", AccessKey: "a", SecretKey: "s", Versions: true, Network: s,
+	}
 	bucket, err := target.Open(config, target.NewMeter())
 	if err != nil {
 		panic(err)

@@ -62,7 +62,8 @@ func (s *simulation) move() {
 func (s *simulation) checkLocks(c *simCluster, backups []*stored) {
 	locked := newHostileTarget(0, true)
 	for name := range s.target.objects {
-		if v := s.target.objects.find(target.Object{Name: name}); v != nil && (v.locked.After(c.now()) || strings.HasPrefix(name, "format/")) {
+		v := s.target.objects.find(target.Object{Name: name})
+		if v != nil && (v.locked.After(c.now()) || strings.HasPrefix(name, "format/")) {
 			locked.objects[name] = []*version{v}
 		}
 	}

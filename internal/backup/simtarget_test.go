@@ -33,7 +33,8 @@ type faults struct {
 
 func (f faults) String() string {
 	return fmt.Sprintf("listings of %q short %v, empty %v, stale for %v; failures %v; away from %s for %v; full %v; deletes denied %v, ignored %v", f.lyingAbout,
-		f.shortListings, f.emptyListings, f.staleFor, f.failures, f.awayFrom.Format("05.000"), f.awayUntil.Sub(f.awayFrom), f.full, f.deletesDenied, f.deletesIgnored) +
+		f.shortListings, f.emptyListings, f.staleFor, f.failures, f.awayFrom.Format("05.000"), f.awayUntil.Sub(f.awayFrom),
+		f.full, f.deletesDenied, f.deletesIgnored) +
 		fmt.Sprint("; versions unlisted ", f.versionsUnlisted)
 }
 
@@ -90,7 +91,9 @@ type hostileTarget struct {
 }
 
 func newHostileTarget(seed uint64, versions bool) *hostileTarget {
-	return &hostileTarget{seed: seed, versions: versions, url: "s3://bucket", objects: objects{}, standIn: objects{}, requests: map[string]uint64{}}
+	return &hostileTarget{
+		seed: seed, versions: versions, url: "s3://bucket", objects: objects{}, standIn: objects{}, requests: map[string]uint64{},
+	}
 }
 
 func (h *hostileTarget) set(f faults) {

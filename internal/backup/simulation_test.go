@@ -148,7 +148,10 @@ func (s *simulation) foundCluster() {
 	c := newSimCluster(fmt.Sprint("c", len(s.everyone)), content{1 << 40, 2 << 40, 3 << 40, 4 << 40})
 	s.join(c)
 	s.say("%s is founded", c.name)
-	req := api.AddBackupTarget{Name: simTarget, URL: s.target.url, Key: hex.EncodeToString(simKey[:]), SetBackupTarget: api.SetBackupTarget{LockMs: new(s.lock.Milliseconds())}}
+	req := api.AddBackupTarget{
+		Name: simTarget, URL: s.target.url, Key: hex.EncodeToString(simKey[:]),
+		SetBackupTarget: api.SetBackupTarget{LockMs: new(s.lock.Milliseconds())},
+	}
 	if _, err := c.process.AddBackupTarget(s.t.Context(), req); err != nil {
 		s.fail("add the target: %v", err)
 	}
@@ -634,7 +637,8 @@ func TestSimulation_EveryBackupThatWasDoneRestores(t *testing.T) {
 		}
 	}
 	t.Log(counts)
-	for _, what := range []string{"backups", "failed backups", "deleted backups", "restores", "old archives", "ambiguous restores", "damaged packs", "continued backups",
+	for _, what := range []string{"backups", "failed backups", "deleted backups", "restores", "old archives",
+		"ambiguous restores", "damaged packs", "continued backups",
 		"backups that a copy lacks", "backups deleted at a full target"} {
 		if counts[what] == 0 && end-first >= 40 {
 			t.Errorf("the seeds have had no %s", what)

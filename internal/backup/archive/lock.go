@@ -157,7 +157,7 @@ func (a *Archive) lockObjects(ctx context.Context, names []string, until time.Ti
 		maps.Copy(versions, byName(objects))
 	}
 	return inParallel(target.Patient(ctx), requestsAtOnce, names, func(ctx context.Context, name string) error {
-		if err := a.lockObject(ctx, name, versions[name], until); err != nil && !(skipMissing && isDamage(err)) {
+		if err := a.lockObject(ctx, name, versions[name], until); err != nil && (!skipMissing || !isDamage(err)) {
 			return fmt.Errorf("renew the lock of object %s: %w", name, err)
 		}
 		return nil

@@ -176,12 +176,14 @@ func (b *bucket) list(ctx context.Context, prefix string, folders bool) (list []
 	if b.versioning.worthListing() {
 		failure = repeat(ctx, func() error { return collect(b.eachVersion) })
 		if failure == nil || ctx.Err() != nil || errors.Is(failure, errManyObjects) {
-			b.versioning.learn(nil)
+			_ = b.versioning.learn(nil) // nothing is lacking then
 			return list, failure
 		}
 	}
 	if errors.Is(failure, scstore.ErrUnreachable) {
-		err = cmp.Or(collect(b.eachCurrent), context.Cause(ctx))
+		if err = collect(b.eachCurrent); err == nil {
+			err = context.Cause(ctx)
+		}
 	} else {
 		err = repeat(ctx, func() error { return collect(b.eachCurrent) })
 	}

@@ -39,7 +39,8 @@ func TestBucket_ListsVersionsInTheFormOfEachProvider(t *testing.T) {
 			contents = append(contents, content...)
 		}
 		slices.Sort(contents)
-		if folders, err := store.Folders(t.Context(), "backups/"); len(folders) != 9 || len(list) != 20 || len(slices.Compact(contents)) != 20 {
+		folders, err := store.Folders(t.Context(), "backups/")
+		if len(folders) != 9 || len(list) != 20 || len(slices.Compact(contents)) != 20 {
 			t.Errorf("%v lists %d versions and the folders %v: %v", dialect, len(list), folders, err)
 		}
 		_, err = store.Remove(t.Context(), list)
@@ -86,7 +87,8 @@ func TestBucket_AnInvisibleCharacterInAKeyIsBadInput(t *testing.T) {
 
 func FuzzVersionPage(f *testing.F) {
 	f.Add(oneVersion)
-	f.Add("<ListBucketResult><EncodingType>url</EncodingType><Version><Key>a%2Fb</Key><Generation>1</Generation></Version></ListBucketResult>")
+	f.Add("<ListBucketResult><EncodingType>url</EncodingType>" +
+		"<Version><Key>a%2Fb</Key><Generation>1</Generation></Version></ListBucketResult>")
 	f.Fuzz(func(t *testing.T, text string) {
 		page, err := parseVersionPage(strings.NewReader(text))
 		if err == nil && (!strings.Contains(text, "List") || len(page.objects()) > strings.Count(text, "<")) {

@@ -64,7 +64,8 @@ func (d Dialect) WriteListing(w io.Writer, query url.Values, all []Version) {
 		fmt.Fprintf(w, next, entries[pageEntries-1].Key, entries[pageEntries-1].ID)
 	}
 	for _, v := range entries {
-		facts := fmt.Sprintf("<Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified>", v.Key, v.Bytes, v.Modified.UTC().Format(time.RFC3339Nano))
+		facts := fmt.Sprintf("<Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified>",
+			v.Key, v.Bytes, v.Modified.UTC().Format(time.RFC3339Nano))
 		switch {
 		case strings.HasSuffix(v.Key, "/"):
 			fmt.Fprintf(w, "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>", v.Key)
