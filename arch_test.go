@@ -245,7 +245,10 @@ var libraries = map[string][]string{
 	"golang.org/x/exp":                        {"internal/apicheck"},
 	"golang.org/x/tools":                      {"internal/apicheck"},
 	"golang.org/x/term":                       {"cmd/scstore/internal/cli", "cmd/scstore/internal/monitor", "cmd/scstore/internal/show", "cmd/scstore/internal/vms"},
-	"golang.org/x/time":                       {"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet", "internal/api/audit", "net/overlay", "internal/backup/target", "internal/storage/replica"},
+	"golang.org/x/time": {
+		"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet",
+		"internal/api/audit", "net/overlay", "internal/backup/target", "internal/storage/replica", "internal/storage/volumes",
+	},
 }
 
 func TestLayers_ImportsPointInward(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -175,5 +176,31 @@ func TestMount_AWriterOutlastsAMoveAndNoPromote(t *testing.T) {
 	u.do("EIO", `os.fsync(f)`, `os.write(f, b" old")`, `os.close(f)`)
 	if got := tool(t, "cat", filepath.Join(a, "f")); got != "first moved back" {
 		t.Errorf("the file has %q", got)
+	}
+}
+
+//test:slow
+func TestMount_AFileThatWasBeingWrittenIsListedWithItsLengthAfterAPromote(t *testing.T) {
+	t.Parallel()
+	s := startSites(t, 4*time.Millisecond, 1e9)
+	here, there, want := mountAt(t, s, "a"), mountAt(t, s, "b"), random(300_001, 1)
+	check(t, os.WriteFile(filepath.Join(here, "log"), want[:10], 0o600))
+	at(t, s, "a", "placement", "set", "log", "--replicas", "a,b", "--mode", "sync", "--degrade-after", "never")
+	f, err := os.OpenFile(filepath.Join(here, "log"), os.O_WRONLY|os.O_APPEND, 0)
+	check(t, err)
+	defer f.Close()
+	_, err = f.Write(want[10:])
+	check(t, err)
+	check(t, f.Sync())
+	killWithKeeper(t, s.Host("a"), here)
+	testkit.Wait{Limit: time.Minute}.Until(t, "the file is promoted", func() bool {
+		_, err := s.Host("c").Run(t.Context(), "volume", "promote", "log", "--to", "b")
+		return err == nil
+	})
+	for _, dir := range []string{mountAt(t, s, "c"), there} {
+		testkit.Eventually(t, "the file is listed with its length", func() bool {
+			info, err := os.Stat(filepath.Join(dir, "log"))
+			return err == nil && info.Size() == int64(len(want))
+		})
 	}
 }

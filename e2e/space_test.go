@@ -367,3 +367,26 @@ func TestSpace_SetupAndDoctorWarnOfACopyOnWriteFileSystem(t *testing.T) {
 		t.Errorf("setup says: %s", said)
 	}
 }
+
+//test:slow
+func TestSpace_AFileSystemWithoutInodesIsAProblem(t *testing.T) {
+	t.Parallel()
+	small := t.TempDir()
+	tool(t, "mount", "-t", "tmpfs", "-o", "mode=700,size=2G,nr_inodes=2000", "small", small)
+	t.Cleanup(func() { check(t, syscall.Unmount(small, syscall.MNT_DETACH)) })
+	s, others := serve(t, filepath.Join(small, "store")), sub(t, small, "others")
+	run(t, s, "volume", "create", "v", "--size", "1G")
+	for i := 0; os.WriteFile(filepath.Join(others, fmt.Sprint(i)), nil, 0o600) == nil; i++ {
+	}
+	says := func(command string) bool {
+		out, err := s.Run(t.Context(), command)
+		return strings.Contains(fmt.Sprint(out, err), "inodes")
+	}
+	testkit.Eventually(t, "status and doctor name the inodes", func() bool { return says("status") && says("doctor") })
+	if d := decoded[api.Space](t, run(t, s, "df", "--json")).Hosts[0].Disk; !d.NoInodes || d.AvailableBytes > d.ReclaimableBytes {
+		t.Errorf("df shows %+v", d)
+	}
+	check(t, os.RemoveAll(others))
+	testkit.Eventually(t, "the problem has ended", func() bool { return !says("status") })
+	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 0 1M", "-c", "read -P 7 0 1M", s.URL("v"))
+}

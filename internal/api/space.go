@@ -67,6 +67,8 @@ type DiskSpace struct {
 	// RoomBytes is the most data that a further command may bring, if the host gives up its caches, its trash and its
 	// spare copies. Releases up to 0.4 do not say it.
 	RoomBytes *int64 `json:"room_bytes,omitempty"`
+	// NoInodes says that the file system takes no more files. Then its free bytes count as neither available nor as room.
+	NoInodes bool `json:"no_inodes,omitempty"`
 }
 
 // ProjectSpace is the space of a project at all hosts.

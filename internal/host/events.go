@@ -80,6 +80,7 @@ func (a audience) TakenOver(ctx context.Context, id scstore.VolumeID, g meta.Gro
 			"from": t.From, "to": t.To, "lossless": strconv.FormatBool(t.Lossless), "lost_epochs": fmt.Sprint(t.LostEpochs), "lost_seconds": fmt.Sprint(t.LostSeconds),
 		})
 	}
+	defer a.disks.CorrectLength(ctx, id)
 	if a.disks.DegradedDespiteNever(id, g) {
 		const what = "is not in sync at all its sites after the takeover: flushes do not wait for them until they have caught up, " +
 			"although its placement never degrades"

@@ -226,3 +226,22 @@ func TestFlatten_AfterAMoveAndForNewCopies(t *testing.T) {
 	sure(c.any().Promote(t.Context(), "child", api.Promote{To: "a"}))(t)
 	c.verify("a1", "child")
 }
+
+func TestFlatten_TheEstimateOfARemovalSetsApartWhatACopyStillNeeds(t *testing.T) {
+	t.Parallel()
+	c := newClones(t, "a1")
+	a, imageBytes := c.hosts["a1"], int64(imageBlocks*scstore.BlockSize)
+	estimate := func() *api.Freed {
+		return sure(a.Remove(t.Context(), api.KindImage, "old", api.RemoveOptions{DryRun: true}))(t).Frees
+	}
+	if f := estimate(); f.Bytes != imageBytes || f.LaterBytes != 0 {
+		t.Errorf("without a clone: %+v, want %d bytes at once", f, imageBytes)
+	}
+	// Like a copy that has not been flattened yet, this table has a base of which the records know nothing.
+	image := sure(a.Get(t.Context(), api.KindImage, "old"))(t)
+	at := scstore.PositionTag(scstore.TagSealed, image.Where.Head)
+	sure(a.blocks.Create(block.CreateOptions{ID: scstore.VolumeID{1}, SizeBytes: diskBytes, Base: image.ID, BaseMark: at}))(t)
+	if f := estimate(); f.Bytes != 0 || f.LaterBytes != imageBytes {
+		t.Errorf("with such a copy: %+v, want %d bytes later", f, imageBytes)
+	}
+}

@@ -3,9 +3,11 @@ package host
 import (
 	"context"
 	"os"
+	"time"
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/protection"
 )
 
@@ -40,13 +42,20 @@ func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
 	return list, err
 }
 
-func (h *Host) diskIsFull() bool { return h.cluster.Full() || h.blocks.Stats().Full }
+func (h *Host) diskIsFull() bool { return h.cluster.Full() || h.blocks.Stats().Full || h.lacksInodes() }
+
+// copyPatience is how long a drain that has succeeded waits for the copies of other hosts' volumes, before it warns of them.
+const copyPatience = 15 * time.Second
 
 // DrainHost drains a host, and adds the placements that do not hold while it is off.
 func (h *Host) DrainHost(ctx context.Context, host string, req api.DrainHost) (api.DrainReport, error) {
 	out, err := h.scheduling.DrainHost(ctx, host, req)
-	if err == nil && !req.Cancel {
+	if err != nil || req.Cancel {
+		return out, err
+	} else if req.DryRun || out.By == nil {
 		out.Weakened = h.Weakened(host, req.DryRun)
+	} else {
+		out.Weakened = h.WeakenedSoon(ctx, host, min(copyPatience, out.By.Sub(wallclock.Now())/2))
 	}
 	return out, err
 }

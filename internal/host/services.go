@@ -52,6 +52,7 @@ func (h *Host) openServices(ctx context.Context) error {
 // openBase opens what all services use.
 func (h *Host) openBase() {
 	h.problems = problem.NewBoard(h.audit.Tell)
+	h.problems.Inherit(h.readOngoing().Problems)
 	h.loop = control.NewLoop(control.Options{Host: h.cluster.Host(), Log: h.cluster, Watch: h.watch, Problems: h.problems, Logger: h.log})
 	h.Hosts, h.Resolver = peers.NewHosts(h.cluster, h.log), &ids.Resolver{View: h.cluster.View}
 	h.placer = &placement.Placer{Log: h.cluster, Measure: h.measure, Offers: h.offers}

@@ -11,7 +11,18 @@ import (
 
 // Space is that of api.Spacing.
 func (h *Host) Space(ctx context.Context, q api.SpaceQuery) (api.Space, error) {
-	return h.Meter.Space(ctx, q)
+	out, err := h.Meter.Space(ctx, q)
+	for _, host := range out.Hosts {
+		if d := host.Disk; d != nil && host.Host == h.cluster.Host() && h.lacksInodes() {
+			d.NoInodes, d.AvailableBytes, d.RoomBytes = true, min(d.AvailableBytes, d.ReclaimableBytes), new(int64)
+		}
+	}
+	return out, err
+}
+
+func (h *Host) lacksInodes() bool {
+	free := health.FreeInodes(h.o.Dir)
+	return free != nil && *free == 0
 }
 
 // Remove is that of api.Catalog. The host that was asked first adds to a dry run what it would free, so the owner may

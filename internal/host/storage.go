@@ -4,6 +4,8 @@ import (
 	"context"
 	"path/filepath"
 
+	"scstore"
+
 	"scstore/consensus/meta"
 	"scstore/internal/cluster"
 	"scstore/internal/cluster/placement"
@@ -22,11 +24,15 @@ import (
 // openStorage opens the replicas, the policies and the volumes. None of them needs a VM.
 func (h *Host) openStorage(ctx context.Context) (err error) {
 	log := h.cluster
+	laggings := map[scstore.VolumeID]replica.Lagging{}
+	for _, l := range h.readOngoing().Lags {
+		laggings[l.ID] = l
+	}
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Groups: cluster.VolumeGroupIDs(),
 		Dir: filepath.Join(h.o.Dir, folder.Replicas), TraceDir: filepath.Join(h.o.Dir, folder.Traces),
-		FilesEqual: h.folder.ClosedWell(h.blocks),
-		Blocks:     h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Projects: &projects{view: log.View},
+		FilesEqual: h.folder.ClosedWell(h.blocks), Laggings: laggings,
+		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Projects: &projects{view: log.View},
 		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), CheckLogSpace: log.CheckSpace, Logger: h.log, Registerer: h.registry,
 	})

@@ -105,6 +105,10 @@ func (d *admission) peerRefused(log *seldom, r reason, addr net.Addr, err error)
 		if known := (*refusal)(nil); errors.As(err, &known) && known.host != "" {
 			attrs = append(attrs, "host", known.host)
 		}
+		if r == reasonTimeout { // as after either host was frozen; a peer that stays unreachable is reported by whoever dials it
+			d.log.Info("peer refused", more(attrs, leftOut)...)
+			return
+		}
 		d.log.Warn("peer refused", more(attrs, leftOut)...)
 	})
 }

@@ -21,8 +21,8 @@ type Removal struct {
 	Details string
 }
 
-// PutInTrash marks a record as removed, or replaces the mark. Errors: ErrNotFound; ErrBusy during a move, and while
-// something that is not in the trash is based on it.
+// PutInTrash marks a record as removed, or replaces the mark. Errors: ErrNotFound; ErrBusy during a move, and below
+// subject.LevelFirstBytes while something that is not in the trash is based on it.
 type PutInTrash struct {
 	ID scstore.VolumeID
 	Removal
@@ -75,7 +75,7 @@ func (o PutInTrash) apply(s *State) subject.Result {
 	switch {
 	case v == nil:
 		return refused
-	case !v.inTrash() && slices.ContainsFunc(v.refs, inUse):
+	case !v.inTrash() && s.group.Level < subject.LevelFirstBytes && slices.ContainsFunc(v.refs, inUse):
 		return v.refuse(subject.CodeInUse)
 	case !v.intent.IsZero():
 		return v.refuse(subject.CodeMoving)

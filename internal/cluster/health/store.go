@@ -81,6 +81,7 @@ func (s Store) Problems(host string) []problem.Problem {
 	for i := range list {
 		list[i].Mild = !st.Full // until then, little space has broken no promise
 	}
+	list = append(list, lowInodes(host, s.Dir)...)
 	if st.Poisoned != nil {
 		list = append(list, problem.DiskFailed.OfHost(host, s.Segments, problem.Values{"error": st.Poisoned.Error()}))
 	}

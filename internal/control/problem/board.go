@@ -24,6 +24,9 @@ type Board struct {
 	sources map[any][]*entry
 	probes  []*Probe
 	events  []api.Event
+
+	inherited   map[identity]string // the events of problems from before a restart that have not been reported since
+	inheritedAt time.Time
 }
 
 // entry is a problem on the board.
@@ -68,6 +71,9 @@ func (b *Board) Report(source any, problems []Problem) {
 		id := e.identity()
 		if was := ended[id]; was != nil {
 			e.since, e.announced = was.since, was.announced
+		} else if event := b.inherited[id]; event != "" {
+			e.announced = event
+			delete(b.inherited, id)
 		}
 		e.Quiet = e.Quiet || seen[id]
 		seen[id] = true

@@ -51,6 +51,21 @@ func TestBoard_AProblemIsShownAtOnceAndBecomesOneEventIfItLasts(t *testing.T) {
 	})
 }
 
+func TestBoard_AProblemThatOutlastsARestartIsNoNewEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		before, after := newHost(t), newHost(t)
+		before.Board.Report("hosts", []problem.Problem{unreachable("b1", "refused")})
+		controltest.Pass(time.Minute)
+		after.Board.Inherit(before.Board.Announced())
+		after.Board.Report("hosts", []problem.Problem{unreachable("b1", "timeout"), unreachable("b2", "timeout")})
+		controltest.Pass(time.Minute)
+		want(t, "after the restart", after.Alerts(), "begun host-unreachable b2")
+		after.Board.Report("hosts", []problem.Problem{unreachable("b2", "timeout")})
+		controltest.Pass(time.Minute)
+		want(t, "at its end", after.Alerts(), "begun host-unreachable b2", "ended host-unreachable b1")
+	})
+}
+
 func TestBoard_AProblemThatHasEndedDuringARestartGetsItsLastEvent(t *testing.T) {
 	alert := func(host, state, subject, text string) api.Event {
 		fields := map[string]string{"state": state, "code": problem.BackupLate.Code}

@@ -163,8 +163,16 @@ var LittleSpace = declare(Kind{
 	Remedy: "{remedy}",
 })
 
+// FewInodes says that the file system of this host can have hardly any more files. Until it can have none, it is Mild.
+var FewInodes = declare(Kind{
+	Code: "few-inodes", Severity: api.SeverityWarning, Delay: confirmed,
+	Text:   "the file system has {free} inodes left; without them, writes fail although space is free",
+	Event:  "the file system of host {host} has few inodes left",
+	Remedy: "remove the small files of other programs from that file system, or enlarge it; df -i shows the numbers",
+})
+
 // hindrances are the kinds that keep policies from being carried out.
-var hindrances = append([]*Kind{DiskFailed, LittleSpace, CopyLacksSpace}, unreachable...)
+var hindrances = append([]*Kind{DiskFailed, LittleSpace, FewInodes, CopyLacksSpace}, unreachable...)
 
 // The policies that are not kept.
 var (

@@ -41,6 +41,9 @@ type Volumes interface {
 	Protect(ctx context.Context, inode scstore.Inode) error
 	// Name calls give once a file is as protected as its new name asks. Errors: ErrUnreachable if it cannot be; those of give.
 	Name(ctx context.Context, n Naming, give func() error) error
+	// Unname calls remove, which takes a name from an inode. If that is the last name of a file under a history policy, the file goes
+	// to the trash. Errors: ErrNoMajority, ErrBusy; those of remove.
+	Unname(ctx context.Context, inode scstore.Inode, remove func() error) error
 	// IsOriginal reports whether this host has created a file's volume, and has owned it ever since. Errors: ErrNoMajority.
 	IsOriginal(ctx context.Context, inode scstore.Inode) (bool, error)
 	// KeepFirstBytes gives a file's volume a branch with the blocks that fill writes, and tells of it. It can be repeated.

@@ -276,6 +276,10 @@ func (w *world) Confirm(context.Context, scstore.Inode) error              { ret
 func (w *world) Protect(context.Context, scstore.Inode) error              { return w.step() }
 func (w *world) Name(_ context.Context, _ Naming, give func() error) error { return give() }
 
+func (w *world) Unname(_ context.Context, _ scstore.Inode, remove func() error) error {
+	return remove()
+}
+
 func (w *world) IsOriginal(_ context.Context, inode scstore.Inode) (bool, error) {
 	return !w.Elsewhere(inode), w.step()
 }

@@ -243,12 +243,16 @@ func (fs *FS) Link(ctx context.Context, id, folder fusefs.ID, name string) (fuse
 	return fs.Get(ctx, id)
 }
 
-// Remove removes a name. After the last one, the content is deleted soon.
+// Remove removes a name. After the last one, the content goes to the trash, or is deleted soon.
 func (fs *FS) Remove(ctx context.Context, folder fusefs.ID, name string, isFolder bool) error {
 	if !isFolder && fs.discard(folder, name) {
 		return nil
 	}
-	return fs.changing(func() error { return fs.o.Catalog.Unlink(command(ctx), folder, name, isFolder) }, fusefs.Changed{ID: folder, Name: name})
+	inode, _ := fs.o.Catalog.Lookup(folder, name) // Unlink returns the error
+	return fs.o.Volumes.Unname(receipt.Without(command(ctx)), inode, func() error {
+		unlink := func() error { return fs.o.Catalog.Unlink(command(ctx), folder, name, isFolder) }
+		return fs.changing(unlink, fusefs.Changed{ID: folder, Name: name})
+	})
 }
 
 // discard removes a file that is not in the log yet, and reports false if it is. So the log gets nothing of a
@@ -283,7 +287,10 @@ func (fs *FS) Rename(ctx context.Context, from fusefs.ID, name string, to fusefs
 	if how == fusefs.RenameNew && !n.Replaced.ID.IsZero() {
 		return rename() // which fails
 	}
-	return fs.name(ctx, n, rename)
+	if how == fusefs.RenameExchange || n.Inode.ID == n.Replaced.ID {
+		return fs.name(ctx, n, rename)
+	}
+	return fs.name(ctx, n, func() error { return fs.o.Volumes.Unname(receipt.Without(command(ctx)), n.Replaced, rename) })
 }
 
 // name calls give once a file or a folder is as protected as its new name asks.

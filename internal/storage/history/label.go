@@ -23,6 +23,10 @@ type Label struct {
 	Kept          bool   `json:"kept,omitempty"`            // a policy promises it until then
 	KeepMs        int64  `json:"keep_ms,omitempty"`         // of its restore points; release 0.5 leaves it out
 	LockedUntilMs int64  `json:"locked_until_ms,omitempty"` // nobody purges it before
+	// InMount says that a program has removed the file, and may still have it open.
+	InMount bool `json:"in_mount,omitempty"`
+	// Temporary says that the file was young then. Such files are purged first, and displace no others.
+	Temporary bool `json:"temporary,omitempty"`
 }
 
 // DecodeLabel reads the label in a JSON object, which may have other fields too. It returns zero for an empty text, which

@@ -18,6 +18,7 @@ import (
 )
 
 // MaxTrash limits the removed volumes of one group of the log that no policy promises. Beyond it the oldest are purged.
+// Temporary files have the same limit of their own.
 const MaxTrash = 1024
 
 const (
@@ -40,21 +41,42 @@ type trashed struct {
 	id                    scstore.VolumeID
 	group                 meta.GroupID
 	expendable, hasClones bool
+	temporary             bool
 }
 
-// trash returns the content of the trash: first what cannot be brought back anyway, then in the order of the removals.
+// trash returns the content of the trash: first what cannot be brought back anyway, then temporary files, and each
+// in the order of the removals.
 func (sw *Sweeper) trash() (list []trashed) {
 	for _, g := range cluster.VolumeGroupIDs() {
 		sw.view(g, func(s *meta.State) {
 			for _, id := range withPast(s) {
 				if removal, is := s.Past().Removal(id); is {
-					list = append(list, trashed{removal, id, g, s.Past().Expendable(id), s.Past().HasClones(id)})
+					list = append(list, trashed{removal, id, g, s.Past().Expendable(id), s.Past().HasClones(id), false})
 				}
 			}
 		})
 	}
-	slices.SortFunc(list, func(a, b trashed) int { return cmp.Compare(min(a.AtMs, a.UntilMs), min(b.AtMs, b.UntilMs)) })
+	for i, t := range list {
+		list[i].temporary = !t.Kept && DecodeLabel(t.Details).Temporary
+	}
+	slices.SortFunc(list, func(a, b trashed) int { return cmp.Or(cmp.Compare(a.worth(), b.worth()), cmp.Compare(a.AtMs, b.AtMs)) })
 	return list
+}
+
+func (t trashed) worth() int {
+	switch {
+	case t.UntilMs == 0:
+		return 0
+	case t.temporary:
+		return 1
+	}
+	return 2
+}
+
+// isOpen reports whether a program may still use a file that it has removed. The inode lasts as long.
+func (t trashed) isOpen(names *meta.State) bool {
+	_, exists := names.Inode(t.id)
+	return exists && DecodeLabel(t.Details).InMount
 }
 
 // Purge ends a removal for good. A volume that is still the base of others stays for them, and cannot be brought back.
@@ -68,11 +90,18 @@ func (sw *Sweeper) Purge(ctx context.Context, id scstore.VolumeID, g meta.GroupI
 	return sw.purge(ctx, t, "a user has asked for it")
 }
 
+var errStillOpen = scstore.Hint(fmt.Errorf("a program may still have the removed file open: %w", scstore.ErrBusy),
+	"try again a minute after it has been closed")
+
 func (sw *Sweeper) purge(ctx context.Context, t trashed, reason string) error {
 	if named, err := sw.named(ctx, t.id); err != nil {
 		return err
 	} else if named || t.AtMs == 0 {
 		return fmt.Errorf("another command is removing it or bringing it back: %w", scstore.ErrBusy)
+	}
+	isOpen := false
+	if sw.view(meta.GroupNamespace, func(s *meta.State) { isOpen = t.isOpen(s) }); isOpen {
+		return errStillOpen
 	}
 	var op meta.Op = meta.Purge{ID: t.id, AtMs: t.AtMs}
 	if t.hasClones {
@@ -142,23 +171,30 @@ func (st *state) leads(g meta.GroupID) bool {
 // sweepTrash purges what has expired. It takes the mark from a volume that an interrupted command has left with a name.
 func (sw *Sweeper) sweepTrash(ctx context.Context, seen *suspicions) (err error) {
 	now, _ := sw.now()
-	newer := map[meta.GroupID]int{}
+	type kind struct {
+		group     meta.GroupID
+		temporary bool
+	}
+	newer := map[kind]int{}
 	for _, t := range slices.Backward(sw.trash()) {
 		if !t.Kept {
-			newer[t.group]++
+			newer[kind{t.group, t.temporary}]++
 		}
-		named := false
-		sw.view(meta.GroupNamespace, func(s *meta.State) { _, named = s.Path(t.id) })
+		named, isOpen := false, false
+		sw.view(meta.GroupNamespace, func(s *meta.State) {
+			_, named = s.Path(t.id)
+			isOpen = t.isOpen(s)
+		})
 		switch {
 		case !sw.leads(t.group), named && !seen.settled(t.id, t.AtMs):
 		case named:
 			if named, _ = sw.named(ctx, t.id); named { // without a majority it stays as it is
 				err = errors.Join(err, sw.propose(ctx, t.group, meta.TakeFromTrash{ID: t.id, AtMs: t.AtMs}))
 			}
-		case t.UntilMs == 0 && t.hasClones:
+		case t.UntilMs == 0 && t.hasClones, isOpen:
 		case now.UnixMilli() >= t.UntilMs:
 			err = errors.Join(err, sw.purge(ctx, t, "its time in the trash is over"))
-		case !t.Kept && newer[t.group] > MaxTrash:
+		case !t.Kept && newer[kind{t.group, t.temporary}] > MaxTrash:
 			err = errors.Join(err, sw.purge(ctx, t, "the trash has too many volumes"))
 		}
 	}

@@ -26,7 +26,7 @@ func (th trashHolder) expendable() (map[scstore.VolumeID]trashed, []trashed) {
 	th.view(meta.GroupNamespace, func(s *meta.State) {
 		list = slices.DeleteFunc(list, func(t trashed) bool {
 			_, named := s.Path(t.id)
-			return named || !t.expendable
+			return named || !t.expendable || t.isOpen(s)
 		})
 	})
 	for _, t := range list {

@@ -276,6 +276,26 @@ func (v *Verdicts) WhatIf(ctx context.Context, name string) ([]api.Verdict, erro
 	return list, nil
 }
 
+// weakenedInterval is the pause between two surveys of all volumes.
+const weakenedInterval = 500 * time.Millisecond
+
+// WeakenedSoon is Weakened after a drain. Copies that have just been given to other hosts first get some time to arrive.
+func (v *Verdicts) WeakenedSoon(ctx context.Context, name string, patience time.Duration) []api.Shortfall {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		weakened := v.Weakened(name, false)
+		if len(weakened) == 0 || len(weakened) == len(v.Weakened(name, true)) {
+			return weakened
+		}
+		select {
+		case <-ctx.Done():
+			return weakened
+		case <-time.After(weakenedInterval):
+		}
+	}
+}
+
 // Weakened returns the promises that would not be kept any more if a host were switched off, at most
 // api.MaxSafetyItems. What that host owns itself is left out. Before a drain, so are the copies that a neighbour will
 // take over.

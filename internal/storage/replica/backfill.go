@@ -46,7 +46,7 @@ func (b *backfill) run(ctx context.Context) {
 		b.retry.Succeed()
 	} else if ctx.Err() == nil {
 		b.retry.Fail(b.r.set.now(), firstRetry, maxRetry)
-		b.r.set.log.Warn("a snapshot is not here yet", "volume", b.r.id, "err", err)
+		b.r.logFailure(&b.retry, err, "a snapshot is not here yet")
 	}
 }
 

@@ -86,7 +86,7 @@ func (f *follower) fillAll(ctx context.Context) {
 			s.o.Blocks.Reclaim()
 		}
 		f.retry.Fail(s.now(), fillRetry, longestPause)
-		s.log.Warn("what is missing of a volume did not come", "volume", r.id, "position", at.String(), "err", err)
+		r.logFailure(&f.retry, err, "what is missing of a volume did not come", "position", at.String())
 	}
 }
 

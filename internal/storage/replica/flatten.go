@@ -116,7 +116,7 @@ func (fl *flattening) review(v *core.View) {
 		if fl.running, fl.err = false, err; err != nil && ctx.Err() == nil {
 			fl.retry.Fail(r.set.now(), flattenRetry, flattenRetry)
 			if !errors.Is(err, errStopped) {
-				r.set.log.Warn("a copy is not free of its base yet", "volume", r.id, "err", err)
+				r.logFailure(&fl.retry, err, "a copy is not free of its base yet")
 			}
 		}
 		r.notifyWaiters()

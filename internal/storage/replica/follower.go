@@ -2,7 +2,9 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -261,4 +263,15 @@ func (f *follower) age() time.Duration {
 		return 0
 	}
 	return f.r.set.now() - f.behind
+}
+
+// logFailure logs a failure of work in the background that has been counted, and is repeated. The first one may only mean that a
+// removal or a move has overtaken the work, so it is no warning.
+func (r *Replica) logFailure(attempts *retry.Backoff, err error, message string, args ...any) {
+	level := slog.LevelWarn
+	if attempts.Failures() <= 1 && !errors.Is(err, scstore.ErrNoSpace) && !errors.Is(err, scstore.ErrCorrupt) {
+		level = slog.LevelDebug
+	}
+	args = slices.Concat([]any{"volume", r.id}, args, []any{"err", err})
+	r.set.log.Log(r.set.ctx, level, message, args...) //nolint:sloglint // each caller passes a literal
 }

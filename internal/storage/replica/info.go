@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -138,26 +137,6 @@ func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 	return out
 }
 
-// exposure describes the oldest write that a placement sends to other sites, and that none of them has reported.
-type exposure struct {
-	since   time.Duration // by Set.now; 0 if there is no such write
-	earlier bool          // the write happened at an unknown time before that
-}
-
-// exposure returns the present exposure. Writes from before a restart or a promote have no known time, so they count from
-// the first review that finds them. Replica.mu is held.
-func (w *writer) exposure(v *core.View) exposure {
-	replicated := v.Placement.Copies() && w.r.facts.Fence != 0 && w.device != nil && v.Followed()
-	if w.r.traffic.replicated.Store(replicated); !replicated {
-		return exposure{}
-	}
-	first := w.oldestWrite(v.NewestElsewhere())
-	if first == core.LongAgo {
-		return cmp.Or(w.exposed, exposure{since: max(w.r.set.now(), 1), earlier: true})
-	}
-	return exposure{since: first}
-}
-
 // dataHere returns how many bytes of a position's data are here, 0 if they can't be counted.
 func (r *Replica) dataHere(at scstore.Position) int64 {
 	r.mu.Lock()
@@ -194,12 +173,19 @@ func (s *Set) Kept(id scstore.VolumeID) []core.Keep {
 		return []core.Keep{{Whole: true, Priority: core.PriorityGuest, Reason: core.ReasonOwner}}
 	}
 	explained, seen := map[scstore.Position]bool{}, map[core.Keep]bool{}
-	return slices.DeleteFunc(now.Keeps, func(k core.Keep) bool { // reports come last
+	list := slices.DeleteFunc(now.Keeps, func(k core.Keep) bool { // reports come last
 		reason := core.Keep{At: k.At, Reason: k.Reason, Disk: k.Disk}
 		redundant := seen[reason] || k.Reason == core.ReasonReported && explained[k.At]
 		explained[k.At], seen[reason] = true, true
 		return redundant || k.At != now.Next && !r.table.Shows(k.At)
 	})
+	isBase := slices.ContainsFunc(v.Roots, func(root meta.Root) bool { return root.Kind == meta.RootClone })
+	if r.table.HasClones() && !r.table.HasBranch() && !isBase {
+		// The records know of no clone any more, but this host has yet to flatten or to delete its copy of one.
+		whole := r.facts.Partial == scstore.Position{}
+		list = append(list, core.Keep{Whole: whole, Priority: core.PriorityPromised, Reason: core.ReasonClone})
+	}
+	return list
 }
 
 // keptAfterRemoval says why the table of a removed volume is still here. mu is held.

@@ -121,7 +121,7 @@ func (f *follower) jumpFailed(p jumpPlan, got propagate.Progress, size jumpSize,
 		return
 	}
 	r.set.metrics.failed.Inc()
-	r.set.log.Warn("a copy did not get to the next position", "volume", r.id, "from", p.from.String(), "to", p.to.String(), "err", err)
+	r.logFailure(&f.retry, err, "a copy did not get to the next position", "from", p.from.String(), "to", p.to.String())
 }
 
 // runJump fetches the difference between two positions, verifies it, and marks the later one: step

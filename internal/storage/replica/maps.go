@@ -73,7 +73,7 @@ func (f *follower) advanceMap(ctx context.Context, p jumpPlan) {
 		f.succeeded(0)
 	} else if ctx.Err() == nil {
 		f.retry.Fail(r.set.now(), firstRetry, maxRetry)
-		r.set.log.Warn("a copy does not know the next position yet", "volume", r.id, "to", p.to.String(), "err", err)
+		r.logFailure(&f.retry, err, "a copy does not know the next position yet", "to", p.to.String())
 	}
 }
 

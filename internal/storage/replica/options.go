@@ -65,11 +65,12 @@ type Options struct {
 	// FilesEqual says that the last process has closed the store, so that the files of facts are the
 	// same as the notes in it. Open then reads no file beside a whole note.
 	FilesEqual   bool
-	Recoveries   uint64                   // of the cluster from a lost majority
-	Witness      bool                     // this host creates no volumes, and no placement gives it copies
-	HostName     func(meta.DiskID) string // the name of a disk's host, for messages; nil: the disk. It must not block
-	SealInterval time.Duration            // between two epochs, if other sites have copies; default DefaultSealInterval
-	LeaseClock   func() time.Duration     // default lease.Now
+	Recoveries   uint64                       // of the cluster from a lost majority
+	Witness      bool                         // this host creates no volumes, and no placement gives it copies
+	Laggings     map[scstore.VolumeID]Lagging // from before the restart; may be nil
+	HostName     func(meta.DiskID) string     // the name of a disk's host, for messages; nil: the disk. It must not block
+	SealInterval time.Duration                // between two epochs, if other sites have copies; default DefaultSealInterval
+	LeaseClock   func() time.Duration         // default lease.Now
 	// Wanted reports whether a VM of this host has an image in its drive. Then a copy of it stays. It is
 	// asked again every few seconds. It may read the applied state, and must neither wait nor call the Set. nil: none has.
 	Wanted func(scstore.VolumeID) bool

@@ -44,14 +44,15 @@ type Replica struct {
 	id    scstore.VolumeID
 	group atomic.Uint64 // a meta.GroupID; 0 until it is known
 
-	reviews  schedule
-	baseNeed atomic.Uint32 // a core.BaseNeed, which the review of the base reads without mu
-	shown    atomic.Pointer[shown]
-	pressure pressure
-	traffic  traffic
-	boots    boots
-	writer   writer
-	follower follower
+	reviews     schedule
+	baseNeed    atomic.Uint32 // a core.BaseNeed, which the review of the base reads without mu
+	shown       atomic.Pointer[shown]
+	lagReviewed atomic.Bool // its lag from before the restart has been taken over, or is over
+	pressure    pressure
+	traffic     traffic
+	boots       boots
+	writer      writer
+	follower    follower
 
 	// mu guards the fields below. It is held during a change of role, including the work on the local disk, and
 	// never while waiting for the log or another host. A clone's is taken before that of its base.

@@ -15,6 +15,7 @@ import (
 // shown is the part of a replica that status and metrics need. They must not wait for mu, which may
 // be held while a slow disk works.
 type shown struct {
+	lagging Lagging
 	doubt   error
 	lacks   *lack
 	exposed time.Duration
@@ -29,6 +30,7 @@ func (s *shown) plain() bool {
 // show updates the part for status and metrics. mu is held.
 func (r *Replica) show() {
 	now := shown{doubt: r.doubt, lacks: cmp.Or(r.follower.lacking(), r.backfill.lack.Load()), exposed: r.writer.exposed.since}
+	now.lagging = r.writer.exposed.lagging
 	if r.facts.Partial != (scstore.Position{}) {
 		now.partial = r.table
 	}

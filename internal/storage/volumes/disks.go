@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/job"
+	"scstore/internal/base/retry"
 	"scstore/internal/storage/history/rules"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/users"
@@ -66,6 +67,13 @@ func (d *Disks) Remove(ctx context.Context, name string, with api.RemoveOptions,
 func (d *Disks) Discard(ctx context.Context, name string) error {
 	_, err := d.remover.removeAtOwner(ctx, api.KindVolume, name, removing{RemoveOptions: api.RemoveOptions{Force: true, Purge: true}, unused: true})
 	return err
+}
+
+// CorrectLength gives a file the length that its content has after a takeover.
+func (d *Disks) CorrectLength(ctx context.Context, id scstore.VolumeID) {
+	if p, err := d.records.byID(id); err == nil {
+		d.sizes.wentBack(retry.Ensure(ctx), p)
+	}
 }
 
 // Grow is that of lifecycle.Volumes.

@@ -30,6 +30,7 @@ import (
 // FileVolumes creates and opens the volumes of files, for package files.
 type FileVolumes struct {
 	*state
+	*removedFiles
 	records    *records
 	owners     *Owners
 	making     *making

@@ -17,6 +17,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/space"
 )
 
@@ -334,9 +335,14 @@ func (m *Meter) whole(p place, rows []api.VolumeSpace) (f api.Freed) {
 		f.TrashHosts = append(f.TrashHosts, m.hostName(disk))
 	}
 	for _, v := range rows {
-		if v.Use == nil {
+		isBase := slices.ContainsFunc(v.Kept, func(k api.KeptFor) bool { return k.Reason == core.ReasonClone.String() })
+		switch {
+		case v.Use == nil:
 			f.UnknownHosts = append(f.UnknownHosts, v.Host)
-		} else if !slices.Contains(f.TrashHosts, v.Host) {
+		case slices.Contains(f.TrashHosts, v.Host):
+		case isBase && p.Life == meta.Live: // of a copy that is still being flattened
+			f.AddAt(api.FreedAt{Host: v.Host, LaterBytes: v.Use.Bytes()})
+		default:
 			f.AddAt(api.FreedAt{Host: v.Host, Bytes: v.Use.Bytes()})
 		}
 	}

@@ -233,9 +233,7 @@ func (p *promotion) promote(ctx context.Context, part *promoted, to meta.HostID)
 	soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), currentTimeout) // the promote is decided, even if ctx has ended
 	defer cancel()
 	p.Protection.Planner.KeepFormer(soon, part.id, p.named.group, part.report.Owner)
-	if at, err := p.names.findVolume(soon, part.name); err == nil { // without a name it is no file
-		p.sizes.wentBack(soon, at)
-	}
+	p.sizes.wentBackSoon(ctx, p.names, part.name)
 	_ = p.Log.View(p.named.group, func(s *meta.State) { // a group that stands still ends the host
 		part.degraded = degradedDespiteNever(s, part.id, p.hosts[to].Site)
 	})

@@ -59,6 +59,15 @@ func (sz *sizes) wentBack(ctx context.Context, p place) {
 	}
 }
 
+// wentBackSoon is wentBack after a change that is decided. It waits only briefly for the file's owner.
+func (sz *sizes) wentBackSoon(ctx context.Context, names *Names, name string) {
+	soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), currentTimeout)
+	defer cancel()
+	if p, err := names.findVolume(soon, name); err == nil { // without a name it is no file
+		sz.wentBack(soon, p)
+	}
+}
+
 // dataBytes counts the bytes that a volume stores itself. It returns nil if this takes
 // longer than the deadline, or fails.
 func (sz *sizes) dataBytes(id scstore.VolumeID, deadline time.Time) *int64 {

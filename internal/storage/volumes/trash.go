@@ -23,6 +23,7 @@ import (
 type Trash struct {
 	*state
 	names *Names
+	sizes *sizes
 }
 
 // removedFile is meta.Removal.Details: what a volume loses with its name. It is stored as JSON, so the names of its
@@ -159,6 +160,9 @@ func (t *Trash) Restore(ctx context.Context, v history.RemovedVolume, name strin
 	if _, err = t.propose(ctx, v.Group, meta.TakeFromTrash{ID: v.ID, AtMs: v.AtMs}); errors.Is(err, scstore.ErrNotFound) {
 		_, undone := t.propose(ctx, meta.GroupNamespace, meta.Unlink{Folder: folder, Name: last, ID: v.ID, AtNs: wallclock.Now().UnixNano()})
 		return errors.Join(fmt.Errorf("volume %q was purged meanwhile: %w", v.Name, err), undone)
+	}
+	if err == nil && file.InMount { // a program may have been writing it
+		t.sizes.wentBackSoon(ctx, t.names, name)
 	}
 	return err
 }

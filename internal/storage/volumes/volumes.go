@@ -143,7 +143,7 @@ func New(o Options) *Volumes {
 	v.Meter = &Meter{st, v.records, v.Names, counter}
 	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.VolumeUsers}
 	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
-	v.Trash, v.Restorer = &Trash{st, v.Names}, Restorer{v.Creator}
+	v.Trash, v.Restorer = &Trash{st, v.Names, sizes}, Restorer{v.Creator}
 	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.VolumeUsers, v.Catalog, v.Trash}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}
@@ -158,6 +158,7 @@ func New(o Options) *Volumes {
 	v.Census = &Census{st, v.records, locator}
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
+	v.FileVolumes.removedFiles = newRemovedFiles(st, v.records, v.Trash)
 	v.FileVolumes.confirmations.log = o.Log
 	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.FileVolumes}
 	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}

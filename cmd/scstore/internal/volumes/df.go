@@ -198,7 +198,9 @@ func partialSize(bytes int64, unknownHosts []string) string {
 func warnUnknown(e *cli.Env, s api.Space) {
 	var reasons []string
 	for _, h := range s.Hosts {
-		reasons = append(reasons, h.Unknown)
+		if reasons = append(reasons, h.Unknown); h.Disk != nil && h.Disk.NoInodes {
+			reasons = append(reasons, "the file system of host "+h.Host+" has no inodes left, so its free space cannot be used")
+		}
 	}
 	for _, v := range s.Volumes {
 		reasons = append(reasons, v.Unknown)

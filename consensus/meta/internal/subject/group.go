@@ -64,7 +64,7 @@ const (
 	LevelHistory  Level = 15 // volumes have restore points and go to a trash; drills copy networks
 	LevelTies     Level = 16 // release 0.5: volumes without a VM can be tied; a timing goes along to another group
 
-	LevelFirstBytes Level = 17 // the first bytes of a file can become a branch
+	LevelFirstBytes Level = 17 // the first bytes of a file can become a branch, and the base of a file can go to the trash
 
 	MaxLevel = LevelFirstBytes // what this release knows
 )

@@ -97,6 +97,28 @@ func TestScheduled_LeavesAUsersSnapshotAlone(t *testing.T) {
 	}
 }
 
+func TestRetain_ASnapshotOfAWrongClockStaysOnlyAsLongAsAnyOther(t *testing.T) {
+	now, policy := time.Date(2026, 12, 1, 0, 5, 0, 0, time.UTC), rules.Policy{Hourly: 2, Daily: 3}
+	snapshot := func(at time.Time, epoch scstore.Epoch) meta.Snap {
+		return meta.Snap{Name: rules.SnapshotName(at), CreatedAtMs: at.UnixMilli(), Position: scstore.Position{Fence: 1, Epoch: epoch}}
+	}
+	list := []meta.Snap{snapshot(now.AddDate(10, 0, 0), 1)}
+	for day := range 5 {
+		now = now.AddDate(0, 0, 1)
+		list = append(list, snapshot(now, scstore.Epoch(2+day)))
+		decisions := rules.Retain(list, policy, now)
+		if got := decisions[len(decisions)-1]; got.Stays != (day+1 < policy.Daily) {
+			t.Errorf("with %d later snapshots: %+v", day+1, got)
+		}
+	}
+	// If it is this clock that has gone back, no snapshot is later, and all stay.
+	for _, d := range rules.Retain(list, policy, now.AddDate(-1, 0, 0)) {
+		if !d.Stays {
+			t.Errorf("a year too early: %+v", d)
+		}
+	}
+}
+
 // The seeds are in the stored forms, which every later release has to read.
 func FuzzDecode(f *testing.F) {
 	const setting = `{"policy":{"keep_ms":1,"max_bytes":2,"hourly":3,"daily":4,"weekly":5,"monthly":6,"zone":"UTC","drill_every_ms":7,"drill_port":8,"lock_ms":9},"next":{"keep_ms":1},"next_at_ms":10}`

@@ -59,8 +59,8 @@ type Decision struct {
 //
 // Each rule keeps the first snapshot of each of the last so many periods that have one, and a snapshot may serve several
 // rules. Periods without a snapshot do not count, so an outage expires nothing. Later snapshots of a period do not
-// count, so a flood expires nothing (I2). Snapshots from the future stay and do not count, because one of the two clocks
-// was wrong.
+// count, so a flood expires nothing (I2). Snapshots from the future do not count, because one of the two clocks
+// was wrong. They stay until every rule is filled with snapshots of later content, which takes as long by either clock.
 func Retain(snapshots []meta.Snap, p Policy, now time.Time) (list []Decision) {
 	for _, s := range snapshots {
 		if at, ok := Scheduled(s); ok {
@@ -71,7 +71,9 @@ func Retain(snapshots []meta.Snap, p Policy, now time.Time) (list []Decision) {
 	keep := func(i int, why string) { list[i].Stays, list[i].Reasons = true, append(list[i].Reasons, why) }
 	past := len(list)
 	for ; past > 0 && list[past-1].At.After(now); past-- {
-		keep(past-1, "it is dated in the future")
+		if !p.isOutlived(snapshots, list[past-1].Name, now) {
+			keep(past-1, "it is dated in the future")
+		}
 	}
 	for _, rule := range p.periods() {
 		for i, n := past-1, 0; i >= 0 && n < rule.count; i-- {
@@ -89,6 +91,20 @@ func Retain(snapshots []meta.Snap, p Policy, now time.Time) (list []Decision) {
 		}
 	}
 	return list
+}
+
+// isOutlived reports whether each rule has all its periods among the snapshots that were taken after one, and are not dated in the future.
+func (p Policy) isOutlived(snapshots []meta.Snap, name string, now time.Time) bool {
+	at := snapshots[slices.IndexFunc(snapshots, func(s meta.Snap) bool { return s.Name == name })].Position
+	return p.Schedules() && !slices.ContainsFunc(p.periods(), func(rule period) bool {
+		later := map[string]bool{}
+		for _, s := range snapshots {
+			if taken, ok := Scheduled(s); ok && !taken.After(now) && s.Position.Compare(at) > 0 {
+				later[rule.of(taken.In(now.Location()))] = true
+			}
+		}
+		return len(later) < rule.count
+	})
 }
 
 // Due reports whether the present period of some rule has no snapshot yet. now is in the zone of the policy.

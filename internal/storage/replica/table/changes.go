@@ -45,8 +45,9 @@ func (t *Table) Since(ctx context.Context, at scstore.Position) ([]scstore.Exten
 	return direct(at)
 }
 
-// StoredSince returns how many bytes were written since a position, without remote blocks. If the position has no mark
-// here, it counts from the newest older one that has, and atMost is true. So it is if the map cannot be read.
+// StoredSince returns how many bytes were written since a position, without remote blocks. Holes count only as one block,
+// if nothing else has changed. If the position has no mark here,
+// it counts from the newest older one that has, and atMost is true. So it is if the map cannot be read.
 func (t *Table) StoredSince(ctx context.Context, at scstore.Position) (bytes int64, atMost bool) {
 	from := scstore.Position{}
 	for _, mark := range t.Marks() {
@@ -62,7 +63,17 @@ func (t *Table) StoredSince(ctx context.Context, at scstore.Position) (bytes int
 		return t.SizeBytes(), true
 	}
 	remote, err := t.RemoteIn(ctx, t.Blocks())
-	return int64(scstore.CountBlocks(propagate.Subtract(list, remote))) * scstore.BlockSize, from != at || err != nil
+	list = propagate.Subtract(list, remote)
+	blocks := scstore.CountBlocks(list)
+	for i := 0; i < len(list) && err == nil; i++ {
+		err = EachPiece(t, list[i], func(p scstore.Piece) error {
+			if p.State == scstore.PieceHole {
+				blocks -= p.Count
+			}
+			return nil
+		})
+	}
+	return int64(max(blocks, min(uint64(len(list)), 1))) * scstore.BlockSize, from != at || err != nil
 }
 
 // BytesSince returns how many bytes were written since a position. It stops counting at limit; 0
