@@ -340,7 +340,7 @@ func (m *Meter) whole(p place, rows []api.VolumeSpace) (f api.Freed) {
 		case v.Use == nil:
 			f.UnknownHosts = append(f.UnknownHosts, v.Host)
 		case slices.Contains(f.TrashHosts, v.Host):
-		case isBase && p.Life == meta.Live: // of a copy that is still being flattened
+		case isBase && p.Life == meta.Live: // of a clone in the trash, or of a copy that is still being flattened
 			f.AddAt(api.FreedAt{Host: v.Host, LaterBytes: v.Use.Bytes()})
 		default:
 			f.AddAt(api.FreedAt{Host: v.Host, Bytes: v.Use.Bytes()})
