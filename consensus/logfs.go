@@ -130,6 +130,7 @@ func (s *space) patiently(try func() error) error {
 	s.waiting.Add(1)
 	defer s.waiting.Add(-1)
 	for s.lend(); isFull(err); err = try() {
+		s.inodes.tend()
 		time.Sleep(pollInterval)
 	}
 	return err

@@ -44,6 +44,7 @@ type space struct {
 	ballast int64
 	lent    atomic.Bool  // the ballast was deleted for the log
 	waiting atomic.Int32 // writes of the log that wait for space
+	inodes  inodes
 }
 
 func (s *space) critical() int64 { return s.reserve / criticalShare }
@@ -56,7 +57,8 @@ func openSpace(dir string, o ClusterOptions) (*space, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.folder = folder
+		s.folder, s.inodes.folder = folder, folder
+		s.inodes.tend()
 		if s.free == nil {
 			s.free = func() (int64, error) {
 				usage, err := folder.Usage()
@@ -93,6 +95,7 @@ func MakeRoom(dir string, want int64) error {
 	if err != nil {
 		return fmt.Errorf("make room for a start: %w", err)
 	}
+	(&inodes{folder: folder, kept: true}).tend()
 	usage, err := folder.Usage()
 	if err == nil && int64(usage.FreeBytes) < want {
 		err = folder.Remove(ballastName)
@@ -122,6 +125,9 @@ func (s *space) check(makes bool) error {
 	want := s.reserve / removeShare
 	if makes {
 		want = s.reserve
+		if err := s.inodes.check(); err != nil {
+			return err
+		}
 	}
 	if s.free == nil || s.last.Load() >= want {
 		return nil
@@ -205,6 +211,7 @@ func (c *Cluster) watchSpace() {
 			return
 		case <-ticker.C:
 		}
+		c.space.inodes.tend()
 		free, err := c.space.measure()
 		shrinks := before-free > restingBytes // a runaway program would get the ballast's space too, instead of its error
 		before = free
@@ -238,6 +245,7 @@ func (c *Cluster) CheckSpace() error { return c.space.check(true) }
 
 // CheckSpaceNow is CheckSpace with a new measurement.
 func (c *Cluster) CheckSpaceNow() error {
+	c.space.inodes.tend()
 	if c.space.free != nil {
 		if _, err := c.space.measure(); err != nil {
 			return err

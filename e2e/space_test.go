@@ -386,7 +386,29 @@ func TestSpace_AFileSystemWithoutInodesIsAProblem(t *testing.T) {
 	if d := decoded[api.Space](t, run(t, s, "df", "--json")).Hosts[0].Disk; !d.NoInodes || d.AvailableBytes > d.ReclaimableBytes {
 		t.Errorf("df shows %+v", d)
 	}
+	fails(t, s, exitNoSpace, []string{"inodes"}, "volume", "create", "w", "--size", "1M")
 	check(t, os.RemoveAll(others))
 	testkit.Eventually(t, "the problem has ended", func() bool { return !says("status") })
 	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 0 1M", "-c", "read -P 7 0 1M", s.URL("v"))
+}
+
+//test:slow
+func TestSpace_AHostWithoutInodesRestartsAndIsDrained(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	small := sub(t, dir, "b")
+	tool(t, "mount", "-t", "tmpfs", "-o", "mode=700,size=1G,nr_inodes=2000", "small", small)
+	t.Cleanup(func() { check(t, syscall.Unmount(small, syscall.MNT_DETACH)) })
+	s := &tightSites{t: t, volumes: map[string]*filled{}}
+	s.Sites = openSites(t, e2e.SitesOptions{Binary: program, Dir: dir, RTT: time.Millisecond})
+	s.create("b", "v", 8)
+	check(t, s.Stop("b"))
+	others := sub(t, small, "others")
+	for i := 0; os.WriteFile(filepath.Join(others, fmt.Sprint(i)), nil, 0o600) == nil; i++ {
+	}
+	check(t, s.Start(t.Context(), "b"))
+	s.do("b", "status --wait")
+	s.do("a", "host drain b1 --by 1m")
+	check(t, s.Stop("b"))
+	s.open("a", "v", (*filled).compare)
 }

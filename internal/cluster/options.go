@@ -76,6 +76,9 @@ type Options struct {
 	tune func(*consensus.ClusterOptions) // for tests
 }
 
+// ReserveInodes is that of package consensus.
+const ReserveInodes = consensus.ReserveInodes
+
 // MakeRoom releases the space reserved for a start if less than want is free.
 func MakeRoom(dir string, want int64) error {
 	return consensus.MakeRoom(filepath.Join(dir, raftName), want)

@@ -162,6 +162,9 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 	if err := h.openFolder(true); err != nil {
 		return nil, disk.Explain(err)
 	}
+	if err := cluster.MakeRoom(h.o.Dir, block.OpenBytes); err != nil { // even a socket needs an inode
+		return nil, errors.Join(disk.Explain(err), h.Close())
+	}
 	// The sockets come before the stores, so that their errors are reported immediately.
 	if err := h.openListeners(); err != nil {
 		return nil, errors.Join(err, h.Close())
@@ -288,9 +291,6 @@ func (h *Host) openListeners() error {
 
 // openStores opens the log of the volumes, and this host's membership in its cluster.
 func (h *Host) openStores(ctx context.Context) error {
-	if err := cluster.MakeRoom(h.o.Dir, block.OpenBytes); err != nil {
-		return err
-	}
 	var log *cluster.Cluster
 	var logErr, blocksErr error
 	var opening sync.WaitGroup

@@ -6,6 +6,7 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/cluster"
 	"scstore/internal/cluster/health"
 )
 
@@ -22,7 +23,7 @@ func (h *Host) Space(ctx context.Context, q api.SpaceQuery) (api.Space, error) {
 
 func (h *Host) lacksInodes() bool {
 	free := health.FreeInodes(h.o.Dir)
-	return free != nil && *free == 0
+	return free != nil && *free < cluster.ReserveInodes
 }
 
 // Remove is that of api.Catalog. The host that was asked first adds to a dry run what it would free, so the owner may

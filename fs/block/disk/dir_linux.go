@@ -130,7 +130,7 @@ func (d *Dir) Usage() (Usage, error) {
 	if unit == 0 {
 		unit = uint64(st.Bsize)
 	}
-	return Usage{TotalBytes: st.Blocks * unit, FreeBytes: st.Bavail * unit}, nil
+	return Usage{TotalBytes: st.Blocks * unit, FreeBytes: st.Bavail * unit, TotalInodes: st.Files, FreeInodes: st.Ffree}, nil
 }
 
 // retry repeats f while a signal interrupts it.

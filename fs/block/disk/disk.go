@@ -47,6 +47,9 @@ type FS interface {
 type Usage struct {
 	TotalBytes uint64
 	FreeBytes  uint64 // available to an unprivileged writer
+
+	TotalInodes uint64 // 0: the file system has no such limit, or does not say
+	FreeInodes  uint64
 }
 
 // Prefetcher is a File that takes hints about coming reads.

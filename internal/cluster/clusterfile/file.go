@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -266,12 +267,41 @@ func (f *File) Change(edit func(*Content)) error {
 		return err
 	}
 	for _, name := range Names() {
-		if err := disk.ReplacePath(filepath.Join(f.dir, name), text); err != nil {
+		err := disk.ReplacePath(filepath.Join(f.dir, name), text)
+		if errors.Is(err, scstore.ErrNoSpace) && f.hasOtherThan(name) {
+			err = overwrite(filepath.Join(f.dir, name), text)
+		}
+		if err != nil {
 			return fmt.Errorf("write what this host knows of its cluster: %w", err)
 		}
 	}
 	f.now = next
 	return nil
+}
+
+// hasOtherThan reports whether the other one of the two files is sound, and not outdated. mu is held.
+func (f *File) hasOtherThan(name string) bool {
+	for _, other := range Names() {
+		if p, err := Read(f.dir, other, scstore.StoreID(f.now.Disk)); other != name && err == nil && p.Number >= f.now.Number {
+			return true
+		}
+	}
+	return false
+}
+
+// overwrite needs no inode, and seldom a block. A crash may leave the file damaged, and Open then takes the other one.
+func overwrite(path string, text []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = file.Write(text); err == nil {
+		err = file.Truncate(int64(len(text)))
+	}
+	if err == nil {
+		err = file.Sync()
+	}
+	return disk.Explain(errors.Join(err, file.Close()))
 }
 
 // SetGroup replaces the facts about one group.

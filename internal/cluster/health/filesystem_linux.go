@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"scstore/internal/api"
+	"scstore/internal/cluster"
 	"scstore/internal/control/problem"
 )
 
@@ -33,7 +34,7 @@ func lowInodes(host, dir string) []problem.Problem {
 		return nil
 	}
 	p := problem.FewInodes.OfHost(host, dir, problem.Values{"free": strconv.FormatInt(*free, 10)})
-	p.Mild = *free > 0
+	p.Mild = *free >= cluster.ReserveInodes
 	return []problem.Problem{p}
 }
 

@@ -163,7 +163,7 @@ var LittleSpace = declare(Kind{
 	Remedy: "{remedy}",
 })
 
-// FewInodes says that the file system of this host can have hardly any more files. Until it can have none, it is Mild.
+// FewInodes says that the file system of this host can have hardly any more files. Until commands are refused, it is Mild.
 var FewInodes = declare(Kind{
 	Code: "few-inodes", Severity: api.SeverityWarning, Delay: confirmed,
 	Text:   "the file system has {free} inodes left; without them, writes fail although space is free",

@@ -199,7 +199,7 @@ func warnUnknown(e *cli.Env, s api.Space) {
 	var reasons []string
 	for _, h := range s.Hosts {
 		if reasons = append(reasons, h.Unknown); h.Disk != nil && h.Disk.NoInodes {
-			reasons = append(reasons, "the file system of host "+h.Host+" has no inodes left, so its free space cannot be used")
+			reasons = append(reasons, "the file system of host "+h.Host+" has too few inodes to use its free space")
 		}
 	}
 	for _, v := range s.Volumes {
