@@ -82,6 +82,34 @@ func TestMount_AFileUnderAHistoryPolicyGoesToTheTrash(t *testing.T) {
 		check(t, f.Close())
 		wantBack(t, "open", want)
 	})
+	t.Run("with its folders", func(t *testing.T) {
+		private := sub(t, sub(t, kept, "share"), "private")
+		check(t, os.Chmod(private, 0o700))
+		check(t, os.WriteFile(filepath.Join(private, "file"), want, 0o644))
+		check(t, os.Chown(filepath.Join(private, "file"), 65534, 65534))
+		run(t, s, "volume", "snapshot", "kept/share/private/file@one")
+		check(t, os.RemoveAll(filepath.Dir(private)))
+		run(t, s, "volume", "undelete", "kept/share/private/file")
+		testkit.Eventually(t, "the mount shows it", func() bool { _, err := os.Stat(private); return err == nil })
+		if got := tool(t, "stat", "-c", "%u %a", filepath.Dir(private), private); got != "0 755\n0 700\n" {
+			t.Errorf("the folders have these owners and modes: %s", got)
+		}
+	})
+	t.Run("in Latin-1", func(t *testing.T) {
+		file := filepath.Join(kept, "plain")
+		check(t, os.WriteFile(file, want, 0o600))
+		run(t, s, "volume", "snapshot", "kept/plain@one")
+		check(t, os.Rename(file, filepath.Join(kept, "M\xfcller")))
+		run(t, s, "backup", "target", "add", "nas", t.TempDir(), "--key-file", filepath.Join(t.TempDir(), "key"))
+		run(t, s, "backup", "set", "kept/", "--to", "nas", "--keep", "7d")
+		run(t, s, "backup", "now")
+		check(t, os.Remove(filepath.Join(kept, "M\xfcller")))
+		wantBack(t, "M%FCller", want)
+		run(t, s, "backup", "restore", "kept/M%FCller", "--from", "nas", "--as", "restored", "--wait")
+		if got := run(t, s, "volume", "export", "restored", "-"); got != string(want) {
+			t.Error("its backup has other bytes")
+		}
+	})
 	t.Run("without a policy", func(t *testing.T) {
 		check(t, os.WriteFile(filepath.Join(at, "plain"), want, 0o600))
 		run(t, s, "volume", "snapshot", "plain@one")

@@ -12,6 +12,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/blueprint"
+	"scstore/internal/base/userinput"
 	"scstore/internal/control/family"
 )
 
@@ -156,7 +157,8 @@ func (d *description) fingerprint() string {
 
 // describe reads the description of a subject. Errors: ErrBusy if its disks are no longer those of s.
 func (st *state) describe(s *subject) (d description, err error) {
-	d.Label = archive.Label{Kind: s.kind(), Name: s.Name, Project: st.families.ProjectID(s.Name), Cluster: st.clusterID()}
+	name := userinput.NameAsText(s.Name)
+	d.Label = archive.Label{Kind: s.kind(), Name: name, Project: st.families.ProjectID(s.Name), Cluster: st.clusterID()}
 	if len(s.IDs) == 0 {
 		st.view(meta.GroupNamespace, func(names *meta.State) { d.Definition = definitionOfSettings(names) })
 		return d, nil
@@ -166,7 +168,7 @@ func (st *state) describe(s *subject) (d description, err error) {
 		vm, _ = state.VMOf(s.IDs[0])
 		for i, id := range s.IDs {
 			r, _ := state.Get(id)
-			d.Disks = append(d.Disks, archive.Disk{ID: id, Name: s.Paths[i], SizeBytes: r.SizeBytes})
+			d.Disks = append(d.Disks, archive.Disk{ID: id, Name: userinput.NameAsText(s.Paths[i]), SizeBytes: r.SizeBytes})
 		}
 		if p, _ := state.PlacementOf(s.IDs[0]); !state.Inherits(s.IDs[0]) {
 			d.Definition.Sites = p.Sites

@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/base/userinput"
 	"scstore/internal/storage/history/rules"
 )
 
@@ -41,8 +42,8 @@ func DecodeLabel(text string) (l Label) {
 // LabelFor returns the label for something that is removed now, under a policy or none.
 func (sw *Sweeper) LabelFor(name string, p rules.Policy) Label {
 	_, now := sw.now()
-	l := Label{Name: name, Project: sw.families.ProjectID(name), AtMs: now.UnixMilli(), Kept: p.KeepMs > 0 || p.Schedules()}
-	l.KeepMs = p.KeepMs
+	l := Label{Name: userinput.NameAsText(name), Project: sw.families.ProjectID(name), AtMs: now.UnixMilli()}
+	l.Kept, l.KeepMs = p.KeepMs > 0 || p.Schedules(), p.KeepMs
 	if l.UntilMs = l.AtMs + p.TrashMs(); p.LockMs > 0 {
 		l.Kept, l.LockedUntilMs = true, l.AtMs+p.LockMs
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -35,6 +36,52 @@ type removedFile struct {
 	GID       uint32                     `json:"gid"`
 	SizeBytes int64                      `json:"size_bytes"`
 	Settings  map[meta.SettingTag]string `json:"settings,omitempty"`
+	// Folders has those of its path, the outermost first. They may be removed after it, as by rm -r.
+	Folders []removedFolder `json:"folders,omitempty"`
+}
+
+// removedFolder says who could use a folder. It is stored as JSON, so the names of its fields there must not change.
+type removedFolder struct {
+	Mode uint16 `json:"mode"`
+	UID  uint32 `json:"uid,omitempty"`
+	GID  uint32 `json:"gid,omitempty"`
+}
+
+// foldersOf returns the folders of a path.
+func foldersOf(s *meta.State, path string) (list []removedFolder) {
+	names, parent := strings.Split(path, "/"), scstore.RootFolder
+	for _, name := range names[:len(names)-1] {
+		folder, err := s.Child(parent, name)
+		if err != nil {
+			break
+		}
+		list, parent = append(list, removedFolder{folder.Mode, folder.UID, folder.GID}), folder.ID
+	}
+	return list
+}
+
+// remakeFolders creates the missing folders that a name shares with the former one of a file, as they were. Otherwise the
+// owner of the first file that comes back would get them, and everybody could read them.
+func (t *Trash) remakeFolders(ctx context.Context, file removedFile, name string) error {
+	former, names, parent := strings.Split(file.Name, "/"), strings.Split(name, "/"), scstore.RootFolder
+	for i, was := range file.Folders {
+		if i >= min(len(former), len(names))-1 || names[i] != former[i] {
+			break
+		}
+		folder, err := t.Tree.Lookup(parent, names[i])
+		if errors.Is(err, scstore.ErrNotFound) {
+			made := scstore.Inode{Type: scstore.FileFolder, Mode: was.Mode, UID: was.UID, GID: was.GID}
+			folder, err = t.Tree.Make(ctx, parent, names[i], made)
+		}
+		if errors.Is(err, scstore.ErrExists) { // it was made meanwhile
+			folder, err = t.Tree.Lookup(parent, names[i])
+		}
+		if err != nil {
+			return err
+		}
+		parent = folder.ID
+	}
+	return nil
 }
 
 // Plan returns how a volume or a VM stays in the trash if it is removed now; nil if it goes for good. Errors: ErrDenied
@@ -57,6 +104,7 @@ func (t *Trash) mark(ctx context.Context, p place, l *history.Label) (atMs int64
 		if err := t.Tree.View(func(s *meta.State) {
 			inode, _ := s.Inode(p.ID)
 			file.Mode, file.UID, file.GID, file.SizeBytes = inode.Mode, inode.UID, inode.GID, inode.SizeBytes
+			file.Folders = foldersOf(s, p.Name)
 			for _, f := range s.Settings().Fields(p.ID) {
 				file.Settings[f.Tag] = f.Value
 			}
@@ -136,6 +184,9 @@ func (t *Trash) Restore(ctx context.Context, v history.RemovedVolume, name strin
 		return fmt.Errorf("volume %q has left the trash meanwhile: %w", v.Name, scstore.ErrNotFound)
 	}
 	inode := scstore.Inode{ID: v.ID, Type: scstore.FileRegular, Mode: file.Mode, UID: file.UID, GID: file.GID, SizeBytes: file.SizeBytes, Group: v.Group}
+	if err := t.remakeFolders(ctx, file, name); err != nil {
+		return err
+	}
 	folder, last, err := t.Tree.MakeFolders(ctx, name, inode)
 	if err != nil {
 		return err
