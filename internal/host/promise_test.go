@@ -402,7 +402,14 @@ func TestDefaults_FollowNamesNewSitesAndVMs(t *testing.T) {
 	f.setDefault("/", nil)
 	f.setDefault("prod/", nil)
 	f.off("a1")
-	_, successor, _ := strings.Cut(vm.IfLost.Site.Successor, "/")
+	// The VM's placement may just be replacing the copies of its disks at one site by the other. Then either can take over.
+	successor := "a1"
+	testkit.Wait{Limit: time.Minute}.Until(t, "the VM is taken over", func() bool {
+		if v, err := f.any().Get(ctx, api.KindVolume, names[0]); err == nil {
+			successor = v.Where.Owner
+		}
+		return successor == "b1" || successor == "c1"
+	})
 	for _, name := range names {
 		f.awaitOwner(name, successor)
 		f.wantBlock(successor, name, 0, 1)
