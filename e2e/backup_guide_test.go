@@ -158,7 +158,8 @@ func TestBackupGuide_AStandbyTakesOverAfterProductionHasChanged(t *testing.T) {
 	steps := p.commands("Rehearse on a standby cluster")
 	p.do(standby, steps[0])
 	p.do(standby, p.commands("Restore after losing the cluster")[2:]...)
-	p.do(standby, "scstore user add local --no-password", "scstore history set ours/ --keep 9d")
+	p.do(standby, "scstore user add local --no-password", "scstore history set ours/ --keep 9d",
+		"scstore net rule add --group blue/local --in tcp/25 --deny")
 
 	p.do(production, "scstore user rm eve", "scstore user role ann reader --project prod", "scstore project set prod --bytes 2G",
 		"scstore project rm old", "scstore user rm bob", "scstore user add bob --role operator --project prod --no-password",
@@ -167,7 +168,7 @@ func TestBackupGuide_AStandbyTakesOverAfterProductionHasChanged(t *testing.T) {
 		"scstore history set prod/ --keep 7d", "scstore history unset old/", "scstore history set ours/ --keep 2d")
 	want := p.change(production, 2)
 	const settings = "scstore user ls | grep -v local; scstore project ls --json | grep -A1 quota;" +
-		"scstore net rule ls; scstore net ls | cut -d' ' -f1;" +
+		"scstore net rule ls | grep -v local; scstore net ls | cut -d' ' -f1;" +
 		"scstore history ls | grep -E '^(prod|old)/ '"
 	saved := strings.Fields(p.do(production, settings))
 	check(t, production.Kill())
@@ -180,6 +181,11 @@ func TestBackupGuide_AStandbyTakesOverAfterProductionHasChanged(t *testing.T) {
 	if said := p.do(standby, steps[3]); !strings.Contains(said, "ours/ differs from the backup, and stays") {
 		t.Errorf("the policy that was changed at the standby: %s", said)
 	}
+	if !strings.Contains(plan, "network blue was changed in this cluster too") || strings.Count(plan, "in this cluster too") != 1 {
+		t.Errorf("the dry run does not name exactly the network as changed at both: %s", plan)
+	}
+	p.do(standby, "scstore net rule ls | grep blue.*local")
+	defer p.do(standby, "scstore user rm bob", steps[3], "! scstore user ls | grep bob")
 	p.do(standby, steps[4], "scstore user ls | grep local", "scstore history ls | grep 'ours/ .*9d'", "scstore vm stop --force prod/web1")
 	if now := strings.Fields(p.do(standby, settings)); fmt.Sprint(now) != fmt.Sprint(saved) {
 		t.Errorf("the standby has\n%v\nand production had\n%v", now, saved)

@@ -76,7 +76,8 @@ func (ts *Targets) inspect(ctx context.Context, t *targetRecord) error {
 		return err
 	} else if t.LockMs > 0 && !traits.CanLock {
 		return scstore.Hint(fmt.Errorf("the target has no Object Lock, or these credentials may not read its lock configuration: %w", scstore.ErrInvalid),
-			"use a bucket that was created with Object Lock, or run scstore backup target add (or set) without --lock")
+			"check the keys and their rights; else use a bucket that was created with Object Lock, "+
+				"or run scstore backup target add (or set) without --lock")
 	}
 	t.Versions = t.Versions || traits.Versions
 	t.DefaultRetentionMs = traits.DefaultRetention.Milliseconds()

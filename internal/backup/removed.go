@@ -49,6 +49,10 @@ func (st *state) rememberRemoved(ctx context.Context, t *targetRecord) error {
 			st.dropEntries(ctx, strikesKey+r.ID+"/")
 		}
 	}
+	// Other records are parked by their jobs. No job looks for that of the settings under the name of a target that is gone.
+	if settings := (&subject{target: t.Name}); st.storedRecord(settings).TargetID == t.ID {
+		return st.dropRecord(ctx, settings, false)
+	}
 	return nil
 }
 

@@ -31,6 +31,8 @@ type imported struct {
 	archive.Origin
 	ID  string `json:"id,omitempty"`
 	Sum string `json:"sum"`
+	// Rules has those of a network, as blueprint.Network.RuleIDs. Others were added in this cluster.
+	Rules []string `json:"rules,omitempty"`
 }
 
 func (k settingKey) entryKey() string {
@@ -45,6 +47,8 @@ type settingsImport struct {
 	present map[settingKey]*setting
 	// outdated has the settings that are present, and have come from an older backup of the same cluster.
 	outdated map[settingKey]imported
+	// removedUsers has the ids of the users that were restored, and that somebody has removed here.
+	removedUsers map[string]bool
 }
 
 func (r *restoration) newImport() (*settingsImport, error) {
@@ -59,6 +63,7 @@ func (r *restoration) newImport() (*settingsImport, error) {
 	})
 	present, err := settingsIn(&now)
 	im := &settingsImport{restoration: r, saved: saved, present: map[settingKey]*setting{}, outdated: map[settingKey]imported{}}
+	im.removedUsers = map[string]bool{}
 	for i := range present {
 		im.present[present[i].settingKey] = &present[i]
 	}
@@ -75,6 +80,8 @@ func (im *settingsImport) noteEarlier(earlier imported) {
 	isOlder := was.Series == is.Series && was.ClockMs < is.ClockMs || was.Series != is.Series && was.AtMs < is.AtMs
 	if now := im.present[earlier.settingKey]; now != nil && now.id == earlier.ID && earlier.Cluster == im.manifest.Cluster && isOlder {
 		im.outdated[earlier.settingKey] = earlier
+	} else if now == nil && earlier.Kind == kindUser && earlier.Sum != "" {
+		im.removedUsers[earlier.ID] = true
 	}
 }
 
@@ -115,7 +122,7 @@ func (im *settingsImport) learnOfUnnotedRestore(ctx context.Context) {
 	}
 	for _, s := range list {
 		if now := im.present[s.settingKey]; now != nil && now.id == s.id {
-			im.noteEarlier(imported{s.settingKey, d.Origin, s.id, s.sum})
+			im.noteEarlier(imported{s.settingKey, d.Origin, s.id, s.sum, s.network.RuleIDs()})
 			_ = im.note(ctx, &s, d.Origin) // otherwise only later restores leave it alone
 		}
 	}
@@ -126,7 +133,8 @@ func (im *settingsImport) note(ctx context.Context, s *setting, from archive.Ori
 	if !im.out.OtherCluster || im.out.DryRun {
 		return nil
 	}
-	return changeEntry(ctx, im.state, s.entryKey(), func(e *imported) { *e = imported{s.settingKey, from, s.id, s.sum} })
+	noted := imported{s.settingKey, from, s.id, s.sum, s.network.RuleIDs()}
+	return changeEntry(ctx, im.state, s.entryKey(), func(e *imported) { *e = noted })
 }
 
 // staysAsChangedHere reports whether somebody has changed a policy since it was restored. It may protect data by now.
@@ -182,6 +190,9 @@ func (im *settingsImport) put(ctx context.Context, s *setting) error {
 	now, reported := im.present[s.settingKey], &im.out.ChangedSettings
 	earlier, isOutdated := im.outdated[s.settingKey]
 	switch {
+	case now == nil && s.Kind == kindUser && im.removedUsers[s.id]:
+		im.warn("%v is not restored again, because it was removed in this cluster; scstore user add makes a new one", s.settingKey)
+		return nil
 	case now == nil:
 		reported = &im.out.Settings
 	case now.id != s.id && s.Kind != kindNetwork:
@@ -192,6 +203,9 @@ func (im *settingsImport) put(ctx context.Context, s *setting) error {
 	}
 	if s.Kind == kindField && im.postpones(s) {
 		return nil
+	} else if now != nil && earlier.Sum != "" && now.sum != earlier.Sum && now.sum != s.sum {
+		im.warn("%v was changed in this cluster too, and the values of the backup replace that%s", s.settingKey,
+			map[settingKind]string{kindNetwork: ", except for rules that were added here"}[s.Kind])
 	}
 	if !im.out.DryRun {
 		if err := im.apply(ctx, s, now); err != nil {
@@ -205,7 +219,7 @@ func (im *settingsImport) put(ctx context.Context, s *setting) error {
 // apply makes a setting as the backup has it. now is nil unless it exists.
 func (im *settingsImport) apply(ctx context.Context, s, now *setting) (err error) {
 	if now == nil { // as from a backup that is older than any, and differs
-		incomplete := setting{settingKey: s.settingKey, id: s.id}
+		incomplete := setting{settingKey: s.settingKey, id: s.id, network: s.network}
 		if s.Kind == kindField {
 			incomplete.sum = s.sum
 		}
@@ -221,7 +235,7 @@ func (im *settingsImport) apply(ctx context.Context, s, now *setting) (err error
 		field, _ := ops[0].(meta.SetSetting)
 		ops, err = nil, im.setField(ctx, s.Name, field.Field)
 	case kindNetwork:
-		err = im.builder().PutNetwork(ctx, s.network)
+		err = im.builder().PutNetwork(ctx, s.network, im.outdated[s.settingKey].Rules)
 	default:
 	}
 	for i := 0; i < len(ops) && err == nil; i++ {

@@ -102,6 +102,22 @@ func TestBackups_ExpireAfterTheirTargetWasRemovedAndAdded(t *testing.T) {
 	}
 }
 
+func TestBackups_OfTheSettingsContinueAtATargetThatIsAddedUnderAnotherName(t *testing.T) {
+	t.Parallel()
+	ctx, f, folder := t.Context(), newFleet(t, "a1"), t.TempDir()
+	for _, name := range []string{"nas", "renamed", "nas"} {
+		sure(f.any().AddBackupTarget(ctx, api.AddBackupTarget{Name: name, URL: folder, Key: backupKey}))(t)
+		policy := api.BackupPolicy{Name: "/", Target: name, KeepMs: time.Hour.Milliseconds(), EveryMs: time.Hour.Milliseconds()}
+		sure(f.any().SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: policy}))(t)
+		sure(f.any().BackUp(ctx, api.BackUp{}, nil))(t)
+		sure(f.any().SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: "/", Target: name}, Remove: true}))(t)
+		sure(f.any().RemoveBackupTarget(ctx, name))(t)
+	}
+	if series := sure(filepath.Glob(folder + "/backups/*"))(t); len(series) != 1 {
+		t.Errorf("the settings have these series, of which only the last would expire: %v", series)
+	}
+}
+
 func TestBackups_TheDraftOfAPurgedVolumeCanBeDeleted(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1")

@@ -3,8 +3,10 @@ package blueprint
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"scstore"
@@ -31,14 +33,32 @@ func NetworkOf(n *meta.Network) Network {
 	if !n.Kernel {
 		ops = append(ops, meta.SetRouting{Network: n.Name, Routing: n.Routing})
 	}
-	groups := encodeRules(n, isOfGroup)
-	return Network{n.Name, n.Subnet, n.MTU, n.Kernel, n.Gateway, n.Isolated(), cmp.Or(n.CopyOf.VNI, n.VNI), append(EncodeOps(ops...), groups...)}
+	commands := append(EncodeOps(ops...), encodeRules(n, isOfGroup)...)
+	return Network{n.Name, n.Subnet, n.MTU, n.Kernel, n.Gateway, n.Isolated(), cmp.Or(n.CopyOf.VNI, n.VNI), commands}
+}
+
+// RuleIDs identifies the rules of its groups.
+func (n Network) RuleIDs() (ids []string) {
+	ops, _ := DecodeOps(n.Commands) // PutNetwork returns the error
+	for _, op := range ops {
+		if op, is := op.(meta.SetRuleWide); is {
+			ids = append(ids, ruleID(op.Rule))
+		}
+	}
+	return ids
+}
+
+// ruleID leaves out what depends on who has added a rule. It is stored, so it must not change.
+func ruleID(r meta.Rule) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, r.Group, r.Out, r.Deny, r.Protocol, r.Low, r.High, r.Peer, r.Source))
+	return hex.EncodeToString(sum[:8])
 }
 
 // PutNetwork creates a network whose ports get the Ethernet addresses that they had, since many guests find their cards by
-// these. One that exists gets the gateway, the name servers, the routes and the groups of n, and keeps its ports.
+// these. One that exists gets the gateway, the name servers, the routes and the rules of n, and keeps its ports.
+// It loses only those rules that are among the former ones, which are RuleIDs.
 // Precondition: the namespace has meta.LevelHistory.
-func (b Builder) PutNetwork(ctx context.Context, n Network) error {
+func (b Builder) PutNetwork(ctx context.Context, n Network, former []string) error {
 	stored, err := DecodeOps(n.Commands)
 	if err != nil {
 		return err
@@ -56,7 +76,6 @@ func (b Builder) PutNetwork(ctx context.Context, n Network) error {
 	if err != nil {
 		return err
 	}
-	obsolete := slices.DeleteFunc(slices.Clone(now.Rules), func(r meta.Rule) bool { return !isOfGroup(r) })
 	for _, op := range stored { // whatever the stored commands say, they change only this network
 		switch op := op.(type) {
 		case meta.SetNameservers:
@@ -65,14 +84,19 @@ func (b Builder) PutNetwork(ctx context.Context, n Network) error {
 			ops = append(ops, meta.SetRouting{Network: n.Name, Routing: op.Routing})
 		case meta.SetRuleWide:
 			ops = append(ops, addRule(ctx, n.Name, op.Rule))
-			obsolete = slices.DeleteFunc(obsolete, func(r meta.Rule) bool {
-				r.Opens, r.By = op.Rule.Opens, op.Rule.By
-				return r == op.Rule
-			})
 		}
 	}
-	for _, r := range obsolete {
-		ops = append(ops, meta.SetRuleWide{SetRule: meta.SetRule{Network: n.Name, Rule: r, Remove: true}})
+	obsolete := map[string]bool{}
+	for _, id := range former {
+		obsolete[id] = true
+	}
+	for _, id := range n.RuleIDs() {
+		delete(obsolete, id)
+	}
+	for _, r := range now.Rules {
+		if isOfGroup(r) && obsolete[ruleID(r)] {
+			ops = append(ops, meta.SetRuleWide{SetRule: meta.SetRule{Network: n.Name, Rule: r, Remove: true}})
+		}
 	}
 	return b.propose(ctx, meta.GroupNamespace, ops...)
 }

@@ -76,8 +76,11 @@ func fromCSV(text string) credentials {
 		rows, err := r.ReadAll()
 		rows = slices.DeleteFunc(rows, func(row []string) bool {
 			line := strings.TrimSpace(strings.Join(row, ""))
-			return line == "" || strings.HasPrefix(line, "sep=") // the second tells Excel the separator
+			return line == "" || line == "\x1a" || strings.HasPrefix(line, "sep=") // Ctrl-Z ends a file of DOS, and sep= is for Excel
 		})
+		if len(rows) == 3 && strings.TrimSpace(strings.Join(rows[0][1:], "")) == "" { // Numbers begins with the title of the table
+			rows = rows[1:]
+		}
 		if err != nil || len(rows) != 2 || len(rows[0]) < 2 {
 			continue
 		}

@@ -45,6 +45,7 @@ func TestS3Credentials_AsProvidersGiveThem(t *testing.T) {
 		"\"Access key ID\";\"Secret access key\"\n\"A\";\"s/=\"\n\n",
 		"Access key ID,Secret access key\r\nA,s/=\r\n,\r\n",
 		"sep=;\n;;\nAccess key ID;Secret access key;\n ; \nA;s/=\n",
+		"Table 1,\nAccess key ID,Secret access key\nA,s/=\n\x1a",
 		"\tAccess key ID\tSecret access key\n\tA\ts/=\n\t\t\n",
 		"AWSAccessKeyId=A\r\nAWSSecretKey=s/=",
 		`{"AccessKey": {"UserName": "backup", "AccessKeyId": "A", "SecretAccessKey": "s/="}}`,
