@@ -77,7 +77,11 @@ func (r *relocation) learnFromOriginal(ctx context.Context) error {
 	defer cancel()
 	shelves, err := r.from.Shelves(limited, "")
 	for _, s := range shelves {
-		for _, b := range s.Backups {
+		genuine, err := r.from.Genuine(limited, s.Backups)
+		if err != nil {
+			return err
+		}
+		for _, b := range genuine {
 			r.names[b] = cmp.Or(labelOf(&s).Name, r.names[b])
 		}
 	}

@@ -135,10 +135,14 @@ func pruningProblem(s *subject, r *record, result *archive.Pruned, err error) st
 	overdue := func(b archive.Backup) bool {
 		return r.newest().Backup.ClockMs-b.ClockMs > max(s.policy.KeepMs, 2*s.place.LockMs)
 	}
+	hasForeign := slices.ContainsFunc(result.Backups, func(b archive.Backup) bool { return !r.owns(b) })
 	switch {
 	case err != nil:
 		return "old ones cannot be deleted: " + err.Error() + wayOut(err, s.Name, s.target)
-	case slices.ContainsFunc(result.Backups, func(b archive.Backup) bool { return !r.owns(b) }):
+	case hasForeign && s.place.Moves > 0: // the copy may have been chosen to get them back
+		return "it has backups that the move of the target has brought back, or that a copy of this cluster has written, " +
+			"which stay until you delete them with scstore backup rm"
+	case hasForeign:
 		return "a copy of this cluster has written backups of it too, which this one never deletes"
 	case slices.ContainsFunc(result.Locked, overdue):
 		return "expired ones cannot be deleted, because the bucket locks them for longer than the policy keeps them"

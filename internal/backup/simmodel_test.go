@@ -30,6 +30,7 @@ type stored struct {
 	halfRemoved bool
 	// struckBy is the cluster that has deleted it while the target was full. For the others, the ledger may still have it.
 	struckBy *simCluster
+	cameBack bool // it had been deleted, and the copy to which the target has moved still had it
 	// expiring says that a pruner has written the checkpoint while a policy no longer needed the backup. The ledger may
 	// then lack it although the target has not deleted its manifest.
 	expiring bool

@@ -33,10 +33,13 @@ func (s *simulation) move() {
 		return
 	}
 	due := those(s.existing(), func(b *stored) bool { return b.isDue() && !b.spoiled })
-	original := h.objects
+	original, deleted := h.objects, those(s.all, func(b *stored) bool { return !s.exists(b) })
 	h.objects, h.former, h.url = objects{}, original, fmt.Sprint("s3://bucket", len(s.steps))
 	h.objects.copyFrom(h, original, copiedAt)
 	lacking := those(due, func(b *stored) bool { return !s.exists(b) })
+	for _, b := range deleted {
+		b.cameBack = b.cameBack || s.exists(b)
+	}
 	s.say("the target moves to a copy of %s, which lacks %v", copiedAt.Format("02 15:04:05.000"), lacking)
 	s.count("moves", 1)
 	s.count("backups that a copy lacks", len(lacking))

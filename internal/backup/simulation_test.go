@@ -592,8 +592,9 @@ func (s *simulation) checkExpiry(c *simCluster) {
 	}
 	status, _ := c.process.BackupStatus(s.t.Context())
 	for _, d := range volumes {
-		problem := ""
+		problem, namesReturns := "", false
 		for _, subject := range status.Subjects {
+			namesReturns = namesReturns || subject.Name == d.name && strings.Contains(subject.Problem, "has brought back")
 			if subject.Name == d.name && strings.Contains(subject.Problem, "cannot be deleted") {
 				problem = subject.Problem
 			}
@@ -604,7 +605,9 @@ func (s *simulation) checkExpiry(c *simCluster) {
 			continue
 		}
 		for _, name := range d.line[:max(len(d.line)-rounds, 0)] {
-			if b := s.byName[name]; s.exists(b) && b.done && b.Series == s.byName[d.line[len(d.line)-1]].Series {
+			if b := s.byName[name]; b.cameBack && namesReturns {
+				s.count("backups that a move has brought back for good", 1)
+			} else if s.exists(b) && b.done && b.Series == s.byName[d.line[len(d.line)-1]].Series {
 				s.fail("backup %v has expired, and stays without a word", b)
 			}
 		}
