@@ -399,17 +399,18 @@ func TestDefaults_FollowNamesNewSitesAndVMs(t *testing.T) {
 	if v := vm.IfLost.Site; v.Outcome != api.OutcomeTakenOver || v.Loss != api.LossUnflushed {
 		t.Fatalf("when its last disk is attached: %+v", v)
 	}
+	// Each disk gets the sites of the others. The successor can change until all these copies are in sync.
+	for _, name := range append(slices.Clone(names), "prod/vm.uefi") {
+		testkit.Eventually(t, name+" is in sync at all its sites", func() bool {
+			p := sure(a1.Placement(ctx, name))(t)
+			return !slices.ContainsFunc(p.Sites, func(site string) bool { return !slices.Contains(p.Protection.InSync, site) })
+		})
+	}
+	vm = sure(a1.VM(ctx, "prod/vm"))(t)
 	f.setDefault("/", nil)
 	f.setDefault("prod/", nil)
 	f.off("a1")
-	// The VM's placement may just be replacing the copies of its disks at one site by the other. Then either can take over.
-	successor := "a1"
-	testkit.Wait{Limit: time.Minute}.Until(t, "the VM is taken over", func() bool {
-		if v, err := f.any().Get(ctx, api.KindVolume, names[0]); err == nil {
-			successor = v.Where.Owner
-		}
-		return successor == "b1" || successor == "c1"
-	})
+	_, successor, _ := strings.Cut(vm.IfLost.Site.Successor, "/")
 	for _, name := range names {
 		f.awaitOwner(name, successor)
 		f.wantBlock(successor, name, 0, 1)
