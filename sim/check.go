@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
 )
 
 // spot is a position of a volume.
@@ -412,6 +413,41 @@ func (k *checker) disks() {
 	}
 	for _, p := range k.pins {
 		k.readable(p.spot, "confirmed pin")
+	}
+	k.readers()
+}
+
+// readers checks that a position stays readable from its pin on, for as long as a program has it open (I18).
+func (k *checker) readers() {
+	for _, h := range k.w.data() {
+		for _, c := range h.copies {
+			record, _ := k.ref.Get(c.id)
+			for _, r := range c.readers {
+				if r.pinned && !r.excused && record.Life == meta.Live {
+					k.readable(spot{c.id, r.at}, "a reader at "+string(h.disk))
+				}
+			}
+		}
+	}
+}
+
+// unpinned is called when a host proposes to end a pin. It checks that the host's own jump does not need that pin any more (I18).
+func (k *checker) unpinned(h *host, c *replica, v *core.View, id meta.PinID) {
+	pin := v.Pins[slices.IndexFunc(v.Pins, func(p meta.Pin) bool { return p.ID == id })]
+	if holder := k.w.hostOf(pin.Disk); holder != h {
+		for _, r := range holder.copyOf(c.id).readers {
+			r.excused = r.excused || r.at == pin.Position
+		}
+		return
+	}
+	if pin.Kind != meta.PinJump || !c.copy.Retention().Wanted {
+		return
+	}
+	mine, _ := v.Mine()
+	running := c.jump != nil && !c.jump.fills && c.jump.to == pin.Position
+	unreported := c.complete(pin.Position) != nil && v.InHistory(pin.Position) && core.NewestOf(mine).Compare(pin.Position) < 0
+	if running || unreported {
+		k.w.fail("%s ends its pin of %x@%s before the log knows that it has the position", h.disk, c.id[0], pin.Position)
 	}
 }
 

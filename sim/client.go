@@ -21,8 +21,8 @@ const (
 	actUnsnapshot
 	actClone
 	actRemove
-	actPin
-	actUnpin
+	actOpenReader
+	actCloseReaders
 	actEvict
 	actLose
 	actMigrate
@@ -60,12 +60,27 @@ func (w *World) clients() {
 		switch w.rng.IntN(8) {
 		case 0:
 			h.flush(c)
+			if c.Waits && w.one(3) {
+				w.commitBurst(h, c, 1+w.rng.IntN(6))
+			}
 		case 1:
 			w.read(h, c)
 		default:
 			h.write(c, w.nextPut())
 		}
 	}
+}
+
+// commitBurst is a database whose sessions write and flush without waiting for each other, so that rounds overlap.
+func (w *World) commitBurst(h *host, c *replica, sessions int) {
+	h.after(w.between(0, w.delay), func() {
+		if sessions == 0 || !w.losing || !h.acknowledges(c) {
+			return
+		}
+		h.write(c, w.nextPut())
+		h.flush(c)
+		w.commitBurst(h, c, sessions-1)
+	})
 }
 
 // read reads a block from the owner, which fetches missing ones.
@@ -90,7 +105,7 @@ func (w *World) act() {
 	if !w.losing {
 		return
 	}
-	w.after(w.between(20*time.Millisecond, 250*time.Millisecond), w.act)
+	w.after(w.between(20*time.Millisecond, 250*time.Millisecond)*w.calm, w.act)
 	total := 0
 	for _, weight := range w.weights {
 		total += weight
@@ -201,18 +216,10 @@ func (w *World) doAt(action int, h *host, c *replica) {
 		if len(w.volumes) > 3 && w.one(6) && !r.Base.IsZero() {
 			h.ask("remove", meta.Remove{ID: c.id})
 		}
-	case actPin:
-		w.ids++
-		h.ask("read", meta.PutPin{ID: c.id, Pin: meta.Pin{
-			ID: meta.PinID{0: 0xff, 1: byte(w.ids >> 8), 2: byte(w.ids)}, Kind: meta.PinRead, Position: r.Head, Disk: h.disk,
-			LeaseMs: 1000 + int64(w.rng.IntN(8000)),
-		}})
-	case actUnpin:
-		for _, p := range h.state.Pins(c.id) {
-			if p.Kind == meta.PinRead && p.Disk == h.disk {
-				h.ask("unread", meta.DropPin{ID: c.id, Pin: p.ID})
-			}
-		}
+	case actOpenReader:
+		h.openReader(c, r.Head)
+	case actCloseReaders:
+		c.readers = nil
 	case actEvict:
 		h.full = !h.full
 		if c.id != w.guarded { // a host keeps what a placement wants

@@ -10,20 +10,12 @@ import (
 	"scstore/internal/storage/replica/core"
 )
 
-// standby holds a host's lease and in-sync state for the guarded volume. A crash clears it.
+// standby has a host's session, which the guarded volume needs. A crash clears it.
 type standby struct {
 	session  core.Session
 	renewals map[uint64]proposal // by number
 	need     core.Need
 	since    time.Duration // of the need
-	until    time.Duration // of its answers as the owner
-
-	fence   scstore.Fence // under which the rest was learned
-	told    core.Confirmed
-	lacking map[core.Mirror]time.Duration // since when
-	ages    core.Ages
-	first   time.Duration // the first write that is not sealed; 0: none
-	stalled bool          // by a bound
 }
 
 // proposal is a renewal in flight.
@@ -74,6 +66,9 @@ func (w *World) guard() {
 	}
 	if g := w.guarding(); g == guardAsync || g == guardDegraded {
 		w.maxLossMs = meta.MinLossMs + int64(w.rng.IntN(12))*500
+	}
+	if w.guarding() != guardAsync && w.one(2) { // Otherwise the copies are seldom in sync for long, and few flushes are pushed.
+		w.calm = 10
 	}
 	w.commit(meta.Command{Op: meta.SetLevel{Level: level}})
 	w.commit(meta.Command{Op: w.protection()})
@@ -132,34 +127,14 @@ func (h *host) leaseClock() time.Duration {
 
 // leaseHolds reports whether a host's lease lets it answer requests.
 func (h *host) leaseHolds(c *replica) bool {
-	return !c.Leased || h.leaseClock() < h.standby.until || h.w.o.Bug == BugOutstaysLease
+	return !c.Leased || h.leaseClock() < c.until || h.w.o.Bug == BugOutstaysLease
 }
 
-// obey follows the timing of the guarded volume, after the host has taken its role.
-func (h *host) obey(c *replica, v *core.View) {
-	if c.id != h.w.guarded {
-		return
-	}
+// keepSession notes what the guarded volume needs of this host's session.
+func (h *host) keepSession(v *core.View) {
 	s := &h.standby
-	if need := core.NeedOf(v); need != s.need && v.Protection.LeaseMs > 0 {
+	if need := core.NeedOf(v); v.ID == h.w.guarded && need != s.need && v.Protection.LeaseMs > 0 {
 		s.need, s.since = need, h.leaseClock()
-	}
-	if s.fence != c.Fence {
-		s.fence, s.until, s.told, s.lacking = c.Fence, 0, core.Confirmed{}, map[core.Mirror]time.Duration{}
-		if s.ages, s.first = core.AgesAfter(c.Head), 0; c.dirty() {
-			s.first = core.LongAgo
-		}
-	}
-	if c.Fence == 0 {
-		c.Waits, c.Leased = false, false
-		return
-	}
-	d := core.DutyOf(v, &c.Facts, s.session.Last, h.leaseClock())
-	if c.Waits, c.Leased = d.Waits, d.Leased; d.Until != 0 {
-		s.until = h.keepBounds(v, d.Until)
-	}
-	if d.Accept {
-		h.ask("accept", meta.AcceptLease{ID: c.id, Fence: c.Fence, Revision: v.Protection.Revision})
 	}
 }
 
@@ -170,7 +145,7 @@ func (h *host) renewed(o meta.Renew, r meta.Result) {
 	}
 }
 
-// tickStandby renews, takes over, and keeps the in-sync set.
+// tickStandby renews the session, and takes over.
 func (h *host) tickStandby() {
 	s, now := &h.standby, h.leaseClock()
 	if s.need.Every == 0 {
@@ -192,10 +167,6 @@ func (h *host) tickStandby() {
 			takeOver: core.TakeOver(h.state, h.w.guarded, l.Fence, l.Last.N),
 		})
 	}
-	if c, v := h.copyOf(h.w.guarded), h.view(h.w.guarded); c.Fence != 0 && v.Current() && v.Owns() && v.Placement.Mode == meta.ModeSync {
-		h.push(c)
-		h.keepInSync(c, &v)
-	}
 	h.markAway()
 }
 
@@ -208,95 +179,10 @@ func (h *host) markAway() {
 	}
 }
 
-// keepInSync proposes that copies leave and join the set.
-func (h *host) keepInSync(c *replica, v *core.View) {
-	s := &h.standby
-	lacking, surplus := v.Lacking(c.Head, s.told), v.Surplus(s.told)
-	for _, m := range v.Mirrors() {
-		switch since, known := s.lacking[m]; {
-		case slices.Contains(surplus, m):
-			h.w.count.Surplus++
-			h.ask(fmt.Sprint("leave", m), m.Leave(c.id, c.Fence))
-		case !slices.Contains(lacking, m):
-			delete(s.lacking, m)
-		case !known:
-			s.lacking[m] = h.w.now
-		case v.Protection.DegradeMs > 0 && (h.w.now-since).Milliseconds() > v.Protection.DegradeMs:
-			h.ask(fmt.Sprint("leave", m), m.Leave(c.id, c.Fence))
-		}
-	}
-	for _, m := range v.Joiners(s.told) {
-		if _, has := v.Reached(m, nil); has == v.Record.Head && has != (scstore.Position{}) {
-			h.ask(fmt.Sprint("join", m), m.Join(c.id, c.Fence))
-		}
-	}
-}
-
-// push sends the newest epoch to the other hosts, before it is committed.
-func (h *host) push(c *replica) {
-	sealed := c.complete(c.Head)
-	if sealed == nil || h.w.congested {
-		return
-	}
-	v, fence := *sealed, c.Fence
-	p, _ := h.state.PlacementOf(c.id)
-	for _, to := range h.w.data() {
-		if to == h || h.standby.told.Newest(to.disk) == v.at || h.w.promises() && !slices.Contains(p.Sites, to.site) {
-			continue
-		}
-		h.w.send(h, to, func() {
-			there := to.copyOf(c.id)
-			if role := to.here(there).Role; role != core.Copy && role != core.Target || fence <= there.Floor {
-				return
-			}
-			there.keep(v)
-			h.w.send(to, h, func() {
-				if h.standby.fence == fence {
-					record, _ := h.state.Get(c.id)
-					h.standby.told.Add(to.disk, v.at, record.Head)
-				}
-			})
-		})
-	}
-}
-
-// flushToSites answers a flush in mode sync. One is in flight at a time.
-func (h *host) flushToSites(c *replica) {
-	if h.flushing {
-		return
-	}
-	if c.dirty() {
-		h.seal(c)
-	}
-	c.sync()
-	at, fence, writes := c.Head, c.Fence, h.w.check.writes(c)
-	h.flushing = true
-	h.asked["commit"+c.id.String()] = -askInterval
-	h.commitPending(c)
-	h.push(c)
-	var wait func()
-	wait = func() {
-		v := h.view(c.id)
-		if h.w.o.Bug == BugFlushesAlone {
-			v.InSync = nil
-		}
-		switch {
-		case c.Fence != fence || fence <= c.Floor:
-		case v.Tenure.Fence != fence || !v.Flushed(at, h.standby.told) || !h.acknowledges(c):
-			h.after(25*time.Millisecond, wait)
-			return
-		default:
-			h.w.check.flushed(h, tenure{c.id, fence}, writes)
-			h.w.check.flushedToSites(tenure{c.id, fence}, at)
-		}
-		h.flushing = false
-	}
-	wait()
-}
-
 // flushedToSites records the position of a flush in mode sync.
 func (k *checker) flushedToSites(under tenure, at scstore.Position) {
 	k.w.count.SyncFlushes++
+	k.atEveryMember(under, at)
 	l := k.lines[under]
 	if at.Compare(l.everywhere) > 0 {
 		l.everywhere = at
@@ -306,11 +192,28 @@ func (k *checker) flushedToSites(under tenure, at scstore.Position) {
 	}
 }
 
-// outruns reports whether the owner must not seal by time.
-func (h *host) outruns(c *replica) bool {
-	if !c.Waits {
-		return false
+// atEveryMember checks that a takeover would keep a flush even if it began right now (I17). It looks at the whole log and at the disks, and
+// not at what the owner knows of them.
+func (k *checker) atEveryMember(under tenure, at scstore.Position) {
+	now, _ := k.ref.Holder(under.id)
+	placement, inSync := k.ref.PlacementOf(under.id)
+	if now.Fence != under.fence || placement.Mode != meta.ModeSync || at == (scstore.Position{}) {
+		return
 	}
-	v := h.view(c.id)
-	return v.Outruns(c.Head, h.standby.told)
+	has := func(h *host) bool {
+		return slices.ContainsFunc(h.copyOf(under.id).versions, func(v version) bool {
+			return v.missing == 0 && v.at.Compare(at) >= 0 && slices.Contains(k.history[under.id], v.at)
+		})
+	}
+	for _, r := range k.ref.Replicas(under.id) {
+		if r.Synced && r.Disk != now.Holder && !has(k.w.hostOf(r.Disk)) {
+			k.w.fail("a flush of %x@%s is answered, and %s has no committed position with it", under.id[0], at, r.Disk)
+		}
+	}
+	for _, site := range inSync {
+		there := func(h *host) bool { return h.site == site && (h.disk == now.Holder || has(h)) }
+		if !slices.ContainsFunc(k.w.data(), there) {
+			k.w.fail("a flush of %x@%s is answered, and %s has no committed position with it", under.id[0], at, site)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -8,13 +9,12 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/vmm/schedule"
 )
 
-const (
-	askInterval = 400 * time.Millisecond // between repetitions of a proposal
-	maxPending  = 4                      // sealed epochs that are not yet in the history
-)
+// askInterval is the time between two repetitions of a proposal.
+const askInterval = 400 * time.Millisecond
 
 // host is one host: its disk, which survives a crash, and its memory, which does not.
 // Outside the cores it has to do the same as a real host.
@@ -53,7 +53,6 @@ type host struct {
 	notice     *notice
 	standby    standby
 	full       bool // its disk is short of space
-	flushing   bool // the guarded volume
 	starting   bool // a process of the VM
 
 	guest *guest // the VM's process, if any
@@ -70,8 +69,17 @@ type replica struct {
 	left       []leftover
 	branches   []branch
 	staged     *staged
+	lastRead   scstore.Position
 
-	jump *jump // lost in a crash
+	writing
+	following
+}
+
+// forgetMemory starts the machines of a replica anew.
+func (h *host) forgetMemory(c *replica) {
+	options := h.machineOptions(c.id)
+	c.writing, c.following = writing{owner: protocol.NewOwner(options)}, following{copy: protocol.NewCopy(options)}
+	c.countAgesAnew()
 }
 
 // put is one acknowledged write.
@@ -117,7 +125,7 @@ func (h *host) crash() {
 		if c.jump != nil {
 			h.w.count.JumpsInterrupted++
 		}
-		c.jump = nil
+		h.forgetMemory(c)
 		h.w.check.crashed(h, c)
 	}
 }
@@ -142,7 +150,7 @@ func (h *host) start() {
 	h.asked = map[string]time.Duration{}
 	h.sources, h.targets, h.release, h.promotions = nil, nil, nil, nil
 	h.migration, h.starting = nil, false
-	h.standby, h.flushing = standby{renewals: map[uint64]proposal{}}, false
+	h.standby = standby{renewals: map[uint64]proposal{}}
 	h.w.say("%s starts at entry %d, %d marks", h.disk, h.applied, len(h.marks))
 	if h.w.o.Bug == BugForgetMark {
 		h.marks = nil
@@ -179,6 +187,7 @@ func (h *host) copyOf(id scstore.VolumeID) *replica {
 		}
 	}
 	c := &replica{id: id, Facts: core.Facts{ID: id}}
+	h.forgetMemory(c)
 	h.copies = append(h.copies, c)
 	return c
 }
@@ -255,20 +264,28 @@ func (h *host) apply(c meta.Command) {
 	if o, ok := c.Op.(meta.Release); ok && o.Disk == h.disk {
 		h.released(o, r)
 	}
+	ids, all := meta.Volumes(c.Op)
 	if o, ok := c.Op.(meta.Renew); ok && o.Disk == h.disk {
 		h.renewed(o, r)
+		ids = append(ids, h.w.guarded)
 	}
-	h.review()
+	if all {
+		ids = h.w.volumes
+	}
+	h.reviewOnly(ids)
 }
 
 // review has this host act on the state that it applied: nothing else does.
-func (h *host) review() {
+func (h *host) review() { h.reviewOnly(h.w.volumes) }
+
+// reviewOnly reviews the hand-offs, and those of some volumes that have a client. The others are branches.
+func (h *host) reviewOnly(ids []scstore.VolumeID) {
 	h.reviewMoves()
 	if h.witness {
 		return
 	}
-	for _, id := range h.w.volumes {
-		if v := h.view(id); v.Known {
+	for _, id := range ids {
+		if v := h.view(id); v.Known && slices.Contains(h.w.volumes, id) {
 			h.reviewVolume(h.copyOf(id), &v)
 		}
 	}
@@ -322,22 +339,21 @@ func (h *host) reviewVolume(c *replica, v *core.View) {
 		here := h.here(c)
 		switch step = core.Next(v, &here); step {
 		case core.Refuse:
-			c.Floor = v.Floor()
+			h.refuse(c, v.Floor())
 		case core.Surrender:
 			h.surrender(c)
 		case core.Yield:
 			h.w.say("%s gives %x up, fence %d is gone", h.disk, c.id[0], c.Fence)
-			c.Fence, c.Pending, c.unsynced = 0, nil, nil
+			c.unsynced = nil
+			h.endTenure(c)
 		case core.Adopt, core.Learn:
 			h.own(c, v, nil)
 		case core.Bury:
-			c.Fence, c.Pending, c.jump = 0, nil, nil
-			h.prune(c, v)
+			h.endTenure(c)
+			h.bury(c, v)
 			return
 		case core.Stay:
-			c.ForgetCommitted(v)
-			h.obey(c, v)
-			h.prune(c, v)
+			h.upkeep(c, v)
 			return
 		}
 	}
@@ -354,6 +370,7 @@ func (h *host) own(c *replica, v *core.View, blocks *content) {
 	c.Fence, c.Head, c.Pending = v.Tenure.Fence, v.Start, nil
 	h.w.say("%s goes on with %x under %d from %s on", h.disk, c.id[0], c.Fence, c.Head)
 	h.w.check.renewed(h, c, old)
+	h.beginTenure(c)
 }
 
 // acknowledges reports whether this host answers requests for a volume.
@@ -405,6 +422,7 @@ func (h *host) adopt(c *replica, f scstore.Fence, start scstore.Position, blocks
 	c.synced, c.Leased = c.open, h.state.ProtectionOf(c.id).AcceptedMs > 0
 	h.w.say("%s owns %x under %d from %s, missing %x", h.disk, c.id[0], f, start, c.open.missing)
 	h.w.check.adopted(h, c)
+	h.beginTenure(c)
 }
 
 // baseOf returns the initial content of a clone.
@@ -422,7 +440,7 @@ func (h *host) baseOf(id scstore.VolumeID) content {
 func (h *host) write(c *replica, p put) {
 	c.open.write(p.block, p.number)
 	c.unsynced = append(c.unsynced, p)
-	h.wrote(c)
+	c.first = cmp.Or(c.first, h.leaseClock())
 	h.w.check.acknowledged(h, c, p)
 }
 
@@ -467,18 +485,21 @@ func (h *host) seal(c *replica) {
 	c.Pending = append(c.Pending, p)
 	c.Head = v.at
 	c.keep(v)
-	h.sealedAt(c)
+	c.ages.Sealing(cmp.Or(c.first, h.leaseClock()))
+	c.ages.Sealed(c.Head)
+	c.first, c.sealedAt = 0, h.leaseClock()
 	h.w.say("%s seals %x@%s %v", h.disk, c.id[0], v.at, v.data)
 	h.w.check.sealed(h, c, v)
 }
 
-// ask repeats a proposal, at a limited rate.
-func (h *host) ask(key string, op meta.Op) {
+// ask repeats a proposal at a limited rate, and reports whether it has sent it.
+func (h *host) ask(key string, op meta.Op) bool {
 	if at, ok := h.asked[key]; ok && h.w.now-at < askInterval {
-		return
+		return false
 	}
 	h.asked[key] = h.w.now
 	h.w.propose(h, meta.Command{Op: op})
+	return true
 }
 
 // setClock sets the host's wall clock wrong, by up to 30 days in either direction.
@@ -514,25 +535,20 @@ func (h *host) tick() {
 	h.review()
 	h.tickStandby()
 	for _, c := range h.copies {
-		if h.acknowledges(c) && c.dirty() && len(c.Pending) < maxPending && h.w.one(2) && !h.outruns(c) {
-			h.seal(c)
-		}
-		h.commitPending(c)
+		h.sealForCommand(c)
 		h.tickForks(c)
 		h.tickJump(c)
 	}
 	h.report()
 }
 
-// commitPending proposes the sealed epochs. The hand-off itself commits its last epoch.
-func (h *host) commitPending(c *replica) {
-	if c.Fence == 0 {
+// sealForCommand seals a volume that is not sealed by time, as a snapshot or a reader at another host would.
+func (h *host) sealForCommand(c *replica) {
+	if !h.acknowledges(c) || !c.dirty() || len(c.Pending) >= protocol.MaxPending || h.w.one(2) {
 		return
 	}
-	ops := h.here(c).Commits(c.id)
-	if len(ops) == 1 {
-		h.ask("commit"+c.id.String(), ops[0])
-	} else if len(ops) > 1 {
-		h.ask("commit"+c.id.String(), meta.Batch{Ops: ops})
+	if v := h.view(c.id); !v.Followed() {
+		h.seal(c)
+		h.reviewSoon(c)
 	}
 }

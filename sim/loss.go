@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"fmt"
 	"slices"
 	"sort"
 	"time"
@@ -11,49 +10,6 @@ import (
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/verdict"
 )
-
-// wrote dates a write of the guarded volume, as its owner does.
-func (h *host) wrote(c *replica) {
-	if c.id == h.w.guarded && h.standby.first == 0 {
-		h.standby.first = h.leaseClock()
-	}
-}
-
-// sealedAt gives the age of the open writes to the epoch that has taken them.
-func (h *host) sealedAt(c *replica) {
-	if s := &h.standby; c.id == h.w.guarded {
-		if s.first == 0 {
-			s.first = h.leaseClock()
-		}
-		s.ages.Sealing(s.first)
-		s.ages.Sealed(c.Head)
-		s.first = 0
-	}
-}
-
-// keepBounds proposes new bounds on the lag of the copies. It returns the end of the lease, or the earlier time at
-// which a copy would pass the bound that the log has.
-func (h *host) keepBounds(v *core.View, until time.Duration) time.Duration {
-	s, now := &h.standby, h.leaseClock()
-	changes, left, limited := core.Bounds(v, func(has scstore.Position) time.Duration {
-		if first := s.ages.Oldest(has, s.first); first != 0 {
-			return now - first
-		}
-		return 0
-	})
-	for _, op := range changes {
-		h.ask(fmt.Sprint("bound", op.Disk, op.WithinMs, op.Renewal), op)
-	}
-	if !limited || h.w.o.Bug == BugIgnoresBound {
-		return until
-	}
-	stalled := left <= 0 && now < until
-	if stalled && !s.stalled {
-		h.w.count.Stalls++
-	}
-	s.stalled = stalled
-	return min(until, now+left)
-}
 
 // judge returns the verdict on the guarded volume without its owner.
 func (h *host) judge(owner meta.DiskID, reachable []meta.DiskID) verdict.Verdict {

@@ -8,6 +8,7 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // mark is the durable record of a host that is draining: what it has sent, or may have.
@@ -107,7 +108,7 @@ func (h *host) doSource(s *source, a handoff.Action) {
 			return
 		}
 		for _, id := range s.volumes {
-			if c := h.copyOf(id); c.Fence > c.Floor && c.dirty() && len(c.Pending) < maxPending {
+			if c := h.copyOf(id); c.Fence > c.Floor && c.dirty() && len(c.Pending) < protocol.MaxPending {
 				h.seal(c)
 			}
 		}
@@ -167,10 +168,13 @@ func (h *host) sealFinal(s *source) bool {
 		}
 		r, _ := h.state.Get(id)
 		handed := meta.Handed{ID: id, Fence: c.Fence, Parent: r.Parent, Final: r.Head, Digest: r.Digest}
-		if c.dirty() || len(c.Pending) > 0 || r.Head != c.Head {
+		unsealedClone := r.Head == scstore.Position{} && !r.Base.IsZero() // A real target would fetch the map of its base.
+		if c.dirty() || len(c.Pending) > 0 || r.Head != c.Head || unsealedClone {
 			h.seal(c)
 			last := c.Pending[len(c.Pending)-1]
 			handed.Parent, handed.Final, handed.Digest = last.Parent, last.Position, last.Digest
+			v := h.view(id)
+			h.tellOwner(c, protocol.LastEpochSealed{OwnerState: h.ownerState(c, &v)})
 		}
 		m.op.Volumes = append(m.op.Volumes, handed)
 		m.finals = append(m.finals, handoff.Final{Volume: id, Parent: handed.Parent, Position: handed.Final, Digest: handed.Digest})
@@ -210,6 +214,7 @@ func (h *host) serveNext(s *source) {
 			c.Fence, c.Head, c.Pending = v.Tenure.Fence, v.Start, nil
 			h.w.say("%s serves %x under %d from %s on", h.disk, id[0], c.Fence, c.Head)
 			h.w.check.adopted(h, c)
+			h.beginTenure(c)
 		}
 	}
 	h.review()
@@ -220,7 +225,7 @@ func (h *host) giveUp(s *source) {
 	d, _ := h.state.Decided(s.id)
 	for _, v := range d.Volumes {
 		if c := h.copyOf(v.ID); c.Fence < v.Fence {
-			c.Fence, c.Pending = 0, nil
+			h.endTenure(c)
 		}
 	}
 	h.unmark(s)

@@ -41,6 +41,9 @@ func TestWorld_PlantedBugsAreCaught(t *testing.T) {
 		"an owner ignores its bound":                sim.BugIgnoresBound,
 		"a copy without a bound takes over":         sim.BugTakesAnyCopy,
 		"a copy without a digest is not verified":   sim.BugUnverified,
+		"an uncommitted epoch counts for a flush":   sim.BugCountsUncommitted,
+		"a flush skips a member of the set":         sim.BugSkipsMember,
+		"a pin is released early":                   sim.BugUnpinsEarly,
 	} {
 		t.Run(name, func(t *testing.T) {
 			broken, _ := runAll(max(lastCaught[bug], 1), *seeds, bug)

@@ -50,7 +50,7 @@ func (h *host) surrender(c *replica) {
 	}
 	h.w.say("%s surrenders %x, fence %d, at %s", h.disk, c.id[0], c.Fence, c.Head)
 	h.w.check.surrendered(h, c)
-	c.Fence, c.Pending = 0, nil
+	h.endTenure(c)
 }
 
 // reviewForks forgets what was registered.
@@ -148,14 +148,11 @@ func (h *host) tickPromotions() {
 // reportTo answers the promoting host, once this host has applied the revoke and durably
 // refuses data under the fence.
 func (h *host) reportTo(to *host, p *promotion) {
-	c := h.copyOf(p.id)
-	if c.Floor < p.revoke {
+	c, v := h.copyOf(p.id), h.view(p.id)
+	if !v.Live || v.Tenure.Fence <= p.revoke {
 		return
 	}
-	var at scstore.Position
-	if newest := h.newest(c); newest != nil {
-		at = newest.at
-	}
+	at := h.holds(c, &v, p.revoke)
 	h.w.check.promised(h, c.id, p.revoke)
 	h.w.send(h, to, func() { p.answered[h.disk] = at })
 }

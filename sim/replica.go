@@ -9,19 +9,20 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/space/plan"
 	"scstore/propagate"
 	"scstore/propagate/wire"
 )
 
-const (
-	jumpPatience = 2 * time.Second // a jump is abandoned after this time without progress
-	pinLease     = 20 * time.Second
-)
+// jumpPatience is the time without progress after which a jump is abandoned.
+const jumpPatience = 2 * time.Second
 
 // jump is a replica on its way to another position.
 type jump struct {
 	to, from scstore.Position
+	holders  []meta.DiskID // These hosts are asked. Without any, all are.
+	fills    bool          // It fetches the missing blocks of versions that are here.
 	core     *propagate.Jump
 	base     propagate.Reader
 	ready    bool // the manifest has arrived
@@ -68,32 +69,13 @@ func (h *host) claims(id scstore.VolumeID) meta.Replica {
 	return meta.Replica{}
 }
 
-// prune drops the versions that nobody needs.
-func (h *host) prune(c *replica, v *core.View) {
-	if h.w.o.Bug == BugDroppedRoot {
-		planted := *v
-		planted.Roots, planted.Replicas = nil, nil
-		v = &planted
-	}
-	keep := h.retain(c, v)
-	c.versions = slices.DeleteFunc(c.versions, func(v version) bool {
-		gone := slices.Contains(keep.Unmark, v.at)
-		if gone && slices.ContainsFunc(keep.GivenUp, func(k core.Keep) bool { return k.At == v.at }) {
-			h.w.count.GivenUp++
-		}
-		return gone
-	})
-}
-
-// retain asks the function of real hosts what this one keeps.
-func (h *host) retain(c *replica, v *core.View) core.Retention {
+// bury drops the versions of a removed volume that no clone needs.
+func (h *host) bury(c *replica, v *core.View) {
+	c.jump, c.readers, c.toReport = nil, nil, nil
 	here := h.here(c)
-	here.Hears = func(d meta.DiskID) bool {
-		return slices.ContainsFunc(h.w.hosts, func(o *host) bool { return o.disk == d && o.up && !h.w.cut[o.n][h.n] })
+	for _, at := range c.copy.Retain(h.leaseClock(), v, &here, core.Pressure{}).Unmark {
+		c.drop(at)
 	}
-	// Here every host of a placed site keeps a copy, as after an upgrade. So sites have several to choose from.
-	here.Asked = v.Follows(h.site) && v.Placement.Mode != meta.ModeLazy && !core.PlacedWhole(v, &here)
-	return core.Retain(v, &here, h.pressure(v, &here))
 }
 
 // pressure asks the plan of real hosts what a full one gives up of a volume. Each position counts as one byte, and the
@@ -117,7 +99,7 @@ func (h *host) pressure(v *core.View, here *core.Here) (p core.Pressure) {
 	return p
 }
 
-// report reports positions that this disk has and the log does not know.
+// report sends the log the positions that the machines have asked to report.
 func (h *host) report() {
 	if h.release != nil {
 		if h.w.now-h.release.ask < 3*time.Second {
@@ -130,10 +112,7 @@ func (h *host) report() {
 	}
 	var items []meta.AckItem
 	for _, c := range h.copies {
-		if v := h.view(c.id); v.Live {
-			here := h.here(c)
-			items = append(items, core.Unreported(&v, &here)...)
-		}
+		items, c.toReport = append(items, c.toReport...), nil
 	}
 	if len(items) == 0 && h.state.Reported(h.disk)>>32 == h.boot {
 		return
@@ -174,13 +153,14 @@ func (h *host) evict(c *replica) {
 }
 
 // released deletes a version with the log's permission, unless this host has reported
-// since: the report says that it has the version.
+// since: the report says that it has the version. A version that is being read stays too.
 func (h *host) released(o meta.Release, r meta.Result) {
 	if h.release == nil || h.release.seq != o.Seq {
 		return
 	}
 	h.release = nil
-	if r.Code == meta.CodeOK && o.Seq == h.boot<<32|h.reports {
+	isRead := slices.ContainsFunc(h.copyOf(o.ID).readers, func(r *reader) bool { return r.at == o.Position })
+	if r.Code == meta.CodeOK && o.Seq == h.boot<<32|h.reports && !isRead {
 		h.w.say("%s releases %x@%s", h.disk, o.ID[0], o.Position)
 		h.w.count.Releases++
 		h.copyOf(o.ID).drop(o.Position)
@@ -191,59 +171,60 @@ func (c *replica) drop(at scstore.Position) {
 	c.versions = slices.DeleteFunc(c.versions, func(v version) bool { return v.at == at })
 }
 
-// wants returns the position to which a replica has to move; zero if it is there.
-func (h *host) wants(c *replica) scstore.Position {
-	r, ok := h.state.Get(c.id)
-	if !ok || r.Life != meta.Live || r.Head == (scstore.Position{}) {
-		return scstore.Position{}
+// tickJump continues or abandons a jump. Without one it fetches the blocks that versions lack, which a real host does in its store.
+func (h *host) tickJump(c *replica) {
+	j := c.jump
+	if j == nil {
+		h.fill(c)
+		return
 	}
-	for _, v := range c.versions { // what is here in part; if nobody has its base any more, that holds up nothing else
-		if v.missing != 0 && h.isRoot(c.id, v.base) && h.w.one(2) {
-			return v.base
-		}
+	known := slices.ContainsFunc(h.state.History(c.id), func(p meta.Point) bool { return p.Position == j.to })
+	if !known || h.w.now-j.moved > jumpPatience || j.from != (scstore.Position{}) && c.complete(j.from) == nil {
+		h.w.count.JumpsInterrupted++
+		h.failJump(c)
+	} else if !j.asking {
+		h.askSource(c, j)
 	}
-	v := h.view(c.id)
-	keep := h.retain(c, &v)
-	for _, pin := range keep.Unpin {
-		h.ask("unpin"+c.id.String(), meta.DropPin{ID: c.id, Pin: pin})
-	}
-	to := keep.Next
-	if keep.Lazy || to == (scstore.Position{}) { // this model has no maps of lazy copies
-		return scstore.Position{}
-	}
-	if v.Stays(to) {
-		return to
-	}
-	mine := meta.PinID{0: c.id[0], 1: byte(h.n + 1), 2: byte(to.Fence), 3: byte(to.Epoch >> 8), 4: byte(to.Epoch)}
-	h.ask("pin"+c.id.String(), meta.PutPin{ID: c.id, Pin: meta.Pin{ID: mine, Kind: meta.PinJump, Position: to, Disk: h.disk, LeaseMs: pinLease.Milliseconds()}})
-	return scstore.Position{}
 }
 
-// tickJump starts, continues or abandons a jump.
-func (h *host) tickJump(c *replica) {
-	if j := c.jump; j != nil {
-		history := h.state.History(c.id)
-		known := slices.ContainsFunc(history, func(p meta.Point) bool { return p.Position == j.to })
-		if !known || h.w.now-j.moved > jumpPatience || j.from != (scstore.Position{}) && c.complete(j.from) == nil {
-			h.w.count.JumpsInterrupted++
-			c.jump = nil
-		} else if !j.asking {
-			h.askSource(c, j)
+// fill fetches the base of a version that is here in part. If nobody has one base any more, that does not hold up the others.
+func (h *host) fill(c *replica) {
+	if r, ok := h.state.Get(c.id); !ok || r.Life != meta.Live {
+		return
+	}
+	for _, v := range c.versions {
+		if v.missing == 0 || !h.isRoot(c.id, v.base) || h.w.one(2) {
+			continue
 		}
+		if base := c.complete(v.base); base != nil {
+			h.install(c, *base)
+			return
+		}
+		j := &jump{to: v.base, fills: true}
+		if newest := h.newest(c); newest != nil {
+			j.from = newest.at
+		}
+		h.beginJump(c, j)
 		return
 	}
-	to := h.wants(c)
-	if to == (scstore.Position{}) {
+}
+
+func (h *host) failJump(c *replica) {
+	if !c.jump.fills {
+		h.tellCopy(c, nil, protocol.FetchFailed{})
+	}
+	c.jump = nil
+}
+
+// beginJump starts a jump, unless one is running.
+func (h *host) beginJump(c *replica, j *jump) {
+	if c.jump != nil {
 		return
 	}
-	if c.complete(to) != nil { // the base of another version
-		h.install(c, *c.complete(to))
-		return
+	if j.from.Compare(j.to) >= 0 {
+		j.from = scstore.Position{}
 	}
-	from := scstore.Position{}
-	if newest := h.newest(c); newest != nil && newest.at.Compare(to) < 0 {
-		from = newest.at
-	}
+	from, to := j.from, j.to
 	core, err := propagate.NewJump(propagate.JumpOptions{
 		Volume: c.id, From: from, To: to, Window: scstore.Extent{Count: sizeBlocks}, Root: root, RequestBlocks: 1 + h.w.rng.IntN(4),
 	})
@@ -264,7 +245,7 @@ func (h *host) tickJump(c *replica) {
 			}
 		}
 	}
-	j := &jump{to: to, from: from, core: core, moved: h.w.now}
+	j.core, j.moved = core, h.w.now
 	if from != (scstore.Position{}) {
 		base := c.complete(from).data
 		j.base = &base
@@ -277,6 +258,9 @@ func (h *host) tickJump(c *replica) {
 // askSource requests the manifest, or blocks, from a host that has the position.
 func (h *host) askSource(c *replica, j *jump) {
 	n := h.w.rng.IntN(len(h.w.hosts))
+	if len(j.holders) > 0 {
+		n = h.w.hostOf(j.holders[n%len(j.holders)]).n
+	}
 	from := h.w.hosts[n]
 	if from == h || from.witness || h.w.congested && c.id == h.w.guarded {
 		return
@@ -285,7 +269,7 @@ func (h *host) askSource(c *replica, j *jump) {
 		request := j.core.ManifestRequest().AppendTo(nil)
 		h.exchange(from, j, request, func(r io.Reader) {
 			if err := h.receiver(c, j).Manifest(r); err != nil {
-				c.jump = nil
+				h.failJump(c)
 				return
 			}
 			j.ready = true
@@ -398,7 +382,8 @@ func (h *host) verify(c *replica, j *jump) {
 		}
 		if err := j.core.Verified(number, digest); err != nil {
 			h.w.say("%s: %v", h.disk, err)
-			c.jump, c.staged = nil, nil
+			c.staged = nil
+			h.failJump(c)
 			return
 		}
 	}
@@ -414,6 +399,7 @@ func (h *host) verify(c *replica, j *jump) {
 			c.staged = nil
 			h.w.say("%s has %x@%s", h.disk, c.id[0], v.at)
 			h.install(c, v)
+			h.tellCopy(c, nil, protocol.FetchSucceeded{})
 		}
 	})
 }
@@ -438,6 +424,5 @@ func (h *host) install(c *replica, v version) {
 		c.branches[i].fill(v.at, v.data)
 	}
 	h.w.check.replica(h, c)
-	now := h.view(c.id)
-	h.prune(c, &now)
+	h.reviewSoon(c)
 }

@@ -9,6 +9,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/propagate"
 )
 
@@ -47,7 +48,18 @@ const (
 	BugIgnoresBound       // an owner acknowledges although a copy has passed its bound
 	BugTakesAnyCopy       // a successor takes over from a copy without a bound
 	BugReadsInDoubt       // a source answers forwarded reads after its freeze
+
+	// These are planted in the machines that real hosts run.
+	BugCountsUncommitted
+	BugSkipsMember
+	BugUnpinsEarly
 )
+
+var protocolBugs = map[Bug]protocol.Bug{
+	BugCountsUncommitted: protocol.BugCountsUncommitted,
+	BugSkipsMember:       protocol.BugSkipsMember,
+	BugUnpinsEarly:       protocol.BugUnpinsEarly,
+}
 
 // Options are the options of Run.
 type Options struct {
@@ -68,6 +80,8 @@ type Count struct {
 	SplitWrites                                                     int // acknowledged under a revoked fence
 	SplitSteps                                                      int // steps at which two hosts acknowledged
 	Jumps, JumpsDone, JumpsInterrupted, Releases, Snapshots, Clones int
+	Pushes                                                          int
+	Removed                                                         int // copies that nothing needed
 	GivenUp                                                         int // spare positions that hosts have dropped
 	Undigested                                                      int // epochs that were committed without a digest
 	WrongBlocks                                                     int // in answers to jumps
@@ -98,7 +112,8 @@ type World struct {
 	cut      [][]bool // by sender and receiver
 	delay    time.Duration
 	lossIn   int
-	losing   bool // whether there are still faults
+	calm     time.Duration // The pauses between actions are so many times as long as usual.
+	losing   bool          // whether there are still faults
 
 	log       groupLog
 	volumes   []scstore.VolumeID // all volumes so far
@@ -204,7 +219,7 @@ func (w *World) plant(s *meta.State) {
 // build creates hosts and volumes.
 func (w *World) build() {
 	w.delay = w.between(time.Millisecond, 90*time.Millisecond)
-	w.lossIn = 8 + w.rng.IntN(40)
+	w.lossIn, w.calm = 8+w.rng.IntN(40), 1
 	for i := range w.weights {
 		w.weights[i] = 1 + w.rng.IntN(8)
 		if w.one(6) {

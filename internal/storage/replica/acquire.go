@@ -10,12 +10,13 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/space/budget"
 )
 
 // acquirePatience is the least time for which Acquire waits without progress. It is longer than the
 // longest pause between two jumps.
-const acquirePatience = 2 * maxRetry
+const acquirePatience = 2 * protocol.MaxRetry
 
 // Acquire makes this host hold a complete copy of an image, a branch or a volume, whatever the
 // placement says: the committed head, the snapshots and bases of clones that any host has, and the
@@ -118,7 +119,7 @@ func (p *acquired) enter() error {
 		f.bases = append(f.bases, p.at)
 	}
 	f.mu.Unlock()
-	f.retry.RetryAt(0)
+	r.copy.FetchAfter(0)
 	r.backfill.retry.RetryAt(0)
 	if len(r.facts.Holds) > 0 || r.facts.Fence != 0 || r.facts.Acquired {
 		return nil
@@ -235,6 +236,6 @@ func (f *follower) keepAcquired() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if v, err := r.view(); err == nil && !v.OnlyStable() && !r.set.o.Wanted(r.id) {
-		f.keepForNow()
+		r.copy.KeepForNow(r.set.now())
 	}
 }

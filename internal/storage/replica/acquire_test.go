@@ -80,7 +80,7 @@ func (h *testHost) keeps(id scstore.VolumeID) bool {
 	r.review()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.table != nil && r.retention.Wanted
+	return r.table != nil && r.copy.Retention().Wanted
 }
 
 func TestAcquire_AnImageStaysOnlyWhileItIsNeeded(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/space/plan"
 )
@@ -51,19 +50,6 @@ func (r *Replica) expect(work *budget.Work, grace time.Duration) {
 	r.arrival.end()
 	r.arrival = arrival{work, r.set.now() + grace}
 	r.markActive()
-}
-
-// reviewArrival ends the reservation when it is not needed any more. mu is held.
-func (r *Replica) reviewArrival(v *core.View) {
-	switch {
-	case r.arrival.work == nil:
-	case r.facts.Fence != 0 && (!r.lacksBlocks() || v.Record.InTrash):
-		r.arrival.end()
-	case r.target != nil || v.Expected() || v.Owns() || r.set.now() < r.arrival.until:
-		r.markActive()
-	default:
-		r.arrival.end()
-	}
 }
 
 func (a *arrival) end() {

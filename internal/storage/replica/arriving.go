@@ -155,7 +155,7 @@ func (a arriving) Land(v message.ReleaseVolume, at scstore.Position) error {
 // A copy of mode sync may have passed the first one. Then RELEASE lists more changes than are missing. Replica.mu is held.
 func (a arriving) landingPlace(from, final scstore.Position) (scstore.Position, error) {
 	r := a.r
-	newest := r.newestHeld()
+	newest := r.facts.NewestHeld()
 	between := newest != scstore.Position{} && newest.Compare(from) >= 0 && newest.Compare(final) < 0
 	switch {
 	case between && r.head.shows(newest):
@@ -166,14 +166,6 @@ func (a arriving) landingPlace(from, final scstore.Position) (scstore.Position, 
 		return newest, r.head.rollBack(newest)
 	}
 	return from, fmt.Errorf("the map of %s is not at the head any more: %w", from, scstore.ErrNotFound)
-}
-
-// newestHeld returns the newest complete position, or zero. It may not be in the history yet. mu is held.
-func (r *Replica) newestHeld() scstore.Position {
-	if n := len(r.facts.Holds); n > 0 {
-		return r.facts.Holds[n-1]
-	}
-	return scstore.Position{}
 }
 
 // Own begins to serve the volume. If its map is not here, it is fetched first.

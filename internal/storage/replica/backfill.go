@@ -11,6 +11,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/internal/storage/space/budget"
@@ -32,21 +33,13 @@ type backfill struct {
 	job      *jump                // the running fetch, which does not change the table's head; guarded by Replica.mu
 }
 
-// due reports whether missing positions should be fetched now. The head comes first, and so
-// do the messages of a hand-off. Replica.mu is held.
-func (b *backfill) due(v *core.View) bool {
-	r := b.r
-	busy := r.facts.Partial != (scstore.Position{}) || r.source != nil || r.target != nil
-	return len(r.retention.Backfill) > 0 && !busy && v.Current() && b.retry.Ready(r.set.now()) && r.baseComplete()
-}
-
 // run is the job in the background.
 func (b *backfill) run(ctx context.Context) {
 	if err := b.fetchAll(ctx); err == nil {
 		b.retry.Succeed()
 	} else if ctx.Err() == nil {
-		b.retry.Fail(b.r.set.now(), firstRetry, maxRetry)
-		b.r.logFailure(&b.retry, err, "a snapshot is not here yet")
+		b.retry.Fail(b.r.set.now(), protocol.FirstRetry, protocol.MaxRetry)
+		b.r.logFailure(b.retry.Failures(), err, "a snapshot is not here yet")
 	}
 }
 
@@ -206,7 +199,7 @@ func (b *backfill) begin(at scstore.Position, cancel context.CancelCauseFunc) (*
 		f.job.from = f.stage.From
 	}
 	if from := f.job.from; from != (scstore.Position{}) && !slices.Contains(v.Kept(), from) {
-		r.readers.pin(from) // a source that has dropped it lists all blocks
+		r.tell(protocol.BackfillBegan{From: from}) // a source that has dropped it lists all blocks
 	}
 	holders, both := v.Sources(at, r.set.rtt), v.CompleteHolders(f.job.from) // the first source that answers lists the differences
 	if i := slices.IndexFunc(holders, func(d meta.DiskID) bool { return slices.Contains(both, d) }); i > 0 {
@@ -272,7 +265,7 @@ func (f *olderFetch) end(err error) error {
 	if errors.Is(err, scstore.ErrNoSpace) {
 		r.backfill.lack.Store(&lack{at, max(f.needs, int64(f.job.got().Blocks)*scstore.BlockSize)})
 	}
-	delete(r.readers.pinned, f.job.from)
+	r.tell(protocol.BackfillEnded{From: f.job.from})
 	switch staged := f.stage.Table != nil; {
 	case r.table != f.table || r.doubt != nil:
 		return errStopped
@@ -313,13 +306,13 @@ func (b *backfill) holdFilled(at scstore.Position) error {
 // prune removes the positions of the backfill that the retention does not keep. Replica.mu is held.
 func (b *backfill) prune(v *core.View) {
 	r := b.r
-	if len(r.retention.Backfill) == 0 {
+	if len(r.copy.Retention().Backfill) == 0 {
 		b.lack.Store(nil)
 	}
 	if !r.table.HasBackfill() || b.job != nil || !v.Current() {
 		return
 	}
-	kept, before := r.retention.Kept(), len(r.table.Backfilled())
+	kept, before := r.copy.Retention().Kept(), len(r.table.Backfilled())
 	if err := r.table.PruneBackfill(func(at scstore.Position) bool { return kept[at] }); err != nil {
 		r.set.log.Debug("older positions are kept", "volume", r.id, "err", err)
 	}

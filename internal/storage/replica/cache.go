@@ -61,11 +61,11 @@ func (c *cache) addNewer(list []scstore.Extent) {
 	c.newer = c.newer[:min(len(c.newer), MaxNewerExtents)]
 }
 
-// refreshDue reports whether there are blocks to fetch again. Replica.mu is held.
-func (c *cache) refreshDue() bool {
+// hasNewer reports whether there are blocks to fetch again.
+func (c *cache) hasNewer() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.r.retention.Lazy && len(c.newer) > 0 && c.r.facts.Partial != (scstore.Position{})
+	return len(c.newer) > 0
 }
 
 // refresh fetches the changed blocks at the newest position, a few MiBs at a time. After an error the next read
@@ -78,7 +78,7 @@ func (c *cache) refresh(ctx context.Context) {
 	c.mu.Unlock()
 	for len(list) > 0 {
 		r.mu.Lock()
-		at, lazy := r.facts.Partial, r.retention.Lazy
+		at, lazy := r.facts.Partial, r.copy.Retention().Lazy
 		r.mu.Unlock()
 		if !lazy || !r.set.space.MayCache() {
 			return

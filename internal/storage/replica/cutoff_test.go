@@ -7,6 +7,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // TestSet_LongCutOff has an owner write for long while it, or the copy, is cut off: what
@@ -71,7 +72,7 @@ func bounded(t *testing.T, h *testHost) int {
 	r, _ := h.set.lookup(vol)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.facts.Pending) > maxPending || r.writer.ages.Len() > core.MaxAges || len(history) > meta.MaxRecent+2 {
+	if len(r.facts.Pending) > protocol.MaxPending || r.writer.ages.Len() > core.MaxAges || len(history) > meta.MaxRecent+2 {
 		t.Fatalf("%d epochs wait to be committed, %d ages, %d points of the history", len(r.facts.Pending), r.writer.ages.Len(), len(history))
 	}
 	return len(r.table.Marks())

@@ -391,22 +391,22 @@ func (d *device) Publish() error {
 func (d *device) Flush(ctx context.Context) error {
 	// The seal of a small epoch syncs it. A large one is synced here, where no lock is held meanwhile.
 	written := d.written.Load()
-	sealSyncs := d.r.writer.waits.Load() && written > 0 && written <= message.MaxPushBytes
+	sealSyncs := d.r.owner.Waits() && written > 0 && written <= message.MaxPushBytes
 	err := d.flushHere(ctx, sealSyncs)
 	if err != nil || d.unpin != nil {
 		return err
 	}
-	if sealSyncs || d.r.writer.waits.Load() {
+	if sealSyncs || d.r.owner.Waits() {
 		err = d.flushToCopies(ctx)
 	}
-	if err != nil || d.r.writer.leaseHolds() {
+	if err != nil || d.r.owner.LeaseHolds() {
 		return err
 	}
 	return d.r.wait(ctx, func() (bool, error) {
 		if why := d.ended.Load(); why != nil {
 			return false, *why
 		}
-		return d.r.writer.leaseHolds(), nil
+		return d.r.owner.LeaseHolds(), nil
 	})
 }
 
@@ -445,7 +445,7 @@ func (d *device) flushToCopies(ctx context.Context) (err error) {
 	s := d.r.set
 	began := s.now()
 	if !failpoint.Planted("flush-waits-for-no-copy") {
-		err = d.r.writer.rounds.flush(ctx)
+		err = d.r.owner.Flush(ctx)
 	}
 	if waited := s.now() - began; err != nil || waited > slowFlush || s.flushLines.Allow() {
 		s.log.Debug("a flush has waited for the in-sync set",

@@ -9,6 +9,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/facts"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/table"
 )
 
@@ -53,6 +54,7 @@ func (r *Replica) inDoubt(why error) {
 	r.set.log.Error("a volume is not served, because its facts can't be relied on", "volume", r.id, "err", why)
 	r.writer.refuseUpTo(max(r.facts.Fence, r.facts.Floor))
 	r.writer.close()
+	r.owner.Step(protocol.TenureEnded{})
 	r.head.interrupt()
 	r.writer.dropDevice(why)
 	if r.table == nil {
@@ -101,7 +103,9 @@ func (r *Replica) provable(v *core.View) bool {
 	holds, newest := r.proved(v)
 	r.facts.Holds = holds
 	h := r.here()
-	r.tellLost(v, &h)
+	if at := core.Lost(v, &h); at != (scstore.Position{}) && r.head.holder == nil {
+		r.reportLost(v, protocol.ReportLost{At: at, Missing: true})
+	}
 	if !v.Current() || r.table == nil && t.Holder == r.set.o.Disk {
 		return false
 	}
@@ -130,18 +134,6 @@ func (r *Replica) provable(v *core.View) bool {
 	}
 	r.set.log.Warn("the facts of a volume were restored from the log and the store", "volume", r.id, "holds", fmt.Sprint(f.Holds), "branches", len(f.Left))
 	return true
-}
-
-// tellLost reports to the log that this disk has lost a position, so that no host relies on it. mu is
-// held.
-func (r *Replica) tellLost(v *core.View, h *core.Here) {
-	at := core.Lost(v, h)
-	if at == (scstore.Position{}) || r.head.holder != nil {
-		return
-	}
-	s := r.set
-	s.log.Error("a position that this host is said to have is not in its store", "volume", r.id, "position", at.String())
-	s.proposer.Release(v.Group, r.id, at, true)
 }
 
 // proved returns the positions that are certainly complete here. It also returns the newest position

@@ -3,7 +3,6 @@ package replica
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/move"
+	"scstore/internal/storage/replica/protocol"
 )
 
 const (
@@ -20,12 +20,6 @@ const (
 	MaxTakeovers = 32
 	// takeoverPause is the time between two attempts to take a volume over.
 	takeoverPause = time.Second
-)
-
-// The values of Replica.until that are no times.
-const (
-	noLease   = 0
-	leaseOver = math.MinInt64
 )
 
 // Audience is told what people should know. Its methods may take their time.
@@ -39,26 +33,15 @@ type nobody struct{}
 func (nobody) InSync(context.Context, scstore.VolumeID, meta.SiteID, bool) {}
 func (nobody) TakenOver(context.Context, scstore.VolumeID, meta.GroupID)   {}
 
-// leaseHolds reports whether the owner may answer requests now. It takes no lock.
-func (w *writer) leaseHolds() bool {
-	until := w.until.Load()
-	return until == noLease || w.r.set.o.LeaseClock() < time.Duration(until)
-}
-
 // Stalled reports whether this host owns a volume whose lease is over, so that its requests wait.
 func (s *Set) Stalled(id scstore.VolumeID) bool {
 	r, ok := s.lookup(id)
-	return ok && !r.writer.leaseHolds()
+	return ok && !r.owner.LeaseHolds()
 }
 
 // obey makes the owner's device follow the facts, until a review has more to say. Replica.mu is held.
 func (w *writer) obey() {
-	w.waits.Store(w.r.facts.Waits)
-	if !w.r.facts.Leased {
-		w.until.Store(noLease)
-	} else {
-		w.until.CompareAndSwap(noLease, leaseOver)
-	}
+	w.r.owner.Obey(protocol.Obey{Waits: w.r.facts.Waits, Leased: w.r.facts.Leased})
 }
 
 // keepSession makes this host renew its session, and measure the owner's, if the volume has automatic failover.
@@ -77,51 +60,25 @@ func (w *writer) keepSession(v *core.View) core.Renewal {
 	return core.Renewal{}
 }
 
-// followTiming makes an owner wait for other sites and for its lease, as the placement says. The facts have
-// that before the log is told, because after a start the state is not known for a while. Replica.mu is held.
-func (w *writer) followTiming(v *core.View) {
-	r := w.r
-	renewal, f := w.keepSession(v), &r.facts
-	if f.Fence == 0 {
-		return
+// stateWithLease is state for an event at which the machine also looks after the lease. Replica.mu is held.
+func (w *writer) stateWithLease(v *core.View) protocol.OwnerState {
+	s := w.state(v)
+	s.Renewal = w.keepSession(v)
+	s.LeaseNow = w.r.set.o.LeaseClock() // This is before the lags are measured, so that a delay makes the lease shorter.
+	s.OldestWrite = func(has scstore.Position) time.Duration {
+		if failpoint.Planted("owner-ignores-lag") {
+			return 0
+		}
+		return w.oldestWrite(has)
 	}
-	d := core.DutyOf(v, f, renewal, r.set.o.LeaseClock())
-	if d.Waits != f.Waits || d.Leased != f.Leased {
-		f.Waits, f.Leased = d.Waits, d.Leased
-		_ = r.save() // the next save repeats it
-	}
-	if d.Until != 0 {
-		w.until.Store(int64(w.keepBounds(v, d.Until)))
-	}
-	if w.obey(); w.gate != nil {
-		w.gate.Check()
-	}
-	if d.Accept && (!r.unsaved || r.save() == nil) {
-		r.set.proposer.Propose("accept"+r.id.String(), v.Group, meta.AcceptLease{ID: r.id, Fence: f.Fence, Revision: v.Protection.Revision})
-		r.markActive()
-	}
+	return s
 }
 
-// keepBounds proposes new bounds on the lag of the copies. It returns the end of the lease, or the earlier time at which
-// a copy would pass the bound that the log has. Replica.mu is held.
-func (w *writer) keepBounds(v *core.View, until time.Duration) time.Duration {
-	r := w.r
-	now := r.set.o.LeaseClock() // before the lags are measured, so that a delay makes the time shorter
-	changes, left, limited := core.Bounds(v, func(has scstore.Position) time.Duration {
-		if first := w.oldestWrite(has); first != 0 && !failpoint.Planted("owner-ignores-lag") {
-			return r.set.now() - first
-		}
-		return 0
-	})
-	for _, op := range changes {
-		r.set.log.Debug("a new bound on the lag of a copy is proposed; 0 withdraws it", "volume", r.id, "host", op.Disk, "within_ms", op.WithinMs)
-		r.set.proposer.ProposeNow(fmt.Sprint("bound", r.id, op.Disk, op.WithinMs, op.Renewal), v.Group, op)
-		r.markActive()
+// checkLease lets the requests go on that have waited for a renewal. Replica.mu is held.
+func (w *writer) checkLease() {
+	if w.r.facts.Fence != 0 && w.gate != nil {
+		w.gate.Check()
 	}
-	if limited {
-		return min(until, max(now+left, 1))
-	}
-	return until
 }
 
 // lapsed takes a volume over in the background, with the others of its VM.

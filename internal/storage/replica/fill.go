@@ -8,13 +8,11 @@ import (
 
 	"scstore"
 	"scstore/internal/base/retry"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/space/budget"
 	"scstore/propagate/quicnet"
 )
-
-// fillRetry is the longest pause after no host had the missing blocks. A guest may depend on them.
-const fillRetry = 2 * time.Second
 
 // fillProgress describes the running fetch of all missing blocks. It is zero if none runs.
 type fillProgress struct {
@@ -22,25 +20,12 @@ type fillProgress struct {
 	blocks uint64        // that have arrived
 }
 
-// handOffComesFirst reports whether a hand-off to this host stops jumps and fills, behind which its messages would wait.
-// Replica.mu is held.
-func (f *follower) handOffComesFirst() bool {
-	r := f.r
-	return r.target != nil && (r.landed || !r.retention.Mirrors)
-}
-
-// fillDue reports whether missing blocks should be fetched now. Replica.mu is held.
-func (f *follower) fillDue() bool {
-	r := f.r
-	busy := f.handOffComesFirst() || f.filling || r.flattening.running || r.head.holder != nil
-	return r.retention.Wanted && !r.retention.OnDemand && r.facts.Partial != (scstore.Position{}) && r.table != nil && !busy && f.retry.Ready(r.set.now())
-}
-
 // fillAll fetches all missing blocks, if that is still due.
 func (f *follower) fillAll(ctx context.Context) {
 	r, s := f.r, f.r.set
 	r.mu.Lock()
-	at, due := r.facts.Partial, f.fillDue()
+	h := r.here()
+	at, due := r.facts.Partial, r.copy.FillDue(s.now(), &h, r.work())
 	f.filling = due
 	if r.mu.Unlock(); !due {
 		return
@@ -55,9 +40,8 @@ func (f *follower) fillAll(ctx context.Context) {
 	if err == nil && t.Backup == nil && (!s.space.Admitted(r.id) || f.lacking() != nil) { // the map of a backup includes zeros
 		err = room.reserve(ctx)
 	}
-	longestPause := fillRetry
 	if err == nil && t.Backup != nil {
-		longestPause, err = restoreRetry, f.restoreAll(ctx, t, room)
+		err = f.restoreAll(ctx, t, room)
 	} else if err == nil {
 		progress := fillProgress{begun: s.now()}
 		s.stock.Prepare(ctx, t.Table.RemoteBlocks())
@@ -79,14 +63,14 @@ func (f *follower) fillAll(ctx context.Context) {
 		return
 	}
 	if errors.Is(err, errRestorePaused) {
-		f.retry.RetryAt(s.now() + fillRetry)
+		r.copy.FetchAfter(s.now() + protocol.FillRetry)
 	} else if err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
 		if errors.Is(err, scstore.ErrNoSpace) && r.table == t.Table {
 			f.setLack(&lack{at, max(needs, scstore.BlockSize)})
 			s.o.Blocks.Reclaim()
 		}
-		f.retry.Fail(s.now(), fillRetry, longestPause)
-		r.logFailure(&f.retry, err, "what is missing of a volume did not come", "position", at.String())
+		r.tell(protocol.FillFailed{FromBackup: t.Backup != nil})
+		r.logFailure(r.copy.Failures(), err, "what is missing of a volume did not come", "position", at.String())
 	}
 }
 
@@ -111,7 +95,7 @@ func (f *follower) fillRate() float64 {
 func (f *follower) fillClass() (quicnet.Class, error) {
 	r := f.r
 	r.mu.Lock()
-	stop := !r.retention.Wanted || r.retention.OnDemand
+	stop := !r.copy.Retention().Wanted || r.copy.Retention().OnDemand
 	r.mu.Unlock()
 	if stop {
 		return 0, errStopped
@@ -132,17 +116,16 @@ func (f *follower) filled(t *table.Table, at scstore.Position) error {
 		return nil // another fill follows
 	}
 	if !r.baseComplete() { // another fill fetches the base
-		f.retry.RetryAt(r.set.now() + firstRetry/2)
+		r.copy.FetchAfter(r.set.now() + protocol.FirstRetry/2)
 		return nil
 	}
 	if err := t.Sync(context.Background()); err != nil {
 		return err
 	}
 	r.holdMarked(at)
-	for i := range r.facts.Pending {
-		r.facts.Pending[i].Complete = true
-	}
-	r.facts.Partial, f.yields = scstore.Position{}, scstore.Position{}
+	r.facts.CompletePending()
+	r.facts.Partial = scstore.Position{}
+	r.copy.Yield(scstore.Position{})
 	f.succeeded(0)
 	if err := r.save(); err != nil {
 		return err

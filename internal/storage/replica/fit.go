@@ -53,8 +53,10 @@ func (f *follower) lacking() *lack {
 	return f.lack
 }
 
-// waitsForSpace reports whether the last jump did not fit, and the next attempt is not due yet.
-func (f *follower) waitsForSpace() bool { return f.lacking() != nil && !f.retry.Ready(f.r.set.now()) }
+// waitsForSpace reports whether the last jump did not fit, and the next attempt is not due yet. Replica.mu is held.
+func (f *follower) waitsForSpace() bool {
+	return f.lacking() != nil && !f.r.copy.MayFetch(f.r.set.now())
+}
 
 // setLack records that the copy lacks space, or with nil that it does not. Replica.mu is held.
 func (f *follower) setLack(l *lack) {
@@ -69,7 +71,7 @@ func (r *Replica) copyRequest(bytes int64) budget.Request {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	q := budget.Request{Purpose: plan.ForCopy, Cause: "a copy", Sizes: budget.Sizes{r.id: bytes}, Unattended: true}
-	if v, err := r.view(); err != nil || v.Record.InTrash || r.retention.Priority < core.PriorityPromised {
+	if v, err := r.view(); err != nil || v.Record.InTrash || r.copy.Retention().Priority < core.PriorityPromised {
 		q.Purpose = plan.ForHeadroom
 	}
 	return q
@@ -152,14 +154,14 @@ type jumpSize struct {
 func (z *jumpSize) request(ctx context.Context) (budget.Request, error) {
 	bytes, err := z.measure(ctx)
 	q, p := z.f.r.copyRequest(bytes), z.p
-	changes := propagate.JumpOptions{Volume: z.f.r.id, To: p.to, Window: scstore.Extent{Count: uint64(p.size) / scstore.BlockSize}}
-	for i := 0; i < len(p.later) && err == nil; i++ {
-		changes.From, changes.To = changes.To, p.later[i]
+	changes := propagate.JumpOptions{Volume: z.f.r.id, To: p.To, Window: scstore.Extent{Count: uint64(p.SizeBytes) / scstore.BlockSize}}
+	for i := 0; i < len(p.Later) && err == nil; i++ {
+		changes.From, changes.To = changes.To, p.Later[i]
 		if transfer.Manifests(ctx, p.sources[0], quicnet.ClassManifest, changes, func(delta *propagate.Jump) error {
 			q.MoreBytes += bytesOf(delta.Changed())
 			return nil
 		}) != nil { // this source lacks that position
-			q.MoreBytes += p.size
+			q.MoreBytes += p.SizeBytes
 			break
 		}
 	}
@@ -170,16 +172,16 @@ func (z *jumpSize) request(ctx context.Context) (budget.Request, error) {
 func (z *jumpSize) measure(ctx context.Context) (int64, error) {
 	r, p, sum := z.f.r, z.p, *z
 	r.mu.Lock()
-	t, resumed := r.table, r.facts.Jump != nil && *r.facts.Jump == core.JumpFacts{From: p.from, To: p.to}
+	t, resumed := r.table, r.facts.Jump != nil && *r.facts.Jump == core.JumpFacts{From: p.From, To: p.To}
 	r.mu.Unlock()
-	same := r.sameBlocksAs(p.sources[0], p.from)
-	changes := propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.from), To: p.to, Window: scstore.Extent{Count: uint64(p.size) / scstore.BlockSize}}
+	same := r.sameBlocksAs(p.sources[0], p.From)
+	changes := propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.From), To: p.To, Window: scstore.Extent{Count: uint64(p.SizeBytes) / scstore.BlockSize}}
 	if err := transfer.Manifests(ctx, p.sources[0], quicnet.ClassManifest, changes, func(delta *propagate.Jump) error {
 		zeros := delta.Zeros(volume.HoleSpanDigest())
 		data := propagate.Subtract(propagate.Subtract(delta.Changed(), zeros), same.in(ctx, delta))
 		sum.needs += bytesOf(data)
 		for _, changed := range [][]scstore.Extent{data, zeros} {
-			replaced, err := z.f.onlyAt(ctx, p.from, changed)
+			replaced, err := z.f.onlyAt(ctx, p.From, changed)
 			if err != nil {
 				return err
 			}
@@ -188,7 +190,7 @@ func (z *jumpSize) measure(ctx context.Context) (int64, error) {
 		if !resumed {
 			return nil
 		}
-		staged, err := t.Staged(ctx, p.from, delta.Window())
+		staged, err := t.Staged(ctx, p.From, delta.Window())
 		sum.staged += bytesOf(propagate.Intersect(data, staged))
 		return err
 	}); err != nil {

@@ -80,13 +80,10 @@ func (fl *flattening) changesSince(from scstore.Position) scstore.Position {
 	return from
 }
 
-// due reports whether the log has freed the volume from its base, and this host has not. Replica.mu is held.
-func (fl *flattening) due(v *core.View) bool { return v.Record.Flattened() && fl.based() }
-
-// review starts to free this host's copy from its base, if that is due. Replica.mu is held.
-func (fl *flattening) review(v *core.View) {
+// start begins to free this host's copy from its base, unless that is running or has just failed. Replica.mu is held.
+func (fl *flattening) start() {
 	r := fl.r
-	if !fl.due(v) || fl.running || !fl.retry.Ready(r.set.now()) {
+	if fl.running || !fl.retry.Ready(r.set.now()) {
 		return
 	}
 	blank := !slices.ContainsFunc(r.table.Marks(), func(at scstore.Position) bool { return at != scstore.Position{} })
@@ -116,7 +113,7 @@ func (fl *flattening) review(v *core.View) {
 		if fl.running, fl.err = false, err; err != nil && ctx.Err() == nil {
 			fl.retry.Fail(r.set.now(), flattenRetry, flattenRetry)
 			if !errors.Is(err, errStopped) {
-				r.logFailure(&fl.retry, err, "a copy is not free of its base yet")
+				r.logFailure(fl.retry.Failures(), err, "a copy is not free of its base yet")
 			}
 		}
 		r.notifyWaiters()

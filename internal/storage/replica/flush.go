@@ -1,64 +1,114 @@
 package replica
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
+	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/owner"
+	"scstore/internal/storage/replica/protocol"
+	"scstore/internal/storage/replica/table"
+	"scstore/internal/storage/replica/transfer"
 )
 
-const (
-	// maxRounds are in flight for a volume, so that a flush seldom waits for the end of an earlier one. With the
-	// epochs that are sealed by time (core.View.Outruns) they are fewer than the log remembers.
-	maxRounds = 4
-	// maxRoundGap limits the time between the beginnings of two rounds.
-	maxRoundGap = 100 * time.Millisecond
-)
+// The decisions about flushes are in package protocol, and package owner runs them. This file connects both with the replica.
 
-// round is one epoch for the flushes of a volume in mode sync. Those that arrive before it begins share it.
-type round struct {
-	done chan struct{}
-	err  error // valid once done is closed
+// MaxPushes limits the pushes in flight, of all volumes.
+const MaxPushes = 256
+
+// newOwnerHost returns what the runners of package owner need from this host.
+func (s *Set) newOwnerHost() *owner.Host {
+	probe := func(ctx context.Context, to meta.DiskID, id scstore.VolumeID) error {
+		_, err := s.mover.Alive(ctx, to, id)
+		return err
+	}
+	return &owner.Host{
+		SealInterval: s.o.SealInterval,
+		Peers:        protocol.Peers{RoundTrip: s.rtt, Hears: s.o.Hears},
+		Sender:       owner.Sender{Net: s.o.Net, Probe: probe, Sent: func(bytes int) { s.metrics.served.Add(float64(bytes)) }},
+		Logger:       s.log,
+		Now:          s.now,
+		LeaseClock:   s.o.LeaseClock,
+		Closed:       s.ctx.Done(),
+		Spawn:        s.spawn,
+		SpawnPush:    func(f func(context.Context)) bool { return s.take(s.slots.pushes, f) },
+		Propose:      s.propose,
+		SiteChanged: func(ctx context.Context, id scstore.VolumeID, site meta.SiteID, inSync bool) {
+			s.o.Audience.InSync(ctx, id, site, inSync)
+		},
+	}
 }
 
-// rounds are those of a volume. They have a mutex of their own, so a flush joins one without waiting for the disk.
-type rounds struct {
-	r       *Replica
-	running token // can be held by maxRounds at a time
-
-	mu    sync.Mutex
-	next  *round        // has not begun; nil if no flush waits for one
-	began time.Duration // when the latest one began
-	gap   time.Duration // spreads them over the time that one takes
+// propose carries out that action of a machine, and reports whether the proposal was sent.
+func (s *Set) propose(a protocol.Propose) bool {
+	if a.Urgent {
+		return s.proposer.ProposeNow(a.Key, a.Group, a.Op)
+	}
+	return s.proposer.Propose(a.Key, a.Group, a.Op)
 }
 
-// errNewFence ends a round whose epoch was sealed under an earlier fence of this host, and is never committed.
-var errNewFence = errors.New("the fence has changed")
+// state describes the replica for the owner's machine. Replica.mu is held.
+func (w *writer) state(v *core.View) protocol.OwnerState {
+	r := w.r
+	return protocol.OwnerState{
+		View: v, Here: r.here(), Unsaved: r.unsaved, SizeBytes: r.size(),
+		Serving: w.volume != nil, HasDevice: w.device != nil, Written: w.device != nil && w.device.written.Load() != 0,
+		SealedAt: w.lastSeal(), WallMs: wallclock.Now().UnixMilli(),
+	}
+}
 
-// flush returns when all earlier writes are committed, and on stable storage here and at each site of the
-// in-sync set. It has no time limit of its own. Errors: ErrFenced, ErrClosed; those of a seal; ctx's cause.
-func (rs *rounds) flush(ctx context.Context) error {
-	r := rs.r
-	rs.mu.Lock()
-	if rs.next == nil {
-		rs.next = &round{done: make(chan struct{})}
-		r.set.spawn(rs.runNext)
+// Seal implements owner.Volume. An epoch for a flush is pushed, so it needs no digest.
+func (w *writer) Seal(ctx context.Context, a protocol.Seal) {
+	r := w.r
+	sealed, err := w.sealFor(ctx, a)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, viewErr := r.view()
+	if err != nil || viewErr != nil {
+		r.owner.Step(protocol.Sealed{Seal: a, Err: cmp.Or(err, viewErr)})
+		return
 	}
-	mine := rs.next
-	rs.mu.Unlock()
-	select {
-	case <-mine.done:
-		return mine.err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-r.set.ctx.Done():
-		return errClosing
+	sealed.OwnerState = w.state(&v)
+	r.carryOut(&v, r.owner.Step(sealed))
+}
+
+func (w *writer) sealFor(ctx context.Context, a protocol.Seal) (protocol.Sealed, error) {
+	if err := w.sealing.lock(ctx); err != nil {
+		return protocol.Sealed{}, err
 	}
+	defer w.sealing.unlock()
+	w.r.mu.Lock()
+	fence := w.r.facts.Fence
+	w.r.mu.Unlock()
+	forFlush := a.Round != 0
+	p, _, err := w.sealLocked(ctx, sealOptions{unhashed: forFlush, forFlush: forFlush})
+	return protocol.Sealed{Seal: a, Fence: fence, At: p.Position}, err
+}
+
+// HoldSeals implements owner.Volume.
+func (w *writer) HoldSeals(ctx context.Context) {
+	if w.sealing.lock(ctx) != nil {
+		return
+	}
+	defer w.sealing.unlock()
+	<-ctx.Done()
+}
+
+// ScheduleReview implements owner.Volume.
+func (w *writer) ScheduleReview() { w.r.scheduleReview() }
+
+// packedTable implements owner.Changes.
+type packedTable struct{ *table.Table }
+
+func (t packedTable) Pack(ctx context.Context, from, to scstore.Position) ([]message.Run, error) {
+	return transfer.Pack(ctx, t.Table, from, to)
 }
 
 // FlushToSites returns when each member of the in-sync set has all that this host has written to a volume. Without mode
@@ -74,58 +124,39 @@ func (s *Set) FlushToSites(ctx context.Context, id scstore.VolumeID) error {
 	}
 	ctx, end := retry.Wait(ctx, retry.For{What: "the copies of a sync placement", Err: scstore.ErrUnreachable})
 	defer end()
-	return r.writer.rounds.flush(ctx)
+	return r.owner.Flush(ctx)
 }
 
-// runNext waits for the turn of the next round, and runs it.
-func (rs *rounds) runNext(ctx context.Context) {
-	s := rs.r.set
-	if rs.running.lock(ctx) != nil {
-		return // the set is closed
+// AwaitFirstCopies makes the flushes of a new volume of this host wait for some sites of its sync placement, until each has joined the
+// in-sync set. That is durable when it returns. It has no effect on another host's volume.
+func (s *Set) AwaitFirstCopies(id scstore.VolumeID, sites []meta.SiteID) error {
+	r, ok := s.lookup(id)
+	if !ok || failpoint.Planted("new-volume-waits-for-no-copy") {
+		return nil
 	}
-	rs.mu.Lock()
-	early := rs.began + rs.gap - s.now()
-	rs.mu.Unlock()
-	if early > 0 && len(rs.running) > 1 {
-		pause(ctx, early)
-	}
-	rs.mu.Lock()
-	mine, began := rs.next, s.now()
-	rs.next, rs.began = nil, began
-	rs.mu.Unlock()
-
-	for mine.err = errNewFence; errors.Is(mine.err, errNewFence); {
-		mine.err = rs.run(ctx)
-	}
-	rs.mu.Lock()
-	rs.gap = min((s.now()-began)/maxRounds, maxRoundGap)
-	rs.mu.Unlock()
-	rs.running.unlock()
-	close(mine.done)
-}
-
-// run seals, commits and pushes at the same time, and waits for both.
-func (rs *rounds) run(ctx context.Context) error {
-	r := rs.r
-	if err := r.writer.sealing.lock(ctx); err != nil {
-		return err
-	}
+	defer r.scheduleReview()
 	r.mu.Lock()
-	fence := r.facts.Fence
-	r.mu.Unlock()
-	p, _, err := r.writer.sealLocked(ctx, sealOptions{unhashed: true, forFlush: true})
-	if r.writer.sealing.unlock(); err != nil {
+	defer r.mu.Unlock()
+	v, err := r.view()
+	if err != nil || r.facts.Fence == 0 || v.Placement.Mode != meta.ModeSync {
 		return err
 	}
-	r.scheduleReview()
-	return r.wait(ctx, func() (bool, error) {
-		switch {
-		case r.facts.Fence <= r.facts.Floor:
-			return false, fmt.Errorf("flush volume %s: %w", r.id, scstore.ErrFenced)
-		case r.facts.Fence != fence:
-			return false, errNewFence
-		}
-		v, err := r.view()
-		return v.Tenure.Fence == fence && len(r.facts.Awaited) == 0 && v.Flushed(p.Position, r.writer.mirrors.withOwn(&v)), err
-	})
+	r.facts.Waits, r.facts.Awaited = true, protocol.Unjoined(&v, sites)
+	r.owner.Step(protocol.FirstCopiesAwaited{})
+	r.writer.obey()
+	if err := r.save(); err != nil {
+		return fmt.Errorf("make the flushes of volume %s wait for its first copy: %w", id, err)
+	}
+	return nil
+}
+
+// awaitFirstCopies returns when flushes wait for no first copy. It comes before a hand-off, whose target would not know of that wait.
+func (r *Replica) awaitFirstCopies(ctx context.Context) error {
+	r.mu.Lock()
+	awaits := len(r.facts.Awaited) > 0
+	r.mu.Unlock()
+	if !awaits {
+		return nil
+	}
+	return r.set.FlushToSites(ctx, r.id)
 }

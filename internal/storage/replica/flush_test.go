@@ -10,6 +10,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // One push can carry several epochs, and the copy marks only the last one. While that one is not committed, a successor
@@ -67,7 +68,7 @@ func TestFlush_TooLargeForAPushIsFetchedAtOnce(t *testing.T) {
 			if err := errors.Join(device.WriteAt(data, 0), device.Flush(t.Context())); err != nil {
 				t.Fatal(err)
 			}
-			if took := time.Since(began); took > pushPause/2 {
+			if took := time.Since(began); took > protocol.PushPause/2 {
 				t.Errorf("the flush of %d bytes took %v, want about five round trips", size, took)
 			}
 			// A copy shows only what its own log has committed, and both hosts apply an entry at the same instant, in any

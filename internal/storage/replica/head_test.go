@@ -71,7 +71,7 @@ func beginNext(w *world, id scstore.VolumeID, head scstore.Position, data []byte
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		j := r.facts.Jump
-		return r.head.holder == nil && r.follower.retry.Failures() > 0 && j != nil && *j == core.JumpFacts{From: head, To: next}
+		return r.head.holder == nil && r.copy.Failures() > 0 && j != nil && *j == core.JumpFacts{From: head, To: next}
 	})
 	return next
 }
@@ -156,7 +156,7 @@ func TestSet_NothingIsStagedThatTheFactsDoNotSay(t *testing.T) {
 	w.eventually("B tries twice", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.follower.retry.Failures() > 1
+		return r.copy.Failures() > 1
 	})
 	r.mu.Lock()
 	if above, err := r.table.Above(first); above || err != nil {

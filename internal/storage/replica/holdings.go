@@ -64,7 +64,7 @@ func (holder) describe(r *Replica, v *core.View, purpose plan.Purpose) ([]plan.H
 	h, now := r.retain(v)
 	return core.Holdings(v, &h, core.Prospects{
 		Seals:    r.writer.mayAdvance(v) && (!v.Followed() || purpose == plan.ForWrite),
-		Unused:   unused && !r.follower.keptForNow() && !r.follower.filling,
+		Unused:   unused && !r.copy.KeptForNow(r.set.now()) && !r.follower.filling,
 		Evicting: len(now.Evict) > 0 && !r.follower.cache.empty.Load() && !r.follower.cache.relied() && !r.table.HasBranch(),
 	})
 }

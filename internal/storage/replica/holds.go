@@ -9,8 +9,8 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
-	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // answerHolds handles HOLDS?, from a host that promotes a volume.
@@ -42,25 +42,48 @@ func (sv *server) holds(ctx context.Context, q message.HoldsAsk) (message.Holds,
 		if !retry.Until(ctx, time.Minute, applied) {
 			return message.Holds{}, fmt.Errorf("fence %d is not revoked here: %w", q.Fence, scstore.ErrBusy)
 		}
-		if err := s.replica(q.Volume).refuse(q.Group, q.Fence); err != nil {
-			return message.Holds{}, err
-		}
+		s.replica(q.Volume) // A host that has nothing of the volume refuses the fence too.
 	}
 	r, ok := s.lookup(q.Volume)
 	if !ok {
 		return message.Holds{}, nil
 	}
-	v, err := s.view(q.Group, q.Volume)
+	answer, err := r.holds(q)
 	if err != nil {
 		return message.Holds{}, err
 	}
-	return r.held(ctx, &v)
+	return r.describeHolds(ctx, answer)
+}
+
+// holds lets the copy's machine answer the question. mu is not held.
+func (r *Replica) holds(q message.HoldsAsk) (answer protocol.AnswerHolds, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, err := r.set.view(q.Group, r.id)
+	if err != nil {
+		return answer, err
+	}
+	for _, action := range r.copy.Step(r.set.now(), protocol.HoldsAsked{Revoked: q.Fence, View: &v, Here: r.here()}) {
+		switch a := action.(type) {
+		case protocol.RefuseFence:
+			if err := r.refuseLocked(q.Group, a.Fence); err != nil {
+				return answer, err
+			}
+		case protocol.AnswerHolds:
+			answer = a
+		}
+	}
+	return answer, nil
 }
 
 // refuse raises the floor, durably.
 func (r *Replica) refuse(g meta.GroupID, f scstore.Fence) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.refuseLocked(g, f)
+}
+
+func (r *Replica) refuseLocked(g meta.GroupID, f scstore.Fence) error {
 	r.setGroup(g)
 	if r.refused >= f {
 		return nil
@@ -73,18 +96,12 @@ func (r *Replica) refuse(g meta.GroupID, f scstore.Fence) error {
 	return r.save()
 }
 
-// held lists the positions of the history that are here.
-func (r *Replica) held(ctx context.Context, v *core.View) (message.Holds, error) {
-	r.mu.Lock()
-	m := message.Holds{Complete: slices.Clone(r.facts.Holds)}
-	newest := r.facts.Newest(v)
-	for _, at := range r.table.Marks() {
-		if at.Compare(newest) > 0 && at.Compare(m.Mapped) > 0 && v.InHistory(at) {
-			m.Mapped = at
-		}
+// describeHolds returns the message for an answer. It counts the blocks that a map lacks beyond the newest complete position.
+func (r *Replica) describeHolds(ctx context.Context, answer protocol.AnswerHolds) (message.Holds, error) {
+	m, newest := message.Holds{Complete: answer.Complete, Mapped: answer.Mapped}, scstore.Position{}
+	if n := len(m.Complete); n > 0 {
+		newest = m.Complete[n-1]
 	}
-	r.mu.Unlock()
-	m.Complete = slices.DeleteFunc(m.Complete, func(at scstore.Position) bool { return !v.InHistory(at) })
 	if n := len(m.Complete); n > message.MaxHeldPositions {
 		m.Complete = m.Complete[n-message.MaxHeldPositions:]
 	}

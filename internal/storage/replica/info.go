@@ -99,7 +99,7 @@ func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 	missing := r.missingBytes()
 	r.mu.Lock()
 	if h := r.here(); core.PlacedLazily(v, &h) {
-		out.Lazy = &Lazy{Position: h.NewestMap(v), BehindFor: r.follower.age()}
+		out.Lazy = &Lazy{Position: h.NewestMap(v), BehindFor: r.copy.BehindFor(s.now())}
 	}
 	r.mu.Unlock()
 	if out.Lazy != nil {

@@ -105,7 +105,7 @@ func (in inventory) AwaitRemoval(ctx context.Context, ref plan.Ref) error {
 		if ref.At == (scstore.Position{}) {
 			return r.table == nil, nil
 		}
-		anchors = r.retention.OnlyAnchors(ref.At)
+		anchors = r.copy.Retention().OnlyAnchors(ref.At)
 		return (anchors || !r.table.Shows(ref.At)) && !isExported(in.s, ref.Volume, ref.At), nil
 	})
 	if err != nil || !anchors {

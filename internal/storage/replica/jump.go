@@ -9,6 +9,7 @@ import (
 	"scstore/fs/volume"
 	"scstore/internal/base/invariant"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
@@ -53,15 +54,15 @@ func (f *follower) jump(ctx context.Context) {
 	p := f.next
 	f.next = jumpPlan{}
 	free := r.doubt == nil && r.head.holder == nil && r.facts.Fence == 0 && len(r.facts.Left) == 0
-	reserved := f.handOffComesFirst() || r.target == nil && r.writer.device != nil
-	idle := p.to != scstore.Position{} && free && !reserved
-	if !idle || p.mapOnly {
+	reserved := r.copy.HandOffComesFirst(r.doing()) || r.target == nil && r.writer.device != nil
+	idle := p.To != scstore.Position{} && free && !reserved
+	if !idle || p.MapOnly {
 		if r.mu.Unlock(); idle {
 			f.advanceMap(ctx, p)
 		}
 		return
 	}
-	j, jumping := r.head.take(ctx, p.from, p.to)
+	j, jumping := r.head.take(ctx, p.From, p.To)
 	j.copies = true
 	defer f.cache.empty.Store(false) // the staged blocks become a cache if the copy becomes lazy
 	r.mu.Unlock()
@@ -86,14 +87,14 @@ func (f *follower) jump(ctx context.Context) {
 	r.head.release(j)
 	switch {
 	case err == nil:
-		if len(p.later) > 0 || p.from == (scstore.Position{}) {
+		if len(p.Later) > 0 || p.From == (scstore.Position{}) {
 			room.work.DoneAsCommand()
 		} else {
 			room.work.Done()
 		}
 		f.succeeded(j.got().Blocks)
 		s.metrics.jumps.Inc()
-		s.log.Debug("a copy is at the next position", "volume", r.id, "position", p.to.String())
+		s.log.Debug("a copy is at the next position", "volume", r.id, "position", p.To.String())
 	case !stopped && ctx.Err() == nil:
 		f.jumpFailed(p, j.got(), size, err)
 	}
@@ -108,20 +109,20 @@ func (f *follower) jumpFailed(p jumpPlan, got propagate.Progress, size jumpSize,
 		r.facts.Jump.To = scstore.Position{} // the staged blocks may be wrong
 		_ = r.save()                         // the next save repeats it
 	}
-	f.retry.Fail(r.set.now(), firstRetry, maxRetry)
+	r.tell(protocol.FetchFailed{})
 	if errors.Is(err, scstore.ErrNoSpace) { // the copy waits until there is space, or until nothing needs it
-		f.setLack(&lack{p.to, cmp.Or(size.needs, int64(max(got.Blocks, 1))*scstore.BlockSize)})
+		f.setLack(&lack{p.To, cmp.Or(size.needs, int64(max(got.Blocks, 1))*scstore.BlockSize)})
 		if size.needs > 0 && r.set.space.Unreserved().FitsInPlace(size.needs-size.staged, size.frees) {
-			f.yields = p.from
+			r.copy.Yield(p.From)
 		}
-		r.head.discardStaged(p.from)
+		r.head.discardStaged(p.From)
 	}
 	if errors.Is(err, errStopped) { // a push has brought the position, or other work needs the table
-		r.set.log.Debug("a copy has given way to other work", "volume", r.id, "from", p.from.String(), "to", p.to.String())
+		r.set.log.Debug("a copy has given way to other work", "volume", r.id, "from", p.From.String(), "to", p.To.String())
 		return
 	}
 	r.set.metrics.failed.Inc()
-	r.logFailure(&f.retry, err, "a copy did not get to the next position", "from", p.from.String(), "to", p.to.String())
+	r.logFailure(r.copy.Failures(), err, "a copy did not get to the next position", "from", p.From.String(), "to", p.To.String())
 }
 
 // runJump fetches the difference between two positions, verifies it, and marks the later one: step
@@ -135,9 +136,9 @@ func (f *follower) runJump(ctx context.Context, j *jump, p jumpPlan, room *copyR
 	defer done()
 	t := head.table
 	if err := transfer.Jump(ctx, propagate.FetchOptions{
-		Jump:  propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.from), To: p.to, Window: t.Blocks()},
+		Jump:  propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.From), To: p.To, Window: t.Blocks()},
 		Stage: staging{ctx, room, j, t}, Base: base, Digest: head.digest, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally,
-		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.from, window) },
+		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.From, window) },
 		Progress: func(got propagate.Progress) {
 			j.progress.Store(&got)
 			room.expect(got)
@@ -145,7 +146,7 @@ func (f *follower) runJump(ctx context.Context, j *jump, p jumpPlan, room *copyR
 	}, p.sources, quicnet.ClassAsync); err != nil {
 		return err
 	}
-	return f.arrive(j, p.to)
+	return f.arrive(j, p.To)
 }
 
 // stagedTable reads a table's head with its base chain, to compute the digests that verify a jump.
@@ -168,7 +169,7 @@ func (s stagedTable) digest(number uint64, changed []scstore.Extent) (scstore.Di
 	return d, err
 }
 
-// stage prepares the table for a jump. It returns the volume at p.from as base, or nil if the jump
+// stage prepares the table for a jump. It returns the volume at p.From as base, or nil if the jump
 // starts without a copy.
 func (f *follower) stage(j *jump, p jumpPlan) (base propagate.Reader, head stagedTable, done func(), err error) {
 	r := f.r
@@ -177,19 +178,19 @@ func (f *follower) stage(j *jump, p jumpPlan) (base propagate.Reader, head stage
 	if r.head.holder != j {
 		return nil, head, nil, errStopped
 	}
-	if err := r.makeTable(p.size, p.base, p.baseAt); err != nil {
+	if err := r.makeTable(p.SizeBytes, p.Base, p.BaseAt); err != nil {
 		return nil, head, nil, err
 	}
-	if r.table.Marked(p.to) { // a map of this position was made meanwhile
+	if r.table.Marked(p.To) { // a map of this position was made meanwhile
 		return nil, head, nil, errStopped
 	}
-	resumed := r.facts.Jump != nil && *r.facts.Jump == core.JumpFacts{From: p.from, To: p.to}
+	resumed := r.facts.Jump != nil && *r.facts.Jump == core.JumpFacts{From: p.From, To: p.To}
 	if !resumed {
-		err := r.head.rollBack(p.from)
+		err := r.head.rollBack(p.From)
 		if errors.Is(err, errRevert) { // copying takes long, so it happens without mu
 			t := r.table
 			r.mu.Unlock()
-			if err = t.RestoreToStage(r.set.ctx, p.from, j.do); err == nil {
+			if err = t.RestoreToStage(r.set.ctx, p.From, j.do); err == nil {
 				err = t.Sync(context.Background()) // before the facts say that all blocks above are staged ones
 			}
 			r.mu.Lock()
@@ -200,7 +201,7 @@ func (f *follower) stage(j *jump, p jumpPlan) (base propagate.Reader, head stage
 		if err != nil {
 			return nil, head, nil, err
 		}
-		r.facts.Jump = &core.JumpFacts{From: p.from, To: p.to}
+		r.facts.Jump = &core.JumpFacts{From: p.From, To: p.To}
 	}
 	if !resumed || r.unsaved {
 		if err := r.save(); err != nil {
@@ -211,15 +212,15 @@ func (f *follower) stage(j *jump, p jumpPlan) (base propagate.Reader, head stage
 	if err != nil {
 		return nil, head, nil, err
 	}
-	if j.verified = f.verified.spans; j.verified == nil || f.verified.at != p.from {
+	if j.verified = f.verified.spans; j.verified == nil || f.verified.at != p.From {
 		j.verified = volume.NewVerified()
 	}
 	f.verified.spans = nil // set again when the jump has arrived
 	head = stagedTable{v, r.table, j}
-	if p.from == (scstore.Position{}) {
+	if p.From == (scstore.Position{}) {
 		return nil, head, func() {}, nil
 	}
-	old, done, err := r.table.Open(p.from)
+	old, done, err := r.table.Open(p.From)
 	if err != nil {
 		return nil, head, nil, err
 	}

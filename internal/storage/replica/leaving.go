@@ -12,6 +12,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/move"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/propagate/quicnet"
 )
 
@@ -119,7 +120,7 @@ func (l leaving) Confirmed(to meta.DiskID) (at scstore.Position) {
 	if err != nil || v.Placement.Mode != meta.ModeSync || r.set.o.Net.Version(to) < quicnet.WireMoves {
 		return at
 	}
-	if at = v.Confirmed(to, r.writer.mirrors.told); !r.table.Marked(at) {
+	if at = r.owner.Confirmed(&v, to); !r.table.Marked(at) {
 		return scstore.Position{}
 	}
 	r.writer.releasedFrom = at
@@ -145,7 +146,7 @@ func (w *writer) last(ctx context.Context) (core.Point, error) {
 		return core.Point{}, err
 	}
 	defer w.sealing.unlock()
-	if _, _, err := w.sealLocked(ctx, sealOptions{unhashed: w.waits.Load()}); err != nil {
+	if _, _, err := w.sealLocked(ctx, sealOptions{unhashed: r.owner.Waits()}); err != nil {
 		return core.Point{}, err
 	}
 	r.mu.Lock()
@@ -154,7 +155,8 @@ func (w *writer) last(ctx context.Context) (core.Point, error) {
 	if err != nil {
 		return core.Point{}, err
 	}
-	w.mirrors.keepInSync(&v) // pushes the epoch, which the draining mark would prevent
+	// The machine pushes the epoch now, because the draining mark will prevent that.
+	r.carryOut(&v, r.owner.Step(protocol.LastEpochSealed{OwnerState: w.state(&v)}))
 	if n := len(r.facts.Pending); n > 0 {
 		return r.facts.Pending[n-1], nil
 	}
@@ -241,7 +243,7 @@ func (l leaving) GiveUp(fence scstore.Fence, to meta.DiskID) error {
 	return l.end(func(r *Replica, _ *core.View) error {
 		r.source = nil
 		if r.facts.Fence != 0 && r.facts.Fence <= fence {
-			r.follower.keepNoLonger()
+			r.copy.KeepNoLonger()
 			cause := scstore.ErrFenced
 			if d := r.facts.Draining; d != nil && handoff.IsAnnounced(d.ID) {
 				cause = ErrFollowed
@@ -338,9 +340,7 @@ func (l leaving) waitThere(ctx context.Context, to meta.DiskID) error {
 	err := retry.Follow(ctx, what, core.PinLease, pollInterval, func() (now core.CopyProgress, done bool, err error) {
 		v, err := s.view(g, r.id)
 		now = v.ProgressOf(to)
-		r.mu.Lock()
-		done = v.Confirmed(to, r.writer.mirrors.told).Compare(want) >= 0 // a sync copy answers long before it reports to the log
-		r.mu.Unlock()
+		done = r.owner.Confirmed(&v, to).Compare(want) >= 0 // a sync copy answers long before it reports to the log
 		if head := v.Record.Head; !done && !invited && head.Compare(want) >= 0 {
 			invited = slices.ContainsFunc(v.Pins, func(p meta.Pin) bool { return p.ID == core.Invitation(r.id, p.Position, to).ID })
 			if !invited {

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
@@ -58,8 +58,8 @@ func (f *follower) tryMap(ctx context.Context, at scstore.Position, from meta.Di
 func (f *follower) advanceMap(ctx context.Context, p jumpPlan) {
 	r := f.r
 	var err error
-	for _, disk := range p.holders {
-		if _, err = f.tryMap(ctx, p.to, disk); err == nil || ctx.Err() != nil {
+	for _, disk := range p.Holders {
+		if _, err = f.tryMap(ctx, p.To, disk); err == nil || ctx.Err() != nil {
 			break
 		}
 		err = fmt.Errorf("host %s: %w", r.set.o.HostName(disk), err)
@@ -72,8 +72,8 @@ func (f *follower) advanceMap(ctx context.Context, p jumpPlan) {
 	if err == nil {
 		f.succeeded(0)
 	} else if ctx.Err() == nil {
-		f.retry.Fail(r.set.now(), firstRetry, maxRetry)
-		r.logFailure(&f.retry, err, "a copy does not know the next position yet", "to", p.to.String())
+		r.tell(protocol.FetchFailed{})
+		r.logFailure(r.copy.Failures(), err, "a copy does not know the next position yet", "to", p.To.String())
 	}
 }
 
@@ -96,10 +96,6 @@ func (f *follower) asBase(ctx context.Context, at scstore.Position, from meta.Di
 	}
 	return nil
 }
-
-// mapKeep is how long a new map stays although nothing needs it yet. The clone or the hand-off for
-// which it was fetched follows a little later.
-const mapKeep = 2 * time.Minute
 
 // maxChain limits the length of a chain of bases.
 const maxChain = 64
@@ -175,8 +171,8 @@ func (f *follower) beginMap(ctx context.Context, at scstore.Position, v *core.Vi
 		return nil, ctx, nil, r.doubt
 	}
 	r.head.interrupt()
-	if !r.retention.Follows {
-		f.keepForNow()
+	if !r.copy.Retention().Follows {
+		r.copy.KeepForNow(r.set.now())
 	}
 	if r.facts.Fence != 0 {
 		return nil, ctx, nil, fmt.Errorf("volume %s is written here: %w", r.id, scstore.ErrBusy)

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/base/failpoint"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // The volumes of a VM with mode async are sealed together, so that a successor finds them as they were at one moment.
@@ -171,5 +172,5 @@ func (w *writer) mayJoinMoment() bool {
 	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.role() == core.Owner && w.device != nil && len(r.facts.Pending) < maxPending
+	return r.role() == core.Owner && w.device != nil && len(r.facts.Pending) < protocol.MaxPending
 }

@@ -21,7 +21,7 @@ import (
 // are read. The volume stays where it is, and so does the right to write it.
 //
 // The owner lends the position (loans.go), so that most reads need no entry of the log. The host
-// of a longer read also pins it, if the log still keeps it (readers.pinLongReads).
+// of a longer read also pins it, if the log still keeps it (package protocol).
 
 const (
 	// newestPatience, with a few round trips, is how long an open waits for the owner if the copy
@@ -29,8 +29,6 @@ const (
 	newestPatience = 2 * time.Second
 	// lendTime is how long an owner keeps a position for a reader that does not renew the loan.
 	lendTime = time.Minute
-	// longRead is the age from which on a read has a pin.
-	longRead = 2 * time.Second
 )
 
 // errSilent is why an owner is not asked at all.

@@ -68,7 +68,7 @@ func (c outdatedCopy) giveUp(ctx context.Context) error {
 	defer cancel()
 	r := c.r
 	r.mu.Lock()
-	r.follower.yields = c.at
+	r.copy.Yield(c.at)
 	r.mu.Unlock()
 	r.scheduleReview()
 	return r.wait(ctx, func() (bool, error) { return !r.table.Shows(c.at), nil })

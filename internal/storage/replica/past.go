@@ -28,7 +28,7 @@ func (rs *readers) openPast(ctx context.Context, at scstore.Position) (Device, e
 	if access.arrives {
 		soon, cancel := context.WithTimeout(ctx, newestPatience)
 		defer cancel()
-		if r.wait(soon, func() (bool, error) { return r.newestHeld().Compare(at) >= 0, nil }) == nil {
+		if r.wait(soon, func() (bool, error) { return r.facts.NewestHeld().Compare(at) >= 0, nil }) == nil {
 			return nil, nil
 		}
 	}

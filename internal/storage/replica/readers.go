@@ -2,22 +2,19 @@ package replica
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // readers are the open views of a replica's positions. Other hosts must keep each position that is read here and has
 // missing blocks. The log tells them: it lists the map of a lazy copy, and a pin for each other such position. A map
 // moves to the next position only when these pins are in the log. Guarded by Replica.mu.
 type readers struct {
-	r      *Replica
-	open   map[*device]func()                 // the function closes the device's front ends
-	pinned map[scstore.Position]time.Duration // when the pins were last proposed or renewed, by Set.now
+	r    *Replica
+	open map[*device]func() // the function closes the device's front ends
 
 	borrowed map[scstore.Position]borrowing
 
@@ -60,17 +57,6 @@ func Readings(s *Set) (list []Reading) {
 	return list
 }
 
-// pin pins a position that is read here, or renews the pin after a third of its lease.
-func (rs *readers) pin(at scstore.Position) {
-	r, s := rs.r, rs.r.set
-	if asked, ok := rs.pinned[at]; ok && s.now()-asked < core.PinLease/3 {
-		return
-	}
-	if s.proposer.Propose("read"+r.id.String()+at.String(), r.groupID(), core.NewPin(s.o.Disk, r.id, at, meta.PinRead)) {
-		rs.pinned[at] = s.now()
-	}
-}
-
 // openAt opens a view of a mark. Replica.mu is held.
 func (rs *readers) openAt(at scstore.Position) (Device, error) { return rs.openView(at, false) }
 
@@ -110,56 +96,9 @@ func (rs *readers) openMarked(at scstore.Position, open opener) (Device, error) 
 	if r.table == nil || !r.table.Marked(at) {
 		return nil, nil
 	}
-	r.follower.keepForNow()
+	r.copy.KeepForNow(r.set.now())
 	r.markActive()
 	return open(at, false)
-}
-
-// pinLongReads pins the positions that have been read here for a while and have missing blocks. The
-// log keeps the newest map of a lazy copy anyway. Replica.mu is held.
-func (rs *readers) pinLongReads(v *core.View, h *core.Here) {
-	r := rs.r
-	for d := range rs.open {
-		if !r.has(d.at) && r.set.now()-d.begun > longRead && (!r.retention.Follows || d.at != h.NewestMap(v)) {
-			rs.pin(d.at)
-		}
-	}
-}
-
-// allPinned reports whether the log goes on keeping every position that is read here and has missing blocks. It proposes
-// pins for the others. A position that the log has dropped already cannot get one, and does not count. Replica.mu is held.
-func (rs *readers) allPinned(v *core.View) bool {
-	kept := true
-	for _, at := range rs.incomplete() {
-		if !v.IsRoot(at) {
-			continue
-		}
-		kept = kept && slices.ContainsFunc(v.Roots, func(o meta.Root) bool {
-			return o.Position == at && (o.Kind == meta.RootRead && o.Disk == v.Disk || o.Kind == meta.RootSnapshot || o.Kind == meta.RootClone)
-		})
-		rs.pin(at)
-	}
-	return kept
-}
-
-// renewPins renews the pins of positions that are read here, and releases those that are no longer
-// read. Replica.mu is held.
-func (rs *readers) renewPins(v *core.View) {
-	r := rs.r
-	read := rs.incomplete()
-	if j := r.backfill.job; j != nil {
-		read = append(read, j.from)
-	}
-	for _, pin := range v.Pins {
-		switch {
-		case pin.Kind != meta.PinRead || pin.Disk != v.Disk:
-		case slices.Contains(read, pin.Position):
-			rs.pin(pin.Position)
-		default:
-			delete(rs.pinned, pin.Position)
-			r.set.proposer.Propose("unread"+r.id.String(), r.groupID(), meta.DropPin{ID: r.id, Pin: pin.ID})
-		}
-	}
 }
 
 // endAll closes the front ends that read a position. Replica.mu is held.
@@ -192,14 +131,20 @@ func (rs *readers) linger(cause error) bool {
 	return rs.lingering
 }
 
-// endLeftOut closes the front ends that read positions which a promote left out of the history. Replica.mu is
-// held.
-func (rs *readers) endLeftOut(v *core.View) {
+// endAt closes the front ends that read a position. Replica.mu is held.
+func (rs *readers) endAt(at scstore.Position, cause error) {
 	for d, end := range rs.open {
-		if p, known := v.Point(d.at); known && p.Line != 0 && !v.IsRoot(d.at) {
-			cause := fmt.Errorf("position %s of volume %s was left out by a promote: %w", d.at, rs.r.id, scstore.ErrFenced)
+		if d.at == at {
 			end() // the front ends first, as in dropDevice
 			d.ended.Store(&cause)
 		}
 	}
+}
+
+// reads describes the open views for the copy's machine. Replica.mu is held.
+func (rs *readers) reads() (list []protocol.Read) {
+	for d := range rs.open {
+		list = append(list, protocol.Read{At: d.at, Since: d.begun})
+	}
+	return list
 }

@@ -133,7 +133,7 @@ func (w *writer) mayRecord() error {
 		return errStillFetching
 	case r.source != nil:
 		return fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
-	case !joins || v.Outruns(r.facts.Head, w.mirrors.told):
+	case !joins || r.owner.Outruns(&v, r.facts.Head):
 		return fmt.Errorf("its last writes still wait for the cluster's majority, or for a copy: %w", scstore.ErrBusy)
 	}
 	return nil

@@ -38,10 +38,9 @@ func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position,
 	if err != nil {
 		return &block.DamagedError{Damage: d}
 	}
-	r.mu.Lock()
 	v, _ := r.view() // without it no host is asked
-	asks := core.RepairSources(&v, read, r.writer.mirrors.told, s.rtt)
-	r.mu.Unlock()
+	confirmed, _ := r.owner.Copies()
+	asks := core.RepairSources(&v, read, confirmed, s.rtt)
 	var tried []string
 	for _, ask := range asks {
 		ok, err := s.repairFrom(ctx, r.id, d, ask, class)

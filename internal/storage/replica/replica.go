@@ -12,6 +12,8 @@ import (
 	"scstore/internal/base/invariant"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/move"
+	"scstore/internal/storage/replica/owner"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/table"
 )
 
@@ -51,6 +53,7 @@ type Replica struct {
 	pressure    pressure
 	traffic     traffic
 	boots       boots
+	owner       *owner.Runner
 	writer      writer
 	follower    follower
 
@@ -65,7 +68,7 @@ type Replica struct {
 	table   *table.Table  // nil if this host has no data of the volume
 	was     core.Role     // the role at the last check of the invariants
 
-	retention  core.Retention // as of the last review
+	copy       *protocol.Copy
 	head       head
 	backfill   backfill
 	readers    readers
@@ -87,14 +90,13 @@ func newReplica(s *Set, id scstore.VolumeID) *Replica {
 	r.shown.Store(&shown{})
 	r.traffic.tally.Total = &s.tally
 	r.traffic.reuse.Host, r.traffic.reuse.Index, r.traffic.reuse.Volume = s.stock, &s.stock.Index, id
-	r.writer = writer{
-		r: r, sealing: newToken(), lent: map[core.Loan]time.Duration{},
-		rounds: rounds{r: r, running: make(token, maxRounds)}, mirrors: mirrors{r: r},
-	}
+	r.writer = writer{r: r, sealing: newToken(), lent: map[core.Loan]time.Duration{}}
+	r.owner = owner.New(s.ownerHost, id, &r.writer)
+	r.copy = protocol.NewCopy(protocol.Options{Volume: id, Peers: s.ownerHost.Peers})
 	r.follower = follower{r: r, mapping: newToken(), cache: cache{r: r}}
 	r.backfill = backfill{r: r, fetching: newToken()}
 	r.readers = readers{
-		r: r, open: map[*device]func(){}, pinned: map[scstore.Position]time.Duration{}, borrowed: map[scstore.Position]borrowing{},
+		r: r, open: map[*device]func(){}, borrowed: map[scstore.Position]borrowing{},
 	}
 	r.head.r, r.boots.r, r.forks.r, r.flattening.r = r, r, r, r
 	return r

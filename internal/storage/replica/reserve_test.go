@@ -56,7 +56,12 @@ func TestReserve_AFillThatDoesNotFitLeavesItToGuests(t *testing.T) {
 	w.placeIn(meta.ModeLazy, id, "A", "B")
 	w.eventually("B has the map", func() bool { return b.set.replica(id).marked(at) })
 	w.place(id, "A", "B")
-	w.eventually("the fill has stopped", func() bool { return b.set.replica(id).follower.retry.Failures() > 0 })
+	w.eventually("the fill has stopped", func() bool {
+		r := b.set.replica(id)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.copy.Failures() > 0
+	})
 	if data := b.fill(local, 1); !bytes.Equal(b.read(local), data) {
 		t.Error("the guest's volume differs")
 	}

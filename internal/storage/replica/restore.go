@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -14,9 +13,6 @@ import (
 	"scstore/internal/storage/replica/transfer"
 	"scstore/internal/storage/space/budget"
 )
-
-// restoreRetry is the longest pause after a backup could not be read. Each attempt costs requests that may be paid for.
-const restoreRetry = 30 * time.Second
 
 // Backups opens the backups from which volumes are being restored.
 type Backups interface {

@@ -6,6 +6,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // Only reviews make this host act on the applied state. The log's lock is held only to copy a
@@ -36,7 +37,8 @@ func (r *Replica) view() (core.View, error) { return r.set.view(r.groupID(), r.i
 
 // review acts on the applied state, then starts the tasks that are due.
 func (r *Replica) review() {
-	sealDue, gone := false, false
+	var seal *protocol.SealByTime
+	gone := false
 	r.mu.Lock()
 	r.follower.next = jumpPlan{}
 	v, err := r.view()
@@ -60,9 +62,9 @@ func (r *Replica) review() {
 			r.notifyWaiters()
 			r.reviews.idle.Store(true) // any event from here on resets it
 			if v.Live && r.doubt == nil {
-				r.upkeep(&v)
-				sealDue = r.writer.sealDue(&v)
+				seal = r.upkeep(&v)
 			} else {
+				r.owner.Step(protocol.Reviewed{OwnerState: r.writer.state(&v)}) // It ends the flushes that wait.
 				r.set.leases.Forget(r.id)
 				r.arrival.end()
 			}
@@ -72,8 +74,8 @@ func (r *Replica) review() {
 	if gone {
 		r.forgetGone()
 	}
-	if sealDue {
-		r.writer.sealByTime(v.Together, v.Uncredited)
+	if seal != nil {
+		r.writer.sealByTime(*seal)
 	}
 }
 
@@ -105,7 +107,7 @@ func (r *Replica) here() core.Here {
 	asked, _ := r.follower.demands()
 	return core.Here{
 		Facts: &r.facts, Doing: r.doing(), Role: r.role(), Marks: r.table.Marks(), Backfilled: r.table.Backfilled(),
-		Rolling: r.facts.Fence != 0 && r.head.holder != nil, Asked: asked, Owes: r.forks.reports,
+		Rolling: r.facts.Fence != 0 && r.head.holder != nil, Asked: asked || r.copy.Invited(), Owes: r.forks.reports,
 	}
 }
 

@@ -14,12 +14,10 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
 )
-
-// maxPending is the number of uncommitted epochs at which sealing by time stops.
-const maxPending = 4
 
 // seal ends the open epoch if it has writes, and reports whether it did. It returns the point of
 // the newest epoch. Replica.mu is not held.
@@ -94,7 +92,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	w.mu.Unlock()
 	r.set.metrics.seals.Inc()
 	r.set.log.Debug("an epoch is sealed", "volume", r.id, "position", p.Position.String(), "bytes", written)
-	// commitPending proposes the epoch only after the facts are written.
+	// The machine proposes the epoch only after the facts are written.
 	if how.forFlush {
 		return p, true, r.saveForFlush()
 	}
@@ -126,11 +124,11 @@ func (w *writer) postponeSeal() {
 	w.sealedAt = w.r.set.now()
 }
 
-// sinceSeal returns the time since the last seal.
-func (w *writer) sinceSeal() time.Duration {
+// lastSeal returns the time from which the interval until the next seal counts.
+func (w *writer) lastSeal() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.r.set.now() - w.sealedAt
+	return w.sealedAt
 }
 
 // notWritten returns the error for a command that needs the volume's owner, which this host is not: the
@@ -178,34 +176,16 @@ func (w *writer) sealVolume(ctx context.Context, v *volume.Volume, o volume.Seal
 	}
 }
 
-// sealDue reports whether it is time to seal an epoch for copies at other sites. Replica.mu is held.
-func (w *writer) sealDue(v *core.View) bool {
-	r := w.r
-	if r.role() != core.Owner || w.device == nil || w.device.written.Load() == 0 && !w.needsFirstEpoch() && !v.MomentDue() {
-		return false
-	}
-	return len(r.facts.Pending) < maxPending && w.sinceSeal() >= r.set.o.SealInterval && (v.Followed() || w.headMarkMissing()) && !v.Outruns(r.facts.Head, w.mirrors.told)
-}
-
-// needsFirstEpoch reports whether the volume was never written, and needs a position that another host can
-// copy: a clone has the content of its base, a successor needs something to continue from, and a blank disk without a
-// copy would stop the promote of its VM. A new file has no size, and needs none. Replica.mu is held.
+// needsFirstEpoch reports whether the volume needs a position although nothing was written. Replica.mu is held.
 func (w *writer) needsFirstEpoch() bool {
-	r := w.r
-	return r.facts.Head == scstore.Position{} && (!r.facts.Base.IsZero() || r.facts.Waits || r.facts.Leased || r.size() > 0) || w.headMarkMissing()
+	h := w.r.here()
+	return protocol.NeedsFirstEpoch(&h, w.r.size())
 }
 
-// headMarkMissing reports whether an owner has no mark of its head, which a recovery has set back. Replica.mu is held.
-func (w *writer) headMarkMissing() bool {
+// sealByTime seals an epoch in the background, together with the volumes of its VM if there are such.
+func (w *writer) sealByTime(a protocol.SealByTime) {
 	r := w.r
-	return r.facts.Head != scstore.Position{} && meta.Reincarnated(r.facts.Head.Fence, r.facts.Fence) && !r.table.Marked(r.facts.Head)
-}
-
-// sealByTime seals an epoch in the background, together with the volumes of its VM if there are such. For uncredited,
-// see core.View.
-func (w *writer) sealByTime(together []scstore.VolumeID, uncredited bool) {
-	r := w.r
-	if len(together) > 0 && r.set.sealMoment(together, uncredited) || !w.sealing.tryLock() {
+	if len(a.Together) > 0 && r.set.sealMoment(a.Together, a.Uncredited) || !w.sealing.tryLock() {
 		return
 	}
 	if !r.set.take(r.set.slots.seals, func(ctx context.Context) {
@@ -220,29 +200,6 @@ func (w *writer) sealByTime(together []scstore.VolumeID, uncredited bool) {
 		r.set.reviewer.wakeUp()
 	}) {
 		w.sealing.unlock()
-	}
-}
-
-// commitPending proposes the sealed epochs, unchanged, until they are in the history: step W6. It
-// leaves out the last epoch of a hand-off, which the hand-off's own entry commits. Replica.mu is held.
-func (w *writer) commitPending() {
-	r := w.r
-	if r.facts.Fence == 0 || len(r.facts.Pending) == 0 || r.unsaved && r.save() != nil {
-		return
-	}
-	ops := r.facts.Commits(r.id)
-	// The key contains the newest epoch. So an epoch that was sealed since the last attempt is
-	// proposed at once.
-	key := fmt.Sprint("commit", r.id, r.facts.Pending[len(r.facts.Pending)-1].Position)
-	propose := r.set.proposer.Propose
-	if r.facts.Waits {
-		propose = r.set.proposer.ProposeNow
-	}
-	switch {
-	case len(ops) == 1:
-		propose(key, r.groupID(), ops[0])
-	case len(ops) > 1:
-		propose(key, r.groupID(), meta.Batch{Ops: ops})
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"scstore/internal/storage/replica/facts"
 	"scstore/internal/storage/replica/lease"
 	"scstore/internal/storage/replica/move"
+	"scstore/internal/storage/replica/owner"
 	"scstore/internal/storage/replica/propose"
 	"scstore/internal/storage/replica/stock"
 	"scstore/internal/storage/replica/trace"
@@ -93,6 +94,7 @@ type Set struct {
 	fetcher    *transfer.Fetcher
 	hosts      transfer.Hosts
 	mover      *move.Mover
+	ownerHost  *owner.Host
 	proposer   *propose.Proposer
 	leases     *lease.Keeper
 	stock      *stock.Stock
@@ -150,7 +152,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.facts = &facts.Keeper{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
 	s.refusals.Interval = time.Minute
 	s.unfiled.Interval = time.Minute
-	s.mover = s.newMover()
+	s.mover, s.ownerHost = s.newMover(), s.newOwnerHost()
 	if err := s.load(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())
 	}

@@ -248,7 +248,7 @@ func TestShortage_AnEvictionDoesNotDependOnTheLastReview(t *testing.T) {
 
 	r := b.set.replica(id)
 	r.mu.Lock()
-	r.retention.Evict = nil
+	r.copy.Retention().Evict = nil
 	r.mu.Unlock()
 	evicted, err := r.follower.cache.evict(t.Context(), 8*mib)
 	if err != nil || evicted < 8*mib {

@@ -1,9 +1,6 @@
 package replica
 
 import (
-	"slices"
-
-	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
 )
@@ -33,35 +30,4 @@ func (s *Set) sharesSite() (yes bool) {
 		_ = s.o.Log.View(g, func(st *meta.State) { yes = yes || st.CountDisks(s.o.Site) > 1 }) // the log only fails when the host ends
 	}
 	return yes
-}
-
-// noteReplaced puts a copy of an earlier release under the rule of one for each site, once its site is
-// about to get a second one to replace it. So only one of the two stays if this host does. Replica.mu is held.
-func (f *follower) noteReplaced(v *core.View) {
-	r := f.r
-	others := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Site == v.Site && m.Disk != v.Disk })
-	if r.table != nil && !r.facts.OnePerSite && v.Transient && len(v.Choices) > 1 && !others && v.Current() {
-		r.facts.OnePerSite = true
-		_ = r.save() // the next save repeats it
-	}
-}
-
-// noteInvitation makes this host fetch a copy from an invitation on, for as long as it has a lease. The
-// copy then stays until the hand-off has had time to begin. An announcement is an invitation to follow the head.
-func (f *follower) noteInvitation(v *core.View) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.expected = v.Expected() && v.Current()
-	leased := false
-	for _, pin := range v.Pins {
-		if pin.Kind == meta.PinJump && pin.Disk == v.Disk {
-			leased = true
-			if pin.ID == core.Invitation(v.ID, pin.Position, v.Disk).ID {
-				f.invited = pin.Position
-			}
-		}
-	}
-	if mine, _ := v.Mine(); f.invited != (scstore.Position{}) && (!leased || mine.Complete.Compare(f.invited) >= 0) {
-		f.invited, f.keepUntil = scstore.Position{}, f.r.set.now()+mapKeep
-	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/codec"
 )
@@ -372,7 +373,10 @@ func TestSet_MapThatABranchIsBasedOnIsCompletedWhereItIs(t *testing.T) {
 		return len(r.facts.Left) == 0 && r.facts.Fence == 0
 	})
 	r := b.set.replica(id)
-	r.follower.retry.Fail(0, 0, 0) // the map does not get complete at once, so the stop before it comes first
+	r.mu.Lock()
+	r.tell(protocol.FetchFailed{}) // the map does not get complete at once, so the stop before it comes first
+	r.copy.FetchAfter(0)
+	r.mu.Unlock()
 	resumeJumps()
 	w.eventually("B has the snapshot", func() bool { return b.holds(id, between) })
 	resume()
@@ -623,15 +627,15 @@ func TestSet_AFormerOwnerKeepsWhatTheNewOneFetches(t *testing.T) {
 	w.handOver(id, "A", "B")
 	r := a.set.replica(id)
 	w.eventually("no placement wants the former owner's copy", func() bool {
-		r.follower.mu.Lock()
-		r.follower.keepUntil = 0
-		r.follower.mu.Unlock()
+		r.mu.Lock()
+		r.copy.KeepNoLonger()
+		r.mu.Unlock()
 		r.review()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.follower.leaving || r.table == nil {
+		if r.copy.Leaving() || r.table == nil {
 			t.Error("it gives the copy up")
 		}
-		return !r.retention.Wanted
+		return !r.copy.Retention().Wanted
 	})
 }

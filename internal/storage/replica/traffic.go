@@ -36,7 +36,7 @@ type Traffic struct {
 // Traffic lists the volumes for which there is something to say, in any order. It waits for no disk.
 func (s *Set) Traffic() (list []Traffic) {
 	for _, r := range s.all() {
-		t := Traffic{ReadBytes: r.traffic.read.Load(), WrittenBytes: r.traffic.written.Load(), Degraded: r.traffic.degraded.Load(), Stalled: !r.writer.leaseHolds()}
+		t := Traffic{ReadBytes: r.traffic.read.Load(), WrittenBytes: r.traffic.written.Load(), Degraded: r.traffic.degraded.Load(), Stalled: !r.owner.LeaseHolds()}
 		if since := r.shown.Load().exposed; since != 0 {
 			t.Lag = s.now() - since
 		}

@@ -16,6 +16,7 @@ import (
 	"scstore/fs/blockdev"
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // writer serves a volume at its owner: it has the open volume and the device of the front ends, seals epochs,
@@ -35,15 +36,9 @@ type writer struct {
 	servedAt     time.Duration           // when the tenure began, by Set.now
 	releasedFrom scstore.Position        // which RELEASE continues, if that is later than READY's; a hand-off keeps it
 	exposed      exposure                // as of the last review
-	mirrors      mirrors
 	recorded     recorded
 
-	// Requests read these without a lock.
-	waits atomic.Bool  // flushes wait for the in-sync set
-	until atomic.Int64 // the end of the owner's lease, by Options.LeaseClock; noLease, or leaseOver
-
 	sealing token // is held while a seal runs, and is taken before Replica.mu
-	rounds  rounds
 	// midSeal says that a seal has taken writes from the device's count, and that the head does not have them yet. It is
 	// set before the count is reset, and cleared under Replica.mu.
 	midSeal atomic.Bool
@@ -112,7 +107,8 @@ func (w *writer) adoptNow(fence scstore.Fence, start scstore.Position) error {
 	if err == nil {
 		if err = r.save(); err == nil {
 			w.serve(v, dirty)
-			w.followTiming(&state)
+			r.carryOut(&state, r.owner.Step(protocol.TenureBegan{OwnerState: w.stateWithLease(&state)}))
+			w.checkLease()
 			return nil
 		}
 		_ = v.Close() // it has no writes, so nothing is lost
@@ -137,6 +133,7 @@ func (w *writer) serve(v *volume.Volume, dirty bool) {
 	r := w.r
 	old := w.volume
 	w.volume, w.servedAt = v, r.set.now()
+	r.owner.PushFrom(packedTable{r.table})
 	if w.obey(); w.device == nil {
 		w.openDevice()
 	}
@@ -170,7 +167,7 @@ func (w *writer) openDevice() {
 }
 
 func (w *writer) newDevice(size int64) (d *device, revoke context.CancelCauseFunc) {
-	d = &device{r: w.r, size: size, gate: &blockdev.Gate{Valid: w.leaseHolds}}
+	d = &device{r: w.r, size: size, gate: &blockdev.Gate{Valid: w.r.owner.LeaseHolds}}
 	d.revoked, revoke = context.WithCancelCause(context.Background())
 	_ = d.gate.Pause(context.Background()) // does not wait: the device is new
 	return d, revoke
@@ -227,6 +224,7 @@ func (w *writer) endTenure(cause error) {
 	}
 	w.dropDevice(cause)
 	w.obey()
+	r.owner.Step(protocol.TenureEnded{})
 	r.set.log.Info("volume is not written here any more", "volume", r.id, "cause", cause)
 	r.notifyWaiters()
 }
@@ -309,21 +307,6 @@ func (w *writer) surrender() error {
 	return nil
 }
 
-// catchUp records that epochs are complete which were sealed while blocks of the base were missing.
-// It does so once the base is complete. Replica.mu is held.
-func (w *writer) catchUp() {
-	r := w.r
-	f := &r.facts
-	if f.Fence == 0 || f.Partial != (scstore.Position{}) || f.Head == (scstore.Position{}) || f.IsComplete(f.Head) || !r.baseComplete() || w.headMarkMissing() {
-		return
-	}
-	r.holdMarked(scstore.Position{})
-	for i := range f.Pending {
-		f.Pending[i].Complete = true
-	}
-	_ = r.save() // the next save repeats it
-}
-
 // close closes the open volume, whose writes are in the table already. Replica.mu is held.
 func (w *writer) close() {
 	if w.volume != nil {
@@ -332,8 +315,10 @@ func (w *writer) close() {
 	}
 }
 
-// refuseUpTo makes the open volume refuse requests under a fence and all lower ones. Replica.mu is held.
+// refuseUpTo makes the open volume refuse requests under a fence and all lower ones, and answers no more flushes under them.
+// Replica.mu is held.
 func (w *writer) refuseUpTo(f scstore.Fence) {
+	w.r.owner.Step(protocol.FenceRefused{Fence: f})
 	if w.volume != nil {
 		w.volume.Revoke(f + 1)
 	}

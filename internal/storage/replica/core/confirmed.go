@@ -32,20 +32,8 @@ func (told Confirmed) Newest(disk meta.DiskID) scstore.Position {
 	return scstore.Position{}
 }
 
-// committed returns only those answers from which a successor could continue.
-func (told Confirmed) committed(v *View) Confirmed {
-	usable := make(Confirmed, len(told))
-	for disk, list := range told {
-		for len(list) > 0 && !v.InHistory(list[len(list)-1]) {
-			list = list[:len(list)-1]
-		}
-		usable[disk] = list
-	}
-	return usable
-}
-
-// has returns the newest complete position of a disk, by the log or by its own word.
-func (told Confirmed) has(r meta.Replica) scstore.Position {
+// Has returns the newest complete position of a disk, by the log or by its own word.
+func (told Confirmed) Has(r meta.Replica) scstore.Position {
 	if at := told.Newest(r.Disk); at.Compare(r.Complete) > 0 {
 		return at
 	}
@@ -56,7 +44,7 @@ func (told Confirmed) has(r meta.Replica) scstore.Position {
 func (v *View) Confirmed(disk meta.DiskID, told Confirmed) scstore.Position {
 	for _, r := range v.Replicas {
 		if r.Disk == disk {
-			return told.has(r)
+			return told.Has(r)
 		}
 	}
 	return scstore.Position{}

@@ -107,12 +107,27 @@ func (f *Facts) Newest(v *View) scstore.Position {
 	return scstore.Position{}
 }
 
+// NewestHeld returns the newest complete position, or zero. It may not be in the history yet.
+func (f *Facts) NewestHeld() scstore.Position {
+	if n := len(f.Holds); n > 0 {
+		return f.Holds[n-1]
+	}
+	return scstore.Position{}
+}
+
 // ForgetCommitted drops the pending epochs that are in the history.
 func (f *Facts) ForgetCommitted(v *View) {
 	head := v.Record.Head
 	f.Pending = slices.DeleteFunc(f.Pending, func(p Point) bool {
 		return p.Position.Compare(head) <= 0 && head.Fence >= p.Position.Fence
 	})
+}
+
+// CompletePending records that the pending epochs have all their blocks here.
+func (f *Facts) CompletePending() {
+	for i := range f.Pending {
+		f.Pending[i].Complete = true
+	}
 }
 
 // Commits returns the entries that commit the pending epochs: step W6. It leaves out the last epoch

@@ -1,0 +1,213 @@
+package protocol
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"scstore"
+	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/core"
+)
+
+const (
+	// joinPatience, together with four round trips, limits how long flushes wait for a copy to join the in-sync set.
+	joinPatience = time.Second
+	// joinPause is the least time from a copy's leaving, or failing to join, to its next attempt.
+	joinPause = 2 * time.Second
+)
+
+// ReasonReplaced is the reason of a [MemberLeft] whose copy was healthy.
+const ReasonReplaced = "another host has taken its place, or the placement needs no copy there"
+
+// inSync is what an owner has learned about the copies of a sync placement. It forgets all that when its fence or the mode changes.
+type inSync struct {
+	fence     scstore.Fence
+	confirmed core.Confirmed
+	peers     map[Mirror]*peer
+
+	// These are as the latest view has shown them.
+	committed scstore.Position
+	sites     []meta.SiteID
+	members   []Mirror
+	joiners   []Mirror
+
+	// Flushes that were answered before the owner began to wait for copies are in no epoch, or in one that is not committed. No copy
+	// joins before the log has them (P3).
+	earlierWrites struct {
+		sealing, sealed bool
+		at              scstore.Position
+	}
+}
+
+// peer is what an owner knows about one mirror.
+type peer struct {
+	disk         meta.DiskID      // This disk got the last push.
+	pushing      []flight         // The oldest push comes first.
+	keepsUp      bool             // The copy has taken the last push, and has answered soon.
+	tooLargeFrom scstore.Position // The last push began here and was too large, or this is zero.
+	pushAfter    time.Duration
+
+	lacks      scstore.Position // This is the oldest epoch that the copy was seen to lack, or zero.
+	lacksSince time.Duration
+	whyLeaves  string // The owner has proposed for this reason that the copy leaves.
+	joinAfter  time.Duration
+}
+
+// sealHold stops seals while a copy joins the set.
+type sealHold struct {
+	active bool
+	joiner Mirror
+	until  time.Duration
+}
+
+func (set *inSync) peer(m Mirror) *peer {
+	if set.peers[m] == nil {
+		set.peers[m] = &peer{}
+	}
+	return set.peers[m]
+}
+
+// keepInSync pushes the sealed epochs, and proposes that copies leave and join the in-sync set.
+func (o *Owner) keepInSync(s *OwnerState) {
+	v, h, set := s.View, &s.Here, &o.set
+	if v.Placement.Mode != meta.ModeSync || h.Fence == 0 {
+		*set = inSync{}
+		return
+	}
+	if set.fence != h.Fence {
+		*set = inSync{fence: h.Fence, confirmed: core.Confirmed{}, peers: map[Mirror]*peer{}, sites: v.InSync}
+	}
+	if !v.Current() || !v.Owns() {
+		set.sites = v.InSync
+		o.emit(StayActive{})
+		return
+	}
+	known := copies{v, set.confirmed}
+	set.committed, set.joiners = v.Record.Head, known.joiners()
+	o.push(s, known)
+	o.tellChanges(known)
+	surplus := known.surplus()
+	o.dismiss(s, known, surplus)
+	if len(set.joiners) > 0 && o.earlierWritesCommitted() {
+		for _, joiner := range set.joiners {
+			o.admit(s, known, joiner)
+		}
+	}
+	undated := v.Protection.InSyncSinceMs == 0
+	if undated {
+		o.emit(Propose{Key: o.options.key("date"), Group: v.Group, Op: meta.DateInSync{ID: o.options.Volume, AtMs: s.WallMs}})
+	}
+	if undated || len(v.Outside())+len(set.joiners)+len(surplus)+len(h.Awaited) > 0 || known.anyLacks(h.Head) {
+		o.emit(StayActive{})
+	}
+}
+
+// dismiss proposes that the members leave which lag for too long, or are not needed. Flushes wait for them until the log has the entry.
+func (o *Owner) dismiss(s *OwnerState, known copies, surplus []Mirror) {
+	limit := degradeAfter(s.View)
+	for _, member := range known.members() {
+		p := o.set.peer(member)
+		_, has := known.reached(member)
+		if has.Compare(p.lacks) >= 0 {
+			p.lacks, p.lacksSince = s.Here.Head, o.now
+		}
+		switch {
+		case has.Compare(p.lacks) < 0 && limit > 0 && o.now-p.lacksSince >= limit:
+			p.whyLeaves = fmt.Sprintf("it has not confirmed position %s within %s", p.lacks, limit)
+		case slices.Contains(surplus, member):
+			p.whyLeaves = ReasonReplaced
+		default:
+			continue
+		}
+		p.joinAfter, p.keepsUp = o.now+joinPause, false
+		leave := member.leave(o.options.Volume, o.set.fence)
+		o.emit(Propose{Key: o.options.key("leave", member), Group: s.View.Group, Op: leave, Urgent: true})
+	}
+}
+
+// earlierWritesCommitted reports whether the log has all writes from before this owner began to wait for copies. It asks for the seal that
+// this needs.
+func (o *Owner) earlierWritesCommitted() bool {
+	earlier := &o.set.earlierWrites
+	if !earlier.sealed && !earlier.sealing {
+		earlier.sealing = true
+		o.emit(Seal{Fence: o.set.fence})
+	}
+	return earlier.sealed && o.set.committed.Compare(earlier.at) >= 0
+}
+
+func (set *inSync) sealedBeforeJoin(e Sealed) {
+	if set.fence == e.Seal.Fence {
+		set.earlierWrites.sealing, set.earlierWrites.sealed, set.earlierWrites.at = false, e.Err == nil, e.At
+	}
+}
+
+// admit proposes that a mirror joins the in-sync set. The log accepts that only if it has the copy's report of the head.
+func (o *Owner) admit(s *OwnerState, known copies, joiner Mirror) {
+	v, p := s.View, o.set.peer(joiner)
+	p.lacks = scstore.Position{}
+	head := v.Record.Head
+	if head == (scstore.Position{}) {
+		return
+	}
+	disk, reported := copies{view: v}.reached(joiner)
+	switch {
+	case reported != head, !o.hold.active && o.now < p.joinAfter:
+	case joiner == Mirror{Site: v.Site}, o.set.confirmed.Newest(disk).Compare(head) >= 0:
+		join := joiner.join(o.options.Volume, o.set.fence)
+		o.emit(Propose{Key: o.options.key("join", joiner, head), Group: v.Group, Op: join, Urgent: true})
+	default:
+		o.probe(joiner, disk, head)
+	}
+	o.holdSealsFor(s, known, joiner)
+}
+
+// holdSealsFor lets no epoch be sealed until a mirror has joined, if that keeps up with the pushes. Under load there would otherwise be
+// a newer head by the time the log has the copy's report.
+func (o *Owner) holdSealsFor(s *OwnerState, known copies, joiner Mirror) {
+	p := o.set.peer(joiner)
+	disk, _ := known.reached(joiner)
+	isClose := p.keepsUp || o.set.confirmed.Newest(disk) == s.Here.Head
+	if !isClose || o.hold.active || s.Here.Source || o.now < p.joinAfter {
+		return
+	}
+	p.joinAfter, p.keepsUp = o.now+joinPause+joinPatience, false
+	o.hold = sealHold{active: true, joiner: joiner, until: o.now + joinPatience + 4*o.options.Peers.RoundTrip(disk)}
+	o.emit(HoldSeals{})
+	o.emit(SetTimer{o.hold.until})
+}
+
+func (o *Owner) releaseSealsIfDue() {
+	if o.hold.active && (o.now >= o.hold.until || !slices.Contains(o.set.joiners, o.hold.joiner)) {
+		o.hold = sealHold{}
+		o.emit(ReleaseSeals{})
+	}
+}
+
+// tellChanges tells people of the sites and the copies that have left or joined the set since the last view.
+func (o *Owner) tellChanges(known copies) {
+	v, set, members := known.view, &o.set, known.members()
+	for _, site := range v.Placement.Sites {
+		if is := slices.Contains(v.InSync, site); site != v.Site && is != slices.Contains(set.sites, site) {
+			o.emit(SiteChanged{Site: site, InSync: is})
+		}
+	}
+	for _, m := range members {
+		if !slices.Contains(set.members, m) {
+			set.peer(m).whyLeaves = ""
+			o.emit(MemberJoined{m})
+		}
+	}
+	for _, m := range set.members {
+		switch {
+		case slices.Contains(members, m):
+		case !slices.Contains(v.Placement.Sites, m.Site):
+			o.emit(MemberLeft{Mirror: m, Planned: true, Reason: "the placement has changed"})
+		default:
+			o.emit(MemberLeft{Mirror: m, Reason: cmp.Or(set.peer(m).whyLeaves, "the host was removed or has given up its copy")})
+		}
+	}
+	set.sites, set.members = v.InSync, members
+}
