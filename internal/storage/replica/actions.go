@@ -9,10 +9,16 @@ import (
 	"scstore/internal/base/invariant"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/protocol"
+	"scstore/internal/storage/replica/readers"
 	"scstore/internal/storage/replica/transfer"
 )
 
-// This file carries out the actions of package protocol that change a replica. If one fails, a later review asks for it again.
+// executor carries out the actions of package protocol that change a replica. If one fails, a later review asks for it again. Replica.mu is
+// held throughout.
+type executor struct {
+	r *Replica
+	v *core.View // The machine has decided on this view. It is nil after an event without one.
+}
 
 // tell passes an event that brings no state to the copy's machine. mu is held.
 func (r *Replica) tell(event protocol.CopyEvent) { r.carryOut(nil, r.copy.Step(r.set.now(), event)) }
@@ -20,17 +26,19 @@ func (r *Replica) tell(event protocol.CopyEvent) { r.carryOut(nil, r.copy.Step(r
 // carryOut carries out the actions that a machine has returned for a view. mu is held.
 func (r *Replica) carryOut(v *core.View, actions []protocol.Action) {
 	for _, action := range actions {
-		r.do(v, action)
+		executor{r, v}.do(action)
 	}
 }
 
-func (r *Replica) do(v *core.View, action protocol.Action) {
-	known := r.schedule(action) || r.changeFacts(action) || r.tellLog(v, action) || r.startWork(v, action) || r.giveUp(v, action)
-	invariant.Check(known, "volume %s: nothing carries out %T", r.id, action)
+func (x executor) do(action protocol.Action) {
+	if !x.schedule(action) && !x.changeFacts(action) && !x.tellLog(action) && !x.startWork(action) && !x.giveUp(action) {
+		invariant.Check(false, "volume %s: nothing carries out %T", x.r.id, action)
+	}
 }
 
 // schedule carries out the actions about reviews. Like the functions below, it reports whether the action is one of its own.
-func (r *Replica) schedule(action protocol.Action) bool {
+func (x executor) schedule(action protocol.Action) bool {
+	r := x.r
 	switch action.(type) {
 	case protocol.StayActive:
 		r.markActive()
@@ -45,17 +53,18 @@ func (r *Replica) schedule(action protocol.Action) bool {
 }
 
 // changeFacts carries out the actions that change only the facts. If these cannot be written, the next save repeats that.
-func (r *Replica) changeFacts(action protocol.Action) bool {
+func (x executor) changeFacts(action protocol.Action) bool {
+	r := x.r
 	switch a := action.(type) {
 	case protocol.ForgetCommitted:
 		r.facts.ForgetCommitted(a.View)
 	case protocol.Abandon:
 		r.facts.DropComplete(a.At)
 	case protocol.SaveFacts:
-		r.saveAndReview()
+		x.saveAndReview()
 	case protocol.SaveDuty:
 		r.facts.Waits, r.facts.Leased, r.facts.Awaited = a.Waits, a.Leased, a.Awaited
-		r.saveAndReview()
+		x.saveAndReview()
 	case protocol.ShareSite:
 		r.facts.OnePerSite = true
 		_ = r.save()
@@ -73,14 +82,16 @@ func (r *Replica) changeFacts(action protocol.Action) bool {
 }
 
 // saveAndReview writes the facts. The owner's machine has held back what depends on them, so it gets another review.
-func (r *Replica) saveAndReview() {
+func (x executor) saveAndReview() {
+	r := x.r
 	if r.save() == nil {
 		r.scheduleReview()
 	}
 }
 
 // tellLog carries out the actions that propose something.
-func (r *Replica) tellLog(v *core.View, action protocol.Action) bool {
+func (x executor) tellLog(action protocol.Action) bool {
+	r, v := x.r, x.v
 	s := r.set
 	switch a := action.(type) {
 	case protocol.Propose:
@@ -101,7 +112,7 @@ func (r *Replica) tellLog(v *core.View, action protocol.Action) bool {
 	case protocol.Release:
 		s.proposer.Release(v.Group, r.id, a.At, false)
 	case protocol.ReportLost:
-		r.reportLost(v, a)
+		x.reportLost(a)
 	default:
 		return false
 	}
@@ -109,7 +120,8 @@ func (r *Replica) tellLog(v *core.View, action protocol.Action) bool {
 }
 
 // reportLost tells the log that no host may rely on this one for a position. mu is held.
-func (r *Replica) reportLost(v *core.View, a protocol.ReportLost) {
+func (x executor) reportLost(a protocol.ReportLost) {
+	r, v := x.r, x.v
 	if a.Missing {
 		r.set.log.Error("a position that this host is said to have is not in its store", "volume", r.id, "position", a.At.String())
 	}
@@ -117,7 +129,8 @@ func (r *Replica) reportLost(v *core.View, a protocol.ReportLost) {
 }
 
 // startWork carries out the actions that bring data to this host.
-func (r *Replica) startWork(v *core.View, action protocol.Action) bool {
+func (x executor) startWork(action protocol.Action) bool {
+	r, v := x.r, x.v
 	f := &r.follower
 	submit := func(kind transfer.Kind, run func(context.Context)) {
 		r.set.fetcher.Submit(transfer.Job{Volume: r.id, Kind: kind, Priority: int(r.copy.Retention().Priority), Run: run})
@@ -141,7 +154,7 @@ func (r *Replica) startWork(v *core.View, action protocol.Action) bool {
 	case protocol.NeedBase:
 		r.tellBase(v, a.Need)
 	case protocol.RenewLoans:
-		r.readers.renewLoans()
+		r.views().renewLoans()
 	default:
 		return false
 	}
@@ -149,16 +162,18 @@ func (r *Replica) startWork(v *core.View, action protocol.Action) bool {
 }
 
 // giveUp carries out the actions that free space or end work.
-func (r *Replica) giveUp(v *core.View, action protocol.Action) bool {
+func (x executor) giveUp(action protocol.Action) bool {
+	r, v := x.r, x.v
 	switch a := action.(type) {
 	case protocol.Unmark:
-		r.unmark(a)
+		x.unmark(a)
 	case protocol.Demote:
-		r.demote(a)
+		x.demote(a)
 	case protocol.PruneBackfill:
 		r.backfill.prune(v)
 	case protocol.EndReads:
-		r.readers.endAt(a.At, fmt.Errorf("position %s of volume %s was left out by a promote: %w", a.At, r.id, scstore.ErrFenced))
+		cause := fmt.Errorf("position %s of volume %s was left out by a promote: %w", a.At, r.id, scstore.ErrFenced)
+		r.readers.EndUnless(cause, func(reader readers.Reader) bool { return reader.At != a.At })
 	case protocol.StopChange:
 		r.head.interrupt()
 	case protocol.DiscardStaged:
@@ -168,7 +183,7 @@ func (r *Replica) giveUp(v *core.View, action protocol.Action) bool {
 	case protocol.EndReservation:
 		r.arrival.end()
 	case protocol.RemoveCopy:
-		if err := r.removeCopy(); err != nil && !errors.Is(err, scstore.ErrBusy) { // ErrBusy says that a clone is here.
+		if err := x.removeCopy(); err != nil && !errors.Is(err, scstore.ErrBusy) { // ErrBusy says that a clone is here.
 			r.set.log.Warn("a copy that is not needed any more can't be removed", "volume", r.id, "err", err)
 		}
 	default:
@@ -178,7 +193,8 @@ func (r *Replica) giveUp(v *core.View, action protocol.Action) bool {
 }
 
 // unmark removes the mark of a position, unless a clone here is based on it.
-func (r *Replica) unmark(a protocol.Unmark) {
+func (x executor) unmark(a protocol.Unmark) {
+	r := x.r
 	s := r.set
 	if err := r.table.Unmark(a.At); err != nil {
 		s.log.Debug("a position is kept", "volume", r.id, "position", a.At.String(), "err", err)
@@ -193,7 +209,8 @@ func (r *Replica) unmark(a protocol.Unmark) {
 }
 
 // demote makes a released position count as a map. Nothing is evicted until the facts are written.
-func (r *Replica) demote(a protocol.Demote) {
+func (x executor) demote(a protocol.Demote) {
+	r := x.r
 	r.facts.DropComplete(a.At)
 	if a.Shown {
 		r.facts.Partial = a.At
@@ -204,7 +221,8 @@ func (r *Replica) demote(a protocol.Demote) {
 }
 
 // removeCopy removes the copy of a volume that other hosts keep. The facts stay, with the fence that this host refuses.
-func (r *Replica) removeCopy() error {
+func (x executor) removeCopy() error {
+	r := x.r
 	if err := r.deleteTable(); err != nil {
 		return err
 	}

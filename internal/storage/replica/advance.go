@@ -97,7 +97,7 @@ func (Advancer) newest(r *Replica) (at scstore.Position, alone bool) {
 func (w *writer) mayAdvance(v *core.View) bool {
 	r, none := w.r, scstore.Position{}
 	settled := r.role() == core.Owner && w.device != nil && r.facts.Jump == nil && r.facts.Partial == none
-	return settled && r.facts.Head != none && (w.device.written.Load() != 0 || w.midSeal.Load()) && (v.Followed() || len(r.facts.Pending) == 0)
+	return settled && r.facts.Head != none && (w.device.Written() || w.midSeal.Load()) && (v.Followed() || len(r.facts.Pending) == 0)
 }
 
 // advancePast seals without waiting for the timer, if the newest position is among some that should go.
@@ -117,11 +117,4 @@ func (w *writer) advancePast(ctx context.Context, positions []plan.Ref) error {
 	}
 	_, _, err := w.sealLocked(ctx, sealOptions{})
 	return err
-}
-
-// handingOver reports whether a hand-off from this host is running. mu is not held.
-func (r *Replica) handingOver() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.source != nil
 }

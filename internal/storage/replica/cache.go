@@ -29,10 +29,8 @@ const (
 // cache manages the blocks that reads have fetched into a map. It fetches them again when the owner has changed them,
 // and evicts them when the host is short of space.
 type cache struct {
-	r      *Replica
-	heat   transfer.Heat
-	readAt atomic.Int64 // the time of the last read, by Set.now
-	empty  atomic.Bool  // the last eviction has left nothing, and no block was fetched since
+	r     *Replica
+	empty atomic.Bool // the last eviction has left nothing, and no block was fetched since
 	// needsLevel is set if blocks had to stay that only older positions show. Release 0.3 could not open the store
 	// after their eviction, so the group has to be at meta.LevelPromises first.
 	needsLevel atomic.Bool
@@ -45,7 +43,7 @@ type cache struct {
 // readBefore returns the changed blocks that will probably be read again. They have changed since a
 // position, and their old content was read and is here.
 func (c *cache) readBefore(t *table.Table, from scstore.Position, changed []scstore.Extent) ([]scstore.Extent, error) {
-	changed = c.heat.Again(changed)
+	changed = c.r.devices.Heat.Again(changed)
 	if from == (scstore.Position{}) || len(changed) == 0 {
 		return nil, nil
 	}

@@ -57,7 +57,7 @@ func cutOffForLong(t *testing.T, w *world, alone *testHost) {
 		r, _ := a.set.lookup(vol)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return at == head && at == r.facts.Head && r.writer.device.written.Load() == 0
+		return at == head && at == r.facts.Head && !r.writer.device.Written()
 	})
 	b.shows(vol, all)
 	a.shows(vol, all)

@@ -104,7 +104,7 @@ func (r *Replica) provable(v *core.View) bool {
 	r.facts.Holds = holds
 	h := r.here()
 	if at := core.Lost(v, &h); at != (scstore.Position{}) && r.head.holder == nil {
-		r.reportLost(v, protocol.ReportLost{At: at, Missing: true})
+		executor{r, v}.do(protocol.ReportLost{At: at, Missing: true})
 	}
 	if !v.Current() || r.table == nil && t.Holder == r.set.o.Disk {
 		return false

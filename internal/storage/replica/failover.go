@@ -76,8 +76,8 @@ func (w *writer) stateWithLease(v *core.View) protocol.OwnerState {
 
 // checkLease lets the requests go on that have waited for a renewal. Replica.mu is held.
 func (w *writer) checkLease() {
-	if w.r.facts.Fence != 0 && w.gate != nil {
-		w.gate.Check()
+	if w.r.facts.Fence != 0 && w.device != nil {
+		w.device.Gate().Check()
 	}
 }
 

@@ -88,7 +88,7 @@ func (fl *flattening) start() {
 	}
 	blank := !slices.ContainsFunc(r.table.Marks(), func(at scstore.Position) bool { return at != scstore.Position{} })
 	if blank && r.facts.Fence == 0 && r.table.Base() != nil { // no position could take the blocks
-		if h := r.here(); !h.FollowsOnly() || r.head.holder != nil || len(r.readers.open) > 0 {
+		if h := r.here(); !h.FollowsOnly() || r.head.holder != nil || r.readers.Count() > 0 {
 			return
 		}
 		if base := r.facts.Base; r.dropTable() == nil { // else a branch is based on its beginning, which then takes them

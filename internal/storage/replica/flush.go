@@ -59,7 +59,7 @@ func (w *writer) state(v *core.View) protocol.OwnerState {
 	r := w.r
 	return protocol.OwnerState{
 		View: v, Here: r.here(), Unsaved: r.unsaved, SizeBytes: r.size(),
-		Serving: w.volume != nil, HasDevice: w.device != nil, Written: w.device != nil && w.device.written.Load() != 0,
+		Serving: w.volume != nil, HasDevice: w.device != nil, Written: w.device.Written(),
 		SealedAt: w.lastSeal(), WallMs: wallclock.Now().UnixMilli(),
 	}
 }

@@ -70,7 +70,7 @@ func (s *Set) Rescue(id scstore.VolumeID, save func(Device) error) (err error) {
 	case r.writer.device != nil:
 		d = r.writer.device
 	case n > 0:
-		d, err = r.readers.openAt(r.facts.Holds[n-1])
+		d, err = r.views().openAt(r.facts.Holds[n-1])
 	default:
 		err = fmt.Errorf("no position is complete: %w", scstore.ErrAbsent)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"scstore"
 	"scstore/fs/volume"
+	"scstore/internal/storage/replica/device"
 )
 
 const (
@@ -50,19 +51,19 @@ func (g *guest) turn(ctx context.Context) {
 		return
 	}
 	defer opened.Release()
-	d := opened.(*device)
-	v := d.v.Load()
+	d := opened.(*device.Handle)
+	v := d.Bound()
 	switch {
 	case v == nil: // held, for a hand-off
 	case d.ReadOnly():
-		g.l.showed(g.h, d.at, g.look(v))
+		g.l.showed(g.h, d.Position(), g.look(v))
 	default:
 		g.write(ctx, d, v)
 	}
 }
 
 // write writes some blocks, and tells the ledger what was acknowledged.
-func (g *guest) write(ctx context.Context, d *device, v *volume.Volume) {
+func (g *guest) write(ctx context.Context, d *device.Handle, v *volume.Volume) {
 	if g.l.isNew(g.h, v.Fence()) {
 		g.l.began(v.Fence(), g.look(v))
 	}
@@ -73,7 +74,7 @@ func (g *guest) write(ctx context.Context, d *device, v *volume.Volume) {
 			err = d.Publish()
 		}
 		// A front end answers within the gate: who is bound to nothing, or anew, might not have.
-		now := d.v.Load()
+		now := d.Bound()
 		p.sure = err == nil && now == v
 		g.l.wrote(v.Fence(), p)
 		if now != v && now != nil {

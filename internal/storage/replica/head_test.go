@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/internal/testkit"
 )
@@ -31,7 +32,7 @@ func (h *testHost) need(id scstore.VolumeID, at scstore.Position) {
 	r := h.set.replica(id)
 	r.mu.Lock()
 	if r.table != nil { // else all of it went, as nobody wanted it
-		r.drop(at) // as if it had come to be needed only now
+		executor{r: r}.do(protocol.Unmark{At: at}) // as if it had come to be needed only now
 	}
 	r.mu.Unlock()
 	if h.holds(id, at) {

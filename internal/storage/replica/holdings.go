@@ -32,9 +32,9 @@ var _ budget.Holder = holder{}
 
 // Holdings is that of budget.Holder. The caches that were read longest ago come first.
 func (hd holder) Holdings(purpose plan.Purpose) (list []plan.Holding) {
-	all, readAt := hd.s.all(), map[*Replica]int64{}
+	all, readAt := hd.s.all(), map[*Replica]time.Duration{}
 	for _, r := range all {
-		readAt[r] = r.follower.cache.readAt.Load()
+		readAt[r] = r.devices.MapReadAt()
 	}
 	slices.SortStableFunc(all, func(a, b *Replica) int { return cmp.Compare(readAt[a], readAt[b]) })
 	for _, r := range all {
@@ -54,7 +54,7 @@ func (holder) describe(r *Replica, v *core.View, purpose plan.Purpose) ([]plan.H
 	if r.table == nil || r.doubt != nil || !v.Known {
 		return nil, nil
 	}
-	unused := len(r.readers.open)+len(r.facts.Left) == 0 && !r.table.HasClones()
+	unused := r.readers.Count()+len(r.facts.Left) == 0 && !r.table.HasClones()
 	switch {
 	case !v.Live && unused:
 		return []plan.Holding{{Key: plan.Key{Kind: plan.Unneeded, Volume: r.id}, Deletes: []plan.Ref{{Volume: r.id}}}}, nil

@@ -198,6 +198,6 @@ func (r *Replica) keptAfterRemoval() (list []core.Keep) {
 	}
 	add(len(r.facts.Left) > 0, core.PriorityGuest, core.ReasonBranch)
 	add(r.table.HasClones(), core.PriorityPromised, core.ReasonClone)
-	add(len(r.readers.open) > 0, core.PriorityInUse, core.ReasonReader)
+	add(r.readers.Count() > 0, core.PriorityInUse, core.ReasonReader)
 	return list
 }

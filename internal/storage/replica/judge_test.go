@@ -5,6 +5,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/device"
 )
 
 // judge goes through the log and compares it with a ledger.
@@ -238,5 +239,5 @@ func (j *judge) showsBranch(rec meta.Record, o fork) (shown picture) {
 		return shown
 	}
 	defer opened.Release()
-	return look(h, opened.(*device).v.Load())
+	return look(h, opened.(*device.Handle).Bound())
 }

@@ -98,15 +98,15 @@ func (l leaving) OpenBytes(ctx context.Context, limit int64) (int64, error) {
 func (l leaving) Freeze(ctx context.Context) error {
 	r := l.r
 	r.mu.Lock()
-	gate, device := r.writer.gate, r.writer.device
+	d := r.writer.device
 	r.mu.Unlock()
-	if device == nil {
+	if d == nil {
 		return fmt.Errorf("volume %s is not written here any more: %w", r.id, scstore.ErrFenced)
 	}
-	if err := gate.Pause(ctx); err != nil {
+	if err := d.Gate().Pause(ctx); err != nil {
 		return fmt.Errorf("volume %s: requests do not end: %v: %w", r.id, err, scstore.ErrBusy)
 	}
-	device.bind(nil) // refuses requests that bypass the gate
+	d.Bind(nil) // refuses requests that bypass the gate
 	return nil
 }
 
@@ -214,8 +214,8 @@ func (l leaving) Resume() error {
 			}
 			return errors.Join(err, openErr)
 		default:
-			r.writer.device.bind(r.writer.volume)
-			r.writer.gate.Resume()
+			r.writer.device.Bind(r.writer.volume)
+			r.writer.device.Gate().Resume()
 		}
 		return err
 	})

@@ -6,6 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/device"
 )
 
 // written is one write of a guest.
@@ -112,7 +113,7 @@ func (l *ledger) inspectHost(h *testHost) {
 		if err != nil {
 			continue // dropped meanwhile
 		}
-		p := look(h, opened.(*device).v.Load())
+		p := look(h, opened.(*device.Handle).Bound())
 		opened.Release()
 		if slices.Contains(p[:], unread) {
 			l.w.t.Errorf("%s lacks blocks at %s, which it is said to hold", h.site, at)

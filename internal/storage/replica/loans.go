@@ -3,59 +3,26 @@ package replica
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/readers"
 	"scstore/propagate/quicnet"
 )
 
-// The log accepts a pin only for a position that it still keeps. The position of a reader at another host is often gone
-// from there within a second, because the owner has committed the next epoch. So the host that has lent the position keeps
-// it for as long as the reader's host renews the loan. The loans are only in its memory: after its restart, reads of blocks
-// that no host has at that position fail.
-
-// renewPeriod lets a loan outlast two lost renewals.
-const renewPeriod = lendTime / 4
-
-// borrowing is a position that is read here, and that another host keeps for this one.
-type borrowing struct {
-	lender  meta.DiskID
-	renewed time.Duration // by Set.now
-}
-
-// openBorrowed returns an opener for a position that another host has lent.
-func (rs *readers) openBorrowed(lender meta.DiskID) opener {
-	return func(at scstore.Position, through bool) (Device, error) {
-		if _, known := rs.borrowed[at]; !known && !rs.r.has(at) {
-			rs.borrowed[at] = borrowing{lender, rs.r.set.now()}
-		}
-		return rs.openView(at, through)
-	}
-}
-
-// renewLoans renews the loans of positions that are still read here, and forgets the others. Replica.mu is held.
-func (rs *readers) renewLoans() {
-	r, s := rs.r, rs.r.set
-	read := rs.incomplete()
-	for at, loan := range rs.borrowed {
-		switch {
-		case !slices.Contains(read, at):
-			delete(rs.borrowed, at)
-		case s.now()-loan.renewed >= renewPeriod && s.o.Net.Version(loan.lender) >= quicnet.WireMoves:
-			rs.borrowed[at] = borrowing{loan.lender, s.now()}
-			s.spawn(func(ctx context.Context) { rs.renew(ctx, loan.lender, message.Keep{Volume: r.id, At: at}) })
+// renewLoans renews the loans of the positions that are still read here: see package readers. Replica.mu is held.
+func (vs views) renewLoans() {
+	r, s := vs.r, vs.r.set
+	for _, loan := range r.readers.Renewals(vs.incomplete(), s.now()) {
+		if s.o.Net.Version(loan.Lender) >= quicnet.WireMoves {
+			s.spawn(func(ctx context.Context) { s.renewLoan(ctx, loan.Lender, message.Keep{Volume: r.id, At: loan.At}) })
 		}
 	}
 }
 
-func (rs *readers) renew(ctx context.Context, lender meta.DiskID, request message.Keep) {
-	s := rs.r.set
-	ctx, cancel := context.WithTimeout(ctx, renewPeriod)
+func (s *Set) renewLoan(ctx context.Context, lender meta.DiskID, request message.Keep) {
+	ctx, cancel := context.WithTimeout(ctx, readers.RenewPeriod)
 	defer cancel()
 	if _, err := s.o.Net.Request(ctx, lender, quicnet.ClassManifest, quicnet.KindKeep, request.AppendTo(nil)); err != nil {
 		s.log.Debug("a position that is read here may not be kept", "volume", request.Volume, "position", request.At.String(), "err", err)
@@ -77,21 +44,6 @@ func (sv *server) answerKeep(_ context.Context, from meta.DiskID, request []byte
 	if !r.table.Shows(q.At) {
 		return nil, fmt.Errorf("position %s of volume %s: %w", q.At, q.Volume, scstore.ErrNotFound)
 	}
-	r.writer.keepFor(from, q.At)
+	r.readers.Lend(q.At, from, sv.s.now())
 	return nil, nil
-}
-
-// keepFor begins or renews a loan.
-func (w *writer) keepFor(reader meta.DiskID, at scstore.Position) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.lent[core.Loan{At: at, To: reader}] = w.r.set.now() + lendTime
-}
-
-// lentNow returns the positions that are kept for readers at other hosts.
-func (w *writer) lentNow() []core.Loan {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	maps.DeleteFunc(w.lent, func(_ core.Loan, until time.Duration) bool { return w.r.set.now() > until })
-	return slices.Collect(maps.Keys(w.lent))
 }

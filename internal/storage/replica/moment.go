@@ -164,7 +164,7 @@ func (r *Replica) sealedTogether() []scstore.VolumeID {
 func (w *writer) hasOpenEpoch() bool {
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
-	return w.device != nil && w.device.written.Load() != 0 || w.needsFirstEpoch()
+	return w.device.Written() || w.needsFirstEpoch()
 }
 
 // mayJoinMoment reports whether a volume can be sealed with the others now.

@@ -517,7 +517,7 @@ func TestMove_AReaderAtTheTargetLeavesThePreparedMapInPlace(t *testing.T) {
 		a.write(vol, map[uint64]uint64{0: 1})
 		lateReader := func(ctx context.Context) error { // it had asked the owner for its position before the target was ready
 			a.write(vol, map[uint64]uint64{1: 2})
-			if d, err := b.set.replica(vol).readers.openFrom(ctx, a.seal(vol), a.disk); err == nil {
+			if d, err := b.set.replica(vol).views().openFrom(ctx, a.seal(vol), a.disk); err == nil {
 				d.Release()
 			} else if !errors.Is(err, scstore.ErrBusy) { // OpenNewest tries again only after this error
 				return err

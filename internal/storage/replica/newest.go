@@ -20,15 +20,13 @@ import (
 // the position. The reader's host fetches the map of that position, and then only the blocks that
 // are read. The volume stays where it is, and so does the right to write it.
 //
-// The owner lends the position (loans.go), so that most reads need no entry of the log. The host
+// The owner lends the position (package readers), so that most reads need no entry of the log. The host
 // of a longer read also pins it, if the log still keeps it (package protocol).
 
 const (
 	// newestPatience, with a few round trips, is how long an open waits for the owner if the copy
 	// here can be read without it.
 	newestPatience = 2 * time.Second
-	// lendTime is how long an owner keeps a position for a reader that does not renew the loan.
-	lendTime = time.Minute
 )
 
 // errSilent is why an owner is not asked at all.
@@ -106,7 +104,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	}
 	switch outcome := quicnet.OutcomeOf(err); {
 	case err == nil:
-		return r.readers.openFrom(ctx, at, owner)
+		return r.views().openFrom(ctx, at, owner)
 	case follows && (outcome != quicnet.OutcomeBusy || s.now()-begun > limit):
 		return s.Open(ctx, id)
 	case ctx.Err() != nil:
@@ -118,7 +116,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 			"update that host, or use the volume there")
 	}
 	if at, from := v.NewestFollower(); from != "" && orCopy {
-		return r.readers.openFrom(ctx, at, from)
+		return r.views().openFrom(ctx, at, from)
 	} else if from != "" {
 		err = fmt.Errorf("open volume %s: host %s, its owner, does not answer, and a copy may lack its last writes: %w",
 			id, s.o.HostName(owner), scstore.ErrUnreachable)
@@ -160,8 +158,8 @@ func (s *Set) askNewest(ctx context.Context, owner meta.DiskID, id scstore.Volum
 
 // openFrom opens a position for reading. If it is not here, its map is fetched from another host. A
 // complete copy first gets the time to reach the position by itself.
-func (rs *readers) openFrom(ctx context.Context, at scstore.Position, from meta.DiskID) (Device, error) {
-	r := rs.r
+func (vs views) openFrom(ctx context.Context, at scstore.Position, from meta.DiskID) (Device, error) {
+	r := vs.r
 	late := fmt.Errorf("position %s of volume %s is not known here yet: %w", at, r.id, scstore.ErrBusy)
 	soon, cancel := context.WithTimeoutCause(ctx, commitPatience, late)
 	defer cancel()
@@ -179,21 +177,21 @@ func (rs *readers) openFrom(ctx context.Context, at scstore.Position, from meta.
 		_ = r.wait(arrives, func() (bool, error) { return r.facts.IsComplete(at), nil }) // else only its map is fetched now
 		cancel()
 	}
-	return rs.openMapped(ctx, at, from, rs.openBorrowed(from))
+	return vs.openMapped(ctx, at, from, vs.openBorrowed(from))
 }
 
 // openMapped calls open with Replica.mu held, once a position is here. If necessary, it fetches the map from another host.
-func (rs *readers) openMapped(ctx context.Context, at scstore.Position, from meta.DiskID, open opener) (Device, error) {
-	r := rs.r
+func (vs views) openMapped(ctx context.Context, at scstore.Position, from meta.DiskID, open opener) (Device, error) {
+	r := vs.r
 	for range 2 { // the first map may be that of a running jump's target
-		if d, err := rs.openMarked(at, open); d != nil || err != nil {
+		if d, err := vs.openMarked(at, open); d != nil || err != nil {
 			return d, err
 		}
 		if _, err := r.follower.fetchMap(ctx, at, from); err != nil {
-			return rs.orThrough(at, open, fmt.Errorf("open: %w", err))
+			return vs.orThrough(at, open, fmt.Errorf("open: %w", err))
 		}
 	}
-	if d, err := rs.openMarked(at, open); d != nil || err != nil {
+	if d, err := vs.openMarked(at, open); d != nil || err != nil {
 		return d, err
 	}
 	return nil, fmt.Errorf("position %s of volume %s is not known here yet: %w", at, r.id, scstore.ErrBusy)
@@ -246,7 +244,7 @@ func (w *writer) lend(ctx context.Context, to meta.DiskID) (scstore.Position, er
 		p, _, err = w.sealLocked(ctx, sealOptions{always: first})
 	}
 	if err == nil {
-		w.keepFor(to, p.Position)
+		r.readers.Lend(p.Position, to, r.set.now())
 	}
 	w.sealing.unlock()
 	if err == nil {

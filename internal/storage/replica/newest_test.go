@@ -8,6 +8,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/readers"
 )
 
 // copies are what a host can have of a volume that A writes.
@@ -108,11 +109,11 @@ func TestOpenNewest_ALongReadOutlastsTheOwnersWrites(t *testing.T) {
 		for n := range uint64(10) {
 			a.write(vol, map[uint64]uint64{1: 10 + n, 700: 20 + n})
 			a.seal(vol)
-			time.Sleep(lendTime / 2)
+			time.Sleep(readers.LendTime / 2)
 		}
 		b.same(d, then)
 		d.Release()
-		time.Sleep(2 * lendTime)
+		time.Sleep(2 * readers.LendTime)
 		a.write(vol, map[uint64]uint64{1: 30})
 		w.eventually("the owner has dropped the position", func() bool { return !a.set.replica(vol).marked(d.Position()) })
 	})

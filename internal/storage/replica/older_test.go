@@ -10,6 +10,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/message"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // A copy that brought an older position for a clone, and gave that up again, goes on from
@@ -40,7 +41,7 @@ func TestSet_CopyThatBroughtAnOlderPositionGoesOnFromTheNewest(t *testing.T) {
 			return r.facts.IsComplete(golden)
 		}
 		r.mu.Lock()
-		r.drop(golden) // as if it had come to be needed only now
+		executor{r: r}.do(protocol.Unmark{At: golden}) // as if it had come to be needed only now
 		r.mu.Unlock()
 		if held() {
 			t.Fatal("the snapshot is still at b")

@@ -8,6 +8,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/device"
 )
 
 // Open opens a volume for a front end. At its owner the volume can be written. At the target of a
@@ -15,8 +16,8 @@ import (
 // the newest map of a lazy copy. Errors: ErrNotFound; ErrAbsent if there is no such position.
 func (s *Set) Open(ctx context.Context, id scstore.VolumeID) (Device, error) {
 	opened, err := s.openOrOwn(ctx, id)
-	if d, ok := opened.(*device); ok && err == nil {
-		d.expectBoot()
+	if d, ok := opened.(*device.Handle); ok && err == nil {
+		d.ExpectBoot()
 	}
 	return opened, err
 }
@@ -78,7 +79,7 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 	case r.writer.device != nil:
 		return r.writer.device, nil
 	case r.facts.Draining != nil && r.table != nil: // the hand-off is still in doubt after a restart
-		return r.readers.openAt(r.facts.Draining.Final.Position)
+		return r.views().openAt(r.facts.Draining.Final.Position)
 	}
 	at := r.facts.Newest(&v)
 	if rec.Head == at && t.Holder == "" && t.Phase != meta.PhaseRevoked && rec.Kind == meta.KindVolume && r.table != nil {
@@ -94,7 +95,7 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 	}
 	switch {
 	case at != (scstore.Position{}):
-		return r.readers.openAt(at)
+		return r.views().openAt(at)
 	case lazy:
 		return nil, scstore.Hint(fmt.Errorf("open volume %s: the lazy copy does not know a position yet: %w", id, scstore.ErrAbsent),
 			"read the volume on a host that has it (see scstore volume info); the lazy copy becomes readable once the volume has been written and such a host is reachable")
@@ -108,7 +109,7 @@ func (s *Set) open(g meta.GroupID, id scstore.VolumeID) (Device, error) {
 // that, it is read through. Errors: ErrAbsent if no host supplies it.
 func (s *Set) OpenAt(ctx context.Context, id scstore.VolumeID, at scstore.Position) (Device, error) {
 	if g, err := s.groupOf(id); err == nil && !s.o.Witness {
-		if d, err := s.join(id, g).readers.openPast(ctx, at); d != nil || err != nil {
+		if d, err := s.join(id, g).views().openPast(ctx, at); d != nil || err != nil {
 			return d, err
 		}
 	}
@@ -120,17 +121,17 @@ func (s *Set) openCopyAt(ctx context.Context, id scstore.VolumeID, at scstore.Po
 	err := s.fetchImage(ctx, id, at)
 	r, ok := s.lookup(id)
 	if err != nil && ok {
-		return r.readers.orThrough(at, r.readers.openFixed, fmt.Errorf("open image %s: %w", id, err))
+		return r.views().orThrough(at, r.views().openFixed, fmt.Errorf("open image %s: %w", id, err))
 	} else if !ok {
 		return nil, fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrNotFound)
 	}
 	if err := r.backfill.obtainMap(ctx, at); err != nil {
-		return r.readers.orThrough(at, r.readers.openFixed, fmt.Errorf("open volume %s: %w", id, err))
+		return r.views().orThrough(at, r.views().openFixed, fmt.Errorf("open volume %s: %w", id, err))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.table.Shows(at) {
 		return nil, scstore.Hint(fmt.Errorf("open volume %s at %s: %w", id, at, scstore.ErrAbsent), "read the volume on a host that has it: see scstore volume info")
 	}
-	return r.readers.openFixed(at, false)
+	return r.views().openFixed(at, false)
 }

@@ -22,9 +22,9 @@ type pastAccess struct {
 
 // openPast opens a snapshot or a restore point at a host without a complete copy of it, and otherwise returns nil. A copy that
 // is behind first gets a moment to reach the position by itself. Errors: ErrAbsent, ErrNoSpace; ctx's.
-func (rs *readers) openPast(ctx context.Context, at scstore.Position) (Device, error) {
-	r := rs.r
-	access := rs.accessTo(at)
+func (vs views) openPast(ctx context.Context, at scstore.Position) (Device, error) {
+	r := vs.r
+	access := vs.accessTo(at)
 	if access.arrives {
 		soon, cancel := context.WithTimeout(ctx, newestPatience)
 		defer cancel()
@@ -38,7 +38,7 @@ func (rs *readers) openPast(ctx context.Context, at scstore.Position) (Device, e
 			failures = append(failures, fmt.Errorf("host %s: %w", r.set.o.HostName(from), scstore.ErrUnreachable))
 			continue
 		}
-		d, err := rs.openMapped(ctx, at, from, rs.openFixed)
+		d, err := vs.openMapped(ctx, at, from, vs.openFixed)
 		if err == nil || ctx.Err() != nil || errors.Is(err, scstore.ErrNoSpace) {
 			return d, err
 		}
@@ -50,8 +50,8 @@ func (rs *readers) openPast(ctx context.Context, at scstore.Position) (Device, e
 	return nil, nil
 }
 
-func (rs *readers) accessTo(at scstore.Position) pastAccess {
-	r := rs.r
+func (vs views) accessTo(at scstore.Position) pastAccess {
+	r := vs.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()

@@ -6,6 +6,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/device"
 	"scstore/internal/storage/replica/trace"
 )
 
@@ -32,14 +33,14 @@ func TestPrefetch_ACloneBootsLikeTheLastOne(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "a", "b")
 	a, b := w.hosts["a"], w.hosts["b"]
-	base := w.create("a", minTracedBytes)
+	base := w.create("a", device.MinTracedBytes)
 	a.fill(base, 1)
 	at, err := a.set.Snapshot(t.Context(), base, "s", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	clone := func(host meta.DiskID) scstore.VolumeID {
-		return w.createOn(host, meta.CreateVolume{ID: newID(), SizeBytes: minTracedBytes, Base: base, BasePosition: at, CreatedAtMs: 1})
+		return w.createOn(host, meta.CreateVolume{ID: newID(), SizeBytes: device.MinTracedBytes, Base: base, BasePosition: at, CreatedAtMs: 1})
 	}
 	var boot trace.Trace
 	for n := range trace.Chunk(40) {
@@ -54,10 +55,10 @@ func TestPrefetch_ACloneBootsLikeTheLastOne(t *testing.T) {
 	d := b.device(clone("b"))
 	w.eventually("the blocks of the boot do not come", func() bool { return hasTrace(b.set, base, boot) })
 	readChunks(t, d, boot)
-	if waited := b.set.Waited(d.(*device).r.id); waited != 0 {
+	if waited := b.set.Waited(d.(*device.Handle).ID()); waited != 0 {
 		t.Errorf("the guest has waited for %v", waited)
 	}
-	if readChunks(t, d, trace.Trace{255}); b.set.Waited(d.(*device).r.id) == 0 {
+	if readChunks(t, d, trace.Trace{255}); b.set.Waited(d.(*device.Handle).ID()) == 0 {
 		t.Error("a read beside the trace has not waited")
 	}
 	w.must(testGroup, meta.Remove{ID: first})
@@ -68,7 +69,7 @@ func TestPrefetch_WhatTheGuestUsedLastFollowsIt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "a", "b")
 	a, b := w.hosts["a"], w.hosts["b"]
-	id := w.create("a", minTracedBytes)
+	id := w.create("a", device.MinTracedBytes)
 	a.fill(id, 1)
 	a.seal(id)
 	a.restart()

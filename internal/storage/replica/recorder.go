@@ -11,6 +11,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/storage/replica/device"
 )
 
 // Recorder seals volumes for restore points. Package history decides when, and proposes the points.
@@ -114,7 +115,7 @@ type recorded struct {
 	kept []scstore.Position // the position, until the log has decided about its point
 	// bytes were written to device since the position at, and sealed.
 	at     scstore.Position
-	device *device
+	device *device.Handle
 	bytes  int64
 }
 
@@ -170,7 +171,7 @@ func (rec Recorder) Unsealed(id scstore.VolumeID, at scstore.Position) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := &r.writer
-	return r.facts.Fence != 0 && (r.facts.Head != at || w.device == nil || w.device.written.Load() != 0 || w.midSeal.Load())
+	return r.facts.Fence != 0 && (r.facts.Head != at || w.device == nil || w.device.Written() || w.midSeal.Load())
 }
 
 // TakeWritten returns the volumes that have begun a new epoch since the last call.

@@ -132,7 +132,7 @@ func (r *Replica) forget() (bool, error) {
 		r.writer.endTenure(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound))
 	}
 	r.head.interrupt()
-	if r.readers.linger(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound)) {
+	if r.views().linger(fmt.Errorf("volume %s was removed: %w", r.id, scstore.ErrNotFound)) {
 		return false, fmt.Errorf("volume %s is still being read: %w", r.id, scstore.ErrBusy)
 	}
 	if len(r.facts.Left) > 0 {

@@ -5,15 +5,16 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/invariant"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/device"
 	"scstore/internal/storage/replica/move"
 	"scstore/internal/storage/replica/owner"
 	"scstore/internal/storage/replica/protocol"
+	"scstore/internal/storage/replica/readers"
 	"scstore/internal/storage/replica/table"
 )
 
@@ -52,7 +53,8 @@ type Replica struct {
 	lagReviewed atomic.Bool // its lag from before the restart has been taken over, or is over
 	pressure    pressure
 	traffic     traffic
-	boots       boots
+	devices     *device.Volume
+	readers     readers.Registry
 	owner       *owner.Runner
 	writer      writer
 	follower    follower
@@ -71,7 +73,6 @@ type Replica struct {
 	copy       *protocol.Copy
 	head       head
 	backfill   backfill
-	readers    readers
 	forks      forks
 	flattening flattening
 	arrival    arrival
@@ -90,17 +91,17 @@ func newReplica(s *Set, id scstore.VolumeID) *Replica {
 	r.shown.Store(&shown{})
 	r.traffic.tally.Total = &s.tally
 	r.traffic.reuse.Host, r.traffic.reuse.Index, r.traffic.reuse.Volume = s.stock, &s.stock.Index, id
-	r.writer = writer{r: r, sealing: newToken(), lent: map[core.Loan]time.Duration{}}
+	r.writer = writer{r: r, sealing: newToken()}
 	r.owner = owner.New(s.ownerHost, id, &r.writer)
 	r.copy = protocol.NewCopy(protocol.Options{Volume: id, Peers: s.ownerHost.Peers})
 	r.follower = follower{r: r, mapping: newToken(), cache: cache{r: r}}
 	r.backfill = backfill{r: r, fetching: newToken()}
-	r.readers = readers{
-		r: r, open: map[*device]func(){}, borrowed: map[scstore.Position]borrowing{},
-	}
-	r.head.r, r.boots.r, r.forks.r, r.flattening.r = r, r, r, r
+	r.devices = device.NewVolume(s.deviceHost, id, chain{r})
+	r.head.r, r.forks.r, r.flattening.r = r, r, r
 	return r
 }
+
+func (r *Replica) views() views { return views{r} }
 
 func (r *Replica) groupID() meta.GroupID { return meta.GroupID(r.group.Load()) }
 

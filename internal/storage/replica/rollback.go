@@ -9,6 +9,7 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/internal/base/failpoint"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/device"
 	"scstore/internal/storage/replica/table"
 	"scstore/internal/storage/space/budget"
 	"scstore/internal/storage/space/plan"
@@ -187,14 +188,14 @@ func (w *writer) goBack(ctx context.Context, at scstore.Position, progress func(
 }
 
 // stopRequests pauses the volume's requests at the gate, and refuses those that bypass it.
-func (w *writer) stopRequests(ctx context.Context, at scstore.Position) (*device, error) {
+func (w *writer) stopRequests(ctx context.Context, at scstore.Position) (*device.Handle, error) {
 	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := w.mayGoBack(at); err != nil {
 		return nil, err
 	}
-	gate, d := w.gate, w.device
+	gate, d := w.device.Gate(), w.device
 	r.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, handoff.FreezeTimeout)
 	err := gate.Pause(ctx)
@@ -207,17 +208,17 @@ func (w *writer) stopRequests(ctx context.Context, at scstore.Position) (*device
 		gate.Resume()
 		return nil, err
 	}
-	d.bind(nil)
+	d.Bind(nil)
 	return d, nil
 }
 
 // resumeRequests undoes stopRequests, if this host still owns the volume.
-func (w *writer) resumeRequests(d *device) {
+func (w *writer) resumeRequests(d *device.Handle) {
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
 	if w.device == d && w.volume != nil {
-		d.bind(w.volume)
-		w.gate.Resume()
+		d.Bind(w.volume)
+		w.device.Gate().Resume()
 	}
 }
 

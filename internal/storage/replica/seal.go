@@ -14,6 +14,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/device"
 	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate/quicnet"
@@ -52,7 +53,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	switch {
 	case v == nil || d == nil:
 		return core.Point{}, false, fmt.Errorf("seal volume %s: %w", r.id, refused)
-	case d.written.Load() == 0 && !how.always:
+	case !d.Written() && !how.always:
 		if unsaved {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -100,19 +101,18 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 }
 
 // beginSeal moves the count and the age of the open writes to the epoch that is about to be sealed. undo moves them back.
-func (w *writer) beginSeal(d *device) (written int64, undo func()) {
+func (w *writer) beginSeal(d *device.Handle) (written int64, undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	first := cmp.Or(d.firstWrite(), w.r.set.now())
+	first := cmp.Or(d.FirstWrite(), w.r.set.now())
 	w.midSeal.Store(true)
-	n := d.written.Swap(0)
+	n := d.TakeWrites()
 	w.ages.Sealing(first)
 	return n, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if w.ages.Sealing(0); n > 0 {
-			d.note(n)
-			d.first.Store(int64(first))
+			d.AddEarlierWrites(n, first)
 		}
 	}
 }

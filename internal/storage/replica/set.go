@@ -15,6 +15,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/block/disk"
+	"scstore/internal/storage/replica/device"
 	"scstore/internal/storage/replica/facts"
 	"scstore/internal/storage/replica/lease"
 	"scstore/internal/storage/replica/move"
@@ -87,14 +88,13 @@ type Set struct {
 	server   server
 	creator  creator
 	space    *budget.Budget
-	refusals rate.Sometimes // limits the log lines about refused writes
-	unfiled  rate.Sometimes // and those about files of facts
+	unfiled  rate.Sometimes // limits the log lines about files of facts
 
-	flushLines *rate.Limiter
 	fetcher    *transfer.Fetcher
 	hosts      transfer.Hosts
 	mover      *move.Mover
 	ownerHost  *owner.Host
+	deviceHost *device.Host
 	proposer   *propose.Proposer
 	leases     *lease.Keeper
 	stock      *stock.Stock
@@ -137,7 +137,6 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.proposer = propose.New(propose.Options{Disk: o.Disk, Boot: o.Boot, Groups: o.Groups, Log: o.Log, Logger: o.Logger, Now: s.now, Spawn: s.spawn})
 	s.leases = lease.New(lease.Options{Disk: o.Disk, Log: o.Log, Now: o.LeaseClock, Renewed: s.scheduleReview, Lapsed: s.lapsed})
 	s.metrics = newMetrics(o.Registerer, s)
-	s.flushLines = rate.NewLimiter(flushLinesPerSecond, flushLinesBurst)
 	s.hosts = transfer.Hosts{Net: o.Net, Name: o.HostName, RTT: s.rtt, Hears: o.Hears, Received: s.metrics.received}
 	s.fetcher = transfer.NewFetcher(transfer.Options{
 		Spawn: s.spawn, Now: s.now, Ended: s.reviewer.wakeUp, Took: func(d time.Duration) { s.metrics.fetch.Observe(d.Seconds()) },
@@ -150,9 +149,8 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	s.facts = &facts.Keeper{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
-	s.refusals.Interval = time.Minute
 	s.unfiled.Interval = time.Minute
-	s.mover, s.ownerHost = s.newMover(), s.newOwnerHost()
+	s.mover, s.ownerHost, s.deviceHost = s.newMover(), s.newOwnerHost(), s.newDeviceHost()
 	if err := s.load(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("open replicas: %w", err), s.Close())
 	}
@@ -226,7 +224,7 @@ func (s *Set) Close() error {
 			r.writer.close()
 		}
 		r.writer.dropDevice(errClosing)
-		r.readers.endAll(errClosing)
+		r.readers.EndAll(errClosing)
 		r.saveFile()
 		r.mu.Unlock()
 	}

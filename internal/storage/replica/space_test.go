@@ -252,7 +252,7 @@ func TestSpace_SiteThatIsDroppedFreesItsCopy(t *testing.T) {
 		r, _ := b.set.lookup(id)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return len(r.readers.open) == 1
+		return r.readers.Count() == 1
 	})
 	if b.gone(id) {
 		t.Error("a copy that is read, and the last but one, is gone")

@@ -40,10 +40,10 @@ func (f *flusher) tryAt(ctx context.Context, h *testHost, do func(Device) error)
 	r.mu.Lock()
 	d := r.writer.device
 	r.mu.Unlock()
-	if d == nil || d.gate.Shut() || !d.gate.Enter(d.revoked.Done()) {
+	if d == nil || d.Gate().Shut() || !d.Gate().Enter(d.Revoked().Done()) {
 		return false
 	}
-	defer d.gate.Leave(1)
+	defer d.Gate().Leave(1)
 	err := do(d)
 	if err != nil && ctx.Err() == nil {
 		f.w.t.Errorf("a request at %s: %v", h.disk, err)

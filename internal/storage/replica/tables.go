@@ -84,7 +84,7 @@ func (r *Replica) deleteTable() error {
 	r.table, r.flattening.borrows = nil, false
 	r.set.space.Freed()
 	r.set.stock.Remove(r.id)
-	r.boots.recent.Take()
+	r.devices.TakeRecent()
 	if err := r.set.traces.Remove(r.id); err != nil {
 		r.set.log.Warn("the trace of a removed volume is left", "volume", r.id, "err", err)
 	}

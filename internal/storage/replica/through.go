@@ -27,8 +27,8 @@ func (n remoteView) ReadBlocks(first scstore.BlockIndex, p []byte, gaps []scstor
 }
 
 // viewOf opens a position in the table, or else one that is read through. Replica.mu is held.
-func (rs *readers) viewOf(at scstore.Position, through bool) (v *volume.Volume, release func(), err error) {
-	r := rs.r
+func (vs views) viewOf(at scstore.Position, through bool) (v *volume.Volume, release func(), err error) {
+	r := vs.r
 	if !through {
 		return r.table.Open(at)
 	}
@@ -41,11 +41,11 @@ func (rs *readers) viewOf(at scstore.Position, through bool) (v *volume.Volume, 
 }
 
 // orThrough follows a failure to bring a position here. If only space is lacking, it opens the position to be read through.
-func (rs *readers) orThrough(at scstore.Position, open opener, failure error) (Device, error) {
+func (vs views) orThrough(at scstore.Position, open opener, failure error) (Device, error) {
 	if !errors.Is(failure, scstore.ErrNoSpace) {
 		return nil, failure
 	}
-	r := rs.r
+	r := vs.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.markActive() // its reviews renew the pins and the loans

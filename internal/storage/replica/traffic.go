@@ -15,13 +15,12 @@ import (
 	"scstore/propagate/reuse"
 )
 
-// traffic counts the I/O of clients on a volume at this host, and what it has received for it.
+// traffic counts what this host has received for a volume, and has the state of its copies for metrics.
 type traffic struct {
-	tally         propagate.Tally // of what was fetched
-	reuse         reuse.Getter
-	read, written atomic.Int64 // bytes
-	degraded      atomic.Bool
-	replicated    atomic.Bool // this host writes it, and another one should have a copy
+	tally      propagate.Tally // of what was fetched
+	reuse      reuse.Getter
+	degraded   atomic.Bool
+	replicated atomic.Bool // this host writes it, and another one should have a copy
 }
 
 // Traffic describes the use of a volume at this host.
@@ -36,7 +35,8 @@ type Traffic struct {
 // Traffic lists the volumes for which there is something to say, in any order. It waits for no disk.
 func (s *Set) Traffic() (list []Traffic) {
 	for _, r := range s.all() {
-		t := Traffic{ReadBytes: r.traffic.read.Load(), WrittenBytes: r.traffic.written.Load(), Degraded: r.traffic.degraded.Load(), Stalled: !r.owner.LeaseHolds()}
+		t := Traffic{Degraded: r.traffic.degraded.Load(), Stalled: !r.owner.LeaseHolds()}
+		t.ReadBytes, t.WrittenBytes = r.devices.Traffic()
 		if since := r.shown.Load().exposed; since != 0 {
 			t.Lag = s.now() - since
 		}
@@ -71,7 +71,7 @@ func (s *Set) Lag(ids []scstore.VolumeID) *time.Duration {
 // last booted from here.
 func (s *Set) Waited(id scstore.VolumeID) time.Duration {
 	if r, ok := s.lookup(id); ok {
-		return r.boots.waited.Add(0, s.now())
+		return r.devices.Waited()
 	}
 	return 0
 }

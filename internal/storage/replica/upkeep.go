@@ -17,7 +17,7 @@ func (r *Replica) upkeep(v *core.View) (seal *protocol.SealByTime) {
 		if a, ok := action.(protocol.SealByTime); ok {
 			seal = &a
 		} else {
-			r.do(v, action)
+			executor{r, v}.do(action)
 		}
 	}
 	w.checkLease()
@@ -34,7 +34,7 @@ func (r *Replica) copyState(v *core.View) protocol.CopyState {
 	return protocol.CopyState{
 		View: v, Here: r.hereWithUses(v), Pressure: r.pressure.at(r.set.now()), Work: r.work(),
 		Unsaved: r.unsaved, SizeBytes: r.size(), Based: r.flattening.based(), HasClones: r.table != nil && r.table.HasClones(),
-		Reads: r.readers.reads(), Borrows: len(r.readers.borrowed) > 0, Refetches: r.follower.cache.hasNewer(),
+		Reads: r.readers.Reads(), Borrows: r.readers.Borrows(), Refetches: r.follower.cache.hasNewer(),
 		Reserved: r.arrival.work != nil, ReservedUntil: r.arrival.until,
 		BaseComplete: r.baseComplete, HasBase: r.set.hasBase,
 	}
@@ -57,7 +57,7 @@ func (r *Replica) hereWithUses(v *core.View) core.Here {
 	s, h := r.set, r.here()
 	confirmed, pushing := r.owner.Copies()
 	h.Asked, h.Bases = r.follower.demands()
-	h.Reading, h.Lent, h.Confirmed, h.Hears = r.readers.positions(), r.writer.lentNow(), confirmed, s.o.Hears
+	h.Reading, h.Lent, h.Confirmed, h.Hears = r.readers.Positions(), r.readers.Lent(s.now()), confirmed, s.o.Hears
 	h.Using = slices.Concat(r.keptByMoves(), pushing, r.backfill.using(), r.writer.recorded.kept)
 	h.UnderWay = s.proposer.Reported(v.Group, r.id, v.Reported)
 	h.InDrive = v.Record.Kind == meta.KindImage && h.Table && s.o.Wanted(r.id)

@@ -13,9 +13,9 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/fs/blockdev"
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/device"
 	"scstore/internal/storage/replica/protocol"
 )
 
@@ -28,14 +28,12 @@ type writer struct {
 	volume *volume.Volume // open for writing; nil without a tenure
 	// The target of a hand-off opens the device early, and requests wait until it is the owner. It stays the same
 	// device, so these connections continue.
-	device       *device
-	gate         *blockdev.Gate
-	revoke       context.CancelCauseFunc // closes the device's front ends
-	standby      *Standby                // has the next device while a move to this host is announced; else nil
-	awaitedFence scstore.Fence           // under which this host will serve once it has the map; 0 if none is being fetched
-	servedAt     time.Duration           // when the tenure began, by Set.now
-	releasedFrom scstore.Position        // which RELEASE continues, if that is later than READY's; a hand-off keeps it
-	exposed      exposure                // as of the last review
+	device       *device.Handle
+	standby      *Standby         // has the next device while a move to this host is announced; else nil
+	awaitedFence scstore.Fence    // under which this host will serve once it has the map; 0 if none is being fetched
+	servedAt     time.Duration    // when the tenure began, by Set.now
+	releasedFrom scstore.Position // which RELEASE continues, if that is later than READY's; a hand-off keeps it
+	exposed      exposure         // as of the last review
 	recorded     recorded
 
 	sealing token // is held while a seal runs, and is taken before Replica.mu
@@ -45,9 +43,8 @@ type writer struct {
 
 	// mu guards the times below, which are those of Set.now. It is a leaf.
 	mu       sync.Mutex
-	sealedAt time.Duration               // of the last seal, or of the last attempt
-	ages     core.Ages                   // of the writes of this tenure
-	lent     map[core.Loan]time.Duration // until when positions are kept for readers at other hosts
+	sealedAt time.Duration // of the last seal, or of the last attempt
+	ages     core.Ages     // of the writes of this tenure
 }
 
 // acknowledges reports whether requests are answered here: I4. Replica.mu is held.
@@ -141,36 +138,31 @@ func (w *writer) serve(v *volume.Volume, dirty bool) {
 	w.ages = core.AgesAfter(r.facts.Head)
 	w.mu.Unlock()
 	if dirty {
-		w.device.note(scstore.BlockSize)
-		w.device.first.Store(int64(core.LongAgo))
+		w.device.AddEarlierWrites(scstore.BlockSize, core.LongAgo)
 	}
-	w.device.bind(v)
+	w.device.Bind(v)
 	if r.facts.Floor >= r.facts.Fence {
 		v.Revoke(r.facts.Floor + 1)
 	}
 	if old != nil {
 		_ = old.Close() // its writes are in the table already
 	}
-	r.readers.endPresent(fmt.Errorf("volume %s is written here now: %w", r.id, scstore.ErrBusy))
-	w.gate.Resume()
+	r.views().endPresent(fmt.Errorf("volume %s is written here now: %w", r.id, scstore.ErrBusy))
+	w.device.Gate().Resume()
 	w.endStandby()
 }
 
 // openDevice opens the device of a tenure, whose gate is shut. The clients of a standby have it already. Replica.mu is held.
 func (w *writer) openDevice() {
 	if sb := w.standby; sb != nil {
-		w.device, w.revoke = sb.held, sb.revoke
+		w.device = sb.held
 	} else {
-		w.device, w.revoke = w.newDevice(w.r.size())
+		w.device = w.newDevice(w.r.size())
 	}
-	w.gate = w.device.gate
 }
 
-func (w *writer) newDevice(size int64) (d *device, revoke context.CancelCauseFunc) {
-	d = &device{r: w.r, size: size, gate: &blockdev.Gate{Valid: w.r.owner.LeaseHolds}}
-	d.revoked, revoke = context.WithCancelCause(context.Background())
-	_ = d.gate.Pause(context.Background()) // does not wait: the device is new
-	return d, revoke
+func (w *writer) newDevice(size int64) *device.Handle {
+	return w.r.devices.OpenOwned(size, w, w.r.owner)
 }
 
 // hold opens the device of a hand-off's target. Its requests wait at the gate until this host owns
@@ -178,7 +170,7 @@ func (w *writer) newDevice(size int64) (d *device, revoke context.CancelCauseFun
 func (w *writer) hold() {
 	if w.device == nil {
 		w.openDevice()
-		w.r.readers.endPresent(fmt.Errorf("volume %s is being handed over to this host: %w", w.r.id, scstore.ErrBusy))
+		w.r.views().endPresent(fmt.Errorf("volume %s is being handed over to this host: %w", w.r.id, scstore.ErrBusy))
 	}
 }
 
@@ -189,15 +181,13 @@ func (w *writer) unhold(cause error) {
 	}
 }
 
-// dropDevice closes the front ends of a tenure. It cancels their context before requests begin to fail,
-// so that they do not pass these errors on to their clients. Replica.mu is held.
+// dropDevice closes the front ends of a tenure. Replica.mu is held.
 func (w *writer) dropDevice(cause error) {
 	if w.device == nil {
 		return
 	}
-	w.revoke(cause)
-	w.device.ended.Store(&cause)
-	w.device.bind(nil)
+	w.device.End(cause)
+	w.device.Bind(nil)
 	w.device = nil
 	w.endStandby()
 	w.r.notifyWaiters()
@@ -328,5 +318,5 @@ func (w *writer) refuseUpTo(f scstore.Fence) {
 func (w *writer) oldestWrite(has scstore.Position) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.ages.Oldest(has, w.device.firstWrite())
+	return w.ages.Oldest(has, w.device.FirstWrite())
 }

@@ -1,4 +1,4 @@
-package replica
+package device
 
 import (
 	"sync/atomic"
@@ -13,16 +13,16 @@ import (
 // during any of these. So the client's presence is not checked after each kind of wait, but at the one point after all
 // of them: where the store puts the changes of all clients in order.
 type clientDevice struct {
-	*device
+	*Handle
 	wanted func() error
 }
 
-// For is that of Device.
-func (d *device) For(client blockdev.Presence) blockdev.Device {
+// For implements Device.
+func (h *Handle) For(client blockdev.Presence) blockdev.Device {
 	var previous atomic.Uint64 // the number of this client's last step
-	previous.Store(d.changes.Load())
-	return clientDevice{d, func() error {
-		step := d.changes.Add(1)
+	previous.Store(h.changes.Load())
+	return clientDevice{h, func() error {
+		step := h.changes.Add(1)
 		overtaken := previous.Swap(step) != step-1
 		return client(overtaken)
 	}}
